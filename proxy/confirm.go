@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -27,16 +26,6 @@ const (
 	// replicaChannel is a shard channel, so that subscribers to all patterns do not receive it.
 	replicaChannel = "holdfast:wait"
 )
-
-// withheld is the reply to a write, and everything that came after it for the same client.
-type withheld struct {
-	text     []byte
-	reply    int            // length of the write's own reply in text; 0: that reply is forwarded while it arrives
-	view     *sentinel.View // the View under which it was answered
-	question uint64         // the first question that covers the write
-	replicas int            // how many replicas must confirm it
-	at       time.Time
-}
 
 // confirming is the state of one loop's questions about the replicas of a listener's master. Each
 // listener has its own, so that no client waits for more replicas than its listener wants.
@@ -89,25 +78,6 @@ func (s *session) confirms(reply []byte) bool {
 func (o *outlet) unconfirmed(large bool) bool {
 	o.wrote = o.wrote && !large
 	return o.wrote
-}
-
-// withhold keeps the reply to a write back, unless too few replicas could confirm it and the
-// listener is configured to continue. An empty reply stands for one that is forwarded while it
-// arrives.
-func (l *answers) withhold(s *session, reply []byte) {
-	if s.on.cfg.AcknowledgeWithout == config.Continue && l.lacking(s) {
-		s.site.count.add(statUnconfirmed, 1)
-		l.send(s, reply)
-		return
-	}
-	c := s.confirming()
-	if len(s.out.held) == 0 {
-		c.clients = append(c.clients, s)
-	}
-	s.out.held = append(s.out.held, withheld{text: slices.Clone(reply), reply: len(reply), view: s.up.view,
-		question: c.asked + 1, replicas: s.on.wanted(s.up.view), at: l.now})
-	l.unread += len(reply)
-	l.hold.arm()
 }
 
 // giveApart handles a reply that cannot be sent together with those before it, because it is
@@ -187,11 +157,9 @@ func (c *confirming) ask(now *sentinel.View, at time.Time) (about *sentinel.View
 	case c.under || at.Before(c.next):
 		return nil, 0
 	case len(c.clients) > 0:
-		about = c.clients[0].out.held[0].view
+		about = c.clients[0].out.held.writes[0].view
 		for _, s := range c.clients {
-			for _, h := range s.out.held {
-				replicas = max(replicas, h.replicas)
-			}
+			replicas = max(replicas, s.out.held.writes[0].replicas, s.out.held.newest().replicas)
 		}
 	case c.unsettled && now.Serving() && at.Sub(c.latest) >= beat:
 		about, replicas = now, c.on.wanted(now)
@@ -280,8 +248,8 @@ func (l *answers) heardReplicas(site *site, c *confirming, v *sentinel.View, num
 	if !valid {
 		c.next = l.now.Add(oneWait)
 	}
-	l.giveHeld(c, func(h *withheld) bool {
-		return valid && h.question <= number && h.replicas <= got && sameProcess(h.view, v)
+	l.giveHeld(c, func(w *write) bool {
+		return valid && w.question <= number && w.replicas <= got && sameProcess(w.view, v)
 	})
 }
 
@@ -293,51 +261,6 @@ func (l *answers) onView(site *site) {
 			c.side, c.under = nil, false
 		}
 		c.next = time.Time{}
-		l.giveHeld(c, func(*withheld) bool { return false })
+		l.giveHeld(c, func(*write) bool { return false })
 	}
-}
-
-// giveHeld gives each client everything before its first unconfirmed write.
-func (l *answers) giveHeld(c *confirming, confirmed func(*withheld) bool) {
-	c.clients = slices.DeleteFunc(c.clients, func(s *session) bool {
-		for s.phase != phaseClosed && len(s.out.held) > 0 {
-			if h := &s.out.held[0]; !confirmed(h) && !l.givesUp(s, h) {
-				return false
-			}
-			if s.phase != phaseClosed {
-				text := s.out.held[0].text
-				s.out.held = s.out.held[1:]
-				l.unread -= len(text)
-				l.put(s, text)
-			}
-		}
-		if s.out.held = nil; s.phase != phaseClosed && s.end.closing && len(s.out.buf) == 0 {
-			l.close(s, s.end.why)
-		}
-		return true
-	})
-}
-
-// givesUp reports whether a reply has been withheld for too long, or another process serves
-// now. The client is then told that its write was executed and may not be replicated, or is
-// closed if it has received a part of the reply.
-func (l *answers) givesUp(s *session, h *withheld) bool {
-	limit, now := time.Duration(s.on.cfg.AcknowledgeTimeout), s.site.view
-	lost := now.Serving() && otherProcess(now, h.view)
-	if !lost && l.now.Sub(h.at) < limit {
-		return false
-	}
-	s.site.count.add(statUnconfirmed, 1)
-	if h.reply == 0 {
-		l.close(s, cutHalfReply)
-		return true
-	}
-	text := fmt.Appendf(nil, "-UNCERTAIN executed, but %d replicas did not confirm it within %v\r\n", h.replicas, limit)
-	if lost {
-		text = fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", h.replicas)
-	}
-	text = append(text, h.text[h.reply:]...)
-	l.unread += len(text) - len(h.text)
-	h.text = text
-	return true
 }

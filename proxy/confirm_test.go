@@ -279,3 +279,32 @@ func (c *client) silent(d time.Duration) {
 		c.t.Errorf("%q comes too early", cropped(string(c.in)+string(room[:n])))
 	}
 }
+
+// TestClientLeavesBeforeALargeReplyToItsWrite: nothing of that reply is kept, and nothing is to be
+// written when replicas have confirmed it.
+func TestClientLeavesBeforeALargeReplyToItsWrite(t *testing.T) {
+	w, c, other, large := frozenReplica(t)
+	must(t, c.Nodes[1].Thaw())
+	for i := range 5 {
+		a := w.dial()
+		a.want(pong, "PING")
+		a.send(strings.Repeat(line("GETEX k EX 1000"), 20) + line("BLPOP never 0"))
+		a.reset()
+		other.want(integer(i+1), "INCR", "n")
+	}
+	other.want(bulk(large), "GETEX", "k", "EX", "1000")
+}
+
+// TestManySmallWithheldRepliesAreBounded: what is noted about each counts, too.
+func TestManySmallWithheldRepliesAreBounded(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	w := newWorld(t, c.Nodes[0].Addr, acknowledged(1, time.Minute), func(cfg *config.Config) {
+		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 4<<10, 64<<10
+	})
+	a := w.dial()
+	a.want(ok, "SET", "k", "v")
+	must(t, c.Nodes[1].Freeze())
+	a.nc.Write([]byte(strings.Repeat(line("SET k v"), w.p.unreadBytes/len(ok)/5))) // fails if the client is cut before the end
+	eventually(t, "the client to be cut", func() bool { return w.counters().Closed["slow"] == 1 })
+	must(t, c.Nodes[1].Thaw())
+}

@@ -7,23 +7,17 @@ type answers struct{ *loop }
 
 // outlet is the way of replies to a client.
 type outlet struct {
-	buf     []byte     // what the client's socket did not take; with TLS, records
-	held    []withheld // withheld until replicas have confirmed a write
-	wrote   bool       // the reply that was just settled must be withheld
-	replies replies    // which replies the client wants (CLIENT REPLY)
-	deaf    bool       // the client receives nothing more; what it has sent is still executed
-	braced  bool       // the client was told that a failover has begun, and not yet that it is over
-	untold  bool       // the client must be told about a failover when its current reply ends
+	buf     []byte    // what the client's socket did not take; with TLS, records
+	held    *withheld // withheld until replicas have confirmed a write; nil: nothing
+	wrote   bool      // the reply that was just settled must be withheld
+	replies replies   // which replies the client wants (CLIENT REPLY)
+	deaf    bool      // the client receives nothing more; what it has sent is still executed
+	braced  bool      // the client was told that a failover has begun, and not yet that it is over
+	untold  bool      // the client must be told about a failover when its current reply ends
 }
 
 // size returns how many bytes are kept for the client, for any reason.
-func (o *outlet) size() int {
-	n := len(o.buf)
-	for _, h := range o.held {
-		n += len(h.text)
-	}
-	return n
-}
+func (o *outlet) size() int { return len(o.buf) + o.held.size() }
 
 // midReply reports whether the client has received only a part of a reply or of a message.
 func (s *session) midReply() bool {
@@ -40,11 +34,8 @@ func (l *answers) send(s *session, p []byte) bool {
 		s.sent.at = l.now
 		return true
 	}
-	if len(p) == 0 {
-		return true
-	}
-	if n := len(s.out.held); n > 0 {
-		s.out.held[n-1].text = append(s.out.held[n-1].text, p...)
+	if s.out.held != nil {
+		s.out.held.extend(p)
 		l.unread += len(p)
 		return true
 	}
@@ -54,6 +45,9 @@ func (l *answers) send(s *session, p []byte) bool {
 
 // put is send for bytes that are not withheld.
 func (l *answers) put(s *session, p []byte) {
+	if len(p) == 0 {
+		return
+	}
 	if s.watch.over() {
 		l.stop(s)
 	}
@@ -104,7 +98,7 @@ func (l *answers) flushClient(s *session) bool {
 	if b := s.sight.batch; b != nil {
 		l.reads.readOn(b.r)
 	}
-	if s.end.closing && len(s.out.held) == 0 {
+	if s.end.closing && s.out.held == nil {
 		l.close(s, s.end.why)
 		return false
 	}

@@ -86,7 +86,7 @@ func (l *reads) takes(s *session, buf []byte) bool {
 	if s.sight.wanted = r == nil; r == nil {
 		return false
 	}
-	b := l.newBatch()
+	b := reuse(&l.batches)
 	found.s, found.cmds, found.sure = s, append(b.cmds[:0], buf[:end]...), r.version.covers(s.sight.seen)
 	*b = found
 	s.sight.batch = b
@@ -102,16 +102,6 @@ func (l *reads) takes(s *session, buf []byte) bool {
 	}
 	l.add(r, b)
 	return true
-}
-
-func (l *reads) newBatch() *batch {
-	last := len(l.batches) - 1
-	if last < 0 {
-		return &batch{}
-	}
-	b := l.batches[last]
-	l.batches = l.batches[:last]
-	return b
 }
 
 // may reports whether the state of a client allows reading from replicas now.

@@ -209,7 +209,7 @@ func (l *loop) finish(s *session, why cut) {
 	}
 	l.answers.detach(s) // no reply may follow the last one
 	s.end.closing, s.end.why = true, why
-	if len(s.out.buf) == 0 && len(s.out.held) == 0 {
+	if len(s.out.buf) == 0 && s.out.held == nil {
 		l.close(s, why)
 	}
 }

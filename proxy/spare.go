@@ -3,8 +3,9 @@ package proxy
 // spare keeps buffers for reuse, so that an idle client has none and a busy one causes no
 // allocations. Each loop has one, so it needs no lock.
 type spare struct {
-	pending []*pending
-	bytes   [][]byte
+	pending  []*pending
+	withheld []*withheld
+	bytes    [][]byte
 }
 
 const (
@@ -13,13 +14,19 @@ const (
 	smallBuffer = 4 << 10
 )
 
-func (sp *spare) getPending() *pending {
-	if n := len(sp.pending); n > 0 {
-		p := sp.pending[n-1]
-		sp.pending = sp.pending[:n-1]
-		return p
+func (sp *spare) getPending() *pending { return reuse(&sp.pending) }
+
+func (sp *spare) getWithheld() *withheld { return reuse(&sp.withheld) }
+
+// reuse takes a value out of a list of unused ones, or returns a new one if the list is empty.
+func reuse[T any](unused *[]*T) *T {
+	last := len(*unused) - 1
+	if last < 0 {
+		return new(T)
 	}
-	return &pending{}
+	v := (*unused)[last]
+	(*unused)[last], *unused = nil, (*unused)[:last]
+	return v
 }
 
 func (sp *spare) putPending(p *pending) {
@@ -28,6 +35,14 @@ func (sp *spare) putPending(p *pending) {
 	}
 	*p = pending{log: p.log[:0], q: p.q[:0]}
 	sp.pending = append(sp.pending, p)
+}
+
+func (sp *spare) putWithheld(h *withheld) {
+	if h.sliced || cap(h.text)+cap(h.writes)*writeSize > spareLog || len(sp.withheld) >= spareMost {
+		return
+	}
+	*h = withheld{text: h.text[:0], writes: h.writes[:0]}
+	sp.withheld = append(sp.withheld, h)
 }
 
 // join appends p to b, which may be nil.

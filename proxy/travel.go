@@ -98,7 +98,7 @@ func (s *session) whole() bool {
 	switch {
 	case s.phase == phaseClosed || s.end.closing || s.in.eof || s.in.gone || s.out.deaf || s.end.failed != nil:
 		return false // it ends here
-	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || len(s.out.held) > 0 || s.in.shedding != answerNone || s.pend.aside():
+	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || s.out.held != nil || s.in.shedding != answerNone || s.pend.aside():
 		return false
 	case s.in.part == partPassed || s.in.part == partDropped || s.sight.batch != nil:
 		return false
