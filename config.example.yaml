@@ -230,7 +230,8 @@ limits:
 
 # The shutdown after SIGTERM.
 drain:
-  # How long clients may take to finish before they are closed. 0 to 1h.
+  # How long clients may take to finish a command or transaction before they are closed.
+  # All others are served meanwhile, and then have up to 1s more. 0 to 1h.
   timeout: 10s
 
 # A reload after SIGHUP: a new process takes over the clients.

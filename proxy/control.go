@@ -14,7 +14,7 @@ import (
 )
 
 // What the rest of the program asks of the loops: whether they are alive, to let a master come
-// to rest, to end the clients of an address, and finally to drain.
+// to rest, and to end the clients of an address.
 
 // everyLoop runs do in each loop, after everything that was posted before, and returns when all
 // have run. A loop must not call it.
@@ -139,61 +139,6 @@ func (l *loop) leaveAddresses(addrs []netip.Addr) (ended int) {
 	return ended
 }
 
-// drain ends each session as soon as it is at rest. The others are closed at the deadline.
-func (l *loop) drain(deadline time.Time, moving []byte) {
-	l.draining, l.deadline = true, deadline
-	l.hold.arm()
-	for s := range l.clients() {
-		l.local.move(s, moving)
-		l.dismiss(s)
-	}
-	l.unblockIdlers()
-}
-
-// dismiss ends a client that is at rest. If the client only waits in a blocking command, the
-// node is asked to unblock it, so that an element that Redis has already given away still
-// arrives.
-func (l *loop) dismiss(s *session) (ended bool) {
-	switch {
-	case s.atRest() && !s.end.leaves(s.sent.at, l.now):
-		l.finish(s, cutDrain)
-		return true
-	case s.onlyWaits():
-		if s.up.become(upFinished); s.up.id == 0 {
-			s.up.endWrites() // a server without HELLO
-		} else {
-			l.idlers = append(l.idlers, s)
-		}
-	}
-	return false
-}
-
-// onlyWaits reports whether the only command in flight is a blocking one, such as BLPOP.
-func (s *session) onlyWaits() bool {
-	u, p := s.up, s.pend
-	return u != nil && u.share == nil && !u.ended && p != nil && p.len() == 1 && p.sentWhole() && len(s.in.buf) == 0 && !s.state.InMulti() &&
-		s.site.m.table.Load().Reissue(p.command(), 0) != nil
-}
-
-// atRest reports whether nothing is owed to the client: no answer, no rest of a command, no
-// EXEC. A subscriber is at rest.
-func (s *session) atRest() bool {
-	return !s.on.tunnel && s.pend == nil && s.sight.batch == nil && len(s.in.buf) == 0 && !s.in.left && s.wait.since.IsZero() &&
-		!s.end.closing && !s.state.InMulti()
-}
-
-// cutAll closes all sessions and relays, at the deadline of the drain.
-func (l *loop) cutAll() {
-	for s := range l.clients() {
-		l.close(s, cutDeadline)
-	}
-	for fd := range l.slots {
-		if r := l.slots[fd].r; r != nil {
-			l.endRelay(r)
-		}
-	}
-}
-
 // When the process stops, or clients move to another node, those that wait in a blocking command
 // (such as BLPOP) must be let go. If holdfast just closed their connections, an element that Redis
 // gives away at that moment would be lost. So the master is asked to unblock them: then either an
@@ -266,7 +211,7 @@ func (l *loop) unblockIdlers() {
 			}
 			for _, u := range refused {
 				u.letGo = letGoRefused
-				if l.draining && l.slots[u.fd].u == u && !u.ended {
+				if l.slots[u.fd].u == u && u.s != nil && l.dismisses(u.s) && !u.ended {
 					u.endWrites()
 				}
 			}

@@ -19,19 +19,12 @@ func (w *world) drain() <-chan struct{} {
 		w.stop()
 		close(done)
 	}()
-	eventually(w.t, "the drain to begin", func() bool {
-		return w.p.Stats().Draining && w.drained(func(l *loop) bool { return l.draining })
+	eventually(w.t, "the drain to let clients go", func() bool {
+		clients, dismissed := 0, false
+		w.p.everyClient(func(l *loop, s *session) { clients, dismissed = clients+1, dismissed || l.dismisses(s) })
+		return w.p.Stats().Draining && (dismissed || clients == 0)
 	})
 	return done
-}
-
-// drained asks all loops.
-func (w *world) drained(is func(*loop) bool) bool {
-	all := true
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) { all = all && is(l) })
-	}
-	return all
 }
 
 func (w *world) ends(done <-chan struct{}) {
@@ -63,6 +56,32 @@ func TestDrainEndsWhoIsAtRest(t *testing.T) {
 	if st := w.counters(); st.Closed["drain"] != 4 || st.Cut != 0 {
 		t.Errorf("%+v", st)
 	}
+}
+
+// TestDrainClosesTheListenerLast: one open transaction keeps nobody out. Who only waits is let go
+// without waiting for it.
+func TestDrainClosesTheListenerLast(t *testing.T) {
+	node := realRedis(t)
+	w := newWorld(t, node.Addr, longDrain)
+	straggler, idle, blocked, subscriber := w.dial(), w.dial(), w.dial(), w.dial()
+	straggler.want(ok, "MULTI")
+	idle.want(pong, "PING")
+	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	blocked.send(line("BLPOP queue 0"))
+	w.blocked(node, 1)
+	done := w.drain()
+	blocked.expectEnd()
+	subscriber.expectEnd()
+	late := w.dial()
+	late.want(integer(1), "INCR", "n")
+	idle.want(integer(2), "INCR", "n")
+	late.want(ok, "MULTI")
+	straggler.want(array(), "EXEC")
+	straggler.expectEnd()
+	idle.expectEnd()
+	late.want(array(), "EXEC")
+	late.expectEnd()
+	w.ends(done)
 }
 
 func TestDrainLetsACommandComplete(t *testing.T) {
@@ -186,9 +205,9 @@ func TestDrainWithoutAMaster(t *testing.T) {
 	c.send(line("SET k 1"))
 	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
 	done := w.drain()
-	idle.expectEnd()
 	w.move(b.Addr())
 	c.expect(ok)
+	idle.expectEnd()
 	c.expectEnd()
 	w.ends(done)
 }
@@ -200,16 +219,6 @@ func TestDrainWithATimeoutOfNothing(t *testing.T) {
 	c := w.dial()
 	c.send(line("GET k"))
 	w.await(a, "GET")
-	w.ends(w.drainNow())
+	w.ends(w.drain())
 	c.expectEnd()
-}
-
-// drainNow is drain where the end may come before anybody sees its beginning.
-func (w *world) drainNow() <-chan struct{} {
-	done := make(chan struct{})
-	go func() {
-		w.stop()
-		close(done)
-	}()
-	return done
 }

@@ -108,7 +108,7 @@ func (l *holding) tick() {
 	}
 	l.awaited = false
 	for s := range l.clients() {
-		if l.draining && l.dismiss(s) {
+		if l.dismisses(s) && l.dismiss(s) {
 			continue
 		}
 		if s.severed() {

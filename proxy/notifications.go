@@ -162,7 +162,7 @@ var movers = [][]byte{[]byte("go-redis"), []byte("redis-py"), []byte("lettuce"),
 // move tells a client to reconnect, if that helps the client.
 func (l *local) move(s *session, push []byte) {
 	switch to := s.state.Notified(); {
-	case to == command.EndpointUnasked || s.state.Listens() || s.end.closing || s.pend.alone() || s.midReply():
+	case to == command.EndpointUnasked || s.state.Listens() || s.end.closing || !s.end.told.IsZero() || s.pend.alone() || s.midReply():
 		return
 	case to != command.EndpointNone:
 		library := bytes.ToLower(s.state.Library())

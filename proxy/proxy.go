@@ -170,9 +170,9 @@ func loopCount(configured int) int {
 	return min(n/2, 4)
 }
 
-// Run serves until ctx ends, then drains: it stops accepting, ends each client as soon as the
-// client is at rest, and ends the others after drain.timeout. It returns when everything that
-// it started has ended.
+// Run serves until ctx ends, then drains: it waits up to drain.timeout for clients that are in the
+// middle of something, stops accepting, and ends each client as soon as the client is at rest, at most
+// a second after drain.timeout. It returns when everything that it started has ended.
 func (p *Proxy) Run(ctx context.Context) {
 	following, stop := context.WithCancel(context.Background())
 	var helpers sync.WaitGroup
@@ -183,20 +183,27 @@ func (p *Proxy) Run(ctx context.Context) {
 	for _, l := range p.loops {
 		p.running.Go(l.run)
 	}
+	admitting, refuse := context.WithCancel(context.Background())
 	var accepting sync.WaitGroup
 	p.entrances.Add(len(p.listeners))
 	for _, on := range p.listeners {
-		accepting.Go(func() { on.serve(p.doors, ctx) })
+		accepting.Go(func() { on.serve(p.doors, admitting) })
 		if on.tls != nil {
-			accepting.Go(func() { on.tls.keys.Follow(ctx, p.log) })
+			accepting.Go(func() { on.tls.keys.Follow(admitting, p.log) })
 		}
 	}
 	<-ctx.Done()
-	p.shut()
 	p.draining.Store(true)
-	accepting.Wait()
-	deadline, moving := time.Now().Add(p.drainTime), p.movingPush()
 	p.log.Info().Int64("clients", p.clients.Load()).Str("within", p.drainTime.String()).Msg("draining")
+	deadline := time.Now().Add(p.drainTime)
+	if p.doors.Err() == nil { // otherwise a successor accepts
+		p.outwait(deadline)
+	}
+	p.shut()
+	refuse()
+	accepting.Wait()
+	deadline = time.Now().Add(max(time.Until(deadline), min(p.drainTime, movingTime)))
+	moving := p.movingPush()
 	for _, l := range p.loops {
 		l.post(func(l *loop) { l.drain(deadline, moving) })
 	}

@@ -75,7 +75,7 @@ func (l *answers) refused(u *upstream, frame []byte) bool {
 	s, site, e := u.s, u.site, u.s.pend.waiting()
 	switch {
 	case string(frame) != unblocked:
-	case l.draining:
+	case l.dismisses(s):
 		l.finish(s, cutDrain)
 		return true
 	case u.letGo == letGoAsked:

@@ -92,6 +92,7 @@ type ending struct {
 	failed   error // a protocol error: it ends the session once everything is answered
 	closing  bool  // the session closes once out is written
 	why      cut
+	parting  parting
 	told     time.Time // when the client was told to reconnect, see leaves
 	called   time.Time // when the session was called to move to a successor, see summoned
 	unwanted bool      // the successor does not accept it

@@ -143,8 +143,8 @@ func TestDrainOfSharedSessions(t *testing.T) {
 	all := w.together(8, func(i int) string { return lines("GET k", fmt.Sprint("ECHO ", i)) })
 	eventually(t, "all to be under way", func() bool { return w.counters().Accepted >= 17 && !w.unsent() })
 	done := w.drain()
-	idle.expectEnd()
 	slow.open()
+	idle.expectEnd()
 	for i, c := range all {
 		c.expect(bulk("slow"), bulk(fmt.Sprint(i)))
 		c.expectEnd()

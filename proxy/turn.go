@@ -53,6 +53,7 @@ func (l *answers) quiet(s *session) bool {
 	if s.seat.heading != nil {
 		l.local.arrive(s)
 	}
+	s.excuse()
 	switch {
 	case s.end.failed != nil:
 		l.requests.endProtocol(s)
@@ -60,7 +61,7 @@ func (l *answers) quiet(s *session) bool {
 	case s.login.prove:
 		s.login.prove = false
 		l.proveRole(s)
-	case l.draining && s.atRest() && !s.end.leaves(s.sent.at, l.now):
+	case l.dismisses(s) && s.atRest() && !s.end.leaves(s.sent.at, l.now):
 		l.finish(s, cutDrain)
 		return s.phase != phaseClosed
 	case s.in.eof:

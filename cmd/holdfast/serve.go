@@ -23,8 +23,9 @@ import (
 )
 
 const aboutRun = `Serves until TERM or INT. The first signal drains: virtual addresses move to another
-node, no new clients are accepted, and each client is closed as soon as nothing of it
-is in flight, after drain.timeout at the latest. A second signal stops at once.
+node, and clients in the middle of something have drain.timeout to finish it. Then the
+listeners close, and each client is closed as soon as nothing of it is in flight. A second
+signal stops at once.
 
 HUP starts the program on disk with the present configuration. It takes over all
 clients, which notice nothing.`

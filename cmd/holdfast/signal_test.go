@@ -11,8 +11,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TERM lets go who is at rest, and waits for who is not: a transaction that has
-// begun is finished first.
+// After TERM a transaction that has begun is finished first, and until then everybody is served.
 func TestTermDrains(t *testing.T) {
 	p := start(t, cluster(t, redistest.Options{}), "")
 	p.awaitProbe(t, http.StatusOK, "ready")
@@ -22,17 +21,15 @@ func TestTermDrains(t *testing.T) {
 	busy.do(t, "INCR counter", "+QUEUED")
 
 	p.signal(t, syscall.SIGTERM)
-	resting.ended(t)
 	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
-	if late, err := net.Dial("tcp", p.address); err == nil {
-		late.Close()
-		t.Error("a new client is let in during the drain")
-	}
+	p.dial(t).do(t, "PING", "+PONG")
+	resting.do(t, "PING", "+PONG")
 	busy.do(t, "EXEC", "*1")
 	if line, err := busy.in.ReadString('\n'); line != ":1\r\n" {
 		t.Errorf("the transaction answers %q, %v", line, err)
 	}
 	busy.ended(t)
+	resting.ended(t)
 	if code := p.exit(t); code != fine {
 		t.Errorf("exit code %d", code)
 	}
