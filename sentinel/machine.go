@@ -82,6 +82,7 @@ type machine struct {
 	pressed  time.Time        // since when evidence against the master is not refuted by a newer proof; zero: none
 	met      proof            // the last proof of role:master by a believed master
 	marks    []mark           // its earlier offsets, the oldest first
+	accepted proof            // what a new master is compared with; see acquaint
 	severed  string           // why the master's data does not continue that of the previous one; "" if it does
 	replicas roster           // replicas by the master's own count
 

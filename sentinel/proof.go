@@ -81,15 +81,19 @@ func (m *machine) promoted(f *fence) {
 	}
 }
 
-// acquaint compares a master with the one that last proved its role.
+// acquaint compares a master with the one that last proved its role. One that is not served for
+// its lineage is no measure for the next: its own replicas continue it.
 func (m *machine) acquaint(p proof) {
 	last := m.met
+	if m.disowned() == "" {
+		m.accepted = last
+	}
 	m.met = p
 	m.marked(p, last.addr != p.addr || last.runID != p.runID)
 	switch {
 	case last.addr == "":
 	case last.addr != p.addr:
-		m.compare(last, p)
+		m.compare(m.accepted, p)
 	case last.runID != p.runID && last.runID != "" && p.runID != "":
 		m.restarted(last, p)
 	}
