@@ -177,3 +177,26 @@ func TestDemoteOutcomes(t *testing.T) {
 		})
 	}
 }
+
+// TestObjections: each proof that is missing keeps the old master's data.
+func TestObjections(t *testing.T) {
+	d := demotion{old: "A", by: "B", run: "r1", acked: 100}
+	for _, c := range []struct {
+		name   string
+		change func(was, now *proof)
+		want   string
+	}{
+		{"all is there", func(_, _ *proof) {}, ""},
+		{"unrelated", func(_, now *proof) { now.history.before = "x" }, "the data of B do not continue those of A"},
+		{"behind", func(_, now *proof) { now.history.until = 98 }, "B has 2 bytes less than another replica of A had"},
+		{"empty", func(_, now *proof) { now.keys = 0 }, "B is empty and A has 5 keys"},
+		{"both empty", func(was, now *proof) { was.keys, now.keys = 0, 0 }, ""},
+	} {
+		was := proof{runID: "r1", keys: 5, history: history{id: "a"}}
+		now := proof{keys: 5, history: history{id: "b", before: "a", until: 100}}
+		c.change(&was, &now)
+		if got := d.objection(was, now); got != c.want {
+			t.Errorf("%s: %q", c.name, got)
+		}
+	}
+}

@@ -71,6 +71,8 @@ type MasterStats struct {
 	Reason string    // for the present state; View.Reason is the one with which it began
 	taken  time.Time // when this snapshot was made
 
+	strangers map[string]bool // addresses of the Sentinels of another group
+
 	Unserved     time.Time // since when it is not served, in whatever state; zero: it is served
 	Abandoned    Abandoned
 	LoginRefused bool // the master refuses holdfast's own login
@@ -136,6 +138,7 @@ func (m *machine) stats() *MasterStats {
 	b := m.tally()
 	s := &MasterStats{
 		View: m.view, Reason: m.reason, taken: m.now, Abandoned: m.abandoned,
+		strangers:      maps.Clone(m.strangers),
 		LoginRefused:   m.proofs[m.addr].refused,
 		DownAfter:      m.patience(),
 		KnownSentinels: b.known, SightedSentinels: len(b.sighted), NeededSentinels: b.quorum,

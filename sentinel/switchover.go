@@ -50,6 +50,7 @@ type switchover struct {
 	master  position   // the old master
 	heirs   []position // the replicas that Sentinel may choose
 	heir    string     // the one that it should choose; "": any
+	acked   int64      // the offset that all heirs had before the failover
 	via     string     // the Sentinel that will start the failover
 	undo    []func()   // called in reverse order
 	demoted bool       // holdfast has demoted the old master
@@ -177,6 +178,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 			}
 		}
 	}
+	s.acked = now.offset
 	s.say("replicated: %d replicas have everything, offset %d", len(s.heirs), now.offset)
 	return nil
 }

@@ -49,6 +49,13 @@ func (g *Group) tellSentinel(ctx context.Context, addr string, words ...string) 
 	})
 }
 
+// sentinels returns those that count for this master: all but those of another group.
+func (s *switchover) sentinels() []SentinelStats {
+	all := s.g.Stats().Sentinels
+	strangers := s.t.snapshot.Load().strangers
+	return slices.DeleteFunc(all, func(seen SentinelStats) bool { return strangers[seen.Address] })
+}
+
 // check returns why a switchover cannot begin, and determines the nodes and the Sentinel that
 // take part.
 func (s *switchover) check(ctx context.Context) error {
@@ -76,7 +83,7 @@ func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error 
 	if st.SightedSentinels < st.NeededSentinels {
 		return fmt.Errorf("%d of %d Sentinels answer and %d are needed", st.SightedSentinels, st.KnownSentinels, st.NeededSentinels)
 	}
-	for _, seen := range s.g.Stats().Sentinels {
+	for _, seen := range s.sentinels() {
 		for _, r := range seen.Masters {
 			switch {
 			case r.Name != s.Master || !r.Known || !seen.Connected:
@@ -170,7 +177,7 @@ func (s *switchover) awaitAcquainted(ctx context.Context) error {
 // mistaken returns a Sentinel that considers one of the possible heirs to be a master, and that
 // replica.
 func (s *switchover) mistaken() (by, of string) {
-	for _, seen := range s.g.Stats().Sentinels {
+	for _, seen := range s.sentinels() {
 		for _, r := range seen.Masters {
 			for _, replica := range r.Replicas {
 				if r.Name == s.Master && seen.Connected && replica.Role == "master" &&

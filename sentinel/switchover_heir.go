@@ -85,7 +85,7 @@ func (s *switchover) prefer(ctx context.Context) error {
 
 // priorityAtSentinel returns the heir's priority as known to the Sentinel that will choose.
 func (s *switchover) priorityAtSentinel() int {
-	for _, seen := range s.g.Stats().Sentinels {
+	for _, seen := range s.sentinels() {
 		for _, r := range seen.Masters {
 			for _, replica := range r.Replicas {
 				if seen.Address == s.via && r.Name == s.Master && replica.Address == s.heir {
@@ -104,13 +104,20 @@ func (s *switchover) prioritize(ctx context.Context, value string) error {
 	})
 }
 
-// putBackPriority restores the heir's priority. When Sentinel promotes a replica it makes it
-// write its configuration file, so that is written again.
+// putBackPriority restores the heir's priority, unless somebody has set another one. When
+// Sentinel promotes a replica it makes it write its configuration file, so that is written again.
 func (s *switchover) putBackPriority(was string) {
 	ctx, cancel := context.WithTimeout(context.Background(), handTime)
 	defer cancel()
 	for {
-		err := s.prioritize(ctx, was)
+		now, err := s.setting(ctx, s.heir, priorityOfNode)
+		if err == nil && now != strconv.Itoa(heirPriority) && now != was { // was: only the reply to an attempt may be lost
+			s.sayLeft(s.heir, priorityOfNode, now)
+			return
+		}
+		if err == nil {
+			err = s.prioritize(ctx, was)
+		}
 		if err == nil {
 			break
 		}

@@ -16,10 +16,16 @@ import (
 // would also stop Sentinel's own PUBLISH.)
 const minReplicas = "min-replicas-to-write"
 
-// The value is a random number from leastFence on, which no operator would use. So each
-// holdfast recognises its own fence, and never mistakes another one's for the operator's
-// setting.
+// The value is a random number from leastFence on, which no operator would use. Redis cannot set
+// it conditionally, so it serves as a test-and-set lock: the switchover that has replaced the
+// operator's value owns the fence, whatever its number becomes, and alone lifts it. One that has
+// replaced a fence must not write that back, because its owner may have ended by then.
 const leastFence = 1 << 20
+
+func isFence(value string) bool {
+	n, _ := strconv.Atoi(value)
+	return n >= leastFence
+}
 
 // fenceWriters makes the old master itself refuse writes until the setting is restored.
 func (s *switchover) fenceWriters(ctx context.Context) error {
@@ -30,24 +36,31 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if isFence(was) {
+		return s.fencedByAnother(was)
+	}
 	s.say("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s", s.old.Master, minReplicas, was)
 	ours := strconv.Itoa(leastFence + rand.IntN(leastFence))
-	s.undo = append(s.undo, func() { s.putBackSetting(ours, was) })
+	owns := func(now string) bool { return now == ours } // all that is known if the reply is lost
+	s.undo = append(s.undo, func() { s.putBackSetting(owns, was) })
 	// The same transaction returns the previous value, because another holdfast may have set
 	// its fence since.
 	replaced, err := s.exchange(ctx, ours)
 	if err != nil {
 		return err
 	}
-	if n, _ := strconv.Atoi(replaced); n >= leastFence {
-		if _, err := s.exchange(ctx, replaced); err != nil {
-			return err
-		}
-		return fmt.Errorf("%s has %s %s: the fence of another switchover, which is under way or was killed; "+
-			"if there is none, put back by hand what its output said, by CONFIG SET", s.old.Master, minReplicas, replaced)
+	if isFence(replaced) {
+		s.undo = s.undo[:len(s.undo)-1]
+		return s.fencedByAnother(replaced)
 	}
+	owns, was = isFence, replaced
 	s.say("covered are all writers: %s answers them NOREPLICAS (%s %s)", s.old.Master, minReplicas, ours)
 	return nil
+}
+
+func (s *switchover) fencedByAnother(value string) error {
+	return fmt.Errorf("%s has %s %s: the fence of another switchover, which is under way or was killed; "+
+		"if there is none, put back by hand what its output said, by CONFIG SET", s.old.Master, minReplicas, value)
 }
 
 // exchange sets the fence to value and returns the previous value, in one transaction.
@@ -90,16 +103,18 @@ func (s *switchover) on(ctx context.Context, addr string, do func(*node.Conn) er
 // putBackSetting restores the previous value, if the fence is still this switchover's. It tries
 // for a while, even if ctx has ended. When Sentinel demotes a master it makes it write its
 // configuration file, so that is written again.
-func (s *switchover) putBackSetting(ours, was string) {
+func (s *switchover) putBackSetting(owns func(now string) bool, was string) {
 	ctx, cancel := context.WithTimeout(context.Background(), handTime)
 	defer cancel()
 	for {
 		now, err := s.setting(ctx, s.old.Master, minReplicas)
-		if err == nil && now != ours {
-			s.say("%s is %s on %s, but was not set by this switchover, which does not change it", minReplicas, now, s.old.Master)
+		if err == nil && !owns(now) {
+			s.sayLeft(s.old.Master, minReplicas, now)
 			return
 		}
 		if err == nil {
+			// If only the reply is lost, the next attempt may find the fence of a new owner.
+			owns = func(later string) bool { return later == now }
 			_, err = s.exchange(ctx, was)
 		}
 		if err == nil {
@@ -114,6 +129,10 @@ func (s *switchover) putBackSetting(ours, was string) {
 		s.rewrite(ctx, s.old.Master)
 	}
 	s.say("put back: %s %s on %s", minReplicas, was, s.old.Master)
+}
+
+func (s *switchover) sayLeft(addr, name, value string) {
+	s.say("%s is %s on %s, but was not set by this switchover, which does not change it", name, value, addr)
 }
 
 // rewrite makes a node write its configuration file. Without a file this fails, and nothing
@@ -133,7 +152,7 @@ func (s *switchover) demote(ctx context.Context) {
 	for {
 		of := s.agreed()
 		if of != "" {
-			out := s.p.demote(ctx, demotion{old: s.old.Master, by: s.t.View().Master, of: of, run: s.old.RunID})
+			out := s.p.demote(ctx, demotion{old: s.old.Master, by: s.t.View().Master, of: of, run: s.old.RunID, acked: s.acked})
 			if out.objection != "" {
 				s.say("%s is left to Sentinel: %s", s.old.Master, out.objection)
 				return
@@ -154,10 +173,10 @@ func (s *switchover) demote(ctx context.Context) {
 // the failover is also over for its leader (see machine.demotion).
 func (s *switchover) agreed() (announced string) {
 	v := s.t.View()
-	for _, w := range *s.g.watchers.Load() {
-		for _, r := range w.asked.Load().masters {
+	for _, seen := range s.sentinels() {
+		for _, r := range seen.Masters {
 			switch {
-			case r.Name != s.Master || !r.Known || !w.asked.Load().connected:
+			case r.Name != s.Master || !r.Known || !seen.Connected:
 			case !v.Serving() || !v.Proven || r.Address != v.Master || r.Epoch != v.Epoch || r.Stage != "":
 				return ""
 			default:
