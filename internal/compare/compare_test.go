@@ -79,3 +79,24 @@ func same(a, b Talk) bool {
 	}
 	return len(a) == len(b)
 }
+
+// CLIENT REPLY excuses a difference only inside its own client's transaction.
+func TestClientReplyIsKnownOnlyInATransaction(t *testing.T) {
+	for text, want := range map[string]bool{
+		"a: MULTI | CLIENT REPLY ON | EXEC":         true,
+		"a: multi\nb: EXEC\na/7: client reply skip": true,
+		"a: MULTI | EXEC | CLIENT REPLY ON":         false,
+		"a: MULTI | DISCARD | CLIENT REPLY ON":      false,
+		"a: MULTI | RESET | CLIENT REPLY ON":        false,
+		"a: MULTI\na leaves\na: CLIENT REPLY ON":    false,
+		"a: MULTI\nb: CLIENT REPLY ON":              false,
+	} {
+		talk, err := ParseTalk(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := isKnown(talk, "a is told\n  directly 1\n  holdfast 2"); got != want {
+			t.Errorf("%q: known is %v", text, got)
+		}
+	}
+}

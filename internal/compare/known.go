@@ -3,6 +3,7 @@ package compare
 import (
 	"fmt"
 	"regexp"
+	"strings"
 )
 
 // known are the differences that docs/compatibility.md names: the talk up to there,
@@ -75,8 +76,6 @@ var known = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)REPLY (OFF|SKIP).*MULTI.*(SUBSCRIBE|PUBLISH).*EXEC.*\n=> \w+ is told\n  directly .*(subscribe|message)`),
 	// Whether a short wait is over before its client has gone is chance.
 	regexp.MustCompile(`(?s) 0\.0\d+( |\n|\\).*\n=> after the end: \w+ is told\n`),
-	// Inside a MULTI it is refused, and so is the EXEC.
-	regexp.MustCompile(`(?i)MULTI(?s:.*)CLIENT REPLY (ON|OFF|SKIP)\b`),
 	// Who is killed is gone at the node, or here, a moment later.
 	regexp.MustCompile(`(?is)CLIENT KILL [^\n|]*ID #.*(PUBLISH|PUBSUB|CLIENT KILL).*\n  directly .*":0\\r\\n".*\n  holdfast .*":1\\r\\n"`),
 	// Who is ended by what stood behind another's waiting command may or may not be answered before.
@@ -109,6 +108,30 @@ func isKnown(talk Talk, what string) bool {
 	for _, k := range known {
 		if k.MatchString(said) {
 			return true
+		}
+	}
+	return repliesInMulti(talk)
+}
+
+// repliesInMulti reports whether a client says CLIENT REPLY inside its own MULTI. That is refused, and
+// so is the EXEC.
+func repliesInMulti(talk Talk) bool {
+	open := make(map[string]bool)
+	for _, turn := range talk {
+		if turn.What == leaves {
+			delete(open, turn.Who)
+		}
+		for _, c := range turn.Says {
+			switch strings.ToUpper(strings.TrimSpace(strings.TrimPrefix(strings.Join(c, " "), rawMark))) {
+			case "MULTI":
+				open[turn.Who] = true
+			case "EXEC", "DISCARD", "RESET":
+				delete(open, turn.Who)
+			case "CLIENT REPLY ON", "CLIENT REPLY OFF", "CLIENT REPLY SKIP":
+				if open[turn.Who] {
+					return true
+				}
+			}
 		}
 	}
 	return false
