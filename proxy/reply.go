@@ -405,7 +405,7 @@ func (u *upstream) confirm(what, channel []byte) (given bool) {
 	v := s.stateOf()
 	var e *entry
 	if s.pend != nil {
-		if e = s.pend.waiting(); e != nil && e.kind != command.Subscribe && e.kind != command.Unsubscribe {
+		if e = s.pend.waiting(); e != nil && !e.kind.Subscription() {
 			e = nil
 		}
 	}
@@ -440,8 +440,7 @@ func (s *session) expectsMessages() bool {
 	if s.pend == nil || s.pend.waiting() == nil {
 		return !s.state.Known() // a transaction that was too large to be kept may have subscribed
 	}
-	e := s.pend.waiting()
-	return e.kind == command.Subscribe || e.kind == command.Unsubscribe
+	return s.pend.waiting().kind.Subscription()
 }
 
 func firstLine(frame []byte) string {

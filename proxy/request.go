@@ -307,6 +307,12 @@ func (l *requests) admitSpecial(s *session, k command.Kind, frame []byte) bool {
 			return false
 		}
 		alone = !s.state.InMulti()
+	case command.Subscribe, command.Unsubscribe:
+		// Behind a command that the node refuses, a subscription is not recorded, and its messages
+		// would be taken for replies.
+		if p := s.pend; p != nil && !p.empty() && !p.last().kind.Subscription() && s.busy() {
+			return false
+		}
 	case command.Exec:
 		if s.on.guards && !s.state.Holds(s.site.m.isRead) {
 			l.answers.mayWrite(s) // what was queued before is written now

@@ -54,6 +54,9 @@ func (k Kind) Stateful() bool {
 	return true
 }
 
+// Subscription reports whether the command begins or ends subscriptions.
+func (k Kind) Subscription() bool { return k == Subscribe || k == Unsubscribe }
+
 // Resendable reports whether cmd, which is of this kind and was sent and not answered, may be
 // sent again even if the server's table says nothing about it: it only changes its connection,
 // and that is gone.

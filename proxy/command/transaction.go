@@ -150,6 +150,9 @@ func (v *State) Execute(frame []byte, script func(cmd, result []byte)) {
 		v.End()
 		return
 	}
+	if t.running { // a large result has come behind the announced ones, and others may follow
+		v.Lose()
+	}
 	t.running = true
 	for result := range resp.Elements(frame) {
 		if !v.Running() {
@@ -211,12 +214,15 @@ func (v *State) Ran(result []byte, script func(cmd, result []byte)) {
 	case k == Script:
 		script(cmd, result)
 	case len(result) > 0 && result[0] == '-':
-	case (k == Subscribe || k == Unsubscribe) && len(result) == 0:
+	case k.Subscription() && len(result) == 0:
 		args := resp.Args(nil, cmd)
+		if len(args) != 2 { // it may have had several results, so that others are still to come
+			v.Lose()
+		}
 		for _, channel := range args[1:] {
 			v.Confirm([]byte(Lower(args[0])), channel)
 		}
-	case k == Subscribe || k == Unsubscribe:
+	case k.Subscription():
 		if t.more == 0 {
 			t.more = v.Confirmations(cmd)
 		}
