@@ -1,0 +1,144 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+)
+
+// everyListener adds a listener for each way in which commands or replies may be treated.
+func everyListener(cfg *config.Config) {
+	const soon = config.Duration(50 * time.Millisecond)
+	for _, change := range []func(*config.Listener){
+		func(l *config.Listener) { l.Acknowledge = 1 },
+		func(l *config.Listener) { l.Acknowledge, l.Mode = 2, config.Dedicated },
+		func(l *config.Listener) { l.Acknowledge, l.AcknowledgeWithout = 2, config.Continue },
+		func(l *config.Listener) { l.Acknowledge, l.Reads = config.ByAll, config.FromReplicas },
+		func(l *config.Listener) { l.MaxUnreplicated = soon },
+		func(l *config.Listener) { l.Reads, l.Consistency = config.FromReplicas, config.Eventual },
+		func(l *config.Listener) { l.Role = config.ByReplicas },
+		func(l *config.Listener) { l.Role, l.Consistency = config.ByReplicas, config.Eventual },
+	} {
+		l := cfg.Listeners[0]
+		l.Reads, l.AcknowledgeTimeout = config.DefaultListener().Reads, soon
+		change(&l)
+		cfg.Listeners = append(cfg.Listeners, l)
+	}
+	for i := range cfg.Listeners { // a handover tells them apart by address
+		cfg.Listeners[i].Address = "127.0.0.1:" + strings.Repeat("0", i+1)
+	}
+	cfg.Hold.MaxWait, cfg.Hold.MaxBytes, cfg.Limits.ClientBuffer = 2*soon, 1<<20, 64<<10
+}
+
+// Left out are replies that holdfast cannot count (docs/compatibility.md): to a blocking command behind
+// SKIP, and to an EXEC with more elements than it announces.
+var (
+	rudeReads = []string{"GET k", "GET large", "MGET k large k", "HGET k f", "EVAL_RO return(1) 0", "FCALL f 0"}
+	rudeWords = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
+		"MULTI", "EXEC", "EXEC", "DISCARD", "WATCH k", "BLPOP q 0.01", "RPUSH q x", "WAIT 1 1", "SUBSCRIBE a", "UNSUBSCRIBE", "DISCARD;PUBLISH a x",
+		"HELLO 3", "SELECT 1", "RESET", "CLIENT SETNAME n", "CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "SET k",
+		"CLIENT REPLY SKIP;GETEX large PERSIST"}, rudeReads...)
+)
+
+// beRude sends random pipelines, and ends the connection in a random way.
+func beRude(t *testing.T, c *conn) {
+	defer c.tcp.Close()
+	c.SetDeadline(time.Now().Add(patience))
+	var said []string
+	for range 1 + rand.N(6) {
+		from, raw := [][]string{rudeReads, rudeWords}[rand.N(2)], ""
+		for range 1 + rand.N(6) {
+			words := from[rand.N(len(from))]
+			said, raw = append(said, words[:min(len(words), 30)]), raw+lines(strings.Split(words, ";")...)
+		}
+		if rand.N(20) == 0 {
+			io.WriteString(c, raw[:rand.N(len(raw))])
+			return
+		}
+		io.WriteString(c, raw)
+		said = append(said, "")
+		c.SetReadDeadline(time.Now().Add(rand.N(10 * time.Millisecond)))
+		io.CopyN(io.Discard, c, 1<<rand.N(22))
+	}
+	switch rand.N(4) {
+	case 0:
+		c.tcp.SetLinger(0)
+		return
+	case 1:
+		io.WriteString(c, "*1\r\n!")
+	}
+	c.tcp.CloseWrite()
+	c.SetReadDeadline(time.Now().Add(patience))
+	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("%v does not end a client that has said %q", c.RemoteAddr(), said)
+	}
+}
+
+// TestRudeClientsOfEveryListener: clients do not read, and leave at any moment, while nodes freeze, close
+// connections and change their roles, and while clients are handed over. Nothing may panic, every session
+// must end, and the books must balance all the time.
+func TestRudeClientsOfEveryListener(t *testing.T) {
+	long(t)
+	lasts, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
+	must(t, err)
+	c := redistest.New(t, redistest.Options{Replicas: 2})
+	w := newReading(t, c, everyListener)
+	w.ctx = t.Context()
+	rude, end := context.WithTimeout(w.ctx, lasts)
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer end()
+	for i, on := range w.p.Stats().Listeners {
+		t.Logf("listener %d is %s", i, on.Address)
+		for range 2 {
+			clients.Go(func() {
+				for rude.Err() == nil {
+					beRude(t, connect(t, on.Address))
+				}
+			})
+		}
+	}
+	for nodes := c.Nodes; rude.Err() == nil && !t.Failed(); w.conserved() {
+		nodes = w.disturb(t, nodes)
+	}
+	end()
+	clients.Wait()
+	eventually(t, "all sessions to end", func() bool { return w.p.Stats().Clients == 0 })
+}
+
+// disturb causes a random fault, or none, for a moment. nodes and the result begin with the master.
+func (w *world) disturb(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
+	moment, end := context.WithTimeout(w.ctx, rand.N(200*time.Millisecond))
+	defer end()
+	switch n := nodes[rand.N(len(nodes))]; rand.N(8) {
+	case 0, 1:
+		must(t, n.Freeze())
+		defer n.Thaw()
+	case 2:
+		w.do(n, "CLIENT", "KILL", "TYPE", "normal")
+	case 3:
+		w.p.HandOver(moment, w.take)
+	case 4:
+		nodes = []*redistest.Node{nodes[1], nodes[2], nodes[0]}
+		host, port, _ := net.SplitHostPort(nodes[0].Addr)
+		w.do(nodes[0], "REPLICAOF", "NO", "ONE")
+		for _, replica := range nodes[1:] {
+			w.do(replica, "REPLICAOF", host, port)
+		}
+		w.move(nodes[0].Addr)
+		w.follow(nodes[0], nodes[1:]...)
+	}
+	<-moment.Done()
+	return nodes
+}
