@@ -18,7 +18,8 @@ const nearly = 80
 // bounds reports limits that are reached or nearly so.
 func (s Snapshot) bounds(l *list) {
 	if s.TurnedAway > 0 {
-		l.say("clients-turned-away", "", "", "%d clients were turned away recently, because limits.max_clients is reached: raise it, or look for clients that leave connections open", s.TurnedAway)
+		l.say("clients-turned-away", "", "", "%d clients were turned away recently, because limits.max_clients is reached: raise it, or look for clients that leave connections open", s.TurnedAway).
+			mend("holdfast clients")
 	}
 	if s.LostLines > 0 {
 		l.say("log-dropped", "", "", "%d lines of the log were dropped recently, because stderr is not read fast enough: check the program that reads it, or raise log.level", s.LostLines)
@@ -36,7 +37,7 @@ func (s Snapshot) listeners(l *list) {
 		switch {
 		case on.Bound || s.Proxy.Draining:
 		case on.Error != "":
-			l.say("listener-unbound", on.Master, on.Address, "listener %s is not bound: %s", on.Address, on.Error).unready()
+			l.say("listener-unbound", on.Master, on.Address, "listener %s is not bound: %s", on.Address, on.Error).mend("ss -ltnp").unready()
 		default:
 			l.say("listener-unbound", on.Master, on.Address, "listener %s is not bound yet", on.Address).unready()
 		}

@@ -160,7 +160,7 @@ func rights(ctx context.Context, l *list, cfg *config.Config, seen sentinel.Stat
 		})
 		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 			l.say("rights-missing", master, s.Address, "Sentinel %s: the user %s lacks a right that \"holdfast switchover\" needs (%v)", s.Address, cfg.Sentinel.Username, err).
-				mend("%s ACL SETUSER %s +sentinel|ckquorum +sentinel|failover", client(s.Address), cfg.Sentinel.Username)
+				mend("%s ACL SETUSER %s '+sentinel|ckquorum' '+sentinel|failover'", client(s.Address), cfg.Sentinel.Username)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func (r *Rounds) permits(ctx context.Context, l *list, n Node) {
 	})
 }
 
-// Write formats troubles for a terminal, each with the command that solves it.
+// Write formats troubles for a terminal, each with its command, if it has one.
 func Write(all []Trouble) string {
 	if len(all) == 0 {
 		return "no trouble was found\n"

@@ -102,7 +102,8 @@ func traffic(l *list, m sentinel.MasterStats, t proxy.MasterStats) {
 		l.say("clients-unattached", t.Name, m.View.Master, "master %s: some clients cannot be attached: %s", t.Name, t.Trouble)
 	}
 	if why, n := t.ForGood(); n > aFew && 10*n > t.Clients {
-		l.say("clients-pinned", t.Name, "", "master %s: %d of %d clients keep their own connection to the master for good, because of %q", t.Name, n, t.Clients, why)
+		l.say("clients-pinned", t.Name, "", "master %s: %d of %d clients keep their own connection to the master for good, because of %q", t.Name, n, t.Clients, why).
+			mend("holdfast clients")
 	}
 	if t.Unexpected > 0 {
 		l.say("reply-unexpected", t.Name, m.View.Master, "master %s sent %d replies that no client was waiting for: this is a bug in holdfast or in the server, please report it",
@@ -200,13 +201,15 @@ func (s Snapshot) acknowledge(l *list, m sentinel.MasterStats) {
 				fate = "writes are refused"
 			}
 			l.say("acknowledge-short", name, on.Address, "listener %s: %d replicas must confirm each write (acknowledge), and %d follow master %s: %s; start the missing replicas, or lower acknowledge",
-				on.Address, least, linked, name, fate)
+				on.Address, least, linked, name, fate).
+				mend("%s INFO replication", client(m.View.Master))
 		case linked == least && refuses:
 			l.say("writes-stop", name, on.Address, "listener %s would refuse all writes after a crash of master %s: %d replicas must confirm each (acknowledge), and there would be %d until the old master is back; add one, or set acknowledge_without to continue",
 				on.Address, name, least, linked-1)
 		case unequal && 0 < n && n < len(m.Replicas):
 			l.say("acknowledge-unequal", name, on.Address, "listener %s: the replicas of master %s have different priorities, so after a crash one may be promoted that is not among the %d that confirm each write (acknowledge): "+
-				"give them the same replica-priority, or set acknowledge to all", on.Address, name, n)
+				"give them the same replica-priority, or set acknowledge to all", on.Address, name, n).
+				mend("redis-cli -h REPLICA CONFIG SET replica-priority 100")
 		}
 	}
 }
@@ -308,7 +311,8 @@ func exchange(l *list, m sentinel.MasterStats, n, master Node) {
 		l.say("writes-refused", name, n.Address, "master %s: %s refuses all writes: %s", name, n.Address, n.NoWrites)
 	}
 	if n.Unsaved {
-		l.say("save-failed", name, n.Address, "%s of %s could not write its data to disk: a restart would lose them; check its log, its directory and the space there", n.Address, name)
+		l.say("save-failed", name, n.Address, "%s of %s could not write its data to disk: a restart would lose them; check its log, its directory and the space there", n.Address, name).
+			mend("%s INFO persistence", client(n.Address))
 	}
 	if n.Estrange != "" {
 		l.say("masterauth-refused", name, n.Address, "%s of %s would get no link to %s, which refuses its masterauth (%s): after a failover or an interruption it would be lost as a replica; set masterauth to the nodes' password",
@@ -364,7 +368,7 @@ func forbidden(l *list, master, addr, why string) {
 }
 
 // spaced returns host:port as "host port".
-func spaced(address string) string {
+func spaced(address string) shell {
 	host, port, _ := net.SplitHostPort(address)
-	return host + " " + port
+	return word(host) + " " + word(port)
 }

@@ -76,9 +76,9 @@ func loopback(address string) bool {
 }
 
 // client returns the command line to ask the server at address.
-func client(address string) string {
+func client(address string) shell {
 	host, port, _ := net.SplitHostPort(address)
-	return fmt.Sprintf("redis-cli -h %s -p %s", host, port)
+	return "redis-cli -h " + word(host) + " -p " + word(port)
 }
 
 // contradicts reports a Sentinel that disagrees with the present View.
@@ -122,7 +122,7 @@ func (s Snapshot) opinions(name string) (all []opinion) {
 }
 
 // voter returns the command line to ask a Sentinel that answers and knows the master.
-func (s Snapshot) voter(name string) string {
+func (s Snapshot) voter(name string) shell {
 	if said := s.opinions(name); len(said) > 0 {
 		return client(said[0].by)
 	}
@@ -143,7 +143,8 @@ func (s Snapshot) election(l *list, m sentinel.MasterStats) {
 			mend("%s SENTINEL SET %s quorum %d", client(said[0].by), name, known/2+1)
 	case m.SightedSentinels < needed:
 		l.say("sentinels-missing", name, "", "master %s: %d of %d Sentinels answer, but a failover needs %d: start the others, or let holdfast reach them",
-			name, m.SightedSentinels, known, needed)
+			name, m.SightedSentinels, known, needed).
+			mend("%s SENTINEL SENTINELS %s", client(said[0].by), name)
 	}
 	apart(l, name, needed, said)
 	switch {
@@ -250,5 +251,6 @@ func (s Snapshot) abandoned(l *list, m sentinel.MasterStats) {
 	if !known {
 		why = legible.Line(a.Why)
 	}
-	l.say("failover-abandoned", m.View.Name, "", "master %s: the Sentinels gave up %d failovers, because %s", m.View.Name, a.Times, why)
+	l.say("failover-abandoned", m.View.Name, "", "master %s: the Sentinels gave up %d failovers, because %s", m.View.Name, a.Times, why).
+		mend("%s SENTINEL REPLICAS %s", s.voter(m.View.Name), m.View.Name)
 }

@@ -10,7 +10,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast/legible"
@@ -40,7 +42,7 @@ type Trouble struct {
 	Master   string   `json:"master,omitempty"`  // the master whose clients are affected; "": all
 	About    string   `json:"about,omitempty"`   // the node, Sentinel, listener or instance with the problem
 	Text     string   `json:"text"`              // a sentence with the problem, its cause and the remedy
-	Command  string   `json:"command,omitempty"` // a command that solves it
+	Command  string   `json:"command,omitempty"` // a shell command that solves it, or shows its cause
 	// Unready: the clients of this master, or all clients, should use another holdfast
 	// meanwhile.
 	Unready bool      `json:"unready,omitempty"`
@@ -106,8 +108,30 @@ func (l *list) say(id ID, master, about, format string, args ...any) *Trouble {
 	return &l.all[len(l.all)-1]
 }
 
-// mend sets the command that solves the trouble.
+// shell is a part of a command line that needs no more quoting.
+type shell string
+
+var (
+	plain   = regexp.MustCompile(`^[\w.:/@+-]+$`)
+	escapes = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish heeds a backslash between single quotes
+)
+
+// word returns text as one word of a command line.
+func word(text string) shell {
+	if plain.MatchString(text) {
+		return shell(text)
+	}
+	return shell("'" + escapes.Replace(text) + "'")
+}
+
+// mend sets the command that solves the trouble, or shows its cause. Operators paste it into a
+// shell, so each string among args becomes one word.
 func (t *Trouble) mend(format string, args ...any) *Trouble {
+	for i, arg := range args {
+		if text, is := arg.(string); is {
+			args[i] = word(text)
+		}
+	}
 	t.Command = legible.Line(fmt.Sprintf(format, args...))
 	return t
 }

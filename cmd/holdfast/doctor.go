@@ -14,7 +14,8 @@ import (
 
 const aboutDoctor = `Asks the Sentinels and nodes of a configuration from this machine, and reports why
 holdfast would fail here, now or with the next fault. It changes nothing, and works
-without a running holdfast. Most troubles come with a command that solves them.
+without a running holdfast. Some troubles come with a command that solves them, or shows
+their cause.
 
 Exit code 0: nothing needs to be done; 1: clients would not be served; 4: they would,
 but the next fault would cost clients or data.`
