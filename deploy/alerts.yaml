@@ -31,7 +31,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: The replicas have different priorities, and not all of them must confirm a write"
+          summary: "{{ $labels.instance }}: The replicas have different or unknown priorities, and not all of them must confirm a write"
       - alert: HoldfastAnnouncesHoldfast
         expr: holdfast_trouble{id="announces-holdfast"} > 0
         for: 5m

@@ -164,6 +164,9 @@ func (s Snapshot) replicas(l *list, m sentinel.MasterStats) {
 	switch {
 	case len(all) == 0 && s.blind(name):
 		// That is why they know none.
+	case len(all) == 0 && m.AttachedReplicas > 0:
+		l.say("promotion-impossible", name, "", "master %s: the Sentinels list none of its %d replicas, so a failover from %s may be impossible: they find a new one within ten seconds, and hide one with replica-announced no", name, m.AttachedReplicas, m.View.Master).
+			mend("redis-cli -h REPLICA CONFIG SET replica-announced yes")
 	case len(all) == 0:
 		t := l.say("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible: add one", name, m.View.Master)
 		if m.View.Serving() { // otherwise it may be no master
@@ -180,14 +183,25 @@ func (s Snapshot) replicas(l *list, m sentinel.MasterStats) {
 	}
 }
 
+// followers returns how many replicas follow a master, and how many of these the Sentinels do not
+// list (replica-announced no).
+func followers(m sentinel.MasterStats) (all, unlisted int) {
+	listed := 0
+	for _, r := range m.Replicas {
+		if r.LinkUp {
+			listed++
+		}
+	}
+	all = max(listed, m.AttachedReplicas)
+	return all, all - listed
+}
+
 // acknowledge reports listeners whose writes too few replicas can confirm, now or after a failover, or for
 // which one may be promoted that has not confirmed them.
 func (s Snapshot) acknowledge(l *list, m sentinel.MasterStats) {
-	name, linked, unequal := m.View.Name, 0, false
+	name, unequal := m.View.Name, false
+	linked, unlisted := followers(m)
 	for _, r := range m.Replicas {
-		if r.LinkUp {
-			linked++
-		}
 		unequal = unequal || r.Priority != m.Replicas[0].Priority
 	}
 	for _, on := range s.Proxy.Listeners {
@@ -210,6 +224,10 @@ func (s Snapshot) acknowledge(l *list, m sentinel.MasterStats) {
 			l.say("acknowledge-unequal", name, on.Address, "listener %s: the replicas of master %s have different priorities, so after a crash one may be promoted that is not among the %d that confirm each write (acknowledge): "+
 				"give them the same replica-priority, or set acknowledge to all", on.Address, name, n).
 				mend("redis-cli -h REPLICA CONFIG SET replica-priority 100")
+		case unlisted > 0 && 0 < n && n < linked:
+			l.say("acknowledge-unequal", name, on.Address, "listener %s: the Sentinels do not list %d of the replicas of master %s (replica-announced no), so their priority is unknown: one of them may confirm a write (acknowledge), "+
+				"and after a crash another be promoted that lacks it; announce them, or set acknowledge to all", on.Address, unlisted, name).
+				mend("redis-cli -h REPLICA CONFIG SET replica-announced yes")
 		}
 	}
 }
@@ -296,12 +314,8 @@ func (s Snapshot) nodes(l *list, m sentinel.MasterStats) {
 // exchange reports what prevents that a node and the master take each other's place, though the node
 // does its present part.
 func exchange(l *list, m sentinel.MasterStats, n, master Node) {
-	name, linked := m.View.Name, 0
-	for _, r := range m.Replicas {
-		if r.LinkUp {
-			linked++
-		}
-	}
+	name := m.View.Name
+	linked, _ := followers(m)
 	serves := n.Address == m.View.Master
 	i := slices.IndexFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && r.LinkUp })
 	if !serves && i < 0 {

@@ -140,3 +140,29 @@ func TestAFormerMasterIsSyncing(t *testing.T) {
 		}
 	}
 }
+
+// A replica with replica-announced no confirms writes like any other, and its priority is unknown.
+func TestReplicasThatSentinelsDoNotList(t *testing.T) {
+	for _, c := range []struct {
+		acknowledge      config.Replicas
+		listed, attached int
+		want             string
+	}{
+		{config.ByAll, 1, 2, "no trouble"},
+		{2, 1, 2, "no trouble"},
+		{3, 1, 2, "and 2 follow"},
+		{1, 1, 2, "[acknowledge-unequal]"},
+		{1, 0, 1, "list none of its 1 replicas"},
+	} {
+		m := sentinel.MasterStats{View: sentinel.View{Name: "m", State: sentinel.Serving, Master: "a:1"}, AttachedReplicas: c.attached,
+			Replicas: slices.Repeat([]sentinel.Replica{{Address: "b:1", LinkUp: true, Priority: 100}}, c.listed)}
+		l := &list{}
+		Snapshot{Proxy: proxy.Stats{Listeners: []proxy.ListenerStats{{Master: "m", Acknowledge: c.acknowledge}}}}.replicas(l, m)
+		if c.listed > 0 {
+			exchange(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
+		}
+		if got := Write(l.all); len(l.all) > 1 || !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
