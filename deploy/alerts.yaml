@@ -14,6 +14,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Clients of {{ $labels.master }} do not know whether a write was applied"
+      - alert: HoldfastCommandsUnconfirmed
+        expr: increase(holdfast_commands_unconfirmed_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to {{ $labels.master }} were executed, but too few replicas confirmed them (acknowledge)"
       - alert: HoldfastAddressOwners
         expr: sum by (vip) (holdfast_vip_state{state="master"}) != 1
         for: 30s
@@ -380,3 +385,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: After a crash of the master, writes would stop although a successor is there"
+      - alert: HoldfastWritesUnreplicated
+        expr: holdfast_trouble{id="writes-unreplicated"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: holdfast has refused writes recently, because replicas were too far behind or too few"

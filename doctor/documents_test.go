@@ -65,6 +65,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Clients of {{ $labels.master }} do not know whether a write was applied"
+      - alert: HoldfastCommandsUnconfirmed
+        expr: increase(holdfast_commands_unconfirmed_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to {{ $labels.master }} were executed, but too few replicas confirmed them (acknowledge)"
       - alert: HoldfastAddressOwners
         expr: sum by (vip) (holdfast_vip_state{state="master"}) != 1
         for: 30s
@@ -130,6 +135,7 @@ func promtool(t *testing.T, path string) {
 	fires("HoldfastCommandsExpired", "severity: critical, master: main, reason: expired",
 		"Commands to main waited for a master for longer than hold.max_wait and got an error")
 	fires("HoldfastCommandsUncertain", "severity: warning, master: main, reason: uncertain", "Clients of main do not know whether a write was applied")
+	fires("HoldfastCommandsUnconfirmed", "severity: warning, master: main", "Writes to main were executed, but too few replicas confirmed them (acknowledge)")
 	fires("HoldfastAddressOwners", "severity: critical, vip: redis", "2 nodes own the virtual addresses of redis")
 	for _, id := range alerting() {
 		tests += fmt.Sprintf("      - {series: 'holdfast_trouble{id=\"%s\"}', values: '0x40 1x40'}\n", id)
@@ -150,6 +156,7 @@ func promtool(t *testing.T, path string) {
 // second owner.
 const seriesOfHead = `      - {series: 'holdfast_commands_refused_total{master="main",reason="expired"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_commands_refused_total{master="main",reason="uncertain"}', values: '0x40 1+1x40'}
+      - {series: 'holdfast_commands_unconfirmed_total{master="main"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_vip_state{vip="redis",state="master",instance="a"}', values: '1x80'}
       - {series: 'holdfast_vip_state{vip="redis",state="master",instance="b"}', values: '0x40 1x40'}
 `

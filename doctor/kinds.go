@@ -42,6 +42,7 @@ var kinds = map[ID]Severity{
 	"acknowledge-short":    Critical,
 	"acknowledge-unequal":  Warning,
 	"writes-refused":       Critical,
+	"writes-unreplicated":  Critical,
 	"writes-stop":          Warning,
 	"masterauth-refused":   Warning,
 	"users-differ":         Warning,

@@ -30,6 +30,9 @@ func (s Snapshot) master(l *list, t proxy.MasterStats) {
 	s.patience(l, m, t)
 	s.replicas(l, m)
 	s.nodes(l, m)
+	if n := s.Unreplicated[t.Name]; n > 0 {
+		l.say("writes-unreplicated", t.Name, "", "master %s: %d writes were refused recently, because its replicas were too far behind (max_unreplicated) or too few (acknowledge): check the replicas and the network to them", t.Name, n)
+	}
 	if m.Losses > 0 {
 		l.say("data-lost", t.Name, m.View.Master, "master %s came back %d times with an older or empty data set since the start", t.Name, m.Losses)
 	}

@@ -67,6 +67,8 @@ type Snapshot struct {
 	TurnedAway  uint64 // clients, recently
 	LostLines   uint64 // of the log, recently
 	ReloadFault string // why the last reload failed; "": it did not, or there was none
+
+	Unreplicated map[string]uint64 // writes that were refused recently for want of replicas, by master
 }
 
 // Troubles returns all troubles, the worst first.

@@ -14,10 +14,14 @@ import (
 // look returns what the lower packages know now.
 func (s *Server) look() doctor.Snapshot {
 	now, traffic := time.Now(), s.below.Proxy()
+	unreplicated := make(map[string]uint64)
+	for _, m := range traffic.Masters {
+		unreplicated[m.Name] = s.chart.Lately(now, "unreplicated "+m.Name, m.Refused["unreplicated"])
+	}
 	return doctor.Snapshot{
 		Now: now, Sentinel: s.below.Sentinel(), Proxy: traffic, Routers: s.below.Routers(), Nodes: s.below.nodes(),
 		TurnedAway: s.chart.Lately(now, "turned away", traffic.TurnedAway), LostLines: s.chart.Lately(now, "lines", s.below.lostLines()),
-		ReloadFault: s.below.reload().Fault,
+		ReloadFault: s.below.reload().Fault, Unreplicated: unreplicated,
 	}
 }
 

@@ -214,3 +214,27 @@ func fill(v reflect.Value, words string) {
 		v.Set(reflect.ValueOf(1).Convert(v.Type()))
 	}
 }
+
+// both checks that the text and the page say something.
+func both(t *testing.T, st *Status, words ...string) {
+	t.Helper()
+	var text, page strings.Builder
+	if err := errors.Join(st.WriteText(&text), pageTemplate.Execute(&page, sight{Status: st})); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range words {
+		if a, b := strings.Contains(text.String(), want), strings.Contains(page.String(), want); !a || !b {
+			t.Errorf("%q: in the text %v, on the page %v", want, a, b)
+		}
+	}
+}
+
+func TestWritesThatReplicasLackAreShown(t *testing.T) {
+	w := calm()
+	s := w.server()
+	if all := s.status().Troubles; len(all) > 0 {
+		t.Fatal(all)
+	}
+	w.proxy.Masters[0].Unconfirmed, w.proxy.Masters[0].Refused["unreplicated"] = 987654, 17
+	both(t, s.status(), "unconfirmed", "987 654", "writes-unreplicated", "17 writes were refused")
+}

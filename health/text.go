@@ -40,11 +40,11 @@ func (st *Status) WriteText(w io.Writer) error {
 	for _, s := range st.Sentinels {
 		say("%s\t%s\t%s\t%s", s.Address, sentinelState(s), ago(st.Now, s.LastHeard), named(s))
 	}
-	say("\ncommands of\ttaken\tanswered\trefused\tuncertain\tcut\tin flight\tsent again\tbytes in\tbytes out")
+	say("\ncommands of\ttaken\tanswered\trefused\tuncertain\tunconfirmed\tcut\tin flight\tsent again\tbytes in\tbytes out")
 	for _, m := range st.Masters {
 		c := m.Traffic.Counters
-		say("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, many(c.Accepted), many(c.Answered), many(refused(c.Refused)),
-			many(c.Refused[uncertain]), many(c.Cut), many(c.InFlight), many(c.Resent), bytes(c.BytesIn), bytes(c.BytesOut))
+		say("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, many(c.Accepted), many(c.Answered), many(refused(c.Refused)),
+			many(c.Refused[uncertain]), many(c.Unconfirmed), many(c.Cut), many(c.InFlight), many(c.Resent), bytes(c.BytesIn), bytes(c.BytesOut))
 	}
 	say("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
 	for _, m := range st.Masters {
