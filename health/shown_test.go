@@ -64,6 +64,7 @@ func TestMetricsWithOddLabels(t *testing.T) {
 func shown(w *world) *Status {
 	st := w.server().status()
 	st.Host, st.Now, st.Since, st.Uptime = "n1", noon, noon.Add(-time.Hour), 3600
+	st.PID, st.Reload.TookOver = 4711, st.Since
 	for i := range st.Troubles {
 		st.Troubles[i].Since = noon.Add(-time.Minute)
 	}
@@ -237,4 +238,13 @@ func TestWritesThatReplicasLackAreShown(t *testing.T) {
 	}
 	w.proxy.Masters[0].Unconfirmed, w.proxy.Masters[0].Refused["unreplicated"] = 987654, 17
 	both(t, s.status(), "unconfirmed", "987 654", "writes-unreplicated", "17 writes were refused")
+}
+
+func TestProcessAndLossAreShown(t *testing.T) {
+	w := calm()
+	w.master().Failovers[0].Lost, w.proxy.Via = 1536, map[int]int{42: 3, 41: 2}
+	st := shown(w)
+	st.Reload.Stayed, st.Reload.Failed = 4, noon.Add(-time.Minute)
+	both(t, st, "process 4711 took over 1h0m ago with 12 clients (4 stayed behind)", "the last reload failed 1m0s ago",
+		"process 41 relays 2 clients; process 42 relays 3 clients", "lost at least 1.5 KiB")
 }

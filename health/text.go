@@ -3,7 +3,9 @@ package health
 import (
 	"fmt"
 	"io"
+	"maps"
 	"reflect"
+	"slices"
 	"text/tabwriter"
 
 	"holdfast/legible"
@@ -19,6 +21,7 @@ func (st *Status) WriteText(w io.Writer) error {
 		fmt.Fprintf(out, format+"\n", args...)
 	}
 	say("holdfast %s on %s, up %s: %s", st.Version, dash(st.Host), span(st.Uptime), st.Verdict())
+	say("%s", st.Process())
 	for _, t := range st.Troubles {
 		say("%-8s  %s  [%s, for %s]", t.Severity, t, t.ID, lasting(st.Now, t.Since))
 		if t.Command != "" {
@@ -77,6 +80,9 @@ func (m Master) writeFailovers(say func(string, ...any)) {
 		f := m.Failovers[i]
 		say("  %s  %s, not served for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), span(f.Held), f.Why)
 		say("    %s", f.Story())
+		if loss := f.Loss(); loss != "" {
+			say("    %s", loss)
+		}
 		if c := f.Clients; c != nil {
 			say("    clients: %d held, %d cut; commands: %d sent again, %d uncertain, %d expired",
 				c.Held, c.Cut, c.Resent, c.Uncertain, c.Expired)
@@ -90,6 +96,32 @@ func (f Failover) Route() string {
 		return f.From + " came back"
 	}
 	return fmt.Sprintf("%s -> %s (epoch %d)", f.From, f.To, f.Epoch)
+}
+
+// Loss describes what the old master had and the new one lacks; "" if nothing is known to be lost.
+func (f Failover) Loss() string {
+	if f.Lost <= 0 {
+		return ""
+	}
+	return "lost at least " + bytes(uint64(f.Lost)) + " of writes"
+}
+
+// Process describes which process serves, its reloads, and the older ones that relay clients to it.
+func (st *Status) Process() string {
+	r, line := st.Reload, fmt.Sprintf("process %d", st.PID)
+	if !r.TookOver.IsZero() {
+		line += fmt.Sprintf(" took over %s with %d clients", ago(st.Now, r.TookOver), r.Clients)
+	}
+	if r.Stayed > 0 {
+		line += fmt.Sprintf(" (%d stayed behind)", r.Stayed)
+	}
+	if !r.Failed.IsZero() { // a trouble says why
+		line += "; the last reload failed " + ago(st.Now, r.Failed)
+	}
+	for _, pid := range slices.Sorted(maps.Keys(st.Proxy.Via)) {
+		line += fmt.Sprintf("; process %d relays %d clients", pid, st.Proxy.Via[pid])
+	}
+	return line
 }
 
 func listenerState(l proxy.ListenerStats) string {
