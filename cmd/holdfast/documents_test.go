@@ -4,8 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
+
+	"holdfast/config"
 )
 
 // TestPromisesAreProved: the tests that CONTRIBUTING.md names for each promise exist.
@@ -77,4 +81,18 @@ func anchors(page string) map[string]bool {
 		all[strings.ReplaceAll(words, " ", "-")] = true
 	}
 	return all
+}
+
+// A pod stays ready for as long as its clients wait, with Sentinel's default of down-after-milliseconds.
+func TestReadinessOutlastsTheHold(t *testing.T) {
+	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(document(t, "deploy/kubernetes/deployment.yaml"))
+	if found == nil {
+		t.Fatal("there is no readiness probe")
+	}
+	period, _ := strconv.Atoi(found[1])
+	failures, _ := strconv.Atoi(found[2])
+	tolerated := time.Duration(period*(failures-1)) * time.Second // the first may fail at once
+	if wait := (config.Hold{MaxWait: config.Auto}).Wait(30 * time.Second); tolerated < wait {
+		t.Errorf("the probe tolerates %v, and clients wait for %v", tolerated, wait)
+	}
 }

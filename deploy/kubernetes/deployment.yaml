@@ -48,7 +48,8 @@ spec:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
             # A failover is no reason to take the address away: clients wait for it here.
-            failureThreshold: 15
+            # They do for hold.max_wait: 45 s with Sentinel's default of down-after-milliseconds.
+            failureThreshold: 25
           lifecycle:
             preStop:
               exec:
