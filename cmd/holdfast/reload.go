@@ -128,6 +128,7 @@ func (r *reload) begin(owning context.Context) {
 		ctx, callOff := context.WithCancel(owning)
 		r.callOff, r.began = callOff, time.Now()
 		r.log.Info().Str("program", executable).Msg("a successor is started")
+		notifyReload()
 		go func() {
 			s, gone, err := r.succeed(ctx)
 			r.outcome <- outcome{s, gone, err}
@@ -143,6 +144,7 @@ func (r *reload) settle(o outcome) bool {
 		r.log.Info().Int("pid", o.successor.process.Pid).Msg("a successor serves and takes over the clients")
 		r.proxy.Shut()
 	} else {
+		notify("READY=1") // in place of the successor
 		why := o.err.Error()
 		r.last.failed(r.began, why)
 		r.log.Error().Str("reason", why).Msg("the reload failed; this process continues to serve")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sys/unix"
 
 	"holdfast/config"
 	"holdfast/health"
@@ -19,6 +20,9 @@ import (
 // The interface to a supervisor: notifications (sd_notify(3)) and socket activation
 // (sd_listen_fds(3)).
 
+// notifyTime is how long a supervisor that does not read may delay a reload or a drain.
+const notifyTime = 5 * time.Second
+
 // notify sends a state to the supervisor, if there is one.
 func notify(state string) {
 	address := os.Getenv("NOTIFY_SOCKET")
@@ -26,9 +30,18 @@ func notify(state string) {
 		return
 	}
 	if c, err := net.Dial("unixgram", address); err == nil {
+		_ = c.SetWriteDeadline(time.Now().Add(notifyTime))
 		_, _ = c.Write([]byte(state)) // a supervisor that misses it will act by itself
 		c.Close()
 	}
+}
+
+// notifyReload tells the supervisor that a reload begins. systemd (Type=notify-reload) compares the
+// time with that of its signal, and then waits for READY=1.
+func notifyReload() {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock always exists
+	notify("RELOADING=1\nMONOTONIC_USEC=" + strconv.FormatInt(now.Nano()/1000, 10))
 }
 
 // attend tells the supervisor that clients are accepted, and then, as often as requested, that

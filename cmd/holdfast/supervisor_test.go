@@ -5,23 +5,26 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"holdfast/internal/redistest"
 )
 
 // A supervisor passes the listening socket, and hears when holdfast is ready, that it lives,
-// also when that is a successor, and that it stops.
+// also when that is a successor, that a reload begins and is over, even if it failed, and that it stops.
 func TestSupervisor(t *testing.T) {
 	heard, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer heard.Close()
-	await := func(words string) {
+	await := func(words string) (rest string) {
 		t.Helper()
 		heard.SetReadDeadline(time.Now().Add(patience))
 		for b := make([]byte, 100); ; {
@@ -29,10 +32,15 @@ func TestSupervisor(t *testing.T) {
 			if err != nil {
 				t.Fatalf("it does not say %s: %v", words, err)
 			}
-			if string(b[:n]) == words {
-				return
+			if rest, is := strings.CutPrefix(string(b[:n]), words); is {
+				return rest
 			}
 		}
+	}
+	now := func() int64 {
+		var ts unix.Timespec
+		unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts)
+		return ts.Nano() / 1000
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -55,9 +63,17 @@ func TestSupervisor(t *testing.T) {
 	await("WATCHDOG=1")
 	early.do(t, "PING", "+PONG")
 	p.awaitProbe(t, http.StatusOK, "ready")
-	p.reload(t)
-	await("READY=1") // of the successor
-	await("WATCHDOG=1")
+	for _, c := range []struct{ more, outcome string }{{"", "took over from the previous process"}, {"magic: true\n", "the reload failed"}} {
+		p.rewrite(t, func(text string) string { return text + c.more })
+		before := now()
+		p.signal(t, syscall.SIGHUP)
+		if at, _ := strconv.ParseInt(await("RELOADING=1\nMONOTONIC_USEC="), 10, 64); at < before || at > now() {
+			t.Errorf("HUP came at %d, and it reloads at %d", before, at)
+		}
+		await("READY=1")
+		await("WATCHDOG=1")
+		p.log.await(t, c.outcome)
+	}
 	early.do(t, "PING", "+PONG")
 	p.signal(t, syscall.SIGTERM)
 	await("STOPPING=1")
