@@ -20,6 +20,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -66,6 +67,8 @@ type Below struct {
 	Yield func(ctx context.Context, name string, say func(string)) error
 	// Moves returns the moves of clients between nodes; nil: there are none.
 	Moves func() Moves
+	// Occupant returns the process of a holdfast that answers at the address, or 0; nil: nobody is asked.
+	Occupant func(context.Context) (pid int)
 }
 
 // Moves are the moves of virtual addresses between this node and others, with their clients.
@@ -160,13 +163,19 @@ func (s *Server) Run(ctx context.Context) {
 	defer watching.Wait()
 	watching.Go(func() { s.history.follow(ctx, s.below.Proxy) })
 	var complaints loglimit.Limit
-	for {
+	for first := true; ; first = false {
 		err := s.listen(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		complaints.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).
 			Msg("cannot listen for probes, metrics and status; choose another health.address or free this one (trying again)")
+		if first && s.below.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
+			if pid := s.below.Occupant(ctx); pid != 0 {
+				s.log.Error().Int("pid", pid).Str("address", s.address).
+					Msg("another holdfast runs here already; if it was started twice, end this one: holdfast reload applies a change")
+			}
+		}
 		select {
 		case <-ctx.Done():
 			return

@@ -29,7 +29,7 @@ func diagnose(set *flag.FlagSet) action {
 		if err != nil {
 			return misusage
 		}
-		all := doctor.Examine(ctx, cfg, runsHere(ctx, cfg))
+		all := doctor.Examine(ctx, cfg, occupant(ctx, cfg) != 0)
 		if *raw {
 			body, err := json.MarshalIndent(append([]doctor.Trouble{}, all...), "", "  ")
 			if err != nil {
@@ -53,13 +53,20 @@ func diagnose(set *flag.FlagSet) action {
 	}
 }
 
-// runsHere reports whether a holdfast with this configuration is already running here, so that
-// its addresses are rightly in use.
-func runsHere(ctx context.Context, cfg *config.Config) bool {
+// occupant returns the process of the holdfast that answers at the health address of a
+// configuration; 0 if there is none, or another program answers.
+func occupant(ctx context.Context, cfg *config.Config) (pid int) {
 	at, err := reachable(cfg.Health.Address)
 	if err != nil {
-		return false
+		return 0
 	}
-	code, _, err := get(ctx, "http://"+at+"/healthz")
-	return err == nil && code == http.StatusOK
+	var st struct { // no more, because it may be of another version
+		PID     int
+		Masters []struct{}
+	}
+	code, body, err := get(ctx, "http://"+at+"/status")
+	if err != nil || code != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Masters == nil {
+		return 0
+	}
+	return st.PID
 }

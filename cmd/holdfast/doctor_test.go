@@ -2,11 +2,13 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast/doctor"
+	"holdfast/internal/redistest"
 )
 
 // What would make the next failover fail is found before, by whoever asks: the doctor, the
@@ -58,5 +60,25 @@ func TestDoctor(t *testing.T) {
 	}
 	if code, _, _ := call(t, "doctor", "-c", "/nowhere"); code != misusage {
 		t.Errorf("without a configuration: %d", code)
+	}
+}
+
+// A holdfast that is started twice by mistake names the other.
+func TestStartedTwice(t *testing.T) {
+	c := cluster(t, redistest.Options{})
+	first := start(t, c, "")
+	first.awaitProbe(t, 200, "ready")
+	second := &program{log: newLines(), address: first.address, health: first.health}
+	second.run(t, second.command(t, c, ""))
+	second.log.await(t, "started twice", fmt.Sprintf(`"pid":%d,`, first.Pid()))
+}
+
+// Not every web server at health.address is a holdfast.
+func TestDoctorFindsAStrangerAtTheHealthAddress(t *testing.T) {
+	p := &program{address: address(t)}
+	p.health, _ = answering(t, 200, `{"pid": 7}`)
+	p.command(t, cluster(t, redistest.Options{}), "")
+	if _, out, _ := call(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on health.address") {
+		t.Error(out)
 	}
 }

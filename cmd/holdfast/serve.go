@@ -85,6 +85,7 @@ func serveWith(ctx context.Context, file string, out streams) int {
 		Reload: last.now, Nodes: rounds.Nodes, LostLines: lines.lost.Load,
 		Yield: others.yield, Moves: others.stats,
 		Clients: p.Clients, Slow: p.Slow, Kill: p.Kill,
+		Occupant: func(ctx context.Context) int { return occupant(ctx, cfg) },
 	}, log)
 	if before == nil {
 		passed(p, server, cfg, log)
