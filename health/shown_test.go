@@ -4,12 +4,14 @@ import (
 	"errors"
 	"flag"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
 
+	"holdfast/internal/redistest"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -48,6 +50,18 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	golden(t, "metrics.txt", ours.String())
+}
+
+func TestScrapePassesPromtool(t *testing.T) {
+	if _, err := exec.LookPath("promtool"); err != nil {
+		redistest.Missing(t, "there is no promtool (Debian: prometheus)")
+	}
+	_, body := calm().get(t, "/metrics")
+	check := exec.CommandContext(t.Context(), "promtool", "check", "metrics")
+	check.Stdin = strings.NewReader(body)
+	if out, err := check.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
 }
 
 // A Sentinel's words are not always text; the rest of the scrape is unharmed.

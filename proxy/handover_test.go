@@ -207,3 +207,26 @@ func TestConfirmationsThatAreStillDueTravel(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+// TestUnknownFormIsRefused: the client stays where it is, with its session.
+func TestUnknownFormIsRefused(t *testing.T) {
+	w := newWorld(t, realRedis(t).Addr)
+	c := w.dial()
+	c.want(ok, "CLIENT", "SETNAME", "me")
+	var refusal atomic.Value
+	eventually(t, "the client to be offered", func() bool {
+		w.p.HandOver(w.ctx, func(all []Client) []bool {
+			for _, one := range all {
+				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], travelForm+1)
+				_, err := w.p.Accept(one)
+				refusal.Store(fmt.Sprint(err))
+			}
+			return make([]bool, len(all))
+		})
+		return refusal.Load() != nil
+	})
+	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", travelForm+1) {
+		t.Errorf("the answer to it: %v", got)
+	}
+	c.want(bulk("me"), "CLIENT", "GETNAME")
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"holdfast/health"
+	"holdfast/internal/redistest"
+)
+
+// All processes of a container end with its first. That one stays, passes signals on, and leaves
+// no successor as a zombie.
+func TestFirstProcessOfAContainer(t *testing.T) {
+	trial := exec.Command("true")
+	trial.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+	if err := trial.Run(); err != nil {
+		t.Skip("SKIPPED, not tested: a PID namespace needs root:", err)
+	}
+	p := &program{log: newLines(), address: address(t), health: address(t)}
+	cmd := p.command(t, cluster(t, redistest.Options{}), "")
+	cmd.SysProcAttr = trial.SysProcAttr
+	p.run(t, cmd)
+	p.awaitProbe(t, http.StatusOK, "ready")
+	if pid := p.status(t).PID; pid != 1 {
+		t.Fatalf("it is process %d", pid)
+	}
+	c := p.dial(t)
+	c.do(t, "MULTI", "+OK")
+	for range 3 {
+		p.reload(t)
+	}
+	c.do(t, "EXEC", "*0")
+	p.log.awaitNext(t, 2, "holdfast ends")
+	p.awaitStatus(t, "it has one child", func(health.Status) bool { return children(p.Pid()) == 1 })
+	p.signal(t, syscall.SIGTERM)
+	c.ended(t)
+	if code := p.exit(t); code != fine {
+		t.Errorf("exit code %d", code)
+	}
+}
+
+// children counts those of a process, zombies too.
+func children(pid int) (n int) {
+	all, _ := filepath.Glob("/proc/[0-9]*/status")
+	for _, file := range all {
+		if text, _ := os.ReadFile(file); strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", pid)) {
+			n++
+		}
+	}
+	return n
+}

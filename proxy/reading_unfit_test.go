@@ -1,0 +1,66 @@
+package proxy
+
+import (
+	"strings"
+	"sync"
+	"testing"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+)
+
+// TestReplicaBeyondMaxLag is not read from until it has caught up, though its link is up and
+// clients accept old data.
+func TestReplicaBeyondMaxLag(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	w := newReading(t, c, func(cfg *config.Config) {
+		cfg.Listeners[0].Consistency, cfg.Listeners[0].MaxLag = config.Eventual, config.Lag{Bytes: 1000}
+	})
+	a := w.dial()
+	byReplica := func() bool {
+		before, _ := w.readAt()
+		a.ask("EXISTS", "k")
+		n, _ := w.readAt()
+		return n > before
+	}
+	eventually(t, "the replica to answer", byReplica)
+	w.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // it applies nothing, and still acknowledges
+	w.do(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
+	eventually(t, "the master to answer", func() bool {
+		for range 10 {
+			if a.ask("EXISTS", "k") != integer(1) {
+				return false
+			}
+		}
+		return linked(w.tracker.View()) == 1
+	})
+	w.do(c.Nodes[1], "CLIENT", "UNPAUSE")
+	eventually(t, "the replica to answer again", byReplica)
+}
+
+// TestReplicaThatLoads its data answers -LOADING, which no client gets.
+func TestReplicaThatLoads(t *testing.T) {
+	for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
+		t.Run(string(consistency), func(t *testing.T) {
+			// With these, loading takes ten seconds, and the replica answers after each key.
+			c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--enable-debug-command", "yes",
+				"--rdbcompression", "no", "--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"}})
+			replica := c.Nodes[1]
+			var loading sync.WaitGroup
+			defer loading.Wait()
+			defer replica.Kill()
+			w := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
+			w.do(c.Nodes[0], "SET", "k", "v")
+			eventually(t, "the key to arrive", func() bool { return w.do(replica, "EXISTS", "k") == int64(1) })
+			w.do(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
+			w.do(replica, "SAVE")
+			a := w.reader("k", "v")
+			loading.Go(func() { replica.Do(t.Context(), "DEBUG", "RELOAD", "NOSAVE") })
+			eventually(t, "the replica to refuse reads", func() bool {
+				a.want(bulk("v"), "GET", "k")
+				info, err := replica.Info(t.Context(), "commandstats")
+				return err == nil && !strings.Contains(info["cmdstat_get"], "rejected_calls=0,")
+			})
+		})
+	}
+}
