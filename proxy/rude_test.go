@@ -48,7 +48,8 @@ var (
 	rudeWords = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
 		"MULTI", "EXEC", "EXEC", "DISCARD", "WATCH k", "BLPOP q 0.01", "RPUSH q x", "WAIT 1 1", "SUBSCRIBE a", "UNSUBSCRIBE", "DISCARD;PUBLISH a x",
 		"HELLO 3", "SELECT 1", "RESET", "CLIENT SETNAME n", "CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "SET k",
-		"CLIENT REPLY SKIP;GETEX large PERSIST"}, rudeReads...)
+		"CLIENT REPLY SKIP;GETEX large PERSIST", "CLIENT REPLY OFF;INCR k;GET large;CLIENT REPLY ON", "HELLO 2", "AUTH default any", "AUTH no body",
+		"CLIENT ID", "CLIENT KILL ID 1", "CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "XREAD BLOCK 5 STREAMS s $", "SELECT 99", "NONSENSE", "PING", "QUIT"}, rudeReads...)
 )
 
 // beRude sends random pipelines, and ends the connection in a random way.
@@ -121,7 +122,7 @@ func TestRudeClientsOfEveryListener(t *testing.T) {
 func (w *world) disturb(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
 	moment, end := context.WithTimeout(w.ctx, rand.N(200*time.Millisecond))
 	defer end()
-	switch n := nodes[rand.N(len(nodes))]; rand.N(8) {
+	switch n := nodes[rand.N(len(nodes))]; rand.N(9) {
 	case 0, 1:
 		must(t, n.Freeze())
 		defer n.Thaw()
@@ -130,6 +131,9 @@ func (w *world) disturb(t *testing.T, nodes []*redistest.Node) []*redistest.Node
 	case 3:
 		w.p.HandOver(moment, w.take)
 	case 4:
+		w.fence()
+		defer w.abort()
+	case 5:
 		nodes = []*redistest.Node{nodes[1], nodes[2], nodes[0]}
 		host, port, _ := net.SplitHostPort(nodes[0].Addr)
 		w.do(nodes[0], "REPLICAOF", "NO", "ONE")
