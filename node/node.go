@@ -59,14 +59,21 @@ func (s Servers) Connect(ctx context.Context, addr string, login config.Login, t
 	}
 	c.life, c.timeout = ctx, timeout
 	c.stop = context.AfterFunc(ctx, func() { _ = raw.Close() })
-	if err := c.Login(config.Renewed(login), false, "SETNAME", "holdfast-own"); err != nil {
+	if err := c.LoginAsHoldfast(login); err != nil {
 		c.Close()
-		if LoginRefused(err) {
-			config.Reread(login) // for the next connection
-		}
 		return nil, err
 	}
 	return c, nil
+}
+
+// LoginAsHoldfast is Login for a connection that serves no client, with a name that says so. If the
+// password is refused, its file is read again for the next connection.
+func (c *Conn) LoginAsHoldfast(login config.Login) error {
+	err := c.Login(config.Renewed(login), false, "SETNAME", "holdfast-own")
+	if err != nil && LoginRefused(err) {
+		config.Reread(login)
+	}
+	return err
 }
 
 // Visit connects to the server at addr, calls do and closes the connection, all within limit.

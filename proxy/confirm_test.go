@@ -242,26 +242,43 @@ func TestWithheldRepliesAreBounded(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestAnswerAboutReplicasThatComesAtTheEnd: the connection it came on is closed, as the test's
-// end checks.
-func TestAnswerAboutReplicasThatComesAtTheEnd(t *testing.T) {
+// TestQuestionThatFailsIsAskedOnANewConnection, and no stray reply is taken for its answer.
+func TestQuestionThatFailsIsAskedOnANewConnection(t *testing.T) {
+	confirms := redistest.Raw(integer(1))
+	for name, fails := range map[string]redistest.Handler{
+		"no answer":   redistest.Hang,
+		"closed":      func(c *redistest.Conn, _ []string) { c.Cut() },
+		"two answers": redistest.Raw(integer(1) + integer(1)),
+		"nonsense":    redistest.Raw("nonsense\r\n"),
+		"endless":     redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*keepReply)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, a, _ := twoNodes(t, acknowledged(1, patience))
+			a.Handle("PUBLISH", redistest.Raw(integer(0)))
+			a.Handle("WAIT", redistest.InTurn(confirms, fails, confirms))
+			c := w.dial()
+			c.want(ok, "SET", "k", "1")
+			c.want(ok, "SET", "k", "2")
+			if n := a.Count("WAIT"); n < 3 {
+				t.Errorf("acknowledged after %d questions", n)
+			}
+		})
+	}
+}
+
+// TestTimeoutHoldsWhileAQuestionIsOpen: a master that does not answer it prolongs nothing.
+func TestTimeoutHoldsWhileAQuestionIsOpen(t *testing.T) {
+	w, a, _ := twoNodes(t, acknowledged(1, 50*time.Millisecond), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(time.Minute) })
+	a.Handle("PUBLISH", redistest.Hang)
+	w.dial().wantPrefix("-UNCERTAIN executed", "SET", "k", "1")
+}
+
+// TestQuestionThatIsOpenAtTheEnd: its connection is closed, as the test's end checks.
+func TestQuestionThatIsOpenAtTheEnd(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	w := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
 	a := w.dial()
 	a.want(ok, "SET", "k", "0")
-	w.onLoop(w.p.loops[0], func(l *loop) {
-		look := l.p.afterRound
-		l.p.afterRound = func(l *loop) {
-			look(l)
-			if l.draining && l.sessions == 0 { // the last round: the answer is to be read after it
-				eventually(t, "an answer", func() bool {
-					l.mu.Lock()
-					defer l.mu.Unlock()
-					return len(l.mail) > 0 || !l.sites[0].confirming[0].under
-				})
-			}
-		}
-	})
 	must(t, c.Nodes[1].Freeze())
 	a.cmd("INCR", "k")
 	eventually(t, "the write to be executed", func() bool { return w.do(c.Nodes[0], "GET", "k") == "1" })

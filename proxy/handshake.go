@@ -123,6 +123,9 @@ type handshake struct {
 
 // login logs in and learns the role.
 func (h *handshake) login(o *order, res *prepared) error {
+	if o.side != nil {
+		return h.identify(o)
+	}
 	var options []string
 	if o.reader != nil { // others get a name with their first client (places.label)
 		options = []string{"SETNAME", "holdfast"}

@@ -99,6 +99,7 @@ func (l *holding) tick() {
 	for _, site := range l.sites {
 		l.places.thin(site, false)
 		l.reads.tidy(site)
+		l.answers.expire(site)
 		l.urge(site)
 	}
 	l.links.lookAtWatched()

@@ -142,7 +142,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		l.traffic = append(l.traffic, &traffic{})
 		if on.cfg.Acknowledge != config.ByMaster || on.cfg.MaxUnreplicated > 0 {
 			site := l.sites[on.master.index]
-			site.confirming = append(site.confirming, &confirming{on: on})
+			site.confirming = append(site.confirming, &confirming{on: on, site: site})
 		}
 	}
 	l.timer = time.AfterFunc(time.Hour, l.wake)
@@ -282,13 +282,6 @@ func (l *loop) end() {
 	l.mu.Unlock()
 	for _, letter := range letters {
 		letter(l) // so that a descriptor that arrives late is closed by the function that would have adopted it
-	}
-	for _, site := range l.sites {
-		for _, c := range site.confirming {
-			if c.side != nil && !c.under { // otherwise the goroutine that uses it closes it
-				c.side.close()
-			}
-		}
 	}
 	for fd := range l.slots {
 		if u := l.slots[fd].u; u != nil {

@@ -25,7 +25,8 @@ const (
 type order struct {
 	s      *session // nil: a shared upstream is wanted, for t
 	t      *trunk
-	reader *reader // nil: the connection leads to the master
+	reader *reader   // nil: the connection leads to the master
+	side   *sideline // nil: it is for commands of clients
 	site   *site
 	view   *sentinel.View
 	ctx    context.Context // ends with the View
@@ -140,6 +141,8 @@ func (l *holding) receive(o order, res prepared) {
 	switch {
 	case o.reader != nil:
 		l.reads.receive(o, res)
+	case o.side != nil:
+		l.answers.receiveSideline(o.side, res)
 	case o.t != nil:
 		l.receiveShared(o, res)
 	default:

@@ -152,12 +152,13 @@ func TestWhatCannotBeAskedIsAskedAgain(t *testing.T) {
 
 // TestReplicaThatConfirmsFollows, though it came too late for the list of replicas.
 func TestReplicaThatConfirmsFollows(t *testing.T) {
-	w, a, _ := twoNodes(t)
-	a.Handle("PUBLISH", redistest.Raw(":0\r\n"))
-	a.Handle("WAIT", redistest.Raw(":1\r\n"))
-	q := &sideline{publish: "PUBLISH"}
-	defer q.close()
-	if got, linked, err := q.ask(w.p, config.Login{}, w.tracker.View(), 1); got != 1 || linked != 1 || err != nil {
-		t.Errorf("%d have confirmed, %d follow: %v", got, linked, err)
+	whole := []byte(integer(0) + array(bulk("master"), integer(7), array()) + integer(1))
+	if said, done, err := readConfirmation(whole); said != (confirmation{got: 1, linked: 1}) || !done || err != nil {
+		t.Errorf("%+v, done %v: %v", said, done, err)
+	}
+	for n := range whole {
+		if _, done, err := readConfirmation(whole[:n]); done || err != nil {
+			t.Errorf("%q: done %v: %v", whole[:n], done, err)
+		}
 	}
 }

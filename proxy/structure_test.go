@@ -26,10 +26,11 @@ func files(t *testing.T) map[string]*ast.File {
 }
 
 // TestCommandsReachNodesThroughOneDoor: submit looks at the View before each write, and
-// there is no other way, but for what replicas are asked, who get nothing but reads.
+// there is no other way, but for what replicas are asked, who get nothing but reads, and for
+// holdfast's own questions about them.
 func TestCommandsReachNodesThroughOneDoor(t *testing.T) {
 	writers := map[string][]string{
-		"writeTo":  {"submit", "write"},
+		"writeTo":  {"pose", "submit", "write"},
 		"rawWrite": {"farewell", "welcome", "write", "writeTo"}, // the end of TLS; clients
 		"Write":    {"seal"},                                    // TLS in memory
 	}

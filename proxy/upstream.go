@@ -27,9 +27,10 @@ type links struct {
 // only delivers the answers that are in flight. (If the next View proves the same process, the
 // upstream continues under that View, see provenAgain.)
 type upstream struct {
-	s      *session // its session; if shared, the session whose reply is being handled
-	share  *sharing // nil: one session's own
-	reader *reader  // nil: it leads to the master
+	s      *session  // its session; if shared, the session whose reply is being handled
+	share  *sharing  // nil: one session's own
+	reader *reader   // nil: it leads to the master
+	side   *sideline // nil: it carries commands of clients
 	site   *site
 	fd     int
 	tls    *secure // nil: no TLS
@@ -181,6 +182,9 @@ func (l *links) upstreamEvent(u *upstream, ev uint32) {
 	switch {
 	case u.reader != nil:
 		l.reads.event(u.reader, ev)
+		return
+	case u.side != nil:
+		l.answers.readSideline(u.side, ev)
 		return
 	case u.spare():
 		l.places.spareEvent(u, ev)
