@@ -59,9 +59,11 @@ func (c *confirming) asking() bool { return c.open.view != nil }
 // confirms reports whether the reply to the first entry, which begins with reply, must wait for
 // replicas.
 func (s *session) confirms(reply []byte) bool {
-	if s.on.cfg.Acknowledge == config.ByMaster || s.out.replies != repliesOn {
-		return false
-	}
+	return s.on.cfg.Acknowledge != config.ByMaster && s.out.replies == repliesOn && s.hasWritten(reply)
+}
+
+// hasWritten reports whether replicas get something from the first entry, whose reply begins with reply.
+func (s *session) hasWritten(reply []byte) bool {
 	e, cmd := s.pend.waiting(), s.pend.command()
 	switch e.kind {
 	case command.Exec: // null: a watched key has changed

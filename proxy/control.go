@@ -174,7 +174,7 @@ type letting struct {
 // unblockIdlers asks masters to unblock the clients that the last beat has found. A command that was
 // just being sent is found by the next beat.
 func (l *loop) unblockIdlers() {
-	idlers := l.idlers
+	idlers := slices.DeleteFunc(l.idlers, func(s *session) bool { return s.up == nil }) // the same beat may have closed or detached them
 	if l.idlers = nil; l.releasing || len(idlers) == 0 {
 		return
 	}

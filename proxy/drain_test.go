@@ -222,3 +222,18 @@ func TestDrainWithATimeoutOfNothing(t *testing.T) {
 	w.ends(w.drain())
 	c.expectEnd()
 }
+
+// TestDrainOfAClientThatWasJustKilled: one beat finds that it only waits, and that the node has closed it.
+func TestDrainOfAClientThatWasJustKilled(t *testing.T) {
+	node := realRedis(t)
+	w := newWorld(t, node.Addr)
+	c := w.dial()
+	c.send(line("BLPOP queue 0"))
+	w.blocked(node, 1)
+	w.p.everyClient(func(l *loop, s *session) {
+		l.dismiss(s)
+		l.close(s, cutServer)
+		l.unblockIdlers()
+	})
+	c.expectEnd()
+}

@@ -164,6 +164,8 @@ func (l *local) move(s *session, push []byte) {
 	switch to := s.state.Notified(); {
 	case to == command.EndpointUnasked || s.state.Listens() || s.end.closing || !s.end.told.IsZero() || s.pend.alone() || s.midReply():
 		return
+	case s.sight.batch != nil && s.sight.batch.r.streamsTo() == s:
+		return
 	case to != command.EndpointNone:
 		library := bytes.ToLower(s.state.Library())
 		if !slices.ContainsFunc(movers, func(known []byte) bool { return bytes.HasPrefix(library, known) }) {

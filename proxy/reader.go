@@ -45,6 +45,17 @@ func (r *reader) idle() bool { return r.head == len(r.turns) }
 // load returns how much is in flight.
 func (r *reader) load() int { return len(r.turns) - r.head }
 
+// streamsTo returns the session that has received only a part of a reply, or nil.
+func (r *reader) streamsTo() *session {
+	if r.tail != tailPaired {
+		return nil
+	}
+	return r.turns[r.head].s
+}
+
+// othersWait reports whether a batch stands behind the first.
+func (r *reader) othersWait() bool { return r.load() > 2 || r.load() == 2 && r.turns[r.head+1] != nil }
+
 // before reports whether r is a better choice than o.
 func (r *reader) before(o *reader) bool {
 	switch {
@@ -156,7 +167,9 @@ func (l *reads) event(r *reader, ev uint32) {
 // and no other client waits, the replica is not read, so that it sees the back pressure.
 func (l *reads) read(r *reader) {
 	u := r.u
-	if r.halted = r.tail == tailPaired && r.load() <= 2 && r.turns[r.head].s != nil && l.links.behind(r.turns[r.head].s) && !u.ending; r.halted {
+	s := r.streamsTo()
+	if r.halted = s != nil && !r.othersWait() && l.links.behind(s) && !u.ending; r.halted {
+		l.release(r, r.version.upTo()) // the offset that they wait for comes behind this reply
 		return
 	}
 	start := copy(l.buf, u.in)
@@ -286,13 +299,6 @@ func (l *reads) heed(b *batch) {
 	if b.s != nil && l.links.behind(b.s) {
 		b.s.pin.keepApart(command.PinLarge)
 		l.withdraw(b, true)
-	}
-}
-
-// give sends replies to the client, if it still waits for them.
-func (b *batch) give(l *reads, replies []byte) {
-	if b.s != nil {
-		l.answers.send(b.s, replies)
 	}
 }
 

@@ -51,6 +51,13 @@ func (b *batch) rest() []byte {
 	return b.cmds[at:]
 }
 
+// give sends replies to the client, if it still waits for them.
+func (b *batch) give(l *reads, replies []byte) {
+	if b.s != nil {
+		l.answers.send(b.s, replies)
+	}
+}
+
 // crew is the connections to replicas that the clients of one key share.
 type crew struct {
 	readers []*reader

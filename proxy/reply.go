@@ -48,6 +48,9 @@ func (l *answers) settled(u *upstream, frame []byte) bool {
 		s.judge(false) // the password has been removed, or the client has logged in
 	}
 	s.out.wrote = s.confirms(frame) // as long as the transaction that an EXEC ends is known
+	if s.on.cfg.MaxUnreplicated > 0 && s.hasWritten(frame) {
+		s.confirming().wrote(l.now)
+	}
 	if e.kind == command.Plain && e.want == 0 && typ != '-' && !u.overtaken && !p.aside() && !s.state.Transient() {
 		return s.answered()
 	}

@@ -314,9 +314,6 @@ func (l *requests) admitSpecial(s *session, k command.Kind, frame []byte) bool {
 			return false
 		}
 	case command.Exec:
-		if s.on.guards && !s.state.Holds(s.site.m.isRead) {
-			l.answers.mayWrite(s) // what was queued before is written now
-		}
 		if s.state.WatchLost() && s.state.MayExecute(frame) { // otherwise the server must answer in its own words
 			if s.busy() { // a command in flight may end the WATCH
 				return false

@@ -299,7 +299,7 @@ func (l *links) sharedReplies(u *upstream, buf []byte, at int) {
 // reply that is not settled swiftly changes that.
 func (u *upstream) answersSwiftly(s *session) bool {
 	return s.up == u && u.tail == tailHeld && !u.overtaken && s.out.replies == repliesOn &&
-		s.on.cfg.Acknowledge == config.ByMaster && s.pend != nil && !s.pend.aside()
+		s.on.cfg.Acknowledge == config.ByMaster && !s.on.guards && s.pend != nil && !s.pend.aside()
 }
 
 // answeredSwiftly settles the reply to a plain command with nothing of ours behind it.

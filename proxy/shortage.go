@@ -102,8 +102,7 @@ func (c *confirming) judge(v *sentinel.View, linked int, confirmed bool, err err
 	}
 }
 
-// mayWrite reports whether a client of a guarding listener may write now, and records the
-// write.
+// mayWrite reports whether a client of a guarding listener may write now.
 func (l *answers) mayWrite(s *session) bool {
 	most := time.Duration(s.on.cfg.MaxUnreplicated)
 	switch {
@@ -114,14 +113,15 @@ func (l *answers) mayWrite(s *session) bool {
 	}
 	c := s.confirming()
 	c.about(s.site.view)
-	c.unsettled = true
-	if c.alone(l.now) > most {
-		return false
+	return c.alone(l.now) <= most
+}
+
+// wrote records a write that the master has answered. A question that was asked earlier may not cover it.
+func (c *confirming) wrote(now time.Time) {
+	c.about(c.site.view)
+	if c.unsettled = true; c.written.IsZero() {
+		c.written = now
 	}
-	if c.written.IsZero() {
-		c.written = l.now
-	}
-	return true
 }
 
 // unguarded returns the reply to a refused write, with the reason.

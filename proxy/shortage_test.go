@@ -162,3 +162,19 @@ func TestReplicaThatConfirmsFollows(t *testing.T) {
 		}
 	}
 }
+
+// TestWriteCountsWhenItIsAnswered: a question from before it was executed says nothing about it.
+func TestWriteCountsWhenItIsAnswered(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	w := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
+	a := w.dial()
+	a.cmd("BLPOP", "q", "0")
+	w.blocked(c.Nodes[0], 1)
+	a.silent(200 * time.Millisecond)
+	must(t, c.Nodes[1].Freeze())
+	w.do(c.Nodes[0], "RPUSH", "q", "x")
+	a.expect(array(bulk("q"), bulk("x")))
+	a.silent(100 * time.Millisecond)
+	a.wantPrefix("-NOREPLICAS what was written ", "SET", "k", "v")
+	must(t, c.Nodes[1].Thaw())
+}
