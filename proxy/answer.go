@@ -31,6 +31,7 @@ const (
 	answerReplyInMulti         // CLIENT REPLY in a transaction
 	answerUnreplicated         // a write while too few replicas follow
 	answerStateTooLarge        // a command that would have to be replayed, but exceeds limits.replay_bytes
+	answerBehind               // the rest of a pipeline or transaction whose beginning has expired
 )
 
 func (a answer) text(s *session, now time.Time) []byte {
@@ -41,6 +42,8 @@ func (a answer) text(s *session, now time.Time) []byte {
 		return []byte("-UNCERTAIN the master answered this command when its successor may already have been promoted; what it did may be lost\r\n")
 	case answerExpired:
 		return expired(s, now)
+	case answerBehind:
+		return []byte("-MASTERDOWN the beginning of this pipeline or transaction waited longer than hold.max_wait; the command was not executed\r\n")
 	case answerCrowded:
 		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q, and the waiting commands exceed hold.max_bytes; this client had the most; the command was not executed\r\n", s.site.m.role, s.site.m.name)
 	case answerBusy:
@@ -90,7 +93,7 @@ func (a answer) reason() refused {
 	switch a {
 	case answerUncertain, answerOvertaken:
 		return refusedUncertain
-	case answerExpired:
+	case answerExpired, answerBehind:
 		return refusedExpired
 	case answerCrowded:
 		return refusedCrowded

@@ -173,6 +173,9 @@ func (l *holding) shareUpstream(t *trunk, u *upstream) {
 	u.s, u.share = nil, &sharing{trunk: t}
 	t.ups = append(t.ups, u)
 	l.p.shared.Add(1)
+	if u.site.m.table.Load() == nil {
+		u.site.unlisted[t.key.user] = true
+	}
 	l.admitWaiting(t)
 	l.links.look(u) // to retire it if the waiting sessions have gone
 }

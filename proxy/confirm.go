@@ -118,19 +118,27 @@ func linked(v *sentinel.View) (n int) {
 func (l *answers) askReplicas() {
 	for _, site := range l.sites {
 		for _, c := range site.confirming {
-			if c.ask(l.now) {
+			if l.draining && l.sessions == 0 {
+				l.withdraw(c)
+			} else if c.ask(l.now) {
 				l.pose(c)
 			}
-			if c.asking() || len(c.clients) > 0 || c.unsettled && site.view.Serving() {
+			if c.asking() || len(c.clients) > 0 || c.curious(l.now) {
 				l.armWithin(beat)
 			}
 		}
 	}
 }
 
+// curious reports whether there is something to ask although no reply is withheld. That is so during a
+// fence, too: the failover may be called off.
+func (c *confirming) curious(now time.Time) bool {
+	return c.unsettled && !c.site.view.Overtakes(c.view, now)
+}
+
 // ask opens the next question, and reports whether there is one now.
 func (c *confirming) ask(now time.Time) bool {
-	switch v := c.site.view; {
+	switch {
 	case c.asking() || now.Before(c.next):
 		return false
 	case len(c.clients) > 0:
@@ -138,14 +146,13 @@ func (c *confirming) ask(now time.Time) bool {
 		for _, s := range c.clients {
 			c.open.replicas = max(c.open.replicas, s.out.held.writes[0].replicas, s.out.held.newest().replicas)
 		}
-	case c.unsettled && v.Serving() && now.Sub(c.latest) >= beat:
-		c.open = query{v, c.on.wanted(v)}
+	case c.curious(now) && now.Sub(c.latest) >= beat:
+		c.open = query{c.view, c.on.wanted(c.view)}
 	default:
 		return false
 	}
 	c.unsettled, c.latest = false, now
 	c.asked++
-	c.about(c.open.view)
 	c.covers()
 	return true
 }
@@ -173,11 +180,19 @@ func (l *answers) heardReplicas(c *confirming, said confirmation, err error) {
 // was asked is not waited for.
 func (l *answers) onView(site *site) {
 	for _, c := range site.confirming {
-		if c.asking() && site.view.Serving() && otherProcess(site.view, c.view) {
-			l.hangUp(c)
-			c.open = query{}
+		if c.next = (time.Time{}); !site.view.Serving() {
+			continue
 		}
-		c.next = time.Time{}
+		if otherProcess(site.view, c.view) {
+			l.withdraw(c)
+		}
+		c.about(site.view)
 	}
 	l.expire(site)
+}
+
+// withdraw gives up the open question, if there is one, and its connection.
+func (l *answers) withdraw(c *confirming) {
+	l.hangUp(c)
+	c.open = query{}
 }

@@ -325,3 +325,46 @@ func TestManySmallWithheldRepliesAreBounded(t *testing.T) {
 	eventually(t, "the client to be cut", func() bool { return w.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
+
+// withheldReply returns a client whose write is executed, and waits for the frozen replica.
+func withheldReply(t *testing.T) (w *world, replica *redistest.Node, a *client) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	w = newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), longDrain, longFence)
+	a = w.dial()
+	a.want(ok, "SET", "k", "0")
+	must(t, c.Nodes[1].Freeze())
+	a.cmd("SET", "k", "1")
+	eventually(t, "the reply to be withheld", func() (is bool) {
+		w.p.everyClient(func(_ *loop, s *session) { is = s.out.held != nil })
+		return is
+	})
+	return w, c.Nodes[1], a
+}
+
+// TestHalfCloseDuringAFenceLosesNoReply: only commands that wait are dropped.
+func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
+	w, replica, a := withheldReply(t)
+	w.fence()
+	w.applied()
+	a.cmd("SET", "k", "2")
+	a.shutWrite()
+	eventually(t, "its end to be noticed", func() bool {
+		open := false
+		w.p.everyClient(func(_ *loop, s *session) { open = !s.in.gone })
+		return !open
+	})
+	w.abort()
+	must(t, replica.Thaw())
+	a.expect(ok)
+	a.expectEnd()
+}
+
+// TestWithheldReplyKeepsNobodyOutOfADrain: the listener closes after it.
+func TestWithheldReplyKeepsNobodyOutOfADrain(t *testing.T) {
+	w, replica, a := withheldReply(t)
+	done := w.drain()
+	w.dial().want(pong, "PING")
+	must(t, replica.Thaw())
+	a.expect(ok)
+	w.ends(done)
+}

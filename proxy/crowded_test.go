@@ -36,3 +36,27 @@ func TestASharedConnectionComesFirst(t *testing.T) {
 		})
 	}
 }
+
+// TestWhoDoesNotReadKeepsNobodyOut, even if the connection that it shares is the last one.
+func TestWhoDoesNotReadKeepsNobodyOut(t *testing.T) {
+	onlyShared(t)
+	for _, setting := range []string{"maxclients", "requirepass"} {
+		t.Run(setting, func(t *testing.T) {
+			node := realRedis(t)
+			w := newWorld(t, node.Addr)
+			deaf, other := w.dial(), w.dial()
+			deaf.want(integer(1<<20+1), "SETRANGE", "k", fmt.Sprint(1<<20), "x")
+			other.want(pong, "PING")
+			w.do(node, "CONFIG", "SET", setting, "1")
+			deaf.send(strings.Repeat(line("GET k"), 40))
+			eventually(t, "the shared connection to stall", func() (stalled bool) {
+				w.p.everyClient(func(l *loop, s *session) {
+					l.places.thin(s.site, true)
+					stalled = stalled || s.shared() != nil && s.up.throttled && s.shared().stalled(l.now)
+				})
+				return stalled
+			})
+			other.want(pong, "PING")
+		})
+	}
+}

@@ -71,10 +71,10 @@ func (l *holding) entered(s *session) bool {
 // knock sends the question for all sessions that wait, unless one is in flight.
 func (l *holding) knock(site *site) {
 	d := &site.door
-	if d.preparing || d.u != nil || len(d.waiting) == 0 || site.view != site.m.tracker.View() || !site.view.Serving() || l.now.Before(site.gate) {
+	if d.preparing || d.u != nil || len(d.asked)+len(d.waiting) == 0 || site.view != site.m.tracker.View() || !site.view.Serving() || l.now.Before(site.gate) {
 		return
 	}
-	d.asked, d.waiting, d.since = d.waiting, nil, l.now
+	d.asked, d.waiting, d.since = append(d.waiting, d.asked...), nil, l.now // the last question may have been dropped
 	if u := site.spares.anonymous(); u != nil && !d.fresh {
 		site.spares.remove(u)
 		if n, _ := l.links.submit(u, question); n == len(question) && !u.full {

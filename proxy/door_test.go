@@ -160,3 +160,20 @@ func TestStrangersHaveTheLimitsOfRedis(t *testing.T) {
 		c.close()
 	}
 }
+
+// TestNewcomerWhoseQuestionIsDropped, because the View changes while it waits for its turn.
+func TestNewcomerWhoseQuestionIsDropped(t *testing.T) {
+	onlyShared(t)
+	w, _, b := twoNodes(t)
+	w.onLoop(w.p.loops[0], func(l *loop) { l.hold.preparing += maxPreparing })
+	c := w.dial()
+	c.cmd("SET", "k", "v")
+	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
+	w.move(b.Addr())
+	w.applied()
+	w.onLoop(w.p.loops[0], func(l *loop) {
+		l.hold.preparing -= maxPreparing
+		l.hold.prepareNext()
+	})
+	c.expect(ok)
+}

@@ -69,14 +69,14 @@ func (p *Proxy) everyClient(do func(*loop, *session)) {
 
 // excuse leaves an awaited session to the second step if it has come to rest.
 func (s *session) excuse() {
-	if s.end.parting == partingAwaited && s.atRest() && len(s.out.buf) == 0 && !s.state.Listens() {
+	if s.end.parting == partingAwaited && s.atRest() && s.out.size() == 0 && !s.state.Listens() {
 		s.end.parting = partingLater
 	}
 }
 
 // straggles reports whether the first step waits for the session.
 func (s *session) straggles() bool {
-	return s.end.parting != partingLater && (len(s.out.buf) > 0 || !s.atRest() && !s.onlyWaits())
+	return s.end.parting != partingLater && (s.out.size() > 0 || !s.atRest() && !s.onlyWaits())
 }
 
 // dismisses reports whether the session ends as soon as it is at rest.

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
 )
 
@@ -229,4 +230,17 @@ func TestUnknownFormIsRefused(t *testing.T) {
 		t.Errorf("the answer to it: %v", got)
 	}
 	c.want(bulk("me"), "CLIENT", "GETNAME")
+}
+
+// TestSuccessorKnowsThatAWriteWentToAFormerMaster: no replica of the present one need have it.
+func TestSuccessorKnowsThatAWriteWentToAFormerMaster(t *testing.T) {
+	next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
+	w := newWorld(t, realRedis(t).Addr)
+	c := w.dial()
+	c.want(ok, "SET", "k", "v")
+	w.move(next.Addr)
+	w.applied()
+	w.succeed()
+	c.want(integer(0), "WAIT", "1", "0")
+	c.close()
 }

@@ -39,7 +39,7 @@ func (l *holding) need(s *session) {
 // startWaiting starts the clock of a client that has something to send. Clients that only
 // listen have no time limit.
 func (l *holding) startWaiting(s *session) {
-	if s.wait.since.IsZero() && (s.pend != nil || s.in.left || len(s.in.buf) > 0) {
+	if s.wait.since.IsZero() && (s.pend != nil || !s.in.shedding.active() && (s.in.left || len(s.in.buf) > 0)) {
 		s.wait.since = l.now
 		l.time(s)
 		s.site.m.waiting.Add(1)
@@ -124,7 +124,7 @@ func (l *holding) tick() {
 		}
 		l.arm()
 		if s.in.gone && s.held() || s.out.deaf && l.spent(s) {
-			l.close(s, cutClient)
+			l.giveUp(s)
 			continue
 		}
 		switch {
@@ -145,6 +145,17 @@ func (l *holding) tick() {
 	if l.heldBytes > l.p.holdBytes {
 		l.relieveHold()
 	}
+}
+
+// giveUp drops the waiting commands of a client that has closed its side. Replies to earlier ones are
+// still delivered, if the client can receive them.
+func (l *holding) giveUp(s *session) {
+	if s.out.deaf {
+		l.close(s, cutClient)
+		return
+	}
+	l.stopWaiting(s)
+	l.finish(s, cutClient)
 }
 
 // spent reports whether nothing more can be done for a client that no longer receives replies:
@@ -215,7 +226,7 @@ func (s *session) waits() bool {
 }
 
 // answerWaiting answers all waiting commands of a session with a. Commands that it sends later wait
-// anew.
+// anew, but see shedding.go.
 func (l *holding) answerWaiting(s *session, a answer) {
 	if s.on.tunnel {
 		l.close(s, cutTunnel)
@@ -225,6 +236,7 @@ func (l *holding) answerWaiting(s *session, a answer) {
 		// A command is partly written. The rest will never be, so it is certain that the
 		// command is not executed.
 		since := s.wait.since
+		l.stopWaiting(s) // the wait is counted below
 		if l.answers.leave(s); !s.waits() {
 			return
 		}
@@ -235,12 +247,12 @@ func (l *holding) answerWaiting(s *session, a answer) {
 			switch e := &p.q[i]; e.kind {
 			case command.Answer:
 			case command.Poison:
-				s.state.Shed(e.kind)
+				s.shed(e.kind)
 				e.kind = command.Answer
 			case command.Prove, command.Own:
 				p.sent = len(p.log)
 			default:
-				s.state.Shed(e.kind)
+				s.shed(e.kind)
 				e.kind, e.want = command.Answer, uint16(a)
 			}
 		}
@@ -248,13 +260,11 @@ func (l *holding) answerWaiting(s *session, a answer) {
 	if s.phase == phasePaused {
 		s.become(phaseAttached)
 	}
-	s.in.shedding = a
+	s.in.shedding.with = a
 	if l.answers.giveDue(s) {
 		l.requests.resume(s)
 	}
-	if s.in.shedding = answerNone; s.phase != phaseClosed {
-		l.waited(s)
-	}
+	l.requests.afterShedding(s)
 }
 
 // onView applies a new View of a master. first counts the sessions that are attached before all

@@ -164,10 +164,7 @@ func TestLargeCommandIsHeldWhole(t *testing.T) {
 	c := w.dial()
 	c.want(ok, "SET", "k", "1")
 	w.fence()
-	eventually(t, "the loop to know", func() (knows bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { knows = !l.sites[0].view.Serving() })
-		return knows
-	})
+	w.applied()
 	value := strings.Repeat("x", 300000)
 	c.cmd("SET", "k", value)
 	c.cmd("GET", "k")

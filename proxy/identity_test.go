@@ -211,3 +211,17 @@ func TestInvalidationsGoToTheClientThatWasNamed(t *testing.T) {
 		}
 	})
 }
+
+// TestWhoGetsInvalidationsKeepsItsConnection, though it had that for another reason.
+func TestWhoGetsInvalidationsKeepsItsConnection(t *testing.T) {
+	node := realRedis(t)
+	w := newWorld(t, node.Addr)
+	c, d := w.dial(), w.dial()
+	d.ask("HELLO", "3")
+	d.want(ok, "WATCH", "x")
+	c.want(ok, "CLIENT", "TRACKING", "on", "REDIRECT", idIn(t, d.ask("CLIENT", "ID")))
+	c.want("$-1\r\n", "GET", "k")
+	d.want(ok, "UNWATCH")
+	w.do(node, "SET", "k", "v")
+	d.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
+}

@@ -163,10 +163,12 @@ func (l *local) identify(m *master, ids []uint64, apart bool, looks int, answer 
 		if _, named := slices.BinarySearch(ids, s.id); !named {
 			continue
 		}
-		if node[s.id] = 0; s.up != nil && s.shared() == nil {
+		own := s.up != nil && s.shared() == nil
+		if node[s.id] = 0; own {
 			node[s.id] = s.up.id
-		} else if apart {
-			missing = true
+		}
+		if apart && (!own || s.on.shared) {
+			missing = missing || !own
 			l.places.setApart(s)
 		}
 	}

@@ -13,9 +13,9 @@ type intake struct {
 	scanned  int          // how much of buf req has scanned
 	req      resp.Request // finds the end of the current request
 	part     part         // what happens to the rest of a command that is being received
-	shedding answer       // the answer to everything that the client sends at the moment, see answerWaiting; usually none
-	kept     int          // bytes counted in loop.kept
-	lasting  uint64       // the number of the last command that may keep the client waiting, see mayLast; 0: none
+	shedding shedding
+	kept     int    // bytes counted in loop.kept
+	lasting  uint64 // the number of the last command that may keep the client waiting, see mayLast; 0: none
 
 	left    bool // its socket may hold more
 	listed  bool // in loop.ready
@@ -64,7 +64,7 @@ func (l *requests) clientEvent(s *session, ev uint32) {
 	switch {
 	case !s.in.gone || s.phase == phaseClosed:
 	case s.held():
-		l.close(s, cutClient)
+		l.hold.giveUp(s)
 	default:
 		s.passEnd()
 	}
@@ -76,7 +76,7 @@ func (l *requests) readable(s *session) bool {
 	switch {
 	case s.end.closing || s.in.eof || s.in.stalled || s.sight.batch != nil || len(s.out.buf) > l.p.mostUnread() || s.summoned(l.now):
 		return false
-	case s.in.shedding != answerNone:
+	case s.in.shedding.active():
 		return true
 	case s.phase == phaseAttached:
 		switch {
@@ -87,7 +87,7 @@ func (l *requests) readable(s *session) bool {
 		case s.pend == nil:
 			return true
 		case s.shared() != nil:
-			return s.pend.len() < sharedInFlight && !l.links.behind(s) && s.up.share.heir == nil
+			return s.pend.len() < sharedInFlight && !l.links.behind(s) && !s.up.share.wanted()
 		}
 		return s.pend.len() < maxInFlight
 	case s.phase == phaseIdle && (s.on.shared || s.in.gone) && s.login.authed:
@@ -139,6 +139,7 @@ func (l *requests) receive(s *session) {
 	case s.end.failed != nil:
 		l.discard(s)
 	}
+	l.afterShedding(s)
 }
 
 // read reads what the client has sent, one buffer per round, so that a client that never stops

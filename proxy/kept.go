@@ -70,7 +70,7 @@ func (l *links) heldBack(u *upstream) bool {
 	if s != nil && (s.up != u || !l.behind(s)) {
 		u.share.slow, s = nil, nil
 	}
-	return s != nil && !u.share.owners.other(s) && (!s.in.left || len(s.out.buf) > slowFactor*l.p.clientBuffer)
+	return s != nil && u.share.heir == nil && !u.share.owners.other(s) && (!s.in.left || len(s.out.buf) > slowFactor*l.p.clientBuffer)
 }
 
 // relieve enforces the bounds for all clients. It is called between events, when no session is

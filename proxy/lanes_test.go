@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
 )
 
@@ -93,4 +94,29 @@ func TestScriptsTakeTurns(t *testing.T) {
 		t.Errorf("%d upstreams were opened, pins %v", st.UpstreamsOpened, w.pins())
 	}
 	eventually(t, "their connections to be let go", func() bool { return w.p.Stats().Shared <= 1 })
+}
+
+// TestTurnEndsWhenOthersWait, though its client always has another command under way.
+func TestTurnEndsWhenOthersWait(t *testing.T) {
+	onlyShared(t)
+	nobodyLeaves(t)
+	w, a, _ := twoNodes(t)
+	scripts := w.shut(a, "EVAL", redistest.OK)
+	a.Handle("GET", redistest.Hang)
+	all := w.together(mostTurns, func(int) string { return line("EVAL x 0") })
+	eventually(t, "all turns to be taken", func() bool { return a.Count("EVAL") == mostTurns })
+	late := w.dial()
+	late.cmd("EVAL", "x", "0")
+	eventually(t, "a client that waits for its turn", func() (waits bool) {
+		w.p.everyClient(func(_ *loop, s *session) { waits = waits || s.phase == phaseWaiting && s.seat.lane == laneScripts })
+		return waits
+	})
+	for _, c := range all {
+		c.cmd("GET", "k")
+	}
+	w.settled()
+	scripts.open()
+	late.expect(ok)
+	a.Handle("GET", redistest.OK)
+	a.Cut()
 }

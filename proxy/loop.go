@@ -115,6 +115,7 @@ type site struct {
 
 	writesHeld bool            // the node delays writes and answers other commands
 	closely    map[string]bool // users whose writes need a connection of their own, because their WAIT cannot cover others
+	unlisted   map[string]bool // users to whom the node has not listed its commands
 	spares     pool
 }
 
@@ -133,7 +134,8 @@ func newLoop(p *Proxy) (*loop, error) {
 	l.links = links{loop: l, out: make([]byte, 0, writeBuffer)}
 	for _, m := range p.masters {
 		ctx, cancel := context.WithCancel(context.Background())
-		site := &site{m: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, trunks: map[key]*trunk{}, crews: map[crewKey]*crew{}, remnants: map[key]*remnant{}, vanguard: &vanguard{}}
+		site := &site{m: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, trunks: map[key]*trunk{}, crews: map[crewKey]*crew{}, remnants: map[key]*remnant{},
+			unlisted: map[string]bool{}, vanguard: &vanguard{}}
 		site.serves(site.view, time.Time{})
 		l.reads.onView(site)
 		l.sites = append(l.sites, site)
@@ -142,7 +144,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		l.traffic = append(l.traffic, &traffic{})
 		if on.cfg.Acknowledge != config.ByMaster || on.cfg.MaxUnreplicated > 0 {
 			site := l.sites[on.master.index]
-			site.confirming = append(site.confirming, &confirming{on: on, site: site})
+			site.confirming = append(site.confirming, &confirming{on: on, site: site, replication: replication{view: site.view, linked: -1}})
 		}
 	}
 	l.timer = time.AfterFunc(time.Hour, l.wake)

@@ -30,7 +30,7 @@ func (s *session) apart(r command.Route) command.Pin {
 	switch {
 	case r.Pin == command.PinNone && s.in.req.Inline():
 		return command.PinInline
-	case r.Pin == command.PinUnknown && !r.Lasts && s.shared() == nil:
+	case r.Pin == command.PinUnknown && !r.Lasts && s.shared() == nil && !s.site.unlisted[keyOf(s).user]:
 		return command.PinNone // the first shared upstream fetches the server's command table
 	}
 	return r.Pin

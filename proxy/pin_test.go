@@ -452,3 +452,27 @@ func TestModuleThatWasLoadedLater(t *testing.T) {
 	w.move(two.Addr)
 	c.want("$-1\r\n", "JSON.GET", "k")
 }
+
+// TestUnlistedCommandsShareNoConnection, and cost no new one each: the user may not ask for COMMAND.
+func TestUnlistedCommandsShareNoConnection(t *testing.T) {
+	onlyShared(t)
+	node := realRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", "-command")
+	w := newWorld(t, node.Addr)
+	a, b := w.dial(), w.dial()
+	for n := range 50 {
+		b.want(integer(n+1), "INCR", "n")
+	}
+	if n := w.counters().UpstreamsOpened; n > 10 {
+		t.Errorf("%d connections were made", n)
+	}
+	a.want(ok, "CLIENT", "SETNAME", "a")
+	b.cmd("BLPOP", "q", "0")
+	w.blocked(node, 1)
+	w.p.everyClient(func(_ *loop, s *session) {
+		if s.mayLast() && s.shared() != nil {
+			t.Error("BLPOP waits on a shared connection")
+		}
+	})
+	a.want(integer(1), "LPUSH", "q", "x")
+	b.expect(array(bulk("q"), bulk("x")))
+}

@@ -188,7 +188,8 @@ func (l *holding) attachFailed(o order, err error) {
 		return
 	}
 	if o.t != nil && len(o.t.ups) > 0 {
-		return // an additional one, to a busy node
+		o.t.makeDo(l.now) // an additional one, to a busy node
+		return
 	}
 	why := node.Bare(err).Error()
 	o.site.trouble = why

@@ -114,7 +114,7 @@ func (l *reads) takes(s *session, buf []byte) bool {
 // may reports whether the state of a client allows reading from replicas now.
 func (l *reads) may(s *session) bool {
 	return s.pend == nil && s.sight.batch == nil && s.shares() && s.login.authed && !s.stranger() && s.out.replies == repliesOn &&
-		s.in.part == partKept && s.in.shedding == answerNone && s.seat.heading == nil && s.pin.run == 0 && s.plain()
+		s.in.part == partKept && !s.in.shedding.active() && s.seat.heading == nil && s.pin.run == 0 && s.plain()
 }
 
 // onlyReads returns the batch of the commands in buf, without their bytes, and where they end, if all

@@ -66,6 +66,7 @@ func (l *places) inherit(s *session, r *remnant) bool {
 			if r.heir == nil || r.heir.phase != phaseWaiting {
 				r.heir, u.share.heir = s, r
 				l.links.look(u)
+				l.links.readOn(u) // it may be throttled
 			}
 			return true
 		}

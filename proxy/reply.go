@@ -178,7 +178,7 @@ func (l *answers) settledOwn(u *upstream, e *entry, typ byte, frame []byte) {
 		u.share.verified(s)
 	}
 	if s.pend.pop(); flags&flagCover != 0 && typ == '-' {
-		l.local.uncovered(s)
+		l.local.uncovered(s, frame)
 	}
 	if flags&flagSurvey != 0 {
 		l.reads.surveyed(u, s, frame)

@@ -72,7 +72,7 @@ func (l *requests) consume(s *session, buf []byte, at int) {
 func (l *requests) swift(s *session) *command.Table {
 	u := s.up
 	if s.shared() == nil || !u.usable() || s.phase != phaseAttached || !s.login.authed ||
-		s.in.stalled || s.in.part != partKept || s.in.shedding != answerNone || s.pin.run > 0 ||
+		s.in.stalled || s.in.part != partKept || s.in.shedding.active() || s.pin.run > 0 ||
 		s.pend == nil && (s.site.writesHeld || s.seat.lane != laneOpen || u.strained(l.now)) || u.share.trunk.closely {
 		return nil
 	}
@@ -91,13 +91,18 @@ func (l *requests) takeSwiftly(s *session, t *command.Table, frame []byte) bool 
 	if s.pend == nil {
 		s.pend = l.spare.getPending()
 	}
+	s.routed(r)
+	s.pend.enqueue(entry{size: uint32(len(frame))})
+	l.taken++
+	return true
+}
+
+// routed records a command that was queued for the session's upstream.
+func (s *session) routed(r *command.Route) {
 	if r.Writes && s.sent.on != s.up {
 		s.sent.writesOn(s.up)
 	}
 	s.traffic.sort(r)
-	s.pend.enqueue(entry{size: uint32(len(frame))})
-	l.taken++
-	return true
 }
 
 // logRun appends the bytes of swiftly accepted commands to the log.
@@ -153,10 +158,8 @@ func (l *requests) takePart(s *session, rest []byte) {
 		l.keepPart(s, rest)
 	case !s.login.authed:
 		l.refuseProtocol(s, errStranger)
-	case s.in.shedding != answerNone:
-		s.accepted(1)
-		s.state.Shed(command.Plain)
-		l.answers.answer(s, s.in.shedding)
+	case s.in.shedding.active():
+		l.shed(s, command.Plain)
 		s.in.part = partDropped
 	default:
 		l.takeLarge(s, rest)
@@ -207,7 +210,7 @@ func (l *requests) takeLarge(s *session, rest []byte) {
 		l.push(s, k, rest)
 		s.pend.passOn(r.Worded)
 		s.in.notes(&r, s.record.commands)
-		s.traffic.sort(&r)
+		s.routed(&r)
 		if r.Lasts {
 			s.pend.mayStay(r.Pin)
 		}
@@ -236,10 +239,8 @@ func (l *requests) admit(s *session, frame []byte) bool {
 		return l.admitWeb(s)
 	case !s.login.authed:
 		return l.local.admitStranger(s, k, frame)
-	case s.in.shedding != answerNone:
-		s.accepted(1)
-		s.state.Shed(k)
-		l.answers.answer(s, s.in.shedding)
+	case s.in.shedding.active():
+		l.shed(s, k)
 		return s.phase != phaseClosed
 	}
 	if r.Writes && s.on.guards && !l.answers.mayWrite(s) {
@@ -265,10 +266,7 @@ func (l *requests) admit(s *session, frame []byte) bool {
 	case !l.admitSpecial(s, k, frame):
 		return false
 	}
-	s.traffic.sort(&r)
-	if r.Writes && s.sent.on != s.up {
-		s.sent.writesOn(s.up)
-	}
+	s.routed(&r)
 	if r.Lasts {
 		s.pend.mayStay(r.Pin)
 	}

@@ -103,7 +103,9 @@ func (l *answers) carry(s *session) cut {
 		l.releasePending(s)
 		return cutNone
 	}
-	l.resettle(s)
+	if l.resettle(s); !s.state.Known() {
+		return cutState
+	}
 	return cutNone
 }
 
@@ -266,7 +268,9 @@ func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bo
 	case s.wait.tries > maxTries:
 		// This command may be what breaks the connections; those behind it are sent again.
 		s.wait.tries = 0
-		give(answerUncertain)
+		if give(answerUncertain); e.kind == command.Multi || e.kind == command.Select {
+			s.stateOf().Lose() // they would mean something else without it
+		}
 	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // outside of a transaction, as states go
 		again(cmd)
 	default:

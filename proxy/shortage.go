@@ -15,7 +15,7 @@ import (
 
 // replication is what is known about the replication of a master's writes.
 type replication struct {
-	view   *sentinel.View // the master that this is about; nil: nothing is known
+	view   *sentinel.View // the last one that served, if any has
 	linked int            // number of replicas that follow it; -1: unknown
 	since  time.Time      // when that number last fell
 
@@ -23,11 +23,12 @@ type replication struct {
 	covered time.Time // the oldest write that the current question covers
 }
 
-// about resets the state if v names another process.
+// about applies a View that serves. It resets the state if that names another process.
 func (r *replication) about(v *sentinel.View) {
-	if r.view == nil || !sameProcess(r.view, v) {
-		*r = replication{view: v, linked: -1}
+	if otherProcess(r.view, v) {
+		*r = replication{linked: -1}
 	}
+	r.view = v
 }
 
 // covers records that the next question covers all writes so far.
@@ -80,8 +81,7 @@ func (on *listener) wanted(v *sentinel.View) int {
 // longer than a client would wait for them.
 func (l *answers) lacking(s *session) bool {
 	c := s.confirming()
-	c.about(s.site.view)
-	if !c.lacks(s.on.wanted(s.site.view), time.Duration(s.on.cfg.AcknowledgeTimeout), l.now) {
+	if !c.lacks(s.on.wanted(c.view), time.Duration(s.on.cfg.AcknowledgeTimeout), l.now) {
 		return false
 	}
 	c.unsettled = true
@@ -91,7 +91,7 @@ func (l *answers) lacking(s *session) bool {
 // judge applies the answer to a question. Another follows until the replicas have confirmed, so
 // that the next write, which may come much later, is not refused for a problem that is over.
 func (c *confirming) judge(v *sentinel.View, linked int, confirmed bool, err error, now time.Time) {
-	if !sameProcess(c.view, v) {
+	if otherProcess(c.view, v) {
 		return
 	}
 	if err != nil {
@@ -106,19 +106,18 @@ func (c *confirming) judge(v *sentinel.View, linked int, confirmed bool, err err
 func (l *answers) mayWrite(s *session) bool {
 	most := time.Duration(s.on.cfg.MaxUnreplicated)
 	switch {
+	case !s.site.view.Serving():
+		return true // the write waits, and is judged when a master serves
 	case s.on.cfg.Acknowledge != config.ByMaster && s.on.cfg.AcknowledgeWithout == config.Refuse && l.lacking(s):
 		return false
 	case most == 0:
 		return true
 	}
-	c := s.confirming()
-	c.about(s.site.view)
-	return c.alone(l.now) <= most
+	return s.confirming().alone(l.now) <= most
 }
 
 // wrote records a write that the master has answered. A question that was asked earlier may not cover it.
 func (c *confirming) wrote(now time.Time) {
-	c.about(c.site.view)
 	if c.unsettled = true; c.written.IsZero() {
 		c.written = now
 	}

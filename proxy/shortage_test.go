@@ -115,18 +115,14 @@ func TestTransactionWritesWhenItIsExecuted(t *testing.T) {
 	a := w.dial()
 	a.want(ok, "MULTI")
 	a.want(queued, "SET", "k", "1")
-	replicated := func() (is bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { is = l.sites[0].confirming[0].alone(time.Now()) == 0 })
-		return is
-	}
-	eventually(t, "what was written before to be replicated", replicated)
+	eventually(t, "what was written before to be replicated", w.allReplicated)
 	must(t, c.Nodes[1].Freeze())
 	a.want(array(ok), "EXEC")
-	if replicated() {
+	if w.allReplicated() {
 		t.Error("what it has written counts as replicated")
 	}
 	must(t, c.Nodes[1].Thaw())
-	eventually(t, "it to be replicated", replicated)
+	eventually(t, "it to be replicated", w.allReplicated)
 }
 
 // TestWhatCannotBeAskedIsNotReplicated: then the bound holds all the more.
@@ -177,4 +173,67 @@ func TestWriteCountsWhenItIsAnswered(t *testing.T) {
 	a.silent(100 * time.Millisecond)
 	a.wantPrefix("-NOREPLICAS what was written ", "SET", "k", "v")
 	must(t, c.Nodes[1].Thaw())
+}
+
+// unanswered returns a world whose master a has a write, and does not answer the first question about it.
+func unanswered(t *testing.T) (w *world, a, b *redistest.ScriptedNode, c *client) {
+	w, a, b = twoNodes(t, func(cfg *config.Config) {
+		cfg.Listeners[0].MaxUnreplicated, cfg.Sentinel.Timeout = config.Duration(50*time.Millisecond), config.Duration(2*patience)
+	})
+	a.Handle("PUBLISH", redistest.Raw(integer(0)))
+	a.Handle("WAIT", redistest.InTurn(redistest.Hang, redistest.Raw(integer(1))))
+	c = w.dial()
+	c.want(ok, "SET", "k", "v")
+	w.await(a, "WAIT")
+	return w, a, b, c
+}
+
+// TestMasterThatReturnsOwesNothing from the time before another one served.
+func TestMasterThatReturnsOwesNothing(t *testing.T) {
+	w, a, b, c := unanswered(t)
+	c.silent(100 * time.Millisecond)
+	w.move(b.Addr())
+	w.applied()
+	w.move(a.Addr())
+	w.applied()
+	c.want(ok, "SET", "k", "v")
+}
+
+// TestQuestionDoesNotProlongADrain, not even while its connection is made.
+func TestQuestionDoesNotProlongADrain(t *testing.T) {
+	w, a, _, _ := unanswered(t)
+	a.Silence(true)
+	w.onLoop(w.p.loops[0], func(l *loop) { l.answers.sidelineFailed(l.sites[0].confirming[0], errSideline) })
+	eventually(t, "a new connection to be begun", func() bool { return w.preparing() == 1 })
+	w.ends(w.drain())
+}
+
+// TestWriteThatIsAnsweredDuringAFence counts when the failover is called off, unless a replica has it.
+func TestWriteThatIsAnsweredDuringAFence(t *testing.T) {
+	for frozen, want := range map[bool]string{true: "-NOREPLICAS", false: ok} {
+		c := redistest.New(t, redistest.Options{Replicas: 1})
+		w := newWorld(t, c.Nodes[0].Addr, longFence, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
+		a := w.dial()
+		a.cmd("BLPOP", "q", "0")
+		w.blocked(c.Nodes[0], 1)
+		if frozen {
+			must(t, c.Nodes[1].Freeze())
+		}
+		w.fence()
+		w.applied()
+		w.do(c.Nodes[0], "RPUSH", "q", "x")
+		a.expect(array(bulk("q"), bulk("x")))
+		a.cmd("SET", "k", "v")
+		a.silent(100 * time.Millisecond)
+		eventually(t, "a replica that runs to confirm it", func() bool { return frozen || w.allReplicated() })
+		w.abort()
+		a.expectPrefix(want)
+		must(t, c.Nodes[1].Thaw())
+	}
+}
+
+// allReplicated reports whether replicas have confirmed all writes of the first listener.
+func (w *world) allReplicated() (have bool) {
+	w.onLoop(w.p.loops[0], func(l *loop) { have = l.sites[0].confirming[0].alone(time.Now()) == 0 })
+	return have
 }

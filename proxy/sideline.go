@@ -18,9 +18,10 @@ import (
 type sideline struct {
 	of     *confirming
 	view   *sentinel.View
-	u      *upstream // nil: it is being prepared
-	sent   time.Time // when the last question was written
-	worked bool      // it has brought an answer
+	u      *upstream          // nil: it is being prepared
+	cancel context.CancelFunc // ends the preparation
+	sent   time.Time          // when the last question was written
+	worked bool               // it has brought an answer
 }
 
 var (
@@ -34,8 +35,9 @@ func (l *answers) pose(c *confirming) {
 	q := c.side
 	if q == nil || !sameProcess(q.view, c.open.view) {
 		l.hangUp(c)
-		c.side = &sideline{of: c, view: c.open.view}
-		l.hold.enqueue(order{side: c.side, site: c.site, view: c.open.view, ctx: context.Background(), way: way{login: c.on.redis}})
+		ctx, cancel := context.WithCancel(context.Background())
+		c.side = &sideline{of: c, view: c.open.view, cancel: cancel}
+		l.hold.enqueue(order{side: c.side, site: c.site, view: c.open.view, ctx: ctx, way: way{login: c.on.redis}})
 		return
 	}
 	publish := "SPUBLISH"
@@ -166,7 +168,10 @@ func (l *answers) sidelineFailed(c *confirming, why error) {
 
 // hangUp gives up the sideline, if there is one.
 func (l *answers) hangUp(c *confirming) {
-	if c.side != nil && c.side.u != nil {
+	if c.side == nil {
+		return
+	}
+	if c.side.cancel(); c.side.u != nil {
 		l.links.dropUpstream(c.side.u)
 	}
 	c.side = nil

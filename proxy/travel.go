@@ -79,6 +79,7 @@ const (
 	wroteOwn           // on the session's own upstream
 	wroteOther         // on another connection
 	wroteBoth
+	wroteBeyond // where no WAIT can ask about it; older versions take this for wroteOther
 )
 
 // remains reports whether a session can only end in this process. The TLS state of a connection
@@ -98,7 +99,7 @@ func (s *session) whole() bool {
 	switch {
 	case s.phase == phaseClosed || s.end.closing || s.in.eof || s.in.gone || s.out.deaf || s.end.failed != nil:
 		return false // it ends here
-	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || s.out.held != nil || s.in.shedding != answerNone || s.pend.aside():
+	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || s.out.held != nil || s.in.shedding.active() || s.pend.aside():
 		return false
 	case s.in.part == partPassed || s.in.part == partDropped || s.sight.batch != nil:
 		return false
@@ -120,7 +121,7 @@ func (l *loop) pack(s *session) (Client, error) {
 	t := traveller{
 		Form: travelForm, Listener: s.on.cfg.Address, Master: s.site.m.name, ID: s.id, Authed: s.login.authed, Access: s.login.access, Replies: s.out.replies,
 		Braced: s.out.braced, Stalled: s.in.stalled, Lasting: s.in.lasting, ForGood: s.pin.forGood, Unknown: s.pin.unknown, Pin: s.pin.why, Redirect: s.others.redirect,
-		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
+		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up, s.site.view), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
 		Record: [4]uint64{uint64(s.record.since), s.record.commands, s.record.in, s.record.out},
 	}
 	if s.state != nil {
@@ -167,11 +168,13 @@ func (l *loop) pack(s *session) (Client, error) {
 	return c, nil
 }
 
-// wrote returns it for a session that has the upstream up now.
-func (w *sent) wrote(up *upstream) wrote {
+// wrote returns it for a session that has the upstream up now, under the View v.
+func (w *sent) wrote(up *upstream, v *sentinel.View) wrote {
 	switch {
 	case w.on == nil:
 		return wroteNothing
+	case otherProcess(w.on.view, v):
+		return wroteBeyond
 	case w.on != up || up.share != nil:
 		return wroteOther
 	case w.scattered:
@@ -310,7 +313,9 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 			return s
 		}
 	}
-	if t.Wrote >= wroteOther {
+	if t.Wrote == wroteBeyond {
+		s.sent.on = beyondReach
+	} else if t.Wrote >= wroteOther {
 		s.sent.on, s.sent.scattered = &upstream{view: s.site.view}, t.Wrote == wroteBoth
 	}
 	if s.phase == phaseIdle && (s.pend != nil || s.state.Listens()) {

@@ -80,6 +80,22 @@ func (t *trunk) pick(now time.Time) *upstream {
 	return nil
 }
 
+// makeDo opens upstreams to other sessions again that only stall because a client does not read, as no
+// other can be had. They are read on as soon as somebody waits behind that client, see heldBack.
+func (t *trunk) makeDo(now time.Time) {
+	for _, u := range t.ups {
+		if u.throttled {
+			u.share.progress = now
+		}
+	}
+}
+
+// wanted reports whether a session waits until the members of the upstream have left it.
+func (sh *sharing) wanted() bool {
+	t := sh.trunk
+	return sh.heir != nil || t.key.lane == laneScripts && len(t.waiting) > 0 && len(t.ups) >= mostTurns
+}
+
 // full reports whether no more upstreams may be created.
 func (t *trunk) full(now time.Time, most int) bool {
 	if t.key.lane != laneScripts || len(t.ups) < mostTurns {

@@ -1,11 +1,13 @@
 package proxy
 
 import (
+	"bytes"
 	"slices"
 	"strconv"
 
 	"holdfast/proxy/command"
 	"holdfast/resp"
+	"holdfast/sentinel"
 )
 
 // WAIT and WAITAOF ask how many replicas have the last write of their own connection. On
@@ -16,6 +18,9 @@ import (
 // ask about the server's present offset, changes no data, and reaches no subscriber: PSUBSCRIBE
 // does not cover shard channels. Before Redis 7.2 any command has this effect.
 var cover = command.Encode("SPUBLISH", "holdfast:wait", "")
+
+// beyondReach stands for the upstream of a write that no WAIT can ask about.
+var beyondReach = &upstream{view: &sentinel.View{}}
 
 // writesOn records that the session now writes on another upstream.
 func (w *sent) writesOn(u *upstream) {
@@ -29,7 +34,7 @@ func (l *local) admitWait(s *session, frame []byte) (done bool) {
 	switch {
 	case wrote == nil: // the session has written nothing
 	case wrote == s.up && !s.sent.scattered || s.state.InMulti() || !canWait(frame):
-	case wrote != nil && !sameProcess(wrote.view, s.up.view):
+	case !sameProcess(wrote.view, s.up.view):
 		// That master is gone. The new one decides whether this client may send WAIT at all.
 		l.requests.push(s, command.Wait, frame)
 		s.pend.last().flag |= flagCover
@@ -60,11 +65,20 @@ func canWait(frame []byte) bool {
 	})
 }
 
-// uncovered handles a refused cover: the client lacks the right to publish. The WAIT behind it,
-// which is already sent, is answered with 0 replicas. From now on the writes of this user are
-// sent on connections of their own, where a WAIT covers them.
-func (l *local) uncovered(s *session) {
-	s.pend.waiting().flag |= flagCover
+// uncovered handles a refused cover. Each WAIT behind it, which is already sent, is answered with 0
+// replicas. If the client can never publish, so is each further one until the client writes again, and
+// from now on the writes of its user are sent on connections of their own, where a WAIT covers them.
+func (l *local) uncovered(s *session, refusal []byte) {
+	for i := s.pend.pair; i < len(s.pend.q); i++ {
+		if e := &s.pend.q[i]; e.kind == command.Wait {
+			e.flag |= flagCover
+		}
+	}
+	if !bytes.HasPrefix(refusal, []byte("-NOPERM")) && !bytes.HasPrefix(refusal, []byte("-ERR unknown command")) {
+		s.sent.scattered = true
+		return
+	}
+	s.sent.on = beyondReach
 	user := keyOf(s).user
 	if s.site.closely == nil {
 		s.site.closely = map[string]bool{}

@@ -150,3 +150,52 @@ func TestAScriptIsAWriteHoweverItIsCalled(t *testing.T) {
 		})
 	}
 }
+
+// TestWaitKnowsOfEveryWrite: none of them is on the next master.
+func TestWaitKnowsOfEveryWrite(t *testing.T) {
+	for name, how := range map[string]struct{ value, command string }{
+		"large":                   {strings.Repeat("x", 1<<20), "+command"},
+		"commands are not listed": {"v", "-command"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, realRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", how.command).Addr)
+			next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
+			c := w.dial()
+			c.want(ok, "SET", "k", how.value)
+			w.move(next.Addr)
+			c.want(integer(0), "WAIT", "1", "0")
+		})
+	}
+}
+
+// TestUncoveredWaitStaysUncovered: asking again makes no replica have the write.
+func TestUncoveredWaitStaysUncovered(t *testing.T) {
+	onlyShared(t)
+	w, node, _ := replicated(t, "")
+	w.do(node, "ACL", "SETUSER", "default", "-spublish")
+	c := w.dial()
+	c.want(ok, "SET", "k", "v")
+	w.dial().want(pong, "PING") // keeps the shared connection
+	c.send(lines("WAIT 1 0", "WAIT 1 0"))
+	c.expect(integer(0), integer(0))
+	c.want(integer(0), "WAIT", "1", "0")
+	c.want(ok, "SET", "k", "v")
+	c.want(integer(1), "WAIT", "1", "0")
+}
+
+// TestMisplacedWaitPinsNobodyElse: that its cover is refused says nothing about the user's rights.
+func TestMisplacedWaitPinsNobodyElse(t *testing.T) {
+	onlyShared(t)
+	w, _, _ := replicated(t, "")
+	c, other := w.dial(), w.dial()
+	c.want(ok, "SET", "k", "v")
+	other.want(pong, "PING")
+	c.ask("SUBSCRIBE", "ch")
+	c.wantPrefix("-ERR Can't execute", "WAIT", "1", "0")
+	other.want(ok, "SET", "k", "v")
+	if pins := w.pins(); pins["blocking"] > 0 {
+		t.Errorf("pins: %v", pins)
+	}
+	c.ask("UNSUBSCRIBE")
+	c.want(integer(1), "WAIT", "1", "0")
+}

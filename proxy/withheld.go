@@ -102,6 +102,7 @@ func (l *answers) release(s *session, confirmed func(*write) bool) (all bool) {
 	if all = len(rest.writes) == 0; all {
 		s.out.held = nil
 		l.spare.putWithheld(h)
+		s.excuse()
 	} else if len(rest.writes) < len(h.writes) {
 		*h = withheld{text: rest.text, writes: rest.writes, sliced: true}
 	}

@@ -319,3 +319,12 @@ func (w *world) counters() Counters {
 	w.settled()
 	return w.p.Stats().Masters[0].Counters
 }
+
+// applied waits until the first loop has the tracker's View.
+func (w *world) applied() {
+	w.t.Helper()
+	eventually(w.t, "the loop to have the View", func() (has bool) {
+		w.onLoop(w.p.loops[0], func(l *loop) { has = l.sites[0].view == w.tracker.View() })
+		return has
+	})
+}

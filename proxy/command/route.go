@@ -107,6 +107,7 @@ func unnamed(name []byte, t *Table) Route {
 		r.Pin = PinModule
 	default:
 		r.Pin, r.Lasts, r.more = PinUnknown, t != nil, false
+		r.Writes = r.Writes || t == nil && !r.Reads
 	}
 	return r
 }

@@ -1,0 +1,81 @@
+package proxy
+
+import "holdfast/proxy/command"
+
+// When the waiting commands of a client are refused (see answerWaiting), a part of its pipeline may
+// not have been read yet. That part must not run without its beginning: outside of its transaction, or
+// in another database. Redis avoids this by accepting MULTI and SELECT even while it loads; holdfast
+// goes on refusing until the pipeline ends.
+
+// shedding is the refusal of everything that a client sends.
+type shedding struct {
+	with     answer // answerNone: commands are accepted as usual
+	stateful bool   // a refused command would have changed what later ones mean
+	multi    shedMulti
+}
+
+// shedMulti is how much of an unfinished transaction was refused.
+type shedMulti uint8
+
+const (
+	multiNone  shedMulti = iota
+	multiAlone           // only MULTI: a client that awaits each reply sends no more of it
+	multiBegun           // commands behind it, too: EXEC or DISCARD will follow
+)
+
+func (d *shedding) active() bool { return d.with != answerNone }
+
+// note records a refused command.
+func (d *shedding) note(k command.Kind) {
+	switch {
+	case k == command.Exec || k == command.NullExec || k == command.Discard || k == command.Reset:
+		d.multi = multiNone
+	case d.multi != multiNone:
+		d.multi = multiBegun
+	case k == command.Multi:
+		d.multi = multiAlone
+	case k.Stateful():
+		d.stateful = true
+	}
+}
+
+// shedsOn reports whether the next command belongs to the pipeline that was refused. Commands that
+// depend on no other are only spared a second wait.
+func (in *intake) shedsOn(serving bool) bool {
+	switch d := in.shedding; {
+	case d.multi == multiBegun:
+		return true
+	case d.multi == multiAlone || d.stateful:
+		return in.left || len(in.buf) > 0 || in.part == partDropped
+	}
+	return in.left && !serving
+}
+
+// shed records that a command of this kind is refused, and does not reach the node.
+func (s *session) shed(k command.Kind) {
+	if s.state.InMulti() && s.up != nil {
+		s.up.become(upFinished) // the transaction stays open there
+	}
+	s.state.Shed(k)
+	s.in.shedding.note(k)
+}
+
+// shed refuses a command that has just been read.
+func (l *requests) shed(s *session, k command.Kind) {
+	s.accepted(1)
+	s.shed(k)
+	l.answers.answer(s, s.in.shedding.with)
+}
+
+// afterShedding decides, once what was read is refused, whether that goes on.
+func (l *requests) afterShedding(s *session) {
+	switch d := &s.in.shedding; {
+	case !d.active():
+		return
+	case !s.in.shedsOn(s.site.view.Serving()):
+		*d = shedding{}
+	case d.with == answerExpired:
+		d.with = answerBehind
+	}
+	l.hold.waited(s)
+}

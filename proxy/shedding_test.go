@@ -1,0 +1,81 @@
+package proxy
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+)
+
+// expiring returns a client whose commands soon expire, until the test calls the failover off.
+func expiring(t *testing.T) (w *world, c *client) {
+	w = newWorld(t, realRedis(t).Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(300 * time.Millisecond) })
+	c = w.dial()
+	c.want(pong, "PING")
+	w.fence()
+	return w, c
+}
+
+// TestRestOfAnExpiredPipelineDoesNotRunAlone, however late it arrives.
+func TestRestOfAnExpiredPipelineDoesNotRunAlone(t *testing.T) {
+	incr, large := line("INCR k"), line("SET k "+strings.Repeat("x", 2*keepCommand))
+	for name, pipeline := range map[string]struct{ first, rest string }{
+		"transaction":       {line("MULTI") + incr, incr + line("EXEC")},
+		"discarded":         {line("MULTI") + incr, incr + line("DISCARD")},
+		"after another":     {lines("MULTI", "EXEC", "MULTI") + incr, incr + line("EXEC")},
+		"half a command":    {line("MULTI") + incr[:5], incr[5:] + line("EXEC")},
+		"large command":     {line("MULTI") + large[:keepCommand+9], large[keepCommand+9:] + incr + line("EXEC")},
+		"longer than reads": {line("MULTI") + strings.Repeat(incr, 5000), line("EXEC")},
+		"database":          {line("SELECT 3") + incr[:5], incr[5:]},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, c := expiring(t)
+			c.send(pipeline.first)
+			c.expectPrefix("-MASTERDOWN ")
+			w.abort()
+			c.send(pipeline.rest)
+			for range strings.Count(pipeline.first+pipeline.rest, "*") - 1 {
+				c.expectPrefix("-MASTERDOWN ")
+			}
+			c.want(integer(1), "INCR", "k")
+		})
+	}
+}
+
+// TestExpiredMultiAloneBeginsNothing: its client knows that before it sends more.
+func TestExpiredMultiAloneBeginsNothing(t *testing.T) {
+	w, c := expiring(t)
+	c.wantPrefix("-MASTERDOWN ", "MULTI")
+	w.abort()
+	c.want(integer(1), "INCR", "k")
+}
+
+// TestLongPipelineExpiresOnce, and not once for each buffer.
+func TestLongPipelineExpiresOnce(t *testing.T) {
+	w, c := expiring(t)
+	const n = 4000
+	c.send(strings.Repeat(line("INCR k"), n))
+	for range n {
+		c.expectPrefix("-MASTERDOWN ")
+	}
+	if held := w.counters().Held.Count; held != 1 {
+		t.Errorf("it was held %d times", held)
+	}
+	w.abort()
+	c.want(integer(1), "INCR", "k")
+}
+
+// TestNothingRunsBehindAMultiThatIsGivenUp because connections keep breaking.
+func TestNothingRunsBehindAMultiThatIsGivenUp(t *testing.T) {
+	w, a, _ := twoTransactionalNodes(t)
+	a.Handle("MULTI", func(c *redistest.Conn, _ []string) {
+		c.WriteRaw([]byte("nonsense\r\n"))
+		_ = c.Flush()
+		<-c.Done()
+	})
+	c := w.dial()
+	c.send(lines("MULTI", "SET k 1"))
+	c.expectEnd()
+}
