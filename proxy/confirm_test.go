@@ -326,16 +326,18 @@ func TestManySmallWithheldRepliesAreBounded(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
+var withheldValue = strings.Repeat("x", 1<<20)
+
 // withheldReply returns a client whose write is executed, and waits for the frozen replica.
 func withheldReply(t *testing.T) (w *world, replica *redistest.Node, a *client) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	w = newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), longDrain, longFence)
 	a = w.dial()
-	a.want(ok, "SET", "k", "0")
+	a.want(ok, "SET", "k", withheldValue)
 	must(t, c.Nodes[1].Freeze())
-	a.cmd("SET", "k", "1")
+	a.cmd("GETDEL", "k")
 	eventually(t, "the reply to be withheld", func() (is bool) {
-		w.p.everyClient(func(_ *loop, s *session) { is = s.out.held != nil })
+		w.p.everyClient(func(_ *loop, s *session) { is = s.out.held != nil && s.pend == nil })
 		return is
 	})
 	return w, c.Nodes[1], a
@@ -355,7 +357,7 @@ func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
 	})
 	w.abort()
 	must(t, replica.Thaw())
-	a.expect(ok)
+	a.expect(bulk(withheldValue))
 	a.expectEnd()
 }
 
@@ -365,6 +367,6 @@ func TestWithheldReplyKeepsNobodyOutOfADrain(t *testing.T) {
 	done := w.drain()
 	w.dial().want(pong, "PING")
 	must(t, replica.Thaw())
-	a.expect(ok)
+	a.expect(bulk(withheldValue))
 	w.ends(done)
 }

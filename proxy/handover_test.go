@@ -9,17 +9,13 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
 )
 
 // succeed has another proxy go on in the place of this one, as another process would.
-func (w *world) succeed() *world {
+func (w *world) succeed(changes ...func(*config.Config)) *world {
 	w.t.Helper()
-	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.Listening()}
-	next.run(w.cfg)
-	next.serving(w.tracker.View().Master)
-	next.p.Ready(w.ctx)
+	next := w.beside(changes...)
 	w.p.Shut()
 	w.p.HandOver(w.ctx, next.take)
 	if !secured && w.p.Stats().Relays == 0 { // with nobody left it ends, and takes its spare connections along
@@ -148,10 +144,7 @@ func TestClientsGoOnWithASuccessor(t *testing.T) {
 
 // handOverAll is succeed for a client that cannot go before it has gone on.
 func (w *world) handOverAll(one, other *client, after func(c, other *client)) {
-	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.Listening()}
-	next.run(w.cfg)
-	next.serving(w.tracker.View().Master)
-	next.p.Ready(w.ctx)
+	next := w.beside()
 	w.p.Shut()
 	var over sync.WaitGroup
 	over.Go(func() { w.p.HandOver(w.ctx, next.take) })
@@ -230,17 +223,4 @@ func TestUnknownFormIsRefused(t *testing.T) {
 		t.Errorf("the answer to it: %v", got)
 	}
 	c.want(bulk("me"), "CLIENT", "GETNAME")
-}
-
-// TestSuccessorKnowsThatAWriteWentToAFormerMaster: no replica of the present one need have it.
-func TestSuccessorKnowsThatAWriteWentToAFormerMaster(t *testing.T) {
-	next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
-	c.want(ok, "SET", "k", "v")
-	w.move(next.Addr)
-	w.applied()
-	w.succeed()
-	c.want(integer(0), "WAIT", "1", "0")
-	c.close()
 }

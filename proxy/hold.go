@@ -155,7 +155,9 @@ func (l *holding) giveUp(s *session) {
 		return
 	}
 	l.stopWaiting(s)
+	l.requests.discard(s) // a socket that is closed with unread data is reset, and sends no more
 	l.finish(s, cutClient)
+	l.cutPending(s)
 }
 
 // spent reports whether nothing more can be done for a client that no longer receives replies:

@@ -161,8 +161,8 @@ func (p *Proxy) Receive(form []byte, to netip.AddrPort, standIns *StandIns) (goO
 		return nil, err
 	}
 	on := p.reached(to, t.Master)
-	if on == nil {
-		return nil, errNoListener
+	if err := t.fits(on); err != nil {
+		return nil, err
 	}
 	return func(fd int, unsent []byte) error {
 		t.Own, t.moved, t.Out = nil, true, append(unsent, t.Out...)

@@ -4,22 +4,29 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/redistest"
 )
 
 var loopback = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
 // beside is another node's proxy, which serves the same address.
-func (w *world) beside() *world {
+func (w *world) beside(changes ...func(*config.Config)) *world {
 	w.t.Helper()
 	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.Listening()}
-	next.run(w.cfg)
+	cfg := *w.cfg
+	cfg.Listeners = slices.Clone(cfg.Listeners)
+	for _, change := range changes {
+		change(&cfg)
+	}
+	next.run(&cfg)
 	next.serving(w.tracker.View().Master)
 	next.p.Ready(w.ctx)
 	return next
@@ -62,9 +69,7 @@ func (w *world) leaveTo(next *world, standIns *StandIns, meanwhile func()) (went
 
 // TestClientsGoOnAtAnotherNode, by way of a new connection to the master.
 func TestClientsGoOnAtAnotherNode(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not")
-	}
+	withoutTLS(t)
 	for name, c := range map[string]struct {
 		before func(c *client)
 		after  func(c, other *client)
@@ -128,9 +133,7 @@ func TestClientsGoOnAtAnotherNode(t *testing.T) {
 
 // TestNoMessageIsMissedOnTheWay, though some may come twice.
 func TestNoMessageIsMissedOnTheWay(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	w := newWorld(t, realRedis(t).Addr)
 	publisher := dialTo(t, w.master())
 	subscribers := make([]*client, 20)
@@ -181,9 +184,7 @@ func TestNoMessageIsMissedOnTheWay(t *testing.T) {
 
 // TestManyAreAnsweredLate: as long as clients still get their answers, the others are waited for.
 func TestManyAreAnsweredLate(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	w, a, _ := twoNodes(t)
 	a.Handle("INCR", func(on *redistest.Conn, _ []string) {
 		time.Sleep(patienceWithCalled / 10)
@@ -214,9 +215,7 @@ func TestManyAreAnsweredLate(t *testing.T) {
 // TestMessageArrivesOnTheWay: one that is too large to be held back is just arriving at the other node
 // when its client comes.
 func TestMessageArrivesOnTheWay(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	node := realRedis(t)
 	w := newWorld(t, node.Addr)
 	message := func(text string) string { return array(bulk("message"), bulk("ch"), bulk(text)) }
@@ -249,9 +248,7 @@ func subscriber(t *testing.T) (w *world, a *redistest.ScriptedNode, c *client, f
 
 // TestMessageWithoutEnd: no more of it is kept than a client may leave unread.
 func TestMessageWithoutEnd(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	w, a, _, first := subscriber(t)
 	piece := []byte(strings.Repeat("x", keepReply))
 	a.Handle("SUBSCRIBE", func(on *redistest.Conn, _ []string) {
@@ -274,9 +271,7 @@ func TestMessageWithoutEnd(t *testing.T) {
 
 // TestSubscriberWithoutAStandIn does not go on at the other node, because it would miss messages.
 func TestSubscriberWithoutAStandIn(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	w, _, _, _ := subscriber(t)
 	next := w.beside()
 	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
@@ -298,9 +293,7 @@ func TestSubscriberWithoutAStandIn(t *testing.T) {
 // TestMessageFromBeforeTheOtherNodeSubscribed: it may arrive only after the other node has subscribed, if
 // the server is short of CPU.
 func TestMessageFromBeforeTheOtherNodeSubscribed(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	w, a, c, first := subscriber(t)
 	late := array(bulk("message"), bulk("ch"), bulk("late"))
 	a.Handle("PING", func(on *redistest.Conn, _ []string) {
@@ -318,9 +311,7 @@ func TestMessageFromBeforeTheOtherNodeSubscribed(t *testing.T) {
 
 // TestNoElementIsLostOnTheWay, nor comes twice: clients that wait for one go on waiting at another node.
 func TestNoElementIsLostOnTheWay(t *testing.T) {
-	if secured {
-		t.Skip("clients with TLS do not move")
-	}
+	withoutTLS(t)
 	node := realRedis(t)
 	w := newWorld(t, node.Addr)
 	takers := make([]*client, 20)

@@ -58,7 +58,7 @@ type failover struct {
 // announce tells the loops of each failover of a master: when its first sign appears, before
 // anything waits, and when commands continue or the failover is called off.
 func (p *Proxy) announce(ctx context.Context, m *master) {
-	for last := (&failover{}); ; {
+	for last := (&failover{end: p.newFailover(m).end}); ; { // a predecessor may have told a beginning
 		a, f := m.tracker.Alert(), last
 		switch {
 		case a.On && !last.on:

@@ -268,7 +268,7 @@ func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bo
 	case s.wait.tries > maxTries:
 		// This command may be what breaks the connections; those behind it are sent again.
 		s.wait.tries = 0
-		if give(answerUncertain); e.kind == command.Multi || e.kind == command.Select {
+		if give(answerUncertain); e.kind.Governs() || e.kind == command.Multi || e.kind == command.Discard {
 			s.stateOf().Lose() // they would mean something else without it
 		}
 	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // outside of a transaction, as states go

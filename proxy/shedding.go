@@ -11,6 +11,7 @@ import "holdfast/proxy/command"
 type shedding struct {
 	with     answer // answerNone: commands are accepted as usual
 	stateful bool   // a refused command would have changed what later ones mean
+	unheard  bool   // and its client, which has switched replies off, cannot know
 	multi    shedMulti
 }
 
@@ -26,7 +27,7 @@ const (
 func (d *shedding) active() bool { return d.with != answerNone }
 
 // note records a refused command.
-func (d *shedding) note(k command.Kind) {
+func (d *shedding) note(k command.Kind, heard bool) {
 	switch {
 	case k == command.Exec || k == command.NullExec || k == command.Discard || k == command.Reset:
 		d.multi = multiNone
@@ -34,9 +35,9 @@ func (d *shedding) note(k command.Kind) {
 		d.multi = multiBegun
 	case k == command.Multi:
 		d.multi = multiAlone
-	case k.Stateful():
-		d.stateful = true
 	}
+	d.stateful = d.stateful || k.Governs()
+	d.unheard = d.unheard || !heard && (k.Governs() || k == command.Multi)
 }
 
 // shedsOn reports whether the next command belongs to the pipeline that was refused. Commands that
@@ -57,7 +58,7 @@ func (s *session) shed(k command.Kind) {
 		s.up.become(upFinished) // the transaction stays open there
 	}
 	s.state.Shed(k)
-	s.in.shedding.note(k)
+	s.in.shedding.note(k, s.out.replies == repliesOn)
 }
 
 // shed refuses a command that has just been read.
@@ -65,6 +66,9 @@ func (l *requests) shed(s *session, k command.Kind) {
 	s.accepted(1)
 	s.shed(k)
 	l.answers.answer(s, s.in.shedding.with)
+	if s.in.shedding == (shedding{with: answerBehind}) && s.site.view.Serving() && !s.stranger() {
+		s.in.shedding = shedding{} // the next command depends on nothing that was refused
+	}
 }
 
 // afterShedding decides, once what was read is refused, whether that goes on.
@@ -72,6 +76,8 @@ func (l *requests) afterShedding(s *session) {
 	switch d := &s.in.shedding; {
 	case !d.active():
 		return
+	case d.unheard:
+		l.close(s, cutState)
 	case !s.in.shedsOn(s.site.view.Serving()):
 		*d = shedding{}
 	case d.with == answerExpired:

@@ -28,6 +28,8 @@ func TestRestOfAnExpiredPipelineDoesNotRunAlone(t *testing.T) {
 		"half a command":    {line("MULTI") + incr[:5], incr[5:] + line("EXEC")},
 		"large command":     {line("MULTI") + large[:keepCommand+9], large[keepCommand+9:] + incr + line("EXEC")},
 		"longer than reads": {line("MULTI") + strings.Repeat(incr, 5000), line("EXEC")},
+		"reset":             {line("RESET") + incr[:5], incr[5:]},
+		"queued SELECT":     {lines("MULTI", "SELECT 3", "EXEC") + incr[:5], incr[5:]},
 		"database":          {line("SELECT 3") + incr[:5], incr[5:]},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -50,6 +52,33 @@ func TestExpiredMultiAloneBeginsNothing(t *testing.T) {
 	c.wantPrefix("-MASTERDOWN ", "MULTI")
 	w.abort()
 	c.want(integer(1), "INCR", "k")
+}
+
+// TestRefusalEndsWithItsTransaction, also in the middle of a pipeline.
+func TestRefusalEndsWithItsTransaction(t *testing.T) {
+	w, c := expiring(t)
+	c.send(lines("MULTI", "INCR k"))
+	c.expectPrefix("-MASTERDOWN ")
+	c.expectPrefix("-MASTERDOWN ")
+	w.abort()
+	w.applied()
+	c.send(lines("EXEC", "MULTI", "INCR k", "EXEC"))
+	c.expectPrefix("-MASTERDOWN ")
+	c.expect(ok, queued, array(integer(1)))
+}
+
+// TestWhoCannotHearThatItsStateExpiredIsClosed: it would go on in the wrong database.
+func TestWhoCannotHearThatItsStateExpiredIsClosed(t *testing.T) {
+	w, c := expiring(t)
+	w.abort()
+	c.cmd("CLIENT", "REPLY", "OFF")
+	eventually(t, "replies to be off", func() (off bool) {
+		w.p.everyClient(func(_ *loop, s *session) { off = s.out.replies == repliesOff })
+		return off
+	})
+	w.fence()
+	c.cmd("SELECT", "3")
+	c.expectEnd()
 }
 
 // TestLongPipelineExpiresOnce, and not once for each buffer.

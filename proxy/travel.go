@@ -49,6 +49,10 @@ type traveller struct {
 	Out      []byte `json:",omitempty"` // not yet taken by the client's socket
 	Wrote    wrote  `json:",omitempty"`
 
+	WroteTo   *process          `json:",omitempty"`
+	Named     map[uint64]uint64 `json:",omitempty"` // see inquiry.node
+	Unchecked bool              `json:",omitempty"` // it has given no password, and its listener neither had one nor trusted it
+
 	Log  []byte      `json:",omitempty"` // the commands that are accepted and not answered
 	Sent int         `json:",omitempty"` // how many bytes of Log are written
 	Due  [][4]uint32 `json:",omitempty"` // size, want, kind and flag of each entry
@@ -63,8 +67,25 @@ type traveller struct {
 	moved bool // from another node, without a connection to the master
 }
 
+// process is a master, as it was proven.
+type process struct{ Node, RunID string }
+
+// view returns the present View if that serves this process, or else one that stands for it. Another
+// node may reach the same process by another address. nil stands for the present master.
+func (p *process) view(now *sentinel.View) *sentinel.View {
+	if p == nil {
+		return now
+	}
+	then := *now
+	then.Seq, then.Master, then.RunID = 0, p.Node, p.RunID
+	if now.Serving() && (!otherProcess(now, &then) || p.RunID != "" && p.RunID == now.RunID) {
+		return now
+	}
+	return &then
+}
+
 type ownUpstream struct {
-	Node, RunID    string // the address of the master, as it was proven
+	process
 	ID             uint64 // the id of the connection at the node
 	Proven, Soiled bool
 	LetGo          letGo  `json:",omitempty"`
@@ -79,14 +100,13 @@ const (
 	wroteOwn           // on the session's own upstream
 	wroteOther         // on another connection
 	wroteBoth
-	wroteBeyond // where no WAIT can ask about it; older versions take this for wroteOther
 )
 
 // remains reports whether a session can only end in this process. The TLS state of a connection
 // to a node cannot be handed over, and a relay might still write to the node after its View is
 // superseded.
 func (s *session) remains() bool {
-	if s.on.tunnel || !s.state.Known() || s.end.unwanted {
+	if s.on.tunnel || !s.state.Known() || s.end.unwanted || s.in.shedding.multi == multiBegun {
 		return true
 	}
 	u := s.up
@@ -121,8 +141,12 @@ func (l *loop) pack(s *session) (Client, error) {
 	t := traveller{
 		Form: travelForm, Listener: s.on.cfg.Address, Master: s.site.m.name, ID: s.id, Authed: s.login.authed, Access: s.login.access, Replies: s.out.replies,
 		Braced: s.out.braced, Stalled: s.in.stalled, Lasting: s.in.lasting, ForGood: s.pin.forGood, Unknown: s.pin.unknown, Pin: s.pin.why, Redirect: s.others.redirect,
-		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up, s.site.view), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
+		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
 		Record: [4]uint64{uint64(s.record.since), s.record.commands, s.record.in, s.record.out},
+		Named:  s.others.asked.known(), Unchecked: s.on.cfg.Password == "" && !s.on.cfg.Trust && s.state.Who() == nil,
+	}
+	if u := s.sent.on; u != nil {
+		t.WroteTo = &process{u.view.Master, u.view.RunID}
 	}
 	if s.state != nil {
 		t.State, _ = s.state.AppendBinary(nil)
@@ -133,7 +157,7 @@ func (l *loop) pack(s *session) (Client, error) {
 		c.since = s.end.called
 	}
 	if u := s.up; u != nil && u.share == nil {
-		t.Own = &ownUpstream{Node: u.view.Master, RunID: u.view.RunID, ID: u.id, Proven: u.proven, Soiled: u.soiled, LetGo: u.letGo, In: u.in}
+		t.Own = &ownUpstream{process: process{u.view.Master, u.view.RunID}, ID: u.id, Proven: u.proven, Soiled: u.soiled || s.borrowsLogin(), LetGo: u.letGo, In: u.in}
 		c.Files = append(c.Files, u.fd)
 	}
 	var stays *relay
@@ -168,13 +192,15 @@ func (l *loop) pack(s *session) (Client, error) {
 	return c, nil
 }
 
-// wrote returns it for a session that has the upstream up now, under the View v.
-func (w *sent) wrote(up *upstream, v *sentinel.View) wrote {
+// borrowsLogin reports whether the session's connection has holdfast's login. That may differ between
+// two processes, so no other client gets a connection that has come along.
+func (s *session) borrowsLogin() bool { return s.state.Who() == nil && !s.anonymous() }
+
+// wrote returns it for a session that has the upstream up now.
+func (w *sent) wrote(up *upstream) wrote {
 	switch {
 	case w.on == nil:
 		return wroteNothing
-	case otherProcess(w.on.view, v):
-		return wroteBeyond
 	case w.on != up || up.share != nil:
 		return wroteOther
 	case w.scattered:
@@ -221,8 +247,8 @@ func (p *Proxy) accept(c Client, unwanted bool) (goOn func() error, err error) {
 		return nil, fmt.Errorf("a client cannot have %d descriptors", len(c.Files))
 	}
 	on := p.listenerOf(t.Listener, t.Master)
-	if on == nil {
-		return nil, errNoListener
+	if err := t.fits(on); err != nil {
+		return nil, err
 	}
 	return func() error {
 		if !p.homeOf(t.ID).post(func(l *loop) { l.unpack(c.Files, t, on, state, pend).end.unwanted = unwanted }) {
@@ -230,6 +256,17 @@ func (p *Proxy) accept(c Client, unwanted bool) (goOn func() error, err error) {
 		}
 		return nil
 	}, nil
+}
+
+// fits returns why the client cannot continue on a listener, which may be nil.
+func (t *traveller) fits(on *listener) error {
+	switch {
+	case on == nil:
+		return errNoListener
+	case t.Unchecked && on.cfg.Password != "" && (on.login().Password != "" || t.Access == accessLogin):
+		return errUnchecked
+	}
+	return nil
 }
 
 // understood decodes Client.Form.
@@ -270,12 +307,12 @@ func (t *traveller) unpacked() (*pending, error) {
 	return p, nil
 }
 
-// unpack recreates the session.
-func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.State, pend *pending) *session {
+// sessionOf returns the session of a client, for a listener that may be configured otherwise than its last.
+func (l *loop) sessionOf(t *traveller, fd int, on *listener, state *command.State) *session {
 	s := &session{
-		on: on, id: t.ID, fd: files[0], via: t.Via, site: l.sites[on.master.index], traffic: l.traffic[on.index], state: state,
+		on: on, id: t.ID, fd: fd, via: t.Via, site: l.sites[on.master.index], traffic: l.traffic[on.index], state: state,
 		in:     intake{buf: t.In, stalled: t.Stalled, lasting: t.Lasting, left: true},
-		out:    outlet{buf: t.Out, replies: t.Replies, braced: t.Braced},
+		out:    outlet{buf: t.Out, replies: t.Replies, braced: t.Braced, untold: t.Braced},
 		sent:   sent{at: l.now.Add(-time.Duration(t.Age))},
 		pin:    pinning{forGood: t.ForGood, unknown: t.Unknown},
 		login:  standing{access: t.Access},
@@ -284,11 +321,26 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 		watch:  stopwatch{answered: uint32(t.Record[1])},
 		sight:  sight{seen: unknown},
 	}
-	s.presented(t.Authed)
-	if !on.shared {
-		s.pin.why = command.PinMode
+	if t.Named != nil {
+		s.others.asked = &inquiry{node: t.Named, used: true}
 	}
-	s.pinnedBy(t.Pin)
+	if s.presented(t.Authed || on.cfg.Password == ""); t.Access == accessLogin && s.anonymous() {
+		s.judge(true)
+	}
+	switch {
+	case !on.shared:
+		s.pin.why = command.PinMode
+	case t.Pin == command.PinMode:
+		s.pinnedBy(command.PinLogin) // until its next reply, if it has no other reason
+	default:
+		s.pinnedBy(t.Pin)
+	}
+	return s
+}
+
+// unpack continues a client in this loop.
+func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.State, pend *pending) *session {
+	s := l.sessionOf(t, files[0], on, state)
 	l.sessions++
 	on.clients.Add(1)
 	l.p.clients.Add(1)
@@ -299,7 +351,10 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 		s.site.count.add(statTakenOver, pend.due())
 	}
 	if _, err := l.adopt(s.fd, s, nil); err != nil {
-		l.close(s, cutState)
+		s.pend = pend
+		if l.close(s, cutState); t.Own != nil {
+			closeFD(files[1])
+		}
 		return s
 	}
 	l.weigh(s)
@@ -309,14 +364,13 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 		s.pend = pend
 	}
 	if t.moved {
-		if l.answers.moveOn(s); s.phase == phaseClosed {
-			return s
-		}
+		l.answers.moveOn(s)
 	}
-	if t.Wrote == wroteBeyond {
-		s.sent.on = beyondReach
-	} else if t.Wrote >= wroteOther {
-		s.sent.on, s.sent.scattered = &upstream{view: s.site.view}, t.Wrote == wroteBoth
+	if s.phase == phaseClosed {
+		return s
+	}
+	if t.Wrote >= wroteOther {
+		s.sent.on, s.sent.scattered = &upstream{view: t.WroteTo.view(s.site.view)}, t.Wrote == wroteBoth
 	}
 	if s.phase == phaseIdle && (s.pend != nil || s.state.Listens()) {
 		l.hold.need(s)
@@ -332,10 +386,11 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 // master, the commands in flight are settled as in a failover.
 func (l *loop) reattach(s *session, fd int, own *ownUpstream, pend *pending) {
 	site := s.site
-	u := &upstream{site: site, fd: fd, id: own.ID, view: site.view, proven: own.Proven, soiled: own.Soiled, letGo: own.LetGo, in: own.In, knows: s.state.Version(), more: true}
+	u := &upstream{site: site, fd: fd, id: own.ID, view: own.view(site.view), proven: own.Proven, soiled: own.Soiled || s.borrowsLogin(), letGo: own.LetGo, in: own.In, knows: s.state.Version(), more: true}
 	if _, err := l.adopt(fd, nil, u); err != nil {
 		l.drop(fd)
 		s.pend = pend
+		l.answers.moveOn(s)
 		return
 	}
 	site.count.add(statUpstreams, 1)
@@ -345,9 +400,8 @@ func (l *loop) reattach(s *session, fd int, own *ownUpstream, pend *pending) {
 	s.pend, s.sent.on = pend, u
 	switch v := site.view; {
 	case !v.Serving():
-		u.view = &sentinel.View{Master: own.Node, RunID: own.RunID}
 		u.become(upSuspended) // until this process has proven the node
-	case v.Master != own.Node:
+	case v != u.view:
 		u.become(upSuspended)
 		l.answers.lost(u, "")
 	}

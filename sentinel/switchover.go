@@ -67,7 +67,7 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 		return fmt.Errorf("no listener is for a master named %q; there are: %s", o.Master, strings.Join(g.names, ", "))
 	}
 	if !t.switching.TryLock() {
-		return errors.New("another switchover of this master is under way")
+		return errors.New("another switchover of this master, or a reload, is under way")
 	}
 	defer t.switching.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
@@ -83,6 +83,23 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 		return nil
 	}
 	return s.run(ctx)
+}
+
+// BarSwitchovers refuses switchovers until allow is called, and fails if one is under way. Their fence
+// holds in this process only, so no successor may serve meanwhile.
+func (g *Group) BarSwitchovers() (allow func(), err error) {
+	unlock := func(names []string) {
+		for _, name := range names {
+			g.trackers[name].switching.Unlock()
+		}
+	}
+	for i, name := range g.names {
+		if !g.trackers[name].switching.TryLock() {
+			unlock(g.names[:i])
+			return nil, fmt.Errorf("a switchover of %q is under way; try again after it", name)
+		}
+	}
+	return func() { unlock(g.names) }, nil
 }
 
 // say reports a step, with the milliseconds since the beginning.

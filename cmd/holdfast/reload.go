@@ -213,6 +213,10 @@ func (h house) succeed(ctx context.Context) (s *successor, gone proxy.Passage, e
 	if err == nil {
 		err = s.expect(sayReady, h.unproven())
 	}
+	var allowSwitchovers func()
+	if err == nil {
+		allowSwitchovers, err = h.group.BarSwitchovers()
+	}
 	ceded := err == nil
 	if ceded {
 		h.nodes.moving.Lock()
@@ -243,6 +247,7 @@ func (h house) succeed(ctx context.Context) (s *successor, gone proxy.Passage, e
 	if ceded {
 		h.routers.Resume()
 		h.nodes.moving.Unlock()
+		allowSwitchovers()
 	}
 	return nil, gone, err
 }

@@ -316,3 +316,22 @@ func TestSwitchoverLeavesAForeignFence(t *testing.T) {
 		t.Errorf("somebody else's fence became %v, %v", got, err)
 	}
 }
+
+// TestNoSuccessorServesDuringASwitchover: it would know nothing of the fence.
+func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
+	w := started(t, "")
+	w.busy()
+	out, over, givesUp := newLines(), make(chan int, 1), time.Now().Add(2*time.Second)
+	go func() {
+		over <- run(t.Context(), []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
+	}()
+	out.await(t, "covered are all writers")
+	_, told, said := call(t, "reload", "-a", w.health)
+	if !strings.Contains(told+said, `a switchover of "mymaster" is under way`) && time.Now().Before(givesUp) {
+		t.Errorf("reload says %q %q", told, said)
+	}
+	<-over
+	if code, told, said := call(t, "reload", "-a", w.health); code != fine {
+		t.Errorf("afterwards reload says %q %q", told, said)
+	}
+}

@@ -54,6 +54,16 @@ func (k Kind) Stateful() bool {
 	return true
 }
 
+// Governs reports whether later commands mean something else, or are answered otherwise, if this one
+// is not executed. MULTI and what ends it are left out: they only govern what is between them.
+func (k Kind) Governs() bool {
+	switch k {
+	case Auth, Hello, Select, Reset, Watch, Client, Replies:
+		return true
+	}
+	return false
+}
+
 // Subscription reports whether the command begins or ends subscriptions.
 func (k Kind) Subscription() bool { return k == Subscribe || k == Unsubscribe }
 
