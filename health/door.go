@@ -30,6 +30,7 @@ type guest struct {
 	from   netip.Addr
 	since  time.Time // when it connected, sent a request, or got its last answer
 	asked  bool      // it has sent a request that is not answered
+	served bool      // it has had an answer
 	acting bool      // its request changes something, and would be aborted
 }
 
@@ -64,11 +65,23 @@ func (d *door) watch(c net.Conn, state http.ConnState) {
 		d.makeRoom(c, mostConns, func(*guest) bool { return true })
 	case http.StateIdle:
 		if g := d.guests[c]; g != nil {
-			g.asked, g.since = false, time.Now()
+			g.asked, g.served, g.since = false, true, time.Now()
 		}
 	case http.StateClosed, http.StateHijacked:
 		delete(d.guests, c)
 	}
+}
+
+// owes reports whether a connection has had no answer yet.
+func (d *door) owes() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, g := range d.guests {
+		if !g.served {
+			return true
+		}
+	}
+	return false
 }
 
 // makeRoom closes one of the connections selected by of if there are more than most. The newest

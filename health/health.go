@@ -152,6 +152,7 @@ const (
 	headerTime   = 2 * time.Second
 	exchangeTime = 10 * time.Second
 	idleTime     = 2 * time.Minute
+	lastCall     = 250 * time.Millisecond // for new connections, when the server ends
 	goodbye      = time.Second
 	relisten     = time.Second
 )
@@ -212,9 +213,11 @@ func (s *Server) listen(ctx context.Context) error {
 	s.bound.Store(&addr)
 	defer s.bound.Store(nil)
 	s.log.Info().Str("address", addr).Msg("serving probes, metrics and status")
+	asking, endRequests := context.WithCancel(context.WithoutCancel(ctx))
+	defer endRequests()
 	server := &http.Server{
 		Handler:           s.routes,
-		BaseContext:       within(ctx),
+		BaseContext:       within(asking),
 		ConnContext:       withConn,
 		ReadHeaderTimeout: headerTime,
 		ReadTimeout:       exchangeTime,
@@ -224,20 +227,22 @@ func (s *Server) listen(ctx context.Context) error {
 		ConnState:         s.door.watch,
 		ErrorLog:          log.New(s.log, "", 0),
 	}
-	ended := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() { end(server, ended) })
+	stop := context.AfterFunc(ctx, func() { ln.Close() })
 	err := server.Serve(ln)
 	if stop() {
 		return errors.Join(err, server.Close())
 	}
-	<-ended
+	// Shutdown drops a request that it has not read yet, and a successor cannot answer that either.
+	for until := time.Now().Add(lastCall); s.door.owes() && time.Now().Before(until); {
+		time.Sleep(time.Millisecond)
+	}
+	endRequests()
+	end(server)
 	return err
 }
 
-// end lets the current answers finish. It runs on its own goroutine when the context of listen
-// ends.
-func end(server *http.Server, ended chan<- struct{}) {
-	defer close(ended)
+// end lets the current answers finish.
+func end(server *http.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), goodbye)
 	defer cancel()
 	if server.Shutdown(ctx) != nil {

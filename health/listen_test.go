@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -254,5 +255,27 @@ func TestWhoeverStaysKeepsNobodyOut(t *testing.T) {
 			}
 		}
 		probe(t, s, log)
+	}
+}
+
+// TestProbeThatWasAcceptedIsAnswered, though the server ends before it is read: a reload fails no probe.
+func TestProbeThatWasAcceptedIsAnswered(t *testing.T) {
+	s, log := calm().server(), make(lines, 100)
+	s.address, s.log = "127.0.0.1:0", zerolog.New(log)
+	ctx, cancel := context.WithCancel(t.Context())
+	var runs sync.WaitGroup
+	defer runs.Wait()
+	defer cancel()
+	runs.Go(func() { s.Run(ctx) })
+	c := dial(t, s, log)
+	probe(t, s, log) // is accepted after c
+	tooLate := time.Now().Add(lastCall)
+	cancel()
+	for f := s.Listening(); f != nil; f = s.Listening() {
+		f.Close()
+	}
+	fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n")
+	if line, err := bufio.NewReader(c).ReadString('\n'); !strings.Contains(line, "200") && time.Now().Before(tooLate) {
+		t.Errorf("it gets %q, %v", line, err)
 	}
 }
