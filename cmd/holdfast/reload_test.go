@@ -210,8 +210,9 @@ func TestReloadsWithTLS(t *testing.T) {
 	}
 	busy.do(t, "PING", "+QUEUED")
 	p.signal(t, syscall.SIGTERM)
-	first.ended(t)
+	p.log.await(t, `"clients":2`, `"message":"draining"`)
 	busy.do(t, "EXEC", "*1")
+	first.ended(t)
 	if code := p.exit(t); code != fine {
 		t.Errorf("exit code %d", code)
 	}

@@ -95,14 +95,24 @@ func (f *front) start(ctx context.Context, sockets map[string]*os.File) (*holdfa
 	serving, endServing := context.WithCancel(context.Background())
 	var watch, serve sync.WaitGroup
 	watch.Go(func() { group.Run(watching) })
-	serve.Go(func() { p.Run(serving) })
+	tracker := group.Tracker(f.cfg.Listeners[0].Master)
+	serve.Go(func() {
+		// As the program, a successor accepts nobody before it has proven the master.
+		for v := tracker.View(); !v.Serving() && serving.Err() == nil; v = tracker.View() {
+			select {
+			case <-v.Superseded():
+			case <-serving.Done():
+			}
+		}
+		p.Run(serving)
+	})
 	h := &holdfast{p, group, make(chan struct{}), func() {
 		endServing()
 		serve.Wait()
 		endWatching()
 		watch.Wait()
 	}}
-	if err := h.await(ctx, group.Tracker(f.cfg.Listeners[0].Master)); err != nil {
+	if err := h.await(ctx, tracker); err != nil {
 		h.stop()
 		return nil, err
 	}
