@@ -17,7 +17,7 @@ var (
 	// errNoListener is returned for a client whose listener no longer exists or has another
 	// master.
 	errNoListener = errors.New("the listener no longer exists, or has another master")
-	errUnchecked  = errors.New("the listener has a password now, and the client would get holdfast's login without it")
+	errUnchecked  = errors.New("the client has given no password, and would get holdfast's login")
 )
 
 const (

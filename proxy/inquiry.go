@@ -167,7 +167,7 @@ func (l *local) identify(m *master, ids []uint64, apart bool, looks int, answer 
 		if node[s.id] = 0; own {
 			node[s.id] = s.up.id
 		}
-		if apart && (!own || s.on.shared) {
+		if apart {
 			missing = missing || !own
 			l.places.setApart(s)
 		}

@@ -145,6 +145,6 @@ func (s *session) present(user, pass []byte) bool {
 // presented records whether the client has presented the listener's password, if there is one.
 // Until then Redis' limits for unauthenticated clients apply.
 func (s *session) presented(it bool) {
-	s.login.authed = it
+	s.login.authed, s.login.excused = it, false
 	s.in.req.Unauthenticated(!it)
 }

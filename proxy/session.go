@@ -76,9 +76,10 @@ type pinning struct {
 
 // standing is whether a client may send commands.
 type standing struct {
-	access access // whether the node admits it without a login
-	authed bool   // it has presented the listener's password
-	prove  bool   // the node must state its role before anything else is sent
+	access  access // whether the node admits it without a login
+	authed  bool   // it has presented the listener's password
+	excused bool   // it only counts as authed, because it was connected before the listener had a password
+	prove   bool   // the node must state its role before anything else is sent
 }
 
 // naming holds the ids of other clients that a client has used.

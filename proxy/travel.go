@@ -143,7 +143,7 @@ func (l *loop) pack(s *session) (Client, error) {
 		Braced: s.out.braced, Stalled: s.in.stalled, Lasting: s.in.lasting, ForGood: s.pin.forGood, Unknown: s.pin.unknown, Pin: s.pin.why, Redirect: s.others.redirect,
 		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
 		Record: [4]uint64{uint64(s.record.since), s.record.commands, s.record.in, s.record.out},
-		Named:  s.others.asked.known(), Unchecked: s.on.cfg.Password == "" && !s.on.cfg.Trust && s.state.Who() == nil,
+		Named:  s.others.asked.known(), Unchecked: (s.login.excused || s.on.cfg.Password == "" && !s.on.cfg.Trust) && s.state.Who() == nil,
 	}
 	if u := s.sent.on; u != nil {
 		t.WroteTo = &process{u.view.Master, u.view.RunID}
@@ -263,7 +263,8 @@ func (t *traveller) fits(on *listener) error {
 	switch {
 	case on == nil:
 		return errNoListener
-	case t.Unchecked && on.cfg.Password != "" && (on.login().Password != "" || t.Access == accessLogin):
+	case t.Unchecked && on.cfg.Password != "" && (on.login().Password != "" || t.Access == accessLogin),
+		!t.Authed && on.cfg.Password == "" && t.Own != nil:
 		return errUnchecked
 	}
 	return nil
@@ -327,6 +328,7 @@ func (l *loop) sessionOf(t *traveller, fd int, on *listener, state *command.Stat
 	if s.presented(t.Authed || on.cfg.Password == ""); t.Access == accessLogin && s.anonymous() {
 		s.judge(true)
 	}
+	s.login.excused = t.Unchecked && on.cfg.Password != ""
 	switch {
 	case !on.shared:
 		s.pin.why = command.PinMode

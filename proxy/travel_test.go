@@ -20,6 +20,17 @@ func (w *world) succeedAfter(meanwhile func(next *world, c Client)) {
 	})
 }
 
+// offer is succeed for a successor that may refuse the only client.
+func (w *world) offer(change func(*config.Config)) {
+	next := w.beside(change)
+	w.p.HandOver(w.ctx, func(all []Client) []bool {
+		if _, err := next.p.Accept(all[0]); err != nil {
+			return []bool{false}
+		}
+		return next.take(all)
+	})
+}
+
 func withoutTLS(t *testing.T) {
 	if secured {
 		t.Skip("a connection with TLS stays with its process")
@@ -66,15 +77,39 @@ func TestNewPasswordLetsNoStrangerIn(t *testing.T) {
 	c := w.dial()
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "SET", "k", "v")
-	next := w.beside(withPassword)
-	w.p.HandOver(w.ctx, func(all []Client) []bool {
-		if _, err := next.p.Accept(all[0]); err != nil {
-			return []bool{false}
-		}
-		return next.take(all)
-	})
+	w.offer(withPassword)
 	c.wantPrefix("-NOAUTH", "SET", "k", "v")
 	c.want(ok, "AUTH", "theirs")
+}
+
+// TestTwoReloadsLetNoStrangerIn either: the listener gets its password first, and holdfast its login then.
+func TestTwoReloadsLetNoStrangerIn(t *testing.T) {
+	withoutTLS(t)
+	w := newWorld(t, realRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
+	c := w.dial()
+	defer c.close()
+	c.want(pong, "PING")
+	w.succeed(withPassword).offer(func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "pw" })
+	c.want(bulk("default"), "ACL", "WHOAMI")
+}
+
+// TestRemovedPasswordLetsNoStrangerIn, for whom a connection with holdfast's login stood ready.
+func TestRemovedPasswordLetsNoStrangerIn(t *testing.T) {
+	w := newWorld(t, lockedRedis(t, "theirs").Addr, withPassword, func(cfg *config.Config) {
+		cfg.Redis.Password, cfg.Listeners[0].Mode = "theirs", config.Dedicated
+	})
+	c := w.dial()
+	defer c.close()
+	c.wantPrefix("-NOAUTH", "PING")
+	eventually(t, "a connection for it, as if it had left many replies unread", func() (has bool) {
+		w.p.everyClient(func(l *loop, s *session) {
+			l.hold.need(s)
+			has = s.up != nil
+		})
+		return has
+	})
+	w.offer(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
+	c.wantPrefix("-NOAUTH", "SET", "k", "v")
 }
 
 func TestRemovedPasswordIsNotAskedFor(t *testing.T) {
