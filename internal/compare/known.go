@@ -76,6 +76,8 @@ var known = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)REPLY (OFF|SKIP).*MULTI.*(SUBSCRIBE|PUBLISH).*EXEC.*\n=> \w+ is told\n  directly .*(subscribe|message)`),
 	// Whether a short wait is over before its client has gone is chance.
 	regexp.MustCompile(`(?s) 0\.0\d+( |\n|\\).*\n=> after the end: \w+ is told\n`),
+	// CLIENT REPLY is refused where the server would queue it. repliesInMulti covers what follows from that.
+	regexp.MustCompile(`\n  directly (\(\d+ that are the same\) )?"\+QUEUED.*\n  holdfast (\(\d+ that are the same\) )?"-ERR Command 'client\|reply' not allowed`),
 	// Who is killed is gone at the node, or here, a moment later.
 	regexp.MustCompile(`(?is)CLIENT KILL [^\n|]*ID #.*(PUBLISH|PUBSUB|CLIENT KILL).*\n  directly .*":0\\r\\n".*\n  holdfast .*":1\\r\\n"`),
 	// Who is ended by what stood behind another's waiting command may or may not be answered before.
