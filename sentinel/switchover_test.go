@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 
 	"holdfast/config"
@@ -175,7 +176,10 @@ func TestFencesOfWritersRace(t *testing.T) {
 
 func (s *switchover) beforeEachVisit(do func()) {
 	dial := s.p.nodes.Dial
+	var turn sync.Mutex // a slow dial is joined by another
 	s.p.nodes.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		turn.Lock()
+		defer turn.Unlock()
 		do()
 		return dial(ctx, network, addr)
 	}
