@@ -157,7 +157,7 @@ func (l *holding) giveUp(s *session) {
 	l.stopWaiting(s)
 	l.requests.discard(s) // a socket that is closed with unread data is reset, and sends no more
 	l.finish(s, cutClient)
-	l.cutPending(s)
+	l.answers.cutPending(s)
 }
 
 // spent reports whether nothing more can be done for a client that no longer receives replies:

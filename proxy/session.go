@@ -176,20 +176,12 @@ func (l *loop) close(s *session, why cut) {
 	s.site.count.cut(why)
 	s.pinnedBy(command.PinNone)
 	l.answers.detach(s)
-	l.cutPending(s)
+	l.answers.cutPending(s)
 	if s.tls != nil && len(s.out.buf) == 0 {
 		s.tls.farewell(s.fd)
 	}
 	l.strike(s)
 	l.drop(s.fd)
-}
-
-// cutPending drops the unanswered commands of a session without an upstream.
-func (l *loop) cutPending(s *session) {
-	if s.pend != nil {
-		s.site.count.add(statCutCommands, s.pend.due())
-		l.releasePending(s)
-	}
 }
 
 // strike removes a session from all books. Its descriptor belongs to the caller.

@@ -83,6 +83,14 @@ func (l *answers) detach(s *session) {
 	s.become(phaseIdle)
 }
 
+// cutPending drops the unanswered commands of a session without an upstream.
+func (l *answers) cutPending(s *session) {
+	if s.pend != nil {
+		s.site.count.add(statCutCommands, s.pend.due())
+		l.releasePending(s)
+	}
+}
+
 // maxTries is how many connections in a row may break over the same command before it is no
 // longer sent again.
 const maxTries = 3

@@ -308,8 +308,8 @@ func (t *traveller) unpacked() (*pending, error) {
 	return p, nil
 }
 
-// sessionOf returns the session of a client, for a listener that may be configured otherwise than its last.
-func (l *loop) sessionOf(t *traveller, fd int, on *listener, state *command.State) *session {
+// session returns the session of the client, for a listener that may be configured otherwise than its last.
+func (t *traveller) session(l *loop, fd int, on *listener, state *command.State) *session {
 	s := &session{
 		on: on, id: t.ID, fd: fd, via: t.Via, site: l.sites[on.master.index], traffic: l.traffic[on.index], state: state,
 		in:     intake{buf: t.In, stalled: t.Stalled, lasting: t.Lasting, left: true},
@@ -342,7 +342,7 @@ func (l *loop) sessionOf(t *traveller, fd int, on *listener, state *command.Stat
 
 // unpack continues a client in this loop.
 func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.State, pend *pending) *session {
-	s := l.sessionOf(t, files[0], on, state)
+	s := t.session(l, files[0], on, state)
 	l.sessions++
 	on.clients.Add(1)
 	l.p.clients.Add(1)
