@@ -17,6 +17,7 @@ var known = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)SELECT.*\nadmin: ACL SETUSER \w+ -select.*(\n  holdfast .*and the end$|directly false, through holdfast true)`),
 	// Inside a MULTI a WAIT is not told of the writes before it.
 	regexp.MustCompile(`(?is)MULTI.*WAIT.*\n  directly .*"\*\d+\\r\\n.*:0\\r\\n.*\n  holdfast .*"\*\d+\\r\\n.*:1\\r\\n`),
+	regexp.MustCompile(`(?is)MULTI.*\nadmin: ACL SETUSER [^\n]*-multi.*\nfailover.*directly false, through holdfast true`),
 	// Who may not say what a WAIT needs on another connection than the last write's is told 0 for once.
 	regexp.MustCompile(`(?is)AUTH (some|reader|sel).*WAIT.*\n  directly .*":1\\r\\n".*\n  holdfast .*":0\\r\\n"`),
 	// Whose login has become wrong is ended by a failover.
