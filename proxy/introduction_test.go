@@ -28,7 +28,7 @@ func TestEachUserIsIntroducedOnce(t *testing.T) {
 				users[c.Number()] = args[3]
 			}
 		})
-		c.WriteRaw([]byte(array(bulk("role"), bulk("master"), bulk("id"), integer(c.Number()))))
+		c.WriteRaw([]byte(array(bulk("server"), bulk("redis"), bulk("role"), bulk("master"), bulk("id"), integer(c.Number()))))
 	})
 	a.Handle("AUTH", redistest.OK)
 	a.Handle("COMMAND", func(c *redistest.Conn, _ []string) {
