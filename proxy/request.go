@@ -423,8 +423,7 @@ func (l *requests) refuseProtocol(s *session, err error) {
 		// The node has received the beginning and must not receive more.
 		s.in.part = partDropped
 		s.pend.dropLast()
-		s.watch.answered++
-		s.site.count.add(statCutCommands, 1)
+		s.site.cut(s, 1)
 		s.up.become(upFinished)
 	} else {
 		l.links.flush(s)

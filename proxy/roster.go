@@ -50,6 +50,12 @@ func (site *site) refuse(s *session, why refused) {
 	site.count.refuse(why)
 }
 
+// cut counts commands of s that will never be answered.
+func (site *site) cut(s *session, n int) {
+	s.watch.answered += uint32(n)
+	site.count.add(statCutCommands, n)
+}
+
 // ClientStats is one client as it stands.
 type ClientStats struct {
 	ID       uint64    `json:"id"`                // the client's CLIENT ID

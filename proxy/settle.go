@@ -86,7 +86,7 @@ func (l *answers) detach(s *session) {
 // cutPending drops the unanswered commands of a session without an upstream.
 func (l *answers) cutPending(s *session) {
 	if s.pend != nil {
-		s.site.count.add(statCutCommands, s.pend.due())
+		s.site.cut(s, s.pend.due())
 		l.releasePending(s)
 	}
 }
