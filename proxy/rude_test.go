@@ -42,13 +42,14 @@ func everyListener(cfg *config.Config) {
 }
 
 // Left out are replies that holdfast cannot count (docs/compatibility.md): to a blocking command behind
-// SKIP, and to an EXEC with more elements than it announces.
+// SKIP, and to an EXEC with more elements than it announces, or fewer (a failed login in it).
 var (
 	rudeReads = []string{"GET k", "GET large", "MGET k large k", "HGET k f", "EVAL_RO return(1) 0", "FCALL f 0"}
 	rudeWords = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
 		"MULTI", "EXEC", "EXEC", "DISCARD", "WATCH k", "BLPOP q 0.01", "RPUSH q x", "WAIT 1 1", "SUBSCRIBE a", "UNSUBSCRIBE", "DISCARD;PUBLISH a x",
 		"HELLO 3", "SELECT 1", "RESET", "CLIENT SETNAME n", "CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "SET k",
-		"CLIENT REPLY SKIP;GETEX large PERSIST", "CLIENT REPLY OFF;INCR k;GET large;CLIENT REPLY ON", "HELLO 2", "AUTH default any", "AUTH no body",
+		"CLIENT REPLY SKIP;GETEX large PERSIST", "CLIENT REPLY OFF;INCR k;GET large;CLIENT REPLY ON", "HELLO 2", "AUTH default any",
+		"DISCARD;AUTH no body", "AUTH no body;DISCARD",
 		"CLIENT ID", "CLIENT KILL ID 1", "CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "XREAD BLOCK 5 STREAMS s $", "SELECT 99", "NONSENSE", "PING", "QUIT"}, rudeReads...)
 )
 
