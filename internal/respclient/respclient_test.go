@@ -1,0 +1,135 @@
+package respclient
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+)
+
+func TestFrames(t *testing.T) {
+	for _, tt := range []struct{ in, want string }{
+		{"+OK\r\n", "+OK"},
+		{"-ERR no\r\n", "-ERR no"},
+		{":-1\r\n", ":-1"},
+		{"$3\r\na\rb\r\n", `"a\rb"`},
+		{Bulk("\r\n+OK\r\n"), `"\r\n+OK\r\n"`},
+		{"$0\r\n\r\n", `""`},
+		{"$-1\r\n", "null"},
+		{"*-1\r\n", "null"},
+		{"_\r\n", "null"},
+		{"*0\r\n", "*[]"},
+		{Array(Bulk("a"), Array(Integer(1))), `*["a" *[:1]]`},
+		{Push("+invalidate\r\n", "_\r\n"), ">[+invalidate null]"},
+		{"%1\r\n+a\r\n:1\r\n", "%[+a :1]"},
+		{"~5\r\n,1.5\r\n#t\r\n(7\r\n=5\r\ntxt:a\r\n!2\r\nno\r\n", "~[,1.5 #t (7 =txt:a !no]"},
+		{"|1\r\n+ttl\r\n:1\r\n+OK\r\n", "+OK"},
+		{"*2\r\n|1\r\n+ttl\r\n:1\r\n+a\r\n+b\r\n", "*[+a +b]"},
+	} {
+		twice := tt.in + tt.in
+		for _, r := range []io.Reader{strings.NewReader(twice), iotest.OneByteReader(strings.NewReader(twice))} {
+			var in []byte
+			for range 2 {
+				if frame, err := ReadFrame(r, &in); frame != tt.in || Decode(frame).String() != tt.want {
+					t.Errorf("%q: cut %q, %v; want it decoded as %s", tt.in, frame, err, tt.want)
+				}
+			}
+		}
+	}
+}
+
+func TestBadFrames(t *testing.T) {
+	for want, all := range map[error][]string{
+		io.EOF:       {"", "+OK", "*1\r\n", "$2\r\nab\r", "|0\r\n"},
+		ErrMalformed: {"+OK\n", "\r\n", "?\r\n", "?1\r\n", "$x\r\n", "$+1\r\n", "$9999999999\r\n", "*-2\r\n", "$1\r\nabc\r\n"},
+	} {
+		for _, in := range all {
+			if frame, err := ReadFrame(strings.NewReader(in), new([]byte)); !errors.Is(err, want) {
+				t.Errorf("%q: cut %q, %v; want %v", in, frame, err, want)
+			}
+		}
+	}
+}
+
+func TestFramerResumes(t *testing.T) {
+	var f Framer
+	in := []byte("*2\r\n:1\r\n")
+	f.Cut(&in)
+	clear(in) // malformed, if it were scanned again
+	in = append(in, ":2\r\n"...)
+	if _, ok, err := f.Cut(&in); !ok || len(in) > 0 {
+		t.Errorf("left %q, %v", in, err)
+	}
+}
+
+// pair returns a client and the server's end of its connection.
+func pair(t *testing.T) (*Conn, net.Conn) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	c, err := Dial(ln.Addr().String(), time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close(); server.Close() })
+	return c, server
+}
+
+func TestPipeline(t *testing.T) {
+	c, server := pair(t)
+	var pushed Reply
+	c.OnPush = func(r Reply) { pushed = r }
+	io.WriteString(server, Push(Bulk("message"))+":7\r\n-ERR no\r\nrest")
+	c.Queue("INCR", "k")
+	if r, err := c.Do("GET", ""); r.Number() != 7 || !pushed.Is("message") {
+		t.Errorf("%s after %s, %v", r, pushed, err)
+	}
+	if r, err := c.Receive(); !r.Failed() {
+		t.Errorf("%s, %v", r, err)
+	}
+	if err := errors.Join(c.SendRaw("PING\r\n"), c.CloseWrite()); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(server); string(got) != "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n*2\r\n$3\r\nGET\r\n$0\r\n\r\nPING\r\n" {
+		t.Errorf("sent %q, %v", got, err)
+	}
+	server.Close()
+	if rest, err := io.ReadAll(c); string(rest) != "rest" {
+		t.Errorf("%q, %v", rest, err)
+	}
+}
+
+func TestTimeoutAndReset(t *testing.T) {
+	c, server := pair(t)
+	if some, err := c.Await(time.Millisecond); some || err != nil {
+		t.Errorf("%v, %v", some, err)
+	}
+	io.WriteString(server, "+O")
+	if some, err := c.Await(time.Minute); !some {
+		t.Error(err)
+	}
+	c.Timeout = time.Millisecond
+	if _, err := c.Frame(); !errors.Is(err, os.ErrDeadlineExceeded) || string(c.Buffered()) != "+O" {
+		t.Errorf("%q, %v", c.Buffered(), err)
+	}
+	c.Timeout = time.Minute
+	io.WriteString(server, "K\r\n")
+	if frame, err := c.Frame(); frame != "+OK\r\n" {
+		t.Errorf("%q, %v", frame, err)
+	}
+	c.Reset()
+	if _, err := io.ReadAll(server); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the server reads %v", err)
+	}
+}
