@@ -1,0 +1,76 @@
+package rig
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"holdfast/config"
+	"holdfast/proxy"
+	"holdfast/sentinel"
+)
+
+// InProcess is the proxy and its Sentinel watchers in this process, where the race
+// detector covers them. It has no health server and no virtual addresses.
+type InProcess struct {
+	*proxy.Proxy
+	Group *sentinel.Group
+	Stop  func() // drains the proxy, and waits until everything has ended
+}
+
+// Serve returns when all masters are served and all listeners are bound. sockets are
+// the listening sockets of a predecessor, or nil. ctx only bounds the start.
+func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets map[string]*os.File) (*InProcess, error) {
+	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
+	p, err := proxy.New(cfg, group, log)
+	if err != nil {
+		return nil, err
+	}
+	p.Inherit(sockets)
+	watching, endWatching := context.WithCancel(context.Background())
+	serving, endServing := context.WithCancel(context.Background())
+	var watch, serve sync.WaitGroup
+	h := &InProcess{p, group, func() {
+		endServing()
+		serve.Wait()
+		endWatching() // last: the drain may need a failover
+		watch.Wait()
+	}}
+	watch.Go(func() { group.Run(watching) })
+	// Like the program, a successor accepts no client before it has verified the master.
+	if err = poll(ctx, time.Millisecond, func() error {
+		for _, l := range cfg.Listeners {
+			if v := group.Tracker(l.Master).View(); !v.Serving() {
+				return fmt.Errorf("%s: %s", l.Master, v.Reason)
+			}
+		}
+		return nil
+	}); err != nil {
+		endServing() // Run only releases what the proxy holds
+	}
+	serve.Go(func() { p.Run(serving) })
+	if err == nil {
+		err = poll(ctx, 5*time.Millisecond, h.bound)
+	}
+	if err != nil {
+		h.Stop()
+		return nil, fmt.Errorf("holdfast does not serve: %w", err)
+	}
+	return h, nil
+}
+
+func (h *InProcess) bound() error {
+	for _, l := range h.Stats().Listeners {
+		if !l.Bound {
+			return fmt.Errorf("%s is not bound: %s", l.Address, l.Error)
+		}
+	}
+	return nil
+}
+
+// Addr returns the address that listener i is bound to.
+func (h *InProcess) Addr(i int) string { return h.Stats().Listeners[i].Address }

@@ -1,0 +1,238 @@
+// Package rig builds holdfast and starts it for tests and tools, as a program or in
+// this process. It imports neither health nor doctor, so that their tests can use it.
+package rig
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"holdfast/internal/redistest"
+)
+
+// Timeout bounds every wait of this package.
+const Timeout = time.Minute
+
+// ProgramEnv names a holdfast binary to test instead of building one.
+const ProgramEnv = "HOLDFAST_TEST_PROGRAM"
+
+// Program returns the path of the holdfast binary, which is built at most once per process.
+func Program(tb testing.TB) string {
+	tb.Helper()
+	path, err := build()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return path
+}
+
+var build = sync.OnceValues(func() (string, error) {
+	if path := os.Getenv(ProgramEnv); path != "" {
+		return filepath.Abs(path)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	// "go test" removes the directory of the test binary when it ends.
+	path := filepath.Join(filepath.Dir(self), fmt.Sprint("program-", os.Getpid()), "holdfast")
+	cmd := exec.Command("go", "build", "-o", path, "holdfast/cmd/holdfast")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // like a release
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("go build: %w\n%s", err, out)
+	}
+	return path, nil
+})
+
+// FreeAddrs sets each of addrs to an unused TCP address of host; nil is the loopback.
+func FreeAddrs(host *redistest.Host, addrs ...*string) error {
+	for _, addr := range addrs {
+		port, err := redistest.FreePort()
+		if err != nil {
+			return err
+		}
+		*addr = net.JoinHostPort(host.Addr(), strconv.Itoa(port))
+	}
+	return nil
+}
+
+// Options say how to run holdfast as a program.
+type Options struct {
+	Program string          // path of the binary; New defaults to Program
+	Config  string          // YAML
+	Health  string          // the health.address in Config; if empty, a free one is added to it
+	Env     []string        // in addition to that of this process
+	Host    *redistest.Host // network namespace; nil: that of this process
+	Log     io.Writer       // takes the output; nil: it is captured for the method Log
+	Prepare func(*exec.Cmd) // if set, changes the command before it is started
+}
+
+// Holdfast is a running program. The embedded Process is the first one, which stays
+// until all its successors have ended.
+type Holdfast struct {
+	*Process
+	File   string // the configuration, which a reload reads again
+	Health string // health.address
+	o      Options
+}
+
+// New starts holdfast for a test and does not wait for it. It is killed when the test
+// ends, and a failed test prints its log.
+func New(tb testing.TB, o Options) *Holdfast {
+	tb.Helper()
+	if o.Program == "" {
+		o.Program = Program(tb)
+	}
+	h, err := Start(o)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		if h.Close(); tb.Failed() && o.Log == nil {
+			tb.Logf("log of holdfast:\n%s", h.Log())
+		}
+	})
+	return h
+}
+
+// Start starts holdfast and does not wait for it. The caller calls Close.
+func Start(o Options) (*Holdfast, error) {
+	if o.Health == "" {
+		if err := FreeAddrs(o.Host, &o.Health); err != nil {
+			return nil, err
+		}
+		o.Config += fmt.Sprintf("\nhealth: {address: %q}\n", o.Health)
+	}
+	dir, err := os.MkdirTemp("", "holdfast-rig-")
+	if err != nil {
+		return nil, err
+	}
+	h := &Holdfast{File: filepath.Join(dir, "holdfast.yaml"), Health: o.Health, o: o}
+	cmd := h.command("run", "-c", h.File)
+	cmd.Stdout, cmd.Stderr = o.Log, o.Log
+	if o.Prepare != nil {
+		o.Prepare(cmd)
+	}
+	if err = os.WriteFile(h.File, []byte(o.Config), 0o600); err == nil {
+		h.Process, err = StartProcess(o.Host, cmd)
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return h, nil
+}
+
+func (h *Holdfast) command(args ...string) *exec.Cmd {
+	cmd := exec.Command(h.o.Program, args...)
+	cmd.Env = append(os.Environ(), h.o.Env...)
+	return cmd
+}
+
+// Command runs a subcommand such as reload or switchover against h, and returns its
+// output. The error wraps an *exec.ExitError if the exit code is not 0.
+func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) {
+	p, err := StartProcess(h.o.Host, h.command(append(args[:len(args):len(args)], "-a", h.Health)...))
+	if err != nil {
+		return "", err
+	}
+	defer p.log.Close()
+	defer context.AfterFunc(ctx, p.Kill)()
+	if err = p.Wait(); err != nil {
+		err = fmt.Errorf("holdfast %s: %w\n%s", args[0], err, p.Tail())
+	}
+	return p.Log(), err
+}
+
+// Get requests a path from the health server.
+func (h *Holdfast) Get(ctx context.Context, path string) (code int, body string, err error) {
+	return Get(ctx, h.o.Host, "http://"+h.Health+path)
+}
+
+// Get requests a URL from the network of host, on a new connection.
+func Get(ctx context.Context, host *redistest.Host, url string) (code int, body string, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return 0, "", err
+	}
+	client := http.Client{Timeout: Timeout / 4, Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}
+	answer, err := client.Do(request)
+	if err != nil {
+		return 0, "", err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	return answer.StatusCode, string(text), err
+}
+
+// Status decodes /status into a *health.Status.
+func (h *Holdfast) Status(ctx context.Context, into any) error {
+	_, body, err := h.Get(ctx, "/status")
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(body), into)
+}
+
+// AwaitReady waits until /readyz answers 200.
+func (h *Holdfast) AwaitReady(ctx context.Context) error {
+	return h.Await(ctx, func() error {
+		code, body, err := h.Get(ctx, "/readyz")
+		if err == nil && code != http.StatusOK {
+			err = fmt.Errorf("/readyz answers %d: %s", code, body)
+		}
+		return err
+	})
+}
+
+// Successors returns the running processes that reloads have started. They are found by
+// the configuration file, because they outlive a first process that is killed.
+func (h *Holdfast) Successors() (pids []int) {
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, file := range files {
+		text, _ := os.ReadFile(file)
+		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+		if pid != h.Pid() && strings.Contains(string(text), "\x00run\x00-c\x00"+h.File+"\x00") {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// Stop sends TERM, as a supervisor does, and returns an error unless holdfast exits with 0.
+func (h *Holdfast) Stop() error {
+	if err := h.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	select {
+	case <-h.Done():
+		if err := h.Wait(); err != nil {
+			return fmt.Errorf("holdfast ends with %w", err)
+		}
+		return nil
+	case <-time.After(Timeout):
+		return errors.New("holdfast does not end")
+	}
+}
+
+// Close kills all processes of h and removes the configuration.
+func (h *Holdfast) Close() {
+	_ = h.Signal(syscall.SIGKILL) // first, so that it starts no other successor
+	for _, pid := range h.Successors() {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+	}
+	<-h.Done()
+	os.RemoveAll(filepath.Dir(h.File))
+}
