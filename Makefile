@@ -1,9 +1,9 @@
-# For users:       make build, make demo, make release
-# For developers:  make check (what CI runs), make test, make fuzz, make bench, make chaos, make soak,
-#                  make compare, make reference
+# For users:       make demo, make test, make build, make install, make release
+# For developers:  make check (what CI runs), make test-full, make fuzz, make bench, make chaos,
+#                  make soak, make compare, make reference
 #
-# Tests, demo, bench, chaos, soak and compare run real Redis processes on loopback; make deps
-# installs what is missing (Debian, Ubuntu), and fetches newer Redis and Valkey servers.
+# Tests and tools run real Redis processes on loopback. On Debian and Ubuntu each target installs
+# what it needs: demo and test only Redis, the others what make deps lists.
 
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -14,55 +14,54 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 COMMIT  ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 PROGRAM ?= bin/holdfast
+PREFIX  ?= /usr/local
 
-# The race detector needs a C compiler.
-RACE        ?= $(if $(shell command -v gcc),-race)
 FUZZTIME    ?= 30s
 NFPM        := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 KUSTOMIZE   := sigs.k8s.io/kustomize/kustomize/v5@v5.6.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-GOTESTSUM   := gotest.tools/gotestsum@v1.13.0
 
 # For a user who is not root Debian leaves out these two, where haproxy and ip are.
 export PATH := $(PATH):/usr/sbin:/sbin:$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
 
-.PHONY: build test check format vet cross staticcheck reference deps demo bench chaos soak compare fuzz manifests image release clean
+.PHONY: build install test test-full check lint format vet cross staticcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
 
 COMPILE = CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 build:
 	$(COMPILE) -o $(PROGRAM) ./cmd/holdfast
 
-# Hundreds of tests wait for real servers, and a machine may stand still in one of them. So up to three
-# that failed run once more, alone, but never after a data race or a panic. They are listed at the end all
-# the same: who failed once has a fault, in the test or in what it tests.
-GOTEST := go run $(GOTESTSUM) --format standard-quiet --hide-summary=skipped --rerun-fails=1 --rerun-fails-max-failures=3 \
-	--rerun-fails-run-root-test --rerun-fails-abort-on-data-race --packages
+# Rebuilt only when it is out of date, so that "make build && sudo make install" needs no Go as root.
+$(PROGRAM): go.mod go.sum $(shell find . -name '*.go' -not -name '*_test.go' -o -name page.html)
+	$(COMPILE) -o $@ ./cmd/holdfast
 
-# CI=true makes a test fail that would else be skipped for want of a program.
-# One package at a time: tests that wait for a real failover want the machine.
-#
-# What depends on it runs again with other listeners, with TLS, and with newer servers if
-# deps could fetch them. These runs wait more than they work, so there are two at a time.
-# Left out is what has tried all servers or modes in the first run, and random pipelines
-# that assume an answer to each login, which newer servers do not give (make compare
-# knows them).
-test: deps
-	export CI=true
-	$(GOTEST) ./... -- $(RACE) -p 1 -timeout 20m
-	own=$$(command -v redis-server || command -v valkey-server)
-	servers=$${XDG_CACHE_HOME:-$$HOME/.cache}/holdfast/servers/bin
-	{
-		echo "HOLDFAST_TEST_SERVER=$$own HOLDFAST_TEST_MODE=dedicated $(GOTEST) ./proxy -- $(RACE) -count=1 -timeout 20m -skip ClientReplyIsAs"
-		echo "HOLDFAST_TEST_SERVER=$$own HOLDFAST_TEST_TLS=1 $(GOTEST) ./proxy -- -count=1 -timeout 20m -skip AmongSpares"
-		for server in redis-8 valkey-9; do
-			[ ! -x "$$servers/$$server" ] || echo "HOLDFAST_TEST_SERVER=$$server $(GOTEST) './proxy ./sentinel ./cmd/holdfast'" \
-				"-- -count=1 -p 1 -timeout 20m" \
-				"-skip 'MachineProperties|Stories|OneAddressForSeveral|Transparency|AmongSpares|AboutWhatItsClientWrote|WaitOfAUser|AScriptIsAWrite|AcknowledgedMeans'"
-		done
-	} | xargs -t -L 1 -P 2 env
+install: $(PROGRAM)
+	@prefix="$(PREFIX)"
+	prefix=$${prefix/#\~/$$HOME}
+	root="$(DESTDIR)$$prefix"
+	put() { install -D -m 0644 /dev/stdin "$$root/$$1"; }
+	install -D -m 0755 $(PROGRAM) "$$root/bin/holdfast"
+	$(PROGRAM) man | put share/man/man1/holdfast.1
+	$(PROGRAM) completion bash | put share/bash-completion/completions/holdfast
+	$(PROGRAM) completion zsh | put share/zsh/site-functions/_holdfast
+	$(PROGRAM) completion fish | put share/fish/vendor_completions.d/holdfast.fish
+	sed -e 1,2d -e "s,/usr/local/bin,$$prefix/bin," deploy/holdfast.service | put lib/systemd/system/holdfast.service
+	for file in LICENSE config.example.yaml deploy/holdfast.service.d/vip.conf; do put "share/doc/holdfast/$${file##*/}" <$$file; done
+	echo "installed $$root/bin/holdfast"
 
-check: format vet cross staticcheck build test
+# ARGS="-v -run Reload ./cmd/holdfast" selects tests and prints their times. See CONTRIBUTING.md.
+SUITE = CGO_ENABLED=0 go run -trimpath ./internal/suite/cmd
+
+test: redis
+	$(SUITE) $(ARGS)
+
+test-full: deps
+	$(SUITE) -full $(ARGS)
+
+check:
+	for target in lint test test-full; do $(MAKE) --no-print-directory $$target; done
+
+lint: format vet cross staticcheck
 
 format:
 	@unformatted=$$(gofmt -l .)
@@ -89,10 +88,12 @@ reference:
 	go test ./health -run Metrics -rewrite
 	go run ./internal/reference
 
-REDIS := redis-server:redis-server redis-sentinel:redis-sentinel redis-cli:redis-tools
+# A Sentinel is the same program, and Valkey does as well.
+redis:
+	@command -v valkey-server >/dev/null || internal/redistest/install.sh redis-server:redis-server
 
 deps:
-	@internal/redistest/install.sh $(REDIS) \
+	@internal/redistest/install.sh redis-server:redis-server redis-cli:redis-tools openssl:openssl \
 		haproxy:haproxy nutcracker:nutcracker keepalived:keepalived ip:iproute2 tcpdump:tcpdump \
 		zsh:zsh fish:fish mandoc:mandoc chromium:chromium node:nodejs npm:npm cc:gcc \
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
@@ -115,9 +116,8 @@ deps:
 # Under a minute: a failover from both sides, with figures. It needs Redis and nothing else. With a newer
 # server, as chaos and soak, after make deps: ARGS="-server valkey-9". The demo's Redis client takes long to
 # compile. That is done at the same time as holdfast, and not after it.
-demo:
-	@internal/redistest/install.sh $(REDIS)
-	$(COMPILE) -o bin/ ./cmd/holdfast ./internal/demo
+demo: redis
+	@$(COMPILE) -o bin/ ./cmd/holdfast ./internal/demo
 	bin/demo $(ARGS)
 
 # About 15 minutes; ARGS="-classes c50,c500 -rounds 3" for less. See docs/performance.md.

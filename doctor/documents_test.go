@@ -114,14 +114,12 @@ func TestAlerts(t *testing.T) {
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
 		t.Errorf("%s is out of date (%v): go test ./doctor -run Alerts -rewrite", path, err)
 	}
-	promtool(t, path)
+	t.Run("promtool", func(t *testing.T) { promtool(t, path) })
 }
 
 // promtool checks the rules, and has each alert fire when its trouble is there and not before.
 func promtool(t *testing.T, path string) {
-	if _, err := exec.LookPath("promtool"); err != nil {
-		redistest.Missing(t, "there is no promtool (Debian: prometheus)")
-	}
+	redistest.Need(t, "promtool")
 	path, err := filepath.Abs(path)
 	if err != nil {
 		t.Fatal(err)

@@ -53,9 +53,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestScrapePassesPromtool(t *testing.T) {
-	if _, err := exec.LookPath("promtool"); err != nil {
-		redistest.Missing(t, "there is no promtool (Debian: prometheus)")
-	}
+	redistest.Need(t, "promtool")
 	_, body := calm().get(t, "/metrics")
 	check := exec.CommandContext(t.Context(), "promtool", "check", "metrics")
 	check.Stdin = strings.NewReader(body)

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 	"holdfast/proxy/command"
 )
 
@@ -44,6 +45,7 @@ var hushes = []struct{ before, after string }{
 // TestClientReplyIsAsOnADirectConnection: whoever answers, the server or holdfast,
 // what comes is what the server would have sent, byte for byte.
 func TestClientReplyIsAsOnADirectConnection(t *testing.T) {
+	suite.NoRepeat(t, suite.Mode) // it tries both modes itself
 	for name, change := range map[string]func(*config.Config){
 		"shared":    func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared },
 		"dedicated": func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated },

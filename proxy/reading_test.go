@@ -320,15 +320,12 @@ func TestNobodyWaitsBehindASlowRead(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	w := newReading(t, c)
 	a, b := w.reader("a", "1"), w.reader("b", "1")
-	script := "local t = redis.call('time') repeat local u = redis.call('time') until (u[1]-t[1])*1000000+u[2]-t[2] > 400000 return 7"
+	script := "local t = redis.call('time') repeat local u = redis.call('time') until (u[1]-t[1])*1000000+u[2]-t[2] > 1500000 return 7"
 	a.cmd("EVAL_RO", script, "0")
 	w.onLoop(w.p.loops[0], func(*loop) {}) // it is written
 	b.want(bulk("1"), "GET", "b")
-	began := time.Now()
+	a.silent(10 * time.Millisecond) // the other's reply came first
 	a.expect(integer(7))
-	if time.Since(began) < 10*time.Millisecond {
-		t.Error("the other has waited for it")
-	}
 }
 
 // TestLargeReadsFromReplicas are passed on as they come.

@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )
@@ -23,6 +24,9 @@ func TestAmongSpares(t *testing.T) {
 		t.Skip("runs a tenth of all tests once more")
 	}
 	onlyShared(t)
+	// The tests themselves are repeated with each of these.
+	suite.NoRepeat(t, suite.Server)
+	suite.NoRepeat(t, suite.TLS)
 	sparesAbout = true
 	defer func() { sparesAbout = false }()
 	for name, test := range map[string]func(*testing.T){

@@ -20,6 +20,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/pki"
+	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
 )
 
@@ -342,16 +343,13 @@ func TestRecordsInPieces(t *testing.T) {
 // TestOpenSSL is another implementation; it changes its keys and asks for ours to
 // be changed, in the middle of everything.
 func TestOpenSSL(t *testing.T) {
-	path, err := exec.LookPath("openssl")
-	if err != nil {
-		t.Skipf("SKIPPED, not tested: %v", err)
-	}
+	redistest.Need(t, "openssl")
 	w := newWorld(t, realRedis(t).Addr, overTLS)
 	for _, version := range []string{"-tls1_2", "-tls1_3"} {
 		t.Run(version, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			cmd := exec.CommandContext(ctx, path, "s_client", version, "-connect", w.addr, "-CAfile", certificates().File("ca.pem"), "-verify_return_error")
+			cmd := exec.CommandContext(ctx, "openssl", "s_client", version, "-connect", w.addr, "-CAfile", certificates().File("ca.pem"), "-verify_return_error")
 			in, err := cmd.StdinPipe()
 			if err != nil {
 				t.Fatal(err)

@@ -17,12 +17,14 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 	"holdfast/proxy/command"
 )
 
 // TestTransparency sends the same bytes straight to one Redis and through the
 // proxy to another, cut at random: the same bytes must come back.
 func TestTransparency(t *testing.T) {
+	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/compare covers newer servers
 	pair := pair{t: t, direct: realRedis(t), behind: realRedis(t)}
 	w := newWorld(t, pair.behind.Addr)
 	pair.w = w

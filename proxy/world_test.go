@@ -15,6 +15,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 	"holdfast/sentinel"
 )
 
@@ -75,7 +76,8 @@ func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *w
 	cfg.Limits.Loops = 1
 	cfg.Drain.Timeout = config.Duration(2 * time.Second)
 	lc := config.DefaultListener()
-	lc.Address, lc.Master, lc.Mode = "127.0.0.1:0", masterName, mode
+	lc.Address, lc.Master, lc.Mode = "127.0.0.1:0", masterName, ""
+	suite.Uses(t, suite.TLS)
 	if secured {
 		lc.TLS = serverTLS()
 		cfg.Redis.TLS, cfg.Sentinel.TLS = towards(t), towards(t)
@@ -83,6 +85,12 @@ func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *w
 	cfg.Listeners = []config.Listener{lc}
 	for _, change := range changes {
 		change(&cfg)
+	}
+	for i := range cfg.Listeners {
+		if l := &cfg.Listeners[i]; l.Mode == "" {
+			l.Mode = mode
+			suite.Uses(t, suite.Mode)
+		}
 	}
 	w.run(&cfg)
 	return w

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/internal/lan"
+	"holdfast/internal/redistest"
 )
 
 // scene is a LAN on which the first node is master, and the last has the lowest priority.
@@ -34,7 +35,7 @@ func playWith(t *testing.T, w wire, priorities []int, makers ...maker) *scene {
 	s.owners, s.probe = s.Watch(t, w.address()), s.LAN.Probe(t, w.address())
 	for i, m := range makers {
 		if m == guest {
-			lan.Need(t, "keepalived")
+			redistest.Need(t, "keepalived")
 			s.Nodes[i].Serve(t)
 		}
 		p, n := m.start(t, s.LAN, s.Nodes[i], w, priorities[i])

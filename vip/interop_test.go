@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/internal/lan"
+	"holdfast/internal/redistest"
 )
 
 // For every variant of the protocol, between two holdfasts and with keepalived on either side:
@@ -30,7 +31,7 @@ func TestPairs(t *testing.T) {
 
 func testPair(t *testing.T, w wire, high, low maker) {
 	l := lan.New(t, 2)
-	lan.Need(t, "keepalived", "tcpdump")
+	redistest.Need(t, "keepalived", "tcpdump")
 	owners, probe := l.Watch(t, w.address()), l.Probe(t, w.address())
 	dump := l.Nodes[1].Capture(t, "ip proto 112 or ip6 proto 112")
 	serve := func(h *lan.Host, m maker) {

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/lan"
+	"holdfast/internal/redistest"
 )
 
 // Any difference between two configurations leads to two masters, so holdfast must report what
@@ -42,7 +43,7 @@ func TestMismatch(t *testing.T) {
 				long(t)
 			}
 			l := lan.New(t, 2)
-			lan.Need(t, "keepalived")
+			redistest.Need(t, "keepalived")
 			v, k := c.wire.vip(l, 200), c.wire.keepalived(l, l.Nodes[1], 100)
 			c.change(&v, &k)
 			n := run(t, l.Nodes[0], orders{}, v)

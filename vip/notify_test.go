@@ -116,10 +116,11 @@ func TestNotifierSlowToStart(t *testing.T) {
 	go n.run()
 	n.tell(notice{state: stateMaster})
 	<-opened
-	begun := time.Now()
 	runtime.GC()
-	if took := time.Since(begun); took > n.most/2 {
-		t.Errorf("the process stood still for %v", took)
+	// A blocked process gets here only after the kernel has ended the lease.
+	if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK, 0); err != unix.EWOULDBLOCK {
+		unix.Close(fd)
+		t.Errorf("the process was blocked until the lease ended (open: %v)", err)
 	}
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_UNLCK); err != nil {
 		t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast/internal/lan"
+	"holdfast/internal/redistest"
 )
 
 // address is what applications connect to, unless a site has another.
@@ -79,7 +80,7 @@ func deploy(t *testing.T, example string, withData int, more ...string) *site {
 	}
 	t.Parallel()
 	s := &site{T: t, lan: lan.New(t, 3), address: address}
-	lan.Need(t, "redis-server")
+	redistest.Need(t, "redis-server")
 	dir, err := os.MkdirTemp("", "guide")
 	s.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast/internal/redistest"
 )
 
 // Keepalived is one VRRP instance of keepalived.
@@ -32,7 +34,7 @@ type Keepalived struct {
 // Keepalived runs Debian's keepalived on the host until the test's end.
 func (h *Host) Keepalived(tb testing.TB, k Keepalived) *Process {
 	tb.Helper()
-	Need(tb, "keepalived")
+	redistest.Need(tb, "keepalived")
 	dir := tb.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	must(tb, os.WriteFile(file("keepalived.conf"), []byte(k.configuration(h.Name)), 0o600))

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"testing"
 	"time"
 
@@ -32,10 +31,8 @@ type LAN struct {
 // failure.
 func New(tb testing.TB, nodes int) *LAN {
 	tb.Helper()
-	if os.Geteuid() != 0 {
-		tb.Skip("SKIPPED, not tested: network namespaces need root")
-	}
-	Need(tb, "ip", "bridge")
+	redistest.NeedRoot(tb)
+	redistest.Need(tb, "ip", "bridge")
 	l := &LAN{}
 	tb.Cleanup(l.close)
 	err := l.build(nodes)
@@ -49,17 +46,6 @@ func New(tb testing.TB, nodes int) *LAN {
 }
 
 var errNamespaces = errors.New("network namespaces cannot be made")
-
-// Need skips the test unless these programs are in the PATH; with CI=true in the
-// environment it fails the test.
-func Need(tb testing.TB, programs ...string) {
-	tb.Helper()
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			redistest.Missing(tb, err.Error())
-		}
-	}
-}
 
 func (l *LAN) build(nodes int) (err error) {
 	if l.fabric, err = newHost("switch"); err != nil {

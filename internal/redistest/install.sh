@@ -11,8 +11,13 @@ if ! command -v apt-get >/dev/null; then
 	echo "missing here; install what Debian calls: ${missing[*]}" >&2
 	exit 1
 fi
-echo "installing ${missing[*]}"
 root=; [ "$(id -u)" = 0 ] || root=sudo
+# sudo may ask for a password only where somebody can type it.
+if [ -n "$root" ] && ! { sudo -n true || { [ -t 0 ] && sudo -v; }; } 2>/dev/null; then
+	echo "missing here, and this user may not install it. As root, run: apt-get install ${missing[*]}" >&2
+	exit 1
+fi
+echo "installing ${missing[*]}"
 # Debian starts a service when it installs one, and its Redis would take port 6379. While a
 # policy-rc.d says no, nothing is started.
 policy=/usr/sbin/policy-rc.d

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"holdfast/internal/suite"
 )
 
 // Handler answers one command. It runs on the connection's own goroutine, which
@@ -51,6 +53,7 @@ type Script struct {
 // test's end.
 func NewScript(tb testing.TB) *Script {
 	tb.Helper()
+	suite.Uses(tb, suite.TLS)
 	s, err := Listen("")
 	if err != nil {
 		tb.Fatal(err)

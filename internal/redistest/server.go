@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"holdfast/internal/suite"
 )
 
 // errNoServer: none was asked for and none is installed. One that was asked for
@@ -57,7 +59,8 @@ func fetched() string {
 
 // Servers names all servers at hand, for Options.Server and the names of subtests:
 // the machine's own and those that "make deps" has fetched. $HOLDFAST_TEST_SERVER,
-// if it is set, is the only one, and with -short the first is. Without any the test ends as New's does.
+// if it is set, is the only one, and with -short or in "make test" the first is.
+// Without any the test ends as New's does.
 func Servers(tb testing.TB) []string {
 	tb.Helper()
 	if only := os.Getenv("HOLDFAST_TEST_SERVER"); only != "" {
@@ -74,7 +77,7 @@ func Servers(tb testing.TB) []string {
 	if len(names) == 0 {
 		Missing(tb, errNoServer.Error())
 	}
-	if testing.Short() {
+	if testing.Short() || suite.Basic() {
 		return names[:1]
 	}
 	return names

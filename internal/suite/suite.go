@@ -20,3 +20,26 @@ func FullOnly(tb testing.TB, reason string) {
 		tb.Skip("runs in make test-full: it", reason)
 	}
 }
+
+// Setting is something that "make test-full" varies between runs.
+type Setting string
+
+// The settings, and the variables that choose them.
+const (
+	Server Setting = "server" // HOLDFAST_TEST_SERVER
+	Mode   Setting = "mode"   // HOLDFAST_TEST_MODE
+	TLS    Setting = "tls"    // HOLDFAST_TEST_TLS
+)
+
+// Keys of the test attributes that the runner reads.
+const (
+	AttrUses     = "uses"
+	AttrNoRepeat = "no-repeat"
+)
+
+// Uses records that a setting can affect the test, so that "make test-full" repeats it with the
+// other values. The helpers that read a setting call it; tests need not.
+func Uses(tb testing.TB, s Setting) { tb.Attr(AttrUses, string(s)) }
+
+// NoRepeat overrides Uses for the whole top-level test.
+func NoRepeat(tb testing.TB, s Setting) { tb.Attr(AttrNoRepeat, string(s)) }

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// pkg is a package as "go list" prints it.
+type pkg struct {
+	ImportPath, Dir           string
+	TestGoFiles, XTestGoFiles []string
+}
+
+// builder builds the program and the test binaries into dir.
+type builder struct{ dir string }
+
+func (b *builder) program() string { return filepath.Join(b.dir, "holdfast") }
+
+func (b *builder) binary(p pkg, race bool) string {
+	return filepath.Join(b.dir, fmt.Sprintf("race=%t", race), p.ImportPath, filepath.Base(p.ImportPath)+".test")
+}
+
+func (b *builder) job(p pkg, test string, v variant) job {
+	return job{pkg: p, test: test, variant: v, binary: b.binary(p, v.race), program: b.program()}
+}
+
+// tests builds the test binaries and returns the first run of each test.
+func (b *builder) tests(ctx context.Context, o options, of plan) ([]job, error) {
+	packages, err := list(ctx, o.packages)
+	if err != nil {
+		return nil, err
+	}
+	tests := make([][]job, len(packages))
+	err = inParallel(len(packages), func(i int) error {
+		p := packages[i]
+		races := map[bool]bool{of.first.race: true}
+		for _, v := range of.repeats {
+			if slices.Contains(v.packages, p.ImportPath) {
+				races[v.race] = true
+			}
+		}
+		for race := range races {
+			if _, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.binary(p, race), p.ImportPath); err != nil {
+				return err
+			}
+		}
+		names, err := output(b.job(p, "", of.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
+		for name := range strings.FieldsSeq(string(names)) {
+			if o.run.MatchString(name) {
+				tests[i] = append(tests[i], b.job(p, name, of.first))
+			}
+		}
+		return err
+	})
+	jobs := slices.Concat(tests...)
+	if err == nil && len(jobs) == 0 {
+		err = errors.New("no test matches")
+	}
+	return jobs, err
+}
+
+// list returns the packages that have tests.
+func list(ctx context.Context, patterns []string) (packages []pkg, err error) {
+	args := append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}, patterns...)
+	out, err := output(exec.CommandContext(ctx, "go", args...))
+	if err != nil {
+		return nil, err
+	}
+	for d := json.NewDecoder(bytes.NewReader(out)); ; {
+		var p pkg
+		switch err := d.Decode(&p); {
+		case err == io.EOF:
+			return packages, nil
+		case err != nil:
+			return nil, fmt.Errorf("go list: %w", err)
+		case len(p.TestGoFiles)+len(p.XTestGoFiles) > 0:
+			packages = append(packages, p)
+		}
+	}
+}
+
+// goBuild compiles with the flags of "make build", so that both share Go's build cache.
+func goBuild(ctx context.Context, race bool, verb string, args ...string) ([]byte, error) {
+	flags, cgo := []string{verb, "-trimpath", "-ldflags=-s -w"}, "CGO_ENABLED=0"
+	if race {
+		flags, cgo = append(flags, "-race"), "CGO_ENABLED=1"
+	}
+	cmd := exec.CommandContext(ctx, "go", append(flags, args...)...)
+	cmd.Env = append(os.Environ(), cgo)
+	return output(cmd)
+}
+
+func output(cmd *exec.Cmd) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w\n%s", cmd, err, &stderr)
+	}
+	return out, nil
+}
+
+// inParallel calls f for 0 to n-1, two at a time: linking uses one core, and more would
+// compile the same dependencies side by side.
+func inParallel(n int, f func(i int) error) error {
+	errs := make([]error, n)
+	slots := make(chan struct{}, 2)
+	for i := range n {
+		slots <- struct{}{}
+		go func() {
+			errs[i] = f(i)
+			<-slots
+		}()
+	}
+	for range cap(slots) {
+		slots <- struct{}{}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"holdfast/internal/suite"
+)
+
+// job is one run of one top-level test.
+type job struct {
+	pkg     pkg
+	test    string
+	variant variant
+	binary  string // the package's test binary
+	program string // holdfast itself
+}
+
+func (j job) String() string {
+	return fmt.Sprintf("%s %s [%s]", strings.TrimPrefix(j.pkg.ImportPath, "holdfast/"), j.test, j.variant.name)
+}
+
+func (j job) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, j.binary, args...)
+	cmd.Dir = j.pkg.Dir
+	cmd.Env = slices.Concat(cmd.Environ(), []string{
+		"CI=true", // a missing program is a failure
+		"HOLDFAST_TEST_PROGRAM=" + j.program,
+		"GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE"), // the default adds a second to every process
+	}, j.variant.env)
+	// A session of its own lets us end the test's children with it, and gives it a fair share of the CPU.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = 10 * time.Second
+	return cmd
+}
+
+type outcome string
+
+const (
+	passed  outcome = "PASS"
+	failed  outcome = "FAIL"
+	skipped outcome = "SKIP"
+)
+
+type result struct {
+	job
+	outcome      outcome
+	output       string
+	elapsed, cpu time.Duration
+}
+
+// marker precedes the lines of the testing package itself under -test.v=test2json.
+const marker = "\x16"
+
+func (j job) run(ctx context.Context, timeout time.Duration) result {
+	// The test's own timeout comes first, because it prints the stacks.
+	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute)
+	defer cancel()
+	cmd := j.command(ctx, "-test.run=^"+j.test+"$", "-test.v=test2json", "-test.paniconexit0",
+		"-test.parallel=4", "-test.timeout="+timeout.String())
+	began := time.Now()
+	out, err := cmd.CombinedOutput()
+	r := result{job: j, outcome: failed, output: string(out), elapsed: time.Since(began)}
+	if state := cmd.ProcessState; state != nil {
+		r.cpu = state.UserTime() + state.SystemTime()
+	}
+	switch {
+	case errors.Is(err, exec.ErrWaitDelay):
+		r.output += "the test left a process running\n"
+	case err != nil:
+		r.output += err.Error() + "\n"
+	case r.ended(passed):
+		r.outcome = passed
+	case r.ended(skipped):
+		r.outcome = skipped
+	default:
+		r.output += "the test did not run\n"
+	}
+	return r
+}
+
+func (r result) ended(o outcome) bool {
+	return strings.Contains(r.output, fmt.Sprintf("%s--- %s: %s (", marker, o, r.test))
+}
+
+var attribute = regexp.MustCompile(marker + `=== ATTR  \S+ (\S+ \S+)\n`)
+
+// uses reports whether another value of the setting calls for another run.
+func (r result) uses(s suite.Setting) bool {
+	has := map[string]bool{}
+	for _, m := range attribute.FindAllStringSubmatch(r.output, -1) {
+		has[m[1]] = true
+	}
+	return has[suite.AttrUses+" "+string(s)] && !has[suite.AttrNoRepeat+" "+string(s)]
+}
+
+// crashed reports a data race or a panic, which a second run must not hide.
+func (r result) crashed() bool {
+	return strings.Contains(r.output, "DATA RACE") || strings.Contains(r.output, "panic: ") || strings.Contains(r.output, "fatal error: ")
+}

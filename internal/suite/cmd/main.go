@@ -1,0 +1,98 @@
+// Command cmd runs the tests for "make test" and "make test-full".
+//
+// It builds each test binary once and runs every top-level test in a process of its own, many at
+// a time. Most tests wait for real servers, and many check their process for leaked goroutines and
+// descriptors, which rules out t.Parallel.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"regexp"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+type options struct {
+	full     bool
+	run      *regexp.Regexp
+	parallel int
+	verbose  bool
+	timeout  time.Duration
+	packages []string
+}
+
+func main() {
+	o := options{run: regexp.MustCompile("")}
+	flag.BoolVar(&o.full, "full", false, "run the full suite")
+	flag.Func("run", "run only the top-level tests that match this `regexp`", func(s string) (err error) {
+		o.run, err = regexp.Compile(s)
+		return err
+	})
+	flag.IntVar(&o.parallel, "p", min(8*runtime.GOMAXPROCS(0), maxParallel), "run at most `n` tests at a time")
+	flag.BoolVar(&o.verbose, "v", false, "list each test with its elapsed and CPU time")
+	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute, "time limit of one test")
+	flag.Parse()
+	if o.parallel < 1 || o.parallel > maxParallel {
+		fmt.Fprintf(os.Stderr, "-p must be between 1 and %d\n", maxParallel)
+		os.Exit(2)
+	}
+	if o.packages = flag.Args(); len(o.packages) == 0 {
+		o.packages = []string{"./..."}
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	err := run(ctx, o, os.Stdout)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options, out io.Writer) error {
+	dir, err := os.MkdirTemp("", "holdfast-tests-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+
+	p := basic
+	if o.full {
+		if p, err = full(); err != nil {
+			return err
+		}
+	}
+	b := &builder{dir: dir}
+	if _, err := goBuild(ctx, false, "build", "-o", b.program(), "holdfast/cmd/holdfast"); err != nil {
+		return err
+	}
+	return p.run(ctx, b, o, out)
+}
+
+func (p plan) run(ctx context.Context, b *builder, o options, out io.Writer) error {
+	fmt.Fprintln(out, "building the tests")
+	jobs, err := b.tests(ctx, o, p)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "running %d tests\n", len(jobs))
+
+	rep := &report{out: out, verbose: o.verbose, began: time.Now()}
+	schedule(ctx, jobs, o.parallel, func(j job) result { return j.run(ctx, o.timeout) }, func(r result) []job {
+		rep.add(r)
+		return p.repeatsOf(r, b)
+	})
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	for _, j := range rep.rerunnable(p.maxReruns) {
+		rep.addRerun(j.run(ctx, o.timeout))
+	}
+	return rep.finish()
+}

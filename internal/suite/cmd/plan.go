@@ -1,0 +1,64 @@
+package main
+
+import (
+	"slices"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
+)
+
+// variant is one way to run a test.
+type variant struct {
+	name string
+	race bool
+	env  []string
+
+	// A repeat runs those tests of its packages that used the setting in their first run.
+	setting  suite.Setting
+	packages []string
+}
+
+// plan is a suite: every test runs in the first variant, and some in others.
+type plan struct {
+	first     variant
+	repeats   []variant
+	maxReruns int // up to so many failed tests run once more, alone
+}
+
+var basic = plan{first: variant{name: "basic", env: []string{suite.BasicEnv + "=1"}}}
+
+func full() (plan, error) {
+	own, err := redistest.Find("")
+	if err != nil {
+		return plan{}, err
+	}
+	// Tests that loop over all servers have done so in the first run.
+	oneServer := "HOLDFAST_TEST_SERVER=" + own
+	proxy := []string{"holdfast/proxy"}
+	repeats := []variant{
+		{name: "dedicated", race: true, setting: suite.Mode, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_MODE=dedicated"}},
+		{name: "tls", setting: suite.TLS, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_TLS=1"}},
+	}
+	for _, server := range []string{"redis-8", "valkey-9"} {
+		if _, err := redistest.Find(server); err != nil {
+			return plan{}, err
+		}
+		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},
+			packages: []string{"holdfast/proxy", "holdfast/sentinel", "holdfast/cmd/holdfast"}})
+	}
+	// The tests of VRRP run on real timers, and a stalled machine can fail them.
+	return plan{first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
+}
+
+// repeatsOf returns the further runs that a first run calls for.
+func (p plan) repeatsOf(r result, b *builder) (jobs []job) {
+	if r.variant.name != p.first.name {
+		return nil
+	}
+	for _, v := range p.repeats {
+		if slices.Contains(v.packages, r.pkg.ImportPath) && r.uses(v.setting) {
+			jobs = append(jobs, b.job(r.pkg, r.test, v))
+		}
+	}
+	return jobs
+}

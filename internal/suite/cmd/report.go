@@ -1,0 +1,115 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// report prints failures as they come, and the totals at the end.
+type report struct {
+	out     io.Writer
+	verbose bool
+	began   time.Time
+
+	counts   map[string]map[outcome]int // by package and variant
+	failures []result
+	flaky    []job    // failed, then passed alone
+	untested []string // skipped for want of root or a program
+	finished int
+}
+
+var (
+	bookkeeping = regexp.MustCompile(`(?m)^` + marker + `=== .*\n`)
+	notTested   = regexp.MustCompile(`SKIPPED, not tested.*`)
+)
+
+func (p *report) add(r result) {
+	p.count(r.job)[r.outcome]++
+	p.print(r)
+	if r.outcome == failed {
+		p.failures = append(p.failures, r)
+	}
+	if why := notTested.FindString(r.output); why != "" {
+		p.untested = append(p.untested, fmt.Sprintf("%v: %s", r.job, why))
+	}
+	if p.finished++; p.finished%200 == 0 && !p.verbose {
+		fmt.Fprintf(p.out, "%d done\n", p.finished)
+	}
+}
+
+func (p *report) count(j job) map[outcome]int {
+	key := fmt.Sprintf("%s [%s]", j.pkg.ImportPath, j.variant.name)
+	if p.counts == nil {
+		p.counts = map[string]map[outcome]int{}
+	}
+	if p.counts[key] == nil {
+		p.counts[key] = map[outcome]int{}
+	}
+	return p.counts[key]
+}
+
+func (p *report) print(r result) {
+	if r.outcome == failed || p.verbose {
+		fmt.Fprintf(p.out, "%s %v %.2fs, CPU %.2fs\n", r.outcome, r.job, r.elapsed.Seconds(), r.cpu.Seconds())
+	}
+	if r.outcome == failed {
+		fmt.Fprintln(p.out, strings.ReplaceAll(bookkeeping.ReplaceAllString(r.output, ""), marker, ""))
+	}
+}
+
+// rerunnable returns the failed jobs if they are few and none crashed.
+func (p *report) rerunnable(most int) (jobs []job) {
+	if len(p.failures) > most || slices.ContainsFunc(p.failures, result.crashed) {
+		return nil
+	}
+	for _, r := range p.failures {
+		jobs = append(jobs, r.job)
+	}
+	return jobs
+}
+
+func (p *report) addRerun(r result) {
+	p.print(r)
+	if r.outcome != passed {
+		return
+	}
+	p.failures = slices.DeleteFunc(p.failures, func(f result) bool { return f.job.String() == r.job.String() })
+	p.flaky = append(p.flaky, r.job)
+	p.count(r.job)[failed]--
+	p.count(r.job)[passed]++
+}
+
+func (p *report) finish() error {
+	total := map[outcome]int{}
+	for _, key := range slices.Sorted(maps.Keys(p.counts)) {
+		c, verdict := p.counts[key], "ok"
+		if c[failed] > 0 {
+			verdict = "FAIL"
+		}
+		fmt.Fprintf(p.out, "%-4s %-44s %4d run, %d skipped\n", verdict, key, c[passed]+c[failed], c[skipped])
+		for o, n := range c {
+			total[o] += n
+		}
+	}
+	slices.Sort(p.untested)
+	for _, line := range p.untested {
+		fmt.Fprintln(p.out, line)
+	}
+	for _, j := range p.flaky {
+		fmt.Fprintf(p.out, "FLAKY %v: failed, then passed alone\n", j)
+	}
+	for _, r := range p.failures {
+		fmt.Fprintf(p.out, "FAIL %v\n", r.job)
+	}
+	fmt.Fprintf(p.out, "the tests took %v\n%d passed, %d failed, %d skipped\n", time.Since(p.began).Round(time.Second), total[passed], total[failed], total[skipped])
+	if total[failed] > 0 {
+		return errors.New("tests failed")
+	}
+	return nil
+}

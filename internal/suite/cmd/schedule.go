@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// maxParallel stays well below the number of port blocks in redistest: each test process takes one.
+const maxParallel = 32
+
+// schedule runs the jobs in order, and those that done returns after them. One job for each
+// core always runs. Further ones, up to most, start only while a core is idle: tests that wait
+// overlap, and tests that compute do not starve them.
+func schedule(ctx context.Context, queue []job, most int, run func(job) result, done func(result) []job) {
+	results := make(chan result)
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	running, idle := 0, false
+	for {
+		if ctx.Err() != nil {
+			queue = nil
+		}
+		for len(queue) > 0 && running < most && (idle || running < runtime.GOMAXPROCS(0)) {
+			j := queue[0]
+			queue, running, idle = queue[1:], running+1, false
+			go func() { results <- run(j) }()
+		}
+		if running == 0 {
+			return
+		}
+		select {
+		case r := <-results:
+			running--
+			if ctx.Err() == nil {
+				queue = append(queue, done(r)...)
+			}
+		case <-tick.C:
+			idle = runnable() <= runtime.NumCPU() // this process counts, too
+		}
+	}
+}
+
+// runnable is the number of threads that want a core now, or 0 where the system does not say.
+func runnable() int {
+	text, _ := os.ReadFile("/proc/loadavg")
+	fields := strings.Fields(string(text))
+	if len(fields) < 4 {
+		return 0
+	}
+	now, _, _ := strings.Cut(fields[3], "/")
+	n, _ := strconv.Atoi(now)
+	return n
+}
