@@ -11,25 +11,37 @@ import (
 // tcp(7) does not describe, but net/ipv4/tcp.c in Linux does). Another machine that gets the
 // local address can continue the connection, and the peer notices only a pause.
 type Socket struct {
-	Local, Peer netip.AddrPort
+	Local netip.AddrPort `json:"Local"`
+	Peer  netip.AddrPort `json:"Peer"`
 
-	SegmentSize uint32
-	Scales      *Scales `json:",omitempty"` // nil: no window scaling
-	Selective   bool    // selective acknowledgements (SACK)
-	Stamped     bool    // segments have timestamps
-	Clock       uint32  // their present value; the peer discards segments with an older one (PAWS)
+	SegmentSize uint32  `json:"SegmentSize"`
+	Scales      *Scales `json:"Scales,omitempty"` // nil: no window scaling
+	Selective   bool    `json:"Selective"`        // selective acknowledgements (SACK)
+	Stamped     bool    `json:"Stamped"`          // segments have timestamps
+	Clock       uint32  `json:"Clock"`            // their present value; the peer discards segments with an older one (PAWS)
 
-	Sent, Received       []byte // Sent is not acknowledged by the peer; Received is not read by this program
-	Unsent               []byte // accepted by the old kernel, but not sent; the new owner must write it
-	SendEnd, ReceivedEnd uint32 // sequence numbers after Unsent and Received
-	Window               window
+	Sent        []byte `json:"Sent"`        // not acknowledged by the peer
+	Received    []byte `json:"Received"`    // not read by this program
+	Unsent      []byte `json:"Unsent"`      // accepted by the old kernel, but not sent; the new owner must write it
+	SendEnd     uint32 `json:"SendEnd"`     // sequence number after Unsent
+	ReceivedEnd uint32 `json:"ReceivedEnd"` // sequence number after Received
+	Window      window `json:"Window"`
 }
 
 // Scales are the window shifts of the peer and of this side.
-type Scales struct{ Send, Receive uint8 }
+type Scales struct {
+	Send    uint8 `json:"Send"`
+	Receive uint8 `json:"Receive"`
+}
 
 // window is struct tcp_repair_window of linux/tcp.h.
-type window struct{ UpdatedBy, Send, Largest, Receive, Told uint32 }
+type window struct {
+	UpdatedBy uint32 `json:"UpdatedBy"`
+	Send      uint32 `json:"Send"`
+	Largest   uint32 `json:"Largest"`
+	Receive   uint32 `json:"Receive"`
+	Told      uint32 `json:"Told"`
+}
 
 // Offsets in struct tcp_info of linux/tcp.h.
 const (

@@ -13,25 +13,26 @@ import (
 // libraries recognise.
 type answer uint16
 
+// The numbers are part of the handover format.
 const (
-	answerNone          answer = iota
-	answerUncertain            // sent and never answered
-	answerOvertaken            // answered by a master when another node may already have been promoted
-	answerExpired              // waited longer than hold.max_wait
-	answerBusy                 // the node runs a script; in the node's own words
-	answerCrowded              // hold.max_bytes is exceeded, and this client held most
-	answerTooLarge             // interrupted while it was sent, and too large to be kept
-	answerReplica              // replication commands are refused
-	answerNull                 // EXEC after a WATCH was lost
-	answerAborted              // EXEC after a WATCH was lost, when a command had been refused
-	answerNoMulti              // EXEC after a WATCH was lost, without a MULTI
-	answerNoReplicas           // WAIT about writes that were made elsewhere
-	answerNoFsync              // WAITAOF about writes that were made elsewhere
-	answerWrongPass            // a login that the node refused without a reply
-	answerReplyInMulti         // CLIENT REPLY in a transaction
-	answerUnreplicated         // a write while too few replicas follow
-	answerStateTooLarge        // a command that would have to be replayed, but exceeds limits.replay_bytes
-	answerBehind               // the rest of a pipeline or transaction whose beginning has expired
+	answerNone          answer = 0
+	answerUncertain     answer = 1  // sent and never answered
+	answerOvertaken     answer = 2  // answered by a master when another node may already have been promoted
+	answerExpired       answer = 3  // waited longer than hold.max_wait
+	answerBusy          answer = 4  // the node runs a script; in the node's own words
+	answerCrowded       answer = 5  // hold.max_bytes is exceeded, and this client held most
+	answerTooLarge      answer = 6  // interrupted while it was sent, and too large to be kept
+	answerReplica       answer = 7  // replication commands are refused
+	answerNull          answer = 8  // EXEC after a WATCH was lost
+	answerAborted       answer = 9  // EXEC after a WATCH was lost, when a command had been refused
+	answerNoMulti       answer = 10 // EXEC after a WATCH was lost, without a MULTI
+	answerNoReplicas    answer = 11 // WAIT about writes that were made elsewhere
+	answerNoFsync       answer = 12 // WAITAOF about writes that were made elsewhere
+	answerWrongPass     answer = 13 // a login that the node refused without a reply
+	answerReplyInMulti  answer = 14 // CLIENT REPLY in a transaction
+	answerUnreplicated  answer = 15 // a write while too few replicas follow
+	answerStateTooLarge answer = 16 // a command that would have to be replayed, but exceeds limits.replay_bytes
+	answerBehind        answer = 17 // the rest of a pipeline or transaction whose beginning has expired
 )
 
 func (a answer) text(s *session, now time.Time) []byte {

@@ -11,10 +11,11 @@ import (
 // subscriptions always reach the client, as with Redis.
 type replies uint8
 
+// The numbers are part of the handover format.
 const (
-	repliesOn   replies = iota
-	repliesSkip         // SKIP: not the answer to the next command
-	repliesOff          // OFF
+	repliesOn   replies = 0
+	repliesSkip replies = 1 // SKIP: not the answer to the next command
+	repliesOff  replies = 2 // OFF
 )
 
 // hears reports whether the client gets the answer that is due now. It ends a SKIP.

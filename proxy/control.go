@@ -152,10 +152,11 @@ const unblocked = "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
 // letGoAsked, an answer that says so is not for the client.
 type letGo uint8
 
+// The numbers are part of the handover format.
 const (
-	letGoUnasked letGo = iota
-	letGoAsked
-	letGoRefused
+	letGoUnasked letGo = 0
+	letGoAsked   letGo = 1
+	letGoRefused letGo = 2
 )
 
 // asker is the login with which a master is asked to unblock clients: holdfast's own, if it has

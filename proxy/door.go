@@ -17,10 +17,11 @@ import (
 // access is what the node says about a client that has not logged in.
 type access uint8
 
+// The numbers are part of the handover format.
 const (
-	accessUnknown access = iota
-	accessOpen           // admitted, and stays so, as on a direct connection
-	accessLogin          // must log in first
+	accessUnknown access = 0
+	accessOpen    access = 1 // admitted, and stays so, as on a direct connection
+	accessLogin   access = 2 // must log in first
 )
 
 // door asks a master, for one loop, whether it admits clients without a login.

@@ -30,9 +30,9 @@ type introduction struct {
 // Introduction is what a node has said of itself. A successor need not ask the same process
 // again: its first clients would wait for that, each for a connection of its own.
 type Introduction struct {
-	RunID    string
-	Commands []byte // the answer to COMMAND
-	MaxBulk  int64
+	RunID    string `json:"RunID"`
+	Commands []byte `json:"Commands"` // the answer to COMMAND
+	MaxBulk  int64  `json:"MaxBulk"`
 }
 
 // Introductions returns those that are done, by master.

@@ -38,26 +38,32 @@ type entry struct {
 	flag flag
 }
 
+// wantSuccess is entry.want of an own command that must not fail, see pushSure. The number is
+// part of the handover format.
+const wantSuccess = 1
+
 // tx is whether a transaction is open.
 type tx uint8
 
+// The numbers are part of the handover format.
 const (
-	txUnsaid tx = iota
-	txOpen
-	txOver
+	txUnsaid tx = 0
+	txOpen   tx = 1
+	txOver   tx = 2
 )
 
 type flag uint8
 
+// The numbers are part of the handover format.
 const (
-	flagLarge  flag = 1 << iota // forwarded while it arrives, never kept
-	flagAgain                   // refused without being executed
-	flagPart                    // not received to its end; only the last entry
-	flagWordy                   // of a large command: its author can choose the text of an error
-	flagCover                   // of an own command: the WAIT behind it relies on it; of a WAIT: that failed
-	flagAlone                   // nothing may be sent before it is answered
-	flagAsked                   // of an own command: see links.verify
-	flagSurvey                  // of an own command: it asks how far the client has seen the data
+	flagLarge  flag = 0x01 // forwarded while it arrives, never kept
+	flagAgain  flag = 0x02 // refused without being executed
+	flagPart   flag = 0x04 // not received to its end; only the last entry
+	flagWordy  flag = 0x08 // of a large command: its author can choose the text of an error
+	flagCover  flag = 0x10 // of an own command: the WAIT behind it relies on it; of a WAIT: that failed
+	flagAlone  flag = 0x20 // nothing may be sent before it is answered
+	flagAsked  flag = 0x40 // of an own command: see links.verify
+	flagSurvey flag = 0x80 // of an own command: it asks how far the client has seen the data
 )
 
 func (p *pending) empty() bool { return p.head == len(p.q) }

@@ -33,8 +33,9 @@ type relay struct {
 
 // via describes the connection of a client whose TLS another process handles.
 type via struct {
-	Process     int            // its pid
-	Local, Peer netip.AddrPort // the ends of the client's connection
+	Process int            `json:"Process"` // its pid
+	Local   netip.AddrPort `json:"Local"`   // the ends of the client's connection
+	Peer    netip.AddrPort `json:"Peer"`
 }
 
 // ends returns the local and the remote address of a client's connection.

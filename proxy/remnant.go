@@ -123,7 +123,7 @@ func (l *places) lend(u *upstream, s *session, r *remnant) {
 // the connection is left.
 func (l *places) pushSure(s *session, cmd []byte) {
 	l.pushOwn(s, cmd)
-	s.pend.last().want = 1
+	s.pend.last().want = wantSuccess
 }
 
 // handOver lends a shared upstream once no session has anything outstanding on it.

@@ -23,52 +23,55 @@ type Client struct {
 	since time.Time // when it was last served
 }
 
-// travelForm is the version of Client.Form. It must be increased when the meaning of a field or
-// of a number in it changes. A process that does not know the version refuses the client, which
-// then stays where it is.
+// travelForm is the version of Client.Form. A process that does not know the version refuses the
+// client, so the keys and numbers of form 1 are fixed; see "The handover format" in
+// docs/architecture.md.
 const travelForm = 1
 
 // traveller is the content of Client.Form.
 type traveller struct {
-	Form     int
-	Listener string // as configured
-	Master   string // by name
-	ID       uint64
-	Authed   bool    `json:",omitempty"`
-	Access   access  `json:",omitempty"`
-	Replies  replies `json:",omitempty"`
-	Braced   bool    `json:",omitempty"`
-	Stalled  bool    `json:",omitempty"`
-	Lasting  uint64  `json:",omitempty"`
-	ForGood  bool    `json:",omitempty"`
-	Unknown  bool    `json:",omitempty"`
-	Pin      command.Pin
-	Redirect uint64 `json:",omitempty"`
-	State    []byte `json:",omitempty"` // empty: a fresh connection
-	In       []byte `json:",omitempty"` // received and not accepted
-	Out      []byte `json:",omitempty"` // not yet taken by the client's socket
-	Wrote    wrote  `json:",omitempty"`
+	Form     int         `json:"Form"`
+	Listener string      `json:"Listener"` // as configured
+	Master   string      `json:"Master"`   // by name
+	ID       uint64      `json:"ID"`
+	Authed   bool        `json:"Authed,omitempty"`
+	Access   access      `json:"Access,omitempty"`
+	Replies  replies     `json:"Replies,omitempty"`
+	Braced   bool        `json:"Braced,omitempty"`
+	Stalled  bool        `json:"Stalled,omitempty"`
+	Lasting  uint64      `json:"Lasting,omitempty"`
+	ForGood  bool        `json:"ForGood,omitempty"`
+	Unknown  bool        `json:"Unknown,omitempty"`
+	Pin      command.Pin `json:"Pin"`
+	Redirect uint64      `json:"Redirect,omitempty"`
+	State    []byte      `json:"State,omitempty"` // empty: a fresh connection
+	In       []byte      `json:"In,omitempty"`    // received and not accepted
+	Out      []byte      `json:"Out,omitempty"`   // not yet taken by the client's socket
+	Wrote    wrote       `json:"Wrote,omitempty"`
 
-	WroteTo   *process          `json:",omitempty"`
-	Named     map[uint64]uint64 `json:",omitempty"` // see inquiry.node
-	Unchecked bool              `json:",omitempty"` // it has given no password, and its listener neither had one nor trusted it
+	WroteTo   *process          `json:"WroteTo,omitempty"`
+	Named     map[uint64]uint64 `json:"Named,omitempty"`     // see inquiry.node
+	Unchecked bool              `json:"Unchecked,omitempty"` // it has given no password, and its listener neither had one nor trusted it
 
-	Log  []byte      `json:",omitempty"` // the commands that are accepted and not answered
-	Sent int         `json:",omitempty"` // how many bytes of Log are written
-	Due  [][4]uint32 `json:",omitempty"` // size, want, kind and flag of each entry
-	Tx   tx          `json:",omitempty"`
-	Age  int64       `json:",omitempty"` // nanoseconds since something was last written for it
+	Log  []byte      `json:"Log,omitempty"`  // the commands that are accepted and not answered
+	Sent int         `json:"Sent,omitempty"` // how many bytes of Log are written
+	Due  [][4]uint32 `json:"Due,omitempty"`  // size, want, kind and flag of each entry
+	Tx   tx          `json:"Tx,omitempty"`
+	Age  int64       `json:"Age,omitempty"` // nanoseconds since something was last written for it
 
-	Record [4]uint64 `json:",omitzero"` // see record
+	Record [4]uint64 `json:"Record,omitzero"` // see record
 
-	Via *via         `json:",omitempty"`
-	Own *ownUpstream `json:",omitempty"`
+	Via *via         `json:"Via,omitempty"`
+	Own *ownUpstream `json:"Own,omitempty"`
 
 	moved bool // from another node, without a connection to the master
 }
 
 // process is a master, as it was proven.
-type process struct{ Node, RunID string }
+type process struct {
+	Node  string `json:"Node"`
+	RunID string `json:"RunID"`
+}
 
 // view returns the present View if that serves this process, or else one that stands for it. Another
 // node may reach the same process by another address. nil stands for the present master.
@@ -86,20 +89,22 @@ func (p *process) view(now *sentinel.View) *sentinel.View {
 
 type ownUpstream struct {
 	process
-	ID             uint64 // the id of the connection at the node
-	Proven, Soiled bool
-	LetGo          letGo  `json:",omitempty"`
-	In             []byte // the beginning of a reply
+	ID     uint64 `json:"ID"` // the id of the connection at the node
+	Proven bool   `json:"Proven"`
+	Soiled bool   `json:"Soiled"`
+	LetGo  letGo  `json:"LetGo,omitempty"`
+	In     []byte `json:"In"` // the beginning of a reply
 }
 
 // wrote is where a client's last write was sent, which matters for a later WAIT.
 type wrote uint8
 
+// The numbers are part of the handover format.
 const (
-	wroteNothing wrote = iota
-	wroteOwn           // on the session's own upstream
-	wroteOther         // on another connection
-	wroteBoth
+	wroteNothing wrote = 0
+	wroteOwn     wrote = 1 // on the session's own upstream
+	wroteOther   wrote = 2 // on another connection
+	wroteBoth    wrote = 3
 )
 
 // remains reports whether a session can only end in this process. The TLS state of a connection

@@ -32,8 +32,8 @@ type Deputy struct {
 
 // Choice is the replica that serves, and what it was chosen by.
 type Choice struct {
-	Replica string
-	Prefer  []config.Place
+	Replica string         `json:"Replica"`
+	Prefer  []config.Place `json:"Prefer"`
 }
 
 // Choices returns those of all Deputies, by master.

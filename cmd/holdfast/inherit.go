@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -16,7 +15,6 @@ import (
 
 	"holdfast/handover"
 	"holdfast/health"
-	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -102,16 +100,12 @@ func (h house) awaitTurn(ctx context.Context) error {
 	}
 	line := h.legacy.line
 	line.Within(exchangeTime)
-	var unproven strings.Builder
-	for name, why := range h.unproven() {
-		fmt.Fprintln(&unproven, name, legible.Line(why))
-	}
-	if err := line.Send(handover.Frame{Kind: sayReady, Payload: []byte(unproven.String())}); err != nil {
+	if err := line.Send(handover.Frame{Kind: sayReady, Payload: formatUnproven(h.unproven())}); err != nil {
 		return err
 	}
 	turn, err := line.Receive()
 	if err == nil {
-		h.routers.Inherit(strings.Split(string(turn.Payload), "\n"))
+		h.routers.Inherit(parseRouters(turn.Payload))
 	}
 	return err
 }

@@ -44,27 +44,28 @@ const speech = 1
 
 // greeting is the first message.
 type greeting struct {
-	Speech, Form int               // versions of this protocol and of proxy.Client
-	Addresses    []netip.Addr      // of one instance, which the sender owns
-	Wants        bool              // the sender does not own them and asks for them; nothing else follows
-	Serves       map[uint16]string // masters by port
-	Subscribers  [][]byte          `json:",omitempty"` // clients that can only move after the other node has subscribed for them
+	Speech      int               `json:"Speech"`                // version of this protocol
+	Form        int               `json:"Form"`                  // version of proxy.Client
+	Addresses   []netip.Addr      `json:"Addresses"`             // of one instance, which the sender owns
+	Wants       bool              `json:"Wants"`                 // the sender does not own them and asks for them; nothing else follows
+	Serves      map[uint16]string `json:"Serves"`                // masters by port
+	Subscribers [][]byte          `json:"Subscribers,omitempty"` // clients that can only move after the other node has subscribed for them
 }
 
 // answer is the other node's message. Why is the reason for a refusal.
 type answer struct {
-	Why      string `json:",omitempty"`
-	Priority int    `json:",omitempty"` // in the election
-	Room     int    `json:",omitempty"` // how many clients it can take
-	Clients  int    `json:",omitempty"` // how many continue there
+	Why      string `json:"Why,omitempty"`
+	Priority int    `json:"Priority,omitempty"` // in the election
+	Room     int    `json:"Room,omitempty"`     // how many clients it can take
+	Clients  int    `json:"Clients,omitempty"`  // how many continue there
 
-	Subscribed []uint64 `json:",omitempty"` // the clients for which it has subscribed
+	Subscribed []uint64 `json:"Subscribed,omitempty"` // the clients for which it has subscribed
 }
 
 // passenger is a client that is being moved.
 type passenger struct {
-	Form   []byte
-	Socket handover.Socket
+	Form   []byte          `json:"Form"`
+	Socket handover.Socket `json:"Socket"`
 }
 
 const (

@@ -23,6 +23,7 @@ import (
 
 	"holdfast/handover"
 	"holdfast/health"
+	"holdfast/legible"
 	"holdfast/proxy"
 )
 
@@ -35,22 +36,39 @@ import (
 // change, because the two may be of different versions. The successor sends sayReady or sayWhy,
 // sayServing and an answer for each client; the predecessor sends the others.
 const (
-	saySocket  byte = iota + 1 // a listening socket, named by its configured address
-	sayScripts                 // the scripts of the clients, by master
-	sayReady                   // names the masters that are not proven, with the reasons
-	sayGo                      // names the virtual routers that the successor owns from now on
-	sayServing
-	sayClient
-	sayTaken
-	sayRefused
-	sayYours   // confirms the clients that the successor has accepted; with a payload, all the rest: it serves alone from now on
-	sayAccount // what the reload meant to the clients, once most have moved
+	saySocket  byte = 1 // a listening socket, named by its configured address
+	sayScripts byte = 2 // the scripts of the clients, by master
+	sayReady   byte = 3 // names the masters that are not proven, with the reasons
+	sayGo      byte = 4 // names the virtual routers that the successor owns from now on
+	sayServing byte = 5
+	sayClient  byte = 6
+	sayTaken   byte = 7
+	sayRefused byte = 8
+	sayYours   byte = 9  // confirms the clients that the successor has accepted; with a payload, all the rest: it serves alone from now on
+	sayAccount byte = 10 // what the reload meant to the clients, once most have moved
 	// Before sayScripts, by master:
-	sayReplicas      // the replicas that serve clients
-	sayIntroductions // what the masters have said of themselves
+	sayReplicas      byte = 11 // the replicas that serve clients
+	sayIntroductions byte = 12 // what the masters have said of themselves
 	// Instead of sayReady:
-	sayWhy // why the successor ends
+	sayWhy byte = 13 // why the successor ends
 )
+
+// formatRouters returns the payload of sayGo.
+func formatRouters(names []string) []byte { return []byte(strings.Join(names, "\n")) }
+
+// parseRouters reads the payload of sayGo.
+func parseRouters(payload []byte) []string { return strings.Split(string(payload), "\n") }
+
+// formatUnproven returns the payload of sayReady, which successor.expect reads.
+func formatUnproven(reasons map[string]string) (payload []byte) {
+	for name, why := range reasons {
+		payload = fmt.Appendln(payload, name, legible.Line(why))
+	}
+	return payload
+}
+
+// allClients is the payload of the sayYours after which the successor serves alone.
+const allClients = "all"
 
 // webSocket is the prefix for the address of the health server, among those of the listeners.
 const webSocket = "health "
@@ -222,7 +240,7 @@ func (h house) succeed(ctx context.Context) (s *successor, gone proxy.Passage, e
 		h.nodes.moving.Lock()
 		s.line.Within(exchangeTime)
 		owned := h.routers.Cede()
-		err = s.line.Send(handover.Frame{Kind: sayGo, Payload: []byte(strings.Join(owned, "\n"))})
+		err = s.line.Send(handover.Frame{Kind: sayGo, Payload: formatRouters(owned)})
 		if err == nil {
 			err = s.expect(sayServing, nil)
 		}
@@ -271,7 +289,7 @@ func (s *successor) prove(ctx context.Context, p *proxy.Proxy) (gone proxy.Passa
 		return gone, s.lost
 	}
 	s.line.Within(exchangeTime)
-	return gone, s.line.Send(handover.Frame{Kind: sayYours, Payload: []byte("all")})
+	return gone, s.line.Send(handover.Frame{Kind: sayYours, Payload: []byte(allClients)})
 }
 
 // end stops the successor and returns when it owns nothing any more, in particular no virtual

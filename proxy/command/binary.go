@@ -8,8 +8,9 @@ import (
 )
 
 // The binary form of a State, for another process: one byte with the version, then the fields
-// in the order of wire.state. Numbers are varints; strings follow their size. The version must
-// be increased when the order changes, or what a number means (a Pin, an Endpoint, a setting).
+// in the order of wire.state. Numbers are varints; strings follow their size. Earlier releases
+// refuse another version and any additional byte, so this form is fixed: new state needs an
+// optional field in the JSON around it.
 const version = 1
 
 var errForm = errors.New("no state of a connection in the form of this version")

@@ -5,37 +5,38 @@ import "holdfast/resp"
 // Kind is what a command means for its connection. Commands that only deal with data are Plain.
 type Kind uint8
 
+// The numbers are part of the handover format.
 const (
-	Plain Kind = iota
-	Auth
-	Hello
-	Select
-	Client
-	Multi
-	Exec
-	Discard
-	Watch
-	Unwatch
-	Subscribe   // and its families
-	Unsubscribe // likewise
-	Monitor
-	Reset
-	Quit
-	Readonly
-	Readwrite
-	Web     // POST, Host: - sent by a browser, not by a Redis client
-	Replica // SYNC, PSYNC, REPLCONF
-	Wait    // WAIT, WAITAOF
-	Script  // EVAL, SCRIPT: may give the node a script
+	Plain       Kind = 0
+	Auth        Kind = 1
+	Hello       Kind = 2
+	Select      Kind = 3
+	Client      Kind = 4
+	Multi       Kind = 5
+	Exec        Kind = 6
+	Discard     Kind = 7
+	Watch       Kind = 8
+	Unwatch     Kind = 9
+	Subscribe   Kind = 10 // and its families
+	Unsubscribe Kind = 11 // likewise
+	Monitor     Kind = 12
+	Reset       Kind = 13
+	Quit        Kind = 14
+	Readonly    Kind = 15
+	Readwrite   Kind = 16
+	Web         Kind = 17 // POST, Host: - sent by a browser, not by a Redis client
+	Replica     Kind = 18 // SYNC, PSYNC, REPLCONF
+	Wait        Kind = 19 // WAIT, WAITAOF
+	Script      Kind = 20 // EVAL, SCRIPT: may give the node a script
 
 	// Kinds of commands that the proxy adds.
 
-	NullExec // a DISCARD in place of an EXEC whose WATCH was lost
-	Prove    // a HELLO that asks for the role after the client has logged in
-	Replies  // a CLIENT REPLY that changes nothing at the node
-	Own      // any other command of the proxy; the client does not get the reply
-	Poison   // a command that makes EXEC abort, in place of a queued one that the proxy answers
-	Answer   // never sent: an answer of the proxy that waits for its turn
+	NullExec Kind = 21 // a DISCARD in place of an EXEC whose WATCH was lost
+	Prove    Kind = 22 // a HELLO that asks for the role after the client has logged in
+	Replies  Kind = 23 // a CLIENT REPLY that changes nothing at the node
+	Own      Kind = 24 // any other command of the proxy; the client does not get the reply
+	Poison   Kind = 25 // a command that makes EXEC abort, in place of a queued one that the proxy answers
+	Answer   Kind = 26 // never sent: an answer of the proxy that waits for its turn
 )
 
 // KindOf returns the kind of the command with this name, in any case.

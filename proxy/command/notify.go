@@ -6,14 +6,15 @@ import "holdfast/resp"
 // wants new addresses in them.
 type Endpoint uint8
 
+// The numbers are part of the handover format.
 const (
-	EndpointUnasked Endpoint = iota // it has not asked for notifications
-	EndpointAny                     // the proxy may choose
-	EndpointNone                    // without an address
-	EndpointInternalIP
-	EndpointInternalFQDN
-	EndpointExternalIP
-	EndpointExternalFQDN
+	EndpointUnasked      Endpoint = 0 // it has not asked for notifications
+	EndpointAny          Endpoint = 1 // the proxy may choose
+	EndpointNone         Endpoint = 2 // without an address
+	EndpointInternalIP   Endpoint = 3
+	EndpointInternalFQDN Endpoint = 4
+	EndpointExternalIP   Endpoint = 5
+	EndpointExternalFQDN Endpoint = 6
 )
 
 var endpoints = map[string]Endpoint{

@@ -41,24 +41,25 @@ func (who *Identity) same(o *Identity) bool {
 	return who == o || who != nil && o != nil && who.User == o.User
 }
 
-// What CLIENT subcommands set, in the order of the replay.
+// What CLIENT subcommands set, in the order of the replay. The numbers are positions in the binary
+// form.
 const (
-	settingName = iota
-	settingLibName
-	settingLibVer
-	settingCapa
-	settingNoEvict
-	settingNoTouch
-	settingTracking
-	settingCount
+	settingName     = 0
+	settingLibName  = 1
+	settingLibVer   = 2
+	settingCapa     = 3
+	settingNoEvict  = 4
+	settingNoTouch  = 5
+	settingTracking = 6
+	settingCount    = 7
 )
 
-// Other changes for which the login is recorded.
+// Other changes for which the login is recorded. The numbers continue those of the settings.
 const (
-	doneSelect = settingCount + iota
-	doneReadonly
-	doneMonitor
-	doneCount
+	doneSelect   = 7
+	doneReadonly = 8
+	doneMonitor  = 9
+	doneCount    = 10
 )
 
 // longestSetting is the maximum size in bytes of the command for a setting that is kept.
@@ -235,11 +236,12 @@ func (v *State) Unwatch() {
 	}
 }
 
-// The families of subscriptions, by the letter before "subscribe".
+// The families of subscriptions, by the letter before "subscribe". The numbers are positions in
+// the binary form.
 const (
-	channels = iota
-	patterns
-	shards
+	channels = 0
+	patterns = 1
+	shards   = 2
 )
 
 // subSize is the memory that a subscription takes in addition to its name, in bytes.
