@@ -78,6 +78,11 @@ func (sh *shepherd) report(pid, code int) {
 	sh.tell.Write(binary.NativeEndian.AppendUint32(b, uint32(code)))
 }
 
+// parseReport reads what report writes.
+func parseReport(b []byte) (pid, code int) {
+	return int(binary.NativeEndian.Uint32(b)), int(int32(binary.NativeEndian.Uint32(b[4:])))
+}
+
 // listen handles the reports until all processes have ended.
 func (sh *shepherd) listen(hear *os.File) {
 	defer hear.Close()
@@ -86,7 +91,7 @@ func (sh *shepherd) listen(hear *os.File) {
 		if _, err := io.ReadFull(hear, b[:]); err != nil {
 			return
 		}
-		pid, code := int(binary.NativeEndian.Uint32(b[:])), int(int32(binary.NativeEndian.Uint32(b[4:])))
+		pid, code := parseReport(b[:])
 		if code == serves {
 			sh.follow(pid)
 		}

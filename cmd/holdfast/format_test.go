@@ -1,0 +1,277 @@
+package main
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"holdfast/config"
+	"holdfast/handover"
+	"holdfast/health"
+	"holdfast/internal/pki"
+	"holdfast/internal/upgrade"
+	"holdfast/proxy"
+	"holdfast/sentinel"
+)
+
+func TestFormatIsExplicit(t *testing.T) {
+	upgrade.CheckNumbers(t, saySocket)
+	for _, f := range jsonFrameSamples(t) {
+		upgrade.CheckTags(t, f.value)
+	}
+	for _, message := range nodeSamples() {
+		upgrade.CheckTags(t, message)
+	}
+}
+
+func TestFormatOfConstants(t *testing.T) {
+	upgrade.Golden(t, "constants.txt", formatConstants(), func(t *testing.T, got string, golden []byte) {
+		if got != string(golden) {
+			t.Errorf("is %q, want %q", got, golden)
+		}
+	})
+}
+
+func TestFormatOfReports(t *testing.T) {
+	upgrade.Golden(t, "reports.txt", reportSamples(), func(t *testing.T, code int, golden []byte) {
+		if got := encodeReport(t, code); !bytes.Equal(got, golden) {
+			t.Errorf("encoded as %x, want %x", got, golden)
+		}
+		if pid, got := parseReport(golden); pid != reportedPID || got != code {
+			t.Errorf("decoded as process %d and code %d", pid, got)
+		}
+	})
+}
+
+func TestFormatOfFrames(t *testing.T) {
+	routers := []string{"front", "back"}
+	frames := map[string]handover.Frame{
+		"socket":         {Kind: saySocket, Payload: []byte("127.0.0.1:6379"), Files: []int{0}},
+		"socket/health":  {Kind: saySocket, Payload: []byte(webSocket + "127.0.0.1:9121"), Files: []int{0}},
+		"ready":          {Kind: sayReady, Payload: formatUnproven(nil)},
+		"ready/unproven": {Kind: sayReady, Payload: formatUnproven(map[string]string{"cache": "no Sentinel answers"})},
+		"go":             {Kind: sayGo, Payload: formatRouters(routers)},
+		"serving":        {Kind: sayServing},
+		"client":         {Kind: sayClient, Payload: []byte(`{"Form":1}`), Files: []int{0, 0}},
+		"taken":          {Kind: sayTaken},
+		"refused":        {Kind: sayRefused},
+		"yours":          {Kind: sayYours},
+		"yours/all":      {Kind: sayYours, Payload: []byte(allClients)},
+		"why":            {Kind: sayWhy, Payload: []byte("bad configuration")},
+	}
+	upgrade.Golden(t, "frames.txt", frames, func(t *testing.T, want handover.Frame, golden []byte) {
+		if got := sentOnLine(t, func(l *handover.Line) { noError(t, l.Send(want)) }); !bytes.Equal(got, golden) {
+			t.Errorf("encoded as %q, want %q", got, golden)
+		}
+		got, err := lineWith(t, golden, want.Files).Receive()
+		noError(t, err)
+		defer got.Drop()
+		if got.Kind != want.Kind || !bytes.Equal(got.Payload, want.Payload) || len(got.Files) != len(want.Files) {
+			t.Errorf("decoded as %+v, want %+v", got, want)
+		}
+
+		expect := func(excused map[string]string) error {
+			return (&successor{line: lineWith(t, golden, nil)}).expect(sayReady, excused)
+		}
+		switch {
+		case want.Kind == sayGo:
+			if names := parseRouters(got.Payload); !slices.Equal(names, routers) {
+				t.Errorf("the routers are decoded as %q", names)
+			}
+		case want.Kind == sayWhy:
+			if err := expect(nil); err == nil || err.Error() != string(want.Payload) {
+				t.Errorf("the reason is decoded as %v", err)
+			}
+		case want.Kind == sayReady && len(want.Payload) > 0:
+			noError(t, expect(map[string]string{"cache": ""}))
+			if err := expect(nil); err == nil || !strings.HasSuffix(err.Error(), "no Sentinel answers") {
+				t.Errorf("the unproven master is decoded as %v", err)
+			}
+		}
+	})
+}
+
+func TestFormatOfJSONFrames(t *testing.T) {
+	upgrade.Golden(t, "json-frames.txt", jsonFrameSamples(t), func(t *testing.T, want jsonFrame, golden []byte) {
+		receive := func(b []byte) []byte {
+			f, err := lineWith(t, b, nil).Receive()
+			if err != nil || f.Kind != want.kind {
+				t.Fatalf("%q is decoded as kind %d (%v), want %d", b, f.Kind, err, want.kind)
+			}
+			return f.Payload
+		}
+		payload := receive(golden)
+		checkDecoded(t, want.value, func(into any) error { return json.Unmarshal(payload, into) })
+		sent := sentOnLine(t, func(l *handover.Line) { noError(t, (&successor{line: l}).say(want.kind, want.value)) })
+		upgrade.CheckJSON(t, receive(sent), payload)
+	})
+}
+
+func TestFormatOfNodeMessages(t *testing.T) {
+	upgrade.Golden(t, "nodes.txt", nodeSamples(), func(t *testing.T, want any, golden []byte) {
+		upgrade.CheckJSON(t, sentToNode(t, want), golden)
+		c, peer := connectNodes(t)
+		written := make(chan error, 1)
+		go func() { _, err := peer.Write(golden); written <- err }()
+		checkDecoded(t, want, c.Hear)
+		noError(t, <-written)
+	})
+}
+
+// checkDecoded checks that decode makes a new value equal to want.
+func checkDecoded(t *testing.T, want any, decode func(into any) error) {
+	t.Helper()
+	into := reflect.New(reflect.TypeOf(want))
+	noError(t, decode(into.Interface()))
+	if got := into.Elem().Interface(); !reflect.DeepEqual(got, want) {
+		t.Errorf("decoded as %+v, want %+v", got, want)
+	}
+}
+
+// lineWith returns a line whose other end has sent these bytes and descriptors, and has closed.
+func lineWith(t *testing.T, b []byte, files []int) *handover.Line {
+	line, peer, err := handover.Pair()
+	noError(t, err)
+	defer peer.Close()
+	t.Cleanup(func() { line.Close() })
+	var rights []byte
+	if len(files) > 0 {
+		rights = unix.UnixRights(files...)
+	}
+	noError(t, unix.Sendmsg(descriptor(peer), b, rights, nil, 0))
+	return line
+}
+
+// formatConstants are what processes and nodes agree on outside of messages.
+func formatConstants() map[string]string {
+	return map[string]string{
+		"environment":        asSuccessor,
+		"descriptor/line":    fmt.Sprint(successorFD),
+		"descriptor/reports": fmt.Sprint(shepherdFD),
+		"signal/drain":       unix.SignalName(toDrain),
+		"signal/end":         unix.SignalName(toEnd),
+		"version/nodes":      fmt.Sprint(speech),
+		"version/clients":    fmt.Sprint(proxy.Form),
+	}
+}
+
+// reportSamples are the codes that are reported to the first process.
+func reportSamples() map[string]int {
+	return map[string]int{"serves": serves, "fine": fine, "failed": failed, "misusage": misusage, "killed": 137}
+}
+
+const reportedPID = 1 << 30 // above every real one
+
+func encodeReport(t *testing.T, code int) []byte {
+	r, w, err := os.Pipe()
+	noError(t, err)
+	defer r.Close()
+	(&shepherd{tell: w}).report(reportedPID, code)
+	w.Close()
+	b, err := io.ReadAll(r)
+	noError(t, err)
+	return b
+}
+
+// jsonFrame is a frame whose payload is JSON.
+type jsonFrame struct {
+	kind  byte
+	value any
+}
+
+func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
+	prefer := make([]config.Place, 3)
+	for i, text := range []string{"192.0.2.2", "192.0.2.3:6379", "198.51.100.0/24"} {
+		noError(t, prefer[i].UnmarshalText([]byte(text)))
+	}
+	at := func(second int) time.Time { return time.Date(2026, 1, 2, 3, 4, second, 6, time.UTC) }
+	return map[string]jsonFrame{
+		"scripts":  {sayScripts, map[string][]string{"cache": {"return 1", "return 2"}, "queue": nil}},
+		"replicas": {sayReplicas, map[string]sentinel.Choice{"cache": {Replica: "192.0.2.2:6379", Prefer: prefer}}},
+		"introductions": {sayIntroductions, map[string]proxy.Introduction{
+			"cache": {RunID: "run-1", Commands: []byte("*0\r\n"), MaxBulk: 512 << 20},
+		}},
+		"account": {sayAccount, health.Reload{TookOver: at(1), Clients: 2, Longest: 0.25, Stayed: 3, Began: at(4), Failed: at(5), Fault: "why"}},
+	}
+}
+
+// nodeSamples are the messages between nodes.
+func nodeSamples() map[string]any {
+	addresses := []netip.Addr{netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("2001:db8::100")}
+	full := handover.Socket{
+		Local: netip.MustParseAddrPort("192.0.2.100:6379"), Peer: netip.MustParseAddrPort("192.0.2.7:50000"),
+		SegmentSize: 1448, Scales: &handover.Scales{Send: 7, Receive: 9}, Selective: true, Clock: 1 << 31,
+		Sent: []byte("sent"), Received: []byte("received"), Unsent: []byte("unsent"), SendEnd: 11, ReceivedEnd: 12,
+	}
+	w := &full.Window
+	w.UpdatedBy, w.Send, w.Largest, w.Receive, w.Told = 21, 22, 23, 24, 25
+	return map[string]any{
+		"greeting": greeting{Speech: speech, Form: proxy.Form, Addresses: addresses,
+			Serves: map[uint16]string{6379: "cache"}, Subscribers: [][]byte{[]byte(`{"Form":1}`)}},
+		"greeting/versions": greeting{Speech: 2, Form: 3},
+		"greeting/wants":    greeting{Addresses: addresses, Wants: true},
+		"answer/yes":        answer{},
+		"answer/no":         answer{Why: "does not own the addresses"},
+		"answer/offer":      answer{Priority: 100, Room: 9000, Subscribed: []uint64{1<<60 + 1}},
+		"answer/done":       answer{Clients: 2},
+		"clients":           []passenger{{Form: []byte(`{"Form":1}`), Socket: full}, {Socket: handover.Socket{Stamped: true}}},
+		"clients/none":      []passenger(nil),
+		"commit":            true,
+	}
+}
+
+// sentOnLine returns the bytes that send writes to a line.
+func sentOnLine(t *testing.T, send func(*handover.Line)) []byte {
+	line, peer, err := handover.Pair()
+	noError(t, err)
+	defer peer.Close()
+	send(line)
+	line.Close()
+	b, err := io.ReadAll(peer)
+	noError(t, err)
+	return b
+}
+
+// connectNodes returns a channel, and its other end.
+func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
+	ca, err := pki.New(t.TempDir(), "ca")
+	noError(t, err)
+	noError(t, ca.Issue("node"))
+	cert, err := tls.LoadX509KeyPair(ca.File("node.pem"), ca.File("node.key"))
+	noError(t, err)
+	a, b := net.Pipe()
+	t.Cleanup(func() { a.Close(); b.Close() })
+	noError(t, a.SetDeadline(time.Now().Add(time.Minute)))
+	return handover.Over(tls.Client(a, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"})),
+		tls.Server(b, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
+}
+
+// sentToNode returns the bytes of a message within TLS.
+func sentToNode(t *testing.T, message any) []byte {
+	c, peer := connectNodes(t)
+	said := make(chan error, 1)
+	go func() { said <- errors.Join(c.Say(message), c.Close()) }()
+	b, err := io.ReadAll(peer)
+	noError(t, errors.Join(err, <-said))
+	return b
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
