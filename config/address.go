@@ -3,12 +3,14 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
+	gotemplate "text/template"
 
+	"github.com/hashicorp/go-sockaddr"
 	"github.com/hashicorp/go-sockaddr/template"
 )
 
@@ -76,21 +78,45 @@ func resolve(address string) (string, error) {
 	return resolved, err
 }
 
-// quoted is a name in a template.
-var quoted = regexp.MustCompile("\"(?:[^\"\\\\]|\\\\.)*\"|`[^`]*`")
-
 // expand is what a template comes to; text that is none stays as it is.
 func expand(text string) (string, error) {
 	if !strings.Contains(text, "{{") {
 		return text, nil
 	}
-	for _, name := range quoted.FindAllString(text, -1) {
-		if strings.TrimSpace(name[1:len(name)-1]) == "" { // a variable that was not set leaves that
-			return "", fmt.Errorf("%q contains an empty name, which would match any interface", text)
-		}
+	if selectsByEmptyName(text) {
+		return "", fmt.Errorf("%q contains an empty name, which would match any interface", text)
 	}
 	expanded, err := template.Parse(text)
 	return strings.TrimSpace(expanded), err
+}
+
+// selectsByEmptyName reports whether a template selects interfaces by an empty pattern, as an
+// unset variable leaves it. It runs the template, because an empty string is harmless anywhere
+// else, such as the separator of join. Other errors are left to template.Parse.
+func selectsByEmptyName(text string) (empty bool) {
+	noting := func(find func(string) (string, error)) func(string) (string, error) {
+		return func(name string) (string, error) {
+			empty = empty || name == ""
+			return find(name)
+		}
+	}
+	t, err := gotemplate.New("").
+		Funcs(template.SourceFuncs).Funcs(template.SortFuncs).Funcs(template.FilterFuncs).Funcs(template.HelperFuncs).
+		Funcs(gotemplate.FuncMap{
+			"GetInterfaceIP":  noting(sockaddr.GetInterfaceIP),
+			"GetInterfaceIPs": noting(sockaddr.GetInterfaceIPs),
+			"include": func(selector, pattern string, from sockaddr.IfAddrs) (sockaddr.IfAddrs, error) {
+				empty = empty || pattern == ""
+				return sockaddr.IncludeIfs(selector, pattern, from)
+			},
+		}).Parse(text)
+	if err != nil {
+		return false
+	}
+	if all, err := sockaddr.GetAllInterfaces(); err == nil {
+		_ = t.Execute(io.Discard, all)
+	}
+	return empty
 }
 
 // decodeIP sets ip from an address of any interface's, a template of one, or

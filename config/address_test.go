@@ -3,6 +3,7 @@ package config
 import (
 	"net"
 	"net/netip"
+	"strings"
 	"testing"
 )
 
@@ -51,6 +52,39 @@ func TestEmptyNameInTemplate(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
 		if got, err := resolve(address); err == nil {
 			t.Errorf("%s is %s", address, got)
+		}
+	}
+}
+
+// An empty name is refused however it reaches the function that selects by it.
+func TestEmptyNameIsFoundAnywhere(t *testing.T) {
+	for _, text := range []string{
+		`{{ GetInterfaceIPs "" }}`,
+		`{{ "" | GetInterfaceIP }}`,
+		`{{ $name := "" }}{{ GetInterfaceIP $name }}`,
+		`{{ GetInterfaceIP (printf "%s" "") }}`,
+		`{{ . | include "address" "" | attr "address" }}`,
+	} {
+		if got, err := expand(text); err == nil || !strings.Contains(err.Error(), "empty name") {
+			t.Errorf("%s is %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestBlankStringsThatAreNoNames(t *testing.T) {
+	name := loopbackInterface(t)
+	loopback := `GetAllInterfaces | include "name" "` + name + `" | include "address" "^127.0.0.1"`
+	for _, text := range []string{
+		`{{ ` + loopback + ` | join "address" " " }}`,
+		`{{ ` + loopback + " | join `address` `` }}",
+		`{{ ` + loopback + ` | exclude "name" " " | attr "address" }}`,
+		`{{ $ip := ` + loopback + ` | attr "address" }}{{ if ne $ip "" }}{{ $ip }}{{ end }}`,
+		`{{ GetAllInterfaces | include "name" (or "" "` + name + `") | include "address" "^127.0.0.1" | attr "address" }}`,
+		`{{ or "" "127.0.0.1" }}`,
+		`{{/* not "" */}}127.0.0.1`,
+	} {
+		if got, err := resolve(text + ":6379"); err != nil || got != "127.0.0.1:6379" {
+			t.Errorf("%s is %q, %v", text, got, err)
 		}
 	}
 }
