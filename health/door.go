@@ -119,13 +119,14 @@ func (d *door) note(r *http.Request, change func(*guest)) {
 	}
 }
 
-// enter passes complete requests to handler, without their bodies: no handler needs one, and a
-// library would store what any client sends.
+// enter passes complete requests to handler, without their bodies, because a library would store
+// what any client sends. Only the form of a switchover is read.
 func (d *door) enter(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		d.note(r, func(g *guest) { g.asked, g.since = true, time.Now() })
 		if r.ContentLength != 0 {
 			w.Header().Set("Connection", "close") // otherwise the server would read the body to find the next request
+			moveFormToQuery(w, r)
 			r.Body = http.NoBody
 		}
 		handler.ServeHTTP(w, r)

@@ -147,6 +147,26 @@ func (s *Server) elsewhere(name string) (master string, yes bool) {
 	return "", false
 }
 
+// mostForm is the largest form of a switchover, in bytes.
+const mostForm = 4 << 10
+
+// moveFormToQuery adds the parameters that a local request for a switchover has in its body
+// (curl -d or -F) to its query, unless that has them already.
+func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost || r.URL.Path != "/switchover" || r.ContentLength > mostForm || local(r) != "" {
+		return
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, mostForm)
+	_ = r.ParseMultipartForm(mostForm) // also parses a URL-encoded form; any other body is ignored
+	query := r.URL.Query()
+	for name, values := range r.PostForm {
+		if !query.Has(name) {
+			query[name] = values
+		}
+	}
+	r.URL.RawQuery = query.Encode()
+}
+
 // wanted parses the request.
 func wanted(r *http.Request) (o sentinel.Switchover, ifLocal bool, err error) {
 	question := r.URL.Query()

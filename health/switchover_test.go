@@ -144,3 +144,31 @@ func TestProxiesAreKnownByTheirQuestions(t *testing.T) {
 		}
 	}
 }
+
+func TestSwitchoverReadsAForm(t *testing.T) {
+	const encoded, multipart = "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"
+	for _, c := range []struct {
+		query, kind, body string
+		master            string
+	}{
+		{"", encoded, "master=a&dry_run=true", "a"},
+		{"master=a", encoded, "dry_run=true", "a"},
+		{"master=a&dry_run=true", encoded, "master=b&dry_run=false", "a"},
+		{"dry_run=true", multipart, "--x\r\nContent-Disposition: form-data; name=\"master\"\r\n\r\nb\r\n--x--\r\n", "b"},
+		{"master=a&dry_run=true", "application/json", "{}", "a"},
+	} {
+		s := calm().server()
+		var asked sentinel.Switchover
+		s.below.Switchover = func(_ context.Context, o sentinel.Switchover) error {
+			asked = o
+			return nil
+		}
+		r := httptest.NewRequest(http.MethodPost, "/switchover?"+c.query, strings.NewReader(c.body))
+		r.RemoteAddr, r.Host = here, "localhost"
+		r.Header.Set("Content-Type", c.kind)
+		s.routes.ServeHTTP(httptest.NewRecorder(), r)
+		if asked.Master != c.master || !asked.DryRun {
+			t.Errorf("%+v: asked for %+v", c, asked)
+		}
+	}
+}
