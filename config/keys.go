@@ -97,7 +97,7 @@ func (k *Keys) take(h *Held, log zerolog.Logger) {
 	before := k.held.Swap(h)
 	switch {
 	case h.Fault != "" && h.Fault != before.Fault:
-		log.Error().Str("reason", h.Fault).Msg("renewed TLS files cannot be used; the previous ones stay in use")
+		log.Error().Str("reason", h.Fault).Str("why", h.Fault).Msg("renewed TLS files cannot be used; the previous ones stay in use")
 	case h.Fault == "" && h.version != before.version:
 		log.Info().Time("expires", h.Expires()).Msg("renewed TLS files are in use")
 	}

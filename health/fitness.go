@@ -135,7 +135,7 @@ func (f *Fitness) look(now time.Time) {
 	masters, traffic := f.group.Stats().Masters, f.proxy()
 	for _, j := range f.judges {
 		verdict, ok := j.verdict(now, f.stuck.Load(), masters, traffic, f.own)
-		if ok && verdict != j.told {
+		if verdict = withFit(verdict, j.told); ok && verdict != j.told {
 			j.told = verdict
 			f.tell(j.vip, verdict)
 		}

@@ -169,7 +169,7 @@ func (s *Server) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		complaints.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).
+		complaints.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).Str("why", err.Error()).
 			Msg("cannot listen for probes, metrics and status; choose another health.address or free this one (trying again)")
 		if first && s.below.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
 			if pid := s.below.Occupant(ctx); pid != 0 {

@@ -51,7 +51,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	traffic := seen.Proxy
 	out.listeners(traffic)
 	for _, m := range traffic.Masters {
-		out.commands(m)
+		out.commands(withHolds(m))
 		out.connections(m)
 	}
 	masters := seen.Sentinel
@@ -84,6 +84,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("reload_failed", "1 if the last reload failed and this process serves on.", bit(seen.ReloadFault != ""))
 	out.routers(seen.Routers)
 	out.moves(c.below.moves())
+	out.deprecated(seen)
 }
 
 // troubles counts the troubles of each kind, so that there can be an alert for each.

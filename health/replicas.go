@@ -52,7 +52,11 @@ func (st *Status) writeReplicas(say func(string, ...any)) {
 	say("\nreplica\tof\tstate\tbehind\tpriority\treads")
 	for _, m := range st.Masters {
 		for _, r := range m.Replicas {
-			say("%s\t%s\t%s\t%s\t%s\t%s", r.Address, m.Name, replicaState(r), behind(r), promotion(r), m.readsAt(r))
+			lag, priority := behind(r), promotion(r)
+			if st.legacy() {
+				lag, priority = "-", "-"
+			}
+			say("%s\t%s\t%s\t%s\t%s\t%s", r.Address, m.Name, replicaState(r), lag, priority, m.readsAt(r))
 		}
 	}
 }

@@ -107,7 +107,7 @@ func (s *Server) status() *Status {
 	}
 	st.Certificates, st.Reload = list(masters.Certificates), s.below.reload()
 	for i, t := range traffic.Masters {
-		m := masterOf(masters, t)
+		m := masterOf(masters, withHolds(t))
 		m.Latency = s.history.latency(i)
 		st.Masters = append(st.Masters, m)
 	}

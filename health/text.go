@@ -21,8 +21,14 @@ func (st *Status) WriteText(w io.Writer) error {
 		fmt.Fprintf(out, format+"\n", args...)
 	}
 	say("holdfast %s on %s, up %s: %s", st.Version, dash(st.Host), span(st.Uptime), st.Verdict())
-	say("%s", st.Process())
+	if !st.legacy() {
+		say("%s", st.Process())
+	}
 	for _, t := range st.Troubles {
+		if t.ID == "" { // release 18176ed has only the text
+			say("trouble   %s", t)
+			continue
+		}
 		say("%-8s  %s  [%s, for %s]", t.Severity, t, t.ID, lasting(st.Now, t.Since))
 		if t.Command != "" {
 			say("          $ %s", t.Command)
@@ -49,15 +55,21 @@ func (st *Status) WriteText(w io.Writer) error {
 		say("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, many(c.Accepted), many(c.Answered), many(refused(c.Refused)),
 			many(c.Refused[uncertain]), many(c.Unconfirmed), many(c.Cut), many(c.InFlight), many(c.Resent), bytes(c.BytesIn), bytes(c.BytesOut))
 	}
-	say("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
-	for _, m := range st.Masters {
-		l := m.Latency
-		say("%s\t%s\t%s\t%s\t%s\t%s", m.Name, span(l.Half), span(l.Most), span(l.NodeHalf), span(l.NodeMost), many(l.Commands))
+	if !st.legacy() {
+		st.writeLatency(say)
 	}
 	for _, m := range st.Masters {
 		m.writeFailovers(say)
 	}
 	return out.Flush()
+}
+
+func (st *Status) writeLatency(say func(string, ...any)) {
+	say("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
+	for _, m := range st.Masters {
+		l := m.Latency
+		say("%s\t%s\t%s\t%s\t%s\t%s", m.Name, span(l.Half), span(l.Most), span(l.NodeHalf), span(l.NodeMost), many(l.Commands))
+	}
 }
 
 // legibly replaces the args that are text, of whatever type, by what line returns for them. The
@@ -157,7 +169,7 @@ func sentinelState(s sentinel.SentinelStats) string {
 
 // named lists the masters that a Sentinel names, with their epochs.
 func named(s sentinel.SentinelStats) (list string) {
-	for i, r := range s.Masters {
+	for i, r := range reports(s) {
 		if i > 0 {
 			list += ", "
 		}

@@ -96,7 +96,7 @@ func (on *listener) serve(ctx, lasting context.Context) {
 		}
 		why := err.Error()
 		on.fault.Store(&why)
-		on.talk.Event(time.Now(), "listen", why, on.p.log.Error()).Str("address", on.cfg.Address).Str("reason", why).
+		on.talk.Event(time.Now(), "listen", why, on.p.log.Error()).Str("address", on.cfg.Address).Str("reason", why).Str("why", why).
 			Msg("cannot listen; choose another listeners[].address or free this one (trying again)")
 		select {
 		case <-ctx.Done():
@@ -156,7 +156,7 @@ func (on *listener) accept(ctx, lasting context.Context, ln *net.TCPListener) er
 		default:
 			// Out of descriptors or memory: back off as net/http does.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			on.talk.Event(time.Now(), "accept", aerr.Error(), on.p.log.Warn()).Str("address", addr).Str("reason", aerr.Error()).Msg("cannot accept")
+			on.talk.Event(time.Now(), "accept", aerr.Error(), on.p.log.Warn()).Str("address", addr).Str("reason", aerr.Error()).Str("why", aerr.Error()).Msg("cannot accept")
 			select {
 			case <-ctx.Done():
 			case <-time.After(pause):

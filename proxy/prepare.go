@@ -232,7 +232,7 @@ func (l *holding) closeOrdered(o order, why *replayError) {
 			l.enter(s, true) // it has no state that needs a login
 			return
 		}
-		l.seldom(notCarried, l.log.Warn()).Str("master", o.site.m.name).Str("node", o.view.Master).Str("reason", why.Error()).
+		l.seldom(notCarried, l.log.Warn()).Str("master", o.site.m.name).Str("node", o.view.Master).Str("reason", why.Error()).Str("why", why.Error()).
 			Msg("closed a client whose state cannot be carried over")
 		l.close(s, cutLogin)
 	}

@@ -234,7 +234,7 @@ func (m *master) troubled(log zerolog.Logger, v *sentinel.View, why string, all 
 	}
 	if e := t.talk.Event(time.Now(), v.Master, why, log.Warn()); e != nil {
 		t.loose = true
-		e.Str("master", m.name).Str("node", v.Master).Str("reason", why).Msg("cannot attach clients to the master; the clients wait")
+		e.Str("master", m.name).Str("node", v.Master).Str("reason", why).Str("why", why).Msg("cannot attach clients to the master; the clients wait")
 	}
 }
 

@@ -15,7 +15,7 @@ func (l *answers) lost(u *upstream, why string) {
 	known := !u.usable()
 	if u.become(upGone); !known {
 		u.site.m.tracker.Doubt(u.view, why)
-		l.log.Debug().Str("master", u.site.m.name).Str("node", u.view.Master).Bool("shared", u.share != nil).Str("reason", why).Msg("upstream lost")
+		l.log.Debug().Str("master", u.site.m.name).Str("node", u.view.Master).Bool("shared", u.share != nil).Str("reason", why).Str("why", why).Msg("upstream lost")
 	}
 	u.site.count.add(statUpstreamsLost, 1)
 	if u.share != nil {

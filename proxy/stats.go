@@ -248,6 +248,11 @@ type Counters struct {
 	RoleDenied      uint64            `json:"role_denied"`      // connections on which the node said that it is no master
 	Unconfirmed     uint64            `json:"unconfirmed"`      // writes that were executed, but not confirmed by enough replicas in time
 	Unexpected      uint64            `json:"unexpected_reply"` // replies that belong to no command; must stay 0
+
+	// Deprecated: use Held.Count, in JSON held.count.
+	Holds uint64 `json:"holds"`
+	// Deprecated: use Held.Seconds, in JSON held.seconds.
+	HeldSeconds float64 `json:"held_seconds"`
 }
 
 // Stats returns a snapshot. It is safe for concurrent use.
@@ -297,6 +302,7 @@ func (p *Proxy) counters(m *master) Counters {
 	if all := c.Accepted + c.TakenOver; all > settled {
 		c.InFlight = all - settled
 	}
+	c.fillDeprecated()
 	return c
 }
 

@@ -169,7 +169,7 @@ func (k *tlsAcceptor) fail(on *listener, from string, why error) {
 	defer k.mu.Unlock()
 	k.failed.Failed++
 	k.failed.Last = why.Error()
-	k.talk.Event(time.Now(), "handshake", "", on.p.log.Warn()).Str("address", on.cfg.Address).Str("client", from).Str("reason", k.failed.Last).Uint64("failed_so_far", k.failed.Failed).
+	k.talk.Event(time.Now(), "handshake", "", on.p.log.Warn()).Str("address", on.cfg.Address).Str("client", from).Str("reason", k.failed.Last).Str("why", k.failed.Last).Uint64("failed_so_far", k.failed.Failed).
 		Msg("TLS handshake with a client failed")
 }
 

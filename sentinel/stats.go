@@ -40,6 +40,11 @@ type SentinelStats struct {
 	ErrorCount uint64    `json:"errors"`                // failed polls and subscriptions
 	Events     uint64    `json:"events"`
 	Masters    []Report  `json:"says"` // what it says about each master, by name
+
+	// Deprecated: use ErrorCount.
+	Errors uint64 `json:"-"`
+	// Deprecated: use Masters.
+	Says []Report `json:"-"`
 }
 
 // Report is what a Sentinel last said about a master.
@@ -237,6 +242,7 @@ func (w *watcher) stats() SentinelStats {
 	if h.last.After(s.LastHeard) {
 		s.LastHeard = h.last
 	}
+	s.fillDeprecated()
 	return s
 }
 

@@ -328,7 +328,7 @@ func (t *Tracker) tellView(from, to *View) {
 
 // phases returns the milliseconds from the beginning of a failover to each of its steps.
 func phases(f Failover) *zerolog.Event {
-	d := zerolog.Dict().Uint64("number", f.Number).Str("from", f.From).Str("to", f.To).Str("reason", f.Why)
+	d := zerolog.Dict().Uint64("number", f.Number).Str("from", f.From).Str("to", f.To).Str("reason", f.Why).Str("why", f.Why)
 	for _, step := range f.Steps() {
 		d = d.Int64(step.Name+"_ms", step.At.Sub(f.Began).Milliseconds())
 	}

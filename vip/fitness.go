@@ -45,6 +45,12 @@ type Fitness struct {
 	Waits       bool      // if Helpless: clients wait instead of being refused, and moving the addresses would close their connections
 	Proved      time.Time // when this node last reached every Redis master
 	LocalMaster bool      // the Redis master runs on this node
+
+	// Fit says that this node could serve the clients. It stands for Able if Standing, Waits and
+	// Proved are all unset, and has no effect otherwise.
+	//
+	// Deprecated: use Standing.
+	Fit bool
 }
 
 // VRRP does not tell a master whether another node could serve better, and giving up the

@@ -249,6 +249,7 @@ func (m *machine) watch(from netip.Addr, a advert) {
 // fit handles the node's fitness.
 func (m *machine) fit(now time.Time, f Fitness) []action {
 	m.at(now)
+	f = f.withStanding()
 	before := m.priority()
 	closes := m.state == Master && f.Standing == Closed && m.fitness.Standing != Closed
 	m.fitness, m.told = f, true

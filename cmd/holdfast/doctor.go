@@ -29,7 +29,8 @@ func diagnose(set *flag.FlagSet) action {
 		if err != nil {
 			return misusage
 		}
-		all := doctor.Examine(ctx, cfg, occupant(ctx, cfg) != 0)
+		_, running := runningHoldfast(ctx, cfg)
+		all := doctor.Examine(ctx, cfg, running)
 		if *raw {
 			body, err := json.MarshalIndent(append([]doctor.Trouble{}, all...), "", "  ")
 			if err != nil {
@@ -54,19 +55,26 @@ func diagnose(set *flag.FlagSet) action {
 }
 
 // occupant returns the process of the holdfast that answers at the health address of a
-// configuration; 0 if there is none, or another program answers.
+// configuration; 0 if there is none or it is unknown.
 func occupant(ctx context.Context, cfg *config.Config) (pid int) {
+	pid, _ = runningHoldfast(ctx, cfg)
+	return pid
+}
+
+// runningHoldfast reports whether a holdfast, and not another program, answers at the health
+// address of a configuration. pid is 0 for release 18176ed, whose status has none.
+func runningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool) {
 	at, err := reachable(cfg.Health.Address)
 	if err != nil {
-		return 0
+		return 0, false
 	}
 	var st struct { // no more, because it may be of another version
-		PID     int
-		Masters []struct{}
+		PID                int
+		Masters, Sentinels []struct{}
 	}
 	code, body, err := get(ctx, "http://"+at+"/status")
 	if err != nil || code != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Masters == nil {
-		return 0
+		return 0, false
 	}
-	return st.PID
+	return st.PID, st.PID != 0 || st.Sentinels != nil
 }

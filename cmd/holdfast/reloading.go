@@ -46,6 +46,11 @@ func reloading(set *flag.FlagSet) action {
 			return unreached
 		}
 		answer.Body.Close()
+		if answer.StatusCode == http.StatusNotFound && before.Masters != nil {
+			fmt.Fprintf(out.err, "holdfast: the version that runs at %s (%s) cannot reload and needs a restart; nothing has changed\n",
+				target, legible.Line(before.Version))
+			return failed
+		}
 		if answer.StatusCode != http.StatusAccepted {
 			fmt.Fprintf(out.err, "holdfast: %s answered %d %s\n", target, answer.StatusCode, http.StatusText(answer.StatusCode))
 			return failed

@@ -36,7 +36,8 @@ func events(out *bytes.Buffer, source source) {
 	})
 	out.WriteString("\n## Events of the log\n\nEach event is a line with `level`, `time`, `message` and the keys below. An ellipsis stands for variable text. ")
 	out.WriteString("Events of `sentinel` also have `master` or `sentinel`, those of `vip` have `vip`, `interface` and `router_id`. ")
-	out.WriteString("`not_logged` is how many similar events were omitted since the last one.\n\n| from | level | message | keys |\n|---|---|---|---|\n")
+	out.WriteString("`not_logged` is how many similar events were omitted since the last one. ")
+	out.WriteString("`why` is deprecated and has the same value as `reason`.\n\n| from | level | message | keys |\n|---|---|---|---|\n")
 	for _, e := range all {
 		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", e.where, strings.Join(e.levels, ", "), cell(e.message), code(e.keys))
 	}

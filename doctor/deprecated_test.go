@@ -1,0 +1,19 @@
+package doctor
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+)
+
+func TestTroublesAreDecodedFromTextsAndObjects(t *testing.T) {
+	var got []Trouble
+	err := json.Unmarshal([]byte(`[ "draining", {"id": "sentinel-tilt", "severity": "warning", "text": "in TILT"}]`), &got)
+	want := []Trouble{{Text: "draining"}, {ID: "sentinel-tilt", Severity: Warning, Text: "in TILT"}}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("%#v, %v", got, err)
+	}
+	if err := json.Unmarshal([]byte(`[7]`), &got); err == nil {
+		t.Error("a number is accepted")
+	}
+}

@@ -1,0 +1,44 @@
+package sentinel
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"holdfast/config"
+	"holdfast/node"
+)
+
+// Bare removes the addresses that package net repeats around an error.
+//
+// Deprecated: use [node.Bare].
+func Bare(err error) error { return node.Bare(err) }
+
+// Unheard explains why a TLS handshake failed, or why a connection ended before the first reply.
+// key is the name of t in the configuration.
+//
+// Deprecated: use [node.Servers.Unheard].
+func Unheard(t config.ClientTLS, key string, err error) error {
+	return node.Servers{TLS: t, Key: key}.Unheard(err)
+}
+
+func (s *SentinelStats) fillDeprecated() { s.Errors, s.Says = s.ErrorCount, s.Masters }
+
+// plainSentinelStats is SentinelStats without its JSON methods.
+type plainSentinelStats SentinelStats
+
+// MarshalJSON encodes s, with the deprecated fields in place of their successors if those are
+// unset.
+func (s SentinelStats) MarshalJSON() ([]byte, error) {
+	s.ErrorCount = cmp.Or(s.ErrorCount, s.Errors)
+	if s.Masters == nil {
+		s.Masters = s.Says
+	}
+	return json.Marshal(plainSentinelStats(s))
+}
+
+// UnmarshalJSON decodes s, including the deprecated fields.
+func (s *SentinelStats) UnmarshalJSON(data []byte) error {
+	err := json.Unmarshal(data, (*plainSentinelStats)(s))
+	s.fillDeprecated()
+	return err
+}

@@ -1,0 +1,56 @@
+package sentinel
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"holdfast/config"
+)
+
+func TestDeprecatedErrorFunctions(t *testing.T) {
+	cause := errors.New("reset")
+	if got := Bare(fmt.Errorf("wrapped: %w", &net.OpError{Op: "read", Net: "tcp", Err: cause})); got != cause {
+		t.Errorf("Bare: %v", got)
+	}
+	got := Unheard(config.ClientTLS{Enabled: true}, "sentinel.tls", context.DeadlineExceeded)
+	if !errors.Is(got, context.DeadlineExceeded) || !strings.HasSuffix(got.Error(), "TLS? sentinel.tls)") {
+		t.Errorf("Unheard: %v", got)
+	}
+}
+
+func TestDeprecatedStatsFields(t *testing.T) {
+	says := []Report{{Name: "mymaster", Known: true, Epoch: 7}}
+	want := SentinelStats{ErrorCount: 5, Errors: 5, Masters: says, Says: says}
+
+	var w watcher
+	w.asked.Store(&asked{failures: 2, masters: says})
+	w.heard.Store(&listened{failures: 3})
+	if got := w.stats(); !reflect.DeepEqual(got, want) {
+		t.Errorf("from a watcher: %+v", got)
+	}
+
+	for _, sent := range []SentinelStats{{ErrorCount: 5, Masters: says}, {Errors: 5, Says: says}} {
+		var got SentinelStats
+		data, err := json.Marshal(sent)
+		if err = errors.Join(err, json.Unmarshal(data, &got)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s is decoded as %+v, %v", data, got, err)
+		}
+	}
+}
+
+func TestDeprecatedLogKey(t *testing.T) {
+	var out strings.Builder
+	log := zerolog.New(&out)
+	log.Info().Dict("failover", phases(Failover{Why: "elected"})).Send()
+	if !strings.Contains(out.String(), `"reason":"elected","why":"elected"`) {
+		t.Error(out.String())
+	}
+}

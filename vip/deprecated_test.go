@@ -1,0 +1,24 @@
+package vip
+
+import "testing"
+
+func TestDeprecatedFit(t *testing.T) {
+	s := newStory(t)
+	for _, c := range []struct {
+		name     string
+		fitness  Fitness
+		standing Standing
+		state    State
+	}{
+		{"fit", Fitness{Fit: true}, Able, Backup},
+		{"unfit", Fitness{Why: "no master"}, Barred, Fault},
+		{"with a standing", Fitness{Fit: true, Standing: Lesser}, Lesser, Backup},
+		{"able, then barred by the caller", Fitness{Fit: true, Proved: s.now, Why: "maintenance"}, Barred, Fault},
+		{"helpless, then barred by the caller", Fitness{Fit: true, Waits: true, Why: "maintenance"}, Barred, Fault},
+	} {
+		m := newMachine(s.vip, address("B"), s.now)
+		if m.fit(s.now, c.fitness); m.fitness.Standing != c.standing || m.state != c.state {
+			t.Errorf("%s: %s and %s, want %s and %s", c.name, m.fitness.Standing, m.state, c.standing, c.state)
+		}
+	}
+}
