@@ -73,7 +73,8 @@ func FreeAddrs(host *redistest.Host, addrs ...*string) error {
 type Options struct {
 	Program string          // path of the binary; New defaults to Program
 	Config  string          // YAML
-	Health  string          // the health.address in Config; if empty, a free one is added to it
+	File    string          // an existing configuration file, instead of Config; requires Health
+	Health  string          // the configured health.address; if empty, a free one is added to Config
 	Env     []string        // in addition to that of this process
 	Host    *redistest.Host // network namespace; nil: that of this process
 	Log     io.Writer       // takes the output; nil: it is captured for the method Log
@@ -87,6 +88,7 @@ type Holdfast struct {
 	File   string // the configuration, which a reload reads again
 	Health string // health.address
 	o      Options
+	dir    string // temporary
 }
 
 // New starts holdfast for a test and does not wait for it. It is killed when the test
@@ -116,21 +118,25 @@ func Start(o Options) (*Holdfast, error) {
 		}
 		o.Config += fmt.Sprintf("\nhealth: {address: %q}\n", o.Health)
 	}
-	dir, err := os.MkdirTemp("", "holdfast-rig-")
-	if err != nil {
-		return nil, err
+	h := &Holdfast{File: o.File, Health: o.Health, o: o}
+	var err error
+	if o.File == "" {
+		if h.dir, err = os.MkdirTemp("", "holdfast-rig-"); err != nil {
+			return nil, err
+		}
+		h.File = filepath.Join(h.dir, "holdfast.yaml")
+		err = os.WriteFile(h.File, []byte(o.Config), 0o600)
 	}
-	h := &Holdfast{File: filepath.Join(dir, "holdfast.yaml"), Health: o.Health, o: o}
 	cmd := h.command("run", "-c", h.File)
 	cmd.Stdout, cmd.Stderr = o.Log, o.Log
 	if o.Prepare != nil {
 		o.Prepare(cmd)
 	}
-	if err = os.WriteFile(h.File, []byte(o.Config), 0o600); err == nil {
+	if err == nil {
 		h.Process, err = StartProcess(o.Host, cmd)
 	}
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(dir))
+		return nil, errors.Join(err, os.RemoveAll(h.dir))
 	}
 	return h, nil
 }
@@ -227,12 +233,12 @@ func (h *Holdfast) Stop() error {
 	}
 }
 
-// Close kills all processes of h and removes the configuration.
+// Close kills all processes of h and removes the file that Start wrote.
 func (h *Holdfast) Close() {
 	_ = h.Signal(syscall.SIGKILL) // first, so that it starts no other successor
 	for _, pid := range h.Successors() {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	<-h.Done()
-	os.RemoveAll(filepath.Dir(h.File))
+	os.RemoveAll(h.dir)
 }
