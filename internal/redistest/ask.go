@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidwall/redcon"
+	"holdfast/internal/respclient"
 )
 
 // askTimeout bounds a command whose context has no deadline.
@@ -48,79 +48,50 @@ func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 // ask authenticates and sends the command in one write, and returns the reply
 // to the command.
 func ask(conn net.Conn, password string, args []any) (any, error) {
-	var out []byte
-	skip := 0
+	c := respclient.New(conn, 0)
 	if password != "" {
-		out = appendCommand(out, []any{"AUTH", password})
-		skip = 1
+		c.Queue("AUTH", password)
 	}
-	if _, err := conn.Write(appendCommand(out, args)); err != nil {
+	r, err := c.Do(words(args)...)
+	if password != "" && err == nil && !r.Failed() {
+		r, err = c.Receive()
+	}
+	if err != nil {
 		return nil, err
 	}
-	var in []byte
-	chunk := make([]byte, 16<<10)
-	for {
-		n, err := conn.Read(chunk)
-		in = append(in, chunk[:n]...)
-		for {
-			size, reply := redcon.ReadNextRESP(in)
-			if size == 0 {
-				break
-			}
-			if skip == 0 || reply.Type == redcon.Error {
-				return value(reply)
-			}
-			skip--
-			in = in[size:]
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
+	return value(r)
 }
 
-func appendCommand(out []byte, args []any) []byte {
-	out = redcon.AppendArray(out, len(args))
+func words(args []any) (all []string) {
 	for _, a := range args {
-		switch a := a.(type) {
-		case string:
-			out = redcon.AppendBulkString(out, a)
-		case []byte:
-			out = redcon.AppendBulk(out, a)
-		default:
-			out = redcon.AppendBulkString(out, fmt.Sprint(a))
+		if b, ok := a.([]byte); ok {
+			a = string(b)
 		}
+		all = append(all, fmt.Sprint(a))
 	}
-	return out
+	return all
 }
 
 // value turns a reply into Go's types.
-func value(r redcon.RESP) (any, error) {
-	switch r.Type {
-	case redcon.Integer:
-		return strconv.ParseInt(string(r.Data), 10, 64)
-	case redcon.Error:
-		return nil, ReplyError(r.Data)
-	case redcon.Array:
-		if r.Count < 0 {
-			return nil, nil
-		}
-		items := make([]any, 0, r.Count)
-		r.ForEach(func(e redcon.RESP) bool {
-			item, err := value(e)
-			if err != nil {
-				item = err // an error inside EXEC's reply is a value there
-			}
-			items = append(items, item)
-			return true
-		})
-		return items, nil
-	case redcon.Bulk:
-		if r.Data == nil {
-			return nil, nil
+func value(r respclient.Reply) (any, error) {
+	switch {
+	case r.Null:
+		return nil, nil
+	case r.Failed():
+		return nil, ReplyError(r.Text)
+	case r.Kind == ':':
+		return strconv.ParseInt(r.Text, 10, 64)
+	case r.Elems == nil:
+		return r.Text, nil
+	}
+	items := make([]any, len(r.Elems))
+	for i, e := range r.Elems {
+		var err error
+		if items[i], err = value(e); err != nil {
+			items[i] = err // an error inside EXEC's reply is a value there
 		}
 	}
-	return string(r.Data), nil
+	return items, nil
 }
 
 // fields reads a flat array of names and values, as the SENTINEL commands reply.
