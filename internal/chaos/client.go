@@ -8,7 +8,11 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"holdfast/internal/respclient"
 )
+
+type reply = respclient.Reply
 
 // arena is what all clients of one run share. It does not change, but for the
 // channels, which are closed in this order.
@@ -38,9 +42,9 @@ type client struct {
 	*arena
 	evidence
 	name  string
-	conn  *conn       // nil while there is none
-	greet func() bool // sets up the session of a new connection
-	shy   bool        // the last connection broke: wait before the next
+	conn  *respclient.Conn // nil while there is none
+	greet func() bool      // sets up the session of a new connection
+	shy   bool             // the last connection broke: wait before the next
 
 	started sync.Once
 	going   chan struct{} // closed after the first right reply
@@ -89,7 +93,7 @@ func (c *client) ready() bool {
 		c.refused++
 		return false
 	}
-	c.conn = newConn(nc)
+	c.conn = respclient.New(nc, c.patience)
 	if c.greet != nil && !c.greet() {
 		c.hangUp()
 		return false
@@ -101,7 +105,7 @@ func (c *client) ready() bool {
 // hangUp closes the connection of our own will.
 func (c *client) hangUp() {
 	if c.conn != nil {
-		c.conn.close()
+		c.conn.Close()
 		c.conn = nil
 	}
 }
@@ -122,8 +126,7 @@ func (c *client) broken(err error) {
 // the connection is gone.
 func (c *client) do(args ...string) (reply, bool) {
 	began := c.clock()
-	c.conn.queue(args...)
-	if err := c.conn.flush(c.patience); err != nil {
+	if err := c.conn.Send(args...); err != nil {
 		c.broken(err)
 		return reply{}, false
 	}
@@ -132,14 +135,14 @@ func (c *client) do(args ...string) (reply, bool) {
 
 // receive waits for the reply to a command sent at began.
 func (c *client) receive(began time.Duration) (reply, bool) {
-	r, err := c.conn.receive(c.patience)
+	r, err := c.conn.Receive()
 	if err != nil {
 		c.broken(err)
 		return reply{}, false
 	}
 	c.slowest = max(c.slowest, c.clock()-began)
-	if r.failed() {
-		c.fault(r.text)
+	if r.Failed() {
+		c.fault(r.Text)
 	}
 	return r, true
 }
@@ -172,9 +175,9 @@ func (c *client) ask(wanted func(reply) bool, args ...string) (reply, bool) {
 // settle says what a reply means for its command.
 func (c *client) settle(r reply, wanted func(reply) bool, command string) outcome {
 	switch {
-	case r.failed() && prefixed(r.text, uncertain):
+	case r.Failed() && prefixed(r.Text, uncertain):
 		return unknown
-	case r.failed():
+	case r.Failed():
 		return refused
 	case !wanted(r):
 		c.mistaken(r, command)
@@ -209,14 +212,14 @@ func prefixed(text, word string) bool {
 
 // The replies that commands are known by.
 
-func isOK(r reply) bool      { return r.kind == '+' && r.text == "OK" }
-func isInteger(r reply) bool { return r.kind == ':' }
-func isQueued(r reply) bool  { return r.kind == '+' && r.text == "QUEUED" }
+func isOK(r reply) bool      { return r.Kind == '+' && r.Text == "OK" }
+func isInteger(r reply) bool { return r.Kind == ':' }
+func isQueued(r reply) bool  { return r.Kind == '+' && r.Text == "QUEUED" }
 
 // isText reports whether the reply is this very text.
 func isText(text string) func(reply) bool {
-	return func(r reply) bool { return (r.kind == '$' || r.kind == '+') && r.text == text }
+	return func(r reply) bool { return (r.Kind == '$' || r.Kind == '+') && r.Text == text }
 }
 
 // isBulk reports whether the reply is a bulk string or null.
-func isBulk(r reply) bool { return r.kind == '$' || r.kind == '_' }
+func isBulk(r reply) bool { return r.Kind == '$' || r.Kind == '_' }

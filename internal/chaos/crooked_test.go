@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/tidwall/redcon"
+
+	"holdfast/internal/respclient"
 )
 
 // trick answers some commands that a client sent together. An honest one forwards
@@ -22,7 +24,7 @@ type link struct {
 	target   string
 	other    string // another application's Redis
 	client   net.Conn
-	upstream *conn
+	upstream *respclient.Conn
 	born     time.Time // of the upstream
 	count    int       // for the trick
 	kept     map[string]reply
@@ -68,7 +70,7 @@ func serveCrooked(ctx context.Context, l *link, play trick) {
 	if l.redial() != nil {
 		return
 	}
-	defer func() { l.upstream.close() }()
+	defer func() { l.upstream.Close() }()
 	in := redcon.NewReader(l.client)
 	for {
 		commands, err := in.ReadCommands()
@@ -96,28 +98,28 @@ func serveCrooked(ctx context.Context, l *link, play trick) {
 // redial replaces the upstream, and forgets all that it knew.
 func (l *link) redial() error {
 	if l.upstream != nil {
-		l.upstream.close()
+		l.upstream.Close()
 	}
-	nc, err := net.Dial("tcp", l.target)
+	upstream, err := respclient.Dial(l.target, time.Minute)
 	if err != nil {
 		return err
 	}
-	l.upstream, l.born = newConn(nc), time.Now()
+	l.upstream, l.born = upstream, time.Now()
 	return nil
 }
 
 // forward sends raw bytes to the upstream and returns the next reply, after the
 // pushes before it.
 func (l *link) forward(raw []byte) (replies []reply) {
-	if _, err := l.upstream.nc.Write(raw); err != nil {
+	if _, err := l.upstream.Write(raw); err != nil {
 		return nil
 	}
 	for {
-		r, err := l.upstream.read(time.Minute)
+		r, err := l.upstream.Next()
 		if err != nil {
 			return nil
 		}
-		if replies = append(replies, r); r.kind != '>' {
+		if replies = append(replies, r); r.Kind != '>' {
 			return replies
 		}
 	}
@@ -127,10 +129,10 @@ func (l *link) forward(raw []byte) (replies []reply) {
 // the client, what comes up ends with the last upstream.
 func (l *link) relay(ctx context.Context, raw []byte) {
 	defer context.AfterFunc(ctx, func() { l.client.Close() })()
-	if _, err := l.upstream.nc.Write(raw); err != nil {
+	if _, err := l.upstream.Write(raw); err != nil {
 		return
 	}
-	var current atomic.Pointer[conn]
+	var current atomic.Pointer[respclient.Conn]
 	current.Store(l.upstream)
 	done := make(chan struct{})
 	go func() {
@@ -138,44 +140,44 @@ func (l *link) relay(ctx context.Context, raw []byte) {
 		buf := make([]byte, 1024)
 		for {
 			n, err := l.client.Read(buf)
-			if _, werr := current.Load().nc.Write(buf[:n]); err != nil || werr != nil {
-				current.Load().close()
+			if _, werr := current.Load().Write(buf[:n]); err != nil || werr != nil {
+				current.Load().Close()
 				return
 			}
 		}
 	}()
 	if l.deaf != 0 {
-		_ = l.upstream.nc.SetReadDeadline(time.Now().Add(l.deaf))
-		_, _ = io.Copy(l.client, l.upstream.nc)
+		_ = l.upstream.SetReadDeadline(time.Now().Add(l.deaf))
+		_, _ = io.Copy(l.client, l.upstream)
 		if l.redial() == nil {
 			current.Store(l.upstream)
 		}
 	}
-	_, _ = io.Copy(l.client, l.upstream.nc)
+	_, _ = io.Copy(l.client, l.upstream)
 	l.client.Close()
 	<-done
 }
 
 func appendReply(out []byte, r reply) []byte {
 	switch {
-	case r.null && r.kind == '_':
+	case r.Null && r.Kind == '_':
 		return append(out, "_\r\n"...)
-	case r.null:
-		return append(append(out, r.kind), "-1\r\n"...)
-	case strings.IndexByte("*>~%", r.kind) >= 0:
-		n := len(r.elems)
-		if r.kind == '%' {
+	case r.Null:
+		return append(append(out, r.Kind), "-1\r\n"...)
+	case strings.IndexByte("*>~%", r.Kind) >= 0:
+		n := len(r.Elems)
+		if r.Kind == '%' {
 			n /= 2
 		}
-		out = append(append(out, r.kind), strconv.Itoa(n)+"\r\n"...)
-		for _, e := range r.elems {
+		out = append(append(out, r.Kind), strconv.Itoa(n)+"\r\n"...)
+		for _, e := range r.Elems {
 			out = appendReply(out, e)
 		}
 		return out
-	case r.kind == '$':
-		return redcon.AppendBulkString(out, r.text)
+	case r.Kind == '$':
+		return redcon.AppendBulkString(out, r.Text)
 	}
-	return append(append(out, r.kind), r.text+"\r\n"...)
+	return append(append(out, r.Kind), r.Text+"\r\n"...)
 }
 
 func name(c redcon.Command) string { return strings.ToUpper(string(c.Args[0])) }
@@ -224,7 +226,7 @@ func looks(c redcon.Command) bool  { return to(c, "LINDEX", "list:reader") }
 
 // retries sends a write, loses the connection, and sends the write again.
 func retries(l *link, c redcon.Command) []reply {
-	if _, err := l.upstream.nc.Write(c.Raw); err != nil || l.redial() != nil {
+	if _, err := l.upstream.Write(c.Raw); err != nil || l.redial() != nil {
 		return nil
 	}
 	return l.forward(c.Raw)
@@ -251,17 +253,16 @@ func forgets(l *link, commands []redcon.Command) []reply {
 }
 
 // pretends says OK to a write that it does not send.
-func pretends(*link, redcon.Command) []reply { return []reply{{kind: '+', text: "OK"}} }
+func pretends(*link, redcon.Command) []reply { return []reply{{Kind: '+', Text: "OK"}} }
 
 // strays sends a write to another application's Redis.
 func strays(l *link, c redcon.Command) []reply {
-	nc, err := net.Dial("tcp", l.other)
+	aside, err := respclient.Dial(l.other, time.Minute)
 	if err != nil {
 		return nil
 	}
-	aside := newConn(nc)
-	defer aside.close()
-	r, err := aside.do(time.Second, "SET", string(c.Args[1]), string(c.Args[2]))
+	defer aside.Close()
+	r, err := aside.Do("SET", string(c.Args[1]), string(c.Args[2]))
 	if err != nil {
 		return nil
 	}
@@ -271,24 +272,23 @@ func strays(l *link, c redcon.Command) []reply {
 // denies applies a write and says that it did not.
 func denies(l *link, c redcon.Command) []reply {
 	l.forward(c.Raw)
-	return []reply{{kind: '-', text: "MASTERDOWN not executed"}}
+	return []reply{{Kind: '-', Text: "MASTERDOWN not executed"}}
 }
 
 // doubts applies a write and says that nobody knows.
 func doubts(l *link, c redcon.Command) []reply {
 	l.forward(c.Raw)
-	return []reply{{kind: '-', text: "UNCERTAIN it may have been applied"}}
+	return []reply{{Kind: '-', Text: "UNCERTAIN it may have been applied"}}
 }
 
 // tears applies half of a transaction that nobody asked for.
 func tears(l *link, c redcon.Command) []reply {
-	nc, err := net.Dial("tcp", l.target)
+	aside, err := respclient.Dial(l.target, time.Minute)
 	if err != nil {
 		return nil
 	}
-	aside := newConn(nc)
-	defer aside.close()
-	if _, err := aside.do(time.Second, "DECRBY", "from:transfer-1", "1"); err != nil {
+	defer aside.Close()
+	if _, err := aside.Do("DECRBY", "from:transfer-1", "1"); err != nil {
 		return nil
 	}
 	return l.forward(c.Raw)
@@ -328,7 +328,7 @@ func delays(l *link, commands []redcon.Command) (replies []reply) {
 	for _, c := range commands {
 		if pushes(c) && l.held == nil {
 			l.held = append(l.held, c.Raw...)
-			replies = append(replies, reply{kind: ':', text: "1"})
+			replies = append(replies, reply{Kind: ':', Text: "1"})
 			continue
 		}
 		r := l.forward(c.Raw)

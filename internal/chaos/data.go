@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 )
 
 // data is the final truth: what the node that the Sentinels agree on holds, read
 // on a connection of its own that passes no endpoint.
 type data struct {
-	conn *conn
+	conn *respclient.Conn
 	db   string
 }
 
@@ -24,15 +25,15 @@ func openData(ctx context.Context, n *redistest.Node) (*data, error) {
 	if err != nil {
 		return nil, fmt.Errorf("final data of %s: %w", n, err)
 	}
-	return &data{conn: newConn(nc)}, nil
+	return &data{conn: respclient.New(nc, dataTimeout)}, nil
 }
 
-func (d *data) close() { d.conn.close() }
+func (d *data) close() { d.conn.Close() }
 
 func (d *data) do(args ...string) (reply, error) {
-	r, err := d.conn.do(dataTimeout, args...)
-	if err == nil && r.failed() {
-		err = fmt.Errorf("%s", r.text)
+	r, err := d.conn.Do(args...)
+	if err == nil && r.Failed() {
+		err = fmt.Errorf("%s", r.Text)
 	}
 	if err != nil {
 		return r, fmt.Errorf("final data, %s: %w", args[0], err)
@@ -80,9 +81,9 @@ func (d *data) values(db string, keys []string) ([]string, error) {
 }
 
 func texts(r reply) []string {
-	all := make([]string, len(r.elems))
-	for i, e := range r.elems {
-		all[i] = e.text
+	all := make([]string, len(r.Elems))
+	for i, e := range r.Elems {
+		all[i] = e.Text
 	}
 	return all
 }

@@ -5,15 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"holdfast/health"
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
 )
 
 // Endpoint puts something in front of the cluster, on the host s.Endpoint(). The
@@ -32,7 +32,7 @@ type Front struct {
 }
 
 // getReady bounds the time until an endpoint answers its first PING.
-const getReady = 15 * time.Second
+const getReady = rig.Timeout
 
 // Start runs the endpoint and waits until it answers PING.
 func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*Front, error) {
@@ -66,10 +66,10 @@ func ping(ctx context.Context, from *redistest.Host, addr string) error {
 	if err != nil {
 		return err
 	}
-	c := newConn(nc)
-	defer c.close()
-	r, err := c.do(time.Second, "PING")
-	if err == nil && r.text != "PONG" {
+	c := respclient.New(nc, time.Second)
+	defer c.Close()
+	r, err := c.Do("PING")
+	if err == nil && r.Text != "PONG" {
 		err = fmt.Errorf("PING answered %s", r)
 	}
 	return err
@@ -85,22 +85,11 @@ func Direct(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
 	return &Front{Addr: master.Addr, Stop: func() {}}, nil
 }
 
-// two returns two free addresses on a host.
-func two(host *redistest.Host) (a, b string, err error) {
-	p, err := redistest.FreePort()
-	if err != nil {
-		return "", "", err
-	}
-	q, err := redistest.FreePort()
-	at := host.Addr()
-	return net.JoinHostPort(at, strconv.Itoa(p)), net.JoinHostPort(at, strconv.Itoa(q)), err
-}
-
 // HAProxy runs haproxy, which asks every node twice a second whether it is a
 // master and cuts the clients of one that is not.
 func HAProxy(_ context.Context, s *Stage, log io.Writer) (*Front, error) {
-	addr, _, err := two(s.Endpoint())
-	if err != nil {
+	var addr string
+	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
 	}
 	conf := fmt.Sprintf(haproxyConf, addr)

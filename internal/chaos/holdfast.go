@@ -1,18 +1,15 @@
 package chaos
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
-	"os/exec"
 	"strings"
 	"time"
 
 	"holdfast/health"
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // Holdfast runs a holdfast binary with this failover.release, "confirmed" or
@@ -36,70 +33,36 @@ type holdfast struct{ binary, release, mode string }
 
 // run starts it on a host.
 func (h holdfast) run(s *Stage, host *redistest.Host, log io.Writer) (*Front, error) {
-	addr, health, err := two(host)
-	if err != nil {
+	var addr string
+	if err := rig.FreeAddrs(host, &addr); err != nil {
 		return nil, err
 	}
 	listen, shared := addr, ""
 	if s.address != "" {
 		addr, listen, shared = s.address+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, s.address)
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(s.asked, `", "`), s.login, listen, s.Name(), h.mode, h.release, health)
-	front, err := program(host, addr, conf+shared, log, h.binary, "run", "-c")
+	conf := fmt.Sprintf(holdfastConf, strings.Join(s.asked, `", "`), s.login, listen, s.Name(), h.mode, h.release)
+	p, err := rig.Start(rig.Options{Program: h.binary, Config: conf + shared, Host: host, Log: log})
 	if err != nil {
 		return nil, err
 	}
-	op := steward{host, health, s.Name(), h.binary}
-	front.Status, front.Switchover = op.status, op.switchover
-	return front, nil
+	return &Front{
+		Addr: addr, Stop: p.Close, Program: p.Process.Process,
+		Status: func(ctx context.Context) (*health.Status, error) {
+			st := new(health.Status)
+			return st, p.Status(ctx, st)
+		},
+		Switchover: func(ctx context.Context) error {
+			_, err := p.Command(ctx, "switchover", s.Name())
+			return err
+		},
+	}, nil
 }
 
 const holdfastConf = `sentinel: {addresses: ["%s"]%s}
 listeners: [{address: "%s", master: %s%s}]
 failover: {release: %s}
-health: {address: "%s"}
 `
-
-// steward speaks to a running holdfast as its operator does, on its host.
-type steward struct {
-	host   *redistest.Host
-	health string // its address
-	master string
-	binary string
-}
-
-// status is its /status.
-func (s steward) status(ctx context.Context) (*health.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, getReady)
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.health+"/status", nil)
-	if err != nil {
-		return nil, err
-	}
-	transport := &http.Transport{DialContext: s.host.DialContext, DisableKeepAlives: true}
-	answer, err := transport.RoundTrip(request)
-	if err != nil {
-		return nil, err
-	}
-	defer answer.Body.Close()
-	st := new(health.Status)
-	return st, json.NewDecoder(answer.Body).Decode(st)
-}
-
-// switchover runs `holdfast switchover` to its end, which its own timeout bounds.
-func (s steward) switchover(context.Context) error {
-	var said bytes.Buffer
-	cmd := exec.Command(s.binary, "switchover", s.master, "-a", s.health)
-	cmd.Stdout, cmd.Stderr = &said, &said
-	p, err := s.host.Start(cmd)
-	if err != nil {
-		return err
-	}
-	if err := p.Wait(); err != nil {
-		return fmt.Errorf("holdfast switchover: %w\n%s", err, said.String())
-	}
-	return nil
-}
 
 // stopped tells when a holdfast stopped writing to its master, for all failovers
 // that are over; ascending.

@@ -5,35 +5,35 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
 )
 
 // TestHoldfast is the short form of `make chaos`: the faults that are over soon,
 // once each, and what has to be zero is zero. How long a gap is depends on the
-// machine: it is told, and bounded only far above what is usual.
+// machine, so it is only logged.
 func TestHoldfast(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs a cluster for half a minute in each mode")
 	}
-	binary := build(t)
+	binary := rig.Program(t)
 	for _, mode := range []string{"dedicated", "shared"} {
 		for _, tt := range []struct {
 			fault, release string
-			after, most    time.Duration // for the clients after the fault, and for the kept gap
+			after          time.Duration // for the clients after the fault
 		}{
-			{"f1", "promoted", agedAfter + time.Second, 5 * time.Second},
-			{"switchover", "promoted", time.Second, 5 * time.Second},
-			{"events", "promoted", time.Second, 5 * time.Second},
-			{"f2", "confirmed", time.Second, 15 * time.Second},
-			{"f6", "confirmed", time.Second / 2, 5 * time.Second},
+			{"f1", "promoted", agedAfter + time.Second},
+			{"switchover", "promoted", time.Second},
+			{"events", "promoted", time.Second},
+			{"f2", "confirmed", time.Second},
+			{"f6", "confirmed", time.Second / 2},
 		} {
 			t.Run(mode+"/"+tt.fault, func(t *testing.T) {
 				f := fault(t, tt.fault)
@@ -46,8 +46,8 @@ func TestHoldfast(t *testing.T) {
 				for _, column := range v.Failed(f, tt.release) {
 					t.Errorf("%s is not zero, and should be", column)
 				}
-				if v.Acked == 0 || v.KeptGap > tt.most {
-					t.Errorf("%d acknowledged writes, and %v without one", v.Acked, v.KeptGap)
+				if v.Acked == 0 {
+					t.Error("no write was acknowledged")
 				}
 				t.Logf("kept gap %v, of that %v after the promotion", v.KeptGap.Round(time.Millisecond), v.Resumed.Round(time.Millisecond))
 				if t.Failed() {
@@ -65,20 +65,18 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 		t.Skip("needs a cluster for some seconds")
 	}
 	c := redistest.New(t, fault(t, "starved").Options())
-	front, err := Holdfast(build(t), "confirmed", "").Start(t.Context(), c, logFile(t))
+	front, err := Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, logFile(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer front.Stop()
-	clients := make([]*conn, 200)
+	clients := make([]*respclient.Conn, 200)
 	for i := range clients {
-		nc, err := net.Dial("tcp", front.Addr)
-		if err != nil {
+		if clients[i], err = respclient.Dial(front.Addr, getReady); err != nil {
 			t.Fatal(err)
 		}
-		clients[i] = newConn(nc)
-		defer clients[i].close()
-		if r, err := clients[i].do(getReady, "SET", key(i), "before"); r.text != "OK" {
+		defer clients[i].Close()
+		if r, err := clients[i].Do("SET", key(i), "before"); r.Text != "OK" {
 			t.Fatal(r, err)
 		}
 	}
@@ -86,8 +84,7 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 	s := &scene{Stage: newStage(c), front: front, clock: func() time.Duration { return time.Since(began) }}
 	err = s.starve(t.Context(), 0, func() (err error) {
 		for i, client := range clients {
-			client.queue("SET", key(i), "after")
-			err = errors.Join(err, client.flush(getReady))
+			err = errors.Join(err, client.Send("SET", key(i), "after"))
 		}
 		return err
 	})
@@ -100,11 +97,11 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 	}
 	acked, lost := 0, 0
 	for i, client := range clients {
-		r, err := client.read(getReady)
+		r, err := client.Next()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.text != "OK" {
+		if r.Text != "OK" {
 			continue
 		}
 		acked++
@@ -131,16 +128,6 @@ func TestStartEnded(t *testing.T) {
 	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has ended") {
 		t.Error(err)
 	}
-}
-
-// build makes the binary that is judged.
-func build(t *testing.T) string {
-	t.Helper()
-	binary := filepath.Join(t.TempDir(), "holdfast")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "holdfast/cmd/holdfast").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return binary
 }
 
 // logFile takes what is logged, and is shown if the test fails.

@@ -1,7 +1,6 @@
 package chaos
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"slices"
@@ -214,33 +213,6 @@ func TestConflicts(t *testing.T) {
 	} {
 		if got := conflicts("k", tt.count, tt.logged); len(got) != tt.want {
 			t.Errorf("counter %d, logged %v: %q", tt.count, tt.logged, got)
-		}
-	}
-}
-
-func TestReadReply(t *testing.T) {
-	for _, tt := range []struct{ in, want string }{
-		{"+OK\r\n", "+OK"},
-		{"-ERR no\r\n", "-ERR no"},
-		{":12\r\n", ":12"},
-		{"$3\r\na\rb\r\n", `"a\rb"`},
-		{"$0\r\n\r\n", `""`},
-		{"$-1\r\n", "null"},
-		{"*-1\r\n", "null"},
-		{"_\r\n", "null"},
-		{"*2\r\n$1\r\na\r\n*1\r\n:1\r\n", `*["a" *[:1]]`},
-		{">2\r\n+invalidate\r\n_\r\n", ">[+invalidate null]"},
-		{"%1\r\n+a\r\n:1\r\n", "%[+a :1]"},
-		{"|1\r\n+ttl\r\n:1\r\n+OK\r\n", "+OK"},
-	} {
-		got, err := readReply(bufio.NewReader(strings.NewReader(tt.in)))
-		if err != nil || got.String() != tt.want {
-			t.Errorf("%q: %s, %v, want %s", tt.in, got, err, tt.want)
-		}
-	}
-	for _, in := range []string{"", "+OK", "+OK\n", "?\r\n", "$x\r\n", "$9999999999\r\n", "*-2\r\n", "$1\r\nabc\r\n", "*1\r\n"} {
-		if got, err := readReply(bufio.NewReader(strings.NewReader(in))); err == nil {
-			t.Errorf("%q: read as %s", in, got)
 		}
 	}
 }

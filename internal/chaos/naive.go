@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // Naive is a TCP proxy as there are many: it asks the first Sentinel for the
 // master, connects clients to it, and cuts them when the answer changes.
 func Naive(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
-	addr, _, err := two(s.Endpoint())
-	if err != nil {
+	var addr string
+	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
 	}
 	l, err := s.Endpoint().Listen("tcp", addr)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 )
 
 const (
@@ -60,13 +61,13 @@ func (o *observer) promotions() []time.Duration {
 func (o *observer) watch(ctx context.Context, l *roleLog) {
 	tick := time.NewTicker(roleEvery)
 	defer tick.Stop()
-	var c *conn
+	var c *respclient.Conn
 	role := ""
 	for {
 		select {
 		case <-ctx.Done():
 			if c != nil {
-				c.close()
+				c.Close()
 			}
 			return
 		case <-tick.C:
@@ -84,23 +85,23 @@ func (o *observer) watch(ctx context.Context, l *roleLog) {
 
 // look asks a node for its role, on c or, if that is nil, on a new connection. It
 // returns the connection while it is good.
-func look(ctx context.Context, n *redistest.Node, c *conn) (*conn, string) {
+func look(ctx context.Context, n *redistest.Node, c *respclient.Conn) (*respclient.Conn, string) {
 	if c == nil {
 		nc, err := n.Host.DialContext(ctx, "tcp", n.Addr)
 		if err != nil {
 			return nil, ""
 		}
-		c = newConn(nc)
+		c = respclient.New(nc, roleTimeout)
 	}
-	r, err := c.do(roleTimeout, "ROLE")
+	r, err := c.Do("ROLE")
 	if err != nil {
-		c.close()
+		c.Close()
 		return nil, ""
 	}
-	if len(r.elems) == 0 {
+	if len(r.Elems) == 0 {
 		return c, ""
 	}
-	return c, r.elems[0].text
+	return c, r.Elems[0].Text
 }
 
 // Event is something that was done or that happened, and when: nanoseconds since

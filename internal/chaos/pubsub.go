@@ -54,23 +54,22 @@ func (s *subscriber) subscribe() bool {
 			return false
 		}
 	}
-	s.conn.queue(verb, target)
-	if err := s.conn.flush(s.patience); err != nil {
+	if err := s.conn.Send(verb, target); err != nil {
 		s.broken(err)
 		return false
 	}
-	r, err := s.conn.read(s.patience)
+	r, err := s.conn.Next()
 	if err != nil {
 		s.broken(err)
 		return false
 	}
-	if r.failed() {
-		s.fault(r.text)
+	if r.Failed() {
+		s.fault(r.Text)
 	}
-	return s.settle(r, func(r reply) bool { return r.is(verb, target) }, verb) == acked
+	return s.settle(r, func(r reply) bool { return r.Is(verb, target) }, verb) == acked
 }
 
-func isMap(r reply) bool { return r.kind == '%' }
+func isMap(r reply) bool { return r.Kind == '%' }
 
 func (s *subscriber) play() {
 	for {
@@ -88,7 +87,7 @@ func (s *subscriber) play() {
 
 // listen takes one message, if one comes soon.
 func (s *subscriber) listen() {
-	some, err := s.conn.await(listening)
+	some, err := s.conn.Await(listening)
 	if err != nil {
 		s.broken(err)
 	} else if some {
@@ -98,21 +97,21 @@ func (s *subscriber) listen() {
 
 // next reads one message, or the reply to finish's PING: then it returns true.
 func (s *subscriber) next() (pong bool) {
-	r, err := s.conn.read(s.patience)
+	r, err := s.conn.Next()
 	if err != nil {
 		s.broken(err)
 		return false
 	}
-	if r.is("pong") || r.text == "PONG" {
+	if r.Is("pong") || r.Text == "PONG" {
 		return true
 	}
 	payload := 2
 	if s.pattern {
 		payload = 3
 	}
-	if (r.is("message", s.topic) || r.is("pmessage", s.topic+"*", s.topic)) && len(r.elems) == payload+1 {
+	if (r.Is("message", s.topic) || r.Is("pmessage", s.topic+"*", s.topic)) && len(r.Elems) == payload+1 {
 		s.right()
-		s.got = append(s.got, arrival{int(r.elems[payload].number()), s.clock()})
+		s.got = append(s.got, arrival{int(r.Elems[payload].Number()), s.clock()})
 		return false
 	}
 	s.mistaken(r, "(subscribed)")
@@ -124,8 +123,7 @@ func (s *subscriber) finish() {
 	if s.conn == nil {
 		return
 	}
-	s.conn.queue("PING")
-	if err := s.conn.flush(s.patience); err != nil {
+	if err := s.conn.Send("PING"); err != nil {
 		s.broken(err)
 		return
 	}

@@ -54,21 +54,18 @@ func (w *waiter) play() {
 
 func (w *waiter) pop() {
 	began := w.clock()
-	w.conn.queue("BLPOP", w.key, popTimeout)
-	if err := w.conn.flush(w.patience); err != nil {
-		w.broken(err)
-		return
-	}
-	r, err := w.conn.receive(w.patience + popPatience)
+	w.conn.Timeout = w.patience + popPatience
+	r, err := w.conn.Do("BLPOP", w.key, popTimeout)
+	w.conn.Timeout = w.patience
 	if err != nil {
 		w.broken(err)
 		return
 	}
-	if r.failed() {
-		w.fault(r.text)
+	if r.Failed() {
+		w.fault(r.Text)
 	}
-	popped := func(r reply) bool { return r.null || r.is(w.key) && len(r.elems) == 2 }
-	if w.settle(r, popped, "BLPOP") == acked && !r.null {
-		w.takes = append(w.takes, take{w.key, r.elems[1].text, began, w.clock()})
+	popped := func(r reply) bool { return r.Null || r.Is(w.key) && len(r.Elems) == 2 }
+	if w.settle(r, popped, "BLPOP") == acked && !r.Null {
+		w.takes = append(w.takes, take{w.key, r.Elems[1].Text, began, w.clock()})
 	}
 }

@@ -87,10 +87,10 @@ func (r *reader) look(at *reader) {
 
 // numberOf is the number in an id of this owner; 0 for none at all.
 func numberOf(r reply, owner string) (int64, bool) {
-	if r.null {
+	if r.Null {
 		return 0, true
 	}
-	text, ok := strings.CutPrefix(r.text, owner+":")
+	text, ok := strings.CutPrefix(r.Text, owner+":")
 	n, err := strconv.ParseInt(text, 10, 64)
 	return n, ok && err == nil
 }
@@ -118,14 +118,14 @@ func (p *pipeliner) turn() {
 	first := p.ids.n + 1
 	for range groups {
 		id := p.ids.next()
-		p.conn.queue("ECHO", "echo "+id)
-		p.conn.queue("RPUSH", p.list.key, id)
-		p.conn.queue("LINDEX", p.list.key, "-1")
-		p.conn.queue("SET", id, id)
-		p.conn.queue("PING", "ping "+id)
+		p.conn.Queue("ECHO", "echo "+id)
+		p.conn.Queue("RPUSH", p.list.key, id)
+		p.conn.Queue("LINDEX", p.list.key, "-1")
+		p.conn.Queue("SET", id, id)
+		p.conn.Queue("PING", "ping "+id)
 	}
 	began := p.clock()
-	if err := p.conn.flush(p.patience); err != nil {
+	if err := p.conn.Flush(); err != nil {
 		p.broken(err)
 	}
 	for i := range groups {
@@ -139,7 +139,7 @@ func (p *pipeliner) group(id string, began time.Duration) {
 	p.next(isText("echo "+id), "ECHO", began)
 	pushed := p.nextWrite(p.list, id, isInteger, "RPUSH", began)
 	last, ok := p.next(isBulk, "LINDEX", began)
-	if ok && pushed == acked && last.text != id {
+	if ok && pushed == acked && last.Text != id {
 		if _, own := numberOf(last, p.name); own {
 			p.doubts = append(p.doubts, doubt{p.list.key, id})
 		} else {

@@ -54,7 +54,7 @@ func newCacher(c *client, key string, newest *atomic.Int64) player {
 
 func (k *cacher) track() bool {
 	k.cached, k.since = 0, 0
-	k.conn.pushed = k.invalidate
+	k.conn.OnPush = k.invalidate
 	if _, ok := k.ask(isMap, "HELLO", "3"); !ok {
 		return false
 	}
@@ -64,10 +64,10 @@ func (k *cacher) track() bool {
 
 // invalidate takes a push: the names that are no longer valid, null for all.
 func (k *cacher) invalidate(r reply) {
-	if !r.is("invalidate") || len(r.elems) != 2 {
+	if !r.Is("invalidate") || len(r.Elems) != 2 {
 		return
 	}
-	if names := r.elems[1]; names.null || names.is(k.key) {
+	if names := r.Elems[1]; names.Null || names.Is(k.key) {
 		k.cached, k.since = 0, 0
 	}
 }
@@ -97,10 +97,10 @@ func (k *cacher) fetch() {
 	r, ok := k.ask(isBulk, "GET", k.key)
 	switch {
 	case !ok:
-	case !r.null && r.number() < 1:
+	case !r.Null && r.Number() < 1:
 		k.mistaken(r, "GET "+k.key)
 	default:
-		k.cached, k.since = max(r.number(), 0), 0
+		k.cached, k.since = max(r.Number(), 0), 0
 	}
 }
 

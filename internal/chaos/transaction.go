@@ -37,7 +37,7 @@ func (t *transfer) turn() {
 	id := t.ids.next()
 	amount := strconv.Itoa(t.ids.n)
 	began := t.clock()
-	o := t.transact(func(r reply) bool { return r.kind == '*' && len(r.elems) == 3 }, [][]string{
+	o := t.transact(func(r reply) bool { return r.Kind == '*' && len(r.Elems) == 3 }, [][]string{
 		{"DECRBY", t.from, amount},
 		{"INCRBY", t.to, amount},
 		{"RPUSH", t.log.key, id},
@@ -71,7 +71,7 @@ func (c *client) transact(done func(reply) bool, commands [][]string) outcome {
 		switch {
 		case !ok:
 			return refused
-		case r.failed():
+		case r.Failed():
 			c.do("DISCARD")
 			return refused
 		case !isQueued(r):
@@ -87,7 +87,7 @@ func (c *client) transact(done func(reply) bool, commands [][]string) outcome {
 	if !ok {
 		return unknown
 	}
-	if r.failed() && prefixed(r.text, "ERR") {
+	if r.Failed() && prefixed(r.Text, "ERR") {
 		c.lost["MULTI"]++ // ERR EXEC without MULTI
 		c.hangUp()
 		return refused
@@ -126,20 +126,20 @@ func (i *increment) turn() {
 		return
 	}
 	r, ok := i.ask(isBulk, "GET", i.contest.key)
-	if !ok || !r.null && r.number() < 0 {
+	if !ok || !r.Null && r.Number() < 0 {
 		if ok {
 			i.mistaken(r, "GET "+i.contest.key)
 		}
 		return
 	}
 	i.tries++
-	value := strconv.FormatInt(max(r.number(), 0)+1, 10)
+	value := strconv.FormatInt(max(r.Number(), 0)+1, 10)
 	id := value + "." + strconv.Itoa(i.tries) // a value may be tried again, an id may not
 	began := i.clock()
 	aborted := false
 	o := i.transact(func(r reply) bool {
-		aborted = r.null
-		return r.null || len(r.elems) == 2
+		aborted = r.Null
+		return r.Null || len(r.Elems) == 2
 	}, [][]string{{"SET", i.contest.key, value}, {"RPUSH", i.log.key, id}})
 	if aborted {
 		o = refused

@@ -92,10 +92,10 @@ func (n *namer) play() { n.every(namerPace, n.turn) }
 
 func (n *namer) turn() {
 	r, ok := n.ask(isBulk, "CLIENT", "GETNAME")
-	if ok && r.text == "" {
+	if ok && r.Text == "" {
 		n.lost["name"]++
 		n.hangUp()
-	} else if ok && r.text != n.name {
+	} else if ok && r.Text != n.name {
 		n.mistaken(r, "CLIENT GETNAME")
 	}
 }
@@ -133,8 +133,8 @@ type scripter struct {
 func newScripter(c *client) player {
 	s := &scripter{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name)}
 	s.greet = func() bool {
-		r, ok := s.ask(func(r reply) bool { return isBulk(r) && len(r.text) == 40 }, "SCRIPT", "LOAD", script)
-		s.sha = r.text
+		r, ok := s.ask(func(r reply) bool { return isBulk(r) && len(r.Text) == 40 }, "SCRIPT", "LOAD", script)
+		s.sha = r.Text
 		return ok
 	}
 	return s
