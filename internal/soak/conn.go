@@ -6,22 +6,20 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"time"
 
-	"holdfast/internal/resptext"
-	"holdfast/resp"
+	"holdfast/internal/respclient"
 )
 
 // conn is one connection of a client, and what it has become: what the client
 // knows of it, not what the proxy says.
 type conn struct {
 	*client
-	tcp *net.TCPConn
-	nc  net.Conn // the same, or TLS over it
-	in  []byte
-	cut resptext.Frames
+	nc *respclient.Conn
+	in []byte // received, not yet read
 
 	proto      int
 	db         int
@@ -54,18 +52,16 @@ func (c *client) dial() (*conn, error) {
 		return nil, err
 	}
 	c.run.came.Add(1)
-	k := &conn{client: c, tcp: nc.(*net.TCPConn), nc: nc, proto: 2, dropped: map[string]bool{}}
 	if safely {
-		k.nc = tls.Client(nc, c.run.front.trust)
+		nc = tls.Client(nc, c.run.front.trust)
 	}
-	return k, nil
+	return &conn{client: c, nc: respclient.New(nc, 0), proto: 2, dropped: map[string]bool{}}, nil
 }
 
 // leave ends the connection; rudely, with a reset.
 func (k *conn) leave(rudely bool) {
 	if rudely {
-		_ = k.tcp.SetLinger(0) // it may have ended already
-		k.tcp.Close()
+		k.nc.Reset()
 	}
 	k.nc.Close()
 	k.run.gone.Add(1)
@@ -74,10 +70,7 @@ func (k *conn) leave(rudely bool) {
 // closeWrite says that nothing more will come. Then what must wait for a master is dropped.
 func (k *conn) closeWrite() error {
 	k.silent = true
-	if s, ok := k.nc.(*tls.Conn); ok {
-		_ = s.CloseWrite() // it may have ended already
-	}
-	return k.tcp.CloseWrite()
+	return k.nc.CloseWrite()
 }
 
 // historyKept is how many lines a client can tell when something did not fit.
@@ -99,50 +92,28 @@ func (k *conn) wrong(format string, args ...any) error {
 	return errWrong
 }
 
-// frame returns the next frame. The error is errEnded, errWrong or a timeout's.
+// frame returns the next frame. The error is errEnded or errWrong.
 func (k *conn) frame() (string, error) {
-	for {
-		f, done, err := k.cut.Cut(&k.in)
-		if err != nil {
-			return "", k.wrong("no RESP: %v: %q", err, cropped(string(k.in)))
-		}
-		if done {
-			if len(k.in) == 0 {
-				k.in = nil
-			}
-			k.run.bytes.Add(uint64(len(f)))
-			return f, k.foreign(f)
-		}
-		if err := k.fill(); err != nil {
-			return "", err
-		}
-	}
-}
-
-const chunk = 32 << 10
-
-func (k *conn) fill() error {
-	if cap(k.in)-len(k.in) < chunk {
-		grown := make([]byte, len(k.in), 2*len(k.in)+2*chunk)
-		copy(grown, k.in)
-		k.in = grown
-	}
-	if k.slow > 0 {
-		time.Sleep(k.slow) // a slow reader's pace, which is its nature and no waiting for anything
-	}
-	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.Patience))
-	n, err := k.nc.Read(k.in[len(k.in):min(cap(k.in), len(k.in)+16*chunk)])
-	k.in = k.in[:len(k.in)+n]
-	var timeout net.Error
+	f, err := respclient.ReadFrame(k, &k.in)
 	switch {
-	case n > 0 || err == nil:
-		return nil
-	case errors.As(err, &timeout) && timeout.Timeout():
-		return k.wrong("no answer within %v (received %q)", k.run.Patience, cropped(string(k.in)))
+	case err == nil:
+		k.run.bytes.Add(uint64(len(f)))
+		return f, k.foreign(f)
+	case errors.Is(err, respclient.ErrMalformed):
+		return "", k.wrong("no RESP: %v: %q", err, cropped(string(k.in)))
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return "", k.wrong("no answer within %v (received %q)", k.run.Patience, cropped(string(k.in)))
 	case len(k.in) > 0 && err == io.EOF:
 		k.note("ended in the middle of %q", cropped(string(k.in)))
 	}
-	return errEnded
+	return "", errEnded
+}
+
+// Read reads at the client's pace.
+func (k *conn) Read(p []byte) (int, error) {
+	time.Sleep(k.slow)
+	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.Patience))
+	return k.nc.Read(p)
 }
 
 // marks: whatever is a client's carries its own.
@@ -173,26 +144,14 @@ func (k *conn) unasked(f string) bool {
 	if f[0] != '>' && !(f[0] == '*' && k.subscribed && k.proto == 2) {
 		return false
 	}
-	var words []string
-	for e := range resp.Elements([]byte(f)) {
-		text, ok := resp.String(e)
-		if !ok {
-			text = e
-		}
-		words = append(words, string(text))
-	}
-	switch {
-	case len(words) == 3 && words[0] == "message":
-		k.messages = append(k.messages, words[1]+" "+words[2])
+	switch r := respclient.Decode(f); {
+	case len(r.Elems) == 3 && r.Is("message"):
+		k.messages = append(k.messages, r.Elems[1].Text+" "+r.Elems[2].Text)
 		return true
-	case len(words) == 2 && words[0] == "invalidate":
-		if words[1] == "_\r\n" {
-			k.dropAll = true
-			return true
-		}
-		for e := range resp.Elements([]byte(words[1])) {
-			key, _ := resp.String(e)
-			k.dropped[string(key)] = true
+	case len(r.Elems) == 2 && r.Is("invalidate"):
+		k.dropAll = k.dropAll || r.Elems[1].Kind == '_'
+		for _, key := range r.Elems[1].Elems {
+			k.dropped[key.Text] = true
 		}
 		return true
 	}
@@ -208,7 +167,7 @@ func cropped(s string) string {
 
 // Requests and replies as Redis writes them.
 
-var request, bulk, integer, array = resptext.Request, resptext.Bulk, resptext.Integer, resptext.Array
+var request, bulk, integer, array = respclient.Request, respclient.Bulk, respclient.Integer, respclient.Array
 
 func status(text string) string { return "+" + text + "\r\n" }
 

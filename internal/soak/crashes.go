@@ -1,13 +1,11 @@
 package soak
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +15,8 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/proxy/command"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
 )
 
 // Crashes kills and freezes one master after the other while clients write and the replicas lag. What the
@@ -90,12 +89,12 @@ func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, la
 	if err != nil {
 		return nil, err
 	}
-	defer h.stop()
+	defer h.Stop()
 	var writing sync.WaitGroup
 	for i, l := range h.Stats().Listeners {
 		for n := range pushers {
 			p := &pusher{key: fmt.Sprint("list:", acknowledges[i], ":", n), ready: make(chan struct{})}
-			if p.conn, err = net.Dial("tcp", l.Address); err != nil {
+			if p.conn, err = respclient.Dial(l.Address, 0); err != nil {
 				return nil, err
 			}
 			defer p.conn.Close()
@@ -133,7 +132,7 @@ func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, la
 }
 
 // front starts holdfast with a listener for each setting.
-func (c Crashes) front(ctx context.Context, cluster *redistest.Cluster) (*holdfast, error) {
+func (c Crashes) front(ctx context.Context, cluster *redistest.Cluster) (*rig.InProcess, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "sentinel: {addresses: [%s]}\ndrain: {timeout: 0s}\nlisteners:\n", strings.Join(cluster.SentinelAddrs(), ", "))
 	for _, by := range acknowledges {
@@ -143,8 +142,7 @@ func (c Crashes) front(ctx context.Context, cluster *redistest.Cluster) (*holdfa
 	if err != nil {
 		return nil, err
 	}
-	f := &front{cfg: cfg, log: zerolog.Nop()}
-	return f.start(ctx, nil)
+	return rig.Serve(ctx, cfg, zerolog.Nop(), nil)
 }
 
 // replicate has a node follow another address, and returns when it does.
@@ -170,7 +168,7 @@ func replicate(ctx context.Context, n *redistest.Node, addr string) error {
 // pusher appends numbers to a list, one at a time.
 type pusher struct {
 	key   string
-	conn  net.Conn
+	conn  *respclient.Conn
 	ready chan struct{} // closed when some were acknowledged
 	acked []string
 	lost  int // of these
@@ -178,17 +176,13 @@ type pusher struct {
 
 // push ends with the connection.
 func (p *pusher) push() {
-	replies := bufio.NewReader(p.conn)
 	for n := 0; ; n++ {
 		element := fmt.Sprint(n)
-		if _, err := p.conn.Write(command.Encode("RPUSH", p.key, element)); err != nil {
-			return
-		}
-		reply, err := replies.ReadString('\n')
+		reply, err := p.conn.Do("RPUSH", p.key, element)
 		if err != nil {
 			return
 		}
-		if reply[0] != ':' {
+		if reply.Kind != ':' {
 			continue // it makes no promise
 		}
 		if p.acked = append(p.acked, element); len(p.acked) == 5 {

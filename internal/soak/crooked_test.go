@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
-	"holdfast/internal/resptext"
+	"holdfast/internal/respclient"
 	"holdfast/proxy"
 )
 
@@ -79,24 +79,14 @@ func (c *crooked) back(client, up net.Conn) {
 	defer client.Close()
 	defer up.Close()
 	l := &link{of: c, begun: time.Now()}
-	var frames resptext.Frames
-	var in []byte
-	room := make([]byte, 64<<10)
-	for {
-		n, err := up.Read(room)
+	for from := respclient.New(up, 0); ; {
+		frame, err := from.Frame()
 		if err != nil {
 			return
 		}
-		in = append(in, room[:n]...)
-		for {
-			frame, done, err := frames.Cut(&in)
-			if !done || err != nil {
-				break
-			}
-			for _, f := range c.bend(l, []byte(frame)) {
-				if _, err := client.Write(f); err != nil {
-					return
-				}
+		for _, f := range c.bend(l, []byte(frame)) {
+			if _, err := client.Write(f); err != nil {
+				return
 			}
 		}
 	}
@@ -181,14 +171,14 @@ func uncertain(l *link, f []byte) [][]byte {
 }
 
 // behindRelay soaks one node through a relay.
-func behindRelay(t *testing.T, bend func(*link, []byte) [][]byte, d time.Duration) (*Report, string) {
+func behindRelay(t *testing.T, bend func(*link, []byte) [][]byte, d, patience time.Duration) (*Report, string) {
 	c := redistest.New(t, redistest.Options{})
 	if err := introduceUsers(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	relay := newCrooked(t, c.Nodes[0].Addr, bend)
 	var out bytes.Buffer
-	r := newRun(Config{Duration: d, Clients: 12, Seed: 1, Patience: 2 * time.Second, Out: &out}, relay.ln.Addr().String())
+	r := newRun(Config{Duration: d, MinCommands: 1000, Clients: 12, Seed: 1, Patience: patience, Out: &out}, relay.ln.Addr().String())
 	r.clients(t.Context(), func() proxy.Stats { return proxy.Stats{} })
 	rep := &Report{}
 	r.report(rep)
@@ -205,7 +195,7 @@ func TestTheSoakCanFail(t *testing.T) {
 		"swallows": swallows, "lies": lies, "uncertain": uncertain,
 	} {
 		t.Run(name, func(t *testing.T) {
-			rep, told := behindRelay(t, bend, 10*time.Second)
+			rep, told := behindRelay(t, bend, time.Minute, 2*time.Second) // it ends at the tenth mismatch
 			if rep.OK() {
 				t.Fatalf("nothing was noticed in %d commands", rep.Commands)
 			}
@@ -218,7 +208,7 @@ func TestTheSoakCanFail(t *testing.T) {
 
 // TestTheSoakCanPass: what the clients expect is what Redis answers.
 func TestTheSoakCanPass(t *testing.T) {
-	rep, told := behindRelay(t, straight, time.Second)
+	rep, told := behindRelay(t, straight, time.Second, defaultPatience)
 	if !rep.OK() {
 		t.Errorf("a relay that changes nothing: %s", told)
 	}

@@ -2,13 +2,12 @@ package soak
 
 import (
 	"bytes"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast/internal/chaos"
+	"holdfast/internal/rig"
 )
 
 // TestNothingIsLostInFailoversThatChaseEachOther is the short form of
@@ -17,22 +16,12 @@ func TestNothingIsLostInFailoversThatChaseEachOther(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs two clusters for some seconds")
 	}
-	binary := built(t)
+	binary := rig.Program(t)
 	f := Failovers{Number: 3, Releases: []string{"promoted", "confirmed"}, Least: time.Second, Most: 2 * time.Second, Out: t.Output(),
 		Endpoint: func(release string) chaos.Endpoint { return chaos.Holdfast(binary, release, "") }}
 	if !f.Run(t.Context()) {
 		t.Error("see above")
 	}
-}
-
-// built is the holdfast binary.
-func built(t *testing.T) string {
-	t.Helper()
-	binary := filepath.Join(t.TempDir(), "holdfast")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "holdfast/cmd/holdfast").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return binary
 }
 
 // TestLostWritesAreFoundAndExplained has an endpoint judged that goes on writing to

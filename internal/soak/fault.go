@@ -59,12 +59,12 @@ func (r *run) fail(ctx context.Context, c *redistest.Cluster, rep *Report) {
 }
 
 // reload has another holdfast take over, again and again, until ctx ends.
-func (r *run) reload(ctx context.Context, succeed func(context.Context) error, rep *Report) {
+func (r *run) reload(ctx context.Context, succeed func(context.Context) error) {
 	for wait(ctx, r.Reload) == nil {
 		was := r.look()
 		switch err := succeed(ctx); {
 		case err == nil:
-			rep.Reloads++
+			r.reloads.Add(1)
 		case ctx.Err() != nil:
 		case r.quiet(was):
 			r.mismatch(fmt.Sprintf("a reload failed: %v", err))

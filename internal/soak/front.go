@@ -3,10 +3,8 @@ package soak
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,8 +16,8 @@ import (
 	"holdfast/config"
 	"holdfast/internal/pki"
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 	"holdfast/proxy"
-	"holdfast/sentinel"
 )
 
 // front is holdfast's data path in this process: with the race detector, or with
@@ -40,14 +38,9 @@ type front struct {
 
 // holdfast is one of those that follow each other.
 type holdfast struct {
-	*proxy.Proxy
-	group *sentinel.Group
+	*rig.InProcess
 	whole chan struct{} // closes when the one before has no more clients for it
-	stop  func()        // ends it, and waits until it has ended
 }
-
-// getReady bounds the time until it serves.
-const getReady = 15 * time.Second
 
 // configuration is that of a holdfast that clients come to at two addresses.
 func configuration(c *redistest.Cluster, cfg Config, authority *pki.Authority, clear, safe string) []byte {
@@ -78,51 +71,20 @@ func startFront(ctx context.Context, c *redistest.Cluster, cfg Config, authority
 	}
 	close(h.whole)
 	f.present.Store(h)
-	l := h.Stats().Listeners
-	f.addr, f.safe = l[0].Address, l[1].Address
+	f.addr, f.safe = h.Addr(0), h.Addr(1)
 	return f, nil
 }
 
 // start runs a holdfast that goes on with these sockets, or binds its own.
 func (f *front) start(ctx context.Context, sockets map[string]*os.File) (*holdfast, error) {
-	group := sentinel.New(f.cfg.Sentinel, f.cfg.Failover, f.cfg.Masters(), f.cfg.Redis.TLS, f.log)
-	p, err := proxy.New(f.cfg, group, f.log)
-	if err != nil {
-		return nil, err
-	}
-	p.Inherit(sockets)
-	watching, endWatching := context.WithCancel(context.Background())
-	serving, endServing := context.WithCancel(context.Background())
-	var watch, serve sync.WaitGroup
-	watch.Go(func() { group.Run(watching) })
-	tracker := group.Tracker(f.cfg.Listeners[0].Master)
-	serve.Go(func() {
-		// As the program, a successor accepts nobody before it has proven the master.
-		for v := tracker.View(); !v.Serving() && serving.Err() == nil; v = tracker.View() {
-			select {
-			case <-v.Superseded():
-			case <-serving.Done():
-			}
-		}
-		p.Run(serving)
-	})
-	h := &holdfast{p, group, make(chan struct{}), func() {
-		endServing()
-		serve.Wait()
-		endWatching()
-		watch.Wait()
-	}}
-	if err := h.await(ctx, tracker); err != nil {
-		h.stop()
-		return nil, err
-	}
-	return h, nil
+	p, err := rig.Serve(ctx, f.cfg, f.log, sockets)
+	return &holdfast{p, make(chan struct{})}, err
 }
 
 func (f *front) stats() proxy.Stats { return f.present.Load().Stats() }
 
 func (f *front) stop() {
-	f.present.Load().stop()
+	f.present.Load().Stop()
 	f.before.Wait()
 }
 
@@ -142,7 +104,7 @@ func (f *front) succeed(ctx context.Context) error {
 		f.pass(old, next, func() bool { return old.Stats().Clients == 0 })
 		close(next.whole)
 		f.pass(old, next, func() bool { return old.Stats().Relays == 0 })
-		old.stop()
+		old.Stop()
 		f.note(old.Stats().Masters[0].Counters)
 	})
 	return nil
@@ -194,23 +156,4 @@ func (h *holdfast) take(all []proxy.Client) (taken []bool) {
 		taken = append(taken, err == nil)
 	}
 	return taken
-}
-
-// await waits until the listener is bound and the master served.
-func (h *holdfast) await(ctx context.Context, tracker *sentinel.Tracker) error {
-	ctx, cancel := context.WithTimeout(ctx, getReady)
-	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		l := h.Stats().Listeners
-		if !slices.ContainsFunc(l, func(l proxy.ListenerStats) bool { return !l.Bound }) && tracker.View().Serving() {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("holdfast does not serve: listeners %+v, %s", l, tracker.View().Reason), ctx.Err())
-		}
-	}
 }

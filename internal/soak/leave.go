@@ -3,6 +3,8 @@ package soak
 import (
 	"errors"
 	"strings"
+
+	"holdfast/internal/respclient"
 )
 
 // How a client goes.
@@ -45,7 +47,7 @@ func (k *conn) end() error {
 			return err
 		}
 		k.transmit([]turn{k.get(), k.get(), k.get()})
-		_ = k.fill()
+		_ = respclient.Fill(k, &k.in)
 		return k.vanish()
 	case 6: // while something blocks
 		turns := append(k.pipeline(k.r.IntN(3)), turn{say: request("BLPOP", k.fresh("q"), "30")})

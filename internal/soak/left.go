@@ -1,9 +1,8 @@
 package soak
 
 import (
+	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"runtime"
 	"strings"
@@ -19,7 +18,7 @@ func belongingsNow() belongings {
 }
 
 // leftTime is for what ends to have ended.
-const leftTime = 5 * time.Second
+const leftTime = 30 * time.Second
 
 // leftBehind is what is more than before, when all holdfasts have ended; "": nothing.
 func leftBehind(before belongings) string {
@@ -45,18 +44,15 @@ func (f footprint) String() string {
 	return fmt.Sprintf("%d descriptors, %d goroutines and %d MB", f.descriptors, f.goroutines, f.memory>>10)
 }
 
-// footprintOf looks at a holdfast that answers at this address.
-func footprintOf(pid int, health string) (f footprint) {
+// footprint looks at the process that serves.
+func (p *program) footprint(ctx context.Context, pid int) (f footprint) {
 	list, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	_, rest, _ := strings.Cut(string(text), "RssAnon:")
 	fmt.Sscan(rest, &f.memory)
 	f.descriptors = len(list)
-	if answer, err := http.Get("http://" + health + "/metrics"); err == nil {
-		text, _ = io.ReadAll(answer.Body)
-		answer.Body.Close()
-		_, rest, _ = strings.Cut(string(text), "\ngo_goroutines ")
-		fmt.Sscan(rest, &f.goroutines)
-	}
+	_, metrics, _ := p.Get(ctx, "/metrics")
+	_, rest, _ = strings.Cut(metrics, "\ngo_goroutines ")
+	fmt.Sscan(rest, &f.goroutines)
 	return f
 }

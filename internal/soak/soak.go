@@ -40,11 +40,16 @@ type Config struct {
 	Patience time.Duration // for one reply; 0: 45 s, more than holdfast may hold it
 	Line     time.Duration // between two lines of progress; 0: 10 s
 	Out      io.Writer     // progress, and what did not fit
+
+	// On a slow machine the clients go on after Duration, for overtime at most, until
+	// there have been this many.
+	MinCommands, MinReloads uint64
 }
 
 const (
 	defaultPatience = 45 * time.Second
 	defaultLine     = 10 * time.Second
+	overtime        = 2 * time.Minute
 	// mostMismatches are told in full; after that it is clear that something is
 	// wrong, and the run ends.
 	mostMismatches = 10
@@ -99,7 +104,7 @@ type run struct {
 	stop  chan struct{}
 	ended sync.Once
 
-	commands, bytes, came, gone, cut, unknown, lost atomic.Uint64
+	commands, bytes, came, gone, cut, unknown, lost, reloads atomic.Uint64
 
 	// faults counts the beginnings and the ends of faults: odd while one is about.
 	faults atomic.Int64
@@ -187,11 +192,12 @@ func (r *run) faultsDuring(ctx context.Context, c *redistest.Cluster, reload fun
 		faults.Go(func() { r.fail(faulty, c, rep) })
 	}
 	if r.Reload > 0 {
-		faults.Go(func() { r.reload(faulty, reload, rep) })
+		faults.Go(func() { r.reload(faulty, reload) })
 	}
 	r.clients(ctx, stats)
 	calm()
 	faults.Wait()
+	rep.Reloads = int(r.reloads.Load())
 }
 
 // clients has all of them at work until the time is over, ctx ends, or enough has
@@ -210,6 +216,10 @@ func (r *run) clients(ctx context.Context, stats func() proxy.Stats) {
 			r.progress(time.Since(began), stats())
 			continue
 		case <-end:
+			if (r.commands.Load() < r.MinCommands || r.reloads.Load() < r.MinReloads) && time.Since(began) < r.Duration+overtime {
+				end = time.After(100 * time.Millisecond)
+				continue
+			}
 			r.end()
 		case <-ctx.Done():
 			r.end()

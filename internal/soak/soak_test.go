@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/rig"
 )
 
 // TestSoak is the short form of make soak: some seconds, with one change of
@@ -24,7 +25,7 @@ func TestSoak(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			rep, err := Run(t.Context(), Config{Duration: 6 * time.Second, Clients: 30, Seed: 7, Fault: time.Second, Reload: 300 * time.Millisecond, Mode: at.mode, Reads: at.reads, Loops: 2, Out: &out})
+			rep, err := Run(t.Context(), Config{Duration: 6 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 30, Seed: 7, Fault: time.Second, Reload: 300 * time.Millisecond, Mode: at.mode, Reads: at.reads, Loops: 2, Out: &out})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -46,7 +47,7 @@ func TestSoakOfProcesses(t *testing.T) {
 		t.Skip("takes some seconds")
 	}
 	var out bytes.Buffer
-	rep, err := Program(t.Context(), Config{Duration: 8 * time.Second, Clients: 40, Seed: 7, Reload: 200 * time.Millisecond, Out: &out}, built(t))
+	rep, err := Program(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, Reload: 200 * time.Millisecond, Out: &out}, rig.Program(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/resp"
+	"holdfast/internal/respclient"
 )
 
 // What a client waits for, or gets without asking.
@@ -206,8 +206,8 @@ func (k *conn) track() error {
 func (k *conn) inAnyWords(t turn) turn {
 	if k.chance(30) {
 		var words []string
-		for _, a := range resp.Args(nil, []byte(t.say)) {
-			words = append(words, string(a))
+		for _, a := range respclient.Decode(t.say).Elems {
+			words = append(words, a.Text)
 		}
 		t.say = strings.Join(words, " ") + "\r\n"
 	}
