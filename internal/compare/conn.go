@@ -3,6 +3,7 @@ package compare
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"syscall"
@@ -10,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"holdfast/internal/resptext"
+	"holdfast/internal/respclient"
 )
 
 // conn is a connection that is read and written without waiting, so that what has
@@ -19,7 +20,7 @@ type conn struct {
 	nc    net.Conn
 	fd    int
 	in    []byte
-	whole resptext.Frames
+	whole respclient.Framer
 	came  []string // whole frames, since they were last taken
 	ended bool     // by the other side
 }
@@ -37,14 +38,20 @@ func dial(addr string) (*conn, error) {
 	return c, err
 }
 
+// Read does not wait.
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := unix.Read(c.fd, p)
+	if n == 0 && err == nil {
+		err = io.EOF
+	}
+	return max(n, 0), err
+}
+
 // drain takes in what has arrived, and says whether that was anything.
 func (c *conn) drain() (news bool) {
-	var buf [64 << 10]byte
 	for !c.ended {
-		n, err := unix.Read(c.fd, buf[:])
-		switch {
-		case n > 0:
-			c.in = append(c.in, buf[:n]...)
+		switch err := respclient.Fill(c, &c.in); {
+		case err == nil:
 			news = true
 		case errors.Is(err, syscall.EINTR):
 		case errors.Is(err, syscall.EAGAIN):
@@ -80,7 +87,7 @@ func (c *conn) heard() []string {
 
 func (c *conn) forget() {
 	if c.came = nil; c.ended {
-		c.in, c.whole = nil, resptext.Frames{}
+		c.in, c.whole = nil, respclient.Framer{}
 	}
 }
 

@@ -2,17 +2,14 @@ package compare
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/proxy"
+	"holdfast/internal/rig"
 	"holdfast/sentinel"
 )
 
@@ -77,37 +74,11 @@ drain: {timeout: 1s}
 	if err != nil {
 		return err
 	}
-	log := zerolog.New(zerolog.SyncWriter(cfg.Log))
-	group := sentinel.New(full.Sentinel, full.Failover, full.Masters(), full.Redis.TLS, log)
-	p, err := proxy.New(full, group, log)
+	h, err := rig.Serve(ctx, full, zerolog.New(zerolog.SyncWriter(cfg.Log)), nil)
 	if err != nil {
 		return err
 	}
-	w.tracker = group.Tracker(masterName)
-	watching, endWatching := context.WithCancel(context.Background())
-	serving, endServing := context.WithCancel(context.Background())
-	var watch, serve sync.WaitGroup
-	watch.Go(func() { group.Run(watching) })
-	serve.Go(func() { p.Run(serving) })
-	w.stop = append(w.stop, func() {
-		endServing()
-		serve.Wait()
-		endWatching()
-		watch.Wait()
-	})
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.After(patience); ; {
-		if l := p.Stats().Listeners[0]; l.Bound && w.tracker.View().Serving() {
-			w.through.front = l.Address
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-end:
-			return errors.New("holdfast does not serve: " + w.tracker.View().Reason)
-		}
-	}
+	w.stop = append(w.stop, h.Stop)
+	w.tracker, w.through.front = h.Group.Tracker(masterName), h.Addr(0)
+	return nil
 }
