@@ -8,8 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/resptext"
-	"holdfast/proxy/command"
+	"holdfast/internal/respclient"
 )
 
 // client is a raw connection: what it sends is sent as it is, and what it
@@ -57,7 +56,7 @@ func (c *client) send(raw string) {
 // cmd sends one command.
 func (c *client) cmd(args ...string) {
 	c.t.Helper()
-	c.send(string(command.Encode(args...)))
+	c.send(respclient.Request(args...))
 }
 
 // ask sends one command and returns the frame that comes next.
@@ -112,27 +111,14 @@ func (c *client) read() string {
 	return frame
 }
 
-func (c *client) next() (string, error) {
-	var frames resptext.Frames
-	for {
-		if frame, done, err := frames.Cut(&c.in); done || err != nil {
-			return frame, err
-		}
-		if err := c.fill(); err != nil {
-			return "", err
-		}
-	}
-}
+func (c *client) next() (string, error) { return respclient.ReadFrame(c, &c.in) }
 
-func (c *client) fill() error {
-	room := make([]byte, 64<<10)
+func (c *client) fill() error { return respclient.Fill(c, &c.in) }
+
+// Read gives each read its own deadline, so that a large reply may take longer.
+func (c *client) Read(p []byte) (int, error) {
 	c.nc.SetReadDeadline(time.Now().Add(patience))
-	n, err := c.nc.Read(room)
-	c.in = append(c.in, room[:n]...)
-	if n > 0 {
-		return nil
-	}
-	return err
+	return c.nc.Read(p)
 }
 
 // expectEnd insists that the connection ends with nothing more said.
@@ -172,7 +158,7 @@ func (c *client) reset() {
 func (c *client) close() { c.nc.Close() }
 
 // line is a command of simple words, as a request.
-func line(words string) string { return string(command.Encode(strings.Fields(words)...)) }
+func line(words string) string { return respclient.Request(strings.Fields(words)...) }
 
 // lines are commands of simple words, one after the other.
 func lines(all ...string) (out string) {
@@ -184,7 +170,7 @@ func lines(all ...string) (out string) {
 
 // Frames as Redis writes them.
 
-var integer, bulk, array, push = resptext.Integer, resptext.Bulk, resptext.Array, resptext.Push
+var integer, bulk, array, push = respclient.Integer, respclient.Bulk, respclient.Array, respclient.Push
 
 const (
 	ok     = "+OK\r\n"

@@ -1,13 +1,13 @@
 package command
 
 import (
-	"net"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 	"holdfast/resp"
 )
 
@@ -38,27 +38,17 @@ func everyServer(t *testing.T, test func(t *testing.T, table *Table, flags map[s
 // commandsOf is a server's reply to COMMAND.
 func commandsOf(t *testing.T, addr string) []byte {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
+	c, err := respclient.Dial(addr, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(10 * time.Second))
-	if _, err := c.Write(Encode("COMMAND")); err != nil {
+	c.Send("COMMAND")
+	reply, err := c.Frame()
+	if err != nil {
 		t.Fatal(err)
 	}
-	var rep resp.Reply
-	var reply []byte
-	for buf := make([]byte, 64<<10); ; {
-		n, err := c.Read(buf)
-		if err != nil {
-			t.Fatal(err)
-		}
-		reply = append(reply, buf[:n]...)
-		if _, done, err := rep.Scan(buf[:n]); err != nil || done {
-			return reply
-		}
-	}
+	return []byte(reply)
 }
 
 func collect(flags map[string][]string, commands []byte) {
