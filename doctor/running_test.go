@@ -1,13 +1,10 @@
 package doctor
 
 import (
-	"bufio"
-	"context"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -31,21 +29,13 @@ type running struct {
 // run serves until the test's end.
 func (d *deployment) run() *running {
 	d.Helper()
-	r := &running{deployment: d}
-	r.group = sentinel.New(d.cfg.Sentinel, d.cfg.Failover, d.cfg.Masters(), d.cfg.Redis.TLS, zerolog.Nop())
-	r.rounds = NewRounds(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
-	var err error
-	if r.proxy, err = proxy.New(d.cfg, r.group, zerolog.Nop()); err != nil {
+	h, err := rig.Serve(d.Context(), d.cfg, zerolog.Nop(), nil)
+	if err != nil {
 		d.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var all sync.WaitGroup
-	all.Go(func() { r.group.Run(ctx) })
-	all.Go(func() { r.proxy.Run(ctx) })
-	d.Cleanup(func() {
-		cancel()
-		all.Wait()
-	})
+	d.Cleanup(h.Stop)
+	r := &running{deployment: d, group: h.Group, proxy: h.Proxy}
+	r.rounds = NewRounds(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
 	r.told(func(all []Trouble) bool { return !slices.ContainsFunc(all, func(t Trouble) bool { return t.Unready }) }, "that it serves")
 	return r
 }
@@ -148,25 +138,16 @@ func TestCrowded(t *testing.T) {
 	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
 	r.cfg.Limits.MaxClients = 14
 	h := r.run()
-	connect := func() net.Conn {
-		c, err := net.Dial("tcp", h.proxy.Stats().Listeners[0].Address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
+	address := h.proxy.Stats().Listeners[0].Address
 	for range 12 {
-		c := connect()
-		fmt.Fprint(c, "CLIENT NO-EVICT on\r\n")
-		if line, err := bufio.NewReader(c).ReadString('\n'); line != "+OK\r\n" {
-			t.Fatal(line, err)
+		if got := <-h.connect(address)("CLIENT NO-EVICT on"); got != "+OK\r\n" {
+			t.Fatal(got)
 		}
 	}
 	h.tells("clients-pinned", "12 of 12 clients")
 	h.tells("bound-near", "limits.max_clients")
 	for range 5 {
-		connect()
+		h.connect(address)
 	}
 	h.tells("clients-turned-away", "3 clients")
 }

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"bufio"
 	"fmt"
 	"net"
 	"os"
@@ -12,6 +11,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/pki"
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 	"holdfast/sentinel"
 )
 
@@ -78,21 +78,20 @@ func (r *running) crowd() {
 	most("1000")
 }
 
-// connect returns a function that sends a command and later returns the first line of the reply.
+// connect returns a function that sends a command and later returns the reply.
 func (r *running) connect(address string) func(command string) (reply <-chan string) {
 	r.Helper()
-	c, err := net.Dial("tcp", address)
+	c, err := respclient.Dial(address, 0)
 	if err != nil {
 		r.Fatal(err)
 	}
 	r.Cleanup(func() { c.Close() })
-	in := bufio.NewReader(c)
 	return func(command string) <-chan string {
 		fmt.Fprint(c, command+"\r\n")
 		reply := make(chan string, 1)
 		go func() {
-			line, _ := in.ReadString('\n')
-			reply <- line
+			frame, _ := c.Frame()
+			reply <- frame
 		}()
 		return reply
 	}
