@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 var pictures = flag.String("pictures", "", "the `folder` in which to save pictures of the page")
@@ -45,7 +46,7 @@ func browse(t *testing.T, url string) *browser {
 		t.Fatal(err)
 	}
 	cmd.ExtraFiles = []*os.File{in, out}
-	process, err := new(redistest.Cluster).Endpoint().Start(cmd)
+	process, err := rig.StartProcess(nil, cmd)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bufio"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -17,10 +15,9 @@ import (
 // listening starts a holdfast whose listener has these keys in place of its master, and waits until it is ready.
 func listening(t *testing.T, c *redistest.Cluster, keys, more string) *program {
 	t.Helper()
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, c, more)
+	p := configure(t, c, more)
 	p.rewrite(t, strings.NewReplacer("master: mymaster", keys).Replace)
-	p.run(t, cmd)
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusOK, "ready")
 	return p
 }
@@ -105,8 +102,7 @@ func TestLingerExpires(t *testing.T) {
 			served := func() *client {
 				a := p.dial(t)
 				if name == "TLS" {
-					a.Conn = tls.Client(a.Conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"})
-					a.in = bufio.NewReader(a.Conn)
+					a = a.secure(ca)
 				}
 				a.do(t, "PING", "+PONG")
 				return a

@@ -8,11 +8,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast/internal/suite"
 )
 
 // tool skips the test if a program is not there, unless CI has to have it.
 func tool(t *testing.T, name string) {
 	t.Helper()
+	suite.FullOnly(t, "needs "+name)
 	if _, err := exec.LookPath(name); err != nil {
 		if os.Getenv("CI") == "true" {
 			t.Fatal(err)

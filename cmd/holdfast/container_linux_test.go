@@ -12,20 +12,20 @@ import (
 
 	"holdfast/health"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // All processes of a container end with its first. That one stays, passes signals on, and leaves
 // no successor as a zombie.
 func TestFirstProcessOfAContainer(t *testing.T) {
+	suite.FullOnly(t, "needs root, for a PID namespace")
 	trial := exec.Command("true")
 	trial.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	if err := trial.Run(); err != nil {
 		t.Skip("SKIPPED, not tested: a PID namespace needs root:", err)
 	}
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{}), "")
-	cmd.SysProcAttr = trial.SysProcAttr
-	p.run(t, cmd)
+	p := configure(t, cluster(t, redistest.Options{}), "")
+	p.run(t, func(cmd *exec.Cmd) { cmd.SysProcAttr = trial.SysProcAttr })
 	p.awaitProbe(t, http.StatusOK, "ready")
 	if pid := p.status(t).PID; pid != 1 {
 		t.Fatalf("it is process %d", pid)

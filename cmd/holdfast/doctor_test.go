@@ -68,16 +68,15 @@ func TestStartedTwice(t *testing.T) {
 	c := cluster(t, redistest.Options{})
 	first := start(t, c, "")
 	first.awaitProbe(t, 200, "ready")
-	second := &program{log: newLines(), address: first.address, health: first.health}
-	second.run(t, second.command(t, c, ""))
+	second := configureAt(t, c, first.address, first.health, "")
+	second.run(t, nil)
 	second.log.await(t, "started twice", fmt.Sprintf(`"pid":%d,`, first.Pid()))
 }
 
 // Not every web server at health.address is a holdfast.
 func TestDoctorFindsAStrangerAtTheHealthAddress(t *testing.T) {
-	p := &program{address: address(t)}
-	p.health, _ = answering(t, 200, `{"pid": 7}`)
-	p.command(t, cluster(t, redistest.Options{}), "")
+	health, _ := answering(t, 200, `{"pid": 7}`)
+	p := configureAt(t, cluster(t, redistest.Options{}), address(t), health, "")
 	if _, out, _ := call(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on health.address") {
 		t.Error(out)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,15 +49,13 @@ func TestStuckReaderHoldsNobodyUp(t *testing.T) {
 
 // Whatever reads stderr hangs, and there is much to say: each order to reload while it drains.
 func TestLostLinesAreTold(t *testing.T) {
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{}), "drain: {timeout: 2m}\n")
+	p := configure(t, cluster(t, redistest.Options{}), "drain: {timeout: 2m}\n")
 	unread, stderr, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unread.Close()
-	cmd.Stderr = stderr
-	p.run(t, cmd)
+	p.run(t, func(cmd *exec.Cmd) { cmd.Stderr = stderr })
 	stderr.Close()
 	p.awaitProbe(t, http.StatusOK, "ready")
 	p.dial(t).do(t, "MULTI", "+OK")

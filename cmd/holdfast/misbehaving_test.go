@@ -29,8 +29,11 @@ func misbehave(args []string) {
 	if err != nil {
 		return
 	}
-	startTime, proofTime, exchangeTime = 2*time.Second, time.Second, time.Second
+	proofTime = 3 * time.Second
 	step, how, _ := strings.Cut(string(fault), " ")
+	if how == "hangs" { // only then: on a busy machine, other successors would miss these deadlines
+		startTime, exchangeTime = 2*time.Second, time.Second
+	}
 	if os.Getenv(asSuccessor) == "" || how == "" {
 		return
 	}
@@ -67,40 +70,37 @@ func (p *program) fault(t *testing.T, what string) {
 // Whatever a successor does before it serves, the process before it goes on as it was, and so
 // do its clients.
 func TestSuccessorsThatMisbehave(t *testing.T) {
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	behind := cluster(t, redistest.Options{})
-	cmd := p.command(t, behind, "")
-	fault := func(what string) { p.fault(t, what) }
-	fault("none")
-	p.run(t, cmd)
-	p.awaitProbe(t, http.StatusOK, "ready")
-	c := p.dial(t)
-	c.do(t, "MULTI", "+OK")
-	for _, kind := range []struct{ how, reason string }{{"ends", "the successor has ended"}, {"hangs", "the successor takes too long"}} {
-		for _, step := range steps {
-			fault(step + " " + kind.how)
-			if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, kind.reason) {
-				t.Errorf("a successor that %s at %q: reload ends with %d and says %q", kind.how, step, code, said)
+	for how, reason := range map[string]string{"ends": "the successor has ended", "hangs": "the successor takes too long"} {
+		t.Run(how, func(t *testing.T) {
+			behind := cluster(t, redistest.Options{})
+			p := configure(t, behind, "")
+			p.fault(t, "start "+how)
+			p.run(t, nil)
+			p.awaitProbe(t, http.StatusOK, "ready")
+			c := p.dial(t)
+			c.do(t, "MULTI", "+OK")
+			fails := func(fault, reason string) {
+				p.fault(t, fault)
+				if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, reason) {
+					t.Errorf("fault %q: reload ends with %d and says %q, not %q", fault, code, said, reason)
+				}
+				p.dial(t).do(t, "PING", "+PONG")
 			}
-			c.do(t, "INCR n", "+QUEUED")
-			p.dial(t).do(t, "PING", "+PONG")
-		}
-	}
-	c.do(t, "EXEC", "*10")
-	for range 10 {
-		c.in.ReadString('\n')
-	}
-
-	fault("none")
-	behind.Sentinels[0].Kill()
-	if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, "does not find the master") {
-		t.Errorf("a successor without a Sentinel: reload ends with %d and says %q", code, said)
-	}
-	c.do(t, "SET n 1", "+OK")
-	p.dial(t).do(t, "PING", "+PONG")
-	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
-		t.Errorf("exit code %d", code)
+			for _, step := range steps {
+				fails(step+" "+how, reason)
+				c.do(t, "INCR n", "+QUEUED")
+			}
+			c.do(t, "EXEC", "*5")
+			if how == "ends" { // the other process does not wait long enough to learn the reason
+				behind.Sentinels[0].Kill()
+				fails("none", "does not find the master")
+			}
+			c.do(t, "SET n 1", "+OK")
+			p.signal(t, syscall.SIGTERM)
+			if code := p.exit(t); code != fine {
+				t.Errorf("exit code %d", code)
+			}
+		})
 	}
 }
 
@@ -109,11 +109,10 @@ func TestSuccessorsThatMisbehave(t *testing.T) {
 func TestSuccessorFailsOverItsFirstClients(t *testing.T) {
 	for _, how := range []string{"hangs", "ends"} {
 		t.Run(how, func(t *testing.T) {
-			p := &program{log: newLines(), address: address(t), health: address(t)}
 			behind := cluster(t, redistest.Options{})
-			cmd := p.command(t, behind, "")
+			p := configure(t, behind, "")
 			p.fault(t, "batch "+how)
-			p.run(t, cmd)
+			p.run(t, nil)
 			p.awaitProbe(t, http.StatusOK, "ready")
 
 			var replies [40]atomic.Int64
@@ -122,8 +121,8 @@ func TestSuccessorFailsOverItsFirstClients(t *testing.T) {
 				c := p.dial(t)
 				busy.Go(func() {
 					for {
-						fmt.Fprintf(c, "INCR n%d\r\n", i)
-						line, err := c.in.ReadString('\n')
+						c.Send("INCR", fmt.Sprint("n", i))
+						line, err := c.Frame()
 						if err != nil {
 							return
 						}

@@ -1,12 +1,12 @@
 package main
 
 import (
-	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // crowd has clients that increment numbers until the test ends.
@@ -15,13 +15,10 @@ func (p *program) crowd(t *testing.T, clients int) {
 	t.Cleanup(running.Wait) // after the connections are closed
 	for range clients {
 		c := p.dial(t)
-		if err := c.SetDeadline(time.Time{}); err != nil {
-			t.Fatal(err)
-		}
+		c.Timeout = 0
 		running.Go(func() {
 			for tick := time.Tick(40 * time.Millisecond); ; <-tick {
-				fmt.Fprint(c, "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n")
-				if _, err := c.in.ReadString('\n'); err != nil {
+				if _, err := c.Do("INCR", "k"); err != nil {
 					return
 				}
 			}
@@ -32,6 +29,7 @@ func (p *program) crowd(t *testing.T, clients int) {
 // A real browser shows the page, which follows what happens and leaves a reader where he is. To look
 // at it: -pictures DIR.
 func TestPageInABrowser(t *testing.T) {
+	suite.FullOnly(t, "needs chromium")
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -1,28 +1,26 @@
 package main
 
 import (
-	"bufio"
-	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"holdfast/internal/pki"
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
 )
 
 // program is a holdfast in a process of its own, in front of a real cluster.
 type program struct {
-	*redistest.Process
+	*rig.Holdfast
 	log             *lines
 	address, health string
 	file            string // its configuration
@@ -39,63 +37,46 @@ func cluster(t *testing.T, o redistest.Options) *redistest.Cluster {
 }
 
 // address is free at this moment.
-func address(t *testing.T) string {
+func address(t *testing.T) (addr string) {
 	t.Helper()
-	port, err := redistest.FreePort()
-	if err != nil {
+	if err := rig.FreeAddrs(nil, &addr); err != nil {
 		t.Fatal(err)
 	}
-	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+	return addr
 }
 
 // start runs holdfast for c, with more configuration; it does not wait.
 func start(t *testing.T, c *redistest.Cluster, more string) *program {
 	t.Helper()
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	p.run(t, p.command(t, c, more))
+	p := configure(t, c, more)
+	p.run(t, nil)
 	return p
 }
 
-func (p *program) command(t *testing.T, c *redistest.Cluster, more string) *exec.Cmd {
+// configure writes the configuration of a holdfast that has not started yet.
+func configure(t *testing.T, c *redistest.Cluster, more string) *program {
 	t.Helper()
-	p.file = write(t, fmt.Sprintf(`sentinel: {addresses: ["%s"]}
+	return configureAt(t, c, address(t), address(t), more)
+}
+
+func configureAt(t *testing.T, c *redistest.Cluster, address, health, more string) *program {
+	t.Helper()
+	return &program{log: newLines(), address: address, health: health, file: write(t, fmt.Sprintf(`sentinel: {addresses: ["%s"]}
 listeners: [{address: "%s", master: %s}]
 health: {address: "%s"}
 limits: {max_clients: 100}
-`, strings.Join(c.SentinelAddrs(), `", "`), p.address, c.Name(), p.health)+more)
-	cmd := exec.Command(os.Args[0], "run", "-c", p.file)
-	cmd.Env = append(os.Environ(), asProgram+"=1")
-	cmd.Stderr = p.log
-	return cmd
+`, strings.Join(c.SentinelAddrs(), `", "`), address, c.Name(), health)+more)}
 }
 
-func (p *program) run(t *testing.T, cmd *exec.Cmd) {
+// run starts this test binary as holdfast, so that the race detector covers it. prepare may be nil.
+func (p *program) run(t *testing.T, prepare func(*exec.Cmd)) {
 	t.Helper()
-	process, err := new(redistest.Cluster).Endpoint().Start(cmd)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p.Process = process
 	t.Cleanup(func() {
-		p.killSuccessors()
-		p.Kill()
 		if t.Failed() {
 			t.Logf("log of holdfast:\n%s", p.log)
 		}
 	})
-}
-
-// killSuccessors ends what a test that failed has left: all that was started with the
-// configuration.
-func (p *program) killSuccessors() {
-	lines, _ := filepath.Glob("/proc/[0-9]*/cmdline")
-	for _, line := range lines {
-		if text, _ := os.ReadFile(line); strings.Contains(string(text), p.file) {
-			if pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(line))); pid != p.Pid() {
-				syscall.Kill(pid, syscall.SIGKILL)
-			}
-		}
-	}
+	p.Holdfast = rig.New(t, rig.Options{Program: os.Args[0], Env: []string{asProgram + "=1"}, File: p.file, Health: p.health, Log: p.log, Prepare: prepare})
 }
 
 // signal sends one.
@@ -126,71 +107,51 @@ func (p *program) exit(t *testing.T) int {
 	}
 }
 
-// probe asks /readyz once.
-func (p *program) probe() (code int, body string) {
-	answer, err := http.Get("http://" + p.health + "/readyz")
-	if err != nil {
-		return 0, err.Error()
-	}
-	defer answer.Body.Close()
-	text, _ := io.ReadAll(answer.Body)
-	return answer.StatusCode, string(text)
-}
-
 // awaitProbe waits until /readyz answers with this code and these words.
 func (p *program) awaitProbe(t *testing.T, code int, words string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		got, body := p.probe()
-		if got == code && strings.Contains(body, words) {
-			return
+	if err := p.Await(t.Context(), func() error {
+		got, body, err := p.Get(t.Context(), "/readyz")
+		if err == nil && (got != code || !strings.Contains(body, words)) {
+			err = fmt.Errorf("/readyz answers %d %q, not %d %q", got, body, code, words)
 		}
-		select {
-		case <-tick.C:
-		case <-p.Done():
-			t.Fatalf("holdfast has ended; it was to answer %d %q", code, words)
-		case <-ctx.Done():
-			t.Fatalf("/readyz answers %d %q, not %d %q", got, body, code, words)
-		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
 	}
 }
 
 // client is a connection through holdfast.
-type client struct {
-	net.Conn
-	in *bufio.Reader
-}
+type client struct{ *respclient.Conn }
 
 func (p *program) dial(t *testing.T) *client {
 	t.Helper()
-	c, err := net.Dial("tcp", p.address)
+	c, err := respclient.Dial(p.address, patience)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
-		t.Fatal(err)
-	}
-	return &client{c, bufio.NewReader(c)}
+	return &client{c}
 }
 
-// do sends a command and compares the first line of its reply.
+// secure makes c speak TLS.
+func (c *client) secure(ca *pki.Authority) *client {
+	return &client{respclient.New(tls.Client(c.Conn.Conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}), patience)}
+}
+
+// do sends an inline command and compares the first lines of its reply.
 func (c *client) do(t *testing.T, command, want string) {
 	t.Helper()
-	fmt.Fprint(c, command, "\r\n")
-	if line, err := c.in.ReadString('\n'); err != nil || line != want+"\r\n" {
-		t.Fatalf("%s: %q, %v; want %q", command, line, err, want)
+	c.SendRaw(command + "\r\n")
+	if frame, err := c.Frame(); !strings.HasPrefix(frame, want+"\r\n") {
+		t.Fatalf("%.100s: %q, %v; want %q", command, frame, err, want)
 	}
 }
 
 // ended waits for the end of the connection.
 func (c *client) ended(t *testing.T) {
 	t.Helper()
-	if rest, err := io.ReadAll(c.in); len(rest) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("instead of the end came %q, %v", rest, err)
+	if frame, err := c.Frame(); len(c.Buffered()) > 0 || err != io.EOF && !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("instead of the end came %q, %v", frame+string(c.Buffered()), err)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 // prometheus is a real one.
@@ -32,7 +34,7 @@ func monitor(t *testing.T, p *program) prometheus {
 scrape_configs: [{job_name: holdfast, static_configs: [{targets: ["%s"]}]}]
 rule_files: ["%s"]
 `, p.health, rules))
-	process, err := new(redistest.Cluster).Endpoint().Start(exec.Command("prometheus",
+	process, err := rig.StartProcess(nil, exec.Command("prometheus",
 		"--config.file="+file, "--storage.tsdb.path="+t.TempDir(), "--web.listen-address="+prom.address))
 	if err != nil {
 		t.Fatal(err)
@@ -111,6 +113,7 @@ func (p prometheus) dashboard() {
 
 // A real Prometheus has data for the whole dashboard, and tells of a deployment that breaks.
 func TestPrometheus(t *testing.T) {
+	suite.FullOnly(t, "needs prometheus")
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -143,12 +146,12 @@ func TestPrometheus(t *testing.T) {
 	if err := master.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	fmt.Fprint(user, "SET key other\r\n")
+	user.SendRaw("SET key other\r\n")
 	prom.await("holdfast_commands_in_flight > 0")
 	master.Kill()
-	fmt.Fprint(user, "GET key\r\n")
+	user.SendRaw("GET key\r\n")
 	for _, want := range []string{"-UNCERTAIN", "-MASTERDOWN"} {
-		if line, err := user.in.ReadString('\n'); !strings.HasPrefix(line, want) {
+		if line, err := user.Frame(); !strings.HasPrefix(line, want) {
 			t.Errorf("%q, %v; want %s", line, err, want)
 		}
 	}

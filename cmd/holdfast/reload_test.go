@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -82,10 +80,7 @@ func TestHangUpHandsOver(t *testing.T) {
 	busy.do(t, "MULTI", "+OK")
 	busy.do(t, "INCR counter", "+QUEUED")
 	listens.do(t, "SUBSCRIBE news", "*3")
-	for range 5 {
-		listens.in.ReadString('\n')
-	}
-	blocked.Write([]byte("BLPOP queue 0\r\n"))
+	blocked.SendRaw("BLPOP queue 0\r\n")
 
 	second := address(t)
 	p.rewrite(t, func(text string) string {
@@ -99,20 +94,19 @@ func TestHangUpHandsOver(t *testing.T) {
 	before := asked()
 	for range 3 {
 		p.reload(t)
-		plain.do(t, "GET key", "$5")
-		plain.in.ReadString('\n')
+		plain.do(t, "GET key", "$5\r\nvalue")
 	}
 	if now := asked(); now != before {
 		t.Errorf("the master was asked for its commands again: %s, and before %s", now, before)
 	}
 	busy.do(t, "EXEC", "*1")
 	plain.do(t, "PUBLISH news hello", ":1")
-	if line, err := listens.in.ReadString('\n'); line != "*3\r\n" {
-		t.Errorf("the subscriber is told %q, %v", line, err)
+	if got, err := listens.Next(); !got.Is("message", "news", "hello") {
+		t.Errorf("the subscriber is told %s, %v", got, err)
 	}
 	plain.do(t, "RPUSH queue x", ":1")
-	if line, err := blocked.in.ReadString('\n'); line != "*2\r\n" {
-		t.Errorf("who waited is told %q, %v", line, err)
+	if got, err := blocked.Next(); !got.Is("queue", "x") {
+		t.Errorf("who waited is told %s, %v", got, err)
 	}
 	p.awaitProbe(t, http.StatusOK, "ready")
 	if late, err := net.Dial("tcp", second); err != nil {
@@ -131,8 +125,7 @@ func TestHangUpHandsOver(t *testing.T) {
 // until that is what the configuration says.
 func TestReloadKeepsTheReplica(t *testing.T) {
 	c := cluster(t, redistest.Options{Replicas: 2})
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, c, "")
+	p := configure(t, c, "")
 	p.rewrite(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{role: replica, ", 1)
 	})
@@ -140,7 +133,7 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 	if err := first.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	p.run(t, cmd)
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusOK, "ready") // with the other replica
 	if err := first.Thaw(); err != nil {
 		t.Fatal(err)
@@ -176,20 +169,13 @@ func TestReloadsWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{}), "")
+	p := configure(t, cluster(t, redistest.Options{}), "")
 	p.rewrite(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", fmt.Sprintf("listeners: [{tls: {cert_file: %s, key_file: %s}, ", authority.File("server.pem"), authority.File("server.key")), 1)
 	})
-	p.run(t, cmd)
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusOK, "ready")
-	secure := func() *client {
-		c := p.dial(t)
-		c.Conn = tls.Client(c.Conn, &tls.Config{RootCAs: authority.Pool(), ServerName: "localhost"})
-		c.in = bufio.NewReader(c.Conn)
-		return c
-	}
-	first, busy := secure(), secure()
+	first, busy := p.dial(t).secure(authority), p.dial(t).secure(authority)
 	busy.do(t, "MULTI", "+OK")
 	pids := map[int]bool{}
 	for n := range 5 {
@@ -231,10 +217,7 @@ func TestReloadDuringAReload(t *testing.T) {
 			t.Fatalf("reload ends with %d and says %q %q", code, out, said)
 		}
 	}
-	fmt.Fprint(c, large[2<<20:], "\r\n")
-	if line, err := c.in.ReadString('\n'); line != "+OK\r\n" {
-		t.Fatalf("%q, %v", line, err)
-	}
+	c.do(t, large[2<<20:], "+OK")
 	p.awaitStatus(t, "the client comes to the process that serves", func(st health.Status) bool { return st.Proxy.Clients == 1 })
 	c.do(t, "STRLEN k", fmt.Sprintf(":%d", len(large)))
 	p.signal(t, syscall.SIGTERM)
@@ -266,10 +249,9 @@ func (p *program) awaitStatus(t *testing.T, what string, is func(health.Status) 
 
 // Who asks for a reload while another is under way is told the outcome of the next one.
 func TestReloadReportsAnAttemptThatBeganLater(t *testing.T) {
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{}), "")
+	p := configure(t, cluster(t, redistest.Options{}), "")
 	p.fault(t, "none") // so that a successor does not look for a master for long
-	p.run(t, cmd)
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusOK, "ready")
 	p.rewrite(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
 	n := len(p.log.with("holdfast starts"))
@@ -291,13 +273,12 @@ func TestReloadReportsAnAttemptThatBeganLater(t *testing.T) {
 
 // A successor that cannot serve changes nothing.
 func TestSuccessorWithAWrongConfiguration(t *testing.T) {
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
+	p := configure(t, cluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
 	p.rewrite(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)
 	})
 	p.fault(t, "none") // so that a successor does not look for a master for long
-	p.run(t, cmd)
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusOK, "ready")
 	c := p.dial(t)
 	c.do(t, "SET key value", "+OK")
@@ -322,8 +303,7 @@ func TestSuccessorWithAWrongConfiguration(t *testing.T) {
 		if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, "nothing has changed") || !strings.Contains(said, fault) {
 			t.Errorf("%s: reload ends with %d and says %q", fault, code, said)
 		}
-		c.do(t, "GET key", "$5")
-		c.in.ReadString('\n')
+		c.do(t, "GET key", "$5\r\nvalue")
 		p.dial(t).do(t, "PING", "+PONG")
 		if _, out, _ := call(t, "status", "-a", p.health); !strings.Contains(out, "[reload-failed, ") || !strings.Contains(out, fault) {
 			t.Errorf("%s: the status does not tell:\n%s", fault, out)

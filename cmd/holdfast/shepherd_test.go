@@ -21,7 +21,7 @@ func TestExitCodeIsReported(t *testing.T) {
 	if code := c.end(nil, fine); code != fine {
 		t.Errorf("ends with %d", code)
 	}
-	if err := hear.SetReadDeadline(time.Now().Add(time.Second)); err != nil {
+	if err := hear.SetReadDeadline(time.Now().Add(patience)); err != nil {
 		t.Fatal(err)
 	}
 	var said [8]byte

@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -24,10 +25,7 @@ func TestTermDrains(t *testing.T) {
 	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
 	p.dial(t).do(t, "PING", "+PONG")
 	resting.do(t, "PING", "+PONG")
-	busy.do(t, "EXEC", "*1")
-	if line, err := busy.in.ReadString('\n'); line != ":1\r\n" {
-		t.Errorf("the transaction answers %q, %v", line, err)
-	}
+	busy.do(t, "EXEC", "*1\r\n:1")
 	busy.ended(t)
 	resting.ended(t)
 	if code := p.exit(t); code != fine {
@@ -53,14 +51,12 @@ func TestSecondTermEndsAtOnce(t *testing.T) {
 // A collector of logs that dies is no reason to die with it.
 func TestLogReaderGone(t *testing.T) {
 	c := cluster(t, redistest.Options{})
-	p := &program{log: newLines(), address: address(t), health: address(t)}
-	cmd := p.command(t, c, "")
+	p := configure(t, c, "")
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd.Stderr = writer
-	p.run(t, cmd)
+	p.run(t, func(cmd *exec.Cmd) { cmd.Stderr = writer })
 	writer.Close()
 	p.awaitProbe(t, http.StatusOK, "ready")
 	reader.Close()
@@ -74,13 +70,13 @@ func TestLogReaderGone(t *testing.T) {
 
 func TestPortInUse(t *testing.T) {
 	c := cluster(t, redistest.Options{})
-	p := &program{log: newLines(), address: address(t), health: address(t)}
+	p := configure(t, c, "")
 	taken, err := net.Listen("tcp", p.address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	p.run(t, p.command(t, c, ""))
+	p.run(t, nil)
 	p.awaitProbe(t, http.StatusServiceUnavailable, "listener "+p.address+" is not bound: ")
 	p.log.await(t, "cannot listen", p.address, "in use")
 	taken.Close()

@@ -121,13 +121,12 @@ func TestNoSuccessorDuringADrain(t *testing.T) {
 func TestEndOfWhoServesIsTheEnd(t *testing.T) {
 	for _, generations := range []int{1, 2} {
 		t.Run(strconv.Itoa(generations), func(t *testing.T) {
-			p := &program{log: newLines(), address: address(t), health: address(t)}
 			tunnel := &program{address: address(t)}
-			cmd := p.command(t, cluster(t, redistest.Options{}), "drain: {timeout: 100ms}\n")
+			p := configure(t, cluster(t, redistest.Options{}), "drain: {timeout: 100ms}\n")
 			p.rewrite(t, func(text string) string {
 				return strings.Replace(text, "listeners: [", `listeners: [{address: "`+tunnel.address+`", master: mymaster, mode: tunnel}, `, 1)
 			})
-			p.run(t, cmd)
+			p.run(t, nil)
 			p.awaitProbe(t, http.StatusOK, "ready")
 			pid := 0
 			for n := range generations {
@@ -204,12 +203,8 @@ func TestClientHasOneProcess(t *testing.T) {
 	pid := p.succeeded(t, 1)
 	p.log.await(t, "clients have gone to the successor")
 	kill(t, pid, syscall.SIGSTOP)
-	fmt.Fprint(c, large[2<<20:], "\r\n")
-	if line, err := c.in.ReadString('\n'); line != "+OK\r\n" {
-		t.Errorf("%q, %v", line, err)
-	}
+	c.do(t, large[2<<20:], "+OK")
 	c.do(t, "ECHO 1", "$1") // waits until the successor is given up
-	c.in.ReadString('\n')
 	p.log.await(t, "the successor takes no more clients")
 	kill(t, pid, syscall.SIGCONT)
 	p.log.await(t, "took over from the previous process")
@@ -217,7 +212,6 @@ func TestClientHasOneProcess(t *testing.T) {
 		c.do(t, "MULTI", "+OK")
 		c.do(t, "INCR n", "+QUEUED")
 		c.do(t, "EXEC", "*1")
-		c.in.ReadString('\n')
 	}
 	p.signal(t, syscall.SIGTERM)
 	if code := p.exit(t); code != fine {

@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -52,13 +53,13 @@ func TestSupervisor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer socket.Close()
-	p := &program{log: newLines(), address: ln.Addr().String(), health: address(t)}
-	cmd := p.command(t, cluster(t, redistest.Options{}), "")
+	p := configureAt(t, cluster(t, redistest.Options{}), ln.Addr().String(), address(t), "")
 	early := p.dial(t) // before there is a process
-	cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
-	cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
-	cmd.Env = append(cmd.Env, "LISTEN_FDS=1", "WATCHDOG_USEC=30000", "NOTIFY_SOCKET="+heard.LocalAddr().String())
-	p.run(t, cmd)
+	p.run(t, func(cmd *exec.Cmd) {
+		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
+		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
+		cmd.Env = append(cmd.Env, "LISTEN_FDS=1", "WATCHDOG_USEC=30000", "NOTIFY_SOCKET="+heard.LocalAddr().String())
+	})
 	await("READY=1")
 	await("WATCHDOG=1")
 	early.do(t, "PING", "+PONG")

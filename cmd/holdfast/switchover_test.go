@@ -1,10 +1,8 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -12,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/health"
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 )
 
 // ward is a cluster, a holdfast in front of it, and the node that is master.
@@ -79,13 +79,12 @@ type writer struct {
 
 // write writes to addr until stop.
 func (w *writer) write(addr string, stop <-chan struct{}, may string) {
-	c, err := net.Dial("tcp", addr)
+	c, err := respclient.Dial(addr, 0)
 	if err != nil {
 		w.err = err
 		return
 	}
 	defer c.Close()
-	in := bufio.NewReader(c)
 	for n := 0; ; n++ {
 		select {
 		case <-stop:
@@ -93,7 +92,7 @@ func (w *writer) write(addr string, stop <-chan struct{}, may string) {
 		default:
 		}
 		fmt.Fprintf(c, "RPUSH %s %d\r\n", w.key, n)
-		switch line, err := in.ReadString('\n'); {
+		switch line, err := c.Frame(); {
 		case err == nil && line[0] == ':':
 			w.acked = append(w.acked, fmt.Sprint(n))
 		case may != "" && (err != nil || strings.HasPrefix(line, may)):
@@ -241,19 +240,11 @@ func (w *ward) busy() {
 	w.t.Helper()
 	c := w.dial(w.t)
 	c.do(w.t, "PING", "+PONG")
-	fmt.Fprint(c, "BLPOP queue 0\r\nPING\r\n")
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
-	defer cancel()
-	for tick := time.NewTicker(5 * time.Millisecond); ; {
-		if info, err := w.old.Info(ctx, "clients"); err == nil && info["blocked_clients"] == "1" {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			w.t.Fatal("nobody is blocked")
-		}
-	}
+	c.SendRaw("BLPOP queue 0\r\nPING\r\n")
+	w.awaitStatus(w.t, "a client is blocked", func(health.Status) bool {
+		info, _ := w.old.Info(w.t.Context(), "clients")
+		return info["blocked_clients"] == "1"
+	})
 }
 
 // TestSwitchoverGivesUp: what cannot be drained is not switched, and all goes on.
