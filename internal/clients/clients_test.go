@@ -17,7 +17,9 @@ import (
 	"holdfast/health"
 	"holdfast/internal/chaos"
 	"holdfast/internal/redistest"
-	"holdfast/internal/resptext"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 // library is a client library and the program that connects twenty clients with it,
@@ -59,16 +61,23 @@ func TestLibrariesShareConnections(t *testing.T) {
 		t.Skip("builds programs with many libraries")
 	}
 	c := redistest.New(t, redistest.Options{Sentinels: 1})
-	binary := build(t, "go", "build", "-o", "{}", "holdfast/cmd/holdfast")
-	programs := strings.NewReplacer("{go}", build(t, "go", "build", "-C", "go", "-o", "{}", "."), "{c}", build(t, "cc", "-o", "{}", "c/hiredis.c", "-lhiredis"))
 	documented, err := os.ReadFile("../../docs/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, lib := range libraries {
 		t.Run(lib.name, func(t *testing.T) {
-			f := holdfast(t, c, binary)
-			version := start(t, f.Addr, programs.Replace(lib.command)).says()
+			command := lib.command
+			if rest, ok := strings.CutPrefix(command, "{go}"); ok {
+				command = buildGo(t) + rest
+			} else {
+				suite.FullOnly(t, "needs "+lib.name)
+			}
+			if rest, ok := strings.CutPrefix(command, "{c}"); ok {
+				command = build(t, "cc", "-o", "{}", "c/hiredis.c", "-lhiredis") + rest
+			}
+			f := holdfast(t, c)
+			version := start(t, f.Addr, command).says()
 			shared(t, f)
 			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(string(documented), row) && (!lib.system || os.Getenv("CI") == "true") {
 				t.Errorf("docs/compatibility.md has no row %q", row)
@@ -77,7 +86,7 @@ func TestLibrariesShareConnections(t *testing.T) {
 	}
 	for name, words := range firstWords {
 		t.Run(name, func(t *testing.T) {
-			f := holdfast(t, c, binary)
+			f := holdfast(t, c)
 			for range 20 {
 				speak(t, f.Addr, words+", SET k v, GET k")
 			}
@@ -95,15 +104,14 @@ func TestGoRedisSitsAFailoverOut(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds programs, and waits for two failovers")
 	}
-	binary := build(t, "go", "build", "-o", "{}", "holdfast/cmd/holdfast")
-	writer := build(t, "go", "build", "-C", "go", "-o", "{}", ".")
+	writer := buildGo(t)
 	for name, failover := range map[string]func(context.Context, *redistest.Cluster, *chaos.Front) error{
 		"SENTINEL FAILOVER":   func(ctx context.Context, c *redistest.Cluster, _ *chaos.Front) error { return c.Failover(ctx) },
 		"holdfast switchover": func(ctx context.Context, _ *redistest.Cluster, f *chaos.Front) error { return f.Switchover(ctx) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
-			f := holdfast(t, c, binary)
+			f := holdfast(t, c)
 			p := start(t, f.Addr, writer+" go-redis-writer {host} {port}")
 			p.says() // that it writes
 			old := served(t, f)
@@ -173,9 +181,9 @@ func eventually(t *testing.T, holds func() (bool, string)) {
 	}
 }
 
-func holdfast(t *testing.T, c *redistest.Cluster, binary string) *chaos.Front {
+func holdfast(t *testing.T, c *redistest.Cluster) *chaos.Front {
 	t.Helper()
-	f, err := chaos.Holdfast(binary, "confirmed", "").Start(t.Context(), c, io.Discard)
+	f, err := chaos.Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,31 +195,18 @@ func holdfast(t *testing.T, c *redistest.Cluster, binary string) *chaos.Front {
 // connection stays until the test ends.
 func speak(t *testing.T, addr, words string) {
 	t.Helper()
-	nc, err := net.Dial("tcp", addr)
+	c, err := respclient.Dial(addr, patience)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { nc.Close() })
-	nc.SetDeadline(time.Now().Add(patience))
+	t.Cleanup(func() { c.Close() })
 	commands := strings.Split(words, ", ")
 	for _, command := range commands {
-		fmt.Fprint(nc, resptext.Request(strings.Fields(command)...))
+		c.Send(strings.Fields(command)...)
 	}
-	var in []byte
-	var frames resptext.Frames
-	for buf := make([]byte, 64<<10); len(commands) > 0; {
-		n, err := nc.Read(buf)
-		if err != nil {
-			t.Fatalf("%q is not answered: %v", commands, err)
-		}
-		in = append(in, buf[:n]...)
-		for done := true; done && len(commands) > 0; {
-			if _, done, err = frames.Cut(&in); err != nil {
-				t.Fatal(err)
-			}
-			if done {
-				commands = commands[1:]
-			}
+	for _, command := range commands {
+		if _, err := c.Frame(); err != nil {
+			t.Fatalf("%q is not answered: %v", command, err)
 		}
 	}
 }
@@ -264,6 +259,8 @@ func (p *program) says() string {
 	}
 	return strings.TrimSpace(line)
 }
+
+func buildGo(t *testing.T) string { return build(t, "go", "build", "-C", "go", "-o", "{}", ".") }
 
 // build makes a program; {} is where it is to be.
 func build(t *testing.T, argv ...string) string {
