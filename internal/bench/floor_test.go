@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"holdfast/internal/redistest"
 )
 
 // TestMain lets the test binary be the floor, as the program is.
@@ -24,7 +26,7 @@ func TestMain(m *testing.M) {
 // the test's end.
 func newTestFloor(t *testing.T) *floor {
 	t.Helper()
-	port, err := freePort()
+	port, err := redistest.FreePort()
 	if err != nil {
 		t.Fatal(err)
 	}

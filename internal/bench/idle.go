@@ -179,10 +179,10 @@ func (r *rig) footing(i *instance) (footing, error) {
 	var f footing
 	var err error
 	if i.proc != nil {
-		if f.proxy, err = footprintOf(i.proc.pid()); err != nil {
+		if f.proxy, err = footprintOf(i.proc.Pid()); err != nil {
 			return f, err
 		}
 	}
-	f.redis, err = footprintOf(r.redis.pid())
+	f.redis, err = footprintOf(r.redis.Pid())
 	return f, err
 }

@@ -3,16 +3,16 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
 	"time"
+
+	"holdfast/internal/redistest"
+	launch "holdfast/internal/rig"
 )
 
 // instance is a running endpoint; of direct there is no process but Redis.
@@ -42,7 +42,7 @@ func (r *rig) start(ctx context.Context, e endpoint) (*instance, error) {
 	}
 	for _, port := range []*int{&i.port, &i.tlsPort, &i.side} {
 		var err error
-		if *port, err = freePort(); err != nil {
+		if *port, err = redistest.FreePort(); err != nil {
 			return nil, err
 		}
 	}
@@ -54,10 +54,10 @@ func (r *rig) start(ctx context.Context, e endpoint) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	if i.proc, err = r.run(dir, e.name, append([]string{e.program}, args...)); err != nil {
+	if i.proc, err = r.run(append([]string{e.program}, args...)); err != nil {
 		return nil, err
 	}
-	if err := i.proc.await(ctx, 15*time.Second, i.pong); err != nil {
+	if err := i.proc.Await(ctx, i.pong); err != nil {
 		r.stop(i)
 		return nil, err
 	}
@@ -122,17 +122,14 @@ const mallocsGrain = 10_000
 // mallocs is how many objects a holdfast has allocated on its heap so far, by
 // its own metrics.
 func (i *instance) mallocs() (float64, error) {
-	client := http.Client{Timeout: connTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	answer, err := client.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", i.side))
+	_, metrics, err := launch.Get(context.Background(), nil, fmt.Sprintf("http://127.0.0.1:%d/metrics", i.side))
 	if err != nil {
 		return 0, err
 	}
-	defer answer.Body.Close()
-	lines := bufio.NewScanner(answer.Body)
-	for lines.Scan() {
-		if text, ok := strings.CutPrefix(lines.Text(), "go_memstats_mallocs_total "); ok {
+	for line := range strings.SplitSeq(metrics, "\n") {
+		if text, ok := strings.CutPrefix(line, "go_memstats_mallocs_total "); ok {
 			return strconv.ParseFloat(text, 64)
 		}
 	}
-	return 0, errors.Join(fmt.Errorf("%s tells no allocations", i.name), lines.Err())
+	return 0, fmt.Errorf("%s tells no allocations", i.name)
 }

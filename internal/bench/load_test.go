@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast/internal/suite"
 )
 
 // answers serves the test's connections: it reads a class' requests, which are all
@@ -103,7 +105,7 @@ func worked(t *testing.T, window time.Duration, measure func(time.Duration) (out
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o.commands > 0 || o.errors > 0 || window > 2*time.Second {
+		if o.commands > 0 || o.errors > 0 || window > 10*time.Second {
 			return o
 		}
 	}
@@ -238,7 +240,12 @@ func TestRig(t *testing.T) {
 	t.Log(missing)
 	ends = slices.DeleteFunc(ends, func(e endpoint) bool { return !slices.ContainsFunc(chosen, e.takes) })
 	for _, e := range ends {
-		testEndpoint(t, r, e, chosen)
+		t.Run(e.name, func(t *testing.T) {
+			if e.program != "" && e.program != self {
+				suite.FullOnly(t, "needs "+e.program)
+			}
+			testEndpoint(t, r, e, chosen)
+		})
 	}
 	if i := len(r.running); i != 2 {
 		t.Errorf("%d processes run, want Redis and Sentinel", i)
@@ -274,16 +281,4 @@ func testEndpoint(t *testing.T, r *rig, e endpoint, chosen []class) {
 	if err != nil || cost.opened != 200 || cost.busy.errors > 0 || cost.still.wall < time.Second {
 		t.Errorf("%s: %+v, %v", e.name, cost, err)
 	}
-}
-
-func TestStartNamesAProcessThatEndsAtOnce(t *testing.T) {
-	p, err := startProcess(t.TempDir(), "broken", []string{"sh", "-c", "echo no such option >&2; exit 3"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = p.await(t.Context(), time.Minute, func() error { return io.EOF })
-	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.Contains(err.Error(), "no such option") {
-		t.Errorf("await: %v", err)
-	}
-	p.stop()
 }

@@ -39,7 +39,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The main goroutine stays on the main thread: see startProcess.
+// The load generator keeps one thread.
 func init() { runtime.LockOSThread() }
 
 func main() {

@@ -3,12 +3,10 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -86,8 +84,7 @@ func measureReloads(ctx context.Context, r *rig, o options, out io.Writer) error
 	return t.write(out)
 }
 
-// renewal measures one, on an endpoint of its own. The load goes on meanwhile, on a
-// goroutine: only this one may start processes.
+// renewal measures one, on an endpoint of its own. The load goes on meanwhile.
 func (r *rig) renewal(ctx context.Context, e endpoint, way renewal, clients int, window time.Duration) (a renewed, err error) {
 	i, err := r.start(ctx, e)
 	if err != nil {
@@ -105,12 +102,12 @@ func (r *rig) renewal(ctx context.Context, e endpoint, way renewal, clients int,
 		return a, err
 	}
 	g.latency = histogram{}
-	idle, err := cpuTime(i.proc.pid())
+	idle, err := cpuTime(i.proc.Pid())
 	if err == nil {
 		err = g.drive(ctx, window)
 	}
 	a.usual = g.latency.quantile(0.999)
-	before, err2 := cpuTime(i.proc.pid())
+	before, err2 := cpuTime(i.proc.Pid())
 	if err = errors.Join(err, err2); err != nil {
 		return a, err
 	}
@@ -126,7 +123,7 @@ func (r *rig) renewal(ctx context.Context, e endpoint, way renewal, clients int,
 		}
 		driven <- err
 	}()
-	old, began := i.proc.pid(), time.Now()
+	old, began := i.proc.Pid(), time.Now()
 	newcomer, err := way.renew(ctx, r, i, clients)
 	a.took = time.Since(began)
 	if newcomer > 0 {
@@ -157,54 +154,40 @@ var serves = regexp.MustCompile(`"pid":(\d+),[^\n]*a successor serves`)
 
 // handOver has holdfast start a successor, and waits until that has all clients.
 func handOver(ctx context.Context, _ *rig, i *instance, _ int) (newcomer int, err error) {
-	if err := syscall.Kill(i.proc.pid(), syscall.SIGHUP); err != nil {
+	if err := syscall.Kill(i.proc.Pid(), syscall.SIGHUP); err != nil {
 		return 0, err
 	}
-	log, err := i.proc.says(ctx, "took over from the previous process")
-	if m := serves.FindSubmatch(log); m != nil {
-		newcomer, _ = strconv.Atoi(string(m[1]))
+	err = i.proc.AwaitLog(ctx, "took over from the previous process")
+	if m := serves.FindStringSubmatch(i.proc.Log()); m != nil {
+		newcomer, _ = strconv.Atoi(m[1])
 	}
 	return newcomer, err
 }
 
 // succeed starts another HAProxy, which has the old one stop listening.
 func succeed(ctx context.Context, r *rig, i *instance, _ int) (newcomer int, err error) {
-	next, err := r.run(r.dir, i.name+"-next", append(i.proc.cmd.Args, "-sf", strconv.Itoa(i.proc.pid())))
+	next, err := r.run(append(i.proc.Args, "-sf", strconv.Itoa(i.proc.Pid())))
 	if err != nil {
 		return 0, err
 	}
-	_, err = i.proc.says(ctx, "stopped")
-	return next.pid(), err
+	return next.Pid(), i.proc.AwaitLog(ctx, "stopped")
 }
 
 // restart ends the old process as a supervisor does, starts it again, and has all clients
 // come anew.
 func restart(ctx context.Context, r *rig, i *instance, clients int) (newcomer int, err error) {
-	if err := syscall.Kill(i.proc.pid(), syscall.SIGTERM); err != nil {
+	if err := syscall.Kill(i.proc.Pid(), syscall.SIGTERM); err != nil {
 		return 0, err
 	}
-	<-i.proc.ended
-	next, err := r.run(r.dir, i.name+"-next", i.proc.cmd.Args)
+	<-i.proc.Done()
+	next, err := r.run(i.proc.Args)
 	if err != nil {
 		return 0, err
 	}
-	if err := next.await(ctx, 15*time.Second, i.pong); err != nil {
+	if err := next.Await(ctx, i.pong); err != nil {
 		return 0, err
 	}
 	fds, err := openIdle(ctx, i.port, clients)
 	closeAll(fds)
-	return next.pid(), err
-}
-
-// says waits until the process has said something, and returns all that it has.
-func (p *process) says(ctx context.Context, words string) (log []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for ctx.Err() == nil {
-		if log, err = os.ReadFile(p.log); err != nil || bytes.Contains(log, []byte(words)) {
-			return log, err
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return log, fmt.Errorf("%s does not say %q: %s", p.name, words, p.lastWords())
+	return next.Pid(), err
 }

@@ -7,12 +7,18 @@ import (
 	"crypto/tls"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"holdfast/internal/redistest"
+	launch "holdfast/internal/rig"
 )
+
+type process = launch.Process
 
 // rig is one Redis without persistence, one Sentinel that watches it, and the
 // endpoints in front of them. It knows every process that it started.
@@ -57,22 +63,22 @@ func newRig(ctx context.Context, server string, chosen []class) (*rig, error) {
 // startRedis asks TLS of Redis only where it is wanted: not every build has it.
 func (r *rig) startRedis(ctx context.Context, server string, chosen []class) error {
 	var err error
-	if r.redisPort, err = freePort(); err != nil {
+	if r.redisPort, err = redistest.FreePort(); err != nil {
 		return err
 	}
 	argv := []string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(r.redisPort),
 		"--dir", r.dir, "--save", "", "--appendonly", "no", "--tcp-backlog", "4096", "--maxclients", "20000"}
 	if slices.ContainsFunc(chosen, func(c class) bool { return c.tls }) {
-		if r.redisTLSPort, err = freePort(); err != nil {
+		if r.redisTLSPort, err = redistest.FreePort(); err != nil {
 			return err
 		}
 		argv = append(argv, "--tls-port", fmt.Sprint(r.redisTLSPort), "--tls-cert-file", r.identity.cert, "--tls-key-file", r.identity.key,
 			"--tls-auth-clients", "no", "--tls-protocols", "TLSv1.3", "--tls-ciphersuites", tls.CipherSuiteName(tlsCipher))
 	}
-	if r.redis, err = r.run(r.dir, "redis", argv); err != nil {
+	if r.redis, err = r.run(argv); err != nil {
 		return err
 	}
-	return r.redis.await(ctx, 10*time.Second, func() error {
+	return r.redis.Await(ctx, func() error {
 		return ask(door{port: r.redisPort}, time.Second, encode("PING"), []byte("+PONG\r\n"))
 	})
 }
@@ -80,7 +86,7 @@ func (r *rig) startRedis(ctx context.Context, server string, chosen []class) err
 // startReplica returns when the replica follows: the Sentinel, which is started then, finds it
 // at its first look.
 func (r *rig) startReplica(ctx context.Context, server string, i int) error {
-	port, err := freePort()
+	port, err := redistest.FreePort()
 	if err != nil {
 		return err
 	}
@@ -88,14 +94,14 @@ func (r *rig) startReplica(ctx context.Context, server string, i int) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	p, err := r.run(dir, "replica", []string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
+	p, err := r.run([]string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
 		"--maxclients", "20000", "--replicaof", "127.0.0.1", fmt.Sprint(r.redisPort)})
 	if err != nil {
 		return err
 	}
 	r.replicaPorts = append(r.replicaPorts, port)
 	master := encode("WAIT", fmt.Sprint(i+1), "100")
-	return p.await(ctx, 20*time.Second, func() error {
+	return p.Await(ctx, func() error {
 		return ask(door{port: r.redisPort}, time.Second, master, fmt.Appendf(nil, ":%d\r\n", i+1))
 	})
 }
@@ -104,7 +110,7 @@ func (r *rig) startReplica(ctx context.Context, server string, i int) error {
 // failover is wanted here.
 func (r *rig) startSentinel(ctx context.Context, server string) error {
 	var err error
-	if r.sentinelPort, err = freePort(); err != nil {
+	if r.sentinelPort, err = redistest.FreePort(); err != nil {
 		return err
 	}
 	path, err := writeFile(r.dir, "sentinel.conf", `bind 127.0.0.1
@@ -116,13 +122,13 @@ sentinel down-after-milliseconds %s 60000
 	if err != nil {
 		return err
 	}
-	p, err := r.run(r.dir, "sentinel", []string{server, path, "--sentinel"})
+	p, err := r.run([]string{server, path, "--sentinel"})
 	if err != nil {
 		return err
 	}
 	request := encode("SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
 	address := encode("127.0.0.1", fmt.Sprint(r.redisPort))
-	return p.await(ctx, 10*time.Second, func() error { return ask(door{port: r.sentinelPort}, time.Second, request, address) })
+	return p.Await(ctx, func() error { return ask(door{port: r.sentinelPort}, time.Second, request, address) })
 }
 
 // load stores every value that a class asks for.
@@ -150,8 +156,8 @@ func (r *rig) load(chosen []class) error {
 	return nil
 }
 
-func (r *rig) run(dir, name string, argv []string) (*process, error) {
-	p, err := startProcess(dir, name, argv)
+func (r *rig) run(argv []string) (*process, error) {
+	p, err := launch.StartProcess(nil, exec.Command(argv[0], argv[1:]...))
 	if err == nil {
 		r.running = append(r.running, p)
 	}
@@ -163,14 +169,14 @@ func (r *rig) stop(i *instance) {
 	if i.proc == nil {
 		return
 	}
-	i.proc.stop()
+	i.proc.Kill()
 	r.running = slices.DeleteFunc(r.running, func(p *process) bool { return p == i.proc })
 }
 
 // close ends every process and removes the files.
 func (r *rig) close() {
 	for _, p := range slices.Backward(r.running) {
-		p.stop()
+		p.Kill()
 	}
 	os.RemoveAll(r.dir)
 }
@@ -178,12 +184,12 @@ func (r *rig) close() {
 // meterFor reads the clocks of a run through i; everything else that runs in
 // the rig is ours too.
 func (r *rig) meterFor(i *instance) *meter {
-	m := &meter{redis: r.redis.pid()}
+	m := &meter{redis: r.redis.Pid()}
 	if i.proc != nil {
-		m.proxy = i.proc.pid()
+		m.proxy = i.proc.Pid()
 	}
 	for _, p := range r.running {
-		if pid := p.pid(); pid != m.redis && pid != m.proxy {
+		if pid := p.Pid(); pid != m.redis && pid != m.proxy {
 			m.others = append(m.others, pid)
 		}
 	}
