@@ -3,21 +3,22 @@
 package guide
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/tidwall/redcon"
+	"holdfast/internal/respclient"
 )
 
 // pace is how often the application writes.
 const pace = 10 * time.Millisecond
+
+// replyTimeout is longer than holdfast lets a command wait for a master.
+const replyTimeout = 25 * time.Second
 
 // application is a client such as applications have: it knows one address, writes
 // numbers to a list, each once, and connects again when its connection has ended.
@@ -83,8 +84,7 @@ func (a *application) run(ctx context.Context) {
 
 // connection is one to the address.
 type connection struct {
-	net.Conn
-	in     *bufio.Reader
+	*respclient.Conn
 	broken bool
 }
 
@@ -95,7 +95,7 @@ func (a *application) connect(ctx context.Context) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &connection{Conn: conn, in: bufio.NewReader(conn)}
+	c := &connection{Conn: respclient.New(conn, replyTimeout)}
 	if _, err := c.do("AUTH", password); err != nil {
 		c.close()
 		return nil, err
@@ -112,25 +112,13 @@ func (c *connection) close() {
 	}
 }
 
-// do sends a command whose answer is one line.
-func (c *connection) do(command ...string) (line string, err error) {
-	out := redcon.AppendArray(nil, len(command))
-	for _, word := range command {
-		out = redcon.AppendBulkString(out, word)
+// do sends a command. An error reply is an error.
+func (c *connection) do(command ...string) (reply string, err error) {
+	r, err := c.Do(command...)
+	if c.broken = err != nil; r.Failed() {
+		err = fmt.Errorf("%s: %s", command[0], r)
 	}
-	if err = c.SetDeadline(time.Now().Add(25 * time.Second)); err == nil {
-		_, err = c.Write(out)
-	}
-	if err == nil {
-		line, err = c.in.ReadString('\n')
-	}
-	if c.broken = err != nil; c.broken {
-		return "", err
-	}
-	if strings.HasPrefix(line, "-") {
-		return "", fmt.Errorf("%s: %s", command[0], strings.TrimSpace(line))
-	}
-	return strings.TrimSpace(line), nil
+	return r.String(), err
 }
 
 // write writes one number, and notes it if it was acknowledged.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,6 +22,8 @@ import (
 	"holdfast/doctor"
 	"holdfast/health"
 	"holdfast/internal/lan"
+	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 // machine is a node of an example with what runs on it. What does not run is nil.
@@ -52,7 +53,7 @@ func newMachine(s *site, h *lan.Host, dir, example string, more []string) *machi
 		data = append(data, "#replicaof", "replicaof")
 	}
 	install(s, "redis.conf", m.file("redis.conf"), data...)
-	install(s, "holdfast.service", m.file("holdfast.service"), "/usr/local/bin/holdfast", program, "/etc/holdfast/", m.file(""))
+	install(s, "holdfast.service", m.file("holdfast.service"), "/usr/local/bin/holdfast", s.program, "/etc/holdfast/", m.file(""))
 	install(s, "holdfast.service.d/vip.conf", m.file("vip.conf"))
 	text, err := os.ReadFile(m.file("holdfast.yaml"))
 	s.must(err)
@@ -148,7 +149,7 @@ func (m *machine) rejoin() { m.s.Helper(); m.Heal(m.s); m.cut = false }
 func (m *machine) ask(port int, password string, command ...any) *redis.Cmd {
 	c := redis.NewClient(&redis.Options{
 		Addr: net.JoinHostPort(m.Addr.String(), fmt.Sprint(port)), Dialer: m.DialContext, Password: password, Protocol: 2,
-		MaxRetries: -1, DialTimeout: time.Second, ReadTimeout: time.Second,
+		MaxRetries: -1, DialTimeout: time.Second, ReadTimeout: patience / 4,
 	})
 	defer c.Close()
 	return c.Do(m.s.Context(), command...)
@@ -207,13 +208,10 @@ func (m *machine) knows(replicas, sentinels int) error {
 
 // status asks the machine's holdfast.
 func (m *machine) status() (st health.Status, err error) {
-	client := http.Client{Transport: &http.Transport{DialContext: m.DialContext, DisableKeepAlives: true}, Timeout: 2 * time.Second}
-	answer, err := client.Get("http://127.0.0.1:9121/status")
-	if err != nil {
-		return st, err
+	_, body, err := rig.Get(m.s.Context(), m.Host.Host, "http://127.0.0.1:9121/status")
+	if err == nil {
+		err = json.Unmarshal([]byte(body), &st)
 	}
-	defer answer.Body.Close()
-	err = json.NewDecoder(answer.Body).Decode(&st)
 	if err == nil && len(st.Routers) != 1 {
 		err = fmt.Errorf("there are %d routers", len(st.Routers))
 	}
@@ -244,6 +242,7 @@ func (m *machine) tells(id doctor.ID, words string) {
 // TestUnitIsStrict, with virtual addresses too, by systemd's own measure: 0 is a program
 // that can do nothing, 10 one that may do everything.
 func TestUnitIsStrict(t *testing.T) {
+	suite.FullOnly(t, "needs systemd-analyze")
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
 		t.Skipf("SKIPPED, not tested: %v", err)
@@ -287,7 +286,7 @@ func TestExamplesAreFine(t *testing.T) {
 		dir := t.TempDir() + "/"
 		install(s, example, dir+"holdfast.yaml", "/etc/holdfast/", dir)
 		s.must(os.WriteFile(dir+"redis-password", []byte(password), 0o600))
-		out, err := exec.Command(program, "check", "-c", dir+"holdfast.yaml").CombinedOutput()
+		out, err := exec.Command(rig.Program(t), "check", "-c", dir+"holdfast.yaml").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "is fine") {
 			t.Errorf("%s: %v: %s", example, err, out)
 		}

@@ -86,7 +86,7 @@ func TestOtherNodeIsKilledOnTheWay(t *testing.T) {
 	for i := range times {
 		c.goesOn()
 		at := most * time.Duration(i) / time.Duration(times)
-		yields := n1.Start(t, exec.Command(program, "yield"))
+		yields := n1.Start(t, exec.Command(s.program, "yield"))
 		time.Sleep(at) // it is a moment that is tried, and not an event
 		kill(&n2.holdfast)
 		<-yields.Done()

@@ -16,6 +16,7 @@ import (
 
 	"holdfast/internal/lan"
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // address is what applications connect to, unless a site has another.
@@ -27,42 +28,17 @@ const (
 	patience = 40 * time.Second
 )
 
-// program is holdfast, built for these tests.
-var program string
-
 func TestMain(m *testing.M) {
 	flag.Parse()
 	_ = flag.Set("test.parallel", "6") // most of the time they wait, but not at the beginning
-	os.Exit(run(m))
-}
-
-func run(m *testing.M) int {
-	if testing.Short() {
-		return m.Run() // nobody will need it
-	}
-	dir, err := os.MkdirTemp("", "guide")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		program = filepath.Join(dir, "holdfast")
-		err = os.Chmod(dir, 0o755)
-	}
-	if err == nil {
-		build := exec.Command("go", "build", "-o", program, "holdfast/cmd/holdfast")
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		build.Stderr = os.Stderr
-		err = build.Run()
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "holdfast cannot be built:", err)
-		return 1
-	}
-	return m.Run()
+	os.Exit(m.Run())
 }
 
 // site is some machines with one of the examples on them, and an application.
 type site struct {
 	*testing.T
 	lan      *lan.LAN
+	program  string // holdfast, where a user that is not root can run it
 	address  netip.Addr
 	machines []*machine
 	owners   *lan.Owners
@@ -85,6 +61,9 @@ func deploy(t *testing.T, example string, withData int, more ...string) *site {
 	s.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	s.must(os.Chmod(dir, 0o755))
+	// Copied by another process: a fork of this one could keep the file open for writing.
+	s.program = filepath.Join(dir, "holdfast")
+	s.must(exec.Command("install", "-m", "755", rig.Program(t), s.program).Run())
 	for _, h := range s.lan.Nodes {
 		s.machines = append(s.machines, newMachine(s, h, filepath.Join(dir, h.Name), example, more))
 	}

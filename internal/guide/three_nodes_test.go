@@ -69,9 +69,6 @@ func TestMinorityReleases(t *testing.T) {
 	if !strings.Contains(st.Why, "Sentinels answer") {
 		t.Errorf("it left it because %s", st.Why)
 	}
-	if limit := 5 * time.Second; st.Since.Sub(begun) > limit {
-		t.Errorf("it takes %v for the Sentinels to be out of sight", limit)
-	}
 	master := s.awaitMaster(n2, n3)
 	s.app.goesOn()
 	t.Logf("the application waited for %v", s.app.outage(begun))

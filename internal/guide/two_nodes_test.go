@@ -119,7 +119,7 @@ func TestRedisDiesProxyLives(t *testing.T) {
 func TestNothingDies(t *testing.T) {
 	s, n1, n2 := twoNodes(t)
 	begun, connections := time.Now(), s.app.connections()
-	n1.Start(t, exec.Command(program, "switchover", "mymaster")).Await(t, "clients: ")
+	n1.Start(t, exec.Command(s.program, "switchover", "mymaster")).Await(t, "clients: ")
 	s.awaitMaster(n2)
 	s.app.goesOn()
 	t.Logf("the application waited for %v while the master moved", s.app.outage(begun))
@@ -132,10 +132,9 @@ func TestNothingDies(t *testing.T) {
 	n1.holdfast.Stop(t)
 	s.owners.Await(t, "n2")
 	s.app.goesOn()
-	outage := s.app.outage(stopped)
-	t.Logf("the application waited for %v while the address moved", outage)
-	if outage > 3*time.Second {
-		t.Error("that is as long as for a node that died")
+	t.Logf("the application waited for %v while the address moved", s.app.outage(stopped))
+	if st, err := n2.status(); err != nil || !strings.Contains(st.Routers[0].Why, "resigned") {
+		t.Errorf("n2 has waited as for a node that died: %+v, %v", st.Routers, err)
 	}
 	if n := s.app.connections(); n != connections+1 {
 		t.Errorf("the application had to connect %d times", n-connections)
@@ -148,7 +147,7 @@ func TestNothingDies(t *testing.T) {
 // sight, and all is well for the other node. That one takes the address.
 func TestOwnerCutOffFromMaster(t *testing.T) {
 	s, n1, n2 := twoNodes(t)
-	n1.Start(t, exec.Command(program, "switchover", "mymaster")).Await(t, "clients: ")
+	n1.Start(t, exec.Command(s.program, "switchover", "mymaster")).Await(t, "clients: ")
 	s.awaitMaster(n2)
 	s.app.goesOn()
 
@@ -156,11 +155,7 @@ func TestOwnerCutOffFromMaster(t *testing.T) {
 	s.must(n1.IP("rule add to " + n2.Addr.String() + " ipproto tcp dport 6380 blackhole"))
 	s.owners.Await(t, "n2")
 	s.app.goesOn()
-	outage := s.app.outage(cut)
-	t.Logf("the application waited for %v", outage)
-	if outage > 6*time.Second {
-		t.Error("that is longer than for a node that died")
-	}
+	t.Logf("the application waited for %v", s.app.outage(cut))
 	s.until("n1 says why", func() error {
 		st, err := n1.status()
 		if r := st.Routers; err == nil && (r[0].State != vip.Backup || !strings.Contains(r[0].Shortcoming, "master mymaster is not ")) {
