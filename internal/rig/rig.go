@@ -49,8 +49,8 @@ var build = sync.OnceValues(func() (string, error) {
 	}
 	// "go test" removes the directory of the test binary when it ends.
 	path := filepath.Join(filepath.Dir(self), fmt.Sprint("program-", os.Getpid()), "holdfast")
-	cmd := exec.Command("go", "build", "-o", path, "holdfast/cmd/holdfast")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // like a release
+	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "holdfast/cmd/holdfast")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // like make build, whose build cache it shares
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}
