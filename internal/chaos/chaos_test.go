@@ -47,8 +47,14 @@ func TestVerdict(t *testing.T) {
 		{"delays", delays, []string{"disorder"}, []string{"lag"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			v, err := RunOn(t.Context(), c, Config{Fault: fault(t, "f0"), Endpoint: crooked(tt.play),
-				Duration: 500 * time.Millisecond, Patience: 2 * time.Second})
+			cfg := Config{Fault: fault(t, "f0"), Endpoint: crooked(tt.play), Duration: 500 * time.Millisecond}
+			if tt.want != nil {
+				cfg.Fault.inject = untilPlayed()
+			}
+			if slices.Contains(tt.want, "hung") {
+				cfg.Patience = 2 * time.Second
+			}
+			v, err := RunOn(t.Context(), c, cfg)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -84,7 +90,7 @@ func check(t *testing.T, v *Verdict, f Fault, want, may []string) {
 // testDawdles asks for more than any endpoint can do.
 func testDawdles(t *testing.T, c *redistest.Cluster) {
 	f := Fault{Name: "dawdle", Strict: true, Within: time.Nanosecond, inject: nothing}
-	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: crooked(honest), Duration: 500 * time.Millisecond, Patience: 2 * time.Second})
+	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: crooked(honest), Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +99,9 @@ func testDawdles(t *testing.T, c *redistest.Cluster) {
 
 // testStrays lets some writes go to another application's Redis.
 func testStrays(t *testing.T, c *redistest.Cluster) {
-	f := Fault{Name: "stray", Strict: true, prepare: neighbour, inject: nothing}
+	f := Fault{Name: "stray", Strict: true, prepare: neighbour, inject: untilPlayed()}
 	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: crooked(sometimes(sets, strays)),
-		Duration: 500 * time.Millisecond, Patience: 2 * time.Second})
+		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +145,7 @@ func testRefuses(t *testing.T, c *redistest.Cluster) {
 		return &Front{Addr: l.Addr().String(), Stop: func() { l.Close(); <-done; inner.Stop() }}, nil
 	}
 	v, err := RunOn(t.Context(), c, Config{Fault: fault(t, "f0"), Endpoint: closing,
-		Duration: 500 * time.Millisecond, Patience: 2 * time.Second})
+		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +193,7 @@ func TestFailover(t *testing.T) {
 			f := fault(t, "f1")
 			c := redistest.New(t, f.Options())
 			v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: tt.endpoint,
-				Duration: 2 * time.Second, Patience: 2 * time.Second})
+				Duration: 2 * time.Second})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -202,7 +208,7 @@ func TestFailover(t *testing.T) {
 // testDeaf lets the endpoint lose subscriptions without a word.
 func testDeaf(t *testing.T, c *redistest.Cluster) {
 	v, err := RunOn(t.Context(), c, Config{Fault: fault(t, "f0"), Endpoint: crookedAndDeaf(honest, time.Second/2),
-		Duration: 500 * time.Millisecond, Patience: 2 * time.Second})
+		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"strconv"
@@ -18,6 +19,24 @@ import (
 // trick answers some commands that a client sent together. An honest one forwards
 // each and returns the reply; nil cuts the client.
 type trick func(l *link, commands []redcon.Command) []reply
+
+// played counts the tricks that were played.
+var played atomic.Int64
+
+// untilPlayed returns the inject of a fault that lasts until the next trick was played.
+func untilPlayed() func(context.Context, *scene) error {
+	before := played.Load()
+	return func(ctx context.Context, _ *scene) error {
+		ctx, cancel := context.WithTimeout(ctx, getReady)
+		defer cancel()
+		return retry(ctx, func() error {
+			if played.Load() == before {
+				return errors.New("no trick was played")
+			}
+			return nil
+		})
+	}
+}
 
 // link is one client of a crooked proxy and its own upstream.
 type link struct {
@@ -207,6 +226,7 @@ func sometimes(is func(redcon.Command) bool, play func(l *link, c redcon.Command
 			if is(c) {
 				if l.count++; l.count%20 == 0 {
 					answer = play
+					played.Add(1)
 				}
 			}
 			r := answer(l, c)
@@ -240,6 +260,7 @@ func swaps(l *link, commands []redcon.Command) []reply {
 	}
 	if len(replies) > 1 && l.count == 3 {
 		replies[0], replies[1] = replies[1], replies[0]
+		played.Add(1)
 	}
 	return replies
 }
@@ -314,6 +335,7 @@ func remembers(l *link, commands []redcon.Command) (replies []reply) {
 			key := string(c.Args[1])
 			if old, ok := l.kept[key]; ok {
 				l.kept[key], r[0] = r[0], old
+				played.Add(1)
 			} else {
 				l.kept[key] = r[0]
 			}
@@ -335,6 +357,7 @@ func delays(l *link, commands []redcon.Command) (replies []reply) {
 		if l.held != nil && r != nil && pushes(c) {
 			l.forward(l.held)
 			l.held = nil
+			played.Add(1)
 		}
 		if r == nil {
 			return nil
