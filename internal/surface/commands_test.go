@@ -1,0 +1,110 @@
+package surface
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/constant"
+	"go/types"
+	"maps"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/rig"
+)
+
+// program is a built holdfast.
+type program struct {
+	path   string
+	unused string // an address on which nothing listens
+}
+
+// run returns the exit code and the standard output of a command.
+func (p program) run(t *testing.T, args ...string) (code int, stdout string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, p.path, args...)
+	// No command may reach a holdfast on the default port. A program built with -race would
+	// otherwise sleep for a second when it exits.
+	cmd.Env = []string{"GORACE=atexit_sleep_ms=0"}
+	if !slices.Contains(args, "-c") {
+		cmd.Env = append(cmd.Env, "HOLDFAST_HEALTH="+p.unused)
+	}
+	out, err := cmd.Output()
+	if exit := new(exec.ExitError); err != nil && (!errors.As(err, &exit) || !exit.Exited()) {
+		t.Fatalf("%s: %v", cmd, err)
+	}
+	return cmd.ProcessState.ExitCode(), string(out)
+}
+
+// listCommands lists the subcommands and their flags. Something exists if the program accepts it
+// before -h. Candidates come from the help and, since it may omit deprecated ones, from known.
+func listCommands(t *testing.T, f facts, src *source, p program, known map[string][]string) {
+	_, help := p.run(t, "help")
+	names := slices.AppendSeq(regexp.MustCompile(`[a-z][a-z-]+`).FindAllString(help, -1), maps.Keys(known))
+	slices.Sort(names)
+	flags := declaredFlags(src)
+	for _, name := range slices.Compact(names) {
+		code, help := p.run(t, name, "-h")
+		if code != 0 || name == "help" || name[0] == '-' {
+			continue
+		}
+		f.add("command %s", name)
+		for flag, declarations := range flags {
+			if !strings.Contains(help, "-"+flag) && !slices.Contains(known[name], "-"+flag) {
+				continue
+			}
+			if code, _ := p.run(t, name, "-"+flag+"="+declarations[0].value, "-h"); code != 0 {
+				continue
+			}
+			// Commands may declare the same name differently; the usage text tells which is whose.
+			own := slices.DeleteFunc(slices.Clone(declarations), func(d declaration) bool { return !strings.Contains(letters(help), letters(d.usage)) })
+			if len(own) == 0 {
+				own = declarations
+			}
+			for _, d := range own {
+				f.add("flag %s -%s %s default %q", name, flag, d.kind, d.value)
+			}
+		}
+	}
+}
+
+func letters(text string) string {
+	return strings.ToLower(strings.Join(strings.Fields(strings.ReplaceAll(text, "`", "")), ""))
+}
+
+type declaration struct{ kind, value, usage string }
+
+var declares = regexp.MustCompile(`^(Bool|Duration|Float64|Int|Int64|String|Uint|Uint64)(Var)?$`)
+
+// declaredFlags returns the calls of package flag that declare a flag, by its name.
+func declaredFlags(src *source) map[string][]declaration {
+	flags := map[string][]declaration{}
+	src.eachCall(func(callee types.Object, args []ast.Expr) {
+		m := declares.FindStringSubmatch(callee.Name())
+		if callee.Pkg().Path() != "flag" || m == nil || len(args) < 3 {
+			return
+		}
+		args = args[len(args)-3:]
+		name, ok := src.stringValue(args[0])
+		value := src.info.Types[args[1]].Value
+		if !ok || value == nil {
+			return
+		}
+		d := declaration{kind: strings.ToLower(m[1]), value: fmt.Sprint(constant.Val(value))}
+		if d.kind == "duration" {
+			n, _ := strconv.ParseInt(d.value, 10, 64) // a constant of type time.Duration
+			d.value = time.Duration(n).String()
+		}
+		d.usage, _ = src.stringValue(args[2])
+		flags[name] = append(flags[name], d)
+	})
+	return flags
+}

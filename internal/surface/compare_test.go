@@ -1,0 +1,104 @@
+package surface
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// exceptionsOf is the only release whose lines can be excepted.
+const exceptionsOf = "18176ed"
+
+// compare returns what is wrong with today's facts. resolve puts a line of a release into today's
+// terms. exceptions is the content of exceptions.txt.
+func compare(today facts, releases map[string][]string, exceptions string, resolve func(string) string) (problems []string) {
+	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
+	excepted := facts{}
+	for group := range strings.SplitSeq(exceptions, "\n\n") {
+		for _, line := range lines(group) {
+			excepted[line] = true
+			switch {
+			case !strings.HasPrefix(strings.TrimSpace(group), "#"):
+				problem("the exception has no reason: %s", line)
+			case !slices.Contains(releases[exceptionsOf], line):
+				problem("the exception is not a line of %s: %s", exceptionsOf, line)
+			case today[resolve(line)]:
+				problem("the exception is no longer needed: %s", line)
+			}
+		}
+	}
+
+	broken := map[string][]string{} // the releases that have the line
+	for _, release := range slices.Sorted(maps.Keys(releases)) {
+		for _, line := range releases[release] {
+			if !today[resolve(line)] && (release != exceptionsOf || !excepted[line]) {
+				broken[line] = append(broken[line], release)
+			}
+		}
+	}
+	all := today.sorted()
+	for _, line := range slices.Sorted(maps.Keys(broken)) {
+		in := broken[line]
+		if i := slices.IndexFunc(all, func(now string) bool {
+			return subject(now) == subject(line) && !slices.Contains(releases[in[0]], now)
+		}); i >= 0 {
+			problem("changed, was in %s: %s\n\tnow: %s", strings.Join(in, ", "), line, all[i])
+		} else {
+			problem("missing, was in %s: %s", strings.Join(in, ", "), line)
+		}
+	}
+	return problems
+}
+
+// subject returns a line without the part that can change. It only serves to show the new value.
+func subject(line string) string {
+	if words := strings.Fields(line); words[0] == "go" {
+		return words[1] + " " + words[2][:min(4, len(words[2]))] // func, type, field, ...
+	}
+	for _, before := range []string{" default ", " type ", ": "} {
+		if head, _, ok := strings.Cut(line, before); ok {
+			return head + before
+		}
+	}
+	if strings.HasPrefix(line, "json ") {
+		return line[:strings.LastIndex(line, " ")]
+	}
+	return line
+}
+
+// lines returns the lines of a file that are neither empty nor comments.
+func lines(text string) []string {
+	return slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+}
+
+func TestCompare(t *testing.T) {
+	const (
+		kept    = "route GET /"
+		old     = "key a default 1s"
+		current = "key a default 2s"
+		excuse  = "# Conflicts.\n" + old + "\n"
+	)
+	releases := map[string][]string{"18176ed": {kept, old}, "8f31a87": {kept, current}}
+	for _, c := range []struct {
+		name       string
+		today      facts
+		exceptions string
+		want       string
+	}{
+		{"addition", facts{kept: true, current: true, "route GET /new": true}, excuse, ""},
+		{"removal", facts{current: true}, excuse, "missing, was in 18176ed, 8f31a87: " + kept},
+		{"change", facts{kept: true, "key a default 3s": true}, excuse, "changed, was in 8f31a87: " + current + "\n\tnow: key a default 3s"},
+		{"exception for both releases", facts{current: true}, excuse + kept, "missing, was in 8f31a87: " + kept},
+		{"exception for the later release", facts{kept: true}, excuse + current,
+			"the exception is not a line of 18176ed: " + current + "; missing, was in 8f31a87: " + current},
+		{"needless exception", facts{kept: true, old: true, current: true}, excuse, "the exception is no longer needed: " + old},
+		{"exception without a reason", facts{kept: true, current: true}, "# Header.\n\n" + old, "the exception has no reason: " + old},
+	} {
+		problems := compare(c.today, releases, c.exceptions, func(line string) string { return line })
+		if got := strings.Join(problems, "; "); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"os"
+	"reflect"
+	"strings"
+
+	"holdfast/config"
+)
+
+// listVariables prints which keys each variable sets.
+func listVariables(candidates []string) {
+	const file = "./password"
+	if err := os.WriteFile(file, []byte("secret"), 0o600); err != nil {
+		log.Fatal(err)
+	}
+	minimal := []string{"HOLDFAST_SENTINELS=192.0.2.1:1", "HOLDFAST_MASTER=m"}
+	// User names and HOLDFAST_TRUST are refused without a password.
+	withLogins := append([]string{"HOLDFAST_SENTINEL_PASSWORD=p", "HOLDFAST_REDIS_PASSWORD=p"}, minimal...)
+	for _, name := range candidates {
+		if !strings.HasPrefix(name, "HOLDFAST_") {
+			continue
+		}
+		for _, base := range [][]string{minimal, withLogins} {
+			before, err := load(base...)
+			if err != nil {
+				log.Fatalf("the environment %s is refused: %v", base, err)
+			}
+			for _, value := range []string{"192.0.2.1:2", "true", "promoted", "debug", file} {
+				after, _ := load(append(base, name+"="+value)...) // most values do not suit the variable
+				for key, v := range after {
+					if !reflect.DeepEqual(v.Interface(), before[key].Interface()) {
+						fmt.Println("env", name, "sets", key)
+					}
+				}
+			}
+		}
+	}
+	defaults, _ := load(minimal...) // accepted above
+	fmt.Println("env HOLDFAST_LISTEN default", text(defaults["listeners[].address"]))
+}
+
+// load reads the configuration from this environment alone.
+func load(environment ...string) (map[string]reflect.Value, error) {
+	os.Clearenv()
+	for _, entry := range environment {
+		name, value, _ := strings.Cut(entry, "=")
+		os.Setenv(name, value)
+	}
+	cfg, err := config.Load("")
+	if err != nil {
+		return nil, err
+	}
+	return flatten(cfg), nil
+}
