@@ -65,14 +65,6 @@ func withHolds(m proxy.MasterStats) proxy.MasterStats {
 	return m
 }
 
-// reports returns what a Sentinel says about the masters, from whichever field is set.
-func reports(s sentinel.SentinelStats) []sentinel.Report {
-	if s.Masters == nil {
-		return s.Says
-	}
-	return s.Masters
-}
-
 // withFit returns f with Fit set: the node is able to serve, or it was and its clients still wait
 // for a master. Without Proved no listener has the addresses.
 func withFit(f, before vip.Fitness) vip.Fitness {

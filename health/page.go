@@ -18,7 +18,7 @@ var pageText string
 
 var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"ago": ago, "lasting": lasting, "span": span, "many": many, "bytes": bytes, "dash": dash, "refused": refused,
-	"listenerState": listenerState, "sentinelState": sentinelState, "named": named, "routerMood": routerMood, "addresses": addresses, "lease": lease, "peer": peer, "replicaState": replicaState, "behind": behind, "readsAt": Master.readsAt, "reasons": func(by map[string]uint64) string { return dash(legible.Counts(by)) },
+	"listenerState": listenerState, "routerMood": routerMood, "addresses": addresses, "lease": lease, "peer": peer, "replicaState": replicaState, "behind": behind, "readsAt": Master.readsAt, "reasons": func(by map[string]uint64) string { return dash(legible.Counts(by)) },
 	"amount": amount, "high": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"plainly":   func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth": func() int { return historyDepth }, "plotHeight": func() int { return plotHeight },

@@ -10,7 +10,6 @@ import (
 
 	"holdfast/legible"
 	"holdfast/proxy"
-	"holdfast/sentinel"
 )
 
 // WriteText writes the status for a terminal or a mail, without colours.
@@ -47,7 +46,7 @@ func (st *Status) WriteText(w io.Writer) error {
 	st.writeRouters(say)
 	say("\nSentinel\tstate\theard\tnames")
 	for _, s := range st.Sentinels {
-		say("%s\t%s\t%s\t%s", s.Address, sentinelState(s), ago(st.Now, s.LastHeard), named(s))
+		say("%s\t%s\t%s\t%s", s.Address, s.Seen(), ago(st.Now, s.LastHeard), s.Names())
 	}
 	say("\ncommands of\ttaken\tanswered\trefused\tuncertain\tunconfirmed\tcut\tin flight\tsent again\tbytes in\tbytes out")
 	for _, m := range st.Masters {
@@ -148,36 +147,4 @@ func listenerState(l proxy.ListenerStats) string {
 		return l.Error
 	}
 	return "not bound"
-}
-
-// sentinelState describes the state of a Sentinel.
-func sentinelState(s sentinel.SentinelStats) string {
-	switch {
-	case s.Error != "":
-		return s.Error
-	case !s.Connected:
-		return "no answer yet"
-	case s.Tilt:
-		return "TILT"
-	case !s.Subscribed && s.EventError != "":
-		return "polled, no events: " + s.EventError
-	case !s.Subscribed:
-		return "polled, no events"
-	}
-	return "ok"
-}
-
-// named lists the masters that a Sentinel names, with their epochs.
-func named(s sentinel.SentinelStats) (list string) {
-	for i, r := range reports(s) {
-		if i > 0 {
-			list += ", "
-		}
-		if !r.Known {
-			list += "no " + r.Name
-			continue
-		}
-		list += fmt.Sprintf("%s %s in epoch %d", r.Name, dash(r.Address), r.Epoch)
-	}
-	return dash(list)
 }

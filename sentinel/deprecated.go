@@ -23,6 +23,14 @@ func Unheard(t config.ClientTLS, key string, err error) error {
 
 func (s *SentinelStats) fillDeprecated() { s.Errors, s.Says = s.ErrorCount, s.Masters }
 
+// reports returns Masters, or Says if a caller has set only that.
+func (s SentinelStats) reports() []Report {
+	if s.Masters == nil {
+		return s.Says
+	}
+	return s.Masters
+}
+
 // plainSentinelStats is SentinelStats without its JSON methods.
 type plainSentinelStats SentinelStats
 
@@ -30,9 +38,7 @@ type plainSentinelStats SentinelStats
 // unset.
 func (s SentinelStats) MarshalJSON() ([]byte, error) {
 	s.ErrorCount = cmp.Or(s.ErrorCount, s.Errors)
-	if s.Masters == nil {
-		s.Masters = s.Says
-	}
+	s.Masters = s.reports()
 	return json.Marshal(plainSentinelStats(s))
 }
 

@@ -1,6 +1,8 @@
 package sentinel
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -45,6 +47,38 @@ type SentinelStats struct {
 	Errors uint64 `json:"-"`
 	// Deprecated: use Masters.
 	Says []Report `json:"-"`
+}
+
+// Seen describes the state of the Sentinel in a few words.
+func (s SentinelStats) Seen() string {
+	switch {
+	case s.Error != "":
+		return s.Error
+	case !s.Connected:
+		return "no answer yet"
+	case s.Tilt:
+		return "TILT"
+	case !s.Subscribed && s.EventError != "":
+		return "polled, no events: " + s.EventError
+	case !s.Subscribed:
+		return "polled, no events"
+	}
+	return "ok"
+}
+
+// Names lists the masters that the Sentinel names, with their epochs.
+func (s SentinelStats) Names() (list string) {
+	for i, r := range s.reports() {
+		if i > 0 {
+			list += ", "
+		}
+		if !r.Known {
+			list += "no " + r.Name
+			continue
+		}
+		list += fmt.Sprintf("%s %s in epoch %d", r.Name, cmp.Or(r.Address, "-"), r.Epoch)
+	}
+	return cmp.Or(list, "-")
 }
 
 // Report is what a Sentinel last said about a master.
