@@ -1,0 +1,264 @@
+package upgrade_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"holdfast/internal/respclient"
+)
+
+// client is a connection to holdfast. Commands are words, and replies are written as
+// respclient.Reply prints them.
+type client struct {
+	*respclient.Conn
+	t    *testing.T
+	name string
+}
+
+// send sends commands in one write.
+func (c client) send(commands ...string) {
+	c.t.Helper()
+	for _, command := range commands {
+		c.Queue(strings.Fields(command)...)
+	}
+	if err := c.Flush(); err != nil {
+		c.t.Fatalf("%s: %v", c.name, err)
+	}
+}
+
+func (c client) next() respclient.Reply {
+	c.t.Helper()
+	r, err := c.Next()
+	if err != nil {
+		c.t.Fatalf("%s: %v", c.name, err)
+	}
+	return r
+}
+
+func (c client) expect(replies ...string) {
+	c.t.Helper()
+	for _, want := range replies {
+		if got := c.next().String(); got != want {
+			c.t.Fatalf("%s: got %s, want %s", c.name, got, want)
+		}
+	}
+}
+
+func (c client) call(command string, replies ...string) {
+	c.t.Helper()
+	c.send(command)
+	c.expect(replies...)
+}
+
+// scenario puts a client into a state, and returns the check that it is still in that state. It
+// can be repeated after the check.
+type scenario func() (check func())
+
+// statefulClients are those whose state survives both a reload and a failover.
+func (d *deployment) statefulClients() []scenario {
+	return []scenario{
+		d.identity(d.dial("identity-shared", d.shared)),
+		d.identity(d.dial("identity-dedicated", d.dedicated)),
+		d.identity(d.dial("identity-tls", d.secure)),
+		d.subscriber(d.dial("subscriber", d.shared)),
+		d.transaction(d.dial("transaction", d.shared)),
+		d.abortedTransaction(d.dial("aborted", d.shared)),
+		d.blocked(d.dial("blocked", d.shared)),
+		d.halfSent(d.dial("half-sent", d.shared)),
+		d.silent(d.dial("silent", d.shared)),
+	}
+}
+
+// busyClients depend on their connection to the master, which a failover ends.
+func (d *deployment) busyClients() []scenario {
+	return []scenario{
+		d.watcher(d.dial("watch-kept", d.shared), false),
+		d.watcher(d.dial("watch-changed", d.shared), true),
+		d.inFlight(d.dial("in-flight", d.dedicated)),
+		d.unread(d.dial("unread", d.shared)),
+	}
+}
+
+// identity has a login, RESP3, a name, a database and an id.
+func (d *deployment) identity(c client) scenario {
+	c.send("HELLO 3 AUTH alice secret SETNAME " + c.name)
+	if r := c.next(); r.Kind != '%' {
+		d.t.Fatalf("%s: HELLO answers %v", c.name, r)
+	}
+	c.call("SELECT 5", "+OK")
+	c.send("CLIENT ID")
+	id := c.next().String()
+	return func() func() {
+		return func() {
+			c.call("CLIENT ID", id)
+			c.call("ACL WHOAMI", `"alice"`)
+			c.call("CLIENT GETNAME", `"`+c.name+`"`)
+			c.send("CLIENT INFO")
+			if info := c.next(); info.Kind != '=' || !strings.Contains(info.Text, " db=5 ") {
+				d.t.Fatalf("%s: want RESP3 and database 5: %v", c.name, info)
+			}
+		}
+	}
+}
+
+func (d *deployment) subscriber(c client) scenario {
+	c.call("SUBSCRIBE news", `*["subscribe" "news" :1]`)
+	c.call("PSUBSCRIBE n*", `*["psubscribe" "n*" :2]`)
+	return func() func() {
+		return func() {
+			c.call("PING", `*["pong" ""]`) // after a failover: the subscriptions are restored
+			if n := d.do("PUBLISH", "news", "hello"); n != int64(2) {
+				d.t.Fatalf("%v subscriptions, want 2", n)
+			}
+			c.expect(`*["message" "news" "hello"]`, `*["pmessage" "n*" "news" "hello"]`)
+		}
+	}
+}
+
+func (d *deployment) transaction(c client) scenario {
+	return func() func() {
+		c.send("MULTI", "SET tx 10", "INCR tx")
+		c.expect("+OK", "+QUEUED", "+QUEUED")
+		return func() {
+			c.call("INCR tx", "+QUEUED")
+			c.call("EXEC", "*[+OK :11 :12]")
+		}
+	}
+}
+
+func (d *deployment) abortedTransaction(c client) scenario {
+	return func() func() {
+		c.send("MULTI", "INCR")
+		c.expect("+OK", "-ERR wrong number of arguments for 'incr' command")
+		return func() { c.call("EXEC", "-EXECABORT Transaction discarded because of previous errors.") }
+	}
+}
+
+func (d *deployment) watcher(c client, change bool) scenario {
+	return func() func() {
+		c.call("WATCH "+c.name, "+OK")
+		return func() {
+			want := "*[+PONG]"
+			if change {
+				d.do("INCR", c.name)
+				want = "null"
+			}
+			c.send("MULTI", "PING", "EXEC")
+			c.expect("+OK", "+QUEUED", want)
+		}
+	}
+}
+
+// block sends BLPOP and more commands, and returns when the master has blocked the client.
+func (d *deployment) block(c client, more ...string) {
+	c.call("CLIENT SETNAME "+c.name, "+OK")
+	c.send(append([]string{"BLPOP " + c.name + " 0"}, more...)...)
+	must(d.t, d.holdfast.Await(d.t.Context(), func() error {
+		for line := range strings.Lines(fmt.Sprint(d.do("CLIENT", "LIST"))) {
+			if strings.Contains(line, " name="+c.name+" ") && strings.Contains(line, " flags=b ") {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s is not blocked", c.name)
+	}))
+}
+
+func (d *deployment) unblock(c client) {
+	d.do("RPUSH", c.name, "job")
+	c.expect(`*["` + c.name + `" "job"]`)
+}
+
+func (d *deployment) blocked(c client) scenario {
+	return func() func() {
+		d.block(c)
+		return func() { d.unblock(c) }
+	}
+}
+
+// inFlight has commands of several kinds that are sent and not answered.
+func (d *deployment) inFlight(c client) scenario {
+	return func() func() {
+		d.block(c, "SET f 1", "WATCH f", "MULTI", "INCR f", "EXEC", "EVAL return(7) 0", "MULTI", "INCR f")
+		return func() {
+			d.unblock(c)
+			c.expect("+OK", "+OK", "+OK", "+QUEUED", "*[:2]", ":7", "+OK", "+QUEUED")
+			c.call("EXEC", "*[:3]")
+		}
+	}
+}
+
+func (d *deployment) halfSent(c client) scenario {
+	return func() func() {
+		// The reply to the first command shows that holdfast has read the write.
+		echo := respclient.Request("ECHO", "two halves")
+		must(d.t, c.SendRaw(respclient.Request("PING")+echo[:len(echo)-8]))
+		c.expect("+PONG")
+		return func() {
+			must(d.t, c.SendRaw(echo[len(echo)-8:]))
+			c.expect(`"two halves"`)
+		}
+	}
+}
+
+func (d *deployment) silent(c client) scenario {
+	return func() func() {
+		c.send("CLIENT REPLY OFF")
+		return func() {
+			c.send("SET silent yes", "CLIENT REPLY ON", "GETDEL silent")
+			c.expect("+OK", `"yes"`)
+		}
+	}
+}
+
+// unread does not read its replies until the check.
+func (d *deployment) unread(c client) scenario {
+	const replies = 20
+	value := strings.Repeat("0123456789", 3000)
+	d.do("SET", "large", value)
+	return func() func() {
+		for range replies {
+			c.send("GET large")
+		}
+		return func() {
+			for range replies {
+				if r := c.next(); r.Text != value {
+					d.t.Fatalf("%s: got %.40q of %d bytes", c.name, r.Text, len(r.Text))
+				}
+			}
+		}
+	}
+}
+
+// interrupted has commands in flight when the master ends. Those that may be sent again wait for
+// the next master, and between them waits holdfast's answer to a write.
+func (d *deployment) interrupted(c client) (check func()) {
+	d.block(c, "INCR u", "GET u")
+	return func() {
+		d.unblock(c)
+		if r := c.next(); !r.Failed() || !strings.Contains(r.Text, "UNCERTAIN the connection to the master was lost") {
+			d.t.Fatalf("%s: INCR answers %v, want UNCERTAIN", c.name, r)
+		}
+		c.expect("null")
+	}
+}
+
+// waiter sends commands while there is no master, and checks their replies after the failover.
+type waiter struct{ send, check func() }
+
+func (d *deployment) waitingClients() []waiter {
+	wait := func(c client, commands []string, replies ...string) waiter {
+		return waiter{func() { c.send(commands...) }, func() { c.expect(replies...) }}
+	}
+	watcher := d.dial("waiting-watch", d.shared)
+	watcher.call("WATCH w", "+OK")
+	return []waiter{
+		wait(d.dial("waiting-shared", d.shared), []string{"INCR a", "INCR a", "GET a"}, ":1", ":2", `"2"`),
+		wait(d.dial("waiting-dedicated", d.dedicated), []string{"INCR b", "MULTI", "INCR b", "EXEC", "EVAL return(7) 0"},
+			":1", "+OK", "+QUEUED", "*[:2]", ":7"),
+		wait(d.dial("waiting-tls", d.secure), []string{"INCR c"}, ":1"),
+		wait(d.dial("waiting-subscribe", d.shared), []string{"SUBSCRIBE x y"}, `*["subscribe" "x" :1]`, `*["subscribe" "y" :2]`),
+		// The WATCH is lost with the master, so the transaction must not run.
+		wait(watcher, []string{"MULTI", "INCR w", "EXEC", "GET w"}, "+OK", "+QUEUED", "null", "null"),
+	}
+}

@@ -1,0 +1,287 @@
+package upgrade_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"holdfast/health"
+	"holdfast/internal/pki"
+	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
+	"holdfast/internal/suite"
+	"holdfast/internal/upgrade"
+)
+
+func TestReloadToReleaseAndBack(t *testing.T) {
+	tree, release := programs(t)
+	d := deploy(t, tree, redistest.Options{Sentinels: 1, DownAfter: 10 * time.Minute})
+	all := append(d.statefulClients(), d.busyClients()...)
+	stop := d.load()
+
+	// Several reloads in a row check that each build passes on what it has received.
+	for _, round := range [][]program{{release}, {tree}, {release, tree, release}, {tree, release, tree}} {
+		var checks []func()
+		for _, begin := range all {
+			checks = append(checks, begin())
+		}
+		for _, p := range round {
+			if taken := d.reload(p).Masters[0].Traffic.TakenOver; taken == 0 {
+				t.Fatal("no command in flight was taken over")
+			}
+		}
+		for _, check := range checks {
+			check()
+		}
+	}
+	stop()
+	d.stop()
+}
+
+func TestReloadDuringFailover(t *testing.T) {
+	tree, release := programs(t)
+	for name, p := range map[string][2]program{"downgrade": {tree, release}, "upgrade": {release, tree}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel() // the successor looks for a master for 10 s
+
+			// With priority 0 the replica is not promoted, so the failover lasts as long as needed.
+			d := deploy(t, p[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
+			var checks, sends []func()
+			for _, begin := range d.statefulClients() {
+				checks = append(checks, begin())
+			}
+			checks = append(checks, d.interrupted(d.dial("interrupted", d.dedicated)))
+			for _, w := range d.waitingClients() {
+				checks, sends = append(checks, w.check), append(sends, w.send)
+			}
+
+			d.master.Kill()
+			d.await(func(s health.Status) error {
+				if s.Ready || s.Proxy.Upstreams > 0 {
+					return errors.New("the master is still served")
+				}
+				return nil
+			})
+			for _, send := range sends {
+				send()
+			}
+			d.await(func(s health.Status) error {
+				// The two others were blocked when the master ended.
+				if n := s.Masters[0].Traffic.Waiting; n < len(sends)+2 {
+					return fmt.Errorf("%d clients wait", n)
+				}
+				return nil
+			})
+
+			s := d.reload(p[1])
+			if taken := s.Masters[0].Traffic.TakenOver; s.Ready || taken == 0 {
+				t.Fatalf("%d waiting commands were taken over; ready: %v", taken, s.Ready)
+			}
+
+			d.master = d.cluster.Nodes[1]
+			d.do("CONFIG", "SET", "replica-priority", "100")
+			must(t, d.cluster.Failover(t.Context()))
+			must(t, d.holdfast.AwaitReady(t.Context()))
+			for _, check := range checks {
+				check()
+			}
+			d.stop()
+		})
+	}
+}
+
+// program is a build of holdfast.
+type program struct {
+	path    string
+	release bool
+}
+
+// programs builds this tree and the release.
+func programs(t *testing.T) (tree, release program) {
+	suite.FullOnly(t, "builds an earlier release")
+	if testing.Short() {
+		t.Skip("builds an earlier release")
+	}
+	redistest.Need(t, "git", "tar")
+	if exec.Command("git", "cat-file", "-e", upgrade.Release+"^{commit}").Run() != nil {
+		redistest.Missing(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
+	}
+	dir := t.TempDir()
+	run := func(in string, args ...string) {
+		cmd := exec.Command(args[0], args[1:]...)
+		cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%q: %v\n%s", args, err, out)
+		}
+	}
+	archive, path := filepath.Join(dir, "release.tar"), filepath.Join(dir, "release")
+	run("../..", "git", "archive", "-o", archive, upgrade.Release)
+	run(dir, "tar", "-xf", archive)
+	run(dir, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
+	return program{path: rig.Program(t)}, program{path: path, release: true}
+}
+
+// deployment is Redis, Sentinel and a holdfast whose program can be replaced.
+type deployment struct {
+	t        *testing.T
+	cluster  *redistest.Cluster
+	master   *redistest.Node
+	holdfast *rig.Holdfast
+	link     string // the path that holdfast is started from
+	ca       *pki.Authority
+	clients  int
+
+	shared, dedicated, secure string // addresses of the listeners
+}
+
+func deploy(t *testing.T, first program, o redistest.Options) *deployment {
+	o.Args = append(o.Args, "--user", "alice", "on", ">secret", "~*", "&*", "+@all")
+	dir := t.TempDir()
+	d := &deployment{t: t, cluster: redistest.New(t, o), link: filepath.Join(dir, "holdfast")}
+	d.master = d.cluster.Nodes[0]
+	var err error
+	d.ca, err = pki.New(dir, "ca")
+	must(t, err)
+	must(t, d.ca.Issue("server"))
+	must(t, rig.FreeAddrs(nil, &d.shared, &d.dedicated, &d.secure))
+	must(t, os.Symlink(first.path, d.link))
+	d.holdfast = rig.New(t, rig.Options{Program: d.link, Config: fmt.Sprintf(`
+sentinel: {addresses: [%[1]q]}
+hold: {max_wait: 10m}
+listeners:
+  - {address: %[3]q, master: %[2]s}
+  - {address: %[4]q, master: %[2]s, mode: dedicated}
+  - {address: %[5]q, master: %[2]s, tls: {cert_file: %[6]q, key_file: %[7]q}}
+`, d.cluster.SentinelAddrs()[0], d.cluster.Name(), d.shared, d.dedicated, d.secure, d.ca.File("server.pem"), d.ca.File("server.key"))})
+	must(t, d.holdfast.AwaitReady(t.Context()))
+	d.checkRunning(d.status(), first)
+	return d
+}
+
+// reload installs a program and returns the status of the successor once that has all clients.
+func (d *deployment) reload(to program) health.Status {
+	d.t.Helper()
+	before := d.status()
+	must(d.t, os.Remove(d.link))
+	must(d.t, os.Symlink(to.path, d.link))
+	_, err := d.holdfast.Command(d.t.Context(), "reload")
+	must(d.t, err)
+	s := d.await(func(s health.Status) error {
+		if s.PID == before.PID || s.Proxy.Clients != d.clients {
+			return fmt.Errorf("process %d has %d of the %d clients of process %d", s.PID, s.Proxy.Clients, d.clients, before.PID)
+		}
+		return nil
+	})
+	if s.Version == before.Version {
+		d.t.Fatalf("the version is still %s", s.Version)
+	}
+	d.checkRunning(s, to)
+	return s
+}
+
+func (d *deployment) checkRunning(s health.Status, want program) {
+	d.t.Helper()
+	running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", s.PID))
+	must(d.t, err)
+	installed, err := os.Stat(want.path)
+	must(d.t, err)
+	if !os.SameFile(running, installed) || (s.Version == upgrade.Release) != want.release {
+		d.t.Fatalf("process %d of version %s is not %s", s.PID, s.Version, want.path)
+	}
+}
+
+// stop checks that the first process can end successors of the other build.
+func (d *deployment) stop() {
+	d.t.Helper()
+	must(d.t, d.holdfast.Stop())
+	if left := d.holdfast.Successors(); len(left) > 0 {
+		d.t.Errorf("processes %v are left", left)
+	}
+}
+
+func (d *deployment) status() health.Status {
+	d.t.Helper()
+	return d.await(func(health.Status) error { return nil })
+}
+
+func (d *deployment) await(check func(health.Status) error) (s health.Status) {
+	d.t.Helper()
+	must(d.t, d.holdfast.Await(d.t.Context(), func() error {
+		s = health.Status{}
+		if err := d.holdfast.Status(d.t.Context(), &s); err != nil {
+			return err
+		}
+		return check(s)
+	}))
+	return s
+}
+
+// do sends a command directly to the master.
+func (d *deployment) do(args ...any) any {
+	d.t.Helper()
+	reply, err := d.master.Do(d.t.Context(), args...)
+	must(d.t, err)
+	return reply
+}
+
+func (d *deployment) dial(name, addr string) client {
+	d.t.Helper()
+	conn, err := net.DialTimeout("tcp", addr, rig.Timeout)
+	must(d.t, err)
+	if addr == d.secure {
+		conn = tls.Client(conn, &tls.Config{RootCAs: d.ca.Pool(), ServerName: "localhost"})
+	}
+	d.t.Cleanup(func() { conn.Close() })
+	d.clients++
+	c := client{Conn: respclient.New(conn, rig.Timeout), t: d.t, name: name}
+	c.call("PING", "+PONG")
+	return c
+}
+
+// load keeps pipelines in flight on each listener until stop is called. Each INCR must be executed
+// and answered exactly once.
+func (d *deployment) load() (stop func()) {
+	var done atomic.Bool
+	var running sync.WaitGroup
+	for i, addr := range []string{d.shared, d.shared, d.dedicated, d.secure} {
+		c := d.dial(fmt.Sprint("load-", i), addr)
+		running.Go(func() {
+			const depth = 50
+			for n := int64(0); !done.Load(); time.Sleep(2 * time.Millisecond) {
+				for range depth {
+					c.Queue("INCR", c.name)
+				}
+				if err := c.Flush(); err != nil {
+					d.t.Errorf("%s: %v", c.name, err)
+					return
+				}
+				for range depth {
+					n++
+					if r, err := c.Next(); err != nil || r.Number() != n {
+						d.t.Errorf("%s: INCR answers %v (%v), want %d", c.name, r, err, n)
+						return
+					}
+				}
+			}
+		})
+	}
+	stop = func() { done.Store(true); running.Wait() }
+	d.t.Cleanup(stop)
+	return stop
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
