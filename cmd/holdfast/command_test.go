@@ -9,20 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/suite"
+	"holdfast/internal/redistest"
 )
-
-// tool skips the test if a program is not there, unless CI has to have it.
-func tool(t *testing.T, name string) {
-	t.Helper()
-	suite.FullOnly(t, "needs "+name)
-	if _, err := exec.LookPath(name); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skip(err)
-	}
-}
 
 // words are what a shell offers after a line, by its own completion.
 var words = map[string]func(t *testing.T, script, line string) []string{
@@ -52,7 +40,7 @@ func output(t *testing.T, name string, args ...string) []string {
 func TestCompletion(t *testing.T) {
 	for shell, offered := range words {
 		t.Run(shell, func(t *testing.T) {
-			tool(t, shell)
+			redistest.Need(t, shell)
 			code, text, _ := call(t, "completion", shell)
 			script := write(t, text)
 			same := func(line string, want []string) {
@@ -85,7 +73,7 @@ func TestCompletion(t *testing.T) {
 		})
 	}
 	t.Run("zsh", func(t *testing.T) {
-		tool(t, "zsh")
+		redistest.Need(t, "zsh")
 		_, text, _ := call(t, "completion", "zsh")
 		output(t, "zsh", "-n", write(t, text))
 	})
@@ -96,7 +84,7 @@ func TestCompletion(t *testing.T) {
 
 // TestManual: the page is one that man can show, with each command and flag.
 func TestManual(t *testing.T) {
-	tool(t, "mandoc")
+	redistest.Need(t, "mandoc")
 	_, text, _ := call(t, "man")
 	page := filepath.Join(t.TempDir(), "holdfast.1")
 	if err := os.WriteFile(page, []byte(text), 0o600); err != nil {

@@ -13,7 +13,6 @@ import (
 
 	"holdfast/internal/redistest"
 	"holdfast/internal/rig"
-	"holdfast/internal/suite"
 )
 
 // prometheus is a real one.
@@ -25,9 +24,6 @@ type prometheus struct {
 // monitor has p scraped each second, and the alerts of deploy evaluated without their delays.
 func monitor(t *testing.T, p *program) prometheus {
 	t.Helper()
-	if _, err := exec.LookPath("prometheus"); err != nil {
-		redistest.Missing(t, "there is no prometheus")
-	}
 	prom := prometheus{t, address(t)}
 	rules := write(t, regexp.MustCompile(`\n *for: .*`).ReplaceAllString(document(t, "deploy/alerts.yaml"), ""))
 	file := write(t, fmt.Sprintf(`global: {scrape_interval: 1s, evaluation_interval: 1s}
@@ -113,7 +109,8 @@ func (p prometheus) dashboard() {
 
 // A real Prometheus has data for the whole dashboard, and tells of a deployment that breaks.
 func TestPrometheus(t *testing.T) {
-	suite.FullOnly(t, "needs prometheus")
+	redistest.NeedRoot(t) // for CAP_NET_ADMIN
+	redistest.Need(t, "prometheus")
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -25,6 +25,7 @@ func TestCheckLooksAtTheMachine(t *testing.T) {
 
 // An interface that is not there yet keeps nobody from being served on the others.
 func TestRunWithoutTheInterface(t *testing.T) {
+	redistest.NeedRoot(t) // for CAP_NET_ADMIN
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
