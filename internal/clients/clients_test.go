@@ -67,13 +67,11 @@ func TestLibrariesShareConnections(t *testing.T) {
 	}
 	for _, lib := range libraries {
 		t.Run(lib.name, func(t *testing.T) {
+			suite.FullOnly(t, "needs "+lib.name)
 			command := lib.command
 			if rest, ok := strings.CutPrefix(command, "{go}"); ok {
 				command = buildGo(t) + rest
-			} else {
-				suite.FullOnly(t, "needs "+lib.name)
-			}
-			if rest, ok := strings.CutPrefix(command, "{c}"); ok {
+			} else if rest, ok := strings.CutPrefix(command, "{c}"); ok {
 				command = build(t, "cc", "-o", "{}", "c/hiredis.c", "-lhiredis") + rest
 			}
 			f := holdfast(t, c)
@@ -101,6 +99,7 @@ func TestLibrariesShareConnections(t *testing.T) {
 // TestGoRedisSitsAFailoverOut with a timeout that is mostly shorter than one takes: it
 // was told in time, and waits as long as it has to.
 func TestGoRedisSitsAFailoverOut(t *testing.T) {
+	suite.FullOnly(t, "builds a module with client libraries")
 	if testing.Short() {
 		t.Skip("builds programs, and waits for two failovers")
 	}
