@@ -259,7 +259,10 @@ func (p *program) says() string {
 	return strings.TrimSpace(line)
 }
 
-func buildGo(t *testing.T) string { return build(t, "go", "build", "-C", "go", "-o", "{}", ".") }
+// buildGo uses the flags of "make build": go-redis is slow to compile, and then comes from the cache.
+func buildGo(t *testing.T) string {
+	return build(t, "env", "CGO_ENABLED=0", "go", "build", "-C", "go", "-trimpath", "-o", "{}", ".")
+}
 
 // build makes a program; {} is where it is to be.
 func build(t *testing.T, argv ...string) string {
