@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -124,19 +125,15 @@ func (c *client) Read(p []byte) (int, error) {
 // expectEnd insists that the connection ends with nothing more said.
 func (c *client) expectEnd() {
 	c.t.Helper()
-	for {
-		err := c.fill()
-		if err == nil {
-			continue
-		}
-		var timeout net.Error
-		if errors.As(err, &timeout) && timeout.Timeout() {
-			c.t.Fatal("the connection is not ended")
-		}
-		if len(c.in) > 0 {
-			c.t.Fatalf("received %q before the end", cropped(string(c.in)))
-		}
-		return
+	err := c.fill()
+	for err == nil {
+		err = c.fill()
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		c.t.Fatal("the connection is not ended")
+	}
+	if len(c.in) > 0 {
+		c.t.Fatalf("received %q before the end", cropped(string(c.in)))
 	}
 }
 

@@ -96,15 +96,12 @@ func (p *program) exit(t *testing.T) int {
 		t.Fatal("holdfast does not end")
 	}
 	var ended *exec.ExitError
-	switch err := p.Wait(); {
-	case err == nil:
-		return 0
-	case errors.As(err, &ended):
+	if err := p.Wait(); errors.As(err, &ended) {
 		return ended.ExitCode()
-	default:
+	} else if err != nil {
 		t.Fatal(err)
-		return -1
 	}
+	return 0
 }
 
 // awaitProbe waits until /readyz answers with this code and these words.

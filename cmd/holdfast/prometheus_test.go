@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"net/url"
 	"os/exec"
 	"regexp"
@@ -43,7 +42,7 @@ rule_files: ["%s"]
 func (p prometheus) await(query string) []map[string]string {
 	p.Helper()
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		answer, err := http.Get("http://" + p.address + "/api/v1/query?query=" + url.QueryEscape(query))
+		_, body, err := rig.Get(p.Context(), nil, "http://"+p.address+"/api/v1/query?query="+url.QueryEscape(query))
 		if err != nil {
 			continue // it is not there yet
 		}
@@ -53,8 +52,7 @@ func (p prometheus) await(query string) []map[string]string {
 				Result []struct{ Metric map[string]string }
 			}
 		}
-		err = json.NewDecoder(answer.Body).Decode(&found)
-		answer.Body.Close()
+		err = json.Unmarshal([]byte(body), &found)
 		if found.Error != "" {
 			p.Fatalf("%s: %s", query, found.Error)
 		}

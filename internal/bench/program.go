@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	launch "holdfast/internal/rig"
 )
 
 // load is what asks an endpoint.
@@ -50,7 +52,7 @@ func (p *program) warm(ctx context.Context, d time.Duration) error {
 	for i := range p.class.conns {
 		p.workers.Go(func() { p.work(ctx, i) })
 	}
-	return pause(ctx, d)
+	return launch.Sleep(ctx, d)
 }
 
 // work asks for one key after the other until the program ends.
@@ -97,7 +99,7 @@ func (p *program) counted() (histogram, int64) {
 
 func (p *program) measure(ctx context.Context, m *meter, settle, window time.Duration) (o outcome, err error) {
 	p.counted()
-	if err := pause(ctx, settle); err != nil {
+	if err := launch.Sleep(ctx, settle); err != nil {
 		return o, err
 	}
 	before, err := m.read()
@@ -105,7 +107,7 @@ func (p *program) measure(ctx context.Context, m *meter, settle, window time.Dur
 		return o, err
 	}
 	_, served := p.counted()
-	if err := pause(ctx, window); err != nil {
+	if err := launch.Sleep(ctx, window); err != nil {
 		return o, err
 	}
 	latency, answered := p.counted()
@@ -135,13 +137,4 @@ func (p *program) end() {
 func (p *program) close() {
 	p.end()
 	p.client.Close()
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+
+	"holdfast/internal/respclient"
 )
 
 // A reply is compared in full up to headLen bytes, which covers small values;
@@ -152,17 +154,7 @@ func expect(reply []byte) expected {
 }
 
 // encode writes a command as clients send it.
-func encode(args ...string) []byte {
-	b := fmt.Appendf(nil, "*%d\r\n", len(args))
-	for _, a := range args {
-		b = append(b, '$')
-		b = strconv.AppendInt(b, int64(len(a)), 10)
-		b = append(b, "\r\n"...)
-		b = append(b, a...)
-		b = append(b, "\r\n"...)
-	}
-	return b
-}
+func encode(args ...string) []byte { return []byte(respclient.Request(args...)) }
 
 // batch is n requests (at most the pipeline of the class) beginning with step.
 func (s *script) batch(step, n int) []byte {

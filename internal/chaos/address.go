@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 	"holdfast/vip"
 )
 
@@ -55,8 +56,6 @@ func (h holdfast) share(ctx context.Context, s *Stage, log io.Writer) (*Front, e
 
 // becomes waits until a holdfast serves, and its router is in this state.
 func (f *Front) becomes(ctx context.Context, state vip.State) error {
-	ctx, cancel := context.WithTimeout(ctx, getReady)
-	defer cancel()
 	return retry(ctx, func() error {
 		st, err := f.Status(ctx)
 		if err == nil && (!st.Ready || len(st.Routers) != 1 || st.Routers[0].State != state) {
@@ -76,7 +75,7 @@ func estranged(ctx context.Context, s *scene) error {
 		return err
 	}
 	s.mark("cut the owner of the address off from %s", master.Name)
-	err = wait(ctx, healAfter)
+	err = rig.Sleep(ctx, healAfter)
 	s.mark("healed the partition")
 	return errors.Join(err, s.Heal())
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // Config says what to run.
@@ -164,22 +165,20 @@ func (cfg Config) play(ctx context.Context, s *scene, team *crew, t *timeline) e
 		return err
 	}
 	t.from = s.clock()
-	if err := wait(ctx, healthy+rand.N(phase)); err != nil {
+	if err := rig.Sleep(ctx, healthy+rand.N(phase)); err != nil {
 		return err
 	}
 	if err := cfg.Fault.inject(ctx, s); err != nil {
 		return fmt.Errorf("%s: %w", cfg.Fault.Name, err)
 	}
 	if cfg.Duration != 0 {
-		return wait(ctx, cfg.Duration)
+		return rig.Sleep(ctx, cfg.Duration)
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
 	if _, err := s.settle(ctx); err != nil {
 		return fmt.Errorf("%s: the cluster does not settle: %w", cfg.Fault.Name, err)
 	}
 	s.mark("the cluster is whole again")
-	return wait(ctx, healthy)
+	return rig.Sleep(ctx, healthy)
 }
 
 // wordsLeft is how many lines of each node's log are of interest.

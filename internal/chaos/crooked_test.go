@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,7 +17,7 @@ import (
 
 // trick answers some commands that a client sent together. An honest one forwards
 // each and returns the reply; nil cuts the client.
-type trick func(l *link, commands []redcon.Command) []reply
+type trick func(l *link, commands []redcon.Command) []string
 
 // played counts the tricks that were played.
 var played atomic.Int64
@@ -27,8 +26,6 @@ var played atomic.Int64
 func untilPlayed() func(context.Context, *scene) error {
 	before := played.Load()
 	return func(ctx context.Context, _ *scene) error {
-		ctx, cancel := context.WithTimeout(ctx, getReady)
-		defer cancel()
 		return retry(ctx, func() error {
 			if played.Load() == before {
 				return errors.New("no trick was played")
@@ -46,7 +43,7 @@ type link struct {
 	upstream *respclient.Conn
 	born     time.Time // of the upstream
 	count    int       // for the trick
-	kept     map[string]reply
+	kept     map[string]string
 	held     []byte
 	deaf     time.Duration // a subscription is forgotten after so long; 0: never
 }
@@ -72,7 +69,7 @@ func crookedAndDeaf(play trick, deaf time.Duration) Endpoint {
 				if err != nil {
 					return
 				}
-				link := &link{target: master.Addr, client: client, kept: map[string]reply{}, deaf: deaf}
+				link := &link{target: master.Addr, client: client, kept: map[string]string{}, deaf: deaf}
 				if s.foreign != nil {
 					link.other = s.foreign.Nodes[0].Addr
 				}
@@ -104,11 +101,7 @@ func serveCrooked(ctx context.Context, l *link, play trick) {
 		if replies == nil {
 			return
 		}
-		var out []byte
-		for _, r := range replies {
-			out = appendReply(out, r)
-		}
-		if _, err := l.client.Write(out); err != nil {
+		if _, err := io.WriteString(l.client, strings.Join(replies, "")); err != nil {
 			return
 		}
 	}
@@ -129,16 +122,16 @@ func (l *link) redial() error {
 
 // forward sends raw bytes to the upstream and returns the next reply, after the
 // pushes before it.
-func (l *link) forward(raw []byte) (replies []reply) {
+func (l *link) forward(raw []byte) (replies []string) {
 	if _, err := l.upstream.Write(raw); err != nil {
 		return nil
 	}
 	for {
-		r, err := l.upstream.Next()
+		r, err := l.upstream.Frame()
 		if err != nil {
 			return nil
 		}
-		if replies = append(replies, r); r.Kind != '>' {
+		if replies = append(replies, r); r[0] != '>' {
 			return replies
 		}
 	}
@@ -177,28 +170,6 @@ func (l *link) relay(ctx context.Context, raw []byte) {
 	<-done
 }
 
-func appendReply(out []byte, r reply) []byte {
-	switch {
-	case r.Null && r.Kind == '_':
-		return append(out, "_\r\n"...)
-	case r.Null:
-		return append(append(out, r.Kind), "-1\r\n"...)
-	case strings.IndexByte("*>~%", r.Kind) >= 0:
-		n := len(r.Elems)
-		if r.Kind == '%' {
-			n /= 2
-		}
-		out = append(append(out, r.Kind), strconv.Itoa(n)+"\r\n"...)
-		for _, e := range r.Elems {
-			out = appendReply(out, e)
-		}
-		return out
-	case r.Kind == '$':
-		return redcon.AppendBulkString(out, r.Text)
-	}
-	return append(append(out, r.Kind), r.Text+"\r\n"...)
-}
-
 func name(c redcon.Command) string { return strings.ToUpper(string(c.Args[0])) }
 
 // to reports whether the command names this place of a writer.
@@ -207,7 +178,7 @@ func to(c redcon.Command, command, place string) bool {
 }
 
 // honest forwards everything.
-func honest(l *link, commands []redcon.Command) (replies []reply) {
+func honest(l *link, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
 		if r == nil {
@@ -219,10 +190,10 @@ func honest(l *link, commands []redcon.Command) (replies []reply) {
 }
 
 // sometimes plays a trick on every twentieth command that is one of those.
-func sometimes(is func(redcon.Command) bool, play func(l *link, c redcon.Command) []reply) trick {
-	return func(l *link, commands []redcon.Command) (replies []reply) {
+func sometimes(is func(redcon.Command) bool, play func(l *link, c redcon.Command) []string) trick {
+	return func(l *link, commands []redcon.Command) (replies []string) {
 		for _, c := range commands {
-			answer := func(l *link, c redcon.Command) []reply { return l.forward(c.Raw) }
+			answer := func(l *link, c redcon.Command) []string { return l.forward(c.Raw) }
 			if is(c) {
 				if l.count++; l.count%20 == 0 {
 					answer = play
@@ -245,7 +216,7 @@ func begins(c redcon.Command) bool { return name(c) == "MULTI" }
 func looks(c redcon.Command) bool  { return to(c, "LINDEX", "list:reader") }
 
 // retries sends a write, loses the connection, and sends the write again.
-func retries(l *link, c redcon.Command) []reply {
+func retries(l *link, c redcon.Command) []string {
 	if _, err := l.upstream.Write(c.Raw); err != nil || l.redial() != nil {
 		return nil
 	}
@@ -253,7 +224,7 @@ func retries(l *link, c redcon.Command) []reply {
 }
 
 // swaps exchanges the first two replies of the third batch.
-func swaps(l *link, commands []redcon.Command) []reply {
+func swaps(l *link, commands []redcon.Command) []string {
 	replies := honest(l, commands)
 	if len(replies) > 1 {
 		l.count++
@@ -266,7 +237,7 @@ func swaps(l *link, commands []redcon.Command) []reply {
 }
 
 // forgets reconnects to the master five times a second, without the state.
-func forgets(l *link, commands []redcon.Command) []reply {
+func forgets(l *link, commands []redcon.Command) []string {
 	if time.Since(l.born) > 200*time.Millisecond && l.redial() != nil {
 		return nil
 	}
@@ -274,36 +245,32 @@ func forgets(l *link, commands []redcon.Command) []reply {
 }
 
 // pretends says OK to a write that it does not send.
-func pretends(*link, redcon.Command) []reply { return []reply{{Kind: '+', Text: "OK"}} }
+func pretends(*link, redcon.Command) []string { return []string{"+OK\r\n"} }
 
 // strays sends a write to another application's Redis.
-func strays(l *link, c redcon.Command) []reply {
+func strays(l *link, c redcon.Command) []string {
 	aside, err := respclient.Dial(l.other, time.Minute)
 	if err != nil {
 		return nil
 	}
 	defer aside.Close()
-	r, err := aside.Do("SET", string(c.Args[1]), string(c.Args[2]))
-	if err != nil {
-		return nil
-	}
-	return []reply{r}
+	return (&link{upstream: aside}).forward(c.Raw)
 }
 
 // denies applies a write and says that it did not.
-func denies(l *link, c redcon.Command) []reply {
+func denies(l *link, c redcon.Command) []string {
 	l.forward(c.Raw)
-	return []reply{{Kind: '-', Text: "MASTERDOWN not executed"}}
+	return []string{"-MASTERDOWN not executed\r\n"}
 }
 
 // doubts applies a write and says that nobody knows.
-func doubts(l *link, c redcon.Command) []reply {
+func doubts(l *link, c redcon.Command) []string {
 	l.forward(c.Raw)
-	return []reply{{Kind: '-', Text: "UNCERTAIN it may have been applied"}}
+	return []string{"-UNCERTAIN it may have been applied\r\n"}
 }
 
 // tears applies half of a transaction that nobody asked for.
-func tears(l *link, c redcon.Command) []reply {
+func tears(l *link, c redcon.Command) []string {
 	aside, err := respclient.Dial(l.target, time.Minute)
 	if err != nil {
 		return nil
@@ -316,16 +283,16 @@ func tears(l *link, c redcon.Command) []reply {
 }
 
 // cuts closes the connection.
-func cuts(*link, redcon.Command) []reply { return nil }
+func cuts(*link, redcon.Command) []string { return nil }
 
 // hangs never answers: it waits until the client has given up.
-func hangs(l *link, _ redcon.Command) []reply {
+func hangs(l *link, _ redcon.Command) []string {
 	_, _ = l.client.Read(make([]byte, 1))
 	return nil
 }
 
 // remembers answers a read from the time before.
-func remembers(l *link, commands []redcon.Command) (replies []reply) {
+func remembers(l *link, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
 		if r == nil {
@@ -346,11 +313,11 @@ func remembers(l *link, commands []redcon.Command) (replies []reply) {
 }
 
 // delays acknowledges a write and sends it after the next one.
-func delays(l *link, commands []redcon.Command) (replies []reply) {
+func delays(l *link, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		if pushes(c) && l.held == nil {
 			l.held = append(l.held, c.Raw...)
-			replies = append(replies, reply{Kind: ':', Text: "1"})
+			replies = append(replies, respclient.Integer(1))
 			continue
 		}
 		r := l.forward(c.Raw)

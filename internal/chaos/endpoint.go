@@ -17,22 +17,19 @@ import (
 )
 
 // Endpoint puts something in front of the cluster, on the host s.Endpoint(). The
-// log is what its program prints.
+// log takes what its program prints; if it is nil, Program captures that.
 type Endpoint func(ctx context.Context, s *Stage, log io.Writer) (*Front, error)
 
 // Front is an endpoint that runs.
 type Front struct {
-	Addr    string             // for clients
-	Stop    func()             // ends it, and waits until it has ended
-	Program *redistest.Process // nil: it has none
+	Addr    string       // for clients
+	Stop    func()       // ends it, and waits until it has ended
+	Program *rig.Process // nil: it has none
 
 	// What a holdfast can be asked, and told; nil for others.
 	Status     func(context.Context) (*health.Status, error)
 	Switchover func(context.Context) error // a planned failover of its own making
 }
-
-// getReady bounds the time until an endpoint answers its first PING.
-const getReady = rig.Timeout
 
 // Start runs the endpoint and waits until it answers PING.
 func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*Front, error) {
@@ -44,15 +41,11 @@ func (e Endpoint) start(ctx context.Context, s *Stage, log io.Writer) (*Front, e
 	if err != nil {
 		return nil, fmt.Errorf("start the endpoint: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, getReady)
-	defer cancel()
-	err = retry(ctx, func() error {
-		if front.Program != nil && !front.Program.Alive() {
-			cancel() // there is nothing to wait for
-			return errors.New("its program has ended, and its log says why")
-		}
-		return ping(ctx, s.audience(), front.Addr)
-	})
+	await := retry
+	if front.Program != nil {
+		await = front.Program.Await
+	}
+	err = await(ctx, func() error { return ping(ctx, s.audience(), front.Addr) })
 	if err != nil {
 		front.Stop()
 		return nil, fmt.Errorf("the endpoint %s: %w", front.Addr, err)
@@ -133,7 +126,7 @@ func program(host *redistest.Host, addr, conf string, log io.Writer, binary stri
 	}
 	cmd := exec.Command(path, append(args, file)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	p, err := host.Start(cmd)
+	p, err := rig.StartProcess(host, cmd)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}

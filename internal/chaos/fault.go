@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // Fault is one thing that goes wrong.
@@ -152,7 +153,7 @@ func frozen(ctx context.Context, s *scene) error {
 	s.mark("froze %s", old.Name)
 	_, err = s.other(ctx, old)
 	if err == nil {
-		err = wait(ctx, time.Second)
+		err = rig.Sleep(ctx, time.Second)
 	}
 	s.mark("thawed %s", old.Name)
 	return errors.Join(err, old.Thaw())
@@ -161,7 +162,7 @@ func frozen(ctx context.Context, s *scene) error {
 func emptied(ctx context.Context, s *scene) error {
 	old, err := s.kill(ctx)
 	if err == nil {
-		err = wait(ctx, 200*time.Millisecond)
+		err = rig.Sleep(ctx, 200*time.Millisecond)
 	}
 	if err == nil {
 		s.mark("started %s again, empty", old.Name)
@@ -185,7 +186,7 @@ func (s *scene) starve(ctx context.Context, after time.Duration, last func() err
 	if err := s.Failover(ctx); err != nil {
 		return err
 	}
-	if err := wait(ctx, after); err != nil {
+	if err := rig.Sleep(ctx, after); err != nil {
 		return err
 	}
 	if err := s.front.Program.Freeze(); err != nil {
@@ -211,7 +212,7 @@ func deaf(ctx context.Context, s *scene) error {
 	s.mark("froze %s", first.Name)
 	_, err := s.kill(ctx)
 	if err == nil {
-		err = wait(ctx, time.Second)
+		err = rig.Sleep(ctx, time.Second)
 	}
 	s.mark("thawed %s", first.Name)
 	return errors.Join(err, first.Thaw())
@@ -240,7 +241,7 @@ func (s *scene) partition(ctx context.Context, with ...*redistest.Host) error {
 	s.mark("cut %s off", old.Name)
 	_, err = s.other(ctx, old)
 	if err == nil {
-		err = wait(ctx, healAfter)
+		err = rig.Sleep(ctx, healAfter)
 	}
 	s.mark("healed the partition")
 	return errors.Join(err, s.Heal())
@@ -254,7 +255,7 @@ func (s *scene) without(ctx context.Context, some []*redistest.Node) error {
 		n.Kill()
 	}
 	s.mark("killed %d Sentinels", len(some))
-	err := wait(ctx, 6*time.Second)
+	err := rig.Sleep(ctx, 6*time.Second)
 	for _, n := range some {
 		if err == nil {
 			err = n.Restart(ctx, redistest.Keep)
@@ -295,7 +296,7 @@ func unreachable(ctx context.Context, s *scene) error {
 	s.mark("cut the endpoint off from all replicas")
 	_, err = s.failover(ctx)
 	if err == nil {
-		err = wait(ctx, 3*time.Second)
+		err = rig.Sleep(ctx, 3*time.Second)
 	}
 	err = errors.Join(err, s.Heal())
 	s.mark("healed the partition")

@@ -47,7 +47,7 @@ func (h holdfast) run(s *Stage, host *redistest.Host, log io.Writer) (*Front, er
 		return nil, err
 	}
 	return &Front{
-		Addr: addr, Stop: p.Close, Program: p.Process.Process,
+		Addr: addr, Stop: p.Close, Program: p.Process,
 		Status: func(ctx context.Context) (*health.Status, error) {
 			st := new(health.Status)
 			return st, p.Status(ctx, st)

@@ -72,7 +72,7 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 	defer front.Stop()
 	clients := make([]*respclient.Conn, 200)
 	for i := range clients {
-		if clients[i], err = respclient.Dial(front.Addr, getReady); err != nil {
+		if clients[i], err = respclient.Dial(front.Addr, rig.Timeout); err != nil {
 			t.Fatal(err)
 		}
 		defer clients[i].Close()

@@ -115,8 +115,6 @@ func (s *scene) ready(ctx context.Context, due <-chan time.Time) error {
 		return context.Cause(ctx)
 	case <-due:
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
 	return retry(ctx, func() error {
 		master, err := s.master(ctx)
 		if err != nil {

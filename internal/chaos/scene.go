@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // scene is where a fault happens: the stage, and the record of what was done
@@ -50,8 +51,6 @@ func (s *scene) master(ctx context.Context) (*redistest.Node, error) {
 // reigning waits for a master that is one: on a machine with more work than cores a
 // look at it may come to nothing.
 func (s *scene) reigning(ctx context.Context) (master *redistest.Node, err error) {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
 	err = retry(ctx, func() error { master, err = s.master(ctx); return err })
 	return master, err
 }
@@ -140,31 +139,9 @@ func follows(ctx context.Context, n, master *redistest.Node) error {
 	return nil
 }
 
-// retry repeats check until it succeeds; when ctx ends it returns check's error.
+// retry repeats check until it succeeds, for settleTimeout at most.
 func retry(ctx context.Context, check func() error) error {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%w, and waiting ended: %w", err, context.Cause(ctx))
-		case <-tick.C:
-		}
-	}
-}
-
-// wait lets time pass.
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-t.C:
-		return nil
-	}
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	return rig.Poll(ctx, 50*time.Millisecond, check)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // The faults of Sentinels: what they say is wrong, comes late or not at all, or is
@@ -50,7 +51,7 @@ func misled(ctx context.Context, s *scene) error {
 		return err
 	}
 	s.mark("another application's Sentinel names %s under epoch %d", s.foreign.Nodes[0].Addr, newer)
-	if err := wait(ctx, belief); err != nil {
+	if err := rig.Sleep(ctx, belief); err != nil {
 		return err
 	}
 	_, err := s.failover(ctx)
@@ -116,7 +117,7 @@ func undone(ctx context.Context, s *scene) error {
 		return err
 	}
 	s.mark("%s has demoted %s", by.Name, old.Name)
-	if err := wait(ctx, behind); err != nil {
+	if err := rig.Sleep(ctx, behind); err != nil {
 		return err
 	}
 	if err := s.ask(ctx, rest(s.Sentinels, by)[0]); err != nil {

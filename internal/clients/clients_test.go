@@ -3,6 +3,7 @@ package clients
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -167,16 +168,13 @@ func status(t *testing.T, f *chaos.Front) *health.Status {
 // eventually looks until it holds; the text says how it stands.
 func eventually(t *testing.T, holds func() (bool, string)) {
 	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(patience); ; <-tick.C {
-		ok, stands := holds()
-		if ok {
-			return
+	if err := rig.Poll(t.Context(), 5*time.Millisecond, func() error {
+		if ok, stands := holds(); !ok {
+			return errors.New(stands)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("after %v: %s", patience, stands)
-		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
 	}
 }
 

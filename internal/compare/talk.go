@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"holdfast/internal/respclient"
 )
 
 // Talk is what some clients say, in this order. As text it is a line a turn:
@@ -51,12 +53,7 @@ func (c Command) bytes() string {
 	if s, ok := strings.CutPrefix(c[0], rawMark); ok {
 		return s
 	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "*%d\r\n", len(c))
-	for _, w := range c {
-		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(w), w)
-	}
-	return b.String()
+	return respclient.Request(c...)
 }
 
 // naming replaces the names of clients by their ids. One who is not known has none.

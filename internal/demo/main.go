@@ -22,7 +22,9 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
+	"holdfast/internal/chaos"
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // longest bounds the whole demo.
@@ -79,22 +81,22 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 		return err
 	}
 	defer cluster.Stop()
-	front, err := startFront(ctx, cluster, binary, release)
+	front, err := chaos.Holdfast(binary, release, "").Start(ctx, cluster, nil)
 	if err != nil {
 		return err
 	}
-	defer front.stop()
+	defer front.Stop()
 	fmt.Fprintf(out, "Clients connect to %s and are told nothing of what follows.\n", front.Addr)
 
 	crew, err := startCrew(ctx, front.Addr)
 	if err != nil {
-		return errors.Join(err, front.lastWords())
+		return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, front.Program.Tail())
 	}
 	defer crew.stop()
 	s := stage{cluster: cluster, front: front, crew: crew, out: out}
 	for i, a := range acts {
 		if err := s.play(ctx, i+1, a); err != nil {
-			return errors.Join(err, front.lastWords())
+			return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, front.Program.Tail())
 		}
 	}
 	return s.curtain(ctx)
@@ -103,7 +105,7 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 // stage is everything that the acts share.
 type stage struct {
 	cluster *redistest.Cluster
-	front   *front
+	front   *chaos.Front
 	crew    *crew
 	out     io.Writer
 	began   time.Time // of the last act
@@ -142,7 +144,7 @@ func (s *stage) play(ctx context.Context, number int, a act) error {
 	if err != nil {
 		return err
 	}
-	if err := pause(ctx, before); err != nil {
+	if err := rig.Sleep(ctx, before); err != nil {
 		return err
 	}
 	fmt.Fprintf(s.out, "\n%d. %s\n", number, a.title)
@@ -161,7 +163,7 @@ func (s *stage) play(ctx context.Context, number int, a act) error {
 	if err := s.crew.awaitProgress(ctx); err != nil {
 		return err
 	}
-	if err := pause(ctx, after-time.Since(events.began)); err != nil {
+	if err := rig.Sleep(ctx, after-time.Since(events.began)); err != nil {
 		return err
 	}
 	events.stop()
@@ -177,7 +179,7 @@ func (s *stage) review(ctx context.Context, a act, master *redistest.Node, earli
 	now := s.crew.tally()
 	lost := found.missing - s.lost
 	s.lost = found.missing
-	if story, err := s.front.story(ctx); err == nil && story != "" {
+	if story, err := s.story(ctx); err == nil && story != "" {
 		fmt.Fprintf(s.out, "   holdfast: %s\n", story)
 	}
 	fmt.Fprintf(s.out, "   clients:  %d commands answered, %d errors; longest wait %d ms\n",
@@ -214,12 +216,12 @@ func (s *stage) curtain(ctx context.Context) error {
 	return nil
 }
 
-// pause waits; a pause that is over already is none.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+// story is the last failover as holdfast tells it.
+func (s *stage) story(ctx context.Context) (string, error) {
+	st, err := s.front.Status(ctx)
+	if err != nil || len(st.Masters[0].Failovers) == 0 {
+		return "", err
 	}
+	failovers := st.Masters[0].Failovers
+	return failovers[len(failovers)-1].Story(), nil
 }

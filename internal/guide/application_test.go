@@ -4,6 +4,7 @@ package guide
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strconv"
@@ -29,11 +30,10 @@ type application struct {
 	stop  context.CancelFunc
 	ended chan struct{}
 
-	mu      sync.Mutex
-	acked   []acked
-	conns   int           // made
-	last    string        // trouble
-	changed chan struct{} // closed at the next acknowledgement
+	mu    sync.Mutex
+	acked []acked
+	conns int    // made
+	last  string // trouble
 }
 
 type acked struct {
@@ -45,7 +45,7 @@ type acked struct {
 func (s *site) work(wait int) {
 	s.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	s.app = &application{s: s, wait: wait, stop: stop, ended: make(chan struct{}), changed: make(chan struct{})}
+	s.app = &application{s: s, wait: wait, stop: stop, ended: make(chan struct{})}
 	go s.app.run(ctx)
 	s.Cleanup(func() { stop(); <-s.app.ended })
 	s.app.goesOn()
@@ -138,8 +138,6 @@ func (a *application) write(c *connection, number int) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.acked = append(a.acked, acked{number, time.Now()})
-	close(a.changed)
-	a.changed = make(chan struct{})
 	return nil
 }
 
@@ -159,17 +157,18 @@ func (a *application) note(err error) {
 // goesOn waits until 20 more writes were acknowledged.
 func (a *application) goesOn() {
 	a.s.Helper()
-	late := time.After(patience)
-	for more := 0; more < 20; more++ {
+	written := func() int {
 		a.mu.Lock()
-		changed, last := a.changed, a.last
-		a.mu.Unlock()
-		select {
-		case <-changed:
-		case <-late:
-			a.s.Fatalf("the application cannot write: %s", last)
-		}
+		defer a.mu.Unlock()
+		return len(a.acked)
 	}
+	before := written()
+	a.s.until("the application writes", func() error {
+		if written() < before+20 {
+			return errors.New(a.trouble())
+		}
+		return nil
+	})
 }
 
 // connections is how many it has made.

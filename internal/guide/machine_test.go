@@ -22,8 +22,8 @@ import (
 	"holdfast/doctor"
 	"holdfast/health"
 	"holdfast/internal/lan"
+	"holdfast/internal/redistest"
 	"holdfast/internal/rig"
-	"holdfast/internal/suite"
 )
 
 // machine is a node of an example with what runs on it. What does not run is nil.
@@ -242,18 +242,14 @@ func (m *machine) tells(id doctor.ID, words string) {
 // TestUnitIsStrict, with virtual addresses too, by systemd's own measure: 0 is a program
 // that can do nothing, 10 one that may do everything.
 func TestUnitIsStrict(t *testing.T) {
-	suite.FullOnly(t, "needs systemd-analyze")
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skipf("SKIPPED, not tested: %v", err)
-	}
+	redistest.Need(t, "systemd-analyze")
 	root := t.TempDir()
 	units := filepath.Join(root, "etc/systemd/system")
 	if err := os.CopyFS(units, os.DirFS(examples)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		out, err := exec.Command(analyze, "security", "--offline=true", "--threshold=30", "--no-pager", "--root="+root, "holdfast.service").CombinedOutput()
+		out, err := exec.Command("systemd-analyze", "security", "--offline=true", "--threshold=30", "--no-pager", "--root="+root, "holdfast.service").CombinedOutput()
 		if err != nil {
 			t.Errorf("%v: %s", err, out)
 		}

@@ -3,7 +3,6 @@
 package guide
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"net/netip"
@@ -113,20 +112,8 @@ func (s *site) must(err error) {
 // until waits until check finds nothing wrong.
 func (s *site) until(what string, check func() error) {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), patience)
-	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			s.Fatalf("not within %v: %s: %v", patience, what, err)
-		}
+	if err := rig.Poll(s.Context(), 50*time.Millisecond, check); err != nil {
+		s.Fatalf("%s: %v", what, err)
 	}
 }
 

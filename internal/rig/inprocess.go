@@ -42,7 +42,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 	}}
 	watch.Go(func() { group.Run(watching) })
 	// Like the program, a successor accepts no client before it has verified the master.
-	if err = poll(ctx, time.Millisecond, func() error {
+	if err = Poll(ctx, time.Millisecond, func() error {
 		for _, l := range cfg.Listeners {
 			if v := group.Tracker(l.Master).View(); !v.Serving() {
 				return fmt.Errorf("%s: %s", l.Master, v.Reason)
@@ -54,7 +54,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 	}
 	serve.Go(func() { p.Run(serving) })
 	if err == nil {
-		err = poll(ctx, 5*time.Millisecond, h.bound)
+		err = Poll(ctx, 5*time.Millisecond, h.bound)
 	}
 	if err != nil {
 		h.Stop()

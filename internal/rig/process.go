@@ -2,7 +2,6 @@ package rig
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -54,8 +53,7 @@ func (p *Process) Tail() string {
 	return text[max(0, len(text)-3000):]
 }
 
-// Await calls check until it returns nil. It fails when the process or ctx ends, or
-// after Timeout.
+// Await calls check until it returns nil. It fails like Poll, or when the process ends.
 func (p *Process) Await(ctx context.Context, check func() error) error {
 	return p.await(ctx, 20*time.Millisecond, check)
 }
@@ -73,7 +71,7 @@ func (p *Process) AwaitLog(ctx context.Context, text string) error {
 func (p *Process) await(ctx context.Context, interval time.Duration, check func() error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	err := poll(ctx, interval, func() error {
+	err := Poll(ctx, interval, func() error {
 		if !p.Alive() { // check once more: it may have got that far
 			cancel(fmt.Errorf("the process has ended (%v)", p.Wait()))
 		}
@@ -85,19 +83,31 @@ func (p *Process) await(ctx context.Context, interval time.Duration, check func(
 	return nil
 }
 
-// poll calls check until it returns nil, ctx ends or Timeout has passed.
-func poll(ctx context.Context, interval time.Duration, check func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
-	defer cancel()
+// Poll calls check until it returns nil or ctx ends. Without a deadline in ctx, it gives
+// up after Timeout.
+func Poll(ctx context.Context, interval time.Duration, check func() error) error {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, Timeout)
+		defer cancel()
+	}
 	for {
 		err := check()
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
-			return errors.Join(err, context.Cause(ctx))
+		if cause := Sleep(ctx, interval); cause != nil {
+			return fmt.Errorf("%w, and waiting ended: %w", err, cause)
 		}
+	}
+}
+
+// Sleep waits for d, or returns why ctx has ended.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
 }

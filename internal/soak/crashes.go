@@ -151,18 +151,12 @@ func replicate(ctx context.Context, n *redistest.Node, addr string) error {
 	if _, err := n.Do(ctx, "REPLICAOF", host, port); err != nil {
 		return err
 	}
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if info, err := n.Info(ctx, "replication"); err == nil && info["master_link_status"] == "up" && info["master_port"] == port {
-			return nil
+	return rig.Poll(ctx, 5*time.Millisecond, func() error {
+		if info, _ := n.Info(ctx, "replication"); info["master_link_status"] != "up" || info["master_port"] != port {
+			return fmt.Errorf("%s does not follow its master", n)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%s does not follow its master: %w", n, ctx.Err())
-		}
-	}
+		return nil
+	})
 }
 
 // pusher appends numbers to a list, one at a time.

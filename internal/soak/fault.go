@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
 )
 
 // users are the ACL users that clients log in as; each has keys of its own. ACLs
@@ -34,7 +35,7 @@ const afterwards = 3 * time.Second
 // the master drops all connections, stands still for a moment so that the sockets
 // to it fill, or lets writes wait, which is no fault at all and excuses nothing.
 func (r *run) fail(ctx context.Context, c *redistest.Cluster, rep *Report) {
-	for n := 0; wait(ctx, r.Fault) == nil; n++ {
+	for n := 0; rig.Sleep(ctx, r.Fault) == nil; n++ {
 		var err error
 		switch n % 5 {
 		case 1:
@@ -60,7 +61,7 @@ func (r *run) fail(ctx context.Context, c *redistest.Cluster, rep *Report) {
 
 // reload has another holdfast take over, again and again, until ctx ends.
 func (r *run) reload(ctx context.Context, succeed func(context.Context) error) {
-	for wait(ctx, r.Reload) == nil {
+	for rig.Sleep(ctx, r.Reload) == nil {
 		was := r.look()
 		switch err := succeed(ctx); {
 		case err == nil:
@@ -79,7 +80,7 @@ func (r *run) turbulent(ctx context.Context, c *redistest.Cluster, fault func(co
 	r.faults.Add(1)
 	defer r.faults.Add(1)
 	err := fault(ctx, c)
-	return errors.Join(err, wait(ctx, afterwards+2*r.Reload))
+	return errors.Join(err, rig.Sleep(ctx, afterwards+2*r.Reload))
 }
 
 // stall is how long a master stands still: long enough for others to be led past
@@ -103,7 +104,7 @@ func (r *run) freeze(ctx context.Context, c *redistest.Cluster) error {
 	if err := master.Freeze(); err != nil {
 		return err
 	}
-	err = wait(ctx, stall)
+	err = rig.Sleep(ctx, stall)
 	return errors.Join(err, master.Thaw())
 }
 
@@ -130,17 +131,6 @@ func (r *run) failover(ctx context.Context, c *redistest.Cluster) error {
 		return err
 	}
 	return c.AwaitReady(ctx)
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // calm is how things stand at the beginning of something; quiet says whether no

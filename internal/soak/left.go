@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"strings"
 	"time"
+
+	"holdfast/internal/rig"
 )
 
 // belongings are what this process has open and under way.
@@ -17,20 +19,14 @@ func belongingsNow() belongings {
 	return belongings{len(list), runtime.NumGoroutine()}
 }
 
-// leftTime is for what ends to have ended.
-const leftTime = 30 * time.Second
-
-// leftBehind is what is more than before, when all holdfasts have ended; "": nothing.
-func leftBehind(before belongings) string {
-	for end := time.Now().Add(leftTime); ; time.Sleep(10 * time.Millisecond) {
-		now := belongingsNow()
-		if now.descriptors <= before.descriptors && now.goroutines <= before.goroutines {
-			return ""
+// leftBehind waits until no more is open than before, once all holdfasts have ended.
+func leftBehind(before belongings) error {
+	return rig.Poll(context.Background(), 10*time.Millisecond, func() error {
+		if now := belongingsNow(); now.descriptors > before.descriptors || now.goroutines > before.goroutines {
+			return fmt.Errorf("%d descriptors and %d goroutines are left, before there were %d and %d", now.descriptors, now.goroutines, before.descriptors, before.goroutines)
 		}
-		if time.Now().After(end) {
-			return fmt.Sprintf("%d descriptors and %d goroutines are left, before there were %d and %d", now.descriptors, now.goroutines, before.descriptors, before.goroutines)
-		}
-	}
+		return nil
+	})
 }
 
 // footprint is what a process takes of the machine.

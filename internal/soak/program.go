@@ -114,22 +114,18 @@ func (p *program) alone(ctx context.Context, rep *Report) error {
 	if err := p.reload(ctx); err != nil {
 		return err
 	}
-	for end := time.Now().Add(leftTime); ; time.Sleep(10 * time.Millisecond) {
+	return rig.Poll(context.WithoutCancel(ctx), 10*time.Millisecond, func() error {
 		all := p.Successors()
-		if len(all) == 1 {
-			now := p.footprint(ctx, all[0])
-			rep.Footprints = [2]string{p.began.String(), now.String()}
-			if now.descriptors <= p.began.descriptors+fewMore && now.goroutines <= p.began.goroutines+fewMore && now.memory <= p.began.memory+fewMoreKB {
-				return nil
-			}
-			if time.Now().After(end) {
-				return fmt.Errorf("at the end the process has %v, at the beginning it had %v", now, p.began)
-			}
-		}
-		if time.Now().After(end) {
+		if len(all) != 1 {
 			return fmt.Errorf("the processes %v are left beside the first, instead of one", all)
 		}
-	}
+		now := p.footprint(ctx, all[0])
+		rep.Footprints = [2]string{p.began.String(), now.String()}
+		if now.descriptors > p.began.descriptors+fewMore || now.goroutines > p.began.goroutines+fewMore || now.memory > p.began.memory+fewMoreKB {
+			return fmt.Errorf("at the end the process has %v, at the beginning it had %v", now, p.began)
+		}
+		return nil
+	})
 }
 
 const (

@@ -174,8 +174,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	f.stop()
 	f.note(f.stats().Masters[0].Counters)
 	rep.Closed, rep.Longest = f.ended.Closed, f.longest
-	if left := leftBehind(before); left != "" {
-		r.mismatch(left)
+	if err := leftBehind(before); err != nil {
+		r.mismatch(err.Error())
 	}
 	if n := f.ended.Unexpected; n > 0 {
 		r.mismatch(fmt.Sprintf("the proxy itself counts %d replies that nobody waited for", n))
