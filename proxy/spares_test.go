@@ -20,6 +20,7 @@ var sparesAbout bool
 // TestAmongSpares runs the tests of state, of connections that are lost and of
 // failovers once more while there are spares that a session could take.
 func TestAmongSpares(t *testing.T) {
+	suite.FullOnly(t, "repeats other tests")
 	if testing.Short() {
 		t.Skip("runs a tenth of all tests once more")
 	}

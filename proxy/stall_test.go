@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // stalledAre waits until so many shared upstreams are held up.
@@ -164,6 +165,7 @@ func TestReadsGoOnWhileWritesArePaused(t *testing.T) {
 // TestManyWhoAskForMuchAreAnsweredOnce: the replies to each of them take long, and all of them
 // together much longer; to ask for anything again elsewhere would only add to that.
 func TestManyWhoAskForMuchAreAnsweredOnce(t *testing.T) {
+	suite.FullOnly(t, "needs a reply every 50 ms of real time")
 	onlyShared(t)
 	w := newWorld(t, realRedis(t).Addr)
 	value := strings.Repeat("v", 16<<10)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // fault returns the fault of this name.
@@ -24,6 +25,7 @@ func fault(t *testing.T, name string) Fault {
 // TestVerdict shows every way to break the promises to the judge, which must see
 // it, and nothing else.
 func TestVerdict(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("needs a cluster for half a minute")
 	}

@@ -14,12 +14,14 @@ import (
 	"holdfast/internal/redistest"
 	"holdfast/internal/respclient"
 	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 // TestHoldfast is the short form of `make chaos`: the faults that are over soon,
 // once each, and what has to be zero is zero. How long a gap is depends on the
 // machine, so it is only logged.
 func TestHoldfast(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("needs a cluster for half a minute in each mode")
 	}

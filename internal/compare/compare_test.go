@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/suite"
 )
 
 //go:embed testdata/kept.txt
@@ -40,6 +41,7 @@ func TestKeptTalks(t *testing.T) {
 
 // TestRandomTalks is the short form of make compare.
 func TestRandomTalks(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}

@@ -7,11 +7,13 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 // TestSoak is the short form of make soak: some seconds, with one change of
 // master, and a reload now and then.
 func TestSoak(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
