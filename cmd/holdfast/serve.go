@@ -51,8 +51,8 @@ func serveWith(ctx context.Context, file string, out streams) int {
 	log, lines := newLog(cfg.Log, out.err)
 	defer lines.close()
 	signals := make(chan os.Signal, 4)
+	// Never stopped: a signal in the last moment would then kill the process and replace its exit code.
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, toDrain, toEnd)
-	defer signal.Stop(signals)
 	// Without this, the proxy would end with its log collector: Go ends a program whose stderr
 	// is a broken pipe.
 	signal.Ignore(syscall.SIGPIPE)

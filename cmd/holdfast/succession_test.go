@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // successor waits for a child of the process and returns its pid.
@@ -94,6 +95,28 @@ func TestTermAtAnyMomentOfAReload(t *testing.T) {
 				}
 				p.deserted(t)
 			})
+		}
+	}
+}
+
+// A HUP that arrives in the last moment of a drain does not change the exit code.
+func TestHupWhileEnding(t *testing.T) {
+	suite.NoRepeat(t, suite.Server)
+	c := cluster(t, redistest.Options{})
+	for range 5 {
+		p := start(t, c, "")
+		p.awaitProbe(t, http.StatusOK, "ready")
+		busy := p.dial(t)
+		busy.do(t, "MULTI", "+OK")
+		p.signal(t, syscall.SIGTERM)
+		p.log.await(t, "draining")
+		go func() {
+			for p.Signal(syscall.SIGHUP) == nil {
+			}
+		}()
+		busy.do(t, "EXEC", "*0")
+		if code := p.exit(t); code != fine {
+			t.Fatalf("exit code %d", code)
 		}
 	}
 }
