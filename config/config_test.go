@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"gopkg.in/yaml.v3"
+
+	"holdfast/internal/suite"
 )
 
 const example = "../config.example.yaml"
@@ -259,6 +261,7 @@ func TestAlias(t *testing.T) {
 
 // TestAliasesAreBounded: a page of them could stand for all memory there is.
 func TestAliasesAreBounded(t *testing.T) {
+	suite.BasicOnly(t)
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
 		_, err := Parse([]byte("vip:\n- &v "+value+"\n"+strings.Repeat("- *v\n", 10000)), nil)
 		if err == nil || len(err.Error()) > 200 || !strings.Contains(err.Error(), "aliases") {

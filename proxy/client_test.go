@@ -48,9 +48,13 @@ func rawTo(t testing.TB, addr string) *client {
 // send sends bytes as they are.
 func (c *client) send(raw string) {
 	c.t.Helper()
-	c.nc.SetWriteDeadline(time.Now().Add(patience))
-	if _, err := io.WriteString(c.nc, raw); err != nil {
-		c.t.Fatalf("send: %v", err)
+	for len(raw) > 0 { // the deadline is for progress, whatever the size
+		c.nc.SetWriteDeadline(time.Now().Add(patience))
+		n, err := io.WriteString(c.nc, raw[:min(len(raw), 8<<20)])
+		if err != nil {
+			c.t.Fatalf("send: %v", err)
+		}
+		raw = raw[n:]
 	}
 }
 

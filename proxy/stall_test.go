@@ -108,6 +108,7 @@ func TestWhoStandsBehindAStrangersCommandGoesOn(t *testing.T) {
 // TestABusyNodeIsNotAskedTwice: as long as it answers nobody, no more than one client
 // goes ahead.
 func TestABusyNodeIsNotAskedTwice(t *testing.T) {
+	suite.Timing(t, "needs the replies within 50 ms of each other")
 	onlyShared(t)
 	node := realRedis(t, "--enable-debug-command", "yes")
 	w := newWorld(t, node.Addr)
@@ -165,7 +166,7 @@ func TestReadsGoOnWhileWritesArePaused(t *testing.T) {
 // TestManyWhoAskForMuchAreAnsweredOnce: the replies to each of them take long, and all of them
 // together much longer; to ask for anything again elsewhere would only add to that.
 func TestManyWhoAskForMuchAreAnsweredOnce(t *testing.T) {
-	suite.FullOnly(t, "needs a reply every 50 ms of real time")
+	suite.Timing(t, "needs a reply every 50 ms of real time")
 	onlyShared(t)
 	w := newWorld(t, realRedis(t).Addr)
 	value := strings.Repeat("v", 16<<10)

@@ -8,12 +8,14 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 	"holdfast/sentinel"
 )
 
 // TestReadersOfAStreamMissNothing: who waits with $ is back on the new master before
 // anybody writes there, in whatever loop.
 func TestReadersOfAStreamMissNothing(t *testing.T) {
+	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
 	w, c := realCluster(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	old := c.Nodes[0]
 	writer := w.dial()
@@ -87,6 +89,7 @@ func TestAccountOfAFailoverIsTakenAtItsEnd(t *testing.T) {
 // TestReadersMissNothingHoweverTheMasterIsLost: they are back first, too, when it was
 // their connections that ended first.
 func TestReadersMissNothingHoweverTheMasterIsLost(t *testing.T) {
+	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
 	many := 150
 	if secured { // as many handshakes may take longer than writers wait for them, on a busy machine
 		many = 20

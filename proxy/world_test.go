@@ -67,7 +67,7 @@ func newWorld(t testing.TB, master string, changes ...func(*config.Config)) *wor
 // watch starts a proxy that follows these Sentinels.
 func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *world {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*patience)
 	t.Cleanup(cancel)
 	w := &world{t: t, ctx: ctx}
 	cfg := config.Default()

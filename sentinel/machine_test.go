@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/suite"
 )
 
 // FuzzMachine throws any sequence of inputs at a machine and holds it to what
@@ -58,6 +59,7 @@ func TestLateWordOfAFailover(t *testing.T) {
 
 // TestMachineProperties is the same without a fuzzer, on many random sequences.
 func TestMachineProperties(t *testing.T) {
+	suite.BasicOnly(t)
 	runs := uint64(3000)
 	if testing.Short() {
 		runs = 300

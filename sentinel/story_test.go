@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/suite"
 	"holdfast/internal/transcript"
 )
 
@@ -45,6 +46,7 @@ import (
 //	T stopped until U           this process stands still
 //	T history                   tells the failovers so far
 func TestStories(t *testing.T) {
+	suite.BasicOnly(t)
 	transcript.Play(t, func(t *testing.T, story string) string { return newStory(t).play(story) })
 }
 

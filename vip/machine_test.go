@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/suite"
 )
 
 // The timers of RFC 3768 6.1 and RFC 9568 6.1.
@@ -47,6 +48,7 @@ func TestTimers(t *testing.T) {
 // becoming master and dropped only on ceasing to be master; and the machine is never due again
 // endlessly at the same time.
 func TestAnyInput(t *testing.T) {
+	suite.BasicOnly(t)
 	seeds := uint64(2000)
 	if testing.Short() {
 		seeds = 200

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/suite"
 )
 
 // crowd has clients that increment numbers until the test ends.
@@ -28,6 +29,7 @@ func (p *program) crowd(t *testing.T, clients int) {
 // A real browser shows the page, which follows what happens and leaves a reader where he is. To look
 // at it: -pictures DIR.
 func TestPageInABrowser(t *testing.T) {
+	suite.NoRepeat(t, suite.Server)
 	redistest.Need(t, "chromium")
 	if testing.Short() {
 		t.Skip("starts processes")

@@ -7,17 +7,46 @@ import (
 	"testing"
 )
 
-// BasicEnv is set by "make test", which has only Go and Redis and no root.
-const BasicEnv = "HOLDFAST_TEST_BASIC"
+// Variables that the runner sets.
+const (
+	Env       = "HOLDFAST_TEST_SUITE"  // BasicSuite or FullSuite
+	SharedEnv = "HOLDFAST_TEST_SHARED" // not empty while other tests run
+)
+
+// The suites.
+const (
+	BasicSuite = "basic" // "make test", which has only Go and Redis, and no root
+	FullSuite  = "full"
+)
 
 // Basic reports whether this is a run of "make test".
-func Basic() bool { return os.Getenv(BasicEnv) != "" }
+func Basic() bool { return os.Getenv(Env) == BasicSuite }
 
 // FullOnly leaves the test to "make test-full". The reason completes "it ...".
 func FullOnly(tb testing.TB, reason string) {
 	tb.Helper()
 	if Basic() {
 		tb.Skip("runs in make test-full: it", reason)
+	}
+}
+
+// BasicOnly is for a test that computes for long in one goroutine: the race detector would only
+// slow it down.
+func BasicOnly(tb testing.TB) {
+	tb.Helper()
+	if os.Getenv(Env) == FullSuite {
+		tb.Skip("runs in make test")
+	}
+}
+
+// Timing is for a top-level test whose outcome depends on a short real timer of the product. It
+// runs in "make test-full", alone. The reason completes "it ...".
+func Timing(tb testing.TB, reason string) {
+	tb.Helper()
+	FullOnly(tb, reason)
+	if os.Getenv(SharedEnv) != "" {
+		tb.Attr(AttrAlone, "true")
+		tb.Skip("runs alone later: it", reason)
 	}
 }
 
@@ -35,6 +64,7 @@ const (
 const (
 	AttrUses     = "uses"
 	AttrNoRepeat = "no-repeat"
+	AttrAlone    = "alone"
 )
 
 // Uses records that a setting can affect the test, so that "make test-full" repeats it with the

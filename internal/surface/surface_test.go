@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"holdfast/internal/rig"
+	"holdfast/internal/suite"
 )
 
 var record = flag.String("record", "", "write the listing of the release at this `commit` to testdata, instead of checking")
@@ -18,6 +19,7 @@ var record = flag.String("record", "", "write the listing of the release at this
 const root = "../.."
 
 func TestReleasesKeepWorking(t *testing.T) {
+	suite.BasicOnly(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("holdfast serves only on Linux")
 	}

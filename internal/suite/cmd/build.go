@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -39,20 +40,14 @@ func (b *builder) tests(ctx context.Context, o options, of plan) ([]job, error) 
 	if err != nil {
 		return nil, err
 	}
+	for _, race := range []bool{false, true} {
+		if err := b.build(ctx, of.needing(race, packages), race); err != nil {
+			return nil, err
+		}
+	}
 	tests := make([][]job, len(packages))
 	err = inParallel(len(packages), func(i int) error {
 		p := packages[i]
-		races := map[bool]bool{of.first.race: true}
-		for _, v := range of.repeats {
-			if slices.Contains(v.packages, p.ImportPath) {
-				races[v.race] = true
-			}
-		}
-		for race := range races {
-			if _, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.binary(p, race), p.ImportPath); err != nil {
-				return err
-			}
-		}
 		names, err := output(b.job(p, "", of.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
 		for name := range strings.FieldsSeq(string(names)) {
 			if o.run.MatchString(name) {
@@ -66,6 +61,24 @@ func (b *builder) tests(ctx context.Context, o options, of plan) ([]job, error) 
 		err = errors.New("no test matches")
 	}
 	return jobs, err
+}
+
+func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {
+	if len(packages) == 0 {
+		return nil
+	}
+	// One command compiles everything, so that no dependency is compiled twice at the same time.
+	args := []string{"-export", "-test", "-f={{.Name}}"}
+	for _, p := range packages {
+		args = append(args, p.ImportPath)
+	}
+	if _, err := goBuild(ctx, race, "list", args...); err != nil {
+		return err
+	}
+	return inParallel(len(packages), func(i int) error {
+		_, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.binary(packages[i], race), packages[i].ImportPath)
+		return err
+	})
 }
 
 // list returns the packages that have tests.
@@ -109,11 +122,10 @@ func output(cmd *exec.Cmd) ([]byte, error) {
 	return out, nil
 }
 
-// inParallel calls f for 0 to n-1, two at a time: linking uses one core, and more would
-// compile the same dependencies side by side.
+// inParallel calls f for 0 to n-1, one call for each core at a time.
 func inParallel(n int, f func(i int) error) error {
 	errs := make([]error, n)
-	slots := make(chan struct{}, 2)
+	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
 	for i := range n {
 		slots <- struct{}{}
 		go func() {

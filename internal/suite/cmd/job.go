@@ -61,12 +61,13 @@ type result struct {
 // marker precedes the lines of the testing package itself under -test.v=test2json.
 const marker = "\x16"
 
-func (j job) run(ctx context.Context, timeout time.Duration) result {
+func (j job) run(ctx context.Context, timeout time.Duration, env ...string) result {
 	// The test's own timeout comes first, because it prints the stacks.
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute)
 	defer cancel()
 	cmd := j.command(ctx, "-test.run=^"+j.test+"$", "-test.v=test2json", "-test.paniconexit0",
 		"-test.parallel=4", "-test.timeout="+timeout.String())
+	cmd.Env = append(cmd.Env, env...)
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
 	r := result{job: j, outcome: failed, output: string(out), elapsed: time.Since(began)}
@@ -92,15 +93,14 @@ func (r result) ended(o outcome) bool {
 	return strings.Contains(r.output, fmt.Sprintf("%s--- %s: %s (", marker, o, r.test))
 }
 
-var attribute = regexp.MustCompile(marker + `=== ATTR  \S+ (\S+ \S+)\n`)
+// has reports whether the test or one of its subtests set an attribute.
+func (r result) has(key, value string) bool {
+	return regexp.MustCompile(marker + `=== ATTR  \S+ ` + key + " " + value + "\n").MatchString(r.output)
+}
 
 // uses reports whether another value of the setting calls for another run.
 func (r result) uses(s suite.Setting) bool {
-	has := map[string]bool{}
-	for _, m := range attribute.FindAllStringSubmatch(r.output, -1) {
-		has[m[1]] = true
-	}
-	return has[suite.AttrUses+" "+string(s)] && !has[suite.AttrNoRepeat+" "+string(s)]
+	return r.has(suite.AttrUses, string(s)) && !r.has(suite.AttrNoRepeat, string(s))
 }
 
 // crashed reports a data race or a panic, which a second run must not hide.

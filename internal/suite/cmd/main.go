@@ -16,6 +16,8 @@ import (
 	"runtime"
 	"syscall"
 	"time"
+
+	"holdfast/internal/suite"
 )
 
 type options struct {
@@ -84,15 +86,24 @@ func (p plan) run(ctx context.Context, b *builder, o options, out io.Writer) err
 	fmt.Fprintf(out, "running %d tests\n", len(jobs))
 
 	rep := &report{out: out, verbose: o.verbose, began: time.Now()}
-	schedule(ctx, jobs, o.parallel, func(j job) result { return j.run(ctx, o.timeout) }, func(r result) []job {
+	runShared := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=1") }
+	runAlone := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=") }
+	var alone []job
+	done := func(r result) []job {
+		if r.outcome == skipped && r.has(suite.AttrAlone, "true") {
+			alone = append(alone, r.job)
+			return nil
+		}
 		rep.add(r)
 		return p.repeatsOf(r, b)
-	})
+	}
+	schedule(ctx, jobs, o.parallel, runShared, done)
+	schedule(ctx, alone, 1, runAlone, done)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	for _, j := range rep.rerunnable(p.maxReruns) {
-		rep.addRerun(j.run(ctx, o.timeout))
+		rep.addRerun(runAlone(j))
 	}
 	return rep.finish()
 }

@@ -11,7 +11,7 @@ import (
 
 func TestOutcomes(t *testing.T) {
 	const sample = "holdfast/internal/suite/cmd/testdata/sample"
-	repeating := plan{first: variant{name: "first"}, maxReruns: 1,
+	repeating := plan{suite: suite.FullSuite, first: variant{name: "first"}, maxReruns: 1,
 		repeats: []variant{{name: "other", setting: suite.Mode, packages: []string{sample}, env: []string{"SAMPLE_MODE=other"}}}}
 	b := &builder{dir: t.TempDir()}
 	for name, c := range map[string]struct {
@@ -20,17 +20,17 @@ func TestOutcomes(t *testing.T) {
 		green bool
 		says  []string
 	}{
-		"pass and skip":       {basic, "Passes|FullOnly", true, []string{"1 passed, 0 failed, 1 skipped"}},
+		"pass and skip":       {basic, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
 		"failures":            {basic, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
 		"basic has no rerun":  {basic, "FailsOnce", false, []string{"0 passed, 1 failed"}},
 		"no match":            {basic, "Nothing", false, nil},
 		"rerun is reported":   {repeating, "FailsOnce|FullOnly", true, []string{"FLAKY", "2 passed, 0 failed, 0 skipped"}},
+		"timing runs alone":   {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
 		"too many to rerun":   {repeating, "FailsOnce|Fails$", false, []string{"0 passed, 2 failed"}},
 		"panic is final":      {repeating, "PanicsOnce", false, []string{"0 passed, 1 failed"}},
 		"only users repeated": {repeating, "Uses", false, []string{"TestUsesMode [other]", "3 passed, 1 failed"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Setenv(suite.BasicEnv, "")
 			t.Setenv("SAMPLE_DIR", t.TempDir())
 			var out strings.Builder
 			o := options{run: regexp.MustCompile(c.run), parallel: 2, timeout: time.Minute, packages: []string{sample}}

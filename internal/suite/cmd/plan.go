@@ -20,12 +20,13 @@ type variant struct {
 
 // plan is a suite: every test runs in the first variant, and some in others.
 type plan struct {
+	suite     string
 	first     variant
 	repeats   []variant
 	maxReruns int // up to so many failed tests run once more, alone
 }
 
-var basic = plan{first: variant{name: "basic", env: []string{suite.BasicEnv + "=1"}}}
+var basic = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
 
 func full() (plan, error) {
 	own, err := redistest.Find("")
@@ -46,8 +47,17 @@ func full() (plan, error) {
 		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},
 			packages: []string{"holdfast/proxy", "holdfast/sentinel", "holdfast/cmd/holdfast"}})
 	}
-	// The tests of VRRP run on real timers, and a stalled machine can fail them.
-	return plan{first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
+	// Reruns are for the timing tests and those of VRRP, which a stalled machine can fail.
+	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
+}
+
+// needing returns the packages that run with, or without, the race detector.
+func (p plan) needing(race bool, all []pkg) []pkg {
+	return slices.DeleteFunc(slices.Clone(all), func(one pkg) bool {
+		return p.first.race != race && !slices.ContainsFunc(p.repeats, func(v variant) bool {
+			return v.race == race && slices.Contains(v.packages, one.ImportPath)
+		})
+	})
 }
 
 // repeatsOf returns the further runs that a first run calls for.

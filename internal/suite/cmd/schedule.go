@@ -12,7 +12,7 @@ import (
 // maxParallel stays well below the number of port blocks in redistest: each test process takes one.
 const maxParallel = 32
 
-// schedule runs the jobs in order, and those that done returns after them. Three jobs for each
+// schedule runs the jobs in order, and those that done returns after them. Two jobs for each
 // core always run. Further ones, up to most, start only while a core is idle: tests that wait
 // overlap, and tests that compute do not starve them.
 func schedule(ctx context.Context, queue []job, most int, run func(job) result, done func(result) []job) {
@@ -24,7 +24,7 @@ func schedule(ctx context.Context, queue []job, most int, run func(job) result, 
 		if ctx.Err() != nil {
 			queue = nil
 		}
-		for len(queue) > 0 && running < most && (idle || running < 3*runtime.GOMAXPROCS(0)) {
+		for len(queue) > 0 && running < most && (idle || running < 2*runtime.GOMAXPROCS(0)) {
 			j := queue[0]
 			queue, running, idle = queue[1:], running+1, false
 			go func() { results <- run(j) }()
