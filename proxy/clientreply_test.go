@@ -52,7 +52,7 @@ func TestClientReplyIsAsOnADirectConnection(t *testing.T) {
 		"password":  withPassword,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "shared" {
+			if (testing.Short() || suite.Basic()) && name != "shared" {
 				t.Skip("says 700 times the same")
 			}
 			direct, behind, in := realRedis(t), realRedis(t), ""

@@ -180,6 +180,7 @@ func acceptSome(l net.Listener, addr string, n int) {
 // TestFailover runs a planned failover against endpoints that are known to lose
 // clients, or writes.
 func TestFailover(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("needs two clusters for half a minute")
 	}

@@ -45,6 +45,7 @@ func TestSoak(t *testing.T) {
 // TestSoakOfProcesses is the short form of make soak ARGS="-processes -reload": holdfast is a program,
 // and each reload starts another process, which has all clients then. No fault excuses anything.
 func TestSoakOfProcesses(t *testing.T) {
+	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}

@@ -34,9 +34,15 @@ func (b *builder) job(p pkg, test string, v variant) job {
 	return job{pkg: p, test: test, variant: v, binary: b.binary(p, v.race), program: b.program()}
 }
 
-// tests builds the test binaries and returns the first run of each test.
-func (b *builder) tests(ctx context.Context, o options, of plan) ([]job, error) {
-	packages, err := list(ctx, o.packages)
+// tests are the top-level tests of a package.
+type tests struct {
+	pkg   pkg
+	names []string
+}
+
+// tests builds the test binaries that a plan needs, and lists their tests.
+func (b *builder) tests(ctx context.Context, patterns []string, of plan) ([]tests, error) {
+	packages, err := list(ctx, patterns)
 	if err != nil {
 		return nil, err
 	}
@@ -45,22 +51,15 @@ func (b *builder) tests(ctx context.Context, o options, of plan) ([]job, error) 
 			return nil, err
 		}
 	}
-	tests := make([][]job, len(packages))
+	all := make([]tests, len(packages))
 	err = inParallel(len(packages), func(i int) error {
-		p := packages[i]
-		names, err := output(b.job(p, "", of.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
-		for name := range strings.FieldsSeq(string(names)) {
-			if o.run.MatchString(name) {
-				tests[i] = append(tests[i], b.job(p, name, of.first))
-			}
-		}
+		names, err := output(b.job(packages[i], "", of.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
+		all[i] = tests{packages[i], strings.Fields(string(names))}
 		return err
 	})
-	jobs := slices.Concat(tests...)
-	if err == nil && len(jobs) == 0 {
-		err = errors.New("no test matches")
-	}
-	return jobs, err
+	// The largest package comes last: its many short tests keep the cores busy to the end.
+	slices.SortStableFunc(all, func(a, b tests) int { return len(a.names) - len(b.names) })
+	return all, err
 }
 
 func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {

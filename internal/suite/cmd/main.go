@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -70,18 +71,29 @@ func run(ctx context.Context, o options, out io.Writer) error {
 			return err
 		}
 	}
+	fmt.Fprintln(out, "building the tests")
 	b := &builder{dir: dir}
 	if _, err := goBuild(ctx, false, "build", "-o", b.program(), "holdfast/cmd/holdfast"); err != nil {
 		return err
 	}
-	return p.run(ctx, b, o, out)
-}
-
-func (p plan) run(ctx context.Context, b *builder, o options, out io.Writer) error {
-	fmt.Fprintln(out, "building the tests")
-	jobs, err := b.tests(ctx, o, p)
+	all, err := b.tests(ctx, o.packages, p)
 	if err != nil {
 		return err
+	}
+	return p.run(ctx, b, all, o, out)
+}
+
+func (p plan) run(ctx context.Context, b *builder, all []tests, o options, out io.Writer) error {
+	var jobs []job
+	for _, of := range all {
+		for _, name := range of.names {
+			if o.run.MatchString(name) {
+				jobs = append(jobs, b.job(of.pkg, name, p.first))
+			}
+		}
+	}
+	if len(jobs) == 0 {
+		return errors.New("no test matches")
 	}
 	fmt.Fprintf(out, "running %d tests\n", len(jobs))
 

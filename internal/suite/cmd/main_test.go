@@ -14,6 +14,10 @@ func TestOutcomes(t *testing.T) {
 	repeating := plan{suite: suite.FullSuite, first: variant{name: "first"}, maxReruns: 1,
 		repeats: []variant{{name: "other", setting: suite.Mode, packages: []string{sample}, env: []string{"SAMPLE_MODE=other"}}}}
 	b := &builder{dir: t.TempDir()}
+	all, err := b.tests(t.Context(), []string{sample}, repeating)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for name, c := range map[string]struct {
 		plan  plan
 		run   string
@@ -33,8 +37,8 @@ func TestOutcomes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("SAMPLE_DIR", t.TempDir())
 			var out strings.Builder
-			o := options{run: regexp.MustCompile(c.run), parallel: 2, timeout: time.Minute, packages: []string{sample}}
-			if err := c.plan.run(t.Context(), b, o, &out); (err == nil) != c.green {
+			o := options{run: regexp.MustCompile(c.run), parallel: 2, timeout: time.Minute}
+			if err := c.plan.run(t.Context(), b, all, o, &out); (err == nil) != c.green {
 				t.Errorf("the result is %v:\n%s", err, &out)
 			}
 			for _, text := range c.says {
