@@ -19,7 +19,8 @@ func realCluster(t *testing.T, release config.Release, changes ...func(*config.C
 	if testing.Short() {
 		t.Skip("a real failover takes some seconds")
 	}
-	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3})
+	// After a tied election the Sentinels wait twice the failover timeout, which must fit into patience.
+	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, FailoverTimeout: patience / 4})
 	w = watch(t, c.SentinelAddrs(), func(cfg *config.Config) {
 		cfg.Failover.Release = release
 		cfg.Sentinel.PollInterval = config.Duration(time.Second)

@@ -258,8 +258,9 @@ func (p *program) says() string {
 }
 
 // buildGo uses the flags of "make build": go-redis is slow to compile, and then comes from the cache.
+// The lock lets a test in another process wait for the cache, too.
 func buildGo(t *testing.T) string {
-	return build(t, "env", "CGO_ENABLED=0", "go", "build", "-C", "go", "-trimpath", "-o", "{}", ".")
+	return build(t, "flock", "go/main.go", "env", "CGO_ENABLED=0", "go", "build", "-C", "go", "-trimpath", "-o", "{}", ".")
 }
 
 // build makes a program; {} is where it is to be.

@@ -111,7 +111,7 @@ func programs(t *testing.T) (tree, release program) {
 	if testing.Short() {
 		t.Skip("builds an earlier release")
 	}
-	redistest.Need(t, "git", "tar")
+	redistest.Need(t, "git", "tar", "flock")
 	if exec.Command("git", "cat-file", "-e", upgrade.Release+"^{commit}").Run() != nil {
 		redistest.Missing(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
 	}
@@ -126,7 +126,8 @@ func programs(t *testing.T) (tree, release program) {
 	archive, path := filepath.Join(dir, "release.tar"), filepath.Join(dir, "release")
 	run("../..", "git", "archive", "-o", archive, upgrade.Release)
 	run(dir, "tar", "-xf", archive)
-	run(dir, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
+	// The lock lets a test in another process wait for the build cache.
+	run(".", "flock", "upgrade.go", "go", "build", "-C", dir, "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
 	return program{path: rig.Program(t)}, program{path: path, release: true}
 }
 
