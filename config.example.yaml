@@ -107,6 +107,10 @@ listeners:
     # sessions continue after a failover. tunnel: bytes are forwarded without being
     # understood, and a failover closes the clients.
     mode: shared
+    # Replaces hold.max_wait for this listener. Set it below the timeout of a library that
+    # keeps its connection after a timeout, such as Redisson, Lettuce and
+    # StackExchange.Redis (docs/compatibility.md#timeouts). Unset: hold.max_wait.
+    #max_wait: 2s
     # Which nodes answer commands that only read: master, or replicas. A client still
     # reads its own writes, and never older data than it has already read
     # (docs/replicas.md). replicas requires mode shared.

@@ -145,6 +145,9 @@ func (d *draft) checkListener(i int, l *Listener) {
 	}
 	d.checkLogin(listenerKey(i, "redis."), l.Redis)
 	d.checkServerTLS(listenerKey(i, "tls"), l.TLS)
+	if l.MaxWait != nil && *l.MaxWait != Auto {
+		within(d, listenerKey(i, "max_wait"), *l.MaxWait, 0, Duration(time.Hour))
+	}
 	within(d, listenerKey(i, "acknowledge_timeout"), l.AcknowledgeTimeout, Duration(50*time.Millisecond), Duration(time.Minute))
 	oneOf(d, listenerKey(i, "acknowledge_without"), l.AcknowledgeWithout, Refuse, Continue)
 	if l.MaxUnreplicated != 0 {

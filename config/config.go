@@ -103,6 +103,8 @@ type Listener struct {
 	Trust        bool      `yaml:"trust"`         // clients are let in as the redis login without a password of their own
 	TLS          ServerTLS `yaml:"tls"`           // how clients are spoken to
 
+	MaxWait *Duration `yaml:"max_wait,omitempty"` // replaces hold.max_wait for this listener; nil: it does not, see HoldFor
+
 	Reads       Reads       `yaml:"reads"`       // where what only reads goes
 	Consistency Consistency `yaml:"consistency"` // of what replicas answer
 	MaxLag      Lag         `yaml:"max_lag"`     // a replica that is further behind is not read from
@@ -237,6 +239,15 @@ func (c *Config) LoginFor(l Listener) Login {
 		return l.Redis
 	}
 	return c.Redis.Login
+}
+
+// HoldFor returns the limits on waiting that apply to l's clients.
+func (c *Config) HoldFor(l Listener) Hold {
+	hold := c.Hold
+	if l.MaxWait != nil {
+		hold.MaxWait = *l.MaxWait
+	}
+	return hold
 }
 
 // Masters names every master in use and how to log in to its nodes to prove

@@ -27,6 +27,10 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 		return
 	}
 	d.origin[key] = lineOf(line)
+	if v.Kind() == reflect.Pointer { // a key whose absence differs from every value
+		v.Set(reflect.New(v.Type().Elem()))
+		v = v.Elem()
+	}
 	switch t := v.Addr().Interface().(type) {
 	case *netip.Addr: // its own text form knows neither templates nor operators
 		if text, ok := d.text(key, n); ok {
