@@ -36,6 +36,7 @@ type confirming struct {
 	unsettled bool       // there is something to ask although no reply is withheld
 	latest    time.Time  // when the last question was asked
 	next      time.Time  // no question before this time, because the last one has failed
+	alive     time.Time  // when the master last answered a question, even with an error
 
 	replication
 }
@@ -57,9 +58,15 @@ type query struct {
 func (c *confirming) asking() bool { return c.open.view != nil }
 
 // confirms reports whether the reply to the first entry, which begins with reply, must wait for
-// replicas.
-func (s *session) confirms(reply []byte) bool {
-	return s.on.cfg.Acknowledge != config.ByMaster && s.out.replies == repliesOn && s.hasWritten(reply)
+// replicas. If so, it records what the reply means to the client. large: more of the reply follows.
+func (s *session) confirms(reply []byte, large bool) bool {
+	if s.on.cfg.Acknowledge == config.ByMaster || s.out.replies != repliesOn || !s.hasWritten(reply) {
+		return false
+	}
+	m, e, cmd := s.site.m, s.pend.waiting(), s.pend.command()
+	worded := m.wordy(e, cmd) || e.kind == command.Exec && !s.state.Holds(func(cmd []byte) bool { return !m.route(cmd).Worded })
+	s.out.yield = command.YieldOf(cmd, reply, worded, large)
+	return s.out.yield != command.Nothing
 }
 
 // hasWritten reports whether replicas get something from the first entry, whose reply begins with reply.
@@ -72,13 +79,6 @@ func (s *session) hasWritten(reply []byte) bool {
 		return !s.state.InMulti() && (len(cmd) == 0 || !s.site.m.isLocal(cmd))
 	}
 	return false
-}
-
-// unconfirmed reports whether the reply that was just settled must be withheld. A large reply
-// was forwarded while it arrived.
-func (o *outlet) unconfirmed(large bool) bool {
-	o.wrote = o.wrote && !large
-	return o.wrote
 }
 
 // giveApart handles a reply that cannot be sent together with those before it, because it is
@@ -163,6 +163,9 @@ func (l *answers) heardReplicas(c *confirming, said confirmation, err error) {
 	site, v := c.site, c.open.view
 	c.judge(v, said.linked, err == nil && said.got >= c.open.replicas, err, l.now)
 	c.open = query{}
+	if err == nil || node.Refused(err) {
+		c.alive = l.now
+	}
 	if node.Refused(err) && v == site.view {
 		l.seldom(notConfirmed, l.log.Error()).Str("master", site.m.name).Str("node", v.Master).Str("reason", err.Error()).
 			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + replicaChannel)

@@ -14,10 +14,11 @@ import (
 func sentFields(s *session) []any {
 	return []any{
 		&s.on, &s.site, &s.id, &s.fd, &s.via, &s.state, &s.pend, &s.up,
-		&s.in.buf, &s.in.lasting, &s.in.stalled,
+		&s.in.buf, &s.in.backlog.chunks, &s.in.lasting, &s.in.stalled,
 		&s.out.buf, &s.out.replies, &s.out.braced,
 		&s.sent.at, &s.sent.on, &s.sent.scattered,
-		&s.pin.why, &s.pin.forGood, &s.pin.unknown,
+		&s.pin.why, &s.pin.forGood, &s.pin.unknown, &s.pin.run, &s.pin.runWhy,
+		&s.wait.since, &s.wait.tries,
 		&s.login.access, &s.login.authed, &s.login.excused,
 		&s.others.asked, &s.others.redirect,
 		&s.record.since, &s.record.commands, &s.record.in, &s.record.out,
@@ -36,6 +37,7 @@ func blockingFields(s *session) map[any]func() {
 		&s.in.shedding.stateful: shed, // only set together with it
 		&s.in.shedding.unheard:  shed, // likewise
 		&s.in.shedding.multi:    func() { s.in.shedding.multi = multiBegun },
+		&s.in.backlog.size:      func() { s.in.backlog.size = movedBacklog + 1 },
 		&s.in.gone:              func() { s.in.gone = true },
 		&s.in.eof:               func() { s.in.eof = true },
 		&s.out.held:             func() { s.out.held = &withheld{} },
@@ -56,20 +58,17 @@ func droppedFields(s *session) []any {
 		// The receiver scans the input again.
 		&s.in.scanned, &s.in.req,
 		// Bookkeeping of the loop.
-		&s.in.kept, &s.in.left, &s.in.listed, &s.traffic,
+		&s.in.kept, &s.in.backlog.drained, &s.in.left, &s.in.listed, &s.traffic,
 		&s.wait.notBefore, &s.wait.turn, &s.wait.trunk, &s.wait.weight,
 		&s.seat.lane, &s.seat.no, &s.seat.place, &s.seat.queued, &s.seat.parked,
 		// Only set while a reply is handled, or while the session closes.
-		&s.out.wrote, &s.end.why,
+		&s.out.wrote, &s.out.yield, &s.end.why,
 		// The drain and the move of this process.
 		&s.end.parting, &s.end.told, &s.end.called, &s.end.doubled, &s.end.fetched,
 		// The receiver asks the master before the next read from a replica.
 		&s.sight.stream, &s.sight.offset, &s.sight.at, &s.sight.wanted,
 		// One sample of the latency is lost.
 		&s.watch.answered, &s.watch.on, &s.watch.since, &s.watch.sent,
-		// Clients can notice these: hold.max_wait and the count of refusals start again, and
-		// commands that were to follow on the same upstream may use a shared one.
-		&s.wait.since, &s.wait.tries, &s.pin.run, &s.pin.runWhy,
 	}
 }
 

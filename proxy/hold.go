@@ -2,15 +2,14 @@ package proxy
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )
 
-// Holding: a session that needs an upstream and has none is not read. So there is no queue of
-// held commands, and nothing to evict. While any session waits, a beat looks for those that
+// Holding: the input of a session that needs an upstream and has none is not examined; it stays in
+// the socket, or in the session's backlog. While any session waits, a beat looks for those that
 // have waited too long.
 
 // holding makes sessions wait, and prepares upstreams for them.
@@ -52,6 +51,17 @@ func (l *holding) startWaiting(s *session) {
 	l.arm()
 }
 
+// resumeWait continues the wait of a session that has waited so long in another process.
+func (l *holding) resumeWait(s *session, waited time.Duration) {
+	if waited <= 0 {
+		return
+	}
+	l.need(s)
+	if l.await(s); !s.wait.since.IsZero() {
+		s.wait.since = l.now.Add(-waited)
+	}
+}
+
 // waited stops the clock. The wait counts as a hold if the View was not serving, rather than a
 // connection missing.
 func (l *holding) waited(s *session) {
@@ -60,6 +70,9 @@ func (l *holding) waited(s *session) {
 	}
 	if v := s.site.view; !v.Serving() || v.Since.After(s.wait.since) || s.site.m.carrying.Load() {
 		s.site.count.held.Add(l.now.Sub(s.wait.since))
+		if s.up != nil && s.up.usable() && !s.in.shedding.active() {
+			l.warnOfRepeats(s)
+		}
 	}
 	l.stopWaiting(s)
 }
@@ -119,6 +132,9 @@ func (l *holding) tick() {
 				continue
 			}
 		}
+		if l.wantsBacklog(s) {
+			l.again(s)
+		}
 		if !s.waits() && !s.out.deaf {
 			continue
 		}
@@ -154,9 +170,14 @@ func (l *holding) giveUp(s *session) {
 		l.close(s, cutClient)
 		return
 	}
+	l.dropInput(s, cutClient)
+}
+
+// dropInput ends a session without executing anything more, after the replies that it already has.
+func (l *holding) dropInput(s *session, why cut) {
 	l.stopWaiting(s)
 	l.requests.discard(s) // a socket that is closed with unread data is reset, and sends no more
-	l.finish(s, cutClient)
+	l.finish(s, why)
 	l.answers.cutPending(s)
 }
 
@@ -177,31 +198,18 @@ func (l *holding) spent(s *session) bool {
 // maxWait returns how long a command may wait for this master.
 func (p *Proxy) maxWait(m *master) time.Duration { return p.hold.Wait(m.tracker.DownAfter()) }
 
-// patience returns how long a command of the session may wait: hold.max_wait for a master, but
-// at least as long as a dial may take for a connection to the present one.
-func (l *holding) patience(s *session) time.Duration {
-	if !s.site.m.tracker.View().Serving() {
-		return l.p.maxWait(s.site.m)
-	}
-	return max(l.p.maxWait(s.site.m), l.p.timeout)
+// maxWait returns how long a command of this listener's clients may wait for a master.
+func (on *listener) maxWait() time.Duration {
+	return on.p.holds[on.index].Wait(on.master.tracker.DownAfter())
 }
 
-// relieveHold refuses the commands of the sessions that hold most, until the total is within
-// hold.max_bytes.
-func (l *holding) relieveHold() {
-	var waiting []*session
-	for s := range l.clients() {
-		if s.wait.weight > 0 {
-			waiting = append(waiting, s)
-		}
+// patience returns how long a command of the session may wait: max_wait for a master, but at least
+// sentinel.timeout for a connection to the present one, or for replies that are due before it.
+func (l *holding) patience(s *session) time.Duration {
+	if !s.site.m.tracker.View().Serving() && (s.up == nil || !s.pend.sentWhole()) {
+		return s.on.maxWait()
 	}
-	slices.SortFunc(waiting, func(a, b *session) int { return b.wait.weight - a.wait.weight })
-	for _, s := range waiting {
-		if l.heldBytes <= l.p.holdBytes {
-			return
-		}
-		l.answerWaiting(s, answerCrowded)
-	}
+	return max(s.on.maxWait(), l.p.timeout)
 }
 
 // pursueOrRest continues to look for an upstream, unless the command that needed it has
@@ -235,8 +243,8 @@ func (l *holding) answerWaiting(s *session, a answer) {
 		return
 	}
 	if s.phase == phaseAttached {
-		// A command is partly written. The rest will never be, so it is certain that the
-		// command is not executed.
+		// Commands in flight are settled as if the connection were lost. One that is partly
+		// written is certainly not executed.
 		since := s.wait.since
 		l.stopWaiting(s) // the wait is counted below
 		if l.answers.leave(s); !s.waits() {
@@ -244,17 +252,18 @@ func (l *holding) answerWaiting(s *session, a answer) {
 		}
 		s.wait.since = since
 	}
+	s.in.shedding.with = a
 	if p := s.pend; p != nil {
 		for i := p.head; i < len(p.q); i++ {
 			switch e := &p.q[i]; e.kind {
 			case command.Answer:
 			case command.Poison:
-				s.shed(e.kind)
+				s.shed(e.kind, false)
 				e.kind = command.Answer
 			case command.Prove, command.Own:
 				p.sent = len(p.log)
 			default:
-				s.shed(e.kind)
+				s.shed(e.kind, e.want != 0)
 				e.kind, e.want = command.Answer, uint16(a)
 			}
 		}
@@ -262,7 +271,6 @@ func (l *holding) answerWaiting(s *session, a answer) {
 	if s.phase == phasePaused {
 		s.become(phaseAttached)
 	}
-	s.in.shedding.with = a
 	if l.answers.giveDue(s) {
 		l.requests.resume(s)
 	}
@@ -301,6 +309,7 @@ func (site *site) serves(v *sentinel.View, now time.Time) {
 	if site.served != "" {
 		site.moved = now
 	}
+	site.m.cursors.serves(v)
 	site.served = v.Master
 }
 
@@ -316,6 +325,8 @@ func (l *holding) tellSessions(site *site, old, v *sentinel.View, first bool) {
 			continue
 		}
 		switch {
+		case s.in.gone && s.hasUnsent() && !old.Serving() && v.Serving() && s.end.failed == nil:
+			l.giveUp(s) // it left while its commands waited behind unanswered ones
 		case s.up != nil && s.up.view != v:
 			l.supersede(s, s.up, v)
 		case s.shared() != nil:
@@ -354,7 +365,7 @@ func (l *holding) supersede(s *session, u *upstream, v *sentinel.View) {
 		if u.drained(s) {
 			l.answers.leave(s)
 		}
-		if l.await(s); s.severed() {
+		if l.await(s); s.severed() || l.wantsBacklog(s) {
 			l.arm()
 		}
 	}
@@ -364,11 +375,15 @@ func (l *holding) supersede(s *session, u *upstream, v *sentinel.View) {
 // can complete it, and perhaps never does.
 func (s *session) severed() bool { return s.midReply() && s.up.condition == upSuspended }
 
-// await makes a client wait for its own upstream, whose View is over and which owes the client
-// nothing: if the same process serves again, the connection continues.
+// await starts the clock of a client that keeps its upstream although the View is over: if the same
+// process serves again, the connection continues.
 func (l *holding) await(s *session) {
-	if u := s.up; u != nil && u.share == nil && u.condition == upSuspended && !s.on.tunnel && !s.pend.sentWhole() {
+	switch u := s.up; {
+	case u == nil || u.usable() || s.on.tunnel:
+	case u.share == nil && u.condition == upSuspended && !s.pend.sentWhole():
 		l.startWaiting(s)
+	case s.hasUnsent() && !s.site.view.Serving() && !s.midReply():
+		l.startWaiting(s) // behind replies that a frozen master may never send
 	}
 }
 

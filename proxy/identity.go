@@ -24,16 +24,18 @@ func firstID() uint64 { return lowestID + uint64(time.Now().UnixMicro()) }
 // homeOf returns the loop of the client with this id.
 func (p *Proxy) homeOf(id uint64) *loop { return p.loops[id%uint64(len(p.loops))] }
 
-// renamedReply returns a reply with the node's ids replaced by those that clients know; nil if
-// the reply needs no change.
-func (l *local) renamedReply(u *upstream, k command.Kind, frame []byte) []byte {
-	switch {
+// renamedReply returns a reply with the node's ids and cursors replaced by those that clients know;
+// nil if the reply needs no change.
+func (l *local) renamedReply(u *upstream, e *entry, frame []byte) []byte {
+	switch k := e.kind; {
 	case len(frame) == 0 || frame[0] == '-':
+	case e.inspect:
+		return u.inspected(u.s.pend.command(), frame)
 	case k == command.Hello || k == command.Client:
 		return l.renamed(u, k, u.s.pend.command(), frame)
 	case k == command.Exec:
-		if queue, stateful := u.s.state.Queued(); stateful {
-			return l.renamedResults(u, queue, frame)
+		if _, stateful := u.s.state.Queued(); stateful || u.s.inspects(e) {
+			return l.renamedResults(u, frame)
 		}
 	}
 	return nil
@@ -42,25 +44,21 @@ func (l *local) renamedReply(u *upstream, k command.Kind, frame []byte) []byte {
 // renamedResults is renamedReply for EXEC. A subscription to several channels has one result
 // for each, so that results and commands can no longer be matched; the reply then stays as it
 // is.
-func (l *local) renamedResults(u *upstream, queue, frame []byte) []byte {
+func (l *local) renamedResults(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
 	all, changed := bytes.Clone(frame[:end]), false
-	var req resp.Request
-	for result := range resp.Elements(frame) {
-		if u.s.state.Among(result) {
-			all = append(all, result...)
-			continue
-		}
-		n, _, _ := req.Scan(queue)
-		cmd := queue[:n]
-		queue = queue[n:]
+	for cmd, result := range u.s.state.Results(frame) {
+		var other []byte
 		switch k := command.KindOf(resp.Name(cmd)); {
 		case (k == command.Subscribe || k == command.Unsubscribe) && u.s.state.Confirmations(cmd) > 1:
 			return nil
 		case (k == command.Hello || k == command.Client) && result[0] != '-':
-			if other := l.renamed(u, k, cmd, result); other != nil {
-				result, changed = other, true
-			}
+			other = l.renamed(u, k, cmd, result)
+		default:
+			other = u.inspected(cmd, result)
+		}
+		if other != nil {
+			result, changed = other, true
 		}
 		all = append(all, result...)
 	}

@@ -10,6 +10,7 @@ import (
 // intake is what has arrived from a client and is not accepted yet.
 type intake struct {
 	buf      []byte
+	backlog  backlog      // follows buf
 	scanned  int          // how much of buf req has scanned
 	req      resp.Request // finds the end of the current request
 	part     part         // what happens to the rest of a command that is being received
@@ -17,7 +18,7 @@ type intake struct {
 	kept     int    // bytes counted in loop.kept
 	lasting  uint64 // the number of the last command that may keep the client waiting, see mayLast; 0: none
 
-	left    bool // its socket may hold more
+	left    bool // its backlog or its socket may hold more
 	listed  bool // in loop.ready
 	stalled bool // the next command waits until everything is answered
 	gone    bool // the client has closed its side; what it sent may not be read yet
@@ -59,7 +60,7 @@ func (l *requests) clientEvent(s *session, ev uint32) {
 	// will tell that its client has gone. Even after a reset the socket still holds what was
 	// received before.
 	s.in.gone = s.in.gone || ev&evGone != 0
-	s.in.left = !s.in.eof
+	s.in.left, s.in.backlog.drained = !s.in.eof, false
 	l.receive(s)
 	switch {
 	case !s.in.gone || s.phase == phaseClosed:
@@ -70,8 +71,7 @@ func (l *requests) clientEvent(s *session, ev uint32) {
 	}
 }
 
-// readable reports whether the session may receive more. A held session is simply not read:
-// what the client sends stays in its socket.
+// readable reports whether more of the session's input may be handled.
 func (l *requests) readable(s *session) bool {
 	switch {
 	case s.end.closing || s.in.eof || s.in.stalled || s.sight.batch != nil || len(s.out.buf) > l.p.mostUnread() || s.summoned(l.now):
@@ -97,10 +97,11 @@ func (l *requests) readable(s *session) bool {
 	}
 }
 
-// held reports whether the session waits for a master, not just for a connection to it.
+// held reports whether the session waits for a master that accepts its commands, not just for a
+// connection to it.
 func (s *session) held() bool {
-	awaits := s.phase == phaseAttached && s.up.share == nil && s.waits()
-	return (s.phase == phaseWaiting || s.phase == phasePreparing || awaits) && !s.site.m.tracker.View().Serving()
+	awaits := s.phase == phaseAttached && s.up.share == nil && s.waits() && !s.pend.sentWhole()
+	return s.phase == phasePaused || (s.phase == phaseWaiting || s.phase == phasePreparing || awaits) && !s.site.m.tracker.View().Serving()
 }
 
 // resume continues a session that was put off.
@@ -157,7 +158,7 @@ func (l *requests) read(s *session, toEnd bool) {
 		}
 		start := min(len(s.in.buf), readBuffer/2)
 		piece := l.buf[start:]
-		n, full, errno := l.readFrom(s.fd, s.tls, piece[:min(len(piece), l.most(s))])
+		n, full, errno := l.hold.readClient(s, piece[:min(len(piece), l.most(s))])
 		if errno == syscall.EAGAIN {
 			s.watch.sentNothing(s.record.commands)
 			s.in.left = false
@@ -170,7 +171,6 @@ func (l *requests) read(s *session, toEnd bool) {
 			l.clientEOF(s)
 			return
 		}
-		s.received(n)
 		switch piece = piece[:n]; {
 		case s.on.tunnel:
 			l.links.tunnelOut(s, piece)
@@ -226,13 +226,12 @@ func (l *requests) readAhead(s *session) {
 		return
 	}
 	for len(s.in.buf) < l.p.replayBytes {
-		n, _, errno := l.readFrom(s.fd, s.tls, l.buf)
+		n, _, errno := l.hold.readClient(s, l.buf)
 		if n == 0 {
 			s.in.left = errno != syscall.EAGAIN
 			s.in.gone = s.in.gone || s.in.left
 			break
 		}
-		s.received(n)
 		s.in.buf = l.spare.join(s.in.buf, l.buf[:n])
 	}
 	l.weigh(s)
@@ -241,6 +240,7 @@ func (l *requests) readAhead(s *session) {
 // discard reads what follows a malformed command while the session still waits for earlier
 // answers, so that holdfast notices when the client leaves: its end is behind all that it sent.
 func (l *requests) discard(s *session) {
+	l.hold.dropBacklog(s)
 	for range 64 { // more than a socket holds; what arrives later is another event
 		n, _, errno := l.readFrom(s.fd, s.tls, l.buf)
 		if n == 0 {
@@ -291,6 +291,7 @@ func (l *requests) putOff(s *session) {
 			l.links.readOn(u) // its client has more to send
 		}
 	}
+	l.hold.fillBacklog(s)
 }
 
 // clientEOF handles a client that has closed its side. As with Redis, what it sent is still

@@ -1,19 +1,24 @@
 package proxy
 
-import "syscall"
+import (
+	"syscall"
+
+	"holdfast/proxy/command"
+)
 
 // answers decides what replies mean, and sends clients what they are due.
 type answers struct{ *loop }
 
 // outlet is the way of replies to a client.
 type outlet struct {
-	buf     []byte    // what the client's socket did not take; with TLS, records
-	held    *withheld // withheld until replicas have confirmed a write; nil: nothing
-	wrote   bool      // the reply that was just settled must be withheld
-	replies replies   // which replies the client wants (CLIENT REPLY)
-	deaf    bool      // the client receives nothing more; what it has sent is still executed
-	braced  bool      // the client was told that a failover has begun, and not yet that it is over
-	untold  bool      // the client must be told about a failover when its current reply ends
+	buf     []byte        // what the client's socket did not take; with TLS, records
+	held    *withheld     // withheld until replicas have confirmed a write; nil: nothing
+	wrote   bool          // the reply that was just settled must be withheld
+	yield   command.Yield // and what it means to the client
+	replies replies       // which replies the client wants (CLIENT REPLY)
+	deaf    bool          // the client receives nothing more; what it has sent is still executed
+	braced  bool          // the client was told that a failover has begun, and not yet that it is over
+	untold  bool          // the client must be told about a failover when its current reply ends
 }
 
 // size returns how many bytes are kept for the client, for any reason.

@@ -36,6 +36,8 @@ type entry struct {
 	want uint16 // depends on kind: which answer holdfast gives, also in place of the reply to an EXEC; for other commands, the pin that remains if they are accepted
 	kind command.Kind
 	flag flag
+
+	inspect bool // its reply is about the node, see inspect.go; the receiver of a session finds that again
 }
 
 // wantSuccess is entry.want of an own command that must not fail, see pushSure. The number is
@@ -360,7 +362,7 @@ func (p *pending) forget() {
 		cmd := p.log[at : at+int(e.size)]
 		at += int(e.size)
 		if at <= p.sent {
-			if !e.kind.Stateful() && e.flag&flagAgain == 0 {
+			if !e.kind.Stateful() && !e.inspect && e.flag&flagAgain == 0 {
 				e.size = 0
 				continue
 			}

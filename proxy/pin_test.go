@@ -404,7 +404,7 @@ func TestPinThatWaitedTooLong(t *testing.T) {
 	noSpares := func() { w.onLoop(w.p.loops[0], func(l *loop) { l.places.thin(l.sites[0], true) }) }
 	noSpares()
 	slow := w.shut(a, "SELECT", redistest.OK)
-	c.wantPrefix("-MASTERDOWN ", "MULTI")
+	c.wantPrefix("-MASTERDOWN ", "FLUSHDB")
 	slow.open()
 	eventually(t, "a spare", func() bool { return w.spares() == 1 })
 	if n := w.own(); n != 0 {
@@ -419,7 +419,7 @@ func TestPinThatWaitedTooLong(t *testing.T) {
 
 	noSpares()
 	a.Handle("SELECT", redistest.Error("LOADING Redis is loading the dataset in memory"))
-	c.wantPrefix("-MASTERDOWN ", "MULTI")
+	c.wantPrefix("-MASTERDOWN ", "FLUSHDB")
 	eventually(t, "nobody to wait for an upstream of his own", func() bool { return w.own() == 0 })
 	a.Handle("SELECT", redistest.OK)
 	w.serving(a.Addr())

@@ -28,6 +28,7 @@ type Proxy struct {
 	nodes        node.Servers
 	admission    *admission
 	hold         config.Hold
+	holds        []config.Hold // by listener index
 	reissue      bool          // failover.reissue_blocking
 	early        bool          // failover.release is promoted
 	timeout      time.Duration // for one dial
@@ -81,6 +82,7 @@ type master struct {
 	table    atomic.Pointer[command.Table]
 	intro    introduction
 	scripts  scripts
+	cursors  cursors
 	maxBulk  atomic.Int64 // the node's proto-max-bulk-len in bytes; 0 if unknown
 	waiting  atomic.Int64
 	carrying atomic.Bool // from the end of a serving View until no client waits any more; set by follow
@@ -140,7 +142,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		if on.tls, err = newTLSAcceptor(lc.TLS, p.admission); err != nil {
 			return nil, fmt.Errorf("listener %s: %w", lc.Address, err)
 		}
-		p.listeners = append(p.listeners, on)
+		p.listeners, p.holds = append(p.listeners, on), append(p.holds, cfg.HoldFor(lc))
 	}
 	p.next.Store(firstID())
 	p.events.Store(uint64(time.Now().UnixMicro()))
@@ -267,12 +269,13 @@ func (t trouble) now(v *sentinel.View) (why string, all bool) {
 type grievance string
 
 const (
-	spokeHTTP    grievance = "HTTP"
-	notCarried   grievance = "not carried"
-	strayReply   grievance = "stray reply"
-	notConfirmed grievance = "not confirmed"
-	notSurveyed  grievance = "not surveyed"
-	notRead      grievance = "not read"
+	spokeHTTP     grievance = "HTTP"
+	notCarried    grievance = "not carried"
+	strayReply    grievance = "stray reply"
+	notConfirmed  grievance = "not confirmed"
+	notSurveyed   grievance = "not surveyed"
+	notRead       grievance = "not read"
+	repeatedWrite grievance = "repeated write"
 )
 
 // seldom returns e if an event of this kind may be logged again; else nil.

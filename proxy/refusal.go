@@ -90,7 +90,7 @@ func (l *answers) refused(u *upstream, frame []byte) bool {
 	if why == refusalReplicas && site.m.tracker.View().Serving() {
 		// From an established master this is an ordinary answer. A new master may still be
 		// waiting for its replicas.
-		if !site.movedWithin(l.p.maxWait(site.m), l.now) || e.flag&flagLarge != 0 {
+		if !site.movedWithin(s.on.maxWait(), l.now) || e.flag&flagLarge != 0 {
 			return false
 		}
 		if s.state.InMulti() {
@@ -119,7 +119,7 @@ func (u *upstream) settledBehind(frame []byte) {
 	p, m := u.s.pend, u.site.m
 	e, cmd := p.waiting(), p.command()
 	failed := len(frame) > 0 && frame[0] == '-'
-	again := e.kind == command.Own || e.kind == command.Prove || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.route(cmd).Reads ||
+	again := e.kind == command.Own || e.kind == command.Prove || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.changesNothing(cmd) ||
 		failed && (!m.wordy(e, cmd) || p.inTransaction(u.s.state.InMulti())) ||
 		bytes.HasPrefix(frame, []byte("+QUEUED"))
 	again = again && (len(cmd) > 0 || e.flag&flagLarge != 0) // otherwise no bytes are left to be sent

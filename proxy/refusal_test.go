@@ -280,9 +280,11 @@ func TestRoleIsProvedOnceTheClientHasLoggedIn(t *testing.T) {
 			a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
 			c := w.dial()
 			c.send(line(login) + line("SET k 1"))
-			c.read() // the login's own reply
 			eventually(t, "the denial", func() bool { return w.counters().RoleDenied > 0 })
 			w.name(b.Addr())
+			if got := c.read(); got != ok && !strings.Contains(got, bulk("role")+bulk("master")) {
+				t.Errorf("the login is answered %q", got)
+			}
 			c.expect(ok)
 			if got := heard(a); slices.Contains(got, "SET k 1") {
 				t.Errorf("a replica received %q", got)

@@ -47,11 +47,11 @@ func (l *answers) settled(u *upstream, frame []byte) bool {
 	if s.login.access == accessLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Own {
 		s.judge(false) // the password has been removed, or the client has logged in
 	}
-	s.out.wrote = s.confirms(frame) // as long as the transaction that an EXEC ends is known
+	s.out.wrote = large == tailHeld && s.confirms(frame, false) // as long as the transaction that an EXEC ends is known
 	if s.on.cfg.MaxUnreplicated > 0 && s.hasWritten(frame) {
 		s.confirming().wrote(l.now)
 	}
-	if e.kind == command.Plain && e.want == 0 && typ != '-' && !u.overtaken && !p.aside() && !s.state.Transient() {
+	if e.kind == command.Plain && e.want == 0 && !e.inspect && typ != '-' && !u.overtaken && !p.aside() && !s.state.Transient() {
 		return s.answered()
 	}
 	return l.settledSpecial(u, e, typ, frame)
@@ -108,8 +108,11 @@ func (l *answers) settledSpecial(u *upstream, e *entry, typ byte, frame []byte) 
 	}
 	if typ == '-' {
 		s.state.Refuse(e.kind, frame)
+	} else if s.inspects(e) && u.deniesRole(e, frame) {
+		l.refusedRole(u)
+		return false
 	}
-	other, void := l.local.renamedReply(u, e.kind, frame), u.voids(s, frame)
+	other, void := l.local.renamedReply(u, e, frame), u.voids(s, frame)
 	switch e.kind {
 	case command.Replies:
 		if typ != '-' {

@@ -159,7 +159,7 @@ func (l *requests) takePart(s *session, rest []byte) {
 	case !s.login.authed:
 		l.refuseProtocol(s, errStranger)
 	case s.in.shedding.active():
-		l.shed(s, command.Plain)
+		l.shed(s, s.site.m.route(rest))
 		s.in.part = partDropped
 	default:
 		l.takeLarge(s, rest)
@@ -240,7 +240,7 @@ func (l *requests) admit(s *session, frame []byte) bool {
 	case !s.login.authed:
 		return l.local.admitStranger(s, k, frame)
 	case s.in.shedding.active():
-		l.shed(s, k)
+		l.shed(s, r)
 		return s.phase != phaseClosed
 	}
 	if r.Writes && s.on.guards && !l.answers.mayWrite(s) {
@@ -263,6 +263,7 @@ func (l *requests) admit(s *session, frame []byte) bool {
 		return false // SCRIPT DEBUG must be the only command in flight, and holdfast's own would be another
 	case k == command.Plain:
 		l.push(s, k, frame)
+		s.pend.last().inspect = r.Scans || r.TellsRole
 	case !l.admitSpecial(s, k, frame):
 		return false
 	}

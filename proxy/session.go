@@ -187,6 +187,7 @@ func (l *loop) close(s *session, why cut) {
 // strike removes a session from all books. Its descriptor belongs to the caller.
 func (l *loop) strike(s *session) {
 	l.hold.stopWaiting(s)
+	l.hold.dropBacklog(s)
 	l.reads.abandon(s)
 	s.become(phaseClosed)
 	l.releasePending(s)

@@ -148,6 +148,9 @@ func (l *answers) resettle(s *session) {
 		wrote = wrote || !fresh.empty() && fresh.last().kind != command.Answer && s.site.m.route(cmd).Writes
 	}
 	if s.state.InMulti() && states[0] == txExecuting {
+		if _, stateful := s.state.Queued(); stateful {
+			s.state.Lose() // the client may go on as if its SELECT had been executed
+		}
 		s.state.End()
 	}
 	if s.in.part == partPassed {
@@ -260,6 +263,9 @@ func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bo
 	case e.kind == command.Prove:
 	case e.kind == command.Client && s.others.asked.namedIn(resp.Args(nil, cmd)) != 0:
 		give(answerUncertain) // the ids in it mean other clients to the next node
+	case e.kind.Governs() && (e.flag&flagLarge != 0 || state == txExecuting):
+		s.stateOf().Lose() // the client may go on as if it had been executed
+		give(answerUncertain)
 	case e.flag&flagLarge != 0 && (!sent || refused):
 		give(answerTooLarge)
 	case e.flag&flagLarge != 0 || state == txExecuting:
@@ -283,7 +289,7 @@ func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bo
 		again(cmd)
 	default:
 		rest, route := s.site.m.table.Load().Reissue(cmd, l.now.Sub(s.sent.at)), s.site.m.route(cmd)
-		harmless := route.Reads || route.Writes && s.site.m.role == config.ByReplicas // a replica only refuses it
+		harmless := route.Reads || route.TellsRole || route.Writes && s.site.m.role == config.ByReplicas // a replica only refuses it
 		switch {
 		case rest != nil && !s.in.gone && (harmless || l.p.reissue):
 			again(rest)

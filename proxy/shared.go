@@ -316,7 +316,7 @@ func (l *links) answeredSwiftly(u *upstream, p *pending) bool {
 	if p.pair >= len(p.q) {
 		return false
 	}
-	if e := &p.q[p.pair]; e.kind != command.Plain || p.off+int(e.size) > p.sent || p.pair+1 < len(p.q) && p.q[p.pair+1].kind == command.Answer {
+	if e := &p.q[p.pair]; e.kind != command.Plain || e.inspect || p.off+int(e.size) > p.sent || p.pair+1 < len(p.q) && p.q[p.pair+1].kind == command.Answer {
 		return false
 	}
 	p.pop()
@@ -374,8 +374,8 @@ func (l *links) sharedRest(u *upstream, part []byte) {
 		}
 		if u.s = s; s.up != u {
 			u.tail = tailDropped
-		} else if u.tail = l.begin(u, part); u.tail == tailPaired && s.confirms(part) {
-			l.answers.withhold(s, nil)
+		} else if u.tail = l.begin(u, part); u.tail == tailPaired {
+			part = l.beginPaired(u, part)
 		}
 	}
 	if u.tail == tailPaired && s.up == u && l.answers.send(s, part) {

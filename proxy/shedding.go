@@ -5,12 +5,13 @@ import "holdfast/proxy/command"
 // When the waiting commands of a client are refused (see answerWaiting), a part of its pipeline may
 // not have been read yet. That part must not run without its beginning: outside of its transaction, or
 // in another database. Redis avoids this by accepting MULTI and SELECT even while it loads; holdfast
-// goes on refusing until the pipeline ends.
+// goes on refusing until the pipeline ends. If the connection then lacks a state that the client asked
+// for, holdfast closes it: libraries ignore the error of a SELECT, but repeat it when they reconnect.
 
 // shedding is the refusal of everything that a client sends.
 type shedding struct {
 	with     answer // answerNone: commands are accepted as usual
-	stateful bool   // a refused command would have changed what later ones mean
+	stateful bool   // a refused command would have changed the state of the connection
 	unheard  bool   // and its client, which has switched replies off, cannot know
 	multi    shedMulti
 }
@@ -20,14 +21,14 @@ type shedMulti uint8
 
 const (
 	multiNone  shedMulti = iota
-	multiAlone           // only MULTI: a client that awaits each reply sends no more of it
+	multiAlone           // only MULTI: whether the client sends the rest of it is unknown
 	multiBegun           // commands behind it, too: EXEC or DISCARD will follow
 )
 
 func (d *shedding) active() bool { return d.with != answerNone }
 
 // note records a refused command.
-func (d *shedding) note(k command.Kind, heard bool) {
+func (d *shedding) note(k command.Kind, stateful, heard bool) {
 	switch {
 	case k == command.Exec || k == command.NullExec || k == command.Discard || k == command.Reset:
 		d.multi = multiNone
@@ -36,8 +37,8 @@ func (d *shedding) note(k command.Kind, heard bool) {
 	case k == command.Multi:
 		d.multi = multiAlone
 	}
-	d.stateful = d.stateful || k.Governs()
-	d.unheard = d.unheard || !heard && (k.Governs() || k == command.Multi)
+	d.stateful = d.stateful || stateful
+	d.unheard = d.unheard || !heard && (stateful || k == command.Multi)
 }
 
 // shedsOn reports whether the next command belongs to the pipeline that was refused. Commands that
@@ -49,24 +50,30 @@ func (in *intake) shedsOn(serving bool) bool {
 	case d.multi == multiAlone || d.stateful:
 		return in.left || len(in.buf) > 0 || in.part == partDropped
 	}
-	return in.left && !serving
+	return in.backlog.size > 0 || in.left && !serving
 }
 
-// shed records that a command of this kind is refused, and does not reach the node.
-func (s *session) shed(k command.Kind) {
+// shed records that a command of this kind is refused, and does not reach the node. lasts: it
+// may change the connection in a way that its kind does not tell.
+func (s *session) shed(k command.Kind, lasts bool) {
+	_, queued := s.state.Queued()
+	stateful := lasts || k.Governs() || k == command.Exec && queued
+	if k == command.Select && s.in.shedding.with == answerBusy {
+		stateful = false // Redis itself has refused it, and SCRIPT KILL may follow
+	}
 	if s.state.InMulti() && s.up != nil {
 		s.up.become(upFinished) // the transaction stays open there
 	}
 	s.state.Shed(k)
-	s.in.shedding.note(k, s.out.replies == repliesOn)
+	s.in.shedding.note(k, stateful, s.out.replies == repliesOn)
 }
 
 // shed refuses a command that has just been read.
-func (l *requests) shed(s *session, k command.Kind) {
+func (l *requests) shed(s *session, r command.Route) {
 	s.accepted(1)
-	s.shed(k)
+	s.shed(r.Kind, r.Lasts)
 	l.answers.answer(s, s.in.shedding.with)
-	if s.in.shedding == (shedding{with: answerBehind}) && s.site.view.Serving() && !s.stranger() {
+	if s.in.shedding == (shedding{with: answerBehind}) && s.in.backlog.size == 0 && s.site.view.Serving() && !s.stranger() {
 		s.in.shedding = shedding{} // the next command depends on nothing that was refused
 	}
 }
@@ -74,14 +81,19 @@ func (l *requests) shed(s *session, k command.Kind) {
 // afterShedding decides, once what was read is refused, whether that goes on.
 func (l *requests) afterShedding(s *session) {
 	switch d := &s.in.shedding; {
-	case !d.active():
+	case !d.active() || s.end.closing || s.phase == phaseClosed:
 		return
 	case d.unheard:
 		l.close(s, cutState)
-	case !s.in.shedsOn(s.site.view.Serving()):
+	case s.in.shedsOn(s.site.view.Serving()):
+		if d.with == answerExpired {
+			d.with = answerBehind
+		}
+	case d.stateful || d.multi == multiAlone:
+		l.hold.waited(s)
+		l.hold.dropInput(s, cutState)
+	default:
 		*d = shedding{}
-	case d.with == answerExpired:
-		d.with = answerBehind
 	}
 	l.hold.waited(s)
 }

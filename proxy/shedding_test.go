@@ -41,17 +41,70 @@ func TestRestOfAnExpiredPipelineDoesNotRunAlone(t *testing.T) {
 			for range strings.Count(pipeline.first+pipeline.rest, "*") - 1 {
 				c.expectPrefix("-MASTERDOWN ")
 			}
+			if all := pipeline.first + pipeline.rest; strings.Contains(all, "SELECT") || strings.Contains(all, "RESET") {
+				c.expectEnd()
+				c = w.dial()
+			}
 			c.want(integer(1), "INCR", "k")
 		})
 	}
 }
 
-// TestExpiredMultiAloneBeginsNothing: its client knows that before it sends more.
-func TestExpiredMultiAloneBeginsNothing(t *testing.T) {
-	w, c := expiring(t)
-	c.wantPrefix("-MASTERDOWN ", "MULTI")
+// TestClientIsClosedWhenItsStateExpires: libraries ignore the error of such a command, and would go on
+// in another database, outside of their transaction, or without their subscription.
+func TestClientIsClosedWhenItsStateExpires(t *testing.T) {
+	w, other := expiring(t)
 	w.abort()
-	c.want(integer(1), "INCR", "k")
+	clients := map[string]*client{}
+	for _, words := range []string{
+		"SELECT 3", "MULTI", "WATCH k", "UNWATCH", "AUTH default secret", "HELLO 3", "RESET", "CLIENT TRACKING on", "CLIENT SETNAME n",
+		"SUBSCRIBE c", "PUNSUBSCRIBE", "MONITOR", "READONLY", "RENAMED-SELECT 3",
+	} {
+		clients[words] = w.dial()
+		clients[words].want(ok, "SELECT", "1")
+		clients[words].want(ok, "SET", "k", "v")
+	}
+	clients["EXEC"] = w.dial()
+	clients["EXEC"].send(lines("MULTI", "SELECT 3"))
+	clients["EXEC"].expect(ok, queued)
+	w.fence()
+	clients["SELECT 2"] = w.dial() // as its first command
+	for words, c := range clients {
+		c.send(line(words))
+	}
+	other.wantPrefix("-MASTERDOWN ", "GET", "k")
+	for _, c := range clients {
+		c.expectPrefix("-MASTERDOWN ")
+	}
+	w.abort()
+	for words, c := range clients {
+		_, _ = c.nc.Write([]byte(line("INCR n"))) // it may be closed already
+		if got, err := c.next(); err == nil {
+			t.Errorf("after an expired %s, the next command is answered %q", words, got)
+		}
+	}
+	other.want(integer(1), "INCR", "n")
+}
+
+// TestClientIsClosedWhenItsSelectIsUncertain, because its EXEC was not answered.
+func TestClientIsClosedWhenItsSelectIsUncertain(t *testing.T) {
+	for _, pipelined := range []bool{false, true} {
+		one, two := realRedis(t), realRedis(t)
+		w := newWorld(t, one.Addr)
+		c := w.dial()
+		c.want(ok, "MULTI")
+		queue := lines("SELECT 3", "INCR k")
+		if !pipelined {
+			c.send(queue)
+			c.expect(queued, queued)
+			queue = ""
+		}
+		must(t, one.Freeze())
+		c.send(queue + line("EXEC"))
+		eventually(t, "EXEC to be sent", func() bool { return w.counters().Accepted == 4 })
+		w.move(two.Addr)
+		c.expectEnd()
+	}
 }
 
 // TestRefusalEndsWithItsTransaction, also in the middle of a pipeline.

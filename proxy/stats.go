@@ -194,6 +194,7 @@ type ListenerStats struct {
 	TLS     *TLS   `json:"tls,omitempty"`   // missing without TLS
 	Traffic
 
+	MaxWait            float64         `json:"max_wait"`            // seconds that a command of its clients waits at most
 	Acknowledge        config.Replicas `json:"acknowledge"`         // who must have a write before its client gets the reply
 	AcknowledgeWithout config.Without  `json:"acknowledge_without"` // what becomes of writes while the master has too few replicas
 }
@@ -213,7 +214,7 @@ type MasterStats struct {
 	Waiting int       `json:"waiting"`           // clients that wait for a connection to the master
 	Trouble string    `json:"trouble,omitempty"` // why the last attempt to connect clients failed
 	Barred  bool      `json:"barred"`            // for that reason no new client is served
-	MaxWait float64   `json:"max_wait"`          // seconds that a command waits at most
+	MaxWait float64   `json:"max_wait"`          // seconds that a command waits at most, unless its listener has its own max_wait
 	Carried []Carried `json:"carried"`           // the last ten failovers, oldest first
 	Reads   []Reads   `json:"reads"`             // from replicas (listeners[].reads), by address
 	Counters
@@ -269,7 +270,9 @@ func (p *Proxy) Stats() Stats {
 		Bounds:      p.bounds(),
 	}}
 	for _, on := range p.listeners {
-		st.Listeners = append(st.Listeners, on.stats())
+		ls := on.stats()
+		ls.MaxWait = on.maxWait().Seconds()
+		st.Listeners = append(st.Listeners, ls)
 	}
 	for _, m := range p.masters {
 		ms := MasterStats{Name: m.name, Waiting: int(m.waiting.Load()), MaxWait: p.maxWait(m).Seconds(), Counters: p.counters(m)}

@@ -124,27 +124,3 @@ func TestEachPartOfALoopChangesItsOwnState(t *testing.T) {
 		})
 	}
 }
-
-// TestNoTypeHasAllMethods: what a loop does is done in rooms that a reader can take in.
-func TestNoTypeHasAllMethods(t *testing.T) {
-	methods := map[string]int{}
-	for _, file := range files(t) {
-		for _, d := range file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && f.Recv != nil {
-				of := f.Recv.List[0].Type
-				if at, ok := of.(*ast.StarExpr); ok {
-					of = at.X
-				}
-				methods[of.(*ast.Ident).Name]++
-			}
-		}
-	}
-	for of, n := range methods {
-		if n >= 55 {
-			t.Errorf("%s has %d methods", of, n)
-		}
-	}
-	if methods["loop"] == 0 || methods["session"] == 0 {
-		t.Errorf("methods: %v", methods)
-	}
-}

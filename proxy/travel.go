@@ -59,6 +59,12 @@ type traveller struct {
 	Tx   tx          `json:"Tx,omitempty"`
 	Age  int64       `json:"Age,omitempty"` // nanoseconds since something was last written for it
 
+	// Release 8f31a87 ignores these, and starts them anew.
+	Waited int64       `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
+	Tries  int         `json:"Tries,omitempty"`
+	Run    uint8       `json:"Run,omitempty"`
+	RunWhy command.Pin `json:"RunWhy,omitempty"`
+
 	Record [4]uint64 `json:"Record,omitzero"` // see record
 
 	Via *via         `json:"Via,omitempty"`
@@ -118,6 +124,10 @@ func (s *session) remains() bool {
 	return u != nil && u.share == nil && (u.tls != nil || u.remnant != nil || u.last)
 }
 
+// movedBacklog is the largest backlog that moves with its session. A session with more moves after
+// its hold.
+const movedBacklog = 1 << 20
+
 // whole reports whether a session can move now, because no part of it is in a state that only
 // this process can continue. If it is not read, it soon is.
 func (s *session) whole() bool {
@@ -126,7 +136,7 @@ func (s *session) whole() bool {
 		return false // it ends here
 	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || s.out.held != nil || s.in.shedding.active() || s.pend.aside():
 		return false
-	case s.in.part == partPassed || s.in.part == partDropped || s.sight.batch != nil:
+	case s.in.part == partPassed || s.in.part == partDropped || s.sight.batch != nil || s.in.backlog.size > movedBacklog:
 		return false
 	case s.up == nil:
 		return s.pend == nil || s.pend.sent == s.pend.off
@@ -146,9 +156,13 @@ func (l *loop) pack(s *session) (Client, error) {
 	t := traveller{
 		Form: travelForm, Listener: s.on.cfg.Address, Master: s.site.m.name, ID: s.id, Authed: s.login.authed, Access: s.login.access, Replies: s.out.replies,
 		Braced: s.out.braced, Stalled: s.in.stalled, Lasting: s.in.lasting, ForGood: s.pin.forGood, Unknown: s.pin.unknown, Pin: s.pin.why, Redirect: s.others.redirect,
-		In: s.in.buf, Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
+		In: bytes.Join(s.in.received(), nil), Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
 		Record: [4]uint64{uint64(s.record.since), s.record.commands, s.record.in, s.record.out},
 		Named:  s.others.asked.known(), Unchecked: (s.login.excused || s.on.cfg.Password == "" && !s.on.cfg.Trust) && s.state.Who() == nil,
+	}
+	t.Tries, t.Run, t.RunWhy = s.wait.tries, s.pin.run, s.pin.runWhy
+	if !s.wait.since.IsZero() {
+		t.Waited = int64(l.now.Sub(s.wait.since))
 	}
 	if u := s.sent.on; u != nil {
 		t.WroteTo = &process{u.view.Master, u.view.RunID}
@@ -320,7 +334,8 @@ func (t *traveller) session(l *loop, fd int, on *listener, state *command.State)
 		in:     intake{buf: t.In, stalled: t.Stalled, lasting: t.Lasting, left: true},
 		out:    outlet{buf: t.Out, replies: t.Replies, braced: t.Braced, untold: t.Braced},
 		sent:   sent{at: l.now.Add(-time.Duration(t.Age))},
-		pin:    pinning{forGood: t.ForGood, unknown: t.Unknown},
+		pin:    pinning{forGood: t.ForGood, unknown: t.Unknown, run: t.Run, runWhy: t.RunWhy},
+		wait:   waiting{tries: t.Tries},
 		login:  standing{access: t.Access},
 		others: naming{redirect: t.Redirect},
 		record: record{int64(t.Record[0]), t.Record[1], t.Record[2], t.Record[3]},
@@ -354,6 +369,7 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 	l.p.via.add(s, 1)
 	l.unread += len(s.out.buf)
 	if pend != nil {
+		pend.markInspected(on.master)
 		s.watch.answered -= uint32(pend.due())
 		s.site.count.add(statTakenOver, pend.due())
 	}
@@ -383,6 +399,7 @@ func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.St
 		l.hold.need(s)
 	}
 	if l.answers.giveDue(s) {
+		l.hold.resumeWait(s, time.Duration(t.Waited))
 		l.links.flush(s)
 		l.again(s)
 	}

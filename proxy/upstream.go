@@ -339,7 +339,7 @@ func (l *links) settleReply(u *upstream, s *session, buf []byte, run, pos, at in
 	if pass && !large && buf[pos] == '-' {
 		u.site.count.fail(buf[pos:at])
 	}
-	if s.out.unconfirmed(large) || !pass {
+	if s.out.wrote || !pass {
 		if !l.answers.giveApart(s, u, buf[run:pos], buf[pos:at], pass) {
 			return at, false
 		}
@@ -359,10 +359,9 @@ func (l *links) settleReply(u *upstream, s *session, buf []byte, run, pos, at in
 func (l *links) rest(u *upstream, buf []byte, run, pos int) bool {
 	part := buf[pos:]
 	if len(part) > keepReply && u.tail == tailHeld {
-		if u.tail = l.begin(u, part); u.tail == tailPaired && u.s.confirms(part) {
+		if u.tail = l.begin(u, part); u.tail == tailPaired {
 			l.answers.send(u.s, buf[run:pos])
-			run = pos
-			l.answers.withhold(u.s, nil)
+			run = len(buf) - len(l.beginPaired(u, part))
 		}
 	}
 	switch {
@@ -387,13 +386,23 @@ func (l *links) begin(u *upstream, part []byte) tail {
 	case !p.aside() && (p == nil || !p.sentWhole()):
 		l.answers.early(u, '$', part) // too long for an error
 		return tailDropped
-	case p.aside() || u.voids(u.s, part):
+	case p.aside() || u.voids(u.s, part) || !u.inspectLarge(part):
 		return tailDropped
 	}
 	if u.s.pin.keepApart(command.PinLarge); u.s.out.replies != repliesOn {
 		return tailUnheard
 	}
 	return tailPaired
+}
+
+// beginPaired prepares the client for a large reply, and returns what it still gets of its beginning.
+func (l *links) beginPaired(u *upstream, part []byte) []byte {
+	if u.s.confirms(part, true) {
+		l.answers.withhold(u.s, nil)
+	}
+	head, n := u.largeHead(part)
+	l.answers.send(u.s, head)
+	return part[n:]
 }
 
 // endWrites closes the writing side. The node then gives up a blocking command that waits.

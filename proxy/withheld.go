@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"holdfast/config"
+	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )
 
@@ -26,6 +27,7 @@ type write struct {
 	question uint64         // the first question that covers it
 	replicas int            // how many replicas must confirm it
 	at       time.Time
+	yield    command.Yield
 }
 
 // writeSize counts as unread for each write, because it is many times the size of a usual reply.
@@ -63,7 +65,7 @@ func (l *answers) withhold(s *session, reply []byte) {
 	}
 	h := s.out.held
 	h.text = append(h.text, reply...)
-	h.writes = append(h.writes, write{reply: len(reply), view: s.up.view, question: c.asked + 1, replicas: s.on.wanted(s.up.view), at: l.now})
+	h.writes = append(h.writes, write{reply: len(reply), view: s.up.view, question: c.asked + 1, replicas: s.on.wanted(s.up.view), at: l.now, yield: s.out.yield})
 	l.unread += len(reply) + writeSize
 	l.hold.arm()
 }
@@ -85,11 +87,15 @@ func (l *answers) release(s *session, confirmed func(*write) bool) (all bool) {
 		w := &rest.writes[0]
 		reply := rest.text[:w.reply]
 		if !confirmed(w) {
-			if reply = w.failure(s.site.view, time.Duration(s.on.cfg.AcknowledgeTimeout), l.now); reply == nil {
+			over, failure := w.ends(s.confirming(), l.now)
+			if !over {
 				break
 			}
 			s.site.count.add(statUnconfirmed, 1)
-			if torn = w.reply == 0; torn { // where that reply ends is unknown
+			if failure != nil {
+				reply = failure
+			}
+			if torn = failure != nil && w.reply == 0; torn { // where that reply ends is unknown
 				break
 			}
 		}
@@ -115,14 +121,25 @@ func (l *answers) release(s *session, confirmed func(*write) bool) (all bool) {
 	return all || torn
 }
 
-// failure returns the error that replaces the reply to an unconfirmed write if it has waited for
-// limit, or another process serves under the View now. Otherwise it returns nil.
-func (w *write) failure(now *sentinel.View, limit time.Duration, at time.Time) []byte {
+// ends reports whether an unconfirmed write has waited long enough, and returns the error that
+// replaces its reply. That is nil if the client gets the reply all the same, because an error would
+// lose the data in it.
+func (w *write) ends(c *confirming, now time.Time) (over bool, failure []byte) {
+	v, limit := c.site.view, time.Duration(c.on.cfg.AcknowledgeTimeout)
+	lost, due := v.Serving() && otherProcess(v, w.view), w.at.Add(limit)
 	switch {
-	case now.Serving() && otherProcess(now, w.view):
-		return fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
-	case at.Sub(w.at) >= limit:
-		return fmt.Appendf(nil, "-UNCERTAIN executed, but %d replicas did not confirm it within %v\r\n", w.replicas, limit)
+	case !lost && now.Before(due):
+		return false, nil
+	case w.yield == command.Taken:
+		return true, nil // if the next master still has the elements, they are delivered twice
+	case lost:
+		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
+	case w.yield == command.Mixed:
+		// The reply may acknowledge a write, so it waits until it is known whether the master has crashed.
+		failoverTime := config.Hold{MaxWait: config.Auto}.Wait(c.site.m.tracker.DownAfter())
+		if over = now.Sub(due) >= failoverTime || v.Serving() && !c.alive.Before(due); !over || v.Serving() {
+			return over, nil
+		}
 	}
-	return nil
+	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but %d replicas did not confirm it within %v\r\n", w.replicas, limit)
 }

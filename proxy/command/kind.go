@@ -55,11 +55,11 @@ func (k Kind) Stateful() bool {
 	return true
 }
 
-// Governs reports whether later commands mean something else, or are answered otherwise, if this one
-// is not executed. MULTI and what ends it are left out: they only govern what is between them.
+// Governs reports whether later commands mean something else, or the client receives something else,
+// if this one is not executed. MULTI and what ends it are left out: they only govern what is between them.
 func (k Kind) Governs() bool {
 	switch k {
-	case Auth, Hello, Select, Reset, Watch, Client, Replies:
+	case Auth, Hello, Select, Reset, Watch, Unwatch, Client, Replies, Subscribe, Unsubscribe, Monitor, Readonly, Readwrite:
 		return true
 	}
 	return false

@@ -27,6 +27,9 @@ type Route struct {
 	Blocks bool // it may wait for data
 	Worded bool // its author can choose the text of its errors, and it may have written something before an error
 
+	Scans     bool // it takes and returns a cursor, which is only valid on one server
+	TellsRole bool // its reply may say whether the server is a master
+
 	more bool // the arguments must be examined, too
 }
 
@@ -37,7 +40,7 @@ func (r Route) Local() bool { return r.Reads || !r.Pauses && !r.Worded && r.Pin 
 // meanings holds what is known about commands regardless of the server.
 var meanings = map[string]Route{
 	"auth":         {Kind: Auth, Pin: PinLogin},
-	"hello":        {Kind: Hello, Pin: PinLogin},
+	"hello":        {Kind: Hello, Pin: PinLogin, TellsRole: true},
 	"select":       {Kind: Select, Pin: PinLogin},
 	"reset":        {Kind: Reset, Pin: PinLogin},
 	"client":       {Kind: Client, Pin: PinClient, more: true},
@@ -86,6 +89,13 @@ var meanings = map[string]Route{
 	"sync":     {Kind: Replica},
 	"psync":    {Kind: Replica},
 	"replconf": {Kind: Replica},
+
+	"info":  {TellsRole: true},
+	"role":  {TellsRole: true},
+	"scan":  {Scans: true},
+	"hscan": {Scans: true},
+	"sscan": {Scans: true},
+	"zscan": {Scans: true},
 
 	"ping":       {Reads: true},
 	"echo":       {Reads: true},

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"strings"
 
 	"holdfast/resp"
@@ -44,7 +45,7 @@ func ParseTable(reply []byte) *Table {
 		t.add(row, false)
 	}
 	for name, r := range t.routes {
-		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.more {
+		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.Scans && !r.TellsRole && !r.more {
 			t.swift.add(name, r)
 		}
 	}
@@ -105,6 +106,9 @@ func (is says) route(name string, container bool) Route {
 	r.Worded = r.Worded || is&saysModule != 0
 	if r.Pin == PinNone && r.Kind != Script && !r.more {
 		r.heed(is, name)
+		if is&(saysRead|saysWrite) == 0 && r.Kind == Plain && !container && !isStateless(name) {
+			r.Pin, r.Lasts, r.Kills = cmp.Or(r.Pin, PinUnknown), true, false
+		}
 		_, _, sub := strings.Cut(name, "|")
 		r.Turns = is&saysScripting != 0 && !container && !sub
 	}

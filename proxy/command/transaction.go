@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"iter"
 
 	"holdfast/resp"
 )
@@ -120,6 +121,29 @@ func (v *State) Holds(wanted func(cmd []byte) bool) bool {
 		rest = rest[n:]
 	}
 	return true
+}
+
+// Results yields the elements of the reply to EXEC, each with its command. That is empty for a message
+// among the results, and if the commands were not kept. The pairs are wrong after a subscription to
+// several channels, which has a result for each.
+func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
+	return func(yield func(cmd, result []byte) bool) {
+		if !v.InMulti() {
+			return
+		}
+		var req resp.Request
+		queue := v.multi.queue
+		for result := range resp.Elements(frame) {
+			n := 0
+			if !v.Among(result) {
+				n, _, _ = req.Scan(queue)
+			}
+			if !yield(queue[:n], result) {
+				return
+			}
+			queue = queue[n:]
+		}
+	}
 }
 
 // Lasts returns why the connection stays pinned after the transaction; PinNone if it does not.

@@ -1,0 +1,38 @@
+package command
+
+import "strings"
+
+// stateless lists the commands of Redis 6.2 to 8.8 and Valkey 8 to 9.1 that neither read nor write
+// by their flags, and leave nothing behind on their connection. Any other such command may exist to
+// change its connection, as HIMPORT PREPARE does. See also meanings.
+var stateless = setOf(`
+	bgrewriteaof bgsave command echo eval evalsha failover fcall info lastsave pfselftest ping publish
+	replicaof role save shutdown slaveof spublish time
+	acl acl|cat acl|deluser acl|dryrun acl|genpass acl|getuser acl|list acl|load acl|log acl|save
+	acl|setuser acl|users acl|whoami
+	command|count command|docs command|getkeys command|getkeysandflags command|info command|list
+	commandlog|get commandlog|len commandlog|reset
+	config config|get config|resetstat config|rewrite config|set
+	function|dump function|kill function|list function|stats
+	hotkeys|get hotkeys|reset hotkeys|start hotkeys|stop
+	latency latency|doctor latency|graph latency|histogram latency|history latency|latest latency|reset
+	memory|doctor memory|malloc-stats memory|purge memory|stats
+	module module|list module|load module|loadex module|unload
+	pubsub pubsub|channels pubsub|numpat pubsub|numsub pubsub|shardchannels pubsub|shardnumsub
+	script|exists script|flush script|kill script|load script|show
+	slowlog slowlog|get slowlog|len slowlog|reset`)
+
+// isStateless reports whether a command that neither reads nor writes is known to leave its connection
+// as it was. CLUSTER only returns errors on the servers that Sentinel manages.
+func isStateless(name string) bool {
+	container, sub, _ := strings.Cut(name, "|")
+	return stateless[name] || sub == "help" || container == "cluster"
+}
+
+func setOf(names string) map[string]bool {
+	set := map[string]bool{}
+	for name := range strings.FieldsSeq(names) {
+		set[name] = true
+	}
+	return set
+}

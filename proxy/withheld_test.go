@@ -1,0 +1,99 @@
+package proxy
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+)
+
+// TestUnconfirmedReplyWithDataIsDelivered: an error in its place would lose the only copy.
+func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	w := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 200*time.Millisecond))
+	large := strings.Repeat("x", 300<<10)
+	cases := []struct {
+		before string
+		send   []string
+		want   string // the last reply; empty: -UNCERTAIN
+	}{
+		{"RPUSH a 1", []string{"BLPOP", "a", "1"}, array(bulk("a"), bulk("1"))},
+		{"RPUSH b 1", []string{"rpop", "b"}, bulk("1")},
+		{"RPUSH c " + large, []string{"LPOP", "c"}, bulk(large)},
+		{"RPUSH d 1", []string{"LMOVE", "d", "d2", "LEFT", "LEFT"}, bulk("1")},
+		{"SADD e 1", []string{"SPOP", "e"}, bulk("1")},
+		{"ZADD f 2 m", []string{"ZPOPMIN", "f"}, array(bulk("m"), bulk("2"))},
+		{"SET g 1", []string{"GETDEL", "g"}, bulk("1")},
+		{"SET h 1", []string{"GETSET", "h", "2"}, bulk("1")},
+		{"SET i 1", []string{"SET", "i", large, "GET"}, bulk("1")},
+		{"XADD stream 1-1 f v", []string{"XREADGROUP", "GROUP", "g", "c", "NOACK", "STREAMS", "stream", ">"},
+			array(array(bulk("stream"), array(array(bulk("1-1"), array(bulk("f"), bulk("v"))))))},
+		{"RPUSH j 1", []string{"EVAL", "return redis.call('LPOP', 'j')", "0"}, bulk("1")},
+		{"SET k 5", []string{"EVAL", "return tonumber(redis.call('GETDEL', 'k'))", "0"}, integer(5)},
+		{"RPUSH l 1", []string{"MULTI", "LRANGE l 0 -1", "DEL l", "EXEC"}, array(array(bulk("1")), integer(1))},
+
+		{"PING", []string{"SET", "m", "1"}, ""},
+		{"PING", []string{"SET", "n", "1", "GET"}, ""},
+		{"PING", []string{"INCRBYFLOAT", "o", "1.5"}, ""},
+		{"PING", []string{"XADD", "p", "*", "f", "v"}, ""},
+		{"PING", []string{"EVAL", "return redis.call('SET', 'q', 1)", "0"}, ""},
+		{"PING", []string{"MULTI", "INCR r", "SET s 1", "EXEC"}, ""},
+	}
+	direct := dialTo(t, c.Nodes[0].Addr)
+	direct.want(ok, "XGROUP", "CREATE", "stream", "g", "0", "MKSTREAM")
+	clients := make([]*client, len(cases))
+	for i, tc := range cases {
+		direct.send(line(tc.before))
+		direct.read()
+		clients[i] = w.dial()
+	}
+	must(t, c.Nodes[1].Freeze())
+	for i, tc := range cases {
+		if tc.send[0] != "MULTI" {
+			clients[i].cmd(tc.send...)
+			continue
+		}
+		clients[i].send(lines(tc.send...))
+		clients[i].expect(ok, queued, queued)
+	}
+	for i, tc := range cases {
+		if got := clients[i].read(); got != tc.want && (tc.want != "" || !strings.HasPrefix(got, "-UNCERTAIN executed")) {
+			t.Errorf("%s is answered %q", cropped(strings.Join(tc.send, " ")), cropped(got))
+		}
+	}
+	if n := w.counters().Unconfirmed; n != uint64(len(cases)) {
+		t.Errorf("%d of %d are counted as unconfirmed", n, len(cases))
+	}
+	must(t, c.Nodes[1].Thaw())
+}
+
+func TestPopThatTookNothingIsAnsweredAtOnce(t *testing.T) {
+	_, c, a, _ := frozenReplica(t)
+	a.send(lines("BLPOP q 0.01", "LPOP q", "ZPOPMIN z"))
+	a.expect("*-1\r\n", "$-1\r\n", "*0\r\n")
+	must(t, c.Nodes[1].Thaw())
+}
+
+// TestUnconfirmedRepliesOfACrashedMaster: a popped element is delivered, but a script's result is no
+// acknowledgement, however long the failover takes.
+func TestUnconfirmedRepliesOfACrashedMaster(t *testing.T) {
+	c, next := redistest.New(t, redistest.Options{Replicas: 1}), realRedis(t)
+	old := c.Nodes[0]
+	w := newWorld(t, old.Addr, acknowledged(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(patience) })
+	pop, script, receipt := w.dial(), w.dial(), w.dial()
+	w.do(old, "RPUSH", "q", "job")
+	must(t, c.Nodes[1].Freeze())
+	pop.cmd("LPOP", "q")
+	script.cmd("EVAL", "return redis.call('INCR', 'n')", "0")
+	receipt.cmd("SET", "k", "v")
+	eventually(t, "the replies to be withheld", func() bool { return w.counters().Answered == 3 })
+	old.Kill()
+	receipt.expectPrefix("-UNCERTAIN executed")
+	pop.expect(bulk("job"))
+	script.silent(200 * time.Millisecond)
+	w.move(next.Addr)
+	script.expectPrefix("-UNCERTAIN executed, but the master was lost")
+	must(t, c.Nodes[1].Thaw())
+}
