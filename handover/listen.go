@@ -7,7 +7,7 @@ import (
 )
 
 // Listen returns a listener with the socket that was inherited, and closes that file. If it is
-// nil, Listen binds the address.
+// nil, Listen binds the address, without Multipath TCP: such connections cannot be frozen.
 func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, address string) (*net.TCPListener, error) {
 	var ln net.Listener
 	var err error
@@ -15,7 +15,9 @@ func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, addre
 		defer inherited.Close()
 		ln, err = net.FileListener(inherited)
 	} else {
-		ln, err = lc.Listen(ctx, "tcp", address)
+		plain := *lc
+		plain.SetMultipathTCP(false)
+		ln, err = plain.Listen(ctx, "tcp", address)
 	}
 	if err != nil {
 		return nil, err

@@ -20,6 +20,8 @@ type Socket struct {
 	Stamped     bool    `json:"Stamped"`          // segments have timestamps
 	Clock       uint32  `json:"Clock"`            // their present value; the peer discards segments with an older one (PAWS)
 
+	Microseconds bool `json:"Microseconds,omitempty"` // the unit of Clock; otherwise milliseconds
+
 	Sent        []byte `json:"Sent"`        // not acknowledged by the peer
 	Received    []byte `json:"Received"`    // not read by this program
 	Unsent      []byte `json:"Unsent"`      // accepted by the old kernel, but not sent; the new owner must write it
@@ -52,9 +54,10 @@ const (
 
 	established = 1 // TCP_ESTABLISHED
 
-	withStamps = 1 // TCPI_OPT_TIMESTAMPS
-	withSACK   = 2 // TCPI_OPT_SACK
-	withScales = 4 // TCPI_OPT_WSCALE
+	withStamps = 1  // TCPI_OPT_TIMESTAMPS
+	withSACK   = 2  // TCPI_OPT_SACK
+	withScales = 4  // TCPI_OPT_WSCALE
+	withMicros = 64 // TCPI_OPT_USEC_TS, since Linux 6.7
 )
 
 var errNotEstablished = errors.New("the connection is being ended")
@@ -69,10 +72,20 @@ func (s *Socket) agreed(info []byte) error {
 	}
 	options := info[infoOptions]
 	s.Stamped, s.Selective = options&withStamps != 0, options&withSACK != 0
+	s.Microseconds = options&withMicros != 0
 	if options&withScales != 0 {
 		s.Scales = &Scales{Send: info[infoScales] & 15, Receive: info[infoScales] >> 4} // bit fields, in little-endian order
 	}
 	return nil
+}
+
+// withUnit returns a clock as TCP_TIMESTAMP takes it. Since Linux 6.7 its lowest bit is the unit;
+// in the clock of an older kernel that bit is part of the time.
+func (s *Socket) withUnit(clock uint32) uint32 {
+	if s.Microseconds {
+		return clock | 1
+	}
+	return clock &^ 1
 }
 
 // Numbers of TCP options (RFC 9293 3.1, RFC 7323, RFC 2018).

@@ -19,6 +19,10 @@ const (
 
 // Established reports whether another machine could continue a connection.
 func Established(fd int) bool {
+	// An inherited listener may accept Multipath TCP, which has no repair mode.
+	if protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); protocol == unix.IPPROTO_MPTCP {
+		return false
+	}
 	info, err := option(fd, unix.TCP_INFO, infoLength)
 	local, _, _ := ends(fd)
 	return err == nil && new(Socket).agreed(info) == nil && !local.Addr().IsLinkLocalUnicast() // a link-local address means another interface there
@@ -100,6 +104,7 @@ func (s *Socket) read(fd int) error {
 			return err
 		}
 	}
+	s.Clock = s.withUnit(s.Clock) // release 8f31a87 gives it to its kernel as it is
 	for _, length := range []struct {
 		of      *uint32
 		request uint
@@ -183,7 +188,11 @@ func (s *Socket) write(fd, family int) error {
 		return os.NewSyscallError("setsockopt", err)
 	}
 	if s.Stamped {
-		if err := set(fd, unix.TCP_TIMESTAMP, int(int32(s.Clock+lead))); err != nil {
+		ahead := uint32(lead)
+		if s.Microseconds {
+			ahead *= 1000
+		}
+		if err := set(fd, unix.TCP_TIMESTAMP, int(int32(s.withUnit(s.Clock+ahead)))); err != nil {
 			return err
 		}
 	}
