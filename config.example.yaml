@@ -11,12 +11,18 @@
 # with KB, MB, GB (thousands) or KiB, MiB, GiB (1024s).
 #
 # Addresses are host:port. Those of listeners, health and Sentinels may be
-# go-sockaddr templates: '{{ GetInterfaceIP "eth0" }}:6379'. Nothing else is
-# expanded, not even $VARIABLE.
+# go-sockaddr templates: '{{ GetInterfaceIP "eth0" }}:6379'.
+#
+# Variables: ${NAME} in a value is replaced by that environment variable, which
+# must be set and not empty. Inside [...] or {...}, put quotes around the value.
+# A password is expanded only if ${NAME} is its whole value, and notify commands
+# are not expanded. Any other $ stays as typed.
 #
 # Secrets: a password is in this file, in a file of its own (password_file: one
 # line; a relative path starts at the working directory) or in the environment.
-# It is never printed or logged.
+# It is never printed or logged. A changed password_file is in use within two
+# seconds. Put single quotes around a password in this file: YAML gives a meaning
+# to #, &, ! and other characters.
 #
 # The environment sets what this file does not. It is an error if both set the
 # same value. An empty variable counts as unset.
@@ -93,7 +99,8 @@ redis:
 
 # The addresses that applications connect to; at least one.
 listeners:
-  # :6379 means all addresses of the machine. With port 0, the system chooses a port.
+  # :6379 and 0.0.0.0:6379 mean all addresses of the machine, IPv4 and IPv6. With port 0,
+  # the system chooses a port.
   - address: 127.0.0.1:6379
     # The name of the master at the Sentinels.
     master: mymaster
@@ -153,7 +160,8 @@ listeners:
       #password: secret
       #password_file: /run/secrets/app
     # The password that clients must send to holdfast, instead of one of Redis. Not in
-    # mode tunnel. Unset: clients log in to Redis, and holdfast forwards their logins.
+    # mode tunnel. Unset: clients log in to Redis, and holdfast forwards their logins. A key
+    # without a value counts as unset, with a warning.
     #password: secret
     #password_file: /run/secrets/clients
     # true: clients need no password, and use holdfast's own login at the nodes, which

@@ -91,11 +91,11 @@ func TestBlankStringsThatAreNoNames(t *testing.T) {
 
 func TestDollarIsNotExpanded(t *testing.T) {
 	t.Setenv("HOME", "here")
-	config, err := Parse([]byte("sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: $HOME, password: '${HOME}'}]\n"), nil)
+	config, err := Parse([]byte("sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: $HOME, password: 'a${HOME}'}]\n"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l := config.Listeners[0]; l.Master != "$HOME" || l.Password != "${HOME}" {
+	if l := config.Listeners[0]; l.Master != "$HOME" || l.Password != "a${HOME}" {
 		t.Errorf("became %s and %s", l.Master, string(l.Password))
 	}
 }

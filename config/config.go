@@ -27,7 +27,13 @@ type Config struct {
 	Health    Health     `yaml:"health"`
 	VIP       []VIP      `yaml:"vip"`
 	Log       Log        `yaml:"log"`
+
+	warnings []string
 }
+
+// Warnings lists what is valid in the configuration but probably not meant, such as a listener's
+// password without a value. No warning contains a password.
+func (c *Config) Warnings() []string { return c.warnings }
 
 // Login is a user and password; both empty means: do not log in. It has no
 // methods, because Sentinel embeds it and would inherit them.
@@ -97,11 +103,11 @@ type Listener struct {
 	Master       string    `yaml:"master"`  // the master's name at the Sentinels
 	Role         Role      `yaml:"role"`
 	Mode         Mode      `yaml:"mode"`
-	Redis        Login     `yaml:"redis"`         // replaces the top-level redis login for this listener, see LoginFor
-	Password     Secret    `yaml:"password"`      // what clients must present to holdfast itself
-	PasswordFile string    `yaml:"password_file"` // has been read already
-	Trust        bool      `yaml:"trust"`         // clients are let in as the redis login without a password of their own
-	TLS          ServerTLS `yaml:"tls"`           // how clients are spoken to
+	Redis        Login     `yaml:"redis"`                   // replaces the top-level redis login for this listener, see LoginFor
+	Password     Secret    `yaml:"password,omitempty"`      // what clients must present to holdfast itself
+	PasswordFile string    `yaml:"password_file,omitempty"` // has been read already
+	Trust        bool      `yaml:"trust"`                   // clients are let in as the redis login without a password of their own
+	TLS          ServerTLS `yaml:"tls"`                     // how clients are spoken to
 
 	MaxWait *Duration `yaml:"max_wait,omitempty"` // replaces hold.max_wait for this listener; nil: it does not, see HoldFor
 
@@ -268,8 +274,15 @@ func (c *Config) Lends(master string) bool {
 	return slices.ContainsFunc(c.Listeners, func(l Listener) bool { return l.Master == master && (l.Trust || l.Password != "") })
 }
 
-// String is the configuration in effect as YAML, secrets as stars.
+// String is the configuration in effect as YAML, secrets as stars. It can be loaded again, so a
+// password that came from a file is left out: the two keys exclude each other.
 func (c Config) String() string {
+	c.Listeners, c.VIP = slices.Clone(c.Listeners), slices.Clone(c.VIP)
+	c.eachPassword(func(_ string, password *Secret, file string) {
+		if file != "" {
+			*password = ""
+		}
+	})
 	text, err := yaml.Marshal(c)
 	if err != nil {
 		return "configuration cannot be printed: " + err.Error()

@@ -23,7 +23,7 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
-	if n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" && n.Anchor == "" {
+	if isNull(n) {
 		return
 	}
 	d.origin[key] = lineOf(line)
@@ -33,11 +33,13 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	}
 	switch t := v.Addr().Interface().(type) {
 	case *netip.Addr: // its own text form knows neither templates nor operators
-		if text, ok := d.text(key, n); ok {
+		if text, ok := d.value(key, n); ok {
 			d.decodeIP(key, text, t)
 		}
 		return
 	case *Command:
+		d.literal = true // its variables are those of the command's own shell
+		defer func() { d.literal = false }()
 		if n.Kind == yaml.ScalarNode {
 			if text, ok := d.text(key, n); ok {
 				*t = strings.Fields(text)
@@ -45,7 +47,7 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 			return
 		}
 	case encoding.TextUnmarshaler:
-		if text, ok := d.text(key, n); ok {
+		if text, ok := d.value(key, n); ok {
 			if err := t.UnmarshalText([]byte(text)); err != nil {
 				d.fault(key, "%v", err)
 			}
@@ -60,30 +62,40 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	case reflect.Map:
 		d.decodeMap(key, n, v)
 	case reflect.String:
-		if text, ok := d.text(key, n); ok {
+		if text, ok := d.value(key, n); ok {
 			v.SetString(text)
 		}
 	case reflect.Bool:
-		if n.Decode(v.Addr().Interface()) != nil {
+		if d.scalar(key, n).Decode(v.Addr().Interface()) != nil {
 			d.fault(key, "must be true or false")
 		}
 	case reflect.Int:
-		if n.Decode(v.Addr().Interface()) != nil {
+		if d.scalar(key, n).Decode(v.Addr().Interface()) != nil {
 			d.fault(key, "must be a whole number")
 		}
 	}
+}
+
+func isNull(n *yaml.Node) bool {
+	return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" && n.Anchor == ""
 }
 
 func (d *draft) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 	names, fields := keysOf(v)
 	d.eachKey(key, n, func(name, value *yaml.Node) {
 		at := keyUnder(key, name.Value)
-		if field, ok := fields[name.Value]; ok {
+		d.named[at] = name.Line
+		switch field, known := fields[name.Value]; {
+		case known && field.Type() == reflect.TypeFor[Secret]():
+			d.decodePassword(at, name, value, field.Addr().Interface().(*Secret))
+		case known:
 			d.decode(at, name.Line, value, field)
-			return
+		case fields["password"].IsValid() && !strings.Contains(name.Value, ":") && splitsPassword(n, name):
+			d.fault(keyUnder(key, "password"), "is followed by a comma and an unknown key; if they are part of it, "+quoteIt)
+		default:
+			d.origin[at] = lineOf(name.Line)
+			d.fault(at, "there is no such key; known here: %s", strings.Join(names, ", "))
 		}
-		d.origin[at] = lineOf(name.Line)
-		d.fault(at, "there is no such key; known here: %s", strings.Join(names, ", "))
 	})
 }
 
@@ -91,8 +103,17 @@ func (d *draft) decodeMap(key string, n *yaml.Node, v reflect.Value) {
 	v.Set(reflect.MakeMap(v.Type()))
 	d.eachKey(key, n, func(name, value *yaml.Node) {
 		element := reflect.New(v.Type().Elem()).Elem()
-		d.decode(entryOf(key, name.Value), name.Line, value, element)
-		v.SetMapIndex(reflect.ValueOf(name.Value), element)
+		entry := name.Value
+		if reference.MatchString(entry) {
+			d.origin[entryOf(key, entry)] = lineOf(name.Line)
+			entry, _ = d.value(entryOf(key, entry), name)
+		}
+		at := entryOf(key, entry)
+		if v.MapIndex(reflect.ValueOf(entry)).IsValid() {
+			d.fault(at, "given twice, again in line %d", name.Line)
+		}
+		d.decode(at, name.Line, value, element)
+		v.SetMapIndex(reflect.ValueOf(entry), element)
 	})
 }
 
@@ -157,9 +178,11 @@ func (d *draft) text(key string, n *yaml.Node) (string, bool) {
 	case "!!str", "!!int", "!!float", "!!bool", "!!timestamp":
 		return n.Value, true
 	}
-	d.fault(key, "begins with a character that has a special meaning in YAML; put quotes around the value")
+	d.fault(key, specialCharacter)
 	return "", false
 }
+
+const specialCharacter = "begins with a character that has a special meaning in YAML; put quotes around the value"
 
 // keysOf gives v's fields by their keys, those of inlined structs included,
 // and the keys in the order of the fields.

@@ -12,8 +12,8 @@ import (
 //
 // Variables are asked for by name and never searched: beside a Service called
 // holdfast, Kubernetes sets HOLDFAST_PORT and others that are not ours.
-func (d *draft) fillFrom(getenv func(name string) string) {
-	e := environment{draft: d, getenv: getenv}
+func (d *draft) fillFrom() {
+	e := environment{d}
 	if value, ok := e.take("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
 		for address := range strings.SplitSeq(value, ",") {
 			d.Sentinel.Addresses = append(d.Sentinel.Addresses, strings.TrimSpace(address))
@@ -31,10 +31,20 @@ func (d *draft) fillFrom(getenv func(name string) string) {
 	e.fillListener()
 }
 
-type environment struct {
-	*draft
-	getenv func(name string) string
+// warnOfEmptyVariables warns if the listener of the environment has no password because the
+// variable for it is empty, as Compose leaves one that it cannot substitute.
+func (d *draft) warnOfEmptyVariables(lookup func(name string) (string, bool)) {
+	if d.origin["listeners[0].master"] != "HOLDFAST_MASTER" || d.Listeners[0].Password != "" {
+		return
+	}
+	for _, name := range []string{"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE"} {
+		if _, set := lookup(name); set {
+			d.warnings = append(d.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
+		}
+	}
 }
+
+type environment struct{ *draft }
 
 // take gives what variable name says for key, unless the file has said it.
 func (e environment) take(name, key string) (string, bool) {

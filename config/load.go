@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 
 	"gopkg.in/yaml.v3"
@@ -27,14 +28,39 @@ const (
 // adds to it. An empty path means the environment alone. The error names every
 // fault, one a line, each beginning with the path of its key.
 func Load(path string) (*Config, error) {
-	if path == "" {
-		return Parse(nil, os.Getenv)
-	}
-	data, err := readFile(path, maxFile)
+	d, err := load(path)
 	if err != nil {
 		return nil, err
 	}
-	return Parse(data, os.Getenv)
+	return d.result()
+}
+
+// LoadHealth returns the health section of a configuration, for commands that only talk to a
+// running holdfast. Their environment may lack the variables of the service. The rest of the file
+// cannot be checked then, and only errors of that section count.
+func LoadHealth(path string) (Health, error) {
+	d, err := load(path)
+	if err != nil {
+		return Health{}, err
+	}
+	if d.unset {
+		d.faults = slices.DeleteFunc(d.faults, func(err error) bool { return !strings.HasPrefix(err.Error(), "health") })
+	}
+	return d.Health, errors.Join(d.faults...)
+}
+
+func load(path string) (d *draft, err error) {
+	var data []byte
+	if path != "" {
+		if data, err = readFile(path, maxFile); err != nil {
+			return nil, err
+		}
+	}
+	if d, err = parse(data, os.Getenv); err != nil {
+		return nil, err
+	}
+	d.warnOfEmptyVariables(os.LookupEnv)
+	return d, nil
 }
 
 // Parse is Load with the file's content and an environment at hand; without
@@ -42,26 +68,47 @@ func Load(path string) (*Config, error) {
 // working directory, and the addresses of the network interfaces where a
 // template asks for them.
 func Parse(data []byte, getenv func(name string) string) (*Config, error) {
-	root, err := document(data)
+	d, err := parse(data, getenv)
 	if err != nil {
 		return nil, err
 	}
-	d := draft{Config: Default(), origin: make(map[string]string), faulty: make(map[string]bool)}
+	return d.result()
+}
+
+// parse returns an error only if data cannot be decoded. Other errors are in the draft.
+func parse(data []byte, getenv func(name string) string) (*draft, error) {
+	root, err := document(data)
+	if err != nil {
+		return nil, withHint(err, data)
+	}
+	if getenv == nil {
+		getenv = func(string) string { return "" }
+	}
+	d := &draft{
+		Config: Default(), getenv: getenv, lines: linesOf(data),
+		origin: make(map[string]string), named: make(map[string]int), faulty: make(map[string]bool),
+		hidden: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool),
+	}
 	if root != nil {
+		findAliased(root, d.aliased)
 		d.decodeStruct("", root, reflect.ValueOf(&d.Config).Elem())
 	}
 	if d.values > maxValues {
 		return nil, fmt.Errorf("there are more than %d values, including those that aliases stand for", maxValues)
 	}
-	if getenv != nil {
-		d.fillFrom(getenv)
-	}
+	d.fillFrom()
 	d.readSecrets()
 	d.check()
+	d.warnOfOpenListeners()
+	return d, nil
+}
+
+func (d *draft) result() (*Config, error) {
 	if len(d.faults) > 0 {
 		return nil, errors.Join(d.faults...)
 	}
-	return &d.Config, nil
+	config := d.Config // a copy, so that the draft and the file's text are not kept
+	return &config, nil
 }
 
 // A draft is a configuration that is still being read. Keys are written as
@@ -72,6 +119,20 @@ type draft struct {
 	faulty map[string]bool   // keys that have a fault already
 	faults []error
 	values int // decoded so far
+
+	lines   [][]rune            // of the file
+	named   map[string]int      // key -> its line, even if it has no value
+	aliased map[*yaml.Node]bool // nodes whose anchor is used
+
+	getenv  func(name string) string
+	literal bool                         // variables are not expanded in the value that is being decoded
+	unset   bool                         // a value needs a variable that is not set
+	hidden  map[string]*strings.Replacer // key -> what removes its expanded value from an error
+}
+
+// warn notes something that is valid, but probably not what was meant.
+func (d *draft) warn(key string, line int, text string) {
+	d.warnings = append(d.warnings, key+": "+text+" ("+lineOf(line)+")")
 }
 
 // fault notes what is wrong with key and where it was said. Only the first
@@ -84,7 +145,11 @@ func (d *draft) fault(key, format string, args ...any) {
 		}
 	}
 	d.faulty[key] = true
-	d.faults = append(d.faults, errors.New(key+": "+fmt.Sprintf(format, args...)+d.where(key)))
+	text := fmt.Sprintf(format, args...)
+	if hide := d.hidden[key]; hide != nil {
+		text = hide.Replace(text)
+	}
+	d.faults = append(d.faults, errors.New(key+": "+text+d.where(key)))
 }
 
 // where says, in brackets, which line or variable gave key, or the nearest key
@@ -145,6 +210,22 @@ func syntaxError(err error) error {
 		text = "a value that begins with * stands for an anchor, and there is none of this name; if it is text, put quotes around it"
 	}
 	return errors.New("not YAML: " + text)
+}
+
+// withHint adds the remedy to a syntax error that comes from a value without quotes inside [...]
+// or {...}. A cause is named only if the error changes once it is removed.
+func withHint(err error, data []byte) error {
+	cures := func(changed []byte) bool {
+		_, other := document(changed)
+		return other == nil || other.Error() != err.Error()
+	}
+	switch {
+	case cures(reference.ReplaceAll(data, []byte("x"))):
+		return fmt.Errorf(`%w; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`, err)
+	case cures(commentedPassword.ReplaceAll(data, []byte("${1}x"))):
+		return fmt.Errorf("%w; a password begins with #, which starts a comment in YAML; %s", err, quoteIt)
+	}
+	return err
 }
 
 // readNamed is readFile for a file that the configuration names. The error does not

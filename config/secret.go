@@ -4,20 +4,20 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
-	"time"
 )
 
 // Secret is a password. It shows itself as stars to fmt, JSON and YAML;
 // string(s) is the password itself.
 type Secret string
 
+const stars = "***"
+
 // String is "***", or empty when there is no secret.
 func (s Secret) String() string {
 	if s == "" {
 		return ""
 	}
-	return "***"
+	return stars
 }
 
 // Format is String under every verb: with String alone, %d would print the
@@ -30,16 +30,19 @@ func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // readSecrets puts every password where it is used, from its file if it has
 // one.
-func (d *draft) readSecrets() {
-	d.readSecret("sentinel.", &d.Sentinel.Password, d.Sentinel.PasswordFile)
-	d.readSecret("redis.", &d.Redis.Password, d.Redis.PasswordFile)
-	for i := range d.Listeners {
-		l := &d.Listeners[i]
-		d.readSecret(listenerKey(i, "redis."), &l.Redis.Password, l.Redis.PasswordFile)
-		d.readSecret(listenerKey(i, ""), &l.Password, l.PasswordFile)
+func (d *draft) readSecrets() { d.eachPassword(d.readSecret) }
+
+// eachPassword calls do for every password, with the path that its key begins with.
+func (c *Config) eachPassword(do func(under string, password *Secret, file string)) {
+	do("sentinel.", &c.Sentinel.Password, c.Sentinel.PasswordFile)
+	do("redis.", &c.Redis.Password, c.Redis.PasswordFile)
+	for i := range c.Listeners {
+		l := &c.Listeners[i]
+		do(listenerKey(i, "redis."), &l.Redis.Password, l.Redis.PasswordFile)
+		do(listenerKey(i, ""), &l.Password, l.PasswordFile)
 	}
-	for i := range d.VIP {
-		d.readSecret(vipKey(i, ""), &d.VIP[i].Password, d.VIP[i].PasswordFile)
+	for i := range c.VIP {
+		do(vipKey(i, ""), &c.VIP[i].Password, c.VIP[i].PasswordFile)
 	}
 }
 
@@ -71,49 +74,4 @@ func (d *draft) readSecret(under string, password *Secret, file string) {
 func readPassword(file string) (Secret, error) {
 	data, err := readNamed(file, maxSecret)
 	return Secret(strings.TrimRight(string(data), "\r\n")), err
-}
-
-// renewed are the passwords that were found in their files later than at the start, by
-// the file. What is in a file is the same for all who log in with it.
-var renewed sync.Map
-
-// Renewed is the login with the password that was last found in its file.
-func Renewed(l Login) Login {
-	if p, ok := renewed.Load(l.PasswordFile); ok {
-		l.Password = p.(Secret)
-	}
-	return l
-}
-
-// reading are the files that are being read: a disk that does not answer keeps one
-// goroutine, and not one for each time that it is asked.
-var reading sync.Map
-
-// rereadTime bounds how long a disk is waited for.
-const rereadTime = time.Second
-
-// Reread looks for another password in the login's file, after the one it had was
-// refused. It reports whether there is one, within a second; not to be called by who
-// must not wait.
-func Reread(l Login) bool {
-	if _, under := reading.LoadOrStore(l.PasswordFile, true); under || l.PasswordFile == "" {
-		return false
-	}
-	found := make(chan Secret, 1)
-	go func() {
-		defer reading.Delete(l.PasswordFile)
-		if p, err := readPassword(l.PasswordFile); err == nil && p != "" && !strings.ContainsAny(string(p), "\r\n") {
-			found <- p
-		}
-	}()
-	select {
-	case p := <-found:
-		if p == Renewed(l).Password {
-			return false
-		}
-		renewed.Store(l.PasswordFile, p)
-		return true
-	case <-time.After(rereadTime):
-		return false
-	}
 }

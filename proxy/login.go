@@ -2,9 +2,12 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"crypto/subtle"
 	"strings"
+	"sync"
 
+	"holdfast/config"
 	"holdfast/proxy/command"
 )
 
@@ -128,9 +131,17 @@ func (on *listener) loginInMulti(k command.Kind, frame []byte) []byte {
 	return wrongPass
 }
 
-// knows reports whether these are the listener's user name and password.
+// knows reports whether these are the listener's user name and its current password.
 func (on *listener) knows(user, pass []byte) bool {
-	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(on.cfg.Password)) == 1
+	current := config.Renewed(config.Login{Password: on.cfg.Password, PasswordFile: on.cfg.PasswordFile}).Password
+	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(current)) == 1
+}
+
+// followPasswords follows the files of the listener's password and of its login at the nodes,
+// until ctx ends.
+func (on *listener) followPasswords(ctx context.Context, running *sync.WaitGroup) {
+	running.Go(func() { config.FollowPassword(ctx, on.p.log, on.cfg.Password, on.cfg.PasswordFile) })
+	running.Go(func() { config.FollowPassword(ctx, on.p.log, on.redis.Password, on.redis.PasswordFile) })
 }
 
 // present checks a login and records a correct one.

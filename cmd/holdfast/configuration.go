@@ -18,9 +18,13 @@ const fileFlag = "configuration `file`; without it, the environment alone (HOLDF
 // load reads a configuration. It prints all faults, one per line.
 func load(file string, out streams) (*config.Config, error) {
 	cfg, err := config.Load(file)
-	if err == nil {
-		return cfg, nil
+	if err != nil {
+		printFaults(file, err, out)
 	}
+	return cfg, err
+}
+
+func printFaults(file string, err error, out streams) {
 	if file == "" {
 		fmt.Fprintln(out.err, "holdfast: no file is named (-c), and the environment alone is no configuration:")
 	} else {
@@ -29,7 +33,6 @@ func load(file string, out streams) (*config.Config, error) {
 	for fault := range strings.SplitSeq(err.Error(), "\n") {
 		fmt.Fprintf(out.err, "  %s\n", fault)
 	}
-	return nil, err
 }
 
 // source names the origin of a configuration.
@@ -57,6 +60,9 @@ func check(set *flag.FlagSet) action {
 		} else {
 			fmt.Fprintf(out.out, "%s is fine\n", source(file))
 		}
+		for _, warning := range cfg.Warnings() {
+			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)
+		}
 		if warning := doctor.Files(cfg.Limits); warning != "" {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
@@ -77,11 +83,12 @@ const anything = "sentinel: {addresses: [localhost:26379]}\nlisteners: [{address
 // have been started with a file.
 func healthOf(file string, out streams) (address string, ok bool) {
 	if file != "" {
-		cfg, err := load(file, out)
+		health, err := config.LoadHealth(file)
 		if err != nil {
+			printFaults(file, err, out)
 			return "", false
 		}
-		return cfg.Health.Address, true
+		return health.Address, true
 	}
 	cfg, err := config.Parse([]byte(anything), func(name string) string {
 		if name != healthVariable {

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+)
+
+func TestVariablesInTheFile(t *testing.T) {
+	c := cluster(t, redistest.Options{Password: "of-redis"})
+	at, health := address(t), address(t)
+	text := fmt.Sprintf(`
+sentinel: {addresses: ["${TEST_SENTINEL}"]}
+redis:
+  username: default
+  password: ${TEST_REDIS}
+listeners:
+  - address: %s
+    master: ${TEST_MASTER}
+    password: ${TEST_CLIENTS}
+health: {address: %q}
+`, at, health)
+	file := write(t, text)
+	h := serving(t, rig.Options{File: file, Health: health, Env: []string{
+		"TEST_SENTINEL=" + c.SentinelAddrs()[0], "TEST_MASTER=" + c.Name(), "TEST_REDIS=of-redis", "TEST_CLIENTS=of-clients",
+	}})
+	logins := func() {
+		t.Helper()
+		for password, want := range map[string]string{"${TEST_CLIENTS}": "-WRONGPASS", "of-clients": "*"} {
+			if reply := firstReply(t, at, "HELLO 2 AUTH default "+password); !strings.HasPrefix(reply, want) {
+				t.Errorf("%s: %q", password, reply)
+			}
+		}
+	}
+	logins()
+
+	// This process has none of the variables, like an operator's shell.
+	for _, command := range []string{"status", "health", "ready", "clients", "reload"} {
+		if code, out, errOut := call(t, command, "-c", file); code != fine {
+			t.Errorf("%s: %d\n%s\n%s", command, code, out, errOut)
+		}
+	}
+	logins()
+	if code, _, errOut := call(t, "check", file); code != misusage || !strings.Contains(errOut, "TEST_CLIENTS") {
+		t.Errorf("check: %d\n%s", code, errOut)
+	}
+
+	if err := os.WriteFile(file, []byte(strings.Replace(text, "TEST_CLIENTS", "TEST_ABSENT", 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, errOut := call(t, "reload", "-c", file); code != failed || !strings.Contains(errOut, "TEST_ABSENT") {
+		t.Errorf("reload with an unset variable: %d\n%s", code, errOut)
+	}
+	logins()
+	if strings.Contains(h.Log(), "of-clients") || strings.Contains(h.Log(), "of-redis") {
+		t.Error("the log has a password")
+	}
+}
+
+func TestListenerPasswordWithoutValue(t *testing.T) {
+	const text = "sentinel: {addresses: [127.0.0.1:1]}\nlisteners:\n  - address: 127.0.0.1:0\n    master: m\n    password:"
+	check := func(text string) (string, error) {
+		out, err := exec.CommandContext(t.Context(), rig.Program(t), "check", write(t, text)).CombinedOutput()
+		return string(out), err
+	}
+	if out, err := check(text + " #Xy7\n"); err == nil || !strings.Contains(out, "quotes") || strings.Contains(out, "Xy7") {
+		t.Errorf("a password that is a comment: %v\n%s", err, out)
+	}
+	const warning = "listeners[0].password: has no value"
+	if out, err := check(text + "\n"); err != nil || !strings.Contains(out, warning) {
+		t.Fatalf("no password: %v\n%s", err, out)
+	}
+	if err := rig.New(t, rig.Options{Config: text + "\n"}).AwaitLog(t.Context(), warning); err != nil {
+		t.Error(err)
+	}
+}
