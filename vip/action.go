@@ -35,6 +35,7 @@ const (
 	twoOwners    = "two_owners"    // another router remains master although it receives, or should receive, this node's advertisements
 	duplicate255 = "duplicate_255" // two routers are configured with priority 255, which only one may have
 	strayAddress = "stray_address" // another process has added an address to the interface, or another interface has it, too
+	addressList  = "address_list"  // another router advertises other addresses; version 3 only
 )
 
 func (m *machine) do(k kind) { m.actions = append(m.actions, action{kind: k}) }

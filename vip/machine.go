@@ -35,6 +35,7 @@ package vip
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"holdfast/config"
@@ -133,7 +134,7 @@ func newMachine(v config.VIP, source netip.Addr, now time.Time) *machine {
 		state: Initialize, since: now, why: "not known yet whether this node is fit",
 		interval: time.Duration(v.AdvertInterval),
 		entered:  make(map[State]int),
-		alarms:   map[string]int{twoOwners: 0, duplicate255: 0, strayAddress: 0},
+		alarms:   map[string]int{twoOwners: 0, duplicate255: 0, strayAddress: 0, addressList: 0},
 	}
 }
 
@@ -162,6 +163,7 @@ func (m *machine) hear(now time.Time, from netip.Addr, a advert) []action {
 	if a.priority == ownsAlways && m.vip.Priority == ownsAlways {
 		m.raise(duplicate255, fmt.Sprintf("%v has priority 255 too; only one router of an instance may", from))
 	}
+	m.compareAddresses(from, a.addresses)
 	switch m.state {
 	case Backup:
 		m.heed(from, a.priority)
@@ -170,6 +172,19 @@ func (m *machine) hear(now time.Time, from netip.Addr, a advert) []action {
 		m.contend(from, a)
 	}
 	return m.settle()
+}
+
+// compareAddresses raises an alarm if another router has other addresses. The election ignores
+// that, so an address that the master lacks is on no node.
+func (m *machine) compareAddresses(from netip.Addr, theirs []netip.Addr) {
+	without := func(all, others []netip.Addr) []netip.Addr {
+		return slices.DeleteFunc(slices.Clone(all), func(a netip.Addr) bool { return slices.Contains(others, a) })
+	}
+	there, here := without(theirs, m.vip.Addresses), without(m.vip.Addresses, theirs)
+	if len(theirs) > 0 && len(there)+len(here) > 0 {
+		m.raise(addressList, fmt.Sprintf("%v advertises other addresses (only there: %v, only here: %v), and only those of the owner are served: "+
+			"configure the same on all nodes, or another router_id if that node belongs to another group", from, there, here))
+	}
 }
 
 // longest limits another router's interval to this multiple of the node's own, until a second

@@ -28,7 +28,7 @@ func TestMismatch(t *testing.T) {
 		"version":  {fastMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Version, k.Advert = 2, time.Second }, badVersion},
 		"password": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Password = "another" }, badPassword},
 		"interval": {slowMulticast, func(v *config.VIP, _ *lan.Keepalived) { v.AdvertInterval = config.Duration(2 * time.Second) }, badInterval},
-		"addresses": {fastMulticast, func(_ *config.VIP, k *lan.Keepalived) {
+		"addresses": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) {
 			k.Addresses = append(k.Addresses, netip.MustParseAddr("10.78.0.101"))
 		}, badAddresses},
 		"destination": {fastUnicast, func(v *config.VIP, _ *lan.Keepalived) { v.Peers = nil }, badDestination},

@@ -129,6 +129,11 @@ func (f *filter) compare(a advert) *rejection {
 	if a.interval == 0 {
 		return reject(badInterval, "says that the advert_interval is 0")
 	}
+	// In version 3 another list is only reported (RFC 5798 7.1), which the machine does. An advert
+	// without addresses is invalid.
+	if a.version == 3 && len(a.addresses) > 0 {
+		return nil
+	}
 	for _, addr := range f.vip.Addresses {
 		if !slices.Contains(a.addresses, addr) {
 			return reject(badAddresses, "does not have %v among its %d addresses", addr, len(a.addresses))

@@ -56,6 +56,8 @@ type router struct {
 	orders  chan func() // from Depart and Assume
 	changes chan change // from watch
 
+	filed config.Secret // the last password found in the password file; the one in use is the machine's
+
 	inherits bool // the previous process was master and has left the addresses on the interface for this one
 
 	sent, received, announced uint64
@@ -74,7 +76,7 @@ func newRouter(v config.VIP, leave func([]netip.Addr), log zerolog.Logger) (*rou
 	parted := make(chan struct{})
 	close(parted)
 	r := &router{
-		vip: v, leave: leave, parted: parted, link: link,
+		vip: v, filed: v.Password, leave: leave, parted: parted, link: link,
 		log:     log.With().Str("vip", v.Name).Str("interface", v.Interface).Int("router_id", v.RouterID).Logger(),
 		machine: newMachine(v, v.Source, time.Now()),
 		lease:   newLease(link, time.Duration(v.AdvertInterval)),
@@ -122,6 +124,7 @@ func (r *router) run(ctx context.Context) {
 	defer r.closeSocket()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	r.renewPassword()
 	r.look()
 	if r.inherits && r.fault == "" {
 		r.do(r.machine.inherit(time.Now()))
@@ -183,6 +186,7 @@ const retry = time.Second
 
 // tick runs after every event, so that a flood of advertisements cannot delay the timers.
 func (r *router) tick() {
+	r.renewPassword()
 	now := time.Now()
 	if next := r.machine.next(); !next.IsZero() && !next.After(now) {
 		r.do(r.machine.tick(now))
@@ -268,7 +272,7 @@ func (r *router) open(own []netip.Addr) (fault string) {
 	if err != nil {
 		return err.Error()
 	}
-	r.socket, r.filter, r.machine.source = s, newFilter(r.vip, s.source, s.peers, r.link.near(s.peers)), s.source
+	r.socket, r.filter, r.machine.source = s, newFilter(r.machine.vip, s.source, s.peers, r.link.near(s.peers)), s.source
 	r.log.Info().Stringer("source", s.source).Strs("to", words(s.to)).Msg("sending and receiving adverts")
 	return ""
 }
@@ -341,6 +345,7 @@ func (r *router) concerns(c change) bool {
 
 // receive handles a received packet.
 func (r *router) receive(d datagram) {
+	r.renewPassword()
 	a, no := r.filter.accept(d)
 	switch {
 	case no == nil:

@@ -68,6 +68,7 @@ func (rs *Routers) Run(ctx context.Context) {
 	running.Go(func() { rs.watch.run(ctx) })
 	for _, r := range rs.routers {
 		running.Go(func() { r.run(ctx) })
+		running.Go(func() { config.FollowPassword(ctx, r.log, r.vip.Password, r.vip.PasswordFile) })
 	}
 	running.Wait()
 }
