@@ -114,6 +114,13 @@ func (c *Conn) Close() {
 // be in flight: since 7.2 Redis does not reply to a failed AUTH while other replies are due.
 // options are further ones for HELLO.
 func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) {
+	if previous, ok := config.Previous(l); ok { // a password file may change before the servers do
+		defer func() {
+			if Refused(err) && LoginRefused(err) {
+				err = c.Login(previous, resp3, options...)
+			}
+		}()
+	}
 	c.resp3 = resp3
 	hello := []string{"HELLO", "2"}
 	if resp3 {

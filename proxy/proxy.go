@@ -189,6 +189,7 @@ func (p *Proxy) Run(ctx context.Context) {
 	var accepting sync.WaitGroup
 	p.entrances.Add(len(p.listeners))
 	for _, on := range p.listeners {
+		on.followPasswords(following, &helpers)
 		accepting.Go(func() { on.serve(p.doors, admitting) })
 		if on.tls != nil {
 			accepting.Go(func() { on.tls.keys.Follow(admitting, p.log) })

@@ -119,6 +119,7 @@ func (g *Group) Run(ctx context.Context) {
 	for _, d := range g.deputies {
 		running.Go(func() { d.run(ctx) })
 	}
+	running.Go(func() { config.FollowPassword(ctx, g.log, g.conf.Password, g.conf.PasswordFile) })
 	for key, keys := range g.own {
 		running.Go(func() { keys.Follow(ctx, g.log.With().Str("key", key).Logger()) })
 	}

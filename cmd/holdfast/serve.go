@@ -59,6 +59,9 @@ func serveWith(ctx context.Context, file string, out streams) int {
 
 	b := build()
 	log.Info().Str("version", b.Version).Str("commit", b.Commit).Str("configuration", source(file)).Msg("holdfast starts")
+	for _, warning := range cfg.Warnings() {
+		log.Warn().Str("reason", warning).Msg("the configuration may not mean what was intended")
+	}
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
 	p, err := proxy.New(cfg, group, log)
 	if err != nil {
