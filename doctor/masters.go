@@ -310,6 +310,10 @@ func (s Snapshot) nodes(l *list, m sentinel.MasterStats) {
 			l.say("restart-empties", name, n.Address, "master %s: %s has no persistence: if it restarts before the Sentinels notice, it is empty, and then its replicas are, too: "+
 				"turn on appendonly, or delay the restart by more than down-after-milliseconds", name, n.Address).
 				mend("%s CONFIG SET appendonly yes", client(n.Address))
+		case n.Address == m.View.Master && n.Settings["appendonly"] == "no":
+			l.say("restart-loses", name, n.Address, "master %s: %s saves only snapshots: if it crashes and restarts before the Sentinels notice, all writes since the last snapshot are lost, "+
+				"on its replicas too, and in spite of acknowledge: turn on appendonly, or delay the restart by more than down-after-milliseconds", name, n.Address).
+				mend("%s CONFIG SET appendonly yes", client(n.Address))
 		}
 	}
 }

@@ -2,8 +2,11 @@ package sentinel
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strconv"
+	"time"
 
 	"holdfast/config"
 )
@@ -18,6 +21,11 @@ type history struct {
 	id     string // master_replid, "" if the node did not tell
 	before string // master_replid2; "" if there is none
 	until  int64  // the last offset that belongs to before
+
+	// Since Redis 7, a master that has a replication backlog writes its id and offset into each
+	// snapshot, and after loading one reports them as before and until. An append-only file has no id.
+	backlog   bool
+	snapshots bool // Redis 7 or later without appendonly: its data at the start were a snapshot, or nothing
 }
 
 // noHistory is what Redis reports in place of a missing id.
@@ -30,6 +38,8 @@ func readHistory(info map[string]string) history {
 	}
 	next, _ := strconv.ParseInt(info["second_repl_offset"], 10, 64)
 	h.until = next - 1
+	_, since7 := info["rdb_last_load_keys_loaded"]
+	h.backlog, h.snapshots = info["repl_backlog_active"] == "1", since7 && info["aof_enabled"] == "0"
 	return h
 }
 
@@ -64,55 +74,138 @@ func (m *machine) succeeds(addr string) bool {
 	return p.verdict == isMaster && p.history.before != "" && p.history.before == m.met.history.id
 }
 
-// compare checks what a new master has of the previous one's data.
-func (m *machine) compare(last, p proof) {
-	if _, related := p.history.shares(last.history); !related {
-		m.counts.Severed++
-		m.severed = fmt.Sprintf("the data of %s do not continue those of %s before it (no replication id in common): "+
-			"the node was restarted empty, or belongs to another group", p.addr, last.addr)
-		m.say(loud, "lineage", "%s", m.severed)
-		return
+// Lineage is what is known about the data of a master. A reload hands it to the successor as JSON.
+type Lineage struct {
+	Last     sample `json:"Last"`     // the last answer of a master
+	Accepted sample `json:"Accepted"` // the last one that was not refused; the next master is compared with it
+	Broken   string `json:"Broken"`   // why the master's data do not continue the earlier data; "" if they do
+	Refused  bool   `json:"Refused"`  // the master is not served for that reason
+
+	Restarts  uint64 `json:"Restarts"`
+	Losses    uint64 `json:"Losses"` // restarts with a loss of data
+	Breaks    uint64 `json:"Breaks"` // new masters with unrelated data
+	LostBytes uint64 `json:"LostBytes"`
+}
+
+// sample is what a master has reported about its data at one time.
+type sample struct {
+	Address  string    `json:"Address"` // "": no master has answered yet
+	Name     string    `json:"Name"`    // host:port as the Sentinels announce it
+	RunID    string    `json:"RunID"`
+	Time     time.Time `json:"Time"`
+	ID       string    `json:"ID"` // ID, Before, Until and Backlog: see history
+	Before   string    `json:"Before"`
+	Until    int64     `json:"Until"`
+	Backlog  bool      `json:"Backlog"`
+	Offset   int64     `json:"Offset"`
+	Keys     int64     `json:"Keys"`
+	Attached []string  `json:"Attached"` // its attached replicas, as they announce themselves
+}
+
+func (s sample) history() history { return history{id: s.ID, before: s.Before, until: s.Until} }
+
+// isAt reports whether s is from the node with this address or name. A host name may have
+// another address after a restart.
+func (s sample) isAt(addr, name string) bool {
+	return s.Address == addr || name != "" && s.Name == name
+}
+
+// Lineages returns the Lineage of each master, by name.
+func (g *Group) Lineages() map[string]Lineage {
+	all := make(map[string]Lineage)
+	for name, t := range g.trackers {
+		all[name] = t.snapshot.Load().lineage
 	}
-	m.severed = ""
-	if lost := p.history.lacks(last.history, last.offset); lost > 0 {
-		m.counts.LostBytes += uint64(lost)
-		m.episode.Lost = lost
-		m.say(loud, "lineage", "%s was promoted without the last %d bytes (or more) that %s had written: this data is lost", p.addr, lost, last.addr)
+	return all
+}
+
+// InheritLineages continues with what a predecessor knows. It must be called before Run.
+func (g *Group) InheritLineages(all map[string]Lineage) {
+	for name, l := range all {
+		if t := g.trackers[name]; t != nil {
+			t.machine.inherit(l)
+			t.snapshot.Store(t.machine.stats())
+		}
 	}
 }
 
-// restarted compares a master with the process that was at its address before. Its replicas will lose
-// what it has lost, and Sentinel may not have noticed the restart. An append-only file restores the
-// data, but not the replication id; then only the number of keys tells whether it is the same.
-func (m *machine) restarted(last, p proof) {
-	m.counts.Reboots++
-	became := fmt.Sprintf("run id %.8s with %d keys at offset %d became %.8s with %d keys at offset %d",
-		last.runID, last.keys, last.offset, p.runID, p.keys, p.offset)
-	_, related := p.history.shares(last.history)
-	with := ""
+// inherit takes over the Lineage of a predecessor. A reload to lineage: warn accepts a refused
+// master, and it stays accepted after a reload back to require.
+func (m *machine) inherit(l Lineage) {
+	if m.rules.lineage != config.LineageRequire {
+		l.Refused, l.Accepted = false, l.Last
+	}
+	m.lineage = l
+}
+
+// masterName returns the believed master as the Sentinels announce it; "" if none does.
+func (m *machine) masterName() string {
+	for _, via := range slices.Sorted(maps.Keys(m.witnesses)) {
+		if r := m.witnesses[via].report; r.addr == m.addr && !m.strangers[via] {
+			return r.announced
+		}
+	}
+	return ""
+}
+
+// checkLineage compares a master with the one that was accepted last. A refused master is not
+// used for comparison, because its own replicas continue its data.
+func (m *machine) checkLineage(p proof) {
+	if p.runID == "" && p.history.id == "" {
+		return // it has refused INFO, as it does during a script
+	}
+	l := &m.lineage
+	last, now := l.Last, sample{
+		Address: p.addr, Name: m.masterName(), RunID: p.runID, Time: p.asked, Offset: p.offset, Keys: p.keys,
+		ID: p.history.id, Before: p.history.before, Until: p.history.until, Backlog: p.history.backlog,
+	}
+	for _, r := range p.replicas {
+		if r.attached(lagging) {
+			now.Attached = append(now.Attached, r.addr)
+		}
+	}
+	restartOf := func(s sample) bool {
+		return s.isAt(now.Address, now.Name) && s.RunID != now.RunID && s.RunID != "" && now.RunID != ""
+	}
 	switch {
-	case p.keys == 0 && last.keys > 0:
-		with = "EMPTY"
-	case p.history.lacks(last.history, last.offset) > 0:
-		with = "with OLDER data"
-	case !related && p.keys >= 0 && 2*p.keys < last.keys:
-		with = "with OTHER data"
-	default:
-		m.say(loud, "reboot", "the master %s was restarted: %s", p.addr, became)
+	case last.Address == "":
+	case restartOf(last), last.Address != now.Address && restartOf(l.Accepted):
+		m.restarted(p)
+	case last.Address != now.Address:
+		m.compare(p)
+	}
+	if l.Last = now; !l.Refused {
+		l.Accepted = now
+	}
+}
+
+// setBroken records why the master's data do not continue the earlier data; "" if they do.
+func (m *machine) setBroken(why string) {
+	m.lineage.Broken, m.lineage.Refused = why, why != "" && m.rules.lineage == config.LineageRequire
+}
+
+// compare checks what a new master has of the previous one's data.
+func (m *machine) compare(p proof) {
+	last := m.lineage.Accepted
+	if _, related := p.history.shares(last.history()); !related {
+		m.lineage.Breaks++
+		m.setBroken(fmt.Sprintf("the data of %s do not continue those of %s before it (no replication id in common): "+
+			"the node was restarted empty, or belongs to another group", p.addr, last.Address))
+		m.say(loud, "lineage", "%s", m.lineage.Broken)
 		return
 	}
-	m.counts.Losses++
-	m.say(loud, "reboot", "the master %s came back %s: %s", p.addr, with, became)
-	if !related {
-		m.severed = fmt.Sprintf("the data of %s do not continue those that it had before its restart: %s", p.addr, became)
+	m.setBroken("")
+	if lost := p.history.lacks(last.history(), last.Offset); lost > 0 {
+		m.lineage.LostBytes += uint64(lost)
+		m.episode.Lost = lost
+		m.say(loud, "lineage", "%s was promoted without the last %d bytes (or more) that %s had written: this data is lost", p.addr, lost, last.Address)
 	}
 }
 
 // disowned returns why a master must not be served before an operator has checked it, or "".
-// After a restart of holdfast it is served.
 func (m *machine) disowned() string {
-	if m.severed == "" || m.rules.lineage != config.LineageRequire {
+	if !m.lineage.Refused {
 		return ""
 	}
-	return m.severed + "; not served until holdfast is restarted (failover.lineage: require)"
+	return m.lineage.Broken + "; not served until holdfast is restarted (failover.lineage: require)"
 }

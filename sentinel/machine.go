@@ -36,7 +36,7 @@ func (r rules) patience() time.Duration { return 2 * r.timeout }
 // same input always gives the same output. It must be used by one goroutine.
 //
 // All inputs are methods in this file and take the time: tick, enlist, report, miss, hear,
-// prove, doubt, obey, told. After each of them, the caller asks the machine for its outputs:
+// prove, doubt, need, obey, told. After each of them, the caller asks the machine for its outputs:
 // view, poll, probe, demotion, notes, and next, the time of the next tick.
 //
 // The machine believes a configuration (an address with an epoch), and it has proofs (what
@@ -82,9 +82,9 @@ type machine struct {
 	pressed  time.Time        // since when evidence against the master is not refuted by a newer proof; zero: none
 	met      proof            // the last proof of role:master by a believed master
 	marks    []mark           // its earlier offsets, the oldest first
-	accepted proof            // what a new master is compared with; see acquaint
-	severed  string           // why the master's data does not continue that of the previous one; "" if it does
-	replicas roster           // replicas by the master's own count
+	lineage  Lineage
+	needed   time.Time // a new connection waits for a probe that begins after this, see View.Verify
+	replicas roster    // replicas by the master's own count
 
 	view     View
 	reason   string  // the present reason; the View has the one with which it began
@@ -291,6 +291,13 @@ func (m *machine) doubt(now time.Time, seq uint64) {
 	}
 }
 
+// need handles the request for a new probe of the master.
+func (m *machine) need(now time.Time) {
+	m.at(now)
+	m.needed = now
+	m.decide()
+}
+
 // obey sets the operator's order; a zero order removes it.
 func (m *machine) obey(now time.Time, o order) {
 	m.at(now)
@@ -351,6 +358,7 @@ func (m *machine) next() time.Time {
 	if !m.episode.active {
 		due(m.alertEnds())
 	}
+	due(m.shortAlertEnds())
 	if m.open() {
 		due(m.polled.Add(pollEager))
 	}
@@ -390,6 +398,9 @@ func (m *machine) probe() (addr string, at time.Time) {
 	}
 	if !m.pressed.IsZero() {
 		every = min(every, probeGap)
+	}
+	if m.needed.After(m.proofs[m.addr].asked) {
+		every = probeEager
 	}
 	return m.addr, m.proofs[m.addr].asked.Add(every)
 }

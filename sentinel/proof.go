@@ -44,6 +44,8 @@ type proof struct {
 	keys     int64 // in all databases
 	attached int   // replicas that are online and have acknowledged recently
 	prompt   int   // how many of these have acknowledged within the last second or so
+
+	survey survey // for a master that was restarted
 }
 
 // answered returns when the node answered; zero if it did not.
@@ -81,20 +83,9 @@ func (m *machine) promoted(f *fence) {
 	}
 }
 
-// acquaint compares a master with the one that last proved its role. One that is not served for
-// its lineage is no measure for the next: its own replicas continue it.
+// acquaint records that the believed master has proved its role.
 func (m *machine) acquaint(p proof) {
-	last := m.met
-	if m.disowned() == "" {
-		m.accepted = last
-	}
+	m.marked(p, m.met.addr != p.addr || m.met.runID != p.runID)
 	m.met = p
-	m.marked(p, last.addr != p.addr || last.runID != p.runID)
-	switch {
-	case last.addr == "":
-	case last.addr != p.addr:
-		m.compare(m.accepted, p)
-	case last.runID != p.runID && last.runID != "" && p.runID != "":
-		m.restarted(last, p)
-	}
+	m.checkLineage(p)
 }

@@ -111,7 +111,9 @@ type MasterStats struct {
 	taken  time.Time // when this snapshot was made
 
 	strangers map[string]bool // addresses of the Sentinels of another group
+	lineage   Lineage
 
+	Refused      bool      // it is not served because of failover.lineage: require
 	Unserved     time.Time // since when it is not served, in whatever state; zero: it is served
 	Abandoned    Abandoned
 	LoginRefused bool // the master refuses holdfast's own login
@@ -154,11 +156,11 @@ type MasterStats struct {
 
 // counts holds the counters of MasterStats.
 type counts struct {
-	Views, Moves, Interruptions, Reboots, Losses, Doubts uint64
-	Demotions, Undemoted, Severed, LostBytes             uint64
-	Moving                                               durations.Counts
-	Probes                                               [len(verdictNames)]uint64
-	Events, Disbelieved                                  map[string]uint64
+	Views, Moves, Interruptions, Doubts uint64
+	Demotions, Undemoted                uint64
+	Moving                              durations.Counts
+	Probes                              [len(verdictNames)]uint64
+	Events, Disbelieved                 map[string]uint64
 }
 
 // mostEventKinds bounds the number of metric labels that a Sentinel can cause.
@@ -178,6 +180,8 @@ func (m *machine) stats() *MasterStats {
 	s := &MasterStats{
 		View: m.view, Reason: m.reason, taken: m.now, Abandoned: m.abandoned,
 		strangers:      maps.Clone(m.strangers),
+		lineage:        m.lineage,
+		Refused:        m.lineage.Refused && m.addr != "",
 		LoginRefused:   m.proofs[m.addr].refused,
 		DownAfter:      m.patience(),
 		KnownSentinels: b.known, SightedSentinels: len(b.sighted), NeededSentinels: b.quorum,
@@ -189,9 +193,9 @@ func (m *machine) stats() *MasterStats {
 		Replicas:         m.following(),
 		Failovers:        slices.Clone(m.history),
 		Views:            m.counts.Views, Moves: m.counts.Moves, Moving: m.counts.Moving, Interruptions: m.counts.Interruptions,
-		Reboots: m.counts.Reboots, Losses: m.counts.Losses, Doubts: m.counts.Doubts,
+		Reboots: m.lineage.Restarts, Losses: m.lineage.Losses, Doubts: m.counts.Doubts,
 		Demotions: m.counts.Demotions, Undemoted: m.counts.Undemoted,
-		Severed: m.counts.Severed, LostBytes: m.counts.LostBytes, Troubles: m.troubles(),
+		Severed: m.lineage.Breaks, LostBytes: m.lineage.LostBytes, Troubles: m.troubles(),
 		Probes:      make(map[string]uint64),
 		Events:      maps.Clone(m.counts.Events),
 		Disbelieved: maps.Clone(m.counts.Disbelieved),
@@ -257,8 +261,8 @@ func (m *machine) troubles() (all []Trouble) {
 			all = append(all, Trouble{"old-master-diverged", old, d.objection})
 		}
 	}
-	if m.severed != "" {
-		all = append(all, Trouble{"lineage-broken", m.addr, m.severed})
+	if m.lineage.Broken != "" {
+		all = append(all, Trouble{"lineage-broken", m.addr, m.lineage.Broken})
 	}
 	return all
 }

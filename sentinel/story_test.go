@@ -36,7 +36,7 @@ import (
 //	      knows nobody, and nobody knows it), id s1 (that it has from another)
 //	T s1 unaware | T s1 gone    knows no such master | every poll fails
 //	T A says master|replica|loading|locked|mute [run r1] [keys 5] [offset 7]
-//	      [replicas 2 [late 1]] [data y [of x until 90]] [acked 90]
+//	      [replicas 2 [late 1]] [data y [of x until 90]] [acked 90] [info refused]
 //	T A refuses | T A hangs
 //	T s1 event +selected-slave B
 //	T doubt                     the data path has evidence against the View
@@ -72,6 +72,7 @@ type story struct {
 	told      map[string]bool
 	alerts    bool // are told, too
 	alert     bool // the last one
+	short     bool // whether that is short
 }
 
 // actor is a Sentinel.
@@ -348,6 +349,10 @@ func (s *story) settle() {
 	if on := !s.m.alertEnds().IsZero(); s.alerts && on != s.alert {
 		s.alert = on
 		s.line("alert %v", on)
+	}
+	if short := !s.m.shortAlertEnds().IsZero(); s.alerts && short != s.short {
+		s.short = short
+		s.line("short %v", short)
 	}
 	if v := s.m.view; v.Seq != s.seq {
 		s.seq = v.Seq

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/config"
 	"holdfast/loglimit"
 )
 
@@ -36,6 +37,7 @@ type Tracker struct {
 	misses   chan missed
 	proofs   chan proof
 	doubts   chan doubting
+	needs    chan struct{} // requests for a new probe
 	orders   chan order
 	ended    chan struct{} // closed when run has returned
 	inquiry  inquiry
@@ -44,6 +46,7 @@ type Tracker struct {
 	talk     loglimit.Limit
 	current  atomic.Pointer[View]
 	alert    atomic.Pointer[Alert]
+	answer   atomic.Pointer[lastAnswer]
 	snapshot atomic.Pointer[MasterStats]
 }
 
@@ -83,6 +86,7 @@ func newTracker(name string, r rules, ask func(context.Context, string) proof, t
 		misses:  make(chan missed),
 		proofs:  make(chan proof, 1), // so that the one in flight can always be delivered
 		doubts:  make(chan doubting, 1),
+		needs:   make(chan struct{}, 1),
 
 		outcomes: make(chan demoted, 1), // the same
 		orders:   make(chan order),
@@ -92,6 +96,7 @@ func newTracker(name string, r rules, ask func(context.Context, string) proof, t
 	first.superseded = make(chan struct{})
 	t.current.Store(&first)
 	t.alert.Store(&Alert{superseded: make(chan struct{})})
+	t.answer.Store(&lastAnswer{superseded: make(chan struct{})})
 	t.snapshot.Store(t.machine.stats())
 	return t
 }
@@ -201,6 +206,8 @@ func (t *Tracker) run(ctx context.Context) {
 		case d := <-t.doubts:
 			t.log.Debug().Uint64("view", d.seq).Msg("evidence against the master: " + d.why)
 			t.machine.doubt(time.Now(), d.seq)
+		case <-t.needs:
+			t.machine.need(time.Now())
 		case <-timer.C:
 			t.machine.tick(time.Now())
 		}
@@ -212,6 +219,7 @@ func (t *Tracker) run(ctx context.Context) {
 func (t *Tracker) act(ctx context.Context, timer *time.Timer) {
 	t.snapshot.Store(t.machine.stats()) // first, so that the new View is already counted when it is published
 	t.publish()
+	t.publishAnswer() // after the View that follows from it
 	t.publishAlert()
 	if t.machine.poll() {
 		t.poll()
@@ -239,7 +247,7 @@ func (t *Tracker) act(ctx context.Context, timer *time.Timer) {
 func (t *Tracker) inquire(ctx context.Context, addr string) {
 	ctx, cancel := context.WithCancel(ctx)
 	t.inquiry = inquiry{addr: addr, cancel: cancel}
-	go t.inquirer(ctx, addr)
+	go t.inquirer(ctx, addr, t.machine.expected(addr))
 }
 
 // demote starts the demotion of an old master, or cancels one.
@@ -261,8 +269,11 @@ func (t *Tracker) teller(ctx context.Context, d demotion) { t.outcomes <- t.tell
 
 // inquirer is the goroutine of one probe. It ends with the node's answer, its time limit or
 // ctx.
-func (t *Tracker) inquirer(ctx context.Context, addr string) {
+func (t *Tracker) inquirer(ctx context.Context, addr string, e expectation) {
 	p := t.ask(ctx, addr)
+	if p.verdict == isMaster && p.runID != e.runID && p.runID != "" && e.runID != "" {
+		p.survey = t.prober.surveyRestart(ctx, addr, e.replicas)
+	}
 	if ctx.Err() != nil {
 		p = proof{} // cancelled: the result is void
 	}
@@ -297,6 +308,9 @@ func (t *Tracker) publish() {
 	}
 	v := t.machine.view
 	v.superseded = make(chan struct{})
+	if t.machine.rules.lineage == config.LineageRequire {
+		v.verifier = t
+	}
 	// The time of publication, not that of the decision: on a busy machine there can be
 	// milliseconds between them, in which the old View still applies.
 	v.Since = time.Now()

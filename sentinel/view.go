@@ -53,7 +53,8 @@ type View struct {
 	// sign of that. It is always zero in a View that serves.
 	Overtaken time.Time
 
-	follows    string // of a Deputy: the master that the replica follows
+	follows    string   // of a Deputy: the master that the replica follows
+	verifier   *Tracker // set with failover.lineage: require, see Verify
 	superseded chan struct{}
 	known      *atomic.Pointer[MasterStats]
 }

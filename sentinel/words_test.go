@@ -121,6 +121,8 @@ func (s *story) says(words []string) proof {
 				p.history.before = words[i+1]
 			case "until":
 				p.history.until = int64(n)
+			case "info": // "info refused"
+				p.runID, p.history, p.offset, p.keys = "", history{}, 0, -1
 			case "acked":
 				p.acked = int64(n)
 			case "keys":

@@ -23,9 +23,25 @@ import (
 type legacy struct {
 	line          *handover.Line
 	sockets       map[string]*os.File
-	replicas      map[string]sentinel.Choice
+	masters       map[string]masterState
 	introductions map[string]proxy.Introduction
 	scripts       map[string][]string
+}
+
+// masterState is the payload of sayReplicas for one master. Release 8f31a87 knows only the Choice,
+// and treats an empty one like a missing one.
+type masterState struct {
+	sentinel.Choice
+	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
+}
+
+// masterStates returns the state of each master, by name.
+func masterStates(group *sentinel.Group) map[string]masterState {
+	all, choices := map[string]masterState{}, group.Choices()
+	for name, lineage := range group.Lineages() {
+		all[name] = masterState{choices[name], lineage}
+	}
+	return all
 }
 
 // proofTime is how long a successor tries to prove the masters before it reports which ones it
@@ -56,7 +72,7 @@ func inherit() (*legacy, error) {
 				l.sockets[string(f.Payload)] = os.NewFile(uintptr(f.Files[0]), string(f.Payload))
 			}
 		case sayReplicas:
-			err = json.Unmarshal(f.Payload, &l.replicas)
+			err = json.Unmarshal(f.Payload, &l.masters)
 		case sayIntroductions:
 			err = json.Unmarshal(f.Payload, &l.introductions)
 		case sayScripts:
@@ -76,7 +92,7 @@ func (l *legacy) giveUp(why error) {
 }
 
 // furnish gives the listeners and the health server their sockets, the proxy the scripts of its
-// clients, and the group the replicas that serve them. It fails if a new address cannot be bound.
+// clients, and the group the state of the masters. It fails if a new address cannot be bound.
 func (l *legacy) furnish(ctx context.Context, group *sentinel.Group, p *proxy.Proxy, h *health.Server, web string) error {
 	if l == nil {
 		return nil
@@ -86,7 +102,12 @@ func (l *legacy) furnish(ctx context.Context, group *sentinel.Group, p *proxy.Pr
 	p.Inherit(l.sockets)
 	p.Learn(l.scripts)
 	p.Recall(l.introductions)
-	group.Inherit(l.replicas)
+	choices, lineages := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}
+	for name, m := range l.masters {
+		choices[name], lineages[name] = m.Choice, m.Lineage
+	}
+	group.Inherit(choices)
+	group.InheritLineages(lineages)
 	for _, f := range l.sockets {
 		f.Close() // its listener no longer exists
 	}
@@ -95,7 +116,7 @@ func (l *legacy) furnish(ctx context.Context, group *sentinel.Group, p *proxy.Pr
 
 // awaitTurn reports that this process is ready, and returns when it may serve.
 func (h house) awaitTurn(ctx context.Context) error {
-	for end := time.Now().Add(proofTime); len(h.unproven()) > 0 && time.Now().Before(end) && ctx.Err() == nil; {
+	for end := time.Now().Add(proofTime); h.proving() && time.Now().Before(end) && ctx.Err() == nil; {
 		time.Sleep(10 * time.Millisecond)
 	}
 	line := h.legacy.line
@@ -108,6 +129,17 @@ func (h house) awaitTurn(ctx context.Context) error {
 		h.routers.Inherit(parseRouters(turn.Payload))
 	}
 	return err
+}
+
+// proving reports whether a master is not proven yet. Waiting does not help one that is refused.
+func (h house) proving() bool {
+	open := h.unproven()
+	for _, m := range h.group.Stats().Masters {
+		if m.Refused {
+			delete(open, m.View.Name)
+		}
+	}
+	return len(open) > 0
 }
 
 // adopt reports that this process serves, and takes over its predecessor's clients until the

@@ -1,0 +1,13 @@
+package doctor
+
+import (
+	"testing"
+
+	"holdfast/internal/redistest"
+)
+
+func TestSnapshotsAloneAreARisk(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Sentinels: 1, Args: []string{"--save", "3600 1"}})
+	d.found("restart-loses " + d.Nodes[0].Addr)
+}
