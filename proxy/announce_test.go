@@ -131,7 +131,7 @@ func TestLostConnectionsAreNoFailover(t *testing.T) {
 func TestAMasterThatStumbles(t *testing.T) {
 	node := realRedis(t)
 	w := newWorld(t, node.Addr)
-	c := w.notified()
+	c := w.notifiedAs("Lettuce")
 	for range 2 {
 		w.do(node, "REPLICAOF", "127.0.0.1", "1")
 		c.send(line("SET k v"))

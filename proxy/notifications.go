@@ -52,8 +52,24 @@ func (l *local) admitNotify(s *session, frame []byte) (done, ok bool) {
 // failover is what clients are told about one failover. It is immutable.
 type failover struct {
 	on         bool   // not yet over
+	short      bool   // the wait is known to be short, see sentinel.Alert
 	begin, end []byte // the pushes
 }
+
+// extenders are libraries for which a notification never shortens a timeout. go-redis, node-redis
+// and redis-py replace theirs by 10 s, and an unknown library may do so, too.
+var extenders = [][]byte{[]byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
+
+// usesOneOf reports whether the client has named one of these libraries with CLIENT SETINFO.
+func (s *session) usesOneOf(libraries [][]byte) bool {
+	library := s.state.Library()
+	return slices.ContainsFunc(libraries, func(known []byte) bool {
+		return len(library) >= len(known) && bytes.EqualFold(library[:len(known)], known)
+	})
+}
+
+// concerns reports whether a client should use its timeouts for a failover now.
+func (f *failover) concerns(s *session) bool { return f.on && (f.short || s.usesOneOf(extenders)) }
 
 // announce tells the loops of each failover of a master: when its first sign appears, before
 // anything waits, and when commands continue or the failover is called off.
@@ -61,10 +77,11 @@ func (p *Proxy) announce(ctx context.Context, m *master) {
 	for last := (&failover{end: p.newFailover(m).end}); ; { // a predecessor may have told a beginning
 		a, f := m.tracker.Alert(), last
 		switch {
-		case a.On && !last.on:
+		case a.On && !last.on, a.Short && !last.short:
 			f = p.newFailover(m)
-		case !a.On && last.on:
-			f = &failover{begin: last.begin, end: last.end}
+			f.short = a.Short
+		case a.On != last.on, a.Short != last.short:
+			f = &failover{on: a.On, begin: last.begin, end: last.end}
 		}
 		last = f
 		for _, l := range p.loops {
@@ -114,13 +131,13 @@ func (l *local) spread(index int, f *failover, fd int) {
 // the protocol may be changing, this is postponed until the reply ends.
 func (l *local) notify(s *session) (told bool) {
 	f := s.site.failover
-	if s.out.untold = false; f == nil || f.on == s.out.braced || s.end.closing || s.state.Notified() == command.EndpointUnasked {
+	if s.out.untold = false; f == nil || s.end.closing || s.state.Notified() == command.EndpointUnasked || f.concerns(s) == s.out.braced {
 		return false
 	}
 	if s.out.untold = s.pend.alone() || s.midReply() || s.sight.batch != nil; s.out.untold {
 		return false
 	}
-	if s.out.braced = f.on; !f.on {
+	if s.out.braced = !s.out.braced; !s.out.braced {
 		return l.answers.send(s, f.end)
 	}
 	return l.answers.send(s, f.begin)
@@ -166,11 +183,10 @@ func (l *local) move(s *session, push []byte) {
 		return
 	case s.sight.batch != nil && s.sight.batch.r.streamsTo() == s:
 		return
-	case to != command.EndpointNone:
-		library := bytes.ToLower(s.state.Library())
-		if !slices.ContainsFunc(movers, func(known []byte) bool { return bytes.HasPrefix(library, known) }) {
-			return
-		}
+	case to != command.EndpointNone && !s.usesOneOf(movers):
+		return
+	case !s.site.view.Serving() && !s.usesOneOf(extenders):
+		return // go-redis would use its 10 s on the next connection, where commands wait, too
 	}
 	if l.answers.send(s, push) {
 		s.end.told = l.now
