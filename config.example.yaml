@@ -202,10 +202,11 @@ failover:
   # master still proves its role, it serves again. 100ms to 10m.
   fence_timeout: 5s
   # What to do if the data of a new or restarted master do not continue those of before,
-  # because the node was restarted empty, or belongs to another group whose Sentinels have
-  # mixed with these. warn: serve it, and report it in the log, metrics and status.
-  # require: serve no client until holdfast is restarted, which accepts the new master, or
-  # until another node becomes master that continues the data that were served last.
+  # because the node was restarted empty or from an older snapshot, or belongs to another
+  # group whose Sentinels have mixed with these. warn: serve it, and report it in the log,
+  # metrics and status. require: serve no client until holdfast is restarted or reloaded
+  # with warn, which accepts the master, or until a master continues the data that were
+  # served last.
   lineage: warn
   # true: hold commands as soon as fewer Sentinels than the quorum answer. false: only if
   # the master has lost its replicas, too, so that a failure of the Sentinels alone

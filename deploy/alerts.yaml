@@ -247,6 +247,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master has no persistence (`save \"\"` and `appendonly no`)"
+      - alert: HoldfastRestartLoses
+        expr: holdfast_trouble{id="restart-loses"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: The master saves only snapshots (`appendonly no`)"
       - alert: HoldfastSaveFailed
         expr: holdfast_trouble{id="save-failed"} > 0
         for: 5m

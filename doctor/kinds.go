@@ -38,6 +38,7 @@ var kinds = map[ID]Severity{
 	"rights-missing":       Info,
 	"node-unreachable":     Warning,
 	"restart-empties":      Warning,
+	"restart-loses":        Warning,
 	"save-failed":          Warning,
 	"acknowledge-short":    Critical,
 	"acknowledge-unequal":  Warning,

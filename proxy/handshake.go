@@ -43,6 +43,9 @@ func (p *Proxy) place(o *order, res *prepared) error {
 		return err
 	}
 	defer c.Close()
+	if err := o.view.Verify(o.ctx, p.timeout+handshakeTime); err != nil {
+		return err
+	}
 	c.SetDeadline(time.Now().Add(p.timeout + handshakeTime)) // before the AfterFunc, which may set another
 	stop := context.AfterFunc(o.ctx, func() { c.SetDeadline(time.Now()) })
 	defer stop()
