@@ -164,8 +164,9 @@ listeners:
     # without a value counts as unset, with a warning.
     #password: secret
     #password_file: /run/secrets/clients
-    # true: clients need no password, and use holdfast's own login at the nodes, which
-    # must be set under redis. Not together with password, and not in mode tunnel.
+    # true: clients need no password, and use holdfast's own login at the nodes: the
+    # password under redis or, without one, the user that redis.tls.cert_file names
+    # (tls-auth-clients-user). Not together with password, and not in mode tunnel.
     trust: false
     # TLS to clients, 1.2 or later. Not in mode tunnel. Unset: no TLS.
     #tls:

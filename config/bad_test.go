@@ -89,7 +89,7 @@ sentinel.addresses: at least one is needed, here or as HOLDFAST_SENTINELS; the o
 listeners[0].address: is not host:port; an IPv6 address is written in brackets, like [::1]:6379 (line 5)
 listeners[0].master: is missing; write the name of the master at the Sentinels, here or in HOLDFAST_MASTER (line 5)
 listeners[0].mode: "pooled" is not known; this version knows shared, dedicated, tunnel (line 6)
-listeners[0].trust: needs a redis password, which holdfast uses for the trusted clients (line 7)
+listeners[0].trust: needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 7)
 listeners[1].address: is missing; write host:port (line 8)
 hold.max_wait: 2h is out of range; it may be 0s to 1h (line 10)`,
 	"size":                   `hold.max_bytes: "1mb" is not a size; write a number of bytes, or one with KB, MB, GB (thousands) or KiB, MiB, GiB (1024s) (line 5)`,
@@ -110,7 +110,7 @@ hold.max_wait: 2h is out of range; it may be 0s to 1h (line 10)`,
 	"tls_ca":                 `sentinel.tls.ca_file: testdata/secret contains no PEM certificate (line 1)`,
 	"tls_client_key":         `redis.tls.cert_file: is missing (line 3)`,
 	"trust_with_password":    `listeners[0].trust: given together with a password of the listener; either clients are trusted or they have a password (line 3)`,
-	"trust_without_login":    `listeners[0].trust: needs a redis password, which holdfast uses for the trusted clients (line 3)`,
+	"trust_without_login":    `listeners[0].trust: needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 3)`,
 	"tunnel_password":        `listeners[0].password: cannot be set in mode tunnel, which forwards bytes without understanding them (line 3)`,
 	"tunnel_redis":           `listeners[0].redis: cannot be set in mode tunnel, which forwards bytes without understanding them (line 3)`,
 	"tunnel_trust":           `listeners[0].trust: cannot be set in mode tunnel, which forwards bytes without understanding them (line 3)`,

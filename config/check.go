@@ -161,8 +161,8 @@ func (d *draft) checkListener(i int, l *Listener) {
 	switch {
 	case l.Trust && (l.Password != "" || l.PasswordFile != ""):
 		d.fault(trust, "given together with a password of the listener; either clients are trusted or they have a password")
-	case l.Trust && !hasPassword(d.LoginFor(*l)):
-		d.fault(trust, "needs a redis password, which holdfast uses for the trusted clients")
+	case l.Trust && !hasPassword(d.LoginFor(*l)) && d.Redis.TLS.CertFile == "":
+		d.fault(trust, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
 	}
 }
 

@@ -14,8 +14,10 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -37,9 +39,10 @@ type Conn struct {
 	stop    func() bool   // cancels the closing of the connection at the end of life
 	timeout time.Duration // for one answer; 0: the caller sets deadlines
 
-	in    []byte // received and not yet read
-	heard bool   // the server has sent something
-	resp3 bool   // RESP3 was requested
+	in     []byte // received and not yet read
+	heard  bool   // the server has sent something
+	resp3  bool   // RESP3 was requested
+	secret bool   // a password was sent, which the server may repeat
 }
 
 // Connect dials the server at addr and logs in, unless login is empty. The connection is closed
@@ -121,30 +124,42 @@ func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) 
 			}
 		}()
 	}
+	if l.Password != "" {
+		return c.LoginAs(cmp.Or(l.Username, "default"), l.Password, resp3, options...)
+	}
+	_, err = c.hello(resp3, options...)
+	return err
+}
+
+// LoginAs is Login with exactly this user and password. Either may be empty: a user with nopass
+// accepts any password, and without a login the connection would belong to another user.
+func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options ...string) error {
+	known, err := c.hello(resp3, append([]string{"AUTH", user, string(password)}, options...)...)
+	switch {
+	case known && err != noAuth:
+	case user == "default" && password != "":
+		_, err = c.Ask("AUTH", string(password))
+	default:
+		_, err = c.Ask("AUTH", user, string(password))
+	}
+	return err
+}
+
+// noAuth is Valkey 9's reply to an unknown command, such as a renamed HELLO, before a login.
+const noAuth = Refusal("NOAUTH Authentication required.")
+
+// hello sends HELLO. It is no error if the server does not know the command.
+func (c *Conn) hello(resp3 bool, options ...string) (known bool, err error) {
 	c.resp3 = resp3
 	hello := []string{"HELLO", "2"}
 	if resp3 {
 		hello[1] = "3"
 	}
-	if l.Username == "" {
-		l.Username = "default"
-	}
-	if l.Password != "" {
-		hello = append(hello, "AUTH", l.Username, string(l.Password))
-	}
 	c.Greeting, err = c.Ask(append(hello, options...)...)
-	if no, refused := err.(Refusal); !refused || !strings.HasPrefix(string(no), "ERR unknown command") {
-		return err
+	if no, refused := err.(Refusal); refused && strings.HasPrefix(string(no), "ERR unknown command") {
+		return false, nil
 	}
-	switch {
-	case l.Password == "":
-		return nil
-	case l.Username == "default":
-		_, err = c.Ask("AUTH", string(l.Password))
-	default:
-		_, err = c.Ask("AUTH", l.Username, string(l.Password))
-	}
-	return err
+	return true, err
 }
 
 // Ask sends one command and returns the answer. If the server answers with an error, that is
@@ -171,6 +186,9 @@ func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
 		var err error
 		if replies[i], err = c.Next(); err != nil {
 			return nil, err
+		}
+		if hasPassword(commands[i]) {
+			replies[i] = replies[i].Redacted(commands[i][0])
 		}
 	}
 	return replies, nil
@@ -201,6 +219,7 @@ func (c *Conn) Send(commands ...[]string) error {
 	var out []byte
 	for _, words := range commands {
 		out = resp.AppendRequest(out, words...)
+		c.secret = c.secret || hasPassword(words)
 	}
 	return c.SendRaw(out)
 }
@@ -236,6 +255,9 @@ func (c *Conn) Next() (Reply, error) {
 	for at := 0; ; {
 		n, done, err := reply.Scan(c.in[at:])
 		if at += n; err != nil || int64(at)+reply.Need() > mostReply || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
+			if c.secret {
+				return nil, errors.New("the reply is none of Redis or a Sentinel")
+			}
 			line, _, _ := bytes.Cut(c.in, []byte("\r\n"))
 			return nil, fmt.Errorf("the reply %.60q is none of Redis or a Sentinel", line)
 		}

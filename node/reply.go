@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -27,8 +28,12 @@ func LoginRefused(err error) bool {
 	return strings.HasPrefix(err.Error(), "NOAUTH") || strings.HasPrefix(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "invalid password")
 }
 
-// unexpected returns the error for an answer of the wrong type.
-func unexpected(r Reply) error { return fmt.Errorf("the reply %.60q does not fit the command", r) }
+// unexpected returns the error for an answer of the wrong type. It quotes only the first line,
+// which has the type: the strings of a reply to CONFIG GET may be passwords.
+func unexpected(r Reply) error {
+	line, _, _ := bytes.Cut(r, []byte("\r\n"))
+	return fmt.Errorf("the reply %.60q does not fit the command", line)
+}
 
 // Err returns the reply as a Refusal; nil if it is no error.
 func (r Reply) Err() error {

@@ -17,19 +17,22 @@ import (
 // to rest, and to end the clients of an address.
 
 // everyLoop runs do in each loop, after everything that was posted before, and returns when all
-// have run. A loop must not call it.
+// have run. It skips loops that have ended, which have no clients. A loop must not call it.
 func (p *Proxy) everyLoop(do func(*loop)) {
 	for _, l := range p.loops {
 		l.ask(do)
 	}
 }
 
-// ask runs do in the loop and returns when it has run.
-func (l *loop) ask(do func(*loop)) {
+// ask runs do in the loop and returns when it has run. It returns false, without running do, if
+// the loop has ended: in a drain, each loop ends with its last client.
+func (l *loop) ask(do func(*loop)) (ran bool) {
 	done := make(chan struct{})
-	if l.post(func(l *loop) { do(l); close(done) }) {
-		<-done
+	if !l.post(func(l *loop) { do(l); close(done) }) {
+		return false
 	}
+	<-done
+	return true
 }
 
 // Alive returns nil once every loop has completed a round. If a loop has not when ctx ends, the

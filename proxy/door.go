@@ -45,7 +45,7 @@ const oneVerdict = time.Second
 
 // anonymous reports whether the session's connection has no login.
 func (s *session) anonymous() bool {
-	return s.on.login().Password == "" && (s.state.Who() == nil)
+	return s.on.login().Password == "" && !s.on.cfg.Trust && s.state.Who() == nil
 }
 
 // stranger reports whether it is unknown if the node admits the session.
@@ -92,7 +92,7 @@ func (l *holding) knock(site *site) {
 // anonymous returns a spare without a login.
 func (p *pool) anonymous() *upstream {
 	for _, u := range p.spares {
-		if u.key.user == "" && u.key.pass == "" && !u.last {
+		if u.key.user == "" && u.key.pass == "" && !u.key.trusted && !u.last {
 			return u
 		}
 	}

@@ -74,7 +74,7 @@ func (p *Proxy) converse(o *order, c net.Conn, res *prepared) error {
 	case err != nil:
 		return err
 	}
-	h := handshake{Conn: talk}
+	h := handshake{Conn: talk, certificate: certificateOf(p.nodes.TLS)}
 	if err := h.login(o, res); err != nil {
 		return err
 	}
@@ -121,7 +121,8 @@ func dupConn(c net.Conn) (fd int, err error) {
 // handshake is the conversation on a connection that no loop owns yet.
 type handshake struct {
 	*node.Conn
-	rest []byte // messages for the client that arrived in between
+	certificate *tls.Certificate // the one that holdfast presents; nil: none
+	rest        []byte           // messages for the client that arrived in between
 }
 
 // login logs in and learns the role.
@@ -133,10 +134,21 @@ func (h *handshake) login(o *order, res *prepared) error {
 	if o.reader != nil { // others get a name with their first client (places.label)
 		options = []string{"SETNAME", "holdfast"}
 	}
-	err := h.Login(o.login, o.proto == 3, options...)
+	var err error
+	anonymous := !o.own && o.login.Password == ""
+	switch {
+	case o.own:
+		err = h.LoginAs(o.login.Username, o.login.Password, o.proto == 3, options...)
+	case anonymous && !o.trust && h.certificate != nil:
+		err = h.helloAsDefault(o.proto == 3, options)
+	default:
+		err = h.Login(o.login, o.proto == 3, options...)
+	}
 	var no node.Refusal
 	switch {
-	case errors.As(err, &no) && strings.HasPrefix(string(no), "NOAUTH") && o.login.Password == "":
+	case anonymous && o.trust && refusedWith(err, "NOAUTH"):
+		return errCertificateUnknown
+	case anonymous && refusedWith(err, "NOAUTH"):
 		// The client will log in itself. Until then the View's proof counts, or the node is
 		// asked for its role after the login.
 		res.proven, res.locked = o.view.Proven, true
@@ -226,6 +238,9 @@ func (h *handshake) replay(steps []command.Step) error {
 				continue
 			}
 			i++
+			if st.What == "login" {
+				reply = reply.Redacted("AUTH")
+			}
 			switch {
 			case st.Soft && refusalOf(reply) != refusalNone:
 				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errNotYet)

@@ -7,6 +7,7 @@ import "holdfast/proxy/command"
 type key struct {
 	user, pass string
 	own        bool // the login is the client's own, not holdfast's
+	trusted    bool // the login is what the node grants to holdfast's TLS certificate
 	locked     bool // no login, although the node requires one
 	proto, db  int
 	lane       lane // of a trunk
@@ -19,9 +20,9 @@ func keyOf(s *session) key {
 		return *s.seat.heading
 	}
 	login := s.on.login()
-	k := key{user: login.Username, pass: string(login.Password), proto: 2, db: s.state.DB()}
+	k := key{user: login.Username, pass: string(login.Password), trusted: s.on.lendsCertificate(), proto: 2, db: s.state.DB()}
 	if who := s.state.Who(); who != nil {
-		k.user, k.pass, k.own = who.User, who.Pass, true
+		k.user, k.pass, k.own, k.trusted = who.User, who.Pass, true, false
 	}
 	if s.state.RESP3() {
 		k.proto = 3
@@ -48,7 +49,7 @@ func (s *session) keyTo(k command.Kind, frame []byte) key {
 func keyAfter(s *session, in command.Login) key {
 	k := keyOf(s)
 	if in.Given && s.on.cfg.Password == "" {
-		k.user, k.pass, k.own, k.locked = string(in.User), string(in.Pass), true, false
+		k.user, k.pass, k.own, k.trusted, k.locked = string(in.User), string(in.Pass), true, false, false
 	}
 	if in.Proto != 0 {
 		k.proto = in.Proto
@@ -64,4 +65,6 @@ func trunkKey(s *session) key {
 }
 
 // login returns the part of a key that a login determines.
-func (k key) login() key { return key{user: k.user, pass: k.pass, own: k.own, locked: k.locked} }
+func (k key) login() key {
+	return key{user: k.user, pass: k.pass, own: k.own, trusted: k.trusted, locked: k.locked}
+}

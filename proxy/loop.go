@@ -278,6 +278,7 @@ func (l *loop) end() {
 	for _, site := range l.sites {
 		site.cancel()
 	}
+	l.note() // Stats cannot ask an ended loop for its last figures
 	l.mu.Lock()
 	letters := l.mail
 	l.mail, l.ended = nil, true

@@ -49,6 +49,7 @@ func (o *order) wanted() bool { return o.s.phase == phasePreparing && o.turn == 
 type way struct {
 	login config.Login // empty: no login
 	own   bool         // the login is the client's own
+	trust bool         // the client may have what the node grants to holdfast's TLS certificate
 	steps []command.Step
 }
 
@@ -69,7 +70,7 @@ func (on *listener) ways(v *command.State) (one, other way) {
 // way begins with the client's own login, or with the listener's if the client has none.
 func (on *listener) way(who *command.Identity, steps []command.Step) way {
 	if who == nil {
-		return way{login: on.login(), steps: steps}
+		return way{login: on.login(), trust: on.cfg.Trust, steps: steps}
 	}
 	return way{login: config.Login{Username: who.User, Password: config.Secret(who.Pass)}, own: true, steps: steps}
 }

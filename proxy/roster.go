@@ -84,7 +84,7 @@ func (p *Proxy) Clients() []ClientStats {
 	all := []ClientStats{}
 	for _, l := range p.loops {
 		for from, more := 0, true; more; from += lookAtOnce {
-			l.ask(func(l *loop) {
+			ran := l.ask(func(l *loop) {
 				more = from+lookAtOnce < len(l.slots)
 				for _, slot := range l.slots[min(from, len(l.slots)):min(from+lookAtOnce, len(l.slots))] {
 					if slot.s != nil {
@@ -92,6 +92,9 @@ func (p *Proxy) Clients() []ClientStats {
 					}
 				}
 			})
+			if !ran {
+				break
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b ClientStats) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID)) })
@@ -117,7 +120,7 @@ func statsOf(s *session, now time.Time) ClientStats {
 	}
 	c.Idle = max(c.Idle, 0)
 	if s.pend != nil {
-		c.Command = nameOf(s.pend.asked())
+		c.Command = nameOf(s.site.m.table.Load(), s.pend.asked())
 	}
 	return c
 }
@@ -137,12 +140,16 @@ func doing(s *session) string {
 	return "idle"
 }
 
-// nameOf returns the name of a command as it is shown.
-func nameOf(cmd []byte) string {
+// nameOf returns the name of a command as it is shown. An unknown name is not shown, because it
+// may be or contain a password.
+func nameOf(t *command.Table, cmd []byte) string {
 	if len(cmd) == 0 {
 		return ""
 	}
-	return strings.ToUpper(string(resp.Name(cmd)))
+	if name := resp.Name(cmd); t.Knows(name) {
+		return strings.ToUpper(string(name))
+	}
+	return "(unknown)"
 }
 
 // Kill closes the client with this id and reports whether there was one. It is safe for

@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+	"holdfast/proxy"
+)
+
+// In a drain each loop ends with its last client, while the others still serve.
+func TestClientsAreListedDuringADrain(t *testing.T) {
+	node := redistest.New(t, redistest.Options{}).Nodes[0]
+	w := watchSecrets(t, redistest.NewScriptedSentinel(t), node.Addr, "", "", "drain: {timeout: 1m}")
+	if err := w.AwaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	first := callAt(t, w.addr).want("OK", "MULTI")
+	if err := w.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.AwaitLog(t.Context(), "draining"); err != nil {
+		t.Fatal(err)
+	}
+	second := callAt(t, w.addr).want("OK", "MULTI") // in the other loop
+	first.want("", "EXEC")
+	if _, err := first.Receive(); err == nil {
+		t.Fatal("the first client is not closed")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	for range 5 { // the loop ends a moment after its client
+		_, body, err := w.Get(ctx, "/clients")
+		var all []proxy.ClientStats
+		if err == nil {
+			err = json.Unmarshal([]byte(body), &all)
+		}
+		if err != nil || len(all) != 1 || all[0].Address != second.LocalAddr().String() {
+			t.Fatalf("%v: %s", err, body)
+		}
+		_ = rig.Sleep(ctx, 20*time.Millisecond)
+	}
+	if err := rig.Poll(ctx, 20*time.Millisecond, func() error {
+		var st struct{ Listeners []struct{ Commands int } }
+		if err := w.Status(ctx, &st); err != nil || st.Listeners[0].Commands != 3 {
+			return fmt.Errorf("the commands of the ended loop are not counted: %+v, %v", st, err)
+		}
+		return nil
+	}); err != nil {
+		t.Error(err)
+	}
+	second.want("", "EXEC")
+}

@@ -1,0 +1,70 @@
+package node
+
+import (
+	"slices"
+	"strings"
+)
+
+// An error reply may repeat the arguments of its command, shortened or with characters replaced,
+// so a password cannot be found in it reliably. The server's reply to a login is therefore never
+// kept: it only selects one of the texts below.
+
+// loginErrors are errors that Redis and Valkey send in reply to AUTH and HELLO, and how they
+// begin. The first that matches is used, so a text comes before its own prefixes.
+var loginErrors = []string{
+	"WRONGPASS invalid username-password pair or user is disabled.",
+	"WRONGPASS invalid username-password pair",
+	"NOAUTH Authentication required.",
+	"ERR invalid password",
+	"ERR Client sent AUTH, but no password is set",
+	"ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+	"ERR max number of clients reached",
+	"ERR max number of clients",
+	"ERR wrong number of arguments",
+	"ERR Syntax error in HELLO option",
+	"ERR syntax error",
+	"ERR Protocol error: unauthenticated bulk length",
+	"ERR Protocol error",
+	"NOPROTO unsupported protocol version",
+	"DENIED Redis is running in protected mode",
+	"DENIED Valkey is running in protected mode",
+	"DENIED Running in protected mode",
+	"LOADING Redis is loading the dataset in memory",
+	"LOADING Valkey is loading the dataset in memory",
+	"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+	"BUSY Valkey is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+}
+
+// errorCodes are the first words that are kept of any other error.
+var errorCodes = []string{"WRONGPASS", "NOAUTH", "NOPERM", "NOPROTO", "DENIED", "LOADING", "BUSY", "MASTERDOWN", "TRYAGAIN", "OOM"}
+
+// Redacted returns the reply to a command with a password; name is that command's. An error reply
+// keeps its meaning, but none of the server's text.
+func (r Reply) Redacted(name string) Reply {
+	err := r.Err()
+	if err == nil {
+		return r
+	}
+	return Reply("-" + redact(err.Error(), name) + "\r\n")
+}
+
+func redact(text, name string) string {
+	if strings.HasPrefix(text, "ERR unknown command") {
+		return "ERR unknown command '" + name + "'"
+	}
+	for _, known := range loginErrors {
+		if strings.HasPrefix(text, known) {
+			return known
+		}
+	}
+	code, _, _ := strings.Cut(text, " ")
+	if !slices.Contains(errorCodes, code) {
+		code = "ERR"
+	}
+	return code + " in reply to " + name + " (the text is not shown, because it may contain the password)"
+}
+
+// hasPassword reports whether a command is a login.
+func hasPassword(words []string) bool {
+	return len(words) > 1 && words[0] == "AUTH" || len(words) > 2 && words[0] == "HELLO" && slices.Contains(words[2:], "AUTH")
+}

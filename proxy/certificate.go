@@ -1,0 +1,81 @@
+package proxy
+
+import (
+	"crypto/tls"
+	"errors"
+	"strings"
+
+	"holdfast/config"
+	"holdfast/node"
+)
+
+// With tls-auth-clients-user, a node logs a connection in as the user that its certificate names.
+// The certificate is holdfast's, so only the clients of a listener with trust may have that
+// login. A password replaces it; on any other connection it is dropped before a client gets there.
+
+var (
+	errCertificateUnknown = errors.New("the node requires a login and grants none to holdfast's certificate, on which a listener with trust relies " +
+		"(check tls-auth-clients-user, or set redis.password)")
+	errCertificateStays = errors.New("the node may have logged in holdfast's certificate, and refuses the RESET that keeps clients from inheriting that login " +
+		"(allow RESET, or turn tls-auth-clients-user off)")
+)
+
+// certificateOf returns the certificate that holdfast presents; nil if there is none.
+func certificateOf(t config.ClientTLS) *tls.Certificate {
+	if t.Keys() == nil {
+		return nil
+	}
+	return t.Keys().Now().Certificate
+}
+
+// lendsCertificate reports whether clients without a login are the user of holdfast's certificate.
+func (on *listener) lendsCertificate() bool { return on.cfg.Trust && on.redis.Password == "" }
+
+// helloAsDefault is Login without a password, on a connection that must be the default user's,
+// or not logged in if that user requires a password.
+func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
+	_, err := h.Ask("RESET")
+	if err != nil && !node.Refused(err) || refusedWith(err, "ERR max number of clients") || refusedWith(err, "DENIED") {
+		return err // after these two the node closes the connection
+	}
+	reset := err == nil
+	if err := h.Login(config.Login{}, resp3, options...); err != nil || reset {
+		return err
+	}
+	return h.becomeDefault(resp3)
+}
+
+// becomeDefault stands in for RESET, which came with Redis 6.2 and can be renamed. It returns an
+// error unless the connection is known to have nothing from the certificate.
+func (h *handshake) becomeDefault(resp3 bool) error {
+	if h.Greeting == nil { // no HELLO has told whether the connection is logged in
+		if _, err := h.Ask("PING"); refusedWith(err, "NOAUTH") {
+			return nil
+		} else if err != nil && !node.Refused(err) {
+			return err
+		}
+	}
+	// An empty password is accepted only if the default user is open to everybody.
+	err := h.LoginAs("default", "", resp3)
+	switch {
+	case !node.Refused(err):
+		return err
+	case refusedWith(err, "ERR wrong number of arguments"):
+		return nil // before Redis 6 there are no users
+	case refusedWith(err, "ERR unknown command") && h.certificate.Leaf.Subject.CommonName != "default":
+		reply, err := h.Ask("ACL", "WHOAMI")
+		if err != nil && !node.Refused(err) {
+			return err
+		}
+		if err == nil && string(reply) == "$7\r\ndefault\r\n" {
+			return nil
+		}
+	}
+	return errCertificateStays
+}
+
+// refusedWith reports whether err is an error reply that begins with prefix.
+func refusedWith(err error, prefix string) bool {
+	var no node.Refusal
+	return errors.As(err, &no) && strings.HasPrefix(string(no), prefix)
+}
