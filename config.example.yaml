@@ -93,8 +93,8 @@ redis:
     # are checked for changes every second; no restart is needed. Unset: no certificate.
     #cert_file: /etc/holdfast/client.pem
     #key_file: /etc/holdfast/client.key
-    # The name in the nodes' certificates. Unset: the address that the Sentinels
-    # announce, after sentinel.address_map.
+    # The name in the nodes' certificates. Unset: the host that the Sentinels
+    # announce, before or after sentinel.address_map, or the address it resolves to.
     #server_name: redis.internal
 
 # The addresses that applications connect to; at least one.
@@ -214,8 +214,8 @@ failover:
   # affects no client.
   require_quorum: false
   # true: after a failover, if the old master still says that it is master, make it a
-  # replica of the new one and close its clients (REPLICAOF and CLIENT KILL TYPE normal in
-  # one MULTI, with the login under redis). Sentinel does the same about 10s later, and
+  # replica of the new one, save that and close its clients (REPLICAOF, CONFIG REWRITE and
+  # CLIENT KILL in one MULTI, with the login under redis). Sentinel does it about 10s later, and
   # what other clients write there until then is lost. holdfast does it only when all
   # Sentinels that answer name the new master and none leads a failover, and only with
   # proof that nothing else is lost: it is the same process (run id), a newer epoch has

@@ -3,8 +3,10 @@ package config
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
+	"slices"
 )
 
 // ServerTLS says how the clients of a listener are spoken to; without a
@@ -21,15 +23,16 @@ type ClientTLS struct {
 	CAFile     string `yaml:"ca_file"`     // PEM: who may have signed their certificates; "": the system's authorities
 	CertFile   string `yaml:"cert_file"`   // PEM: presented to them; "": none
 	KeyFile    string `yaml:"key_file"`    // PEM: its private key
-	ServerName string `yaml:"server_name"` // the name in their certificates; "": the host or address that is dialled
+	ServerName string `yaml:"server_name"` // the name in their certificates; "": the host that is announced or dialled
 
 	conf *speaking // what all of this comes to; set when it is checked
 }
 
 // speaking is a client's side of TLS.
 type speaking struct {
-	tls.Config
-	keys *Keys
+	*tls.Config
+	keys    *Keys
+	aliases func(addr string) []string // see WithAliases; may be nil
 }
 
 // On reports whether there is TLS.
@@ -46,6 +49,16 @@ func (t ClientTLS) Keys() *Keys {
 	return t.conf.keys
 }
 
+// WithAliases returns a copy that also accepts a server's certificate if it is valid for another
+// name of that server. aliases returns these for a dialled address, each as host:port. It must be
+// safe for concurrent use. ServerName, if set, remains the only name that is accepted.
+func (t ClientTLS) WithAliases(aliases func(addr string) []string) ClientTLS {
+	if t.conf != nil {
+		t.conf = &speaking{Config: t.conf.Config, keys: t.conf.keys, aliases: aliases}
+	}
+	return t
+}
+
 // For is how the server at host:port is spoken to; nil: in the clear.
 func (t ClientTLS) For(addr string) *tls.Config {
 	if !t.Enabled {
@@ -53,10 +66,51 @@ func (t ClientTLS) For(addr string) *tls.Config {
 	}
 	c := t.conf.Clone()
 	c.RootCAs = t.conf.keys.Now().Authorities
-	if c.ServerName = t.ServerName; c.ServerName == "" {
-		c.ServerName, _, _ = net.SplitHostPort(addr)
+	if c.ServerName = t.ServerName; c.ServerName != "" {
+		return c
+	}
+	hosts := t.hosts(addr)
+	if c.ServerName = hosts[0]; len(hosts) > 1 {
+		// crypto/tls checks one name only, so verifyAny replaces its verification. It is called
+		// for resumed sessions, too.
+		roots := c.RootCAs
+		c.InsecureSkipVerify = true
+		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyAny(s.PeerCertificates, roots, hosts) }
 	}
 	return c
+}
+
+// hosts returns the names and addresses that identify the server at addr, the preferred one first.
+func (t ClientTLS) hosts(addr string) (hosts []string) {
+	var all []string
+	if t.conf.aliases != nil {
+		all = t.conf.aliases(addr)
+	}
+	for _, alias := range append(all, addr) {
+		if host, _, _ := net.SplitHostPort(alias); !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// verifyAny verifies a server's chain as crypto/tls does, but for any of several hosts.
+func verifyAny(chain []*x509.Certificate, roots *x509.CertPool, hosts []string) error {
+	if len(chain) == 0 {
+		return errors.New("the server presents no certificate")
+	}
+	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, cert := range chain[1:] {
+		opts.Intermediates.AddCert(cert)
+	}
+	_, err := chain[0].Verify(opts)
+	if err == nil && !slices.ContainsFunc(hosts, func(host string) bool { return chain[0].VerifyHostname(host) == nil }) {
+		err = x509.HostnameError{Certificate: chain[0], Host: hosts[0]}
+	}
+	if err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+	}
+	return nil
 }
 
 func readPair(cert, key string) (*tls.Certificate, error) {
@@ -111,7 +165,7 @@ func (d *draft) checkClientTLS(key string, t *ClientTLS) {
 		d.fault(key, "%v", err)
 		return
 	}
-	t.conf = &speaking{keys: keys, Config: tls.Config{
+	t.conf = &speaking{keys: keys, Config: &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// After a failover all connections are made anew at once.
 		ClientSessionCache: tls.NewLRUClientSessionCache(0),

@@ -46,15 +46,17 @@ func Examine(ctx context.Context, cfg *config.Config, serves bool) []Trouble {
 		<-ended
 	}()
 	await(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+settled)
-	rounds := NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg)
+	rounds := NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
 	rounds.Make(ctx)
 	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: rounds.Nodes()}
 	s.Proxy = expected(cfg, s.Sentinel)
 	for _, v := range cfg.VIP {
 		s.Routers = append(s.Routers, vip.Stats{Name: v.Name, Addresses: v.Addresses})
 	}
+	named := *cfg
+	named.Sentinel.TLS = group.Sentinels().TLS // it accepts the names that discovered Sentinels announce
 	for _, m := range s.Sentinel.Masters {
-		rights(ctx, l, cfg, s.Sentinel, m.View.Name)
+		rights(ctx, l, &named, s.Sentinel, m.View.Name)
 	}
 	for _, n := range s.Nodes {
 		rounds.permits(ctx, l, n)

@@ -68,6 +68,12 @@ func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Round
 	return r
 }
 
+// Through makes r connect to nodes as the group does, which knows their announced names. Call it before Run.
+func (r *Rounds) Through(group *sentinel.Group) *Rounds {
+	r.nodes = group.Nodes()
+	return r
+}
+
 // Nodes returns the result of the last round.
 func (r *Rounds) Nodes() []Node { return *r.last.Load() }
 

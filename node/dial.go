@@ -20,6 +20,10 @@ type Servers struct {
 
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	Find func(ctx context.Context, host string) ([]netip.Addr, error) // looks up a host name; nil: Dial does it
+
+	// Unreached, if set, is called with an address that refuses a dial, and repeatedly while one
+	// is silent. It must not block.
+	Unreached func(addr string)
 }
 
 // A kernel repeats a lost SYN only after a second (RFC 6298, section 2). A single attempt, made
@@ -73,11 +77,21 @@ func (s Servers) reach(ctx context.Context, addr string) (net.Conn, error) {
 			if errors.Is(d.err, syscall.ECONNRESET) { // accepted and closed before the socket was used
 				d.err = s.Unheard(d.err)
 			}
+			if d.err != nil {
+				s.unreached(addr)
+			}
 			return d.conn, Bare(d.err)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-tick.C:
+			s.unreached(addr)
 		}
+	}
+}
+
+func (s Servers) unreached(addr string) {
+	if s.Unreached != nil {
+		s.Unreached(addr)
 	}
 }
 

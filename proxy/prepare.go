@@ -131,6 +131,9 @@ func (l *holding) prepare(o order) {
 		o.way, res = o.other, prepared{fd: -1}
 		res.err = l.p.place(&o, &res)
 	}
+	if unreached := l.p.nodes.Unreached; unreached != nil && o.ctx.Err() == nil && (node.Gone(res.err) || node.Silent(res.err)) {
+		unreached(o.view.Master) // its name may have another address by now
+	}
 	if !l.post(func(l *loop) { l.hold.receive(o, res) }) && res.fd >= 0 {
 		closeFD(res.fd)
 	}

@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"fmt"
-	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -110,7 +109,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	p := &Proxy{
 		via:          viaProcess{clients: map[int]int{}},
 		log:          log,
-		nodes:        node.Servers{TLS: cfg.Redis.TLS, Key: "redis.tls", Dial: new(net.Dialer).DialContext},
+		nodes:        group.Nodes(),
 		admission:    newAdmission(),
 		hold:         cfg.Hold,
 		reissue:      cfg.Failover.ReissueBlocking,

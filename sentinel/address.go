@@ -17,9 +17,15 @@ import (
 // The timing of DNS look-ups. It does not depend on the time limit of probes: a resolver that
 // has lost a packet answers after five seconds.
 const (
-	nameLife   = 5 * time.Second        // how long an answer, or that there was none, is used without asking again
+	nameLife   = 5 * time.Second        // how long an answer is used without asking again
 	nameWait   = 100 * time.Millisecond // how long to wait for a newer answer than the known one
 	lookupTime = 10 * time.Second
+
+	// A name that does not resolve, or whose address does not answer, is looked up more often: a
+	// Sentinel that comes back at another address can promote a replica 0.2 s after its start.
+	retryFast  = 100 * time.Millisecond // between look-ups, at first
+	retrySlow  = 500 * time.Millisecond // between look-ups, after retryBurst
+	retryBurst = time.Minute
 
 	mostNames   = 1024 // remembered; Sentinels announce them, so there must be a limit
 	mostLookups = 32   // at a time, except for masters and Sentinels
@@ -33,6 +39,8 @@ type book struct {
 	mapped map[string]string // announced host:port or host -> the reachable one
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
+	changed func() // called when a name has other addresses than before; must not block
+
 	life     context.Context // of the look-ups
 	underWay sync.WaitGroup  // look-ups
 
@@ -40,6 +48,9 @@ type book struct {
 	names map[string]*name        // by host
 	busy  int                     // look-ups in progress
 	own   map[netip.AddrPort]bool // addresses where this process listens
+
+	announced map[endpoint]time.Time // those that are not dialled as they are announced, and when they last were
+	closed    bool                   // no further look-up may begin
 }
 
 // name is a host name and what is known about it.
@@ -51,10 +62,25 @@ type name struct {
 	answer chan struct{} // closed when the current look-up ends; nil: there is none
 	wanted time.Time     // when it was last needed
 	first  bool          // it belongs to a master or a Sentinel
+
+	retrying     bool      // the current look-up is a retry, for which nobody waits
+	failingSince time.Time // when the present series of retries began
+	failedAt     time.Time // when a retry was last requested
 }
 
 func newBook(mapped map[string]string, lookup func(context.Context, string) ([]netip.Addr, error)) *book {
-	return &book{mapped: mapped, lookup: lookup, life: context.Background(), names: make(map[string]*name), own: make(map[netip.AddrPort]bool)}
+	return &book{
+		mapped: mapped, lookup: lookup, changed: func() {}, life: context.Background(),
+		names: make(map[string]*name), own: make(map[netip.AddrPort]bool), announced: make(map[endpoint]time.Time),
+	}
+}
+
+// close waits for the look-ups in progress, and prevents further ones.
+func (b *book) close() {
+	b.mu.Lock()
+	b.closed = true
+	b.mu.Unlock()
+	b.underWay.Wait()
 }
 
 // systemLookup uses the system's resolver.
@@ -75,6 +101,7 @@ func (b *book) resolveToo(ctx context.Context, host, port string) (string, error
 }
 
 func (b *book) dialable(ctx context.Context, host, port string, first bool) (string, error) {
+	b.remember(host, port)
 	host, port, err := b.reachable(host, port)
 	if err != nil {
 		return "", err
@@ -129,10 +156,13 @@ func (b *book) find(ctx context.Context, host string, first bool) ([]netip.Addr,
 	defer b.mu.Unlock()
 	n := b.entry(host)
 	n.wanted, n.first = time.Now(), n.first || first
-	if n.answer == nil && time.Since(n.ended) >= nameLife && (first || b.busy < mostLookups) {
-		b.ask(host, n)
+	switch {
+	case time.Since(n.ended) >= nameLife:
+		b.ask(host, n, false)
+	case n.addrs == nil:
+		b.retry(host, n)
 	}
-	if answer := n.answer; answer != nil {
+	if answer := n.answer; answer != nil && !n.retrying {
 		if n.addrs != nil {
 			newer, cancel := context.WithDeadline(ctx, n.began.Add(nameWait))
 			defer cancel()
@@ -154,10 +184,44 @@ func (b *book) find(ctx context.Context, host string, first bool) ([]netip.Addr,
 	return nil, fmt.Errorf("resolving %s: no answer yet", host)
 }
 
-// ask starts a look-up on its own goroutine.
-func (b *book) ask(host string, n *name) {
+// recheck looks up again the names that lead to addr, which refuses connections or is silent. It
+// does not block, and may be called at any rate. It reports whether there is such a name.
+func (b *book) recheck(addr string) (named bool) {
+	all := append(b.aliases(addr), addr)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, alias := range all {
+		if host, _, _ := net.SplitHostPort(alias); b.names[host] != nil {
+			b.retry(host, b.names[host])
+			named = true
+		}
+	}
+	return named
+}
+
+// retry starts a look-up before the last answer has expired, unless that answer is very recent.
+func (b *book) retry(host string, n *name) {
+	now := time.Now()
+	if now.Sub(n.failedAt) > nameLife {
+		n.failingSince = now
+	}
+	n.failedAt = now
+	gap := retryFast
+	if now.Sub(n.failingSince) > retryBurst {
+		gap = retrySlow
+	}
+	if now.Sub(n.ended) >= gap {
+		b.ask(host, n, true)
+	}
+}
+
+// ask starts a look-up on its own goroutine, unless this name has one or there are too many.
+func (b *book) ask(host string, n *name, retrying bool) {
+	if n.answer != nil || b.closed || !n.first && b.busy >= mostLookups {
+		return
+	}
 	answer := make(chan struct{})
-	n.answer, n.began = answer, time.Now()
+	n.answer, n.began, n.retrying = answer, time.Now(), retrying
 	b.busy++
 	b.underWay.Go(func() {
 		ctx, cancel := context.WithTimeout(b.life, lookupTime)
@@ -166,6 +230,9 @@ func (b *book) ask(host string, n *name) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.busy--
+		if len(addrs) > 0 && !n.ended.IsZero() && !sameAddresses(addrs, n.addrs) {
+			defer b.changed()
+		}
 		if n.answer, n.ended, n.err = nil, time.Now(), err; len(addrs) > 0 {
 			n.addrs = addrs
 		} else if err == nil {
@@ -173,6 +240,11 @@ func (b *book) ask(host string, n *name) {
 		}
 		close(answer)
 	})
+}
+
+// sameAddresses compares two answers, ignoring their order: resolvers rotate it.
+func sameAddresses(a, b []netip.Addr) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(ip netip.Addr) bool { return !slices.Contains(b, ip) })
 }
 
 // reason returns why a look-up failed, without the name. It is a string, so that the error is

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"holdfast/node"
 )
 
@@ -60,6 +62,7 @@ type demoted struct {
 	demotion
 	told      bool   // it was still master and was demoted
 	objection string // why it was left alone; else ""
+	unsaved   error  // it was demoted, but has not written that to its configuration file
 	err       error  // it could not be asked or told; if nil and told is false, it already is a replica
 }
 
@@ -101,8 +104,7 @@ func (m *machine) demotion() (d demotion, at time.Time) {
 }
 
 // demote demotes an old master that still says role:master, if nothing speaks against it. It
-// takes at most the timeout. Like Sentinel, it sends both commands in one transaction, so that
-// no client continues to believe that it is connected to a master.
+// takes at most the timeout.
 func (p prober) demote(ctx context.Context, d demotion) demoted {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
@@ -117,7 +119,7 @@ func (p prober) demote(ctx context.Context, d demotion) demoted {
 		return out
 	}
 	if out.objection = d.objection(was, now); out.objection == "" {
-		out.err = p.subject(ctx, d)
+		out.unsaved, out.err = p.subject(ctx, d)
 		out.told = out.err == nil
 	}
 	return out
@@ -132,13 +134,15 @@ func (p proof) complaint() string {
 }
 
 // subject makes the process with this run id a replica, but no other process that may have
-// taken its address.
-func (p prober) subject(ctx context.Context, d demotion) error {
+// taken its address. It sends the same transaction as Sentinel (sentinelSendSlaveOf): no client
+// continues to believe that it is connected to a master, and the node restarts as a replica.
+// Sentinel finds nothing to correct afterwards, so nobody else would save the new role.
+func (p prober) subject(ctx context.Context, d demotion) (unsaved, err error) {
 	host, port, err := net.SplitHostPort(d.of)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return p.visit(ctx, d.old, func(c *node.Conn) error {
+	err = p.visit(ctx, d.old, func(c *node.Conn) error {
 		reply, err := c.Ask("INFO", "server")
 		if err != nil {
 			return err
@@ -150,7 +154,26 @@ func (p prober) subject(ctx context.Context, d demotion) error {
 		if info["run_id"] != d.run {
 			return errors.New("the node was restarted just now")
 		}
-		_, err = c.Transact([]string{"REPLICAOF", host, port}, []string{"CLIENT", "KILL", "TYPE", "normal"}) // except this connection
+		follow := []string{"REPLICAOF", host, port}
+		normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // except this connection
+		if _, err = c.Transact(follow, []string{"CONFIG", "REWRITE"}, normal, pubsub); node.Refused(err) {
+			// If CONFIG is renamed or an ACL forbids it, the whole transaction was discarded. If
+			// only the file could not be written, repeating the rest does no harm.
+			unsaved = err
+			_, err = c.Transact(follow, normal, pubsub)
+		}
 		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+	return unsaved, nil
+}
+
+// warnUnsaved logs a demotion that a restart of the node would undo.
+func (d demoted) warnUnsaved(log zerolog.Logger) {
+	if d.unsaved != nil {
+		log.Warn().Str("node", d.old).Str("reason", d.unsaved.Error()).
+			Msg("the demotion of the old master is not saved (CONFIG REWRITE failed): it may restart as a master")
+	}
 }

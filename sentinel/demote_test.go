@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -97,6 +98,14 @@ func (f *followed) leftAlone(ctx context.Context, n *redistest.Node) {
 // from files that name that one, which is empty now.
 func TestTheOnlyCopyIsKept(t *testing.T) {
 	bothWays(t, func(ctx context.Context, c *redistest.Cluster, f *followed, old, heir *redistest.Node, _ bool) {
+		info, err := old.Info(ctx, "server")
+		if err != nil {
+			f.Fatal(err)
+		}
+		original, err := os.ReadFile(info["config_file"])
+		if err != nil {
+			f.Fatal(err)
+		}
 		if err := c.Failover(ctx); err != nil {
 			f.Fatal(err)
 		}
@@ -109,6 +118,7 @@ func TestTheOnlyCopyIsKept(t *testing.T) {
 		fill(ctx, f.T, heir)
 		host, port, _ := net.SplitHostPort(old.Addr)
 		for _, step := range []func() error{
+			func() error { old.Kill(); return os.WriteFile(info["config_file"], original, 0o600) }, // a demotion has rewritten it
 			func() error { return old.Restart(ctx, redistest.Empty) },
 			func() error { _, err := s.Do(ctx, "SENTINEL", "REMOVE", c.Name()); return err },
 			func() error { _, err := s.Do(ctx, "SENTINEL", "MONITOR", c.Name(), host, port, 1); return err },

@@ -21,6 +21,7 @@ type Group struct {
 	conf     config.Sentinel
 	log      zerolog.Logger
 	peers    node.Servers // the Sentinels
+	nodes    node.Servers
 	book     *book
 	names    []string
 	trackers map[string]*Tracker
@@ -28,6 +29,7 @@ type Group struct {
 	own      map[string]*config.Keys // holdfast's certificates for Sentinels and nodes, by configuration section
 
 	sightings chan sighting
+	reviews   chan struct{}              // a Sentinel has failed to answer, or a name has changed
 	watchers  atomic.Pointer[[]*watcher] // replaced only by Run's goroutine
 }
 
@@ -43,15 +45,22 @@ type dialer = func(ctx context.Context, network, address string) (net.Conn, erro
 func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Login, nodes config.ClientTLS, log zerolog.Logger, dial dialer) *Group {
 	book := newBook(s.AddressMap, systemLookup)
 	find := func(ctx context.Context, host string) ([]netip.Addr, error) { return book.find(ctx, host, true) }
+	unreached := func(addr string) { book.recheck(addr) }
 	g := &Group{
 		conf: s, log: log,
-		peers:     node.Servers{TLS: s.TLS, Key: "sentinel.tls", Dial: dial, Find: find},
+		peers:     node.Servers{TLS: s.TLS.WithAliases(book.aliases), Key: "sentinel.tls", Dial: dial, Find: find, Unreached: unreached},
+		nodes:     node.Servers{TLS: nodes.WithAliases(book.aliases), Key: "redis.tls", Dial: dial, Unreached: unreached},
 		book:      book,
 		names:     slices.Sorted(maps.Keys(masters)),
 		trackers:  make(map[string]*Tracker),
 		deputies:  make(map[string]*Deputy),
 		own:       make(map[string]*config.Keys),
 		sightings: make(chan sighting),
+		reviews:   make(chan struct{}, 1),
+	}
+	book.changed = func() {
+		g.pollNow() // reports contain resolved addresses
+		g.reviewNow()
 	}
 	g.watchers.Store(new([]*watcher))
 	for key, side := range map[string]config.ClientTLS{"sentinel.tls": s.TLS, "redis.tls": nodes} {
@@ -64,13 +73,33 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		pollInterval: time.Duration(s.PollInterval), timeout: time.Duration(s.Timeout),
 	}
 	for name, login := range masters {
-		p := prober{nodes: node.Servers{TLS: nodes, Key: "redis.tls", Dial: dial}, login: login, timeout: r.timeout}
-		g.trackers[name] = newTracker(name, r, p.ask, p.demote, g.pollNow, log)
+		p := prober{nodes: g.nodes, login: login, timeout: r.timeout}
+		ask := func(ctx context.Context, addr string) proof {
+			out := p.ask(ctx, addr)
+			// If the master's address answers as a replica, it may belong to another node by now.
+			if v := out.verdict; v == isSilent || v == isGone || v == isMute || v == isReplica && addr == g.trackers[name].View().Master {
+				book.recheck(addr)
+			}
+			return out
+		}
+		tell := func(ctx context.Context, d demotion) demoted {
+			out := p.demote(ctx, d)
+			out.warnUnsaved(g.trackers[name].log)
+			return out
+		}
+		g.trackers[name] = newTracker(name, r, ask, tell, g.pollNow, log)
 		g.trackers[name].prober = p
 		g.trackers[name].unheard = g.unheard
 	}
 	return g
 }
+
+// Nodes returns how to connect to the nodes at the addresses in Views and Stats. Their certificates
+// are checked against the announced names, and a name is looked up again if its address fails.
+func (g *Group) Nodes() node.Servers { return g.nodes }
+
+// Sentinels is Nodes for the Sentinels.
+func (g *Group) Sentinels() node.Servers { return g.peers }
 
 // Tracker returns the Tracker of a master; nil if it is not configured. It may be used at any
 // time; its View is Unknown until Run has received something.
@@ -98,6 +127,14 @@ func (g *Group) pollNow() {
 	}
 }
 
+// reviewNow makes Run's goroutine review the list of Sentinels. It does not block.
+func (g *Group) reviewNow() {
+	select {
+	case g.reviews <- struct{}{}:
+	default:
+	}
+}
+
 // sight hands a sighting to Run's goroutine. It waits for that, or for ctx.
 func (g *Group) sight(ctx context.Context, s sighting) {
 	select {
@@ -110,7 +147,7 @@ func (g *Group) sight(ctx context.Context, s sighting) {
 // started has ended, which takes no longer than the timeout.
 func (g *Group) Run(ctx context.Context) {
 	g.book.life = ctx
-	defer g.book.underWay.Wait() // no new look-up can begin now
+	defer g.book.close()
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, t := range g.trackers {
@@ -127,9 +164,15 @@ func (g *Group) Run(ctx context.Context) {
 	for _, addr := range g.conf.Addresses {
 		r.add(member{addr: addr}, true)
 	}
-	r.changed()
 	for {
+		var again <-chan time.Time
+		if r.followNames() {
+			again = time.After(retryFast / 2)
+		}
+		r.publish()
 		select {
+		case <-again:
+		case <-g.reviews:
 		case <-ctx.Done():
 			return
 		case s := <-g.sightings:
@@ -138,15 +181,10 @@ func (g *Group) Run(ctx context.Context) {
 	}
 }
 
-// lately returns how old the last answer of a Sentinel in sight may be.
-func (g *Group) lately() time.Duration {
-	return rules{pollInterval: time.Duration(g.conf.PollInterval), timeout: time.Duration(g.conf.Timeout)}.sight()
-}
-
-// Stats returns a snapshot. It takes no lock and is safe for concurrent use.
+// Stats returns a snapshot. It is safe for concurrent use.
 func (g *Group) Stats() Stats {
 	var s Stats
-	for _, w := range *g.watchers.Load() {
+	for _, w := range distinct(*g.watchers.Load()) {
 		s.Sentinels = append(s.Sentinels, w.stats())
 	}
 	for _, name := range g.names {

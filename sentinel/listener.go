@@ -37,12 +37,9 @@ func (w *watcher) listen(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		last := *w.heard.Load()
-		last.subscribed, last.err = false, explain(err)
-		last.failures++
-		w.heard.Store(&last)
+		w.unsubscribed(err)
 		if w.asked.Load().connected { // otherwise the poller reports the problem
-			w.complain(&complaints, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", last.err))
+			w.complain(&complaints, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", explain(err)))
 		}
 		wait := pace.next(err)
 		if errors.Is(err, errEndless) {
@@ -50,6 +47,14 @@ func (w *watcher) listen(ctx context.Context) {
 		}
 		pause(ctx, wait, nil)
 	}
+}
+
+// unsubscribed records why the subscription has ended.
+func (w *watcher) unsubscribed(err error) {
+	last := *w.heard.Load()
+	last.subscribed, last.err = false, explain(err)
+	last.failures++
+	w.heard.Store(&last)
 }
 
 // subscribe receives events over one connection until it breaks.

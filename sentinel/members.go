@@ -20,6 +20,8 @@ import (
 type member struct {
 	addr, id string
 	given    bool // it is configured
+
+	announced string // host:port as another Sentinel lists it; "" if none does
 }
 
 // circle is a set of Sentinels that know each other.
@@ -160,7 +162,46 @@ func (w *witness) knows(other *witness) bool {
 // hasSay reports whether a Sentinel counts, also for a majority: it is configured, in sight, or
 // listed by enough of those in sight. The others belong to a set that was replaced.
 func (m *machine) hasSay(w *witness) bool {
-	return w.given || m.inSight(w.report) || enough(m.listed(w))
+	return w.given && !m.presumedListed(w) || m.inSight(w.report) || enough(m.listed(w))
+}
+
+// presumedListed reports whether a configured Sentinel is taken for one that the others list
+// under another address, and that is counted there. Nothing connects the two if it has never
+// answered and its name does not resolve, as with a stopped container.
+func (m *machine) presumedListed(w *witness) bool {
+	if w.id != "" {
+		return false
+	}
+	configured, listed := make(map[string]bool), make(map[string]bool) // ids and addresses
+	for _, o := range m.witnesses {
+		if o.given {
+			configured[o.addr], configured[cmp.Or(o.id, o.addr)] = true, true
+		}
+	}
+	telling, unmatched := make(map[string]bool), make(map[string]int)
+	for addr, o := range m.witnesses {
+		if m.strangers[addr] || !m.inSight(o.report) || len(o.report.peers) == 0 || telling[o.id] {
+			continue
+		}
+		telling[o.id] = true
+		for _, p := range o.report.peers {
+			if listed[p.addr] = true; !configured[p.addr] && !configured[p.id] {
+				unmatched[cmp.Or(p.id, p.addr)]++
+			}
+		}
+	}
+	left := 0 // each of the unmatched stands for one configured address, in their order
+	for _, by := range unmatched {
+		if enough(by, len(telling)) {
+			left++
+		}
+	}
+	for _, o := range m.witnesses {
+		if o.given && o.id == "" && !listed[o.addr] && o.addr < w.addr {
+			left--
+		}
+	}
+	return left > 0 && !listed[w.addr]
 }
 
 // listed returns how many Sentinels of the group in sight list this one, and how many list any.

@@ -1,6 +1,7 @@
 package sentinel
 
 import (
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -75,7 +76,7 @@ func (r *report) readPeers(list []map[string]string, dialable resolver) {
 	r.alone = len(list) == 0
 	for _, fields := range list[:min(len(list), mostSentinels)] {
 		if addr := dialable(fields["ip"], fields["port"]); addr != "" {
-			r.peers = append(r.peers, member{addr: addr, id: fields["runid"]})
+			r.peers = append(r.peers, member{addr: addr, id: fields["runid"], announced: net.JoinHostPort(fields["ip"], fields["port"])})
 		}
 		if hasFlag(fields["flags"], "s_down") {
 			r.apart = append(r.apart, fields["runid"])

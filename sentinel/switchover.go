@@ -28,7 +28,7 @@ const (
 // runs it.
 type Switchover struct {
 	Master       string // its name
-	To           string // address of the node that should become master; "": Sentinel chooses
+	To           string // address or announced name of the node that should become master; "": Sentinel chooses
 	DryRun       bool   // only check
 	FenceWriters bool   // also stop writers that do not use this holdfast
 	Timeout      time.Duration
@@ -42,19 +42,19 @@ type Switchover struct {
 // switchover is a running Switchover.
 type switchover struct {
 	Switchover
-	g       *Group
-	t       *Tracker
-	p       prober
-	began   time.Time
-	old     *View      // the View that served
-	master  position   // the old master
-	heirs   []position // the replicas that Sentinel may choose
-	heir    string     // the one that it should choose; "": any
-	acked   int64      // the offset that all heirs had before the failover
-	via     string     // the Sentinel that will start the failover
-	undo    []func()   // called in reverse order
-	demoted bool       // holdfast has demoted the old master
-	fenced  time.Time  // when commands began to wait
+	g      *Group
+	t      *Tracker
+	p      prober
+	began  time.Time
+	old    *View      // the View that served
+	master position   // the old master
+	heirs  []position // the replicas that Sentinel may choose
+	heir   string     // the one that it should choose; "": any
+	acked  int64      // the offset that all heirs had before the failover
+	via    string     // the Sentinel that will start the failover
+	undo   []func()   // called in reverse order
+	saved  bool       // holdfast has demoted the old master, which wrote its configuration file
+	fenced time.Time  // when commands began to wait
 }
 
 // Switchover runs a planned failover. It returns nil when another master is served or, with

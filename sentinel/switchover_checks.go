@@ -51,7 +51,10 @@ func (g *Group) tellSentinel(ctx context.Context, addr string, words ...string) 
 
 // sentinels returns those that count for this master: all but those of another group.
 func (s *switchover) sentinels() []SentinelStats {
-	all := s.g.Stats().Sentinels
+	var all []SentinelStats
+	for _, w := range *s.g.watchers.Load() { // not Stats, which may leave out s.via for another address of the same Sentinel
+		all = append(all, w.stats())
+	}
 	strangers := s.t.snapshot.Load().strangers
 	return slices.DeleteFunc(all, func(seen SentinelStats) bool { return strangers[seen.Address] })
 }

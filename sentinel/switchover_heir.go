@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -21,7 +22,7 @@ const (
 // called reports whether name means the node at addr: it is host:port, or the host alone.
 func called(addr, name string) bool {
 	host, _, _ := net.SplitHostPort(addr)
-	return addr == name || host == strings.Trim(name, "[]")
+	return strings.EqualFold(addr, name) || strings.EqualFold(host, strings.Trim(name, "[]"))
 }
 
 // checkHeir finds the requested replica among those that can take over.
@@ -32,7 +33,7 @@ func (s *switchover) checkHeir() error {
 	var can []string
 	for _, r := range s.heirs {
 		can = append(can, r.addr)
-		if called(r.addr, s.To) {
+		if called(r.addr, s.To) || slices.ContainsFunc(s.g.book.aliases(r.addr), func(alias string) bool { return called(alias, s.To) }) {
 			if s.heir != "" {
 				return fmt.Errorf("%s is both %s and %s; say which port", s.To, s.heir, r.addr)
 			}

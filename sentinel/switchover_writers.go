@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"time"
 
 	"holdfast/node"
@@ -39,7 +40,7 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	if isFence(was) {
 		return s.fencedByAnother(was)
 	}
-	s.say("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s", s.old.Master, minReplicas, was)
+	s.say("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.old.Master, minReplicas, was)
 	ours := strconv.Itoa(leastFence + rand.IntN(leastFence))
 	owns := func(now string) bool { return now == ours } // all that is known if the reply is lost
 	s.undo = append(s.undo, func() { s.putBackSetting(owns, was) })
@@ -101,14 +102,17 @@ func (s *switchover) on(ctx context.Context, addr string, do func(*node.Conn) er
 }
 
 // putBackSetting restores the previous value, if the fence is still this switchover's. It tries
-// for a while, even if ctx has ended. When Sentinel demotes a master it makes it write its
-// configuration file, so that is written again.
+// for a while, even if ctx has ended. A demotion, by Sentinel or by holdfast, writes the fence
+// to the node's configuration file, so that is written again.
 func (s *switchover) putBackSetting(owns func(now string) bool, was string) {
 	ctx, cancel := context.WithTimeout(context.Background(), handTime)
 	defer cancel()
 	for {
 		now, err := s.setting(ctx, s.old.Master, minReplicas)
 		if err == nil && !owns(now) {
+			if s.saved && !isFence(now) {
+				s.rewrite(ctx, s.old.Master)
+			}
 			s.sayLeft(s.old.Master, minReplicas, now)
 			return
 		}
@@ -121,11 +125,11 @@ func (s *switchover) putBackSetting(owns func(now string) bool, was string) {
 			break
 		}
 		if !pause(ctx, askAgain, nil) {
-			s.say("NOT put back, do it by hand on %s: CONFIG SET %s %s (%v)", s.old.Master, minReplicas, was, err)
+			s.say("NOT put back, do it by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.old.Master, minReplicas, was, err)
 			return
 		}
 	}
-	if now, err := s.p.replication(ctx, s.old.Master); err == nil && now.role != "master" && !s.demoted {
+	if now, err := s.p.replication(ctx, s.old.Master); s.saved || err == nil && now.role != "master" {
 		s.rewrite(ctx, s.old.Master)
 	}
 	s.say("put back: %s %s on %s", minReplicas, was, s.old.Master)
@@ -135,13 +139,15 @@ func (s *switchover) sayLeft(addr, name, value string) {
 	s.say("%s is %s on %s, but was not set by this switchover, which does not change it", name, value, addr)
 }
 
-// rewrite makes a node write its configuration file. Without a file this fails, and nothing
-// needs to be corrected.
+// rewrite makes a node write its configuration file. Without a file, nothing needs to be corrected.
 func (s *switchover) rewrite(ctx context.Context, addr string) {
-	_ = s.on(ctx, addr, func(c *node.Conn) error {
+	err := s.p.visit(ctx, addr, func(c *node.Conn) error {
 		_, err := c.Ask("CONFIG", "REWRITE")
 		return err
 	})
+	if err != nil && !strings.Contains(err.Error(), "without a config file") {
+		s.say("the configuration file of %s may still have a setting of this switchover; send it CONFIG REWRITE (%v)", addr, err)
+	}
 }
 
 // demote makes the old master a replica before its setting is restored: otherwise it would
@@ -157,8 +163,11 @@ func (s *switchover) demote(ctx context.Context) {
 				s.say("%s is left to Sentinel: %s", s.old.Master, out.objection)
 				return
 			}
-			if s.demoted = out.told; out.err == nil {
+			if s.saved = out.told && out.unsaved == nil; out.err == nil {
 				s.say("%s is a replica of %s", s.old.Master, of)
+				if out.unsaved != nil {
+					s.say("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.old.Master, out.unsaved)
+				}
 				return
 			}
 		}

@@ -3,10 +3,12 @@ package sentinel
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -42,6 +44,10 @@ type watcher struct {
 	log   zerolog.Logger
 	kick  chan struct{} // requests a poll
 
+	hangUp   atomic.Pointer[context.CancelFunc] // ends the present connections; see redial
+	overdue  atomic.Bool                        // the answer to the current poll is late
+	listedAs atomic.Pointer[string]             // its id as the registry knows it, also if it has never answered
+
 	asked atomic.Pointer[asked]    // state of the polls, replaced after each
 	heard atomic.Pointer[listened] // state of the subscription, replaced after each event
 	ear   atomic.Pointer[ear]      // the subscribed connection; nil: there is none, or the kernel cannot be asked about it
@@ -50,6 +56,9 @@ type watcher struct {
 // asked is the state of the polls.
 type asked struct {
 	id        string
+	run       string         // run id of its process
+	remote    netip.AddrPort // the address that answered
+	misnamed  bool           // its certificate is not valid for the watched address
 	connected bool
 	since     time.Time // when connected last changed
 	heard     time.Time
@@ -68,15 +77,45 @@ func newWatcher(g *Group, addr string, given bool) *watcher {
 	}
 	w.asked.Store(new(asked))
 	w.heard.Store(new(listened))
+	w.listedAs.Store(new(string))
 	return w
 }
 
 // run watches until ctx ends.
 func (w *watcher) run(ctx context.Context) {
-	var both sync.WaitGroup
-	both.Go(func() { w.poll(ctx) })
-	both.Go(func() { w.listen(ctx) })
-	both.Wait()
+	var complaints loglimit.Limit
+	for {
+		attempt, cancel := context.WithCancel(ctx)
+		w.hangUp.Store(&cancel)
+		var both sync.WaitGroup
+		both.Go(func() { w.poll(attempt, &complaints) })
+		both.Go(func() { w.listen(attempt) })
+		both.Wait()
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		w.unsubscribed(errMoved)
+		w.lost(errMoved, &complaints)
+	}
+}
+
+var errMoved = errors.New("its name now resolves to another address")
+
+// redial ends both connections, or the attempts to make them, and connects again at once.
+func (w *watcher) redial() {
+	if cancel := w.hangUp.Load(); cancel != nil {
+		(*cancel)()
+	}
+}
+
+// answering reports whether the Sentinel answers polls in time.
+func (w *watcher) answering() bool { return w.asked.Load().connected && !w.overdue.Load() }
+
+// failed reports whether the last attempt to poll has failed.
+func (w *watcher) failed() bool {
+	a := w.asked.Load()
+	return !a.connected && a.failures > 0
 }
 
 // pollNow requests a poll that begins after this call. It does not block.
@@ -88,15 +127,14 @@ func (w *watcher) pollNow() {
 }
 
 // poll polls until ctx ends, and reconnects as needed.
-func (w *watcher) poll(ctx context.Context) {
+func (w *watcher) poll(ctx context.Context, complaints *loglimit.Limit) {
 	var pace backoff
-	var complaints loglimit.Limit
 	for ctx.Err() == nil {
-		err := w.polls(ctx, &pace, &complaints)
+		err := w.polls(ctx, &pace, complaints)
 		if ctx.Err() != nil {
 			return
 		}
-		w.lost(err, &complaints)
+		w.lost(err, complaints)
 		w.miss(ctx, time.Now())
 		pause(ctx, pace.next(err), nil)
 	}
@@ -111,6 +149,7 @@ func (w *watcher) polls(ctx context.Context, pace *backoff, complaints *loglimit
 	}
 	defer c.Close()
 	began := time.Now()
+	remote, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 	id, nameless, err := w.identify(c)
 	if err != nil {
 		return err
@@ -120,7 +159,7 @@ func (w *watcher) polls(ctx context.Context, pace *backoff, complaints *loglimit
 		if err != nil {
 			return err
 		}
-		answer.forbidden = cmp.Or(nameless, answer.forbidden)
+		answer.forbidden, answer.remote = cmp.Or(nameless, answer.forbidden), remote
 		pace.held(began)
 		if !w.tell(ctx, answer, complaints) {
 			w.pollNow()
@@ -159,6 +198,7 @@ func (w *watcher) identify(c *node.Conn) (id string, nameless, err error) {
 type answer struct {
 	asked     time.Time
 	id        string
+	remote    netip.AddrPort
 	forbidden error // an ACL forbids a question that is not essential
 	info      map[string]string
 	questions []*question
@@ -214,7 +254,11 @@ func (q *question) read(replies []node.Reply) error {
 // ask polls once, in one round trip.
 func (w *watcher) ask(ctx context.Context, c *node.Conn, id string) (*answer, error) {
 	a := &answer{asked: time.Now(), id: id, info: make(map[string]string)}
-	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueShare, func() { w.miss(ctx, a.asked) })
+	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueShare, func() {
+		w.overdue.Store(true)
+		w.miss(ctx, a.asked)
+	})
+	defer w.overdue.Store(false)
 	defer overdue.Stop()
 	commands := [][]string{{"INFO"}}
 	for _, name := range w.group.names {
@@ -243,7 +287,7 @@ func (w *watcher) ask(ctx context.Context, c *node.Conn, id string) (*answer, er
 func (w *watcher) tell(ctx context.Context, a *answer, complaints *loglimit.Limit) bool {
 	last := w.asked.Load()
 	next := &asked{
-		id: a.id, connected: true, since: last.since, heard: time.Now(),
+		id: a.id, run: a.info["run_id"], remote: a.remote, connected: true, since: last.since, heard: time.Now(),
 		tilt: a.info["sentinel_tilt"] == "1", polls: last.polls + 1, failures: last.failures,
 	}
 	whole := true
@@ -316,13 +360,19 @@ func (w *watcher) report(ctx context.Context, a *answer, q *question) (report, e
 		return to
 	}
 	r.readReplicas(q.replicas, dialable)
-	r.readPeers(q.sentinels, dialable)
+	for _, s := range r.replicas {
+		if s.down() || hasFlag(s.Flags, "disconnected") {
+			w.group.book.recheck(s.Address)
+		}
+	}
+	r.readPeers(q.sentinels, func(host, port string) string { return w.group.watchedAt(host, port, dialable(host, port)) })
 	return r, cmp.Or(unresolved, a.forbidden, q.forbidden)
 }
 
 // miss reports that the answer to a poll that began then is overdue, or will not come. The
 // timer of a poll calls it on its own goroutine.
 func (w *watcher) miss(ctx context.Context, asked time.Time) {
+	w.group.reviewNow()
 	for _, t := range w.group.trackers {
 		t.miss(ctx, w.addr, asked)
 	}
@@ -335,6 +385,7 @@ func (w *watcher) lost(err error, complaints *loglimit.Limit) {
 		last.since = time.Now()
 	}
 	last.connected, last.err = false, explain(err)
+	last.misnamed = errors.As(err, new(x509.HostnameError))
 	last.failures++
 	w.asked.Store(&last)
 	w.complain(complaints, "lost", errors.New("not answering: "+last.err))

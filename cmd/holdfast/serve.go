@@ -82,7 +82,7 @@ func serveWith(ctx context.Context, file string, out streams) int {
 		others.wanted = routers.Courteous()
 	}
 	last := &lastReload{}
-	rounds := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg)
+	rounds := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
 	server := health.New(cfg.Health.Address, b, health.Below{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: switcher(group, p),
 		Reload: last.now, Nodes: rounds.Nodes, LostLines: lines.lost.Load,

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+)
+
+// An old master that holdfast has demoted restarts as a replica, and without the fence of a switchover.
+func TestDemotionIsSaved(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	for _, by := range []string{"demote_old_master", "fence-writers"} {
+		t.Run(by, func(t *testing.T) {
+			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: time.Minute})
+			old := c.Nodes[0]
+			h := rig.New(t, rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: mymaster}]\nfailover: {demote_old_master: %v}\n",
+				c.Sentinels[0].Addr, address(t), by == "demote_old_master")})
+			if err := h.AwaitReady(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if by == "fence-writers" {
+				if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers"); err != nil {
+					t.Fatalf("%v:\n%s", err, out)
+				}
+			} else if err := c.Failover(t.Context()); err != nil {
+				t.Fatal(err)
+			} else if err := h.AwaitLog(t.Context(), "holdfast has made it a replica"); err != nil {
+				t.Fatal(err)
+			}
+			if conf, err := os.ReadFile(serverConfigFile(t, old)); err != nil || !strings.Contains(string(conf), "replicaof "+strings.Replace(c.Nodes[1].Addr, ":", " ", 1)) {
+				t.Errorf("%v; the file is:\n%s", err, conf)
+			}
+			if err := old.Restart(t.Context(), redistest.Keep); err != nil {
+				t.Fatal(err)
+			}
+			if role, err := old.Role(t.Context()); role != "slave" {
+				t.Errorf("it restarts as %s, %v", role, err)
+			}
+			if got := replyOf(t, old, "CONFIG", "GET", "min-replicas-to-write"); got != "[min-replicas-to-write 0]" {
+				t.Errorf("it restarts with %s", got)
+			}
+		})
+	}
+}

@@ -1,0 +1,299 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/net/dns/dnsmessage"
+
+	"holdfast/config"
+	"holdfast/health"
+	"holdfast/internal/pki"
+	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
+	"holdfast/sentinel"
+)
+
+// resolveAll makes every name that is not in the hosts file resolve to 127.0.0.host in this process.
+func resolveAll(t *testing.T, host *atomic.Int32) {
+	answer := func(c net.Conn) {
+		defer c.Close()
+		var length uint16
+		if binary.Read(c, binary.BigEndian, &length) != nil {
+			return
+		}
+		query := make([]byte, length)
+		var m dnsmessage.Message
+		if _, err := io.ReadFull(c, query); err != nil || m.Unpack(query) != nil {
+			return
+		}
+		m.Response, m.Authoritative, m.Additionals = true, true, nil
+		if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
+			m.Answers = []dnsmessage.Resource{{
+				Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class},
+				Body:   &dnsmessage.AResource{A: [4]byte{127, 0, 0, byte(host.Load())}},
+			}}
+		}
+		if reply, err := m.Pack(); err == nil {
+			c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...))
+		}
+	}
+	before := net.DefaultResolver
+	t.Cleanup(func() { net.DefaultResolver = before })
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go answer(server)
+		return client, nil
+	}}
+}
+
+// replyOf sends a command to a server, and returns the reply as text.
+func replyOf(t *testing.T, n *redistest.Node, args ...any) string {
+	t.Helper()
+	reply, err := n.Do(t.Context(), args...)
+	if err != nil {
+		t.Fatalf("%s: %v: %v", n, args, err)
+	}
+	return fmt.Sprint(reply)
+}
+
+func pollUntil(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	if err := rig.Poll(t.Context(), 20*time.Millisecond, func() error {
+		if !holds() {
+			return fmt.Errorf("never: %s", what)
+		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func portPart(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return port
+}
+
+func serverConfigFile(t *testing.T, n *redistest.Node) string {
+	t.Helper()
+	info, err := n.Info(t.Context(), "server")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return info["config_file"]
+}
+
+// examined returns what doctor says about a configuration.
+func examined(t *testing.T, file string) string {
+	out, _ := exec.CommandContext(t.Context(), rig.Program(t), "doctor", "-c", file).CombinedOutput() // troubles are an exit code
+	return string(out)
+}
+
+// A Sentinel comes back under its name at another address, and leads a failover. The other
+// Sentinels cannot use the test's resolver, so they reach it at 127.0.0.1, which holdfast maps to the name.
+func TestRestartedSentinelLeadsAFailover(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	for _, how := range []string{"configured", "discovered"} {
+		t.Run(how, func(t *testing.T) {
+			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 3, DownAfter: time.Minute, SentinelConf: []string{"bind 127.0.0.1 127.0.0.2"}})
+			var host atomic.Int32
+			host.Store(2)
+			resolveAll(t, &host)
+			leader := c.Sentinels[2]
+			name, addresses := "pod.test:"+portPart(leader.Addr), c.SentinelAddrs()[:2]
+			if how == "configured" {
+				addresses = append(addresses, name)
+			}
+			cfg, err := config.Parse(fmt.Appendf(nil, `
+sentinel: {addresses: ["%s"], address_map: {"%s": "%s"}}
+listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, `", "`), leader.Addr, name), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			h, err := rig.Serve(t.Context(), cfg, zerolog.New(zerolog.NewTestWriter(t)).Level(zerolog.InfoLevel), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer h.Stop()
+			heard := func() int {
+				return len(slices.DeleteFunc(h.Group.Stats().Sentinels, func(s sentinel.SentinelStats) bool { return !s.Subscribed }))
+			}
+			pollUntil(t, "all Sentinels are heard", func() bool { return heard() == 3 })
+
+			file := serverConfigFile(t, leader)
+			leader.Stop()
+			pollUntil(t, "the Sentinel is missed", func() bool { return heard() == 2 })
+			conf, err := os.ReadFile(file)
+			if err == nil {
+				err = os.WriteFile(file, []byte(strings.ReplaceAll(string(conf), "127.0.0.2", "127.0.0.3")), 0o600)
+			}
+			if err == nil {
+				host.Store(3)
+				err = leader.Restart(t.Context(), redistest.Keep)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			// A busy machine gets some time, but less than a cached answer lasts.
+			for end := time.Now().Add(2 * time.Second); heard() < 3 && time.Now().Before(end); {
+				time.Sleep(10 * time.Millisecond)
+			}
+
+			client, err := respclient.Dial(h.Addr(0), patience)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			var acked atomic.Int64
+			var writing sync.WaitGroup
+			ctx, stop := context.WithCancel(t.Context())
+			defer writing.Wait()
+			defer stop()
+			writing.Go(func() {
+				for rig.Sleep(ctx, 2*time.Millisecond) == nil {
+					if reply, err := client.Do("INCR", "n"); err != nil || reply.Failed() {
+						t.Errorf("INCR: %v, %v", reply, err)
+						return
+					}
+					acked.Add(1)
+				}
+			})
+			pollUntil(t, "the failover begins", func() bool {
+				_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", c.Name())
+				return err == nil
+			})
+			pollUntil(t, "the replica is served", func() bool {
+				v := h.Group.Tracker(c.Name()).View()
+				return v.Serving() && v.Master == c.Nodes[1].Addr
+			})
+			stop()
+			writing.Wait()
+			if got := replyOf(t, c.Nodes[1], "GET", "n"); got != fmt.Sprint(acked.Load()) {
+				t.Errorf("%s of %d acknowledged writes are left", got, acked.Load())
+			}
+			if st := h.Group.Stats(); len(st.Sentinels) != 3 || st.Masters[0].KnownSentinels != 3 {
+				t.Errorf("%d Sentinels are listed and %d counted", len(st.Sentinels), st.Masters[0].KnownSentinels)
+			}
+		})
+	}
+}
+
+// All servers are announced as localhost, which is the only name in their certificate.
+func TestTLSWithAnnouncedNames(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	ca, err := pki.New(t.TempDir(), "ca")
+	if err == nil {
+		err = ca.IssueFor("server")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	before := redistest.TLS
+	t.Cleanup(func() { redistest.TLS = before })
+	redistest.TLS = ca
+	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 2, DownAfter: time.Minute})
+	old, heir := c.Nodes[0], c.Nodes[1]
+	replyOf(t, heir, "CONFIG", "SET", "replica-announce-ip", "localhost")
+	replyOf(t, heir, "CONFIG", "SET", "replica-priority", 1) // or --to waits until the Sentinels have noticed
+	replyOf(t, heir, "REPLICAOF", "localhost", portPart(old.Addr))
+	pollUntil(t, "the replica has a name", func() bool { return strings.Contains(replyOf(t, old, "INFO", "replication"), "ip=localhost") })
+	for _, s := range c.Sentinels {
+		replyOf(t, s, "SENTINEL", "REMOVE", c.Name())
+	}
+	for _, s := range c.Sentinels {
+		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes")
+		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "announce-hostnames", "yes")
+		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "announce-ip", "localhost")
+		replyOf(t, s, "SENTINEL", "MONITOR", c.Name(), "localhost", portPart(old.Addr), 2)
+	}
+	for _, s := range c.Sentinels {
+		pollUntil(t, "the Sentinels know all servers by name", func() bool {
+			return strings.Contains(replyOf(t, s, "SENTINEL", "SENTINELS", c.Name()), "ip localhost") &&
+				strings.Contains(replyOf(t, s, "SENTINEL", "REPLICAS", c.Name()), "master-link-status ok")
+		})
+	}
+
+	kinds := []string{"acknowledge: 1", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica"}
+	addrs := make([]string, len(kinds))
+	conf := fmt.Sprintf("sentinel: {addresses: [\"localhost:%s\"], tls: {enabled: true, ca_file: %s}}\nredis: {tls: {enabled: true, ca_file: %[2]s}}\nlisteners:\n",
+		portPart(c.Sentinels[0].Addr), ca.File("ca.pem"))
+	for i, kind := range kinds {
+		addrs[i] = address(t)
+		conf += fmt.Sprintf("- {address: %q, master: mymaster, %s}\n", addrs[i], kind)
+	}
+	h := rig.New(t, rig.Options{Config: conf})
+	var st health.Status
+	pollUntil(t, "the master is served, and both Sentinels are heard", func() bool {
+		if strings.Contains(h.Log(), "x509") {
+			t.Fatal("a certificate is refused")
+		}
+		return h.Status(t.Context(), &st) == nil && len(st.Sentinels) == 2 && st.Sentinels[0].Subscribed && st.Sentinels[1].Subscribed
+	})
+	if err := h.AwaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	dial := func(i int) *client { return (&program{address: addrs[i]}).dial(t) }
+	dial(0).do(t, "SET k v", "+OK")
+	dial(1).do(t, "EXISTS k", ":1")
+	dial(3).do(t, "EXISTS k", ":1")
+	reader := dial(2)
+	pollUntil(t, "the replica answers a read", func() bool {
+		if reply, err := reader.Do("STRLEN", "k"); err != nil || reply.Number() != 1 { // an inline command would go to the master
+			t.Fatalf("STRLEN: %v, %v", reply, err)
+		}
+		return strings.Contains(replyOf(t, heir, "INFO", "commandstats"), "cmdstat_strlen")
+	})
+	if out := examined(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // only the master can tell
+		t.Errorf("doctor says:\n%s", out)
+	}
+	if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers", "--to", "localhost:"+portPart(heir.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	dial(1).do(t, "DEL k", ":1")
+	if strings.Contains(h.Log(), "x509") {
+		t.Error("a certificate was refused")
+	}
+}
+
+// Three Sentinels are configured by name and announced by address; two of them are stopped.
+func TestStoppedSentinelsCountOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 3, DownAfter: time.Minute})
+	c.Sentinels[1].Kill()
+	c.Sentinels[2].Kill()
+	names := strings.ReplaceAll(strings.Join(c.SentinelAddrs(), `", "`), "127.0.0.1", "localhost")
+	h := rig.New(t, rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [\"%s\"], timeout: 500ms}\nlisteners: [{address: %q, master: mymaster}]\n", names, address(t))})
+	if err := h.AwaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	out := examined(t, h.File)
+	if !strings.Contains(out, "1 of 3 Sentinels answer, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
+		t.Errorf("doctor says:\n%s", out)
+	}
+	var st health.Status
+	if err := h.Status(t.Context(), &st); err != nil {
+		t.Fatal(err)
+	}
+	if got := st.Masters[0].Sentinels; got.Known != 3 || got.Needed != 2 || len(st.Sentinels) != 3 {
+		t.Errorf("%+v, and %d are listed", got, len(st.Sentinels))
+	}
+}

@@ -1,0 +1,79 @@
+package sentinel
+
+import (
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+)
+
+// A node that cannot save its demotion is demoted all the same, its subscribers are closed, and the log says so.
+func TestDemotionThatCannotBeSaved(t *testing.T) {
+	long(t)
+	for why, args := range map[string][]string{
+		"without a config file": nil,
+		"unknown command":       {"--rename-command", "CONFIG", "hidden"},
+		"NOPERM":                {"--user", "default", "on", "nopass", "~*", "&*", "+@all", "-config"},
+	} {
+		t.Run(why, func(t *testing.T) {
+			heir := redistest.New(t, redistest.Options{}).Nodes[0]
+			old := withoutFile(t, args)
+			_, port, _ := strings.Cut(old, ":")
+			mustDo(t, heir, "REPLICAOF", "127.0.0.1", port)
+			eventually(t, "the replica is in sync", func() bool { return strings.Contains(mustDo(t, heir, "ROLE"), "connected") })
+			mustDo(t, heir, "REPLICAOF", "NO", "ONE")
+			subscriber, err := respclient.Dial(old, patience)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer subscriber.Close()
+			if _, err := subscriber.Do("SUBSCRIBE", "news"); err != nil {
+				t.Fatal(err)
+			}
+
+			var log strings.Builder
+			conf, fo := settings(nil)
+			conf.Timeout = config.Duration(patience)
+			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
+			out := tracker.tell(t.Context(), demotion{old: old, by: heir.Addr, of: heir.Addr, run: tracker.ask(t.Context(), old).runID})
+			if now := tracker.ask(t.Context(), old); !out.told || out.err != nil || now.verdict != isReplica {
+				t.Fatalf("%+v; %s", out, now.why)
+			}
+			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), why) {
+				t.Fatalf("the log is %q", &log)
+			}
+			if _, err := subscriber.Do("PING"); err == nil {
+				t.Error("the subscriber is still connected")
+			}
+		})
+	}
+}
+
+// withoutFile starts a master that has only arguments, and returns its address.
+func withoutFile(t *testing.T, args []string) string {
+	server, err := redistest.Find("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	port, err := redistest.FreePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := "127.0.0.1:" + strconv.Itoa(port)
+	cmd := exec.Command(server, append([]string{"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "", "--repl-diskless-sync", "no"}, args...)...)
+	cmd.Dir = t.TempDir()
+	process, err := (*redistest.Host)(nil).Start(cmd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(process.Kill)
+	p := prober{nodes: nodes(), timeout: patience}
+	eventually(t, "it answers", func() bool { return p.ask(t.Context(), addr).verdict == isMaster })
+	return addr
+}
