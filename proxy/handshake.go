@@ -58,6 +58,11 @@ func (p *Proxy) place(o *order, res *prepared) error {
 			return err
 		}
 	}
+	if o.bytes || res.locked {
+		if err := o.checkReplica(nil); err != nil {
+			return err
+		}
+	}
 	if res.fd, err = dupConn(c); err == nil && res.tls != nil {
 		roomForRecords(res.fd)
 	}
@@ -77,6 +82,11 @@ func (p *Proxy) converse(o *order, c net.Conn, res *prepared) error {
 	h := handshake{Conn: talk, certificate: certificateOf(p.nodes.TLS)}
 	if err := h.login(o, res); err != nil {
 		return err
+	}
+	if !res.locked {
+		if err := o.checkReplica(talk); err != nil {
+			return err
+		}
 	}
 	if res.proven && !res.locked && o.reader == nil {
 		if err := o.site.m.introduce(o, &h, p.timeout+handshakeTime); err != nil {

@@ -355,7 +355,7 @@ func (l *holding) supersede(s *session, u *upstream, v *sentinel.View) {
 		l.waited(s)
 		l.links.flush(s)
 		l.again(s)
-	case v.Serving() && u.share != nil:
+	case v.Serving() && u.share != nil, !v.Serving() && s.awaitsReplica():
 		l.answers.leave(s)
 	case v.Serving():
 		u.become(upSuspended)

@@ -67,6 +67,8 @@ type guide interface {
 	DownAfter() time.Duration
 	Doubt(v *sentinel.View, why string)
 	Affirmed(v *sentinel.View, after time.Time) bool
+	HadStream(id, before uint64) bool
+	CheckReplica(ctx context.Context, addr string, info map[string]string) error
 	CatchUp()
 	Alert() *sentinel.Alert
 }

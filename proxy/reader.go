@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"slices"
 	"syscall"
 	"time"
@@ -12,18 +13,22 @@ import (
 // writes, holdfast asks the replica for its replication offset (howFar). The first answer shows
 // whether the replies that follow are new enough for each client, the second how far the
 // clients have seen the data then. A reply that is too old is discarded, and the master is
-// asked.
+// asked. Clients that accept data of any age need only the first answer, which also shows
+// whether the replica has the master's data at all.
 
 // reader is a connection to a replica.
 type reader struct {
 	addr      string
-	any       bool      // clients accept data of any age, so the replica is not asked for its offset
+	any       bool      // clients accept data of any age
+	blind     bool      // and their user may not ask for the offset
 	near      bool      // preferred by the listener
 	u         *upstream // nil: not connected
 	preparing bool
 	fit       bool      // the replica may be read from
 	since     time.Time // when the connection was made
 	notBefore time.Time // no new attempt before this time
+	refusing  time.Time // no batch before this time, because the replica has refused one
+	retries   *site     // whose clients have taken batches back and may try another replica; nil: none
 
 	out     []byte   // to be written
 	turns   []*batch // what the next replies answer; nil: the question for the offset
@@ -35,6 +40,8 @@ type reader struct {
 	active  bool     // in reads.active
 
 	version  version       // by the last answer to howFar
+	heard    time.Time     // when that came
+	unfit    bool          // it showed no data of this master
 	lag      time.Duration // estimate of how long the replica lacks what the master has
 	progress time.Time     // when the last reply came, or the first batch after all were answered
 	count    *readCounts
@@ -69,11 +76,15 @@ func (r *reader) before(o *reader) bool {
 
 // ready reports whether commands may be written.
 func (r *reader) ready(now time.Time) bool {
-	return r.u != nil && r.fit && (r.idle() || now.Sub(r.progress) <= stallTime)
+	return r.u != nil && r.fit && !r.unfit && !now.Before(r.refusing) && (r.idle() || now.Sub(r.progress) <= stallTime)
 }
 
 // promises reports whether the replica has, or by now may have, what the client has seen.
+// Without a master it is tried once, and again only when watch has found that it has caught up.
 func (r *reader) promises(s *session, now time.Time) bool {
+	if v := s.site.view; !v.Serving() {
+		return r.version.covers(s.sight.seen) && !r.version.syncs || r.heard.Before(v.Since) || r.heard.Before(time.Unix(0, s.sight.at))
+	}
 	if r.version.syncs && now.Sub(r.progress) < lookAgain {
 		return false
 	}
@@ -82,7 +93,7 @@ func (r *reader) promises(s *session, now time.Time) bool {
 
 // ask requests the replica's offset, unless that is already the last thing requested.
 func (r *reader) ask() {
-	if r.any || !r.idle() && r.turns[len(r.turns)-1] == nil {
+	if r.blind || !r.idle() && r.turns[len(r.turns)-1] == nil {
 		return
 	}
 	r.out = append(r.out, howFar...)
@@ -99,8 +110,8 @@ func (r *reader) push(b *batch) {
 	r.turns = append(r.turns, b)
 }
 
-// add schedules a batch to be written at the end of the round.
-func (l *reads) add(r *reader, b *batch) {
+// begin schedules a write at the end of the round, which begins with the question for the offset.
+func (l *reads) begin(r *reader) {
 	if r.idle() {
 		r.progress = l.now
 	}
@@ -109,6 +120,23 @@ func (l *reads) add(r *reader, b *batch) {
 		l.dirty = append(l.dirty, r)
 		r.ask()
 	}
+	if !r.active {
+		r.active = true
+		l.active = append(l.active, r)
+		l.armWithin(stallTime)
+	}
+}
+
+// watch asks for the offset of a replica that gets no batches, to learn when it can answer again.
+func (l *reads) watch(r *reader) {
+	if r.u != nil && r.fit && !r.blind && r.idle() && (r.unfit || !r.u.site.view.Serving() && l.now.Sub(r.heard) >= lookAgain/2) {
+		l.begin(r)
+	}
+}
+
+// add schedules a batch to be written at the end of the round.
+func (l *reads) add(r *reader, b *batch) {
+	l.begin(r)
 	if b.calls {
 		r.out = appendReadOnly(r.out, b.cmds)
 	} else {
@@ -117,18 +145,15 @@ func (l *reads) add(r *reader, b *batch) {
 	b.r = r
 	r.push(b)
 	l.readOn(r)
-	if !r.active {
-		r.active = true
-		l.active = append(l.active, r)
-		l.armWithin(stallTime)
-	}
 }
 
 // flush writes what has gathered in this round.
 func (l *reads) flush() {
 	for _, r := range l.dirty {
 		if r.gathers = false; r.u != nil {
-			r.ask()
+			if !r.any {
+				r.ask()
+			}
 			l.write(r)
 		}
 	}
@@ -199,7 +224,7 @@ func (l *reads) readOn(r *reader) {
 	}
 }
 
-// readLate reads where the previous round stopped.
+// readLate reads where the previous round stopped, and offers withdrawn batches to other replicas.
 func (l *reads) readLate() {
 	late := l.late
 	l.late = nil
@@ -207,6 +232,10 @@ func (l *reads) readLate() {
 		if r.u != nil {
 			l.read(r)
 			l.links.relieve()
+		}
+		if site := r.retries; site != nil {
+			r.retries = nil
+			l.retryAll(site)
 		}
 	}
 }
@@ -305,7 +334,7 @@ func (l *reads) heed(b *batch) {
 // passes reports whether the client gets a reply. An error may be specific to the replica, and
 // data may be too old; in both cases the master is asked.
 func (l *reads) passes(r *reader, b *batch, reply []byte) bool {
-	if b.s == nil || reply[0] == '-' {
+	if b.s == nil || reply[0] == '-' || r.unfit {
 		return false
 	}
 	if b.done > 0 || r.any {
@@ -325,14 +354,15 @@ func (l *reads) passes(r *reader, b *batch, reply []byte) bool {
 
 // refuse sends the batch to the master instead. If there is no master, another replica may
 // answer, unless this reply was an error that it might give, too. A replica that can answer nobody now is
-// left out until the replicas are chosen anew.
+// left out for a while or, if it cannot be asked for its state, until the replicas are chosen anew.
 func (l *reads) refuse(b *batch, reply []byte) {
 	if b.s == nil {
 		return
 	}
 	failed := reply[0] == '-'
 	if refusalOf(reply) == refusalRole {
-		failed, b.r.fit = false, false
+		failed, b.r.refusing = false, l.now.Add(lastBackoff)
+		b.r.fit = b.r.fit && !b.r.blind
 	}
 	if failed && b.calls {
 		b.s.site.calls.refuse(b.rest(), l.now)
@@ -365,12 +395,17 @@ func (l *reads) answered(r *reader, b *batch) {
 // heard handles the answer to howFar. It returns false if the connection is given up.
 func (l *reads) heard(r *reader, reply []byte) bool {
 	v, ok := readVersion(reply)
+	if !ok && r.any && (bytes.HasPrefix(reply, []byte("-NOPERM")) || bytes.HasPrefix(reply, []byte("-ERR unknown command"))) {
+		r.blind = true // the connection was checked with holdfast's own login
+		return true
+	}
 	if !ok {
 		l.unable(r.u.site, r.addr, reply)
 		l.lost(r, "does not say how far it is")
 		return false
 	}
-	r.version = v
+	r.version, r.heard = v, l.now
+	r.unfit = v.empty() || !r.u.site.m.tracker.HadStream(v.stream, v.before)
 	l.release(r, v.seen)
 	if v.master && r.u.site.view.Serving() {
 		l.lost(r, "says role:master")
@@ -423,8 +458,22 @@ func (l *reads) withdraw(b *batch, master bool) {
 	case b.done > 0 && !b.r.any: // and what it got may be newer than what it had seen
 		s.sight = sight{seen: b.r.version.upTo(), at: l.now.UnixNano()}
 	}
-	l.weigh(s)
+	if l.weigh(s); s.phase != phaseClosed && !s.site.view.Serving() {
+		l.wait(s, b)
+	}
 	l.again(s)
+}
+
+// wait holds the client of a withdrawn batch while no master serves. Its time runs from the
+// first attempt, so that further attempts do not extend hold.max_wait.
+func (l *reads) wait(s *session, b *batch) {
+	if l.requests.putOff(s); !s.wait.since.IsZero() && b.done == 0 {
+		s.wait.since = b.since
+	}
+	if b.r.retries == nil {
+		b.r.retries = s.site
+		l.late = append(l.late, b.r)
+	}
 }
 
 // abandon records that the client no longer waits for its batch.
@@ -455,6 +504,7 @@ func (l *reads) lost(r *reader, why string) {
 	}
 	clear(r.turns)
 	r.u, r.version, r.out, r.turns, r.head = nil, version{}, r.out[:0], r.turns[:0], 0
+	r.heard, r.refusing, r.unfit, r.blind = time.Time{}, time.Time{}, false, false
 	l.links.dropUpstream(u)
 	if l.now.Sub(r.since) < lastBackoff {
 		r.notBefore = l.now.Add(lastBackoff)
@@ -463,6 +513,11 @@ func (l *reads) lost(r *reader, why string) {
 	for _, c := range u.site.crews {
 		c.looked = time.Time{} // Sentinel closes all connections of a node that gets another role or master
 	}
+}
+
+// overdue reports whether a batch that may be slow has taken longer than its client may wait for a master.
+func (l *reads) overdue(b *batch) bool {
+	return b.s != nil && !b.s.site.view.Serving() && l.now.Sub(b.since) >= max(l.hold.patience(b.s), l.p.timeout)
 }
 
 // look moves clients away that have waited too long behind the command of another, and gives up
@@ -481,7 +536,7 @@ func (l *reads) look() {
 			l.release(r, r.version.upTo())
 			first := true // this batch may be what takes so long
 			for _, b := range r.turns[r.head:] {
-				if b != nil && (!first || b.fast && r.tail == tailHeld) {
+				if b != nil && (!first || (b.fast || l.overdue(b)) && r.tail == tailHeld) {
 					l.withdraw(b, false)
 				}
 				first = first && b == nil

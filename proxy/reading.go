@@ -37,7 +37,8 @@ type batch struct {
 	sure bool // the replica was known to have what the client has seen
 	fast bool // the server's command table says that all of them are fast
 
-	calls bool // FCALL is among them
+	calls bool      // FCALL is among them
+	since time.Time // when the client began to wait for them
 }
 
 // rest returns the commands that are not answered.
@@ -95,6 +96,9 @@ func (l *reads) takes(s *session, buf []byte) bool {
 	}
 	b := reuse(&l.batches)
 	found.s, found.cmds, found.sure = s, append(b.cmds[:0], buf[:end]...), r.version.covers(s.sight.seen)
+	if found.since = s.wait.since; found.since.IsZero() {
+		found.since = l.now
+	}
 	*b = found
 	s.sight.batch = b
 	l.time(s)
@@ -196,6 +200,7 @@ func (l *reads) muster(s *session, c *crew, k crewKey) {
 	}
 	for _, r := range c.readers {
 		r.forget()
+		l.watch(r)
 		if r.fit && r.u == nil && !r.preparing && !l.now.Before(r.notBefore) {
 			l.prepare(s, r, k.key)
 		}

@@ -323,6 +323,8 @@ func (u *upstream) settledLogin(k command.Kind, typ byte, frame []byte) {
 	s.stateOf().Accept(k, s.pend.command())
 	switch {
 	case u.proven && u.id != 0:
+	case u.unchecked():
+		u.become(upFinished)
 	case k == command.Auth:
 		s.login.prove = true
 	default:

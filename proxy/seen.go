@@ -3,6 +3,8 @@ package proxy
 import (
 	"bytes"
 	"strconv"
+
+	"holdfast/sentinel"
 )
 
 // How far a client has seen its master's data is a position in the replication stream: the id
@@ -35,6 +37,9 @@ type version struct {
 	syncs  bool // the node is about to replace its data
 	still  bool // the node is a replica without a link, whose data does not change
 }
+
+// empty reports whether the node is a replica that has no copy of any master's data.
+func (v *version) empty() bool { return v.still && v.offset == sentinel.NoOffset }
 
 // upTo returns what a client has seen whose commands were answered after this version was told.
 func (v *version) upTo() seen {

@@ -24,9 +24,15 @@ type Deputy struct {
 	doubts   chan doubting
 	calm     *Alert
 
+	rejections chan doubting // a new connection has found the replica unfit
+	lastCheck  chan proof    // holds the last probe of checkByProbe, except while that probes
+
 	// Used by run only.
 	avoided   map[string]time.Time // replicas whose probe failed, and until when they are not tried
+	faults    map[string]string    // why it failed
 	linked    time.Time            // when the current replica was last linked to its master
+	probed    time.Time            // when the last probe of the current replica ended
+	unlinked  bool                 // it had no link then
 	inherited string               // the replica that serves in a predecessor; "" once one serves here
 }
 
@@ -64,6 +70,7 @@ type affirmation struct {
 const (
 	deputyEvery = 100 * time.Millisecond // between two looks at the replicas
 	deputyEager = 10 * time.Millisecond  // the same without a master, when one of them may be promoted
+	deputyCheck = 250 * time.Millisecond // between two probes of the serving replica, while it is linked
 	avoidedFor  = time.Second            // after a failed probe
 )
 
@@ -74,7 +81,9 @@ const relinkTime = 5 * time.Second
 func newDeputy(of *Tracker, l config.Listener, log zerolog.Logger) *Deputy {
 	name := of.name + "/replicas" // no Sentinel has a master with such a name
 	d := &Deputy{name: name, on: l, of: of, log: log.With().Str("master", name).Logger(), doubts: make(chan doubting, 1),
-		calm: &Alert{superseded: make(chan struct{})}, avoided: map[string]time.Time{}}
+		calm: &Alert{superseded: make(chan struct{})}, avoided: map[string]time.Time{},
+		faults: map[string]string{}, rejections: make(chan doubting, 1), lastCheck: make(chan proof, 1)}
+	d.lastCheck <- proof{}
 	d.affirmed.Store(&affirmation{})
 	d.current.Store(&View{Name: name, Reason: "no replica is known yet", Since: time.Now(), superseded: make(chan struct{}), known: new(atomic.Pointer[MasterStats])})
 	d.current.Load().known.Store(new(MasterStats))
@@ -130,6 +139,11 @@ func (d *Deputy) run(ctx context.Context) {
 			if q.seq == d.View().Seq {
 				doubted = q.why
 			}
+		case q := <-d.rejections:
+			if v := d.View(); q.seq == v.Seq {
+				doubted = q.why
+				d.avoid(v.Master, q.why)
+			}
 		case <-master.Superseded():
 			master = d.of.View()
 		case <-timer.C:
@@ -141,49 +155,87 @@ func (d *Deputy) run(ctx context.Context) {
 	}
 }
 
-// look publishes the best replica whose probe succeeds.
+// look publishes the best replica whose probe shows that it has the master's data.
 func (d *Deputy) look(ctx context.Context, master *View, doubted string) {
-	heir := d.of.snapshot.Load().Candidate // to be promoted in a failover
+	known := d.of.snapshot.Load()
+	if master.State == Verifying && known.LastProbe == "" && !d.View().Serving() {
+		return // the first probe of the master will tell its replication id
+	}
+	heir := known.Candidate // to be promoted in a failover
 	all := slices.DeleteFunc(slices.Clone(master.Replicas()), func(r Replica) bool { return r.Address == master.Master || r.Address == heir })
 	v := d.View()
 	v.known.Store(&MasterStats{Replicas: all})
 	now := time.Now() // the same for all, so that each is asked once, however long it takes
-	for reason := doubted; ctx.Err() == nil; {
+	for ctx.Err() == nil {
 		r := d.best(all, master.Serving(), doubted != "", now)
-		switch {
-		case r == nil:
-			d.become(View{State: Doubt, Reason: cmp.Or(reason, "none of the replicas known to the Sentinels can be read from")}, all)
+		if r == nil {
+			d.become(View{State: Doubt, Reason: d.whyNone(all)}, all)
 			return
-		case r.Address == v.Master && doubted == "" && !d.strays(ctx, r, master):
+		}
+		routine := r.Address == v.Master && doubted == ""
+		if routine && !d.due(r, now) {
 			return
 		}
 		p := d.of.ask(ctx, r.Address)
-		if p.verdict == isReplica || p.verdict == isLocked {
+		d.probed, d.unlinked = p.heard, p.data.unlinked
+		unfit := d.unfit(r, p, master)
+		if routine && remains(v, p, unfit == nil, master) {
+			return
+		}
+		if unfit == nil {
 			d.become(View{State: Serving, Master: r.Address, RunID: p.runID, Proven: p.verdict == isReplica, Reason: p.why, follows: p.follows}, all)
 			d.affirmed.Store(&affirmation{d.View().Seq, p.asked})
 			d.inherited = ""
+			delete(d.faults, r.Address)
 			return
 		}
-		d.avoided[r.Address] = time.Now().Add(avoidedFor)
-		reason = p.why
+		d.avoid(r.Address, unfit.Error())
 	}
 }
 
-// strays reports whether the current replica says role:master, although another node is the master: then
-// somebody has detached it, and it would accept writes that will be lost. It is asked only while it has no link.
-func (d *Deputy) strays(ctx context.Context, r *Replica, master *View) bool {
-	if r.LinkUp || !master.Serving() || time.Since(d.affirmed.Load().asked) < avoidedFor {
+// avoid keeps a replica from being tried for a while.
+func (d *Deputy) avoid(addr, why string) {
+	d.avoided[addr], d.faults[addr] = time.Now().Add(avoidedFor), why
+}
+
+// whyNone explains why no replica serves, by the first one that has failed its probe.
+func (d *Deputy) whyNone(all []Replica) string {
+	for _, r := range all {
+		if why := d.faults[r.Address]; why != "" && !r.excluded(&d.on) {
+			return why
+		}
+	}
+	return "none of the replicas known to the Sentinels can be read from"
+}
+
+// due reports whether the current replica is to be probed again. Its connections stay open when a
+// full copy replaces its data, and that begins with a lost link.
+func (d *Deputy) due(r *Replica, now time.Time) bool {
+	if d.unlinked || !r.LinkUp {
+		return now.Sub(d.probed) >= deputyEvery
+	}
+	return now.Sub(d.probed) >= deputyCheck
+}
+
+// remains reports whether a View stays as it is after a probe that no evidence has caused.
+func remains(v *View, p proof, fit bool, master *View) bool {
+	if p.runID != v.RunID && p.runID != "" && v.RunID != "" { // a refused login hides the id, and must move no client
 		return false
 	}
-	p := d.of.ask(ctx, r.Address)
-	if p.verdict == isReplica {
-		d.affirmed.Store(&affirmation{d.View().Seq, p.asked})
+	switch p.verdict {
+	case isReplica, isLocked:
+		return fit
+	case isMaster:
+		// If another node is the master, somebody has detached this one, and it accepts writes that will be lost.
+		return !master.Serving()
+	case isLoading:
+		return false
 	}
-	return p.verdict == isMaster
+	return true // it may be busy with a slow command; the Sentinels decide whether it is down
 }
 
 // best returns the replica that should serve, or nil if none can. The current one remains, unless it
-// is down, or has lost the link to its master for long and another has not.
+// is down, or another is linked while it has been without a link for long or waits for a full copy.
 func (d *Deputy) best(all []Replica, served, doubted bool, now time.Time) (best *Replica) {
 	present := cmp.Or(d.View().Master, d.inherited)
 	patient := !doubted && (!served || now.Sub(d.linked) < relinkTime)
@@ -196,7 +248,7 @@ func (d *Deputy) best(all []Replica, served, doubted bool, now time.Time) (best 
 		}
 		if r.Address == present {
 			n++
-			if r.LinkUp || patient {
+			if copying := r.Sync != "" && r.Sync != "online"; r.LinkUp || patient && !copying {
 				n += 8
 			}
 		}
@@ -218,10 +270,14 @@ func (d *Deputy) best(all []Replica, served, doubted bool, now time.Time) (best 
 // master: then a Sentinel has closed all connections to it, which means no client in particular.
 func (d *Deputy) become(v View, replicas []Replica) {
 	old := d.View()
-	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.follows == v.follows {
+	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.follows == v.follows &&
+		(v.Serving() || old.Reason == v.Reason) {
 		return
 	}
 	v.Name, v.Seq, v.Since = d.name, old.Seq+1, time.Now()
+	if old.State == Doubt && v.State == Doubt {
+		v.Since = old.Since // only the reason is new
+	}
 	v.superseded, v.known = make(chan struct{}), new(atomic.Pointer[MasterStats])
 	v.known.Store(&MasterStats{Replicas: replicas})
 	d.current.Store(&v)

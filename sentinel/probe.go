@@ -102,6 +102,7 @@ func (p *proof) read(role string, info map[string]string) {
 	p.runID = info["run_id"]
 	p.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
 	p.history, p.replicas = readHistory(info), readFed(info)
+	p.data = readDataset(info)
 	for _, r := range p.replicas {
 		p.acked = max(p.acked, r.offset)
 	}

@@ -34,6 +34,7 @@ type proof struct {
 	refused bool   // the verdict is isLocked although holdfast has a login
 	why     string // the node's answer, or why there is none
 	follows string // for a replica: its master, as host:port
+	data    dataset
 
 	// For a master, if known; see Redis' INFO.
 	runID    string

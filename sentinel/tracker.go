@@ -48,6 +48,7 @@ type Tracker struct {
 	alert    atomic.Pointer[Alert]
 	answer   atomic.Pointer[lastAnswer]
 	snapshot atomic.Pointer[MasterStats]
+	streams  streams
 }
 
 // doubting is evidence from the data path against the View with this number.
@@ -217,6 +218,7 @@ func (t *Tracker) run(ctx context.Context) {
 
 // act does what the machine wants now, and sets the timer for what it wants later.
 func (t *Tracker) act(ctx context.Context, timer *time.Timer) {
+	t.streams.note(t.machine)
 	t.snapshot.Store(t.machine.stats()) // first, so that the new View is already counted when it is published
 	t.publish()
 	t.publishAnswer() // after the View that follows from it

@@ -1,0 +1,43 @@
+package proxy
+
+import (
+	"fmt"
+
+	"holdfast/config"
+	"holdfast/node"
+)
+
+// A replica may have been restarted without its data since it was last probed. So each new
+// connection to one is checked before it carries a command of a client.
+
+// checkReplica returns an error if the order is for a replica that must not be read from. talk is
+// nil if holdfast cannot ask on the connection itself: it is a tunnel, or has no login yet.
+func (o *order) checkReplica(talk *node.Conn) error {
+	if o.reader == nil && o.site.m.role != config.ByReplicas {
+		return nil
+	}
+	var info map[string]string
+	if talk != nil {
+		replies, err := talk.AskAll([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
+		if err != nil {
+			return err
+		}
+		if info = map[string]string{}; replies[0].Info(info) != nil || replies[1].Info(info) != nil {
+			info = nil // the client's user may lack +info
+		}
+	}
+	if err := o.site.m.tracker.CheckReplica(o.ctx, o.view.Master, info); err != nil {
+		return fmt.Errorf("the replica %w (%w)", err, errTransient)
+	}
+	return nil
+}
+
+// unchecked reports whether u leads to a replica that nobody could check, because neither holdfast
+// nor the client had a login. After the client's login it is replaced by one that is checked.
+func (u *upstream) unchecked() bool { return !u.proven && u.site.m.role == config.ByReplicas }
+
+// awaitsReplica reports whether a client awaits replies from a replica. One that no longer serves
+// may never answer, so the commands then wait for the next one, within hold.max_wait.
+func (s *session) awaitsReplica() bool {
+	return s.site.m.role == config.ByReplicas && s.pend != nil && !s.midReply()
+}
