@@ -84,7 +84,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: As many clients are connected as `limits.max_clients` allows, and others were turned away in the last five minutes"
+          summary: "{{ $labels.instance }}: Clients were turned away in the last five minutes, because `limits.max_clients` or the limit of open files is reached"
       - alert: HoldfastClientsUnattached
         expr: holdfast_trouble{id="clients-unattached"} > 0
         for: 5m
@@ -115,6 +115,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master's data do not continue those that it or the previous master had"
+      - alert: HoldfastListenerOpen
+        expr: holdfast_trouble{id="listener-open"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A listener is reachable from the network, and nobody has to log in"
       - alert: HoldfastListenerUnbound
         expr: holdfast_trouble{id="listener-unbound"} > 0
         for: 30s

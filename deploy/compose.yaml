@@ -4,7 +4,8 @@
 #   redis-cli -p 6379 SET key value        and the page: http://127.0.0.1:9121
 #   docker compose -f deploy/compose.yaml kill redis-1
 #
-# For use, give Redis a password and volumes, and each Sentinel a machine of its own.
+# For use, give Redis a password and volumes, and each Sentinel a machine of its own. Without a
+# password, the page shows the warning listener-open, although the ports are published on 127.0.0.1 only.
 name: holdfast
 
 x-redis: &redis

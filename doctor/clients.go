@@ -17,8 +17,15 @@ const nearly = 80
 
 // bounds reports limits that are reached or nearly so.
 func (s Snapshot) bounds(l *list) {
+	reached := "limits.max_clients or the limit of open files"
+	for _, b := range s.Proxy.Bounds {
+		if b.Name == "clients" && b.Key == "LimitNOFILE" {
+			reached = "the limit of open files (LimitNOFILE=, ulimit -Hn)"
+			l.say("files-few", "", "", "%s allows only %d clients, fewer than limits.max_clients; raise that limit, or lower max_clients", reached, b.Limit)
+		}
+	}
 	if s.TurnedAway > 0 {
-		l.say("clients-turned-away", "", "", "%d clients were turned away recently, because limits.max_clients is reached: raise it, or look for clients that leave connections open", s.TurnedAway).
+		l.say("clients-turned-away", "", "", "%d clients were turned away recently, because %s is reached: raise it, or look for clients that leave connections open", s.TurnedAway, reached).
 			mend("holdfast clients")
 	}
 	if s.LostLines > 0 {

@@ -48,8 +48,11 @@ func Examine(ctx context.Context, cfg *config.Config, serves bool) []Trouble {
 	await(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+settled)
 	rounds := NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
 	rounds.Make(ctx)
-	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: rounds.Nodes()}
+	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: rounds.Nodes(), Listeners: cfg.Listeners}
 	s.Proxy = expected(cfg, s.Sentinel)
+	for _, on := range cfg.Listeners {
+		s.wouldBind = append(s.wouldBind, resolved(ctx, on.Address, time.Duration(cfg.Sentinel.Timeout)))
+	}
 	for _, v := range cfg.VIP {
 		s.Routers = append(s.Routers, vip.Stats{Name: v.Name, Addresses: v.Addresses})
 	}

@@ -5,6 +5,7 @@ var kinds = map[ID]Severity{
 	// Clients, and what they come to.
 	"draining":             Info,
 	"listener-unbound":     Critical,
+	"listener-open":        Warning,
 	"clients-barred":       Critical,
 	"clients-unattached":   Warning,
 	"clients-turned-away":  Critical,

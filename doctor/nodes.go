@@ -33,20 +33,24 @@ type Node struct {
 	Overfull bool     // its data need more memory than its maxmemory; a replica does not heed that
 	Clients  int      // that are connected to it
 	Missing  []string // commands that it does not have, of those by which Sentinels promote and demote
+
+	Open  bool // its default user may run commands without a password
+	Local bool // holdfast reaches it over loopback
 }
 
 // promoting are the commands by which a Sentinel makes a node master or replica.
 var promoting = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 
 // settings are read in addition to INFO: those that determine what a restart preserves, how the node
-// logs in to its master, and when it refuses writes or clients as a master.
-var settings = []string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only"}
+// logs in to its master, when it refuses writes or clients as a master, and what only local clients may do.
+var settings = append([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings...)
 
 // Rounds asks all nodes in turn. It is safe for concurrent use.
 type Rounds struct {
 	nodes   node.Servers
 	logins  map[string]config.Login
-	limit   time.Duration // for one node
+	limit   time.Duration   // for one node
+	passing map[string]bool // masters with a listener that leaves the login to the nodes
 	masters func() []sentinel.MasterStats
 	last    atomic.Pointer[[]Node]
 }
@@ -63,6 +67,10 @@ func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Round
 	r := &Rounds{
 		nodes:  node.Servers{TLS: cfg.Redis.TLS, Key: "redis.tls", Dial: new(net.Dialer).DialContext},
 		logins: cfg.Masters(), limit: time.Duration(cfg.Sentinel.Timeout), masters: masters,
+	}
+	r.passing = make(map[string]bool)
+	for _, on := range cfg.Listeners {
+		r.passing[on.Master] = r.passing[on.Master] || !checksClients(on) && !on.Trust
 	}
 	r.last.Store(new([]Node))
 	return r
@@ -128,6 +136,7 @@ func (r *Rounds) ask(ctx context.Context, name, addr string, serves bool) asked 
 	n := asked{Node: Node{Address: addr, Master: name}}
 	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promoting...)}
 	err := r.nodes.Visit(ctx, addr, r.logins[name], r.limit, func(c *node.Conn) error {
+		n.Local = overLoopback(c)
 		replies, err := c.AskAll(append(commands, reads(settings)...)...)
 		if err != nil {
 			return err
@@ -140,7 +149,7 @@ func (r *Rounds) ask(ctx context.Context, name, addr string, serves bool) asked 
 		n.Clients, _ = strconv.Atoi(info["connected_clients"])
 		n.Overfull, n.Unsaved = overfull(info), info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err"
 		if list, err := replies[3].Strings(); err == nil {
-			n.users = credentials(list)
+			n.users, n.Open = credentials(list), defaultIsOpen(list)
 		}
 		known, _ := replies[4].List()
 		for i, command := range known {
@@ -167,6 +176,9 @@ func (r *Rounds) ask(ctx context.Context, name, addr string, serves bool) asked 
 		if n.Refused = node.Refused(err) && (strings.HasPrefix(n.Fault, "WRONGPASS") || strings.HasPrefix(n.Fault, "NOAUTH")); n.Refused && r.logins[name] == (config.Login{}) {
 			return asked{Node: Node{Address: addr, Master: name}} // holdfast has no login: clients have their own
 		}
+	}
+	if n.users == nil && r.passing[name] && (err == nil || node.Refused(err)) {
+		n.Open, n.Local = r.tryWithoutLogin(ctx, addr)
 	}
 	if password, known := n.Settings["masterauth"]; known {
 		n.link = &config.Login{Username: n.Settings["masteruser"], Password: config.Secret(password)}

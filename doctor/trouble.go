@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/config"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -68,7 +69,10 @@ type Snapshot struct {
 	LostLines   uint64 // of the log, recently
 	ReloadFault string // why the last reload failed; "": it did not, or there was none
 
+	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil: unknown
 	Unreplicated map[string]uint64 // writes that were refused recently for want of replicas, by master
+
+	wouldBind []string // for Examine: the addresses that Listeners would be bound to
 }
 
 // Troubles returns all troubles, the worst first.
@@ -76,6 +80,7 @@ func (s Snapshot) Troubles() []Trouble {
 	l := &list{}
 	s.process(l)
 	s.listeners(l)
+	s.openListeners(l)
 	s.bounds(l)
 	for _, t := range s.Proxy.Masters {
 		s.master(l, t)

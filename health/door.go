@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"holdfast/proxy"
 )
 
 // How many connections there may be. Clients of Redis need the file descriptors first, and a
@@ -59,10 +61,11 @@ func (d *door) watch(c net.Conn, state http.ConnState) {
 		g := &guest{from: from.Addr().Unmap(), since: time.Now()}
 		d.guests[c] = g
 		d.makeRoom(c, mostOfPeer, func(other *guest) bool { return other.from == g.from })
+		most := min(mostConns, proxy.HTTPFiles())
 		if !g.from.IsLoopback() {
-			d.makeRoom(c, mostConns-ownConns, func(other *guest) bool { return !other.from.IsLoopback() })
+			d.makeRoom(c, most-min(ownConns, most/4), func(other *guest) bool { return !other.from.IsLoopback() })
 		}
-		d.makeRoom(c, mostConns, func(*guest) bool { return true })
+		d.makeRoom(c, most, func(*guest) bool { return true })
 	case http.StateIdle:
 		if g := d.guests[c]; g != nil {
 			g.asked, g.served, g.since = false, true, time.Now()

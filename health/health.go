@@ -25,6 +25,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/handover"
 	"holdfast/loglimit"
@@ -53,6 +54,8 @@ type Below struct {
 	Reload func() Reload
 	// Nodes returns what nodes say about themselves; nil: they are not asked.
 	Nodes func() []doctor.Node
+	// Listeners are the configured listeners; nil: open ones are not reported.
+	Listeners []config.Listener
 	// LostLines returns how many log lines were dropped since the start; nil: none.
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats

@@ -175,7 +175,7 @@ func (out sink) listeners(t proxy.Stats) {
 	out.gauge("upstreams", "Connections to masters.", float64(t.Upstreams))
 	out.gauge("shared_upstreams", "Connections to masters that carry the commands of many clients.", float64(t.Shared))
 	out.counter("connections_total", "Client connections accepted.", t.Connections)
-	out.counter("connections_turned_away_total", "Client connections closed at once, because limits.max_clients was reached.", t.TurnedAway)
+	out.counter("connections_turned_away_total", "Client connections closed at once, because limits.max_clients or the limit of open files was reached.", t.TurnedAway)
 	for _, b := range t.Bounds {
 		out.gauge("bound_used", "How much there is of what is limited: clients, open files, and bytes kept for clients.", float64(b.Used), "bound", b.Name)
 		out.gauge("bound_limit", "How much of it there may be.", float64(b.Limit), "bound", b.Name)

@@ -21,7 +21,7 @@ func (s *Server) look() doctor.Snapshot {
 	return doctor.Snapshot{
 		Now: now, Sentinel: s.below.Sentinel(), Proxy: traffic, Routers: s.below.Routers(), Nodes: s.below.nodes(),
 		TurnedAway: s.chart.Lately(now, "turned away", traffic.TurnedAway), LostLines: s.chart.Lately(now, "lines", s.below.lostLines()),
-		ReloadFault: s.below.reload().Fault, Unreplicated: unreplicated,
+		ReloadFault: s.below.reload().Fault, Unreplicated: unreplicated, Listeners: s.below.Listeners,
 	}
 }
 

@@ -114,6 +114,9 @@ func (w *world) ended() {
 		if l.hold.heldBytes != 0 {
 			w.t.Errorf("after the end, loop %d still counts %d held bytes", i, l.hold.heldBytes)
 		}
+		if f := &w.p.files; f.preparing.Load() != 0 || f.attached.Load() != 0 || w.p.files.unshared() != 0 {
+			w.t.Errorf("after the end, descriptors are counted: %d preparing, %d attached, %d clients", f.preparing.Load(), f.attached.Load(), w.p.files.unshared())
+		}
 		if l.unread != 0 || l.kept != 0 {
 			w.t.Errorf("after the end, loop %d still counts %d unread bytes and %d that are kept", i, l.unread, l.kept)
 		}

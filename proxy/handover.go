@@ -190,9 +190,9 @@ func (p *Proxy) Learn(scripts map[string][]string) {
 // call packs the sessions that can move, and calls others so that they become movable. It adds
 // to waiting the number of sessions that can move at all.
 func (l *loop) call(waiting int) (going []Client, _ int) {
-	called := 0
+	called, files := 0, l.p.files.budget()
 	for s := range l.clients() {
-		if s.remains() {
+		if s.remains() || s.tls != nil && !l.p.files.canRelay(files, len(going)) {
 			continue
 		}
 		if waiting++; len(going) == atOnce {

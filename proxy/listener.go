@@ -32,6 +32,9 @@ type listener struct {
 	clients atomic.Int64
 	occupy  func(address string) // tells the dialers that this address is holdfast's own, not a node's
 
+	arriving atomic.Int64 // clients that are accepted, and that no loop has yet
+	short    time.Time    // since when new clients find no descriptor; belongs to serve
+
 	inherited *os.File // the socket of a predecessor, until listen takes it; nil: bind the address
 
 	open  atomic.Pointer[net.TCPListener] // the listening socket, while it accepts
@@ -166,17 +169,19 @@ func (on *listener) accept(ctx, lasting context.Context, ln *net.TCPListener) er
 }
 
 // welcome hands a client to a loop, or rejects it in Redis' words (not if TLS is expected: the
-// client could not read them yet). At the limit, a client whose TLS handshake is not finished
-// gives way.
+// client could not read them yet).
 func (on *listener) welcome(ctx context.Context, fd int) {
 	p := on.p
 	p.accepted.Add(1)
-	if p.clients.Add(1) > p.maxClients && !p.admission.unfinished.makeRoom() {
+	on.arriving.Add(1)
+	if limit := on.exceeded(p.clients.Add(1)); limit != "" {
 		p.turnedAway.Add(1)
 		if on.tls == nil {
-			rawWrite(fd, []byte("-ERR max number of clients reached\r\n"))
+			rawWrite(fd, []byte(textMaxClients))
 		}
 		on.turnAway(fd)
+		on.talk.Event(time.Now(), "full", limit, p.log.Warn()).Str("address", on.cfg.Address).Str("limit", limit).Int64("clients", p.clients.Load()).
+			Msg("refused a client, because a limit is reached")
 		return
 	}
 	if on.tls == nil {
@@ -184,6 +189,44 @@ func (on *listener) welcome(ctx context.Context, fd int) {
 		return
 	}
 	on.tls.begin(ctx, on, fd)
+}
+
+// exceeded returns the limit that leaves no room for a new client, or "". The client is already
+// counted. At a limit, a client whose TLS handshake is not finished gives way.
+func (on *listener) exceeded(clients int64) (limit string) {
+	p, b := on.p, on.p.files.budget()
+	switch {
+	case clients > p.maxClients:
+		limit = "limits.max_clients"
+	case p.files.needed() > b.clients:
+		limit = "LimitNOFILE"
+	case on.awaitFile(b):
+		return ""
+	default:
+		return "LimitNOFILE"
+	}
+	// Clients that have given way keep their descriptors until their goroutines run.
+	if p.files.open() <= b.brief && p.admission.unfinished.makeRoom() {
+		return ""
+	}
+	return limit
+}
+
+// awaitFile reports whether the descriptors of a new client fit. If spare connections or logins
+// have taken them, it waits a moment; if the shortage lasts, later clients do not wait.
+func (on *listener) awaitFile(b budget) bool {
+	for on.p.files.taken() > b.lasting {
+		now := time.Now()
+		if on.short.IsZero() {
+			on.short = now
+		}
+		if on.p.files.closeSpares(now); now.Sub(on.short) >= fileWait/2 {
+			return false
+		}
+		time.Sleep(beat / 4)
+	}
+	on.short = time.Time{}
+	return true
 }
 
 // guest is a client that no loop owns yet.
@@ -200,15 +243,21 @@ func (on *listener) hand(g guest) {
 	p := on.p
 	g.id = p.next.Add(1)
 	l := p.homeOf(g.id)
-	if !l.post(func(l *loop) { l.open(g, on) }) {
+	if !l.post(func(l *loop) { l.open(g, on); on.arriving.Add(-1) }) {
 		on.turnAway(g.fd)
 	}
 }
 
 // turnAway closes the connection of a client that no loop has got.
 func (on *listener) turnAway(fd int) {
-	on.p.clients.Add(-1)
 	closeFD(fd)
+	on.uncount()
+}
+
+// uncount removes a client that no loop has got from the counts.
+func (on *listener) uncount() {
+	on.p.clients.Add(-1)
+	on.arriving.Add(-1)
 }
 
 func (on *listener) stats() ListenerStats {

@@ -18,7 +18,7 @@ import (
 const Form = travelForm
 
 var (
-	errNoRoom = errors.New("limits.max_clients is reached")
+	errNoRoom = errors.New("limits.max_clients or the limit of open files is reached")
 	errMissed = errors.New("it would miss messages, because its stand-in was lost or is in the middle of a large one")
 )
 
@@ -116,7 +116,7 @@ func (s *session) portable() bool {
 }
 
 // Room returns how many more clients may connect.
-func (p *Proxy) Room() int { return int(max(0, p.maxClients-p.clients.Load())) }
+func (p *Proxy) Room() int { return int(max(0, min(p.maxClients-p.clients.Load(), p.files.room()))) }
 
 // Serves returns, by port, the masters of the listeners on an address whose clients can move
 // between nodes.

@@ -96,7 +96,7 @@ func (l *answers) flushClient(s *session) bool {
 	n := l.write(s, s.out.buf)
 	l.unread -= n
 	if n < len(s.out.buf) {
-		s.out.buf = s.out.buf[:copy(s.out.buf, s.out.buf[n:])]
+		s.out.buf = l.spare.rest(s.out.buf, n)
 		return true
 	}
 	s.out.buf = l.spare.put(s.out.buf)

@@ -101,6 +101,7 @@ func (l *places) pushOwn(s *session, cmd []byte) {
 // keepSpare keeps an upstream that a session no longer needs.
 func (l *places) keepSpare(u *upstream, s *session) {
 	u.s, u.key, u.label = nil, keyOf(s), s.state.Label()
+	l.p.files.returned.Store(l.now.UnixNano())
 	l.putSpare(u)
 }
 

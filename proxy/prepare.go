@@ -115,6 +115,9 @@ func (l *holding) prepareNext() {
 		case o.s != nil && o.view != o.site.view:
 			o.s.become(phaseWaiting)
 			l.pursue(o.s)
+		case !l.claimFile(o):
+			l.preparing++
+			l.post(func(l *loop) { l.hold.receive(o, prepared{fd: -1, err: errNoFile}) })
 		default:
 			l.preparing++
 			go l.prepare(o)
@@ -152,6 +155,9 @@ func (l *holding) receive(o order, res prepared) {
 	default:
 		l.receiveOwn(o, res)
 		l.finished(o)
+	}
+	if res.err != errNoFile {
+		l.p.files.preparing.Add(-1)
 	}
 	l.prepareNext()
 }
@@ -193,6 +199,10 @@ func (l *holding) attachFailed(o order, err error) {
 	}
 	if o.t != nil && len(o.t.ups) > 0 {
 		o.t.makeDo(l.now) // an additional one, to a busy node
+		return
+	}
+	if err == errNoFile {
+		l.outOfFiles(o)
 		return
 	}
 	why := node.Bare(err).Error()

@@ -38,6 +38,7 @@ type Proxy struct {
 	replayBytes  int
 	maxClients   int64
 	slow         slowlog
+	files        fileCounts
 
 	next       atomic.Uint64 // id of the last client
 	events     atomic.Uint64 // number of the last event announced to clients
@@ -148,6 +149,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	p.next.Store(firstID())
 	p.events.Store(uint64(time.Now().UnixMicro()))
 	loops := loopCount(cfg.Limits.Loops)
+	p.files.plan(p, cfg, loops)
 	p.holdBytes = int(cfg.Hold.MaxBytes) / loops
 	p.unreadBytes = max(p.holdBytes, p.mostUnread())
 	for range loops {

@@ -127,6 +127,9 @@ const (
 // become changes the phase. A closed session stays closed.
 func (s *session) become(p phase) {
 	if s.phase != phaseClosed {
+		if s.pin.why == command.PinMode {
+			s.on.p.files.countAttached(s.phase, p)
+		}
 		s.phase = p
 	}
 }

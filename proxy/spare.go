@@ -76,3 +76,12 @@ func (sp *spare) fit(b []byte) []byte {
 	}
 	return b
 }
+
+// rest returns b without its first n bytes. Bounds count the length of such a buffer, so it is
+// replaced if more than a quarter of it would be unused.
+func (sp *spare) rest(b []byte, n int) []byte {
+	if left := len(b) - n; cap(b) > spareLog && left < cap(b)-cap(b)/4 {
+		return sp.join(nil, b[n:])
+	}
+	return b[:copy(b, b[n:])]
+}

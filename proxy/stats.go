@@ -115,7 +115,7 @@ type Totals struct {
 	Upstreams   int         `json:"upstreams"`             // connections to masters
 	Shared      int         `json:"shared_upstreams"`      // how many of these carry the commands of many clients
 	Connections uint64      `json:"connections"`           // accepted since the start
-	TurnedAway  uint64      `json:"turned_away"`           // closed at once, because limits.max_clients was reached
+	TurnedAway  uint64      `json:"turned_away"`           // closed at once, because limits.max_clients or the limit of open files was reached
 	Bounds      []Bound     `json:"bounds"`
 }
 
@@ -163,16 +163,8 @@ func (p *Proxy) bounds() []Bound {
 		sessions.Used, sessions.Limit = sessions.Used+l.level.sessions.Load(), sessions.Limit+int64(p.mostKept())
 		l.note()
 	}
-	return []Bound{
-		{Name: "clients", Key: "limits.max_clients", Used: p.clients.Load(), Limit: p.maxClients},
-		{Name: "files", Key: "LimitNOFILE", Used: p.clients.Load() + p.upstreams.Load() + otherFiles, Limit: mostFiles()},
-		waiting, unread, sessions,
-	}
+	return []Bound{p.files.clientBound(), p.files.bound(), waiting, unread, sessions}
 }
-
-// otherFiles is how many files are open besides the connections of clients and to masters: for
-// the loops, Sentinels, probes and the log.
-const otherFiles = 50
 
 // mostFiles returns how many files may be open; 0 if that is unknown.
 func mostFiles() int64 {

@@ -16,7 +16,7 @@ import (
 
 // tlsAcceptor runs the TLS handshakes of one listener. Each has its own goroutine, because it
 // waits for its client and calculates for a millisecond, and a loop may do neither.
-// limits.max_clients bounds their number.
+// limits.max_clients and the limit of open files bound their number.
 type tlsAcceptor struct {
 	keys      *config.Keys
 	admission *admission
@@ -114,7 +114,7 @@ func (k *tlsAcceptor) begin(ctx context.Context, on *listener, fd int) {
 			on.hand(g)
 			return
 		}
-		on.p.clients.Add(-1)
+		on.uncount()
 		if ctx.Err() == nil {
 			k.fail(on, from, err)
 		}
@@ -159,6 +159,7 @@ func (k *tlsAcceptor) shake(ctx context.Context, fd int) (g guest, from string, 
 	}
 	g.tls = t
 	g.fd, err = dupConn(nc)
+	nc.Close() // now, because leave may wait for a lock, and only one descriptor is counted
 	return g, from, err
 }
 

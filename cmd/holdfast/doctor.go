@@ -18,7 +18,7 @@ without a running holdfast. Some troubles come with a command that solves them, 
 their cause.
 
 Exit code 0: nothing needs to be done; 1: clients would not be served; 4: they would,
-but the next fault would cost clients or data.`
+but the next fault would cost clients or data, or anyone on the network could use Redis.`
 
 // diagnose is the command doctor.
 func diagnose(set *flag.FlagSet) action {

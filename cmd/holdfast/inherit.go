@@ -197,6 +197,9 @@ type arrivals struct {
 
 func (a *arrivals) accept(owning context.Context, p *proxy.Proxy, f handover.Frame) error {
 	goOn, err := p.Accept(proxy.Client{Files: f.Files, Form: f.Payload})
+	if err == nil && !p.CanInherit(a.files()+len(f.Files)) {
+		err = errors.New("the limit of open files is reached")
+	}
 	if err == nil && len(a.frames) == 0 {
 		a.pending.Lock()
 		if err = owning.Err(); err != nil {
@@ -210,6 +213,14 @@ func (a *arrivals) accept(owning context.Context, p *proxy.Proxy, f handover.Fra
 	}
 	a.frames, a.goOns = append(a.frames, f), append(a.goOns, goOn)
 	return nil
+}
+
+// files returns how many descriptors they have.
+func (a *arrivals) files() (n int) {
+	for _, f := range a.frames {
+		n += len(f.Files)
+	}
+	return n
 }
 
 func (a *arrivals) goOn() {

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"syscall"
@@ -69,6 +70,10 @@ func serveWith(ctx context.Context, file string, out streams) int {
 		before.giveUp(err)
 		return failed
 	}
+	bounds := p.Stats().Bounds
+	memory := newMemoryLimit(bounds, os.DirFS("/"), os.Getenv("GOMEMLIMIT"))
+	memory.apply()
+	logLimits(log, bounds, memory)
 	routers, err := vip.New(cfg.VIP, func(gone []netip.Addr) { p.Leave(gone) }, log)
 	if err != nil {
 		for fault := range strings.SplitSeq(err.Error(), "\n") {
@@ -85,7 +90,7 @@ func serveWith(ctx context.Context, file string, out streams) int {
 	rounds := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
 	server := health.New(cfg.Health.Address, b, health.Below{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: switcher(group, p),
-		Reload: last.now, Nodes: rounds.Nodes, LostLines: lines.lost.Load,
+		Reload: last.now, Nodes: rounds.Nodes, LostLines: lines.lost.Load, Listeners: cfg.Listeners,
 		Yield: others.yield, Moves: others.stats,
 		Clients: p.Clients, Slow: p.Slow, Kill: p.Kill,
 		Occupant: func(ctx context.Context) int { return occupant(ctx, cfg) },
@@ -101,11 +106,24 @@ func serveWith(ctx context.Context, file string, out streams) int {
 	fitness := health.NewFitness(cfg.VIP, grace(cfg), group, p.Stats, p.Alive, routers.Asked(), routers.SetFitness)
 	h := house{
 		cfg: cfg, log: log, group: group, proxy: p, routers: routers, nodes: others,
-		fitness: fitness, health: server, rounds: rounds,
+		fitness: fitness, health: server, rounds: rounds, memory: memory,
 		legacy: before, shepherd: newShepherd(before == nil), last: last, adopted: make(chan struct{}), arriving: &sync.Mutex{},
 	}
 	h.alone, h.leftAlone = context.WithCancel(context.Background())
 	return h.run(ctx, signals)
+}
+
+// logLimits logs the limits in effect.
+func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
+	for _, b := range bounds {
+		if b.Name == "clients" {
+			log.Info().Int64("max_clients", b.Limit).Str("max_clients_from", b.Key).
+				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", memory.from).Msg("limits in effect")
+			if b.Key == "LimitNOFILE" {
+				log.Warn().Int64("max_clients", b.Limit).Msg("the limit of open files allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
+			}
+		}
+	}
 }
 
 // grace returns how long a node may own addresses while it has no master that serves: as long
@@ -126,6 +144,7 @@ type house struct {
 	fitness *health.Fitness
 	health  *health.Server
 	rounds  *doctor.Rounds
+	memory  memoryLimit
 	log     zerolog.Logger
 
 	legacy   *legacy // from the predecessor; nil: there was none
@@ -215,6 +234,7 @@ func (c *course) begin(lasting context.Context) error {
 	c.unwatch = unwatch
 	c.others.Go(func() { c.group.Run(watching) })
 	c.others.Go(func() { c.rounds.Run(watching) })
+	c.others.Go(func() { c.memory.follow(lasting) })
 	if c.legacy != nil {
 		if err := c.awaitTurn(c.owning); err != nil {
 			return err
@@ -315,6 +335,7 @@ func (c *course) obey(s os.Signal) (atOnce bool) {
 // the last one.
 func (c *course) end(signals <-chan os.Signal, code int) int {
 	if c.succeeded {
+		debug.FreeOSMemory() // the first process stays, in the same cgroup as its successor
 		return c.shepherd.end(signals)
 	}
 	if !c.shepherd.first { // its parent may learn the code and end before it can report it

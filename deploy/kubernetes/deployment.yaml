@@ -58,6 +58,7 @@ spec:
                 command: [/holdfast, switchover, mymaster, --if-local]
           resources:
             requests: {cpu: 100m, memory: 64Mi}
+            # Four times hold.max_bytes, see docs/operating.md. holdfast reads this limit from its cgroup.
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false

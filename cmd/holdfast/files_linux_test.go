@@ -1,0 +1,321 @@
+package main
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/pki"
+	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
+)
+
+const maxClients = "-ERR max number of clients reached\r\n"
+
+// limited is a holdfast with a low limit of open files and the default max_clients.
+type limited struct {
+	*testing.T
+	*rig.Holdfast
+	cluster *redistest.Cluster
+	ca      *pki.Authority
+	limit   int
+	at      map[string]string // the addresses of its listeners, by kind
+}
+
+// startLimited starts one with a listener of each kind: a mode, "tls" or "replica".
+func startLimited(t *testing.T, files int, kinds ...string) *limited {
+	t.Helper()
+	h := &limited{T: t, cluster: cluster(t, redistest.Options{Replicas: 1, DownAfter: 5 * time.Second, Args: []string{"--databases", "256"}}), limit: files, at: map[string]string{}}
+	var err error
+	if h.ca, err = pki.New(t.TempDir(), "ca"); err != nil {
+		t.Fatal(err)
+	}
+	h.must(h.ca.Issue("server"))
+	text := fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners:\n", h.cluster.SentinelAddrs()[0])
+	for _, kind := range kinds {
+		setting := "mode: " + kind
+		switch kind {
+		case "tls":
+			setting = fmt.Sprintf("tls: {cert_file: %s, key_file: %s}", h.ca.File("server.pem"), h.ca.File("server.key"))
+		case "replica":
+			setting = "role: replica"
+		}
+		h.at[kind] = address(t)
+		text += fmt.Sprintf("  - {address: %q, master: %s, %s}\n", h.at[kind], h.cluster.Name(), setting)
+	}
+	h.Holdfast = rig.New(t, rig.Options{Config: text, Prepare: func(cmd *exec.Cmd) {
+		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files)}, cmd.Args...)
+	}})
+	h.must(h.AwaitReady(t.Context()))
+	return h
+}
+
+func (h *limited) must(err error) {
+	h.Helper()
+	if err != nil {
+		h.Fatal(err)
+	}
+}
+
+func (h *limited) dial(kind string) *respclient.Conn {
+	h.Helper()
+	c, err := net.Dial("tcp", h.at[kind])
+	h.must(err)
+	h.Cleanup(func() { c.Close() })
+	if kind == "tls" {
+		c = tls.Client(c, &tls.Config{RootCAs: h.ca.Pool(), ServerName: "localhost"})
+	}
+	return respclient.New(c, patience/2)
+}
+
+// replyOrError returns the reply to a command, or the error of the connection.
+func replyOrError(c *respclient.Conn, words ...string) string {
+	c.Send(words...)
+	frame, err := c.Frame()
+	if err != nil {
+		return err.Error()
+	}
+	return frame
+}
+
+// fill connects clients until one is refused, and returns the others.
+func (h *limited) fill(kind string) (admitted []*respclient.Conn) {
+	h.Helper()
+	for range h.limit {
+		c := h.dial(kind)
+		switch got := replyOrError(c, "PING"); {
+		case got == "+PONG\r\n":
+			admitted = append(admitted, c)
+		case got == maxClients, kind == "tls" && !strings.Contains(got, "timeout") && got[0] != '-':
+			return admitted
+		default:
+			h.Fatalf("client %d got %q", len(admitted)+1, got)
+		}
+	}
+	h.Fatal("no client was refused")
+	return nil
+}
+
+// failOver checks that holdfast follows a failover, and that /healthz answers.
+func (h *limited) failOver() {
+	h.Helper()
+	h.must(h.cluster.Failover(h.Context()))
+	next := h.cluster.Nodes[1]
+	h.must(h.Await(h.Context(), func() error {
+		var st struct {
+			Masters []struct{ Address, State string }
+		}
+		if code, _, err := h.Get(h.Context(), "/healthz"); code != 200 {
+			h.Fatalf("/healthz answers %d, %v", code, err)
+		}
+		if err := h.Status(h.Context(), &st); err != nil || st.Masters[0].Address != next.Addr || st.Masters[0].State != "serving" {
+			return fmt.Errorf("%v, %v", st, err)
+		}
+		return nil
+	}))
+}
+
+func (h *limited) allWrite(clients []*respclient.Conn) {
+	h.Helper()
+	for i, c := range clients {
+		if got := replyOrError(c, "SET", "k", "v"); got != "+OK\r\n" {
+			h.Fatalf("client %d of %d got %q", i+1, len(clients), got)
+		}
+	}
+	if strings.Contains(h.Holdfast.Log(), "too many open files") {
+		h.Error("the descriptors ran out")
+	}
+}
+
+func (h *limited) awaitTrouble(id string) {
+	h.Helper()
+	h.must(h.Await(h.Context(), func() error {
+		if _, body, err := h.Get(h.Context(), "/status"); !strings.Contains(body, `"`+id+`"`) {
+			return fmt.Errorf("the status has no trouble %s (%v)", id, err)
+		}
+		return nil
+	}))
+}
+
+func TestFileLimitWithIdleClients(t *testing.T) {
+	t.Parallel()
+	h := startLimited(t, 1024, "shared")
+	clients := h.fill("shared")
+	if len(clients) < 800 {
+		t.Errorf("only %d clients were admitted", len(clients))
+	}
+	h.must(h.AwaitLog(t.Context(), fmt.Sprintf(`"max_clients":%d`, len(clients))))
+	h.awaitTrouble("files-few")
+	h.awaitTrouble("clients-turned-away")
+
+	// These need more connections than are left, but only for a moment.
+	for _, c := range clients {
+		c.Queue("MULTI")
+		c.Send("EXEC")
+	}
+	for i, c := range clients {
+		multi, _ := c.Frame()
+		if exec, err := c.Frame(); exec != "*0\r\n" {
+			t.Fatalf("the transaction of client %d got %q %q, %v", i+1, multi, exec, err)
+		}
+	}
+	h.failOver()
+	h.allWrite(clients)
+
+	clients[0].Close()
+	h.must(h.Await(t.Context(), func() error {
+		if got := replyOrError(h.dial("shared"), "PING"); got != "+PONG\r\n" {
+			return fmt.Errorf("after a client has left, the next gets %q", got)
+		}
+		return nil
+	}))
+}
+
+// Clients of these listeners need their second descriptor with their first command at the latest.
+func TestFileLimitWithOwnConnections(t *testing.T) {
+	t.Parallel()
+	h := startLimited(t, 256, "shared", "dedicated", "tunnel", "replica")
+	clients := []*respclient.Conn{h.dial("shared")}
+	reader := h.dial("replica")
+	for range 20 {
+		clients = append(clients, h.dial("dedicated"))
+	}
+	h.must(h.Await(t.Context(), func() error {
+		var st struct{ Proxy struct{ Clients int } }
+		if err := h.Status(t.Context(), &st); st.Proxy.Clients != len(clients)+1 {
+			return fmt.Errorf("%v, %v", st, err)
+		}
+		return nil
+	}))
+	h.fill("tunnel")
+	clients = append(clients, h.fill("dedicated")...)
+	clients = append(clients, h.fill("shared")...)
+	h.allWrite(clients)
+	if got := replyOrError(reader, "PING"); got != "+PONG\r\n" {
+		t.Errorf("the client of the replica got %q", got)
+	}
+	h.failOver()
+	h.allWrite(clients)
+}
+
+func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
+	t.Parallel()
+	h := startLimited(t, 256, "shared")
+	clients := h.fill("shared")
+	writers, clients := clients[:2], clients[2:]
+	for i, c := range clients {
+		if i%2 == 0 {
+			c.Send("SUBSCRIBE", "news")
+		} else {
+			c.Queue("PING")
+			c.Send("BLPOP", "jobs", "0")
+		}
+	}
+	var subscribers []*respclient.Conn
+	refused := 0
+	for i := 0; i < len(clients); i += 2 {
+		switch got, err := clients[i].Frame(); {
+		case got == maxClients:
+			refused++
+		case strings.Contains(got, "subscribe"):
+			subscribers = append(subscribers, clients[i])
+		default:
+			t.Fatalf("SUBSCRIBE got %q, %v", got, err)
+		}
+	}
+	if refused == 0 || len(subscribers) == 0 {
+		t.Fatalf("%d were refused, %d have subscribed", refused, len(subscribers))
+	}
+	h.allWrite(writers)
+	if got := replyOrError(writers[1], "SELECT", "1"); got != "+OK\r\n" {
+		t.Errorf("SELECT got %q", got)
+	}
+	h.fill("shared")
+	h.failOver()
+	h.allWrite(writers)
+	h.must(h.Await(t.Context(), func() error {
+		if got := replyOrError(writers[0], "PUBLISH", "news", "hello"); got != fmt.Sprintf(":%d\r\n", len(subscribers)) {
+			return fmt.Errorf("PUBLISH to %d subscribers got %q", len(subscribers), got)
+		}
+		return nil
+	}))
+}
+
+// Each database needs a shared connection of its own.
+func TestFileLimitWithManyDatabases(t *testing.T) {
+	t.Parallel()
+	h := startLimited(t, 256, "shared")
+	clients := h.fill("shared")
+	for i, c := range clients {
+		c.Queue("SELECT", fmt.Sprint(i))
+		c.Send("PING")
+	}
+	var served []*respclient.Conn
+	for _, c := range clients {
+		got, err := c.Frame()
+		if got == "+OK\r\n" {
+			got, err = c.Frame()
+		}
+		if got == "+PONG\r\n" {
+			served = append(served, c)
+		} else if got != maxClients {
+			t.Fatalf("got %q, %v", got, err)
+		}
+	}
+	h.failOver()
+	h.allWrite(served[:1])
+}
+
+func TestFileLimitWithUnfinishedHandshakes(t *testing.T) {
+	t.Parallel()
+	h := startLimited(t, 256, "tls")
+	clients := []*respclient.Conn{h.dial("tls")}
+	h.allWrite(clients)
+	for range 2 * h.limit {
+		h.dial("tls") // the handshake would begin with the first command
+	}
+	h.must(h.Await(t.Context(), func() error {
+		c := h.dial("tls")
+		if got := replyOrError(c, "PING"); got != "+PONG\r\n" {
+			return fmt.Errorf("a client that completes its handshake got %q", got)
+		}
+		clients = append(clients, c)
+		return nil
+	}))
+	h.failOver()
+	h.allWrite(clients)
+}
+
+func TestFileLimitInAReload(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"dedicated", "tls"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			h := startLimited(t, 256, kind)
+			clients := h.fill(kind)
+			for _, c := range clients[:10] { // room for some relays, but not for all
+				c.Close()
+			}
+			clients = clients[10:]
+			out, err := h.Command(t.Context(), "reload")
+			h.must(err)
+			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients have come along")) {
+				t.Errorf("of %d clients: %s", len(clients), out)
+			}
+			clients = append(clients, h.fill(kind)...)
+			h.failOver()
+			h.allWrite(clients)
+			for _, pid := range append(h.Successors(), h.Pid()) {
+				if open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid)); len(open) > h.limit-32 {
+					t.Errorf("process %d has %d files open", pid, len(open))
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+)
+
+// The wildcard address is bound in a network namespace of the test.
+func TestOpenListenerIsReported(t *testing.T) {
+	t.Parallel()
+	c := cluster(t, redistest.Options{Namespaces: true})
+	h := rig.New(t, rig.Options{Host: c.Endpoint(),
+		Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: '0.0.0.0:6379', master: %s}]", c.SentinelAddrs()[0], c.Name())})
+	const want = "0.0.0.0:6379 is reachable from the network on all addresses, IPv4 and IPv6, and nobody has to log in"
+	if err := h.Await(t.Context(), func() error {
+		out, err := h.Command(t.Context(), "status") // fails unless holdfast is ready
+		if err == nil && !strings.Contains(out, want) {
+			err = fmt.Errorf("the status is:\n%s", out)
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	doctor, err := rig.StartProcess(c.Endpoint(), exec.Command(rig.Program(t), "doctor", "-c", h.File))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var exit *exec.ExitError
+	if err := doctor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != doomed || !strings.Contains(doctor.Log(), want) {
+		t.Errorf("doctor ends with %v:\n%s", err, doctor.Log())
+	}
+}

@@ -1,0 +1,111 @@
+package doctor
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast/config"
+	"holdfast/internal/redistest"
+	"holdfast/proxy"
+	"holdfast/sentinel"
+)
+
+// openText returns the text of the trouble listener-open, or "".
+func openText(all []Trouble) string {
+	if i := slices.IndexFunc(all, func(t Trouble) bool { return t.ID == "listener-open" && t.Severity == Warning && !t.Unready }); i >= 0 {
+		return all[i].Text
+	}
+	return ""
+}
+
+func TestWhichListenersAreOpen(t *testing.T) {
+	const network = "192.0.2.1:6379"
+	certificates := config.ServerTLS{CertFile: "c", KeyFile: "k"}
+	mutual := config.ServerTLS{CertFile: "c", KeyFile: "k", ClientCAFile: "a"}
+	for name, tc := range map[string]struct {
+		bound string
+		on    config.Listener
+		open  string // the node that needs no password
+		want  string // "": no trouble
+	}{
+		"wildcard":                  {"[::]:6379", config.Listener{}, "master", "IPv4 and IPv6"},
+		"one address":               {network, config.Listener{}, "master", "default user of master"},
+		"link-local":                {"[fe80::1%eth0]:6379", config.Listener{}, "master", "default user"},
+		"tunnel":                    {network, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
+		"TLS alone":                 {network, config.Listener{TLS: certificates}, "master", "default user"},
+		"trust":                     {network, config.Listener{Trust: true}, "", "trust: true"},
+		"replica":                   {network, config.Listener{Role: config.ByReplicas}, "replica", "default user of replica"},
+		"replica with a password":   {network, config.Listener{Role: config.ByReplicas}, "master", ""},
+		"master with a password":    {network, config.Listener{}, "replica", ""},
+		"loopback":                  {"127.0.0.2:6379", config.Listener{Trust: true}, "master", ""},
+		"loopback of IPv6":          {"[::1]:6379", config.Listener{}, "master", ""},
+		"listener with a password":  {network, config.Listener{Password: "p"}, "master", ""},
+		"trust, client certificate": {network, config.Listener{Trust: true, TLS: mutual}, "master", ""},
+	} {
+		tc.on.Master = "m"
+		s := Snapshot{
+			Listeners: []config.Listener{tc.on},
+			Proxy:     proxy.Stats{Listeners: []proxy.ListenerStats{{Address: tc.bound, Bound: true}}},
+			Sentinel:  sentinel.Stats{Masters: []sentinel.MasterStats{{View: sentinel.View{Name: "m", Master: "master"}}}},
+			Nodes:     []Node{{Address: "master", Master: "m", Open: tc.open == "master"}, {Address: "replica", Master: "m", Open: tc.open == "replica"}},
+		}
+		if got := openText(s.Troubles()); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) || strings.Contains(got, "protected") {
+			t.Errorf("%s: %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+// Examine binds nothing here, because it is told that a holdfast runs.
+func TestOpenListenerWithRealNodes(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: settled * 20, Args: []string{"--enable-debug-command", "local"}})
+	check := func(situation string, wanted ...string) string {
+		t.Helper()
+		got := openText(Examine(t.Context(), d.cfg, true))
+		if (got == "") != (len(wanted) == 0) || slices.ContainsFunc(wanted, func(w string) bool { return !strings.Contains(got, w) }) {
+			t.Errorf("%s: %q, want %q", situation, got, wanted)
+		}
+		return got
+	}
+	on := &d.cfg.Listeners[0]
+	on.Address = "localhost:1"
+	check("a name of loopback")
+	on.Address = "0.0.0.0:1"
+	if got := check("no password", "0.0.0.0:1", "IPv6", "enable-debug-command local"); strings.Contains(got, "protected mode") {
+		t.Errorf("protected mode is off: %s", got)
+	}
+	d.do(d.Nodes, "CONFIG", "SET", "protected-mode", "yes")
+	check("protected mode", "defeats Redis' protected mode,")
+
+	d.do(d.Nodes, "ACL", "SETUSER", "few", "on", ">secret", "~*", "+@all", "-acl", "-config")
+	d.do(d.Nodes, "ACL", "SETUSER", "all", "on", ">secret", "~*", "+@all")
+	d.cfg.Redis.Login = config.Login{Username: "few", Password: "secret"}
+	check("holdfast may not read the ACL", "protected mode (if it is on)")
+
+	d.do(d.Nodes, "CONFIG", "SET", "requirepass", "secret")
+	check("a password, and holdfast may not read the ACL")
+	d.cfg.Redis.Login = config.Login{}
+	check("a password that holdfast does not have")
+	d.cfg.Redis.Login = config.Login{Username: "all", Password: "secret"}
+	check("a password")
+	on.Trust = true
+	if got := check("trust", "trust: true"); strings.Contains(got, "protected mode") {
+		t.Errorf("protected mode has no effect with a password: %s", got)
+	}
+}
+
+func TestDefaultIsOpen(t *testing.T) {
+	for line, want := range map[string]bool{
+		"user default on nopass sanitize-payload ~* &* +@all": true,
+		"user default on nopass -@all (~a* -@all +get)":       true,
+		"user default on nopass resetchannels -@all":          false,
+		"user default off nopass ~* &* +@all":                 false,
+		"user default on #abc ~* &* +@all":                    false,
+		"user defaults on nopass ~* &* +@all":                 false,
+	} {
+		if defaultIsOpen([]string{line}) != want {
+			t.Errorf("%s: want %v", line, want)
+		}
+	}
+}
