@@ -97,7 +97,8 @@ deps:
 		haproxy:haproxy nutcracker:nutcracker keepalived:keepalived ip:iproute2 tcpdump:tcpdump \
 		zsh:zsh fish:fish mandoc:mandoc chromium:chromium node:nodejs npm:npm cc:gcc \
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
-		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis'
+		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
+		sidekiq:ruby-sidekiq
 	if ! internal/redistest/fetch.sh; then
 		echo "not all newer servers could be fetched; what runs here runs with those at hand"
 		[ "$${CI:-}" != true ]

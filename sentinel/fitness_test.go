@@ -55,7 +55,9 @@ func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 // TestCopyOfRefusedMasterIsUnfit: with lineage: require, an empty master is not read through its replicas.
 func TestCopyOfRefusedMasterIsUnfit(t *testing.T) {
 	before, empty := history{id: strings.Repeat("a", 40)}, history{id: strings.Repeat("b", 40)}
-	m := &machine{rules: rules{lineage: config.LineageRequire}, severed: "restarted empty", accepted: proof{history: before}, met: proof{history: empty}}
+	m := &machine{rules: rules{lineage: config.LineageRequire}, met: proof{history: empty}}
+	m.lineage.Accepted.ID = before.id
+	m.setBroken("restarted empty")
 	var tracker Tracker
 	tracker.streams.note(m)
 	if !tracker.HadStream(streamOf(before.id), 0) || tracker.HadStream(streamOf(empty.id), 0) {

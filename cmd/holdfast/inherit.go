@@ -33,13 +33,19 @@ type legacy struct {
 type masterState struct {
 	sentinel.Choice
 	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
+	Cursors proxy.Cursors    `json:"Cursors,omitzero"`
 }
 
 // masterStates returns the state of each master, by name.
-func masterStates(group *sentinel.Group) map[string]masterState {
+func masterStates(group *sentinel.Group, p *proxy.Proxy) map[string]masterState {
 	all, choices := map[string]masterState{}, group.Choices()
 	for name, lineage := range group.Lineages() {
-		all[name] = masterState{choices[name], lineage}
+		all[name] = masterState{Choice: choices[name], Lineage: lineage}
+	}
+	for name, cursors := range p.Cursors() { // a master's replicas have a name of their own here
+		state := all[name]
+		state.Cursors = cursors
+		all[name] = state
 	}
 	return all
 }
@@ -102,10 +108,11 @@ func (l *legacy) furnish(ctx context.Context, group *sentinel.Group, p *proxy.Pr
 	p.Inherit(l.sockets)
 	p.Learn(l.scripts)
 	p.Recall(l.introductions)
-	choices, lineages := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}
+	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
 	for name, m := range l.masters {
-		choices[name], lineages[name] = m.Choice, m.Lineage
+		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
 	}
+	p.InheritCursors(cursors)
 	group.Inherit(choices)
 	group.InheritLineages(lineages)
 	for _, f := range l.sockets {

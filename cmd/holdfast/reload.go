@@ -47,7 +47,7 @@ const (
 	sayYours   byte = 9  // confirms the clients that the successor has accepted; with a payload, all the rest: it serves alone from now on
 	sayAccount byte = 10 // what the reload meant to the clients, once most have moved
 	// Before sayScripts, by master:
-	sayReplicas      byte = 11 // a masterState: the replica that serves clients, and the lineage
+	sayReplicas      byte = 11 // a masterState: the replica that serves clients, the lineage, open cursors
 	sayIntroductions byte = 12 // what the masters have said of themselves
 	// Instead of sayReady:
 	sayWhy byte = 13 // why the successor ends
@@ -316,7 +316,7 @@ func (s *successor) provide(h house) error {
 		}
 		f.Close()
 	}
-	return cmp.Or(err, s.say(sayReplicas, masterStates(h.group)), s.say(sayIntroductions, h.proxy.Introductions()), s.say(sayScripts, h.proxy.Scripts()))
+	return cmp.Or(err, s.say(sayReplicas, masterStates(h.group, h.proxy)), s.say(sayIntroductions, h.proxy.Introductions()), s.say(sayScripts, h.proxy.Scripts()))
 }
 
 // say sends a message whose payload is JSON.

@@ -1,0 +1,156 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/health"
+	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
+	"holdfast/internal/rig"
+	"holdfast/internal/suite"
+)
+
+// withoutMaster starts holdfast with one listener for each of the settings, connects a client to each,
+// and kills the master, which has no replica.
+func withoutMaster(t *testing.T, maxWait string, settings ...string) (h *rig.Holdfast, master *redistest.Node, clients []*respclient.Conn) {
+	c := redistest.New(t, redistest.Options{Sentinels: 1})
+	text := fmt.Sprintf("sentinel: {addresses: [%q]}\nhold: {max_wait: %s}\nlisteners:\n", c.SentinelAddrs()[0], maxWait)
+	addrs := make([]string, len(settings))
+	for i, setting := range settings {
+		noError(t, rig.FreeAddrs(nil, &addrs[i]))
+		text += fmt.Sprintf("- {address: %q, master: mymaster, %s}\n", addrs[i], setting)
+	}
+	h = rig.New(t, rig.Options{Config: text})
+	noError(t, h.AwaitReady(t.Context()))
+	for _, addr := range addrs {
+		client, err := respclient.Dial(addr, rig.Timeout)
+		noError(t, err)
+		t.Cleanup(func() { client.Close() })
+		_, err = client.Do("PING")
+		noError(t, err)
+		clients = append(clients, client)
+	}
+	c.Nodes[0].Kill()
+	awaitMaster(t, h, "no master", func(m health.Master) bool { return m.State != "serving" })
+	return h, c.Nodes[0], clients
+}
+
+func awaitMaster(t *testing.T, h *rig.Holdfast, what string, is func(health.Master) bool) {
+	t.Helper()
+	noError(t, h.Await(t.Context(), func() error {
+		var st health.Status
+		if err := h.Status(t.Context(), &st); err != nil || !is(st.Masters[0]) {
+			return fmt.Errorf("waiting for %s (%v)", what, err)
+		}
+		return nil
+	}))
+}
+
+func wantFrame(t *testing.T, c *respclient.Conn, prefix string) string {
+	t.Helper()
+	frame, err := c.Frame()
+	if err != nil || !strings.HasPrefix(frame, prefix) {
+		t.Fatalf("got %q (%v), want %q", frame, err, prefix)
+	}
+	return frame
+}
+
+func TestListenerHasItsOwnMaxWait(t *testing.T) {
+	h, master, clients := withoutMaster(t, "1m", "max_wait: 100ms", "mode: shared")
+	short, long := clients[0], clients[1]
+	noError(t, long.Send("INCR", "long"))
+	noError(t, short.Send("INCR", "short"))
+	wantFrame(t, short, "-MASTERDOWN ")
+	noError(t, master.Restart(t.Context(), redistest.Keep))
+	wantFrame(t, long, ":1")
+	noError(t, short.Send("EXISTS", "short"))
+	wantFrame(t, short, ":0")
+	if strings.Contains(h.Log(), "identical writes") {
+		t.Error("a single write is reported as repeated")
+	}
+}
+
+// TestRepeatedWritesAreReported: Redisson retries on the same connection after its timeout.
+func TestRepeatedWritesAreReported(t *testing.T) {
+	h, master, clients := withoutMaster(t, "1m", "mode: shared")
+	retry := respclient.Request("EVAL", "return redis.call('INCR', 'n')", "0")
+	noError(t, clients[0].SendRaw(retry+respclient.Request("PING")+retry))
+	awaitMaster(t, h, "a waiting client", func(m health.Master) bool { return m.Traffic.Waiting == 1 })
+	noError(t, master.Restart(t.Context(), redistest.Keep))
+	wantFrame(t, clients[0], ":1")
+	noError(t, h.Await(t.Context(), func() error {
+		if !regexp.MustCompile(`"warn".*identical writes.*docs/compatibility.md#timeouts`).MatchString(h.Log()) {
+			return fmt.Errorf("no warning in the log")
+		}
+		return nil
+	}))
+}
+
+// TestWaitContinuesAcrossAReload. Without a master a reload takes 10 s, so the new setting is over for the
+// command as soon as it arrives in the successor.
+func TestWaitContinuesAcrossAReload(t *testing.T) {
+	suite.FullOnly(t, "a reload without a master takes 10 s")
+	h, _, clients := withoutMaster(t, "1m", "mode: shared", "mode: dedicated")
+	for _, c := range clients {
+		noError(t, c.Send("GET", "k"))
+	}
+	text, err := os.ReadFile(h.File)
+	noError(t, err)
+	noError(t, os.WriteFile(h.File, []byte(strings.Replace(string(text), "max_wait: 1m", "max_wait: 1s", 1)), 0o600))
+	_, err = h.Command(t.Context(), "reload")
+	noError(t, err)
+	for _, c := range clients {
+		reply := wantFrame(t, c, "-MASTERDOWN ")
+		waited, err := time.ParseDuration(regexp.MustCompile(`after waiting (\S+):`).FindStringSubmatch(reply)[1])
+		if err != nil || waited < 9*time.Second {
+			t.Errorf("the wait before the reload does not count: %s", reply)
+		}
+	}
+}
+
+// TestScanContinuesAcrossAReload that follows a change of server. Only a scan from before that change
+// starts again.
+func TestScanContinuesAcrossAReload(t *testing.T) {
+	const keys = 1000
+	r := newRestartRig(t, "warn")
+	r.do("EVAL", "for i = 2, tonumber(ARGV[1]) do redis.call('SET', i, 1) end", 0, keys)
+	scan := func(cursor string, pages int, seen map[string]int) string {
+		c, err := respclient.Dial(r.shared, rig.Timeout)
+		noError(t, err)
+		defer c.Close()
+		for range pages {
+			reply, err := c.Do("SCAN", cursor, "COUNT", "100")
+			noError(t, err)
+			for _, key := range reply.Elems[1].Elems {
+				seen[key.Text]++
+			}
+			if cursor = reply.Elems[0].Text; cursor == "0" {
+				break
+			}
+		}
+		return cursor
+	}
+	before, after := map[string]int{}, map[string]int{}
+	stale := scan("0", 5, before)
+	r.do("SAVE")
+	r.crash(redistest.Keep)
+	awaitMaster(t, r.Holdfast, "the restart", func(m health.Master) bool { return m.State == "serving" && m.Restarts == 1 })
+	fresh := scan("0", 5, after)
+	_, err := r.Command(t.Context(), "reload")
+	noError(t, err)
+	scan(stale, 100, before)
+	scan(fresh, 100, after)
+	if len(before) != keys || len(after) != keys {
+		t.Errorf("the scans return %d and %d of %d keys", len(before), len(after), keys)
+	}
+	for key, n := range after {
+		if n > 1 {
+			t.Fatalf("the reload has restarted a scan: %s comes %d times", key, n)
+		}
+	}
+}
