@@ -185,11 +185,10 @@ hold:
   # wait for at least sentinel.timeout. auto: 30s, or 15s more than the Sentinels need to
   # notice a crash (down-after-milliseconds), whichever is longer.
   max_wait: auto
-  # The limit for the waiting commands of all clients together that holdfast has read, at
-  # least 64KiB. Above it, the clients with the most waiting data get -MASTERDOWN; unread
-  # commands stay in the clients' sockets. The same limit applies to replies that clients
-  # do not read, and to subscriptions, open transactions and incomplete commands. Above
-  # those, the clients with the most are closed.
+  # The limit for the waiting commands of all clients together, at least 64KiB. Above it,
+  # the clients with the most waiting data get -MASTERDOWN. The same limit applies to
+  # replies that clients do not read, and to subscriptions, open transactions and incomplete
+  # commands. Above those, the clients with the most are closed.
   max_bytes: 256MiB
 
 # What happens around a failover.
