@@ -57,7 +57,7 @@ func (l *holding) readClient(s *session, buf []byte) (n int, full bool, errno sy
 	if s.in.backlog.size > 0 {
 		n = s.in.backlog.take(buf)
 		l.heldBytes -= n
-		return n, true, 0
+		return n, s.in.backlog.size > 0 || !s.in.backlog.drained, 0
 	}
 	n, full, errno = l.readFrom(s.fd, s.tls, buf)
 	s.received(n)
@@ -73,6 +73,7 @@ func (l *holding) wantsBacklog(s *session) bool {
 }
 
 // fillBacklog reads one buffer of such a client. Above hold.max_bytes, the next beat makes room.
+// It overwrites loop.buf, so it must not be called while replies are handled.
 func (l *holding) fillBacklog(s *session) {
 	if !l.wantsBacklog(s) {
 		return
@@ -81,8 +82,8 @@ func (l *holding) fillBacklog(s *session) {
 	if l.heldBytes > l.p.holdBytes {
 		return
 	}
-	n, full, _ := l.readFrom(s.fd, s.tls, l.buf) // the client's end is an event of its own
-	if s.in.backlog.drained = !full; full {
+	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // the client's end is an event of its own
+	if s.in.backlog.drained = n > 0 && !full || errno == syscall.EAGAIN; full {
 		l.again(s)
 	}
 	if n > 0 {
@@ -107,7 +108,7 @@ func (l *holding) relieveHold() {
 	excess := l.heldBytes - l.p.holdBytes
 	for s := range l.clients() {
 		switch {
-		case s.in.shedding.active() && l.requests.readable(s):
+		case s.in.shedding.active() && l.requests.readable(s), s.wait.since.IsZero() && (s.sight.batch != nil || s.summoned(l.now)):
 			excess -= s.in.backlog.size
 		case weight(s) > 0:
 			all = append(all, s)

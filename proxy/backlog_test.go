@@ -149,3 +149,15 @@ func TestBacklogAboveItsBoundIsRefused(t *testing.T) {
 	small.expect(ok)
 	large.want(integer(1), "DBSIZE")
 }
+
+// TestRetryAfterAnExpiryWaitsAgain, however soon it follows the error.
+func TestRetryAfterAnExpiryWaitsAgain(t *testing.T) {
+	w, _, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+	c := w.dial()
+	c.want(pong, "PING")
+	w.fence()
+	w.applied()
+	for range 10 {
+		c.wantPrefix("-MASTERDOWN no master", "SET", "k", "v")
+	}
+}

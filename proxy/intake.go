@@ -118,6 +118,7 @@ func (l *requests) resume(s *session) {
 	if len(s.in.buf) > 0 && (s.in.scanned < len(s.in.buf) || s.in.part == partLate) {
 		if !l.readable(s) {
 			l.putOff(s)
+			l.hold.fillBacklog(s)
 			return
 		}
 		in, scanned := s.in.buf, s.in.scanned
@@ -150,6 +151,7 @@ func (l *requests) read(s *session, toEnd bool) {
 		if !l.readable(s) {
 			l.readAhead(s)
 			l.putOff(s)
+			l.hold.fillBacklog(s)
 			return
 		}
 		if s.in.scanned < len(s.in.buf) {
@@ -291,7 +293,6 @@ func (l *requests) putOff(s *session) {
 			l.links.readOn(u) // its client has more to send
 		}
 	}
-	l.hold.fillBacklog(s)
 }
 
 // clientEOF handles a client that has closed its side. As with Redis, what it sent is still

@@ -250,8 +250,8 @@ func (on *listener) hand(g guest) {
 
 // turnAway closes the connection of a client that no loop has got.
 func (on *listener) turnAway(fd int) {
-	closeFD(fd)
 	on.uncount()
+	closeFD(fd)
 }
 
 // uncount removes a client that no loop has got from the counts.

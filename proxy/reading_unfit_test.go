@@ -64,3 +64,27 @@ func TestReplicaThatLoads(t *testing.T) {
 		})
 	}
 }
+
+// TestWithdrawnBatchLeavesTheReadBufferAlone: it is withdrawn while the replies to other clients are
+// still in that buffer.
+func TestWithdrawnBatchLeavesTheReadBufferAlone(t *testing.T) {
+	w, _, _ := twoNodes(t, longFence)
+	c := w.dial()
+	c.want(pong, "PING")
+	w.fence()
+	w.applied()
+	w.onLoop(w.p.loops[0], func(l *loop) {
+		c.cmd("GET", "k") // unread, because the loop is here
+		const replies = "$5\r\nother\r\n"
+		copy(l.buf, replies)
+		for s := range l.clients() {
+			s.in.left, s.in.backlog.drained = true, false
+			l.reads.withdraw(&batch{s: s, r: &reader{retries: s.site}, cmds: []byte(line("GET j")), since: l.now}, false)
+		}
+		if got := string(l.buf[:len(replies)]); got != replies {
+			t.Errorf("the buffer holds %q", got)
+		}
+	})
+	w.abort()
+	c.expect("$-1\r\n", "$-1\r\n")
+}
