@@ -31,14 +31,14 @@ var (
 // a script or a module's command, whose author chooses the reply. large: reply is only the beginning.
 func YieldOf(cmd, reply []byte, worded, large bool) Yield {
 	var buf [longestName]byte
-	name := string(fold(buf[:0], resp.Name(cmd)))
+	name := fold(buf[:0], resp.Name(cmd))
 	data := large || hasString(reply)
 	switch {
-	case takers[name] && data:
+	case takers[string(name)] && data:
 		return Taken
-	case takers[name]:
+	case takers[string(name)]:
 		return Nothing
-	case stringReceipts[name]:
+	case stringReceipts[string(name)]:
 		return Receipt
 	case data, worded && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
 		return Mixed
