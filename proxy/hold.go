@@ -325,7 +325,7 @@ func (l *holding) tellSessions(site *site, old, v *sentinel.View, first bool) {
 			continue
 		}
 		switch {
-		case s.in.gone && s.hasUnsent() && !old.Serving() && v.Serving() && s.end.failed == nil:
+		case s.up != nil && s.in.gone && s.hasUnsent() && !old.Serving() && v.Serving() && s.end.failed == nil:
 			l.giveUp(s) // it left while its commands waited behind unanswered ones
 		case s.up != nil && s.up.view != v:
 			l.supersede(s, s.up, v)

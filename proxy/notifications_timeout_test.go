@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -40,6 +41,18 @@ func (w *world) lose(master *redistest.Node) {
 	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 }
 
+// expectAfterNotifications is expectPrefix after a promotion, whose short wait may be announced.
+func (c *client) expectAfterNotifications(prefix string) {
+	c.t.Helper()
+	reply := c.read()
+	for reply[0] == '>' {
+		reply = c.read()
+	}
+	if !strings.HasPrefix(reply, prefix) {
+		c.t.Fatalf("received %q, not %q...", reply, prefix)
+	}
+}
+
 func TestLongWaitIsNotAnnouncedToLibrariesThatReplaceTheirTimeout(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	w := newWorld(t, one.Addr)
@@ -49,11 +62,12 @@ func TestLongWaitIsNotAnnouncedToLibrariesThatReplaceTheirTimeout(t *testing.T) 
 	extending.told(failingOver)
 	for _, c := range replacing {
 		c.send(line("INCR n"))
+		c.silent(50 * time.Millisecond)
 	}
 	w.move(two.Addr)
 	extending.told(failedOver)
 	for _, c := range replacing {
-		c.expectPrefix(":")
+		c.expectAfterNotifications(":")
 	}
 }
 
@@ -66,8 +80,9 @@ func TestNotificationIsWithdrawnWhenTheWaitGetsLong(t *testing.T) {
 	w.lose(one)
 	c.told(failedOver)
 	c.send(line("SET k v"))
+	c.silent(50 * time.Millisecond)
 	w.move(two.Addr)
-	c.expect(ok)
+	c.expectAfterNotifications(ok)
 }
 
 // After a MOVING, go-redis uses its relaxed timeout on the new connection.

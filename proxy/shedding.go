@@ -90,8 +90,9 @@ func (l *requests) afterShedding(s *session) {
 			d.with = answerBehind
 		}
 	case d.stateful || d.multi == multiAlone:
-		l.hold.waited(s)
-		l.hold.dropInput(s, cutState)
+		if l.hold.waited(s); !s.busy() { // otherwise after the errors that are still due
+			l.hold.dropInput(s, cutState)
+		}
 	default:
 		*d = shedding{}
 	}
