@@ -78,38 +78,6 @@ func Direct(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
 	return &Front{Addr: master.Addr, Stop: func() {}}, nil
 }
 
-// HAProxy runs haproxy, which asks every node twice a second whether it is a
-// master and cuts the clients of one that is not.
-func HAProxy(_ context.Context, s *Stage, log io.Writer) (*Front, error) {
-	var addr string
-	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
-		return nil, err
-	}
-	conf := fmt.Sprintf(haproxyConf, addr)
-	for _, n := range s.Nodes {
-		conf += fmt.Sprintf("  server %s %s check inter 500ms fall 1 rise 1 on-marked-down shutdown-sessions\n", n.Name, n.Addr)
-	}
-	return program(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
-}
-
-const haproxyConf = `global
-  nbthread 1
-defaults
-  mode tcp
-  timeout connect 1s
-  timeout client 1h
-  timeout server 1h
-  timeout check 1s
-frontend clients
-  bind %s
-  default_backend redis
-backend redis
-  option tcp-check
-  tcp-check connect
-  tcp-check send "info replication\r\n"
-  tcp-check expect string role:master
-`
-
 // program runs a program whose last argument is the file with this configuration.
 func program(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*Front, error) {
 	path, err := exec.LookPath(binary)

@@ -46,12 +46,14 @@ type options struct {
 	show     string
 }
 
+var endpoints = []string{"holdfast", "direct", "naive", "haproxy", "haproxy-majority"}
+
 func main() {
 	var o options
 	flag.StringVar(&o.faults, "faults", "all", "faults to run, separated by commas: "+strings.Join(names(), ","))
 	flag.IntVar(&o.runs, "runs", 3, "runs of each fault and setting")
 	flag.IntVar(&o.clients, "clients", chaos.Troupe, "clients, at least")
-	flag.StringVar(&o.endpoint, "endpoint", "holdfast", "what to judge: holdfast, direct, naive, haproxy")
+	flag.StringVar(&o.endpoint, "endpoint", "holdfast", "what the clients connect to: "+strings.Join(endpoints, ", "))
 	flag.StringVar(&o.binary, "holdfast", "bin/holdfast", "the holdfast binary")
 	flag.StringVar(&o.server, "server", "", redistest.ServerUsage)
 	flag.StringVar(&o.mode, "mode", "", "holdfast's listener mode: shared, dedicated, or both with a comma between (default: holdfast's own)")
@@ -140,8 +142,8 @@ func (o options) chosen() ([]chaos.Fault, error) {
 
 // settings returns what is to be judged.
 func (o options) settings() (all []chaos.Setting, err error) {
-	if !slices.Contains([]string{"holdfast", "direct", "naive", "haproxy"}, o.endpoint) {
-		return nil, fmt.Errorf("%w: no endpoint is called %q; there are holdfast, direct, naive, haproxy", errUsage, o.endpoint)
+	if !slices.Contains(endpoints, o.endpoint) {
+		return nil, fmt.Errorf("%w: unknown endpoint %q; choose one of %s", errUsage, o.endpoint, strings.Join(endpoints, ", "))
 	}
 	for mode := range strings.SplitSeq(o.mode, ",") {
 		if !slices.Contains([]string{"", "shared", "dedicated"}, mode) {
@@ -165,6 +167,8 @@ func (o options) front(s chaos.Setting) chaos.Endpoint {
 		return chaos.Naive
 	case "haproxy":
 		return chaos.HAProxy
+	case "haproxy-majority":
+		return chaos.HAProxyMajority
 	}
 	return chaos.Holdfast(o.binary, s.Release, o.listener(s.Mode))
 }
