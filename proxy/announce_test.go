@@ -122,7 +122,7 @@ func TestLostConnectionsAreNoFailover(t *testing.T) {
 	eventually(t, "the evidence to be looked at", func() bool { return w.counters().UpstreamsLost > 0 })
 	w.tryFailover()
 	first := c.told(failingOver)
-	if f := w.p.events.Load(); int(f) != first+1 {
+	if f := w.p.lastEventID.Load(); int(f) != first+1 {
 		t.Errorf("there was an event between %d and %d", first, f)
 	}
 }
@@ -203,7 +203,7 @@ func TestPushesStandBetweenReplies(t *testing.T) {
 			eventually(t, "a part of it to be given", func() (in bool) {
 				w.onLoop(w.p.loops[0], func(l *loop) {
 					for _, slot := range l.slots {
-						in = in || slot.s != nil && slot.s.midReply()
+						in = in || slot.session != nil && slot.session.midReply()
 					}
 				})
 				return in
@@ -232,7 +232,7 @@ func (w *world) inAMessage() (c *client, whole string) {
 	eventually(w.t, "a part of it to be given", func() (in bool) {
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				in = in || slot.s != nil && slot.s.midReply()
+				in = in || slot.session != nil && slot.session.midReply()
 			}
 		})
 		return in
@@ -271,7 +271,7 @@ func TestHalfAMessageEndsItsClient(t *testing.T) {
 // TestAThousandClientsAreTold, some at a time.
 func TestAThousandClientsAreTold(t *testing.T) {
 	w := newWorld(t, realRedis(t).Addr)
-	clients := make([]*client, 4*toldAtOnce-1)
+	clients := make([]*client, 4*notifyBatchSize-1)
 	for i := range clients {
 		clients[i] = w.notified()
 	}
@@ -298,7 +298,7 @@ func TestGoRedisWaitsForAFailoverItWasToldOf(t *testing.T) {
 	}
 	w.tryFailover()
 	eventually(t, "it to be told", func() (told bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { told = l.only().out.braced })
+		w.onLoop(w.p.loops[0], func(l *loop) { told = l.only().out.failoverNotified })
 		return told
 	})
 	if err := set(); err != nil { // and hears of it before anything waits

@@ -9,288 +9,288 @@ import (
 // A session that needs an upstream joins a shared one, takes a spare, or waits for a new one,
 // which is ordered here and made ready in prepare.go.
 
-// pursue attaches a waiting session, or orders an upstream for it, if the View serves, the gate is
+// tryAttach attaches a waiting session, or orders an upstream for it, if the View serves, the gate is
 // open and the session is not about to move.
-func (l *holding) pursue(s *session) {
-	site := s.site
-	if s.phase != phaseWaiting || s.summoned(l.now) || !l.mayAttach(s) || s.shares() && (l.join(s) || !l.pinLocked(s)) {
+func (l *holdManager) tryAttach(s *session) {
+	backend := s.backend
+	if s.phase != phaseWaiting || s.isQuiescing(l.now) || !l.mayAttach(s) || s.usesSharedPool() && (l.joinSharedPool(s) || !l.pinOrDialShared(s)) {
 		return
 	}
-	if s.on.shared && s.pend == nil && l.places.takeSpare(s, keyOf(s)) {
-		l.again(s)
+	if s.listener.shared && s.pending == nil && l.placement.takeSpare(s, sessionKey(s)) {
+		l.scheduleRead(s)
 		return
 	}
-	if l.now.Before(site.gate) || site.m.crowded(l.now) || l.places.refusedLately(s) {
+	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.placement.leaseIfRevoked(s) {
 		return
 	}
-	o := order{s: s, site: site, view: site.view, ctx: site.ctx, bytes: s.on.tunnel}
-	if !s.on.tunnel {
+	req := dialRequest{session: s, backend: backend, view: backend.view, ctx: backend.ctx, tunnel: s.listener.tunnel}
+	if !s.listener.tunnel {
 		if s.state.RESP3() {
-			o.proto = 3
+			req.proto = 3
 		}
-		o.way, o.other = s.on.ways(s.state)
+		req.replayPlan, req.fallback = s.listener.replayPlans(s.state)
 	}
-	o.knows = s.state.Version()
-	if !site.vanguard.passed(l.now) {
-		o.first = site.vanguard // only sessions of the vanguard get here
-		o.first.enter()
+	req.stateVersion = s.state.Version()
+	if !backend.priority.isOver(l.now) {
+		req.priority = backend.priority // only sessions of the vanguard get here
+		req.priority.add()
 	}
-	s.wait.turn++
-	o.turn = s.wait.turn
-	s.become(phasePreparing)
-	l.enqueue(o)
+	s.wait.dialSeq++
+	req.seq = s.wait.dialSeq
+	s.setPhase(phaseDialing)
+	l.enqueueDial(req)
 }
 
 // mayAttach reports whether a client may be attached now: the View serves, the client's own
 // delay is over, and the vanguard is attached.
-func (l *holding) mayAttach(s *session) bool {
-	site := s.site
-	if !site.view.Serving() || site.view != site.m.tracker.View() || l.now.Before(s.wait.notBefore) {
+func (l *holdManager) mayAttach(s *session) bool {
+	backend := s.backend
+	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || l.now.Before(s.wait.notBefore) {
 		return false
 	}
-	return (site.vanguard.passed(l.now) || s.goesFirst()) && l.entered(s)
+	return (backend.priority.isOver(l.now) || s.hasReconnectPriority()) && l.ensureAuthProbed(s)
 }
 
-// join attaches a session to a shared upstream, if one has room.
-func (l *holding) join(s *session) bool {
-	t := s.site.trunks[trunkKey(s)]
-	if t == nil || s.site.view != s.site.m.tracker.View() {
+// joinSharedPool attaches a session to a shared upstream, if one has room.
+func (l *holdManager) joinSharedPool(s *session) bool {
+	pool := s.backend.sharedPools[sharedPoolKey(s)]
+	if pool == nil || s.backend.view != s.backend.master.tracker.View() {
 		return false
 	}
-	u := t.pick(l.now)
+	u := pool.pick(l.now)
 	if u == nil || !l.attachTo(s, u) {
 		return false
 	}
-	l.places.label(s, ofTrunk) // after the commands that it brings
-	l.links.flush(s)
-	if s.in.left || len(s.in.buf) > 0 {
-		l.again(s)
+	l.placement.setLabel(s, sharedLabel) // after the commands that it brings
+	l.upstreams.flush(s)
+	if s.in.mayHaveMore || len(s.in.buf) > 0 {
+		l.scheduleRead(s)
 	}
 	return true
 }
 
-// pinLocked reports whether a session that would share an upstream needs its own, because it
+// pinOrDialShared reports whether a session that would share an upstream needs its own, because it
 // must log in first. If not, a shared upstream is ordered.
-func (l *holding) pinLocked(s *session) bool {
-	if s.login.access == accessLogin && s.anonymous() {
-		s.pinnedBy(command.PinLogin)
+func (l *holdManager) pinOrDialShared(s *session) bool {
+	if s.auth.access == accessNeedsLogin && s.isAnonymous() {
+		s.setPin(command.PinLogin)
 		return true
 	}
-	if !l.now.Before(s.site.gate) {
-		l.orderShared(s)
+	if !l.now.Before(s.backend.nextDialAt) {
+		l.dialShared(s)
 	}
 	return false
 }
 
-// orderShared orders a shared upstream for a waiting session.
-func (l *holding) orderShared(s *session) {
-	site := s.site
-	t := site.trunkOf(trunkKey(s))
-	t.enlist(s)
-	if t.preparing || t.full(l.now, int(l.p.maxClients)) {
+// dialShared orders a shared upstream for a waiting session.
+func (l *holdManager) dialShared(s *session) {
+	backend := s.backend
+	pool := backend.sharedPoolFor(sharedPoolKey(s))
+	pool.addWaiter(s)
+	if pool.dialing || pool.isFull(l.now, int(l.proxy.maxClients)) {
 		return
 	}
-	k := t.key
-	k.lane = laneOpen
-	if site.m.table.Load() != nil {
-		if u := site.spares.find(k, ofTrunk); u != nil {
-			site.spares.remove(u)
-			l.shareUpstream(t, u)
+	k := pool.key
+	k.lane = laneDefault
+	if backend.master.commandTable.Load() != nil {
+		if u := backend.spares.find(k, sharedLabel); u != nil {
+			backend.spares.remove(u)
+			l.addToSharedPool(pool, u)
 			return
 		}
 	}
-	if l.places.refusedLately(s) {
+	if l.placement.leaseIfRevoked(s) {
 		return
 	}
-	o := order{t: t, site: site, view: site.view, ctx: site.ctx, proto: k.proto}
-	o.way, o.other = s.on.ways(s.state.ForMany(k.db, s.seat.heading == nil))
-	t.preparing = true
-	l.enqueue(o)
+	req := dialRequest{pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
+	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForMany(k.db, s.membership.targetKey == nil))
+	pool.dialing = true
+	l.enqueueDial(req)
 }
 
 // attachTo attaches a session to an upstream; every way to one ends here. If the state of the
 // session's connection is more than a key and names, the upstream must have been told all of
 // it. Otherwise attachTo does nothing and returns false.
-func (l *holding) attachTo(s *session, u *upstream) bool {
+func (l *holdManager) attachTo(s *session, u *upstream) bool {
 	switch {
-	case s.plain():
-		u.knows = s.state.Version() // no state to be told
-	case u.share != nil || u.knows != s.state.Version():
+	case s.hasPlainState():
+		u.stateVersion = s.state.Version() // no state to be told
+	case u.shared != nil || u.stateVersion != s.state.Version():
 		return false
 	}
-	s.up = u
-	if s.become(phaseAttached); u.share != nil {
-		u.share.sit(s)
+	s.upstream = u
+	if s.setPhase(phaseAttached); u.shared != nil {
+		u.shared.addMember(s)
 	} else {
-		u.s = s
+		u.session = s
 	}
-	l.waited(s)
-	if s.pend != nil {
-		s.pend.rewind()
-		s.watch.sent = 0
-		if u.share != nil {
-			l.places.relabelAll(s)
+	l.finishWaiting(s)
+	if s.pending != nil {
+		s.pending.rewind()
+		s.stopwatch.sentAt = 0
+		if u.shared != nil {
+			l.placement.restoreLabels(s)
 		}
-		if s.pend.writes(s.site.m) {
-			s.sent.writesOn(u)
+		if s.pending.hasWrite(s.backend.master) {
+			s.lastSend.recordWrite(u)
 		}
 	}
 	return true
 }
 
-// receiveShared takes over a prepared shared upstream, or one that answers for the door.
-func (l *holding) receiveShared(o order, res prepared) {
-	site, t, door := o.site, o.t, o.t == &o.site.door.trunk
-	t.preparing = false
-	defer site.forget(t)
-	if door && (res.err != nil || o.view != site.m.tracker.View()) {
-		site.door.unask()
+// onSharedDialed takes over a prepared shared upstream, or one that answers for the door.
+func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
+	backend, pool, isAuthProbe := req.backend, req.pool, req.pool == &req.backend.authProbe.sharedPool
+	pool.dialing = false
+	defer backend.removePoolIfEmpty(pool)
+	if isAuthProbe && (res.err != nil || req.view != backend.master.tracker.View()) {
+		backend.authProbe.requeue()
 	}
 	switch {
 	case res.err != nil:
-		l.attachFailed(o, res.err)
+		l.onDialError(req, res.err)
 		return
-	case o.view != site.view || o.view != site.m.tracker.View():
+	case req.view != backend.view || req.view != backend.master.tracker.View():
 		closeFD(res.fd)
-		l.admitWaiting(t)
+		l.retryWaiters(pool)
 		return
 	}
-	u := &upstream{site: site, fd: res.fd, id: res.id, tls: res.tls, view: o.view, proven: res.proven}
+	u := &upstream{backend: backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified}
 	switch {
-	case !l.adoptUpstream(o, u):
-	case door:
-		l.judgedBy(u, res.locked)
-	case res.locked:
-		l.links.dropUpstream(u)
-		l.lockOut(t)
+	case !l.registerUpstream(req, u):
+	case isAuthProbe:
+		l.completeAuthProbe(u, res.loginRequired)
+	case res.loginRequired:
+		l.upstreams.closeUpstream(u)
+		l.requireLoginOfWaiters(pool)
 	default:
-		l.shareUpstream(t, u)
+		l.addToSharedPool(pool, u)
 	}
 }
 
-// shareUpstream makes a connection available to all sessions of a key.
-func (l *holding) shareUpstream(t *trunk, u *upstream) {
-	u.s, u.share = nil, &sharing{trunk: t}
-	t.ups = append(t.ups, u)
-	l.p.shared.Add(1)
-	if u.site.m.table.Load() == nil {
-		u.site.unlisted[t.key.user] = true
+// addToSharedPool makes a connection available to all sessions of a key.
+func (l *holdManager) addToSharedPool(pool *sharedPool, u *upstream) {
+	u.session, u.shared = nil, &sharedState{pool: pool}
+	pool.upstreams = append(pool.upstreams, u)
+	l.proxy.sharedUpstreams.Add(1)
+	if u.backend.master.commandTable.Load() == nil {
+		u.backend.usersWithoutTable[pool.key.user] = true
 	}
-	l.admitWaiting(t)
-	l.links.look(u) // to retire it if the waiting sessions have gone
+	l.retryWaiters(pool)
+	l.upstreams.scheduleFlush(u) // to retire it if the waiting sessions have gone
 }
 
-// admitWaiting lets the waiting sessions try again, in order. In the lane of scripts it stops
+// retryWaiters lets the waiting sessions try again, in order. In the lane of scripts it stops
 // at the first that finds no upstream.
-func (l *holding) admitWaiting(t *trunk) {
-	waiting := t.waiting
-	t.waiting = nil
-	for i, s := range waiting {
-		if s.wait.trunk != t {
+func (l *holdManager) retryWaiters(pool *sharedPool) {
+	waiters := pool.waiters
+	pool.waiters = nil
+	for i, s := range waiters {
+		if s.wait.pool != pool {
 			continue
 		}
-		s.wait.trunk = nil
-		if l.pursue(s); s.wait.trunk == t && t.key.lane == laneScripts {
-			t.waiting = append(t.waiting, waiting[i+1:]...)
+		s.wait.pool = nil
+		if l.tryAttach(s); s.wait.pool == pool && pool.key.lane == laneScripts {
+			pool.waiters = append(pool.waiters, waiters[i+1:]...)
 			return
 		}
 	}
 }
 
-// lockOut handles sessions without a login that wait for an upstream, after the node has begun
+// requireLoginOfWaiters handles sessions without a login that wait for an upstream, after the node has begun
 // to require one: they must log in first.
-func (l *holding) lockOut(t *trunk) {
-	waiting := t.waiting
-	t.waiting = nil
-	for _, s := range waiting {
-		if s.wait.trunk == t && s.phase == phaseWaiting {
-			if s.wait.trunk = nil; s.login.access != accessOpen || !l.places.refusedNow(s) {
-				l.enter(s, true)
+func (l *holdManager) requireLoginOfWaiters(pool *sharedPool) {
+	waiters := pool.waiters
+	pool.waiters = nil
+	for _, s := range waiters {
+		if s.wait.pool == pool && s.phase == phaseWaiting {
+			if s.wait.pool = nil; s.auth.access != accessOpen || !l.placement.onLoginRevoked(s) {
+				l.resumeAfterAuthProbe(s, true)
 			}
 		}
 	}
 }
 
-// receiveOwn takes over a prepared connection for a session, if that still waits for it.
-func (l *holding) receiveOwn(o order, res prepared) {
-	s := o.s
-	if !o.wanted() {
+// onExclusiveDialed takes over a prepared connection for a session, if that still waits for it.
+func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
+	s := req.session
+	if !req.stillWanted() {
 		if res.fd >= 0 {
 			closeFD(res.fd)
 		}
 		return
 	}
-	s.become(phaseWaiting)
+	s.setPhase(phaseWaiting)
 	switch {
 	case res.err != nil:
-		l.attachFailed(o, res.err)
-	case o.view != o.site.m.tracker.View():
+		l.onDialError(req, res.err)
+	case req.view != req.backend.master.tracker.View():
 		closeFD(res.fd)
-		l.pursue(s)
-	case o.site.m.crowded(l.now):
+		l.tryAttach(s)
+	case req.backend.master.hasReservedSlot(l.now):
 		closeFD(res.fd) // a shared upstream gets the free place
-	case res.locked && s.login.access == accessOpen && l.places.refusedNow(s):
+	case res.loginRequired && s.auth.access == accessOpen && l.placement.onLoginRevoked(s):
 		closeFD(res.fd)
 	default:
-		l.attach(o, res)
+		l.attachExclusive(req, res)
 	}
 }
 
-// attach attaches a session to the connection that was prepared for it.
-func (l *holding) attach(o order, res prepared) {
-	s := o.s
-	u := &upstream{site: o.site, fd: res.fd, id: res.id, tls: res.tls, view: o.view, proven: res.proven, knows: o.knows, soiled: s.state.Tracks()}
-	if !l.adoptUpstream(o, u) {
+// attachExclusive attaches a session to the connection that was prepared for it.
+func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
+	s := req.session
+	u := &upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
+	if !l.registerUpstream(req, u) {
 		return
 	}
 	if !l.attachTo(s, u) { // its state has changed since
-		l.links.dropUpstream(u)
-		l.pursue(s)
+		l.upstreams.closeUpstream(u)
+		l.tryAttach(s)
 		return
 	}
-	if s.anonymous() && !s.on.tunnel {
-		s.judge(res.locked)
+	if s.isAnonymous() && !s.listener.tunnel {
+		s.setLoginRequired(res.loginRequired)
 	}
-	if s.state.Forgets() && !l.answers.send(s, []byte(allInvalid)) {
+	if s.state.Forgets() && !l.replies.send(s, []byte(pushInvalidateAll)) {
 		return
 	}
-	if len(res.rest) > 0 {
-		l.links.replies(u, append(l.buf[:0], res.rest...), 0)
+	if len(res.messages) > 0 {
+		l.upstreams.handleReplies(u, append(l.buf[:0], res.messages...), 0)
 	}
-	if s.up == u {
-		l.links.flush(s)
+	if s.upstream == u {
+		l.upstreams.flush(s)
 	}
-	if s.up == u && len(s.in.buf) == 0 && !s.in.left {
-		l.places.returnToShared(s) // the command that needed it has expired
+	if s.upstream == u && len(s.in.buf) == 0 && !s.in.mayHaveMore {
+		l.placement.returnToShared(s) // the command that needed it has expired
 	}
-	if s.up == u {
-		l.links.readOn(u)
+	if s.upstream == u {
+		l.upstreams.scheduleUpstreamRead(u)
 	}
 }
 
-// adoptUpstream takes over a prepared connection, and reports whether that worked.
-func (l *holding) adoptUpstream(o order, u *upstream) bool {
-	if _, err := l.adopt(u.fd, nil, u); err != nil {
-		l.drop(u.fd)
-		l.attachFailed(o, err)
+// registerUpstream takes over a prepared connection, and reports whether that worked.
+func (l *holdManager) registerUpstream(req dialRequest, u *upstream) bool {
+	if _, err := l.registerFD(u.fd, nil, u); err != nil {
+		l.closeAndUnregisterFD(u.fd)
+		l.onDialError(req, err)
 		return false
 	}
-	l.adopted(u)
-	o.site.gate, o.site.backoff, o.site.trouble = time.Time{}, 0, ""
-	o.site.m.atEase(l.log, o.view.Master, o.general())
-	o.site.heard = l.now
+	l.initUpstream(u)
+	req.backend.nextDialAt, req.backend.backoff, req.backend.lastDialError = time.Time{}, 0, ""
+	req.backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
+	req.backend.lastReplyAt = l.now
 	return true
 }
 
-// mostSilence is how long a node may leave sent data unacknowledged.
-const mostSilence = time.Minute
+// tcpUserTimeout is how long a node may leave sent data unacknowledged.
+const tcpUserTimeout = time.Minute
 
-// adopted counts a new connection to a node.
-func (l *loop) adopted(u *upstream) {
-	boundSilence(u.fd)
+// initUpstream counts a new connection to a node.
+func (l *loop) initUpstream(u *upstream) {
+	setTCPUserTimeout(u.fd)
 	if u.tls != nil {
-		l.useTLS()
+		l.ensureTLSBuffer()
 	}
-	u.site.count.add(statUpstreams, 1)
-	l.p.upstreams.Add(1)
+	u.backend.counters.add(statUpstreamsOpened, 1)
+	l.proxy.upstreams.Add(1)
 }

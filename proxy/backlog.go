@@ -13,16 +13,16 @@ import (
 // backlog is input that was read during a hold and not examined yet. It comes before what is still
 // in the socket.
 type backlog struct {
-	chunks  [][]byte // not one buffer, which would be copied for each batch of commands
-	size    int
-	drained bool // the socket has been empty since its last event
+	chunks        [][]byte // not one buffer, which would be copied for each batch of commands
+	size          int
+	socketDrained bool // the socket has been empty since its last event
 }
 
-// backlogChunk is the size up to which small reads are joined.
-const backlogChunk = 16 << 10
+// backlogChunkSize is the size up to which small reads are joined.
+const backlogChunkSize = 16 << 10
 
-func (b *backlog) add(p []byte) {
-	if n := len(b.chunks); n > 0 && len(b.chunks[n-1])+len(p) <= backlogChunk {
+func (b *backlog) write(p []byte) {
+	if n := len(b.chunks); n > 0 && len(b.chunks[n-1])+len(p) <= backlogChunkSize {
 		b.chunks[n-1] = append(b.chunks[n-1], p...)
 	} else {
 		b.chunks = append(b.chunks, bytes.Clone(p))
@@ -30,8 +30,8 @@ func (b *backlog) add(p []byte) {
 	b.size += len(p)
 }
 
-// take moves the oldest bytes into p.
-func (b *backlog) take(p []byte) (n int) {
+// read moves the oldest bytes into p.
+func (b *backlog) read(p []byte) (n int) {
 	for n < len(p) && len(b.chunks) > 0 {
 		k := copy(p[n:], b.chunks[0])
 		if n, b.chunks[0] = n+k, b.chunks[0][k:]; len(b.chunks[0]) == 0 {
@@ -44,87 +44,89 @@ func (b *backlog) take(p []byte) (n int) {
 	return n
 }
 
-// received returns everything that was read from the client and not accepted, in parts.
-func (in *intake) received() [][]byte { return append([][]byte{in.buf}, in.backlog.chunks...) }
+// unparsedChunks returns everything that was read from the client and not accepted, in parts.
+func (in *clientInput) unparsedChunks() [][]byte {
+	return append([][]byte{in.buf}, in.backlog.chunks...)
+}
 
-// hasUnsent reports whether holdfast has input of the client that no node has received.
-func (s *session) hasUnsent() bool {
-	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pend != nil && len(s.pend.unsent()) > 0
+// hasUnsentInput reports whether holdfast has input of the client that no node has received.
+func (s *session) hasUnsentInput() bool {
+	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.unsent()) > 0
 }
 
 // readClient is readFrom for a client: its backlog first, then its socket.
-func (l *holding) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
+func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if s.in.backlog.size > 0 {
-		n = s.in.backlog.take(buf)
+		n = s.in.backlog.read(buf)
 		l.heldBytes -= n
-		return n, s.in.backlog.size > 0 || !s.in.backlog.drained, 0
+		return n, s.in.backlog.size > 0 || !s.in.backlog.socketDrained, 0
 	}
 	n, full, errno = l.readFrom(s.fd, s.tls, buf)
-	s.received(n)
+	s.countBytesIn(n)
 	return n, full, errno
 }
 
 // wantsBacklog reports whether a client that cannot be served now should be read into its backlog.
-func (l *holding) wantsBacklog(s *session) bool {
-	if s.phase == phaseClosed || s.phase != phasePaused && s.site.view.Serving() {
+func (l *holdManager) wantsBacklog(s *session) bool {
+	if s.phase == phaseClosed || s.phase != phaseRetryWait && s.backend.view.Serving() {
 		return false
 	}
-	return s.in.left && !s.in.backlog.drained && !s.end.closing && !s.in.shedding.active() && s.sight.batch == nil && !s.summoned(l.now)
+	return s.in.mayHaveMore && !s.in.backlog.socketDrained && !s.closure.closing && !s.in.abort.active() && s.readPos.batch == nil && !s.isQuiescing(l.now)
 }
 
 // fillBacklog reads one buffer of such a client. Above hold.max_bytes, the next beat makes room.
 // It overwrites loop.buf, so it must not be called while replies are handled.
-func (l *holding) fillBacklog(s *session) {
+func (l *holdManager) fillBacklog(s *session) {
 	if !l.wantsBacklog(s) {
 		return
 	}
-	l.arm()
-	if l.heldBytes > l.p.holdBytes {
+	l.scheduleScan()
+	if l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
 	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // the client's end is an event of its own
-	if s.in.backlog.drained = n > 0 && !full || errno == syscall.EAGAIN; full {
-		l.again(s)
+	if s.in.backlog.socketDrained = n > 0 && !full || errno == syscall.EAGAIN; full {
+		l.scheduleRead(s)
 	}
 	if n > 0 {
-		s.received(n)
-		s.in.backlog.add(l.buf[:n])
+		s.countBytesIn(n)
+		s.in.backlog.write(l.buf[:n])
 		l.heldBytes += n
-		l.await(s)
+		l.startWaitingIfSuspended(s)
 	}
 }
 
 // dropBacklog frees the backlog of a session that ends here.
-func (l *holding) dropBacklog(s *session) {
+func (l *holdManager) dropBacklog(s *session) {
 	l.heldBytes -= s.in.backlog.size
 	s.in.backlog = backlog{}
 }
 
-// relieveHold refuses the commands of the sessions that hold most, until the total is within
+// enforceHoldLimit refuses the commands of the sessions that hold most, until the total is within
 // hold.max_bytes. A refused backlog is freed over the next rounds, while its commands are answered.
-func (l *holding) relieveHold() {
-	weight := func(s *session) int { return s.wait.weight + s.in.backlog.size }
-	var all []*session
-	excess := l.heldBytes - l.p.holdBytes
-	for s := range l.clients() {
+func (l *holdManager) enforceHoldLimit() {
+	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.size }
+	var candidates []*session
+	excess := l.heldBytes - l.proxy.maxHeldBytes
+	for s := range l.allSessions() {
 		switch {
-		case s.in.shedding.active() && l.requests.readable(s), s.wait.since.IsZero() && (s.sight.batch != nil || s.summoned(l.now)):
+		case s.in.abort.active() && l.requests.canRead(s), s.wait.since.IsZero() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
 			excess -= s.in.backlog.size
-		case weight(s) > 0:
-			all = append(all, s)
+		case heldBytes(s) > 0:
+			candidates = append(candidates, s)
 		}
 	}
-	slices.SortFunc(all, func(a, b *session) int { return weight(b) - weight(a) })
-	for _, s := range all {
+	slices.SortFunc(candidates, func(a, b *session) int { return heldBytes(b) - heldBytes(a) })
+	for _, s := range candidates {
 		if excess <= 0 {
 			return
 		}
-		excess -= weight(s)
+		excess -= heldBytes(s)
 		switch {
 		case !s.wait.since.IsZero():
-			l.answerWaiting(s, answerCrowded)
-		case !s.site.view.Serving():
-			l.close(s, cutSlow) // it does not read the replies that would let its backlog go
+			l.rejectWaiting(s, replyHoldFull)
+		case !s.backend.view.Serving():
+			l.closeSession(s, closeSlowClient) // it does not read the replies that would let its backlog go
 		}
 	}
 }

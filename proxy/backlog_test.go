@@ -66,8 +66,8 @@ func TestCommandsOfAClientThatLeftAreDropped(t *testing.T) {
 func (w *world) left() bool {
 	all := true
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for s := range l.clients() {
-			all = all && s.in.gone
+		for s := range l.allSessions() {
+			all = all && s.in.peerClosed
 		}
 	})
 	return all

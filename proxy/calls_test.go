@@ -8,15 +8,15 @@ import (
 
 // TestRefusedCallsTakeLittleMemory, although clients can make up functions with long names.
 func TestRefusedCallsTakeLittleMemory(t *testing.T) {
-	var c calls
+	var c fcallCache
 	for n := range 5000 {
 		cmd := []byte(line("FCALL " + strings.Repeat("f", n) + "x 0"))
-		if c.mayRead(cmd, time.Now()) {
-			c.refuse(cmd, time.Now())
+		if c.mayUseReplica(cmd, time.Now()) {
+			c.recordRefusal(cmd, time.Now())
 		}
 	}
 	size := 0
-	for name := range c.refused {
+	for name := range c.refusedAt {
 		size += len(name)
 	}
 	if size == 0 || size > 256_000 {

@@ -28,46 +28,46 @@ type Carried struct {
 }
 
 const (
-	keptCarried = 10
-	// settleTime is how long after a switch clients still count towards it.
-	settleTime = 5 * time.Second
+	maxFailoverReports = 10
+	// failoverReportTimeout is how long after a switch clients still count towards it.
+	failoverReportTimeout = 5 * time.Second
 )
 
-// follow posts each new View to the loops and keeps the account of failovers. Counting starts a
+// watchViews posts each new View to the loops and keeps the account of failovers. Counting starts a
 // second or two before the failover was noticed, because clients lose their upstreams before
 // anything else shows. No View is missed for good: the newest is loaded before its successor is
 // awaited.
-func (p *Proxy) follow(ctx context.Context, m *master) {
-	var open *Carried
-	var before, earlier, recent Counters
-	var last *sentinel.View // that served
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+func (p *Proxy) watchViews(ctx context.Context, m *master) {
+	var report *Carried
+	var baseline, olderSample, newerSample Counters
+	var lastServing *sentinel.View // that served
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
 		v := m.tracker.View()
-		if open == nil && last != nil && (!v.Serving() || v.Master != last.Master) {
-			before = earlier
-			open = &Carried{Number: v.Failover, At: v.Since, From: last.Master, Reason: v.Reason}
-			m.carrying.Store(true)
+		if report == nil && lastServing != nil && (!v.Serving() || v.Master != lastServing.Master) {
+			baseline = olderSample
+			report = &Carried{Number: v.Failover, At: v.Since, From: lastServing.Master, Reason: v.Reason}
+			m.inFailover.Store(true)
 		}
-		first := &vanguard{since: time.Now()}
-		first.due.Store(int32(len(p.loops)))
+		priority := &priorityReconnect{startedAt: time.Now()}
+		priority.remaining.Store(int32(len(p.loops)))
 		for _, l := range p.loops {
-			l.post(func(l *loop) { l.hold.onView(m.index, v, first) })
+			l.post(func(l *loop) { l.hold.onView(m.index, v, priority) })
 		}
 		if v.Serving() {
-			if open != nil && p.allGoOn(ctx, m, v) {
-				open.To, open.Unserved = v.Master, v.Since.Sub(open.At).Seconds()
-				m.noteCarried(p.log, open, before, p.counters(m))
-				open = nil
-				m.carrying.Store(false)
+			if report != nil && p.waitUntilResumed(ctx, m, v) {
+				report.To, report.Unserved = v.Master, v.Since.Sub(report.At).Seconds()
+				m.recordFailover(p.log, report, baseline, p.counters(m))
+				report = nil
+				m.inFailover.Store(false)
 			}
-			last = v
+			lastServing = v
 		}
 		for waiting := true; waiting; {
 			select {
-			case <-tick.C:
-				earlier, recent = recent, p.counters(m)
+			case <-ticker.C:
+				olderSample, newerSample = newerSample, p.counters(m)
 			case <-v.Superseded():
 				waiting = false
 			case <-ctx.Done():
@@ -77,17 +77,17 @@ func (p *Proxy) follow(ctx context.Context, m *master) {
 	}
 }
 
-// allGoOn waits until all loops have applied the View and no client waits for this master any
+// waitUntilResumed waits until all loops have applied the View and no client waits for this master any
 // more. It returns false if the View ends first.
-func (p *Proxy) allGoOn(ctx context.Context, m *master, v *sentinel.View) bool {
+func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.View) bool {
 	for range 2 { // the second round reads what clients sent before the first
-		p.everyLoop(func(*loop) {})
+		p.runOnAllLoops(func(*loop) {})
 	}
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(settleTime); time.Now().Before(end); {
+	ticker := time.NewTicker(time.Millisecond)
+	defer ticker.Stop()
+	for deadline := time.Now().Add(failoverReportTimeout); time.Now().Before(deadline); {
 		select {
-		case <-tick.C:
+		case <-ticker.C:
 			if m.waiting.Load() == 0 {
 				return true
 			}
@@ -100,30 +100,30 @@ func (p *Proxy) allGoOn(ctx context.Context, m *master, v *sentinel.View) bool {
 	return true
 }
 
-// noteCarried completes the account of a failover, keeps it and logs it.
-func (m *master) noteCarried(log zerolog.Logger, c *Carried, before, after Counters) {
-	c.Took = time.Since(c.At).Seconds()
-	c.Held = after.Held.Count - before.Held.Count
-	c.Resent = after.Resent - before.Resent
-	c.Uncertain = after.Refused[refusedUncertain.String()] - before.Refused[refusedUncertain.String()]
-	c.Expired = after.Refused[refusedExpired.String()] - before.Refused[refusedExpired.String()]
-	for _, why := range []cut{cutSlow, cutHalfReply, cutState, cutLogin, cutTunnel} {
-		c.Cut += after.Closed[why.String()] - before.Closed[why.String()]
+// recordFailover completes the account of a failover, keeps it and logs it.
+func (m *master) recordFailover(log zerolog.Logger, report *Carried, baseline, after Counters) {
+	report.Took = time.Since(report.At).Seconds()
+	report.Held = after.Held.Count - baseline.Held.Count
+	report.Resent = after.Resent - baseline.Resent
+	report.Uncertain = after.Refused[refusedUncertain.String()] - baseline.Refused[refusedUncertain.String()]
+	report.Expired = after.Refused[refusedExpired.String()] - baseline.Refused[refusedExpired.String()]
+	for _, reason := range []closeReason{closeSlowClient, closePartialReply, closeStateLost, closeLoginRefused, closeTunnelLost} {
+		report.Cut += after.Closed[reason.String()] - baseline.Closed[reason.String()]
 	}
 	m.mu.Lock()
-	if m.carried = append(m.carried, *c); len(m.carried) > keptCarried {
-		m.carried = slices.Delete(m.carried, 0, 1)
+	if m.failovers = append(m.failovers, *report); len(m.failovers) > maxFailoverReports {
+		m.failovers = slices.Delete(m.failovers, 0, 1)
 	}
 	m.mu.Unlock()
-	log.Info().Str("master", m.name).Uint64("failover", c.Number).Str("from", c.From).Str("to", c.To).Str("reason", c.Reason).
-		Float64("unserved_s", c.Unserved).Float64("took_s", c.Took).Uint64("held", c.Held).Uint64("resent", c.Resent).
-		Uint64("uncertain", c.Uncertain).Uint64("expired", c.Expired).Uint64("cut", c.Cut).Msg("clients carried over")
+	log.Info().Str("master", m.name).Uint64("failover", report.Number).Str("from", report.From).Str("to", report.To).Str("reason", report.Reason).
+		Float64("unserved_s", report.Unserved).Float64("took_s", report.Took).Uint64("held", report.Held).Uint64("resent", report.Resent).
+		Uint64("uncertain", report.Uncertain).Uint64("expired", report.Expired).Uint64("cut", report.Cut).Msg("clients carried over")
 }
 
-// history returns the present trouble and the last failovers.
-func (m *master) history() (trouble string, all bool, carried []Carried) {
+// troubleAndFailovers returns the present trouble and the last failovers.
+func (m *master) troubleAndFailovers() (trouble string, allAffected bool, reports []Carried) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	trouble, all = m.trouble.now(m.tracker.View())
-	return trouble, all, slices.Clone(m.carried)
+	trouble, allAffected = m.trouble.current(m.tracker.View())
+	return trouble, allAffected, slices.Clone(m.failovers)
 }

@@ -14,42 +14,42 @@ import (
 // login. A password replaces it; on any other connection it is dropped before a client gets there.
 
 var (
-	errCertificateUnknown = errors.New("the node requires a login and grants none to holdfast's certificate, on which a listener with trust relies " +
+	errCertLoginNotGranted = errors.New("the node requires a login and grants none to holdfast's certificate, on which a listener with trust relies " +
 		"(check tls-auth-clients-user, or set redis.password)")
-	errCertificateStays = errors.New("the node may have logged in holdfast's certificate, and refuses the RESET that keeps clients from inheriting that login " +
+	errCertLoginNotDropped = errors.New("the node may have logged in holdfast's certificate, and refuses the RESET that keeps clients from inheriting that login " +
 		"(allow RESET, or turn tls-auth-clients-user off)")
 )
 
-// certificateOf returns the certificate that holdfast presents; nil if there is none.
-func certificateOf(t config.ClientTLS) *tls.Certificate {
+// clientCertificate returns the certificate that holdfast presents; nil if there is none.
+func clientCertificate(t config.ClientTLS) *tls.Certificate {
 	if t.Keys() == nil {
 		return nil
 	}
 	return t.Keys().Now().Certificate
 }
 
-// lendsCertificate reports whether clients without a login are the user of holdfast's certificate.
-func (on *listener) lendsCertificate() bool { return on.cfg.Trust && on.redis.Password == "" }
+// usesCertLogin reports whether clients without a login are the user of holdfast's certificate.
+func (lis *listener) usesCertLogin() bool { return lis.cfg.Trust && lis.redisLogin.Password == "" }
 
 // helloAsDefault is Login without a password, on a connection that must be the default user's,
 // or not logged in if that user requires a password.
 func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
 	_, err := h.Ask("RESET")
-	if err != nil && !node.Refused(err) || refusedWith(err, "ERR max number of clients") || refusedWith(err, "DENIED") {
+	if err != nil && !node.Refused(err) || isErrorReply(err, "ERR max number of clients") || isErrorReply(err, "DENIED") {
 		return err // after these two the node closes the connection
 	}
 	reset := err == nil
 	if err := h.Login(config.Login{}, resp3, options...); err != nil || reset {
 		return err
 	}
-	return h.becomeDefault(resp3)
+	return h.switchToDefaultUser(resp3)
 }
 
-// becomeDefault stands in for RESET, which came with Redis 6.2 and can be renamed. It returns an
+// switchToDefaultUser stands in for RESET, which came with Redis 6.2 and can be renamed. It returns an
 // error unless the connection is known to have nothing from the certificate.
-func (h *handshake) becomeDefault(resp3 bool) error {
+func (h *handshake) switchToDefaultUser(resp3 bool) error {
 	if h.Greeting == nil { // no HELLO has told whether the connection is logged in
-		if _, err := h.Ask("PING"); refusedWith(err, "NOAUTH") {
+		if _, err := h.Ask("PING"); isErrorReply(err, "NOAUTH") {
 			return nil
 		} else if err != nil && !node.Refused(err) {
 			return err
@@ -60,9 +60,9 @@ func (h *handshake) becomeDefault(resp3 bool) error {
 	switch {
 	case !node.Refused(err):
 		return err
-	case refusedWith(err, "ERR wrong number of arguments"):
+	case isErrorReply(err, "ERR wrong number of arguments"):
 		return nil // before Redis 6 there are no users
-	case refusedWith(err, "ERR unknown command") && h.certificate.Leaf.Subject.CommonName != "default":
+	case isErrorReply(err, "ERR unknown command") && h.certificate.Leaf.Subject.CommonName != "default":
 		reply, err := h.Ask("ACL", "WHOAMI")
 		if err != nil && !node.Refused(err) {
 			return err
@@ -71,11 +71,11 @@ func (h *handshake) becomeDefault(resp3 bool) error {
 			return nil
 		}
 	}
-	return errCertificateStays
+	return errCertLoginNotDropped
 }
 
-// refusedWith reports whether err is an error reply that begins with prefix.
-func refusedWith(err error, prefix string) bool {
-	var no node.Refusal
-	return errors.As(err, &no) && strings.HasPrefix(string(no), prefix)
+// isErrorReply reports whether err is an error reply that begins with prefix.
+func isErrorReply(err error, prefix string) bool {
+	var refusal node.Refusal
+	return errors.As(err, &refusal) && strings.HasPrefix(string(refusal), prefix)
 }

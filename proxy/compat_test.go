@@ -158,14 +158,14 @@ func TestEndBehindWhatWaits(t *testing.T) {
 		close(ready)
 		<-sent
 		s := l.only()
-		l.requests.clientEvent(s, evRead&^evGone)
-		eventually(t, "the upstream", func() bool { l.readMail(); l.goOn(); return s.phase == phaseAttached })
+		l.requests.onClientEvent(s, evRead&^evPeerClosed)
+		eventually(t, "the upstream", func() bool { l.runTasks(); l.resumeDeferred(); return s.phase == phaseAttached })
 		c.shutWrite()
 		eventually(t, "the client's end", func() bool {
 			_, _, err := syscall.Recvfrom(s.fd, make([]byte, 1), syscall.MSG_PEEK)
 			return err == nil
 		})
-		l.requests.clientEvent(s, evRead&^evDead)
+		l.requests.onClientEvent(s, evRead&^evHangup)
 		close(ended)
 	})
 	<-ready
@@ -179,8 +179,8 @@ func TestEndBehindWhatWaits(t *testing.T) {
 // only is the only session there is.
 func (l *loop) only() *session {
 	for _, slot := range l.slots {
-		if slot.s != nil {
-			return slot.s
+		if slot.session != nil {
+			return slot.session
 		}
 	}
 	return nil

@@ -18,93 +18,93 @@ import (
 // that wait by then (group commit), and the connections that carry data are never delayed.
 
 const (
-	// oneWait bounds one question. A write that it does not confirm is covered by the next.
-	oneWait = 100 * time.Millisecond
-	// replicaChannel is a shard channel, so that subscribers to all patterns do not receive it.
-	replicaChannel = "holdfast:wait"
+	// ackWaitTimeout bounds one question. A write that it does not confirm is covered by the next.
+	ackWaitTimeout = 100 * time.Millisecond
+	// ackChannel is a shard channel, so that subscribers to all patterns do not receive it.
+	ackChannel = "holdfast:wait"
 )
 
-// confirming is the state of one loop's questions about the replicas of a listener's master. Each
+// ackTracker is the state of one loop's questions about the replicas of a listener's master. Each
 // listener has its own, so that no client waits for more replicas than its listener wants.
-type confirming struct {
-	on        *listener
-	site      *site
-	clients   []*session // sessions with withheld replies
-	asked     uint64     // number of questions so far
-	open      query      // the last one, until it is answered
-	side      *sideline  // nil: not connected
-	unsettled bool       // there is something to ask although no reply is withheld
-	latest    time.Time  // when the last question was asked
-	next      time.Time  // no question before this time, because the last one has failed
-	alive     time.Time  // when the master last answered a question, even with an error
+type ackTracker struct {
+	listener      *listener
+	backend       *backend
+	sessions      []*session   // sessions with withheld replies
+	requestSeq    uint64       // number of questions so far
+	request       ackRequest   // the last one, until it is answered
+	control       *controlConn // nil: not connected
+	needsPoll     bool         // there is something to ask although no reply is withheld
+	lastRequestAt time.Time    // when the last question was asked
+	retryAt       time.Time    // no question before this time, because the last one has failed
+	lastReplyAt   time.Time    // when the master last answered a question, even with an error
 
-	replication
+	replicationState
 }
 
-// confirming returns the state for the session's listener, which has one if it waits for replicas or
+// ackTracker returns the state for the session's listener, which has one if it waits for replicas or
 // bounds what they lack.
-func (s *session) confirming() *confirming {
-	all := s.site.confirming
-	return all[slices.IndexFunc(all, func(c *confirming) bool { return c.on == s.on })]
+func (s *session) ackTracker() *ackTracker {
+	trackers := s.backend.ackTrackers
+	return trackers[slices.IndexFunc(trackers, func(acks *ackTracker) bool { return acks.listener == s.listener })]
 }
 
-// query is a question: whether so many replicas have all that a master has written.
-type query struct {
+// ackRequest is a question: whether so many replicas have all that a master has written.
+type ackRequest struct {
 	view     *sentinel.View
 	replicas int
 }
 
-// asking reports whether the last question is not answered yet.
-func (c *confirming) asking() bool { return c.open.view != nil }
+// requestInFlight reports whether the last question is not answered yet.
+func (acks *ackTracker) requestInFlight() bool { return acks.request.view != nil }
 
-// confirms reports whether the reply to the first entry, which begins with reply, must wait for
+// replyNeedsAck reports whether the reply to the first entry, which begins with reply, must wait for
 // replicas. If so, it records what the reply means to the client. large: more of the reply follows.
-func (s *session) confirms(reply []byte, large bool) bool {
-	if s.on.cfg.Acknowledge == config.ByMaster || s.out.replies != repliesOn || !s.hasWritten(reply) {
+func (s *session) replyNeedsAck(reply []byte, large bool) bool {
+	if s.listener.cfg.Acknowledge == config.ByMaster || s.out.replyMode != replyModeOn || !s.isReplicatedWrite(reply) {
 		return false
 	}
-	m, e, cmd := s.site.m, s.pend.waiting(), s.pend.command()
-	worded := m.wordy(e, cmd) || e.kind == command.Exec && !s.state.Holds(func(cmd []byte) bool { return !m.route(cmd).Worded })
-	s.out.yield = command.YieldOf(cmd, reply, worded, large)
-	return s.out.yield != command.Nothing
+	m, e, cmd := s.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
+	customErrors := m.allowsCustomErrors(e, cmd) || e.kind == command.Exec && !s.state.Holds(func(cmd []byte) bool { return !m.route(cmd).Worded })
+	s.out.replyEffect = command.YieldOf(cmd, reply, customErrors, large)
+	return s.out.replyEffect != command.Nothing
 }
 
-// hasWritten reports whether replicas get something from the first entry, whose reply begins with reply.
-func (s *session) hasWritten(reply []byte) bool {
-	e, cmd := s.pend.waiting(), s.pend.command()
+// isReplicatedWrite reports whether replicas get something from the first entry, whose reply begins with reply.
+func (s *session) isReplicatedWrite(reply []byte) bool {
+	e, cmd := s.pending.currentEntry(), s.pending.currentCommand()
 	switch e.kind {
 	case command.Exec: // null: a watched key has changed
-		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.Holds(s.site.m.isLocal)
+		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.Holds(s.backend.master.isNotReplicated)
 	case command.Plain, command.Script: // in a transaction it is only queued
-		return !s.state.InMulti() && (len(cmd) == 0 || !s.site.m.isLocal(cmd))
+		return !s.state.InMulti() && (len(cmd) == 0 || !s.backend.master.isNotReplicated(cmd))
 	}
 	return false
 }
 
-// giveApart handles a reply that cannot be sent together with those before it, because it is
+// sendSeparately handles a reply that cannot be sent together with those before it, because it is
 // replaced or withheld. It returns false if the session is closed.
-func (l *answers) giveApart(s *session, u *upstream, before, reply []byte, pass bool) bool {
-	other, wrote := u.other, s.out.wrote
-	u.other, s.out.wrote = nil, false
-	if pass {
-		other = reply
+func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []byte, deliver bool) bool {
+	replacement, needsAck := u.replacement, s.out.needsAck
+	u.replacement, s.out.needsAck = nil, false
+	if deliver {
+		replacement = reply
 	}
 	if !l.send(s, before) {
 		return false
 	}
-	if !wrote || len(other) == 0 || other[0] == '-' {
-		return l.send(s, other)
+	if !needsAck || len(replacement) == 0 || replacement[0] == '-' {
+		return l.send(s, replacement)
 	}
 	if s.state.Running() { // more of the reply follows
-		l.withhold(s, nil)
-		return l.send(s, other)
+		l.bufferUnconfirmed(s, nil)
+		return l.send(s, replacement)
 	}
-	l.withhold(s, other)
+	l.bufferUnconfirmed(s, replacement)
 	return s.phase != phaseClosed
 }
 
-// linked returns how many replicas follow the master.
-func linked(v *sentinel.View) (n int) {
+// countLinkedReplicas returns how many replicas follow the master.
+func countLinkedReplicas(v *sentinel.View) (n int) {
 	for _, r := range v.Replicas() {
 		if r.LinkUp {
 			n++
@@ -113,89 +113,89 @@ func linked(v *sentinel.View) (n int) {
 	return n
 }
 
-// askReplicas sends the next questions. It runs at the end of a round, so that one question
+// sendAckRequests sends the next questions. It runs at the end of a round, so that one question
 // covers everything answered in the round.
-func (l *answers) askReplicas() {
-	for _, site := range l.sites {
-		for _, c := range site.confirming {
-			if l.draining && l.sessions == 0 {
-				l.withdraw(c)
-			} else if c.ask(l.now) {
-				l.pose(c)
+func (l *replyHandler) sendAckRequests() {
+	for _, backend := range l.backends {
+		for _, acks := range backend.ackTrackers {
+			if l.draining && l.numSessions == 0 {
+				l.cancelAckRequest(acks)
+			} else if acks.startRequest(l.now) {
+				l.sendAckRequest(acks)
 			}
-			if c.asking() || len(c.clients) > 0 || c.curious(l.now) {
-				l.armWithin(beat)
+			if acks.requestInFlight() || len(acks.sessions) > 0 || acks.shouldPoll(l.now) {
+				l.scheduleTick(tickInterval)
 			}
 		}
 	}
 }
 
-// curious reports whether there is something to ask although no reply is withheld. That is so during a
+// shouldPoll reports whether there is something to ask although no reply is withheld. That is so during a
 // fence, too: the failover may be called off.
-func (c *confirming) curious(now time.Time) bool {
-	return c.unsettled && !c.site.view.Overtakes(c.view, now)
+func (acks *ackTracker) shouldPoll(now time.Time) bool {
+	return acks.needsPoll && !acks.backend.view.Overtakes(acks.view, now)
 }
 
-// ask opens the next question, and reports whether there is one now.
-func (c *confirming) ask(now time.Time) bool {
+// startRequest opens the next question, and reports whether there is one now.
+func (acks *ackTracker) startRequest(now time.Time) bool {
 	switch {
-	case c.asking() || now.Before(c.next):
+	case acks.requestInFlight() || now.Before(acks.retryAt):
 		return false
-	case len(c.clients) > 0:
-		c.open.view = c.clients[0].out.held.writes[0].view
-		for _, s := range c.clients {
-			c.open.replicas = max(c.open.replicas, s.out.held.writes[0].replicas, s.out.held.newest().replicas)
+	case len(acks.sessions) > 0:
+		acks.request.view = acks.sessions[0].out.unconfirmed.writes[0].view
+		for _, s := range acks.sessions {
+			acks.request.replicas = max(acks.request.replicas, s.out.unconfirmed.writes[0].replicas, s.out.unconfirmed.newest().replicas)
 		}
-	case c.curious(now) && now.Sub(c.latest) >= beat:
-		c.open = query{c.view, c.on.wanted(c.view)}
+	case acks.shouldPoll(now) && now.Sub(acks.lastRequestAt) >= tickInterval:
+		acks.request = ackRequest{acks.view, acks.listener.requiredReplicas(acks.view)}
 	default:
 		return false
 	}
-	c.unsettled, c.latest = false, now
-	c.asked++
-	c.covers()
+	acks.needsPoll, acks.lastRequestAt = false, now
+	acks.requestSeq++
+	acks.coverWrites()
 	return true
 }
 
-// heardReplicas gives clients the replies that enough replicas have confirmed. If another node may
+// onAckResult gives clients the replies that enough replicas have confirmed. If another node may
 // have been promoted by now, they prove nothing: that node may lack the write.
-func (l *answers) heardReplicas(c *confirming, said confirmation, err error) {
-	site, v := c.site, c.open.view
-	c.judge(v, said.linked, err == nil && said.got >= c.open.replicas, err, l.now)
-	c.open = query{}
+func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error) {
+	backend, v := acks.backend, acks.request.view
+	acks.applyResult(v, result.linked, err == nil && result.acked >= acks.request.replicas, err, l.now)
+	acks.request = ackRequest{}
 	if err == nil || node.Refused(err) {
-		c.alive = l.now
+		acks.lastReplyAt = l.now
 	}
-	if node.Refused(err) && v == site.view {
-		l.seldom(notConfirmed, l.log.Error()).Str("master", site.m.name).Str("node", v.Master).Str("reason", err.Error()).
-			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + replicaChannel)
+	if node.Refused(err) && v == backend.view {
+		l.rateLimited(logKeyAckFailed, l.log.Error()).Str("master", backend.master.name).Str("node", v.Master).Str("reason", err.Error()).
+			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + ackChannel)
 	}
-	valid := err == nil && !site.newest(time.Now()).Overtakes(v, time.Now())
+	valid := err == nil && !backend.freshView(time.Now()).Overtakes(v, time.Now())
 	if !valid {
-		c.next = l.now.Add(oneWait)
+		acks.retryAt = l.now.Add(ackWaitTimeout)
 	}
-	l.giveHeld(c, func(w *write) bool {
-		return valid && w.question <= c.asked && w.replicas <= said.got && sameProcess(w.view, v)
+	l.releaseConfirmed(acks, func(w *unconfirmedWrite) bool {
+		return valid && w.requestSeq <= acks.requestSeq && w.replicas <= result.acked && sameProcess(w.view, v)
 	})
 }
 
 // onView applies a new View. Nobody will confirm what a former master has written, and what it
 // was asked is not waited for.
-func (l *answers) onView(site *site) {
-	for _, c := range site.confirming {
-		if c.next = (time.Time{}); !site.view.Serving() {
+func (l *replyHandler) onView(backend *backend) {
+	for _, acks := range backend.ackTrackers {
+		if acks.retryAt = (time.Time{}); !backend.view.Serving() {
 			continue
 		}
-		if otherProcess(site.view, c.view) {
-			l.withdraw(c)
+		if otherProcess(backend.view, acks.view) {
+			l.cancelAckRequest(acks)
 		}
-		c.about(site.view)
+		acks.setView(backend.view)
 	}
-	l.expire(site)
+	l.expireAcks(backend)
 }
 
-// withdraw gives up the open question, if there is one, and its connection.
-func (l *answers) withdraw(c *confirming) {
-	l.hangUp(c)
-	c.open = query{}
+// cancelAckRequest gives up the open question, if there is one, and its connection.
+func (l *replyHandler) cancelAckRequest(acks *ackTracker) {
+	l.closeControlConn(acks)
+	acks.request = ackRequest{}
 }

@@ -97,7 +97,7 @@ func TestConfirmedByWhoIsNotPromoted(t *testing.T) {
 	must(t, other.Freeze())
 	a.cmd("SET", "k", "1")
 	eventually(t, "its reply to be withheld", func() (is bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { is = len(l.sites[0].confirming[0].clients) > 0 })
+		w.onLoop(w.p.loops[0], func(l *loop) { is = len(l.backends[0].ackTrackers[0].sessions) > 0 })
 		return is
 	})
 	w.overtake(next.Addr)
@@ -170,7 +170,7 @@ func TestWhoCannotBeAskedIsNotAskedAllTheTime(t *testing.T) {
 		w.dial().cmd("INCR", "n")
 	}
 	c.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 500ms")
-	if n := a.Count("PUBLISH"); n > int(limit/oneWait)+2 {
+	if n := a.Count("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
 		t.Errorf("asked %d times", n)
 	}
 }
@@ -192,7 +192,7 @@ func TestManyWaitTogether(t *testing.T) {
 	}
 	all.Wait()
 	asked := uint64(0)
-	w.onLoop(w.p.loops[0], func(l *loop) { asked = l.sites[0].confirming[0].asked })
+	w.onLoop(w.p.loops[0], func(l *loop) { asked = l.backends[0].ackTrackers[0].requestSeq })
 	if asked == 0 || asked > 2500 {
 		t.Errorf("%d questions for 2500 pairs of writes", asked)
 	}
@@ -250,7 +250,7 @@ func TestQuestionThatFailsIsAskedOnANewConnection(t *testing.T) {
 		"closed":      func(c *redistest.Conn, _ []string) { c.Cut() },
 		"two answers": redistest.Raw(integer(1) + integer(1)),
 		"nonsense":    redistest.Raw("nonsense\r\n"),
-		"endless":     redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*keepReply)),
+		"endless":     redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*maxBufferedReply)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, a, _ := twoNodes(t, acknowledged(1, patience))
@@ -321,7 +321,7 @@ func TestManySmallWithheldRepliesAreBounded(t *testing.T) {
 	a := w.dial()
 	a.want(ok, "SET", "k", "v")
 	must(t, c.Nodes[1].Freeze())
-	a.nc.Write([]byte(strings.Repeat(line("SET k v"), w.p.unreadBytes/len(ok)/5))) // fails if the client is cut before the end
+	a.nc.Write([]byte(strings.Repeat(line("SET k v"), w.p.maxOutputBytes/len(ok)/5))) // fails if the client is cut before the end
 	eventually(t, "the client to be cut", func() bool { return w.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
@@ -337,7 +337,7 @@ func withheldReply(t *testing.T) (w *world, replica *redistest.Node, a *client) 
 	must(t, c.Nodes[1].Freeze())
 	a.cmd("GETDEL", "k")
 	eventually(t, "the reply to be withheld", func() (is bool) {
-		w.p.everyClient(func(_ *loop, s *session) { is = s.out.held != nil && s.pend == nil })
+		w.p.forEachSession(func(_ *loop, s *session) { is = s.out.unconfirmed != nil && s.pending == nil })
 		return is
 	})
 	return w, c.Nodes[1], a
@@ -352,7 +352,7 @@ func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
 	a.shutWrite()
 	eventually(t, "its end to be noticed", func() bool {
 		open := false
-		w.p.everyClient(func(_ *loop, s *session) { open = !s.in.gone })
+		w.p.forEachSession(func(_ *loop, s *session) { open = !s.in.peerClosed })
 		return !open
 	})
 	w.abort()

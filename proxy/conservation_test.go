@@ -32,23 +32,23 @@ func (b books) balance() error {
 // books are taken on the loop's goroutine, between two events: they balance at
 // any time, not only at rest.
 func (l *loop) books() (b books) {
-	for _, site := range l.sites {
-		c := &site.count
+	for _, backend := range l.backends {
+		c := &backend.counters
 		b.accepted += c.get(statAccepted)
 		b.answered += c.get(statAnswered)
-		b.cut += c.get(statCutCommands)
-		b.unexpected += c.get(statUnexpected)
+		b.cut += c.get(statCommandsCut)
+		b.unexpected += c.get(statUnexpectedReplies)
 		b.takenOver += c.get(statTakenOver)
 		b.handedOver += c.get(statHandedOver)
-		for r := refused(0); r < refusedCount; r++ {
-			b.refused += c.refusals[r].Load()
+		for r := refuseReason(0); r < numRefuseReasons; r++ {
+			b.refused += c.refused[r].Load()
 		}
 	}
 	for _, slot := range l.slots {
-		if slot.u != nil {
+		if slot.upstream != nil {
 			b.upstreams++
 		}
-		s := slot.s
+		s := slot.session
 		if s == nil {
 			continue
 		}
@@ -57,10 +57,10 @@ func (l *loop) books() (b books) {
 		if !s.wait.since.IsZero() {
 			b.waiting++
 		}
-		if s.pend != nil && !s.on.tunnel {
-			b.inFlight += s.pend.due()
+		if s.pending != nil && !s.listener.tunnel {
+			b.inFlight += s.pending.numClientCommands()
 		}
-		b.open += int(uint32(s.record.commands) - s.watch.answered)
+		b.open += int(uint32(s.stats.commands) - s.stopwatch.answered)
 	}
 	return b
 }
@@ -76,11 +76,11 @@ func (w *world) conserved() {
 			if err := b.balance(); err != nil {
 				w.t.Errorf("loop %d: %v", i, err)
 			}
-			if b.sessions != l.sessions {
-				w.t.Errorf("loop %d counts %d sessions and has %d", i, l.sessions, b.sessions)
+			if b.sessions != l.numSessions {
+				w.t.Errorf("loop %d counts %d sessions and has %d", i, l.numSessions, b.sessions)
 			}
-			if b.unread != l.unread {
-				w.t.Errorf("loop %d counts %d unread bytes and has %d", i, l.unread, b.unread)
+			if b.unread != l.outputBytes {
+				w.t.Errorf("loop %d counts %d unread bytes and has %d", i, l.outputBytes, b.unread)
 			}
 			sessions += b.sessions
 			waiting += b.waiting
@@ -108,17 +108,17 @@ func (w *world) ended() {
 		if err := l.books().balance(); err != nil {
 			w.t.Errorf("after the end, loop %d: %v", i, err)
 		}
-		if l.hold.preparing != 0 {
-			w.t.Errorf("after the end, loop %d still prepares %d upstreams", i, l.hold.preparing)
+		if l.hold.activeDials != 0 {
+			w.t.Errorf("after the end, loop %d still prepares %d upstreams", i, l.hold.activeDials)
 		}
 		if l.hold.heldBytes != 0 {
 			w.t.Errorf("after the end, loop %d still counts %d held bytes", i, l.hold.heldBytes)
 		}
-		if f := &w.p.files; f.preparing.Load() != 0 || f.attached.Load() != 0 || w.p.files.unshared() != 0 {
-			w.t.Errorf("after the end, descriptors are counted: %d preparing, %d attached, %d clients", f.preparing.Load(), f.attached.Load(), w.p.files.unshared())
+		if f := &w.p.fds; f.dialing.Load() != 0 || f.attached.Load() != 0 || w.p.fds.numUnsharedClients() != 0 {
+			w.t.Errorf("after the end, descriptors are counted: %d preparing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), w.p.fds.numUnsharedClients())
 		}
-		if l.unread != 0 || l.kept != 0 {
-			w.t.Errorf("after the end, loop %d still counts %d unread bytes and %d that are kept", i, l.unread, l.kept)
+		if l.outputBytes != 0 || l.retainedBytes != 0 {
+			w.t.Errorf("after the end, loop %d still counts %d unread bytes and %d that are kept", i, l.outputBytes, l.retainedBytes)
 		}
 	}
 }

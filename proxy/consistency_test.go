@@ -172,7 +172,7 @@ func TestWitnessesNoticeALiar(t *testing.T) {
 	w.sentinel.Change(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: liar.Addr(), ID: c.Nodes[1].Name}}
 	})
-	eventually(t, "the replica to be known", func() bool { return linked(w.tracker.View()) == 1 })
+	eventually(t, "the replica to be known", func() bool { return countLinkedReplicas(w.tracker.View()) == 1 })
 	_, back := w.witnessed(20, 20, func() {
 		eventually(t, "it to have answered often", func() bool { n, _ := w.readAt(); return n > 10_000 })
 	})
@@ -205,7 +205,9 @@ func follow(t *testing.T, n *redistest.Node, addr string) {
 func TestReadersDoNotNoticeACrash(t *testing.T) {
 	w, c := realCluster(t, config.Confirmed, fromReplicas)
 	follows := func(n *redistest.Node) func() bool {
-		return func() bool { return linked(w.tracker.View()) == len(c.Nodes)-1 && w.do(n, "GET", "k") == "7" }
+		return func() bool {
+			return countLinkedReplicas(w.tracker.View()) == len(c.Nodes)-1 && w.do(n, "GET", "k") == "7"
+		}
 	}
 	w.dial().want(ok, "SET", "k", "7")
 	eventually(t, "a replica to follow", follows(c.Nodes[1]))

@@ -12,75 +12,77 @@ import (
 // their own connections take all places. The first shared connection of a key is worth more
 // than any of those.
 
-// errCrowded is the refusal of such a node.
-var errCrowded = errors.New("the node has reached its maxclients")
+// errNodeFull is the refusal of such a node.
+var errNodeFull = errors.New("the node has reached its maxclients")
 
-// mute interprets that a node closed a new connection without a word. With TLS, a full node
+// classifySilentClose interprets that a node closed a new connection without a word. With TLS, a full node
 // cannot give the reason before the handshake. It is taken for full if it has accepted others
 // under this View, and so does speak TLS.
-func (p *Proxy) mute(o *order, err error) error {
-	if p.nodes.TLS.Enabled && node.Gone(err) && o.site.m.intro.met(o.view) {
-		return errMuteCrowded
+func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
+	if p.nodes.TLS.Enabled && node.Gone(err) && req.backend.master.serverInfo.hasResponded(req.view) {
+		return errNodeProbablyFull
 	}
 	return err
 }
 
-var errMuteCrowded = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps others: probably %w", errCrowded)
+var errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps others: probably %w", errNodeFull)
 
-// reserved is how long a freed place is kept for a shared connection.
-const reserved = time.Second
+// slotReservationTime is how long a freed place is kept for a shared connection.
+const slotReservationTime = time.Second
 
-// turnedAway handles the refusal of a full node: a session that wants its own connection tries
+// onNodeFull handles the refusal of a full node: a session that wants its own connection tries
 // again later, and for a shared connection a place is freed.
-func (l *holding) turnedAway(o order) {
-	l.arm()
-	if o.s != nil {
-		o.s.wait.notBefore = l.now.Add(lastBackoff)
+func (l *holdManager) onNodeFull(req dialRequest) {
+	l.scheduleScan()
+	if req.session != nil {
+		req.session.wait.notBefore = l.now.Add(maxBackoff)
 		return
 	}
-	site := o.site
-	site.gate = l.now.Add(firstBackoff)
-	site.m.reserved.Store(l.now.Add(reserved).UnixNano())
-	if !l.giveUpOne(site) {
-		for _, other := range l.p.loops {
-			other.post(func(l *loop) { l.hold.giveUpOne(l.sites[site.m.index]) })
+	backend := req.backend
+	backend.nextDialAt = l.now.Add(minBackoff)
+	backend.master.slotReservedUntil.Store(l.now.Add(slotReservationTime).UnixNano())
+	if !l.freeNodeSlot(backend) {
+		for _, other := range l.proxy.loops {
+			other.post(func(l *loop) { l.hold.freeNodeSlot(l.backends[backend.master.index]) })
 		}
 	}
 }
 
-// giveUpOne frees one connection: first a spare, then that of a client that can get another
+// freeNodeSlot frees one connection: first a spare, then that of a client that can get another
 // when it needs one, then that of a client that waits in a blocking command. A client that
 // listens is closed, because it would miss messages without noticing.
-func (l *holding) giveUpOne(site *site) bool {
-	if len(site.spares.spares) > 0 {
-		l.places.thin(site, true)
+func (l *holdManager) freeNodeSlot(backend *backend) bool {
+	if len(backend.spares.upstreams) > 0 {
+		l.placement.pruneSpares(backend, true)
 		return true
 	}
-	var least *session
-	worth := func(s *session) int {
+	var victim *session
+	cost := func(s *session) int {
 		switch {
 		case s.state.Listens():
 			return 2
-		case s.pend != nil:
+		case s.pending != nil:
 			return 1
 		}
 		return 0
 	}
-	for s := range l.clientsOf(site) {
-		if s.on.shared && s.up != nil && s.shared() == nil && (least == nil || worth(s) <= worth(least)) {
-			least = s // among equals the highest descriptor, which is usually the newest client
+	for s := range l.sessionsOf(backend) {
+		if s.listener.shared && s.upstream != nil && s.sharedState() == nil && (victim == nil || cost(s) <= cost(victim)) {
+			victim = s // among equals the highest descriptor, which is usually the newest client
 		}
 	}
 	switch {
-	case least == nil:
+	case victim == nil:
 		return false
-	case least.state.Listens():
-		l.close(least, cutCrowded)
+	case victim.state.Listens():
+		l.closeSession(victim, closeMaxClients)
 	default:
-		l.answers.leave(least)
+		l.replies.leaveUpstream(victim)
 	}
 	return true
 }
 
-// crowded reports whether a freed place is kept for a shared connection.
-func (m *master) crowded(now time.Time) bool { return now.UnixNano() < m.reserved.Load() }
+// hasReservedSlot reports whether a freed place is kept for a shared connection.
+func (m *master) hasReservedSlot(now time.Time) bool {
+	return now.UnixNano() < m.slotReservedUntil.Load()
+}

@@ -50,9 +50,9 @@ func TestWhoDoesNotReadKeepsNobodyOut(t *testing.T) {
 			w.do(node, "CONFIG", "SET", setting, "1")
 			deaf.send(strings.Repeat(line("GET k"), 40))
 			eventually(t, "the shared connection to stall", func() (stalled bool) {
-				w.p.everyClient(func(l *loop, s *session) {
-					l.places.thin(s.site, true)
-					stalled = stalled || s.shared() != nil && s.up.throttled && s.shared().stalled(l.now)
+				w.p.forEachSession(func(l *loop, s *session) {
+					l.placement.pruneSpares(s.backend, true)
+					stalled = stalled || s.sharedState() != nil && s.upstream.throttled && s.sharedState().isStalled(l.now)
 				})
 				return stalled
 			})

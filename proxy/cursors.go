@@ -25,15 +25,15 @@ import (
 
 const (
 	// A mark takes bits 36 to 52: above any table's size, and exact in a float64.
-	markShift = 36
-	markLimit = 1 << 17
+	serverTagShift = 36
+	serverTagLimit = 1 << 17
 	// maxCursors is how many open cursors are remembered for a master.
 	maxCursors = 1 << 14
 )
 
-// markOf returns the mark of a View's server. It is never 0.
-func markOf(v *sentinel.View) uint32 {
-	return uint32(checksum(cmp.Or(v.RunID, v.Master))%(markLimit-1)) + 1
+// serverTag returns the mark of a View's server. It is never 0.
+func serverTag(v *sentinel.View) uint32 {
+	return uint32(checksum(cmp.Or(v.RunID, v.Master))%(serverTagLimit-1)) + 1
 }
 
 // checksum is the same in every process.
@@ -56,61 +56,63 @@ type OpenCursor struct {
 	Scans  uint32 `json:"Scans"`
 }
 
-// cursors is Cursors for all loops.
-type cursors struct {
+// cursorTable is Cursors for all loops.
+type cursorTable struct {
 	mu sync.Mutex
 	Cursors
 }
 
-// scan is a request for the next page.
-type scan struct {
-	what   string // the command's name and key
+// scanRequest is a request for the next page.
+type scanRequest struct {
+	target string // the command's name and key
 	cursor uint64
 }
 
-// anyCursor stands for the cursors of a key that holdfast has not seen, see cursors.unseen.
-const anyCursor = 0
+// wildcardCursor stands for the cursors of a key that holdfast has not seen, see cursors.unseen.
+const wildcardCursor = 0
 
-func (sc scan) id(cursor uint64) uint64 { return checksum(strconv.FormatUint(cursor, 10) + sc.what) }
+func (sc scanRequest) cursorID(cursor uint64) uint64 {
+	return checksum(strconv.FormatUint(cursor, 10) + sc.target)
+}
 
-// mark returns the mark of the request's cursor; 0 if it has none.
-func (sc scan) mark() uint64 { return sc.cursor >> markShift }
+// serverTag returns the mark of the request's cursor; 0 if it has none.
+func (sc scanRequest) serverTag() uint64 { return sc.cursor >> serverTagShift }
 
-// scanOf parses a command whose Route says Scans. A cursor that is no plain number counts as 0.
-func scanOf(cmd []byte) (sc scan) {
+// parseScan parses a command whose Route says Scans. A cursor that is no plain number counts as 0.
+func parseScan(cmd []byte) (sc scanRequest) {
 	args := resp.Args(nil, cmd)
-	at := 1
-	if sc.what = command.Lower(args[0]); sc.what != "scan" && len(args) > 1 {
-		sc.what, at = sc.what+" "+string(args[1]), 2
+	cursorArg := 1
+	if sc.target = command.Lower(args[0]); sc.target != "scan" && len(args) > 1 {
+		sc.target, cursorArg = sc.target+" "+string(args[1]), 2
 	}
-	if at < len(args) {
-		sc.cursor, _ = strconv.ParseUint(string(bytes.TrimLeft(args[at], " +")), 10, 64)
+	if cursorArg < len(args) {
+		sc.cursor, _ = strconv.ParseUint(string(bytes.TrimLeft(args[cursorArg], " +")), 10, 64)
 	}
 	return sc
 }
 
-// serves records the first server.
-func (c *cursors) serves(v *sentinel.View) {
+// setFirstServer records the first server.
+func (c *cursorTable) setFirstServer(v *sentinel.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.First = cmp.Or(c.First, markOf(v))
+	c.First = cmp.Or(c.First, serverTag(v))
 }
 
-// valid reports whether the request's cursor belongs to the server. The caller holds mu.
-func (c *cursors) valid(sc scan, server uint32) bool {
+// isValid reports whether the request's cursor belongs to the server. The caller holds mu.
+func (c *cursorTable) isValid(sc scanRequest, server uint32) bool {
 	switch {
-	case sc.cursor == 0 || sc.mark() >= markLimit: // no server returns the latter
+	case sc.cursor == 0 || sc.serverTag() >= serverTagLimit: // no server returns the latter
 		return true
-	case sc.mark() != 0:
-		return sc.mark() == uint64(server)
-	case c.Open[sc.id(anyCursor)].Server == server:
+	case sc.serverTag() != 0:
+		return sc.serverTag() == uint64(server)
+	case c.Open[sc.cursorID(wildcardCursor)].Server == server:
 		return true
 	}
-	return cmp.Or(c.Open[sc.id(sc.cursor)].Server, c.First) == server
+	return cmp.Or(c.Open[sc.cursorID(sc.cursor)].Server, c.First) == server
 }
 
 // put remembers a cursor. A full table forgets another one, which then counts as unknown.
-func (c *cursors) put(id uint64, open OpenCursor) {
+func (c *cursorTable) put(id uint64, entry OpenCursor) {
 	if c.Open == nil {
 		c.Open = map[uint64]OpenCursor{}
 	}
@@ -120,51 +122,51 @@ func (c *cursors) put(id uint64, open OpenCursor) {
 			break
 		}
 	}
-	c.Open[id] = open
+	c.Open[id] = entry
 }
 
-// next returns the cursor for the client, if the server has answered sc with this one.
-func (c *cursors) next(sc scan, server uint32, cursor uint64) uint64 {
+// translate returns the cursor for the client, if the server has answered sc with this one.
+func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	mark := uint64(server) << markShift
-	if !c.valid(sc, server) {
-		return mark // the entry stays: the client may not get this reply, and ask again
+	tag := uint64(server) << serverTagShift
+	if !c.isValid(sc, server) {
+		return tag // the entry stays: the client may not get this reply, and ask again
 	}
-	if id := sc.id(sc.cursor); sc.cursor != 0 {
-		if used := c.Open[id]; used.Scans > 1 {
-			c.Open[id] = OpenCursor{used.Server, used.Scans - 1}
+	if id := sc.cursorID(sc.cursor); sc.cursor != 0 {
+		if entry := c.Open[id]; entry.Scans > 1 {
+			c.Open[id] = OpenCursor{entry.Server, entry.Scans - 1}
 		} else {
 			delete(c.Open, id)
 		}
 	}
-	if cursor == 0 || cursor>>markShift != 0 {
+	if cursor == 0 || cursor>>serverTagShift != 0 {
 		return cursor
 	}
-	id := sc.id(cursor)
-	open, known := c.Open[id]
-	if sc.mark() == uint64(server) || known && open.Server != server { // a stale scan has the same number
-		return mark | cursor
+	id := sc.cursorID(cursor)
+	entry, known := c.Open[id]
+	if sc.serverTag() == uint64(server) || known && entry.Server != server { // a stale scan has the same number
+		return tag | cursor
 	}
-	c.put(id, OpenCursor{server, open.Scans + 1})
+	c.put(id, OpenCursor{server, entry.Scans + 1})
 	return cursor
 }
 
-// unseen is next for a result that is forwarded without being examined. It reports whether the
+// recordUninspected is next for a result that is forwarded without being examined. It reports whether the
 // request's cursor was valid.
-func (c *cursors) unseen(sc scan, server uint32) bool {
+func (c *cursorTable) recordUninspected(sc scanRequest, server uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.valid(sc, server) {
+	if !c.isValid(sc, server) {
 		return false
 	}
-	c.put(sc.id(anyCursor), OpenCursor{Server: server})
+	c.put(sc.cursorID(wildcardCursor), OpenCursor{Server: server})
 	return true
 }
 
-// newCursor judges the reply to a scan, of which the beginning is enough. If the client gets another
+// rewriteCursor judges the reply to a scan, of which the beginning is enough. If the client gets another
 // cursor, head replaces the first n bytes of the reply; otherwise n is 0.
-func (u *upstream) newCursor(cmd, reply []byte) (head []byte, n int) {
+func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
 	rest, isPage := bytes.CutPrefix(reply, []byte("*2\r\n$"))
 	_, rest, _ = bytes.Cut(rest, []byte("\r\n"))
 	digits, rest, _ := bytes.Cut(rest, []byte("\r\n"))
@@ -172,7 +174,7 @@ func (u *upstream) newCursor(cmd, reply []byte) (head []byte, n int) {
 	if !isPage || err != nil {
 		return nil, 0
 	}
-	next := u.site.m.cursors.next(scanOf(cmd), markOf(u.view), cursor)
+	next := u.backend.master.cursors.translate(parseScan(cmd), serverTag(u.view), cursor)
 	if next == cursor {
 		return nil, 0
 	}
@@ -182,19 +184,19 @@ func (u *upstream) newCursor(cmd, reply []byte) (head []byte, n int) {
 
 // Cursors returns the open scans of each master, for a successor.
 func (p *Proxy) Cursors() map[string]Cursors {
-	all := map[string]Cursors{}
+	byMaster := map[string]Cursors{}
 	for _, m := range p.masters {
 		m.cursors.mu.Lock()
-		all[m.name] = Cursors{m.cursors.First, maps.Clone(m.cursors.Open)}
+		byMaster[m.name] = Cursors{m.cursors.First, maps.Clone(m.cursors.Open)}
 		m.cursors.mu.Unlock()
 	}
-	return all
+	return byMaster
 }
 
 // InheritCursors continues the open scans of a predecessor. It must be called before Run.
-func (p *Proxy) InheritCursors(all map[string]Cursors) {
+func (p *Proxy) InheritCursors(byMaster map[string]Cursors) {
 	for _, m := range p.masters {
-		if c := all[m.name]; c.First != 0 {
+		if c := byMaster[m.name]; c.First != 0 {
 			m.cursors.Cursors = c
 		}
 	}

@@ -8,20 +8,20 @@ import (
 // TestOpenCursorsAreBounded, and one that is forgotten is still not used on another server.
 func TestOpenCursorsAreBounded(t *testing.T) {
 	const first, second = 1, 2
-	c := cursors{Cursors: Cursors{First: first}}
+	c := cursorTable{Cursors: Cursors{First: first}}
 	for i := range 3 * maxCursors {
-		c.next(scan{what: strconv.Itoa(i)}, first, 7)
+		c.translate(scanRequest{target: strconv.Itoa(i)}, first, 7)
 	}
 	if len(c.Open) != maxCursors {
 		t.Fatalf("%d cursors are remembered, want %d", len(c.Open), maxCursors)
 	}
 	for i := range 3 * maxCursors {
-		if got := c.next(scan{strconv.Itoa(i), 7}, second, 9); got != second<<markShift {
+		if got := c.translate(scanRequest{strconv.Itoa(i), 7}, second, 9); got != second<<serverTagShift {
 			t.Fatalf("a stale scan continues at %d", got)
 		}
 	}
 	for i := range 3 * maxCursors {
-		if got := c.next(scan{strconv.Itoa(i), 7}, first, 0); got != 0 {
+		if got := c.translate(scanRequest{strconv.Itoa(i), 7}, first, 0); got != 0 {
 			t.Fatalf("a scan on its own server continues at %d", got)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 func TestDeprecatedCounters(t *testing.T) {
 	p := &Proxy{}
 	for _, wait := range []time.Duration{time.Second, 500 * time.Millisecond} {
-		s := &site{}
-		s.count.held.Add(wait)
-		p.loops = append(p.loops, &loop{sites: []*site{s}})
+		s := &backend{}
+		s.counters.holdDurations.Add(wait)
+		p.loops = append(p.loops, &loop{backends: []*backend{s}})
 	}
 	c := p.counters(&master{})
 	if c.Holds != 2 || c.HeldSeconds != 1.5 {
@@ -33,7 +33,7 @@ func TestDeprecatedCounters(t *testing.T) {
 
 func TestDeprecatedLogKey(t *testing.T) {
 	var log strings.Builder
-	new(master).troubled(zerolog.New(&log), &sentinel.View{Master: "a"}, "WRONGPASS", false)
+	new(master).setTrouble(zerolog.New(&log), &sentinel.View{Master: "a"}, "WRONGPASS", false)
 	if !strings.Contains(log.String(), `"reason":"WRONGPASS","why":"WRONGPASS"`) {
 		t.Error(log.String())
 	}

@@ -14,181 +14,181 @@ import (
 // covers all clients of a round. Nothing is read from them before, so that Redis' limits for
 // unauthenticated clients apply from the first byte.
 
-// access is what the node says about a client that has not logged in.
-type access uint8
+// accessState is what the node says about a client that has not logged in.
+type accessState uint8
 
 // The numbers are part of the handover format.
 const (
-	accessUnknown access = 0
-	accessOpen    access = 1 // admitted, and stays so, as on a direct connection
-	accessLogin   access = 2 // must log in first
+	accessUnknown    accessState = 0
+	accessOpen       accessState = 1 // admitted, and stays so, as on a direct connection
+	accessNeedsLogin accessState = 2 // must log in first
 )
 
-// door asks a master, for one loop, whether it admits clients without a login.
-type door struct {
-	trunk            // the sessions that wait for the answer, as they would for an upstream
-	asked []*session // those that the current question covers
-	u     *upstream  // the spare connection on which the question was sent; nil: none
-	since time.Time
+// authProbe asks a master, for one loop, whether it admits clients without a login.
+type authProbe struct {
+	sharedPool            // the sessions that wait for the answer, as they would for an upstream
+	covered    []*session // those that the current question covers
+	upstream   *upstream  // the spare connection on which the question was sent; nil: none
+	sentAt     time.Time
 
-	fresh  bool      // the node does not know RESET, so only a new connection can tell
-	judged time.Time // when such a connection last told
-	locked bool      // its result: a login is required
+	resetUnsupported bool      // the node does not know RESET, so only a new connection can tell
+	resultAt         time.Time // when such a connection last told
+	loginRequired    bool      // its result: a login is required
 }
 
-// question makes Redis decide as if the connection were new.
-var question = append(command.Encode("RESET"), command.Encode("PING")...)
+// cmdAuthProbe makes Redis decide as if the connection were new.
+var cmdAuthProbe = append(command.Encode("RESET"), command.Encode("PING")...)
 
-// oneVerdict is how long the result of one new connection holds for other clients. Without it,
+// authResultTTL is how long the result of one new connection holds for other clients. Without it,
 // holdfast would connect to a server without RESET for each client.
-const oneVerdict = time.Second
+const authResultTTL = time.Second
 
-// anonymous reports whether the session's connection has no login.
-func (s *session) anonymous() bool {
-	return s.on.login().Password == "" && !s.on.cfg.Trust && s.state.Who() == nil
+// isAnonymous reports whether the session's connection has no login.
+func (s *session) isAnonymous() bool {
+	return s.listener.upstreamLogin().Password == "" && !s.listener.cfg.Trust && s.state.Who() == nil
 }
 
-// stranger reports whether it is unknown if the node admits the session.
-func (s *session) stranger() bool {
-	return s.login.access == accessUnknown && s.on.shared && s.anonymous()
+// needsAuthProbe reports whether it is unknown if the node admits the session.
+func (s *session) needsAuthProbe() bool {
+	return s.auth.access == accessUnknown && s.listener.shared && s.isAnonymous()
 }
 
-// entered reports whether it is known if the node admits the session. If not, the session waits
+// ensureAuthProbed reports whether it is known if the node admits the session. If not, the session waits
 // and the node is asked.
-func (l *holding) entered(s *session) bool {
-	d := &s.site.door
+func (l *holdManager) ensureAuthProbed(s *session) bool {
+	probe := &s.backend.authProbe
 	switch {
-	case !s.stranger():
+	case !s.needsAuthProbe():
 		return true
-	case d.fresh && l.now.Sub(d.judged) < oneVerdict:
-		s.judge(d.locked)
+	case probe.resetUnsupported && l.now.Sub(probe.resultAt) < authResultTTL:
+		s.setLoginRequired(probe.loginRequired)
 		return true
 	}
-	d.enlist(s)
-	l.knock(s.site)
+	probe.addWaiter(s)
+	l.sendAuthProbe(s.backend)
 	return false
 }
 
-// knock sends the question for all sessions that wait, unless one is in flight.
-func (l *holding) knock(site *site) {
-	d := &site.door
-	if d.preparing || d.u != nil || len(d.asked)+len(d.waiting) == 0 || site.view != site.m.tracker.View() || !site.view.Serving() || l.now.Before(site.gate) {
+// sendAuthProbe sends the question for all sessions that wait, unless one is in flight.
+func (l *holdManager) sendAuthProbe(backend *backend) {
+	probe := &backend.authProbe
+	if probe.dialing || probe.upstream != nil || len(probe.covered)+len(probe.waiters) == 0 || backend.view != backend.master.tracker.View() || !backend.view.Serving() || l.now.Before(backend.nextDialAt) {
 		return
 	}
-	d.asked, d.waiting, d.since = append(d.waiting, d.asked...), nil, l.now // the last question may have been dropped
-	if u := site.spares.anonymous(); u != nil && !d.fresh {
-		site.spares.remove(u)
-		if n, _ := l.links.submit(u, question); n == len(question) && !u.full {
-			d.u = u
-			l.arm()
+	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // the last question may have been dropped
+	if u := backend.spares.findAnonymous(); u != nil && !probe.resetUnsupported {
+		backend.spares.remove(u)
+		if n, _ := l.upstreams.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
+			probe.upstream = u
+			l.scheduleScan()
 			return
 		}
-		l.links.dropUpstream(u)
+		l.upstreams.closeUpstream(u)
 	}
-	d.preparing = true
-	l.enqueue(order{t: &d.trunk, site: site, view: site.view, ctx: site.ctx})
+	probe.dialing = true
+	l.enqueueDial(dialRequest{pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
 }
 
-// anonymous returns a spare without a login.
-func (p *pool) anonymous() *upstream {
-	for _, u := range p.spares {
-		if u.key.user == "" && u.key.pass == "" && !u.key.trusted && !u.last {
+// findAnonymous returns a spare without a login.
+func (p *sparePool) findAnonymous() *upstream {
+	for _, u := range p.upstreams {
+		if u.key.user == "" && u.key.pass == "" && !u.key.certLogin && !u.irreplaceable {
 			return u
 		}
 	}
 	return nil
 }
 
-// heardAtDoor reads the answer, which has two lines.
-func (l *holding) heardAtDoor(u *upstream) {
-	d := &u.site.door
+// readAuthProbeReply reads the answer, which has two lines.
+func (l *holdManager) readAuthProbeReply(u *upstream) {
+	probe := &u.backend.authProbe
 	n, _, errno := l.readFrom(u.fd, u.tls, l.buf)
 	if errno == syscall.EAGAIN {
 		return
 	}
 	u.in = append(u.in, l.buf[:n]...)
-	reset, ping, _ := bytes.Cut(u.in, []byte("\r\n"))
-	switch end := bytes.Index(ping, []byte("\r\n")); {
+	resetReply, pingReply, _ := bytes.Cut(u.in, []byte("\r\n"))
+	switch end := bytes.Index(pingReply, []byte("\r\n")); {
 	case n > 0 && end < 0:
 		return
-	case n == 0 || end != len(ping)-2 || string(reset) != "+RESET":
-		d.fresh = d.fresh || n > 0
-		l.shut(u.site)
+	case n == 0 || end != len(pingReply)-2 || string(resetReply) != "+RESET":
+		probe.resetUnsupported = probe.resetUnsupported || n > 0
+		l.abortAuthProbe(u.backend)
 		return
 	}
-	d.u, u.in = nil, nil
+	probe.upstream, u.in = nil, nil
 	u.label = u.label.Unnamed()
-	l.judgedBy(u, bytes.HasPrefix(ping, []byte("-NOAUTH")))
+	l.completeAuthProbe(u, bytes.HasPrefix(pingReply, []byte("-NOAUTH")))
 }
 
-// judgedBy applies the result of a connection to the waiting sessions, and keeps the connection
+// completeAuthProbe applies the result of a connection to the waiting sessions, and keeps the connection
 // as a spare.
-func (l *holding) judgedBy(u *upstream, locked bool) {
-	site := u.site
-	d := &site.door
-	d.locked, d.judged, site.heard = locked, l.now, l.now
-	u.key = key{proto: 2, locked: locked}
-	l.places.putSpare(u)
-	asked := d.asked
-	d.asked = nil
-	for _, s := range asked {
-		if s.wait.trunk == &d.trunk && s.phase != phaseClosed {
-			s.wait.trunk = nil
-			l.enter(s, d.locked)
+func (l *holdManager) completeAuthProbe(u *upstream, loginRequired bool) {
+	backend := u.backend
+	probe := &backend.authProbe
+	probe.loginRequired, probe.resultAt, backend.lastReplyAt = loginRequired, l.now, l.now
+	u.key = poolKey{proto: 2, loginRequired: loginRequired}
+	l.placement.putSpare(u)
+	covered := probe.covered
+	probe.covered = nil
+	for _, s := range covered {
+		if s.wait.pool == &probe.sharedPool && s.phase != phaseClosed {
+			s.wait.pool = nil
+			l.resumeAfterAuthProbe(s, probe.loginRequired)
 		}
 	}
-	l.knock(site) // for the sessions that have come since
+	l.sendAuthProbe(backend) // for the sessions that have come since
 }
 
-// judge records whether the node requires a login. If so, Redis' limits for unauthenticated
+// setLoginRequired records whether the node requires a login. If so, Redis' limits for unauthenticated
 // clients apply.
-func (s *session) judge(locked bool) {
-	if s.login.access = accessOpen; locked {
-		s.login.access = accessLogin
+func (s *session) setLoginRequired(loginRequired bool) {
+	if s.auth.access = accessOpen; loginRequired {
+		s.auth.access = accessNeedsLogin
 	}
-	s.in.req.Unauthenticated(locked || !s.login.authed)
+	s.in.scanner.Unauthenticated(loginRequired || !s.auth.authenticated)
 }
 
-// enter continues a session according to the node's answer.
-func (l *holding) enter(s *session, locked bool) {
-	s.judge(locked)
+// resumeAfterAuthProbe continues a session according to the node's answer.
+func (l *holdManager) resumeAfterAuthProbe(s *session, loginRequired bool) {
+	s.setLoginRequired(loginRequired)
 	switch {
 	case s.phase != phaseWaiting:
-	case s.pend != nil || s.state.Listens():
-		l.pursue(s)
+	case s.pending != nil || s.state.Listens():
+		l.tryAttach(s)
 	default:
-		s.become(phaseIdle)
-		l.waited(s)
-		l.again(s)
+		s.setPhase(phaseIdle)
+		l.finishWaiting(s)
+		l.scheduleRead(s)
 	}
 }
 
-// unask returns the sessions of an unanswered question to the waiting list.
-func (d *door) unask() {
-	d.waiting, d.asked = append(d.asked, d.waiting...), nil
+// requeue returns the sessions of an unanswered question to the waiting list.
+func (probe *authProbe) requeue() {
+	probe.waiters, probe.covered = append(probe.covered, probe.waiters...), nil
 }
 
-// urge looks whether only its connection keeps the question in flight from being answered. If the
+// checkAuthProbeStall looks whether only its connection keeps the question in flight from being answered. If the
 // node answers on new connections alone, all older ones were forgotten on the way to it.
-func (l *holding) urge(site *site) {
-	switch d := &site.door; {
-	case d.u == nil || l.now.Sub(d.since) < stallTime:
-	case site.heard.Sub(d.since) > stallTime: // on another one
-		l.shut(site)
-	case site.m.tracker.Affirmed(site.view, d.since):
-		l.places.thin(site, true)
-		l.shut(site)
+func (l *holdManager) checkAuthProbeStall(backend *backend) {
+	switch probe := &backend.authProbe; {
+	case probe.upstream == nil || l.now.Sub(probe.sentAt) < stallThreshold:
+	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // on another one
+		l.abortAuthProbe(backend)
+	case backend.master.tracker.Affirmed(backend.view, probe.sentAt):
+		l.placement.pruneSpares(backend, true)
+		l.abortAuthProbe(backend)
 	default:
-		l.links.probe(d.u)
+		l.upstreams.probeIfSilent(probe.upstream)
 	}
 }
 
-// shut gives up the question in flight.
-func (l *holding) shut(site *site) {
-	if u := site.door.u; u != nil {
-		site.door.u = nil
-		site.door.unask()
-		l.links.dropUpstream(u)
-		l.knock(site)
+// abortAuthProbe gives up the question in flight.
+func (l *holdManager) abortAuthProbe(backend *backend) {
+	if u := backend.authProbe.upstream; u != nil {
+		backend.authProbe.upstream = nil
+		backend.authProbe.requeue()
+		l.upstreams.closeUpstream(u)
+		l.sendAuthProbe(backend)
 	}
 }

@@ -24,7 +24,7 @@ func TestNewcomersAreJudgedNow(t *testing.T) {
 	eventually(t, "who has said nothing yet to be let in", func() (in bool) {
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				in = in || slot.s != nil && slot.s.up == nil && slot.s.login.access == accessOpen
+				in = in || slot.session != nil && slot.session.upstream == nil && slot.session.auth.access == accessOpen
 			}
 		})
 		return in
@@ -165,15 +165,15 @@ func TestStrangersHaveTheLimitsOfRedis(t *testing.T) {
 func TestNewcomerWhoseQuestionIsDropped(t *testing.T) {
 	onlyShared(t)
 	w, _, b := twoNodes(t)
-	w.onLoop(w.p.loops[0], func(l *loop) { l.hold.preparing += maxPreparing })
+	w.onLoop(w.p.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
 	c := w.dial()
 	c.cmd("SET", "k", "v")
 	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
 	w.move(b.Addr())
 	w.applied()
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		l.hold.preparing -= maxPreparing
-		l.hold.prepareNext()
+		l.hold.activeDials -= maxConcurrentDials
+		l.hold.startQueuedDials()
 	})
 	c.expect(ok)
 }

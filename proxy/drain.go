@@ -7,133 +7,135 @@ import "time"
 // ones too. Then it closes the listeners and ends everybody. Otherwise one open MULTI would keep all
 // applications out for drain.timeout.
 
-// parting is the role of a session in the first step.
-type parting uint8
+// drainState is the role of a session in the first step.
+type drainState uint8
 
 const (
-	partingLater     parting = iota // it is served until the second step
-	partingAwaited                  // it has not been at rest since the drain began, or it only listens
-	partingDismissed                // that has lasted for quietTime; it ends as soon as it is at rest
+	drainLater         drainState = iota // it is served until the second step
+	drainAwaited                         // it has not been at rest since the drain began, or it only listens
+	drainCloseWhenIdle                   // that has lasted for drainQuietPeriod; it ends as soon as it is at rest
 )
 
-// outwait is the first step. Usually all clients come to rest within quietTime, and notice nothing.
+// drainBusyClients is the first step. Usually all clients come to rest within drainQuietPeriod, and notice nothing.
 // The others are let go ahead of the rest, and closed at the deadline.
-func (p *Proxy) outwait(deadline time.Time) {
-	p.everyClient(func(_ *loop, s *session) { s.end.parting = partingAwaited })
-	if p.awaitStragglers(time.Now().Add(min(quietTime, p.drainTime))) {
+func (p *Proxy) drainBusyClients(deadline time.Time) {
+	p.forEachSession(func(_ *loop, s *session) { s.closure.drain = drainAwaited })
+	if p.awaitStragglers(time.Now().Add(min(drainQuietPeriod, p.drainTimeout))) {
 		return
 	}
-	moving := p.movingPush()
-	p.everyClient(func(l *loop, s *session) {
-		if s.end.parting == partingAwaited {
-			s.end.parting = partingDismissed
-			l.local.move(s, moving)
+	movingPush := p.movingPush()
+	p.forEachSession(func(l *loop, s *session) {
+		if s.closure.drain == drainAwaited {
+			s.closure.drain = drainCloseWhenIdle
+			l.local.sendMovingPush(s, movingPush)
 		}
 	})
 	if p.awaitStragglers(deadline) {
 		return
 	}
-	p.everyClient(func(l *loop, s *session) {
-		if s.straggles() {
-			l.close(s, cutDeadline)
+	p.forEachSession(func(l *loop, s *session) {
+		if s.delaysDrain() {
+			l.closeSession(s, closeDrainDeadline)
 		}
 	})
 }
 
 // awaitStragglers waits until none is left, and reports whether that was before the deadline.
 func (p *Proxy) awaitStragglers(deadline time.Time) bool {
-	for pause := time.Millisecond; ; pause = min(2*pause, beat) {
-		left := false
-		p.everyClient(func(l *loop, s *session) {
-			s.excuse()
-			left = left || s.straggles()
-			if l.dismisses(s) {
-				l.hold.arm()
+	for pause := time.Millisecond; ; pause = min(2*pause, tickInterval) {
+		remaining := false
+		p.forEachSession(func(l *loop, s *session) {
+			s.updateDrainState()
+			remaining = remaining || s.delaysDrain()
+			if l.shouldCloseWhenIdle(s) {
+				l.hold.scheduleScan()
 			}
 		})
-		if !left || !time.Now().Before(deadline) {
-			return !left
+		if !remaining || !time.Now().Before(deadline) {
+			return !remaining
 		}
 		time.Sleep(pause)
 	}
 }
 
-// everyClient calls do for each session, in its loop, one loop after the other.
-func (p *Proxy) everyClient(do func(*loop, *session)) {
-	p.everyLoop(func(l *loop) {
-		for s := range l.clients() {
-			do(l, s)
+// forEachSession calls do for each session, in its loop, one loop after the other.
+func (p *Proxy) forEachSession(fn func(*loop, *session)) {
+	p.runOnAllLoops(func(l *loop) {
+		for s := range l.allSessions() {
+			fn(l, s)
 		}
 	})
 }
 
-// excuse leaves an awaited session to the second step if it has come to rest.
-func (s *session) excuse() {
-	if s.end.parting == partingAwaited && s.atRest() && s.out.size() == 0 && !s.state.Listens() {
-		s.end.parting = partingLater
+// updateDrainState leaves an awaited session to the second step if it has come to rest.
+func (s *session) updateDrainState() {
+	if s.closure.drain == drainAwaited && s.isIdle() && s.out.size() == 0 && !s.state.Listens() {
+		s.closure.drain = drainLater
 	}
 }
 
-// straggles reports whether the first step waits for the session.
-func (s *session) straggles() bool {
-	return s.end.parting != partingLater && (s.out.size() > 0 || !s.atRest() && !s.onlyWaits())
+// delaysDrain reports whether the first step waits for the session.
+func (s *session) delaysDrain() bool {
+	return s.closure.drain != drainLater && (s.out.size() > 0 || !s.isIdle() && !s.isOnlyBlocking())
 }
 
-// dismisses reports whether the session ends as soon as it is at rest.
-func (l *loop) dismisses(s *session) bool { return l.draining || s.end.parting == partingDismissed }
+// shouldCloseWhenIdle reports whether the session ends as soon as it is at rest.
+func (l *loop) shouldCloseWhenIdle(s *session) bool {
+	return l.draining || s.closure.drain == drainCloseWhenIdle
+}
 
 // drain is the second step: it ends each session as soon as it is at rest, and the others at the
 // deadline.
-func (l *loop) drain(deadline time.Time, moving []byte) {
-	l.draining, l.deadline = true, deadline
-	l.hold.arm()
-	for s := range l.clients() {
-		l.local.move(s, moving)
-		l.dismiss(s)
+func (l *loop) drain(deadline time.Time, movingPush []byte) {
+	l.draining, l.drainDeadline = true, deadline
+	l.hold.scheduleScan()
+	for s := range l.allSessions() {
+		l.local.sendMovingPush(s, movingPush)
+		l.closeIfIdle(s)
 	}
-	l.unblockIdlers()
+	l.unblockClients()
 }
 
-// dismiss ends a client that is at rest. If the client only waits in a blocking command, the
+// closeIfIdle ends a client that is at rest. If the client only waits in a blocking command, the
 // node is asked to unblock it, so that an element that Redis has already given away still
 // arrives.
-func (l *loop) dismiss(s *session) (ended bool) {
+func (l *loop) closeIfIdle(s *session) (closed bool) {
 	switch {
-	case s.atRest() && !s.end.leaves(s.sent.at, l.now):
-		l.finish(s, cutDrain)
+	case s.isIdle() && !s.closure.mayBeReconnecting(s.lastSend.at, l.now):
+		l.closeAfterFlush(s, closeDrained)
 		return true
-	case s.onlyWaits():
-		if s.up.become(upFinished); s.up.id == 0 {
-			s.up.endWrites() // a server without HELLO
+	case s.isOnlyBlocking():
+		if s.upstream.setState(upstreamDraining); s.upstream.id == 0 {
+			s.upstream.closeWrite() // a server without HELLO
 		} else {
-			l.idlers = append(l.idlers, s)
+			l.toUnblock = append(l.toUnblock, s)
 		}
 	}
 	return false
 }
 
-// onlyWaits reports whether the only command in flight is a blocking one, such as BLPOP.
-func (s *session) onlyWaits() bool {
-	u, p := s.up, s.pend
-	return u != nil && u.share == nil && !u.ended && p != nil && p.len() == 1 && p.sentWhole() && len(s.in.buf) == 0 && !s.state.InMulti() &&
-		s.site.m.table.Load().Reissue(p.command(), 0) != nil
+// isOnlyBlocking reports whether the only command in flight is a blocking one, such as BLPOP.
+func (s *session) isOnlyBlocking() bool {
+	u, p := s.upstream, s.pending
+	return u != nil && u.shared == nil && !u.writeClosed && p != nil && p.len() == 1 && p.currentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
+		s.backend.master.commandTable.Load().Reissue(p.currentCommand(), 0) != nil
 }
 
-// atRest reports whether nothing is owed to the client: no answer, no rest of a command, no
+// isIdle reports whether nothing is owed to the client: no answer, no rest of a command, no
 // EXEC. A subscriber is at rest.
-func (s *session) atRest() bool {
-	return !s.on.tunnel && s.pend == nil && s.sight.batch == nil && len(s.in.buf) == 0 && !s.in.left && s.wait.since.IsZero() &&
-		!s.end.closing && !s.state.InMulti()
+func (s *session) isIdle() bool {
+	return !s.listener.tunnel && s.pending == nil && s.readPos.batch == nil && len(s.in.buf) == 0 && !s.in.mayHaveMore && s.wait.since.IsZero() &&
+		!s.closure.closing && !s.state.InMulti()
 }
 
-// cutAll closes all sessions and relays, at the deadline of the drain.
-func (l *loop) cutAll() {
-	for s := range l.clients() {
-		l.close(s, cutDeadline)
+// closeAll closes all sessions and relays, at the deadline of the drain.
+func (l *loop) closeAll() {
+	for s := range l.allSessions() {
+		l.closeSession(s, closeDrainDeadline)
 	}
 	for fd := range l.slots {
-		if r := l.slots[fd].r; r != nil {
-			l.endRelay(r)
+		if r := l.slots[fd].relay; r != nil {
+			l.closeRelay(r)
 		}
 	}
 }

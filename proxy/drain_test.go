@@ -21,7 +21,7 @@ func (w *world) drain() <-chan struct{} {
 	}()
 	eventually(w.t, "the drain to let clients go", func() bool {
 		clients, dismissed := 0, false
-		w.p.everyClient(func(l *loop, s *session) { clients, dismissed = clients+1, dismissed || l.dismisses(s) })
+		w.p.forEachSession(func(l *loop, s *session) { clients, dismissed = clients+1, dismissed || l.shouldCloseWhenIdle(s) })
 		return w.p.Stats().Draining && (dismissed || clients == 0)
 	})
 	return done
@@ -230,10 +230,10 @@ func TestDrainOfAClientThatWasJustKilled(t *testing.T) {
 	c := w.dial()
 	c.send(line("BLPOP queue 0"))
 	w.blocked(node, 1)
-	w.p.everyClient(func(l *loop, s *session) {
-		l.dismiss(s)
-		l.close(s, cutServer)
-		l.unblockIdlers()
+	w.p.forEachSession(func(l *loop, s *session) {
+		l.closeIfIdle(s)
+		l.closeSession(s, closeByServer)
+		l.unblockClients()
 	})
 	c.expectEnd()
 }

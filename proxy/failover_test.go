@@ -124,8 +124,8 @@ func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
 				close(entered)
 				<-moved
 				for _, slot := range l.slots {
-					if slot.s != nil {
-						l.requests.clientEvent(slot.s, evRead&^evGone)
+					if slot.session != nil {
+						l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
 					}
 				}
 				close(done)

@@ -12,13 +12,13 @@ import (
 
 // checkReplica returns an error if the order is for a replica that must not be read from. talk is
 // nil if holdfast cannot ask on the connection itself: it is a tunnel, or has no login yet.
-func (o *order) checkReplica(talk *node.Conn) error {
-	if o.reader == nil && o.site.m.role != config.ByReplicas {
+func (req *dialRequest) checkReplica(conn *node.Conn) error {
+	if req.replica == nil && req.backend.master.role != config.ByReplicas {
 		return nil
 	}
 	var info map[string]string
-	if talk != nil {
-		replies, err := talk.AskAll([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
+	if conn != nil {
+		replies, err := conn.AskAll([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
 		if err != nil {
 			return err
 		}
@@ -26,18 +26,20 @@ func (o *order) checkReplica(talk *node.Conn) error {
 			info = nil // the client's user may lack +info
 		}
 	}
-	if err := o.site.m.tracker.CheckReplica(o.ctx, o.view.Master, info); err != nil {
+	if err := req.backend.master.tracker.CheckReplica(req.ctx, req.view.Master, info); err != nil {
 		return fmt.Errorf("the replica %w (%w)", err, errTransient)
 	}
 	return nil
 }
 
-// unchecked reports whether u leads to a replica that nobody could check, because neither holdfast
+// isUncheckedReplica reports whether u leads to a replica that nobody could check, because neither holdfast
 // nor the client had a login. After the client's login it is replaced by one that is checked.
-func (u *upstream) unchecked() bool { return !u.proven && u.site.m.role == config.ByReplicas }
+func (u *upstream) isUncheckedReplica() bool {
+	return !u.roleVerified && u.backend.master.role == config.ByReplicas
+}
 
 // awaitsReplica reports whether a client awaits replies from a replica. One that no longer serves
 // may never answer, so the commands then wait for the next one, within hold.max_wait.
 func (s *session) awaitsReplica() bool {
-	return s.site.m.role == config.ByReplicas && s.pend != nil && !s.midReply()
+	return s.backend.master.role == config.ByReplicas && s.pending != nil && !s.midReply()
 }

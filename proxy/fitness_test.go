@@ -91,7 +91,7 @@ func (w replicaWorld) answeredByReplica() *client {
 // readOn reads on an old and on new connections for longer than holdfast needs to reconnect.
 func (w replicaWorld) readOn(a *client) {
 	w.t.Helper()
-	for end := time.Now().Add(2 * lastBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(2 * maxBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		w.get(a)
 		b := w.connect()
 		w.get(b)
@@ -152,7 +152,7 @@ func TestEmptyReplicaIsFoundWithEitherLogin(t *testing.T) {
 			w.refuseCopies()
 			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.Empty))
 			defer w.c.Nodes[1].Kill()
-			for end := time.Now().Add(3 * lastBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+			for end := time.Now().Add(3 * maxBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 				b := w.dial()
 				if b.ask(login...) == ok {
 					w.get(b)
@@ -196,7 +196,7 @@ func (w replicaWorld) beginCopy(replica *redistest.Node) {
 	})
 	began := time.Now()
 	eventually(w.t, "the master to report it as linked", func() bool {
-		return w.group.Stats().Masters[0].Affirmed.After(began) && linked(w.tracker.View()) == len(w.c.Nodes)-1
+		return w.group.Stats().Masters[0].Affirmed.After(began) && countLinkedReplicas(w.tracker.View()) == len(w.c.Nodes)-1
 	})
 }
 

@@ -13,42 +13,42 @@ import (
 // sentFields are the fields that the receiver of a session gets or finds again.
 func sentFields(s *session) []any {
 	return []any{
-		&s.on, &s.site, &s.id, &s.fd, &s.via, &s.state, &s.pend, &s.up,
-		&s.in.buf, &s.in.backlog.chunks, &s.in.lasting, &s.in.stalled,
-		&s.out.buf, &s.out.replies, &s.out.braced,
-		&s.sent.at, &s.sent.on, &s.sent.scattered,
-		&s.pin.why, &s.pin.forGood, &s.pin.unknown, &s.pin.run, &s.pin.runWhy,
-		&s.wait.since, &s.wait.tries,
-		&s.login.access, &s.login.authed, &s.login.excused,
-		&s.others.asked, &s.others.redirect,
-		&s.record.since, &s.record.commands, &s.record.in, &s.record.out,
+		&s.listener, &s.backend, &s.id, &s.fd, &s.relayedBy, &s.state, &s.pending, &s.upstream,
+		&s.in.buf, &s.in.backlog.chunks, &s.in.lastBlockingSeq, &s.in.stalled,
+		&s.out.buf, &s.out.replyMode, &s.out.failoverNotified,
+		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,
+		&s.pin.reason, &s.pin.permanent, &s.pin.unknownState, &s.pin.remaining, &s.pin.remainingReason,
+		&s.wait.since, &s.wait.attempts,
+		&s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
+		&s.clientRefs.lookup, &s.clientRefs.redirectID,
+		&s.stats.connectedAt, &s.stats.commands, &s.stats.bytesIn, &s.stats.bytesOut,
 	}
 }
 
 // blockingFields are the fields that keep a session from moving, each with a function that sets
 // such a value. The receiver derives their other values again.
 func blockingFields(s *session) map[any]func() {
-	shed := func() { s.in.shedding.with = answerExpired }
+	shed := func() { s.in.abort.reply = replyHoldExpired }
 	return map[any]func(){
-		&s.tls:                  func() { s.tls = &secure{} }, // to another node; in a reload it stays and is relayed
-		&s.phase:                func() { s.phase = phasePaused },
-		&s.in.part:              func() { s.in.part = partPassed },
-		&s.in.shedding.with:     shed,
-		&s.in.shedding.stateful: shed, // only set together with it
-		&s.in.shedding.unheard:  shed, // likewise
-		&s.in.shedding.multi:    func() { s.in.shedding.multi = multiBegun },
-		&s.in.backlog.size:      func() { s.in.backlog.size = movedBacklog + 1 },
-		&s.in.gone:              func() { s.in.gone = true },
-		&s.in.eof:               func() { s.in.eof = true },
-		&s.out.held:             func() { s.out.held = &withheld{} },
-		&s.out.deaf:             func() { s.out.deaf = true },
-		&s.out.untold:           func() { s.out.untold = true },
-		&s.seat.heading:         func() { s.seat.heading = &key{} },
-		&s.login.prove:          func() { s.login.prove = true },
-		&s.sight.batch:          func() { s.sight.batch = &batch{} },
-		&s.end.failed:           func() { s.end.failed = errors.New("protocol error") },
-		&s.end.closing:          func() { s.end.closing = true },
-		&s.end.unwanted:         func() { s.end.unwanted = true },
+		&s.tls:                     func() { s.tls = &tlsConn{} }, // to another node; in a reload it stays and is relayed
+		&s.phase:                   func() { s.phase = phaseRetryWait },
+		&s.in.partial:              func() { s.in.partial = partialStreamed },
+		&s.in.abort.reply:          shed,
+		&s.in.abort.stateLost:      shed, // only set together with it
+		&s.in.abort.silent:         shed, // likewise
+		&s.in.abort.multi:          func() { s.in.abort.multi = multiWithCommands },
+		&s.in.backlog.size:         func() { s.in.backlog.size = maxHandoverBacklog + 1 },
+		&s.in.peerClosed:           func() { s.in.peerClosed = true },
+		&s.in.eof:                  func() { s.in.eof = true },
+		&s.out.unconfirmed:         func() { s.out.unconfirmed = &unconfirmedReplies{} },
+		&s.out.writeClosed:         func() { s.out.writeClosed = true },
+		&s.out.notificationPending: func() { s.out.notificationPending = true },
+		&s.membership.targetKey:    func() { s.membership.targetKey = &poolKey{} },
+		&s.auth.needsRoleCheck:     func() { s.auth.needsRoleCheck = true },
+		&s.readPos.batch:           func() { s.readPos.batch = &readBatch{} },
+		&s.closure.protocolErr:     func() { s.closure.protocolErr = errors.New("protocol error") },
+		&s.closure.closing:         func() { s.closure.closing = true },
+		&s.closure.handoverRefused: func() { s.closure.handoverRefused = true },
 	}
 }
 
@@ -56,19 +56,19 @@ func blockingFields(s *session) map[any]func() {
 func droppedFields(s *session) []any {
 	return []any{
 		// The receiver scans the input again.
-		&s.in.scanned, &s.in.req,
+		&s.in.scanned, &s.in.scanner,
 		// Bookkeeping of the loop.
-		&s.in.kept, &s.in.backlog.drained, &s.in.left, &s.in.listed, &s.traffic,
-		&s.wait.notBefore, &s.wait.turn, &s.wait.trunk, &s.wait.weight,
-		&s.seat.lane, &s.seat.no, &s.seat.place, &s.seat.queued, &s.seat.parked,
+		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.in.scheduled, &s.traffic,
+		&s.wait.notBefore, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
+		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued, &s.membership.parked,
 		// Only set while a reply is handled, or while the session closes.
-		&s.out.wrote, &s.out.yield, &s.end.why,
+		&s.out.needsAck, &s.out.replyEffect, &s.closure.reason,
 		// The drain and the move of this process.
-		&s.end.parting, &s.end.told, &s.end.called, &s.end.doubled, &s.end.fetched,
+		&s.closure.drain, &s.closure.movingSentAt, &s.closure.quiesceStartedAt, &s.closure.shadowVersion, &s.closure.catchUpSent,
 		// The receiver asks the master before the next read from a replica.
-		&s.sight.stream, &s.sight.offset, &s.sight.at, &s.sight.wanted,
+		&s.readPos.replID, &s.readPos.offset, &s.readPos.observedAt, &s.readPos.wantsOffset,
 		// One sample of the latency is lost.
-		&s.watch.answered, &s.watch.on, &s.watch.since, &s.watch.sent,
+		&s.stopwatch.answered, &s.stopwatch.timedSeq, &s.stopwatch.startedAt, &s.stopwatch.sentAt,
 	}
 }
 
@@ -116,9 +116,9 @@ func TestFormatClassifiesEachSessionField(t *testing.T) {
 func TestFormatBlockingFieldsKeepASession(t *testing.T) {
 	s := &session{}
 	names := fieldNames(s)
-	moves := func() bool { return !s.remains() && s.whole() && !s.anchored(time.Now()) }
+	moves := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(time.Now()) }
 	for field, set := range blockingFields(s) {
-		*s = session{on: &listener{}}
+		*s = session{listener: &listener{}}
 		if !moves() {
 			t.Fatal("a new session cannot move")
 		}

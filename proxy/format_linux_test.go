@@ -16,8 +16,8 @@ import (
 )
 
 func TestFormatIsExplicit(t *testing.T) {
-	upgrade.CheckTags(t, traveller{})
-	upgrade.CheckNumbers(t, answerNone, flagLarge, txUnsaid, repliesOn, accessUnknown, letGoUnasked, wroteNothing)
+	upgrade.CheckTags(t, sessionSnapshot{})
+	upgrade.CheckNumbers(t, replyNone, flagLarge, txUnchanged, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
 }
 
 func TestFormatOfClients(t *testing.T) {
@@ -25,16 +25,16 @@ func TestFormatOfClients(t *testing.T) {
 	upgrade.Golden(t, "clients.txt", clientSamples(l), func(t *testing.T, c clientSample, golden []byte) {
 		upgrade.CheckJSON(t, c.encode(t, l), golden)
 
-		form, state, pend, err := understood(golden)
+		form, state, pend, err := decodeSnapshot(golden)
 		must(t, err)
-		on := l.p.listenerOf(form.Listener, form.Master)
+		on := l.proxy.findListener(form.Listener, form.Master)
 		if c.standIn { // its listener is found by Via
-			on = l.p.listeners[c.listener]
+			on = l.proxy.listeners[c.listener]
 		}
-		must(t, form.fits(on))
+		must(t, form.checkListener(on))
 		want := c.session(t, l)
-		got := form.session(l, want.fd, on, state)
-		got.pend = pend
+		got := form.newSession(l, want.fd, on, state)
+		got.pending = pend
 		same := func(what string, got, want any) {
 			t.Helper()
 			if !reflect.DeepEqual(got, want) {
@@ -43,18 +43,18 @@ func TestFormatOfClients(t *testing.T) {
 		}
 
 		// These get their final form when the session is attached to a loop.
-		var wroteTo *process
-		if u := want.sent.on; u != nil {
-			wroteTo = &process{Node: u.view.Master, RunID: u.view.RunID}
+		var wroteTo *nodeProcess
+		if u := want.lastSend.writeUpstream; u != nil {
+			wroteTo = &nodeProcess{Node: u.view.Master, RunID: u.view.RunID}
 		}
-		var own *ownUpstream
-		if u := want.up; u != nil {
-			own = &ownUpstream{process: process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, Proven: u.proven, Soiled: u.soiled, LetGo: u.letGo, In: u.in}
+		var own *upstreamSnapshot
+		if u := want.upstream; u != nil {
+			own = &upstreamSnapshot{nodeProcess: nodeProcess{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: u.unblock, In: u.in}
 		}
-		same("the last write", form.Wrote, c.wrote)
-		same("the node of the last write", form.WroteTo, wroteTo)
-		same("the upstream", form.Own, own)
-		want.up, want.sent.on, want.sent.scattered = nil, nil, false
+		same("the last write", form.WriteLocation, c.wrote)
+		same("the node of the last write", form.WriteTarget, wroteTo)
+		same("the upstream", form.Upstream, own)
+		want.upstream, want.lastSend.writeUpstream, want.lastSend.multipleUpstreams = nil, nil, false
 
 		// A State counts its changes anew in each process.
 		if want.state != nil && got.state != nil {
@@ -102,7 +102,7 @@ func formatLoop(t *testing.T) *loop {
 	must(t, err)
 	l := p.loops[0]
 	l.now = time.Unix(1_800_000_000, 0)
-	t.Cleanup(l.end)
+	t.Cleanup(l.shutdown)
 	return l
 }
 
@@ -110,8 +110,8 @@ func formatLoop(t *testing.T) *loop {
 type clientSample struct {
 	listener int
 	set      func(*session)
-	wrote    wrote // what the receiver learns about its last write
-	standIn  bool  // the form is the one for a stand-in
+	wrote    writeLocation // what the receiver learns about its last write
+	standIn  bool          // the form is the one for a stand-in
 }
 
 func (c clientSample) session(t *testing.T, l *loop) *session {
@@ -119,13 +119,13 @@ func (c clientSample) session(t *testing.T, l *loop) *session {
 	fd, peer, err := socketPair()
 	must(t, err)
 	t.Cleanup(func() { closeFD(fd); closeFD(peer) })
-	on := l.p.listeners[c.listener]
-	s := &session{on: on, site: l.sites[on.master.index], id: 1<<60 + 1, fd: fd, sent: sent{at: l.now}}
-	s.login.authed = on.cfg.Password == ""
+	on := l.proxy.listeners[c.listener]
+	s := &session{listener: on, backend: l.backends[on.master.index], id: 1<<60 + 1, fd: fd, lastSend: sendState{at: l.now}}
+	s.auth.authenticated = on.cfg.Password == ""
 	if c.set != nil {
 		c.set(s)
 	}
-	if u := s.up; u != nil {
+	if u := s.upstream; u != nil {
 		u.fd = peer
 	}
 	return s
@@ -135,17 +135,17 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 	t.Helper()
 	s := c.session(t, l)
 	if c.standIn {
-		form, err := s.double()
+		form, err := s.shadowSnapshot()
 		must(t, err)
 		return form
 	}
-	_, err := l.adopt(s.fd, s, nil)
+	_, err := l.registerFD(s.fd, s, nil)
 	must(t, err)
-	if u := s.up; u != nil {
-		_, err = l.adopt(u.fd, nil, u)
+	if u := s.upstream; u != nil {
+		_, err = l.registerFD(u.fd, nil, u)
 		must(t, err)
 	}
-	packed, err := l.pack(s)
+	packed, err := l.detachSession(s)
 	must(t, err)
 	return packed.Form
 }
@@ -153,70 +153,81 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 // clientSamples sets one field or number at a time, so that no two can change places unnoticed.
 func clientSamples(l *loop) map[string]clientSample {
 	get := []byte("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
-	push := func(s *session, e entry, cmd []byte) {
-		if s.pend == nil {
-			s.pend = &pending{}
+	push := func(s *session, e pendingEntry, cmd []byte) {
+		if s.pending == nil {
+			s.pending = &pendingQueue{}
 		}
-		s.pend.push(e, cmd)
+		s.pending.push(e, cmd)
 	}
 	conn := func() *upstream {
 		return &upstream{id: 77, view: &sentinel.View{Master: "192.0.2.1:6379", RunID: "run-1"}}
 	}
-	ends := &via{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
+	ends := &relayInfo{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
 	all := map[string]clientSample{
 		"new":               {},
 		"unchecked":         {listener: formatOpen},
 		"password/missing":  {listener: formatPassword},
-		"password/given":    {listener: formatPassword, set: func(s *session) { s.login.authed = true }},
+		"password/given":    {listener: formatPassword, set: func(s *session) { s.auth.authenticated = true }},
 		"listener/replicas": {listener: formatReplicas},
-		"pin/mode":          {listener: formatDedicated, set: func(s *session) { s.pin.why = command.PinMode }},
-		"wrote/own":         {listener: formatOpen, wrote: wroteOwn, set: func(s *session) { s.up = conn(); s.sent.on = s.up }},
-		"wrote/other":       {listener: formatOpen, wrote: wroteOther, set: func(s *session) { s.sent.on = conn() }},
-		"wrote/both":        {listener: formatOpen, wrote: wroteBoth, set: func(s *session) { s.up = conn(); s.sent.on, s.sent.scattered = s.up, true }},
+		"pin/mode":          {listener: formatDedicated, set: func(s *session) { s.pin.reason = command.PinMode }},
+		"wrote/own":         {listener: formatOpen, wrote: wroteOnExclusive, set: func(s *session) { s.upstream = conn(); s.lastSend.writeUpstream = s.upstream }},
+		"wrote/other":       {listener: formatOpen, wrote: wroteOnOther, set: func(s *session) { s.lastSend.writeUpstream = conn() }},
+		"wrote/both": {listener: formatOpen, wrote: wroteOnBoth, set: func(s *session) {
+			s.upstream = conn()
+			s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = s.upstream, true
+		}},
 		"stand-in": {standIn: true, set: func(s *session) {
-			s.stateOf().Confirm([]byte("subscribe"), []byte("news"))
-			s.via, s.login.access, s.out.replies = ends, accessOpen, repliesOff
-			s.pin.why, s.pin.forGood = command.PinSubscribe, true
+			s.ensureState().Confirm([]byte("subscribe"), []byte("news"))
+			s.relayedBy, s.auth.access, s.out.replyMode = ends, accessOpen, replyModeOff
+			s.pin.reason, s.pin.permanent = command.PinSubscribe, true
 		}},
 	}
 	add := func(name string, set func(*session)) { all[name] = clientSample{set: set} }
-	add("braced", func(s *session) { s.out.braced = true })
+	add("braced", func(s *session) { s.out.failoverNotified = true })
 	add("stalled", func(s *session) { s.in.stalled = true })
-	add("lasting", func(s *session) { s.in.lasting = 12 })
-	add("pinned-for-good", func(s *session) { s.pin.forGood = true })
-	add("pinned-unknown", func(s *session) { s.pin.unknown = true })
-	add("redirect", func(s *session) { s.others.redirect = 1<<60 + 2 })
-	add("named", func(s *session) { s.others.asked = &inquiry{node: map[uint64]uint64{1<<60 + 2: 78}, used: true} })
-	add("state", func(s *session) { s.stateOf().Accept(command.Select, command.Encode("SELECT", "5")) })
+	add("lasting", func(s *session) { s.in.lastBlockingSeq = 12 })
+	add("pinned-for-good", func(s *session) { s.pin.permanent = true })
+	add("pinned-unknown", func(s *session) { s.pin.unknownState = true })
+	add("redirect", func(s *session) { s.clientRefs.redirectID = 1<<60 + 2 })
+	add("named", func(s *session) {
+		s.clientRefs.lookup = &clientLookup{nodeIDs: map[uint64]uint64{1<<60 + 2: 78}, used: true}
+	})
+	add("state", func(s *session) { s.ensureState().Accept(command.Select, command.Encode("SELECT", "5")) })
 	add("input", func(s *session) { s.in.buf = []byte("*2\r\n$3\r\nGE") })
 	add("output", func(s *session) { s.out.buf = []byte("+OK\r\n") })
-	add("age", func(s *session) { s.sent.at = l.now.Add(-1500 * time.Millisecond) })
-	add("record", func(s *session) { s.record = record{since: 1_700_000_000_123_456_789, commands: 2, in: 3, out: 4} })
-	add("via", func(s *session) { s.via = ends })
-	addOwn := func(name string, set func(*upstream)) {
-		all["own/"+name] = clientSample{listener: formatOpen, set: func(s *session) { s.up = conn(); set(s.up) }}
-	}
-	addOwn("proven", func(u *upstream) { u.proven = true })
-	addOwn("soiled", func(u *upstream) { u.soiled = true })
-	addOwn("input", func(u *upstream) { u.in = []byte("$5\r\nhe") })
-	add("partly-sent", func(s *session) { push(s, entry{}, get); push(s, entry{}, get); s.pend.written(len(get) + 3) })
-	add("confirmations", func(s *session) {
-		push(s, entry{kind: command.Subscribe}, command.Encode("SUBSCRIBE", "a", "b", "c"))
-		s.pend.confirms = 2
+	add("age", func(s *session) { s.lastSend.at = l.now.Add(-1500 * time.Millisecond) })
+	add("record", func(s *session) {
+		s.stats = sessionStats{connectedAt: 1_700_000_000_123_456_789, commands: 2, bytesIn: 3, bytesOut: 4}
 	})
-	add("must-succeed", func(s *session) { s.pend = &pending{}; l.places.pushSure(s, get) })
-	for name, v := range map[string]access{"unknown": accessUnknown, "open": accessOpen, "login": accessLogin} {
-		add("access/"+name, func(s *session) { s.login.access = v })
+	add("via", func(s *session) { s.relayedBy = ends })
+	addOwn := func(name string, set func(*upstream)) {
+		all["own/"+name] = clientSample{listener: formatOpen, set: func(s *session) { s.upstream = conn(); set(s.upstream) }}
 	}
-	for name, v := range map[string]replies{"on": repliesOn, "skip": repliesSkip, "off": repliesOff} {
-		add("replies/"+name, func(s *session) { s.out.replies = v })
-		add("replies-due/"+name, func(s *session) { push(s, entry{kind: command.Replies, want: uint16(v)}, get) })
+	addOwn("proven", func(u *upstream) { u.roleVerified = true })
+	addOwn("soiled", func(u *upstream) { u.tainted = true })
+	addOwn("input", func(u *upstream) { u.in = []byte("$5\r\nhe") })
+	add("partly-sent", func(s *session) {
+		push(s, pendingEntry{}, get)
+		push(s, pendingEntry{}, get)
+		s.pending.markSent(len(get) + 3)
+	})
+	add("confirmations", func(s *session) {
+		push(s, pendingEntry{kind: command.Subscribe}, command.Encode("SUBSCRIBE", "a", "b", "c"))
+		s.pending.confirmationsLeft = 2
+	})
+	add("must-succeed", func(s *session) { s.pending = &pendingQueue{}; l.placement.enqueueRequired(s, get) })
+	for name, v := range map[string]accessState{"unknown": accessUnknown, "open": accessOpen, "login": accessNeedsLogin} {
+		add("access/"+name, func(s *session) { s.auth.access = v })
 	}
-	for name, v := range map[string]letGo{"unasked": letGoUnasked, "asked": letGoAsked, "refused": letGoRefused} {
-		addOwn("unblock-"+name, func(u *upstream) { u.letGo = v })
+	for name, v := range map[string]replyMode{"on": replyModeOn, "skip": replyModeSkip, "off": replyModeOff} {
+		add("replies/"+name, func(s *session) { s.out.replyMode = v })
+		add("replies-due/"+name, func(s *session) { push(s, pendingEntry{kind: command.Replies, arg: uint16(v)}, get) })
 	}
-	for name, v := range map[string]tx{"unsaid": txUnsaid, "open": txOpen, "over": txOver} {
-		add("tx/"+name, func(s *session) { push(s, entry{}, get); s.pend.tx = v })
+	for name, v := range map[string]unblockState{"unasked": unblockNone, "asked": unblockRequested, "refused": unblockRefused} {
+		addOwn("unblock-"+name, func(u *upstream) { u.unblock = v })
+	}
+	for name, v := range map[string]txMarker{"unsaid": txUnchanged, "open": txOpen, "over": txClosed} {
+		add("tx/"+name, func(s *session) { push(s, pendingEntry{}, get); s.pending.tx = v })
 	}
 	for name, v := range map[string]command.Pin{
 		"none": command.PinNone, "login": command.PinLogin, "multi": command.PinMulti, "watch": command.PinWatch,
@@ -224,8 +235,8 @@ func clientSamples(l *loop) map[string]clientSample {
 		"admin": command.PinAdmin, "module": command.PinModule, "unknown": command.PinUnknown,
 		"inline": command.PinInline, "large": command.PinLarge, "retry": command.PinRetry,
 	} {
-		add("pin/"+name, func(s *session) { s.pin.why = v })
-		add("pin-due/"+name, func(s *session) { push(s, entry{}, get); s.pend.mayStay(v) })
+		add("pin/"+name, func(s *session) { s.pin.reason = v })
+		add("pin-due/"+name, func(s *session) { push(s, pendingEntry{}, get); s.pending.pinOnSuccess(v) })
 	}
 	for name, v := range map[string]command.Kind{
 		"plain": command.Plain, "auth": command.Auth, "hello": command.Hello, "select": command.Select,
@@ -236,24 +247,24 @@ func clientSamples(l *loop) map[string]clientSample {
 		"wait": command.Wait, "script": command.Script, "null-exec": command.NullExec, "prove": command.Prove,
 		"replies": command.Replies, "own": command.Own, "poison": command.Poison, "answer": command.Answer,
 	} {
-		add("kind/"+name, func(s *session) { push(s, entry{kind: v}, get) })
+		add("kind/"+name, func(s *session) { push(s, pendingEntry{kind: v}, get) })
 	}
-	for name, v := range map[string]flag{
-		"large": flagLarge, "again": flagAgain, "part": flagPart, "wordy": flagWordy,
-		"cover": flagCover, "alone": flagAlone, "asked": flagAsked, "survey": flagSurvey,
+	for name, v := range map[string]entryFlags{
+		"large": flagLarge, "again": flagRetry, "part": flagIncomplete, "wordy": flagCustomErrors,
+		"cover": flagWaitBarrier, "alone": flagBlocksPipeline, "asked": flagOrderCheck, "survey": flagOffsetQuery,
 	} {
-		add("flag/"+name, func(s *session) { push(s, entry{flag: v}, get) })
+		add("flag/"+name, func(s *session) { push(s, pendingEntry{flags: v}, get) })
 	}
-	for name, v := range map[string]answer{
-		"none": answerNone, "uncertain": answerUncertain, "overtaken": answerOvertaken, "expired": answerExpired,
-		"busy": answerBusy, "crowded": answerCrowded, "too-large": answerTooLarge, "replica": answerReplica,
-		"null": answerNull, "aborted": answerAborted, "no-multi": answerNoMulti, "no-replicas": answerNoReplicas,
-		"no-fsync": answerNoFsync, "wrong-pass": answerWrongPass, "reply-in-multi": answerReplyInMulti,
-		"unreplicated": answerUnreplicated, "state-too-large": answerStateTooLarge, "behind": answerBehind,
+	for name, v := range map[string]syntheticReply{
+		"none": replyNone, "uncertain": replyUncertain, "overtaken": replyStaleMaster, "expired": replyHoldExpired,
+		"busy": replyBusy, "crowded": replyHoldFull, "too-large": replyTooLarge, "replica": replyReplicationDenied,
+		"null": replyNullExec, "aborted": replyExecAbort, "no-multi": replyExecWithoutMulti, "no-replicas": replyWaitZero,
+		"no-fsync": replyWaitAOFZero, "wrong-pass": replyWrongPass, "reply-in-multi": replyClientReplyInMulti,
+		"unreplicated": replyUnreplicated, "state-too-large": replyStateTooLarge, "behind": replyPipelineAborted,
 	} {
 		add("answer/"+name, func(s *session) {
-			push(s, entry{}, get)
-			push(s, entry{kind: command.Answer, want: uint16(v)}, nil)
+			push(s, pendingEntry{}, get)
+			push(s, pendingEntry{kind: command.Answer, arg: uint16(v)}, nil)
 		})
 	}
 	return all

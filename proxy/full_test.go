@@ -20,8 +20,8 @@ import (
 func (w *world) solo(f func(u *upstream, s *session)) {
 	w.t.Helper()
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		if s := l.only(); s != nil && s.up != nil && s.up.share == nil {
-			f(s.up, s)
+		if s := l.only(); s != nil && s.upstream != nil && s.upstream.shared == nil {
+			f(s.upstream, s)
 		}
 	})
 }
@@ -40,12 +40,12 @@ func TestEndBehindAFullSocket(t *testing.T) {
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
 	c.send(set + set + line("QUIT"))
 	eventually(t, "the socket to be full", func() (full bool) {
-		w.solo(func(u *upstream, s *session) { full = u.full && s.in.stalled })
+		w.solo(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
 		return full
 	})
 	c.shutWrite()
 	eventually(t, "the end to be seen", func() (seen bool) {
-		w.solo(func(_ *upstream, s *session) { seen = s.in.gone })
+		w.solo(func(_ *upstream, s *session) { seen = s.in.peerClosed })
 		return seen
 	})
 	gate.open()

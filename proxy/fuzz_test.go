@@ -107,11 +107,11 @@ func FuzzLoop(f *testing.F) {
 	})
 }
 
-func (c *counts) clear() {
-	for i := range c.stats {
-		c.stats[i].Store(0)
+func (c *backendCounters) clear() {
+	for i := range c.values {
+		c.values[i].Store(0)
 	}
-	for i := range c.refusals {
-		c.refusals[i].Store(0)
+	for i := range c.refused {
+		c.refused[i].Store(0)
 	}
 }

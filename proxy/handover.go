@@ -13,36 +13,36 @@ import (
 )
 
 var (
-	errEnding = errors.New("the process ends")
+	errShuttingDown = errors.New("the process ends")
 	// errNoListener is returned for a client whose listener no longer exists or has another
 	// master.
-	errNoListener = errors.New("the listener no longer exists, or has another master")
-	errUnchecked  = errors.New("the client has given no password, and would get holdfast's login")
+	errNoListener            = errors.New("the listener no longer exists, or has another master")
+	errUnauthenticatedClient = errors.New("the client has given no password, and would get holdfast's login")
 )
 
 const (
-	// atOnce is how many clients of a loop are called at a time. They wait while they move; the
+	// handoverBatchSize is how many clients of a loop are called at a time. They wait while they move; the
 	// others do not.
-	atOnce = 64
-	// patienceWithCalled is how long a called client is not read. If it is still busy after
+	handoverBatchSize = 64
+	// quiesceTimeout is how long a called client is not read. If it is still busy after
 	// that, it continues and is called again later.
-	patienceWithCalled = 200 * time.Millisecond
-	nextCall           = 5 * patienceWithCalled
+	quiesceTimeout       = 200 * time.Millisecond
+	quiesceRetryInterval = 5 * quiesceTimeout
 )
 
-// summoned reports whether the client is to move to a successor as soon as nothing of it is in
+// isQuiescing reports whether the client is to move to a successor as soon as nothing of it is in
 // flight. Until then it is not read: what it sends is for the successor.
-func (s *session) summoned(now time.Time) bool {
-	return !s.end.called.IsZero() && s.in.part != partPassed && s.in.part != partDropped && now.Sub(s.end.called) < patienceWithCalled
+func (s *session) isQuiescing(now time.Time) bool {
+	return !s.closure.quiesceStartedAt.IsZero() && s.in.partial != partialStreamed && s.in.partial != partialDiscarded && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
 }
 
 // Listening returns a copy of each listening socket, by its configured address. The caller must
 // close them.
 func (p *Proxy) Listening() map[string]*os.File {
 	all := map[string]*os.File{}
-	for _, on := range p.listeners {
-		if f := handover.Copy(on.open.Load()); f != nil {
-			all[on.cfg.Address] = f
+	for _, lis := range p.listeners {
+		if f := handover.Copy(lis.socket.Load()); f != nil {
+			all[lis.cfg.Address] = f
 		}
 	}
 	return all
@@ -51,26 +51,26 @@ func (p *Proxy) Listening() map[string]*os.File {
 // Inherit makes listeners use these sockets instead of binding their addresses. It removes the
 // sockets that it takes from the map. It must be called before Run.
 func (p *Proxy) Inherit(sockets map[string]*os.File) {
-	for _, on := range p.listeners {
-		if on.inherited = sockets[on.cfg.Address]; on.inherited != nil {
-			on.occupy(on.cfg.Address)
+	for _, lis := range p.listeners {
+		if lis.inherited = sockets[lis.cfg.Address]; lis.inherited != nil {
+			lis.registerAddress(lis.cfg.Address)
 		}
-		delete(sockets, on.cfg.Address)
+		delete(sockets, lis.cfg.Address)
 	}
 }
 
 // Bind binds the addresses for which Inherit had no socket, so that a conflict shows before
 // Run. A port that a predecessor is about to release is left to Run.
-func (p *Proxy) Bind(ctx context.Context, leaving []string) error {
-	for _, on := range p.listeners {
-		if on.inherited != nil || slices.ContainsFunc(leaving, func(a string) bool { return portOf(a) == portOf(on.cfg.Address) }) {
+func (p *Proxy) Bind(ctx context.Context, releasedAddrs []string) error {
+	for _, lis := range p.listeners {
+		if lis.inherited != nil || slices.ContainsFunc(releasedAddrs, func(a string) bool { return portOf(a) == portOf(lis.cfg.Address) }) {
 			continue
 		}
-		ln, err := on.listen(ctx)
+		ln, err := lis.listen(ctx)
 		if err != nil {
 			return err
 		}
-		on.inherited, err = ln.File()
+		lis.inherited, err = ln.File()
 		ln.Close()
 		if err != nil {
 			return err
@@ -85,14 +85,14 @@ func portOf(address string) string { return address[strings.LastIndexByte(addres
 // earlier would be treated as in a failover.
 func (p *Proxy) Ready(ctx context.Context) {
 	for _, l := range p.loops {
-		for known := false; !known && ctx.Err() == nil; {
-			known = true
-			l.ask(func(l *loop) {
-				for _, site := range l.sites {
-					known = known && site.view == site.m.tracker.View()
+		for current := false; !current && ctx.Err() == nil; {
+			current = true
+			l.runSync(func(l *loop) {
+				for _, backend := range l.backends {
+					current = current && backend.view == backend.master.tracker.View()
 				}
 			})
-			if !known {
+			if !current {
 				time.Sleep(time.Millisecond)
 			}
 		}
@@ -100,49 +100,49 @@ func (p *Proxy) Ready(ctx context.Context) {
 }
 
 // Shut stops accepting clients and closes none.
-func (p *Proxy) Shut() { p.shut() }
+func (p *Proxy) Shut() { p.cancelAccept() }
 
 // HandOver gives clients to a successor, each as soon as nothing of it is in flight, until none
 // is left that can move or ctx ends. take reports for each client whether the successor has it; if
 // not, the client continues here, as do clients that can never move. It returns nil if the
 // successor takes none any more. The TLS connection of a client stays here, and its content is
 // relayed.
-func (p *Proxy) HandOver(ctx context.Context, take func([]Client) []bool) (gone Passage) {
-	if p.doors.Err() != nil {
-		p.entrances.Wait() // so that clients accepted at the last moment are counted
+func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (result Passage) {
+	if p.acceptCtx.Err() != nil {
+		p.acceptors.Wait() // so that clients accepted at the last moment are counted
 	}
-	defer p.everyLoop(func(l *loop) { l.dismissCalled() })
+	defer p.runOnAllLoops(func(l *loop) { l.cancelQuiescing() })
 	for ctx.Err() == nil {
-		left := 0
+		remaining := 0
 		for _, l := range p.loops {
-			var going []Client
-			l.ask(func(l *loop) { going, left = l.call(left) })
-			if len(going) == 0 {
+			var detached []Client
+			l.runSync(func(l *loop) { detached, remaining = l.detachForHandover(remaining) })
+			if len(detached) == 0 {
 				continue
 			}
-			taken := take(going)
-			for i, c := range going {
-				if (taken == nil || !taken[i]) && p.keep(c, taken != nil) == nil {
+			accepted := send(detached)
+			for i, c := range detached {
+				if (accepted == nil || !accepted[i]) && p.readopt(c, accepted != nil) == nil {
 					continue
 				}
-				gone.Add(Passage{1, time.Since(c.since)})
+				result.Add(Passage{1, time.Since(c.lastServedAt)})
 				for _, fd := range c.Files {
 					closeFD(fd)
 				}
 			}
-			if taken == nil {
-				return gone
+			if accepted == nil {
+				return result
 			}
 		}
-		if left == 0 {
-			return gone
+		if remaining == 0 {
+			return result
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(time.Millisecond):
 		}
 	}
-	return gone
+	return result
 }
 
 // Passage is what a handover meant to the clients that moved.
@@ -152,18 +152,18 @@ type Passage struct {
 }
 
 // Add counts more clients.
-func (p *Passage) Add(more Passage) {
-	p.Clients += more.Clients
-	p.Longest = max(p.Longest, more.Longest)
+func (p *Passage) Add(other Passage) {
+	p.Clients += other.Clients
+	p.Longest = max(p.Longest, other.Longest)
 }
 
-// keep continues a client that the successor did not take, or even refused (unwanted).
-func (p *Proxy) keep(c Client, unwanted bool) error {
-	goOn, err := p.accept(c, unwanted)
+// readopt continues a client that the successor did not take, or even refused (unwanted).
+func (p *Proxy) readopt(c Client, handoverRefused bool) error {
+	resume, err := p.acceptSnapshot(c, handoverRefused)
 	if err != nil {
 		return err
 	}
-	return goOn()
+	return resume()
 }
 
 // Scripts returns the scripts that each master's clients have used, so that a successor can
@@ -182,45 +182,45 @@ func (p *Proxy) Scripts() map[string][]string {
 func (p *Proxy) Learn(scripts map[string][]string) {
 	for _, m := range p.masters {
 		for _, body := range scripts[m.name] {
-			m.scripts.keep([]byte(body))
+			m.scripts.add([]byte(body))
 		}
 	}
 }
 
-// call packs the sessions that can move, and calls others so that they become movable. It adds
+// detachForHandover packs the sessions that can move, and calls others so that they become movable. It adds
 // to waiting the number of sessions that can move at all.
-func (l *loop) call(waiting int) (going []Client, _ int) {
-	called, files := 0, l.p.files.budget()
-	for s := range l.clients() {
-		if s.remains() || s.tls != nil && !l.p.files.canRelay(files, len(going)) {
+func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
+	quiescing, budget := 0, l.proxy.fds.budget()
+	for s := range l.allSessions() {
+		if s.cannotHandOver() || s.tls != nil && !l.proxy.fds.canRelay(budget, len(detached)) {
 			continue
 		}
-		if waiting++; len(going) == atOnce {
+		if movable++; len(detached) == handoverBatchSize {
 			break
 		}
-		if s.whole() {
-			if c, err := l.pack(s); err == nil {
-				going = append(going, c)
+		if s.isQuiescent() {
+			if c, err := l.detachSession(s); err == nil {
+				detached = append(detached, c)
 				continue
 			}
 		}
-		switch since := l.now.Sub(s.end.called); {
-		case since <= patienceWithCalled:
-			called++
-		case since <= nextCall:
-			l.again(s) // it was not read for a while
-		case called < atOnce:
-			s.end.called = l.now
-			called++
+		switch elapsed := l.now.Sub(s.closure.quiesceStartedAt); {
+		case elapsed <= quiesceTimeout:
+			quiescing++
+		case elapsed <= quiesceRetryInterval:
+			l.scheduleRead(s) // it was not read for a while
+		case quiescing < handoverBatchSize:
+			s.closure.quiesceStartedAt = l.now
+			quiescing++
 		}
 	}
-	return going, waiting
+	return detached, movable
 }
 
-func (p *Proxy) listenerOf(address, master string) *listener {
-	for _, on := range p.listeners {
-		if on.cfg.Address == address && on.master.name == master && on.cfg.Mode != config.Tunnel {
-			return on
+func (p *Proxy) findListener(address, master string) *listener {
+	for _, lis := range p.listeners {
+		if lis.cfg.Address == address && lis.master.name == master && lis.cfg.Mode != config.Tunnel {
+			return lis
 		}
 	}
 	return nil

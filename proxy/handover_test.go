@@ -190,14 +190,14 @@ func TestNothingIsLostOnTheWay(t *testing.T) {
 
 // TestConfirmationsThatAreStillDueTravel with the command that they belong to.
 func TestConfirmationsThatAreStillDueTravel(t *testing.T) {
-	p := &pending{}
+	p := &pendingQueue{}
 	for _, say := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
-		p.push(entry{kind: command.KindOf([]byte(strings.Fields(say)[0]))}, []byte(line(say)))
+		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(say)[0]))}, []byte(line(say)))
 	}
-	p.confirms = 2
-	var there traveller
-	there.Log, there.Sent, there.Due, there.Tx = p.packed()
-	if got, err := there.unpacked(); err != nil || got.confirms != 2 || got.q[0].want != 0 {
+	p.confirmationsLeft = 2
+	var there sessionSnapshot
+	there.Log, there.SentBytes, there.Entries, there.Tx = p.export()
+	if got, err := there.decodePending(); err != nil || got.confirmationsLeft != 2 || got.entries[0].arg != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -211,7 +211,7 @@ func TestUnknownFormIsRefused(t *testing.T) {
 	eventually(t, "the client to be offered", func() bool {
 		w.p.HandOver(w.ctx, func(all []Client) []bool {
 			for _, one := range all {
-				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], travelForm+1)
+				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], snapshotVersion+1)
 				_, err := w.p.Accept(one)
 				refusal.Store(fmt.Sprint(err))
 			}
@@ -219,7 +219,7 @@ func TestUnknownFormIsRefused(t *testing.T) {
 		})
 		return refusal.Load() != nil
 	})
-	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", travelForm+1) {
+	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", snapshotVersion+1) {
 		t.Errorf("the answer to it: %v", got)
 	}
 	c.want(bulk("me"), "CLIENT", "GETNAME")

@@ -21,98 +21,98 @@ import (
 // replayError is a refusal that concerns only this client: the node does not accept its login
 // or its state.
 type replayError struct {
-	what, reply string
+	step, reply string
 }
 
-func (e *replayError) Error() string { return e.what + " refused: " + e.reply }
+func (e *replayError) Error() string { return e.step + " refused: " + e.reply }
 
 // roleError is returned for a node whose role is not the one that is wanted.
 type roleError struct{ role string }
 
 func (e *roleError) Error() string { return "says role:" + e.role }
 
-// place connects to the View's master, logs in, checks the role and replays the client's state:
+// connect connects to the View's master, logs in, checks the role and replays the client's state:
 // everything that must be true of an upstream before a client's command may travel on it.
-func (p *Proxy) place(o *order, res *prepared) error {
-	d := net.Dialer{Timeout: p.timeout, KeepAlive: 30 * time.Second}
-	c, err := d.DialContext(o.ctx, "tcp", o.view.Master)
-	if errors.Is(err, syscall.ECONNRESET) && !o.bytes { // accepted and closed before the socket was used
-		return p.mute(o, p.nodes.Unheard(err))
+func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
+	d := net.Dialer{Timeout: p.nodeTimeout, KeepAlive: 30 * time.Second}
+	c, err := d.DialContext(req.ctx, "tcp", req.view.Master)
+	if errors.Is(err, syscall.ECONNRESET) && !req.tunnel { // accepted and closed before the socket was used
+		return p.classifySilentClose(req, p.nodes.Unheard(err))
 	}
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := o.view.Verify(o.ctx, p.timeout+handshakeTime); err != nil {
+	if err := req.view.Verify(req.ctx, p.nodeTimeout+handshakeTimeout); err != nil {
 		return err
 	}
-	c.SetDeadline(time.Now().Add(p.timeout + handshakeTime)) // before the AfterFunc, which may set another
-	stop := context.AfterFunc(o.ctx, func() { c.SetDeadline(time.Now()) })
+	c.SetDeadline(time.Now().Add(p.nodeTimeout + handshakeTimeout)) // before the AfterFunc, which may set another
+	stop := context.AfterFunc(req.ctx, func() { c.SetDeadline(time.Now()) })
 	defer stop()
-	if !o.bytes {
-		err := p.converse(o, c, res)
-		if o.view.Proven && o.reader == nil { // the tracker has talked to the master with the same settings
+	if !req.tunnel {
+		err := p.runHandshake(req, c, res)
+		if req.view.Proven && req.replica == nil { // the tracker has talked to the master with the same settings
 			err = node.Unhinted(err)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if o.bytes || res.locked {
-		if err := o.checkReplica(nil); err != nil {
+	if req.tunnel || res.loginRequired {
+		if err := req.checkReplica(nil); err != nil {
 			return err
 		}
 	}
 	if res.fd, err = dupConn(c); err == nil && res.tls != nil {
-		roomForRecords(res.fd)
+		growSendBuffer(res.fd)
 	}
 	return err
 }
 
-// converse runs the handshake with the node over c.
-func (p *Proxy) converse(o *order, c net.Conn, res *prepared) error {
-	t := &secure{wire: wire{Conn: c}}
-	talk, err := p.nodes.Talk(context.Background(), &t.wire, o.view.Master)
+// runHandshake runs the handshake with the node over c.
+func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) error {
+	t := &tlsConn{transport: tlsTransport{Conn: c}}
+	conn, err := p.nodes.Talk(context.Background(), &t.transport, req.view.Master)
 	switch {
-	case err != nil && t.wire.heard == 0:
-		return p.mute(o, err)
+	case err != nil && t.transport.handshakeBytes == 0:
+		return p.classifySilentClose(req, err)
 	case err != nil:
 		return err
 	}
-	h := handshake{Conn: talk, certificate: certificateOf(p.nodes.TLS)}
-	if err := h.login(o, res); err != nil {
+	h := handshake{Conn: conn, certificate: clientCertificate(p.nodes.TLS)}
+	if err := h.login(req, res); err != nil {
 		return err
 	}
-	if !res.locked {
-		if err := o.checkReplica(talk); err != nil {
+	if !res.loginRequired {
+		if err := req.checkReplica(conn); err != nil {
 			return err
 		}
 	}
-	if res.proven && !res.locked && o.reader == nil {
-		if err := o.site.m.introduce(o, &h, p.timeout+handshakeTime); err != nil {
+	if res.roleVerified && !res.loginRequired && req.replica == nil {
+		if err := req.backend.master.ensureServerInfo(req, &h, p.nodeTimeout+handshakeTimeout); err != nil {
 			return err
 		}
 	}
-	if err := h.replay(o.steps); err != nil {
+	if err := h.replay(req.steps); err != nil {
 		return err
 	}
-	if res.rest = append(h.rest, h.Rest()...); o.s == nil && len(res.rest) > 0 {
+	if res.messages = append(h.messages, h.Rest()...); req.session == nil && len(res.messages) > 0 {
 		return errors.New("sent more replies than there were commands") // the rest would be taken for the reply to a client's command
 	}
-	if t.conn, _ = talk.Conn.(*tls.Conn); t.conn == nil {
+	if t.conn, _ = conn.Conn.(*tls.Conn); t.conn == nil {
 		return nil
 	}
-	early, err := t.detach()
+	earlyData, err := t.detach()
 	if err != nil {
 		return fmt.Errorf("TLS: %w", err)
 	}
-	res.tls, res.rest = t, append(res.rest, early...)
+	res.tls, res.messages = t, append(res.messages, earlyData...)
 	return nil
 }
 
-// handshakeTime is how long a handshake may take in addition to the dial: replaying thousands
+// handshakeTimeout is how long a handshake may take in addition to the dial: replaying thousands
 // of subscriptions takes longer than a PING.
-const handshakeTime = 2 * time.Second
+const handshakeTimeout = 2 * time.Second
 
 // dupConn takes the descriptor out of Go's hands: closing c afterwards removes its copy from
 // the runtime's poller and leaves this one open.
@@ -132,87 +132,89 @@ func dupConn(c net.Conn) (fd int, err error) {
 type handshake struct {
 	*node.Conn
 	certificate *tls.Certificate // the one that holdfast presents; nil: none
-	rest        []byte           // messages for the client that arrived in between
+	messages    []byte           // messages for the client that arrived in between
 }
 
 // login logs in and learns the role.
-func (h *handshake) login(o *order, res *prepared) error {
-	if o.side != nil {
-		return h.identify(o)
+func (h *handshake) login(req *dialRequest, res *dialResult) error {
+	if req.control != nil {
+		return h.loginAndCheckRunID(req)
 	}
 	var options []string
-	if o.reader != nil { // others get a name with their first client (places.label)
+	if req.replica != nil { // others get a name with their first client (places.label)
 		options = []string{"SETNAME", "holdfast"}
 	}
 	var err error
-	anonymous := !o.own && o.login.Password == ""
+	anonymous := !req.isClientLogin && req.login.Password == ""
 	switch {
-	case o.own:
-		err = h.LoginAs(o.login.Username, o.login.Password, o.proto == 3, options...)
-	case anonymous && !o.trust && h.certificate != nil:
-		err = h.helloAsDefault(o.proto == 3, options)
+	case req.isClientLogin:
+		err = h.LoginAs(req.login.Username, req.login.Password, req.proto == 3, options...)
+	case anonymous && !req.allowCertLogin && h.certificate != nil:
+		err = h.helloAsDefault(req.proto == 3, options)
 	default:
-		err = h.Login(o.login, o.proto == 3, options...)
+		err = h.Login(req.login, req.proto == 3, options...)
 	}
-	var no node.Refusal
+	var refusal node.Refusal
 	switch {
-	case anonymous && o.trust && refusedWith(err, "NOAUTH"):
-		return errCertificateUnknown
-	case anonymous && refusedWith(err, "NOAUTH"):
+	case anonymous && req.allowCertLogin && isErrorReply(err, "NOAUTH"):
+		return errCertLoginNotGranted
+	case anonymous && isErrorReply(err, "NOAUTH"):
 		// The client will log in itself. Until then the View's proof counts, or the node is
 		// asked for its role after the login.
-		res.proven, res.locked = o.view.Proven, true
+		res.roleVerified, res.loginRequired = req.view.Proven, true
 		return nil
-	case errors.As(err, &no):
-		return refusedLogin(o, "-"+string(no))
+	case errors.As(err, &refusal):
+		return classifyLoginError(req, "-"+string(refusal))
 	case err != nil:
 		return err
 	case h.Greeting == nil:
-		return h.askRole(o, res)
+		return h.queryRole(req, res)
 	}
-	res.proven = true
-	res.id, _ = replaceNumber(h.Greeting, "id", 0)
-	return o.suits(h.Greeting.Role())
+	res.roleVerified = true
+	res.id, _ = replaceMapInt(h.Greeting, "id", 0)
+	return req.checkRole(h.Greeting.Role())
 }
 
-// wants reports whether nodes with this role serve the clients.
-func (m *master) wants(role string) bool { return (role == "master") == (m.role == config.ByTheMaster) }
+// acceptsRole reports whether nodes with this role serve the clients.
+func (m *master) acceptsRole(role string) bool {
+	return (role == "master") == (m.role == config.ByTheMaster)
+}
 
-// suits returns an error if a node with this role is not the one that is wanted. While no master
+// checkRole returns an error if a node with this role is not the one that is wanted. While no master
 // serves, a replica that was promoted may still be read from.
-func (o *order) suits(role string) error {
-	if role == "" || o.reader == nil && o.site.m.wants(role) || o.reader != nil && (role != "master" || !o.site.m.tracker.View().Serving()) {
+func (req *dialRequest) checkRole(role string) error {
+	if role == "" || req.replica == nil && req.backend.master.acceptsRole(role) || req.replica != nil && (role != "master" || !req.backend.master.tracker.View().Serving()) {
 		return nil
 	}
 	return &roleError{role}
 }
 
-// askRole asks servers without HELLO for their role.
-func (h *handshake) askRole(o *order, res *prepared) error {
+// queryRole asks servers without HELLO for their role.
+func (h *handshake) queryRole(req *dialRequest, res *dialResult) error {
 	reply, err := h.Ask("ROLE")
 	if node.Refused(err) {
-		res.proven = o.view.Proven
+		res.roleVerified = req.view.Proven
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	res.proven = true
+	res.roleVerified = true
 	role, _ := resp.FirstTwo(reply)
-	return o.suits(string(role))
+	return req.checkRole(string(role))
 }
 
-// refusedLogin distinguishes a refusal of the client's own login from a refusal of holdfast's,
+// classifyLoginError distinguishes a refusal of the client's own login from a refusal of holdfast's,
 // and both from a node that is not ready.
-func refusedLogin(o *order, reply string) error {
+func classifyLoginError(req *dialRequest, reply string) error {
 	denied := strings.HasPrefix(reply, "-WRONGPASS") || strings.HasPrefix(reply, "-NOPERM")
 	switch {
 	case strings.HasPrefix(reply, "-ERR max number of clients"):
-		return errCrowded
-	case denied && o.own:
+		return errNodeFull
+	case denied && req.isClientLogin:
 		return &replayError{"login", reply}
 	case denied:
-		return fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", o.login.Username, reply)
+		return fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", req.login.Username, reply)
 	}
 	return fmt.Errorf("login refused: %s", reply)
 }
@@ -244,7 +246,7 @@ func (h *handshake) replay(steps []command.Step) error {
 				return err
 			}
 			if isMessage(reply) {
-				h.rest = append(h.rest, reply...)
+				h.messages = append(h.messages, reply...)
 				continue
 			}
 			i++
@@ -252,12 +254,12 @@ func (h *handshake) replay(steps []command.Step) error {
 				reply = reply.Redacted("AUTH")
 			}
 			switch {
-			case st.Soft && refusalOf(reply) != refusalNone:
-				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errNotYet)
+			case st.Soft && classifyRefusal(reply) != refusalNone:
+				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errRequeueLater)
 			case reply[0] != '-' || st.Soft:
 			case bytes.HasPrefix(reply, []byte("-BUSY ")):
 				return &busyError{firstLine(reply)}
-			case transient(reply):
+			case isTransientError(reply):
 				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errTransient)
 			case bytes.HasPrefix(reply, []byte("-NOAUTH")):
 				return &replayError{"login", firstLine(reply)}
@@ -277,12 +279,12 @@ func (e *busyError) Error() string { return "the node runs a script and replies 
 var (
 	// errTransient marks a refusal that will pass.
 	errTransient = errors.New("that will pass")
-	// errNotYet is the same for a command of the client's open transaction, which would abort it.
-	errNotYet = errors.New("it will be queued again")
+	// errRequeueLater is the same for a command of the client's open transaction, which would abort it.
+	errRequeueLater = errors.New("it will be queued again")
 )
 
-// transient reports whether a refusal will pass, for instance while the node loads its data.
-func transient(reply []byte) bool {
+// isTransientError reports whether a refusal will pass, for instance while the node loads its data.
+func isTransientError(reply []byte) bool {
 	for _, prefix := range []string{"-LOADING ", "-MASTERDOWN ", "-TRYAGAIN ", "-OOM "} {
 		if bytes.HasPrefix(reply, []byte(prefix)) {
 			return true
@@ -300,6 +302,6 @@ func isMessage(reply []byte) bool {
 	if reply[0] != '*' && reply[0] != '>' {
 		return false
 	}
-	what, _ := resp.FirstTwo(reply)
-	return !bytes.HasSuffix(what, []byte("subscribe"))
+	kind, _ := resp.FirstTwo(reply)
+	return !bytes.HasSuffix(kind, []byte("subscribe"))
 }

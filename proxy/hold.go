@@ -12,416 +12,418 @@ import (
 // the socket, or in the session's backlog. While any session waits, a beat looks for those that
 // have waited too long.
 
-// holding makes sessions wait, and prepares upstreams for them.
-type holding struct {
+// holdManager makes sessions wait, and prepares upstreams for them.
+type holdManager struct {
 	*loop
-	heldBytes  int     // kept for waiting sessions
-	awaited    bool    // a session needs the next beat
-	wantShared []order // orders for shared upstreams; they come first
-	want       []order // orders for sessions' own upstreams
-	preparing  int     // goroutines of prepare that run
+	heldBytes      int           // kept for waiting sessions
+	scanScheduled  bool          // a session needs the next beat
+	sharedDials    []dialRequest // orders for shared upstreams; they come first
+	exclusiveDials []dialRequest // orders for sessions' own upstreams
+	activeDials    int           // goroutines of prepare that run
 }
 
-// need gets a session an upstream, or makes it wait for one.
-func (l *holding) need(s *session) {
-	if s.phase != phaseIdle || s.end.closing {
+// requestUpstream gets a session an upstream, or makes it wait for one.
+func (l *holdManager) requestUpstream(s *session) {
+	if s.phase != phaseIdle || s.closure.closing {
 		return
 	}
-	if s.shares() && l.mayAttach(s) && l.join(s) {
+	if s.usesSharedPool() && l.mayAttach(s) && l.joinSharedPool(s) {
 		return
 	}
-	s.become(phaseWaiting)
+	s.setPhase(phaseWaiting)
 	l.startWaiting(s)
-	l.pursue(s)
+	l.tryAttach(s)
 }
 
 // startWaiting starts the clock of a client that has something to send. Clients that only
 // listen have no time limit.
-func (l *holding) startWaiting(s *session) {
-	if s.wait.since.IsZero() && (s.pend != nil || !s.in.shedding.active() && (s.in.left || len(s.in.buf) > 0)) {
+func (l *holdManager) startWaiting(s *session) {
+	if s.wait.since.IsZero() && (s.pending != nil || !s.in.abort.active() && (s.in.mayHaveMore || len(s.in.buf) > 0)) {
 		s.wait.since = l.now
-		l.time(s)
-		s.site.m.waiting.Add(1)
-		s.wait.weight = len(s.in.buf)
-		if s.pend != nil {
-			s.wait.weight += s.pend.kept()
+		l.startStopwatch(s)
+		s.backend.master.waiting.Add(1)
+		s.wait.heldBytes = len(s.in.buf)
+		if s.pending != nil {
+			s.wait.heldBytes += s.pending.logSize()
 		}
-		l.heldBytes += s.wait.weight
+		l.heldBytes += s.wait.heldBytes
 	}
-	l.arm()
+	l.scheduleScan()
 }
 
 // resumeWait continues the wait of a session that has waited so long in another process.
-func (l *holding) resumeWait(s *session, waited time.Duration) {
+func (l *holdManager) resumeWait(s *session, waited time.Duration) {
 	if waited <= 0 {
 		return
 	}
-	l.need(s)
-	if l.await(s); !s.wait.since.IsZero() {
+	l.requestUpstream(s)
+	if l.startWaitingIfSuspended(s); !s.wait.since.IsZero() {
 		s.wait.since = l.now.Add(-waited)
 	}
 }
 
-// waited stops the clock. The wait counts as a hold if the View was not serving, rather than a
+// finishWaiting stops the clock. The wait counts as a hold if the View was not serving, rather than a
 // connection missing.
-func (l *holding) waited(s *session) {
+func (l *holdManager) finishWaiting(s *session) {
 	if s.wait.since.IsZero() {
 		return
 	}
-	if v := s.site.view; !v.Serving() || v.Since.After(s.wait.since) || s.site.m.carrying.Load() {
-		s.site.count.held.Add(l.now.Sub(s.wait.since))
-		if s.up != nil && s.up.usable() && !s.in.shedding.active() {
-			l.warnOfRepeats(s)
+	if v := s.backend.view; !v.Serving() || v.Since.After(s.wait.since) || s.backend.master.inFailover.Load() {
+		s.backend.counters.holdDurations.Add(l.now.Sub(s.wait.since))
+		if s.upstream != nil && s.upstream.usable() && !s.in.abort.active() {
+			l.warnOfDuplicateWrites(s)
 		}
 	}
-	l.stopWaiting(s)
+	l.cancelWaiting(s)
 }
 
-// stopWaiting stops the clock without counting.
-func (l *holding) stopWaiting(s *session) {
+// cancelWaiting stops the clock without counting.
+func (l *holdManager) cancelWaiting(s *session) {
 	if !s.wait.since.IsZero() {
-		l.heldBytes -= s.wait.weight
-		s.wait.since, s.wait.weight = time.Time{}, 0
-		s.site.m.waiting.Add(-1)
+		l.heldBytes -= s.wait.heldBytes
+		s.wait.since, s.wait.heldBytes = time.Time{}, 0
+		s.backend.master.waiting.Add(-1)
 	}
 }
 
-// hesitate delays the next attempt of a session that was refused. Others are not delayed,
+// backOff delays the next attempt of a session that was refused. Others are not delayed,
 // because a refusal may concern only this client.
-func (l *holding) hesitate(s *session) {
-	s.wait.notBefore = l.now.Add(min(firstBackoff<<min(s.wait.tries, 10), lastBackoff))
-	s.wait.tries++
+func (l *holdManager) backOff(s *session) {
+	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
+	s.wait.attempts++
 }
 
-// arm schedules a beat that looks at waiting sessions.
-func (l *holding) arm() {
-	l.awaited = true
-	l.armWithin(beat)
+// scheduleScan schedules a beat that looks at waiting sessions.
+func (l *holdManager) scheduleScan() {
+	l.scanScheduled = true
+	l.scheduleTick(tickInterval)
 }
 
 // tick looks at all waiting sessions, and at what needs a look now and then.
-func (l *holding) tick() {
-	l.armed = false
+func (l *holdManager) tick() {
+	l.tickScheduled = false
 	if l.draining {
-		l.arm()
-		if l.now.After(l.deadline) {
-			l.cutAll()
+		l.scheduleScan()
+		if l.now.After(l.drainDeadline) {
+			l.closeAll()
 			return
 		}
 	}
-	for _, site := range l.sites {
-		l.places.thin(site, false)
-		l.reads.tidy(site)
-		l.answers.expire(site)
-		l.urge(site)
+	for _, backend := range l.backends {
+		l.placement.pruneSpares(backend, false)
+		l.replicas.closeIdlePools(backend)
+		l.replies.expireAcks(backend)
+		l.checkAuthProbeStall(backend)
 	}
-	l.links.lookAtWatched()
-	l.reads.look()
-	if !l.awaited {
+	l.upstreams.checkWatched()
+	l.replicas.checkStalled()
+	if !l.scanScheduled {
 		return
 	}
-	l.awaited = false
-	for s := range l.clients() {
-		if l.dismisses(s) && l.dismiss(s) {
+	l.scanScheduled = false
+	for s := range l.allSessions() {
+		if l.shouldCloseWhenIdle(s) && l.closeIfIdle(s) {
 			continue
 		}
-		if s.severed() {
-			l.arm()
-			if !s.up.throttled && l.now.Sub(s.up.heard) >= max(l.patience(s), l.p.timeout) {
-				l.close(s, cutHalfReply)
+		if s.hasInterruptedReply() {
+			l.scheduleScan()
+			if !s.upstream.throttled && l.now.Sub(s.upstream.lastReadAt) >= max(l.waitTimeout(s), l.proxy.nodeTimeout) {
+				l.closeSession(s, closePartialReply)
 				continue
 			}
 		}
 		if l.wantsBacklog(s) {
-			l.again(s)
+			l.scheduleRead(s)
 		}
-		if !s.waits() && !s.out.deaf {
+		if !s.isWaiting() && !s.out.writeClosed {
 			continue
 		}
-		l.arm()
-		if s.in.gone && s.held() || s.out.deaf && l.spent(s) {
-			l.giveUp(s)
+		l.scheduleScan()
+		if s.in.peerClosed && s.isHeld() || s.out.writeClosed && l.writeClosedExpired(s) {
+			l.dropDisconnected(s)
 			continue
 		}
 		switch {
 		case s.phase == phaseWaiting:
-			l.reads.retry(s)
-			l.pursueOrRest(s)
-		case s.up != nil && s.up.condition == upClosed:
-			l.answers.endOrGoOn(s.up)
+			l.replicas.retryHeld(s)
+			l.attachOrIdle(s)
+		case s.upstream != nil && s.upstream.state == upstreamClosedByNode:
+			l.replies.closeOrReconnect(s.upstream)
 			continue
-		case s.phase == phasePaused && !l.now.Before(s.wait.notBefore):
-			l.answers.resumeAfterPause(s)
+		case s.phase == phaseRetryWait && !l.now.Before(s.wait.notBefore):
+			l.replies.resumeAfterRetryDelay(s)
 		}
-		if !s.wait.since.IsZero() && l.now.Sub(s.wait.since) >= l.patience(s) {
-			l.answerWaiting(s, answerExpired)
+		if !s.wait.since.IsZero() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) {
+			l.rejectWaiting(s, replyHoldExpired)
 		}
 	}
-	l.unblockIdlers()
-	if l.heldBytes > l.p.holdBytes {
-		l.relieveHold()
+	l.unblockClients()
+	if l.heldBytes > l.proxy.maxHeldBytes {
+		l.enforceHoldLimit()
 	}
 }
 
-// giveUp drops the waiting commands of a client that has closed its side. Replies to earlier ones are
+// dropDisconnected drops the waiting commands of a client that has closed its side. Replies to earlier ones are
 // still delivered, if the client can receive them.
-func (l *holding) giveUp(s *session) {
-	if s.out.deaf {
-		l.close(s, cutClient)
+func (l *holdManager) dropDisconnected(s *session) {
+	if s.out.writeClosed {
+		l.closeSession(s, closeClientGone)
 		return
 	}
-	l.dropInput(s, cutClient)
+	l.discardInputAndClose(s, closeClientGone)
 }
 
-// dropInput ends a session without executing anything more, after the replies that it already has.
-func (l *holding) dropInput(s *session, why cut) {
-	l.stopWaiting(s)
-	l.requests.discard(s) // a socket that is closed with unread data is reset, and sends no more
-	l.finish(s, why)
-	l.answers.cutPending(s)
+// discardInputAndClose ends a session without executing anything more, after the replies that it already has.
+func (l *holdManager) discardInputAndClose(s *session, reason closeReason) {
+	l.cancelWaiting(s)
+	l.requests.discardInput(s) // a socket that is closed with unread data is reset, and sends no more
+	l.closeAfterFlush(s, reason)
+	l.replies.dropPending(s)
 }
 
-// spent reports whether nothing more can be done for a client that no longer receives replies:
+// writeClosedExpired reports whether nothing more can be done for a client that no longer receives replies:
 // everything that it sent is written, or writing makes no progress. An upstream of its own is
 // kept a while longer, because Redis may not execute the remaining commands once it cannot
 // reply.
-func (l *holding) spent(s *session) bool {
-	patience := l.patience(s)
-	if s.in.eof && s.up != nil && (s.pend == nil || len(s.pend.unsent()) == 0) {
-		if patience = l.p.timeout; s.shared() != nil {
-			patience = 0
+func (l *holdManager) writeClosedExpired(s *session) bool {
+	timeout := l.waitTimeout(s)
+	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.unsent()) == 0) {
+		if timeout = l.proxy.nodeTimeout; s.sharedState() != nil {
+			timeout = 0
 		}
 	}
-	return l.now.Sub(s.sent.at) >= patience
+	return l.now.Sub(s.lastSend.at) >= timeout
 }
 
 // maxWait returns how long a command may wait for this master.
 func (p *Proxy) maxWait(m *master) time.Duration { return p.hold.Wait(m.tracker.DownAfter()) }
 
 // maxWait returns how long a command of this listener's clients may wait for a master.
-func (on *listener) maxWait() time.Duration {
-	return on.p.holds[on.index].Wait(on.master.tracker.DownAfter())
+func (lis *listener) maxWait() time.Duration {
+	return lis.proxy.listenerHolds[lis.index].Wait(lis.master.tracker.DownAfter())
 }
 
-// patience returns how long a command of the session may wait: max_wait for a master, but at least
+// waitTimeout returns how long a command of the session may wait: max_wait for a master, but at least
 // sentinel.timeout for a connection to the present one, or for replies that are due before it.
-func (l *holding) patience(s *session) time.Duration {
-	if !s.site.m.tracker.View().Serving() && (s.up == nil || !s.pend.sentWhole()) {
-		return s.on.maxWait()
+func (l *holdManager) waitTimeout(s *session) time.Duration {
+	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.currentFullySent()) {
+		return s.listener.maxWait()
 	}
-	return max(s.on.maxWait(), l.p.timeout)
+	return max(s.listener.maxWait(), l.proxy.nodeTimeout)
 }
 
-// pursueOrRest continues to look for an upstream, unless the command that needed it has
+// attachOrIdle continues to look for an upstream, unless the command that needed it has
 // expired.
-func (l *holding) pursueOrRest(s *session) {
-	if !s.wait.since.IsZero() || s.on.tunnel || s.state.Listens() {
-		l.pursue(s)
+func (l *holdManager) attachOrIdle(s *session) {
+	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.Listens() {
+		l.tryAttach(s)
 		return
 	}
-	s.become(phaseIdle)
-	s.unpin()
+	s.setPhase(phaseIdle)
+	s.tryUnpin()
 }
 
-// waits reports whether the session waits for an upstream, or for its present one to accept
+// isWaiting reports whether the session waits for an upstream, or for its present one to accept
 // writes again.
-func (s *session) waits() bool {
+func (s *session) isWaiting() bool {
 	switch s.phase {
-	case phaseWaiting, phasePreparing, phasePaused:
+	case phaseWaiting, phaseDialing, phaseRetryWait:
 		return true
 	case phaseAttached:
-		return !s.wait.since.IsZero() || s.up.condition == upClosed
+		return !s.wait.since.IsZero() || s.upstream.state == upstreamClosedByNode
 	}
 	return false
 }
 
-// answerWaiting answers all waiting commands of a session with a. Commands that it sends later wait
+// rejectWaiting answers all waiting commands of a session with a. Commands that it sends later wait
 // anew, but see shedding.go.
-func (l *holding) answerWaiting(s *session, a answer) {
-	if s.on.tunnel {
-		l.close(s, cutTunnel)
+func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
+	if s.listener.tunnel {
+		l.closeSession(s, closeTunnelLost)
 		return
 	}
 	if s.phase == phaseAttached {
 		// Commands in flight are settled as if the connection were lost. One that is partly
 		// written is certainly not executed.
 		since := s.wait.since
-		l.stopWaiting(s) // the wait is counted below
-		if l.answers.leave(s); !s.waits() {
+		l.cancelWaiting(s) // the wait is counted below
+		if l.replies.leaveUpstream(s); !s.isWaiting() {
 			return
 		}
 		s.wait.since = since
 	}
-	s.in.shedding.with = a
-	if p := s.pend; p != nil {
-		for i := p.head; i < len(p.q); i++ {
-			switch e := &p.q[i]; e.kind {
+	s.in.abort.reply = reply
+	if p := s.pending; p != nil {
+		for i := p.head; i < len(p.entries); i++ {
+			switch e := &p.entries[i]; e.kind {
 			case command.Answer:
 			case command.Poison:
-				s.shed(e.kind, false)
+				s.recordAborted(e.kind, false)
 				e.kind = command.Answer
 			case command.Prove, command.Own:
-				p.sent = len(p.log)
+				p.sentOff = len(p.log)
 			default:
-				s.shed(e.kind, e.want != 0)
-				e.kind, e.want = command.Answer, uint16(a)
+				s.recordAborted(e.kind, e.arg != 0)
+				e.kind, e.arg = command.Answer, uint16(reply)
 			}
 		}
 	}
-	if s.phase == phasePaused {
-		s.become(phaseAttached)
+	if s.phase == phaseRetryWait {
+		s.setPhase(phaseAttached)
 	}
-	if l.answers.giveDue(s) {
+	if l.replies.sendSyntheticReplies(s) {
 		l.requests.resume(s)
 	}
-	l.requests.afterShedding(s)
+	l.requests.updatePipelineAbort(s)
 }
 
 // onView applies a new View of a master. first counts the sessions that are attached before all
 // others.
-func (l *holding) onView(index int, v *sentinel.View, first *vanguard) {
-	site := l.sites[index]
-	old := site.view
+func (l *holdManager) onView(index int, v *sentinel.View, priority *priorityReconnect) {
+	backend := l.backends[index]
+	old := backend.view
 	if v.Seq <= old.Seq {
-		l.arrived(first, site.m)
+		l.priorityReconnectDone(priority, backend.master)
 		return
 	}
-	site.cancel() // cancels what is being prepared for the previous View
-	site.ctx, site.cancel = context.WithCancel(context.Background())
-	site.view, site.gate, site.backoff, site.trouble = v, time.Time{}, 0, ""
-	site.vanguard = first
-	clear(site.remnants)
-	site.serves(v, l.now)
-	l.reads.onView(site)
-	l.answers.onView(site)
-	l.viewOfShared(site, v)
-	l.shut(site)
-	l.tellSessions(site, old, v, true)
-	l.arrived(first, site.m)
-	l.tellSessions(site, old, v, false)
+	backend.cancel() // cancels what is being prepared for the previous View
+	backend.ctx, backend.cancel = context.WithCancel(context.Background())
+	backend.view, backend.nextDialAt, backend.backoff, backend.lastDialError = v, time.Time{}, 0, ""
+	backend.priority = priority
+	clear(backend.revokedLogins)
+	backend.recordMaster(v, l.now)
+	l.replicas.onView(backend)
+	l.replies.onView(backend)
+	l.applyViewToShared(backend, v)
+	l.abortAuthProbe(backend)
+	l.applyViewToSessions(backend, old, v, true)
+	l.priorityReconnectDone(priority, backend.master)
+	l.applyViewToSessions(backend, old, v, false)
 }
 
-// serves records a change of the master that serves.
-func (site *site) serves(v *sentinel.View, now time.Time) {
-	if !v.Serving() || v.Master == site.served {
+// recordMaster records a change of the master that serves.
+func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
+	if !v.Serving() || v.Master == backend.lastMaster {
 		return
 	}
-	if site.served != "" {
-		site.moved = now
+	if backend.lastMaster != "" {
+		backend.masterChangedAt = now
 	}
-	site.m.cursors.serves(v)
-	site.served = v.Master
+	backend.master.cursors.setFirstServer(v)
+	backend.lastMaster = v.Master
 }
 
-// movedWithin reports whether another master has begun to serve in the last while.
-func (site *site) movedWithin(while time.Duration, now time.Time) bool {
-	return !site.moved.IsZero() && now.Sub(site.moved) < while
+// masterChangedWithin reports whether another master has begun to serve in the last while.
+func (backend *backend) masterChangedWithin(window time.Duration, now time.Time) bool {
+	return !backend.masterChangedAt.IsZero() && now.Sub(backend.masterChangedAt) < window
 }
 
-// tellSessions applies the new View to the sessions of the vanguard (first), or to all others.
-func (l *holding) tellSessions(site *site, old, v *sentinel.View, first bool) {
-	for s := range l.clientsOf(site) {
-		if s.goesFirst() != first {
+// applyViewToSessions applies the new View to the sessions of the vanguard (first), or to all others.
+func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
+	for s := range l.sessionsOf(backend) {
+		if s.hasReconnectPriority() != prioritized {
 			continue
 		}
 		switch {
-		case s.up != nil && s.in.gone && s.hasUnsent() && !old.Serving() && v.Serving() && s.end.failed == nil:
-			l.giveUp(s) // it left while its commands waited behind unanswered ones
-		case s.up != nil && s.up.view != v:
-			l.supersede(s, s.up, v)
-		case s.shared() != nil:
-			l.waited(s)
-			l.again(s) // the upstream is open again
-		case s.phase == phaseWaiting || s.phase == phasePreparing:
-			s.become(phaseWaiting) // its order was for the previous View
+		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.closure.protocolErr == nil:
+			l.dropDisconnected(s) // it left while its commands waited behind unanswered ones
+		case s.upstream != nil && s.upstream.view != v:
+			l.handleStaleUpstream(s, s.upstream, v)
+		case s.sharedState() != nil:
+			l.finishWaiting(s)
+			l.scheduleRead(s) // the upstream is open again
+		case s.phase == phaseWaiting || s.phase == phaseDialing:
+			s.setPhase(phaseWaiting) // its order was for the previous View
 			if v.Master != old.Master {
 				s.wait.notBefore = time.Time{} // another node had refused it
 			}
-			l.pursue(s)
-		case s.phase == phaseIdle && first:
-			l.need(s)
+			l.tryAttach(s)
+		case s.phase == phaseIdle && prioritized:
+			l.requestUpstream(s)
 		}
 	}
 }
 
-// supersede handles an upstream whose View is no longer the current one.
-func (l *holding) supersede(s *session, u *upstream, v *sentinel.View) {
+// handleStaleUpstream handles an upstream whose View is no longer the current one.
+func (l *holdManager) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 	switch {
-	case u.condition == upClosed:
-		l.answers.endOrGoOn(u)
-	case s.on.tunnel && !v.Serving():
-		u.become(upSuspended)
-	case u.provenAgain(v):
-		l.waited(s)
-		l.links.flush(s)
-		l.again(s)
-	case v.Serving() && u.share != nil, !v.Serving() && s.awaitsReplica():
-		l.answers.leave(s)
+	case u.state == upstreamClosedByNode:
+		l.replies.closeOrReconnect(u)
+	case s.listener.tunnel && !v.Serving():
+		u.setState(upstreamSuspended)
+	case u.resumeIfSameProcess(v):
+		l.finishWaiting(s)
+		l.upstreams.flush(s)
+		l.scheduleRead(s)
+	case v.Serving() && u.shared != nil, !v.Serving() && s.awaitsReplica():
+		l.replies.leaveUpstream(s)
 	case v.Serving():
-		u.become(upSuspended)
-		l.answers.lost(u, "")
+		u.setState(upstreamSuspended)
+		l.replies.onUpstreamLost(u, "")
 	default:
-		u.become(upSuspended)
-		if u.drained(s) {
-			l.answers.leave(s)
+		u.setState(upstreamSuspended)
+		if u.isDrainedFor(s) {
+			l.replies.leaveUpstream(s)
 		}
-		if l.await(s); s.severed() || l.wantsBacklog(s) {
-			l.arm()
+		if l.startWaitingIfSuspended(s); s.hasInterruptedReply() || l.wantsBacklog(s) {
+			l.scheduleScan()
 		}
 	}
 }
 
-// severed reports whether a client has a part of a reply whose node is not served. Only that node
+// hasInterruptedReply reports whether a client has a part of a reply whose node is not served. Only that node
 // can complete it, and perhaps never does.
-func (s *session) severed() bool { return s.midReply() && s.up.condition == upSuspended }
+func (s *session) hasInterruptedReply() bool {
+	return s.midReply() && s.upstream.state == upstreamSuspended
+}
 
-// await starts the clock of a client that keeps its upstream although the View is over: if the same
+// startWaitingIfSuspended starts the clock of a client that keeps its upstream although the View is over: if the same
 // process serves again, the connection continues.
-func (l *holding) await(s *session) {
-	switch u := s.up; {
-	case u == nil || u.usable() || s.on.tunnel:
-	case u.share == nil && u.condition == upSuspended && !s.pend.sentWhole():
+func (l *holdManager) startWaitingIfSuspended(s *session) {
+	switch u := s.upstream; {
+	case u == nil || u.usable() || s.listener.tunnel:
+	case u.shared == nil && u.state == upstreamSuspended && !s.pending.currentFullySent():
 		l.startWaiting(s)
-	case s.hasUnsent() && !s.site.view.Serving() && !s.midReply():
+	case s.hasUnsentInput() && !s.backend.view.Serving() && !s.midReply():
 		l.startWaiting(s) // behind replies that a frozen master may never send
 	}
 }
 
-// provenAgain continues under a new View that proves the same process, and reports whether it
+// resumeIfSameProcess continues under a new View that proves the same process, and reports whether it
 // does.
-func (u *upstream) provenAgain(v *sentinel.View) bool {
-	if !v.Serving() || !sameProcess(v, u.view) || u.condition > upSuspended {
+func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
+	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
 		return false
 	}
 	u.view = v
-	u.become(upOpen)
+	u.setState(upstreamOpen)
 	return true
 }
 
 // sameProcess reports whether two Views provably name the same process.
-func sameProcess(a, b *sentinel.View) bool {
-	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
+func sameProcess(reply, b *sentinel.View) bool {
+	return reply == b || reply.Master == b.Master && reply.RunID == b.RunID && reply.RunID != ""
 }
 
 // otherProcess reports whether two Views provably name different processes.
-func otherProcess(a, b *sentinel.View) bool {
-	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
+func otherProcess(reply, b *sentinel.View) bool {
+	return reply.Master != b.Master || reply.RunID != b.RunID && reply.RunID != "" && b.RunID != ""
 }
 
-// viewOfShared applies a new View to shared upstreams, before their sessions learn of it.
+// applyViewToShared applies a new View to shared upstreams, before their sessions learn of it.
 // Spares are closed.
-func (l *holding) viewOfShared(site *site, v *sentinel.View) {
-	for _, t := range site.trunks {
-		for _, u := range t.ups {
+func (l *holdManager) applyViewToShared(backend *backend, v *sentinel.View) {
+	for _, pool := range backend.sharedPools {
+		for _, u := range pool.upstreams {
 			switch {
-			case u.provenAgain(v):
+			case u.resumeIfSameProcess(v):
 			case v.Serving():
-				u.become(upFinished)
+				u.setState(upstreamDraining)
 			default:
-				u.become(upSuspended)
+				u.setState(upstreamSuspended)
 			}
-			l.links.look(u)
+			l.upstreams.scheduleFlush(u)
 		}
 	}
-	l.places.thin(site, true)
+	l.placement.pruneSpares(backend, true)
 }

@@ -75,12 +75,12 @@ func TestPreparationAtAHungMasterIsAbandoned(t *testing.T) {
 	})
 	a.Silence(true)
 	var clients []*client
-	for range maxPreparing + 10 {
+	for range maxConcurrentDials + 10 {
 		c := w.dial()
 		c.send(line("SET k 1"))
 		clients = append(clients, c)
 	}
-	eventually(t, "all places to be taken", func() bool { return w.preparing() == maxPreparing })
+	eventually(t, "all places to be taken", func() bool { return w.preparing() == maxConcurrentDials })
 	w.move(b.Addr())
 	for _, c := range clients {
 		c.expect(ok)
@@ -90,7 +90,7 @@ func TestPreparationAtAHungMasterIsAbandoned(t *testing.T) {
 
 func (w *world) preparing() (n int) {
 	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) { n += l.hold.preparing })
+		w.onLoop(l, func(l *loop) { n += l.hold.activeDials })
 	}
 	return n
 }
@@ -100,7 +100,7 @@ func (w *world) preparing() (n int) {
 func TestReplyThatNobodyCompletes(t *testing.T) {
 	for _, fencedFirst := range []bool{false, true} {
 		w, a, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
-		begins, _ := inTwo(a, "GET", bulk(strings.Repeat("x", 2*keepReply)))
+		begins, _ := inTwo(a, "GET", bulk(strings.Repeat("x", 2*maxBufferedReply)))
 		c := w.dial()
 		c.cmd("GET", "k")
 		w.await(a, "GET")
@@ -108,7 +108,7 @@ func TestReplyThatNobodyCompletes(t *testing.T) {
 			w.fence()
 		}
 		close(begins)
-		for len(c.in) <= keepReply {
+		for len(c.in) <= maxBufferedReply {
 			must(t, c.fill())
 		}
 		if !fencedFirst {
@@ -132,7 +132,7 @@ func TestLargeCommandInterrupted(t *testing.T) {
 		some := false
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				some = some || slot.s != nil && slot.s.in.part == partPassed
+				some = some || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
 		return some
@@ -201,7 +201,7 @@ func TestTheTailOfALargeCommandIsNeverSent(t *testing.T) {
 // before the beat was due, and the ring is heard together with that for a letter.
 func TestBeatIsNotLost(t *testing.T) {
 	w, _, _ := twoNodes(t, func(cfg *config.Config) {
-		cfg.Hold.MaxWait = config.Duration(10 * beat)
+		cfg.Hold.MaxWait = config.Duration(10 * tickInterval)
 		cfg.Failover.FenceTimeout = config.Duration(2 * patience)
 	})
 	c := w.dial()
@@ -210,11 +210,11 @@ func TestBeatIsNotLost(t *testing.T) {
 	c.send(line("SET k 1"))
 	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		l.hold.arm()
+		l.hold.scheduleScan()
 		l.timer.Stop()
-		<-time.After(time.Until(l.due))
+		<-time.After(time.Until(l.nextTickAt))
 		l.wake() // as the timer does
-		l.dispatch(l.bell, 0, evRead)
+		l.dispatch(l.wakeFD, 0, evRead)
 	})
 	c.expectPrefix("-MASTERDOWN ")
 }

@@ -238,18 +238,18 @@ func (w *world) settledBooks(stay int) {
 		b.unexpected = 0 // the server says what nobody asked for
 		used := 0
 		for _, slot := range l.slots {
-			switch u := slot.u; {
+			switch u := slot.upstream; {
 			case u == nil:
-			case u.share != nil:
-				used += len(u.share.members)
-			case u.s != nil:
+			case u.shared != nil:
+				used += len(u.shared.members)
+			case u.session != nil:
 				used++
 			}
 		}
-		if err := b.balance(); err != nil || b.inFlight != 0 || used > stay || l.unread != 0 || l.hold.heldBytes != 0 {
-			w.t.Errorf("%v, %d in flight, %d upstreams in use, %d bytes unread, %d held", err, b.inFlight, used, l.unread, l.hold.heldBytes)
+		if err := b.balance(); err != nil || b.inFlight != 0 || used > stay || l.outputBytes != 0 || l.hold.heldBytes != 0 {
+			w.t.Errorf("%v, %d in flight, %d upstreams in use, %d bytes unread, %d held", err, b.inFlight, used, l.outputBytes, l.hold.heldBytes)
 		}
-		l.sites[0].count.clear() // the next input is on its own
+		l.backends[0].counters.clear() // the next input is on its own
 	})
 }
 

@@ -15,66 +15,66 @@ import (
 // A client keeps one id for its life. The id of its connection to the node would not do: it may
 // be shared, soon belong to another client, and after a failover mean a stranger.
 
-const lowestID = 1 << 52
+const minClientID = 1 << 52
 
-// firstID returns the first id of a process. It is higher than any id that a server reaches and
+// firstClientID returns the first id of a process. It is higher than any id that a server reaches and
 // than those of earlier processes, and exact in libraries that read it as a float64.
-func firstID() uint64 { return lowestID + uint64(time.Now().UnixMicro()) }
+func firstClientID() uint64 { return minClientID + uint64(time.Now().UnixMicro()) }
 
-// homeOf returns the loop of the client with this id.
-func (p *Proxy) homeOf(id uint64) *loop { return p.loops[id%uint64(len(p.loops))] }
+// loopForClient returns the loop of the client with this id.
+func (p *Proxy) loopForClient(id uint64) *loop { return p.loops[id%uint64(len(p.loops))] }
 
-// renamedReply returns a reply with the node's ids and cursors replaced by those that clients know;
+// rewriteReply returns a reply with the node's ids and cursors replaced by those that clients know;
 // nil if the reply needs no change.
-func (l *local) renamedReply(u *upstream, e *entry, frame []byte) []byte {
+func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) []byte {
 	switch k := e.kind; {
 	case len(frame) == 0 || frame[0] == '-':
 	case e.inspect:
-		return u.inspected(u.s.pend.command(), frame)
+		return u.rewriteScanReply(u.session.pending.currentCommand(), frame)
 	case k == command.Hello || k == command.Client:
-		return l.renamed(u, k, u.s.pend.command(), frame)
+		return l.rewriteClientIDs(u, k, u.session.pending.currentCommand(), frame)
 	case k == command.Exec:
-		if _, stateful := u.s.state.Queued(); stateful || u.s.inspects(e) {
-			return l.renamedResults(u, frame)
+		if _, stateful := u.session.state.Queued(); stateful || u.session.needsInspection(e) {
+			return l.rewriteExecReply(u, frame)
 		}
 	}
 	return nil
 }
 
-// renamedResults is renamedReply for EXEC. A subscription to several channels has one result
+// rewriteExecReply is rewriteReply for EXEC. A subscription to several channels has one result
 // for each, so that results and commands can no longer be matched; the reply then stays as it
 // is.
-func (l *local) renamedResults(u *upstream, frame []byte) []byte {
+func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
-	all, changed := bytes.Clone(frame[:end]), false
-	for cmd, result := range u.s.state.Results(frame) {
-		var other []byte
+	out, changed := bytes.Clone(frame[:end]), false
+	for cmd, result := range u.session.state.Results(frame) {
+		var rewritten []byte
 		switch k := command.KindOf(resp.Name(cmd)); {
-		case (k == command.Subscribe || k == command.Unsubscribe) && u.s.state.Confirmations(cmd) > 1:
+		case (k == command.Subscribe || k == command.Unsubscribe) && u.session.state.Confirmations(cmd) > 1:
 			return nil
 		case (k == command.Hello || k == command.Client) && result[0] != '-':
-			other = l.renamed(u, k, cmd, result)
+			rewritten = l.rewriteClientIDs(u, k, cmd, result)
 		default:
-			other = u.inspected(cmd, result)
+			rewritten = u.rewriteScanReply(cmd, result)
 		}
-		if other != nil {
-			result, changed = other, true
+		if rewritten != nil {
+			result, changed = rewritten, true
 		}
-		all = append(all, result...)
+		out = append(out, result...)
 	}
 	if !changed {
 		return nil
 	}
-	return all
+	return out
 }
 
-// renamed is renamedReply for one reply to HELLO or CLIENT.
-func (l *local) renamed(u *upstream, k command.Kind, cmd, frame []byte) []byte {
-	s := u.s
+// rewriteClientIDs is rewriteReply for one reply to HELLO or CLIENT.
+func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) []byte {
+	s := u.session
 	if k == command.Hello {
-		was, other := replaceNumber(frame, "id", s.id)
-		u.id = was
-		return other
+		oldValue, rewritten := replaceMapInt(frame, "id", s.id)
+		u.id = oldValue
+		return rewritten
 	}
 	args := resp.Args(nil, cmd)
 	if len(args) < 2 {
@@ -88,46 +88,46 @@ func (l *local) renamed(u *upstream, k command.Kind, cmd, frame []byte) []byte {
 			return fmt.Appendf(nil, ":%d\r\n", s.id)
 		}
 	case "getname":
-		if u.share != nil {
-			return []byte(nameReply(s.state))
+		if u.shared != nil {
+			return []byte(getNameReply(s.state))
 		}
 	case "info", "list":
-		return l.relisted(s, frame)
+		return l.rewriteClientList(s, frame)
 	case "tracking":
-		s.others.redirect = s.others.asked.namedIn(args)
+		s.clientRefs.redirectID = s.clientRefs.lookup.referencedClient(args)
 	case "getredir":
-		if n > 0 && s.others.redirect != 0 {
-			return fmt.Appendf(nil, ":%d\r\n", s.others.redirect)
+		if n > 0 && s.clientRefs.redirectID != 0 {
+			return fmt.Appendf(nil, ":%d\r\n", s.clientRefs.redirectID)
 		}
 	case "trackinginfo":
-		if was, other := replaceNumber(frame, "redirect", s.others.redirect); was > 0 && s.others.redirect != 0 {
-			return other
+		if oldValue, rewritten := replaceMapInt(frame, "redirect", s.clientRefs.redirectID); oldValue > 0 && s.clientRefs.redirectID != 0 {
+			return rewritten
 		}
 	case "kill":
 		if len(args) == 3 || slices.ContainsFunc(args[2:], func(a []byte) bool { return command.Is(a, "skipme") }) {
-			s.pin.keepApart(command.PinClient) // the node may be about to close this very connection, and means the client
+			s.pin.pinTemporarily(command.PinClient) // the node may be about to close this very connection, and means the client
 		}
 		if isNumber && len(args) > 3 {
-			return fmt.Appendf(nil, ":%d\r\n", n+l.killNamed(s, args))
+			return fmt.Appendf(nil, ":%d\r\n", n+l.killByIDs(s, args))
 		}
 	}
 	return nil
 }
 
-// replaceNumber replaces the number under a key in a reply that is a map, and returns the
+// replaceMapInt replaces the number under a key in a reply that is a map, and returns the
 // previous one. other is nil if there is none, or if it is negative.
-func replaceNumber(frame []byte, key string, n uint64) (was uint64, other []byte) {
+func replaceMapInt(frame []byte, key string, n uint64) (oldValue uint64, rewritten []byte) {
 	before, rest, found := bytes.Cut(frame, []byte("\r\n"+key+"\r\n:"))
 	digits, after, _ := bytes.Cut(rest, []byte("\r\n"))
-	was, err := strconv.ParseUint(string(digits), 10, 64)
+	oldValue, err := strconv.ParseUint(string(digits), 10, 64)
 	if !found || err != nil {
 		return 0, nil
 	}
-	return was, fmt.Appendf(nil, "%s\r\n%s\r\n:%d\r\n%s", before, key, n, after)
+	return oldValue, fmt.Appendf(nil, "%s\r\n%s\r\n:%d\r\n%s", before, key, n, after)
 }
 
-// nameReply returns the reply to CLIENT GETNAME.
-func nameReply(state *command.State) string {
+// getNameReply returns the reply to CLIENT GETNAME.
+func getNameReply(state *command.State) string {
 	switch name := state.Name(); {
 	case name != nil:
 		return "$" + strconv.Itoa(len(name)) + "\r\n" + string(name) + "\r\n"
@@ -137,16 +137,16 @@ func nameReply(state *command.State) string {
 	return "$-1\r\n"
 }
 
-// relisted replaces the ids in a list of connections, as far as holdfast knows which client
+// rewriteClientList replaces the ids in a list of connections, as far as holdfast knows which client
 // they belong to: the session itself, and the clients that its command named.
-func (l *local) relisted(s *session, frame []byte) []byte {
+func (l *localHandler) rewriteClientList(s *session, frame []byte) []byte {
 	text, ok := resp.String(frame)
 	if !ok {
 		return nil
 	}
-	pairs := []string{fmt.Sprintf("id=%d addr=", s.up.id), fmt.Sprintf("id=%d addr=", s.id)}
-	for id, node := range s.others.asked.known() {
-		pairs = append(pairs, fmt.Sprintf("id=%d addr=", node), fmt.Sprintf("id=%d addr=", id))
+	pairs := []string{fmt.Sprintf("id=%d addr=", s.upstream.id), fmt.Sprintf("id=%d addr=", s.id)}
+	for id, nodeID := range s.clientRefs.lookup.results() {
+		pairs = append(pairs, fmt.Sprintf("id=%d addr=", nodeID), fmt.Sprintf("id=%d addr=", id))
 	}
 	list := strings.NewReplacer(pairs...).Replace(string(text))
 	if frame[0] == '=' {

@@ -13,32 +13,32 @@ import (
 // CLIENT KILL, UNBLOCK, LIST and TRACKING name other clients by id. These may belong to other
 // loops, so the session asks all loops and waits for their answers.
 
-// inquiry is the search for the clients that a command names.
-type inquiry struct {
-	ids  []uint64          // sorted; never changed, because the loops read it
-	node map[uint64]uint64 // by client id, the id of its own connection at the node; 0: it has no connection of its own. Clients that were not found are missing
-	open int               // loops that have not answered
-	used bool              // the command has been sent
+// clientLookup is the search for the clients that a command names.
+type clientLookup struct {
+	ids          []uint64          // sorted; never changed, because the loops read it
+	nodeIDs      map[uint64]uint64 // by client id, the id of its own connection at the node; 0: it has no connection of its own. Clients that were not found are missing
+	pendingLoops int               // loops that have not answered
+	used         bool              // the command has been sent
 }
 
-// known returns the clients that were found.
-func (q *inquiry) known() map[uint64]uint64 {
-	if q == nil {
+// results returns the clients that were found.
+func (lookup *clientLookup) results() map[uint64]uint64 {
+	if lookup == nil {
 		return nil
 	}
-	return q.node
+	return lookup.nodeIDs
 }
 
-// namedIn returns the client that a rewritten CLIENT command names by the id at the node; 0 if
+// referencedClient returns the client that a rewritten CLIENT command names by the id at the node; 0 if
 // there is none.
-func (q *inquiry) namedIn(args [][]byte) uint64 {
+func (lookup *clientLookup) referencedClient(args [][]byte) uint64 {
 	if len(args) < 3 || !slices.Contains([]string{"kill", "unblock", "list", "tracking"}, command.Lower(args[1])) {
 		return 0
 	}
 	for _, a := range args[2:] {
-		at, err := strconv.ParseUint(string(a), 10, 64)
-		for id, node := range q.known() {
-			if err == nil && at == node && at != 0 {
+		nodeID, err := strconv.ParseUint(string(a), 10, 64)
+		for id, known := range lookup.results() {
+			if err == nil && nodeID == known && nodeID != 0 {
 				return id
 			}
 		}
@@ -46,50 +46,50 @@ func (q *inquiry) namedIn(args [][]byte) uint64 {
 	return 0
 }
 
-// namedClients returns the ids of this process' clients that a CLIENT command names. apart:
+// parseClientIDs returns the ids of this process' clients that a CLIENT command names. apart:
 // each of them must get its own connection.
-func namedClients(args [][]byte) (ids []uint64, apart bool) {
+func parseClientIDs(args [][]byte) (ids []uint64, needsExclusive bool) {
 	if len(args) < 3 {
 		return nil, false
 	}
-	redirects := false
+	isTracking := false
 	switch command.Lower(args[1]) {
 	case "unblock", "list":
 	case "kill":
-		_, only := killsByID(args)
-		apart = !only
+		_, onlyIDs := parseKillFilter(args)
+		needsExclusive = !onlyIDs
 	case "tracking":
-		apart, redirects = true, true
+		needsExclusive, isTracking = true, true
 	default:
 		return nil, false
 	}
 	for i, a := range args[2:] {
 		n, err := strconv.ParseUint(string(a), 10, 64)
-		if err == nil && n >= lowestID && (!redirects || command.Is(args[i+1], "redirect")) {
+		if err == nil && n >= minClientID && (!isTracking || command.Is(args[i+1], "redirect")) {
 			ids = append(ids, n)
 		}
 	}
 	slices.Sort(ids)
-	return slices.Compact(ids), apart
+	return slices.Compact(ids), needsExclusive
 }
 
-// killsByID reports whether a CLIENT KILL selects clients by one list of ids only, and whether it
+// parseKillFilter reports whether a CLIENT KILL selects clients by one list of ids only, and whether it
 // may end its own client. Otherwise the node must decide, on connections of their own.
-func killsByID(args [][]byte) (itself, only bool) {
+func parseKillFilter(args [][]byte) (includeSelf, onlyIDs bool) {
 	rest := args[2:]
 	for ; len(rest) > 1; rest = rest[2:] {
 		switch {
 		case command.Is(rest[0], "skipme"):
-			itself = command.Is(rest[1], "no")
-		case command.Is(rest[0], "id") && !only:
-			for only = true; len(rest) > 2 && isNumber(rest[2]); { // Valkey accepts several
+			includeSelf = command.Is(rest[1], "no")
+		case command.Is(rest[0], "id") && !onlyIDs:
+			for onlyIDs = true; len(rest) > 2 && isNumber(rest[2]); { // Valkey accepts several
 				rest = rest[1:]
 			}
 		default:
 			return false, false
 		}
 	}
-	return itself, only && len(rest) == 0
+	return includeSelf, onlyIDs && len(rest) == 0
 }
 
 func isNumber(word []byte) bool {
@@ -97,108 +97,110 @@ func isNumber(word []byte) bool {
 	return err == nil
 }
 
-// resolve replaces the ids in a CLIENT command by those at the node. It returns nil if the
+// resolveClientIDs replaces the ids in a CLIENT command by those at the node. It returns nil if the
 // session must wait for them. A KILL by ids only is not changed: the node decides whether the
-// client may do that, and killNamed does it. last: the command may kill its own client.
-func (l *local) resolve(s *session, frame []byte) (cmd []byte, last bool) {
+// client may do that, and killByIDs does it. last: the command may kill its own client.
+func (l *localHandler) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf bool) {
 	args := resp.Args(nil, frame)
-	ids, apart := namedClients(args)
+	ids, needsExclusive := parseClientIDs(args)
 	if len(ids) == 0 {
 		return frame, false
 	}
-	if s.pend == nil && (s.others.asked == nil || s.others.asked.used) {
-		l.inquire(s, ids, apart)
+	if s.pending == nil && (s.clientRefs.lookup == nil || s.clientRefs.lookup.used) {
+		l.startClientLookup(s, ids, needsExclusive)
 	}
-	if s.pend != nil || s.others.asked.open > 0 {
+	if s.pending != nil || s.clientRefs.lookup.pendingLoops > 0 {
 		s.in.stall()
 		return nil, false
 	}
-	s.others.asked.used = true
-	kills := command.Is(args[1], "kill")
-	if last = kills && slices.Contains(ids, s.id); kills && !apart {
-		return frame, last
+	s.clientRefs.lookup.used = true
+	isKill := command.Is(args[1], "kill")
+	if killsSelf = isKill && slices.Contains(ids, s.id); isKill && !needsExclusive {
+		return frame, killsSelf
 	}
 	words := make([]string, len(args))
 	for i, a := range args {
 		words[i] = string(a)
-		if n, err := strconv.ParseUint(words[i], 10, 64); err == nil && s.others.asked.node[n] != 0 {
-			words[i] = strconv.FormatUint(s.others.asked.node[n], 10)
+		if n, err := strconv.ParseUint(words[i], 10, 64); err == nil && s.clientRefs.lookup.nodeIDs[n] != 0 {
+			words[i] = strconv.FormatUint(s.clientRefs.lookup.nodeIDs[n], 10)
 		}
 	}
-	return command.Encode(words...), last
+	return command.Encode(words...), killsSelf
 }
 
-// mostLooks is how many beats a loop waits for the connections that it was asked to create.
-const mostLooks = 100
+// maxLookupRetries is how many beats a loop waits for the connections that it was asked to create.
+const maxLookupRetries = 100
 
-// inquire asks all loops for the clients with these ids.
-func (l *local) inquire(s *session, ids []uint64, apart bool) {
-	q := &inquiry{ids: ids, node: map[uint64]uint64{}}
+// startClientLookup asks all loops for the clients with these ids.
+func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusive bool) {
+	lookup := &clientLookup{ids: ids, nodeIDs: map[uint64]uint64{}}
 	if s.state.InMulti() {
-		maps.Copy(q.node, s.others.asked.known()) // the reply to EXEC covers several commands
+		maps.Copy(lookup.nodeIDs, s.clientRefs.lookup.results()) // the reply to EXEC covers several commands
 	}
-	s.others.asked = q
-	for _, other := range l.p.loops {
-		answer := func(node map[uint64]uint64) {
+	s.clientRefs.lookup = lookup
+	for _, other := range l.proxy.loops {
+		report := func(found map[uint64]uint64) {
 			l.post(func(l *loop) {
-				for id, at := range node {
-					q.node[id] = at
+				for id, nodeID := range found {
+					lookup.nodeIDs[id] = nodeID
 				}
-				if q.open--; q.open == 0 && s.others.asked == q && s.phase != phaseClosed {
-					l.requests.proceed(s)
+				if lookup.pendingLoops--; lookup.pendingLoops == 0 && s.clientRefs.lookup == lookup && s.phase != phaseClosed {
+					l.requests.unstall(s)
 				}
 			})
 		}
-		if other.post(func(other *loop) { other.local.identify(s.site.m, ids, apart, mostLooks, answer) }) {
-			q.open++
+		if other.post(func(other *loop) {
+			other.local.findClients(s.backend.master, ids, needsExclusive, maxLookupRetries, report)
+		}) {
+			lookup.pendingLoops++
 		}
 	}
 }
 
-// identify answers with the clients of a master that are in this loop. If apart is set, it
+// findClients answers with the clients of a master that are in this loop. If apart is set, it
 // waits until each has its own connection, which the client then keeps.
-func (l *local) identify(m *master, ids []uint64, apart bool, looks int, answer func(map[uint64]uint64)) {
-	node, missing := map[uint64]uint64{}, false
-	for s := range l.clientsOf(l.sites[m.index]) { // clients of another master do not count
+func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool, retries int, report func(map[uint64]uint64)) {
+	found, missing := map[uint64]uint64{}, false
+	for s := range l.sessionsOf(l.backends[m.index]) { // clients of another master do not count
 		if _, named := slices.BinarySearch(ids, s.id); !named {
 			continue
 		}
-		own := s.up != nil && s.shared() == nil
-		if node[s.id] = 0; own {
-			node[s.id] = s.up.id
+		exclusive := s.upstream != nil && s.sharedState() == nil
+		if found[s.id] = 0; exclusive {
+			found[s.id] = s.upstream.id
 		}
-		if apart {
-			missing = missing || !own
-			l.places.setApart(s)
+		if needsExclusive {
+			missing = missing || !exclusive
+			l.placement.pinForClientCommand(s)
 		}
 	}
-	if !missing || looks == 0 {
-		answer(node)
+	if !missing || retries == 0 {
+		report(found)
 		return
 	}
-	time.AfterFunc(beat, func() {
-		if !l.post(func(l *loop) { l.local.identify(m, ids, apart, looks-1, answer) }) {
-			answer(node)
+	time.AfterFunc(tickInterval, func() {
+		if !l.post(func(l *loop) { l.local.findClients(m, ids, needsExclusive, retries-1, report) }) {
+			report(found)
 		}
 	})
 }
 
-// killNamed ends the clients that a CLIENT KILL names by their ids, and returns how many. The node
+// killByIDs ends the clients that a CLIENT KILL names by their ids, and returns how many. The node
 // has accepted the command.
-func (l *local) killNamed(s *session, args [][]byte) (killed int64) {
-	itself, only := killsByID(args)
-	if !only {
+func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
+	includeSelf, onlyIDs := parseKillFilter(args)
+	if !onlyIDs {
 		return 0 // the node has ended them
 	}
-	ids, _ := namedClients(args)
+	ids, _ := parseClientIDs(args)
 	for _, id := range ids {
-		switch _, here := s.others.asked.known()[id]; {
-		case !here || id == s.id && !itself:
+		switch _, found := s.clientRefs.lookup.results()[id]; {
+		case !found || id == s.id && !includeSelf:
 			continue
 		case id == s.id:
-			s.end.why = cutKilled
-			s.up.become(upGone)
-		case !l.p.homeOf(id).post(func(l *loop) { l.local.kill(id) }):
+			s.closure.reason = closeKilled
+			s.upstream.setState(upstreamDead)
+		case !l.proxy.loopForClient(id).post(func(l *loop) { l.local.killClient(id) }):
 			continue
 		}
 		killed++
@@ -206,11 +208,11 @@ func (l *local) killNamed(s *session, args [][]byte) (killed int64) {
 	return killed
 }
 
-// kill closes the client with this id and reports whether there was one.
-func (l *local) kill(id uint64) (found bool) {
-	for s := range l.clients() {
+// killClient closes the client with this id and reports whether there was one.
+func (l *localHandler) killClient(id uint64) (found bool) {
+	for s := range l.allSessions() {
 		if s.id == id {
-			l.close(s, cutKilled)
+			l.closeSession(s, closeKilled)
 			found = true
 		}
 	}

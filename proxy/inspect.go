@@ -13,36 +13,36 @@ import (
 // cursor of a scan (see cursors.go), and the role in INFO, ROLE and HELLO. Libraries stop writing to
 // an address that calls itself a replica, so on a master's listener such a reply counts as -READONLY.
 
-// isOrdinary reports whether the reply to a command needs no inspection.
-func (m *master) isOrdinary(cmd []byte) bool {
+// needsNoInspection reports whether the reply to a command needs no inspection.
+func (m *master) needsNoInspection(cmd []byte) bool {
 	r := m.route(cmd)
 	return !r.Scans && !r.TellsRole
 }
 
-// changesNothing reports whether a command may run again on another node.
-func (m *master) changesNothing(cmd []byte) bool {
+// isRepeatable reports whether a command may run again on another node.
+func (m *master) isRepeatable(cmd []byte) bool {
 	r := m.route(cmd)
 	return r.Reads || r.TellsRole
 }
 
-// inspects reports whether the reply to the first entry needs inspection.
-func (s *session) inspects(e *entry) bool {
-	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.Holds(s.site.m.isOrdinary)
+// needsInspection reports whether the reply to the first entry needs inspection.
+func (s *session) needsInspection(e *pendingEntry) bool {
+	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.Holds(s.backend.master.needsNoInspection)
 }
 
-// markInspected finds the entries that need inspection among those of another process.
-func (p *pending) markInspected(m *master) {
-	at := p.off
-	for i := p.head; i < len(p.q); i++ {
-		e := &p.q[i]
-		e.inspect = e.kind == command.Plain && e.size > 0 && e.flag&flagLarge == 0 && !m.isOrdinary(p.log[at:at+int(e.size)])
+// markForInspection finds the entries that need inspection among those of another process.
+func (p *pendingQueue) markForInspection(m *master) {
+	at := p.headOff
+	for i := p.head; i < len(p.entries); i++ {
+		e := &p.entries[i]
+		e.inspect = e.kind == command.Plain && e.size > 0 && e.flags&flagLarge == 0 && !m.needsNoInspection(p.log[at:at+int(e.size)])
 		at += int(e.size)
 	}
 }
 
-// saysReplica reports whether a reply to cmd, or its beginning, says that the node is a replica,
+// replyReportsReplica reports whether a reply to cmd, or its beginning, says that the node is a replica,
 // although the client's listener is a master's.
-func (m *master) saysReplica(cmd, reply []byte) bool {
+func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 	switch name := resp.Name(cmd); {
 	case m.role != config.ByTheMaster:
 	case command.Is(name, "info"):
@@ -56,73 +56,73 @@ func (m *master) saysReplica(cmd, reply []byte) bool {
 	return false
 }
 
-// deniesRole is saysReplica for the whole reply to the first entry, which may be an EXEC.
-func (u *upstream) deniesRole(e *entry, frame []byte) bool {
-	s, m := u.s, u.site.m
+// replyContradictsRole is replyReportsReplica for the whole reply to the first entry, which may be an EXEC.
+func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
+	s, m := u.session, u.backend.master
 	if e.kind != command.Exec {
-		return m.saysReplica(s.pend.command(), frame)
+		return m.replyReportsReplica(s.pending.currentCommand(), frame)
 	}
 	for cmd, result := range s.state.Results(frame) {
-		if m.saysReplica(cmd, result) {
+		if m.replyReportsReplica(cmd, result) {
 			return true
 		}
 	}
 	return false
 }
 
-// refusedRole sets a command aside whose reply denies the role, to be sent again. If that is not
+// retryAfterRoleMismatch sets a command aside whose reply denies the role, to be sent again. If that is not
 // possible, the client is closed when it leaves the upstream.
-func (l *answers) refusedRole(u *upstream) {
-	s := u.s
-	if s.wait.tries >= maxRefusals || !s.state.Holds(u.site.m.changesNothing) {
-		s.stateOf().Lose()
+func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
+	s := u.session
+	if s.wait.attempts >= maxRefusals || !s.state.Holds(u.backend.master.isRepeatable) {
+		s.ensureState().Lose()
 	}
-	if !u.proven && s.pend.waiting().kind == command.Hello {
-		s.stateOf().Accept(command.Hello, s.pend.command()) // with its login, the next handshake can ask for the role
+	if !u.roleVerified && s.pending.currentEntry().kind == command.Hello {
+		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with its login, the next handshake can ask for the role
 	}
-	u.become(upFinished)
-	u.site.m.tracker.Doubt(u.view, "says role:slave")
-	u.site.count.add(statDenied, 1)
-	l.hold.hesitate(s)
-	s.pend.setAside()
+	u.setState(upstreamDraining)
+	u.backend.master.tracker.Doubt(u.view, "says role:slave")
+	u.backend.counters.add(statRoleDenied, 1)
+	l.hold.backOff(s)
+	s.pending.markForRetry()
 }
 
-// inspectLarge inspects a reply that is forwarded while it arrives, by its beginning. It reports
+// inspectLargeReply inspects a reply that is forwarded while it arrives, by its beginning. It reports
 // whether the client may get it. If not, a transaction closes its client, and INFO gets an error.
-func (u *upstream) inspectLarge(part []byte) bool {
-	s, m := u.s, u.site.m
-	if e := s.pend.waiting(); !s.inspects(e) {
+func (u *upstream) inspectLargeReply(part []byte) bool {
+	s, m := u.session, u.backend.master
+	if e := s.pending.currentEntry(); !s.needsInspection(e) {
 		return true
 	} else if e.kind != command.Exec {
-		return !m.saysReplica(s.pend.command(), part)
+		return !m.replyReportsReplica(s.pending.currentCommand(), part)
 	}
 	valid := true
 	s.state.Holds(func(cmd []byte) bool {
-		valid = !m.saysReplica(cmd, part) && (!m.route(cmd).Scans || m.cursors.unseen(scanOf(cmd), markOf(u.view)))
+		valid = !m.replyReportsReplica(cmd, part) && (!m.route(cmd).Scans || m.cursors.recordUninspected(parseScan(cmd), serverTag(u.view)))
 		return valid
 	})
 	if !valid {
-		u.become(upGone)
-		s.end.why = cutState
+		u.setState(upstreamDead)
+		s.closure.reason = closeStateLost
 	}
 	return valid
 }
 
-// largeHead is newCursor for the reply to the first entry, whatever its command.
-func (u *upstream) largeHead(part []byte) (head []byte, n int) {
-	if p := u.s.pend; p.waiting().inspect && u.site.m.route(p.command()).Scans {
-		return u.newCursor(p.command(), part)
+// rewriteLargeReplyHead is rewriteCursor for the reply to the first entry, whatever its command.
+func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
+	if p := u.session.pending; p.currentEntry().inspect && u.backend.master.route(p.currentCommand()).Scans {
+		return u.rewriteCursor(p.currentCommand(), part)
 	}
 	return nil, 0
 }
 
-// inspected returns the reply to a plain command with the cursor that the client gets; nil if the
+// rewriteScanReply returns the reply to a plain command with the cursor that the client gets; nil if the
 // reply needs no change.
-func (u *upstream) inspected(cmd, reply []byte) []byte {
-	if !u.site.m.route(cmd).Scans {
+func (u *upstream) rewriteScanReply(cmd, reply []byte) []byte {
+	if !u.backend.master.route(cmd).Scans {
 		return nil
 	}
-	if head, n := u.newCursor(cmd, reply); n > 0 {
+	if head, n := u.rewriteCursor(cmd, reply); n > 0 {
 		return append(head, reply[n:]...)
 	}
 	return nil

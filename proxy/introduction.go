@@ -13,16 +13,16 @@ import (
 	"holdfast/sentinel"
 )
 
-// introduction is done once for each View, on the first connection whose user has the rights,
+// serverInfoLoader is done once for each View, on the first connection whose user has the rights,
 // before any client's command is sent: the node lists its commands and its limit for arguments,
 // and gets the scripts that its predecessor had. Without it, every command is treated as a
 // write.
-type introduction struct {
-	mu     sync.Mutex // not held while waiting for the node
-	view   *sentinel.View
-	over   bool            // it is done
-	denied map[string]bool // users without the rights
-	trying chan struct{}   // closed when the current attempt ends; nil: there is none
+type serverInfoLoader struct {
+	mu          sync.Mutex // not held while waiting for the node
+	view        *sentinel.View
+	done        bool            // it is done
+	deniedUsers map[string]bool // users without the rights
+	attempt     chan struct{}   // closed when the current attempt ends; nil: there is none
 
 	commands []byte // the node's answer to COMMAND
 }
@@ -39,11 +39,11 @@ type Introduction struct {
 func (p *Proxy) Introductions() map[string]Introduction {
 	all := map[string]Introduction{}
 	for _, m := range p.masters {
-		m.intro.mu.Lock()
-		if m.intro.over {
-			all[m.name] = Introduction{m.intro.view.RunID, m.intro.commands, m.maxBulk.Load()}
+		m.serverInfo.mu.Lock()
+		if m.serverInfo.done {
+			all[m.name] = Introduction{m.serverInfo.view.RunID, m.serverInfo.commands, m.maxBulk.Load()}
 		}
-		m.intro.mu.Unlock()
+		m.serverInfo.mu.Unlock()
 	}
 	return all
 }
@@ -51,96 +51,96 @@ func (p *Proxy) Introductions() map[string]Introduction {
 // Recall takes over the introductions of a predecessor. It must be called before Run.
 func (p *Proxy) Recall(all map[string]Introduction) {
 	for _, m := range p.masters {
-		if in, ok := all[m.name]; ok {
-			m.intro.view, m.intro.over, m.intro.commands = &sentinel.View{RunID: in.RunID}, true, in.Commands
-			m.maxBulk.Store(in.MaxBulk)
-			m.table.Store(command.ParseTable(in.Commands))
+		if info, ok := all[m.name]; ok {
+			m.serverInfo.view, m.serverInfo.done, m.serverInfo.commands = &sentinel.View{RunID: info.RunID}, true, info.Commands
+			m.maxBulk.Store(info.MaxBulk)
+			m.commandTable.Store(command.ParseTable(info.Commands))
 		}
 	}
 }
 
-// errUnintroduced is returned for a connection that waited in vain for another one's attempt.
-var errUnintroduced = errors.New("the node has not listed its commands yet")
+// errServerInfoTimeout is returned for a connection that waited in vain for another one's attempt.
+var errServerInfoTimeout = errors.New("the node has not listed its commands yet")
 
-// introduce is called for each connection that is prepared. Connections wait for the attempt of
+// ensureServerInfo is called for each connection that is prepared. Connections wait for the attempt of
 // the first; afterwards they get their full time limit again.
-func (m *master) introduce(o *order, h *handshake, patience time.Duration) error {
-	user := o.login.Username
-	end := time.NewTimer(patience)
-	defer end.Stop()
+func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.Duration) error {
+	user := req.login.Username
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
 	for {
-		over, first := m.intro.begin(o.view, user)
+		done, attempt := m.serverInfo.begin(req.view, user)
 		switch {
-		case over:
+		case done:
 			return nil
-		case first == nil:
-			denied, err := m.present(h)
-			m.intro.end(user, denied, err == nil)
+		case attempt == nil:
+			denied, err := m.fetchServerInfo(h)
+			m.serverInfo.finish(user, denied, err == nil)
 			return err
 		}
 		select {
-		case <-first:
-		case <-end.C:
-			return errUnintroduced
-		case <-o.ctx.Done():
-			return context.Cause(o.ctx)
+		case <-attempt:
+		case <-timer.C:
+			return errServerInfoTimeout
+		case <-req.ctx.Done():
+			return context.Cause(req.ctx)
 		}
-		if h.SetDeadline(time.Now().Add(patience)); o.ctx.Err() != nil {
-			return context.Cause(o.ctx)
+		if h.SetDeadline(time.Now().Add(timeout)); req.ctx.Err() != nil {
+			return context.Cause(req.ctx)
 		}
 	}
 }
 
 // begin reports whether nothing is left to do for this user. If not, first is the attempt to
 // wait for; nil if the caller is the first.
-func (in *introduction) begin(v *sentinel.View, user string) (over bool, first chan struct{}) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if in.view == nil || v.Seq > in.view.Seq {
-		same := in.view != nil && in.over && in.view.RunID == v.RunID && v.RunID != ""
-		in.view, in.over, in.denied = v, same, map[string]bool{}
+func (sl *serverInfoLoader) begin(v *sentinel.View, user string) (done bool, attempt chan struct{}) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	if sl.view == nil || v.Seq > sl.view.Seq {
+		sameRunID := sl.view != nil && sl.done && sl.view.RunID == v.RunID && v.RunID != ""
+		sl.view, sl.done, sl.deniedUsers = v, sameRunID, map[string]bool{}
 	}
-	if v != in.view || in.over || in.denied[user] {
+	if v != sl.view || sl.done || sl.deniedUsers[user] {
 		return true, nil
 	}
-	if in.trying != nil {
-		return false, in.trying
+	if sl.attempt != nil {
+		return false, sl.attempt
 	}
-	in.trying = make(chan struct{})
+	sl.attempt = make(chan struct{})
 	return false, nil
 }
 
-// met reports whether the node has answered under this View.
-func (in *introduction) met(v *sentinel.View) bool {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return in.view == v && (in.over || len(in.denied) > 0)
+// hasResponded reports whether the node has answered under this View.
+func (sl *serverInfoLoader) hasResponded(v *sentinel.View) bool {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	return sl.view == v && (sl.done || len(sl.deniedUsers) > 0)
 }
 
-// end records the result of an attempt.
-func (in *introduction) end(user string, denied, answered bool) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	close(in.trying)
-	in.trying = nil
+// finish records the result of an attempt.
+func (sl *serverInfoLoader) finish(user string, denied, answered bool) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	close(sl.attempt)
+	sl.attempt = nil
 	if denied {
-		in.denied[user] = true
+		sl.deniedUsers[user] = true
 	}
-	in.over = in.over || answered && !denied
+	sl.done = sl.done || answered && !denied
 }
 
-// present runs the introduction, and reports whether the user lacks a right for some of it.
-func (m *master) present(h *handshake) (denied bool, err error) {
-	scripts := m.scripts.load()
-	ask := append(command.Encode("COMMAND"), command.Encode("CONFIG", "GET", "proto-max-bulk-len")...)
-	if err := h.SendRaw(append(ask, scripts.Cmd...)); err != nil {
+// fetchServerInfo runs the introduction, and reports whether the user lacks a right for some of it.
+func (m *master) fetchServerInfo(h *handshake) (denied bool, err error) {
+	scripts := m.scripts.loadStep()
+	request := append(command.Encode("COMMAND"), command.Encode("CONFIG", "GET", "proto-max-bulk-len")...)
+	if err := h.SendRaw(append(request, scripts.Cmd...)); err != nil {
 		return false, err
 	}
 	commands, err := h.Next()
 	if err != nil {
 		return false, err
 	}
-	limit, err := h.Next()
+	configReply, err := h.Next()
 	if err != nil {
 		return false, err
 	}
@@ -151,23 +151,23 @@ func (m *master) present(h *handshake) (denied bool, err error) {
 		}
 		denied = denied || bytes.HasPrefix(reply, []byte("-NOPERM"))
 	}
-	if limit[0] != '-' {
-		_, most := resp.FirstTwo(limit)
-		m.maxBulk.Store(bulkLimit(most))
+	if configReply[0] != '-' {
+		_, value := resp.FirstTwo(configReply)
+		m.maxBulk.Store(parseMaxBulkLen(value))
 	}
 	if commands[0] == '-' {
 		return true, nil
 	}
-	m.table.Store(command.ParseTable(commands))
-	m.intro.mu.Lock()
-	m.intro.commands = bytes.Clone(commands)
-	m.intro.mu.Unlock()
+	m.commandTable.Store(command.ParseTable(commands))
+	m.serverInfo.mu.Lock()
+	m.serverInfo.commands = bytes.Clone(commands)
+	m.serverInfo.mu.Unlock()
 	return denied, nil
 }
 
-// bulkLimit returns the limit that a node gives; 0 if Redis would not accept such a limit.
-func bulkLimit(told []byte) int64 {
-	n, err := strconv.ParseInt(string(told), 10, 64)
+// parseMaxBulkLen returns the limit that a node gives; 0 if Redis would not accept such a limit.
+func parseMaxBulkLen(value []byte) int64 {
+	n, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil || n < 1<<20 {
 		return 0
 	}

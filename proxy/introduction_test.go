@@ -61,7 +61,7 @@ func TestEachUserIsIntroducedOnce(t *testing.T) {
 // TestNobodyHoldsAnIntroductionUp: while one is tried others wait for it, and go on when
 // it has come to nothing.
 func TestNobodyHoldsAnIntroductionUp(t *testing.T) {
-	in := &introduction{}
+	in := &serverInfoLoader{}
 	one, two := &sentinel.View{Seq: 1}, &sentinel.View{Seq: 2}
 	begin := func(v *sentinel.View, user string, wantOver bool, wantWait bool) chan struct{} {
 		t.Helper()
@@ -73,15 +73,15 @@ func TestNobodyHoldsAnIntroductionUp(t *testing.T) {
 	}
 	begin(one, "first", false, false)
 	wait := begin(one, "second", false, true)
-	in.end("first", true, true)
+	in.finish("first", true, true)
 	<-wait
 	begin(one, "first", true, false)
 	begin(one, "second", false, false)
-	in.end("second", false, false) // its connection was lost
+	in.finish("second", false, false) // its connection was lost
 	begin(one, "second", false, false)
-	in.end("second", false, true)
+	in.finish("second", false, true)
 	begin(one, "third", true, false)
 	begin(two, "first", false, false)
-	in.end("first", false, true)
+	in.finish("first", false, true)
 	begin(one, "late", true, false)
 }

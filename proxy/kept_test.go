@@ -42,11 +42,11 @@ func TestWhatIsKeptOfAllIsBounded(t *testing.T) {
 			// What is kept moves: subscriptions that are sent count again when Redis has confirmed them.
 			eventually(t, "some to be cut, and no more than needed", func() (enough bool) {
 				w.onLoop(w.p.loops[0], func(l *loop) {
-					most := l.p.mostKept()
-					if l.kept > most {
-						t.Errorf("%d bytes are kept, the bound is %d", l.kept, most)
+					most := l.proxy.maxRetainedBytes()
+					if l.retainedBytes > most {
+						t.Errorf("%d bytes are kept, the bound is %d", l.retainedBytes, most)
 					}
-					enough = l.kept >= most/2
+					enough = l.retainedBytes >= most/2
 				})
 				return enough && w.counters().Closed["slow"] > 0
 			})
@@ -96,7 +96,7 @@ func TestLongNamesAreLeftToRedis(t *testing.T) {
 	short.want(bulk(name[:5000]), "CLIENT", "GETNAME")
 	w.onLoop(w.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			if s := slot.s; s != nil && len(s.state.Name()) > 16<<10 {
+			if s := slot.session; s != nil && len(s.state.Name()) > 16<<10 {
 				t.Error("it is kept here")
 			}
 		}

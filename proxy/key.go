@@ -2,69 +2,69 @@ package proxy
 
 import "holdfast/proxy/command"
 
-// key is what must be equal for a command to mean the same on two connections. Clients with the
+// poolKey is what must be equal for a command to mean the same on two connections. Clients with the
 // same key share upstreams.
-type key struct {
-	user, pass string
-	own        bool // the login is the client's own, not holdfast's
-	trusted    bool // the login is what the node grants to holdfast's TLS certificate
-	locked     bool // no login, although the node requires one
-	proto, db  int
-	lane       lane // of a trunk
+type poolKey struct {
+	user, pass    string
+	isClientLogin bool // the login is the client's own, not holdfast's
+	certLogin     bool // the login is what the node grants to holdfast's TLS certificate
+	loginRequired bool // no login, although the node requires one
+	proto, db     int
+	lane          lane // of a trunk
 }
 
-// keyOf returns the key of the session's connection: what Redis has acknowledged, or what a
+// sessionKey returns the key of the session's connection: what Redis has acknowledged, or what a
 // command in flight leads to.
-func keyOf(s *session) key {
-	if s.seat.heading != nil {
-		return *s.seat.heading
+func sessionKey(s *session) poolKey {
+	if s.membership.targetKey != nil {
+		return *s.membership.targetKey
 	}
-	login := s.on.login()
-	k := key{user: login.Username, pass: string(login.Password), trusted: s.on.lendsCertificate(), proto: 2, db: s.state.DB()}
-	if who := s.state.Who(); who != nil {
-		k.user, k.pass, k.own, k.trusted = who.User, who.Pass, true, false
+	login := s.listener.upstreamLogin()
+	k := poolKey{user: login.Username, pass: string(login.Password), certLogin: s.listener.usesCertLogin(), proto: 2, db: s.state.DB()}
+	if identity := s.state.Who(); identity != nil {
+		k.user, k.pass, k.isClientLogin, k.certLogin = identity.User, identity.Pass, true, false
 	}
 	if s.state.RESP3() {
 		k.proto = 3
 	}
-	k.locked = s.login.access == accessLogin && s.anonymous()
+	k.loginRequired = s.auth.access == accessNeedsLogin && s.isAnonymous()
 	return k
 }
 
-// keyTo returns the key that the session's connection will have if the server accepts a login
+// keyAfterCommand returns the key that the session's connection will have if the server accepts a login
 // or a HELLO; for other commands, the present key.
-func (s *session) keyTo(k command.Kind, frame []byte) key {
-	if k != command.Hello && k != command.Auth || s.on.cfg.Password != "" {
-		return keyOf(s)
+func (s *session) keyAfterCommand(k command.Kind, frame []byte) poolKey {
+	if k != command.Hello && k != command.Auth || s.listener.cfg.Password != "" {
+		return sessionKey(s)
 	}
-	in, fault := command.ParseLogin(k, frame)
-	if fault != "" {
-		return keyOf(s)
+	login, errReply := command.ParseLogin(k, frame)
+	if errReply != "" {
+		return sessionKey(s)
 	}
-	return keyAfter(s, in)
+	return keyAfterLogin(s, login)
 }
 
-// keyAfter returns the key that the session's connection will have once Redis has accepted a
+// keyAfterLogin returns the key that the session's connection will have once Redis has accepted a
 // login or a HELLO.
-func keyAfter(s *session, in command.Login) key {
-	k := keyOf(s)
-	if in.Given && s.on.cfg.Password == "" {
-		k.user, k.pass, k.own, k.trusted, k.locked = string(in.User), string(in.Pass), true, false, false
+func keyAfterLogin(s *session, login command.Login) poolKey {
+	k := sessionKey(s)
+	if login.Given && s.listener.cfg.Password == "" {
+		k.user, k.pass, k.isClientLogin, k.certLogin, k.loginRequired = string(login.User), string(login.Pass), true, false, false
 	}
-	if in.Proto != 0 {
-		k.proto = in.Proto
+	if login.Proto != 0 {
+		k.proto = login.Proto
 	}
 	return k
 }
 
-// trunkKey returns the key of the trunk that the session uses.
-func trunkKey(s *session) key {
-	k := keyOf(s)
-	k.lane = s.seat.lane
+// sharedPoolKey returns the key of the trunk that the session uses.
+func sharedPoolKey(s *session) poolKey {
+	k := sessionKey(s)
+	k.lane = s.membership.lane
 	return k
 }
 
-// login returns the part of a key that a login determines.
-func (k key) login() key {
-	return key{user: k.user, pass: k.pass, own: k.own, trusted: k.trusted, locked: k.locked}
+// loginKey returns the part of a key that a login determines.
+func (k poolKey) loginKey() poolKey {
+	return poolKey{user: k.user, pass: k.pass, isClientLogin: k.isClientLogin, certLogin: k.certLogin, loginRequired: k.loginRequired}
 }

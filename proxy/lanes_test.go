@@ -54,7 +54,7 @@ func TestABusyServerSaysSoToWhoNeedsAConnection(t *testing.T) {
 		c.want(integer(1), "EVAL", "return 1", "0")
 	}
 	culprit.want(integer(1), "EVAL", "return 1", "0")
-	w.onLoop(w.p.loops[0], func(l *loop) { l.places.thin(l.sites[0], true) })
+	w.onLoop(w.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
 	culprit.send(endless)
 	direct := dialTo(t, node.Addr)
 	eventually(t, "a busy server", func() bool { return strings.HasPrefix(direct.ask("PING"), "-BUSY ") })
@@ -78,7 +78,7 @@ func TestScriptsTakeTurns(t *testing.T) {
 	node := realRedis(t)
 	w := newWorld(t, node.Addr)
 	incr := string(command.Encode("EVAL", "return redis.call('incr', KEYS[1])", "1", "n"))
-	all := w.together(3*mostTurns, func(i int) string {
+	all := w.together(3*maxScriptUpstreams, func(i int) string {
 		return lines(fmt.Sprintf("SET k%d 1", i), fmt.Sprintf("INCR k%d", i)) + incr + lines(fmt.Sprintf("INCR k%d", i), fmt.Sprintf("GET k%d", i)) + incr
 	})
 	for _, c := range all {
@@ -90,7 +90,7 @@ func TestScriptsTakeTurns(t *testing.T) {
 	if got := w.do(node, "GET", "n"); got != fmt.Sprint(2*len(all)) {
 		t.Errorf("%v of %d scripts have run", got, 2*len(all))
 	}
-	if st := w.counters(); st.UpstreamsOpened > mostTurns+1 || len(w.pins()) > 0 {
+	if st := w.counters(); st.UpstreamsOpened > maxScriptUpstreams+1 || len(w.pins()) > 0 {
 		t.Errorf("%d upstreams were opened, pins %v", st.UpstreamsOpened, w.pins())
 	}
 	eventually(t, "their connections to be let go", func() bool { return w.p.Stats().Shared <= 1 })
@@ -103,12 +103,14 @@ func TestTurnEndsWhenOthersWait(t *testing.T) {
 	w, a, _ := twoNodes(t)
 	scripts := w.shut(a, "EVAL", redistest.OK)
 	a.Handle("GET", redistest.Hang)
-	all := w.together(mostTurns, func(int) string { return line("EVAL x 0") })
-	eventually(t, "all turns to be taken", func() bool { return a.Count("EVAL") == mostTurns })
+	all := w.together(maxScriptUpstreams, func(int) string { return line("EVAL x 0") })
+	eventually(t, "all turns to be taken", func() bool { return a.Count("EVAL") == maxScriptUpstreams })
 	late := w.dial()
 	late.cmd("EVAL", "x", "0")
 	eventually(t, "a client that waits for its turn", func() (waits bool) {
-		w.p.everyClient(func(_ *loop, s *session) { waits = waits || s.phase == phaseWaiting && s.seat.lane == laneScripts })
+		w.p.forEachSession(func(_ *loop, s *session) {
+			waits = waits || s.phase == phaseWaiting && s.membership.lane == laneScripts
+		})
 		return waits
 	})
 	for _, c := range all {

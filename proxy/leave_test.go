@@ -58,8 +58,8 @@ func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
 		for _, l := range w.p.loops {
 			w.onLoop(l, func(l *loop) {
 				for fd := range l.slots {
-					if u := l.slots[fd].u; u != nil && u.stuck(l.now) {
-						bytes += notTaken(fd)
+					if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
+						bytes += unackedBytes(fd)
 					}
 				}
 			})
@@ -108,7 +108,7 @@ func TestForsaken(t *testing.T) {
 		}
 		sent += n
 	}
-	forsake(fd)
+	resetOnClose(fd)
 	file.Close()
 	if got, err := io.Copy(io.Discard, in); !errors.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
 		t.Errorf("%d of %d bytes, %v", got, sent, err)

@@ -38,7 +38,7 @@ func TestHoldOfNothingAnswersAtOnce(t *testing.T) {
 	c.want(ok, "SET", "k", "1")
 	w.fence()
 	eventually(t, "the loop to know", func() (knows bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { knows = !l.sites[0].view.Serving() })
+		w.onLoop(w.p.loops[0], func(l *loop) { knows = !l.backends[0].view.Serving() })
 		return knows
 	})
 	for range 3 {
@@ -293,8 +293,8 @@ func TestOnlySoMuchOfOneClientIsUnderWay(t *testing.T) {
 	stranger.want(pong, "PING")
 	const asked = 3000
 	c.send(strings.Repeat(line("GET k"), asked))
-	eventually(t, "enough to be under way", func() bool { return w.counters().InFlight >= sharedInFlight })
-	if n := w.counters().InFlight; n != sharedInFlight {
+	eventually(t, "enough to be under way", func() bool { return w.counters().InFlight >= maxSharedInFlight })
+	if n := w.counters().InFlight; n != maxSharedInFlight {
 		t.Errorf("%d commands are under way", n)
 	}
 	stranger.cmd("PING")
@@ -322,7 +322,7 @@ func TestLittleIsKeptOfWhoSendsOn(t *testing.T) {
 		eventually(t, "an answer", func() bool { return w.counters().Answered > answered+i })
 		c.send(strings.Repeat(line("GET k"), 500))
 		w.onLoop(w.p.loops[0], func(*loop) {})
-		if in, _ := w.held(); in > 2*sharedRead {
+		if in, _ := w.held(); in > 2*sharedReadSize {
 			t.Fatalf("%d bytes are kept", in)
 		}
 	}

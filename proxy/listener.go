@@ -18,33 +18,33 @@ import (
 
 // listener is one address that applications connect to.
 type listener struct {
-	p       *Proxy
-	index   int
-	cfg     config.Listener
-	redis   config.Login
-	master  *master
-	tunnel  bool
-	shared  bool
-	guards  bool         // it refuses writes when replicas do not follow, see guards
-	reads   bool         // it reads from replicas
-	virtual bool         // its address is a virtual one, which may not be on this machine yet
-	tls     *tlsAcceptor // nil: no TLS
-	clients atomic.Int64
-	occupy  func(address string) // tells the dialers that this address is holdfast's own, not a node's
+	proxy           *Proxy
+	index           int
+	cfg             config.Listener
+	redisLogin      config.Login
+	master          *master
+	tunnel          bool
+	shared          bool
+	guardsWrites    bool         // it refuses writes when replicas do not follow, see guards
+	readsReplicas   bool         // it reads from replicas
+	virtual         bool         // its address is a virtual one, which may not be on this machine yet
+	tls             *tlsAcceptor // nil: no TLS
+	clients         atomic.Int64
+	registerAddress func(address string) // tells the dialers that this address is holdfast's own, not a node's
 
-	arriving atomic.Int64 // clients that are accepted, and that no loop has yet
-	short    time.Time    // since when new clients find no descriptor; belongs to serve
+	unassigned      atomic.Int64 // clients that are accepted, and that no loop has yet
+	fdShortageSince time.Time    // since when new clients find no descriptor; belongs to serve
 
 	inherited *os.File // the socket of a predecessor, until listen takes it; nil: bind the address
 
-	open  atomic.Pointer[net.TCPListener] // the listening socket, while it accepts
-	bound atomic.Pointer[string]          // its address, while it accepts
-	fault atomic.Pointer[string]          // why it does not accept
-	talk  loglimit.Limit                  // limits the log messages of serve
+	socket    atomic.Pointer[net.TCPListener] // the listening socket, while it accepts
+	boundAddr atomic.Pointer[string]          // its address, while it accepts
+	listenErr atomic.Pointer[string]          // why it does not accept
+	logLimit  loglimit.Limit                  // limits the log messages of serve
 }
 
 func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *listener {
-	return &listener{p: p, cfg: cfg, redis: redis, master: m, tunnel: cfg.Mode == config.Tunnel, shared: cfg.Mode == config.Shared, guards: guards(cfg), reads: readsReplicas(cfg)}
+	return &listener{proxy: p, cfg: cfg, redisLogin: redis, master: m, tunnel: cfg.Mode == config.Tunnel, shared: cfg.Mode == config.Shared, guardsWrites: guardsWrites(cfg), readsReplicas: readsReplicas(cfg)}
 }
 
 // readsReplicas reports whether commands that only read go to any of the replicas. A listener of
@@ -59,69 +59,69 @@ func readsReplicas(cfg config.Listener) bool {
 
 // isVirtual reports whether a virtual router manages the address.
 func isVirtual(address string, instances []config.VIP) bool {
-	at, err := netip.ParseAddrPort(address)
+	addrPort, err := netip.ParseAddrPort(address)
 	return err == nil && slices.ContainsFunc(instances, func(v config.VIP) bool {
-		return slices.Contains(v.Addresses, at.Addr())
+		return slices.Contains(v.Addresses, addrPort.Addr())
 	})
 }
 
-// login returns the user that upstreams of this listener log in as before their client does:
+// upstreamLogin returns the user that upstreams of this listener log in as before their client does:
 // holdfast's own, if the listener trusts its clients or checks a password itself; otherwise
 // none.
-func (on *listener) login() config.Login {
-	if on.cfg.Trust || on.cfg.Password != "" {
-		return config.Renewed(on.redis)
+func (lis *listener) upstreamLogin() config.Login {
+	if lis.cfg.Trust || lis.cfg.Password != "" {
+		return config.Renewed(lis.redisLogin)
 	}
 	return config.Login{}
 }
 
-// rebind is the longest pause between two attempts to bind an address. The first pauses are
+// maxBindRetryInterval is the longest pause between two attempts to bind an address. The first pauses are
 // shorter, because a predecessor may be about to release the port.
-const rebind = 100 * time.Millisecond
+const maxBindRetryInterval = 100 * time.Millisecond
 
 // serve accepts clients until ctx ends. If the address cannot be bound, serve tries again:
 // another process may be about to release it. TLS handshakes that have begun continue until
 // lasting ends.
-func (on *listener) serve(ctx, lasting context.Context) {
-	defer on.tls.wait()
-	defer on.p.entrances.Done()
+func (lis *listener) serve(ctx, handshakeCtx context.Context) {
+	defer lis.tls.wait()
+	defer lis.proxy.acceptors.Done()
 	pause := 5 * time.Millisecond
 	for ctx.Err() == nil {
-		ln, err := on.listen(ctx)
+		ln, err := lis.listen(ctx)
 		if err == nil {
-			err = on.accept(ctx, lasting, ln)
-			on.open.Store(nil)
+			err = lis.accept(ctx, handshakeCtx, ln)
+			lis.socket.Store(nil)
 			ln.Close()
-			on.bound.Store(nil)
+			lis.boundAddr.Store(nil)
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		why := err.Error()
-		on.fault.Store(&why)
-		on.talk.Event(time.Now(), "listen", why, on.p.log.Error()).Str("address", on.cfg.Address).Str("reason", why).Str("why", why).
+		reason := err.Error()
+		lis.listenErr.Store(&reason)
+		lis.logLimit.Event(time.Now(), "listen", reason, lis.proxy.log.Error()).Str("address", lis.cfg.Address).Str("reason", reason).Str("why", reason).
 			Msg("cannot listen; choose another listeners[].address or free this one (trying again)")
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
-			pause = min(2*pause, rebind)
+			pause = min(2*pause, maxBindRetryInterval)
 		}
 	}
 }
 
 // listen uses the socket of a predecessor, or binds the address.
-func (on *listener) listen(ctx context.Context) (*net.TCPListener, error) {
+func (lis *listener) listen(ctx context.Context) (*net.TCPListener, error) {
 	var lc net.ListenConfig
-	if on.virtual {
-		lc.Control = bindFree
+	if lis.virtual {
+		lc.Control = enableFreeBind
 	}
-	f := on.inherited
-	on.inherited = nil
-	return handover.Listen(ctx, f, &lc, on.cfg.Address)
+	f := lis.inherited
+	lis.inherited = nil
+	return handover.Listen(ctx, f, &lc, lis.cfg.Address)
 }
 
 // accept hands clients to the loops until ctx ends or the socket fails.
-func (on *listener) accept(ctx, lasting context.Context, ln *net.TCPListener) error {
+func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListener) error {
 	// A net.Listener would create a net.Conn, with an entry in the runtime's poller, where a
 	// loop needs only a descriptor.
 	f, err := ln.File()
@@ -134,32 +134,32 @@ func (on *listener) accept(ctx, lasting context.Context, ln *net.TCPListener) er
 		return err
 	}
 	addr := ln.Addr().String()
-	on.occupy(addr)
-	on.open.Store(ln)
-	on.bound.Store(&addr)
-	on.fault.Store(nil)
-	on.p.log.Info().Str("address", addr).Str("master", on.master.name).Str("mode", string(on.cfg.Mode)).Msg("listening")
+	lis.registerAddress(addr)
+	lis.socket.Store(ln)
+	lis.boundAddr.Store(&addr)
+	lis.listenErr.Store(nil)
+	lis.proxy.log.Info().Str("address", addr).Str("master", lis.master.name).Str("mode", string(lis.cfg.Mode)).Msg("listening")
 	stop := context.AfterFunc(ctx, func() { f.Close() })
 	defer stop()
 	pause := time.Duration(0)
 	for {
 		var fd int
-		var aerr error
+		var acceptErr error
 		err := raw.Read(func(lfd uintptr) bool {
-			fd, aerr = rawAccept(int(lfd))
-			return aerr != syscall.EAGAIN
+			fd, acceptErr = rawAccept(int(lfd))
+			return acceptErr != syscall.EAGAIN
 		})
 		switch {
 		case err != nil:
 			return err
-		case aerr == nil:
+		case acceptErr == nil:
 			pause = 0
-			on.welcome(lasting, fd)
-		case errors.Is(aerr, syscall.ECONNABORTED) || errors.Is(aerr, syscall.EINTR):
+			lis.admit(handshakeCtx, fd)
+		case errors.Is(acceptErr, syscall.ECONNABORTED) || errors.Is(acceptErr, syscall.EINTR):
 		default:
 			// Out of descriptors or memory: back off as net/http does.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			on.talk.Event(time.Now(), "accept", aerr.Error(), on.p.log.Warn()).Str("address", addr).Str("reason", aerr.Error()).Str("why", aerr.Error()).Msg("cannot accept")
+			lis.logLimit.Event(time.Now(), "accept", acceptErr.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", acceptErr.Error()).Str("why", acceptErr.Error()).Msg("cannot accept")
 			select {
 			case <-ctx.Done():
 			case <-time.After(pause):
@@ -168,110 +168,110 @@ func (on *listener) accept(ctx, lasting context.Context, ln *net.TCPListener) er
 	}
 }
 
-// welcome hands a client to a loop, or rejects it in Redis' words (not if TLS is expected: the
+// admit hands a client to a loop, or rejects it in Redis' words (not if TLS is expected: the
 // client could not read them yet).
-func (on *listener) welcome(ctx context.Context, fd int) {
-	p := on.p
+func (lis *listener) admit(ctx context.Context, fd int) {
+	p := lis.proxy
 	p.accepted.Add(1)
-	on.arriving.Add(1)
-	if limit := on.exceeded(p.clients.Add(1)); limit != "" {
-		p.turnedAway.Add(1)
-		if on.tls == nil {
+	lis.unassigned.Add(1)
+	if limit := lis.exceededLimit(p.clients.Add(1)); limit != "" {
+		p.rejected.Add(1)
+		if lis.tls == nil {
 			rawWrite(fd, []byte(textMaxClients))
 		}
-		on.turnAway(fd)
-		on.talk.Event(time.Now(), "full", limit, p.log.Warn()).Str("address", on.cfg.Address).Str("limit", limit).Int64("clients", p.clients.Load()).
+		lis.reject(fd)
+		lis.logLimit.Event(time.Now(), "full", limit, p.log.Warn()).Str("address", lis.cfg.Address).Str("limit", limit).Int64("clients", p.clients.Load()).
 			Msg("refused a client, because a limit is reached")
 		return
 	}
-	if on.tls == nil {
-		on.hand(guest{fd: fd})
+	if lis.tls == nil {
+		lis.assignToLoop(acceptedConn{fd: fd})
 		return
 	}
-	on.tls.begin(ctx, on, fd)
+	lis.tls.startHandshake(ctx, lis, fd)
 }
 
-// exceeded returns the limit that leaves no room for a new client, or "". The client is already
+// exceededLimit returns the limit that leaves no room for a new client, or "". The client is already
 // counted. At a limit, a client whose TLS handshake is not finished gives way.
-func (on *listener) exceeded(clients int64) (limit string) {
-	p, b := on.p, on.p.files.budget()
+func (lis *listener) exceededLimit(clients int64) (limit string) {
+	p, b := lis.proxy, lis.proxy.fds.budget()
 	switch {
 	case clients > p.maxClients:
 		limit = "limits.max_clients"
-	case p.files.needed() > b.clients:
+	case p.fds.numLongLived() > b.clients:
 		limit = "LimitNOFILE"
-	case on.awaitFile(b):
+	case lis.waitForFD(b):
 		return ""
 	default:
 		return "LimitNOFILE"
 	}
 	// Clients that have given way keep their descriptors until their goroutines run.
-	if p.files.open() <= b.brief && p.admission.unfinished.makeRoom() {
+	if p.fds.numOpen() <= b.shortLived && p.tlsLimits.inProgress.evictOne() {
 		return ""
 	}
 	return limit
 }
 
-// awaitFile reports whether the descriptors of a new client fit. If spare connections or logins
+// waitForFD reports whether the descriptors of a new client fit. If spare connections or logins
 // have taken them, it waits a moment; if the shortage lasts, later clients do not wait.
-func (on *listener) awaitFile(b budget) bool {
-	for on.p.files.taken() > b.lasting {
+func (lis *listener) waitForFD(b fdBudget) bool {
+	for lis.proxy.fds.numCommitted() > b.longLived {
 		now := time.Now()
-		if on.short.IsZero() {
-			on.short = now
+		if lis.fdShortageSince.IsZero() {
+			lis.fdShortageSince = now
 		}
-		if on.p.files.closeSpares(now); now.Sub(on.short) >= fileWait/2 {
+		if lis.proxy.fds.closeSpares(now); now.Sub(lis.fdShortageSince) >= fdWaitTimeout/2 {
 			return false
 		}
-		time.Sleep(beat / 4)
+		time.Sleep(tickInterval / 4)
 	}
-	on.short = time.Time{}
+	lis.fdShortageSince = time.Time{}
 	return true
 }
 
-// guest is a client that no loop owns yet.
-type guest struct {
-	fd    int
-	id    uint64  // set by hand
-	tls   *secure // nil: no TLS
-	early []byte  // already received
+// acceptedConn is a client that no loop owns yet.
+type acceptedConn struct {
+	fd        int
+	id        uint64   // set by hand
+	tls       *tlsConn // nil: no TLS
+	earlyData []byte   // already received
 }
 
-// hand gives a client an id and its loop.
-func (on *listener) hand(g guest) {
-	tune(g.fd)
-	p := on.p
-	g.id = p.next.Add(1)
-	l := p.homeOf(g.id)
-	if !l.post(func(l *loop) { l.open(g, on); on.arriving.Add(-1) }) {
-		on.turnAway(g.fd)
+// assignToLoop gives a client an id and its loop.
+func (lis *listener) assignToLoop(conn acceptedConn) {
+	setClientSocketOptions(conn.fd)
+	p := lis.proxy
+	conn.id = p.lastClientID.Add(1)
+	l := p.loopForClient(conn.id)
+	if !l.post(func(l *loop) { l.openSession(conn, lis); lis.unassigned.Add(-1) }) {
+		lis.reject(conn.fd)
 	}
 }
 
-// turnAway closes the connection of a client that no loop has got.
-func (on *listener) turnAway(fd int) {
-	on.uncount()
+// reject closes the connection of a client that no loop has got.
+func (lis *listener) reject(fd int) {
+	lis.releaseClientSlot()
 	closeFD(fd)
 }
 
-// uncount removes a client that no loop has got from the counts.
-func (on *listener) uncount() {
-	on.p.clients.Add(-1)
-	on.arriving.Add(-1)
+// releaseClientSlot removes a client that no loop has got from the counts.
+func (lis *listener) releaseClientSlot() {
+	lis.proxy.clients.Add(-1)
+	lis.unassigned.Add(-1)
 }
 
-func (on *listener) stats() ListenerStats {
-	st := ListenerStats{Address: on.cfg.Address, Master: on.master.name, Mode: string(on.cfg.Mode), Clients: int(on.clients.Load()),
-		Acknowledge: on.cfg.Acknowledge, AcknowledgeWithout: on.cfg.AcknowledgeWithout}
-	if a := on.bound.Load(); a != nil {
+func (lis *listener) stats() ListenerStats {
+	st := ListenerStats{Address: lis.cfg.Address, Master: lis.master.name, Mode: string(lis.cfg.Mode), Clients: int(lis.clients.Load()),
+		Acknowledge: lis.cfg.Acknowledge, AcknowledgeWithout: lis.cfg.AcknowledgeWithout}
+	if a := lis.boundAddr.Load(); a != nil {
 		st.Address, st.Bound = *a, true
 	}
-	if why := on.fault.Load(); why != nil {
-		st.Error = *why
+	if reason := lis.listenErr.Load(); reason != nil {
+		st.Error = *reason
 	}
-	st.TLS = on.tls.stats()
-	for _, l := range on.p.loops {
-		st.join(l.traffic[on.index].told.Load())
+	st.TLS = lis.tls.stats()
+	for _, l := range lis.proxy.loops {
+		st.add(l.traffic[lis.index].published.Load())
 	}
 	return st
 }

@@ -17,7 +17,7 @@ import (
 // crowd is all who came to a lobby, in a bubble with a clock of its own.
 type crowd struct {
 	*testing.T
-	lobby *lobby
+	lobby *handshakeLimiter
 	in    chan *visitor // in the order in which they were let in
 }
 
@@ -25,18 +25,18 @@ type crowd struct {
 type visitor struct {
 	ctx    context.Context
 	end    context.CancelCauseFunc
-	caller atomic.Pointer[caller] // nil until it is let in
+	caller atomic.Pointer[ticket] // nil until it is let in
 }
 
-func (v *visitor) ousted() bool { return context.Cause(v.ctx) == errOusted }
+func (v *visitor) ousted() bool { return context.Cause(v.ctx) == errEvicted }
 
 func inLobby(t *testing.T, f func(*crowd)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{T: t, lobby: newLobby(100, 10, time.Second), in: make(chan *visitor, 100)}
+		c := &crowd{T: t, lobby: newHandshakeLimiter(100, 10, time.Second), in: make(chan *visitor, 100)}
 		f(c)
 		c.others(0)
-		if l := c.lobby; l.inside != 0 || len(l.sources) != 0 || len(l.queue) != 0 {
-			t.Errorf("left are %d inside, %d sources, %d in the queue", l.inside, len(l.sources), len(l.queue))
+		if l := c.lobby; l.active != 0 || len(l.sources) != 0 || len(l.queue) != 0 {
+			t.Errorf("left are %d inside, %d sources, %d in the queue", l.active, len(l.sources), len(l.queue))
 		}
 	})
 }
@@ -47,14 +47,14 @@ func (c *crowd) come(n int, from string) (all []*visitor) {
 		v := new(visitor)
 		v.ctx, v.end = context.WithCancelCause(c.Context())
 		go func() {
-			caller, err := c.lobby.enter(v.ctx, sourceOf(from+":1"), v.end)
+			caller, err := c.lobby.acquire(v.ctx, sourcePrefix(from+":1"), v.end)
 			if err != nil {
 				return
 			}
 			v.caller.Store(caller)
 			c.in <- v
 			<-v.ctx.Done()
-			caller.leave()
+			caller.release()
 		}()
 		synctest.Wait()
 		all = append(all, v)
@@ -73,7 +73,7 @@ func depart(visitors ...*visitor) {
 func (c *crowd) others(n int) {
 	c.lobby.mu.Lock()
 	defer c.lobby.mu.Unlock()
-	c.lobby.inside += n
+	c.lobby.active += n
 }
 
 func (c *crowd) pass(d time.Duration) {
@@ -86,7 +86,7 @@ func (c *crowd) pass(d time.Duration) {
 func TestSilentClientsGiveWay(t *testing.T) {
 	inLobby(t, func(c *crowd) {
 		silent := c.come(10, "10.0.0.1")
-		silent[0].caller.Load().keepsWaiting(false) // for us
+		silent[0].caller.Load().setIdle(false) // for us
 		c.pass(time.Minute)
 		other := c.come(1, "10.0.0.2")
 		if other[0].caller.Load() == nil || slices.ContainsFunc(silent, (*visitor).ousted) {

@@ -21,141 +21,143 @@ const (
 	textHelloAuth  = "-NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time\r\n"
 )
 
-// wrongPass makes the server reply as to a wrong login. (Since Redis 7.2 a failed AUTH in a
+// cmdWrongPass makes the server reply as to a wrong login. (Since Redis 7.2 a failed AUTH in a
 // transaction has no reply at all, so that the next result would be taken for it.)
-var wrongPass = command.Encode("EVAL", "return redis.error_reply('"+strings.Trim(textWrongPass, "-\r\n")+"')", "0")
+var cmdWrongPass = command.Encode("EVAL", "return redis.error_reply('"+strings.Trim(textWrongPass, "-\r\n")+"')", "0")
 
-// admitStranger serves a client that has not presented the password: it may do what Redis
+// handleUnauthenticated serves a client that has not presented the password: it may do what Redis
 // allows without authentication. None of its commands is ever pending.
-func (l *local) admitStranger(s *session, k command.Kind, frame []byte) bool {
+func (l *localHandler) handleUnauthenticated(s *session, k command.Kind, frame []byte) bool {
 	switch k {
 	case command.Auth, command.Hello:
-		return l.admitLogin(s, k, frame)
+		return l.handleAuth(s, k, frame)
 	case command.Reset:
-		s.out.speakUp()
-		return l.reply(s, "+RESET\r\n")
+		s.out.enableReplies()
+		return l.replyToAuth(s, "+RESET\r\n")
 	case command.Exec:
-		return l.reply(s, textExecNoAuth)
+		return l.replyToAuth(s, textExecNoAuth)
 	}
-	return l.reply(s, textNoAuth)
+	return l.replyToAuth(s, textNoAuth)
 }
 
-// reply answers a command that is not forwarded, with nothing pending. It returns false if the
+// replyToAuth answers a command that is not forwarded, with nothing pending. It returns false if the
 // session is closed.
-func (l *local) reply(s *session, text string) bool {
-	s.accepted(1)
+func (l *localHandler) replyToAuth(s *session, text string) bool {
+	s.countAccepted(1)
 	if text[0] == '-' {
-		s.site.refuse(s, refusedAuth)
+		s.backend.countRefused(s, refusedAuth)
 	} else {
-		s.site.answered(s, 1)
+		s.backend.countAnswered(s, 1)
 	}
-	return l.answers.give(s, text)
+	return l.replies.sendLocalReply(s, text)
 }
 
-// admitLogin handles AUTH, and the AUTH option of HELLO. The rest of a HELLO is forwarded
+// handleAuth handles AUTH, and the AUTH option of HELLO. The rest of a HELLO is forwarded
 // without it.
-func (l *local) admitLogin(s *session, k command.Kind, frame []byte) bool {
+func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool {
 	if s.state.InMulti() {
-		l.requests.push(s, k, s.on.loginInMulti(k, frame))
+		l.requests.enqueue(s, k, s.listener.rewriteAuthInMulti(k, frame))
 		return true
 	}
-	in, fault := command.ParseLogin(k, frame)
+	login, errReply := command.ParseLogin(k, frame)
 	switch {
 	case s.state.Subscribed() && !s.state.RESP3():
-		in.Rest = frame // the server refuses it in any case
-	case fault != "":
-		return l.reply(s, fault)
-	case in.Given && !s.present(in.User, in.Pass):
-		return l.reply(s, textWrongPass)
+		login.Rest = frame // the server refuses it in any case
+	case errReply != "":
+		return l.replyToAuth(s, errReply)
+	case login.Given && !s.authenticate(login.User, login.Pass):
+		return l.replyToAuth(s, textWrongPass)
 	case k == command.Auth:
-		return l.reply(s, "+OK\r\n")
-	case !s.login.authed:
-		return l.reply(s, textHelloAuth)
+		return l.replyToAuth(s, "+OK\r\n")
+	case !s.auth.authenticated:
+		return l.replyToAuth(s, textHelloAuth)
 	}
-	if s.shares() {
-		if done, ok := l.admitHello(s, in); done {
+	if s.usesSharedPool() {
+		if handled, ok := l.handleHello(s, login); handled {
 			return ok
 		}
-		if !l.places.pinTo(s, command.PinLogin, keyAfter(s, in)) {
+		if !l.placement.pin(s, command.PinLogin, keyAfterLogin(s, login)) {
 			return false
 		}
 	}
 	if s.phase == phaseIdle {
-		l.hold.need(s)
+		l.hold.requestUpstream(s)
 	}
-	if s.phase != phaseAttached || !s.up.usable() {
+	if s.phase != phaseAttached || !s.upstream.usable() {
 		return false
 	}
-	if s.busy() {
+	if s.stallIfPending() {
 		return false
 	}
-	l.requests.push(s, command.Hello, in.Rest)
-	s.pend.last().flag |= flagAlone
+	l.requests.enqueue(s, command.Hello, login.Rest)
+	s.pending.last().flags |= flagBlocksPipeline
 	return true
 }
 
-// unanswered reports whether a reply belongs to the PING that holdfast sent after a command,
+// handleMissingReply reports whether a reply belongs to the PING that holdfast sent after a command,
 // which then got no reply. Since Redis 7.2 a failed login gets none while other data is on its
 // way to the client, which is always possible if the client has subscriptions. No server
 // replies to the MONITOR of a client that monitors already.
-func (u *upstream) unanswered(e *entry, frame []byte) bool {
-	s := u.s
+func (u *upstream) handleMissingReply(e *pendingEntry, frame []byte) bool {
+	s := u.session
 	if string(frame) != "+PONG\r\n" {
 		return false
 	}
 	switch e.kind {
 	case command.Auth, command.Hello:
-		s.pend.dropLast() // the PING
-		e.kind, e.want = command.Answer, uint16(answerWrongPass)
+		s.pending.dropLast() // the PING
+		e.kind, e.arg = command.Answer, uint16(replyWrongPass)
 	case command.Monitor:
-		s.pend.dropLast()
-		s.answered()
+		s.pending.dropLast()
+		s.completeCommand()
 	default:
 		return false
 	}
 	return true
 }
 
-// loginInMulti returns what a transaction gets in place of a login to holdfast: a command whose
+// rewriteAuthInMulti returns what a transaction gets in place of a login to holdfast: a command whose
 // result in EXEC is what the client would have been told.
-func (on *listener) loginInMulti(k command.Kind, frame []byte) []byte {
-	in, fault := command.ParseLogin(k, frame)
-	switch right := on.knows(in.User, in.Pass); {
-	case fault != "" || !in.Given:
+func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
+	login, errReply := command.ParseLogin(k, frame)
+	switch correct := lis.checkPassword(login.User, login.Pass); {
+	case errReply != "" || !login.Given:
 		return frame
-	case right && k == command.Auth:
-		return unwatch // has no effect in EXEC, and its reply is +OK
-	case right:
-		return in.Rest
+	case correct && k == command.Auth:
+		return cmdUnwatch // has no effect in EXEC, and its reply is +OK
+	case correct:
+		return login.Rest
 	}
-	return wrongPass
+	return cmdWrongPass
 }
 
-// knows reports whether these are the listener's user name and its current password.
-func (on *listener) knows(user, pass []byte) bool {
-	current := config.Renewed(config.Login{Password: on.cfg.Password, PasswordFile: on.cfg.PasswordFile}).Password
+// checkPassword reports whether these are the listener's user name and its current password.
+func (lis *listener) checkPassword(user, pass []byte) bool {
+	current := config.Renewed(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
 	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(current)) == 1
 }
 
-// followPasswords follows the files of the listener's password and of its login at the nodes,
+// watchPasswordFiles follows the files of the listener's password and of its login at the nodes,
 // until ctx ends.
-func (on *listener) followPasswords(ctx context.Context, running *sync.WaitGroup) {
-	running.Go(func() { config.FollowPassword(ctx, on.p.log, on.cfg.Password, on.cfg.PasswordFile) })
-	running.Go(func() { config.FollowPassword(ctx, on.p.log, on.redis.Password, on.redis.PasswordFile) })
+func (lis *listener) watchPasswordFiles(ctx context.Context, running *sync.WaitGroup) {
+	running.Go(func() { config.FollowPassword(ctx, lis.proxy.log, lis.cfg.Password, lis.cfg.PasswordFile) })
+	running.Go(func() {
+		config.FollowPassword(ctx, lis.proxy.log, lis.redisLogin.Password, lis.redisLogin.PasswordFile)
+	})
 }
 
-// present checks a login and records a correct one.
-func (s *session) present(user, pass []byte) bool {
-	ok := s.on.knows(user, pass)
+// authenticate checks a login and records a correct one.
+func (s *session) authenticate(user, pass []byte) bool {
+	ok := s.listener.checkPassword(user, pass)
 	if ok {
-		s.presented(true)
+		s.setAuthenticated(true)
 	}
 	return ok
 }
 
-// presented records whether the client has presented the listener's password, if there is one.
+// setAuthenticated records whether the client has presented the listener's password, if there is one.
 // Until then Redis' limits for unauthenticated clients apply.
-func (s *session) presented(it bool) {
-	s.login.authed, s.login.excused = it, false
-	s.in.req.Unauthenticated(!it)
+func (s *session) setAuthenticated(authenticated bool) {
+	s.auth.authenticated, s.auth.passwordExempt = authenticated, false
+	s.in.scanner.Unauthenticated(!authenticated)
 }

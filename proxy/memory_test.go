@@ -21,11 +21,11 @@ func (w *world) held() (in, out int) {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				if s := slot.s; s != nil {
+				if s := slot.session; s != nil {
 					out = max(out, cap(s.out.buf))
 					in = max(in, cap(s.in.buf))
-					if s.pend != nil {
-						in = max(in, cap(s.pend.log))
+					if s.pending != nil {
+						in = max(in, cap(s.pending.log))
 					}
 				}
 			}
@@ -171,7 +171,7 @@ func TestSlowReaderKeepsLittleAndLosesNothing(t *testing.T) {
 	c.want(pong, "PING")
 	eventually(t, "the buffer to be given back", func() bool {
 		_, out := w.held()
-		return out <= smallBuffer
+		return out <= smallBufferSize
 	})
 }
 
@@ -276,14 +276,14 @@ func TestNothingFollowsTheLastWord(t *testing.T) {
 		c, d := w.dial(), w.dial()
 		c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 		message := strings.Repeat("m", 50<<10)
-		owed := func() bool { _, out := w.held(); return out > smallBuffer }
+		owed := func() bool { _, out := w.held(); return out > smallBufferSize }
 		eventually(t, "messages to stand", func() bool { d.ask("PUBLISH", "ch", message); return owed() })
 		c.send(said)
 		eventually(t, "it to be read", func() bool {
 			closing := false
 			w.onLoop(w.p.loops[0], func(l *loop) {
 				for _, slot := range l.slots {
-					closing = closing || slot.s != nil && slot.s.end.closing
+					closing = closing || slot.session != nil && slot.session.closure.closing
 				}
 			})
 			return closing

@@ -187,7 +187,7 @@ func TestManyAreAnsweredLate(t *testing.T) {
 	withoutTLS(t)
 	w, a, _ := twoNodes(t)
 	a.Handle("INCR", func(on *redistest.Conn, _ []string) {
-		time.Sleep(patienceWithCalled / 10)
+		time.Sleep(quiesceTimeout / 10)
 		on.WriteRaw([]byte(integer(1)))
 	})
 	const busy = 20
@@ -250,7 +250,7 @@ func subscriber(t *testing.T) (w *world, a *redistest.ScriptedNode, c *client, f
 func TestMessageWithoutEnd(t *testing.T) {
 	withoutTLS(t)
 	w, a, _, first := subscriber(t)
-	piece := []byte(strings.Repeat("x", keepReply))
+	piece := []byte(strings.Repeat("x", maxBufferedReply))
 	a.Handle("SUBSCRIBE", func(on *redistest.Conn, _ []string) {
 		on.WriteRaw([]byte(array(bulk("subscribe"), bulk("ch"), integer(1)) + "*3\r\n" + bulk("message") + bulk("ch") + "$100000000000\r\n"))
 		for on.Number() != first.Conn && on.Flush() == nil {
@@ -262,8 +262,8 @@ func TestMessageWithoutEnd(t *testing.T) {
 	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
 	defer standIns.Close()
 	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
-	for id, i := range standIns.all {
-		if c, heard := standIns.release(i, id); c.Form != nil || len(heard) == 0 || len(heard) > next.p.unreadBytes+keepReply {
+	for id, i := range standIns.byID {
+		if c, heard := standIns.detach(i, id); c.Form != nil || len(heard) == 0 || len(heard) > next.p.maxOutputBytes+maxBufferedReply {
 			t.Errorf("%q, and %d bytes", c.Form, len(heard))
 		}
 	}
@@ -282,7 +282,7 @@ func TestSubscriberWithoutAStandIn(t *testing.T) {
 	}
 	goOn, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(w.addr), &StandIns{}) // the stand-in was lost on the way
 	must(t, err)
-	if err := goOn(all[0].Files[0], nil); err != errMissed {
+	if err := goOn(all[0].Files[0], nil); err != errShadowLost {
 		t.Errorf("it goes on: %v", err)
 	}
 	for _, fd := range all[0].Files {
@@ -378,7 +378,7 @@ func TestLargeCommandIsAnsweredFirst(t *testing.T) {
 	w, a, _ := twoNodes(t)
 	say := slow(a, "SET", ok)
 	c := w.dial()
-	c.cmd("SET", "k", strings.Repeat("x", 2*keepCommand))
+	c.cmd("SET", "k", strings.Repeat("x", 2*maxBufferedCommand))
 	w.await(a, "SET")
 	ctx, stop := context.WithTimeout(w.ctx, 50*time.Millisecond)
 	defer stop()

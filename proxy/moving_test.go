@@ -100,17 +100,17 @@ func TestWhoIsToldMaySayMore(t *testing.T) {
 		leaves      bool
 	}{
 		{0, -time.Hour, true},
-		{quietTime / 2, -time.Hour, true},
-		{quietTime, -time.Hour, false},
-		{movingTime / 2, movingTime / 2, true},
-		{movingTime, movingTime, false},
+		{drainQuietPeriod / 2, -time.Hour, true},
+		{drainQuietPeriod, -time.Hour, false},
+		{movingGracePeriod / 2, movingGracePeriod / 2, true},
+		{movingGracePeriod, movingGracePeriod, false},
 	} {
-		e := ending{told: told}
-		if got := e.leaves(told.Add(c.said), told.Add(c.since)); got != c.leaves {
+		e := closeState{movingSentAt: told}
+		if got := e.mayBeReconnecting(told.Add(c.said), told.Add(c.since)); got != c.leaves {
 			t.Errorf("%v after it was told, and having spoken at %v: %v", c.since, c.said, got)
 		}
 	}
-	if new(ending).leaves(told, told) {
+	if new(closeState).mayBeReconnecting(told, told) {
 		t.Error("who was not told is waited for")
 	}
 }

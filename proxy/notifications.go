@@ -19,75 +19,77 @@ const (
 	textNotifyUsage = "-ERR syntax error, expected CLIENT MAINT_NOTIFICATIONS ON|OFF [MOVING-ENDPOINT-TYPE none|internal-ip|internal-fqdn|external-ip|external-fqdn]\r\n"
 )
 
-// admitNotify answers CLIENT MAINT_NOTIFICATIONS, whatever the state of the connection: after
+// handleMaintNotifications answers CLIENT MAINT_NOTIFICATIONS, whatever the state of the connection: after
 // one error go-redis does not ask again, on any connection, until its process ends. In a
 // transaction Redis refuses it like any unknown command.
-func (l *local) admitNotify(s *session, frame []byte) (done, ok bool) {
-	to, asks, known := command.ParseNotify(frame)
-	if !asks {
+func (l *localHandler) handleMaintNotifications(s *session, frame []byte) (handled, ok bool) {
+	endpoint, isNotify, valid := command.ParseNotify(frame)
+	if !isNotify {
 		return false, false
 	}
-	if s.busy() {
+	if s.stallIfPending() {
 		return true, false
 	}
 	if s.state.InMulti() {
 		return false, false
 	}
 	if !s.state.RESP3() {
-		return true, l.tell(s, textNotifyProto)
+		return true, l.replyAsServer(s, textNotifyProto)
 	}
-	if !known {
-		return true, l.tell(s, textNotifyUsage)
+	if !valid {
+		return true, l.replyAsServer(s, textNotifyUsage)
 	}
-	if to == command.EndpointUnasked && !l.relax(s) {
+	if endpoint == command.EndpointUnasked && !l.notifyFailoverEnd(s) {
 		return true, false
 	}
-	s.state.Notify(to)
-	return true, l.tell(s, "+OK\r\n") && (l.notify(s) || s.phase != phaseClosed)
+	s.state.Notify(endpoint)
+	return true, l.replyAsServer(s, "+OK\r\n") && (l.notifyFailover(s) || s.phase != phaseClosed)
 }
 
 // Clients that have asked for maintenance notifications are told when a failover
 // begins and when commands go on, in the frames that Redis Software has for it.
 
-// failover is what clients are told about one failover. It is immutable.
-type failover struct {
-	on         bool   // not yet over
-	short      bool   // the wait is known to be short, see sentinel.Alert
-	begin, end []byte // the pushes
+// failoverNotice is what clients are told about one failover. It is immutable.
+type failoverNotice struct {
+	active             bool   // not yet over
+	shortWait          bool   // the wait is known to be short, see sentinel.Alert
+	beginPush, endPush []byte // the pushes
 }
 
-// extenders are libraries for which a notification never shortens a timeout. go-redis, node-redis
+// timeoutExtendingLibraries are libraries for which a notification never shortens a timeout. go-redis, node-redis
 // and redis-py replace theirs by 10 s, and an unknown library may do so, too.
-var extenders = [][]byte{[]byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
+var timeoutExtendingLibraries = [][]byte{[]byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
 
-// usesOneOf reports whether the client has named one of these libraries with CLIENT SETINFO.
-func (s *session) usesOneOf(libraries [][]byte) bool {
+// usesLibrary reports whether the client has named one of these libraries with CLIENT SETINFO.
+func (s *session) usesLibrary(libraries [][]byte) bool {
 	library := s.state.Library()
-	return slices.ContainsFunc(libraries, func(known []byte) bool {
-		return len(library) >= len(known) && bytes.EqualFold(library[:len(known)], known)
+	return slices.ContainsFunc(libraries, func(prefix []byte) bool {
+		return len(library) >= len(prefix) && bytes.EqualFold(library[:len(prefix)], prefix)
 	})
 }
 
-// concerns reports whether a client should use its timeouts for a failover now.
-func (f *failover) concerns(s *session) bool { return f.on && (f.short || s.usesOneOf(extenders)) }
+// appliesTo reports whether a client should use its timeouts for a failover now.
+func (notice *failoverNotice) appliesTo(s *session) bool {
+	return notice.active && (notice.shortWait || s.usesLibrary(timeoutExtendingLibraries))
+}
 
-// announce tells the loops of each failover of a master: when its first sign appears, before
+// watchFailoverAlerts tells the loops of each failover of a master: when its first sign appears, before
 // anything waits, and when commands continue or the failover is called off.
-func (p *Proxy) announce(ctx context.Context, m *master) {
-	for last := (&failover{end: p.newFailover(m).end}); ; { // a predecessor may have told a beginning
-		a, f := m.tracker.Alert(), last
+func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
+	for last := (&failoverNotice{endPush: p.newFailoverNotice(m).endPush}); ; { // a predecessor may have told a beginning
+		a, notice := m.tracker.Alert(), last
 		switch {
-		case a.On && !last.on, a.Short && !last.short:
-			f = p.newFailover(m)
-			f.short = a.Short
-		case a.On != last.on, a.Short != last.short:
-			f = &failover{on: a.On, begin: last.begin, end: last.end}
+		case a.On && !last.active, a.Short && !last.shortWait:
+			notice = p.newFailoverNotice(m)
+			notice.shortWait = a.Short
+		case a.On != last.active, a.Short != last.shortWait:
+			notice = &failoverNotice{active: a.On, beginPush: last.beginPush, endPush: last.endPush}
 		}
-		last = f
+		last = notice
 		for _, l := range p.loops {
 			l.post(func(l *loop) {
-				l.sites[m.index].failover = f
-				l.local.spread(m.index, f, 0)
+				l.backends[m.index].failoverNotice = notice
+				l.local.broadcastFailover(m.index, notice, 0)
 			})
 		}
 		select {
@@ -98,59 +100,59 @@ func (p *Proxy) announce(ctx context.Context, m *master) {
 	}
 }
 
-// newFailover numbers the two events. Clients ignore a number that they have seen, so numbers
+// newFailoverNotice numbers the two events. Clients ignore a number that they have seen, so numbers
 // increase, even across restarts. The time is how long commands may wait, in seconds.
-func (p *Proxy) newFailover(m *master) *failover {
-	no := p.events.Add(2)
-	return &failover{
-		on:    true,
-		begin: fmt.Appendf(nil, ">4\r\n$12\r\nFAILING_OVER\r\n:%d\r\n:%d\r\n$5\r\n[\"1\"]\r\n", no-1, p.maxWait(m)/time.Second),
-		end:   fmt.Appendf(nil, ">3\r\n$11\r\nFAILED_OVER\r\n:%d\r\n$5\r\n[\"1\"]\r\n", no),
+func (p *Proxy) newFailoverNotice(m *master) *failoverNotice {
+	eventID := p.lastEventID.Add(2)
+	return &failoverNotice{
+		active:    true,
+		beginPush: fmt.Appendf(nil, ">4\r\n$12\r\nFAILING_OVER\r\n:%d\r\n:%d\r\n$5\r\n[\"1\"]\r\n", eventID-1, p.maxWait(m)/time.Second),
+		endPush:   fmt.Appendf(nil, ">3\r\n$11\r\nFAILED_OVER\r\n:%d\r\n$5\r\n[\"1\"]\r\n", eventID),
 	}
 }
 
-// toldAtOnce is how many clients a loop tells before it handles other work.
-const toldAtOnce = 256
+// notifyBatchSize is how many clients a loop tells before it handles other work.
+const notifyBatchSize = 256
 
-// spread tells the clients from descriptor fd on what they do not know yet.
-func (l *local) spread(index int, f *failover, fd int) {
-	site := l.sites[index]
-	for told := 0; fd < len(l.slots) && site.failover == f; fd++ {
-		if told == toldAtOnce {
-			l.post(func(l *loop) { l.local.spread(index, f, fd) })
+// broadcastFailover tells the clients from descriptor fd on what they do not know yet.
+func (l *localHandler) broadcastFailover(index int, notice *failoverNotice, fd int) {
+	backend := l.backends[index]
+	for notified := 0; fd < len(l.slots) && backend.failoverNotice == notice; fd++ {
+		if notified == notifyBatchSize {
+			l.post(func(l *loop) { l.local.broadcastFailover(index, notice, fd) })
 			return
 		}
-		if s := l.slots[fd].s; s != nil && s.site == site && l.notify(s) {
-			told++
+		if s := l.slots[fd].session; s != nil && s.backend == backend && l.notifyFailover(s) {
+			notified++
 		}
 	}
 }
 
-// notify tells a client what it does not know yet about a failover, if it has asked for
+// notifyFailover tells a client what it does not know yet about a failover, if it has asked for
 // notifications: the beginning once, and then the end once. In the middle of a reply, or while
 // the protocol may be changing, this is postponed until the reply ends.
-func (l *local) notify(s *session) (told bool) {
-	f := s.site.failover
-	if s.out.untold = false; f == nil || s.end.closing || s.state.Notified() == command.EndpointUnasked || f.concerns(s) == s.out.braced {
+func (l *localHandler) notifyFailover(s *session) (notified bool) {
+	notice := s.backend.failoverNotice
+	if s.out.notificationPending = false; notice == nil || s.closure.closing || s.state.Notified() == command.EndpointUnasked || notice.appliesTo(s) == s.out.failoverNotified {
 		return false
 	}
-	if s.out.untold = s.pend.alone() || s.midReply() || s.sight.batch != nil; s.out.untold {
+	if s.out.notificationPending = s.pending.blocksPipeline() || s.midReply() || s.readPos.batch != nil; s.out.notificationPending {
 		return false
 	}
-	if s.out.braced = !s.out.braced; !s.out.braced {
-		return l.answers.send(s, f.end)
+	if s.out.failoverNotified = !s.out.failoverNotified; !s.out.failoverNotified {
+		return l.replies.send(s, notice.endPush)
 	}
-	return l.answers.send(s, f.begin)
+	return l.replies.send(s, notice.beginPush)
 }
 
-// relax tells a client the end of a failover whose beginning it was told, before it can no
+// notifyFailoverEnd tells a client the end of a failover whose beginning it was told, before it can no
 // longer receive or no longer wants notifications. It returns false if the session is closed.
-func (l *local) relax(s *session) bool {
-	if !s.out.braced {
+func (l *localHandler) notifyFailoverEnd(s *session) bool {
+	if !s.out.failoverNotified {
 		return true
 	}
-	s.out.braced, s.out.untold = false, true // in case the command fails and the client still wants notifications
-	return l.answers.send(s, s.site.failover.end)
+	s.out.failoverNotified, s.out.notificationPending = false, true // in case the command fails and the client still wants notifications
+	return l.replies.send(s, s.backend.failoverNotice.endPush)
 }
 
 // Clients that have asked for maintenance notifications are told when this process ends, so
@@ -158,47 +160,47 @@ func (l *local) relax(s *session) bool {
 // their connection ends.
 
 const (
-	// movingTime is how long they are said to have. Libraries reconnect after half of it; those
+	// movingGracePeriod is how long they are said to have. Libraries reconnect after half of it; those
 	// that count in whole seconds, at once.
-	movingTime = time.Second
-	// quietTime is how long such a client must have sent nothing before its connection is
+	movingGracePeriod = time.Second
+	// drainQuietPeriod is how long such a client must have sent nothing before its connection is
 	// closed.
-	quietTime = 100 * time.Millisecond
+	drainQuietPeriod = 100 * time.Millisecond
 )
 
 // movingPush names no new address: the present one will lead to another process, directly or
 // through a balancer.
 func (p *Proxy) movingPush() []byte {
-	return fmt.Appendf(nil, ">4\r\n$6\r\nMOVING\r\n:%d\r\n:%d\r\n_\r\n", p.events.Add(1), movingTime/time.Second)
+	return fmt.Appendf(nil, ">4\r\n$6\r\nMOVING\r\n:%d\r\n:%d\r\n_\r\n", p.lastEventID.Add(1), movingGracePeriod/time.Second)
 }
 
-// movers are libraries that accept a MOVING without an address, whatever they have asked for.
+// movingAwareLibraries are libraries that accept a MOVING without an address, whatever they have asked for.
 // node-redis does not: it would end its whole program.
-var movers = [][]byte{[]byte("go-redis"), []byte("redis-py"), []byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
+var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
 
-// move tells a client to reconnect, if that helps the client.
-func (l *local) move(s *session, push []byte) {
-	switch to := s.state.Notified(); {
-	case to == command.EndpointUnasked || s.state.Listens() || s.end.closing || !s.end.told.IsZero() || s.pend.alone() || s.midReply():
+// sendMovingPush tells a client to reconnect, if that helps the client.
+func (l *localHandler) sendMovingPush(s *session, push []byte) {
+	switch endpoint := s.state.Notified(); {
+	case endpoint == command.EndpointUnasked || s.state.Listens() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
 		return
-	case s.sight.batch != nil && s.sight.batch.r.streamsTo() == s:
+	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
 		return
-	case to != command.EndpointNone && !s.usesOneOf(movers):
+	case endpoint != command.EndpointNone && !s.usesLibrary(movingAwareLibraries):
 		return
-	case !s.site.view.Serving() && !s.usesOneOf(extenders):
+	case !s.backend.view.Serving() && !s.usesLibrary(timeoutExtendingLibraries):
 		return // go-redis would use its 10 s on the next connection, where commands wait, too
 	}
-	if l.answers.send(s, push) {
-		s.end.told = l.now
+	if l.replies.send(s, push) {
+		s.closure.movingSentAt = l.now
 	}
 }
 
-// leaves reports whether a client that was told to reconnect may be about to do so. sent is
+// mayBeReconnecting reports whether a client that was told to reconnect may be about to do so. sent is
 // when its last command was sent.
-func (e *ending) leaves(sent, now time.Time) bool {
-	last := e.told
-	if sent.After(last) {
-		last = sent
+func (c *closeState) mayBeReconnecting(sentAt, now time.Time) bool {
+	last := c.movingSentAt
+	if sentAt.After(last) {
+		last = sentAt
 	}
-	return now.Sub(e.told) < movingTime && now.Sub(last) < quietTime
+	return now.Sub(c.movingSentAt) < movingGracePeriod && now.Sub(last) < drainQuietPeriod
 }

@@ -25,7 +25,7 @@ func (w *world) notifiedAs(library string) *client {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				if s := slot.s; s != nil && integer(int(s.id)) == id {
+				if s := slot.session; s != nil && integer(int(s.id)) == id {
 					s.state.Accept(command.Client, command.Encode(setinfo...))
 				}
 			}

@@ -6,109 +6,109 @@ import (
 	"holdfast/proxy/command"
 )
 
-// answers decides what replies mean, and sends clients what they are due.
-type answers struct{ *loop }
+// replyHandler decides what replies mean, and sends clients what they are due.
+type replyHandler struct{ *loop }
 
-// outlet is the way of replies to a client.
-type outlet struct {
-	buf     []byte        // what the client's socket did not take; with TLS, records
-	held    *withheld     // withheld until replicas have confirmed a write; nil: nothing
-	wrote   bool          // the reply that was just settled must be withheld
-	yield   command.Yield // and what it means to the client
-	replies replies       // which replies the client wants (CLIENT REPLY)
-	deaf    bool          // the client receives nothing more; what it has sent is still executed
-	braced  bool          // the client was told that a failover has begun, and not yet that it is over
-	untold  bool          // the client must be told about a failover when its current reply ends
+// clientOutput is the way of replies to a client.
+type clientOutput struct {
+	buf                 []byte              // what the client's socket did not take; with TLS, records
+	unconfirmed         *unconfirmedReplies // withheld until replicas have confirmed a write; nil: nothing
+	needsAck            bool                // the reply that was just settled must be withheld
+	replyEffect         command.Yield       // and what it means to the client
+	replyMode           replyMode           // which replies the client wants (CLIENT REPLY)
+	writeClosed         bool                // the client receives nothing more; what it has sent is still executed
+	failoverNotified    bool                // the client was told that a failover has begun, and not yet that it is over
+	notificationPending bool                // the client must be told about a failover when its current reply ends
 }
 
 // size returns how many bytes are kept for the client, for any reason.
-func (o *outlet) size() int { return len(o.buf) + o.held.size() }
+func (out *clientOutput) size() int { return len(out.buf) + out.unconfirmed.size() }
 
 // midReply reports whether the client has received only a part of a reply or of a message.
 func (s *session) midReply() bool {
-	u := s.up
-	return u != nil && u.s == s && (u.tail == tailPaired || u.tail == tailUnpaired)
+	u := s.upstream
+	return u != nil && u.session == s && (u.streamMode == streamReply || u.streamMode == streamPush)
 }
 
 // send sends bytes to the client, in order. It returns false if the session is closed.
-func (l *answers) send(s *session, p []byte) bool {
+func (l *replyHandler) send(s *session, p []byte) bool {
 	if s.phase == phaseClosed {
 		return false // its descriptor may already belong to another session
 	}
-	if s.out.deaf {
-		s.sent.at = l.now
+	if s.out.writeClosed {
+		s.lastSend.at = l.now
 		return true
 	}
-	if s.out.held != nil {
-		s.out.held.extend(p)
-		l.unread += len(p)
+	if s.out.unconfirmed != nil {
+		s.out.unconfirmed.extend(p)
+		l.outputBytes += len(p)
 		return true
 	}
-	l.put(s, p)
+	l.writeOrBuffer(s, p)
 	return true
 }
 
-// put is send for bytes that are not withheld.
-func (l *answers) put(s *session, p []byte) {
+// writeOrBuffer is send for bytes that are not withheld.
+func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
 	if len(p) == 0 {
 		return
 	}
-	if s.watch.over() {
-		l.stop(s)
+	if s.stopwatch.isDone() {
+		l.stopStopwatch(s)
 	}
 	if s.tls != nil {
-		p = l.seal(s.tls, p)
+		p = l.encrypt(s.tls, p)
 	}
 	if len(s.out.buf) == 0 {
-		p = p[l.write(s, p):]
+		p = p[l.writeClient(s, p):]
 	}
 	if len(p) > 0 {
-		s.out.buf = l.spare.join(s.out.buf, p)
-		l.unread += len(p)
+		s.out.buf = l.buffers.appendTo(s.out.buf, p)
+		l.outputBytes += len(p)
 	}
 }
 
-// write writes to the client's socket and returns how much of p is done with. If the client has
+// writeClient writes to the client's socket and returns how much of p is done with. If the client has
 // gone, that is all of p: its commands are still executed.
-func (l *answers) write(s *session, p []byte) (n int) {
+func (l *replyHandler) writeClient(s *session, p []byte) (n int) {
 	n, errno := rawWrite(s.fd, p)
 	if errno != 0 && errno != syscall.EAGAIN {
-		l.deafen(s)
+		l.markWriteClosed(s)
 		shutdownWrite(s.fd) // so that the client sees an end, whatever the error was
 		return len(p)
 	}
-	s.delivered(n)
+	s.countBytesOut(n)
 	return n
 }
 
-// deafen records that the client receives nothing more. Its commands are still executed, unless
+// markWriteClosed records that the client receives nothing more. Its commands are still executed, unless
 // they make no progress: a beat checks that.
-func (l *answers) deafen(s *session) {
-	if !s.out.deaf {
-		s.out.deaf, s.sent.at = true, l.now
-		l.hold.arm()
+func (l *replyHandler) markWriteClosed(s *session) {
+	if !s.out.writeClosed {
+		s.out.writeClosed, s.lastSend.at = true, l.now
+		l.hold.scheduleScan()
 	}
 }
 
 // flushClient writes what the client's socket did not take before. It returns false if the
 // session is closed.
-func (l *answers) flushClient(s *session) bool {
-	n := l.write(s, s.out.buf)
-	l.unread -= n
+func (l *replyHandler) flushClient(s *session) bool {
+	n := l.writeClient(s, s.out.buf)
+	l.outputBytes -= n
 	if n < len(s.out.buf) {
-		s.out.buf = l.spare.rest(s.out.buf, n)
+		s.out.buf = l.buffers.trimFront(s.out.buf, n)
 		return true
 	}
-	s.out.buf = l.spare.put(s.out.buf)
-	if b := s.sight.batch; b != nil {
-		l.reads.readOn(b.r)
+	s.out.buf = l.buffers.put(s.out.buf)
+	if b := s.readPos.batch; b != nil {
+		l.replicas.unthrottle(b.replica)
 	}
-	if s.end.closing && s.out.held == nil {
-		l.close(s, s.end.why)
+	if s.closure.closing && s.out.unconfirmed == nil {
+		l.closeSession(s, s.closure.reason)
 		return false
 	}
-	if s.in.left || len(s.in.buf) > 0 || s.up != nil && s.up.more {
-		l.again(s)
+	if s.in.mayHaveMore || len(s.in.buf) > 0 || s.upstream != nil && s.upstream.mayHaveMore {
+		l.scheduleRead(s)
 	}
 	return true
 }

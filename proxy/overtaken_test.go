@@ -49,7 +49,7 @@ func TestAnswerOfAnOvertakenMasterIsNoAcknowledgement(t *testing.T) {
 			})
 			b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("LPUSH", redistest.Raw(queued))
-			say, exec, large := slow(a, "INCR", integer(1)), slow(a, "EXEC", array(ok)), slow(a, "LPOP", bulk(strings.Repeat("x", 2*keepReply)))
+			say, exec, large := slow(a, "INCR", integer(1)), slow(a, "EXEC", array(ok)), slow(a, "LPOP", bulk(strings.Repeat("x", 2*maxBufferedReply)))
 			var clients []*client
 			for range 4 {
 				clients = append(clients, w.dial())
@@ -136,7 +136,7 @@ func inTwo(n *redistest.ScriptedNode, name, reply string) (begin, end chan struc
 		for _, part := range []struct {
 			say  chan struct{}
 			text string
-		}{{begin, reply[:keepReply+1]}, {end, reply[keepReply+1:]}} {
+		}{{begin, reply[:maxBufferedReply+1]}, {end, reply[maxBufferedReply+1:]}} {
 			select {
 			case <-part.say:
 				c.WriteRaw([]byte(part.text))
@@ -153,7 +153,7 @@ func inTwo(n *redistest.ScriptedNode, name, reply string) (begin, end chan struc
 // large reply gets the rest of it. The command was executed before that.
 func TestReplyThatBeganBeforeTheMasterWasOvertaken(t *testing.T) {
 	w, a, b := masterAndReplica(t)
-	value := bulk(strings.Repeat("x", 2*keepReply))
+	value := bulk(strings.Repeat("x", 2*maxBufferedReply))
 	popBegins, popEnds := inTwo(a, "LPOP", value)
 	execBegins, execEnds := inTwo(a, "EXEC", array(value, value))
 	c, tx := w.dial(), w.dial()
@@ -195,7 +195,7 @@ func TestOvertakenTransactionThatSubscribes(t *testing.T) {
 // TestOvertakenTransactionWithALargeReply: it is over, also if its reply was not kept.
 func TestOvertakenTransactionWithALargeReply(t *testing.T) {
 	w, a, b := masterAndReplica(t)
-	begins, ends := inTwo(a, "EXEC", array(bulk(strings.Repeat("x", 2*keepReply))))
+	begins, ends := inTwo(a, "EXEC", array(bulk(strings.Repeat("x", 2*maxBufferedReply))))
 	c := w.dial()
 	c.send(lines("MULTI", "LPUSH list x", "EXEC"))
 	c.expect(ok, queued)
@@ -205,7 +205,7 @@ func TestOvertakenTransactionWithALargeReply(t *testing.T) {
 	eventually(t, "the reply to be dropped", func() (dropped bool) {
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				dropped = dropped || slot.u != nil && slot.u.tail == tailDropped
+				dropped = dropped || slot.upstream != nil && slot.upstream.streamMode == streamDiscard
 			}
 		})
 		return dropped
@@ -225,7 +225,7 @@ func (w *world) allSent() (all bool) {
 	all = true
 	w.onLoop(w.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			if s := slot.s; s != nil && s.pend != nil && len(s.pend.unsent()) > 0 {
+			if s := slot.session; s != nil && s.pending != nil && len(s.pending.unsent()) > 0 {
 				all = false
 			}
 		}

@@ -5,75 +5,75 @@ import (
 	"holdfast/resp"
 )
 
-// owners records whose the next replies of a shared upstream are, in the order in which the
+// replyOrder records whose the next replies of a shared upstream are, in the order in which the
 // commands were written. Consecutive commands of one session form a run. If the session has
 // left, that is noticed when its reply comes.
-type owners struct {
-	runs []run
+type replyOrder struct {
+	runs []replyRun
 	head int
 }
 
-type run struct {
-	s *session
-	n int
+type replyRun struct {
+	session *session
+	count   int
 }
 
-func (o *owners) empty() bool { return o.head == len(o.runs) }
+func (o *replyOrder) empty() bool { return o.head == len(o.runs) }
 
 // add records that n commands of s have begun to be written.
-func (o *owners) add(s *session, n int) {
-	if n == 0 {
+func (o *replyOrder) add(s *session, count int) {
+	if count == 0 {
 		return
 	}
-	if last := len(o.runs) - 1; last >= o.head && o.runs[last].s == s {
-		o.runs[last].n += n
+	if last := len(o.runs) - 1; last >= o.head && o.runs[last].session == s {
+		o.runs[last].count += count
 		return
 	}
 	if len(o.runs) == cap(o.runs) && o.head > len(o.runs)/2 {
-		kept := copy(o.runs, o.runs[o.head:])
-		clear(o.runs[kept:])
-		o.runs, o.head = o.runs[:kept], 0
+		n := copy(o.runs, o.runs[o.head:])
+		clear(o.runs[n:])
+		o.runs, o.head = o.runs[:n], 0
 	}
-	o.runs = append(o.runs, run{s, n})
+	o.runs = append(o.runs, replyRun{s, count})
 }
 
 // next returns the session that the next reply belongs to; nil if no reply is due.
-func (o *owners) next() *session {
+func (o *replyOrder) next() *session {
 	if o.empty() {
 		return nil
 	}
-	return o.runs[o.head].s
+	return o.runs[o.head].session
 }
 
 // pop records that the next reply has come.
-func (o *owners) pop() {
+func (o *replyOrder) pop() {
 	r := &o.runs[o.head]
-	if r.n--; r.n > 0 {
+	if r.count--; r.count > 0 {
 		return
 	}
-	r.s = nil
+	r.session = nil
 	if o.head++; o.head == len(o.runs) {
 		o.runs, o.head = o.runs[:0], 0
 	}
 }
 
-// nobody owns replies that no session waits for any more.
-var nobody = &session{phase: phaseClosed}
+// discardSession owns replies that no session waits for any more.
+var discardSession = &session{phase: phaseClosed}
 
-// disown gives the replies due to sessions that have left u to nobody, so that these sessions
+// discardDetached gives the replies due to sessions that have left u to nobody, so that these sessions
 // may come back.
-func (o *owners) disown(u *upstream) {
+func (o *replyOrder) discardDetached(u *upstream) {
 	for i := o.head; i < len(o.runs); i++ {
-		if o.runs[i].s.up != u {
-			o.runs[i].s = nobody
+		if o.runs[i].session.upstream != u {
+			o.runs[i].session = discardSession
 		}
 	}
 }
 
-// other reports whether a session other than s waits for a reply.
-func (o *owners) other(s *session) bool {
+// hasOtherThan reports whether a session other than s waits for a reply.
+func (o *replyOrder) hasOtherThan(s *session) bool {
 	for _, r := range o.runs[o.head:] {
-		if r.s != s && r.s.phase != phaseClosed {
+		if r.session != s && r.session.phase != phaseClosed {
 			return true
 		}
 	}
@@ -86,39 +86,39 @@ func (o *owners) other(s *session) bool {
 // connection's id once per beat. If the id arrives in another turn than expected, the
 // connection is ended.
 
-// introduceYourself is allowed for every user. The reply contains the connection's id.
-var introduceYourself = command.Encode("HELLO")
+// cmdOrderCheck is allowed for every user. The reply contains the connection's id.
+var cmdOrderCheck = command.Encode("HELLO")
 
-// verify asks for the id on a shared upstream that is answering. It does so once per beat only:
+// sendOrderCheck asks for the id on a shared upstream that is answering. It does so once per beat only:
 // the client in whose turn the question stands has something outstanding until the answer comes,
 // and does not get past another client's slow command as easily.
-func (l *links) verify(u *upstream) {
-	sh, s := u.share, u.share.owners.next()
-	if s == nil || !sh.answered || sh.asking != nil || u.id == 0 || s.up != u || !u.usable() || s.pend.aside() {
+func (l *upstreamIO) sendOrderCheck(u *upstream) {
+	sh, s := u.shared, u.shared.replyOrder.next()
+	if s == nil || !sh.repliedSinceCheck || sh.orderCheckOwner != nil || u.id == 0 || s.upstream != u || !u.usable() || s.pending.hasRetries() {
 		return
 	}
-	sh.answered, sh.asking = false, s
-	l.places.pushOwn(s, introduceYourself)
-	s.pend.last().flag |= flagAsked
+	sh.repliedSinceCheck, sh.orderCheckOwner = false, s
+	l.placement.enqueueInternal(s, cmdOrderCheck)
+	s.pending.last().flags |= flagOrderCheck
 	l.flush(s)
 }
 
-// inTurn reports whether a reply, or its beginning, can be the one that s waits for.
-func (u *upstream) inTurn(s *session, frame []byte) bool {
-	if !s.pend.sentWhole() {
+// isExpectedReply reports whether a reply, or its beginning, can be the one that s waits for.
+func (u *upstream) isExpectedReply(s *session, frame []byte) bool {
+	if !s.pending.currentFullySent() {
 		return false
 	}
-	e := s.pend.waiting()
-	if u.share.asking == nil || e.kind == command.Hello {
+	e := s.pending.currentEntry()
+	if u.shared.orderCheckOwner == nil || e.kind == command.Hello {
 		return true
 	}
-	asked := e.flag&flagAsked != 0
-	return asked == (toldID(frame) == u.id) || asked && frame[0] == '-'
+	isOrderCheck := e.flags&flagOrderCheck != 0
+	return isOrderCheck == (parseHelloID(frame) == u.id) || isOrderCheck && frame[0] == '-'
 }
 
-// toldID returns the id in a reply to HELLO; 0 if frame is not one. (A string that looks like
+// parseHelloID returns the id in a reply to HELLO; 0 if frame is not one. (A string that looks like
 // one is data.)
-func toldID(frame []byte) uint64 {
+func parseHelloID(frame []byte) uint64 {
 	const server, id = "$6\r\nserver\r\n", "$2\r\nid\r\n"
 	n, key := 0, []byte(nil)
 	for element := range resp.Elements(frame) {
@@ -133,9 +133,9 @@ func toldID(frame []byte) uint64 {
 	return 0
 }
 
-// verified records that the id has arrived in the turn of s, or that s has left.
-func (sh *sharing) verified(s *session) {
-	if sh.asking == s {
-		sh.asking = nil
+// finishOrderCheck records that the id has arrived in the turn of s, or that s has left.
+func (sh *sharedState) finishOrderCheck(s *session) {
+	if sh.orderCheckOwner == s {
+		sh.orderCheckOwner = nil
 	}
 }

@@ -10,7 +10,7 @@ func TestOwnersAreServedInTheOrderOfTheirCommands(t *testing.T) {
 	sessions := []*session{{}, {}, {}, {}}
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var o owners
+		var o replyOrder
 		var plain []*session
 		for range 2000 {
 			if s, n := sessions[r.IntN(len(sessions))], r.IntN(4); r.IntN(2) == 0 {
@@ -37,7 +37,7 @@ func TestOwnersAreServedInTheOrderOfTheirCommands(t *testing.T) {
 // there is always something due.
 func TestOwnersWithoutEndKeepNoMoreThanIsDue(t *testing.T) {
 	a, b := &session{}, &session{}
-	var o owners
+	var o replyOrder
 	o.add(a, 1)
 	for range 100000 {
 		o.add(b, 1)
@@ -49,7 +49,7 @@ func TestOwnersWithoutEndKeepNoMoreThanIsDue(t *testing.T) {
 		t.Errorf("for 1 reply that is due there is room for %d", cap(o.runs))
 	}
 	for i, r := range o.runs[:cap(o.runs)][:o.head] {
-		if r.s != nil {
+		if r.session != nil {
 			t.Errorf("run %d, which was served, keeps its session", i)
 		}
 	}
@@ -57,24 +57,24 @@ func TestOwnersWithoutEndKeepNoMoreThanIsDue(t *testing.T) {
 
 func TestOwnersTellWhetherSomebodyElseWaits(t *testing.T) {
 	a, b, gone := &session{}, &session{}, &session{phase: phaseClosed}
-	var o owners
-	if o.other(a) {
+	var o replyOrder
+	if o.hasOtherThan(a) {
 		t.Error("nobody waits, and yet somebody else does")
 	}
 	o.add(a, 3)
 	o.add(gone, 1)
-	if o.other(a) || !o.other(b) {
-		t.Errorf("only a waits: other than a %v, other than b %v", o.other(a), o.other(b))
+	if o.hasOtherThan(a) || !o.hasOtherThan(b) {
+		t.Errorf("only a waits: other than a %v, other than b %v", o.hasOtherThan(a), o.hasOtherThan(b))
 	}
 	o.add(b, 1)
-	if !o.other(a) {
+	if !o.hasOtherThan(a) {
 		t.Error("b waits behind a")
 	}
 	o.add(a, 0)
 	for range 4 {
 		o.pop()
 	}
-	if o.other(b) || o.next() != b {
+	if o.hasOtherThan(b) || o.next() != b {
 		t.Error("only b waits")
 	}
 }
@@ -82,11 +82,11 @@ func TestOwnersTellWhetherSomebodyElseWaits(t *testing.T) {
 // TestWhoLeavesIsParkedNowhere: else it would not be parked at the next upstream
 // that is full, and never be read again.
 func TestWhoLeavesIsParkedNowhere(t *testing.T) {
-	u := &upstream{share: &sharing{}}
-	s := &session{up: u, seat: seat{queued: true, parked: true}}
-	u.share.sit(s)
-	new(loop).links.leaveShared(s, u)
-	if s.seat.queued || s.seat.parked || len(u.share.members) != 0 {
-		t.Errorf("queued %v, parked %v, %d members are left", s.seat.queued, s.seat.parked, len(u.share.members))
+	u := &upstream{shared: &sharedState{}}
+	s := &session{upstream: u, membership: membership{queued: true, parked: true}}
+	u.shared.addMember(s)
+	new(loop).upstreams.detachShared(s, u)
+	if s.membership.queued || s.membership.parked || len(u.shared.members) != 0 {
+		t.Errorf("queued %v, parked %v, %d members are left", s.membership.queued, s.membership.parked, len(u.shared.members))
 	}
 }

@@ -10,10 +10,10 @@ import (
 )
 
 // pend makes a queue of plain commands, none of it written.
-func pend(commands ...string) *pending {
-	p := &pending{}
+func pend(commands ...string) *pendingQueue {
+	p := &pendingQueue{}
 	for _, c := range commands {
-		p.push(entry{kind: command.Plain}, []byte(c))
+		p.push(pendingEntry{kind: command.Plain}, []byte(c))
 	}
 	return p
 }
@@ -23,129 +23,129 @@ func TestPendingKeepsTheBytesUntilTheyAreAnswered(t *testing.T) {
 	if got := string(p.unsent()); got != "onetwothree" {
 		t.Fatalf("to be written: %q", got)
 	}
-	p.written(5)
-	if !p.sentWhole() || string(p.command()) != "one" {
-		t.Fatalf("the reply belongs to %q, sent whole %v", p.command(), p.sentWhole())
+	p.markSent(5)
+	if !p.currentFullySent() || string(p.currentCommand()) != "one" {
+		t.Fatalf("the reply belongs to %q, sent whole %v", p.currentCommand(), p.currentFullySent())
 	}
 	p.pop()
-	if p.sentWhole() {
+	if p.currentFullySent() {
 		t.Fatal("half a command counts as sent whole: a reply to it cannot come")
 	}
-	if got := string(p.unsent()); got != "othree" || p.len() != 2 || p.kept() != len("twothree") {
-		t.Fatalf("after the first answer: %q, %d left, %d bytes kept", got, p.len(), p.kept())
+	if got := string(p.unsent()); got != "othree" || p.len() != 2 || p.logSize() != len("twothree") {
+		t.Fatalf("after the first answer: %q, %d left, %d bytes kept", got, p.len(), p.logSize())
 	}
 	p.rewind()
 	if got := string(p.unsent()); got != "twothree" {
 		t.Fatalf("for another upstream: %q", got)
 	}
-	p.written(8)
+	p.markSent(8)
 	p.pop()
 	p.pop()
-	if !p.empty() || p.kept() != 0 || len(p.unsent()) != 0 || p.waiting() != nil {
-		t.Fatalf("all is answered, and %d entries and %d bytes are left", p.len(), p.kept())
+	if !p.empty() || p.logSize() != 0 || len(p.unsent()) != 0 || p.currentEntry() != nil {
+		t.Fatalf("all is answered, and %d entries and %d bytes are left", p.len(), p.logSize())
 	}
 }
 
 func TestPendingSetAsideLeavesTheOrderAsItIs(t *testing.T) {
 	p := pend("one", "two", "three")
-	p.written(11)
-	p.setAside()
-	p.setAside()
-	if string(p.command()) != "three" || p.len() != 3 {
-		t.Fatalf("the reply belongs to %q", p.command())
+	p.markSent(11)
+	p.markForRetry()
+	p.markForRetry()
+	if string(p.currentCommand()) != "three" || p.len() != 3 {
+		t.Fatalf("the reply belongs to %q", p.currentCommand())
 	}
-	p.setAside()
-	if p.waiting() != nil || p.sentWhole() {
+	p.markForRetry()
+	if p.currentEntry() != nil || p.currentFullySent() {
 		t.Fatal("a reply belongs to a command that has been told its refusal")
 	}
-	for i, e := range p.q[p.head:] {
-		if e.flag&flagAgain == 0 {
+	for i, e := range p.entries[p.head:] {
+		if e.flags&flagRetry == 0 {
 			t.Errorf("command %d does not know that it was refused", i)
 		}
 	}
 	p.rewind()
-	if string(p.unsent()) != "onetwothree" || string(p.command()) != "one" {
-		t.Fatalf("again: %q, the first reply to %q", p.unsent(), p.command())
+	if string(p.unsent()) != "onetwothree" || string(p.currentCommand()) != "one" {
+		t.Fatalf("again: %q, the first reply to %q", p.unsent(), p.currentCommand())
 	}
 }
 
 func TestPendingSetAsidePassesOverAnswersOfOurs(t *testing.T) {
 	p := pend("one")
-	p.push(entry{kind: command.Answer}, nil)
-	p.push(entry{kind: command.Plain}, []byte("two"))
-	p.written(p.kept())
-	p.setAside()
-	if string(p.command()) != "two" {
-		t.Fatalf("the next reply belongs to a command of kind %d, %q", p.waiting().kind, p.command())
+	p.push(pendingEntry{kind: command.Answer}, nil)
+	p.push(pendingEntry{kind: command.Plain}, []byte("two"))
+	p.markSent(p.logSize())
+	p.markForRetry()
+	if string(p.currentCommand()) != "two" {
+		t.Fatalf("the next reply belongs to a command of kind %d, %q", p.currentEntry().kind, p.currentCommand())
 	}
 }
 
 func TestPendingPassesALargeCommandOn(t *testing.T) {
 	p := pend("one", "beginning")
-	p.passOn(false)
-	p.dropWritten() // none of it is written yet
+	p.markStreamed(false)
+	p.dropStreamedBytes() // none of it is written yet
 	if string(p.unsent()) != "onebeginning" {
 		t.Fatalf("to be written: %q", p.unsent())
 	}
-	p.written(7)
-	p.dropWritten()
-	if string(p.unsent()) != "nning" || p.kept() != len("onenning") {
-		t.Fatalf("to be written: %q, kept %d", p.unsent(), p.kept())
+	p.markSent(7)
+	p.dropStreamedBytes()
+	if string(p.unsent()) != "nning" || p.logSize() != len("onenning") {
+		t.Fatalf("to be written: %q, kept %d", p.unsent(), p.logSize())
 	}
-	p.written(5)
-	p.dropWritten()
-	p.grow([]byte("middle"), false)
-	if string(p.unsent()) != "middle" || p.kept() != len("onemiddle") || p.len() != 2 {
-		t.Fatalf("to be written: %q, kept %d, %d commands", p.unsent(), p.kept(), p.len())
+	p.markSent(5)
+	p.dropStreamedBytes()
+	p.extendLast([]byte("middle"), false)
+	if string(p.unsent()) != "middle" || p.logSize() != len("onemiddle") || p.len() != 2 {
+		t.Fatalf("to be written: %q, kept %d, %d commands", p.unsent(), p.logSize(), p.len())
 	}
-	p.written(6)
-	p.dropWritten()
+	p.markSent(6)
+	p.dropStreamedBytes()
 	p.pop()
-	if p.sentWhole() {
+	if p.currentFullySent() {
 		t.Fatal("it is taken for whole before its end has come")
 	}
-	p.grow([]byte("end"), true)
-	p.written(3)
-	p.dropWritten()
-	if !p.sentWhole() || len(p.command()) != 0 {
-		t.Fatalf("the large command is not sent whole, or was kept: %q", p.command())
+	p.extendLast([]byte("end"), true)
+	p.markSent(3)
+	p.dropStreamedBytes()
+	if !p.currentFullySent() || len(p.currentCommand()) != 0 {
+		t.Fatalf("the large command is not sent whole, or was kept: %q", p.currentCommand())
 	}
 }
 
 func TestPendingForgetsOrdinaryCommandsOnly(t *testing.T) {
 	p := pend("plain1")
-	p.push(entry{kind: command.Select}, []byte("select"))
-	p.push(entry{kind: command.Plain, flag: flagAgain}, []byte("refused"))
-	p.push(entry{kind: command.Plain}, []byte("plain2"))
-	p.push(entry{kind: command.Plain}, []byte("unsent"))
-	p.written(6 + 6 + 7 + 6 + 2)
-	p.forget()
-	if string(p.log[p.off:]) != "selectrefusedunsent" || string(p.unsent()) != "sent" {
-		t.Fatalf("kept %q, to be written %q", p.log[p.off:], p.unsent())
+	p.push(pendingEntry{kind: command.Select}, []byte("select"))
+	p.push(pendingEntry{kind: command.Plain, flags: flagRetry}, []byte("refused"))
+	p.push(pendingEntry{kind: command.Plain}, []byte("plain2"))
+	p.push(pendingEntry{kind: command.Plain}, []byte("unsent"))
+	p.markSent(6 + 6 + 7 + 6 + 2)
+	p.dropSentBytes()
+	if string(p.log[p.headOff:]) != "selectrefusedunsent" || string(p.unsent()) != "sent" {
+		t.Fatalf("kept %q, to be written %q", p.log[p.headOff:], p.unsent())
 	}
 	p.pop()
-	if string(p.command()) != "select" {
-		t.Fatalf("the next reply belongs to %q", p.command())
+	if string(p.currentCommand()) != "select" {
+		t.Fatalf("the next reply belongs to %q", p.currentCommand())
 	}
 }
 
 func TestPendingDropsAPartOfACommand(t *testing.T) {
 	p := pend("one", "beginning")
-	p.passOn(false)
-	p.written(6)
-	p.dropWritten()
+	p.markStreamed(false)
+	p.markSent(6)
+	p.dropStreamedBytes()
 	p.dropLast()
-	if p.len() != 1 || p.kept() != 3 || len(p.unsent()) != 0 || !p.sentWhole() {
-		t.Fatalf("%d commands, %d bytes kept, %q to be written", p.len(), p.kept(), p.unsent())
+	if p.len() != 1 || p.logSize() != 3 || len(p.unsent()) != 0 || !p.currentFullySent() {
+		t.Fatalf("%d commands, %d bytes kept, %q to be written", p.len(), p.logSize(), p.unsent())
 	}
 }
 
 func TestPendingDueCountsNothingOfOurs(t *testing.T) {
 	p := pend("one", "two")
-	p.push(entry{kind: command.Prove}, []byte("hello"))
-	p.push(entry{kind: command.Answer}, nil)
-	if p.due() != 3 {
-		t.Fatalf("%d commands of the client's are due, not 3", p.due())
+	p.push(pendingEntry{kind: command.Prove}, []byte("hello"))
+	p.push(pendingEntry{kind: command.Answer}, nil)
+	if p.numClientCommands() != 3 {
+		t.Fatalf("%d commands of the client's are due, not 3", p.numClientCommands())
 	}
 }
 
@@ -159,7 +159,7 @@ type naive struct {
 type naiveEntry struct {
 	cmd  []byte
 	kind command.Kind
-	flag flag
+	flag entryFlags
 }
 
 func (n *naive) log() (all []byte) {
@@ -197,7 +197,7 @@ func (n *naive) forget() {
 	for i := range n.q {
 		e := &n.q[i]
 		begin := n.before(i)
-		if begin+len(e.cmd) <= n.sent && !e.kind.Stateful() && e.flag&flagAgain == 0 {
+		if begin+len(e.cmd) <= n.sent && !e.kind.Stateful() && e.flag&flagRetry == 0 {
 			n.sent -= len(e.cmd)
 			e.cmd = nil
 		}
@@ -217,7 +217,7 @@ func (n *naive) due() (due int) {
 func TestPendingDoesWhatTheNaiveOneDoes(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		p, n := &pending{}, &naive{}
+		p, n := &pendingQueue{}, &naive{}
 		var trace []string
 		for step := range 400 {
 			trace = append(trace, pendingStep(r, p, n, step))
@@ -231,40 +231,40 @@ func TestPendingDoesWhatTheNaiveOneDoes(t *testing.T) {
 // replied says whether a reply of the server's can belong to such a command.
 func replied(k command.Kind) bool { return k != command.Answer }
 
-func pendingStep(r *rand.Rand, p *pending, n *naive, step int) string {
+func pendingStep(r *rand.Rand, p *pendingQueue, n *naive, step int) string {
 	last := len(n.q) - 1
 	large := last >= 0 && n.q[last].flag&flagLarge != 0
 	switch op := r.IntN(12); {
 	case op < 4:
 		kinds := []command.Kind{command.Plain, command.Plain, command.Plain, command.Select, command.Answer, command.Prove}
-		e := entry{kind: kinds[r.IntN(len(kinds))]}
+		e := pendingEntry{kind: kinds[r.IntN(len(kinds))]}
 		cmd := bytes.Repeat([]byte{'a' + byte(step%26)}, 1+r.IntN(40))
 		if e.kind == command.Answer {
 			cmd = nil
 		}
 		if e.kind == command.Plain && r.IntN(6) == 0 {
-			e.flag = flagLarge
+			e.flags = flagLarge
 		}
 		p.push(e, cmd)
-		n.q = append(n.q, naiveEntry{cmd: bytes.Clone(cmd), kind: e.kind, flag: e.flag})
+		n.q = append(n.q, naiveEntry{cmd: bytes.Clone(cmd), kind: e.kind, flag: e.flags})
 		return fmt.Sprintf("push(%d,%d bytes)", e.kind, len(cmd))
 	case op == 4 && large:
 		more := bytes.Repeat([]byte{'A' + byte(step%26)}, r.IntN(60))
-		p.grow(more, true)
+		p.extendLast(more, true)
 		n.q[last].cmd = append(n.q[last].cmd, more...)
 		return fmt.Sprintf("grow(%d)", len(more))
 	case op == 5 && large:
-		p.dropWritten()
+		p.dropStreamedBytes()
 		n.release()
 		return "release"
 	case op == 6 && n.pair < len(n.q) && replied(n.q[n.pair].kind):
-		p.setAside()
-		n.q[n.pair].flag |= flagAgain
+		p.markForRetry()
+		n.q[n.pair].flag |= flagRetry
 		for n.pair++; n.pair < len(n.q) && !replied(n.q[n.pair].kind); n.pair++ {
 		}
 		return "setAside"
 	case op == 7 && r.IntN(4) == 0:
-		p.forget()
+		p.dropSentBytes()
 		n.forget()
 		return "forget"
 	case op == 8 && r.IntN(8) == 0:
@@ -277,27 +277,27 @@ func pendingStep(r *rand.Rand, p *pending, n *naive, step int) string {
 		return "pop"
 	}
 	k := r.IntN(len(n.log()) - n.sent + 1)
-	p.written(k)
+	p.markSent(k)
 	n.sent += k
 	return fmt.Sprintf("written(%d)", k)
 }
 
-func pendingDiff(p *pending, n *naive) string {
+func pendingDiff(p *pendingQueue, n *naive) string {
 	log := n.log()
 	switch {
 	case p.len() != len(n.q) || p.empty() != (len(n.q) == 0):
 		return fmt.Sprintf("%d entries, not %d", p.len(), len(n.q))
-	case p.kept() != len(log):
-		return fmt.Sprintf("%d bytes kept, not %d", p.kept(), len(log))
+	case p.logSize() != len(log):
+		return fmt.Sprintf("%d bytes kept, not %d", p.logSize(), len(log))
 	case !bytes.Equal(p.unsent(), log[n.sent:]):
 		return fmt.Sprintf("to be written %q, not %q", p.unsent(), log[n.sent:])
-	case p.due() != n.due():
-		return fmt.Sprintf("%d due, not %d", p.due(), n.due())
-	case (p.waiting() == nil) != (n.pair == len(n.q)):
-		return fmt.Sprintf("waiting %v with %d of %d set aside", p.waiting(), n.pair, len(n.q))
-	case p.ours() != (len(n.q) > 0 && n.pair == 0 && n.q[0].kind == command.Answer):
-		return fmt.Sprintf("ours %v", p.ours())
-	case p.waiting() == nil:
+	case p.numClientCommands() != n.due():
+		return fmt.Sprintf("%d due, not %d", p.numClientCommands(), n.due())
+	case (p.currentEntry() == nil) != (n.pair == len(n.q)):
+		return fmt.Sprintf("waiting %v with %d of %d set aside", p.currentEntry(), n.pair, len(n.q))
+	case p.headIsSynthetic() != (len(n.q) > 0 && n.pair == 0 && n.q[0].kind == command.Answer):
+		return fmt.Sprintf("ours %v", p.headIsSynthetic())
+	case p.currentEntry() == nil:
 		return ""
 	}
 	e := n.q[n.pair]
@@ -306,12 +306,12 @@ func pendingDiff(p *pending, n *naive) string {
 		e.cmd = nil
 	}
 	switch {
-	case !bytes.Equal(p.command(), e.cmd):
-		return fmt.Sprintf("the reply belongs to %q, not %q", p.command(), e.cmd)
-	case p.waiting().kind != e.kind || p.waiting().flag != e.flag:
-		return fmt.Sprintf("the reply belongs to kind %d flags %b, not %d %b", p.waiting().kind, p.waiting().flag, e.kind, e.flag)
-	case p.sentWhole() != whole:
-		return fmt.Sprintf("sent whole %v, not %v", p.sentWhole(), whole)
+	case !bytes.Equal(p.currentCommand(), e.cmd):
+		return fmt.Sprintf("the reply belongs to %q, not %q", p.currentCommand(), e.cmd)
+	case p.currentEntry().kind != e.kind || p.currentEntry().flags != e.flag:
+		return fmt.Sprintf("the reply belongs to kind %d flags %b, not %d %b", p.currentEntry().kind, p.currentEntry().flags, e.kind, e.flag)
+	case p.currentFullySent() != whole:
+		return fmt.Sprintf("sent whole %v, not %v", p.currentFullySent(), whole)
 	}
 	return ""
 }
@@ -321,13 +321,13 @@ func pendingDiff(p *pending, n *naive) string {
 func TestPendingSettlesADeepQueueInOnePass(t *testing.T) {
 	p := pend("MULTI")
 	for range maxInFlight {
-		p.push(entry{kind: command.Plain}, []byte("A\r\n"))
+		p.push(pendingEntry{kind: command.Plain}, []byte("A\r\n"))
 	}
-	p.written(p.kept())
-	for p.waiting() != nil {
-		if !p.sentWhole() || len(p.command()) == 0 || p.inTransaction(false) {
-			t.Fatalf("command %d: sent %v, %q", p.pair, p.sentWhole(), p.command())
+	p.markSent(p.logSize())
+	for p.currentEntry() != nil {
+		if !p.currentFullySent() || len(p.currentCommand()) == 0 || p.inTransaction(false) {
+			t.Fatalf("command %d: sent %v, %q", p.current, p.currentFullySent(), p.currentCommand())
 		}
-		p.setAside()
+		p.markForRetry()
 	}
 }

@@ -8,190 +8,194 @@ import "holdfast/proxy/command"
 // is pinned. It returns when everything is answered and its connection is plain again. Every
 // pin is counted by its reason, so that a shared listener cannot stop sharing unnoticed.
 
-// places gives each session an upstream on which its next command may travel.
-type places struct{ *loop }
+// placement gives each session an upstream on which its next command may travel.
+type placement struct{ *loop }
 
-// runApart is how many commands use the session's own upstream after one that did not suit a
+// temporaryPinCommands is how many commands use the session's own upstream after one that did not suit a
 // shared one.
-const runApart = 64
+const temporaryPinCommands = 64
 
-// keepApart gives the session its own upstream for the next commands.
-func (p *pinning) keepApart(why command.Pin) { p.run, p.runWhy = runApart, why }
+// pinTemporarily gives the session its own upstream for the next commands.
+func (p *pinState) pinTemporarily(reason command.Pin) {
+	p.remaining, p.remainingReason = temporaryPinCommands, reason
+}
 
-// apart returns why a command needs the session's own upstream now; command.PinNone if it does
+// pinReason returns why a command needs the session's own upstream now; command.PinNone if it does
 // not.
-func (s *session) apart(r command.Route) command.Pin {
-	if s.pin.run > 0 {
-		s.pin.run--
+func (s *session) pinReason(r command.Route) command.Pin {
+	if s.pin.remaining > 0 {
+		s.pin.remaining--
 		if r.Pin == command.PinNone {
-			return s.pin.runWhy
+			return s.pin.remainingReason
 		}
 	}
 	switch {
-	case r.Pin == command.PinNone && s.in.req.Inline():
+	case r.Pin == command.PinNone && s.in.scanner.Inline():
 		return command.PinInline
-	case r.Pin == command.PinUnknown && !r.Lasts && s.shared() == nil && !s.site.unlisted[keyOf(s).user]:
+	case r.Pin == command.PinUnknown && !r.Lasts && s.sharedState() == nil && !s.backend.usersWithoutTable[sessionKey(s).user]:
 		return command.PinNone // the first shared upstream fetches the server's command table
 	}
 	return r.Pin
 }
 
-// takesPlace gives the session the upstream that this command needs. It returns false if the
+// ensureUpstream gives the session the upstream that this command needs. It returns false if the
 // session must wait for it.
-func (l *places) takesPlace(s *session, r command.Route, frame []byte) bool {
-	if s.on.shared {
-		if r.Writes && s.site.closely != nil && s.site.closely[keyOf(s).user] {
-			s.pin.keepApart(command.PinBlocking)
+func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bool {
+	if s.listener.shared {
+		if r.Writes && s.backend.pinWritesUsers != nil && s.backend.pinWritesUsers[sessionKey(s).user] {
+			s.pin.pinTemporarily(command.PinBlocking)
 		}
-		why := s.apart(r)
-		if why != command.PinNone && s.pin.why == command.PinNone && !l.pinTo(s, why, s.keyTo(r.Kind, frame)) {
+		reason := s.pinReason(r)
+		if reason != command.PinNone && s.pin.reason == command.PinNone && !l.pin(s, reason, s.keyAfterCommand(r.Kind, frame)) {
 			return false
 		}
-		if s.pin.why == command.PinNone && !l.changesLane(s, s.site.laneFor(r)) {
+		if s.pin.reason == command.PinNone && !l.switchLane(s, s.backend.laneFor(r)) {
 			return false
 		}
 	}
 	if s.phase == phaseIdle {
-		l.hold.need(s)
+		l.hold.requestUpstream(s)
 	}
-	return s.phase == phaseAttached && s.up.usable()
+	return s.phase == phaseAttached && s.upstream.usable()
 }
 
-// changesLane moves a session with nothing outstanding to the lane that a command needs, and
+// switchLane moves a session with nothing outstanding to the lane that a command needs, and
 // away from a blocked upstream. It returns false if the session must wait for its answers
 // first. Other commands may follow a script of the same client.
-func (l *places) changesLane(s *session, to lane) bool {
+func (l *placement) switchLane(s *session, target lane) bool {
 	switch {
-	case s.pend == nil:
-		if s.up != nil && (s.seat.lane != to || s.up.strained(l.now)) {
-			l.answers.detach(s)
+	case s.pending == nil:
+		if s.upstream != nil && (s.membership.lane != target || s.upstream.shouldAvoid(l.now)) {
+			l.replies.detach(s)
 		}
-		s.seat.lane = to
-	case to > s.seat.lane:
+		s.membership.lane = target
+	case target > s.membership.lane:
 		s.in.stall()
 		return false
 	}
 	return true
 }
 
-// stays gives a session its own upstream for good: until RESET, or for life if Redis does not
+// pinPermanently gives a session its own upstream for good: until RESET, or for life if Redis does not
 // document that RESET clears the state. It has sent a command whose effect on the connection
 // holdfast cannot know.
-func (s *session) stays(why command.Pin) {
-	s.pin.forGood = true
-	if why != command.PinLogin && why != command.PinAdmin { // DEBUG changes the server, not the connection
-		s.pin.unknown = true
+func (s *session) pinPermanently(reason command.Pin) {
+	s.pin.permanent = true
+	if reason != command.PinLogin && reason != command.PinAdmin { // DEBUG changes the server, not the connection
+		s.pin.unknownState = true
 	}
-	s.pinnedBy(why)
+	s.setPin(reason)
 }
 
-// unfollowed reports whether an unexpected reply may still be the client's, because holdfast
+// hasUnknownState reports whether an unexpected reply may still be the client's, because holdfast
 // does not know the state of the connection. (The debugger for scripts ends with two replies.)
-func (u *upstream) unfollowed() bool {
-	s := u.s
-	return (s.pend == nil || s.pend.empty()) && (s.pin.forGood || !s.state.Known())
+func (u *upstream) hasUnknownState() bool {
+	s := u.session
+	return (s.pending == nil || s.pending.empty()) && (s.pin.permanent || !s.state.Known())
 }
 
-// setApart gives a session its own upstream for good: at once, or with its next command.
-func (l *places) setApart(s *session) {
-	s.pin.forGood = true
-	switch s.pin.keepApart(command.PinClient); {
-	case s.pend != nil:
-	case s.pin.why == command.PinNone:
-		l.pinTo(s, command.PinClient, keyOf(s))
-		l.links.flush(s)
+// pinForClientCommand gives a session its own upstream for good: at once, or with its next command.
+func (l *placement) pinForClientCommand(s *session) {
+	s.pin.permanent = true
+	switch s.pin.pinTemporarily(command.PinClient); {
+	case s.pending != nil:
+	case s.pin.reason == command.PinNone:
+		l.pin(s, command.PinClient, sessionKey(s))
+		l.upstreams.flush(s)
 	default:
-		l.hold.need(s) // it lost its own in a failover
+		l.hold.requestUpstream(s) // it lost its own in a failover
 	}
 }
 
-// pinnedBy records why a session has its own upstream from now on; command.PinNone: it shares
+// setPin records why a session has its own upstream from now on; command.PinNone: it shares
 // one. All changes are made here, so that the counts are right.
-func (s *session) pinnedBy(why command.Pin) {
-	if s.pin.why == why || s.pin.why == command.PinMode {
+func (s *session) setPin(reason command.Pin) {
+	if s.pin.reason == reason || s.pin.reason == command.PinMode {
 		return
 	}
-	c := &s.site.count
-	c.pinned[s.pin.why].Add(-1)
-	if c.pinned[why].Add(1); why != command.PinNone {
-		c.pins[why].Add(1)
+	c := &s.backend.counters
+	c.pinned[s.pin.reason].Add(-1)
+	if c.pinned[reason].Add(1); reason != command.PinNone {
+		c.pins[reason].Add(1)
 	}
-	s.pin.why = why
+	s.pin.reason = reason
 }
 
-// mayStay records that the session keeps its own upstream if the command that it has just sent
+// pinOnSuccess records that the session keeps its own upstream if the command that it has just sent
 // is accepted.
-func (p *pending) mayStay(why command.Pin) { p.last().want = uint16(why) }
+func (p *pendingQueue) pinOnSuccess(reason command.Pin) { p.last().arg = uint16(reason) }
 
-// pinTo moves a session with nothing outstanding to its own upstream. It returns false if the
+// pin moves a session with nothing outstanding to its own upstream. It returns false if the
 // session must wait, for its answers or for the upstream. A spare that has the key which a
 // login or a HELLO leads to does as well, so that the first command of a client library needs
 // no new connection.
-func (l *places) pinTo(s *session, why command.Pin, to key) bool {
-	if s.busy() {
+func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
+	if s.stallIfPending() {
 		return false
 	}
-	was := s.up
-	if l.answers.detach(s); was != nil {
-		l.links.tend(was) // if unused, it becomes a spare, which is taken below
+	previous := s.upstream
+	if l.replies.detach(s); previous != nil {
+		l.upstreams.flushOrRetire(previous) // if unused, it becomes a spare, which is taken below
 	}
-	s.pinnedBy(why)
-	k := keyOf(s)
-	if to != k && l.takeSpare(s, to) {
-		s.up.awry = true
+	s.setPin(reason)
+	k := sessionKey(s)
+	if target != k && l.takeSpare(s, target) {
+		s.upstream.helloPending = true
 		return true
 	}
 	if l.takeSpare(s, k) {
 		return true
 	}
-	l.hold.need(s)
+	l.hold.requestUpstream(s)
 	return false
 }
 
 // returnToShared returns a session's own upstream to the spares when the session no longer needs it.
-func (l *places) returnToShared(s *session) {
-	u := s.up
-	if u == nil || u.share != nil || s.pin.why == command.PinNone || s.pin.why == command.PinMode || s.pin.forGood || s.pend != nil || !s.plain() ||
-		s.pin.run > 0 && (s.pin.runWhy == command.PinBlocking || s.pin.runWhy == command.PinClient) ||
-		len(s.in.buf) > s.in.scanned || !u.usable() || len(u.in) > 0 || u.tail != tailHeld || u.more || u.full {
+func (l *placement) returnToShared(s *session) {
+	u := s.upstream
+	if u == nil || u.shared != nil || s.pin.reason == command.PinNone || s.pin.reason == command.PinMode || s.pin.permanent || s.pending != nil || !s.hasPlainState() ||
+		s.pin.remaining > 0 && (s.pin.remainingReason == command.PinBlocking || s.pin.remainingReason == command.PinClient) ||
+		len(s.in.buf) > s.in.scanned || !u.usable() || len(u.in) > 0 || u.streamMode != streamNone || u.mayHaveMore || u.writeBlocked {
 		return
 	}
-	s.up = nil
-	s.become(phaseIdle)
-	s.pinnedBy(command.PinNone)
-	if u.soiled {
-		l.links.dropUpstream(u)
+	s.upstream = nil
+	s.setPhase(phaseIdle)
+	s.setPin(command.PinNone)
+	if u.tainted {
+		l.upstreams.closeUpstream(u)
 	} else {
-		l.keepSpare(u, s)
+		l.releaseAsSpare(u, s)
 	}
-	if s.in.left || len(s.in.buf) > 0 {
-		l.again(s)
+	if s.in.mayHaveMore || len(s.in.buf) > 0 {
+		l.scheduleRead(s)
 	}
 }
 
-// unpin lets a session without an upstream share one again, if it has no reason left for its
+// tryUnpin lets a session without an upstream share one again, if it has no reason left for its
 // own.
-func (s *session) unpin() {
-	if s.on.shared && !s.pin.forGood && s.plain() {
-		s.pinnedBy(command.PinNone)
+func (s *session) tryUnpin() {
+	if s.listener.shared && !s.pin.permanent && s.hasPlainState() {
+		s.setPin(command.PinNone)
 	}
 }
 
-// plain reports whether the state of the connection is nothing but a user, a database, a
+// hasPlainState reports whether the state of the connection is nothing but a user, a database, a
 // protocol and a name.
-func (s *session) plain() bool { return !s.login.prove && !s.pend.alone() && s.state.Plain() }
+func (s *session) hasPlainState() bool {
+	return !s.auth.needsRoleCheck && !s.pending.blocksPipeline() && s.state.Plain()
+}
 
-// notes records that the command just accepted may keep its client waiting, other than by waiting
+// recordIfBlocking records that the command just accepted may keep its client waiting, other than by waiting
 // for its turn.
-func (in *intake) notes(r *command.Route, commands uint64) {
+func (in *clientInput) recordIfBlocking(r *command.Route, commands uint64) {
 	switch r.Pin {
 	case command.PinBlocking, command.PinModule, command.PinUnknown, command.PinAdmin:
-		in.lasting = commands
+		in.lastBlockingSeq = commands
 	}
 }
 
-// mayLast reports whether such a command is not answered yet.
-func (s *session) mayLast() bool {
-	due := uint32(s.record.commands) - s.watch.answered
-	return s.in.lasting+uint64(due) > s.record.commands
+// mayBeBlocked reports whether such a command is not answered yet.
+func (s *session) mayBeBlocked() bool {
+	unanswered := uint32(s.stats.commands) - s.stopwatch.answered
+	return s.in.lastBlockingSeq+uint64(unanswered) > s.stats.commands
 }

@@ -13,7 +13,7 @@ import (
 // and that it is back on a shared upstream once its run of commands is over.
 func (w *world) travelsApart(c *client, why command.Pin) {
 	w.t.Helper()
-	for range runApart {
+	for range temporaryPinCommands {
 		c.want(pong, "PING")
 	}
 	pins := w.pins()
@@ -127,7 +127,7 @@ func TestWhatNobodyFollowsLasts(t *testing.T) {
 	w := newWorld(t, a.Addr())
 	w.nodes = append(w.nodes, a)
 	w.dial().want("$-1\r\n", "GET", "k")
-	large := strings.Repeat("x", 2*keepCommand)
+	large := strings.Repeat("x", 2*maxBufferedCommand)
 	for _, way := range []struct {
 		say, why string
 		replies  int

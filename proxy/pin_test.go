@@ -23,7 +23,7 @@ func (w *world) own() (n int) {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				if slot.s != nil && slot.s.pin.why != command.PinNone {
+				if slot.session != nil && slot.session.pin.reason != command.PinNone {
 					n++
 				}
 			}
@@ -200,7 +200,7 @@ func TestClientLibrariesAreNotPinned(t *testing.T) {
 // spares is how many connections nobody uses.
 func (w *world) spares() (n int) {
 	w.t.Helper()
-	w.onLoop(w.p.loops[0], func(l *loop) { n = len(l.sites[0].spares.spares) })
+	w.onLoop(w.p.loops[0], func(l *loop) { n = len(l.backends[0].spares.upstreams) })
 	return n
 }
 
@@ -220,10 +220,10 @@ func TestSpareIsUsedAgain(t *testing.T) {
 		t.Errorf("%d upstreams opened for %v, %d are spare", st.UpstreamsOpened, st.Pins, w.spares())
 	}
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for _, u := range l.sites[0].spares.spares {
-			u.idleSince = l.now.Add(-2 * spareTime)
+		for _, u := range l.backends[0].spares.upstreams {
+			u.idleSince = l.now.Add(-2 * spareIdleTimeout)
 		}
-		l.armWithin(0)
+		l.scheduleTick(0)
 	})
 	eventually(t, "the spare to be closed", func() bool { return w.p.Stats().Upstreams == 1 })
 	c.send(lines("MULTI", "INCR n", "EXEC"))
@@ -276,7 +276,7 @@ func TestSpareThatTheServerEnds(t *testing.T) {
 	c.want(ok, "DISCARD")
 	eventually(t, "a spare", func() bool { return w.spares() == 1 })
 	before := w.tracker.View()
-	w.onLoop(w.p.loops[0], func(l *loop) { shutdownWrite(l.sites[0].spares.spares[0].fd) })
+	w.onLoop(w.p.loops[0], func(l *loop) { shutdownWrite(l.backends[0].spares.upstreams[0].fd) })
 	eventually(t, "the spare to be gone", func() bool { return w.spares() == 0 })
 	if v := w.tracker.View(); v != before {
 		t.Errorf("a spare that ended makes the View %+v", v)
@@ -297,7 +297,7 @@ func TestFormerlySharedSpareThatTheServerEnds(t *testing.T) {
 	c.want(ok, "SELECT", "0") // and the shared upstream of database 3 is nobody's
 	eventually(t, "a spare", func() bool { return w.p.Stats().Shared == 1 && w.spares() > 0 })
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for _, u := range l.sites[0].spares.spares {
+		for _, u := range l.backends[0].spares.upstreams {
 			shutdownWrite(u.fd)
 		}
 	})
@@ -345,7 +345,7 @@ func TestSparesAreBounded(t *testing.T) {
 	}
 	w := newWorld(t, realRedis(t).Addr)
 	var all []*client
-	for i := range mostSpares + 20 {
+	for i := range maxSpares + 20 {
 		c := w.dial()
 		c.want(ok, "WATCH", fmt.Sprint("k", i))
 		all = append(all, c)
@@ -353,7 +353,7 @@ func TestSparesAreBounded(t *testing.T) {
 	for _, c := range all {
 		c.want(ok, "UNWATCH")
 	}
-	if st := w.p.Stats(); st.Upstreams > mostSpares+1 {
+	if st := w.p.Stats(); st.Upstreams > maxSpares+1 {
 		t.Errorf("%d upstreams are kept", st.Upstreams)
 	}
 }
@@ -401,7 +401,7 @@ func TestPinThatWaitedTooLong(t *testing.T) {
 	neighbour.want(ok, "SELECT", "3")
 	neighbour.want("$-1\r\n", "GET", "nothing")
 	c.want(ok, "SELECT", "3") // is what is replayed
-	noSpares := func() { w.onLoop(w.p.loops[0], func(l *loop) { l.places.thin(l.sites[0], true) }) }
+	noSpares := func() { w.onLoop(w.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) }) }
 	noSpares()
 	slow := w.shut(a, "SELECT", redistest.OK)
 	c.wantPrefix("-MASTERDOWN ", "FLUSHDB")
@@ -468,8 +468,8 @@ func TestUnlistedCommandsShareNoConnection(t *testing.T) {
 	a.want(ok, "CLIENT", "SETNAME", "a")
 	b.cmd("BLPOP", "q", "0")
 	w.blocked(node, 1)
-	w.p.everyClient(func(_ *loop, s *session) {
-		if s.mayLast() && s.shared() != nil {
+	w.p.forEachSession(func(_ *loop, s *session) {
+		if s.mayBeBlocked() && s.sharedState() != nil {
 			t.Error("BLPOP waits on a shared connection")
 		}
 	})

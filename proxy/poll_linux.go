@@ -11,13 +11,13 @@ import (
 // What a descriptor is watched for. Events are edge-triggered and registered once: the loop
 // reads until a short read, and remembers which sockets may hold more. So no epoll_ctl is
 // needed on the path.
-const watched = syscall.EPOLLIN | syscall.EPOLLOUT | syscall.EPOLLRDHUP | -syscall.EPOLLET
+const epollEvents = syscall.EPOLLIN | syscall.EPOLLOUT | syscall.EPOLLRDHUP | -syscall.EPOLLET
 
 const (
-	evRead  = syscall.EPOLLIN | syscall.EPOLLRDHUP | syscall.EPOLLHUP | syscall.EPOLLERR
-	evWrite = syscall.EPOLLOUT | syscall.EPOLLHUP | syscall.EPOLLERR
-	evGone  = syscall.EPOLLRDHUP | syscall.EPOLLHUP | syscall.EPOLLERR
-	evDead  = syscall.EPOLLHUP | syscall.EPOLLERR
+	evRead       = syscall.EPOLLIN | syscall.EPOLLRDHUP | syscall.EPOLLHUP | syscall.EPOLLERR
+	evWrite      = syscall.EPOLLOUT | syscall.EPOLLHUP | syscall.EPOLLERR
+	evPeerClosed = syscall.EPOLLRDHUP | syscall.EPOLLHUP | syscall.EPOLLERR
+	evHangup     = syscall.EPOLLHUP | syscall.EPOLLERR
 )
 
 type event = syscall.EpollEvent
@@ -29,12 +29,12 @@ type event = syscall.EpollEvent
 // a system call loses its P to the scheduler's monitor each time, which
 // measured 25 to 40 % of the CPU at low load.
 type poller struct {
-	fd     int
-	file   *os.File
-	raw    syscall.RawConn
-	events []event
-	n      int
-	try    func(uintptr) bool
+	fd       int
+	file     *os.File
+	raw      syscall.RawConn
+	events   []event
+	n        int
+	pollFunc func(uintptr) bool
 }
 
 func newPoller() (*poller, error) {
@@ -52,7 +52,7 @@ func newPoller() (*poller, error) {
 		p.file.Close()
 		return nil, err
 	}
-	p.try = func(uintptr) bool {
+	p.pollFunc = func(uintptr) bool {
 		p.poll()
 		return p.n > 0
 	}
@@ -70,10 +70,10 @@ func (p *poller) poll() {
 
 // wait returns what is ready now. If park is set, it waits until something is. The events are
 // valid until the next call.
-func (p *poller) wait(park bool) []event {
+func (p *poller) wait(block bool) []event {
 	p.poll()
-	if p.n == 0 && park {
-		p.raw.Read(p.try)
+	if p.n == 0 && block {
+		p.raw.Read(p.pollFunc)
 	}
 	return p.events[:p.n]
 }
@@ -81,21 +81,21 @@ func (p *poller) wait(park bool) []event {
 // add watches fd. Each event carries the generation, so that an event for a descriptor that was
 // closed and reused in the same round is not taken for one of its successor.
 func (p *poller) add(fd int, gen uint32) error {
-	ev := event{Events: watched & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
+	ev := event{Events: epollEvents & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
 	return syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_ADD, fd, &ev)
 }
 
-// again requests another event for a state that was already reported.
-func (p *poller) again(fd int, gen uint32) {
-	ev := event{Events: watched & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
+// rearm requests another event for a state that was already reported.
+func (p *poller) rearm(fd int, gen uint32) {
+	ev := event{Events: epollEvents & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
 	syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_MOD, fd, &ev)
 }
 
 func (p *poller) remove(fd int) { syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_DEL, fd, &event{}) }
 
-// addBell watches the eventfd of a bell. It is watched for reading only, because an eventfd is
+// addEventFD watches the eventfd of a bell. It is watched for reading only, because an eventfd is
 // always writable.
-func (p *poller) addBell(fd int) error {
+func (p *poller) addEventFD(fd int) error {
 	ev := event{Events: (syscall.EPOLLIN | -syscall.EPOLLET) & 0xffffffff, Fd: int32(fd)}
 	return syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_ADD, fd, &ev)
 }
@@ -143,8 +143,8 @@ func writable(fd int) bool {
 	return n > 0 || errno != 0
 }
 
-// roomForRecords makes a socket's buffer so large that a third of it holds several TLS records.
-func roomForRecords(fd int) {
+// growSendBuffer makes a socket's buffer so large that a third of it holds several TLS records.
+func growSendBuffer(fd int) {
 	syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 256<<10)
 }
 
@@ -167,7 +167,7 @@ func dupCloexec(fd int) (int, error) {
 }
 
 // bell wakes a parked loop: an eventfd in its epoll instance.
-func newBell() (int, error) {
+func newEventFD() (int, error) {
 	fd, _, errno := syscall.Syscall(syscall.SYS_EVENTFD2, 0, syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if errno != 0 {
 		return -1, os.NewSyscallError("eventfd", errno)
@@ -175,14 +175,14 @@ func newBell() (int, error) {
 	return int(fd), nil
 }
 
-var one = [8]byte{1}
+var eventFDIncrement = [8]byte{1}
 
-// ring wakes the loop. An error means that the eventfd is full, and the loop wakes anyway.
-func ring(fd int) {
-	syscall.RawSyscall(syscall.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(&one[0])), 8)
+// signalEventFD wakes the loop. An error means that the eventfd is full, and the loop wakes anyway.
+func signalEventFD(fd int) {
+	syscall.RawSyscall(syscall.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(&eventFDIncrement[0])), 8)
 }
 
-func hush(fd int) {
+func resetEventFD(fd int) {
 	var b [8]byte
 	syscall.RawSyscall(syscall.SYS_READ, uintptr(fd), uintptr(unsafe.Pointer(&b[0])), 8)
 }
@@ -190,14 +190,14 @@ func hush(fd int) {
 func closeFD(fd int) { syscall.Close(fd) }
 
 // socketPair returns two connected sockets.
-func socketPair() (ours, theirs int, err error) {
-	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
-	return ends[0], ends[1], os.NewSyscallError("socketpair", err)
+func socketPair() (localFD, peerFD int, err error) {
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
+	return fds[0], fds[1], os.NewSyscallError("socketpair", err)
 }
 
-// notTaken returns how many of the bytes written to a connection the peer has not acknowledged
+// unackedBytes returns how many of the bytes written to a connection the peer has not acknowledged
 // (tcp(7), SIOCOUTQ).
-func notTaken(fd int) int {
+func unackedBytes(fd int) int {
 	var n int32
 	if _, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, uintptr(fd), syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); errno != 0 {
 		return 0
@@ -205,16 +205,16 @@ func notTaken(fd int) int {
 	return int(n)
 }
 
-// forsake makes the system discard unacknowledged data when the connection is closed. Otherwise
+// resetOnClose makes the system discard unacknowledged data when the connection is closed. Otherwise
 // it would go on sending for minutes: when the network recovers, the node would execute a write
 // that its client gave up long ago, and may have repeated.
-func forsake(fd int) {
+func resetOnClose(fd int) {
 	syscall.SetsockoptLinger(fd, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1})
 }
 
-// bindFree lets a socket be bound to an address that is not on this machine yet (ip(7),
+// enableFreeBind lets a socket be bound to an address that is not on this machine yet (ip(7),
 // IP_FREEBIND). That needs no capability.
-func bindFree(network, _ string, c syscall.RawConn) (err error) {
+func enableFreeBind(network, _ string, c syscall.RawConn) (err error) {
 	level, option := syscall.SOL_IP, 15 // IP_FREEBIND
 	if network == "tcp6" {
 		level, option = syscall.SOL_IPV6, 78 // IPV6_FREEBIND
@@ -228,16 +228,16 @@ func bindFree(network, _ string, c syscall.RawConn) (err error) {
 // localAddress returns the local address that a client is connected to.
 func localAddress(fd int) netip.AddrPort {
 	sa, _ := syscall.Getsockname(fd)
-	return addressOf(sa)
+	return sockaddrToAddrPort(sa)
 }
 
 // peerAddress returns the address that a client is connected from.
 func peerAddress(fd int) netip.AddrPort {
 	sa, _ := syscall.Getpeername(fd)
-	return addressOf(sa)
+	return sockaddrToAddrPort(sa)
 }
 
-func addressOf(sa syscall.Sockaddr) netip.AddrPort {
+func sockaddrToAddrPort(sa syscall.Sockaddr) netip.AddrPort {
 	switch sa := sa.(type) {
 	case *syscall.SockaddrInet4:
 		return netip.AddrPortFrom(netip.AddrFrom4(sa.Addr), uint16(sa.Port))
@@ -250,25 +250,25 @@ func addressOf(sa syscall.Sockaddr) netip.AddrPort {
 // shutdownWrite tells the peer that nothing more will come.
 func shutdownWrite(fd int) { syscall.Shutdown(fd, syscall.SHUT_WR) }
 
-// boundSilence ends a connection that no data gets through any more, for instance because a
+// setTCPUserTimeout ends a connection that no data gets through any more, for instance because a
 // firewall has forgotten it (tcp(7), TCP_USER_TIMEOUT). Without it TCP tries for a quarter of
 // an hour, while probes on other connections find the node healthy.
-func boundSilence(fd int) {
-	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, 18, int(mostSilence.Milliseconds()))
+func setTCPUserTimeout(fd int) {
+	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, 18, int(tcpUserTimeout.Milliseconds()))
 }
 
-// retries returns how often in a row TCP has tried in vain to get data through (tcp(7), TCP_INFO). A node
+// tcpRetransmits returns how often in a row TCP has tried in vain to get data through (tcp(7), TCP_INFO). A node
 // that does not read its socket acknowledges that it was asked to.
-func retries(fd int) int {
-	first, _ := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_INFO)
-	info := binary.NativeEndian.AppendUint32(nil, uint32(first))
+func tcpRetransmits(fd int) int {
+	word, _ := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_INFO)
+	info := binary.NativeEndian.AppendUint32(nil, uint32(word))
 	return int(info[2]) + int(info[3]) // tcpi_retransmits, and tcpi_probes if there is no route
 }
 
-// tune sets a client's socket options. With Nagle's algorithm, a second reply would wait for
+// setClientSocketOptions sets a client's socket options. With Nagle's algorithm, a second reply would wait for
 // the client's delayed acknowledgement. Without keepalives, a client whose host is gone would
 // stay for ever.
-func tune(fd int) {
+func setClientSocketOptions(fd int) {
 	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1)
 	syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_KEEPALIVE, 1)
 	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_KEEPIDLE, 60)

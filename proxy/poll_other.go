@@ -13,10 +13,10 @@ import (
 var errNotLinux = errors.New("holdfast's data path needs Linux (epoll)")
 
 const (
-	evRead  = 1
-	evWrite = 2
-	evGone  = 4
-	evDead  = 8
+	evRead       = 1
+	evWrite      = 2
+	evPeerClosed = 4
+	evHangup     = 8
 )
 
 type event struct {
@@ -26,30 +26,30 @@ type event struct {
 
 type poller struct{}
 
-func newPoller() (*poller, error)                    { return nil, errNotLinux }
-func (*poller) wait(bool) []event                    { return nil }
-func (*poller) add(int, uint32) error                { return errNotLinux }
-func (*poller) again(int, uint32)                    {}
-func (*poller) remove(int)                           {}
-func (*poller) addBell(int) error                    { return errNotLinux }
-func (*poller) close()                               {}
-func newBell() (int, error)                          { return -1, errNotLinux }
-func ring(int)                                       {}
-func hush(int)                                       {}
-func rawAccept(int) (int, error)                     { return -1, errNotLinux }
-func dupCloexec(int) (int, error)                    { return -1, errNotLinux }
-func rawRead(int, []byte) (int, syscall.Errno)       { return 0, syscall.ENOSYS }
-func rawWrite(int, []byte) (int, syscall.Errno)      { return 0, syscall.ENOSYS }
-func closeFD(int)                                    {}
-func notTaken(int) int                               { return 0 }
-func forsake(int)                                    {}
-func writable(int) bool                              { return false }
-func roomForRecords(int)                             {}
-func boundSilence(int)                               {}
-func retries(int) int                                { return 0 }
-func shutdownWrite(int)                              {}
-func bindFree(string, string, syscall.RawConn) error { return errNotLinux }
-func localAddress(int) netip.AddrPort                { return netip.AddrPort{} }
-func peerAddress(int) netip.AddrPort                 { return netip.AddrPort{} }
-func socketPair() (int, int, error)                  { return -1, -1, errNotLinux }
-func tune(int)                                       {}
+func newPoller() (*poller, error)                          { return nil, errNotLinux }
+func (*poller) wait(bool) []event                          { return nil }
+func (*poller) add(int, uint32) error                      { return errNotLinux }
+func (*poller) rearm(int, uint32)                          {}
+func (*poller) remove(int)                                 {}
+func (*poller) addEventFD(int) error                       { return errNotLinux }
+func (*poller) close()                                     {}
+func newEventFD() (int, error)                             { return -1, errNotLinux }
+func signalEventFD(int)                                    {}
+func resetEventFD(int)                                     {}
+func rawAccept(int) (int, error)                           { return -1, errNotLinux }
+func dupCloexec(int) (int, error)                          { return -1, errNotLinux }
+func rawRead(int, []byte) (int, syscall.Errno)             { return 0, syscall.ENOSYS }
+func rawWrite(int, []byte) (int, syscall.Errno)            { return 0, syscall.ENOSYS }
+func closeFD(int)                                          {}
+func unackedBytes(int) int                                 { return 0 }
+func resetOnClose(int)                                     {}
+func writable(int) bool                                    { return false }
+func growSendBuffer(int)                                   {}
+func setTCPUserTimeout(int)                                {}
+func tcpRetransmits(int) int                               { return 0 }
+func shutdownWrite(int)                                    {}
+func enableFreeBind(string, string, syscall.RawConn) error { return errNotLinux }
+func localAddress(int) netip.AddrPort                      { return netip.AddrPort{} }
+func peerAddress(int) netip.AddrPort                       { return netip.AddrPort{} }
+func socketPair() (int, int, error)                        { return -1, -1, errNotLinux }
+func setClientSocketOptions(int)                           {}

@@ -7,29 +7,29 @@ import (
 	"holdfast/proxy/command"
 )
 
-// pool keeps unused connections whose state is only their key and a name, so that a session
+// sparePool keeps unused connections whose state is only their key and a name, so that a session
 // that needs its own upstream does not have to wait for a new connection. There is one pool for
 // each master and loop. When a View is superseded, its spares are closed.
-type pool struct {
-	spares []*upstream // the most recently used last
+type sparePool struct {
+	upstreams []*upstream // the most recently used last
 }
 
 const (
-	mostSpares = 128
-	// spareTime is how long an unused spare is kept.
-	spareTime = 10 * time.Second
+	maxSpares = 128
+	// spareIdleTimeout is how long an unused spare is kept.
+	spareIdleTimeout = 10 * time.Second
 )
 
-// ofTrunk is the label of a shared connection.
-var ofTrunk = command.Named("holdfast")
+// sharedLabel is the label of a shared connection.
+var sharedLabel = command.Named("holdfast")
 
 // find returns a spare of the key, preferably with this label.
-func (p *pool) find(k key, d command.Label) (found *upstream) {
-	for _, u := range slices.Backward(p.spares) {
+func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
+	for _, u := range slices.Backward(p.upstreams) {
 		if u.key != k {
 			continue
 		}
-		if u.label.Equal(d) {
+		if u.label.Equal(label) {
 			return u
 		}
 		if found == nil {
@@ -40,114 +40,114 @@ func (p *pool) find(k key, d command.Label) (found *upstream) {
 }
 
 // takeSpare attaches a session with nothing outstanding to a spare of the key, if there is one.
-func (l *places) takeSpare(s *session, k key) bool {
-	if s.site.view != s.site.m.tracker.View() || !s.site.view.Serving() || !s.site.vanguard.passed(l.now) {
+func (l *placement) takeSpare(s *session, k poolKey) bool {
+	if s.backend.view != s.backend.master.tracker.View() || !s.backend.view.Serving() || !s.backend.priority.isOver(l.now) {
 		return false
 	}
 	want := s.state.Label()
-	u := s.site.spares.find(k, want)
+	u := s.backend.spares.find(k, want)
 	if u == nil || !l.hold.attachTo(s, u) {
 		return false
 	}
-	s.site.spares.remove(u)
-	l.label(s, want)
+	s.backend.spares.remove(u)
+	l.setLabel(s, want)
 	return true
 }
 
-// label gives the session's upstream the wanted names, before anything that the session sends.
-func (l *places) label(s *session, want command.Label) {
-	for _, cmd := range want.From(s.up.label) {
-		l.pushOwn(s, cmd)
+// setLabel gives the session's upstream the wanted names, before anything that the session sends.
+func (l *placement) setLabel(s *session, want command.Label) {
+	for _, cmd := range want.From(s.upstream.label) {
+		l.enqueueInternal(s, cmd)
 	}
-	s.up.label = want
+	s.upstream.label = want
 }
 
-// relabel restores the names of a shared connection behind a client's command that changes
+// restoreLabel restores the names of a shared connection behind a client's command that changes
 // them. Redis decides whether the client may and whether the name is valid; holdfast then
 // remembers the name for when the client has its own connection.
-func (l *places) relabel(s *session, cmd []byte) {
-	if before := ofTrunk.Restore(cmd); before != nil {
-		l.pushOwn(s, before)
+func (l *placement) restoreLabel(s *session, cmd []byte) {
+	if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
+		l.enqueueInternal(s, restoreCmd)
 	}
 }
 
-// relabelAll is relabel for all commands that the session brings with it.
-func (l *places) relabelAll(s *session) {
+// restoreLabels is relabel for all commands that the session brings with it.
+func (l *placement) restoreLabels(s *session) {
 	var restore [][]byte
-	at := s.pend.off
-	for _, e := range s.pend.q[s.pend.head:] {
-		cmd := s.pend.log[at : at+int(e.size)]
+	at := s.pending.headOff
+	for _, e := range s.pending.entries[s.pending.head:] {
+		cmd := s.pending.log[at : at+int(e.size)]
 		at += len(cmd)
 		if e.kind != command.Client && e.kind != command.Hello {
 			continue
 		}
-		if before := ofTrunk.Restore(cmd); before != nil {
-			restore = append(restore, before)
+		if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
+			restore = append(restore, restoreCmd)
 		}
 	}
 	for _, cmd := range restore {
-		l.pushOwn(s, cmd)
+		l.enqueueInternal(s, cmd)
 	}
 }
 
-// pushOwn queues a command of holdfast's own. The client does not get the answer.
-func (l *places) pushOwn(s *session, cmd []byte) {
-	if s.pend == nil {
-		s.pend = l.spare.getPending()
+// enqueueInternal queues a command of holdfast's own. The client does not get the answer.
+func (l *placement) enqueueInternal(s *session, cmd []byte) {
+	if s.pending == nil {
+		s.pending = l.buffers.getPending()
 	}
-	s.pend.push(entry{kind: command.Own}, cmd)
+	s.pending.push(pendingEntry{kind: command.Own}, cmd)
 }
 
-// keepSpare keeps an upstream that a session no longer needs.
-func (l *places) keepSpare(u *upstream, s *session) {
-	u.s, u.key, u.label = nil, keyOf(s), s.state.Label()
-	l.p.files.returned.Store(l.now.UnixNano())
+// releaseAsSpare keeps an upstream that a session no longer needs.
+func (l *placement) releaseAsSpare(u *upstream, s *session) {
+	u.session, u.key, u.label = nil, sessionKey(s), s.state.Label()
+	l.proxy.fds.lastReturnedAt.Store(l.now.UnixNano())
 	l.putSpare(u)
 }
 
 // putSpare adds an upstream to the spares, or closes it if there are enough or its View is
 // over.
-func (l *places) putSpare(u *upstream) {
-	u.returned()
-	p := &u.site.spares
-	if len(p.spares) >= mostSpares || u.site.view != u.view || !u.view.Serving() {
-		l.links.dropUpstream(u)
+func (l *placement) putSpare(u *upstream) {
+	u.endLease()
+	p := &u.backend.spares
+	if len(p.upstreams) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
+		l.upstreams.closeUpstream(u)
 		return
 	}
-	u.idleSince, u.knows = l.now, 0
-	p.spares = append(p.spares, u)
-	l.armWithin(spareTime)
+	u.idleSince, u.stateVersion = l.now, 0
+	p.upstreams = append(p.upstreams, u)
+	l.scheduleTick(spareIdleTimeout)
 }
 
-// spareEvent handles an event of a spare. Only the end of the connection, or an unexpected
+// onSpareEvent handles an event of a spare. Only the end of the connection, or an unexpected
 // message, can cause one, so the spare is closed.
-func (l *places) spareEvent(u *upstream, ev uint32) {
+func (l *placement) onSpareEvent(u *upstream, ev uint32) {
 	switch {
 	case ev&evRead == 0:
-	case u == u.site.door.u:
-		l.hold.heardAtDoor(u)
+	case u == u.backend.authProbe.upstream:
+		l.hold.readAuthProbeReply(u)
 	default:
-		u.site.spares.remove(u)
-		l.links.dropUpstream(u)
+		u.backend.spares.remove(u)
+		l.upstreams.closeUpstream(u)
 	}
 }
 
-func (p *pool) remove(u *upstream) {
-	p.spares = slices.DeleteFunc(p.spares, func(o *upstream) bool { return o == u })
+func (p *sparePool) remove(u *upstream) {
+	p.upstreams = slices.DeleteFunc(p.upstreams, func(other *upstream) bool { return other == u })
 }
 
-// thin closes spares that were not used for a while; all of them if their View is over.
-func (l *places) thin(site *site, all bool) {
-	kept := site.spares.spares[:0]
-	for _, u := range site.spares.spares {
-		if all || l.now.Sub(u.idleSince) >= spareTime && !l.needed(u) {
-			l.links.dropUpstream(u)
+// pruneSpares closes spares that were not used for a while; all of them if their View is over.
+func (l *placement) pruneSpares(backend *backend, all bool) {
+	kept := backend.spares.upstreams[:0]
+	for _, u := range backend.spares.upstreams {
+		if all || l.now.Sub(u.idleSince) >= spareIdleTimeout && !l.mustKeepSpare(u) {
+			l.upstreams.closeUpstream(u)
 			continue
 		}
 		kept = append(kept, u)
 	}
-	clear(site.spares.spares[len(kept):])
-	if site.spares.spares = kept; len(kept) > 0 {
-		l.armWithin(spareTime)
+	clear(backend.spares.upstreams[len(kept):])
+	if backend.spares.upstreams = kept; len(kept) > 0 {
+		l.scheduleTick(spareIdleTimeout)
 	}
 }

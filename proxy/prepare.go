@@ -11,264 +11,268 @@ import (
 	"holdfast/sentinel"
 )
 
-// maxPreparing is how many upstreams one loop prepares at a time, so that a new master is not
+// maxConcurrentDials is how many upstreams one loop prepares at a time, so that a new master is not
 // flooded with connections after a failover.
-const maxPreparing = 64
+const maxConcurrentDials = 64
 
 const (
-	firstBackoff = 10 * time.Millisecond
-	lastBackoff  = 500 * time.Millisecond
+	minBackoff = 10 * time.Millisecond
+	maxBackoff = 500 * time.Millisecond
 )
 
-// order is a snapshot for the goroutine that prepares an upstream, because the session itself
+// dialRequest is a snapshot for the goroutine that prepares an upstream, because the session itself
 // belongs to the loop.
-type order struct {
-	s      *session // nil: a shared upstream is wanted, for t
-	t      *trunk
-	reader *reader   // nil: the connection leads to the master
-	side   *sideline // nil: it is for commands of clients
-	site   *site
-	view   *sentinel.View
-	ctx    context.Context // ends with the View
-	way
-	other way // to be tried if the node refuses the first way; it has no steps if there is none
-	proto int
-	bytes bool      // for a tunnel: connect and send nothing
-	first *vanguard // the vanguard that counts it; nil: none
-	knows uint32    // version of the state that the steps replay
-	turn  uint32    // the session's wait.turn; if that has changed, the order is void
+type dialRequest struct {
+	session *session // nil: a shared upstream is wanted, for t
+	pool    *sharedPool
+	replica *replicaConn // nil: the connection leads to the master
+	control *controlConn // nil: it is for commands of clients
+	backend *backend
+	view    *sentinel.View
+	ctx     context.Context // ends with the View
+	replayPlan
+	fallback     replayPlan // to be tried if the node refuses the first way; it has no steps if there is none
+	proto        int
+	tunnel       bool               // for a tunnel: connect and send nothing
+	priority     *priorityReconnect // the vanguard that counts it; nil: none
+	stateVersion uint32             // version of the state that the steps replay
+	seq          uint32             // the session's wait.turn; if that has changed, the order is void
 }
 
-// general reports whether such an upstream would do for any client.
-func (o *order) general() bool { return o.t != nil || o.s != nil && !o.s.on.shared }
-
-// wanted reports whether the session still waits for this order.
-func (o *order) wanted() bool { return o.s.phase == phasePreparing && o.turn == o.s.wait.turn }
-
-// way describes how a new connection gets the state of a client.
-type way struct {
-	login config.Login // empty: no login
-	own   bool         // the login is the client's own
-	trust bool         // the client may have what the node grants to holdfast's TLS certificate
-	steps []command.Step
+// servesAnyClient reports whether such an upstream would do for any client.
+func (req *dialRequest) servesAnyClient() bool {
+	return req.pool != nil || req.session != nil && !req.session.listener.shared
 }
 
-// ways returns how a new connection gets the state of a client: in the order in which it came
+// stillWanted reports whether the session still waits for this order.
+func (req *dialRequest) stillWanted() bool {
+	return req.session.phase == phaseDialing && req.seq == req.session.wait.dialSeq
+}
+
+// replayPlan describes how a new connection gets the state of a client.
+type replayPlan struct {
+	login          config.Login // empty: no login
+	isClientLogin  bool         // the login is the client's own
+	allowCertLogin bool         // the client may have what the node grants to holdfast's TLS certificate
+	steps          []command.Step
+}
+
+// replayPlans returns how a new connection gets the state of a client: in the order in which it came
 // about, and, should the client since have lost a right that it used then, with its present
 // login for everything.
-func (on *listener) ways(v *command.State) (one, other way) {
-	if v == nil {
-		return on.way(nil, nil), way{}
+func (lis *listener) replayPlans(state *command.State) (primary, fallback replayPlan) {
+	if state == nil {
+		return lis.newReplayPlan(nil, nil), replayPlan{}
 	}
-	one = on.way(v.Who(), v.Replay())
-	if first, steps := v.Retrace(); steps != nil {
-		return on.way(first, steps), one
+	primary = lis.newReplayPlan(state.Who(), state.Replay())
+	if firstIdentity, steps := state.Retrace(); steps != nil {
+		return lis.newReplayPlan(firstIdentity, steps), primary
 	}
-	return one, way{}
+	return primary, replayPlan{}
 }
 
-// way begins with the client's own login, or with the listener's if the client has none.
-func (on *listener) way(who *command.Identity, steps []command.Step) way {
-	if who == nil {
-		return way{login: on.login(), trust: on.cfg.Trust, steps: steps}
+// newReplayPlan begins with the client's own login, or with the listener's if the client has none.
+func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.Step) replayPlan {
+	if identity == nil {
+		return replayPlan{login: lis.upstreamLogin(), allowCertLogin: lis.cfg.Trust, steps: steps}
 	}
-	return way{login: config.Login{Username: who.User, Password: config.Secret(who.Pass)}, own: true, steps: steps}
+	return replayPlan{login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, isClientLogin: true, steps: steps}
 }
 
-// prepared is what prepare returns.
-type prepared struct {
-	fd     int
-	id     uint64  // of the connection at the node; 0: unknown
-	tls    *secure // nil: no TLS
-	proven bool
-	locked bool   // the node requires a login that was not made
-	rest   []byte // received after the replay: messages for the client
-	err    error
+// dialResult is what prepare returns.
+type dialResult struct {
+	fd            int
+	id            uint64   // of the connection at the node; 0: unknown
+	tls           *tlsConn // nil: no TLS
+	roleVerified  bool
+	loginRequired bool   // the node requires a login that was not made
+	messages      []byte // received after the replay: messages for the client
+	err           error
 }
 
-// enqueue queues an order. Connections that many clients share come first.
-func (l *holding) enqueue(o order) {
-	if o.s == nil {
-		l.wantShared = append(l.wantShared, o)
+// enqueueDial queues an order. Connections that many clients share come first.
+func (l *holdManager) enqueueDial(req dialRequest) {
+	if req.session == nil {
+		l.sharedDials = append(l.sharedDials, req)
 	} else {
-		l.want = append(l.want, o)
+		l.exclusiveDials = append(l.exclusiveDials, req)
 	}
-	l.prepareNext()
+	l.startQueuedDials()
 }
 
-// prepareNext starts as many orders as may run at a time.
-func (l *holding) prepareNext() {
-	for l.preparing < maxPreparing && len(l.wantShared)+len(l.want) > 0 {
-		from := &l.want
-		if len(l.wantShared) > 0 {
-			from = &l.wantShared
+// startQueuedDials starts as many orders as may run at a time.
+func (l *holdManager) startQueuedDials() {
+	for l.activeDials < maxConcurrentDials && len(l.sharedDials)+len(l.exclusiveDials) > 0 {
+		queue := &l.exclusiveDials
+		if len(l.sharedDials) > 0 {
+			queue = &l.sharedDials
 		}
-		o := (*from)[0]
-		(*from)[0] = order{}
-		*from = (*from)[1:]
+		req := (*queue)[0]
+		(*queue)[0] = dialRequest{}
+		*queue = (*queue)[1:]
 		switch {
-		case o.t != nil && o.view != o.site.view:
-			o.t.preparing = false
-			l.admitWaiting(o.t)
-		case o.s != nil && !o.wanted():
-			l.finished(o)
-		case o.s != nil && o.view != o.site.view:
-			o.s.become(phaseWaiting)
-			l.pursue(o.s)
-		case !l.claimFile(o):
-			l.preparing++
-			l.post(func(l *loop) { l.hold.receive(o, prepared{fd: -1, err: errNoFile}) })
+		case req.pool != nil && req.view != req.backend.view:
+			req.pool.dialing = false
+			l.retryWaiters(req.pool)
+		case req.session != nil && !req.stillWanted():
+			l.finishPriorityDial(req)
+		case req.session != nil && req.view != req.backend.view:
+			req.session.setPhase(phaseWaiting)
+			l.tryAttach(req.session)
+		case !l.reserveFD(req):
+			l.activeDials++
+			l.post(func(l *loop) { l.hold.onDialed(req, dialResult{fd: -1, err: errFDLimit}) })
 		default:
-			l.preparing++
-			go l.prepare(o)
+			l.activeDials++
+			go l.runDial(req)
 		}
 	}
 }
 
-// prepare makes one upstream ready, on a goroutine of its own, and hands it to the loop. The
+// runDial makes one upstream ready, on a goroutine of its own, and hands it to the loop. The
 // time limits of the dial and of the handshake bound it.
-func (l *holding) prepare(o order) {
-	res := prepared{fd: -1}
-	var refused *replayError
-	if res.err = l.p.place(&o, &res); o.other.steps != nil && errors.As(res.err, &refused) {
-		o.way, res = o.other, prepared{fd: -1}
-		res.err = l.p.place(&o, &res)
+func (l *holdManager) runDial(req dialRequest) {
+	res := dialResult{fd: -1}
+	var replayErr *replayError
+	if res.err = l.proxy.connect(&req, &res); req.fallback.steps != nil && errors.As(res.err, &replayErr) {
+		req.replayPlan, res = req.fallback, dialResult{fd: -1}
+		res.err = l.proxy.connect(&req, &res)
 	}
-	if unreached := l.p.nodes.Unreached; unreached != nil && o.ctx.Err() == nil && (node.Gone(res.err) || node.Silent(res.err)) {
-		unreached(o.view.Master) // its name may have another address by now
+	if unreached := l.proxy.nodes.Unreached; unreached != nil && req.ctx.Err() == nil && (node.Gone(res.err) || node.Silent(res.err)) {
+		unreached(req.view.Master) // its name may have another address by now
 	}
-	if !l.post(func(l *loop) { l.hold.receive(o, res) }) && res.fd >= 0 {
+	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
 		closeFD(res.fd)
 	}
 }
 
-// receive passes on what prepare made.
-func (l *holding) receive(o order, res prepared) {
-	l.preparing--
+// onDialed passes on what prepare made.
+func (l *holdManager) onDialed(req dialRequest, res dialResult) {
+	l.activeDials--
 	switch {
-	case o.reader != nil:
-		l.reads.receive(o, res)
-	case o.side != nil:
-		l.answers.receiveSideline(o.side, res)
-	case o.t != nil:
-		l.receiveShared(o, res)
+	case req.replica != nil:
+		l.replicas.onDialed(req, res)
+	case req.control != nil:
+		l.replies.onControlConnDialed(req.control, res)
+	case req.pool != nil:
+		l.onSharedDialed(req, res)
 	default:
-		l.receiveOwn(o, res)
-		l.finished(o)
+		l.onExclusiveDialed(req, res)
+		l.finishPriorityDial(req)
 	}
-	if res.err != errNoFile {
-		l.p.files.preparing.Add(-1)
+	if res.err != errFDLimit {
+		l.proxy.fds.dialing.Add(-1)
 	}
-	l.prepareNext()
+	l.startQueuedDials()
 }
 
-// finished records that an order for a session is over.
-func (l *holding) finished(o order) {
-	if o.first != nil {
-		l.arrived(o.first, o.site.m)
+// finishPriorityDial records that an order for a session is over.
+func (l *holdManager) finishPriorityDial(req dialRequest) {
+	if req.priority != nil {
+		l.priorityReconnectDone(req.priority, req.backend.master)
 	}
 }
 
-// attachFailed makes the session wait again, or closes it if the reason is its own. The gate
+// onDialError makes the session wait again, or closes it if the reason is its own. The gate
 // keeps others from trying at once.
-func (l *holding) attachFailed(o order, err error) {
-	o.site.count.add(statAttachFailed, 1)
-	var own *replayError
-	if errors.As(err, &own) {
-		l.closeOrdered(o, own)
+func (l *holdManager) onDialError(req dialRequest, err error) {
+	req.backend.counters.add(statAttachFailed, 1)
+	var replayErr *replayError
+	if errors.As(err, &replayErr) {
+		l.onReplayError(req, replayErr)
 		return
 	}
 	switch {
-	case o.view == o.site.view && o.ctx.Err() == nil:
-	case o.s != nil:
-		l.pursue(o.s)
+	case req.view == req.backend.view && req.ctx.Err() == nil:
+	case req.session != nil:
+		l.tryAttach(req.session)
 		return
 	default:
-		l.admitWaiting(o.t)
+		l.retryWaiters(req.pool)
 		return
 	}
-	if o.s != nil && errors.Is(err, errNotYet) {
-		o.s.wait.notBefore = l.now.Add(replicasPause)
+	if req.session != nil && errors.Is(err, errRequeueLater) {
+		req.session.wait.notBefore = l.now.Add(noReplicasRetryDelay)
 		return
 	}
 	var busy *busyError
 	if errors.As(err, &busy) {
-		o.site.busy = busy.reply
-		l.tellBusy(o)
+		req.backend.busyReply = busy.reply
+		l.rejectWaitersAsBusy(req)
 		return
 	}
-	if o.t != nil && len(o.t.ups) > 0 {
-		o.t.makeDo(l.now) // an additional one, to a busy node
+	if req.pool != nil && len(req.pool.upstreams) > 0 {
+		req.pool.reuseThrottled(l.now) // an additional one, to a busy node
 		return
 	}
-	if err == errNoFile {
-		l.outOfFiles(o)
+	if err == errFDLimit {
+		l.onFDExhausted(req)
 		return
 	}
-	why := node.Bare(err).Error()
-	o.site.trouble = why
-	o.site.m.troubled(l.log, o.view, why, o.general() && !errors.Is(err, errTransient))
-	if errors.Is(err, errCrowded) {
-		l.turnedAway(o)
+	reason := node.Bare(err).Error()
+	req.backend.lastDialError = reason
+	req.backend.master.setTrouble(l.log, req.view, reason, req.servesAnyClient() && !errors.Is(err, errTransient))
+	if errors.Is(err, errNodeFull) {
+		l.onNodeFull(req)
 		return
 	}
-	o.site.m.tracker.Doubt(o.view, why)
-	o.site.backoff = min(max(2*o.site.backoff, firstBackoff), lastBackoff)
-	o.site.gate = l.now.Add(o.site.backoff)
-	l.arm()
+	req.backend.master.tracker.Doubt(req.view, reason)
+	req.backend.backoff = min(max(2*req.backend.backoff, minBackoff), maxBackoff)
+	req.backend.nextDialAt = l.now.Add(req.backend.backoff)
+	l.scheduleScan()
 }
 
-// tellBusy passes the node's answer that it runs a script on to the waiting sessions. They
+// rejectWaitersAsBusy passes the node's answer that it runs a script on to the waiting sessions. They
 // would get it on a direct connection, too.
-func (l *holding) tellBusy(o order) {
-	o.site.gate = l.now.Add(firstBackoff)
-	l.arm()
-	waiting := []*session{o.s}
-	if o.t != nil {
-		waiting, o.t.waiting = o.t.waiting, nil
+func (l *holdManager) rejectWaitersAsBusy(req dialRequest) {
+	req.backend.nextDialAt = l.now.Add(minBackoff)
+	l.scheduleScan()
+	waiters := []*session{req.session}
+	if req.pool != nil {
+		waiters, req.pool.waiters = req.pool.waiters, nil
 	}
-	for _, s := range waiting {
-		if s.phase == phaseWaiting && (s == o.s || s.wait.trunk == o.t) {
-			s.wait.trunk = nil
-			l.answerWaiting(s, answerBusy)
+	for _, s := range waiters {
+		if s.phase == phaseWaiting && (s == req.session || s.wait.pool == req.pool) {
+			s.wait.pool = nil
+			l.rejectWaiting(s, replyBusy)
 		}
 	}
 }
 
-// closeOrdered closes the clients for which an upstream was prepared in vain. A client that
+// onReplayError closes the clients for which an upstream was prepared in vain. A client that
 // only asked for a database gets the node's answer instead.
-func (l *holding) closeOrdered(o order, why *replayError) {
-	end := func(s *session) {
+func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
+	closeClient := func(s *session) {
 		switch {
-		case why.what == "login" && l.places.refusedNow(s):
+		case replayErr.step == "login" && l.placement.onLoginRevoked(s):
 			return
-		case why.what == "login" && s.anonymous() && s.plain() && keyOf(s).db == 0:
-			l.enter(s, true) // it has no state that needs a login
+		case replayErr.step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
+			l.resumeAfterAuthProbe(s, true) // it has no state that needs a login
 			return
 		}
-		l.seldom(notCarried, l.log.Warn()).Str("master", o.site.m.name).Str("node", o.view.Master).Str("reason", why.Error()).Str("why", why.Error()).
+		l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
 			Msg("closed a client whose state cannot be carried over")
-		l.close(s, cutLogin)
+		l.closeSession(s, closeLoginRefused)
 	}
-	if o.s != nil {
-		end(o.s)
+	if req.session != nil {
+		closeClient(req.session)
 		return
 	}
-	waiting := o.t.waiting
-	o.t.waiting = nil
-	for _, s := range waiting {
-		if s.wait.trunk != o.t || s.phase != phaseWaiting {
+	waiters := req.pool.waiters
+	req.pool.waiters = nil
+	for _, s := range waiters {
+		if s.wait.pool != req.pool || s.phase != phaseWaiting {
 			continue
 		}
-		switch s.wait.trunk = nil; {
-		case why.what != "SELECT":
-			end(s)
-		case s.seat.heading != nil && s.pend.waiting().kind == command.Select:
-			l.local.refuseSelect(s, why.reply)
+		switch s.wait.pool = nil; {
+		case replayErr.step != "SELECT":
+			closeClient(s)
+		case s.membership.targetKey != nil && s.pending.currentEntry().kind == command.Select:
+			l.local.refuseSelect(s, replayErr.reply)
 		default: // who it is now may not, and who it was then might: only its own connection can tell
-			s.seat.heading = nil
-			s.stays(command.PinLogin)
-			l.pursue(s)
+			s.membership.targetKey = nil
+			s.pinPermanently(command.PinLogin)
+			l.tryAttach(s)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestRandomFailovers(t *testing.T) {
 	st := w.counters()
 	t.Logf("%d answered, %d resent, %v refused", st.Answered, st.Resent, st.Refused)
 	for why, n := range st.Closed {
-		if n > 0 && why != cutServer.String() {
+		if n > 0 && why != closeByServer.String() {
 			t.Errorf("clients were cut: %v", st.Closed)
 		}
 	}

@@ -18,233 +18,233 @@ import (
 // session need not know what happens to the batch: the client gets the replies that arrive, and
 // the remaining commands are handled as if they had just been received.
 
-// reads lets replicas answer commands that only read.
-type reads struct {
+// replicaRouter lets replicas answer commands that only read.
+type replicaRouter struct {
 	*loop
-	active  []*reader // with batches in flight
-	dirty   []*reader // to be written at the end of this round
-	late    []*reader // may hold more to read
-	batches []*batch  // finished, for reuse
+	active      []*replicaConn // with batches in flight
+	flushQueue  []*replicaConn // to be written at the end of this round
+	readQueue   []*replicaConn // may hold more to read
+	freeBatches []*readBatch   // finished, for reuse
 }
 
-// batch is the commands of one client on their way to a replica.
-type batch struct {
-	s    *session // nil: the client has gone, or the commands are sent elsewhere
-	r    *reader
-	cmds []byte
-	n    int  // number of commands
-	done int  // how many of them are answered
-	sure bool // the replica was known to have what the client has seen
-	fast bool // the server's command table says that all of them are fast
+// readBatch is the commands of one client on their way to a replica.
+type readBatch struct {
+	session       *session // nil: the client has gone, or the commands are sent elsewhere
+	replica       *replicaConn
+	cmds          []byte
+	count         int  // number of commands
+	answered      int  // how many of them are answered
+	knownCaughtUp bool // the replica was known to have what the client has seen
+	allFast       bool // the server's command table says that all of them are fast
 
-	calls bool      // FCALL is among them
-	since time.Time // when the client began to wait for them
+	hasFcall  bool      // FCALL is among them
+	startedAt time.Time // when the client began to wait for them
 }
 
-// rest returns the commands that are not answered.
-func (b *batch) rest() []byte {
+// unanswered returns the commands that are not answered.
+func (b *readBatch) unanswered() []byte {
 	var req resp.Request
 	at := 0
-	for range b.done {
+	for range b.answered {
 		n, _, _ := req.Scan(b.cmds[at:])
 		at += n
 	}
 	return b.cmds[at:]
 }
 
-// give sends replies to the client, if it still waits for them.
-func (b *batch) give(l *reads, replies []byte) {
-	if b.s != nil {
-		l.answers.send(b.s, replies)
+// deliver sends replies to the client, if it still waits for them.
+func (b *readBatch) deliver(l *replicaRouter, replies []byte) {
+	if b.session != nil {
+		l.replies.send(b.session, replies)
 	}
 }
 
-// crew is the connections to replicas that the clients of one key share.
-type crew struct {
-	readers []*reader
-	looked  time.Time // when the replicas were last chosen
-	used    time.Time
+// replicaPool is the connections to replicas that the clients of one key share.
+type replicaPool struct {
+	conns       []*replicaConn
+	refreshedAt time.Time // when the replicas were last chosen
+	lastUsedAt  time.Time
 }
 
-// crewKey is what must be equal for clients to share such connections.
-type crewKey struct {
-	key
-	on *listener // which says from which replicas they may read
+// replicaPoolKey is what must be equal for clients to share such connections.
+type replicaPoolKey struct {
+	poolKey
+	listener *listener // which says from which replicas they may read
 }
 
-// lookAgain is how often the replicas are chosen anew.
-const lookAgain = 100 * time.Millisecond
+// replicaRefreshInterval is how often the replicas are chosen anew.
+const replicaRefreshInterval = 100 * time.Millisecond
 
-// crewTime is how long unused connections are kept.
-const crewTime = time.Minute
+// replicaPoolIdleTimeout is how long unused connections are kept.
+const replicaPoolIdleTimeout = time.Minute
 
-// takes sends buf to a replica, if possible. If it returns false, buf is handled as usual.
-func (l *reads) takes(s *session, buf []byte) bool {
-	if !l.may(s) {
+// tryRoute sends buf to a replica, if possible. If it returns false, buf is handled as usual.
+func (l *replicaRouter) tryRoute(s *session, buf []byte) bool {
+	if !l.canUseReplica(s) {
 		return false
 	}
-	found, end := l.onlyReads(s, buf)
-	if found.n == 0 {
+	batch, end := l.parseReadBatch(s, buf)
+	if batch.count == 0 {
 		return false
 	}
-	var r *reader
-	if s.sight.seen != unknown {
-		r = l.choose(s)
+	var r *replicaConn
+	if s.readPos.replPosition != unknownPosition {
+		r = l.pickReplica(s)
 	}
-	if s.sight.wanted = r == nil; r == nil {
+	if s.readPos.wantsOffset = r == nil; r == nil {
 		return false
 	}
-	b := reuse(&l.batches)
-	found.s, found.cmds, found.sure = s, append(b.cmds[:0], buf[:end]...), r.version.covers(s.sight.seen)
-	if found.since = s.wait.since; found.since.IsZero() {
-		found.since = l.now
+	b := popOrNew(&l.freeBatches)
+	batch.session, batch.cmds, batch.knownCaughtUp = s, append(b.cmds[:0], buf[:end]...), r.replInfo.covers(s.readPos.replPosition)
+	if batch.startedAt = s.wait.since; batch.startedAt.IsZero() {
+		batch.startedAt = l.now
 	}
-	*b = found
-	s.sight.batch = b
-	l.time(s)
-	l.sends(s)
-	if s.phase == phaseWaiting || s.phase == phasePreparing {
-		l.hold.stopWaiting(s)
-		s.become(phaseIdle)
+	*b = batch
+	s.readPos.batch = b
+	l.startStopwatch(s)
+	l.markSent(s)
+	if s.phase == phaseWaiting || s.phase == phaseDialing {
+		l.hold.cancelWaiting(s)
+		s.setPhase(phaseIdle)
 	}
-	s.in.req, s.in.scanned = resp.Request{}, 0
+	s.in.scanner, s.in.scanned = resp.Request{}, 0
 	if end < len(buf) {
-		s.in.buf = l.spare.join(s.in.buf, buf[end:])
+		s.in.buf = l.buffers.appendTo(s.in.buf, buf[end:])
 	}
-	l.add(r, b)
+	l.enqueueBatch(r, b)
 	return true
 }
 
-// may reports whether the state of a client allows reading from replicas now.
-func (l *reads) may(s *session) bool {
-	return s.pend == nil && s.sight.batch == nil && s.shares() && s.login.authed && !s.stranger() && s.out.replies == repliesOn &&
-		s.in.part == partKept && !s.in.shedding.active() && s.seat.heading == nil && s.pin.run == 0 && s.plain()
+// canUseReplica reports whether the state of a client allows reading from replicas now.
+func (l *replicaRouter) canUseReplica(s *session) bool {
+	return s.pending == nil && s.readPos.batch == nil && s.usesSharedPool() && s.auth.authenticated && !s.needsAuthProbe() && s.out.replyMode == replyModeOn &&
+		s.in.partial == partialBuffered && !s.in.abort.active() && s.membership.targetKey == nil && s.pin.remaining == 0 && s.hasPlainState()
 }
 
-// onlyReads returns the batch of the commands in buf, without their bytes, and where they end, if all
+// parseReadBatch returns the batch of the commands in buf, without their bytes, and where they end, if all
 // of them only read; else an empty one. An incomplete command at the end is ignored.
-func (l *reads) onlyReads(s *session, buf []byte) (found batch, end int) {
-	table := s.site.m.table.Load()
+func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch, end int) {
+	table := s.backend.master.commandTable.Load()
 	if table == nil {
-		return batch{}, 0
+		return readBatch{}, 0
 	}
-	found.fast = true
-	req := resp.Request{MaxBulk: s.site.m.maxBulk.Load()}
-	for at := 0; at < len(buf) && found.n < sharedInFlight; end = at {
+	batch.allFast = true
+	req := resp.Request{MaxBulk: s.backend.master.maxBulk.Load()}
+	for at := 0; at < len(buf) && batch.count < maxSharedInFlight; end = at {
 		k, done, err := req.Scan(buf[at:])
 		if err == nil && !done {
 			break
 		}
 		if err != nil || req.Inline() || req.Empty() {
-			return batch{}, 0
+			return readBatch{}, 0
 		}
 		cmd := buf[at : at+k]
 		r := table.Swift(resp.Name(cmd))
 		if r == nil {
-			of := table.Of(cmd)
-			r = &of
+			route := table.Of(cmd)
+			r = &route
 		}
-		calls := r.Turns && !r.Roams && s.site.calls.mayRead(cmd, l.now)
-		if !r.Roams && !calls || r.Pin != command.PinNone || r.Kind.Stateful() || r.Kind == command.Script && !s.site.m.scripts.has(cmd) {
-			return batch{}, 0
+		isFcall := r.Turns && !r.Roams && s.backend.fcalls.mayUseReplica(cmd, l.now)
+		if !r.Roams && !isFcall || r.Pin != command.PinNone || r.Kind.Stateful() || r.Kind == command.Script && !s.backend.master.scripts.has(cmd) {
+			return readBatch{}, 0
 		}
-		found.fast = found.fast && r.Fast
-		found.calls = found.calls || calls
+		batch.allFast = batch.allFast && r.Fast
+		batch.hasFcall = batch.hasFcall || isFcall
 		at += k
-		found.n++
+		batch.count++
 	}
-	return found, end
+	return batch, end
 }
 
-// open reports whether a client without a master may be read on, because a replica may answer.
+// canServeWithoutMaster reports whether a client without a master may be read on, because a replica may answer.
 // Once a command had to wait for the master, everything behind it waits, too.
-func (l *reads) open(s *session) bool {
-	if !s.on.reads || s.site.view.Serving() || (s.phase == phaseWaiting || s.phase == phasePreparing) && s.in.scanned < len(s.in.buf) {
+func (l *replicaRouter) canServeWithoutMaster(s *session) bool {
+	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
 		return false
 	}
-	return l.may(s) && s.sight.seen != unknown && l.choose(s) != nil
+	return l.canUseReplica(s) && s.readPos.replPosition != unknownPosition && l.pickReplica(s) != nil
 }
 
-// choose returns the connection for a client's next batch: to a replica that, as far as is
+// pickReplica returns the connection for a client's next batch: to a replica that, as far as is
 // known, has what the client has seen. It prefers one that is written to in this round anyway,
 // then the one with the least in flight. nil: ask the master.
-func (l *reads) choose(s *session) (best *reader) {
-	site := s.site
-	if site.view.Serving() && site.stream == 0 && s.on.cfg.Consistency == config.BySession {
+func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
+	backend := s.backend
+	if backend.view.Serving() && backend.replID == 0 && s.listener.cfg.Consistency == config.BySession {
 		return nil
 	}
-	k := crewKey{keyOf(s), s.on}
-	c := site.crews[k]
-	if c == nil {
-		c = &crew{}
-		site.crews[k] = c
+	k := replicaPoolKey{sessionKey(s), s.listener}
+	pool := backend.replicaPools[k]
+	if pool == nil {
+		pool = &replicaPool{}
+		backend.replicaPools[k] = pool
 	}
-	if c.used = l.now; l.now.Sub(c.looked) >= lookAgain {
-		c.looked = l.now
-		l.muster(s, c, k)
+	if pool.lastUsedAt = l.now; l.now.Sub(pool.refreshedAt) >= replicaRefreshInterval {
+		pool.refreshedAt = l.now
+		l.refreshPool(s, pool, k)
 	}
-	for _, r := range c.readers {
-		if r.ready(l.now) && (r.any || r.promises(s, l.now)) && r.before(best) {
+	for _, r := range pool.conns {
+		if r.isReady(l.now) && (r.allowStale || r.isLikelyCaughtUp(s, l.now)) && r.isBetterThan(best) {
 			best = r
 		}
 	}
 	return best
 }
 
-// muster connects to the replicas that may be read from. While no master serves, these are the
+// refreshPool connects to the replicas that may be read from. While no master serves, these are the
 // ones that followed it last.
-func (l *reads) muster(s *session, c *crew, k crewKey) {
-	l.armWithin(crewTime)
-	if s.site.view.Serving() {
-		c.findFit(s.site, k)
+func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPoolKey) {
+	l.scheduleTick(replicaPoolIdleTimeout)
+	if s.backend.view.Serving() {
+		pool.updateEligible(s.backend, k)
 	}
-	for _, r := range c.readers {
-		r.forget()
-		l.watch(r)
-		if r.fit && r.u == nil && !r.preparing && !l.now.Before(r.notBefore) {
-			l.prepare(s, r, k.key)
+	for _, r := range pool.conns {
+		r.decayLag()
+		l.pollOffset(r)
+		if r.eligible && r.upstream == nil && !r.dialing && !l.now.Before(r.nextDialAt) {
+			l.dial(s, r, k.poolKey)
 		}
 	}
 }
 
-// findFit finds the replicas that may be read from.
-func (c *crew) findFit(site *site, k crewKey) {
-	for _, r := range c.readers {
-		r.fit = false
+// updateEligible finds the replicas that may be read from.
+func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
+	for _, r := range pool.conns {
+		r.eligible = false
 	}
-	for _, replica := range site.view.Replicas() {
-		if !replica.Fit(&k.on.cfg) || replica.Address == site.view.Master && site.m.role == config.ByTheMaster {
+	for _, replica := range backend.view.Replicas() {
+		if !replica.Fit(&k.listener.cfg) || replica.Address == backend.view.Master && backend.master.role == config.ByTheMaster {
 			continue
 		}
-		r := c.reader(replica.Address)
+		r := pool.findConn(replica.Address)
 		if r == nil {
-			r = &reader{addr: replica.Address, any: k.on.cfg.Consistency == config.Eventual, count: site.m.readsAt(replica.Address)}
-			r.near = slices.ContainsFunc(k.on.cfg.Prefer, func(p config.Place) bool { return p.Holds(replica.Address) })
-			c.readers = append(c.readers, r)
+			r = &replicaConn{addr: replica.Address, allowStale: k.listener.cfg.Consistency == config.Eventual, counters: backend.master.replicaReadCounters(replica.Address)}
+			r.preferred = slices.ContainsFunc(k.listener.cfg.Prefer, func(p config.Place) bool { return p.Holds(replica.Address) })
+			pool.conns = append(pool.conns, r)
 		}
-		r.fit = true
+		r.eligible = true
 	}
 }
 
-// tidy closes connections that were not used for long.
-func (l *reads) tidy(site *site) {
-	for k, c := range site.crews {
-		if l.now.Sub(c.used) < crewTime || !site.view.Serving() || slices.ContainsFunc(c.readers, func(r *reader) bool { return r.preparing || !r.idle() }) {
-			l.armWithin(crewTime)
+// closeIdlePools closes connections that were not used for long.
+func (l *replicaRouter) closeIdlePools(backend *backend) {
+	for k, pool := range backend.replicaPools {
+		if l.now.Sub(pool.lastUsedAt) < replicaPoolIdleTimeout || !backend.view.Serving() || slices.ContainsFunc(pool.conns, func(r *replicaConn) bool { return r.dialing || !r.isIdle() }) {
+			l.scheduleTick(replicaPoolIdleTimeout)
 			continue
 		}
-		for _, r := range c.readers {
-			if r.u != nil {
-				l.links.dropUpstream(r.u)
-				r.u = nil
+		for _, r := range pool.conns {
+			if r.upstream != nil {
+				l.upstreams.closeUpstream(r.upstream)
+				r.upstream = nil
 			}
 		}
-		delete(site.crews, k)
+		delete(backend.replicaPools, k)
 	}
 }
 
-func (c *crew) reader(addr string) *reader {
-	for _, r := range c.readers {
+func (pool *replicaPool) findConn(addr string) *replicaConn {
+	for _, r := range pool.conns {
 		if r.addr == addr {
 			return r
 		}
@@ -252,124 +252,124 @@ func (c *crew) reader(addr string) *reader {
 	return nil
 }
 
-// survey asks the master for its offset, behind the commands just accepted, if the client would
+// queryMasterOffset asks the master for its offset, behind the commands just accepted, if the client would
 // have liked to read from a replica. A client that only writes causes no question.
-func (l *reads) survey(s *session) {
-	p := s.pend
-	if p == nil || p.empty() || p.last().flag&flagSurvey != 0 {
+func (l *replicaRouter) queryMasterOffset(s *session) {
+	p := s.pending
+	if p == nil || p.empty() || p.last().flags&flagOffsetQuery != 0 {
 		return
 	}
-	if s.on.cfg.Consistency == config.Eventual {
-		s.sight.seen = seen{}
+	if s.listener.cfg.Consistency == config.Eventual {
+		s.readPos.replPosition = replPosition{}
 		return
 	}
-	for _, e := range p.q[p.head:] {
+	for _, e := range p.entries[p.head:] {
 		if e.kind != command.Select && e.kind != command.Own { // others write, read, or let the master tell what others write
-			s.sight.seen = unknown
+			s.readPos.replPosition = unknownPosition
 		}
 	}
-	if s.sight.wanted && s.shared() != nil && s.in.part == partKept && !p.alone() && !p.aside() {
-		l.places.pushOwn(s, howFar)
-		p.last().flag |= flagSurvey
-		s.sight.wanted = false
+	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.blocksPipeline() && !p.hasRetries() {
+		l.placement.enqueueInternal(s, cmdOffsetQuery)
+		p.last().flags |= flagOffsetQuery
+		s.readPos.wantsOffset = false
 	}
 }
 
-// howFar asks a node for its replication stream and offset.
-var howFar = command.Encode("INFO", "replication")
+// cmdOffsetQuery asks a node for its replication stream and offset.
+var cmdOffsetQuery = command.Encode("INFO", "replication")
 
-// surveyed handles the answer. If more commands are pending, another answer will follow.
-func (l *reads) surveyed(u *upstream, s *session, reply []byte) {
-	v, ok := readVersion(reply)
+// onMasterOffset handles the answer. If more commands are pending, another answer will follow.
+func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
+	v, ok := parseReplicationInfo(reply)
 	if !ok {
-		l.unable(u.site, u.view.Master, reply)
+		l.logOffsetUnknown(u.backend, u.view.Master, reply)
 		return
 	}
-	if s.pend == nil || s.pend.empty() {
-		s.sight.seen, s.sight.at = v.seen, l.now.UnixNano()
+	if s.pending == nil || s.pending.empty() {
+		s.readPos.replPosition, s.readPos.observedAt = v.replPosition, l.now.UnixNano()
 	}
-	if u.usable() && u.view == u.site.view {
-		u.site.stream = v.stream
+	if u.usable() && u.view == u.backend.view {
+		u.backend.replID = v.replID
 	}
 }
 
-// unable logs that a node does not tell its offset, so that replicas cannot be used.
-func (l *reads) unable(site *site, node string, reply []byte) {
-	l.seldom(notSurveyed, l.log.Warn()).Str("master", site.m.name).Str("node", node).Str("reply", firstLine(reply)).
+// logOffsetUnknown logs that a node does not tell its offset, so that replicas cannot be used.
+func (l *replicaRouter) logOffsetUnknown(backend *backend, node string, reply []byte) {
+	l.rateLimited(logKeyOffsetUnknown, l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
 		Msg("reads go to the master, because a node does not tell its replication offset; the clients' user may need +info")
 }
 
 // onView applies a new View. If no master serves, replicas are tried for the commands that
 // wait.
-func (l *reads) onView(site *site) {
-	if site.view.Serving() {
-		site.stream = streamOf([]byte(site.view.Stream))
-		for _, c := range site.crews {
-			c.looked = time.Time{}
+func (l *replicaRouter) onView(backend *backend) {
+	if backend.view.Serving() {
+		backend.replID = parseReplID([]byte(backend.view.Stream))
+		for _, pool := range backend.replicaPools {
+			pool.refreshedAt = time.Time{}
 		}
 		return
 	}
-	l.retryAll(site)
+	l.retryAllHeld(backend)
 }
 
-// retryAll calls retry for all clients, if no master serves.
-func (l *reads) retryAll(site *site) {
-	if site.view.Serving() {
+// retryAllHeld calls retry for all clients, if no master serves.
+func (l *replicaRouter) retryAllHeld(backend *backend) {
+	if backend.view.Serving() {
 		return
 	}
-	for s := range l.clientsOf(site) {
-		l.retry(s)
+	for s := range l.sessionsOf(backend) {
+		l.retryHeld(s)
 	}
 }
 
-// retry lets a replica answer the commands of a client that waits for a master, if one can by
+// retryHeld lets a replica answer the commands of a client that waits for a master, if one can by
 // now.
-func (l *reads) retry(s *session) {
-	if !s.on.reads || s.site.view.Serving() || !l.may(s) || s.sight.seen == unknown || l.choose(s) == nil {
+func (l *replicaRouter) retryHeld(s *session) {
+	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.replPosition == unknownPosition || l.pickReplica(s) == nil {
 		return
 	}
 	buf := s.in.buf
 	if len(buf) == 0 {
-		l.again(s)
+		l.scheduleRead(s)
 		return
 	}
-	if s.in.buf = nil; l.takes(s, buf) {
-		l.spare.put(buf)
+	if s.in.buf = nil; l.tryRoute(s, buf) {
+		l.buffers.put(buf)
 	} else {
 		s.in.buf = buf
 	}
 }
 
-// prepare orders a connection to a replica, with the state that the sessions of this key share.
-func (l *reads) prepare(s *session, r *reader, k key) {
-	o := order{reader: r, site: s.site, ctx: context.Background(), proto: k.proto,
-		view: &sentinel.View{Name: s.site.m.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
-	o.way, o.other = s.on.ways(s.state.ForMany(k.db, true))
-	r.preparing = true
-	l.hold.enqueue(o)
+// dial orders a connection to a replica, with the state that the sessions of this key share.
+func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
+	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
+		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
+	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForMany(k.db, true))
+	r.dialing = true
+	l.hold.enqueueDial(req)
 }
 
-// receive takes over a prepared connection.
-func (l *reads) receive(o order, res prepared) {
-	r := o.reader
-	r.preparing = false
-	if res.err == nil && res.locked {
+// onDialed takes over a prepared connection.
+func (l *replicaRouter) onDialed(req dialRequest, res dialResult) {
+	r := req.replica
+	r.dialing = false
+	if res.err == nil && res.loginRequired {
 		closeFD(res.fd)
 		res.err = errors.New("requires a login")
 	}
-	u := &upstream{reader: r, site: o.site, fd: res.fd, id: res.id, tls: res.tls, view: o.view, proven: res.proven}
+	u := &upstream{replica: r, backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified}
 	if res.err == nil {
-		if _, res.err = l.adopt(u.fd, nil, u); res.err != nil {
-			l.drop(u.fd)
+		if _, res.err = l.registerFD(u.fd, nil, u); res.err != nil {
+			l.closeAndUnregisterFD(u.fd)
 		}
 	}
 	if res.err != nil {
-		r.notBefore = l.now.Add(lastBackoff)
-		l.seldom(notRead, l.log.Warn()).Str("master", o.site.m.name).Str("node", r.addr).Str("reason", node.Bare(res.err).Error()).
+		r.nextDialAt = l.now.Add(maxBackoff)
+		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.Bare(res.err).Error()).
 			Msg("cannot read from a replica")
 		return
 	}
-	l.adopted(u)
-	r.u, r.lag, r.tail, r.since = u, 0, tailHeld, l.now
-	l.retryAll(o.site)
+	l.initUpstream(u)
+	r.upstream, r.lag, r.streamMode, r.connectedAt = u, 0, streamNone, l.now
+	l.retryAllHeld(req.backend)
 }

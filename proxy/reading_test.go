@@ -38,7 +38,7 @@ func (w *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
 			m.Replicas = append(m.Replicas, redistest.PeerState{Addr: n.Addr, ID: n.Name})
 		}
 	})
-	eventually(w.t, "the replicas to be known", func() bool { return linked(w.tracker.View()) == len(replicas) })
+	eventually(w.t, "the replicas to be known", func() bool { return countLinkedReplicas(w.tracker.View()) == len(replicas) })
 }
 
 // readAt is how many commands replicas have answered.
@@ -47,9 +47,9 @@ func (w *world) readAt() (n, old uint64) {
 	m := w.p.masters[0]
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, c := range m.reads {
-		n += c.reads.Load()
-		old += c.old.Load()
+	for _, c := range m.replicaReads {
+		n += c.answered.Load()
+		old += c.tooOld.Load()
 	}
 	return n, old
 }
@@ -237,8 +237,8 @@ func TestReplicaThatLaggedOnceIsReadFromAgain(t *testing.T) {
 	w := newReading(t, c)
 	a, b := w.reader("k", "v"), w.dial()
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for _, crew := range l.sites[0].crews {
-			for _, r := range crew.readers {
+		for _, crew := range l.backends[0].replicaPools {
+			for _, r := range crew.conns {
 				r.lag = time.Second
 			}
 		}
@@ -356,10 +356,10 @@ func TestClosedWhileAReplicaWaitedForIt(t *testing.T) {
 	w.reader("k", "v").cmd("GETRANGE", "large", "0", "-1")
 	eventually(t, "the replica to be halted", func() (halted bool) {
 		w.onLoop(w.p.loops[0], func(l *loop) {
-			for _, r := range l.reads.active {
-				if r.halted {
+			for _, r := range l.replicas.active {
+				if r.throttled {
 					halted = true
-					if l.close(r.turns[r.head].s, cutKilled); r.halted {
+					if l.closeSession(r.inFlight[r.head].session, closeKilled); r.throttled {
 						t.Error("the replica waits for nobody")
 					}
 				}
@@ -378,11 +378,11 @@ func TestHalfAnsweredByAReplica(t *testing.T) {
 	a := w.reader("k", "v")
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
-			for s := range l.clients() {
-				b := &batch{s: s, r: &reader{version: version{seen: seen{1, 1000}}}, cmds: []byte(lines("GET k", "GET k")), n: 2, done: 1}
-				s.sight = sight{seen: seen{1, 900}, batch: b}
-				if l.reads.withdraw(b, false); s.sight.seen != unknown {
-					t.Errorf("it has seen %+v", s.sight.seen)
+			for s := range l.allSessions() {
+				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(lines("GET k", "GET k")), count: 2, answered: 1}
+				s.readPos = readPosition{replPosition: replPosition{1, 900}, batch: b}
+				if l.replicas.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
+					t.Errorf("it has seen %+v", s.readPos.replPosition)
 				}
 			}
 		})

@@ -32,7 +32,7 @@ func TestReplicaBeyondMaxLag(t *testing.T) {
 				return false
 			}
 		}
-		return linked(w.tracker.View()) == 1
+		return countLinkedReplicas(w.tracker.View()) == 1
 	})
 	w.do(c.Nodes[1], "CLIENT", "UNPAUSE")
 	eventually(t, "the replica to answer again", byReplica)
@@ -77,9 +77,9 @@ func TestWithdrawnBatchLeavesTheReadBufferAlone(t *testing.T) {
 		c.cmd("GET", "k") // unread, because the loop is here
 		const replies = "$5\r\nother\r\n"
 		copy(l.buf, replies)
-		for s := range l.clients() {
-			s.in.left, s.in.backlog.drained = true, false
-			l.reads.withdraw(&batch{s: s, r: &reader{retries: s.site}, cmds: []byte(line("GET j")), since: l.now}, false)
+		for s := range l.allSessions() {
+			s.in.mayHaveMore, s.in.backlog.socketDrained = true, false
+			l.replicas.requeueBatch(&readBatch{session: s, replica: &replicaConn{retryBackend: s.backend}, cmds: []byte(line("GET j")), startedAt: l.now}, false)
 		}
 		if got := string(l.buf[:len(replies)]); got != replies {
 			t.Errorf("the buffer holds %q", got)

@@ -105,7 +105,7 @@ func TestReadAtUnusableReplicaExpires(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newReplicaWorld(t, "eventual", redistest.Options{Replicas: 1}, maxWaitOf(3*lastBackoff))
+			w := newReplicaWorld(t, "eventual", redistest.Options{Replicas: 1}, maxWaitOf(3*maxBackoff))
 			a := w.answeredByReplica()
 			w.killMaster()
 			harm(t, w, w.c.Nodes[1])

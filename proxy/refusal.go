@@ -12,54 +12,54 @@ import (
 // the reply proves the refusal, so it must be exactly the server's own, and must answer a
 // command whose author cannot choose the text of an error.
 
-// refusal is why a node did not execute a command.
-type refusal uint8
+// nodeRefusal is why a node did not execute a command.
+type nodeRefusal uint8
 
 const (
-	refusalNone     refusal = iota
-	refusalRole             // the node is no master, or not yet
-	refusalWrite            // the node is a replica and refuses writes
-	refusalReplicas         // the node has fewer replicas than min-replicas-to-write requires
+	refusalNone       nodeRefusal = iota
+	refusalNotMaster              // the node is no master, or not yet
+	refusalReadOnly               // the node is a replica and refuses writes
+	refusalNoReplicas             // the node has fewer replicas than min-replicas-to-write requires
 )
 
-// refusals are the replies of Redis 6 to 8 and of Valkey by a node that is no master
+// refusalByMessage are the replies of Redis 6 to 8 and of Valkey by a node that is no master
 // (rejectCommand in server.c; disconnectAllBlockedClients in blocked.c; execCommand of Redis
 // 6.0).
-var refusals = map[string]refusal{
-	"READONLY You can't write against a read only replica.":                                          refusalWrite,
-	"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.":               refusalRole,
-	"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)":   refusalRole,
-	"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.": refusalWrite,
+var refusalByMessage = map[string]nodeRefusal{
+	"READONLY You can't write against a read only replica.":                                          refusalReadOnly,
+	"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.":               refusalNotMaster,
+	"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)":   refusalNotMaster,
+	"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.": refusalReadOnly,
 }
 
-// refusalOf returns which refusal an error is, in the server's own words.
-func refusalOf(frame []byte) refusal {
-	text, ended := bytes.CutSuffix(frame, []byte("\r\n"))
-	if !ended || len(text) == 0 || text[0] != '-' {
+// classifyRefusal returns which refusal an error is, in the server's own words.
+func classifyRefusal(frame []byte) nodeRefusal {
+	text, complete := bytes.CutSuffix(frame, []byte("\r\n"))
+	if !complete || len(text) == 0 || text[0] != '-' {
 		return refusalNone
 	}
 	// The refusal of an EXEC has a prefix of its own before the reason.
 	text = bytes.TrimPrefix(text[1:], []byte("EXECABORT Transaction discarded because of: "))
-	if why := refusals[string(text)]; why != refusalNone {
-		return why
+	if refusal := refusalByMessage[string(text)]; refusal != refusalNone {
+		return refusal
 	}
-	node, redirected := bytes.CutPrefix(text, []byte("REDIRECT "))
+	addr, redirected := bytes.CutPrefix(text, []byte("REDIRECT "))
 	switch {
 	case string(text) == "NOREPLICAS Not enough good replicas to write.":
-		return refusalReplicas
+		return refusalNoReplicas
 	case bytes.HasPrefix(text, []byte("LOADING ")) && bytes.HasSuffix(text, []byte(" is loading the dataset in memory")):
-		return refusalRole
-	case redirected && bytes.IndexByte(node, ':') > 0 && bytes.IndexByte(node, ' ') < 0:
-		return refusalWrite // or reads, to who wants to be sent to the master and has not said READONLY
+		return refusalNotMaster
+	case redirected && bytes.IndexByte(addr, ':') > 0 && bytes.IndexByte(addr, ' ') < 0:
+		return refusalReadOnly // or reads, to who wants to be sent to the master and has not said READONLY
 	}
 	return refusalNone
 }
 
-// wordy reports whether the author of the command can choose the text of an error that answers
+// allowsCustomErrors reports whether the author of the command can choose the text of an error that answers
 // it. If the command's bytes were not kept, it may be any command.
-func (m *master) wordy(e *entry, cmd []byte) bool {
-	if e.flag&flagLarge != 0 {
-		return e.flag&flagWordy != 0
+func (m *master) allowsCustomErrors(e *pendingEntry, cmd []byte) bool {
+	if e.flags&flagLarge != 0 {
+		return e.flags&flagCustomErrors != 0
 	}
 	return m.route(cmd).Worded
 }
@@ -69,98 +69,98 @@ func (m *master) wordy(e *entry, cmd []byte) bool {
 // demotion has reached the View long before.
 const maxRefusals = 10
 
-// refused handles a refusal by the node: the command is set aside to be sent again. It returns
+// handleRefusal handles a refusal by the node: the command is set aside to be sent again. It returns
 // false if the reply is none, or must go to the client.
-func (l *answers) refused(u *upstream, frame []byte) bool {
-	s, site, e := u.s, u.site, u.s.pend.waiting()
+func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
+	s, backend, e := u.session, u.backend, u.session.pending.currentEntry()
 	switch {
-	case string(frame) != unblocked:
-	case l.dismisses(s):
-		l.finish(s, cutDrain)
+	case string(frame) != textUnblocked:
+	case l.shouldCloseWhenIdle(s):
+		l.closeAfterFlush(s, closeDrained)
 		return true
-	case u.letGo == letGoAsked:
-		u.become(upFinished)
-		s.pend.setAside()
+	case u.unblock == unblockRequested:
+		u.setState(upstreamDraining)
+		s.pending.markForRetry()
 		return true
 	}
-	why := refusalOf(frame)
-	if why == refusalNone || why == refusalWrite && site.m.role == config.ByReplicas || site.m.wordy(e, s.pend.command()) {
+	refusal := classifyRefusal(frame)
+	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.ByReplicas || backend.master.allowsCustomErrors(e, s.pending.currentCommand()) {
 		return false
 	}
-	if why == refusalReplicas && site.m.tracker.View().Serving() {
+	if refusal == refusalNoReplicas && backend.master.tracker.View().Serving() {
 		// From an established master this is an ordinary answer. A new master may still be
 		// waiting for its replicas.
-		if !site.movedWithin(s.on.maxWait(), l.now) || e.flag&flagLarge != 0 {
+		if !backend.masterChangedWithin(s.listener.maxWait(), l.now) || e.flags&flagLarge != 0 {
 			return false
 		}
 		if s.state.InMulti() {
-			u.become(upFinished) // the node has aborted the transaction
-			l.hold.hesitate(s)
+			u.setState(upstreamDraining) // the node has aborted the transaction
+			l.hold.backOff(s)
 		}
-		s.pend.setAside()
+		s.pending.markForRetry()
 		return true
 	}
-	if s.wait.tries >= maxRefusals {
+	if s.wait.attempts >= maxRefusals {
 		return false
 	}
-	u.become(upFinished)
-	site.m.tracker.Doubt(u.view, "answered "+firstLine(frame))
-	l.hold.hesitate(s)
+	u.setState(upstreamDraining)
+	backend.master.tracker.Doubt(u.view, "answered "+firstLine(frame))
+	l.hold.backOff(s)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
-		s.pend.takeBack(s.pend.sentBehind()) // the node does not read on from a client that was blocked
+		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not read on from a client that was blocked
 	}
-	s.pend.setAside()
+	s.pending.markForRetry()
 	return true
 }
 
-// settledBehind handles a reply to a command behind a refused one. The client cannot get it
+// processReplyAfterRefusal handles a reply to a command behind a refused one. The client cannot get it
 // before the answer to that one, so it only decides what becomes of its own command.
-func (u *upstream) settledBehind(frame []byte) {
-	p, m := u.s.pend, u.site.m
-	e, cmd := p.waiting(), p.command()
+func (u *upstream) processReplyAfterRefusal(frame []byte) {
+	p, m := u.session.pending, u.backend.master
+	e, cmd := p.currentEntry(), p.currentCommand()
 	failed := len(frame) > 0 && frame[0] == '-'
-	again := e.kind == command.Own || e.kind == command.Prove || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.changesNothing(cmd) ||
-		failed && (!m.wordy(e, cmd) || p.inTransaction(u.s.state.InMulti())) ||
+	retry := e.kind == command.Own || e.kind == command.Prove || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.isRepeatable(cmd) ||
+		failed && (!m.allowsCustomErrors(e, cmd) || p.inTransaction(u.session.state.InMulti())) ||
 		bytes.HasPrefix(frame, []byte("+QUEUED"))
-	again = again && (len(cmd) > 0 || e.flag&flagLarge != 0) // otherwise no bytes are left to be sent
-	p.setAside()
+	retry = retry && (len(cmd) > 0 || e.flags&flagLarge != 0) // otherwise no bytes are left to be sent
+	p.markForRetry()
 	switch {
-	case again:
+	case retry:
 	case e.kind == command.Exec:
-		e.flag &^= flagAgain // the transaction ran: resettle settles all of it
+		e.flags &^= flagRetry // the transaction ran: resettle settles all of it
 	default:
-		e.kind, e.want = command.Answer, uint16(answerUncertain)
+		e.kind, e.arg = command.Answer, uint16(replyUncertain)
 	}
 }
 
-// replicasPause is how long a client waits before its command is sent again to a master that
+// noReplicasRetryDelay is how long a client waits before its command is sent again to a master that
 // refused it because of missing replicas.
-const replicasPause = 50 * time.Millisecond
+const noReplicasRetryDelay = 50 * time.Millisecond
 
-// pause makes a session wait and then send the refused commands again to the same master.
+// delayRetry makes a session wait and then send the refused commands again to the same master.
 // Everything else that it sent is answered.
-func (l *answers) pause(s *session) {
-	for _, e := range s.pend.q[s.pend.head:s.pend.pair] {
+func (l *replyHandler) delayRetry(s *session) {
+	for _, e := range s.pending.entries[s.pending.head:s.pending.current] {
 		if e.kind.Stateful() {
-			l.leave(s) // the state of the connection may have changed in unknown ways
+			l.leaveUpstream(s) // the state of the connection may have changed in unknown ways
 			return
 		}
 	}
-	l.resettle(s)
-	s.seat.queued = false // its entry among the writers is void
-	if !l.giveDue(s) || s.pend == nil {
+	l.rebuildPending(s)
+	s.membership.queued = false // its entry among the writers is void
+	if !l.sendSyntheticReplies(s) || s.pending == nil {
 		return
 	}
-	s.become(phasePaused)
-	s.wait.notBefore = l.now.Add(replicasPause)
+	s.setPhase(phaseRetryWait)
+	s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
 	l.hold.startWaiting(s)
 }
 
-// resumeAfterPause sends them.
-func (l *answers) resumeAfterPause(s *session) {
-	s.become(phaseAttached)
-	l.hold.stopWaiting(s)
-	l.links.flush(s)
-	l.hold.await(s) // the View may have ended meanwhile
-	l.again(s)
+// resumeAfterRetryDelay sends them.
+func (l *replyHandler) resumeAfterRetryDelay(s *session) {
+	s.setPhase(phaseAttached)
+	l.hold.cancelWaiting(s)
+	l.upstreams.flush(s)
+	l.hold.startWaitingIfSuspended(s) // the View may have ended meanwhile
+	l.scheduleRead(s)
 }

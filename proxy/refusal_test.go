@@ -82,7 +82,7 @@ func TestScriptThatSpeaksLikeAReplica(t *testing.T) {
 	w := newWorld(t, node.Addr)
 	c := w.dial()
 	texts := append([]string{"READONLY says the script", "LOADING Redis is loading the dataset in memory", "REDIRECT 127.0.0.1:1",
-		"NOREPLICAS Not enough good replicas to write."}, slices.Sorted(maps.Keys(refusals))...)
+		"NOREPLICAS Not enough good replicas to write."}, slices.Sorted(maps.Keys(refusalByMessage))...)
 	w.do(node, "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function(keys, args) redis.call('incr', 'n') return redis.error_reply(args[1]) end)")
 	for i, text := range texts {
 		body := "redis.call('incr', 'n') return redis.error_reply(ARGV[1])"
@@ -169,7 +169,7 @@ func TestBehindWhatWasLetGo(t *testing.T) {
 // TestNoReplicasIsGivenOnceTheHoldIsOver: a master that goes on without replicas says
 // so itself.
 func TestNoReplicasIsGivenOnceTheHoldIsOver(t *testing.T) {
-	w, _, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * replicasPause) })
+	w, _, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * noReplicasRetryDelay) })
 	b.Handle("SET", redistest.Error("NOREPLICAS Not enough good replicas to write."))
 	c := w.dial()
 	c.want(ok, "SET", "k", "1")
@@ -231,7 +231,7 @@ func TestReplyThatNobodyAskedFor(t *testing.T) {
 			if st := w.counters(); st.Unexpected != 1 {
 				t.Errorf("%+v", st)
 			}
-			w.onLoop(w.p.loops[0], func(l *loop) { l.sites[0].count.stats[statUnexpected].Store(0) }) // as the test meant
+			w.onLoop(w.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
 		})
 	}
 }

@@ -12,158 +12,158 @@ import (
 // existing connections are all there will ever be. So a client that needs its own connection is
 // not closed. It borrows a shared one, and the others wait until it is returned.
 
-// remnant is a login that the node no longer accepts.
-type remnant struct {
-	refused time.Time // when a new connection was last refused
-	lent    int       // connections that are lent to sessions
-	heir    *session  // the session that waits for a shared connection
+// revokedLogin is a login that the node no longer accepts.
+type revokedLogin struct {
+	refusedAt time.Time // when a new connection was last refused
+	leased    int       // connections that are lent to sessions
+	waiter    *session  // the session that waits for a shared connection
 }
 
-// refusedNow records that the node has refused the session's login on a new connection, and
+// onLoginRevoked records that the node has refused the session's login on a new connection, and
 // looks for an existing connection on which it was accepted. It returns false if there is none
 // that the session could get.
-func (l *places) refusedNow(s *session) bool {
-	if s.phase != phaseWaiting || !s.on.shared {
+func (l *placement) onLoginRevoked(s *session) bool {
+	if s.phase != phaseWaiting || !s.listener.shared {
 		return false
 	}
-	s.seat.heading = nil // its HELLO or SELECT is sent on that connection
-	k := keyOf(s).login()
-	r := s.site.remnants[k]
-	if r == nil {
-		r = &remnant{}
-		s.site.remnants[k] = r
+	s.membership.targetKey = nil // its HELLO or SELECT is sent on that connection
+	k := sessionKey(s).loginKey()
+	revoked := s.backend.revokedLogins[k]
+	if revoked == nil {
+		revoked = &revokedLogin{}
+		s.backend.revokedLogins[k] = revoked
 	}
-	r.refused = l.now
-	return l.inherit(s, r)
+	revoked.refusedAt = l.now
+	return l.requestLease(s, revoked)
 }
 
-// refusedLately is refusedNow for a session whose login was refused a moment ago, so that
+// leaseIfRevoked is onLoginRevoked for a session whose login was refused a moment ago, so that
 // another attempt is useless.
-func (l *places) refusedLately(s *session) bool {
-	if len(s.site.remnants) == 0 || !s.on.shared {
+func (l *placement) leaseIfRevoked(s *session) bool {
+	if len(s.backend.revokedLogins) == 0 || !s.listener.shared {
 		return false
 	}
-	r := s.site.remnants[keyOf(s).login()]
-	return r != nil && l.now.Sub(r.refused) < oneVerdict && l.inherit(s, r)
+	revoked := s.backend.revokedLogins[sessionKey(s).loginKey()]
+	return revoked != nil && l.now.Sub(revoked.refusedAt) < authResultTTL && l.requestLease(s, revoked)
 }
 
-// inherit lends the session a connection of its login, now or as soon as one is free.
-func (l *places) inherit(s *session, r *remnant) bool {
-	if !s.plain() {
+// requestLease lends the session a connection of its login, now or as soon as one is free.
+func (l *placement) requestLease(s *session, revoked *revokedLogin) bool {
+	if !s.hasPlainState() {
 		return false
 	}
-	login := keyOf(s).login()
-	if u := s.site.spares.ofLogin(keyOf(s)); u != nil {
-		s.site.spares.remove(u)
-		l.lend(u, s, r)
+	login := sessionKey(s).loginKey()
+	if u := s.backend.spares.findByLogin(sessionKey(s)); u != nil {
+		s.backend.spares.remove(u)
+		l.lease(u, s, revoked)
 		return true
 	}
-	for _, t := range s.site.trunks {
-		for _, u := range t.ups {
-			if t.key.login() != login || !u.usable() || len(u.share.members) > 0 && (s.pin.why == command.PinBlocking || s.pin.why == command.PinSubscribe) {
+	for _, pool := range s.backend.sharedPools {
+		for _, u := range pool.upstreams {
+			if pool.key.loginKey() != login || !u.usable() || len(u.shared.members) > 0 && (s.pin.reason == command.PinBlocking || s.pin.reason == command.PinSubscribe) {
 				continue
 			}
-			if r.heir == nil || r.heir.phase != phaseWaiting {
-				r.heir, u.share.heir = s, r
-				l.links.look(u)
-				l.links.readOn(u) // it may be throttled
+			if revoked.waiter == nil || revoked.waiter.phase != phaseWaiting {
+				revoked.waiter, u.shared.leaseFor = s, revoked
+				l.upstreams.scheduleFlush(u)
+				l.upstreams.scheduleUpstreamRead(u) // it may be throttled
 			}
 			return true
 		}
 	}
-	return r.lent > 0
+	return revoked.leased > 0
 }
 
-// ofLogin returns a spare on which the login of a key was accepted, preferably one with the
+// findByLogin returns a spare on which the login of a key was accepted, preferably one with the
 // same key.
-func (p *pool) ofLogin(k key) (found *upstream) {
-	for _, u := range p.spares {
+func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
+	for _, u := range p.upstreams {
 		if u.key == k {
 			return u
 		}
-		if u.key.login() == k.login() {
+		if u.key.loginKey() == k.loginKey() {
 			found = u
 		}
 	}
 	return found
 }
 
-// lend gives a session a connection of its login. Before anything that the session sends, the
+// lease gives a session a connection of its login. Before anything that the session sends, the
 // connection gets the session's state.
-func (l *places) lend(u *upstream, s *session, r *remnant) {
-	s.seat.heading = nil
-	if s.pin.why == command.PinNone {
-		s.pinnedBy(command.PinLogin)
+func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
+	s.membership.targetKey = nil
+	if s.pin.reason == command.PinNone {
+		s.setPin(command.PinLogin)
 	}
-	k, waiting := keyOf(s), s.pend
+	k, queued := sessionKey(s), s.pending
 	l.hold.attachTo(s, u)
-	u.remnant, u.last = r, true
-	r.lent++
-	s.pend = nil
+	u.revokedLogin, u.irreplaceable = revoked, true
+	revoked.leased++
+	s.pending = nil
 	if u.key.proto != k.proto {
-		l.pushSure(s, command.Encode("HELLO", strconv.Itoa(k.proto)))
+		l.enqueueRequired(s, command.Encode("HELLO", strconv.Itoa(k.proto)))
 	}
 	if u.key.db != k.db {
-		l.pushSure(s, command.Encode("SELECT", strconv.Itoa(k.db)))
+		l.enqueueRequired(s, command.Encode("SELECT", strconv.Itoa(k.db)))
 	}
-	s.busy()
-	l.label(s, s.state.Label())
-	if waiting != nil {
-		if s.pend == nil {
-			s.pend = l.spare.getPending()
+	s.stallIfPending()
+	l.setLabel(s, s.state.Label())
+	if queued != nil {
+		if s.pending == nil {
+			s.pending = l.buffers.getPending()
 		}
-		s.pend.follow(waiting)
-		l.spare.putPending(waiting)
+		s.pending.appendAll(queued)
+		l.buffers.putPending(queued)
 	}
-	l.links.flush(s)
-	l.again(s)
+	l.upstreams.flush(s)
+	l.scheduleRead(s)
 }
 
-// pushSure is pushOwn for a command without which the connection is useless: if it is refused,
+// enqueueRequired is enqueueInternal for a command without which the connection is useless: if it is refused,
 // the connection is left.
-func (l *places) pushSure(s *session, cmd []byte) {
-	l.pushOwn(s, cmd)
-	s.pend.last().want = wantSuccess
+func (l *placement) enqueueRequired(s *session, cmd []byte) {
+	l.enqueueInternal(s, cmd)
+	s.pending.last().arg = argMustSucceed
 }
 
-// handOver lends a shared upstream once no session has anything outstanding on it.
-func (l *places) handOver(u *upstream) {
-	sh := u.share
-	r := sh.heir
-	s := r.heir
+// leaseWhenIdle lends a shared upstream once no session has anything outstanding on it.
+func (l *placement) leaseWhenIdle(u *upstream) {
+	sh := u.shared
+	revoked := sh.leaseFor
+	s := revoked.waiter
 	if s == nil || s.phase != phaseWaiting || !u.usable() {
-		r.heir, sh.heir = nil, nil
+		revoked.waiter, sh.leaseFor = nil, nil
 		return
 	}
-	u.everyMember(func(m *session) {
-		if m.pend == nil {
-			if l.answers.detach(m); m.in.left || len(m.in.buf) > 0 {
-				l.again(m)
+	u.forEachMember(func(member *session) {
+		if member.pending == nil {
+			if l.replies.detach(member); member.in.mayHaveMore || len(member.in.buf) > 0 {
+				l.scheduleRead(member)
 			}
 		}
 	})
-	if sh.idle() && len(sh.rest) == 0 {
-		r.heir, sh.heir = nil, nil
-		l.links.retire(u)
-		l.inherit(s, r)
+	if sh.isIdle() && len(sh.orphanedBytes) == 0 {
+		revoked.waiter, sh.leaseFor = nil, nil
+		l.upstreams.retire(u)
+		l.requestLease(s, revoked)
 	}
 }
 
-// returned records that a session no longer has the connection that it had borrowed.
-func (u *upstream) returned() {
-	if u.remnant != nil {
-		u.remnant.lent--
-		u.remnant = nil
+// endLease records that a session no longer has the connection that it had borrowed.
+func (u *upstream) endLease() {
+	if u.revokedLogin != nil {
+		u.revokedLogin.leased--
+		u.revokedLogin = nil
 	}
 }
 
-// needed reports whether a spare cannot be replaced while sessions may still need it.
-func (l *places) needed(u *upstream) bool {
-	if !u.last {
+// mustKeepSpare reports whether a spare cannot be replaced while sessions may still need it.
+func (l *placement) mustKeepSpare(u *upstream) bool {
+	if !u.irreplaceable {
 		return false
 	}
-	for s := range l.clientsOf(u.site) {
-		if keyOf(s).login() == u.key.login() {
+	for s := range l.sessionsOf(u.backend) {
+		if sessionKey(s).loginKey() == u.key.loginKey() {
 			return true
 		}
 	}

@@ -11,25 +11,25 @@ import (
 // a pipeline, so it executes every copy, and warns.
 
 const (
-	// repeatsWithin is how many commands of a client are compared.
-	repeatsWithin = 1024
-	// comparedBytes is how much of a command is compared, besides its size.
-	comparedBytes = 4 << 10
+	// duplicateScanCommands is how many commands of a client are compared.
+	duplicateScanCommands = 1024
+	// duplicateScanBytes is how much of a command is compared, besides its size.
+	duplicateScanBytes = 4 << 10
 )
 
-// warnOfRepeats logs if a client that is released from a hold has sent the same write twice.
-func (l *holding) warnOfRepeats(s *session) {
-	if !s.on.tunnel && s.repeatsWrite() {
-		l.seldom(repeatedWrite, l.log.Warn()).Str("listener", s.on.cfg.Address).Str("client", s.ends().Peer.String()).
+// warnOfDuplicateWrites logs if a client that is released from a hold has sent the same write twice.
+func (l *holdManager) warnOfDuplicateWrites(s *session) {
+	if !s.listener.tunnel && s.hasDuplicateWrite() {
+		l.rateLimited(logKeyDuplicateWrite, l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
 			Msg("a client sent identical writes while it waited for a master, and all of them run; if they are retries, set listeners[].max_wait below the library's timeout: see the table in docs/compatibility.md#timeouts")
 	}
 }
 
-// repeatsWrite reports whether two of the client's waiting commands are the same write.
-func (s *session) repeatsWrite() bool {
-	parts := s.in.received()
-	if s.pend != nil {
-		parts = slices.Insert(parts, 0, s.pend.log[s.pend.off:])
+// hasDuplicateWrite reports whether two of the client's waiting commands are the same write.
+func (s *session) hasDuplicateWrite() bool {
+	parts := s.in.unparsedChunks()
+	if s.pending != nil {
+		parts = slices.Insert(parts, 0, s.pending.log[s.pending.headOff:])
 	}
 	type digest struct {
 		sum  uint64
@@ -40,18 +40,18 @@ func (s *session) repeatsWrite() bool {
 	var head []byte
 	size, count := 0, 0
 	for _, part := range parts {
-		for len(part) > 0 && count < repeatsWithin {
+		for len(part) > 0 && count < duplicateScanCommands {
 			n, done, err := req.Scan(part)
 			if err != nil {
 				return false
 			}
-			head = append(head, part[:min(n, comparedBytes-len(head))]...)
+			head = append(head, part[:min(n, duplicateScanBytes-len(head))]...)
 			if size, part = size+n, part[n:]; !done {
 				break
 			}
 			d := digest{maphash.Bytes(seed, head), size}
 			if seen[d] {
-				if r := s.site.m.route(head); r.Writes || r.Pauses {
+				if r := s.backend.master.route(head); r.Writes || r.Pauses {
 					return true
 				}
 			}

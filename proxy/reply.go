@@ -9,244 +9,244 @@ import (
 	"holdfast/resp"
 )
 
-// settled handles one complete reply (only its end, if it was forwarded while it arrived) and
+// processReply handles one complete reply (only its end, if it was forwarded while it arrived) and
 // reports whether the client gets it. It updates the pending commands and the state of the
 // connection, but neither sends nor closes: earlier replies may still be unsent.
-func (l *answers) settled(u *upstream, frame []byte) bool {
-	s := u.s
-	large := u.tail
-	u.tail = tailHeld
-	switch large {
-	case tailUnpaired:
+func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
+	s := u.session
+	mode := u.streamMode
+	u.streamMode = streamNone
+	switch mode {
+	case streamPush:
 		return true
-	case tailDropped:
-		if p := s.pend; p.aside() && p.waiting() != nil {
-			u.settledBehind(nil)
-		} else if p != nil && p.waiting() != nil {
-			u.settledVoid(p.waiting())
+	case streamDiscard:
+		if p := s.pending; p.hasRetries() && p.currentEntry() != nil {
+			u.processReplyAfterRefusal(nil)
+		} else if p != nil && p.currentEntry() != nil {
+			u.applyDiscardedReply(p.currentEntry())
 		}
 		return false
-	case tailHeld:
-		if s.state.Running() && (u.rep.Type() != '>' || !isMessage(frame)) {
-			return s.ranOn(frame)
+	case streamNone:
+		if s.state.Running() && (u.scanner.Type() != '>' || !isMessage(frame)) {
+			return s.processExtraExecReply(frame)
 		}
-		if unasked, given := u.unasked(frame); unasked {
-			return given
+		if isPush, deliver := u.handlePush(frame); isPush {
+			return deliver
 		}
-	case tailPaired, tailUnheard:
+	case streamReply, streamSuppressed:
 		frame = nil
 	}
-	p, typ := s.pend, u.rep.Type()
-	if u.unfollowed() {
+	p, typ := s.pending, u.scanner.Type()
+	if u.hasUnknownState() {
 		return true
 	}
-	if p == nil || !p.sentWhole() {
-		return l.early(u, typ, frame)
+	if p == nil || !p.currentFullySent() {
+		return l.handleEarlyReply(u, typ, frame)
 	}
-	e := p.waiting()
-	if s.login.access == accessLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Own {
-		s.judge(false) // the password has been removed, or the client has logged in
+	e := p.currentEntry()
+	if s.auth.access == accessNeedsLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Own {
+		s.setLoginRequired(false) // the password has been removed, or the client has logged in
 	}
-	s.out.wrote = large == tailHeld && s.confirms(frame, false) // as long as the transaction that an EXEC ends is known
-	if s.on.cfg.MaxUnreplicated > 0 && s.hasWritten(frame) {
-		s.confirming().wrote(l.now)
+	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // as long as the transaction that an EXEC ends is known
+	if s.listener.cfg.MaxUnreplicated > 0 && s.isReplicatedWrite(frame) {
+		s.ackTracker().recordWrite(l.now)
 	}
-	if e.kind == command.Plain && e.want == 0 && !e.inspect && typ != '-' && !u.overtaken && !p.aside() && !s.state.Transient() {
-		return s.answered()
+	if e.kind == command.Plain && e.arg == 0 && !e.inspect && typ != '-' && !u.staleMaster && !p.hasRetries() && !s.state.Transient() {
+		return s.completeCommand()
 	}
-	return l.settledSpecial(u, e, typ, frame)
+	return l.processSpecialReply(u, e, typ, frame)
 }
 
-// early handles a reply to a command that the node has not received completely, or not at all.
+// handleEarlyReply handles a reply to a command that the node has not received completely, or not at all.
 // A node may answer half a command to say that it will read no more, and then closes the
 // connection (Redis' protocol errors); the client gets that answer and is closed, too. Any
 // other such reply may belong to somebody else.
-func (l *answers) early(u *upstream, typ byte, frame []byte) (pass bool) {
-	s := u.s
-	u.become(upGone)
-	if typ != '-' || s.pend == nil || s.pend.waiting() == nil {
-		l.unexpected(u, frame, "the client is cut")
-		s.end.why = cutStray
+func (l *replyHandler) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bool) {
+	s := u.session
+	u.setState(upstreamDead)
+	if typ != '-' || s.pending == nil || s.pending.currentEntry() == nil {
+		l.reportUnexpectedReply(u, frame, "the client is cut")
+		s.closure.reason = closeStrayReply
 		return false
 	}
-	if s.in.part == partPassed && s.pend.pair == len(s.pend.q)-1 {
-		s.in.part = partDropped
+	if s.in.partial == partialStreamed && s.pending.current == len(s.pending.entries)-1 {
+		s.in.partial = partialDiscarded
 	}
-	return s.answered()
+	return s.completeCommand()
 }
 
-// unexpected counts and logs a reply that no command is waiting for.
-func (l *answers) unexpected(u *upstream, frame []byte, so string) {
-	u.site.count.add(statUnexpected, 1)
-	l.seldom(strayReply, l.log.Error()).Str("master", u.site.m.name).Str("node", u.view.Master).Str("reply", sketch(frame)).
-		Msg("unexpected reply from the node; " + so)
+// reportUnexpectedReply counts and logs a reply that no command is waiting for.
+func (l *replyHandler) reportUnexpectedReply(u *upstream, frame []byte, action string) {
+	u.backend.counters.add(statUnexpectedReplies, 1)
+	l.rateLimited(logKeyStrayReply, l.log.Error()).Str("master", u.backend.master.name).Str("node", u.view.Master).Str("reply", describeReply(frame)).
+		Msg("unexpected reply from the node; " + action)
 }
 
-// settledSpecial is settled for replies that say something about the connection or the node.
-func (l *answers) settledSpecial(u *upstream, e *entry, typ byte, frame []byte) bool {
-	s, p := u.s, u.s.pend
+// processSpecialReply is settled for replies that say something about the connection or the node.
+func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame []byte) bool {
+	s, p := u.session, u.session.pending
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-ERR Protocol error")) {
-		u.soiled = true // Redis closes the connection now
+		u.tainted = true // Redis closes the connection now
 	}
-	if p.aside() {
-		u.settledBehind(frame)
+	if p.hasRetries() {
+		u.processReplyAfterRefusal(frame)
 		return false
 	}
-	if u.unanswered(e, frame) {
+	if u.handleMissingReply(e, frame) {
 		return false
 	}
 	if e.kind == command.Own {
-		l.settledOwn(u, e, typ, frame)
+		l.processInternalReply(u, e, typ, frame)
 		return false
 	}
-	if typ == '-' && l.refused(u, frame) {
+	if typ == '-' && l.handleRefusal(u, frame) {
 		return false
 	}
 	if s.state.InMulti() && string(frame) == "+QUEUED\r\n" {
-		s.state.Queue(e.kind, p.command(), l.p.replayBytes, command.Pin(e.want))
-		return s.answered()
+		s.state.Queue(e.kind, p.currentCommand(), l.proxy.replayBytes, command.Pin(e.arg))
+		return s.completeCommand()
 	}
 	if typ == '-' {
 		s.state.Refuse(e.kind, frame)
-	} else if s.inspects(e) && u.deniesRole(e, frame) {
-		l.refusedRole(u)
+	} else if s.needsInspection(e) && u.replyContradictsRole(e, frame) {
+		l.retryAfterRoleMismatch(u)
 		return false
 	}
-	other, void := l.local.renamedReply(u, e, frame), u.voids(s, frame)
+	rewritten, stale := l.local.rewriteReply(u, e, frame), u.isStaleWriteReply(s, frame)
 	switch e.kind {
 	case command.Replies:
 		if typ != '-' {
-			return u.settledReplies(replies(e.want))
+			return u.applyReplyMode(replyMode(e.arg))
 		}
 	case command.NullExec:
-		u.settledNullExec(e, typ)
+		u.applyNullExec(e, typ)
 		return false
 	case command.Poison:
 		e.kind = command.Answer
 		return false
 	case command.Prove:
-		u.settledProve(typ, frame)
+		u.applyRoleCheck(typ, frame)
 		return false
 	case command.Subscribe, command.Unsubscribe:
-		p.confirms = 0 // these were handled before; this is an error
+		p.confirmationsLeft = 0 // these were handled before; this is an error
 	case command.Exec:
-		if u.settledExec(typ, frame); s.state.Running() {
-			return u.runsOn(e)
+		if u.applyExec(typ, frame); s.state.Running() {
+			return u.beginExtraExecReplies(e)
 		}
 	case command.Auth, command.Hello, command.Reset:
-		u.settledLogin(e.kind, typ, frame)
+		u.applyLoginReply(e.kind, typ, frame)
 	default:
 		if typ != '-' {
-			u.settledWell(e)
+			u.applySuccess(e)
 		} else if e.kind == command.Script {
-			s.site.m.scripts.note(p.command(), frame)
+			s.backend.master.scripts.observe(p.currentCommand(), frame)
 		}
 	}
 	if e.kind != command.Client {
 		s.state.UseUp()
 	}
-	if void || e.flag&flagCover != 0 && typ != '-' {
-		p.waiting().void(p.command())
+	if stale || e.flags&flagWaitBarrier != 0 && typ != '-' {
+		p.currentEntry().markStale(p.currentCommand())
 		return false
 	}
-	if !s.answered() {
+	if !s.completeCommand() {
 		return false
 	}
-	u.other = other
-	return other == nil
+	u.replacement = rewritten
+	return rewritten == nil
 }
 
-// settledWell records the effects of a command that was not refused.
-func (u *upstream) settledWell(e *entry) {
-	s := u.s
+// applySuccess records the effects of a command that was not refused.
+func (u *upstream) applySuccess(e *pendingEntry) {
+	s := u.session
 	if e.kind.Stateful() {
-		u.settledState(e.kind)
+		u.applyStateChange(e.kind)
 	}
-	if e.want != 0 {
-		s.stays(command.Pin(e.want))
+	if e.arg != 0 {
+		s.pinPermanently(command.Pin(e.arg))
 	}
 	if e.kind == command.Script {
-		s.site.m.scripts.note(s.pend.command(), nil)
+		s.backend.master.scripts.observe(s.pending.currentCommand(), nil)
 	}
 }
 
-// settledOwn handles the answer to a command of holdfast's own.
-func (l *answers) settledOwn(u *upstream, e *entry, typ byte, frame []byte) {
-	s, flags := u.s, e.flag
-	if e.want != 0 && typ == '-' {
-		s.stateOf().Lose()
-		u.become(upDenied)
+// processInternalReply handles the answer to a command of holdfast's own.
+func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
+	s, flags := u.session, e.flags
+	if e.arg != 0 && typ == '-' {
+		s.ensureState().Lose()
+		u.setState(upstreamRejected)
 	}
-	if flags&flagAsked != 0 {
-		u.share.verified(s)
+	if flags&flagOrderCheck != 0 {
+		u.shared.finishOrderCheck(s)
 	}
-	if s.pend.pop(); flags&flagCover != 0 && typ == '-' {
-		l.local.uncovered(s, frame)
+	if s.pending.pop(); flags&flagWaitBarrier != 0 && typ == '-' {
+		l.local.onWaitBarrierRefused(s, frame)
 	}
-	if flags&flagSurvey != 0 {
-		l.reads.surveyed(u, s, frame)
+	if flags&flagOffsetQuery != 0 {
+		l.replicas.onMasterOffset(u, s, frame)
 	}
 }
 
-// settledExec records what a transaction has changed about the connection. After an error other
+// applyExec records what a transaction has changed about the connection. After an error other
 // than EXECABORT, for instance about arguments, the transaction is still open.
-func (u *upstream) settledExec(typ byte, frame []byte) {
-	s := u.s
+func (u *upstream) applyExec(typ byte, frame []byte) {
+	s := u.session
 	_, stateful := s.state.Queued()
-	u.soiled = u.soiled || stateful
+	u.tainted = u.tainted || stateful
 	aborted := bytes.HasPrefix(frame, []byte("-EXECABORT"))
 	if s.state == nil || !aborted && (typ == '-' || !s.state.InMulti()) {
 		return
 	}
-	if why := s.state.Lasts(); !aborted && why != command.PinNone {
-		s.stays(why)
+	if reason := s.state.Lasts(); !aborted && reason != command.PinNone {
+		s.pinPermanently(reason)
 	}
-	s.state.Execute(frame, s.site.m.scripts.note)
+	s.state.Execute(frame, s.backend.master.scripts.observe)
 }
 
-// runsOn handles the part of the reply to EXEC that was announced, if more elements follow.
-func (u *upstream) runsOn(e *entry) (given bool) {
-	s := u.s
-	if u.overtaken {
-		e.want = uint16(answerOvertaken)
+// beginExtraExecReplies handles the part of the reply to EXEC that was announced, if more elements follow.
+func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
+	s := u.session
+	if u.staleMaster {
+		e.arg = uint16(replyStaleMaster)
 	}
-	given = e.want == 0 && s.out.replies == repliesOn
-	s.out.wrote = given && s.out.wrote
-	return given
+	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
+	s.out.needsAck = deliver && s.out.needsAck
+	return deliver
 }
 
-// ranOn handles an element of the reply to EXEC that follows the announced ones, see
+// processExtraExecReply handles an element of the reply to EXEC that follows the announced ones, see
 // command.State.Running. The client gets all of the reply or none of it.
-func (s *session) ranOn(frame []byte) (given bool) {
-	e := s.pend.waiting()
-	given = e.want == 0 && s.out.replies == repliesOn
-	s.state.Ran(frame, s.site.m.scripts.note)
+func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
+	e := s.pending.currentEntry()
+	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
+	s.state.Ran(frame, s.backend.master.scripts.observe)
 	switch {
 	case s.state.Running():
-	case e.want != 0:
-		e.void(nil)
+	case e.arg != 0:
+		e.markStale(nil)
 	default:
-		s.answered()
+		s.completeCommand()
 	}
-	return given
+	return deliver
 }
 
-// voids reports whether the reply that is due to s, which begins with frame, acknowledges a
+// isStaleWriteReply reports whether the reply that is due to s, which begins with frame, acknowledges a
 // write that the next master may never see. The result of a read is true whoever is master, and
 // so is an error, unless a script wrote something before it failed. At the end of a reply that
 // was forwarded while it arrived, frame is nil: the client must get the rest, and the write was
 // executed before the reply began.
-func (u *upstream) voids(s *session, frame []byte) bool {
-	if !u.overtaken || len(frame) == 0 || s.pend == nil || s.pend.waiting() == nil {
+func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
+	if !u.staleMaster || len(frame) == 0 || s.pending == nil || s.pending.currentEntry() == nil {
 		return false
 	}
-	m, e, cmd := u.site.m, s.pend.waiting(), s.pend.command()
+	m, e, cmd := u.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
 	switch {
 	case e.kind == command.Exec:
 		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.Holds(m.isRead)
 	case e.kind == command.Multi || e.kind.Resendable(cmd):
 		return false
-	case frame[0] == '-' && !m.wordy(e, cmd):
+	case frame[0] == '-' && !m.allowsCustomErrors(e, cmd):
 		return false
 	case resp.IsNull(frame) && m.route(cmd).Blocks:
 		return false // a blocking command that timed out has taken nothing
@@ -254,187 +254,187 @@ func (u *upstream) voids(s *session, frame []byte) bool {
 	return !m.route(cmd).Reads
 }
 
-// settledVoid handles the end of a large reply that was discarded because voids said so. The
+// applyDiscardedReply handles the end of a large reply that was discarded because voids said so. The
 // node has executed the command all the same.
-func (u *upstream) settledVoid(e *entry) {
+func (u *upstream) applyDiscardedReply(e *pendingEntry) {
 	if e.kind == command.Exec {
-		u.settledExec(u.rep.Type(), nil)
+		u.applyExec(u.scanner.Type(), nil)
 	} else {
-		u.settledWell(e)
+		u.applySuccess(e)
 	}
-	e.void(u.s.pend.command())
+	e.markStale(u.session.pending.currentCommand())
 }
 
-// void replaces the reply to cmd, which was not given, by an answer of holdfast's own.
-func (e *entry) void(cmd []byte) {
-	a := answerOvertaken
+// markStale replaces the reply to cmd, which was not given, by an answer of holdfast's own.
+func (e *pendingEntry) markStale(cmd []byte) {
+	reply := replyStaleMaster
 	if e.kind == command.Wait {
-		a = noReplicas(cmd)
+		reply = zeroWaitReply(cmd)
 	}
-	e.kind, e.want = command.Answer, uint16(a)
+	e.kind, e.arg = command.Answer, uint16(reply)
 }
 
-// settledState applies an accepted command to the state of the connection.
-func (u *upstream) settledState(k command.Kind) {
-	s, v := u.s, u.s.stateOf()
+// applyStateChange applies an accepted command to the state of the connection.
+func (u *upstream) applyStateChange(k command.Kind) {
+	s, state := u.session, u.session.ensureState()
 	switch k {
 	case command.Multi:
-		v.Begin()
+		state.Begin()
 	case command.Discard:
-		v.End()
+		state.End()
 	default:
-		cmd := s.pend.command()
+		cmd := s.pending.currentCommand()
 		if len(cmd) > 0 {
-			v.Accept(k, cmd)
+			state.Accept(k, cmd)
 		} else {
-			v.AcceptUnseen(k)
+			state.AcceptUnseen(k)
 		}
-		if k == command.Client && !s.plain() {
-			s.pinnedBy(command.PinClient)
+		if k == command.Client && !s.hasPlainState() {
+			s.setPin(command.PinClient)
 		}
-		u.soiled = u.soiled || v.Tracks() || v.IsOptIn(cmd)
+		u.tainted = u.tainted || state.Tracks() || state.IsOptIn(cmd)
 	}
 }
 
-// settledLogin handles the reply to AUTH, HELLO or RESET. Nothing else is pending.
-func (u *upstream) settledLogin(k command.Kind, typ byte, frame []byte) {
-	s := u.s
+// applyLoginReply handles the reply to AUTH, HELLO or RESET. Nothing else is pending.
+func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
+	s := u.session
 	if typ == '-' {
 		// Redis 7.0 may have logged the client in before it found an error in the rest.
-		u.soiled = true
-		if u.awry {
-			u.become(upFinished)
+		u.tainted = true
+		if u.helloPending {
+			u.setState(upstreamDraining)
 		}
 		return
 	}
-	u.awry = false
+	u.helloPending = false
 	if k == command.Reset {
-		u.soiled = u.soiled || s.pin.forGood
-		s.pin.forGood, s.pin.unknown = false, false
+		u.tainted = u.tainted || s.pin.permanent
+		s.pin.permanent, s.pin.unknownState = false, false
 		s.state = s.state.Reset()
-		s.out.speakUp()
-		s.presented(s.on.cfg.Password == "")
+		s.out.enableReplies()
+		s.setAuthenticated(s.listener.cfg.Password == "")
 		// Redis has dropped holdfast's login, and decides anew whether it admits clients
 		// without one.
-		s.login.access = accessUnknown
-		u.become(upFinished)
+		s.auth.access = accessUnknown
+		u.setState(upstreamDraining)
 		return
 	}
-	s.stateOf().Accept(k, s.pend.command())
+	s.ensureState().Accept(k, s.pending.currentCommand())
 	switch {
-	case u.proven && u.id != 0:
-	case u.unchecked():
-		u.become(upFinished)
+	case u.roleVerified && u.id != 0:
+	case u.isUncheckedReplica():
+		u.setState(upstreamDraining)
 	case k == command.Auth:
-		s.login.prove = true
+		s.auth.needsRoleCheck = true
 	default:
-		u.proven = true
-		if role := node.Reply(frame).Role(); !u.site.m.wants(role) {
-			u.deny("says role:" + role)
+		u.roleVerified = true
+		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
+			u.rejectRole("says role:" + role)
 		}
 	}
 }
 
-// settledProve handles the answer to the HELLO that holdfast sends after the client's AUTH.
-func (u *upstream) settledProve(typ byte, frame []byte) {
-	u.proven = true
-	u.s.pend.pop()
+// applyRoleCheck handles the answer to the HELLO that holdfast sends after the client's AUTH.
+func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
+	u.roleVerified = true
+	u.session.pending.pop()
 	if typ != '-' {
-		u.id, _ = replaceNumber(frame, "id", 0)
-		if role := node.Reply(frame).Role(); !u.site.m.wants(role) {
-			u.deny("says role:" + role)
+		u.id, _ = replaceMapInt(frame, "id", 0)
+		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
+			u.rejectRole("says role:" + role)
 		}
 	}
 }
 
-// deny leaves a node that is no master, and tells the tracker.
-func (u *upstream) deny(why string) {
-	u.become(upDenied)
-	u.s.site.m.tracker.Doubt(u.view, why)
-	u.s.site.count.add(statDenied, 1)
+// rejectRole leaves a node that is no master, and tells the tracker.
+func (u *upstream) rejectRole(reason string) {
+	u.setState(upstreamRejected)
+	u.session.backend.master.tracker.Doubt(u.view, reason)
+	u.session.backend.counters.add(statRoleDenied, 1)
 }
 
-// settledNullExec handles the answer to the DISCARD that was sent in place of an EXEC.
-func (u *upstream) settledNullExec(e *entry, typ byte) {
-	s := u.s
-	e.kind, e.want = command.Answer, uint16(answerNull)
+// applyNullExec handles the answer to the DISCARD that was sent in place of an EXEC.
+func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
+	s := u.session
+	e.kind, e.arg = command.Answer, uint16(replyNullExec)
 	if typ == '-' {
-		e.want = uint16(answerNoMulti) // the WATCH stays lost
+		e.arg = uint16(replyExecWithoutMulti) // the WATCH stays lost
 		return
 	}
 	if s.state.Aborts() {
-		e.want = uint16(answerAborted)
+		e.arg = uint16(replyExecAbort)
 	}
 	s.state.End()
 }
 
-// answered settles the first entry with a reply of the server, and reports whether the client
+// completeCommand settles the first entry with a reply of the server, and reports whether the client
 // gets that reply.
-func (s *session) answered() (given bool) {
-	s.pend.pop()
-	s.wait.tries = 0
-	s.site.answered(s, 1)
-	return s.hears()
+func (s *session) completeCommand() (deliver bool) {
+	s.pending.pop()
+	s.wait.attempts = 0
+	s.backend.countAnswered(s, 1)
+	return s.consumeReplyMode()
 }
 
-// unasked handles replies that answer no command: pushes, messages to a RESP2 subscriber, lines
+// handlePush handles replies that answer no command: pushes, messages to a RESP2 subscriber, lines
 // of MONITOR. It also handles confirmations of subscriptions, of which one command can cause
 // many. given reports whether the client gets the reply.
-func (u *upstream) unasked(frame []byte) (unasked, given bool) {
-	s := u.s
-	switch typ := u.rep.Type(); {
+func (u *upstream) handlePush(frame []byte) (isPush, deliver bool) {
+	s := u.session
+	switch typ := u.scanner.Type(); {
 	case typ == '>':
 	case typ == '*' && s.expectsMessages():
 	case typ == '+' && s.state.Monitors():
-		line := len(frame) > 1 && '0' <= frame[1] && frame[1] <= '9'
-		return line, line && s.out.replies == repliesOn
+		isMonitorLine := len(frame) > 1 && '0' <= frame[1] && frame[1] <= '9'
+		return isMonitorLine, isMonitorLine && s.out.replyMode == replyModeOn
 	default:
 		return false, false
 	}
-	what, channel := resp.FirstTwo(frame)
+	kind, channel := resp.FirstTwo(frame)
 	switch {
-	case bytes.HasSuffix(what, []byte("subscribe")):
-		return true, u.confirm(what, channel)
-	case u.rep.Type() == '>' && string(what) == "tracking-redir-broken" && s.others.redirect != 0:
-		u.other = fmt.Appendf(nil, ">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n", s.others.redirect)
+	case bytes.HasSuffix(kind, []byte("subscribe")):
+		return true, u.confirmSubscription(kind, channel)
+	case u.scanner.Type() == '>' && string(kind) == "tracking-redir-broken" && s.clientRefs.redirectID != 0:
+		u.replacement = fmt.Appendf(nil, ">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n", s.clientRefs.redirectID)
 		return true, false
-	case u.rep.Type() == '>':
+	case u.scanner.Type() == '>':
 		return true, true
 	}
-	message := command.IsMessage(what)
-	return message, message
+	isMessage := command.IsMessage(kind)
+	return isMessage, isMessage
 }
 
-// confirm records a confirmation; after the last one the command is answered. The client does
+// confirmSubscription records a confirmation; after the last one the command is answered. The client does
 // not get confirmations of a command that stands behind a refused one, because that command
 // will be sent again.
-func (u *upstream) confirm(what, channel []byte) (given bool) {
-	s := u.s
-	v := s.stateOf()
-	var e *entry
-	if s.pend != nil {
-		if e = s.pend.waiting(); e != nil && !e.kind.Subscription() {
+func (u *upstream) confirmSubscription(kind, channel []byte) (deliver bool) {
+	s := u.session
+	state := s.ensureState()
+	var e *pendingEntry
+	if s.pending != nil {
+		if e = s.pending.currentEntry(); e != nil && !e.kind.Subscription() {
 			e = nil
 		}
 	}
-	if e != nil && s.pend.confirms == 0 {
-		s.pend.confirms = v.Confirmations(s.pend.command())
+	if e != nil && s.pending.confirmationsLeft == 0 {
+		s.pending.confirmationsLeft = state.Confirmations(s.pending.currentCommand())
 	}
-	behind := e != nil && s.pend.aside()
-	if !behind {
-		v.Confirm(what, channel)
+	afterRefusal := e != nil && s.pending.hasRetries()
+	if !afterRefusal {
+		state.Confirm(kind, channel)
 	}
 	if e == nil {
 		return true
 	}
-	switch s.pend.confirms--; {
-	case s.pend.confirms > 0:
-	case behind:
-		s.pend.setAside()
+	switch s.pending.confirmationsLeft--; {
+	case s.pending.confirmationsLeft > 0:
+	case afterRefusal:
+		s.pending.markForRetry()
 	default:
-		s.answered()
+		s.completeCommand()
 	}
-	return !behind
+	return !afterRefusal
 }
 
 // expectsMessages reports whether an array may be a message to a RESP2 subscriber.
@@ -445,13 +445,13 @@ func (s *session) expectsMessages() bool {
 	if s.state.Subscribed() {
 		return true
 	}
-	if s.pend == nil || s.pend.waiting() == nil {
+	if s.pending == nil || s.pending.currentEntry() == nil {
 		return !s.state.Known() // a transaction that was too large to be kept may have subscribed
 	}
-	return s.pend.waiting().kind.Subscription()
+	return s.pending.currentEntry().kind.Subscription()
 }
 
 func firstLine(frame []byte) string {
-	line, _, _ := bytes.Cut(frame, []byte("\r\n"))
-	return string(line)
+	isMonitorLine, _, _ := bytes.Cut(frame, []byte("\r\n"))
+	return string(isMonitorLine)
 }

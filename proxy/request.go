@@ -8,448 +8,448 @@ import (
 	"holdfast/resp"
 )
 
-// requests accepts what clients send.
-type requests struct {
+// requestHandler accepts what clients send.
+type requestHandler struct {
 	*loop
-	taken int // commands of the current session that takeSwiftly accepted and whose bytes logRun has yet to keep
+	fastPathCount int // commands of the current session that acceptFastPath accepted and whose bytes commitFastPath has yet to keep
 }
 
-// consume handles what a client has sent. The first `at` bytes of buf have been scanned before.
+// processInput handles what a client has sent. The first `at` bytes of buf have been scanned before.
 // What cannot be accepted yet is kept. Plain commands, which are nearly all, are accepted in
 // runs.
-func (l *requests) consume(s *session, buf []byte, at int) {
-	if s.on.reads && l.reads.takes(s, buf) {
+func (l *requestHandler) processInput(s *session, buf []byte, at int) {
+	if s.listener.readsReplicas && l.replicas.tryRoute(s, buf) {
 		return
 	}
-	s.in.req.MaxBulk = s.site.m.maxBulk.Load()
-	run, pos := 0, 0 // buf[run:pos] is such a run, to be appended to the log
-	table := l.swift(s)
+	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
+	runStart, pos := 0, 0 // buf[run:pos] is such a run, to be appended to the log
+	table := l.fastPathTable(s)
 	for at < len(buf) {
-		if at == pos && table != nil && s.pend != nil && s.pend.len() >= sharedInFlight {
-			l.logRun(s, buf[run:pos])
-			s.in.buf, s.in.scanned = l.spare.join(s.in.buf, buf[pos:]), 0
+		if at == pos && table != nil && s.pending != nil && s.pending.len() >= maxSharedInFlight {
+			l.commitFastPath(s, buf[runStart:pos])
+			s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
 			l.forward(s)
 			return
 		}
-		n, done, err := s.in.req.Scan(buf[at:])
+		n, done, err := s.in.scanner.Scan(buf[at:])
 		at += n
 		if err == nil && !done {
 			break
 		}
-		if table != nil && err == nil && l.takeSwiftly(s, table, buf[pos:at]) {
+		if table != nil && err == nil && l.acceptFastPath(s, table, buf[pos:at]) {
 			pos = at
 			continue
 		}
-		l.logRun(s, buf[run:pos])
-		if run = at; err != nil {
-			l.refuseProtocol(s, err)
+		l.commitFastPath(s, buf[runStart:pos])
+		if runStart = at; err != nil {
+			l.onProtocolError(s, err)
 			return
 		}
-		if !l.take(s, buf[pos:at]) {
+		if !l.handleRequest(s, buf[pos:at]) {
 			if s.phase != phaseClosed {
-				s.in.buf, s.in.scanned = l.spare.join(s.in.buf, buf[pos:]), 0
+				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
 				l.forward(s)
 			}
 			return
 		}
-		if pos = at; s.pend.alone() {
+		if pos = at; s.pending.blocksPipeline() {
 			s.in.stall()
 			if pos < len(buf) {
-				s.in.buf, s.in.scanned = l.spare.join(s.in.buf, buf[pos:]), 0
+				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
 			}
 			l.forward(s)
 			return
 		}
-		table = l.swift(s)
+		table = l.fastPathTable(s)
 	}
-	l.logRun(s, buf[run:pos])
-	l.takePart(s, buf[pos:])
+	l.commitFastPath(s, buf[runStart:pos])
+	l.handlePartial(s, buf[pos:])
 	l.forward(s)
 }
 
-// swift returns the command table if plain commands of the session only need to be forwarded;
+// fastPathTable returns the command table if plain commands of the session only need to be forwarded;
 // else nil.
-func (l *requests) swift(s *session) *command.Table {
-	u := s.up
-	if s.shared() == nil || !u.usable() || s.phase != phaseAttached || !s.login.authed ||
-		s.in.stalled || s.in.part != partKept || s.in.shedding.active() || s.pin.run > 0 ||
-		s.pend == nil && (s.site.writesHeld || s.seat.lane != laneOpen || u.strained(l.now)) || u.share.trunk.closely {
+func (l *requestHandler) fastPathTable(s *session) *command.Table {
+	u := s.upstream
+	if s.sharedState() == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
+		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
+		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || u.shared.pool.pinWrites {
 		return nil
 	}
-	return s.site.m.table.Load()
+	return s.backend.master.commandTable.Load()
 }
 
-// takeSwiftly accepts one plain command. logRun keeps its bytes.
-func (l *requests) takeSwiftly(s *session, t *command.Table, frame []byte) bool {
-	if s.in.req.Inline() {
+// acceptFastPath accepts one plain command. commitFastPath keeps its bytes.
+func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
+	if s.in.scanner.Inline() {
 		return false
 	}
 	r := t.Swift(resp.Name(frame))
-	if r == nil || r.Writes && s.on.guards && !l.answers.mayWrite(s) {
+	if r == nil || r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
 		return false
 	}
-	if s.pend == nil {
-		s.pend = l.spare.getPending()
+	if s.pending == nil {
+		s.pending = l.buffers.getPending()
 	}
-	s.routed(r)
-	s.pend.enqueue(entry{size: uint32(len(frame))})
-	l.taken++
+	s.recordRouted(r)
+	s.pending.appendEntry(pendingEntry{size: uint32(len(frame))})
+	l.fastPathCount++
 	return true
 }
 
-// routed records a command that was queued for the session's upstream.
-func (s *session) routed(r *command.Route) {
-	if r.Writes && s.sent.on != s.up {
-		s.sent.writesOn(s.up)
+// recordRouted records a command that was queued for the session's upstream.
+func (s *session) recordRouted(r *command.Route) {
+	if r.Writes && s.lastSend.writeUpstream != s.upstream {
+		s.lastSend.recordWrite(s.upstream)
 	}
-	s.traffic.sort(r)
+	s.traffic.countCommand(r)
 }
 
-// logRun appends the bytes of swiftly accepted commands to the log.
-func (l *requests) logRun(s *session, run []byte) {
-	if l.taken > 0 {
-		s.pend.keep(run)
-		s.accepted(l.taken)
-		l.taken = 0
+// commitFastPath appends the bytes of swiftly accepted commands to the log.
+func (l *requestHandler) commitFastPath(s *session, cmds []byte) {
+	if l.fastPathCount > 0 {
+		s.pending.appendBytes(cmds)
+		s.countAccepted(l.fastPathCount)
+		l.fastPathCount = 0
 	}
 }
 
 // forward writes what was accepted. It leaves an upstream that no longer accepts writes.
-func (l *requests) forward(s *session) {
-	if s.on.reads {
-		l.reads.survey(s)
+func (l *requestHandler) forward(s *session) {
+	if s.listener.readsReplicas {
+		l.replicas.queryMasterOffset(s)
 	}
-	if s.pend != nil {
-		l.time(s)
+	if s.pending != nil {
+		l.startStopwatch(s)
 	}
-	l.links.flush(s)
-	if u := s.up; u != nil && u.condition >= upFinished && u.drained(s) {
-		l.answers.leave(s)
+	l.upstreams.flush(s)
+	if u := s.upstream; u != nil && u.state >= upstreamDraining && u.isDrainedFor(s) {
+		l.replies.leaveUpstream(s)
 	}
-	if s.phase == phaseWaiting || s.phase == phasePreparing {
+	if s.phase == phaseWaiting || s.phase == phaseDialing {
 		l.hold.startWaiting(s)
 	}
 }
 
-// take handles one complete request. It returns false if the request must wait or the session
+// handleRequest handles one complete request. It returns false if the request must wait or the session
 // is closed.
-func (l *requests) take(s *session, frame []byte) bool {
-	part := s.in.part
-	s.in.part = partKept
+func (l *requestHandler) handleRequest(s *session, frame []byte) bool {
+	mode := s.in.partial
+	s.in.partial = partialBuffered
 	switch {
-	case part == partPassed:
-		s.pend.grow(frame, true)
+	case mode == partialStreamed:
+		s.pending.extendLast(frame, true)
 		return true
-	case part == partDropped:
+	case mode == partialDiscarded:
 		return true
-	case s.in.req.Empty():
-		return l.passOver(s)
+	case s.in.scanner.Empty():
+		return l.handleEmptyRequest(s)
 	}
-	return l.admit(s, frame)
+	return l.handleCommand(s, frame)
 }
 
-// takePart keeps the beginning of a request, or begins to forward it if it is large.
-func (l *requests) takePart(s *session, rest []byte) {
+// handlePartial keeps the beginning of a request, or begins to forward it if it is large.
+func (l *requestHandler) handlePartial(s *session, partial []byte) {
 	switch {
-	case len(rest) == 0 || s.in.part == partDropped:
-	case s.in.part == partPassed:
-		s.pend.grow(rest, false)
-	case len(rest) <= keepCommand:
-		l.keepPart(s, rest)
-	case !s.login.authed:
-		l.refuseProtocol(s, errStranger)
-	case s.in.shedding.active():
-		l.shed(s, s.site.m.route(rest))
-		s.in.part = partDropped
+	case len(partial) == 0 || s.in.partial == partialDiscarded:
+	case s.in.partial == partialStreamed:
+		s.pending.extendLast(partial, false)
+	case len(partial) <= maxBufferedCommand:
+		l.bufferPartial(s, partial)
+	case !s.auth.authenticated:
+		l.onProtocolError(s, errUnauthenticatedBulk)
+	case s.in.abort.active():
+		l.abortCommand(s, s.backend.master.route(partial))
+		s.in.partial = partialDiscarded
 	default:
-		l.takeLarge(s, rest)
+		l.handleLarge(s, partial)
 	}
 }
 
 //lint:ignore ST1005 the text is Redis' own
-var errStranger = errors.New("Protocol error: unauthenticated bulk length")
+var errUnauthenticatedBulk = errors.New("Protocol error: unauthenticated bulk length")
 
-// takeLarge begins to forward a command that is too large to be kept, or makes it wait for an
+// handleLarge begins to forward a command that is too large to be kept, or makes it wait for an
 // upstream. A command that changes the state of the connection is kept up to
 // limits.replay_bytes, because holdfast must see all of it.
-func (l *requests) takeLarge(s *session, rest []byte) {
-	r := s.site.m.route(rest)
-	state := r.Kind.Stateful()
-	if state && len(rest) <= l.p.replayBytes {
-		l.keepPart(s, rest)
+func (l *requestHandler) handleLarge(s *session, partial []byte) {
+	r := s.backend.master.route(partial)
+	stateful := r.Kind.Stateful()
+	if stateful && len(partial) <= l.proxy.replayBytes {
+		l.bufferPartial(s, partial)
 		return
 	}
-	if s.shares() {
-		l.places.pinTo(s, command.PinLarge, keyOf(s))
+	if s.usesSharedPool() {
+		l.placement.pin(s, command.PinLarge, sessionKey(s))
 	}
-	if s.up != nil && s.site.m.tracker.View() != s.up.view {
-		s.up.become(upSuspended) // the letter that says so is on its way
+	if s.upstream != nil && s.backend.master.tracker.View() != s.upstream.view {
+		s.upstream.setState(upstreamSuspended) // the letter that says so is on its way
 	}
-	unguarded := r.Writes && s.on.guards && !l.answers.mayWrite(s)
+	unreplicated := r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s)
 	switch {
-	case s.in.stalled || (state || unguarded) && s.busy() || s.phase != phaseAttached || !s.up.usable():
-		s.in.part = partLate
-		l.keepPart(s, rest)
+	case s.in.stalled || (stateful || unreplicated) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
+		s.in.partial = partialDeferred
+		l.bufferPartial(s, partial)
 		if s.phase == phaseIdle {
-			l.hold.need(s)
+			l.hold.requestUpstream(s)
 		}
-	case state && r.Kind != command.Client && r.Kind != command.Watch:
-		s.in.part = partDropped
-		s.accepted(1)
-		l.answers.answer(s, answerStateTooLarge)
-	case unguarded:
-		s.in.part = partDropped
-		s.accepted(1)
-		l.answers.answer(s, answerUnreplicated)
+	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
+		s.in.partial = partialDiscarded
+		s.countAccepted(1)
+		l.replies.replySynthetic(s, replyStateTooLarge)
+	case unreplicated:
+		s.in.partial = partialDiscarded
+		s.countAccepted(1)
+		l.replies.replySynthetic(s, replyUnreplicated)
 	default:
-		s.in.part = partPassed
+		s.in.partial = partialStreamed
 		k := command.Plain
-		if state {
+		if stateful {
 			k = r.Kind
 		}
-		l.push(s, k, rest)
-		s.pend.passOn(r.Worded)
-		s.in.notes(&r, s.record.commands)
-		s.routed(&r)
+		l.enqueue(s, k, partial)
+		s.pending.markStreamed(r.Worded)
+		s.in.recordIfBlocking(&r, s.stats.commands)
+		s.recordRouted(&r)
 		if r.Lasts {
-			s.pend.mayStay(r.Pin)
+			s.pending.pinOnSuccess(r.Pin)
 		}
 	}
 }
 
-// keepPart keeps the beginning of a request.
-func (l *requests) keepPart(s *session, rest []byte) {
-	s.in.buf = l.spare.join(s.in.buf, rest)
+// bufferPartial keeps the beginning of a request.
+func (l *requestHandler) bufferPartial(s *session, partial []byte) {
+	s.in.buf = l.buffers.appendTo(s.in.buf, partial)
 	s.in.scanned = len(s.in.buf)
 }
 
-// admit accepts one command: it answers the command or queues it. It returns false if the
+// handleCommand accepts one command: it answers the command or queues it. It returns false if the
 // command must wait.
-func (l *requests) admit(s *session, frame []byte) bool {
-	if s.in.stalled || s.pend == nil && s.midReply() {
+func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
+	if s.in.stalled || s.pending == nil && s.midReply() {
 		s.in.stall()
 		return false
 	}
-	r := s.site.m.route(frame)
+	r := s.backend.master.route(frame)
 	k := r.Kind
 	switch {
 	case k == command.Quit:
-		return l.admitQuit(s)
+		return l.handleQuit(s)
 	case k == command.Web:
-		return l.admitWeb(s)
-	case !s.login.authed:
-		return l.local.admitStranger(s, k, frame)
-	case s.in.shedding.active():
-		l.shed(s, r)
+		return l.rejectHTTP(s)
+	case !s.auth.authenticated:
+		return l.local.handleUnauthenticated(s, k, frame)
+	case s.in.abort.active():
+		l.abortCommand(s, r)
 		return s.phase != phaseClosed
 	}
-	if r.Writes && s.on.guards && !l.answers.mayWrite(s) {
-		if s.busy() { // a MULTI may be among it
+	if r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
+		if s.stallIfPending() { // a MULTI may be among it
 			return false
 		}
-		s.accepted(1)
-		l.answers.answer(s, answerUnreplicated)
+		s.countAccepted(1)
+		l.replies.replySynthetic(s, replyUnreplicated)
 		return s.phase != phaseClosed
 	}
-	if done, ok := l.local.admitAlone(s, k, frame); done {
+	if handled, ok := l.local.tryHandle(s, k, frame); handled {
 		return ok
 	}
 	switch {
-	case r.Kills && s.shares() && keyOf(s).db != 0:
-		return l.local.admitKill(s, frame)
-	case !l.places.takesPlace(s, r, frame):
+	case r.Kills && s.usesSharedPool() && sessionKey(s).db != 0:
+		return l.local.handleScriptKill(s, frame)
+	case !l.placement.ensureUpstream(s, r, frame):
 		return false
-	case r.Lasts && s.pend.ownOnly() && s.busy():
+	case r.Lasts && s.pending.hasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and holdfast's own would be another
 	case k == command.Plain:
-		l.push(s, k, frame)
-		s.pend.last().inspect = r.Scans || r.TellsRole
-	case !l.admitSpecial(s, k, frame):
+		l.enqueue(s, k, frame)
+		s.pending.last().inspect = r.Scans || r.TellsRole
+	case !l.handleSpecial(s, k, frame):
 		return false
 	}
-	s.routed(&r)
+	s.recordRouted(&r)
 	if r.Lasts {
-		s.pend.mayStay(r.Pin)
+		s.pending.pinOnSuccess(r.Pin)
 	}
-	if s.in.notes(&r, s.record.commands); r.Pin == command.PinBlocking {
-		s.watch.mayWait(s.record.commands)
+	if s.in.recordIfBlocking(&r, s.stats.commands); r.Pin == command.PinBlocking {
+		s.stopwatch.skipBlocking(s.stats.commands)
 	}
 	return true
 }
 
-// admitSpecial is admit for commands that mean more than data.
-func (l *requests) admitSpecial(s *session, k command.Kind, frame []byte) bool {
-	alone := false
+// handleSpecial is admit for commands that mean more than data.
+func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte) bool {
+	blocksPipeline := false
 	switch k {
 	case command.Replica:
-		if s.busy() {
+		if s.stallIfPending() {
 			return false
 		}
-		s.accepted(1)
-		l.answers.answer(s, answerReplica)
+		s.countAccepted(1)
+		l.replies.replySynthetic(s, replyReplicationDenied)
 		return true
 	case command.Auth, command.Hello, command.Reset:
 		// Since 7.2 Redis does not reply to a failed AUTH while other replies are pending, so
 		// nothing else may be in flight with these.
-		if s.busy() {
+		if s.stallIfPending() {
 			return false
 		}
-		if s.out.braced && command.LeavesRESP3(k, frame) && !l.local.relax(s) {
+		if s.out.failoverNotified && command.LeavesRESP3(k, frame) && !l.local.notifyFailoverEnd(s) {
 			return false
 		}
-		if s.on.cfg.Password != "" && k != command.Reset {
-			return l.local.admitLogin(s, k, frame)
+		if s.listener.cfg.Password != "" && k != command.Reset {
+			return l.local.handleAuth(s, k, frame)
 		}
-		alone = true
+		blocksPipeline = true
 	case command.Monitor: // Redis gives no answer to a second one
-		if s.busy() {
+		if s.stallIfPending() {
 			return false
 		}
-		alone = !s.state.InMulti()
+		blocksPipeline = !s.state.InMulti()
 	case command.Subscribe, command.Unsubscribe:
 		// Behind a command that the node refuses, a subscription is not recorded, and its messages
 		// would be taken for replies.
-		if p := s.pend; p != nil && !p.empty() && !p.last().kind.Subscription() && s.busy() {
+		if p := s.pending; p != nil && !p.empty() && !p.last().kind.Subscription() && s.stallIfPending() {
 			return false
 		}
 	case command.Exec:
 		if s.state.WatchLost() && s.state.MayExecute(frame) { // otherwise the server must answer in its own words
-			if s.busy() { // a command in flight may end the WATCH
+			if s.stallIfPending() { // a command in flight may end the WATCH
 				return false
 			}
-			l.push(s, command.NullExec, discard)
+			l.enqueue(s, command.NullExec, cmdDiscard)
 			return true
 		}
 	case command.Wait:
-		if (s.sent.on != s.up || s.sent.scattered) && s.busy() { // a MULTI may be in flight, and none of holdfast's commands may get into it
+		if (s.lastSend.writeUpstream != s.upstream || s.lastSend.multipleUpstreams) && s.stallIfPending() { // a MULTI may be in flight, and none of holdfast's commands may get into it
 			return false
 		}
-		if l.local.admitWait(s, frame) {
+		if l.local.handleWait(s, frame) {
 			return true
 		}
 	case command.Watch:
-		if !s.state.InMulti() && !l.local.track(s, frame) { // in a MULTI that would cost the WATCH
+		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // in a MULTI that would cost the WATCH
 			return false
 		}
 	case command.Client:
-		if done, ok := l.local.admitReplies(s, frame); done {
+		if handled, ok := l.local.handleClientReply(s, frame); handled {
 			return ok
 		}
-		if !l.local.track(s, frame) {
+		if !l.local.ensureTracking(s, frame) {
 			return false
 		}
-		if frame, alone = l.local.resolve(s, frame); frame == nil {
+		if frame, blocksPipeline = l.local.resolveClientIDs(s, frame); frame == nil {
 			return false
 		}
-		if s.site.m.role == config.ByReplicas {
+		if s.backend.master.role == config.ByReplicas {
 			frame = command.Unredirected(frame)
 		}
 	}
-	l.pushSpecial(s, k, frame, alone)
+	l.enqueueSpecial(s, k, frame, blocksPipeline)
 	return true
 }
 
-// pushSpecial appends a command that admitSpecial has let through, with what holdfast has to say
+// enqueueSpecial appends a command that handleSpecial has let through, with what holdfast has to say
 // behind it. alone: the next command waits until this one is answered.
-func (l *requests) pushSpecial(s *session, k command.Kind, frame []byte, alone bool) {
-	if l.push(s, k, frame); alone {
-		s.pend.last().flag |= flagAlone
+func (l *requestHandler) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPipeline bool) {
+	if l.enqueue(s, k, frame); blocksPipeline {
+		s.pending.last().flags |= flagBlocksPipeline
 	}
 	if s.state.Listens() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
-		l.places.pushOwn(s, ping) // see unanswered
+		l.placement.enqueueInternal(s, cmdPing) // see unanswered
 	}
-	if k == command.Client && s.shared() != nil {
-		l.places.relabel(s, frame)
+	if k == command.Client && s.sharedState() != nil {
+		l.placement.restoreLabel(s, frame)
 	}
 }
 
 var (
-	discard = command.Encode("DISCARD")
-	unwatch = command.Encode("UNWATCH")
-	ping    = command.Encode("PING")
+	cmdDiscard = command.Encode("DISCARD")
+	cmdUnwatch = command.Encode("UNWATCH")
+	cmdPing    = command.Encode("PING")
 )
 
-// admitQuit answers as Redis does and ends the session, after everything before it is answered.
-func (l *requests) admitQuit(s *session) bool {
-	if s.busy() {
+// handleQuit answers as Redis does and ends the session, after everything before it is answered.
+func (l *requestHandler) handleQuit(s *session) bool {
+	if s.stallIfPending() {
 		return false
 	}
-	s.accepted(1)
-	s.site.answered(s, 1)
-	if !l.answers.give(s, "+OK\r\n") {
+	s.countAccepted(1)
+	s.backend.countAnswered(s, 1)
+	if !l.replies.sendLocalReply(s, "+OK\r\n") {
 		return false
 	}
-	l.finish(s, cutNone)
+	l.closeAfterFlush(s, closeNone)
 	return false
 }
 
-// admitWeb closes a client that speaks HTTP, as Redis does (securityWarningCommand): a web page
+// rejectHTTP closes a client that speaks HTTP, as Redis does (securityWarningCommand): a web page
 // may be using a browser to send commands.
-func (l *requests) admitWeb(s *session) bool {
-	if s.busy() {
+func (l *requestHandler) rejectHTTP(s *session) bool {
+	if s.stallIfPending() {
 		return false
 	}
-	l.seldom(spokeHTTP, l.log.Warn()).Str("listener", s.on.cfg.Address).Str("client", s.ends().Peer.String()).
+	l.rateLimited(logKeyHTTPRequest, l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
 		Msg("closed a client that sent POST or Host:; somebody may be trying to send commands through a browser or a server")
-	s.accepted(1)
-	s.site.refuse(s, refusedProtocol)
-	l.finish(s, cutWeb)
+	s.countAccepted(1)
+	s.backend.countRefused(s, refusedProtocol)
+	l.closeAfterFlush(s, closeHTTPRequest)
 	return false
 }
 
-// push queues a command for the upstream.
-func (l *requests) push(s *session, k command.Kind, cmd []byte) {
-	if s.pend == nil {
-		s.pend = l.spare.getPending()
+// enqueue queues a command for the upstream.
+func (l *requestHandler) enqueue(s *session, k command.Kind, cmd []byte) {
+	if s.pending == nil {
+		s.pending = l.buffers.getPending()
 	}
-	s.accepted(1)
-	s.pend.push(entry{kind: k}, cmd)
+	s.countAccepted(1)
+	s.pending.push(pendingEntry{kind: k}, cmd)
 }
 
-// stateOf returns the state of the session's connection and creates it when first needed.
-func (s *session) stateOf() *command.State {
+// ensureState returns the state of the session's connection and creates it when first needed.
+func (s *session) ensureState() *command.State {
 	if s.state == nil {
 		s.state = &command.State{}
 	}
 	return s.state
 }
 
-// refuseProtocol answers a malformed request in Redis' own words, after all earlier commands
+// onProtocolError answers a malformed request in Redis' own words, after all earlier commands
 // are answered, and then ends the session, as Redis does.
-func (l *requests) refuseProtocol(s *session, err error) {
-	s.in.buf, s.in.scanned = l.spare.put(s.in.buf), 0
-	s.in.end()
-	s.end.failed = err
-	if s.in.part == partPassed {
+func (l *requestHandler) onProtocolError(s *session, err error) {
+	s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
+	s.in.setEOF()
+	s.closure.protocolErr = err
+	if s.in.partial == partialStreamed {
 		// The node has received the beginning and must not receive more.
-		s.in.part = partDropped
-		s.pend.dropLast()
-		s.site.cut(s, 1)
-		s.up.become(upFinished)
+		s.in.partial = partialDiscarded
+		s.pending.dropLast()
+		s.backend.countCut(s, 1)
+		s.upstream.setState(upstreamDraining)
 	} else {
-		l.links.flush(s)
+		l.upstreams.flush(s)
 	}
 	switch {
 	case s.phase == phaseClosed:
-	case s.pend == nil || s.pend.empty():
-		l.answers.giveDue(s)
+	case s.pending == nil || s.pending.empty():
+		l.replies.sendSyntheticReplies(s)
 	default:
-		l.again(s) // see discard
+		l.scheduleRead(s) // see discard
 	}
 }
 
-// endProtocol gives that answer, when its turn has come.
-func (l *requests) endProtocol(s *session) {
-	if s.end.closing {
+// sendProtocolError gives that answer, when its turn has come.
+func (l *requestHandler) sendProtocolError(s *session) {
+	if s.closure.closing {
 		return
 	}
-	s.accepted(1)
-	s.site.refuse(s, refusedProtocol)
-	text := "-ERR " + s.end.failed.Error() + "\r\n"
-	if pe, ok := s.end.failed.(*resp.ProtocolError); ok {
+	s.countAccepted(1)
+	s.backend.countRefused(s, refusedProtocol)
+	text := "-ERR " + s.closure.protocolErr.Error() + "\r\n"
+	if pe, ok := s.closure.protocolErr.(*resp.ProtocolError); ok {
 		text = pe.Text()
 	}
-	if l.answers.give(s, text) {
-		l.finish(s, cutNone)
+	if l.replies.sendLocalReply(s, text) {
+		l.closeAfterFlush(s, closeNone)
 	}
 }

@@ -10,50 +10,50 @@ import (
 	"holdfast/resp"
 )
 
-// record holds figures about a client that influence nothing.
-type record struct {
-	since    int64 // when it connected, in Unix nanoseconds
-	commands uint64
-	in, out  uint64 // bytes
+// sessionStats holds figures about a client that influence nothing.
+type sessionStats struct {
+	connectedAt       int64 // when it connected, in Unix nanoseconds
+	commands          uint64
+	bytesIn, bytesOut uint64 // bytes
 }
 
-// received counts bytes from the client.
-func (s *session) received(n int) {
-	s.record.in += uint64(n)
+// countBytesIn counts bytes from the client.
+func (s *session) countBytesIn(n int) {
+	s.stats.bytesIn += uint64(n)
 	s.traffic.BytesIn += uint64(n)
-	s.site.count.add(statBytesIn, n)
+	s.backend.counters.add(statBytesIn, n)
 }
 
-// delivered counts bytes that the client's socket has taken.
-func (s *session) delivered(n int) {
-	s.record.out += uint64(n)
+// countBytesOut counts bytes that the client's socket has taken.
+func (s *session) countBytesOut(n int) {
+	s.stats.bytesOut += uint64(n)
 	s.traffic.BytesOut += uint64(n)
-	s.site.count.add(statBytesOut, n)
+	s.backend.counters.add(statBytesOut, n)
 }
 
-// accepted counts commands.
-func (s *session) accepted(n int) {
-	s.record.commands += uint64(n)
+// countAccepted counts commands.
+func (s *session) countAccepted(n int) {
+	s.stats.commands += uint64(n)
 	s.traffic.Commands += uint64(n)
-	s.site.count.add(statAccepted, n)
+	s.backend.counters.add(statAccepted, n)
 }
 
-// answered counts commands of s that were answered, other than with an error of holdfast.
-func (site *site) answered(s *session, n int) {
-	s.watch.answered += uint32(n)
-	site.count.add(statAnswered, n)
+// countAnswered counts commands of s that were answered, other than with an error of holdfast.
+func (backend *backend) countAnswered(s *session, n int) {
+	s.stopwatch.answered += uint32(n)
+	backend.counters.add(statAnswered, n)
 }
 
-// refuse counts a command of s that holdfast answers with an error.
-func (site *site) refuse(s *session, why refused) {
-	s.watch.answered++
-	site.count.refuse(why)
+// countRefused counts a command of s that holdfast answers with an error.
+func (backend *backend) countRefused(s *session, reason refuseReason) {
+	s.stopwatch.answered++
+	backend.counters.addRefused(reason)
 }
 
-// cut counts commands of s that will never be answered.
-func (site *site) cut(s *session, n int) {
-	s.watch.answered += uint32(n)
-	site.count.add(statCutCommands, n)
+// countCut counts commands of s that will never be answered.
+func (backend *backend) countCut(s *session, n int) {
+	s.stopwatch.answered += uint32(n)
+	backend.counters.add(statCommandsCut, n)
 }
 
 // ClientStats is one client as it stands.
@@ -76,19 +76,19 @@ type ClientStats struct {
 	BytesOut uint64    `json:"bytes_out"`
 }
 
-// lookAtOnce is how many descriptors a loop examines before it handles other work.
-const lookAtOnce = 256
+// clientListBatchSize is how many descriptors a loop examines before it handles other work.
+const clientListBatchSize = 256
 
 // Clients returns all clients, the oldest first. It is safe for concurrent use.
 func (p *Proxy) Clients() []ClientStats {
 	all := []ClientStats{}
 	for _, l := range p.loops {
-		for from, more := 0, true; more; from += lookAtOnce {
-			ran := l.ask(func(l *loop) {
-				more = from+lookAtOnce < len(l.slots)
-				for _, slot := range l.slots[min(from, len(l.slots)):min(from+lookAtOnce, len(l.slots))] {
-					if slot.s != nil {
-						all = append(all, statsOf(slot.s, l.now))
+		for from, more := 0, true; more; from += clientListBatchSize {
+			ran := l.runSync(func(l *loop) {
+				more = from+clientListBatchSize < len(l.slots)
+				for _, slot := range l.slots[min(from, len(l.slots)):min(from+clientListBatchSize, len(l.slots))] {
+					if slot.session != nil {
+						all = append(all, clientStats(slot.session, l.now))
 					}
 				}
 			})
@@ -101,36 +101,36 @@ func (p *Proxy) Clients() []ClientStats {
 	return all
 }
 
-// statsOf describes one client.
-func statsOf(s *session, now time.Time) ClientStats {
-	since := time.Unix(0, s.record.since)
+// clientStats describes one client.
+func clientStats(s *session, now time.Time) ClientStats {
+	since := time.Unix(0, s.stats.connectedAt)
 	c := ClientStats{
-		ID: s.id, Address: s.ends().Peer.String(), Name: string(s.state.Name()), Library: string(s.state.Library()), User: keyOf(s).user,
-		Listener: s.on.cfg.Address, Master: s.site.m.name, State: doing(s), Since: since,
-		Commands: s.record.commands, BytesIn: s.record.in, BytesOut: s.record.out,
+		ID: s.id, Address: s.endpoints().Peer.String(), Name: string(s.state.Name()), Library: string(s.state.Library()), User: sessionKey(s).user,
+		Listener: s.listener.cfg.Address, Master: s.backend.master.name, State: clientStateName(s), Since: since,
+		Commands: s.stats.commands, BytesIn: s.stats.bytesIn, BytesOut: s.stats.bytesOut,
 	}
-	if s.pin.why != command.PinNone {
-		c.Pin = s.pin.why.String()
+	if s.pin.reason != command.PinNone {
+		c.Pin = s.pin.reason.String()
 	}
-	if c.Idle = now.Sub(since).Seconds(); !s.sent.at.IsZero() {
-		c.Idle = now.Sub(s.sent.at).Seconds()
+	if c.Idle = now.Sub(since).Seconds(); !s.lastSend.at.IsZero() {
+		c.Idle = now.Sub(s.lastSend.at).Seconds()
 	}
 	if !s.wait.since.IsZero() {
 		c.Waits = now.Sub(s.wait.since).Seconds()
 	}
 	c.Idle = max(c.Idle, 0)
-	if s.pend != nil {
-		c.Command = nameOf(s.site.m.table.Load(), s.pend.asked())
+	if s.pending != nil {
+		c.Command = commandDisplayName(s.backend.master.commandTable.Load(), s.pending.firstClientCommand())
 	}
 	return c
 }
 
-// doing returns the state of a client as one word.
-func doing(s *session) string {
+// clientStateName returns the state of a client as one word.
+func clientStateName(s *session) string {
 	switch {
-	case s.phase == phaseWaiting || s.phase == phasePreparing || s.phase == phasePaused:
+	case s.phase == phaseWaiting || s.phase == phaseDialing || s.phase == phaseRetryWait:
 		return "waiting"
-	case s.pend != nil:
+	case s.pending != nil:
 		return "active"
 	case s.state.InMulti():
 		return "transaction"
@@ -140,9 +140,9 @@ func doing(s *session) string {
 	return "idle"
 }
 
-// nameOf returns the name of a command as it is shown. An unknown name is not shown, because it
+// commandDisplayName returns the name of a command as it is shown. An unknown name is not shown, because it
 // may be or contain a password.
-func nameOf(t *command.Table, cmd []byte) string {
+func commandDisplayName(t *command.Table, cmd []byte) string {
 	if len(cmd) == 0 {
 		return ""
 	}
@@ -155,6 +155,6 @@ func nameOf(t *command.Table, cmd []byte) string {
 // Kill closes the client with this id and reports whether there was one. It is safe for
 // concurrent use.
 func (p *Proxy) Kill(id uint64) (found bool) {
-	p.homeOf(id).ask(func(l *loop) { found = l.local.kill(id) })
+	p.loopForClient(id).runSync(func(l *loop) { found = l.local.killClient(id) })
 	return found
 }

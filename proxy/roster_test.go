@@ -106,10 +106,10 @@ func TestSlowScript(t *testing.T) {
 // TestSlowlogIsBounded: the last ones are kept.
 func TestSlowlogIsBounded(t *testing.T) {
 	p := &Proxy{}
-	for i := range 3 * mostSlow {
-		p.slow.note(Slow{Client: uint64(i)})
+	for i := range 3 * maxSlowLogEntries {
+		p.slowLog.add(Slow{Client: uint64(i)})
 	}
-	if all := p.Slow(); len(all) != mostSlow || all[0].Client != 3*mostSlow-1 || all[mostSlow-1].Client != 2*mostSlow {
+	if all := p.Slow(); len(all) != maxSlowLogEntries || all[0].Client != 3*maxSlowLogEntries-1 || all[maxSlowLogEntries-1].Client != 2*maxSlowLogEntries {
 		t.Errorf("%d, from %d", len(all), all[0].Client)
 	}
 }

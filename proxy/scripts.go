@@ -9,11 +9,11 @@ import (
 	"holdfast/resp"
 )
 
-// scripts remembers the scripts that clients have sent to a master. Since Redis 7 replicas do
+// scriptCache remembers the scripts that clients have sent to a master. Since Redis 7 replicas do
 // not have them, so a new master would answer NOSCRIPT to an EVALSHA that worked a moment ago.
 // They are loaded there before the first client is attached. All loops share it; only EVAL and
 // SCRIPT LOAD use it.
-type scripts struct {
+type scriptCache struct {
 	mu    sync.Mutex
 	known map[string]struct{}
 	order []string // oldest first
@@ -26,17 +26,17 @@ const (
 	maxScriptBytes = 4 << 20
 )
 
-// note remembers the script in an EVAL or SCRIPT LOAD. SCRIPT FLUSH clears all. reply is the
+// observe remembers the script in an EVAL or SCRIPT LOAD. SCRIPT FLUSH clears all. reply is the
 // server's; nil if it is known to be no error.
-func (sc *scripts) note(cmd, reply []byte) {
-	var few [8][]byte
-	args := resp.Args(few[:0], cmd)
+func (sc *scriptCache) observe(cmd, reply []byte) {
+	var argBuf [8][]byte
+	args := resp.Args(argBuf[:0], cmd)
 	failed := len(reply) > 0 && reply[0] == '-'
 	var body []byte
 	switch {
 	case len(args) < 2:
 	case !command.Is(args[0], "script"):
-		if !failed || wasRun(args, reply) {
+		if !failed || mayHaveRun(args, reply) {
 			body = args[1]
 		}
 	case failed:
@@ -48,13 +48,13 @@ func (sc *scripts) note(cmd, reply []byte) {
 		sc.mu.Unlock()
 	}
 	if len(body) > 0 && len(body) <= maxScriptBytes {
-		sc.keep(body)
+		sc.add(body)
 	}
 }
 
-// wasRun reports whether an EVAL that was answered with an error may have been executed: then the
+// mayHaveRun reports whether an EVAL that was answered with an error may have been executed: then the
 // server has its script all the same.
-func wasRun(args [][]byte, reply []byte) bool {
+func mayHaveRun(args [][]byte, reply []byte) bool {
 	if len(args) < 3 || bytes.HasPrefix(reply, []byte("-NOPERM ")) || bytes.HasPrefix(reply, []byte("-NOAUTH ")) {
 		return false
 	}
@@ -63,7 +63,7 @@ func wasRun(args [][]byte, reply []byte) bool {
 }
 
 // has reports whether the master has the script in an EVAL, as far as is known.
-func (sc *scripts) has(cmd []byte) bool {
+func (sc *scriptCache) has(cmd []byte) bool {
 	_, body := resp.FirstTwo(cmd)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -71,7 +71,7 @@ func (sc *scripts) has(cmd []byte) bool {
 	return ok
 }
 
-func (sc *scripts) keep(body []byte) {
+func (sc *scriptCache) add(body []byte) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	if _, ok := sc.known[string(body)]; ok {
@@ -91,8 +91,8 @@ func (sc *scripts) keep(body []byte) {
 	}
 }
 
-// load returns the commands that load all scripts. Each is answered with a hash.
-func (sc *scripts) load() command.Step {
+// loadStep returns the commands that load all scripts. Each is answered with a hash.
+func (sc *scriptCache) loadStep() command.Step {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	st := command.Step{Soft: true, What: "SCRIPT LOAD", Replies: len(sc.order)}

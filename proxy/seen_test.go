@@ -17,16 +17,16 @@ const (
 
 func TestReadVersion(t *testing.T) {
 	const now, then = 0xb33707727c49d091, 0x9337128edc60e614
-	for reply, want := range map[string]version{
-		infoMaster:  {seen: seen{now, 1042}, before: then, since: 951, master: true},
-		infoReplica: {seen: seen{now, 1000}, since: -1},
+	for reply, want := range map[string]replicationInfo{
+		infoMaster:  {replPosition: replPosition{now, 1042}, prevReplID: then, switchOffset: 951, isMaster: true},
+		infoReplica: {replPosition: replPosition{now, 1000}, switchOffset: -1},
 	} {
-		if v, ok := readVersion([]byte(reply)); !ok || v != want {
+		if v, ok := parseReplicationInfo([]byte(reply)); !ok || v != want {
 			t.Errorf("%+v %v, not %+v", v, ok, want)
 		}
 	}
 	for _, reply := range []string{"-NOPERM no\r\n", "$0\r\n\r\n", "$13\r\n# Replication\r\n", "+OK\r\n"} {
-		if v, ok := readVersion([]byte(reply)); ok {
+		if v, ok := parseReplicationInfo([]byte(reply)); ok {
 			t.Errorf("%q is %+v", reply, v)
 		}
 	}
@@ -36,19 +36,19 @@ func TestReadVersion(t *testing.T) {
 // continued stream 1 from offset 951 on.
 func TestCovers(t *testing.T) {
 	for name, c := range map[string]struct {
-		v    version
-		s    seen
+		v    replicationInfo
+		s    replPosition
 		want bool
 	}{
-		"nothing seen":                       {version{seen: seen{1, 0}}, seen{}, true},
-		"not known":                          {version{seen: seen{1, 1000}}, unknown, false},
-		"the same":                           {version{seen: seen{1, 900}}, seen{1, 900}, true},
-		"behind":                             {version{seen: seen{1, 899}}, seen{1, 900}, false},
-		"before the failover":                {version{seen: seen{2, 1200}, before: 1, since: 951}, seen{1, 950}, true},
-		"lost in the failover":               {version{seen: seen{2, 1200}, before: 1, since: 951}, seen{1, 951}, false},
-		"since the failover, and it is not":  {version{seen: seen{1, 980}}, seen{2, 960}, false},
-		"another stream":                     {version{seen: seen{3, 1200}, since: -1}, seen{1, 10}, false},
-		"before the failover, and it behind": {version{seen: seen{2, 940}, before: 1, since: 951}, seen{1, 950}, false},
+		"nothing seen":                       {replicationInfo{replPosition: replPosition{1, 0}}, replPosition{}, true},
+		"not known":                          {replicationInfo{replPosition: replPosition{1, 1000}}, unknownPosition, false},
+		"the same":                           {replicationInfo{replPosition: replPosition{1, 900}}, replPosition{1, 900}, true},
+		"behind":                             {replicationInfo{replPosition: replPosition{1, 899}}, replPosition{1, 900}, false},
+		"before the failover":                {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, true},
+		"lost in the failover":               {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 951}, false},
+		"since the failover, and it is not":  {replicationInfo{replPosition: replPosition{1, 980}}, replPosition{2, 960}, false},
+		"another stream":                     {replicationInfo{replPosition: replPosition{3, 1200}, switchOffset: -1}, replPosition{1, 10}, false},
+		"before the failover, and it behind": {replicationInfo{replPosition: replPosition{2, 940}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, false},
 	} {
 		if got := c.v.covers(c.s); got != c.want {
 			t.Errorf("%s: %v", name, got)
@@ -59,10 +59,10 @@ func TestCovers(t *testing.T) {
 // TestLearnsHowFarAReplicaLags: who is a bit too early is told so seldom.
 func TestLearnsHowFarAReplicaLags(t *testing.T) {
 	const lag = 5 * time.Millisecond
-	r, early := &reader{}, 0
+	r, early := &replicaConn{}, 0
 	for age := time.Duration(0); age < time.Second; age += 100 * time.Microsecond {
-		if age%lookAgain == 0 {
-			r.forget()
+		if age%replicaRefreshInterval == 0 {
+			r.decayLag()
 		}
 		since := age % (10 * time.Millisecond)
 		if since < r.lag {
@@ -70,7 +70,7 @@ func TestLearnsHowFarAReplicaLags(t *testing.T) {
 		}
 		if since < lag {
 			early++
-			r.learn(since)
+			r.raiseLag(since)
 		}
 	}
 	if early > 300 || r.lag > 2*lag {

@@ -10,95 +10,95 @@ import (
 // session is one client. Only its loop touches it. An idle session takes no memory beyond this
 // struct.
 type session struct {
-	on   *listener
-	site *site
-	id   uint64 // the client's CLIENT ID
-	fd   int
-	tls  *secure // nil: no TLS
-	via  *via    // nil: fd is the client's own socket
+	listener  *listener
+	backend   *backend
+	id        uint64 // the client's CLIENT ID
+	fd        int
+	tls       *tlsConn   // nil: no TLS
+	relayedBy *relayInfo // nil: fd is the client's own socket
 
-	phase phase
-	state *command.State // what commands have made of its connection; nil: nothing yet
-	pend  *pending       // accepted and not yet answered; nil: nothing
-	up    *upstream
+	phase    phase
+	state    *command.State // what commands have made of its connection; nil: nothing yet
+	pending  *pendingQueue  // accepted and not yet answered; nil: nothing
+	upstream *upstream
 
-	in     intake    // what the client has sent
-	out    outlet    // replies to the client
-	sent   sent      // its last writes to a node
-	wait   waiting   // its wait for an upstream
-	seat   seat      // its place on a shared upstream
-	pin    pinning   // why it has its own upstream
-	login  standing  // whether it may send commands
-	others naming    // other clients that it has named by id
-	sight  sight     // how far it has seen the master's data
-	end    ending    // how it ends
-	record record    // figures for the status
-	watch  stopwatch // times one of its commands
+	in         clientInput  // what the client has sent
+	out        clientOutput // replies to the client
+	lastSend   sendState    // its last writes to a node
+	wait       waitState    // its wait for an upstream
+	membership membership   // its place on a shared upstream
+	pin        pinState     // why it has its own upstream
+	auth       authState    // whether it may send commands
+	clientRefs clientRefs   // other clients that it has named by id
+	readPos    readPosition // how far it has seen the master's data
+	closure    closeState   // how it ends
+	stats      sessionStats // figures for the status
+	stopwatch  stopwatch    // times one of its commands
 
-	traffic *traffic // what its listener counts
+	traffic *trafficCounters // what its listener counts
 }
 
-// sent is what was last written to a node for a client, and where.
-type sent struct {
-	at        time.Time // when anything was last written for it; for a deaf client, also when it was last answered
-	on        *upstream // the upstream of its last write command; nil: it has not written. That upstream may be closed or belong to another session now
-	scattered bool      // earlier write commands went to the same process over another connection
+// sendState is what was last written to a node for a client, and where.
+type sendState struct {
+	at                time.Time // when anything was last written for it; for a deaf client, also when it was last answered
+	writeUpstream     *upstream // the upstream of its last write command; nil: it has not written. That upstream may be closed or belong to another session now
+	multipleUpstreams bool      // earlier write commands went to the same process over another connection
 }
 
-// waiting describes a session's wait for an upstream.
-type waiting struct {
-	since     time.Time // when its oldest waiting command began to wait; zero: none waits
-	notBefore time.Time // no new attempt before this time
-	turn      uint32    // number of its current order for an upstream
-	tries     int       // upstreams in a row on which it got only refusals
-	trunk     *trunk    // the trunk in whose waiting list it stands
-	weight    int       // bytes it contributes to holding.heldBytes
+// waitState describes a session's wait for an upstream.
+type waitState struct {
+	since     time.Time   // when its oldest waiting command began to wait; zero: none waits
+	notBefore time.Time   // no new attempt before this time
+	dialSeq   uint32      // number of its current order for an upstream
+	attempts  int         // upstreams in a row on which it got only refusals
+	pool      *sharedPool // the trunk in whose waiting list it stands
+	heldBytes int         // bytes it contributes to holding.heldBytes
 }
 
-// seat is a session's place on a shared upstream.
-type seat struct {
-	lane    lane   // the lane in which its outstanding commands travel
-	heading *key   // the key that a SELECT or HELLO in flight leads to; nil: none is
-	no      int    // index in sharing.members
-	place   uint32 // number of its valid entry in sharing.writers
-	queued  bool   // it has such an entry
-	parked  bool   // it is in sharing.parked
+// membership is a session's place on a shared upstream.
+type membership struct {
+	lane      lane     // the lane in which its outstanding commands travel
+	targetKey *poolKey // the key that a SELECT or HELLO in flight leads to; nil: none is
+	index     int      // index in sharing.members
+	writerSeq uint32   // number of its valid entry in sharing.writers
+	queued    bool     // it has such an entry
+	parked    bool     // it is in sharing.parked
 }
 
-// pinning is why a session has its own upstream, or is to get one.
-type pinning struct {
-	why     command.Pin
-	forGood bool        // it never returns to a shared upstream
-	unknown bool        // because a command has done something to its upstream that no other can be given
-	run     uint8       // how many more commands need an own upstream
-	runWhy  command.Pin // and why
+// pinState is why a session has its own upstream, or is to get one.
+type pinState struct {
+	reason          command.Pin
+	permanent       bool        // it never returns to a shared upstream
+	unknownState    bool        // because a command has done something to its upstream that no other can be given
+	remaining       uint8       // how many more commands need an own upstream
+	remainingReason command.Pin // and why
 }
 
-// standing is whether a client may send commands.
-type standing struct {
-	access  access // whether the node admits it without a login
-	authed  bool   // it has presented the listener's password
-	excused bool   // it only counts as authed, because it was connected before the listener had a password
-	prove   bool   // the node must state its role before anything else is sent
+// authState is whether a client may send commands.
+type authState struct {
+	access         accessState // whether the node admits it without a login
+	authenticated  bool        // it has presented the listener's password
+	passwordExempt bool        // it only counts as authed, because it was connected before the listener had a password
+	needsRoleCheck bool        // the node must state its role before anything else is sent
 }
 
-// naming holds the ids of other clients that a client has used.
-type naming struct {
-	asked    *inquiry // the search for the clients named by its last such command; nil: none
-	redirect uint64   // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
+// clientRefs holds the ids of other clients that a client has used.
+type clientRefs struct {
+	lookup     *clientLookup // the search for the clients named by its last such command; nil: none
+	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 }
 
-// ending is how a session ends, or continues in another process.
-type ending struct {
-	failed   error // a protocol error: it ends the session once everything is answered
-	closing  bool  // the session closes once out is written
-	why      cut
-	parting  parting
-	told     time.Time // when the client was told to reconnect, see leaves
-	called   time.Time // when the session was called to move to a successor, see summoned
-	unwanted bool      // the successor does not accept it
-	doubled  uint32    // the version of its state that was told to another node, see Subscribers
-	fetched  bool      // the master was asked for what came before that node subscribed, see hasFetched
+// closeState is how a session ends, or continues in another process.
+type closeState struct {
+	protocolErr      error // a protocol error: it ends the session once everything is answered
+	closing          bool  // the session closes once out is written
+	reason           closeReason
+	drain            drainState
+	movingSentAt     time.Time // when the client was told to reconnect, see leaves
+	quiesceStartedAt time.Time // when the session was called to move to a successor, see summoned
+	handoverRefused  bool      // the successor does not accept it
+	shadowVersion    uint32    // the version of its state that was told to another node, see Subscribers
+	catchUpSent      bool      // the master was asked for what came before that node subscribed, see ensureCaughtUp
 }
 
 // phase is where a session stands with its upstream:
@@ -116,112 +116,112 @@ type ending struct {
 type phase uint8
 
 const (
-	phaseIdle      phase = iota // has no upstream and needs none
-	phaseWaiting                // needs one: the View does not serve, or the gate is shut
-	phasePreparing              // one is being prepared for it, or its order is queued
+	phaseIdle    phase = iota // has no upstream and needs none
+	phaseWaiting              // needs one: the View does not serve, or the gate is shut
+	phaseDialing              // one is being prepared for it, or its order is queued
 	phaseAttached
-	phasePaused // attached; what was refused is sent again at notBefore
+	phaseRetryWait // attached; what was refused is sent again at notBefore
 	phaseClosed
 )
 
-// become changes the phase. A closed session stays closed.
-func (s *session) become(p phase) {
+// setPhase changes the phase. A closed session stays closed.
+func (s *session) setPhase(p phase) {
 	if s.phase != phaseClosed {
-		if s.pin.why == command.PinMode {
-			s.on.p.files.countAttached(s.phase, p)
+		if s.pin.reason == command.PinMode {
+			s.listener.proxy.fds.countAttached(s.phase, p)
 		}
 		s.phase = p
 	}
 }
 
-// open begins a session with a client that has just connected.
-func (l *loop) open(g guest, on *listener) {
-	s := &session{on: on, id: g.id, fd: g.fd, tls: g.tls, in: intake{buf: g.early}, site: l.sites[on.master.index], traffic: l.traffic[on.index], record: record{since: l.now.UnixNano()}}
-	if !on.shared {
-		s.pin.why = command.PinMode
+// openSession begins a session with a client that has just connected.
+func (l *loop) openSession(conn acceptedConn, lis *listener) {
+	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: l.now.UnixNano()}}
+	if !lis.shared {
+		s.pin.reason = command.PinMode
 	}
-	if on.cfg.Consistency == config.BySession {
-		s.sight.seen = unknown // other clients may have told it what they wrote
+	if lis.cfg.Consistency == config.BySession {
+		s.readPos.replPosition = unknownPosition // other clients may have told it what they wrote
 	}
-	s.presented(on.cfg.Password == "")
-	if _, err := l.adopt(g.fd, s, nil); err != nil {
-		l.drop(g.fd)
-		l.p.clients.Add(-1)
+	s.setAuthenticated(lis.cfg.Password == "")
+	if _, err := l.registerFD(conn.fd, s, nil); err != nil {
+		l.closeAndUnregisterFD(conn.fd)
+		l.proxy.clients.Add(-1)
 		return
 	}
-	l.sessions++
+	l.numSessions++
 	s.traffic.Connections++
-	on.clients.Add(1)
+	lis.clients.Add(1)
 	if l.draining {
-		l.close(s, cutDrain)
+		l.closeSession(s, closeDrained)
 		return
 	}
 	switch {
-	case on.tunnel:
-		l.hold.need(s)
-	case s.login.authed && s.site.view.Serving() && len(s.site.trunks) > 0:
-		l.hold.entered(s) // admitted as of now, even if it sends its first command later
+	case lis.tunnel:
+		l.hold.requestUpstream(s)
+	case s.auth.authenticated && s.backend.view.Serving() && len(s.backend.sharedPools) > 0:
+		l.hold.ensureAuthProbed(s) // admitted as of now, even if it sends its first command later
 	}
-	if g.tls != nil {
-		l.useTLS()
-		s.received(len(s.in.buf))
-		if s.in.left = g.tls.end != endNone; s.in.left || len(s.in.buf) > 0 {
-			l.again(s)
+	if conn.tls != nil {
+		l.ensureTLSBuffer()
+		s.countBytesIn(len(s.in.buf))
+		if s.in.mayHaveMore = conn.tls.eof != tlsOpen; s.in.mayHaveMore || len(s.in.buf) > 0 {
+			l.scheduleRead(s)
 		}
 	}
 }
 
-// close ends a session at once. Commands that it had accepted and not answered count as cut.
-func (l *loop) close(s *session, why cut) {
+// closeSession ends a session at once. Commands that it had accepted and not answered count as cut.
+func (l *loop) closeSession(s *session, reason closeReason) {
 	if s.phase == phaseClosed {
 		return
 	}
-	s.site.count.cut(why)
-	s.pinnedBy(command.PinNone)
-	l.answers.detach(s)
-	l.answers.cutPending(s)
+	s.backend.counters.addClosed(reason)
+	s.setPin(command.PinNone)
+	l.replies.detach(s)
+	l.replies.dropPending(s)
 	if s.tls != nil && len(s.out.buf) == 0 {
-		s.tls.farewell(s.fd)
+		s.tls.sendCloseNotify(s.fd)
 	}
-	l.strike(s)
-	l.drop(s.fd)
+	l.unregisterSession(s)
+	l.closeAndUnregisterFD(s.fd)
 }
 
-// strike removes a session from all books. Its descriptor belongs to the caller.
-func (l *loop) strike(s *session) {
-	l.hold.stopWaiting(s)
+// unregisterSession removes a session from all books. Its descriptor belongs to the caller.
+func (l *loop) unregisterSession(s *session) {
+	l.hold.cancelWaiting(s)
 	l.hold.dropBacklog(s)
-	l.reads.abandon(s)
-	s.become(phaseClosed)
+	l.replicas.abandonBatch(s)
+	s.setPhase(phaseClosed)
 	l.releasePending(s)
-	l.unread -= s.out.size()
-	l.kept, s.in.kept = l.kept-s.in.kept, 0
-	s.in.buf, s.out.buf, s.tls = l.spare.put(s.in.buf), l.spare.put(s.out.buf), nil
-	l.sessions--
-	s.on.clients.Add(-1)
-	l.p.clients.Add(-1)
-	l.p.via.add(s, -1)
+	l.outputBytes -= s.out.size()
+	l.retainedBytes, s.in.retainedBytes = l.retainedBytes-s.in.retainedBytes, 0
+	s.in.buf, s.out.buf, s.tls = l.buffers.put(s.in.buf), l.buffers.put(s.out.buf), nil
+	l.numSessions--
+	s.listener.clients.Add(-1)
+	l.proxy.clients.Add(-1)
+	l.proxy.relayedClients.add(s, -1)
 }
 
-// finish closes the session once everything it is owed is written.
-func (l *loop) finish(s *session, why cut) {
-	if s.end.closing {
+// closeAfterFlush closes the session once everything it is owed is written.
+func (l *loop) closeAfterFlush(s *session, reason closeReason) {
+	if s.closure.closing {
 		return
 	}
-	if why == cutNone && s.out.deaf {
-		why = cutClient
+	if reason == closeNone && s.out.writeClosed {
+		reason = closeClientGone
 	}
-	l.answers.detach(s) // no reply may follow the last one
-	s.end.closing, s.end.why = true, why
-	if len(s.out.buf) == 0 && s.out.held == nil {
-		l.close(s, why)
+	l.replies.detach(s) // no reply may follow the last one
+	s.closure.closing, s.closure.reason = true, reason
+	if len(s.out.buf) == 0 && s.out.unconfirmed == nil {
+		l.closeSession(s, reason)
 	}
 }
 
 // releasePending keeps the log of a session with nothing outstanding for reuse.
 func (l *loop) releasePending(s *session) {
-	if s.pend != nil {
-		l.spare.putPending(s.pend)
-		s.pend = nil
+	if s.pending != nil {
+		l.buffers.putPending(s.pending)
+		s.pending = nil
 	}
 }

@@ -198,7 +198,7 @@ func TestManyClientsAreCarried(t *testing.T) {
 		t.Run(fmt.Sprint(loops, " loops"), func(t *testing.T) {
 			w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = loops })
 			var clients []*client
-			for i := range 3 * maxPreparing {
+			for i := range 3 * maxConcurrentDials {
 				c := w.dial()
 				c.want(ok, "CLIENT", "SETNAME", fmt.Sprintf("client-%d", i))
 				clients = append(clients, c)

@@ -10,142 +10,142 @@ import (
 	"holdfast/resp"
 )
 
-// lost ends an upstream whose connection is lost, and settles the commands in flight.
-func (l *answers) lost(u *upstream, why string) {
-	known := !u.usable()
-	if u.become(upGone); !known {
-		u.site.m.tracker.Doubt(u.view, why)
-		l.log.Debug().Str("master", u.site.m.name).Str("node", u.view.Master).Bool("shared", u.share != nil).Str("reason", why).Str("why", why).Msg("upstream lost")
+// onUpstreamLost ends an upstream whose connection is lost, and settles the commands in flight.
+func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
+	expected := !u.usable()
+	if u.setState(upstreamDead); !expected {
+		u.backend.master.tracker.Doubt(u.view, reason)
+		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.shared != nil).Str("reason", reason).Str("why", reason).Msg("upstream lost")
 	}
-	u.site.count.add(statUpstreamsLost, 1)
-	if u.share != nil {
-		l.links.lostShared(u, known)
+	u.backend.counters.add(statUpstreamsLost, 1)
+	if u.shared != nil {
+		l.upstreams.onSharedLost(u, expected)
 		return
 	}
-	switch s := u.s; {
-	case s.on.tunnel && known:
-		l.finish(s, cutTunnel)
-	case s.on.tunnel, s.halfClosed(), u.ended && s.pend != nil && s.pend.sentWhole():
-		l.finish(s, cutNone)
+	switch s := u.session; {
+	case s.listener.tunnel && expected:
+		l.closeAfterFlush(s, closeTunnelLost)
+	case s.listener.tunnel, s.halfClosed(), u.writeClosed && s.pending != nil && s.pending.currentFullySent():
+		l.closeAfterFlush(s, closeNone)
 	default:
-		if !known {
-			l.hold.hesitate(s)
+		if !expected {
+			l.hold.backOff(s)
 		}
-		l.leave(s)
+		l.leaveUpstream(s)
 	}
 }
 
-// leave detaches a session from its upstream. carry settles what it has sent and has no answer
+// leaveUpstream detaches a session from its upstream. carry settles what it has sent and has no answer
 // to; the rest waits for the next upstream.
-func (l *answers) leave(s *session) {
-	if s.shared() != nil && s.pend.awaits() {
-		s.up.become(upFinished) // the next reply, or the rest of a command, would belong to nobody
+func (l *replyHandler) leaveUpstream(s *session) {
+	if s.sharedState() != nil && s.pending.awaitsSharedReply() {
+		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a command, would belong to nobody
 	}
-	l.moveOn(s)
+	l.recoverAndDetach(s)
 }
 
-// moveOn is leave for a caller that lets the upstream know which replies belong to nobody.
-func (l *answers) moveOn(s *session) {
-	if why := l.carry(s); why != cutNone {
-		l.close(s, why)
+// recoverAndDetach is leave for a caller that lets the upstream know which replies belong to nobody.
+func (l *replyHandler) recoverAndDetach(s *session) {
+	if reason := l.recoverSession(s); reason != closeNone {
+		l.closeSession(s, reason)
 		return
 	}
 	l.detach(s)
-	if s.pend == nil {
-		s.unpin()
-	} else if s.shares() && s.pin.run > 0 {
-		s.pinnedBy(s.pin.runWhy)
+	if s.pending == nil {
+		s.tryUnpin()
+	} else if s.usesSharedPool() && s.pin.remaining > 0 {
+		s.setPin(s.pin.remainingReason)
 	}
-	if !l.giveDue(s) || s.end.closing {
+	if !l.sendSyntheticReplies(s) || s.closure.closing {
 		return
 	}
-	if s.in.eof && s.pend == nil {
-		l.finish(s, cutNone)
+	if s.in.eof && s.pending == nil {
+		l.closeAfterFlush(s, closeNone)
 		return
 	}
-	if s.pend != nil || s.in.left || len(s.in.buf) > 0 || s.state.Listens() {
-		l.hold.need(s)
+	if s.pending != nil || s.in.mayHaveMore || len(s.in.buf) > 0 || s.state.Listens() {
+		l.hold.requestUpstream(s)
 	}
 }
 
 // detach removes a session from its upstream, if it has one, and closes an upstream of its own.
-func (l *answers) detach(s *session) {
+func (l *replyHandler) detach(s *session) {
 	if s.phase == phaseClosed {
 		return
 	}
-	if u := s.up; u != nil {
-		if s.up = nil; u.share != nil {
-			l.links.leaveShared(s, u)
+	if u := s.upstream; u != nil {
+		if s.upstream = nil; u.shared != nil {
+			l.upstreams.detachShared(s, u)
 		} else {
-			l.links.dropUpstream(u)
+			l.upstreams.closeUpstream(u)
 		}
 	}
-	s.become(phaseIdle)
+	s.setPhase(phaseIdle)
 }
 
-// cutPending drops the unanswered commands of a session without an upstream.
-func (l *answers) cutPending(s *session) {
-	if s.pend != nil {
-		s.site.cut(s, s.pend.due())
+// dropPending drops the unanswered commands of a session without an upstream.
+func (l *replyHandler) dropPending(s *session) {
+	if s.pending != nil {
+		s.backend.countCut(s, s.pending.numClientCommands())
 		l.releasePending(s)
 	}
 }
 
-// maxTries is how many connections in a row may break over the same command before it is no
+// maxResendAttempts is how many connections in a row may break over the same command before it is no
 // longer sent again.
-const maxTries = 3
+const maxResendAttempts = 3
 
-// carry decides what becomes of each command that was accepted and not answered, now that the
+// recoverSession decides what becomes of each command that was accepted and not answered, now that the
 // session leaves its upstream: it is sent again, or an error of holdfast's own answers it when
-// its turn comes. The returned reason is not cutNone if the client itself must be closed.
-func (l *answers) carry(s *session) cut {
+// its turn comes. The returned reason is not closeNone if the client itself must be closed.
+func (l *replyHandler) recoverSession(s *session) closeReason {
 	switch {
-	case !s.state.Known() || s.pin.unknown:
-		return cutState
+	case !s.state.Known() || s.pin.unknownState:
+		return closeStateLost
 	case s.midReply():
-		return cutHalfReply
+		return closePartialReply
 	}
 	s.state.Leave()
-	old := s.pend
+	old := s.pending
 	if old == nil || old.empty() {
 		l.releasePending(s)
-		return cutNone
+		return closeNone
 	}
-	if l.resettle(s); !s.state.Known() {
-		return cutState
+	if l.rebuildPending(s); !s.state.Known() {
+		return closeStateLost
 	}
-	return cutNone
+	return closeNone
 }
 
-// resettle rebuilds the queue from the commands to be sent again and from answers of holdfast's
+// rebuildPending rebuilds the queue from the commands to be sent again and from answers of holdfast's
 // own.
-func (l *answers) resettle(s *session) {
-	old := s.pend
-	states := old.transactions(s.state.InMulti())
-	if s.wait.tries <= maxTries {
-		s.runsAgain(states)
+func (l *replyHandler) rebuildPending(s *session) {
+	old := s.pending
+	states := old.txStates(s.state.InMulti())
+	if s.wait.attempts <= maxResendAttempts {
+		s.markReadOnlyTxRetryable(states)
 	}
-	broken := s.state.WatchLost()
+	watchLost := s.state.WatchLost()
 	if slices.Contains(states, txExecuting) {
-		s.wait.tries = 0
+		s.wait.attempts = 0
 		s.state.Unwatch() // EXEC ends a WATCH, whatever its result
 	}
-	fresh := l.spare.getPending()
-	at := old.off
-	wrote := false // a write goes to the next upstream
-	for i, e := range old.q[old.head:] {
+	rebuilt := l.buffers.getPending()
+	at := old.headOff
+	hasWrite := false // a write goes to the next upstream
+	for i, e := range old.entries[old.head:] {
 		cmd := old.log[at : at+int(e.size)]
 		at += int(e.size)
-		if e.kind == command.Wait && !wrote && states[i] == txOutside && canWait(cmd) {
-			fresh.push(entry{kind: command.Answer, want: uint16(noReplicas(cmd))}, nil)
+		if e.kind == command.Wait && !hasWrite && states[i] == txOutside && isValidWait(cmd) {
+			rebuilt.push(pendingEntry{kind: command.Answer, arg: uint16(zeroWaitReply(cmd))}, nil)
 			continue
 		}
-		if broken && e.kind == command.Exec && states[i] != txExecuting && len(resp.Args(nil, cmd)) == 1 {
-			e.kind, cmd = command.NullExec, discard
+		if watchLost && e.kind == command.Exec && states[i] != txExecuting && len(resp.Args(nil, cmd)) == 1 {
+			e.kind, cmd = command.NullExec, cmdDiscard
 		}
-		broken = broken && !unwatches(e.kind, states[i])
-		l.carryOne(s, fresh, e, cmd, at <= old.sent && e.flag&flagPart == 0, states[i])
-		wrote = wrote || !fresh.empty() && fresh.last().kind != command.Answer && s.site.m.route(cmd).Writes
+		watchLost = watchLost && !clearsWatch(e.kind, states[i])
+		l.recoverCommand(s, rebuilt, e, cmd, at <= old.sentOff && e.flags&flagIncomplete == 0, states[i])
+		hasWrite = hasWrite || !rebuilt.empty() && rebuilt.last().kind != command.Answer && s.backend.master.route(cmd).Writes
 	}
 	if s.state.InMulti() && states[0] == txExecuting {
 		if _, stateful := s.state.Queued(); stateful {
@@ -153,26 +153,26 @@ func (l *answers) resettle(s *session) {
 		}
 		s.state.End()
 	}
-	if s.in.part == partPassed {
-		s.in.part = partDropped
+	if s.in.partial == partialStreamed {
+		s.in.partial = partialDiscarded
 	}
-	l.spare.putPending(old)
-	if s.pend = fresh; fresh.empty() {
+	l.buffers.putPending(old)
+	if s.pending = rebuilt; rebuilt.empty() {
 		l.releasePending(s)
 	}
 }
 
-// txState is how a pending command relates to a transaction.
-type txState uint8
+// txStatus is how a pending command relates to a transaction.
+type txStatus uint8
 
 const (
-	txOutside   txState = iota // not part of one
-	txQueued                   // part of one whose EXEC was not sent: it has not run
-	txExecuting                // part of one whose EXEC was sent: it may have run, and more than read
+	txOutside   txStatus = iota // not part of one
+	txQueued                    // part of one whose EXEC was not sent: it has not run
+	txExecuting                 // part of one whose EXEC was sent: it may have run, and more than read
 )
 
-// unwatches reports whether no key is watched any more after this command.
-func unwatches(k command.Kind, state txState) bool {
+// clearsWatch reports whether no key is watched any more after this command.
+func clearsWatch(k command.Kind, state txStatus) bool {
 	switch k {
 	case command.Exec, command.NullExec, command.Discard, command.Reset:
 		return true
@@ -180,123 +180,123 @@ func unwatches(k command.Kind, state txState) bool {
 	return k == command.Unwatch && state == txOutside
 }
 
-// transactions returns the state of each pending command. open: a MULTI was in force before the
+// txStates returns the state of each pending command. open: a MULTI was in force before the
 // first.
-func (p *pending) transactions(open bool) []txState {
-	states := make([]txState, p.len())
-	start, end := 0, p.off
-	for i, e := range p.q[p.head:] {
+func (p *pendingQueue) txStates(inMulti bool) []txStatus {
+	states := make([]txStatus, p.len())
+	start, end := 0, p.headOff
+	for i, e := range p.entries[p.head:] {
 		end += int(e.size)
-		if e.kind == command.Multi && !open {
-			open, start = true, i
+		if e.kind == command.Multi && !inMulti {
+			inMulti, start = true, i
 		}
-		if !open {
+		if !inMulti {
 			continue
 		}
 		states[i] = txQueued
 		switch e.kind {
 		case command.Exec:
-			if end <= p.sent && e.flag&flagAgain == 0 {
+			if end <= p.sentOff && e.flags&flagRetry == 0 {
 				for j := start; j <= i; j++ {
 					states[j] = txExecuting
 				}
 			}
-			open = false
+			inMulti = false
 		case command.Discard, command.NullExec, command.Reset:
-			open = false
+			inMulti = false
 		}
 	}
 	return states
 }
 
-// runsAgain changes the state of transactions that may have run, but only read and are kept: they
+// markReadOnlyTxRetryable changes the state of transactions that may have run, but only read and are kept: they
 // may run again.
-func (s *session) runsAgain(states []txState) {
-	start, reads := 0, s.state.Holds(s.site.m.isRead)
-	at := s.pend.off
-	for i, e := range s.pend.q[s.pend.head:] {
-		cmd := s.pend.log[at : at+int(e.size)]
+func (s *session) markReadOnlyTxRetryable(states []txStatus) {
+	start, readOnly := 0, s.state.Holds(s.backend.master.isRead)
+	at := s.pending.headOff
+	for i, e := range s.pending.entries[s.pending.head:] {
+		cmd := s.pending.log[at : at+int(e.size)]
 		at += int(e.size)
 		switch {
 		case states[i] == txExecuting && e.kind == command.Multi:
 			continue
 		case states[i] == txExecuting && e.kind != command.Exec:
-			reads = reads && e.size > 0 && e.flag&flagLarge == 0 && s.site.m.isRead(cmd)
+			readOnly = readOnly && e.size > 0 && e.flags&flagLarge == 0 && s.backend.master.isRead(cmd)
 			continue
-		case states[i] == txExecuting && reads:
+		case states[i] == txExecuting && readOnly:
 			for j := start; j <= i; j++ {
 				states[j] = txQueued
 			}
 		}
-		start, reads = i+1, true
+		start, readOnly = i+1, true
 	}
 }
 
-// carryOne settles one command. sent: it was written completely.
-func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bool, state txState) {
-	want, refused := e.want, e.flag&flagAgain != 0
-	if e.flag&flagLarge != 0 {
+// recoverCommand settles one command. sent: it was written completely.
+func (l *replyHandler) recoverCommand(s *session, to *pendingQueue, e pendingEntry, cmd []byte, sent bool, state txStatus) {
+	arg, refused := e.arg, e.flags&flagRetry != 0
+	if e.flags&flagLarge != 0 {
 		cmd = nil // the log holds only its end
 	}
-	e.flag &^= flagAgain
-	give := func(a answer) {
+	e.flags &^= flagRetry
+	replyWith := func(reply syntheticReply) {
 		if state == txQueued {
 			// Redis aborts a transaction if it refuses one of its commands. The next node must
 			// abort this one, too; holdfast's answer replaces what that node says.
-			to.push(entry{kind: command.Poison, want: uint16(a)}, command.Abort)
+			to.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
 			return
 		}
-		to.push(entry{kind: command.Answer, want: uint16(a)}, nil)
+		to.push(pendingEntry{kind: command.Answer, arg: uint16(reply)}, nil)
 	}
-	again := func(cmd []byte) {
-		s.site.count.add(statResent, 1)
+	resend := func(cmd []byte) {
+		s.backend.counters.add(statResent, 1)
 		to.push(e, cmd)
 	}
 	switch {
 	case e.kind == command.Answer:
-		e.want = want
+		e.arg = arg
 		to.push(e, nil) // the command that it answers is never sent again
 	case e.kind == command.Poison:
-		e.want = want
+		e.arg = arg
 		to.push(e, cmd)
 	case e.kind == command.Own:
 	case e.kind == command.Prove:
-	case e.kind == command.Client && s.others.asked.namedIn(resp.Args(nil, cmd)) != 0:
-		give(answerUncertain) // the ids in it mean other clients to the next node
-	case e.kind.Governs() && (e.flag&flagLarge != 0 || state == txExecuting):
-		s.stateOf().Lose() // the client may go on as if it had been executed
-		give(answerUncertain)
-	case e.flag&flagLarge != 0 && (!sent || refused):
-		give(answerTooLarge)
-	case e.flag&flagLarge != 0 || state == txExecuting:
-		give(answerUncertain)
+	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
+		replyWith(replyUncertain) // the ids in it mean other clients to the next node
+	case e.kind.Governs() && (e.flags&flagLarge != 0 || state == txExecuting):
+		s.ensureState().Lose() // the client may go on as if it had been executed
+		replyWith(replyUncertain)
+	case e.flags&flagLarge != 0 && (!sent || refused):
+		replyWith(replyTooLarge)
+	case e.flags&flagLarge != 0 || state == txExecuting:
+		replyWith(replyUncertain)
 	case refused:
-		if rest := s.site.m.table.Load().Reissue(cmd, l.now.Sub(s.sent.at)); rest != nil {
-			cmd = rest // it was waiting when the node lost its role
+		if reissued := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)); reissued != nil {
+			cmd = reissued // it was waiting when the node lost its role
 		}
-		again(cmd)
+		resend(cmd)
 	case !sent:
-		again(cmd)
+		resend(cmd)
 	case len(cmd) == 0:
-		give(answerUncertain)
-	case s.wait.tries > maxTries:
+		replyWith(replyUncertain)
+	case s.wait.attempts > maxResendAttempts:
 		// This command may be what breaks the connections; those behind it are sent again.
-		s.wait.tries = 0
-		if give(answerUncertain); e.kind.Governs() || e.kind == command.Multi || e.kind == command.Discard {
-			s.stateOf().Lose() // they would mean something else without it
+		s.wait.attempts = 0
+		if replyWith(replyUncertain); e.kind.Governs() || e.kind == command.Multi || e.kind == command.Discard {
+			s.ensureState().Lose() // they would mean something else without it
 		}
 	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // outside of a transaction, as states go
-		again(cmd)
+		resend(cmd)
 	default:
-		rest, route := s.site.m.table.Load().Reissue(cmd, l.now.Sub(s.sent.at)), s.site.m.route(cmd)
-		harmless := route.Reads || route.TellsRole || route.Writes && s.site.m.role == config.ByReplicas // a replica only refuses it
+		reissued, route := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)), s.backend.master.route(cmd)
+		safeToResend := route.Reads || route.TellsRole || route.Writes && s.backend.master.role == config.ByReplicas // a replica only refuses it
 		switch {
-		case rest != nil && !s.in.gone && (harmless || l.p.reissue):
-			again(rest)
-		case harmless:
-			again(cmd)
+		case reissued != nil && !s.in.peerClosed && (safeToResend || l.proxy.reissueBlocking):
+			resend(reissued)
+		case safeToResend:
+			resend(cmd)
 		default:
-			give(answerUncertain)
+			replyWith(replyUncertain)
 		}
 	}
 }
@@ -306,47 +306,47 @@ func (l *answers) carryOne(s *session, to *pending, e entry, cmd []byte, sent bo
 // probes the master. If that is the same process and still master, the client is closed, as on
 // a direct connection.
 
-const closedByNode = "connection closed by the server"
+const reasonClosedByNode = "connection closed by the server"
 
-// leaderNotices is how long after a promotion a closed connection may be part of the failover: in a
+// promotionGracePeriod is how long after a promotion a closed connection may be part of the failover: in a
 // coordinated one (Valkey 9) the leading Sentinel closes all connections of the new master when it notices
 // the promotion, up to a second later. With release: confirmed no client is there before.
-const leaderNotices = 3 * time.Second
+const promotionGracePeriod = 3 * time.Second
 
-// broken handles the end of a connection, by the node or with an error.
-func (l *answers) broken(u *upstream, errno syscall.Errno) {
-	why := closedByNode
+// onUpstreamClosed handles the end of a connection, by the node or with an error.
+func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
+	reason := reasonClosedByNode
 	if errno != 0 {
-		why = errno.Error()
-	} else if u.share == nil && u.s.pend != nil && u.tls == nil && !u.ended {
+		reason = errno.Error()
+	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeClosed {
 		// With its end the node acknowledges everything that it has received. The rest did not
 		// arrive.
-		u.s.pend.takeBack(notTaken(u.fd))
+		u.session.pending.markUnsent(unackedBytes(u.fd))
 	}
 	byNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
-	if s := u.s; !byNode || u.share != nil || !u.usable() || s.on.tunnel || s.halfClosed() || u.ended || l.p.early && u.site.movedWithin(leaderNotices, l.now) {
-		l.lost(u, why)
+	if s := u.session; !byNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeClosed || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
+		l.onUpstreamLost(u, reason)
 		return
 	}
-	u.become(upClosed)
-	u.closed = time.Now()
-	l.endOrGoOn(u)
+	u.setState(upstreamClosedByNode)
+	u.closedAt = time.Now()
+	l.closeOrReconnect(u)
 }
 
-// endOrGoOn closes the client of a connection that its node has closed, or continues the client
+// closeOrReconnect closes the client of a connection that its node has closed, or continues the client
 // on another connection. It is called with each beat until the decision is clear.
-func (l *answers) endOrGoOn(u *upstream) {
-	s, t := u.s, u.site.m.tracker
+func (l *replyHandler) closeOrReconnect(u *upstream) {
+	s, tracker := u.session, u.backend.master.tracker
 	switch {
-	case t.Affirmed(u.view, u.closed):
-		l.close(s, cutServer) // as Redis does, even if the client has unread replies
-	case t.View() == u.view && l.now.Sub(u.closed) < l.p.timeout:
-		t.Doubt(u.view, closedByNode)
-		l.hold.arm()
+	case tracker.Affirmed(u.view, u.closedAt):
+		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
+	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
+		tracker.Doubt(u.view, reasonClosedByNode)
+		l.hold.scheduleScan()
 	default: // the master has changed or does not answer
-		if l.hold.hesitate(s); t.View() != u.view {
+		if l.hold.backOff(s); tracker.View() != u.view {
 			s.wait.notBefore = time.Time{} // under a new View there is nothing to wait for
 		}
-		l.lost(u, closedByNode)
+		l.onUpstreamLost(u, reasonClosedByNode)
 	}
 }

@@ -8,400 +8,400 @@ import (
 	"holdfast/proxy/command"
 )
 
-// sharing is what an upstream has in addition if many sessions share it. Each session keeps its
+// sharedState is what an upstream has in addition if many sessions share it. Each session keeps its
 // own commands, as on an upstream of its own; sharing only knows whose turn it is, to write and
 // to be answered. While a reply is handled, upstream.s is the session that it belongs to.
-type sharing struct {
-	trunk    *trunk
-	members  []*session // the attached sessions; seat.no is the index
-	heir     *remnant   // the login for which this upstream is to be lent to one session
-	owners   owners     // whose replies are due
-	writers  []place    // sessions with something to write, in turn
-	rest     []byte     // the unwritten end of a command whose session has left
-	parked   []*session // not read until the socket takes more
-	progress time.Time  // when the last reply came, or when the first command was written after all were answered
-	slow     *session   // a session that does not read its replies
-	listed   bool       // in links.dirty
-	scouted  time.Time  // the value of progress when one session was last moved ahead, see letGo
-	freed    time.Time  // the value of progress when all movable sessions were last moved away
+type sharedState struct {
+	pool           *sharedPool
+	members        []*session    // the attached sessions; seat.no is the index
+	leaseFor       *revokedLogin // the login for which this upstream is to be lent to one session
+	replyOrder     replyOrder    // whose replies are due
+	writers        []writerEntry // sessions with something to write, in turn
+	orphanedBytes  []byte        // the unwritten end of a command whose session has left
+	parked         []*session    // not read until the socket takes more
+	lastProgressAt time.Time     // when the last reply came, or when the first command was written after all were answered
+	slowClient     *session      // a session that does not read its replies
+	flushScheduled bool          // in links.dirty
+	reroutedOneAt  time.Time     // the value of progress when one session was last moved ahead, see letGo
+	reroutedAllAt  time.Time     // the value of progress when all movable sessions were last moved away
 
-	answered bool     // a reply has come since the node was last asked for its id
-	asking   *session // in whose turn the node is being asked for its id; nil: it is not
+	repliedSinceCheck bool     // a reply has come since the node was last asked for its id
+	orderCheckOwner   *session // in whose turn the node is being asked for its id; nil: it is not
 }
 
-// place is an entry in the list of writers. It is void once its session has left, or has a
+// writerEntry is an entry in the list of writers. It is void once its session has left, or has a
 // later entry.
-type place struct {
-	s  *session
-	no uint32
+type writerEntry struct {
+	session *session
+	seq     uint32
 }
 
-func (p place) valid(u *upstream) bool {
-	return p.s.up == u && p.s.seat.queued && p.s.seat.place == p.no
+func (p writerEntry) valid(u *upstream) bool {
+	return p.session.upstream == u && p.session.membership.queued && p.session.membership.writerSeq == p.seq
 }
 
 const (
-	// sharedInFlight is how many commands one client may have in flight on a shared upstream.
+	// maxSharedInFlight is how many commands one client may have in flight on a shared upstream.
 	// Redis answers them in order, 64 KiB in one turn of its own loop
 	// (NET_MAX_WRITES_PER_EVENT), so the replies to one client can delay those of all clients
 	// behind it.
-	sharedInFlight = 256
-	// sharedRead is how much is read from such a client at once. It also bounds what is kept
+	maxSharedInFlight = 256
+	// sharedReadSize is how much is read from such a client at once. It also bounds what is kept
 	// until the client may have more in flight. A value of 64 KiB fits.
-	sharedRead = 68 << 10
+	sharedReadSize = 68 << 10
 )
 
-// look schedules an upstream for the end of the round. All that has gathered by then is written
+// scheduleFlush schedules an upstream for the end of the round. All that has gathered by then is written
 // at once, so that the node receives batches.
-func (l *links) look(u *upstream) {
-	if !u.share.listed {
-		u.share.listed = true
-		l.dirty = append(l.dirty, u)
+func (l *upstreamIO) scheduleFlush(u *upstream) {
+	if !u.shared.flushScheduled {
+		u.shared.flushScheduled = true
+		l.flushQueue = append(l.flushQueue, u)
 	}
 }
 
-// queue records that a session has something to write.
-func (l *links) queue(s *session, u *upstream) {
-	if s.seat.queued || s.pend == nil || len(s.pend.unsent()) == 0 {
+// enqueueWriter records that a session has something to write.
+func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
+	if s.membership.queued || s.pending == nil || len(s.pending.unsent()) == 0 {
 		return
 	}
-	s.seat.queued = true
-	s.seat.place++
-	u.share.writers = append(u.share.writers, place{s, s.seat.place})
-	l.look(u)
+	s.membership.queued = true
+	s.membership.writerSeq++
+	u.shared.writers = append(u.shared.writers, writerEntry{s, s.membership.writerSeq})
+	l.scheduleFlush(u)
 }
 
-// tendAll tends the upstreams that were scheduled in this round.
-func (l *links) tendAll() {
-	for len(l.dirty) > 0 {
-		u := l.dirty[len(l.dirty)-1]
-		l.dirty = l.dirty[:len(l.dirty)-1]
-		l.tend(u)
+// flushScheduled tends the upstreams that were scheduled in this round.
+func (l *upstreamIO) flushScheduled() {
+	for len(l.flushQueue) > 0 {
+		u := l.flushQueue[len(l.flushQueue)-1]
+		l.flushQueue = l.flushQueue[:len(l.flushQueue)-1]
+		l.flushOrRetire(u)
 	}
 }
 
-// tend writes what has gathered, and retires an upstream that no session needs any more.
-func (l *links) tend(u *upstream) {
-	sh := u.share
+// flushOrRetire writes what has gathered, and retires an upstream that no session needs any more.
+func (l *upstreamIO) flushOrRetire(u *upstream) {
+	sh := u.shared
 	if sh == nil {
 		return
 	}
-	sh.listed = false
+	sh.flushScheduled = false
 	l.flushShared(u)
-	l.watch(u)
-	l.halt(u)
-	if !u.usable() && sh.owners.empty() && len(sh.members) > 0 {
-		u.everyMember(l.answers.leave)
+	l.watchShared(u)
+	l.holdPartialWriter(u)
+	if !u.usable() && sh.replyOrder.empty() && len(sh.members) > 0 {
+		u.forEachMember(l.replies.leaveUpstream)
 	}
-	if sh.heir != nil {
-		l.places.handOver(u)
+	if sh.leaseFor != nil {
+		l.placement.leaseWhenIdle(u)
 		return
 	}
-	if len(sh.members) == 0 && (!u.usable() || sh.owners.empty() && len(sh.rest) == 0) && !l.pass(u) {
+	if len(sh.members) == 0 && (!u.usable() || sh.replyOrder.empty() && len(sh.orphanedBytes) == 0) && !l.offerToWaiters(u) {
 		l.retire(u)
 	}
 }
 
-// halt starts the waiting time of a client whose command was only partly written when the View
+// holdPartialWriter starts the waiting time of a client whose command was only partly written when the View
 // ended, if nothing is due to the client before that command. It gets an answer only if the
 // same process serves again.
-func (l *links) halt(u *upstream) {
-	if u.usable() || len(u.share.writers) == 0 {
+func (l *upstreamIO) holdPartialWriter(u *upstream) {
+	if u.usable() || len(u.shared.writers) == 0 {
 		return
 	}
-	w := u.share.writers[0] // only the first can be partly written
-	if w.valid(u) && len(w.s.pend.begunRest()) > 0 && !w.s.pend.sentWhole() {
-		l.hold.startWaiting(w.s)
+	w := u.shared.writers[0] // only the first can be partly written
+	if w.valid(u) && len(w.session.pending.partialRemainder()) > 0 && !w.session.pending.currentFullySent() {
+		l.hold.startWaiting(w.session)
 	}
 }
 
-// everyMember calls do, which may remove members, for each session of a shared upstream.
-func (u *upstream) everyMember(do func(*session)) {
-	for _, s := range slices.Clone(u.share.members) {
-		if s.up == u {
-			do(s)
+// forEachMember calls do, which may remove members, for each session of a shared upstream.
+func (u *upstream) forEachMember(fn func(*session)) {
+	for _, s := range slices.Clone(u.shared.members) {
+		if s.upstream == u {
+			fn(s)
 		}
 	}
 }
 
-// sit adds a session to the members; rise removes it.
-func (sh *sharing) sit(s *session) {
-	s.seat.no = len(sh.members)
+// addMember adds a session to the members; rise removes it.
+func (sh *sharedState) addMember(s *session) {
+	s.membership.index = len(sh.members)
 	sh.members = append(sh.members, s)
 }
 
-func (sh *sharing) rise(s *session) {
+func (sh *sharedState) removeMember(s *session) {
 	last := len(sh.members) - 1
-	sh.members[s.seat.no] = sh.members[last]
-	sh.members[s.seat.no].seat.no = s.seat.no
+	sh.members[s.membership.index] = sh.members[last]
+	sh.members[s.membership.index].membership.index = s.membership.index
 	sh.members[last] = nil
 	sh.members = sh.members[:last]
 }
 
 // flushShared is flush for a shared upstream: it gathers what the writers have and writes it.
 // Unwritten bytes stay with their session, so that it is always known what was sent.
-func (l *links) flushShared(u *upstream) {
-	sh := u.share
-	for !u.full && u.usable() && (len(sh.writers) > 0 || len(sh.rest) > 0 || len(u.unsent) > 0) {
+func (l *upstreamIO) flushShared(u *upstream) {
+	sh := u.shared
+	for !u.writeBlocked && u.usable() && (len(sh.writers) > 0 || len(sh.orphanedBytes) > 0 || len(u.unsentRecord) > 0) {
 		n, ok := 0, true
-		if out := l.gather(u); len(out) > 0 || len(u.unsent) > 0 {
+		if out := l.buildWriteBatch(u); len(out) > 0 || len(u.unsentRecord) > 0 {
 			n, ok = l.submit(u, out)
 		}
 		if !ok {
 			return
 		}
-		l.wrote(u, n)
+		l.accountWritten(u, n)
 	}
 }
 
-// gather collects what to write next, as much as fits into the buffer or into one TLS record.
-func (l *links) gather(u *upstream) []byte {
-	room := cap(l.out)
+// buildWriteBatch collects what to write next, as much as fits into the buffer or into one TLS record.
+func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
+	capacity := cap(l.out)
 	if u.tls != nil {
-		room = oneRecord
+		capacity = maxTLSRecordSize
 	}
-	rest := u.share.rest
-	out := append(l.out[:0], rest[:min(len(rest), room)]...)
-	for _, w := range u.share.writers {
-		if len(out) == room {
+	rest := u.shared.orphanedBytes
+	out := append(l.out[:0], rest[:min(len(rest), capacity)]...)
+	for _, w := range u.shared.writers {
+		if len(out) == capacity {
 			break
 		}
 		if w.valid(u) {
-			b := w.s.pend.unsent()
-			out = append(out, b[:min(len(b), room-len(out))]...)
+			b := w.session.pending.unsent()
+			out = append(out, b[:min(len(b), capacity-len(out))]...)
 		}
 	}
 	return out
 }
 
-// wrote attributes n written bytes to the writers whose commands they are.
-func (l *links) wrote(u *upstream, n int) {
-	sh := u.share
-	if sh.owners.empty() {
-		sh.progress = l.now
+// accountWritten attributes n written bytes to the writers whose commands they are.
+func (l *upstreamIO) accountWritten(u *upstream, n int) {
+	sh := u.shared
+	if sh.replyOrder.empty() {
+		sh.lastProgressAt = l.now
 	}
-	k := min(n, len(sh.rest))
-	if sh.rest, n = sh.rest[k:], n-k; len(sh.rest) == 0 {
-		sh.rest = nil
+	k := min(n, len(sh.orphanedBytes))
+	if sh.orphanedBytes, n = sh.orphanedBytes[k:], n-k; len(sh.orphanedBytes) == 0 {
+		sh.orphanedBytes = nil
 	}
 	done := 0
 	for _, w := range sh.writers {
-		if s := w.s; w.valid(u) {
-			k := min(n, len(s.pend.unsent()))
-			sh.owners.add(s, s.pend.begin(k))
+		if s := w.session; w.valid(u) {
+			k := min(n, len(s.pending.unsent()))
+			sh.replyOrder.add(s, s.pending.markSentShared(k))
 			n -= k
-			l.sends(s)
-			if s.pend.kept() > l.p.replayBytes {
-				s.pend.forget()
+			l.markSent(s)
+			if s.pending.logSize() > l.proxy.replayBytes {
+				s.pending.dropSentBytes()
 			}
-			if len(s.pend.unsent()) > 0 {
+			if len(s.pending.unsent()) > 0 {
 				break
 			}
-			s.seat.queued = false
+			s.membership.queued = false
 		}
 		done++
 	}
 	if u.throttled {
-		l.readOn(u) // it was throttled for one client, and others may now be behind that one
+		l.scheduleUpstreamRead(u) // it was throttled for one client, and others may now be behind that one
 	}
-	left := copy(sh.writers, sh.writers[done:])
-	clear(sh.writers[left:])
-	sh.writers = sh.writers[:left]
+	remaining := copy(sh.writers, sh.writers[done:])
+	clear(sh.writers[remaining:])
+	sh.writers = sh.writers[:remaining]
 }
 
-// leaveShared removes a session from a shared upstream. A partly written command must still be
+// detachShared removes a session from a shared upstream. A partly written command must still be
 // completed, or the node would take the next command for its end.
-func (l *links) leaveShared(s *session, u *upstream) {
-	s.seat.queued, s.seat.parked = false, false // its entries there are void now
-	u.share.verified(s)
-	if s.pend != nil {
-		u.share.rest = append(u.share.rest, s.pend.begunRest()...)
-		if !u.usable() && len(u.share.rest) > 0 {
-			u.become(upFinished)
+func (l *upstreamIO) detachShared(s *session, u *upstream) {
+	s.membership.queued, s.membership.parked = false, false // its entries there are void now
+	u.shared.finishOrderCheck(s)
+	if s.pending != nil {
+		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.partialRemainder()...)
+		if !u.usable() && len(u.shared.orphanedBytes) > 0 {
+			u.setState(upstreamDraining)
 		}
 	}
 	if u.throttled {
-		l.readOn(u) // perhaps for this client
+		l.scheduleUpstreamRead(u) // perhaps for this client
 	}
-	u.share.rise(s)
-	l.look(u)
+	u.shared.removeMember(s)
+	l.scheduleFlush(u)
 }
 
 // unpark continues the sessions that were not read while the socket took no more.
-func (l *links) unpark(u *upstream) {
-	l.look(u)
-	for i, s := range u.share.parked {
-		u.share.parked[i], s.seat.parked = nil, false
-		l.again(s)
+func (l *upstreamIO) unpark(u *upstream) {
+	l.scheduleFlush(u)
+	for i, s := range u.shared.parked {
+		u.shared.parked[i], s.membership.parked = nil, false
+		l.scheduleRead(s)
 	}
-	u.share.parked = u.share.parked[:0]
+	u.shared.parked = u.shared.parked[:0]
 }
 
-// sharedReplies is replies for a shared upstream. Each reply goes to the session whose turn it
+// handleSharedReplies is replies for a shared upstream. Each reply goes to the session whose turn it
 // is; consecutive replies for one session are sent together.
-func (l *links) sharedReplies(u *upstream, buf []byte, at int) {
-	sh := u.share
-	run, pos := 0, 0
-	var to *session
-	swift := false // as answersSwiftly says
+func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
+	sh := u.shared
+	runStart, pos := 0, 0
+	var recipient *session
+	fastPath := false // as canUseFastPath says
 	for at < len(buf) {
-		n, done, err := u.rep.Scan(buf[at:])
+		n, done, err := u.scanner.Scan(buf[at:])
 		at += n
 		if err != nil {
-			l.deliver(u, to, buf[run:pos])
-			l.answers.lost(u, "reply is not RESP: "+err.Error())
+			l.deliver(u, recipient, buf[runStart:pos])
+			l.replies.onUpstreamLost(u, "reply is not RESP: "+err.Error())
 			return
 		}
 		if !done {
 			break
 		}
-		if u.rep.Type() == '>' && string(buf[pos:at]) == allInvalid {
-			l.deliver(u, to, buf[run:pos])
-			run, pos = at, at
+		if u.scanner.Type() == '>' && string(buf[pos:at]) == pushInvalidateAll {
+			l.deliver(u, recipient, buf[runStart:pos])
+			runStart, pos = at, at
 			continue
 		}
-		s := sh.owners.next()
-		if s == nil || u.rep.Type() == '>' {
-			l.deliver(u, to, buf[run:pos])
-			l.stray(u, buf[pos:at])
+		s := sh.replyOrder.next()
+		if s == nil || u.scanner.Type() == '>' {
+			l.deliver(u, recipient, buf[runStart:pos])
+			l.onStrayReply(u, buf[pos:at])
 			return
 		}
-		if s != to {
-			l.deliver(u, to, buf[run:pos])
-			to, run, swift = s, pos, u.answersSwiftly(s)
+		if s != recipient {
+			l.deliver(u, recipient, buf[runStart:pos])
+			recipient, runStart, fastPath = s, pos, u.canUseFastPath(s)
 		}
-		sh.owners.pop()
-		if swift && l.answeredSwiftly(u, s.pend) {
+		sh.replyOrder.pop()
+		if fastPath && l.completeFastPath(u, s.pending) {
 			pos = at
 			continue
 		}
-		if s.up != u { // it has left
-			u.tail, run, pos = tailHeld, at, at
+		if s.upstream != u { // it has left
+			u.streamMode, runStart, pos = streamNone, at, at
 			continue
 		}
-		if !u.inTurn(s, buf[pos:at]) {
-			l.deliver(u, to, buf[run:pos])
-			l.stray(u, buf[pos:at])
+		if !u.isExpectedReply(s, buf[pos:at]) {
+			l.deliver(u, recipient, buf[runStart:pos])
+			l.onStrayReply(u, buf[pos:at])
 			return
 		}
-		u.s = s
-		l.countSwiftly(u, s)
-		l.progressed(u)
-		run, _ = l.settleReply(u, s, buf, run, pos, at)
+		u.session = s
+		l.countFastPath(u, s)
+		l.recordProgress(u)
+		runStart, _ = l.handleReply(u, s, buf, runStart, pos, at)
 		pos = at
-		swift = u.answersSwiftly(s)
+		fastPath = u.canUseFastPath(s)
 	}
-	l.deliver(u, to, buf[run:pos])
-	l.sharedRest(u, buf[pos:])
+	l.deliver(u, recipient, buf[runStart:pos])
+	l.handleSharedPartialReply(u, buf[pos:])
 }
 
-// answersSwiftly reports whether s gets replies to plain commands as they come. Only a
+// canUseFastPath reports whether s gets replies to plain commands as they come. Only a
 // reply that is not settled swiftly changes that.
-func (u *upstream) answersSwiftly(s *session) bool {
-	return s.up == u && u.tail == tailHeld && !u.overtaken && s.out.replies == repliesOn &&
-		s.on.cfg.Acknowledge == config.ByMaster && !s.on.guards && s.pend != nil && !s.pend.aside()
+func (u *upstream) canUseFastPath(s *session) bool {
+	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
+		s.listener.cfg.Acknowledge == config.ByMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.hasRetries()
 }
 
-// answeredSwiftly settles the reply to a plain command with nothing of ours behind it.
-func (l *links) answeredSwiftly(u *upstream, p *pending) bool {
-	switch u.rep.Type() {
+// completeFastPath settles the reply to a plain command with nothing of ours behind it.
+func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
+	switch u.scanner.Type() {
 	case '$', '+', ':':
 	case '-':
 		return false
 	default:
-		if u.share.asking != nil { // it may be the answer
+		if u.shared.orderCheckOwner != nil { // it may be the answer
 			return false
 		}
 	}
-	if p.pair >= len(p.q) {
+	if p.current >= len(p.entries) {
 		return false
 	}
-	if e := &p.q[p.pair]; e.kind != command.Plain || e.inspect || p.off+int(e.size) > p.sent || p.pair+1 < len(p.q) && p.q[p.pair+1].kind == command.Answer {
+	if e := &p.entries[p.current]; e.kind != command.Plain || e.inspect || p.headOff+int(e.size) > p.sentOff || p.current+1 < len(p.entries) && p.entries[p.current+1].kind == command.Answer {
 		return false
 	}
 	p.pop()
-	l.settledSwiftly++
+	l.fastPathCount++
 	return true
 }
 
-// countSwiftly counts what answeredSwiftly has settled for s.
-func (l *links) countSwiftly(u *upstream, s *session) {
-	if l.settledSwiftly > 0 {
-		s.wait.tries = 0
-		l.progressed(u)
-		s.site.answered(s, l.settledSwiftly)
-		l.settledSwiftly = 0
+// countFastPath counts what completeFastPath has settled for s.
+func (l *upstreamIO) countFastPath(u *upstream, s *session) {
+	if l.fastPathCount > 0 {
+		s.wait.attempts = 0
+		l.recordProgress(u)
+		s.backend.countAnswered(s, l.fastPathCount)
+		l.fastPathCount = 0
 	}
 }
 
 // deliver sends a session its replies and continues what waited for them.
-func (l *links) deliver(u *upstream, s *session, p []byte) {
-	l.countSwiftly(u, s)
-	if s == nil || s.up != u || !l.answers.send(s, p) || !l.answers.giveDue(s) || s.up != u {
+func (l *upstreamIO) deliver(u *upstream, s *session, p []byte) {
+	l.countFastPath(u, s)
+	if s == nil || s.upstream != u || !l.replies.send(s, p) || !l.replies.sendSyntheticReplies(s) || s.upstream != u {
 		return
 	}
-	l.heed(u, s)
+	l.pinIfSlow(u, s)
 	switch {
-	case (!u.usable() || s.pend.aside()) && u.drained(s):
-		l.answers.depart(s)
+	case (!u.usable() || s.pending.hasRetries()) && u.isDrainedFor(s):
+		l.replies.retryRefused(s)
 	case len(s.in.buf) > s.in.scanned:
-		if s.pend.few() {
-			l.again(s)
+		if s.pending.belowLowWater() {
+			l.scheduleRead(s)
 		}
-	case s.in.left:
-		l.again(s)
+	case s.in.mayHaveMore:
+		l.scheduleRead(s)
 	}
 }
 
-// sharedRest keeps the beginning of a reply. A large reply is forwarded while it arrives, and
+// handleSharedPartialReply keeps the beginning of a reply. A large reply is forwarded while it arrives, and
 // the next commands of its client get an upstream of their own.
-func (l *links) sharedRest(u *upstream, part []byte) {
-	if !u.usable() || len(u.share.members) == 0 || u.share.heir != nil {
-		l.look(u)
+func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
+	if !u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil {
+		l.scheduleFlush(u)
 	}
-	if len(part) == 0 {
+	if len(partial) == 0 {
 		return
 	}
-	s := u.share.owners.next()
-	if u.tail == tailHeld {
+	s := u.shared.replyOrder.next()
+	if u.streamMode == streamNone {
 		switch {
-		case len(part) <= keepReply:
-			u.in = append(u.in, part...)
+		case len(partial) <= maxBufferedReply:
+			u.in = append(u.in, partial...)
 			return
-		case s == nil || u.rep.Type() == '>' || s.up == u && !u.inTurn(s, part):
-			l.stray(u, part[:60])
+		case s == nil || u.scanner.Type() == '>' || s.upstream == u && !u.isExpectedReply(s, partial):
+			l.onStrayReply(u, partial[:60])
 			return
 		}
-		if u.s = s; s.up != u {
-			u.tail = tailDropped
-		} else if u.tail = l.begin(u, part); u.tail == tailPaired {
-			part = l.beginPaired(u, part)
+		if u.session = s; s.upstream != u {
+			u.streamMode = streamDiscard
+		} else if u.streamMode = l.chooseStreamMode(u, partial); u.streamMode == streamReply {
+			partial = l.startStreamedReply(u, partial)
 		}
 	}
-	if u.tail == tailPaired && s.up == u && l.answers.send(s, part) {
-		l.heed(u, s)
+	if u.streamMode == streamReply && s.upstream == u && l.replies.send(s, partial) {
+		l.pinIfSlow(u, s)
 	}
 }
 
-// stray ends an upstream that sent a reply without a command: from then on it is unknown whose
+// onStrayReply ends an upstream that sent a reply without a command: from then on it is unknown whose
 // replies come.
-func (l *links) stray(u *upstream, frame []byte) {
-	l.answers.unexpected(u, frame, "the shared connection is ended")
-	l.answers.lost(u, "sent a reply that nobody waits for")
+func (l *upstreamIO) onStrayReply(u *upstream, frame []byte) {
+	l.replies.reportUnexpectedReply(u, frame, "the shared connection is ended")
+	l.replies.onUpstreamLost(u, "sent a reply that nobody waits for")
 }
 
-// lostShared settles what all members had in flight. known: the end of the upstream was
+// onSharedLost settles what all members had in flight. known: the end of the upstream was
 // expected.
-func (l *links) lostShared(u *upstream, known bool) {
-	first := u.share.owners.next()
-	u.everyMember(func(s *session) {
-		if !known && s.pend.awaits() {
-			if l.hold.hesitate(s); s == first || s.wait.tries > 1 {
-				s.pin.keepApart(command.PinRetry) // its command, or the size of its reply, may be what breaks the connection
+func (l *upstreamIO) onSharedLost(u *upstream, expected bool) {
+	first := u.shared.replyOrder.next()
+	u.forEachMember(func(s *session) {
+		if !expected && s.pending.awaitsSharedReply() {
+			if l.hold.backOff(s); s == first || s.wait.attempts > 1 {
+				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what breaks the connection
 			}
 		}
-		l.answers.leave(s)
+		l.replies.leaveUpstream(s)
 	})
-	u.share.owners = owners{}
-	l.look(u)
+	u.shared.replyOrder = replyOrder{}
+	l.scheduleFlush(u)
 }

@@ -15,25 +15,25 @@ func (w *world) unmixed() (trunks int) {
 	w.t.Helper()
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
-			trunks += len(l.sites[0].trunks)
+			trunks += len(l.backends[0].sharedPools)
 			members := map[*upstream]int{}
 			for _, slot := range l.slots {
-				s := slot.s
-				if s == nil || s.up == nil || s.up.share == nil {
+				s := slot.session
+				if s == nil || s.upstream == nil || s.upstream.shared == nil {
 					continue
 				}
-				members[s.up]++
-				if k := trunkKey(s); s.up.share.trunk.key != k {
-					w.t.Errorf("a session of %+v travels with those of %+v", k, s.up.share.trunk.key)
+				members[s.upstream]++
+				if k := sharedPoolKey(s); s.upstream.shared.pool.key != k {
+					w.t.Errorf("a session of %+v travels with those of %+v", k, s.upstream.shared.pool.key)
 				}
 			}
-			for k, t := range l.sites[0].trunks {
+			for k, t := range l.backends[0].sharedPools {
 				if t.key != k {
-					w.t.Errorf("the trunk of %+v is under %+v, with %d upstreams", t.key, k, len(t.ups))
+					w.t.Errorf("the trunk of %+v is under %+v, with %d upstreams", t.key, k, len(t.upstreams))
 				}
-				for _, u := range t.ups {
-					if len(u.share.members) != members[u] {
-						w.t.Errorf("an upstream counts %d members and has %d", len(u.share.members), members[u])
+				for _, u := range t.upstreams {
+					if len(u.shared.members) != members[u] {
+						w.t.Errorf("an upstream counts %d members and has %d", len(u.shared.members), members[u])
 					}
 				}
 			}
@@ -285,7 +285,7 @@ func TestWaitingClientThatVanishesLeavesNothing(t *testing.T) {
 	w.dial().want(ok, "SET", "k", "v")
 	c := w.dial()
 	c.want(ok, "SELECT", "5")
-	w.onLoop(w.p.loops[0], func(l *loop) { l.places.thin(l.sites[0], true) })
+	w.onLoop(w.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
 	greet := w.shut(a, "SELECT", redistest.OK)
 	w.await(a, "SELECT") // the one before
 	c.send(line("GET k"))
@@ -296,7 +296,7 @@ func TestWaitingClientThatVanishesLeavesNothing(t *testing.T) {
 	eventually(t, "nothing to be left of it", func() bool {
 		idle := 0
 		w.upstreamsOf(func(u *upstream) {
-			if len(u.share.members) == 0 {
+			if len(u.shared.members) == 0 {
 				idle++
 			}
 		})

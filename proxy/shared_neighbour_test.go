@@ -13,7 +13,7 @@ import (
 // and what follows is everybody else's.
 func TestOwnerOfALargeReplyVanishes(t *testing.T) {
 	nobodyLeaves(t)
-	for _, size := range []int{1000, keepReply - 10, keepReply + 10, 1 << 20, 5 << 20} {
+	for _, size := range []int{1000, maxBufferedReply - 10, maxBufferedReply + 10, 1 << 20, 5 << 20} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			w, a, _ := twoNodes(t)
 			value := strings.Repeat("m", size)
@@ -53,7 +53,7 @@ func TestOwnerOfALargeReplyVanishes(t *testing.T) {
 func TestLargeRepliesReachTheirOwner(t *testing.T) {
 	node := realRedis(t)
 	w := newWorld(t, node.Addr)
-	sizes := []int{0, 1, keepReply - 20, keepReply, keepReply + 1, readBuffer - 30, readBuffer, readBuffer + 1, 1 << 20}
+	sizes := []int{0, 1, maxBufferedReply - 20, maxBufferedReply, maxBufferedReply + 1, readBufferSize - 30, readBufferSize, readBufferSize + 1, 1 << 20}
 	for i, n := range sizes {
 		w.dial().want(ok, "SET", fmt.Sprint("k", i), strings.Repeat(fmt.Sprint(i%10), n))
 	}

@@ -97,7 +97,7 @@ func (w *world) unsent() (some bool) {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				some = some || slot.s != nil && slot.s.pend != nil && len(slot.s.pend.unsent()) > 0
+				some = some || slot.session != nil && slot.session.pending != nil && len(slot.session.pending.unsent()) > 0
 			}
 		})
 	}
@@ -241,7 +241,7 @@ func TestManyBehindARefusal(t *testing.T) {
 	w.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
 	eventually(t, "no answer to be due", func() bool {
 		answered := true
-		w.upstreamsOf(func(u *upstream) { answered = answered && u.share.owners.empty() })
+		w.upstreamsOf(func(u *upstream) { answered = answered && u.shared.replyOrder.empty() })
 		return answered
 	})
 	w.move(b.Addr())
@@ -313,7 +313,7 @@ func TestPushOnASharedUpstream(t *testing.T) {
 			if st := w.counters(); st.Unexpected == 0 {
 				t.Errorf("%+v", st)
 			}
-			w.onLoop(w.p.loops[0], func(l *loop) { l.sites[0].count.stats[statUnexpected].Store(0) }) // as the test meant
+			w.onLoop(w.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
 		})
 	}
 }
@@ -330,5 +330,5 @@ func TestStrayRepliesBeforeOrBehind(t *testing.T) {
 	eventually(t, "the alarm", func() bool { return w.counters().Unexpected == 1 })
 	d.want(bulk("d"), "ECHO", "d")
 	c.want(bulk("c"), "ECHO", "c")
-	w.onLoop(w.p.loops[0], func(l *loop) { l.sites[0].count.stats[statUnexpected].Store(0) }) // as the test meant
+	w.onLoop(w.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
 }

@@ -51,8 +51,8 @@ func (g *gate) open() { g.once.Do(func() { close(g.way) }) }
 func (w *world) upstreamsOf(look func(u *upstream)) {
 	w.t.Helper()
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for _, t := range l.sites[0].trunks {
-			for _, u := range t.ups {
+		for _, t := range l.backends[0].sharedPools {
+			for _, u := range t.upstreams {
 				look(u)
 			}
 		}
@@ -61,7 +61,7 @@ func (w *world) upstreamsOf(look func(u *upstream)) {
 
 // someFull tells whether the socket of a shared upstream takes no more.
 func (w *world) someFull() (full bool) {
-	w.upstreamsOf(func(u *upstream) { full = full || u.full })
+	w.upstreamsOf(func(u *upstream) { full = full || u.writeBlocked })
 	return full
 }
 
@@ -94,9 +94,9 @@ func TestSilenceIsLookedInto(t *testing.T) {
 
 // nobodyLeaves has shared upstreams never be left because they are held up.
 func nobodyLeaves(t *testing.T) {
-	was := stallTime
-	stallTime = time.Hour
-	t.Cleanup(func() { stallTime = was })
+	was := stallThreshold
+	stallThreshold = time.Hour
+	t.Cleanup(func() { stallThreshold = was })
 }
 
 // crowd are clients that send one SET each until the socket of the upstream that
@@ -166,7 +166,7 @@ func (w *world) halves() (n int) {
 	w.t.Helper()
 	w.onLoop(w.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			if s := slot.s; s != nil && s.pend != nil && len(s.pend.begunRest()) > 0 {
+			if s := slot.session; s != nil && s.pending != nil && len(s.pending.partialRemainder()) > 0 {
 				n++
 			}
 		}
@@ -267,7 +267,7 @@ func TestClientsThatVanishFromAFullUpstream(t *testing.T) {
 		gone := 0
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				if slot.s != nil && slot.s.out.deaf {
+				if slot.session != nil && slot.session.out.writeClosed {
 					gone++
 				}
 			}

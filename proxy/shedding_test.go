@@ -20,13 +20,13 @@ func expiring(t *testing.T) (w *world, c *client) {
 
 // TestRestOfAnExpiredPipelineDoesNotRunAlone, however late it arrives.
 func TestRestOfAnExpiredPipelineDoesNotRunAlone(t *testing.T) {
-	incr, large := line("INCR k"), line("SET k "+strings.Repeat("x", 2*keepCommand))
+	incr, large := line("INCR k"), line("SET k "+strings.Repeat("x", 2*maxBufferedCommand))
 	for name, pipeline := range map[string]struct{ first, rest string }{
 		"transaction":       {line("MULTI") + incr, incr + line("EXEC")},
 		"discarded":         {line("MULTI") + incr, incr + line("DISCARD")},
 		"after another":     {lines("MULTI", "EXEC", "MULTI") + incr, incr + line("EXEC")},
 		"half a command":    {line("MULTI") + incr[:5], incr[5:] + line("EXEC")},
-		"large command":     {line("MULTI") + large[:keepCommand+9], large[keepCommand+9:] + incr + line("EXEC")},
+		"large command":     {line("MULTI") + large[:maxBufferedCommand+9], large[maxBufferedCommand+9:] + incr + line("EXEC")},
 		"longer than reads": {line("MULTI") + strings.Repeat(incr, 5000), line("EXEC")},
 		"reset":             {line("RESET") + incr[:5], incr[5:]},
 		"queued SELECT":     {lines("MULTI", "SELECT 3", "EXEC") + incr[:5], incr[5:]},
@@ -126,7 +126,7 @@ func TestWhoCannotHearThatItsStateExpiredIsClosed(t *testing.T) {
 	w.abort()
 	c.cmd("CLIENT", "REPLY", "OFF")
 	eventually(t, "replies to be off", func() (off bool) {
-		w.p.everyClient(func(_ *loop, s *session) { off = s.out.replies == repliesOff })
+		w.p.forEachSession(func(_ *loop, s *session) { off = s.out.replyMode == replyModeOff })
 		return off
 	})
 	w.fence()

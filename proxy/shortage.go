@@ -13,120 +13,122 @@ import (
 // (max_unreplicated). Both use the answers to the questions in confirm.go. One is sent per beat
 // while such a listener writes or refuses writes.
 
-// replication is what is known about the replication of a master's writes.
-type replication struct {
-	view   *sentinel.View // the last one that served, if any has
-	linked int            // number of replicas that follow it; -1: unknown
-	since  time.Time      // when that number last fell
+// replicationState is what is known about the replication of a master's writes.
+type replicationState struct {
+	view           *sentinel.View // the last one that served, if any has
+	linkedReplicas int            // number of replicas that follow it; -1: unknown
+	lastDropAt     time.Time      // when that number last fell
 
-	written time.Time // the oldest write that no question covers yet; zero: none
-	covered time.Time // the oldest write that the current question covers
+	oldestUncoveredAt time.Time // the oldest write that no question covers yet; zero: none
+	oldestCoveredAt   time.Time // the oldest write that the current question covers
 }
 
-// about applies a View that serves. It resets the state if that names another process.
-func (r *replication) about(v *sentinel.View) {
+// setView applies a View that serves. It resets the state if that names another process.
+func (r *replicationState) setView(v *sentinel.View) {
 	if otherProcess(r.view, v) {
-		*r = replication{linked: -1}
+		*r = replicationState{linkedReplicas: -1}
 	}
 	r.view = v
 }
 
-// covers records that the next question covers all writes so far.
-func (r *replication) covers() { r.covered, r.written = r.written, time.Time{} }
+// coverWrites records that the next question covers all writes so far.
+func (r *replicationState) coverWrites() {
+	r.oldestCoveredAt, r.oldestUncoveredAt = r.oldestUncoveredAt, time.Time{}
+}
 
-// heard records how many replicas follow the master, and whether enough of them have confirmed
+// recordResult records how many replicas follow the master, and whether enough of them have confirmed
 // what the question covered.
-func (r *replication) heard(linked int, confirmed bool, now time.Time) {
-	if linked < r.linked || r.linked < 0 {
-		r.since = now
+func (r *replicationState) recordResult(linked int, confirmed bool, now time.Time) {
+	if linked < r.linkedReplicas || r.linkedReplicas < 0 {
+		r.lastDropAt = now
 	}
-	r.linked = linked
-	if !confirmed && !r.covered.IsZero() {
-		r.written = r.covered
+	r.linkedReplicas = linked
+	if !confirmed && !r.oldestCoveredAt.IsZero() {
+		r.oldestUncoveredAt = r.oldestCoveredAt
 	}
-	r.covered = time.Time{}
+	r.oldestCoveredAt = time.Time{}
 }
 
-// lacks reports whether fewer than n replicas have followed the master for at least this long.
-func (r *replication) lacks(n int, longer time.Duration, now time.Time) bool {
-	return r.linked >= 0 && r.linked < n && now.Sub(r.since) >= longer
+// hasFewerThan reports whether fewer than n replicas have followed the master for at least this long.
+func (r *replicationState) hasFewerThan(n int, minDuration time.Duration, now time.Time) bool {
+	return r.linkedReplicas >= 0 && r.linkedReplicas < n && now.Sub(r.lastDropAt) >= minDuration
 }
 
-// alone returns for how long the oldest unconfirmed write has existed on the master only.
-func (r *replication) alone(now time.Time) time.Duration {
+// unreplicatedFor returns for how long the oldest unconfirmed write has existed on the master only.
+func (r *replicationState) unreplicatedFor(now time.Time) time.Duration {
 	switch {
-	case !r.covered.IsZero():
-		return now.Sub(r.covered)
-	case !r.written.IsZero():
-		return now.Sub(r.written)
+	case !r.oldestCoveredAt.IsZero():
+		return now.Sub(r.oldestCoveredAt)
+	case !r.oldestUncoveredAt.IsZero():
+		return now.Sub(r.oldestUncoveredAt)
 	}
 	return 0
 }
 
-// guards reports whether a listener refuses writes when replicas do not follow.
-func guards(cfg config.Listener) bool {
+// guardsWrites reports whether a listener refuses writes when replicas do not follow.
+func guardsWrites(cfg config.Listener) bool {
 	return cfg.MaxUnreplicated > 0 || cfg.Acknowledge != config.ByMaster && cfg.AcknowledgeWithout == config.Refuse
 }
 
-// wanted returns how many replicas must confirm the writes of this listener's clients. A replica
+// requiredReplicas returns how many replicas must confirm the writes of this listener's clients. A replica
 // that no Sentinel lists confirms like any other, so all of them are as many as the master says.
-func (on *listener) wanted(v *sentinel.View) int {
-	if on.cfg.Acknowledge == config.ByAll {
-		return max(1, linked(v), v.Attached())
+func (lis *listener) requiredReplicas(v *sentinel.View) int {
+	if lis.cfg.Acknowledge == config.ByAll {
+		return max(1, countLinkedReplicas(v), v.Attached())
 	}
-	return max(1, int(on.cfg.Acknowledge))
+	return max(1, int(lis.cfg.Acknowledge))
 }
 
-// lacking reports whether the master has had too few replicas for a client's listener for
+// hasReplicaShortage reports whether the master has had too few replicas for a client's listener for
 // longer than a client would wait for them.
-func (l *answers) lacking(s *session) bool {
-	c := s.confirming()
-	if !c.lacks(s.on.wanted(c.view), time.Duration(s.on.cfg.AcknowledgeTimeout), l.now) {
+func (l *replyHandler) hasReplicaShortage(s *session) bool {
+	acks := s.ackTracker()
+	if !acks.hasFewerThan(s.listener.requiredReplicas(acks.view), time.Duration(s.listener.cfg.AcknowledgeTimeout), l.now) {
 		return false
 	}
-	c.unsettled = true
+	acks.needsPoll = true
 	return true
 }
 
-// judge applies the answer to a question. Another follows until the replicas have confirmed, so
+// applyResult applies the answer to a question. Another follows until the replicas have confirmed, so
 // that the next write, which may come much later, is not refused for a problem that is over.
-func (c *confirming) judge(v *sentinel.View, linked int, confirmed bool, err error, now time.Time) {
-	if otherProcess(c.view, v) {
+func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool, err error, now time.Time) {
+	if otherProcess(acks.view, v) {
 		return
 	}
 	if err != nil {
-		linked = c.linked
+		linked = acks.linkedReplicas
 	}
-	if c.heard(linked, confirmed, now); !confirmed {
-		c.unsettled = true
+	if acks.recordResult(linked, confirmed, now); !confirmed {
+		acks.needsPoll = true
 	}
 }
 
 // mayWrite reports whether a client of a guarding listener may write now.
-func (l *answers) mayWrite(s *session) bool {
-	most := time.Duration(s.on.cfg.MaxUnreplicated)
+func (l *replyHandler) mayWrite(s *session) bool {
+	limit := time.Duration(s.listener.cfg.MaxUnreplicated)
 	switch {
-	case !s.site.view.Serving():
+	case !s.backend.view.Serving():
 		return true // the write waits, and is judged when a master serves
-	case s.on.cfg.Acknowledge != config.ByMaster && s.on.cfg.AcknowledgeWithout == config.Refuse && l.lacking(s):
+	case s.listener.cfg.Acknowledge != config.ByMaster && s.listener.cfg.AcknowledgeWithout == config.Refuse && l.hasReplicaShortage(s):
 		return false
-	case most == 0:
+	case limit == 0:
 		return true
 	}
-	return s.confirming().alone(l.now) <= most
+	return s.ackTracker().unreplicatedFor(l.now) <= limit
 }
 
-// wrote records a write that the master has answered. A question that was asked earlier may not cover it.
-func (c *confirming) wrote(now time.Time) {
-	if c.unsettled = true; c.written.IsZero() {
-		c.written = now
+// recordWrite records a write that the master has answered. A question that was asked earlier may not cover it.
+func (acks *ackTracker) recordWrite(now time.Time) {
+	if acks.needsPoll = true; acks.oldestUncoveredAt.IsZero() {
+		acks.oldestUncoveredAt = now
 	}
 }
 
-// unguarded returns the reply to a refused write, with the reason.
-func (on *listener) unguarded(r *replication, v *sentinel.View, now time.Time) []byte {
-	if alone := r.alone(now); on.cfg.MaxUnreplicated > 0 && alone > time.Duration(on.cfg.MaxUnreplicated) {
-		return fmt.Appendf(nil, "-NOREPLICAS what was written %v ago is not replicated yet (max_unreplicated); the command was not executed\r\n", alone.Round(time.Millisecond))
+// noReplicasError returns the reply to a refused write, with the reason.
+func (lis *listener) noReplicasError(r *replicationState, v *sentinel.View, now time.Time) []byte {
+	if age := r.unreplicatedFor(now); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
+		return fmt.Appendf(nil, "-NOREPLICAS what was written %v ago is not replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
 	}
-	return fmt.Appendf(nil, "-NOREPLICAS %d of %d replicas follow the master (acknowledge); the command was not executed\r\n", max(0, r.linked), on.wanted(v))
+	return fmt.Appendf(nil, "-NOREPLICAS %d of %d replicas follow the master (acknowledge); the command was not executed\r\n", max(0, r.linkedReplicas), lis.requiredReplicas(v))
 }

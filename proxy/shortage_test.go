@@ -52,14 +52,14 @@ func TestWritesWithoutReplicas(t *testing.T) {
 			if got := w.counters().Refused["unreplicated"] - n; got != 3 {
 				t.Errorf("%d are counted as refused", got)
 			}
-			confirming := func() (c confirming) {
-				w.onLoop(w.p.loops[0], func(l *loop) { c = *l.sites[0].confirming[0] })
+			confirming := func() (c ackTracker) {
+				w.onLoop(w.p.loops[0], func(l *loop) { c = *l.backends[0].ackTrackers[0] })
 				return c
 			}
-			asked := confirming().asked
-			eventually(t, "replicas to be asked about while nobody writes", func() bool { return confirming().asked > asked+2 })
+			asked := confirming().requestSeq
+			eventually(t, "replicas to be asked about while nobody writes", func() bool { return confirming().requestSeq > asked+2 })
 			w.do(c.Nodes[1], "REPLICAOF", "127.0.0.1", port)
-			eventually(t, "the replica to be noticed", func() bool { return confirming().linked == 1 })
+			eventually(t, "the replica to be noticed", func() bool { return confirming().linkedReplicas == 1 })
 			a.becomes(ok, "SET", "k", "9") // it may still be loading
 		})
 	}
@@ -133,7 +133,7 @@ func TestWhatCannotBeAskedIsNotReplicated(t *testing.T) {
 	})
 	a := w.dial()
 	a.becomes("-NOREPLICAS", "SET", "k", "1")
-	for end := time.Now().Add(2 * lastBackoff); time.Now().Before(end); {
+	for end := time.Now().Add(2 * maxBackoff); time.Now().Before(end); {
 		a.wantPrefix("-NOREPLICAS", "SET", "k", "1")
 	}
 }
@@ -149,11 +149,11 @@ func TestWhatCannotBeAskedIsAskedAgain(t *testing.T) {
 // TestReplicaThatConfirmsFollows, though it came too late for the list of replicas.
 func TestReplicaThatConfirmsFollows(t *testing.T) {
 	whole := []byte(integer(0) + array(bulk("master"), integer(7), array()) + integer(1))
-	if said, done, err := readConfirmation(whole); said != (confirmation{got: 1, linked: 1}) || !done || err != nil {
+	if said, done, err := parseAckResult(whole); said != (ackResult{acked: 1, linked: 1}) || !done || err != nil {
 		t.Errorf("%+v, done %v: %v", said, done, err)
 	}
 	for n := range whole {
-		if _, done, err := readConfirmation(whole[:n]); done || err != nil {
+		if _, done, err := parseAckResult(whole[:n]); done || err != nil {
 			t.Errorf("%q: done %v: %v", whole[:n], done, err)
 		}
 	}
@@ -203,7 +203,7 @@ func TestMasterThatReturnsOwesNothing(t *testing.T) {
 func TestQuestionDoesNotProlongADrain(t *testing.T) {
 	w, a, _, _ := unanswered(t)
 	a.Silence(true)
-	w.onLoop(w.p.loops[0], func(l *loop) { l.answers.sidelineFailed(l.sites[0].confirming[0], errSideline) })
+	w.onLoop(w.p.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
 	eventually(t, "a new connection to be begun", func() bool { return w.preparing() == 1 })
 	w.ends(w.drain())
 }
@@ -234,6 +234,6 @@ func TestWriteThatIsAnsweredDuringAFence(t *testing.T) {
 
 // allReplicated reports whether replicas have confirmed all writes of the first listener.
 func (w *world) allReplicated() (have bool) {
-	w.onLoop(w.p.loops[0], func(l *loop) { have = l.sites[0].confirming[0].alone(time.Now()) == 0 })
+	w.onLoop(w.p.loops[0], func(l *loop) { have = l.backends[0].ackTrackers[0].unreplicatedFor(time.Now()) == 0 })
 	return have
 }

@@ -13,53 +13,53 @@ import (
 	"holdfast/sentinel"
 )
 
-// sideline is the connection on which a master is asked about its replicas (see confirm.go). The loop
+// controlConn is the connection on which a master is asked about its replicas (see confirm.go). The loop
 // reads and writes it itself: with a goroutine for each question, a write cost up to twice the CPU.
-type sideline struct {
-	of     *confirming
-	view   *sentinel.View
-	u      *upstream          // nil: it is being prepared
-	cancel context.CancelFunc // ends the preparation
-	sent   time.Time          // when the last question was written
-	worked bool               // it has brought an answer
+type controlConn struct {
+	tracker    *ackTracker
+	view       *sentinel.View
+	upstream   *upstream          // nil: it is being prepared
+	cancel     context.CancelFunc // ends the preparation
+	sentAt     time.Time          // when the last question was written
+	hasReplied bool               // it has brought an answer
 }
 
 var (
-	errRestarted = errors.New("was restarted")
-	errSideline  = errors.New("has closed the connection, or sent something else than the answer")
+	errRestarted         = errors.New("was restarted")
+	errControlConnBroken = errors.New("has closed the connection, or sent something else than the answer")
 )
 
-// pose sends the open question, or orders a connection for it. It carries no command of a client, so it
+// sendAckRequest sends the open question, or orders a connection for it. It carries no command of a client, so it
 // does not pass submit: writes from before a fence are still confirmed.
-func (l *answers) pose(c *confirming) {
-	q := c.side
-	if q == nil || !sameProcess(q.view, c.open.view) {
-		l.hangUp(c)
+func (l *replyHandler) sendAckRequest(acks *ackTracker) {
+	cc := acks.control
+	if cc == nil || !sameProcess(cc.view, acks.request.view) {
+		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
-		c.side = &sideline{of: c, view: c.open.view, cancel: cancel}
-		l.hold.enqueue(order{side: c.side, site: c.site, view: c.open.view, ctx: ctx, way: way{login: c.on.redis}})
+		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}
+		l.hold.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: replayPlan{login: acks.listener.redisLogin}})
 		return
 	}
 	publish := "SPUBLISH"
-	if !c.site.m.table.Load().MayHave("spublish") {
+	if !acks.backend.master.commandTable.Load().MayHave("spublish") {
 		publish = "PUBLISH"
 	}
-	text := resp.AppendRequest(l.spare.join(nil, nil), publish, replicaChannel, "")
-	text = resp.AppendRequest(text, "ROLE")
-	text = resp.AppendRequest(text, "WAIT", strconv.Itoa(c.open.replicas), oneWaitMs)
-	_, full, errno := l.writeTo(q.u, text)
-	l.spare.put(text)
-	if q.sent = l.now; full || errno != 0 {
-		l.sidelineFailed(c, errSideline)
+	request := resp.AppendRequest(l.buffers.appendTo(nil, nil), publish, ackChannel, "")
+	request = resp.AppendRequest(request, "ROLE")
+	request = resp.AppendRequest(request, "WAIT", strconv.Itoa(acks.request.replicas), ackWaitTimeoutArg)
+	_, full, errno := l.writeTo(cc.upstream, request)
+	l.buffers.put(request)
+	if cc.sentAt = l.now; full || errno != 0 {
+		l.onControlConnError(acks, errControlConnBroken)
 	}
 }
 
-var oneWaitMs = strconv.FormatInt(oneWait.Milliseconds(), 10)
+var ackWaitTimeoutArg = strconv.FormatInt(ackWaitTimeout.Milliseconds(), 10)
 
-// identify is the handshake of a sideline. A process that was restarted may have lost what the one
+// loginAndCheckRunID is the handshake of a sideline. A process that was restarted may have lost what the one
 // before had written; if holdfast's user may not ask for the run id, the View is believed.
-func (h *handshake) identify(o *order) error {
-	if err := h.LoginAsHoldfast(o.login); err != nil {
+func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
+	if err := h.LoginAsHoldfast(req.login); err != nil {
 		return err
 	}
 	info := map[string]string{}
@@ -69,120 +69,120 @@ func (h *handshake) identify(o *order) error {
 	} else if !node.Refused(err) {
 		return err
 	}
-	if otherProcess(o.view, &sentinel.View{Master: o.view.Master, RunID: info["run_id"]}) {
+	if otherProcess(req.view, &sentinel.View{Master: req.view.Master, RunID: info["run_id"]}) {
 		return errRestarted
 	}
 	return nil
 }
 
-// receiveSideline takes over a prepared connection, and asks on it.
-func (l *answers) receiveSideline(q *sideline, res prepared) {
-	c := q.of
-	if q != c.side { // another master serves by now
+// onControlConnDialed takes over a prepared connection, and asks on it.
+func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
+	acks := cc.tracker
+	if cc != acks.control { // another master serves by now
 		if res.err == nil {
 			closeFD(res.fd)
 		}
 		return
 	}
 	if res.err == nil {
-		q.u = &upstream{side: q, site: c.site, fd: res.fd, tls: res.tls, view: q.view}
-		_, res.err = l.adopt(res.fd, nil, q.u)
-		l.adopted(q.u)
+		cc.upstream = &upstream{control: cc, backend: acks.backend, fd: res.fd, tls: res.tls, view: cc.view}
+		_, res.err = l.registerFD(res.fd, nil, cc.upstream)
+		l.initUpstream(cc.upstream)
 	}
 	if res.err != nil {
-		l.sidelineFailed(c, res.err)
+		l.onControlConnError(acks, res.err)
 		return
 	}
-	l.pose(c)
+	l.sendAckRequest(acks)
 }
 
-// readSideline handles an event of the connection.
-func (l *answers) readSideline(q *sideline, ev uint32) {
-	c, u := q.of, q.u
+// onControlConnEvent handles an event of the connection.
+func (l *replyHandler) onControlConnEvent(cc *controlConn, ev uint32) {
+	acks, u := cc.tracker, cc.upstream
 	n, full, errno := l.readFrom(u.fd, u.tls, l.buf)
 	if errno == syscall.EAGAIN {
 		return
 	}
 	u.in = append(u.in, l.buf[:n]...)
-	if n == 0 || full || ev&evGone != 0 || len(u.in) > keepReply || !c.asking() {
-		l.sidelineFailed(c, errSideline)
+	if n == 0 || full || ev&evPeerClosed != 0 || len(u.in) > maxBufferedReply || !acks.requestInFlight() {
+		l.onControlConnError(acks, errControlConnBroken)
 		return
 	}
-	switch said, done, err := readConfirmation(u.in); {
+	switch result, done, err := parseAckResult(u.in); {
 	case err != nil:
-		l.sidelineFailed(c, err)
+		l.onControlConnError(acks, err)
 	case done:
-		u.in, q.worked = u.in[:0], true
-		l.heardReplicas(c, said, nil)
+		u.in, cc.hasReplied = u.in[:0], true
+		l.onAckResult(acks, result, nil)
 	}
 }
 
-// confirmation is the answer to a question.
-type confirmation struct {
-	got    int // replicas that have everything that the master had written when it was asked
+// ackResult is the answer to a question.
+type ackResult struct {
+	acked  int // replicas that have everything that the master had written when it was asked
 	linked int // replicas that follow it
 }
 
-// readConfirmation reads the replies to PUBLISH, ROLE and WAIT. done is false if they are incomplete.
-func readConfirmation(in []byte) (said confirmation, done bool, err error) {
+// parseAckResult reads the replies to PUBLISH, ROLE and WAIT. done is false if they are incomplete.
+func parseAckResult(in []byte) (result ackResult, done bool, err error) {
 	var replies [3]node.Reply
 	for i := range replies {
 		var reply resp.Reply
 		n, done, err := reply.Scan(in)
 		if err != nil || !done {
-			return said, false, err
+			return result, false, err
 		}
 		if replies[i], in = in[:n], in[n:]; replies[i].Err() != nil {
-			return said, false, replies[i].Err()
+			return result, false, replies[i].Err()
 		}
 	}
 	if len(in) > 0 {
-		return said, false, errSideline
+		return result, false, errControlConnBroken
 	}
-	got, _ := resp.Int(replies[2])
-	return confirmation{int(got), max(int(got), followers(replies[1]))}, true, nil // one may have connected in between
+	acked, _ := resp.Int(replies[2])
+	return ackResult{int(acked), max(int(acked), countRoleReplicas(replies[1]))}, true, nil // one may have connected in between
 }
 
-// followers returns how many replicas a master names in its reply to ROLE.
-func followers(role node.Reply) int {
-	all, err := role.List()
-	if err != nil || len(all) < 3 {
+// countRoleReplicas returns how many replicas a master names in its reply to ROLE.
+func countRoleReplicas(role node.Reply) int {
+	fields, err := role.List()
+	if err != nil || len(fields) < 3 {
 		return 0
 	}
-	replicas, _ := all[2].List()
+	replicas, _ := fields[2].List()
 	return len(replicas)
 }
 
-// sidelineFailed ends the connection. If that has worked before, the open question is asked on a new
+// onControlConnError ends the connection. If that has worked before, the open question is asked on a new
 // one: the master may have closed it because it was idle.
-func (l *answers) sidelineFailed(c *confirming, why error) {
-	again := c.side.worked
-	switch l.hangUp(c); {
-	case !c.asking():
-	case again:
-		l.pose(c)
+func (l *replyHandler) onControlConnError(acks *ackTracker, cause error) {
+	reconnect := acks.control.hasReplied
+	switch l.closeControlConn(acks); {
+	case !acks.requestInFlight():
+	case reconnect:
+		l.sendAckRequest(acks)
 	default:
-		l.heardReplicas(c, confirmation{}, why)
+		l.onAckResult(acks, ackResult{}, cause)
 	}
 }
 
-// hangUp gives up the sideline, if there is one.
-func (l *answers) hangUp(c *confirming) {
-	if c.side == nil {
+// closeControlConn gives up the sideline, if there is one.
+func (l *replyHandler) closeControlConn(acks *ackTracker) {
+	if acks.control == nil {
 		return
 	}
-	if c.side.cancel(); c.side.u != nil {
-		l.links.dropUpstream(c.side.u)
+	if acks.control.cancel(); acks.control.upstream != nil {
+		l.upstreams.closeUpstream(acks.control.upstream)
 	}
-	c.side = nil
+	acks.control = nil
 }
 
-// expire gives up questions and writes that have waited for too long. It runs with each beat.
-func (l *answers) expire(site *site) {
-	for _, c := range site.confirming {
-		if c.asking() && c.side.u != nil && l.now.Sub(c.side.sent) > oneWait+l.p.timeout {
-			l.sidelineFailed(c, os.ErrDeadlineExceeded)
+// expireAcks gives up questions and writes that have waited for too long. It runs with each beat.
+func (l *replyHandler) expireAcks(backend *backend) {
+	for _, acks := range backend.ackTrackers {
+		if acks.requestInFlight() && acks.control.upstream != nil && l.now.Sub(acks.control.sentAt) > ackWaitTimeout+l.proxy.nodeTimeout {
+			l.onControlConnError(acks, os.ErrDeadlineExceeded)
 		}
-		l.giveHeld(c, func(*write) bool { return false })
+		l.releaseConfirmed(acks, func(*unconfirmedWrite) bool { return false })
 	}
 }

@@ -25,60 +25,60 @@ type Slow struct {
 	Listener string    `json:"listener"`
 }
 
-// slowlog keeps the last slow commands.
-type slowlog struct {
-	from time.Duration // log.slow; 0: off
+// slowLog keeps the last slow commands.
+type slowLog struct {
+	threshold time.Duration // log.slow; 0: off
 
-	mu   sync.Mutex // guards what follows
-	last []Slow     // the oldest first
+	mu      sync.Mutex // guards what follows
+	entries []Slow     // the oldest first
 }
 
-// mostSlow is how many are kept.
-const mostSlow = 128
+// maxSlowLogEntries is how many are kept.
+const maxSlowLogEntries = 128
 
-func (g *slowlog) note(s Slow) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.last) == mostSlow {
-		g.last = append(g.last[:0], g.last[1:]...)
+func (sl *slowLog) add(s Slow) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	if len(sl.entries) == maxSlowLogEntries {
+		sl.entries = append(sl.entries[:0], sl.entries[1:]...)
 	}
-	g.last = append(g.last, s)
+	sl.entries = append(sl.entries, s)
 }
 
 // Slow returns the last slow commands, the latest first. It is safe for concurrent use.
 func (p *Proxy) Slow() []Slow {
-	p.slow.mu.Lock()
-	defer p.slow.mu.Unlock()
-	all := append([]Slow{}, p.slow.last...)
+	p.slowLog.mu.Lock()
+	defer p.slowLog.mu.Unlock()
+	all := append([]Slow{}, p.slowLog.entries...)
 	slices.Reverse(all)
 	return all
 }
 
-// timed is called when a reply begins to arrive.
-func (l *links) timed(u *upstream) {
-	s, since := u.s, u.heard
-	if u.share != nil {
-		s, since = u.share.owners.next(), u.share.progress
-	} else if s.sent.at.After(since) {
-		since = s.sent.at
+// checkSlowReply is called when a reply begins to arrive.
+func (l *upstreamIO) checkSlowReply(u *upstream) {
+	s, since := u.session, u.lastReadAt
+	if u.shared != nil {
+		s, since = u.shared.replyOrder.next(), u.shared.lastProgressAt
+	} else if s.lastSend.at.After(since) {
+		since = s.lastSend.at
 	}
-	if l.p.slow.from > 0 && l.now.Sub(since) >= l.p.slow.from && s != nil {
-		l.tooLong(u, s, l.now.Sub(since))
+	if l.proxy.slowLog.threshold > 0 && l.now.Sub(since) >= l.proxy.slowLog.threshold && s != nil {
+		l.recordSlowCommand(u, s, l.now.Sub(since))
 	}
 }
 
-// tooLong records the command that is being answered, unless it was a blocking one.
-func (l *links) tooLong(u *upstream, s *session, took time.Duration) {
-	p := s.pend
-	if s.up != u || p == nil || !p.sentWhole() || p.ownOnly() || s.state.Listens() {
+// recordSlowCommand records the command that is being answered, unless it was a blocking one.
+func (l *upstreamIO) recordSlowCommand(u *upstream, s *session, took time.Duration) {
+	p := s.pending
+	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.Listens() {
 		return
 	}
-	cmd := p.asked()
-	if s.site.m.route(cmd).Blocks {
+	cmd := p.firstClientCommand()
+	if s.backend.master.route(cmd).Blocks {
 		return
 	}
-	c := statsOf(s, l.now)
-	l.p.slow.note(Slow{
+	c := clientStats(s, l.now)
+	l.proxy.slowLog.add(Slow{
 		At: l.now, Took: took.Seconds(), Command: c.Command, Bytes: len(cmd), Node: u.view.Master,
 		Client: c.ID, Address: c.Address, Name: c.Name, Library: c.Library, User: c.User, Listener: c.Listener,
 	})

@@ -7,28 +7,28 @@ import (
 
 // readFrom reads data from a peer, decrypted if it uses TLS. full: there may be more, and no
 // event will announce that. n is 0 and errno is 0 at the peer's end.
-func (l *loop) readFrom(fd int, t *secure, buf []byte) (n int, full bool, errno syscall.Errno) {
+func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if t == nil {
 		n, errno = rawRead(fd, buf)
 		return n, n == len(buf), errno
 	}
-	room := min(len(l.sealed), len(buf)-keptByTLS)
-	for t.end == endNone {
-		got, errno := rawRead(fd, l.sealed[:room])
+	readSize := min(len(l.tlsBuf), len(buf)-maxTLSBuffered)
+	for t.eof == tlsOpen {
+		got, errno := rawRead(fd, l.tlsBuf[:readSize])
 		if errno != 0 {
 			return 0, false, errno
 		}
-		if n = t.unseal(l.sealed[:got], buf); got == 0 {
-			t.end = max(t.end, endClean)
+		if n = t.decrypt(l.tlsBuf[:got], buf); got == 0 {
+			t.eof = max(t.eof, tlsClosed)
 		}
-		if len(t.wire.out) > mostOwed {
-			t.end = endWrong
+		if len(t.transport.out) > maxTLSControlBytes {
+			t.eof = tlsCorrupt
 		}
 		if n > 0 {
-			return n, got == room || t.end != endNone, 0
+			return n, got == readSize || t.eof != tlsOpen, 0
 		}
 	}
-	if t.end == endWrong {
+	if t.eof == tlsCorrupt {
 		return 0, false, syscall.EPROTO
 	}
 	return 0, false, 0
@@ -46,22 +46,22 @@ func (l *loop) writeTo(u *upstream, b []byte) (n int, full bool, errno syscall.E
 		}
 		return n, n < len(b), errno
 	}
-	if len(u.unsent) == 0 {
+	if len(u.unsentRecord) == 0 {
 		if !writable(u.fd) {
 			return 0, true, 0
 		}
-		n = min(len(b), oneRecord)
-		u.unsent = l.seal(u.tls, b[:n])
+		n = min(len(b), maxTLSRecordSize)
+		u.unsentRecord = l.encrypt(u.tls, b[:n])
 	}
-	k, errno := rawWrite(u.fd, u.unsent)
+	k, errno := rawWrite(u.fd, u.unsentRecord)
 	if errno != 0 && errno != syscall.EAGAIN {
-		u.unsent = nil
+		u.unsentRecord = nil
 		return 0, true, errno
 	}
-	if u.unsent = u.unsent[k:]; len(u.unsent) == 0 {
-		u.unsent = nil
+	if u.unsentRecord = u.unsentRecord[k:]; len(u.unsentRecord) == 0 {
+		u.unsentRecord = nil
 		return n, false, 0
 	}
-	u.unsent = bytes.Clone(u.unsent)
+	u.unsentRecord = bytes.Clone(u.unsentRecord)
 	return n, true, 0
 }

@@ -1,25 +1,25 @@
 package proxy
 
-// spare keeps buffers for reuse, so that an idle client has none and a busy one causes no
+// bufferPool keeps buffers for reuse, so that an idle client has none and a busy one causes no
 // allocations. Each loop has one, so it needs no lock.
-type spare struct {
-	pending  []*pending
-	withheld []*withheld
-	bytes    [][]byte
+type bufferPool struct {
+	pending     []*pendingQueue
+	unconfirmed []*unconfirmedReplies
+	bytes       [][]byte
 }
 
 const (
-	spareMost   = 512      // of each kind
-	spareLog    = 32 << 10 // a larger log is left to the garbage collector
-	smallBuffer = 4 << 10
+	maxPooledBuffers    = 512      // of each kind
+	maxPooledBufferSize = 32 << 10 // a larger log is left to the garbage collector
+	smallBufferSize     = 4 << 10
 )
 
-func (sp *spare) getPending() *pending { return reuse(&sp.pending) }
+func (bp *bufferPool) getPending() *pendingQueue { return popOrNew(&bp.pending) }
 
-func (sp *spare) getWithheld() *withheld { return reuse(&sp.withheld) }
+func (bp *bufferPool) getUnconfirmed() *unconfirmedReplies { return popOrNew(&bp.unconfirmed) }
 
-// reuse takes a value out of a list of unused ones, or returns a new one if the list is empty.
-func reuse[T any](unused *[]*T) *T {
+// popOrNew takes a value out of a list of unused ones, or returns a new one if the list is empty.
+func popOrNew[T any](unused *[]*T) *T {
 	last := len(*unused) - 1
 	if last < 0 {
 		return new(T)
@@ -29,59 +29,59 @@ func reuse[T any](unused *[]*T) *T {
 	return v
 }
 
-func (sp *spare) putPending(p *pending) {
-	if cap(p.log) > spareLog || cap(p.q) > spareLog/16 || len(sp.pending) >= spareMost {
+func (bp *bufferPool) putPending(p *pendingQueue) {
+	if cap(p.log) > maxPooledBufferSize || cap(p.entries) > maxPooledBufferSize/16 || len(bp.pending) >= maxPooledBuffers {
 		return
 	}
-	*p = pending{log: p.log[:0], q: p.q[:0]}
-	sp.pending = append(sp.pending, p)
+	*p = pendingQueue{log: p.log[:0], entries: p.entries[:0]}
+	bp.pending = append(bp.pending, p)
 }
 
-func (sp *spare) putWithheld(h *withheld) {
-	if h.sliced || cap(h.text)+cap(h.writes)*writeSize > spareLog || len(sp.withheld) >= spareMost {
+func (bp *bufferPool) putUnconfirmed(q *unconfirmedReplies) {
+	if q.resliced || cap(q.buf)+cap(q.writes)*unconfirmedWriteSize > maxPooledBufferSize || len(bp.unconfirmed) >= maxPooledBuffers {
 		return
 	}
-	*h = withheld{text: h.text[:0], writes: h.writes[:0]}
-	sp.withheld = append(sp.withheld, h)
+	*q = unconfirmedReplies{buf: q.buf[:0], writes: q.writes[:0]}
+	bp.unconfirmed = append(bp.unconfirmed, q)
 }
 
-// join appends p to b, which may be nil.
-func (sp *spare) join(b, p []byte) []byte {
-	if b == nil && len(p) <= smallBuffer {
-		if n := len(sp.bytes); n > 0 {
-			b = sp.bytes[n-1]
-			sp.bytes = sp.bytes[:n-1]
+// appendTo appends p to b, which may be nil.
+func (bp *bufferPool) appendTo(b, p []byte) []byte {
+	if b == nil && len(p) <= smallBufferSize {
+		if n := len(bp.bytes); n > 0 {
+			b = bp.bytes[n-1]
+			bp.bytes = bp.bytes[:n-1]
 		} else {
-			b = make([]byte, 0, smallBuffer)
+			b = make([]byte, 0, smallBufferSize)
 		}
 	}
 	return append(b, p...)
 }
 
 // put keeps a buffer for reuse. It returns nil, for the owner to store in its place.
-func (sp *spare) put(b []byte) []byte {
-	if cap(b) == smallBuffer && len(sp.bytes) < spareMost {
-		sp.bytes = append(sp.bytes, b[:0])
+func (bp *bufferPool) put(b []byte) []byte {
+	if cap(b) == smallBufferSize && len(bp.bytes) < maxPooledBuffers {
+		bp.bytes = append(bp.bytes, b[:0])
 	}
 	return nil
 }
 
-// fit returns b, in a smaller buffer if it takes little of its own.
-func (sp *spare) fit(b []byte) []byte {
+// shrink returns b, in a smaller buffer if it takes little of its own.
+func (bp *bufferPool) shrink(b []byte) []byte {
 	switch {
 	case len(b) == 0:
-		return sp.put(b)
-	case cap(b) > smallBuffer && len(b) < cap(b)/4:
-		return sp.join(nil, b)
+		return bp.put(b)
+	case cap(b) > smallBufferSize && len(b) < cap(b)/4:
+		return bp.appendTo(nil, b)
 	}
 	return b
 }
 
-// rest returns b without its first n bytes. Bounds count the length of such a buffer, so it is
+// trimFront returns b without its first n bytes. Bounds count the length of such a buffer, so it is
 // replaced if more than a quarter of it would be unused.
-func (sp *spare) rest(b []byte, n int) []byte {
-	if left := len(b) - n; cap(b) > spareLog && left < cap(b)-cap(b)/4 {
-		return sp.join(nil, b[n:])
+func (bp *bufferPool) trimFront(b []byte, n int) []byte {
+	if remaining := len(b) - n; cap(b) > maxPooledBufferSize && remaining < cap(b)-cap(b)/4 {
+		return bp.appendTo(nil, b[n:])
 	}
 	return b[:copy(b, b[n:])]
 }

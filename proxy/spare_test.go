@@ -8,11 +8,11 @@ import (
 // A client that has read most of a large reply must not keep its whole buffer: only the rest
 // counts towards hold.max_bytes.
 func TestRestOfABufferIsFitted(t *testing.T) {
-	var sp spare
+	var sp bufferPool
 	want := bytes.Repeat([]byte("0123456"), 1<<17)
 	for b := bytes.Clone(want); len(b) > 50_000; {
-		b, want = sp.rest(b, 50_000), want[50_000:]
-		if !bytes.Equal(b, want) || cap(b) > len(b)*4/3+spareLog {
+		b, want = sp.trimFront(b, 50_000), want[50_000:]
+		if !bytes.Equal(b, want) || cap(b) > len(b)*4/3+maxPooledBufferSize {
 			t.Fatalf("%d bytes in a buffer of %d, want %d", len(b), cap(b), len(want))
 		}
 	}

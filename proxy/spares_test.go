@@ -77,15 +77,15 @@ const sparesLeft = 4
 func (w *world) leaveSpares(v *sentinel.View) {
 	w.t.Helper()
 	for i, l := range w.p.loops {
-		keys := map[key]bool{}
+		keys := map[poolKey]bool{}
 		for _, on := range w.p.listeners {
-			login := on.login()
-			keys[key{user: login.Username, pass: string(login.Password), proto: 2}] = true
+			login := on.upstreamLogin()
+			keys[poolKey{user: login.Username, pass: string(login.Password), proto: 2}] = true
 		}
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				if slot.s != nil {
-					keys[keyOf(slot.s)] = true
+				if slot.session != nil {
+					keys[sessionKey(slot.session)] = true
 				}
 			}
 		})
@@ -97,22 +97,22 @@ func (w *world) leaveSpares(v *sentinel.View) {
 	}
 }
 
-func (w *world) leaveSpare(l *loop, k key, v *sentinel.View) {
-	o := order{site: l.sites[0], view: v, ctx: w.ctx, proto: k.proto,
-		way: way{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, own: k.own}}
+func (w *world) leaveSpare(l *loop, k poolKey, v *sentinel.View) {
+	o := dialRequest{backend: l.backends[0], view: v, ctx: w.ctx, proto: k.proto,
+		replayPlan: replayPlan{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, isClientLogin: k.isClientLogin}}
 	if k.db != 0 {
 		o.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
-	var res prepared
-	if err := w.p.place(&o, &res); err != nil || res.locked {
+	var res dialResult
+	if err := w.p.connect(&o, &res); err != nil || res.loginRequired {
 		if err == nil {
 			closeFD(res.fd)
 		}
 		return // the master has gone, or wants a login
 	}
 	w.onLoop(l, func(l *loop) {
-		if u := (&upstream{site: o.site, fd: res.fd, id: res.id, tls: res.tls, view: v, proven: res.proven, key: k}); l.hold.adoptUpstream(o, u) {
-			l.places.putSpare(u)
+		if u := (&upstream{backend: o.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(o, u) {
+			l.placement.putSpare(u)
 		}
 	})
 }
@@ -120,14 +120,14 @@ func (w *world) leaveSpare(l *loop, k key, v *sentinel.View) {
 // stateIsThere fails if a session is on an upstream that was not told what its
 // connection has become, or if its numbers of commands do not say how many are due.
 func (w *world) stateIsThere(l *loop) {
-	for s := range l.clients() {
-		if due := uint32(s.record.commands) - s.watch.answered; !s.on.tunnel && (s.pend == nil && due != 0 || s.pend != nil && due != uint32(s.pend.due())) {
-			w.t.Errorf("%d of %d commands are due, and not these: %+v", due, s.record.commands, s.pend)
+	for s := range l.allSessions() {
+		if due := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && due != 0 || s.pending != nil && due != uint32(s.pending.numClientCommands())) {
+			w.t.Errorf("%d of %d commands are due, and not these: %+v", due, s.stats.commands, s.pending)
 		}
-		if s.up == nil || !s.up.usable() || s.plain() {
+		if s.upstream == nil || !s.upstream.usable() || s.hasPlainState() {
 			continue
 		}
-		if s.up.share != nil || s.up.knows != s.state.Version() {
+		if s.upstream.shared != nil || s.upstream.stateVersion != s.state.Version() {
 			w.t.Errorf("a session is on an upstream without its state: %+v", s.state)
 		}
 	}

@@ -13,213 +13,213 @@ import (
 // should not wait for it: new commands use another upstream, and clients whose commands can
 // safely be sent again move there.
 
-// stallTime is how long the command of one client may delay another client. Only tests change
+// stallThreshold is how long the command of one client may delay another client. Only tests change
 // it, if they need a connection to stay blocked.
-var stallTime = 50 * time.Millisecond
+var stallThreshold = 50 * time.Millisecond
 
 const (
-	// heldTime is how long writers share blocked connections when all writes seem to be
+	// pausedWriteTimeout is how long writers share blocked connections when all writes seem to be
 	// delayed, before they try another one.
-	heldTime = time.Second
-	// mostHeld is how many connections must each be blocked by a write for that.
-	mostHeld = 4
+	pausedWriteTimeout = time.Second
+	// maxPausedUpstreams is how many connections must each be blocked by a write for that.
+	maxPausedUpstreams = 4
 )
 
-// stalled reports whether the first reply is overdue.
-func (sh *sharing) stalled(now time.Time) bool { return sh.overdue(now, stallTime) }
+// isStalled reports whether the first reply is overdue.
+func (sh *sharedState) isStalled(now time.Time) bool { return sh.isOverdue(now, stallThreshold) }
 
-func (sh *sharing) overdue(now time.Time, by time.Duration) bool {
-	return !sh.owners.empty() && now.Sub(sh.progress) > by
+func (sh *sharedState) isOverdue(now time.Time, threshold time.Duration) bool {
+	return !sh.replyOrder.empty() && now.Sub(sh.lastProgressAt) > threshold
 }
 
-// stuck reports whether data on a shared upstream does not reach the node. A client that
+// isStuck reports whether data on a shared upstream does not reach the node. A client that
 // reconnects through another holdfast may repeat its write there and continue; the first write
 // must not arrive after that, when the network recovers.
-func (u *upstream) stuck(now time.Time) bool {
-	return u.share != nil && u.share.stalled(now) && notTaken(u.fd) > 0
+func (u *upstream) isStuck(now time.Time) bool {
+	return u.shared != nil && u.shared.isStalled(now) && unackedBytes(u.fd) > 0
 }
 
-// mostRetries is how often TCP sends data again, within three seconds, before a connection may be given
-// up. boundSilence gives up any connection, but later.
-const mostRetries = 4
+// maxTCPRetransmits is how often TCP sends data again, within three seconds, before a connection may be given
+// up. setTCPUserTimeout gives up any connection, but later.
+const maxTCPRetransmits = 4
 
-const forgottenOnTheWay = "no data gets through, while the node answers on new connections"
+const reasonBlackholed = "no data gets through, while the node answers on new connections"
 
-// forgotten reports whether data gets through to the node on new connections, and not on this one, which
+// isBlackholed reports whether data gets through to the node on new connections, and not on this one, which
 // has been silent since then: a firewall was restarted, or this machine has another address now.
-func (u *upstream) forgotten(since time.Time) bool {
-	return retries(u.fd) >= mostRetries && u.site.m.tracker.Affirmed(u.view, since.Add(time.Second))
+func (u *upstream) isBlackholed(since time.Time) bool {
+	return tcpRetransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.Affirmed(u.view, since.Add(time.Second))
 }
 
-// idle reports whether no session uses the upstream.
-func (sh *sharing) idle() bool { return len(sh.members) == 0 && sh.owners.empty() }
+// isIdle reports whether no session uses the upstream.
+func (sh *sharedState) isIdle() bool { return len(sh.members) == 0 && sh.replyOrder.empty() }
 
-// strained reports whether a session with nothing outstanding should choose another upstream: a
+// shouldAvoid reports whether a session with nothing outstanding should choose another upstream: a
 // command blocks this one, or this one was only added because the first was blocked, and the
 // first is free again.
-func (u *upstream) strained(now time.Time) bool {
-	sh := u.share
-	switch first := sh.trunk.ups[0]; sh.trunk.key.lane {
-	case laneOpen:
-		return sh.stalled(now) || u != first && !first.share.stalled(now)
+func (u *upstream) shouldAvoid(now time.Time) bool {
+	sh := u.shared
+	switch first := sh.pool.upstreams[0]; sh.pool.key.lane {
+	case laneDefault:
+		return sh.isStalled(now) || u != first && !first.shared.isStalled(now)
 	case laneWrites:
-		return sh.stalled(now)
+		return sh.isStalled(now)
 	}
 	return false // each session has an upstream to itself
 }
 
-// progressed records a reply.
-func (l *links) progressed(u *upstream) {
-	u.share.progress, u.share.answered, u.site.heard = l.now, true, l.now
+// recordProgress records a reply.
+func (l *upstreamIO) recordProgress(u *upstream) {
+	u.shared.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
 }
 
-// watch adds a shared upstream to the watched ones while replies are due.
-func (l *links) watch(u *upstream) {
-	if !u.watched && !u.share.owners.empty() {
+// watchShared adds a shared upstream to the watched ones while replies are due.
+func (l *upstreamIO) watchShared(u *upstream) {
+	if !u.watched && !u.shared.replyOrder.empty() {
 		u.watched = true
 		l.watched = append(l.watched, u)
-		l.armWithin(stallTime)
+		l.scheduleTick(stallThreshold)
 	}
 }
 
-// receivedWithin is how long it may take until a node has received what was written.
-const receivedWithin = time.Second
+// deliveryTimeout is how long it may take until a node has received what was written.
+const deliveryTimeout = time.Second
 
-// watchOwn adds a session's own upstream, on which something was written.
-func (l *links) watchOwn(u *upstream) {
+// watchExclusive adds a session's own upstream, on which something was written.
+func (l *upstreamIO) watchExclusive(u *upstream) {
 	if !u.watched {
 		u.watched = true
 		l.watched = append(l.watched, u)
-		l.armWithin(receivedWithin)
+		l.scheduleTick(deliveryTimeout)
 	}
 }
 
-// lookAtOwn gives up a session's own upstream if it was forgotten on the way. Its node may take any time
+// checkExclusive gives up a session's own upstream if it was forgotten on the way. Its node may take any time
 // to answer, but not to receive a command.
-func (l *links) lookAtOwn(u *upstream) {
-	if l.slots[u.fd].u != u || u.s == nil || u.s.pend == nil {
+func (l *upstreamIO) checkExclusive(u *upstream) {
+	if l.slots[u.fd].upstream != u || u.session == nil || u.session.pending == nil {
 		return
 	}
-	since := u.s.sent.at
-	if tried := l.now.Add(-2 * receivedWithin); tried.Before(since) {
-		since = tried // its client goes on sending
+	since := u.session.lastSend.at
+	if cutoff := l.now.Add(-2 * deliveryTimeout); cutoff.Before(since) {
+		since = cutoff // its client goes on sending
 	}
 	switch {
-	case l.now.Sub(u.heard) < receivedWithin:
-		l.watchOwn(u)
-	case u.forgotten(since):
-		l.answers.lost(u, forgottenOnTheWay)
-	case retries(u.fd) > 0:
-		l.watchOwn(u)
-		l.probe(u)
-	case l.now.Sub(u.s.sent.at) < receivedWithin:
-		l.watchOwn(u)
+	case l.now.Sub(u.lastReadAt) < deliveryTimeout:
+		l.watchExclusive(u)
+	case u.isBlackholed(since):
+		l.replies.onUpstreamLost(u, reasonBlackholed)
+	case tcpRetransmits(u.fd) > 0:
+		l.watchExclusive(u)
+		l.probeIfSilent(u)
+	case l.now.Sub(u.session.lastSend.at) < deliveryTimeout:
+		l.watchExclusive(u)
 	}
 }
 
-// lookAtWatched handles those that are blocked.
-func (l *links) lookAtWatched() {
-	for _, site := range l.sites {
-		site.writesHeld = false
+// checkWatched handles those that are blocked.
+func (l *upstreamIO) checkWatched() {
+	for _, backend := range l.backends {
+		backend.writesPaused = false
 	}
 	watched := l.watched
 	l.watched = nil
 	for _, u := range watched {
 		u.watched = false
-		if u.share == nil {
-			l.lookAtOwn(u)
+		if u.shared == nil {
+			l.checkExclusive(u)
 			continue
 		}
-		switch l.watch(u); {
-		case !u.share.stalled(l.now):
-			l.verify(u)
-		case u.forgotten(u.share.progress):
-			l.places.thin(u.site, true) // these are as old
-			l.answers.lost(u, forgottenOnTheWay)
+		switch l.watchShared(u); {
+		case !u.shared.isStalled(l.now):
+			l.sendOrderCheck(u)
+		case u.isBlackholed(u.shared.lastProgressAt):
+			l.placement.pruneSpares(u.backend, true) // these are as old
+			l.replies.onUpstreamLost(u, reasonBlackholed)
 		default:
-			l.armWithin(beat)
-			l.letGo(u)
-			l.suspect(u)
+			l.scheduleTick(tickInterval)
+			l.rerouteStalled(u)
+			l.probeIfOverdue(u)
 		}
 	}
 }
 
-// silentTime is how long a node may answer on no connection before it is probed.
-const silentTime = 100 * time.Millisecond
+// silenceThreshold is how long a node may answer on no connection before it is probed.
+const silenceThreshold = 100 * time.Millisecond
 
-// suspect has a node probed at once if it owes a reply and answers on no connection.
-func (l *links) suspect(u *upstream) {
-	if u.share.overdue(l.now, silentTime) {
-		l.probe(u)
+// probeIfOverdue has a node probed at once if it owes a reply and answers on no connection.
+func (l *upstreamIO) probeIfOverdue(u *upstream) {
+	if u.shared.isOverdue(l.now, silenceThreshold) {
+		l.probeIfSilent(u)
 	}
 }
 
-// probe asks the tracker once to probe a node that has answered on no connection lately.
-func (l *links) probe(u *upstream) {
-	site := u.site
-	if l.now.Sub(site.heard) < silentTime || site.asked.Equal(site.heard) {
+// probeIfSilent asks the tracker once to probe a node that has answered on no connection lately.
+func (l *upstreamIO) probeIfSilent(u *upstream) {
+	backend := u.backend
+	if l.now.Sub(backend.lastReplyAt) < silenceThreshold || backend.silenceReportedFor.Equal(backend.lastReplyAt) {
 		return
 	}
-	site.asked = site.heard
-	site.m.tracker.Doubt(u.view, fmt.Sprintf("answers nobody for %v", silentTime))
+	backend.silenceReportedFor = backend.lastReplyAt
+	backend.master.tracker.Doubt(u.view, fmt.Sprintf("answers nobody for %v", silenceThreshold))
 }
 
-// letGo moves sessions to another upstream if they wait behind the command of another session
+// rerouteStalled moves sessions to another upstream if they wait behind the command of another session
 // and their own commands may be sent again. As long as it is unknown whether only this
 // connection is blocked or the whole node is busy, a single session moves ahead to find out.
-func (l *links) letGo(u *upstream) {
-	sh := u.share
-	first := sh.owners.next()
-	alone := u.site.heard.Sub(sh.progress) > stallTime
-	if alone && first.up == u && sh.trunk.key.lane != laneScripts && u.site.m.route(first.pend.command()).Pauses {
-		u.site.writesHeld = true
+func (l *upstreamIO) rerouteStalled(u *upstream) {
+	sh := u.shared
+	first := sh.replyOrder.next()
+	onlyThisConn := u.backend.lastReplyAt.Sub(sh.lastProgressAt) > stallThreshold
+	if onlyThisConn && first.upstream == u && sh.pool.key.lane != laneScripts && u.backend.master.route(first.pending.currentCommand()).Pauses {
+		u.backend.writesPaused = true
 	}
-	if sh.freed.Equal(sh.progress) || !alone && sh.scouted.Equal(sh.progress) {
+	if sh.reroutedAllAt.Equal(sh.lastProgressAt) || !onlyThisConn && sh.reroutedOneAt.Equal(sh.lastProgressAt) {
 		return
 	}
-	if alone {
-		sh.freed = sh.progress // no session joins a stalled upstream
+	if onlyThisConn {
+		sh.reroutedAllAt = sh.lastProgressAt // no session joins a stalled upstream
 	}
-	for _, s := range sh.behind(u) {
-		if s.up != u || s == first || !s.pend.movable(s.site.m) {
+	for _, s := range sh.activeSessions(u) {
+		if s.upstream != u || s == first || !s.pending.canResendAll(s.backend.master) {
 			continue
 		}
-		l.answers.moveOn(s)
-		if !alone {
-			sh.scouted = sh.progress
+		l.replies.recoverAndDetach(s)
+		if !onlyThisConn {
+			sh.reroutedOneAt = sh.lastProgressAt
 			break
 		}
 	}
-	sh.owners.disown(u)
+	sh.replyOrder.discardDetached(u)
 }
 
-// behind returns the sessions with commands in flight or to be written.
-func (sh *sharing) behind(u *upstream) (all []*session) {
-	for _, r := range sh.owners.runs[sh.owners.head:] {
-		all = append(all, r.s)
+// activeSessions returns the sessions with commands in flight or to be written.
+func (sh *sharedState) activeSessions(u *upstream) (sessions []*session) {
+	for _, run := range sh.replyOrder.runs[sh.replyOrder.head:] {
+		sessions = append(sessions, run.session)
 	}
 	for _, w := range sh.writers {
 		if w.valid(u) {
-			all = append(all, w.s)
+			sessions = append(sessions, w.session)
 		}
 	}
-	return all
+	return sessions
 }
 
-// movable reports whether everything that a session has outstanding may be sent again.
-func (p *pending) movable(m *master) bool {
-	if p == nil || len(p.begunRest()) > 0 {
+// canResendAll reports whether everything that a session has outstanding may be sent again.
+func (p *pendingQueue) canResendAll(m *master) bool {
+	if p == nil || len(p.partialRemainder()) > 0 {
 		return false
 	}
-	at := p.off
-	return !slices.ContainsFunc(p.q[p.head:p.begun], func(e entry) bool {
+	at := p.headOff
+	return !slices.ContainsFunc(p.entries[p.head:p.firstUnsent], func(e pendingEntry) bool {
 		cmd := p.log[at : at+int(e.size)]
 		at += len(cmd)
 		switch {
 		case e.kind == command.Answer, e.kind == command.Own, e.kind.Resendable(cmd):
 			return false
 		}
-		r := m.route(cmd)
-		return e.kind != command.Plain || e.flag != 0 || !r.Reads || r.Pauses
+		route := m.route(cmd)
+		return e.kind != command.Plain || e.flags != 0 || !route.Reads || route.Pauses
 	})
 }

@@ -18,7 +18,7 @@ func (w *world) stalledAre(n int) {
 	eventually(w.t, fmt.Sprint(n, " shared upstreams to be held up"), func() bool {
 		stalled := 0
 		w.upstreamsOf(func(u *upstream) {
-			if u.share.stalled(time.Now()) {
+			if u.shared.isStalled(time.Now()) {
 				stalled++
 			}
 		})
@@ -55,7 +55,7 @@ func TestNobodyWaitsBehindAStranger(t *testing.T) {
 		}
 		busy := 0
 		w.upstreamsOf(func(u *upstream) {
-			if len(u.share.members) > 1 { // those that said PING once and no more stay where they were
+			if len(u.shared.members) > 1 { // those that said PING once and no more stay where they were
 				busy++
 			}
 		})
@@ -145,7 +145,9 @@ func TestReadsGoOnWhileWritesArePaused(t *testing.T) {
 				}
 				eventually(t, "all answers that are to come to be overdue", func() bool {
 					overdue := true
-					w.upstreamsOf(func(u *upstream) { overdue = overdue && (u.share.owners.empty() || u.share.stalled(time.Now())) })
+					w.upstreamsOf(func(u *upstream) {
+						overdue = overdue && (u.shared.replyOrder.empty() || u.shared.isStalled(time.Now()))
+					})
 					return overdue
 				})
 			}

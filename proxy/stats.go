@@ -13,34 +13,34 @@ import (
 	"holdfast/proxy/command"
 )
 
-// stat is what a loop counts, besides refused commands and closed connections.
-type stat int
+// counterID is what a loop counts, besides refused commands and closed connections.
+type counterID int
 
 const (
-	statAccepted stat = iota
+	statAccepted counterID = iota
 	statAnswered
-	statCutCommands
+	statCommandsCut
 	statResent
 	statBytesIn
 	statBytesOut
-	statUpstreams
+	statUpstreamsOpened
 	statUpstreamsLost
 	statAttachFailed
-	statDenied
-	statUnexpected
+	statRoleDenied
+	statUnexpectedReplies
 	statHandedOver // accepted here, answered by a successor
 	statTakenOver  // accepted by a predecessor
 	statUnconfirmed
-	statCount
+	numCounters
 )
 
-// refused is why holdfast answered a command with an error of its own.
-type refused int
+// refuseReason is why holdfast answered a command with an error of its own.
+type refuseReason int
 
 const (
-	refusedUncertain refused = iota
+	refusedUncertain refuseReason = iota
 	refusedExpired
-	refusedCrowded
+	refusedHoldBytes
 	refusedBusy
 	refusedTooLarge
 	refusedPolicy
@@ -48,56 +48,56 @@ const (
 	refusedAuth
 	refusedProtocol
 	refusedUnreplicated
-	refusedCount
+	numRefuseReasons
 )
 
 // String returns the reason as a metric label.
-func (r refused) String() string {
+func (r refuseReason) String() string {
 	return [...]string{"uncertain", "expired", "hold_bytes", "busy", "too_large", "policy", "moved", "auth", "protocol", "unreplicated"}[r]
 }
 
-// cut is why holdfast or the client ended a connection.
-type cut int
+// closeReason is why holdfast or the client ended a connection.
+type closeReason int
 
 const (
-	cutNone      cut = iota // a regular end: QUIT, or the client closed with nothing due
-	cutClient               // the client went away with commands unanswered
-	cutSlow                 // it did not read, and too much was kept for it
-	cutHalfReply            // it had received a part of a reply that cannot be completed
-	cutState                // the state of its connection cannot be restored
-	cutLogin                // the new master refuses its login
-	cutStray                // a reply came that no command had asked for
-	cutTunnel               // a tunnel cannot continue on another connection
-	cutDrain                // holdfast is stopping, and the client was at rest
-	cutDeadline             // holdfast is stopping, and the client was not at rest in time
-	cutWeb                  // it spoke HTTP
-	cutAddress              // the address that it was connected to has left this machine
-	cutCrowded              // the master accepts no more clients, and others share a connection
-	cutKilled               // another client or an operator closed it
-	cutServer               // a healthy master closed its connection
-	cutCount
+	closeNone           closeReason = iota // a regular end: QUIT, or the client closed with nothing due
+	closeClientGone                        // the client went away with commands unanswered
+	closeSlowClient                        // it did not read, and too much was kept for it
+	closePartialReply                      // it had received a part of a reply that cannot be completed
+	closeStateLost                         // the state of its connection cannot be restored
+	closeLoginRefused                      // the new master refuses its login
+	closeStrayReply                        // a reply came that no command had asked for
+	closeTunnelLost                        // a tunnel cannot continue on another connection
+	closeDrained                           // holdfast is stopping, and the client was at rest
+	closeDrainDeadline                     // holdfast is stopping, and the client was not at rest in time
+	closeHTTPRequest                       // it spoke HTTP
+	closeAddressRemoved                    // the address that it was connected to has left this machine
+	closeMaxClients                        // the master accepts no more clients, and others share a connection
+	closeKilled                            // another client or an operator closed it
+	closeByServer                          // a healthy master closed its connection
+	numCloseReasons
 )
 
 // String returns the reason as a metric label.
-func (c cut) String() string {
+func (c closeReason) String() string {
 	return [...]string{"done", "client", "slow", "half_reply", "state", "login", "stray_reply", "tunnel", "drain", "drain_deadline", "http", "address", "maxclients", "killed", "server"}[c]
 }
 
-// counts are written by one loop and may be read by any goroutine.
-type counts struct {
-	stats    [statCount]atomic.Uint64
-	refusals [refusedCount]atomic.Uint64
-	failures [len(codes)]atomic.Uint64
-	cuts     [cutCount]atomic.Uint64
-	pins     [command.PinCount]atomic.Uint64
-	pinned   [command.PinCount]atomic.Int64 // the present number; command.PinNone and command.PinMode are not counted
-	held     durations.Histogram            // waits for a master
+// backendCounters are written by one loop and may be read by any goroutine.
+type backendCounters struct {
+	values        [numCounters]atomic.Uint64
+	refused       [numRefuseReasons]atomic.Uint64
+	errorReplies  [len(errorCodes)]atomic.Uint64
+	closed        [numCloseReasons]atomic.Uint64
+	pins          [command.PinCount]atomic.Uint64
+	pinned        [command.PinCount]atomic.Int64 // the present number; command.PinNone and command.PinMode are not counted
+	holdDurations durations.Histogram            // waits for a master
 }
 
-func (c *counts) add(s stat, n int) { c.stats[s].Add(uint64(n)) }
-func (c *counts) refuse(r refused)  { c.refusals[r].Add(1) }
-func (c *counts) cut(why cut)       { c.cuts[why].Add(1) }
-func (c *counts) get(s stat) uint64 { return c.stats[s].Load() }
+func (c *backendCounters) add(s counterID, n int)       { c.values[s].Add(uint64(n)) }
+func (c *backendCounters) addRefused(r refuseReason)    { c.refused[r].Add(1) }
+func (c *backendCounters) addClosed(reason closeReason) { c.closed[reason].Add(1) }
+func (c *backendCounters) get(s counterID) uint64       { return c.values[s].Load() }
 
 // Stats is a snapshot for the status page and the metrics.
 type Stats struct {
@@ -127,27 +127,27 @@ type Bound struct {
 	Limit int64  `json:"limit"`
 }
 
-// level is how many bytes a loop keeps for its clients. The loop updates it when asked, together
+// memoryUsage is how many bytes a loop keeps for its clients. The loop updates it when asked, together
 // with site.told and traffic.told.
-type level struct {
-	asked                     atomic.Bool
+type memoryUsage struct {
+	updatePending             atomic.Bool
 	waiting, unread, sessions atomic.Int64
 }
 
-// note asks the loop to update its level; the next snapshot shows it.
-func (l *loop) note() {
-	if l.level.asked.CompareAndSwap(false, true) {
+// publishStats asks the loop to update its level; the next snapshot shows it.
+func (l *loop) publishStats() {
+	if l.usage.updatePending.CompareAndSwap(false, true) {
 		l.post(func(l *loop) {
-			l.level.waiting.Store(int64(l.hold.heldBytes))
-			l.level.unread.Store(int64(l.unread))
-			l.level.sessions.Store(int64(l.kept))
-			for _, site := range l.sites {
-				site.told.Store(new(site.times))
+			l.usage.waiting.Store(int64(l.hold.heldBytes))
+			l.usage.unread.Store(int64(l.outputBytes))
+			l.usage.sessions.Store(int64(l.retainedBytes))
+			for _, backend := range l.backends {
+				backend.publishedLatency.Store(new(backend.latency))
 			}
 			for _, t := range l.traffic {
-				t.told.Store(new(t.Traffic))
+				t.published.Store(new(t.Traffic))
 			}
-			l.level.asked.Store(false)
+			l.usage.updatePending.Store(false)
 		})
 	}
 }
@@ -158,16 +158,16 @@ func (p *Proxy) bounds() []Bound {
 	unread := Bound{Name: "unread_bytes", Key: "hold.max_bytes"}
 	sessions := Bound{Name: "session_bytes", Key: "hold.max_bytes"}
 	for _, l := range p.loops {
-		waiting.Used, waiting.Limit = waiting.Used+l.level.waiting.Load(), waiting.Limit+int64(p.holdBytes)
-		unread.Used, unread.Limit = unread.Used+l.level.unread.Load(), unread.Limit+int64(p.unreadBytes)
-		sessions.Used, sessions.Limit = sessions.Used+l.level.sessions.Load(), sessions.Limit+int64(p.mostKept())
-		l.note()
+		waiting.Used, waiting.Limit = waiting.Used+l.usage.waiting.Load(), waiting.Limit+int64(p.maxHeldBytes)
+		unread.Used, unread.Limit = unread.Used+l.usage.unread.Load(), unread.Limit+int64(p.maxOutputBytes)
+		sessions.Used, sessions.Limit = sessions.Used+l.usage.sessions.Load(), sessions.Limit+int64(p.maxRetainedBytes())
+		l.publishStats()
 	}
-	return []Bound{p.files.clientBound(), p.files.bound(), waiting, unread, sessions}
+	return []Bound{p.fds.clientBound(), p.fds.fdBound(), waiting, unread, sessions}
 }
 
-// mostFiles returns how many files may be open; 0 if that is unknown.
-func mostFiles() int64 {
+// rlimitNoFile returns how many files may be open; 0 if that is unknown.
+func rlimitNoFile() int64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
 		return 0
@@ -253,26 +253,26 @@ func (p *Proxy) Stats() Stats {
 	st := Stats{Totals: Totals{
 		Draining:    p.draining.Load(),
 		Clients:     int(p.clients.Load()),
-		Via:         p.via.now(),
+		Via:         p.relayedClients.snapshot(),
 		Relays:      int(p.relays.Load()),
 		Upstreams:   int(p.upstreams.Load()),
-		Shared:      int(p.shared.Load()),
+		Shared:      int(p.sharedUpstreams.Load()),
 		Connections: p.accepted.Load(),
-		TurnedAway:  p.turnedAway.Load(),
+		TurnedAway:  p.rejected.Load(),
 		Bounds:      p.bounds(),
 	}}
-	for _, on := range p.listeners {
-		ls := on.stats()
-		ls.MaxWait = on.maxWait().Seconds()
+	for _, lis := range p.listeners {
+		ls := lis.stats()
+		ls.MaxWait = lis.maxWait().Seconds()
 		st.Listeners = append(st.Listeners, ls)
 	}
 	for _, m := range p.masters {
 		ms := MasterStats{Name: m.name, Waiting: int(m.waiting.Load()), MaxWait: p.maxWait(m).Seconds(), Counters: p.counters(m)}
-		ms.Trouble, ms.Barred, ms.Carried = m.history()
-		ms.Reads = m.readStats()
-		for _, on := range p.listeners {
-			if on.master == m {
-				ms.Clients += int(on.clients.Load())
+		ms.Trouble, ms.Barred, ms.Carried = m.troubleAndFailovers()
+		ms.Reads = m.replicaReadStats()
+		for _, lis := range p.listeners {
+			if lis.master == m {
+				ms.Clients += int(lis.clients.Load())
 			}
 		}
 		st.Masters = append(st.Masters, ms)
@@ -284,66 +284,66 @@ func (p *Proxy) Stats() Stats {
 func (p *Proxy) counters(m *master) Counters {
 	c := Counters{Refused: map[string]uint64{}, Failed: map[string]uint64{}, Closed: map[string]uint64{}, Pins: map[string]uint64{}, Pinned: map[string]int{}}
 	for _, l := range p.loops {
-		c.sum(&l.sites[m.index].count)
-		if told := l.sites[m.index].told.Load(); told != nil {
-			c.Whole.Join(told.whole)
-			c.Node.Join(told.node)
+		c.addFrom(&l.backends[m.index].counters)
+		if latency := l.backends[m.index].publishedLatency.Load(); latency != nil {
+			c.Whole.Join(latency.total)
+			c.Node.Join(latency.node)
 		}
 	}
-	settled := c.Answered + c.Cut + c.HandedOver
+	completed := c.Answered + c.Cut + c.HandedOver
 	for _, n := range c.Refused {
-		settled += n
+		completed += n
 	}
-	if all := c.Accepted + c.TakenOver; all > settled {
-		c.InFlight = all - settled
+	if all := c.Accepted + c.TakenOver; all > completed {
+		c.InFlight = all - completed
 	}
 	c.fillDeprecated()
 	return c
 }
 
-func (c *Counters) sum(of *counts) {
+func (c *Counters) addFrom(from *backendCounters) {
 	// Settled commands are read before accepted ones, so that a snapshot never shows more
 	// answers than commands.
-	c.Answered += of.get(statAnswered)
-	c.Cut += of.get(statCutCommands)
-	c.HandedOver += of.get(statHandedOver)
-	for r := refused(0); r < refusedCount; r++ {
-		c.Refused[r.String()] += of.refusals[r].Load()
+	c.Answered += from.get(statAnswered)
+	c.Cut += from.get(statCommandsCut)
+	c.HandedOver += from.get(statHandedOver)
+	for r := refuseReason(0); r < numRefuseReasons; r++ {
+		c.Refused[r.String()] += from.refused[r].Load()
 	}
-	for i, code := range codes {
-		c.Failed[code] += of.failures[i].Load()
+	for i, code := range errorCodes {
+		c.Failed[code] += from.errorReplies[i].Load()
 	}
-	for why := cutNone; why < cutCount; why++ {
-		c.Closed[why.String()] += of.cuts[why].Load()
+	for reason := closeNone; reason < numCloseReasons; reason++ {
+		c.Closed[reason.String()] += from.closed[reason].Load()
 	}
-	for why := command.PinMode + 1; why < command.PinCount; why++ {
-		c.Pins[why.String()] += of.pins[why].Load()
-		c.Pinned[why.String()] += int(of.pinned[why].Load())
+	for reason := command.PinMode + 1; reason < command.PinCount; reason++ {
+		c.Pins[reason.String()] += from.pins[reason].Load()
+		c.Pinned[reason.String()] += int(from.pinned[reason].Load())
 	}
-	c.Accepted += of.get(statAccepted)
-	c.TakenOver += of.get(statTakenOver)
-	c.Resent += of.get(statResent)
-	c.BytesIn += of.get(statBytesIn)
-	c.BytesOut += of.get(statBytesOut)
-	c.Held.Join(of.held.Counts())
-	c.UpstreamsOpened += of.get(statUpstreams)
-	c.UpstreamsLost += of.get(statUpstreamsLost)
-	c.AttachFailed += of.get(statAttachFailed)
-	c.RoleDenied += of.get(statDenied)
-	c.Unconfirmed += of.get(statUnconfirmed)
-	c.Unexpected += of.get(statUnexpected)
+	c.Accepted += from.get(statAccepted)
+	c.TakenOver += from.get(statTakenOver)
+	c.Resent += from.get(statResent)
+	c.BytesIn += from.get(statBytesIn)
+	c.BytesOut += from.get(statBytesOut)
+	c.Held.Join(from.holdDurations.Counts())
+	c.UpstreamsOpened += from.get(statUpstreamsOpened)
+	c.UpstreamsLost += from.get(statUpstreamsLost)
+	c.AttachFailed += from.get(statAttachFailed)
+	c.RoleDenied += from.get(statRoleDenied)
+	c.Unconfirmed += from.get(statUnconfirmed)
+	c.Unexpected += from.get(statUnexpectedReplies)
 }
 
 // ForGood returns how many clients keep their own upstream for good, and the most frequent
 // reason: they have changed their connection with CLIENT, or used commands of the server that
 // holdfast does not know.
-func (c Counters) ForGood() (why string, n int) {
+func (c Counters) ForGood() (reason string, n int) {
 	for _, p := range []command.Pin{command.PinClient, command.PinUnknown} {
-		if more := c.Pinned[p.String()]; more > n {
-			why, n = p.String(), more
+		if count := c.Pinned[p.String()]; count > n {
+			reason, n = p.String(), count
 		}
 	}
-	return why, n
+	return reason, n
 }
 
 // Reads counts what clients have read from one replica.
@@ -353,32 +353,32 @@ type Reads struct {
 	TooOld   uint64 `json:"too_old"` // discarded, and asked of the master
 }
 
-// readStats returns the counts sorted by address.
-func (m *master) readStats() []Reads {
+// replicaReadStats returns the counts sorted by address.
+func (m *master) replicaReadStats() []Reads {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all := []Reads{}
-	for _, addr := range slices.Sorted(maps.Keys(m.reads)) {
-		c := m.reads[addr]
-		all = append(all, Reads{Address: addr, Answered: c.reads.Load(), TooOld: c.old.Load()})
+	for _, addr := range slices.Sorted(maps.Keys(m.replicaReads)) {
+		c := m.replicaReads[addr]
+		all = append(all, Reads{Address: addr, Answered: c.answered.Load(), TooOld: c.tooOld.Load()})
 	}
 	return all
 }
 
-// readCounts is what loops write for Reads.
-type readCounts struct {
-	reads atomic.Uint64
-	old   atomic.Uint64 // answers that were too old for their client
+// replicaReadCounters is what loops write for Reads.
+type replicaReadCounters struct {
+	answered atomic.Uint64
+	tooOld   atomic.Uint64 // answers that were too old for their client
 }
 
-// readsAt returns the counts of a replica, which the loops share.
-func (m *master) readsAt(addr string) *readCounts {
+// replicaReadCounters returns the counts of a replica, which the loops share.
+func (m *master) replicaReadCounters(addr string) *replicaReadCounters {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c := m.reads[addr]
+	c := m.replicaReads[addr]
 	if c == nil {
-		c = &readCounts{}
-		m.reads[addr] = c
+		c = &replicaReadCounters{}
+		m.replicaReads[addr] = c
 	}
 	return c
 }

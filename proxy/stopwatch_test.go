@@ -34,7 +34,7 @@ func TestClientsAreTimed(t *testing.T) {
 	w.move(b.Addr())
 	c.expect(ok, bulk("2"), bulk("2"))
 	now := w.times()
-	whole, node := now.whole.Since(before.whole), now.node.Since(before.node)
+	whole, node := now.total.Since(before.total), now.node.Since(before.node)
 	held = w.counters().Held.Since(held)
 	if atLeast(whole, wait) != 1 || whole.Count > 2 || atLeast(held, wait) != 1 { // it may then wait again, for a connection of its own
 		t.Errorf("commands took %+v, held %+v", whole, held)
@@ -44,8 +44,8 @@ func TestClientsAreTimed(t *testing.T) {
 	}
 }
 
-func (w *world) times() (all times) {
-	w.onLoop(w.p.loops[0], func(l *loop) { all = l.sites[0].times })
+func (w *world) times() (all latencyStats) {
+	w.onLoop(w.p.loops[0], func(l *loop) { all = l.backends[0].latency })
 	return all
 }
 
@@ -53,7 +53,7 @@ func (w *world) times() (all times) {
 func (w *world) waitingSince() (since time.Time) {
 	since = time.Now()
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for s := range l.clients() {
+		for s := range l.allSessions() {
 			if !s.wait.since.IsZero() {
 				since = s.wait.since
 			}
@@ -70,14 +70,14 @@ func TestWhoIsNotTimed(t *testing.T) {
 	eventually(t, "it to wait", func() bool { return w.counters().InFlight == 1 })
 	other.want(":1\r\n", "RPUSH", "list", "a")
 	c.expect("*2\r\n" + bulk("list") + bulk("a"))
-	if n := w.times().whole.Count; n != 1 {
+	if n := w.times().total.Count; n != 1 {
 		t.Errorf("%d were timed, and RPUSH is one", n)
 	}
 	c.cmd("CLIENT", "REPLY", "OFF")
 	c.cmd("SET", "k", "1")
 	c.want(ok, "CLIENT", "REPLY", "ON")
 	c.want(bulk("1"), "GET", "k")
-	if n := w.times().whole.Count; n != 3 {
+	if n := w.times().total.Count; n != 3 {
 		t.Errorf("%d were timed; two more have an answer that is heard", n)
 	}
 }

@@ -30,9 +30,9 @@ func files(t *testing.T) map[string]*ast.File {
 // holdfast's own questions about them.
 func TestCommandsReachNodesThroughOneDoor(t *testing.T) {
 	writers := map[string][]string{
-		"writeTo":  {"pose", "submit", "write"},
-		"rawWrite": {"farewell", "welcome", "write", "writeTo"}, // the end of TLS; clients
-		"Write":    {"seal"},                                    // TLS in memory
+		"writeTo":  {"sendAckRequest", "submit", "write"},
+		"rawWrite": {"admit", "sendCloseNotify", "write", "writeClient", "writeTo"}, // the end of TLS; clients
+		"Write":    {"encrypt"},                                                     // TLS in memory
 	}
 	callers := map[string][]string{}
 	for _, file := range files(t) {
@@ -62,7 +62,7 @@ func TestCommandsReachNodesThroughOneDoor(t *testing.T) {
 func TestFlagsAreSetInFewPlaces(t *testing.T) {
 	flags := map[string][]string{} // the files that set them
 	all := files(t)
-	for _, name := range []string{"session.go", "intake.go", "outlet.go", "upstream.go"} {
+	for _, name := range []string{"session.go", "session_input.go", "session_output.go", "upstream.go"} {
 		ast.Inspect(all[name], func(n ast.Node) bool {
 			if of, ok := n.(*ast.StructType); ok {
 				for _, f := range of.Fields.List {
@@ -100,7 +100,7 @@ func TestFlagsAreSetInFewPlaces(t *testing.T) {
 
 // TestEachPartOfALoopChangesItsOwnState: a method of another part, or of the loop, calls it.
 func TestEachPartOfALoopChangesItsOwnState(t *testing.T) {
-	parts := []string{"requests", "local", "places", "hold", "links", "reads", "answers"}
+	parts := []string{"requests", "local", "placement", "hold", "upstreams", "replicas", "replies"}
 	for name, file := range files(t) {
 		check := func(to ast.Expr) {
 			field, ok := to.(*ast.SelectorExpr)

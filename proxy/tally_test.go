@@ -63,7 +63,7 @@ func TestAnswersOutOfStep(t *testing.T) {
 				right[i].Store(0)
 			}
 			eventually(t, "right answers again", allRight)
-			w.p.loops[0].sites[0].count.add(statUnexpected, -1) // it was wanted
+			w.p.loops[0].backends[0].counters.add(statUnexpectedReplies, -1) // it was wanted
 		})
 	}
 }
@@ -77,9 +77,9 @@ func TestDataAreNoIntroduction(t *testing.T) {
 	readers[0].want(ok, "SET", "k", "0")
 	var id uint64
 	w.onLoop(w.p.loops[0], func(l *loop) {
-		for s := range l.clients() {
-			if s.up != nil {
-				id = s.up.id
+		for s := range l.allSessions() {
+			if s.upstream != nil {
+				id = s.upstream.id
 			}
 		}
 	})

@@ -81,11 +81,11 @@ func TestSilentHandshakeIsBounded(t *testing.T) {
 		t.Errorf("%d failures are counted in a drain", n)
 	}
 
-	k, err := newTLSAcceptor(serverTLS(), newAdmission())
+	k, err := newTLSAcceptor(serverTLS(), newTLSLimits())
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.limit = 50 * time.Millisecond
+	k.timeout = 50 * time.Millisecond
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestSilentHandshakeIsBounded(t *testing.T) {
 	if nc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, from, err := k.shake(t.Context(), fd)
+	_, from, err := k.handshake(t.Context(), fd)
 	if from != half.nc.LocalAddr().String() {
 		t.Errorf("the client is %q", from)
 	}
@@ -408,8 +408,8 @@ func (o *told) until(want string) error {
 // TestManyHandshakesAtOnce take their turns, and silent ones take none.
 func TestManyHandshakesAtOnce(t *testing.T) {
 	w := newWorld(t, realRedis(t).Addr, overTLS)
-	k := w.p.admission.calculating
-	for range k.most + 2 { // greeted, they say nothing more
+	k := w.p.tlsLimits.cpu
+	for range k.maxActive + 2 { // greeted, they say nothing more
 		c := rawTo(t, w.addr)
 		go tls.Client(&mute{Conn: c.tcp()}, clientTLS()).Handshake()
 	}
@@ -422,9 +422,9 @@ func TestManyHandshakesAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	var taken []*caller
-	for range k.most { // all turns are taken, and so given back before: a client waits until its time is over
-		c, err := k.enter(t.Context(), sourceOf("192.0.2.1:1"), nil)
+	var taken []*ticket
+	for range k.maxActive { // all turns are taken, and so given back before: a client waits until its time is over
+		c, err := k.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -437,7 +437,7 @@ func TestManyHandshakesAtOnce(t *testing.T) {
 		t.Errorf("without a turn: %v", err)
 	}
 	for _, c := range taken {
-		c.leave()
+		c.release()
 	}
 	w.dial().want(pong, "PING")
 }

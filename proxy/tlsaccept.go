@@ -18,36 +18,36 @@ import (
 // waits for its client and calculates for a millisecond, and a loop may do neither.
 // limits.max_clients and the limit of open files bound their number.
 type tlsAcceptor struct {
-	keys      *config.Keys
-	admission *admission
-	under     sync.WaitGroup
-	limit     time.Duration // for one handshake
+	keys       *config.Keys
+	limits     *tlsLimits
+	handshakes sync.WaitGroup
+	timeout    time.Duration // for one handshake
 
-	mu     sync.Mutex // guards what follows
-	cfg    *tls.Config
-	held   *config.Held // the files that cfg was made from
-	failed TLS
-	talk   loglimit.Limit
+	mu       sync.Mutex // guards what follows
+	cfg      *tls.Config
+	certs    *config.Held // the files that cfg was made from
+	failures TLS
+	logLimit loglimit.Limit
 }
 
-// admission limits the handshakes of all listeners together, because they cost memory and CPU
+// tlsLimits limits the handshakes of all listeners together, because they cost memory and CPU
 // before anything is known about the client.
-type admission struct {
-	unfinished  *lobby // each handshake may need some 60 KB
-	calculating *lobby
+type tlsLimits struct {
+	inProgress *handshakeLimiter // each handshake may need some 60 KB
+	cpu        *handshakeLimiter
 }
 
-func newAdmission() *admission {
+func newTLSLimits() *tlsLimits {
 	cores := max(1, runtime.GOMAXPROCS(0)/2)
-	return &admission{unfinished: newLobby(1000, 250, time.Second), calculating: newLobby(cores, cores, 0)}
+	return &tlsLimits{inProgress: newHandshakeLimiter(1000, 250, time.Second), cpu: newHandshakeLimiter(cores, cores, 0)}
 }
 
-// shakeTime is how long a handshake may take.
-const shakeTime = 10 * time.Second
+// tlsHandshakeTimeout is how long a handshake may take.
+const tlsHandshakeTimeout = 10 * time.Second
 
 // newTLSAcceptor fails if the listener's files cannot be used. It returns nil for a listener
 // without TLS.
-func newTLSAcceptor(files config.ServerTLS, a *admission) (*tlsAcceptor, error) {
+func newTLSAcceptor(files config.ServerTLS, limits *tlsLimits) (*tlsAcceptor, error) {
 	if !files.On() {
 		return nil, nil
 	}
@@ -55,139 +55,139 @@ func newTLSAcceptor(files config.ServerTLS, a *admission) (*tlsAcceptor, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &tlsAcceptor{keys: keys, admission: a, limit: shakeTime}, nil
+	return &tlsAcceptor{keys: keys, limits: limits, timeout: tlsHandshakeTimeout}, nil
 }
 
 // config returns the configuration for the present certificate files. New files get a new
 // configuration, so that no session made with the old ones is resumed.
-func (k *tlsAcceptor) config() *tls.Config {
-	held := k.keys.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.cfg != nil && held.Certificate == k.held.Certificate && held.Authorities == k.held.Authorities {
-		return k.cfg
+func (a *tlsAcceptor) config() *tls.Config {
+	certs := a.keys.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.cfg != nil && certs.Certificate == a.certs.Certificate && certs.Authorities == a.certs.Authorities {
+		return a.cfg
 	}
-	k.held = held
-	k.cfg = &tls.Config{
+	a.certs = certs
+	a.cfg = &tls.Config{
 		MinVersion:         tls.VersionTLS12,
-		GetConfigForClient: k.turn,
-		Certificates:       []tls.Certificate{*held.Certificate},
+		GetConfigForClient: a.acquireCPU,
+		Certificates:       []tls.Certificate{*certs.Certificate},
 		// Full-size records from the start, so that a reply arrives in one piece.
 		DynamicRecordSizingDisabled: true,
 	}
-	if held.Authorities != nil {
-		k.cfg.ClientCAs, k.cfg.ClientAuth = held.Authorities, tls.RequireAndVerifyClientCert
+	if certs.Authorities != nil {
+		a.cfg.ClientCAs, a.cfg.ClientAuth = certs.Authorities, tls.RequireAndVerifyClientCert
 	}
-	return k.cfg
+	return a.cfg
 }
 
-// turn is called with a client's greeting, and waits until few other handshakes calculate.
+// acquireCPU is called with a client's greeting, and waits until few other handshakes calculate.
 // Otherwise, if ten thousand clients came at once, the loops would wait behind all of them for
 // a CPU, and so would the clients that are served.
-func (k *tlsAcceptor) turn(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	w := hello.Conn.(*wire)
-	w.caller.keepsWaiting(false)
-	turn, err := k.admission.calculating.enter(hello.Context(), w.caller.from.at, func(error) {})
+func (a *tlsAcceptor) acquireCPU(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	w := hello.Conn.(*tlsTransport)
+	w.handshakeTicket.setIdle(false)
+	cpuTicket, err := a.limits.cpu.acquire(hello.Context(), w.handshakeTicket.source.prefix, func(error) {})
 	if err != nil {
-		return nil, fmt.Errorf("only %d handshakes at a time are calculated, and this one had to wait too long: %w", k.admission.calculating.most, err)
+		return nil, fmt.Errorf("only %d handshakes at a time are calculated, and this one had to wait too long: %w", a.limits.cpu.maxActive, err)
 	}
-	w.turn = turn
+	w.cpuTicket = cpuTicket
 	return nil, nil
 }
 
-// calculated ends the turn when the server's part of the handshake is written, or the handshake
+// releaseCPU ends the turn when the server's part of the handshake is written, or the handshake
 // has ended. What follows costs little and may have to wait for the client.
-func (w *wire) calculated() {
-	if w.turn != nil {
-		w.turn.leave()
-		w.turn = nil
-		w.caller.keepsWaiting(true)
+func (w *tlsTransport) releaseCPU() {
+	if w.cpuTicket != nil {
+		w.cpuTicket.release()
+		w.cpuTicket = nil
+		w.handshakeTicket.setIdle(true)
 	}
 }
 
-// begin starts the handshake with a client and gives the client to a loop. It is bounded by
-// shakeTime and ctx.
-func (k *tlsAcceptor) begin(ctx context.Context, on *listener, fd int) {
-	k.under.Go(func() {
-		g, from, err := k.shake(ctx, fd)
+// startHandshake starts the handshake with a client and gives the client to a loop. It is bounded by
+// tlsHandshakeTimeout and ctx.
+func (a *tlsAcceptor) startHandshake(ctx context.Context, lis *listener, fd int) {
+	a.handshakes.Go(func() {
+		conn, peer, err := a.handshake(ctx, fd)
 		if err == nil {
-			on.hand(g)
+			lis.assignToLoop(conn)
 			return
 		}
-		on.uncount()
+		lis.releaseClientSlot()
 		if ctx.Err() == nil {
-			k.fail(on, from, err)
+			a.recordFailure(lis, peer, err)
 		}
 	})
 }
 
-// shake owns fd: it returns another descriptor for the same connection, or closes both. from is
+// handshake owns fd: it returns another descriptor for the same connection, or closes both. from is
 // the client's address, if known.
-func (k *tlsAcceptor) shake(ctx context.Context, fd int) (g guest, from string, err error) {
+func (a *tlsAcceptor) handshake(ctx context.Context, fd int) (conn acceptedConn, peer string, err error) {
 	f := os.NewFile(uintptr(fd), "client")
 	nc, err := net.FileConn(f)
 	f.Close()
 	if err != nil {
-		return g, "", err
+		return conn, "", err
 	}
 	defer nc.Close()
 	if addr := nc.RemoteAddr(); addr != nil {
-		from = addr.String()
+		peer = addr.String()
 	}
-	ctx, cancel := context.WithTimeout(ctx, k.limit)
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	c, err := k.admission.unfinished.enter(ctx, sourceOf(from), end)
+	ctx, evict := context.WithCancelCause(ctx)
+	defer evict(nil)
+	handshakeTicket, err := a.limits.inProgress.acquire(ctx, sourcePrefix(peer), evict)
 	if err != nil {
-		return g, from, err
+		return conn, peer, err
 	}
-	defer c.leave()
-	t := &secure{wire: wire{Conn: nc, caller: c}}
-	t.conn = tls.Server(&t.wire, k.config())
+	defer handshakeTicket.release()
+	t := &tlsConn{transport: tlsTransport{Conn: nc, handshakeTicket: handshakeTicket}}
+	t.conn = tls.Server(&t.transport, a.config())
 	err = t.conn.HandshakeContext(ctx)
-	t.wire.calculated()
-	t.wire.caller = nil
+	t.transport.releaseCPU()
+	t.transport.handshakeTicket = nil
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
 	if err != nil {
-		return g, from, err
+		return conn, peer, err
 	}
-	if g.early, err = t.detach(); err != nil {
-		return g, from, err
+	if conn.earlyData, err = t.detach(); err != nil {
+		return conn, peer, err
 	}
-	g.tls = t
-	g.fd, err = dupConn(nc)
+	conn.tls = t
+	conn.fd, err = dupConn(nc)
 	nc.Close() // now, because leave may wait for a lock, and only one descriptor is counted
-	return g, from, err
+	return conn, peer, err
 }
 
-// fail counts a failed handshake. It logs the reason seldom, because any host that reaches the
+// recordFailure counts a failed handshake. It logs the reason seldom, because any host that reaches the
 // port can cause failures.
-func (k *tlsAcceptor) fail(on *listener, from string, why error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.failed.Failed++
-	k.failed.Last = why.Error()
-	k.talk.Event(time.Now(), "handshake", "", on.p.log.Warn()).Str("address", on.cfg.Address).Str("client", from).Str("reason", k.failed.Last).Str("why", k.failed.Last).Uint64("failed_so_far", k.failed.Failed).
+func (a *tlsAcceptor) recordFailure(lis *listener, peer string, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.failures.Failed++
+	a.failures.Last = err.Error()
+	a.logLimit.Event(time.Now(), "handshake", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer).Str("reason", a.failures.Last).Str("why", a.failures.Last).Uint64("failed_so_far", a.failures.Failed).
 		Msg("TLS handshake with a client failed")
 }
 
-func (k *tlsAcceptor) stats() *TLS {
-	if k == nil {
+func (a *tlsAcceptor) stats() *TLS {
+	if a == nil {
 		return nil
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	st, held := k.failed, k.keys.Now()
-	st.Expires, st.Fault = held.Expires(), held.Fault
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st, certs := a.failures, a.keys.Now()
+	st.Expires, st.Fault = certs.Expires(), certs.Fault
 	return &st
 }
 
 // wait returns when no handshake is running.
-func (k *tlsAcceptor) wait() {
-	if k != nil {
-		k.under.Wait()
+func (a *tlsAcceptor) wait() {
+	if a != nil {
+		a.handshakes.Wait()
 	}
 }

@@ -17,15 +17,15 @@ type Traffic struct {
 	BytesOut    uint64 `json:"bytes_out"`
 }
 
-// traffic is what one loop counts for one listener. Only the loop touches the counters, so that
+// trafficCounters is what one loop counts for one listener. Only the loop touches the counters, so that
 // counting costs next to nothing; others read the copy.
-type traffic struct {
+type trafficCounters struct {
 	Traffic
-	told atomic.Pointer[Traffic]
+	published atomic.Pointer[Traffic]
 }
 
-// sort counts an accepted command by what it does.
-func (t *Traffic) sort(r *command.Route) {
+// countCommand counts an accepted command by what it does.
+func (t *Traffic) countCommand(r *command.Route) {
 	switch {
 	case r.Blocks && r.Pin == command.PinBlocking:
 		t.Blocking++
@@ -36,16 +36,16 @@ func (t *Traffic) sort(r *command.Route) {
 	}
 }
 
-// join adds the counts of another loop.
-func (t *Traffic) join(o *Traffic) {
-	if o == nil {
+// add adds the counts of another loop.
+func (t *Traffic) add(other *Traffic) {
+	if other == nil {
 		return
 	}
-	t.Connections += o.Connections
-	t.Commands += o.Commands
-	t.Reads += o.Reads
-	t.Writes += o.Writes
-	t.Blocking += o.Blocking
-	t.BytesIn += o.BytesIn
-	t.BytesOut += o.BytesOut
+	t.Connections += other.Connections
+	t.Commands += other.Commands
+	t.Reads += other.Reads
+	t.Writes += other.Writes
+	t.Blocking += other.Blocking
+	t.BytesIn += other.BytesIn
+	t.BytesOut += other.BytesOut
 }

@@ -329,7 +329,7 @@ func TestInterruptedCommandPoisonsItsTransaction(t *testing.T) {
 		streamed := false
 		w.onLoop(w.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				streamed = streamed || slot.s != nil && slot.s.in.part == partPassed
+				streamed = streamed || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
 		return streamed
@@ -385,31 +385,31 @@ func TestTransactionStates(t *testing.T) {
 	for _, tc := range []struct {
 		kinds string // a letter a command; upper case: has left
 		open  bool
-		want  []txState
+		want  []txStatus
 	}{
-		{"PpM", false, []txState{o, o, q}},
-		{"MPp", false, []txState{q, q, q}},
-		{"MPE", false, []txState{x, x, x}},
-		{"MPe", false, []txState{q, q, q}},
-		{"PMPEP", false, []txState{o, x, x, x, o}},
-		{"PE", true, []txState{x, x}},
-		{"PE", false, []txState{o, o}},
-		{"Pe", true, []txState{q, q}},
-		{"MPDP", false, []txState{q, q, q, o}},
-		{"PDMPEMPe", true, []txState{q, q, x, x, x, q, q, q}},
-		{"MMPE", false, []txState{x, x, x, x}},
-		{"RP", true, []txState{q, o}},
-		{"MPEMPE", false, []txState{x, x, x, x, x, x}},
+		{"PpM", false, []txStatus{o, o, q}},
+		{"MPp", false, []txStatus{q, q, q}},
+		{"MPE", false, []txStatus{x, x, x}},
+		{"MPe", false, []txStatus{q, q, q}},
+		{"PMPEP", false, []txStatus{o, x, x, x, o}},
+		{"PE", true, []txStatus{x, x}},
+		{"PE", false, []txStatus{o, o}},
+		{"Pe", true, []txStatus{q, q}},
+		{"MPDP", false, []txStatus{q, q, q, o}},
+		{"PDMPEMPe", true, []txStatus{q, q, x, x, x, q, q, q}},
+		{"MMPE", false, []txStatus{x, x, x, x}},
+		{"RP", true, []txStatus{q, o}},
+		{"MPEMPE", false, []txStatus{x, x, x, x, x, x}},
 	} {
-		p := &pending{}
+		p := &pendingQueue{}
 		letters := map[rune]command.Kind{'p': command.Plain, 'm': command.Multi, 'e': command.Exec, 'd': command.Discard, 'r': command.Reset}
 		for _, c := range tc.kinds {
-			p.push(entry{kind: letters[c|0x20]}, []byte("x"))
+			p.push(pendingEntry{kind: letters[c|0x20]}, []byte("x"))
 			if c < 'a' {
-				p.written(1)
+				p.markSent(1)
 			}
 		}
-		if got := p.transactions(tc.open); !slices.Equal(got, tc.want) {
+		if got := p.txStates(tc.open); !slices.Equal(got, tc.want) {
 			t.Errorf("%s, open %v: %v, not %v", tc.kinds, tc.open, got, tc.want)
 		}
 	}

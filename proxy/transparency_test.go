@@ -84,7 +84,7 @@ func (p *pair) sessionsEnd() (err error) {
 	for end := time.Now().Add(silence); p.w.p.Stats().Clients > 0; <-tick.C {
 		if time.Now().After(end) {
 			err = errors.New("its session does not end with its client")
-			p.w.onLoop(p.w.p.loops[0], (*loop).cutAll)
+			p.w.onLoop(p.w.p.loops[0], (*loop).closeAll)
 		}
 	}
 	return err

@@ -20,413 +20,415 @@ type Client struct {
 	Files []int  // its socket and, if it has one, its own upstream
 	Form  []byte // everything else
 
-	since time.Time // when it was last served
+	lastServedAt time.Time // when it was last served
 }
 
-// travelForm is the version of Client.Form. A process that does not know the version refuses the
+// snapshotVersion is the version of Client.Form. A process that does not know the version refuses the
 // client, so the keys and numbers of form 1 are fixed; see "The handover format" in
 // docs/architecture.md.
-const travelForm = 1
+const snapshotVersion = 1
 
-// traveller is the content of Client.Form.
-type traveller struct {
-	Form     int         `json:"Form"`
-	Listener string      `json:"Listener"` // as configured
-	Master   string      `json:"Master"`   // by name
-	ID       uint64      `json:"ID"`
-	Authed   bool        `json:"Authed,omitempty"`
-	Access   access      `json:"Access,omitempty"`
-	Replies  replies     `json:"Replies,omitempty"`
-	Braced   bool        `json:"Braced,omitempty"`
-	Stalled  bool        `json:"Stalled,omitempty"`
-	Lasting  uint64      `json:"Lasting,omitempty"`
-	ForGood  bool        `json:"ForGood,omitempty"`
-	Unknown  bool        `json:"Unknown,omitempty"`
-	Pin      command.Pin `json:"Pin"`
-	Redirect uint64      `json:"Redirect,omitempty"`
-	State    []byte      `json:"State,omitempty"` // empty: a fresh connection
-	In       []byte      `json:"In,omitempty"`    // received and not accepted
-	Out      []byte      `json:"Out,omitempty"`   // not yet taken by the client's socket
-	Wrote    wrote       `json:"Wrote,omitempty"`
+// sessionSnapshot is the content of Client.Form.
+type sessionSnapshot struct {
+	Version          int           `json:"Form"`
+	Listener         string        `json:"Listener"` // as configured
+	Master           string        `json:"Master"`   // by name
+	ID               uint64        `json:"ID"`
+	Authenticated    bool          `json:"Authed,omitempty"`
+	Access           accessState   `json:"Access,omitempty"`
+	ReplyMode        replyMode     `json:"Replies,omitempty"`
+	FailoverNotified bool          `json:"Braced,omitempty"`
+	Stalled          bool          `json:"Stalled,omitempty"`
+	LastBlockingSeq  uint64        `json:"Lasting,omitempty"`
+	PinPermanent     bool          `json:"ForGood,omitempty"`
+	UnknownState     bool          `json:"Unknown,omitempty"`
+	Pin              command.Pin   `json:"Pin"`
+	RedirectID       uint64        `json:"Redirect,omitempty"`
+	State            []byte        `json:"State,omitempty"` // empty: a fresh connection
+	In               []byte        `json:"In,omitempty"`    // received and not accepted
+	Out              []byte        `json:"Out,omitempty"`   // not yet taken by the client's socket
+	WriteLocation    writeLocation `json:"Wrote,omitempty"`
 
-	WroteTo   *process          `json:"WroteTo,omitempty"`
-	Named     map[uint64]uint64 `json:"Named,omitempty"`     // see inquiry.node
-	Unchecked bool              `json:"Unchecked,omitempty"` // it has given no password, and its listener neither had one nor trusted it
+	WriteTarget       *nodeProcess      `json:"WroteTo,omitempty"`
+	NodeIDs           map[uint64]uint64 `json:"Named,omitempty"`     // see inquiry.node
+	PasswordUnchecked bool              `json:"Unchecked,omitempty"` // it has given no password, and its listener neither had one nor trusted it
 
-	Log  []byte      `json:"Log,omitempty"`  // the commands that are accepted and not answered
-	Sent int         `json:"Sent,omitempty"` // how many bytes of Log are written
-	Due  [][4]uint32 `json:"Due,omitempty"`  // size, want, kind and flag of each entry
-	Tx   tx          `json:"Tx,omitempty"`
-	Age  int64       `json:"Age,omitempty"` // nanoseconds since something was last written for it
+	Log           []byte      `json:"Log,omitempty"`  // the commands that are accepted and not answered
+	SentBytes     int         `json:"Sent,omitempty"` // how many bytes of Log are written
+	Entries       [][4]uint32 `json:"Due,omitempty"`  // size, want, kind and flag of each entry
+	Tx            txMarker    `json:"Tx,omitempty"`
+	SinceLastSend int64       `json:"Age,omitempty"` // nanoseconds since something was last written for it
 
 	// Release 8f31a87 ignores these, and starts them anew.
-	Waited int64       `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
-	Tries  int         `json:"Tries,omitempty"`
-	Run    uint8       `json:"Run,omitempty"`
-	RunWhy command.Pin `json:"RunWhy,omitempty"`
+	Waited             int64       `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
+	Attempts           int         `json:"Tries,omitempty"`
+	PinRemaining       uint8       `json:"Run,omitempty"`
+	PinRemainingReason command.Pin `json:"RunWhy,omitempty"`
 
-	Record [4]uint64 `json:"Record,omitzero"` // see record
+	Stats [4]uint64 `json:"Record,omitzero"` // see record
 
-	Via *via         `json:"Via,omitempty"`
-	Own *ownUpstream `json:"Own,omitempty"`
+	RelayedBy *relayInfo        `json:"Via,omitempty"`
+	Upstream  *upstreamSnapshot `json:"Own,omitempty"`
 
-	moved bool // from another node, without a connection to the master
+	migrated bool // from another node, without a connection to the master
 }
 
-// process is a master, as it was proven.
-type process struct {
+// nodeProcess is a master, as it was proven.
+type nodeProcess struct {
 	Node  string `json:"Node"`
 	RunID string `json:"RunID"`
 }
 
-// view returns the present View if that serves this process, or else one that stands for it. Another
+// toView returns the present View if that serves this process, or else one that stands for it. Another
 // node may reach the same process by another address. nil stands for the present master.
-func (p *process) view(now *sentinel.View) *sentinel.View {
+func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
 	if p == nil {
-		return now
+		return current
 	}
-	then := *now
-	then.Seq, then.Master, then.RunID = 0, p.Node, p.RunID
-	if now.Serving() && (!otherProcess(now, &then) || p.RunID != "" && p.RunID == now.RunID) {
-		return now
+	previous := *current
+	previous.Seq, previous.Master, previous.RunID = 0, p.Node, p.RunID
+	if current.Serving() && (!otherProcess(current, &previous) || p.RunID != "" && p.RunID == current.RunID) {
+		return current
 	}
-	return &then
+	return &previous
 }
 
-type ownUpstream struct {
-	process
-	ID     uint64 `json:"ID"` // the id of the connection at the node
-	Proven bool   `json:"Proven"`
-	Soiled bool   `json:"Soiled"`
-	LetGo  letGo  `json:"LetGo,omitempty"`
-	In     []byte `json:"In"` // the beginning of a reply
+type upstreamSnapshot struct {
+	nodeProcess
+	ID           uint64       `json:"ID"` // the id of the connection at the node
+	RoleVerified bool         `json:"Proven"`
+	Tainted      bool         `json:"Soiled"`
+	Unblock      unblockState `json:"LetGo,omitempty"`
+	In           []byte       `json:"In"` // the beginning of a reply
 }
 
-// wrote is where a client's last write was sent, which matters for a later WAIT.
-type wrote uint8
+// writeLocation is where a client's last write was sent, which matters for a later WAIT.
+type writeLocation uint8
 
 // The numbers are part of the handover format.
 const (
-	wroteNothing wrote = 0
-	wroteOwn     wrote = 1 // on the session's own upstream
-	wroteOther   wrote = 2 // on another connection
-	wroteBoth    wrote = 3
+	wroteNowhere     writeLocation = 0
+	wroteOnExclusive writeLocation = 1 // on the session's own upstream
+	wroteOnOther     writeLocation = 2 // on another connection
+	wroteOnBoth      writeLocation = 3
 )
 
-// remains reports whether a session can only end in this process. The TLS state of a connection
+// cannotHandOver reports whether a session can only end in this process. The TLS state of a connection
 // to a node cannot be handed over, and a relay might still write to the node after its View is
 // superseded.
-func (s *session) remains() bool {
-	if s.on.tunnel || !s.state.Known() || s.end.unwanted || s.in.shedding.multi == multiBegun {
+func (s *session) cannotHandOver() bool {
+	if s.listener.tunnel || !s.state.Known() || s.closure.handoverRefused || s.in.abort.multi == multiWithCommands {
 		return true
 	}
-	u := s.up
-	return u != nil && u.share == nil && (u.tls != nil || u.remnant != nil || u.last)
+	u := s.upstream
+	return u != nil && u.shared == nil && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
 }
 
-// movedBacklog is the largest backlog that moves with its session. A session with more moves after
+// maxHandoverBacklog is the largest backlog that moves with its session. A session with more moves after
 // its hold.
-const movedBacklog = 1 << 20
+const maxHandoverBacklog = 1 << 20
 
-// whole reports whether a session can move now, because no part of it is in a state that only
+// isQuiescent reports whether a session can move now, because no part of it is in a state that only
 // this process can continue. If it is not read, it soon is.
-func (s *session) whole() bool {
+func (s *session) isQuiescent() bool {
 	switch {
-	case s.phase == phaseClosed || s.end.closing || s.in.eof || s.in.gone || s.out.deaf || s.end.failed != nil:
+	case s.phase == phaseClosed || s.closure.closing || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
 		return false // it ends here
-	case s.pend.alone() || s.login.prove || s.out.untold || s.phase == phasePaused || s.seat.heading != nil || s.out.held != nil || s.in.shedding.active() || s.pend.aside():
+	case s.pending.blocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.phase == phaseRetryWait || s.membership.targetKey != nil || s.out.unconfirmed != nil || s.in.abort.active() || s.pending.hasRetries():
 		return false
-	case s.in.part == partPassed || s.in.part == partDropped || s.sight.batch != nil || s.in.backlog.size > movedBacklog:
+	case s.in.partial == partialStreamed || s.in.partial == partialDiscarded || s.readPos.batch != nil || s.in.backlog.size > maxHandoverBacklog:
 		return false
-	case s.up == nil:
-		return s.pend == nil || s.pend.sent == s.pend.off
-	case s.up.share != nil:
-		return s.pend == nil
+	case s.upstream == nil:
+		return s.pending == nil || s.pending.sentOff == s.pending.headOff
+	case s.upstream.shared != nil:
+		return s.pending == nil
 	}
-	return s.up.whole() && !s.state.Running()
+	return s.upstream.isQuiescent() && !s.state.Running()
 }
 
-// whole is the same for a session's own upstream.
-func (u *upstream) whole() bool {
-	return u.usable() && u.fault == 0 && u.tail == tailHeld && u.other == nil && !u.ending && !u.ended && !u.awry && !u.overtaken
+// isQuiescent is the same for a session's own upstream.
+func (u *upstream) isQuiescent() bool {
+	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.peerClosed && !u.writeClosed && !u.helloPending && !u.staleMaster
 }
 
-// pack removes a session that is whole from this loop. Its descriptors stay open.
-func (l *loop) pack(s *session) (Client, error) {
-	t := traveller{
-		Form: travelForm, Listener: s.on.cfg.Address, Master: s.site.m.name, ID: s.id, Authed: s.login.authed, Access: s.login.access, Replies: s.out.replies,
-		Braced: s.out.braced, Stalled: s.in.stalled, Lasting: s.in.lasting, ForGood: s.pin.forGood, Unknown: s.pin.unknown, Pin: s.pin.why, Redirect: s.others.redirect,
-		In: bytes.Join(s.in.received(), nil), Out: s.out.buf, Wrote: s.sent.wrote(s.up), Age: int64(l.now.Sub(s.sent.at)), Via: s.via,
-		Record: [4]uint64{uint64(s.record.since), s.record.commands, s.record.in, s.record.out},
-		Named:  s.others.asked.known(), Unchecked: (s.login.excused || s.on.cfg.Password == "" && !s.on.cfg.Trust) && s.state.Who() == nil,
+// detachSession removes a session that is whole from this loop. Its descriptors stay open.
+func (l *loop) detachSession(s *session) (Client, error) {
+	snap := sessionSnapshot{
+		Version: snapshotVersion, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
+		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.clientRefs.redirectID,
+		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy,
+		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
+		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Who() == nil,
 	}
-	t.Tries, t.Run, t.RunWhy = s.wait.tries, s.pin.run, s.pin.runWhy
+	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.attempts, s.pin.remaining, s.pin.remainingReason
 	if !s.wait.since.IsZero() {
-		t.Waited = int64(l.now.Sub(s.wait.since))
+		snap.Waited = int64(l.now.Sub(s.wait.since))
 	}
-	if u := s.sent.on; u != nil {
-		t.WroteTo = &process{u.view.Master, u.view.RunID}
+	if u := s.lastSend.writeUpstream; u != nil {
+		snap.WriteTarget = &nodeProcess{u.view.Master, u.view.RunID}
 	}
 	if s.state != nil {
-		t.State, _ = s.state.AppendBinary(nil)
+		snap.State, _ = s.state.AppendBinary(nil)
 	}
-	t.Log, t.Sent, t.Due, t.Tx = s.pend.packed()
-	c := Client{Files: []int{s.fd}, since: l.now}
-	if s.summoned(l.now) {
-		c.since = s.end.called
+	snap.Log, snap.SentBytes, snap.Entries, snap.Tx = s.pending.export()
+	c := Client{Files: []int{s.fd}, lastServedAt: l.now}
+	if s.isQuiescing(l.now) {
+		c.lastServedAt = s.closure.quiesceStartedAt
 	}
-	if u := s.up; u != nil && u.share == nil {
-		t.Own = &ownUpstream{process: process{u.view.Master, u.view.RunID}, ID: u.id, Proven: u.proven, Soiled: u.soiled || s.borrowsLogin(), LetGo: u.letGo, In: u.in}
+	if u := s.upstream; u != nil && u.shared == nil {
+		snap.Upstream = &upstreamSnapshot{nodeProcess: nodeProcess{u.view.Master, u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: u.unblock, In: u.in}
 		c.Files = append(c.Files, u.fd)
 	}
-	var stays *relay
+	var tlsRelay *relay
 	if s.tls != nil {
-		ends := s.ends()
-		t.Via, t.Out, stays = &ends, nil, &relay{fd: s.fd, tls: s.tls, out: bytes.Clone(s.out.buf)}
+		endpoints := s.endpoints()
+		snap.RelayedBy, snap.Out, tlsRelay = &endpoints, nil, &relay{clientFD: s.fd, tls: s.tls, toClient: bytes.Clone(s.out.buf)}
 	}
 	var err error
-	if c.Form, err = json.Marshal(t); err != nil {
+	if c.Form, err = json.Marshal(snap); err != nil {
 		return Client{}, err
 	}
-	if stays != nil {
-		if stays.own, c.Files[0], err = socketPair(); err != nil {
+	if tlsRelay != nil {
+		if tlsRelay.pairFD, c.Files[0], err = socketPair(); err != nil {
 			return Client{}, err
 		}
 	}
-	if s.pend != nil {
-		s.site.count.add(statHandedOver, s.pend.due())
+	if s.pending != nil {
+		s.backend.counters.add(statHandedOver, s.pending.numClientCommands())
 	}
-	s.pinnedBy(command.PinNone)
-	if u := s.up; t.Own != nil {
-		s.up = nil
-		l.forget(u.fd)
-		l.p.upstreams.Add(-1)
+	s.setPin(command.PinNone)
+	if u := s.upstream; snap.Upstream != nil {
+		s.upstream = nil
+		l.unregisterFD(u.fd)
+		l.proxy.upstreams.Add(-1)
 	}
-	l.answers.detach(s)
-	l.strike(s)
-	l.forget(s.fd)
-	if stays != nil {
-		l.relay(stays)
+	l.replies.detach(s)
+	l.unregisterSession(s)
+	l.unregisterFD(s.fd)
+	if tlsRelay != nil {
+		l.startRelay(tlsRelay)
 	}
 	return c, nil
 }
 
-// borrowsLogin reports whether the session's connection has holdfast's login. That may differ between
+// usesProxyLogin reports whether the session's connection has holdfast's login. That may differ between
 // two processes, so no other client gets a connection that has come along.
-func (s *session) borrowsLogin() bool { return s.state.Who() == nil && !s.anonymous() }
+func (s *session) usesProxyLogin() bool { return s.state.Who() == nil && !s.isAnonymous() }
 
-// wrote returns it for a session that has the upstream up now.
-func (w *sent) wrote(up *upstream) wrote {
+// writeLocation returns it for a session that has the upstream up now.
+func (st *sendState) writeLocation(current *upstream) writeLocation {
 	switch {
-	case w.on == nil:
-		return wroteNothing
-	case w.on != up || up.share != nil:
-		return wroteOther
-	case w.scattered:
-		return wroteBoth
+	case st.writeUpstream == nil:
+		return wroteNowhere
+	case st.writeUpstream != current || current.shared != nil:
+		return wroteOnOther
+	case st.multipleUpstreams:
+		return wroteOnBoth
 	}
-	return wroteOwn
+	return wroteOnExclusive
 }
 
-func (p *pending) packed() (log []byte, sent int, due [][4]uint32, open tx) {
+func (p *pendingQueue) export() (log []byte, sent int, entries [][4]uint32, tx txMarker) {
 	if p == nil {
-		return nil, 0, nil, txUnsaid
+		return nil, 0, nil, txUnchanged
 	}
-	for _, e := range p.q[p.head:] {
-		due = append(due, [4]uint32{e.size, uint32(e.want), uint32(e.kind), uint32(e.flag)})
+	for _, e := range p.entries[p.head:] {
+		entries = append(entries, [4]uint32{e.size, uint32(e.arg), uint32(e.kind), uint32(e.flags)})
 	}
-	if p.confirms > 0 {
-		due[0][1] = uint32(p.confirms)
+	if p.confirmationsLeft > 0 {
+		entries[0][1] = uint32(p.confirmationsLeft)
 	}
-	return p.log[p.off:], p.sent - p.off, due, p.tx
+	return p.log[p.headOff:], p.sentOff - p.headOff, entries, p.tx
 }
 
 // Adopt continues a client where another process has stopped. If it returns an error, the
 // client and the descriptors still belong to that process.
 func (p *Proxy) Adopt(c Client) error {
-	goOn, err := p.Accept(c)
+	resume, err := p.Accept(c)
 	if err != nil {
 		return err
 	}
-	return goOn()
+	return resume()
 }
 
 // Accept checks whether a client can continue here, without any effect. The client continues
 // when goOn is called, once. If goOn returns an error, the descriptors still belong to the
 // caller.
-func (p *Proxy) Accept(c Client) (goOn func() error, err error) { return p.accept(c, false) }
+func (p *Proxy) Accept(c Client) (resume func() error, err error) { return p.acceptSnapshot(c, false) }
 
-// accept is Accept, also for a client that a successor has refused (unwanted).
-func (p *Proxy) accept(c Client, unwanted bool) (goOn func() error, err error) {
-	t, state, pend, err := understood(c.Form)
+// acceptSnapshot is Accept, also for a client that a successor has refused (unwanted).
+func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() error, err error) {
+	snap, state, pending, err := decodeSnapshot(c.Form)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(c.Files) != 1 && t.Own == nil || len(c.Files) != 2 && t.Own != nil:
+	case len(c.Files) != 1 && snap.Upstream == nil || len(c.Files) != 2 && snap.Upstream != nil:
 		return nil, fmt.Errorf("a client cannot have %d descriptors", len(c.Files))
 	}
-	on := p.listenerOf(t.Listener, t.Master)
-	if err := t.fits(on); err != nil {
+	lis := p.findListener(snap.Listener, snap.Master)
+	if err := snap.checkListener(lis); err != nil {
 		return nil, err
 	}
 	return func() error {
-		if !p.homeOf(t.ID).post(func(l *loop) { l.unpack(c.Files, t, on, state, pend).end.unwanted = unwanted }) {
-			return errEnding
+		if !p.loopForClient(snap.ID).post(func(l *loop) {
+			l.restoreSession(c.Files, snap, lis, state, pending).closure.handoverRefused = handoverRefused
+		}) {
+			return errShuttingDown
 		}
 		return nil
 	}, nil
 }
 
-// fits returns why the client cannot continue on a listener, which may be nil.
-func (t *traveller) fits(on *listener) error {
+// checkListener returns why the client cannot continue on a listener, which may be nil.
+func (snap *sessionSnapshot) checkListener(lis *listener) error {
 	switch {
-	case on == nil:
+	case lis == nil:
 		return errNoListener
-	case t.Unchecked && on.cfg.Password != "" && (on.login().Password != "" || t.Access == accessLogin),
-		!t.Authed && on.cfg.Password == "" && t.Own != nil:
-		return errUnchecked
+	case snap.PasswordUnchecked && lis.cfg.Password != "" && (lis.upstreamLogin().Password != "" || snap.Access == accessNeedsLogin),
+		!snap.Authenticated && lis.cfg.Password == "" && snap.Upstream != nil:
+		return errUnauthenticatedClient
 	}
 	return nil
 }
 
-// understood decodes Client.Form.
-func understood(form []byte) (t *traveller, state *command.State, pend *pending, err error) {
-	t = &traveller{}
-	switch err := json.Unmarshal(form, t); {
+// decodeSnapshot decodes Client.Form.
+func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.State, pending *pendingQueue, err error) {
+	snap = &sessionSnapshot{}
+	switch err := json.Unmarshal(snapshot, snap); {
 	case err != nil:
 		return nil, nil, nil, err
-	case t.Form != travelForm:
-		return nil, nil, nil, fmt.Errorf("the form %d of a client is unknown", t.Form)
+	case snap.Version != snapshotVersion:
+		return nil, nil, nil, fmt.Errorf("the form %d of a client is unknown", snap.Version)
 	}
-	if t.State != nil {
+	if snap.State != nil {
 		state = &command.State{}
-		if err := state.UnmarshalBinary(t.State); err != nil {
+		if err := state.UnmarshalBinary(snap.State); err != nil {
 			return nil, nil, nil, err
 		}
 	}
-	pend, err = t.unpacked()
-	return t, state, pend, err
+	pending, err = snap.decodePending()
+	return snap, state, pending, err
 }
 
-func (t *traveller) unpacked() (*pending, error) {
-	if len(t.Due) == 0 {
+func (snap *sessionSnapshot) decodePending() (*pendingQueue, error) {
+	if len(snap.Entries) == 0 {
 		return nil, nil
 	}
-	p := &pending{log: t.Log, sent: t.Sent, tx: t.Tx}
+	p := &pendingQueue{log: snap.Log, sentOff: snap.SentBytes, tx: snap.Tx}
 	size := 0
-	for _, e := range t.Due {
+	for _, e := range snap.Entries {
 		size += int(e[0])
-		p.q = append(p.q, entry{size: e[0], want: uint16(e[1]), kind: command.Kind(e[2]), flag: flag(e[3])})
+		p.entries = append(p.entries, pendingEntry{size: e[0], arg: uint16(e[1]), kind: command.Kind(e[2]), flags: entryFlags(e[3])})
 	}
-	if first := &p.q[0]; first.kind == command.Subscribe || first.kind == command.Unsubscribe {
-		p.confirms, first.want = int(t.Due[0][1]), 0
+	if first := &p.entries[0]; first.kind == command.Subscribe || first.kind == command.Unsubscribe {
+		p.confirmationsLeft, first.arg = int(snap.Entries[0][1]), 0
 	}
-	if size != len(t.Log) || t.Sent < 0 || t.Sent > size {
-		return nil, fmt.Errorf("the commands of a client have %d bytes instead of %d, %d of them sent", len(t.Log), size, t.Sent)
+	if size != len(snap.Log) || snap.SentBytes < 0 || snap.SentBytes > size {
+		return nil, fmt.Errorf("the commands of a client have %d bytes instead of %d, %d of them sent", len(snap.Log), size, snap.SentBytes)
 	}
 	return p, nil
 }
 
-// session returns the session of the client, for a listener that may be configured otherwise than its last.
-func (t *traveller) session(l *loop, fd int, on *listener, state *command.State) *session {
+// newSession returns the session of the client, for a listener that may be configured otherwise than its last.
+func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *command.State) *session {
 	s := &session{
-		on: on, id: t.ID, fd: fd, via: t.Via, site: l.sites[on.master.index], traffic: l.traffic[on.index], state: state,
-		in:     intake{buf: t.In, stalled: t.Stalled, lasting: t.Lasting, left: true},
-		out:    outlet{buf: t.Out, replies: t.Replies, braced: t.Braced, untold: t.Braced},
-		sent:   sent{at: l.now.Add(-time.Duration(t.Age))},
-		pin:    pinning{forGood: t.ForGood, unknown: t.Unknown, run: t.Run, runWhy: t.RunWhy},
-		wait:   waiting{tries: t.Tries},
-		login:  standing{access: t.Access},
-		others: naming{redirect: t.Redirect},
-		record: record{int64(t.Record[0]), t.Record[1], t.Record[2], t.Record[3]},
-		watch:  stopwatch{answered: uint32(t.Record[1])},
-		sight:  sight{seen: unknown},
+		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: state,
+		in:         clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
+		out:        clientOutput{buf: snap.Out, replyMode: snap.ReplyMode, failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
+		lastSend:   sendState{at: l.now.Add(-time.Duration(snap.SinceLastSend))},
+		pin:        pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
+		wait:       waitState{attempts: snap.Attempts},
+		auth:       authState{access: snap.Access},
+		clientRefs: clientRefs{redirectID: snap.RedirectID},
+		stats:      sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
+		stopwatch:  stopwatch{answered: uint32(snap.Stats[1])},
+		readPos:    readPosition{replPosition: unknownPosition},
 	}
-	if t.Named != nil {
-		s.others.asked = &inquiry{node: t.Named, used: true}
+	if snap.NodeIDs != nil {
+		s.clientRefs.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}
 	}
-	if s.presented(t.Authed || on.cfg.Password == ""); t.Access == accessLogin && s.anonymous() {
-		s.judge(true)
+	if s.setAuthenticated(snap.Authenticated || lis.cfg.Password == ""); snap.Access == accessNeedsLogin && s.isAnonymous() {
+		s.setLoginRequired(true)
 	}
-	s.login.excused = t.Unchecked && on.cfg.Password != ""
+	s.auth.passwordExempt = snap.PasswordUnchecked && lis.cfg.Password != ""
 	switch {
-	case !on.shared:
-		s.pin.why = command.PinMode
-	case t.Pin == command.PinMode:
-		s.pinnedBy(command.PinLogin) // until its next reply, if it has no other reason
+	case !lis.shared:
+		s.pin.reason = command.PinMode
+	case snap.Pin == command.PinMode:
+		s.setPin(command.PinLogin) // until its next reply, if it has no other reason
 	default:
-		s.pinnedBy(t.Pin)
+		s.setPin(snap.Pin)
 	}
 	return s
 }
 
-// unpack continues a client in this loop.
-func (l *loop) unpack(files []int, t *traveller, on *listener, state *command.State, pend *pending) *session {
-	s := t.session(l, files[0], on, state)
-	l.sessions++
-	on.clients.Add(1)
-	l.p.clients.Add(1)
-	l.p.via.add(s, 1)
-	l.unread += len(s.out.buf)
-	if pend != nil {
-		pend.markInspected(on.master)
-		s.watch.answered -= uint32(pend.due())
-		s.site.count.add(statTakenOver, pend.due())
+// restoreSession continues a client in this loop.
+func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener, state *command.State, pending *pendingQueue) *session {
+	s := snap.newSession(l, files[0], lis, state)
+	l.numSessions++
+	lis.clients.Add(1)
+	l.proxy.clients.Add(1)
+	l.proxy.relayedClients.add(s, 1)
+	l.outputBytes += len(s.out.buf)
+	if pending != nil {
+		pending.markForInspection(lis.master)
+		s.stopwatch.answered -= uint32(pending.numClientCommands())
+		s.backend.counters.add(statTakenOver, pending.numClientCommands())
 	}
-	if _, err := l.adopt(s.fd, s, nil); err != nil {
-		s.pend = pend
-		if l.close(s, cutState); t.Own != nil {
+	if _, err := l.registerFD(s.fd, s, nil); err != nil {
+		s.pending = pending
+		if l.closeSession(s, closeStateLost); snap.Upstream != nil {
 			closeFD(files[1])
 		}
 		return s
 	}
-	l.weigh(s)
-	if t.Own != nil {
-		l.reattach(s, files[1], t.Own, pend)
+	l.updateRetainedBytes(s)
+	if snap.Upstream != nil {
+		l.restoreUpstream(s, files[1], snap.Upstream, pending)
 	} else {
-		s.pend = pend
+		s.pending = pending
 	}
-	if t.moved {
-		l.answers.moveOn(s)
+	if snap.migrated {
+		l.replies.recoverAndDetach(s)
 	}
 	if s.phase == phaseClosed {
 		return s
 	}
-	if t.Wrote >= wroteOther {
-		s.sent.on, s.sent.scattered = &upstream{view: t.WroteTo.view(s.site.view)}, t.Wrote == wroteBoth
+	if snap.WriteLocation >= wroteOnOther {
+		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: snap.WriteTarget.toView(s.backend.view)}, snap.WriteLocation == wroteOnBoth
 	}
-	if s.phase == phaseIdle && (s.pend != nil || s.state.Listens()) {
-		l.hold.need(s)
+	if s.phase == phaseIdle && (s.pending != nil || s.state.Listens()) {
+		l.hold.requestUpstream(s)
 	}
-	if l.answers.giveDue(s) {
-		l.hold.resumeWait(s, time.Duration(t.Waited))
-		l.links.flush(s)
-		l.again(s)
+	if l.replies.sendSyntheticReplies(s) {
+		l.hold.resumeWait(s, time.Duration(snap.Waited))
+		l.upstreams.flush(s)
+		l.scheduleRead(s)
 	}
 	return s
 }
 
-// reattach gives a session its previous connection to the master. If that node is no longer
+// restoreUpstream gives a session its previous connection to the master. If that node is no longer
 // master, the commands in flight are settled as in a failover.
-func (l *loop) reattach(s *session, fd int, own *ownUpstream, pend *pending) {
-	site := s.site
-	u := &upstream{site: site, fd: fd, id: own.ID, view: own.view(site.view), proven: own.Proven, soiled: own.Soiled || s.borrowsLogin(), letGo: own.LetGo, in: own.In, knows: s.state.Version(), more: true}
-	if _, err := l.adopt(fd, nil, u); err != nil {
-		l.drop(fd)
-		s.pend = pend
-		l.answers.moveOn(s)
+func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *pendingQueue) {
+	backend := s.backend
+	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), mayHaveMore: true}
+	if _, err := l.registerFD(fd, nil, u); err != nil {
+		l.closeAndUnregisterFD(fd)
+		s.pending = pending
+		l.replies.recoverAndDetach(s)
 		return
 	}
-	site.count.add(statUpstreams, 1)
-	l.p.upstreams.Add(1)
-	u.rep.Scan(u.in) // the reply is incomplete
+	backend.counters.add(statUpstreamsOpened, 1)
+	l.proxy.upstreams.Add(1)
+	u.scanner.Scan(u.in) // the reply is incomplete
 	l.hold.attachTo(s, u)
-	s.pend, s.sent.on = pend, u
-	switch v := site.view; {
+	s.pending, s.lastSend.writeUpstream = pending, u
+	switch v := backend.view; {
 	case !v.Serving():
-		u.become(upSuspended) // until this process has proven the node
+		u.setState(upstreamSuspended) // until this process has proven the node
 	case v != u.view:
-		u.become(upSuspended)
-		l.answers.lost(u, "")
+		u.setState(upstreamSuspended)
+		l.replies.onUpstreamLost(u, "")
 	}
 }

@@ -102,9 +102,9 @@ func TestRemovedPasswordLetsNoStrangerIn(t *testing.T) {
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "PING")
 	eventually(t, "a connection for it, as if it had left many replies unread", func() (has bool) {
-		w.p.everyClient(func(l *loop, s *session) {
-			l.hold.need(s)
-			has = s.up != nil
+		w.p.forEachSession(func(l *loop, s *session) {
+			l.hold.requestUpstream(s)
+			has = s.upstream != nil
 		})
 		return has
 	})

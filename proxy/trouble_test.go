@@ -24,27 +24,27 @@ func TestTroubleIsToldSeldom(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
-	m.atEase(log, "a", true)
+	m.clearTrouble(log, "a", true)
 	for range 3 {
-		m.troubled(log, v, "WRONGPASS", false)
-		m.troubled(log, v, "WRONGPASS", false)
-		if now, _ := m.trouble.now(v); now != "a: WRONGPASS" {
+		m.setTrouble(log, v, "WRONGPASS", false)
+		m.setTrouble(log, v, "WRONGPASS", false)
+		if now, _ := m.trouble.current(v); now != "a: WRONGPASS" {
 			t.Errorf("%q", now)
 		}
-		if now, _ := m.trouble.now(&sentinel.View{Master: "b"}); now != "" {
+		if now, _ := m.trouble.current(&sentinel.View{Master: "b"}); now != "" {
 			t.Errorf("%q of another master", now)
 		}
-		m.atEase(log, "a", true)
-		if now, _ := m.trouble.now(v); now != "" {
+		m.clearTrouble(log, "a", true)
+		if now, _ := m.trouble.current(v); now != "" {
 			t.Errorf("%q though it is over", now)
 		}
 	}
 	if strings.Count(out.String(), "cannot attach") != 1 || strings.Count(out.String(), "attached to the master again") != 1 {
 		t.Error(out.String())
 	}
-	m.trouble.talk = loglimit.Limit{} // as after a while
-	m.troubled(log, v, "WRONGPASS", false)
-	m.troubled(log, &sentinel.View{Master: "b"}, "WRONGPASS", false)
+	m.trouble.logLimit = loglimit.Limit{} // as after a while
+	m.setTrouble(log, v, "WRONGPASS", false)
+	m.setTrouble(log, &sentinel.View{Master: "b"}, "WRONGPASS", false)
 	if n := strings.Count(out.String(), "cannot attach"); n != 3 {
 		t.Errorf("told %d times, of another master and a while later too", n)
 	}
@@ -54,22 +54,22 @@ func TestTroubleIsToldSeldom(t *testing.T) {
 // than others.
 func TestTroubleOfEverybody(t *testing.T) {
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
-	all := func() bool { _, all := m.trouble.now(v); return all }
-	m.troubled(zerolog.Nop(), v, "it is full", false)
+	all := func() bool { _, all := m.trouble.current(v); return all }
+	m.setTrouble(zerolog.Nop(), v, "it is full", false)
 	if all() {
 		t.Error("it is about some")
 	}
-	m.troubled(zerolog.Nop(), v, "it is full", true)
+	m.setTrouble(zerolog.Nop(), v, "it is full", true)
 	if all() {
 		t.Error("it has only begun")
 	}
-	m.trouble.all = time.Now().Add(-time.Minute)
-	m.atEase(zerolog.Nop(), "a", false)
-	m.troubled(zerolog.Nop(), v, "it is full", true)
+	m.trouble.allAffectedSince = time.Now().Add(-time.Minute)
+	m.clearTrouble(zerolog.Nop(), "a", false)
+	m.setTrouble(zerolog.Nop(), v, "it is full", true)
 	if !all() {
 		t.Error("one who got a connection of his own serves nobody else")
 	}
-	if m.atEase(zerolog.Nop(), "a", true); all() {
+	if m.clearTrouble(zerolog.Nop(), "a", true); all() {
 		t.Error("it is over")
 	}
 }
@@ -80,11 +80,11 @@ func TestWhatAClientCanCauseIsToldSeldom(t *testing.T) {
 	log := zerolog.New(&out)
 	l := &loop{now: time.Now()}
 	for range 10 {
-		l.seldom(strayReply, log.Error()).Str("reply", sketch([]byte("$6\r\nsecret\r\n"))).Msg("stray")
-		l.seldom(notCarried, log.Warn()).Msg("lost")
+		l.rateLimited(logKeyStrayReply, log.Error()).Str("reply", describeReply([]byte("$6\r\nsecret\r\n"))).Msg("stray")
+		l.rateLimited(logKeyReplayFailed, log.Warn()).Msg("lost")
 	}
 	l.now = l.now.Add(loglimit.Same)
-	l.seldom(strayReply, log.Error()).Msg("stray")
+	l.rateLimited(logKeyStrayReply, log.Error()).Msg("stray")
 	if got := out.String(); strings.Count(got, "stray") != 2 || strings.Count(got, "lost") != 1 || !strings.Contains(got, `"not_logged":9`) || strings.Contains(got, "secret") {
 		t.Error(got)
 	}
@@ -129,10 +129,10 @@ func TestTroubleWithTLSIsNamed(t *testing.T) {
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // it has talked to the tracker
 		{ln.Addr().String(), trusting(t, old), false, "is valid from"},
 	} {
-		p := &Proxy{timeout: patience, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
+		p := &Proxy{nodeTimeout: patience, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
 		attempt := func() string {
-			o := &order{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.proven}}
-			err := p.place(o, &prepared{fd: -1})
+			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.proven}}
+			err := p.connect(o, &dialResult{fd: -1})
 			if err == nil {
 				t.Fatal("attached")
 			}

@@ -11,7 +11,7 @@ import (
 type lane uint8
 
 const (
-	laneOpen lane = iota
+	laneDefault lane = iota
 	// laneWrites is used while the node delays writes and answers other commands, after CLIENT
 	// PAUSE WRITE or FAILOVER.
 	laneWrites
@@ -22,57 +22,57 @@ const (
 )
 
 // laneFor returns the lane of a command.
-func (site *site) laneFor(r command.Route) lane {
+func (backend *backend) laneFor(r command.Route) lane {
 	switch {
 	case r.Turns:
 		return laneScripts
-	case r.Pauses && site.writesHeld:
+	case r.Pauses && backend.writesPaused:
 		return laneWrites
 	}
-	return laneOpen
+	return laneDefault
 }
 
-// mostTurns is how many sessions of one key may use the lane of scripts at a time in one loop.
+// maxScriptUpstreams is how many sessions of one key may use the lane of scripts at a time in one loop.
 // Sessions whose scripts do not end are not counted.
-const mostTurns = 64
+const maxScriptUpstreams = 64
 
-// trunk is the shared upstreams of one key in one loop. Usually there is one; others are added
+// sharedPool is the shared upstreams of one key in one loop. Usually there is one; others are added
 // while one client's command blocks the first.
-type trunk struct {
-	key       key
-	ups       []*upstream // oldest first; the first free one is used
-	waiting   []*session  // sessions that wait for the next upstream; entries whose wait.trunk is another one are void
-	preparing bool
-	closely   bool // see site.closely
+type sharedPool struct {
+	key       poolKey
+	upstreams []*upstream // oldest first; the first free one is used
+	waiters   []*session  // sessions that wait for the next upstream; entries whose wait.trunk is another one are void
+	dialing   bool
+	pinWrites bool // see site.closely
 }
 
-// forget removes an empty trunk.
-func (site *site) forget(t *trunk) {
-	if len(t.ups) == 0 && !t.preparing {
-		delete(site.trunks, t.key)
+// removePoolIfEmpty removes an empty trunk.
+func (backend *backend) removePoolIfEmpty(pool *sharedPool) {
+	if len(pool.upstreams) == 0 && !pool.dialing {
+		delete(backend.sharedPools, pool.key)
 	}
 }
 
-// trunkOf returns the trunk of a key, and creates it if there is none.
-func (site *site) trunkOf(k key) *trunk {
-	t := site.trunks[k]
-	if t == nil {
-		t = &trunk{key: k, closely: site.closely[k.user]}
-		site.trunks[k] = t
+// sharedPoolFor returns the trunk of a key, and creates it if there is none.
+func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
+	pool := backend.sharedPools[k]
+	if pool == nil {
+		pool = &sharedPool{key: k, pinWrites: backend.pinWritesUsers[k.user]}
+		backend.sharedPools[k] = pool
 	}
-	return t
+	return pool
 }
 
 // pick returns an upstream for a session with nothing outstanding; nil if it must wait for one.
-func (t *trunk) pick(now time.Time) *upstream {
-	for _, u := range t.ups {
-		if u.usable() && u.share.heir == nil && !u.share.stalled(now) && (t.key.lane != laneScripts || u.share.idle() && len(t.waiting) == 0) {
+func (pool *sharedPool) pick(now time.Time) *upstream {
+	for _, u := range pool.upstreams {
+		if u.usable() && u.shared.leaseFor == nil && !u.shared.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
 			return u
 		}
 	}
-	if t.key.lane == laneWrites && len(t.ups) >= mostHeld {
-		for _, u := range slices.Backward(t.ups) {
-			if u.usable() && !u.share.overdue(now, heldTime) {
+	if pool.key.lane == laneWrites && len(pool.upstreams) >= maxPausedUpstreams {
+		for _, u := range slices.Backward(pool.upstreams) {
+			if u.usable() && !u.shared.isOverdue(now, pausedWriteTimeout) {
 				return u
 			}
 		}
@@ -80,82 +80,82 @@ func (t *trunk) pick(now time.Time) *upstream {
 	return nil
 }
 
-// makeDo opens upstreams to other sessions again that only stall because a client does not read, as no
-// other can be had. They are read on as soon as somebody waits behind that client, see heldBack.
-func (t *trunk) makeDo(now time.Time) {
-	for _, u := range t.ups {
+// reuseThrottled opens upstreams to other sessions again that only stall because a client does not read, as no
+// other can be had. They are read on as soon as somebody waits behind that client, see shouldThrottle.
+func (pool *sharedPool) reuseThrottled(now time.Time) {
+	for _, u := range pool.upstreams {
 		if u.throttled {
-			u.share.progress = now
+			u.shared.lastProgressAt = now
 		}
 	}
 }
 
-// wanted reports whether a session waits until the members of the upstream have left it.
-func (sh *sharing) wanted() bool {
-	t := sh.trunk
-	return sh.heir != nil || t.key.lane == laneScripts && len(t.waiting) > 0 && len(t.ups) >= mostTurns
+// hasWaiter reports whether a session waits until the members of the upstream have left it.
+func (sh *sharedState) hasWaiter() bool {
+	pool := sh.pool
+	return sh.leaseFor != nil || pool.key.lane == laneScripts && len(pool.waiters) > 0 && len(pool.upstreams) >= maxScriptUpstreams
 }
 
-// full reports whether no more upstreams may be created.
-func (t *trunk) full(now time.Time, most int) bool {
-	if t.key.lane != laneScripts || len(t.ups) < mostTurns {
-		return len(t.ups) >= most
+// isFull reports whether no more upstreams may be created.
+func (pool *sharedPool) isFull(now time.Time, limit int) bool {
+	if pool.key.lane != laneScripts || len(pool.upstreams) < maxScriptUpstreams {
+		return len(pool.upstreams) >= limit
 	}
-	taken := 0
-	for _, u := range t.ups {
-		if !u.share.stalled(now) {
-			taken++
+	active := 0
+	for _, u := range pool.upstreams {
+		if !u.shared.isStalled(now) {
+			active++
 		}
 	}
-	return taken >= mostTurns || len(t.ups) >= most
+	return active >= maxScriptUpstreams || len(pool.upstreams) >= limit
 }
 
-// shared returns the sharing of the session's upstream; nil if it has its own or none.
-func (s *session) shared() *sharing {
-	if s.up == nil {
+// sharedState returns the sharing of the session's upstream; nil if it has its own or none.
+func (s *session) sharedState() *sharedState {
+	if s.upstream == nil {
 		return nil
 	}
-	return s.up.share
+	return s.upstream.shared
 }
 
-// shares reports whether the session uses shared upstreams, now or when it next needs one.
-func (s *session) shares() bool { return s.on.shared && s.pin.why == command.PinNone }
+// usesSharedPool reports whether the session uses shared upstreams, now or when it next needs one.
+func (s *session) usesSharedPool() bool { return s.listener.shared && s.pin.reason == command.PinNone }
 
-// enlist adds a session to the waiting list.
-func (t *trunk) enlist(s *session) {
-	if s.wait.trunk == t {
+// addWaiter adds a session to the waiting list.
+func (pool *sharedPool) addWaiter(s *session) {
+	if s.wait.pool == pool {
 		return
 	}
-	if len(t.waiting) == cap(t.waiting) {
-		t.waiting = slices.DeleteFunc(t.waiting, func(s *session) bool { return s.wait.trunk != t || s.phase == phaseClosed })
+	if len(pool.waiters) == cap(pool.waiters) {
+		pool.waiters = slices.DeleteFunc(pool.waiters, func(s *session) bool { return s.wait.pool != pool || s.phase == phaseClosed })
 	}
-	s.wait.trunk = t
-	t.waiting = append(t.waiting, s)
+	s.wait.pool = pool
+	pool.waiters = append(pool.waiters, s)
 }
 
-// pass gives an unused upstream to the next waiting session, and reports whether it is in use
+// offerToWaiters gives an unused upstream to the next waiting session, and reports whether it is in use
 // again.
-func (l *links) pass(u *upstream) bool {
-	t := u.share.trunk
-	if t.key.lane == laneScripts && len(t.waiting) > 0 && u.usable() {
-		l.hold.admitWaiting(t)
+func (l *upstreamIO) offerToWaiters(u *upstream) bool {
+	pool := u.shared.pool
+	if pool.key.lane == laneScripts && len(pool.waiters) > 0 && u.usable() {
+		l.hold.retryWaiters(pool)
 	}
-	return len(u.share.members) > 0
+	return len(u.shared.members) > 0
 }
 
 // retire removes an upstream from its trunk, and keeps it as a spare or closes it.
-func (l *links) retire(u *upstream) {
-	t := u.share.trunk
-	t.ups = slices.DeleteFunc(t.ups, func(o *upstream) bool { return o == u })
-	u.site.forget(t)
-	l.p.shared.Add(-1)
-	good := u.usable() && !u.soiled && u.share.owners.empty() && len(u.in) == 0 && u.tail == tailHeld && !u.full && !u.more
-	u.s, u.share = nil, nil
-	if good {
-		u.key = t.key
-		u.key.lane = laneOpen
-		l.places.putSpare(u)
+func (l *upstreamIO) retire(u *upstream) {
+	pool := u.shared.pool
+	pool.upstreams = slices.DeleteFunc(pool.upstreams, func(other *upstream) bool { return other == u })
+	u.backend.removePoolIfEmpty(pool)
+	l.proxy.sharedUpstreams.Add(-1)
+	reusable := u.usable() && !u.tainted && u.shared.replyOrder.empty() && len(u.in) == 0 && u.streamMode == streamNone && !u.writeBlocked && !u.mayHaveMore
+	u.session, u.shared = nil, nil
+	if reusable {
+		u.key = pool.key
+		u.key.lane = laneDefault
+		l.placement.putSpare(u)
 		return
 	}
-	l.dropUpstream(u)
+	l.closeUpstream(u)
 }

@@ -127,7 +127,7 @@ func TestTunnelAcrossAnAbortedFailover(t *testing.T) {
 func (w *world) full() (full bool) {
 	w.onLoop(w.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			full = full || slot.u != nil && slot.u.full
+			full = full || slot.upstream != nil && slot.upstream.writeBlocked
 		}
 	})
 	return full

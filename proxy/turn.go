@@ -9,125 +9,125 @@ import (
 // What follows a reply: answers of holdfast's own that stand behind it, and whatever waited until
 // everything was answered.
 
-// giveDue gives the client those answers of holdfast's own that are due, and continues a session
+// sendSyntheticReplies gives the client those answers of holdfast's own that are due, and continues a session
 // that waited until everything was answered. It returns false if the session is closed.
-func (l *answers) giveDue(s *session) bool {
-	if s.midReply() || s.sight.batch != nil {
+func (l *replyHandler) sendSyntheticReplies(s *session) bool {
+	if s.midReply() || s.readPos.batch != nil {
 		return true
 	}
-	if s.out.untold {
-		l.local.notify(s)
+	if s.out.notificationPending {
+		l.local.notifyFailover(s)
 	}
-	for p := s.pend; p != nil && !p.empty(); {
-		if !p.ours() {
+	for p := s.pending; p != nil && !p.empty(); {
+		if !p.headIsSynthetic() {
 			return true
 		}
-		a, heard := answer(p.q[p.head].want), 0
-		text := a.text(s, l.now)
-		for !p.empty() && p.ours() && answer(p.q[p.head].want) == a { // after a failover that may be a million
-			s.site.refuse(s, a.reason())
-			if p.pop(); s.hears() {
-				heard++
+		reply, numReplies := syntheticReply(p.entries[p.head].arg), 0
+		text := reply.encode(s, l.now)
+		for !p.empty() && p.headIsSynthetic() && syntheticReply(p.entries[p.head].arg) == reply { // after a failover that may be a million
+			s.backend.countRefused(s, reply.refuseReason())
+			if p.pop(); s.consumeReplyMode() {
+				numReplies++
 			}
 		}
-		if heard > 0 && !l.send(s, bytes.Repeat(text, heard)) {
+		if numReplies > 0 && !l.send(s, bytes.Repeat(text, numReplies)) {
 			return false
 		}
 	}
 	l.releasePending(s)
-	if s.up != nil || s.phase == phaseIdle {
-		l.hold.waited(s) // holdfast has answered what waited
+	if s.upstream != nil || s.phase == phaseIdle {
+		l.hold.finishWaiting(s) // holdfast has answered what waited
 	}
-	return l.quiet(s)
+	return l.onAllAnswered(s)
 }
 
-// quiet is called when a session has nothing outstanding. It returns false if the session is
+// onAllAnswered is called when a session has nothing outstanding. It returns false if the session is
 // closed.
-func (l *answers) quiet(s *session) bool {
-	if sh := s.shared(); sh != nil && sh.trunk.key.lane == laneScripts {
+func (l *replyHandler) onAllAnswered(s *session) bool {
+	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
 		l.detach(s) // others wait for this upstream
-		if s.in.left || len(s.in.buf) > 0 {
-			l.again(s)
+		if s.in.mayHaveMore || len(s.in.buf) > 0 {
+			l.scheduleRead(s)
 		}
 	}
-	if s.seat.heading != nil {
-		l.local.arrive(s)
+	if s.membership.targetKey != nil {
+		l.local.finishPoolSwitch(s)
 	}
-	s.excuse()
+	s.updateDrainState()
 	switch {
-	case s.end.failed != nil:
-		l.requests.endProtocol(s)
+	case s.closure.protocolErr != nil:
+		l.requests.sendProtocolError(s)
 		return s.phase != phaseClosed
-	case s.login.prove:
-		s.login.prove = false
-		l.proveRole(s)
-	case l.dismisses(s) && s.atRest() && !s.end.leaves(s.sent.at, l.now):
-		l.finish(s, cutDrain)
+	case s.auth.needsRoleCheck:
+		s.auth.needsRoleCheck = false
+		l.sendRoleCheck(s)
+	case l.shouldCloseWhenIdle(s) && s.isIdle() && !s.closure.mayBeReconnecting(s.lastSend.at, l.now):
+		l.closeAfterFlush(s, closeDrained)
 		return s.phase != phaseClosed
 	case s.in.eof:
-		l.finish(s, cutNone)
+		l.closeAfterFlush(s, closeNone)
 		return s.phase != phaseClosed
 	case s.in.stalled:
-		l.requests.proceed(s)
+		l.requests.unstall(s)
 	}
 	return true
 }
 
 // afterReplies completes a round of replies: it does what they led to.
-func (l *answers) afterReplies(u *upstream) {
-	s := u.s
-	if u.condition == upGone {
-		l.finish(s, s.end.why)
+func (l *replyHandler) afterReplies(u *upstream) {
+	s := u.session
+	if u.state == upstreamDead {
+		l.closeAfterFlush(s, s.closure.reason)
 		return
 	}
-	u.knows = s.state.Version()
-	l.weigh(s)
-	if !l.giveDue(s) || s.up != u {
+	u.stateVersion = s.state.Version()
+	l.updateRetainedBytes(s)
+	if !l.sendSyntheticReplies(s) || s.upstream != u {
 		return
 	}
 	switch {
-	case u.condition == upDenied || (!u.usable() || s.pend.aside()) && u.drained(s):
-		l.depart(s)
-	case s.in.left:
-		l.again(s)
+	case u.state == upstreamRejected || (!u.usable() || s.pending.hasRetries()) && u.isDrainedFor(s):
+		l.retryRefused(s)
+	case s.in.mayHaveMore:
+		l.scheduleRead(s)
 	default:
-		l.hold.await(s)
+		l.hold.startWaitingIfSuspended(s)
 	}
-	l.places.returnToShared(s)
+	l.placement.returnToShared(s)
 }
 
-// depart continues a session that has received everything due, with the commands that were not
+// retryRefused continues a session that has received everything due, with the commands that were not
 // executed: on another upstream, or on the same one if that is still usable.
-func (l *answers) depart(s *session) {
-	if !s.up.usable() {
-		l.leave(s)
+func (l *replyHandler) retryRefused(s *session) {
+	if !s.upstream.usable() {
+		l.leaveUpstream(s)
 	} else {
-		l.pause(s)
+		l.delayRetry(s)
 	}
 }
 
-// drained reports whether an upstream that can no longer be written to has delivered everything
+// isDrainedFor reports whether an upstream that can no longer be written to has delivered everything
 // due to a session, and need not be waited for.
-func (u *upstream) drained(s *session) bool {
-	p := s.pend
-	due := p != nil && p.sentWhole()
-	if u.share != nil {
+func (u *upstream) isDrainedFor(s *session) bool {
+	p := s.pending
+	replyDue := p != nil && p.currentFullySent()
+	if u.shared != nil {
 		// The rest of a partly written command may still be written, if the same process serves
 		// again.
-		return !due && (p == nil || len(p.begunRest()) == 0)
+		return !replyDue && (p == nil || len(p.partialRemainder()) == 0)
 	}
-	return !due && u.condition != upSuspended && u.condition != upClosed && u.tail == tailHeld && len(u.in) == 0
+	return !replyDue && u.state != upstreamSuspended && u.state != upstreamClosedByNode && u.streamMode == streamNone && len(u.in) == 0
 }
 
-// proveRole asks the node for its role, on a connection where that was not possible before the
+// sendRoleCheck asks the node for its role, on a connection where that was not possible before the
 // client had logged in. Nothing else is sent until the node has answered.
-func (l *answers) proveRole(s *session) {
+func (l *replyHandler) sendRoleCheck(s *session) {
 	proto := "2"
 	if s.state.RESP3() {
 		proto = "3"
 	}
 	s.in.stall()
-	s.pend = l.spare.getPending()
-	s.pend.push(entry{kind: command.Prove, flag: flagAlone}, command.Encode("HELLO", proto))
-	l.links.flush(s)
+	s.pending = l.buffers.getPending()
+	s.pending.push(pendingEntry{kind: command.Prove, flags: flagBlocksPipeline}, command.Encode("HELLO", proto))
+	l.upstreams.flush(s)
 }

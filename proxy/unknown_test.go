@@ -40,7 +40,7 @@ func TestUnknownCommandKeepsItsConnection(t *testing.T) {
 			one, two, three := w.dial(), w.dial(), w.dial()
 			one.want(ok, "HIMPORT", "PREPARE", "f", "name")
 			two.want(ok, "HIMPORT", "PREPARE", "f", "price")
-			for range 2 * runApart {
+			for range 2 * temporaryPinCommands {
 				one.want(bulk("name"), "HIMPORT", "SET", "h", "f", "v")
 				two.want(bulk("price"), "HIMPORT", "SET", "h", "f", "v")
 			}

@@ -24,7 +24,7 @@ func (w *world) unreadOf(c *client) (n int) {
 	w.t.Helper()
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
-			for s := range l.clients() {
+			for s := range l.allSessions() {
 				if peerAddress(s.fd).String() == c.nc.LocalAddr().String() {
 					n = s.out.size()
 				}
@@ -131,9 +131,9 @@ func TestClosedWhileTheMasterWaitedForIt(t *testing.T) {
 	w.dial().cmd("GET", "large")
 	eventually(t, "the connection not to be read", func() (throttled bool) {
 		w.upstreamsOf(func(u *upstream) {
-			if l := w.p.loops[0]; u.throttled && !slices.Contains(l.links.late, u) {
+			if l := w.p.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
 				throttled = true
-				if l.close(u.share.slow, cutKilled); !slices.Contains(l.links.late, u) {
+				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.upstreams.readQueue, u) {
 					t.Error("it waits for nobody")
 				}
 			}
@@ -142,7 +142,7 @@ func TestClosedWhileTheMasterWaitedForIt(t *testing.T) {
 	})
 	eventually(t, "the reply to be discarded", func() bool {
 		idle := true
-		w.upstreamsOf(func(u *upstream) { idle = idle && u.share.idle() })
+		w.upstreamsOf(func(u *upstream) { idle = idle && u.shared.isIdle() })
 		return idle
 	})
 }
@@ -152,7 +152,7 @@ func (w *world) throttled() (n int) {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				if slot.u != nil && slot.u.throttled {
+				if slot.upstream != nil && slot.upstream.throttled {
 					n++
 				}
 			}

@@ -7,66 +7,66 @@ import (
 	"holdfast/proxy/command"
 )
 
-// vanguard counts, for one View and all loops, the clients that are attached before all others:
+// priorityReconnect counts, for one View and all loops, the clients that are attached before all others:
 // those with subscriptions, and those whose blocking command is sent again. Otherwise they
 // would miss what other clients publish or write first.
-type vanguard struct {
-	since time.Time
-	all   atomic.Int32 // how many there were
-	due   atomic.Int32 // sessions not attached yet, plus loops that have not sent theirs yet
+type priorityReconnect struct {
+	startedAt time.Time
+	total     atomic.Int32 // how many there were
+	remaining atomic.Int32 // sessions not attached yet, plus loops that have not sent theirs yet
 }
 
 // How long the other clients wait for them at most, so that a slow node does not delay
 // everybody.
 const (
-	firstsTime     = 250 * time.Millisecond
-	eachFirstTime  = 4 * time.Millisecond
-	mostFirstsTime = time.Second
+	priorityWaitBase       = 250 * time.Millisecond
+	priorityWaitPerSession = 4 * time.Millisecond
+	maxPriorityWait        = time.Second
 )
 
-// passed reports whether the other clients may follow.
-func (v *vanguard) passed(now time.Time) bool {
-	return v.due.Load() == 0 || now.Sub(v.since) >= min(firstsTime+time.Duration(v.all.Load())*eachFirstTime, mostFirstsTime)
+// isOver reports whether the other clients may follow.
+func (pr *priorityReconnect) isOver(now time.Time) bool {
+	return pr.remaining.Load() == 0 || now.Sub(pr.startedAt) >= min(priorityWaitBase+time.Duration(pr.total.Load())*priorityWaitPerSession, maxPriorityWait)
 }
 
-// enter counts one more session that is being attached.
-func (v *vanguard) enter() {
-	v.all.Add(1)
-	v.due.Add(1)
+// add counts one more session that is being attached.
+func (pr *priorityReconnect) add() {
+	pr.total.Add(1)
+	pr.remaining.Add(1)
 }
 
-// goesFirst reports whether the session belongs to the vanguard.
-func (s *session) goesFirst() bool {
+// hasReconnectPriority reports whether the session belongs to the vanguard.
+func (s *session) hasReconnectPriority() bool {
 	if s.state.Listens() {
 		return true
 	}
-	p := s.pend
-	if p == nil || p.empty() || p.q[p.head].kind != command.Plain || p.q[p.head].flag&flagLarge != 0 {
+	p := s.pending
+	if p == nil || p.empty() || p.entries[p.head].kind != command.Plain || p.entries[p.head].flags&flagLarge != 0 {
 		return false
 	}
-	return s.site.m.table.Load().Reissue(p.log[p.off:p.off+int(p.q[p.head].size)], 0) != nil
+	return s.backend.master.commandTable.Load().Reissue(p.log[p.headOff:p.headOff+int(p.entries[p.head].size)], 0) != nil
 }
 
-// arrived records that one session of the vanguard is attached or refused, or that a loop has
+// priorityReconnectDone records that one session of the vanguard is attached or refused, or that a loop has
 // sent all of its own. The last one lets the other clients follow, in all loops.
-func (l *holding) arrived(v *vanguard, m *master) {
-	if v.due.Add(-1) != 0 {
+func (l *holdManager) priorityReconnectDone(pr *priorityReconnect, m *master) {
+	if pr.remaining.Add(-1) != 0 {
 		return
 	}
-	for _, other := range l.p.loops {
+	for _, other := range l.proxy.loops {
 		other.post(func(l *loop) {
-			if site := l.sites[m.index]; site.vanguard == v {
-				l.hold.pursueAll(site)
+			if backend := l.backends[m.index]; backend.priority == pr {
+				l.hold.tryAttachAll(backend)
 			}
 		})
 	}
 }
 
-// pursueAll continues all sessions that wait for an upstream.
-func (l *holding) pursueAll(site *site) {
-	for s := range l.clientsOf(site) {
+// tryAttachAll continues all sessions that wait for an upstream.
+func (l *holdManager) tryAttachAll(backend *backend) {
+	for s := range l.sessionsOf(backend) {
 		if s.phase == phaseWaiting {
-			l.pursue(s)
+			l.tryAttach(s)
 		}
 	}
 }

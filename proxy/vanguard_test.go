@@ -73,7 +73,7 @@ func TestAccountOfAFailoverIsTakenAtItsEnd(t *testing.T) {
 	eventually(t, "the account, or a loop that is awaited", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.mail) > 1 || len(carried()) > 0
+		return len(l.tasks) > 1 || len(carried()) > 0
 	})
 	close(done)
 	unsure.expectPrefix("-UNCERTAIN ")
@@ -143,15 +143,15 @@ func TestReadersMissNothingHoweverTheMasterIsLost(t *testing.T) {
 // TestVanguardKeepsOthersForASecondAtMost: however many they are, and one for less.
 func TestVanguardKeepsOthersForASecondAtMost(t *testing.T) {
 	begun := time.Now()
-	for clients, most := range map[int]time.Duration{1: firstsTime + eachFirstTime, 150: firstsTime + 150*eachFirstTime, 100000: mostFirstsTime} {
-		v := vanguard{since: begun}
+	for clients, most := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
+		v := priorityReconnect{startedAt: begun}
 		for range clients {
-			v.enter()
+			v.add()
 		}
-		if v.passed(begun.Add(most - 1)) {
+		if v.isOver(begun.Add(most - 1)) {
 			t.Errorf("%d clients had less than %v", clients, most)
 		}
-		if !v.passed(begun.Add(most)) {
+		if !v.isOver(begun.Add(most)) {
 			t.Errorf("%d clients keep the others for more than %v", clients, most)
 		}
 	}

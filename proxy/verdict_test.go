@@ -156,8 +156,8 @@ func TestWhatIsWrittenToADeadMasterWasNotExecuted(t *testing.T) {
 		close(entered)
 		<-dead
 		for _, slot := range l.slots {
-			if slot.s != nil {
-				l.requests.clientEvent(slot.s, evRead&^evGone)
+			if slot.session != nil {
+				l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
 			}
 		}
 	})
@@ -187,11 +187,11 @@ func TestNoConnectionToANodeIsSilentForLong(t *testing.T) {
 	for _, l := range w.p.loops {
 		w.onLoop(l, func(l *loop) {
 			for fd, slot := range l.slots {
-				if slot.u == nil {
+				if slot.upstream == nil {
 					continue
 				}
 				found++
-				if got, err := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, 18); err != nil || got != int(mostSilence.Milliseconds()) {
+				if got, err := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, 18); err != nil || got != int(tcpUserTimeout.Milliseconds()) {
 					t.Errorf("a connection may be silent for %d ms, %v", got, err)
 				}
 			}

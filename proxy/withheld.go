@@ -11,134 +11,134 @@ import (
 	"holdfast/sentinel"
 )
 
-// withheld is what a client does not get yet: the reply to its oldest write that replicas have not
+// unconfirmedReplies is what a client does not get yet: the reply to its oldest write that replicas have not
 // confirmed (see confirm.go), and everything after that reply.
-type withheld struct {
-	text   []byte
-	writes []write // divide text, oldest first; never empty
-	sliced bool    // their beginnings are gone, so that they may occupy more memory than their capacities say
+type unconfirmedReplies struct {
+	buf      []byte
+	writes   []unconfirmedWrite // divide text, oldest first; never empty
+	resliced bool               // their beginnings are gone, so that they may occupy more memory than their capacities say
 }
 
-// write is a write whose reply waits for replicas.
-type write struct {
-	reply    int            // length of its own reply; 0: that reply is forwarded while it arrives
-	behind   int            // length of what follows that reply, up to the next write's
-	view     *sentinel.View // the View under which it was answered
-	question uint64         // the first question that covers it
-	replicas int            // how many replicas must confirm it
-	at       time.Time
-	yield    command.Yield
+// unconfirmedWrite is a write whose reply waits for replicas.
+type unconfirmedWrite struct {
+	replyLen    int            // length of its own reply; 0: that reply is forwarded while it arrives
+	trailingLen int            // length of what follows that reply, up to the next write's
+	view        *sentinel.View // the View under which it was answered
+	requestSeq  uint64         // the first question that covers it
+	replicas    int            // how many replicas must confirm it
+	repliedAt   time.Time
+	effect      command.Yield
 }
 
-// writeSize counts as unread for each write, because it is many times the size of a usual reply.
-const writeSize = int(unsafe.Sizeof(write{}))
+// unconfirmedWriteSize counts as unread for each write, because it is many times the size of a usual reply.
+const unconfirmedWriteSize = int(unsafe.Sizeof(unconfirmedWrite{}))
 
 // size returns how many bytes are kept. h may be nil.
-func (h *withheld) size() int {
-	if h == nil {
+func (q *unconfirmedReplies) size() int {
+	if q == nil {
 		return 0
 	}
-	return len(h.text) + len(h.writes)*writeSize
+	return len(q.buf) + len(q.writes)*unconfirmedWriteSize
 }
 
-func (h *withheld) newest() *write { return &h.writes[len(h.writes)-1] }
+func (q *unconfirmedReplies) newest() *unconfirmedWrite { return &q.writes[len(q.writes)-1] }
 
 // extend adds bytes behind the reply to the newest write.
-func (h *withheld) extend(p []byte) {
-	h.text = append(h.text, p...)
-	h.newest().behind += len(p)
+func (q *unconfirmedReplies) extend(p []byte) {
+	q.buf = append(q.buf, p...)
+	q.newest().trailingLen += len(p)
 }
 
-// withhold keeps the reply to a write back, unless too few replicas could confirm it and the
+// bufferUnconfirmed keeps the reply to a write back, unless too few replicas could confirm it and the
 // listener is configured to continue. An empty reply stands for one that is forwarded while it
 // arrives.
-func (l *answers) withhold(s *session, reply []byte) {
-	if s.on.cfg.AcknowledgeWithout == config.Continue && l.lacking(s) {
-		s.site.count.add(statUnconfirmed, 1)
+func (l *replyHandler) bufferUnconfirmed(s *session, reply []byte) {
+	if s.listener.cfg.AcknowledgeWithout == config.Continue && l.hasReplicaShortage(s) {
+		s.backend.counters.add(statUnconfirmed, 1)
 		l.send(s, reply)
 		return
 	}
-	c := s.confirming()
-	if s.out.held == nil {
-		s.out.held = l.spare.getWithheld()
-		c.clients = append(c.clients, s)
+	acks := s.ackTracker()
+	if s.out.unconfirmed == nil {
+		s.out.unconfirmed = l.buffers.getUnconfirmed()
+		acks.sessions = append(acks.sessions, s)
 	}
-	h := s.out.held
-	h.text = append(h.text, reply...)
-	h.writes = append(h.writes, write{reply: len(reply), view: s.up.view, question: c.asked + 1, replicas: s.on.wanted(s.up.view), at: l.now, yield: s.out.yield})
-	l.unread += len(reply) + writeSize
-	l.hold.arm()
+	q := s.out.unconfirmed
+	q.buf = append(q.buf, reply...)
+	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: s.upstream.view, requestSeq: acks.requestSeq + 1, replicas: s.listener.requiredReplicas(s.upstream.view), repliedAt: l.now, effect: s.out.replyEffect})
+	l.outputBytes += len(reply) + unconfirmedWriteSize
+	l.hold.scheduleScan()
 }
 
-// giveHeld gives each client everything before its first write that still waits.
-func (l *answers) giveHeld(c *confirming, confirmed func(*write) bool) {
-	c.clients = slices.DeleteFunc(c.clients, func(s *session) bool {
-		return s.phase == phaseClosed || l.release(s, confirmed)
+// releaseConfirmed gives each client everything before its first write that still waits.
+func (l *replyHandler) releaseConfirmed(acks *ackTracker, confirmed func(*unconfirmedWrite) bool) {
+	acks.sessions = slices.DeleteFunc(acks.sessions, func(s *session) bool {
+		return s.phase == phaseClosed || l.releaseSessionReplies(s, confirmed)
 	})
 }
 
-// release is giveHeld for one client, with one system call however long its pipeline is. It reports
+// releaseSessionReplies is releaseConfirmed for one client, with one system call however long its pipeline is. It reports
 // whether nothing is withheld any more.
-func (l *answers) release(s *session, confirmed func(*write) bool) (all bool) {
-	h := s.out.held
+func (l *replyHandler) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrite) bool) (allReleased bool) {
+	q := s.out.unconfirmed
 	var out []byte
-	rest, torn := *h, false
-	for ; len(rest.writes) > 0; rest.writes = rest.writes[1:] {
-		w := &rest.writes[0]
-		reply := rest.text[:w.reply]
+	remaining, truncated := *q, false
+	for ; len(remaining.writes) > 0; remaining.writes = remaining.writes[1:] {
+		w := &remaining.writes[0]
+		reply := remaining.buf[:w.replyLen]
 		if !confirmed(w) {
-			over, failure := w.ends(s.confirming(), l.now)
-			if !over {
+			expired, errReply := w.checkTimeout(s.ackTracker(), l.now)
+			if !expired {
 				break
 			}
-			s.site.count.add(statUnconfirmed, 1)
-			if failure != nil {
-				reply = failure
+			s.backend.counters.add(statUnconfirmed, 1)
+			if errReply != nil {
+				reply = errReply
 			}
-			if torn = failure != nil && w.reply == 0; torn { // where that reply ends is unknown
+			if truncated = errReply != nil && w.replyLen == 0; truncated { // where that reply ends is unknown
 				break
 			}
 		}
-		out = append(l.spare.join(out, reply), rest.text[w.reply:][:w.behind]...)
-		rest.text = rest.text[w.reply+w.behind:]
+		out = append(l.buffers.appendTo(out, reply), remaining.buf[w.replyLen:][:w.trailingLen]...)
+		remaining.buf = remaining.buf[w.replyLen+w.trailingLen:]
 	}
-	l.unread -= h.size() - rest.size()
-	l.put(s, out)
-	l.spare.put(out)
-	if all = len(rest.writes) == 0; all {
-		s.out.held = nil
-		l.spare.putWithheld(h)
-		s.excuse()
-	} else if len(rest.writes) < len(h.writes) {
-		*h = withheld{text: rest.text, writes: rest.writes, sliced: true}
+	l.outputBytes -= q.size() - remaining.size()
+	l.writeOrBuffer(s, out)
+	l.buffers.put(out)
+	if allReleased = len(remaining.writes) == 0; allReleased {
+		s.out.unconfirmed = nil
+		l.buffers.putUnconfirmed(q)
+		s.updateDrainState()
+	} else if len(remaining.writes) < len(q.writes) {
+		*q = unconfirmedReplies{buf: remaining.buf, writes: remaining.writes, resliced: true}
 	}
 	switch {
-	case torn:
-		l.close(s, cutHalfReply)
-	case all && s.end.closing && len(s.out.buf) == 0:
-		l.close(s, s.end.why)
+	case truncated:
+		l.closeSession(s, closePartialReply)
+	case allReleased && s.closure.closing && len(s.out.buf) == 0:
+		l.closeSession(s, s.closure.reason)
 	}
-	return all || torn
+	return allReleased || truncated
 }
 
-// ends reports whether an unconfirmed write has waited long enough, and returns the error that
+// checkTimeout reports whether an unconfirmed write has waited long enough, and returns the error that
 // replaces its reply. That is nil if the client gets the reply all the same, because an error would
 // lose the data in it.
-func (w *write) ends(c *confirming, now time.Time) (over bool, failure []byte) {
-	v, limit := c.site.view, time.Duration(c.on.cfg.AcknowledgeTimeout)
-	lost, due := v.Serving() && otherProcess(v, w.view), w.at.Add(limit)
+func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expired bool, errReply []byte) {
+	v, limit := acks.backend.view, time.Duration(acks.listener.cfg.AcknowledgeTimeout)
+	masterLost, deadline := v.Serving() && otherProcess(v, w.view), w.repliedAt.Add(limit)
 	switch {
-	case !lost && now.Before(due):
+	case !masterLost && now.Before(deadline):
 		return false, nil
-	case w.yield == command.Taken:
+	case w.effect == command.Taken:
 		return true, nil // if the next master still has the elements, they are delivered twice
-	case lost:
+	case masterLost:
 		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
-	case w.yield == command.Mixed:
+	case w.effect == command.Mixed:
 		// The reply may acknowledge a write, so it waits until it is known whether the master has crashed.
-		failoverTime := config.Hold{MaxWait: config.Auto}.Wait(c.site.m.tracker.DownAfter())
-		if over = now.Sub(due) >= failoverTime || v.Serving() && !c.alive.Before(due); !over || v.Serving() {
-			return over, nil
+		failoverTimeout := config.Hold{MaxWait: config.Auto}.Wait(acks.backend.master.tracker.DownAfter())
+		if expired = now.Sub(deadline) >= failoverTimeout || v.Serving() && !acks.lastReplyAt.Before(deadline); !expired || v.Serving() {
+			return expired, nil
 		}
 	}
 	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but %d replicas did not confirm it within %v\r\n", w.replicas, limit)

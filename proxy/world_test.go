@@ -332,7 +332,7 @@ func (w *world) counters() Counters {
 func (w *world) applied() {
 	w.t.Helper()
 	eventually(w.t, "the loop to have the View", func() (has bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { has = l.sites[0].view == w.tracker.View() })
+		w.onLoop(w.p.loops[0], func(l *loop) { has = l.backends[0].view == w.tracker.View() })
 		return has
 	})
 }
