@@ -215,7 +215,7 @@ func (l *loop) unblockClients() {
 			}
 			for _, u := range refused {
 				u.unblock = unblockRefused
-				if l.slots[u.fd].upstream == u && u.session != nil && l.shouldCloseWhenIdle(u.session) && !u.writeClosed {
+				if l.slots[u.fd].upstream == u && u.session != nil && l.shouldCloseWhenIdle(u.session) && !u.writeShutdown {
 					u.closeWrite()
 				}
 			}

@@ -112,7 +112,7 @@ func (s *session) isBlocked(shadowState time.Time) bool {
 // canDropUpstream reports whether nothing is lost if the session's own connection to the master is.
 func (s *session) canDropUpstream() bool {
 	u := s.upstream
-	return u == nil || u.shared != nil || len(u.in) == 0 && !u.mayHaveMore && (s.pending == nil || s.pending.nothingSent())
+	return u == nil || u.shared != nil || len(u.in) == 0 && !u.readPending && (s.pending == nil || s.pending.nothingSent())
 }
 
 // Room returns how many more clients may connect.

@@ -148,7 +148,7 @@ func (s *session) isQuiescent() bool {
 
 // isQuiescent is the same for a session's own upstream.
 func (u *upstream) isQuiescent() bool {
-	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.peerClosed && !u.writeClosed && !u.helloPending && !u.staleMaster
+	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.nodeClosed && !u.writeShutdown && !u.helloPending && !u.staleMaster
 }
 
 // detachSession removes a session that is whole from this loop. Its descriptors stay open.
@@ -412,7 +412,7 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 // master, the commands in flight are settled as in a failover.
 func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *pendingQueue) {
 	backend := s.backend
-	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), mayHaveMore: true}
+	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), readPending: true}
 	if _, err := l.registerFD(fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(fd)
 		s.pending = pending

@@ -61,7 +61,7 @@ func (l *upstreamIO) pinIfSlow(u *upstream, s *session) {
 // client that only sends would not notice the end.
 func (l *upstreamIO) shouldThrottle(u *upstream) bool {
 	switch {
-	case u.peerClosed:
+	case u.nodeClosed:
 		return false
 	case u.shared == nil:
 		return l.isSlowClient(u.session)

@@ -185,7 +185,7 @@ func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
 		l.write(r)
 	}
 	if ev&evRead != 0 && r.upstream != nil {
-		r.upstream.peerClosed = r.upstream.peerClosed || ev&evPeerClosed != 0
+		r.upstream.nodeClosed = r.upstream.nodeClosed || ev&evPeerClosed != 0
 		l.read(r)
 	}
 }
@@ -195,7 +195,7 @@ func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
 func (l *replicaRouter) read(r *replicaConn) {
 	u := r.upstream
 	s := r.streamingSession()
-	if r.throttled = s != nil && !r.hasQueuedBatches() && l.upstreams.isSlowClient(s) && !u.peerClosed; r.throttled {
+	if r.throttled = s != nil && !r.hasQueuedBatches() && l.upstreams.isSlowClient(s) && !u.nodeClosed; r.throttled {
 		l.resumeAnswered(r, r.replInfo.positionAfterRead()) // the offset that they wait for comes behind this reply
 		return
 	}
@@ -213,7 +213,7 @@ func (l *replicaRouter) read(r *replicaConn) {
 	}
 	u.in = l.buffers.put(u.in)
 	r.lastProgressAt = l.now
-	if l.handleReplies(r, l.buf[:start+n], start); r.upstream == u && (full || u.peerClosed) {
+	if l.handleReplies(r, l.buf[:start+n], start); r.upstream == u && (full || u.nodeClosed) {
 		l.readQueue = append(l.readQueue, r)
 	}
 }

@@ -165,7 +165,7 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	if conn.tls != nil {
 		l.ensureTLSBuffer()
 		s.countBytesIn(len(s.in.buf))
-		if s.in.mayHaveMore = conn.tls.eof != tlsOpen; s.in.mayHaveMore || len(s.in.buf) > 0 {
+		if s.in.mayHaveMore = conn.tls.readState != tlsOpen; s.in.mayHaveMore || len(s.in.buf) > 0 {
 			l.scheduleRead(s)
 		}
 	}

@@ -109,7 +109,7 @@ func (l *requestHandler) resume(s *session) {
 	if s.phase == phaseClosed {
 		return
 	}
-	if s.upstream != nil && s.upstream.mayHaveMore {
+	if s.upstream != nil && s.upstream.readPending {
 		l.upstreams.readUpstream(s.upstream)
 		if s.phase == phaseClosed {
 			return
@@ -315,7 +315,7 @@ func (s *session) halfClosed() bool { return s.in.eof && s.closure.protocolErr =
 func (s *session) propagateEOF() {
 	u, p := s.upstream, s.pending
 	switch {
-	case !s.in.peerClosed && !s.in.eof || u == nil || u.shared != nil || u.writeBlocked || u.writeClosed || p != nil && len(p.unsent()) > 0:
+	case !s.in.peerClosed && !s.in.eof || u == nil || u.shared != nil || u.writeBlocked || u.writeShutdown || p != nil && len(p.unsent()) > 0:
 	case s.halfClosed():
 		u.closeWrite()
 	case (s.in.stalled || s.closure.protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():

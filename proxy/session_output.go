@@ -107,7 +107,7 @@ func (l *replyHandler) flushClient(s *session) bool {
 		l.closeSession(s, s.closure.reason)
 		return false
 	}
-	if s.in.mayHaveMore || len(s.in.buf) > 0 || s.upstream != nil && s.upstream.mayHaveMore {
+	if s.in.mayHaveMore || len(s.in.buf) > 0 || s.upstream != nil && s.upstream.readPending {
 		l.scheduleRead(s)
 	}
 	return true

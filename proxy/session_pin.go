@@ -155,7 +155,7 @@ func (l *placement) returnToShared(s *session) {
 	u := s.upstream
 	if u == nil || u.shared != nil || s.pin.reason == command.PinNone || s.pin.reason == command.PinMode || s.pin.permanent || s.pending != nil || !s.hasPlainState() ||
 		s.pin.remaining > 0 && (s.pin.remainingReason == command.PinBlocking || s.pin.remainingReason == command.PinClient) ||
-		len(s.in.buf) > s.in.scanned || !u.usable() || len(u.in) > 0 || u.streamMode != streamNone || u.mayHaveMore || u.writeBlocked {
+		len(s.in.buf) > s.in.scanned || !u.usable() || len(u.in) > 0 || u.streamMode != streamNone || u.readPending || u.writeBlocked {
 		return
 	}
 	s.upstream = nil

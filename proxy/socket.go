@@ -13,22 +13,22 @@ func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno
 		return n, n == len(buf), errno
 	}
 	readSize := min(len(l.tlsBuf), len(buf)-maxTLSBuffered)
-	for t.eof == tlsOpen {
+	for t.readState == tlsOpen {
 		got, errno := rawRead(fd, l.tlsBuf[:readSize])
 		if errno != 0 {
 			return 0, false, errno
 		}
 		if n = t.decrypt(l.tlsBuf[:got], buf); got == 0 {
-			t.eof = max(t.eof, tlsClosed)
+			t.readState = max(t.readState, tlsClosed)
 		}
 		if len(t.transport.out) > maxTLSControlBytes {
-			t.eof = tlsCorrupt
+			t.readState = tlsCorrupt
 		}
 		if n > 0 {
-			return n, got == readSize || t.eof != tlsOpen, 0
+			return n, got == readSize || t.readState != tlsOpen, 0
 		}
 	}
-	if t.eof == tlsCorrupt {
+	if t.readState == tlsCorrupt {
 		return 0, false, syscall.EPROTO
 	}
 	return 0, false, 0

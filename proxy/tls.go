@@ -17,16 +17,16 @@ import (
 type tlsConn struct {
 	conn      *tls.Conn
 	transport tlsTransport
-	eof       tlsEOF
+	readState tlsReadState
 }
 
-// tlsEOF is how the data of a peer ended.
-type tlsEOF uint8
+// tlsReadState is how the data of a peer ended.
+type tlsReadState uint8
 
 const (
-	tlsOpen    tlsEOF = iota // it has not, as far as is known
-	tlsClosed                // with a TLS alert, or with the end of the connection
-	tlsCorrupt               // with an invalid record
+	tlsOpen    tlsReadState = iota // it has not, as far as is known
+	tlsClosed                      // with a TLS alert, or with the end of the connection
+	tlsCorrupt                     // with an invalid record
 )
 
 // tlsTransport is the connection that a tls.Conn uses: the socket during the handshake, for which a
@@ -95,7 +95,7 @@ func (t *tlsConn) detach() (earlyData []byte, err error) {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return earlyData, nil
 		case err == io.EOF:
-			t.eof = tlsClosed
+			t.readState = tlsClosed
 			return earlyData, nil
 		default:
 			return nil, err
@@ -127,14 +127,14 @@ func (t *tlsConn) decrypt(ciphertext, buf []byte) (n int) {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return n
 		case err == io.EOF:
-			t.eof = tlsClosed
+			t.readState = tlsClosed
 			return n
 		default:
-			t.eof = tlsCorrupt
+			t.readState = tlsCorrupt
 			return n
 		}
 	}
-	t.eof = tlsCorrupt // more than can have been received, see maxTLSBuffered
+	t.readState = tlsCorrupt // more than can have been received, see maxTLSBuffered
 	return n
 }
 

@@ -47,16 +47,16 @@ type upstream struct {
 	lastReadAt time.Time     // when the node last sent anything
 	writeErr   syscall.Errno // why it can no longer be written to
 
-	writeBlocked bool // the socket did not take everything
-	throttled    bool // not read to the end, because its client does not keep up
-	mayHaveMore  bool // there may be unread bytes
-	writeClosed  bool // holdfast has closed its writing side
-	peerClosed   bool // the node has closed its side
-	staleMaster  bool // another node may have been promoted before the bytes being handled arrived
-	tainted      bool // not to be reused for another session: its state may be unknown, or the node remembers that it was tracked
-	helloPending bool // a HELLO is in flight that gives it its session's protocol
-	roleVerified bool // the role was proven, by the View's probe or on this connection
-	watched      bool // in links.watched
+	writeBlocked  bool // the socket did not take everything
+	throttled     bool // not read to the end, because its client does not keep up
+	readPending   bool // there may be unread bytes
+	writeShutdown bool // holdfast has closed its writing side
+	nodeClosed    bool // the node has closed its side
+	staleMaster   bool // another node may have been promoted before the bytes being handled arrived
+	tainted       bool // not to be reused for another session: its state may be unknown, or the node remembers that it was tracked
+	helloPending  bool // a HELLO is in flight that gives it its session's protocol
+	roleVerified  bool // the role was proven, by the View's probe or on this connection
+	watched       bool // in links.watched
 
 	unblock unblockState // whether the node was asked to let go of its client
 
@@ -198,9 +198,9 @@ func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
 		}
 	}
 	if ev&evRead != 0 {
-		u.mayHaveMore = true
+		u.readPending = true
 		if ev&evPeerClosed != 0 {
-			u.peerClosed = true
+			u.nodeClosed = true
 		}
 		l.readUpstream(u)
 	}
@@ -219,7 +219,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		n, full, errno := l.readFrom(u.fd, u.tls, l.buf[start:])
 		switch {
 		case errno == syscall.EAGAIN && u.writeErr == 0:
-			u.mayHaveMore, u.throttled = false, false
+			u.readPending, u.throttled = false, false
 			return
 		case errno == syscall.EAGAIN:
 			l.replies.onUpstreamClosed(u, u.writeErr)
@@ -235,8 +235,8 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		if u.in = u.in[:0]; u.shared == nil {
 			u.in = l.buffers.put(u.in) // an own upstream seldom needs the buffer again; a shared one does
 		}
-		if !full && !u.peerClosed {
-			u.mayHaveMore, u.throttled = false, false
+		if !full && !u.nodeClosed {
+			u.readPending, u.throttled = false, false
 		}
 		v := u.backend.freshView(time.Now())
 		u.staleMaster = v != u.view && v.Overtakes(u.view, time.Now())
@@ -254,7 +254,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 			l.scheduleUpstreamRead(u)
 			return
 		}
-		if !u.peerClosed {
+		if !u.nodeClosed {
 			return
 		}
 	}
@@ -263,13 +263,13 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 // onWriteError ends an upstream that can no longer be written to, after reading what the node has
 // already sent: that may explain why.
 func (l *upstreamIO) onWriteError(u *upstream, errno syscall.Errno) {
-	u.writeErr, u.writeBlocked, u.peerClosed = errno, true, true
+	u.writeErr, u.writeBlocked, u.nodeClosed = errno, true, true
 	l.scheduleUpstreamRead(u)
 }
 
 // scheduleUpstreamRead schedules an upstream to be read in the next round.
 func (l *upstreamIO) scheduleUpstreamRead(u *upstream) {
-	switch u.mayHaveMore = true; {
+	switch u.readPending = true; {
 	case u.shared != nil:
 		l.readQueue = append(l.readQueue, u)
 	case u.session != nil:
@@ -407,7 +407,7 @@ func (l *upstreamIO) startStreamedReply(u *upstream, partial []byte) []byte {
 
 // closeWrite closes the writing side. The node then gives up a blocking command that waits.
 func (u *upstream) closeWrite() {
-	u.writeClosed = true
+	u.writeShutdown = true
 	if u.tls != nil && len(u.unsentRecord) == 0 {
 		u.tls.sendCloseNotify(u.fd)
 	}

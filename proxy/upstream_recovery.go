@@ -25,7 +25,7 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 	switch s := u.session; {
 	case s.listener.tunnel && expected:
 		l.closeAfterFlush(s, closeTunnelLost)
-	case s.listener.tunnel, s.halfClosed(), u.writeClosed && s.pending != nil && s.pending.currentFullySent():
+	case s.listener.tunnel, s.halfClosed(), u.writeShutdown && s.pending != nil && s.pending.currentFullySent():
 		l.closeAfterFlush(s, closeNone)
 	default:
 		if !expected {
@@ -318,13 +318,13 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	reason := reasonClosedByNode
 	if errno != 0 {
 		reason = errno.Error()
-	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeClosed {
+	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
 		// With its end the node acknowledges everything that it has received. The rest did not
 		// arrive.
 		u.session.pending.markUnsent(unackedBytes(u.fd))
 	}
 	byNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
-	if s := u.session; !byNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeClosed || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
+	if s := u.session; !byNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
 		l.onUpstreamLost(u, reason)
 		return
 	}
