@@ -13,7 +13,7 @@ import (
 	"holdfast/node"
 )
 
-func addrs(list ...string) []netip.Addr {
+func parseAddrs(list ...string) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range list {
 		out = append(out, netip.MustParseAddr(s))
@@ -21,14 +21,14 @@ func addrs(list ...string) []netip.Addr {
 	return out
 }
 
-func TestBookResolves(t *testing.T) {
+func TestResolverResolves(t *testing.T) {
 	hosts := map[string][]netip.Addr{
-		"db-1":   addrs("10.0.0.1"),
-		"dual":   addrs("fd00::9", "10.0.0.9", "10.0.0.8"),
-		"mapped": addrs("::ffff:10.0.0.7"),
+		"db-1":   parseAddrs("10.0.0.1"),
+		"dual":   parseAddrs("fd00::9", "10.0.0.9", "10.0.0.8"),
+		"mapped": parseAddrs("::ffff:10.0.0.7"),
 		"none":   nil,
 	}
-	b := newBook(map[string]string{
+	b := newAddrResolver(map[string]string{
 		"172.17.0.2:6379": "203.0.113.5:16379",
 		"172.17.0.3":      "203.0.113.6",
 		"inner":           "db-1",
@@ -38,7 +38,7 @@ func TestBookResolves(t *testing.T) {
 		}
 		return nil, errors.New("no such host")
 	})
-	for _, c := range []struct{ host, port, want, fault string }{
+	for _, c := range []struct{ host, port, want, wantErr string }{
 		{"10.0.0.1", "6379", "10.0.0.1:6379", ""},
 		{"::ffff:10.0.0.1", "6379", "10.0.0.1:6379", ""},
 		{"fd00::1", "6379", "[fd00::1]:6379", ""},
@@ -57,45 +57,45 @@ func TestBookResolves(t *testing.T) {
 		{"10.0.0.1", "65536", "", `"10.0.0.1:65536" is not an address`},
 		{"10.0.0.1", "x", "", `"10.0.0.1:x" is not an address`},
 	} {
-		got, err := b.resolve(t.Context(), c.host, c.port)
-		fault := ""
+		got, err := b.resolveMaster(t.Context(), c.host, c.port)
+		wantErr := ""
 		if err != nil {
-			fault = err.Error()
+			wantErr = err.Error()
 		}
-		if got != c.want || fault != c.fault {
-			t.Errorf("%s %s: %q %q, not %q %q", c.host, c.port, got, fault, c.want, c.fault)
+		if got != c.want || wantErr != c.wantErr {
+			t.Errorf("%s %s: %q %q, not %q %q", c.host, c.port, got, wantErr, c.want, c.wantErr)
 		}
-		if known := b.known(c.host, c.port); known != c.want {
+		if known := b.resolveCached(c.host, c.port); known != c.want {
 			t.Errorf("%s %s: known as %q", c.host, c.port, known)
 		}
 	}
 }
 
 // A name is asked for again after a while; with no answer the old one stands.
-func TestBookRemembers(t *testing.T) {
+func TestResolverCachesAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		answer, asked := addrs("10.0.0.1"), 0
-		b := newBook(nil, func(context.Context, string) ([]netip.Addr, error) {
-			asked++
+		answer, lookups := parseAddrs("10.0.0.1"), 0
+		b := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) {
+			lookups++
 			if answer == nil {
 				return nil, errors.New("no answer")
 			}
 			return answer, nil
 		})
-		step := func(wait time.Duration, want string, wantAsked int) {
+		step := func(wait time.Duration, want string, wantLookups int) {
 			t.Helper()
 			<-time.After(wait) // of the bubble's clock
-			got, err := b.resolve(t.Context(), "db", "1")
-			if got != want || err != nil || asked != wantAsked {
-				t.Errorf("%q %v after asking %d times, not %q after %d", got, err, asked, want, wantAsked)
+			got, err := b.resolveMaster(t.Context(), "db", "1")
+			if got != want || err != nil || lookups != wantLookups {
+				t.Errorf("%q %v after asking %d times, not %q after %d", got, err, lookups, want, wantLookups)
 			}
 		}
 		step(0, "10.0.0.1:1", 1)
-		step(nameLife-1, "10.0.0.1:1", 1)
-		answer = addrs("10.0.0.2")
+		step(dnsCacheTTL-1, "10.0.0.1:1", 1)
+		answer = parseAddrs("10.0.0.2")
 		step(1, "10.0.0.2:1", 2)
 		answer = nil
-		step(nameLife, "10.0.0.2:1", 3)
+		step(dnsCacheTTL, "10.0.0.2:1", 3)
 		step(1, "10.0.0.2:1", 3)
 	})
 }
@@ -104,25 +104,25 @@ func TestBookRemembers(t *testing.T) {
 // address already, and answers in the end however late that is.
 func TestSlowResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		late := time.Duration(0)
-		b := newBook(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
+		delay := time.Duration(0)
+		b := newAddrResolver(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
 			select {
-			case <-time.After(late):
-				return addrs("10.0.0.1"), nil
+			case <-time.After(delay):
+				return parseAddrs("10.0.0.1"), nil
 			case <-ctx.Done():
 				return nil, &net.DNSError{Err: "i/o timeout", Name: host, IsTimeout: true}
 			}
 		})
-		step := func(host, want, fault string, most time.Duration) {
+		step := func(host, want, wantErr string, maxWait time.Duration) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			began := time.Now()
-			got, err := b.resolve(ctx, host, "1")
-			if got != want || (err == nil) != (fault == "") || err != nil && err.Error() != fault {
-				t.Errorf("%s: %q %v, not %q %q", host, got, err, want, fault)
+			start := time.Now()
+			got, err := b.resolveMaster(ctx, host, "1")
+			if got != want || (err == nil) != (wantErr == "") || err != nil && err.Error() != wantErr {
+				t.Errorf("%s: %q %v, not %q %q", host, got, err, want, wantErr)
 			}
-			if took := time.Since(began); took > most {
+			if took := time.Since(start); took > maxWait {
 				t.Errorf("%s: it took %v", host, took)
 			}
 			if node.Silent(err) {
@@ -130,44 +130,44 @@ func TestSlowResolver(t *testing.T) {
 			}
 		}
 		step("known", "10.0.0.1:1", "", 0)
-		late = 5 * time.Second / 2
+		delay = 5 * time.Second / 2
 		step("slow", "", "resolving slow: no answer yet", time.Second)
 		step("slow", "", "resolving slow: no answer yet", time.Second)
 		step("slow", "10.0.0.1:1", "", time.Second)
-		late = time.Hour
+		delay = time.Hour
 		step("mute", "", "resolving mute: no answer yet", time.Second)
-		<-time.After(lookupTime) // of the bubble's clock
+		<-time.After(lookupTimeout) // of the bubble's clock
 		step("mute", "", "resolving mute: i/o timeout", 0)
-		step("known", "10.0.0.1:1", "", nameWait)
+		step("known", "10.0.0.1:1", "", dnsRefreshWait)
 		step("known", "10.0.0.1:1", "", 0)
-		<-time.After(lookupTime)
-		b.underWay.Wait()
+		<-time.After(lookupTimeout)
+		b.lookups.Wait()
 	})
 }
 
-func TestBookIsBounded(t *testing.T) {
-	b := newBook(nil, func(context.Context, string) ([]netip.Addr, error) { return addrs("10.0.0.1"), nil })
-	if _, err := b.resolve(t.Context(), "master", "1"); err != nil {
+func TestResolverCacheIsBounded(t *testing.T) {
+	b := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
+	if _, err := b.resolveMaster(t.Context(), "master", "1"); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 3 * mostNames {
-		if _, err := b.resolveToo(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
+	for i := range 3 * maxHosts {
+		if _, err := b.resolveOther(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if b.known("master", "1") == "" {
+	if b.resolveCached("master", "1") == "" {
 		t.Error("the master's name is forgotten for others")
 	}
-	if len(b.names) > mostNames {
-		t.Errorf("%d names", len(b.names))
+	if len(b.hosts) > maxHosts {
+		t.Errorf("%d names", len(b.hosts))
 	}
 }
 
 // Should a Sentinel announce where holdfast itself listens, it would wait for its own answer.
 func TestOwnListenersAreNotDialled(t *testing.T) {
-	b := newBook(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
-	b.occupy("0.0.0.0:6379")
-	b.occupy("127.0.0.2:6380")
+	b := newAddrResolver(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
+	b.addListenAddr("0.0.0.0:6379")
+	b.addListenAddr("127.0.0.2:6380")
 	for _, c := range []struct {
 		host, port string
 		own        bool
@@ -175,9 +175,9 @@ func TestOwnListenersAreNotDialled(t *testing.T) {
 		{"127.0.0.1", "6379", true}, {"::1", "6379", true}, {"10.99.0.1", "7000", true}, {"127.0.0.2", "6380", true},
 		{"10.99.0.1", "6379", false}, {"127.0.0.1", "6380", false}, {"127.0.0.1", "6381", false},
 	} {
-		to, err := b.resolve(t.Context(), c.host, c.port)
-		if errors.Is(err, errOwn) != c.own || (to == "") != c.own || (b.known(c.host, c.port) == "") != c.own {
-			t.Errorf("%s:%s leads to %q, %v, and %q", c.host, c.port, to, err, b.known(c.host, c.port))
+		to, err := b.resolveMaster(t.Context(), c.host, c.port)
+		if errors.Is(err, errOwnListener) != c.own || (to == "") != c.own || (b.resolveCached(c.host, c.port) == "") != c.own {
+			t.Errorf("%s:%s leads to %q, %v, and %q", c.host, c.port, to, err, b.resolveCached(c.host, c.port))
 		}
 	}
 }

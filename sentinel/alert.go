@@ -24,76 +24,76 @@ func (t *Tracker) Alert() *Alert { return t.alert.Load() }
 // publishAlert publishes a new Alert if something has changed.
 func (t *Tracker) publishAlert() {
 	old := t.alert.Load()
-	on, short := !t.machine.alertEnds().IsZero(), !t.machine.shortAlertEnds().IsZero()
+	on, short := !t.machine.alertDeadline().IsZero(), !t.machine.shortAlertDeadline().IsZero()
 	if on != old.On || short != old.Short {
 		t.alert.Store(&Alert{On: on, Short: short, superseded: make(chan struct{})})
 		close(old.superseded)
 	}
 }
 
-// calm is how long a master must be served after unfounded doubt before the alert ends, so that
+// alertCooldown is how long a master must be served after unfounded doubt before the alert ends, so that
 // thousands of clients are not notified each time that it stumbles.
-const calm = time.Second
+const alertCooldown = time.Second
 
-// alertEnds returns when the alert will end if nothing else happens; zero if there is none.
+// alertDeadline returns when the alert will end if nothing else happens; zero if there is none.
 // While commands wait, the end is unknown and lies in the future.
-func (m *machine) alertEnds() time.Time {
-	ends := m.attemptEnds()
-	if m.episode.active {
-		ends = later(ends, m.now.Add(m.rules.fenceTimeout))
+func (m *stateMachine) alertDeadline() time.Time {
+	deadline := m.attemptDeadline()
+	if m.outage.active {
+		deadline = laterOf(deadline, m.now.Add(m.opts.fenceTimeout))
 	}
 	if f, ok := m.lastFailover(); ok && !f.Moved() && f.Fenced.IsZero() {
-		ends = later(ends, f.Served.Add(calm))
+		deadline = laterOf(deadline, f.Served.Add(alertCooldown))
 	}
-	return m.ifFuture(ends)
+	return m.ifFuture(deadline)
 }
 
-// attemptEnds returns until when a switchover or a Sentinel's attempt at a failover may begin to
+// attemptDeadline returns until when a switchover or a Sentinel's attempt at a failover may begin to
 // hold commands.
-func (m *machine) attemptEnds() (ends time.Time) {
-	if m.order.addr == m.addr {
-		ends = m.order.ends
+func (m *stateMachine) attemptDeadline() (deadline time.Time) {
+	if m.manualFence.addr == m.addr {
+		deadline = m.manualFence.deadline
 	}
-	for addr, w := range m.witnesses {
+	for addr, w := range m.sentinels {
 		// An attempt before the last change of master has ended with it. A Sentinel that is cut
 		// off from the others tries again and again.
-		if w.tried.After(m.changed) && !m.strangers[addr] {
-			ends = later(ends, w.tried.Add(m.rules.fenceTimeout))
+		if w.failoverStartedAt.After(m.masterChangedAt) && !m.foreign[addr] {
+			deadline = laterOf(deadline, w.failoverStartedAt.Add(m.opts.fenceTimeout))
 		}
 	}
-	return ends
+	return deadline
 }
 
-// shortWait is the longest wait that counts as short: half of the libraries' 10 s, because a
+// maxShortWait is the longest wait that counts as short: half of the libraries' 10 s, because a
 // promotion starts the fence's time again.
-const shortWait = 5 * time.Second
+const maxShortWait = 5 * time.Second
 
-// shortAlertEnds returns when the alert will stop being short; zero if it is not.
+// shortAlertDeadline returns when the alert will stop being short; zero if it is not.
 //
 // go-redis sets the deadline of a command when it sends it, so withdrawing a notification does
 // not help commands in flight. An estimate from down-after-milliseconds is therefore not enough:
 // the election may fail, or no replica may qualify. The wait is short only if a node is known that
 // can serve when the fence ends: the old master in a planned failover, or a promoted replica.
-func (m *machine) shortAlertEnds() time.Time {
-	b, f, verdict := m.tally(), m.fence(), m.proofs[m.addr].verdict
-	if m.rules.fenceTimeout > shortWait || m.conflict != "" || m.lineage.Refused || m.cutOff(b) != "" {
+func (m *stateMachine) shortAlertDeadline() time.Time {
+	t, f, status := m.tallySentinels(), m.activeFence(), m.probes[m.addr].status
+	if m.opts.fenceTimeout > maxShortWait || m.conflict != "" || m.lineage.Refused || m.partitionReason(t) != "" {
 		return time.Time{}
 	}
-	alive := (verdict == isMaster || verdict == isLocked) && m.votesDown(b) == 0
-	e := &m.episode
+	alive := (status == statusMaster || status == statusAuthRequired) && m.downVotes(t) == 0
+	e := &m.outage
 	switch {
 	case !e.active && alive && m.view.State == Serving:
-		return m.ifFuture(m.attemptEnds())
+		return m.ifFuture(m.attemptDeadline())
 	case !e.active:
-	case f != nil && m.proofs[f.candidate].verdict == isMaster:
-		return m.ifFuture(f.promoted.Add(shortWait))
-	case alive && (f != nil || m.ordered() != ""):
-		return m.ifFuture(e.Began.Add(shortWait))
+	case f != nil && m.probes[f.candidate].status == statusMaster:
+		return m.ifFuture(f.promotedAt.Add(maxShortWait))
+	case alive && (f != nil || m.manualFenceReason() != ""):
+		return m.ifFuture(e.Began.Add(maxShortWait))
 	}
 	return time.Time{}
 }
 
-func later(a, b time.Time) time.Time {
+func laterOf(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
 	}
@@ -101,7 +101,7 @@ func later(a, b time.Time) time.Time {
 }
 
 // ifFuture returns t, or zero if it has passed.
-func (m *machine) ifFuture(t time.Time) time.Time {
+func (m *stateMachine) ifFuture(t time.Time) time.Time {
 	if t.After(m.now) {
 		return t
 	}

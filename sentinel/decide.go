@@ -7,72 +7,72 @@ import (
 	"time"
 )
 
-// decide derives the state from beliefs, fences and proofs. The first case that applies wins;
+// updateState derives the state from beliefs, fences and proofs. The first case that applies wins;
 // the comments give the reasons for the order.
-func (m *machine) decide() {
-	p := m.proofs[m.addr]
-	if p.verdict == isMaster && m.met.addr != m.addr {
-		m.acquaint(p) // it had proved its role before the configuration was believed
+func (m *stateMachine) updateState() {
+	p := m.probes[m.addr]
+	if p.status == statusMaster && m.verified.addr != m.addr {
+		m.recordVerifiedMaster(p) // it had proved its role before the configuration was believed
 	}
 	entering := m.view.State != Serving || m.view.Master != m.addr
-	stale := entering && m.now.Sub(p.heard) > proofLife
-	f, b := m.fence(), m.tally()
-	cut := m.cutOff(b)
-	m.overtake(m.addr != "" && (cut != "" || m.conflict != "" || p.verdict == isReplica))
+	stale := entering && m.now.Sub(p.finishedAt) > maxProbeAge
+	f, t := m.activeFence(), m.tallySentinels()
+	partition := m.partitionReason(t)
+	m.updateOvertaken(m.addr != "" && (partition != "" || m.conflict != "" || p.status == statusReplica))
 	switch {
 	case m.addr == "":
-		m.becomeUnknown(b)
+		m.becomeUnknown(t)
 
 	// Contradictions between the Sentinels come before anything about the master.
 	case m.conflict != "":
 		m.becomeDoubt(m.conflict)
-	case m.barred(m.addr, m.epoch):
+	case m.isBarred(m.addr, m.epoch):
 		m.becomeDoubt(fmt.Sprintf("%s was left under epoch %d and no Sentinel has seen it as a replica since; waiting for a majority to name it",
-			m.addr, m.left[m.addr].epoch))
+			m.addr, m.oldMasters[m.addr].epoch))
 
 	// A fence applies whatever the old master proves: until it is demoted it continues to say
 	// role:master, and to accept writes that will be lost.
 	case f != nil:
-		m.becomeFenced(f.why)
-	case cut != "":
-		m.becomeFenced(cut)
-	case m.unheralded() != "":
-		m.becomeFenced(m.unheralded())
-	case m.revocable() != "":
-		m.becomeFenced(m.revocable())
-	case m.ordered() != "":
-		m.becomeFenced(m.ordered())
-	case m.disowned() != "":
-		m.becomeDoubt(m.disowned())
-	case m.outdated(b):
+		m.becomeFenced(f.reason)
+	case partition != "":
+		m.becomeFenced(partition)
+	case m.leaderLostReason() != "":
+		m.becomeFenced(m.leaderLostReason())
+	case m.revertRiskReason() != "":
+		m.becomeFenced(m.revertRiskReason())
+	case m.manualFenceReason() != "":
+		m.becomeFenced(m.manualFenceReason())
+	case m.lineageRefusal() != "":
+		m.becomeDoubt(m.lineageRefusal())
+	case m.isStaleAfterStall(t):
 		m.becomeDoubt("this process stood still, and what it knows is as old")
 
 	// From here on, the master's own answer decides.
-	case p.verdict == unasked, p.verdict == isMaster && stale, p.verdict == isLocked && stale:
+	case p.status == statusUnprobed, p.status == statusMaster && stale, p.status == statusAuthRequired && stale:
 		m.becomeVerifying(fmt.Sprintf("%s is asked for its role", m.addr))
-	case p.verdict == isMaster, p.verdict == isLocked:
+	case p.status == statusMaster, p.status == statusAuthRequired:
 		m.becomeServing(p)
 
 	// A master that has proved its role and that the Sentinels see is not left because it
 	// answers late or incompletely: a slow command can cause that. A new master is not accepted
 	// in that condition.
-	case p.verdict == isMute && !entering:
+	case p.status == statusRoleUnknown && !entering:
 		m.keepServing(p)
-	case p.verdict == isSilent && !entering && m.votesDown(b) < b.majority():
+	case p.status == statusTimeout && !entering && m.downVotes(t) < t.majority():
 		m.keepServing(p)
 	case m.served:
-		m.becomeDoubt(p.why)
+		m.becomeDoubt(p.reason)
 	default:
-		m.becomeVerifying(p.why)
+		m.becomeVerifying(p.reason)
 	}
-	m.episode.trace(f)
+	m.outage.copyFenceTimes(f)
 }
 
-// votesDown returns how many Sentinels in sight consider the master down.
-func (m *machine) votesDown(b tally) int {
+// downVotes returns how many Sentinels in sight consider the master down.
+func (m *stateMachine) downVotes(t sentinelTally) int {
 	n := 0
-	for _, r := range b.sighted {
-		if r.addr == m.addr && r.down() {
+	for _, r := range t.reachable {
+		if r.addr == m.addr && r.seesMasterDown() {
 			n++
 		}
 	}
@@ -81,99 +81,99 @@ func (m *machine) votesDown(b tally) int {
 
 // becomeUnknown sets the reason to what is missing. Unknown is the state from the start until
 // the first configuration is believed, and never again.
-func (m *machine) becomeUnknown(b tally) {
+func (m *stateMachine) becomeUnknown(t sentinelTally) {
 	switch {
 	case m.conflict != "":
-		m.become(Unknown, proof{}, m.conflict)
-	case b.unresolved() != "":
-		m.become(Unknown, proof{}, b.unresolved())
-	case len(b.sighted) > 0:
-		m.become(Unknown, proof{}, fmt.Sprintf("%d of %d Sentinels have answered; waiting for a majority", len(b.sighted), b.known))
-	case b.known == 0 && len(m.witnesses) > 0:
-		m.become(Unknown, proof{}, fmt.Sprintf("no Sentinel has a master named %q", m.name))
+		m.setState(Unknown, probeResult{}, m.conflict)
+	case t.unresolvedReason() != "":
+		m.setState(Unknown, probeResult{}, t.unresolvedReason())
+	case len(t.reachable) > 0:
+		m.setState(Unknown, probeResult{}, fmt.Sprintf("%d of %d Sentinels have answered; waiting for a majority", len(t.reachable), t.known))
+	case t.known == 0 && len(m.sentinels) > 0:
+		m.setState(Unknown, probeResult{}, fmt.Sprintf("no Sentinel has a master named %q", m.name))
 	default:
-		m.become(Unknown, proof{}, "no Sentinel has answered yet")
+		m.setState(Unknown, probeResult{}, "no Sentinel has answered yet")
 	}
 }
 
-func (m *machine) becomeVerifying(reason string) {
-	m.begin(reason)
-	m.become(Verifying, proof{}, reason)
+func (m *stateMachine) becomeVerifying(reason string) {
+	m.beginOutage(reason)
+	m.setState(Verifying, probeResult{}, reason)
 }
 
 // becomeServing requires a proof: the node says role:master, or it requires a login that
 // holdfast does not have.
-func (m *machine) becomeServing(p proof) {
+func (m *stateMachine) becomeServing(p probeResult) {
 	if m.view.State == Serving && m.view.Master == m.addr {
 		// While a script runs, a node answers HELLO and refuses INFO, so the run id is missing.
 		// It is still the same process.
 		p.runID = cmp.Or(p.runID, m.view.RunID)
 	}
-	reason := m.grounds + ", says role:master"
-	if p.verdict == isLocked {
-		reason = m.grounds + "; its role is not proved: " + p.why
+	reason := m.adoptReason + ", says role:master"
+	if p.status == statusAuthRequired {
+		reason = m.adoptReason + "; its role is not proved: " + p.reason
 	}
-	if m.served && p.runID != m.lastRun && p.runID != "" && m.lastRun != "" {
+	if m.served && p.runID != m.lastRunID && p.runID != "" && m.lastRunID != "" {
 		reason = "restarted; " + reason
 	}
-	m.served, m.lastRun = true, cmp.Or(p.runID, m.lastRun)
-	delete(m.left, m.addr)
-	m.become(Serving, p, reason)
-	m.finish()
+	m.served, m.lastRunID = true, cmp.Or(p.runID, m.lastRunID)
+	delete(m.oldMasters, m.addr)
+	m.setState(Serving, p, reason)
+	m.endOutage()
 }
 
 // keepServing records why the master could be doubted.
-func (m *machine) keepServing(p proof) {
-	m.reason = p.why + "; the master has proved its role before and is still served"
-	m.say(loud, "probe", "%s", m.reason)
+func (m *stateMachine) keepServing(p probeResult) {
+	m.reason = p.reason + "; the master has proved its role before and is still served"
+	m.queueLog(levelWarn, "probe", "%s", m.reason)
 }
 
-func (m *machine) becomeFenced(reason string) {
-	m.begin(reason)
-	m.episode.mark(&m.episode.Fenced, m.now)
-	m.become(Fenced, proof{}, reason)
+func (m *stateMachine) becomeFenced(reason string) {
+	m.beginOutage(reason)
+	m.outage.markOnce(&m.outage.Fenced, m.now)
+	m.setState(Fenced, probeResult{}, reason)
 }
 
-func (m *machine) becomeDoubt(reason string) {
-	m.begin(reason)
-	m.episode.mark(&m.episode.Doubted, m.now)
-	m.become(Doubt, proof{}, reason)
+func (m *stateMachine) becomeDoubt(reason string) {
+	m.beginOutage(reason)
+	m.outage.markOnce(&m.outage.Doubted, m.now)
+	m.setState(Doubt, probeResult{}, reason)
 }
 
-// become creates the next View if it differs from the present one. Only the becomeX methods
+// setState creates the next View if it differs from the present one. Only the becomeX methods
 // call it.
-func (m *machine) become(s State, p proof, reason string) {
+func (m *stateMachine) setState(s State, p probeResult, reason string) {
 	next := m.view
-	if next.Overtaken = m.overtaken; s == Serving {
+	if next.Overtaken = m.overtakenAt; s == Serving {
 		next.Overtaken = time.Time{}
 	}
-	next.State, next.Epoch, next.Master, next.Failover = s, m.epoch, m.addr, m.failovers()
-	next.Proven, next.RunID, next.Stream = p.verdict == isMaster, p.runID, p.history.id
+	next.State, next.Epoch, next.Master, next.Failover = s, m.epoch, m.addr, m.failoverNumber()
+	next.Proven, next.RunID, next.Stream = p.status == statusMaster, p.runID, p.history.id
 	if m.reason = reason; next.sameAs(&m.view) {
 		return
 	}
 	next.Seq++
-	next.known = new(atomic.Pointer[MasterStats])
+	next.stats = new(atomic.Pointer[MasterStats])
 	next.Reason, next.Since = reason, m.now
 	m.view = next
-	m.pressed = time.Time{} // that was evidence against the previous View
+	m.suspectedAt = time.Time{} // that was evidence against the previous View
 	m.counts.Views++
 }
 
-// outdated reports whether the information dates from before a standstill of this process. It
+// isStaleAfterStall reports whether the information dates from before a standstill of this process. It
 // is current again once a majority of the Sentinels was heard, or has had time to answer.
-func (m *machine) outdated(b tally) bool {
-	if m.stalled.IsZero() {
+func (m *stateMachine) isStaleAfterStall(t sentinelTally) bool {
+	if m.stalledUntil.IsZero() {
 		return false
 	}
-	again := 0
-	for _, r := range b.sighted {
-		if r.asked.After(m.stalled) {
-			again++
+	refreshed := 0
+	for _, r := range t.reachable {
+		if r.startedAt.After(m.stalledUntil) {
+			refreshed++
 		}
 	}
-	if again >= b.majority() || m.now.Sub(m.stalled) >= m.rules.patience() {
-		m.stalled = time.Time{}
+	if refreshed >= t.majority() || m.now.Sub(m.stalledUntil) >= m.opts.majorityTimeout() {
+		m.stalledUntil = time.Time{}
 	}
-	return !m.stalled.IsZero()
+	return !m.stalledUntil.IsZero()
 }

@@ -16,7 +16,7 @@ import (
 // TestDemote: after a planned failover the old master is a replica as soon as all
 // Sentinels agree, with its clients closed, and Sentinel is content with that.
 func TestDemote(t *testing.T) {
-	ctx, c, f, old, _ := started(t, redistest.Options{Password: "secret"},
+	ctx, c, f, old, _ := startCluster(t, redistest.Options{Password: "secret"},
 		func(_ *config.Sentinel, fo *config.Failover) {
 			fo.Release, fo.DemoteOldMaster = config.Promoted, true
 		})
@@ -37,10 +37,10 @@ func TestDemote(t *testing.T) {
 	}
 }
 
-// TestDemotionBringsNoOtherFailover: a lone Sentinel with a short down-after holds the
+// TestDemotionCausesNoSecondFailover: a lone Sentinel with a short down-after holds the
 // new master for down if its connection to the old one is closed just before it switches.
-func TestDemotionBringsNoOtherFailover(t *testing.T) {
-	ctx, c, f, old, _ := started(t, redistest.Options{Replicas: 1, Sentinels: 1},
+func TestDemotionCausesNoSecondFailover(t *testing.T) {
+	ctx, c, f, old, _ := startCluster(t, redistest.Options{Replicas: 1, Sentinels: 1},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.DemoteOldMaster = true })
 	if err := c.Failover(ctx); err != nil {
 		t.Fatal(err)
@@ -49,8 +49,8 @@ func TestDemotionBringsNoOtherFailover(t *testing.T) {
 	awaitDemotion(ctx, t, old)
 	eventually(t, "the new master answers the Sentinel", func() bool {
 		reply, err := c.Sentinels[0].Do(ctx, "SENTINEL", "MASTER", c.Name())
-		told := fields(reply)
-		return err == nil && told["flags"] == "master" && told["last-ping-sent"] == "0"
+		info := replyFields(reply)
+		return err == nil && info["flags"] == "master" && info["last-ping-sent"] == "0"
 	})
 	m := f.group.Stats().Masters[0]
 	if m.Demotions != 1 || m.Moves != 1 || m.Events["+sdown"] != 0 || m.Events["+convert-to-slave"] != 0 {
@@ -58,21 +58,21 @@ func TestDemotionBringsNoOtherFailover(t *testing.T) {
 	}
 }
 
-// bothWays runs a test with and without failover.demote_old_master, with one Sentinel
+// withAndWithoutDemotion runs a test with and without failover.demote_old_master, with one Sentinel
 // and two nodes. Its down-after is more than the two seconds after which a Sentinel
 // holds a new master for down that it has not got round to calling.
-func bothWays(t *testing.T, test func(ctx context.Context, c *redistest.Cluster, f *followed, old, heir *redistest.Node, demote bool)) {
+func withAndWithoutDemotion(t *testing.T, test func(ctx context.Context, c *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool)) {
 	for _, demote := range []bool{true, false} {
 		t.Run(fmt.Sprint("demote_old_master=", demote), func(t *testing.T) {
-			ctx, c, f, old, _ := started(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: 2500 * time.Millisecond},
+			ctx, c, f, old, _ := startCluster(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: 2500 * time.Millisecond},
 				func(_ *config.Sentinel, fo *config.Failover) { fo.DemoteOldMaster = demote })
 			test(ctx, c, f, old, c.Nodes[1], demote)
 		})
 	}
 }
 
-// fill writes a hundred keys past everybody.
-func fill(ctx context.Context, t *testing.T, n *redistest.Node) {
+// writeKeys writes a hundred keys past everybody.
+func writeKeys(ctx context.Context, t *testing.T, n *redistest.Node) {
 	t.Helper()
 	for i := range 100 {
 		if _, err := n.Do(ctx, "SET", i, "the only copy"); err != nil {
@@ -81,23 +81,23 @@ func fill(ctx context.Context, t *testing.T, n *redistest.Node) {
 	}
 }
 
-// leftAlone lets the Sentinel be asked some more times, each of which could lead to a
+// checkNotDemoted lets the Sentinel be asked some more times, each of which could lead to a
 // demotion, and wants a master with all its keys then.
-func (f *followed) leftAlone(ctx context.Context, n *redistest.Node) {
+func (f *testGroup) checkNotDemoted(ctx context.Context, n *redistest.Node) {
 	f.Helper()
 	polls := f.group.Stats().Sentinels[0].Polls
 	eventually(f.T, "it is asked again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+3 })
 	role, err := n.Role(ctx)
-	keys, failed := n.Do(ctx, "DBSIZE")
-	if err != nil || failed != nil || role != "master" || fmt.Sprint(keys) != "100" {
-		f.Errorf("%s is %s with %v keys: %v %v", n, role, keys, err, failed)
+	keys, sizeErr := n.Do(ctx, "DBSIZE")
+	if err != nil || sizeErr != nil || role != "master" || fmt.Sprint(keys) != "100" {
+		f.Errorf("%s is %s with %v keys: %v %v", n, role, keys, err, sizeErr)
 	}
 }
 
-// TestTheOnlyCopyIsKept: after a failover the Sentinel and the old master are made anew
+// TestDemotionSparesOnlyCopyOfData: after a failover the Sentinel and the old master are made anew
 // from files that name that one, which is empty now.
-func TestTheOnlyCopyIsKept(t *testing.T) {
-	bothWays(t, func(ctx context.Context, c *redistest.Cluster, f *followed, old, heir *redistest.Node, _ bool) {
+func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
+	withAndWithoutDemotion(t, func(ctx context.Context, c *redistest.Cluster, f *testGroup, old, replica *redistest.Node, _ bool) {
 		info, err := old.Info(ctx, "server")
 		if err != nil {
 			f.Fatal(err)
@@ -109,13 +109,13 @@ func TestTheOnlyCopyIsKept(t *testing.T) {
 		if err := c.Failover(ctx); err != nil {
 			f.Fatal(err)
 		}
-		f.awaitServing(heir.Addr)
+		f.awaitServing(replica.Addr)
 		s := c.Sentinels[0]
 		eventually(f.T, "the failover is over", func() bool {
 			reply, err := s.Do(ctx, "SENTINEL", "MASTER", c.Name())
-			return err == nil && net.JoinHostPort(fields(reply)["ip"], fields(reply)["port"]) == heir.Addr
+			return err == nil && net.JoinHostPort(replyFields(reply)["ip"], replyFields(reply)["port"]) == replica.Addr
 		})
-		fill(ctx, f.T, heir)
+		writeKeys(ctx, f.T, replica)
 		host, port, _ := net.SplitHostPort(old.Addr)
 		for _, step := range []func() error{
 			func() error { old.Kill(); return os.WriteFile(info["config_file"], original, 0o600) }, // a demotion has rewritten it
@@ -129,26 +129,26 @@ func TestTheOnlyCopyIsKept(t *testing.T) {
 			}
 		}
 		f.awaitServing(old.Addr)
-		f.leftAlone(ctx, heir)
+		f.checkNotDemoted(ctx, replica)
 	})
 }
 
-// TestAStrangerAtTheOldAddressIsKept: the old master is dead, and another
+// TestDemotionSparesUnrelatedNodeAtOldAddress: the old master is dead, and another
 // application's Redis has got its address.
-func TestAStrangerAtTheOldAddressIsKept(t *testing.T) {
-	bothWays(t, func(ctx context.Context, _ *redistest.Cluster, f *followed, old, heir *redistest.Node, demote bool) {
+func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
+	withAndWithoutDemotion(t, func(ctx context.Context, _ *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool) {
 		old.Kill()
-		f.awaitServing(heir.Addr)
+		f.awaitServing(replica.Addr)
 		if err := old.Restart(ctx, redistest.Empty); err != nil {
 			f.Fatal(err)
 		}
-		fill(ctx, f.T, old)
+		writeKeys(ctx, f.T, old)
 		if demote {
 			eventually(f.T, "it is said why it is left alone", func() bool {
 				return strings.Contains(fmt.Sprint(f.group.Stats().Masters[0].Troubles), "is another process than the one that was master")
 			})
 		}
-		f.leftAlone(ctx, old)
+		f.checkNotDemoted(ctx, old)
 	})
 }
 
@@ -156,10 +156,10 @@ func TestAStrangerAtTheOldAddressIsKept(t *testing.T) {
 // done is no success.
 func TestDemoteOutcomes(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		set  func(*redistest.ScriptedNode)
-		told bool
-		fail bool
+		name        string
+		set         func(*redistest.ScriptedNode)
+		wantDemoted bool
+		wantErr     bool
 	}{
 		{"replica", func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
@@ -173,12 +173,12 @@ func TestDemoteOutcomes(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
-			heir := redistest.NewScriptedNode(t)
+			replica := redistest.NewScriptedNode(t)
 			n.Change(func(st *redistest.NodeState) { st.RunID = "r1" })
 			c.set(n)
-			p := prober{nodes: nodes(), timeout: 300 * time.Millisecond}
-			out := p.demote(t.Context(), demotion{old: n.Addr(), by: heir.Addr(), of: "10.0.0.9:6379", run: "r1"})
-			if out.told != c.told || (out.err != nil) != c.fail {
+			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
+			out := p.demote(t.Context(), demotion{oldMaster: n.Addr(), newMaster: replica.Addr(), announcedMaster: "10.0.0.9:6379", runID: "r1"})
+			if out.demoted != c.wantDemoted || (out.err != nil) != c.wantErr {
 				t.Errorf("%+v", out)
 			}
 			if st := n.State(); st.Master == "10.0.0.9:6379" {
@@ -188,24 +188,24 @@ func TestDemoteOutcomes(t *testing.T) {
 	}
 }
 
-// TestObjections: each proof that is missing keeps the old master's data.
-func TestObjections(t *testing.T) {
-	d := demotion{old: "A", by: "B", run: "r1", acked: 100}
+// TestDemotionSafetyChecks: each proof that is missing keeps the old master's data.
+func TestDemotionSafetyChecks(t *testing.T) {
+	d := demotion{oldMaster: "A", newMaster: "B", runID: "r1", ackedOffset: 100}
 	for _, c := range []struct {
 		name   string
-		change func(was, now *proof)
+		change func(oldProbe, newProbe *probeResult)
 		want   string
 	}{
-		{"all is there", func(_, _ *proof) {}, ""},
-		{"unrelated", func(_, now *proof) { now.history.before = "x" }, "the data of B do not continue those of A"},
-		{"behind", func(_, now *proof) { now.history.until = 98 }, "B has 2 bytes less than another replica of A had"},
-		{"empty", func(_, now *proof) { now.keys = 0 }, "B is empty and A has 5 keys"},
-		{"both empty", func(was, now *proof) { was.keys, now.keys = 0, 0 }, ""},
+		{"all is there", func(_, _ *probeResult) {}, ""},
+		{"unrelated", func(_, newProbe *probeResult) { newProbe.history.prevID = "x" }, "the data of B do not continue those of A"},
+		{"behind", func(_, newProbe *probeResult) { newProbe.history.prevOffset = 98 }, "B has 2 bytes less than another replica of A had"},
+		{"empty", func(_, newProbe *probeResult) { newProbe.keys = 0 }, "B is empty and A has 5 keys"},
+		{"both empty", func(oldProbe, newProbe *probeResult) { oldProbe.keys, newProbe.keys = 0, 0 }, ""},
 	} {
-		was := proof{runID: "r1", keys: 5, history: history{id: "a"}}
-		now := proof{keys: 5, history: history{id: "b", before: "a", until: 100}}
-		c.change(&was, &now)
-		if got := d.objection(was, now); got != c.want {
+		oldProbe := probeResult{runID: "r1", keys: 5, history: replHistory{id: "a"}}
+		newProbe := probeResult{keys: 5, history: replHistory{id: "b", prevID: "a", prevOffset: 100}}
+		c.change(&oldProbe, &newProbe)
+		if got := d.unsafeReason(oldProbe, newProbe); got != c.want {
 			t.Errorf("%s: %q", c.name, got)
 		}
 	}

@@ -15,20 +15,20 @@ import (
 
 // A node that cannot save its demotion is demoted all the same, its subscribers are closed, and the log says so.
 func TestDemotionThatCannotBeSaved(t *testing.T) {
-	long(t)
-	for why, args := range map[string][]string{
+	skipIfShort(t)
+	for reason, args := range map[string][]string{
 		"without a config file": nil,
 		"unknown command":       {"--rename-command", "CONFIG", "hidden"},
 		"NOPERM":                {"--user", "default", "on", "nopass", "~*", "&*", "+@all", "-config"},
 	} {
-		t.Run(why, func(t *testing.T) {
-			heir := redistest.New(t, redistest.Options{}).Nodes[0]
-			old := withoutFile(t, args)
+		t.Run(reason, func(t *testing.T) {
+			newMaster := redistest.New(t, redistest.Options{}).Nodes[0]
+			old := startWithoutConfigFile(t, args)
 			_, port, _ := strings.Cut(old, ":")
-			mustDo(t, heir, "REPLICAOF", "127.0.0.1", port)
-			eventually(t, "the replica is in sync", func() bool { return strings.Contains(mustDo(t, heir, "ROLE"), "connected") })
-			mustDo(t, heir, "REPLICAOF", "NO", "ONE")
-			subscriber, err := respclient.Dial(old, patience)
+			mustDo(t, newMaster, "REPLICAOF", "127.0.0.1", port)
+			eventually(t, "the replica is in sync", func() bool { return strings.Contains(mustDo(t, newMaster, "ROLE"), "connected") })
+			mustDo(t, newMaster, "REPLICAOF", "NO", "ONE")
+			subscriber, err := respclient.Dial(old, testTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -38,14 +38,14 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 			}
 
 			var log strings.Builder
-			conf, fo := settings(nil)
-			conf.Timeout = config.Duration(patience)
+			conf, fo := defaultConfig(nil)
+			conf.Timeout = config.Duration(testTimeout)
 			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
-			out := tracker.tell(t.Context(), demotion{old: old, by: heir.Addr, of: heir.Addr, run: tracker.ask(t.Context(), old).runID})
-			if now := tracker.ask(t.Context(), old); !out.told || out.err != nil || now.verdict != isReplica {
-				t.Fatalf("%+v; %s", out, now.why)
+			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).runID})
+			if now := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || now.status != statusReplica {
+				t.Fatalf("%+v; %s", out, now.reason)
 			}
-			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), why) {
+			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), reason) {
 				t.Fatalf("the log is %q", &log)
 			}
 			if _, err := subscriber.Do("PING"); err == nil {
@@ -55,8 +55,8 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 	}
 }
 
-// withoutFile starts a master that has only arguments, and returns its address.
-func withoutFile(t *testing.T, args []string) string {
+// startWithoutConfigFile starts a master that has only arguments, and returns its address.
+func startWithoutConfigFile(t *testing.T, args []string) string {
 	server, err := redistest.Find("")
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func withoutFile(t *testing.T, args []string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(process.Kill)
-	p := prober{nodes: nodes(), timeout: patience}
-	eventually(t, "it answers", func() bool { return p.ask(t.Context(), addr).verdict == isMaster })
+	p := prober{nodes: testServers(), timeout: testTimeout}
+	eventually(t, "it answers", func() bool { return p.probe(t.Context(), addr).status == statusMaster })
 	return addr
 }

@@ -27,17 +27,17 @@ func TestDeprecatedErrorFunctions(t *testing.T) {
 }
 
 func TestDeprecatedStatsFields(t *testing.T) {
-	says := []Report{{Name: "mymaster", Known: true, Epoch: 7}}
-	want := SentinelStats{ErrorCount: 5, Errors: 5, Masters: says, Says: says}
+	reports := []Report{{Name: "mymaster", Known: true, Epoch: 7}}
+	want := SentinelStats{ErrorCount: 5, Errors: 5, Masters: reports, Says: reports}
 
 	var w watcher
-	w.asked.Store(&asked{failures: 2, masters: says})
-	w.heard.Store(&listened{failures: 3})
+	w.pollState.Store(&pollState{failures: 2, masters: reports})
+	w.subscription.Store(&subscriptionState{failures: 3})
 	if got := w.stats(); !reflect.DeepEqual(got, want) {
 		t.Errorf("from a watcher: %+v", got)
 	}
 
-	for _, sent := range []SentinelStats{{ErrorCount: 5, Masters: says}, {Errors: 5, Says: says}} {
+	for _, sent := range []SentinelStats{{ErrorCount: 5, Masters: reports}, {Errors: 5, Says: reports}} {
 		var got SentinelStats
 		data, err := json.Marshal(sent)
 		if err = errors.Join(err, json.Unmarshal(data, &got)); err != nil || !reflect.DeepEqual(got, want) {
@@ -49,7 +49,7 @@ func TestDeprecatedStatsFields(t *testing.T) {
 func TestDeprecatedLogKey(t *testing.T) {
 	var out strings.Builder
 	log := zerolog.New(&out)
-	log.Info().Dict("failover", phases(Failover{Why: "elected"})).Send()
+	log.Info().Dict("failover", failoverLogFields(Failover{Why: "elected"})).Send()
 	if !strings.Contains(out.String(), `"reason":"elected","why":"elected"`) {
 		t.Error(out.String())
 	}

@@ -16,24 +16,24 @@ const nodeC = "10.0.0.3:6379"
 
 // TestBestReplica: the one that serves goes on to, unless another is much better.
 func TestBestReplica(t *testing.T) {
-	var near config.Place
-	if err := near.UnmarshalText([]byte(nodeC)); err != nil {
+	var nearby config.Place
+	if err := nearby.UnmarshalText([]byte(nodeC)); err != nil {
 		t.Fatal(err)
 	}
 	r := func(addr string, change ...func(*Replica)) Replica {
-		r := Replica{Address: addr, Flags: "slave", LinkUp: true, Priority: usualPriority}
+		r := Replica{Address: addr, Flags: "slave", LinkUp: true, Priority: defaultPriority}
 		for _, c := range change {
 			c(&r)
 		}
 		return r
 	}
-	unlinked, down, late := func(r *Replica) { r.LinkUp = false }, func(r *Replica) { r.Flags = "s_down,slave" }, func(r *Replica) { r.Behind = 11 }
-	anew := func(r *Replica) { r.Flags = "slave,disconnected" } // the Sentinels connect to it anew
-	never := func(r *Replica) { r.Priority = 0 }
+	unlinked, down, lagging := func(r *Replica) { r.LinkUp = false }, func(r *Replica) { r.Flags = "s_down,slave" }, func(r *Replica) { r.Behind = 11 }
+	reconnecting := func(r *Replica) { r.Flags = "slave,disconnected" } // the Sentinels connect to it anew
+	priorityZero := func(r *Replica) { r.Priority = 0 }
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
-		what    string
-		present string
+		name    string
+		current string
 		linked  time.Duration // so long ago it last had its master
 		master  bool          // one serves
 		doubted bool
@@ -50,99 +50,99 @@ func TestBestReplica(t *testing.T) {
 		{"there is no other", nodeB, time.Minute, true, false, []Replica{r(nodeB, unlinked), r(nodeA, down)}, nodeB},
 		{"there is no master", nodeB, time.Minute, false, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
 		{"nobody has one", nodeB, time.Minute, true, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
-		{"too far behind", nodeB, 0, true, false, []Replica{r(nodeB, late), r(nodeA)}, nodeA},
-		{"never promoted", nodeB, 0, true, false, []Replica{r(nodeB, never), r(nodeA)}, nodeA},
-		{"right after a failover", nodeB, 0, true, true, []Replica{r(nodeB, unlinked, anew)}, nodeB},
+		{"too far behind", nodeB, 0, true, false, []Replica{r(nodeB, lagging), r(nodeA)}, nodeA},
+		{"never promoted", nodeB, 0, true, false, []Replica{r(nodeB, priorityZero), r(nodeA)}, nodeA},
+		{"right after a failover", nodeB, 0, true, true, []Replica{r(nodeB, unlinked, reconnecting)}, nodeB},
 		{"gone", nodeB, 0, true, false, []Replica{r(nodeB, down)}, ""},
 		{"gone for good", nodeB, 0, true, false, nil, ""},
 	} {
-		d := newDeputy(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.Place{near}, SkipPriority0: true}, zerolog.Nop())
-		d.become(View{State: Serving, Master: c.present}, nil)
-		d.linked = now.Add(-c.linked)
+		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.Place{nearby}, SkipPriority0: true}, zerolog.Nop())
+		s.publish(View{State: Serving, Master: c.current}, nil)
+		s.linkedAt = now.Add(-c.linked)
 		got := ""
-		if best := d.best(c.all, c.master, c.doubted, now); best != nil {
+		if best := s.bestReplica(c.all, c.master, c.doubted, now); best != nil {
 			got = best.Address
 		}
 		if got != c.want {
-			t.Errorf("%s: %q, want %q", c.what, got, c.want)
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
-// TestSilentReplicasAreLeft: one that hangs takes as long to ask as it is avoided, and the next is asked anyway.
-func TestSilentReplicasAreLeft(t *testing.T) {
+// TestSelectorSkipsHungReplicas: one that hangs takes as long to ask as it is avoided, and the next is asked anyway.
+func TestSelectorSkipsHungReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := false
-		ask := func(_ context.Context, addr string) proof {
+		probe := func(_ context.Context, addr string) probeResult {
 			if addr == nodeC && answers {
-				return proof{verdict: isReplica, asked: time.Now()}
+				return probeResult{status: statusReplica, startedAt: time.Now()}
 			}
-			time.Sleep(avoidedFor)
-			return proof{verdict: isSilent}
+			time.Sleep(avoidDuration)
+			return probeResult{status: statusTimeout}
 		}
-		d := newDeputy(newTracker("mymaster", rules{}, ask, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
-		master := &View{State: Serving, Master: nodeA, known: new(atomic.Pointer[MasterStats])}
-		master.known.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
+		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
+		master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		if d.look(ctx, master, ""); ctx.Err() != nil || d.View().Serving() {
-			t.Errorf("with none that answers: %v, %+v", ctx.Err(), d.View())
+		if s.selectReplica(ctx, master, ""); ctx.Err() != nil || s.View().Serving() {
+			t.Errorf("with none that answers: %v, %+v", ctx.Err(), s.View())
 		}
-		time.Sleep(avoidedFor)
+		time.Sleep(avoidDuration)
 		answers = true
-		if d.look(ctx, master, ""); d.View().Master != nodeC {
-			t.Errorf("with one that answers: %+v", d.View())
+		if s.selectReplica(ctx, master, ""); s.View().Master != nodeC {
+			t.Errorf("with one that answers: %+v", s.View())
 		}
 	})
 }
 
-// TestDetachedReplicaIsLeft: one that was made a master by hand accepts writes, which will be lost. One that
+// TestSelectorDropsDetachedReplica: one that was made a master by hand accepts writes, which will be lost. One that
 // has only lost its link goes on serving.
-func TestDetachedReplicaIsLeft(t *testing.T) {
-	for role, want := range map[verdict]string{isMaster: nodeC, isReplica: nodeB, isSilent: nodeB} {
-		said := isReplica
-		ask := func(_ context.Context, addr string) proof {
+func TestSelectorDropsDetachedReplica(t *testing.T) {
+	for role, want := range map[probeStatus]string{statusMaster: nodeC, statusReplica: nodeB, statusTimeout: nodeB} {
+		status := statusReplica
+		probe := func(_ context.Context, addr string) probeResult {
 			if addr == nodeB {
-				return proof{verdict: said}
+				return probeResult{status: status}
 			}
-			return proof{verdict: isReplica}
+			return probeResult{status: statusReplica}
 		}
-		d := newDeputy(newTracker("mymaster", rules{}, ask, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
-		master := &View{State: Serving, Master: nodeA, known: new(atomic.Pointer[MasterStats])}
+		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
 		for _, linked := range []bool{true, true, false} {
-			master.known.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}}})
-			d.look(t.Context(), master, "")
-			said = role
+			master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}}})
+			s.selectReplica(t.Context(), master, "")
+			status = role
 		}
-		if got := d.View().Master; got != want {
+		if got := s.View().Master; got != want {
 			t.Errorf("verdict %v: %s serves, want %s", role, got, want)
 		}
 	}
 }
 
-// TestAffirmedIsTheReplica: that another one answers does not say that the one before has closed a
+// TestAffirmedAppliesOnlyToProbedReplica: that another one answers does not say that the one before has closed a
 // connection on purpose.
-func TestAffirmedIsTheReplica(t *testing.T) {
-	var d *Deputy
-	ask := func(_ context.Context, addr string) proof {
-		if addr == d.View().Master {
-			return proof{verdict: isGone}
+func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
+	var s *Deputy
+	probe := func(_ context.Context, addr string) probeResult {
+		if addr == s.View().Master {
+			return probeResult{status: statusConnFailed}
 		}
-		return proof{verdict: isReplica, asked: time.Now()}
+		return probeResult{status: statusReplica, startedAt: time.Now()}
 	}
-	of := newTracker("mymaster", rules{}, ask, nil, nil, zerolog.Nop())
-	d = newDeputy(of, config.Listener{}, zerolog.Nop())
-	master := &View{State: Serving, Master: nodeA, known: new(atomic.Pointer[MasterStats])}
-	master.known.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
-	d.look(t.Context(), master, "")
+	tracker := newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop())
+	s = newReplicaSelector(tracker, config.Listener{}, zerolog.Nop())
+	master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
+	master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
+	s.selectReplica(t.Context(), master, "")
 
-	var over atomic.Bool
+	var done atomic.Bool
 	wrong := make(chan int)
 	go func() {
 		n := 0
-		for !over.Load() {
-			for v, since := d.View(), time.Now(); d.View() == v && !over.Load(); {
-				if d.Affirmed(v, since) {
+		for !done.Load() {
+			for v, since := s.View(), time.Now(); s.View() == v && !done.Load(); {
+				if s.Affirmed(v, since) {
 					n++
 				}
 			}
@@ -150,10 +150,10 @@ func TestAffirmedIsTheReplica(t *testing.T) {
 		wrong <- n
 	}()
 	for range 50_000 {
-		clear(d.avoided)
-		d.look(t.Context(), master, "it has closed a connection")
+		clear(s.avoidUntil)
+		s.selectReplica(t.Context(), master, "it has closed a connection")
 	}
-	over.Store(true)
+	done.Store(true)
 	if n := <-wrong; n > 0 {
 		t.Errorf("the replica before was affirmed %d times", n)
 	}

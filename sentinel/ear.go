@@ -17,90 +17,90 @@ import (
 // meanwhile, and 0.1 s after the election of a leader that is too late. So a writer can check
 // whether anything from a Sentinel is unread, and wait until it is processed.
 
-// ear is a subscribed connection to a Sentinel that can tell whether it has data that its
+// eventConn is a subscribed connection to a Sentinel that can tell whether it has data that its
 // reader has not processed.
-type ear struct {
+type eventConn struct {
 	net.Conn
-	raw    syscall.RawConn
-	listen func(fd uintptr) bool // waits for data; stored, like look, so that checking allocates no memory
-	look   func(fd uintptr)
-	behind atomic.Bool // set until the reader returns and finds no data
-	at     int         // bytes read since then; the reader's
+	raw          syscall.RawConn
+	waitReadable func(fd uintptr) bool // waits for data; stored, like look, so that checking allocates no memory
+	peek         func(fd uintptr)
+	pending      atomic.Bool // set until the reader returns and finds no data
+	burstBytes   int         // bytes read since then; the reader's
 }
 
-// mostAtOnce is how many bytes a Sentinel may send before its reader has processed all of them. One
+// maxEventBurst is how many bytes a Sentinel may send before its reader has processed all of them. One
 // with a thousand masters sends half of that when all of them fail.
-const mostAtOnce = 1 << 20
+const maxEventBurst = 1 << 20
 
-// errEndless: writers would wait for this Sentinel again and again.
-var errEndless = errors.New("the Sentinel does not stop sending events")
+// errEventFlood: writers would wait for this Sentinel again and again.
+var errEventFlood = errors.New("the Sentinel does not stop sending events")
 
-// lend wraps a connection in an ear, if the kernel can be asked about it.
-func lend(c net.Conn) net.Conn {
-	system, ok := c.(syscall.Conn)
+// wrapEventConn wraps a connection in an ear, if the kernel can be asked about it.
+func wrapEventConn(c net.Conn) net.Conn {
+	sysConn, ok := c.(syscall.Conn)
 	if !ok {
 		return c
 	}
-	raw, err := system.SyscallConn()
+	raw, err := sysConn.SyscallConn()
 	if err != nil {
 		return c
 	}
-	e := &ear{Conn: c, raw: raw}
-	e.listen = func(fd uintptr) bool {
-		unread := readable(fd)
-		if e.behind.Store(unread); !unread {
-			e.at = 0
+	e := &eventConn{Conn: c, raw: raw}
+	e.waitReadable = func(fd uintptr) bool {
+		unread := isReadable(fd)
+		if e.pending.Store(unread); !unread {
+			e.burstBytes = 0
 		}
 		return unread
 	}
-	e.look = func(fd uintptr) {
-		if readable(fd) {
-			e.behind.Store(true)
+	e.peek = func(fd uintptr) {
+		if isReadable(fd) {
+			e.pending.Store(true)
 		}
 	}
 	return e
 }
 
-// earOf returns the ear behind a conversation's connection; nil if there is none.
-func earOf(c net.Conn) *ear {
-	if secured, ok := c.(*tls.Conn); ok {
-		c = secured.NetConn()
+// asEventConn returns the ear behind a conversation's connection; nil if there is none.
+func asEventConn(c net.Conn) *eventConn {
+	if tlsConn, ok := c.(*tls.Conn); ok {
+		c = tlsConn.NetConn()
 	}
-	e, _ := c.(*ear)
+	e, _ := c.(*eventConn)
 	return e
 }
 
 // Read is called again when all earlier data is processed.
-func (e *ear) Read(b []byte) (int, error) {
-	if err := e.raw.Read(e.listen); err != nil {
+func (e *eventConn) Read(b []byte) (int, error) {
+	if err := e.raw.Read(e.waitReadable); err != nil {
 		return 0, err
 	}
 	n, err := e.Conn.Read(b)
-	if e.at += n; e.at > mostAtOnce {
-		return 0, errEndless
+	if e.burstBytes += n; e.burstBytes > maxEventBurst {
+		return 0, errEventFlood
 	}
 	return n, err
 }
 
-// unheard reports whether there is data that is not processed.
-func (e *ear) unheard() bool {
-	_ = e.raw.Control(e.look) // fails on a closed connection, which its reader notices
-	return e.behind.Load()
+// hasPending reports whether there is data that is not processed.
+func (e *eventConn) hasPending() bool {
+	_ = e.raw.Control(e.peek) // fails on a closed connection, which its reader notices
+	return e.pending.Load()
 }
 
-// readable reports whether a read would return at once. RawSyscall: who writes to a master
+// isReadable reports whether a read would return at once. RawSyscall: who writes to a master
 // asks this 200 times a second, and each time that the scheduler is told of a system call
 // its monitor stays awake for a millisecond, which was a twentieth of all CPU.
-func readable(fd uintptr) bool {
+func isReadable(fd uintptr) bool {
 	var b [1]byte
 	_, _, errno := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&b[0])), 1, unix.MSG_PEEK|unix.MSG_DONTWAIT, 0, 0)
 	return errno != syscall.EAGAIN
 }
 
-// unheard reports whether any Sentinel has sent something that is not yet in a View.
-func (g *Group) unheard() bool {
+// hasPendingEvents reports whether any Sentinel has sent something that is not yet in a View.
+func (g *Group) hasPendingEvents() bool {
 	for _, w := range *g.watchers.Load() {
-		if e := w.ear.Load(); e != nil && e.unheard() {
+		if e := w.eventConn.Load(); e != nil && e.hasPending() {
 			return true
 		}
 	}
@@ -108,40 +108,40 @@ func (g *Group) unheard() bool {
 }
 
 const (
-	// mostCatchUp is how long a writer waits. If twenty processes compete for each core, a
+	// catchUpTimeout is how long a writer waits. If twenty processes compete for each core, a
 	// thread gets its turn about every 100 ms.
-	mostCatchUp = 250 * time.Millisecond
+	catchUpTimeout = 250 * time.Millisecond
 
-	// catchUpAgain is how long writers do not wait after one has waited in vain: neither a
+	// catchUpBackoff is how long writers do not wait after one has waited in vain: neither a
 	// tracker that is stuck nor a Sentinel that never stops sending may block a master.
-	catchUpAgain = 20 * mostCatchUp
+	catchUpBackoff = 20 * catchUpTimeout
 )
 
 // CatchUp returns when everything that Sentinels have said so far is in the View. That is
 // immediately, except in the moments when they say something. It is for goroutines that are
 // about to write to the master or to believe its answers, and may have been suspended.
 func (t *Tracker) CatchUp() {
-	began := time.Now()
-	if !t.behind(began) || began.UnixNano() < t.hasty.Load() {
+	start := time.Now()
+	if !t.isViewStale(start) || start.UnixNano() < t.skipCatchUpUntil.Load() {
 		return
 	}
-	for now := began; t.behind(now); now = time.Now() {
-		if now.Sub(began) > mostCatchUp {
-			t.hasty.Store(now.Add(catchUpAgain).UnixNano())
-			t.vain.Add(1)
+	for now := start; t.isViewStale(now); now = time.Now() {
+		if now.Sub(start) > catchUpTimeout {
+			t.skipCatchUpUntil.Store(now.Add(catchUpBackoff).UnixNano())
+			t.catchUpTimeouts.Add(1)
 			t.log.Warn().Msg("messages of the Sentinels are processed too late: this process lacks CPU, or they do not stop; the master is still served")
 			return
 		}
-		time.Sleep(catchUpStep)
+		time.Sleep(catchUpPollInterval)
 	}
 }
 
-// catchUpStep is short enough not to be noticed, and yields the CPU to the goroutines that
+// catchUpPollInterval is short enough not to be noticed, and yields the CPU to the goroutines that
 // read.
-const catchUpStep = 50 * time.Microsecond
+const catchUpPollInterval = 50 * time.Microsecond
 
-// behind reports whether the View may be older than the available information.
-func (t *Tracker) behind(now time.Time) bool {
+// isViewStale reports whether the View may be older than the available information.
+func (t *Tracker) isViewStale(now time.Time) bool {
 	s := t.snapshot.Load()
-	return t.unheard() || s.View.Serving() && now.Sub(s.taken) > t.machine.rules.standstill()
+	return t.hasPendingEvents() || s.View.Serving() && now.Sub(s.takenAt) > t.machine.opts.stallThreshold()
 }

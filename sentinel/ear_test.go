@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestEar: what has come counts as unheard until its reader comes for more, and who
+// TestEventConnReportsPendingData: what has come counts as unheard until its reader comes for more, and who
 // looks takes no memory for it.
-func TestEar(t *testing.T) {
+func TestEventConnReportsPendingData(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -22,25 +22,25 @@ func TestEar(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := earOf(lend(c))
+	e := asEventConn(wrapEventConn(c))
 	defer e.Close()
 	sentinel, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sentinel.Close()
-	if e.unheard() {
+	if e.hasPending() {
 		t.Error("nothing was said")
 	}
 	sentinel.Write([]byte("event"))
-	eventually(t, "the event comes", e.unheard)
+	eventually(t, "the event comes", e.hasPending)
 	if n, err := e.Read(make([]byte, 9)); n != 5 || err != nil {
 		t.Fatal(n, err)
 	}
-	if !e.unheard() {
+	if !e.hasPending() {
 		t.Error("it was read, and nobody has dealt with it")
 	}
-	if n := testing.AllocsPerRun(100, func() { e.unheard() }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { e.hasPending() }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 	eventually(t, "all that came is dealt with", func() bool {
@@ -48,63 +48,63 @@ func TestEar(t *testing.T) {
 		if _, err := e.Read(make([]byte, 9)); !isTimeout(err) {
 			t.Error(err)
 		}
-		return !e.unheard()
+		return !e.hasPending()
 	})
 	sentinel.Close()
-	eventually(t, "the end counts, too", e.unheard)
+	eventually(t, "the end counts, too", e.hasPending)
 }
 
 func isTimeout(err error) bool {
-	no, ok := err.(net.Error)
-	return ok && no.Timeout()
+	netErr, ok := err.(net.Error)
+	return ok && netErr.Timeout()
 }
 
 // TestCatchUp: who writes waits for what Sentinels have said to be in the View, but not
 // for ever, and not again and again.
 func TestCatchUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var unheard atomic.Bool
-		d := newTracker("mymaster", rules{}, nil, nil, nil, zerolog.Nop())
-		d.unheard = unheard.Load
-		takes := func() time.Duration {
-			began := time.Now()
+		var pending atomic.Bool
+		d := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
+		d.hasPendingEvents = pending.Load
+		timeCatchUp := func() time.Duration {
+			start := time.Now()
 			d.CatchUp()
-			return time.Since(began)
+			return time.Since(start)
 		}
-		if took := takes(); took != 0 {
+		if took := timeCatchUp(); took != 0 {
 			t.Errorf("%v with nothing to wait for", took)
 		}
-		unheard.Store(true)
-		time.AfterFunc(10*time.Millisecond, func() { unheard.Store(false) })
-		if took := takes(); took < 10*time.Millisecond || took > 10*time.Millisecond+catchUpStep {
+		pending.Store(true)
+		time.AfterFunc(10*time.Millisecond, func() { pending.Store(false) })
+		if took := timeCatchUp(); took < 10*time.Millisecond || took > 10*time.Millisecond+catchUpPollInterval {
 			t.Errorf("%v for an event that was dealt with after 10ms", took)
 		}
-		unheard.Store(true)
-		if took := takes(); took < mostCatchUp || took > mostCatchUp+2*catchUpStep {
+		pending.Store(true)
+		if took := timeCatchUp(); took < catchUpTimeout || took > catchUpTimeout+2*catchUpPollInterval {
 			t.Errorf("%v in vain", took)
 		}
-		if took := takes(); took != 0 {
+		if took := timeCatchUp(); took != 0 {
 			t.Errorf("%v right after that was in vain", took)
 		}
-		time.Sleep(catchUpAgain)
-		if took := takes(); took < mostCatchUp {
+		time.Sleep(catchUpBackoff)
+		if took := timeCatchUp(); took < catchUpTimeout {
 			t.Errorf("%v when that was long ago", took)
 		}
-		if n := d.vain.Load(); n != 2 {
+		if n := d.catchUpTimeouts.Load(); n != 2 {
 			t.Errorf("%d waits in vain", n)
 		}
 	})
 }
 
-// TestCatchUpAfterAStandstill: when this process stood still for long, nothing may be
+// TestViewIsStaleAfterProcessStall: when this process stood still for long, nothing may be
 // unread because the connection to the Sentinel has ended meanwhile.
-func TestCatchUpAfterAStandstill(t *testing.T) {
+func TestViewIsStaleAfterProcessStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.unheard = func() bool { return false }
-		d.says(nodeA, 1, "master")
+		d := newTestTracker(t)
+		d.hasPendingEvents = func() bool { return false }
+		d.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		if now := time.Now(); d.behind(now) || !d.behind(now.Add(d.machine.rules.standstill()+time.Millisecond)) {
+		if now := time.Now(); d.isViewStale(now) || !d.isViewStale(now.Add(d.machine.opts.stallThreshold()+time.Millisecond)) {
 			t.Error("it does not know when it stood still")
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestParse(t *testing.T) {
+func TestParseEvent(t *testing.T) {
 	for _, c := range []struct {
 		channel, payload string
 		want             event
@@ -12,15 +12,15 @@ func TestParse(t *testing.T) {
 		{"+new-epoch", "17", event{epoch: 17}},
 		{"+vote-for-leader", "aa11 17", event{}},
 		{"+tilt", "#tilt mode entered", event{}},
-		{"+switch-master", "mymaster 10.0.0.1 6379 10.0.0.2 6380", event{name: "mymaster", about: "master", node: "10.0.0.2:6380"}},
-		{"+switch-master", "mymaster db-1.example 6379 10.0.0.2 6380", event{name: "mymaster", about: "master", node: "10.0.0.2:6380"}},
-		{"+odown", "master mymaster 10.0.0.1 6379 #quorum 2/2", event{name: "mymaster", about: "master", node: "10.0.0.1:6379"}},
-		{"+elected-leader", "master mymaster 10.0.0.1 6379", event{name: "mymaster", about: "master", node: "10.0.0.1:6379"}},
-		{"+selected-slave", "slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379", event{name: "mymaster", about: "slave", node: "10.0.0.2:6379"}},
-		{"+selected-slave", "slave [fd00::2]:6379 fd00::2 6379 @ mymaster fd00::1 6379", event{name: "mymaster", about: "slave", node: "[fd00::2]:6379"}},
-		{"+sentinel", "sentinel aa11 10.0.1.1 26379 @ mymaster 10.0.0.1 6379", event{name: "mymaster", about: "sentinel", node: "10.0.1.1:26379"}},
-		{"-role-change", "slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379 new reported role is master", event{name: "mymaster", about: "slave", node: "10.0.0.2:6379"}},
-		{"+promoted-slave", "slave db-2:6379 db-2 6379 @ mymaster db-1 6379", event{name: "mymaster", about: "slave"}}, // not resolved yet
+		{"+switch-master", "mymaster 10.0.0.1 6379 10.0.0.2 6380", event{name: "mymaster", instanceType: "master", node: "10.0.0.2:6380"}},
+		{"+switch-master", "mymaster db-1.example 6379 10.0.0.2 6380", event{name: "mymaster", instanceType: "master", node: "10.0.0.2:6380"}},
+		{"+odown", "master mymaster 10.0.0.1 6379 #quorum 2/2", event{name: "mymaster", instanceType: "master", node: "10.0.0.1:6379"}},
+		{"+elected-leader", "master mymaster 10.0.0.1 6379", event{name: "mymaster", instanceType: "master", node: "10.0.0.1:6379"}},
+		{"+selected-slave", "slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379", event{name: "mymaster", instanceType: "slave", node: "10.0.0.2:6379"}},
+		{"+selected-slave", "slave [fd00::2]:6379 fd00::2 6379 @ mymaster fd00::1 6379", event{name: "mymaster", instanceType: "slave", node: "[fd00::2]:6379"}},
+		{"+sentinel", "sentinel aa11 10.0.1.1 26379 @ mymaster 10.0.0.1 6379", event{name: "mymaster", instanceType: "sentinel", node: "10.0.1.1:26379"}},
+		{"-role-change", "slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379 new reported role is master", event{name: "mymaster", instanceType: "slave", node: "10.0.0.2:6379"}},
+		{"+promoted-slave", "slave db-2:6379 db-2 6379 @ mymaster db-1 6379", event{name: "mymaster", instanceType: "slave"}}, // not resolved yet
 
 		// What no Sentinel says.
 		{"+switch-master", "mymaster", event{}},
@@ -28,18 +28,18 @@ func TestParse(t *testing.T) {
 		{"+new-epoch", "", event{}},
 		{"+new-epoch", "-1", event{}},
 		{"+selected-slave", "slave @ @ @ @", event{}},
-		{"+selected-slave", "slave x 10.0.0.2 99999 @ mymaster x y", event{name: "mymaster", about: "slave"}},
+		{"+selected-slave", "slave x 10.0.0.2 99999 @ mymaster x y", event{name: "mymaster", instanceType: "slave"}},
 		{"", "\x00\xff", event{}},
 	} {
 		c.want.kind = c.channel
-		if got := parse(c.channel, c.payload, newBook(nil, nil).known); got != c.want {
+		if got := parseEvent(c.channel, c.payload, newAddrResolver(nil, nil).resolveCached); got != c.want {
 			t.Errorf("%s %q: %+v, not %+v", c.channel, c.payload, got, c.want)
 		}
 	}
 }
 
-// TestEventStages: what fences and what does not.
-func TestEventStages(t *testing.T) {
+// TestWhichEventsFence: what fences and what does not.
+func TestWhichEventsFence(t *testing.T) {
 	for kind, want := range map[string]bool{
 		"+elected-leader":                      true,
 		"+failover-state-select-slave":         true,
@@ -56,7 +56,7 @@ func TestEventStages(t *testing.T) {
 		"-failover-abort-no-good-slave":        false,
 		"+failover-state-something-unheard-of": false,
 	} {
-		if got := decisive(event{kind: kind}.stage()); got != want {
+		if got := isPromotionImminent(event{kind: kind}.failoverState()); got != want {
 			t.Errorf("%s fences: %v", kind, got)
 		}
 	}

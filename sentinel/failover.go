@@ -28,70 +28,70 @@ func (f Failover) Moved() bool { return f.From != f.To }
 // Held returns how long commands had to wait.
 func (f Failover) Held() time.Duration { return f.Served.Sub(f.Began) }
 
-// mostFailovers is how many are kept.
-const mostFailovers = 10
+// maxFailoverHistory is how many are kept.
+const maxFailoverHistory = 10
 
-// episode is the current Failover, if there is one.
-type episode struct {
+// outage is the current Failover, if there is one.
+type outage struct {
 	Failover
 	active bool
 }
 
-// mark records when something first happened.
-func (e *episode) mark(at *time.Time, now time.Time) {
+// markOnce records when something first happened.
+func (e *outage) markOnce(at *time.Time, now time.Time) {
 	if e.active && at.IsZero() {
 		*at = now
 	}
 }
 
-// trace copies what is known about the current failover from its fence.
-func (e *episode) trace(f *fence) {
+// copyFenceTimes copies what is known about the current failover from its fence.
+func (e *outage) copyFenceTimes(f *fence) {
 	if e.active && f != nil {
-		e.Selected, e.Promoted = f.selected, f.promoted
+		e.Selected, e.Promoted = f.selectedAt, f.promotedAt
 	}
 }
 
-// begin starts an episode if the master was served until now.
-func (m *machine) begin(why string) {
-	if m.view.State == Serving && !m.episode.active {
-		m.episode = episode{active: true, Failover: Failover{Number: m.failovers() + 1, From: m.view.Master, Began: m.now, Why: why}}
+// beginOutage starts an episode if the master was served until now.
+func (m *stateMachine) beginOutage(reason string) {
+	if m.view.State == Serving && !m.outage.active {
+		m.outage = outage{active: true, Failover: Failover{Number: m.failoverNumber() + 1, From: m.view.Master, Began: m.now, Why: reason}}
 	}
 }
 
-// failovers returns the number of the last failover that has begun; 0 if there was none.
-func (m *machine) failovers() uint64 {
+// failoverNumber returns the number of the last failover that has begun; 0 if there was none.
+func (m *stateMachine) failoverNumber() uint64 {
 	n := m.counts.Moves + m.counts.Interruptions
-	if m.episode.active {
+	if m.outage.active {
 		n++
 	}
 	return n
 }
 
-// switched records that another master is about to be believed.
-func (m *machine) switched(addr, grounds string) {
-	m.begin(addr + " is " + grounds)
-	m.episode.trace(m.fence())
-	if m.episode.active {
-		m.episode.Switched = m.now
+// recordSwitch records that another master is about to be believed.
+func (m *stateMachine) recordSwitch(addr, reason string) {
+	m.beginOutage(addr + " is " + reason)
+	m.outage.copyFenceTimes(m.activeFence())
+	if m.outage.active {
+		m.outage.Switched = m.now
 	}
 }
 
-// finish ends the episode when a master is served again.
-func (m *machine) finish() {
-	if !m.episode.active {
+// endOutage ends the episode when a master is served again.
+func (m *stateMachine) endOutage() {
+	if !m.outage.active {
 		return
 	}
-	done := m.episode.Failover
-	m.episode = episode{}
+	done := m.outage.Failover
+	m.outage = outage{}
 	done.To, done.Epoch, done.Served = m.addr, m.epoch, m.now
 	if done.Moved() {
 		m.counts.Moves++
-		m.counts.Moving.Add(done.Held())
+		m.counts.MoveDurations.Add(done.Held())
 		m.abandoned = Abandoned{}
 	} else {
 		m.counts.Interruptions++
 	}
-	if len(m.history) == mostFailovers {
+	if len(m.history) == maxFailoverHistory {
 		m.history = m.history[1:]
 	}
 	m.history = append(m.history, done)
@@ -113,7 +113,7 @@ func (f Failover) Steps() []Step {
 }
 
 // lastFailover returns the last failover that has ended.
-func (m *machine) lastFailover() (Failover, bool) {
+func (m *stateMachine) lastFailover() (Failover, bool) {
 	if len(m.history) == 0 {
 		return Failover{}, false
 	}

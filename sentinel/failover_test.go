@@ -18,11 +18,11 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// patience is how long anything may take that a test waits for.
-const patience = 30 * time.Second
+// testTimeout is how long anything may take that a test waits for.
+const testTimeout = 30 * time.Second
 
-// followed is a Group that runs, and all its Views of one master.
-type followed struct {
+// testGroup is a Group that runs, and all its Views of one master.
+type testGroup struct {
 	*testing.T
 	group   *Group
 	tracker *Tracker
@@ -31,20 +31,20 @@ type followed struct {
 	views []*View
 }
 
-// settings are what most tests configure.
-func settings(addrs []string) (config.Sentinel, config.Failover) {
+// defaultConfig are what most tests configure.
+func defaultConfig(addrs []string) (config.Sentinel, config.Failover) {
 	d := config.Default()
 	d.Sentinel.Addresses = addrs
 	d.Sentinel.PollInterval = config.Duration(500 * time.Millisecond)
 	return d.Sentinel, d.Failover
 }
 
-// follow runs a Group until the test's end.
-func follow(t *testing.T, s config.Sentinel, f config.Failover, login config.Login, d dialer) *followed {
+// startGroup runs a Group until the test's end.
+func startGroup(t *testing.T, s config.Sentinel, f config.Failover, login config.Login, d dialer) *testGroup {
 	t.Helper()
 	log := zerolog.New(zerolog.NewTestWriter(t))
 	masters := map[string]config.Login{"mymaster": login}
-	fl := &followed{T: t, group: New(s, f, masters, config.ClientTLS{}, log)}
+	fl := &testGroup{T: t, group: New(s, f, masters, config.ClientTLS{}, log)}
 	if d != nil {
 		fl.group = newGroup(s, f, masters, config.ClientTLS{}, log, d)
 	}
@@ -53,7 +53,7 @@ func follow(t *testing.T, s config.Sentinel, f config.Failover, login config.Log
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { fl.group.Run(ctx) })
-	running.Go(func() { fl.record(ctx) })
+	running.Go(func() { fl.recordViews(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		running.Wait()
@@ -61,8 +61,8 @@ func follow(t *testing.T, s config.Sentinel, f config.Failover, login config.Log
 	return fl
 }
 
-// record keeps every View, which waiting for one after the other must not miss.
-func (f *followed) record(ctx context.Context) {
+// recordViews keeps every View, which waiting for one after the other must not miss.
+func (f *testGroup) recordViews(ctx context.Context) {
 	v := f.tracker.View()
 	for {
 		select {
@@ -77,8 +77,8 @@ func (f *followed) record(ctx context.Context) {
 	}
 }
 
-// seen are the Views from this number on.
-func (f *followed) seen(from uint64) []*View {
+// viewsFrom are the Views from this number on.
+func (f *testGroup) viewsFrom(from uint64) []*View {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i := slices.IndexFunc(f.views, func(v *View) bool { return v.Seq >= from })
@@ -89,9 +89,9 @@ func (f *followed) seen(from uint64) []*View {
 }
 
 // await waits for a View.
-func (f *followed) await(what string, accept func(*View) bool) *View {
+func (f *testGroup) await(what string, accept func(*View) bool) *View {
 	f.Helper()
-	timeout := time.NewTimer(patience)
+	timeout := time.NewTimer(testTimeout)
 	defer timeout.Stop()
 	for {
 		v := f.tracker.View()
@@ -106,19 +106,19 @@ func (f *followed) await(what string, accept func(*View) bool) *View {
 	}
 }
 
-func (f *followed) awaitServing(addr string) *View {
+func (f *testGroup) awaitServing(addr string) *View {
 	f.Helper()
 	return f.await("serving "+addr, func(v *View) bool { return v.Serving() && (addr == "" || v.Master == addr) })
 }
 
 // eventually waits until something holds that nobody announces.
-func eventually(t *testing.T, what string, holds func() bool) {
+func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(testTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for !holds() {
+	for !cond() {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
@@ -127,7 +127,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-func long(t *testing.T) {
+func skipIfShort(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds, with real servers")
 	}
@@ -154,24 +154,24 @@ func awaitPromotion(ctx context.Context, c *redistest.Cluster, old *redistest.No
 	}
 }
 
-// started is a cluster and a Group that follows it and serves its master.
-func started(t *testing.T, o redistest.Options, change func(*config.Sentinel, *config.Failover)) (context.Context, *redistest.Cluster, *followed, *redistest.Node, *View) {
+// startCluster is a cluster and a Group that follows it and serves its master.
+func startCluster(t *testing.T, o redistest.Options, change func(*config.Sentinel, *config.Failover)) (context.Context, *redistest.Cluster, *testGroup, *redistest.Node, *View) {
 	t.Helper()
-	long(t)
+	skipIfShort(t)
 	o.Replicas, o.Sentinels = cmp.Or(o.Replicas, 2), cmp.Or(o.Sentinels, 3)
 	c := redistest.New(t, o)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*testTimeout)
 	t.Cleanup(cancel)
-	s, fo := settings(c.SentinelAddrs()[:1]) // the others are discovered
+	s, fo := defaultConfig(c.SentinelAddrs()[:1]) // the others are discovered
 	s.Password = config.Secret(o.SentinelPassword)
 	if change != nil {
 		change(&s, &fo)
 	}
-	var away dialer
+	var dial dialer
 	if host := c.Endpoint(); host != nil {
-		away = host.DialContext
+		dial = host.DialContext
 	}
-	f := follow(t, s, fo, config.Login{Password: config.Secret(o.Password)}, away)
+	f := startGroup(t, s, fo, config.Login{Password: config.Secret(o.Password)}, dial)
 	master, err := c.Master(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -181,11 +181,11 @@ func started(t *testing.T, o redistest.Options, change func(*config.Sentinel, *c
 	return ctx, c, f, master, v
 }
 
-// neverBackAt fails the test if the old master was served after the first View
+// checkNeverServedAgain fails the test if the old master was served after the first View
 // that did not serve it.
-func (f *followed) neverBackAt(old *redistest.Node, from uint64) {
+func (f *testGroup) checkNeverServedAgain(old *redistest.Node, from uint64) {
 	f.Helper()
-	for _, v := range f.seen(from) {
+	for _, v := range f.viewsFrom(from) {
 		if v.Serving() && v.Master == old.Addr {
 			f.Errorf("back at the old master: %+v", v)
 		}
@@ -206,9 +206,9 @@ func awaitDemotion(ctx context.Context, t *testing.T, old *redistest.Node) {
 func TestPlannedFailover(t *testing.T) {
 	for _, release := range []config.Release{config.Promoted, config.Confirmed} {
 		t.Run(string(release), func(t *testing.T) {
-			ctx, c, f, old, before := started(t, redistest.Options{Password: "secret", SentinelPassword: "quiet"},
+			ctx, c, f, old, before := startCluster(t, redistest.Options{Password: "secret", SentinelPassword: "quiet"},
 				func(_ *config.Sentinel, fo *config.Failover) { fo.Release = release })
-			asked := time.Now()
+			requestedAt := time.Now()
 			if err := c.Failover(ctx); err != nil {
 				t.Fatal(err)
 			}
@@ -217,16 +217,16 @@ func TestPlannedFailover(t *testing.T) {
 			if after.Master != addr || !after.Proven || after.RunID == "" || after.Epoch <= before.Epoch {
 				t.Errorf("not the one promoted, proven and newer: %+v, promoted %s", after, addr)
 			}
-			fence := f.seen(before.Seq + 1)[0]
+			fence := f.viewsFrom(before.Seq + 1)[0]
 			if fence.State != Fenced || fence.Master != old.Addr || !fence.Since.Before(promoted) {
 				t.Errorf("not fenced before the promotion: %+v, promoted %v", fence, promoted)
 			}
 			t.Logf("%s, after SENTINEL FAILOVER: fenced %v, promotion seen %v, serving %v", release,
-				fence.Since.Sub(asked), promoted.Sub(asked), after.Since.Sub(asked))
+				fence.Since.Sub(requestedAt), promoted.Sub(requestedAt), after.Since.Sub(requestedAt))
 			if release == config.Promoted {
 				awaitDemotion(ctx, t, old)
 			}
-			f.neverBackAt(old, fence.Seq)
+			f.checkNeverServedAgain(old, fence.Seq)
 			m := f.group.Stats().Masters[0]
 			if m.Moves != 1 || len(m.Failovers) != 1 || m.Failovers[0].To != addr {
 				t.Errorf("counted %d: %+v", m.Moves, m.Failovers)
@@ -238,10 +238,10 @@ func TestPlannedFailover(t *testing.T) {
 	}
 }
 
-// TestCrash: a killed master is found out at once, and nothing goes to it when it
+// TestMasterCrash: a killed master is found out at once, and nothing goes to it when it
 // is back, empty, saying role:master.
-func TestCrash(t *testing.T) {
-	ctx, c, f, old, before := started(t, redistest.Options{}, nil)
+func TestMasterCrash(t *testing.T) {
+	ctx, c, f, old, before := startCluster(t, redistest.Options{}, nil)
 	old.Kill()
 	f.tracker.Doubt(before, "connection reset")
 	doubt := f.await("in doubt", func(v *View) bool { return v.Seq > before.Seq })
@@ -253,7 +253,7 @@ func TestCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitDemotion(ctx, t, old)
-	f.neverBackAt(old, doubt.Seq)
+	f.checkNeverServedAgain(old, doubt.Seq)
 
 	// Demoted, it may be elected again, and is served then.
 	if err := c.AwaitReady(ctx); err != nil {
@@ -272,15 +272,15 @@ func TestCrash(t *testing.T) {
 		}
 	}
 	// The Sentinels learn of roles and priorities by INFO, every ten seconds.
-	eventually(t, "every Sentinel knows who may be promoted", func() bool { return onlyHeir(ctx, c, old) })
+	eventually(t, "every Sentinel knows who may be promoted", func() bool { return isOnlyCandidate(ctx, c, old) })
 	eventually(t, "the failover back begins", func() bool { return c.Failover(ctx) == nil })
 	f.awaitServing(old.Addr)
 }
 
-// onlyHeir reports whether every Sentinel knows that this node is a replica, and that no
+// isOnlyCandidate reports whether every Sentinel knows that this node is a replica, and that no
 // other may be promoted. One that still takes it for a master would demote it right after its
 // promotion.
-func onlyHeir(ctx context.Context, c *redistest.Cluster, heir *redistest.Node) bool {
+func isOnlyCandidate(ctx context.Context, c *redistest.Cluster, candidate *redistest.Node) bool {
 	for _, s := range c.Sentinels {
 		reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.Name())
 		list, ok := reply.([]any)
@@ -288,8 +288,8 @@ func onlyHeir(ctx context.Context, c *redistest.Cluster, heir *redistest.Node) b
 			return false
 		}
 		for _, e := range list {
-			told := fields(e)
-			if told["name"] == heir.Addr && told["role-reported"] != "slave" || told["name"] != heir.Addr && told["slave-priority"] != "0" {
+			info := replyFields(e)
+			if info["name"] == candidate.Addr && info["role-reported"] != "slave" || info["name"] != candidate.Addr && info["slave-priority"] != "0" {
 				return false
 			}
 		}
@@ -297,20 +297,20 @@ func onlyHeir(ctx context.Context, c *redistest.Cluster, heir *redistest.Node) b
 	return true
 }
 
-// fields reads names and values in turn.
-func fields(reply any) map[string]string {
+// replyFields reads names and values in turn.
+func replyFields(reply any) map[string]string {
 	words, _ := reply.([]any)
-	told := make(map[string]string)
+	info := make(map[string]string)
 	for i := 0; i+1 < len(words); i += 2 {
-		told[fmt.Sprint(words[i])] = fmt.Sprint(words[i+1])
+		info[fmt.Sprint(words[i])] = fmt.Sprint(words[i+1])
 	}
-	return told
+	return info
 }
 
-// TestFreeze: a frozen master is left when the Sentinels leave it. Thawed, it
+// TestFrozenMaster: a frozen master is left when the Sentinels leave it. Thawed, it
 // accepts and claims as before, for ten seconds, and gets nothing.
-func TestFreeze(t *testing.T) {
-	ctx, _, f, old, before := started(t, redistest.Options{}, nil)
+func TestFrozenMaster(t *testing.T) {
+	ctx, _, f, old, before := startCluster(t, redistest.Options{}, nil)
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
 	}
@@ -323,13 +323,13 @@ func TestFreeze(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitDemotion(ctx, t, old)
-	f.neverBackAt(old, first.Seq)
+	f.checkNeverServedAgain(old, first.Seq)
 }
 
 // TestSentinelsKilled: without any Sentinel the master is served as before, and
 // found again when it was restarted.
 func TestSentinelsKilled(t *testing.T) {
-	ctx, c, f, master, before := started(t, redistest.Options{}, nil)
+	ctx, c, f, master, before := startCluster(t, redistest.Options{}, nil)
 	if _, err := master.Do(ctx, "SET", "key", "value"); err != nil {
 		t.Fatal(err)
 	}
@@ -337,10 +337,10 @@ func TestSentinelsKilled(t *testing.T) {
 		s.Kill()
 	}
 	eventually(t, "no Sentinel is in sight", func() bool { return f.group.Stats().Masters[0].SightedSentinels == 0 })
-	proof := f.group.Stats().Masters[0].LastProof
+	verifiedAt := f.group.Stats().Masters[0].LastProof
 	eventually(t, "the master proves itself", func() bool {
 		m := f.group.Stats().Masters[0]
-		return m.LastProof.After(proof) && m.Keys == 1
+		return m.LastProof.After(verifiedAt) && m.Keys == 1
 	})
 	if v := f.tracker.View(); v != before {
 		t.Errorf("%+v", v)
@@ -363,11 +363,11 @@ func TestSentinelsKilled(t *testing.T) {
 	f.awaitSubscribed(3)
 }
 
-// TestLeaderDies: the leader dies right after the promotion, before it has told
+// TestLeaderDiesAfterPromotion: the leader dies right after the promotion, before it has told
 // anybody. Whoever was released on the node's own word comes back to the old
 // master, which is all that the other Sentinels know of.
-func TestLeaderDies(t *testing.T) {
-	ctx, c, f, old, before := started(t, redistest.Options{FailoverTimeout: time.Minute},
+func TestLeaderDiesAfterPromotion(t *testing.T) {
+	ctx, c, f, old, before := startCluster(t, redistest.Options{FailoverTimeout: time.Minute},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.Release = config.Promoted })
 	if _, err := c.Sentinels[0].Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {
 		t.Fatal(err)
@@ -384,13 +384,13 @@ func TestLeaderDies(t *testing.T) {
 
 // TestLogins: nodes and Sentinels with passwords that are not known here.
 func TestLogins(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	c := redistest.New(t, redistest.Options{Sentinels: 1, Password: "secret", SentinelPassword: "quiet"})
-	conf, fo := settings(c.SentinelAddrs())
+	conf, fo := defaultConfig(c.SentinelAddrs())
 	t.Run("no password for the Sentinels", func(t *testing.T) {
-		f := follow(t, conf, fo, config.Login{}, nil)
+		f := startGroup(t, conf, fo, config.Login{}, nil)
 		eventually(t, "the error is told", func() bool {
-			return strings.Contains(f.sentinel(c.Sentinels[0].Addr).Error, "the Sentinel requires a login")
+			return strings.Contains(f.sentinelStats(c.Sentinels[0].Addr).Error, "the Sentinel requires a login")
 		})
 		if v := f.tracker.View(); v.State != Unknown {
 			t.Errorf("%+v", v)
@@ -399,9 +399,9 @@ func TestLogins(t *testing.T) {
 	t.Run("a wrong one", func(t *testing.T) {
 		conf := conf
 		conf.Password = "loud"
-		f := follow(t, conf, fo, config.Login{}, nil)
+		f := startGroup(t, conf, fo, config.Login{}, nil)
 		eventually(t, "the error is told", func() bool {
-			return strings.Contains(f.sentinel(c.Sentinels[0].Addr).Error, "the Sentinel refuses the login")
+			return strings.Contains(f.sentinelStats(c.Sentinels[0].Addr).Error, "the Sentinel refuses the login")
 		})
 	})
 	t.Run("one that was changed, and its file", func(t *testing.T) {
@@ -410,17 +410,17 @@ func TestLogins(t *testing.T) {
 		if err := os.WriteFile(conf.PasswordFile, []byte("quiet\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		follow(t, conf, fo, config.Login{}, nil).awaitServing(c.Nodes[0].Addr)
+		startGroup(t, conf, fo, config.Login{}, nil).awaitServing(c.Nodes[0].Addr)
 	})
 	conf.Password = "quiet"
 	t.Run("none for the nodes", func(t *testing.T) {
-		f := follow(t, conf, fo, config.Login{}, nil)
+		f := startGroup(t, conf, fo, config.Login{}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "requires a login") {
 			t.Errorf("%+v", v)
 		}
 	})
 	t.Run("a wrong one for the nodes", func(t *testing.T) {
-		f := follow(t, conf, fo, config.Login{Password: "loud"}, nil)
+		f := startGroup(t, conf, fo, config.Login{Password: "loud"}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "refuses holdfast's own login") {
 			t.Errorf("%+v", v)
 		}
@@ -433,7 +433,7 @@ func TestLogins(t *testing.T) {
 			}
 		}
 		write("secret")
-		f := follow(t, conf, fo, config.Login{Password: "secret", PasswordFile: file}, nil)
+		f := startGroup(t, conf, fo, config.Login{Password: "secret", PasswordFile: file}, nil)
 		f.await("proven", func(v *View) bool { return v.Serving() && v.Proven })
 		if _, err := c.Nodes[0].Do(t.Context(), "CONFIG", "SET", "requirepass", "another"); err != nil {
 			t.Fatal(err)
@@ -444,10 +444,10 @@ func TestLogins(t *testing.T) {
 	})
 }
 
-// TestMinority: cut off together with the old master and one Sentinel, nothing is
+// TestMinorityPartition: cut off together with the old master and one Sentinel, nothing is
 // served; after that, what the others have agreed on.
-func TestMinority(t *testing.T) {
-	ctx, c, f, old, before := started(t, redistest.Options{Namespaces: true}, nil)
+func TestMinorityPartition(t *testing.T) {
+	ctx, c, f, old, before := startCluster(t, redistest.Options{Namespaces: true}, nil)
 	eventually(t, "the replicas are counted", func() bool { return f.group.Stats().Masters[0].AttachedReplicas == 2 })
 	ours := append(redistest.Hosts(old, c.Sentinels[0]), c.Endpoint())
 	if err := c.Partition(ours, nil); err != nil {
@@ -467,5 +467,5 @@ func TestMinority(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
-	f.neverBackAt(old, fence.Seq)
+	f.checkNeverServedAgain(old, fence.Seq)
 }

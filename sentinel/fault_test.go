@@ -13,8 +13,8 @@ import (
 	"holdfast/internal/pki"
 )
 
-// speaking is the configuration of TLS to servers of an authority.
-func speaking(t *testing.T, a *pki.Authority) config.ClientTLS {
+// clientTLS is the configuration of TLS to servers of an authority.
+func clientTLS(t *testing.T, a *pki.Authority) config.ClientTLS {
 	t.Helper()
 	to, err := a.Trusting()
 	if err != nil {
@@ -23,8 +23,8 @@ func speaking(t *testing.T, a *pki.Authority) config.ClientTLS {
 	return to
 }
 
-// answering is a server that does the same with every connection.
-func answering(t *testing.T, do func(*net.TCPConn)) (addr string) {
+// serveTCP is a server that does the same with every connection.
+func serveTCP(t *testing.T, do func(*net.TCPConn)) (addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -59,42 +59,42 @@ func TestProbeWithoutTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	serve := func(name string, demand tls.ClientAuthType) func(*net.TCPConn) {
+	serve := func(name string, clientAuth tls.ClientAuthType) func(*net.TCPConn) {
 		return func(c *net.TCPConn) {
 			pair, _ := tls.LoadX509KeyPair(a.File(name+".pem"), a.File(name+".key"))
-			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: demand, ClientCAs: a.Pool()})
+			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: clientAuth, ClientCAs: a.Pool()})
 			s.SetDeadline(time.Now().Add(time.Second))
 			s.Handshake()
 		}
 	}
 	reset := func(c *net.TCPConn) { c.SetLinger(0) }
-	const toldTLS, askedTLS = "(does the server require TLS? redis.tls)", "(does the server use TLS? redis.tls)"
+	const requiresTLSHint, usesTLSHint = "(does the server require TLS? redis.tls)", "(does the server use TLS? redis.tls)"
 	for _, c := range []struct {
-		name    string
-		secured bool
-		do      func(*net.TCPConn)
-		want    verdict
-		why     string
+		name   string
+		useTLS bool
+		do     func(*net.TCPConn)
+		want   probeStatus
+		reason string
 	}{
-		{"closed before the handshake", true, func(*net.TCPConn) {}, isMute, "too many clients"},
-		{"reset before the handshake", true, reset, isMute, "too many clients"},
-		{"reset within the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, isMute, "too many clients"},
-		{"reset behind the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, isMute, "another certificate"},
-		{"it wants a certificate", true, serve("server", tls.RequireAndVerifyClientCert), isMute, "certificate"},
-		{"an expired certificate", true, serve("old", tls.NoClientCert), isMute, "is valid from"},
-		{"it speaks none, and waits", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, isSilent, askedTLS},
-		{"it speaks none, and says so", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, isMute, askedTLS},
-		{"it speaks TLS, we do not", false, serve("server", tls.NoClientCert), isGone, toldTLS},
-		{"closed, in the clear", false, func(*net.TCPConn) {}, isGone, toldTLS},
+		{"closed before the handshake", true, func(*net.TCPConn) {}, statusRoleUnknown, "too many clients"},
+		{"reset before the handshake", true, reset, statusRoleUnknown, "too many clients"},
+		{"reset within the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, statusRoleUnknown, "too many clients"},
+		{"reset behind the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, statusRoleUnknown, "another certificate"},
+		{"it wants a certificate", true, serve("server", tls.RequireAndVerifyClientCert), statusRoleUnknown, "certificate"},
+		{"an expired certificate", true, serve("old", tls.NoClientCert), statusRoleUnknown, "is valid from"},
+		{"it speaks none, and waits", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, statusTimeout, usesTLSHint},
+		{"it speaks none, and says so", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, statusRoleUnknown, usesTLSHint},
+		{"it speaks TLS, we do not", false, serve("server", tls.NoClientCert), statusConnFailed, requiresTLSHint},
+		{"closed, in the clear", false, func(*net.TCPConn) {}, statusConnFailed, requiresTLSHint},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := prober{nodes: nodes(), timeout: 300 * time.Millisecond}
-			if c.secured {
-				p.nodes.TLS = speaking(t, a)
+			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
+			if c.useTLS {
+				p.nodes.TLS = clientTLS(t, a)
 			}
-			got := p.ask(t.Context(), answering(t, c.do))
-			if got.verdict != c.want || !strings.Contains(got.why, c.why) || strings.Contains(got.why, "current time") {
-				t.Errorf("%s: %q, not %s: %q", got.verdict, got.why, c.want, c.why)
+			got := p.probe(t.Context(), serveTCP(t, c.do))
+			if got.status != c.want || !strings.Contains(got.reason, c.reason) || strings.Contains(got.reason, "current time") {
+				t.Errorf("%s: %q, not %s: %q", got.status, got.reason, c.want, c.reason)
 			}
 		})
 	}
@@ -112,35 +112,35 @@ func TestProbeOfAKilledNode(t *testing.T) {
 		ln.Close()
 		c.Close()
 	}()
-	p := prober{nodes: nodes(), timeout: time.Second}
-	if got := p.ask(t.Context(), ln.Addr().String()); got.verdict != isGone || !strings.HasSuffix(got.why, "connection refused") {
-		t.Errorf("%s: %q", got.verdict, got.why)
+	p := prober{nodes: testServers(), timeout: time.Second}
+	if got := p.probe(t.Context(), ln.Addr().String()); got.status != statusConnFailed || !strings.HasSuffix(got.reason, "connection refused") {
+		t.Errorf("%s: %q", got.status, got.reason)
 	}
 }
 
 // A Sentinel's trouble names the key of Sentinels.
 func TestSentinelWithoutTLS(t *testing.T) {
-	s := nodes()
+	s := testServers()
 	s.Key = "sentinel.tls"
-	addr := answering(t, func(*net.TCPConn) {})
-	if _, err := s.Connect(t.Context(), addr, config.Login{}, time.Second); err == nil || !strings.Contains(explain(err), "(does the server require TLS? sentinel.tls)") {
+	addr := serveTCP(t, func(*net.TCPConn) {})
+	if _, err := s.Connect(t.Context(), addr, config.Login{}, time.Second); err == nil || !strings.Contains(describeError(err), "(does the server require TLS? sentinel.tls)") {
 		t.Errorf("%v", err)
 	}
 	s.TLS.Enabled = true
-	if text := explain(s.Unheard(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? sentinel.tls)" {
+	if text := describeError(s.Unheard(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? sentinel.tls)" {
 		t.Error(text)
 	}
 }
 
 // What is asked for its role in order to serve and does not answer is told, loudly.
-func TestUnreachedIsTold(t *testing.T) {
-	for _, v := range []verdict{isGone, isSilent, isMute} {
-		m := newMachine("mymaster", rules{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
+func TestUnreachableMasterLogsWarning(t *testing.T) {
+	for _, v := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
+		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
 		m.addr = "a"
-		m.decide()
-		m.prove(m.now, proof{addr: "a", asked: m.now, heard: m.now, verdict: v, why: "no word"})
-		if len(m.notes) != 1 || !m.notes[0].loud || m.notes[0].text != "no word" {
-			t.Errorf("%s: %+v", v, m.notes)
+		m.updateState()
+		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: v, reason: "no word"})
+		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "no word" {
+			t.Errorf("%s: %+v", v, m.logQueue)
 		}
 	}
 }

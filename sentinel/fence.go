@@ -10,121 +10,121 @@ import (
 // fence is a failover that a Sentinel is leading. Until it is decided, nothing new may be
 // written to the old master.
 type fence struct {
-	by        string    // the leader's id
-	up        time.Time // when it was raised
-	raised    time.Time // the last message of the leader that confirms it
-	ends      time.Time // from then on the old master may continue if it proves its role
-	epoch     uint64    // of the new configuration; 0 if the announcement was missed
-	candidate string    // the selected replica; "" if unknown
-	selected  time.Time // when the candidate became known
-	due       time.Time // from then on the candidate may be promoted
-	promoted  time.Time // when the promotion was first seen
-	mistaken  []string  // addresses of Sentinels that may revert the promotion
-	why       string
-	spent     bool // it has expired, and polls do not raise it again
+	leaderID       string    // the leader's id
+	createdAt      time.Time // when it was raised
+	confirmedAt    time.Time // the last message of the leader that confirms it
+	deadline       time.Time // from then on the old master may continue if it proves its role
+	epoch          uint64    // of the new configuration; 0 if the announcement was missed
+	candidate      string    // the selected replica; "" if unknown
+	selectedAt     time.Time // when the candidate became known
+	promotableAt   time.Time // from then on the candidate may be promoted
+	promotedAt     time.Time // when the promotion was first seen
+	staleSentinels []string  // addresses of Sentinels that may revert the promotion
+	reason         string
+	expired        bool // it has expired, and polls do not raise it again
 }
 
-// fence returns the active fence, that of the newest failover if there are several; nil if
+// activeFence returns the active fence, that of the newest failover if there are several; nil if
 // there is none.
-func (m *machine) fence() *fence {
-	var up *fence
+func (m *stateMachine) activeFence() *fence {
+	var newest *fence
 	for _, f := range m.fences {
-		if f.spent {
+		if f.expired {
 			continue
 		}
-		if up == nil || f.newer(up) {
-			up = f
+		if newest == nil || f.isNewerThan(newest) {
+			newest = f
 		}
 	}
-	return up
+	return newest
 }
 
-func (f *fence) newer(g *fence) bool {
-	return cmp.Or(cmp.Compare(f.epoch, g.epoch), f.raised.Compare(g.raised), cmp.Compare(f.by, g.by)) > 0
+func (f *fence) isNewerThan(g *fence) bool {
+	return cmp.Or(cmp.Compare(f.epoch, g.epoch), f.confirmedAt.Compare(g.confirmedAt), cmp.Compare(f.leaderID, g.leaderID)) > 0
 }
 
 // isCandidate reports whether a current failover has selected this node.
-func (m *machine) isCandidate(addr string) bool {
+func (m *stateMachine) isCandidate(addr string) bool {
 	for _, f := range m.fences {
-		if f.candidate == addr && !f.spent {
+		if f.candidate == addr && !f.expired {
 			return true
 		}
 	}
 	return false
 }
 
-// raise creates or confirms the fence for the failover that the Sentinel by leads. Events may
+// raiseFence creates or confirms the fence for the failover that the Sentinel by leads. Events may
 // be late: if the outcome of the failover is already believed, raise does nothing.
-func (m *machine) raise(by string, at time.Time, epoch uint64, candidate, why string) {
+func (m *stateMachine) raiseFence(leaderID string, at time.Time, epoch uint64, candidate, reason string) {
 	if m.addr == "" || candidate == m.addr || epoch != 0 && epoch <= m.epoch {
 		return
 	}
-	f := m.fences[by]
-	if f == nil || f.spent || f.epoch != 0 && epoch > f.epoch {
-		if m.criesWolf(by) {
+	f := m.fences[leaderID]
+	if f == nil || f.expired || f.epoch != 0 && epoch > f.epoch {
+		if m.isUntrustedLeader(leaderID) {
 			return
 		}
-		f = &fence{by: by, up: m.now, ends: m.now.Add(m.rules.fenceTimeout)}
-		m.fences[by] = f
+		f = &fence{leaderID: leaderID, createdAt: m.now, deadline: m.now.Add(m.opts.fenceTimeout)}
+		m.fences[leaderID] = f
 	}
-	f.raised, f.why = at, why
+	f.confirmedAt, f.reason = at, reason
 	f.epoch = max(f.epoch, epoch)
-	m.selected(f, candidate)
+	m.setCandidate(f, candidate)
 }
 
-// wary is how long a leader must be known to another Sentinel of the group after a fence came to
+// distrustPeriod is how long a leader must be known to another Sentinel of the group after a fence came to
 // nothing. Otherwise a program at a Sentinel's address could keep the master from being served, with
 // a new id for each fence.
-const wary = time.Hour
+const distrustPeriod = time.Hour
 
-// criesWolf reports whether the failover of a leader that no other Sentinel knows is no longer
+// isUntrustedLeader reports whether the failover of a leader that no other Sentinel knows is no longer
 // believed. If it is the only one in sight, nobody else could.
-func (m *machine) criesWolf(by string) bool {
-	if m.vain.IsZero() || m.now.Sub(m.vain) > wary || len(m.tally().sighted) < 2 {
+func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
+	if m.fenceFailedAt.IsZero() || m.now.Sub(m.fenceFailedAt) > distrustPeriod || len(m.tallySentinels().reachable) < 2 {
 		return false
 	}
-	for addr, w := range m.witnesses {
+	for addr, w := range m.sentinels {
 		// Old versions have no id but their address.
-		if !m.strangers[addr] && w.id != by && slices.ContainsFunc(w.report.peers, func(p member) bool { return p.id == by || p.addr == by }) {
+		if !m.foreign[addr] && w.id != leaderID && slices.ContainsFunc(w.report.peers, func(p member) bool { return p.id == leaderID || p.addr == leaderID }) {
 			return false
 		}
 	}
-	m.say(loud, "wolf", "the Sentinel %.8s leads a failover, but no other Sentinel knows it, and the last failover promoted no replica: ignored", by)
+	m.queueLog(levelWarn, "wolf", "the Sentinel %.8s leads a failover, but no other Sentinel knows it, and the last failover promoted no replica: ignored", leaderID)
 	return true
 }
 
-// selecting is the minimum time between a leader's +selected-slave and the promotion: the next
+// minPromotionDelay is the minimum time between a leader's +selected-slave and the promotion: the next
 // tick of the leader's timer (serverCron, 52 to 100 ms), less the time for the event to arrive
 // here and for a last write to reach the replica.
-const selecting = 40 * time.Millisecond
+const minPromotionDelay = 40 * time.Millisecond
 
-// selected records the replica that a failover has selected.
-func (m *machine) selected(f *fence, candidate string) {
+// setCandidate records the replica that a failover has selected.
+func (m *stateMachine) setCandidate(f *fence, candidate string) {
 	if candidate != "" && f.candidate != candidate {
-		f.candidate, f.selected, f.due, f.promoted = candidate, m.now, m.now.Add(selecting), time.Time{}
+		f.candidate, f.selectedAt, f.promotableAt, f.promotedAt = candidate, m.now, m.now.Add(minPromotionDelay), time.Time{}
 		// There is also a tick between the election and this event. If both arrive together,
 		// they are late by an unknown time: this process was short of CPU, or events were lost.
-		if m.now.Sub(f.up) < selecting {
-			f.due = m.now
+		if m.now.Sub(f.createdAt) < minPromotionDelay {
+			f.promotableAt = m.now
 		}
-		f.mistaken = m.mistaken(candidate)
+		f.staleSentinels = m.sentinelsWithStaleRole(candidate)
 	}
 }
 
-// promoting records that the leader has told its candidate to become master, which is the
+// recordPromotionStart records that the leader has told its candidate to become master, which is the
 // beginning of this stage.
-func (m *machine) promoting(by, stage string) {
-	if f := m.fences[by]; f != nil && stage == "wait_promotion" && m.now.Before(f.due) {
-		f.due = m.now
+func (m *stateMachine) recordPromotionStart(leaderID, state string) {
+	if f := m.fences[leaderID]; f != nil && state == "wait_promotion" && m.now.Before(f.promotableAt) {
+		f.promotableAt = m.now
 	}
 }
 
-// mistaken returns the Sentinels that still consider a replica to be a master, as it was before
+// sentinelsWithStaleRole returns the Sentinels that still consider a replica to be a master, as it was before
 // the last failover, because they ask for the role only every ten seconds. If one asks between
 // the promotion of that replica and the announcement, it sees what looks like an old master
 // that has claimed the role for more than eight seconds, and demotes it at once.
-func (m *machine) mistaken(replica string) (sentinels []string) {
-	for _, r := range m.tally().sighted {
+func (m *stateMachine) sentinelsWithStaleRole(replica string) (sentinels []string) {
+	for _, r := range m.tallySentinels().reachable {
 		if slices.ContainsFunc(r.replicas, func(s Replica) bool {
 			return s.Address == replica && s.Role == "master" && !hasFlag(s.Flags, "promoted")
 		}) {
@@ -134,118 +134,118 @@ func (m *machine) mistaken(replica string) (sentinels []string) {
 	return sentinels
 }
 
-// revocable returns why the promotion of the present master may still be reverted, or "": a
+// revertRiskReason returns why the promotion of the present master may still be reverted, or "": a
 // mistaken Sentinel has not heard of it. The leader tells the others at once.
-func (m *machine) revocable() string {
-	if m.served || m.now.Sub(m.adopted) >= hearsay {
+func (m *stateMachine) revertRiskReason() string {
+	if m.served || m.now.Sub(m.adoptedAt) >= propagationTimeout {
 		return ""
 	}
-	for _, addr := range m.mistook {
-		if w := m.witnesses[addr]; w != nil && m.inSight(w.report) && w.report.epoch < m.epoch {
+	for _, addr := range m.staleSentinels {
+		if w := m.sentinels[addr]; w != nil && m.isRecent(w.report) && w.report.epoch < m.epoch {
 			return fmt.Sprintf("%s takes %s for an old master until it hears of the promotion, and may undo that", w, m.addr)
 		}
 	}
 	return ""
 }
 
-// overtake records since when another node may have been promoted, by a known failover or
+// updateOvertaken records since when another node may have been promoted, by a known failover or
 // (unseen) by one on another side of a partition.
-func (m *machine) overtake(unseen bool) {
+func (m *stateMachine) updateOvertaken(maybePartitioned bool) {
 	since := time.Time{}
-	if unseen {
+	if maybePartitioned {
 		since = m.now
 		if v := &m.view; v.Master == m.addr && !v.Overtaken.IsZero() && v.Overtaken.Before(since) {
 			since = v.Overtaken
 		}
 	}
 	for _, f := range m.fences {
-		if !f.spent && !f.due.IsZero() && (since.IsZero() || f.due.Before(since)) {
-			since = f.due
+		if !f.expired && !f.promotableAt.IsZero() && (since.IsZero() || f.promotableAt.Before(since)) {
+			since = f.promotableAt
 		}
 	}
-	m.overtaken = since
+	m.overtakenAt = since
 }
 
-// seen records that the candidate was promoted. The fence then lasts its full time again,
+// markPromoted records that the candidate was promoted. The fence then lasts its full time again,
 // because the Sentinels are unlikely to revert that.
-func (f *fence) seen(now time.Time, timeout time.Duration) {
-	if f.promoted.IsZero() {
-		f.promoted, f.ends = now, now.Add(timeout)
-		if now.Before(f.due) {
-			f.due = now
+func (f *fence) markPromoted(now time.Time, timeout time.Duration) {
+	if f.promotedAt.IsZero() {
+		f.promotedAt, f.deadline = now, now.Add(timeout)
+		if now.Before(f.promotableAt) {
+			f.promotableAt = now
 		}
 	}
 }
 
-// switching fences the old master until the poll that the event causes returns the new
+// fenceOnSwitch fences the old master until the poll that the event causes returns the new
 // configuration, or shows that the event does not matter.
-func (m *machine) switching(w *witness, e event) {
-	epoch := w.switched(e)
+func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
+	epoch := w.trackSwitch(e)
 	if e.node == "" || e.node == m.addr {
 		return
 	}
-	m.raise(e.id, e.heard, epoch, e.node, fmt.Sprintf("%s says %s, to %s", w, e.kind, e.node))
+	m.raiseFence(e.id, e.receivedAt, epoch, e.node, fmt.Sprintf("%s says %s, to %s", w, e.kind, e.node))
 	if f := m.fences[e.id]; f != nil && f.candidate == e.node {
-		f.seen(m.now, m.rules.fenceTimeout)
+		f.markPromoted(m.now, m.opts.fenceTimeout)
 	}
 }
 
-// switched returns the epoch of a switch; 0 if unknown, because the +switch-master of a
+// trackSwitch returns the epoch of a switch; 0 if unknown, because the +switch-master of a
 // follower does not contain it. The leader's own +switch-master ends the failover in which it
 // promoted that node, and may come when the next failover is already over.
-func (w *witness) switched(e event) (epoch uint64) {
+func (w *sentinelState) trackSwitch(e event) (epoch uint64) {
 	if e.kind == "+promoted-slave" {
-		w.promoted = e.node
-		return w.trying
+		w.promotedAddr = e.node
+		return w.failoverEpoch
 	}
-	if w.promoted == e.node {
-		epoch = w.trying
+	if w.promotedAddr == e.node {
+		epoch = w.failoverEpoch
 	}
-	w.promoted = ""
+	w.promotedAddr = ""
 	return epoch
 }
 
-// follow adjusts the fence of the reporting Sentinel to the stage of its failover. If events
+// syncFence adjusts the fence of the reporting Sentinel to the stage of its failover. If events
 // are lost, this is how the beginning and the end of a failover are noticed.
-func (m *machine) follow(r report) {
-	f, w := m.fences[r.id], m.witnesses[r.via]
+func (m *stateMachine) syncFence(r report) {
+	f, w := m.fences[r.id], m.sentinels[r.via]
 	switch {
-	case decisive(r.stage) && (f == nil || f.goesOn(r.candidate())) && r.asked.After(m.changed) && r.asked.After(w.aborted):
-		m.raise(r.id, r.asked, 0, r.candidate(), fmt.Sprintf("%s leads a failover: failover-state %s", w, r.stage))
+	case isPromotionImminent(r.failoverState) && (f == nil || f.isResumedBy(r.candidate())) && r.startedAt.After(m.masterChangedAt) && r.startedAt.After(w.abortedAt):
+		m.raiseFence(r.id, r.startedAt, 0, r.candidate(), fmt.Sprintf("%s leads a failover: failover-state %s", w, r.failoverState))
 		m.wantPoll = true
-	case decisive(r.stage) && f != nil:
-		m.selected(f, r.candidate())
-	case f != nil && !f.promoted.IsZero() && r.addr == f.candidate && r.epoch > m.epoch && m.now.Sub(w.ahead) < hearsay:
+	case isPromotionImminent(r.failoverState) && f != nil:
+		m.setCandidate(f, r.candidate())
+	case f != nil && !f.promotedAt.IsZero() && r.addr == f.candidate && r.epoch > m.epoch && m.now.Sub(w.aheadSince) < propagationTimeout:
 		// It is not believed alone, see unheeded, but the others may still adopt its new master.
-	case !decisive(r.stage) && f != nil && r.asked.After(f.raised):
-		m.dismiss(r.id)
+	case !isPromotionImminent(r.failoverState) && f != nil && r.startedAt.After(f.confirmedAt):
+		m.removeFence(r.id)
 	}
-	m.promoting(r.id, r.stage)
+	m.recordPromotionStart(r.id, r.failoverState)
 }
 
-// goesOn reports whether a failover has selected a replica after the fence for it has expired.
-func (f *fence) goesOn(candidate string) bool {
-	return f.spent && f.candidate == "" && candidate != ""
+// isResumedBy reports whether a failover has selected a replica after the fence for it has expired.
+func (f *fence) isResumedBy(candidate string) bool {
+	return f.expired && f.candidate == "" && candidate != ""
 }
 
-// dismiss removes the fence of a failover that came to nothing.
-func (m *machine) dismiss(by string) {
-	if m.fences[by] != nil {
-		delete(m.fences, by)
-		m.vain = m.now
+// removeFence removes the fence of a failover that came to nothing.
+func (m *stateMachine) removeFence(leaderID string) {
+	if m.fences[leaderID] != nil {
+		delete(m.fences, leaderID)
+		m.fenceFailedAt = m.now
 	}
 }
 
-// expire marks the fences whose time has passed.
-func (m *machine) expire() {
+// expireFences marks the fences whose time has passed.
+func (m *stateMachine) expireFences() {
 	for _, f := range m.fences {
-		if !f.spent && !m.now.Before(f.ends) {
-			f.spent = true
-			if f.promoted.IsZero() {
-				m.vain = m.now
+		if !f.expired && !m.now.Before(f.deadline) {
+			f.expired = true
+			if f.promotedAt.IsZero() {
+				m.fenceFailedAt = m.now
 			}
-			m.say(loud, "fence", "the failover led by %.8s has promoted no replica within %v: the old master serves again if it proves its role",
-				f.by, m.rules.fenceTimeout)
+			m.queueLog(levelWarn, "fence", "the failover led by %.8s has promoted no replica within %v: the old master serves again if it proves its role",
+				f.leaderID, m.opts.fenceTimeout)
 		}
 	}
 }

@@ -7,13 +7,13 @@ import (
 	"holdfast/config"
 )
 
-// TestFitnessByInfo uses the fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
-func TestFitnessByInfo(t *testing.T) {
+// TestReplicaFitnessFromInfo uses the fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
+func TestReplicaFitnessFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
 	known, unknown := &Tracker{}, &Tracker{}
-	known.streams.add(history{id: id(old)})
-	known.streams.add(history{id: id(ours)})
+	known.streams.add(replHistory{id: id(old)})
+	known.streams.add(replHistory{id: id(ours)})
 	for _, c := range []struct {
 		state                                 string
 		link, since, offset, id, id2, loading string
@@ -30,12 +30,12 @@ func TestFitnessByInfo(t *testing.T) {
 		{"flushed by a copy that failed", "down", "3", "1", ours, "0", "0", false, false},
 		{"with another master", "up", "", "50", other, "0", "0", false, true},
 	} {
-		d := readDataset(map[string]string{"role": "slave", "master_link_status": c.link, "master_link_down_since_seconds": c.since,
+		d := parseDataset(map[string]string{"role": "slave", "master_link_status": c.link, "master_link_down_since_seconds": c.since,
 			"slave_repl_offset": c.offset, "master_replid": id(c.id), "master_replid2": id(c.id2), "loading": c.loading})
-		if err := known.unfit(d); (err == nil) != c.fit {
+		if err := known.checkDataset(d); (err == nil) != c.fit {
 			t.Errorf("%s: %v", c.state, err)
 		}
-		if err := unknown.unfit(d); (err == nil) != c.fitWithoutIDs {
+		if err := unknown.checkDataset(d); (err == nil) != c.fitWithoutIDs {
 			t.Errorf("%s, while the master's ids are unknown: %v", c.state, err)
 		}
 	}
@@ -44,23 +44,23 @@ func TestFitnessByInfo(t *testing.T) {
 // TestRefusedLoginKeepsTheReplica: a change of holdfast's password is no restart.
 func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 	v, master := &View{RunID: "a"}, &View{State: Serving}
-	if !remains(v, proof{verdict: isLocked}, true, master) {
+	if !keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
 		t.Error("a refused login ends the View")
 	}
-	if remains(v, proof{verdict: isReplica, runID: "b"}, true, master) {
+	if keepsView(v, probeResult{status: statusReplica, runID: "b"}, true, master) {
 		t.Error("a restart does not end the View")
 	}
 }
 
 // TestCopyOfRefusedMasterIsUnfit: with lineage: require, an empty master is not read through its replicas.
 func TestCopyOfRefusedMasterIsUnfit(t *testing.T) {
-	before, empty := history{id: strings.Repeat("a", 40)}, history{id: strings.Repeat("b", 40)}
-	m := &machine{rules: rules{lineage: config.LineageRequire}, met: proof{history: empty}}
+	before, empty := replHistory{id: strings.Repeat("a", 40)}, replHistory{id: strings.Repeat("b", 40)}
+	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{history: empty}}
 	m.lineage.Accepted.ID = before.id
 	m.setBroken("restarted empty")
 	var tracker Tracker
-	tracker.streams.note(m)
-	if !tracker.HadStream(streamOf(before.id), 0) || tracker.HadStream(streamOf(empty.id), 0) {
+	tracker.streams.update(m)
+	if !tracker.HadStream(streamID(before.id), 0) || tracker.HadStream(streamID(empty.id), 0) {
 		t.Errorf("the streams are %x", tracker.streams.all())
 	}
 }

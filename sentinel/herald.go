@@ -8,40 +8,40 @@ import "fmt"
 // meanwhile is lost. So at the first sign of that, nothing more is written until a Sentinel
 // names the new master, or a majority has kept the old one.
 
-// herald is the Sentinel that must still announce the master that is already served.
-type herald struct {
-	id     string // "": nothing needs to be announced
-	failed string // why it will not, if known
+// failoverLeader is the Sentinel that must still announce the master that is already served.
+type failoverLeader struct {
+	id      string // "": nothing needs to be announced
+	failure string // why it will not, if known
 }
 
-// announced ends the wait once a Sentinel's configuration names the master.
-func (m *machine) announced(b tally) {
-	if m.herald.id != "" && b.backing(m.addr, m.epoch) > 0 {
-		m.herald = herald{}
+// clearLeaderIfAnnounced ends the wait once a Sentinel's configuration names the master.
+func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
+	if m.leader.id != "" && t.votesFor(m.addr, m.epoch) > 0 {
+		m.leader = failoverLeader{}
 	}
 }
 
-// forsake notes that the herald has forgotten its failover: it was restarted or reset, and answers as
+// checkLeaderReset notes that the herald has forgotten its failover: it was restarted or reset, and answers as
 // if nothing had happened.
-func (m *machine) forsake(r report) {
-	if r.id == m.herald.id && r.asked.After(m.adopted) && !decisive(r.stage) {
-		m.herald.failed = "has forgotten it"
+func (m *stateMachine) checkLeaderReset(r report) {
+	if r.id == m.leader.id && r.startedAt.After(m.adoptedAt) && !isPromotionImminent(r.failoverState) {
+		m.leader.failure = "has forgotten it"
 	}
 }
 
-// unheralded returns why the master may lose its role again, or "".
-func (m *machine) unheralded() string {
-	if m.herald.id == "" {
+// leaderLostReason returns why the master may lose its role again, or "".
+func (m *stateMachine) leaderLostReason() string {
+	if m.leader.id == "" {
 		return ""
 	}
-	why := m.herald.failed
-	if why == "" {
-		why = "does not answer"
-		for _, w := range m.witnesses {
-			if w.id == m.herald.id && w.owing.IsZero() && m.inSight(w.report) {
+	reason := m.leader.failure
+	if reason == "" {
+		reason = "does not answer"
+		for _, w := range m.sentinels {
+			if w.id == m.leader.id && w.overdueSince.IsZero() && m.isRecent(w.report) {
 				return ""
 			}
 		}
 	}
-	return fmt.Sprintf("%s was promoted, but the Sentinel %.8s that leads the failover %s and no other names it yet: the promotion may be undone", m.addr, m.herald.id, why)
+	return fmt.Sprintf("%s was promoted, but the Sentinel %.8s that leads the failover %s and no other names it yet: the promotion may be undone", m.addr, m.leader.id, reason)
 }

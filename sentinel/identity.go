@@ -11,49 +11,49 @@ import (
 // answers is recognised by its id. One that is silent, or tells no id, is recognised by the
 // address that its name resolves to.
 
-// location returns the resolved address of the watched Sentinel, or the watched address if that
+// resolvedAddr returns the resolved address of the watched Sentinel, or the watched address if that
 // is not known. A name with several addresses of one family may stand for several Sentinels.
-func (w *watcher) location() string {
-	a := w.asked.Load()
+func (w *watcher) resolvedAddr() string {
+	a := w.pollState.Load()
 	if literal, err := netip.ParseAddrPort(w.addr); err == nil {
 		return netip.AddrPortFrom(literal.Addr().Unmap(), literal.Port()).String()
 	}
 	if a.connected && a.remote.IsValid() {
 		return a.remote.String()
 	}
-	all := w.group.book.targets(w.addr)
-	if a.misnamed || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
+	all := w.group.resolver.dialTargets(w.addr)
+	if a.certMismatch || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
 		return w.addr // if misnamed, the certificate may be valid for the announced address
 	}
 	return all[0].String()
 }
 
-// watchedAt returns the address at which an announced Sentinel is watched, or should be. resolved is
+// watchAddress returns the address at which an announced Sentinel is watched, or should be. resolved is
 // its dialable address. If it has none, it is watched by name, because it still counts for a majority.
-func (g *Group) watchedAt(host, port, resolved string) string {
+func (g *Group) watchAddress(host, port, resolved string) string {
 	if resolved == "" {
-		host, port, err := g.book.reachable(host, port)
-		if err != nil || g.book.targets(net.JoinHostPort(host, port)) != nil { // malformed, or holdfast's own listener
+		host, port, err := g.resolver.applyAddressMap(host, port)
+		if err != nil || g.resolver.dialTargets(net.JoinHostPort(host, port)) != nil { // malformed, or holdfast's own listener
 			return ""
 		}
 		return net.JoinHostPort(host, port)
 	}
-	for _, w := range byPreference(*g.watchers.Load()) {
-		if w.location() == resolved {
+	for _, w := range sortedByPreference(*g.watchers.Load()) {
+		if w.resolvedAddr() == resolved {
 			return w.addr
 		}
 	}
 	return resolved
 }
 
-// byPreference sorts a copy of the list by which watcher should stand for a Sentinel that has several.
-func byPreference(all []*watcher) []*watcher {
+// sortedByPreference sorts a copy of the list by which watcher should stand for a Sentinel that has several.
+func sortedByPreference(all []*watcher) []*watcher {
 	connected := make(map[*watcher]bool, len(all)) // must not change while sorting
 	for _, w := range all {
-		connected[w] = w.asked.Load().connected
+		connected[w] = w.pollState.Load().connected
 	}
 	return slices.SortedStableFunc(slices.Values(all), func(a, b *watcher) int {
-		return cmp.Or(first(connected[a], connected[b]), first(a.given, b.given))
+		return cmp.Or(trueFirst(connected[a], connected[b]), trueFirst(a.configured, b.configured))
 	})
 }
 
@@ -61,39 +61,39 @@ func byPreference(all []*watcher) []*watcher {
 // answer with an id remain: behind a load balancer they may be different Sentinels, and the
 // trackers count each id once.
 func withoutAliases(all []*watcher) []*watcher {
-	taken := make(map[string]bool)
+	seen := make(map[string]bool)
 	return withoutDuplicates(all, func(w *watcher) bool {
-		a, at := w.asked.Load(), w.location()
-		alias := taken[at] && !(a.connected && a.id != w.addr)
-		taken[at] = true
+		a, addr := w.pollState.Load(), w.resolvedAddr()
+		alias := seen[addr] && !(a.connected && a.id != w.addr)
+		seen[addr] = true
 		return alias
 	})
 }
 
-// distinct returns one watcher for each Sentinel. An address that fails is not left out for another
+// distinctWatchers returns one watcher for each Sentinel. An address that fails is not left out for another
 // address that answers, because the operator should correct it.
-func distinct(all []*watcher) []*watcher {
+func distinctWatchers(all []*watcher) []*watcher {
 	type identity struct {
 		id, run   string // two processes may have one id, see twins
 		connected bool
 	}
-	taken := make(map[identity]bool)
+	seen := make(map[identity]bool)
 	return withoutDuplicates(withoutAliases(all), func(w *watcher) bool {
-		is := identity{id: cmp.Or(*w.listedAs.Load(), w.addr)}
-		if a := w.asked.Load(); a.connected {
-			is = identity{a.id, a.run, true}
+		key := identity{id: cmp.Or(*w.registryID.Load(), w.addr)}
+		if a := w.pollState.Load(); a.connected {
+			key = identity{a.id, a.runID, true}
 		}
-		alias := taken[is]
-		taken[is] = true
+		alias := seen[key]
+		seen[key] = true
 		return alias
 	})
 }
 
 // withoutDuplicates returns a copy of the list without the duplicates. It asks in the order of preference.
-func withoutDuplicates(all []*watcher, duplicate func(*watcher) bool) []*watcher {
+func withoutDuplicates(all []*watcher, isDuplicate func(*watcher) bool) []*watcher {
 	out := make(map[*watcher]bool)
-	for _, w := range byPreference(all) {
-		out[w] = duplicate(w)
+	for _, w := range sortedByPreference(all) {
+		out[w] = isDuplicate(w)
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(w *watcher) bool { return out[w] })
 }

@@ -11,138 +11,138 @@ import (
 	"holdfast/loglimit"
 )
 
-// pingEvery is how often a quiet subscription is checked. Without an answer within the timeout
+// pingInterval is how often a quiet subscription is checked. Without an answer within the timeout
 // it is given up, because a half-open connection looks like a quiet one.
-const pingEvery = time.Second
+const pingInterval = time.Second
 
-// deafness is how long a Sentinel is only polled after it has sent events without end.
-const deafness = time.Minute
+// eventFloodBackoff is how long a Sentinel is only polled after it has sent events without end.
+const eventFloodBackoff = time.Minute
 
-// listened is the state of the subscription.
-type listened struct {
-	subscribed bool
-	id         string    // the Sentinel that sends the events
-	last       time.Time // when the last event came
-	events     uint64
-	failures   uint64
-	err        string
+// subscriptionState is the state of the subscription.
+type subscriptionState struct {
+	subscribed  bool
+	id          string    // the Sentinel that sends the events
+	lastEventAt time.Time // when the last event came
+	events      uint64
+	failures    uint64
+	err         string
 }
 
-// listen keeps a subscription open until ctx ends.
-func (w *watcher) listen(ctx context.Context) {
-	var pace backoff
-	var complaints loglimit.Limit
+// subscribeLoop keeps a subscription open until ctx ends.
+func (w *watcher) subscribeLoop(ctx context.Context) {
+	var retry backoff
+	var logLimit loglimit.Limit
 	for ctx.Err() == nil {
-		err := w.subscribe(ctx, &pace, &complaints)
+		err := w.subscribe(ctx, &retry, &logLimit)
 		if ctx.Err() != nil {
 			return
 		}
-		w.unsubscribed(err)
-		if w.asked.Load().connected { // otherwise the poller reports the problem
-			w.complain(&complaints, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", explain(err)))
+		w.recordUnsubscribed(err)
+		if w.pollState.Load().connected { // otherwise the poller reports the problem
+			w.logProblem(&logLimit, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", describeError(err)))
 		}
-		wait := pace.next(err)
-		if errors.Is(err, errEndless) {
-			wait = deafness
+		wait := retry.next(err)
+		if errors.Is(err, errEventFlood) {
+			wait = eventFloodBackoff
 		}
-		pause(ctx, wait, nil)
+		sleep(ctx, wait, nil)
 	}
 }
 
-// unsubscribed records why the subscription has ended.
-func (w *watcher) unsubscribed(err error) {
-	last := *w.heard.Load()
-	last.subscribed, last.err = false, explain(err)
+// recordUnsubscribed records why the subscription has ended.
+func (w *watcher) recordUnsubscribed(err error) {
+	last := *w.subscription.Load()
+	last.subscribed, last.err = false, describeError(err)
 	last.failures++
-	w.heard.Store(&last)
+	w.subscription.Store(&last)
 }
 
 // subscribe receives events over one connection until it breaks.
-func (w *watcher) subscribe(ctx context.Context, pace *backoff, complaints *loglimit.Limit) error {
+func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
 	conf := w.group.conf
-	peers := w.group.peers
+	peers := w.group.sentinels
 	peers.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := w.group.peers.Dial(ctx, network, address)
+		c, err := w.group.sentinels.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return lend(c), nil
+		return wrapEventConn(c), nil
 	}
 	c, err := peers.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	w.ear.Store(earOf(c.Conn))
-	defer w.ear.Store(nil)
-	began := time.Now()
-	id, _, err := w.identify(c)
+	w.eventConn.Store(asEventConn(c.Conn))
+	defer w.eventConn.Store(nil)
+	start := time.Now()
+	id, _, err := w.queryID(c)
 	if err != nil {
 		return err
 	}
 	if _, err := c.Ask("PSUBSCRIBE", "*"); err != nil {
 		return err
 	}
-	if err := w.matches(id); err != nil {
+	if err := w.checkSameSentinel(id); err != nil {
 		return err
 	}
-	complaints.Over("events")
-	w.deliver(ctx, id, subscribed, "")
+	logLimit.Over("events")
+	w.dispatchEvent(ctx, id, eventSubscribed, "")
 	for {
-		message, err := c.Await(pingEvery)
+		message, err := c.Await(pingInterval)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			message, err = c.Ask("PING") // an event that arrives first proves as much
 		}
 		if err == nil {
-			err = w.matches(id)
+			err = w.checkSameSentinel(id)
 		}
 		if err != nil {
 			return err
 		}
-		pace.held(began)
+		retry.resetIfStable(start)
 		switch words, err := message.Strings(); {
 		case err != nil:
 			return err
 		case len(words) == 4 && words[0] == "pmessage":
-			w.deliver(ctx, id, words[2], words[3])
+			w.dispatchEvent(ctx, id, words[2], words[3])
 		case len(words) != 2 || words[0] != "pong":
 			return fmt.Errorf("malformed message: %q", words)
 		}
 	}
 }
 
-// matches returns an error if the events come from another Sentinel than the one that is
+// checkSameSentinel returns an error if the events come from another Sentinel than the one that is
 // polled. Behind a balancer, each new connection may lead to a different one.
-func (w *watcher) matches(id string) error {
-	if polled := w.asked.Load(); polled.connected && polled.id != id {
+func (w *watcher) checkSameSentinel(id string) error {
+	if polled := w.pollState.Load(); polled.connected && polled.id != id {
 		return fmt.Errorf("this address leads to several Sentinels: %.8s answers polls, and %.8s sends events", polled.id, id)
 	}
 	return nil
 }
 
-// hears reports whether events of the polled Sentinel arrive.
-func (w *watcher) hears() bool {
-	heard := w.heard.Load()
-	return heard.subscribed && heard.id == w.asked.Load().id
+// receivesEvents reports whether events of the polled Sentinel arrive.
+func (w *watcher) receivesEvents() bool {
+	sub := w.subscription.Load()
+	return sub.subscribed && sub.id == w.pollState.Load().id
 }
 
-// deliver passes an event to the masters that it concerns.
-func (w *watcher) deliver(ctx context.Context, id, channel, payload string) {
-	e := parse(channel, payload, w.group.book.known)
-	e.via, e.id, e.heard = w.addr, id, time.Now()
-	last := *w.heard.Load()
+// dispatchEvent passes an event to the masters that it concerns.
+func (w *watcher) dispatchEvent(ctx context.Context, id, channel, payload string) {
+	e := parseEvent(channel, payload, w.group.resolver.resolveCached)
+	e.via, e.id, e.receivedAt = w.addr, id, time.Now()
+	last := *w.subscription.Load()
 	last.subscribed, last.id, last.err = true, id, ""
-	if channel != subscribed {
-		last.last, last.events = e.heard, last.events+1
+	if channel != eventSubscribed {
+		last.lastEventAt, last.events = e.receivedAt, last.events+1
 	}
-	w.heard.Store(&last)
+	w.subscription.Store(&last)
 	if e.name != "" {
 		if t := w.group.trackers[e.name]; t != nil {
-			t.hear(ctx, e)
+			t.sendEvent(ctx, e)
 		}
 		return
 	}
 	for _, t := range w.group.trackers {
-		t.hear(ctx, e)
+		t.sendEvent(ctx, e)
 	}
 }

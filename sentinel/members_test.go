@@ -14,14 +14,14 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestOneAddressForSeveral: behind one address, as of a balancer or a Kubernetes
+// TestSentinelsBehindLoadBalancer: behind one address, as of a balancer or a Kubernetes
 // Service, each connection reaches the next Sentinel. What is polled there and what
 // sends events must be the same one.
-func TestOneAddressForSeveral(t *testing.T) {
-	s := newStage(t, 3)
-	conf, fo := quick(s, 1)
-	conf.Addresses = []string{balancer(t, s)}
-	f := follow(t, conf, fo, config.Login{}, nil)
+func TestSentinelsBehindLoadBalancer(t *testing.T) {
+	s := newMockCluster(t, 3)
+	conf, fo := fastConfig(s, 1)
+	conf.Addresses = []string{startBalancer(t, s)}
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	for _, watched := range f.group.Stats().Sentinels {
@@ -42,8 +42,8 @@ func TestOneAddressForSeveral(t *testing.T) {
 	f.awaitSubscribed(3)
 }
 
-// balancer hands its connections to the Sentinels in turn.
-func balancer(t *testing.T, s *stage) (addr string) {
+// startBalancer hands its connections to the Sentinels in turn.
+func startBalancer(t *testing.T, s *mockCluster) (addr string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -73,26 +73,26 @@ func balancer(t *testing.T, s *stage) (addr string) {
 	return ln.Addr().String()
 }
 
-// TestForbiddenEventsArePolledFor: a Sentinel whose events do not arrive shows a
+// TestSentinelWithoutEventsIsPolledOften: a Sentinel whose events do not arrive shows a
 // failover only when it is asked, so it is asked often.
-func TestForbiddenEventsArePolledFor(t *testing.T) {
-	s := newStage(t, 2)
+func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
+	s := newMockCluster(t, 2)
 	s.sentinels[1].Handle("PSUBSCRIBE", redistest.Error("NOPERM this user has no permissions to run the 'psubscribe' command"))
-	conf, fo := quick(s, 2)
+	conf, fo := fastConfig(s, 2)
 	conf.PollInterval = config.Duration(time.Hour)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
-	eventually(t, "the mute one is polled again and again", func() bool { return f.sentinel(s.sentinels[1].Addr()).Polls > 20 })
-	if n := f.sentinel(s.sentinels[0].Addr()).Polls; n > 10 {
+	eventually(t, "the mute one is polled again and again", func() bool { return f.sentinelStats(s.sentinels[1].Addr()).Polls > 20 })
+	if n := f.sentinelStats(s.sentinels[0].Addr()).Polls; n > 10 {
 		t.Errorf("the one that sends its events was polled %d times, too", n)
 	}
 }
 
-// TestRights: the rights that docs/failover.md names for a user of a Sentinel are
+// TestDocumentedSentinelACL: the rights that docs/failover.md names for a user of a Sentinel are
 // enough, and each is needed.
-func TestRights(t *testing.T) {
-	long(t)
-	all := documentedRights(t)
+func TestDocumentedSentinelACL(t *testing.T) {
+	skipIfShort(t)
+	all := documentedACL(t)
 	for i := -1; i < len(all); i++ {
 		rights, name := all, "all"
 		if i >= 0 {
@@ -100,26 +100,26 @@ func TestRights(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Sentinels: 1, SentinelConf: []string{"user holdfast on >pw " + strings.Join(rights, " ")}})
-			conf, fo := settings(c.SentinelAddrs())
+			conf, fo := defaultConfig(c.SentinelAddrs())
 			conf.Login = config.Login{Username: "holdfast", Password: "pw"}
-			f := follow(t, conf, fo, config.Login{}, nil)
+			f := startGroup(t, conf, fo, config.Login{}, nil)
 			if i < 0 {
 				f.awaitServing(c.Nodes[0].Addr)
 				f.awaitSubscribed(1)
-				if got := f.sentinel(c.Sentinels[0].Addr); got.Error != "" {
+				if got := f.sentinelStats(c.Sentinels[0].Addr); got.Error != "" {
 					t.Error(got.Error)
 				}
 				return
 			}
 			eventually(t, "the refusal is told", func() bool {
-				return strings.Contains(problems(f.sentinel(c.Sentinels[0].Addr)), "NOPERM")
+				return strings.Contains(sentinelErrors(f.sentinelStats(c.Sentinels[0].Addr)), "NOPERM")
 			})
 		})
 	}
 }
 
-// documentedRights are what follows the password in the line for sentinel.conf.
-func documentedRights(t *testing.T) []string {
+// documentedACL are what follows the password in the line for sentinel.conf.
+func documentedACL(t *testing.T) []string {
 	page, err := os.ReadFile("../docs/failover.md")
 	if err != nil {
 		t.Fatal(err)
@@ -136,35 +136,35 @@ func documentedRights(t *testing.T) []string {
 // a failover that came to nothing.
 func TestLeaderWithoutAnID(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	m := newMachine("mymaster", rules{fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}, now)
-	all := []member{{addr: "s1", given: true}, {addr: "s2", given: true}, {addr: "s3", given: true}}
-	m.enlist(now, all)
+	m := newStateMachine("mymaster", options{fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}, now)
+	all := []member{{addr: "s1", configured: true}, {addr: "s2", configured: true}, {addr: "s3", configured: true}}
+	m.setMembers(now, all)
 	for _, kind := range []string{"+elected-leader", "-failover-abort-no-good-slave", "+elected-leader"} {
 		now = now.Add(time.Second)
 		for _, s := range all {
-			r := report{via: s.addr, id: s.addr, asked: now, heard: now, addr: nodeA, epoch: 1, quorum: 2}
+			r := report{via: s.addr, id: s.addr, startedAt: now, receivedAt: now, addr: nodeA, epoch: 1, quorum: 2}
 			for _, peer := range all {
 				if peer != s {
 					r.peers = append(r.peers, member{addr: peer.addr, id: "run id of " + peer.addr})
 				}
 			}
-			m.report(now, r)
+			m.handleReport(now, r)
 		}
-		m.hear(now, event{via: "s1", id: "s1", heard: now, kind: kind, name: "mymaster", about: "master", node: nodeA})
+		m.handleEvent(now, event{via: "s1", id: "s1", receivedAt: now, kind: kind, name: "mymaster", instanceType: "master", node: nodeA})
 	}
-	if m.fence() == nil {
-		t.Errorf("the master is not fenced: %+v", m.notes)
+	if m.activeFence() == nil {
+		t.Errorf("the master is not fenced: %+v", m.logQueue)
 	}
 }
 
 // TestListsAreBounded: a Sentinel that lists ten thousand others kept the machine busy for 0.3 s with
 // each input.
 func TestListsAreBounded(t *testing.T) {
-	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*mostListed)
+	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*maxListedReplicas)
 	var r report
-	r.readPeers(list, net.JoinHostPort)
-	r.readReplicas(list, net.JoinHostPort)
-	if len(r.peers) != mostSentinels || len(r.replicas) != mostListed {
+	r.parsePeers(list, net.JoinHostPort)
+	r.parseReplicas(list, net.JoinHostPort)
+	if len(r.peers) != maxSentinels || len(r.replicas) != maxListedReplicas {
 		t.Errorf("%d Sentinels and %d replicas", len(r.peers), len(r.replicas))
 	}
 }

@@ -24,48 +24,48 @@ import (
 // mockNetwork is a resolver and a dialer for scripted servers. These listen on 127.0.0.1, and are
 // reached at the other loopback addresses that the test allows.
 type mockNetwork struct {
-	mu      sync.Mutex
-	hosts   map[string]string
-	lookups map[string]int
-	open    map[string]bool // by IP address
-	silent  bool            // the other addresses drop packets instead of refusing
-	conns   map[string][]*routed
+	mu          sync.Mutex
+	hosts       map[string]string
+	lookups     map[string]int
+	reachable   map[string]bool // by IP address
+	dropPackets bool            // the other addresses drop packets instead of refusing
+	conns       map[string][]*mockConn
 }
 
 func newMockNetwork() *mockNetwork {
-	return &mockNetwork{hosts: map[string]string{}, lookups: map[string]int{}, open: map[string]bool{"127.0.0.1": true}, conns: map[string][]*routed{}}
+	return &mockNetwork{hosts: map[string]string{}, lookups: map[string]int{}, reachable: map[string]bool{"127.0.0.1": true}, conns: map[string][]*mockConn{}}
 }
 
-// routed is a connection that can fall silent.
-type routed struct {
+// mockConn is a connection that can fall silent.
+type mockConn struct {
 	net.Conn
-	to   net.Addr
-	lost chan struct{}
+	remote  net.Addr
+	dropped chan struct{}
 }
 
-func (c *routed) RemoteAddr() net.Addr { return c.to }
+func (c *mockConn) RemoteAddr() net.Addr { return c.remote }
 
-func (c *routed) Write(b []byte) (int, error) {
+func (c *mockConn) Write(b []byte) (int, error) {
 	select {
-	case <-c.lost:
+	case <-c.dropped:
 		return len(b), nil
 	default:
 		return c.Conn.Write(b)
 	}
 }
 
-// place moves a name to an address, and cuts off the one that it had. "": it no longer resolves.
-func (n *mockNetwork) place(host, ip string) {
+// moveHost moves a name to an address, and cuts off the one that it had. "": it no longer resolves.
+func (n *mockNetwork) moveHost(host, ip string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	old := n.hosts[host]
 	for _, c := range n.conns[old] {
-		if close(c.lost); !n.silent {
+		if close(c.dropped); !n.dropPackets {
 			c.Close()
 		}
 	}
 	delete(n.conns, old)
-	n.hosts[host], n.open[old], n.open[ip] = ip, false, true
+	n.hosts[host], n.reachable[old], n.reachable[ip] = ip, false, true
 }
 
 func (n *mockNetwork) lookup(_ context.Context, host string) ([]netip.Addr, error) {
@@ -74,15 +74,15 @@ func (n *mockNetwork) lookup(_ context.Context, host string) ([]netip.Addr, erro
 	if n.lookups[host]++; n.hosts[host] == "" {
 		return nil, errors.New("no such host")
 	}
-	return addrs(n.hosts[host]), nil
+	return parseAddrs(n.hosts[host]), nil
 }
 
 func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	ip, port, _ := net.SplitHostPort(addr)
 	n.mu.Lock()
-	open := n.open[ip]
+	open := n.reachable[ip]
 	n.mu.Unlock()
-	if !open && n.silent {
+	if !open && n.dropPackets {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -93,37 +93,37 @@ func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error
 	if err != nil {
 		return nil, err
 	}
-	r := &routed{c, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), make(chan struct{})}
+	r := &mockConn{c, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.conns[ip] = append(n.conns[ip], r)
 	return r, nil
 }
 
-// follow runs a Group on this network. An answer of the resolver never expires, so that only a
+// startGroup runs a Group on this network. An answer of the resolver never expires, so that only a
 // failure can cause another look-up.
-func (n *mockNetwork) follow(t *testing.T, conf config.Sentinel, fo config.Failover, nodes config.ClientTLS) *followed {
+func (n *mockNetwork) startGroup(t *testing.T, conf config.Sentinel, fo config.Failover, nodes config.ClientTLS) *testGroup {
 	g := newGroup(conf, fo, map[string]config.Login{"mymaster": {}}, nodes, zerolog.New(zerolog.NewTestWriter(t)), n.dial)
-	g.book.lookup = n.lookup
+	g.resolver.lookup = n.lookup
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(ctx) })
 	running.Go(func() {
-		for pause(ctx, nameLife/10, nil) {
-			g.book.mu.Lock()
-			for _, known := range g.book.names {
-				if time.Since(known.ended) > nameLife/5 {
-					known.ended = time.Now().Add(-nameLife / 5)
+		for sleep(ctx, dnsCacheTTL/10, nil) {
+			g.resolver.mu.Lock()
+			for _, known := range g.resolver.hosts {
+				if time.Since(known.finishedAt) > dnsCacheTTL/5 {
+					known.finishedAt = time.Now().Add(-dnsCacheTTL / 5)
 				}
 			}
-			g.book.mu.Unlock()
+			g.resolver.mu.Unlock()
 		}
 	})
 	t.Cleanup(func() {
 		cancel()
 		running.Wait()
 	})
-	return &followed{T: t, group: g, tracker: g.Tracker("mymaster")}
+	return &testGroup{T: t, group: g, tracker: g.Tracker("mymaster")}
 }
 
 // withHost returns addr with another host.
@@ -132,8 +132,8 @@ func withHost(host, addr string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// announce makes the Sentinels call the server at addr by this host. change may alter a peer further.
-func (s *stage) announce(addr, host string, change func(*redistest.PeerState)) {
+// announceAs makes the Sentinels call the server at addr by this host. change may alter a peer further.
+func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
 	for _, one := range s.sentinels {
 		one.Change(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
@@ -161,11 +161,11 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 				if how == "alone" {
 					count = 1
 				}
-				s, n := newStage(t, count), newMockNetwork()
-				n.silent = old == "is silent"
+				s, n := newMockCluster(t, count), newMockNetwork()
+				n.dropPackets = old == "is silent"
 				moving := s.sentinels[count-1]
-				s.announce(moving.Addr(), "pod.test", nil)
-				conf, fo := quick(s, count-1)
+				s.announceAs(moving.Addr(), "pod.test", nil)
+				conf, fo := fastConfig(s, count-1)
 				switch how {
 				case "alone":
 					conf.Timeout = config.Duration(2 * time.Second)
@@ -173,21 +173,21 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 				case "configured":
 					conf.Addresses = append(conf.Addresses, withHost("pod.test", moving.Addr()))
 				case "mapped":
-					s.announce(moving.Addr(), "inner.test", nil)
+					s.announceAs(moving.Addr(), "inner.test", nil)
 					conf.AddressMap = map[string]string{"inner.test": "pod.test"}
 				}
 				if how != "unresolved at first" {
-					n.place("pod.test", "127.0.0.2")
+					n.moveHost("pod.test", "127.0.0.2")
 				}
-				f := n.follow(t, conf, fo, config.ClientTLS{})
+				f := n.startGroup(t, conf, fo, config.ClientTLS{})
 				if f.awaitServing(s.master.Addr()); how != "unresolved at first" {
 					f.awaitSubscribed(count)
 				}
 				if how == "new id" {
 					moving.Change(func(st *redistest.SentinelState) { st.ID = "new" })
-					s.announce(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
+					s.announceAs(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
 				}
-				n.place("pod.test", "127.0.0.3")
+				n.moveHost("pod.test", "127.0.0.3")
 				eventually(t, "it is polled and subscribed to at the new address", func() bool {
 					n.mu.Lock()
 					defer n.mu.Unlock()
@@ -203,31 +203,31 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 func TestMovedNodeIsFoundByItsName(t *testing.T) {
 	for _, old := range []string{"refuses", "is silent"} {
 		t.Run("the old address "+old, func(t *testing.T) {
-			s, n := newStage(t, 3), newMockNetwork()
-			n.silent = old == "is silent"
-			replica := s.withReplica(t, nil)
-			s.announce(s.master.Addr(), "master.test", nil)
-			s.announce(replica, "replica.test", nil)
-			n.place("master.test", "127.0.0.2")
-			n.place("replica.test", "127.0.0.3")
-			conf, fo := quick(s, 3)
-			f := n.follow(t, conf, fo, config.ClientTLS{})
+			s, n := newMockCluster(t, 3), newMockNetwork()
+			n.dropPackets = old == "is silent"
+			replica := s.addReplica(t, nil)
+			s.announceAs(s.master.Addr(), "master.test", nil)
+			s.announceAs(replica, "replica.test", nil)
+			n.moveHost("master.test", "127.0.0.2")
+			n.moveHost("replica.test", "127.0.0.3")
+			conf, fo := fastConfig(s, 3)
+			f := n.startGroup(t, conf, fo, config.ClientTLS{})
 			f.awaitServing(withHost("127.0.0.2", s.master.Addr()))
-			n.place("master.test", "127.0.0.4")
+			n.moveHost("master.test", "127.0.0.4")
 			f.awaitServing(withHost("127.0.0.4", s.master.Addr()))
 
-			n.place("replica.test", "127.0.0.5")
-			s.announce(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "slave,disconnected" })
+			n.moveHost("replica.test", "127.0.0.5")
+			s.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "slave,disconnected" })
 			eventually(t, "the replica has its new address", func() bool {
 				all := f.tracker.View().Replicas()
 				return len(all) == 1 && all[0].Address == withHost("127.0.0.5", replica)
 			})
 
 			// Only its promotion shows that it has moved again.
-			s.announce(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "" })
+			s.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "" })
 			polls := f.group.Stats().Sentinels[0].Polls
 			eventually(t, "more polls", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
-			n.place("replica.test", "127.0.0.6")
+			n.moveHost("replica.test", "127.0.0.6")
 			for _, one := range s.sentinels {
 				one.Switch("mymaster", withHost("replica.test", replica), 2)
 			}
@@ -237,17 +237,17 @@ func TestMovedNodeIsFoundByItsName(t *testing.T) {
 }
 
 // However often an address fails, its name is looked up at a bounded rate, and nobody waits for it.
-func TestRetriesAreLimited(t *testing.T) {
+func TestDNSRetriesAreRateLimited(t *testing.T) {
 	for _, ip := range []string{"10.0.0.1", ""} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newMockNetwork()
-			n.place("db", ip)
-			b := newBook(nil, n.lookup)
+			n.moveHost("db", ip)
+			b := newAddrResolver(nil, n.lookup)
 			count := func(d time.Duration) int {
 				clear(n.lookups)
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // of the bubble's clock
-					_, _ = b.resolve(t.Context(), "db", "1")
-					b.recheck("10.0.0.1:1")
+					_, _ = b.resolveMaster(t.Context(), "db", "1")
+					b.refresh("10.0.0.1:1")
 					synctest.Wait()
 				}
 				return n.lookups["db"]
@@ -255,7 +255,7 @@ func TestRetriesAreLimited(t *testing.T) {
 			if got := count(time.Second); got != 10 {
 				t.Errorf("%q: %d look-ups in the first second", ip, got)
 			}
-			count(retryBurst)
+			count(fastRetryPeriod)
 			if got := count(time.Second); got != 2 {
 				t.Errorf("%q: %d look-ups in a later second", ip, got)
 			}
@@ -269,7 +269,7 @@ func TestSentinelCountsOnce(t *testing.T) {
 		configured []string // hosts of the second and of the third Sentinel
 		announced  string
 		silent     bool
-		nameless   bool // no SENTINEL MYID
+		noID       bool // no SENTINEL MYID
 		listed     int  // in Stats
 	}{
 		{name: "silent, configured by name", configured: []string{"a.test"}, announced: "127.0.0.1", silent: true, listed: 3},
@@ -280,22 +280,22 @@ func TestSentinelCountsOnce(t *testing.T) {
 		{name: "silent, the configured name does not resolve", configured: []string{"gone.test"}, announced: "127.0.0.1", silent: true, listed: 5},
 		{name: "configured twice", configured: []string{"a.test", "127.0.0.1"}, announced: "127.0.0.1", listed: 3},
 		{name: "configured at two addresses", configured: []string{"a.test", "other.test"}, announced: "127.0.0.1", listed: 3},
-		{name: "without an id, configured twice", configured: []string{"a.test", "b.test"}, announced: "127.0.0.1", nameless: true, listed: 3},
+		{name: "without an id, configured twice", configured: []string{"a.test", "b.test"}, announced: "127.0.0.1", noID: true, listed: 3},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, n := newStage(t, 3), newMockNetwork()
-			n.place("a.test", "127.0.0.1")
-			n.place("b.test", "127.0.0.1")
-			n.place("other.test", "127.0.0.2")
-			conf, fo := quick(s, 1)
+			s, n := newMockCluster(t, 3), newMockNetwork()
+			n.moveHost("a.test", "127.0.0.1")
+			n.moveHost("b.test", "127.0.0.1")
+			n.moveHost("other.test", "127.0.0.2")
+			conf, fo := fastConfig(s, 1)
 			fo.RequireQuorum = true
 			answer := 3
 			for _, one := range s.sentinels[1:] {
-				s.announce(one.Addr(), c.announced, nil)
+				s.announceAs(one.Addr(), c.announced, nil)
 				for _, host := range c.configured {
 					conf.Addresses = append(conf.Addresses, withHost(host, one.Addr()))
 				}
-				if c.nameless {
+				if c.noID {
 					one.Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
 				}
 				if c.silent {
@@ -303,10 +303,10 @@ func TestSentinelCountsOnce(t *testing.T) {
 					answer--
 				}
 			}
-			f := n.follow(t, conf, fo, config.ClientTLS{})
+			f := n.startGroup(t, conf, fo, config.ClientTLS{})
 			eventually(t, "all were tried", func() bool {
 				st := f.group.Stats()
-				return st.Masters[0].SightedSentinels >= answer && st.Masters[0].View.State != Unknown && f.sentinel(s.sentinels[0].Addr()).Polls > 6
+				return st.Masters[0].SightedSentinels >= answer && st.Masters[0].View.State != Unknown && f.sentinelStats(s.sentinels[0].Addr()).Polls > 6
 			})
 			st := f.group.Stats()
 			if m := st.Masters[0]; m.KnownSentinels != 3 || m.NeededSentinels != 2 || len(st.Sentinels) != c.listed {
@@ -318,7 +318,7 @@ func TestSentinelCountsOnce(t *testing.T) {
 			f.await("fenced", func(v *View) bool { return v.State == Fenced })
 			s.sentinels[1].Silence(false) // two of three are a quorum
 			if c.announced == "gone.test" {
-				n.place("gone.test", "127.0.0.1")
+				n.moveHost("gone.test", "127.0.0.1")
 			}
 			f.awaitServing(s.master.Addr())
 		})
@@ -329,18 +329,18 @@ func TestSentinelCountsOnce(t *testing.T) {
 func TestCertificateNames(t *testing.T) {
 	for _, c := range []struct {
 		name, announced, mapped, serverName string
-		ip, stranger                        bool
-		fault                               string
+		ip, otherCA                         bool
+		wantErr                             string
 	}{
 		{name: "the announced name", announced: "localhost"},
 		{name: "the address of the announced name", announced: "db.test", ip: true},
 		{name: "the name before the map", announced: "localhost", mapped: "127.0.0.1"},
 		{name: "the name after the map", announced: "127.0.0.9", mapped: "localhost"},
 		{name: "server_name", announced: "db.test", serverName: "localhost"},
-		{name: "only server_name", announced: "localhost", serverName: "db.test", ip: true, fault: "not db.test"},
-		{name: "another name", announced: "db.test", fault: "not db.test"},
-		{name: "no name is announced", announced: "127.0.0.1", fault: "cannot validate certificate for 127.0.0.1"},
-		{name: "another authority", announced: "localhost", ip: true, stranger: true, fault: "unknown authority"},
+		{name: "only server_name", announced: "localhost", serverName: "db.test", ip: true, wantErr: "not db.test"},
+		{name: "another name", announced: "db.test", wantErr: "not db.test"},
+		{name: "no name is announced", announced: "127.0.0.1", wantErr: "cannot validate certificate for 127.0.0.1"},
+		{name: "another authority", announced: "localhost", ip: true, otherCA: true, wantErr: "unknown authority"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			must := func(err error) {
@@ -354,35 +354,35 @@ func TestCertificateNames(t *testing.T) {
 			if must(ca.IssueFor("server")); c.ip {
 				must(ca.Issue("server"))
 			}
-			s, n := newStage(t, 1), newMockNetwork()
-			master := behindTLS(t, ca, s.master.Addr())
+			s, n := newMockCluster(t, 1), newMockNetwork()
+			master := startTLSProxy(t, ca, s.master.Addr())
 			s.sentinels[0].Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = withHost(c.announced, master) })
-			if c.stranger {
+			if c.otherCA {
 				ca, err = pki.New(t.TempDir(), "ca")
 				must(err)
 			}
 			nodes, err := ca.Trusting()
 			must(err)
 			nodes.ServerName = c.serverName
-			n.place("localhost", "127.0.0.1")
-			n.place("db.test", "127.0.0.1")
-			conf, fo := quick(s, 1)
+			n.moveHost("localhost", "127.0.0.1")
+			n.moveHost("db.test", "127.0.0.1")
+			conf, fo := fastConfig(s, 1)
 			if c.mapped != "" {
 				conf.AddressMap = map[string]string{c.announced: c.mapped}
 			}
-			f := n.follow(t, conf, fo, nodes)
+			f := n.startGroup(t, conf, fo, nodes)
 			eventually(t, "the certificate is judged", func() bool {
 				return f.tracker.View().Serving() || strings.Contains(f.tracker.Reason(), "x509")
 			})
-			if why := f.tracker.Reason(); f.tracker.View().Serving() != (c.fault == "") || !strings.Contains(why, c.fault) {
-				t.Error(why)
+			if reason := f.tracker.Reason(); f.tracker.View().Serving() != (c.wantErr == "") || !strings.Contains(reason, c.wantErr) {
+				t.Error(reason)
 			}
 		})
 	}
 }
 
-// behindTLS returns an address at which the server at addr is reached with TLS.
-func behindTLS(t *testing.T, ca *pki.Authority, addr string) string {
+// startTLSProxy returns an address at which the server at addr is reached with TLS.
+func startTLSProxy(t *testing.T, ca *pki.Authority, addr string) string {
 	pair, err := tls.LoadX509KeyPair(ca.File("server.pem"), ca.File("server.key"))
 	if err != nil {
 		t.Fatal(err)

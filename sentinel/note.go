@@ -2,20 +2,20 @@ package sentinel
 
 import "fmt"
 
-// note is a message for the log, in addition to changes of the View.
-type note struct {
-	loud bool   // an operator should act on it
+// logEntry is a message for the log, in addition to changes of the View.
+type logEntry struct {
+	warn bool   // an operator should act on it
 	kind string // messages of the same kind and text are logged seldom
 	text string
 }
 
 // Levels of a note.
 const (
-	quiet = false
-	loud  = true
+	levelInfo = false
+	levelWarn = true
 )
 
-// say adds a note.
-func (m *machine) say(loud bool, kind, format string, args ...any) {
-	m.notes = append(m.notes, note{loud: loud, kind: kind, text: fmt.Sprintf(format, args...)})
+// queueLog adds a note.
+func (m *stateMachine) queueLog(warn bool, kind, format string, args ...any) {
+	m.logQueue = append(m.logQueue, logEntry{warn: warn, kind: kind, text: fmt.Sprintf(format, args...)})
 }

@@ -13,92 +13,92 @@ import (
 // The other side promotes a replica one to two seconds after the partition begins, if its
 // down-after-milliseconds is a second. So both signs are noticed early: an overdue answer of a
 // Sentinel, and an overdue acknowledgement of a replica. A slow machine shows one of them, or
-// both for a moment; hence lackingProofs.
+// both for a moment; hence lateProbeThreshold.
 
-// replicaMemory is how long a lower number of replicas must last before it counts as normal.
+// replicaCountWindow is how long a lower number of replicas must last before it counts as normal.
 // Until then, replicas that a partition took away are still missed when the loss of the
 // Sentinels is noticed.
-const replicaMemory = 30 * time.Second
+const replicaCountWindow = 30 * time.Second
 
-// lackingProofs is how many consecutive proofs, probeAgain apart, must show that most replicas
+// lateProbeThreshold is how many consecutive proofs, probeRetryInterval apart, must show that most replicas
 // are late while too few Sentinels answer promptly.
-const lackingProofs = 2
+const lateProbeThreshold = 2
 
-// roster counts the replicas of the master.
-type roster struct {
-	told     bool      // the master has reported a number since it is believed
-	counted  bool      // it has done so while a quorum of Sentinels was in sight
-	usual    int       // the highest recent number
-	usualAt  time.Time // when there were last that many
-	attached int       // number in the last proof
-	prompt   int       // how many of these are not late
-	lacking  int       // consecutive proofs with too few prompt replicas while too few Sentinels answered promptly
+// replicaCounts counts the replicas of the master.
+type replicaCounts struct {
+	reported          bool      // the master has reported a number since it is believed
+	countedWithQuorum bool      // it has done so while a quorum of Sentinels was in sight
+	expected          int       // the highest recent number
+	expectedSeenAt    time.Time // when there were last that many
+	attached          int       // number in the last proof
+	responsive        int       // how many of these are not late
+	lateProbes        int       // consecutive proofs with too few prompt replicas while too few Sentinels answered promptly
 }
 
 // countReplicas updates the roster from a proof.
-func (m *machine) countReplicas(p proof) {
-	r, b := &m.replicas, m.tally()
-	r.told, r.attached, r.prompt = true, p.attached, p.prompt
-	switch late := p.prompt*2 < r.usual; {
+func (m *stateMachine) countReplicas(p probeResult) {
+	r, t := &m.replicas, m.tallySentinels()
+	r.reported, r.attached, r.responsive = true, p.attached, p.responsive
+	switch late := p.responsive*2 < r.expected; {
 	case !late:
-		r.lacking = 0
-	case b.prompt < b.quorum:
-		r.lacking++
+		r.lateProbes = 0
+	case t.responsive < t.quorum:
+		r.lateProbes++
 	default:
-		r.lacking, m.wantPoll = 0, true // do the Sentinels still answer?
+		r.lateProbes, m.wantPoll = 0, true // do the Sentinels still answer?
 	}
-	if len(b.sighted) < b.quorum && p.attached < r.usual {
+	if len(t.reachable) < t.quorum && p.attached < r.expected {
 		return
 	}
-	r.counted = r.counted || len(b.sighted) >= b.quorum
-	if p.attached >= r.usual || m.now.Sub(r.usualAt) > replicaMemory {
-		r.usual, r.usualAt = p.attached, m.now
+	r.countedWithQuorum = r.countedWithQuorum || len(t.reachable) >= t.quorum
+	if p.attached >= r.expected || m.now.Sub(r.expectedSeenAt) > replicaCountWindow {
+		r.expected, r.expectedSeenAt = p.attached, m.now
 	}
 }
 
-// missing returns how many replicas the master has left, and how many it should have. If they
+// remainingReplicas returns how many replicas the master has left, and how many it should have. If they
 // were never counted, the list of the Sentinels is used.
-func (m *machine) missing(b tally) (left, of int) {
-	if !m.replicas.told {
+func (m *stateMachine) remainingReplicas(t sentinelTally) (remaining, expected int) {
+	if !m.replicas.reported {
 		return 0, 0
 	}
-	left, of = m.replicas.attached, m.replicas.usual
-	if m.replicas.lacking >= lackingProofs {
-		return m.replicas.prompt, of
+	remaining, expected = m.replicas.attached, m.replicas.expected
+	if m.replicas.lateProbes >= lateProbeThreshold {
+		return m.replicas.responsive, expected
 	}
-	if !m.replicas.counted {
-		for _, r := range b.sighted {
+	if !m.replicas.countedWithQuorum {
+		for _, r := range t.reachable {
 			if r.addr == m.addr {
-				of = max(of, len(r.replicas))
+				expected = max(expected, len(r.replicas))
 			}
 		}
-		if left > 0 {
-			of = left // the list also contains replicas that are gone for good
+		if remaining > 0 {
+			expected = remaining // the list also contains replicas that are gone for good
 		}
 	}
-	return left, of
+	return remaining, expected
 }
 
-// cutOff returns why this may be the minority side of a partition, or "". The replicas count as
+// partitionReason returns why this may be the minority side of a partition, or "". The replicas count as
 // lost when fewer than half of them are left.
-func (m *machine) cutOff(b tally) string {
-	if m.addr == "" || b.prompt >= b.quorum {
+func (m *stateMachine) partitionReason(t sentinelTally) string {
+	if m.addr == "" || t.responsive >= t.quorum {
 		return ""
 	}
-	answering, when := len(b.sighted), ""
-	if answering >= b.quorum {
-		if m.replicas.lacking < lackingProofs {
+	answering, qualifier := len(t.reachable), ""
+	if answering >= t.quorum {
+		if m.replicas.lateProbes < lateProbeThreshold {
 			return ""
 		}
-		answering, when = b.prompt, " in time"
+		answering, qualifier = t.responsive, " in time"
 	}
-	why := fmt.Sprintf("%d of %d Sentinels answer%s and %d are needed", answering, b.known, when, b.quorum)
-	if m.rules.requireQuorum && when == "" {
-		return why
+	reason := fmt.Sprintf("%d of %d Sentinels answer%s and %d are needed", answering, t.known, qualifier, t.quorum)
+	if m.opts.requireQuorum && qualifier == "" {
+		return reason
 	}
-	left, of := m.missing(b)
-	if left*2 >= of {
+	remaining, expected := m.remainingReplicas(t)
+	if remaining*2 >= expected {
 		return ""
 	}
-	return fmt.Sprintf("%s, and %s has %d of its %d replicas left: this may be the smaller side of a partition", why, m.addr, left, of)
+	return fmt.Sprintf("%s, and %s has %d of its %d replicas left: this may be the smaller side of a partition", reason, m.addr, remaining, expected)
 }

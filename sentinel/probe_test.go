@@ -14,7 +14,9 @@ import (
 	"holdfast/node"
 )
 
-func nodes() node.Servers { return node.Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext} }
+func testServers() node.Servers {
+	return node.Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext}
+}
 
 // TestProbe asks nodes in every condition.
 func TestProbe(t *testing.T) {
@@ -23,60 +25,60 @@ func TestProbe(t *testing.T) {
 		return func(c *redistest.Conn, _ []string) { c.WriteBulkString(text) }
 	}
 	for _, c := range []struct {
-		name  string
-		login config.Login
-		set   func(*redistest.ScriptedNode)
-		want  verdict
-		why   string
+		name   string
+		login  config.Login
+		set    func(*redistest.ScriptedNode)
+		want   probeStatus
+		reason string
 	}{
-		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, isMaster, "says role:master"},
+		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, statusMaster, "says role:master"},
 		{"replica", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
-		}, isReplica, "says role:slave and follows 10.0.0.1:6379"},
+		}, statusReplica, "says role:slave and follows 10.0.0.1:6379"},
 		{"replica that may not be asked INFO", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 			n.Handle("INFO", redistest.Error("NOPERM this user has no permissions to run the 'info' command"))
-		}, isReplica, "says role:replica"},
+		}, statusReplica, "says role:replica"},
 		{"just changing", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:slave\r\n"))
-		}, isReplica, "says role:slave"},
+		}, statusReplica, "says role:slave"},
 		{"before HELLO", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
-		}, isMaster, "says role:master"},
+		}, statusMaster, "says role:master"},
 		{"before HELLO, with a login", login, func(n *redistest.ScriptedNode) {
 			n.Require("holdfast", "secret")
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
-		}, isMaster, "says role:master"},
-		{"login", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "secret") }, isMaster, "says role:master"},
+		}, statusMaster, "says role:master"},
+		{"login", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "secret") }, statusMaster, "says role:master"},
 		{"loading", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:master\r\nloading:1\r\n"))
-		}, isLoading, "is loading"},
-		{"locked", config.Login{}, func(n *redistest.ScriptedNode) { n.Require("", "secret") }, isLocked, "requires a login"},
-		{"wrong password", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "another") }, isLocked, "WRONGPASS"},
+		}, statusLoading, "is loading"},
+		{"locked", config.Login{}, func(n *redistest.ScriptedNode) { n.Require("", "secret") }, statusAuthRequired, "requires a login"},
+		{"wrong password", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "another") }, statusAuthRequired, "WRONGPASS"},
 		{"too many clients", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) {
 				c.WriteError("ERR max number of clients reached")
 				_ = c.Flush()
 				c.Cut()
 			})
-		}, isMute, "max number of clients"},
+		}, statusRoleUnknown, "max number of clients"},
 		{"protected", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("", redistest.Error("DENIED Redis is running in protected mode"))
 			n.Handle("HELLO", nil)
 			n.Handle("INFO", nil)
-		}, isMute, "DENIED"},
+		}, statusRoleUnknown, "DENIED"},
 		{"garbage", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Raw("HTTP/1.1 400 Bad Request\r\n\r\n"))
-		}, isMute, "cannot be asked"},
-		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.Silence(true) }, isSilent, "does not answer"},
+		}, statusRoleUnknown, "cannot be asked"},
+		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.Silence(true) }, statusTimeout, "does not answer"},
 		{"half an answer", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", redistest.Half("$400\r\n# Server\r\nrole:mas"))
-		}, isSilent, "does not answer"},
-		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.Refuse() }, isGone, "connection refused"},
-		{"cut", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Cut) }, isGone, "does not answer"},
+		}, statusTimeout, "does not answer"},
+		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.Refuse() }, statusConnFailed, "connection refused"},
+		{"cut", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Cut) }, statusConnFailed, "does not answer"},
 		{"reset", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) { c.Reset() })
-		}, isGone, "does not answer"},
+		}, statusConnFailed, "does not answer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
@@ -84,14 +86,14 @@ func TestProbe(t *testing.T) {
 				st.RunID, st.Offset, st.Replicas = "abc", 42, []string{"10.0.0.2:6379", "10.0.0.3:6379"}
 			})
 			c.set(n)
-			p := prober{nodes: nodes(), login: c.login, timeout: 300 * time.Millisecond}.ask(t.Context(), n.Addr())
-			if p.verdict != c.want || !strings.Contains(p.why, c.why) {
-				t.Errorf("%s: %q, not %s: %q", p.verdict, p.why, c.want, c.why)
+			p := prober{nodes: testServers(), login: c.login, timeout: 300 * time.Millisecond}.probe(t.Context(), n.Addr())
+			if p.status != c.want || !strings.Contains(p.reason, c.reason) {
+				t.Errorf("%s: %q, not %s: %q", p.status, p.reason, c.want, c.reason)
 			}
-			if strings.Contains(p.why, "secret") {
-				t.Errorf("tells the password: %q", p.why)
+			if strings.Contains(p.reason, "secret") {
+				t.Errorf("tells the password: %q", p.reason)
 			}
-			if p.verdict == isMaster && (p.runID != "abc" || p.offset != 42 || p.attached != 2) {
+			if p.status == statusMaster && (p.runID != "abc" || p.offset != 42 || p.attached != 2) {
 				t.Errorf("read %+v", p)
 			}
 			if c.name != "half an answer" { // which hangs without reading
@@ -102,40 +104,40 @@ func TestProbe(t *testing.T) {
 }
 
 // A descriptor that we do not have says nothing about the master.
-func TestProbeOwnFault(t *testing.T) {
+func TestProbeDialErrors(t *testing.T) {
 	p := prober{timeout: time.Second, nodes: node.Servers{
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EMFILE}
 		},
 	}}
-	if got := p.ask(t.Context(), "10.0.0.1:6379"); got.verdict != isMute {
-		t.Errorf("%s: %s", got.verdict, got.why)
+	if got := p.probe(t.Context(), "10.0.0.1:6379"); got.status != statusRoleUnknown {
+		t.Errorf("%s: %s", got.status, got.reason)
 	}
 	p.nodes.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.EHOSTUNREACH }
-	if got := p.ask(t.Context(), "10.0.0.1:6379"); got.verdict != isSilent {
-		t.Errorf("%s: %s", got.verdict, got.why)
+	if got := p.probe(t.Context(), "10.0.0.1:6379"); got.status != statusTimeout {
+		t.Errorf("%s: %s", got.status, got.reason)
 	}
 }
 
 // A probe that is called off returns at once, whatever it is waiting for.
-func TestProbeCalledOff(t *testing.T) {
+func TestProbeCancellation(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Hang)
 	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan proof)
-	go func() { done <- prober{nodes: nodes(), timeout: time.Hour}.ask(ctx, n.Addr()) }()
+	done := make(chan probeResult)
+	go func() { done <- prober{nodes: testServers(), timeout: time.Hour}.probe(ctx, n.Addr()) }()
 	if _, err := n.AwaitCommand(t.Context(), "HELLO"); err != nil {
 		t.Fatal(err)
 	}
 	cancel()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("still asking")
 	}
 }
 
-func TestReadInfo(t *testing.T) {
+func TestParseInfo(t *testing.T) {
 	info := make(map[string]string)
 	readInfo := func(text string) {
 		if err := node.Reply(fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)).Info(info); err != nil {
@@ -149,13 +151,13 @@ func TestReadInfo(t *testing.T) {
 		"slave3:ip=fd00::5,port=6379,state=online,offset=14,lag=1,type=replica\r\n" + // as Valkey says it
 		"slave4:ip=10.0.0.5,port=6379,state=online,offset=9,lag=2\r\nslave_priority:100\r\n")
 	readInfo("# Keyspace\ndb0:keys=3,expires=0,avg_ttl=0\ndb15:keys=4,expires=1,avg_ttl=9\ndbx\n")
-	if n := attached(readFed(info), lagging); n != 3 {
+	if n := countAttached(parseConnectedReplicas(info), maxAttachedLag); n != 3 {
 		t.Errorf("%d replicas attached", n)
 	}
-	if n := attached(readFed(info), prompt); n != 2 {
+	if n := countAttached(parseConnectedReplicas(info), maxResponsiveLag); n != 2 {
 		t.Errorf("%d replicas keep the pace", n)
 	}
-	if n := keys(info); n != 7 {
+	if n := countKeys(info); n != 7 {
 		t.Errorf("%d keys", n)
 	}
 }

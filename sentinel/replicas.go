@@ -33,34 +33,34 @@ type Replica struct {
 	announced string // host:port as it announces itself
 }
 
-// usualPriority is Redis' default replica-priority.
-const usualPriority = 100
+// defaultPriority is Redis' default replica-priority.
+const defaultPriority = 100
 
-// mostListed is how many replicas a Sentinel may list. All are examined with each input.
-const mostListed = 1000
+// maxListedReplicas is how many replicas a Sentinel may list. All are examined with each input.
+const maxListedReplicas = 1000
 
-// readReplicas reads the reply to SENTINEL REPLICAS.
-func (r *report) readReplicas(list []map[string]string, dialable resolver) {
-	for _, fields := range list[:min(len(list), mostListed)] {
+// parseReplicas reads the reply to SENTINEL REPLICAS.
+func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
+	for _, fields := range list[:min(len(list), maxListedReplicas)] {
 		s := Replica{
-			Address:   dialable(fields["ip"], fields["port"]),
+			Address:   resolve(fields["ip"], fields["port"]),
 			RunID:     fields["runid"],
 			Flags:     fields["flags"],
 			Role:      fields["role-reported"],
 			LinkUp:    fields["master-link-status"] == "ok",
 			Lag:       -1,
-			Priority:  usualPriority,
+			Priority:  defaultPriority,
 			announced: net.JoinHostPort(fields["ip"], fields["port"]),
 		}
 		s.Offset, _ = strconv.ParseInt(fields["slave-repl-offset"], 10, 64)
 		if n, err := strconv.Atoi(fields["slave-priority"]); err == nil {
 			s.Priority = n
 		}
-		s.Refused = r.refuses(fields, s.Priority)
+		s.Refused = r.ineligibleReason(fields, s.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported slave
 		// and master-host ?, so only the latter is reliable.
 		if host := fields["master-host"]; host != "" && host != "?" {
-			s.Master = dialable(host, fields["master-port"])
+			s.Master = resolve(host, fields["master-port"])
 		}
 		if s.Address != "" {
 			r.replicas = append(r.replicas, s)
@@ -73,14 +73,14 @@ func (r *report) readReplicas(list []map[string]string, dialable resolver) {
 
 // How old Sentinel's information about a replica may be for it to be promoted.
 const (
-	pongAge = 5 * time.Second
-	infoAge = 30 * time.Second
+	maxPongAge = 5 * time.Second
+	maxInfoAge = 30 * time.Second
 )
 
-// refuses returns why this Sentinel would not promote a replica, by the criteria of
+// ineligibleReason returns why this Sentinel would not promote a replica, by the criteria of
 // sentinelSelectSlave. What counts is the Sentinel's information, which it updates every ten
 // seconds.
-func (r *report) refuses(fields map[string]string, priority int) string {
+func (r *report) ineligibleReason(fields map[string]string, priority int) string {
 	age := func(field string) time.Duration {
 		ms, _ := strconv.ParseInt(fields[field], 10, 64)
 		return time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
@@ -90,127 +90,129 @@ func (r *report) refuses(fields map[string]string, priority int) string {
 		return "does not answer the Sentinels"
 	case priority == 0:
 		return "has replica-priority 0"
-	case age("last-ok-ping-reply") > pongAge:
+	case age("last-ok-ping-reply") > maxPongAge:
 		return "has not answered the Sentinels for several seconds"
-	case age("info-refresh") > infoAge:
+	case age("info-refresh") > maxInfoAge:
 		return "was not asked for its state by the Sentinels recently"
-	case !hasFlag(r.flags, "s_down") && r.patience > 0 && age("master-link-down-time") > 10*r.patience:
+	case !hasFlag(r.flags, "s_down") && r.downAfter > 0 && age("master-link-down-time") > 10*r.downAfter:
 		return "was cut off from the master for too long, as far as the Sentinels know"
 	}
 	return ""
 }
 
-// fed is a replica as its master reports it.
-type fed struct {
+// connectedReplica is a replica as its master reports it.
+type connectedReplica struct {
 	addr   string        // host:port as it announces itself
-	stage  string        // online, once it has the whole data set
+	state  string        // online, once it has the whole data set
 	offset int64         // that it has acknowledged
-	silent time.Duration // time since then, in whole seconds
+	lag    time.Duration // time since then, in whole seconds
 }
 
-// readFed returns the replicas in a master's INFO replication:
+// parseConnectedReplicas returns the replicas in a master's INFO replication:
 // slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0. Valkey adds more fields.
-func readFed(info map[string]string) (all []fed) {
+func parseConnectedReplicas(info map[string]string) (all []connectedReplica) {
 	for field, line := range info {
 		if !strings.HasPrefix(field, "slave") || !strings.HasPrefix(line, "ip=") {
 			continue
 		}
-		said := make(map[string]string)
+		fields := make(map[string]string)
 		for pair := range strings.SplitSeq(line, ",") {
 			name, value, _ := strings.Cut(pair, "=")
-			said[name] = value
+			fields[name] = value
 		}
-		r := fed{addr: net.JoinHostPort(said["ip"], said["port"]), stage: said["state"], silent: math.MaxInt64}
-		r.offset, _ = strconv.ParseInt(said["offset"], 10, 64)
-		if s, err := strconv.Atoi(said["lag"]); err == nil {
-			r.silent = time.Duration(s) * time.Second
+		r := connectedReplica{addr: net.JoinHostPort(fields["ip"], fields["port"]), state: fields["state"], lag: math.MaxInt64}
+		r.offset, _ = strconv.ParseInt(fields["offset"], 10, 64)
+		if s, err := strconv.Atoi(fields["lag"]); err == nil {
+			r.lag = time.Duration(s) * time.Second
 		}
 		all = append(all, r)
 	}
 	return all
 }
 
-// attached reports whether a replica is online and has acknowledged within this time.
-func (r fed) attached(within time.Duration) bool { return r.stage == "online" && r.silent <= within }
+// isAttached reports whether a replica is online and has acknowledged within this time.
+func (r connectedReplica) isAttached(maxLag time.Duration) bool {
+	return r.state == "online" && r.lag <= maxLag
+}
 
-// attached counts the attached replicas.
-func attached(all []fed, within time.Duration) (n int) {
+// countAttached counts the attached replicas.
+func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
 	for _, r := range all {
-		if r.attached(within) {
+		if r.isAttached(maxLag) {
 			n++
 		}
 	}
 	return n
 }
 
-// following returns the replicas of the believed master, as listed by a Sentinel in sight, or
+// currentReplicas returns the replicas of the believed master, as listed by a Sentinel in sight, or
 // else by the last one that was.
-func (m *machine) following() []Replica {
-	var by report
-	for _, addr := range slices.Sorted(maps.Keys(m.witnesses)) {
-		r := m.witnesses[addr].report
-		if r.names(configuration{m.addr, m.epoch}) && !m.strangers[addr] && (by.via == "" || !m.inSight(by) && r.heard.After(by.heard)) {
-			by = r
+func (m *stateMachine) currentReplicas() []Replica {
+	var source report
+	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
+		r := m.sentinels[addr].report
+		if r.hasConfig(masterConfig{m.addr, m.epoch}) && !m.foreign[addr] && (source.via == "" || !m.isRecent(source) && r.receivedAt.After(source.receivedAt)) {
+			source = r
 		}
 	}
 	// Sentinel may list a replica both by address and by name; the entry with the higher offset
 	// is current.
-	all := slices.CompactFunc(slices.Clone(by.replicas), func(a, b Replica) bool { return a.Address == b.Address })
+	all := slices.CompactFunc(slices.Clone(source.replicas), func(a, b Replica) bool { return a.Address == b.Address })
 	// Right after a failover, the list may be that of the master before.
 	all = slices.DeleteFunc(all, func(r Replica) bool { return r.Address == m.addr })
-	if m.met.addr != m.addr || m.met.runID == "" { // it has reported only its role
+	if m.verified.addr != m.addr || m.verified.runID == "" { // it has reported only its role
 		return all
 	}
 	for i := range all {
 		r := &all[i]
-		at := slices.IndexFunc(m.met.replicas, func(f fed) bool { return f.addr == r.announced })
-		if r.LinkUp = at >= 0 && m.met.replicas[at].attached(lagging); at >= 0 {
-			r.Offset, r.Sync = max(r.Offset, m.met.replicas[at].offset), m.met.replicas[at].stage
+		at := slices.IndexFunc(m.verified.replicas, func(f connectedReplica) bool { return f.addr == r.announced })
+		if r.LinkUp = at >= 0 && m.verified.replicas[at].isAttached(maxAttachedLag); at >= 0 {
+			r.Offset, r.Sync = max(r.Offset, m.verified.replicas[at].offset), m.verified.replicas[at].state
 		}
-		r.Lag = max(m.met.offset-r.Offset, 0)
-		r.Behind = m.behind(r.Offset).Seconds()
+		r.Lag = max(m.verified.offset-r.Offset, 0)
+		r.Behind = m.timeBehind(r.Offset).Seconds()
 	}
 	return all
 }
 
 // Fit reports whether clients of a listener may read from the replica: it follows its master, answers
 // the Sentinels, and the listener does not exclude it.
-func (r *Replica) Fit(on *config.Listener) bool { return r.LinkUp && !r.down() && !r.excluded(on) }
+func (r *Replica) Fit(l *config.Listener) bool { return r.LinkUp && !r.isDown() && !r.isExcluded(l) }
 
-// excluded reports whether a listener's max_lag or skip_priority_0 applies to the replica.
-func (r *Replica) excluded(on *config.Listener) bool {
-	return on.SkipPriority0 && r.Priority == 0 || !on.MaxLag.Allows(r.Lag, time.Duration(r.Behind*float64(time.Second)))
+// isExcluded reports whether a listener's max_lag or skip_priority_0 applies to the replica.
+func (r *Replica) isExcluded(l *config.Listener) bool {
+	return l.SkipPriority0 && r.Priority == 0 || !l.MaxLag.Allows(r.Lag, time.Duration(r.Behind*float64(time.Second)))
 }
 
-// down reports whether the Sentinels miss it. After a failover they call all replicas disconnected for
+// isDown reports whether the Sentinels miss it. After a failover they call all replicas disconnected for
 // a moment, because they make new connections to them; that says nothing about a replica.
-func (r *Replica) down() bool { return hasFlag(r.Flags, "s_down") }
+func (r *Replica) isDown() bool { return hasFlag(r.Flags, "s_down") }
 
-// mark is a moment by which the master had written so much.
-type mark struct {
+// offsetMark is a moment by which the master had written so much.
+type offsetMark struct {
 	at     time.Time
 	offset int64
 }
 
-// mostMarks are kept. The older they are, the further apart, so that they reach back for days.
-const mostMarks = 128
+// maxOffsetMarks are kept. The older they are, the further apart, so that they reach back for days.
+const maxOffsetMarks = 128
 
-// marked notes how far the master is. Another process begins anew.
-func (m *machine) marked(p proof, another bool) {
-	if another {
-		m.marks = nil
+// recordOffset notes how far the master is. Another process begins anew.
+func (m *stateMachine) recordOffset(p probeResult, newProcess bool) {
+	if newProcess {
+		m.offsetMarks = nil
 	}
-	if n := len(m.marks); n > 0 && m.marks[n-1].offset == p.offset {
+	if n := len(m.offsetMarks); n > 0 && m.offsetMarks[n-1].offset == p.offset {
 		return
 	}
-	if m.marks = append(m.marks, mark{p.heard, p.offset}); len(m.marks) > mostMarks {
-		least := leastNeeded(m.marks)
-		m.marks = slices.Delete(m.marks, least, least+1)
+	if m.offsetMarks = append(m.offsetMarks, offsetMark{p.finishedAt, p.offset}); len(m.offsetMarks) > maxOffsetMarks {
+		least := mostRedundantMark(m.offsetMarks)
+		m.offsetMarks = slices.Delete(m.offsetMarks, least, least+1)
 	}
 }
 
-// leastNeeded returns the mark whose neighbours are closest to each other for their age.
-func leastNeeded(marks []mark) (least int) {
+// mostRedundantMark returns the mark whose neighbours are closest to each other for their age.
+func mostRedundantMark(marks []offsetMark) (least int) {
 	now, smallest := marks[len(marks)-1].at, math.Inf(1)
 	for i := 1; i < len(marks)-1; i++ {
 		if gap := marks[i+1].at.Sub(marks[i-1].at).Seconds() / now.Sub(marks[i-1].at).Seconds(); gap < smallest {
@@ -220,11 +222,11 @@ func leastNeeded(marks []mark) (least int) {
 	return least
 }
 
-// behind is for how long the master has had more than that.
-func (m *machine) behind(offset int64) time.Duration {
-	i := slices.IndexFunc(m.marks, func(k mark) bool { return k.offset > offset })
+// timeBehind is for how long the master has had more than that.
+func (m *stateMachine) timeBehind(offset int64) time.Duration {
+	i := slices.IndexFunc(m.offsetMarks, func(k offsetMark) bool { return k.offset > offset })
 	if i < 0 {
 		return 0
 	}
-	return m.met.heard.Sub(m.marks[i].at)
+	return m.verified.finishedAt.Sub(m.offsetMarks[i].at)
 }

@@ -13,7 +13,7 @@ import (
 // TestReplicas: the View has the replicas of its master, with a link and how far they
 // are, by the master's word of the last second; and that makes no other View.
 func TestReplicas(t *testing.T) {
-	ctx, c, f, master, v := started(t, redistest.Options{}, nil)
+	ctx, c, f, master, v := startCluster(t, redistest.Options{}, nil)
 	stuck := c.Nodes[1]
 	replica := func(addr string) Replica {
 		all := v.Replicas()
@@ -25,7 +25,7 @@ func TestReplicas(t *testing.T) {
 	eventually(t, "both are linked and have everything", func() bool {
 		return !slices.ContainsFunc(c.Nodes[1:], func(n *redistest.Node) bool {
 			r := replica(n.Addr)
-			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != usualPriority
+			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != defaultPriority
 		})
 	})
 	if err := stuck.Freeze(); err != nil {
@@ -61,57 +61,57 @@ func TestReplicas(t *testing.T) {
 	}
 }
 
-// TestReplicasByWhoIsLeft: a master that tells nothing leaves it to the Sentinels, and
+// TestReplicaListFallbacks: a master that tells nothing leaves it to the Sentinels, and
 // those that have gone are believed until another says otherwise.
-func TestReplicasByWhoIsLeft(t *testing.T) {
+func TestReplicaListFallbacks(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	m := newMachine("mymaster", rules{release: config.Confirmed, pollInterval: time.Second, timeout: time.Second}, now)
-	m.enlist(now, []member{{addr: "s1", given: true}, {addr: "s2", given: true}})
-	say := func(via string, replicas ...Replica) {
-		m.report(now, report{via: via, id: via, asked: now, heard: now, addr: nodeA, epoch: 1, quorum: 1,
+	m := newStateMachine("mymaster", options{release: config.Confirmed, pollInterval: time.Second, timeout: time.Second}, now)
+	m.setMembers(now, []member{{addr: "s1", configured: true}, {addr: "s2", configured: true}})
+	sendReport := func(via string, replicas ...Replica) {
+		m.handleReport(now, report{via: via, id: via, startedAt: now, receivedAt: now, addr: nodeA, epoch: 1, quorum: 1,
 			peers: []member{{id: "s1"}, {id: "s2"}}, replicas: replicas})
 	}
 	want := func(what string, want ...Replica) {
 		t.Helper()
-		if got := m.following(); !slices.Equal(got, want) {
+		if got := m.currentReplicas(); !slices.Equal(got, want) {
 			t.Errorf("%s: %+v, want %+v", what, got, want)
 		}
 	}
 	replica := Replica{Address: nodeB, Offset: 5, LinkUp: true, Lag: -1, announced: nodeB}
-	say("s1", replica)
-	say("s2")
+	sendReport("s1", replica)
+	sendReport("s2")
 	want("the first in sight", replica)
-	m.prove(now, proof{addr: nodeA, asked: now, heard: now, verdict: isMaster})
+	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster})
 	want("a master that says nothing but its role", replica)
-	m.prove(now, proof{addr: nodeA, asked: now, heard: now, verdict: isMaster, runID: "r", offset: 9})
+	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster, runID: "r", offset: 9})
 	behind := replica
 	behind.LinkUp, behind.Lag = false, 4
 	want("a master that does not have it", behind)
 	now = now.Add(time.Minute)
 	m.tick(now)
 	want("nobody in sight", behind)
-	say("s2")
+	sendReport("s2")
 	want("another in sight")
 }
 
-// TestBehindForLong: a master that writes all the time, asked often or seldom, knows for how long a
+// TestTimeBehindForLongLags: a master that writes all the time, asked often or seldom, knows for how long a
 // replica has lacked something, be it seconds or minutes.
-func TestBehindForLong(t *testing.T) {
-	for _, every := range []time.Duration{probeGap, probeEvery} {
-		m, now := &machine{}, time.Unix(1e9, 0)
+func TestTimeBehindForLongLags(t *testing.T) {
+	for _, interval := range []time.Duration{minProbeInterval, probeInterval} {
+		m, now := &stateMachine{}, time.Unix(1e9, 0)
 		at := func(ago time.Duration) int64 { return int64(now.Add(-ago).Sub(time.Unix(1e9, 0)) / time.Millisecond) }
 		for range 20_000 {
-			now = now.Add(every)
-			m.met = proof{heard: now, offset: at(0)}
-			m.marked(m.met, false)
+			now = now.Add(interval)
+			m.verified = probeResult{finishedAt: now, offset: at(0)}
+			m.recordOffset(m.verified, false)
 		}
 		for _, lag := range []time.Duration{2 * time.Second, 10 * time.Second, time.Minute, 10 * time.Minute} {
-			if got := m.behind(at(lag)); got > lag || got < lag*3/4-every {
-				t.Errorf("asked every %v: %v behind, and it is %v", every, got, lag)
+			if got := m.timeBehind(at(lag)); got > lag || got < lag*3/4-interval {
+				t.Errorf("asked every %v: %v behind, and it is %v", interval, got, lag)
 			}
 		}
-		if len(m.marks) > mostMarks {
-			t.Errorf("%d marks", len(m.marks))
+		if len(m.offsetMarks) > maxOffsetMarks {
+			t.Errorf("%d marks", len(m.offsetMarks))
 		}
 	}
 }

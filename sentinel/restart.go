@@ -15,74 +15,74 @@ import (
 // it has loaded. The last probe can be a second older than the crash, so the replicas are asked
 // how far the old process got.
 
-// expectation is what a probe needs to notice and examine a restart.
-type expectation struct {
+// restartBaseline is what a probe needs to notice and examine a restart.
+type restartBaseline struct {
 	runID    string // "": another run id would be no restart
 	replicas []Replica
 }
 
-// expected returns the expectation for a probe of addr.
-func (m *machine) expected(addr string) expectation {
-	if last := m.lineage.Last; addr == m.addr && last.isAt(addr, m.masterName()) {
-		return expectation{last.RunID, m.following()}
+// restartBaseline returns the expectation for a probe of addr.
+func (m *stateMachine) restartBaseline(addr string) restartBaseline {
+	if last := m.lineage.Last; addr == m.addr && last.isFromNode(addr, m.announcedMaster()) {
+		return restartBaseline{last.RunID, m.currentReplicas()}
 	}
-	return expectation{}
+	return restartBaseline{}
 }
 
-// survey is the state of replication after a restart of the master.
-type survey struct {
-	replicas []replicaData
-	denied   bool // the master has denied a partial resynchronization (sync_partial_err)
+// restartInfo is the state of replication after a restart of the master.
+type restartInfo struct {
+	replicas          []replicaData
+	partialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
 }
 
 // replicaData is what a replica reports about its data. Only name is set if it did not answer.
 type replicaData struct {
-	name    string // as it announces itself
-	history history
-	offset  int64
-	keys    int64     // -1: unknown
-	started time.Time // of its process, at the earliest
+	name      string // as it announces itself
+	history   replHistory
+	offset    int64
+	keys      int64     // -1: unknown
+	startedAt time.Time // of its process, at the earliest
 }
 
-// mostSurveyed bounds the replicas that are asked, because a Sentinel can list any number.
-const mostSurveyed = 32
+// maxQueriedReplicas bounds the replicas that are asked, because a Sentinel can list any number.
+const maxQueriedReplicas = 32
 
-// surveyRestart asks the replicas, and then the master: a replica that has discarded its data by
+// queryAfterRestart asks the replicas, and then the master: a replica that has discarded its data by
 // the time it answers is then counted there. It takes at most twice the timeout.
-func (p prober) surveyRestart(ctx context.Context, master string, replicas []Replica) (s survey) {
+func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []Replica) (s restartInfo) {
 	if len(replicas) == 0 {
 		return s
 	}
-	s.replicas = make([]replicaData, min(len(replicas), mostSurveyed))
-	var asking sync.WaitGroup
+	s.replicas = make([]replicaData, min(len(replicas), maxQueriedReplicas))
+	var wg sync.WaitGroup
 	for i := range s.replicas {
-		asking.Go(func() {
-			r, asked := &s.replicas[i], time.Now()
-			info := p.sections(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			r.name, r.history, r.keys = replicas[i].announced, readHistory(info), -1
+		wg.Go(func() {
+			r, startedAt := &s.replicas[i], time.Now()
+			info := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
+			r.name, r.history, r.keys = replicas[i].announced, parseReplHistory(info), -1
 			r.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
 			if info["loading"] == "0" {
-				r.keys = keys(info)
+				r.keys = countKeys(info)
 			}
-			if up, err := strconv.ParseInt(info["uptime_in_seconds"], 10, 32); err == nil {
-				r.started = asked.Add(-time.Duration(up+1) * time.Second)
+			if uptime, err := strconv.ParseInt(info["uptime_in_seconds"], 10, 32); err == nil {
+				r.startedAt = startedAt.Add(-time.Duration(uptime+1) * time.Second)
 			}
 		})
 	}
-	asking.Wait()
-	denied, _ := strconv.Atoi(p.sections(ctx, master, "stats")["sync_partial_err"])
-	s.denied = denied > 0
+	wg.Wait()
+	denied, _ := strconv.Atoi(p.queryInfo(ctx, master, "stats")["sync_partial_err"])
+	s.partialSyncDenied = denied > 0
 	return s
 }
 
-// sections returns the fields of these sections of a node's INFO; nil if it does not answer them all.
-func (p prober) sections(ctx context.Context, addr string, names ...string) map[string]string {
+// queryInfo returns the fields of these sections of a node's INFO; nil if it does not answer them all.
+func (p prober) queryInfo(ctx context.Context, addr string, names ...string) map[string]string {
 	var commands [][]string
 	for _, name := range names {
 		commands = append(commands, []string{"INFO", name})
 	}
 	info := make(map[string]string)
-	err := p.visit(ctx, addr, func(c *node.Conn) error {
+	err := p.withConn(ctx, addr, func(c *node.Conn) error {
 		replies, err := c.AskAll(commands...)
 		for i := 0; err == nil && i < len(replies); i++ {
 			err = replies[i].Info(info)
@@ -95,8 +95,8 @@ func (p prober) sections(ctx context.Context, addr string, names ...string) map[
 	return info
 }
 
-// furthest returns old with the offset and keys of the replica that has most of its data.
-func (s survey) furthest(old sample) sample {
+// advanceSample returns old with the offset and keys of the replica that has most of its data.
+func (s restartInfo) advanceSample(old dataSample) dataSample {
 	for _, r := range s.replicas {
 		if r.history.id == old.ID && old.ID != "" && r.offset >= old.Offset {
 			if old.Offset = r.offset; r.keys >= 0 {
@@ -107,46 +107,46 @@ func (s survey) furthest(old sample) sample {
 	return old
 }
 
-// discarded reports whether a replica of the old process may have had data that the new one lacks,
+// mayHaveDiscardedData reports whether a replica of the old process may have had data that the new one lacks,
 // but can no longer tell. A shutdown waits for attached replicas, so after a clean restart none of
 // them is denied a partial resynchronization, unless it was restarted itself.
-func (s survey) discarded(old sample, now history) bool {
-	return s.denied && slices.ContainsFunc(old.Attached, func(name string) bool {
+func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) bool {
+	return s.partialSyncDenied && slices.ContainsFunc(old.Attached, func(name string) bool {
 		return !slices.ContainsFunc(s.replicas, func(r replicaData) bool {
-			continues := now.before != "" && r.history.id == now.id && r.history.before == now.before
-			return r.name == name && (r.history.id == old.ID || continues || r.started.After(old.Time))
+			continues := current.prevID != "" && r.history.id == current.id && r.history.prevID == current.prevID
+			return r.name == name && (r.history.id == old.ID || continues || r.startedAt.After(old.Time))
 		})
 	})
 }
 
-// restarted compares a restarted master with the process before it. An append-only file restores
+// checkRestart compares a restarted master with the process before it. An append-only file restores
 // the data, but not the replication id; then only the number of keys tells whether it is the same.
-func (m *machine) restarted(p proof) {
+func (m *stateMachine) checkRestart(p probeResult) {
 	l := &m.lineage
 	l.Restarts++
-	old := p.survey.furthest(l.Accepted)
-	became := fmt.Sprintf("run id %.8s with %d keys at offset %d became %.8s with %d keys at offset %d",
+	old := p.restart.advanceSample(l.Accepted)
+	detail := fmt.Sprintf("run id %.8s with %d keys at offset %d became %.8s with %d keys at offset %d",
 		old.RunID, old.Keys, old.Offset, p.runID, p.keys, p.offset)
-	until, related := p.history.shares(old.history())
-	loaded := related && p.history.before != "" // it has loaded a snapshot of the old data
-	discarded := !l.Refused && p.history.snapshots && p.survey.discarded(old, p.history)
+	until, related := p.history.commonOffset(old.history())
+	loaded := related && p.history.prevID != "" // it has loaded a snapshot of the old data
+	discarded := !l.Refused && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
 	complete := loaded && until >= old.Offset && !discarded
-	with := "with OLDER data"
+	outcome := "with OLDER data"
 	switch {
 	case p.keys == 0 && old.Keys > 0 && !complete:
-		with = "EMPTY"
+		outcome = "EMPTY"
 	case related && until < old.Offset:
 	case !related && p.keys >= 0 && 2*p.keys < old.Keys:
-		with = "with OTHER data"
-	case !related && p.history.snapshots && old.Backlog && (p.keys > 0 || old.Keys > 0):
-		became += ", from a snapshot that the old process did not write at its end"
+		outcome = "with OTHER data"
+	case !related && p.history.usesSnapshots && old.Backlog && (p.keys > 0 || old.Keys > 0):
+		detail += ", from a snapshot that the old process did not write at its end"
 	case discarded:
-		became += ", and a replica could not continue from there"
+		detail += ", and a replica could not continue from there"
 		if loaded {
 			old.Offset = until + 1
 		}
 	default:
-		m.say(loud, "reboot", "the master %s was restarted: %s", p.addr, became)
+		m.queueLog(levelWarn, "reboot", "the master %s was restarted: %s", p.addr, detail)
 		if l.Refused && complete {
 			m.setBroken("")
 		}
@@ -154,6 +154,6 @@ func (m *machine) restarted(p proof) {
 	}
 	l.Losses++
 	l.Accepted = old // the replicas will forget it, and the same snapshot may be loaded again
-	m.say(loud, "reboot", "the master %s came back %s: %s", p.addr, with, became)
-	m.setBroken(fmt.Sprintf("the data of %s do not continue those that it had before its restart: %s", p.addr, became))
+	m.queueLog(levelWarn, "reboot", "the master %s came back %s: %s", p.addr, outcome, detail)
+	m.setBroken(fmt.Sprintf("the data of %s do not continue those that it had before its restart: %s", p.addr, detail))
 }

@@ -7,50 +7,52 @@ import (
 	"holdfast/config"
 )
 
-func TestVerdictOnARestart(t *testing.T) {
+func TestRestartDataLossDetection(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	snapshot := func(until int64) history { return history{id: "new", before: "old", until: until, snapshots: true} }
-	nothing, appendOnly := history{id: "new", snapshots: true}, history{id: "new"}
-	replica := func(denied bool, h history, offset, keys int64) survey {
-		return survey{[]replicaData{{name: "r", history: h, offset: offset, keys: keys}}, denied}
+	snapshot := func(until int64) replHistory {
+		return replHistory{id: "new", prevID: "old", prevOffset: until, usesSnapshots: true}
 	}
-	old, copied := history{id: "old"}, history{id: "new"}
+	nothing, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
+	replica := func(denied bool, h replHistory, offset, keys int64) restartInfo {
+		return restartInfo{[]replicaData{{name: "r", history: h, offset: offset, keys: keys}}, denied}
+	}
+	old, copied := replHistory{id: "old"}, replHistory{id: "new"}
 	restartedReplica := replica(true, copied, 100, 10)
-	restartedReplica.replicas[0].started = now.Add(time.Second)
+	restartedReplica.replicas[0].startedAt = now.Add(time.Second)
 
 	// The last probe found offset 100.
 	for name, c := range map[string]struct {
 		keysBefore, keys int64
-		history          history
-		survey           survey
+		history          replHistory
+		survey           restartInfo
 		refused          bool
 	}{
 		"clean":                         {10, 10, snapshot(150), replica(false, old, 150, 10), false},
 		"clean, replica continues":      {10, 10, snapshot(150), replica(true, snapshot(150), 170, 10), false},
 		"clean, replica behind":         {10, 10, snapshot(150), replica(true, old, 120, 10), false},
 		"clean, replica restarted":      {10, 10, snapshot(150), restartedReplica, false},
-		"clean, replica unreachable":    {10, 10, snapshot(150), replica(false, history{}, 0, -1), false},
-		"clean, keys deleted":           {10, 0, snapshot(150), survey{}, false},
+		"clean, replica unreachable":    {10, 10, snapshot(150), replica(false, replHistory{}, 0, -1), false},
+		"clean, keys deleted":           {10, 0, snapshot(150), restartInfo{}, false},
 		"append-only":                   {10, 10, appendOnly, replica(true, copied, 0, 10), false},
 		"append-only, keys deleted":     {10, 0, appendOnly, replica(true, old, 150, 0), false},
 		"always empty":                  {0, 0, nothing, replica(true, old, 150, 0), false},
-		"older than the probe":          {10, 10, snapshot(99), survey{}, true},
+		"older than the probe":          {10, 10, snapshot(99), restartInfo{}, true},
 		"older than the replica":        {10, 10, snapshot(150), replica(false, old, 151, 10), true},
 		"replica has copied it":         {10, 10, snapshot(150), replica(true, copied, 150, 10), true},
-		"unreachable replica is denied": {10, 10, snapshot(150), replica(true, history{}, 0, -1), true},
-		"snapshot without an id":        {10, 10, nothing, survey{}, true},
+		"unreachable replica is denied": {10, 10, snapshot(150), replica(true, replHistory{}, 0, -1), true},
+		"snapshot without an id":        {10, 10, nothing, restartInfo{}, true},
 		"empty, written since":          {0, 0, nothing, replica(false, old, 150, 1), true},
 		"empty, replica has copied it":  {0, 0, nothing, replica(true, copied, 0, 0), true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine("mymaster", rules{lineage: config.LineageRequire}, now)
-			m.checkLineage(proof{addr: "a", asked: now, runID: "1", offset: 100, keys: c.keysBefore,
-				history: history{id: "old", backlog: true}, replicas: []fed{{addr: "r", stage: "online"}}})
-			p := proof{addr: "a", runID: "2", keys: c.keys, history: c.history, survey: c.survey}
+			m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, now)
+			m.checkLineage(probeResult{addr: "a", startedAt: now, runID: "1", offset: 100, keys: c.keysBefore,
+				history: replHistory{id: "old", hasBacklog: true}, replicas: []connectedReplica{{addr: "r", state: "online"}}})
+			p := probeResult{addr: "a", runID: "2", keys: c.keys, history: c.history, restart: c.survey}
 			if m.checkLineage(p); m.lineage.Refused != c.refused {
-				t.Fatalf("refused: %v; %v", m.lineage.Refused, m.notes)
+				t.Fatalf("refused: %v; %v", m.lineage.Refused, m.logQueue)
 			}
-			p.runID, p.survey = "3", survey{}
+			p.runID, p.restart = "3", restartInfo{}
 			if m.checkLineage(p); c.refused && !m.lineage.Refused {
 				t.Error("the same data are accepted after another restart")
 			}
@@ -59,15 +61,15 @@ func TestVerdictOnARestart(t *testing.T) {
 }
 
 func TestRestartAtAnotherAddress(t *testing.T) {
-	m := newMachine("mymaster", rules{lineage: config.LineageRequire}, time.Now())
-	for _, p := range []proof{
-		{addr: "192.0.2.1:6379", runID: "1", offset: 100, history: history{id: "old"}},
-		{addr: "192.0.2.2:6379", runID: "2", offset: 50, history: history{id: "new", before: "old", until: 50}},
+	m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, time.Now())
+	for _, p := range []probeResult{
+		{addr: "192.0.2.1:6379", runID: "1", offset: 100, history: replHistory{id: "old"}},
+		{addr: "192.0.2.2:6379", runID: "2", offset: 50, history: replHistory{id: "new", prevID: "old", prevOffset: 50}},
 	} {
-		m.addr, m.witnesses["s"] = p.addr, &witness{report: report{addr: p.addr, announced: "redis-0:6379"}}
+		m.addr, m.sentinels["s"] = p.addr, &sentinelState{report: report{addr: p.addr, announced: "redis-0:6379"}}
 		m.checkLineage(p)
 	}
 	if !m.lineage.Refused {
-		t.Errorf("taken for a failover: %v", m.notes)
+		t.Errorf("taken for a failover: %v", m.logQueue)
 	}
 }

@@ -106,12 +106,12 @@ type Abandoned struct {
 
 // MasterStats describes one master.
 type MasterStats struct {
-	View   View
-	Reason string    // for the present state; View.Reason is the one with which it began
-	taken  time.Time // when this snapshot was made
+	View    View
+	Reason  string    // for the present state; View.Reason is the one with which it began
+	takenAt time.Time // when this snapshot was made
 
-	strangers map[string]bool // addresses of the Sentinels of another group
-	lineage   Lineage
+	foreign map[string]bool // addresses of the Sentinels of another group
+	lineage Lineage
 
 	Refused      bool      // it is not served because of failover.lineage: require
 	Unserved     time.Time // since when it is not served, in whatever state; zero: it is served
@@ -154,73 +154,73 @@ type MasterStats struct {
 	Disbelieved   map[string]uint64 // reports by reason
 }
 
-// counts holds the counters of MasterStats.
-type counts struct {
+// counters holds the counters of MasterStats.
+type counters struct {
 	Views, Moves, Interruptions, Doubts uint64
-	Demotions, Undemoted                uint64
-	Moving                              durations.Counts
-	Probes                              [len(verdictNames)]uint64
-	Events, Disbelieved                 map[string]uint64
+	Demotions, FailedDemotions          uint64
+	MoveDurations                       durations.Counts
+	Probes                              [len(probeStatusNames)]uint64
+	Events, RejectedReports             map[string]uint64
 }
 
-// mostEventKinds bounds the number of metric labels that a Sentinel can cause.
-const mostEventKinds = 128
+// maxEventKinds bounds the number of metric labels that a Sentinel can cause.
+const maxEventKinds = 128
 
 // countEvent counts an event by its channel.
-func (m *machine) countEvent(kind string) {
-	if _, ok := m.counts.Events[kind]; !ok && len(m.counts.Events) >= mostEventKinds {
+func (m *stateMachine) countEvent(kind string) {
+	if _, ok := m.counts.Events[kind]; !ok && len(m.counts.Events) >= maxEventKinds {
 		kind = "other"
 	}
 	m.counts.Events[kind]++
 }
 
 // stats returns a copy of what the machine knows.
-func (m *machine) stats() *MasterStats {
-	b := m.tally()
+func (m *stateMachine) stats() *MasterStats {
+	t := m.tallySentinels()
 	s := &MasterStats{
-		View: m.view, Reason: m.reason, taken: m.now, Abandoned: m.abandoned,
-		strangers:      maps.Clone(m.strangers),
+		View: m.view, Reason: m.reason, takenAt: m.now, Abandoned: m.abandoned,
+		foreign:        maps.Clone(m.foreign),
 		lineage:        m.lineage,
 		Refused:        m.lineage.Refused && m.addr != "",
-		LoginRefused:   m.proofs[m.addr].refused,
-		DownAfter:      m.patience(),
-		KnownSentinels: b.known, SightedSentinels: len(b.sighted), NeededSentinels: b.quorum,
-		CutOff:           m.cutOff(b),
+		LoginRefused:   m.probes[m.addr].loginRefused,
+		DownAfter:      m.downAfter(),
+		KnownSentinels: t.known, SightedSentinels: len(t.reachable), NeededSentinels: t.quorum,
+		CutOff:           m.partitionReason(t),
 		AttachedReplicas: m.replicas.attached,
-		LastProbe:        m.proofs[m.addr].why,
-		Reached:          m.reached,
-		Suspected:        m.pressed,
-		Replicas:         m.following(),
+		LastProbe:        m.probes[m.addr].reason,
+		Reached:          m.lastReplyAt,
+		Suspected:        m.suspectedAt,
+		Replicas:         m.currentReplicas(),
 		Failovers:        slices.Clone(m.history),
-		Views:            m.counts.Views, Moves: m.counts.Moves, Moving: m.counts.Moving, Interruptions: m.counts.Interruptions,
+		Views:            m.counts.Views, Moves: m.counts.Moves, Moving: m.counts.MoveDurations, Interruptions: m.counts.Interruptions,
 		Reboots: m.lineage.Restarts, Losses: m.lineage.Losses, Doubts: m.counts.Doubts,
-		Demotions: m.counts.Demotions, Undemoted: m.counts.Undemoted,
+		Demotions: m.counts.Demotions, Undemoted: m.counts.FailedDemotions,
 		Severed: m.lineage.Breaks, LostBytes: m.lineage.LostBytes, Troubles: m.troubles(),
 		Probes:      make(map[string]uint64),
 		Events:      maps.Clone(m.counts.Events),
-		Disbelieved: maps.Clone(m.counts.Disbelieved),
+		Disbelieved: maps.Clone(m.counts.RejectedReports),
 	}
-	if m.met.addr == m.addr {
-		s.Offset, s.Keys, s.LastProof = m.met.offset, m.met.keys, m.met.heard
+	if m.verified.addr == m.addr {
+		s.Offset, s.Keys, s.LastProof = m.verified.offset, m.verified.keys, m.verified.finishedAt
 	}
-	if p := m.proofs[m.addr]; p.verdict == isMaster || p.verdict == isLocked {
-		s.Affirmed = p.asked
+	if p := m.probes[m.addr]; p.status == statusMaster || p.status == statusAuthRequired {
+		s.Affirmed = p.startedAt
 	}
 	if m.view.State != Serving {
-		s.Unserved = m.born
-		if m.episode.active {
-			s.Unserved = m.episode.Began
+		s.Unserved = m.createdAt
+		if m.outage.active {
+			s.Unserved = m.outage.Began
 		}
 	}
-	if f := m.fence(); f != nil {
+	if f := m.activeFence(); f != nil {
 		s.Candidate = f.candidate
 	}
 	for v, n := range m.counts.Probes {
-		if verdict(v) != unasked {
-			s.Probes[verdict(v).String()] = n
+		if probeStatus(v) != statusUnprobed {
+			s.Probes[probeStatus(v).String()] = n
 		}
 	}
-	m.view.known.Store(s)
+	m.view.stats.Store(s)
 	return s
 }
 
@@ -231,34 +231,34 @@ type Trouble struct {
 	Text  string
 }
 
-// patience returns how long it takes until every Sentinel has noticed that a master is dead.
-func (m *machine) patience() (longest time.Duration) {
-	for addr, w := range m.witnesses {
-		if !m.strangers[addr] {
-			longest = max(longest, w.report.patience)
+// downAfter returns how long it takes until every Sentinel has noticed that a master is dead.
+func (m *stateMachine) downAfter() (longest time.Duration) {
+	for addr, w := range m.sentinels {
+		if !m.foreign[addr] {
+			longest = max(longest, w.report.downAfter)
 		}
 	}
 	return longest
 }
 
 // troubles returns the present problems. They are also logged.
-func (m *machine) troubles() (all []Trouble) {
-	for _, addr := range slices.Sorted(maps.Keys(m.witnesses)) {
-		w := m.witnesses[addr]
-		if m.strangers[addr] && m.conflict == "" {
-			all = append(all, Trouble{"sentinel-stranger", addr, m.estranged(w)})
-		} else if w.report.epoch > m.epoch && w.report.addr != m.addr && m.inSight(w.report) && m.unheeded(w) {
-			all = append(all, Trouble{"sentinel-stranger", addr, m.ignored(w)})
+func (m *stateMachine) troubles() (all []Trouble) {
+	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
+		w := m.sentinels[addr]
+		if m.foreign[addr] && m.conflict == "" {
+			all = append(all, Trouble{"sentinel-stranger", addr, m.foreignMessage(w)})
+		} else if w.report.epoch > m.epoch && w.report.addr != m.addr && m.isRecent(w.report) && m.isEpochIgnored(w) {
+			all = append(all, Trouble{"sentinel-stranger", addr, m.ignoredEpochMessage(w)})
 		}
-		for _, twin := range m.twins(w) {
+		for _, twin := range m.clonesOf(w) {
 			if w.addr < twin.addr {
-				all = append(all, Trouble{"sentinel-twins", addr, twinned(w, twin)})
+				all = append(all, Trouble{"sentinel-twins", addr, cloneMessage(w, twin)})
 			}
 		}
 	}
-	for _, old := range slices.Sorted(maps.Keys(m.left)) {
-		if d := m.left[old]; d.objection != "" && !d.demoted {
-			all = append(all, Trouble{"old-master-diverged", old, d.objection})
+	for _, old := range slices.Sorted(maps.Keys(m.oldMasters)) {
+		if d := m.oldMasters[old]; d.skipReason != "" && !d.seenAsReplica {
+			all = append(all, Trouble{"old-master-diverged", old, d.skipReason})
 		}
 	}
 	if m.lineage.Broken != "" {
@@ -269,16 +269,16 @@ func (m *machine) troubles() (all []Trouble) {
 
 // stats returns what the watcher's two goroutines have published.
 func (w *watcher) stats() SentinelStats {
-	a, h := w.asked.Load(), w.heard.Load()
+	a, h := w.pollState.Load(), w.subscription.Load()
 	s := SentinelStats{
-		Address: w.addr, ID: a.id, Configured: w.given,
-		Connected: a.connected, Subscribed: w.hears(), Since: a.since,
-		LastHeard: a.heard, Tilt: a.tilt, Error: a.err, EventError: h.err,
+		Address: w.addr, ID: a.id, Configured: w.configured,
+		Connected: a.connected, Subscribed: w.receivesEvents(), Since: a.since,
+		LastHeard: a.repliedAt, Tilt: a.tilt, Error: a.err, EventError: h.err,
 		ErrorCount: a.failures + h.failures, Polls: a.polls, Events: h.events,
 		Masters: a.masters,
 	}
-	if h.last.After(s.LastHeard) {
-		s.LastHeard = h.last
+	if h.lastEventAt.After(s.LastHeard) {
+		s.LastHeard = h.lastEventAt
 	}
 	s.fillDeprecated()
 	return s
@@ -287,8 +287,8 @@ func (w *watcher) stats() SentinelStats {
 // publicReport converts a report for Stats.
 func publicReport(name string, r report) Report {
 	return Report{
-		Name: name, Known: !r.unknown, Address: r.addr, Announced: r.announced, Own: r.own, Epoch: r.epoch,
-		Flags: r.flags, Stage: r.stage, Quorum: r.quorum,
-		Alone: r.alone, Apart: r.apart, Replicas: r.replicas,
+		Name: name, Known: !r.unknownMaster, Address: r.addr, Announced: r.announced, Own: r.isOwnListener, Epoch: r.epoch,
+		Flags: r.flags, Stage: r.failoverState, Quorum: r.quorum,
+		Alone: r.noPeers, Apart: r.downPeers, Replicas: r.replicas,
 	}
 }

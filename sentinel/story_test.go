@@ -17,7 +17,7 @@ import (
 	"holdfast/internal/transcript"
 )
 
-// TestStories plays testdata/*.txt. A story is a machine among Sentinels and
+// TestScenarios plays testdata/*.txt. A story is a machine among Sentinels and
 // nodes whose words and moments are written down; what it does stands indented
 // below the line that led to it. Rewrite with -update, and read the diff.
 //
@@ -45,76 +45,76 @@ import (
 //	T rest                      time passes
 //	T stopped until U           this process stands still
 //	T history                   tells the failovers so far
-func TestStories(t *testing.T) {
+func TestScenarios(t *testing.T) {
 	suite.BasicOnly(t)
-	transcript.Play(t, func(t *testing.T, story string) string { return newStory(t).play(story) })
+	transcript.Play(t, func(t *testing.T, story string) string { return newScenario(t).play(story) })
 }
 
 const latency = time.Millisecond
 
-// story is the world around one machine.
-type story struct {
-	t         *testing.T
-	rules     rules
-	m         *machine // made with the first line that has a time
-	start     time.Time
-	now       time.Time
-	out       strings.Builder
-	sentinels []*actor
-	nodes     map[string]proof // by address: what they say; verdict unasked: nothing yet
-	hosts     map[string]netip.Addr
-	book      *book
-	asking    *proof   // the probe under way
-	telling   *demoted // the demotion under way, and when it is done
-	toldAt    time.Time
-	probed    string // whom the last one asked
-	seq       uint64 // of the View last told
-	told      map[string]bool
-	alerts    bool // are told, too
-	alert     bool // the last one
-	short     bool // whether that is short
+// scenario is the world around one machine.
+type scenario struct {
+	t              *testing.T
+	opts           options
+	m              *stateMachine // made with the first line that has a time
+	start          time.Time
+	now            time.Time
+	out            strings.Builder
+	sentinels      []*fakeSentinel
+	nodes          map[string]probeResult // by address: what they say; verdict unasked: nothing yet
+	hosts          map[string]netip.Addr
+	resolver       *addrResolver
+	probing        *probeResult    // the probe under way
+	demoting       *demotionResult // the demotion under way, and when it is done
+	demotionDoneAt time.Time
+	lastProbed     string // whom the last one asked
+	seq            uint64 // of the View last told
+	logged         map[string]bool
+	printAlerts    bool // are told, too
+	alert          bool // the last one
+	short          bool // whether that is short
 }
 
-// actor is a Sentinel.
-type actor struct {
+// fakeSentinel is a Sentinel.
+type fakeSentinel struct {
 	member
-	report report // what it answers, zero before it is told
-	gone   bool
-	next   time.Time // when it is polled
+	report     report // what it answers, zero before it is told
+	down       bool
+	nextPollAt time.Time // when it is polled
 }
 
-func newStory(t *testing.T) *story {
-	s := &story{
+func newScenario(t *testing.T) *scenario {
+	s := &scenario{
 		t: t, start: time.Unix(1e9, 0), now: time.Unix(1e9, 0),
-		rules: rules{
+		opts: options{
 			release: config.Confirmed, fenceTimeout: 5 * time.Second,
 			pollInterval: time.Second, timeout: time.Second,
 		},
-		nodes: make(map[string]proof), hosts: make(map[string]netip.Addr), told: make(map[string]bool),
+		nodes: make(map[string]probeResult), hosts: make(map[string]netip.Addr), logged: make(map[string]bool),
 	}
-	s.book = newBook(nil, func(_ context.Context, host string) ([]netip.Addr, error) {
+	s.resolver = newAddrResolver(nil, func(_ context.Context, host string) ([]netip.Addr, error) {
 		return []netip.Addr{s.hosts[host]}, nil
 	})
 	return s
 }
 
-// node is the address of A, B, ... or of a host name.
-func (s *story) node(word string) string {
+// nodeAddr is the address of A, B, ... or of a host name.
+func (s *scenario) nodeAddr(word string) string {
 	if len(word) == 1 {
 		return fmt.Sprintf("10.0.0.%d:6379", word[0]-'A'+1)
 	}
-	return s.book.known(word, "6379")
+	return s.resolver.resolveCached(word, "6379")
 }
 
-// plain puts the letters back.
-func (s *story) plain(text string) string {
+// abbreviate puts the letters back.
+func (s *scenario) abbreviate(text string) string {
 	for c := 'A'; c <= 'F'; c++ {
-		text = strings.ReplaceAll(text, s.node(string(c)), string(c))
+		text = strings.ReplaceAll(text, s.nodeAddr(string(c)), string(c))
 	}
 	return text
 }
 
-func (s *story) play(text string) string {
+func (s *scenario) play(text string) string {
 	comment := "" // stands before the next command, and after what happens until then
 	for _, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 		if strings.HasPrefix(line, "    ") {
@@ -128,92 +128,92 @@ func (s *story) play(text string) string {
 		ms, err := strconv.Atoi(words[0])
 		if err == nil {
 			if s.m == nil {
-				s.m = newMachine("mymaster", s.rules, s.now)
+				s.m = newStateMachine("mymaster", s.opts, s.now)
 				s.seq = s.m.view.Seq
 			}
-			s.until(s.start.Add(time.Duration(ms) * time.Millisecond))
+			s.advanceTo(s.start.Add(time.Duration(ms) * time.Millisecond))
 			words = words[1:]
 		}
 		fmt.Fprintf(&s.out, "%s%s\n", comment, line)
 		comment = ""
-		s.do(words)
+		s.runCommand(words)
 		if s.m != nil {
-			s.settle()
+			s.applyOutputs()
 		}
 	}
 	return s.out.String() + comment
 }
 
-// do takes one command.
-func (s *story) do(words []string) {
+// runCommand takes one command.
+func (s *scenario) runCommand(words []string) {
 	switch {
 	case words[0] == "set":
-		s.set(words[1:])
+		s.setOption(words[1:])
 	case words[0] == "host":
-		s.hosts[words[1]] = netip.MustParseAddrPort(s.node(words[2])).Addr()
-		if _, err := s.book.resolve(context.Background(), words[1], "6379"); err != nil {
+		s.hosts[words[1]] = netip.MustParseAddrPort(s.nodeAddr(words[2])).Addr()
+		if _, err := s.resolver.resolveMaster(context.Background(), words[1], "6379"); err != nil {
 			s.t.Fatal(err)
 		}
 	case words[0] == "watch":
 		var members []member
-		given := true
+		configured := true
 		for _, id := range words[1:] {
 			if id == "found" {
-				given = false
+				configured = false
 				continue
 			}
 			if s.sentinel(id) == nil {
-				s.sentinels = append(s.sentinels, &actor{member: member{addr: id}})
+				s.sentinels = append(s.sentinels, &fakeSentinel{member: member{addr: id}})
 			}
-			members = append(members, member{addr: id, given: given})
+			members = append(members, member{addr: id, configured: configured})
 		}
-		s.m.enlist(s.now, members)
+		s.m.setMembers(s.now, members)
 	case words[0] == "doubt":
-		s.m.doubt(s.now, s.m.view.Seq)
+		s.m.handleDoubt(s.now, s.m.view.Seq)
 	case words[0] == "order":
-		o := order{}
+		o := manualFence{}
 		if words[1] != "over" {
 			ms, _ := strconv.Atoi(words[len(words)-1])
-			o = order{addr: s.m.addr, ends: s.start.Add(time.Duration(ms) * time.Millisecond), alert: words[1] == "alert"}
+			o = manualFence{addr: s.m.addr, deadline: s.start.Add(time.Duration(ms) * time.Millisecond), alertOnly: words[1] == "alert"}
 		}
-		s.m.obey(s.now, o)
+		s.m.setManualFence(s.now, o)
 	case words[0] == "history":
-		s.history()
+		s.printHistory()
 	case words[0] == "rest":
 	case words[0] == "stopped": // this process, until ...
 		ms, _ := strconv.Atoi(words[2])
-		s.now, s.asking = s.start.Add(time.Duration(ms)*time.Millisecond), nil
+		s.now, s.probing = s.start.Add(time.Duration(ms)*time.Millisecond), nil
 		for _, a := range s.sentinels {
-			a.next = s.now.Add(2 * latency)
+			a.nextPollAt = s.now.Add(2 * latency)
 		}
 		s.m.tick(s.now)
 	case words[0][0] == 's':
-		s.tell(words)
+		s.runSentinelCommand(words)
 	default:
-		s.nodes[s.node(words[0])] = s.says(words[1:])
+		s.nodes[s.nodeAddr(words[0])] = s.parseProbeResult(words[1:])
 	}
 }
 
-func (s *story) set(words []string) {
+func (s *scenario) setOption(words []string) {
 	switch words[0] {
 	case "release":
-		s.rules.release = config.Release(words[1])
+		s.opts.release = config.Release(words[1])
 	case "fence_timeout":
-		s.rules.fenceTimeout, _ = time.ParseDuration(words[1])
+		s.opts.fenceTimeout, _ = time.ParseDuration(words[1])
 	case "lineage":
-		s.rules.lineage = config.Lineage(words[1])
+		s.opts.lineage = config.Lineage(words[1])
 	case "demote_old_master":
-		s.rules.demote = true
+		s.opts.demoteOldMaster = true
 	case "require_quorum":
-		s.rules.requireQuorum = true
+		s.opts.requireQuorum = true
 	case "alerts":
-		s.alerts = true
+		s.printAlerts = true
 	default:
 		s.t.Fatalf("set what? %q", words)
 	}
 }
 
-func (s *story) sentinel(id string) *actor {
+func (s *scenario) sentinel(id string) *fakeSentinel {
 	for _, a := range s.sentinels {
 		if a.addr == id {
 			return a
@@ -222,8 +222,8 @@ func (s *story) sentinel(id string) *actor {
 	return nil
 }
 
-// tell changes what Sentinels say, or lets one publish an event.
-func (s *story) tell(words []string) {
+// runSentinelCommand changes what Sentinels say, or lets one publish an event.
+func (s *scenario) runSentinelCommand(words []string) {
 	verb := slices.IndexFunc(words, func(w string) bool { return s.sentinel(w) == nil })
 	if verb < 0 {
 		s.t.Fatalf("what of %q?", words)
@@ -232,25 +232,25 @@ func (s *story) tell(words []string) {
 		a := s.sentinel(id)
 		switch words[verb] {
 		case "gone":
-			a.gone = true
+			a.down = true
 		case "unaware":
-			a.gone, a.report = false, report{unknown: true}
+			a.down, a.report = false, report{unknownMaster: true}
 		case "event":
-			s.m.hear(s.now, s.event(id, words[verb+1:]))
+			s.m.handleEvent(s.now, s.buildEvent(id, words[verb+1:]))
 			continue
 		case "names":
-			a.gone, a.report = false, s.answer(words[verb+1:])
+			a.down, a.report = false, s.parseReport(words[verb+1:])
 		default:
 			s.t.Fatalf("a Sentinel does not know how to %q", words[verb])
 		}
-		if a.next.IsZero() {
-			a.next = s.now
+		if a.nextPollAt.IsZero() {
+			a.nextPollAt = s.now
 		}
 	}
 }
 
-// until lets time pass and everything happen that is due on the way.
-func (s *story) until(end time.Time) {
+// advanceTo lets time pass and everything happen that is due on the way.
+func (s *scenario) advanceTo(end time.Time) {
 	for {
 		due := end
 		sooner := func(t time.Time) {
@@ -258,157 +258,157 @@ func (s *story) until(end time.Time) {
 				due = t
 			}
 		}
-		sooner(s.m.next())
+		sooner(s.m.nextTick())
 		for _, a := range s.sentinels {
-			sooner(a.next)
+			sooner(a.nextPollAt)
 		}
-		if s.telling != nil {
-			sooner(s.toldAt)
-		} else if d, at := s.m.demotion(); d.old != "" {
+		if s.demoting != nil {
+			sooner(s.demotionDoneAt)
+		} else if d, at := s.m.nextDemotion(); d.oldMaster != "" {
 			sooner(at)
 		}
-		if s.asking != nil {
-			sooner(s.asking.heard)
-		} else if addr, at := s.m.probe(); addr != "" {
+		if s.probing != nil {
+			sooner(s.probing.finishedAt)
+		} else if addr, at := s.m.nextProbe(); addr != "" {
 			sooner(at)
 		}
 		if due.After(s.now) {
 			s.now = due
 		}
-		s.happen()
-		s.settle()
+		s.runDueEvents()
+		s.applyOutputs()
 		if !due.Before(end) {
 			return
 		}
 	}
 }
 
-// happen is everything that is due now.
-func (s *story) happen() {
+// runDueEvents is everything that is due now.
+func (s *scenario) runDueEvents() {
 	s.m.tick(s.now)
 	for _, a := range s.sentinels {
-		if a.next.IsZero() || a.next.After(s.now) {
+		if a.nextPollAt.IsZero() || a.nextPollAt.After(s.now) {
 			continue
 		}
-		a.next = s.now.Add(s.rules.pollInterval)
-		if a.gone {
-			s.m.miss(s.now, a.addr, s.now.Add(-latency))
-			s.settle()
+		a.nextPollAt = s.now.Add(s.opts.pollInterval)
+		if a.down {
+			s.m.handleMissedPoll(s.now, a.addr, s.now.Add(-latency))
+			s.applyOutputs()
 			continue
 		}
 		r := a.report
 		if r.peers == nil {
-			r.peers = s.acquainted(a)
+			r.peers = s.defaultPeers(a)
 		}
-		r.via, r.id, r.run, r.asked, r.heard = a.addr, cmp.Or(r.id, a.addr), "run of "+a.addr, s.now.Add(-latency), s.now
-		s.m.report(s.now, r)
-		s.settle()
+		r.via, r.id, r.runID, r.startedAt, r.receivedAt = a.addr, cmp.Or(r.id, a.addr), "run of "+a.addr, s.now.Add(-latency), s.now
+		s.m.handleReport(s.now, r)
+		s.applyOutputs()
 	}
-	if s.telling != nil && !s.toldAt.After(s.now) {
-		out := *s.telling
-		s.telling = nil
-		s.m.told(s.now, out)
+	if s.demoting != nil && !s.demotionDoneAt.After(s.now) {
+		out := *s.demoting
+		s.demoting = nil
+		s.m.handleDemotion(s.now, out)
 	}
-	if s.asking != nil && !s.asking.heard.After(s.now) {
-		p := *s.asking
-		s.asking = nil
-		s.m.prove(s.now, p)
+	if s.probing != nil && !s.probing.finishedAt.After(s.now) {
+		p := *s.probing
+		s.probing = nil
+		s.m.handleProbe(s.now, p)
 	}
 }
 
-// acquainted are the others whom a Sentinel knows if nothing else is said: all that
+// defaultPeers are the others whom a Sentinel knows if nothing else is said: all that
 // have been heard of but the strangers.
-func (s *story) acquainted(with *actor) (peers []member) {
+func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
 	for _, a := range s.sentinels {
-		if a != with && !a.next.IsZero() && (a.report.peers == nil || len(a.report.peers) > 0) {
+		if a != with && !a.nextPollAt.IsZero() && (a.report.peers == nil || len(a.report.peers) > 0) {
 			peers = append(peers, member{addr: a.addr, id: a.addr})
 		}
 	}
 	return peers
 }
 
-// settle does what the machine wants and tells what came of it.
-func (s *story) settle() {
-	if s.m.poll() {
+// applyOutputs does what the machine wants and tells what came of it.
+func (s *scenario) applyOutputs() {
+	if s.m.takePollRequest() {
 		for _, a := range s.sentinels {
-			if !a.next.IsZero() && a.next.After(s.now.Add(2*latency)) {
-				a.next = s.now.Add(2 * latency)
+			if !a.nextPollAt.IsZero() && a.nextPollAt.After(s.now.Add(2*latency)) {
+				a.nextPollAt = s.now.Add(2 * latency)
 			}
 		}
 	}
-	addr, at := s.m.probe()
-	if s.asking != nil && s.asking.addr != addr {
-		s.asking = nil // called off
+	addr, at := s.m.nextProbe()
+	if s.probing != nil && s.probing.addr != addr {
+		s.probing = nil // called off
 	}
-	if addr != "" && s.asking == nil && !at.After(s.now) {
-		s.ask(addr)
+	if addr != "" && s.probing == nil && !at.After(s.now) {
+		s.startProbe(addr)
 	}
-	if d, at := s.m.demotion(); d.old != "" && s.telling == nil && !at.After(s.now) {
-		s.demote(d)
+	if d, at := s.m.nextDemotion(); d.oldMaster != "" && s.demoting == nil && !at.After(s.now) {
+		s.startDemotion(d)
 	}
-	if on := !s.m.alertEnds().IsZero(); s.alerts && on != s.alert {
+	if on := !s.m.alertDeadline().IsZero(); s.printAlerts && on != s.alert {
 		s.alert = on
-		s.line("alert %v", on)
+		s.printf("alert %v", on)
 	}
-	if short := !s.m.shortAlertEnds().IsZero(); s.alerts && short != s.short {
+	if short := !s.m.shortAlertDeadline().IsZero(); s.printAlerts && short != s.short {
 		s.short = short
-		s.line("short %v", short)
+		s.printf("short %v", short)
 	}
 	if v := s.m.view; v.Seq != s.seq {
 		s.seq = v.Seq
-		s.line("%s %s epoch %d: %s", v.State, v.Master, v.Epoch, v.Reason)
+		s.printf("%s %s epoch %d: %s", v.State, v.Master, v.Epoch, v.Reason)
 	}
-	for _, n := range s.m.notes {
-		if !s.told[n.text] {
-			s.told[n.text] = true
-			s.line("(%s)", n.text)
+	for _, n := range s.m.logQueue {
+		if !s.logged[n.text] {
+			s.logged[n.text] = true
+			s.printf("(%s)", n.text)
 		}
 	}
-	s.m.notes = nil
+	s.m.logQueue = nil
 }
 
-// demote tells an old master what it is.
-func (s *story) demote(d demotion) {
-	out := demoted{demotion: d}
-	switch p := s.nodes[d.old]; p.verdict {
-	case isMaster:
-		if out.objection = d.objection(p, s.nodes[d.by]); out.objection != "" {
+// startDemotion tells an old master what it is.
+func (s *scenario) startDemotion(d demotion) {
+	out := demotionResult{demotion: d}
+	switch p := s.nodes[d.oldMaster]; p.status {
+	case statusMaster:
+		if out.skipReason = d.unsafeReason(p, s.nodes[d.newMaster]); out.skipReason != "" {
 			break
 		}
-		out.told = true
-		p.verdict, p.why = isReplica, "says replica"
-		s.nodes[d.old] = p
-	case isReplica:
+		out.demoted = true
+		p.status, p.reason = statusReplica, "says replica"
+		s.nodes[d.oldMaster] = p
+	case statusReplica:
 	default:
-		out.err = errors.New(p.why)
+		out.err = errors.New(p.reason)
 	}
-	s.telling, s.toldAt = &out, s.now.Add(latency)
-	s.line("tells %s to be a replica of %s", d.old, d.of)
+	s.demoting, s.demotionDoneAt = &out, s.now.Add(latency)
+	s.printf("tells %s to be a replica of %s", d.oldMaster, d.announcedMaster)
 }
 
-// ask starts a probe.
-func (s *story) ask(addr string) {
+// startProbe starts a probe.
+func (s *scenario) startProbe(addr string) {
 	p := s.nodes[addr]
-	if p.verdict == unasked {
-		p.verdict, p.why = isGone, "connection refused"
+	if p.status == statusUnprobed {
+		p.status, p.reason = statusConnFailed, "connection refused"
 	}
-	p.addr, p.asked, p.heard = addr, s.now, s.now.Add(latency)
-	p.why = addr + " " + p.why
-	if p.verdict == isSilent {
-		p.heard = s.now.Add(s.rules.timeout)
+	p.addr, p.startedAt, p.finishedAt = addr, s.now, s.now.Add(latency)
+	p.reason = addr + " " + p.reason
+	if p.status == statusTimeout {
+		p.finishedAt = s.now.Add(s.opts.timeout)
 	}
-	s.asking = &p
-	if s.probed != addr {
-		s.probed = addr
-		s.line("asks %s for its role", addr)
+	s.probing = &p
+	if s.lastProbed != addr {
+		s.lastProbed = addr
+		s.printf("asks %s for its role", addr)
 	}
 }
 
-func (s *story) line(format string, args ...any) {
-	fmt.Fprintf(&s.out, "    %d %s\n", s.now.Sub(s.start).Milliseconds(), s.plain(fmt.Sprintf(format, args...)))
+func (s *scenario) printf(format string, args ...any) {
+	fmt.Fprintf(&s.out, "    %d %s\n", s.now.Sub(s.start).Milliseconds(), s.abbreviate(fmt.Sprintf(format, args...)))
 }
 
-func (s *story) history() {
+func (s *scenario) printHistory() {
 	for _, f := range s.m.history {
 		since := func(t time.Time) string {
 			if t.IsZero() {
@@ -417,7 +417,7 @@ func (s *story) history() {
 			return strconv.FormatInt(t.Sub(f.Began).Milliseconds(), 10)
 		}
 		fmt.Fprintf(&s.out, "    %s to %s epoch %d: doubted %s fenced %s selected %s promoted %s switched %s served %s\n",
-			s.plain(f.From), s.plain(f.To), f.Epoch, since(f.Doubted), since(f.Fenced), since(f.Selected),
+			s.abbreviate(f.From), s.abbreviate(f.To), f.Epoch, since(f.Doubted), since(f.Fenced), since(f.Selected),
 			since(f.Promoted), since(f.Switched), since(f.Served))
 	}
 }

@@ -16,12 +16,12 @@ import (
 
 // Time limits of the steps.
 const (
-	drainTime  = 2 * time.Second // for the answers in flight
-	offsetTime = 2 * time.Second // for the replicas to receive everything
-	askTime    = time.Second     // for one question to a node or a Sentinel
-	handTime   = 5 * time.Second // to restore a setting on a server
-	askAgain   = 100 * time.Millisecond
-	smallLag   = 64 << 20 // bytes that a replica may lack before the fence
+	drainTimeout           = 2 * time.Second // for the answers in flight
+	catchUpReplicasTimeout = 2 * time.Second // for the replicas to receive everything
+	queryTimeout           = time.Second     // for one question to a node or a Sentinel
+	restoreTimeout         = 5 * time.Second // to restore a setting on a server
+	retryInterval          = 100 * time.Millisecond
+	maxSwitchoverLag       = 64 << 20 // bytes that a replica may lack before the fence
 )
 
 // Switchover is a planned failover. Drain and Say are called on the goroutine that
@@ -42,19 +42,19 @@ type Switchover struct {
 // switchover is a running Switchover.
 type switchover struct {
 	Switchover
-	g      *Group
-	t      *Tracker
-	p      prober
-	began  time.Time
-	old    *View      // the View that served
-	master position   // the old master
-	heirs  []position // the replicas that Sentinel may choose
-	heir   string     // the one that it should choose; "": any
-	acked  int64      // the offset that all heirs had before the failover
-	via    string     // the Sentinel that will start the failover
-	undo   []func()   // called in reverse order
-	saved  bool       // holdfast has demoted the old master, which wrote its configuration file
-	fenced time.Time  // when commands began to wait
+	g             *Group
+	t             *Tracker
+	p             prober
+	startedAt     time.Time
+	oldView       *View              // the View that served
+	master        replicationState   // the old master
+	candidates    []replicationState // the replicas that Sentinel may choose
+	target        string             // the one that it should choose; "": any
+	ackedOffset   int64              // the offset that all heirs had before the failover
+	via           string             // the Sentinel that will start the failover
+	undo          []func()           // called in reverse order
+	demotionSaved bool               // holdfast has demoted the old master, which wrote its configuration file
+	fencedAt      time.Time          // when commands began to wait
 }
 
 // Switchover runs a planned failover. It returns nil when another master is served or, with
@@ -66,20 +66,20 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	if t == nil {
 		return fmt.Errorf("no listener is for a master named %q; there are: %s", o.Master, strings.Join(g.names, ", "))
 	}
-	if !t.switching.TryLock() {
+	if !t.switchoverMu.TryLock() {
 		return errors.New("another switchover of this master, or a reload, is under way")
 	}
-	defer t.switching.Unlock()
+	defer t.switchoverMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	s := &switchover{Switchover: o, g: g, t: t, p: t.prober, began: time.Now()}
-	s.p.timeout = askTime
-	defer s.putBack()
+	s := &switchover{Switchover: o, g: g, t: t, p: t.prober, startedAt: time.Now()}
+	s.p.timeout = queryTimeout
+	defer s.restoreSettings()
 	if err := s.check(ctx); err != nil {
 		return err
 	}
 	if o.DryRun {
-		s.say("nothing was changed (dry run); a switchover can begin")
+		s.progressf("nothing was changed (dry run); a switchover can begin")
 		return nil
 	}
 	return s.run(ctx)
@@ -90,11 +90,11 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 func (g *Group) BarSwitchovers() (allow func(), err error) {
 	unlock := func(names []string) {
 		for _, name := range names {
-			g.trackers[name].switching.Unlock()
+			g.trackers[name].switchoverMu.Unlock()
 		}
 	}
 	for i, name := range g.names {
-		if !g.trackers[name].switching.TryLock() {
+		if !g.trackers[name].switchoverMu.TryLock() {
 			unlock(g.names[:i])
 			return nil, fmt.Errorf("a switchover of %q is under way; try again after it", name)
 		}
@@ -102,15 +102,15 @@ func (g *Group) BarSwitchovers() (allow func(), err error) {
 	return func() { unlock(g.names) }, nil
 }
 
-// say reports a step, with the milliseconds since the beginning.
-func (s *switchover) say(format string, args ...any) {
-	line := fmt.Sprintf("%6d ms  %s", time.Since(s.began).Milliseconds(), fmt.Sprintf(format, args...))
+// progressf reports a step, with the milliseconds since the beginning.
+func (s *switchover) progressf(format string, args ...any) {
+	line := fmt.Sprintf("%6d ms  %s", time.Since(s.startedAt).Milliseconds(), fmt.Sprintf(format, args...))
 	s.t.log.Info().Msg("switchover: " + strings.TrimSpace(line))
 	s.Say(line)
 }
 
-// putBack restores what was changed, in reverse order.
-func (s *switchover) putBack() {
+// restoreSettings restores what was changed, in reverse order.
+func (s *switchover) restoreSettings() {
 	for _, undo := range slices.Backward(s.undo) {
 		undo()
 	}
@@ -119,20 +119,20 @@ func (s *switchover) putBack() {
 
 // run performs the steps after the checks.
 func (s *switchover) run(ctx context.Context) error {
-	if s.heir != "" {
-		if err := s.prefer(ctx); err != nil {
+	if s.target != "" {
+		if err := s.preferTarget(ctx); err != nil {
 			return err
 		}
 	}
 	s.undo = append(s.undo, s.t.unfence)
-	length := drainTime + offsetTime + s.t.machine.rules.fenceTimeout
-	s.t.warn(ctx, s.old, length)
-	v, err := s.t.fenceOff(ctx, s.old, length)
+	duration := drainTimeout + catchUpReplicasTimeout + s.t.machine.opts.fenceTimeout
+	s.t.raiseAlert(ctx, s.oldView, duration)
+	v, err := s.t.fenceMaster(ctx, s.oldView, duration)
 	if err != nil {
 		return err
 	}
-	s.fenced = v.Since
-	s.say("fenced: commands to %s wait here", s.old.Master)
+	s.fencedAt = v.Since
+	s.progressf("fenced: commands to %s wait here", s.oldView.Master)
 	if s.FenceWriters {
 		if err := s.fenceWriters(ctx); err != nil {
 			return err
@@ -144,11 +144,11 @@ func (s *switchover) run(ctx context.Context) error {
 	if err := s.awaitOffsets(ctx); err != nil {
 		return err
 	}
-	if err := s.g.tellSentinel(ctx, s.via, "SENTINEL", "FAILOVER", s.Master); err != nil {
+	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "FAILOVER", s.Master); err != nil {
 		return fmt.Errorf("the Sentinel %s refuses the failover: %w", s.via, err)
 	}
-	s.say("Sentinel %s was told to fail over", s.via)
-	if err := s.follow(ctx); err != nil {
+	s.progressf("Sentinel %s was told to fail over", s.via)
+	if err := s.awaitNewMaster(ctx); err != nil {
 		return err
 	}
 	if s.FenceWriters {
@@ -160,55 +160,55 @@ func (s *switchover) run(ctx context.Context) error {
 // drain waits for the answers in flight. Anything written afterwards without this holdfast
 // would be at risk until the promotion.
 func (s *switchover) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, drainTime)
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	if err := s.Drain(ctx); err != nil {
 		return fmt.Errorf("what is under way does not end: %w", err)
 	}
-	s.say("drained: every command that was sent is answered")
+	s.progressf("drained: every command that was sent is answered")
 	return nil
 }
 
 // awaitOffsets waits until every replica that Sentinel may choose has everything that the
 // master had at the end of the drain.
 func (s *switchover) awaitOffsets(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, offsetTime)
+	ctx, cancel := context.WithTimeout(ctx, catchUpReplicasTimeout)
 	defer cancel()
-	now, err := s.p.replication(ctx, s.master.addr)
+	master, err := s.p.queryReplication(ctx, s.master.addr)
 	if err != nil {
 		return err
 	}
-	if now.role != "master" || now.runID != s.master.runID {
+	if master.role != "master" || master.runID != s.master.runID {
 		return fmt.Errorf("%s is no longer the same master", s.master.addr)
 	}
-	for _, heir := range s.heirs {
+	for _, candidate := range s.candidates {
 		for {
-			at, err := s.p.replication(ctx, heir.addr)
+			replica, err := s.p.queryReplication(ctx, candidate.addr)
 			if err != nil {
 				return fmt.Errorf("waiting for the replicas: %w", err)
 			}
-			if at.offset >= now.offset {
+			if replica.offset >= master.offset {
 				break
 			}
-			if !pause(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("the replica %s has %d of %d bytes after %v", heir.addr, at.offset, now.offset, offsetTime)
+			if !sleep(ctx, time.Millisecond, nil) {
+				return fmt.Errorf("the replica %s has %d of %d bytes after %v", candidate.addr, replica.offset, master.offset, catchUpReplicasTimeout)
 			}
 		}
 	}
-	s.acked = now.offset
-	s.say("replicated: %d replicas have everything, offset %d", len(s.heirs), now.offset)
+	s.ackedOffset = master.offset
+	s.progressf("replicated: %d replicas have everything, offset %d", len(s.candidates), master.offset)
 	return nil
 }
 
-// follow waits until another master is served, for at most the time of the fence.
-func (s *switchover) follow(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, s.t.machine.rules.fenceTimeout)
+// awaitNewMaster waits until another master is served, for at most the time of the fence.
+func (s *switchover) awaitNewMaster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.t.machine.opts.fenceTimeout)
 	defer cancel()
 	for v := s.t.View(); ; v = s.t.View() {
-		if v.Serving() && v.Master != s.old.Master {
-			s.say("serving %s, epoch %d: commands waited for %d ms", v.Master, v.Epoch, v.Since.Sub(s.fenced).Milliseconds())
-			if s.heir != "" && v.Master != s.heir {
-				return fmt.Errorf("%s is master now: Sentinel preferred it to %s", v.Master, s.heir)
+		if v.Serving() && v.Master != s.oldView.Master {
+			s.progressf("serving %s, epoch %d: commands waited for %d ms", v.Master, v.Epoch, v.Since.Sub(s.fencedAt).Milliseconds())
+			if s.target != "" && v.Master != s.target {
+				return fmt.Errorf("%s is master now: Sentinel preferred it to %s", v.Master, s.target)
 			}
 			return nil
 		}

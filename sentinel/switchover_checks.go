@@ -12,17 +12,17 @@ import (
 	"holdfast/node"
 )
 
-// position is a node's replication state.
-type position struct {
+// replicationState is a node's replication state.
+type replicationState struct {
 	addr, role, runID string
 	offset            int64
 	linkUp            bool
 }
 
-// replication asks a node for it on a new connection.
-func (p prober) replication(ctx context.Context, addr string) (position, error) {
+// queryReplication asks a node for it on a new connection.
+func (p prober) queryReplication(ctx context.Context, addr string) (replicationState, error) {
 	info := make(map[string]string)
-	err := p.visit(ctx, addr, func(c *node.Conn) error {
+	err := p.withConn(ctx, addr, func(c *node.Conn) error {
 		replies, err := c.AskAll([]string{"INFO", "server"}, []string{"INFO", "replication"})
 		for i := 0; i < len(replies) && err == nil; i++ {
 			err = replies[i].Info(info)
@@ -30,9 +30,9 @@ func (p prober) replication(ctx context.Context, addr string) (position, error) 
 		return err
 	})
 	if err != nil {
-		return position{}, fmt.Errorf("%s cannot be asked: %w", addr, err)
+		return replicationState{}, fmt.Errorf("%s cannot be asked: %w", addr, err)
 	}
-	n := position{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
+	n := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
 	offset := info["master_repl_offset"]
 	if n.role != "master" {
 		offset = info["slave_repl_offset"]
@@ -41,10 +41,10 @@ func (p prober) replication(ctx context.Context, addr string) (position, error) 
 	return n, err
 }
 
-// tellSentinel sends one command to a Sentinel on a new connection.
-func (g *Group) tellSentinel(ctx context.Context, addr string, words ...string) error {
-	return g.peers.Visit(ctx, addr, g.conf.Login, askTime, func(c *node.Conn) error {
-		_, err := c.Ask(words...)
+// sendToSentinel sends one command to a Sentinel on a new connection.
+func (g *Group) sendToSentinel(ctx context.Context, addr string, args ...string) error {
+	return g.sentinels.Visit(ctx, addr, g.conf.Login, queryTimeout, func(c *node.Conn) error {
+		_, err := c.Ask(args...)
 		return err
 	})
 }
@@ -55,8 +55,8 @@ func (s *switchover) sentinels() []SentinelStats {
 	for _, w := range *s.g.watchers.Load() { // not Stats, which may leave out s.via for another address of the same Sentinel
 		all = append(all, w.stats())
 	}
-	strangers := s.t.snapshot.Load().strangers
-	return slices.DeleteFunc(all, func(seen SentinelStats) bool { return strangers[seen.Address] })
+	foreign := s.t.snapshot.Load().foreign
+	return slices.DeleteFunc(all, func(stats SentinelStats) bool { return foreign[stats.Address] })
 }
 
 // check returns why a switchover cannot begin, and determines the nodes and the Sentinel that
@@ -69,7 +69,7 @@ func (s *switchover) check(ctx context.Context) error {
 	case !v.Proven:
 		return fmt.Errorf("%s has not proved its role to holdfast's own login (see redis.password): %s", v.Master, v.Reason)
 	}
-	s.old = v
+	s.oldView = v
 	st := s.t.snapshot.Load()
 	if st.Offset == 0 && st.LastProof.IsZero() {
 		return fmt.Errorf("%s has not told its role yet", v.Master)
@@ -86,106 +86,106 @@ func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error 
 	if st.SightedSentinels < st.NeededSentinels {
 		return fmt.Errorf("%d of %d Sentinels answer and %d are needed", st.SightedSentinels, st.KnownSentinels, st.NeededSentinels)
 	}
-	for _, seen := range s.sentinels() {
-		for _, r := range seen.Masters {
+	for _, stats := range s.sentinels() {
+		for _, r := range stats.Masters {
 			switch {
-			case r.Name != s.Master || !r.Known || !seen.Connected:
-			case r.Address != s.old.Master || r.Epoch != s.old.Epoch:
-				return fmt.Errorf("the Sentinel %s names %s under epoch %d; holdfast serves %s under epoch %d", seen.Address, r.Address, r.Epoch, s.old.Master, s.old.Epoch)
+			case r.Name != s.Master || !r.Known || !stats.Connected:
+			case r.Address != s.oldView.Master || r.Epoch != s.oldView.Epoch:
+				return fmt.Errorf("the Sentinel %s names %s under epoch %d; holdfast serves %s under epoch %d", stats.Address, r.Address, r.Epoch, s.oldView.Master, s.oldView.Epoch)
 			case r.Stage != "" || hasFlag(r.Flags, "failover_in_progress"):
-				return fmt.Errorf("the Sentinel %s leads a failover already: failover-state %s", seen.Address, r.Stage)
+				return fmt.Errorf("the Sentinel %s leads a failover already: failover-state %s", stats.Address, r.Stage)
 			case strings.Contains(r.Flags, "_down"):
-				return fmt.Errorf("the Sentinel %s considers %s down", seen.Address, r.Address)
-			case s.via == "" && seen.Subscribed && !seen.Tilt:
-				s.via = seen.Address
+				return fmt.Errorf("the Sentinel %s considers %s down", stats.Address, r.Address)
+			case s.via == "" && stats.Subscribed && !stats.Tilt:
+				s.via = stats.Address
 			}
 		}
 	}
 	if s.via == "" {
 		return errors.New("no Sentinel can run the failover: none both answers and sends its events")
 	}
-	if err := s.g.tellSentinel(ctx, s.via, "SENTINEL", "CKQUORUM", s.Master); err != nil {
+	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "CKQUORUM", s.Master); err != nil {
 		return fmt.Errorf("the Sentinel %s: %w", s.via, err)
 	}
-	s.say("Sentinels: %d of %d answer and agree on %s, epoch %d; %s is the one to be told", st.SightedSentinels, st.KnownSentinels, s.old.Master, s.old.Epoch, s.via)
+	s.progressf("Sentinels: %d of %d answer and agree on %s, epoch %d; %s is the one to be told", st.SightedSentinels, st.KnownSentinels, s.oldView.Master, s.oldView.Epoch, s.via)
 	return nil
 }
 
 // checkNodes requires that the master proves its role now, and that each replica that Sentinel
 // may choose answers, is linked to the master and not far behind.
 func (s *switchover) checkNodes(ctx context.Context) (err error) {
-	if s.master, err = s.p.replication(ctx, s.old.Master); err != nil {
+	if s.master, err = s.p.queryReplication(ctx, s.oldView.Master); err != nil {
 		return err
 	}
 	if s.master.role != "master" {
-		return fmt.Errorf("%s says role:%s", s.old.Master, s.master.role)
+		return fmt.Errorf("%s says role:%s", s.oldView.Master, s.master.role)
 	}
-	for _, r := range s.old.Replicas() {
+	for _, r := range s.oldView.Replicas() {
 		if r.Refused != "" {
-			s.say("replica %s is left out, Sentinel would not choose it: %s", r.Address, r.Refused)
+			s.progressf("replica %s is left out, Sentinel would not choose it: %s", r.Address, r.Refused)
 			continue
 		}
-		heir, err := s.p.replication(ctx, r.Address)
+		candidate, err := s.p.queryReplication(ctx, r.Address)
 		switch {
 		case err != nil:
 			return fmt.Errorf("the replica %s may be chosen, but %w", r.Address, err)
-		case heir.role != "slave" || !heir.linkUp:
-			return fmt.Errorf("the replica %s may be chosen, but it says role:%s, link up %v", r.Address, heir.role, heir.linkUp)
-		case s.master.offset-heir.offset > smallLag:
-			return fmt.Errorf("the replica %s is %d bytes behind; at most %d are caught up with in time", r.Address, s.master.offset-heir.offset, smallLag)
+		case candidate.role != "slave" || !candidate.linkUp:
+			return fmt.Errorf("the replica %s may be chosen, but it says role:%s, link up %v", r.Address, candidate.role, candidate.linkUp)
+		case s.master.offset-candidate.offset > maxSwitchoverLag:
+			return fmt.Errorf("the replica %s is %d bytes behind; at most %d are caught up with in time", r.Address, s.master.offset-candidate.offset, maxSwitchoverLag)
 		}
-		s.heirs = append(s.heirs, heir)
-		s.say("replica %s is online, %d bytes behind", r.Address, max(s.master.offset-heir.offset, 0))
+		s.candidates = append(s.candidates, candidate)
+		s.progressf("replica %s is online, %d bytes behind", r.Address, max(s.master.offset-candidate.offset, 0))
 	}
-	if len(s.heirs) == 0 {
-		return fmt.Errorf("no replica of %s can take over", s.old.Master)
+	if len(s.candidates) == 0 {
+		return fmt.Errorf("no replica of %s can take over", s.oldView.Master)
 	}
-	if err := s.checkHeir(); err != nil {
+	if err := s.checkTarget(); err != nil {
 		return err
 	}
-	if err := s.awaitAcquainted(ctx); err != nil {
+	if err := s.awaitRolesRefreshed(ctx); err != nil {
 		return err
 	}
 	if !s.FenceWriters {
-		s.say("only writes through this holdfast are stopped, not those through another one or directly to the master (--fence-writers)")
+		s.progressf("only writes through this holdfast are stopped, not those through another one or directly to the master (--fence-writers)")
 	}
 	return nil
 }
 
-// acquaintTime is how long a Sentinel may take to update what it knows about a replica: it asks
+// sentinelRefreshTimeout is how long a Sentinel may take to update what it knows about a replica: it asks
 // every ten seconds.
-const acquaintTime = 12 * time.Second
+const sentinelRefreshTimeout = 12 * time.Second
 
-// awaitAcquainted waits until every Sentinel knows that the replicas are replicas. One that was
+// awaitRolesRefreshed waits until every Sentinel knows that the replicas are replicas. One that was
 // recently master, and is still considered to be, could be demoted between its promotion and
 // the announcement.
-func (s *switchover) awaitAcquainted(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, acquaintTime)
+func (s *switchover) awaitRolesRefreshed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, sentinelRefreshTimeout)
 	defer cancel()
-	for said := ""; ; {
-		by, of := s.mistaken()
-		if by == "" {
+	for reported := ""; ; {
+		sentinelAddr, replicaAddr := s.findStaleRole()
+		if sentinelAddr == "" {
 			return nil
 		}
-		if said == "" {
-			said = by
-			s.say("Sentinel %s still takes %s for a master, as it was before the last failover, and could undo its promotion; waiting for this Sentinel", by, of)
+		if reported == "" {
+			reported = sentinelAddr
+			s.progressf("Sentinel %s still takes %s for a master, as it was before the last failover, and could undo its promotion; waiting for this Sentinel", sentinelAddr, replicaAddr)
 		}
-		if s.DryRun || !pause(ctx, askAgain, nil) {
-			return fmt.Errorf("the Sentinel %s still considers %s a master; try again in a few seconds", by, of)
+		if s.DryRun || !sleep(ctx, retryInterval, nil) {
+			return fmt.Errorf("the Sentinel %s still considers %s a master; try again in a few seconds", sentinelAddr, replicaAddr)
 		}
 	}
 }
 
-// mistaken returns a Sentinel that considers one of the possible heirs to be a master, and that
+// findStaleRole returns a Sentinel that considers one of the possible heirs to be a master, and that
 // replica.
-func (s *switchover) mistaken() (by, of string) {
-	for _, seen := range s.sentinels() {
-		for _, r := range seen.Masters {
+func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
+	for _, stats := range s.sentinels() {
+		for _, r := range stats.Masters {
 			for _, replica := range r.Replicas {
-				if r.Name == s.Master && seen.Connected && replica.Role == "master" &&
-					slices.ContainsFunc(s.heirs, func(n position) bool { return n.addr == replica.Address }) {
-					return seen.Address, replica.Address
+				if r.Name == s.Master && stats.Connected && replica.Role == "master" &&
+					slices.ContainsFunc(s.candidates, func(n replicationState) bool { return n.addr == replica.Address }) {
+					return stats.Address, replica.Address
 				}
 			}
 		}

@@ -16,88 +16,88 @@ import (
 // Tracker knows who is master for one name. Its goroutine alone runs the machine and its timer,
 // has at most one probe in flight, and publishes the Views.
 type Tracker struct {
-	name string
-	log  zerolog.Logger
-	ask  func(ctx context.Context, addr string) proof  // takes a bounded time
-	tell func(ctx context.Context, d demotion) demoted // takes a bounded time
-	poll func()                                        // polls all Sentinels; does not block
+	name   string
+	log    zerolog.Logger
+	probe  func(ctx context.Context, addr string) probeResult   // takes a bounded time
+	demote func(ctx context.Context, d demotion) demotionResult // takes a bounded time
+	poll   func()                                               // polls all Sentinels; does not block
 
-	unheard func() bool   // reports whether a Sentinel has sent something that run has not processed
-	vain    atomic.Uint64 // times that CatchUp waited for that in vain
-	hasty   atomic.Int64  // until then CatchUp does not wait, in Unix nanoseconds
+	hasPendingEvents func() bool   // reports whether a Sentinel has sent something that run has not processed
+	catchUpTimeouts  atomic.Uint64 // times that CatchUp waited for that in vain
+	skipCatchUpUntil atomic.Int64  // until then CatchUp does not wait, in Unix nanoseconds
 
-	prober    prober     // for switchovers; ask and tell use it, too
-	switching sync.Mutex // held during a switchover
+	prober       prober     // for switchovers; ask and tell use it, too
+	switchoverMu sync.Mutex // held during a switchover
 
-	machine  *machine
-	reports  chan report
-	events   chan event
-	abreast  chan struct{} // received by run when everything before is processed
-	rosters  chan []member
-	misses   chan missed
-	proofs   chan proof
-	doubts   chan doubting
-	needs    chan struct{} // requests for a new probe
-	orders   chan order
-	ended    chan struct{} // closed when run has returned
-	inquiry  inquiry
-	outcomes chan demoted
-	telling  telling
-	talk     loglimit.Limit
-	current  atomic.Pointer[View]
-	alert    atomic.Pointer[Alert]
-	answer   atomic.Pointer[lastAnswer]
-	snapshot atomic.Pointer[MasterStats]
-	streams  streams
+	machine         *stateMachine
+	reports         chan report
+	events          chan event
+	barrier         chan struct{} // received by run when everything before is processed
+	memberUpdates   chan []member
+	missedPolls     chan missedPoll
+	probeResults    chan probeResult
+	doubts          chan doubtReport
+	probeRequests   chan struct{} // requests for a new probe
+	manualFences    chan manualFence
+	done            chan struct{} // closed when run has returned
+	probing         activeProbe
+	demotionResults chan demotionResult
+	demoting        activeDemotion
+	logLimit        loglimit.Limit
+	current         atomic.Pointer[View]
+	alert           atomic.Pointer[Alert]
+	lastReply       atomic.Pointer[probeReply]
+	snapshot        atomic.Pointer[MasterStats]
+	streams         streamHistory
 }
 
-// doubting is evidence from the data path against the View with this number.
-type doubting struct {
-	seq uint64
-	why string
+// doubtReport is evidence from the data path against the View with this number.
+type doubtReport struct {
+	seq    uint64
+	reason string
 }
 
-// missed is a poll of a Sentinel that is overdue or has failed.
-type missed struct {
-	via   string
-	asked time.Time
+// missedPoll is a poll of a Sentinel that is overdue or has failed.
+type missedPoll struct {
+	via       string
+	startedAt time.Time
 }
 
-// inquiry is the probe in flight.
-type inquiry struct {
+// activeProbe is the probe in flight.
+type activeProbe struct {
 	addr   string // "": none
 	cancel context.CancelFunc
 }
 
-// telling is the demotion in progress.
-type telling struct {
+// activeDemotion is the demotion in progress.
+type activeDemotion struct {
 	demotion
 	cancel context.CancelFunc // nil: none
 }
 
-func newTracker(name string, r rules, ask func(context.Context, string) proof, tell func(context.Context, demotion) demoted, poll func(), log zerolog.Logger) *Tracker {
+func newTracker(name string, r options, probe func(context.Context, string) probeResult, demote func(context.Context, demotion) demotionResult, poll func(), log zerolog.Logger) *Tracker {
 	t := &Tracker{
-		name: name, ask: ask, tell: tell, poll: poll,
-		log:     log.With().Str("master", name).Logger(),
-		machine: newMachine(name, r, time.Now()),
-		reports: make(chan report),
-		events:  make(chan event),
-		abreast: make(chan struct{}),
-		rosters: make(chan []member),
-		misses:  make(chan missed),
-		proofs:  make(chan proof, 1), // so that the one in flight can always be delivered
-		doubts:  make(chan doubting, 1),
-		needs:   make(chan struct{}, 1),
+		name: name, probe: probe, demote: demote, poll: poll,
+		log:           log.With().Str("master", name).Logger(),
+		machine:       newStateMachine(name, r, time.Now()),
+		reports:       make(chan report),
+		events:        make(chan event),
+		barrier:       make(chan struct{}),
+		memberUpdates: make(chan []member),
+		missedPolls:   make(chan missedPoll),
+		probeResults:  make(chan probeResult, 1), // so that the one in flight can always be delivered
+		doubts:        make(chan doubtReport, 1),
+		probeRequests: make(chan struct{}, 1),
 
-		outcomes: make(chan demoted, 1), // the same
-		orders:   make(chan order),
-		ended:    make(chan struct{}),
+		demotionResults: make(chan demotionResult, 1), // the same
+		manualFences:    make(chan manualFence),
+		done:            make(chan struct{}),
 	}
 	first := t.machine.view
 	first.superseded = make(chan struct{})
 	t.current.Store(&first)
 	t.alert.Store(&Alert{superseded: make(chan struct{})})
-	t.answer.Store(&lastAnswer{superseded: make(chan struct{})})
+	t.lastReply.Store(&probeReply{superseded: make(chan struct{})})
 	t.snapshot.Store(t.machine.stats())
 	return t
 }
@@ -118,12 +118,12 @@ func (t *Tracker) DownAfter() time.Duration { return t.snapshot.Load().DownAfter
 // closed one, or denied its role. The master is then probed at once; if it proves its role,
 // nothing changes. Doubt never blocks, and concurrent calls cause a single probe. It has no
 // effect on a superseded View.
-func (t *Tracker) Doubt(v *View, why string) {
+func (t *Tracker) Doubt(v *View, reason string) {
 	if t.View() != v {
 		return
 	}
 	select {
-	case t.doubts <- doubting{v.Seq, why}:
+	case t.doubts <- doubtReport{v.Seq, reason}:
 	default: // another call is waiting, and one probe is enough for both
 	}
 }
@@ -139,35 +139,35 @@ func (t *Tracker) Affirmed(v *View, after time.Time) bool {
 // receives the input, which takes microseconds, or until ctx ends. When hear returns, the View
 // reflects the event.
 
-func (t *Tracker) take(ctx context.Context, r report) {
+func (t *Tracker) sendReport(ctx context.Context, r report) {
 	select {
 	case t.reports <- r:
 	case <-ctx.Done():
 	}
 }
 
-func (t *Tracker) hear(ctx context.Context, e event) {
+func (t *Tracker) sendEvent(ctx context.Context, e event) {
 	select {
 	case t.events <- e:
 	case <-ctx.Done():
 		return
 	}
 	select {
-	case t.abreast <- struct{}{}:
+	case t.barrier <- struct{}{}:
 	case <-ctx.Done():
 	}
 }
 
-func (t *Tracker) enlist(ctx context.Context, members []member) {
+func (t *Tracker) sendMembers(ctx context.Context, members []member) {
 	select {
-	case t.rosters <- members:
+	case t.memberUpdates <- members:
 	case <-ctx.Done():
 	}
 }
 
-func (t *Tracker) miss(ctx context.Context, via string, asked time.Time) {
+func (t *Tracker) sendMissedPoll(ctx context.Context, via string, startedAt time.Time) {
 	select {
-	case t.misses <- missed{via, asked}:
+	case t.missedPolls <- missedPoll{via, startedAt}:
 	case <-ctx.Done():
 	}
 }
@@ -176,67 +176,67 @@ func (t *Tracker) miss(ctx context.Context, via string, asked time.Time) {
 func (t *Tracker) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	defer close(t.ended)
+	defer close(t.done)
 	for {
 		select {
 		case <-ctx.Done():
-			t.hangUp()
+			t.cancelAndWait()
 			return
 		case r := <-t.reports:
-			t.machine.report(time.Now(), r)
+			t.machine.handleReport(time.Now(), r)
 		case e := <-t.events:
-			t.machine.hear(time.Now(), e)
-		case <-t.abreast:
+			t.machine.handleEvent(time.Now(), e)
+		case <-t.barrier:
 			continue
-		case members := <-t.rosters:
-			t.machine.enlist(time.Now(), members)
-		case miss := <-t.misses:
-			t.machine.miss(time.Now(), miss.via, miss.asked)
-		case p := <-t.proofs:
-			wanted := t.inquiry.cancel != nil && t.inquiry.addr == p.addr
-			t.inquiry.end()
+		case members := <-t.memberUpdates:
+			t.machine.setMembers(time.Now(), members)
+		case miss := <-t.missedPolls:
+			t.machine.handleMissedPoll(time.Now(), miss.via, miss.startedAt)
+		case p := <-t.probeResults:
+			wanted := t.probing.cancel != nil && t.probing.addr == p.addr
+			t.probing.reset()
 			if wanted {
-				t.machine.prove(time.Now(), p)
+				t.machine.handleProbe(time.Now(), p)
 			}
-		case out := <-t.outcomes:
-			t.telling.cancel()
-			t.telling = telling{}
-			t.machine.told(time.Now(), out)
-		case o := <-t.orders:
-			t.machine.obey(time.Now(), o)
+		case out := <-t.demotionResults:
+			t.demoting.cancel()
+			t.demoting = activeDemotion{}
+			t.machine.handleDemotion(time.Now(), out)
+		case o := <-t.manualFences:
+			t.machine.setManualFence(time.Now(), o)
 		case d := <-t.doubts:
-			t.log.Debug().Uint64("view", d.seq).Msg("evidence against the master: " + d.why)
-			t.machine.doubt(time.Now(), d.seq)
-		case <-t.needs:
-			t.machine.need(time.Now())
+			t.log.Debug().Uint64("view", d.seq).Msg("evidence against the master: " + d.reason)
+			t.machine.handleDoubt(time.Now(), d.seq)
+		case <-t.probeRequests:
+			t.machine.requestProbe(time.Now())
 		case <-timer.C:
 			t.machine.tick(time.Now())
 		}
-		t.act(ctx, timer)
+		t.applyOutputs(ctx, timer)
 	}
 }
 
-// act does what the machine wants now, and sets the timer for what it wants later.
-func (t *Tracker) act(ctx context.Context, timer *time.Timer) {
-	t.streams.note(t.machine)
+// applyOutputs does what the machine wants now, and sets the timer for what it wants later.
+func (t *Tracker) applyOutputs(ctx context.Context, timer *time.Timer) {
+	t.streams.update(t.machine)
 	t.snapshot.Store(t.machine.stats()) // first, so that the new View is already counted when it is published
 	t.publish()
-	t.publishAnswer() // after the View that follows from it
+	t.publishReply() // after the View that follows from it
 	t.publishAlert()
-	if t.machine.poll() {
+	if t.machine.takePollRequest() {
 		t.poll()
 	}
-	t.tellNotes()
-	t.demote(ctx)
-	wake := t.machine.next()
-	addr, at := t.machine.probe()
+	t.flushLogs()
+	t.updateDemotion(ctx)
+	wake := t.machine.nextTick()
+	addr, at := t.machine.nextProbe()
 	switch {
-	case t.inquiry.addr == "" && addr != "" && !at.After(time.Now()):
-		t.inquire(ctx, addr)
-	case t.inquiry.addr == "" && addr != "" && (wake.IsZero() || at.Before(wake)):
+	case t.probing.addr == "" && addr != "" && !at.After(time.Now()):
+		t.startProbe(ctx, addr)
+	case t.probing.addr == "" && addr != "" && (wake.IsZero() || at.Before(wake)):
 		wake = at
-	case t.inquiry.addr != "" && t.inquiry.addr != addr:
-		t.inquiry.cancel() // another node will be probed as soon as this probe has returned
+	case t.probing.addr != "" && t.probing.addr != addr:
+		t.probing.cancel() // another node will be probed as soon as this probe has returned
 	}
 	if wake.IsZero() {
 		timer.Stop()
@@ -245,60 +245,60 @@ func (t *Tracker) act(ctx context.Context, timer *time.Timer) {
 	}
 }
 
-// inquire starts a probe. None may be in flight.
-func (t *Tracker) inquire(ctx context.Context, addr string) {
+// startProbe starts a probe. None may be in flight.
+func (t *Tracker) startProbe(ctx context.Context, addr string) {
 	ctx, cancel := context.WithCancel(ctx)
-	t.inquiry = inquiry{addr: addr, cancel: cancel}
-	go t.inquirer(ctx, addr, t.machine.expected(addr))
+	t.probing = activeProbe{addr: addr, cancel: cancel}
+	go t.runProbe(ctx, addr, t.machine.restartBaseline(addr))
 }
 
-// demote starts the demotion of an old master, or cancels one.
-func (t *Tracker) demote(ctx context.Context) {
-	d, at := t.machine.demotion()
+// updateDemotion starts the demotion of an old master, or cancels one.
+func (t *Tracker) updateDemotion(ctx context.Context) {
+	d, at := t.machine.nextDemotion()
 	switch {
-	case t.telling.cancel != nil && t.telling.demotion != d:
-		t.telling.cancel()
-	case t.telling.cancel == nil && d.old != "" && !at.After(time.Now()):
+	case t.demoting.cancel != nil && t.demoting.demotion != d:
+		t.demoting.cancel()
+	case t.demoting.cancel == nil && d.oldMaster != "" && !at.After(time.Now()):
 		ctx, cancel := context.WithCancel(ctx)
-		t.telling = telling{demotion: d, cancel: cancel}
-		go t.teller(ctx, d)
+		t.demoting = activeDemotion{demotion: d, cancel: cancel}
+		go t.runDemotion(ctx, d)
 	}
 }
 
-// teller is the goroutine of one demotion. It ends with the node's answer, its time limit or
+// runDemotion is the goroutine of one demotion. It ends with the node's answer, its time limit or
 // ctx.
-func (t *Tracker) teller(ctx context.Context, d demotion) { t.outcomes <- t.tell(ctx, d) }
+func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResults <- t.demote(ctx, d) }
 
-// inquirer is the goroutine of one probe. It ends with the node's answer, its time limit or
+// runProbe is the goroutine of one probe. It ends with the node's answer, its time limit or
 // ctx.
-func (t *Tracker) inquirer(ctx context.Context, addr string, e expectation) {
-	p := t.ask(ctx, addr)
-	if p.verdict == isMaster && p.runID != e.runID && p.runID != "" && e.runID != "" {
-		p.survey = t.prober.surveyRestart(ctx, addr, e.replicas)
+func (t *Tracker) runProbe(ctx context.Context, addr string, e restartBaseline) {
+	p := t.probe(ctx, addr)
+	if p.status == statusMaster && p.runID != e.runID && p.runID != "" && e.runID != "" {
+		p.restart = t.prober.queryAfterRestart(ctx, addr, e.replicas)
 	}
 	if ctx.Err() != nil {
-		p = proof{} // cancelled: the result is void
+		p = probeResult{} // cancelled: the result is void
 	}
-	t.proofs <- p
+	t.probeResults <- p
 }
 
-func (q *inquiry) end() {
+func (q *activeProbe) reset() {
 	if q.cancel != nil {
 		q.cancel()
 	}
-	*q = inquiry{}
+	*q = activeProbe{}
 }
 
-// hangUp cancels the probe and the demotion in progress, and waits for them.
-func (t *Tracker) hangUp() {
-	if t.telling.cancel != nil {
-		t.telling.cancel()
-		<-t.outcomes
+// cancelAndWait cancels the probe and the demotion in progress, and waits for them.
+func (t *Tracker) cancelAndWait() {
+	if t.demoting.cancel != nil {
+		t.demoting.cancel()
+		<-t.demotionResults
 	}
-	if t.inquiry.addr != "" {
-		t.inquiry.cancel()
-		<-t.proofs
-		t.inquiry.end()
+	if t.probing.addr != "" {
+		t.probing.cancel()
+		<-t.probeResults
+		t.probing.reset()
 	}
 }
 
@@ -310,7 +310,7 @@ func (t *Tracker) publish() {
 	}
 	v := t.machine.view
 	v.superseded = make(chan struct{})
-	if t.machine.rules.lineage == config.LineageRequire {
+	if t.machine.opts.lineage == config.LineageRequire {
 		v.verifier = t
 	}
 	// The time of publication, not that of the decision: on a busy machine there can be
@@ -318,11 +318,11 @@ func (t *Tracker) publish() {
 	v.Since = time.Now()
 	t.current.Store(&v)
 	close(old.superseded) // goroutines that this wakes find the new View
-	t.tellView(old, &v)
+	t.logViewChange(old, &v)
 }
 
-// tellView logs a change of the View.
-func (t *Tracker) tellView(from, to *View) {
+// logViewChange logs a change of the View.
+func (t *Tracker) logViewChange(from, to *View) {
 	e := t.log.Info()
 	if to.State == Fenced || to.State == Doubt {
 		e = t.log.Warn()
@@ -336,14 +336,14 @@ func (t *Tracker) tellView(from, to *View) {
 	if to.Serving() {
 		e = e.Bool("proven", to.Proven).Str("run_id", to.RunID)
 		if f, ok := t.machine.lastFailover(); ok && f.Served.Equal(t.machine.view.Since) {
-			e = e.Dict("failover", phases(f))
+			e = e.Dict("failover", failoverLogFields(f))
 		}
 	}
 	e.Msg("master " + to.State.String())
 }
 
-// phases returns the milliseconds from the beginning of a failover to each of its steps.
-func phases(f Failover) *zerolog.Event {
+// failoverLogFields returns the milliseconds from the beginning of a failover to each of its steps.
+func failoverLogFields(f Failover) *zerolog.Event {
 	d := zerolog.Dict().Uint64("number", f.Number).Str("from", f.From).Str("to", f.To).Str("reason", f.Why).Str("why", f.Why)
 	for _, step := range f.Steps() {
 		d = d.Int64(step.Name+"_ms", step.At.Sub(f.Began).Milliseconds())
@@ -351,14 +351,14 @@ func phases(f Failover) *zerolog.Event {
 	return d
 }
 
-// tellNotes logs the machine's notes.
-func (t *Tracker) tellNotes() {
-	for _, n := range t.machine.notes {
+// flushLogs logs the machine's notes.
+func (t *Tracker) flushLogs() {
+	for _, n := range t.machine.logQueue {
 		e := t.log.Info()
-		if n.loud {
+		if n.warn {
 			e = t.log.Warn()
 		}
-		t.talk.Event(t.machine.now, n.kind, n.text, e).Msg(n.text)
+		t.logLimit.Event(t.machine.now, n.kind, n.text, e).Msg(n.text)
 	}
-	t.machine.notes = nil
+	t.machine.logQueue = nil
 }

@@ -18,120 +18,122 @@ const (
 	nodeB = "10.0.0.2:6379"
 )
 
-// desk is a Tracker in a synctest bubble: its probes are answered by a function,
+// testTracker is a Tracker in a synctest bubble: its probes are answered by a function,
 // and its reports are written by hand.
-type desk struct {
+type testTracker struct {
 	*Tracker
-	probes atomic.Int64
-	most   atomic.Int64 // probes under way at once
-	polls  atomic.Int64
-	answer atomic.Pointer[func(ctx context.Context, addr string) verdict]
+	probes        atomic.Int64
+	maxConcurrent atomic.Int64 // probes under way at once
+	polls         atomic.Int64
+	probeFunc     atomic.Pointer[func(ctx context.Context, addr string) probeStatus]
 }
 
-func newDesk(t *testing.T) *desk {
-	d := new(desk)
-	d.answers(func(context.Context, string) verdict { return isMaster })
-	var now atomic.Int64
-	ask := func(ctx context.Context, addr string) proof {
-		d.probes.Add(1)
-		if n := now.Add(1); n > d.most.Load() {
-			d.most.Store(n)
+func newTestTracker(t *testing.T) *testTracker {
+	tr := new(testTracker)
+	tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
+	var inFlight atomic.Int64
+	probe := func(ctx context.Context, addr string) probeResult {
+		tr.probes.Add(1)
+		if n := inFlight.Add(1); n > tr.maxConcurrent.Load() {
+			tr.maxConcurrent.Store(n)
 		}
-		defer now.Add(-1)
-		p := proof{addr: addr, asked: time.Now(), runID: "abc", verdict: (*d.answer.Load())(ctx, addr)}
-		p.heard, p.why = time.Now(), p.verdict.String()
+		defer inFlight.Add(-1)
+		p := probeResult{addr: addr, startedAt: time.Now(), runID: "abc", status: (*tr.probeFunc.Load())(ctx, addr)}
+		p.finishedAt, p.reason = time.Now(), p.status.String()
 		return p
 	}
-	r := rules{release: config.Confirmed, fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}
-	d.Tracker = newTracker("mymaster", r, ask, nil, func() { d.polls.Add(1) }, zerolog.Nop())
+	r := options{release: config.Confirmed, fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}
+	tr.Tracker = newTracker("mymaster", r, probe, nil, func() { tr.polls.Add(1) }, zerolog.Nop())
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { d.run(ctx) })
+	running.Go(func() { tr.run(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		running.Wait()
 	})
-	d.enlist(ctx, []member{{addr: "s1"}, {addr: "s2"}, {addr: "s3"}})
-	return d
+	tr.sendMembers(ctx, []member{{addr: "s1"}, {addr: "s2"}, {addr: "s3"}})
+	return tr
 }
 
-func (d *desk) answers(f func(ctx context.Context, addr string) verdict) { d.answer.Store(&f) }
+func (tr *testTracker) setProbeFunc(f func(ctx context.Context, addr string) probeStatus) {
+	tr.probeFunc.Store(&f)
+}
 
-// says has all three Sentinels report.
-func (d *desk) says(addr string, epoch uint64, flags string) {
+// reportAll has all three Sentinels report.
+func (tr *testTracker) reportAll(addr string, epoch uint64, flags string) {
 	for _, via := range []string{"s1", "s2", "s3"} {
-		d.take(context.Background(), report{
-			via: via, id: via, asked: time.Now(), heard: time.Now(), addr: addr, epoch: epoch, quorum: 2, flags: flags,
+		tr.sendReport(context.Background(), report{
+			via: via, id: via, startedAt: time.Now(), receivedAt: time.Now(), addr: addr, epoch: epoch, quorum: 2, flags: flags,
 		})
 	}
 }
 
-// hangs answers when it is called off, or after the timeout.
-func hangs(ctx context.Context, _ string) verdict {
+// hangingProbe answers when it is called off, or after the timeout.
+func hangingProbe(ctx context.Context, _ string) probeStatus {
 	select {
 	case <-ctx.Done():
 	case <-time.After(time.Second):
 	}
-	return isSilent
+	return statusTimeout
 }
 
-// TestSince: a View counts from its publication, however long before the machine has
+// TestViewSinceIsPublicationTime: a View counts from its publication, however long before the machine has
 // made it.
-func TestSince(t *testing.T) {
-	d := newTracker("mymaster", rules{}, nil, nil, nil, zerolog.Nop())
-	d.machine.view.Seq++
-	d.machine.view.Since = time.Now().Add(-time.Hour)
+func TestViewSinceIsPublicationTime(t *testing.T) {
+	tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
+	tr.machine.view.Seq++
+	tr.machine.view.Since = time.Now().Add(-time.Hour)
 	before := time.Now()
-	d.publish()
-	if v := d.View(); v.Seq != d.machine.view.Seq || v.Since.Before(before) {
+	tr.publish()
+	if v := tr.View(); v.Seq != tr.machine.view.Seq || v.Since.Before(before) {
 		t.Errorf("View %d since %v, published after %v", v.Seq, v.Since, before)
 	}
 }
 
-func TestDoubtStorm(t *testing.T) {
+func TestConcurrentDoubtsShareProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		v := d.View()
+		v := tr.View()
 		if !v.Serving() || v.Master != nodeA || !v.Proven {
 			t.Fatalf("%+v", v)
 		}
 		<-time.After(500 * time.Millisecond) // the last probe is a while ago
-		before := d.probes.Load()
+		before := tr.probes.Load()
 		var storm sync.WaitGroup
 		for range 10_000 {
-			storm.Go(func() { d.Doubt(v, "connection reset") })
+			storm.Go(func() { tr.Doubt(v, "connection reset") })
 		}
 		storm.Wait()
 		synctest.Wait()
 		// The first is looked at at once; one more may have been waiting behind it.
-		if n := d.probes.Load() - before; n != 1 {
+		if n := tr.probes.Load() - before; n != 1 {
 			t.Errorf("%d probes for a storm", n)
 		}
-		<-time.After(2 * probeGap)
+		<-time.After(2 * minProbeInterval)
 		synctest.Wait()
-		if n := d.probes.Load() - before; n > 2 {
+		if n := tr.probes.Load() - before; n > 2 {
 			t.Errorf("%d probes for a storm", n)
 		}
-		if d.View() != v {
-			t.Errorf("another View although the master proved itself: %+v", d.View())
+		if tr.View() != v {
+			t.Errorf("another View although the master proved itself: %+v", tr.View())
 		}
 	})
 }
 
-// A storm that does not end is answered at the pace of probeGap.
-func TestDoubtPace(t *testing.T) {
+// A storm that does not end is answered at the pace of minProbeInterval.
+func TestDoubtProbesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		v, before := d.View(), d.probes.Load()
+		v, before := tr.View(), tr.probes.Load()
 		for range 1000 {
-			d.Doubt(v, "connection reset")
+			tr.Doubt(v, "connection reset")
 			<-time.After(time.Millisecond)
 		}
-		if n := d.probes.Load() - before; n > int64(time.Second/probeGap)+1 {
+		if n := tr.probes.Load() - before; n > int64(time.Second/minProbeInterval)+1 {
 			t.Errorf("%d probes in a second", n)
 		}
 	})
@@ -139,31 +141,31 @@ func TestDoubtPace(t *testing.T) {
 
 func TestDoubtConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		v := d.View()
+		v := tr.View()
 		<-time.After(500 * time.Millisecond)
-		d.answers(func(context.Context, string) verdict { return isGone })
-		d.Doubt(v, "connection refused")
-		began := time.Now()
+		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusConnFailed })
+		tr.Doubt(v, "connection refused")
+		start := time.Now()
 		<-v.Superseded()
-		if took := time.Since(began); took != 0 {
+		if took := time.Since(start); took != 0 {
 			t.Errorf("took %v", took)
 		}
-		if now := d.View(); now.State != Doubt || now.Seq != v.Seq+1 || now.Reason != "gone" {
+		if now := tr.View(); now.State != Doubt || now.Seq != v.Seq+1 || now.Reason != "gone" {
 			t.Errorf("%+v", now)
 		}
-		probes := d.probes.Load()
-		d.Doubt(v, "late")
+		probes := tr.probes.Load()
+		tr.Doubt(v, "late")
 		synctest.Wait()
-		if d.probes.Load() != probes {
+		if tr.probes.Load() != probes {
 			t.Error("evidence against a View that is superseded was looked at")
 		}
-		d.answers(func(context.Context, string) verdict { return isMaster })
-		now := d.View()
+		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
+		now := tr.View()
 		<-now.Superseded()
-		if v := d.View(); !v.Serving() || v.Master != nodeA {
+		if v := tr.View(); !v.Serving() || v.Master != nodeA {
 			t.Errorf("%+v", v)
 		}
 	})
@@ -173,64 +175,64 @@ func TestDoubtConfirmed(t *testing.T) {
 // hold it for down does.
 func TestHungMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		v := d.View()
-		d.answers(hangs)
+		v := tr.View()
+		tr.setProbeFunc(hangingProbe)
 		for range 10 {
-			d.says(nodeA, 1, "master")
+			tr.reportAll(nodeA, 1, "master")
 			<-time.After(time.Second)
 		}
-		if d.View() != v {
-			t.Fatalf("%+v", d.View())
+		if tr.View() != v {
+			t.Fatalf("%+v", tr.View())
 		}
-		d.says(nodeA, 1, "master,s_down")
+		tr.reportAll(nodeA, 1, "master,s_down")
 		synctest.Wait()
-		if d.View().State != Doubt {
-			t.Fatalf("%+v", d.View())
+		if tr.View().State != Doubt {
+			t.Fatalf("%+v", tr.View())
 		}
-		if d.most.Load() != 1 {
-			t.Errorf("%d probes at once", d.most.Load())
+		if tr.maxConcurrent.Load() != 1 {
+			t.Errorf("%d probes at once", tr.maxConcurrent.Load())
 		}
 	})
 }
 
 // When another node is to be asked, the probe under way is called off: a hung old
 // master must not delay the new one.
-func TestProbeYields(t *testing.T) {
+func TestProbeIsCancelledForNewMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		d.answers(func(ctx context.Context, addr string) verdict {
+		tr.setProbeFunc(func(ctx context.Context, addr string) probeStatus {
 			if addr == nodeA {
-				return hangs(ctx, addr)
+				return hangingProbe(ctx, addr)
 			}
-			return isMaster
+			return statusMaster
 		})
 		<-time.After(1100 * time.Millisecond) // nodeA is being asked
-		began := time.Now()
-		d.says(nodeB, 2, "master")
+		start := time.Now()
+		tr.reportAll(nodeB, 2, "master")
 		synctest.Wait()
-		if v := d.View(); !v.Serving() || v.Master != nodeB || v.Epoch != 2 || time.Since(began) != 0 {
-			t.Errorf("%+v after %v", v, time.Since(began))
+		if v := tr.View(); !v.Serving() || v.Master != nodeB || v.Epoch != 2 || time.Since(start) != 0 {
+			t.Errorf("%+v after %v", v, time.Since(start))
 		}
-		if d.most.Load() != 1 {
-			t.Errorf("%d probes at once", d.most.Load())
+		if tr.maxConcurrent.Load() != 1 {
+			t.Errorf("%d probes at once", tr.maxConcurrent.Load())
 		}
 	})
 }
 
 // Whoever loads a View and waits for its end misses nothing.
-func TestViewsFollowEachOther(t *testing.T) {
+func TestViewsArePublishedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		tr := newTestTracker(t)
 		done := make(chan []uint64)
 		go func() {
 			var seqs []uint64
 			for {
-				v := d.View()
+				v := tr.View()
 				seqs = append(seqs, v.Seq)
 				if v.Epoch == 50 && v.Serving() {
 					done <- seqs
@@ -240,7 +242,7 @@ func TestViewsFollowEachOther(t *testing.T) {
 			}
 		}()
 		for epoch := range uint64(50) {
-			d.says([]string{nodeA, nodeB}[epoch%2], epoch+1, "master")
+			tr.reportAll([]string{nodeA, nodeB}[epoch%2], epoch+1, "master")
 			synctest.Wait()
 		}
 		<-time.After(time.Second)
@@ -258,20 +260,20 @@ func TestViewsFollowEachOther(t *testing.T) {
 // Sentinels polled.
 func TestEventFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
-		d.says(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		polls := d.polls.Load()
-		d.answers(hangs)
+		polls := tr.polls.Load()
+		tr.setProbeFunc(hangingProbe)
 		<-time.After(1100 * time.Millisecond) // and a probe is under way
-		e := parse("+elected-leader", "master mymaster 10.0.0.1 6379", newBook(nil, nil).known)
-		e.via, e.id, e.heard = "s2", "s2", time.Now()
-		d.hear(t.Context(), e)
+		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", newAddrResolver(nil, nil).resolveCached)
+		e.via, e.id, e.receivedAt = "s2", "s2", time.Now()
+		tr.sendEvent(t.Context(), e)
 		synctest.Wait()
-		if v := d.View(); v.State != Fenced || v.Master != nodeA {
+		if v := tr.View(); v.State != Fenced || v.Master != nodeA {
 			t.Errorf("%+v", v)
 		}
-		if d.polls.Load() == polls {
+		if tr.polls.Load() == polls {
 			t.Error("nobody was polled")
 		}
 	})

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// lastAnswer is the last probe that the master has answered. It is immutable.
-type lastAnswer struct {
-	asked      time.Time
+// probeReply is the last probe that the master has answered. It is immutable.
+type probeReply struct {
+	startedAt  time.Time
 	superseded chan struct{}
 }
 
-// publishAnswer publishes a new lastAnswer if there is one.
-func (t *Tracker) publishAnswer() {
-	old, p := t.answer.Load(), t.machine.proofs[t.machine.addr]
-	if p.asked.After(old.asked) && !p.answered().IsZero() {
-		t.answer.Store(&lastAnswer{p.asked, make(chan struct{})})
+// publishReply publishes a new probeReply if there is one.
+func (t *Tracker) publishReply() {
+	old, p := t.lastReply.Load(), t.machine.probes[t.machine.addr]
+	if p.startedAt.After(old.startedAt) && !p.repliedAt().IsZero() {
+		t.lastReply.Store(&probeReply{p.startedAt, make(chan struct{})})
 		close(old.superseded)
 	}
 }
@@ -36,12 +36,12 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	select {
-	case t.needs <- struct{}{}:
+	case t.probeRequests <- struct{}{}:
 	default: // the tracker has yet to receive another request, which serves for both
 	}
 	for {
-		a := t.answer.Load()
-		if a.asked.After(since) && t.View() == v {
+		a := t.lastReply.Load()
+		if a.startedAt.After(since) && t.View() == v {
 			return nil
 		}
 		select {

@@ -53,19 +53,19 @@ type View struct {
 	// sign of that. It is always zero in a View that serves.
 	Overtaken time.Time
 
-	follows    string   // of a Deputy: the master that the replica follows
+	replicaOf  string   // of a Deputy: the master that the replica follows
 	verifier   *Tracker // set with failover.lineage: require, see Verify
 	superseded chan struct{}
-	known      *atomic.Pointer[MasterStats]
+	stats      *atomic.Pointer[MasterStats]
 }
 
 // Replicas returns the replicas of Master as known now or, for a superseded View, as known at
 // its end. They are updated every second. It costs an atomic load.
-func (v *View) Replicas() []Replica { return v.known.Load().Replicas }
+func (v *View) Replicas() []Replica { return v.stats.Load().Replicas }
 
 // Attached returns how many replicas follow Master, as it says itself, also those that Sentinels do
 // not list (replica-announced no). It is as old as Replicas.
-func (v *View) Attached() int { return v.known.Load().AttachedReplicas }
+func (v *View) Attached() int { return v.stats.Load().AttachedReplicas }
 
 // Serving reports whether commands may be sent to Master.
 func (v *View) Serving() bool { return v.State == Serving }

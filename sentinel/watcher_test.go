@@ -21,14 +21,14 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// stage is scripted Sentinels that know each other and one scripted master.
-type stage struct {
+// mockCluster is scripted Sentinels that know each other and one scripted master.
+type mockCluster struct {
 	master    *redistest.ScriptedNode
 	sentinels []*redistest.ScriptedSentinel
 }
 
-func newStage(t *testing.T, n int) *stage {
-	s := &stage{master: redistest.NewScriptedNode(t)}
+func newMockCluster(t *testing.T, n int) *mockCluster {
+	s := &mockCluster{master: redistest.NewScriptedNode(t)}
 	s.master.Change(func(st *redistest.NodeState) { st.RunID = "abc" })
 	for range n {
 		s.sentinels = append(s.sentinels, redistest.NewScriptedSentinel(t))
@@ -48,20 +48,20 @@ func newStage(t *testing.T, n int) *stage {
 	return s
 }
 
-// quick are settings that notice things soon.
-func quick(s *stage, first int) (config.Sentinel, config.Failover) {
+// fastConfig are settings that notice things soon.
+func fastConfig(s *mockCluster, first int) (config.Sentinel, config.Failover) {
 	var addrs []string
 	for _, one := range s.sentinels[:first] {
 		addrs = append(addrs, one.Addr())
 	}
-	conf, fo := settings(addrs)
+	conf, fo := defaultConfig(addrs)
 	conf.PollInterval = config.Duration(100 * time.Millisecond)
 	conf.Timeout = config.Duration(300 * time.Millisecond)
 	return conf, fo
 }
 
-// sentinel are the stats of the Sentinel at addr, empty if it is not watched.
-func (f *followed) sentinel(addr string) SentinelStats {
+// sentinelStats are the stats of the Sentinel at addr, empty if it is not watched.
+func (f *testGroup) sentinelStats(addr string) SentinelStats {
 	for _, s := range f.group.Stats().Sentinels {
 		if s.Address == addr {
 			return s
@@ -70,7 +70,7 @@ func (f *followed) sentinel(addr string) SentinelStats {
 	return SentinelStats{}
 }
 
-func (f *followed) awaitSubscribed(n int) {
+func (f *testGroup) awaitSubscribed(n int) {
 	f.Helper()
 	eventually(f.T, fmt.Sprintf("%d Sentinels subscribed to", n), func() bool {
 		list := f.group.Stats().Sentinels
@@ -81,13 +81,13 @@ func (f *followed) awaitSubscribed(n int) {
 // One configured Sentinel is enough to find the others, and to notice when one is
 // at another address.
 func TestDiscovery(t *testing.T) {
-	s := newStage(t, 3)
-	conf, fo := quick(s, 1)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	s := newMockCluster(t, 3)
+	conf, fo := fastConfig(s, 1)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	for i, one := range s.sentinels {
-		got := f.sentinel(one.Addr())
+		got := f.sentinelStats(one.Addr())
 		if got.ID != fmt.Sprintf("id%d", i) || got.Configured != (i == 0) || len(got.Masters) != 1 || got.Masters[0].Epoch != 1 {
 			t.Errorf("%+v", got)
 		}
@@ -107,19 +107,19 @@ func TestDiscovery(t *testing.T) {
 			peers[len(peers)-1].Addr = moved.Addr()
 		})
 	}
-	eventually(t, "the moved Sentinel is watched", func() bool { return f.sentinel(moved.Addr()).Connected })
+	eventually(t, "the moved Sentinel is watched", func() bool { return f.sentinelStats(moved.Addr()).Connected })
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 {
 		t.Errorf("knows %d", m.KnownSentinels)
 	}
 }
 
 // The same Sentinel under a name and under its address counts once.
-func TestAlias(t *testing.T) {
-	s := newStage(t, 3)
-	conf, fo := quick(s, 3)
+func TestSentinelAliasCountsOnce(t *testing.T) {
+	s := newMockCluster(t, 3)
+	conf, fo := fastConfig(s, 3)
 	_, port, _ := net.SplitHostPort(s.sentinels[1].Addr())
 	conf.Addresses = []string{s.sentinels[0].Addr(), "localhost:" + port, s.sentinels[2].Addr()}
-	f := follow(t, conf, fo, config.Login{}, nil)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 {
@@ -129,13 +129,13 @@ func TestAlias(t *testing.T) {
 
 // What is wrong with a Sentinel is said in one clear sentence, and the others are
 // enough meanwhile.
-func TestSentinelFaults(t *testing.T) {
+func TestSentinelErrorMessages(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		spoil func(*redistest.ScriptedSentinel)
-		login config.Login
-		want  string
-		polls bool // it is polled all the same
+		name   string
+		inject func(*redistest.ScriptedSentinel)
+		login  config.Login
+		want   string
+		polls  bool // it is polled all the same
 	}{
 		{"refused", func(s *redistest.ScriptedSentinel) { s.Refuse() }, config.Login{}, "connection refused", false},
 		{"silent", func(s *redistest.ScriptedSentinel) { s.Silence(true) }, config.Login{}, "no answer in time", false},
@@ -168,20 +168,20 @@ func TestSentinelFaults(t *testing.T) {
 		}, config.Login{}, "does not fit the command", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newStage(t, 3)
+			s := newMockCluster(t, 3)
 			bad := s.sentinels[2]
-			c.spoil(bad)
-			conf, fo := quick(s, 3)
+			c.inject(bad)
+			conf, fo := fastConfig(s, 3)
 			conf.Login = c.login
-			f := follow(t, conf, fo, config.Login{}, nil)
+			f := startGroup(t, conf, fo, config.Login{}, nil)
 			f.awaitServing(s.master.Addr())
 			var got SentinelStats
 			eventually(t, "the error is told: "+c.want, func() bool {
-				got = f.sentinel(bad.Addr())
-				return strings.Contains(problems(got), c.want) && (got.Connected || !c.polls)
+				got = f.sentinelStats(bad.Addr())
+				return strings.Contains(sentinelErrors(got), c.want) && (got.Connected || !c.polls)
 			})
-			if strings.Contains(problems(got), "secret") {
-				t.Errorf("tells the password: %s", problems(got))
+			if strings.Contains(sentinelErrors(got), "secret") {
+				t.Errorf("tells the password: %s", sentinelErrors(got))
 			}
 			if !c.polls && (got.Connected || got.ErrorCount == 0) {
 				t.Errorf("%+v", got)
@@ -190,28 +190,28 @@ func TestSentinelFaults(t *testing.T) {
 	}
 }
 
-// TestAbsurdSentinel is one of three that are watched: the others are enough, and
+// TestSentinelWithOversizedReply is one of three that are watched: the others are enough, and
 // the status says what is wrong with it.
-func TestAbsurdSentinel(t *testing.T) {
+func TestSentinelWithOversizedReply(t *testing.T) {
 	for _, command := range []string{"HELLO", "INFO", "SENTINEL MYID", "SENTINEL REPLICAS", "PSUBSCRIBE", "PING"} {
 		t.Run(command, func(t *testing.T) {
-			s := newStage(t, 3)
+			s := newMockCluster(t, 3)
 			bad := s.sentinels[2]
 			bad.Handle(command, redistest.Raw("$9223372036854775807\r\n"))
-			conf, fo := quick(s, 3)
-			f := follow(t, conf, fo, config.Login{}, nil)
+			conf, fo := fastConfig(s, 3)
+			f := startGroup(t, conf, fo, config.Login{}, nil)
 			f.awaitServing(s.master.Addr())
 			eventually(t, "the status tells what it said", func() bool {
-				return strings.Contains(problems(f.sentinel(bad.Addr())), `"$9223372036854775807"`)
+				return strings.Contains(sentinelErrors(f.sentinelStats(bad.Addr())), `"$9223372036854775807"`)
 			})
 		})
 	}
 }
 
-// TestNamesThatAreNotAnswered: those of replicas and Sentinels keep no master waiting,
+// TestHangingDNSLookups: those of replicas and Sentinels keep no master waiting,
 // and that of a master is asked for longer than a probe may take, and is the reason.
-func TestNamesThatAreNotAnswered(t *testing.T) {
-	s := newStage(t, 1)
+func TestHangingDNSLookups(t *testing.T) {
+	s := newMockCluster(t, 1)
 	host, port, _ := net.SplitHostPort(s.master.Addr())
 	s.sentinels[0].Change(func(st *redistest.SentinelState) {
 		m := st.Masters["mymaster"]
@@ -219,17 +219,17 @@ func TestNamesThatAreNotAnswered(t *testing.T) {
 		m.Replicas = []redistest.PeerState{{Addr: "mute.example:1"}, {Addr: "silent.example:1"}}
 		m.Sentinels = []redistest.PeerState{{Addr: "speechless.example:1", ID: "other"}}
 	})
-	conf, fo := quick(s, 1)
-	f := followed{T: t, group: New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())}
+	conf, fo := fastConfig(s, 1)
+	f := testGroup{T: t, group: New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())}
 	answer := make(chan struct{})
-	f.group.book.lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
+	f.group.resolver.lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
 		if name != "master.example" {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		select {
 		case <-answer:
-			return addrs(host), nil
+			return parseAddrs(host), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -249,39 +249,39 @@ func TestNamesThatAreNotAnswered(t *testing.T) {
 	eventually(t, "it serves", func() bool { return view().Serving() && view().Master == s.master.Addr() })
 }
 
-// TestSentinelThatHangsUp after it has answered is called seldom, for as long as it does.
-func TestSentinelThatHangsUp(t *testing.T) {
-	var pace backoff
+// TestReconnectBackoff after it has answered is called seldom, for as long as it does.
+func TestReconnectBackoff(t *testing.T) {
+	var retry backoff
 	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
+		start := time.Now()
 		for range 10 {
-			pace.held(began)
-			pace.next(io.EOF)
+			retry.resetIfStable(start)
+			retry.next(io.EOF)
 		}
-		if wait := pace.next(syscall.ECONNREFUSED); wait > 50*time.Millisecond {
+		if wait := retry.next(syscall.ECONNREFUSED); wait > 50*time.Millisecond {
 			t.Errorf("a Sentinel that may just be started is called after %v", wait)
 		}
-		if wait := pace.next(io.EOF); wait < time.Second/2 {
+		if wait := retry.next(io.EOF); wait < time.Second/2 {
 			t.Errorf("it is called again after %v", wait)
 		}
 		<-time.After(time.Second) // of the bubble's clock
-		pace.held(began)
-		if wait := pace.next(io.EOF); wait > 50*time.Millisecond {
+		retry.resetIfStable(start)
+		if wait := retry.next(io.EOF); wait > 50*time.Millisecond {
 			t.Errorf("one that held is called again after %v only", wait)
 		}
 	})
 }
 
 // A Sentinel without SENTINEL MYID, as before 6.2, is known by its address.
-func TestOldSentinel(t *testing.T) {
-	s := newStage(t, 1)
+func TestSentinelWithoutMyID(t *testing.T) {
+	s := newMockCluster(t, 1)
 	s.sentinels[0].Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
 	s.sentinels[0].Handle("HELLO", redistest.Error("ERR unknown command `HELLO`"))
-	conf, fo := quick(s, 1)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	conf, fo := fastConfig(s, 1)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(1)
-	if id := f.sentinel(s.sentinels[0].Addr()).ID; id != s.sentinels[0].Addr() {
+	if id := f.sentinelStats(s.sentinels[0].Addr()).ID; id != s.sentinels[0].Addr() {
 		t.Errorf("called %q", id)
 	}
 }
@@ -289,16 +289,16 @@ func TestOldSentinel(t *testing.T) {
 // A subscription that is half open looks like a quiet one: it is pinged, given
 // up, and made anew. Events that are none end it too, and nothing else.
 func TestSubscriptionRenewed(t *testing.T) {
-	long(t)
-	s := newStage(t, 1)
+	skipIfShort(t)
+	s := newMockCluster(t, 1)
 	one := s.sentinels[0]
-	conf, fo := quick(s, 1)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	conf, fo := fastConfig(s, 1)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitSubscribed(1)
-	renewed := func(what string, spoil func()) {
+	renewed := func(what string, inject func()) {
 		t.Helper()
 		before := one.Count("PSUBSCRIBE")
-		spoil()
+		inject()
 		eventually(t, "subscribed again after "+what, func() bool { return one.Count("PSUBSCRIBE") > before })
 		one.Handle("PING", func(c *redistest.Conn, _ []string) { c.WriteStrings("pong", "") })
 		f.awaitSubscribed(1)
@@ -316,12 +316,12 @@ func TestSubscriptionRenewed(t *testing.T) {
 
 // The address and the epoch that are believed belong together, even if the
 // master changes between two replies of one poll.
-func TestTornPoll(t *testing.T) {
-	s := newStage(t, 1)
+func TestMasterChangesDuringPoll(t *testing.T) {
+	s := newMockCluster(t, 1)
 	one := s.sentinels[0]
 	other := redistest.NewScriptedNode(t)
-	conf, fo := quick(s, 1)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	conf, fo := fastConfig(s, 1)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	var replies []redistest.Handler
 	pair := func(addr string) redistest.Handler {
@@ -334,7 +334,7 @@ func TestTornPoll(t *testing.T) {
 	one.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.InTurn(append(replies, pair(other.Addr()))...))
 	one.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
 	f.awaitServing(other.Addr())
-	for _, v := range f.seen(0) {
+	for _, v := range f.viewsFrom(0) {
 		if v.Master == s.master.Addr() && v.Epoch != 1 {
 			t.Errorf("the old address beside the new epoch: %+v", v)
 		}
@@ -342,12 +342,12 @@ func TestTornPoll(t *testing.T) {
 }
 
 // An event has all Sentinels polled at once, not only the one that said it.
-func TestEventPolls(t *testing.T) {
-	s := newStage(t, 3)
+func TestEventTriggersPollOfAllSentinels(t *testing.T) {
+	s := newMockCluster(t, 3)
 	other := redistest.NewScriptedNode(t)
-	conf, fo := quick(s, 3)
+	conf, fo := fastConfig(s, 3)
 	conf.PollInterval = config.Duration(time.Minute)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	for _, one := range s.sentinels[:2] {
@@ -361,11 +361,11 @@ func TestEventPolls(t *testing.T) {
 
 // A switch is followed from its event, and the leader's listing of the old
 // address beside the new epoch misleads nobody.
-func TestSwitch(t *testing.T) {
-	s := newStage(t, 3)
+func TestFollowsMasterSwitch(t *testing.T) {
+	s := newMockCluster(t, 3)
 	other := redistest.NewScriptedNode(t)
-	conf, fo := quick(s, 3)
-	f := follow(t, conf, fo, config.Login{}, nil)
+	conf, fo := fastConfig(s, 3)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	before := f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	s.sentinels[0].Change(func(st *redistest.SentinelState) {
@@ -385,9 +385,9 @@ func TestSwitch(t *testing.T) {
 }
 
 // Run ends with its context, whatever hangs, and leaves nothing running.
-func TestRunEnds(t *testing.T) {
-	s := newStage(t, 3)
-	conf, fo := quick(s, 3)
+func TestRunStopsOnCancel(t *testing.T) {
+	s := newMockCluster(t, 3)
+	conf, fo := fastConfig(s, 3)
 	conf.Timeout = config.Duration(time.Minute)
 	g := New(conf, fo, map[string]config.Login{"mymaster": {}, "other": {}}, config.ClientTLS{}, zerolog.Nop())
 	ctx, cancel := context.WithCancel(t.Context())
@@ -407,7 +407,7 @@ func TestRunEnds(t *testing.T) {
 	cancel()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("it runs on")
 	}
 	eventually(t, "no goroutine is left", func() bool {
@@ -420,7 +420,7 @@ func TestRunEnds(t *testing.T) {
 
 // The address map is for the masters and for the Sentinels.
 func TestAddressMap(t *testing.T) {
-	s := newStage(t, 2)
+	s := newMockCluster(t, 2)
 	for i, one := range s.sentinels {
 		one.Change(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
@@ -428,35 +428,35 @@ func TestAddressMap(t *testing.T) {
 			m.Sentinels = []redistest.PeerState{{Addr: fmt.Sprintf("192.0.2.%d:26379", 10+1-i), ID: fmt.Sprintf("id%d", 1-i)}}
 		})
 	}
-	conf, fo := quick(s, 1)
+	conf, fo := fastConfig(s, 1)
 	conf.AddressMap = map[string]string{
 		"192.0.2.1:6379":   s.master.Addr(),
 		"192.0.2.11:26379": s.sentinels[1].Addr(),
 		"192.0.2.10:26379": s.sentinels[0].Addr(),
 	}
-	f := follow(t, conf, fo, config.Login{}, nil)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(2)
 }
 
-// TestSentinelThatDoesNotCease: writers wait until the events of the Sentinels are processed, so one
+// TestEventFloodEndsSubscription: writers wait until the events of the Sentinels are processed, so one
 // that sends them without end is listened to no longer, and polled instead.
-func TestSentinelThatDoesNotCease(t *testing.T) {
-	s := newStage(t, 2)
-	conf, fo := quick(s, 2)
-	f := follow(t, conf, fo, config.Login{}, nil)
+func TestEventFloodEndsSubscription(t *testing.T) {
+	s := newMockCluster(t, 2)
+	conf, fo := fastConfig(s, 2)
+	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(2)
 	eventually(t, "it is said to talk too much", func() bool {
 		for range 1000 {
 			s.sentinels[1].Publish("+sdown", "slave x 10.0.0.9 6379 @ mymaster 10.0.0.1 6379")
 		}
-		return strings.Contains(problems(f.sentinel(s.sentinels[1].Addr())), "does not stop sending events")
+		return strings.Contains(sentinelErrors(f.sentinelStats(s.sentinels[1].Addr())), "does not stop sending events")
 	})
-	if !f.sentinel(s.sentinels[0].Addr()).Subscribed {
+	if !f.sentinelStats(s.sentinels[0].Addr()).Subscribed {
 		t.Error("the other one is not listened to either")
 	}
 }
 
-// problems returns what is wrong with a Sentinel's polls and events.
-func problems(s SentinelStats) string { return s.Error + s.EventError }
+// sentinelErrors returns what is wrong with a Sentinel's polls and events.
+func sentinelErrors(s SentinelStats) string { return s.Error + s.EventError }

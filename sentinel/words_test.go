@@ -10,28 +10,28 @@ import (
 
 // The words of a story, as what Sentinels and nodes really say.
 
-// event makes up the payload as Sentinel would.
-func (s *story) event(id string, words []string) event {
-	payload := "master mymaster " + s.pair(s.m.addr)
+// buildEvent makes up the payload as Sentinel would.
+func (s *scenario) buildEvent(id string, words []string) event {
+	payload := "master mymaster " + s.hostAndPort(s.m.addr)
 	if len(words) == 2 {
-		payload = fmt.Sprintf("slave %s %s @ mymaster %s", s.node(words[1]), s.pair(s.node(words[1])), s.pair(s.m.addr))
+		payload = fmt.Sprintf("slave %s %s @ mymaster %s", s.nodeAddr(words[1]), s.hostAndPort(s.nodeAddr(words[1])), s.hostAndPort(s.m.addr))
 		switch words[0] {
 		case "+new-epoch":
 			payload = words[1]
 		case "+switch-master":
-			to := s.pair(s.node(words[1]))
+			to := s.hostAndPort(s.nodeAddr(words[1]))
 			if len(words[1]) > 1 {
 				to = words[1] + " 6379" // as the peer announced it
 			}
-			payload = "mymaster " + s.pair(s.m.addr) + " " + to
+			payload = "mymaster " + s.hostAndPort(s.m.addr) + " " + to
 		}
 	}
-	e := parse(words[0], payload, s.book.known)
-	e.via, e.id, e.heard = id, id, s.now
+	e := parseEvent(words[0], payload, s.resolver.resolveCached)
+	e.via, e.id, e.receivedAt = id, id, s.now
 	return e
 }
 
-func (s *story) pair(addr string) string {
+func (s *scenario) hostAndPort(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return "? 0"
@@ -39,13 +39,13 @@ func (s *story) pair(addr string) string {
 	return host + " " + port
 }
 
-// answer is a Sentinel's report in words.
-func (s *story) answer(words []string) report {
+// parseReport is a Sentinel's report in words.
+func (s *scenario) parseReport(words []string) report {
 	host := words[0]
 	if len(host) == 1 {
-		host, _, _ = net.SplitHostPort(s.node(host))
+		host, _, _ = net.SplitHostPort(s.nodeAddr(host))
 	}
-	addr, err := s.book.resolve(context.Background(), host, "6379")
+	addr, err := s.resolver.resolveMaster(context.Background(), host, "6379")
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func (s *story) answer(words []string) report {
 			r.quorum, _ = strconv.Atoi(words[i])
 		case "stage":
 			i++
-			r.stage = words[i]
+			r.failoverState = words[i]
 		case "down":
 			r.flags = "master,s_down"
 		case "tilt":
@@ -77,7 +77,7 @@ func (s *story) answer(words []string) report {
 		case "replicas", "still", "selected":
 			list = w
 		default:
-			replica := Replica{Address: s.node(w), Flags: "slave", Role: "slave", Master: addr, LinkUp: true}
+			replica := Replica{Address: s.nodeAddr(w), Flags: "slave", Role: "slave", Master: addr, LinkUp: true}
 			i := slices.IndexFunc(r.replicas, func(other Replica) bool { return other.Address == replica.Address })
 			if i >= 0 {
 				replica = r.replicas[i]
@@ -97,19 +97,19 @@ func (s *story) answer(words []string) report {
 	return r
 }
 
-// says is what a node answers.
-func (s *story) says(words []string) proof {
-	verdicts := map[string]verdict{
-		"master": isMaster, "replica": isReplica, "loading": isLoading, "locked": isLocked, "mute": isMute,
+// parseProbeResult is what a node answers.
+func (s *scenario) parseProbeResult(words []string) probeResult {
+	statuses := map[string]probeStatus{
+		"master": statusMaster, "replica": statusReplica, "loading": statusLoading, "locked": statusAuthRequired, "mute": statusRoleUnknown,
 	}
-	p := proof{runID: "r1", keys: 10, offset: 100, history: history{id: "d"}}
+	p := probeResult{runID: "r1", keys: 10, offset: 100, history: replHistory{id: "d"}}
 	switch words[0] {
 	case "refuses":
-		p.verdict, p.why = isGone, "connection refused"
+		p.status, p.reason = statusConnFailed, "connection refused"
 	case "hangs":
-		p.verdict, p.why = isSilent, "does not answer"
+		p.status, p.reason = statusTimeout, "does not answer"
 	case "says":
-		p.verdict, p.why = verdicts[words[1]], "says "+words[1]
+		p.status, p.reason = statuses[words[1]], "says "+words[1]
 		for i := 2; i+1 < len(words); i += 2 {
 			n, _ := strconv.Atoi(words[i+1])
 			switch words[i] {
@@ -118,28 +118,28 @@ func (s *story) says(words []string) proof {
 			case "data": // its replication id; "data y of x until 90" goes on where x was
 				p.history.id = words[i+1]
 			case "of":
-				p.history.before = words[i+1]
+				p.history.prevID = words[i+1]
 			case "until":
-				p.history.until = int64(n)
+				p.history.prevOffset = int64(n)
 			case "info": // "info refused"
-				p.runID, p.history, p.offset, p.keys = "", history{}, 0, -1
+				p.runID, p.history, p.offset, p.keys = "", replHistory{}, 0, -1
 			case "acked":
-				p.acked = int64(n)
+				p.ackedOffset = int64(n)
 			case "keys":
 				p.keys = int64(n)
 			case "offset":
 				p.offset = int64(n)
 			case "replicas":
-				p.attached, p.prompt = n, n
+				p.attached, p.responsive = n, n
 			case "late":
-				p.prompt = p.attached - n
+				p.responsive = p.attached - n
 			}
 		}
 	}
-	if p.verdict == unasked {
+	if p.status == statusUnprobed {
 		s.t.Fatalf("a node does not know how to %q", words)
 	}
-	if p.verdict != isMaster {
+	if p.status != statusMaster {
 		p.runID = ""
 	}
 	return p
