@@ -14,57 +14,57 @@ import (
 	"time"
 )
 
-// The timing of DNS look-ups. It does not depend on the time limit of probes: a resolver that
-// has lost a packet answers after five seconds.
+// DNS timing. It is independent of the probe timeout, because a resolver that loses a packet takes
+// five seconds to reply.
 const (
-	dnsCacheTTL    = 5 * time.Second        // how long an answer is used without asking again
-	dnsRefreshWait = 100 * time.Millisecond // how long to wait for a newer answer than the known one
+	dnsCacheTTL    = 5 * time.Second        // how long a result is used without a new lookup
+	dnsRefreshWait = 100 * time.Millisecond // how long to wait for a refresh when a cached result exists
 	lookupTimeout  = 10 * time.Second
 
-	// A name that does not resolve, or whose address does not answer, is looked up more often: a
-	// Sentinel that comes back at another address can promote a replica 0.2 s after its start.
-	fastRetryInterval = 100 * time.Millisecond // between look-ups, at first
-	slowRetryInterval = 500 * time.Millisecond // between look-ups, after fastRetryPeriod
+	// A name is looked up more often while it does not resolve or its address does not respond. A
+	// Sentinel that restarts at another address can promote a replica 0.2 s after it starts.
+	fastRetryInterval = 100 * time.Millisecond // during fastRetryPeriod
+	slowRetryInterval = 500 * time.Millisecond // after fastRetryPeriod
 	fastRetryPeriod   = time.Minute
 
-	maxHosts   = 1024 // remembered; Sentinels announce them, so there must be a limit
-	maxLookups = 32   // at a time, except for masters and Sentinels
+	maxHosts   = 1024 // cache size; bounded because the names come from Sentinels
+	maxLookups = 32   // concurrent lookups; masters and Sentinels are exempt
 )
 
-// addrResolver turns announced hosts into addresses to dial: first by the operator's address map, then
-// by DNS. One Sentinel may announce a host name where another announces an address, and one
-// event can contain both, so only resolved addresses can be compared. It is safe for concurrent
-// use.
+// addrResolver translates announced hosts into addresses to dial, first through the configured
+// address map and then through DNS. One Sentinel may announce a host name where another announces
+// an IP address, and one event can contain both, so only resolved addresses can be compared. It is
+// safe for concurrent use.
 type addrResolver struct {
-	addressMap map[string]string // announced host:port or host -> the reachable one
+	addressMap map[string]string // announced host or host:port -> the one to dial
 	lookup     func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	onChange func() // called when a name has other addresses than before; must not block
+	onChange func() // called when the addresses of a name change; must not block
 
-	lookupCtx context.Context // of the look-ups
-	lookups   sync.WaitGroup  // look-ups
+	lookupCtx context.Context // parent context of all lookups
+	lookups   sync.WaitGroup
 
-	mu            sync.Mutex              // guards what follows, and what is in the names
-	hosts         map[string]*hostEntry   // by host
-	activeLookups int                     // look-ups in progress
-	listenAddrs   map[netip.AddrPort]bool // addresses where this process listens
+	mu            sync.Mutex            // guards the fields below and every hostEntry
+	hosts         map[string]*hostEntry // by host name
+	activeLookups int
+	listenAddrs   map[netip.AddrPort]bool // addresses this process listens on
 
-	announced map[endpoint]time.Time // those that are not dialled as they are announced, and when they last were
-	closed    bool                   // no further look-up may begin
+	announced map[endpoint]time.Time // endpoints that need translation, and when each was last announced
+	closed    bool                   // no new lookup may start
 }
 
-// hostEntry is a host name and what is known about it.
+// hostEntry is the cached DNS state of one host name.
 type hostEntry struct {
-	addrs      []netip.Addr  // the last successful answer; nil: none yet
-	err        error         // of the last look-up
-	finishedAt time.Time     // when the last look-up ended
-	startedAt  time.Time     // when the current look-up began
-	done       chan struct{} // closed when the current look-up ends; nil: there is none
-	usedAt     time.Time     // when it was last needed
-	priority   bool          // it belongs to a master or a Sentinel
+	addrs      []netip.Addr  // last successful result; nil if there is none yet
+	err        error         // error of the last lookup
+	finishedAt time.Time     // when the last lookup finished
+	startedAt  time.Time     // when the current lookup started
+	done       chan struct{} // closed when the current lookup finishes; nil if none is running
+	usedAt     time.Time     // when the entry was last used
+	priority   bool          // the host is a master or a Sentinel
 
-	retrying     bool      // the current look-up is a retry, for which nobody waits
-	failingSince time.Time // when the present series of retries began
+	retrying     bool      // the current lookup is a retry; callers do not wait for it
+	failingSince time.Time // start of the current series of retries
 	failedAt     time.Time // when a retry was last requested
 }
 
@@ -75,7 +75,7 @@ func newAddrResolver(addressMap map[string]string, lookup func(context.Context, 
 	}
 }
 
-// close waits for the look-ups in progress, and prevents further ones.
+// close prevents new lookups and waits for the running ones.
 func (r *addrResolver) close() {
 	r.mu.Lock()
 	r.closed = true
@@ -83,19 +83,19 @@ func (r *addrResolver) close() {
 	r.lookups.Wait()
 }
 
-// systemLookup uses the system's resolver.
 func systemLookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
-// resolveMaster returns the address to dial for a master's announced host and port. For a name that
-// was never resolved it waits until ctx ends, and the look-up continues after that. Once
-// resolved, a name stays usable even if later look-ups fail.
+// resolveMaster returns the address to dial for a master's announced host and port. If the name has
+// never been resolved, it waits for the lookup until ctx is done; the lookup then continues in the
+// background. A name that has been resolved stays usable even if later lookups fail.
 func (r *addrResolver) resolveMaster(ctx context.Context, host, port string) (string, error) {
 	return r.resolve(ctx, host, port, true)
 }
 
-// resolveOther is resolve for all other nodes. No master waits for these look-ups.
+// resolveOther is like resolveMaster for all other servers. Its lookups never delay those of a
+// master.
 func (r *addrResolver) resolveOther(ctx context.Context, host, port string) (string, error) {
 	return r.resolve(ctx, host, port, false)
 }
@@ -116,10 +116,10 @@ func (r *addrResolver) resolve(ctx context.Context, host, port string, priority 
 	return "", fmt.Errorf("%w: %s", errOwnListener, net.JoinHostPort(host, port))
 }
 
-// errOwnListener prevents that holdfast dials itself and waits for its own answer.
+// errOwnListener keeps holdfast from dialling itself and waiting for its own reply.
 var errOwnListener = errors.New("one of holdfast's own listeners is announced as a node")
 
-// addListenAddr records an address on which this process listens.
+// addListenAddr records an address that this process listens on.
 func (r *addrResolver) addListenAddr(address string) {
 	if at, err := netip.ParseAddrPort(address); err == nil {
 		r.mu.Lock()
@@ -128,7 +128,7 @@ func (r *addrResolver) addListenAddr(address string) {
 	}
 }
 
-// isListenAddr reports whether this process listens on an address.
+// isListenAddr reports whether this process listens on ip and port.
 func (r *addrResolver) isListenAddr(ip netip.Addr, port string) bool {
 	n, _ := strconv.ParseUint(port, 10, 16)
 	r.mu.Lock()
@@ -138,16 +138,16 @@ func (r *addrResolver) isListenAddr(ip netip.Addr, port string) bool {
 	return exact || wildcard && isLocalIP(ip)
 }
 
-// isLocalIP reports whether an address belongs to this machine.
+// isLocalIP reports whether ip belongs to this machine.
 func isLocalIP(ip netip.Addr) bool {
-	all, _ := net.InterfaceAddrs() // on an error only loopback addresses count
+	all, _ := net.InterfaceAddrs() // on error, only loopback addresses count
 	return ip.IsLoopback() || slices.ContainsFunc(all, func(a net.Addr) bool {
 		own, err := netip.ParsePrefix(a.String())
 		return err == nil && own.Addr().Unmap() == ip
 	})
 }
 
-// lookupHost returns all addresses of a host, which may itself be an address.
+// lookupHost returns all addresses of host, which may be an IP literal.
 func (r *addrResolver) lookupHost(ctx context.Context, host string, priority bool) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
@@ -184,8 +184,9 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 	return nil, fmt.Errorf("resolving %s: no answer yet", host)
 }
 
-// refresh looks up again the names that lead to addr, which refuses connections or is silent. It
-// does not block, and may be called at any rate. It reports whether there is such a name.
+// refresh starts new lookups of the names that resolve to addr. Call it when addr refuses
+// connections or times out. It does not block and may be called at any rate. It reports whether any
+// name resolves to addr.
 func (r *addrResolver) refresh(addr string) (named bool) {
 	all := append(r.aliases(addr), addr)
 	r.mu.Lock()
@@ -199,7 +200,7 @@ func (r *addrResolver) refresh(addr string) (named bool) {
 	return named
 }
 
-// retryLookup starts a look-up before the last answer has expired, unless that answer is very recent.
+// retryLookup starts a lookup before the cached result expires, unless that result is very recent.
 func (r *addrResolver) retryLookup(host string, n *hostEntry) {
 	now := time.Now()
 	if now.Sub(n.failedAt) > dnsCacheTTL {
@@ -215,7 +216,8 @@ func (r *addrResolver) retryLookup(host string, n *hostEntry) {
 	}
 }
 
-// startLookup starts a look-up on its own goroutine, unless this name has one or there are too many.
+// startLookup starts a lookup in a new goroutine, unless one is running for this host or maxLookups
+// is reached.
 func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
 	if n.done != nil || r.closed || !n.priority && r.activeLookups >= maxLookups {
 		return
@@ -242,13 +244,14 @@ func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
 	})
 }
 
-// sameAddresses compares two answers, ignoring their order: resolvers rotate it.
+// sameAddresses reports whether a and b contain the same addresses. It ignores the order, which DNS
+// servers rotate.
 func sameAddresses(a, r []netip.Addr) bool {
 	return len(a) == len(r) && !slices.ContainsFunc(a, func(ip netip.Addr) bool { return !slices.Contains(r, ip) })
 }
 
-// lookupErrorText returns why a look-up failed, without the name. It is a string, so that the error is
-// not taken for silence of a node.
+// lookupErrorText returns the text of a lookup error without the host name. Returning a string
+// keeps a DNS timeout from being mistaken for a node timeout.
 func lookupErrorText(err error) string {
 	var dns *net.DNSError
 	if errors.As(err, &dns) {
@@ -257,8 +260,8 @@ func lookupErrorText(err error) string {
 	return err.Error()
 }
 
-// entryFor returns the entry for a host. If there are too many, it removes the one that was not
-// needed for longest, those of masters and Sentinels last.
+// entryFor returns the cache entry for host, creating it if needed. If the cache is full, it evicts
+// the least recently used entry; entries of masters and Sentinels are evicted last.
 func (r *addrResolver) entryFor(host string) *hostEntry {
 	if n := r.hosts[host]; n != nil {
 		return n
@@ -278,8 +281,8 @@ func (r *addrResolver) entryFor(host string) *hostEntry {
 	return n
 }
 
-// resolveCached returns the address to dial if it is already known, else "". It never waits, so that
-// events are not delayed by DNS.
+// resolveCached returns the address to dial if it is known without a lookup, or "". It never
+// blocks, so DNS cannot delay events.
 func (r *addrResolver) resolveCached(host, port string) string {
 	host, port, err := r.applyAddressMap(host, port)
 	if err != nil {
@@ -299,7 +302,7 @@ func (r *addrResolver) resolveCached(host, port string) string {
 	return ""
 }
 
-// applyAddressMap applies the address map and checks the syntax.
+// applyAddressMap translates host and port through the address map and validates the result.
 func (r *addrResolver) applyAddressMap(host, port string) (string, string, error) {
 	host = strings.Trim(host, "[]")
 	if to, ok := r.addressMap[net.JoinHostPort(host, port)]; ok {
@@ -315,8 +318,7 @@ func (r *addrResolver) applyAddressMap(host, port string) (string, string, error
 	return host, port, nil
 }
 
-// preferredAddr selects one of several addresses, always the same: IPv4 before IPv6, then the
-// lowest.
+// preferredAddr picks one address deterministically: the lowest, with IPv4 before IPv6.
 func preferredAddr(addrs []netip.Addr) netip.Addr {
 	return slices.MinFunc(addrs, func(a, r netip.Addr) int { return a.Unmap().Compare(r.Unmap()) }).Unmap()
 }

@@ -63,15 +63,16 @@ func TestResolverResolves(t *testing.T) {
 			wantErr = err.Error()
 		}
 		if got != c.want || wantErr != c.wantErr {
-			t.Errorf("%s %s: %q %q, not %q %q", c.host, c.port, got, wantErr, c.want, c.wantErr)
+			t.Errorf("resolveMaster(%s, %s) = %q, %q, want %q, %q", c.host, c.port, got, wantErr, c.want, c.wantErr)
 		}
 		if known := b.resolveCached(c.host, c.port); known != c.want {
-			t.Errorf("%s %s: known as %q", c.host, c.port, known)
+			t.Errorf("resolveCached(%s, %s) = %q, want the same as resolveMaster", c.host, c.port, known)
 		}
 	}
 }
 
-// A name is asked for again after a while; with no answer the old one stands.
+// A name is looked up again after dnsCacheTTL. If that lookup fails, the cached address stays in
+// use.
 func TestResolverCachesAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answer, lookups := parseAddrs("10.0.0.1"), 0
@@ -84,10 +85,10 @@ func TestResolverCachesAddresses(t *testing.T) {
 		})
 		step := func(wait time.Duration, want string, wantLookups int) {
 			t.Helper()
-			<-time.After(wait) // of the bubble's clock
+			<-time.After(wait) // synctest's fake clock
 			got, err := b.resolveMaster(t.Context(), "db", "1")
 			if got != want || err != nil || lookups != wantLookups {
-				t.Errorf("%q %v after asking %d times, not %q after %d", got, err, lookups, want, wantLookups)
+				t.Errorf("resolveMaster = %q, %v after %d lookups, want %q after %d", got, err, lookups, want, wantLookups)
 			}
 		}
 		step(0, "10.0.0.1:1", 1)
@@ -100,8 +101,8 @@ func TestResolverCachesAddresses(t *testing.T) {
 	})
 }
 
-// A resolver that says nothing keeps nobody for longer than a moment who knows an
-// address already, and answers in the end however late that is.
+// A slow DNS server only briefly delays callers that have a cached address, and its reply is used
+// however late it arrives.
 func TestSlowResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		delay := time.Duration(0)
@@ -120,13 +121,13 @@ func TestSlowResolver(t *testing.T) {
 			start := time.Now()
 			got, err := b.resolveMaster(ctx, host, "1")
 			if got != want || (err == nil) != (wantErr == "") || err != nil && err.Error() != wantErr {
-				t.Errorf("%s: %q %v, not %q %q", host, got, err, want, wantErr)
+				t.Errorf("resolveMaster(%s) = %q, %v, want %q, %q", host, got, err, want, wantErr)
 			}
 			if took := time.Since(start); took > maxWait {
-				t.Errorf("%s: it took %v", host, took)
+				t.Errorf("resolveMaster(%s) took too long: %v", host, took)
 			}
 			if node.Silent(err) {
-				t.Errorf("%v is taken for the silence of a node", err)
+				t.Errorf("DNS error %v is classified as a node timeout", err)
 			}
 		}
 		step("known", "10.0.0.1:1", "", 0)
@@ -136,7 +137,7 @@ func TestSlowResolver(t *testing.T) {
 		step("slow", "10.0.0.1:1", "", time.Second)
 		delay = time.Hour
 		step("mute", "", "resolving mute: no answer yet", time.Second)
-		<-time.After(lookupTimeout) // of the bubble's clock
+		<-time.After(lookupTimeout) // synctest's fake clock
 		step("mute", "", "resolving mute: i/o timeout", 0)
 		step("known", "10.0.0.1:1", "", dnsRefreshWait)
 		step("known", "10.0.0.1:1", "", 0)
@@ -156,14 +157,15 @@ func TestResolverCacheIsBounded(t *testing.T) {
 		}
 	}
 	if b.resolveCached("master", "1") == "" {
-		t.Error("the master's name is forgotten for others")
+		t.Error("the master's name was evicted from the cache")
 	}
 	if len(b.hosts) > maxHosts {
-		t.Errorf("%d names", len(b.hosts))
+		t.Errorf("cache has %d hosts, want at most maxHosts", len(b.hosts))
 	}
 }
 
-// Should a Sentinel announce where holdfast itself listens, it would wait for its own answer.
+// If a Sentinel announces one of holdfast's own listeners, dialling it would make holdfast wait for
+// its own reply.
 func TestOwnListenersAreNotDialled(t *testing.T) {
 	b := newAddrResolver(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
 	b.addListenAddr("0.0.0.0:6379")
@@ -177,7 +179,7 @@ func TestOwnListenersAreNotDialled(t *testing.T) {
 	} {
 		to, err := b.resolveMaster(t.Context(), c.host, c.port)
 		if errors.Is(err, errOwnListener) != c.own || (to == "") != c.own || (b.resolveCached(c.host, c.port) == "") != c.own {
-			t.Errorf("%s:%s leads to %q, %v, and %q", c.host, c.port, to, err, b.resolveCached(c.host, c.port))
+			t.Errorf("%s:%s: resolveMaster = %q, %v; resolveCached = %q", c.host, c.port, to, err, b.resolveCached(c.host, c.port))
 		}
 	}
 }

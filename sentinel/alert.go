@@ -2,26 +2,27 @@ package sentinel
 
 import "time"
 
-// Alert tells whether commands wait for a master or soon may: from the first sign of a
-// failover, which precedes any View that holds commands, until a master serves again. It is
-// immutable; a newer one supersedes it.
+// Alert reports whether commands are being held for a master, or soon may be. It turns on at the
+// first sign of a failover, before any View holds commands, and turns off when a master is served
+// again. An Alert is immutable; a newer one supersedes it.
 type Alert struct {
 	On bool
-	// Short: in addition, the wait is known to end within a few seconds. Only then may clients be
-	// notified whose library replaces their timeout by its own 10 s.
+	// Short is set if the hold is also known to end within a few seconds. Some client libraries
+	// replace their timeout with a fixed 10 s when notified, so they may be notified only if Short
+	// is set.
 	Short bool
 
 	superseded chan struct{}
 }
 
-// Superseded is closed once there is a newer Alert. Load the Alert first and then wait on that
-// Alert's channel, so that no change is missed.
+// Superseded returns a channel that is closed when a newer Alert is published. To see every change,
+// load the Alert first and then wait on its channel.
 func (a *Alert) Superseded() <-chan struct{} { return a.superseded }
 
 // Alert returns the current Alert. It is never nil and costs an atomic load.
 func (t *Tracker) Alert() *Alert { return t.alert.Load() }
 
-// publishAlert publishes a new Alert if something has changed.
+// publishAlert publishes a new Alert if On or Short has changed.
 func (t *Tracker) publishAlert() {
 	old := t.alert.Load()
 	on, short := !t.machine.alertDeadline().IsZero(), !t.machine.shortAlertDeadline().IsZero()
@@ -31,12 +32,12 @@ func (t *Tracker) publishAlert() {
 	}
 }
 
-// alertCooldown is how long a master must be served after unfounded doubt before the alert ends, so that
-// thousands of clients are not notified each time that it stumbles.
+// alertCooldown is how long the alert stays on after a doubt about the master turns out to be
+// unfounded. It avoids notifying thousands of clients again and again when a master flaps.
 const alertCooldown = time.Second
 
-// alertDeadline returns when the alert will end if nothing else happens; zero if there is none.
-// While commands wait, the end is unknown and lies in the future.
+// alertDeadline returns when the alert ends if nothing else happens, or zero if the alert is off.
+// While commands are held the end is unknown, and the result is always in the future.
 func (m *stateMachine) alertDeadline() time.Time {
 	deadline := m.attemptDeadline()
 	if m.outage.active {
@@ -48,15 +49,15 @@ func (m *stateMachine) alertDeadline() time.Time {
 	return m.ifFuture(deadline)
 }
 
-// attemptDeadline returns until when a switchover or a Sentinel's attempt at a failover may begin to
-// hold commands.
+// attemptDeadline returns the latest time at which a pending switchover or a Sentinel's failover
+// attempt may start to hold commands.
 func (m *stateMachine) attemptDeadline() (deadline time.Time) {
 	if m.manualFence.addr == m.addr {
 		deadline = m.manualFence.deadline
 	}
 	for addr, w := range m.sentinels {
-		// An attempt before the last change of master has ended with it. A Sentinel that is cut
-		// off from the others tries again and again.
+		// Ignore attempts that began before the last change of master, and so ended with it. A
+		// Sentinel that is cut off from the others keeps retrying.
 		if w.failoverStartedAt.After(m.masterChangedAt) && !m.foreign[addr] {
 			deadline = laterOf(deadline, w.failoverStartedAt.Add(m.opts.fenceTimeout))
 		}
@@ -64,16 +65,17 @@ func (m *stateMachine) attemptDeadline() (deadline time.Time) {
 	return deadline
 }
 
-// maxShortWait is the longest wait that counts as short: half of the libraries' 10 s, because a
-// promotion starts the fence's time again.
+// maxShortWait is the longest hold that counts as short. It is half of the client libraries' 10 s,
+// because a promotion restarts the fence timeout.
 const maxShortWait = 5 * time.Second
 
-// shortAlertDeadline returns when the alert will stop being short; zero if it is not.
+// shortAlertDeadline returns when the alert stops being short, or zero if it is not short.
 //
-// go-redis sets the deadline of a command when it sends it, so withdrawing a notification does
-// not help commands in flight. An estimate from down-after-milliseconds is therefore not enough:
-// the election may fail, or no replica may qualify. The wait is short only if a node is known that
-// can serve when the fence ends: the old master in a planned failover, or a promoted replica.
+// go-redis sets a command's deadline when it sends the command, so withdrawing a notification does
+// not help commands in flight. An estimate based on down-after-milliseconds is therefore not
+// enough: the election may fail, or no replica may qualify. A hold is short only if some node is
+// known to be able to serve when the fence ends: the old master in a planned failover, or a
+// promoted replica.
 func (m *stateMachine) shortAlertDeadline() time.Time {
 	t, f, status := m.tallySentinels(), m.activeFence(), m.probes[m.addr].status
 	if m.opts.fenceTimeout > maxShortWait || m.conflict != "" || m.lineage.Refused || m.partitionReason(t) != "" {
@@ -100,7 +102,7 @@ func laterOf(a, b time.Time) time.Time {
 	return a
 }
 
-// ifFuture returns t, or zero if it has passed.
+// ifFuture returns t if it is in the future, and zero otherwise.
 func (m *stateMachine) ifFuture(t time.Time) time.Time {
 	if t.After(m.now) {
 		return t

@@ -9,18 +9,19 @@ import (
 	"time"
 )
 
-// Servers are compared and dialled by resolved address. The way back to their names is needed to
-// check a certificate, to look a name up again, and to understand an operator.
+// Servers are compared and dialled by resolved address. This file maps an address back to its
+// names, which is needed to verify a certificate, to refresh a name, and to match a name that an
+// operator has typed.
 
 // endpoint is a host and a port as a Sentinel announces them.
 type endpoint struct{ host, port string }
 
 func (e endpoint) String() string { return net.JoinHostPort(e.host, e.port) }
 
-// maxAnnounced is how many endpoints are remembered. A host may have a node and a Sentinel.
+// maxAnnounced is the number of endpoints to remember. Each host may run a node and a Sentinel.
 const maxAnnounced = 2 * maxHosts
 
-// recordAnnounced records an announced endpoint, unless it is dialled as it is.
+// recordAnnounced records an announced endpoint, unless it can be dialled without translation.
 func (r *addrResolver) recordAnnounced(host, port string) {
 	to, toPort, err := r.applyAddressMap(host, port)
 	if err != nil {
@@ -38,8 +39,8 @@ func (r *addrResolver) recordAnnounced(host, port string) {
 	}
 }
 
-// aliases returns what the server at addr is called, each as host:port: as it is announced, after
-// the address map, and resolved. The latest announcement comes first. It never waits.
+// aliases returns the known host:port forms of the server at addr: as announced, after the address
+// map, and resolved. The latest announcement comes first. It never waits for DNS.
 func (r *addrResolver) aliases(addr string) (all []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,17 +58,18 @@ func (r *addrResolver) aliases(addr string) (all []string) {
 	return slices.Compact(all)
 }
 
-// translate returns a remembered endpoint after the address map, and resolved; the latter is "" if
-// that is not known. The caller holds b.mu.
+// translate returns a recorded endpoint after the address map, and after DNS resolution. resolved
+// is "" if the name is not cached. The caller holds r.mu.
 func (r *addrResolver) translate(e endpoint) (mapped, resolved string) {
-	host, port, _ := r.applyAddressMap(e.host, e.port) // remember has checked it
+	host, port, _ := r.applyAddressMap(e.host, e.port) // validated by recordAnnounced
 	if addrs := r.cachedAddrs(host); addrs != nil {
 		resolved = net.JoinHostPort(preferredAddr(addrs).String(), port)
 	}
 	return net.JoinHostPort(host, port), resolved
 }
 
-// cachedAddrs returns the known addresses of a host, which may itself be one. The caller holds b.mu.
+// cachedAddrs returns the cached addresses of host, which may be an IP literal. The caller holds
+// r.mu.
 func (r *addrResolver) cachedAddrs(host string) []netip.Addr {
 	if n := r.hosts[host]; n != nil {
 		return n.addrs
@@ -78,8 +80,8 @@ func (r *addrResolver) cachedAddrs(host string) []netip.Addr {
 	return nil
 }
 
-// dialTargets returns the addresses at which host:port is dialled, as far as they are known, in the
-// order of preferred. The address map does not apply.
+// dialTargets returns the cached addresses for a host:port, in the order that preferredAddr uses.
+// It does not apply the address map.
 func (r *addrResolver) dialTargets(addr string) (all []netip.AddrPort) {
 	host, port, _ := net.SplitHostPort(addr)
 	r.mu.Lock()

@@ -9,47 +9,47 @@ import (
 	"time"
 )
 
-// propagationTimeout is how long a new configuration may take to reach every Sentinel. They exchange
-// configurations every two seconds; this is a bit more than twice that. Until then, their older
-// information does not count against the new one.
+// propagationTimeout is how long a new configuration may take to reach every Sentinel. Sentinels
+// exchange configurations every two seconds, and this allows a little more than two rounds. Until
+// it has passed, older reports do not count against the new configuration.
 const propagationTimeout = 5 * time.Second
 
-// masterConfig is what Sentinels agree on: an address and its epoch.
+// masterConfig is a Sentinel configuration: a master address and its epoch.
 type masterConfig struct {
 	addr  string
 	epoch uint64
 }
 
-// sentinelState is what the machine remembers about one Sentinel, by the address at which it is
-// watched. A Sentinel watched at two addresses is two witnesses, but counts once.
+// sentinelState is what the state machine knows about the Sentinel at one watched address. A
+// Sentinel that is watched at two addresses has two sentinelStates but one vote.
 type sentinelState struct {
 	member
-	report            report    // the last one; zero before the first
-	announcedEpoch    uint64    // epoch of its last +new-epoch
-	failoverEpoch     uint64    // epoch of its last +try-failover for this master; 0 if that was missed
-	failoverStartedAt time.Time // when that was; zero if it was called off
-	promotedAddr      string    // the node that it has promoted, until its failover is over
-	abortedAt         time.Time // when it last aborted a failover; older answers do not count
-	overdueSince      time.Time // since when an answer is overdue; zero: none is
-	aheadSince        time.Time // since when its epoch has been newer than that of a majority; zero: it is not
+	report            report    // latest report; zero until the first arrives
+	announcedEpoch    uint64    // from its last +new-epoch
+	failoverEpoch     uint64    // of its last +try-failover for this master; 0 if missed
+	failoverStartedAt time.Time // time of that event; zero if the failover was aborted
+	promotedAddr      string    // the node it promoted, until its failover ends
+	abortedAt         time.Time // its last failover abort; earlier polls cannot raise a fence
+	overdueSince      time.Time // zero if no reply is overdue
+	aheadSince        time.Time // since when its epoch is newer than the majority's, or zero
 }
 
-// String names the Sentinel in reasons and logs.
+// String identifies the Sentinel in reasons and logs.
 func (w *sentinelState) String() string { return "Sentinel " + w.addr }
 
-// sentinelTally counts the Sentinels whose word counts now.
+// sentinelTally is a count of the Sentinels that currently have a vote.
 type sentinelTally struct {
-	known      int      // Sentinels of this master, including dead ones, which Sentinel itself never forgets
-	reachable  []report // the last report of each that has answered lately
-	responsive int      // how many of these owe no answer
-	quorum     int      // Sentinels needed to elect the leader of a failover: the quorum or the majority, whichever is more
+	known      int      // all Sentinels of this master; like Sentinel itself, it includes dead ones
+	reachable  []report // the latest report of each Sentinel that replied recently
+	responsive int      // reachable Sentinels with no overdue reply
+	quorum     int      // votes needed to elect a failover leader: the larger of quorum and majority
 }
 
-// majority returns the majority of the known Sentinels, dead ones included.
+// majority returns the size of a majority of the known Sentinels, including dead ones.
 func (t sentinelTally) majority() int { return t.known/2 + 1 }
 
-// unresolvedReason returns why the master that the Sentinels name cannot be dialled; "" if one can
-// be.
+// unresolvedReason returns why no reported master address can be dialled, or "" if at least one
+// can.
 func (t sentinelTally) unresolvedReason() (reason string) {
 	for _, r := range t.reachable {
 		if r.addr != "" {
@@ -60,7 +60,7 @@ func (t sentinelTally) unresolvedReason() (reason string) {
 	return reason
 }
 
-// votesFor returns how many Sentinels in sight name addr under this epoch.
+// votesFor returns how many reachable Sentinels report addr as master in this epoch.
 func (t sentinelTally) votesFor(addr string, epoch uint64) int {
 	n := 0
 	for _, r := range t.reachable {
@@ -71,10 +71,10 @@ func (t sentinelTally) votesFor(addr string, epoch uint64) int {
 	return n
 }
 
-// tallySentinels counts the Sentinels of the group. A Sentinel without a master of this name does not
-// count.
+// tallySentinels counts the Sentinels of the group. Those that do not monitor this master are left
+// out.
 func (m *stateMachine) tallySentinels() sentinelTally {
-	last := make(map[string]*sentinelState) // for each Sentinel, the witness with the latest report
+	last := make(map[string]*sentinelState) // by Sentinel; the state with the latest report
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
 		w := m.sentinels[addr]
 		if m.foreign[addr] || !m.isVoter(w) {
@@ -89,7 +89,7 @@ func (m *stateMachine) tallySentinels() sentinelTally {
 		}
 	}
 	var t sentinelTally
-	listers, unwatched := 0, make(map[string]int) // by how many Sentinels one is listed that is not watched
+	listers, unwatched := 0, make(map[string]int) // unwatched: how many Sentinels list each unwatched peer
 	for _, key := range slices.Sorted(maps.Keys(last)) {
 		w := last[key]
 		r := w.report
@@ -123,13 +123,14 @@ func (m *stateMachine) tallySentinels() sentinelTally {
 	return t
 }
 
-// isRecent reports whether a report is recent enough for its Sentinel to count as alive.
+// isRecent reports whether r is recent enough for its Sentinel to count as reachable.
 func (m *stateMachine) isRecent(r report) bool {
 	return !r.receivedAt.IsZero() && m.now.Sub(r.receivedAt) < m.opts.maxReportAge()
 }
 
-// evaluateConfigs decides which configuration to believe, based on the last reports of all Sentinels in
-// sight: the newest one. If that names several addresses, a majority decides.
+// evaluateConfigs decides which configuration to accept, based on the latest reports of the
+// reachable Sentinels. The newest epoch wins. If that epoch has several addresses, the majority
+// decides.
 func (m *stateMachine) evaluateConfigs() {
 	t := m.tallySentinels()
 	m.clearLeaderIfAnnounced(t)
@@ -150,8 +151,9 @@ func (m *stateMachine) evaluateConfigs() {
 	}
 }
 
-// newestEpoch returns the newest epoch that is claimed. The epoch of an outvoted configuration, or of a
-// Sentinel that the others do not follow, counts only if a majority has that configuration by now.
+// newestEpoch returns the newest reported epoch. The epoch of an outvoted configuration, or one
+// that the other Sentinels have not adopted, counts only if a majority now reports that
+// configuration.
 func (m *stateMachine) newestEpoch(t sentinelTally) (epoch uint64, ok bool) {
 	for _, r := range t.reachable {
 		suspect := r.hasConfig(m.outvotedConfig) || r.epoch > m.epoch && m.isEpochIgnored(m.sentinels[r.via])
@@ -163,8 +165,8 @@ func (m *stateMachine) newestEpoch(t sentinelTally) (epoch uint64, ok bool) {
 	return epoch, ok
 }
 
-// markAheadSentinels notes which Sentinels have a newer epoch than a majority. In a failover that takes
-// until the others have heard of it.
+// markAheadSentinels records which Sentinels have a newer epoch than the majority. This is normal
+// during a failover, until the new configuration has reached the others.
 func (m *stateMachine) markAheadSentinels(t sentinelTally) {
 	var epochs []uint64
 	for _, r := range t.reachable {
@@ -182,14 +184,15 @@ func (m *stateMachine) markAheadSentinels(t sentinelTally) {
 	}
 }
 
-// isEpochIgnored reports whether the newer epoch of a Sentinel does not count: the others have not
-// adopted it in time, although a Sentinel adopts any newer epoch, or none of them lists its sender.
-// They may also just not hear from it. Then a failover that it leads shows in the data.
+// isEpochIgnored reports whether a Sentinel's newer epoch must be ignored. That is the case if no
+// other Sentinel lists it, or if the others have not adopted the epoch in time, although Sentinels
+// adopt any newer epoch they see. The others may simply be unable to hear from it, so a late epoch
+// still counts if the replication ids show that the failover really happened.
 func (m *stateMachine) isEpochIgnored(w *sentinelState) bool {
 	return !w.aheadSince.IsZero() && (!m.isListedByPeer(w) || m.now.Sub(w.aheadSince) >= propagationTimeout && !m.isPromotedReplica(w.report.addr))
 }
 
-// ignoredEpochMessage explains an unheeded epoch.
+// ignoredEpochMessage explains to an operator why the epoch of w is ignored.
 func (m *stateMachine) ignoredEpochMessage(w *sentinelState) string {
 	if !m.isListedByPeer(w) {
 		return fmt.Sprintf("%s names %s under epoch %d, and no other Sentinel lists it yet: not believed until one does. "+
@@ -199,8 +202,9 @@ func (m *stateMachine) ignoredEpochMessage(w *sentinelState) string {
 		"If it is of another group, remove it from sentinel.addresses; else restart it", w, w.report.addr, w.report.epoch)
 }
 
-// onlyConfirmsMaster reports whether a newer epoch only confirms the present master, which nobody contradicts,
-// and most Sentinels do not have that epoch yet. Then it can wait until they do.
+// onlyConfirmsMaster reports whether a newer epoch names the current master, no Sentinel disagrees,
+// and at most half of the reachable Sentinels have that epoch. Adopting it can then wait until most
+// of them do.
 func (m *stateMachine) onlyConfirmsMaster(t sentinelTally, epoch uint64) bool {
 	for _, r := range t.reachable {
 		if r.epoch >= m.epoch && r.addr != m.addr {
@@ -210,9 +214,9 @@ func (m *stateMachine) onlyConfirmsMaster(t sentinelTally, epoch uint64) bool {
 	return m.addr != "" && 2*t.votesFor(m.addr, epoch) <= len(t.reachable)
 }
 
-// hasEnoughReports reports whether the first configuration may be believed. The first Sentinels to
-// answer may be those with old information: in a failover, for a second, all but its leader are.
-// So the machine waits for all, but not for long, and then for a majority, but not for ever.
+// hasEnoughReports reports whether the first configuration may be accepted. The first Sentinels to
+// reply may be out of date: for about a second of a failover, all except the leader are. So the
+// state machine waits briefly for all Sentinels, and then for a limited time for a majority.
 func (m *stateMachine) hasEnoughReports(t sentinelTally) bool {
 	if m.firstReportAt.IsZero() {
 		m.firstReportAt = m.now
@@ -221,10 +225,9 @@ func (m *stateMachine) hasEnoughReports(t sentinelTally) bool {
 	return len(t.reachable) >= t.known || waited >= m.opts.overdueAfter() && len(t.reachable) >= t.majority() || waited >= m.opts.majorityTimeout()
 }
 
-// chooseConfig adopts the address that the newest epoch stands for. If two failovers ended with the
-// same epoch, which is possible for forced ones, no Sentinel will ever give way. From then on,
-// a configuration of that or an older epoch is believed only if a majority of the known
-// Sentinels agrees.
+// chooseConfig adopts the address reported for epoch. Two forced failovers can end with the same
+// epoch, and then no Sentinel ever changes its mind. After such a conflict, a configuration with
+// that epoch or an older one is accepted only if a majority of the known Sentinels reports it.
 func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 	votersByAddr := make(map[string][]string)
 	for _, r := range t.reachable {
@@ -233,7 +236,7 @@ func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 		}
 	}
 	if epoch == m.epoch && m.addr != "" && votersByAddr[m.addr] == nil {
-		votersByAddr[m.addr] = nil // already believed, under the same epoch
+		votersByAddr[m.addr] = nil // the current master is a contender in its own epoch
 	}
 	disputed := len(votersByAddr) > 1 || m.conflict != "" && epoch <= m.conflictEpoch
 	for _, addr := range slices.Sorted(maps.Keys(votersByAddr)) {
@@ -243,7 +246,7 @@ func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 		}
 	}
 	if m.conflict != "" && epoch < m.conflictEpoch {
-		return // the newer dispute is the one to be reported
+		return // keep reporting the newer conflict
 	}
 	var sides []string
 	for _, addr := range slices.Sorted(maps.Keys(votersByAddr)) {
@@ -254,8 +257,8 @@ func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 	m.queueLog(levelWarn, "conflict", "%s", m.conflict)
 }
 
-// adoptConfig believes a configuration. The previous master is left: it gets nothing, whatever it
-// says about itself, until it has been a replica and is named again.
+// adoptConfig accepts a configuration. The previous master is retired: whatever role it reports, it
+// receives no commands until it has been a replica and is reported as master again.
 func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 	m.conflict = ""
 	if addr == m.addr && epoch == m.epoch {
@@ -282,7 +285,7 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 	})
 	first := m.addr == ""
 	m.addr, m.epoch, m.adoptReason, m.adoptedAt, m.leader = addr, epoch, reason, m.now, failoverLeader{}
-	if first { // a failover may be in progress, and only a report from before this may tell
+	if first { // a failover may be in progress that only an earlier report shows
 		for _, via := range slices.Sorted(maps.Keys(m.sentinels)) {
 			if !m.foreign[via] {
 				m.syncFence(m.sentinels[via].report)
@@ -294,14 +297,14 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 	maps.DeleteFunc(m.probes, func(node string, _ probeResult) bool { return node != addr && !m.isCandidate(node) })
 }
 
-// maxMinorityVeto is how long a single Sentinel can keep a master against the majority. If the majority
-// does not regard that node as the master, it makes it a replica within twenty seconds.
+// maxMinorityVeto is how long a single Sentinel can keep a master in place against the majority. A
+// majority that does not consider the node master makes it a replica within twenty seconds.
 const maxMinorityVeto = 30 * time.Second
 
-// adoptMajorityConfig accepts an older configuration if a majority of the known Sentinels has it: the
-// Sentinels were set up anew, or the leader of a failover died before it told any other. It
-// does not apply while the present master proves its role and at least one Sentinel names it
-// under the newer epoch, or is about to. That Sentinel can prevent it for a limited time only.
+// adoptMajorityConfig accepts an older configuration if a majority of the known Sentinels reports
+// it, and reports whether it did. This happens when the Sentinels were rebuilt, or when a failover
+// leader died before it informed the others. While the current master is verified, a Sentinel that
+// reports it in the newer epoch, or is about to, can veto the change for up to maxMinorityVeto.
 func (m *stateMachine) adoptMajorityConfig(t sentinelTally) bool {
 	votes := make(map[string]int)
 	epochs := make(map[string]uint64)
@@ -316,7 +319,7 @@ func (m *stateMachine) adoptMajorityConfig(t sentinelTally) bool {
 		}
 	}
 	verified := m.view.State == Serving || m.probes[m.addr].status == statusMaster || m.probes[m.addr].status == statusAuthRequired
-	for addr, n := range votes { // at most one has a majority
+	for addr, n := range votes { // at most one address has a majority
 		if n >= t.majority() {
 			if vetoed && verified && addr != m.addr {
 				return false
@@ -332,7 +335,7 @@ func (m *stateMachine) adoptMajorityConfig(t sentinelTally) bool {
 	return false
 }
 
-// recordRejectedReport counts and logs what is not believed in a report.
+// recordRejectedReport counts and logs a report whose configuration is not accepted.
 func (m *stateMachine) recordRejectedReport(r report) {
 	if r.addr == "" {
 		m.counts.RejectedReports["unresolved address"]++
@@ -349,7 +352,7 @@ func (m *stateMachine) recordRejectedReport(r report) {
 		return
 	case r.epoch < m.epoch:
 		if r.startedAt.Sub(m.adoptedAt) < propagationTimeout {
-			return // the news will still reach it
+			return // the new configuration is still propagating
 		}
 		kind = "older epoch"
 	}

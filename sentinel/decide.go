@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// updateState derives the state from beliefs, fences and proofs. The first case that applies wins;
-// the comments give the reasons for the order.
+// updateState derives the state from the accepted configuration, the fences and the probe results.
+// The first matching case wins; the comments explain the order.
 func (m *stateMachine) updateState() {
 	p := m.probes[m.addr]
 	if p.status == statusMaster && m.verified.addr != m.addr {
-		m.recordVerifiedMaster(p) // it had proved its role before the configuration was believed
+		m.recordVerifiedMaster(p) // it was verified before its configuration was accepted
 	}
 	entering := m.view.State != Serving || m.view.Master != m.addr
 	stale := entering && m.now.Sub(p.finishedAt) > maxProbeAge
@@ -23,15 +23,15 @@ func (m *stateMachine) updateState() {
 	case m.addr == "":
 		m.becomeUnknown(t)
 
-	// Contradictions between the Sentinels come before anything about the master.
+	// Conflicts between Sentinels take precedence over anything the master reports.
 	case m.conflict != "":
 		m.becomeDoubt(m.conflict)
 	case m.isBarred(m.addr, m.epoch):
 		m.becomeDoubt(fmt.Sprintf("%s was left under epoch %d and no Sentinel has seen it as a replica since; waiting for a majority to name it",
 			m.addr, m.oldMasters[m.addr].epoch))
 
-	// A fence applies whatever the old master proves: until it is demoted it continues to say
-	// role:master, and to accept writes that will be lost.
+	// A fence overrides the old master's role. Until it is demoted, the old master still reports
+	// role:master and accepts writes that will be lost.
 	case f != nil:
 		m.becomeFenced(f.reason)
 	case partition != "":
@@ -47,15 +47,15 @@ func (m *stateMachine) updateState() {
 	case m.isStaleAfterStall(t):
 		m.becomeDoubt("this process stood still, and what it knows is as old")
 
-	// From here on, the master's own answer decides.
+	// In the remaining cases, the master's own reply decides.
 	case p.status == statusUnprobed, p.status == statusMaster && stale, p.status == statusAuthRequired && stale:
 		m.becomeVerifying(fmt.Sprintf("%s is asked for its role", m.addr))
 	case p.status == statusMaster, p.status == statusAuthRequired:
 		m.becomeServing(p)
 
-	// A master that has proved its role and that the Sentinels see is not left because it
-	// answers late or incompletely: a slow command can cause that. A new master is not accepted
-	// in that condition.
+	// A slow command can make a master reply late or incompletely. That is no reason to stop
+	// serving a verified master that the Sentinels consider up, but a new master is not accepted in
+	// that condition.
 	case p.status == statusRoleUnknown && !entering:
 		m.keepServing(p)
 	case p.status == statusTimeout && !entering && m.downVotes(t) < t.majority():
@@ -68,7 +68,7 @@ func (m *stateMachine) updateState() {
 	m.outage.copyFenceTimes(f)
 }
 
-// downVotes returns how many Sentinels in sight consider the master down.
+// downVotes returns how many reachable Sentinels consider the master down.
 func (m *stateMachine) downVotes(t sentinelTally) int {
 	n := 0
 	for _, r := range t.reachable {
@@ -79,8 +79,8 @@ func (m *stateMachine) downVotes(t sentinelTally) int {
 	return n
 }
 
-// becomeUnknown sets the reason to what is missing. Unknown is the state from the start until
-// the first configuration is believed, and never again.
+// becomeUnknown sets the state Unknown, with a reason that says what is missing. The state is
+// Unknown only from startup until the first configuration is accepted.
 func (m *stateMachine) becomeUnknown(t sentinelTally) {
 	switch {
 	case m.conflict != "":
@@ -101,11 +101,11 @@ func (m *stateMachine) becomeVerifying(reason string) {
 	m.setState(Verifying, probeResult{}, reason)
 }
 
-// becomeServing requires a proof: the node says role:master, or it requires a login that
-// holdfast does not have.
+// becomeServing sets the state Serving. p must show that the node reports role:master, or that it
+// requires a login that holdfast does not have.
 func (m *stateMachine) becomeServing(p probeResult) {
 	if m.view.State == Serving && m.view.Master == m.addr {
-		// While a script runs, a node answers HELLO and refuses INFO, so the run id is missing.
+		// While a script runs, a node replies to HELLO but refuses INFO, so the run id is missing.
 		// It is still the same process.
 		p.runID = cmp.Or(p.runID, m.view.RunID)
 	}
@@ -122,7 +122,7 @@ func (m *stateMachine) becomeServing(p probeResult) {
 	m.endOutage()
 }
 
-// keepServing records why the master could be doubted.
+// keepServing records and logs a failed probe without changing the View.
 func (m *stateMachine) keepServing(p probeResult) {
 	m.reason = p.reason + "; the master has proved its role before and is still served"
 	m.queueLog(levelWarn, "probe", "%s", m.reason)
@@ -140,8 +140,8 @@ func (m *stateMachine) becomeDoubt(reason string) {
 	m.setState(Doubt, probeResult{}, reason)
 }
 
-// setState creates the next View if it differs from the present one. Only the becomeX methods
-// call it.
+// setState creates the next View if it differs from the current one. Only the becomeX methods call
+// it.
 func (m *stateMachine) setState(s State, p probeResult, reason string) {
 	next := m.view
 	if next.Overtaken = m.overtakenAt; s == Serving {
@@ -156,12 +156,12 @@ func (m *stateMachine) setState(s State, p probeResult, reason string) {
 	next.stats = new(atomic.Pointer[MasterStats])
 	next.Reason, next.Since = reason, m.now
 	m.view = next
-	m.suspectedAt = time.Time{} // that was evidence against the previous View
+	m.suspectedAt = time.Time{} // the evidence applied to the previous View
 	m.counts.Views++
 }
 
-// isStaleAfterStall reports whether the information dates from before a standstill of this process. It
-// is current again once a majority of the Sentinels was heard, or has had time to answer.
+// isStaleAfterStall reports whether the state machine's information predates a stall of this
+// process. It is current again once a majority of the Sentinels has replied or has had time to.
 func (m *stateMachine) isStaleAfterStall(t sentinelTally) bool {
 	if m.stalledUntil.IsZero() {
 		return false

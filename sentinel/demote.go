@@ -15,27 +15,27 @@ import (
 	"holdfast/node"
 )
 
-// For about eleven seconds after a failover, an old master that is still alive continues to say
-// role:master and to accept writes that will be lost: Sentinel demotes it only after it has
-// seen it like that for eight seconds. holdfast sends it nothing, but other clients may. With
-// failover.demote_old_master, holdfast demotes it as Sentinel would.
+// For about eleven seconds after a failover, an old master that is still alive reports role:master
+// and accepts writes that will be lost, because Sentinel demotes it only after seeing it in that
+// state for eight seconds. holdfast sends it nothing, but other clients may. With
+// failover.demote_old_master, holdfast demotes it the way Sentinel would.
 
-// A replica replaces its data by its master's. So this is done only if it provably loses
-// nothing more than the failover has lost: the process is the one that was served, another node
-// was elected after it, and that node has its data.
+// A new replica replaces its data with its master's. holdfast therefore demotes a node only if that
+// provably loses no more than the failover did: the process is the one that was served, another
+// node was elected after it, and that node has its data.
 
-// demotion is an old master and the node whose replica it will be.
+// demotion is a request to make an old master a replica of the new one.
 type demotion struct {
-	oldMaster       string // as a dialable address
-	newMaster       string // the present master, as a dialable address
-	announcedMaster string // the present master as announced by the Sentinels: the replica may not reach the dialable address
+	oldMaster       string // address to dial
+	newMaster       string // address to dial
+	announcedMaster string // newMaster as the Sentinels announce it; the old master may be unable to reach the dial address
 
-	runID       string // run id of the old master when it was served
-	ackedOffset int64  // offset that one of its replicas was known to have; the new master must have it
+	runID       string // of the old master when it was served
+	ackedOffset int64  // highest offset acknowledged by its replicas; the new master must have it
 }
 
-// unsafeReason returns why the old master must be left alone; "" if it may be demoted. was and now
-// are the latest proofs of both nodes.
+// unsafeReason returns why the old master must not be demoted, or "" if it may be. The arguments
+// are the latest probes of the two nodes.
 func (d demotion) unsafeReason(oldProbe, newProbe probeResult) string {
 	switch {
 	case d.runID == "" || oldProbe.runID != d.runID:
@@ -50,28 +50,30 @@ func (d demotion) unsafeReason(oldProbe, newProbe probeResult) string {
 	return ""
 }
 
-// Timing and number of attempts. A dead master is retried for a while; one that was demoted is
-// never told again.
+// The demotion of an unreachable master is retried for a while. A successful demotion is never
+// repeated.
 const (
 	demoteInterval    = time.Second
 	maxDemoteAttempts = 30
 )
 
-// demotionResult is the outcome of an attempt.
+// demotionResult is the result of one demotion attempt.
 type demotionResult struct {
 	demotion
-	demoted    bool   // it was still master and was demoted
-	skipReason string // why it was left alone; else ""
-	saveErr    error  // it was demoted, but has not written that to its configuration file
-	err        error  // it could not be asked or told; if nil and told is false, it already is a replica
+	demoted    bool   // the node was still master and is now a replica
+	skipReason string // why demoting it is unsafe, or ""
+	saveErr    error  // it was demoted, but CONFIG REWRITE failed
+	err        error  // a probe or command failed; if no field is set, it already was a replica
 }
 
-// nextDemotion returns the next old master to be demoted, and when. There is one only while a
-// proven master is served, and a majority of Sentinels, and all in sight, name that master
-// under the present epoch and lead no failover. The leader of a failover announces the new
-// master some time before it reconnects to it. If that connection was closed just before,
-// together with those of the old master's clients, the leader reconnects a second later, and in
-// that second a short down-after-milliseconds would make the new master look down.
+// nextDemotion returns the next old master to demote, and when. It returns one only while a
+// verified master is served, a majority of the Sentinels is reachable, and every reachable Sentinel
+// reports that master in the current epoch and is not leading a failover.
+//
+// The last condition matters because a leader announces the new master some time before it
+// reconnects to it. If the demotion closes the leader's connection just before that, along with the
+// old master's other clients, the leader waits a second before it reconnects. With a short
+// down-after-milliseconds, the new master would then appear to be down.
 func (m *stateMachine) nextDemotion() (d demotion, at time.Time) {
 	if !m.opts.demoteOldMaster || m.view.State != Serving || !m.view.Proven || m.view.Master != m.addr {
 		return demotion{}, time.Time{}
@@ -103,8 +105,8 @@ func (m *stateMachine) nextDemotion() (d demotion, at time.Time) {
 	return d, at
 }
 
-// demote demotes an old master that still says role:master, if nothing speaks against it. It
-// takes at most the timeout.
+// demote demotes an old master that still reports role:master, if that is safe. It returns within
+// the timeout.
 func (p prober) demote(ctx context.Context, d demotion) demotionResult {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
@@ -125,7 +127,7 @@ func (p prober) demote(ctx context.Context, d demotion) demotionResult {
 	return out
 }
 
-// notMasterReason returns why a node cannot be considered master.
+// notMasterReason returns why the probed node cannot be considered master, or "".
 func (p probeResult) notMasterReason() string {
 	if p.status == statusMaster {
 		return ""
@@ -133,10 +135,10 @@ func (p probeResult) notMasterReason() string {
 	return p.reason
 }
 
-// makeReplica makes the process with this run id a replica, but no other process that may have
-// taken its address. It sends the same transaction as Sentinel (sentinelSendSlaveOf): no client
-// continues to believe that it is connected to a master, and the node restarts as a replica.
-// Sentinel finds nothing to correct afterwards, so nobody else would save the new role.
+// makeReplica makes the old master a replica, provided that the process at its address still has
+// the expected run id. It sends the same transaction as Sentinel (sentinelSendSlaveOf), which
+// disconnects the clients and saves the new role. Saving is necessary because Sentinel finds
+// nothing to correct afterwards and so would not do it.
 func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error) {
 	host, port, err := net.SplitHostPort(d.announcedMaster)
 	if err != nil {
@@ -155,10 +157,10 @@ func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error
 			return errors.New("the node was restarted just now")
 		}
 		replicaOf := []string{"REPLICAOF", host, port}
-		normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // except this connection
+		normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // spares this connection
 		if _, err = c.Transact(replicaOf, []string{"CONFIG", "REWRITE"}, normal, pubsub); node.Refused(err) {
-			// If CONFIG is renamed or an ACL forbids it, the whole transaction was discarded. If
-			// only the file could not be written, repeating the rest does no harm.
+			// If CONFIG is renamed or forbidden by an ACL, the whole transaction was discarded. If
+			// only writing the file failed, repeating the other commands is harmless.
 			saveErr = err
 			_, err = c.Transact(replicaOf, normal, pubsub)
 		}

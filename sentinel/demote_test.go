@@ -13,8 +13,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestDemote: after a planned failover the old master is a replica as soon as all
-// Sentinels agree, with its clients closed, and Sentinel is content with that.
+// After a planned failover, holdfast demotes the old master as soon as all Sentinels agree, and
+// leaves Sentinel nothing to correct.
 func TestDemote(t *testing.T) {
 	ctx, c, f, old, _ := startCluster(t, redistest.Options{Password: "secret"},
 		func(_ *config.Sentinel, fo *config.Failover) {
@@ -23,31 +23,31 @@ func TestDemote(t *testing.T) {
 	if err := c.Failover(ctx); err != nil {
 		t.Fatal(err)
 	}
-	after := f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	after := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	awaitDemotion(ctx, t, old)
-	eventually(t, "it is counted", func() bool { return f.group.Stats().Masters[0].Demotions > 0 })
+	eventually(t, "the demotion is counted", func() bool { return f.group.Stats().Masters[0].Demotions > 0 })
 	if m := f.group.Stats().Masters[0]; m.Demotions != 1 || m.Undemoted != 0 || m.View.Seq != after.Seq || m.Moves != 1 {
 		t.Errorf("%d demotions, %d failed, %d moves, %+v", m.Demotions, m.Undemoted, m.Moves, m.View)
 	}
 	if m := f.group.Stats().Masters[0]; m.Events["+convert-to-slave"] != 0 {
-		t.Errorf("Sentinel was first: %v", m.Events)
+		t.Errorf("Sentinel demoted the old master before holdfast did: %v", m.Events)
 	}
 	if _, err := c.AwaitMaster(ctx, func(n *redistest.Node) bool { return n.Addr == after.Master }); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestDemotionCausesNoSecondFailover: a lone Sentinel with a short down-after holds the
-// new master for down if its connection to the old one is closed just before it switches.
+// A single Sentinel with a short down-after considers the new master down if its connection to the
+// old master is closed just before it switches. The demotion must not cause that.
 func TestDemotionCausesNoSecondFailover(t *testing.T) {
 	ctx, c, f, old, _ := startCluster(t, redistest.Options{Replicas: 1, Sentinels: 1},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.DemoteOldMaster = true })
 	if err := c.Failover(ctx); err != nil {
 		t.Fatal(err)
 	}
-	f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	awaitDemotion(ctx, t, old)
-	eventually(t, "the new master answers the Sentinel", func() bool {
+	eventually(t, "the new master replies to the Sentinel", func() bool {
 		reply, err := c.Sentinels[0].Do(ctx, "SENTINEL", "MASTER", c.Name())
 		info := replyFields(reply)
 		return err == nil && info["flags"] == "master" && info["last-ping-sent"] == "0"
@@ -58,9 +58,9 @@ func TestDemotionCausesNoSecondFailover(t *testing.T) {
 	}
 }
 
-// withAndWithoutDemotion runs a test with and without failover.demote_old_master, with one Sentinel
-// and two nodes. Its down-after is more than the two seconds after which a Sentinel
-// holds a new master for down that it has not got round to calling.
+// withAndWithoutDemotion runs a test with failover.demote_old_master on and off, on one Sentinel
+// and two nodes. The down-after exceeds the two seconds that a Sentinel may take to connect to a
+// new master, so it does not consider that master down.
 func withAndWithoutDemotion(t *testing.T, test func(ctx context.Context, c *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool)) {
 	for _, demote := range []bool{true, false} {
 		t.Run(fmt.Sprint("demote_old_master=", demote), func(t *testing.T) {
@@ -71,7 +71,7 @@ func withAndWithoutDemotion(t *testing.T, test func(ctx context.Context, c *redi
 	}
 }
 
-// writeKeys writes a hundred keys past everybody.
+// writeKeys writes 100 keys directly to n.
 func writeKeys(ctx context.Context, t *testing.T, n *redistest.Node) {
 	t.Helper()
 	for i := range 100 {
@@ -81,21 +81,21 @@ func writeKeys(ctx context.Context, t *testing.T, n *redistest.Node) {
 	}
 }
 
-// checkNotDemoted lets the Sentinel be asked some more times, each of which could lead to a
-// demotion, and wants a master with all its keys then.
+// checkNotDemoted waits for several more polls, each of which could trigger a demotion, and then
+// checks that n is still a master with all its keys.
 func (f *testGroup) checkNotDemoted(ctx context.Context, n *redistest.Node) {
 	f.Helper()
 	polls := f.group.Stats().Sentinels[0].Polls
-	eventually(f.T, "it is asked again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+3 })
+	eventually(f.T, "the Sentinel is polled again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+3 })
 	role, err := n.Role(ctx)
 	keys, sizeErr := n.Do(ctx, "DBSIZE")
 	if err != nil || sizeErr != nil || role != "master" || fmt.Sprint(keys) != "100" {
-		f.Errorf("%s is %s with %v keys: %v %v", n, role, keys, err, sizeErr)
+		f.Errorf("%s has role %s and %v keys, want master and 100 (errors: %v, %v)", n, role, keys, err, sizeErr)
 	}
 }
 
-// TestDemotionSparesOnlyCopyOfData: after a failover the Sentinel and the old master are made anew
-// from files that name that one, which is empty now.
+// After a failover, the Sentinel and the old master are rebuilt from configuration files that name
+// the old master, which is now empty. The node with the only copy of the data must not be demoted.
 func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
 	withAndWithoutDemotion(t, func(ctx context.Context, c *redistest.Cluster, f *testGroup, old, replica *redistest.Node, _ bool) {
 		info, err := old.Info(ctx, "server")
@@ -111,18 +111,18 @@ func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
 		}
 		f.awaitServing(replica.Addr)
 		s := c.Sentinels[0]
-		eventually(f.T, "the failover is over", func() bool {
+		eventually(f.T, "the failover has finished", func() bool {
 			reply, err := s.Do(ctx, "SENTINEL", "MASTER", c.Name())
 			return err == nil && net.JoinHostPort(replyFields(reply)["ip"], replyFields(reply)["port"]) == replica.Addr
 		})
 		writeKeys(ctx, f.T, replica)
 		host, port, _ := net.SplitHostPort(old.Addr)
 		for _, step := range []func() error{
-			func() error { old.Kill(); return os.WriteFile(info["config_file"], original, 0o600) }, // a demotion has rewritten it
+			func() error { old.Kill(); return os.WriteFile(info["config_file"], original, 0o600) }, // undo the demotion's CONFIG REWRITE
 			func() error { return old.Restart(ctx, redistest.Empty) },
 			func() error { _, err := s.Do(ctx, "SENTINEL", "REMOVE", c.Name()); return err },
 			func() error { _, err := s.Do(ctx, "SENTINEL", "MONITOR", c.Name(), host, port, 1); return err },
-			func() error { return s.Restart(ctx, redistest.Empty) }, // with another id, and the master of its file
+			func() error { return s.Restart(ctx, redistest.Empty) }, // restarts with a new id and the master named in its file
 		} {
 			if err := step(); err != nil {
 				f.Fatal(err)
@@ -133,8 +133,8 @@ func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
 	})
 }
 
-// TestDemotionSparesUnrelatedNodeAtOldAddress: the old master is dead, and another
-// application's Redis has got its address.
+// The old master is dead, and another application's Redis server has taken its address. That server
+// must not be demoted.
 func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 	withAndWithoutDemotion(t, func(ctx context.Context, _ *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool) {
 		old.Kill()
@@ -144,7 +144,7 @@ func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 		}
 		writeKeys(ctx, f.T, old)
 		if demote {
-			eventually(f.T, "it is said why it is left alone", func() bool {
+			eventually(f.T, "a trouble explains why the demotion was skipped", func() bool {
 				return strings.Contains(fmt.Sprint(f.group.Stats().Masters[0].Troubles), "is another process than the one that was master")
 			})
 		}
@@ -152,8 +152,8 @@ func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 	})
 }
 
-// TestDemoteOutcomes: a node that is a replica is told nothing, and what was not
-// done is no success.
+// A node that is already a replica is left unchanged, and a failed demotion is reported as an
+// error.
 func TestDemoteOutcomes(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -164,10 +164,10 @@ func TestDemoteOutcomes(t *testing.T) {
 		{"replica", func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 		}, false, false},
-		{"refuses", func(n *redistest.ScriptedNode) { n.Refuse() }, false, true},
+		{"connection refused", func(n *redistest.ScriptedNode) { n.Refuse() }, false, true},
 		{"hangs", func(n *redistest.ScriptedNode) { n.Silence(true) }, false, true},
-		{"wants a login", func(n *redistest.ScriptedNode) { n.Require("", "secret") }, false, true},
-		{"may not", func(n *redistest.ScriptedNode) {
+		{"requires a login", func(n *redistest.ScriptedNode) { n.Require("", "secret") }, false, true},
+		{"REPLICAOF forbidden", func(n *redistest.ScriptedNode) {
 			n.Handle("REPLICAOF", redistest.Error("NOPERM this user has no permissions to run the 'replicaof' command"))
 		}, false, true},
 	} {
@@ -182,13 +182,13 @@ func TestDemoteOutcomes(t *testing.T) {
 				t.Errorf("%+v", out)
 			}
 			if st := n.State(); st.Master == "10.0.0.9:6379" {
-				t.Errorf("it was told: %+v", st)
+				t.Errorf("the node was reconfigured: %+v", st)
 			}
 		})
 	}
 }
 
-// TestDemotionSafetyChecks: each proof that is missing keeps the old master's data.
+// Each failed safety check prevents the demotion, and so preserves the old master's data.
 func TestDemotionSafetyChecks(t *testing.T) {
 	d := demotion{oldMaster: "A", newMaster: "B", runID: "r1", ackedOffset: 100}
 	for _, c := range []struct {
@@ -196,7 +196,7 @@ func TestDemotionSafetyChecks(t *testing.T) {
 		change func(oldProbe, newProbe *probeResult)
 		want   string
 	}{
-		{"all is there", func(_, _ *probeResult) {}, ""},
+		{"safe", func(_, _ *probeResult) {}, ""},
 		{"unrelated", func(_, newProbe *probeResult) { newProbe.history.prevID = "x" }, "the data of B do not continue those of A"},
 		{"behind", func(_, newProbe *probeResult) { newProbe.history.prevOffset = 98 }, "B has 2 bytes less than another replica of A had"},
 		{"empty", func(_, newProbe *probeResult) { newProbe.keys = 0 }, "B is empty and A has 5 keys"},
@@ -206,7 +206,7 @@ func TestDemotionSafetyChecks(t *testing.T) {
 		newProbe := probeResult{keys: 5, history: replHistory{id: "b", prevID: "a", prevOffset: 100}}
 		c.change(&oldProbe, &newProbe)
 		if got := d.unsafeReason(oldProbe, newProbe); got != c.want {
-			t.Errorf("%s: %q", c.name, got)
+			t.Errorf("%s: unsafeReason = %q", c.name, got)
 		}
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// A node that cannot save its demotion is demoted all the same, its subscribers are closed, and the log says so.
+// If CONFIG REWRITE fails, the node is still demoted, its subscribers are disconnected, and a
+// warning is logged.
 func TestDemotionThatCannotBeSaved(t *testing.T) {
 	skipIfShort(t)
 	for reason, args := range map[string][]string{
@@ -46,7 +47,7 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 				t.Fatalf("%+v; %s", out, now.reason)
 			}
 			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), reason) {
-				t.Fatalf("the log is %q", &log)
+				t.Fatalf("log = %q, want a warning that the demotion is not saved", &log)
 			}
 			if _, err := subscriber.Do("PING"); err == nil {
 				t.Error("the subscriber is still connected")
@@ -55,7 +56,8 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 	}
 }
 
-// startWithoutConfigFile starts a master that has only arguments, and returns its address.
+// startWithoutConfigFile starts a master that is configured only by arguments, and returns its
+// address.
 func startWithoutConfigFile(t *testing.T, args []string) string {
 	server, err := redistest.Find("")
 	if err != nil {
@@ -74,6 +76,6 @@ func startWithoutConfigFile(t *testing.T, args []string) string {
 	}
 	t.Cleanup(process.Kill)
 	p := prober{nodes: testServers(), timeout: testTimeout}
-	eventually(t, "it answers", func() bool { return p.probe(t.Context(), addr).status == statusMaster })
+	eventually(t, "the server replies as master", func() bool { return p.probe(t.Context(), addr).status == statusMaster })
 	return addr
 }

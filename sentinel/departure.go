@@ -2,26 +2,26 @@ package sentinel
 
 import "time"
 
-// oldMaster is a master that was replaced.
+// oldMaster is a master that has been replaced.
 type oldMaster struct {
-	epoch         uint64 // epoch of the new master
-	seenAsReplica bool   // a Sentinel with that configuration has since seen it as a replica
+	epoch         uint64 // epoch of the master that replaced it
+	seenAsReplica bool   // a Sentinel with that epoch or a newer one has seen it as a replica
 	replacedAt    time.Time
 
-	superseded  bool   // the new master has a newer epoch of the same Sentinels; only then is this one out of date
-	runID       string // its run id when it last proved its role
-	ackedOffset int64  // the highest offset that a replica had acknowledged then
-	skipReason  string // why it is not demoted, although it is still master
+	superseded  bool   // replaced in a newer epoch of the same Sentinel group, so it really is out of date
+	runID       string // at its last verification
+	ackedOffset int64  // highest offset that a replica had acknowledged then
+	skipReason  string // why it is not demoted although it is still master
 
-	demoted     bool      // it was demoted, or found to be a replica
-	attempts    int       // attempts to demote it
-	attemptedAt time.Time // when the last attempt was
+	demoted     bool      // holdfast demoted it, or found that it was a replica
+	attempts    int       // demotion attempts
+	attemptedAt time.Time // time of the last attempt
 }
 
-// maxOldMasters is how many are remembered; the oldest is forgotten first.
+// maxOldMasters is the number of old masters to remember. The oldest is evicted first.
 const maxOldMasters = 64
 
-// retireMaster records that the present master is replaced by one with this epoch.
+// retireMaster records that the current master is being replaced by one with the given epoch.
 func (m *stateMachine) retireMaster(epoch uint64) {
 	if len(m.oldMasters) >= maxOldMasters {
 		oldest := ""
@@ -39,10 +39,10 @@ func (m *stateMachine) retireMaster(epoch uint64) {
 	m.oldMasters[m.addr] = d
 }
 
-// isBarred reports whether a replaced master may not yet return. For some ten seconds after a
-// failover it still says role:master, and a Sentinel could even select it in that state. To
-// return it must have been seen as a replica and be named under a newer epoch, or a majority
-// must name it.
+// isBarred reports whether addr is an old master that may not be served again yet. For about ten
+// seconds after a failover it still reports role:master, and a Sentinel could even select it in
+// that state. It may return once it has been seen as a replica and is reported in a newer epoch, or
+// once a majority reports it.
 func (m *stateMachine) isBarred(addr string, epoch uint64) bool {
 	d, ok := m.oldMasters[addr]
 	if !ok || d.seenAsReplica && epoch > d.epoch {
@@ -52,9 +52,9 @@ func (m *stateMachine) isBarred(addr string, epoch uint64) bool {
 	return t.votesFor(addr, epoch) < t.majority()
 }
 
-// recordDemotions looks for replaced masters in a Sentinel's list of replicas. The Sentinel lists
-// them at once, but demotes them only ten seconds later. Only the master that a node reports to
-// follow shows that it was really demoted.
+// recordDemotions looks for old masters in a Sentinel's list of replicas. Sentinel lists an old
+// master immediately but demotes it only ten seconds later, so a node counts as demoted only when
+// it reports that it replicates from the new master.
 func (m *stateMachine) recordDemotions(r report) {
 	for _, s := range r.replicas {
 		d, ok := m.oldMasters[s.Address]

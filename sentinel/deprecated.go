@@ -23,7 +23,7 @@ func Unheard(t config.ClientTLS, key string, err error) error {
 
 func (s *SentinelStats) fillDeprecated() { s.Errors, s.Says = s.ErrorCount, s.Masters }
 
-// reports returns Masters, or Says if a caller has set only that.
+// reports returns Masters, or the deprecated Says if the caller has set only that.
 func (s SentinelStats) reports() []Report {
 	if s.Masters == nil {
 		return s.Says
@@ -34,15 +34,15 @@ func (s SentinelStats) reports() []Report {
 // plainSentinelStats is SentinelStats without its JSON methods.
 type plainSentinelStats SentinelStats
 
-// MarshalJSON encodes s, with the deprecated fields in place of their successors if those are
-// unset.
+// MarshalJSON encodes s. If ErrorCount or Masters is unset, it uses the corresponding deprecated
+// field.
 func (s SentinelStats) MarshalJSON() ([]byte, error) {
 	s.ErrorCount = cmp.Or(s.ErrorCount, s.Errors)
 	s.Masters = s.reports()
 	return json.Marshal(plainSentinelStats(s))
 }
 
-// UnmarshalJSON decodes s, including the deprecated fields.
+// UnmarshalJSON decodes s and also fills in the deprecated fields.
 func (s *SentinelStats) UnmarshalJSON(data []byte) error {
 	err := json.Unmarshal(data, (*plainSentinelStats)(s))
 	s.fillDeprecated()

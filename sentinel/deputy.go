@@ -12,11 +12,12 @@ import (
 	"holdfast/config"
 )
 
-// Deputy chooses the replica that serves the clients of listeners with role: replica. Its Views
-// describe that replica as those of a Tracker describe the master, so the data path is the same.
+// ReplicaSelector chooses the replica that serves the clients of listeners with role: replica. Its
+// Views describe that replica the way a Tracker's Views describe the master, so both use the same
+// data path.
 type Deputy struct {
-	name     string          // the master's, and "/replicas"
-	listener config.Listener // decides which replicas may serve, and which are preferred
+	name     string          // the master's name plus "/replicas"
+	listener config.Listener // determines which replicas are eligible and which are preferred
 	tracker  *Tracker
 	log      zerolog.Logger
 	current  atomic.Pointer[View]
@@ -24,25 +25,25 @@ type Deputy struct {
 	doubts   chan doubtReport
 	noAlert  *Alert
 
-	rejections chan doubtReport // a new connection has found the replica unfit
-	lastCheck  chan probeResult // holds the last probe of checkByProbe, except while that probes
+	rejections chan doubtReport // a new connection found the replica unfit
+	lastCheck  chan probeResult // last result of checkByProbe; empty while it probes, so it also acts as a lock
 
-	// Used by run only.
-	avoidUntil  map[string]time.Time // replicas whose probe failed, and until when they are not tried
-	probeErrors map[string]string    // why it failed
-	linkedAt    time.Time            // when the current replica was last linked to its master
-	probedAt    time.Time            // when the last probe of the current replica ended
-	unlinked    bool                 // it had no link then
-	inherited   string               // the replica that serves in a predecessor; "" once one serves here
+	// Only run uses these fields.
+	avoidUntil  map[string]time.Time // replicas that failed a probe
+	probeErrors map[string]string    // the error of each such probe
+	linkedAt    time.Time            // when the current replica last had a link to its master
+	probedAt    time.Time            // when the last probe of the current replica finished
+	unlinked    bool                 // that probe found the link down
+	inherited   string               // the predecessor's replica; "" once this process serves one
 }
 
-// Choice is the replica that serves, and what it was chosen by.
+// Choice is the selected replica and the preferences that were used to select it.
 type Choice struct {
 	Replica string         `json:"Replica"`
 	Prefer  []config.Place `json:"Prefer"`
 }
 
-// Choices returns those of all Deputies, by master.
+// Choices returns the Choice of each ReplicaSelector, by master name.
 func (g *Group) Choices() map[string]Choice {
 	all := map[string]Choice{}
 	for name, s := range g.selectors {
@@ -51,8 +52,9 @@ func (g *Group) Choices() map[string]Choice {
 	return all
 }
 
-// Inherit makes the replicas of a predecessor serve here, too, because their clients come along.
-// If prefer has changed, the choice is made anew. It must be called before Run.
+// Inherit selects the replicas that a predecessor was using, because it hands over their clients. A
+// Choice is ignored if the listener's prefer setting has changed. Inherit must be called before
+// Run.
 func (g *Group) Inherit(all map[string]Choice) {
 	for name, s := range g.selectors {
 		if c := all[name]; slices.Equal(c.Prefer, s.listener.Prefer) {
@@ -61,25 +63,25 @@ func (g *Group) Inherit(all map[string]Choice) {
 	}
 }
 
-// verification is the last successful probe of the replica of a View.
+// verification is the last successful probe of a View's replica.
 type verification struct {
-	seq       uint64 // the View's
+	seq       uint64 // View.Seq
 	startedAt time.Time
 }
 
 const (
-	selectInterval         = 100 * time.Millisecond // between two looks at the replicas
-	selectIntervalNoMaster = 10 * time.Millisecond  // the same without a master, when one of them may be promoted
-	replicaProbeInterval   = 250 * time.Millisecond // between two probes of the serving replica, while it is linked
-	avoidDuration          = time.Second            // after a failed probe
+	selectInterval         = 100 * time.Millisecond // between selection rounds
+	selectIntervalNoMaster = 10 * time.Millisecond  // while no master is served, so a replica may be promoted
+	replicaProbeInterval   = 250 * time.Millisecond // between probes of the selected replica while its link is up
+	avoidDuration          = time.Second            // how long a replica is skipped after a failed probe
 )
 
-// relinkTimeout is how long a replica may be without a link to the master before another one replaces
-// it. After a failover all links are down for a moment, and clients need not move for that.
+// relinkTimeout is how long a replica's link to the master may be down before another replica
+// replaces it. Every failover breaks all links briefly, which is no reason to move clients.
 const relinkTimeout = 5 * time.Second
 
 func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger) *Deputy {
-	name := tracker.name + "/replicas" // no Sentinel has a master with such a name
+	name := tracker.name + "/replicas" // cannot collide with a master name
 	s := &Deputy{name: name, listener: l, tracker: tracker, log: log.With().Str("master", name).Logger(), doubts: make(chan doubtReport, 1),
 		noAlert: &Alert{superseded: make(chan struct{})}, avoidUntil: map[string]time.Time{},
 		probeErrors: map[string]string{}, rejections: make(chan doubtReport, 1), lastCheck: make(chan probeResult, 1)}
@@ -90,7 +92,7 @@ func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger)
 	return s
 }
 
-// Name is used in place of the master's in logs, metrics and the status.
+// Name returns the name that replaces the master's name in logs, metrics and the status.
 func (s *Deputy) Name() string { return s.name }
 
 // View returns the current View. Its Master is the address of the replica.
@@ -99,33 +101,34 @@ func (s *Deputy) View() *View { return s.current.Load() }
 // Reason returns the reason for the current View.
 func (s *Deputy) Reason() string { return s.View().Reason }
 
-// DownAfter returns how long the Sentinels need to notice that the master is down.
+// DownAfter returns how long the Sentinels take to notice that the master is down.
 func (s *Deputy) DownAfter() time.Duration { return s.tracker.DownAfter() }
 
-// CatchUp does nothing: no event of a Sentinel makes it wrong to read from a replica.
+// CatchUp does nothing, because no Sentinel event makes it wrong to read from a replica.
 func (s *Deputy) CatchUp() {}
 
-// Alert returns one that is never on: another replica takes over at once.
+// Alert returns an Alert that is never on, because another replica takes over immediately.
 func (s *Deputy) Alert() *Alert { return s.noAlert }
 
-// Affirmed reports whether a probe that began after that moment has confirmed the replica.
+// Affirmed reports whether v is current and a probe that started after the given time has verified
+// its replica.
 func (s *Deputy) Affirmed(v *View, after time.Time) bool {
 	a := s.verified.Load()
 	return s.View() == v && a.seq == v.Seq && a.startedAt.After(after)
 }
 
-// Doubt passes on evidence against a View. Its replica is probed, and replaced if that fails.
+// Doubt reports evidence against v. The replica is then probed, and replaced if the probe fails.
 func (s *Deputy) Doubt(v *View, reason string) {
 	if s.View() != v {
 		return
 	}
 	select {
 	case s.doubts <- doubtReport{v.Seq, reason}:
-	default: // another one is waiting already
+	default: // a report is already queued
 	}
 }
 
-// run ends with ctx, after the current probe.
+// run selects replicas until ctx is done and the current probe has returned.
 func (s *Deputy) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -159,13 +162,13 @@ func (s *Deputy) run(ctx context.Context) {
 func (s *Deputy) selectReplica(ctx context.Context, master *View, doubtReason string) {
 	stats := s.tracker.snapshot.Load()
 	if master.State == Verifying && stats.LastProbe == "" && !s.View().Serving() {
-		return // the first probe of the master will tell its replication id
+		return // wait until the first probe of the master provides its replication id
 	}
-	candidate := stats.Candidate // to be promoted in a failover
+	candidate := stats.Candidate // about to be promoted
 	all := slices.DeleteFunc(slices.Clone(master.Replicas()), func(r Replica) bool { return r.Address == master.Master || r.Address == candidate })
 	v := s.View()
 	v.stats.Store(&MasterStats{Replicas: all})
-	now := time.Now() // the same for all, so that each is asked once, however long it takes
+	now := time.Now() // fixed, so that each replica is probed at most once however slow the probes are
 	for ctx.Err() == nil {
 		r := s.bestReplica(all, master.Serving(), doubtReason != "", now)
 		if r == nil {
@@ -193,12 +196,13 @@ func (s *Deputy) selectReplica(ctx context.Context, master *View, doubtReason st
 	}
 }
 
-// avoid keeps a replica from being tried for a while.
+// avoid excludes a replica from selection for avoidDuration.
 func (s *Deputy) avoid(addr, reason string) {
 	s.avoidUntil[addr], s.probeErrors[addr] = time.Now().Add(avoidDuration), reason
 }
 
-// noReplicaReason explains why no replica serves, by the first one that has failed its probe.
+// noReplicaReason explains why no replica is selected. It uses the error of the first eligible
+// replica that failed a probe.
 func (s *Deputy) noReplicaReason(all []Replica) string {
 	for _, r := range all {
 		if reason := s.probeErrors[r.Address]; reason != "" && !r.isExcluded(&s.listener) {
@@ -208,8 +212,9 @@ func (s *Deputy) noReplicaReason(all []Replica) string {
 	return "none of the replicas known to the Sentinels can be read from"
 }
 
-// isProbeDue reports whether the current replica is to be probed again. Its connections stay open when a
-// full copy replaces its data, and that begins with a lost link.
+// isProbeDue reports whether the current replica should be probed again. A full resynchronization
+// replaces its data without closing its connections, and starts with a lost link, so an unlinked
+// replica is probed more often.
 func (s *Deputy) isProbeDue(r *Replica, now time.Time) bool {
 	if s.unlinked || !r.LinkUp {
 		return now.Sub(s.probedAt) >= selectInterval
@@ -217,16 +222,18 @@ func (s *Deputy) isProbeDue(r *Replica, now time.Time) bool {
 	return now.Sub(s.probedAt) >= replicaProbeInterval
 }
 
-// keepsView reports whether a View stays as it is after a probe that no evidence has caused.
+// keepsView reports whether v stays unchanged after a routine probe, that is, one not triggered by
+// a doubt.
 func keepsView(v *View, p probeResult, fit bool, master *View) bool {
-	if p.runID != v.RunID && p.runID != "" && v.RunID != "" { // a refused login hides the id, and must move no client
+	if p.runID != v.RunID && p.runID != "" && v.RunID != "" { // a refused login hides the run id, and must not move clients
 		return false
 	}
 	switch p.status {
 	case statusReplica, statusAuthRequired:
 		return fit
 	case statusMaster:
-		// If another node is the master, somebody has detached this one, and it accepts writes that will be lost.
+		// If another node is master, this replica was detached manually and accepts writes that
+		// will be lost.
 		return !master.Serving()
 	case statusLoading:
 		return false
@@ -234,13 +241,14 @@ func keepsView(v *View, p probeResult, fit bool, master *View) bool {
 	return true // it may be busy with a slow command; the Sentinels decide whether it is down
 }
 
-// bestReplica returns the replica that should serve, or nil if none can. The current one remains, unless it
-// is down, or another is linked while it has been without a link for long or waits for a full copy.
+// bestReplica returns the replica that should serve, or nil if none can. The current replica keeps
+// its place unless it is down or excluded. It also loses to a linked replica if its own link has
+// been down for long or it is waiting for a full resynchronization.
 func (s *Deputy) bestReplica(all []Replica, masterServed, doubtReason bool, now time.Time) (best *Replica) {
 	current := cmp.Or(s.View().Master, s.inherited)
 	inGracePeriod := !doubtReason && (!masterServed || now.Sub(s.linkedAt) < relinkTimeout)
 	rank := func(r *Replica) (n int) {
-		if r.LinkUp || !masterServed { // otherwise its replica-serve-stale-data decides whether it answers
+		if r.LinkUp || !masterServed { // without a link, replica-serve-stale-data decides whether it replies
 			n += 4
 		}
 		if slices.ContainsFunc(s.listener.Prefer, func(p config.Place) bool { return p.Holds(r.Address) }) {
@@ -266,8 +274,9 @@ func (s *Deputy) bestReplica(all []Replica, masterServed, doubtReason bool, now 
 	return best
 }
 
-// publish publishes a View if it differs from the current one. It does if the replica follows another
-// master: then a Sentinel has closed all connections to it, which means no client in particular.
+// publish publishes v if it differs from the current View. A change of the replica's master counts
+// as a difference: Sentinel then closes all connections to the replica, and those closes are not
+// aimed at any particular client.
 func (s *Deputy) publish(v View, replicas []Replica) {
 	old := s.View()
 	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.replicaOf == v.replicaOf &&
@@ -276,7 +285,7 @@ func (s *Deputy) publish(v View, replicas []Replica) {
 	}
 	v.Name, v.Seq, v.Since = s.name, old.Seq+1, time.Now()
 	if old.State == Doubt && v.State == Doubt {
-		v.Since = old.Since // only the reason is new
+		v.Since = old.Since // only the reason has changed
 	}
 	v.superseded, v.stats = make(chan struct{}), new(atomic.Pointer[MasterStats])
 	v.stats.Store(&MasterStats{Replicas: replicas})

@@ -14,7 +14,7 @@ import (
 
 const nodeC = "10.0.0.3:6379"
 
-// TestBestReplica: the one that serves goes on to, unless another is much better.
+// The current replica stays selected unless another one is clearly better.
 func TestBestReplica(t *testing.T) {
 	var nearby config.Place
 	if err := nearby.UnmarshalText([]byte(nodeC)); err != nil {
@@ -28,33 +28,33 @@ func TestBestReplica(t *testing.T) {
 		return r
 	}
 	unlinked, down, lagging := func(r *Replica) { r.LinkUp = false }, func(r *Replica) { r.Flags = "s_down,slave" }, func(r *Replica) { r.Behind = 11 }
-	reconnecting := func(r *Replica) { r.Flags = "slave,disconnected" } // the Sentinels connect to it anew
+	reconnecting := func(r *Replica) { r.Flags = "slave,disconnected" } // the Sentinels are reconnecting to it
 	priorityZero := func(r *Replica) { r.Priority = 0 }
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
 		name    string
 		current string
-		linked  time.Duration // so long ago it last had its master
-		master  bool          // one serves
+		linked  time.Duration // time since the current replica's link was last up
+		master  bool          // a master is served
 		doubted bool
 		all     []Replica
 		want    string
 	}{
-		{"the first", "", 0, true, false, []Replica{r(nodeB), r(nodeA)}, nodeB},
-		{"one nearby", "", 0, true, false, []Replica{r(nodeB), r(nodeC)}, nodeC},
-		{"none moves for that", nodeB, 0, true, false, []Replica{r(nodeB), r(nodeC)}, nodeB},
-		{"nearby, without its master", "", 0, true, false, []Replica{r(nodeB), r(nodeC, unlinked)}, nodeB},
-		{"all are without for a moment", nodeB, time.Second, true, false, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeB},
-		{"for longer", nodeB, time.Minute, true, false, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeA},
-		{"and it refuses clients", nodeB, time.Second, true, true, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeA},
-		{"there is no other", nodeB, time.Minute, true, false, []Replica{r(nodeB, unlinked), r(nodeA, down)}, nodeB},
-		{"there is no master", nodeB, time.Minute, false, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
-		{"nobody has one", nodeB, time.Minute, true, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
+		{"first in the list", "", 0, true, false, []Replica{r(nodeB), r(nodeA)}, nodeB},
+		{"preferred replica", "", 0, true, false, []Replica{r(nodeB), r(nodeC)}, nodeC},
+		{"preference does not displace the current replica", nodeB, 0, true, false, []Replica{r(nodeB), r(nodeC)}, nodeB},
+		{"preferred replica is unlinked", "", 0, true, false, []Replica{r(nodeB), r(nodeC, unlinked)}, nodeB},
+		{"current replica briefly unlinked", nodeB, time.Second, true, false, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeB},
+		{"current replica unlinked for long", nodeB, time.Minute, true, false, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeA},
+		{"current replica unlinked and doubted", nodeB, time.Second, true, true, []Replica{r(nodeB, unlinked), r(nodeA)}, nodeA},
+		{"unlinked, but the only replica that is up", nodeB, time.Minute, true, false, []Replica{r(nodeB, unlinked), r(nodeA, down)}, nodeB},
+		{"no master is served", nodeB, time.Minute, false, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
+		{"all replicas unlinked", nodeB, time.Minute, true, false, []Replica{r(nodeA, unlinked), r(nodeB, unlinked)}, nodeB},
 		{"too far behind", nodeB, 0, true, false, []Replica{r(nodeB, lagging), r(nodeA)}, nodeA},
-		{"never promoted", nodeB, 0, true, false, []Replica{r(nodeB, priorityZero), r(nodeA)}, nodeA},
+		{"priority 0", nodeB, 0, true, false, []Replica{r(nodeB, priorityZero), r(nodeA)}, nodeA},
 		{"right after a failover", nodeB, 0, true, true, []Replica{r(nodeB, unlinked, reconnecting)}, nodeB},
-		{"gone", nodeB, 0, true, false, []Replica{r(nodeB, down)}, ""},
-		{"gone for good", nodeB, 0, true, false, nil, ""},
+		{"only replica is down", nodeB, 0, true, false, []Replica{r(nodeB, down)}, ""},
+		{"no replicas", nodeB, 0, true, false, nil, ""},
 	} {
 		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.Place{nearby}, SkipPriority0: true}, zerolog.Nop())
 		s.publish(View{State: Serving, Master: c.current}, nil)
@@ -69,7 +69,7 @@ func TestBestReplica(t *testing.T) {
 	}
 }
 
-// TestSelectorSkipsHungReplicas: one that hangs takes as long to ask as it is avoided, and the next is asked anyway.
+// The next replica is probed even if the probe of a hung replica takes as long as avoidDuration.
 func TestSelectorSkipsHungReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := false
@@ -86,18 +86,18 @@ func TestSelectorSkipsHungReplicas(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		if s.selectReplica(ctx, master, ""); ctx.Err() != nil || s.View().Serving() {
-			t.Errorf("with none that answers: %v, %+v", ctx.Err(), s.View())
+			t.Errorf("no replica replies: context error %v, View %+v; want no error and not serving", ctx.Err(), s.View())
 		}
 		time.Sleep(avoidDuration)
 		answers = true
 		if s.selectReplica(ctx, master, ""); s.View().Master != nodeC {
-			t.Errorf("with one that answers: %+v", s.View())
+			t.Errorf("one replica replies: View = %+v, want nodeC", s.View())
 		}
 	})
 }
 
-// TestSelectorDropsDetachedReplica: one that was made a master by hand accepts writes, which will be lost. One that
-// has only lost its link goes on serving.
+// A replica that was manually made master accepts writes that will be lost, so it is dropped. One
+// that has only lost its link stays selected.
 func TestSelectorDropsDetachedReplica(t *testing.T) {
 	for role, want := range map[probeStatus]string{statusMaster: nodeC, statusReplica: nodeB, statusTimeout: nodeB} {
 		status := statusReplica
@@ -115,13 +115,13 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 			status = role
 		}
 		if got := s.View().Master; got != want {
-			t.Errorf("verdict %v: %s serves, want %s", role, got, want)
+			t.Errorf("status %v: selected %s, want %s", role, got, want)
 		}
 	}
 }
 
-// TestAffirmedAppliesOnlyToProbedReplica: that another one answers does not say that the one before has closed a
-// connection on purpose.
+// A successful probe of the next replica must not verify the previous one. The proxy would conclude
+// that the previous replica closed a connection on purpose.
 func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
 	var s *Deputy
 	probe := func(_ context.Context, addr string) probeResult {
@@ -155,6 +155,6 @@ func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
 	}
 	done.Store(true)
 	if n := <-wrong; n > 0 {
-		t.Errorf("the replica before was affirmed %d times", n)
+		t.Errorf("Affirmed returned true %d times for a replica that failed its probe", n)
 	}
 }

@@ -1,50 +1,52 @@
-// Package sentinel finds out who is master, from what Sentinels say and nodes prove.
+// Package sentinel determines which node is master, by polling the Sentinels and verifying the
+// role of the node that they report.
 //
-// These invariants always hold:
+// It maintains these invariants:
 //
-//   - A View is Serving only if the newest configuration of the Sentinels names its master,
-//     and that node itself has said role:master: just before the View began, and about every
-//     second since. (If the node requires a login and holdfast has none, Proven is false, and
-//     each connection proves the role with its client's login.)
-//   - Newer epochs beat older ones. An older one is believed only if a majority of the known
-//     Sentinels has it, dead ones included.
-//   - The old master is no longer served once a failover's leader is elected, which is before
-//     the promotion. It stays so after the failover, whatever it says about itself, until it
-//     has been a replica and is named again, or a majority names it.
-//   - Losing the Sentinels stops nothing, unless the master has lost its replicas, too.
-//   - Only the machine decides. It has no socket, clock or goroutine.
+//   - A View is Serving only if the newest Sentinel configuration names its master, and that
+//     node has reported role:master just before the View began and about every second since.
+//     (If the node requires a login and holdfast has none, Proven is false, and each connection
+//     verifies the role with its client's login.)
+//   - Newer epochs win. An older one is accepted only if a majority of the known Sentinels,
+//     including dead ones, reports it.
+//   - The old master stops being served as soon as a failover leader is elected, which is before
+//     the promotion. Whatever role it reports after the failover, it is not served until it has
+//     been a replica and is named master again, or until a majority reports it.
+//   - Losing the Sentinels does not stop service, unless the master has also lost its replicas.
+//   - Only the state machine makes decisions. It has no sockets, clock or goroutines.
 //
-// The states of a View, and what leads from one to the next:
+// The states of a View and their transitions:
 //
 //	        a configuration            its master
-//	        is believed                says role:master
+//	        is accepted                reports role:master
 //	Unknown --------------> Verifying ------------------> Serving
 //	                          ^   ^                        |   |
-//	                          |   |  a failover is about   |   |  the master is gone,
-//	                          |   |  to promote another,   |   |  denies its role, or
-//	                          |   |  or this may be the    |   |  is contradicted
-//	                          |   |  smaller side of a     |   |
+//	                          |   |  a failover is about   |   |  the master is down,
+//	                          |   |  to promote a replica, |   |  reports another role,
+//	                          |   |  or this may be the    |   |  or the evidence
+//	                          |   |  minority side of a    |   |  conflicts
 //	                          |   |  partition             |   |
 //	                          |   +------- Fenced <--------+   |
 //	                          +----------- Doubt <-------------+
 //
-// The way back is open when the reason is gone, or when another master is believed. With a
-// fresh proof it leads to Serving at once.
+// Fenced and Doubt end when their cause is gone or another master is accepted. If a recent probe
+// has verified the master, the state goes directly to Serving.
 //
 // # Reading order
 //
-//	view.go              what other packages see
-//	machine.go           the inputs and outputs of the machine
-//	decide.go            how the state follows from them
-//	belief.go            which configuration is believed
-//	members.go           which Sentinels count
-//	fence.go, proof.go   failovers in progress; what nodes say about themselves
+//	view.go              the API that other packages use
+//	machine.go           inputs and outputs of the state machine
+//	state.go             how the state is derived
+//	consensus.go         which configuration is accepted
+//	members.go           which Sentinels have a vote
+//	fence.go             failovers in progress
+//	probe_result.go      what nodes report about themselves
 //
-// Around the machine, with sockets and goroutines:
+// These files add sockets and goroutines around the state machine:
 //
 //	group.go             starts everything
 //	registry.go          the list of Sentinels
-//	watcher.go           polls one Sentinel; listener.go receives its events
-//	tracker.go           runs the machine and publishes the Views
+//	watcher.go           polls one Sentinel; subscription.go receives its events
+//	tracker.go           runs the state machine and publishes the Views
 //	switchover.go        a planned failover
 package sentinel

@@ -12,30 +12,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that was short of CPU continues with old information. A loop that writes to a
-// master may get the CPU before the goroutines that read what the Sentinels have said
-// meanwhile, and 0.1 s after the election of a leader that is too late. So a writer can check
-// whether anything from a Sentinel is unread, and wait until it is processed.
+// After the process has been starved of CPU, its View may be out of date. An event loop that writes
+// to the master can be scheduled before the goroutines that read the Sentinel events received in
+// the meantime, and a write is unsafe from 0.1 s after a leader's election. This file lets a writer
+// check for unprocessed Sentinel data and wait until it is processed.
 
-// eventConn is a subscribed connection to a Sentinel that can tell whether it has data that its
-// reader has not processed.
+// eventConn is a subscribed connection to a Sentinel that can report whether it has data that its
+// reader has not processed yet.
 type eventConn struct {
 	net.Conn
 	raw          syscall.RawConn
-	waitReadable func(fd uintptr) bool // waits for data; stored, like look, so that checking allocates no memory
+	waitReadable func(fd uintptr) bool // stored, like peek, so that calling it does not allocate
 	peek         func(fd uintptr)
-	pending      atomic.Bool // set until the reader returns and finds no data
-	burstBytes   int         // bytes read since then; the reader's
+	pending      atomic.Bool // set until the reader calls Read again and finds no data
+	burstBytes   int         // bytes read since pending was last clear; reader only
 }
 
-// maxEventBurst is how many bytes a Sentinel may send before its reader has processed all of them. One
-// with a thousand masters sends half of that when all of them fail.
+// maxEventBurst is how many bytes a Sentinel may send without the reader ever catching up. A
+// Sentinel with a thousand masters sends half as much when all of them fail.
 const maxEventBurst = 1 << 20
 
-// errEventFlood: writers would wait for this Sentinel again and again.
+// errEventFlood closes the subscription to a Sentinel that would keep writers waiting repeatedly.
 var errEventFlood = errors.New("the Sentinel does not stop sending events")
 
-// wrapEventConn wraps a connection in an ear, if the kernel can be asked about it.
+// wrapEventConn wraps c in an eventConn if it has a file descriptor, and otherwise returns c.
 func wrapEventConn(c net.Conn) net.Conn {
 	sysConn, ok := c.(syscall.Conn)
 	if !ok {
@@ -61,7 +61,7 @@ func wrapEventConn(c net.Conn) net.Conn {
 	return e
 }
 
-// asEventConn returns the ear behind a conversation's connection; nil if there is none.
+// asEventConn returns the eventConn underlying c, or nil if there is none.
 func asEventConn(c net.Conn) *eventConn {
 	if tlsConn, ok := c.(*tls.Conn); ok {
 		c = tlsConn.NetConn()
@@ -70,7 +70,7 @@ func asEventConn(c net.Conn) *eventConn {
 	return e
 }
 
-// Read is called again when all earlier data is processed.
+// Read implements net.Conn. Calling it signals that all data read earlier has been processed.
 func (e *eventConn) Read(b []byte) (int, error) {
 	if err := e.raw.Read(e.waitReadable); err != nil {
 		return 0, err
@@ -82,22 +82,22 @@ func (e *eventConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// hasPending reports whether there is data that is not processed.
+// hasPending reports whether any received data is still unprocessed.
 func (e *eventConn) hasPending() bool {
-	_ = e.raw.Control(e.peek) // fails on a closed connection, which its reader notices
+	_ = e.raw.Control(e.peek) // fails only on a closed connection, which the reader notices
 	return e.pending.Load()
 }
 
-// isReadable reports whether a read would return at once. RawSyscall: who writes to a master
-// asks this 200 times a second, and each time that the scheduler is told of a system call
-// its monitor stays awake for a millisecond, which was a twentieth of all CPU.
+// isReadable reports whether a read would return immediately. It uses RawSyscall because writers
+// call it 200 times a second, and each system call that the scheduler knows about keeps the
+// runtime's sysmon thread awake for a millisecond, which costs about 5% of total CPU.
 func isReadable(fd uintptr) bool {
 	var b [1]byte
 	_, _, errno := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&b[0])), 1, unix.MSG_PEEK|unix.MSG_DONTWAIT, 0, 0)
 	return errno != syscall.EAGAIN
 }
 
-// hasPendingEvents reports whether any Sentinel has sent something that is not yet in a View.
+// hasPendingEvents reports whether any Sentinel has sent data that the Views do not reflect yet.
 func (g *Group) hasPendingEvents() bool {
 	for _, w := range *g.watchers.Load() {
 		if e := w.eventConn.Load(); e != nil && e.hasPending() {
@@ -108,18 +108,18 @@ func (g *Group) hasPendingEvents() bool {
 }
 
 const (
-	// catchUpTimeout is how long a writer waits. If twenty processes compete for each core, a
-	// thread gets its turn about every 100 ms.
+	// catchUpTimeout is the longest a writer waits. With twenty processes competing for each core,
+	// a thread is scheduled about every 100 ms.
 	catchUpTimeout = 250 * time.Millisecond
 
-	// catchUpBackoff is how long writers do not wait after one has waited in vain: neither a
-	// tracker that is stuck nor a Sentinel that never stops sending may block a master.
+	// catchUpBackoff is how long writers skip the wait after one has timed out, so that neither a
+	// stuck tracker nor a Sentinel that floods events can block a master.
 	catchUpBackoff = 20 * catchUpTimeout
 )
 
-// CatchUp returns when everything that Sentinels have said so far is in the View. That is
-// immediately, except in the moments when they say something. It is for goroutines that are
-// about to write to the master or to believe its answers, and may have been suspended.
+// CatchUp waits, for a limited time, until the View reflects everything the Sentinels have sent so
+// far. It returns immediately unless a Sentinel has just sent something. A goroutine that may have
+// been descheduled should call it before it writes to the master or trusts a reply.
 func (t *Tracker) CatchUp() {
 	start := time.Now()
 	if !t.isViewStale(start) || start.UnixNano() < t.skipCatchUpUntil.Load() {
@@ -136,8 +136,7 @@ func (t *Tracker) CatchUp() {
 	}
 }
 
-// catchUpPollInterval is short enough not to be noticed, and yields the CPU to the goroutines that
-// read.
+// catchUpPollInterval adds negligible latency but yields the CPU to the reading goroutines.
 const catchUpPollInterval = 50 * time.Microsecond
 
 // isViewStale reports whether the View may be older than the available information.

@@ -10,8 +10,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestEventConnReportsPendingData: what has come counts as unheard until its reader comes for more, and who
-// looks takes no memory for it.
+// Received data is pending until the reader calls Read again, and checking for it does not
+// allocate.
 func TestEventConnReportsPendingData(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -30,28 +30,28 @@ func TestEventConnReportsPendingData(t *testing.T) {
 	}
 	defer sentinel.Close()
 	if e.hasPending() {
-		t.Error("nothing was said")
+		t.Error("hasPending = true before any data was sent")
 	}
 	sentinel.Write([]byte("event"))
-	eventually(t, "the event comes", e.hasPending)
+	eventually(t, "the event is pending", e.hasPending)
 	if n, err := e.Read(make([]byte, 9)); n != 5 || err != nil {
 		t.Fatal(n, err)
 	}
 	if !e.hasPending() {
-		t.Error("it was read, and nobody has dealt with it")
+		t.Error("hasPending = false for data that was read but not yet processed")
 	}
 	if n := testing.AllocsPerRun(100, func() { e.hasPending() }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("hasPending made %v allocations, want 0", n)
 	}
-	eventually(t, "all that came is dealt with", func() bool {
-		e.SetReadDeadline(time.Now().Add(time.Millisecond)) // may have passed when Read begins
+	eventually(t, "no data is pending", func() bool {
+		e.SetReadDeadline(time.Now().Add(time.Millisecond)) // may expire before Read starts
 		if _, err := e.Read(make([]byte, 9)); !isTimeout(err) {
 			t.Error(err)
 		}
 		return !e.hasPending()
 	})
 	sentinel.Close()
-	eventually(t, "the end counts, too", e.hasPending)
+	eventually(t, "EOF is reported as pending", e.hasPending)
 }
 
 func isTimeout(err error) bool {
@@ -59,8 +59,8 @@ func isTimeout(err error) bool {
 	return ok && netErr.Timeout()
 }
 
-// TestCatchUp: who writes waits for what Sentinels have said to be in the View, but not
-// for ever, and not again and again.
+// CatchUp waits until pending events are processed. The wait has a timeout, and is skipped for a
+// while after it times out.
 func TestCatchUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pending atomic.Bool
@@ -72,32 +72,32 @@ func TestCatchUp(t *testing.T) {
 			return time.Since(start)
 		}
 		if took := timeCatchUp(); took != 0 {
-			t.Errorf("%v with nothing to wait for", took)
+			t.Errorf("CatchUp took %v with nothing pending, want 0", took)
 		}
 		pending.Store(true)
 		time.AfterFunc(10*time.Millisecond, func() { pending.Store(false) })
 		if took := timeCatchUp(); took < 10*time.Millisecond || took > 10*time.Millisecond+catchUpPollInterval {
-			t.Errorf("%v for an event that was dealt with after 10ms", took)
+			t.Errorf("CatchUp took %v for an event that was processed after 10ms", took)
 		}
 		pending.Store(true)
 		if took := timeCatchUp(); took < catchUpTimeout || took > catchUpTimeout+2*catchUpPollInterval {
-			t.Errorf("%v in vain", took)
+			t.Errorf("CatchUp timed out after %v, want catchUpTimeout", took)
 		}
 		if took := timeCatchUp(); took != 0 {
-			t.Errorf("%v right after that was in vain", took)
+			t.Errorf("CatchUp took %v right after a timeout, want 0", took)
 		}
 		time.Sleep(catchUpBackoff)
 		if took := timeCatchUp(); took < catchUpTimeout {
-			t.Errorf("%v when that was long ago", took)
+			t.Errorf("CatchUp took %v after the backoff, want catchUpTimeout", took)
 		}
 		if n := d.catchUpTimeouts.Load(); n != 2 {
-			t.Errorf("%d waits in vain", n)
+			t.Errorf("catchUpTimeouts = %d, want 2", n)
 		}
 	})
 }
 
-// TestViewIsStaleAfterProcessStall: when this process stood still for long, nothing may be
-// unread because the connection to the Sentinel has ended meanwhile.
+// After a long stall of this process the View is stale even with no pending data, because the
+// Sentinel connection may have been closed in the meantime.
 func TestViewIsStaleAfterProcessStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestTracker(t)
@@ -105,7 +105,7 @@ func TestViewIsStaleAfterProcessStall(t *testing.T) {
 		d.reportAll(nodeA, 1, "master")
 		synctest.Wait()
 		if now := time.Now(); d.isViewStale(now) || !d.isViewStale(now.Add(d.machine.opts.stallThreshold()+time.Millisecond)) {
-			t.Error("it does not know when it stood still")
+			t.Error("want isViewStale to be true only after stallThreshold")
 		}
 	})
 }

@@ -6,26 +6,25 @@ import (
 	"time"
 )
 
-// event is one message published by a Sentinel. Events only save time: what is believed changes
-// only with polled reports.
+// event is one message published by a Sentinel. Events only speed things up: the accepted
+// configuration changes only through polled reports.
 type event struct {
-	via        string // the watcher that received it
-	id         string // the Sentinel that sent it
+	via        string // address of the watcher that received it
+	id         string // id of the Sentinel that sent it
 	receivedAt time.Time
 
-	kind         string // the channel: +selected-slave
-	name         string // the master's name; "" if it concerns no master
+	kind         string // the channel, such as +selected-slave
+	name         string // master name; "" if the event is not about a master
 	instanceType string // "master", "slave" or "sentinel", as in the payload
-	node         string // the instance that it is about, or the new master of +switch-master, as host:port; "" if unknown
-	epoch        uint64 // of +new-epoch
+	node         string // host:port of the instance, or of the new master for +switch-master; "" if unknown
+	epoch        uint64 // set for +new-epoch
 }
 
-// eventSubscribed is an event that holdfast generates: the subscription has just begun, and earlier
-// events may be lost.
+// eventSubscribed is a synthetic event. It signals that a subscription has just started, so earlier
+// events may have been missed.
 const eventSubscribed = "subscribed"
 
-// parseEvent reads a message in Sentinel's format (sentinelEvent in sentinel.c). dialable returns
-// the address for an announced host and port, or "".
+// parseEvent parses a message in Sentinel's format (sentinelEvent in sentinel.c).
 func parseEvent(channel, payload string, resolve resolveFunc) event {
 	e := event{kind: channel}
 	words := strings.Fields(payload)
@@ -45,8 +44,8 @@ func parseEvent(channel, payload string, resolve resolveFunc) event {
 	return e
 }
 
-// failoverState returns the failover-state that an event of a leader implies, as SENTINEL MASTER spells
-// it; "" for other events.
+// failoverState returns the failover-state that a leader's event implies, spelled as in SENTINEL
+// MASTER. It returns "" for other events.
 func (e event) failoverState() string {
 	switch e.kind {
 	case "+elected-leader":
@@ -60,12 +59,11 @@ func (e event) failoverState() string {
 	return ""
 }
 
-// isPromotionImminent reports whether a failover at this stage has an elected leader that is about to
-// promote a replica, so that nothing new may be written to the old master. The promotion
-// follows two ticks of the leader's timer (50 to 100 ms each) after the election. That leaves
-// enough time even if the leader is so short of CPU that it sends its events a tick late. The
-// stage before, wait_start, is not decisive: a Sentinel that is cut off tries to be elected for
-// ever.
+// isPromotionImminent reports whether a failover in this state has an elected leader that is about
+// to promote a replica, so that writes to the old master must stop. The promotion comes two ticks
+// of the leader's timer (50 to 100 ms each) after the election. That leaves enough time even if a
+// CPU-starved leader sends its events a tick late. The preceding state, wait_start, does not count,
+// because an isolated Sentinel tries to get elected forever.
 func isPromotionImminent(state string) bool {
 	switch state {
 	case "select_slave", "send_slaveof_noone", "wait_promotion":
@@ -74,19 +72,19 @@ func isPromotionImminent(state string) bool {
 	return false
 }
 
-// isSwitch reports whether the event announces a new master. The leader sends +promoted-slave
-// when it sees the promotion, and +switch-master only when all replicas follow, up to minutes
-// later. The other Sentinels send +switch-master as soon as they learn of it.
+// isSwitch reports whether the event announces a new master. The leader sends +promoted-slave when
+// it sees the promotion, but +switch-master only when all replicas are reconfigured, which can take
+// minutes. The other Sentinels send +switch-master as soon as they learn of the change.
 func (e event) isSwitch() bool {
 	return e.kind == "+promoted-slave" || e.kind == "+switch-master"
 }
 
-// abortEventPrefix is the prefix of the event that ends a failover without a promotion.
+// abortEventPrefix starts the name of every event that ends a failover without a promotion.
 const abortEventPrefix = "-failover-abort-"
 
 func (e event) isAbort() bool { return strings.HasPrefix(e.kind, abortEventPrefix) }
 
-// needsProbe reports whether the master should be probed at once because of the event.
+// needsProbe reports whether the event calls for an immediate probe of the master.
 func (e event) needsProbe() bool {
 	switch e.kind {
 	case "+sdown", "+odown", "+reboot", "-role-change":

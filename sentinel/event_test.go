@@ -22,7 +22,7 @@ func TestParseEvent(t *testing.T) {
 		{"-role-change", "slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379 new reported role is master", event{name: "mymaster", instanceType: "slave", node: "10.0.0.2:6379"}},
 		{"+promoted-slave", "slave db-2:6379 db-2 6379 @ mymaster db-1 6379", event{name: "mymaster", instanceType: "slave"}}, // not resolved yet
 
-		// What no Sentinel says.
+		// Malformed input.
 		{"+switch-master", "mymaster", event{}},
 		{"+switch-master", "", event{}},
 		{"+new-epoch", "", event{}},
@@ -33,12 +33,11 @@ func TestParseEvent(t *testing.T) {
 	} {
 		c.want.kind = c.channel
 		if got := parseEvent(c.channel, c.payload, newAddrResolver(nil, nil).resolveCached); got != c.want {
-			t.Errorf("%s %q: %+v, not %+v", c.channel, c.payload, got, c.want)
+			t.Errorf("parseEvent(%s, %q) = %+v, want %+v", c.channel, c.payload, got, c.want)
 		}
 	}
 }
 
-// TestWhichEventsFence: what fences and what does not.
 func TestWhichEventsFence(t *testing.T) {
 	for kind, want := range map[string]bool{
 		"+elected-leader":                      true,
@@ -57,7 +56,7 @@ func TestWhichEventsFence(t *testing.T) {
 		"+failover-state-something-unheard-of": false,
 	} {
 		if got := isPromotionImminent(event{kind: kind}.failoverState()); got != want {
-			t.Errorf("%s fences: %v", kind, got)
+			t.Errorf("%s: isPromotionImminent = %v, want the opposite", kind, got)
 		}
 	}
 }

@@ -5,60 +5,60 @@ import (
 	"time"
 )
 
-// Failover is one period without service for a master: from the end of Serving until Serving
-// again. Times that do not apply are zero.
+// Failover is one period in which a master was not served: from leaving Serving until entering it
+// again. The times of steps that did not occur are zero.
 type Failover struct {
-	Number   uint64 // counted from 1 for each master; also in the View
-	From, To string // addresses; equal if the master came back
-	Epoch    uint64 // of To
-	Why      string // the first reason
+	Number   uint64 // starts at 1 for each master; see View.Failover
+	From, To string // master addresses; equal if the same master came back
+	Epoch    uint64 // epoch of To
+	Why      string // why serving stopped
 	Began    time.Time
-	Doubted  time.Time // the master was found to be gone, or denied its role
+	Doubted  time.Time // the master was found to be down, or reported another role
 	Fenced   time.Time // a leader was about to promote a replica
 	Selected time.Time // the selected replica became known
 	Promoted time.Time // the promotion was first seen
-	Switched time.Time // To was believed to be master
-	Served   time.Time // To was served: the end
-	Lost     int64     // bytes written by From that To does not have; a lower bound
+	Switched time.Time // To was accepted as master
+	Served   time.Time // To was served, which ends the failover
+	Lost     int64     // lower bound of the bytes written by From that To lacks
 }
 
-// Moved reports whether the failover ended with another master.
+// Moved reports whether the failover ended with a different master.
 func (f Failover) Moved() bool { return f.From != f.To }
 
-// Held returns how long commands had to wait.
+// Held returns how long commands were held.
 func (f Failover) Held() time.Duration { return f.Served.Sub(f.Began) }
 
-// maxFailoverHistory is how many are kept.
 const maxFailoverHistory = 10
 
-// outage is the current Failover, if there is one.
+// outage is the Failover in progress, if active is set.
 type outage struct {
 	Failover
 	active bool
 }
 
-// markOnce records when something first happened.
+// markOnce sets *at to now if the outage is active and *at is still zero.
 func (e *outage) markOnce(at *time.Time, now time.Time) {
 	if e.active && at.IsZero() {
 		*at = now
 	}
 }
 
-// copyFenceTimes copies what is known about the current failover from its fence.
+// copyFenceTimes copies the selection and promotion times from the failover's fence.
 func (e *outage) copyFenceTimes(f *fence) {
 	if e.active && f != nil {
 		e.Selected, e.Promoted = f.selectedAt, f.promotedAt
 	}
 }
 
-// beginOutage starts an episode if the master was served until now.
+// beginOutage starts an outage if the master is currently served.
 func (m *stateMachine) beginOutage(reason string) {
 	if m.view.State == Serving && !m.outage.active {
 		m.outage = outage{active: true, Failover: Failover{Number: m.failoverNumber() + 1, From: m.view.Master, Began: m.now, Why: reason}}
 	}
 }
 
-// failoverNumber returns the number of the last failover that has begun; 0 if there was none.
+// failoverNumber returns the number of the latest failover that has begun, or 0 if there has been
+// none.
 func (m *stateMachine) failoverNumber() uint64 {
 	n := m.counts.Moves + m.counts.Interruptions
 	if m.outage.active {
@@ -67,7 +67,7 @@ func (m *stateMachine) failoverNumber() uint64 {
 	return n
 }
 
-// recordSwitch records that another master is about to be believed.
+// recordSwitch records that a different master is about to be accepted.
 func (m *stateMachine) recordSwitch(addr, reason string) {
 	m.beginOutage(addr + " is " + reason)
 	m.outage.copyFenceTimes(m.activeFence())
@@ -76,7 +76,7 @@ func (m *stateMachine) recordSwitch(addr, reason string) {
 	}
 }
 
-// endOutage ends the episode when a master is served again.
+// endOutage ends the outage when a master is served again.
 func (m *stateMachine) endOutage() {
 	if !m.outage.active {
 		return
@@ -97,13 +97,13 @@ func (m *stateMachine) endOutage() {
 	m.history = append(m.history, done)
 }
 
-// Step is one moment of a Failover.
+// Step is a named point in time during a Failover.
 type Step struct {
 	Name string
 	At   time.Time
 }
 
-// Steps returns the steps that applied, in their logical order.
+// Steps returns the steps that occurred, in logical order.
 func (f Failover) Steps() []Step {
 	steps := []Step{
 		{"doubted", f.Doubted}, {"fenced", f.Fenced}, {"selected", f.Selected},
@@ -112,7 +112,7 @@ func (f Failover) Steps() []Step {
 	return slices.DeleteFunc(steps, func(s Step) bool { return s.At.IsZero() })
 }
 
-// lastFailover returns the last failover that has ended.
+// lastFailover returns the latest completed failover.
 func (m *stateMachine) lastFailover() (Failover, bool) {
 	if len(m.history) == 0 {
 		return Failover{}, false

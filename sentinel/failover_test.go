@@ -18,10 +18,10 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// testTimeout is how long anything may take that a test waits for.
+// testTimeout bounds every wait in these tests.
 const testTimeout = 30 * time.Second
 
-// testGroup is a Group that runs, and all its Views of one master.
+// testGroup is a running Group with the recorded Views of one master.
 type testGroup struct {
 	*testing.T
 	group   *Group
@@ -31,7 +31,7 @@ type testGroup struct {
 	views []*View
 }
 
-// defaultConfig are what most tests configure.
+// defaultConfig returns the configuration that most tests use.
 func defaultConfig(addrs []string) (config.Sentinel, config.Failover) {
 	d := config.Default()
 	d.Sentinel.Addresses = addrs
@@ -39,7 +39,7 @@ func defaultConfig(addrs []string) (config.Sentinel, config.Failover) {
 	return d.Sentinel, d.Failover
 }
 
-// startGroup runs a Group until the test's end.
+// startGroup runs a Group until the test ends.
 func startGroup(t *testing.T, s config.Sentinel, f config.Failover, login config.Login, d dialer) *testGroup {
 	t.Helper()
 	log := zerolog.New(zerolog.NewTestWriter(t))
@@ -61,7 +61,8 @@ func startGroup(t *testing.T, s config.Sentinel, f config.Failover, login config
 	return fl
 }
 
-// recordViews keeps every View, which waiting for one after the other must not miss.
+// recordViews records Views as they are published, so that tests can inspect those between two
+// waits.
 func (f *testGroup) recordViews(ctx context.Context) {
 	v := f.tracker.View()
 	for {
@@ -77,7 +78,7 @@ func (f *testGroup) recordViews(ctx context.Context) {
 	}
 }
 
-// viewsFrom are the Views from this number on.
+// viewsFrom returns the recorded Views, starting at the given Seq.
 func (f *testGroup) viewsFrom(from uint64) []*View {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +89,7 @@ func (f *testGroup) viewsFrom(from uint64) []*View {
 	return slices.Clone(f.views[i:])
 }
 
-// await waits for a View.
+// await waits for a View that satisfies accept.
 func (f *testGroup) await(what string, accept func(*View) bool) *View {
 	f.Helper()
 	timeout := time.NewTimer(testTimeout)
@@ -101,7 +102,7 @@ func (f *testGroup) await(what string, accept func(*View) bool) *View {
 		select {
 		case <-v.Superseded():
 		case <-timeout.C:
-			f.Fatalf("no View %s; the last: %+v; %s", what, v, f.group.Stats().Masters[0].Reason)
+			f.Fatalf("timed out waiting for a View that is %s; last View: %+v; reason: %s", what, v, f.group.Stats().Masters[0].Reason)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (f *testGroup) awaitServing(addr string) *View {
 	return f.await("serving "+addr, func(v *View) bool { return v.Serving() && (addr == "" || v.Master == addr) })
 }
 
-// eventually waits until something holds that nobody announces.
+// eventually polls cond until it is true, and fails the test after testTimeout.
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.NewTimer(testTimeout)
@@ -122,18 +123,18 @@ func eventually(t *testing.T, what string, cond func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
-			t.Fatal("never: " + what)
+			t.Fatal("timed out waiting until: " + what)
 		}
 	}
 }
 
 func skipIfShort(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes seconds, with real servers")
+		t.Skip("slow: uses real servers")
 	}
 }
 
-// roles polls the nodes but the master for the first that says role:master.
+// awaitPromotion polls all nodes except old, and returns the first that reports role:master.
 func awaitPromotion(ctx context.Context, c *redistest.Cluster, old *redistest.Node) (addr string, at time.Time) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -154,7 +155,7 @@ func awaitPromotion(ctx context.Context, c *redistest.Cluster, old *redistest.No
 	}
 }
 
-// startCluster is a cluster and a Group that follows it and serves its master.
+// startCluster starts a cluster and a Group that monitors it, and waits until the master is served.
 func startCluster(t *testing.T, o redistest.Options, change func(*config.Sentinel, *config.Failover)) (context.Context, *redistest.Cluster, *testGroup, *redistest.Node, *View) {
 	t.Helper()
 	skipIfShort(t)
@@ -181,18 +182,17 @@ func startCluster(t *testing.T, o redistest.Options, change func(*config.Sentine
 	return ctx, c, f, master, v
 }
 
-// checkNeverServedAgain fails the test if the old master was served after the first View
-// that did not serve it.
+// checkNeverServedAgain fails the test if any View from the given Seq on serves the old master.
 func (f *testGroup) checkNeverServedAgain(old *redistest.Node, from uint64) {
 	f.Helper()
 	for _, v := range f.viewsFrom(from) {
 		if v.Serving() && v.Master == old.Addr {
-			f.Errorf("back at the old master: %+v", v)
+			f.Errorf("the old master was served again: %+v", v)
 		}
 	}
 }
 
-// awaitDemotion waits until Sentinel has made the old master a replica.
+// awaitDemotion waits until the old master is a replica.
 func awaitDemotion(ctx context.Context, t *testing.T, old *redistest.Node) {
 	t.Helper()
 	eventually(t, "the old master is demoted", func() bool {
@@ -201,8 +201,8 @@ func awaitDemotion(ctx context.Context, t *testing.T, old *redistest.Node) {
 	})
 }
 
-// TestPlannedFailover fences before the promotion, serves the new master only,
-// and is never back at the old one, which goes on claiming for ten seconds.
+// A planned failover fences the old master before the promotion. Only the new master is served
+// afterwards, although the old one reports role:master for ten more seconds.
 func TestPlannedFailover(t *testing.T) {
 	for _, release := range []config.Release{config.Promoted, config.Confirmed} {
 		t.Run(string(release), func(t *testing.T) {
@@ -213,9 +213,9 @@ func TestPlannedFailover(t *testing.T) {
 				t.Fatal(err)
 			}
 			addr, promoted := awaitPromotion(ctx, c, old)
-			after := f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+			after := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 			if after.Master != addr || !after.Proven || after.RunID == "" || after.Epoch <= before.Epoch {
-				t.Errorf("not the one promoted, proven and newer: %+v, promoted %s", after, addr)
+				t.Errorf("View = %+v, want the promoted node %s, verified and in a newer epoch", after, addr)
 			}
 			fence := f.viewsFrom(before.Seq + 1)[0]
 			if fence.State != Fenced || fence.Master != old.Addr || !fence.Since.Before(promoted) {
@@ -229,17 +229,17 @@ func TestPlannedFailover(t *testing.T) {
 			f.checkNeverServedAgain(old, fence.Seq)
 			m := f.group.Stats().Masters[0]
 			if m.Moves != 1 || len(m.Failovers) != 1 || m.Failovers[0].To != addr {
-				t.Errorf("counted %d: %+v", m.Moves, m.Failovers)
+				t.Errorf("Moves = %d, Failovers = %+v, want one failover to the promoted node", m.Moves, m.Failovers)
 			}
 			if m.View.Seq != after.Seq {
-				t.Errorf("another View after the failover: %+v", m.View)
+				t.Errorf("the View changed again after the failover: %+v", m.View)
 			}
 		})
 	}
 }
 
-// TestMasterCrash: a killed master is found out at once, and nothing goes to it when it
-// is back, empty, saying role:master.
+// A killed master is detected immediately. It is not served when it restarts empty and reports
+// role:master.
 func TestMasterCrash(t *testing.T) {
 	ctx, c, f, old, before := startCluster(t, redistest.Options{}, nil)
 	old.Kill()
@@ -248,38 +248,38 @@ func TestMasterCrash(t *testing.T) {
 	if doubt.State != Doubt {
 		t.Errorf("%+v", doubt)
 	}
-	f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Restart(ctx, redistest.Empty); err != nil {
 		t.Fatal(err)
 	}
 	awaitDemotion(ctx, t, old)
 	f.checkNeverServedAgain(old, doubt.Seq)
 
-	// Demoted, it may be elected again, and is served then.
+	// Once it is demoted, it can be elected and served again.
 	if err := c.AwaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is known as a replica", func() bool {
+	eventually(t, "the old master is listed as a replica", func() bool {
 		return slices.ContainsFunc(f.group.Stats().Masters[0].Replicas, func(r Replica) bool {
 			return r.Address == old.Addr && r.Role == "slave" && r.Master == f.tracker.View().Master
 		})
 	})
 	for _, n := range c.Nodes {
-		if n != old { // so that no other can be selected
+		if n != old { // exclude the others from promotion
 			if _, err := n.Do(ctx, "CONFIG", "SET", "replica-priority", "0"); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	// The Sentinels learn of roles and priorities by INFO, every ten seconds.
-	eventually(t, "every Sentinel knows who may be promoted", func() bool { return isOnlyCandidate(ctx, c, old) })
-	eventually(t, "the failover back begins", func() bool { return c.Failover(ctx) == nil })
+	// Sentinels refresh roles and priorities with INFO every ten seconds.
+	eventually(t, "every Sentinel has the new roles and priorities", func() bool { return isOnlyCandidate(ctx, c, old) })
+	eventually(t, "the second failover starts", func() bool { return c.Failover(ctx) == nil })
 	f.awaitServing(old.Addr)
 }
 
-// isOnlyCandidate reports whether every Sentinel knows that this node is a replica, and that no
-// other may be promoted. One that still takes it for a master would demote it right after its
-// promotion.
+// isOnlyCandidate reports whether every Sentinel knows that candidate is a replica and that no
+// other replica may be promoted. A Sentinel that still recorded it as a master would demote it
+// right after its promotion.
 func isOnlyCandidate(ctx context.Context, c *redistest.Cluster, candidate *redistest.Node) bool {
 	for _, s := range c.Sentinels {
 		reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.Name())
@@ -297,7 +297,7 @@ func isOnlyCandidate(ctx context.Context, c *redistest.Cluster, candidate *redis
 	return true
 }
 
-// replyFields reads names and values in turn.
+// replyFields converts a flat list of names and values to a map.
 func replyFields(reply any) map[string]string {
 	words, _ := reply.([]any)
 	info := make(map[string]string)
@@ -307,8 +307,8 @@ func replyFields(reply any) map[string]string {
 	return info
 }
 
-// TestFrozenMaster: a frozen master is left when the Sentinels leave it. Thawed, it
-// accepts and claims as before, for ten seconds, and gets nothing.
+// A frozen master is replaced when the Sentinels fail over. After it thaws it reports role:master
+// for ten seconds, but is not served.
 func TestFrozenMaster(t *testing.T) {
 	ctx, _, f, old, before := startCluster(t, redistest.Options{}, nil)
 	if err := old.Freeze(); err != nil {
@@ -318,7 +318,7 @@ func TestFrozenMaster(t *testing.T) {
 	if first.Serving() {
 		t.Errorf("%+v", first)
 	}
-	f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Thaw(); err != nil {
 		t.Fatal(err)
 	}
@@ -326,8 +326,7 @@ func TestFrozenMaster(t *testing.T) {
 	f.checkNeverServedAgain(old, first.Seq)
 }
 
-// TestSentinelsKilled: without any Sentinel the master is served as before, and
-// found again when it was restarted.
+// With all Sentinels dead, the master is still served, and is served again after it restarts.
 func TestSentinelsKilled(t *testing.T) {
 	ctx, c, f, master, before := startCluster(t, redistest.Options{}, nil)
 	if _, err := master.Do(ctx, "SET", "key", "value"); err != nil {
@@ -336,9 +335,9 @@ func TestSentinelsKilled(t *testing.T) {
 	for _, s := range c.Sentinels {
 		s.Kill()
 	}
-	eventually(t, "no Sentinel is in sight", func() bool { return f.group.Stats().Masters[0].SightedSentinels == 0 })
+	eventually(t, "no Sentinel is reachable", func() bool { return f.group.Stats().Masters[0].SightedSentinels == 0 })
 	verifiedAt := f.group.Stats().Masters[0].LastProof
-	eventually(t, "the master proves itself", func() bool {
+	eventually(t, "the master is verified again", func() bool {
 		m := f.group.Stats().Masters[0]
 		return m.LastProof.After(verifiedAt) && m.Keys == 1
 	})
@@ -353,7 +352,7 @@ func TestSentinelsKilled(t *testing.T) {
 		t.Errorf("%+v", again)
 	}
 	if m := f.group.Stats().Masters[0]; m.Reboots != 1 || m.Losses != 1 || m.Moves != 0 {
-		t.Errorf("counted %d reboots, %d of them with a loss, %d moves", m.Reboots, m.Losses, m.Moves)
+		t.Errorf("Reboots = %d, Losses = %d, Moves = %d, want 1, 1, 0", m.Reboots, m.Losses, m.Moves)
 	}
 	for _, s := range c.Sentinels {
 		if err := s.Restart(ctx, redistest.Keep); err != nil {
@@ -363,9 +362,9 @@ func TestSentinelsKilled(t *testing.T) {
 	f.awaitSubscribed(3)
 }
 
-// TestLeaderDiesAfterPromotion: the leader dies right after the promotion, before it has told
-// anybody. Whoever was released on the node's own word comes back to the old
-// master, which is all that the other Sentinels know of.
+// The leader dies right after the promotion, before it informs the other Sentinels. With release:
+// promoted, holdfast first serves the promoted node, and then returns to the old master that the
+// other Sentinels still report.
 func TestLeaderDiesAfterPromotion(t *testing.T) {
 	ctx, c, f, old, before := startCluster(t, redistest.Options{FailoverTimeout: time.Minute},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.Release = config.Promoted })
@@ -375,36 +374,36 @@ func TestLeaderDiesAfterPromotion(t *testing.T) {
 	if _, err := c.Sentinels[0].Do(ctx, "SENTINEL", "FAILOVER", "mymaster"); err != nil {
 		t.Fatal(err)
 	}
-	released := f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	released := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	back := f.awaitServing(old.Addr)
 	if released.Epoch <= before.Epoch || back.Epoch != before.Epoch {
-		t.Errorf("epochs %d, %d, %d", before.Epoch, released.Epoch, back.Epoch)
+		t.Errorf("epochs before, after the promotion and after the return = %d, %d, %d", before.Epoch, released.Epoch, back.Epoch)
 	}
 }
 
-// TestLogins: nodes and Sentinels with passwords that are not known here.
+// TestLogins covers missing, wrong and changed passwords for Sentinels and nodes.
 func TestLogins(t *testing.T) {
 	skipIfShort(t)
 	c := redistest.New(t, redistest.Options{Sentinels: 1, Password: "secret", SentinelPassword: "quiet"})
 	conf, fo := defaultConfig(c.SentinelAddrs())
 	t.Run("no password for the Sentinels", func(t *testing.T) {
 		f := startGroup(t, conf, fo, config.Login{}, nil)
-		eventually(t, "the error is told", func() bool {
+		eventually(t, "the error is reported", func() bool {
 			return strings.Contains(f.sentinelStats(c.Sentinels[0].Addr).Error, "the Sentinel requires a login")
 		})
 		if v := f.tracker.View(); v.State != Unknown {
 			t.Errorf("%+v", v)
 		}
 	})
-	t.Run("a wrong one", func(t *testing.T) {
+	t.Run("wrong password for the Sentinels", func(t *testing.T) {
 		conf := conf
 		conf.Password = "loud"
 		f := startGroup(t, conf, fo, config.Login{}, nil)
-		eventually(t, "the error is told", func() bool {
+		eventually(t, "the error is reported", func() bool {
 			return strings.Contains(f.sentinelStats(c.Sentinels[0].Addr).Error, "the Sentinel refuses the login")
 		})
 	})
-	t.Run("one that was changed, and its file", func(t *testing.T) {
+	t.Run("Sentinel password reloaded from its file", func(t *testing.T) {
 		conf := conf
 		conf.Password, conf.PasswordFile = "loud", filepath.Join(t.TempDir(), "password")
 		if err := os.WriteFile(conf.PasswordFile, []byte("quiet\n"), 0o600); err != nil {
@@ -413,19 +412,19 @@ func TestLogins(t *testing.T) {
 		startGroup(t, conf, fo, config.Login{}, nil).awaitServing(c.Nodes[0].Addr)
 	})
 	conf.Password = "quiet"
-	t.Run("none for the nodes", func(t *testing.T) {
+	t.Run("no password for the nodes", func(t *testing.T) {
 		f := startGroup(t, conf, fo, config.Login{}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "requires a login") {
 			t.Errorf("%+v", v)
 		}
 	})
-	t.Run("a wrong one for the nodes", func(t *testing.T) {
+	t.Run("wrong password for the nodes", func(t *testing.T) {
 		f := startGroup(t, conf, fo, config.Login{Password: "loud"}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "refuses holdfast's own login") {
 			t.Errorf("%+v", v)
 		}
 	})
-	t.Run("one for the nodes that is changed, and its file", func(t *testing.T) {
+	t.Run("node password reloaded from its file", func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "password")
 		write := func(password string) {
 			if err := os.WriteFile(file, []byte(password+"\n"), 0o600); err != nil {
@@ -434,18 +433,18 @@ func TestLogins(t *testing.T) {
 		}
 		write("secret")
 		f := startGroup(t, conf, fo, config.Login{Password: "secret", PasswordFile: file}, nil)
-		f.await("proven", func(v *View) bool { return v.Serving() && v.Proven })
+		f.await("verified", func(v *View) bool { return v.Serving() && v.Proven })
 		if _, err := c.Nodes[0].Do(t.Context(), "CONFIG", "SET", "requirepass", "another"); err != nil {
 			t.Fatal(err)
 		}
-		f.await("not proven", func(v *View) bool { return v.Serving() && !v.Proven })
+		f.await("not verified", func(v *View) bool { return v.Serving() && !v.Proven })
 		write("another")
-		f.await("proven again", func(v *View) bool { return v.Serving() && v.Proven })
+		f.await("verified again", func(v *View) bool { return v.Serving() && v.Proven })
 	})
 }
 
-// TestMinorityPartition: cut off together with the old master and one Sentinel, nothing is
-// served; after that, what the others have agreed on.
+// While holdfast is partitioned off with the old master and one Sentinel, no master is served.
+// After the partition heals, the master that the majority elected is served.
 func TestMinorityPartition(t *testing.T) {
 	ctx, c, f, old, before := startCluster(t, redistest.Options{Namespaces: true}, nil)
 	eventually(t, "the replicas are counted", func() bool { return f.group.Stats().Masters[0].AttachedReplicas == 2 })
@@ -458,7 +457,7 @@ func TestMinorityPartition(t *testing.T) {
 		t.Errorf("%+v", fence)
 	}
 	if !strings.Contains(fence.Reason, "in time") {
-		t.Errorf("fenced when the Sentinels were given up, and not when their answers were overdue: %s", fence.Reason)
+		t.Errorf("reason = %s; want a fence as soon as the Sentinels' replies are overdue", fence.Reason)
 	}
 	if _, err := c.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old }); err != nil {
 		t.Fatal(err)
@@ -466,6 +465,6 @@ func TestMinorityPartition(t *testing.T) {
 	if err := c.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
+	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	f.checkNeverServedAgain(old, fence.Seq)
 }

@@ -13,7 +13,7 @@ import (
 	"holdfast/internal/pki"
 )
 
-// clientTLS is the configuration of TLS to servers of an authority.
+// clientTLS returns a client TLS configuration that trusts a.
 func clientTLS(t *testing.T, a *pki.Authority) config.ClientTLS {
 	t.Helper()
 	to, err := a.Trusting()
@@ -23,7 +23,7 @@ func clientTLS(t *testing.T, a *pki.Authority) config.ClientTLS {
 	return to
 }
 
-// serveTCP is a server that does the same with every connection.
+// serveTCP starts a server that calls do for each connection and then closes it.
 func serveTCP(t *testing.T, do func(*net.TCPConn)) (addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,9 +46,9 @@ func serveTCP(t *testing.T, do func(*net.TCPConn)) (addr string) {
 	return ln.Addr().String()
 }
 
-// TestProbeWithoutTLS: what is said of a node with which no TLS can be agreed on,
-// or that wants it and is spoken to in the clear. One that accepts connections is
-// there: a master that has too many clients is no reason for them to wait.
+// TestProbeWithoutTLS checks the probe result when the TLS handshake fails or only one side uses
+// TLS. A node that accepts connections counts as alive, so a master with too many clients does not
+// cause a hold.
 func TestProbeWithoutTLS(t *testing.T) {
 	a, err := pki.New(t.TempDir(), "ca")
 	for name, expires := range map[string]time.Time{"server": time.Now().Add(time.Hour), "old": time.Now().Add(-time.Minute)} {
@@ -78,14 +78,14 @@ func TestProbeWithoutTLS(t *testing.T) {
 	}{
 		{"closed before the handshake", true, func(*net.TCPConn) {}, statusRoleUnknown, "too many clients"},
 		{"reset before the handshake", true, reset, statusRoleUnknown, "too many clients"},
-		{"reset within the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, statusRoleUnknown, "too many clients"},
-		{"reset behind the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, statusRoleUnknown, "another certificate"},
-		{"it wants a certificate", true, serve("server", tls.RequireAndVerifyClientCert), statusRoleUnknown, "certificate"},
-		{"an expired certificate", true, serve("old", tls.NoClientCert), statusRoleUnknown, "is valid from"},
-		{"it speaks none, and waits", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, statusTimeout, usesTLSHint},
-		{"it speaks none, and says so", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, statusRoleUnknown, usesTLSHint},
-		{"it speaks TLS, we do not", false, serve("server", tls.NoClientCert), statusConnFailed, requiresTLSHint},
-		{"closed, in the clear", false, func(*net.TCPConn) {}, statusConnFailed, requiresTLSHint},
+		{"reset during the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, statusRoleUnknown, "too many clients"},
+		{"reset after the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, statusRoleUnknown, "another certificate"},
+		{"client certificate required", true, serve("server", tls.RequireAndVerifyClientCert), statusRoleUnknown, "certificate"},
+		{"expired certificate", true, serve("old", tls.NoClientCert), statusRoleUnknown, "is valid from"},
+		{"plaintext server that does not reply", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, statusTimeout, usesTLSHint},
+		{"plaintext server that replies with an error", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, statusRoleUnknown, usesTLSHint},
+		{"TLS server, plaintext client", false, serve("server", tls.NoClientCert), statusConnFailed, requiresTLSHint},
+		{"closed, plaintext client", false, func(*net.TCPConn) {}, statusConnFailed, requiresTLSHint},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
@@ -94,14 +94,14 @@ func TestProbeWithoutTLS(t *testing.T) {
 			}
 			got := p.probe(t.Context(), serveTCP(t, c.do))
 			if got.status != c.want || !strings.Contains(got.reason, c.reason) || strings.Contains(got.reason, "current time") {
-				t.Errorf("%s: %q, not %s: %q", got.status, got.reason, c.want, c.reason)
+				t.Errorf("probe = %s, %q, want %s, %q", got.status, got.reason, c.want, c.reason)
 			}
 		})
 	}
 }
 
-// TestProbeOfAKilledNode: one that ends while it is asked refuses the next connection,
-// which is what is told. It closes the first one as a node does that wants TLS.
+// A node that is killed during a probe closes the connection, just like a node that requires TLS.
+// The retry is refused, and that error is reported.
 func TestProbeOfAKilledNode(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -118,7 +118,7 @@ func TestProbeOfAKilledNode(t *testing.T) {
 	}
 }
 
-// A Sentinel's trouble names the key of Sentinels.
+// TLS errors for a Sentinel mention sentinel.tls.
 func TestSentinelWithoutTLS(t *testing.T) {
 	s := testServers()
 	s.Key = "sentinel.tls"
@@ -132,7 +132,7 @@ func TestSentinelWithoutTLS(t *testing.T) {
 	}
 }
 
-// What is asked for its role in order to serve and does not answer is told, loudly.
+// A master that fails its probe while it is being verified is logged as a warning.
 func TestUnreachableMasterLogsWarning(t *testing.T) {
 	for _, v := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
 		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))

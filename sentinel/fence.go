@@ -7,25 +7,24 @@ import (
 	"time"
 )
 
-// fence is a failover that a Sentinel is leading. Until it is decided, nothing new may be
-// written to the old master.
+// fence represents a failover that a Sentinel is leading. No new command may be sent to the old
+// master until the outcome is known.
 type fence struct {
-	leaderID       string    // the leader's id
-	createdAt      time.Time // when it was raised
-	confirmedAt    time.Time // the last message of the leader that confirms it
-	deadline       time.Time // from then on the old master may continue if it proves its role
-	epoch          uint64    // of the new configuration; 0 if the announcement was missed
+	leaderID       string
+	createdAt      time.Time
+	confirmedAt    time.Time // time of the leader's latest message that confirms the failover
+	deadline       time.Time // after this, the old master may be served again if it is verified
+	epoch          uint64    // epoch of the new configuration; 0 if the event was missed
 	candidate      string    // the selected replica; "" if unknown
 	selectedAt     time.Time // when the candidate became known
-	promotableAt   time.Time // from then on the candidate may be promoted
+	promotableAt   time.Time // earliest time at which the candidate may be promoted
 	promotedAt     time.Time // when the promotion was first seen
 	staleSentinels []string  // addresses of Sentinels that may revert the promotion
 	reason         string
-	expired        bool // it has expired, and polls do not raise it again
+	expired        bool // the deadline has passed; polls do not raise the fence again
 }
 
-// activeFence returns the active fence, that of the newest failover if there are several; nil if
-// there is none.
+// activeFence returns the unexpired fence of the newest failover, or nil if there is none.
 func (m *stateMachine) activeFence() *fence {
 	var newest *fence
 	for _, f := range m.fences {
@@ -43,7 +42,7 @@ func (f *fence) isNewerThan(g *fence) bool {
 	return cmp.Or(cmp.Compare(f.epoch, g.epoch), f.confirmedAt.Compare(g.confirmedAt), cmp.Compare(f.leaderID, g.leaderID)) > 0
 }
 
-// isCandidate reports whether a current failover has selected this node.
+// isCandidate reports whether a failover in progress has selected addr for promotion.
 func (m *stateMachine) isCandidate(addr string) bool {
 	for _, f := range m.fences {
 		if f.candidate == addr && !f.expired {
@@ -53,8 +52,8 @@ func (m *stateMachine) isCandidate(addr string) bool {
 	return false
 }
 
-// raiseFence creates or confirms the fence for the failover that the Sentinel by leads. Events may
-// be late: if the outcome of the failover is already believed, raise does nothing.
+// raiseFence creates or confirms the fence for the failover led by leaderID. Events can arrive
+// late, so it does nothing if the outcome of that failover is already accepted.
 func (m *stateMachine) raiseFence(leaderID string, at time.Time, epoch uint64, candidate, reason string) {
 	if m.addr == "" || candidate == m.addr || epoch != 0 && epoch <= m.epoch {
 		return
@@ -72,19 +71,19 @@ func (m *stateMachine) raiseFence(leaderID string, at time.Time, epoch uint64, c
 	m.setCandidate(f, candidate)
 }
 
-// distrustPeriod is how long a leader must be known to another Sentinel of the group after a fence came to
-// nothing. Otherwise a program at a Sentinel's address could keep the master from being served, with
-// a new id for each fence.
+// distrustPeriod is how long, after a fence ends without a promotion, only leaders known to another
+// Sentinel of the group can raise a fence. Otherwise a rogue process at a Sentinel's address could
+// keep the master fenced by using a new id each time.
 const distrustPeriod = time.Hour
 
-// isUntrustedLeader reports whether the failover of a leader that no other Sentinel knows is no longer
-// believed. If it is the only one in sight, nobody else could.
+// isUntrustedLeader reports whether a leader's failover must be ignored because no other Sentinel
+// knows it during distrustPeriod. The check is skipped if fewer than two Sentinels are reachable.
 func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
 	if m.fenceFailedAt.IsZero() || m.now.Sub(m.fenceFailedAt) > distrustPeriod || len(m.tallySentinels().reachable) < 2 {
 		return false
 	}
 	for addr, w := range m.sentinels {
-		// Old versions have no id but their address.
+		// Old Sentinel versions have no id and are identified by address.
 		if !m.foreign[addr] && w.id != leaderID && slices.ContainsFunc(w.report.peers, func(p member) bool { return p.id == leaderID || p.addr == leaderID }) {
 			return false
 		}
@@ -93,8 +92,8 @@ func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
 	return true
 }
 
-// minPromotionDelay is the minimum time between a leader's +selected-slave and the promotion: the next
-// tick of the leader's timer (serverCron, 52 to 100 ms), less the time for the event to arrive
+// minPromotionDelay is the minimum time from a leader's +selected-slave to the promotion. It is one
+// tick of the leader's timer (serverCron, 52 to 100 ms), minus the time for the event to arrive
 // here and for a last write to reach the replica.
 const minPromotionDelay = 40 * time.Millisecond
 
@@ -102,8 +101,8 @@ const minPromotionDelay = 40 * time.Millisecond
 func (m *stateMachine) setCandidate(f *fence, candidate string) {
 	if candidate != "" && f.candidate != candidate {
 		f.candidate, f.selectedAt, f.promotableAt, f.promotedAt = candidate, m.now, m.now.Add(minPromotionDelay), time.Time{}
-		// There is also a tick between the election and this event. If both arrive together,
-		// they are late by an unknown time: this process was short of CPU, or events were lost.
+		// The election and the selection are also a tick apart. If both events arrive together,
+		// they are late by an unknown amount: this process was starved of CPU, or events were lost.
 		if m.now.Sub(f.createdAt) < minPromotionDelay {
 			f.promotableAt = m.now
 		}
@@ -111,18 +110,18 @@ func (m *stateMachine) setCandidate(f *fence, candidate string) {
 	}
 }
 
-// recordPromotionStart records that the leader has told its candidate to become master, which is the
-// beginning of this stage.
+// recordPromotionStart records that the leader has sent the promotion command to its candidate,
+// which is how the state wait_promotion begins.
 func (m *stateMachine) recordPromotionStart(leaderID, state string) {
 	if f := m.fences[leaderID]; f != nil && state == "wait_promotion" && m.now.Before(f.promotableAt) {
 		f.promotableAt = m.now
 	}
 }
 
-// sentinelsWithStaleRole returns the Sentinels that still consider a replica to be a master, as it was before
-// the last failover, because they ask for the role only every ten seconds. If one asks between
-// the promotion of that replica and the announcement, it sees what looks like an old master
-// that has claimed the role for more than eight seconds, and demotes it at once.
+// sentinelsWithStaleRole returns the Sentinels that still record replica as a master, its role
+// before the last failover. Sentinels refresh roles only every ten seconds. If such a Sentinel
+// refreshes between the replica's promotion and the announcement, it sees what looks like an old
+// master that has claimed the role for more than eight seconds, and demotes it immediately.
 func (m *stateMachine) sentinelsWithStaleRole(replica string) (sentinels []string) {
 	for _, r := range m.tallySentinels().reachable {
 		if slices.ContainsFunc(r.replicas, func(s Replica) bool {
@@ -134,8 +133,9 @@ func (m *stateMachine) sentinelsWithStaleRole(replica string) (sentinels []strin
 	return sentinels
 }
 
-// revertRiskReason returns why the promotion of the present master may still be reverted, or "": a
-// mistaken Sentinel has not heard of it. The leader tells the others at once.
+// revertRiskReason returns why the promotion of the current master may still be reverted, or "".
+// The risk lasts until every Sentinel with a stale role has learnt of the promotion, which the
+// leader broadcasts immediately.
 func (m *stateMachine) revertRiskReason() string {
 	if m.served || m.now.Sub(m.adoptedAt) >= propagationTimeout {
 		return ""
@@ -148,8 +148,8 @@ func (m *stateMachine) revertRiskReason() string {
 	return ""
 }
 
-// updateOvertaken records since when another node may have been promoted, by a known failover or
-// (unseen) by one on another side of a partition.
+// updateOvertaken records the earliest time at which another node may have been promoted, either by
+// a known failover or, if maybePartitioned is set, by one on the other side of a partition.
 func (m *stateMachine) updateOvertaken(maybePartitioned bool) {
 	since := time.Time{}
 	if maybePartitioned {
@@ -166,8 +166,8 @@ func (m *stateMachine) updateOvertaken(maybePartitioned bool) {
 	m.overtakenAt = since
 }
 
-// markPromoted records that the candidate was promoted. The fence then lasts its full time again,
-// because the Sentinels are unlikely to revert that.
+// markPromoted records that the candidate was promoted. It restarts the fence timeout, because the
+// Sentinels are unlikely to revert a promotion.
 func (f *fence) markPromoted(now time.Time, timeout time.Duration) {
 	if f.promotedAt.IsZero() {
 		f.promotedAt, f.deadline = now, now.Add(timeout)
@@ -177,8 +177,8 @@ func (f *fence) markPromoted(now time.Time, timeout time.Duration) {
 	}
 }
 
-// fenceOnSwitch fences the old master until the poll that the event causes returns the new
-// configuration, or shows that the event does not matter.
+// fenceOnSwitch fences the old master after a switch event. The fence lasts until the poll
+// triggered by the event returns the new configuration or shows that the event is irrelevant.
 func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
 	epoch := w.trackSwitch(e)
 	if e.node == "" || e.node == m.addr {
@@ -190,9 +190,9 @@ func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
 	}
 }
 
-// trackSwitch returns the epoch of a switch; 0 if unknown, because the +switch-master of a
-// follower does not contain it. The leader's own +switch-master ends the failover in which it
-// promoted that node, and may come when the next failover is already over.
+// trackSwitch records a switch event and returns its epoch, or 0 if that is unknown, as for the
+// +switch-master of a Sentinel that is not the leader. The leader's own +switch-master belongs to
+// the failover in which it promoted that node, and may arrive after the next failover has finished.
 func (w *sentinelState) trackSwitch(e event) (epoch uint64) {
 	if e.kind == "+promoted-slave" {
 		w.promotedAddr = e.node
@@ -205,8 +205,8 @@ func (w *sentinelState) trackSwitch(e event) (epoch uint64) {
 	return epoch
 }
 
-// syncFence adjusts the fence of the reporting Sentinel to the stage of its failover. If events
-// are lost, this is how the beginning and the end of a failover are noticed.
+// syncFence updates the reporting Sentinel's fence to match its failover state. This is how the
+// start and end of a failover are noticed when events are lost.
 func (m *stateMachine) syncFence(r report) {
 	f, w := m.fences[r.id], m.sentinels[r.via]
 	switch {
@@ -216,19 +216,21 @@ func (m *stateMachine) syncFence(r report) {
 	case isPromotionImminent(r.failoverState) && f != nil:
 		m.setCandidate(f, r.candidate())
 	case f != nil && !f.promotedAt.IsZero() && r.addr == f.candidate && r.epoch > m.epoch && m.now.Sub(w.aheadSince) < propagationTimeout:
-		// It is not believed alone, see unheeded, but the others may still adopt its new master.
+		// Keep the fence. This Sentinel alone is not trusted (see isEpochIgnored), but the others
+		// may still adopt its new master.
 	case !isPromotionImminent(r.failoverState) && f != nil && r.startedAt.After(f.confirmedAt):
 		m.removeFence(r.id)
 	}
 	m.recordPromotionStart(r.id, r.failoverState)
 }
 
-// isResumedBy reports whether a failover has selected a replica after the fence for it has expired.
+// isResumedBy reports whether candidate shows that the failover selected a replica after its fence
+// expired.
 func (f *fence) isResumedBy(candidate string) bool {
 	return f.expired && f.candidate == "" && candidate != ""
 }
 
-// removeFence removes the fence of a failover that came to nothing.
+// removeFence removes the fence of a failover that ended without a new master.
 func (m *stateMachine) removeFence(leaderID string) {
 	if m.fences[leaderID] != nil {
 		delete(m.fences, leaderID)
@@ -236,7 +238,7 @@ func (m *stateMachine) removeFence(leaderID string) {
 	}
 }
 
-// expireFences marks the fences whose time has passed.
+// expireFences marks the fences whose deadline has passed.
 func (m *stateMachine) expireFences() {
 	for _, f := range m.fences {
 		if !f.expired && !m.now.Before(f.deadline) {

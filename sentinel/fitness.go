@@ -10,16 +10,17 @@ import (
 	"time"
 )
 
-// A replica answers reads even if it has no data, or those of another master. It may be read from
-// only if its INFO shows a replication stream that the master has had.
+// A replica serves reads even if it has no data, or the data of another master. It is fit for reads
+// only if its INFO shows a replication id that the master has had.
 
-// streamHistory holds the replication ids that a master and its predecessors have had, the oldest first.
+// streamHistory holds the replication ids of a master and of the masters before it, oldest first.
 type streamHistory struct{ ids atomic.Pointer[[]uint64] }
 
-// maxStreams is how many ids are kept. Each failover or restart adds one.
+// maxStreams is the number of ids to remember. Each failover or restart adds one.
 const maxStreams = 32
 
-// streamID returns the beginning of a replication id, which is random; 0 if id is none.
+// streamID returns the first 16 hex digits of a replication id as a number, or 0 if id is invalid.
+// Replication ids are random, so the prefix identifies the stream.
 func streamID(id string) uint64 {
 	n, _ := strconv.ParseUint(id[:min(len(id), 16)], 16, 64)
 	return n
@@ -32,13 +33,13 @@ func (s *streamHistory) all() []uint64 {
 	return nil
 }
 
-// update records the ids of the master. Only the Tracker's goroutine calls it.
+// update records the master's replication ids. Only the Tracker's goroutine calls it.
 func (s *streamHistory) update(m *stateMachine) {
 	switch {
 	case m.view.Serving() && (!m.view.Proven || m.verified.history.id == ""):
-		s.ids.Store(nil) // the master may get a new id without holdfast seeing it
+		s.ids.Store(nil) // the master's id may change without holdfast noticing
 	case m.lineageRefusal() != "":
-		s.add(m.lineage.Accepted.history()) // a copy of the refused master is refused, too
+		s.add(m.lineage.Accepted.history()) // a replica of the refused master is refused too
 	default:
 		s.add(m.verified.history)
 	}
@@ -53,29 +54,30 @@ func (s *streamHistory) add(h replHistory) {
 	}
 }
 
-// HadStream reports whether the master has had one of two replication streams, each given by the
-// first 16 digits of its id. It is true while the master's ids are unknown.
+// HadStream reports whether the master has had either of two replication streams, each identified
+// by the first 16 hex digits of its id. It returns true while the master's ids are unknown.
 func (t *Tracker) HadStream(id, prevID uint64) bool {
 	ids := t.streams.all()
 	return len(ids) == 0 || slices.Contains(ids, id) || slices.Contains(ids, prevID)
 }
 
-// HadStream is that of the master's Tracker.
+// HadStream calls [Tracker.HadStream] on the master's Tracker.
 func (s *Deputy) HadStream(id, prevID uint64) bool { return s.tracker.HadStream(id, prevID) }
 
-// dataset is what a node's INFO says about its data. The zero value stands for a node that does not tell.
+// dataset describes a node's data according to its INFO. The zero value means that the node did not
+// report it.
 type dataset struct {
 	replHistory
 	known           bool
 	loading         bool
-	unlinked        bool // it is a replica without a link to its master
+	unlinked        bool // a replica whose link to its master is down
 	empty           bool // it has no position in any replication stream
-	neverReplicated bool // nothing shows that it has ever replicated
+	neverReplicated bool // nothing indicates that it has ever replicated
 }
 
 // NoOffset is the slave_repl_offset of an unlinked replica that has no position in a replication
-// stream: it was started without an RDB file, or a full copy has flushed its data. After a flush
-// it still reports its previous master_replid.
+// stream: it started without an RDB file, or a full resynchronization has flushed its data. After a
+// flush it still reports its previous master_replid.
 const NoOffset = 1
 
 func parseDataset(info map[string]string) dataset {
@@ -86,7 +88,7 @@ func parseDataset(info map[string]string) dataset {
 	return d
 }
 
-// checkDataset returns why a node with this data must not be read from, or nil.
+// checkDataset returns an error if a node with this data must not be read from.
 func (t *Tracker) checkDataset(d dataset) error {
 	switch {
 	case d.loading:
@@ -99,11 +101,11 @@ func (t *Tracker) checkDataset(d dataset) error {
 	return nil
 }
 
-// CheckReplica returns an error if a connection that was just made to a replica must not be read
-// from. info holds the fields of INFO replication and INFO persistence from that connection.
+// CheckReplica returns an error if a new connection to a replica must not be used for reads. info
+// holds the fields of INFO replication and INFO persistence from that connection.
 //
-// If info is nil, the replica is probed on another connection. That proves as much: a process
-// that had the address before the probed one can no longer answer.
+// If info is nil, the replica is probed on a separate connection. That is equally reliable: if the
+// first connection reached an earlier process at that address, the process can no longer reply.
 func (t *Tracker) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
 	if info != nil {
 		return t.checkDataset(parseDataset(info))
@@ -118,8 +120,8 @@ func (t *Tracker) checkProbedDataset(p probeResult) error {
 	return t.checkDataset(p.data)
 }
 
-// CheckReplica is like that of a Tracker. If it finds the serving replica unfit, that is replaced,
-// even if holdfast's own login cannot see why.
+// CheckReplica is like [Tracker.CheckReplica]. If info shows that the selected replica is unfit,
+// the replica is replaced, even if holdfast's own login cannot see the problem.
 func (s *Deputy) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
 	v := s.View()
 	if addr != v.Master {
@@ -132,13 +134,13 @@ func (s *Deputy) CheckReplica(ctx context.Context, addr string, info map[string]
 	if err != nil {
 		select {
 		case s.rejections <- doubtReport{v.Seq, addr + " " + err.Error()}:
-		default: // another one is waiting already
+		default: // a rejection is already queued
 		}
 	}
 	return err
 }
 
-// checkByProbe lets connections that are made at the same time share one probe.
+// checkByProbe checks a replica with a probe that concurrent new connections share.
 func (s *Deputy) checkByProbe(ctx context.Context, addr string) error {
 	connectedAt := time.Now()
 	select {
@@ -150,15 +152,15 @@ func (s *Deputy) checkByProbe(ctx context.Context, addr string) error {
 		}
 		err := s.tracker.checkProbedDataset(p)
 		if ctx.Err() != nil {
-			p = probeResult{} // cancelled: the result is of no use to others
+			p = probeResult{} // cancelled, so other callers must not reuse it
 		}
 		s.lastCheck <- p
 		return err
 	}
 }
 
-// checkFitness returns why a probed replica must not serve, or nil. Where the probe cannot tell, the last
-// report of the Sentinels decides.
+// checkFitness returns an error if a probed replica must not serve. Where the probe lacks
+// information, it uses the Sentinels' latest report.
 func (d *Deputy) checkFitness(r *Replica, p probeResult, master *View) error {
 	if p.status != statusReplica && p.status != statusAuthRequired {
 		return errors.New(p.reason)
@@ -170,7 +172,8 @@ func (d *Deputy) checkFitness(r *Replica, p probeResult, master *View) error {
 	if err := d.tracker.checkDataset(data); err != nil {
 		return fmt.Errorf("%s %w", r.Address, err)
 	}
-	// Around a failover it may follow the previous or the next master, which are listed as replicas.
+	// Around a failover it may replicate from the previous or the next master. Both are listed as
+	// replicas.
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
 	if foreign && (!data.known || len(d.tracker.streams.all()) == 0) {

@@ -7,7 +7,8 @@ import (
 	"holdfast/config"
 )
 
-// TestReplicaFitnessFromInfo uses the fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
+// TestReplicaFitnessFromInfo uses the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in
+// each state.
 func TestReplicaFitnessFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
@@ -27,7 +28,7 @@ func TestReplicaFitnessFromInfo(t *testing.T) {
 		{"restarted empty, or from its AOF", "down", "-1", "1", other, "0", "0", false, false},
 		{"restarted empty as a master, and demoted", "down", "-1", "0", other, "0", "0", false, false},
 		{"loading", "down", "3", "50", ours, "0", "1", false, false},
-		{"flushed by a copy that failed", "down", "3", "1", ours, "0", "0", false, false},
+		{"flushed by a failed full resynchronization", "down", "3", "1", ours, "0", "0", false, false},
 		{"with another master", "up", "", "50", other, "0", "0", false, true},
 	} {
 		d := parseDataset(map[string]string{"role": "slave", "master_link_status": c.link, "master_link_down_since_seconds": c.since,
@@ -41,18 +42,18 @@ func TestReplicaFitnessFromInfo(t *testing.T) {
 	}
 }
 
-// TestRefusedLoginKeepsTheReplica: a change of holdfast's password is no restart.
+// A refused login hides the run id, which must not be mistaken for a restart.
 func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 	v, master := &View{RunID: "a"}, &View{State: Serving}
 	if !keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
-		t.Error("a refused login ends the View")
+		t.Error("keepsView = false after a refused login, want true")
 	}
 	if keepsView(v, probeResult{status: statusReplica, runID: "b"}, true, master) {
-		t.Error("a restart does not end the View")
+		t.Error("keepsView = true after a restart, want false")
 	}
 }
 
-// TestCopyOfRefusedMasterIsUnfit: with lineage: require, an empty master is not read through its replicas.
+// With lineage: require, the replicas of a refused master are unfit too.
 func TestCopyOfRefusedMasterIsUnfit(t *testing.T) {
 	before, empty := replHistory{id: strings.Repeat("a", 40)}, replHistory{id: strings.Repeat("b", 40)}
 	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{history: empty}}
@@ -61,6 +62,6 @@ func TestCopyOfRefusedMasterIsUnfit(t *testing.T) {
 	var tracker Tracker
 	tracker.streams.update(m)
 	if !tracker.HadStream(streamID(before.id), 0) || tracker.HadStream(streamID(empty.id), 0) {
-		t.Errorf("the streams are %x", tracker.streams.all())
+		t.Errorf("streams = %x, want only that of the accepted master", tracker.streams.all())
 	}
 }

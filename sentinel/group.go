@@ -16,11 +16,11 @@ import (
 	"holdfast/node"
 )
 
-// Group follows one set of Sentinels for all masters.
+// Group monitors one set of Sentinels and tracks all configured masters.
 type Group struct {
 	conf      config.Sentinel
 	log       zerolog.Logger
-	sentinels node.Servers // the Sentinels
+	sentinels node.Servers
 	nodes     node.Servers
 	resolver  *addrResolver
 	names     []string
@@ -29,17 +29,17 @@ type Group struct {
 	tlsKeys   map[string]*config.Keys // holdfast's certificates for Sentinels and nodes, by configuration section
 
 	peerUpdates    chan peerUpdate
-	reviewRequests chan struct{}              // a Sentinel has failed to answer, or a name has changed
+	reviewRequests chan struct{}              // a Sentinel failed to reply, or the addresses of a name changed
 	watchers       atomic.Pointer[[]*watcher] // replaced only by Run's goroutine
 }
 
-// New creates a Group. masters maps the names to follow to the logins for their nodes; nodes is
-// the TLS configuration for these. Nothing happens before Run.
+// New returns a Group. masters maps the name of each master to track to the login for its nodes,
+// and nodes is the TLS configuration for those nodes. The Group does nothing until Run is called.
 func New(s config.Sentinel, f config.Failover, masters map[string]config.Login, nodes config.ClientTLS, log zerolog.Logger) *Group {
 	return newGroup(s, f, masters, nodes, log, (&net.Dialer{KeepAlive: -1}).DialContext)
 }
 
-// dialer is used for all connections, so that tests can replace it.
+// dialer opens all connections. Tests replace it.
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
 func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Login, nodes config.ClientTLS, log zerolog.Logger, dial dialer) *Group {
@@ -78,7 +78,8 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		p := prober{nodes: g.nodes, login: login, timeout: r.timeout}
 		probe := func(ctx context.Context, addr string) probeResult {
 			out := p.probe(ctx, addr)
-			// If the master's address answers as a replica, it may belong to another node by now.
+			// If a replica replies at the master's address, the address may now belong to another
+			// node.
 			if v := out.status; v == statusTimeout || v == statusConnFailed || v == statusRoleUnknown || v == statusReplica && addr == g.trackers[name].View().Master {
 				resolver.refresh(addr)
 			}
@@ -96,19 +97,21 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 	return g
 }
 
-// Nodes returns how to connect to the nodes at the addresses in Views and Stats. Their certificates
-// are checked against the announced names, and a name is looked up again if its address fails.
+// Nodes returns the settings for connecting to the node addresses in Views and Stats. Certificates
+// are verified against the announced names, and a name is resolved again if dialling its address
+// fails.
 func (g *Group) Nodes() node.Servers { return g.nodes }
 
-// Sentinels is Nodes for the Sentinels.
+// Sentinels is like Nodes, for connections to Sentinels.
 func (g *Group) Sentinels() node.Servers { return g.sentinels }
 
-// Tracker returns the Tracker of a master; nil if it is not configured. It may be used at any
-// time; its View is Unknown until Run has received something.
+// Tracker returns the Tracker of the named master, or nil if that master is not configured. The
+// Tracker may be used at any time; its View is Unknown until Run has received reports.
 func (g *Group) Tracker(name string) *Tracker { return g.trackers[name] }
 
-// Deputy returns the one for the replicas of this listener's master. If there are several such
-// listeners, the first one determines which replicas may serve. Call it before Run.
+// ReplicaSelector returns the ReplicaSelector for the listener's master, creating it on first use.
+// If several listeners share a master, the first one determines which replicas are eligible. It
+// must be called before Run.
 func (g *Group) Deputy(l config.Listener) *Deputy {
 	d := g.selectors[l.Master]
 	if d == nil {
@@ -118,8 +121,8 @@ func (g *Group) Deputy(l config.Listener) *Deputy {
 	return d
 }
 
-// Occupy records an address on which this process listens. If a Sentinel announces it as a
-// node, it is not dialled.
+// AddListenAddress records an address that this process listens on. The address is never dialled,
+// even if a Sentinel announces it as a node.
 func (g *Group) Occupy(address string) { g.resolver.addListenAddr(address) }
 
 // pollNow requests a poll of every Sentinel. It does not block.
@@ -129,7 +132,7 @@ func (g *Group) pollNow() {
 	}
 }
 
-// requestReview makes Run's goroutine review the list of Sentinels. It does not block.
+// requestReview asks Run's goroutine to review the list of Sentinels. It does not block.
 func (g *Group) requestReview() {
 	select {
 	case g.reviewRequests <- struct{}{}:
@@ -137,7 +140,7 @@ func (g *Group) requestReview() {
 	}
 }
 
-// sendPeerUpdate hands a sighting to Run's goroutine. It waits for that, or for ctx.
+// sendPeerUpdate passes s to Run's goroutine. It blocks until s is received or ctx is done.
 func (g *Group) sendPeerUpdate(ctx context.Context, s peerUpdate) {
 	select {
 	case g.peerUpdates <- s:
@@ -145,8 +148,8 @@ func (g *Group) sendPeerUpdate(ctx context.Context, s peerUpdate) {
 	}
 }
 
-// Run follows the Sentinels until ctx ends. It returns when everything that it
-// started has ended, which takes no longer than the timeout.
+// Run monitors the Sentinels until ctx is done. It returns after all its goroutines have exited,
+// which takes at most sentinel.timeout.
 func (g *Group) Run(ctx context.Context) {
 	g.resolver.lookupCtx = ctx
 	defer g.resolver.close()

@@ -2,34 +2,35 @@ package sentinel
 
 import "fmt"
 
-// With release: promoted, a new master is served before any Sentinel's configuration names it.
-// For up to a second only the leader of the failover knows about it. If that leader dies or
-// gives up before it tells the others, they will revert the promotion, and what was written
-// meanwhile is lost. So at the first sign of that, nothing more is written until a Sentinel
-// names the new master, or a majority has kept the old one.
+// With release: promoted, a new master is served before any Sentinel's configuration names it. For
+// up to a second, only the failover leader knows about it. If the leader dies or aborts before it
+// informs the others, they revert the promotion and the writes made in the meantime are lost. At
+// the first sign of that, holdfast therefore stops writing until a Sentinel reports the new master
+// or a majority has kept the old one.
 
-// failoverLeader is the Sentinel that must still announce the master that is already served.
+// failoverLeader is the Sentinel that has yet to announce a master that is already being served.
 type failoverLeader struct {
-	id      string // "": nothing needs to be announced
-	failure string // why it will not, if known
+	id      string // "" if no announcement is pending
+	failure string // why it will not announce the master, if known
 }
 
-// clearLeaderIfAnnounced ends the wait once a Sentinel's configuration names the master.
+// clearLeaderIfAnnounced stops waiting for the leader once any Sentinel's configuration names the
+// master.
 func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
 	if m.leader.id != "" && t.votesFor(m.addr, m.epoch) > 0 {
 		m.leader = failoverLeader{}
 	}
 }
 
-// checkLeaderReset notes that the herald has forgotten its failover: it was restarted or reset, and answers as
-// if nothing had happened.
+// checkLeaderReset detects a leader that has forgotten its failover: it was restarted or reset, and
+// reports that none is in progress.
 func (m *stateMachine) checkLeaderReset(r report) {
 	if r.id == m.leader.id && r.startedAt.After(m.adoptedAt) && !isPromotionImminent(r.failoverState) {
 		m.leader.failure = "has forgotten it"
 	}
 }
 
-// leaderLostReason returns why the master may lose its role again, or "".
+// leaderLostReason returns why the unannounced promotion of the master may be reverted, or "".
 func (m *stateMachine) leaderLostReason() string {
 	if m.leader.id == "" {
 		return ""

@@ -7,12 +7,13 @@ import (
 	"slices"
 )
 
-// A Sentinel may be configured under several names, and announced under yet another. One that
-// answers is recognised by its id. One that is silent, or tells no id, is recognised by the
-// address that its name resolves to.
+// A Sentinel may be configured under several names and announced under yet another. A Sentinel that
+// replies is identified by its id. One that does not reply, or has no id, is identified by its
+// resolved address.
 
 // resolvedAddr returns the resolved address of the watched Sentinel, or the watched address if that
-// is not known. A name with several addresses of one family may stand for several Sentinels.
+// is unknown or ambiguous. A name with several addresses of one family may refer to several
+// Sentinels.
 func (w *watcher) resolvedAddr() string {
 	a := w.pollState.Load()
 	if literal, err := netip.ParseAddrPort(w.addr); err == nil {
@@ -23,13 +24,14 @@ func (w *watcher) resolvedAddr() string {
 	}
 	all := w.group.resolver.dialTargets(w.addr)
 	if a.certMismatch || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
-		return w.addr // if misnamed, the certificate may be valid for the announced address
+		return w.addr // after a certMismatch, the certificate may still be valid for the announced address
 	}
 	return all[0].String()
 }
 
-// watchAddress returns the address at which an announced Sentinel is watched, or should be. resolved is
-// its dialable address. If it has none, it is watched by name, because it still counts for a majority.
+// watchAddress returns the address at which an announced Sentinel is watched or should be watched.
+// resolved is its dial address. If that is "", the Sentinel is watched by name, because it still
+// counts toward the size of a majority.
 func (g *Group) watchAddress(host, port, resolved string) string {
 	if resolved == "" {
 		host, port, err := g.resolver.applyAddressMap(host, port)
@@ -46,9 +48,10 @@ func (g *Group) watchAddress(host, port, resolved string) string {
 	return resolved
 }
 
-// sortedByPreference sorts a copy of the list by which watcher should stand for a Sentinel that has several.
+// sortedByPreference returns a copy of all with connected watchers first, then configured ones. If
+// a Sentinel has several watchers, the first represents it.
 func sortedByPreference(all []*watcher) []*watcher {
-	connected := make(map[*watcher]bool, len(all)) // must not change while sorting
+	connected := make(map[*watcher]bool, len(all)) // a snapshot, so that the order is consistent during the sort
 	for _, w := range all {
 		connected[w] = w.pollState.Load().connected
 	}
@@ -57,9 +60,9 @@ func sortedByPreference(all []*watcher) []*watcher {
 	})
 }
 
-// withoutAliases leaves out the watchers that lead to the same address as another. Those that
-// answer with an id remain: behind a load balancer they may be different Sentinels, and the
-// trackers count each id once.
+// withoutAliases removes watchers that resolve to the same address as another one. It keeps those
+// that reply with an id: behind a load balancer they may be different Sentinels, and the trackers
+// count each id only once.
 func withoutAliases(all []*watcher) []*watcher {
 	seen := make(map[string]bool)
 	return withoutDuplicates(all, func(w *watcher) bool {
@@ -70,11 +73,11 @@ func withoutAliases(all []*watcher) []*watcher {
 	})
 }
 
-// distinctWatchers returns one watcher for each Sentinel. An address that fails is not left out for another
-// address that answers, because the operator should correct it.
+// distinctWatchers returns one watcher per Sentinel. A failing address is kept even if another
+// address of the same Sentinel works, because the operator should fix it.
 func distinctWatchers(all []*watcher) []*watcher {
 	type identity struct {
-		id, run   string // two processes may have one id, see twins
+		id, run   string // two processes can share an id; see clonesOf
 		connected bool
 	}
 	seen := make(map[identity]bool)
@@ -89,7 +92,8 @@ func distinctWatchers(all []*watcher) []*watcher {
 	})
 }
 
-// withoutDuplicates returns a copy of the list without the duplicates. It asks in the order of preference.
+// withoutDuplicates returns a copy of all without the duplicates. It calls isDuplicate in order of
+// preference.
 func withoutDuplicates(all []*watcher, isDuplicate func(*watcher) bool) []*watcher {
 	out := make(map[*watcher]bool)
 	for _, w := range sortedByPreference(all) {

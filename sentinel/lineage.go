@@ -11,21 +11,22 @@ import (
 	"holdfast/config"
 )
 
-// A data set has a history: a replication id and an offset (INFO replication). A promoted
-// replica continues under a new id, and keeps its master's id as master_replid2, with the
-// offset at which it took over. So it can be checked whether one master's data continues that
-// of another, and what it lacks.
+// A data set is identified by a replication id and an offset (INFO replication). A promoted replica
+// switches to a new id, and keeps its master's id as master_replid2 along with the offset at which
+// it took over. That makes it possible to check whether one master's data continues another's, and
+// how much is missing.
 
-// replHistory is the origin of a node's data.
+// replHistory is the replication history of a node's data.
 type replHistory struct {
-	id         string // master_replid, "" if the node did not tell
+	id         string // master_replid; "" if not reported
 	prevID     string // master_replid2; "" if there is none
-	prevOffset int64  // the last offset that belongs to before
+	prevOffset int64  // last offset that belongs to prevID
 
-	// Since Redis 7, a master that has a replication backlog writes its id and offset into each
-	// snapshot, and after loading one reports them as before and until. An append-only file has no id.
+	// Since Redis 7, a master with a replication backlog writes its id and offset into each
+	// snapshot, and reports them as prevID and prevOffset after loading one. An append-only file
+	// has no id.
 	hasBacklog    bool
-	usesSnapshots bool // Redis 7 or later without appendonly: its data at the start were a snapshot, or nothing
+	usesSnapshots bool // Redis 7 or later without appendonly, so it started from a snapshot or empty
 }
 
 // zeroReplID is what Redis reports in place of a missing id.
@@ -43,23 +44,24 @@ func parseReplHistory(info map[string]string) replHistory {
 	return h
 }
 
-// commonOffset returns the last offset that h has in common with older. If they have no id in common, the
-// data is unrelated. If a node does not tell its ids, it gets the benefit of the doubt.
+// commonOffset returns the last offset that h shares with older. related is false if they have no
+// replication id in common. If either id is unknown, the data is assumed to be related.
 func (h replHistory) commonOffset(older replHistory) (until int64, related bool) {
 	switch {
 	case h.id == "" || older.id == "" || h.id == older.id:
 		return math.MaxInt64, true
 	case h.prevID == older.id:
 		return h.prevOffset, true
-	case h.id == older.prevID: // the master before older, which has not followed it yet
+	case h.id == older.prevID: // h is the master that preceded older, and is not its replica yet
 		return older.prevOffset, true
-	case h.prevID != "" && h.prevID == older.prevID: // another replica of that one
+	case h.prevID != "" && h.prevID == older.prevID: // both were replicas of the same master
 		return min(h.prevOffset, older.prevOffset), true
 	}
 	return 0, false
 }
 
-// missingBytes returns how many bytes of older, up to offset, are missing in h; 0 if unknown.
+// missingBytes returns how many bytes of older, up to offset, h lacks. It returns 0 if that is
+// unknown.
 func (h replHistory) missingBytes(older replHistory, offset int64) int64 {
 	until, related := h.commonOffset(older)
 	if !related {
@@ -68,32 +70,33 @@ func (h replHistory) missingBytes(older replHistory, offset int64) int64 {
 	return max(offset-until, 0)
 }
 
-// isPromotedReplica reports whether a node has proved that it was promoted as a replica of the present master.
+// isPromotedReplica reports whether the last probe of addr shows a master that was a replica of the
+// current master.
 func (m *stateMachine) isPromotedReplica(addr string) bool {
 	p := m.probes[addr]
 	return p.status == statusMaster && p.history.prevID != "" && p.history.prevID == m.verified.history.id
 }
 
-// Lineage is what is known about the data of a master. A reload hands it to the successor as JSON.
+// Lineage is what is known about a master's data. A reload passes it to the successor as JSON.
 type Lineage struct {
-	Last     dataSample `json:"Last"`     // the last answer of a master
-	Accepted dataSample `json:"Accepted"` // the last one that was not refused; the next master is compared with it
-	Broken   string     `json:"Broken"`   // why the master's data do not continue the earlier data; "" if they do
-	Refused  bool       `json:"Refused"`  // the master is not served for that reason
+	Last     dataSample `json:"Last"`     // latest sample of a master
+	Accepted dataSample `json:"Accepted"` // latest sample that was not refused; the next master is compared with it
+	Broken   string     `json:"Broken"`   // why the master's data does not continue the earlier data; "" if it does
+	Refused  bool       `json:"Refused"`  // the master is not served because of Broken
 
 	Restarts  uint64 `json:"Restarts"`
-	Losses    uint64 `json:"Losses"` // restarts with a loss of data
+	Losses    uint64 `json:"Losses"` // restarts that lost data
 	Breaks    uint64 `json:"Breaks"` // new masters with unrelated data
 	LostBytes uint64 `json:"LostBytes"`
 }
 
-// dataSample is what a master has reported about its data at one time.
+// dataSample is what a master reported about its data at one point in time.
 type dataSample struct {
-	Address    string    `json:"Address"` // "": no master has answered yet
+	Address    string    `json:"Address"` // "" if no master has replied yet
 	Name       string    `json:"Name"`    // host:port as the Sentinels announce it
 	RunID      string    `json:"RunID"`
 	Time       time.Time `json:"Time"`
-	ID         string    `json:"ID"` // ID, Before, Until and Backlog: see history
+	ID         string    `json:"ID"` // ID through Backlog: see replHistory
 	PrevID     string    `json:"Before"`
 	PrevOffset int64     `json:"Until"`
 	Backlog    bool      `json:"Backlog"`
@@ -106,8 +109,8 @@ func (s dataSample) history() replHistory {
 	return replHistory{id: s.ID, prevID: s.PrevID, prevOffset: s.PrevOffset}
 }
 
-// isFromNode reports whether s is from the node with this address or name. A host name may have
-// another address after a restart.
+// isFromNode reports whether s was taken from the node with this address or announced name. A host
+// name may resolve to another address after a restart.
 func (s dataSample) isFromNode(addr, name string) bool {
 	return s.Address == addr || name != "" && s.Name == name
 }
@@ -121,7 +124,7 @@ func (g *Group) Lineages() map[string]Lineage {
 	return all
 }
 
-// InheritLineages continues with what a predecessor knows. It must be called before Run.
+// InheritLineages restores the Lineages of a predecessor. It must be called before Run.
 func (g *Group) InheritLineages(all map[string]Lineage) {
 	for name, l := range all {
 		if t := g.trackers[name]; t != nil {
@@ -131,8 +134,8 @@ func (g *Group) InheritLineages(all map[string]Lineage) {
 	}
 }
 
-// inheritLineage takes over the Lineage of a predecessor. A reload to lineage: warn accepts a refused
-// master, and it stays accepted after a reload back to require.
+// inheritLineage restores the Lineage of a predecessor. A reload with lineage: warn accepts a
+// refused master, which then stays accepted after a reload back to require.
 func (m *stateMachine) inheritLineage(l Lineage) {
 	if m.opts.lineage != config.LineageRequire {
 		l.Refused, l.Accepted = false, l.Last
@@ -140,7 +143,8 @@ func (m *stateMachine) inheritLineage(l Lineage) {
 	m.lineage = l
 }
 
-// announcedMaster returns the believed master as the Sentinels announce it; "" if none does.
+// announcedMaster returns the current master's address as the Sentinels announce it, or "" if none
+// reports it.
 func (m *stateMachine) announcedMaster() string {
 	for _, via := range slices.Sorted(maps.Keys(m.sentinels)) {
 		if r := m.sentinels[via].report; r.addr == m.addr && !m.foreign[via] {
@@ -150,11 +154,11 @@ func (m *stateMachine) announcedMaster() string {
 	return ""
 }
 
-// checkLineage compares a master with the one that was accepted last. A refused master is not
-// used for comparison, because its own replicas continue its data.
+// checkLineage compares a master's data with the last accepted sample. A refused master is never
+// the baseline, because its own replicas would pass the check.
 func (m *stateMachine) checkLineage(p probeResult) {
 	if p.runID == "" && p.history.id == "" {
-		return // it has refused INFO, as it does during a script
+		return // INFO was refused, as it is while a script runs
 	}
 	l := &m.lineage
 	last, current := l.Last, dataSample{
@@ -181,12 +185,13 @@ func (m *stateMachine) checkLineage(p probeResult) {
 	}
 }
 
-// setBroken records why the master's data do not continue the earlier data; "" if they do.
+// setBroken records why the master's data does not continue the earlier data. An empty reason means
+// that it does.
 func (m *stateMachine) setBroken(reason string) {
 	m.lineage.Broken, m.lineage.Refused = reason, reason != "" && m.opts.lineage == config.LineageRequire
 }
 
-// checkNewMasterLineage checks what a new master has of the previous one's data.
+// checkNewMasterLineage checks how much of the previous master's data a new master has.
 func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	last := m.lineage.Accepted
 	if _, related := p.history.commonOffset(last.history()); !related {
@@ -204,7 +209,7 @@ func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	}
 }
 
-// lineageRefusal returns why a master must not be served before an operator has checked it, or "".
+// lineageRefusal returns why the master must not be served until an operator has checked it, or "".
 func (m *stateMachine) lineageRefusal() string {
 	if !m.lineage.Refused {
 		return ""

@@ -11,24 +11,25 @@ import (
 	"holdfast/loglimit"
 )
 
-// pingInterval is how often a quiet subscription is checked. Without an answer within the timeout
-// it is given up, because a half-open connection looks like a quiet one.
+// pingInterval is how often an idle subscription is pinged, because a half-open connection looks
+// just like an idle one. The connection is closed if the ping times out.
 const pingInterval = time.Second
 
-// eventFloodBackoff is how long a Sentinel is only polled after it has sent events without end.
+// eventFloodBackoff is how long to wait before resubscribing to a Sentinel that flooded events. It
+// is still polled in the meantime.
 const eventFloodBackoff = time.Minute
 
-// subscriptionState is the state of the subscription.
+// subscriptionState is a snapshot of the state of a watcher's subscription.
 type subscriptionState struct {
 	subscribed  bool
-	id          string    // the Sentinel that sends the events
-	lastEventAt time.Time // when the last event came
+	id          string // id of the Sentinel that sends the events
+	lastEventAt time.Time
 	events      uint64
 	failures    uint64
 	err         string
 }
 
-// subscribeLoop keeps a subscription open until ctx ends.
+// subscribeLoop keeps a subscription open until ctx is done.
 func (w *watcher) subscribeLoop(ctx context.Context) {
 	var retry backoff
 	var logLimit loglimit.Limit
@@ -38,7 +39,7 @@ func (w *watcher) subscribeLoop(ctx context.Context) {
 			return
 		}
 		w.recordUnsubscribed(err)
-		if w.pollState.Load().connected { // otherwise the poller reports the problem
+		if w.pollState.Load().connected { // otherwise pollLoop logs the problem
 			w.logProblem(&logLimit, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", describeError(err)))
 		}
 		wait := retry.next(err)
@@ -49,7 +50,7 @@ func (w *watcher) subscribeLoop(ctx context.Context) {
 	}
 }
 
-// recordUnsubscribed records why the subscription has ended.
+// recordUnsubscribed records the error that ended the subscription.
 func (w *watcher) recordUnsubscribed(err error) {
 	last := *w.subscription.Load()
 	last.subscribed, last.err = false, describeError(err)
@@ -57,7 +58,7 @@ func (w *watcher) recordUnsubscribed(err error) {
 	w.subscription.Store(&last)
 }
 
-// subscribe receives events over one connection until it breaks.
+// subscribe receives events on one connection until it fails.
 func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
 	conf := w.group.conf
 	peers := w.group.sentinels
@@ -91,7 +92,7 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 	for {
 		message, err := c.Await(pingInterval)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			message, err = c.Ask("PING") // an event that arrives first proves as much
+			message, err = c.Ask("PING") // an event that arrives before the pong also shows that the connection is alive
 		}
 		if err == nil {
 			err = w.checkSameSentinel(id)
@@ -111,8 +112,8 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 	}
 }
 
-// checkSameSentinel returns an error if the events come from another Sentinel than the one that is
-// polled. Behind a balancer, each new connection may lead to a different one.
+// checkSameSentinel returns an error if the events come from a different Sentinel than the polls.
+// Behind a load balancer, each new connection may reach a different one.
 func (w *watcher) checkSameSentinel(id string) error {
 	if polled := w.pollState.Load(); polled.connected && polled.id != id {
 		return fmt.Errorf("this address leads to several Sentinels: %.8s answers polls, and %.8s sends events", polled.id, id)
@@ -120,13 +121,14 @@ func (w *watcher) checkSameSentinel(id string) error {
 	return nil
 }
 
-// receivesEvents reports whether events of the polled Sentinel arrive.
+// receivesEvents reports whether the watcher is subscribed to the Sentinel that it polls.
 func (w *watcher) receivesEvents() bool {
 	sub := w.subscription.Load()
 	return sub.subscribed && sub.id == w.pollState.Load().id
 }
 
-// dispatchEvent passes an event to the masters that it concerns.
+// dispatchEvent sends an event to the tracker of its master, or to all trackers if it names no
+// master.
 func (w *watcher) dispatchEvent(ctx context.Context, id, channel, payload string) {
 	e := parseEvent(channel, payload, w.group.resolver.resolveCached)
 	e.via, e.id, e.receivedAt = w.addr, id, time.Now()

@@ -11,88 +11,90 @@ import (
 	"holdfast/config"
 )
 
-// options are the operator's settings, and the times that follow from them.
+// options are the configured settings of the state machine. Its methods derive timeouts from them.
 type options struct {
 	release         config.Release
 	fenceTimeout    time.Duration
 	requireQuorum   bool
-	demoteOldMaster bool // demote old masters, see demotion
+	demoteOldMaster bool // see demotion
 	lineage         config.Lineage
 	pollInterval    time.Duration
 	timeout         time.Duration
 }
 
-// maxReportAge returns how old a Sentinel's last answer may be for it to count as in sight: one poll
-// may fail.
+// maxReportAge returns how old a Sentinel's latest report may be for it to count as reachable. It
+// allows for one failed poll.
 func (r options) maxReportAge() time.Duration { return 2*r.pollInterval + r.timeout }
 
-// overdueAfter returns the time after which a Sentinel's answer counts as overdue.
+// overdueAfter returns how long a Sentinel's reply may take before it counts as overdue.
 func (r options) overdueAfter() time.Duration { return r.timeout / overdueDivisor }
 
-// majorityTimeout returns how long the machine waits for the first answers of a majority.
+// majorityTimeout returns how long to wait for reports from a majority, at startup or after a
+// stall.
 func (r options) majorityTimeout() time.Duration { return 2 * r.timeout }
 
-// stateMachine decides who is master for one name. It has no socket, clock or goroutine, and the
-// same input always gives the same output. It must be used by one goroutine.
+// stateMachine decides which node is master for one master name. It has no sockets, clock or
+// goroutines, and it is deterministic. It is not safe for concurrent use.
 //
-// All inputs are methods in this file and take the time: tick, enlist, report, miss, hear,
-// prove, doubt, need, obey, told. After each of them, the caller asks the machine for its outputs:
-// view, poll, probe, demotion, notes, and next, the time of the next tick.
+// Its inputs are the methods in this file that take the current time: tick, setMembers,
+// handleReport, handleMissedPoll, handleEvent, handleProbe, handleDoubt, requestProbe,
+// setManualFence and handleDemotion. After each input, the caller reads the outputs: view,
+// takePollRequest, nextProbe, nextDemotion, logQueue and nextTick.
 //
-// The machine believes a configuration (an address with an epoch), and it has proofs (what
-// nodes say about themselves). decide derives the state from both.
+// The state machine keeps an accepted configuration (an address and an epoch) and the latest probe
+// results (what nodes report about themselves). updateState derives the state from both.
 type stateMachine struct {
 	name      string
 	opts      options
 	createdAt time.Time
-	now       time.Time // the time of the current input
+	now       time.Time // time of the current input
 
-	stalledUntil time.Time // this process stood still until then, and has no newer information; zero: it has
+	stalledUntil time.Time // end of a stall of this process; zero once the information is fresh again
 
-	// Sources.
-	sentinels     map[string]*sentinelState // by the address at which they are watched
-	foreign       map[string]bool           // those that belong to another group
-	groupIDs      map[string]bool           // ids of those that belong to this group
-	groupReplaced bool                      // the group is a new one, whose epochs cannot be compared with the believed one
-	fences        map[string]*fence         // by the id of the failover's leader
-	fenceFailedAt time.Time                 // when a fence last came to nothing; zero: none did
-	abandoned     Abandoned                 // failovers that were given up since the last successful one
-	manualFence   manualFence               // an operator's fence; zero: none
-	firstReportAt time.Time                 // when the first report came
+	// Sentinels and their failovers.
+	sentinels     map[string]*sentinelState // by watched address
+	foreign       map[string]bool           // addresses of Sentinels that belong to another group
+	groupIDs      map[string]bool           // ids of the Sentinels in this group
+	groupReplaced bool                      // the group is new, so its epochs are not comparable with the accepted one
+	fences        map[string]*fence         // by leader id
+	fenceFailedAt time.Time                 // when a fence last ended without a new master, or zero
+	abandoned     Abandoned                 // failovers aborted since the last successful one
+	manualFence   manualFence               // set by a switchover; otherwise zero
+	firstReportAt time.Time
 
-	// Beliefs.
-	addr            string // of the master; "" if none is believed yet
+	// The accepted configuration.
+	addr            string // master address; "" until one is accepted
 	epoch           uint64
-	adoptReason     string               // why it is believed
-	adoptedAt       time.Time            // since when it is believed
-	masterChangedAt time.Time            // the same, unless it is the first: a failover may have begun before
-	served          bool                 // it has been served since then
-	lastRunID       string               // its run id when it was last served
-	overtakenAt     time.Time            // since when another node may have been promoted; zero: no sign of that
-	oldMasters      map[string]oldMaster // replaced masters
-	outvotedConfig  masterConfig         // the last configuration that a majority has outvoted
-	leader          failoverLeader       // the Sentinel that must still announce the master
-	staleSentinels  []string             // Sentinels that may revert the promotion of the present master, see revocable
-	conflict        string               // a contradiction between Sentinels; ""
-	conflictEpoch   uint64               // the epoch of the last conflict
+	adoptReason     string               // why it was accepted
+	adoptedAt       time.Time            // when it was accepted
+	masterChangedAt time.Time            // like adoptedAt, but zero for the first master, whose failover may have begun earlier
+	served          bool                 // this master has been served since it was accepted
+	lastRunID       string               // run id of the master when it was last served
+	overtakenAt     time.Time            // earliest time at which another node may have been promoted, or zero
+	oldMasters      map[string]oldMaster // by address
+	outvotedConfig  masterConfig         // last configuration that a majority outvoted
+	leader          failoverLeader       // the Sentinel that has yet to announce the master
+	staleSentinels  []string             // Sentinels that may revert the master's promotion; see revertRiskReason
+	conflict        string               // describes a disagreement between Sentinels, or ""
+	conflictEpoch   uint64               // epoch of the last conflict
 
-	// Proofs.
-	probes           map[string]probeResult // the last one about the master and about each candidate
-	lastReplyAt      time.Time              // when the master last answered a probe
-	suspectedAt      time.Time              // since when evidence against the master is not refuted by a newer proof; zero: none
-	verified         probeResult            // the last proof of role:master by a believed master
-	offsetMarks      []offsetMark           // its earlier offsets, the oldest first
+	// Probe results.
+	probes           map[string]probeResult // latest result for the master and for each candidate
+	lastReplyAt      time.Time              // when the master last replied to a probe
+	suspectedAt      time.Time              // time of evidence against the master that no later probe has checked, or zero
+	verified         probeResult            // latest probe in which an accepted master reported role:master
+	offsetMarks      []offsetMark           // the master's earlier offsets, oldest first
 	lineage          Lineage
-	probeRequestedAt time.Time     // a new connection waits for a probe that begins after this, see View.Verify
-	replicas         replicaCounts // replicas by the master's own count
+	probeRequestedAt time.Time     // a new connection is waiting for a probe that starts after this; see View.Verify
+	replicas         replicaCounts // as reported by the master
 
 	view     View
-	reason   string // the present reason; the View has the one with which it began
-	outage   outage // the current period without service
+	reason   string // current reason; view.Reason is the one the View began with
+	outage   outage
 	counts   counters
 	history  []Failover
 	wantPoll bool
-	polledAt time.Time // when the machine last asked for a poll
+	polledAt time.Time // when a poll was last requested
 	logQueue []logEntry
 }
 
@@ -110,11 +112,12 @@ func newStateMachine(name string, r options, now time.Time) *stateMachine {
 	}
 }
 
-// stallThreshold returns the time without any input after which this process, or its machine, must
-// have stood still: while a master is served, every probe is an input.
+// stallThreshold returns the gap between inputs that indicates a stall of this process or its host.
+// While a master is served, probes provide regular inputs.
 func (r options) stallThreshold() time.Duration { return 2 * (probeInterval + r.timeout) }
 
-// advanceClock sets the time of an input. After a long gap, all information is equally old.
+// advanceClock sets the time of the current input. After a long gap it marks all information as
+// stale.
 func (m *stateMachine) advanceClock(now time.Time) {
 	gap := now.Sub(m.now)
 	m.now = now
@@ -125,14 +128,14 @@ func (m *stateMachine) advanceClock(now time.Time) {
 	}
 }
 
-// failoverPollInterval is the interval of polls during a failover, so that its outcome is noticed soon
-// even if events are lost.
+// failoverPollInterval is the poll interval during a failover. It is short so that the outcome is
+// noticed quickly even if events are lost.
 const failoverPollInterval = 100 * time.Millisecond
 
 // isFailoverPending reports whether the outcome of a failover is still unknown.
 func (m *stateMachine) isFailoverPending() bool { return m.activeFence() != nil || m.leader.id != "" }
 
-// tick handles the passing of time. It is due at next, but may be called at any time.
+// tick handles timeouts. It must be called at nextTick, and may be called at any other time.
 func (m *stateMachine) tick(now time.Time) {
 	m.advanceClock(now)
 	m.updateGroup()
@@ -145,7 +148,7 @@ func (m *stateMachine) tick(now time.Time) {
 	}
 }
 
-// setMembers updates the list of watched Sentinels.
+// setMembers replaces the list of watched Sentinels.
 func (m *stateMachine) setMembers(now time.Time, members []member) {
 	m.advanceClock(now)
 	removed := maps.Clone(m.sentinels)
@@ -165,7 +168,7 @@ func (m *stateMachine) setMembers(now time.Time, members []member) {
 	m.updateState()
 }
 
-// handleReport handles a Sentinel's answer to a poll.
+// handleReport handles a Sentinel's reply to a poll.
 func (m *stateMachine) handleReport(now time.Time, r report) {
 	m.advanceClock(now)
 	w := m.sentinels[r.via]
@@ -190,9 +193,9 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 	m.updateState()
 }
 
-// handleMissedPoll records that a Sentinel has not answered a poll in time. That does not discredit it. But
-// the others are polled, too, and if fewer than a quorum answer promptly, the master is watched
-// closely.
+// handleMissedPoll records that a Sentinel did not reply to a poll in time. Its last report stays
+// valid, but the other Sentinels are polled, and the master is probed more often while fewer than a
+// quorum are responsive.
 func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt time.Time) {
 	m.advanceClock(now)
 	w := m.sentinels[via]
@@ -206,13 +209,13 @@ func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt tim
 	m.updateState()
 }
 
-// handleEvent handles an event.
+// handleEvent handles an event published by a Sentinel.
 func (m *stateMachine) handleEvent(now time.Time, e event) {
 	m.advanceClock(now)
 	m.countEvent(e.kind)
 	w := m.sentinels[e.via]
 	if w == nil || m.foreign[e.via] {
-		return // no longer watched, or of another group
+		return // no longer watched, or in another group
 	}
 	m.wantPoll = true
 	if !e.receivedAt.Before(w.overdueSince) {
@@ -224,12 +227,12 @@ func (m *stateMachine) handleEvent(now time.Time, e event) {
 	}
 	switch {
 	case e.kind == eventSubscribed:
-		w.announcedEpoch, w.failoverEpoch = 0, 0 // earlier events may be lost
+		w.announcedEpoch, w.failoverEpoch = 0, 0 // earlier events may have been missed
 	case e.kind == "+new-epoch":
 		w.announcedEpoch = e.epoch
 	case e.kind == "+try-failover":
-		// sentinelStartFailover sends +new-epoch just before: that is the epoch of the
-		// configuration with which this failover will end.
+		// sentinelStartFailover sends +new-epoch just before this event. That epoch will be the
+		// epoch of the configuration that results from the failover.
 		w.failoverEpoch, w.failoverStartedAt = w.announcedEpoch, m.now
 	case isPromotionImminent(e.failoverState()):
 		candidate := ""
@@ -251,7 +254,7 @@ func (m *stateMachine) handleEvent(now time.Time, e event) {
 	m.updateState()
 }
 
-// handleProbe handles the outcome of a probe.
+// handleProbe handles the result of a probe.
 func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
 	m.advanceClock(now)
 	m.counts.Probes[p.status]++
@@ -281,8 +284,8 @@ func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
 	m.updateState()
 }
 
-// handleDoubt handles evidence from the data path against the View with this number: the node is soon
-// asked for its role, but only once if ten thousand sessions report the same.
+// handleDoubt handles evidence from the data path against the View numbered seq. It schedules one
+// probe of the master, however many sessions report the same evidence.
 func (m *stateMachine) handleDoubt(now time.Time, seq uint64) {
 	m.advanceClock(now)
 	if seq == m.view.Seq && m.suspectedAt.IsZero() {
@@ -291,21 +294,21 @@ func (m *stateMachine) handleDoubt(now time.Time, seq uint64) {
 	}
 }
 
-// requestProbe handles the request for a new probe of the master.
+// requestProbe schedules a new probe of the master.
 func (m *stateMachine) requestProbe(now time.Time) {
 	m.advanceClock(now)
 	m.probeRequestedAt = now
 	m.updateState()
 }
 
-// setManualFence sets the operator's order; a zero order removes it.
+// setManualFence sets the switchover's fence. The zero value removes it.
 func (m *stateMachine) setManualFence(now time.Time, f manualFence) {
 	m.advanceClock(now)
 	m.manualFence = f
 	m.updateState()
 }
 
-// handleDemotion handles the outcome of an attempt to demote an old master.
+// handleDemotion handles the result of an attempt to demote an old master.
 func (m *stateMachine) handleDemotion(now time.Time, out demotionResult) {
 	m.advanceClock(now)
 	retired, ok := m.oldMasters[out.oldMaster]
@@ -334,7 +337,7 @@ func (m *stateMachine) handleDemotion(now time.Time, out demotionResult) {
 	m.oldMasters[out.oldMaster] = retired
 }
 
-// takePollRequest reports whether all Sentinels should be polled now.
+// takePollRequest reports whether all Sentinels should be polled now, and clears the request.
 func (m *stateMachine) takePollRequest() bool {
 	want := m.wantPoll
 	if want {
@@ -343,7 +346,7 @@ func (m *stateMachine) takePollRequest() bool {
 	return want
 }
 
-// nextTick returns when the passing of time alone may change something; zero: never.
+// nextTick returns the next time at which a timeout may change the state, or zero if there is none.
 func (m *stateMachine) nextTick() time.Time {
 	var first time.Time
 	consider := func(t time.Time) {
@@ -378,7 +381,7 @@ func (m *stateMachine) nextTick() time.Time {
 	return first
 }
 
-// nextProbe returns which node to ask for its role next, and when; "" for none.
+// nextProbe returns which node to probe next, and when. addr is "" if there is none.
 func (m *stateMachine) nextProbe() (addr string, at time.Time) {
 	interval := probeRetryInterval
 	if f := m.activeFence(); f != nil && f.candidate != "" {

@@ -11,8 +11,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// FuzzMachine throws any sequence of inputs at a machine and holds it to what
-// must be true whatever anybody says. The judge keeps books of its own.
+// FuzzMachine feeds arbitrary input sequences to a state machine and checks its invariants against
+// an independent model.
 func FuzzMachine(f *testing.F) {
 	for seed := range uint64(8) {
 		f.Add(randomBytes(seed, 300))
@@ -20,8 +20,7 @@ func FuzzMachine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) { runInputs(t, data) })
 }
 
-// TestPollStartedBeforeAbortDoesNotFence: what a Sentinel was asked before it called a failover off puts
-// no fence up again.
+// A poll that started before a Sentinel aborted its failover does not raise the fence again.
 func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	s := newScenario(t)
 	s.play("0 watch s1\n0 A says master replicas 1\n0 s1 names A epoch 1 replicas B\n" +
@@ -39,25 +38,25 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	}
 }
 
-// TestEarliestPromotionTime: the replica that a leader selects is promoted a tick later at
-// the soonest, unless the election and the selection are heard of at once, or the leader
-// says that it does it now.
+// A selected replica is promoted one tick later at the earliest. That delay does not apply if the
+// election and the selection arrive together, or once the leader reports that it has started the
+// promotion.
 func TestEarliestPromotionTime(t *testing.T) {
 	for selectedMs, want := range map[int]time.Duration{5115: minPromotionDelay, 5042: 0} {
 		s := newScenario(t)
 		s.play(fmt.Sprintf("0 watch s1\n0 A says master replicas 1\n0 s1 names A epoch 1 replicas B\n"+
 			"5040 s1 names A epoch 1 stage select_slave replicas B\n5040 s1 event +elected-leader\n%d s1 event +selected-slave B\n", selectedMs))
 		if got := s.m.view.Overtaken.Sub(s.now); s.m.view.State != Fenced || got != want {
-			t.Errorf("selected %d ms after the election: B may be promoted in %v: %+v", selectedMs-5040, got, s.m.view)
+			t.Errorf("selected %d ms after the election: earliest promotion in %v; View: %+v", selectedMs-5040, got, s.m.view)
 		}
 		s.play(fmt.Sprintf("%d s1 event +failover-state-wait-promotion B\n", selectedMs+10))
 		if got := s.m.view.Overtaken; got.After(s.now) {
-			t.Errorf("B is told to be master, and may be one only in %v", got.Sub(s.now))
+			t.Errorf("the promotion has started, but Overtaken is %v in the future", got.Sub(s.now))
 		}
 	}
 }
 
-// TestMachineProperties is the same without a fuzzer, on many random sequences.
+// TestMachineProperties runs the checks of FuzzMachine on many random inputs.
 func TestMachineProperties(t *testing.T) {
 	suite.BasicOnly(t)
 	runs := uint64(3000)
@@ -81,7 +80,7 @@ func randomBytes(seed uint64, n int) []byte {
 	return data
 }
 
-// fuzzInput are bytes to choose by, and zeros when they are used up.
+// fuzzInput turns bytes into random choices. It yields zeros once the bytes are used up.
 type fuzzInput []byte
 
 func (b *fuzzInput) intN(n int) int {
@@ -93,20 +92,20 @@ func (b *fuzzInput) intN(n int) int {
 	return c
 }
 
-// invariantChecker knows what was put in and checks what comes out.
+// invariantChecker records the inputs of a state machine and checks its outputs.
 type invariantChecker struct {
 	t           *testing.T
 	m           *stateMachine
 	now         time.Time
 	sentinels   int
 	manualFence manualFence
-	overdue     map[string]bool        // whose answer is overdue
-	maxReplicas map[string]int         // of each node, the most replicas that it ever had
-	lastReport  map[string]report      // the last of each Sentinel
-	lastProbe   map[string]probeResult // the last of each node
-	oldMasters  map[string]uint64      // masters that were left, and for which epoch
-	demoted     map[string]bool        // of those, the ones since seen as replicas of a master
-	servedEpoch uint64                 // the newest epoch served
+	overdue     map[string]bool        // by Sentinel
+	maxReplicas map[string]int         // by node, the highest replica count seen
+	lastReport  map[string]report      // by Sentinel
+	lastProbe   map[string]probeResult // by node
+	oldMasters  map[string]uint64      // the epoch in which each was replaced
+	demoted     map[string]bool        // old masters that have since been seen as replicas
+	servedEpoch uint64                 // epoch of the last serving View
 	last        View
 	log         []string
 }
@@ -148,8 +147,8 @@ func runInputs(t *testing.T, data []byte) {
 	}
 }
 
-// feedInput makes one input of some bytes. Most of what Sentinels say is sensible, so
-// that the machine gets somewhere.
+// feedInput generates one input and passes it to the state machine. Most reports are plausible, so
+// that interesting states are reached.
 func (c *invariantChecker) feedInput(b *fuzzInput) {
 	id := fmt.Sprintf("s%d", b.intN(c.sentinels))
 	node := nodeAddr(b.intN(3))
@@ -160,7 +159,7 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 			o = manualFence{addr: c.m.addr, deadline: c.now.Add(time.Second)}
 		}
 		c.manualFence = o
-		c.logf("order %+v", o)
+		c.logf("manual fence %+v", o)
 		c.m.setManualFence(c.now, o)
 	case 8:
 		c.overdue[id] = true
@@ -187,7 +186,7 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 		c.m.handleEvent(c.now, e)
 		if trying := c.m.sentinels[id].failoverEpoch; isPromotionImminent(e.failoverState()) && e.node != c.m.addr && (trying == 0 || trying > c.m.epoch) {
 			if c.m.view.Serving() {
-				c.t.Errorf("serves through %s", e.kind)
+				c.t.Errorf("still serving after %s", e.kind)
 			}
 		}
 	case 7:
@@ -196,7 +195,7 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 			if !out.demoted && b.intN(2) == 0 {
 				out.err = errors.New("refused")
 			}
-			c.logf("told %+v", out)
+			c.logf("demotion %+v", out)
 			c.m.handleDemotion(c.now, out)
 			return
 		}
@@ -250,7 +249,7 @@ func (c *invariantChecker) feedReport(b *fuzzInput, id, node string) {
 	c.m.handleReport(c.now, r)
 }
 
-// feedProbe answers the probe that the machine wants, or one that it does not.
+// feedProbe supplies a probe result, usually for the node that the state machine has requested.
 func (c *invariantChecker) feedProbe(b *fuzzInput) {
 	addr, _ := c.m.nextProbe()
 	if addr == "" || b.intN(6) == 0 {
@@ -272,8 +271,8 @@ func (c *invariantChecker) logf(format string, args ...any) {
 	c.log = append(c.log, fmt.Sprintf("%8d %s -> ", c.now.Sub(time.Unix(1e9, 0)).Milliseconds(), fmt.Sprintf(format, args...)))
 }
 
-// votes counts the Sentinels in sight that name addr; under this epoch, or under
-// any (any).
+// votes returns how many reachable Sentinels report addr, in this epoch or, with anyEpoch, in any.
+// It also returns the number of known Sentinels.
 func (c *invariantChecker) votes(addr string, epoch uint64, anyEpoch bool) (n, known int) {
 	known = c.sentinels
 	for _, r := range c.lastReport {
@@ -302,7 +301,7 @@ func (c *invariantChecker) check() {
 		delete(c.demoted, last.Master)
 	}
 	if n, known := c.votes(v.Master, 0, true); n > known/2 {
-		delete(c.oldMasters, v.Master) // a majority took us back
+		delete(c.oldMasters, v.Master) // a majority reports it as master again
 	}
 	if v.State == Fenced && last.State != Fenced && c.m.activeFence() == nil && c.m.manualFenceReason() == "" && c.m.revertRiskReason() == "" && v.Master == last.Master {
 		c.checkPartitionFence(v)
@@ -311,10 +310,10 @@ func (c *invariantChecker) check() {
 		c.checkDemotion(d, v)
 	}
 	if v.Serving() && v.Master == c.manualFence.addr && c.now.Before(c.manualFence.deadline) {
-		c.t.Errorf("serves %s, which is to be switched over until %v", v.Master, c.manualFence.deadline)
+		c.t.Errorf("serving %s although it is manually fenced until %v", v.Master, c.manualFence.deadline)
 	}
 	if v.State == Fenced && last.State != Fenced && v.Reason == c.m.manualFenceReason() && (c.manualFence.addr != v.Master || c.now.After(c.manualFence.deadline)) {
-		c.t.Errorf("fenced by no order: %+v", c.manualFence)
+		c.t.Errorf("fenced without a matching manual fence: %+v", c.manualFence)
 	}
 	if v.State == Serving {
 		c.checkServing(v, last)
@@ -322,8 +321,8 @@ func (c *invariantChecker) check() {
 	c.checkFailover(v, last)
 }
 
-// checkFailover: a failover has one number, from the View that ends Serving to the one
-// that serves again, and in the history.
+// checkFailover checks that a failover has the same number from the first View that stops serving
+// to the one that serves again, and in the history.
 func (c *invariantChecker) checkFailover(v, last View) {
 	want := last.Failover
 	if last.Serving() && (!v.Serving() || v.Master != last.Master) {
@@ -333,11 +332,12 @@ func (c *invariantChecker) checkFailover(v, last View) {
 		c.t.Errorf("failover %d after %d: %+v after %+v", v.Failover, last.Failover, v, last)
 	}
 	if f, ok := c.m.lastFailover(); v.Serving() && ok && (f.Number != v.Failover || f.To != v.Master) {
-		c.t.Errorf("served after failover %d, and the last is %+v", v.Failover, f)
+		c.t.Errorf("serving View has failover %d, but the last in the history is %+v", v.Failover, f)
 	}
 }
 
-// checkPartitionFence: neither silent Sentinels nor missing replicas are a reason alone.
+// checkPartitionFence checks that neither unresponsive Sentinels nor missing replicas alone cause a
+// fence.
 func (c *invariantChecker) checkPartitionFence(v View) {
 	known, responsive, quorum := 0, 0, 0
 	for id, r := range c.lastReport {
@@ -350,28 +350,28 @@ func (c *invariantChecker) checkPartitionFence(v View) {
 			responsive++
 		}
 	}
-	for i := range c.sentinels { // not heard yet
+	for i := range c.sentinels { // add those that have not reported yet
 		if _, ok := c.lastReport[fmt.Sprintf("s%d", i)]; !ok {
 			known++
 		}
 	}
 	if responsive >= max(quorum, known/2+1) {
-		c.t.Errorf("cut off with %d of %d Sentinels that answer: %s", responsive, known, v.Reason)
+		c.t.Errorf("fenced although %d of %d Sentinels are responsive: %s", responsive, known, v.Reason)
 	}
 	if p := c.lastProbe[v.Master]; !c.m.opts.requireQuorum && p.status == statusMaster && p.responsive*2 >= max(c.maxReplicas[v.Master], 2) {
-		c.t.Errorf("cut off with %d replicas that keep the pace: %s", p.responsive, v.Reason)
+		c.t.Errorf("fenced although %d replicas are responsive: %s", p.responsive, v.Reason)
 	}
 }
 
-// checkDemotion: nobody is told anything who may be the master, or while anybody
-// thinks so.
+// checkDemotion checks that no node is demoted while it may be master or while any reachable
+// Sentinel disagrees.
 func (c *invariantChecker) checkDemotion(d demotion, v View) {
 	if v.State != Serving || !v.Proven || d.oldMaster == v.Master {
 		c.t.Errorf("demotes %s while the View is %+v", d.oldMaster, v)
 	}
 	for id, r := range c.lastReport {
 		if !r.unknownMaster && c.now.Sub(r.receivedAt) < c.m.opts.maxReportAge() && !r.hasConfig(masterConfig{v.Master, c.m.epoch}) {
-			c.t.Errorf("demotes %s while %s names %s under epoch %d", d.oldMaster, id, r.addr, r.epoch)
+			c.t.Errorf("demotes %s while %s reports %s in epoch %d", d.oldMaster, id, r.addr, r.epoch)
 		}
 	}
 	if named, known := c.votes(v.Master, c.m.epoch, false); named <= known/2 {
@@ -382,15 +382,15 @@ func (c *invariantChecker) checkDemotion(d demotion, v View) {
 func (c *invariantChecker) checkServing(v, last View) {
 	p := c.lastProbe[v.Master]
 	if v.Proven && p.status == statusAuthRequired || v.Proven && v.RunID == "" {
-		c.t.Errorf("proven by nothing: %+v", p)
+		c.t.Errorf("View is Proven without a verified role: %+v", p)
 	}
 	if last.State != Serving || last.Master != v.Master {
 		if p.status != statusMaster && p.status != statusAuthRequired || c.now.Sub(p.finishedAt) > maxProbeAge {
-			c.t.Errorf("begins to serve on a proof that is none: %+v", p)
+			c.t.Errorf("started serving on a failed or stale probe: %+v", p)
 		}
 	}
 	if p.status == statusReplica || p.status == statusConnFailed || p.status == statusLoading {
-		c.t.Errorf("serves a master that said: %s", p.status)
+		c.t.Errorf("serving a master whose probe status is %s", p.status)
 	}
 	named, known := c.votes(v.Master, v.Epoch, true)
 	exactly, _ := c.votes(v.Master, v.Epoch, false)
@@ -401,15 +401,15 @@ func (c *invariantChecker) checkServing(v, last View) {
 	c.servedEpoch = v.Epoch
 	if e, ok := c.oldMasters[v.Master]; ok {
 		if v.Epoch <= e || !c.demoted[v.Master] {
-			c.t.Errorf("back to %s, left for epoch %d, demoted %v, under epoch %d with %d of %d votes",
+			c.t.Errorf("returned to %s (replaced in epoch %d, demoted %v) in epoch %d with %d of %d votes",
 				v.Master, e, c.demoted[v.Master], v.Epoch, named, known)
 		}
 		delete(c.oldMasters, v.Master)
 	}
-	for _, r := range c.lastReport { // a View keeps its epoch while its master is mute
+	for _, r := range c.lastReport { // a View keeps its epoch while its master's role is unknown
 		other, _ := c.votes(r.addr, r.epoch, false)
 		if c.now.Equal(r.receivedAt) && !r.unknownMaster && r.epoch == v.Epoch && c.m.epoch == v.Epoch && r.addr != v.Master && exactly < majority && last.Epoch == v.Epoch {
-			c.t.Errorf("serves %s with %d votes although %s has %d under the same epoch", v.Master, exactly, r.addr, other)
+			c.t.Errorf("serving %s with %d votes although %s has %d in the same epoch", v.Master, exactly, r.addr, other)
 		}
 	}
 }

@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// Which Sentinels count. Epochs can only be compared within one group of Sentinels, and the
-// name of a master does not identify a group: most are called mymaster. A configured address
-// may by now belong to a Sentinel of another group.
+// This file decides which Sentinels have a vote. Epochs are comparable only within one group of
+// Sentinels, and a master name does not identify a group, since most masters are called mymaster. A
+// configured address may now belong to a Sentinel of another group.
 //
-// Sentinels of a group know each other by id. A Sentinel belongs to the group if a member names
-// its id, or if it names a member's. Any other is a stranger, whatever it says, unless no
-// Sentinel in sight knows another.
+// The Sentinels of a group know each other by id. A Sentinel belongs to the group if a member lists
+// its id, or if it lists a member's id. Any other Sentinel is foreign and its reports are ignored,
+// unless no reachable Sentinel knows any other.
 
-// member is a Sentinel: an address to reach it, and its id, "" if unknown.
+// member identifies a Sentinel by address and id. The id is "" if unknown.
 type member struct {
 	addr, id   string
-	configured bool // it is configured
+	configured bool // listed in sentinel.addresses rather than discovered
 
 	announced string // host:port as another Sentinel lists it; "" if none does
 }
@@ -27,14 +27,14 @@ type member struct {
 // peerGroup is a set of Sentinels that know each other.
 type peerGroup struct {
 	members       []*sentinelState
-	known         int // number of Sentinels in it or named by it
+	known         int // members plus the peers that each lists
 	reachable     int
-	configured    int  // how many of those in sight are configured
-	hasPastMember bool // one of them has belonged to the group before
+	configured    int  // reachable members that are configured
+	hasPastMember bool // a member has belonged to holdfast's group before
 }
 
-// compare compares two circles by how likely they are to be the group. The result is negative if
-// c is more likely than o, and 0 if that cannot be decided.
+// compare orders peer groups by how likely they are to be the one that holdfast should use. The
+// result is negative if c is more likely than o, and 0 for a tie.
 func (c *peerGroup) compare(o *peerGroup) int {
 	order := cmp.Or(trueFirst(c.known > 1, o.known > 1), trueFirst(c.hasPastMember, o.hasPastMember), o.configured-c.configured)
 	if order == 0 && c.hasPastMember {
@@ -53,7 +53,7 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// masters returns the addresses that the circle names.
+// masters returns the distinct master addresses that the members report.
 func (c *peerGroup) masters() []string {
 	var named []string
 	for _, w := range c.members {
@@ -64,7 +64,7 @@ func (c *peerGroup) masters() []string {
 	return named
 }
 
-// updateGroup determines which Sentinels belong to the group, from the last report of each.
+// updateGroup uses the latest reports to determine which Sentinels belong to the group.
 func (m *stateMachine) updateGroup() {
 	clear(m.foreign)
 	groups := m.peerGroups()
@@ -76,7 +76,7 @@ func (m *stateMachine) updateGroup() {
 	for _, other := range groups[1:] {
 		agree := slices.Equal(ours.masters(), other.masters())
 		switch tie := ours.compare(other) == 0; {
-		case tie && agree: // they were just started, and will discover each other through the master
+		case tie && agree: // newly started Sentinels, which will discover each other through the master
 			ours.members, ours.hasPastMember = append(ours.members, other.members...), ours.hasPastMember || other.hasPastMember
 			continue
 		case tie:
@@ -105,8 +105,8 @@ func (m *stateMachine) foreignMessage(w *sentinelState) string {
 		"holdfast ignores its reports about %q. Remove it from sentinel.addresses", w, m.name)
 }
 
-// reportGroupConflict handles two groups that name different masters. Only the operator knows which one
-// is meant, so neither is believed.
+// reportGroupConflict handles two equally likely groups that report different masters. Only the
+// operator knows which is intended, so both are ignored.
 func (m *stateMachine) reportGroupConflict(a, b *peerGroup) {
 	m.conflict = fmt.Sprintf("Sentinels that know nothing of each other name different masters: %s says %s, %s says %s; remove those of another group from sentinel.addresses",
 		a.members[0].addr, strings.Join(a.masters(), " "), b.members[0].addr, strings.Join(b.masters(), " "))
@@ -116,7 +116,7 @@ func (m *stateMachine) reportGroupConflict(a, b *peerGroup) {
 	}
 }
 
-// peerGroups divides the Sentinels that have reported and count into circles.
+// peerGroups partitions the voting Sentinels that have reported into groups.
 func (m *stateMachine) peerGroups() []*peerGroup {
 	var remaining []*sentinelState
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
@@ -152,27 +152,28 @@ func (m *stateMachine) peerGroups() []*peerGroup {
 	return all
 }
 
-// listsPeer reports whether w names other, or is the same Sentinel at another address.
+// listsPeer reports whether w lists other as a peer, or is the same Sentinel at another address.
 func (w *sentinelState) listsPeer(other *sentinelState) bool {
 	return w.id == other.id || slices.ContainsFunc(w.report.peers, func(p member) bool {
-		return p.id == other.id || other.id == other.addr && p.addr == other.addr // an old version without an id
+		return p.id == other.id || other.id == other.addr && p.addr == other.addr // old versions have no id
 	})
 }
 
-// isVoter reports whether a Sentinel counts, also for a majority: it is configured, in sight, or
-// listed by enough of those in sight. The others belong to a set that was replaced.
+// isVoter reports whether a Sentinel counts, including toward the size of a majority. It must be
+// configured, reachable, or listed by enough reachable Sentinels. Any other is left over from a
+// replaced set of Sentinels.
 func (m *stateMachine) isVoter(w *sentinelState) bool {
 	return w.configured && !m.isPresumedDuplicate(w) || m.isRecent(w.report) || isListedByEnough(m.countListings(w))
 }
 
-// isPresumedDuplicate reports whether a configured Sentinel is taken for one that the others list
-// under another address, and that is counted there. Nothing connects the two if it has never
-// answered and its name does not resolve, as with a stopped container.
+// isPresumedDuplicate reports whether a configured Sentinel is assumed to be one that the others
+// list under a different address, where it is already counted. Nothing links the two if it has
+// never replied and its name does not resolve, as with a stopped container.
 func (m *stateMachine) isPresumedDuplicate(w *sentinelState) bool {
 	if w.id != "" {
 		return false
 	}
-	configured, listed := make(map[string]bool), make(map[string]bool) // ids and addresses
+	configured, listed := make(map[string]bool), make(map[string]bool) // keyed by id and by address
 	for _, o := range m.sentinels {
 		if o.configured {
 			configured[o.addr], configured[cmp.Or(o.id, o.addr)] = true, true
@@ -190,7 +191,7 @@ func (m *stateMachine) isPresumedDuplicate(w *sentinelState) bool {
 			}
 		}
 	}
-	unassigned := 0 // each of the unmatched stands for one configured address, in their order
+	unassigned := 0 // each unmatched peer accounts for one configured address, in sorted order
 	for _, listings := range unmatched {
 		if isListedByEnough(listings, len(listers)) {
 			unassigned++
@@ -204,7 +205,8 @@ func (m *stateMachine) isPresumedDuplicate(w *sentinelState) bool {
 	return unassigned > 0 && !listed[w.addr]
 }
 
-// countListings returns how many Sentinels of the group in sight list this one, and how many list any.
+// countListings returns how many other reachable Sentinels of the group list w, and how many list
+// any peer.
 func (m *stateMachine) countListings(w *sentinelState) (listings, total int) {
 	for addr, other := range m.sentinels {
 		if other == w || other.id == w.id || m.foreign[addr] || !m.isRecent(other.report) || len(other.report.peers) == 0 {
@@ -217,20 +219,21 @@ func (m *stateMachine) countListings(w *sentinelState) (listings, total int) {
 	return listings, total
 }
 
-// isListedByEnough reports whether a Sentinel that does not answer counts. One alone could list any number,
-// and no majority would ever be reached.
+// isListedByEnough reports whether enough Sentinels list an unreachable peer for it to count.
+// Otherwise a single Sentinel could list so many peers that a majority is never reached.
 func isListedByEnough(listings, total int) bool { return listings > 0 && 2*listings >= total }
 
-// isListedByPeer reports whether another Sentinel of the group lists this one, if any of those in sight
-// lists others at all. That w lists them proves nothing: a copy of a sentinel.conf does that too.
+// isListedByPeer reports whether another Sentinel of the group lists w, or no other reachable one
+// lists any peer. That w lists the others proves nothing, because a copied sentinel.conf does the
+// same.
 func (m *stateMachine) isListedByPeer(w *sentinelState) bool {
 	listings, total := m.countListings(w)
 	return listings > 0 || total == 0
 }
 
-// clonesOf returns Sentinels at other addresses with the same id that are different processes, for
-// instance because an image was cloned. Other Sentinels take them for one that changes its
-// address.
+// clonesOf returns the Sentinels that have the same id as w but are different processes, for
+// example because an image was cloned. Other Sentinels mistake them for one Sentinel whose address
+// keeps changing.
 func (m *stateMachine) clonesOf(w *sentinelState) (others []*sentinelState) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
 		if o := m.sentinels[addr]; o != w && o.id == w.id && o.report.runID != w.report.runID && o.report.runID != "" && w.report.runID != "" &&

@@ -14,9 +14,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestSentinelsBehindLoadBalancer: behind one address, as of a balancer or a Kubernetes
-// Service, each connection reaches the next Sentinel. What is polled there and what
-// sends events must be the same one.
+// Behind a load balancer or a Kubernetes Service, each connection reaches the next Sentinel. A
+// watcher's polls and events must come from the same one.
 func TestSentinelsBehindLoadBalancer(t *testing.T) {
 	s := newMockCluster(t, 3)
 	conf, fo := fastConfig(s, 1)
@@ -36,13 +35,13 @@ func TestSentinelsBehindLoadBalancer(t *testing.T) {
 	for i := range rounds {
 		s.sentinels[i%3].Cut()
 		for _, one := range s.sentinels {
-			eventually(t, "the events of each Sentinel are heard", func() bool { return one.Publish("+slave", "") > 0 })
+			eventually(t, "every Sentinel has a subscriber", func() bool { return one.Publish("+slave", "") > 0 })
 		}
 	}
 	f.awaitSubscribed(3)
 }
 
-// startBalancer hands its connections to the Sentinels in turn.
+// startBalancer starts a TCP proxy that forwards connections to the Sentinels in round-robin order.
 func startBalancer(t *testing.T, s *mockCluster) (addr string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -73,8 +72,7 @@ func startBalancer(t *testing.T, s *mockCluster) (addr string) {
 	return ln.Addr().String()
 }
 
-// TestSentinelWithoutEventsIsPolledOften: a Sentinel whose events do not arrive shows a
-// failover only when it is asked, so it is asked often.
+// Without events, only polls reveal a failover, so such a Sentinel is polled often.
 func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
 	s := newMockCluster(t, 2)
 	s.sentinels[1].Handle("PSUBSCRIBE", redistest.Error("NOPERM this user has no permissions to run the 'psubscribe' command"))
@@ -82,14 +80,14 @@ func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
 	conf.PollInterval = config.Duration(time.Hour)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
-	eventually(t, "the mute one is polled again and again", func() bool { return f.sentinelStats(s.sentinels[1].Addr()).Polls > 20 })
+	eventually(t, "the Sentinel without events is polled repeatedly", func() bool { return f.sentinelStats(s.sentinels[1].Addr()).Polls > 20 })
 	if n := f.sentinelStats(s.sentinels[0].Addr()).Polls; n > 10 {
-		t.Errorf("the one that sends its events was polled %d times, too", n)
+		t.Errorf("the Sentinel with events was polled %d times, want at most 10", n)
 	}
 }
 
-// TestDocumentedSentinelACL: the rights that docs/failover.md names for a user of a Sentinel are
-// enough, and each is needed.
+// The ACL rules that docs/failover.md lists for a Sentinel user are sufficient, and each is
+// necessary.
 func TestDocumentedSentinelACL(t *testing.T) {
 	skipIfShort(t)
 	all := documentedACL(t)
@@ -111,14 +109,14 @@ func TestDocumentedSentinelACL(t *testing.T) {
 				}
 				return
 			}
-			eventually(t, "the refusal is told", func() bool {
+			eventually(t, "the NOPERM error is reported", func() bool {
 				return strings.Contains(sentinelErrors(f.sentinelStats(c.Sentinels[0].Addr)), "NOPERM")
 			})
 		})
 	}
 }
 
-// documentedACL are what follows the password in the line for sentinel.conf.
+// documentedACL returns the ACL rules from the sentinel.conf line in docs/failover.md.
 func documentedACL(t *testing.T) []string {
 	page, err := os.ReadFile("../docs/failover.md")
 	if err != nil {
@@ -127,13 +125,13 @@ func documentedACL(t *testing.T) []string {
 	_, line, found := strings.Cut(string(page), "\nuser holdfast on >PASSWORD ")
 	line, _, _ = strings.Cut(line, "\n")
 	if !found {
-		t.Fatal("docs/failover.md does not name the rights any more")
+		t.Fatal("the ACL line is missing from docs/failover.md")
 	}
 	return strings.Fields(line)
 }
 
-// TestLeaderWithoutAnID: Sentinels before 6.2 are known by their addresses, and are believed again after
-// a failover that came to nothing.
+// Sentinels before 6.2 are identified by address. Such a leader is still trusted after an aborted
+// failover.
 func TestLeaderWithoutAnID(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	m := newStateMachine("mymaster", options{fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}, now)
@@ -157,14 +155,14 @@ func TestLeaderWithoutAnID(t *testing.T) {
 	}
 }
 
-// TestListsAreBounded: a Sentinel that lists ten thousand others kept the machine busy for 0.3 s with
-// each input.
+// Lists from Sentinels are capped. Ten thousand peers would cost the state machine 0.3 s for each
+// input.
 func TestListsAreBounded(t *testing.T) {
 	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*maxListedReplicas)
 	var r report
 	r.parsePeers(list, net.JoinHostPort)
 	r.parseReplicas(list, net.JoinHostPort)
 	if len(r.peers) != maxSentinels || len(r.replicas) != maxListedReplicas {
-		t.Errorf("%d Sentinels and %d replicas", len(r.peers), len(r.replicas))
+		t.Errorf("got %d peers and %d replicas, want maxSentinels and maxListedReplicas", len(r.peers), len(r.replicas))
 	}
 }

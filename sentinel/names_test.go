@@ -21,14 +21,14 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// mockNetwork is a resolver and a dialer for scripted servers. These listen on 127.0.0.1, and are
-// reached at the other loopback addresses that the test allows.
+// mockNetwork is a fake DNS resolver and dialer for scripted servers. The servers listen on
+// 127.0.0.1, and appear at whichever other loopback addresses the test marks as reachable.
 type mockNetwork struct {
 	mu          sync.Mutex
 	hosts       map[string]string
 	lookups     map[string]int
 	reachable   map[string]bool // by IP address
-	dropPackets bool            // the other addresses drop packets instead of refusing
+	dropPackets bool            // dials to unreachable addresses hang instead of being refused
 	conns       map[string][]*mockConn
 }
 
@@ -36,7 +36,7 @@ func newMockNetwork() *mockNetwork {
 	return &mockNetwork{hosts: map[string]string{}, lookups: map[string]int{}, reachable: map[string]bool{"127.0.0.1": true}, conns: map[string][]*mockConn{}}
 }
 
-// mockConn is a connection that can fall silent.
+// mockConn is a connection that can start to drop writes silently.
 type mockConn struct {
 	net.Conn
 	remote  net.Addr
@@ -54,7 +54,8 @@ func (c *mockConn) Write(b []byte) (int, error) {
 	}
 }
 
-// moveHost moves a name to an address, and cuts off the one that it had. "": it no longer resolves.
+// moveHost points host at ip and makes its previous address unreachable. If ip is "", the name
+// stops resolving.
 func (n *mockNetwork) moveHost(host, ip string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -100,8 +101,8 @@ func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error
 	return r, nil
 }
 
-// startGroup runs a Group on this network. An answer of the resolver never expires, so that only a
-// failure can cause another look-up.
+// startGroup runs a Group on this network. Cached DNS results never expire, so only a failure can
+// trigger another lookup.
 func (n *mockNetwork) startGroup(t *testing.T, conf config.Sentinel, fo config.Failover, nodes config.ClientTLS) *testGroup {
 	g := newGroup(conf, fo, map[string]config.Login{"mymaster": {}}, nodes, zerolog.New(zerolog.NewTestWriter(t)), n.dial)
 	g.resolver.lookup = n.lookup
@@ -126,13 +127,14 @@ func (n *mockNetwork) startGroup(t *testing.T, conf config.Sentinel, fo config.F
 	return &testGroup{T: t, group: g, tracker: g.Tracker("mymaster")}
 }
 
-// withHost returns addr with another host.
+// withHost returns addr with its host replaced.
 func withHost(host, addr string) string {
 	_, port, _ := net.SplitHostPort(addr)
 	return net.JoinHostPort(host, port)
 }
 
-// announceAs makes the Sentinels call the server at addr by this host. change may alter a peer further.
+// announceAs makes the Sentinels announce the server at addr under host. If change is not nil, it
+// is applied to each matching peer or replica.
 func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
 	for _, one := range s.sentinels {
 		one.Change(func(st *redistest.SentinelState) {
@@ -188,13 +190,13 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 					s.announceAs(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
 				}
 				n.moveHost("pod.test", "127.0.0.3")
-				eventually(t, "it is polled and subscribed to at the new address", func() bool {
+				eventually(t, "the Sentinel is polled and subscribed to at the new address", func() bool {
 					n.mu.Lock()
 					defer n.mu.Unlock()
 					return len(n.conns["127.0.0.3"]) >= 2
 				})
 				f.awaitSubscribed(count)
-				eventually(t, "each counts once", func() bool { return f.group.Stats().Masters[0].KnownSentinels == count })
+				eventually(t, "each Sentinel is counted once", func() bool { return f.group.Stats().Masters[0].KnownSentinels == count })
 			})
 		}
 	}
@@ -223,20 +225,21 @@ func TestMovedNodeIsFoundByItsName(t *testing.T) {
 				return len(all) == 1 && all[0].Address == withHost("127.0.0.5", replica)
 			})
 
-			// Only its promotion shows that it has moved again.
+			// This time only its promotion reveals that it has moved.
 			s.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "" })
 			polls := f.group.Stats().Sentinels[0].Polls
-			eventually(t, "more polls", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
+			eventually(t, "the Sentinel is polled again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
 			n.moveHost("replica.test", "127.0.0.6")
 			for _, one := range s.sentinels {
 				one.Switch("mymaster", withHost("replica.test", replica), 2)
 			}
-			f.await("of the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
+			f.await("at the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
 		})
 	}
 }
 
-// However often an address fails, its name is looked up at a bounded rate, and nobody waits for it.
+// However often an address fails, its name is looked up at a bounded rate, and callers do not wait
+// for the retries.
 func TestDNSRetriesAreRateLimited(t *testing.T) {
 	for _, ip := range []string{"10.0.0.1", ""} {
 		synctest.Test(t, func(t *testing.T) {
@@ -245,7 +248,7 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 			b := newAddrResolver(nil, n.lookup)
 			count := func(d time.Duration) int {
 				clear(n.lookups)
-				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // of the bubble's clock
+				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // synctest's fake clock
 					_, _ = b.resolveMaster(t.Context(), "db", "1")
 					b.refresh("10.0.0.1:1")
 					synctest.Wait()
@@ -253,11 +256,11 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 				return n.lookups["db"]
 			}
 			if got := count(time.Second); got != 10 {
-				t.Errorf("%q: %d look-ups in the first second", ip, got)
+				t.Errorf("%q: %d lookups in the first second, want 10", ip, got)
 			}
 			count(fastRetryPeriod)
 			if got := count(time.Second); got != 2 {
-				t.Errorf("%q: %d look-ups in a later second", ip, got)
+				t.Errorf("%q: %d lookups per second after fastRetryPeriod, want 2", ip, got)
 			}
 		})
 	}
@@ -266,11 +269,11 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 func TestSentinelCountsOnce(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		configured []string // hosts of the second and of the third Sentinel
+		configured []string // host names configured for the second and third Sentinels
 		announced  string
 		silent     bool
 		noID       bool // no SENTINEL MYID
-		listed     int  // in Stats
+		listed     int  // expected length of Stats.Sentinels
 	}{
 		{name: "silent, configured by name", configured: []string{"a.test"}, announced: "127.0.0.1", silent: true, listed: 3},
 		{name: "silent, announced by another name", configured: []string{"a.test"}, announced: "b.test", silent: true, listed: 3},
@@ -304,13 +307,13 @@ func TestSentinelCountsOnce(t *testing.T) {
 				}
 			}
 			f := n.startGroup(t, conf, fo, config.ClientTLS{})
-			eventually(t, "all were tried", func() bool {
+			eventually(t, "every Sentinel has been tried", func() bool {
 				st := f.group.Stats()
 				return st.Masters[0].SightedSentinels >= answer && st.Masters[0].View.State != Unknown && f.sentinelStats(s.sentinels[0].Addr()).Polls > 6
 			})
 			st := f.group.Stats()
 			if m := st.Masters[0]; m.KnownSentinels != 3 || m.NeededSentinels != 2 || len(st.Sentinels) != c.listed {
-				t.Errorf("%d of %d answer, %d are needed, %d are listed", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels, len(st.Sentinels))
+				t.Errorf("%d of %d Sentinels reachable, %d needed, %d listed", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels, len(st.Sentinels))
 			}
 			if !c.silent {
 				return
@@ -371,7 +374,7 @@ func TestCertificateNames(t *testing.T) {
 				conf.AddressMap = map[string]string{c.announced: c.mapped}
 			}
 			f := n.startGroup(t, conf, fo, nodes)
-			eventually(t, "the certificate is judged", func() bool {
+			eventually(t, "the certificate is accepted or rejected", func() bool {
 				return f.tracker.View().Serving() || strings.Contains(f.tracker.Reason(), "x509")
 			})
 			if reason := f.tracker.Reason(); f.tracker.View().Serving() != (c.wantErr == "") || !strings.Contains(reason, c.wantErr) {
@@ -381,7 +384,7 @@ func TestCertificateNames(t *testing.T) {
 	}
 }
 
-// startTLSProxy returns an address at which the server at addr is reached with TLS.
+// startTLSProxy starts a TLS-terminating proxy for the server at addr, and returns its address.
 func startTLSProxy(t *testing.T, ca *pki.Authority, addr string) string {
 	pair, err := tls.LoadX509KeyPair(ca.File("server.pem"), ca.File("server.key"))
 	if err != nil {

@@ -2,20 +2,20 @@ package sentinel
 
 import "fmt"
 
-// logEntry is a message for the log, in addition to changes of the View.
+// logEntry is a log message from the state machine. View changes are logged separately.
 type logEntry struct {
-	warn bool   // an operator should act on it
-	kind string // messages of the same kind and text are logged seldom
+	warn bool   // the message needs an operator's attention
+	kind string // messages with the same kind and text are rate-limited
 	text string
 }
 
-// Levels of a note.
+// Log levels for queueLog.
 const (
 	levelInfo = false
 	levelWarn = true
 )
 
-// queueLog adds a note.
+// queueLog queues a message for the Tracker to log.
 func (m *stateMachine) queueLog(warn bool, kind, format string, args ...any) {
 	m.logQueue = append(m.logQueue, logEntry{warn: warn, kind: kind, text: fmt.Sprintf(format, args...)})
 }

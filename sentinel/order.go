@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// manualFence is an operator's fence: nothing is written to this master while a switchover is
-// prepared. It expires by itself if it is not removed.
+// manualFence stops all writes to a master while a switchover is being prepared. It expires
+// automatically if it is not removed.
 type manualFence struct {
-	addr      string // of the master; the order ends when another node becomes master
+	addr      string // the fence applies only while this node is master
 	deadline  time.Time
-	alertOnly bool // commands are not held yet; clients are only notified
+	alertOnly bool // notify clients, but do not hold commands yet
 }
 
-// manualFenceReason returns why an order holds commands, or "".
+// manualFenceReason returns the reason for the View if a manual fence is holding commands, or "".
 func (m *stateMachine) manualFenceReason() string {
 	if m.manualFence.alertOnly || m.manualFence.addr == "" || m.manualFence.addr != m.addr || !m.now.Before(m.manualFence.deadline) {
 		return ""
@@ -22,7 +22,7 @@ func (m *stateMachine) manualFenceReason() string {
 	return "a switchover was asked for"
 }
 
-// expireManualFence removes an expired order.
+// expireManualFence removes the manual fence if its deadline has passed.
 func (m *stateMachine) expireManualFence() {
 	if !m.manualFence.deadline.IsZero() && !m.now.Before(m.manualFence.deadline) {
 		m.manualFence = manualFence{}
@@ -30,12 +30,12 @@ func (m *stateMachine) expireManualFence() {
 	}
 }
 
-// alertLeadTime is how long clients are notified before a switchover holds commands. Commands sent
-// after the notification have the longer timeout that clients use then.
+// alertLeadTime is how long before a switchover holds commands the clients are notified. Clients
+// use a longer timeout for commands that they send after the notification.
 const alertLeadTime = 50 * time.Millisecond
 
-// raiseAlert issues an Alert for the View's master, which continues to serve, and waits until the
-// clients have it. The Alert ends after length, or with unfence.
+// raiseAlert turns the Alert on for v's master and waits for alertLeadTime. The master is still
+// served. The Alert ends after duration, or when unfence is called.
 func (t *Tracker) raiseAlert(ctx context.Context, v *View, duration time.Duration) {
 	select {
 	case t.manualFences <- manualFence{addr: v.Master, deadline: time.Now().Add(duration), alertOnly: true}:
@@ -44,8 +44,8 @@ func (t *Tracker) raiseAlert(ctx context.Context, v *View, duration time.Duratio
 	}
 }
 
-// fenceMaster holds all commands for the View's master for at most length, or until unfence. It
-// returns the fencing View, or an error if v is not the current View or does not serve.
+// fenceMaster holds all commands for v's master until unfence is called or duration has passed. It
+// returns the fenced View, or an error if v is not current or not serving.
 func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Duration) (*View, error) {
 	if t.View() != v || !v.Serving() {
 		return nil, fmt.Errorf("%s is no longer served: %s", v.Master, t.View().Reason)
@@ -70,7 +70,7 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 	}
 }
 
-// unfence removes the order. If the tracker has ended, there is none.
+// unfence removes the manual fence. It does nothing if the tracker has stopped.
 func (t *Tracker) unfence() {
 	select {
 	case t.manualFences <- manualFence{}:

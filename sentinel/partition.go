@@ -5,37 +5,37 @@ import (
 	"time"
 )
 
-// A master without its replicas, seen by a process that cannot reach the Sentinels, is what the
-// minority side of a partition looks like: a replica may have been promoted on the other side.
-// Either sign alone is no reason to stop. The replicas are counted by the master itself,
-// because the Sentinels cannot be asked.
+// On the minority side of a partition, holdfast cannot reach the Sentinels and the master has lost
+// its replicas, one of which may have been promoted on the other side. Neither sign alone is a
+// reason to stop serving. The replica count comes from the master, because the Sentinels are
+// unreachable.
 //
-// The other side promotes a replica one to two seconds after the partition begins, if its
-// down-after-milliseconds is a second. So both signs are noticed early: an overdue answer of a
-// Sentinel, and an overdue acknowledgement of a replica. A slow machine shows one of them, or
-// both for a moment; hence lateProbeThreshold.
+// With a down-after-milliseconds of one second, the other side promotes a replica one to two
+// seconds after the partition begins. Both signs are therefore detected early, from an overdue
+// Sentinel reply and an overdue replica acknowledgement. An overloaded host can show one of them,
+// or briefly both, which is why lateProbeThreshold exists.
 
-// replicaCountWindow is how long a lower number of replicas must last before it counts as normal.
-// Until then, replicas that a partition took away are still missed when the loss of the
+// replicaCountWindow is how long a lower replica count must last before it becomes the expected
+// count. It ensures that replicas lost in a partition are still expected when the loss of the
 // Sentinels is noticed.
 const replicaCountWindow = 30 * time.Second
 
-// lateProbeThreshold is how many consecutive proofs, probeRetryInterval apart, must show that most replicas
-// are late while too few Sentinels answer promptly.
+// lateProbeThreshold is how many consecutive probes, probeRetryInterval apart, must show that most
+// replicas are late while too few Sentinels are responsive.
 const lateProbeThreshold = 2
 
-// replicaCounts counts the replicas of the master.
+// replicaCounts tracks how many replicas the master reports.
 type replicaCounts struct {
-	reported          bool      // the master has reported a number since it is believed
-	countedWithQuorum bool      // it has done so while a quorum of Sentinels was in sight
-	expected          int       // the highest recent number
-	expectedSeenAt    time.Time // when there were last that many
-	attached          int       // number in the last proof
-	responsive        int       // how many of these are not late
-	lateProbes        int       // consecutive proofs with too few prompt replicas while too few Sentinels answered promptly
+	reported          bool      // the master has reported a count since it was accepted
+	countedWithQuorum bool      // it did so while a quorum of Sentinels was reachable
+	expected          int       // highest recent count
+	expectedSeenAt    time.Time // when that count was last seen
+	attached          int       // count in the last probe
+	responsive        int       // attached replicas that are not late
+	lateProbes        int       // consecutive probes with too few responsive replicas and Sentinels
 }
 
-// countReplicas updates the roster from a proof.
+// countReplicas updates the replica counts from a probe of the master.
 func (m *stateMachine) countReplicas(p probeResult) {
 	r, t := &m.replicas, m.tallySentinels()
 	r.reported, r.attached, r.responsive = true, p.attached, p.responsive
@@ -45,7 +45,7 @@ func (m *stateMachine) countReplicas(p probeResult) {
 	case t.responsive < t.quorum:
 		r.lateProbes++
 	default:
-		r.lateProbes, m.wantPoll = 0, true // do the Sentinels still answer?
+		r.lateProbes, m.wantPoll = 0, true // check whether the Sentinels still reply
 	}
 	if len(t.reachable) < t.quorum && p.attached < r.expected {
 		return
@@ -56,8 +56,8 @@ func (m *stateMachine) countReplicas(p probeResult) {
 	}
 }
 
-// remainingReplicas returns how many replicas the master has left, and how many it should have. If they
-// were never counted, the list of the Sentinels is used.
+// remainingReplicas returns how many replicas the master still has, and how many it should have. If
+// they were never counted with a quorum reachable, it falls back on the Sentinels' lists.
 func (m *stateMachine) remainingReplicas(t sentinelTally) (remaining, expected int) {
 	if !m.replicas.reported {
 		return 0, 0
@@ -73,14 +73,14 @@ func (m *stateMachine) remainingReplicas(t sentinelTally) (remaining, expected i
 			}
 		}
 		if remaining > 0 {
-			expected = remaining // the list also contains replicas that are gone for good
+			expected = remaining // the lists also contain permanently removed replicas
 		}
 	}
 	return remaining, expected
 }
 
-// partitionReason returns why this may be the minority side of a partition, or "". The replicas count as
-// lost when fewer than half of them are left.
+// partitionReason returns why this may be the minority side of a partition, or "". The replicas
+// count as lost when fewer than half remain.
 func (m *stateMachine) partitionReason(t sentinelTally) string {
 	if m.addr == "" || t.responsive >= t.quorum {
 		return ""

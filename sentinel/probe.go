@@ -16,34 +16,34 @@ import (
 )
 
 // maxAttachedLag is how old a replica's last acknowledgement may be for it to count as attached.
-// Replicas acknowledge every second; the master itself notices a lost one only after
-// repl-timeout, a minute.
+// Replicas acknowledge every second, but the master drops a lost one only after repl-timeout, a
+// minute by default.
 const maxAttachedLag = 3 * time.Second
 
-// maxResponsiveLag is the same limit for a replica without delay. Redis reports the age in whole seconds,
-// as the difference of two clocks: a replica that acknowledges every second shows 0 or 1, or
-// briefly 2 if it is a little late.
+// maxResponsiveLag is the stricter limit for a replica to count as responsive. Redis reports the
+// lag in whole seconds, as the difference between two timestamps. A replica that acknowledges every
+// second shows 0 or 1, or briefly 2 if it is slightly late.
 const maxResponsiveLag = time.Second
 
-// prober asks nodes for their role, and changes it.
+// prober queries and changes the roles of nodes.
 type prober struct {
 	nodes   node.Servers
 	login   config.Login
 	timeout time.Duration
 }
 
-// withConn holds one conversation with a node, within the timeout.
+// withConn connects to a node and calls do, all within the timeout.
 func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {
 	return p.nodes.Visit(ctx, addr, p.login, p.timeout, do)
 }
 
-// probe probes the role of one node on a new connection: HELLO with the login, and INFO. It takes
-// at most the timeout.
+// probe queries the role of a node on a new connection, using HELLO with the login and then INFO.
+// Each attempt is bounded by the timeout.
 func (p prober) probe(ctx context.Context, addr string) probeResult {
 	out := probeResult{addr: addr, startedAt: time.Now(), keys: -1}
 	err := p.queryRole(ctx, &out)
 	if node.Gone(err) && node.Hint(err) != "" {
-		err = p.queryRole(ctx, &out) // either TLS is configured wrongly, or the node was just killed and now refuses connections
+		err = p.queryRole(ctx, &out) // retry to distinguish a TLS misconfiguration from a node that was just killed
 	}
 	switch {
 	case out.status != statusUnprobed:
@@ -54,7 +54,7 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 		case p.login == (config.Login{}):
 			out.status, out.reason = statusAuthRequired, addr+" requires a login, and holdfast has none"
 		default:
-			// Until the file has another password, the clients' own logins prove the role, as if
+			// Until the password file is updated, the clients' own logins verify the role, as if
 			// holdfast had no login.
 			out.loginRefused = true
 			out.status, out.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
@@ -72,10 +72,10 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 	return out
 }
 
-// queryRole fills in the proof, or returns why that was not possible.
+// queryRole connects to the node and fills in out.
 func (p prober) queryRole(ctx context.Context, out *probeResult) error {
 	return p.withConn(ctx, out.addr, func(c *node.Conn) error {
-		replies, err := c.AskAll( // several sections in one command need Redis 7
+		replies, err := c.AskAll( // requesting several sections in one command needs Redis 7
 			[]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "keyspace"})
 		if err != nil {
 			return err
@@ -96,8 +96,9 @@ func (p prober) queryRole(ctx context.Context, out *probeResult) error {
 	})
 }
 
-// parseInfo evaluates the answers. The role is in the reply to HELLO, which every user gets, and in
-// INFO, which every version has. If they differ, the role was just changing.
+// parseInfo fills in p from a node's replies. role comes from HELLO, which every user may run, and
+// info comes from INFO, which every version supports. If the two roles differ, the role changed
+// between the replies.
 func (p *probeResult) parseInfo(role string, info map[string]string) {
 	p.runID = info["run_id"]
 	p.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
@@ -124,8 +125,8 @@ func (p *probeResult) parseInfo(role string, info map[string]string) {
 	}
 }
 
-// countKeys returns the number of keys in all databases, from INFO keyspace: db0:keys=4,expires=0.
-// Empty databases are not listed.
+// countKeys returns the total number of keys in INFO keyspace, whose lines look like
+// db0:keys=4,expires=0. Empty databases are not listed.
 func countKeys(info map[string]string) int64 {
 	var sum int64
 	for field, value := range info {

@@ -18,7 +18,7 @@ func testServers() node.Servers {
 	return node.Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext}
 }
 
-// TestProbe asks nodes in every condition.
+// TestProbe checks the probe result for each condition of a node.
 func TestProbe(t *testing.T) {
 	login := config.Login{Username: "holdfast", Password: "secret"}
 	info := func(text string) redistest.Handler {
@@ -35,17 +35,17 @@ func TestProbe(t *testing.T) {
 		{"replica", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 		}, statusReplica, "says role:slave and follows 10.0.0.1:6379"},
-		{"replica that may not be asked INFO", config.Login{}, func(n *redistest.ScriptedNode) {
+		{"replica with INFO forbidden", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 			n.Handle("INFO", redistest.Error("NOPERM this user has no permissions to run the 'info' command"))
 		}, statusReplica, "says role:replica"},
-		{"just changing", config.Login{}, func(n *redistest.ScriptedNode) {
+		{"role changes during the probe", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:slave\r\n"))
 		}, statusReplica, "says role:slave"},
-		{"before HELLO", config.Login{}, func(n *redistest.ScriptedNode) {
+		{"version without HELLO", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 		}, statusMaster, "says role:master"},
-		{"before HELLO, with a login", login, func(n *redistest.ScriptedNode) {
+		{"version without HELLO, with a login", login, func(n *redistest.ScriptedNode) {
 			n.Require("holdfast", "secret")
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 		}, statusMaster, "says role:master"},
@@ -53,7 +53,7 @@ func TestProbe(t *testing.T) {
 		{"loading", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:master\r\nloading:1\r\n"))
 		}, statusLoading, "is loading"},
-		{"locked", config.Login{}, func(n *redistest.ScriptedNode) { n.Require("", "secret") }, statusAuthRequired, "requires a login"},
+		{"login required", config.Login{}, func(n *redistest.ScriptedNode) { n.Require("", "secret") }, statusAuthRequired, "requires a login"},
 		{"wrong password", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "another") }, statusAuthRequired, "WRONGPASS"},
 		{"too many clients", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) {
@@ -75,7 +75,7 @@ func TestProbe(t *testing.T) {
 			n.Handle("INFO", redistest.Half("$400\r\n# Server\r\nrole:mas"))
 		}, statusTimeout, "does not answer"},
 		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.Refuse() }, statusConnFailed, "connection refused"},
-		{"cut", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Cut) }, statusConnFailed, "does not answer"},
+		{"connection closed", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Cut) }, statusConnFailed, "does not answer"},
 		{"reset", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) { c.Reset() })
 		}, statusConnFailed, "does not answer"},
@@ -88,22 +88,22 @@ func TestProbe(t *testing.T) {
 			c.set(n)
 			p := prober{nodes: testServers(), login: c.login, timeout: 300 * time.Millisecond}.probe(t.Context(), n.Addr())
 			if p.status != c.want || !strings.Contains(p.reason, c.reason) {
-				t.Errorf("%s: %q, not %s: %q", p.status, p.reason, c.want, c.reason)
+				t.Errorf("probe = %s, %q, want %s, %q", p.status, p.reason, c.want, c.reason)
 			}
 			if strings.Contains(p.reason, "secret") {
-				t.Errorf("tells the password: %q", p.reason)
+				t.Errorf("the reason leaks the password: %q", p.reason)
 			}
 			if p.status == statusMaster && (p.runID != "abc" || p.offset != 42 || p.attached != 2) {
-				t.Errorf("read %+v", p)
+				t.Errorf("probe = %+v, want run id abc, offset 42 and 2 replicas", p)
 			}
-			if c.name != "half an answer" { // which hangs without reading
+			if c.name != "half an answer" { // that handler hangs without reading
 				eventually(t, "the connection is closed", func() bool { return n.Conns() == 0 })
 			}
 		})
 	}
 }
 
-// A descriptor that we do not have says nothing about the master.
+// Running out of file descriptors locally does not mean that the master is down.
 func TestProbeDialErrors(t *testing.T) {
 	p := prober{timeout: time.Second, nodes: node.Servers{
 		Dial: func(context.Context, string, string) (net.Conn, error) {
@@ -119,7 +119,7 @@ func TestProbeDialErrors(t *testing.T) {
 	}
 }
 
-// A probe that is called off returns at once, whatever it is waiting for.
+// A cancelled probe returns immediately.
 func TestProbeCancellation(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Hang)
@@ -133,7 +133,7 @@ func TestProbeCancellation(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(testTimeout):
-		t.Fatal("still asking")
+		t.Fatal("the probe did not return after it was cancelled")
 	}
 }
 
@@ -148,16 +148,16 @@ func TestParseInfo(t *testing.T) {
 		"slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0\r\n" +
 		"slave1:ip=10.0.0.3,port=6379,state=online,offset=14,lag=4\r\n" +
 		"slave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\r\n" +
-		"slave3:ip=fd00::5,port=6379,state=online,offset=14,lag=1,type=replica\r\n" + // as Valkey says it
+		"slave3:ip=fd00::5,port=6379,state=online,offset=14,lag=1,type=replica\r\n" + // Valkey's format
 		"slave4:ip=10.0.0.5,port=6379,state=online,offset=9,lag=2\r\nslave_priority:100\r\n")
 	readInfo("# Keyspace\ndb0:keys=3,expires=0,avg_ttl=0\ndb15:keys=4,expires=1,avg_ttl=9\ndbx\n")
 	if n := countAttached(parseConnectedReplicas(info), maxAttachedLag); n != 3 {
-		t.Errorf("%d replicas attached", n)
+		t.Errorf("%d replicas attached, want 3", n)
 	}
 	if n := countAttached(parseConnectedReplicas(info), maxResponsiveLag); n != 2 {
-		t.Errorf("%d replicas keep the pace", n)
+		t.Errorf("%d replicas responsive, want 2", n)
 	}
 	if n := countKeys(info); n != 7 {
-		t.Errorf("%d keys", n)
+		t.Errorf("countKeys = %d, want 7", n)
 	}
 }

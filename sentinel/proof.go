@@ -6,50 +6,50 @@ import (
 	"holdfast/config"
 )
 
-// probeStatus is the result of a probe of a node's role.
+// probeStatus classifies the result of a role probe.
 type probeStatus uint8
 
 const (
-	statusUnprobed     probeStatus = iota // not probed yet
-	statusMaster                          // it says role:master
-	statusReplica                         // it says another role
-	statusLoading                         // it says role:master but is still loading its data set
-	statusAuthRequired                    // it requires a login that holdfast does not have, so only its being alive is known
-	statusRoleUnknown                     // it answers, but does not tell its role: it refuses holdfast's login, has too many clients, or no TLS can be agreed on
-	statusTimeout                         // it does not answer in time, or is unreachable
-	statusConnFailed                      // it refuses or closes the connection
+	statusUnprobed     probeStatus = iota
+	statusMaster                   // reports role:master
+	statusReplica                  // reports another role
+	statusLoading                  // reports role:master but is still loading its data set
+	statusAuthRequired             // alive, but requires a login that holdfast does not have
+	statusRoleUnknown              // accepts connections but reports no role: command refused, too many clients, or TLS failure
+	statusTimeout                  // does not reply in time, or is unreachable
+	statusConnFailed               // refuses or closes the connection
 )
 
 var probeStatusNames = [...]string{"unasked", "master", "replica", "loading", "locked", "mute", "silent", "gone"}
 
-// String returns the verdict as a metric label.
+// String returns the status as a metric label.
 func (v probeStatus) String() string { return probeStatusNames[v] }
 
-// probeResult is the outcome of one probe.
+// probeResult is the result of one role probe.
 type probeResult struct {
 	addr         string
-	startedAt    time.Time // when the probe began; its findings are newer
+	startedAt    time.Time // everything in the result is newer than this
 	finishedAt   time.Time
 	status       probeStatus
-	loginRefused bool   // the verdict is statusAuthRequired although holdfast has a login
-	reason       string // the node's answer, or why there is none
-	masterAddr   string // for a replica: its master, as host:port
+	loginRefused bool   // statusAuthRequired because holdfast's login was refused
+	reason       string // describes the node's reply, or the error
+	masterAddr   string // for a replica, the host:port of its master
 	data         dataset
 
-	// For a master, if known; see Redis' INFO.
+	// The following fields come from the INFO of a master, if available.
 	runID       string
 	offset      int64 // master_repl_offset
 	history     replHistory
 	replicas    []connectedReplica
-	ackedOffset int64 // the highest offset that a replica has acknowledged
+	ackedOffset int64 // highest offset that a replica has acknowledged
 	keys        int64 // in all databases
 	attached    int   // replicas that are online and have acknowledged recently
-	responsive  int   // how many of these have acknowledged within the last second or so
+	responsive  int   // attached replicas that acknowledged within about the last second
 
-	restart restartInfo // for a master that was restarted
+	restart restartInfo // set if the master has restarted
 }
 
-// repliedAt returns when the node answered; zero if it did not.
+// repliedAt returns when the node replied, or zero if it did not.
 func (p probeResult) repliedAt() time.Time {
 	switch p.status {
 	case statusUnprobed, statusTimeout, statusConnFailed:
@@ -58,24 +58,24 @@ func (p probeResult) repliedAt() time.Time {
 	return p.finishedAt
 }
 
-// Intervals between probes. Each probe uses a new connection, which also proves that the node
-// accepts one.
+// Probe intervals. Each probe uses a new connection, so it also verifies that the node accepts
+// connections.
 const (
 	probeInterval          = time.Second            // while serving
-	probeRetryInterval     = 100 * time.Millisecond // while the answer is needed to begin serving, or too few Sentinels answer promptly
+	probeRetryInterval     = 100 * time.Millisecond // while waiting to start serving, or while too few Sentinels are responsive
 	promotionProbeInterval = 5 * time.Millisecond   // while the selected replica may be promoted at any moment
-	noQuorumProbeInterval  = 250 * time.Millisecond // while too few Sentinels are in sight, to notice soon when the replicas are lost, too
-	minProbeInterval       = 50 * time.Millisecond  // minimum between two probes requested by evidence from the data path
+	noQuorumProbeInterval  = 250 * time.Millisecond // while too few Sentinels are reachable, to notice quickly if the replicas are lost too
+	minProbeInterval       = 50 * time.Millisecond  // after evidence from the data path
 
-	// maxProbeAge is how old a proof may be to begin serving. A proof that is older than the
-	// belief it supports is as good as those on which serving relies.
+	// maxProbeAge is how old a probe result may be for serving to start. The result may predate the
+	// accepted configuration: it is no older than those used while serving.
 	maxProbeAge = probeInterval
 )
 
-// handlePromotion handles a selected replica that says role:master. With release: promoted that is
-// enough to move, under the epoch that the failover's leader has announced. If the leader dies
-// before it tells the others, they will not know that epoch, and their majority moves holdfast
-// back (see outvoted).
+// handlePromotion handles a candidate that reports role:master. With release: promoted, holdfast
+// switches to it immediately, using the epoch that the failover leader announced. If the leader
+// dies before it informs the others, they never learn that epoch, and their majority switches
+// holdfast back (see adoptMajorityConfig).
 func (m *stateMachine) handlePromotion(f *fence) {
 	f.markPromoted(m.now, m.opts.fenceTimeout)
 	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && f.epoch > m.epoch && !m.isBarred(f.candidate, f.epoch) {
@@ -84,7 +84,7 @@ func (m *stateMachine) handlePromotion(f *fence) {
 	}
 }
 
-// recordVerifiedMaster records that the believed master has proved its role.
+// recordVerifiedMaster records a probe in which the accepted master reported role:master.
 func (m *stateMachine) recordVerifiedMaster(p probeResult) {
 	m.recordOffset(p, m.verified.addr != p.addr || m.verified.runID != p.runID)
 	m.verified = p

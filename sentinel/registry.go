@@ -11,38 +11,38 @@ import (
 )
 
 const (
-	// forgetAfter is when a discovered Sentinel is dropped if no other names it any more. A
-	// configured one is never dropped.
+	// forgetAfter is how long a discovered Sentinel is kept after the last other Sentinel listed
+	// it. Configured Sentinels are never dropped.
 	forgetAfter = 10 * time.Minute
 
-	// maxSentinels is how many are watched at most, whatever they say about each other.
+	// maxSentinels limits the number of watched Sentinels, however many peers they list.
 	maxSentinels = 64
 )
 
-// peerUpdate is what a watcher has learnt about the Sentinels themselves.
+// peerUpdate is what one poll revealed about a Sentinel's id and peers.
 type peerUpdate struct {
 	via   string
 	id    string
 	peers []member
 }
 
-// registry is the list of watched Sentinels. It belongs to Run's goroutine.
+// registry is the list of watched Sentinels. Only Run's goroutine uses it.
 type registry struct {
 	g         *Group
 	ctx       context.Context
 	running   *sync.WaitGroup
 	startedAt time.Time
 	entries   map[string]*registryEntry // by address
-	members   []member                  // as the trackers know them
+	members   []member                  // the list last sent to the trackers
 }
 
-// registryEntry is one Sentinel.
+// registryEntry is one watched Sentinel.
 type registryEntry struct {
 	member
 	watcher   *watcher
 	stop      context.CancelFunc
-	listedAt  time.Time // when another Sentinel last named it
-	repliedAt time.Time // when it last answered
+	listedAt  time.Time // when another Sentinel last listed it
+	repliedAt time.Time // when it last replied
 
 	targets     []netip.AddrPort // what its address resolved to at the last review
 	redialledAt time.Time
@@ -67,7 +67,8 @@ func (r *registry) drop(e *registryEntry, reason string) {
 	e.watcher.log.Info().Str("id", e.id).Msg("Sentinel no longer watched: " + reason)
 }
 
-// publish passes on the list, and tells the trackers if it has changed.
+// publish publishes the list of watchers, and sends the members to the trackers if they have
+// changed.
 func (r *registry) publish() {
 	var watchers []*watcher
 	for _, addr := range slices.Sorted(maps.Keys(r.entries)) {
@@ -96,9 +97,9 @@ func (r *registry) publish() {
 	r.members = members
 }
 
-// refreshNames has the names of Sentinels that do not answer looked up again. One that is watched by
-// name is dialled at once at its new address; one that is watched by address is found there by the
-// next poll of the others. It reports whether there is such a name.
+// refreshNames resolves the names of unresponsive Sentinels again, and reports whether there are
+// any such names. A Sentinel that is watched by name is redialled immediately at its new address.
+// One that is watched by address is rediscovered by the next poll of the others.
 func (r *registry) refreshNames() (failing bool) {
 	for _, e := range r.entries {
 		before, a := e.targets, e.watcher.pollState.Load()
@@ -107,7 +108,7 @@ func (r *registry) refreshNames() (failing bool) {
 			continue
 		}
 		failing = r.g.resolver.refresh(e.addr) || failing
-		// A name may have another answer each time, so a new connection gets the time to succeed.
+		// A name may resolve differently each time, so give a new connection time to succeed.
 		if _, err := netip.ParseAddrPort(e.addr); err == nil || time.Since(e.redialledAt) < 2*time.Duration(r.g.conf.Timeout) {
 			continue
 		}
@@ -119,8 +120,8 @@ func (r *registry) refreshNames() (failing bool) {
 	return failing
 }
 
-// applyPeerUpdate adds the Sentinels that one has named, and drops those that have moved or that none has
-// named for long.
+// applyPeerUpdate adds the peers that a Sentinel has listed. It drops Sentinels that have moved or
+// have not been listed for forgetAfter.
 func (r *registry) applyPeerUpdate(s peerUpdate) {
 	from := r.entries[s.via]
 	if from == nil {
@@ -144,12 +145,11 @@ func (r *registry) applyPeerUpdate(s peerUpdate) {
 	}
 }
 
-// find returns the entry for a peer: the one with its address, or one with its id that answers
-// at another address.
+// find returns the entry with the peer's address, or else a responsive entry with its id, or nil.
 func (r *registry) find(peer member) *registryEntry {
 	if e := r.entries[peer.addr]; e != nil {
 		if e.id = cmp.Or(e.id, peer.id); e.id != peer.id && e.id != e.addr {
-			// Another Sentinel may have got the address that the peer's name had.
+			// Another Sentinel may have taken over the address that the peer's name resolved to.
 			r.g.resolver.refresh(e.addr)
 			r.g.resolver.refresh(peer.announced)
 		}
@@ -163,9 +163,9 @@ func (r *registry) find(peer member) *registryEntry {
 	return nil
 }
 
-// canAddDiscovered reports whether every configured Sentinel has answered or had time to. One that is
-// configured by name is recognised only by its id, and must not be watched a second time at its
-// address.
+// canAddDiscovered reports whether every configured Sentinel has replied or has had time to. A
+// Sentinel that is configured by name can be recognised only by its id, and must not be watched a
+// second time at its address.
 func (r *registry) canAddDiscovered(now time.Time) bool {
 	if now.Sub(r.startedAt) > time.Duration(r.g.conf.Timeout) {
 		return true
@@ -178,8 +178,8 @@ func (r *registry) canAddDiscovered(now time.Time) bool {
 	return true
 }
 
-// dropAliases drops discovered Sentinels that turn out to be this one, which has just answered: all
-// if it is configured, otherwise those that have failed.
+// dropAliases drops discovered entries with the same id as the Sentinel that has just replied. If
+// that Sentinel is configured it drops all of them, otherwise only those whose last poll failed.
 func (r *registry) dropAliases(answered *registryEntry) {
 	for _, e := range r.entries {
 		if e != answered && !e.watcher.configured && e.id == answered.id && (answered.watcher.configured || e.watcher.lastPollFailed()) {
@@ -188,8 +188,8 @@ func (r *registry) dropAliases(answered *registryEntry) {
 	}
 }
 
-// dropMoved drops a discovered Sentinel that has failed at an address that the peer's name had
-// before. It may have come back with another id.
+// dropMoved drops a failing discovered Sentinel at an address that the peer's name resolved to
+// earlier. The Sentinel may have restarted with a different id.
 func (r *registry) dropMoved(peer member) {
 	for _, e := range r.entries {
 		if e.addr != peer.addr && !e.watcher.configured && e.announced == peer.announced && e.watcher.lastPollFailed() && r.entries[peer.addr] != nil {

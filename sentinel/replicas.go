@@ -13,22 +13,22 @@ import (
 	"holdfast/config"
 )
 
-// Replica is a replica of a master. Sentinels list it, with what it says about itself; they ask
-// every ten seconds. The master reports its offset every second.
+// Replica describes a replica of a master. The data comes from the Sentinels, which query the
+// replica every ten seconds. The offset is also updated from the master every second.
 type Replica struct {
-	Address  string  `json:"address"` // as a dialable address
+	Address  string  `json:"address"` // the address that holdfast dials
 	RunID    string  `json:"run_id"`
-	Flags    string  `json:"flags"`          // slave,s_down,...
-	Role     string  `json:"role"`           // as reported by the node; an old master says master for a while after a failover
-	Master   string  `json:"master"`         // the master that it reports to follow; "" if unknown
-	LinkUp   bool    `json:"link_up"`        // its link to that master
+	Flags    string  `json:"flags"`          // flags from Sentinel, such as slave or s_down
+	Role     string  `json:"role"`           // role that the node reports; an old master reports master for a while after a failover
+	Master   string  `json:"master"`         // the master that it replicates from; "" if unknown
+	LinkUp   bool    `json:"link_up"`        // whether its link to that master is up
 	Offset   int64   `json:"offset"`         // replication offset that it has applied
-	Lag      int64   `json:"lag"`            // bytes of the master's data that it lacks; -1: unknown
-	Behind   float64 `json:"behind"`         // seconds since when it lacks some of them, as last reported to the master, up to a second ago
-	Sync     string  `json:"sync,omitempty"` // as reported by the master: wait_bgsave, send_bulk, online; "": not connected, or unknown
-	Priority int     `json:"priority"`       // the lowest is promoted first; 0: never promoted
+	Lag      int64   `json:"lag"`            // bytes by which it trails the master; -1 if unknown
+	Behind   float64 `json:"behind"`         // seconds by which it trails the master, based on an acknowledgement that can be a second old
+	Sync     string  `json:"sync,omitempty"` // state reported by the master: wait_bgsave, send_bulk or online; "" if not connected or unknown
+	Priority int     `json:"priority"`       // replica-priority: the lowest is promoted first, and 0 is never promoted
 
-	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "": it would
+	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "" if it is eligible
 
 	announced string // host:port as it announces itself
 }
@@ -36,10 +36,11 @@ type Replica struct {
 // defaultPriority is Redis' default replica-priority.
 const defaultPriority = 100
 
-// maxListedReplicas is how many replicas a Sentinel may list. All are examined with each input.
+// maxListedReplicas limits the replicas read from one Sentinel, because every state machine input
+// examines all of them.
 const maxListedReplicas = 1000
 
-// parseReplicas reads the reply to SENTINEL REPLICAS.
+// parseReplicas parses the reply to SENTINEL REPLICAS.
 func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 	for _, fields := range list[:min(len(list), maxListedReplicas)] {
 		s := Replica{
@@ -57,8 +58,8 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 			s.Priority = n
 		}
 		s.Refused = r.ineligibleReason(fields, s.Priority)
-		// Until Sentinel has received an INFO from the replica, it reports role-reported slave
-		// and master-host ?, so only the latter is reliable.
+		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"
+		// and master-host as "?", so only master-host is reliable.
 		if host := fields["master-host"]; host != "" && host != "?" {
 			s.Master = resolve(host, fields["master-port"])
 		}
@@ -71,14 +72,14 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 	})
 }
 
-// How old Sentinel's information about a replica may be for it to be promoted.
+// Sentinel does not promote a replica if its last PING or INFO reply is older than this.
 const (
 	maxPongAge = 5 * time.Second
 	maxInfoAge = 30 * time.Second
 )
 
-// ineligibleReason returns why this Sentinel would not promote a replica, by the criteria of
-// sentinelSelectSlave. What counts is the Sentinel's information, which it updates every ten
+// ineligibleReason returns why this Sentinel would not promote a replica, or "". It applies the
+// criteria of sentinelSelectSlave to the Sentinel's own information, which is refreshed every ten
 // seconds.
 func (r *report) ineligibleReason(fields map[string]string, priority int) string {
 	age := func(field string) time.Duration {
@@ -100,15 +101,15 @@ func (r *report) ineligibleReason(fields map[string]string, priority int) string
 	return ""
 }
 
-// connectedReplica is a replica as its master reports it.
+// connectedReplica is a replica as listed in its master's INFO.
 type connectedReplica struct {
 	addr   string        // host:port as it announces itself
-	state  string        // online, once it has the whole data set
-	offset int64         // that it has acknowledged
-	lag    time.Duration // time since then, in whole seconds
+	state  string        // "online" once it has the whole data set
+	offset int64         // acknowledged offset
+	lag    time.Duration // time since the last acknowledgement, in whole seconds
 }
 
-// parseConnectedReplicas returns the replicas in a master's INFO replication:
+// parseConnectedReplicas returns the replicas in a master's INFO replication, whose lines look like
 // slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0. Valkey adds more fields.
 func parseConnectedReplicas(info map[string]string) (all []connectedReplica) {
 	for field, line := range info {
@@ -130,12 +131,11 @@ func parseConnectedReplicas(info map[string]string) (all []connectedReplica) {
 	return all
 }
 
-// isAttached reports whether a replica is online and has acknowledged within this time.
+// isAttached reports whether the replica is online and has acknowledged within maxLag.
 func (r connectedReplica) isAttached(maxLag time.Duration) bool {
 	return r.state == "online" && r.lag <= maxLag
 }
 
-// countAttached counts the attached replicas.
 func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
 	for _, r := range all {
 		if r.isAttached(maxLag) {
@@ -145,8 +145,8 @@ func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
 	return n
 }
 
-// currentReplicas returns the replicas of the believed master, as listed by a Sentinel in sight, or
-// else by the last one that was.
+// currentReplicas returns the replicas of the accepted master, as listed by a reachable Sentinel,
+// or else by the one that replied last.
 func (m *stateMachine) currentReplicas() []Replica {
 	var source report
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
@@ -158,9 +158,9 @@ func (m *stateMachine) currentReplicas() []Replica {
 	// Sentinel may list a replica both by address and by name; the entry with the higher offset
 	// is current.
 	all := slices.CompactFunc(slices.Clone(source.replicas), func(a, b Replica) bool { return a.Address == b.Address })
-	// Right after a failover, the list may be that of the master before.
+	// Right after a failover, the list may still be that of the previous master.
 	all = slices.DeleteFunc(all, func(r Replica) bool { return r.Address == m.addr })
-	if m.verified.addr != m.addr || m.verified.runID == "" { // it has reported only its role
+	if m.verified.addr != m.addr || m.verified.runID == "" { // the master has reported nothing but its role
 		return all
 	}
 	for i := range all {
@@ -175,29 +175,30 @@ func (m *stateMachine) currentReplicas() []Replica {
 	return all
 }
 
-// Fit reports whether clients of a listener may read from the replica: it follows its master, answers
-// the Sentinels, and the listener does not exclude it.
+// Fit reports whether clients of the listener may read from the replica: its link to the master is
+// up, the Sentinels do not consider it down, and the listener does not exclude it.
 func (r *Replica) Fit(l *config.Listener) bool { return r.LinkUp && !r.isDown() && !r.isExcluded(l) }
 
-// isExcluded reports whether a listener's max_lag or skip_priority_0 applies to the replica.
+// isExcluded reports whether the listener's max_lag or skip_priority_0 excludes the replica.
 func (r *Replica) isExcluded(l *config.Listener) bool {
 	return l.SkipPriority0 && r.Priority == 0 || !l.MaxLag.Allows(r.Lag, time.Duration(r.Behind*float64(time.Second)))
 }
 
-// isDown reports whether the Sentinels miss it. After a failover they call all replicas disconnected for
-// a moment, because they make new connections to them; that says nothing about a replica.
+// isDown reports whether the Sentinels consider the replica down. It ignores the disconnected flag,
+// which all replicas have briefly after a failover while the Sentinels reconnect to them.
 func (r *Replica) isDown() bool { return hasFlag(r.Flags, "s_down") }
 
-// offsetMark is a moment by which the master had written so much.
+// offsetMark is the master's replication offset at one point in time.
 type offsetMark struct {
 	at     time.Time
 	offset int64
 }
 
-// maxOffsetMarks are kept. The older they are, the further apart, so that they reach back for days.
+// maxOffsetMarks is the number of marks to keep. Older marks are thinned out, so they cover days.
 const maxOffsetMarks = 128
 
-// recordOffset notes how far the master is. Another process begins anew.
+// recordOffset adds a mark for the master's current offset. A new process discards the earlier
+// marks.
 func (m *stateMachine) recordOffset(p probeResult, newProcess bool) {
 	if newProcess {
 		m.offsetMarks = nil
@@ -211,7 +212,8 @@ func (m *stateMachine) recordOffset(p probeResult, newProcess bool) {
 	}
 }
 
-// mostRedundantMark returns the mark whose neighbours are closest to each other for their age.
+// mostRedundantMark returns the index of the mark whose neighbours are closest together relative to
+// their age.
 func mostRedundantMark(marks []offsetMark) (least int) {
 	now, smallest := marks[len(marks)-1].at, math.Inf(1)
 	for i := 1; i < len(marks)-1; i++ {
@@ -222,7 +224,7 @@ func mostRedundantMark(marks []offsetMark) (least int) {
 	return least
 }
 
-// timeBehind is for how long the master has had more than that.
+// timeBehind returns how long ago the master passed offset.
 func (m *stateMachine) timeBehind(offset int64) time.Duration {
 	i := slices.IndexFunc(m.offsetMarks, func(k offsetMark) bool { return k.offset > offset })
 	if i < 0 {

@@ -10,8 +10,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestReplicas: the View has the replicas of its master, with a link and how far they
-// are, by the master's word of the last second; and that makes no other View.
+// A View lists its master's replicas, with the link state and lag that the master reported within
+// the last second. Changes to them do not create a new View.
 func TestReplicas(t *testing.T) {
 	ctx, c, f, master, v := startCluster(t, redistest.Options{}, nil)
 	stuck := c.Nodes[1]
@@ -22,7 +22,7 @@ func TestReplicas(t *testing.T) {
 		}
 		return Replica{}
 	}
-	eventually(t, "both are linked and have everything", func() bool {
+	eventually(t, "both replicas are linked and caught up", func() bool {
 		return !slices.ContainsFunc(c.Nodes[1:], func(n *redistest.Node) bool {
 			r := replica(n.Addr)
 			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != defaultPriority
@@ -35,34 +35,34 @@ func TestReplicas(t *testing.T) {
 	if _, err := master.Do(ctx, "SET", "k", strings.Repeat("x", written)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "one is behind and not linked, the other has everything", func() bool {
+	eventually(t, "the frozen replica is behind and unlinked, and the other is caught up", func() bool {
 		one, other := replica(stuck.Addr), replica(c.Nodes[2].Addr)
 		return one.Lag >= written && one.Behind > 1 && !one.LinkUp && other.Lag < written && other.LinkUp
 	})
 	if err := stuck.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it has caught up", func() bool { r := replica(stuck.Addr); return r.LinkUp && r.Lag < written })
+	eventually(t, "the thawed replica has caught up", func() bool { r := replica(stuck.Addr); return r.LinkUp && r.Lag < written })
 	if now := f.tracker.View(); now != v {
-		t.Errorf("another View: %+v", now)
+		t.Errorf("the View changed: %+v", now)
 	}
 	if err := c.Failover(ctx); err != nil {
 		t.Fatal(err)
 	}
-	after := f.await("serving another", func(v *View) bool { return v.Serving() && v.Master != master.Addr })
+	after := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != master.Addr })
 	if after.Failover != 1 || v.Failover != 0 {
 		t.Errorf("failover %d after %d", after.Failover, v.Failover)
 	}
-	eventually(t, "the replicas of the new master", func() bool {
+	eventually(t, "the old master is listed as a replica", func() bool {
 		return slices.ContainsFunc(after.Replicas(), func(r Replica) bool { return r.Address == master.Addr })
 	})
 	if slices.ContainsFunc(v.Replicas(), func(r Replica) bool { return r.Address == master.Addr }) {
-		t.Errorf("the View of before has those of today: %+v", v.Replicas())
+		t.Errorf("the superseded View lists the new master's replicas: %+v", v.Replicas())
 	}
 }
 
-// TestReplicaListFallbacks: a master that tells nothing leaves it to the Sentinels, and
-// those that have gone are believed until another says otherwise.
+// If the master reports no replica details, the Sentinels' list is used. The list of an unreachable
+// Sentinel is used until a reachable one reports.
 func TestReplicaListFallbacks(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	m := newStateMachine("mymaster", options{release: config.Confirmed, pollInterval: time.Second, timeout: time.Second}, now)
@@ -80,22 +80,22 @@ func TestReplicaListFallbacks(t *testing.T) {
 	replica := Replica{Address: nodeB, Offset: 5, LinkUp: true, Lag: -1, announced: nodeB}
 	sendReport("s1", replica)
 	sendReport("s2")
-	want("the first in sight", replica)
+	want("first reachable Sentinel", replica)
 	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster})
-	want("a master that says nothing but its role", replica)
+	want("master reports only its role", replica)
 	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster, runID: "r", offset: 9})
 	behind := replica
 	behind.LinkUp, behind.Lag = false, 4
-	want("a master that does not have it", behind)
+	want("master does not list the replica", behind)
 	now = now.Add(time.Minute)
 	m.tick(now)
-	want("nobody in sight", behind)
+	want("no Sentinel is reachable", behind)
 	sendReport("s2")
-	want("another in sight")
+	want("another Sentinel is reachable")
 }
 
-// TestTimeBehindForLongLags: a master that writes all the time, asked often or seldom, knows for how long a
-// replica has lacked something, be it seconds or minutes.
+// For a master with constant writes, timeBehind is accurate for lags from seconds to minutes, at
+// both fast and slow probe rates.
 func TestTimeBehindForLongLags(t *testing.T) {
 	for _, interval := range []time.Duration{minProbeInterval, probeInterval} {
 		m, now := &stateMachine{}, time.Unix(1e9, 0)
@@ -107,11 +107,11 @@ func TestTimeBehindForLongLags(t *testing.T) {
 		}
 		for _, lag := range []time.Duration{2 * time.Second, 10 * time.Second, time.Minute, 10 * time.Minute} {
 			if got := m.timeBehind(at(lag)); got > lag || got < lag*3/4-interval {
-				t.Errorf("asked every %v: %v behind, and it is %v", interval, got, lag)
+				t.Errorf("probe interval %v: timeBehind = %v, want about %v", interval, got, lag)
 			}
 		}
 		if len(m.offsetMarks) > maxOffsetMarks {
-			t.Errorf("%d marks", len(m.offsetMarks))
+			t.Errorf("%d marks, want at most maxOffsetMarks", len(m.offsetMarks))
 		}
 	}
 }

@@ -8,43 +8,43 @@ import (
 	"time"
 )
 
-// report is one Sentinel's answer about one master.
+// report is what one poll of one Sentinel returned about one master.
 type report struct {
-	via        string    // the watcher that asked
-	id         string    // the Sentinel's own id; equal to via for an old version without one
-	runID      string    // run id of its process; "" if unknown
-	startedAt  time.Time // when the poll began; everything in the report is newer
+	via        string    // address of the watcher that polled
+	id         string    // the Sentinel's id; equal to via for old versions that have none
+	runID      string    // run id of the Sentinel process; "" if unknown
+	startedAt  time.Time // everything in the report is newer than this
 	receivedAt time.Time
 
-	unknownMaster bool   // the Sentinel has no master of this name
-	addr          string // the master: GET-MASTER-ADDR-BY-NAME, as a dialable address; "" if it cannot be resolved
-	epoch         uint64 // of the configuration: SENTINEL MASTER
+	unknownMaster bool   // the Sentinel does not monitor this master
+	addr          string // dial address from GET-MASTER-ADDR-BY-NAME; "" if it cannot be resolved
+	epoch         uint64 // config-epoch from SENTINEL MASTER
 
 	announced     string // host:port of the master as the Sentinel announces it
 	resolveError  string // why addr is empty
-	isOwnListener bool   // addr is empty because holdfast itself listens there
+	isOwnListener bool   // addr is empty because it is one of holdfast's own listeners
 
-	flags         string // of SENTINEL MASTER: master,s_down,...
-	failoverState string // failover-state; "" while this Sentinel leads no failover
+	flags         string // from SENTINEL MASTER, such as master,s_down
+	failoverState string // "" unless this Sentinel is leading a failover
 	tilt          bool   // the Sentinel is in TILT mode: it distrusts its clock and does not act
 	quorum        int
 	downAfter     time.Duration // down-after-milliseconds
 	replicas      []Replica
 	peers         []member // the other Sentinels that it knows
-	noPeers       bool     // it knows none
-	downPeers     []string // ids of those that it cannot reach
+	noPeers       bool     // it knows no other Sentinel
+	downPeers     []string // ids of the peers that it cannot reach
 }
 
-// seesMasterDown reports whether the Sentinel considers the master down. In TILT mode it cannot judge
-// that, because it distrusts its clock.
+// seesMasterDown reports whether the Sentinel considers the master down. The flags of a Sentinel in
+// TILT mode are ignored, because it distrusts its clock.
 func (r report) seesMasterDown() bool {
 	return !r.tilt && (hasFlag(r.flags, "s_down") || hasFlag(r.flags, "o_down"))
 }
 
-// hasConfig reports whether the report contains this configuration.
+// hasConfig reports whether r has the address and epoch of c.
 func (r report) hasConfig(c masterConfig) bool { return r.addr == c.addr && r.epoch == c.epoch }
 
-// candidate returns the replica that this Sentinel has selected for promotion; "" if none.
+// candidate returns the replica that this Sentinel has selected for promotion, or "".
 func (r report) candidate() string {
 	for _, s := range r.replicas {
 		if hasFlag(s.Flags, "promoted") {
@@ -57,8 +57,8 @@ func (r report) candidate() string {
 // resolveFunc returns the address to dial for an announced host and port, or "".
 type resolveFunc func(host, port string) string
 
-// parseMaster reads the reply to SENTINEL MASTER, except for the address: in the last stages of
-// a failover, its leader reports the old address together with the new epoch.
+// parseMaster parses the reply to SENTINEL MASTER. It ignores the address, because in the last
+// states of a failover the leader reports the old address with the new epoch.
 func (r *report) parseMaster(fields map[string]string) {
 	r.epoch, _ = strconv.ParseUint(fields["config-epoch"], 10, 64)
 	r.quorum, _ = strconv.Atoi(fields["quorum"])
@@ -71,7 +71,8 @@ func (r *report) parseMaster(fields map[string]string) {
 	}
 }
 
-// parsePeers reads the reply to SENTINEL SENTINELS. Each Sentinel is compared with the others' peers.
+// parsePeers parses the reply to SENTINEL SENTINELS. The list is capped, because every Sentinel is
+// compared with the peers of all others.
 func (r *report) parsePeers(list []map[string]string, resolve resolveFunc) {
 	r.noPeers = len(list) == 0
 	for _, fields := range list[:min(len(list), maxSentinels)] {

@@ -12,16 +12,16 @@ import (
 )
 
 // A master that restarts before the Sentinels notice stays master, and its replicas copy whatever
-// it has loaded. The last probe can be a second older than the crash, so the replicas are asked
-// how far the old process got.
+// it has loaded. The last probe can be a second older than the crash, so holdfast queries the
+// replicas to learn how far the old process got.
 
-// restartBaseline is what a probe needs to notice and examine a restart.
+// restartBaseline is what a probe needs in order to detect and examine a restart.
 type restartBaseline struct {
-	runID    string // "": another run id would be no restart
+	runID    string // "" if a different run id would not indicate a restart
 	replicas []Replica
 }
 
-// restartBaseline returns the expectation for a probe of addr.
+// restartBaseline returns the baseline for a probe of addr.
 func (m *stateMachine) restartBaseline(addr string) restartBaseline {
 	if last := m.lineage.Last; addr == m.addr && last.isFromNode(addr, m.announcedMaster()) {
 		return restartBaseline{last.RunID, m.currentReplicas()}
@@ -29,26 +29,28 @@ func (m *stateMachine) restartBaseline(addr string) restartBaseline {
 	return restartBaseline{}
 }
 
-// restartInfo is the state of replication after a restart of the master.
+// restartInfo is the state of replication after the master has restarted.
 type restartInfo struct {
 	replicas          []replicaData
 	partialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
 }
 
-// replicaData is what a replica reports about its data. Only name is set if it did not answer.
+// replicaData is what a replica reports about its data. If it did not reply, only name is
+// meaningful.
 type replicaData struct {
-	name      string // as it announces itself
+	name      string // host:port as it announces itself
 	history   replHistory
 	offset    int64
-	keys      int64     // -1: unknown
-	startedAt time.Time // of its process, at the earliest
+	keys      int64     // -1 if unknown
+	startedAt time.Time // earliest possible start time of its process
 }
 
-// maxQueriedReplicas bounds the replicas that are asked, because a Sentinel can list any number.
+// maxQueriedReplicas limits the replicas to query, because a Sentinel can list any number.
 const maxQueriedReplicas = 32
 
-// queryAfterRestart asks the replicas, and then the master: a replica that has discarded its data by
-// the time it answers is then counted there. It takes at most twice the timeout.
+// queryAfterRestart queries the replicas and then the master. With this order, a replica that has
+// discarded its data by the time it replies is already counted in the master's sync_partial_err. It
+// takes at most twice the timeout.
 func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []Replica) (s restartInfo) {
 	if len(replicas) == 0 {
 		return s
@@ -75,7 +77,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 	return s
 }
 
-// queryInfo returns the fields of these sections of a node's INFO; nil if it does not answer them all.
+// queryInfo returns the fields of the named INFO sections of a node, or nil if any request fails.
 func (p prober) queryInfo(ctx context.Context, addr string, names ...string) map[string]string {
 	var commands [][]string
 	for _, name := range names {
@@ -95,7 +97,8 @@ func (p prober) queryInfo(ctx context.Context, addr string, names ...string) map
 	return info
 }
 
-// advanceSample returns old with the offset and keys of the replica that has most of its data.
+// advanceSample returns old with the offset and key count of the replica that has the most of the
+// old process's data.
 func (s restartInfo) advanceSample(old dataSample) dataSample {
 	for _, r := range s.replicas {
 		if r.history.id == old.ID && old.ID != "" && r.offset >= old.Offset {
@@ -107,9 +110,9 @@ func (s restartInfo) advanceSample(old dataSample) dataSample {
 	return old
 }
 
-// mayHaveDiscardedData reports whether a replica of the old process may have had data that the new one lacks,
-// but can no longer tell. A shutdown waits for attached replicas, so after a clean restart none of
-// them is denied a partial resynchronization, unless it was restarted itself.
+// mayHaveDiscardedData reports whether a replica of the old process may have had data that the new
+// process lacks, and has already discarded it. A clean shutdown waits for attached replicas, so
+// afterwards none of them is denied a partial resynchronization unless it was restarted too.
 func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) bool {
 	return s.partialSyncDenied && slices.ContainsFunc(old.Attached, func(name string) bool {
 		return !slices.ContainsFunc(s.replicas, func(r replicaData) bool {
@@ -119,8 +122,9 @@ func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) b
 	})
 }
 
-// checkRestart compares a restarted master with the process before it. An append-only file restores
-// the data, but not the replication id; then only the number of keys tells whether it is the same.
+// checkRestart compares a restarted master with its previous process. An append-only file restores
+// the data but not the replication id, so in that case only the key count shows whether the data is
+// the same.
 func (m *stateMachine) checkRestart(p probeResult) {
 	l := &m.lineage
 	l.Restarts++
@@ -128,7 +132,7 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	detail := fmt.Sprintf("run id %.8s with %d keys at offset %d became %.8s with %d keys at offset %d",
 		old.RunID, old.Keys, old.Offset, p.runID, p.keys, p.offset)
 	until, related := p.history.commonOffset(old.history())
-	loaded := related && p.history.prevID != "" // it has loaded a snapshot of the old data
+	loaded := related && p.history.prevID != "" // it loaded a snapshot of the old data
 	discarded := !l.Refused && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
 	complete := loaded && until >= old.Offset && !discarded
 	outcome := "with OLDER data"
@@ -153,7 +157,7 @@ func (m *stateMachine) checkRestart(p probeResult) {
 		return
 	}
 	l.Losses++
-	l.Accepted = old // the replicas will forget it, and the same snapshot may be loaded again
+	l.Accepted = old // keep it: the replicas will lose this offset, and the same snapshot may be loaded again
 	m.queueLog(levelWarn, "reboot", "the master %s came back %s: %s", p.addr, outcome, detail)
 	m.setBroken(fmt.Sprintf("the data of %s do not continue those that it had before its restart: %s", p.addr, detail))
 }

@@ -50,11 +50,11 @@ func TestRestartDataLossDetection(t *testing.T) {
 				history: replHistory{id: "old", hasBacklog: true}, replicas: []connectedReplica{{addr: "r", state: "online"}}})
 			p := probeResult{addr: "a", runID: "2", keys: c.keys, history: c.history, restart: c.survey}
 			if m.checkLineage(p); m.lineage.Refused != c.refused {
-				t.Fatalf("refused: %v; %v", m.lineage.Refused, m.logQueue)
+				t.Fatalf("Refused = %v, want the opposite; log: %v", m.lineage.Refused, m.logQueue)
 			}
 			p.runID, p.restart = "3", restartInfo{}
 			if m.checkLineage(p); c.refused && !m.lineage.Refused {
-				t.Error("the same data are accepted after another restart")
+				t.Error("the refused data was accepted after another restart")
 			}
 		})
 	}
@@ -70,6 +70,6 @@ func TestRestartAtAnotherAddress(t *testing.T) {
 		m.checkLineage(p)
 	}
 	if !m.lineage.Refused {
-		t.Errorf("taken for a failover: %v", m.logQueue)
+		t.Errorf("the restart was mistaken for a failover: %v", m.logQueue)
 	}
 }

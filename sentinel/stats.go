@@ -10,38 +10,39 @@ import (
 	"holdfast/durations"
 )
 
-// Stats is a snapshot of everything that a Group knows. The caller may change it.
+// Stats is a snapshot of everything that a Group knows. The caller may modify it.
 type Stats struct {
-	Sentinels []SentinelStats // by address
-	Masters   []MasterStats   // by name
-	Deputies  []*View         // the replicas that serve clients who are served by no master
+	Sentinels []SentinelStats // sorted by address
+	Masters   []MasterStats   // sorted by name
+	Deputies  []*View         // the current View of each ReplicaSelector
 
-	Certificates []Certificate // holdfast's own; none without TLS
+	Certificates []Certificate // holdfast's own; empty without TLS
 }
 
-// Certificate is what holdfast presents to Sentinels or nodes, and which authorities it trusts.
+// Certificate describes the TLS files for connections to Sentinels or nodes: holdfast's certificate
+// and the authorities that it trusts.
 type Certificate struct {
-	Key     string    `json:"key"`              // its section in the configuration: sentinel.tls or redis.tls
-	Expires time.Time `json:"expires,omitzero"` // missing if there is none
-	Fault   string    `json:"fault,omitempty"`  // why the present files cannot be used; the previous ones stay in use
+	Key     string    `json:"key"`              // configuration section: sentinel.tls or redis.tls
+	Expires time.Time `json:"expires,omitzero"` // expiry time; omitted if there is none
+	Fault   string    `json:"fault,omitempty"`  // why the current files cannot be loaded; the previous ones stay in use
 }
 
 // SentinelStats describes one Sentinel.
 type SentinelStats struct {
 	Address    string    `json:"address"`
 	ID         string    `json:"id,omitempty"`
-	Configured bool      `json:"configured"`            // false: discovered
-	Connected  bool      `json:"connected"`             // the last poll was answered
-	Subscribed bool      `json:"subscribed"`            // events arrive
+	Configured bool      `json:"configured"`            // false if it was discovered through another Sentinel
+	Connected  bool      `json:"connected"`             // whether the last poll succeeded
+	Subscribed bool      `json:"subscribed"`            // whether holdfast receives its events
 	Since      time.Time `json:"since,omitzero"`        // when connected last changed
-	LastHeard  time.Time `json:"last_heard,omitzero"`   // time of the last answer or event
-	Tilt       bool      `json:"tilt"`                  // in TILT mode, in which it does not act
-	Error      string    `json:"error,omitempty"`       // the present problem with polls
-	EventError string    `json:"event_error,omitempty"` // why events do not arrive
-	Polls      uint64    `json:"polls"`                 // answered
-	ErrorCount uint64    `json:"errors"`                // failed polls and subscriptions
+	LastHeard  time.Time `json:"last_heard,omitzero"`   // time of the last reply or event
+	Tilt       bool      `json:"tilt"`                  // whether it is in TILT mode, in which it takes no action
+	Error      string    `json:"error,omitempty"`       // why polls currently fail or are incomplete
+	EventError string    `json:"event_error,omitempty"` // why events are not received
+	Polls      uint64    `json:"polls"`                 // number of successful polls
+	ErrorCount uint64    `json:"errors"`                // number of failed polls and subscriptions
 	Events     uint64    `json:"events"`
-	Masters    []Report  `json:"says"` // what it says about each master, by name
+	Masters    []Report  `json:"says"` // its latest report on each master, sorted by name
 
 	// Deprecated: use ErrorCount.
 	Errors uint64 `json:"-"`
@@ -49,7 +50,7 @@ type SentinelStats struct {
 	Says []Report `json:"-"`
 }
 
-// Seen describes the state of the Sentinel in a few words.
+// Seen returns a short description of the Sentinel's state.
 func (s SentinelStats) Seen() string {
 	switch {
 	case s.Error != "":
@@ -66,7 +67,8 @@ func (s SentinelStats) Seen() string {
 	return "ok"
 }
 
-// Names lists the masters that the Sentinel names, with their epochs.
+// Names returns the masters that the Sentinel reports, with their addresses and epochs, as one
+// line.
 func (s SentinelStats) Names() (list string) {
 	for i, r := range s.reports() {
 		if i > 0 {
@@ -81,80 +83,80 @@ func (s SentinelStats) Names() (list string) {
 	return cmp.Or(list, "-")
 }
 
-// Report is what a Sentinel last said about a master.
+// Report is a Sentinel's latest report on one master.
 type Report struct {
 	Name      string    `json:"name"`
-	Known     bool      `json:"known"`   // false: it has no such master, and the other fields are empty
-	Address   string    `json:"address"` // as a dialable address; "" if it cannot be resolved
+	Known     bool      `json:"known"`   // false if the Sentinel does not monitor this master; the other fields are then empty
+	Address   string    `json:"address"` // the address that holdfast dials; "" if it cannot be resolved
 	Announced string    `json:"-"`       // host:port as the Sentinel announces it
-	Own       bool      `json:"-"`       // holdfast itself listens there; Address is then empty
+	Own       bool      `json:"-"`       // the address is one of holdfast's own listeners, and Address is empty
 	Epoch     uint64    `json:"epoch"`
-	Flags     string    `json:"flags"`           // master,s_down,...
-	Stage     string    `json:"stage,omitempty"` // failover-state, while the Sentinel leads a failover
+	Flags     string    `json:"flags"`           // flags from Sentinel, such as master or s_down
+	Stage     string    `json:"stage,omitempty"` // failover-state, while this Sentinel is leading a failover
 	Quorum    int       `json:"quorum"`
-	Alone     bool      `json:"-"` // it knows no other Sentinel
+	Alone     bool      `json:"-"` // the Sentinel knows no other Sentinel
 	Apart     []string  `json:"-"` // ids of Sentinels that this one cannot reach
 	Replicas  []Replica `json:"-"`
 }
 
-// Abandoned counts failovers that Sentinels gave up: -failover-abort-*.
+// Abandoned counts failovers that Sentinels aborted (-failover-abort-* events).
 type Abandoned struct {
-	Times int       // in a row
-	Why   string    // reason for the last: no-good-slave, not-elected, slave-timeout
-	Last  time.Time // when that was
+	Times int       // consecutive aborts
+	Why   string    // reason for the last abort: no-good-slave, not-elected or slave-timeout
+	Last  time.Time // time of the last abort
 }
 
 // MasterStats describes one master.
 type MasterStats struct {
 	View    View
-	Reason  string    // for the present state; View.Reason is the one with which it began
-	takenAt time.Time // when this snapshot was made
+	Reason  string // reason for the current state; View.Reason is the one the View began with
+	takenAt time.Time
 
-	foreign map[string]bool // addresses of the Sentinels of another group
+	foreign map[string]bool // addresses of Sentinels that belong to another group
 	lineage Lineage
 
-	Refused      bool      // it is not served because of failover.lineage: require
-	Unserved     time.Time // since when it is not served, in whatever state; zero: it is served
+	Refused      bool      // the master is not served because of failover.lineage: require
+	Unserved     time.Time // when the master stopped being served; zero while it is served
 	Abandoned    Abandoned
 	LoginRefused bool // the master refuses holdfast's own login
 
-	DownAfter        time.Duration // the longest time that a Sentinel needs to consider the master down
-	KnownSentinels   int           // including those that do not answer
-	SightedSentinels int           // how many of them answer
-	NeededSentinels  int           // needed to elect the leader of a failover
-	CutOff           string        // why this may be the minority side of a partition, so that the master is not served; "": it is not
+	DownAfter        time.Duration // the largest down-after-milliseconds among the Sentinels
+	KnownSentinels   int           // including unreachable ones
+	SightedSentinels int           // Sentinels that replied recently
+	NeededSentinels  int           // votes needed to elect a failover leader
+	CutOff           string        // why the master is fenced as the possible minority side of a partition, or ""
 	Replicas         []Replica
-	AttachedReplicas int    // by the master's own count
+	AttachedReplicas int    // as reported by the master
 	Candidate        string // the replica selected by the current failover
 
-	Offset    int64     // master_repl_offset at the last proof
-	Keys      int64     // at the last proof; -1: unknown
-	LastProof time.Time // when the master last said role:master
-	Reached   time.Time // when it last answered a probe in any way
-	Suspected time.Time // since when there is evidence against it that it has not refuted; zero: none
-	Affirmed  time.Time // when the last probe began that confirmed its role, or that it still requires a login
-	LastProbe string    // outcome of the last probe, as text
+	Offset    int64     // master_repl_offset at LastProof
+	Keys      int64     // number of keys at LastProof; -1 if unknown
+	LastProof time.Time // when the master last reported role:master
+	Reached   time.Time // when it last sent any reply to a probe
+	Suspected time.Time // time of evidence against the master that no later probe has checked, or zero
+	Affirmed  time.Time // start of the last probe, if it found role:master or a required login
+	LastProbe string    // result of the last probe, as text
 
-	Failovers     []Failover        // the last ten, oldest first, including unsuccessful ones
-	Views         uint64            // published
-	Moves         uint64            // failovers that ended with another master
-	Moving        durations.Counts  // duration of these failovers
+	Failovers     []Failover        // the last ten, oldest first, including those that kept the master
+	Views         uint64            // Views published
+	Moves         uint64            // failovers that ended with a different master
+	Moving        durations.Counts  // durations of those failovers
 	Interruptions uint64            // failovers that ended with the same master
-	Reboots       uint64            // changes of the run id without a failover
-	Losses        uint64            // how many of these with an older or empty data set
-	Severed       uint64            // new masters whose data did not continue that of the previous one
-	LostBytes     uint64            // written by old masters and missing on new ones; a lower bound
-	Troubles      []Trouble         // what an operator should look at now
+	Reboots       uint64            // run id changes without a failover
+	Losses        uint64            // reboots that left an older or empty data set
+	Severed       uint64            // new masters whose data did not continue the previous master's
+	LostBytes     uint64            // lower bound of the bytes written by old masters that new ones lack
+	Troubles      []Trouble         // current problems that need an operator's attention
 	Demotions     uint64            // old masters demoted by holdfast (failover.demote_old_master)
-	Undemoted     uint64            // failed attempts to do so
-	Unheard       uint64            // times that the master was served on while messages of a Sentinel were not processed
-	Doubts        uint64            // probes caused by evidence from the data path
-	Probes        map[string]uint64 // by outcome: master, replica, loading, locked, mute, silent, gone
+	Undemoted     uint64            // demotion attempts that failed or were skipped as unsafe
+	Unheard       uint64            // times that CatchUp timed out and the master was served with Sentinel events unprocessed
+	Doubts        uint64            // probes triggered by evidence from the data path
+	Probes        map[string]uint64 // by result: master, replica, loading, locked, mute, silent, gone
 	Events        map[string]uint64 // by channel
-	Disbelieved   map[string]uint64 // reports by reason
+	Disbelieved   map[string]uint64 // rejected reports, by reason
 }
 
-// counters holds the counters of MasterStats.
+// counters holds the counters that MasterStats exposes.
 type counters struct {
 	Views, Moves, Interruptions, Doubts uint64
 	Demotions, FailedDemotions          uint64
@@ -163,7 +165,7 @@ type counters struct {
 	Events, RejectedReports             map[string]uint64
 }
 
-// maxEventKinds bounds the number of metric labels that a Sentinel can cause.
+// maxEventKinds limits the number of metric label values that a Sentinel can create.
 const maxEventKinds = 128
 
 // countEvent counts an event by its channel.
@@ -174,7 +176,7 @@ func (m *stateMachine) countEvent(kind string) {
 	m.counts.Events[kind]++
 }
 
-// stats returns a copy of what the machine knows.
+// stats returns a snapshot of the state machine and attaches it to the current View.
 func (m *stateMachine) stats() *MasterStats {
 	t := m.tallySentinels()
 	s := &MasterStats{
@@ -224,14 +226,14 @@ func (m *stateMachine) stats() *MasterStats {
 	return s
 }
 
-// Trouble is a problem with the believed master that no other figure shows.
+// Trouble is a problem with the master or its Sentinels that no other field of MasterStats shows.
 type Trouble struct {
 	Kind  string // sentinel-stranger, sentinel-twins, old-master-diverged, lineage-broken
-	About string // the address concerned
+	About string // the affected address
 	Text  string
 }
 
-// downAfter returns how long it takes until every Sentinel has noticed that a master is dead.
+// downAfter returns how long it takes until every Sentinel has noticed a dead master.
 func (m *stateMachine) downAfter() (longest time.Duration) {
 	for addr, w := range m.sentinels {
 		if !m.foreign[addr] {
@@ -241,7 +243,7 @@ func (m *stateMachine) downAfter() (longest time.Duration) {
 	return longest
 }
 
-// troubles returns the present problems. They are also logged.
+// troubles returns the current problems. Each is also logged where it is detected.
 func (m *stateMachine) troubles() (all []Trouble) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
 		w := m.sentinels[addr]
@@ -267,7 +269,7 @@ func (m *stateMachine) troubles() (all []Trouble) {
 	return all
 }
 
-// stats returns what the watcher's two goroutines have published.
+// stats combines the watcher's poll state and subscription state.
 func (w *watcher) stats() SentinelStats {
 	a, h := w.pollState.Load(), w.subscription.Load()
 	s := SentinelStats{
@@ -284,7 +286,7 @@ func (w *watcher) stats() SentinelStats {
 	return s
 }
 
-// publicReport converts a report for Stats.
+// publicReport converts a report to its exported form.
 func publicReport(name string, r report) Report {
 	return Report{
 		Name: name, Known: !r.unknownMaster, Address: r.addr, Announced: r.announced, Own: r.isOwnListener, Epoch: r.epoch,

@@ -17,34 +17,33 @@ import (
 	"holdfast/internal/transcript"
 )
 
-// TestScenarios plays testdata/*.txt. A story is a machine among Sentinels and
-// nodes whose words and moments are written down; what it does stands indented
-// below the line that led to it. Rewrite with -update, and read the diff.
+// TestScenarios runs testdata/*.txt. Each file scripts what Sentinels and nodes report to one state
+// machine, and when. The state machine's output is indented below the line that caused it. Run with
+// -update to regenerate the output, and review the diff.
 //
-// Time is in milliseconds from the beginning. Every Sentinel is polled once a
-// second and when the machine wants it, every node is asked for its role when the
-// machine wants it; an answer takes a millisecond. A to F are nodes.
+// Times are milliseconds from the start. Each Sentinel is polled once a second and on request, and
+// each node is probed on request. A reply takes one millisecond. A to F are nodes.
 //
 //	set release promoted|confirmed | set fence_timeout 5s | set require_quorum
-//	set demote_old_master | set lineage require | set alerts (are told, too)
-//	host db1 A                  a host name and what it resolves to
-//	T watch s1 s2 found s3      the Sentinels that are configured, and those named by them
-//	T s1 s2 names A epoch 1 ... and so they answer from now on; further words:
-//	      down, tilt, quorum 2, stage S (failover-state), replicas B C (that follow
-//	      A), still D (a replica, but says master), selected B (to be promoted),
-//	      peer s2 (another Sentinel; if none is named it knows all), stranger (it
-//	      knows nobody, and nobody knows it), id s1 (that it has from another)
-//	T s1 unaware | T s1 gone    knows no such master | every poll fails
+//	set demote_old_master | set lineage require | set alerts (also print alerts)
+//	host db1 A                  a host name and the node it resolves to
+//	T watch s1 s2 found s3      the configured Sentinels, then the discovered ones
+//	T s1 s2 names A epoch 1 ... what these Sentinels report from now on; options:
+//	      down, tilt, quorum 2, stage S (failover-state), replicas B C (replicas of
+//	      A), still D (a replica that reports master), selected B (to be promoted),
+//	      peer s2 (a known Sentinel; the default is all), stranger (knows no peer
+//	      and is known to none), id s1 (uses the id of another Sentinel)
+//	T s1 unaware | T s1 gone    does not monitor the master | every poll fails
 //	T A says master|replica|loading|locked|mute [run r1] [keys 5] [offset 7]
 //	      [replicas 2 [late 1]] [data y [of x until 90]] [acked 90] [info refused]
 //	T A refuses | T A hangs
 //	T s1 event +selected-slave B
-//	T doubt                     the data path has evidence against the View
-//	T order until U | T order over   an operator's fence
-//	T order alert until U            and the alert before it
-//	T rest                      time passes
-//	T stopped until U           this process stands still
-//	T history                   tells the failovers so far
+//	T doubt                     the data path reports evidence against the View
+//	T order until U | T order over   set or remove a manual fence
+//	T order alert until U            raise the alert that precedes it
+//	T rest                      let time pass
+//	T stopped until U           this process stalls
+//	T history                   print the failovers so far
 func TestScenarios(t *testing.T) {
 	suite.BasicOnly(t)
 	transcript.Play(t, func(t *testing.T, story string) string { return newScenario(t).play(story) })
@@ -52,35 +51,35 @@ func TestScenarios(t *testing.T) {
 
 const latency = time.Millisecond
 
-// scenario is the world around one machine.
+// scenario simulates the Sentinels and nodes around one state machine.
 type scenario struct {
 	t              *testing.T
 	opts           options
-	m              *stateMachine // made with the first line that has a time
+	m              *stateMachine // created at the first line that has a time
 	start          time.Time
 	now            time.Time
 	out            strings.Builder
 	sentinels      []*fakeSentinel
-	nodes          map[string]probeResult // by address: what they say; verdict unasked: nothing yet
+	nodes          map[string]probeResult // scripted reply, by address; statusUnprobed if there is none yet
 	hosts          map[string]netip.Addr
 	resolver       *addrResolver
-	probing        *probeResult    // the probe under way
-	demoting       *demotionResult // the demotion under way, and when it is done
+	probing        *probeResult    // the probe in flight
+	demoting       *demotionResult // the demotion in progress
 	demotionDoneAt time.Time
-	lastProbed     string // whom the last one asked
-	seq            uint64 // of the View last told
+	lastProbed     string // address of the last probe
+	seq            uint64 // Seq of the last printed View
 	logged         map[string]bool
-	printAlerts    bool // are told, too
-	alert          bool // the last one
-	short          bool // whether that is short
+	printAlerts    bool
+	alert          bool // last printed Alert.On
+	short          bool // last printed Alert.Short
 }
 
-// fakeSentinel is a Sentinel.
+// fakeSentinel is a simulated Sentinel.
 type fakeSentinel struct {
 	member
-	report     report // what it answers, zero before it is told
+	report     report // its reply to polls; zero until scripted
 	down       bool
-	nextPollAt time.Time // when it is polled
+	nextPollAt time.Time
 }
 
 func newScenario(t *testing.T) *scenario {
@@ -98,7 +97,7 @@ func newScenario(t *testing.T) *scenario {
 	return s
 }
 
-// nodeAddr is the address of A, B, ... or of a host name.
+// nodeAddr returns the address for a node letter or a host name.
 func (s *scenario) nodeAddr(word string) string {
 	if len(word) == 1 {
 		return fmt.Sprintf("10.0.0.%d:6379", word[0]-'A'+1)
@@ -106,7 +105,7 @@ func (s *scenario) nodeAddr(word string) string {
 	return s.resolver.resolveCached(word, "6379")
 }
 
-// abbreviate puts the letters back.
+// abbreviate replaces node addresses in text with their letters.
 func (s *scenario) abbreviate(text string) string {
 	for c := 'A'; c <= 'F'; c++ {
 		text = strings.ReplaceAll(text, s.nodeAddr(string(c)), string(c))
@@ -115,10 +114,10 @@ func (s *scenario) abbreviate(text string) string {
 }
 
 func (s *scenario) play(text string) string {
-	comment := "" // stands before the next command, and after what happens until then
+	comment := "" // printed just before the next command, after the output up to its time
 	for _, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 		if strings.HasPrefix(line, "    ") {
-			continue // what happened the last time
+			continue // expected output from the previous run
 		}
 		if line == "" || strings.HasPrefix(line, "#") {
 			comment += line + "\n"
@@ -144,7 +143,6 @@ func (s *scenario) play(text string) string {
 	return s.out.String() + comment
 }
 
-// runCommand takes one command.
 func (s *scenario) runCommand(words []string) {
 	switch {
 	case words[0] == "set":
@@ -180,7 +178,7 @@ func (s *scenario) runCommand(words []string) {
 	case words[0] == "history":
 		s.printHistory()
 	case words[0] == "rest":
-	case words[0] == "stopped": // this process, until ...
+	case words[0] == "stopped": // stopped until U
 		ms, _ := strconv.Atoi(words[2])
 		s.now, s.probing = s.start.Add(time.Duration(ms)*time.Millisecond), nil
 		for _, a := range s.sentinels {
@@ -209,7 +207,7 @@ func (s *scenario) setOption(words []string) {
 	case "alerts":
 		s.printAlerts = true
 	default:
-		s.t.Fatalf("set what? %q", words)
+		s.t.Fatalf("unknown option %q", words)
 	}
 }
 
@@ -222,11 +220,11 @@ func (s *scenario) sentinel(id string) *fakeSentinel {
 	return nil
 }
 
-// runSentinelCommand changes what Sentinels say, or lets one publish an event.
+// runSentinelCommand changes what Sentinels report, or makes them publish an event.
 func (s *scenario) runSentinelCommand(words []string) {
 	verb := slices.IndexFunc(words, func(w string) bool { return s.sentinel(w) == nil })
 	if verb < 0 {
-		s.t.Fatalf("what of %q?", words)
+		s.t.Fatalf("missing Sentinel command in %q", words)
 	}
 	for _, id := range words[:verb] {
 		a := s.sentinel(id)
@@ -241,7 +239,7 @@ func (s *scenario) runSentinelCommand(words []string) {
 		case "names":
 			a.down, a.report = false, s.parseReport(words[verb+1:])
 		default:
-			s.t.Fatalf("a Sentinel does not know how to %q", words[verb])
+			s.t.Fatalf("unknown Sentinel command %q", words[verb])
 		}
 		if a.nextPollAt.IsZero() {
 			a.nextPollAt = s.now
@@ -249,7 +247,7 @@ func (s *scenario) runSentinelCommand(words []string) {
 	}
 }
 
-// advanceTo lets time pass and everything happen that is due on the way.
+// advanceTo advances the clock to end and runs everything that is due on the way.
 func (s *scenario) advanceTo(end time.Time) {
 	for {
 		due := end
@@ -283,7 +281,7 @@ func (s *scenario) advanceTo(end time.Time) {
 	}
 }
 
-// runDueEvents is everything that is due now.
+// runDueEvents delivers the tick, polls, demotion result and probe result that are due now.
 func (s *scenario) runDueEvents() {
 	s.m.tick(s.now)
 	for _, a := range s.sentinels {
@@ -316,8 +314,8 @@ func (s *scenario) runDueEvents() {
 	}
 }
 
-// defaultPeers are the others whom a Sentinel knows if nothing else is said: all that
-// have been heard of but the strangers.
+// defaultPeers returns the peers of a Sentinel that has none scripted: all other active Sentinels
+// except those marked "stranger".
 func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
 	for _, a := range s.sentinels {
 		if a != with && !a.nextPollAt.IsZero() && (a.report.peers == nil || len(a.report.peers) > 0) {
@@ -327,7 +325,7 @@ func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
 	return peers
 }
 
-// applyOutputs does what the machine wants and tells what came of it.
+// applyOutputs starts the work that the state machine requests, and prints its output.
 func (s *scenario) applyOutputs() {
 	if s.m.takePollRequest() {
 		for _, a := range s.sentinels {
@@ -338,7 +336,7 @@ func (s *scenario) applyOutputs() {
 	}
 	addr, at := s.m.nextProbe()
 	if s.probing != nil && s.probing.addr != addr {
-		s.probing = nil // called off
+		s.probing = nil // cancelled
 	}
 	if addr != "" && s.probing == nil && !at.After(s.now) {
 		s.startProbe(addr)
@@ -367,7 +365,7 @@ func (s *scenario) applyOutputs() {
 	s.m.logQueue = nil
 }
 
-// startDemotion tells an old master what it is.
+// startDemotion simulates the demotion of an old master.
 func (s *scenario) startDemotion(d demotion) {
 	out := demotionResult{demotion: d}
 	switch p := s.nodes[d.oldMaster]; p.status {
@@ -386,7 +384,6 @@ func (s *scenario) startDemotion(d demotion) {
 	s.printf("tells %s to be a replica of %s", d.oldMaster, d.announcedMaster)
 }
 
-// startProbe starts a probe.
 func (s *scenario) startProbe(addr string) {
 	p := s.nodes[addr]
 	if p.status == statusUnprobed {

@@ -9,58 +9,57 @@ import (
 	"time"
 )
 
-// With SENTINEL FAILOVER alone, everything is lost that is written between the replica's last
-// acknowledgement and its promotion. A switchover prevents that: holdfast fences the master
-// itself, waits until its replicas have everything, and only then asks a Sentinel. The order of
-// the steps is essential; each is bounded and can be undone.
+// A plain SENTINEL FAILOVER loses everything written between the replica's last acknowledgement and
+// its promotion. A switchover prevents that: holdfast fences the master, waits until the replicas
+// have caught up, and only then asks a Sentinel to fail over. The order of the steps is essential.
+// Each step has a timeout and can be undone.
 
-// Time limits of the steps.
+// Timeouts and limits of the steps.
 const (
-	drainTimeout           = 2 * time.Second // for the answers in flight
-	catchUpReplicasTimeout = 2 * time.Second // for the replicas to receive everything
-	queryTimeout           = time.Second     // for one question to a node or a Sentinel
-	restoreTimeout         = 5 * time.Second // to restore a setting on a server
+	drainTimeout           = 2 * time.Second // for the replies in flight
+	catchUpReplicasTimeout = 2 * time.Second // for the replicas to reach the master's offset
+	queryTimeout           = time.Second     // for one request to a node or a Sentinel
+	restoreTimeout         = 5 * time.Second // for restoring a setting on a node
 	retryInterval          = 100 * time.Millisecond
-	maxSwitchoverLag       = 64 << 20 // bytes that a replica may lack before the fence
+	maxSwitchoverLag       = 64 << 20 // bytes by which a replica may trail the master before the fence
 )
 
-// Switchover is a planned failover. Drain and Say are called on the goroutine that
-// runs it.
+// Switchover describes a planned failover. Drain and Say are called on the goroutine that runs it.
 type Switchover struct {
-	Master       string // its name
-	To           string // address or announced name of the node that should become master; "": Sentinel chooses
-	DryRun       bool   // only check
-	FenceWriters bool   // also stop writers that do not use this holdfast
+	Master       string // master name
+	To           string // address or announced name of the node to promote; "" lets Sentinel choose
+	DryRun       bool   // run only the checks
+	FenceWriters bool   // also stop writers that bypass this holdfast
 	Timeout      time.Duration
-	// Drain returns when nothing is in flight to the fenced master, or with the reason why not
-	// when ctx ends.
+	// Drain waits until no command is in flight to the fenced master. If ctx is done first, it
+	// returns an error that says what remains.
 	Drain func(ctx context.Context) error
-	// Say is called with each step, as one line.
+	// Say receives one line of progress output for each step.
 	Say func(line string)
 }
 
-// switchover is a running Switchover.
+// switchover is the state of a running Switchover.
 type switchover struct {
 	Switchover
 	g             *Group
 	t             *Tracker
 	p             prober
 	startedAt     time.Time
-	oldView       *View              // the View that served
+	oldView       *View              // the serving View before the switchover
 	master        replicationState   // the old master
-	candidates    []replicationState // the replicas that Sentinel may choose
-	target        string             // the one that it should choose; "": any
-	ackedOffset   int64              // the offset that all heirs had before the failover
-	via           string             // the Sentinel that will start the failover
+	candidates    []replicationState // replicas that Sentinel may promote
+	target        string             // the candidate that it should promote; "" for any
+	ackedOffset   int64              // offset that all candidates had reached before the failover
+	via           string             // address of the Sentinel that will start the failover
 	undo          []func()           // called in reverse order
-	demotionSaved bool               // holdfast has demoted the old master, which wrote its configuration file
-	fencedAt      time.Time          // when commands began to wait
+	demotionSaved bool               // holdfast demoted the old master, which rewrote its configuration file
+	fencedAt      time.Time          // when the hold began
 }
 
-// Switchover runs a planned failover. It returns nil when another master is served or, with
-// DryRun, could be. After an error the old master continues to serve, unless a failover that
-// has begun decides otherwise. Changed settings on servers are restored before Switchover
-// returns, even if ctx has ended.
+// Switchover runs a planned failover. It returns nil once another master is served or, with DryRun,
+// once the checks pass. After an error the old master is served again, unless a failover that has
+// already begun replaces it. Settings changed on nodes are restored before Switchover returns, even
+// if ctx is done.
 func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	t := g.trackers[o.Master]
 	if t == nil {
@@ -85,8 +84,9 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	return s.run(ctx)
 }
 
-// BarSwitchovers refuses switchovers until allow is called, and fails if one is under way. Their fence
-// holds in this process only, so no successor may serve meanwhile.
+// BarSwitchovers blocks new switchovers until allow is called. It fails if one is in progress. A
+// switchover's fence applies only to this process, so a successor must not start serving during
+// one.
 func (g *Group) BarSwitchovers() (allow func(), err error) {
 	unlock := func(names []string) {
 		for _, name := range names {
@@ -102,14 +102,14 @@ func (g *Group) BarSwitchovers() (allow func(), err error) {
 	return func() { unlock(g.names) }, nil
 }
 
-// progressf reports a step, with the milliseconds since the beginning.
+// progressf reports a step, prefixed with the elapsed milliseconds.
 func (s *switchover) progressf(format string, args ...any) {
 	line := fmt.Sprintf("%6d ms  %s", time.Since(s.startedAt).Milliseconds(), fmt.Sprintf(format, args...))
 	s.t.log.Info().Msg("switchover: " + strings.TrimSpace(line))
 	s.Say(line)
 }
 
-// restoreSettings restores what was changed, in reverse order.
+// restoreSettings undoes all changes, in reverse order.
 func (s *switchover) restoreSettings() {
 	for _, undo := range slices.Backward(s.undo) {
 		undo()
@@ -117,7 +117,7 @@ func (s *switchover) restoreSettings() {
 	s.undo = nil
 }
 
-// run performs the steps after the checks.
+// run performs the steps that follow the checks.
 func (s *switchover) run(ctx context.Context) error {
 	if s.target != "" {
 		if err := s.preferTarget(ctx); err != nil {
@@ -157,8 +157,8 @@ func (s *switchover) run(ctx context.Context) error {
 	return nil
 }
 
-// drain waits for the answers in flight. Anything written afterwards without this holdfast
-// would be at risk until the promotion.
+// drain waits for the replies in flight. From then until the promotion, writes that bypass this
+// holdfast can be lost.
 func (s *switchover) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -169,8 +169,8 @@ func (s *switchover) drain(ctx context.Context) error {
 	return nil
 }
 
-// awaitOffsets waits until every replica that Sentinel may choose has everything that the
-// master had at the end of the drain.
+// awaitOffsets waits until every candidate has reached the offset that the master had after the
+// drain.
 func (s *switchover) awaitOffsets(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpReplicasTimeout)
 	defer cancel()
@@ -200,7 +200,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 	return nil
 }
 
-// awaitNewMaster waits until another master is served, for at most the time of the fence.
+// awaitNewMaster waits until another master is served, for at most the fence timeout.
 func (s *switchover) awaitNewMaster(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.t.machine.opts.fenceTimeout)
 	defer cancel()

@@ -12,14 +12,14 @@ import (
 	"holdfast/node"
 )
 
-// replicationState is a node's replication state.
+// replicationState is a node's role and replication offset.
 type replicationState struct {
 	addr, role, runID string
 	offset            int64
 	linkUp            bool
 }
 
-// queryReplication asks a node for it on a new connection.
+// queryReplication queries a node's replication state on a new connection.
 func (p prober) queryReplication(ctx context.Context, addr string) (replicationState, error) {
 	info := make(map[string]string)
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
@@ -49,18 +49,18 @@ func (g *Group) sendToSentinel(ctx context.Context, addr string, args ...string)
 	})
 }
 
-// sentinels returns those that count for this master: all but those of another group.
+// sentinels returns the stats of all watched Sentinels except those of another group.
 func (s *switchover) sentinels() []SentinelStats {
 	var all []SentinelStats
-	for _, w := range *s.g.watchers.Load() { // not Stats, which may leave out s.via for another address of the same Sentinel
+	for _, w := range *s.g.watchers.Load() { // Stats might list s.via under another address of the same Sentinel
 		all = append(all, w.stats())
 	}
 	foreign := s.t.snapshot.Load().foreign
 	return slices.DeleteFunc(all, func(stats SentinelStats) bool { return foreign[stats.Address] })
 }
 
-// check returns why a switchover cannot begin, and determines the nodes and the Sentinel that
-// take part.
+// check returns an error if the switchover cannot begin. It also determines the nodes and the
+// Sentinel that take part.
 func (s *switchover) check(ctx context.Context) error {
 	v := s.t.View()
 	switch {
@@ -80,8 +80,8 @@ func (s *switchover) check(ctx context.Context) error {
 	return s.checkNodes(ctx)
 }
 
-// checkSentinels requires that a majority answers, that all agree with the View, that none
-// leads a failover, and that one of them has a quorum and can be told.
+// checkSentinels checks that a quorum of Sentinels is reachable, that all agree with the View, that
+// none is leading a failover, and that one can run the failover and passes CKQUORUM.
 func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error {
 	if st.SightedSentinels < st.NeededSentinels {
 		return fmt.Errorf("%d of %d Sentinels answer and %d are needed", st.SightedSentinels, st.KnownSentinels, st.NeededSentinels)
@@ -111,8 +111,8 @@ func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error 
 	return nil
 }
 
-// checkNodes requires that the master proves its role now, and that each replica that Sentinel
-// may choose answers, is linked to the master and not far behind.
+// checkNodes checks that the master reports role:master, and that every replica that Sentinel may
+// promote replies, is linked to the master and is not far behind.
 func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	if s.master, err = s.p.queryReplication(ctx, s.oldView.Master); err != nil {
 		return err
@@ -152,13 +152,12 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	return nil
 }
 
-// sentinelRefreshTimeout is how long a Sentinel may take to update what it knows about a replica: it asks
-// every ten seconds.
+// sentinelRefreshTimeout is how long to wait for a Sentinel to refresh its information about a
+// replica, which it does every ten seconds.
 const sentinelRefreshTimeout = 12 * time.Second
 
-// awaitRolesRefreshed waits until every Sentinel knows that the replicas are replicas. One that was
-// recently master, and is still considered to be, could be demoted between its promotion and
-// the announcement.
+// awaitRolesRefreshed waits until no Sentinel records a candidate as a master. A Sentinel with such
+// a stale role could demote the candidate between its promotion and the announcement.
 func (s *switchover) awaitRolesRefreshed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, sentinelRefreshTimeout)
 	defer cancel()
@@ -177,8 +176,8 @@ func (s *switchover) awaitRolesRefreshed(ctx context.Context) error {
 	}
 }
 
-// findStaleRole returns a Sentinel that considers one of the possible heirs to be a master, and that
-// replica.
+// findStaleRole returns a Sentinel that still records a candidate as a master, and that candidate.
+// Both results are "" if there is none.
 func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
 	for _, stats := range s.sentinels() {
 		for _, r := range stats.Masters {

@@ -11,21 +11,21 @@ import (
 	"holdfast/node"
 )
 
-// Sentinel decides which replica is promoted: the one with the lowest replica-priority, which
-// it asks for every ten seconds. So the wanted replica gets the lowest priority before the
-// switchover, and its previous one afterwards.
+// Sentinel promotes the replica with the lowest replica-priority, which it reads every ten seconds.
+// The target replica is therefore given the lowest priority for the switchover, and its original
+// priority is restored afterwards.
 const (
-	targetPriority  = 1 // 0 means never to be promoted
+	targetPriority  = 1 // 0 would mean "never promote"
 	prioritySetting = "replica-priority"
 )
 
-// matchesAddr reports whether name means the node at addr: it is host:port, or the host alone.
+// matchesAddr reports whether name, a host:port or just a host, refers to addr.
 func matchesAddr(addr, name string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	return strings.EqualFold(addr, name) || strings.EqualFold(host, strings.Trim(name, "[]"))
 }
 
-// checkTarget finds the requested replica among those that can take over.
+// checkTarget finds the requested replica among the candidates and checks that it can be preferred.
 func (s *switchover) checkTarget() error {
 	if s.To == "" {
 		return nil
@@ -49,7 +49,8 @@ func (s *switchover) checkTarget() error {
 	return nil
 }
 
-// lowestOtherPriority returns the lowest priority of the other replicas, and which one has it.
+// lowestOtherPriority returns the lowest nonzero priority among the other replicas, and the replica
+// that has it.
 func (s *switchover) lowestOtherPriority() (lowest int, replicaAddr string) {
 	lowest = defaultPriority + 1
 	for _, r := range s.oldView.Replicas() {
@@ -60,7 +61,7 @@ func (s *switchover) lowestOtherPriority() (lowest int, replicaAddr string) {
 	return lowest, replicaAddr
 }
 
-// preferTarget makes Sentinel choose the heir, before any command has to wait.
+// preferTarget makes Sentinel prefer the target. It runs before any command is held.
 func (s *switchover) preferTarget(ctx context.Context) error {
 	original, err := s.configGet(ctx, s.target, prioritySetting)
 	if err != nil {
@@ -84,7 +85,8 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 	return nil
 }
 
-// priorityAtSentinel returns the heir's priority as known to the Sentinel that will choose.
+// priorityAtSentinel returns the target's priority as known to the Sentinel that will run the
+// failover.
 func (s *switchover) priorityAtSentinel() int {
 	for _, stats := range s.sentinels() {
 		for _, r := range stats.Masters {
@@ -105,14 +107,15 @@ func (s *switchover) setTargetPriority(ctx context.Context, value string) error 
 	})
 }
 
-// restorePriority restores the heir's priority, unless somebody has set another one. When
-// Sentinel promotes a replica it makes it write its configuration file, so that is written again.
+// restorePriority restores the target's priority, unless it has been changed by someone else. A
+// promotion by Sentinel saves the temporary priority in the node's configuration file, so the file
+// is rewritten too.
 func (s *switchover) restorePriority(original string) {
 	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
 	defer cancel()
 	for {
 		current, err := s.configGet(ctx, s.target, prioritySetting)
-		if err == nil && current != strconv.Itoa(targetPriority) && current != original { // was: only the reply to an attempt may be lost
+		if err == nil && current != strconv.Itoa(targetPriority) && current != original { // it is already restored if only the reply to an earlier attempt was lost
 			s.reportNotRestored(s.target, prioritySetting, current)
 			return
 		}

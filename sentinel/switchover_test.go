@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// addReplica gives the master a replica, of which all Sentinels report these fields.
+// addReplica gives the master a replica, for which all Sentinels report the given fields.
 func (s *mockCluster) addReplica(t *testing.T, fields map[string]string) (addr string) {
 	n := redistest.NewScriptedNode(t)
 	n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", s.master.Addr() })
@@ -29,14 +29,15 @@ func listReplica(s *redistest.ScriptedSentinel, addr string, fields map[string]s
 	})
 }
 
-// newTestSwitchover returns a switchover that has not begun, once the reports of all Sentinels are processed.
+// newTestSwitchover waits until the reports of all Sentinels are processed, and returns a
+// switchover that has not started.
 func newTestSwitchover(t *testing.T, s *mockCluster, master string) *switchover {
 	conf, fo := fastConfig(s, len(s.sentinels))
 	conf.Timeout = config.Duration(testTimeout)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitSubscribed(len(s.sentinels))
 	for _, one := range s.sentinels {
-		eventually(t, "each is polled again", func() bool { return f.sentinelStats(one.Addr()).Polls > 2 })
+		eventually(t, "each Sentinel is polled again", func() bool { return f.sentinelStats(one.Addr()).Polls > 2 })
 	}
 	f.awaitServing(master)
 	return &switchover{
@@ -45,7 +46,7 @@ func newTestSwitchover(t *testing.T, s *mockCluster, master string) *switchover 
 	}
 }
 
-// A Sentinel of another group prevents no switchover, and has no part in it.
+// A Sentinel of another group neither prevents a switchover nor takes part in it.
 func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 	for _, claim := range []string{"another master", "the replica is a master", "the same"} {
 		t.Run(claim, func(t *testing.T) {
@@ -57,7 +58,7 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 				state.Addr = "127.0.0.1:1"
 			case "the replica is a master":
 				state.Replicas = []redistest.PeerState{{Addr: replica, Fields: map[string]string{"role-reported": "master"}}}
-			case "the same": // and no other could be told
+			case "the same": // TILT leaves the foreign Sentinel as the only one able to run a failover
 				for _, one := range st.sentinels {
 					one.Change(func(st *redistest.SentinelState) { st.Tilt = true })
 				}
@@ -66,7 +67,7 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 			st.sentinels = append(st.sentinels, foreign)
 			s := newTestSwitchover(t, st, st.master.Addr())
 			foreign.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"] = state })
-			eventually(t, "it is known as a stranger", func() bool {
+			eventually(t, "the Sentinel is reported as foreign", func() bool {
 				stats := s.g.Stats()
 				for _, one := range stats.Sentinels {
 					if !one.Masters[0].Known {
@@ -77,16 +78,16 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 			})
 			s.DryRun = true
 			if err := s.check(t.Context()); (err != nil) != (claim == "the same") || s.via == foreign.Addr() {
-				t.Errorf("%v; %q is to be told, the stranger is %s", err, s.via, foreign.Addr())
+				t.Errorf("check = %v and chose Sentinel %q; the foreign Sentinel is %s", err, s.via, foreign.Addr())
 			}
 			if got := s.agreedMaster(); got != st.master.Addr() {
-				t.Errorf("agreed on %q", got)
+				t.Errorf("agreedMaster = %q, want the group's master", got)
 			}
 		})
 	}
 }
 
-// A Sentinel that takes the replica for a master could undo its promotion.
+// A Sentinel that still records the replica as a master could revert its promotion.
 func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
 	st := newMockCluster(t, 3)
 	replica, late := st.addReplica(t, nil), st.sentinels[2]
@@ -94,14 +95,14 @@ func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
 	s := newTestSwitchover(t, st, st.master.Addr())
 	s.candidates, s.DryRun = []replicationState{{addr: replica}}, true
 	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), late.Addr()+" still considers "+replica) {
-		t.Errorf("a dry run: %v", err)
+		t.Errorf("dry run returned %v, want an error about the stale role", err)
 	}
 	s.DryRun, s.Say = false, func(string) { listReplica(late, replica, nil) }
 	if err := s.awaitRolesRefreshed(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if by, _ := s.findStaleRole(); by != "" {
-		t.Errorf("%s was not waited for", by)
+		t.Errorf("Sentinel %s still has a stale role", by)
 	}
 }
 
@@ -115,7 +116,8 @@ func TestDryRunWithAllPrioritiesZero(t *testing.T) {
 	}
 }
 
-// startRealNodes returns a real master and its replica, under a scripted Sentinel that does nothing to them.
+// startRealNodes starts a real master and replica, and a scripted Sentinel that never reconfigures
+// them.
 func startRealNodes(t *testing.T) (st *mockCluster, master, replica *redistest.Node) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -138,7 +140,8 @@ func mustDo(t *testing.T, n *redistest.Node, words ...any) string {
 	return fmt.Sprint(reply)
 }
 
-// One holdfast fences writers and ends, each between any two steps of another that does the same.
+// Two switchovers fence writers on the same master. The test tries every interleaving of the first
+// one's fence and restore with the steps of the second.
 func TestConcurrentWriterFences(t *testing.T) {
 	st, master, _ := startRealNodes(t)
 	fresh := newTestSwitchover(t, st, master.Addr)
@@ -153,7 +156,7 @@ func TestConcurrentWriterFences(t *testing.T) {
 				}
 				if step == ends {
 					if fenced && mustDo(t, master, "CONFIG", "GET", minReplicasSetting) == before {
-						t.Errorf("steps %d to %d: the other has lifted the fence", begins, ends)
+						t.Errorf("steps %d to %d: the second switchover lifted the first one's fence", begins, ends)
 					}
 					one.restoreSettings()
 					fenced = false
@@ -162,13 +165,13 @@ func TestConcurrentWriterFences(t *testing.T) {
 			}
 			other.beforeEachDial(next)
 			if other.fenceWriters(t.Context()) == nil && fenced {
-				t.Errorf("steps %d to %d: both continue", begins, ends)
+				t.Errorf("steps %d to %d: both switchovers acquired the fence", begins, ends)
 			}
 			for other.restoreSettings(); step < steps; {
 				next()
 			}
 			if got := mustDo(t, master, "CONFIG", "GET", minReplicasSetting); got != before {
-				t.Errorf("steps %d to %d: left behind %s", begins, ends, got)
+				t.Errorf("steps %d to %d: setting = %s, want the original value", begins, ends, got)
 			}
 		}
 	}
@@ -176,7 +179,7 @@ func TestConcurrentWriterFences(t *testing.T) {
 
 func (s *switchover) beforeEachDial(do func()) {
 	dial := s.p.nodes.Dial
-	var mu sync.Mutex // a slow dial is joined by another
+	var mu sync.Mutex // a slow dial triggers a second, concurrent one
 	s.p.nodes.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -185,7 +188,8 @@ func (s *switchover) beforeEachDial(do func()) {
 	}
 }
 
-// What an operator sets just before the fence, or while a replica is preferred, stays.
+// A switchover preserves settings that an operator changes just before the fence or while a replica
+// is preferred.
 func TestSwitchoverKeepsAnOperatorsSettings(t *testing.T) {
 	st, master, replica := startRealNodes(t)
 	listReplica(st.sentinels[0], replica.Addr, map[string]string{"slave-priority": "1"})
@@ -212,12 +216,13 @@ func TestSwitchoverKeepsAnOperatorsSettings(t *testing.T) {
 	}
 }
 
-// Sentinel promotes a replica that was not waited for, and that lacks writes.
+// The old master is not demoted if Sentinel promotes a replica that the switchover did not wait for
+// and that lacks writes.
 func TestSwitchoverDoesNotDemoteBelowItsOffset(t *testing.T) {
 	st, master, replica := startRealNodes(t)
 	s := newTestSwitchover(t, st, master.Addr)
 	mustDo(t, master, "SET", "both", "have it")
-	eventually(t, "it is replicated", func() bool { return mustDo(t, replica, "DBSIZE") != "0" })
+	eventually(t, "the key is replicated", func() bool { return mustDo(t, replica, "DBSIZE") != "0" })
 	mustDo(t, replica, "REPLICAOF", "NO", "ONE")
 	mustDo(t, master, "SET", "one", "has it")
 	s.master = replicationState{addr: master.Addr, runID: s.oldView.RunID}

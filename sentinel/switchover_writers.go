@@ -12,15 +12,16 @@ import (
 	"holdfast/node"
 )
 
-// minReplicasSetting is the setting that stops writers: a master with fewer connected replicas refuses
-// writes with NOREPLICAS. Everything else continues, so Sentinel notices nothing. (CLIENT PAUSE
-// would also stop Sentinel's own PUBLISH.)
+// minReplicasSetting is the setting used to stop writers: a master with fewer connected replicas
+// refuses writes with NOREPLICAS. Other commands still work, so Sentinel notices nothing. CLIENT
+// PAUSE would also block Sentinel's own PUBLISH.
 const minReplicasSetting = "min-replicas-to-write"
 
-// The value is a random number from minFenceValue on, which no operator would use. Redis cannot set
-// it conditionally, so it serves as a test-and-set lock: the switchover that has replaced the
-// operator's value owns the fence, whatever its number becomes, and alone lifts it. One that has
-// replaced a fence must not write that back, because its owner may have ended by then.
+// minFenceValue is the lowest value that counts as a fence. A fence is a random number of at least
+// this size, which no operator would configure. Redis cannot set the value conditionally, so it is
+// used as a test-and-set lock. The switchover that replaced the operator's value owns the fence,
+// even if the number later changes, and only the owner lifts it. A switchover that replaced another
+// fence must not write that fence back, because its owner may have finished by then.
 const minFenceValue = 1 << 20
 
 func isFenceValue(value string) bool {
@@ -28,7 +29,7 @@ func isFenceValue(value string) bool {
 	return n >= minFenceValue
 }
 
-// fenceWriters makes the old master itself refuse writes until the setting is restored.
+// fenceWriters makes the old master refuse writes from all clients until the setting is restored.
 func (s *switchover) fenceWriters(ctx context.Context) error {
 	if lag, err := s.configGet(ctx, s.oldView.Master, "min-replicas-max-lag"); err != nil || lag == "0" {
 		return fmt.Errorf("writers cannot be fenced: %s is off, min-replicas-max-lag is %q %v", minReplicasSetting, lag, err)
@@ -42,10 +43,10 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	}
 	s.progressf("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, minReplicasSetting, original)
 	ours := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
-	owns := func(current string) bool { return current == ours } // all that is known if the reply is lost
+	owns := func(current string) bool { return current == ours } // the only possible check if the reply is lost
 	s.undo = append(s.undo, func() { s.restoreMinReplicas(owns, original) })
-	// The same transaction returns the previous value, because another holdfast may have set
-	// its fence since.
+	// Read the previous value in the same transaction, because another holdfast may have set its
+	// fence in the meantime.
 	replaced, err := s.swapMinReplicas(ctx, ours)
 	if err != nil {
 		return err
@@ -64,7 +65,8 @@ func (s *switchover) otherFenceError(value string) error {
 		"if there is none, put back by hand what its output said, by CONFIG SET", s.oldView.Master, minReplicasSetting, value)
 }
 
-// swapMinReplicas sets the fence to value and returns the previous value, in one transaction.
+// swapMinReplicas sets minReplicasSetting to value and returns the previous value, in one
+// transaction.
 func (s *switchover) swapMinReplicas(ctx context.Context, value string) (original string, err error) {
 	err = s.withConn(ctx, s.oldView.Master, func(c *node.Conn) error {
 		replies, err := c.Transact([]string{"CONFIG", "GET", minReplicasSetting}, []string{"CONFIG", "SET", minReplicasSetting, value})
@@ -93,7 +95,7 @@ func (s *switchover) configGet(ctx context.Context, addr, name string) (value st
 	return value, err
 }
 
-// withConn holds a conversation with a node.
+// withConn is like prober.withConn, but adds the address to errors.
 func (s *switchover) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {
 	if err := s.p.withConn(ctx, addr, do); err != nil {
 		return fmt.Errorf("%s: %w", addr, err)
@@ -101,9 +103,9 @@ func (s *switchover) withConn(ctx context.Context, addr string, do func(*node.Co
 	return nil
 }
 
-// restoreMinReplicas restores the previous value, if the fence is still this switchover's. It tries
-// for a while, even if ctx has ended. A demotion, by Sentinel or by holdfast, writes the fence
-// to the node's configuration file, so that is written again.
+// restoreMinReplicas restores the original value if this switchover still owns the fence. It
+// retries for restoreTimeout, even if the switchover was cancelled. A demotion by Sentinel or
+// holdfast saves the fence in the node's configuration file, so the file is rewritten too.
 func (s *switchover) restoreMinReplicas(owns func(current string) bool, original string) {
 	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
 	defer cancel()
@@ -117,7 +119,7 @@ func (s *switchover) restoreMinReplicas(owns func(current string) bool, original
 			return
 		}
 		if err == nil {
-			// If only the reply is lost, the next attempt may find the fence of a new owner.
+			// If only the reply is lost, the next attempt may find a new owner's fence.
 			owns = func(later string) bool { return later == current }
 			_, err = s.swapMinReplicas(ctx, original)
 		}
@@ -139,7 +141,8 @@ func (s *switchover) reportNotRestored(addr, name, value string) {
 	s.progressf("%s is %s on %s, but was not set by this switchover, which does not change it", name, value, addr)
 }
 
-// rewriteConfig makes a node write its configuration file. Without a file, nothing needs to be corrected.
+// rewriteConfig sends CONFIG REWRITE to a node. It is not an error if the node has no configuration
+// file.
 func (s *switchover) rewriteConfig(ctx context.Context, addr string) {
 	err := s.p.withConn(ctx, addr, func(c *node.Conn) error {
 		_, err := c.Ask("CONFIG", "REWRITE")
@@ -150,8 +153,9 @@ func (s *switchover) rewriteConfig(ctx context.Context, addr string) {
 	}
 }
 
-// demote makes the old master a replica before its setting is restored: otherwise it would
-// accept writes that will be lost. If the Sentinels do not agree in time, they will demote it.
+// demote makes the old master a replica before its setting is restored, because it would otherwise
+// accept writes that will be lost. If the Sentinels do not agree in time, the demotion is left to
+// them.
 func (s *switchover) demote(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
@@ -178,8 +182,9 @@ func (s *switchover) demote(ctx context.Context) {
 	}
 }
 
-// agreedMaster returns the new master as the Sentinels announce it, once all that answer agree and
-// the failover is also over for its leader (see machine.demotion).
+// agreedMaster returns the new master as the Sentinels announce it. It returns "" until all
+// connected Sentinels agree and the leader has finished the failover (see
+// stateMachine.nextDemotion).
 func (s *switchover) agreedMaster() (announced string) {
 	v := s.t.View()
 	for _, stats := range s.sentinels() {

@@ -13,31 +13,31 @@ import (
 	"holdfast/loglimit"
 )
 
-// Tracker knows who is master for one name. Its goroutine alone runs the machine and its timer,
-// has at most one probe in flight, and publishes the Views.
+// Tracker tracks which node is master for one master name. A single goroutine runs the state
+// machine and its timer, keeps at most one probe in flight, and publishes the Views.
 type Tracker struct {
 	name   string
 	log    zerolog.Logger
-	probe  func(ctx context.Context, addr string) probeResult   // takes a bounded time
-	demote func(ctx context.Context, d demotion) demotionResult // takes a bounded time
+	probe  func(ctx context.Context, addr string) probeResult   // returns within a bounded time
+	demote func(ctx context.Context, d demotion) demotionResult // returns within a bounded time
 	poll   func()                                               // polls all Sentinels; does not block
 
-	hasPendingEvents func() bool   // reports whether a Sentinel has sent something that run has not processed
-	catchUpTimeouts  atomic.Uint64 // times that CatchUp waited for that in vain
-	skipCatchUpUntil atomic.Int64  // until then CatchUp does not wait, in Unix nanoseconds
+	hasPendingEvents func() bool // reports whether a Sentinel has sent data that run has not processed
+	catchUpTimeouts  atomic.Uint64
+	skipCatchUpUntil atomic.Int64 // CatchUp does not wait before this time, in Unix nanoseconds
 
-	prober       prober     // for switchovers; ask and tell use it, too
-	switchoverMu sync.Mutex // held during a switchover
+	prober       prober     // for switchovers; probe and demote use it too
+	switchoverMu sync.Mutex // locked during a switchover
 
 	machine         *stateMachine
 	reports         chan report
 	events          chan event
-	barrier         chan struct{} // received by run when everything before is processed
+	barrier         chan struct{} // run receives from it only after it has processed all earlier inputs
 	memberUpdates   chan []member
 	missedPolls     chan missedPoll
 	probeResults    chan probeResult
 	doubts          chan doubtReport
-	probeRequests   chan struct{} // requests for a new probe
+	probeRequests   chan struct{}
 	manualFences    chan manualFence
 	done            chan struct{} // closed when run has returned
 	probing         activeProbe
@@ -51,7 +51,7 @@ type Tracker struct {
 	streams         streamHistory
 }
 
-// doubtReport is evidence from the data path against the View with this number.
+// doubtReport is evidence from the data path against the View numbered seq.
 type doubtReport struct {
 	seq    uint64
 	reason string
@@ -65,14 +65,14 @@ type missedPoll struct {
 
 // activeProbe is the probe in flight.
 type activeProbe struct {
-	addr   string // "": none
+	addr   string // "" if there is none
 	cancel context.CancelFunc
 }
 
 // activeDemotion is the demotion in progress.
 type activeDemotion struct {
 	demotion
-	cancel context.CancelFunc // nil: none
+	cancel context.CancelFunc // nil if there is none
 }
 
 func newTracker(name string, r options, probe func(context.Context, string) probeResult, demote func(context.Context, demotion) demotionResult, poll func(), log zerolog.Logger) *Tracker {
@@ -85,11 +85,11 @@ func newTracker(name string, r options, probe func(context.Context, string) prob
 		barrier:       make(chan struct{}),
 		memberUpdates: make(chan []member),
 		missedPolls:   make(chan missedPoll),
-		probeResults:  make(chan probeResult, 1), // so that the one in flight can always be delivered
+		probeResults:  make(chan probeResult, 1), // buffered, so that the probe in flight never blocks
 		doubts:        make(chan doubtReport, 1),
 		probeRequests: make(chan struct{}, 1),
 
-		demotionResults: make(chan demotionResult, 1), // the same
+		demotionResults: make(chan demotionResult, 1), // buffered for the same reason
 		manualFences:    make(chan manualFence),
 		done:            make(chan struct{}),
 	}
@@ -102,42 +102,42 @@ func newTracker(name string, r options, probe func(context.Context, string) prob
 	return t
 }
 
-// Name returns the master's name at the Sentinels.
+// Name returns the name under which the Sentinels monitor the master.
 func (t *Tracker) Name() string { return t.name }
 
 // View returns the current View. It is never nil and costs an atomic load.
 func (t *Tracker) View() *View { return t.current.Load() }
 
-// Reason returns the reason for the present state; View.Reason is the one with which it began.
+// Reason returns the reason for the current state. View.Reason is the one the View began with.
 func (t *Tracker) Reason() string { return cmp.Or(t.snapshot.Load().Reason, t.View().Reason) }
 
-// DownAfter returns how long the Sentinels need to notice that the master has died.
+// DownAfter returns how long the Sentinels take to notice that the master is down.
 func (t *Tracker) DownAfter() time.Duration { return t.snapshot.Load().DownAfter }
 
-// Doubt reports evidence from the data path against a View: its master refused a connection,
-// closed one, or denied its role. The master is then probed at once; if it proves its role,
-// nothing changes. Doubt never blocks, and concurrent calls cause a single probe. It has no
-// effect on a superseded View.
+// Doubt reports evidence from the data path against v: its master refused a connection, closed one,
+// or replied as a replica. The master is then probed immediately, and nothing changes if the probe
+// verifies its role. Doubt never blocks, and concurrent calls cause a single probe. It has no
+// effect if v is superseded.
 func (t *Tracker) Doubt(v *View, reason string) {
 	if t.View() != v {
 		return
 	}
 	select {
 	case t.doubts <- doubtReport{v.Seq, reason}:
-	default: // another call is waiting, and one probe is enough for both
+	default: // a report is already queued, and one probe covers both
 	}
 }
 
-// Affirmed reports whether the master of the View, asked after this moment, has confirmed its
-// role and is still the same process.
+// Affirmed reports whether v is current and a probe that started after the given time has verified
+// that its master is the same process and still has the role.
 func (t *Tracker) Affirmed(v *View, after time.Time) bool {
 	s := t.snapshot.Load()
 	return t.View() == v && s.View.Seq == v.Seq && s.Affirmed.After(after)
 }
 
-// take, hear, enlist and miss hand an input to the tracker's goroutine. They wait until it
-// receives the input, which takes microseconds, or until ctx ends. When hear returns, the View
-// reflects the event.
+// sendReport, sendEvent, sendMembers and sendMissedPoll pass an input to the tracker's goroutine.
+// They block until it is received, which takes microseconds, or until ctx is done. When sendEvent
+// returns, the View reflects the event.
 
 func (t *Tracker) sendReport(ctx context.Context, r report) {
 	select {
@@ -172,7 +172,7 @@ func (t *Tracker) sendMissedPoll(ctx context.Context, via string, startedAt time
 	}
 }
 
-// run is the tracker's goroutine. It ends with ctx, after the last probe.
+// run is the tracker's goroutine. It returns when ctx is done and the last probe has finished.
 func (t *Tracker) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -216,12 +216,13 @@ func (t *Tracker) run(ctx context.Context) {
 	}
 }
 
-// applyOutputs does what the machine wants now, and sets the timer for what it wants later.
+// applyOutputs publishes the state machine's outputs, starts the work that is due, and sets the
+// timer for the rest.
 func (t *Tracker) applyOutputs(ctx context.Context, timer *time.Timer) {
 	t.streams.update(t.machine)
-	t.snapshot.Store(t.machine.stats()) // first, so that the new View is already counted when it is published
+	t.snapshot.Store(t.machine.stats()) // first, so that the stats include the new View by the time it is published
 	t.publish()
-	t.publishReply() // after the View that follows from it
+	t.publishReply() // after the View that results from the reply
 	t.publishAlert()
 	if t.machine.takePollRequest() {
 		t.poll()
@@ -236,7 +237,7 @@ func (t *Tracker) applyOutputs(ctx context.Context, timer *time.Timer) {
 	case t.probing.addr == "" && addr != "" && (wake.IsZero() || at.Before(wake)):
 		wake = at
 	case t.probing.addr != "" && t.probing.addr != addr:
-		t.probing.cancel() // another node will be probed as soon as this probe has returned
+		t.probing.cancel() // the other node is probed as soon as this probe returns
 	}
 	if wake.IsZero() {
 		timer.Stop()
@@ -245,14 +246,14 @@ func (t *Tracker) applyOutputs(ctx context.Context, timer *time.Timer) {
 	}
 }
 
-// startProbe starts a probe. None may be in flight.
+// startProbe starts a probe. No other probe may be in flight.
 func (t *Tracker) startProbe(ctx context.Context, addr string) {
 	ctx, cancel := context.WithCancel(ctx)
 	t.probing = activeProbe{addr: addr, cancel: cancel}
 	go t.runProbe(ctx, addr, t.machine.restartBaseline(addr))
 }
 
-// updateDemotion starts the demotion of an old master, or cancels one.
+// updateDemotion starts a demotion that is due, or cancels one that is no longer wanted.
 func (t *Tracker) updateDemotion(ctx context.Context) {
 	d, at := t.machine.nextDemotion()
 	switch {
@@ -265,19 +266,19 @@ func (t *Tracker) updateDemotion(ctx context.Context) {
 	}
 }
 
-// runDemotion is the goroutine of one demotion. It ends with the node's answer, its time limit or
-// ctx.
+// runDemotion is the goroutine of one demotion. It returns when the node replies, the timeout
+// expires or ctx is done.
 func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResults <- t.demote(ctx, d) }
 
-// runProbe is the goroutine of one probe. It ends with the node's answer, its time limit or
-// ctx.
+// runProbe is the goroutine of one probe. It returns when the node replies, the timeout expires or
+// ctx is done.
 func (t *Tracker) runProbe(ctx context.Context, addr string, e restartBaseline) {
 	p := t.probe(ctx, addr)
 	if p.status == statusMaster && p.runID != e.runID && p.runID != "" && e.runID != "" {
 		p.restart = t.prober.queryAfterRestart(ctx, addr, e.replicas)
 	}
 	if ctx.Err() != nil {
-		p = probeResult{} // cancelled: the result is void
+		p = probeResult{} // discard the result of a cancelled probe
 	}
 	t.probeResults <- p
 }
@@ -289,7 +290,7 @@ func (q *activeProbe) reset() {
 	*q = activeProbe{}
 }
 
-// cancelAndWait cancels the probe and the demotion in progress, and waits for them.
+// cancelAndWait cancels the probe and the demotion in progress, and waits for both.
 func (t *Tracker) cancelAndWait() {
 	if t.demoting.cancel != nil {
 		t.demoting.cancel()
@@ -302,7 +303,7 @@ func (t *Tracker) cancelAndWait() {
 	}
 }
 
-// publish makes the machine's View the current one, if it is new.
+// publish makes the state machine's View the current one, if it is new.
 func (t *Tracker) publish() {
 	old := t.current.Load()
 	if t.machine.view.Seq == old.Seq {
@@ -313,15 +314,14 @@ func (t *Tracker) publish() {
 	if t.machine.opts.lineage == config.LineageRequire {
 		v.verifier = t
 	}
-	// The time of publication, not that of the decision: on a busy machine there can be
-	// milliseconds between them, in which the old View still applies.
+	// Use the time of publication, not of the decision. On a busy host they can be milliseconds
+	// apart, and the old View still applies in between.
 	v.Since = time.Now()
 	t.current.Store(&v)
-	close(old.superseded) // goroutines that this wakes find the new View
+	close(old.superseded) // after the store, so that woken goroutines load the new View
 	t.logViewChange(old, &v)
 }
 
-// logViewChange logs a change of the View.
 func (t *Tracker) logViewChange(from, to *View) {
 	e := t.log.Info()
 	if to.State == Fenced || to.State == Doubt {
@@ -342,7 +342,8 @@ func (t *Tracker) logViewChange(from, to *View) {
 	e.Msg("master " + to.State.String())
 }
 
-// failoverLogFields returns the milliseconds from the beginning of a failover to each of its steps.
+// failoverLogFields returns the log fields of a failover, including the milliseconds from its start
+// to each step.
 func failoverLogFields(f Failover) *zerolog.Event {
 	d := zerolog.Dict().Uint64("number", f.Number).Str("from", f.From).Str("to", f.To).Str("reason", f.Why).Str("why", f.Why)
 	for _, step := range f.Steps() {
@@ -351,7 +352,7 @@ func failoverLogFields(f Failover) *zerolog.Event {
 	return d
 }
 
-// flushLogs logs the machine's notes.
+// flushLogs logs the messages that the state machine has queued.
 func (t *Tracker) flushLogs() {
 	for _, n := range t.machine.logQueue {
 		e := t.log.Info()

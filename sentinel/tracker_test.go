@@ -18,12 +18,12 @@ const (
 	nodeB = "10.0.0.2:6379"
 )
 
-// testTracker is a Tracker in a synctest bubble: its probes are answered by a function,
-// and its reports are written by hand.
+// testTracker is a Tracker in a synctest bubble. A function supplies its probe results, and the
+// test supplies its reports.
 type testTracker struct {
 	*Tracker
 	probes        atomic.Int64
-	maxConcurrent atomic.Int64 // probes under way at once
+	maxConcurrent atomic.Int64 // highest number of concurrent probes
 	polls         atomic.Int64
 	probeFunc     atomic.Pointer[func(ctx context.Context, addr string) probeStatus]
 }
@@ -59,7 +59,7 @@ func (tr *testTracker) setProbeFunc(f func(ctx context.Context, addr string) pro
 	tr.probeFunc.Store(&f)
 }
 
-// reportAll has all three Sentinels report.
+// reportAll sends the same report from all three Sentinels.
 func (tr *testTracker) reportAll(addr string, epoch uint64, flags string) {
 	for _, via := range []string{"s1", "s2", "s3"} {
 		tr.sendReport(context.Background(), report{
@@ -68,7 +68,7 @@ func (tr *testTracker) reportAll(addr string, epoch uint64, flags string) {
 	}
 }
 
-// hangingProbe answers when it is called off, or after the timeout.
+// hangingProbe blocks until it is cancelled or times out.
 func hangingProbe(ctx context.Context, _ string) probeStatus {
 	select {
 	case <-ctx.Done():
@@ -77,8 +77,7 @@ func hangingProbe(ctx context.Context, _ string) probeStatus {
 	return statusTimeout
 }
 
-// TestViewSinceIsPublicationTime: a View counts from its publication, however long before the machine has
-// made it.
+// View.Since is the time of publication, however much earlier the state machine created the View.
 func TestViewSinceIsPublicationTime(t *testing.T) {
 	tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
 	tr.machine.view.Seq++
@@ -86,7 +85,7 @@ func TestViewSinceIsPublicationTime(t *testing.T) {
 	before := time.Now()
 	tr.publish()
 	if v := tr.View(); v.Seq != tr.machine.view.Seq || v.Since.Before(before) {
-		t.Errorf("View %d since %v, published after %v", v.Seq, v.Since, before)
+		t.Errorf("View %d has Since = %v, want at least %v", v.Seq, v.Since, before)
 	}
 }
 
@@ -99,7 +98,7 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		if !v.Serving() || v.Master != nodeA || !v.Proven {
 			t.Fatalf("%+v", v)
 		}
-		<-time.After(500 * time.Millisecond) // the last probe is a while ago
+		<-time.After(500 * time.Millisecond) // let minProbeInterval pass since the last probe
 		before := tr.probes.Load()
 		var storm sync.WaitGroup
 		for range 10_000 {
@@ -107,22 +106,22 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		}
 		storm.Wait()
 		synctest.Wait()
-		// The first is looked at at once; one more may have been waiting behind it.
+		// The first doubt triggers a probe immediately. One more may be queued behind it.
 		if n := tr.probes.Load() - before; n != 1 {
-			t.Errorf("%d probes for a storm", n)
+			t.Errorf("%d probes after concurrent doubts, want 1", n)
 		}
 		<-time.After(2 * minProbeInterval)
 		synctest.Wait()
 		if n := tr.probes.Load() - before; n > 2 {
-			t.Errorf("%d probes for a storm", n)
+			t.Errorf("%d probes after concurrent doubts, want at most 2", n)
 		}
 		if tr.View() != v {
-			t.Errorf("another View although the master proved itself: %+v", tr.View())
+			t.Errorf("the View changed although the master was verified: %+v", tr.View())
 		}
 	})
 }
 
-// A storm that does not end is answered at the pace of minProbeInterval.
+// Continuous doubts trigger at most one probe per minProbeInterval.
 func TestDoubtProbesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -134,7 +133,7 @@ func TestDoubtProbesAreRateLimited(t *testing.T) {
 			<-time.After(time.Millisecond)
 		}
 		if n := tr.probes.Load() - before; n > int64(time.Second/minProbeInterval)+1 {
-			t.Errorf("%d probes in a second", n)
+			t.Errorf("%d probes in a second, want at most one per minProbeInterval", n)
 		}
 	})
 }
@@ -151,7 +150,7 @@ func TestDoubtConfirmed(t *testing.T) {
 		start := time.Now()
 		<-v.Superseded()
 		if took := time.Since(start); took != 0 {
-			t.Errorf("took %v", took)
+			t.Errorf("the View was superseded after %v, want 0", took)
 		}
 		if now := tr.View(); now.State != Doubt || now.Seq != v.Seq+1 || now.Reason != "gone" {
 			t.Errorf("%+v", now)
@@ -160,7 +159,7 @@ func TestDoubtConfirmed(t *testing.T) {
 		tr.Doubt(v, "late")
 		synctest.Wait()
 		if tr.probes.Load() != probes {
-			t.Error("evidence against a View that is superseded was looked at")
+			t.Error("a doubt about a superseded View triggered a probe")
 		}
 		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
 		now := tr.View()
@@ -171,8 +170,8 @@ func TestDoubtConfirmed(t *testing.T) {
 	})
 }
 
-// A slow command does not stop a serving master; a majority of Sentinels that
-// hold it for down does.
+// A slow command does not stop a master from being served, unless a majority of the Sentinels
+// considers it down.
 func TestHungMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -193,13 +192,13 @@ func TestHungMaster(t *testing.T) {
 			t.Fatalf("%+v", tr.View())
 		}
 		if tr.maxConcurrent.Load() != 1 {
-			t.Errorf("%d probes at once", tr.maxConcurrent.Load())
+			t.Errorf("%d concurrent probes, want 1", tr.maxConcurrent.Load())
 		}
 	})
 }
 
-// When another node is to be asked, the probe under way is called off: a hung old
-// master must not delay the new one.
+// The probe in flight is cancelled when another node must be probed, so that a hung old master does
+// not delay the new one.
 func TestProbeIsCancelledForNewMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -211,7 +210,7 @@ func TestProbeIsCancelledForNewMaster(t *testing.T) {
 			}
 			return statusMaster
 		})
-		<-time.After(1100 * time.Millisecond) // nodeA is being asked
+		<-time.After(1100 * time.Millisecond) // a probe of nodeA is now in flight
 		start := time.Now()
 		tr.reportAll(nodeB, 2, "master")
 		synctest.Wait()
@@ -219,12 +218,13 @@ func TestProbeIsCancelledForNewMaster(t *testing.T) {
 			t.Errorf("%+v after %v", v, time.Since(start))
 		}
 		if tr.maxConcurrent.Load() != 1 {
-			t.Errorf("%d probes at once", tr.maxConcurrent.Load())
+			t.Errorf("%d concurrent probes, want 1", tr.maxConcurrent.Load())
 		}
 	})
 }
 
-// Whoever loads a View and waits for its end misses nothing.
+// A reader that loads a View and then waits on Superseded sees increasing Seq numbers and reaches
+// the last View.
 func TestViewsArePublishedInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -256,8 +256,8 @@ func TestViewsArePublishedInOrder(t *testing.T) {
 	})
 }
 
-// An event of a failover fences before anything else is waited for, and has the
-// Sentinels polled.
+// A failover event fences immediately, even with a probe in flight, and triggers a poll of the
+// Sentinels.
 func TestEventFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -265,7 +265,7 @@ func TestEventFences(t *testing.T) {
 		synctest.Wait()
 		polls := tr.polls.Load()
 		tr.setProbeFunc(hangingProbe)
-		<-time.After(1100 * time.Millisecond) // and a probe is under way
+		<-time.After(1100 * time.Millisecond) // a probe is now in flight
 		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", newAddrResolver(nil, nil).resolveCached)
 		e.via, e.id, e.receivedAt = "s2", "s2", time.Now()
 		tr.sendEvent(t.Context(), e)
@@ -274,7 +274,7 @@ func TestEventFences(t *testing.T) {
 			t.Errorf("%+v", v)
 		}
 		if tr.polls.Load() == polls {
-			t.Error("nobody was polled")
+			t.Error("the event triggered no poll")
 		}
 	})
 }

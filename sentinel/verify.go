@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// probeReply is the last probe that the master has answered. It is immutable.
+// probeReply identifies the latest probe that the master replied to. It is immutable.
 type probeReply struct {
 	startedAt  time.Time
 	superseded chan struct{}
 }
 
-// publishReply publishes a new probeReply if there is one.
+// publishReply publishes a new probeReply if the master has replied to a newer probe.
 func (t *Tracker) publishReply() {
 	old, p := t.lastReply.Load(), t.machine.probes[t.machine.addr]
 	if p.startedAt.After(old.startedAt) && !p.repliedAt().IsZero() {
@@ -21,12 +21,13 @@ func (t *Tracker) publishReply() {
 	}
 }
 
-// Verify checks that a connection just made to Master leads to the process of the View: a master
-// can restart between two probes. With failover.lineage: require, it waits for at most limit until
-// a new probe has left the View unchanged; otherwise it returns at once. Concurrent calls share a
-// probe. ctx should end with the View.
+// Verify checks that a new connection to Master has reached the process that the View describes,
+// since a master can restart between two probes. With failover.lineage: require, it waits up to
+// limit for a new probe that leaves the View unchanged. Otherwise it returns immediately.
+// Concurrent calls share a probe. ctx should be cancelled when the View is superseded.
 //
-// The connection itself cannot be asked: its user may lack the right to INFO, or it is a tunnel.
+// The new connection cannot be used for the check: its user may not be allowed to run INFO, or it
+// may be a tunnel.
 func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 	t := v.verifier
 	if t == nil || v.RunID == "" {
@@ -37,7 +38,7 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 	defer cancel()
 	select {
 	case t.probeRequests <- struct{}{}:
-	default: // the tracker has yet to receive another request, which serves for both
+	default: // a request is already queued, and its probe covers both
 	}
 	for {
 		a := t.lastReply.Load()

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// State is the state of a master. Only Serving lets commands through.
+// State is the state of a master. Commands are forwarded only in Serving.
 type State uint8
 
-// The states.
+// The states of a master.
 const (
-	Unknown   State = iota // no Sentinel has named a master yet
-	Verifying              // a Sentinel names one, which has not yet confirmed its role
-	Serving                // the newest configuration names it, and it has confirmed its role
+	Unknown   State = iota // no configuration has been accepted yet
+	Verifying              // the Sentinels report a master whose role is not verified yet
+	Serving                // the newest configuration names the master, and its role is verified
 	Fenced                 // a failover is about to promote another node, or this may be the minority side of a partition
-	Doubt                  // the master is gone, denied its role, or is contradicted
+	Doubt                  // the master is down or reports another role, or the evidence conflicts
 )
 
 var stateNames = [...]string{"unknown", "verifying", "serving", "fenced", "doubt"}
@@ -27,61 +27,62 @@ func (s State) String() string {
 	return "invalid"
 }
 
-// MarshalText is String, for JSON.
+// MarshalText encodes the state as its name.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// View describes who is master at one moment. Except for Replicas it is immutable; a newer View
-// supersedes it. That happens only if State, Epoch, Master, Proven, RunID or Overtaken change,
-// never for a new Reason alone.
+// View describes which node is master at one point in time. Apart from Replicas it is immutable. A
+// newer View supersedes it when State, Epoch, Master, Proven, RunID or Overtaken changes, but never
+// for a new Reason alone.
 type View struct {
-	Name   string // the master's name at the Sentinels
+	Name   string // the name under which the Sentinels monitor the master
 	Seq    uint64 // increases by one with each View
 	State  State
-	Epoch  uint64    // of the configuration that names Master
-	Master string    // host:port to dial, after address map and resolution; "" if none is believed
-	RunID  string    // of the process that proved its role; "" if unknown
-	Proven bool      // the node itself said role:master to holdfast's own login
-	Stream string    // id of the master's replication stream at that time; "" if unknown
+	Epoch  uint64    // epoch of the configuration that names Master
+	Master string    // host:port to dial, after the address map and DNS; "" if none is accepted yet
+	RunID  string    // run id of the verified process; "" if unknown
+	Proven bool      // the node reported role:master to holdfast's own login
+	Stream string    // the master's replication id when the View was created; "" if unknown
 	Reason string    // explains this View to an operator
 	Since  time.Time // time of publication
 
-	// Failover is the number of the last failover that has begun: the current one, unless the
-	// View serves. It connects the different records of a failover. 0: there was none.
+	// Failover is the number of the latest failover that has begun, or 0 if there has been none.
+	// Unless the View is serving, that failover is still in progress. The number correlates the
+	// different records of one failover.
 	Failover uint64
 
-	// Overtaken is since when another node may have been promoted in Master's place; zero: no
-	// sign of that. It is always zero in a View that serves.
+	// Overtaken is the earliest time at which another node may have been promoted in place of
+	// Master. It is zero if there is no sign of that, and always zero in a serving View.
 	Overtaken time.Time
 
-	replicaOf  string   // of a Deputy: the master that the replica follows
-	verifier   *Tracker // set with failover.lineage: require, see Verify
+	replicaOf  string   // in a View of a ReplicaSelector, the replica's master
+	verifier   *Tracker // set with failover.lineage: require; see Verify
 	superseded chan struct{}
 	stats      *atomic.Pointer[MasterStats]
 }
 
-// Replicas returns the replicas of Master as known now or, for a superseded View, as known at
-// its end. They are updated every second. It costs an atomic load.
+// Replicas returns the current replicas of Master or, for a superseded View, the last ones known.
+// They are updated every second. The call costs an atomic load.
 func (v *View) Replicas() []Replica { return v.stats.Load().Replicas }
 
-// Attached returns how many replicas follow Master, as it says itself, also those that Sentinels do
-// not list (replica-announced no). It is as old as Replicas.
+// Attached returns the number of replicas that Master reports, including those that the Sentinels
+// do not list (replica-announced no). It is updated together with Replicas.
 func (v *View) Attached() int { return v.stats.Load().AttachedReplicas }
 
 // Serving reports whether commands may be sent to Master.
 func (v *View) Serving() bool { return v.State == Serving }
 
-// Overtakes reports whether at this time another node than the master of w, an older View, may
-// have been promoted. From then on, that master's answer to a write is no acknowledgement,
-// because the next master may never see the write.
+// Overtakes reports whether, at time now, a node other than the master of the older View w may have
+// been promoted. From then on, that master's reply to a write is not an acknowledgement, because
+// the next master may never see the write.
 func (v *View) Overtakes(w *View, now time.Time) bool {
 	return v.Master != w.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
 }
 
-// Superseded is closed once a newer View is published. Load the View first and then wait on
-// that View's channel, so that no change is missed.
+// Superseded returns a channel that is closed when a newer View is published. To see every change,
+// load the View first and then wait on its channel.
 func (v *View) Superseded() <-chan struct{} { return v.superseded }
 
-// sameAs reports whether w has nothing new for a reader of v.
+// sameAs reports whether v and w agree in all fields whose change requires a new View.
 func (v *View) sameAs(w *View) bool {
 	return v.State == w.State && v.Epoch == w.Epoch && v.Master == w.Master && v.Proven == w.Proven && v.RunID == w.RunID &&
 		v.Overtaken.Equal(w.Overtaken)

@@ -22,49 +22,49 @@ import (
 	"holdfast/node"
 )
 
-// overdueDivisor is the fraction of the timeout after which an answer counts as overdue. Normally
-// it takes a millisecond or two.
+// overdueDivisor divides the timeout to give the time after which a Sentinel's reply is overdue. A
+// reply normally takes a millisecond or two.
 const overdueDivisor = 4
 
-// pollIntervalNoEvents is the polling interval for a Sentinel whose events do not arrive. There are at
-// least 100 ms between the election of a leader and the promotion, in which a poll must notice
-// it.
+// pollIntervalNoEvents is the poll interval for a Sentinel whose events are not received. A poll
+// must detect a failover between the leader's election and the promotion, which are at least 100 ms
+// apart.
 const pollIntervalNoEvents = 50 * time.Millisecond
 
-// minPollInterval is the minimum time between two polls of one Sentinel, however many events request
-// one.
+// minPollInterval is the minimum time between two polls of one Sentinel, however many events
+// request one.
 const minPollInterval = 5 * time.Millisecond
 
-// watcher follows one Sentinel for all masters. It has two connections with a goroutine each:
-// one polls, the other receives events.
+// watcher monitors one Sentinel for all masters. It has two connections, each with its own
+// goroutine: one polls and the other receives events.
 type watcher struct {
 	addr         string
-	configured   bool // configured, and therefore never forgotten
+	configured   bool // listed in sentinel.addresses, so it is never dropped
 	group        *Group
 	log          zerolog.Logger
-	pollRequests chan struct{} // requests a poll
+	pollRequests chan struct{}
 
-	cancelConns atomic.Pointer[context.CancelFunc] // ends the present connections; see redial
-	overdue     atomic.Bool                        // the answer to the current poll is late
-	registryID  atomic.Pointer[string]             // its id as the registry knows it, also if it has never answered
+	cancelConns atomic.Pointer[context.CancelFunc] // closes the current connections; see redial
+	overdue     atomic.Bool                        // the reply to the current poll is late
+	registryID  atomic.Pointer[string]             // the Sentinel's id in the registry, which may be known before it replies
 
-	pollState    atomic.Pointer[pollState]         // state of the polls, replaced after each
-	subscription atomic.Pointer[subscriptionState] // state of the subscription, replaced after each event
-	eventConn    atomic.Pointer[eventConn]         // the subscribed connection; nil: there is none, or the kernel cannot be asked about it
+	pollState    atomic.Pointer[pollState]         // replaced after each poll
+	subscription atomic.Pointer[subscriptionState] // replaced after each event
+	eventConn    atomic.Pointer[eventConn]         // nil if not subscribed, or if the connection has no file descriptor
 }
 
-// pollState is the state of the polls.
+// pollState is a snapshot of the state of a watcher's polling.
 type pollState struct {
 	id           string
-	runID        string         // run id of its process
-	remote       netip.AddrPort // the address that answered
-	certMismatch bool           // its certificate is not valid for the watched address
+	runID        string         // run id of the Sentinel process
+	remote       netip.AddrPort // the address that replied
+	certMismatch bool           // the certificate is not valid for the watched address
 	connected    bool
 	since        time.Time // when connected last changed
 	repliedAt    time.Time
 	tilt         bool
 	err          string
-	polls        uint64 // answered
+	polls        uint64 // successful polls
 	failures     uint64
 	masters      []Report
 }
@@ -81,7 +81,7 @@ func newWatcher(g *Group, addr string, configured bool) *watcher {
 	return w
 }
 
-// run watches until ctx ends.
+// run polls and subscribes until ctx is done.
 func (w *watcher) run(ctx context.Context) {
 	var logLimit loglimit.Limit
 	for {
@@ -102,23 +102,22 @@ func (w *watcher) run(ctx context.Context) {
 
 var errAddressChanged = errors.New("its name now resolves to another address")
 
-// redial ends both connections, or the attempts to make them, and connects again at once.
+// redial closes both connections, or cancels their dials, and reconnects immediately.
 func (w *watcher) redial() {
 	if cancel := w.cancelConns.Load(); cancel != nil {
 		(*cancel)()
 	}
 }
 
-// isResponsive reports whether the Sentinel answers polls in time.
+// isResponsive reports whether the Sentinel is replying to polls in time.
 func (w *watcher) isResponsive() bool { return w.pollState.Load().connected && !w.overdue.Load() }
 
-// lastPollFailed reports whether the last attempt to poll has failed.
 func (w *watcher) lastPollFailed() bool {
 	a := w.pollState.Load()
 	return !a.connected && a.failures > 0
 }
 
-// pollNow requests a poll that begins after this call. It does not block.
+// pollNow requests a poll that starts after this call. It does not block.
 func (w *watcher) pollNow() {
 	select {
 	case w.pollRequests <- struct{}{}:
@@ -126,7 +125,7 @@ func (w *watcher) pollNow() {
 	}
 }
 
-// pollLoop polls until ctx ends, and reconnects as needed.
+// pollLoop polls until ctx is done, reconnecting as needed.
 func (w *watcher) pollLoop(ctx context.Context, logLimit *loglimit.Limit) {
 	var retry backoff
 	for ctx.Err() == nil {
@@ -140,7 +139,7 @@ func (w *watcher) pollLoop(ctx context.Context, logLimit *loglimit.Limit) {
 	}
 }
 
-// connectAndPoll polls on one connection until it breaks.
+// connectAndPoll opens a connection and polls on it until it fails.
 func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
 	conf := w.group.conf
 	c, err := w.group.sentinels.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
@@ -180,9 +179,9 @@ func (w *watcher) pollInterval() time.Duration {
 	return min(configured, pollIntervalNoEvents)
 }
 
-// queryID asks a Sentinel for its id. It must be called first on every connection, because an
-// address may lead to another Sentinel each time. Versions before 6.2 have no id, and an ACL
-// may forbid the question; these are identified by their address.
+// queryID returns a Sentinel's id. It must be called first on every connection, because an address
+// may reach a different Sentinel each time. If the Sentinel predates 6.2 or an ACL forbids the
+// command, its address is used as the id; idErr is then the ACL error, if any.
 func (w *watcher) queryID(c *node.Conn) (id string, idErr, err error) {
 	reply, err := c.Ask("SENTINEL", "MYID")
 	if node.Refused(err) && (strings.HasPrefix(err.Error(), "ERR ") || strings.HasPrefix(err.Error(), "NOPERM")) {
@@ -194,31 +193,31 @@ func (w *watcher) queryID(c *node.Conn) (id string, idErr, err error) {
 	return id, nil, err
 }
 
-// pollResult is the result of one poll.
+// pollResult holds the replies to one poll.
 type pollResult struct {
 	startedAt time.Time
 	id        string
 	remote    netip.AddrPort
-	aclErr    error // an ACL forbids a question that is not essential
+	aclErr    error // an ACL forbids an optional command
 	info      map[string]string
 	masters   []*masterReplies
 }
 
-// masterReplies is what was asked about one master, with the answers.
+// masterReplies holds the replies about one master.
 type masterReplies struct {
 	name          string
-	unknownMaster bool     // the Sentinel has no master of that name
-	addrBefore    []string // host and port of the master
+	unknownMaster bool     // the Sentinel does not monitor this master
+	addrBefore    []string // host and port, requested before SENTINEL MASTER
 	master        map[string]string
-	addrAfter     []string // host and port again
+	addrAfter     []string // host and port, requested after it
 	replicas      []map[string]string
 	sentinels     []map[string]string
-	aclErr        error // as in answer
+	aclErr        error // see pollResult
 }
 
-// commandsPerMaster is the number of commands about one master. The address is requested twice, before
-// and after the epoch, so that a change in between cannot combine an old address with a new
-// epoch: Sentinel has no MULTI.
+// commandsPerMaster is the length of the list that masterCommands returns. Sentinel has no MULTI,
+// so the address is requested both before and after the epoch. That keeps a change in between from
+// pairing an old address with a new epoch.
 const commandsPerMaster = 5
 
 func masterCommands(name string) [][]string {
@@ -231,8 +230,8 @@ func masterCommands(name string) [][]string {
 	}
 }
 
-// parse evaluates the answers. It returns an error if an essential question was refused, or if
-// an answer is malformed.
+// parse decodes the replies. It returns an error if a required command was refused or a reply is
+// malformed.
 func (q *masterReplies) parse(replies []node.Reply) error {
 	var errs [commandsPerMaster]error
 	q.addrBefore, errs[0] = replies[0].Strings()
@@ -240,7 +239,7 @@ func (q *masterReplies) parse(replies []node.Reply) error {
 	q.addrAfter, errs[2] = replies[2].Strings()
 	q.replicas, errs[3] = replies[3].Table()
 	q.sentinels, errs[4] = replies[4].Table()
-	// For an unknown name the address is null, and everything else is an error.
+	// For an unknown master, the address is null and the other replies are errors.
 	q.unknownMaster = errs[0] == nil && len(q.addrBefore) == 0 || errs[1] != nil && strings.Contains(errs[1].Error(), "No such master")
 	for i, err := range errs {
 		if err != nil && (!node.Refused(err) || !q.unknownMaster && i < 3) {
@@ -251,7 +250,7 @@ func (q *masterReplies) parse(replies []node.Reply) error {
 	return nil
 }
 
-// pollOnce polls once, in one round trip.
+// pollOnce polls the Sentinel in one round trip.
 func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollResult, error) {
 	a := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
 	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueDivisor, func() {
@@ -282,8 +281,8 @@ func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollR
 	return a, nil
 }
 
-// dispatchPoll distributes the result of a poll. It returns false if a master was just changing, so
-// that another poll is needed.
+// dispatchPoll passes the result of a poll to the trackers and the registry. It returns false if a
+// master changed during the poll, so that another poll is needed.
 func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *loglimit.Limit) bool {
 	last := w.pollState.Load()
 	next := &pollState{
@@ -321,8 +320,8 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 	return consistent
 }
 
-// aclError returns the error for a question that an ACL forbids. The Sentinel is still
-// believed without the answer.
+// aclError returns a descriptive error if err is a NOPERM reply, and nil otherwise. A Sentinel's
+// report is still used if its ACL forbids an optional command.
 func aclError(err error) error {
 	if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 		return errors.New(describeError(err))
@@ -330,10 +329,9 @@ func aclError(err error) error {
 	return nil
 }
 
-// errMasterChanged means that the master changed during the poll.
 var errMasterChanged = errors.New("the master changed between two replies")
 
-// buildReport combines the answers about one master.
+// buildReport combines the replies about one master into a report.
 func (w *watcher) buildReport(ctx context.Context, a *pollResult, q *masterReplies) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(w.group.conf.Timeout))
 	defer cancel()
@@ -352,7 +350,7 @@ func (w *watcher) buildReport(ctx context.Context, a *pollResult, q *masterRepli
 	if r.addr, unresolved = w.group.resolver.resolveMaster(ctx, addr[0], addr[1]); unresolved != nil {
 		r.resolveError, r.isOwnListener = unresolved.Error(), errors.Is(unresolved, errOwnListener)
 	}
-	lookupCtx, cancel := context.WithTimeout(ctx, dnsRefreshWait) // for all names together; missing ones are in the next report
+	lookupCtx, cancel := context.WithTimeout(ctx, dnsRefreshWait) // shared by all names; late results appear in the next report
 	defer cancel()
 	resolve := func(host, port string) string {
 		to, err := w.group.resolver.resolveOther(lookupCtx, host, port)
@@ -369,8 +367,8 @@ func (w *watcher) buildReport(ctx context.Context, a *pollResult, q *masterRepli
 	return r, cmp.Or(unresolved, a.aclErr, q.aclErr)
 }
 
-// reportMissedPoll reports that the answer to a poll that began then is overdue, or will not come. The
-// timer of a poll calls it on its own goroutine.
+// reportMissedPoll tells the trackers that the poll begun at startedAt is overdue or has failed.
+// The poll's timer calls it on a separate goroutine.
 func (w *watcher) reportMissedPoll(ctx context.Context, startedAt time.Time) {
 	w.group.requestReview()
 	for _, t := range w.group.trackers {
@@ -378,7 +376,6 @@ func (w *watcher) reportMissedPoll(ctx context.Context, startedAt time.Time) {
 	}
 }
 
-// recordPollFailure records a failed poll.
 func (w *watcher) recordPollFailure(err error, logLimit *loglimit.Limit) {
 	last := *w.pollState.Load()
 	if last.connected || last.since.IsZero() {
@@ -391,7 +388,7 @@ func (w *watcher) recordPollFailure(err error, logLimit *loglimit.Limit) {
 	w.logProblem(logLimit, "lost", errors.New("not answering: "+last.err))
 }
 
-// logProblem logs a problem with the Sentinel at once, and repeats it seldom.
+// logProblem logs a problem with the Sentinel. Repeats are rate-limited.
 func (w *watcher) logProblem(logLimit *loglimit.Limit, kind string, err error) {
 	logLimit.Event(time.Now(), kind, err.Error(), w.log.Warn()).Msg("Sentinel: " + err.Error())
 }
@@ -414,12 +411,13 @@ func describeError(err error) string {
 	return text
 }
 
-// backoff returns the pauses between attempts to connect: they double from 50 ms to a second,
-// each randomly shortened by up to half.
+// backoff computes the delays between connection attempts. They double from 50 ms to one second,
+// and each is shortened by a random amount of up to half.
 type backoff struct{ step time.Duration }
 
-// refusedRetryDelay is the pause after a connection was refused: there is no Sentinel. One that is started
-// may lead a planned failover, and promote a replica, 0.2 s later.
+// refusedRetryDelay is the delay after a refused connection, which means that no Sentinel is
+// running. It is short because a Sentinel can lead a planned failover and promote a replica 0.2 s
+// after it starts.
 const refusedRetryDelay = 50 * time.Millisecond
 
 func (b *backoff) next(err error) time.Duration {
@@ -430,15 +428,15 @@ func (b *backoff) next(err error) time.Duration {
 	return b.step/2 + rand.N(b.step/2)
 }
 
-// resetIfStable resets the backoff if the connection has lasted at least as long as the longest pause. A
-// server that answers once and closes the connection is thus not called again and again.
+// resetIfStable resets the backoff if the connection has lasted at least as long as the maximum
+// delay. A server that replies once and then disconnects is thus not redialled in a tight loop.
 func (b *backoff) resetIfStable(start time.Time) {
 	if time.Since(start) >= time.Second {
 		b.step = 0
 	}
 }
 
-// sleep waits for d or for wake. It returns false if ctx has ended.
+// sleep waits until d has passed or wake receives a value. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	timer := time.NewTimer(max(d, 0))
 	defer timer.Stop()

@@ -21,7 +21,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// mockCluster is scripted Sentinels that know each other and one scripted master.
+// mockCluster is a scripted master and scripted Sentinels that know each other.
 type mockCluster struct {
 	master    *redistest.ScriptedNode
 	sentinels []*redistest.ScriptedSentinel
@@ -48,7 +48,7 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 	return s
 }
 
-// fastConfig are settings that notice things soon.
+// fastConfig returns a configuration with short intervals that lists the cluster's first Sentinels.
 func fastConfig(s *mockCluster, first int) (config.Sentinel, config.Failover) {
 	var addrs []string
 	for _, one := range s.sentinels[:first] {
@@ -60,7 +60,7 @@ func fastConfig(s *mockCluster, first int) (config.Sentinel, config.Failover) {
 	return conf, fo
 }
 
-// sentinelStats are the stats of the Sentinel at addr, empty if it is not watched.
+// sentinelStats returns the stats of the Sentinel at addr, or the zero value if it is not watched.
 func (f *testGroup) sentinelStats(addr string) SentinelStats {
 	for _, s := range f.group.Stats().Sentinels {
 		if s.Address == addr {
@@ -72,14 +72,14 @@ func (f *testGroup) sentinelStats(addr string) SentinelStats {
 
 func (f *testGroup) awaitSubscribed(n int) {
 	f.Helper()
-	eventually(f.T, fmt.Sprintf("%d Sentinels subscribed to", n), func() bool {
+	eventually(f.T, fmt.Sprintf("%d Sentinels are connected and subscribed to", n), func() bool {
 		list := f.group.Stats().Sentinels
 		return len(list) == n && !slices.ContainsFunc(list, func(s SentinelStats) bool { return !s.Subscribed || !s.Connected })
 	})
 }
 
-// One configured Sentinel is enough to find the others, and to notice when one is
-// at another address.
+// One configured Sentinel is enough to discover the others, and to notice when one changes its
+// address.
 func TestDiscovery(t *testing.T) {
 	s := newMockCluster(t, 3)
 	conf, fo := fastConfig(s, 1)
@@ -93,7 +93,7 @@ func TestDiscovery(t *testing.T) {
 		}
 	}
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 || m.NeededSentinels != 2 {
-		t.Errorf("knows %d and needs %d", m.KnownSentinels, m.NeededSentinels)
+		t.Errorf("KnownSentinels = %d, NeededSentinels = %d, want 3, 2", m.KnownSentinels, m.NeededSentinels)
 	}
 	moved := redistest.NewScriptedSentinel(t)
 	s.sentinels[2].Close()
@@ -109,11 +109,11 @@ func TestDiscovery(t *testing.T) {
 	}
 	eventually(t, "the moved Sentinel is watched", func() bool { return f.sentinelStats(moved.Addr()).Connected })
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 {
-		t.Errorf("knows %d", m.KnownSentinels)
+		t.Errorf("KnownSentinels = %d, want 3", m.KnownSentinels)
 	}
 }
 
-// The same Sentinel under a name and under its address counts once.
+// A Sentinel that is known both by name and by address counts once.
 func TestSentinelAliasCountsOnce(t *testing.T) {
 	s := newMockCluster(t, 3)
 	conf, fo := fastConfig(s, 3)
@@ -123,19 +123,19 @@ func TestSentinelAliasCountsOnce(t *testing.T) {
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 {
-		t.Errorf("knows %d", m.KnownSentinels)
+		t.Errorf("KnownSentinels = %d, want 3", m.KnownSentinels)
 	}
 }
 
-// What is wrong with a Sentinel is said in one clear sentence, and the others are
-// enough meanwhile.
+// Each problem with a Sentinel is reported with a clear message, and the master is served through
+// the other Sentinels.
 func TestSentinelErrorMessages(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		inject func(*redistest.ScriptedSentinel)
 		login  config.Login
 		want   string
-		polls  bool // it is polled all the same
+		polls  bool // polls still succeed
 	}{
 		{"refused", func(s *redistest.ScriptedSentinel) { s.Refuse() }, config.Login{}, "connection refused", false},
 		{"silent", func(s *redistest.ScriptedSentinel) { s.Silence(true) }, config.Login{}, "no answer in time", false},
@@ -163,7 +163,7 @@ func TestSentinelErrorMessages(t *testing.T) {
 			s.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = "db.invalid:6379" })
 		}, config.Login{}, "resolving db.invalid", true},
 		{"garbage", func(s *redistest.ScriptedSentinel) { s.Handle("HELLO", redistest.Raw("HTTP/1.1 400\r\n\r\n")) }, config.Login{}, "HTTP/1.1", false},
-		{"hostile reply", func(s *redistest.ScriptedSentinel) {
+		{"malformed reply", func(s *redistest.ScriptedSentinel) {
 			s.Handle("SENTINEL SENTINELS", redistest.Raw("*1\r\n*3\r\n:1\r\n*-1\r\n$-1\r\n"))
 		}, config.Login{}, "does not fit the command", false},
 	} {
@@ -176,12 +176,12 @@ func TestSentinelErrorMessages(t *testing.T) {
 			f := startGroup(t, conf, fo, config.Login{}, nil)
 			f.awaitServing(s.master.Addr())
 			var got SentinelStats
-			eventually(t, "the error is told: "+c.want, func() bool {
+			eventually(t, "the error is reported: "+c.want, func() bool {
 				got = f.sentinelStats(bad.Addr())
 				return strings.Contains(sentinelErrors(got), c.want) && (got.Connected || !c.polls)
 			})
 			if strings.Contains(sentinelErrors(got), "secret") {
-				t.Errorf("tells the password: %s", sentinelErrors(got))
+				t.Errorf("the error leaks the password: %s", sentinelErrors(got))
 			}
 			if !c.polls && (got.Connected || got.ErrorCount == 0) {
 				t.Errorf("%+v", got)
@@ -190,8 +190,8 @@ func TestSentinelErrorMessages(t *testing.T) {
 	}
 }
 
-// TestSentinelWithOversizedReply is one of three that are watched: the others are enough, and
-// the status says what is wrong with it.
+// One of three Sentinels sends an impossibly large bulk length. The master is still served, and the
+// stats show the error.
 func TestSentinelWithOversizedReply(t *testing.T) {
 	for _, command := range []string{"HELLO", "INFO", "SENTINEL MYID", "SENTINEL REPLICAS", "PSUBSCRIBE", "PING"} {
 		t.Run(command, func(t *testing.T) {
@@ -201,15 +201,15 @@ func TestSentinelWithOversizedReply(t *testing.T) {
 			conf, fo := fastConfig(s, 3)
 			f := startGroup(t, conf, fo, config.Login{}, nil)
 			f.awaitServing(s.master.Addr())
-			eventually(t, "the status tells what it said", func() bool {
+			eventually(t, "the stats quote the reply", func() bool {
 				return strings.Contains(sentinelErrors(f.sentinelStats(bad.Addr())), `"$9223372036854775807"`)
 			})
 		})
 	}
 }
 
-// TestHangingDNSLookups: those of replicas and Sentinels keep no master waiting,
-// and that of a master is asked for longer than a probe may take, and is the reason.
+// Hanging lookups of replica and Sentinel names do not delay the master. A lookup of the master's
+// name outlives the probe timeout, and appears in the reason while it is pending.
 func TestHangingDNSLookups(t *testing.T) {
 	s := newMockCluster(t, 1)
 	host, port, _ := net.SplitHostPort(s.master.Addr())
@@ -240,16 +240,17 @@ func TestHangingDNSLookups(t *testing.T) {
 	defer running.Wait()
 	defer cancel()
 	view := f.group.Tracker("mymaster").View
-	eventually(t, "the reason", func() bool {
+	eventually(t, "the reason mentions the pending lookup", func() bool {
 		return strings.Contains(f.group.Tracker("mymaster").Reason(), "resolving master.example: no answer yet")
 	})
 	polls := s.sentinels[0].Count("SENTINEL MASTER")
-	eventually(t, "more polls", func() bool { return s.sentinels[0].Count("SENTINEL MASTER") > polls+1 })
+	eventually(t, "the Sentinel is polled again", func() bool { return s.sentinels[0].Count("SENTINEL MASTER") > polls+1 })
 	close(answer)
-	eventually(t, "it serves", func() bool { return view().Serving() && view().Master == s.master.Addr() })
+	eventually(t, "the master is served", func() bool { return view().Serving() && view().Master == s.master.Addr() })
 }
 
-// TestReconnectBackoff after it has answered is called seldom, for as long as it does.
+// A Sentinel that keeps disconnecting after its reply is redialled with backoff. A refused
+// connection is retried quickly, and a stable one resets the backoff.
 func TestReconnectBackoff(t *testing.T) {
 	var retry backoff
 	synctest.Test(t, func(t *testing.T) {
@@ -259,20 +260,20 @@ func TestReconnectBackoff(t *testing.T) {
 			retry.next(io.EOF)
 		}
 		if wait := retry.next(syscall.ECONNREFUSED); wait > 50*time.Millisecond {
-			t.Errorf("a Sentinel that may just be started is called after %v", wait)
+			t.Errorf("delay after a refused connection = %v, want at most 50ms", wait)
 		}
 		if wait := retry.next(io.EOF); wait < time.Second/2 {
-			t.Errorf("it is called again after %v", wait)
+			t.Errorf("delay after repeated disconnects = %v, want at least 500ms", wait)
 		}
-		<-time.After(time.Second) // of the bubble's clock
+		<-time.After(time.Second) // synctest's fake clock
 		retry.resetIfStable(start)
 		if wait := retry.next(io.EOF); wait > 50*time.Millisecond {
-			t.Errorf("one that held is called again after %v only", wait)
+			t.Errorf("delay after a stable connection = %v, want at most 50ms", wait)
 		}
 	})
 }
 
-// A Sentinel without SENTINEL MYID, as before 6.2, is known by its address.
+// A Sentinel without SENTINEL MYID (before 6.2) is identified by its address.
 func TestSentinelWithoutMyID(t *testing.T) {
 	s := newMockCluster(t, 1)
 	s.sentinels[0].Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
@@ -282,12 +283,12 @@ func TestSentinelWithoutMyID(t *testing.T) {
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(1)
 	if id := f.sentinelStats(s.sentinels[0].Addr()).ID; id != s.sentinels[0].Addr() {
-		t.Errorf("called %q", id)
+		t.Errorf("ID = %q, want the Sentinel's address", id)
 	}
 }
 
-// A subscription that is half open looks like a quiet one: it is pinged, given
-// up, and made anew. Events that are none end it too, and nothing else.
+// A half-open subscription looks like an idle one, so it is pinged, closed and reopened. A
+// malformed message also reopens it. Neither affects the master.
 func TestSubscriptionRenewed(t *testing.T) {
 	skipIfShort(t)
 	s := newMockCluster(t, 1)
@@ -304,18 +305,18 @@ func TestSubscriptionRenewed(t *testing.T) {
 		f.awaitSubscribed(1)
 	}
 	pings := one.Count("PING")
-	eventually(t, "it is pinged", func() bool { return one.Count("PING") > pings })
-	renewed("a ping without answer", func() { one.Handle("PING", func(*redistest.Conn, []string) {}) })
-	renewed("a message that is none", func() { one.Handle("PING", redistest.Raw("*0\r\n")) })
+	eventually(t, "the Sentinel is pinged", func() bool { return one.Count("PING") > pings })
+	renewed("an unanswered ping", func() { one.Handle("PING", func(*redistest.Conn, []string) {}) })
+	renewed("a malformed message", func() { one.Handle("PING", redistest.Raw("*0\r\n")) })
 	renewed("half a message", func() { one.Handle("PING", redistest.Half("*4\r\n$8\r\npmess")) })
-	renewed("a cut connection", one.Cut)
+	renewed("a closed connection", one.Cut)
 	if f.tracker.View().Master != s.master.Addr() {
 		t.Errorf("%+v", f.tracker.View())
 	}
 }
 
-// The address and the epoch that are believed belong together, even if the
-// master changes between two replies of one poll.
+// The accepted address and epoch always belong together, even if the master changes between two
+// replies of one poll.
 func TestMasterChangesDuringPoll(t *testing.T) {
 	s := newMockCluster(t, 1)
 	one := s.sentinels[0]
@@ -336,12 +337,12 @@ func TestMasterChangesDuringPoll(t *testing.T) {
 	f.awaitServing(other.Addr())
 	for _, v := range f.viewsFrom(0) {
 		if v.Master == s.master.Addr() && v.Epoch != 1 {
-			t.Errorf("the old address beside the new epoch: %+v", v)
+			t.Errorf("View pairs the old address with the new epoch: %+v", v)
 		}
 	}
 }
 
-// An event has all Sentinels polled at once, not only the one that said it.
+// An event triggers an immediate poll of all Sentinels, not only of its sender.
 func TestEventTriggersPollOfAllSentinels(t *testing.T) {
 	s := newMockCluster(t, 3)
 	other := redistest.NewScriptedNode(t)
@@ -359,8 +360,8 @@ func TestEventTriggersPollOfAllSentinels(t *testing.T) {
 	f.awaitServing(other.Addr())
 }
 
-// A switch is followed from its event, and the leader's listing of the old
-// address beside the new epoch misleads nobody.
+// holdfast follows a switch even while the leader's SENTINEL MASTER reply pairs the old address
+// with the new epoch.
 func TestFollowsMasterSwitch(t *testing.T) {
 	s := newMockCluster(t, 3)
 	other := redistest.NewScriptedNode(t)
@@ -376,7 +377,7 @@ func TestFollowsMasterSwitch(t *testing.T) {
 	after := f.awaitServing(other.Addr())
 	s.sentinels[1].Switch("mymaster", other.Addr(), 2)
 	s.sentinels[2].Switch("mymaster", other.Addr(), 2)
-	eventually(t, "all name the new master", func() bool {
+	eventually(t, "all Sentinels report the new master", func() bool {
 		return !slices.ContainsFunc(f.group.Stats().Sentinels, func(s SentinelStats) bool { return s.Masters[0].Epoch != 2 })
 	})
 	if v := f.tracker.View(); v != after || after.Seq <= before.Seq {
@@ -384,7 +385,7 @@ func TestFollowsMasterSwitch(t *testing.T) {
 	}
 }
 
-// Run ends with its context, whatever hangs, and leaves nothing running.
+// Run returns when its context is cancelled, even if servers hang, and leaks no goroutines.
 func TestRunStopsOnCancel(t *testing.T) {
 	s := newMockCluster(t, 3)
 	conf, fo := fastConfig(s, 3)
@@ -396,19 +397,19 @@ func TestRunStopsOnCancel(t *testing.T) {
 		defer close(done)
 		g.Run(ctx)
 	}()
-	eventually(t, "it serves", func() bool { return g.Tracker("mymaster").View().Serving() })
+	eventually(t, "the master is served", func() bool { return g.Tracker("mymaster").View().Serving() })
 	s.sentinels[0].Silence(true)
 	s.sentinels[1].Handle("SENTINEL MASTER", redistest.Hang)
 	s.master.Handle("HELLO", redistest.Hang)
 	polls, probes := s.sentinels[1].Count("SENTINEL MASTER"), s.master.Count("HELLO")
-	eventually(t, "everything hangs", func() bool {
+	eventually(t, "a poll and a probe hang", func() bool {
 		return s.sentinels[1].Count("SENTINEL MASTER") > polls && s.master.Count("HELLO") > probes
 	})
 	cancel()
 	select {
 	case <-done:
 	case <-time.After(testTimeout):
-		t.Fatal("it runs on")
+		t.Fatal("Run did not return")
 	}
 	eventually(t, "no goroutine is left", func() bool {
 		var stacks strings.Builder
@@ -418,7 +419,7 @@ func TestRunStopsOnCancel(t *testing.T) {
 	})
 }
 
-// The address map is for the masters and for the Sentinels.
+// The address map applies to both masters and Sentinels.
 func TestAddressMap(t *testing.T) {
 	s := newMockCluster(t, 2)
 	for i, one := range s.sentinels {
@@ -439,24 +440,24 @@ func TestAddressMap(t *testing.T) {
 	f.awaitSubscribed(2)
 }
 
-// TestEventFloodEndsSubscription: writers wait until the events of the Sentinels are processed, so one
-// that sends them without end is listened to no longer, and polled instead.
+// Writers wait until Sentinel events are processed, so a Sentinel that floods events is
+// unsubscribed from and only polled.
 func TestEventFloodEndsSubscription(t *testing.T) {
 	s := newMockCluster(t, 2)
 	conf, fo := fastConfig(s, 2)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(2)
-	eventually(t, "it is said to talk too much", func() bool {
+	eventually(t, "the event flood is reported", func() bool {
 		for range 1000 {
 			s.sentinels[1].Publish("+sdown", "slave x 10.0.0.9 6379 @ mymaster 10.0.0.1 6379")
 		}
 		return strings.Contains(sentinelErrors(f.sentinelStats(s.sentinels[1].Addr())), "does not stop sending events")
 	})
 	if !f.sentinelStats(s.sentinels[0].Addr()).Subscribed {
-		t.Error("the other one is not listened to either")
+		t.Error("the other Sentinel's subscription was closed too")
 	}
 }
 
-// sentinelErrors returns what is wrong with a Sentinel's polls and events.
+// sentinelErrors returns the poll error and the subscription error of a Sentinel.
 func sentinelErrors(s SentinelStats) string { return s.Error + s.EventError }

@@ -8,9 +8,9 @@ import (
 	"strconv"
 )
 
-// The words of a story, as what Sentinels and nodes really say.
+// This file translates scenario commands into events, reports and probe results.
 
-// buildEvent makes up the payload as Sentinel would.
+// buildEvent builds and parses the payload that Sentinel would send for an event.
 func (s *scenario) buildEvent(id string, words []string) event {
 	payload := "master mymaster " + s.hostAndPort(s.m.addr)
 	if len(words) == 2 {
@@ -39,7 +39,7 @@ func (s *scenario) hostAndPort(addr string) string {
 	return host + " " + port
 }
 
-// parseReport is a Sentinel's report in words.
+// parseReport parses the arguments of a "names" command.
 func (s *scenario) parseReport(words []string) report {
 	host := words[0]
 	if len(host) == 1 {
@@ -66,7 +66,7 @@ func (s *scenario) parseReport(words []string) report {
 			r.flags = "master,s_down"
 		case "tilt":
 			r.tilt = true
-		case "id": // of a copied sentinel.conf
+		case "id": // as with a copied sentinel.conf
 			i++
 			r.id = words[i]
 		case "stranger":
@@ -89,7 +89,7 @@ func (s *scenario) parseReport(words []string) report {
 			case "selected":
 				replica.Flags = "slave,promoted"
 			case "":
-				s.t.Fatalf("what is %q?", w)
+				s.t.Fatalf("unknown report option %q", w)
 			}
 			r.replicas = append(r.replicas, replica)
 		}
@@ -97,7 +97,7 @@ func (s *scenario) parseReport(words []string) report {
 	return r
 }
 
-// parseProbeResult is what a node answers.
+// parseProbeResult parses a node command.
 func (s *scenario) parseProbeResult(words []string) probeResult {
 	statuses := map[string]probeStatus{
 		"master": statusMaster, "replica": statusReplica, "loading": statusLoading, "locked": statusAuthRequired, "mute": statusRoleUnknown,
@@ -115,7 +115,7 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 			switch words[i] {
 			case "run":
 				p.runID = words[i+1]
-			case "data": // its replication id; "data y of x until 90" goes on where x was
+			case "data": // replication id; "data y of x until 90" continues stream x from offset 90
 				p.history.id = words[i+1]
 			case "of":
 				p.history.prevID = words[i+1]
@@ -137,7 +137,7 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 		}
 	}
 	if p.status == statusUnprobed {
-		s.t.Fatalf("a node does not know how to %q", words)
+		s.t.Fatalf("unknown node command %q", words)
 	}
 	if p.status != statusMaster {
 		p.runID = ""
