@@ -136,8 +136,8 @@ func withHost(host, addr string) string {
 // announceAs makes the Sentinels announce the server at addr under host. If change is not nil, it
 // is applied to each matching peer or replica.
 func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
-	for _, one := range s.sentinels {
-		one.Change(func(st *redistest.SentinelState) {
+	for _, sentinel := range s.sentinels {
+		sentinel.Change(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
 			if withHost(host, m.Addr) == withHost(host, addr) {
 				m.Addr = withHost(host, addr)
@@ -230,8 +230,8 @@ func TestMovedNodeIsFoundByItsName(t *testing.T) {
 			polls := f.group.Stats().Sentinels[0].Polls
 			eventually(t, "the Sentinel is polled again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
 			n.moveHost("replica.test", "127.0.0.6")
-			for _, one := range s.sentinels {
-				one.Switch("mymaster", withHost("replica.test", replica), 2)
+			for _, sentinel := range s.sentinels {
+				sentinel.Switch("mymaster", withHost("replica.test", replica), 2)
 			}
 			f.await("at the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
 		})
@@ -293,16 +293,16 @@ func TestSentinelCountsOnce(t *testing.T) {
 			conf, fo := fastConfig(s, 1)
 			fo.RequireQuorum = true
 			answer := 3
-			for _, one := range s.sentinels[1:] {
-				s.announceAs(one.Addr(), c.announced, nil)
+			for _, sentinel := range s.sentinels[1:] {
+				s.announceAs(sentinel.Addr(), c.announced, nil)
 				for _, host := range c.configured {
-					conf.Addresses = append(conf.Addresses, withHost(host, one.Addr()))
+					conf.Addresses = append(conf.Addresses, withHost(host, sentinel.Addr()))
 				}
 				if c.noID {
-					one.Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
+					sentinel.Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
 				}
 				if c.silent {
-					one.Silence(true)
+					sentinel.Silence(true)
 					answer--
 				}
 			}

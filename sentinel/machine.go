@@ -177,8 +177,8 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 	}
 	w.id, w.report, w.overdueSince = r.id, r, time.Time{}
 	m.updateGroup()
-	for _, twin := range m.clonesOf(w) {
-		m.queueLog(levelWarn, "twins", "%s", cloneMessage(w, twin))
+	for _, clone := range m.clonesOf(w) {
+		m.queueLog(levelWarn, "twins", "%s", cloneMessage(w, clone))
 	}
 	switch {
 	case m.foreign[r.via]:
@@ -277,8 +277,8 @@ func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
 	if f := m.activeFence(); f != nil && f.candidate == p.addr && p.status == statusMaster {
 		m.handlePromotion(f)
 	}
-	awaited := m.view.State == Verifying && (p.status == statusTimeout || p.status == statusConnFailed)
-	if p.addr == m.addr && (p.status == statusRoleUnknown || awaited) {
+	verifyFailed := m.view.State == Verifying && (p.status == statusTimeout || p.status == statusConnFailed)
+	if p.addr == m.addr && (p.status == statusRoleUnknown || verifyFailed) {
 		m.queueLog(levelWarn, "mute", "%s", p.reason)
 	}
 	m.updateState()

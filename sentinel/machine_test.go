@@ -184,7 +184,7 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 		}
 		c.logf("event %s %s %s %d", id, e.kind, node, e.epoch)
 		c.m.handleEvent(c.now, e)
-		if trying := c.m.sentinels[id].failoverEpoch; isPromotionImminent(e.failoverState()) && e.node != c.m.addr && (trying == 0 || trying > c.m.epoch) {
+		if failoverEpoch := c.m.sentinels[id].failoverEpoch; isPromotionImminent(e.failoverState()) && e.node != c.m.addr && (failoverEpoch == 0 || failoverEpoch > c.m.epoch) {
 			if c.m.view.Serving() {
 				c.t.Errorf("still serving after %s", e.kind)
 			}

@@ -34,8 +34,8 @@ func TestSentinelsBehindLoadBalancer(t *testing.T) {
 	}
 	for i := range rounds {
 		s.sentinels[i%3].Cut()
-		for _, one := range s.sentinels {
-			eventually(t, "every Sentinel has a subscriber", func() bool { return one.Publish("+slave", "") > 0 })
+		for _, sentinel := range s.sentinels {
+			eventually(t, "every Sentinel has a subscriber", func() bool { return sentinel.Publish("+slave", "") > 0 })
 		}
 	}
 	f.awaitSubscribed(3)
@@ -92,12 +92,12 @@ func TestDocumentedSentinelACL(t *testing.T) {
 	skipIfShort(t)
 	all := documentedACL(t)
 	for i := -1; i < len(all); i++ {
-		rights, name := all, "all"
+		aclRules, name := all, "all"
 		if i >= 0 {
-			rights, name = slices.Delete(slices.Clone(all), i, i+1), "without "+all[i]
+			aclRules, name = slices.Delete(slices.Clone(all), i, i+1), "without "+all[i]
 		}
 		t.Run(name, func(t *testing.T) {
-			c := redistest.New(t, redistest.Options{Sentinels: 1, SentinelConf: []string{"user holdfast on >pw " + strings.Join(rights, " ")}})
+			c := redistest.New(t, redistest.Options{Sentinels: 1, SentinelConf: []string{"user holdfast on >pw " + strings.Join(aclRules, " ")}})
 			conf, fo := defaultConfig(c.SentinelAddrs())
 			conf.Login = config.Login{Username: "holdfast", Password: "pw"}
 			f := startGroup(t, conf, fo, config.Login{}, nil)

@@ -187,17 +187,17 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 // refresh starts new lookups of the names that resolve to addr. Call it when addr refuses
 // connections or times out. It does not block and may be called at any rate. It reports whether any
 // name resolves to addr.
-func (r *addrResolver) refresh(addr string) (named bool) {
+func (r *addrResolver) refresh(addr string) (found bool) {
 	all := append(r.aliases(addr), addr)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, alias := range all {
 		if host, _, _ := net.SplitHostPort(alias); r.hosts[host] != nil {
 			r.retryLookup(host, r.hosts[host])
-			named = true
+			found = true
 		}
 	}
-	return named
+	return found
 }
 
 // retryLookup starts a lookup before the cached result expires, unless that result is very recent.

@@ -12,7 +12,7 @@ func TestRestartDataLossDetection(t *testing.T) {
 	snapshot := func(until int64) replHistory {
 		return replHistory{id: "new", prevID: "old", prevOffset: until, usesSnapshots: true}
 	}
-	nothing, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
+	emptyStart, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
 	replica := func(denied bool, h replHistory, offset, keys int64) restartInfo {
 		return restartInfo{[]replicaData{{name: "r", history: h, offset: offset, keys: keys}}, denied}
 	}
@@ -24,7 +24,7 @@ func TestRestartDataLossDetection(t *testing.T) {
 	for name, c := range map[string]struct {
 		keysBefore, keys int64
 		history          replHistory
-		survey           restartInfo
+		restart          restartInfo
 		refused          bool
 	}{
 		"clean":                         {10, 10, snapshot(150), replica(false, old, 150, 10), false},
@@ -35,20 +35,20 @@ func TestRestartDataLossDetection(t *testing.T) {
 		"clean, keys deleted":           {10, 0, snapshot(150), restartInfo{}, false},
 		"append-only":                   {10, 10, appendOnly, replica(true, copied, 0, 10), false},
 		"append-only, keys deleted":     {10, 0, appendOnly, replica(true, old, 150, 0), false},
-		"always empty":                  {0, 0, nothing, replica(true, old, 150, 0), false},
+		"always empty":                  {0, 0, emptyStart, replica(true, old, 150, 0), false},
 		"older than the probe":          {10, 10, snapshot(99), restartInfo{}, true},
 		"older than the replica":        {10, 10, snapshot(150), replica(false, old, 151, 10), true},
 		"replica has copied it":         {10, 10, snapshot(150), replica(true, copied, 150, 10), true},
 		"unreachable replica is denied": {10, 10, snapshot(150), replica(true, replHistory{}, 0, -1), true},
-		"snapshot without an id":        {10, 10, nothing, restartInfo{}, true},
-		"empty, written since":          {0, 0, nothing, replica(false, old, 150, 1), true},
-		"empty, replica has copied it":  {0, 0, nothing, replica(true, copied, 0, 0), true},
+		"snapshot without an id":        {10, 10, emptyStart, restartInfo{}, true},
+		"empty, written since":          {0, 0, emptyStart, replica(false, old, 150, 1), true},
+		"empty, replica has copied it":  {0, 0, emptyStart, replica(true, copied, 0, 0), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, now)
 			m.checkLineage(probeResult{addr: "a", startedAt: now, runID: "1", offset: 100, keys: c.keysBefore,
 				history: replHistory{id: "old", hasBacklog: true}, replicas: []connectedReplica{{addr: "r", state: "online"}}})
-			p := probeResult{addr: "a", runID: "2", keys: c.keys, history: c.history, restart: c.survey}
+			p := probeResult{addr: "a", runID: "2", keys: c.keys, history: c.history, restart: c.restart}
 			if m.checkLineage(p); m.lineage.Refused != c.refused {
 				t.Fatalf("Refused = %v, want the opposite; log: %v", m.lineage.Refused, m.logQueue)
 			}

@@ -252,9 +252,9 @@ func (m *stateMachine) troubles() (all []Trouble) {
 		} else if w.report.epoch > m.epoch && w.report.addr != m.addr && m.isRecent(w.report) && m.isEpochIgnored(w) {
 			all = append(all, Trouble{"sentinel-stranger", addr, m.ignoredEpochMessage(w)})
 		}
-		for _, twin := range m.clonesOf(w) {
-			if w.addr < twin.addr {
-				all = append(all, Trouble{"sentinel-twins", addr, cloneMessage(w, twin)})
+		for _, clone := range m.clonesOf(w) {
+			if w.addr < clone.addr {
+				all = append(all, Trouble{"sentinel-twins", addr, cloneMessage(w, clone)})
 			}
 		}
 	}

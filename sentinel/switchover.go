@@ -16,12 +16,12 @@ import (
 
 // Timeouts and limits of the steps.
 const (
-	drainTimeout           = 2 * time.Second // for the replies in flight
-	catchUpReplicasTimeout = 2 * time.Second // for the replicas to reach the master's offset
-	queryTimeout           = time.Second     // for one request to a node or a Sentinel
-	restoreTimeout         = 5 * time.Second // for restoring a setting on a node
-	retryInterval          = 100 * time.Millisecond
-	maxSwitchoverLag       = 64 << 20 // bytes by which a replica may trail the master before the fence
+	drainTimeout       = 2 * time.Second // for the replies in flight
+	replicaSyncTimeout = 2 * time.Second // for the replicas to reach the master's offset
+	queryTimeout       = time.Second     // for one request to a node or a Sentinel
+	restoreTimeout     = 5 * time.Second // for restoring a setting on a node
+	retryInterval      = 100 * time.Millisecond
+	maxSwitchoverLag   = 64 << 20 // bytes by which a replica may trail the master before the fence
 )
 
 // Switchover describes a planned failover. Drain and Say are called on the goroutine that runs it.
@@ -125,7 +125,7 @@ func (s *switchover) run(ctx context.Context) error {
 		}
 	}
 	s.undo = append(s.undo, s.t.unfence)
-	duration := drainTimeout + catchUpReplicasTimeout + s.t.machine.opts.fenceTimeout
+	duration := drainTimeout + replicaSyncTimeout + s.t.machine.opts.fenceTimeout
 	s.t.raiseAlert(ctx, s.oldView, duration)
 	v, err := s.t.fenceMaster(ctx, s.oldView, duration)
 	if err != nil {
@@ -172,7 +172,7 @@ func (s *switchover) drain(ctx context.Context) error {
 // awaitOffsets waits until every candidate has reached the offset that the master had after the
 // drain.
 func (s *switchover) awaitOffsets(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, catchUpReplicasTimeout)
+	ctx, cancel := context.WithTimeout(ctx, replicaSyncTimeout)
 	defer cancel()
 	master, err := s.p.queryReplication(ctx, s.master.addr)
 	if err != nil {
@@ -191,7 +191,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 				break
 			}
 			if !sleep(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("the replica %s has %d of %d bytes after %v", candidate.addr, replica.offset, master.offset, catchUpReplicasTimeout)
+				return fmt.Errorf("the replica %s has %d of %d bytes after %v", candidate.addr, replica.offset, master.offset, replicaSyncTimeout)
 			}
 		}
 	}

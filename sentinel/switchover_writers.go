@@ -42,12 +42,12 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 		return s.otherFenceError(original)
 	}
 	s.progressf("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, minReplicasSetting, original)
-	ours := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
-	owns := func(current string) bool { return current == ours } // the only possible check if the reply is lost
+	fenceValue := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
+	owns := func(current string) bool { return current == fenceValue } // the only possible check if the reply is lost
 	s.undo = append(s.undo, func() { s.restoreMinReplicas(owns, original) })
 	// Read the previous value in the same transaction, because another holdfast may have set its
 	// fence in the meantime.
-	replaced, err := s.swapMinReplicas(ctx, ours)
+	replaced, err := s.swapMinReplicas(ctx, fenceValue)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 		return s.otherFenceError(replaced)
 	}
 	owns, original = isFenceValue, replaced
-	s.progressf("covered are all writers: %s answers them NOREPLICAS (%s %s)", s.oldView.Master, minReplicasSetting, ours)
+	s.progressf("covered are all writers: %s answers them NOREPLICAS (%s %s)", s.oldView.Master, minReplicasSetting, fenceValue)
 	return nil
 }
 

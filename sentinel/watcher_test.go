@@ -33,14 +33,14 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 	for range n {
 		s.sentinels = append(s.sentinels, redistest.NewScriptedSentinel(t))
 	}
-	for i, one := range s.sentinels {
+	for i, sentinel := range s.sentinels {
 		var peers []redistest.PeerState
 		for j, other := range s.sentinels {
 			if i != j {
 				peers = append(peers, redistest.PeerState{Addr: other.Addr(), ID: fmt.Sprintf("id%d", j)})
 			}
 		}
-		one.Change(func(st *redistest.SentinelState) {
+		sentinel.Change(func(st *redistest.SentinelState) {
 			st.ID = fmt.Sprintf("id%d", i)
 			st.Masters["mymaster"] = &redistest.MasterState{Addr: s.master.Addr(), Epoch: 1, Quorum: 2, Sentinels: peers}
 		})
@@ -51,8 +51,8 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 // fastConfig returns a configuration with short intervals that lists the cluster's first Sentinels.
 func fastConfig(s *mockCluster, first int) (config.Sentinel, config.Failover) {
 	var addrs []string
-	for _, one := range s.sentinels[:first] {
-		addrs = append(addrs, one.Addr())
+	for _, sentinel := range s.sentinels[:first] {
+		addrs = append(addrs, sentinel.Addr())
 	}
 	conf, fo := defaultConfig(addrs)
 	conf.PollInterval = config.Duration(100 * time.Millisecond)
@@ -86,8 +86,8 @@ func TestDiscovery(t *testing.T) {
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
-	for i, one := range s.sentinels {
-		got := f.sentinelStats(one.Addr())
+	for i, sentinel := range s.sentinels {
+		got := f.sentinelStats(sentinel.Addr())
 		if got.ID != fmt.Sprintf("id%d", i) || got.Configured != (i == 0) || len(got.Masters) != 1 || got.Masters[0].Epoch != 1 {
 			t.Errorf("%+v", got)
 		}
@@ -101,8 +101,8 @@ func TestDiscovery(t *testing.T) {
 		st.ID = "id2"
 		st.Masters["mymaster"] = &redistest.MasterState{Addr: s.master.Addr(), Epoch: 1, Quorum: 2}
 	})
-	for _, one := range s.sentinels[:2] {
-		one.Change(func(st *redistest.SentinelState) {
+	for _, sentinel := range s.sentinels[:2] {
+		sentinel.Change(func(st *redistest.SentinelState) {
 			peers := st.Masters["mymaster"].Sentinels
 			peers[len(peers)-1].Addr = moved.Addr()
 		})
@@ -292,24 +292,24 @@ func TestSentinelWithoutMyID(t *testing.T) {
 func TestSubscriptionRenewed(t *testing.T) {
 	skipIfShort(t)
 	s := newMockCluster(t, 1)
-	one := s.sentinels[0]
+	sentinel := s.sentinels[0]
 	conf, fo := fastConfig(s, 1)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitSubscribed(1)
 	renewed := func(what string, inject func()) {
 		t.Helper()
-		before := one.Count("PSUBSCRIBE")
+		before := sentinel.Count("PSUBSCRIBE")
 		inject()
-		eventually(t, "subscribed again after "+what, func() bool { return one.Count("PSUBSCRIBE") > before })
-		one.Handle("PING", func(c *redistest.Conn, _ []string) { c.WriteStrings("pong", "") })
+		eventually(t, "subscribed again after "+what, func() bool { return sentinel.Count("PSUBSCRIBE") > before })
+		sentinel.Handle("PING", func(c *redistest.Conn, _ []string) { c.WriteStrings("pong", "") })
 		f.awaitSubscribed(1)
 	}
-	pings := one.Count("PING")
-	eventually(t, "the Sentinel is pinged", func() bool { return one.Count("PING") > pings })
-	renewed("an unanswered ping", func() { one.Handle("PING", func(*redistest.Conn, []string) {}) })
-	renewed("a malformed message", func() { one.Handle("PING", redistest.Raw("*0\r\n")) })
-	renewed("half a message", func() { one.Handle("PING", redistest.Half("*4\r\n$8\r\npmess")) })
-	renewed("a closed connection", one.Cut)
+	pings := sentinel.Count("PING")
+	eventually(t, "the Sentinel is pinged", func() bool { return sentinel.Count("PING") > pings })
+	renewed("an unanswered ping", func() { sentinel.Handle("PING", func(*redistest.Conn, []string) {}) })
+	renewed("a malformed message", func() { sentinel.Handle("PING", redistest.Raw("*0\r\n")) })
+	renewed("half a message", func() { sentinel.Handle("PING", redistest.Half("*4\r\n$8\r\npmess")) })
+	renewed("a closed connection", sentinel.Cut)
 	if f.tracker.View().Master != s.master.Addr() {
 		t.Errorf("%+v", f.tracker.View())
 	}
@@ -319,7 +319,7 @@ func TestSubscriptionRenewed(t *testing.T) {
 // replies of one poll.
 func TestMasterChangesDuringPoll(t *testing.T) {
 	s := newMockCluster(t, 1)
-	one := s.sentinels[0]
+	sentinel := s.sentinels[0]
 	other := redistest.NewScriptedNode(t)
 	conf, fo := fastConfig(s, 1)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
@@ -332,8 +332,8 @@ func TestMasterChangesDuringPoll(t *testing.T) {
 	for range 20 { // old address, new epoch, new address
 		replies = append(replies, pair(s.master.Addr()), pair(other.Addr()))
 	}
-	one.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.InTurn(append(replies, pair(other.Addr()))...))
-	one.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
+	sentinel.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.InTurn(append(replies, pair(other.Addr()))...))
+	sentinel.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
 	f.awaitServing(other.Addr())
 	for _, v := range f.viewsFrom(0) {
 		if v.Master == s.master.Addr() && v.Epoch != 1 {
@@ -351,8 +351,8 @@ func TestEventTriggersPollOfAllSentinels(t *testing.T) {
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
-	for _, one := range s.sentinels[:2] {
-		one.Change(func(st *redistest.SentinelState) {
+	for _, sentinel := range s.sentinels[:2] {
+		sentinel.Change(func(st *redistest.SentinelState) {
 			st.Masters["mymaster"].Addr, st.Masters["mymaster"].Epoch = other.Addr(), 2
 		})
 	}
@@ -422,8 +422,8 @@ func TestRunStopsOnCancel(t *testing.T) {
 // The address map applies to both masters and Sentinels.
 func TestAddressMap(t *testing.T) {
 	s := newMockCluster(t, 2)
-	for i, one := range s.sentinels {
-		one.Change(func(st *redistest.SentinelState) {
+	for i, sentinel := range s.sentinels {
+		sentinel.Change(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
 			m.Addr = "192.0.2.1:6379"
 			m.Sentinels = []redistest.PeerState{{Addr: fmt.Sprintf("192.0.2.%d:26379", 10+1-i), ID: fmt.Sprintf("id%d", 1-i)}}
