@@ -9,18 +9,18 @@ import (
 
 // Channel connects two nodes, which send JSON in turns.
 type Channel struct {
-	conn *tls.Conn
-	in   *json.Decoder
-	out  *json.Encoder
+	conn    *tls.Conn
+	decoder *json.Decoder
+	encoder *json.Encoder
 }
 
-// mostHeard bounds what a node may send on one channel, in bytes: the decoder stores a value
+// maxChannelBytes bounds what a node may send on one channel, in bytes: the decoder stores a value
 // until it is complete.
-const mostHeard = 1 << 30
+const maxChannelBytes = 1 << 30
 
 // Over creates a channel on a connection. Close closes the connection.
 func Over(conn *tls.Conn) *Channel {
-	return &Channel{conn: conn, in: json.NewDecoder(io.LimitReader(conn, mostHeard)), out: json.NewEncoder(conn)}
+	return &Channel{conn: conn, decoder: json.NewDecoder(io.LimitReader(conn, maxChannelBytes)), encoder: json.NewEncoder(conn)}
 }
 
 // Within sets a time limit for all further messages and the TLS handshake.
@@ -28,10 +28,10 @@ func (c *Channel) Within(d time.Duration) { c.conn.SetDeadline(time.Now().Add(d)
 
 // Say sends a message. After an error, the other node has not received the complete message,
 // and ignores it.
-func (c *Channel) Say(v any) error { return c.out.Encode(v) }
+func (c *Channel) Say(v any) error { return c.encoder.Encode(v) }
 
 // Hear waits for a message.
-func (c *Channel) Hear(v any) error { return c.in.Decode(v) }
+func (c *Channel) Hear(v any) error { return c.decoder.Decode(v) }
 
 // Close closes the channel.
 func (c *Channel) Close() error { return c.conn.Close() }

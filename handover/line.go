@@ -25,11 +25,11 @@ type Frame struct {
 }
 
 const (
-	header = 8 // kind, number of descriptors, two unused bytes, size of the payload
-	// mostFiles is the maximum number of descriptors in a frame; more than a client has.
-	mostFiles = 8
-	// mostPayload is the maximum size of a payload in bytes.
-	mostPayload = 1 << 30
+	headerSize = 8 // kind, number of descriptors, two unused bytes, size of the payload
+	// maxFiles is the maximum number of descriptors in a frame; more than a client has.
+	maxFiles = 8
+	// maxPayload is the maximum size of a payload in bytes.
+	maxPayload = 1 << 30
 )
 
 // Line is one end of the connection. One goroutine may send while another receives.
@@ -39,22 +39,22 @@ type Line struct{ conn *net.UnixConn }
 // caller must close both.
 func Pair() (*Line, *os.File, error) {
 	syscall.ForkLock.RLock()
-	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err == nil {
-		syscall.CloseOnExec(ends[0])
-		syscall.CloseOnExec(ends[1])
+		syscall.CloseOnExec(fds[0])
+		syscall.CloseOnExec(fds[1])
 	}
 	syscall.ForkLock.RUnlock()
 	if err != nil {
 		return nil, nil, os.NewSyscallError("socketpair", err)
 	}
-	theirs := os.NewFile(uintptr(ends[1]), "successor")
-	l, err := Open(os.NewFile(uintptr(ends[0]), "predecessor"))
+	peerFile := os.NewFile(uintptr(fds[1]), "successor")
+	l, err := Open(os.NewFile(uintptr(fds[0]), "predecessor"))
 	if err != nil {
-		theirs.Close()
+		peerFile.Close()
 		return nil, nil, err
 	}
-	return l, theirs, nil
+	return l, peerFile, nil
 }
 
 // Open returns the end in an inherited file, and closes the file.
@@ -77,57 +77,57 @@ func (l *Line) Close() error { return l.conn.Close() }
 
 // Within sets a time limit for all further messages; 0 removes it.
 func (l *Line) Within(d time.Duration) {
-	var end time.Time
+	var deadline time.Time
 	if d > 0 {
-		end = time.Now().Add(d)
+		deadline = time.Now().Add(d)
 	}
-	l.conn.SetDeadline(end)
+	l.conn.SetDeadline(deadline)
 }
 
 // Send returns when the frame is sent, not when it has arrived.
 func (l *Line) Send(f Frame) error {
-	if len(f.Files) > mostFiles || len(f.Payload) > mostPayload {
+	if len(f.Files) > maxFiles || len(f.Payload) > maxPayload {
 		return fmt.Errorf("%d descriptors and %d bytes are too much for one frame", len(f.Files), len(f.Payload))
 	}
-	all := make([]byte, header, header+len(f.Payload))
-	all[0], all[1] = f.Kind, byte(len(f.Files))
-	binary.BigEndian.PutUint32(all[4:], uint32(len(f.Payload)))
-	all = append(all, f.Payload...) // in one piece, so that the other end is woken once
+	buf := make([]byte, headerSize, headerSize+len(f.Payload))
+	buf[0], buf[1] = f.Kind, byte(len(f.Files))
+	binary.BigEndian.PutUint32(buf[4:], uint32(len(f.Payload)))
+	buf = append(buf, f.Payload...) // in one piece, so that the other end is woken once
 	var rights []byte
 	if len(f.Files) > 0 {
 		rights = syscall.UnixRights(f.Files...)
 	}
-	n, _, err := l.conn.WriteMsgUnix(all, rights, nil)
-	if err == nil && n < len(all) {
-		_, err = l.conn.Write(all[n:])
+	n, _, err := l.conn.WriteMsgUnix(buf, rights, nil)
+	if err == nil && n < len(buf) {
+		_, err = l.conn.Write(buf[n:])
 	}
 	return err
 }
 
 // Receive waits for a frame. The error is io.EOF if the other end is closed.
 func (l *Line) Receive() (Frame, error) {
-	head := make([]byte, header)
-	room := make([]byte, syscall.CmsgSpace(4*mostFiles))
-	n, got, flags, _, err := l.conn.ReadMsgUnix(head, room)
+	head := make([]byte, headerSize)
+	oob := make([]byte, syscall.CmsgSpace(4*maxFiles))
+	n, oobLen, flags, _, err := l.conn.ReadMsgUnix(head, oob)
 	switch {
 	case errors.Is(err, io.EOF) || err == nil && n == 0:
 		return Frame{}, io.EOF
 	case err != nil:
 		return Frame{}, err
 	}
-	f := Frame{Kind: head[0], Files: descriptors(room[:got])}
-	if n < header {
+	f := Frame{Kind: head[0], Files: parseDescriptors(oob[:oobLen])}
+	if n < headerSize {
 		if _, err = io.ReadFull(l.conn, head[n:]); err != nil {
-			return f.broken(err)
+			return f.dropWithError(err)
 		}
 	}
 	size := binary.BigEndian.Uint32(head[4:])
-	if flags&syscall.MSG_CTRUNC != 0 || len(f.Files) != int(head[1]) || size > mostPayload {
-		return f.broken(fmt.Errorf("%d of %d descriptors came (is the limit of open files reached?), with %d bytes", len(f.Files), head[1], size))
+	if flags&syscall.MSG_CTRUNC != 0 || len(f.Files) != int(head[1]) || size > maxPayload {
+		return f.dropWithError(fmt.Errorf("%d of %d descriptors came (is the limit of open files reached?), with %d bytes", len(f.Files), head[1], size))
 	}
 	f.Payload = make([]byte, size)
 	if _, err = io.ReadFull(l.conn, f.Payload); err != nil {
-		return f.broken(err)
+		return f.dropWithError(err)
 	}
 	return f, nil
 }
@@ -139,12 +139,12 @@ func (f Frame) Drop() {
 	}
 }
 
-func (f Frame) broken(err error) (Frame, error) {
+func (f Frame) dropWithError(err error) (Frame, error) {
 	f.Drop()
 	return Frame{}, err
 }
 
-func descriptors(control []byte) (all []int) {
+func parseDescriptors(control []byte) (all []int) {
 	messages, err := syscall.ParseSocketControlMessage(control)
 	if err != nil {
 		return nil

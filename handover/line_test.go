@@ -10,7 +10,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-func pair(t *testing.T) (a, b *Line) {
+func newLinePair(t *testing.T) (a, b *Line) {
 	t.Helper()
 	t.Cleanup(func() { goleak.VerifyNone(t) })
 	a, f, err := Pair()
@@ -27,19 +27,19 @@ func pair(t *testing.T) (a, b *Line) {
 	return a, b
 }
 
-// TestDescriptorsComeWithTheirFrame, whatever stands before and behind it.
-func TestDescriptorsComeWithTheirFrame(t *testing.T) {
-	a, b := pair(t)
+// TestDescriptorsArriveWithTheirFrame, whatever stands before and behind it.
+func TestDescriptorsArriveWithTheirFrame(t *testing.T) {
+	a, b := newLinePair(t)
 	read, write, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer read.Close()
 	defer write.Close()
-	large, ends := bytes.Repeat([]byte("x"), 3<<20), []int{int(read.Fd()), int(write.Fd())}
+	large, fds := bytes.Repeat([]byte("x"), 3<<20), []int{int(read.Fd()), int(write.Fd())}
 	go func() {
 		a.Send(Frame{Kind: 1, Payload: large})
-		a.Send(Frame{Kind: 2, Payload: []byte("pipe"), Files: ends})
+		a.Send(Frame{Kind: 2, Payload: []byte("pipe"), Files: fds})
 		a.Send(Frame{Kind: 3})
 	}()
 	f, err := b.Receive()
@@ -63,8 +63,8 @@ func TestDescriptorsComeWithTheirFrame(t *testing.T) {
 	}
 }
 
-func TestEndOfTheOtherSideIsSeen(t *testing.T) {
-	a, b := pair(t)
+func TestLineDetectsPeerClose(t *testing.T) {
+	a, b := newLinePair(t)
 	a.Close()
 	if _, err := b.Receive(); err != io.EOF {
 		t.Errorf("%v", err)
@@ -74,34 +74,34 @@ func TestEndOfTheOtherSideIsSeen(t *testing.T) {
 	}
 }
 
-func TestWhatIsTooMuchIsNotSent(t *testing.T) {
-	a, _ := pair(t)
-	if a.Send(Frame{Files: make([]int, mostFiles+1)}) == nil {
+func TestSendRejectsTooManyDescriptors(t *testing.T) {
+	a, _ := newLinePair(t)
+	if a.Send(Frame{Files: make([]int, maxFiles+1)}) == nil {
 		t.Error("more descriptors than the other side has room for")
 	}
 }
 
 // What the other end has received has been sent, even if it closes the line at once.
-func TestSentToWhoLeaves(t *testing.T) {
+func TestSendSucceedsWhenPeerClosesAfterReceive(t *testing.T) {
 	for n := range 3000 {
-		one, f, err := Pair()
+		sender, f, err := Pair()
 		if err != nil {
 			t.Fatal(err)
 		}
-		other, err := Open(f)
+		receiver, err := Open(f)
 		if err != nil {
 			t.Fatal(err)
 		}
-		heard := make(chan error)
+		received := make(chan error)
 		go func() {
-			_, err := other.Receive()
-			other.Close()
-			heard <- err
+			_, err := receiver.Receive()
+			receiver.Close()
+			received <- err
 		}()
-		sent := one.Send(Frame{Kind: 1})
-		if err := <-heard; err != nil || sent != nil {
-			t.Fatalf("frame %d: received with %v, sent with %v", n, err, sent)
+		sendErr := sender.Send(Frame{Kind: 1})
+		if err := <-received; err != nil || sendErr != nil {
+			t.Fatalf("frame %d: received with %v, sent with %v", n, err, sendErr)
 		}
-		one.Close()
+		sender.Close()
 	}
 }

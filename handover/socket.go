@@ -22,12 +22,12 @@ type Socket struct {
 
 	Microseconds bool `json:"Microseconds,omitempty"` // the unit of Clock; otherwise milliseconds
 
-	Sent        []byte `json:"Sent"`        // not acknowledged by the peer
-	Received    []byte `json:"Received"`    // not read by this program
-	Unsent      []byte `json:"Unsent"`      // accepted by the old kernel, but not sent; the new owner must write it
-	SendEnd     uint32 `json:"SendEnd"`     // sequence number after Unsent
-	ReceivedEnd uint32 `json:"ReceivedEnd"` // sequence number after Received
-	Window      window `json:"Window"`
+	Sent        []byte       `json:"Sent"`        // not acknowledged by the peer
+	Received    []byte       `json:"Received"`    // not read by this program
+	Unsent      []byte       `json:"Unsent"`      // accepted by the old kernel, but not sent; the new owner must write it
+	SendEnd     uint32       `json:"SendEnd"`     // sequence number after Unsent
+	ReceivedEnd uint32       `json:"ReceivedEnd"` // sequence number after Received
+	Window      repairWindow `json:"Window"`
 }
 
 // Scales are the window shifts of the peer and of this side.
@@ -36,8 +36,8 @@ type Scales struct {
 	Receive uint8 `json:"Receive"`
 }
 
-// window is struct tcp_repair_window of linux/tcp.h.
-type window struct {
+// repairWindow is struct tcp_repair_window of linux/tcp.h.
+type repairWindow struct {
 	UpdatedBy uint32 `json:"UpdatedBy"`
 	Send      uint32 `json:"Send"`
 	Largest   uint32 `json:"Largest"`
@@ -47,41 +47,41 @@ type window struct {
 
 // Offsets in struct tcp_info of linux/tcp.h.
 const (
-	infoState   = 0
-	infoOptions = 5
-	infoScales  = 6
-	infoLength  = 8
+	infoStateOffset   = 0
+	infoOptionsOffset = 5
+	infoScalesOffset  = 6
+	infoLength        = 8
 
-	established = 1 // TCP_ESTABLISHED
+	tcpEstablished = 1 // TCP_ESTABLISHED
 
-	withStamps = 1  // TCPI_OPT_TIMESTAMPS
-	withSACK   = 2  // TCPI_OPT_SACK
-	withScales = 4  // TCPI_OPT_WSCALE
-	withMicros = 64 // TCPI_OPT_USEC_TS, since Linux 6.7
+	infoOptTimestamps   = 1  // TCPI_OPT_TIMESTAMPS
+	infoOptSACK         = 2  // TCPI_OPT_SACK
+	infoOptWindowScale  = 4  // TCPI_OPT_WSCALE
+	infoOptMicroseconds = 64 // TCPI_OPT_USEC_TS, since Linux 6.7
 )
 
 var errNotEstablished = errors.New("the connection is being ended")
 
-// agreed reads from a struct tcp_info what both ends have negotiated.
-func (s *Socket) agreed(info []byte) error {
+// parseTCPInfo reads from a struct tcp_info what both ends have negotiated.
+func (s *Socket) parseTCPInfo(info []byte) error {
 	if len(info) < infoLength {
 		return fmt.Errorf("the kernel tells %d bytes of a connection", len(info))
 	}
-	if info[infoState] != established {
+	if info[infoStateOffset] != tcpEstablished {
 		return errNotEstablished
 	}
-	options := info[infoOptions]
-	s.Stamped, s.Selective = options&withStamps != 0, options&withSACK != 0
-	s.Microseconds = options&withMicros != 0
-	if options&withScales != 0 {
-		s.Scales = &Scales{Send: info[infoScales] & 15, Receive: info[infoScales] >> 4} // bit fields, in little-endian order
+	options := info[infoOptionsOffset]
+	s.Stamped, s.Selective = options&infoOptTimestamps != 0, options&infoOptSACK != 0
+	s.Microseconds = options&infoOptMicroseconds != 0
+	if options&infoOptWindowScale != 0 {
+		s.Scales = &Scales{Send: info[infoScalesOffset] & 15, Receive: info[infoScalesOffset] >> 4} // bit fields, in little-endian order
 	}
 	return nil
 }
 
-// withUnit returns a clock as TCP_TIMESTAMP takes it. Since Linux 6.7 its lowest bit is the unit;
+// withUnitBit returns a clock as TCP_TIMESTAMP takes it. Since Linux 6.7 its lowest bit is the unit;
 // in the clock of an older kernel that bit is part of the time.
-func (s *Socket) withUnit(clock uint32) uint32 {
+func (s *Socket) withUnitBit(clock uint32) uint32 {
 	if s.Microseconds {
 		return clock | 1
 	}
@@ -90,33 +90,33 @@ func (s *Socket) withUnit(clock uint32) uint32 {
 
 // Numbers of TCP options (RFC 9293 3.1, RFC 7323, RFC 2018).
 const (
-	optionSegmentSize = 2
-	optionScales      = 3
+	optionMSS         = 2
+	optionWindowScale = 3
 	optionSACK        = 4
-	optionStamps      = 8
+	optionTimestamps  = 8
 )
 
-// options returns the negotiated options as an array of struct tcp_repair_opt.
-func (s *Socket) options() (all []byte) {
+// repairOptions returns the negotiated options as an array of struct tcp_repair_opt.
+func (s *Socket) repairOptions() (all []byte) {
 	add := func(code, value uint32) {
 		all = binary.NativeEndian.AppendUint32(all, code)
 		all = binary.NativeEndian.AppendUint32(all, value)
 	}
-	add(optionSegmentSize, s.SegmentSize)
+	add(optionMSS, s.SegmentSize)
 	if s.Scales != nil {
-		add(optionScales, uint32(s.Scales.Send)|uint32(s.Scales.Receive)<<16)
+		add(optionWindowScale, uint32(s.Scales.Send)|uint32(s.Scales.Receive)<<16)
 	}
 	if s.Selective {
 		add(optionSACK, 0)
 	}
 	if s.Stamped {
-		add(optionStamps, 0)
+		add(optionTimestamps, 0)
 	}
 	return all
 }
 
-// sound checks whether a socket can be created from data of another node.
-func (s *Socket) sound() error {
+// validate checks whether a socket can be created from data of another node.
+func (s *Socket) validate() error {
 	if !s.Local.IsValid() || !s.Peer.IsValid() || s.Local.Addr().Is4() != s.Peer.Addr().Is4() || s.Local.Addr().Is4In6() {
 		return fmt.Errorf("there is no connection from %v to %v", s.Peer, s.Local)
 	}

@@ -23,23 +23,23 @@ func Established(fd int) bool {
 	if protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); protocol == unix.IPPROTO_MPTCP {
 		return false
 	}
-	info, err := option(fd, unix.TCP_INFO, infoLength)
-	local, _, _ := ends(fd)
-	return err == nil && new(Socket).agreed(info) == nil && !local.Addr().IsLinkLocalUnicast() // a link-local address means another interface there
+	info, err := getTCPOptionBytes(fd, unix.TCP_INFO, infoLength)
+	local, _, _ := socketAddrs(fd)
+	return err == nil && new(Socket).parseTCPInfo(info) == nil && !local.Addr().IsLinkLocalUnicast() // a link-local address means another interface there
 }
 
 // Freeze reads the state of a connection and suspends it: closing its descriptor now sends
 // nothing to the peer, and Thaw resumes it. No packet may reach its address any more. It needs
 // CAP_NET_ADMIN. After an error, the connection is unchanged.
 func Freeze(fd int) (s Socket, err error) {
-	if s.Local, s.Peer, err = ends(fd); err != nil {
+	if s.Local, s.Peer, err = socketAddrs(fd); err != nil {
 		return s, err
 	}
-	if err := set(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_ON); err != nil {
+	if err := setTCPOption(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_ON); err != nil {
 		return s, err
 	}
-	if err := s.read(fd); err != nil {
-		set(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF_NO_WP)
+	if err := s.readState(fd); err != nil {
+		setTCPOption(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF_NO_WP)
 		return s, err
 	}
 	return s, nil
@@ -48,17 +48,17 @@ func Freeze(fd int) (s Socket, err error) {
 // Thaw resumes a frozen or newly created connection. Its address must be on this machine. The
 // kernel then sends a window probe, which also informs the peer.
 func Thaw(fd int) error {
-	if err := set(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF); err != nil {
+	if err := setTCPOption(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF); err != nil {
 		return err
 	}
 	// With these options, the connection would continue to send from an address that has left
 	// this machine.
-	level, transparent, free := unix.SOL_IP, unix.IP_TRANSPARENT, unix.IP_FREEBIND
-	if local, _, _ := ends(fd); local.Addr().Is6() {
-		level, transparent, free = unix.SOL_IPV6, unix.IPV6_TRANSPARENT, unix.IPV6_FREEBIND
+	level, transparent, freebind := unix.SOL_IP, unix.IP_TRANSPARENT, unix.IP_FREEBIND
+	if local, _, _ := socketAddrs(fd); local.Addr().Is6() {
+		level, transparent, freebind = unix.SOL_IPV6, unix.IPV6_TRANSPARENT, unix.IPV6_FREEBIND
 	}
 	unix.SetsockoptInt(fd, level, transparent, 0)
-	unix.SetsockoptInt(fd, level, free, 0)
+	unix.SetsockoptInt(fd, level, freebind, 0)
 	// The end of repair mode clears SO_REUSEADDR. Without it, the socket would block its port
 	// for a listener after a restart.
 	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
@@ -68,7 +68,7 @@ func Thaw(fd int) error {
 // connections exist, because the kernel answers a packet for an unknown connection with a
 // reset.
 func (s *Socket) Make() (fd int, err error) {
-	if err := s.sound(); err != nil {
+	if err := s.validate(); err != nil {
 		return -1, err
 	}
 	family := unix.AF_INET
@@ -79,65 +79,65 @@ func (s *Socket) Make() (fd int, err error) {
 	if err != nil {
 		return -1, os.NewSyscallError("socket", err)
 	}
-	if err := s.write(fd, family); err != nil {
+	if err := s.writeState(fd, family); err != nil {
 		unix.Close(fd)
 		return -1, fmt.Errorf("the connection of %v cannot be made: %w", s.Peer, err)
 	}
 	return fd, nil
 }
 
-// read reads the complete state of a frozen connection.
-func (s *Socket) read(fd int) error {
-	info, err := option(fd, unix.TCP_INFO, infoLength)
+// readState reads the complete state of a frozen connection.
+func (s *Socket) readState(fd int) error {
+	info, err := getTCPOptionBytes(fd, unix.TCP_INFO, infoLength)
 	if err != nil {
 		return err
 	}
-	if err := s.agreed(info); err != nil {
+	if err := s.parseTCPInfo(info); err != nil {
 		return err
 	}
-	var kept, unsent, unread uint32
+	var queued, unsent, unread uint32
 	for _, number := range []struct {
-		of     *uint32
+		dst    *uint32
 		option int
 	}{{&s.SegmentSize, unix.TCP_MAXSEG}, {&s.Clock, unix.TCP_TIMESTAMP}} {
-		if *number.of, err = get(fd, number.option); err != nil {
+		if *number.dst, err = getTCPOption(fd, number.option); err != nil {
 			return err
 		}
 	}
-	s.Clock = s.withUnit(s.Clock) // release 8f31a87 gives it to its kernel as it is
+	s.Clock = s.withUnitBit(s.Clock) // release 8f31a87 gives it to its kernel as it is
 	for _, length := range []struct {
-		of      *uint32
+		dst     *uint32
 		request uint
-	}{{&kept, unix.SIOCOUTQ}, {&unsent, unix.SIOCOUTQNSD}, {&unread, unix.SIOCINQ}} {
+	}{{&queued, unix.SIOCOUTQ}, {&unsent, unix.SIOCOUTQNSD}, {&unread, unix.SIOCINQ}} {
 		n, err := unix.IoctlGetInt(fd, length.request)
 		if err != nil {
 			return os.NewSyscallError("ioctl", err)
 		}
-		*length.of = uint32(n)
+		*length.dst = uint32(n)
 	}
-	if s.ReceivedEnd, s.Received, err = queue(fd, receiveQueue, unread); err != nil {
+	if s.ReceivedEnd, s.Received, err = readQueue(fd, receiveQueue, unread); err != nil {
 		return err
 	}
-	if s.SendEnd, s.Sent, err = queue(fd, sendQueue, kept); err != nil {
+	if s.SendEnd, s.Sent, err = readQueue(fd, sendQueue, queued); err != nil {
 		return err
 	}
-	s.Sent, s.Unsent = s.Sent[:kept-unsent], s.Sent[kept-unsent:]
-	w, err := option(fd, unix.TCP_REPAIR_WINDOW, int(unsafe.Sizeof(s.Window)))
+	s.Sent, s.Unsent = s.Sent[:queued-unsent], s.Sent[queued-unsent:]
+	w, err := getTCPOptionBytes(fd, unix.TCP_REPAIR_WINDOW, int(unsafe.Sizeof(s.Window)))
 	if err != nil {
 		return err
 	}
-	for i, of := range []*uint32{&s.Window.UpdatedBy, &s.Window.Send, &s.Window.Largest, &s.Window.Receive, &s.Window.Told} {
-		*of = binary.NativeEndian.Uint32(w[4*i:])
+	for i, dst := range []*uint32{&s.Window.UpdatedBy, &s.Window.Send, &s.Window.Largest, &s.Window.Receive, &s.Window.Told} {
+		*dst = binary.NativeEndian.Uint32(w[4*i:])
 	}
 	return nil
 }
 
-// queue returns the content of a queue, and the sequence number of its end.
-func queue(fd, which int, size uint32) (end uint32, content []byte, err error) {
-	if err = set(fd, unix.TCP_REPAIR_QUEUE, which); err != nil {
+// readQueue returns the content of a queue, and the sequence number of its end.
+func readQueue(fd, queueID int, size uint32) (end uint32, content []byte, err error) {
+	if err = setTCPOption(fd, unix.TCP_REPAIR_QUEUE, queueID); err != nil {
 		return 0, nil, err
 	}
-	if end, err = get(fd, unix.TCP_QUEUE_SEQ); err != nil || size == 0 {
+	if end, err = getTCPOption(fd, unix.TCP_QUEUE_SEQ); err != nil || size == 0 {
 		return end, nil, err
 	}
 	content = make([]byte, size)
@@ -148,31 +148,31 @@ func queue(fd, which int, size uint32) (end uint32, content []byte, err error) {
 	return end, content, os.NewSyscallError("recvfrom", err)
 }
 
-// lead is how far the new clock of a connection is ahead of the old one, in milliseconds. Over
+// clockLeadMillis is how far the new clock of a connection is ahead of the old one, in milliseconds. Over
 // IPv6, the old kernel still sends acknowledgements that were delayed, although the address has left
 // it. The peer would then discard what comes with an older timestamp, and wait a second for it.
-const lead = 1000
+const clockLeadMillis = 1000
 
-// write restores the state in a new socket.
-func (s *Socket) write(fd, family int) error {
-	level, transparent, free := unix.SOL_IP, unix.IP_TRANSPARENT, unix.IP_FREEBIND
+// writeState restores the state in a new socket.
+func (s *Socket) writeState(fd, family int) error {
+	level, transparent, freebind := unix.SOL_IP, unix.IP_TRANSPARENT, unix.IP_FREEBIND
 	if family == unix.AF_INET6 {
-		level, transparent, free = unix.SOL_IPV6, unix.IPV6_TRANSPARENT, unix.IPV6_FREEBIND
+		level, transparent, freebind = unix.SOL_IPV6, unix.IPV6_TRANSPARENT, unix.IPV6_FREEBIND
 	}
-	begin := func(end uint32, kept ...[]byte) int {
-		for _, b := range kept {
+	startSeq := func(end uint32, queued ...[]byte) int {
+		for _, b := range queued {
 			end -= uint32(len(b))
 		}
 		return int(int32(end))
 	}
 	for _, step := range []struct{ level, option, value int }{
 		{unix.SOL_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_ON},
-		{level, free, 1},
+		{level, freebind, 1},
 		{level, transparent, 1}, // needed to connect from an address that is not on this machine
 		{unix.SOL_TCP, unix.TCP_REPAIR_QUEUE, receiveQueue},
-		{unix.SOL_TCP, unix.TCP_QUEUE_SEQ, begin(s.ReceivedEnd, s.Received)},
+		{unix.SOL_TCP, unix.TCP_QUEUE_SEQ, startSeq(s.ReceivedEnd, s.Received)},
 		{unix.SOL_TCP, unix.TCP_REPAIR_QUEUE, sendQueue},
-		{unix.SOL_TCP, unix.TCP_QUEUE_SEQ, begin(s.SendEnd, s.Sent, s.Unsent)},
+		{unix.SOL_TCP, unix.TCP_QUEUE_SEQ, startSeq(s.SendEnd, s.Sent, s.Unsent)},
 	} {
 		if err := unix.SetsockoptInt(fd, step.level, step.option, step.value); err != nil {
 			return fmt.Errorf("option %d of %d: %w", step.option, step.level, err)
@@ -184,22 +184,22 @@ func (s *Socket) write(fd, family int) error {
 	if err := unix.Connect(fd, sockaddr(s.Peer)); err != nil { // sends nothing in repair mode
 		return os.NewSyscallError("connect", err)
 	}
-	if err := unix.SetsockoptString(fd, unix.SOL_TCP, unix.TCP_REPAIR_OPTIONS, string(s.options())); err != nil {
+	if err := unix.SetsockoptString(fd, unix.SOL_TCP, unix.TCP_REPAIR_OPTIONS, string(s.repairOptions())); err != nil {
 		return os.NewSyscallError("setsockopt", err)
 	}
 	if s.Stamped {
-		ahead := uint32(lead)
+		ahead := uint32(clockLeadMillis)
 		if s.Microseconds {
 			ahead *= 1000
 		}
-		if err := set(fd, unix.TCP_TIMESTAMP, int(int32(s.withUnit(s.Clock+ahead)))); err != nil {
+		if err := setTCPOption(fd, unix.TCP_TIMESTAMP, int(int32(s.withUnitBit(s.Clock+ahead)))); err != nil {
 			return err
 		}
 	}
-	if err := refill(fd, receiveQueue, unix.SO_RCVBUFFORCE, s.Received); err != nil {
+	if err := restoreQueue(fd, receiveQueue, unix.SO_RCVBUFFORCE, s.Received); err != nil {
 		return err
 	}
-	if err := refill(fd, sendQueue, unix.SO_SNDBUFFORCE, s.Sent); err != nil {
+	if err := restoreQueue(fd, sendQueue, unix.SO_SNDBUFFORCE, s.Sent); err != nil {
 		return err
 	}
 	var w []byte
@@ -209,25 +209,25 @@ func (s *Socket) write(fd, family int) error {
 	return os.NewSyscallError("setsockopt", unix.SetsockoptString(fd, unix.SOL_TCP, unix.TCP_REPAIR_WINDOW, string(w)))
 }
 
-// mostAtOnce is how much is written at once: the kernel makes one packet of it.
-const mostAtOnce = 32 << 10
+// maxWriteSize is how much is written at once: the kernel makes one packet of it.
+const maxWriteSize = 32 << 10
 
-// refill restores the content of a queue.
-func refill(fd, which, room int, content []byte) error {
+// restoreQueue restores the content of a queue.
+func restoreQueue(fd, queueID, bufferOption int, content []byte) error {
 	if len(content) == 0 {
 		return nil
 	}
-	if err := set(fd, unix.TCP_REPAIR_QUEUE, which); err != nil {
+	if err := setTCPOption(fd, unix.TCP_REPAIR_QUEUE, queueID); err != nil {
 		return err
 	}
-	if len(content) > mostAtOnce/4 {
+	if len(content) > maxWriteSize/4 {
 		// The overhead of packets counts, too. Unlocked, the kernel continues to adjust the
 		// size itself.
-		unix.SetsockoptInt(fd, unix.SOL_SOCKET, room, 2*len(content)+4*mostAtOnce)
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, bufferOption, 2*len(content)+4*maxWriteSize)
 		defer unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, 0)
 	}
 	for len(content) > 0 {
-		n, err := unix.SendmsgN(fd, content[:min(len(content), mostAtOnce)], nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		n, err := unix.SendmsgN(fd, content[:min(len(content), maxWriteSize)], nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 		if err != nil {
 			return os.NewSyscallError("sendmsg", err)
 		}
@@ -236,17 +236,17 @@ func refill(fd, which, room int, content []byte) error {
 	return nil
 }
 
-func set(fd, option, value int) error {
+func setTCPOption(fd, option, value int) error {
 	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.SOL_TCP, option, value))
 }
 
-func get(fd, option int) (uint32, error) {
+func getTCPOption(fd, option int) (uint32, error) {
 	n, err := unix.GetsockoptInt(fd, unix.SOL_TCP, option)
 	return uint32(n), os.NewSyscallError("getsockopt", err)
 }
 
-// option returns a socket option that is not a number.
-func option(fd, name, size int) ([]byte, error) {
+// getTCPOptionBytes returns a socket option that is not a number.
+func getTCPOptionBytes(fd, name, size int) ([]byte, error) {
 	b := make([]byte, size)
 	length := uint32(size)
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_TCP, uintptr(name), uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&length)), 0)
@@ -256,14 +256,14 @@ func option(fd, name, size int) ([]byte, error) {
 	return b[:length], nil
 }
 
-// ends returns the addresses of a connection.
-func ends(fd int) (local, peer netip.AddrPort, err error) {
-	here, err := unix.Getsockname(fd)
+// socketAddrs returns the addresses of a connection.
+func socketAddrs(fd int) (local, peer netip.AddrPort, err error) {
+	localAddr, err := unix.Getsockname(fd)
 	if err != nil {
 		return local, peer, os.NewSyscallError("getsockname", err)
 	}
-	there, err := unix.Getpeername(fd)
-	return addrPort(here), addrPort(there), os.NewSyscallError("getpeername", err)
+	peerAddr, err := unix.Getpeername(fd)
+	return addrPort(localAddr), addrPort(peerAddr), os.NewSyscallError("getpeername", err)
 }
 
 func addrPort(sa unix.Sockaddr) netip.AddrPort {

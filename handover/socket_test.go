@@ -20,145 +20,145 @@ import (
 	"holdfast/internal/lan"
 )
 
-// moving is a connection from the client of a network to an address of which one node is the
+// testConn is a connection from the client of a network to an address of which one node is the
 // owner, and what each end has sent.
-type moving struct {
+type testConn struct {
 	*testing.T
-	net    *lan.LAN
-	addr   netip.Addr
-	at     int // the owner
-	client *net.TCPConn
-	server int // descriptor
+	net      *lan.LAN
+	addr     netip.Addr
+	owner    int // the owner
+	client   *net.TCPConn
+	serverFD int // descriptor
 }
 
-// connected has the first node own the address, and the client connect to it.
-func connected(t *testing.T, addr string, options ...string) *moving {
-	m := &moving{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
-	for _, h := range append(m.net.Nodes, m.net.Client) {
-		for _, o := range options {
-			m.must(h.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/"+o[:len(o)-2], []byte(o[len(o)-1:]), 0o644) }))
+// newTestConn has the first node own the address, and the client connect to it.
+func newTestConn(t *testing.T, addr string, sysctls ...string) *testConn {
+	tc := &testConn{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
+	for _, h := range append(tc.net.Nodes, tc.net.Client) {
+		for _, o := range sysctls {
+			tc.must(h.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/"+o[:len(o)-2], []byte(o[len(o)-1:]), 0o644) }))
 		}
 	}
-	m.own("add")
-	l, err := m.net.Nodes[0].Listen("tcp", netip.AddrPortFrom(m.addr, 6379).String())
-	m.must(err)
+	tc.changeAddr("add")
+	l, err := tc.net.Nodes[0].Listen("tcp", netip.AddrPortFrom(tc.addr, 6379).String())
+	tc.must(err)
 	defer l.Close()
-	c, err := m.net.Client.DialContext(t.Context(), "tcp", l.Addr().String())
-	m.must(err)
+	c, err := tc.net.Client.DialContext(t.Context(), "tcp", l.Addr().String())
+	tc.must(err)
 	t.Cleanup(func() { c.Close() })
-	m.client = c.(*net.TCPConn)
+	tc.client = c.(*net.TCPConn)
 	s, err := l.Accept()
-	m.must(err)
+	tc.must(err)
 	defer s.Close()
 	f, err := s.(*net.TCPConn).File()
-	m.must(err)
+	tc.must(err)
 	defer f.Close()
-	m.server, err = unix.Dup(int(f.Fd()))
-	m.must(err)
-	m.must(unix.SetNonblock(m.server, true))
-	t.Cleanup(func() { unix.Close(m.server) })
-	return m
+	tc.serverFD, err = unix.Dup(int(f.Fd()))
+	tc.must(err)
+	tc.must(unix.SetNonblock(tc.serverFD, true))
+	t.Cleanup(func() { unix.Close(tc.serverFD) })
+	return tc
 }
 
-func (m *moving) must(err error) {
-	m.Helper()
+func (tc *testConn) must(err error) {
+	tc.Helper()
 	if err != nil {
-		m.Fatal(err)
+		tc.Fatal(err)
 	}
 }
 
-// own puts the address on the owner's interface, and tells the client; or takes it off.
-func (m *moving) own(what string) {
-	m.Helper()
-	command := fmt.Sprintf("addr %s %v/%d dev eth0", what, m.addr, m.addr.BitLen())
-	if m.addr.Is6() && what == "add" {
+// changeAddr puts the address on the owner's interface, and tells the client; or takes it off.
+func (tc *testConn) changeAddr(op string) {
+	tc.Helper()
+	command := fmt.Sprintf("addr %s %v/%d dev eth0", op, tc.addr, tc.addr.BitLen())
+	if tc.addr.Is6() && op == "add" {
 		command += " nodad"
 	}
-	m.must(m.net.Nodes[m.at].IP(command))
-	if what == "add" {
-		m.must(m.net.Client.IP(fmt.Sprintf("neigh flush %v dev eth0", m.addr)))
+	tc.must(tc.net.Nodes[tc.owner].IP(command))
+	if op == "add" {
+		tc.must(tc.net.Client.IP(fmt.Sprintf("neigh flush %v dev eth0", tc.addr)))
 	}
 }
 
-// move is what two nodes do; back: the other one fails, and the owner goes on. What was not sent is
+// migrate is what two nodes do; back: the other one fails, and the owner goes on. What was not sent is
 // still to be written.
-func (m *moving) move(back bool) (unsent []byte) {
-	m.Helper()
-	m.own("del")
-	s, err := Freeze(m.server)
-	m.must(err)
-	if back {
-		m.own("add")
-		m.must(Thaw(m.server))
+func (tc *testConn) migrate(rollBack bool) (unsent []byte) {
+	tc.Helper()
+	tc.changeAddr("del")
+	s, err := Freeze(tc.serverFD)
+	tc.must(err)
+	if rollBack {
+		tc.changeAddr("add")
+		tc.must(Thaw(tc.serverFD))
 		return nil
 	}
-	unix.Close(m.server)
-	m.at = 1 - m.at
-	m.must(m.net.Nodes[m.at].Inside(func() (err error) {
-		m.server, err = s.Make()
+	unix.Close(tc.serverFD)
+	tc.owner = 1 - tc.owner
+	tc.must(tc.net.Nodes[tc.owner].Inside(func() (err error) {
+		tc.serverFD, err = s.Make()
 		return err
 	}))
-	m.own("add")
-	m.must(Thaw(m.server))
+	tc.changeAddr("add")
+	tc.must(Thaw(tc.serverFD))
 	return s.Unsent
 }
 
-// await waits until the server's side can go on.
-func (m *moving) await(events int16) {
-	m.Helper()
+// poll waits until the server's side can go on.
+func (tc *testConn) poll(events int16) {
+	tc.Helper()
 	err := error(unix.EINTR)
 	for n := 0; err == unix.EINTR; {
-		if n, err = unix.Poll([]unix.PollFd{{Fd: int32(m.server), Events: events}}, 20_000); n == 0 && err == nil {
-			m.Fatal("nothing in 20 s")
+		if n, err = unix.Poll([]unix.PollFd{{Fd: int32(tc.serverFD), Events: events}}, 20_000); n == 0 && err == nil {
+			tc.Fatal("nothing in 20 s")
 		}
 	}
-	m.must(err)
+	tc.must(err)
 }
 
 // write writes all from the server's side, to a client that reads.
-func (m *moving) write(b []byte) {
-	m.Helper()
+func (tc *testConn) write(b []byte) {
+	tc.Helper()
 	for len(b) > 0 {
-		switch n, err := unix.Write(m.server, b); {
+		switch n, err := unix.Write(tc.serverFD, b); {
 		case err == nil:
 			b = b[n:]
 		case err != syscall.EAGAIN:
-			m.Fatal(err)
+			tc.Fatal(err)
 		default:
-			m.await(unix.POLLOUT)
+			tc.poll(unix.POLLOUT)
 		}
 	}
 }
 
 // read reads so much at the server's side.
-func (m *moving) read(size int) []byte {
-	m.Helper()
+func (tc *testConn) read(size int) []byte {
+	tc.Helper()
 	all, b := make([]byte, 0, size), make([]byte, 64<<10)
 	for len(all) < size {
-		switch n, err := unix.Read(m.server, b); {
+		switch n, err := unix.Read(tc.serverFD, b); {
 		case err == nil && n > 0:
 			all = append(all, b[:n]...)
 		case err != syscall.EAGAIN:
-			m.Fatalf("after %d of %d bytes: %d, %v", len(all), size, n, err)
+			tc.Fatalf("after %d of %d bytes: %d, %v", len(all), size, n, err)
 		default:
-			m.await(unix.POLLIN)
+			tc.poll(unix.POLLIN)
 		}
 	}
 	return all
 }
 
-// onceFree repeats what needs an address that a closed socket had: a program that another test
+// retryWhileAddrInUse repeats what needs an address that a closed socket had: a program that another test
 // starts has a copy of the socket from its fork to its exec.
-func (m *moving) onceFree(f func() error) {
-	m.Helper()
+func (tc *testConn) retryWhileAddrInUse(f func() error) {
+	tc.Helper()
 	err := f()
 	for end := time.Now().Add(10 * time.Second); (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)) && time.Now().Before(end); {
 		err = f()
 	}
-	m.must(err)
+	tc.must(err)
 }
 
-func random(size int) []byte {
+func randomBytes(size int) []byte {
 	b := make([]byte, size)
 	for i := range b {
 		b[i] = byte(rand.Uint32())
@@ -166,12 +166,12 @@ func random(size int) []byte {
 	return b
 }
 
-// TestConnectionMoves, there and back, with bytes in all queues, and not one is lost, doubled or another.
-func TestConnectionMoves(t *testing.T) {
+// TestConnectionMigrates, there and back, with bytes in all queues, and not one is lost, doubled or another.
+func TestConnectionMigrates(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		addr    string
-		options []string
+		sysctls []string
 	}{
 		"IPv4":             {"10.78.0.100", nil},
 		"IPv6":             {"fd00:78::100", nil},
@@ -182,101 +182,101 @@ func TestConnectionMoves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := connected(t, c.addr, c.options...)
-			m.client.SetDeadline(time.Now().Add(30 * time.Second))
-			for _, back := range []bool{false, true, false, false} {
+			tc := newTestConn(t, c.addr, c.sysctls...)
+			tc.client.SetDeadline(time.Now().Add(30 * time.Second))
+			for _, rollBack := range []bool{false, true, false, false} {
 				// The client does not read, so that the server's bytes wait in its queue, sent and unsent;
 				// the server does not read either.
-				down, up := random(3<<20), random(100<<10)
+				toClient, toServer := randomBytes(3<<20), randomBytes(100<<10)
 				written := 0
-				for written < len(down) {
-					n, err := unix.Write(m.server, down[written:])
+				for written < len(toClient) {
+					n, err := unix.Write(tc.serverFD, toClient[written:])
 					if err != nil {
 						break
 					}
 					written += n
 				}
-				_, err := m.client.Write(up)
-				m.must(err)
-				unsent := m.move(back)
+				_, err := tc.client.Write(toServer)
+				tc.must(err)
+				unsent := tc.migrate(rollBack)
 				got, read := make([]byte, written), make(chan error)
 				go func() {
-					_, err := io.ReadFull(m.client, got)
+					_, err := io.ReadFull(tc.client, got)
 					read <- err
 				}()
-				m.write(unsent)
-				m.must(<-read)
-				if !bytes.Equal(got, down[:written]) {
+				tc.write(unsent)
+				tc.must(<-read)
+				if !bytes.Equal(got, toClient[:written]) {
 					t.Fatalf("the client got other %d bytes", written)
 				}
-				if !bytes.Equal(m.read(len(up)), up) {
+				if !bytes.Equal(tc.read(len(toServer)), toServer) {
 					t.Fatal("the server got other bytes")
 				}
-				go m.client.Write(up)
-				if !bytes.Equal(m.read(len(up)), up) {
+				go tc.client.Write(toServer)
+				if !bytes.Equal(tc.read(len(toServer)), toServer) {
 					t.Fatal("the server got other bytes after the move")
 				}
 			}
-			unix.Close(m.server)
-			m.server = -1
-			if n, err := m.client.Read(make([]byte, 1)); err != io.EOF {
+			unix.Close(tc.serverFD)
+			tc.serverFD = -1
+			if n, err := tc.client.Read(make([]byte, 1)); err != io.EOF {
 				t.Errorf("the client sees no end: %d, %v", n, err)
 			}
 		})
 	}
 }
 
-// TestLateAcknowledgement: over IPv6, the old kernel still sends one after the address has left it. Its
+// TestLateACKCausesNoRetransmit: over IPv6, the old kernel still sends one after the address has left it. Its
 // timestamp is later than those of the new kernel, whose segments the client must not discard for that.
-func TestLateAcknowledgement(t *testing.T) {
+func TestLateACKCausesNoRetransmit(t *testing.T) {
 	t.Parallel()
-	m := connected(t, "fd00:78::100")
-	m.must(set(m.server, unix.TCP_QUICKACK, 0))
-	_, err := m.client.Write([]byte("x"))
-	m.must(err)
-	m.read(1)
-	s, err := Freeze(m.server)
-	m.must(err)
-	m.own("del")
+	tc := newTestConn(t, "fd00:78::100")
+	tc.must(setTCPOption(tc.serverFD, unix.TCP_QUICKACK, 0))
+	_, err := tc.client.Write([]byte("x"))
+	tc.must(err)
+	tc.read(1)
+	s, err := Freeze(tc.serverFD)
+	tc.must(err)
+	tc.changeAddr("del")
 	time.Sleep(100 * time.Millisecond) // acknowledgements are delayed by 40 ms
-	unix.Close(m.server)
-	m.at = 1
-	m.must(m.net.Nodes[1].Inside(func() (err error) {
-		m.server, err = s.Make()
+	unix.Close(tc.serverFD)
+	tc.owner = 1
+	tc.must(tc.net.Nodes[1].Inside(func() (err error) {
+		tc.serverFD, err = s.Make()
 		return err
 	}))
-	m.own("add")
-	m.must(Thaw(m.server))
-	m.write([]byte("y"))
-	_, err = io.ReadFull(m.client, make([]byte, 1))
-	m.must(err)
-	info, err := unix.GetsockoptTCPInfo(m.server, unix.SOL_TCP, unix.TCP_INFO)
-	m.must(err)
+	tc.changeAddr("add")
+	tc.must(Thaw(tc.serverFD))
+	tc.write([]byte("y"))
+	_, err = io.ReadFull(tc.client, make([]byte, 1))
+	tc.must(err)
+	info, err := unix.GetsockoptTCPInfo(tc.serverFD, unix.SOL_TCP, unix.TCP_INFO)
+	tc.must(err)
 	if info.Total_retrans > 0 {
 		t.Errorf("the answer was sent %d times", info.Total_retrans+1)
 	}
 }
 
-// TestFrozenConnectionEndsInSilence: its peer is another's by then.
-func TestFrozenConnectionEndsInSilence(t *testing.T) {
+// TestClosingFrozenConnectionSendsNothing: its peer is another's by then.
+func TestClosingFrozenConnectionSendsNothing(t *testing.T) {
 	t.Parallel()
-	m := connected(t, "10.78.0.100")
-	s, err := Freeze(m.server)
-	m.must(err)
-	unix.Close(m.server)
-	m.onceFree(func() error {
-		return m.net.Nodes[0].Inside(func() (err error) {
-			m.server, err = s.Make()
+	tc := newTestConn(t, "10.78.0.100")
+	s, err := Freeze(tc.serverFD)
+	tc.must(err)
+	unix.Close(tc.serverFD)
+	tc.retryWhileAddrInUse(func() error {
+		return tc.net.Nodes[0].Inside(func() (err error) {
+			tc.serverFD, err = s.Make()
 			return err
 		})
 	})
-	m.must(Thaw(m.server))
-	if _, err := m.client.Write([]byte("x")); err != nil || string(m.read(1)) != "x" {
+	tc.must(Thaw(tc.serverFD))
+	if _, err := tc.client.Write([]byte("x")); err != nil || string(tc.read(1)) != "x" {
 		t.Error(err)
 	}
 	// The port is free for a listener again, though it has a connection.
-	m.onceFree(func() error {
-		l, err := m.net.Nodes[0].Listen("tcp", "10.78.0.100:6379")
+	tc.retryWhileAddrInUse(func() error {
+		l, err := tc.net.Nodes[0].Listen("tcp", "10.78.0.100:6379")
 		if err == nil {
 			l.Close()
 		}
@@ -284,25 +284,25 @@ func TestFrozenConnectionEndsInSilence(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatStandsIsFrozen(t *testing.T) {
+func TestFreezeRejectsHalfClosedConnection(t *testing.T) {
 	t.Parallel()
-	m := connected(t, "10.78.0.100")
-	if !Established(m.server) {
+	tc := newTestConn(t, "10.78.0.100")
+	if !Established(tc.serverFD) {
 		t.Error("it stands")
 	}
-	m.client.CloseWrite()
-	m.await(unix.POLLRDHUP)
-	if _, err := Freeze(m.server); err == nil {
+	tc.client.CloseWrite()
+	tc.poll(unix.POLLRDHUP)
+	if _, err := Freeze(tc.serverFD); err == nil {
 		t.Error("a connection that its peer ends was taken for one that stands")
 	}
-	m.client.SetDeadline(time.Now().Add(10 * time.Second))
-	m.write([]byte("x"))
-	if n, err := m.client.Read(make([]byte, 9)); n != 1 {
+	tc.client.SetDeadline(time.Now().Add(10 * time.Second))
+	tc.write([]byte("x"))
+	if n, err := tc.client.Read(make([]byte, 9)); n != 1 {
 		t.Errorf("it does not go on as before: %v", err)
 	}
 }
 
-func TestNonsenseMakesNoSocket(t *testing.T) {
+func TestRestoreRejectsInvalidAddresses(t *testing.T) {
 	a := netip.MustParseAddrPort
 	for _, s := range []Socket{{}, {Local: a("10.0.0.1:1")}, {Local: a("10.0.0.1:1"), Peer: a("[::1]:1")}, {Local: a("[::ffff:10.0.0.1]:1"), Peer: a("[::1]:1")}} {
 		if fd, err := s.Make(); err == nil {

@@ -32,10 +32,10 @@ func (l *link) announce4() error {
 		return fmt.Errorf("packet socket: %w", err)
 	}
 	defer unix.Close(fd)
-	to := everybody(l.index)
+	to := arpBroadcastAddr(l.index)
 	for _, ip := range l.addresses {
 		for _, op := range []uint16{arpRequest, arpReply} {
-			if e := unix.Sendto(fd, arp(op, l.mac, ip, ip), 0, to); e != nil {
+			if e := unix.Sendto(fd, encodeARP(op, l.mac, ip, ip), 0, to); e != nil {
 				err = errors.Join(err, fmt.Errorf("gratuitous ARP of %v: %w", ip, e))
 			}
 		}
@@ -49,25 +49,25 @@ const (
 	arpReply   = 2
 )
 
-// everybody returns the destination of ARP messages to all hosts on the link.
-func everybody(index int) *unix.SockaddrLinklayer {
+// arpBroadcastAddr returns the destination of ARP messages to all hosts on the link.
+func arpBroadcastAddr(ifIndex int) *unix.SockaddrLinklayer {
 	return &unix.SockaddrLinklayer{
 		Protocol: binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ARP)), // in network byte order
-		Ifindex:  index, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
+		Ifindex:  ifIndex, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
 	}
 }
 
-// arp returns an ARP message with these protocol addresses of sender and target. In a gratuitous
+// encodeARP returns an ARP message with these protocol addresses of sender and target. In a gratuitous
 // one they are the same (RFC 5227 2.3, RFC 9568 6.4.1).
-func arp(op uint16, mac net.HardwareAddr, sender, target netip.Addr) []byte {
-	to := mac
+func encodeARP(op uint16, mac net.HardwareAddr, sender, target netip.Addr) []byte {
+	targetMAC := mac
 	if op == arpRequest {
-		to = make(net.HardwareAddr, len(mac)) // unknown, as in any request
+		targetMAC = make(net.HardwareAddr, len(mac)) // unknown, as in any request
 	}
 	b := []byte{0, 1, 8, 0, 6, 4} // Ethernet, IPv4, and the lengths of their addresses
 	b = binary.BigEndian.AppendUint16(b, op)
 	b = append(append(b, mac...), sender.AsSlice()...)
-	return append(append(b, to...), target.AsSlice()...)
+	return append(append(b, targetMAC...), target.AsSlice()...)
 }
 
 // announce6 sends unsolicited neighbour advertisements with the override flag (RFC 4861 7.2.6).

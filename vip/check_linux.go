@@ -19,13 +19,13 @@ func Check(instances []config.VIP) error {
 	if len(instances) == 0 {
 		return nil
 	}
-	faults := permitted(tryRaw(), tryAdmin())
+	errs := capabilityError(probeNetRaw(), probeNetAdmin())
 	for _, v := range instances {
 		if err := checkLink(v); err != nil {
-			faults = errors.Join(faults, fmt.Errorf("vip %s: %w", v.Name, err))
+			errs = errors.Join(errs, fmt.Errorf("vip %s: %w", v.Name, err))
 		}
 	}
-	return faults
+	return errs
 }
 
 func checkLink(v config.VIP) error {
@@ -34,25 +34,25 @@ func checkLink(v config.VIP) error {
 		return err
 	}
 	defer l.close()
-	if fault := l.look(); l.index == 0 {
-		return fmt.Errorf("%s; %s", fault, interfaceNames())
-	} else if fault != "" {
-		return errors.New(fault)
+	if problem := l.check(); l.index == 0 {
+		return fmt.Errorf("%s; %s", problem, interfaceNames())
+	} else if problem != "" {
+		return errors.New(problem)
 	}
-	own, err := l.own(familyOf(v.Addresses[0]))
+	nodeAddrs, err := l.nodeAddrs(familyOf(v.Addresses[0]))
 	if err == nil {
-		_, err = chooseSource(v, own)
+		_, err = chooseSource(v, nodeAddrs)
 	}
 	return err
 }
 
-// tryAdmin tries an operation that needs CAP_NET_ADMIN: it removes an address reserved for
+// probeNetAdmin tries an operation that needs CAP_NET_ADMIN: it removes an address reserved for
 // documentation (RFC 5737) from an interface that cannot exist. The kernel checks the permission
 // first.
-func tryAdmin() error {
-	nowhere := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: math.MaxInt32}}
+func probeNetAdmin() error {
+	missingLink := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: math.MaxInt32}}
 	l := &link{index: math.MaxInt32}
-	if err := netlink.AddrDel(nowhere, l.address(netip.AddrFrom4([4]byte{192, 0, 2, 1}))); errors.Is(err, unix.EPERM) {
+	if err := netlink.AddrDel(missingLink, l.hostAddr(netip.AddrFrom4([4]byte{192, 0, 2, 1}))); errors.Is(err, unix.EPERM) {
 		return err
 	}
 	return nil

@@ -17,10 +17,10 @@ import (
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		vip  func(*config.VIP)
-		caps []uintptr
-		says string
-		not  string
+		modify      func(*config.VIP)
+		caps        []uintptr
+		wantLog     string
+		unwantedLog string
 	}{
 		"fine":          {func(*config.VIP) {}, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "checked: <nil>", "missing"},
 		"no interface":  {func(v *config.VIP) { v.Interface = "eth7" }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: interface eth7 does not exist; there are lo, eth0", "missing"},
@@ -32,21 +32,21 @@ func TestCheck(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
-			v := fastMulticast.vip(l, 100)
-			owners := l.Watch(t, address4)
+			v := fastMulticast.vipConfig(l, 100)
+			owners := l.Watch(t, virtualAddr4)
 			if err := l.Nodes[0].IP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 				t.Fatal(err)
 			}
 			owners.Await(t, "n1")
-			c.vip(&v)
-			n := launch(t, l.Nodes[0], orders{Check: true, user: &syscall.SysProcAttr{
+			c.modify(&v)
+			n := spawnNode(t, l.Nodes[0], nodeOptions{CheckOnly: true, procAttr: &syscall.SysProcAttr{
 				Credential: &syscall.Credential{Uid: 65534, Gid: 65534}, AmbientCaps: c.caps,
 			}}, v)
 			n.Await(t, "checked: ")
-			n.Await(t, c.says)
-			n.Quiet(t, c.not)
-			if now := owners.Now(); len(now) != 1 {
-				t.Errorf("the address is on %v", now)
+			n.Await(t, c.wantLog)
+			n.Quiet(t, c.unwantedLog)
+			if current := owners.Now(); len(current) != 1 {
+				t.Errorf("the address is on %v", current)
 			}
 		})
 	}

@@ -3,7 +3,7 @@ package vip
 import "testing"
 
 func TestDeprecatedFit(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	for _, c := range []struct {
 		name     string
 		fitness  Fitness
@@ -16,8 +16,8 @@ func TestDeprecatedFit(t *testing.T) {
 		{"able, then barred by the caller", Fitness{Fit: true, Proved: s.now, Why: "maintenance"}, Barred, Fault},
 		{"helpless, then barred by the caller", Fitness{Fit: true, Waits: true, Why: "maintenance"}, Barred, Fault},
 	} {
-		m := newMachine(s.vip, address("B"), s.now)
-		if m.fit(s.now, c.fitness); m.fitness.Standing != c.standing || m.state != c.state {
+		m := newMachine(s.vip, letterAddr("B"), s.now)
+		if m.onFitness(s.now, c.fitness); m.fitness.Standing != c.standing || m.state != c.state {
 			t.Errorf("%s: %s and %s, want %s and %s", c.name, m.fitness.Standing, m.state, c.standing, c.state)
 		}
 	}

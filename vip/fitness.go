@@ -20,17 +20,17 @@ const (
 	Able
 )
 
-var standings = [...]string{"barred", "closed", "helpless", "lesser", "able"}
+var standingNames = [...]string{"barred", "closed", "helpless", "lesser", "able"}
 
 // String returns the standing as shown in status and metrics.
-func (s Standing) String() string { return standings[s] }
+func (s Standing) String() string { return standingNames[s] }
 
 // MarshalText returns the text of String, for JSON.
 func (s Standing) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText is the inverse of MarshalText.
 func (s *Standing) UnmarshalText(text []byte) error {
-	i := slices.Index(standings[:], string(text))
+	i := slices.Index(standingNames[:], string(text))
 	if i < 0 {
 		return fmt.Errorf("%q is no standing", text)
 	}
@@ -61,69 +61,69 @@ type Fitness struct {
 // because the regular advertisement follows at once; when clients are refused instead of
 // waiting, the regular one is left out.
 
-// pleading is the priority of a plea.
-const pleading = 1
+// priorityTakeoverRequest is the priority of a plea.
+const priorityTakeoverRequest = 1
 
-// reprieve is how long pleas must continue after a backup has proved that it can serve better.
+// takeoverRequestDelay is how long pleas must continue after a backup has proved that it can serve better.
 // At the end of a failover, nodes reach the new Redis master some milliseconds apart.
-const reprieve = 500 * time.Millisecond
+const takeoverRequestDelay = 500 * time.Millisecond
 
-// together is how far apart a plea and the regular advertisement that belongs to it may be
+// advertPairWindow is how far apart a plea and the regular advertisement that belongs to it may be
 // processed. Any other regular one means that the master has recovered.
-const together = 50 * time.Millisecond
+const advertPairWindow = 50 * time.Millisecond
 
-// plea is a master's request for a better one, as a backup receives it.
-type plea struct {
-	from        netip.Addr // invalid: there is no plea
-	since, last time.Time
-	paired      bool      // the regular advertisement that belongs to the last one has arrived
-	better      time.Time // when this node was proved to serve better; zero: it was not
+// takeoverRequest is a master's request for a better one, as a backup receives it.
+type takeoverRequest struct {
+	from            netip.Addr // invalid: there is no plea
+	firstAt, lastAt time.Time
+	paired          bool      // the regular advertisement that belongs to the last one has arrived
+	eligibleSince   time.Time // when this node was proved to serve better; zero: it was not
 }
 
-// proclaim sends a master's advertisements.
-func (m *machine) proclaim() {
+// sendMasterAdverts sends a master's advertisements.
+func (m *machine) sendMasterAdverts() {
 	if m.fitness.Standing <= Helpless {
-		m.say(pleading)
+		m.sendAdvert(priorityTakeoverRequest)
 	}
 	if m.fitness.Standing > Helpless || m.fitness.Standing == Helpless && m.fitness.Waits {
-		m.say(m.full())
+		m.sendAdvert(m.healthyPriority())
 	}
 }
 
-// heed records a plea, or that the pleas have ended.
-func (m *machine) heed(from netip.Addr, priority int) {
+// trackTakeoverRequest records a plea, or that the pleas have ended.
+func (m *machine) trackTakeoverRequest(from netip.Addr, priority int) {
 	switch {
-	case priority == pleading && m.plea.from != from:
-		m.plea = plea{from: from, since: m.now, last: m.now}
-		m.do(inquire)
-	case priority == pleading:
-		m.plea.last, m.plea.paired = m.now, false
-		m.weigh()
-	case m.plea.from == from && !m.plea.paired && m.now.Sub(m.plea.last) <= together:
-		m.plea.paired = true
+	case priority == priorityTakeoverRequest && m.takeoverRequest.from != from:
+		m.takeoverRequest = takeoverRequest{from: from, firstAt: m.now, lastAt: m.now}
+		m.emit(actionCheckFitness)
+	case priority == priorityTakeoverRequest:
+		m.takeoverRequest.lastAt, m.takeoverRequest.paired = m.now, false
+		m.evaluateTakeoverRequest()
+	case m.takeoverRequest.from == from && !m.takeoverRequest.paired && m.now.Sub(m.takeoverRequest.lastAt) <= advertPairWindow:
+		m.takeoverRequest.paired = true
 	default:
-		m.plea = plea{} // another router is master, or the master has recovered
+		m.takeoverRequest = takeoverRequest{} // another router is master, or the master has recovered
 	}
 }
 
-// weigh determines whether this node can serve better than the master that sends pleas.
-func (m *machine) weigh() {
+// evaluateTakeoverRequest determines whether this node can serve better than the master that sends pleas.
+func (m *machine) evaluateTakeoverRequest() {
 	switch {
-	case m.fitness.Standing < Lesser || !m.fitness.Proved.After(m.plea.since) || m.priority() <= pleading:
-		m.plea.better = time.Time{}
-	case m.plea.better.IsZero():
-		m.plea.better = m.now
+	case m.fitness.Standing < Lesser || !m.fitness.Proved.After(m.takeoverRequest.firstAt) || m.priority() <= priorityTakeoverRequest:
+		m.takeoverRequest.eligibleSince = time.Time{}
+	case m.takeoverRequest.eligibleSince.IsZero():
+		m.takeoverRequest.eligibleSince = m.now
 	}
 }
 
-// rescueAt returns when a backup takes over because of a plea; zero if it does not.
-func (m *machine) rescueAt() time.Time {
-	if m.plea.better.IsZero() {
+// requestedTakeoverAt returns when a backup takes over because of a plea; zero if it does not.
+func (m *machine) requestedTakeoverAt() time.Time {
+	if m.takeoverRequest.eligibleSince.IsZero() {
 		return time.Time{}
 	}
-	return m.plea.better.Add(max(reprieve, m.skew()))
+	return m.takeoverRequest.eligibleSince.Add(max(takeoverRequestDelay, m.skewTime()))
 }
 
-func (m *machine) rescue() {
-	m.becomeMaster(fmt.Sprintf("%v owned the addresses and cannot serve", m.plea.from))
+func (m *machine) takeOverOnRequest() {
+	m.becomeMaster(fmt.Sprintf("%v owned the addresses and cannot serve", m.takeoverRequest.from))
 }

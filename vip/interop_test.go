@@ -14,72 +14,72 @@ import (
 // For every variant of the protocol, between two holdfasts and with keepalived on either side:
 // the node with the higher priority becomes master, hands over when it stops, and takes the
 // address back when it returns.
-func TestPairs(t *testing.T) {
+func TestInterop(t *testing.T) {
 	t.Parallel()
-	for _, w := range []wire{fastMulticast, fastUnicast, fastSix, fastSixUni, slowMulticast, slowUnicast} {
-		for _, pair := range [][2]maker{{ours, ours}, {ours, guest}, {guest, ours}} {
+	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6, slowMulticast, slowUnicast} {
+		for _, pair := range [][2]routerImpl{{implHoldfast, implHoldfast}, {implHoldfast, implKeepalived}, {implKeepalived, implHoldfast}} {
 			t.Run(fmt.Sprintf("%v/%s-over-%s", w, pair[0], pair[1]), func(t *testing.T) {
 				t.Parallel()
-				if w.advert >= time.Second && testing.Short() {
+				if w.interval >= time.Second && testing.Short() {
 					t.Skip("takes 10 s")
 				}
-				testPair(t, w, pair[0], pair[1])
+				testInteropPair(t, w, pair[0], pair[1])
 			})
 		}
 	}
 }
 
-func testPair(t *testing.T, w wire, high, low maker) {
+func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	l := lan.New(t, 2)
 	redistest.Need(t, "keepalived", "tcpdump")
 	owners, probe := l.Watch(t, w.address()), l.Probe(t, w.address())
-	dump := l.Nodes[1].Capture(t, "ip proto 112 or ip6 proto 112")
-	serve := func(h *lan.Host, m maker) {
-		if m == guest {
+	capture := l.Nodes[1].Capture(t, "ip proto 112 or ip6 proto 112")
+	serve := func(h *lan.Host, m routerImpl) {
+		if m == implKeepalived {
 			h.Serve(t)
 		}
 	}
 	serve(l.Nodes[0], high)
 	serve(l.Nodes[1], low)
-	_, under := low.start(t, l, l.Nodes[1], w, 100)
+	_, lowNode := low.start(t, l, l.Nodes[1], w, 100)
 	owners.Await(t, "n2")
-	begun := time.Now()
+	start := time.Now()
 	first, _ := high.start(t, l, l.Nodes[0], w, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	preempted := probe.Outage(begun)
+	preemptOutage := probe.Outage(start)
 
-	var held *lan.Held
-	if high == ours {
-		held = l.Hold(t, w.address())
+	var conn *lan.Held
+	if high == implHoldfast {
+		conn = l.Hold(t, w.address())
 	}
 	stopped := time.Now()
 	first.Stop(t)
 	owners.Await(t, "n2")
 	probe.Await(t, "n2")
 	outage := probe.Outage(stopped)
-	t.Logf("outage: preempted %v, stopped %v; two owners %v", preempted, outage, owners.Two(begun))
+	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.Two(start))
 	// After the master's last advertisement, a backup waits only for its skew. The allowance on
 	// top of that is less than the wait without such an advertisement.
-	if skew := w.masterDown(100) - 3*w.advert; outage > skew+max(w.advert, 250*time.Millisecond) {
+	if skew := w.masterDownInterval(100) - 3*w.interval; outage > skew+max(w.interval, 250*time.Millisecond) {
 		t.Errorf("stopping cost %v, the backup's skew is %v", outage, skew)
 	}
-	if preempted > time.Second {
-		t.Errorf("coming back cost %v", preempted)
+	if preemptOutage > time.Second {
+		t.Errorf("coming back cost %v", preemptOutage)
 	}
-	if held != nil {
-		if at := held.Ended(t); at.Sub(stopped) > time.Second {
+	if conn != nil {
+		if at := conn.Ended(t); at.Sub(stopped) > time.Second {
 			t.Errorf("the held connection was ended %v after the stop", at.Sub(stopped))
 		}
 	}
 
-	_, over := high.start(t, l, l.Nodes[0], w, 150)
+	_, highNode := high.start(t, l, l.Nodes[0], w, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	if two := owners.Two(begun); two > 200*time.Millisecond {
-		t.Errorf("two owned for %v", two)
+	if overlap := owners.Two(start); overlap > 200*time.Millisecond {
+		t.Errorf("two owned for %v", overlap)
 	}
-	for _, n := range []*member{over, under} {
+	for _, n := range []*testNode{highNode, lowNode} {
 		if n == nil {
 			continue
 		}
@@ -88,31 +88,31 @@ func testPair(t *testing.T, w wire, high, low maker) {
 		}
 	}
 	for _, bad := range []string{"bad vrrp cksum", "bad cksum", "truncated"} {
-		dump.Quiet(t, bad)
+		capture.Quiet(t, bad)
 	}
-	dump.Await(t, "vrid 51, prio 150")
+	capture.Await(t, "vrid 51, prio 150")
 }
 
 // When keepalived reloads with another priority, the node that has the higher priority now
 // becomes master, and the clients follow.
-func TestReloadedPeer(t *testing.T) {
+func TestKeepalivedPriorityReload(t *testing.T) {
 	t.Parallel()
-	for _, w := range []wire{fastMulticast, fastSix, slowUnicast} {
+	for _, w := range []variant{fastMulticast, fastMulticast6, slowUnicast} {
 		t.Run(w.String(), func(t *testing.T) {
-			if w.advert >= time.Second {
-				long(t)
+			if w.interval >= time.Second {
+				skipIfShort(t)
 			}
-			s := play(t, w, ours, guest)
-			for _, turn := range []struct {
+			s := startEnv(t, w, implHoldfast, implKeepalived)
+			for _, step := range []struct {
 				priority int
 				owner    string
 			}{{250, "n2"}, {50, "n1"}, {250, "n2"}} {
 				reloaded := time.Now()
-				s.Nodes[1].Reload(t, s.procs[1], w.keepalived(s.LAN, s.Nodes[1], turn.priority))
-				s.is(t, turn.owner)
-				s.fresh(t, turn.owner)
+				s.Nodes[1].Reload(t, s.procs[1], w.keepalivedConfig(s.LAN, s.Nodes[1], step.priority))
+				s.awaitOwner(t, step.owner)
+				s.checkNewConns(t, step.owner)
 				wait(time.Second) // an outage may still begin
-				s.one(t, reloaded, 200*time.Millisecond)
+				s.checkOverlap(t, reloaded, 200*time.Millisecond)
 				if o := s.probe.Outage(reloaded); o > time.Second {
 					t.Errorf("outage %v", o)
 				}

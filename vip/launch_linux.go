@@ -10,25 +10,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// launcher is the name under which this program starts itself to become a notify command.
+// helperName is the name under which this program starts itself to become a notify command.
 //
 // While a Go program starts another one, all of its goroutines may have to wait until the kernel
 // has opened the other's file. A busy disk, an unreachable file server or a virus scanner would
 // thus stop the loops that serve clients, and the router until it has lost its lease. So
 // holdfast starts its own program again, whose file is in use already, and the new process opens
 // the command's file.
-const launcher = "holdfast-notify"
+const helperName = "holdfast-notify"
 
-// capableLauncher is the same for a command that keeps holdfast's capabilities.
-const capableLauncher = launcher + "-capable"
+// helperNameWithCaps is the same for a command that keeps holdfast's capabilities.
+const helperNameWithCaps = helperName + "-capable"
 
 // Launched turns this process into a notify command if it was started as one, and returns
 // otherwise. A program that runs routers must call it before anything else.
 func Launched() {
-	if len(os.Args) < 2 || os.Args[0] != launcher && os.Args[0] != capableLauncher {
+	if len(os.Args) < 2 || os.Args[0] != helperName && os.Args[0] != helperNameWithCaps {
 		return
 	}
-	if os.Args[0] == launcher {
+	if os.Args[0] == helperName {
 		dropCapabilities()
 	}
 	path, err := exec.LookPath(os.Args[1])

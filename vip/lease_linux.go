@@ -24,11 +24,11 @@ type lease struct {
 	interval time.Duration // between advertisements
 	lifetime time.Duration
 
-	held      bool
-	refreshed time.Duration // on the clock of sinceBoot
-	wall      time.Time     // the same as wall-clock time
-	lateness  time.Duration // longest delay of a refresh
-	slept     int
+	active          bool
+	refreshedAt     time.Duration // on the clock of sinceBoot
+	refreshedAtWall time.Time     // the same as wall-clock time
+	maxLateness     time.Duration // longest delay of a refresh
+	stalls          int
 }
 
 func newLease(l *link, interval time.Duration) *lease {
@@ -36,11 +36,11 @@ func newLease(l *link, interval time.Duration) *lease {
 	return &lease{link: l, interval: interval, lifetime: max(lifetime, time.Second)}
 }
 
-// pin locks the goroutine to a thread of its own until it ends, so that the lease does not wait
+// lockPriorityThread locks the goroutine to a thread of its own until it ends, so that the lease does not wait
 // for other goroutines' system calls, and gives the thread a higher priority than those that
 // serve clients. Without CAP_SYS_NICE the kernel refuses the priority. That is not an error: on
 // a busy machine the lease is then refreshed some tenths of a second late, as lateness shows.
-func pin() {
+func lockPriorityThread() {
 	runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), -10)
 }
@@ -55,16 +55,16 @@ func sinceBoot() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// asleep is the error for a lease that was not refreshed in time.
-type asleep struct{ gap time.Duration }
+// stallError is the error for a lease that was not refreshed in time.
+type stallError struct{ gap time.Duration }
 
-func (a asleep) Error() string {
-	return "stood still for " + a.gap.Round(time.Millisecond).String() + ", longer than the lease lasts"
+func (e stallError) Error() string {
+	return "stood still for " + e.gap.Round(time.Millisecond).String() + ", longer than the lease lasts"
 }
 
-// take begins a lease.
-func (l *lease) take() error {
-	l.held = true
+// acquire begins a lease.
+func (l *lease) acquire() error {
+	l.active = true
 	return l.renew(sinceBoot())
 }
 
@@ -72,49 +72,49 @@ func (l *lease) take() error {
 // would then add the addresses again, although another router may be master by now. The age is
 // checked again afterwards, because the process may have been frozen in between.
 func (l *lease) refresh() error {
-	if !l.held {
+	if !l.active {
 		return errors.New("there is no lease to refresh")
 	}
 	now := sinceBoot()
-	gap := now - l.refreshed
-	l.lateness = max(l.lateness, gap-l.interval)
+	gap := now - l.refreshedAt
+	l.maxLateness = max(l.maxLateness, gap-l.interval)
 	if gap > l.lifetime {
-		return l.sleep(gap)
+		return l.recordStall(gap)
 	}
-	before := l.refreshed
+	before := l.refreshedAt
 	if err := l.renew(now); err != nil {
 		return err
 	}
 	if gap = sinceBoot() - before; gap > l.lifetime {
-		return l.sleep(gap)
+		return l.recordStall(gap)
 	}
 	return nil
 }
 
-func (l *lease) sleep(gap time.Duration) error {
-	l.slept++
-	return asleep{gap}
+func (l *lease) recordStall(gap time.Duration) error {
+	l.stalls++
+	return stallError{gap}
 }
 
 // renew records a time from before the kernel starts to count, so the kernel's lease never ends
 // before the recorded one.
 func (l *lease) renew(now time.Duration) error {
-	if err := l.link.put(l.lifetime); err != nil {
+	if err := l.link.addAddrs(l.lifetime); err != nil {
 		return err
 	}
-	l.refreshed, l.wall = now, time.Now()
+	l.refreshedAt, l.refreshedAtWall = now, time.Now()
 	return nil
 }
 
-// drop ends the lease. It returns the addresses that were still on the interface.
-func (l *lease) drop() ([]netip.Addr, error) {
-	l.held = false
-	return l.link.remove()
+// release ends the lease. It returns the addresses that were still on the interface.
+func (l *lease) release() ([]netip.Addr, error) {
+	l.active = false
+	return l.link.removeAddrs()
 }
 
 func (l *lease) stats() Lease {
 	return Lease{
-		Held: l.held, Lifetime: Seconds(l.lifetime.Seconds()), Refreshed: l.wall,
-		LatenessMax: Seconds(l.lateness.Seconds()), Slept: l.slept,
+		Held: l.active, Lifetime: Seconds(l.lifetime.Seconds()), Refreshed: l.refreshedAtWall,
+		LatenessMax: Seconds(l.maxLateness.Seconds()), Slept: l.stalls,
 	}
 }

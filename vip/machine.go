@@ -79,51 +79,51 @@ type machine struct {
 	source netip.Addr // breaks ties between equal priorities
 	now    time.Time  // of the current input
 
-	state   State
-	since   time.Time
-	why     string // reason for the state
-	stopped bool
+	state      State
+	stateSince time.Time
+	reason     string // reason for the state
+	stopped    bool
 
 	// Obstacles to taking part in the election.
-	fitness   Fitness
-	told      bool      // whether the fitness is known
-	linkFault string    // why the interface cannot be used; "" if it can
-	broken    string    // error of a failed action; "" if there is none
-	mended    time.Time // when broken is cleared
+	fitness          Fitness
+	fitnessKnown     bool      // whether the fitness is known
+	linkProblem      string    // why the interface cannot be used; "" if it can
+	actionError      string    // error of a failed action; "" if there is none
+	actionErrorUntil time.Time // when broken is cleared
 
-	local   bool      // whether prefer_local_master counts
-	localAt time.Time // when local changes; zero: it does not
+	preferLocal         bool      // whether prefer_local_master counts
+	preferLocalToggleAt time.Time // when local changes; zero: it does not
 
 	// For state Backup.
-	heard     time.Time     // start of the current wait for the master
-	resigned  bool          // the master has resigned
-	interval  time.Duration // between the master's advertisements (RFC 9568 6.1: Active_Adver_Interval)
-	claimed   time.Duration // interval in the last advertisement
-	plea      plea          // of the master
-	preemptAt time.Time     // preempt_delay: a master of lower priority is left alone until then; zero: none was heard
-	modest    bool          // has left the addresses to another node, and does not preempt
-	courteous bool          // asks a living master for the addresses before taking them
-	asked     time.Time     // when it asked for them; zero: it has not
+	downTimerStartedAt time.Time       // start of the current wait for the master
+	masterResigned     bool            // the master has resigned
+	masterInterval     time.Duration   // between the master's advertisements (RFC 9568 6.1: Active_Adver_Interval)
+	lastAdvertInterval time.Duration   // interval in the last advertisement
+	takeoverRequest    takeoverRequest // of the master
+	preemptAt          time.Time       // preempt_delay: a master of lower priority is left alone until then; zero: none was heard
+	preemptSuspended   bool            // has left the addresses to another node, and does not preempt
+	requestsYield      bool            // asks a living master for the addresses before taking them
+	yieldRequestedAt   time.Time       // when it asked for them; zero: it has not
 
 	// For state Master.
-	advertised, advertAt  time.Time // last and next advertisement
-	announced, announceAt time.Time // last announcement, and a postponed one (zero: none)
-	rival                 peer      // another master, while it is heard
-	rivalSince            time.Time
-	stranger              string     // hardware address of another machine that has answered for an address; "": none has
-	before                netip.Addr // the master that has left the addresses to this node; invalid: none has
+	lastAdvertAt, nextAdvertAt     time.Time // last and next advertisement
+	lastAnnounceAt, nextAnnounceAt time.Time // last announcement, and a postponed one (zero: none)
+	otherMaster                    peer      // another master, while it is heard
+	otherMasterSince               time.Time
+	conflictMAC                    string     // hardware address of another machine that has answered for an address; "": none has
+	previousMaster                 netip.Addr // the master that has left the addresses to this node; invalid: none has
 
-	peer    peer // the other router that was heard last
-	entered map[State]int
-	alarms  map[string]int // count by name
-	actions []action       // to be returned for the current input
+	lastPeer    peer // the other router that was heard last
+	transitions map[State]int
+	alarms      map[string]int // count by name
+	actions     []action       // to be returned for the current input
 }
 
 // peer is another router of the instance.
 type peer struct {
-	addr     netip.Addr // invalid: none
-	priority int
-	heard    time.Time
+	addr         netip.Addr // invalid: none
+	priority     int
+	lastAdvertAt time.Time
 }
 
 // newMachine returns a machine in Initialize, where it stays until the node's fitness is known.
@@ -131,83 +131,83 @@ type peer struct {
 func newMachine(v config.VIP, source netip.Addr, now time.Time) *machine {
 	return &machine{
 		vip: v, source: source, now: now,
-		state: Initialize, since: now, why: "not known yet whether this node is fit",
-		interval: time.Duration(v.AdvertInterval),
-		entered:  make(map[State]int),
-		alarms:   map[string]int{twoOwners: 0, duplicate255: 0, strayAddress: 0, addressList: 0},
+		state: Initialize, stateSince: now, reason: "not known yet whether this node is fit",
+		masterInterval: time.Duration(v.AdvertInterval),
+		transitions:    make(map[State]int),
+		alarms:         map[string]int{alarmTwoOwners: 0, alarmDuplicate255: 0, alarmStrayAddress: 0, alarmAddressList: 0},
 	}
 }
 
 // tick handles the passing of time. It must be called at the time that next returns, and may be
 // called at any other.
 func (m *machine) tick(now time.Time) []action {
-	m.at(now)
-	return m.settle()
+	m.setTime(now)
+	return m.finishInput()
 }
 
-// settle ends the handling of an input: it does what is due and returns all actions.
-func (m *machine) settle() []action {
+// finishInput ends the handling of an input: it does what is due and returns all actions.
+func (m *machine) finishInput() []action {
 	if !m.stopped {
-		m.expire()
+		m.runTimers()
 	}
 	actions := m.actions
 	m.actions = nil
 	return actions
 }
 
-// hear handles an accepted advertisement.
-func (m *machine) hear(now time.Time, from netip.Addr, a advert) []action {
-	m.at(now)
-	a.interval = m.credible(a.interval)
-	m.peer = peer{from, a.priority, now}
-	if a.priority == ownsAlways && m.vip.Priority == ownsAlways {
-		m.raise(duplicate255, fmt.Sprintf("%v has priority 255 too; only one router of an instance may", from))
+// onAdvert handles an accepted advertisement.
+func (m *machine) onAdvert(now time.Time, from netip.Addr, a advert) []action {
+	m.setTime(now)
+	a.interval = m.capInterval(a.interval)
+	m.lastPeer = peer{from, a.priority, now}
+	if a.priority == priorityOwner && m.vip.Priority == priorityOwner {
+		m.raiseAlarm(alarmDuplicate255, fmt.Sprintf("%v has priority 255 too; only one router of an instance may", from))
 	}
 	m.compareAddresses(from, a.addresses)
 	switch m.state {
 	case Backup:
-		m.heed(from, a.priority)
-		m.follow(a)
+		m.trackTakeoverRequest(from, a.priority)
+		m.onAdvertAsBackup(a)
 	case Master:
-		m.contend(from, a)
+		m.onAdvertAsMaster(from, a)
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
 // compareAddresses raises an alarm if another router has other addresses. The election ignores
 // that, so an address that the master lacks is on no node.
-func (m *machine) compareAddresses(from netip.Addr, theirs []netip.Addr) {
+func (m *machine) compareAddresses(from netip.Addr, remote []netip.Addr) {
 	without := func(all, others []netip.Addr) []netip.Addr {
 		return slices.DeleteFunc(slices.Clone(all), func(a netip.Addr) bool { return slices.Contains(others, a) })
 	}
-	there, here := without(theirs, m.vip.Addresses), without(m.vip.Addresses, theirs)
-	if len(theirs) > 0 && len(there)+len(here) > 0 {
-		m.raise(addressList, fmt.Sprintf("%v advertises other addresses (only there: %v, only here: %v), and only those of the owner are served: "+
-			"configure the same on all nodes, or another router_id if that node belongs to another group", from, there, here))
+	onlyRemote, onlyLocal := without(remote, m.vip.Addresses), without(m.vip.Addresses, remote)
+	if len(remote) > 0 && len(onlyRemote)+len(onlyLocal) > 0 {
+		m.raiseAlarm(alarmAddressList, fmt.Sprintf("%v advertises other addresses (only there: %v, only here: %v), and only those of the owner are served: "+
+			"configure the same on all nodes, or another router_id if that node belongs to another group", from, onlyRemote, onlyLocal))
 	}
 }
 
-// longest limits another router's interval to this multiple of the node's own, until a second
+// maxIntervalFactor limits another router's interval to this multiple of the node's own, until a second
 // advertisement confirms it. In version 3 a single advertisement silences a backup for three of
 // its intervals, which may be two minutes.
-const longest = 10
+const maxIntervalFactor = 10
 
-func (m *machine) credible(interval time.Duration) time.Duration {
-	again := interval == m.claimed
-	m.claimed = interval
-	if most := longest * m.own(); interval > most && !again {
-		return most
+func (m *machine) capInterval(interval time.Duration) time.Duration {
+	confirmed := interval == m.lastAdvertInterval
+	m.lastAdvertInterval = interval
+	if limit := maxIntervalFactor * m.advertInterval(); interval > limit && !confirmed {
+		return limit
 	}
 	return interval
 }
 
-// ownsAlways is the priority of a router that becomes master without waiting for the others.
-const ownsAlways = 255
+// priorityOwner is the priority of a router that becomes master without waiting for the others.
+const priorityOwner = 255
 
-// follow handles a master's advertisement in state Backup (RFC 9568 6.4.2).
-func (m *machine) follow(a advert) {
-	if a.priority == resigning {
-		m.heard, m.resigned = m.now, true
+// onAdvertAsBackup handles a master's advertisement in state Backup (RFC 9568 6.4.2).
+func (m *machine) onAdvertAsBackup(a advert) {
+	if a.priority == priorityResign {
+		m.downTimerStartedAt, m.masterResigned = m.now, true
 		return
 	}
 	lower := a.priority < m.priority()
@@ -217,300 +217,300 @@ func (m *machine) follow(a advert) {
 	case m.preemptAt.IsZero():
 		m.preemptAt = m.now.Add(time.Duration(m.vip.PreemptDelay))
 	}
-	if !lower || !m.vip.Preempt || m.modest || m.now.Before(m.preemptAt) {
-		m.wait(a.interval)
+	if !lower || !m.vip.Preempt || m.preemptSuspended || m.now.Before(m.preemptAt) {
+		m.resetDownTimer(a.interval)
 	}
 }
 
-// contend handles another router's advertisement in state Master (RFC 9568 6.4.3).
-func (m *machine) contend(from netip.Addr, a advert) {
+// onAdvertAsMaster handles another router's advertisement in state Master (RFC 9568 6.4.3).
+func (m *machine) onAdvertAsMaster(from netip.Addr, a advert) {
 	switch {
-	case from == m.before && m.now.Sub(m.since) < m.own():
+	case from == m.previousMaster && m.now.Sub(m.stateSince) < m.advertInterval():
 		// It was sent before that node left the addresses, and read late.
-	case a.priority == resigning:
-		m.assert()
+	case a.priority == priorityResign:
+		m.reassertMaster()
 	case a.priority > m.priority():
-		m.yield(a, fmt.Sprintf("yields to %v, which has priority %d", from, a.priority))
+		m.stepDown(a, fmt.Sprintf("yields to %v, which has priority %d", from, a.priority))
 	case a.priority == m.priority() && from.Compare(m.source) > 0:
-		m.yield(a, fmt.Sprintf("yields to %v, which has the same priority %d and the greater address", from, a.priority))
+		m.stepDown(a, fmt.Sprintf("yields to %v, which has the same priority %d and the greater address", from, a.priority))
 	default:
-		m.watch(from, a)
-		m.assert()
+		m.detectDualMaster(from, a)
+		m.reassertMaster()
 	}
 }
 
-// yield leaves the addresses to another master. The last advertisement follows their removal: it
+// stepDown leaves the addresses to another master. The last advertisement follows their removal: it
 // makes the other master announce them. Without it keepalived would not, and clients that have
 // this node in their ARP cache would keep sending to it.
-func (m *machine) yield(a advert, why string) {
-	m.do(leave)
-	m.do(drop)
-	m.say(m.priority())
-	m.becomeBackup(a.interval, why)
+func (m *machine) stepDown(a advert, reason string) {
+	m.emit(actionCloseClients)
+	m.emit(actionRemoveAddrs)
+	m.sendAdvert(m.priority())
+	m.becomeBackup(a.interval, reason)
 }
 
-// watch raises an alarm if another master that should yield remains for longer than one of its
+// detectDualMaster raises an alarm if another master that should yield remains for longer than one of its
 // intervals. Until then it may not have received this node's advertisements.
-func (m *machine) watch(from netip.Addr, a advert) {
-	if patience := 3 * max(a.interval, m.own()); m.rival.addr != from || m.now.Sub(m.rival.heard) > patience {
-		m.rivalSince = m.now
+func (m *machine) detectDualMaster(from netip.Addr, a advert) {
+	if timeout := 3 * max(a.interval, m.advertInterval()); m.otherMaster.addr != from || m.now.Sub(m.otherMaster.lastAdvertAt) > timeout {
+		m.otherMasterSince = m.now
 	}
-	m.rival = m.peer
-	if m.now.Sub(m.rivalSince) >= max(a.interval, m.own()) {
-		m.raise(twoOwners, fmt.Sprintf("%v, which has priority %d, also owns the addresses: that node does not receive the adverts of this one, or rejects them", from, a.priority))
+	m.otherMaster = m.lastPeer
+	if m.now.Sub(m.otherMasterSince) >= max(a.interval, m.advertInterval()) {
+		m.raiseAlarm(alarmTwoOwners, fmt.Sprintf("%v, which has priority %d, also owns the addresses: that node does not receive the adverts of this one, or rejects them", from, a.priority))
 	}
 }
 
-// fit handles the node's fitness.
-func (m *machine) fit(now time.Time, f Fitness) []action {
-	m.at(now)
+// onFitness handles the node's fitness.
+func (m *machine) onFitness(now time.Time, f Fitness) []action {
+	m.setTime(now)
 	f = f.withStanding()
 	before := m.priority()
-	closes := m.state == Master && f.Standing == Closed && m.fitness.Standing != Closed
-	m.fitness, m.told = f, true
-	if m.plea.from.IsValid() {
-		m.weigh()
+	justClosed := m.state == Master && f.Standing == Closed && m.fitness.Standing != Closed
+	m.fitness, m.fitnessKnown = f, true
+	if m.takeoverRequest.from.IsValid() {
+		m.evaluateTakeoverRequest()
 	}
 	switch {
-	case closes: // any other node serves better, and if there is none, nothing is lost
-		m.release()
-		m.becomeBackup(m.own(), f.Why)
-		m.resigned = true
+	case justClosed: // any other node serves better, and if there is none, nothing is lost
+		m.resign()
+		m.becomeBackup(m.advertInterval(), f.Why)
+		m.masterResigned = true
 	case m.state == Master && f.Standing != Barred && m.priority() != before:
 		m.advertise()
 	}
 	switch {
 	case m.state == Initialize || m.state == Fault: // the addresses do not depend on it yet
-		m.local, m.localAt = f.LocalMaster, time.Time{}
-	case m.local == f.LocalMaster:
-		m.localAt = time.Time{}
-	case m.localAt.IsZero():
-		m.localAt = now.Add(settle)
+		m.preferLocal, m.preferLocalToggleAt = f.LocalMaster, time.Time{}
+	case m.preferLocal == f.LocalMaster:
+		m.preferLocalToggleAt = time.Time{}
+	case m.preferLocalToggleAt.IsZero():
+		m.preferLocalToggleAt = now.Add(localMasterDelay)
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// inherit makes this process continue as master for the previous process, which has just stopped
+// onInherit makes this process continue as master for the previous process, which has just stopped
 // and left the addresses on the interface.
-func (m *machine) inherit(now time.Time) []action {
-	m.at(now)
-	if !m.told {
-		m.fitness, m.told = Fitness{Standing: Able, Proved: now}, true // until the real fitness is known
+func (m *machine) onInherit(now time.Time) []action {
+	m.setTime(now)
+	if !m.fitnessKnown {
+		m.fitness, m.fitnessKnown = Fitness{Standing: Able, Proved: now}, true // until the real fitness is known
 	}
 	m.becomeMaster("goes on for the process before, which owned the addresses")
-	return m.settle()
+	return m.finishInput()
 }
 
-// depart makes a master leave the addresses to another node, which continues with its clients
+// onYield makes a master leave the addresses to another node, which continues with its clients
 // unless p.Ending closes their connections first. If it continues with them, the last
 // advertisement has the normal priority, so that the other backups wait until that node has the
 // addresses. If it never takes them, the election decides.
-func (m *machine) depart(now time.Time, p Parting) []action {
-	m.at(now)
+func (m *machine) onYield(now time.Time, opts Parting) []action {
+	m.setTime(now)
 	if m.state == Master {
-		last := m.priority()
-		if p.Ending {
-			last = resigning
-			m.do(leave)
+		lastPriority := m.priority()
+		if opts.Ending {
+			lastPriority = priorityResign
+			m.emit(actionCloseClients)
 		}
-		m.do(drop)
-		m.say(last)
-		m.becomeBackup(m.own(), "has left the addresses to another node")
-		m.modest = p.Modest
+		m.emit(actionRemoveAddrs)
+		m.sendAdvert(lastPriority)
+		m.becomeBackup(m.advertInterval(), "has left the addresses to another node")
+		m.preemptSuspended = opts.Modest
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// assume makes a backup master at once, because the previous master has left the addresses to
+// onTakeOver makes a backup master at once, because the previous master has left the addresses to
 // it.
-func (m *machine) assume(now time.Time, why string) []action {
-	m.at(now)
+func (m *machine) onTakeOver(now time.Time, reason string) []action {
+	m.setTime(now)
 	if m.state == Backup {
-		m.becomeMaster(why)
-		m.before = m.peer.addr
+		m.becomeMaster(reason)
+		m.previousMaster = m.lastPeer.addr
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// link handles the state of the interface: why it cannot be used, or "" if it can. A master
+// onLinkState handles the state of the interface: why it cannot be used, or "" if it can. A master
 // announces the addresses on every report that it can, because the interface may have been down
 // in between.
-func (m *machine) link(now time.Time, fault string) []action {
-	m.at(now)
-	m.linkFault = fault
-	if fault == "" && m.state == Master {
+func (m *machine) onLinkState(now time.Time, problem string) []action {
+	m.setTime(now)
+	m.linkProblem = problem
+	if problem == "" && m.state == Master {
 		m.announce()
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// appeared handles an address that was added to the interface, but not by a take. A master
+// onAddrAdded handles an address that was added to the interface, but not by a take. A master
 // announces it; in any other state it is removed.
-func (m *machine) appeared(now time.Time, addr netip.Addr) []action {
-	m.at(now)
+func (m *machine) onAddrAdded(now time.Time, addr netip.Addr) []action {
+	m.setTime(now)
 	if m.state == Master {
 		m.announce()
 	} else {
-		m.raise(strayAddress, fmt.Sprintf("%v was put on %s by another program, while this node is %s; holdfast removes it", addr, m.vip.Interface, m.state))
-		m.do(drop)
+		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("%v was put on %s by another program, while this node is %s; holdfast removes it", addr, m.vip.Interface, m.state))
+		m.emit(actionRemoveAddrs)
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// doubled handles another interface of this machine that has one of the addresses, too. This may
+// onAddrOnOtherInterface handles another interface of this machine that has one of the addresses, too. This may
 // be intended (LVS), so the address stays there.
-func (m *machine) doubled(now time.Time, name string) []action {
-	m.at(now)
-	m.raise(strayAddress, fmt.Sprintf("%s also has one of the addresses, so this machine answers for it while another node owns it: "+
+func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
+	m.setTime(now)
+	m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("%s also has one of the addresses, so this machine answers for it while another node owns it: "+
 		"remove it there, or set net.ipv4.conf.%s.arp_ignore to 1", name, m.vip.Interface))
-	return m.settle()
+	return m.finishInput()
 }
 
-// answered handles what a search for strangers has found: the hardware address of another machine
+// onConflictProbe handles what a search for strangers has found: the hardware address of another machine
 // that has one of the addresses, or "". The one who had the addresses before may still answer
 // once.
-func (m *machine) answered(now time.Time, mac string) []action {
-	m.at(now)
-	if mac != "" && mac == m.stranger && m.state == Master {
-		m.raise(strayAddress, fmt.Sprintf("the machine with the hardware address %s has one of the addresses, too, and takes clients away: remove it there", mac))
+func (m *machine) onConflictProbe(now time.Time, mac string) []action {
+	m.setTime(now)
+	if mac != "" && mac == m.conflictMAC && m.state == Master {
+		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("the machine with the hardware address %s has one of the addresses, too, and takes clients away: remove it there", mac))
 	}
-	m.stranger = mac
-	return m.settle()
+	m.conflictMAC = mac
+	return m.finishInput()
 }
 
-// lost handles an address that was removed from the interface, but not by a drop.
-func (m *machine) lost(now time.Time, addr netip.Addr) []action {
-	m.at(now)
+// onAddrRemoved handles an address that was removed from the interface, but not by a drop.
+func (m *machine) onAddrRemoved(now time.Time, addr netip.Addr) []action {
+	m.setTime(now)
 	if m.state == Master {
-		m.release()
-		m.becomeBackup(m.own(), fmt.Sprintf("%v is gone from %s, and not by this node", addr, m.vip.Interface))
+		m.resign()
+		m.becomeBackup(m.advertInterval(), fmt.Sprintf("%v is gone from %s, and not by this node", addr, m.vip.Interface))
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// slept handles a pause of this process that was longer than the lease. Another router may be
+// onStall handles a pause of this process that was longer than the lease. Another router may be
 // master by now.
-func (m *machine) slept(now time.Time, gap time.Duration) []action {
-	m.at(now)
+func (m *machine) onStall(now time.Time, gap time.Duration) []action {
+	m.setTime(now)
 	switch m.state {
 	case Master:
-		m.release()
-		m.becomeBackup(m.own(), fmt.Sprintf("stood still for %v, longer than the lease lasts", gap.Round(time.Millisecond)))
+		m.resign()
+		m.becomeBackup(m.advertInterval(), fmt.Sprintf("stood still for %v, longer than the lease lasts", gap.Round(time.Millisecond)))
 	case Backup:
-		m.wait(m.interval)
+		m.resetDownTimer(m.masterInterval)
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// failed handles an action that could not be carried out. A master that cannot hold the
+// onActionFailed handles an action that could not be carried out. A master that cannot hold the
 // addresses or send advertisements leaves them to other routers, and takes part in the election
 // again later.
-func (m *machine) failed(now time.Time, err error) []action {
-	m.at(now)
+func (m *machine) onActionFailed(now time.Time, err error) []action {
+	m.setTime(now)
 	if m.state == Master {
-		m.broken, m.mended = err.Error(), now.Add(mend)
+		m.actionError, m.actionErrorUntil = err.Error(), now.Add(actionErrorBackoff)
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
 // shutdown ends the machine. A master releases the addresses first. No actions follow.
 func (m *machine) shutdown(now time.Time) []action {
-	m.at(now)
+	m.setTime(now)
 	if !m.stopped {
 		if m.state == Master {
-			m.release()
+			m.resign()
 		}
 		m.stopped = true
-		m.become(Initialize, "shut down")
+		m.setState(Initialize, "shut down")
 	}
-	return m.settle()
+	return m.finishInput()
 }
 
-// release resigns and gives up the addresses, so that a backup takes over without delay.
-func (m *machine) release() {
-	m.do(leave)
-	m.say(resigning)
-	m.do(drop)
+// resign resigns and gives up the addresses, so that a backup takes over without delay.
+func (m *machine) resign() {
+	m.emit(actionCloseClients)
+	m.sendAdvert(priorityResign)
+	m.emit(actionRemoveAddrs)
 }
 
-// obstacle returns why the router cannot take part in the election; "" if it can.
-func (m *machine) obstacle() string {
+// faultReason returns why the router cannot take part in the election; "" if it can.
+func (m *machine) faultReason() string {
 	switch {
-	case m.linkFault != "":
-		return m.linkFault
-	case m.broken != "":
-		return m.broken
+	case m.linkProblem != "":
+		return m.linkProblem
+	case m.actionError != "":
+		return m.actionError
 	case m.fitness.Standing == Barred:
 		return m.fitness.Why
 	}
 	return ""
 }
 
-// stand enters Fault when there is an obstacle, and leaves it when there is none. It leaves
+// updateFaultState enters Fault when there is an obstacle, and leaves it when there is none. It leaves
 // Initialize once the fitness is known.
-func (m *machine) stand() {
-	if !m.told {
+func (m *machine) updateFaultState() {
+	if !m.fitnessKnown {
 		return
 	}
-	switch why := m.obstacle(); {
-	case why != "" && m.state == Fault:
-		m.why = why
-	case why != "":
-		m.becomeFault(why)
+	switch reason := m.faultReason(); {
+	case reason != "" && m.state == Fault:
+		m.reason = reason
+	case reason != "":
+		m.becomeFault(reason)
 	case m.state == Initialize || m.state == Fault:
-		m.start()
+		m.joinElection()
 	}
 }
 
-// start begins to take part in the election (RFC 9568 6.4.1).
-func (m *machine) start() {
-	if m.vip.Priority == ownsAlways {
+// joinElection begins to take part in the election (RFC 9568 6.4.1).
+func (m *machine) joinElection() {
+	if m.vip.Priority == priorityOwner {
 		m.becomeMaster("owns whenever it can, having priority 255")
 		return
 	}
-	m.becomeBackup(m.own(), "fit, and listens whether another owns the addresses")
+	m.becomeBackup(m.advertInterval(), "fit, and listens whether another owns the addresses")
 }
 
-func (m *machine) becomeBackup(interval time.Duration, why string) {
-	m.preemptAt, m.plea = time.Time{}, plea{}
-	m.wait(interval)
-	m.become(Backup, why)
+func (m *machine) becomeBackup(interval time.Duration, reason string) {
+	m.preemptAt, m.takeoverRequest = time.Time{}, takeoverRequest{}
+	m.resetDownTimer(interval)
+	m.setState(Backup, reason)
 }
 
-func (m *machine) becomeMaster(why string) {
-	m.modest, m.before = false, netip.Addr{}
-	m.do(take)
-	m.proclaim()
-	m.advertised, m.advertAt = m.now, m.now.Add(m.own())
+func (m *machine) becomeMaster(reason string) {
+	m.preemptSuspended, m.previousMaster = false, netip.Addr{}
+	m.emit(actionAddAddrs)
+	m.sendMasterAdverts()
+	m.lastAdvertAt, m.nextAdvertAt = m.now, m.now.Add(m.advertInterval())
 	m.announce()
-	m.become(Master, why)
+	m.setState(Master, reason)
 }
 
 // becomeFault releases the addresses at once: a master that cannot serve must not wait for a
 // better one.
-func (m *machine) becomeFault(why string) {
+func (m *machine) becomeFault(reason string) {
 	if m.state == Master {
-		m.release()
+		m.resign()
 	}
-	m.become(Fault, why)
+	m.setState(Fault, reason)
 }
 
-func (m *machine) become(s State, why string) {
-	m.state, m.since, m.why = s, m.now, why
-	m.entered[s]++
-	m.actions = append(m.actions, action{kind: enter, state: s, why: why})
+func (m *machine) setState(s State, reason string) {
+	m.state, m.stateSince, m.reason = s, m.now, reason
+	m.transitions[s]++
+	m.actions = append(m.actions, action{kind: actionEnterState, state: s, reason: reason})
 }
 
-// opening returns why a backup becomes master.
-func (m *machine) opening() string {
-	silent := m.now.Sub(m.heard).Round(time.Millisecond)
+// takeoverReason returns why a backup becomes master.
+func (m *machine) takeoverReason() string {
+	silence := m.now.Sub(m.downTimerStartedAt).Round(time.Millisecond)
 	switch {
-	case !m.peer.addr.IsValid():
-		return fmt.Sprintf("no other was heard for %v", silent)
-	case m.resigned:
-		return fmt.Sprintf("%v resigned", m.peer.addr)
-	case m.peer.heard.After(m.heard):
-		return fmt.Sprintf("has priority %d, and %v, which owned the addresses, has %d", m.priority(), m.peer.addr, m.peer.priority)
+	case !m.lastPeer.addr.IsValid():
+		return fmt.Sprintf("no other was heard for %v", silence)
+	case m.masterResigned:
+		return fmt.Sprintf("%v resigned", m.lastPeer.addr)
+	case m.lastPeer.lastAdvertAt.After(m.downTimerStartedAt):
+		return fmt.Sprintf("has priority %d, and %v, which owned the addresses, has %d", m.priority(), m.lastPeer.addr, m.lastPeer.priority)
 	}
-	return fmt.Sprintf("%v, which owned the addresses, was not heard for %v", m.peer.addr, silent)
+	return fmt.Sprintf("%v, which owned the addresses, was not heard for %v", m.lastPeer.addr, silence)
 }

@@ -14,9 +14,9 @@ import (
 // The timers of RFC 3768 6.1 and RFC 9568 6.1.
 func TestTimers(t *testing.T) {
 	for _, c := range []struct {
-		version, priority int
-		interval          time.Duration
-		skew, masterDown  time.Duration
+		version, priority        int
+		interval                 time.Duration
+		skew, masterDownInterval time.Duration
 	}{
 		{2, 1, time.Second, 996093750, 3996093750},
 		{2, 100, time.Second, 609375 * time.Microsecond, 3609375 * time.Microsecond},
@@ -35,10 +35,10 @@ func TestTimers(t *testing.T) {
 	} {
 		v := config.DefaultVIP()
 		v.Version, v.Priority, v.AdvertInterval = c.version, c.priority, config.Duration(c.interval)
-		m := newMachine(v, address("B"), time.Time{})
-		if skew, down := m.skew(), m.masterDown(); skew != c.skew || down != c.masterDown {
+		m := newMachine(v, letterAddr("B"), time.Time{})
+		if skew, down := m.skewTime(), m.masterDownInterval(); skew != c.skew || down != c.masterDownInterval {
 			t.Errorf("version %d, priority %d, %v: skew %v, Master_Down %v, want %v, %v",
-				c.version, c.priority, c.interval, skew, down, c.skew, c.masterDown)
+				c.version, c.priority, c.interval, skew, down, c.skew, c.masterDownInterval)
 		}
 	}
 }
@@ -47,7 +47,7 @@ func TestTimers(t *testing.T) {
 // refreshed lease; the state entered is the machine's state; the addresses are taken only on
 // becoming master and dropped only on ceasing to be master; and the machine is never due again
 // endlessly at the same time.
-func TestAnyInput(t *testing.T) {
+func TestRandomInputsKeepInvariants(t *testing.T) {
 	suite.BasicOnly(t)
 	seeds := uint64(2000)
 	if testing.Short() {
@@ -55,23 +55,23 @@ func TestAnyInput(t *testing.T) {
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
-		s := newStory(t)
+		s := newScenario(t)
 		s.vip.Priority = []int{1, 100, 254, 255}[r.IntN(4)]
-		if s.vip.Priority != ownsAlways {
+		if s.vip.Priority != priorityOwner {
 			s.vip.Preempt = r.IntN(2) == 0
 			s.vip.PreemptDelay = config.Duration(r.IntN(2)) * config.Duration(5*time.Second)
 		}
 		if s.vip.Version = 2 + r.IntN(2); s.vip.Version == 3 {
 			s.vip.AdvertInterval = config.Duration(centisecond) * config.Duration(1+r.IntN(200))
 		}
-		s.m = newMachine(s.vip, address("B"), s.now)
+		s.m = newMachine(s.vip, letterAddr("B"), s.now)
 		owns := false
 		for range 300 {
 			before := s.m.state
-			actions := s.anything(r)
-			owns = check(t, seed, s.m, before, owns, actions)
+			actions := s.randomInput(r)
+			owns = checkActions(t, seed, s.m, before, owns, actions)
 			for n := 0; ; n++ {
-				next := s.m.next()
+				next := s.m.nextDeadline()
 				if next.IsZero() || next.After(s.now) {
 					break
 				}
@@ -79,76 +79,76 @@ func TestAnyInput(t *testing.T) {
 					t.Fatalf("seed %d: due at %v without end", seed, next)
 				}
 				before = s.m.state
-				owns = check(t, seed, s.m, before, owns, s.m.tick(s.now))
+				owns = checkActions(t, seed, s.m, before, owns, s.m.tick(s.now))
 			}
 		}
 	}
 }
 
-// anything makes a random input some time later.
-func (s *story) anything(r *rand.Rand) []action {
-	s.now = s.now.Add(time.Duration(r.Int64N(int64(s.m.own()) * 2)))
+// randomInput makes a random input some time later.
+func (s *scenario) randomInput(r *rand.Rand) []action {
+	s.now = s.now.Add(time.Duration(r.Int64N(int64(s.m.advertInterval()) * 2)))
 	if r.IntN(50) == 0 {
 		s.now = s.now.Add(time.Duration(r.Int64N(int64(time.Minute))))
 	}
 	switch r.IntN(15) {
 	case 0:
-		return s.m.fit(s.now, Fitness{
+		return s.m.onFitness(s.now, Fitness{
 			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able, Able, Able}[r.IntN(8)],
 			Waits:    r.IntN(2) == 0, Proved: s.now.Add(-time.Duration(r.IntN(2)) * time.Second), Why: "so", LocalMaster: r.IntN(2) == 0,
 		})
 	case 1:
-		return s.m.link(s.now, []string{"", "", "down"}[r.IntN(3)])
+		return s.m.onLinkState(s.now, []string{"", "", "down"}[r.IntN(3)])
 	case 2:
-		return s.m.appeared(s.now, s.vip.Addresses[0])
+		return s.m.onAddrAdded(s.now, s.vip.Addresses[0])
 	case 3:
-		return s.m.lost(s.now, s.vip.Addresses[0])
+		return s.m.onAddrRemoved(s.now, s.vip.Addresses[0])
 	case 4:
-		return s.m.slept(s.now, time.Second)
+		return s.m.onStall(s.now, time.Second)
 	case 5:
-		return s.m.failed(s.now, errors.New("no room"))
+		return s.m.onActionFailed(s.now, errors.New("no room"))
 	case 6:
 		if r.IntN(20) == 0 {
 			return s.m.shutdown(s.now)
 		}
 		fallthrough
 	case 7, 8, 9:
-		a := advert{version: s.vip.Version, interval: s.m.own(), priority: []int{0, 1, 99, 100, 101, 254, 255}[r.IntN(7)]}
+		a := advert{version: s.vip.Version, interval: s.m.advertInterval(), priority: []int{0, 1, 99, 100, 101, 254, 255}[r.IntN(7)]}
 		if s.vip.Version == 3 {
 			a.interval = centisecond * time.Duration(1+r.IntN(4095))
 		}
-		return s.m.hear(s.now, address([]string{"A", "C"}[r.IntN(2)]), a)
+		return s.m.onAdvert(s.now, letterAddr([]string{"A", "C"}[r.IntN(2)]), a)
 	}
 	return s.m.tick(s.now)
 }
 
-// check verifies the actions of one input, and reports whether the addresses are on the
+// checkActions verifies the actions of one input, and reports whether the addresses are on the
 // interface afterwards.
-func check(t *testing.T, seed uint64, m *machine, before State, owns bool, actions []action) bool {
+func checkActions(t *testing.T, seed uint64, m *machine, before State, owns bool, actions []action) bool {
 	t.Helper()
 	entered := before
-	fresh := false
+	leaseFresh := false
 	for _, a := range actions {
 		switch a.kind {
-		case take:
-			owns, fresh = true, true
-		case refresh:
+		case actionAddAddrs:
+			owns, leaseFresh = true, true
+		case actionRefreshLease:
 			if !owns {
 				t.Fatalf("seed %d: refreshes what it does not have: %v", seed, actions)
 			}
-			fresh = true
-		case drop:
-			owns, fresh = false, false
-		case send:
-			last := a.advert.priority == resigning || !owns && before == Master
-			if !last && !fresh {
+			leaseFresh = true
+		case actionRemoveAddrs:
+			owns, leaseFresh = false, false
+		case actionSendAdvert:
+			last := a.advert.priority == priorityResign || !owns && before == Master
+			if !last && !leaseFresh {
 				t.Fatalf("seed %d: advertises without a fresh lease: %v", seed, actions)
 			}
-		case announce, leave:
+		case actionAnnounce, actionCloseClients:
 			if !owns {
 				t.Fatalf("seed %d: nothing to announce or to leave: %v", seed, actions)
 			}
-		case enter:
+		case actionEnterState:
 			entered = a.state
 		}
 	}
@@ -164,8 +164,8 @@ func check(t *testing.T, seed uint64, m *machine, before State, owns bool, actio
 	return owns
 }
 
-// did returns the kinds of the actions.
-func did(actions []action) (kinds []kind) {
+// actionKinds returns the kinds of the actions.
+func actionKinds(actions []action) (kinds []actionKind) {
 	for _, a := range actions {
 		kinds = append(kinds, a.kind)
 	}
@@ -174,35 +174,35 @@ func did(actions []action) (kinds []kind) {
 
 // A courteous node asks a master of lower priority for the addresses before taking them. It
 // waits two seconds for that, but takes over without this wait if the master resigns.
-func TestCourteousNodeAsksFirst(t *testing.T) {
+func TestBackupRequestsYieldBeforePreempting(t *testing.T) {
 	for name, c := range map[string]struct {
-		then func(m *machine, now time.Time) []action
-		wait time.Duration // from then until it is master
+		react func(m *machine, now time.Time) []action
+		wait  time.Duration // from then until it is master
 	}{
-		"the owner leaves them": {func(m *machine, now time.Time) []action { return m.assume(now, "by its word") }, 0},
+		"the owner leaves them": {func(m *machine, now time.Time) []action { return m.onTakeOver(now, "by its word") }, 0},
 		"the owner resigns": {func(m *machine, now time.Time) []action {
-			return m.hear(now, address("A"), advert{priority: resigning})
+			return m.onAdvert(now, letterAddr("A"), advert{priority: priorityResign})
 		}, 300 * time.Millisecond},
-		"the owner does not": {func(*machine, time.Time) []action { return nil }, courtesy},
+		"the owner does not": {func(*machine, time.Time) []action { return nil }, yieldTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newStory(t)
+			s := newScenario(t)
 			s.vip.Priority = 200
-			m, now := newMachine(s.vip, address("B"), s.now), s.now
-			m.courteous = true
-			m.fit(now, Fitness{Standing: Able, Proved: now})
-			var asked []action
-			for len(asked) == 0 {
+			m, now := newMachine(s.vip, letterAddr("B"), s.now), s.now
+			m.requestsYield = true
+			m.onFitness(now, Fitness{Standing: Able, Proved: now})
+			var actions []action
+			for len(actions) == 0 {
 				now = now.Add(100 * time.Millisecond)
-				asked = append(m.hear(now, address("A"), advert{priority: 100, interval: time.Second}), m.tick(now)...)
+				actions = append(m.onAdvert(now, letterAddr("A"), advert{priority: 100, interval: time.Second}), m.tick(now)...)
 				if now.Sub(s.now) > 5*time.Second {
 					t.Fatal("it does not ask")
 				}
 			}
-			if kinds := did(asked); !slices.Equal(kinds, []kind{request}) || m.state != Backup {
+			if kinds := actionKinds(actions); !slices.Equal(kinds, []actionKind{actionRequestYield}) || m.state != Backup {
 				t.Fatalf("%v, %s", kinds, m.state)
 			}
-			c.then(m, now)
+			c.react(m, now)
 			for from := now; m.state != Master; m.tick(now) {
 				if now = now.Add(10 * time.Millisecond); now.Sub(from) > c.wait+20*time.Millisecond {
 					t.Fatalf("it does not own after %v", now.Sub(from))
@@ -214,49 +214,49 @@ func TestCourteousNodeAsksFirst(t *testing.T) {
 
 // The last advertisement of a master that has left the addresses to this node may be read after
 // that. Only if it goes on to advertise does it own them again.
-func TestLateLastWord(t *testing.T) {
-	s := newStory(t)
-	m, now := newMachine(s.vip, address("B"), s.now), s.now
-	m.fit(now, Fitness{Standing: Able, Proved: now})
+func TestLateAdvertFromPreviousMasterIsIgnored(t *testing.T) {
+	s := newScenario(t)
+	m, now := newMachine(s.vip, letterAddr("B"), s.now), s.now
+	m.onFitness(now, Fitness{Standing: Able, Proved: now})
 	last := advert{priority: 200, interval: time.Second}
-	m.hear(now, address("A"), last)
-	m.assume(now, "by its word")
-	if m.hear(now.Add(50*time.Millisecond), address("A"), last); m.state != Master {
-		t.Errorf("it is %s: %s", m.state, m.why)
+	m.onAdvert(now, letterAddr("A"), last)
+	m.onTakeOver(now, "by its word")
+	if m.onAdvert(now.Add(50*time.Millisecond), letterAddr("A"), last); m.state != Master {
+		t.Errorf("it is %s: %s", m.state, m.reason)
 	}
-	if m.hear(now.Add(time.Second), address("A"), last); m.state != Backup {
+	if m.onAdvert(now.Add(time.Second), letterAddr("A"), last); m.state != Backup {
 		t.Errorf("it is %s beside another master", m.state)
 	}
 }
 
 // A master that has left the addresses with Modest does not take them back from a living master,
 // but does take over from a silent one.
-func TestOwnerThatHasLeft(t *testing.T) {
-	s := newStory(t)
+func TestPreemptionAfterYield(t *testing.T) {
+	s := newScenario(t)
 	s.vip.Priority = 200
-	for _, p := range []Parting{{Modest: true}, {Modest: true, Ending: true}, {}} {
-		m, now := newMachine(s.vip, address("B"), s.now), s.now
-		m.fit(now, Fitness{Standing: Able, Proved: now})
-		now = m.next()
+	for _, opts := range []Parting{{Modest: true}, {Modest: true, Ending: true}, {}} {
+		m, now := newMachine(s.vip, letterAddr("B"), s.now), s.now
+		m.onFitness(now, Fitness{Standing: Able, Proved: now})
+		now = m.nextDeadline()
 		m.tick(now)
-		actions := m.depart(now, p)
-		want := []kind{drop, send, enter}
-		if p.Ending {
-			want = append([]kind{leave}, want...)
+		actions := m.onYield(now, opts)
+		want := []actionKind{actionRemoveAddrs, actionSendAdvert, actionEnterState}
+		if opts.Ending {
+			want = append([]actionKind{actionCloseClients}, want...)
 		}
-		if kinds := did(actions); !slices.Equal(kinds, want) || m.state != Backup {
-			t.Errorf("%+v: %v, %s", p, kinds, m.state)
+		if kinds := actionKinds(actions); !slices.Equal(kinds, want) || m.state != Backup {
+			t.Errorf("%+v: %v, %s", opts, kinds, m.state)
 		}
 		for range 100 {
 			now = now.Add(100 * time.Millisecond)
-			m.hear(now, address("A"), advert{priority: 100, interval: time.Second})
+			m.onAdvert(now, letterAddr("A"), advert{priority: 100, interval: time.Second})
 		}
-		if took := m.state == Master; took == p.Modest {
-			t.Errorf("%+v: it is %s beside an owner of lower priority", p, m.state)
+		if preempted := m.state == Master; preempted == opts.Modest {
+			t.Errorf("%+v: it is %s beside an owner of lower priority", opts, m.state)
 		}
-		now = m.next()
+		now = m.nextDeadline()
 		if m.tick(now); m.state != Master {
-			t.Errorf("%+v: it is %s when nobody is heard", p, m.state)
+			t.Errorf("%+v: it is %s when nobody is heard", opts, m.state)
 		}
 	}
 }

@@ -28,25 +28,25 @@ import (
 	"holdfast/internal/lan"
 )
 
-// orders tells a node what to do. A node is this test binary in a process of its own, so that it
+// nodeOptions tells a node what to do. A node is this test binary in a process of its own, so that it
 // can be killed and frozen.
-type orders struct {
-	VIPs      []config.VIP
-	Passwords []string // of VIPs, because a config.Secret is not marshalled
-	Name      string
-	Unfit     bool // until told otherwise
-	Hang      bool // when clients' connections are to be closed
-	Check     bool // call Check and exit
+type nodeOptions struct {
+	VIPs        []config.VIP
+	Passwords   []string // of VIPs, because a config.Secret is not marshalled
+	Name        string
+	Unfit       bool // until told otherwise
+	HangOnClose bool // when clients' connections are to be closed
+	CheckOnly   bool // call Check and exit
 
-	user   *syscall.SysProcAttr // nil: root
-	Second bool                 // the host runs such a process already
+	procAttr      *syscall.SysProcAttr // nil: root
+	SecondProcess bool                 // the host runs such a process already
 }
 
-const ordersIn = "HOLDFAST_TEST_NODE"
+const nodeOptionsEnv = "HOLDFAST_TEST_NODE"
 
 func TestMain(m *testing.M) {
 	Launched()
-	if text := os.Getenv(ordersIn); text != "" {
+	if text := os.Getenv(nodeOptionsEnv); text != "" {
 		os.Exit(nodeMain(text))
 	}
 	flag.Parse()
@@ -56,63 +56,63 @@ func TestMain(m *testing.M) {
 
 // nodeMain runs only the routers of holdfast, and a server that ends with them.
 func nodeMain(text string) int {
-	var o orders
+	var o nodeOptions
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
-		return complain(err)
+		return reportError(err)
 	}
 	for i := range o.VIPs {
 		o.VIPs[i].Password = config.Secret(o.Passwords[i])
 	}
-	if o.Check {
+	if o.CheckOnly {
 		fmt.Fprintf(os.Stderr, "checked: %v\n", Check(o.VIPs))
 		return 0
 	}
 	port := lan.Port
-	if o.Second {
+	if o.SecondProcess {
 		port = 0
 	}
 	listener, err := net.Listen("tcp", fmt.Sprint(":", port))
 	if err != nil {
-		return complain(err)
+		return reportError(err)
 	}
 	server := lan.Serve(listener, o.Name)
-	leave := server.End
-	if o.Hang {
-		var begun atomic.Int32
-		leave = func([]netip.Addr) {
-			fmt.Fprintln(os.Stderr, "clients are ended:", begun.Add(1))
+	closeClients := server.End
+	if o.HangOnClose {
+		var calls atomic.Int32
+		closeClients = func([]netip.Addr) {
+			fmt.Fprintln(os.Stderr, "clients are ended:", calls.Add(1))
 			select {}
 		}
 	}
 	zerolog.TimeFieldFormat = "15:04:05.000"
-	rs, err := New(o.VIPs, leave, zerolog.New(os.Stderr).With().Timestamp().Logger())
+	rs, err := New(o.VIPs, closeClients, zerolog.New(os.Stderr).With().Timestamp().Logger())
 	if err != nil {
-		return complain(err)
+		return reportError(err)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	if !o.Unfit {
 		setFitness(rs, Fitness{Standing: Able})
 	}
-	var heirs sync.WaitGroup
-	go obey(rs, os.Stdin, func(before *Routers) *Routers {
-		next, err := New(o.VIPs, leave, zerolog.New(os.Stderr).With().Timestamp().Logger())
+	var successors sync.WaitGroup
+	go serveCommands(rs, os.Stdin, func(before *Routers) *Routers {
+		next, err := New(o.VIPs, closeClients, zerolog.New(os.Stderr).With().Timestamp().Logger())
 		if err != nil {
-			complain(err)
+			reportError(err)
 			return before
 		}
 		next.Inherit(before.Cede())
-		heirs.Go(func() { next.Run(ctx) })
+		successors.Go(func() { next.Run(ctx) })
 		setFitness(next, Fitness{Standing: Able})
 		return next
 	})
 	rs.Run(ctx)
-	heirs.Wait()
+	successors.Wait()
 	server.Close()
 	stop()
-	if !o.Hang {
-		if err := goleak.Find(goleak.IgnoreAnyFunction("holdfast/vip.obey")); err != nil {
-			return complain(err)
+	if !o.HangOnClose {
+		if err := goleak.Find(goleak.IgnoreAnyFunction("holdfast/vip.serveCommands")); err != nil {
+			return reportError(err)
 		}
 	}
 	return 0
@@ -126,20 +126,20 @@ func setFitness(rs *Routers, f Fitness) {
 	}
 }
 
-func complain(err error) int {
+func reportError(err error) int {
 	fmt.Fprintln(os.Stderr, "node:", err)
 	return 1
 }
 
-// obey carries out the test's commands until the process ends.
-func obey(rs *Routers, in io.Reader, succeed func(*Routers) *Routers) {
+// serveCommands carries out the test's commands until the process ends.
+func serveCommands(rs *Routers, in io.Reader, reload func(*Routers) *Routers) {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
-		word, rest, _ := strings.Cut(lines.Text(), " ")
-		switch word {
+		command, rest, _ := strings.Cut(lines.Text(), " ")
+		switch command {
 		case "fit":
 			setFitness(rs, Fitness{Standing: Able, LocalMaster: rest == "master"})
 		case "succeed":
-			rs = succeed(rs)
+			rs = reload(rs)
 		case "pause":
 			rs.Cede()
 			rs.Resume()
@@ -152,23 +152,23 @@ func obey(rs *Routers, in io.Reader, succeed func(*Routers) *Routers) {
 	}
 }
 
-// member is a node's process, as seen by the test.
-type member struct {
+// testNode is a node's process, as seen by the test.
+type testNode struct {
 	*lan.Process
-	tell  io.Writer
-	asked int
+	stdin         io.Writer
+	statsRequests int
 }
 
-// run starts a node on a host and waits until it takes part.
-func run(tb testing.TB, h *lan.Host, o orders, vips ...config.VIP) *member {
+// startNode starts a node on a host and waits until it takes part.
+func startNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *testNode {
 	tb.Helper()
-	n := launch(tb, h, o, vips...)
+	n := spawnNode(tb, h, o, vips...)
 	n.Await(tb, "sending and receiving adverts")
 	return n
 }
 
-// launch starts a node that may fail.
-func launch(tb testing.TB, h *lan.Host, o orders, vips ...config.VIP) *member {
+// spawnNode starts a node that may fail.
+func spawnNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *testNode {
 	tb.Helper()
 	o.Name, o.VIPs = h.Name, vips
 	for _, v := range vips {
@@ -179,29 +179,29 @@ func launch(tb testing.TB, h *lan.Host, o orders, vips ...config.VIP) *member {
 		tb.Fatal(err)
 	}
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Args[0], cmd.SysProcAttr = "node", o.user
-	cmd.Env = append(os.Environ(), ordersIn+"="+string(text))
-	tell, err := cmd.StdinPipe()
+	cmd.Args[0], cmd.SysProcAttr = "node", o.procAttr
+	cmd.Env = append(os.Environ(), nodeOptionsEnv+"="+string(text))
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return &member{Process: h.Start(tb, cmd), tell: tell}
+	return &testNode{Process: h.Start(tb, cmd), stdin: stdin}
 }
 
-// say sends a command to the node.
-func (n *member) say(tb testing.TB, line string) {
+// sendCommand sends a command to the node.
+func (n *testNode) sendCommand(tb testing.TB, line string) {
 	tb.Helper()
-	if _, err := fmt.Fprintln(n.tell, line); err != nil {
+	if _, err := fmt.Fprintln(n.stdin, line); err != nil {
 		tb.Fatal(err)
 	}
 }
 
 // stats returns the statistics of the node's first instance.
-func (n *member) stats(tb testing.TB) Stats {
+func (n *testNode) stats(tb testing.TB) Stats {
 	tb.Helper()
-	n.asked++
-	n.say(tb, fmt.Sprintf("stats %d", n.asked))
-	line := n.Await(tb, fmt.Sprintf("stats %d [", n.asked))
+	n.statsRequests++
+	n.sendCommand(tb, fmt.Sprintf("stats %d", n.statsRequests))
+	line := n.Await(tb, fmt.Sprintf("stats %d [", n.statsRequests))
 	var all []Stats
 	if err := json.NewDecoder(strings.NewReader(line[strings.Index(line, "["):])).Decode(&all); err != nil {
 		tb.Fatal(err)
@@ -209,8 +209,8 @@ func (n *member) stats(tb testing.TB) Stats {
 	return all[0]
 }
 
-// until waits up to 20 s for statistics that satisfy ok.
-func (n *member) until(tb testing.TB, what string, ok func(Stats) bool) Stats {
+// awaitStats waits up to 20 s for statistics that satisfy ok.
+func (n *testNode) awaitStats(tb testing.TB, what string, ok func(Stats) bool) Stats {
 	tb.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -229,9 +229,9 @@ func (n *member) until(tb testing.TB, what string, ok func(Stats) bool) Stats {
 }
 
 // sum returns the sum of all counters.
-func sum[N int | uint64](by map[string]N) (n N) {
-	for _, one := range by {
-		n += one
+func sum[N int | uint64](counters map[string]N) (n N) {
+	for _, count := range counters {
+		n += count
 	}
 	return n
 }

@@ -18,12 +18,12 @@ import (
 
 // Any difference between two configurations leads to two masters, so holdfast must report what
 // differs.
-func TestMismatch(t *testing.T) {
+func TestConfigMismatchIsReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		wire   wire
-		change func(*config.VIP, *lan.Keepalived)
-		reason reason // "": only the other router rejects advertisements
+		variant variant
+		change  func(*config.VIP, *lan.Keepalived)
+		reason  rejectReason // "": only the other router rejects advertisements
 	}{
 		"version":  {fastMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Version, k.Advert = 2, time.Second }, badVersion},
 		"password": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Password = "another" }, badPassword},
@@ -39,24 +39,24 @@ func TestMismatch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if c.wire.advert >= time.Second {
-				long(t)
+			if c.variant.interval >= time.Second {
+				skipIfShort(t)
 			}
 			l := lan.New(t, 2)
 			redistest.Need(t, "keepalived")
-			v, k := c.wire.vip(l, 200), c.wire.keepalived(l, l.Nodes[1], 100)
+			v, k := c.variant.vipConfig(l, 200), c.variant.keepalivedConfig(l, l.Nodes[1], 100)
 			c.change(&v, &k)
-			n := run(t, l.Nodes[0], orders{}, v)
-			owners := l.Watch(t, address4)
+			n := startNode(t, l.Nodes[0], nodeOptions{}, v)
+			owners := l.Watch(t, virtualAddr4)
 			owners.Await(t, "n1")
 			l.Nodes[1].Keepalived(t, k)
 			owners.Await(t, "n1", "n2")
 			if c.reason == "" {
-				n.until(t, "the alarm", func(s Stats) bool { return s.Alarms[twoOwners] > 0 })
+				n.awaitStats(t, "the alarm", func(s Stats) bool { return s.Alarms[alarmTwoOwners] > 0 })
 				n.Await(t, "or rejects them")
 				return
 			}
-			n.until(t, "the rejection", func(s Stats) bool { return s.Rejected[string(c.reason)] > 0 })
+			n.awaitStats(t, "the rejection", func(s Stats) bool { return s.Rejected[string(c.reason)] > 0 })
 			n.Await(t, fmt.Sprintf(`"reason":"%s"`, c.reason))
 		})
 	}
@@ -64,24 +64,24 @@ func TestMismatch(t *testing.T) {
 
 // Any host on the link can send forged advertisements. They are counted, and the routers' own
 // advertisements are still sent and received.
-func TestFlood(t *testing.T) {
-	s := play(t, middle, ours, ours)
-	begun := time.Now()
+func TestAdvertFloodDoesNotMoveAddress(t *testing.T) {
+	s := startEnv(t, mediumMulticast, implHoldfast, implHoldfast)
+	start := time.Now()
 	const packets = 20000
-	if err := s.Client.Inside(func() error { return flood(packets) }); err != nil {
+	if err := s.Client.Inside(func() error { return sendFlood(packets) }); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range s.nodes {
-		n.until(t, "rejections", func(st Stats) bool { return st.Rejected[string(badChecksum)] > 0 })
+		n.awaitStats(t, "rejections", func(st Stats) bool { return st.Rejected[string(badChecksum)] > 0 })
 	}
-	if m := s.owners.Moves(begun); m > 0 {
+	if m := s.owners.Moves(start); m > 0 {
 		t.Errorf("the address moved %d times", m)
 	}
 }
 
-// flood sends advertisements of this instance with a wrong checksum to the group.
-func flood(packets int) error {
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
+// sendFlood sends advertisements of this instance with a wrong checksum to the group.
+func sendFlood(packets int) error {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, ipProtoVRRP)
 	if err != nil {
 		return err
 	}
@@ -89,14 +89,14 @@ func flood(packets int) error {
 	if err := unix.BindToDevice(fd, lan.Interface); err != nil {
 		return err
 	}
-	if err := unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, hops); err != nil {
+	if err := unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, vrrpTTL); err != nil {
 		return err
 	}
-	data := advert{version: 3, routerID: 51, priority: 250, interval: 100 * time.Millisecond, addresses: []netip.Addr{address4}}.
-		encode(config.Pseudo, netip.MustParseAddr("10.78.0.200"), group4)
+	data := advert{version: 3, routerID: 51, priority: 250, interval: 100 * time.Millisecond, addresses: []netip.Addr{virtualAddr4}}.
+		encode(config.Pseudo, netip.MustParseAddr("10.78.0.200"), multicastGroup4)
 	data[6] ^= 0xff
 	for range packets {
-		if err := unix.Sendto(fd, data, 0, &unix.SockaddrInet4{Addr: group4.As4()}); err != nil {
+		if err := unix.Sendto(fd, data, 0, &unix.SockaddrInet4{Addr: multicastGroup4.As4()}); err != nil {
 			return err
 		}
 	}
@@ -108,18 +108,18 @@ func TestTwoInstances(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	second := netip.MustParseAddr("10.78.0.101")
-	one, two := l.Watch(t, address4), l.Watch(t, second)
-	var nodes []*member
+	firstOwners, secondOwners := l.Watch(t, virtualAddr4), l.Watch(t, second)
+	var nodes []*testNode
 	for i, h := range l.Nodes {
-		a, b := fastMulticast.vip(l, 200-100*i), fastMulticast.vip(l, 100+100*i)
+		a, b := fastMulticast.vipConfig(l, 200-100*i), fastMulticast.vipConfig(l, 100+100*i)
 		b.Name, b.RouterID, b.Addresses = "other", 52, []netip.Addr{second}
-		nodes = append(nodes, run(t, h, orders{}, a, b))
+		nodes = append(nodes, startNode(t, h, nodeOptions{}, a, b))
 	}
-	one.Await(t, "n1")
-	two.Await(t, "n2")
+	firstOwners.Await(t, "n1")
+	secondOwners.Await(t, "n2")
 	nodes[0].Stop(t)
-	one.Await(t, "n2")
-	two.Await(t, "n2")
+	firstOwners.Await(t, "n2")
+	secondOwners.Await(t, "n2")
 	if s := nodes[1].stats(t); sum(s.Rejected) > 0 {
 		t.Errorf("each rejects the other's: %v", s.Rejected)
 	}
@@ -130,9 +130,9 @@ func TestTwoInstances(t *testing.T) {
 func TestCapabilities(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		caps []uintptr
-		says []string
-		not  string
+		caps        []uintptr
+		wantLogs    []string
+		unwantedLog string
 	}{
 		"none":  {nil, []string{"CAP_NET_RAW is missing", "CAP_NET_ADMIN is missing", "AmbientCapabilities="}, "sending and receiving adverts"},
 		"raw":   {[]uintptr{unix.CAP_NET_RAW}, []string{"CAP_NET_ADMIN is missing", "setcap"}, "CAP_NET_RAW is missing"},
@@ -142,14 +142,14 @@ func TestCapabilities(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
-			owners := l.Watch(t, address4)
-			n := launch(t, l.Nodes[0], orders{user: &syscall.SysProcAttr{
+			owners := l.Watch(t, virtualAddr4)
+			n := spawnNode(t, l.Nodes[0], nodeOptions{procAttr: &syscall.SysProcAttr{
 				Credential: &syscall.Credential{Uid: 65534, Gid: 65534}, AmbientCaps: c.caps,
-			}}, fastMulticast.vip(l, 100))
-			for _, text := range c.says {
+			}}, fastMulticast.vipConfig(l, 100))
+			for _, text := range c.wantLogs {
 				n.Await(t, text)
 			}
-			n.Quiet(t, c.not)
+			n.Quiet(t, c.unwantedLog)
 			if len(c.caps) == 2 {
 				owners.Await(t, "n1")
 				n.Stop(t)
@@ -160,33 +160,33 @@ func TestCapabilities(t *testing.T) {
 }
 
 // An interface that does not exist yet may appear later: a bond, a VLAN, a renamed network card.
-func TestNoInterface(t *testing.T) {
+func TestMissingInterfaceAppearsLater(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
-	v := fastMulticast.vip(l, 100)
+	v := fastMulticast.vipConfig(l, 100)
 	v.Interface = "eth7"
-	n := launch(t, l.Nodes[0], orders{}, v)
-	n.until(t, "the fault", func(s Stats) bool { return s.State == Fault && s.Why == "interface eth7 does not exist" })
+	n := spawnNode(t, l.Nodes[0], nodeOptions{}, v)
+	n.awaitStats(t, "the fault", func(s Stats) bool { return s.State == Fault && s.Why == "interface eth7 does not exist" })
 	if err := l.Nodes[0].IP("link set eth0 down", "link set eth0 name eth7", "link set eth7 up"); err != nil {
 		t.Fatal(err)
 	}
-	n.until(t, "it owns", func(s Stats) bool { return s.State == Master })
+	n.awaitStats(t, "it owns", func(s Stats) bool { return s.State == Master })
 }
 
 // The notify commands are told each state and the reason for it.
 func TestNotifyCommands(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
-	v := fastMulticast.vip(l, 100)
+	v := fastMulticast.vipConfig(l, 100)
 	v.NotifyBackup = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE; exit 3"}
 	v.NotifyMaster = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_NAME $HOLDFAST_VIP_PRIORITY $HOLDFAST_VIP_INTERFACE $HOLDFAST_VIP_ROUTER_ID $HOLDFAST_VIP_ADDRESSES"}
 	v.NotifyFault = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_WHY"}
 	v.NotifyStop = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE"}
-	n := run(t, l.Nodes[0], orders{}, v)
+	n := startNode(t, l.Nodes[0], nodeOptions{}, v)
 	n.Await(t, `"said":"told: BACKUP"`)
 	n.Await(t, "exit status 3")
 	n.Await(t, `"said":"told: MASTER redis 100 eth0 51 10.78.0.100"`)
-	n.say(t, "unfit on the way out")
+	n.sendCommand(t, "unfit on the way out")
 	n.Await(t, `"said":"told: FAULT on the way out"`)
 	n.Stop(t)
 	n.Await(t, `"said":"told: STOP"`)

@@ -23,10 +23,10 @@ import (
 // processes that it has started.
 const notifyTimeout = 10 * time.Second
 
-// notice is a new state to be reported to the notify commands.
-type notice struct {
+// notification is a new state to be reported to the notify commands.
+type notification struct {
 	state    string // as the commands receive it: MASTER, BACKUP, FAULT or STOP
-	why      string
+	reason   string
 	priority int
 }
 
@@ -34,50 +34,50 @@ type notice struct {
 // states are entered while a command runs, only the last is reported, so that what the commands
 // set up matches the current state in the end.
 type notifier struct {
-	vip  config.VIP
-	log  zerolog.Logger
-	most time.Duration // how long a command may run
-	next chan notice   // at most one, the latest
-	done chan struct{}
+	vip     config.VIP
+	log     zerolog.Logger
+	timeout time.Duration     // how long a command may run
+	pending chan notification // at most one, the latest
+	done    chan struct{}
 }
 
 func newNotifier(v config.VIP, log zerolog.Logger) *notifier {
-	return &notifier{vip: v, log: log, most: notifyTimeout, next: make(chan notice, 1), done: make(chan struct{})}
+	return &notifier{vip: v, log: log, timeout: notifyTimeout, pending: make(chan notification, 1), done: make(chan struct{})}
 }
 
-// tell reports a state to the commands. It never blocks. Only one goroutine calls it.
-func (n *notifier) tell(note notice) {
+// notify reports a state to the commands. It never blocks. Only one goroutine calls it.
+func (n *notifier) notify(notification notification) {
 	select {
-	case old := <-n.next:
+	case old := <-n.pending:
 		n.log.Debug().Str("state", old.state).Msg("notify command skipped: the previous command still runs, and the state has changed again")
 	default:
 	}
-	n.next <- note
+	n.pending <- notification
 }
 
 // close ends run after the command for the last state, and waits for that.
 func (n *notifier) close() {
-	close(n.next)
+	close(n.pending)
 	<-n.done
 }
 
 // run runs the commands until close is called.
 func (n *notifier) run() {
 	defer close(n.done)
-	for note := range n.next {
-		if command := n.command(note.state); len(command) > 0 {
-			n.exec(command, note)
+	for notification := range n.pending {
+		if command := n.commandFor(notification.state); len(command) > 0 {
+			n.runAndLog(command, notification)
 		}
 	}
 }
 
-func (n *notifier) command(state string) config.Command {
+func (n *notifier) commandFor(state string) config.Command {
 	switch state {
-	case stateMaster:
+	case notifyStateMaster:
 		return n.vip.NotifyMaster
-	case stateBackup:
+	case notifyStateBackup:
 		return n.vip.NotifyBackup
-	case stateFault:
+	case notifyStateFault:
 		return n.vip.NotifyFault
 	default:
 		return n.vip.NotifyStop
@@ -86,98 +86,98 @@ func (n *notifier) command(state string) config.Command {
 
 // The states as commands receive them, in keepalived's words.
 const (
-	stateMaster = "MASTER"
-	stateBackup = "BACKUP"
-	stateFault  = "FAULT"
-	stateStop   = "STOP"
+	notifyStateMaster = "MASTER"
+	notifyStateBackup = "BACKUP"
+	notifyStateFault  = "FAULT"
+	notifyStateStop   = "STOP"
 )
 
-// exec runs one command and logs the result. It abandons a command that does not end even when
+// runAndLog runs one command and logs the result. It abandons a command that does not end even when
 // killed.
-func (n *notifier) exec(command config.Command, note notice) {
-	begun := time.Now()
-	ended := make(chan outcome, 1)
-	go func() { ended <- n.attend(command, note) }()
-	var out outcome
+func (n *notifier) runAndLog(command config.Command, notification notification) {
+	start := time.Now()
+	done := make(chan commandResult, 1)
+	go func() { done <- n.runCommand(command, notification) }()
+	var result commandResult
 	select {
-	case out = <-ended:
-	case <-time.After(n.most + 2*outputTime):
-		out.err = errors.New("the command was killed, but does not end, and is abandoned")
+	case result = <-done:
+	case <-time.After(n.timeout + 2*outputTimeout):
+		result.err = errors.New("the command was killed, but does not end, and is abandoned")
 	}
 	event := n.log.Info()
-	if out.err != nil {
-		event = n.log.Error().Err(out.err)
+	if result.err != nil {
+		event = n.log.Error().Err(result.err)
 	}
-	event.Strs("command", command).Str("state", note.state).Str("said", out.said).
-		Dur("took_ms", time.Since(begun)).Msg("notify command")
+	event.Strs("command", command).Str("state", notification.state).Str("said", result.output).
+		Dur("took_ms", time.Since(start)).Msg("notify command")
 }
 
-// outcome is the result of a command.
-type outcome struct {
-	said string
-	err  error
+// commandResult is the result of a command.
+type commandResult struct {
+	output string
+	err    error
 }
 
-// outputTime is how long to wait for more output after a command has ended. A process that has
+// outputTimeout is how long to wait for more output after a command has ended. A process that has
 // left the command's process group may keep the output open.
-const outputTime = time.Second
+const outputTimeout = time.Second
 
-// attend runs a command and waits for it. Even a killed command may not end while it waits for a
+// runCommand runs a command and waits for it. Even a killed command may not end while it waits for a
 // disk or a file server.
-func (n *notifier) attend(command config.Command, note notice) outcome {
-	ctx, cancel := context.WithTimeout(context.Background(), n.most)
+func (n *notifier) runCommand(command config.Command, notification notification) commandResult {
+	ctx, cancel := context.WithTimeout(context.Background(), n.timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", command...)
-	if cmd.Args[0] = launcher; n.vip.NotifyCapable {
-		cmd.Args[0] = capableLauncher
+	if cmd.Args[0] = helperName; n.vip.NotifyCapable {
+		cmd.Args[0] = helperNameWithCaps
 	}
-	cmd.Env = n.environment(note)
+	cmd.Env = n.environment(notification)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = outputTime
-	var said excerpt
-	cmd.Stdout, cmd.Stderr = &said, &said
+	cmd.WaitDelay = outputTimeout
+	var output cappedBuffer
+	cmd.Stdout, cmd.Stderr = &output, &output
 	err := cmd.Run()
 	switch {
 	case ctx.Err() != nil:
-		err = fmt.Errorf("killed after %v", n.most)
+		err = fmt.Errorf("killed after %v", n.timeout)
 	case errors.Is(err, exec.ErrWaitDelay):
 		err = nil
 	}
-	return outcome{said.String(), err}
+	return commandResult{output.String(), err}
 }
 
 // environment returns the environment for a command. Holdfast's own is not passed on, because it
 // may contain passwords.
-func (n *notifier) environment(note notice) []string {
+func (n *notifier) environment(notification notification) []string {
 	return []string{
 		"PATH=" + cmp.Or(os.Getenv("PATH"), "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
 		"HOLDFAST_VIP_NAME=" + n.vip.Name,
-		"HOLDFAST_VIP_STATE=" + note.state,
-		"HOLDFAST_VIP_WHY=" + legible.Line(note.why),
-		"HOLDFAST_VIP_PRIORITY=" + fmt.Sprint(note.priority),
+		"HOLDFAST_VIP_STATE=" + notification.state,
+		"HOLDFAST_VIP_WHY=" + legible.Line(notification.reason),
+		"HOLDFAST_VIP_PRIORITY=" + fmt.Sprint(notification.priority),
 		"HOLDFAST_VIP_INTERFACE=" + n.vip.Interface,
 		"HOLDFAST_VIP_ROUTER_ID=" + fmt.Sprint(n.vip.RouterID),
-		"HOLDFAST_VIP_ADDRESSES=" + strings.Join(words(n.vip.Addresses), " "),
+		"HOLDFAST_VIP_ADDRESSES=" + strings.Join(addrStrings(n.vip.Addresses), " "),
 	}
 }
 
-func words(addresses []netip.Addr) []string {
-	words := make([]string, len(addresses))
+func addrStrings(addresses []netip.Addr) []string {
+	strs := make([]string, len(addresses))
 	for i, a := range addresses {
-		words[i] = a.String()
+		strs[i] = a.String()
 	}
-	return words
+	return strs
 }
 
-// excerpt keeps the first excerptBytes of what is written to it.
-type excerpt struct{ bytes.Buffer }
+// cappedBuffer keeps the first maxOutputBytes of what is written to it.
+type cappedBuffer struct{ bytes.Buffer }
 
-const excerptBytes = 1 << 10
+const maxOutputBytes = 1 << 10
 
-func (e *excerpt) Write(b []byte) (int, error) {
-	e.Buffer.Write(b[:min(len(b), excerptBytes-e.Len())])
+func (e *cappedBuffer) Write(b []byte) (int, error) {
+	e.Buffer.Write(b[:min(len(b), maxOutputBytes-e.Len())])
 	return len(b), nil
 }
 
-func (e *excerpt) String() string { return strings.TrimSpace(e.Buffer.String()) }
+func (e *cappedBuffer) String() string { return strings.TrimSpace(e.Buffer.String()) }

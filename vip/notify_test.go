@@ -22,7 +22,7 @@ import (
 
 // A command that hangs is killed together with the processes it has started. Of the states
 // entered meanwhile, only the last is reported.
-func TestNotifierBounds(t *testing.T) {
+func TestNotifierKillsHungCommand(t *testing.T) {
 	dir := t.TempDir()
 	log := &bytes.Buffer{}
 	v := config.VIP{
@@ -31,20 +31,20 @@ func TestNotifierBounds(t *testing.T) {
 		NotifyFault:  config.Command{"touch", filepath.Join(dir, "fault")},
 	}
 	n := newNotifier(v, zerolog.New(zerolog.SyncWriter(log))) // both run and tell write to the log
-	n.most = 500 * time.Millisecond
+	n.timeout = 500 * time.Millisecond
 	go n.run()
-	n.tell(notice{state: stateMaster})
+	n.notify(notification{state: notifyStateMaster})
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); !exists(dir, "begun"); <-tick.C {
+	for deadline := time.Now().Add(10 * time.Second); !fileExists(dir, "begun"); <-tick.C {
 		if time.Now().After(deadline) {
 			t.Fatal("the command has not begun")
 		}
 	}
-	n.tell(notice{state: stateBackup})
-	n.tell(notice{state: stateFault})
+	n.notify(notification{state: notifyStateBackup})
+	n.notify(notification{state: notifyStateFault})
 	n.close()
-	if exists(dir, "backup") || !exists(dir, "fault") {
+	if fileExists(dir, "backup") || !fileExists(dir, "fault") {
 		t.Error("the last state is to be told, and not the one before")
 	}
 	if !strings.Contains(log.String(), "killed after 500ms") {
@@ -53,11 +53,11 @@ func TestNotifierBounds(t *testing.T) {
 }
 
 // The command runs and receives the reason for a state, whatever bytes a server has put into it.
-func TestNotifierTellsAnyReason(t *testing.T) {
+func TestNotifierSanitizesReason(t *testing.T) {
 	log := &bytes.Buffer{}
 	n := newNotifier(config.VIP{NotifyFault: config.Command{"sh", "-c", `echo "told: $HOLDFAST_VIP_WHY"`}}, zerolog.New(log))
 	go n.run()
-	n.tell(notice{state: stateFault, why: "it said: ERR\x00no\r\n\xff" + strings.Repeat("!", 1<<20)})
+	n.notify(notification{state: notifyStateFault, reason: "it said: ERR\x00no\r\n\xff" + strings.Repeat("!", 1<<20)})
 	n.close()
 	if !strings.Contains(log.String(), `"said":"told: it said: ERR no  !!!!`) {
 		t.Errorf("the log has %s", log)
@@ -65,37 +65,37 @@ func TestNotifierTellsAnyReason(t *testing.T) {
 }
 
 // A command receives neither holdfast's passwords nor its capabilities.
-func TestNotifierGivesNothingAway(t *testing.T) {
+func TestNotifierHidesPasswordsAndCapabilities(t *testing.T) {
 	t.Setenv("HOLDFAST_REDIS_PASSWORD", "hunter2")
-	for _, capable := range []bool{false, true} {
+	for _, keepCaps := range []bool{false, true} {
 		log := &bytes.Buffer{}
-		n := newNotifier(config.VIP{NotifyCapable: capable, NotifyFault: config.Command{"sh", "-c", `env; grep CapEff /proc/self/status`}}, zerolog.New(log))
+		n := newNotifier(config.VIP{NotifyCapable: keepCaps, NotifyFault: config.Command{"sh", "-c", `env; grep CapEff /proc/self/status`}}, zerolog.New(log))
 		go n.run()
-		n.tell(notice{state: stateFault})
+		n.notify(notification{state: notifyStateFault})
 		n.close()
 		if strings.Contains(log.String(), "hunter2") || !strings.Contains(log.String(), "HOLDFAST_VIP_STATE=FAULT") {
-			t.Errorf("capable %v: the log has %s", capable, log)
+			t.Errorf("capable %v: the log has %s", keepCaps, log)
 		}
-		own, err := os.ReadFile("/proc/self/status")
+		status, err := os.ReadFile("/proc/self/status")
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, mine, _ := strings.Cut(string(own), "CapEff:\t")
-		mine, _, _ = strings.Cut(mine, "\n")
-		if has := strings.Contains(log.String(), `CapEff:\t`+mine); has != capable && strings.Trim(mine, "0") != "" {
-			t.Errorf("capable %v: of %s the log has %s", capable, mine, log)
+		_, ownCaps, _ := strings.Cut(string(status), "CapEff:\t")
+		ownCaps, _, _ = strings.Cut(ownCaps, "\n")
+		if has := strings.Contains(log.String(), `CapEff:\t`+ownCaps); has != keepCaps && strings.Trim(ownCaps, "0") != "" {
+			t.Errorf("capable %v: of %s the log has %s", keepCaps, ownCaps, log)
 		}
 	}
 }
 
-func exists(dir, name string) bool {
+func fileExists(dir, name string) bool {
 	_, err := os.Stat(filepath.Join(dir, name))
 	return err == nil
 }
 
 // If opening a command's file takes long, this process is not blocked meanwhile: the garbage
 // collector can run. A lease on the file causes the delay.
-func TestNotifierSlowToStart(t *testing.T) {
+func TestNotifierSlowExecDoesNotBlock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "command")
 	if err := os.WriteFile(path, []byte("#!/bin/sh\necho told: $HOLDFAST_VIP_STATE\n"), 0o755); err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func TestNotifierSlowToStart(t *testing.T) {
 	log := &bytes.Buffer{}
 	n := newNotifier(config.VIP{NotifyMaster: config.Command{path}}, zerolog.New(log))
 	go n.run()
-	n.tell(notice{state: stateMaster})
+	n.notify(notification{state: notifyStateMaster})
 	<-opened
 	runtime.GC()
 	// A blocked process gets here only after the kernel has ended the lease.
@@ -132,11 +132,11 @@ func TestNotifierSlowToStart(t *testing.T) {
 }
 
 // A command that cannot be run is reported.
-func TestNotifierCannotRun(t *testing.T) {
+func TestNotifierLogsMissingCommand(t *testing.T) {
 	log := &bytes.Buffer{}
 	n := newNotifier(config.VIP{NotifyMaster: config.Command{"/nowhere/told", "m"}}, zerolog.New(log))
 	go n.run()
-	n.tell(notice{state: stateMaster})
+	n.notify(notification{state: notifyStateMaster})
 	n.close()
 	for _, want := range []string{`"error":"exit status 127"`, `/nowhere/told: `, "no such file"} {
 		if !strings.Contains(log.String(), want) {

@@ -9,17 +9,17 @@ import (
 	"holdfast/config"
 )
 
-// protocol is VRRP's protocol number in the IP header.
-const protocol = 112
+// ipProtoVRRP is VRRP's protocol number in the IP header.
+const ipProtoVRRP = 112
 
 // Destinations of multicast advertisements, and the TTL or hop limit that proves that an
 // advertisement comes from the same link (RFC 9568 5.1.1 and 5.1.2).
 var (
-	group4 = netip.MustParseAddr("224.0.0.18")
-	group6 = netip.MustParseAddr("ff02::12")
+	multicastGroup4 = netip.MustParseAddr("224.0.0.18")
+	multicastGroup6 = netip.MustParseAddr("ff02::12")
 )
 
-const hops = 255
+const vrrpTTL = 255
 
 // datagram is one received IP packet of the VRRP protocol.
 type datagram struct {
@@ -30,30 +30,30 @@ type datagram struct {
 
 // advert is the content of one VRRP advertisement.
 type advert struct {
-	version   int // 2 or 3
-	routerID  int
-	priority  int
-	interval  time.Duration // whole seconds in version 2, centiseconds in version 3
-	addresses []netip.Addr
-	password  string // version 2: at most 8 bytes of plain text; "": no authentication
-	form      form   // of a received advertisement
+	version      int // 2 or 3
+	routerID     int
+	priority     int
+	interval     time.Duration // whole seconds in version 2, centiseconds in version 3
+	addresses    []netip.Addr
+	password     string       // version 2: at most 8 bytes of plain text; "": no authentication
+	checksumForm checksumForm // of a received advertisement
 }
 
-// form is what a received checksum covers.
-type form string
+// checksumForm is what a received checksum covers.
+type checksumForm string
 
 const (
-	overMessage form = "message"          // version 2; version 3 over IPv4 according to RFC 9568
-	overPseudo  form = "pseudo-header"    // version 3
-	overGroup   form = "multicast header" // version 3 unicast from keepalived before 1.3.7: as if sent to 224.0.0.18
+	checksumMessageOnly     checksumForm = "message"          // version 2; version 3 over IPv4 according to RFC 9568
+	checksumPseudoHeader    checksumForm = "pseudo-header"    // version 3
+	checksumMulticastHeader checksumForm = "multicast header" // version 3 unicast from keepalived before 1.3.7: as if sent to 224.0.0.18
 )
 
 // The parts of a message: the header, the addresses and, in version 2, the authentication data,
 // which is present even without a password.
 const (
-	headerLength   = 8
-	passwordLength = 8
-	advertisement  = 1 // the only type defined
+	headerLength      = 8
+	passwordLength    = 8
+	typeAdvertisement = 1 // the only type defined
 
 	authNone   = 0
 	authSimple = 1 // RFC 2338; reserved since RFC 3768
@@ -62,14 +62,14 @@ const (
 // centisecond is the unit of the interval in version 3. Its field has 12 bits.
 const (
 	centisecond  = 10 * time.Millisecond
-	intervalBits = 0x0fff
+	intervalMask = 0x0fff
 )
 
 // encode returns the message for an IP packet between the two addresses. These and sum affect
 // only the checksum of version 3.
-func (a advert) encode(sum config.Checksum, from, to netip.Addr) []byte {
+func (a advert) encode(mode config.Checksum, from, to netip.Addr) []byte {
 	b := make([]byte, headerLength, headerLength+16*len(a.addresses)+passwordLength)
-	b[0] = byte(a.version<<4 | advertisement)
+	b[0] = byte(a.version<<4 | typeAdvertisement)
 	b[1], b[2], b[3] = byte(a.routerID), byte(a.priority), byte(len(a.addresses))
 	for _, addr := range a.addresses {
 		b = append(b, addr.AsSlice()...)
@@ -82,13 +82,13 @@ func (a advert) encode(sum config.Checksum, from, to netip.Addr) []byte {
 		b = append(b, make([]byte, passwordLength)...)
 		copy(b[len(b)-passwordLength:], a.password)
 	} else {
-		binary.BigEndian.PutUint16(b[4:], uint16(a.interval/centisecond)&intervalBits)
+		binary.BigEndian.PutUint16(b[4:], uint16(a.interval/centisecond)&intervalMask)
 	}
-	over := uint32(0)
-	if a.version == 3 && (from.Is6() || sum == config.Pseudo) {
-		over = pseudoHeader(from, to, len(b))
+	headerSum := uint32(0)
+	if a.version == 3 && (from.Is6() || mode == config.Pseudo) {
+		headerSum = pseudoHeaderSum(from, to, len(b))
 	}
-	binary.BigEndian.PutUint16(b[6:], ^fold(over+total(b)))
+	binary.BigEndian.PutUint16(b[6:], ^foldChecksum(headerSum+sumWords(b)))
 	return b
 }
 
@@ -103,27 +103,27 @@ func decode(d datagram) (advert, *rejection) {
 	if a.version != 2 && a.version != 3 || a.version == 2 && d.from.Is6() {
 		return advert{}, reject(badVersion, "is of version %d", a.version)
 	}
-	if kind := b[0] & 0x0f; kind != advertisement {
-		return advert{}, reject(badType, "is of type %d, and only type %d is known", kind, advertisement)
+	if kind := b[0] & 0x0f; kind != typeAdvertisement {
+		return advert{}, reject(badType, "is of type %d, and only type %d is known", kind, typeAdvertisement)
 	}
 	size := d.from.BitLen() / 8
 	end := headerLength + int(b[3])*size
-	whole := end
+	wantLen := end
 	if a.version == 2 {
-		whole += passwordLength
+		wantLen += passwordLength
 	}
-	if len(b) != whole {
-		return advert{}, reject(badLength, "has %d bytes, and with %d addresses it should have %d", len(b), b[3], whole)
+	if len(b) != wantLen {
+		return advert{}, reject(badLength, "has %d bytes, and with %d addresses it should have %d", len(b), b[3], wantLen)
 	}
-	if a.form = formOf(d, a.version); a.form == "" {
+	if a.checksumForm = detectChecksumForm(d, a.version); a.checksumForm == "" {
 		return advert{}, reject(badChecksum, "has a checksum of %#04x that fits no form of version %d", binary.BigEndian.Uint16(b[6:]), a.version)
 	}
-	for at := headerLength; at < end; at += size {
-		addr, _ := netip.AddrFromSlice(b[at : at+size])
+	for offset := headerLength; offset < end; offset += size {
+		addr, _ := netip.AddrFromSlice(b[offset : offset+size])
 		a.addresses = append(a.addresses, addr)
 	}
 	if a.version == 3 {
-		a.interval = time.Duration(binary.BigEndian.Uint16(b[4:])&intervalBits) * centisecond
+		a.interval = time.Duration(binary.BigEndian.Uint16(b[4:])&intervalMask) * centisecond
 		return a, nil
 	}
 	a.interval = time.Duration(b[5]) * time.Second
@@ -138,30 +138,30 @@ func decode(d datagram) (advert, *rejection) {
 	return a, nil
 }
 
-// formOf returns the form in which the checksum of d is correct; "" if there is none.
-func formOf(d datagram, version int) form {
-	sum, length := total(d.data), len(d.data)
-	right := func(over uint32) bool { return fold(over+sum) == 0xffff }
+// detectChecksumForm returns the form in which the checksum of d is correct; "" if there is none.
+func detectChecksumForm(d datagram, version int) checksumForm {
+	sum, length := sumWords(d.data), len(d.data)
+	matches := func(headerSum uint32) bool { return foldChecksum(headerSum+sum) == 0xffff }
 	switch {
-	case version == 3 && right(pseudoHeader(d.from, d.to, length)):
-		return overPseudo
-	case d.from.Is4() && right(0):
-		return overMessage
-	case version == 3 && d.from.Is4() && right(pseudoHeader(d.from, group4, length)):
-		return overGroup
+	case version == 3 && matches(pseudoHeaderSum(d.from, d.to, length)):
+		return checksumPseudoHeader
+	case d.from.Is4() && matches(0):
+		return checksumMessageOnly
+	case version == 3 && d.from.Is4() && matches(pseudoHeaderSum(d.from, multicastGroup4, length)):
+		return checksumMulticastHeader
 	}
 	return ""
 }
 
-// pseudoHeader returns the sum of the pseudo-header that precedes the message in the checksum,
+// pseudoHeaderSum returns the sum of the pseudo-header that precedes the message in the checksum,
 // as with TCP (RFC 8200 8.1, RFC 9293 3.1): addresses, protocol and length.
-func pseudoHeader(from, to netip.Addr, length int) uint32 {
-	return total(from.AsSlice()) + total(to.AsSlice()) + protocol + uint32(length)
+func pseudoHeaderSum(from, to netip.Addr, length int) uint32 {
+	return sumWords(from.AsSlice()) + sumWords(to.AsSlice()) + ipProtoVRRP + uint32(length)
 }
 
-// total returns the sum of b's 16-bit words (RFC 1071) without folding. A message is far too
+// sumWords returns the sum of b's 16-bit words (RFC 1071) without folding. A message is far too
 // short for it to overflow.
-func total(b []byte) (sum uint32) {
+func sumWords(b []byte) (sum uint32) {
 	for ; len(b) >= 2; b = b[2:] {
 		sum += uint32(binary.BigEndian.Uint16(b))
 	}
@@ -171,7 +171,7 @@ func total(b []byte) (sum uint32) {
 	return sum
 }
 
-func fold(sum uint32) uint16 {
+func foldChecksum(sum uint32) uint16 {
 	for sum > 0xffff {
 		sum = sum&0xffff + sum>>16
 	}

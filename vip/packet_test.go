@@ -14,8 +14,8 @@ import (
 	"holdfast/config"
 )
 
-// captured returns the packets in testdata/keepalived.hex by name.
-func captured(t testing.TB) map[string]datagram {
+// capturedPackets returns the packets in testdata/keepalived.hex by name.
+func capturedPackets(t testing.TB) map[string]datagram {
 	text, err := os.ReadFile("testdata/keepalived.hex")
 	if err != nil {
 		t.Fatal(err)
@@ -30,31 +30,31 @@ func captured(t testing.TB) map[string]datagram {
 		if err != nil {
 			t.Fatal(err)
 		}
-		packets[name] = packet(t, b)
+		packets[name] = parseIPPacket(t, b)
 	}
 	return packets
 }
 
-// packet removes the IP header.
-func packet(t testing.TB, b []byte) datagram {
+// parseIPPacket removes the IP header.
+func parseIPPacket(t testing.TB, b []byte) datagram {
 	d := datagram{}
-	var next byte
+	var protocol byte
 	if b[0]>>4 == 4 {
-		next, d.ttl = b[9], int(b[8])
+		protocol, d.ttl = b[9], int(b[8])
 		d.from, d.to = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
 		d.data = b[int(b[0]&15)*4:]
 	} else {
-		next, d.ttl = b[6], int(b[7])
+		protocol, d.ttl = b[6], int(b[7])
 		d.from, d.to = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
 		d.data = b[40:]
 	}
-	if next != protocol {
-		t.Fatalf("protocol %d", next)
+	if protocol != ipProtoVRRP {
+		t.Fatalf("protocol %d", protocol)
 	}
 	return d
 }
 
-func ips(words ...string) (all []netip.Addr) {
+func parseAddrs(words ...string) (all []netip.Addr) {
 	for _, w := range words {
 		all = append(all, netip.MustParseAddr(w))
 	}
@@ -63,39 +63,39 @@ func ips(words ...string) (all []netip.Addr) {
 
 // Packets from keepalived are decoded, and encoding the result gives the same bytes.
 func TestKeepalivedPackets(t *testing.T) {
-	one, two := ips("10.77.0.100"), ips("10.77.0.100", "10.77.0.101")
+	oneAddr, twoAddrs := parseAddrs("10.77.0.100"), parseAddrs("10.77.0.100", "10.77.0.101")
 	want := map[string]advert{
-		"v2-none":         {2, 51, 100, time.Second, one, "", overMessage},
-		"v2-pass":         {2, 51, 100, time.Second, two, "s3cret", overMessage},
-		"v2-pass-unicast": {2, 51, 254, 2 * time.Second, one, "12345678", overMessage},
-		"v3":              {3, 51, 1, 100 * time.Millisecond, two, "", overPseudo},
-		"v3-unicast":      {3, 51, 200, time.Second, one, "", overPseudo},
-		"v3-old-unicast":  {3, 51, 200, time.Second, one, "", overGroup},
-		"v3-ipv6":         {3, 51, 100, time.Second, ips("fe80::100", "2001:db8::100"), "", overPseudo},
-		"v3-ipv6-global":  {3, 51, 100, time.Second, ips("2001:db8::100"), "", overPseudo},
-		"v3-ipv6-unicast": {3, 51, 100, time.Second, ips("fe80::100"), "", overPseudo},
+		"v2-none":         {2, 51, 100, time.Second, oneAddr, "", checksumMessageOnly},
+		"v2-pass":         {2, 51, 100, time.Second, twoAddrs, "s3cret", checksumMessageOnly},
+		"v2-pass-unicast": {2, 51, 254, 2 * time.Second, oneAddr, "12345678", checksumMessageOnly},
+		"v3":              {3, 51, 1, 100 * time.Millisecond, twoAddrs, "", checksumPseudoHeader},
+		"v3-unicast":      {3, 51, 200, time.Second, oneAddr, "", checksumPseudoHeader},
+		"v3-old-unicast":  {3, 51, 200, time.Second, oneAddr, "", checksumMulticastHeader},
+		"v3-ipv6":         {3, 51, 100, time.Second, parseAddrs("fe80::100", "2001:db8::100"), "", checksumPseudoHeader},
+		"v3-ipv6-global":  {3, 51, 100, time.Second, parseAddrs("2001:db8::100"), "", checksumPseudoHeader},
+		"v3-ipv6-unicast": {3, 51, 100, time.Second, parseAddrs("fe80::100"), "", checksumPseudoHeader},
 	}
-	packets := captured(t)
+	packets := capturedPackets(t)
 	if len(packets) != 2*len(want) {
 		t.Errorf("%d packets", len(packets))
 	}
 	for name, d := range packets {
-		first, last := strings.CutSuffix(name, "-resign")
-		a := want[first]
-		if last {
-			a.priority = resigning
+		baseName, isResign := strings.CutSuffix(name, "-resign")
+		a := want[baseName]
+		if isResign {
+			a.priority = priorityResign
 		}
-		got, no := decode(d)
-		if no != nil {
-			t.Errorf("%s is rejected: it %s", name, no.text)
+		got, rejected := decode(d)
+		if rejected != nil {
+			t.Errorf("%s is rejected: it %s", name, rejected.text)
 			continue
 		}
 		if !reflect.DeepEqual(got, a) {
 			t.Errorf("%s is\n%+v\nwant\n%+v", name, got, a)
 		}
 		to := d.to
-		if a.form == overGroup {
-			to = group4
+		if a.checksumForm == checksumMulticastHeader {
+			to = multicastGroup4
 		}
 		if b := got.encode(config.Pseudo, d.from, to); !bytes.Equal(b, d.data) {
 			t.Errorf("%s is sent as\n%x\nwant\n%x", name, b, d.data)
@@ -104,11 +104,11 @@ func TestKeepalivedPackets(t *testing.T) {
 }
 
 // A change of any single bit is detected.
-func TestEveryBitCounts(t *testing.T) {
-	for name, d := range captured(t) {
+func TestDecodeDetectsBitFlips(t *testing.T) {
+	for name, d := range capturedPackets(t) {
 		for i := range len(d.data) * 8 {
 			d.data[i/8] ^= 1 << (i % 8)
-			if a, no := decode(d); no == nil {
+			if a, rejected := decode(d); rejected == nil {
 				t.Errorf("%s with bit %d changed is accepted: %+v", name, i, a)
 			}
 			d.data[i/8] ^= 1 << (i % 8)
@@ -119,87 +119,87 @@ func TestEveryBitCounts(t *testing.T) {
 // RFC 9568 5.2.8: over IPv4, the checksum covers only the message. This form is always accepted,
 // and sent if configured.
 func TestPlainChecksum(t *testing.T) {
-	d := captured(t)["v3"]
+	d := capturedPackets(t)["v3"]
 	a, _ := decode(d)
 	d.data = a.encode(config.Plain, d.from, d.to)
-	if sum := binary.BigEndian.Uint16(d.data[6:]); fold(total(d.data)) != 0xffff {
+	if sum := binary.BigEndian.Uint16(d.data[6:]); foldChecksum(sumWords(d.data)) != 0xffff {
 		t.Errorf("checksum %#x is not over the message", sum)
 	}
-	if got, no := decode(d); no != nil || got.form != overMessage {
-		t.Errorf("is read as %+v, %+v", got, no)
+	if got, rejected := decode(d); rejected != nil || got.checksumForm != checksumMessageOnly {
+		t.Errorf("is read as %+v, %+v", got, rejected)
 	}
 	d.from = netip.MustParseAddr("10.77.0.9") // the checksum does not cover the source
-	if _, no := decode(d); no != nil {
-		t.Errorf("is rejected: it %s", no.text)
+	if _, rejected := decode(d); rejected != nil {
+		t.Errorf("is rejected: it %s", rejected.text)
 	}
-	six := captured(t)["v3-ipv6"]
-	a, _ = decode(six)
-	if b := a.encode(config.Plain, six.from, six.to); !bytes.Equal(b, six.data) {
+	packet6 := capturedPackets(t)["v3-ipv6"]
+	a, _ = decode(packet6)
+	if b := a.encode(config.Plain, packet6.from, packet6.to); !bytes.Equal(b, packet6.data) {
 		t.Error("IPv6 has no plain form")
 	}
 }
 
 // Reserved bits are sent as zeros and ignored when received (RFC 9568 5.2.6).
 func TestReservedBits(t *testing.T) {
-	d := captured(t)["v3"]
+	d := capturedPackets(t)["v3"]
 	d.data[4] |= 0xf0
 	binary.BigEndian.PutUint16(d.data[6:], 0)
-	binary.BigEndian.PutUint16(d.data[6:], ^fold(pseudoHeader(d.from, d.to, len(d.data))+total(d.data)))
-	if a, no := decode(d); no != nil || a.interval != 100*time.Millisecond {
-		t.Errorf("is read as %+v, %+v", a, no)
+	binary.BigEndian.PutUint16(d.data[6:], ^foldChecksum(pseudoHeaderSum(d.from, d.to, len(d.data))+sumWords(d.data)))
+	if a, rejected := decode(d); rejected != nil || a.interval != 100*time.Millisecond {
+		t.Errorf("is read as %+v, %+v", a, rejected)
 	}
 }
 
 // The longest interval and the maximum number of addresses fit in a message.
-func TestExtremes(t *testing.T) {
-	from, to := netip.MustParseAddr("fe80::1"), group6
+func TestRoundTripAtFieldLimits(t *testing.T) {
+	from, to := netip.MustParseAddr("fe80::1"), multicastGroup6
 	var many []netip.Addr
 	for addr := netip.MustParseAddr("2001:db8::1"); len(many) < 255; addr = addr.Next() {
 		many = append(many, addr)
 	}
 	for _, a := range []advert{
-		{3, 255, 255, 4095 * centisecond, many, "", overPseudo},
-		{3, 1, 1, centisecond, many[:1], "", overPseudo},
+		{3, 255, 255, 4095 * centisecond, many, "", checksumPseudoHeader},
+		{3, 1, 1, centisecond, many[:1], "", checksumPseudoHeader},
 	} {
-		if got, no := decode(datagram{from, to, hops, a.encode(config.Pseudo, from, to)}); no != nil || !reflect.DeepEqual(got, a) {
-			t.Errorf("%+v is read as %+v, %+v", a, got, no)
+		if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
+			t.Errorf("%+v is read as %+v, %+v", a, got, rejected)
 		}
 	}
-	from, to = netip.MustParseAddr("10.0.0.1"), group4
-	a := advert{2, 255, 255, 255 * time.Second, ips("10.0.0.100"), "12345678", overMessage}
-	if got, no := decode(datagram{from, to, hops, a.encode(config.Pseudo, from, to)}); no != nil || !reflect.DeepEqual(got, a) {
-		t.Errorf("%+v is read as %+v, %+v", a, got, no)
+	from, to = netip.MustParseAddr("10.0.0.1"), multicastGroup4
+	a := advert{2, 255, 255, 255 * time.Second, parseAddrs("10.0.0.100"), "12345678", checksumMessageOnly}
+	if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
+		t.Errorf("%+v is read as %+v, %+v", a, got, rejected)
 	}
 }
 
 // No input makes decode panic, and encoding an accepted advertisement gives the same message.
 func FuzzDecode(f *testing.F) {
-	for _, d := range captured(f) {
+	for _, d := range capturedPackets(f) {
 		f.Add(d.data, d.from.Is6(), d.to.IsMulticast())
 	}
 	f.Add([]byte{}, false, true)
-	f.Fuzz(func(t *testing.T, data []byte, six, multicast bool) {
-		d := datagram{ips("10.77.0.1")[0], ips("10.77.0.2")[0], hops, data}
-		group := group4
-		if six {
-			d.from, d.to, group = ips("fe80::1")[0], ips("fe80::2")[0], group6
+	f.Fuzz(func(t *testing.T, data []byte, ipv6, multicast bool) {
+		d := datagram{parseAddrs("10.77.0.1")[0], parseAddrs("10.77.0.2")[0], vrrpTTL, data}
+		group := multicastGroup4
+		if ipv6 {
+			d.from, d.to, group = parseAddrs("fe80::1")[0], parseAddrs("fe80::2")[0], multicastGroup6
 		}
 		if multicast {
 			d.to = group
 		}
-		a, no := decode(d)
-		if no != nil {
-			if no.text == "" || no.reason == "" {
+		a, rejected := decode(d)
+		if rejected != nil {
+			if rejected.text == "" || rejected.reason == "" {
 				t.Fatal("rejected without a reason")
 			}
 			return
 		}
-		sum, to := config.Pseudo, d.to
-		switch a.form {
-		case overMessage:
-			sum = config.Plain
-		case overGroup:
-			to = group4
+		mode, to := config.Pseudo, d.to
+		switch a.checksumForm {
+		case checksumMessageOnly:
+			mode = config.Plain
+		case checksumMulticastHeader:
+			to = multicastGroup4
 		}
 		// The bytes must be the same, except for those without a meaning, which are cleared.
 		clean := bytes.Clone(data)
@@ -208,15 +208,15 @@ func FuzzDecode(f *testing.F) {
 		} else if a.password == "" {
 			clear(clean[len(clean)-passwordLength:])
 		}
-		sent := a.encode(sum, d.from, to)
+		sent := a.encode(mode, d.from, to)
 		clear(clean[6:8])
 		clear(sent[6:8])
 		if !bytes.Equal(sent, clean) {
 			t.Fatalf("%x becomes %x", data, sent)
 		}
-		f := newFilter(config.VIP{RouterID: a.routerID, Version: a.version, AdvertInterval: config.Duration(a.interval), Addresses: a.addresses, Password: config.Secret(a.password)}, netip.Addr{}, nil, nil)
-		if _, no := f.accept(d); no != nil && multicast && a.interval > 0 {
-			t.Fatalf("not accepted by an instance that is configured so: it %s", no.text)
+		f := newAdvertFilter(config.VIP{RouterID: a.routerID, Version: a.version, AdvertInterval: config.Duration(a.interval), Addresses: a.addresses, Password: config.Secret(a.password)}, netip.Addr{}, nil, nil)
+		if _, rejected := f.accept(d); rejected != nil && multicast && a.interval > 0 {
+			t.Fatalf("not accepted by an instance that is configured so: it %s", rejected.text)
 		}
 	})
 }

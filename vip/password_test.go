@@ -10,7 +10,7 @@ import (
 	"holdfast/internal/lan"
 )
 
-func TestPasswordFileIsFollowed(t *testing.T) {
+func TestPasswordFileIsReloaded(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	files := []string{filepath.Join(t.TempDir(), "password"), filepath.Join(t.TempDir(), "password")}
@@ -20,26 +20,26 @@ func TestPasswordFileIsFollowed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var nodes []*member
+	var nodes []*testNode
 	for i, h := range l.Nodes {
-		v := slowMulticast.vip(l, ownsAlways-100*i)
+		v := slowMulticast.vipConfig(l, priorityOwner-100*i)
 		v.PasswordFile = files[i]
 		write(i, string(v.Password))
-		nodes = append(nodes, run(t, h, orders{}, v))
+		nodes = append(nodes, startNode(t, h, nodeOptions{}, v))
 	}
 	owner, backup := nodes[0], nodes[1]
 	accepted := func(s Stats) uint64 { return s.Received - sum(s.Rejected) }
-	backup.until(t, "an advert is accepted", func(s Stats) bool { return accepted(s) > 0 })
+	backup.awaitStats(t, "an advert is accepted", func(s Stats) bool { return accepted(s) > 0 })
 
 	write(0, "another")
-	before := backup.until(t, "the owner sends the new password", func(s Stats) bool { return s.Rejected[string(badPassword)] > 0 })
+	before := backup.awaitStats(t, "the owner sends the new password", func(s Stats) bool { return s.Rejected[string(badPassword)] > 0 })
 	write(1, "another")
-	backup.until(t, "the backup accepts the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
+	backup.awaitStats(t, "the backup accepts the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
 
 	write(0, "more than 8 bytes")
 	owner.Await(t, "longer than 8 bytes")
 	before = backup.stats(t)
-	after := backup.until(t, "more adverts", func(s Stats) bool { return s.Received > before.Received+1 })
+	after := backup.awaitStats(t, "more adverts", func(s Stats) bool { return s.Received > before.Received+1 })
 	if sum(after.Rejected) != sum(before.Rejected) {
 		t.Errorf("the owner did not keep its password: %+v", after)
 	}

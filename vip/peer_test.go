@@ -13,103 +13,103 @@ import (
 )
 
 var (
-	address4 = netip.MustParseAddr("10.78.0.100")
-	address6 = netip.MustParseAddr("fd00:78::100")
-	local6   = netip.MustParseAddr("fe80::100")
+	virtualAddr4   = netip.MustParseAddr("10.78.0.100")
+	virtualAddr6   = netip.MustParseAddr("fd00:78::100")
+	linkLocalAddr6 = netip.MustParseAddr("fe80::100")
 )
 
-// wire is one variant of the protocol.
-type wire struct {
-	version int
-	advert  time.Duration
-	unicast bool
-	six     bool
+// variant is one variant of the protocol.
+type variant struct {
+	version  int
+	interval time.Duration
+	unicast  bool
+	ipv6     bool
 }
 
 // The slow variants are those of the guides; the fast ones save time. With an interval of a
 // tenth of a second, a busy machine may miss three advertisements, so tests in which the address
 // must not move use middle.
 var (
-	middle        = wire{version: 3, advert: 500 * time.Millisecond}
-	slowMulticast = wire{version: 2, advert: time.Second}
-	slowUnicast   = wire{version: 2, advert: time.Second, unicast: true}
-	fastMulticast = wire{version: 3, advert: 100 * time.Millisecond}
-	fastUnicast   = wire{version: 3, advert: 100 * time.Millisecond, unicast: true}
-	fastSix       = wire{version: 3, advert: 100 * time.Millisecond, six: true}
-	fastSixUni    = wire{version: 3, advert: 100 * time.Millisecond, six: true, unicast: true}
+	mediumMulticast = variant{version: 3, interval: 500 * time.Millisecond}
+	slowMulticast   = variant{version: 2, interval: time.Second}
+	slowUnicast     = variant{version: 2, interval: time.Second, unicast: true}
+	fastMulticast   = variant{version: 3, interval: 100 * time.Millisecond}
+	fastUnicast     = variant{version: 3, interval: 100 * time.Millisecond, unicast: true}
+	fastMulticast6  = variant{version: 3, interval: 100 * time.Millisecond, ipv6: true}
+	fastUnicast6    = variant{version: 3, interval: 100 * time.Millisecond, ipv6: true, unicast: true}
 )
 
-func (w wire) String() string {
+func (vr variant) String() string {
 	family, cast := "IPv4", "multicast"
-	if w.six {
+	if vr.ipv6 {
 		family = "IPv6"
 	}
-	if w.unicast {
+	if vr.unicast {
 		cast = "unicast"
 	}
-	return fmt.Sprintf("v%d-%s-%s-%v", w.version, family, cast, w.advert)
+	return fmt.Sprintf("v%d-%s-%s-%v", vr.version, family, cast, vr.interval)
 }
 
 // address returns the address to which clients connect.
-func (w wire) address() netip.Addr {
-	if w.six {
-		return address6
+func (vr variant) address() netip.Addr {
+	if vr.ipv6 {
+		return virtualAddr6
 	}
-	return address4
+	return virtualAddr4
 }
 
-func (w wire) addresses() []netip.Addr {
-	if w.six && !w.unicast {
-		return []netip.Addr{local6, address6} // the first must be link-local
+func (vr variant) addresses() []netip.Addr {
+	if vr.ipv6 && !vr.unicast {
+		return []netip.Addr{linkLocalAddr6, virtualAddr6} // the first must be link-local
 	}
-	return []netip.Addr{w.address()}
+	return []netip.Addr{vr.address()}
 }
 
-// masterDown returns how long a backup with this priority waits for the master.
-func (w wire) masterDown(priority int) time.Duration {
-	unit := w.advert
-	if w.version == 2 {
+// masterDownInterval returns how long a backup with this priority waits for the master.
+func (vr variant) masterDownInterval(priority int) time.Duration {
+	unit := vr.interval
+	if vr.version == 2 {
 		unit = time.Second
 	}
-	return 3*w.advert + time.Duration(256-priority)*unit/256
+	return 3*vr.interval + time.Duration(256-priority)*unit/256
 }
 
 // peers returns the unicast addresses of all nodes, including this one.
-func (w wire) peers(l *lan.LAN) (all []netip.Addr) {
+func (vr variant) peers(l *lan.LAN) (all []netip.Addr) {
 	for _, h := range l.Nodes {
-		if w.unicast && w.six {
+		if vr.unicast && vr.ipv6 {
 			all = append(all, h.Addr6)
-		} else if w.unicast {
+		} else if vr.unicast {
 			all = append(all, h.Addr)
 		}
 	}
 	return all
 }
 
-// vip returns the configuration of an instance of holdfast.
-func (w wire) vip(l *lan.LAN, priority int) config.VIP {
+// vipConfig returns the configuration of an instance of holdfast.
+func (vr variant) vipConfig(l *lan.LAN, priority int) config.VIP {
 	v := config.VIP{
-		Name: "redis", Interface: lan.Interface, Addresses: w.addresses(), RouterID: 51, Priority: priority,
-		AdvertInterval: config.Duration(w.advert), Version: w.version, Peers: w.peers(l), Preempt: true, Checksum: config.Pseudo,
+		Name: "redis", Interface: lan.Interface, Addresses: vr.addresses(), RouterID: 51, Priority: priority,
+		AdvertInterval: config.Duration(vr.interval), Version: vr.version, Peers: vr.peers(l), Preempt: true, Checksum: config.Pseudo,
 	}
-	if w.version == 2 {
+	if vr.version == 2 {
 		v.Password = "secret"
 	}
 	return v
 }
 
-// keepalived returns the equivalent configuration of keepalived.
-func (w wire) keepalived(l *lan.LAN, h *lan.Host, priority int) lan.Keepalived {
-	k := lan.Keepalived{RouterID: 51, Priority: priority, Advert: w.advert, Version: w.version, Addresses: w.addresses()}
-	if w.version == 2 {
+// keepalivedConfig returns the equivalent configuration of keepalived.
+func (vr variant) keepalivedConfig(l *lan.LAN, h *lan.Host, priority int) lan.Keepalived {
+	k := lan.Keepalived{RouterID: 51, Priority: priority, Advert: vr.interval, Version: vr.version, Addresses: vr.addresses()}
+	if vr.version == 2 {
 		k.Password = "secret"
 	}
-	if w.unicast {
+	if vr.unicast {
 		k.Source = h.Addr
-		if w.six {
+		if vr.ipv6 {
 			k.Source = h.Addr6
 		}
-		for _, p := range w.peers(l) {
+		for _, p := range vr.peers(l) {
 			if p != k.Source {
 				k.Peers = append(k.Peers, p)
 			}
@@ -118,20 +118,20 @@ func (w wire) keepalived(l *lan.LAN, h *lan.Host, priority int) lan.Keepalived {
 	return k
 }
 
-// maker is a kind of router.
-type maker string
+// routerImpl is a kind of router.
+type routerImpl string
 
 const (
-	ours  maker = "holdfast"
-	guest maker = "keepalived"
+	implHoldfast   routerImpl = "holdfast"
+	implKeepalived routerImpl = "keepalived"
 )
 
 // start runs a router of either kind. n is nil for keepalived.
-func (m maker) start(t *testing.T, l *lan.LAN, h *lan.Host, w wire, priority int) (p *lan.Process, n *member) {
+func (impl routerImpl) start(t *testing.T, l *lan.LAN, h *lan.Host, vr variant, priority int) (p *lan.Process, n *testNode) {
 	t.Helper()
-	if m == guest {
-		return h.Keepalived(t, w.keepalived(l, h, priority)), nil
+	if impl == implKeepalived {
+		return h.Keepalived(t, vr.keepalivedConfig(l, h, priority)), nil
 	}
-	n = run(t, h, orders{}, w.vip(l, priority))
+	n = startNode(t, h, nodeOptions{}, vr.vipConfig(l, priority))
 	return n.Process, n
 }

@@ -9,72 +9,72 @@ import (
 	"holdfast/config"
 )
 
-// reason is why an advertisement was rejected; Stats counts by it. For as long as the cause
+// rejectReason is why an advertisement was rejected; Stats counts by it. For as long as the cause
 // lasts, this node does not accept the sender's advertisements, and both may be master.
-type reason string
+type rejectReason string
 
 const (
-	badLength      reason = "length"
-	badVersion     reason = "version"
-	badType        reason = "type"
-	badChecksum    reason = "checksum"
-	badTTL         reason = "ttl"
-	badSource      reason = "source"
-	badDestination reason = "destination" // multicast where unicast is configured, or the reverse
-	badPassword    reason = "password"
-	badInterval    reason = "interval"
-	badAddresses   reason = "addresses"
+	badLength      rejectReason = "length"
+	badVersion     rejectReason = "version"
+	badType        rejectReason = "type"
+	badChecksum    rejectReason = "checksum"
+	badTTL         rejectReason = "ttl"
+	badSource      rejectReason = "source"
+	badDestination rejectReason = "destination" // multicast where unicast is configured, or the reverse
+	badPassword    rejectReason = "password"
+	badInterval    rejectReason = "interval"
+	badAddresses   rejectReason = "addresses"
 
 	// Normal traffic, neither logged nor counted as rejected.
-	notRouter reason = "router_id" // of another instance on the same link
-	notOther  reason = "own"       // this node's own multicast
+	otherRouterID rejectReason = "router_id" // of another instance on the same link
+	ownAdvert     rejectReason = "own"       // this node's own multicast
 )
 
-// rejections are the reasons that are counted.
-var rejections = []reason{
+// countedRejectReasons are the reasons that are counted.
+var countedRejectReasons = []rejectReason{
 	badLength, badVersion, badType, badChecksum, badTTL, badSource, badDestination, badPassword, badInterval, badAddresses,
 }
 
 // rejection is why one advertisement was rejected.
 type rejection struct {
-	reason reason
+	reason rejectReason
 	text   string // for operators: what the advertisement contains, and what is expected
 }
 
-func reject(why reason, format string, args ...any) *rejection {
-	return &rejection{why, fmt.Sprintf(format, args...)}
+func reject(reason rejectReason, format string, args ...any) *rejection {
+	return &rejection{reason, fmt.Sprintf(format, args...)}
 }
 
-// fault reports whether an operator has to correct something.
-func (r *rejection) fault() bool { return r.reason != notRouter && r.reason != notOther }
+// isError reports whether an operator has to correct something.
+func (r *rejection) isError() bool { return r.reason != otherRouterID && r.reason != ownAdvert }
 
-// filter decides which advertisements an instance accepts. It is never changed, so any goroutine
+// advertFilter decides which advertisements an instance accepts. It is never changed, so any goroutine
 // may use it.
-type filter struct {
-	vip    config.VIP
-	source netip.Addr   // this node's address, from which it sends
-	peers  []netip.Addr // without this node; none with multicast
-	near   []netip.Addr // the peers on the same link
+type advertFilter struct {
+	vip         config.VIP
+	source      netip.Addr   // this node's address, from which it sends
+	peers       []netip.Addr // without this node; none with multicast
+	onLinkPeers []netip.Addr // the peers on the same link
 }
 
-// newFilter returns the filter for an instance that sends from source to peers, which do not
+// newAdvertFilter returns the filter for an instance that sends from source to peers, which do not
 // include this node, or to the multicast group if no peers are configured. near are the peers on
 // the same link.
-func newFilter(v config.VIP, source netip.Addr, peers, near []netip.Addr) *filter {
-	return &filter{v, source.WithZone(""), peers, near}
+func newAdvertFilter(v config.VIP, source netip.Addr, peers, onLinkPeers []netip.Addr) *advertFilter {
+	return &advertFilter{v, source.WithZone(""), peers, onLinkPeers}
 }
 
 // accept returns the content of d, or why d is rejected. The checks are ordered so that the
 // reason given is the one to correct first.
-func (f *filter) accept(d datagram) (advert, *rejection) {
+func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 	d.from, d.to = d.from.WithZone("").Unmap(), d.to.WithZone("").Unmap()
 	if d.from == f.source {
-		return advert{}, reject(notOther, "is our own")
+		return advert{}, reject(ownAdvert, "is our own")
 	}
 	if len(d.data) > 1 && int(d.data[1]) != f.vip.RouterID {
-		return advert{}, reject(notRouter, "is of router_id %d", d.data[1])
+		return advert{}, reject(otherRouterID, "is of router_id %d", d.data[1])
 	}
-	if r := f.route(d); r != nil {
+	if r := f.checkIPHeader(d); r != nil {
 		return advert{}, r
 	}
 	if len(d.data) > 0 && int(d.data[0]>>4) != f.vip.Version {
@@ -82,7 +82,7 @@ func (f *filter) accept(d datagram) (advert, *rejection) {
 	}
 	a, r := decode(d)
 	if r == nil {
-		r = f.compare(a)
+		r = f.checkConfig(a)
 	}
 	if r != nil {
 		return advert{}, r
@@ -90,9 +90,9 @@ func (f *filter) accept(d datagram) (advert, *rejection) {
 	return a, nil
 }
 
-// route checks the addresses and the TTL of d. A TTL that no router has decremented proves that
+// checkIPHeader checks the addresses and the TTL of d. A TTL that no router has decremented proves that
 // the sender is on this link (RFC 5082). It cannot be required of peers behind a router.
-func (f *filter) route(d datagram) *rejection {
+func (f *advertFilter) checkIPHeader(d datagram) *rejection {
 	multicast := len(f.vip.Peers) == 0
 	switch {
 	case d.from.IsUnspecified(), d.from.IsMulticast(), slices.Contains(f.vip.Addresses, d.from):
@@ -105,15 +105,15 @@ func (f *filter) route(d datagram) *rejection {
 		return reject(badSource, "comes from %v, which is none of the peers", d.from)
 	case multicast && d.from.Is6() && !d.from.IsLinkLocalUnicast():
 		return reject(badSource, "comes from %v, which is not a link-local address", d.from)
-	case (multicast || slices.Contains(f.near, d.from)) && d.ttl != hops:
-		return reject(badTTL, "has a TTL of %d instead of %d: it does not come from this link", d.ttl, hops)
+	case (multicast || slices.Contains(f.onLinkPeers, d.from)) && d.ttl != vrrpTTL:
+		return reject(badTTL, "has a TTL of %d instead of %d: it does not come from this link", d.ttl, vrrpTTL)
 	}
 	return nil
 }
 
-// compare checks whether the sender of a is configured like this instance.
-func (f *filter) compare(a advert) *rejection {
-	own := time.Duration(f.vip.AdvertInterval)
+// checkConfig checks whether the sender of a is configured like this instance.
+func (f *advertFilter) checkConfig(a advert) *rejection {
+	interval := time.Duration(f.vip.AdvertInterval)
 	switch password := string(f.vip.Password); {
 	case a.password == password:
 	case a.password == "":
@@ -123,8 +123,8 @@ func (f *filter) compare(a advert) *rejection {
 	default:
 		return reject(badPassword, "has another password than this instance")
 	}
-	if a.version == 2 && a.interval != own {
-		return reject(badInterval, "says that the advert_interval is %v, and of this instance it is %v", a.interval, own)
+	if a.version == 2 && a.interval != interval {
+		return reject(badInterval, "says that the advert_interval is %v, and of this instance it is %v", a.interval, interval)
 	}
 	if a.interval == 0 {
 		return reject(badInterval, "says that the advert_interval is 0")

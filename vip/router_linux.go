@@ -16,49 +16,49 @@ import (
 	"holdfast/loglimit"
 )
 
-// leaveTimeout limits how long a release may wait for the clients' connections to be closed. The
+// closeClientsTimeout limits how long a release may wait for the clients' connections to be closed. The
 // next master thus waits no longer than after a lost advertisement.
-const leaveTimeout = 200 * time.Millisecond
+const closeClientsTimeout = 200 * time.Millisecond
 
 // router runs one VRRP instance. Its goroutine owns the machine, the lease and the socket, and
 // carries out the machine's actions. It must not block on anything else, so the log must not
 // block either.
 type router struct {
-	vip   config.VIP
-	log   zerolog.Logger
-	leave func([]netip.Addr) // may be nil
+	vip          config.VIP
+	log          zerolog.Logger
+	closeClients func([]netip.Addr) // may be nil
 
-	parted chan struct{} // closed unless leave is running
+	closeClientsDone chan struct{} // closed unless leave is running
 
 	machine  *machine
-	claim    claim
+	lock     instanceLock
 	link     *link
 	lease    *lease
 	notifier *notifier
-	talk     loglimit.Limit
+	logLimit loglimit.Limit
 
-	socket *socket    // nil if the interface cannot be used
-	filter *filter    // for socket
-	fault  string     // why the interface cannot be used; "" if it can
-	listed netip.Addr // this node's own address among the peers, if it is listed
-	looked time.Time
-	beside string // another interface that has one of the addresses; "" if there is none
+	socket         *socket       // nil if the interface cannot be used
+	filter         *advertFilter // for socket
+	linkProblem    string        // why the interface cannot be used; "" if it can
+	listedAddr     netip.Addr    // this node's own address among the peers, if it is listed
+	linkCheckedAt  time.Time
+	otherInterface string // another interface that has one of the addresses; "" if there is none
 
-	searched time.Time             // when strangers were last asked for
-	found    chan net.HardwareAddr // from the search
+	conflictProbedAt time.Time             // when strangers were last asked for
+	conflictResults  chan net.HardwareAddr // from the search
 
-	fitness atomic.Pointer[Fitness] // the latest value
-	woken   chan struct{}           // signals a new fitness
-	asked   chan<- struct{}         // see Routers.Asked
-	wanted  chan<- string           // see Routers.Courteous
-	pauses  chan chan bool          // from Cede, to be told whether this node is master
-	resume  chan struct{}
-	orders  chan func() // from Depart and Assume
-	changes chan change // from watch
+	fitness         atomic.Pointer[Fitness] // the latest value
+	fitnessChanged  chan struct{}           // signals a new fitness
+	fitnessRequests chan<- struct{}         // see Routers.Asked
+	yieldRequests   chan<- string           // see Routers.Courteous
+	pauses          chan chan bool          // from Cede, to be told whether this node is master
+	resume          chan struct{}
+	calls           chan func()       // from Depart and Assume
+	events          chan netlinkEvent // from watch
 
-	filed config.Secret // the last password found in the password file; the one in use is the machine's
+	filePassword config.Secret // the last password found in the password file; the one in use is the machine's
 
-	inherits bool // the previous process was master and has left the addresses on the interface for this one
+	inheriting bool // the previous process was master and has left the addresses on the interface for this one
 
 	sent, received, announced uint64
 	rejected, failures        map[string]uint64
@@ -68,47 +68,47 @@ type router struct {
 
 // newRouter returns a router for v, or an error if a capability is missing. It changes nothing
 // on the machine.
-func newRouter(v config.VIP, leave func([]netip.Addr), log zerolog.Logger) (*router, error) {
+func newRouter(v config.VIP, closeClients func([]netip.Addr), log zerolog.Logger) (*router, error) {
 	link, err := newLink(v.Interface, v.Addresses)
 	if err != nil {
 		return nil, err
 	}
-	parted := make(chan struct{})
-	close(parted)
+	done := make(chan struct{})
+	close(done)
 	r := &router{
-		vip: v, filed: v.Password, leave: leave, parted: parted, link: link,
-		log:     log.With().Str("vip", v.Name).Str("interface", v.Interface).Int("router_id", v.RouterID).Logger(),
-		machine: newMachine(v, v.Source, time.Now()),
-		lease:   newLease(link, time.Duration(v.AdvertInterval)),
-		woken:   make(chan struct{}, 1),
-		changes: make(chan change, 64),
-		pauses:  make(chan chan bool),
-		resume:  make(chan struct{}),
-		orders:  make(chan func()),
-		found:   make(chan net.HardwareAddr, 1),
+		vip: v, filePassword: v.Password, closeClients: closeClients, closeClientsDone: done, link: link,
+		log:             log.With().Str("vip", v.Name).Str("interface", v.Interface).Int("router_id", v.RouterID).Logger(),
+		machine:         newMachine(v, v.Source, time.Now()),
+		lease:           newLease(link, time.Duration(v.AdvertInterval)),
+		fitnessChanged:  make(chan struct{}, 1),
+		events:          make(chan netlinkEvent, 64),
+		pauses:          make(chan chan bool),
+		resume:          make(chan struct{}),
+		calls:           make(chan func()),
+		conflictResults: make(chan net.HardwareAddr, 1),
 
 		rejected: make(map[string]uint64), failures: make(map[string]uint64),
 	}
-	for _, why := range rejections {
-		r.rejected[string(why)] = 0
+	for _, reason := range countedRejectReasons {
+		r.rejected[string(reason)] = 0
 	}
-	for _, tried := range tries {
-		r.failures[tried] = 0
+	for _, op := range failureOps {
+		r.failures[op] = 0
 	}
 	r.notifier = newNotifier(v, r.log)
-	if err := permitted(tryRaw(), tryAdmin()); err != nil {
+	if err := capabilityError(probeNetRaw(), probeNetAdmin()); err != nil {
 		link.close()
 		return nil, err
 	}
-	r.publish()
+	r.publishStats()
 	return r, nil
 }
 
-// set stores the fitness for the router's goroutine and wakes it.
-func (r *router) set(f Fitness) {
+// setFitness stores the fitness for the router's goroutine and wakes it.
+func (r *router) setFitness(f Fitness) {
 	r.fitness.Store(&f)
 	select {
-	case r.woken <- struct{}{}:
+	case r.fitnessChanged <- struct{}{}:
 	default: // already woken
 	}
 }
@@ -116,164 +116,164 @@ func (r *router) set(f Fitness) {
 // run is the router's goroutine. After ctx has ended it releases the addresses, and returns when
 // the notify commands have ended.
 func (r *router) run(ctx context.Context) {
-	pin()
+	lockPriorityThread()
 	go r.notifier.run()
 	defer r.notifier.close()
 	defer r.link.close()
-	defer r.claim.release()
+	defer r.lock.release()
 	defer r.closeSocket()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	r.renewPassword()
-	r.look()
-	if r.inherits && r.fault == "" {
-		r.do(r.machine.inherit(time.Now()))
+	r.reloadPassword()
+	r.checkLink()
+	if r.inheriting && r.linkProblem == "" {
+		r.apply(r.machine.onInherit(time.Now()))
 	}
-	r.inherits = false
-	r.publish()
+	r.inheriting = false
+	r.publishStats()
 	for ctx.Err() == nil {
 		var in <-chan datagram
 		if r.socket != nil {
-			in = r.socket.in
+			in = r.socket.received
 		}
 		select {
 		case <-ctx.Done():
-		case <-r.woken:
-			r.do(r.machine.fit(time.Now(), *r.fitness.Load()))
-		case c := <-r.changes:
+		case <-r.fitnessChanged:
+			r.apply(r.machine.onFitness(time.Now(), *r.fitness.Load()))
+		case ev := <-r.events:
 			r.tick() // after a pause, the refresh that is due knows why an address is gone
-			r.change(c)
+			r.handleEvent(ev)
 		case d := <-in:
-			r.receive(d)
-		case owns := <-r.pauses:
-			if !r.cede(ctx, owns) {
+			r.handlePacket(d)
+		case isMaster := <-r.pauses:
+			if !r.pause(ctx, isMaster) {
 				return
 			}
-		case order := <-r.orders:
-			order()
-		case mac := <-r.found:
-			r.do(r.machine.answered(time.Now(), mac.String()))
+		case call := <-r.calls:
+			call()
+		case mac := <-r.conflictResults:
+			r.apply(r.machine.onConflictProbe(time.Now(), mac.String()))
 		case <-timer.C:
 		}
 		r.tick()
-		r.publish()
-		timer.Reset(time.Until(r.due()))
+		r.publishStats()
+		timer.Reset(time.Until(r.nextDeadline()))
 	}
-	r.do(r.machine.shutdown(time.Now()))
-	r.publish()
+	r.apply(r.machine.shutdown(time.Now()))
+	r.publishStats()
 }
 
-// cede pauses the router while a successor process may take over, and reports whether none did.
+// pause pauses the router while a successor process may take over, and reports whether none did.
 // In that case this process continues with the addresses.
-func (r *router) cede(ctx context.Context, owns chan<- bool) (back bool) {
+func (r *router) pause(ctx context.Context, isMaster chan<- bool) (resumed bool) {
 	r.closeSocket()
-	r.claim.release()
-	owns <- r.machine.state == Master
+	r.lock.release()
+	isMaster <- r.machine.state == Master
 	select {
 	case <-ctx.Done():
 		return false
 	case <-r.resume:
 	}
-	r.inherits = true
-	r.look()
-	r.inherits = false
+	r.inheriting = true
+	r.checkLink()
+	r.inheriting = false
 	return true
 }
 
-// retry is how often a faulty interface is checked, because the kernel does not report the end
+// linkRetryInterval is how often a faulty interface is checked, because the kernel does not report the end
 // of every fault.
-const retry = time.Second
+const linkRetryInterval = time.Second
 
 // tick runs after every event, so that a flood of advertisements cannot delay the timers.
 func (r *router) tick() {
-	r.renewPassword()
+	r.reloadPassword()
 	now := time.Now()
-	if next := r.machine.next(); !next.IsZero() && !next.After(now) {
-		r.do(r.machine.tick(now))
+	if next := r.machine.nextDeadline(); !next.IsZero() && !next.After(now) {
+		r.apply(r.machine.tick(now))
 	}
-	if r.fault != "" && now.Sub(r.looked) >= retry {
-		r.look()
+	if r.linkProblem != "" && now.Sub(r.linkCheckedAt) >= linkRetryInterval {
+		r.checkLink()
 	}
 }
 
-// due returns when tick must run next, even if nothing else happens.
-func (r *router) due() time.Time {
-	due := time.Now().Add(time.Hour)
-	if r.fault != "" {
-		due = r.looked.Add(retry)
+// nextDeadline returns when tick must run next, even if nothing else happens.
+func (r *router) nextDeadline() time.Time {
+	deadline := time.Now().Add(time.Hour)
+	if r.linkProblem != "" {
+		deadline = r.linkCheckedAt.Add(linkRetryInterval)
 	}
-	if next := r.machine.next(); !next.IsZero() && next.Before(due) {
-		due = next
+	if next := r.machine.nextDeadline(); !next.IsZero() && next.Before(deadline) {
+		deadline = next
 	}
-	return due
+	return deadline
 }
 
-// look checks whether the interface can be used, and opens or closes the socket accordingly.
-func (r *router) look() {
-	r.looked = time.Now()
+// checkLink checks whether the interface can be used, and opens or closes the socket accordingly.
+func (r *router) checkLink() {
+	r.linkCheckedAt = time.Now()
 	before := r.link.index
-	fault := r.link.look()
+	problem := r.link.check()
 	if r.link.index != before {
-		r.catchUp() // another interface has the name now
+		r.resyncAddrs() // another interface has the name now
 	}
 	if r.link.index != 0 {
-		if err := r.own(); err != nil {
-			fault = err.Error()
+		if err := r.lockInstance(); err != nil {
+			problem = err.Error()
 		}
 	}
-	var own []netip.Addr
-	if fault == "" {
+	var nodeAddrs []netip.Addr
+	if problem == "" {
 		var err error
-		if own, err = r.link.own(familyOf(r.vip.Addresses[0])); err != nil {
-			fault = err.Error()
+		if nodeAddrs, err = r.link.nodeAddrs(familyOf(r.vip.Addresses[0])); err != nil {
+			problem = err.Error()
 		}
 	}
-	if fault == "" {
-		fault = r.open(own)
+	if problem == "" {
+		problem = r.ensureSocket(nodeAddrs)
 	}
-	if fault == "" || fault != r.fault {
-		r.do(r.machine.link(time.Now(), fault)) // before the socket is closed, so that a master can still resign
+	if problem == "" || problem != r.linkProblem {
+		r.apply(r.machine.onLinkState(time.Now(), problem)) // before the socket is closed, so that a master can still resign
 	}
-	if fault != "" {
+	if problem != "" {
 		r.closeSocket()
 	}
-	r.fault = fault
+	r.linkProblem = problem
 }
 
-// own ensures that no other process on this machine runs the instance, and removes addresses
+// lockInstance ensures that no other process on this machine runs the instance, and removes addresses
 // that a previous run has left on the interface.
-func (r *router) own() error {
-	fresh, err := r.claim.take(r.link.index, r.vip.RouterID, r.vip.Addresses)
-	if err != nil || !fresh || r.inherits {
+func (r *router) lockInstance() error {
+	acquired, err := r.lock.acquire(r.link.index, r.vip.RouterID, r.vip.Addresses)
+	if err != nil || !acquired || r.inheriting {
 		return err
 	}
-	left, err := r.link.remove()
-	if len(left) > 0 {
-		r.log.Warn().Stringer("address", left[0]).Int("addresses", len(left)).Msg("removed virtual addresses left by a previous run")
+	leftovers, err := r.link.removeAddrs()
+	if len(leftovers) > 0 {
+		r.log.Warn().Stringer("address", leftovers[0]).Int("addresses", len(leftovers)).Msg("removed virtual addresses left by a previous run")
 	}
-	return r.count("drop", err)
+	return r.recordFailure("drop", err)
 }
 
-// open ensures that the socket matches the interface and its current addresses.
-func (r *router) open(own []netip.Addr) (fault string) {
-	for _, ip := range own {
+// ensureSocket ensures that the socket matches the interface and its current addresses.
+func (r *router) ensureSocket(nodeAddrs []netip.Addr) (problem string) {
+	for _, ip := range nodeAddrs {
 		if slices.Contains(r.vip.Peers, ip) {
-			r.listed = ip
+			r.listedAddr = ip
 		}
 	}
-	if r.listed.IsValid() && !slices.Contains(own, r.listed) {
-		return fmt.Sprintf("%v, which is this node's among the peers, is no longer on %s: the others would reject its adverts", r.listed, r.vip.Interface)
+	if r.listedAddr.IsValid() && !slices.Contains(nodeAddrs, r.listedAddr) {
+		return fmt.Sprintf("%v, which is this node's among the peers, is no longer on %s: the others would reject its adverts", r.listedAddr, r.vip.Interface)
 	}
-	if r.socket != nil && r.socket.fits(r.vip, r.link.index, own) {
+	if r.socket != nil && r.socket.isCurrent(r.vip, r.link.index, nodeAddrs) {
 		return ""
 	}
 	r.closeSocket()
-	s, err := openSocket(r.vip, r.link.index, own)
+	s, err := openSocket(r.vip, r.link.index, nodeAddrs)
 	if err != nil {
 		return err.Error()
 	}
-	r.socket, r.filter, r.machine.source = s, newFilter(r.machine.vip, s.source, s.peers, r.link.near(s.peers)), s.source
-	r.log.Info().Stringer("source", s.source).Strs("to", words(s.to)).Msg("sending and receiving adverts")
+	r.socket, r.filter, r.machine.source = s, newAdvertFilter(r.machine.vip, s.source, s.peers, r.link.onLinkPeers(s.peers)), s.source
+	r.log.Info().Stringer("source", s.source).Strs("to", addrStrings(s.destinations)).Msg("sending and receiving adverts")
 	return ""
 }
 
@@ -284,146 +284,146 @@ func (r *router) closeSocket() {
 	}
 }
 
-// catchUp determines what has happened to the addresses while reports were missing.
-func (r *router) catchUp() {
-	gone, came := r.link.resync()
-	if r.inherits || !r.claim.held() {
+// resyncAddrs determines what has happened to the addresses while reports were missing.
+func (r *router) resyncAddrs() {
+	removed, added := r.link.resync()
+	if r.inheriting || !r.lock.locked() {
 		return // the previous process has left them there, or they belong to another process
 	}
-	for _, ip := range gone {
-		r.do(r.machine.lost(time.Now(), ip))
+	for _, ip := range removed {
+		r.apply(r.machine.onAddrRemoved(time.Now(), ip))
 	}
-	for _, ip := range came {
-		r.do(r.machine.appeared(time.Now(), ip))
+	for _, ip := range added {
+		r.apply(r.machine.onAddrAdded(time.Now(), ip))
 	}
 }
 
-// change handles a report from the kernel.
-func (r *router) change(c change) {
-	if c.what == missed {
-		r.look()
-		r.catchUp()
-		r.lookAround()
+// handleEvent handles a report from the kernel.
+func (r *router) handleEvent(ev netlinkEvent) {
+	if ev.kind == eventResync {
+		r.checkLink()
+		r.resyncAddrs()
+		r.checkOtherInterfaces()
 		return
 	}
-	if c.index != r.link.index && r.link.index != 0 {
-		if c.what != linked && r.link.ours(c.addr) {
-			r.lookAround()
+	if ev.ifIndex != r.link.index && r.link.index != 0 {
+		if ev.kind != eventLinkChanged && r.link.isVirtualAddr(ev.addr) {
+			r.checkOtherInterfaces()
 		}
 		return
 	}
-	ours := r.link.ours(c.addr)
+	isVirtual := r.link.isVirtualAddr(ev.addr)
 	switch {
-	case ours && !r.claim.held():
-	case c.what == linked, !ours && r.concerns(c):
-		r.look()
-	case c.what == goneFrom && ours && c.alone && r.link.gone(c.addr):
-		r.do(r.machine.lost(time.Now(), c.addr))
-	case c.what == cameTo && ours && c.alone && r.link.came(c.addr):
-		r.do(r.machine.appeared(time.Now(), c.addr))
-	case c.what == cameTo && ours && r.link.occupied() != "":
-		r.look()
+	case isVirtual && !r.lock.locked():
+	case ev.kind == eventLinkChanged, !isVirtual && r.affectsSource(ev):
+		r.checkLink()
+	case ev.kind == eventAddrRemoved && isVirtual && ev.isHostAddr && r.link.recordRemoved(ev.addr):
+		r.apply(r.machine.onAddrRemoved(time.Now(), ev.addr))
+	case ev.kind == eventAddrAdded && isVirtual && ev.isHostAddr && r.link.recordAdded(ev.addr):
+		r.apply(r.machine.onAddrAdded(time.Now(), ev.addr))
+	case ev.kind == eventAddrAdded && isVirtual && r.link.foreignAddrProblem() != "":
+		r.checkLink()
 	}
 }
 
-// lookAround checks whether another interface has one of the addresses.
-func (r *router) lookAround() {
-	before := r.beside
-	if r.beside = r.link.elsewhere(); r.beside != "" && r.beside != before {
-		r.do(r.machine.doubled(time.Now(), r.beside))
+// checkOtherInterfaces checks whether another interface has one of the addresses.
+func (r *router) checkOtherInterfaces() {
+	before := r.otherInterface
+	if r.otherInterface = r.link.otherInterfaceWithAddr(); r.otherInterface != "" && r.otherInterface != before {
+		r.apply(r.machine.onAddrOnOtherInterface(time.Now(), r.otherInterface))
 	}
 }
 
-// concerns reports whether a change of the interface's own addresses may affect the source
+// affectsSource reports whether a change of the interface's own addresses may affect the source
 // address of advertisements.
-func (r *router) concerns(c change) bool {
-	if c.addr.Is4() != r.vip.Addresses[0].Is4() {
+func (r *router) affectsSource(ev netlinkEvent) bool {
+	if ev.addr.Is4() != r.vip.Addresses[0].Is4() {
 		return false
 	}
-	return r.socket == nil || c.what == goneFrom && c.addr == r.socket.source
+	return r.socket == nil || ev.kind == eventAddrRemoved && ev.addr == r.socket.source
 }
 
-// receive handles a received packet.
-func (r *router) receive(d datagram) {
-	r.renewPassword()
-	a, no := r.filter.accept(d)
+// handlePacket handles a received packet.
+func (r *router) handlePacket(d datagram) {
+	r.reloadPassword()
+	a, rejected := r.filter.accept(d)
 	switch {
-	case no == nil:
+	case rejected == nil:
 		r.received++
-		r.do(r.machine.hear(time.Now(), d.from, a))
-	case no.fault():
+		r.apply(r.machine.onAdvert(time.Now(), d.from, a))
+	case rejected.isError():
 		r.received++
-		r.rejected[string(no.reason)]++
-		r.talk.Event(time.Now(), string(no.reason), "", r.log.Warn()).Str("reason", string(no.reason)).Stringer("from", d.from).
-			Msg("advert rejected: " + no.text)
+		r.rejected[string(rejected.reason)]++
+		r.logLimit.Event(time.Now(), string(rejected.reason), "", r.log.Warn()).Str("reason", string(rejected.reason)).Stringer("from", d.from).
+			Msg("advert rejected: " + rejected.text)
 	}
 }
 
-// do carries out actions, and then those with which the machine reacts to a failure.
-func (r *router) do(actions []action) {
+// apply carries out actions, and then those with which the machine reacts to a failure.
+func (r *router) apply(actions []action) {
 	for len(actions) > 0 {
-		err := r.carryOut(actions)
+		err := r.runActions(actions)
 		actions = nil
-		var sleep asleep
+		var stall stallError
 		switch {
-		case errors.As(err, &sleep):
-			actions = r.machine.slept(time.Now(), sleep.gap)
+		case errors.As(err, &stall):
+			actions = r.machine.onStall(time.Now(), stall.gap)
 		case err != nil:
-			actions = r.machine.failed(time.Now(), err)
+			actions = r.machine.onActionFailed(time.Now(), err)
 		}
 	}
 }
 
-// carryOut stops at the first failure, except that of a send: the actions after it may include
+// runActions stops at the first failure, except that of a send: the actions after it may include
 // the removal of the addresses.
-func (r *router) carryOut(actions []action) (unsent error) {
+func (r *router) runActions(actions []action) (sendErr error) {
 	for _, a := range actions {
-		switch err := r.act(a); {
-		case err != nil && a.kind != send:
+		switch err := r.runAction(a); {
+		case err != nil && a.kind != actionSendAdvert:
 			return err
 		case err != nil:
-			unsent = err
+			sendErr = err
 		}
 	}
-	return unsent
+	return sendErr
 }
 
-// tries are the operations that the system may refuse.
-var tries = []string{"take", "refresh", "send", "announce", "leave", "drop"}
+// failureOps are the operations that the system may refuse.
+var failureOps = []string{"take", "refresh", "send", "announce", "leave", "drop"}
 
-// act carries out one action. It returns an error only for the actions that a master depends on.
-func (r *router) act(a action) error {
+// runAction carries out one action. It returns an error only for the actions that a master depends on.
+func (r *router) runAction(a action) error {
 	switch a.kind {
-	case take:
-		return r.count("take", r.lease.take())
-	case refresh:
-		return r.count("refresh", r.lease.refresh())
-	case send:
-		return r.count("send", r.send(a.advert))
-	case announce:
-		if r.count("announce", r.link.announce()) == nil {
+	case actionAddAddrs:
+		return r.recordFailure("take", r.lease.acquire())
+	case actionRefreshLease:
+		return r.recordFailure("refresh", r.lease.refresh())
+	case actionSendAdvert:
+		return r.recordFailure("send", r.send(a.advert))
+	case actionAnnounce:
+		if r.recordFailure("announce", r.link.announce()) == nil {
 			r.announced += uint64(len(r.vip.Addresses))
-			r.search()
+			r.startConflictProbe()
 		}
-	case leave:
-		r.farewell()
-	case drop:
-		_, err := r.lease.drop()
-		_ = r.count("drop", err) // the lease expires anyway
-	case inquire:
+	case actionCloseClients:
+		r.closeClientsAndWait()
+	case actionRemoveAddrs:
+		_, err := r.lease.release()
+		_ = r.recordFailure("drop", err) // the lease expires anyway
+	case actionCheckFitness:
 		select {
-		case r.asked <- struct{}{}:
+		case r.fitnessRequests <- struct{}{}:
 		default: // already asked
 		}
-	case request:
+	case actionRequestYield:
 		select {
-		case r.wanted <- r.vip.Name:
+		case r.yieldRequests <- r.vip.Name:
 		default: // the machine takes the addresses after courtesy
 		}
-	case enter:
-		r.enter(a)
-	case alarm:
-		r.talk.Event(time.Now(), a.alarm, "", r.log.Error()).Msg(a.why)
+	case actionEnterState:
+		r.reportState(a)
+	case actionAlarm:
+		r.logLimit.Event(time.Now(), a.alarm, "", r.log.Error()).Msg(a.reason)
 	}
 	return nil
 }
@@ -439,48 +439,48 @@ func (r *router) send(a advert) error {
 	return nil
 }
 
-// count counts and logs an operation that the system has refused, and returns err.
-func (r *router) count(tried string, err error) error {
-	if err != nil && !errors.As(err, new(asleep)) {
-		r.failures[tried]++
-		r.talk.Event(time.Now(), tried, "", r.log.Error()).Err(err).Msg(tried + " failed")
+// recordFailure counts and logs an operation that the system has refused, and returns err.
+func (r *router) recordFailure(op string, err error) error {
+	if err != nil && !errors.As(err, new(stallError)) {
+		r.failures[op]++
+		r.logLimit.Event(time.Now(), op, "", r.log.Error()).Err(err).Msg(op + " failed")
 	}
 	return err
 }
 
-// farewell has the clients' connections closed while the addresses are still on the interface,
+// closeClientsAndWait has the clients' connections closed while the addresses are still on the interface,
 // so that the clients are told. If an earlier call of leave is still running, no second one is
 // started.
-func (r *router) farewell() {
-	if r.leave == nil {
+func (r *router) closeClientsAndWait() {
+	if r.closeClients == nil {
 		return
 	}
 	select {
-	case <-r.parted:
-		r.parted = make(chan struct{})
-		go r.part(r.parted)
+	case <-r.closeClientsDone:
+		r.closeClientsDone = make(chan struct{})
+		go r.runCloseClients(r.closeClientsDone)
 	default:
 	}
 	select {
-	case <-r.parted:
-	case <-time.After(leaveTimeout):
-		_ = r.count("leave", fmt.Errorf("clients are still being ended after %v; not waiting for them", leaveTimeout))
+	case <-r.closeClientsDone:
+	case <-time.After(closeClientsTimeout):
+		_ = r.recordFailure("leave", fmt.Errorf("clients are still being ended after %v; not waiting for them", closeClientsTimeout))
 	}
 }
 
-// part calls leave, and closes ended when it returns.
-func (r *router) part(ended chan<- struct{}) {
-	defer close(ended)
-	r.leave(r.vip.Addresses)
+// runCloseClients calls leave, and closes ended when it returns.
+func (r *router) runCloseClients(done chan<- struct{}) {
+	defer close(done)
+	r.closeClients(r.vip.Addresses)
 }
 
-// enter logs a new state and reports it to the notify commands.
-func (r *router) enter(a action) {
+// reportState logs a new state and reports it to the notify commands.
+func (r *router) reportState(a action) {
 	event := r.log.Info()
 	if a.state == Fault {
 		event = r.log.Warn()
 	}
-	event.Str("state", string(a.state)).Int("priority", r.machine.priority()).Strs("addresses", words(r.vip.Addresses)).Msg(a.why)
-	state := map[State]string{Master: stateMaster, Backup: stateBackup, Fault: stateFault, Initialize: stateStop}[a.state]
-	r.notifier.tell(notice{state: state, why: a.why, priority: r.machine.priority()})
+	event.Str("state", string(a.state)).Int("priority", r.machine.priority()).Strs("addresses", addrStrings(r.vip.Addresses)).Msg(a.reason)
+	state := map[State]string{Master: notifyStateMaster, Backup: notifyStateBackup, Fault: notifyStateFault, Initialize: notifyStateStop}[a.state]
+	r.notifier.notify(notification{state: state, reason: a.reason, priority: r.machine.priority()})
 }

@@ -17,15 +17,15 @@ import (
 
 // Routers are all instances of this node.
 type Routers struct {
-	routers []*router
-	watch   watch
-	asked   chan struct{}
-	wanted  chan string
+	routers         []*router
+	watcher         netlinkWatcher
+	fitnessRequests chan struct{}
+	yieldRequests   chan string
 }
 
 // Asked returns a channel that receives when the master on another node cannot serve. The caller
 // should then check every Redis master at once and call SetFitness.
-func (rs *Routers) Asked() <-chan struct{} { return rs.asked }
+func (rs *Routers) Asked() <-chan struct{} { return rs.fitnessRequests }
 
 // New prepares the configured instances. Their interfaces may still be missing or down. If a
 // capability is missing, New fails with an error that says how to grant it. The errors of all
@@ -34,25 +34,25 @@ func (rs *Routers) Asked() <-chan struct{} { return rs.asked }
 // leave is called with the addresses before they are removed, from several goroutines. It must
 // close the clients' connections to them and return within 200 ms; the router does not wait
 // longer. It may be nil. The log must not block.
-func New(instances []config.VIP, leave func([]netip.Addr), log zerolog.Logger) (*Routers, error) {
-	rs := &Routers{asked: make(chan struct{}, 1), wanted: make(chan string, len(instances))}
-	var faults error
+func New(instances []config.VIP, closeClients func([]netip.Addr), log zerolog.Logger) (*Routers, error) {
+	rs := &Routers{fitnessRequests: make(chan struct{}, 1), yieldRequests: make(chan string, len(instances))}
+	var errs error
 	for _, v := range instances {
-		r, err := newRouter(v, leave, log)
+		r, err := newRouter(v, closeClients, log)
 		if err != nil {
-			faults = errors.Join(faults, fmt.Errorf("vip %s: %w", v.Name, err))
+			errs = errors.Join(errs, fmt.Errorf("vip %s: %w", v.Name, err))
 			continue
 		}
-		r.asked, r.wanted = rs.asked, rs.wanted
+		r.fitnessRequests, r.yieldRequests = rs.fitnessRequests, rs.yieldRequests
 		rs.routers = append(rs.routers, r)
 	}
-	if faults != nil {
+	if errs != nil {
 		for _, r := range rs.routers {
 			r.link.close()
 		}
-		return nil, faults
+		return nil, errs
 	}
-	rs.watch = watch{routers: rs.routers, log: log}
+	rs.watcher = netlinkWatcher{routers: rs.routers, log: log}
 	return rs, nil
 }
 
@@ -65,7 +65,7 @@ func (rs *Routers) Run(ctx context.Context) {
 		return
 	}
 	var running sync.WaitGroup
-	running.Go(func() { rs.watch.run(ctx) })
+	running.Go(func() { rs.watcher.run(ctx) })
 	for _, r := range rs.routers {
 		running.Go(func() { r.run(ctx) })
 		running.Go(func() { config.FollowPassword(ctx, r.log, r.vip.Password, r.vip.PasswordFile) })
@@ -79,9 +79,9 @@ func (rs *Routers) Run(ctx context.Context) {
 // moments, or Run's context must end, which then releases nothing. Run must be running.
 func (rs *Routers) Cede() (owned []string) {
 	for _, r := range rs.routers {
-		owns := make(chan bool)
-		r.pauses <- owns
-		if <-owns {
+		isMaster := make(chan bool)
+		r.pauses <- isMaster
+		if <-isMaster {
 			owned = append(owned, r.vip.Name)
 		}
 	}
@@ -101,43 +101,43 @@ func (rs *Routers) Resume() {
 // called before Run.
 func (rs *Routers) Courteous() <-chan string {
 	for _, r := range rs.routers {
-		r.machine.courteous = true
+		r.machine.requestsYield = true
 	}
-	return rs.wanted
+	return rs.yieldRequests
 }
 
 // Depart makes the master of an instance leave the addresses to another node at once. It reports
 // whether this node was master.
-func (rs *Routers) Depart(name string, p Parting) (owned bool) {
-	rs.order(name, func(r *router) {
-		owned = r.machine.state == Master
-		r.do(r.machine.depart(time.Now(), p))
+func (rs *Routers) Depart(name string, opts Parting) (wasMaster bool) {
+	rs.callRouter(name, func(r *router) {
+		wasMaster = r.machine.state == Master
+		r.apply(r.machine.onYield(time.Now(), opts))
 	})
-	return owned
+	return wasMaster
 }
 
 // Assume makes this node master of an instance at once, because the previous master has left the
 // addresses to it. It reports whether this node is master now.
-func (rs *Routers) Assume(name, why string) (owns bool) {
-	rs.order(name, func(r *router) {
-		r.do(r.machine.assume(time.Now(), why))
-		owns = r.machine.state == Master
+func (rs *Routers) Assume(name, reason string) (isMaster bool) {
+	rs.callRouter(name, func(r *router) {
+		r.apply(r.machine.onTakeOver(time.Now(), reason))
+		isMaster = r.machine.state == Master
 	})
-	return owns
+	return isMaster
 }
 
-// order calls do in the router's goroutine and returns when it is done. It does nothing if the
+// callRouter calls do in the router's goroutine and returns when it is done. It does nothing if the
 // router has ended or is paused by Cede.
-func (rs *Routers) order(name string, do func(*router)) {
+func (rs *Routers) callRouter(name string, fn func(*router)) {
 	for _, r := range rs.routers {
 		if r.vip.Name != name {
 			continue
 		}
 		done := make(chan struct{})
 		select {
-		case r.orders <- func() { do(r); r.publish(); close(done) }:
+		case r.calls <- func() { fn(r); r.publishStats(); close(done) }:
 			<-done
-		case <-time.After(leaveTimeout):
+		case <-time.After(closeClientsTimeout):
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (rs *Routers) order(name string, do func(*router)) {
 // them. It must be called before Run.
 func (rs *Routers) Inherit(owned []string) {
 	for _, r := range rs.routers {
-		r.inherits = slices.Contains(owned, r.vip.Name)
+		r.inheriting = slices.Contains(owned, r.vip.Name)
 	}
 }
 
@@ -157,7 +157,7 @@ func (rs *Routers) Inherit(owned []string) {
 func (rs *Routers) SetFitness(name string, f Fitness) {
 	for _, r := range rs.routers {
 		if r.vip.Name == name {
-			r.set(f)
+			r.setFitness(f)
 		}
 	}
 }
@@ -172,28 +172,28 @@ func (rs *Routers) Stats() []Stats {
 	return all
 }
 
-// publish updates what Stats returns.
-func (r *router) publish() {
+// publishStats updates what Stats returns.
+func (r *router) publishStats() {
 	m := r.machine
 	s := &Stats{
 		Name: r.vip.Name, Interface: r.vip.Interface, RouterID: r.vip.RouterID, Version: r.vip.Version,
 		Addresses: r.vip.Addresses, Unicast: len(r.vip.Peers) > 0,
-		State: m.state, Since: m.since, Why: m.why,
+		State: m.state, Since: m.stateSince, Why: m.reason,
 		Priority: Priority{Configured: r.vip.Priority, Effective: m.priority()},
 		Standing: m.fitness.Standing, Shortcoming: m.fitness.Why,
 		Lease: r.lease.stats(),
 		Sent:  r.sent, Received: r.received, Announced: r.announced,
 		Rejected: maps.Clone(r.rejected), Failures: maps.Clone(r.failures),
-		Transitions: maps.Clone(m.entered), Alarms: maps.Clone(m.alarms),
+		Transitions: maps.Clone(m.transitions), Alarms: maps.Clone(m.alarms),
 	}
 	if r.socket != nil {
 		s.Source = r.socket.source.String()
 	}
 	if m.state == Backup {
-		s.MasterDown = m.downAt()
+		s.MasterDown = m.masterDownAt()
 	}
-	if m.peer.addr.IsValid() {
-		s.Peer = &Peer{Address: m.peer.addr, Priority: m.peer.priority, Heard: m.peer.heard}
+	if m.lastPeer.addr.IsValid() {
+		s.Peer = &Peer{Address: m.lastPeer.addr, Priority: m.lastPeer.priority, Heard: m.lastPeer.lastAdvertAt}
 	}
 	r.snapshot.Store(s)
 }

@@ -14,7 +14,7 @@ import (
 	"holdfast/internal/transcript"
 )
 
-// TestStories plays testdata/*.txt. A story lists the inputs of one machine; the resulting
+// TestScenarios plays testdata/*.txt. A story lists the inputs of one machine; the resulting
 // actions are indented below each input. Use -update to rewrite the files, and read the diff.
 //
 // Times are in milliseconds from the beginning. The machine's own address is B; A is a smaller
@@ -34,12 +34,12 @@ import (
 //	T rest                            time passes
 //	T stopped until U [hears C 200]   the process is paused; its first input afterwards
 //	                                  is a tick, or the one given
-func TestStories(t *testing.T) {
-	transcript.Play(t, func(t *testing.T, story string) string { return newStory(t).play(story) })
+func TestScenarios(t *testing.T) {
+	transcript.Play(t, func(t *testing.T, script string) string { return newScenario(t).run(script) })
 }
 
-// story is one machine and its environment.
-type story struct {
+// scenario is one machine and its environment.
+type scenario struct {
 	t     *testing.T
 	vip   config.VIP
 	m     *machine // created at the first line that has a time
@@ -48,14 +48,14 @@ type story struct {
 	out   strings.Builder
 }
 
-func newStory(t *testing.T) *story {
+func newScenario(t *testing.T) *scenario {
 	v := config.DefaultVIP()
 	v.Name, v.Interface, v.RouterID = "redis", "eth0", 51
 	v.Addresses = []netip.Addr{netip.MustParseAddr("10.0.0.100")}
-	return &story{t: t, vip: v, start: time.Unix(1e9, 0), now: time.Unix(1e9, 0)}
+	return &scenario{t: t, vip: v, start: time.Unix(1e9, 0), now: time.Unix(1e9, 0)}
 }
 
-func (s *story) play(text string) string {
+func (s *scenario) run(text string) string {
 	comment := "" // printed before the next command, after the actions until then
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
@@ -73,50 +73,50 @@ func (s *story) play(text string) string {
 				s.t.Fatalf("%q: %v", line, err)
 			}
 			if s.m == nil {
-				s.m = newMachine(s.vip, address("B"), s.now)
+				s.m = newMachine(s.vip, letterAddr("B"), s.now)
 			}
-			s.until(s.start.Add(time.Duration(ms) * time.Millisecond))
+			s.advanceTo(s.start.Add(time.Duration(ms) * time.Millisecond))
 		}
 		fmt.Fprintf(&s.out, "%s%s\n", comment, line)
 		comment = ""
-		s.take(words)
+		s.execLine(words)
 	}
 	return s.out.String() + comment
 }
 
-// address returns the address for a letter: A, B, C ...
-func address(letter string) netip.Addr {
+// letterAddr returns the address for a letter: A, B, C ...
+func letterAddr(letter string) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, 0, letter[0] - 'A' + 1})
 }
 
-// plain replaces addresses by their letters.
-func plain(text string) string {
+// abbreviateAddrs replaces addresses by their letters.
+func abbreviateAddrs(text string) string {
 	for c := 'A'; c <= 'E'; c++ {
-		text = strings.NewReplacer(address(string(c)).String()+" ", string(c)+" ", address(string(c)).String()+",", string(c)+",").Replace(text)
+		text = strings.NewReplacer(letterAddr(string(c)).String()+" ", string(c)+" ", letterAddr(string(c)).String()+",", string(c)+",").Replace(text)
 	}
 	return text
 }
 
-// until advances the time to end.
-func (s *story) until(end time.Time) {
+// advanceTo advances the time to end.
+func (s *scenario) advanceTo(end time.Time) {
 	for {
-		due := s.m.next()
-		if due.IsZero() || due.After(end) {
+		deadline := s.m.nextDeadline()
+		if deadline.IsZero() || deadline.After(end) {
 			break
 		}
-		if due.After(s.now) {
-			s.now = due
+		if deadline.After(s.now) {
+			s.now = deadline
 		}
-		s.tell(s.m.tick(s.now))
-		if next := s.m.next(); !next.IsZero() && !next.After(s.now) {
+		s.record(s.m.tick(s.now))
+		if next := s.m.nextDeadline(); !next.IsZero() && !next.After(s.now) {
 			s.t.Fatalf("at %v it is due again at once", s.now.Sub(s.start))
 		}
 	}
 	s.now = end
 }
 
-// take executes one line.
-func (s *story) take(words []string) {
+// execLine executes one line.
+func (s *scenario) execLine(words []string) {
 	if words[0] == "set" {
 		s.set(words[1], words[2])
 		return
@@ -124,35 +124,35 @@ func (s *story) take(words []string) {
 	rest := strings.Join(words[2:], " ")
 	switch words[1] {
 	case "fit":
-		s.tell(s.m.fit(s.now, Fitness{Standing: Able, Proved: s.now, LocalMaster: slices.Contains(words, "local")}))
+		s.record(s.m.onFitness(s.now, Fitness{Standing: Able, Proved: s.now, LocalMaster: slices.Contains(words, "local")}))
 	case "unfit", "closed", "helpless", "waits", "lesser":
 		standing := map[string]Standing{"unfit": Barred, "closed": Closed, "helpless": Helpless, "waits": Helpless, "lesser": Lesser}
-		s.tell(s.m.fit(s.now, Fitness{Standing: standing[words[1]], Waits: words[1] == "waits", Why: rest}))
+		s.record(s.m.onFitness(s.now, Fitness{Standing: standing[words[1]], Waits: words[1] == "waits", Why: rest}))
 	case "hears":
-		a := advert{version: s.vip.Version, interval: s.m.own(), addresses: s.vip.Addresses}
-		a.priority = s.number(words[3])
+		a := advert{version: s.vip.Version, interval: s.m.advertInterval(), addresses: s.vip.Addresses}
+		a.priority = s.parseInt(words[3])
 		if len(words) > 5 {
-			a.interval = s.duration(words[5])
+			a.interval = s.parseDuration(words[5])
 		}
-		s.tell(s.m.hear(s.now, address(words[2]), a))
+		s.record(s.m.onAdvert(s.now, letterAddr(words[2]), a))
 	case "link":
-		s.tell(s.m.link(s.now, rest))
+		s.record(s.m.onLinkState(s.now, rest))
 	case "appeared":
-		s.tell(s.m.appeared(s.now, s.vip.Addresses[0]))
+		s.record(s.m.onAddrAdded(s.now, s.vip.Addresses[0]))
 	case "lost":
-		s.tell(s.m.lost(s.now, s.vip.Addresses[0]))
+		s.record(s.m.onAddrRemoved(s.now, s.vip.Addresses[0]))
 	case "slept":
-		s.tell(s.m.slept(s.now, s.duration(words[2])))
+		s.record(s.m.onStall(s.now, s.parseDuration(words[2])))
 	case "failed":
-		s.tell(s.m.failed(s.now, errors.New(rest)))
+		s.record(s.m.onActionFailed(s.now, errors.New(rest)))
 	case "shutdown":
-		s.tell(s.m.shutdown(s.now))
+		s.record(s.m.shutdown(s.now))
 	case "stopped":
-		s.now = s.start.Add(time.Duration(s.number(words[3])) * time.Millisecond)
+		s.now = s.start.Add(time.Duration(s.parseInt(words[3])) * time.Millisecond)
 		if len(words) > 4 {
-			s.take(words[3:])
+			s.execLine(words[3:])
 		} else {
-			s.tell(s.m.tick(s.now))
+			s.record(s.m.tick(s.now))
 		}
 	case "rest":
 	default:
@@ -160,26 +160,26 @@ func (s *story) take(words []string) {
 	}
 }
 
-func (s *story) set(key, value string) {
+func (s *scenario) set(key, value string) {
 	switch key {
 	case "priority":
-		s.vip.Priority = s.number(value)
+		s.vip.Priority = s.parseInt(value)
 	case "version":
-		s.vip.Version = s.number(value)
+		s.vip.Version = s.parseInt(value)
 	case "advert_interval":
-		s.vip.AdvertInterval = config.Duration(s.duration(value))
+		s.vip.AdvertInterval = config.Duration(s.parseDuration(value))
 	case "preempt":
 		s.vip.Preempt = value == "true"
 	case "preempt_delay":
-		s.vip.PreemptDelay = config.Duration(s.duration(value))
+		s.vip.PreemptDelay = config.Duration(s.parseDuration(value))
 	case "prefer_local_master":
-		s.vip.PreferLocalMaster = s.number(value)
+		s.vip.PreferLocalMaster = s.parseInt(value)
 	default:
 		s.t.Fatalf("set what? %q", key)
 	}
 }
 
-func (s *story) number(word string) int {
+func (s *scenario) parseInt(word string) int {
 	n, err := strconv.Atoi(word)
 	if err != nil {
 		s.t.Fatal(err)
@@ -187,7 +187,7 @@ func (s *story) number(word string) int {
 	return n
 }
 
-func (s *story) duration(word string) time.Duration {
+func (s *scenario) parseDuration(word string) time.Duration {
 	d, err := time.ParseDuration(word)
 	if err != nil {
 		s.t.Fatal(err)
@@ -195,36 +195,36 @@ func (s *story) duration(word string) time.Duration {
 	return d
 }
 
-// tell records the actions, and checks that a master advertises only with a fresh lease.
-func (s *story) tell(actions []action) {
+// record records the actions, and checks that a master advertises only with a fresh lease.
+func (s *scenario) record(actions []action) {
 	if len(actions) == 0 {
 		return
 	}
 	words := make([]string, len(actions))
-	fresh := false
+	leaseFresh := false
 	for i, a := range actions {
 		words[i] = a.String()
-		fresh = a.kind == refresh || a.kind == take || fresh && a.kind == send
-		if a.kind == send && a.advert.priority > 0 && s.m.state == Master && !fresh {
+		leaseFresh = a.kind == actionRefreshLease || a.kind == actionAddAddrs || leaseFresh && a.kind == actionSendAdvert
+		if a.kind == actionSendAdvert && a.advert.priority > 0 && s.m.state == Master && !leaseFresh {
 			s.t.Errorf("at %v an owner advertises without a fresh lease", s.now.Sub(s.start))
 		}
 	}
-	fmt.Fprintf(&s.out, "    %s %s\n", milliseconds(s.now.Sub(s.start)), plain(strings.Join(words, ", ")))
+	fmt.Fprintf(&s.out, "    %s %s\n", formatMillis(s.now.Sub(s.start)), abbreviateAddrs(strings.Join(words, ", ")))
 }
 
-// milliseconds formats d without rounding.
-func milliseconds(d time.Duration) string {
+// formatMillis formats d without rounding.
+func formatMillis(d time.Duration) string {
 	return strconv.FormatFloat(float64(d)/1e6, 'f', -1, 64)
 }
 
 func (a action) String() string {
 	switch a.kind {
-	case send:
+	case actionSendAdvert:
 		return fmt.Sprintf("send %d", a.advert.priority)
-	case enter:
-		return fmt.Sprintf("%s (%s)", a.state, a.why)
-	case alarm:
-		return fmt.Sprintf("alarm (%s)", a.why)
+	case actionEnterState:
+		return fmt.Sprintf("%s (%s)", a.state, a.reason)
+	case actionAlarm:
+		return fmt.Sprintf("alarm (%s)", a.reason)
 	}
-	return [...]string{take: "take", refresh: "refresh", announce: "announce", leave: "leave", drop: "drop", inquire: "inquire"}[a.kind]
+	return [...]string{actionAddAddrs: "take", actionRefreshLease: "refresh", actionAnnounce: "announce", actionCloseClients: "leave", actionRemoveAddrs: "drop", actionCheckFitness: "inquire"}[a.kind]
 }

@@ -12,20 +12,20 @@ import (
 // A process that replaces a master is master from the same moment: other nodes notice nothing,
 // and the address stays on the interface. A process whose successor did not take over continues,
 // too.
-func TestOwnerIsSucceededWithoutAGap(t *testing.T) {
-	long(t)
+func TestReloadKeepsMasterState(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	l := lan.New(t, 2)
-	w := middle
-	owners := l.Watch(t, address4)
-	n := run(t, l.Nodes[0], orders{}, w.vip(l, 200))
+	w := mediumMulticast
+	owners := l.Watch(t, virtualAddr4)
+	n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 200))
 	owners.Await(t, "n1")
-	other := run(t, l.Nodes[1], orders{}, w.vip(l, 100))
-	other.until(t, "it hears the owner", func(st Stats) bool { return st.Received > 2 })
-	for _, order := range []string{"pause", "succeed", "succeed", "pause"} {
-		n.say(t, order)
+	other := startNode(t, l.Nodes[1], nodeOptions{}, w.vipConfig(l, 100))
+	other.awaitStats(t, "it hears the owner", func(st Stats) bool { return st.Received > 2 })
+	for _, command := range []string{"pause", "succeed", "succeed", "pause"} {
+		n.sendCommand(t, command)
 		before := n.stats(t).Sent
-		n.until(t, "it goes on as the owner", func(st Stats) bool { return st.State == Master && st.Sent > before+3 })
+		n.awaitStats(t, "it goes on as the owner", func(st Stats) bool { return st.State == Master && st.Sent > before+3 })
 	}
 	if st := other.stats(t); st.Transitions[Master] != 0 {
 		t.Errorf("the other node has owned the address: %+v", st)

@@ -33,16 +33,16 @@ func newTestLink(t *testing.T, h *lan.Host, addresses ...netip.Addr) *link {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.close)
-	if fault := l.look(); fault != "" {
-		t.Fatal(fault)
+	if problem := l.check(); problem != "" {
+		t.Fatal(problem)
 	}
 	return l
 }
 
 // An address whose lease is not refreshed is removed by the kernel.
-func TestLeaseEnds(t *testing.T) {
+func TestLeaseExpires(t *testing.T) {
 	t.Parallel()
-	for _, addr := range []netip.Addr{address4, address6} {
+	for _, addr := range []netip.Addr{virtualAddr4, virtualAddr6} {
 		t.Run(addr.String(), func(t *testing.T) {
 			t.Parallel()
 			net := lan.New(t, 1)
@@ -51,7 +51,7 @@ func TestLeaseEnds(t *testing.T) {
 			if err := l.refresh(); err == nil {
 				t.Error("a lease that was not taken could be refreshed")
 			}
-			if err := l.take(); err != nil {
+			if err := l.acquire(); err != nil {
 				t.Fatal(err)
 			}
 			owners.Await(t, "n1")
@@ -61,17 +61,17 @@ func TestLeaseEnds(t *testing.T) {
 				}
 			}
 			owners.Await(t)
-			var sleep asleep
-			if err := l.refresh(); !errors.As(err, &sleep) || sleep.gap < l.lifetime {
+			var stall stallError
+			if err := l.refresh(); !errors.As(err, &stall) || stall.gap < l.lifetime {
 				t.Errorf("refreshing a lease that has ended: %v", err)
 			}
-			if has, _ := l.link.entries(addr); has {
+			if found, _ := l.link.findAddr(addr); found {
 				t.Error("the refresh brought the address back")
 			}
 			if s := l.stats(); s.Slept != 1 || s.LatenessMax < 0.9 || !s.Held {
 				t.Errorf("statistics: %+v", s)
 			}
-			if removed, err := l.drop(); err != nil || len(removed) > 0 {
+			if removed, err := l.release(); err != nil || len(removed) > 0 {
 				t.Errorf("dropped %v, %v", removed, err)
 			}
 		})
@@ -80,7 +80,7 @@ func TestLeaseEnds(t *testing.T) {
 
 // If a master dies right after an advertisement, its lease ends before a backup takes over, as
 // far as whole seconds allow.
-func TestLifetime(t *testing.T) {
+func TestLeaseLifetime(t *testing.T) {
 	for interval, want := range map[time.Duration]time.Duration{
 		100 * time.Millisecond:  time.Second,
 		time.Second:             2 * time.Second,
@@ -97,85 +97,85 @@ func TestLifetime(t *testing.T) {
 }
 
 // Only changes by other processes are reported.
-func TestLinkReports(t *testing.T) {
+func TestLinkReportsOnlyExternalChanges(t *testing.T) {
 	t.Parallel()
 	n := lan.New(t, 1).Nodes[0]
-	l := newTestLink(t, n, address4)
+	l := newTestLink(t, n, virtualAddr4)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	must(l.put(time.Minute))
-	if l.came(address4) {
+	must(l.addAddrs(time.Minute))
+	if l.recordAdded(virtualAddr4) {
 		t.Error("our own address appeared")
 	}
-	own, err := l.own(familyOf(address4))
+	nodeAddrs, err := l.nodeAddrs(familyOf(virtualAddr4))
 	must(err)
-	if !reflect.DeepEqual(own, []netip.Addr{n.Addr}) {
-		t.Errorf("own addresses: %v", own)
+	if !reflect.DeepEqual(nodeAddrs, []netip.Addr{n.Addr}) {
+		t.Errorf("own addresses: %v", nodeAddrs)
 	}
-	removed, err := l.remove()
+	removed, err := l.removeAddrs()
 	must(err)
-	if len(removed) != 1 || l.gone(address4) || l.came(address4) {
+	if len(removed) != 1 || l.recordRemoved(virtualAddr4) || l.recordAdded(virtualAddr4) {
 		t.Errorf("removed %v, and the report of it is news", removed)
 	}
-	if l.gone(address4) {
+	if l.recordRemoved(virtualAddr4) {
 		t.Error("what was not there is gone")
 	}
 	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
-	if !l.came(address4) || l.came(address4) {
+	if !l.recordAdded(virtualAddr4) || l.recordAdded(virtualAddr4) {
 		t.Error("an address of somebody else is to be told of, once")
 	}
 	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
-	if !l.gone(address4) || l.gone(address4) {
+	if !l.recordRemoved(virtualAddr4) || l.recordRemoved(virtualAddr4) {
 		t.Error("its end is to be told of, once")
 	}
 	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
-	if gone, came := l.resync(); len(gone) != 0 || len(came) != 1 {
-		t.Errorf("resync: gone %v, came %v", gone, came)
+	if lost, added := l.resync(); len(lost) != 0 || len(added) != 1 {
+		t.Errorf("resync: gone %v, came %v", lost, added)
 	}
 	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
-	if gone, came := l.resync(); len(gone) != 1 || len(came) != 0 {
-		t.Errorf("resync: gone %v, came %v", gone, came)
+	if lost, added := l.resync(); len(lost) != 1 || len(added) != 0 {
+		t.Errorf("resync: gone %v, came %v", lost, added)
 	}
 	for _, foreign := range []string{"10.78.0.100/24", "10.78.0.100/32"} {
 		must(n.IP("addr add " + foreign + " dev eth0"))
-		removed, err := l.remove()
+		removed, err := l.removeAddrs()
 		must(err)
-		if fault := l.look(); len(removed) != 0 || !strings.Contains(fault, "10.78.0.100 is on eth0 already, as "+foreign) {
-			t.Errorf("removed %v; fault %q", removed, fault)
+		if problem := l.check(); len(removed) != 0 || !strings.Contains(problem, "10.78.0.100 is on eth0 already, as "+foreign) {
+			t.Errorf("removed %v; fault %q", removed, problem)
 		}
 		must(n.IP("addr del " + foreign + " dev eth0"))
 	}
 	must(n.IP("link del eth0"))
-	if fault := l.look(); fault != "interface eth0 does not exist" {
-		t.Errorf("fault %q", fault)
+	if problem := l.check(); problem != "interface eth0 does not exist" {
+		t.Errorf("fault %q", problem)
 	}
 }
 
 func TestChooseSource(t *testing.T) {
 	a := netip.MustParseAddr
-	own4 := []netip.Addr{a("10.78.0.11"), a("10.78.0.12")}
-	own6 := []netip.Addr{a("fd00:78::11"), a("fe80::11")}
+	nodeAddrs4 := []netip.Addr{a("10.78.0.11"), a("10.78.0.12")}
+	nodeAddrs6 := []netip.Addr{a("fd00:78::11"), a("fe80::11")}
 	for name, c := range map[string]struct {
-		vip  config.VIP
-		own  []netip.Addr
-		want string // or a part of the error
+		vip       config.VIP
+		nodeAddrs []netip.Addr
+		want      string // or a part of the error
 	}{
-		"first":             {config.VIP{Addresses: []netip.Addr{address4}}, own4, "10.78.0.11"},
-		"configured":        {config.VIP{Addresses: []netip.Addr{address4}, Source: own4[1]}, own4, "10.78.0.12"},
-		"configured, gone":  {config.VIP{Addresses: []netip.Addr{address4}, Source: a("10.9.9.9")}, own4, "source 10.9.9.9 is not"},
-		"known to others":   {config.VIP{Addresses: []netip.Addr{address4}, Peers: []netip.Addr{own4[1], a("10.78.0.13")}}, own4, "10.78.0.12"},
-		"none":              {config.VIP{Addresses: []netip.Addr{address4}}, nil, "has no IPv4 address"},
-		"multicast6":        {config.VIP{Addresses: []netip.Addr{address6}}, own6, "fe80::11"},
-		"multicast6, none":  {config.VIP{Addresses: []netip.Addr{address6}}, own6[:1], "has no IPv6 link-local address"},
-		"unicast6":          {config.VIP{Addresses: []netip.Addr{address6}, Peers: []netip.Addr{a("fd00:78::12")}}, own6, "fd00:78::11"},
-		"unicast6, by link": {config.VIP{Addresses: []netip.Addr{address6}, Peers: []netip.Addr{a("fe80::12")}}, own6, "fe80::11"},
+		"first":             {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nodeAddrs4, "10.78.0.11"},
+		"configured":        {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: nodeAddrs4[1]}, nodeAddrs4, "10.78.0.12"},
+		"configured, gone":  {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: a("10.9.9.9")}, nodeAddrs4, "source 10.9.9.9 is not"},
+		"known to others":   {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Peers: []netip.Addr{nodeAddrs4[1], a("10.78.0.13")}}, nodeAddrs4, "10.78.0.12"},
+		"none":              {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nil, "has no IPv4 address"},
+		"multicast6":        {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6, "fe80::11"},
+		"multicast6, none":  {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6[:1], "has no IPv6 link-local address"},
+		"unicast6":          {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fd00:78::12")}}, nodeAddrs6, "fd00:78::11"},
+		"unicast6, by link": {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fe80::12")}}, nodeAddrs6, "fe80::11"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := chooseSource(c.vip, c.own)
+			got, err := chooseSource(c.vip, c.nodeAddrs)
 			if err != nil {
 				if !strings.Contains(err.Error(), c.want) {
 					t.Errorf("%v, want %s", err, c.want)
@@ -188,13 +188,13 @@ func TestChooseSource(t *testing.T) {
 }
 
 // Gratuitous ARP as sent by arping(8) with -U and -A.
-func TestGratuitous(t *testing.T) {
+func TestGratuitousARPEncoding(t *testing.T) {
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	for op, want := range map[uint16]string{
 		arpRequest: "0001080006040001" + "020000000001" + "0a4e0064" + "000000000000" + "0a4e0064",
 		arpReply:   "0001080006040002" + "020000000001" + "0a4e0064" + "020000000001" + "0a4e0064",
 	} {
-		if got := hex.EncodeToString(arp(op, mac, address4, address4)); got != want {
+		if got := hex.EncodeToString(encodeARP(op, mac, virtualAddr4, virtualAddr4)); got != want {
 			t.Errorf("operation %d: %s, want %s", op, got, want)
 		}
 	}
@@ -205,7 +205,7 @@ func TestAnnouncements(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	capture := l.Client.Capture(t, "arp or icmp6")
-	for _, v := range []config.VIP{fastMulticast.vip(l, 100), fastSix.vip(l, 100)} {
+	for _, v := range []config.VIP{fastMulticast.vipConfig(l, 100), fastMulticast6.vipConfig(l, 100)} {
 		link := newTestLink(t, l.Nodes[0], v.Addresses...)
 		err := l.Nodes[0].Inside(link.announce)
 		if err != nil {
@@ -218,11 +218,11 @@ func TestAnnouncements(t *testing.T) {
 	capture.Await(t, "neighbor advertisement, length 32, tgt is fe80::100, Flags [override]")
 }
 
-// TestAnnouncementsOfANewInterface that has the name of one before, but not its index.
-func TestAnnouncementsOfANewInterface(t *testing.T) {
+// TestAnnouncementsOnRecreatedInterface that has the name of one before, but not its index.
+func TestAnnouncementsOnRecreatedInterface(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
-	host, addresses := l.Nodes[0], fastSix.vip(l, 100).Addresses
+	host, addresses := l.Nodes[0], fastMulticast6.vipConfig(l, 100).Addresses
 	announce := func() {
 		t.Helper()
 		if err := host.Inside(newTestLink(t, host, addresses...).announce); err != nil {
@@ -242,22 +242,22 @@ func TestAnnouncementsOfANewInterface(t *testing.T) {
 // The socket's queue fills up if a peer does not answer ARP, or the interface has stopped
 // sending. send must then fail instead of blocking, because the router's next action may be to
 // remove the addresses.
-func TestSendNeverWaits(t *testing.T) {
+func TestSendNeverBlocks(t *testing.T) {
 	t.Parallel()
-	for _, w := range []wire{fastUnicast, fastSixUni} {
+	for _, w := range []variant{fastUnicast, fastUnicast6} {
 		t.Run(w.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
-			v := w.vip(l, 100)
+			v := w.vipConfig(l, 100)
 			v.Peers = append(v.Peers, v.Addresses...) // no host has them
 			link := newTestLink(t, l.Nodes[0], v.Addresses...)
-			own, err := link.own(familyOf(v.Addresses[0]))
+			nodeAddrs, err := link.nodeAddrs(familyOf(v.Addresses[0]))
 			if err != nil {
 				t.Fatal(err)
 			}
 			var s *socket
 			err = l.Nodes[0].Inside(func() (err error) {
-				s, err = openSocket(v, link.index, own)
+				s, err = openSocket(v, link.index, nodeAddrs)
 				return err
 			})
 			if err != nil {
@@ -267,7 +267,7 @@ func TestSendNeverWaits(t *testing.T) {
 			if err := s.conn.(*net.IPConn).SetWriteBuffer(1); err != nil { // the kernel raises this to its minimum
 				t.Fatal(err)
 			}
-			a := advert{version: 3, routerID: 51, priority: 100, interval: w.advert, addresses: v.Addresses}
+			a := advert{version: 3, routerID: 51, priority: 100, interval: w.interval, addresses: v.Addresses}
 			for range 100 {
 				if err = s.send(a); err != nil {
 					break
@@ -280,22 +280,22 @@ func TestSendNeverWaits(t *testing.T) {
 	}
 }
 
-// TestOtherInstancesAreNotRead: the kernel passes on advertisements with this instance's
+// TestSocketFiltersOtherRouterIDs: the kernel passes on advertisements with this instance's
 // router_id, and drops those of other instances.
-func TestOtherInstancesAreNotRead(t *testing.T) {
+func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 	t.Parallel()
-	for _, w := range []wire{fastMulticast, fastUnicast, fastSix, fastSixUni} {
+	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6} {
 		t.Run(w.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 2)
 			var sockets []*socket
 			for _, h := range l.Nodes {
-				v := w.vip(l, 100)
+				v := w.vipConfig(l, 100)
 				link := newTestLink(t, h, v.Addresses...)
-				own, err := link.own(familyOf(v.Addresses[0]))
+				nodeAddrs, err := link.nodeAddrs(familyOf(v.Addresses[0]))
 				if err == nil {
 					err = h.Inside(func() error {
-						s, err := openSocket(v, link.index, own)
+						s, err := openSocket(v, link.index, nodeAddrs)
 						sockets = append(sockets, s)
 						return err
 					})
@@ -306,12 +306,12 @@ func TestOtherInstancesAreNotRead(t *testing.T) {
 				defer sockets[len(sockets)-1].close()
 			}
 			for _, id := range []int{52, 51} {
-				if err := sockets[0].send(advert{version: w.version, routerID: id, priority: 100, interval: w.advert, addresses: w.addresses()}); err != nil {
+				if err := sockets[0].send(advert{version: w.version, routerID: id, priority: 100, interval: w.interval, addresses: w.addresses()}); err != nil {
 					t.Fatal(err)
 				}
 			}
 			select {
-			case d := <-sockets[1].in:
+			case d := <-sockets[1].received:
 				if a, r := decode(d); r != nil || a.routerID != 51 {
 					t.Errorf("%+v, %+v", a, r)
 				}
@@ -324,12 +324,12 @@ func TestOtherInstancesAreNotRead(t *testing.T) {
 
 // An alarm is logged once a minute even if its text changes, because another router determines
 // part of that text.
-func TestAlarmsAreLoggedSeldom(t *testing.T) {
+func TestAlarmLogIsRateLimited(t *testing.T) {
 	log := &bytes.Buffer{}
 	r := &router{log: zerolog.New(log)}
 	for priority := range 200 {
-		for _, name := range []string{twoOwners, duplicate255} {
-			if err := r.act(action{kind: alarm, alarm: name, why: fmt.Sprint("a rival has priority ", priority)}); err != nil {
+		for _, name := range []string{alarmTwoOwners, alarmDuplicate255} {
+			if err := r.runAction(action{kind: actionAlarm, alarm: name, reason: fmt.Sprint("a rival has priority ", priority)}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -12,100 +12,100 @@ import (
 	"holdfast/loglimit"
 )
 
-// change is a report from the kernel. It is only a hint: the interface may have changed again
+// netlinkEvent is a report from the kernel. It is only a hint: the interface may have changed again
 // since.
-type change struct {
-	what  what
-	index int        // of the interface; not set for missed
-	addr  netip.Addr // for cameTo and goneFrom
-	alone bool       // the prefix contains only this address
+type netlinkEvent struct {
+	kind       eventKind
+	ifIndex    int        // of the interface; not set for missed
+	addr       netip.Addr // for eventAddrAdded and eventAddrRemoved
+	isHostAddr bool       // the prefix contains only this address
 }
 
-type what int
+type eventKind int
 
 const (
-	linked   what = iota // an interface has changed
-	cameTo               // an address was added or refreshed
-	goneFrom             // an address was removed
-	missed               // reports were lost
+	eventLinkChanged eventKind = iota // an interface has changed
+	eventAddrAdded                    // an address was added or refreshed
+	eventAddrRemoved                  // an address was removed
+	eventResync                       // reports were lost
 )
 
-// watch passes the kernel's reports to all routers.
-type watch struct {
-	routers []*router
-	log     zerolog.Logger
-	talk    loglimit.Limit
+// netlinkWatcher passes the kernel's reports to all routers.
+type netlinkWatcher struct {
+	routers  []*router
+	log      zerolog.Logger
+	logLimit loglimit.Limit
 }
 
-// reportBytes is the size of the kernel's buffer for unread reports.
-const reportBytes = 1 << 20
+// netlinkBufferSize is the size of the kernel's buffer for unread reports.
+const netlinkBufferSize = 1 << 20
 
-// pause is the minimum time between two subscriptions.
-const pause = 100 * time.Millisecond
+// resubscribeInterval is the minimum time between two subscriptions.
+const resubscribeInterval = 100 * time.Millisecond
 
 // run passes on reports until ctx ends, and subscribes again whenever some were lost.
-func (w *watch) run(ctx context.Context) {
-	again := false
+func (w *netlinkWatcher) run(ctx context.Context) {
+	resubscribed := false
 	for ctx.Err() == nil {
-		begun := time.Now()
-		err := w.follow(ctx, again)
-		again = true
+		start := time.Now()
+		err := w.subscribe(ctx, resubscribed)
+		resubscribed = true
 		if ctx.Err() == nil {
-			w.talk.Event(time.Now(), "lost", err.Error(), w.log.Warn()).Err(err).Msg("reports of the kernel about interfaces and addresses were lost")
+			w.logLimit.Event(time.Now(), "lost", err.Error(), w.log.Warn()).Err(err).Msg("reports of the kernel about interfaces and addresses were lost")
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause - time.Since(begun)):
+		case <-time.After(resubscribeInterval - time.Since(start)):
 		}
 	}
 }
 
-// follow subscribes and passes on reports until ctx ends or reports are lost. It begins with
+// subscribe subscribes and passes on reports until ctx ends or reports are lost. It begins with
 // missed, because the interface may have changed before the subscription.
-func (w *watch) follow(ctx context.Context, again bool) error {
+func (w *netlinkWatcher) subscribe(ctx context.Context, resubscribed bool) error {
 	done := make(chan struct{})
 	defer close(done)
-	var last atomic.Pointer[error] // the library reports the error that ends a subscription before it closes the channel
-	note := func(err error) { last.Store(&err) }
+	var lastErr atomic.Pointer[error] // the library reports the error that ends a subscription before it closes the channel
+	saveErr := func(err error) { lastErr.Store(&err) }
 	addrs := make(chan netlink.AddrUpdate)
 	links := make(chan netlink.LinkUpdate)
-	if err := netlink.AddrSubscribeWithOptions(addrs, done, netlink.AddrSubscribeOptions{ErrorCallback: note, ReceiveBufferSize: reportBytes}); err != nil {
+	if err := netlink.AddrSubscribeWithOptions(addrs, done, netlink.AddrSubscribeOptions{ErrorCallback: saveErr, ReceiveBufferSize: netlinkBufferSize}); err != nil {
 		return err
 	}
-	defer drain(addrs)
-	if err := netlink.LinkSubscribeWithOptions(links, done, netlink.LinkSubscribeOptions{ErrorCallback: note, ReceiveBufferSize: reportBytes}); err != nil {
+	defer discardAsync(addrs)
+	if err := netlink.LinkSubscribeWithOptions(links, done, netlink.LinkSubscribeOptions{ErrorCallback: saveErr, ReceiveBufferSize: netlinkBufferSize}); err != nil {
 		return err
 	}
-	defer drain(links)
-	if again {
+	defer discardAsync(links)
+	if resubscribed {
 		w.log.Info().Msg("the kernel reports again about interfaces and addresses")
 	}
-	w.tell(ctx, change{what: missed})
+	w.broadcast(ctx, netlinkEvent{kind: eventResync})
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case u, open := <-addrs:
 			if !open {
-				return *last.Load()
+				return *lastErr.Load()
 			}
-			c := change{what: goneFrom, index: u.LinkIndex, addr: unmapped(u.LinkAddress.IP), alone: alone(u.LinkAddress.Mask)}
+			ev := netlinkEvent{kind: eventAddrRemoved, ifIndex: u.LinkIndex, addr: toAddr(u.LinkAddress.IP), isHostAddr: isHostMask(u.LinkAddress.Mask)}
 			if u.NewAddr {
-				c.what = cameTo
+				ev.kind = eventAddrAdded
 			}
-			w.tell(ctx, c)
+			w.broadcast(ctx, ev)
 		case u, open := <-links:
 			if !open {
-				return *last.Load()
+				return *lastErr.Load()
 			}
-			w.tell(ctx, change{what: linked, index: int(u.Index)})
+			w.broadcast(ctx, netlinkEvent{kind: eventLinkChanged, ifIndex: int(u.Index)})
 		}
 	}
 }
 
-// drain discards the remaining updates of a subscription, which might otherwise block on its
+// discardAsync discards the remaining updates of a subscription, which might otherwise block on its
 // channel and never end. It ends with the subscription.
-func drain[T any](updates <-chan T) {
+func discardAsync[T any](updates <-chan T) {
 	go discard(updates)
 }
 
@@ -114,11 +114,11 @@ func discard[T any](updates <-chan T) {
 	}
 }
 
-// tell passes a change to every router, which normally takes microseconds.
-func (w *watch) tell(ctx context.Context, c change) {
+// broadcast passes a change to every router, which normally takes microseconds.
+func (w *netlinkWatcher) broadcast(ctx context.Context, ev netlinkEvent) {
 	for _, r := range w.routers {
 		select {
-		case r.changes <- c:
+		case r.events <- ev:
 		case <-ctx.Done():
 			return
 		}

@@ -11,349 +11,349 @@ import (
 	"holdfast/config"
 )
 
-// world simulates several machines on one link, each with a kernel that ends the lease by itself
+// simulation simulates several machines on one link, each with a kernel that ends the lease by itself
 // and queues packets while the process is paused, and clients that believe the last
 // announcement.
-type world struct {
-	t        *testing.T
-	r        *rand.Rand
-	seed     uint64
-	now      time.Time
-	start    time.Time
-	nodes    []*actor
-	wire     []parcel
-	believed *actor    // the node to which clients send
-	whole    time.Time // since when all nodes are connected and running; zero: they are not
-	both     time.Duration
-	stale    time.Duration // how long clients have been sending to the wrong node
-	story    strings.Builder
+type simulation struct {
+	t            *testing.T
+	rng          *rand.Rand
+	seed         uint64
+	now          time.Time
+	start        time.Time
+	nodes        []*simNode
+	inFlight     []simPacket
+	clientTarget *simNode  // the node to which clients send
+	healthySince time.Time // since when all nodes are connected and running; zero: they are not
+	overlap      time.Duration
+	misdirected  time.Duration // how long clients have been sending to the wrong node
+	trace        strings.Builder
 }
 
-// actor is one machine with its process and kernel.
-type actor struct {
-	*world
-	m        *machine
-	cut      bool      // from all other nodes and the clients
-	stopped  bool      // the process is paused
-	expires  time.Time // when the kernel removes the addresses; zero: they are not there
-	renewed  time.Time // last refresh, as known to the process
-	lifetime time.Duration
-	queue    []parcel
-	gone     bool // the kernel has removed the addresses, and the process has not been told yet
+// simNode is one machine with its process and kernel.
+type simNode struct {
+	*simulation
+	m              *machine
+	partitioned    bool      // from all other nodes and the clients
+	frozen         bool      // the process is paused
+	expiresAt      time.Time // when the kernel removes the addresses; zero: they are not there
+	refreshedAt    time.Time // last refresh, as known to the process
+	lifetime       time.Duration
+	queue          []simPacket
+	removalPending bool // the kernel has removed the addresses, and the process has not been told yet
 }
 
-// parcel is an advertisement or an announcement in transit.
-type parcel struct {
-	at       time.Time
-	from, to *actor // to is nil for an announcement, which goes to the clients
-	advert   advert
+// simPacket is an advertisement or an announcement in transit.
+type simPacket struct {
+	arrivesAt time.Time
+	from, to  *simNode // to is nil for an announcement, which goes to the clients
+	advert    advert
 }
 
-const wireDelay = time.Millisecond
+const networkDelay = time.Millisecond
 
-func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 1)), seed: seed, start: time.Unix(1e9, 0)}
-	w.now, w.whole = w.start, w.start
-	v := newStory(t).vip
-	v.Preempt = w.r.IntN(2) == 0
-	if w.r.IntN(2) == 0 {
+func newSimulation(t *testing.T, seed uint64) *simulation {
+	sim := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 1)), seed: seed, start: time.Unix(1e9, 0)}
+	sim.now, sim.healthySince = sim.start, sim.start
+	v := newScenario(t).vip
+	v.Preempt = sim.rng.IntN(2) == 0
+	if sim.rng.IntN(2) == 0 {
 		v.Version = 3
-		v.AdvertInterval = config.Duration([]time.Duration{100 * time.Millisecond, time.Second, 3 * time.Second}[w.r.IntN(3)])
+		v.AdvertInterval = config.Duration([]time.Duration{100 * time.Millisecond, time.Second, 3 * time.Second}[sim.rng.IntN(3)])
 	}
-	same := w.r.IntN(4) == 0
-	for i := range 2 + w.r.IntN(2) {
+	samePriority := sim.rng.IntN(4) == 0
+	for i := range 2 + sim.rng.IntN(2) {
 		v.Priority = 100
-		if !same {
+		if !samePriority {
 			v.Priority = []int{1, 100, 254}[i]
 		}
-		n := &actor{world: w, m: newMachine(v, address(string(rune('A'+i))), w.now)}
-		n.lifetime = max((3*n.m.own() - time.Second).Truncate(time.Second), time.Second)
-		w.nodes = append(w.nodes, n)
+		n := &simNode{simulation: sim, m: newMachine(v, letterAddr(string(rune('A'+i))), sim.now)}
+		n.lifetime = max((3*n.m.advertInterval() - time.Second).Truncate(time.Second), time.Second)
+		sim.nodes = append(sim.nodes, n)
 	}
-	for _, n := range w.nodes {
-		n.do(n.m.fit(w.now, Fitness{Standing: Able, Proved: w.now}))
+	for _, n := range sim.nodes {
+		n.apply(n.m.onFitness(sim.now, Fitness{Standing: Able, Proved: sim.now}))
 	}
-	return w
+	return sim
 }
 
 // owners returns the nodes whose kernel has the addresses.
-func (w *world) owners() (all []*actor) {
-	for _, n := range w.nodes {
-		if !n.expires.IsZero() {
+func (sim *simulation) owners() (all []*simNode) {
+	for _, n := range sim.nodes {
+		if !n.expiresAt.IsZero() {
 			all = append(all, n)
 		}
 	}
 	return all
 }
 
-func (n *actor) name() string { return fmt.Sprint(n.m.source) }
+func (n *simNode) name() string { return fmt.Sprint(n.m.source) }
 
-func (w *world) note(format string, args ...any) {
-	fmt.Fprintf(&w.story, "%8.1f ms: %s\n", float64(w.now.Sub(w.start))/1e6, fmt.Sprintf(format, args...))
+func (sim *simulation) tracef(format string, args ...any) {
+	fmt.Fprintf(&sim.trace, "%8.1f ms: %s\n", float64(sim.now.Sub(sim.start))/1e6, fmt.Sprintf(format, args...))
 }
 
-func (w *world) fail(format string, args ...any) {
-	w.t.Helper()
-	w.t.Fatalf("seed %d, preempt %v, interval %v: %s\n%s", w.seed, w.nodes[0].m.vip.Preempt, w.nodes[0].m.own(), fmt.Sprintf(format, args...), w.story.String())
+func (sim *simulation) fatalf(format string, args ...any) {
+	sim.t.Helper()
+	sim.t.Fatalf("seed %d, preempt %v, interval %v: %s\n%s", sim.seed, sim.nodes[0].m.vip.Preempt, sim.nodes[0].m.advertInterval(), fmt.Sprintf(format, args...), sim.trace.String())
 }
 
-// do carries out the machine's actions, like router.
-func (n *actor) do(actions []action) {
+// apply carries out the machine's actions, like router.
+func (n *simNode) apply(actions []action) {
 	for i := 0; i < len(actions); i++ {
 		switch a := actions[i]; a.kind {
-		case take:
-			n.hold()
-		case refresh:
-			if gap := n.now.Sub(n.renewed); gap > n.lifetime {
-				actions, i = n.m.slept(n.now, gap), -1
+		case actionAddAddrs:
+			n.refreshLease()
+		case actionRefreshLease:
+			if gap := n.now.Sub(n.refreshedAt); gap > n.lifetime {
+				actions, i = n.m.onStall(n.now, gap), -1
 				continue
 			}
-			n.hold()
-		case send:
+			n.refreshLease()
+		case actionSendAdvert:
 			for _, to := range n.nodes {
 				if to != n {
-					n.wire = append(n.wire, parcel{n.now.Add(wireDelay), n, to, a.advert})
+					n.inFlight = append(n.inFlight, simPacket{n.now.Add(networkDelay), n, to, a.advert})
 				}
 			}
-		case announce:
-			n.wire = append(n.wire, parcel{at: n.now.Add(wireDelay), from: n})
-		case drop:
-			n.expires = time.Time{}
-		case enter, alarm:
-			n.note("%s: %v", n.name(), a)
+		case actionAnnounce:
+			n.inFlight = append(n.inFlight, simPacket{arrivesAt: n.now.Add(networkDelay), from: n})
+		case actionRemoveAddrs:
+			n.expiresAt = time.Time{}
+		case actionEnterState, actionAlarm:
+			n.tracef("%s: %v", n.name(), a)
 		}
 	}
 }
 
-// hold refreshes the lease like the kernel, which counts whole seconds and removes expired
+// refreshLease refreshes the lease like the kernel, which counts whole seconds and removes expired
 // addresses up to a second late.
-func (n *actor) hold() {
-	n.renewed = n.now
-	n.expires = n.now.Add(n.lifetime + time.Duration(n.r.Int64N(int64(time.Second))))
+func (n *simNode) refreshLease() {
+	n.refreshedAt = n.now
+	n.expiresAt = n.now.Add(n.lifetime + time.Duration(n.rng.Int64N(int64(time.Second))))
 }
 
 // deliver hands a parcel to its receiver.
-func (w *world) deliver(p parcel) {
+func (sim *simulation) deliver(p simPacket) {
 	switch {
-	case p.from.cut, p.to != nil && p.to.cut:
+	case p.from.partitioned, p.to != nil && p.to.partitioned:
 	case p.to == nil:
-		if !p.from.expires.IsZero() {
-			w.believed = p.from
+		if !p.from.expiresAt.IsZero() {
+			sim.clientTarget = p.from
 		}
-	case p.to.stopped:
+	case p.to.frozen:
 		p.to.queue = append(p.to.queue, p)
 	default:
-		p.to.do(p.to.m.hear(w.now, p.from.m.source, p.advert))
+		p.to.apply(p.to.m.onAdvert(sim.now, p.from.m.source, p.advert))
 	}
 }
 
 // thaw continues a paused process, which finds all pending inputs at once, in random order.
-func (n *actor) thaw() {
-	n.stopped = false
+func (n *simNode) thaw() {
+	n.frozen = false
 	inputs := []func(){
-		func() { n.do(n.m.tick(n.now)) },
+		func() { n.apply(n.m.tick(n.now)) },
 		func() {
 			for _, p := range n.queue {
-				n.do(n.m.hear(n.now, p.from.m.source, p.advert))
+				n.apply(n.m.onAdvert(n.now, p.from.m.source, p.advert))
 			}
 		},
 	}
-	if n.gone {
-		inputs = append(inputs, func() { n.do(n.m.lost(n.now, netip.Addr{})) })
+	if n.removalPending {
+		inputs = append(inputs, func() { n.apply(n.m.onAddrRemoved(n.now, netip.Addr{})) })
 	}
-	n.r.Shuffle(len(inputs), func(i, j int) { inputs[i], inputs[j] = inputs[j], inputs[i] })
+	n.rng.Shuffle(len(inputs), func(i, j int) { inputs[i], inputs[j] = inputs[j], inputs[i] })
 	for _, input := range inputs {
 		input()
 	}
-	n.queue, n.gone = nil, false
+	n.queue, n.removalPending = nil, false
 }
 
-// until advances the time to end, and measures the state in between.
-func (w *world) until(end time.Time) {
-	for w.now.Before(end) {
-		due := end
-		sooner := func(t time.Time) {
-			if !t.IsZero() && t.Before(due) {
-				due = t
+// advanceTo advances the time to end, and measures the state in between.
+func (sim *simulation) advanceTo(end time.Time) {
+	for sim.now.Before(end) {
+		deadline := end
+		consider := func(t time.Time) {
+			if !t.IsZero() && t.Before(deadline) {
+				deadline = t
 			}
 		}
-		for _, n := range w.nodes {
-			sooner(n.expires)
-			if !n.stopped {
-				sooner(n.m.next())
+		for _, n := range sim.nodes {
+			consider(n.expiresAt)
+			if !n.frozen {
+				consider(n.m.nextDeadline())
 			}
 		}
-		for _, p := range w.wire {
-			sooner(p.at)
+		for _, p := range sim.inFlight {
+			consider(p.arrivesAt)
 		}
-		w.measure(max(0, due.Sub(w.now)))
-		if due.After(w.now) {
-			w.now = due
+		sim.measure(max(0, deadline.Sub(sim.now)))
+		if deadline.After(sim.now) {
+			sim.now = deadline
 		}
-		w.happen()
+		sim.processDue()
 	}
 }
 
-// happen processes everything that is due now.
-func (w *world) happen() {
-	wire := w.wire
-	w.wire = nil
-	for _, p := range wire {
-		if p.at.After(w.now) {
-			w.wire = append(w.wire, p)
+// processDue processes everything that is due now.
+func (sim *simulation) processDue() {
+	packets := sim.inFlight
+	sim.inFlight = nil
+	for _, p := range packets {
+		if p.arrivesAt.After(sim.now) {
+			sim.inFlight = append(sim.inFlight, p)
 		} else {
-			w.deliver(p)
+			sim.deliver(p)
 		}
 	}
-	for _, n := range w.nodes {
-		if !n.expires.IsZero() && !n.expires.After(w.now) {
-			w.note("%s: the lease ends", n.name())
-			n.expires = time.Time{}
-			if n.gone = n.stopped; !n.stopped {
-				w.fail("%s lets its lease end while it lives", n.name())
+	for _, n := range sim.nodes {
+		if !n.expiresAt.IsZero() && !n.expiresAt.After(sim.now) {
+			sim.tracef("%s: the lease ends", n.name())
+			n.expiresAt = time.Time{}
+			if n.removalPending = n.frozen; !n.frozen {
+				sim.fatalf("%s lets its lease end while it lives", n.name())
 			}
 		}
-		if next := n.m.next(); !n.stopped && !next.IsZero() && !next.After(w.now) {
-			n.do(n.m.tick(w.now))
+		if next := n.m.nextDeadline(); !n.frozen && !next.IsZero() && !next.After(sim.now) {
+			n.apply(n.m.tick(sim.now))
 		}
 	}
 }
 
 // measure accounts for the current state lasting for d.
-func (w *world) measure(d time.Duration) {
-	owners := w.owners()
+func (sim *simulation) measure(d time.Duration) {
+	owners := sim.owners()
 	if len(owners) > 1 {
-		w.both += d
+		sim.overlap += d
 	} else {
-		w.both = 0
+		sim.overlap = 0
 	}
-	if len(owners) == 1 && w.believed != owners[0] {
-		w.stale += d
+	if len(owners) == 1 && sim.clientTarget != owners[0] {
+		sim.misdirected += d
 	} else {
-		w.stale = 0
+		sim.misdirected = 0
 	}
-	if w.whole.IsZero() {
-		w.both, w.stale = 0, 0
+	if sim.healthySince.IsZero() {
+		sim.overlap, sim.misdirected = 0, 0
 		return
 	}
 	// A node that returns is heard with its next advertisement, and clients learn of it with the
 	// next announcement.
-	both, stale := 5*wireDelay, 5*wireDelay
-	interval := w.nodes[0].m.own()
-	if healed := w.now.Sub(w.whole); healed < interval+remind {
-		both += interval
-		stale += interval + remind
+	maxOverlap, maxMisdirected := 5*networkDelay, 5*networkDelay
+	interval := sim.nodes[0].m.advertInterval()
+	if healed := sim.now.Sub(sim.healthySince); healed < interval+announceInterval {
+		maxOverlap += interval
+		maxMisdirected += interval + announceInterval
 	}
-	if w.both > both {
-		w.fail("two own the addresses for %v", w.both)
+	if sim.overlap > maxOverlap {
+		sim.fatalf("two own the addresses for %v", sim.overlap)
 	}
-	if w.stale > stale {
-		w.fail("clients are sent to the wrong node for %v", w.stale)
+	if sim.misdirected > maxMisdirected {
+		sim.fatalf("clients are sent to the wrong node for %v", sim.misdirected)
 	}
 }
 
-// befall causes a random fault on a node, or ends one.
-func (w *world) befall(n *actor) {
-	switch w.r.IntN(6) {
+// injectFault causes a random fault on a node, or ends one.
+func (sim *simulation) injectFault(n *simNode) {
+	switch sim.rng.IntN(6) {
 	case 0:
-		n.cut = !n.cut
-		w.note("%s is cut off: %v", n.name(), n.cut)
+		n.partitioned = !n.partitioned
+		sim.tracef("%s is cut off: %v", n.name(), n.partitioned)
 	case 1:
-		w.note("%s stands still", n.name())
-		n.stopped = true
+		sim.tracef("%s stands still", n.name())
+		n.frozen = true
 	case 2, 3:
-		if n.stopped {
-			w.note("%s goes on", n.name())
+		if n.frozen {
+			sim.tracef("%s goes on", n.name())
 			n.thaw()
 		}
 	case 4:
 		f := Fitness{
-			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able}[w.r.IntN(6)], Waits: w.r.IntN(2) == 0,
-			Proved: w.now, Why: "so",
+			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able}[sim.rng.IntN(6)], Waits: sim.rng.IntN(2) == 0,
+			Proved: sim.now, Why: "so",
 		}
-		w.note("%s stands at %d", n.name(), f.Standing)
-		if !n.stopped {
-			n.do(n.m.fit(w.now, f))
+		sim.tracef("%s stands at %d", n.name(), f.Standing)
+		if !n.frozen {
+			n.apply(n.m.onFitness(sim.now, f))
 		}
 	case 5:
-		if !n.stopped && !n.expires.IsZero() {
-			w.note("%s loses the addresses", n.name())
-			n.expires = time.Time{}
-			n.do(n.m.lost(w.now, netip.Addr{}))
+		if !n.frozen && !n.expiresAt.IsZero() {
+			sim.tracef("%s loses the addresses", n.name())
+			n.expiresAt = time.Time{}
+			n.apply(n.m.onAddrRemoved(sim.now, netip.Addr{}))
 		}
 	}
-	bad := 0
-	for _, n := range w.nodes {
-		if n.cut || n.stopped {
-			bad++
+	faulty := 0
+	for _, n := range sim.nodes {
+		if n.partitioned || n.frozen {
+			faulty++
 		}
 	}
-	if bad > 0 {
-		w.whole = time.Time{}
-	} else if w.whole.IsZero() {
-		w.whole = w.now
+	if faulty > 0 {
+		sim.healthySince = time.Time{}
+	} else if sim.healthySince.IsZero() {
+		sim.healthySince = sim.now
 	}
 }
 
 // After any sequence of faults, exactly one node is master and the clients know which. If
 // preempt is on, it is the one with the highest priority. During the faults, there is at most
 // one master while all nodes are connected and running.
-func TestWorlds(t *testing.T) {
+func TestSimulatedFaultsConverge(t *testing.T) {
 	seeds := uint64(1500)
 	if testing.Short() {
 		seeds = 150
 	}
 	for seed := range seeds {
-		w := newWorld(t, seed)
-		interval := w.nodes[0].m.own()
+		sim := newSimulation(t, seed)
+		interval := sim.nodes[0].m.advertInterval()
 		for range 12 {
-			w.until(w.now.Add(time.Duration(w.r.Int64N(int64(6 * interval)))))
-			w.befall(w.nodes[w.r.IntN(len(w.nodes))])
+			sim.advanceTo(sim.now.Add(time.Duration(sim.rng.Int64N(int64(6 * interval)))))
+			sim.injectFault(sim.nodes[sim.rng.IntN(len(sim.nodes))])
 		}
-		w.note("it is over")
-		for _, n := range w.nodes {
-			n.cut = false
-			if n.stopped {
+		sim.tracef("it is over")
+		for _, n := range sim.nodes {
+			n.partitioned = false
+			if n.frozen {
 				n.thaw()
 			}
-			n.do(n.m.fit(w.now, Fitness{Standing: Able, Proved: w.now}))
+			n.apply(n.m.onFitness(sim.now, Fitness{Standing: Able, Proved: sim.now}))
 		}
-		if w.whole.IsZero() {
-			w.whole = w.now
+		if sim.healthySince.IsZero() {
+			sim.healthySince = sim.now
 		}
-		w.until(w.now.Add(12 * interval))
-		owners, best := w.owners(), w.nodes[len(w.nodes)-1]
+		sim.advanceTo(sim.now.Add(12 * interval))
+		owners, best := sim.owners(), sim.nodes[len(sim.nodes)-1]
 		if len(owners) != 1 || owners[0].m.state != Master {
-			w.fail("%d own the addresses in the end", len(owners))
+			sim.fatalf("%d own the addresses in the end", len(owners))
 		}
-		if owners[0] != w.believed {
-			w.fail("the clients know another owner in the end")
+		if owners[0] != sim.clientTarget {
+			sim.fatalf("the clients know another owner in the end")
 		}
-		if w.nodes[0].m.vip.Preempt && owners[0].m.priority() != best.m.priority() {
-			w.fail("%s owns in the end", owners[0].name())
+		if sim.nodes[0].m.vip.Preempt && owners[0].m.priority() != best.m.priority() {
+			sim.fatalf("%s owns in the end", owners[0].name())
 		}
 	}
 }
 
 // With an interval of a second or more, a master that dies or is paused has lost the addresses
 // before another node takes them, provided that its advertisements were received until then.
-func TestDeath(t *testing.T) {
+func TestSimulatedMasterStall(t *testing.T) {
 	for seed := range uint64(300) {
-		w := newWorld(t, seed)
-		interval := w.nodes[0].m.own()
+		sim := newSimulation(t, seed)
+		interval := sim.nodes[0].m.advertInterval()
 		if interval < time.Second {
 			continue
 		}
-		w.until(w.now.Add(8*interval + time.Duration(w.r.Int64N(int64(interval)))))
-		dead := w.owners()[0]
-		dead.stopped = true
-		w.note("%s stands still", dead.name())
-		w.until(w.now.Add(8 * interval))
-		if owners := w.owners(); len(owners) != 1 || owners[0] == dead || w.believed != owners[0] {
-			w.fail("it does not go on")
+		sim.advanceTo(sim.now.Add(8*interval + time.Duration(sim.rng.Int64N(int64(interval)))))
+		dead := sim.owners()[0]
+		dead.frozen = true
+		sim.tracef("%s stands still", dead.name())
+		sim.advanceTo(sim.now.Add(8 * interval))
+		if owners := sim.owners(); len(owners) != 1 || owners[0] == dead || sim.clientTarget != owners[0] {
+			sim.fatalf("it does not go on")
 		}
-		w.note("%s goes on", dead.name())
+		sim.tracef("%s goes on", dead.name())
 		dead.thaw()
-		w.until(w.now.Add(8 * interval))
+		sim.advanceTo(sim.now.Add(8 * interval))
 	}
 }
