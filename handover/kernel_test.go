@@ -13,7 +13,8 @@ import (
 	"holdfast/internal/lan"
 )
 
-// usesMicroseconds reports whether the timestamps of the server's side do (TCPI_OPT_USEC_TS).
+// usesMicroseconds reports whether the server's TCP timestamps are in microseconds
+// (TCPI_OPT_USEC_TS).
 func (tc *testConn) usesMicroseconds() bool {
 	tc.Helper()
 	info, err := unix.GetsockoptTCPInfo(tc.serverFD, unix.SOL_TCP, unix.TCP_INFO)
@@ -21,7 +22,8 @@ func (tc *testConn) usesMicroseconds() bool {
 	return info.Options&64 != 0
 }
 
-// A kernel before 6.7 reports an odd clock half of the time. A later one takes that bit for the unit.
+// A kernel before 6.7 reports an odd clock half of the time. A later kernel reads that bit as the
+// unit.
 func TestMigratedSocketKeepsTimestampUnit(t *testing.T) {
 	t.Parallel()
 	for name, micro := range map[string]bool{"milliseconds": false, "microseconds": true} {
@@ -44,7 +46,7 @@ func TestMigratedSocketKeepsTimestampUnit(t *testing.T) {
 			s, err := Freeze(tc.serverFD)
 			tc.must(err)
 			if odd := s.Clock&1 == 1; odd != micro {
-				t.Errorf("the clock is %d, from which release 8f31a87 would take the wrong unit", s.Clock)
+				t.Errorf("Clock = %d: release 8f31a87 would read the wrong unit from its lowest bit", s.Clock)
 			}
 			s.Clock |= 1
 			unix.Close(tc.serverFD)
@@ -54,12 +56,12 @@ func TestMigratedSocketKeepsTimestampUnit(t *testing.T) {
 				return err
 			}))
 			if got := tc.usesMicroseconds(); got != micro {
-				t.Errorf("counts microseconds: %v", got)
+				t.Errorf("usesMicroseconds = %v after the migration, want it unchanged", got)
 			}
 			clock, err := getTCPOption(tc.serverFD, unix.TCP_TIMESTAMP)
 			tc.must(err)
 			if ahead := int32(clock - s.Clock); ahead < int32(lead)-2 {
-				t.Errorf("the new clock is %d %s ahead, not a second", ahead, name)
+				t.Errorf("restored clock is %d %s ahead, want one second", ahead, name)
 			}
 			tc.changeAddr("add")
 			tc.must(Thaw(tc.serverFD))
@@ -120,13 +122,13 @@ func TestMultipathClientCanMigrate(t *testing.T) {
 		t.Skip("this kernel has no Multipath TCP")
 	}
 	if Established(fd) {
-		t.Error("a Multipath connection counts as movable")
+		t.Error("Established = true for a Multipath connection, want false")
 	}
 	plain, _ := accept(listenMultipath, false)
 	offered, _ := accept(listenPlain, true)
 	for name, fd := range map[string]int{"a plain client of a Multipath listener": plain, "a client that offers Multipath": offered} {
 		if !Established(fd) {
-			t.Errorf("%s does not count as movable", name)
+			t.Errorf("%s: Established = false, want true", name)
 		}
 		if _, err := Freeze(fd); err != nil {
 			t.Errorf("%s: %v", name, err)

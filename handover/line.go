@@ -1,9 +1,9 @@
-// Package handover connects a serving process with its successor on the same machine (Line),
-// and two nodes that move clients between them (Channel, Socket). It transports messages and
-// descriptors; their meaning is defined by cmd/holdfast and package proxy.
+// Package handover connects an old and a new process on the same machine (Line), and two nodes that
+// migrate clients between them (Channel, Socket). It transports messages and file descriptors;
+// cmd/holdfast and package proxy define their meaning.
 //
-// A Line is a pair of Unix sockets. The successor inherits one end, so no other process can
-// connect to it.
+// A Line is a Unix socket pair. The new process inherits one end, so no other process can connect
+// to it.
 package handover
 
 import (
@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Frame is one message.
+// Frame is one message on a Line.
 type Frame struct {
 	Kind    byte
 	Payload []byte
@@ -25,18 +25,19 @@ type Frame struct {
 }
 
 const (
-	headerSize = 8 // kind, number of descriptors, two unused bytes, size of the payload
-	// maxFiles is the maximum number of descriptors in a frame; more than a client has.
+	headerSize = 8 // kind, number of descriptors, two unused bytes, payload size
+	// maxFiles is the maximum number of descriptors in a frame. No client needs that many.
 	maxFiles = 8
 	// maxPayload is the maximum size of a payload in bytes.
 	maxPayload = 1 << 30
 )
 
-// Line is one end of the connection. One goroutine may send while another receives.
+// Line is one end of the socket pair between two processes. One goroutine may send while another
+// receives.
 type Line struct{ conn *net.UnixConn }
 
-// Pair returns this process' end, and the other end as a file for the successor to inherit. The
-// caller must close both.
+// Pair returns this process's end of a new Line, and the other end as a file for the new process to
+// inherit. The caller must close both.
 func Pair() (*Line, *os.File, error) {
 	syscall.ForkLock.RLock()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
@@ -57,7 +58,7 @@ func Pair() (*Line, *os.File, error) {
 	return l, peerFile, nil
 }
 
-// Open returns the end in an inherited file, and closes the file.
+// Open returns the Line for an inherited file, and closes the file.
 func Open(f *os.File) (*Line, error) {
 	defer f.Close()
 	c, err := net.FileConn(f)
@@ -75,7 +76,7 @@ func Open(f *os.File) (*Line, error) {
 // Close closes the line. The other end then receives io.EOF.
 func (l *Line) Close() error { return l.conn.Close() }
 
-// Within sets a time limit for all further messages; 0 removes it.
+// SetTimeout sets one deadline, d from now, for all further messages. Zero removes the deadline.
 func (l *Line) Within(d time.Duration) {
 	var deadline time.Time
 	if d > 0 {
@@ -84,7 +85,7 @@ func (l *Line) Within(d time.Duration) {
 	l.conn.SetDeadline(deadline)
 }
 
-// Send returns when the frame is sent, not when it has arrived.
+// Send writes a frame. It does not wait for the other end to receive it.
 func (l *Line) Send(f Frame) error {
 	if len(f.Files) > maxFiles || len(f.Payload) > maxPayload {
 		return fmt.Errorf("%d descriptors and %d bytes are too much for one frame", len(f.Files), len(f.Payload))
@@ -92,7 +93,7 @@ func (l *Line) Send(f Frame) error {
 	buf := make([]byte, headerSize, headerSize+len(f.Payload))
 	buf[0], buf[1] = f.Kind, byte(len(f.Files))
 	binary.BigEndian.PutUint32(buf[4:], uint32(len(f.Payload)))
-	buf = append(buf, f.Payload...) // in one piece, so that the other end is woken once
+	buf = append(buf, f.Payload...) // a single write wakes the other end only once
 	var rights []byte
 	if len(f.Files) > 0 {
 		rights = syscall.UnixRights(f.Files...)

@@ -27,7 +27,7 @@ func newLinePair(t *testing.T) (a, b *Line) {
 	return a, b
 }
 
-// TestDescriptorsArriveWithTheirFrame, whatever stands before and behind it.
+// Descriptors arrive with their own frame, not with the one before or after it.
 func TestDescriptorsArriveWithTheirFrame(t *testing.T) {
 	a, b := newLinePair(t)
 	read, write, err := os.Pipe()
@@ -44,11 +44,11 @@ func TestDescriptorsArriveWithTheirFrame(t *testing.T) {
 	}()
 	f, err := b.Receive()
 	if err != nil || f.Kind != 1 || !bytes.Equal(f.Payload, large) || len(f.Files) != 0 {
-		t.Fatalf("%d, %d bytes, %v, %v", f.Kind, len(f.Payload), f.Files, err)
+		t.Fatalf("frame 1: kind %d, %d bytes, files %v, error %v", f.Kind, len(f.Payload), f.Files, err)
 	}
 	f, err = b.Receive()
 	if err != nil || f.Kind != 2 || string(f.Payload) != "pipe" || len(f.Files) != 2 {
-		t.Fatalf("%+v, %v", f, err)
+		t.Fatalf("frame 2: Receive = %+v, %v", f, err)
 	}
 	in, out := os.NewFile(uintptr(f.Files[0]), "in"), os.NewFile(uintptr(f.Files[1]), "out")
 	defer in.Close()
@@ -56,10 +56,10 @@ func TestDescriptorsArriveWithTheirFrame(t *testing.T) {
 	out.WriteString("through")
 	got := make([]byte, 7)
 	if _, err := io.ReadFull(read, got); err != nil || string(got) != "through" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("read from the passed pipe = %q, %v", got, err)
 	}
 	if f, err := b.Receive(); err != nil || f.Kind != 3 || len(f.Payload) != 0 {
-		t.Errorf("%+v, %v", f, err)
+		t.Errorf("frame 3: Receive = %+v, %v", f, err)
 	}
 }
 
@@ -67,21 +67,22 @@ func TestLineDetectsPeerClose(t *testing.T) {
 	a, b := newLinePair(t)
 	a.Close()
 	if _, err := b.Receive(); err != io.EOF {
-		t.Errorf("%v", err)
+		t.Errorf("Receive = %v, want io.EOF", err)
 	}
 	if err := b.Send(Frame{Kind: 1}); err == nil {
-		t.Error("it can still be spoken to")
+		t.Error("Send to a closed peer succeeded, want an error")
 	}
 }
 
 func TestSendRejectsTooManyDescriptors(t *testing.T) {
 	a, _ := newLinePair(t)
 	if a.Send(Frame{Files: make([]int, maxFiles+1)}) == nil {
-		t.Error("more descriptors than the other side has room for")
+		t.Error("Send with more than maxFiles descriptors succeeded, want an error")
 	}
 }
 
-// What the other end has received has been sent, even if it closes the line at once.
+// Send reports success for a frame that was received, even if the receiver closes the line
+// immediately.
 func TestSendSucceedsWhenPeerClosesAfterReceive(t *testing.T) {
 	for n := range 3000 {
 		sender, f, err := Pair()
@@ -100,7 +101,7 @@ func TestSendSucceedsWhenPeerClosesAfterReceive(t *testing.T) {
 		}()
 		sendErr := sender.Send(Frame{Kind: 1})
 		if err := <-received; err != nil || sendErr != nil {
-			t.Fatalf("frame %d: received with %v, sent with %v", n, err, sendErr)
+			t.Fatalf("frame %d: Receive error = %v, Send error = %v; want nil for both", n, err, sendErr)
 		}
 		sender.Close()
 	}

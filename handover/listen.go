@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// Listen returns a listener with the socket that was inherited, and closes that file. If it is
-// nil, Listen binds the address, without Multipath TCP: such connections cannot be frozen.
+// Listen returns a listener for the inherited socket, and closes that file. If inherited is nil,
+// Listen binds address with Multipath TCP disabled, because such connections cannot be frozen.
 func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, address string) (*net.TCPListener, error) {
 	var ln net.Listener
 	var err error
@@ -25,8 +25,8 @@ func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, addre
 	return ln.(*net.TCPListener), nil
 }
 
-// Copy returns a copy of a listening socket, which the caller must close; nil for a nil
-// listener.
+// Copy returns a duplicate of a listening socket, which the caller must close. It returns nil if ln
+// is nil or cannot be duplicated.
 func Copy(ln *net.TCPListener) *os.File {
 	if ln == nil {
 		return nil

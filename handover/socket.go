@@ -7,36 +7,37 @@ import (
 	"net/netip"
 )
 
-// Socket is the state of a TCP connection in a kernel, read and restored with TCP_REPAIR (which
-// tcp(7) does not describe, but net/ipv4/tcp.c in Linux does). Another machine that gets the
-// local address can continue the connection, and the peer notices only a pause.
+// Socket is the kernel state of a TCP connection, read and restored with TCP_REPAIR (see
+// net/ipv4/tcp.c in Linux; tcp(7) does not describe it). Another machine that takes over the local
+// address can continue the connection, and the peer notices only a pause.
 type Socket struct {
 	Local netip.AddrPort `json:"Local"`
 	Peer  netip.AddrPort `json:"Peer"`
 
 	SegmentSize uint32  `json:"SegmentSize"`
-	Scales      *Scales `json:"Scales,omitempty"` // nil: no window scaling
+	Scales      *Scales `json:"Scales,omitempty"` // nil without window scaling
 	Selective   bool    `json:"Selective"`        // selective acknowledgements (SACK)
-	Stamped     bool    `json:"Stamped"`          // segments have timestamps
-	Clock       uint32  `json:"Clock"`            // their present value; the peer discards segments with an older one (PAWS)
+	Stamped     bool    `json:"Stamped"`          // TCP timestamps are enabled
+	Clock       uint32  `json:"Clock"`            // current timestamp; the peer discards segments with an older one (PAWS)
 
-	Microseconds bool `json:"Microseconds,omitempty"` // the unit of Clock; otherwise milliseconds
+	Microseconds bool `json:"Microseconds,omitempty"` // Clock is in microseconds rather than milliseconds
 
-	Sent        []byte       `json:"Sent"`        // not acknowledged by the peer
-	Received    []byte       `json:"Received"`    // not read by this program
+	Sent        []byte       `json:"Sent"`        // sent, but not acknowledged by the peer
+	Received    []byte       `json:"Received"`    // received, but not read by this process
 	Unsent      []byte       `json:"Unsent"`      // accepted by the old kernel, but not sent; the new owner must write it
 	SendEnd     uint32       `json:"SendEnd"`     // sequence number after Unsent
 	ReceivedEnd uint32       `json:"ReceivedEnd"` // sequence number after Received
 	Window      repairWindow `json:"Window"`
 }
 
-// Scales are the window shifts of the peer and of this side.
+// Scales are the window scale shifts of the peer (Send) and of this side (Receive).
 type Scales struct {
 	Send    uint8 `json:"Send"`
 	Receive uint8 `json:"Receive"`
 }
 
-// repairWindow is struct tcp_repair_window of linux/tcp.h.
+// repairWindow is struct tcp_repair_window of linux/tcp.h. Its fields are, in order, snd_wl1,
+// snd_wnd, max_window, rcv_wnd and rcv_wup.
 type repairWindow struct {
 	UpdatedBy uint32 `json:"UpdatedBy"`
 	Send      uint32 `json:"Send"`
@@ -45,7 +46,7 @@ type repairWindow struct {
 	Told      uint32 `json:"Told"`
 }
 
-// Offsets in struct tcp_info of linux/tcp.h.
+// Offsets and values in struct tcp_info of linux/tcp.h.
 const (
 	infoStateOffset   = 0
 	infoOptionsOffset = 5
@@ -62,7 +63,8 @@ const (
 
 var errNotEstablished = errors.New("the connection is being ended")
 
-// parseTCPInfo reads from a struct tcp_info what both ends have negotiated.
+// parseTCPInfo reads the negotiated options from a struct tcp_info. It fails unless the connection
+// is established.
 func (s *Socket) parseTCPInfo(info []byte) error {
 	if len(info) < infoLength {
 		return fmt.Errorf("the kernel tells %d bytes of a connection", len(info))
@@ -79,8 +81,8 @@ func (s *Socket) parseTCPInfo(info []byte) error {
 	return nil
 }
 
-// withUnitBit returns a clock as TCP_TIMESTAMP takes it. Since Linux 6.7 its lowest bit is the unit;
-// in the clock of an older kernel that bit is part of the time.
+// withUnitBit returns clock in the format of TCP_TIMESTAMP. Since Linux 6.7 the lowest bit selects
+// the unit; in older kernels it is part of the time.
 func (s *Socket) withUnitBit(clock uint32) uint32 {
 	if s.Microseconds {
 		return clock | 1
@@ -88,7 +90,7 @@ func (s *Socket) withUnitBit(clock uint32) uint32 {
 	return clock &^ 1
 }
 
-// Numbers of TCP options (RFC 9293 3.1, RFC 7323, RFC 2018).
+// TCP option kinds (RFC 9293 3.1, RFC 7323, RFC 2018).
 const (
 	optionMSS         = 2
 	optionWindowScale = 3
@@ -115,7 +117,7 @@ func (s *Socket) repairOptions() (all []byte) {
 	return all
 }
 
-// validate checks whether a socket can be created from data of another node.
+// validate checks the addresses, which come from another node.
 func (s *Socket) validate() error {
 	if !s.Local.IsValid() || !s.Peer.IsValid() || s.Local.Addr().Is4() != s.Peer.Addr().Is4() || s.Local.Addr().Is4In6() {
 		return fmt.Errorf("there is no connection from %v to %v", s.Peer, s.Local)

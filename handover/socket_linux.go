@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The queues of a connection for TCP_REPAIR_QUEUE.
+// Values for TCP_REPAIR_QUEUE.
 const (
 	noQueue = iota
 	receiveQueue
 	sendQueue
 )
 
-// Established reports whether another machine could continue a connection.
+// Established reports whether fd is an established connection that can migrate to another machine.
 func Established(fd int) bool {
 	// An inherited listener may accept Multipath TCP, which has no repair mode.
 	if protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); protocol == unix.IPPROTO_MPTCP {
@@ -25,12 +25,12 @@ func Established(fd int) bool {
 	}
 	info, err := getTCPOptionBytes(fd, unix.TCP_INFO, infoLength)
 	local, _, _ := socketAddrs(fd)
-	return err == nil && new(Socket).parseTCPInfo(info) == nil && !local.Addr().IsLinkLocalUnicast() // a link-local address means another interface there
+	return err == nil && new(Socket).parseTCPInfo(info) == nil && !local.Addr().IsLinkLocalUnicast() // a link-local address refers to a different interface on the other machine
 }
 
-// Freeze reads the state of a connection and suspends it: closing its descriptor now sends
-// nothing to the peer, and Thaw resumes it. No packet may reach its address any more. It needs
-// CAP_NET_ADMIN. After an error, the connection is unchanged.
+// Freeze reads the state of a connection and suspends it. Closing its descriptor then sends nothing
+// to the peer, and Thaw resumes it. The caller must ensure that no more packets reach its address.
+// Freeze needs CAP_NET_ADMIN. On error the connection is unchanged.
 func Freeze(fd int) (s Socket, err error) {
 	if s.Local, s.Peer, err = socketAddrs(fd); err != nil {
 		return s, err
@@ -45,28 +45,26 @@ func Freeze(fd int) (s Socket, err error) {
 	return s, nil
 }
 
-// Thaw resumes a frozen or newly created connection. Its address must be on this machine. The
-// kernel then sends a window probe, which also informs the peer.
+// Thaw resumes a frozen or restored connection, whose address must be on this machine. The kernel
+// then sends a window probe, which also notifies the peer.
 func Thaw(fd int) error {
 	if err := setTCPOption(fd, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF); err != nil {
 		return err
 	}
-	// With these options, the connection would continue to send from an address that has left
-	// this machine.
+	// Clear these options, or the connection would keep sending after its address has moved away.
 	level, transparent, freebind := unix.SOL_IP, unix.IP_TRANSPARENT, unix.IP_FREEBIND
 	if local, _, _ := socketAddrs(fd); local.Addr().Is6() {
 		level, transparent, freebind = unix.SOL_IPV6, unix.IPV6_TRANSPARENT, unix.IPV6_FREEBIND
 	}
 	unix.SetsockoptInt(fd, level, transparent, 0)
 	unix.SetsockoptInt(fd, level, freebind, 0)
-	// The end of repair mode clears SO_REUSEADDR. Without it, the socket would block its port
-	// for a listener after a restart.
+	// Leaving repair mode clears SO_REUSEADDR. Without it, the socket would keep a restarted
+	// listener from binding the port.
 	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
 }
 
-// Make creates the connection, frozen. The address must not be on this machine before all its
-// connections exist, because the kernel answers a packet for an unknown connection with a
-// reset.
+// Restore creates the connection in the frozen state. The address must not be added to this machine
+// until all its connections exist, because the kernel resets a connection that it does not know.
 func (s *Socket) Make() (fd int, err error) {
 	if err := s.validate(); err != nil {
 		return -1, err
@@ -104,7 +102,7 @@ func (s *Socket) readState(fd int) error {
 			return err
 		}
 	}
-	s.Clock = s.withUnitBit(s.Clock) // release 8f31a87 gives it to its kernel as it is
+	s.Clock = s.withUnitBit(s.Clock) // release 8f31a87 passes the value to its kernel unchanged
 	for _, length := range []struct {
 		dst     *uint32
 		request uint
@@ -148,9 +146,9 @@ func readQueue(fd, queueID int, size uint32) (end uint32, content []byte, err er
 	return end, content, os.NewSyscallError("recvfrom", err)
 }
 
-// clockLeadMillis is how far the new clock of a connection is ahead of the old one, in milliseconds. Over
-// IPv6, the old kernel still sends acknowledgements that were delayed, although the address has left
-// it. The peer would then discard what comes with an older timestamp, and wait a second for it.
+// clockLeadMillis is how far the restored timestamp clock is set ahead of the old one. Over IPv6,
+// the old kernel still sends delayed ACKs after the address has moved. The peer would then discard
+// segments with an older timestamp, and wait a second for them.
 const clockLeadMillis = 1000
 
 // writeState restores the state in a new socket.
@@ -209,7 +207,7 @@ func (s *Socket) writeState(fd, family int) error {
 	return os.NewSyscallError("setsockopt", unix.SetsockoptString(fd, unix.SOL_TCP, unix.TCP_REPAIR_WINDOW, string(w)))
 }
 
-// maxWriteSize is how much is written at once: the kernel makes one packet of it.
+// maxWriteSize limits each write in repair mode, because the kernel turns it into one packet.
 const maxWriteSize = 32 << 10
 
 // restoreQueue restores the content of a queue.
@@ -221,8 +219,8 @@ func restoreQueue(fd, queueID, bufferOption int, content []byte) error {
 		return err
 	}
 	if len(content) > maxWriteSize/4 {
-		// The overhead of packets counts, too. Unlocked, the kernel continues to adjust the
-		// size itself.
+		// Allow for the packet overhead. Once the buffer size is unlocked, the kernel resumes
+		// tuning it.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, bufferOption, 2*len(content)+4*maxWriteSize)
 		defer unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BUF_LOCK, 0)
 	}
@@ -245,7 +243,7 @@ func getTCPOption(fd, option int) (uint32, error) {
 	return uint32(n), os.NewSyscallError("getsockopt", err)
 }
 
-// getTCPOptionBytes returns a socket option that is not a number.
+// getTCPOptionBytes returns a TCP socket option that is not an integer.
 func getTCPOptionBytes(fd, name, size int) ([]byte, error) {
 	b := make([]byte, size)
 	length := uint32(size)
@@ -256,7 +254,7 @@ func getTCPOptionBytes(fd, name, size int) ([]byte, error) {
 	return b[:length], nil
 }
 
-// socketAddrs returns the addresses of a connection.
+// socketAddrs returns the local and peer addresses of a connection.
 func socketAddrs(fd int) (local, peer netip.AddrPort, err error) {
 	localAddr, err := unix.Getsockname(fd)
 	if err != nil {

@@ -6,14 +6,14 @@ import "errors"
 
 var errUnsupported = errors.New("moving connections needs Linux")
 
-// Established is false: there is nothing that Freeze can take.
+// Established reports false: only Linux can migrate connections.
 func Established(int) bool { return false }
 
-// Freeze fails.
+// Freeze always fails.
 func Freeze(int) (Socket, error) { return Socket{}, errUnsupported }
 
-// Thaw fails.
+// Thaw always fails.
 func Thaw(int) error { return errUnsupported }
 
-// Make fails.
+// Restore always fails.
 func (*Socket) Make() (int, error) { return -1, errUnsupported }

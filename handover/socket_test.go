@@ -20,18 +20,18 @@ import (
 	"holdfast/internal/lan"
 )
 
-// testConn is a connection from the client of a network to an address of which one node is the
-// owner, and what each end has sent.
+// testConn is a TCP connection from a LAN's client to a virtual address that moves between two
+// nodes.
 type testConn struct {
 	*testing.T
 	net      *lan.LAN
 	addr     netip.Addr
-	owner    int // the owner
+	owner    int // index of the node that has the address
 	client   *net.TCPConn
-	serverFD int // descriptor
+	serverFD int
 }
 
-// newTestConn has the first node own the address, and the client connect to it.
+// newTestConn adds the address to the first node and connects the client to it.
 func newTestConn(t *testing.T, addr string, sysctls ...string) *testConn {
 	tc := &testConn{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
 	for _, h := range append(tc.net.Nodes, tc.net.Client) {
@@ -67,7 +67,8 @@ func (tc *testConn) must(err error) {
 	}
 }
 
-// changeAddr puts the address on the owner's interface, and tells the client; or takes it off.
+// changeAddr adds ("add") or removes ("del") the address on the owner's interface. Adding also
+// flushes the client's neighbour cache.
 func (tc *testConn) changeAddr(op string) {
 	tc.Helper()
 	command := fmt.Sprintf("addr %s %v/%d dev eth0", op, tc.addr, tc.addr.BitLen())
@@ -80,8 +81,8 @@ func (tc *testConn) changeAddr(op string) {
 	}
 }
 
-// migrate is what two nodes do; back: the other one fails, and the owner goes on. What was not sent is
-// still to be written.
+// migrate moves the connection to the other node, and returns the unsent bytes that the caller must
+// write. With rollBack, the migration is abandoned and the owner keeps the connection.
 func (tc *testConn) migrate(rollBack bool) (unsent []byte) {
 	tc.Helper()
 	tc.changeAddr("del")
@@ -103,19 +104,19 @@ func (tc *testConn) migrate(rollBack bool) (unsent []byte) {
 	return s.Unsent
 }
 
-// poll waits until the server's side can go on.
+// poll waits until the server's socket is ready for events.
 func (tc *testConn) poll(events int16) {
 	tc.Helper()
 	err := error(unix.EINTR)
 	for n := 0; err == unix.EINTR; {
 		if n, err = unix.Poll([]unix.PollFd{{Fd: int32(tc.serverFD), Events: events}}, 20_000); n == 0 && err == nil {
-			tc.Fatal("nothing in 20 s")
+			tc.Fatal("socket not ready within 20s")
 		}
 	}
 	tc.must(err)
 }
 
-// write writes all from the server's side, to a client that reads.
+// write writes all of b to the server's socket. The client must be reading.
 func (tc *testConn) write(b []byte) {
 	tc.Helper()
 	for len(b) > 0 {
@@ -130,7 +131,7 @@ func (tc *testConn) write(b []byte) {
 	}
 }
 
-// read reads so much at the server's side.
+// read reads size bytes from the server's socket.
 func (tc *testConn) read(size int) []byte {
 	tc.Helper()
 	all, b := make([]byte, 0, size), make([]byte, 64<<10)
@@ -147,8 +148,8 @@ func (tc *testConn) read(size int) []byte {
 	return all
 }
 
-// retryWhileAddrInUse repeats what needs an address that a closed socket had: a program that another test
-// starts has a copy of the socket from its fork to its exec.
+// retryWhileAddrInUse retries f while a closed socket still occupies its address. A child process
+// of another test keeps a copy of the socket between fork and exec.
 func (tc *testConn) retryWhileAddrInUse(f func() error) {
 	tc.Helper()
 	err := f()
@@ -166,27 +167,28 @@ func randomBytes(size int) []byte {
 	return b
 }
 
-// TestConnectionMigrates, there and back, with bytes in all queues, and not one is lost, doubled or another.
+// A connection migrates back and forth with data in all queues, and no byte is lost, duplicated or
+// changed.
 func TestConnectionMigrates(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		addr    string
 		sysctls []string
 	}{
-		"IPv4":             {"10.78.0.100", nil},
-		"IPv6":             {"fd00:78::100", nil},
-		"forwarding":       {"10.78.0.100", []string{"ip_forward=1"}},
-		"without stamps":   {"10.78.0.100", []string{"tcp_timestamps=0"}},
-		"without scales":   {"10.78.0.100", []string{"tcp_window_scaling=0"}},
-		"without any SACK": {"10.78.0.100", []string{"tcp_sack=0"}},
+		"IPv4":                   {"10.78.0.100", nil},
+		"IPv6":                   {"fd00:78::100", nil},
+		"forwarding":             {"10.78.0.100", []string{"ip_forward=1"}},
+		"without timestamps":     {"10.78.0.100", []string{"tcp_timestamps=0"}},
+		"without window scaling": {"10.78.0.100", []string{"tcp_window_scaling=0"}},
+		"without SACK":           {"10.78.0.100", []string{"tcp_sack=0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			tc := newTestConn(t, c.addr, c.sysctls...)
 			tc.client.SetDeadline(time.Now().Add(30 * time.Second))
 			for _, rollBack := range []bool{false, true, false, false} {
-				// The client does not read, so that the server's bytes wait in its queue, sent and unsent;
-				// the server does not read either.
+				// Neither side reads, so the server's queues fill with sent, unsent and received
+				// data.
 				toClient, toServer := randomBytes(3<<20), randomBytes(100<<10)
 				written := 0
 				for written < len(toClient) {
@@ -207,27 +209,27 @@ func TestConnectionMigrates(t *testing.T) {
 				tc.write(unsent)
 				tc.must(<-read)
 				if !bytes.Equal(got, toClient[:written]) {
-					t.Fatalf("the client got other %d bytes", written)
+					t.Fatalf("the %d bytes that the client read differ from those written", written)
 				}
 				if !bytes.Equal(tc.read(len(toServer)), toServer) {
-					t.Fatal("the server got other bytes")
+					t.Fatal("data queued before the migration arrived corrupted at the server")
 				}
 				go tc.client.Write(toServer)
 				if !bytes.Equal(tc.read(len(toServer)), toServer) {
-					t.Fatal("the server got other bytes after the move")
+					t.Fatal("data sent after the migration arrived corrupted at the server")
 				}
 			}
 			unix.Close(tc.serverFD)
 			tc.serverFD = -1
 			if n, err := tc.client.Read(make([]byte, 1)); err != io.EOF {
-				t.Errorf("the client sees no end: %d, %v", n, err)
+				t.Errorf("client Read = %d, %v; want io.EOF", n, err)
 			}
 		})
 	}
 }
 
-// TestLateACKCausesNoRetransmit: over IPv6, the old kernel still sends one after the address has left it. Its
-// timestamp is later than those of the new kernel, whose segments the client must not discard for that.
+// Over IPv6, the old kernel still sends a delayed ACK after the address has moved. Its timestamp is
+// later than the saved clock, and must not make the client discard the new kernel's segments.
 func TestLateACKCausesNoRetransmit(t *testing.T) {
 	t.Parallel()
 	tc := newTestConn(t, "fd00:78::100")
@@ -253,11 +255,11 @@ func TestLateACKCausesNoRetransmit(t *testing.T) {
 	info, err := unix.GetsockoptTCPInfo(tc.serverFD, unix.SOL_TCP, unix.TCP_INFO)
 	tc.must(err)
 	if info.Total_retrans > 0 {
-		t.Errorf("the answer was sent %d times", info.Total_retrans+1)
+		t.Errorf("reply was sent %d times, want 1", info.Total_retrans+1)
 	}
 }
 
-// TestClosingFrozenConnectionSendsNothing: its peer is another's by then.
+// Closing a frozen connection must not notify the peer, which by then talks to another node.
 func TestClosingFrozenConnectionSendsNothing(t *testing.T) {
 	t.Parallel()
 	tc := newTestConn(t, "10.78.0.100")
@@ -274,7 +276,7 @@ func TestClosingFrozenConnectionSendsNothing(t *testing.T) {
 	if _, err := tc.client.Write([]byte("x")); err != nil || string(tc.read(1)) != "x" {
 		t.Error(err)
 	}
-	// The port is free for a listener again, though it has a connection.
+	// A listener can bind the port although the restored connection uses it.
 	tc.retryWhileAddrInUse(func() error {
 		l, err := tc.net.Nodes[0].Listen("tcp", "10.78.0.100:6379")
 		if err == nil {
@@ -288,17 +290,17 @@ func TestFreezeRejectsHalfClosedConnection(t *testing.T) {
 	t.Parallel()
 	tc := newTestConn(t, "10.78.0.100")
 	if !Established(tc.serverFD) {
-		t.Error("it stands")
+		t.Error("Established = false, want true")
 	}
 	tc.client.CloseWrite()
 	tc.poll(unix.POLLRDHUP)
 	if _, err := Freeze(tc.serverFD); err == nil {
-		t.Error("a connection that its peer ends was taken for one that stands")
+		t.Error("Freeze of a half-closed connection succeeded, want an error")
 	}
 	tc.client.SetDeadline(time.Now().Add(10 * time.Second))
 	tc.write([]byte("x"))
 	if n, err := tc.client.Read(make([]byte, 9)); n != 1 {
-		t.Errorf("it does not go on as before: %v", err)
+		t.Errorf("connection is unusable after the failed Freeze: %v", err)
 	}
 }
 
@@ -307,7 +309,7 @@ func TestRestoreRejectsInvalidAddresses(t *testing.T) {
 	for _, s := range []Socket{{}, {Local: a("10.0.0.1:1")}, {Local: a("10.0.0.1:1"), Peer: a("[::1]:1")}, {Local: a("[::ffff:10.0.0.1]:1"), Peer: a("[::1]:1")}} {
 		if fd, err := s.Make(); err == nil {
 			unix.Close(fd)
-			t.Errorf("a socket was made of %+v", s)
+			t.Errorf("Restore of %+v succeeded, want an error", s)
 		}
 	}
 }

@@ -3,44 +3,44 @@ package vip
 // actionKind is the type of an action.
 type actionKind int
 
-// A master's advertisement always follows a take or a refresh, so that it is never sent without
-// the addresses. The only exception is the last advertisement of a master that yields.
+// A master's advert always follows actionAddAddrs or actionRefreshLease, so it is never sent
+// without the addresses. The only exception is the last advert of a master that steps down.
 const (
-	actionAddAddrs     actionKind = iota // put the addresses on the interface with a new lease, including those already there
+	actionAddAddrs     actionKind = iota // add the addresses with a new lease, even if already present
 	actionRefreshLease                   // renew the lease of the addresses
-	actionSendAdvert                     // send an advertisement
-	actionAnnounce                       // announce every address, by gratuitous ARP or unsolicited neighbour advertisement
-	actionCloseClients                   // close the clients' connections to the addresses
+	actionSendAdvert                     // send an advert
+	actionAnnounce                       // announce each address by gratuitous ARP or unsolicited neighbour advertisement
+	actionCloseClients                   // close the client connections to the addresses
 	actionRemoveAddrs                    // remove the addresses from the interface, if present
-	actionCheckFitness                   // request a check whether this node reaches the Redis master now
-	actionRequestYield                   // ask the master for the addresses and its clients
+	actionCheckFitness                   // request an immediate check that this node can reach the Redis master
+	actionRequestYield                   // ask the master to yield the addresses and its clients
 	actionEnterState                     // log a new state and run its notify command
-	actionAlarm                          // log, at a limited rate, an error that an operator must look into
+	actionAlarm                          // log an error that needs an operator's attention (rate-limited)
 )
 
-// action is one step that the machine requests. The actions in a list are carried out in order.
-// If a take or refresh fails, the rest of the list is skipped. If a send fails, the rest is
-// still carried out. Either way the machine is then told: by slept if the lease was too old to
-// refresh, else by failed.
+// action is one step that the machine asks the router to run. Actions run in order. If adding the
+// addresses or refreshing the lease fails, the remaining actions are skipped; if sending fails,
+// they still run. In both cases the router then calls onStall if the lease was too old to refresh,
+// and onActionFailed otherwise.
 type action struct {
 	kind   actionKind
-	advert advert // for send
-	state  State  // for enter
-	alarm  string // for alarm: its name
-	reason string // for enter and alarm
+	advert advert // for actionSendAdvert
+	state  State  // for actionEnterState
+	alarm  string // for actionAlarm: the alarm's name
+	reason string // for actionEnterState and actionAlarm
 }
 
-// The alarms.
+// Alarm names, as used in Stats.Alarms.
 const (
-	alarmTwoOwners    = "two_owners"    // another router remains master although it receives, or should receive, this node's advertisements
-	alarmDuplicate255 = "duplicate_255" // two routers are configured with priority 255, which only one may have
-	alarmStrayAddress = "stray_address" // another process has added an address to the interface, or another interface has it, too
-	alarmAddressList  = "address_list"  // another router advertises other addresses; version 3 only
+	alarmTwoOwners    = "two_owners"    // another router stays master although it should yield to this node's adverts
+	alarmDuplicate255 = "duplicate_255" // two routers have priority 255, which only one may have
+	alarmStrayAddress = "stray_address" // a virtual address was added by another process, or is also on another interface or machine
+	alarmAddressList  = "address_list"  // another router advertises a different address list; version 3 only
 )
 
 func (m *machine) emit(k actionKind) { m.actions = append(m.actions, action{kind: k}) }
 
-// sendAdvert sends an advertisement with this priority.
+// sendAdvert emits an advert with the given priority.
 func (m *machine) sendAdvert(priority int) {
 	m.actions = append(m.actions, action{kind: actionSendAdvert, advert: advert{
 		version: m.vip.Version, routerID: m.vip.RouterID, priority: priority, interval: m.advertInterval(),

@@ -9,17 +9,17 @@ import (
 	"holdfast/internal/lan"
 )
 
-// In version 3 an address can be added node by node, starting with either.
+// In version 3 an address can be added one node at a time, in either order.
 func TestAddressMismatchRaisesAlarmWithoutTakeover(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		ipv6    bool
-		extraOn int // the node with one more address
+		extraOn int // index of the node with the extra address
 		wantLog string
 	}{
-		"the owner has more":       {false, 0, "only there: [10.78.0.101], only here: []"},
-		"the backup has more":      {false, 1, "only there: [], only here: [10.78.0.101]"},
-		"the owner has more, IPv6": {true, 0, "only there: [fd00:78::101], only here: []"},
+		"extra address on master":       {false, 0, "only there: [10.78.0.101], only here: []"},
+		"extra address on backup":       {false, 1, "only there: [], only here: [10.78.0.101]"},
+		"extra address on master, IPv6": {true, 0, "only there: [fd00:78::101], only here: []"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -37,9 +37,9 @@ func TestAddressMismatchRaisesAlarmWithoutTakeover(t *testing.T) {
 				nodes = append(nodes, startNode(t, h, nodeOptions{}, v))
 				owners.Await(t, "n1")
 			}
-			s := nodes[1].awaitStats(t, "more adverts than a backup waits for", func(s Stats) bool { return s.Received > 5 })
+			s := nodes[1].awaitStats(t, "enough adverts to outlast Master_Down_Interval", func(s Stats) bool { return s.Received > 5 })
 			if s.Transitions[Master] > 0 || sum(s.Rejected) > 0 || s.Alarms["address_list"] == 0 {
-				t.Fatalf("the backup: %+v", s)
+				t.Fatalf("backup stats = %+v, want an address_list alarm, no rejections and no takeover", s)
 			}
 			nodes[1].Await(t, c.wantLog)
 			nodes[0].Stop(t)

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// announce tells the hosts on the link that this interface has the addresses now, so that they
-// update the hardware address in their caches.
+// announce tells the hosts on the link that this interface now has the addresses, so that they
+// update their ARP or neighbour caches.
 func (l *link) announce() error {
 	if len(l.mac) != 6 {
 		return fmt.Errorf("interface %s has no Ethernet address", l.name)
@@ -43,13 +43,13 @@ func (l *link) announce4() error {
 	return err
 }
 
-// Operations of ARP (RFC 826).
+// ARP operation codes (RFC 826).
 const (
 	arpRequest = 1
 	arpReply   = 2
 )
 
-// arpBroadcastAddr returns the destination of ARP messages to all hosts on the link.
+// arpBroadcastAddr returns the link-layer broadcast address for ARP on an interface.
 func arpBroadcastAddr(ifIndex int) *unix.SockaddrLinklayer {
 	return &unix.SockaddrLinklayer{
 		Protocol: binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ARP)), // in network byte order
@@ -57,8 +57,8 @@ func arpBroadcastAddr(ifIndex int) *unix.SockaddrLinklayer {
 	}
 }
 
-// encodeARP returns an ARP message with these protocol addresses of sender and target. In a gratuitous
-// one they are the same (RFC 5227 2.3, RFC 9568 6.4.1).
+// encodeARP returns an ARP message with the given sender and target IP addresses. In gratuitous ARP
+// the two are equal (RFC 5227 2.3, RFC 9568 6.4.1).
 func encodeARP(op uint16, mac net.HardwareAddr, sender, target netip.Addr) []byte {
 	targetMAC := mac
 	if op == arpRequest {
@@ -73,8 +73,8 @@ func encodeARP(op uint16, mac net.HardwareAddr, sender, target netip.Addr) []byt
 // announce6 sends unsolicited neighbour advertisements with the override flag (RFC 4861 7.2.6).
 // The router flag is not set, because hosts do not use this node as a router.
 func (l *link) announce6() error {
-	// A zone is given by its number: which index a name has, package net remembers for a minute, and
-	// the interface may be a new one.
+	// Name the zone by index: package net caches the mapping from name to index for a minute, and
+	// the interface may have been recreated.
 	conn, _, err := ndp.Listen(&net.Interface{Index: l.index, Name: strconv.Itoa(l.index)}, ndp.LinkLocal)
 	if err != nil {
 		return fmt.Errorf("socket for neighbour advertisements: %w", err)

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// capabilityHint explains how to give the capabilities to a process that does not run as root.
+// capabilityHint explains how to grant the capabilities to a process that does not run as root.
 const capabilityHint = "grant both CAP_NET_ADMIN and CAP_NET_RAW: systemd: holdfast.service.d/vip.conf, which has AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW; " +
 	"docker run --user 0 --cap-add NET_ADMIN --cap-add NET_RAW; or setcap cap_net_admin,cap_net_raw+ep %s, after chmod 0750: else every user of the machine may own addresses"
 
-// capabilityError explains the errors of probeNetRaw and probeNetAdmin. Only trying is reliable: a process in a
-// container may have a capability that does not apply to its network namespace.
+// capabilityError turns the errors of probeNetRaw and probeNetAdmin into a message for operators.
+// Probing is the only reliable check: a process in a container may have a capability that does not
+// apply to its network namespace.
 func capabilityError(rawErr, adminErr error) error {
 	var missing []error
 	if errors.Is(rawErr, unix.EPERM) {

@@ -12,8 +12,8 @@ import (
 	"holdfast/config"
 )
 
-// Check returns the errors that New or a router would meet on this machine, with the
-// capabilities of this process. It changes nothing, so it may be called while another process
+// Check returns the errors that New or a router would encounter on this machine with the
+// capabilities of this process. It changes nothing, so it is safe to call while another process
 // runs the routers.
 func Check(instances []config.VIP) error {
 	if len(instances) == 0 {

@@ -13,7 +13,7 @@ import (
 	"holdfast/internal/lan"
 )
 
-// Check reports obstacles and changes nothing, not even the addresses of a running master.
+// Check reports problems and changes nothing, not even the addresses of a running master.
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -22,7 +22,7 @@ func TestCheck(t *testing.T) {
 		wantLog     string
 		unwantedLog string
 	}{
-		"fine":          {func(*config.VIP) {}, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "checked: <nil>", "missing"},
+		"ok":            {func(*config.VIP) {}, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "checked: <nil>", "missing"},
 		"no interface":  {func(v *config.VIP) { v.Interface = "eth7" }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: interface eth7 does not exist; there are lo, eth0", "missing"},
 		"no source":     {func(v *config.VIP) { v.Source = netip.MustParseAddr("10.9.9.9") }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: source 10.9.9.9 is not an address of interface eth0", "missing"},
 		"no capability": {func(*config.VIP) {}, nil, "CAP_NET_ADMIN is missing", "vip redis"},
@@ -46,7 +46,7 @@ func TestCheck(t *testing.T) {
 			n.Await(t, c.wantLog)
 			n.Quiet(t, c.unwantedLog)
 			if current := owners.Now(); len(current) != 1 {
-				t.Errorf("the address is on %v", current)
+				t.Errorf("address owners = %v, want exactly one", current)
 			}
 		})
 	}

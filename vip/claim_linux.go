@@ -8,17 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// instanceLock keeps other processes on this machine from using the same instance or its addresses.
-// Otherwise each would remove the other's addresses as leftovers. The claim consists of abstract
-// Unix sockets, one for each name. The kernel frees the names however the process ends, and no
-// file is involved.
+// instanceLock keeps other processes on this machine from using the same VRRP instance or its
+// addresses. Without it, each would remove the other's addresses as leftovers. The lock consists of
+// one abstract Unix socket per name, so it needs no file and the kernel releases it however the
+// process exits.
 type instanceLock struct {
-	sockets []int // empty: nothing is claimed
-	ifIndex int   // of the interface
+	sockets []int // empty if not locked
+	ifIndex int
 }
 
-// acquire claims the instance and its addresses on the interface. It reports whether the claim is
-// new.
+// acquire locks the instance and its addresses on the interface. It reports whether the lock was
+// newly acquired.
 func (l *instanceLock) acquire(ifIndex, routerID int, addresses []netip.Addr) (acquired bool, err error) {
 	if l.locked() && l.ifIndex == ifIndex {
 		return false, nil
@@ -39,12 +39,12 @@ func (l *instanceLock) acquire(ifIndex, routerID int, addresses []netip.Addr) (a
 	return true, nil
 }
 
-// locked reports whether this process has claimed the instance. If not, its addresses may belong
-// to another process.
+// locked reports whether this process has the lock. If not, the addresses may belong to another
+// process.
 func (l *instanceLock) locked() bool { return len(l.sockets) > 0 }
 
-// lockName claims one name. If another holdfast has claimed it, the error says what that one does,
-// in the words of other.
+// lockName locks one name. If another holdfast process has it, the error ends with conflict, which
+// describes that process.
 func (l *instanceLock) lockName(name, conflict string) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

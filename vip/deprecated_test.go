@@ -18,7 +18,7 @@ func TestDeprecatedFit(t *testing.T) {
 	} {
 		m := newMachine(s.vip, letterAddr("B"), s.now)
 		if m.onFitness(s.now, c.fitness); m.fitness.Standing != c.standing || m.state != c.state {
-			t.Errorf("%s: %s and %s, want %s and %s", c.name, m.fitness.Standing, m.state, c.standing, c.state)
+			t.Errorf("%s: standing, state = %s, %s; want %s, %s", c.name, m.fitness.Standing, m.state, c.standing, c.state)
 		}
 	}
 }

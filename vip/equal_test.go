@@ -10,11 +10,10 @@ import (
 
 var equalPriorities = []int{100, 100}
 
-// routerPairs are the combinations in which holdfast meets itself and keepalived, as either node.
+// routerPairs pairs holdfast with itself and with keepalived, in either order.
 var routerPairs = [][]routerImpl{{implHoldfast, implHoldfast}, {implHoldfast, implKeepalived}, {implKeepalived, implHoldfast}}
 
-// Of two nodes with the same priority, the master remains master, whichever has the greater
-// address.
+// With equal priorities the current master stays master, whichever node has the greater address.
 func TestEqualPriorityDoesNotPreempt(t *testing.T) {
 	t.Parallel()
 	for _, impls := range routerPairs {
@@ -22,22 +21,22 @@ func TestEqualPriorityDoesNotPreempt(t *testing.T) {
 			s := startEnvWithPriorities(t, mediumMulticast, equalPriorities, impls...)
 			if n := s.nodes[1]; n != nil {
 				start := time.Now()
-				n.awaitStats(t, "it hears the owner for longer than its patience", func(st Stats) bool {
+				n.awaitStats(t, "adverts from the master for longer than Master_Down_Interval", func(st Stats) bool {
 					return st.Peer != nil && st.Peer.Heard.Sub(start) > s.variant.masterDownInterval(100)
 				})
 			} else {
 				before := s.nodes[0].stats(t)
-				s.nodes[0].awaitStats(t, "it advertises to the other", func(st Stats) bool { return st.Sent > before.Sent+4 })
+				s.nodes[0].awaitStats(t, "five more adverts sent", func(st Stats) bool { return st.Sent > before.Sent+4 })
 			}
 			if m := s.owners.Moves(time.Time{}); m != 1 {
-				t.Errorf("the address has moved %d times", m)
+				t.Errorf("address moved %d times, want 1", m)
 			}
 		})
 	}
 }
 
-// If two nodes with the same priority are both master, the one with the greater address remains
-// master, and the clients follow.
+// If two nodes with equal priorities are both master, the one with the greater address wins, and
+// the clients follow.
 func TestEqualPriorityGreaterAddressWins(t *testing.T) {
 	t.Parallel()
 	for _, w := range []variant{fastMulticast, fastUnicast, fastUnicast6} {
@@ -52,15 +51,15 @@ func TestEqualPriorityGreaterAddressWins(t *testing.T) {
 				s.checkNewConns(t, "n2")
 				wait(time.Second) // an outage may still begin
 				if o := s.probe.Outage(joined); o > time.Second {
-					t.Errorf("outage %v", o)
+					t.Errorf("outage = %v, want at most 1s", o)
 				}
 			})
 		}
 	}
 }
 
-// A master was suspended for longer than its lease, and a node with the same priority took over.
-// When it continues, it becomes a backup and does not take the addresses back.
+// A master is frozen for longer than its lease, and a node with the same priority takes over. When
+// the old master resumes, it becomes a backup and does not take the addresses back.
 func TestFrozenMasterResumesAsBackup(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -71,8 +70,8 @@ func TestFrozenMasterResumesAsBackup(t *testing.T) {
 			s.procs[0].Freeze()
 			s.awaitOwner(t, "n2")
 			s.procs[0].Thaw()
-			// It yields to advertisements that it had not read yet, or notices the pause itself.
-			s.nodes[0].awaitStats(t, "it hears the other for longer than its patience", func(st Stats) bool {
+			// It either steps down for the queued adverts or detects the stall itself.
+			s.nodes[0].awaitStats(t, "backup state, with adverts for longer than Master_Down_Interval", func(st Stats) bool {
 				return st.State == Backup && st.Since.After(start) && st.Peer != nil &&
 					st.Peer.Heard.Sub(st.Since) > s.variant.masterDownInterval(100)
 			})
@@ -80,14 +79,14 @@ func TestFrozenMasterResumesAsBackup(t *testing.T) {
 			s.checkOverlap(t, start, 0)
 			s.checkNewConns(t, "n2")
 			if m := s.owners.Moves(start); m != 1 {
-				t.Errorf("the address has moved %d times", m)
+				t.Errorf("address moved %d times, want 1", m)
 			}
 		})
 	}
 }
 
-// A backup that was suspended for longer than it waits for the master has heard no
-// advertisements in that time. It listens again before it takes over.
+// A backup that was frozen for longer than Master_Down_Interval has processed no adverts in that
+// time. It restarts its timer instead of taking over.
 func TestFrozenBackupDoesNotTakeOver(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -99,11 +98,11 @@ func TestFrozenBackupDoesNotTakeOver(t *testing.T) {
 			wait(2 * s.variant.masterDownInterval(150))
 			s.procs[1].Thaw()
 			thawed := time.Now()
-			s.nodes[1].awaitStats(t, "it hears the owner for longer than its patience", func(st Stats) bool {
+			s.nodes[1].awaitStats(t, "adverts from the master for longer than Master_Down_Interval", func(st Stats) bool {
 				return st.Peer != nil && st.Peer.Heard.Sub(thawed) > s.variant.masterDownInterval(150)
 			})
 			if st := s.nodes[1].stats(t); st.Transitions[Master] > 0 || s.owners.Moves(start) > 0 {
-				t.Errorf("it has been the owner: %+v", st)
+				t.Errorf("backup took over; stats = %+v", st)
 			}
 		})
 	}

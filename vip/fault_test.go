@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// testEnv is a LAN on which the first node is master, and the last has the lowest priority.
+// testEnv is a LAN of routers in which the first node starts as master.
 type testEnv struct {
 	*lan.LAN
 	variant variant
@@ -21,13 +21,14 @@ type testEnv struct {
 	nodes   []*testNode // nil for keepalived
 }
 
-// startEnv creates a scene with routers of these kinds. The test runs in parallel with others.
+// startEnv starts one router per implementation, with descending priorities. It marks the test as
+// parallel.
 func startEnv(t *testing.T, w variant, impls ...routerImpl) *testEnv {
 	t.Helper()
 	return startEnvWithPriorities(t, w, []int{200, 150, 100}, impls...)
 }
 
-// startEnvWithPriorities is play with other priorities. The first node starts first.
+// startEnvWithPriorities is startEnv with the given priorities. The first node starts first.
 func startEnvWithPriorities(t *testing.T, w variant, priorities []int, impls ...routerImpl) *testEnv {
 	t.Helper()
 	t.Parallel()
@@ -53,13 +54,13 @@ func (env *testEnv) awaitOwner(t *testing.T, node string) {
 	env.probe.Await(t, node)
 }
 
-// checkOverlap checks that two nodes had the address at the same time for at most this long.
+// checkOverlap checks that two nodes had the address together for at most maxOverlap.
 func (env *testEnv) checkOverlap(t *testing.T, since time.Time, maxOverlap time.Duration) {
 	t.Helper()
 	overlap, gap := env.owners.Two(since), env.owners.None(since)
 	t.Logf("two owners for %v, none for %v, outage %v", overlap, gap, env.probe.Outage(since))
 	if overlap > maxOverlap {
-		t.Errorf("two owned for %v, at most %v was to be", overlap, maxOverlap)
+		t.Errorf("two nodes had the address for %v, want at most %v", overlap, maxOverlap)
 	}
 }
 
@@ -67,11 +68,11 @@ func (env *testEnv) checkOverlap(t *testing.T, since time.Time, maxOverlap time.
 func (env *testEnv) checkNewConns(t *testing.T, node string) {
 	t.Helper()
 	if got := env.Fresh(t, env.variant.address(), 20); got[node] != 20 {
-		t.Errorf("of 20 fresh clients these reached %v, not all %s", got, node)
+		t.Errorf("20 new connections reached %v, want all on %s", got, node)
 	}
 }
 
-// wait waits for a fixed time, for tests in which the time itself matters.
+// wait sleeps, for tests in which the elapsed time itself matters.
 func wait(d time.Duration) { <-time.After(d) }
 
 func skipIfShort(t *testing.T) {
@@ -81,8 +82,8 @@ func skipIfShort(t *testing.T) {
 	}
 }
 
-// A master that is killed or frozen keeps the address no longer than its lease. With an interval
-// of a second, the lease ends before a backup takes over.
+// A killed or frozen master keeps the address no longer than its lease. With a one-second interval,
+// the lease expires before a backup takes over.
 func TestDeadMasterLosesAddress(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -95,7 +96,7 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			env.checkOverlap(t, start, 0)
 			env.checkNewConns(t, "n2")
 			if o := env.probe.Outage(start); o > env.variant.masterDownInterval(150)+time.Second {
-				t.Errorf("outage %v", o)
+				t.Errorf("outage = %v, want at most Master_Down_Interval + 1s", o)
 			}
 		})
 		t.Run("frozen/"+string(backup), func(t *testing.T) {
@@ -107,24 +108,24 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			env.checkNewConns(t, "n2")
 			thawed := time.Now()
 			env.procs[0].Thaw()
-			// It waits as a backup before it takes the address again.
-			env.nodes[0].awaitStats(t, "it has slept", func(st Stats) bool { return st.Lease.Slept == 1 })
+			// The node waits as a backup before it takes the address again.
+			env.nodes[0].awaitStats(t, "the stall to be counted", func(st Stats) bool { return st.Lease.Slept == 1 })
 			if st := env.nodes[0].stats(t); sum(st.Failures) > 0 {
-				t.Errorf("the pause counts as a refusal of the system: %v", st.Failures)
+				t.Errorf("failures = %v, want none for a stall", st.Failures)
 			}
 			env.awaitOwner(t, "n1")
 			env.checkOverlap(t, thawed, 200*time.Millisecond)
 			if o := env.probe.Outage(thawed); o > time.Second {
-				t.Errorf("outage %v after thawing", o)
+				t.Errorf("outage after thawing = %v, want at most 1s", o)
 			}
 			env.checkNewConns(t, "n1")
 		})
 	}
 }
 
-// With an interval of a tenth of a second, both nodes have the address for a while. The limit is
-// the shortest lifetime, plus the second within which the kernel removes the address, less the
-// time that the backup waits.
+// With a 100 ms interval, both nodes have the address for a while. The overlap is at most the
+// minimum lifetime, plus the second that the kernel may take to remove the address, minus the time
+// that the backup waits.
 func TestDeadMasterOverlapWithShortInterval(t *testing.T) {
 	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	start := time.Now()
@@ -134,8 +135,8 @@ func TestDeadMasterOverlapWithShortInterval(t *testing.T) {
 	env.checkNewConns(t, "n2")
 }
 
-// A pause shorter than the lease changes nothing. After a longer one, the master does not simply
-// continue.
+// A stall shorter than the lease changes nothing. After a longer one, the master must win the
+// election again.
 func TestMasterStall(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -145,12 +146,12 @@ func TestMasterStall(t *testing.T) {
 		env.procs[0].Freeze()
 		wait(800 * time.Millisecond)
 		env.procs[0].Thaw()
-		wait(3 * time.Second) // nothing may happen in this time
+		wait(3 * time.Second) // the address must not move during this time
 		if n, gap := env.owners.Moves(start), env.owners.None(start); n > 0 || gap > 0 {
-			t.Errorf("the address moved %d times and was away for %v", n, gap)
+			t.Errorf("address moved %d times and had no owner for %v, want neither", n, gap)
 		}
 		if st := env.nodes[0].stats(t); st.State != Master || st.Lease.Slept > 0 || st.Lease.LatenessMax == 0 && st.Sent < 3 {
-			t.Errorf("statistics: %+v", st)
+			t.Errorf("stats = %+v, want a master that kept its lease", st)
 		}
 	})
 	t.Run("long", func(t *testing.T) {
@@ -163,7 +164,7 @@ func TestMasterStall(t *testing.T) {
 		env.checkOverlap(t, start, 0)
 		env.checkNewConns(t, "n1")
 	})
-	t.Run("fast", func(t *testing.T) { // the pause, the return and the announcement within seconds
+	t.Run("fast", func(t *testing.T) { // stall, recovery and announcement all within seconds
 		env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 		start := time.Now()
 		env.procs[0].Freeze()
@@ -173,7 +174,7 @@ func TestMasterStall(t *testing.T) {
 		env.awaitOwner(t, "n1")
 		env.checkOverlap(t, start, 2*time.Second)
 		if o := env.probe.Outage(thawed); o > time.Second {
-			t.Errorf("outage %v after thawing", o)
+			t.Errorf("outage after thawing = %v, want at most 1s", o)
 		}
 	})
 }
@@ -196,21 +197,21 @@ func TestLinkDownReleasesAddress(t *testing.T) {
 				f.disconnect(env.Nodes[0], t)
 				env.awaitOwner(t, "n2")
 				env.checkOverlap(t, start, 0)
-				env.nodes[0].awaitStats(t, "fault", func(st Stats) bool { return st.State == Fault && st.Source == "" })
+				env.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool { return st.State == Fault && st.Source == "" })
 				restoredAt := time.Now()
 				f.reconnect(env.Nodes[0], t)
 				env.awaitOwner(t, "n1")
 				env.checkOverlap(t, restoredAt, 200*time.Millisecond)
 				if o := env.probe.Outage(restoredAt); o > time.Second {
-					t.Errorf("outage %v when the link came back", o)
+					t.Errorf("outage after the link came back = %v, want at most 1s", o)
 				}
 			})
 		}
 	}
 }
 
-// After a partition of which no node is notified, one of two masters yields, and the clients
-// follow within a second, every time.
+// When a silent partition heals, one of the two masters steps down, and the clients follow within a
+// second, in every round.
 func TestPartitionHeals(t *testing.T) {
 	t.Parallel()
 	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, slowMulticast} {
@@ -226,8 +227,7 @@ func TestPartitionHeals(t *testing.T) {
 					env.Nodes[0].Partition(t)
 					env.owners.Await(t, "n1", "n2")
 					env.probe.Await(t, "n2")
-					// The two masters' advertisements must meet at a different moment in each
-					// round.
+					// Heal at a different point of the advert interval in each round.
 					wait(time.Duration(round) * w.interval / 3)
 					healed := time.Now()
 					env.Nodes[0].Heal(t)
@@ -238,7 +238,7 @@ func TestPartitionHeals(t *testing.T) {
 					o := env.probe.Outage(healed)
 					t.Logf("one owner after %v, outage %v", resolved, o)
 					if o > time.Second {
-						t.Errorf("clients were away for %v after the partition", o)
+						t.Errorf("outage after the partition healed = %v, want at most 1s", o)
 					}
 				}
 			})
@@ -246,8 +246,8 @@ func TestPartitionHeals(t *testing.T) {
 	}
 }
 
-// Nodes that do not hear each other are both master, as VRRP specifies. When they hear each
-// other again, one yields, and the clients follow.
+// Nodes that cannot reach each other are both master, as VRRP specifies. When they reconnect, one
+// steps down, and the clients follow.
 func TestSplitBrainResolves(t *testing.T) {
 	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	env.Split(t)
@@ -257,7 +257,7 @@ func TestSplitBrainResolves(t *testing.T) {
 	env.awaitOwner(t, "n1")
 	wait(time.Second) // an outage may still begin
 	if o := env.probe.Outage(joined); o > time.Second {
-		t.Errorf("outage %v", o)
+		t.Errorf("outage = %v, want at most 1s", o)
 	}
 }
 
@@ -278,14 +278,14 @@ func TestThreeNodesTakeOverByPriority(t *testing.T) {
 			implHoldfast.start(t, env.LAN, env.Nodes[0], env.variant, 200)
 			env.awaitOwner(t, "n1")
 			if env := env.nodes[2].stats(t); env.State != Backup || env.Peer == nil || env.Peer.Priority != 200 {
-				t.Errorf("the third: %+v", env)
+				t.Errorf("stats of n3 = %+v, want a backup whose peer has priority 200", env)
 			}
 		})
 	}
 }
 
-// A master that cannot serve releases the address at once, whether or not the others preempt. If
-// no node can serve, none has the address.
+// A master that cannot serve releases the address immediately, whether or not the others preempt.
+// If no node can serve, none has the address.
 func TestUnfitMasterReleasesAddress(t *testing.T) {
 	t.Parallel()
 	for _, preempt := range []bool{true, false} {
@@ -307,10 +307,10 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 			env.awaitOwner(t, "n2")
 			env.checkOverlap(t, start, 0)
 			if o := probe.Outage(start); o > time.Second {
-				t.Errorf("outage %v", o)
+				t.Errorf("outage = %v, want at most 1s", o)
 			}
 			conn.Ended(t)
-			nodes[0].awaitStats(t, "the reason", func(st Stats) bool { return st.State == Fault && st.Why == "the master is not verified" })
+			nodes[0].awaitStats(t, "Fault state with the reason", func(st Stats) bool { return st.State == Fault && st.Why == "the master is not verified" })
 			nodes[1].sendCommand(t, "unfit neither here")
 			owners.Await(t)
 			nodes[0].sendCommand(t, "fit")
@@ -319,8 +319,8 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 	}
 }
 
-// The node of the Redis master is preferred: at once if there is no master yet, otherwise only
-// after the Redis master has stayed there for a while.
+// The node that runs the Redis master is preferred: immediately if there is no VRRP master yet, and
+// otherwise only after localMasterDelay.
 func TestPreferLocalMaster(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -341,15 +341,14 @@ func TestPreferLocalMaster(t *testing.T) {
 	nodes[0].sendCommand(t, "fit master")
 	owners.Await(t, "n1")
 	if took := time.Since(moved); took < localMasterDelay {
-		t.Errorf("the address followed after %v, and %v is to pass first", took, localMasterDelay)
+		t.Errorf("address moved after %v, want at least %v", took, localMasterDelay)
 	}
 	if env := nodes[0].stats(t); env.Priority != (Priority{Configured: 110, Effective: 160}) {
-		t.Errorf("priority %+v", env.Priority)
+		t.Errorf("priority = %+v, want 110 configured and 160 effective", env.Priority)
 	}
 }
 
-// With preempt off, a node of higher priority that returns leaves the address to the living
-// master.
+// With preempt off, a returning node of higher priority leaves the address with the current master.
 func TestNoPreempt(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
@@ -360,8 +359,8 @@ func TestNoPreempt(t *testing.T) {
 	owners.Await(t, "n2")
 	start := time.Now()
 	n := startNode(t, l.Nodes[0], nodeOptions{}, high)
-	n.awaitStats(t, "it heard the owner often", func(env Stats) bool { return env.Received > 6 })
+	n.awaitStats(t, "seven adverts from the master", func(env Stats) bool { return env.Received > 6 })
 	if m := owners.Moves(start); m > 0 {
-		t.Errorf("the address moved %d times", m)
+		t.Errorf("address moved %d times, want 0", m)
 	}
 }

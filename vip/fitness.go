@@ -7,16 +7,15 @@ import (
 	"time"
 )
 
-// Standing is how well this node could serve the clients of the addresses, compared with other
-// nodes.
+// Standing ranks how well this node could serve the clients of the virtual addresses.
 type Standing uint8
 
 // The standings, from worst to best.
 const (
-	Barred   Standing = iota // must not be master: the other side of a partition may have a Redis master of its own
+	Barred   Standing = iota // must not be master: the other side of a partition may have its own Redis master
 	Closed                   // accepts no clients
-	Helpless                 // cannot attach clients to the Redis master, which other nodes may be able to
-	Lesser                   // serves, but perhaps not every client, or not through a failover
+	Helpless                 // cannot connect clients to the Redis master, although other nodes may be able to
+	Lesser                   // degraded: serves, but perhaps not every client, or not through a failover
 	Able
 )
 
@@ -25,7 +24,7 @@ var standingNames = [...]string{"barred", "closed", "helpless", "lesser", "able"
 // String returns the standing as shown in status and metrics.
 func (s Standing) String() string { return standingNames[s] }
 
-// MarshalText returns the text of String, for JSON.
+// MarshalText implements encoding.TextMarshaler with the text of String.
 func (s Standing) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalText is the inverse of MarshalText.
@@ -38,49 +37,51 @@ func (s *Standing) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Fitness is what this node could do for the clients of the addresses.
+// Fitness describes this node's ability to serve the clients of the virtual addresses.
 type Fitness struct {
 	Standing    Standing
 	Why         string    // reason if the standing is not Able
-	Waits       bool      // if Helpless: clients wait instead of being refused, and moving the addresses would close their connections
+	Waits       bool      // if Helpless: clients are held rather than refused, and moving the addresses would close their connections
 	Proved      time.Time // when this node last reached every Redis master
 	LocalMaster bool      // the Redis master runs on this node
 
-	// Fit says that this node could serve the clients. It stands for Able if Standing, Waits and
+	// Fit reports that this node could serve the clients. It means Able if Standing, Waits and
 	// Proved are all unset, and has no effect otherwise.
 	//
 	// Deprecated: use Standing.
 	Fit bool
 }
 
-// VRRP does not tell a master whether another node could serve better, and giving up the
-// addresses helps only if one can. So a Helpless master asks: it stays master, but sends a plea,
-// an advertisement of the lowest priority, right before each regular one. A holdfast backup that
-// receives pleas takes over once it has proved that it reaches the Redis master itself,
-// regardless of preempt. During a failover no node can prove that. keepalived ignores a plea,
-// because the regular advertisement follows at once; when clients are refused instead of
-// waiting, the regular one is left out.
+// Takeover requests
+//
+// VRRP does not tell a master whether another node could serve better, and giving up the addresses
+// helps only if one can. So a Helpless master stays master, but sends a takeover request, an advert
+// with the lowest priority, right before each regular advert. A holdfast backup that receives such
+// requests takes over, regardless of preempt, once it has verified that it can reach the Redis
+// master. During a failover no node can. keepalived ignores the request, because the regular advert
+// follows immediately. If clients are refused rather than held, the regular advert is omitted.
 
-// priorityTakeoverRequest is the priority of a plea.
+// priorityTakeoverRequest is the priority that marks an advert as a takeover request.
 const priorityTakeoverRequest = 1
 
-// takeoverRequestDelay is how long pleas must continue after a backup has proved that it can serve better.
-// At the end of a failover, nodes reach the new Redis master some milliseconds apart.
+// takeoverRequestDelay is how long takeover requests must continue after a backup has become
+// eligible. At the end of a failover, nodes reach the new Redis master a few milliseconds apart.
 const takeoverRequestDelay = 500 * time.Millisecond
 
-// advertPairWindow is how far apart a plea and the regular advertisement that belongs to it may be
-// processed. Any other regular one means that the master has recovered.
+// advertPairWindow is the maximum time between processing a takeover request and the regular advert
+// sent with it. Any other regular advert means that the master has recovered.
 const advertPairWindow = 50 * time.Millisecond
 
-// takeoverRequest is a master's request for a better one, as a backup receives it.
+// takeoverRequest is a backup's record of the takeover requests from one master.
 type takeoverRequest struct {
-	from            netip.Addr // invalid: there is no plea
+	from            netip.Addr // invalid if there is no request
 	firstAt, lastAt time.Time
-	paired          bool      // the regular advertisement that belongs to the last one has arrived
-	eligibleSince   time.Time // when this node was proved to serve better; zero: it was not
+	paired          bool      // the regular advert sent with the last request has arrived
+	eligibleSince   time.Time // when this node was found to serve better; zero if it does not
 }
 
-// sendMasterAdverts sends a master's advertisements.
+// sendMasterAdverts emits a master's adverts: a takeover request, a regular advert, or both,
+// depending on the fitness.
 func (m *machine) sendMasterAdverts() {
 	if m.fitness.Standing <= Helpless {
 		m.sendAdvert(priorityTakeoverRequest)
@@ -90,7 +91,7 @@ func (m *machine) sendMasterAdverts() {
 	}
 }
 
-// trackTakeoverRequest records a plea, or that the pleas have ended.
+// trackTakeoverRequest records a takeover request, or that the requests have stopped.
 func (m *machine) trackTakeoverRequest(from netip.Addr, priority int) {
 	switch {
 	case priority == priorityTakeoverRequest && m.takeoverRequest.from != from:
@@ -106,7 +107,7 @@ func (m *machine) trackTakeoverRequest(from netip.Addr, priority int) {
 	}
 }
 
-// evaluateTakeoverRequest determines whether this node can serve better than the master that sends pleas.
+// evaluateTakeoverRequest determines whether this node can serve better than the requesting master.
 func (m *machine) evaluateTakeoverRequest() {
 	switch {
 	case m.fitness.Standing < Lesser || !m.fitness.Proved.After(m.takeoverRequest.firstAt) || m.priority() <= priorityTakeoverRequest:
@@ -116,7 +117,7 @@ func (m *machine) evaluateTakeoverRequest() {
 	}
 }
 
-// requestedTakeoverAt returns when a backup takes over because of a plea; zero if it does not.
+// requestedTakeoverAt returns when a backup acts on a takeover request, or zero if it will not.
 func (m *machine) requestedTakeoverAt() time.Time {
 	if m.takeoverRequest.eligibleSince.IsZero() {
 		return time.Time{}

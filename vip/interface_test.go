@@ -14,7 +14,7 @@ import (
 
 // These tests change the addresses or their interface from outside.
 
-// Addresses left by a previous run are removed at the start.
+// Addresses left by a previous run are removed at startup.
 func TestLeftoverAddressIsRemoved(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
@@ -25,7 +25,7 @@ func TestLeftoverAddressIsRemoved(t *testing.T) {
 	owners.Await(t, "n1")
 	n := startNode(t, l.Nodes[0], nodeOptions{Unfit: true}, fastMulticast.vipConfig(l, 100))
 	owners.Await(t)
-	n.awaitStats(t, "it sends from its own address", func(s Stats) bool { return s.Source == l.Nodes[0].Addr.String() })
+	n.awaitStats(t, "the node's own address as source", func(s Stats) bool { return s.Source == l.Nodes[0].Addr.String() })
 	n.sendCommand(t, "fit")
 	owners.Await(t, "n1")
 }
@@ -49,12 +49,12 @@ func TestOwnAddressIsNotTouched(t *testing.T) {
 			owners := l.Watch(t, nodeAddr)
 			owners.Await(t, "n1")
 			n := spawnNode(t, l.Nodes[0], nodeOptions{}, v)
-			n.awaitStats(t, "it takes no part", func(s Stats) bool {
+			n.awaitStats(t, "Fault state", func(s Stats) bool {
 				return s.State == Fault && strings.Contains(s.Why, "if it is this node's own address, remove it from vip.addresses")
 			})
 			n.Stop(t)
 			if current := owners.Now(); len(current) != 1 {
-				t.Errorf("the node has lost its address: %v", current)
+				t.Errorf("address owners = %v, want the node to keep its own address", current)
 			}
 		})
 	}
@@ -65,21 +65,21 @@ func TestOneProcessPerInstance(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast)
 	start := time.Now()
 	second := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, fastMulticast.vipConfig(s.LAN, 200))
-	second.awaitStats(t, "it takes no part", func(st Stats) bool {
+	second.awaitStats(t, "Fault state in the second process", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "another holdfast on this machine runs router_id")
 	})
 	other := fastMulticast.vipConfig(s.LAN, 200)
 	other.RouterID++ // for example from an outdated configuration
 	third := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, other)
-	third.awaitStats(t, "nor does one with another router_id", func(st Stats) bool {
+	third.awaitStats(t, "Fault state in a process with another router_id", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "another holdfast on this machine has 10.78.0.100 among its addresses")
 	})
 	third.Stop(t)
 	if m := s.owners.Moves(start); m > 0 {
-		t.Errorf("the address moved %d times", m)
+		t.Errorf("address moved %d times, want 0", m)
 	}
 	s.procs[0].Kill()
-	second.awaitStats(t, "it owns", func(st Stats) bool { return st.State == Master })
+	second.awaitStats(t, "the second process to become master", func(st Stats) bool { return st.State == Master })
 }
 
 // If an operator removes the address from the master, or adds it to a backup, the routers undo
@@ -91,7 +91,7 @@ func TestManualAddressChangesAreReverted(t *testing.T) {
 	if err := s.Nodes[0].IP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[0].awaitStats(t, "it has yielded and owns again", func(st Stats) bool {
+	s.nodes[0].awaitStats(t, "the node to step down and become master again", func(st Stats) bool {
 		return st.Transitions[Backup] > before.Transitions[Backup] && st.State == Master
 	})
 	s.awaitOwner(t, "n1")
@@ -99,36 +99,36 @@ func TestManualAddressChangesAreReverted(t *testing.T) {
 	if err := s.Nodes[1].IP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "the alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
+	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
 	s.awaitOwner(t, "n1")
 }
 
-// An address that was added without a lifetime may serve a purpose that holdfast does not know.
-// It is reported and left alone, and the node takes no part in the election.
+// An address that was added without a lifetime may serve a purpose unknown to holdfast. It is
+// reported and left alone, and the node stays out of the election.
 func TestForeignAddressCausesFault(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	if err := s.Nodes[1].IP("addr add 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "the fault", func(st Stats) bool {
+	s.nodes[1].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "10.78.0.100 is on eth0 already, as 10.78.0.100/24, and not by holdfast")
 	})
 	if err := s.Nodes[1].IP("addr del 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "its end", func(st Stats) bool { return st.State == Backup })
+	s.nodes[1].awaitStats(t, "Backup state", func(st Stats) bool { return st.State == Backup })
 	s.awaitOwner(t, "n1")
 }
 
-// A node that loses its address in peers takes no part in the election: the others would reject
-// its advertisements, so there would be two masters.
+// A node that loses the address listed for it in peers stays out of the election. The others would
+// reject its adverts, so there would be two masters.
 func TestLosingListedPeerAddressCausesFault(t *testing.T) {
 	s := startEnv(t, fastUnicast, implHoldfast, implHoldfast)
 	nodeAddr := s.Nodes[0].Addr.String()
 	if err := s.Nodes[0].IP("addr add 10.79.0.1/24 dev eth0", "addr del "+nodeAddr+"/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[0].awaitStats(t, "the fault", func(st Stats) bool {
+	s.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, nodeAddr+", which is this node's among the peers, is no longer on eth0")
 	})
 	s.awaitOwner(t, "n2")
@@ -138,16 +138,15 @@ func TestLosingListedPeerAddressCausesFault(t *testing.T) {
 	s.awaitOwner(t, "n1")
 }
 
-// An interface that is deleted and created again is used again, although the kernel gives it a
-// new index.
+// An interface that is deleted and recreated is used again, although it has a new index.
 func TestRecreatedInterfaceIsUsed(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	s.Nodes[0].Replug(t)
-	s.nodes[0].awaitStats(t, "it owns again", func(st Stats) bool { return st.State == Master && st.Transitions[Master] > 1 })
+	s.nodes[0].awaitStats(t, "the node to become master again", func(st Stats) bool { return st.State == Master && st.Transitions[Master] > 1 })
 	s.awaitOwner(t, "n1")
 }
 
-// After the kernel has dropped reports, the whole state of the interface is checked.
+// After the kernel has dropped netlink events, the whole state of the interface is checked.
 func TestResyncAfterLostNetlinkEvents(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	s.procs[0].Freeze()
@@ -169,8 +168,7 @@ func TestResyncAfterLostNetlinkEvents(t *testing.T) {
 	s.awaitOwner(t, "n1")
 }
 
-// If closing the clients' connections hangs, the address is released nevertheless, and the call
-// is not repeated.
+// If closeClients hangs, the address is still released, and closeClients is not called again.
 func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
@@ -180,40 +178,40 @@ func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 		owners.Await(t, "n1")
 		n.sendCommand(t, "unfit for the test")
 		owners.Await(t)
-		n.awaitStats(t, "the failure", func(s Stats) bool { return s.Failures["leave"] == round+1 })
+		n.awaitStats(t, "the timeout to be counted", func(s Stats) bool { return s.Failures["leave"] == round+1 })
 		n.sendCommand(t, "fit")
 	}
-	n.Await(t, "clients are ended: 1")
-	n.Quiet(t, "clients are ended: 2")
+	n.Await(t, "closeClients call: 1")
+	n.Quiet(t, "closeClients call: 2")
 	n.Signal(syscall.SIGTERM)
 }
 
-// TestAddressOnAnotherInterface: a backup that has the address on any interface answers ARP
-// requests for it, so clients may reach it instead of the master. This is reported, and the
-// address stays there.
+// A backup that has the address on any interface answers ARP requests for it, so clients may reach
+// it instead of the master. This is reported, and the address is left there.
 func TestAddressOnAnotherInterface(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	if err := s.Nodes[1].IP("addr add 10.78.0.100/32 dev lo"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "the alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
+	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
 	if state := s.nodes[1].stats(t).State; state != Backup {
-		t.Errorf("it is %s", state)
+		t.Errorf("state = %s, want backup", state)
 	}
 }
 
-// TestAddressConflictRaisesAlarm: a machine that has an address by hand sends no adverts, and answers for it.
+// A machine with a manually configured virtual address sends no adverts, but answers the conflict
+// probe.
 func TestAddressConflictRaisesAlarm(t *testing.T) {
 	for _, w := range []variant{fastMulticast, fastMulticast6} {
 		t.Run(w.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 2)
 			n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 100))
-			n.awaitStats(t, "it owns", func(s Stats) bool { return s.State == Master })
+			n.awaitStats(t, "Master state", func(s Stats) bool { return s.State == Master })
 			if err := l.Nodes[1].IP("addr add " + w.address().String() + "/24 dev eth0 nodad"); err != nil {
 				t.Fatal(err)
 			}
-			n.awaitStats(t, "the alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })
+			n.awaitStats(t, "stray_address alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })
 			n.Await(t, "and takes clients away")
 		})
 	}

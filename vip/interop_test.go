@@ -11,9 +11,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// For every variant of the protocol, between two holdfasts and with keepalived on either side:
-// the node with the higher priority becomes master, hands over when it stops, and takes the
-// address back when it returns.
+// The node with the higher priority becomes master, gives up the address when it stops, and takes
+// it back when it returns. This is tested for every protocol variant, between two holdfast nodes
+// and with keepalived on either side.
 func TestInterop(t *testing.T) {
 	t.Parallel()
 	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6, slowMulticast, slowUnicast} {
@@ -59,17 +59,17 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	probe.Await(t, "n2")
 	outage := probe.Outage(stopped)
 	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.Two(start))
-	// After the master's last advertisement, a backup waits only for its skew. The allowance on
-	// top of that is less than the wait without such an advertisement.
+	// After the master resigns, a backup waits only for Skew_Time. Even with the allowance, the
+	// limit is below Master_Down_Interval.
 	if skew := w.masterDownInterval(100) - 3*w.interval; outage > skew+max(w.interval, 250*time.Millisecond) {
-		t.Errorf("stopping cost %v, the backup's skew is %v", outage, skew)
+		t.Errorf("outage after stop = %v, want about the backup's skew of %v", outage, skew)
 	}
 	if preemptOutage > time.Second {
-		t.Errorf("coming back cost %v", preemptOutage)
+		t.Errorf("outage on preemption = %v, want at most 1s", preemptOutage)
 	}
 	if conn != nil {
 		if at := conn.Ended(t); at.Sub(stopped) > time.Second {
-			t.Errorf("the held connection was ended %v after the stop", at.Sub(stopped))
+			t.Errorf("open connection was closed %v after the stop, want at most 1s", at.Sub(stopped))
 		}
 	}
 
@@ -77,14 +77,14 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
 	if overlap := owners.Two(start); overlap > 200*time.Millisecond {
-		t.Errorf("two owned for %v", overlap)
+		t.Errorf("two nodes had the address for %v, want at most 200ms", overlap)
 	}
 	for _, n := range []*testNode{highNode, lowNode} {
 		if n == nil {
 			continue
 		}
 		if s := n.stats(t); sum(s.Rejected) > 0 || s.Received == 0 || sum(s.Failures) > 0 || sum(s.Alarms) > 0 {
-			t.Errorf("statistics: %+v", s)
+			t.Errorf("stats = %+v, want received adverts and no rejections, failures or alarms", s)
 		}
 	}
 	for _, bad := range []string{"bad vrrp cksum", "bad cksum", "truncated"} {
@@ -93,8 +93,8 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	capture.Await(t, "vrid 51, prio 150")
 }
 
-// When keepalived reloads with another priority, the node that has the higher priority now
-// becomes master, and the clients follow.
+// When keepalived reloads with a different priority, the node whose priority is now higher becomes
+// master, and the clients follow.
 func TestKeepalivedPriorityReload(t *testing.T) {
 	t.Parallel()
 	for _, w := range []variant{fastMulticast, fastMulticast6, slowUnicast} {
@@ -114,11 +114,11 @@ func TestKeepalivedPriorityReload(t *testing.T) {
 				wait(time.Second) // an outage may still begin
 				s.checkOverlap(t, reloaded, 200*time.Millisecond)
 				if o := s.probe.Outage(reloaded); o > time.Second {
-					t.Errorf("outage %v", o)
+					t.Errorf("outage = %v, want at most 1s", o)
 				}
 			}
 			if st := s.nodes[0].stats(t); sum(st.Rejected) > 0 || sum(st.Failures) > 0 {
-				t.Errorf("statistics: %+v", st)
+				t.Errorf("stats = %+v, want no rejections or failures", st)
 			}
 		})
 	}

@@ -10,20 +10,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helperName is the name under which this program starts itself to become a notify command.
+// helperName is the argv[0] with which holdfast re-executes itself to run a notify command.
 //
-// While a Go program starts another one, all of its goroutines may have to wait until the kernel
-// has opened the other's file. A busy disk, an unreachable file server or a virus scanner would
-// thus stop the loops that serve clients, and the router until it has lost its lease. So
-// holdfast starts its own program again, whose file is in use already, and the new process opens
-// the command's file.
+// While a Go program starts a child, all of its goroutines may block until the kernel has opened
+// the child's binary. A busy disk, an unreachable file server or a virus scanner could thus stall
+// the event loops, and stall the router until its lease expires. So holdfast starts its own binary,
+// which is already in use, and that helper process execs the command.
 const helperName = "holdfast-notify"
 
-// helperNameWithCaps is the same for a command that keeps holdfast's capabilities.
+// helperNameWithCaps is like helperName, for a command that keeps holdfast's capabilities.
 const helperNameWithCaps = helperName + "-capable"
 
-// Launched turns this process into a notify command if it was started as one, and returns
-// otherwise. A program that runs routers must call it before anything else.
+// ExecIfNotifyHelper execs the notify command if this process was started as a notify helper, and
+// returns otherwise. A program that runs routers must call it before anything else.
 func Launched() {
 	if len(os.Args) < 2 || os.Args[0] != helperName && os.Args[0] != helperNameWithCaps {
 		return
@@ -36,13 +35,12 @@ func Launched() {
 		err = syscall.Exec(path, os.Args[1:], os.Environ())
 	}
 	fmt.Fprintf(os.Stderr, "%s: %v\n", os.Args[1], err)
-	os.Exit(127) // as a shell does
+	os.Exit(127) // the shell's exit code for a command that is not found
 }
 
 // dropCapabilities removes all capabilities from the program that this thread executes next.
-// Holdfast needs them for advertisements and addresses; a command, and any process that it
-// leaves running, does not. A command that runs as root loses them only if root may drop them
-// (CAP_SETPCAP).
+// Holdfast needs them for adverts and addresses; a notify command and its children do not. A
+// command that runs as root loses them only if the process has CAP_SETPCAP.
 func dropCapabilities() {
 	runtime.LockOSThread() // capabilities belong to the thread
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)

@@ -9,24 +9,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lease keeps the addresses on the interface for a short lifetime, which is renewed before each
-// advertisement. It ends before a backup takes over: a backup waits for at least three
-// advertisements, and the kernel removes an address at most a second after its lifetime, which
-// it counts in whole seconds. So a master that is killed or frozen has lost the addresses before
-// another router adds them, and no process is needed to remove them. This holds if lifetime + 1
-// s is at most three advertisement intervals. With shorter intervals, both routers may have the
-// addresses for the difference.
+// lease keeps the addresses on the interface with a short lifetime, which is refreshed before each
+// advert. It expires before a backup takes over: a backup waits at least three advert intervals,
+// and the kernel removes an address at most a second after its lifetime, which is in whole seconds.
+// So a killed or frozen master loses the addresses before another router adds them, and no process
+// has to remove them. This requires that the lifetime plus one second is at most three intervals.
+// With shorter intervals, both routers may have the addresses for the difference.
 //
-// The lease is never refreshed without an advertisement. Otherwise the addresses would stay for
-// longer than the backups expect.
+// The lease is never refreshed without an advert. Otherwise the addresses would stay longer than
+// the backups expect.
 type lease struct {
 	link     *link
-	interval time.Duration // between advertisements
+	interval time.Duration // advert interval
 	lifetime time.Duration
 
 	active          bool
-	refreshedAt     time.Duration // on the clock of sinceBoot
-	refreshedAtWall time.Time     // the same as wall-clock time
+	refreshedAt     time.Duration // as returned by sinceBoot
+	refreshedAtWall time.Time     // refreshedAt as wall-clock time
 	maxLateness     time.Duration // longest delay of a refresh
 	stalls          int
 }
@@ -36,12 +35,12 @@ func newLease(l *link, interval time.Duration) *lease {
 	return &lease{link: l, interval: interval, lifetime: max(lifetime, time.Second)}
 }
 
-// lockPriorityThread locks the goroutine to a thread of its own until it ends, so that the lease does not wait
-// for other goroutines' system calls, and gives the thread a higher priority than those that
-// serve clients. Without CAP_SYS_NICE the kernel refuses the priority. That is not an error: on
-// a busy machine the lease is then refreshed some tenths of a second late, as lateness shows.
+// lockPriorityThread locks the goroutine to its own thread, so that lease refreshes do not wait for
+// other goroutines' system calls, and raises the thread's priority above those that serve clients.
+// Without CAP_SYS_NICE the kernel refuses the priority. That is not an error: a busy machine then
+// refreshes the lease a few tenths of a second late, which maxLateness shows.
 func lockPriorityThread() {
-	runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+	runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), -10)
 }
 
@@ -55,22 +54,22 @@ func sinceBoot() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// stallError is the error for a lease that was not refreshed in time.
+// stallError reports that the lease was not refreshed within its lifetime.
 type stallError struct{ gap time.Duration }
 
 func (e stallError) Error() string {
 	return "stood still for " + e.gap.Round(time.Millisecond).String() + ", longer than the lease lasts"
 }
 
-// acquire begins a lease.
+// acquire adds the addresses and starts the lease.
 func (l *lease) acquire() error {
 	l.active = true
 	return l.renew(sinceBoot())
 }
 
-// refresh extends the lease by another lifetime, unless it may have ended already: the kernel
-// would then add the addresses again, although another router may be master by now. The age is
-// checked again afterwards, because the process may have been frozen in between.
+// refresh extends the lease by another lifetime, unless it may have expired: the kernel would then
+// add the addresses again, although another router may be master by now. The age is checked again
+// afterwards, because the process may have been frozen in between.
 func (l *lease) refresh() error {
 	if !l.active {
 		return errors.New("there is no lease to refresh")
@@ -96,8 +95,8 @@ func (l *lease) recordStall(gap time.Duration) error {
 	return stallError{gap}
 }
 
-// renew records a time from before the kernel starts to count, so the kernel's lease never ends
-// before the recorded one.
+// renew resets the lifetime of the addresses. now must be read before the call, so that the
+// kernel's lease never expires before the recorded one.
 func (l *lease) renew(now time.Duration) error {
 	if err := l.link.addAddrs(l.lifetime); err != nil {
 		return err
@@ -106,7 +105,8 @@ func (l *lease) renew(now time.Duration) error {
 	return nil
 }
 
-// release ends the lease. It returns the addresses that were still on the interface.
+// release ends the lease and removes the addresses. It returns those that were still on the
+// interface.
 func (l *lease) release() ([]netip.Addr, error) {
 	l.active = false
 	return l.link.removeAddrs()

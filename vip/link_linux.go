@@ -14,17 +14,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// link is the interface of one instance, with the instance's addresses on it. Only one goroutine
-// uses it.
+// link manages the virtual addresses of one instance on its network interface. It is not safe for
+// concurrent use.
 type link struct {
 	name      string
 	addresses []netip.Addr
 	handle    *netlink.Handle
-	index     int // 0: the interface does not exist
+	index     int // 0 if the interface does not exist
 	mac       net.HardwareAddr
 
-	present         map[netip.Addr]bool // on the interface, as far as is known
-	pendingRemovals map[netip.Addr]int  // by this link, not yet reported by the kernel
+	present         map[netip.Addr]bool // addresses believed to be on the interface
+	pendingRemovals map[netip.Addr]int  // removals by this link that the kernel has not reported yet
 }
 
 func newLink(name string, addresses []netip.Addr) (*link, error) {
@@ -40,7 +40,7 @@ func newLink(name string, addresses []netip.Addr) (*link, error) {
 
 func (l *link) close() { l.handle.Close() }
 
-// check returns why the interface cannot be used; "" if it can.
+// check looks up the interface and returns why it cannot be used, or "" if it can.
 func (l *link) check() (problem string) {
 	found, err := l.handle.LinkByName(l.name)
 	if err != nil {
@@ -61,12 +61,12 @@ func (l *link) check() (problem string) {
 	return l.foreignAddrProblem()
 }
 
-// unusableAddrFlags are the flags of addresses that cannot or should not be a source address. The
-// addresses of other instances are deprecated.
+// unusableAddrFlags marks addresses that cannot or should not be a source address. This includes
+// the virtual addresses of other instances, which are deprecated.
 const unusableAddrFlags = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_DEPRECATED
 
-// nodeAddrs returns the usable addresses of the family that the interface has besides the instance's,
-// in the kernel's order.
+// nodeAddrs returns the interface's usable addresses of the given family, in the kernel's order and
+// without the virtual addresses.
 func (l *link) nodeAddrs(family int) ([]netip.Addr, error) {
 	list, err := l.handle.AddrList(l.netlinkLink(), family)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -82,14 +82,14 @@ func (l *link) nodeAddrs(family int) ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// onLinkPeers returns the peers that are in a network of the interface. It returns none for IPv6:
-// keepalived 2.2.7 sends IPv6 unicast with the kernel's hop limit of 64, so the hop limit proves
-// nothing.
+// onLinkPeers returns the peers that are in one of the interface's subnets. It returns none for
+// IPv6: keepalived 2.2.7 sends IPv6 unicast with the kernel's hop limit of 64, so the hop limit
+// cannot be checked.
 func (l *link) onLinkPeers(peers []netip.Addr) (onLink []netip.Addr) {
 	if len(peers) == 0 || peers[0].Is6() {
 		return nil
 	}
-	list, _ := l.handle.AddrList(l.netlinkLink(), familyOf(peers[0])) // after an error, all peers count as routed
+	list, _ := l.handle.AddrList(l.netlinkLink(), familyOf(peers[0])) // on error, all peers count as routed
 	for _, p := range peers {
 		if slices.ContainsFunc(list, func(a netlink.Addr) bool { return a.IPNet.Contains(p.AsSlice()) }) {
 			onLink = append(onLink, p)
@@ -98,10 +98,10 @@ func (l *link) onLinkPeers(peers []netip.Addr) (onLink []netip.Addr) {
 	return onLink
 }
 
-// addAddrs adds the addresses to the interface, or extends the lifetime of those already there. They
-// are deprecated from the start, so that this machine does not use them as source addresses of
-// its own connections. Duplicate address detection is turned off: it would delay an IPv6 address
-// by a second, and the election has already decided which node has it.
+// addAddrs adds the addresses to the interface, or extends their lifetime if they are present. They
+// are marked deprecated, so that this machine does not use them as the source of its own
+// connections. Duplicate address detection is off: it would delay an IPv6 address by a second, and
+// the election has already decided which node has it.
 func (l *link) addAddrs(lifetime time.Duration) error {
 	for _, ip := range l.addresses {
 		a := l.hostAddr(ip)
@@ -117,8 +117,8 @@ func (l *link) addAddrs(lifetime time.Duration) error {
 	return nil
 }
 
-// removeAddrs deletes the entries of the addresses that put has made, and returns the addresses that
-// were there. Other entries are left alone.
+// removeAddrs deletes the entries created by addAddrs and returns the addresses that were present.
+// Other entries are left alone.
 func (l *link) removeAddrs() (removed []netip.Addr, err error) {
 	for _, ip := range l.addresses {
 		if found, _ := l.findAddr(ip); !found {
@@ -136,7 +136,7 @@ func (l *link) removeAddrs() (removed []netip.Addr, err error) {
 	return removed, err
 }
 
-// deleteAddr removes an address. It reports whether the address was there.
+// deleteAddr removes one address and reports whether it existed.
 func (l *link) deleteAddr(a *netlink.Addr) (existed bool, err error) {
 	err = l.handle.AddrDel(nil, a)
 	if errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
@@ -148,11 +148,11 @@ func (l *link) deleteAddr(a *netlink.Addr) (existed bool, err error) {
 	return true, nil
 }
 
-// findAddr returns whether ip is on the interface as put adds it, alone in its prefix and leased,
-// and all other entries of ip. One of those may be the node's own address, and the route to its
-// network may depend on it.
+// findAddr reports whether ip is on the interface in the form that addAddrs uses, a leased /32 or
+// /128, and returns all other entries for ip. Such a foreign entry may be the node's own address,
+// on which the route to its network depends.
 func (l *link) findAddr(ip netip.Addr) (found bool, foreign []netlink.Addr) {
-	list, _ := l.handle.AddrList(l.netlinkLink(), familyOf(ip)) // after an error, changing the entries will fail, too
+	list, _ := l.handle.AddrList(l.netlinkLink(), familyOf(ip)) // on error, changing the entries will fail too
 	for _, a := range list {
 		switch {
 		case toAddr(a.IP) != ip:
@@ -165,15 +165,14 @@ func (l *link) findAddr(ip netip.Addr) (found bool, foreign []netlink.Addr) {
 	return found, foreign
 }
 
-// isLeased reports whether the kernel will remove the address by itself and does not use it as a
-// source address. An address from DHCP expires, too, and is alone in its prefix in some clouds
-// and always with IPv6; but it is not deprecated.
+// isLeased reports whether the address both expires and is deprecated. A DHCP address also expires,
+// and is a host address in some clouds and always with IPv6, but it is not deprecated.
 func isLeased(a netlink.Addr) bool {
 	return a.ValidLft > 0 && a.ValidLft < math.MaxUint32 && a.PreferedLft == 0
 }
 
-// foreignAddrProblem returns which of the addresses is on the interface without having been added by put;
-// "" if none is.
+// foreignAddrProblem describes a virtual address that is on the interface but was not added by
+// addAddrs. It returns "" if there is none.
 func (l *link) foreignAddrProblem() string {
 	for _, ip := range l.addresses {
 		if _, foreign := l.findAddr(ip); len(foreign) > 0 {
@@ -184,11 +183,11 @@ func (l *link) foreignAddrProblem() string {
 	return ""
 }
 
-// otherInterfaceWithAddr returns the name of another interface of this machine that has one of the addresses;
-// "" if there is none. The machine would answer ARP requests for the address even while another
+// otherInterfaceWithAddr returns the name of another local interface that has one of the addresses,
+// or "" if there is none. The machine would answer ARP requests for that address even while another
 // node is master.
 func (l *link) otherInterfaceWithAddr() (name string) {
-	list, _ := l.handle.AddrList(nil, familyOf(l.addresses[0])) // after an error, none is known
+	list, _ := l.handle.AddrList(nil, familyOf(l.addresses[0])) // on error, report none
 	for _, a := range list {
 		if a.LinkIndex == l.index || !l.isVirtualAddr(toAddr(a.IP)) {
 			continue
@@ -200,8 +199,8 @@ func (l *link) otherInterfaceWithAddr() (name string) {
 	return ""
 }
 
-// recordRemoved handles the kernel's report that an entry made by put was removed. It reports whether
-// another process did that, or the lease has ended.
+// recordRemoved handles the kernel's event that a leased address was removed. It reports whether
+// the removal was unexpected: made by another process, or caused by lease expiry.
 func (l *link) recordRemoved(ip netip.Addr) bool {
 	if l.pendingRemovals[ip] > 0 {
 		l.pendingRemovals[ip]--
@@ -212,9 +211,8 @@ func (l *link) recordRemoved(ip netip.Addr) bool {
 	return wasPresent
 }
 
-// recordAdded handles the kernel's report that an entry like those of put was added or refreshed. It
-// reports whether another process has added it. The report may be out of date, so came checks
-// the interface.
+// recordAdded handles the kernel's event that a leased address was added or refreshed. It reports
+// whether another process added it. The event may be stale, so recordAdded checks the interface.
 func (l *link) recordAdded(ip netip.Addr) bool {
 	if l.present[ip] {
 		return false // only refreshed
@@ -223,8 +221,8 @@ func (l *link) recordAdded(ip netip.Addr) bool {
 	return l.present[ip]
 }
 
-// resync compares what is known with what is on the interface, after reports were lost or
-// another interface has taken its name. It returns the differences.
+// resync compares the recorded addresses with those on the interface and returns the differences.
+// It is needed after events were lost or the interface was replaced.
 func (l *link) resync() (removed, added []netip.Addr) {
 	clear(l.pendingRemovals)
 	for _, ip := range l.addresses {
@@ -240,15 +238,14 @@ func (l *link) resync() (removed, added []netip.Addr) {
 	return removed, added
 }
 
-// isVirtualAddr reports whether ip is one of the instance's addresses.
 func (l *link) isVirtualAddr(ip netip.Addr) bool { return slices.Contains(l.addresses, ip) }
 
 func (l *link) netlinkLink() netlink.Link {
 	return &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: l.name, Index: l.index}}
 }
 
-// hostAddr returns ip alone in its prefix, as /32 or /128. In a wider prefix it would be
-// secondary to the node's own address, and be deleted together with it.
+// hostAddr returns ip as a /32 or /128. With a wider prefix it would be secondary to the node's own
+// address, and be deleted together with it.
 func (l *link) hostAddr(ip netip.Addr) *netlink.Addr {
 	return &netlink.Addr{
 		IPNet:     &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(ip.BitLen(), ip.BitLen())},
@@ -256,7 +253,7 @@ func (l *link) hostAddr(ip netip.Addr) *netlink.Addr {
 	}
 }
 
-// isHostMask reports whether a prefix contains only one address.
+// isHostMask reports whether m is a /32 or /128 mask.
 func isHostMask(m net.IPMask) bool {
 	ones, bits := m.Size()
 	return ones == bits

@@ -1,35 +1,36 @@
-// Package vip gives several nodes a common address, which one of them has at any time. It speaks
-// VRRP, compatible with keepalived on the wire, on Linux only.
+// Package vip gives several nodes a shared virtual address, which one of them has at any time. It
+// implements VRRP, is wire-compatible with keepalived, and works on Linux only.
 //
-// In this package, master and backup are the roles of VRRP. The master of Redis is always called
-// the Redis master.
+// In this package, master and backup are the VRRP roles. The master of Redis is always called the
+// Redis master.
 //
-// These invariants always hold:
+// The package maintains these invariants:
 //
-//   - The addresses are on the interface only while the router is Master and their lease is
-//     fresh.
-//   - The lease is refreshed right before a master's advertisements, and at no other time.
-//   - The addresses are announced whenever they are added. Their clients' connections are closed
-//     before they are removed, unless another node has taken over the clients.
-//   - A Barred node is never master, whatever its priority. VRRP has no majority, so without
-//     this rule both sides of a partition would have a master.
+//   - The addresses are on the interface only while the router is Master and their lease is fresh.
+//   - The lease is refreshed right before a master's adverts, and at no other time.
+//   - The addresses are announced whenever they are added. Client connections to them are closed
+//     before they are removed, unless the clients migrate to another node.
+//   - A Barred node is never master, whatever its priority. VRRP has no quorum, so without this
+//     rule both sides of a partition would have a master.
 //
-// The lease limits how long a dead or frozen master keeps the addresses: for its lifetime plus
-// up to a second. It does not rule out two masters for a moment.
+// The lease limits how long a dead or frozen master keeps the addresses: its lifetime plus up to a
+// second. It does not rule out two masters for a short time.
 //
 // # Reading order
 //
-//	machine.go           the states and the inputs of the machine
-//	timers.go            when it acts
-//	fitness.go           how well the node can serve, and what follows from that
-//	action.go            the outputs of the machine
+// The state machine:
 //
-// Around the machine, with sockets and goroutines:
+//	machine.go           states and inputs
+//	timers.go            timers
+//	fitness.go           the node's fitness, and takeover requests
+//	action.go            outputs
 //
-//	routers_linux.go     what other packages call
-//	router_linux.go      runs one machine and carries out its actions
-//	socket_linux.go      sends and receives advertisements; packet.go encodes them
-//	lease_linux.go       keeps the addresses on the interface, through link_linux.go
+// The I/O and goroutines around it:
+//
+//	routers_linux.go     the public API
+//	router_linux.go      runs one machine and its actions
+//	socket_linux.go      sends and receives adverts; packet.go encodes them
+//	lease_linux.go       keeps the addresses on the interface, using link_linux.go
 package vip
 
 import (
@@ -44,90 +45,87 @@ import (
 // State is the state of a router.
 type State string
 
-// The states of RFC 9568 6.4, and Fault from keepalived: an obstacle keeps the router from being
-// master, so it takes no part in the election.
+// The states of RFC 9568 6.4, plus keepalived's Fault, in which a problem keeps the router out of
+// the election.
 //
-//	           the node's fitness      the master is silent, resigns,
-//	           is known                or has the lower priority
+//	           the node's fitness      the master is down, resigns,
+//	           is known                or has a lower priority
 //	Initialize ----------------> Backup -------------------------> Master
 //	    |                        ^  |  ^                            |  |
 //	    |                        |  |  +----------------------------+  |
-//	    |   an obstacle appears  |  |    a better master is heard, or  |
-//	    |   or disappears        |  v    the addresses are lost        |
+//	    |   a problem appears    |  |    a better master advertises,   |
+//	    |   or clears            |  v    or the addresses are lost     |
 //	    +----------------------> Fault <-------------------------------+
 //
-// With priority 255 a router becomes Master instead of Backup. After shutdown it is in
-// Initialize.
+// With priority 255 a router becomes Master instead of Backup. After shutdown it is in Initialize.
 const (
-	Initialize State = "initialize" // not yet known whether this node is fit, or shut down
+	Initialize State = "initialize" // the fitness is not known yet, or the router has shut down
 	Backup     State = "backup"
 	Master     State = "master"
 	Fault      State = "fault"
 )
 
-// machine decides whether this node is master of one instance. Its inputs are advertisements,
-// the fitness, the state of the interface and its addresses, and the time; its outputs are
-// actions. It has no socket, clock or goroutine, and the same inputs give the same outputs. Only
-// one goroutine uses it.
+// machine is the VRRP state machine of one instance. Its inputs are adverts, the fitness, the state
+// of the interface and its addresses, and the time; its outputs are actions. It is deterministic
+// and has no socket, clock or goroutine. It is not safe for concurrent use.
 //
-// It follows RFC 9568 6.4 (RFC 3768 6.4 in version 2) with keepalived's preempt delay. It does
-// more where clients would otherwise keep sending to the previous master: a router that yields
-// sends a last advertisement, and a master announces the addresses along with its
-// advertisements.
+// It follows RFC 9568 6.4 (RFC 3768 6.4 in version 2) with keepalived's preempt delay. Two
+// additions keep clients from sending to the previous master: a master that steps down sends a last
+// advert, and a master repeats its announcements along with its adverts.
 type machine struct {
 	vip    config.VIP
 	source netip.Addr // breaks ties between equal priorities
-	now    time.Time  // of the current input
+	now    time.Time  // time of the current input
 
 	state      State
 	stateSince time.Time
 	reason     string // reason for the state
 	stopped    bool
 
-	// Obstacles to taking part in the election.
+	// Conditions that lead to Fault.
 	fitness          Fitness
-	fitnessKnown     bool      // whether the fitness is known
+	fitnessKnown     bool
 	linkProblem      string    // why the interface cannot be used; "" if it can
-	actionError      string    // error of a failed action; "" if there is none
-	actionErrorUntil time.Time // when broken is cleared
+	actionError      string    // error of a failed action; "" if none
+	actionErrorUntil time.Time // when actionError is cleared
 
-	preferLocal         bool      // whether prefer_local_master counts
-	preferLocalToggleAt time.Time // when local changes; zero: it does not
+	preferLocal         bool      // whether prefer_local_master is added to the priority
+	preferLocalToggleAt time.Time // when preferLocal flips; zero if no change is pending
 
 	// For state Backup.
-	downTimerStartedAt time.Time       // start of the current wait for the master
-	masterResigned     bool            // the master has resigned
-	masterInterval     time.Duration   // between the master's advertisements (RFC 9568 6.1: Active_Adver_Interval)
-	lastAdvertInterval time.Duration   // interval in the last advertisement
-	takeoverRequest    takeoverRequest // of the master
-	preemptAt          time.Time       // preempt_delay: a master of lower priority is left alone until then; zero: none was heard
-	preemptSuspended   bool            // has left the addresses to another node, and does not preempt
-	requestsYield      bool            // asks a living master for the addresses before taking them
-	yieldRequestedAt   time.Time       // when it asked for them; zero: it has not
+	downTimerStartedAt time.Time       // start of the Master_Down timer
+	masterResigned     bool            // the master has sent priority 0
+	masterInterval     time.Duration   // the master's advert interval (RFC 9568 6.1: Active_Adver_Interval)
+	lastAdvertInterval time.Duration   // uncapped interval in the last advert received
+	takeoverRequest    takeoverRequest // from the current master
+	preemptAt          time.Time       // end of preempt_delay; zero if no master of lower priority was seen
+	preemptSuspended   bool            // set by a yield; lasts until this node is master again
+	requestsYield      bool            // ask a live master to yield before preempting it
+	yieldRequestedAt   time.Time       // zero if no yield was requested
 
 	// For state Master.
-	lastAdvertAt, nextAdvertAt     time.Time // last and next advertisement
-	lastAnnounceAt, nextAnnounceAt time.Time // last announcement, and a postponed one (zero: none)
-	otherMaster                    peer      // another master, while it is heard
+	lastAdvertAt, nextAdvertAt     time.Time
+	lastAnnounceAt, nextAnnounceAt time.Time // nextAnnounceAt is zero unless an announcement is postponed
+	otherMaster                    peer      // another router that also advertises as master
 	otherMasterSince               time.Time
-	conflictMAC                    string     // hardware address of another machine that has answered for an address; "": none has
-	previousMaster                 netip.Addr // the master that has left the addresses to this node; invalid: none has
+	conflictMAC                    string     // machine that answered the last conflict probe; "" if none
+	previousMaster                 netip.Addr // the master that yielded to this node; invalid if none
 
-	lastPeer    peer // the other router that was heard last
+	lastPeer    peer // sender of the last accepted advert
 	transitions map[State]int
 	alarms      map[string]int // count by name
-	actions     []action       // to be returned for the current input
+	actions     []action       // output of the current input
 }
 
 // peer is another router of the instance.
 type peer struct {
-	addr         netip.Addr // invalid: none
+	addr         netip.Addr // invalid if there is no peer
 	priority     int
 	lastAdvertAt time.Time
 }
 
-// newMachine returns a machine in Initialize, where it stays until the node's fitness is known.
-// The interface counts as usable until link reports a fault.
+// newMachine returns a machine in Initialize, where it stays until the node's fitness is known. The
+// interface counts as usable until onLinkState reports a problem.
 func newMachine(v config.VIP, source netip.Addr, now time.Time) *machine {
 	return &machine{
 		vip: v, source: source, now: now,
@@ -138,14 +136,14 @@ func newMachine(v config.VIP, source netip.Addr, now time.Time) *machine {
 	}
 }
 
-// tick handles the passing of time. It must be called at the time that next returns, and may be
-// called at any other.
+// tick runs the expired timers. It must be called at nextDeadline, and may be called at any other
+// time.
 func (m *machine) tick(now time.Time) []action {
 	m.setTime(now)
 	return m.finishInput()
 }
 
-// finishInput ends the handling of an input: it does what is due and returns all actions.
+// finishInput runs the expired timers and returns the actions for the current input.
 func (m *machine) finishInput() []action {
 	if !m.stopped {
 		m.runTimers()
@@ -155,7 +153,7 @@ func (m *machine) finishInput() []action {
 	return actions
 }
 
-// onAdvert handles an accepted advertisement.
+// onAdvert handles an accepted advert.
 func (m *machine) onAdvert(now time.Time, from netip.Addr, a advert) []action {
 	m.setTime(now)
 	a.interval = m.capInterval(a.interval)
@@ -174,8 +172,8 @@ func (m *machine) onAdvert(now time.Time, from netip.Addr, a advert) []action {
 	return m.finishInput()
 }
 
-// compareAddresses raises an alarm if another router has other addresses. The election ignores
-// that, so an address that the master lacks is on no node.
+// compareAddresses raises an alarm if another router advertises a different address list. The
+// election ignores the difference, so no node serves an address that the master lacks.
 func (m *machine) compareAddresses(from netip.Addr, remote []netip.Addr) {
 	without := func(all, others []netip.Addr) []netip.Addr {
 		return slices.DeleteFunc(slices.Clone(all), func(a netip.Addr) bool { return slices.Contains(others, a) })
@@ -187,9 +185,9 @@ func (m *machine) compareAddresses(from netip.Addr, remote []netip.Addr) {
 	}
 }
 
-// maxIntervalFactor limits another router's interval to this multiple of the node's own, until a second
-// advertisement confirms it. In version 3 a single advertisement silences a backup for three of
-// its intervals, which may be two minutes.
+// maxIntervalFactor caps another router's advert interval at this multiple of the node's own, until
+// a second advert confirms it. In version 3 a single advert silences a backup for three of the
+// advertised intervals, which can be two minutes.
 const maxIntervalFactor = 10
 
 func (m *machine) capInterval(interval time.Duration) time.Duration {
@@ -201,10 +199,11 @@ func (m *machine) capInterval(interval time.Duration) time.Duration {
 	return interval
 }
 
-// priorityOwner is the priority of a router that becomes master without waiting for the others.
+// priorityOwner is the priority of the address owner in VRRP, which becomes master without waiting
+// for other routers.
 const priorityOwner = 255
 
-// onAdvertAsBackup handles a master's advertisement in state Backup (RFC 9568 6.4.2).
+// onAdvertAsBackup handles a master's advert in state Backup (RFC 9568 6.4.2).
 func (m *machine) onAdvertAsBackup(a advert) {
 	if a.priority == priorityResign {
 		m.downTimerStartedAt, m.masterResigned = m.now, true
@@ -222,11 +221,11 @@ func (m *machine) onAdvertAsBackup(a advert) {
 	}
 }
 
-// onAdvertAsMaster handles another router's advertisement in state Master (RFC 9568 6.4.3).
+// onAdvertAsMaster handles another router's advert in state Master (RFC 9568 6.4.3).
 func (m *machine) onAdvertAsMaster(from netip.Addr, a advert) {
 	switch {
 	case from == m.previousMaster && m.now.Sub(m.stateSince) < m.advertInterval():
-		// It was sent before that node left the addresses, and read late.
+		// The advert was sent before that node yielded, and was read late.
 	case a.priority == priorityResign:
 		m.reassertMaster()
 	case a.priority > m.priority():
@@ -239,9 +238,9 @@ func (m *machine) onAdvertAsMaster(from netip.Addr, a advert) {
 	}
 }
 
-// stepDown leaves the addresses to another master. The last advertisement follows their removal: it
-// makes the other master announce them. Without it keepalived would not, and clients that have
-// this node in their ARP cache would keep sending to it.
+// stepDown gives up the addresses to a better master. A last advert follows their removal and makes
+// the other master announce them. Without it keepalived would not, and clients with this node in
+// their ARP cache would keep sending here.
 func (m *machine) stepDown(a advert, reason string) {
 	m.emit(actionCloseClients)
 	m.emit(actionRemoveAddrs)
@@ -249,8 +248,8 @@ func (m *machine) stepDown(a advert, reason string) {
 	m.becomeBackup(a.interval, reason)
 }
 
-// detectDualMaster raises an alarm if another master that should yield remains for longer than one of its
-// intervals. Until then it may not have received this node's advertisements.
+// detectDualMaster raises an alarm if another master that should step down is still advertising
+// after a full interval. Before that, it may not have received this node's adverts yet.
 func (m *machine) detectDualMaster(from netip.Addr, a advert) {
 	if timeout := 3 * max(a.interval, m.advertInterval()); m.otherMaster.addr != from || m.now.Sub(m.otherMaster.lastAdvertAt) > timeout {
 		m.otherMasterSince = m.now
@@ -261,7 +260,7 @@ func (m *machine) detectDualMaster(from netip.Addr, a advert) {
 	}
 }
 
-// onFitness handles the node's fitness.
+// onFitness handles an update of the node's fitness.
 func (m *machine) onFitness(now time.Time, f Fitness) []action {
 	m.setTime(now)
 	f = f.withStanding()
@@ -280,7 +279,7 @@ func (m *machine) onFitness(now time.Time, f Fitness) []action {
 		m.advertise()
 	}
 	switch {
-	case m.state == Initialize || m.state == Fault: // the addresses do not depend on it yet
+	case m.state == Initialize || m.state == Fault: // no delay: the node is not in the election yet
 		m.preferLocal, m.preferLocalToggleAt = f.LocalMaster, time.Time{}
 	case m.preferLocal == f.LocalMaster:
 		m.preferLocalToggleAt = time.Time{}
@@ -290,7 +289,7 @@ func (m *machine) onFitness(now time.Time, f Fitness) []action {
 	return m.finishInput()
 }
 
-// onInherit makes this process continue as master for the previous process, which has just stopped
+// onInherit makes this process master in place of the old process, which has just paused its router
 // and left the addresses on the interface.
 func (m *machine) onInherit(now time.Time) []action {
 	m.setTime(now)
@@ -301,10 +300,10 @@ func (m *machine) onInherit(now time.Time) []action {
 	return m.finishInput()
 }
 
-// onYield makes a master leave the addresses to another node, which continues with its clients
-// unless p.Ending closes their connections first. If it continues with them, the last
-// advertisement has the normal priority, so that the other backups wait until that node has the
-// addresses. If it never takes them, the election decides.
+// onYield makes a master yield the addresses to another node. The clients migrate there, unless
+// opts.Ending closes their connections first. If they migrate, the last advert has the normal
+// priority, so that other backups wait until that node has the addresses. If it never takes them,
+// the election decides.
 func (m *machine) onYield(now time.Time, opts Parting) []action {
 	m.setTime(now)
 	if m.state == Master {
@@ -321,8 +320,7 @@ func (m *machine) onYield(now time.Time, opts Parting) []action {
 	return m.finishInput()
 }
 
-// onTakeOver makes a backup master at once, because the previous master has left the addresses to
-// it.
+// onTakeOver makes a backup master immediately, because the previous master has yielded to it.
 func (m *machine) onTakeOver(now time.Time, reason string) []action {
 	m.setTime(now)
 	if m.state == Backup {
@@ -332,9 +330,9 @@ func (m *machine) onTakeOver(now time.Time, reason string) []action {
 	return m.finishInput()
 }
 
-// onLinkState handles the state of the interface: why it cannot be used, or "" if it can. A master
-// announces the addresses on every report that it can, because the interface may have been down
-// in between.
+// onLinkState handles the state of the interface. problem is why it cannot be used, or "" if it
+// can. A master announces the addresses on every report of a usable interface, because it may have
+// been down in between.
 func (m *machine) onLinkState(now time.Time, problem string) []action {
 	m.setTime(now)
 	m.linkProblem = problem
@@ -344,7 +342,7 @@ func (m *machine) onLinkState(now time.Time, problem string) []action {
 	return m.finishInput()
 }
 
-// onAddrAdded handles an address that was added to the interface, but not by a take. A master
+// onAddrAdded handles a virtual address that another process added to the interface. A master
 // announces it; in any other state it is removed.
 func (m *machine) onAddrAdded(now time.Time, addr netip.Addr) []action {
 	m.setTime(now)
@@ -357,8 +355,8 @@ func (m *machine) onAddrAdded(now time.Time, addr netip.Addr) []action {
 	return m.finishInput()
 }
 
-// onAddrOnOtherInterface handles another interface of this machine that has one of the addresses, too. This may
-// be intended (LVS), so the address stays there.
+// onAddrOnOtherInterface handles a virtual address found on another local interface. This may be
+// intended (LVS), so the address is left there.
 func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
 	m.setTime(now)
 	m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("%s also has one of the addresses, so this machine answers for it while another node owns it: "+
@@ -366,9 +364,9 @@ func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
 	return m.finishInput()
 }
 
-// onConflictProbe handles what a search for strangers has found: the hardware address of another machine
-// that has one of the addresses, or "". The one who had the addresses before may still answer
-// once.
+// onConflictProbe handles the result of a conflict probe: the hardware address of another machine
+// that has one of the addresses, or "". The alarm needs the same result twice in a row, because the
+// previous master may still answer once.
 func (m *machine) onConflictProbe(now time.Time, mac string) []action {
 	m.setTime(now)
 	if mac != "" && mac == m.conflictMAC && m.state == Master {
@@ -378,7 +376,8 @@ func (m *machine) onConflictProbe(now time.Time, mac string) []action {
 	return m.finishInput()
 }
 
-// onAddrRemoved handles an address that was removed from the interface, but not by a drop.
+// onAddrRemoved handles a virtual address that disappeared from the interface without
+// actionRemoveAddrs.
 func (m *machine) onAddrRemoved(now time.Time, addr netip.Addr) []action {
 	m.setTime(now)
 	if m.state == Master {
@@ -388,8 +387,8 @@ func (m *machine) onAddrRemoved(now time.Time, addr netip.Addr) []action {
 	return m.finishInput()
 }
 
-// onStall handles a pause of this process that was longer than the lease. Another router may be
-// master by now.
+// onStall handles a stall of this process that outlasted the lease. Another router may be master by
+// now.
 func (m *machine) onStall(now time.Time, gap time.Duration) []action {
 	m.setTime(now)
 	switch m.state {
@@ -402,9 +401,8 @@ func (m *machine) onStall(now time.Time, gap time.Duration) []action {
 	return m.finishInput()
 }
 
-// onActionFailed handles an action that could not be carried out. A master that cannot hold the
-// addresses or send advertisements leaves them to other routers, and takes part in the election
-// again later.
+// onActionFailed handles a failed action. A master that cannot keep the addresses or send adverts
+// resigns, and rejoins the election after actionErrorBackoff.
 func (m *machine) onActionFailed(now time.Time, err error) []action {
 	m.setTime(now)
 	if m.state == Master {
@@ -413,7 +411,7 @@ func (m *machine) onActionFailed(now time.Time, err error) []action {
 	return m.finishInput()
 }
 
-// shutdown ends the machine. A master releases the addresses first. No actions follow.
+// shutdown stops the machine, which emits no actions afterwards. A master resigns first.
 func (m *machine) shutdown(now time.Time) []action {
 	m.setTime(now)
 	if !m.stopped {
@@ -426,14 +424,15 @@ func (m *machine) shutdown(now time.Time) []action {
 	return m.finishInput()
 }
 
-// resign resigns and gives up the addresses, so that a backup takes over without delay.
+// resign closes the clients, sends priority 0 and removes the addresses, so that a backup takes
+// over without delay.
 func (m *machine) resign() {
 	m.emit(actionCloseClients)
 	m.sendAdvert(priorityResign)
 	m.emit(actionRemoveAddrs)
 }
 
-// faultReason returns why the router cannot take part in the election; "" if it can.
+// faultReason returns why the router cannot take part in the election, or "" if it can.
 func (m *machine) faultReason() string {
 	switch {
 	case m.linkProblem != "":
@@ -446,8 +445,8 @@ func (m *machine) faultReason() string {
 	return ""
 }
 
-// updateFaultState enters Fault when there is an obstacle, and leaves it when there is none. It leaves
-// Initialize once the fitness is known.
+// updateFaultState enters or leaves Fault according to faultReason. It leaves Initialize once the
+// fitness is known.
 func (m *machine) updateFaultState() {
 	if !m.fitnessKnown {
 		return
@@ -462,7 +461,7 @@ func (m *machine) updateFaultState() {
 	}
 }
 
-// joinElection begins to take part in the election (RFC 9568 6.4.1).
+// joinElection handles the Startup event of RFC 9568 6.4.1.
 func (m *machine) joinElection() {
 	if m.vip.Priority == priorityOwner {
 		m.becomeMaster("owns whenever it can, having priority 255")
@@ -486,8 +485,8 @@ func (m *machine) becomeMaster(reason string) {
 	m.setState(Master, reason)
 }
 
-// becomeFault releases the addresses at once: a master that cannot serve must not wait for a
-// better one.
+// becomeFault enters Fault. A master resigns immediately: if it cannot serve, it must not wait for
+// a better one.
 func (m *machine) becomeFault(reason string) {
 	if m.state == Master {
 		m.resign()
@@ -501,7 +500,7 @@ func (m *machine) setState(s State, reason string) {
 	m.actions = append(m.actions, action{kind: actionEnterState, state: s, reason: reason})
 }
 
-// takeoverReason returns why a backup becomes master.
+// takeoverReason returns why a backup becomes master when its Master_Down timer expires.
 func (m *machine) takeoverReason() string {
 	silence := m.now.Sub(m.downTimerStartedAt).Round(time.Millisecond)
 	switch {

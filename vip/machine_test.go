@@ -43,10 +43,12 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-// For any inputs in any order, the actions are consistent: a master's advertisement follows a
-// refreshed lease; the state entered is the machine's state; the addresses are taken only on
-// becoming master and dropped only on ceasing to be master; and the machine is never due again
-// endlessly at the same time.
+// For any inputs in any order, the actions are consistent:
+//
+//   - A master's advert follows a lease refresh.
+//   - The last state reported is the machine's state.
+//   - The addresses are present exactly while the machine is master.
+//   - The next deadline eventually moves into the future.
 func TestRandomInputsKeepInvariants(t *testing.T) {
 	suite.BasicOnly(t)
 	seeds := uint64(2000)
@@ -76,7 +78,7 @@ func TestRandomInputsKeepInvariants(t *testing.T) {
 					break
 				}
 				if n > 3 {
-					t.Fatalf("seed %d: due at %v without end", seed, next)
+					t.Fatalf("seed %d: deadline is stuck at %v", seed, next)
 				}
 				before = s.m.state
 				owns = checkActions(t, seed, s.m, before, owns, s.m.tick(s.now))
@@ -85,7 +87,7 @@ func TestRandomInputsKeepInvariants(t *testing.T) {
 	}
 }
 
-// randomInput makes a random input some time later.
+// randomInput advances the time and applies a random input.
 func (s *scenario) randomInput(r *rand.Rand) []action {
 	s.now = s.now.Add(time.Duration(r.Int64N(int64(s.m.advertInterval()) * 2)))
 	if r.IntN(50) == 0 {
@@ -134,7 +136,7 @@ func checkActions(t *testing.T, seed uint64, m *machine, before State, owns bool
 			owns, leaseFresh = true, true
 		case actionRefreshLease:
 			if !owns {
-				t.Fatalf("seed %d: refreshes what it does not have: %v", seed, actions)
+				t.Fatalf("seed %d: lease refreshed without the addresses: %v", seed, actions)
 			}
 			leaseFresh = true
 		case actionRemoveAddrs:
@@ -142,29 +144,28 @@ func checkActions(t *testing.T, seed uint64, m *machine, before State, owns bool
 		case actionSendAdvert:
 			last := a.advert.priority == priorityResign || !owns && before == Master
 			if !last && !leaseFresh {
-				t.Fatalf("seed %d: advertises without a fresh lease: %v", seed, actions)
+				t.Fatalf("seed %d: advert sent without a fresh lease: %v", seed, actions)
 			}
 		case actionAnnounce, actionCloseClients:
 			if !owns {
-				t.Fatalf("seed %d: nothing to announce or to leave: %v", seed, actions)
+				t.Fatalf("seed %d: announcing or closing clients without the addresses: %v", seed, actions)
 			}
 		case actionEnterState:
 			entered = a.state
 		}
 	}
 	if entered != m.state {
-		t.Fatalf("seed %d: is %v without having told so: %v", seed, m.state, actions)
+		t.Fatalf("seed %d: state is %v, but no action reported it: %v", seed, m.state, actions)
 	}
 	if owns != (m.state == Master) {
-		t.Fatalf("seed %d: has the addresses: %v, as %v: %v", seed, owns, m.state, actions)
+		t.Fatalf("seed %d: has addresses = %v in state %v: %v", seed, owns, m.state, actions)
 	}
 	if m.stopped && len(actions) > 0 && entered != Initialize {
-		t.Fatalf("seed %d: acts after its end: %v", seed, actions)
+		t.Fatalf("seed %d: actions after shutdown: %v", seed, actions)
 	}
 	return owns
 }
 
-// actionKinds returns the kinds of the actions.
 func actionKinds(actions []action) (kinds []actionKind) {
 	for _, a := range actions {
 		kinds = append(kinds, a.kind)
@@ -172,18 +173,18 @@ func actionKinds(actions []action) (kinds []actionKind) {
 	return kinds
 }
 
-// A courteous node asks a master of lower priority for the addresses before taking them. It
-// waits two seconds for that, but takes over without this wait if the master resigns.
+// With yield requests enabled, a backup asks a master of lower priority to yield before preempting
+// it. It waits for yieldTimeout, unless the master resigns.
 func TestBackupRequestsYieldBeforePreempting(t *testing.T) {
 	for name, c := range map[string]struct {
 		react func(m *machine, now time.Time) []action
-		wait  time.Duration // from then until it is master
+		wait  time.Duration // expected time from react until the node is master
 	}{
-		"the owner leaves them": {func(m *machine, now time.Time) []action { return m.onTakeOver(now, "by its word") }, 0},
-		"the owner resigns": {func(m *machine, now time.Time) []action {
+		"master yields": {func(m *machine, now time.Time) []action { return m.onTakeOver(now, "the master yielded") }, 0},
+		"master resigns": {func(m *machine, now time.Time) []action {
 			return m.onAdvert(now, letterAddr("A"), advert{priority: priorityResign})
 		}, 300 * time.Millisecond},
-		"the owner does not": {func(*machine, time.Time) []action { return nil }, yieldTimeout},
+		"master ignores the request": {func(*machine, time.Time) []action { return nil }, yieldTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScenario(t)
@@ -196,41 +197,41 @@ func TestBackupRequestsYieldBeforePreempting(t *testing.T) {
 				now = now.Add(100 * time.Millisecond)
 				actions = append(m.onAdvert(now, letterAddr("A"), advert{priority: 100, interval: time.Second}), m.tick(now)...)
 				if now.Sub(s.now) > 5*time.Second {
-					t.Fatal("it does not ask")
+					t.Fatal("no yield request within 5s")
 				}
 			}
 			if kinds := actionKinds(actions); !slices.Equal(kinds, []actionKind{actionRequestYield}) || m.state != Backup {
-				t.Fatalf("%v, %s", kinds, m.state)
+				t.Fatalf("actions, state = %v, %s; want only a yield request, backup", kinds, m.state)
 			}
 			c.react(m, now)
 			for from := now; m.state != Master; m.tick(now) {
 				if now = now.Add(10 * time.Millisecond); now.Sub(from) > c.wait+20*time.Millisecond {
-					t.Fatalf("it does not own after %v", now.Sub(from))
+					t.Fatalf("still not master after %v", now.Sub(from))
 				}
 			}
 		})
 	}
 }
 
-// The last advertisement of a master that has left the addresses to this node may be read after
-// that. Only if it goes on to advertise does it own them again.
+// The last advert of a master that yielded to this node may be read after the takeover. That node
+// gets the addresses back only if it keeps advertising.
 func TestLateAdvertFromPreviousMasterIsIgnored(t *testing.T) {
 	s := newScenario(t)
 	m, now := newMachine(s.vip, letterAddr("B"), s.now), s.now
 	m.onFitness(now, Fitness{Standing: Able, Proved: now})
 	last := advert{priority: 200, interval: time.Second}
 	m.onAdvert(now, letterAddr("A"), last)
-	m.onTakeOver(now, "by its word")
+	m.onTakeOver(now, "the master yielded")
 	if m.onAdvert(now.Add(50*time.Millisecond), letterAddr("A"), last); m.state != Master {
-		t.Errorf("it is %s: %s", m.state, m.reason)
+		t.Errorf("after the late advert: state = %s (%s), want master", m.state, m.reason)
 	}
 	if m.onAdvert(now.Add(time.Second), letterAddr("A"), last); m.state != Backup {
-		t.Errorf("it is %s beside another master", m.state)
+		t.Errorf("after a new advert: state = %s, want backup", m.state)
 	}
 }
 
-// A master that has left the addresses with Modest does not take them back from a living master,
-// but does take over from a silent one.
+// A master that yielded with Modest does not preempt a live master, but does take over from a
+// silent one.
 func TestPreemptionAfterYield(t *testing.T) {
 	s := newScenario(t)
 	s.vip.Priority = 200
@@ -245,18 +246,18 @@ func TestPreemptionAfterYield(t *testing.T) {
 			want = append([]actionKind{actionCloseClients}, want...)
 		}
 		if kinds := actionKinds(actions); !slices.Equal(kinds, want) || m.state != Backup {
-			t.Errorf("%+v: %v, %s", opts, kinds, m.state)
+			t.Errorf("%+v: unexpected actions %v or state %s after the yield", opts, kinds, m.state)
 		}
 		for range 100 {
 			now = now.Add(100 * time.Millisecond)
 			m.onAdvert(now, letterAddr("A"), advert{priority: 100, interval: time.Second})
 		}
 		if preempted := m.state == Master; preempted == opts.Modest {
-			t.Errorf("%+v: it is %s beside an owner of lower priority", opts, m.state)
+			t.Errorf("%+v: state = %s with a live master of lower priority, want preemption only without Modest", opts, m.state)
 		}
 		now = m.nextDeadline()
 		if m.tick(now); m.state != Master {
-			t.Errorf("%+v: it is %s when nobody is heard", opts, m.state)
+			t.Errorf("%+v: state = %s after the master went silent, want master", opts, m.state)
 		}
 	}
 }

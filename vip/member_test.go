@@ -28,18 +28,18 @@ import (
 	"holdfast/internal/lan"
 )
 
-// nodeOptions tells a node what to do. A node is this test binary in a process of its own, so that it
+// nodeOptions configures a test node. Each node is this test binary in its own process, so that it
 // can be killed and frozen.
 type nodeOptions struct {
 	VIPs        []config.VIP
-	Passwords   []string // of VIPs, because a config.Secret is not marshalled
+	Passwords   []string // one per VIP, because a config.Secret is not marshalled
 	Name        string
-	Unfit       bool // until told otherwise
-	HangOnClose bool // when clients' connections are to be closed
+	Unfit       bool // start without setting a fitness
+	HangOnClose bool // block forever in closeClients
 	CheckOnly   bool // call Check and exit
 
-	procAttr      *syscall.SysProcAttr // nil: root
-	SecondProcess bool                 // the host runs such a process already
+	procAttr      *syscall.SysProcAttr // nil runs the node as root
+	SecondProcess bool                 // the host already runs a node
 }
 
 const nodeOptionsEnv = "HOLDFAST_TEST_NODE"
@@ -50,11 +50,12 @@ func TestMain(m *testing.M) {
 		os.Exit(nodeMain(text))
 	}
 	flag.Parse()
-	_ = flag.Set("test.parallel", "8") // they spend most of their time waiting
+	_ = flag.Set("test.parallel", "8") // the tests spend most of their time waiting
 	os.Exit(m.Run())
 }
 
-// nodeMain runs only the routers of holdfast, and a server that ends with them.
+// nodeMain is the main function of a test node. It runs the routers and a test server, without the
+// rest of holdfast.
 func nodeMain(text string) int {
 	var o nodeOptions
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
@@ -80,7 +81,7 @@ func nodeMain(text string) int {
 	if o.HangOnClose {
 		var calls atomic.Int32
 		closeClients = func([]netip.Addr) {
-			fmt.Fprintln(os.Stderr, "clients are ended:", calls.Add(1))
+			fmt.Fprintln(os.Stderr, "closeClients call:", calls.Add(1))
 			select {}
 		}
 	}
@@ -131,14 +132,14 @@ func reportError(err error) int {
 	return 1
 }
 
-// serveCommands carries out the test's commands until the process ends.
+// serveCommands executes the test's commands until the process exits.
 func serveCommands(rs *Routers, in io.Reader, reload func(*Routers) *Routers) {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		command, rest, _ := strings.Cut(lines.Text(), " ")
 		switch command {
 		case "fit":
 			setFitness(rs, Fitness{Standing: Able, LocalMaster: rest == "master"})
-		case "succeed":
+		case "reload":
 			rs = reload(rs)
 		case "pause":
 			rs.Cede()
@@ -152,14 +153,14 @@ func serveCommands(rs *Routers, in io.Reader, reload func(*Routers) *Routers) {
 	}
 }
 
-// testNode is a node's process, as seen by the test.
+// testNode is the test's handle on a node process.
 type testNode struct {
 	*lan.Process
 	stdin         io.Writer
 	statsRequests int
 }
 
-// startNode starts a node on a host and waits until it takes part.
+// startNode starts a node on a host and waits until its VRRP socket is open.
 func startNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *testNode {
 	tb.Helper()
 	n := spawnNode(tb, h, o, vips...)
@@ -167,7 +168,7 @@ func startNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *t
 	return n
 }
 
-// spawnNode starts a node that may fail.
+// spawnNode starts a node without waiting for it, so the node may fail.
 func spawnNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *testNode {
 	tb.Helper()
 	o.Name, o.VIPs = h.Name, vips
@@ -223,7 +224,7 @@ func (n *testNode) awaitStats(tb testing.TB, what string, ok func(Stats) bool) S
 		select {
 		case <-tick.C:
 		case <-deadline:
-			tb.Fatalf("not within 20 s: %s; the statistics are %+v", what, s)
+			tb.Fatalf("timed out after 20s waiting for %s; stats = %+v", what, s)
 		}
 	}
 }

@@ -16,14 +16,13 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Any difference between two configurations leads to two masters, so holdfast must report what
-// differs.
+// A mismatch between two configurations leads to two masters, so holdfast must report what differs.
 func TestConfigMismatchIsReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		variant variant
 		change  func(*config.VIP, *lan.Keepalived)
-		reason  rejectReason // "": only the other router rejects advertisements
+		reason  rejectReason // "" if only the other router rejects adverts
 	}{
 		"version":  {fastMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Version, k.Advert = 2, time.Second }, badVersion},
 		"password": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Password = "another" }, badPassword},
@@ -52,18 +51,18 @@ func TestConfigMismatchIsReported(t *testing.T) {
 			l.Nodes[1].Keepalived(t, k)
 			owners.Await(t, "n1", "n2")
 			if c.reason == "" {
-				n.awaitStats(t, "the alarm", func(s Stats) bool { return s.Alarms[alarmTwoOwners] > 0 })
+				n.awaitStats(t, "two_owners alarm", func(s Stats) bool { return s.Alarms[alarmTwoOwners] > 0 })
 				n.Await(t, "or rejects them")
 				return
 			}
-			n.awaitStats(t, "the rejection", func(s Stats) bool { return s.Rejected[string(c.reason)] > 0 })
+			n.awaitStats(t, "a rejected advert", func(s Stats) bool { return s.Rejected[string(c.reason)] > 0 })
 			n.Await(t, fmt.Sprintf(`"reason":"%s"`, c.reason))
 		})
 	}
 }
 
-// Any host on the link can send forged advertisements. They are counted, and the routers' own
-// advertisements are still sent and received.
+// Any host on the link can send invalid adverts. They are counted, and the routers' own adverts
+// still get through.
 func TestAdvertFloodDoesNotMoveAddress(t *testing.T) {
 	s := startEnv(t, mediumMulticast, implHoldfast, implHoldfast)
 	start := time.Now()
@@ -72,14 +71,14 @@ func TestAdvertFloodDoesNotMoveAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range s.nodes {
-		n.awaitStats(t, "rejections", func(st Stats) bool { return st.Rejected[string(badChecksum)] > 0 })
+		n.awaitStats(t, "rejected adverts", func(st Stats) bool { return st.Rejected[string(badChecksum)] > 0 })
 	}
 	if m := s.owners.Moves(start); m > 0 {
-		t.Errorf("the address moved %d times", m)
+		t.Errorf("address moved %d times, want 0", m)
 	}
 }
 
-// sendFlood sends advertisements of this instance with a wrong checksum to the group.
+// sendFlood multicasts adverts for this instance with a wrong checksum.
 func sendFlood(packets int) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, ipProtoVRRP)
 	if err != nil {
@@ -103,7 +102,7 @@ func sendFlood(packets int) error {
 	return nil
 }
 
-// Two instances on two nodes, each of which is master of one and backup of the other.
+// Two instances run on two nodes. Each node is master of one and backup of the other.
 func TestTwoInstances(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
@@ -121,12 +120,12 @@ func TestTwoInstances(t *testing.T) {
 	firstOwners.Await(t, "n2")
 	secondOwners.Await(t, "n2")
 	if s := nodes[1].stats(t); sum(s.Rejected) > 0 {
-		t.Errorf("each rejects the other's: %v", s.Rejected)
+		t.Errorf("rejected = %v, want no rejections between instances", s.Rejected)
 	}
 }
 
-// A missing capability is reported at the start, with how to grant it. Only two capabilities are
-// needed.
+// A missing capability is reported at startup, along with how to grant it. Only two capabilities
+// are needed.
 func TestCapabilities(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -166,28 +165,28 @@ func TestMissingInterfaceAppearsLater(t *testing.T) {
 	v := fastMulticast.vipConfig(l, 100)
 	v.Interface = "eth7"
 	n := spawnNode(t, l.Nodes[0], nodeOptions{}, v)
-	n.awaitStats(t, "the fault", func(s Stats) bool { return s.State == Fault && s.Why == "interface eth7 does not exist" })
+	n.awaitStats(t, "Fault state", func(s Stats) bool { return s.State == Fault && s.Why == "interface eth7 does not exist" })
 	if err := l.Nodes[0].IP("link set eth0 down", "link set eth0 name eth7", "link set eth7 up"); err != nil {
 		t.Fatal(err)
 	}
-	n.awaitStats(t, "it owns", func(s Stats) bool { return s.State == Master })
+	n.awaitStats(t, "Master state", func(s Stats) bool { return s.State == Master })
 }
 
-// The notify commands are told each state and the reason for it.
+// The notify commands receive each state and the reason for it.
 func TestNotifyCommands(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	v := fastMulticast.vipConfig(l, 100)
-	v.NotifyBackup = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE; exit 3"}
-	v.NotifyMaster = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_NAME $HOLDFAST_VIP_PRIORITY $HOLDFAST_VIP_INTERFACE $HOLDFAST_VIP_ROUTER_ID $HOLDFAST_VIP_ADDRESSES"}
-	v.NotifyFault = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_WHY"}
-	v.NotifyStop = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE"}
+	v.NotifyBackup = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE; exit 3"}
+	v.NotifyMaster = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_NAME $HOLDFAST_VIP_PRIORITY $HOLDFAST_VIP_INTERFACE $HOLDFAST_VIP_ROUTER_ID $HOLDFAST_VIP_ADDRESSES"}
+	v.NotifyFault = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_WHY"}
+	v.NotifyStop = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE"}
 	n := startNode(t, l.Nodes[0], nodeOptions{}, v)
-	n.Await(t, `"said":"told: BACKUP"`)
+	n.Await(t, `"said":"notified: BACKUP"`)
 	n.Await(t, "exit status 3")
-	n.Await(t, `"said":"told: MASTER redis 100 eth0 51 10.78.0.100"`)
+	n.Await(t, `"said":"notified: MASTER redis 100 eth0 51 10.78.0.100"`)
 	n.sendCommand(t, "unfit on the way out")
-	n.Await(t, `"said":"told: FAULT on the way out"`)
+	n.Await(t, `"said":"notified: FAULT on the way out"`)
 	n.Stop(t)
-	n.Await(t, `"said":"told: STOP"`)
+	n.Await(t, `"said":"notified: STOP"`)
 }

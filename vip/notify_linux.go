@@ -19,25 +19,24 @@ import (
 	"holdfast/legible"
 )
 
-// notifyTimeout is how long a notify command may run. After that it is killed, together with the
-// processes that it has started.
+// notifyTimeout is how long a notify command may run before it and its children are killed.
 const notifyTimeout = 10 * time.Second
 
-// notification is a new state to be reported to the notify commands.
+// notification is a state change to report to the notify commands.
 type notification struct {
-	state    string // as the commands receive it: MASTER, BACKUP, FAULT or STOP
+	state    string // MASTER, BACKUP, FAULT or STOP
 	reason   string
 	priority int
 }
 
-// notifier runs the notify commands of one instance, one at a time and in order. If several
-// states are entered while a command runs, only the last is reported, so that what the commands
-// set up matches the current state in the end.
+// notifier runs the notify commands of one instance, one at a time and in order. If several states
+// are entered while a command runs, only the last is reported, so the commands always end on the
+// current state.
 type notifier struct {
 	vip     config.VIP
 	log     zerolog.Logger
-	timeout time.Duration     // how long a command may run
-	pending chan notification // at most one, the latest
+	timeout time.Duration     // per command
+	pending chan notification // the latest notification, if any
 	done    chan struct{}
 }
 
@@ -45,7 +44,8 @@ func newNotifier(v config.VIP, log zerolog.Logger) *notifier {
 	return &notifier{vip: v, log: log, timeout: notifyTimeout, pending: make(chan notification, 1), done: make(chan struct{})}
 }
 
-// notify reports a state to the commands. It never blocks. Only one goroutine calls it.
+// notify queues a notification, replacing any pending one. It never blocks. Only one goroutine may
+// call it.
 func (n *notifier) notify(notification notification) {
 	select {
 	case old := <-n.pending:
@@ -55,7 +55,7 @@ func (n *notifier) notify(notification notification) {
 	n.pending <- notification
 }
 
-// close ends run after the command for the last state, and waits for that.
+// close stops run and waits until the command for the last state has finished.
 func (n *notifier) close() {
 	close(n.pending)
 	<-n.done
@@ -84,7 +84,7 @@ func (n *notifier) commandFor(state string) config.Command {
 	}
 }
 
-// The states as commands receive them, in keepalived's words.
+// State names passed to the commands, the same as keepalived's.
 const (
 	notifyStateMaster = "MASTER"
 	notifyStateBackup = "BACKUP"
@@ -92,8 +92,8 @@ const (
 	notifyStateStop   = "STOP"
 )
 
-// runAndLog runs one command and logs the result. It abandons a command that does not end even when
-// killed.
+// runAndLog runs one command and logs the result. It abandons a command that does not exit even
+// when killed.
 func (n *notifier) runAndLog(command config.Command, notification notification) {
 	start := time.Now()
 	done := make(chan commandResult, 1)
@@ -112,18 +112,17 @@ func (n *notifier) runAndLog(command config.Command, notification notification) 
 		Dur("took_ms", time.Since(start)).Msg("notify command")
 }
 
-// commandResult is the result of a command.
 type commandResult struct {
 	output string
 	err    error
 }
 
-// outputTimeout is how long to wait for more output after a command has ended. A process that has
-// left the command's process group may keep the output open.
+// outputTimeout is how long to wait for more output after a command has exited. A process that has
+// left the command's process group may keep the pipe open.
 const outputTimeout = time.Second
 
-// runCommand runs a command and waits for it. Even a killed command may not end while it waits for a
-// disk or a file server.
+// runCommand runs a command and waits for it. Even a killed command may not exit while it is
+// blocked on a disk or a file server.
 func (n *notifier) runCommand(command config.Command, notification notification) commandResult {
 	ctx, cancel := context.WithTimeout(context.Background(), n.timeout)
 	defer cancel()
@@ -170,7 +169,7 @@ func addrStrings(addresses []netip.Addr) []string {
 	return strs
 }
 
-// cappedBuffer keeps the first maxOutputBytes of what is written to it.
+// cappedBuffer retains the first maxOutputBytes written to it and discards the rest.
 type cappedBuffer struct{ bytes.Buffer }
 
 const maxOutputBytes = 1 << 10

@@ -20,8 +20,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// A command that hangs is killed together with the processes it has started. Of the states
-// entered meanwhile, only the last is reported.
+// A command that hangs is killed together with its children. Of the states entered meanwhile, only
+// the last is reported.
 func TestNotifierKillsHungCommand(t *testing.T) {
 	dir := t.TempDir()
 	log := &bytes.Buffer{}
@@ -30,7 +30,7 @@ func TestNotifierKillsHungCommand(t *testing.T) {
 		NotifyBackup: config.Command{"touch", filepath.Join(dir, "backup")},
 		NotifyFault:  config.Command{"touch", filepath.Join(dir, "fault")},
 	}
-	n := newNotifier(v, zerolog.New(zerolog.SyncWriter(log))) // both run and tell write to the log
+	n := newNotifier(v, zerolog.New(zerolog.SyncWriter(log))) // both run and notify write to the log
 	n.timeout = 500 * time.Millisecond
 	go n.run()
 	n.notify(notification{state: notifyStateMaster})
@@ -38,29 +38,30 @@ func TestNotifierKillsHungCommand(t *testing.T) {
 	defer tick.Stop()
 	for deadline := time.Now().Add(10 * time.Second); !fileExists(dir, "begun"); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatal("the command has not begun")
+			t.Fatal("command did not start within 10s")
 		}
 	}
 	n.notify(notification{state: notifyStateBackup})
 	n.notify(notification{state: notifyStateFault})
 	n.close()
 	if fileExists(dir, "backup") || !fileExists(dir, "fault") {
-		t.Error("the last state is to be told, and not the one before")
+		t.Error("want the command for the last state to run, and the one before it to be skipped")
 	}
 	if !strings.Contains(log.String(), "killed after 500ms") {
-		t.Errorf("the log has %s", log)
+		t.Errorf("log = %s, want the command killed after 500ms", log)
 	}
 }
 
-// The command runs and receives the reason for a state, whatever bytes a server has put into it.
+// The command runs and receives the reason for a state, whatever bytes a server has put into that
+// reason.
 func TestNotifierSanitizesReason(t *testing.T) {
 	log := &bytes.Buffer{}
-	n := newNotifier(config.VIP{NotifyFault: config.Command{"sh", "-c", `echo "told: $HOLDFAST_VIP_WHY"`}}, zerolog.New(log))
+	n := newNotifier(config.VIP{NotifyFault: config.Command{"sh", "-c", `echo "notified: $HOLDFAST_VIP_WHY"`}}, zerolog.New(log))
 	go n.run()
 	n.notify(notification{state: notifyStateFault, reason: "it said: ERR\x00no\r\n\xff" + strings.Repeat("!", 1<<20)})
 	n.close()
-	if !strings.Contains(log.String(), `"said":"told: it said: ERR no  !!!!`) {
-		t.Errorf("the log has %s", log)
+	if !strings.Contains(log.String(), `"said":"notified: it said: ERR no  !!!!`) {
+		t.Errorf("log = %s, want the sanitized reason", log)
 	}
 }
 
@@ -74,7 +75,7 @@ func TestNotifierHidesPasswordsAndCapabilities(t *testing.T) {
 		n.notify(notification{state: notifyStateFault})
 		n.close()
 		if strings.Contains(log.String(), "hunter2") || !strings.Contains(log.String(), "HOLDFAST_VIP_STATE=FAULT") {
-			t.Errorf("capable %v: the log has %s", keepCaps, log)
+			t.Errorf("keepCaps %v: log = %s, want the state and no password", keepCaps, log)
 		}
 		status, err := os.ReadFile("/proc/self/status")
 		if err != nil {
@@ -83,7 +84,7 @@ func TestNotifierHidesPasswordsAndCapabilities(t *testing.T) {
 		_, ownCaps, _ := strings.Cut(string(status), "CapEff:\t")
 		ownCaps, _, _ = strings.Cut(ownCaps, "\n")
 		if has := strings.Contains(log.String(), `CapEff:\t`+ownCaps); has != keepCaps && strings.Trim(ownCaps, "0") != "" {
-			t.Errorf("capable %v: of %s the log has %s", keepCaps, ownCaps, log)
+			t.Errorf("keepCaps %v: wrong capabilities in the command; own are %s, log = %s", keepCaps, ownCaps, log)
 		}
 	}
 }
@@ -93,11 +94,11 @@ func fileExists(dir, name string) bool {
 	return err == nil
 }
 
-// If opening a command's file takes long, this process is not blocked meanwhile: the garbage
-// collector can run. A lease on the file causes the delay.
+// A command whose file is slow to open does not block this process: the garbage collector can still
+// run. The test causes the delay with a file lease.
 func TestNotifierSlowExecDoesNotBlock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "command")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\necho told: $HOLDFAST_VIP_STATE\n"), 0o755); err != nil {
+	if err := os.WriteFile(path, []byte("#!/bin/sh\necho notified: $HOLDFAST_VIP_STATE\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	file, err := os.Open(path)
@@ -109,7 +110,7 @@ func TestNotifierSlowExecDoesNotBlock(t *testing.T) {
 	signal.Notify(opened, syscall.SIGIO)
 	defer signal.Stop(opened)
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
-		redistest.Missing(t, "no lease on a file: "+err.Error())
+		redistest.Missing(t, "file leases are not available: "+err.Error())
 	}
 	log := &bytes.Buffer{}
 	n := newNotifier(config.VIP{NotifyMaster: config.Command{path}}, zerolog.New(log))
@@ -117,30 +118,30 @@ func TestNotifierSlowExecDoesNotBlock(t *testing.T) {
 	n.notify(notification{state: notifyStateMaster})
 	<-opened
 	runtime.GC()
-	// A blocked process gets here only after the kernel has ended the lease.
+	// A blocked process gets here only after the kernel has broken the lease.
 	if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK, 0); err != unix.EWOULDBLOCK {
 		unix.Close(fd)
-		t.Errorf("the process was blocked until the lease ended (open: %v)", err)
+		t.Errorf("process was blocked until the file lease expired (open: %v)", err)
 	}
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_UNLCK); err != nil {
 		t.Error(err)
 	}
 	n.close()
-	if !strings.Contains(log.String(), `"said":"told: MASTER"`) {
-		t.Errorf("the log has %s", log)
+	if !strings.Contains(log.String(), `"said":"notified: MASTER"`) {
+		t.Errorf("log = %s, want the command's output", log)
 	}
 }
 
 // A command that cannot be run is reported.
 func TestNotifierLogsMissingCommand(t *testing.T) {
 	log := &bytes.Buffer{}
-	n := newNotifier(config.VIP{NotifyMaster: config.Command{"/nowhere/told", "m"}}, zerolog.New(log))
+	n := newNotifier(config.VIP{NotifyMaster: config.Command{"/nonexistent/command", "m"}}, zerolog.New(log))
 	go n.run()
 	n.notify(notification{state: notifyStateMaster})
 	n.close()
-	for _, want := range []string{`"error":"exit status 127"`, `/nowhere/told: `, "no such file"} {
+	for _, want := range []string{`"error":"exit status 127"`, `/nowhere/notified: `, "no such file"} {
 		if !strings.Contains(log.String(), want) {
-			t.Errorf("the log does not have %s: %s", want, log)
+			t.Errorf("log does not contain %s: %s", want, log)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"holdfast/config"
 )
 
-// Routers are all instances of this node. On this system there are none.
+// Routers runs the VRRP instances of this node. Only Linux supports any.
 type Routers struct{}
 
 // New returns an error if any instance is configured.
@@ -23,7 +23,7 @@ func New(instances []config.VIP, _ func([]netip.Addr), _ zerolog.Logger) (*Route
 	return &Routers{}, nil
 }
 
-// Launched does nothing.
+// ExecIfNotifyHelper does nothing.
 func Launched() {}
 
 // Check returns the error of New.
@@ -32,22 +32,22 @@ func Check(instances []config.VIP) error {
 	return err
 }
 
-// Run blocks until ctx ends.
+// Run blocks until ctx is done.
 func (*Routers) Run(ctx context.Context) { <-ctx.Done() }
 
-// Cede returns no instances.
+// Pause returns no instances.
 func (*Routers) Cede() []string { return nil }
 
 // Resume does nothing.
 func (*Routers) Resume() {}
 
-// Courteous returns a channel that never receives.
+// EnableYieldRequests returns a channel that never receives.
 func (*Routers) Courteous() <-chan string { return nil }
 
-// Depart reports that this node was not master.
+// Yield reports that this node was not master.
 func (*Routers) Depart(string, Parting) bool { return false }
 
-// Assume reports that this node is not master.
+// TakeOver reports that this node is not master.
 func (*Routers) Assume(string, string) bool { return false }
 
 // Inherit does nothing.
@@ -56,7 +56,7 @@ func (*Routers) Inherit([]string) {}
 // SetFitness does nothing.
 func (*Routers) SetFitness(string, Fitness) {}
 
-// Asked returns a channel that never receives.
+// FitnessRequests returns a channel that never receives.
 func (*Routers) Asked() <-chan struct{} { return nil }
 
 // Stats returns an empty list.

@@ -9,11 +9,11 @@ import (
 	"holdfast/config"
 )
 
-// ipProtoVRRP is VRRP's protocol number in the IP header.
+// ipProtoVRRP is VRRP's IP protocol number.
 const ipProtoVRRP = 112
 
-// Destinations of multicast advertisements, and the TTL or hop limit that proves that an
-// advertisement comes from the same link (RFC 9568 5.1.1 and 5.1.2).
+// The multicast destinations of adverts, and the TTL or hop limit that shows that an advert comes
+// from the same link (RFC 9568 5.1.1 and 5.1.2).
 var (
 	multicastGroup4 = netip.MustParseAddr("224.0.0.18")
 	multicastGroup6 = netip.MustParseAddr("ff02::12")
@@ -35,11 +35,11 @@ type advert struct {
 	priority     int
 	interval     time.Duration // whole seconds in version 2, centiseconds in version 3
 	addresses    []netip.Addr
-	password     string       // version 2: at most 8 bytes of plain text; "": no authentication
-	checksumForm checksumForm // of a received advertisement
+	password     string       // version 2: at most 8 bytes of plain text; "" means no authentication
+	checksumForm checksumForm // set by decode
 }
 
-// checksumForm is what a received checksum covers.
+// checksumForm identifies the data that a received checksum covers.
 type checksumForm string
 
 const (
@@ -48,8 +48,8 @@ const (
 	checksumMulticastHeader checksumForm = "multicast header" // version 3 unicast from keepalived before 1.3.7: as if sent to 224.0.0.18
 )
 
-// The parts of a message: the header, the addresses and, in version 2, the authentication data,
-// which is present even without a password.
+// A message consists of the header, the addresses and, in version 2, the authentication data, which
+// is present even without a password.
 const (
 	headerLength      = 8
 	passwordLength    = 8
@@ -59,14 +59,13 @@ const (
 	authSimple = 1 // RFC 2338; reserved since RFC 3768
 )
 
-// centisecond is the unit of the interval in version 3. Its field has 12 bits.
+// centisecond is the unit of the 12-bit interval field in version 3.
 const (
 	centisecond  = 10 * time.Millisecond
 	intervalMask = 0x0fff
 )
 
-// encode returns the message for an IP packet between the two addresses. These and sum affect
-// only the checksum of version 3.
+// encode returns the VRRP message for a. The parameters affect only the version 3 checksum.
 func (a advert) encode(mode config.Checksum, from, to netip.Addr) []byte {
 	b := make([]byte, headerLength, headerLength+16*len(a.addresses)+passwordLength)
 	b[0] = byte(a.version<<4 | typeAdvertisement)
@@ -92,8 +91,8 @@ func (a advert) encode(mode config.Checksum, from, to netip.Addr) []byte {
 	return b
 }
 
-// decode parses d, whatever instance it is for. It reads the addresses and what follows only
-// after checking the length and the checksum.
+// decode parses d, whichever instance it is for. It checks the length and the checksum before it
+// reads past the header.
 func decode(d datagram) (advert, *rejection) {
 	b := d.data
 	if len(b) < headerLength {
@@ -138,7 +137,8 @@ func decode(d datagram) (advert, *rejection) {
 	return a, nil
 }
 
-// detectChecksumForm returns the form in which the checksum of d is correct; "" if there is none.
+// detectChecksumForm returns the form in which the checksum of d is correct, or "" if there is
+// none.
 func detectChecksumForm(d datagram, version int) checksumForm {
 	sum, length := sumWords(d.data), len(d.data)
 	matches := func(headerSum uint32) bool { return foldChecksum(headerSum+sum) == 0xffff }
@@ -153,14 +153,14 @@ func detectChecksumForm(d datagram, version int) checksumForm {
 	return ""
 }
 
-// pseudoHeaderSum returns the sum of the pseudo-header that precedes the message in the checksum,
-// as with TCP (RFC 8200 8.1, RFC 9293 3.1): addresses, protocol and length.
+// pseudoHeaderSum returns the sum of the checksum's pseudo-header, which as in TCP consists of
+// addresses, protocol and length (RFC 8200 8.1, RFC 9293 3.1).
 func pseudoHeaderSum(from, to netip.Addr, length int) uint32 {
 	return sumWords(from.AsSlice()) + sumWords(to.AsSlice()) + ipProtoVRRP + uint32(length)
 }
 
 // sumWords returns the sum of b's 16-bit words (RFC 1071) without folding. A message is far too
-// short for it to overflow.
+// short to overflow it.
 func sumWords(b []byte) (sum uint32) {
 	for ; len(b) >= 2; b = b[2:] {
 		sum += uint32(binary.BigEndian.Uint16(b))

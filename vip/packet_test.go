@@ -35,7 +35,7 @@ func capturedPackets(t testing.TB) map[string]datagram {
 	return packets
 }
 
-// parseIPPacket removes the IP header.
+// parseIPPacket splits a raw IP packet into header fields and payload.
 func parseIPPacket(t testing.TB, b []byte) datagram {
 	d := datagram{}
 	var protocol byte
@@ -49,7 +49,7 @@ func parseIPPacket(t testing.TB, b []byte) datagram {
 		d.data = b[40:]
 	}
 	if protocol != ipProtoVRRP {
-		t.Fatalf("protocol %d", protocol)
+		t.Fatalf("IP protocol = %d, want VRRP", protocol)
 	}
 	return d
 }
@@ -77,7 +77,7 @@ func TestKeepalivedPackets(t *testing.T) {
 	}
 	packets := capturedPackets(t)
 	if len(packets) != 2*len(want) {
-		t.Errorf("%d packets", len(packets))
+		t.Errorf("got %d packets, want two per case", len(packets))
 	}
 	for name, d := range packets {
 		baseName, isResign := strings.CutSuffix(name, "-resign")
@@ -87,18 +87,18 @@ func TestKeepalivedPackets(t *testing.T) {
 		}
 		got, rejected := decode(d)
 		if rejected != nil {
-			t.Errorf("%s is rejected: it %s", name, rejected.text)
+			t.Errorf("%s: rejected: %s", name, rejected.text)
 			continue
 		}
 		if !reflect.DeepEqual(got, a) {
-			t.Errorf("%s is\n%+v\nwant\n%+v", name, got, a)
+			t.Errorf("%s: decode =\n%+v\nwant\n%+v", name, got, a)
 		}
 		to := d.to
 		if a.checksumForm == checksumMulticastHeader {
 			to = multicastGroup4
 		}
 		if b := got.encode(config.Pseudo, d.from, to); !bytes.Equal(b, d.data) {
-			t.Errorf("%s is sent as\n%x\nwant\n%x", name, b, d.data)
+			t.Errorf("%s: encode =\n%x\nwant\n%x", name, b, d.data)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestDecodeDetectsBitFlips(t *testing.T) {
 		for i := range len(d.data) * 8 {
 			d.data[i/8] ^= 1 << (i % 8)
 			if a, rejected := decode(d); rejected == nil {
-				t.Errorf("%s with bit %d changed is accepted: %+v", name, i, a)
+				t.Errorf("%s: accepted with bit %d flipped: %+v", name, i, a)
 			}
 			d.data[i/8] ^= 1 << (i % 8)
 		}
@@ -123,19 +123,19 @@ func TestPlainChecksum(t *testing.T) {
 	a, _ := decode(d)
 	d.data = a.encode(config.Plain, d.from, d.to)
 	if sum := binary.BigEndian.Uint16(d.data[6:]); foldChecksum(sumWords(d.data)) != 0xffff {
-		t.Errorf("checksum %#x is not over the message", sum)
+		t.Errorf("checksum %#x is not the message-only checksum", sum)
 	}
 	if got, rejected := decode(d); rejected != nil || got.checksumForm != checksumMessageOnly {
-		t.Errorf("is read as %+v, %+v", got, rejected)
+		t.Errorf("decode = %+v, %+v; want the message-only checksum form", got, rejected)
 	}
 	d.from = netip.MustParseAddr("10.77.0.9") // the checksum does not cover the source
 	if _, rejected := decode(d); rejected != nil {
-		t.Errorf("is rejected: it %s", rejected.text)
+		t.Errorf("rejected after changing the source: %s", rejected.text)
 	}
 	packet6 := capturedPackets(t)["v3-ipv6"]
 	a, _ = decode(packet6)
 	if b := a.encode(config.Plain, packet6.from, packet6.to); !bytes.Equal(b, packet6.data) {
-		t.Error("IPv6 has no plain form")
+		t.Error("config.Plain changed the IPv6 encoding, want no effect")
 	}
 }
 
@@ -146,7 +146,7 @@ func TestReservedBits(t *testing.T) {
 	binary.BigEndian.PutUint16(d.data[6:], 0)
 	binary.BigEndian.PutUint16(d.data[6:], ^foldChecksum(pseudoHeaderSum(d.from, d.to, len(d.data))+sumWords(d.data)))
 	if a, rejected := decode(d); rejected != nil || a.interval != 100*time.Millisecond {
-		t.Errorf("is read as %+v, %+v", a, rejected)
+		t.Errorf("decode = %+v, %+v; want an interval of 100ms", a, rejected)
 	}
 }
 
@@ -162,17 +162,17 @@ func TestRoundTripAtFieldLimits(t *testing.T) {
 		{3, 1, 1, centisecond, many[:1], "", checksumPseudoHeader},
 	} {
 		if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
-			t.Errorf("%+v is read as %+v, %+v", a, got, rejected)
+			t.Errorf("round trip of %+v = %+v, %+v", a, got, rejected)
 		}
 	}
 	from, to = netip.MustParseAddr("10.0.0.1"), multicastGroup4
 	a := advert{2, 255, 255, 255 * time.Second, parseAddrs("10.0.0.100"), "12345678", checksumMessageOnly}
 	if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
-		t.Errorf("%+v is read as %+v, %+v", a, got, rejected)
+		t.Errorf("round trip of %+v = %+v, %+v", a, got, rejected)
 	}
 }
 
-// No input makes decode panic, and encoding an accepted advertisement gives the same message.
+// No input makes decode panic, and encoding an accepted advert gives the same message.
 func FuzzDecode(f *testing.F) {
 	for _, d := range capturedPackets(f) {
 		f.Add(d.data, d.from.Is6(), d.to.IsMulticast())
@@ -201,7 +201,7 @@ func FuzzDecode(f *testing.F) {
 		case checksumMulticastHeader:
 			to = multicastGroup4
 		}
-		// The bytes must be the same, except for those without a meaning, which are cleared.
+		// The bytes must match, except for the unused ones, which are cleared.
 		clean := bytes.Clone(data)
 		if a.version == 3 {
 			clean[4] &= 0x0f
@@ -212,11 +212,11 @@ func FuzzDecode(f *testing.F) {
 		clear(clean[6:8])
 		clear(sent[6:8])
 		if !bytes.Equal(sent, clean) {
-			t.Fatalf("%x becomes %x", data, sent)
+			t.Fatalf("round trip of %x = %x", data, sent)
 		}
 		f := newAdvertFilter(config.VIP{RouterID: a.routerID, Version: a.version, AdvertInterval: config.Duration(a.interval), Addresses: a.addresses, Password: config.Secret(a.password)}, netip.Addr{}, nil, nil)
 		if _, rejected := f.accept(d); rejected != nil && multicast && a.interval > 0 {
-			t.Fatalf("not accepted by an instance that is configured so: it %s", rejected.text)
+			t.Fatalf("rejected by an instance with a matching configuration: %s", rejected.text)
 		}
 	})
 }

@@ -2,7 +2,7 @@ package vip
 
 import "holdfast/config"
 
-// reloadPassword applies a change of the password file to the adverts that are sent and accepted.
+// reloadPassword applies a changed password file to sent and received adverts.
 func (r *router) reloadPassword() {
 	password := config.Renewed(config.Login{Password: r.vip.Password, PasswordFile: r.vip.PasswordFile}).Password
 	if password == r.filePassword {

@@ -29,18 +29,18 @@ func TestPasswordFileIsReloaded(t *testing.T) {
 	}
 	owner, backup := nodes[0], nodes[1]
 	accepted := func(s Stats) uint64 { return s.Received - sum(s.Rejected) }
-	backup.awaitStats(t, "an advert is accepted", func(s Stats) bool { return accepted(s) > 0 })
+	backup.awaitStats(t, "an accepted advert", func(s Stats) bool { return accepted(s) > 0 })
 
 	write(0, "another")
-	before := backup.awaitStats(t, "the owner sends the new password", func(s Stats) bool { return s.Rejected[string(badPassword)] > 0 })
+	before := backup.awaitStats(t, "the master to send the new password", func(s Stats) bool { return s.Rejected[string(badPassword)] > 0 })
 	write(1, "another")
-	backup.awaitStats(t, "the backup accepts the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
+	backup.awaitStats(t, "the backup to accept the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
 
 	write(0, "more than 8 bytes")
 	owner.Await(t, "longer than 8 bytes")
 	before = backup.stats(t)
 	after := backup.awaitStats(t, "more adverts", func(s Stats) bool { return s.Received > before.Received+1 })
 	if sum(after.Rejected) != sum(before.Rejected) {
-		t.Errorf("the owner did not keep its password: %+v", after)
+		t.Errorf("backup stats = %+v, want no new rejections: the master must keep its previous password", after)
 	}
 }

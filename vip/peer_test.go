@@ -18,7 +18,7 @@ var (
 	linkLocalAddr6 = netip.MustParseAddr("fe80::100")
 )
 
-// variant is one variant of the protocol.
+// variant is one combination of VRRP version, advert interval, transport and address family.
 type variant struct {
 	version  int
 	interval time.Duration
@@ -26,9 +26,8 @@ type variant struct {
 	ipv6     bool
 }
 
-// The slow variants are those of the guides; the fast ones save time. With an interval of a
-// tenth of a second, a busy machine may miss three advertisements, so tests in which the address
-// must not move use middle.
+// The slow variants match the guides; the fast ones save time. With a 100 ms interval a busy
+// machine may miss three adverts, so tests in which the address must not move use mediumMulticast.
 var (
 	mediumMulticast = variant{version: 3, interval: 500 * time.Millisecond}
 	slowMulticast   = variant{version: 2, interval: time.Second}
@@ -86,7 +85,7 @@ func (vr variant) peers(l *lan.LAN) (all []netip.Addr) {
 	return all
 }
 
-// vipConfig returns the configuration of an instance of holdfast.
+// vipConfig returns holdfast's configuration for the variant.
 func (vr variant) vipConfig(l *lan.LAN, priority int) config.VIP {
 	v := config.VIP{
 		Name: "redis", Interface: lan.Interface, Addresses: vr.addresses(), RouterID: 51, Priority: priority,
@@ -98,7 +97,7 @@ func (vr variant) vipConfig(l *lan.LAN, priority int) config.VIP {
 	return v
 }
 
-// keepalivedConfig returns the equivalent configuration of keepalived.
+// keepalivedConfig returns the equivalent keepalived configuration.
 func (vr variant) keepalivedConfig(l *lan.LAN, h *lan.Host, priority int) lan.Keepalived {
 	k := lan.Keepalived{RouterID: 51, Priority: priority, Advert: vr.interval, Version: vr.version, Addresses: vr.addresses()}
 	if vr.version == 2 {
@@ -118,7 +117,7 @@ func (vr variant) keepalivedConfig(l *lan.LAN, h *lan.Host, priority int) lan.Ke
 	return k
 }
 
-// routerImpl is a kind of router.
+// routerImpl is a VRRP implementation.
 type routerImpl string
 
 const (
@@ -126,7 +125,7 @@ const (
 	implKeepalived routerImpl = "keepalived"
 )
 
-// start runs a router of either kind. n is nil for keepalived.
+// start runs a router of this implementation. n is nil for keepalived.
 func (impl routerImpl) start(t *testing.T, l *lan.LAN, h *lan.Host, vr variant, priority int) (p *lan.Process, n *testNode) {
 	t.Helper()
 	if impl == implKeepalived {

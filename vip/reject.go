@@ -9,8 +9,8 @@ import (
 	"holdfast/config"
 )
 
-// rejectReason is why an advertisement was rejected; Stats counts by it. For as long as the cause
-// lasts, this node does not accept the sender's advertisements, and both may be master.
+// rejectReason is why an advert was rejected, and the key in Stats.Rejected. While the cause
+// persists, this node ignores the sender's adverts, and both may be master.
 type rejectReason string
 
 const (
@@ -26,46 +26,45 @@ const (
 	badAddresses   rejectReason = "addresses"
 
 	// Normal traffic, neither logged nor counted as rejected.
-	otherRouterID rejectReason = "router_id" // of another instance on the same link
+	otherRouterID rejectReason = "router_id" // for another instance on the same link
 	ownAdvert     rejectReason = "own"       // this node's own multicast
 )
 
-// countedRejectReasons are the reasons that are counted.
+// countedRejectReasons are the keys of Stats.Rejected.
 var countedRejectReasons = []rejectReason{
 	badLength, badVersion, badType, badChecksum, badTTL, badSource, badDestination, badPassword, badInterval, badAddresses,
 }
 
-// rejection is why one advertisement was rejected.
+// rejection describes why one advert was rejected.
 type rejection struct {
 	reason rejectReason
-	text   string // for operators: what the advertisement contains, and what is expected
+	text   string // for operators: what the advert contains, and what is expected
 }
 
 func reject(reason rejectReason, format string, args ...any) *rejection {
 	return &rejection{reason, fmt.Sprintf(format, args...)}
 }
 
-// isError reports whether an operator has to correct something.
+// isError reports whether the rejection needs an operator's attention.
 func (r *rejection) isError() bool { return r.reason != otherRouterID && r.reason != ownAdvert }
 
-// advertFilter decides which advertisements an instance accepts. It is never changed, so any goroutine
-// may use it.
+// advertFilter decides which adverts an instance accepts. It is immutable and safe for concurrent
+// use.
 type advertFilter struct {
 	vip         config.VIP
-	source      netip.Addr   // this node's address, from which it sends
-	peers       []netip.Addr // without this node; none with multicast
-	onLinkPeers []netip.Addr // the peers on the same link
+	source      netip.Addr   // this node's source address
+	peers       []netip.Addr // excludes this node; empty with multicast
+	onLinkPeers []netip.Addr
 }
 
-// newAdvertFilter returns the filter for an instance that sends from source to peers, which do not
-// include this node, or to the multicast group if no peers are configured. near are the peers on
-// the same link.
+// newAdvertFilter returns the filter for an instance that sends from source to peers, or to the
+// multicast group if no peers are configured. peers must not include this node.
 func newAdvertFilter(v config.VIP, source netip.Addr, peers, onLinkPeers []netip.Addr) *advertFilter {
 	return &advertFilter{v, source.WithZone(""), peers, onLinkPeers}
 }
 
-// accept returns the content of d, or why d is rejected. The checks are ordered so that the
-// reason given is the one to correct first.
+// accept returns the advert in d, or why d is rejected. The checks are ordered so that the reason
+// returned is the one to fix first.
 func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 	d.from, d.to = d.from.WithZone("").Unmap(), d.to.WithZone("").Unmap()
 	if d.from == f.source {
@@ -90,8 +89,8 @@ func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 	return a, nil
 }
 
-// checkIPHeader checks the addresses and the TTL of d. A TTL that no router has decremented proves that
-// the sender is on this link (RFC 5082). It cannot be required of peers behind a router.
+// checkIPHeader checks the addresses and the TTL of d. A TTL of 255 shows that the sender is on
+// this link (RFC 5082). It cannot be required of peers behind a router.
 func (f *advertFilter) checkIPHeader(d datagram) *rejection {
 	multicast := len(f.vip.Peers) == 0
 	switch {
@@ -111,7 +110,7 @@ func (f *advertFilter) checkIPHeader(d datagram) *rejection {
 	return nil
 }
 
-// checkConfig checks whether the sender of a is configured like this instance.
+// checkConfig checks that the sender of a is configured like this instance.
 func (f *advertFilter) checkConfig(a advert) *rejection {
 	interval := time.Duration(f.vip.AdvertInterval)
 	switch password := string(f.vip.Password); {
@@ -129,8 +128,8 @@ func (f *advertFilter) checkConfig(a advert) *rejection {
 	if a.interval == 0 {
 		return reject(badInterval, "says that the advert_interval is 0")
 	}
-	// In version 3 another list is only reported (RFC 5798 7.1), which the machine does. An advert
-	// without addresses is invalid.
+	// In version 3 a different address list is only reported (RFC 5798 7.1), by the machine. An
+	// advert without addresses is invalid.
 	if a.version == 3 && len(a.addresses) > 0 {
 		return nil
 	}

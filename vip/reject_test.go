@@ -9,7 +9,7 @@ import (
 	"holdfast/config"
 )
 
-// filterCase is an instance and a packet that it receives.
+// filterCase is the configuration of an instance and a packet that it receives.
 type filterCase struct {
 	vip         config.VIP
 	source      netip.Addr
@@ -25,7 +25,7 @@ func (fc *filterCase) setByte(offset int, value byte) {
 	binary.BigEndian.PutUint16(fc.packet.data[6:], ^foldChecksum(sumWords(fc.packet.data)))
 }
 
-// Every mismatch leads to two masters, so the reason must be correct and say what to fix.
+// Every mismatch leads to two masters, so the reason must be correct and show what to fix.
 func TestRejections(t *testing.T) {
 	const withPassword, noPassword, v3, unicast, ipv6 = "v2-pass", "v2-none", "v3", "v3-unicast", "v3-ipv6"
 	for _, c := range []struct {
@@ -108,15 +108,15 @@ func TestRejections(t *testing.T) {
 		got, rejected := newAdvertFilter(fc.vip, fc.source, fc.peers, fc.onLinkPeers).accept(fc.packet)
 		switch {
 		case c.reason == "" && rejected != nil:
-			t.Errorf("%s is rejected: it %s", c.packet, rejected.text)
+			t.Errorf("%s: rejected: %s", c.packet, rejected.text)
 		case c.reason == "" && got.priority != a.priority:
-			t.Errorf("%s becomes %+v", c.packet, got)
+			t.Errorf("%s: accept = %+v, want the packet's priority", c.packet, got)
 		case c.reason != "" && rejected == nil:
-			t.Errorf("%s is accepted; want %s: it %s", c.packet, c.reason, c.text)
+			t.Errorf("%s: accepted, want %s: %s", c.packet, c.reason, c.text)
 		case c.reason != "" && (rejected.reason != c.reason || rejected.text != c.text):
-			t.Errorf("%s is rejected for %s: it %s\nwant %s: it %s", c.packet, rejected.reason, rejected.text, c.reason, c.text)
+			t.Errorf("%s: rejected with %s: %s\nwant %s: %s", c.packet, rejected.reason, rejected.text, c.reason, c.text)
 		case c.reason != "" && rejected.isError() != (c.reason != ownAdvert && c.reason != otherRouterID):
-			t.Errorf("%s: %s is a fault: %v", c.packet, c.reason, rejected.isError())
+			t.Errorf("%s: isError() for %s = %v", c.packet, c.reason, rejected.isError())
 		}
 	}
 }

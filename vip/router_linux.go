@@ -16,19 +16,18 @@ import (
 	"holdfast/loglimit"
 )
 
-// closeClientsTimeout limits how long a release may wait for the clients' connections to be closed. The
-// next master thus waits no longer than after a lost advertisement.
+// closeClientsTimeout limits how long the router waits for client connections to close before it
+// removes the addresses. The next master thus waits no longer than after a lost advert.
 const closeClientsTimeout = 200 * time.Millisecond
 
-// router runs one VRRP instance. Its goroutine owns the machine, the lease and the socket, and
-// carries out the machine's actions. It must not block on anything else, so the log must not
-// block either.
+// router runs one VRRP instance. Its goroutine owns the machine, the lease and the socket, and runs
+// the machine's actions. It must not block on anything else, including the log.
 type router struct {
 	vip          config.VIP
 	log          zerolog.Logger
 	closeClients func([]netip.Addr) // may be nil
 
-	closeClientsDone chan struct{} // closed unless leave is running
+	closeClientsDone chan struct{} // closed unless closeClients is running
 
 	machine  *machine
 	lock     instanceLock
@@ -38,27 +37,27 @@ type router struct {
 	logLimit loglimit.Limit
 
 	socket         *socket       // nil if the interface cannot be used
-	filter         *advertFilter // for socket
+	filter         *advertFilter // for packets from socket
 	linkProblem    string        // why the interface cannot be used; "" if it can
-	listedAddr     netip.Addr    // this node's own address among the peers, if it is listed
+	listedAddr     netip.Addr    // this node's entry in the configured peers, if any
 	linkCheckedAt  time.Time
-	otherInterface string // another interface that has one of the addresses; "" if there is none
+	otherInterface string // another interface that has one of the addresses; "" if none
 
-	conflictProbedAt time.Time             // when strangers were last asked for
-	conflictResults  chan net.HardwareAddr // from the search
+	conflictProbedAt time.Time             // start of the last conflict probe
+	conflictResults  chan net.HardwareAddr // results of conflict probes
 
 	fitness         atomic.Pointer[Fitness] // the latest value
-	fitnessChanged  chan struct{}           // signals a new fitness
-	fitnessRequests chan<- struct{}         // see Routers.Asked
-	yieldRequests   chan<- string           // see Routers.Courteous
-	pauses          chan chan bool          // from Cede, to be told whether this node is master
+	fitnessChanged  chan struct{}
+	fitnessRequests chan<- struct{} // see Routers.FitnessRequests
+	yieldRequests   chan<- string   // see Routers.EnableYieldRequests
+	pauses          chan chan bool  // from Pause; the reply is whether this node is master
 	resume          chan struct{}
-	calls           chan func()       // from Depart and Assume
-	events          chan netlinkEvent // from watch
+	calls           chan func()       // from Yield and TakeOver
+	events          chan netlinkEvent // from netlinkWatcher
 
-	filePassword config.Secret // the last password found in the password file; the one in use is the machine's
+	filePassword config.Secret // last value read from the password file; the machine has the one in use
 
-	inheriting bool // the previous process was master and has left the addresses on the interface for this one
+	inheriting bool // the old process was master and has left the addresses on the interface
 
 	sent, received, announced uint64
 	rejected, failures        map[string]uint64
@@ -66,8 +65,8 @@ type router struct {
 	snapshot atomic.Pointer[Stats]
 }
 
-// newRouter returns a router for v, or an error if a capability is missing. It changes nothing
-// on the machine.
+// newRouter returns a router for v, or an error if a capability is missing. It does not change the
+// system.
 func newRouter(v config.VIP, closeClients func([]netip.Addr), log zerolog.Logger) (*router, error) {
 	link, err := newLink(v.Interface, v.Addresses)
 	if err != nil {
@@ -104,17 +103,17 @@ func newRouter(v config.VIP, closeClients func([]netip.Addr), log zerolog.Logger
 	return r, nil
 }
 
-// setFitness stores the fitness for the router's goroutine and wakes it.
+// setFitness stores the fitness and wakes the router's goroutine.
 func (r *router) setFitness(f Fitness) {
 	r.fitness.Store(&f)
 	select {
 	case r.fitnessChanged <- struct{}{}:
-	default: // already woken
+	default: // a wake-up is already pending
 	}
 }
 
-// run is the router's goroutine. After ctx has ended it releases the addresses, and returns when
-// the notify commands have ended.
+// run is the router's goroutine. When ctx is done it releases the addresses, and returns once the
+// notify commands have finished.
 func (r *router) run(ctx context.Context) {
 	lockPriorityThread()
 	go r.notifier.run()
@@ -141,7 +140,7 @@ func (r *router) run(ctx context.Context) {
 		case <-r.fitnessChanged:
 			r.apply(r.machine.onFitness(time.Now(), *r.fitness.Load()))
 		case ev := <-r.events:
-			r.tick() // after a pause, the refresh that is due knows why an address is gone
+			r.tick() // after a stall, the overdue refresh reports the real reason for a missing address
 			r.handleEvent(ev)
 		case d := <-in:
 			r.handlePacket(d)
@@ -163,8 +162,8 @@ func (r *router) run(ctx context.Context) {
 	r.publishStats()
 }
 
-// pause pauses the router while a successor process may take over, and reports whether none did.
-// In that case this process continues with the addresses.
+// pause suspends the router while a new process may take over. It reports whether the router was
+// resumed, in which case this process keeps the addresses.
 func (r *router) pause(ctx context.Context, isMaster chan<- bool) (resumed bool) {
 	r.closeSocket()
 	r.lock.release()
@@ -180,11 +179,12 @@ func (r *router) pause(ctx context.Context, isMaster chan<- bool) (resumed bool)
 	return true
 }
 
-// linkRetryInterval is how often a faulty interface is checked, because the kernel does not report the end
-// of every fault.
+// linkRetryInterval is how often an unusable interface is checked, because the kernel does not
+// report every recovery.
 const linkRetryInterval = time.Second
 
-// tick runs after every event, so that a flood of advertisements cannot delay the timers.
+// tick runs the expired timers. It is called after every event, so that a flood of adverts cannot
+// delay them.
 func (r *router) tick() {
 	r.reloadPassword()
 	now := time.Now()
@@ -196,7 +196,7 @@ func (r *router) tick() {
 	}
 }
 
-// nextDeadline returns when tick must run next, even if nothing else happens.
+// nextDeadline returns when tick must run next, even if no event arrives.
 func (r *router) nextDeadline() time.Time {
 	deadline := time.Now().Add(time.Hour)
 	if r.linkProblem != "" {
@@ -214,7 +214,7 @@ func (r *router) checkLink() {
 	before := r.link.index
 	problem := r.link.check()
 	if r.link.index != before {
-		r.resyncAddrs() // another interface has the name now
+		r.resyncAddrs() // the name now belongs to another interface
 	}
 	if r.link.index != 0 {
 		if err := r.lockInstance(); err != nil {
@@ -240,8 +240,8 @@ func (r *router) checkLink() {
 	r.linkProblem = problem
 }
 
-// lockInstance ensures that no other process on this machine runs the instance, and removes addresses
-// that a previous run has left on the interface.
+// lockInstance ensures that no other process on this machine runs the instance, and removes
+// addresses that a previous run left on the interface.
 func (r *router) lockInstance() error {
 	acquired, err := r.lock.acquire(r.link.index, r.vip.RouterID, r.vip.Addresses)
 	if err != nil || !acquired || r.inheriting {
@@ -254,7 +254,7 @@ func (r *router) lockInstance() error {
 	return r.recordFailure("drop", err)
 }
 
-// ensureSocket ensures that the socket matches the interface and its current addresses.
+// ensureSocket opens or reopens the socket to match the interface and its current addresses.
 func (r *router) ensureSocket(nodeAddrs []netip.Addr) (problem string) {
 	for _, ip := range nodeAddrs {
 		if slices.Contains(r.vip.Peers, ip) {
@@ -284,11 +284,11 @@ func (r *router) closeSocket() {
 	}
 }
 
-// resyncAddrs determines what has happened to the addresses while reports were missing.
+// resyncAddrs reports to the machine any address changes whose events were missed.
 func (r *router) resyncAddrs() {
 	removed, added := r.link.resync()
 	if r.inheriting || !r.lock.locked() {
-		return // the previous process has left them there, or they belong to another process
+		return // the addresses are inherited, or belong to another process
 	}
 	for _, ip := range removed {
 		r.apply(r.machine.onAddrRemoved(time.Now(), ip))
@@ -298,7 +298,7 @@ func (r *router) resyncAddrs() {
 	}
 }
 
-// handleEvent handles a report from the kernel.
+// handleEvent handles a netlink event.
 func (r *router) handleEvent(ev netlinkEvent) {
 	if ev.kind == eventResync {
 		r.checkLink()
@@ -334,8 +334,8 @@ func (r *router) checkOtherInterfaces() {
 	}
 }
 
-// affectsSource reports whether a change of the interface's own addresses may affect the source
-// address of advertisements.
+// affectsSource reports whether a change to the node's own addresses may affect the source address
+// of adverts.
 func (r *router) affectsSource(ev netlinkEvent) bool {
 	if ev.addr.Is4() != r.vip.Addresses[0].Is4() {
 		return false
@@ -343,7 +343,7 @@ func (r *router) affectsSource(ev netlinkEvent) bool {
 	return r.socket == nil || ev.kind == eventAddrRemoved && ev.addr == r.socket.source
 }
 
-// handlePacket handles a received packet.
+// handlePacket passes an accepted advert to the machine, and counts and logs a rejected one.
 func (r *router) handlePacket(d datagram) {
 	r.reloadPassword()
 	a, rejected := r.filter.accept(d)
@@ -359,7 +359,7 @@ func (r *router) handlePacket(d datagram) {
 	}
 }
 
-// apply carries out actions, and then those with which the machine reacts to a failure.
+// apply runs actions, followed by those that the machine returns in response to a failure.
 func (r *router) apply(actions []action) {
 	for len(actions) > 0 {
 		err := r.runActions(actions)
@@ -374,8 +374,8 @@ func (r *router) apply(actions []action) {
 	}
 }
 
-// runActions stops at the first failure, except that of a send: the actions after it may include
-// the removal of the addresses.
+// runActions runs actions until one fails. It continues after a failed send, because a later action
+// may remove the addresses.
 func (r *router) runActions(actions []action) (sendErr error) {
 	for _, a := range actions {
 		switch err := r.runAction(a); {
@@ -388,10 +388,10 @@ func (r *router) runActions(actions []action) (sendErr error) {
 	return sendErr
 }
 
-// failureOps are the operations that the system may refuse.
+// failureOps are the keys of Stats.Failures.
 var failureOps = []string{"take", "refresh", "send", "announce", "leave", "drop"}
 
-// runAction carries out one action. It returns an error only for the actions that a master depends on.
+// runAction runs one action. It returns an error only for the actions that a master depends on.
 func (r *router) runAction(a action) error {
 	switch a.kind {
 	case actionAddAddrs:
@@ -413,12 +413,12 @@ func (r *router) runAction(a action) error {
 	case actionCheckFitness:
 		select {
 		case r.fitnessRequests <- struct{}{}:
-		default: // already asked
+		default: // a request is already pending
 		}
 	case actionRequestYield:
 		select {
 		case r.yieldRequests <- r.vip.Name:
-		default: // the machine takes the addresses after courtesy
+		default: // the machine takes over after yieldTimeout anyway
 		}
 	case actionEnterState:
 		r.reportState(a)
@@ -439,7 +439,7 @@ func (r *router) send(a advert) error {
 	return nil
 }
 
-// recordFailure counts and logs an operation that the system has refused, and returns err.
+// recordFailure counts and logs err, unless it is nil or a stallError. It returns err.
 func (r *router) recordFailure(op string, err error) error {
 	if err != nil && !errors.As(err, new(stallError)) {
 		r.failures[op]++
@@ -448,9 +448,9 @@ func (r *router) recordFailure(op string, err error) error {
 	return err
 }
 
-// closeClientsAndWait has the clients' connections closed while the addresses are still on the interface,
-// so that the clients are told. If an earlier call of leave is still running, no second one is
-// started.
+// closeClientsAndWait closes the client connections while the addresses are still on the interface,
+// so that the clients notice. It waits at most closeClientsTimeout. If an earlier call of
+// closeClients is still running, it does not start another.
 func (r *router) closeClientsAndWait() {
 	if r.closeClients == nil {
 		return
@@ -468,13 +468,12 @@ func (r *router) closeClientsAndWait() {
 	}
 }
 
-// runCloseClients calls leave, and closes ended when it returns.
 func (r *router) runCloseClients(done chan<- struct{}) {
 	defer close(done)
 	r.closeClients(r.vip.Addresses)
 }
 
-// reportState logs a new state and reports it to the notify commands.
+// reportState logs a new state and passes it to the notify commands.
 func (r *router) reportState(a action) {
 	event := r.log.Info()
 	if a.state == Fault {

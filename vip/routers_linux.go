@@ -15,7 +15,7 @@ import (
 	"holdfast/config"
 )
 
-// Routers are all instances of this node.
+// Routers runs all VRRP instances of this node.
 type Routers struct {
 	routers         []*router
 	watcher         netlinkWatcher
@@ -23,17 +23,17 @@ type Routers struct {
 	yieldRequests   chan string
 }
 
-// Asked returns a channel that receives when the master on another node cannot serve. The caller
-// should then check every Redis master at once and call SetFitness.
+// FitnessRequests returns a channel that receives when the master on another node cannot serve. The
+// caller should then check every Redis master immediately and call SetFitness.
 func (rs *Routers) Asked() <-chan struct{} { return rs.fitnessRequests }
 
 // New prepares the configured instances. Their interfaces may still be missing or down. If a
-// capability is missing, New fails with an error that says how to grant it. The errors of all
-// instances are returned together.
+// capability is missing, the error explains how to grant it. The errors of all instances are
+// returned together.
 //
-// leave is called with the addresses before they are removed, from several goroutines. It must
-// close the clients' connections to them and return within 200 ms; the router does not wait
-// longer. It may be nil. The log must not block.
+// closeClients is called with the addresses before they are removed, possibly from several
+// goroutines. It must close the client connections to them and return within 200 ms; the router
+// does not wait longer. It may be nil. The log must not block.
 func New(instances []config.VIP, closeClients func([]netip.Addr), log zerolog.Logger) (*Routers, error) {
 	rs := &Routers{fitnessRequests: make(chan struct{}, 1), yieldRequests: make(chan string, len(instances))}
 	var errs error
@@ -56,9 +56,9 @@ func New(instances []config.VIP, closeClients func([]netip.Addr), log zerolog.Lo
 	return rs, nil
 }
 
-// Run takes part in the elections until ctx ends, and then releases the addresses within about
-// 200 ms: it closes the clients' connections, resigns and removes the addresses. It returns when
-// the notify commands have ended, too. It must be called only once.
+// Run takes part in the elections until ctx is done, and then releases the addresses within about
+// 200 ms: it closes the client connections, resigns and removes the addresses. It returns once the
+// notify commands have finished. It must be called only once.
 func (rs *Routers) Run(ctx context.Context) {
 	if len(rs.routers) == 0 {
 		<-ctx.Done()
@@ -73,10 +73,10 @@ func (rs *Routers) Run(ctx context.Context) {
 	running.Wait()
 }
 
-// Cede pauses all instances, so that a successor process on this machine can continue with them:
-// the addresses stay on the interface, and other nodes are not told. It returns the names of the
-// instances of which this node is master. Afterwards either Resume must be called within
-// moments, or Run's context must end, which then releases nothing. Run must be running.
+// Pause suspends all instances, so that a new process on this machine can take them over. The
+// addresses stay on the interface, and other nodes are not notified. It returns the names of the
+// instances for which this node is master. The caller must then promptly call Resume or cancel
+// Run's context, which in this state releases nothing. Run must be running.
 func (rs *Routers) Cede() (owned []string) {
 	for _, r := range rs.routers {
 		isMaster := make(chan bool)
@@ -88,17 +88,17 @@ func (rs *Routers) Cede() (owned []string) {
 	return owned
 }
 
-// Resume continues after Cede.
+// Resume restarts the instances after Pause.
 func (rs *Routers) Resume() {
 	for _, r := range rs.routers {
 		r.resume <- struct{}{}
 	}
 }
 
-// Courteous makes routers ask a living master of lower priority for the addresses before taking
-// them. The returned channel receives the names of the instances whose master is to be asked.
-// When that master has left the addresses to this node, Assume must be called. Courteous must be
-// called before Run.
+// EnableYieldRequests makes routers ask a live master of lower priority to yield before they
+// preempt it. The returned channel receives the name of each instance whose master the caller
+// should ask. Once that master has yielded, the caller must call TakeOver. EnableYieldRequests must
+// be called before Run.
 func (rs *Routers) Courteous() <-chan string {
 	for _, r := range rs.routers {
 		r.machine.requestsYield = true
@@ -106,8 +106,8 @@ func (rs *Routers) Courteous() <-chan string {
 	return rs.yieldRequests
 }
 
-// Depart makes the master of an instance leave the addresses to another node at once. It reports
-// whether this node was master.
+// Yield makes this node give up the addresses of an instance to another node immediately. It
+// reports whether this node was master.
 func (rs *Routers) Depart(name string, opts Parting) (wasMaster bool) {
 	rs.callRouter(name, func(r *router) {
 		wasMaster = r.machine.state == Master
@@ -116,8 +116,8 @@ func (rs *Routers) Depart(name string, opts Parting) (wasMaster bool) {
 	return wasMaster
 }
 
-// Assume makes this node master of an instance at once, because the previous master has left the
-// addresses to it. It reports whether this node is master now.
+// TakeOver makes this node master of an instance immediately, after the previous master has yielded
+// to it. It reports whether this node is master now.
 func (rs *Routers) Assume(name, reason string) (isMaster bool) {
 	rs.callRouter(name, func(r *router) {
 		r.apply(r.machine.onTakeOver(time.Now(), reason))
@@ -126,8 +126,8 @@ func (rs *Routers) Assume(name, reason string) (isMaster bool) {
 	return isMaster
 }
 
-// callRouter calls do in the router's goroutine and returns when it is done. It does nothing if the
-// router has ended or is paused by Cede.
+// callRouter runs fn in the named router's goroutine and waits for it. It does nothing if the
+// router has stopped or is paused.
 func (rs *Routers) callRouter(name string, fn func(*router)) {
 	for _, r := range rs.routers {
 		if r.vip.Name != name {
@@ -142,18 +142,18 @@ func (rs *Routers) callRouter(name string, fn func(*router)) {
 	}
 }
 
-// Inherit names the instances of which the previous process was master, as its Cede has returned
-// them. It must be called before Run.
+// Inherit sets the instances for which the old process was master, as returned by its Pause. It
+// must be called before Run.
 func (rs *Routers) Inherit(owned []string) {
 	for _, r := range rs.routers {
 		r.inheriting = slices.Contains(owned, r.vip.Name)
 	}
 }
 
-// SetFitness sets how well this node could serve the clients of the named instance. Until the
-// first call the instance takes no part in the election, unless it was inherited. A master that
-// is Barred or Closed releases the addresses at once; one that is Helpless asks whether another
-// node can serve better. SetFitness never blocks, and any goroutine may call it, at any rate.
+// SetFitness sets how well this node could serve the clients of the named instance. Until the first
+// call the instance stays out of the election, unless it was inherited. A master that is Barred or
+// Closed releases the addresses immediately; one that is Helpless asks other nodes to take over if
+// they can serve better. SetFitness never blocks, and any goroutine may call it, at any rate.
 func (rs *Routers) SetFitness(name string, f Fitness) {
 	for _, r := range rs.routers {
 		if r.vip.Name == name {
@@ -162,8 +162,8 @@ func (rs *Routers) SetFitness(name string, f Fitness) {
 	}
 }
 
-// Stats returns the state of all instances, in the order of the configuration. It costs one
-// atomic load for each.
+// Stats returns the state of all instances, in configuration order. It costs one atomic load per
+// instance.
 func (rs *Routers) Stats() []Stats {
 	all := make([]Stats, len(rs.routers))
 	for i, r := range rs.routers {
@@ -172,7 +172,7 @@ func (rs *Routers) Stats() []Stats {
 	return all
 }
 
-// publishStats updates what Stats returns.
+// publishStats updates the snapshot that Stats returns.
 func (r *router) publishStats() {
 	m := r.machine
 	s := &Stats{

@@ -18,31 +18,32 @@ import (
 	"holdfast/config"
 )
 
-// socket sends and receives the advertisements of one instance on one interface, for as long as
-// the interface can be used. It is not bound to an address, because it would then receive no
-// multicast; the source address is set for each advertisement.
+// socket sends and receives the adverts of one instance while its interface is usable. It is not
+// bound to an address, because it would then receive no multicast; the source address is set per
+// advert.
 type socket struct {
 	source       netip.Addr
-	peers        []netip.Addr // without this node; none: multicast
-	destinations []netip.Addr // destinations of advertisements
+	peers        []netip.Addr // excludes this node; empty with multicast
+	destinations []netip.Addr // the peers or the multicast group
 	checksum     config.Checksum
 	ifIndex      int
 
 	conn  net.PacketConn
-	conn4 *ipv4.PacketConn // conn is wrapped by either four or six
+	conn4 *ipv4.PacketConn // either conn4 or conn6 wraps conn
 	conn6 *ipv6.PacketConn
 
-	received chan datagram // closed by receive after the socket is closed
+	received chan datagram // closed by readLoop after the socket is closed
 }
 
-// tosInternetControl is the type of service of routing protocols (RFC 791).
+// tosInternetControl is the type of service for routing protocols (RFC 791).
 const tosInternetControl = 0xc0
 
-// receiveQueueSize is how many received advertisements can wait for the router. More wait in the kernel,
-// which drops those that do not fit its buffer.
+// receiveQueueSize is how many received adverts can wait for the router. Further ones wait in the
+// kernel, which drops them when its buffer is full.
 const receiveQueueSize = 16
 
-// openSocket opens a socket on an interface that is up. own are the interface's own addresses.
+// openSocket opens a socket on an interface that is up. nodeAddrs are the interface's non-virtual
+// addresses.
 func openSocket(v config.VIP, ifIndex int, nodeAddrs []netip.Addr) (*socket, error) {
 	source, err := chooseSource(v, nodeAddrs)
 	if err != nil {
@@ -91,9 +92,10 @@ func bindToDevice(name string) func(string, string, syscall.RawConn) error {
 	}
 }
 
-// chooseSource returns the source address of advertisements: the configured one, or the one in
-// peers, by which the others know this node, or else the interface's first. With IPv6 that is
-// the first link-local address (RFC 9568 5.1.2), unless the peers have addresses of wider scope.
+// chooseSource returns the source address for adverts. In order of preference, that is the
+// configured one, this node's entry in peers, or the interface's first address. With IPv6 the last
+// choice is the first link-local address (RFC 9568 5.1.2), unless the peers have addresses of wider
+// scope.
 func chooseSource(v config.VIP, nodeAddrs []netip.Addr) (netip.Addr, error) {
 	if v.Source.IsValid() {
 		if slices.Contains(nodeAddrs, v.Source) {
@@ -118,9 +120,9 @@ func chooseSource(v config.VIP, nodeAddrs []netip.Addr) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("interface %s has no %s address of its own to send from", v.Interface, kind)
 }
 
-// routerIDFilter returns a socket filter that passes only advertisements with this router_id, which is the
-// second byte of a message. x loads the offset of the message. Other instances on the link thus
-// cause this process no work, however much they send.
+// routerIDFilter returns a BPF program that passes only adverts with the given router_id, the
+// second byte of a message. loadOffset loads the offset of the message into register X. Other
+// instances on the link thus cause this process no work, however much they send.
 func routerIDFilter(routerID int, loadOffset bpf.Instruction) []bpf.RawInstruction {
 	program, _ := bpf.Assemble([]bpf.Instruction{ // fails only for unknown instructions
 		loadOffset,
@@ -164,8 +166,7 @@ func (s *socket) configure6(multicast bool, routerID int) error {
 	return err
 }
 
-// send sends an advertisement to the group or to every peer. It fails only if no destination
-// could be reached.
+// send sends an advert to the multicast group or to every peer. It fails only if all sends fail.
 func (s *socket) send(a advert) error {
 	var errs error
 	sent := 0
@@ -223,7 +224,7 @@ func (s *socket) readLoop() {
 	}
 }
 
-// close closes the socket and waits until receive has ended.
+// close closes the socket and waits for readLoop to return.
 func (s *socket) close() {
 	s.conn.Close()
 	for range s.received {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Parting is how a master leaves the addresses to another node.
+// YieldOptions controls how a master yields the addresses to another node.
 type Parting struct {
-	Ending bool // close the clients' connections first; otherwise the other node continues with them
+	Ending bool // close the client connections first; otherwise they migrate to the other node
 	Modest bool // do not preempt until this node has been master again
 }
 
@@ -18,8 +18,8 @@ type Stats struct {
 	RouterID  int          `json:"router_id"`
 	Version   int          `json:"version"`
 	Addresses []netip.Addr `json:"addresses"`
-	Source    string       `json:"source,omitempty"` // the address that adverts are sent from; missing while the interface cannot be used
-	Unicast   bool         `json:"unicast"`          // adverts are sent to the configured peers; false: by multicast
+	Source    string       `json:"source,omitempty"` // source address of adverts; absent while the interface cannot be used
+	Unicast   bool         `json:"unicast"`          // true if adverts are sent to the configured peers, false for multicast
 
 	State       State     `json:"state"`
 	Since       time.Time `json:"since"`
@@ -27,20 +27,20 @@ type Stats struct {
 	Priority    Priority  `json:"priority"`
 	Standing    Standing  `json:"standing"`              // how well this node could serve the clients: able, lesser, helpless, closed or barred
 	Shortcoming string    `json:"shortcoming,omitempty"` // why the standing is not able
-	MasterDown  time.Time `json:"master_down,omitzero"`  // when a backup takes the addresses if no advert arrives until then
-	Peer        *Peer     `json:"peer,omitempty"`        // the last other router that was heard
+	MasterDown  time.Time `json:"master_down,omitzero"`  // when a backup takes over unless an advert arrives first
+	Peer        *Peer     `json:"peer,omitempty"`        // the router that sent the last accepted advert
 	Lease       Lease     `json:"lease"`
 
 	Sent        uint64            `json:"adverts_sent"`
-	Received    uint64            `json:"adverts_received"` // with this router id, accepted or not
+	Received    uint64            `json:"adverts_received"` // adverts with this router id, whether accepted or rejected
 	Rejected    map[string]uint64 `json:"adverts_rejected"` // by reason
-	Announced   uint64            `json:"announcements"`    // counted for each address
-	Failures    map[string]uint64 `json:"failures"`         // operations that the system refused, by operation
+	Announced   uint64            `json:"announcements"`    // counted per address
+	Failures    map[string]uint64 `json:"failures"`         // failed operations, by operation
 	Transitions map[State]int     `json:"transitions"`      // how often each state was entered
 	Alarms      map[string]int    `json:"alarms"`           // by kind
 }
 
-// Priority decides the election.
+// Priority is the VRRP priority of this node.
 type Priority struct {
 	Configured int `json:"configured"`
 	Effective  int `json:"effective"` // including prefer_local_master
@@ -53,14 +53,14 @@ type Peer struct {
 	Heard    time.Time  `json:"heard"`
 }
 
-// Lease is how long the kernel keeps the addresses unless the router refreshes them.
+// Lease describes how long the kernel keeps the addresses unless the router refreshes them.
 type Lease struct {
 	Held        bool      `json:"held"`             // this router has added the addresses to the interface
 	Lifetime    Seconds   `json:"lifetime_seconds"` // the kernel removes the addresses after this time
 	Refreshed   time.Time `json:"refreshed,omitzero"`
 	LatenessMax Seconds   `json:"lateness_max_seconds"` // the longest delay of a refresh
-	Slept       int       `json:"slept"`                // how often the process stood still for longer than the lifetime
+	Slept       int       `json:"slept"`                // how often the process stalled for longer than the lifetime
 }
 
-// Seconds is a time in seconds.
+// Seconds is a duration in seconds.
 type Seconds float64

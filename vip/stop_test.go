@@ -12,9 +12,9 @@ import (
 	"holdfast/internal/lan"
 )
 
-// Notify commands that hang delay nothing: the master continues while one is running, and hands
-// over at once when it stops. The last state is reported once the previous command has ended or
-// was killed.
+// A hung notify command delays nothing: the master keeps advertising while it runs, and gives up
+// the address immediately on shutdown. The last state is reported once the previous command has
+// exited or was killed.
 func TestHungNotifyCommandDelaysNothing(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -23,17 +23,17 @@ func TestHungNotifyCommandDelaysNothing(t *testing.T) {
 	owners := l.Watch(t, virtualAddr4)
 	high, low := w.vipConfig(l, 200), w.vipConfig(l, 100)
 	high.NotifyMaster = config.Command{"sh", "-c", "touch " + filepath.Join(dir, "begun") + "; sleep 60 & wait"}
-	high.NotifyStop = config.Command{"sh", "-c", "echo told: $HOLDFAST_VIP_STATE; sleep 60 & wait"}
+	high.NotifyStop = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE; sleep 60 & wait"}
 	n := startNode(t, l.Nodes[0], nodeOptions{}, high)
 	owners.Await(t, "n1")
-	n.awaitStats(t, "it goes on beside a command that hangs", func(st Stats) bool { return fileExists(dir, "begun") && st.Sent > 3 })
+	n.awaitStats(t, "adverts to continue while the command hangs", func(st Stats) bool { return fileExists(dir, "begun") && st.Sent > 3 })
 	startNode(t, l.Nodes[1], nodeOptions{}, low)
 	stopped := time.Now()
 	n.Signal(syscall.SIGTERM)
 	owners.Await(t, "n2")
 	if gap, skew := owners.None(stopped), w.masterDownInterval(100)-3*w.interval; gap > skew+w.interval {
-		t.Errorf("nobody had the address for %v, and the backup's skew is %v", gap, skew)
+		t.Errorf("address had no owner for %v, want about the backup's skew of %v", gap, skew)
 	}
 	n.Await(t, `"state":"MASTER","said":""`)
-	n.Await(t, `"said":"told: STOP"`)
+	n.Await(t, `"said":"notified: STOP"`)
 }

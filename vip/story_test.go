@@ -14,31 +14,32 @@ import (
 	"holdfast/internal/transcript"
 )
 
-// TestScenarios plays testdata/*.txt. A story lists the inputs of one machine; the resulting
-// actions are indented below each input. Use -update to rewrite the files, and read the diff.
+// TestScenarios runs testdata/*.txt. A scenario lists the inputs of one machine, with the resulting
+// actions indented below each input. Use -update to rewrite the files, and review the diff.
 //
-// Times are in milliseconds from the beginning. The machine's own address is B; A is a smaller
-// one, C a greater one.
+// Times (T, U) are in milliseconds from the start. The machine's own address is B; A is a smaller
+// address, C a greater one.
 //
 //	set priority 200 | set version 3 | set advert_interval 100ms | set preempt false
 //	set preempt_delay 5s | set prefer_local_master 50
-//	T fit [local]               and the Redis master was reached at this time
-//	T unfit no master | T closed ... | T helpless ... | T waits ... | T lesser ...
-//	      must not be master; accepts no clients; cannot reach the Redis master, and
-//	      refuses clients, or makes them wait; sees too few Sentinels
-//	T hears C 200 [interval 2s]
-//	T link eth0 is down | T link      the interface is up
-//	T appeared | T lost  10.0.0.100
-//	T slept 2.5s | T failed no room
+//	T fit [local]                     Able; the Redis master was reached at T
+//	T unfit REASON | T closed REASON  Barred; Closed
+//	T helpless REASON                 Helpless; clients are refused
+//	T waits REASON                    Helpless; clients are held
+//	T lesser REASON                   Lesser
+//	T hears C 200 [interval 2s]       an advert from C with priority 200
+//	T link eth0 is down | T link      the interface is unusable; it is usable
+//	T appeared | T lost               another process adds or removes 10.0.0.100
+//	T slept 2.5s | T failed no room   the lease detects a stall; an action fails
 //	T shutdown
 //	T rest                            time passes
-//	T stopped until U [hears C 200]   the process is paused; its first input afterwards
+//	T stopped until U [hears C 200]   the process is frozen; its first input afterwards
 //	                                  is a tick, or the one given
 func TestScenarios(t *testing.T) {
 	transcript.Play(t, func(t *testing.T, script string) string { return newScenario(t).run(script) })
 }
 
-// scenario is one machine and its environment.
+// scenario drives one machine and records its actions.
 type scenario struct {
 	t     *testing.T
 	vip   config.VIP
@@ -56,7 +57,7 @@ func newScenario(t *testing.T) *scenario {
 }
 
 func (s *scenario) run(text string) string {
-	comment := "" // printed before the next command, after the actions until then
+	comment := "" // printed before the next input, after any earlier actions
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
 		if strings.HasPrefix(line, "    ") {
@@ -84,12 +85,12 @@ func (s *scenario) run(text string) string {
 	return s.out.String() + comment
 }
 
-// letterAddr returns the address for a letter: A, B, C ...
+// letterAddr returns the address for a letter: A, B, C and so on.
 func letterAddr(letter string) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, 0, letter[0] - 'A' + 1})
 }
 
-// abbreviateAddrs replaces addresses by their letters.
+// abbreviateAddrs replaces addresses with their letters.
 func abbreviateAddrs(text string) string {
 	for c := 'A'; c <= 'E'; c++ {
 		text = strings.NewReplacer(letterAddr(string(c)).String()+" ", string(c)+" ", letterAddr(string(c)).String()+",", string(c)+",").Replace(text)
@@ -109,13 +110,13 @@ func (s *scenario) advanceTo(end time.Time) {
 		}
 		s.record(s.m.tick(s.now))
 		if next := s.m.nextDeadline(); !next.IsZero() && !next.After(s.now) {
-			s.t.Fatalf("at %v it is due again at once", s.now.Sub(s.start))
+			s.t.Fatalf("at %v: the next deadline has already passed after a tick", s.now.Sub(s.start))
 		}
 	}
 	s.now = end
 }
 
-// execLine executes one line.
+// execLine executes one line of a scenario.
 func (s *scenario) execLine(words []string) {
 	if words[0] == "set" {
 		s.set(words[1], words[2])
@@ -156,7 +157,7 @@ func (s *scenario) execLine(words []string) {
 		}
 	case "rest":
 	default:
-		s.t.Fatalf("what is %q?", words)
+		s.t.Fatalf("unknown input %q", words)
 	}
 }
 
@@ -175,7 +176,7 @@ func (s *scenario) set(key, value string) {
 	case "prefer_local_master":
 		s.vip.PreferLocalMaster = s.parseInt(value)
 	default:
-		s.t.Fatalf("set what? %q", key)
+		s.t.Fatalf("unknown setting %q", key)
 	}
 }
 
@@ -195,7 +196,7 @@ func (s *scenario) parseDuration(word string) time.Duration {
 	return d
 }
 
-// record records the actions, and checks that a master advertises only with a fresh lease.
+// record prints the actions, and checks that a master advertises only with a fresh lease.
 func (s *scenario) record(actions []action) {
 	if len(actions) == 0 {
 		return
@@ -206,7 +207,7 @@ func (s *scenario) record(actions []action) {
 		words[i] = a.String()
 		leaseFresh = a.kind == actionRefreshLease || a.kind == actionAddAddrs || leaseFresh && a.kind == actionSendAdvert
 		if a.kind == actionSendAdvert && a.advert.priority > 0 && s.m.state == Master && !leaseFresh {
-			s.t.Errorf("at %v an owner advertises without a fresh lease", s.now.Sub(s.start))
+			s.t.Errorf("at %v: advert sent without a fresh lease", s.now.Sub(s.start))
 		}
 	}
 	fmt.Fprintf(&s.out, "    %s %s\n", formatMillis(s.now.Sub(s.start)), abbreviateAddrs(strings.Join(words, ", ")))

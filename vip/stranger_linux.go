@@ -13,17 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A machine on which somebody has set one of the addresses by hand sends no adverts, and only
-// answers whoever asks for the address. New clients reach it if its answer is the first. So a
-// master asks, too.
+// A machine on which one of the addresses was configured manually sends no adverts, but it answers
+// ARP and neighbour solicitations, and new clients reach it if its reply arrives first. So a master
+// probes for such address conflicts.
 
-// A stranger has conflictProbeTimeout to answer. A master asks every conflictProbeInterval.
+// How long a conflict probe waits for a reply, and the minimum time between probes.
 const (
 	conflictProbeTimeout  = 500 * time.Millisecond
 	conflictProbeInterval = 5 * time.Second
 )
 
-// startConflictProbe asks for strangers, unless that was just done. The answer is sent to found.
+// startConflictProbe starts a probe, unless one ran recently. The result is sent to
+// conflictResults.
 func (r *router) startConflictProbe() {
 	if time.Since(r.conflictProbedAt) < conflictProbeInterval {
 		return
@@ -33,16 +34,16 @@ func (r *router) startConflictProbe() {
 	go func() { r.conflictResults <- p.run() }()
 }
 
-// conflictProbe is what a search needs to know of the interface and its addresses.
+// conflictProbe looks for another machine that has one of the addresses.
 type conflictProbe struct {
 	ifIndex   int
 	mac       net.HardwareAddr
 	addresses []netip.Addr
 }
 
-// run returns the hardware address of another machine that has one of the addresses; nil if
-// none answers. It is nil as well if nobody can be asked: announcing then fails, too, and is
-// counted.
+// run returns the hardware address of another machine that has one of the addresses, or nil if none
+// replies. It also returns nil if the probe cannot be sent; announcing then fails too, and that
+// failure is counted.
 func (p conflictProbe) run() net.HardwareAddr {
 	if p.addresses[0].Is4() {
 		return p.run4()
@@ -50,8 +51,8 @@ func (p conflictProbe) run() net.HardwareAddr {
 	return p.run6()
 }
 
-// run4 sends ARP probes. They have no protocol address of the sender, and so change no
-// host's cache (RFC 5227 2.1.1).
+// run4 sends ARP probes. They have no sender IP address, so they change no host's cache (RFC 5227
+// 2.1.1).
 func (p conflictProbe) run4() net.HardwareAddr {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -77,7 +78,7 @@ func (p conflictProbe) run4() net.HardwareAddr {
 		if n < 18 || binary.BigEndian.Uint16(message[6:]) != arpReply {
 			continue
 		}
-		mac, ip := net.HardwareAddr(message[8:14]), netip.AddrFrom4([4]byte(message[14:18])) // the sender's
+		mac, ip := net.HardwareAddr(message[8:14]), netip.AddrFrom4([4]byte(message[14:18])) // sender fields
 		if slices.Contains(p.addresses, ip) && !bytes.Equal(mac, p.mac) {
 			return mac
 		}

@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/lan"
 )
 
-// A process that replaces a master is master from the same moment: other nodes notice nothing,
-// and the address stays on the interface. A process whose successor did not take over continues,
+// A new process that replaces a master is master immediately: other nodes notice nothing, and the
+// address stays on the interface. An old process that is resumed after a failed reload stays master
 // too.
 func TestReloadKeepsMasterState(t *testing.T) {
 	skipIfShort(t)
@@ -21,14 +21,14 @@ func TestReloadKeepsMasterState(t *testing.T) {
 	n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 200))
 	owners.Await(t, "n1")
 	other := startNode(t, l.Nodes[1], nodeOptions{}, w.vipConfig(l, 100))
-	other.awaitStats(t, "it hears the owner", func(st Stats) bool { return st.Received > 2 })
-	for _, command := range []string{"pause", "succeed", "succeed", "pause"} {
+	other.awaitStats(t, "adverts from the master", func(st Stats) bool { return st.Received > 2 })
+	for _, command := range []string{"pause", "reload", "reload", "pause"} {
 		n.sendCommand(t, command)
 		before := n.stats(t).Sent
-		n.awaitStats(t, "it goes on as the owner", func(st Stats) bool { return st.State == Master && st.Sent > before+3 })
+		n.awaitStats(t, "the node to keep advertising as master", func(st Stats) bool { return st.State == Master && st.Sent > before+3 })
 	}
 	if st := other.stats(t); st.Transitions[Master] != 0 {
-		t.Errorf("the other node has owned the address: %+v", st)
+		t.Errorf("backup took over; stats = %+v", st)
 	}
 	owners.Await(t, "n1")
 	n.Signal(syscall.SIGTERM)

@@ -49,7 +49,7 @@ func TestLeaseExpires(t *testing.T) {
 			owners := net.Watch(t, addr)
 			l := newLease(newTestLink(t, net.Nodes[0], addr), 100*time.Millisecond)
 			if err := l.refresh(); err == nil {
-				t.Error("a lease that was not taken could be refreshed")
+				t.Error("refresh before acquire succeeded, want an error")
 			}
 			if err := l.acquire(); err != nil {
 				t.Fatal(err)
@@ -63,23 +63,23 @@ func TestLeaseExpires(t *testing.T) {
 			owners.Await(t)
 			var stall stallError
 			if err := l.refresh(); !errors.As(err, &stall) || stall.gap < l.lifetime {
-				t.Errorf("refreshing a lease that has ended: %v", err)
+				t.Errorf("refresh of an expired lease = %v, want a stallError", err)
 			}
 			if found, _ := l.link.findAddr(addr); found {
-				t.Error("the refresh brought the address back")
+				t.Error("refresh added the expired address again")
 			}
 			if s := l.stats(); s.Slept != 1 || s.LatenessMax < 0.9 || !s.Held {
-				t.Errorf("statistics: %+v", s)
+				t.Errorf("stats = %+v, want an active lease with one stall", s)
 			}
 			if removed, err := l.release(); err != nil || len(removed) > 0 {
-				t.Errorf("dropped %v, %v", removed, err)
+				t.Errorf("release = %v, %v; want nothing removed and no error", removed, err)
 			}
 		})
 	}
 }
 
-// If a master dies right after an advertisement, its lease ends before a backup takes over, as
-// far as whole seconds allow.
+// If a master dies right after an advert, its lease expires before a backup takes over, as far as
+// whole seconds allow.
 func TestLeaseLifetime(t *testing.T) {
 	for interval, want := range map[time.Duration]time.Duration{
 		100 * time.Millisecond:  time.Second,
@@ -109,49 +109,49 @@ func TestLinkReportsOnlyExternalChanges(t *testing.T) {
 	}
 	must(l.addAddrs(time.Minute))
 	if l.recordAdded(virtualAddr4) {
-		t.Error("our own address appeared")
+		t.Error("the link's own addition was reported as external")
 	}
 	nodeAddrs, err := l.nodeAddrs(familyOf(virtualAddr4))
 	must(err)
 	if !reflect.DeepEqual(nodeAddrs, []netip.Addr{n.Addr}) {
-		t.Errorf("own addresses: %v", nodeAddrs)
+		t.Errorf("nodeAddrs = %v, want only the node's address", nodeAddrs)
 	}
 	removed, err := l.removeAddrs()
 	must(err)
 	if len(removed) != 1 || l.recordRemoved(virtualAddr4) || l.recordAdded(virtualAddr4) {
-		t.Errorf("removed %v, and the report of it is news", removed)
+		t.Errorf("removed %v; want one address, and no external change reported", removed)
 	}
 	if l.recordRemoved(virtualAddr4) {
-		t.Error("what was not there is gone")
+		t.Error("removal of an absent address was reported")
 	}
 	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
 	if !l.recordAdded(virtualAddr4) || l.recordAdded(virtualAddr4) {
-		t.Error("an address of somebody else is to be told of, once")
+		t.Error("want an external addition to be reported exactly once")
 	}
 	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
 	if !l.recordRemoved(virtualAddr4) || l.recordRemoved(virtualAddr4) {
-		t.Error("its end is to be told of, once")
+		t.Error("want an external removal to be reported exactly once")
 	}
 	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
 	if lost, added := l.resync(); len(lost) != 0 || len(added) != 1 {
-		t.Errorf("resync: gone %v, came %v", lost, added)
+		t.Errorf("resync = removed %v, added %v; want one added", lost, added)
 	}
 	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
 	if lost, added := l.resync(); len(lost) != 1 || len(added) != 0 {
-		t.Errorf("resync: gone %v, came %v", lost, added)
+		t.Errorf("resync = removed %v, added %v; want one removed", lost, added)
 	}
 	for _, foreign := range []string{"10.78.0.100/24", "10.78.0.100/32"} {
 		must(n.IP("addr add " + foreign + " dev eth0"))
 		removed, err := l.removeAddrs()
 		must(err)
 		if problem := l.check(); len(removed) != 0 || !strings.Contains(problem, "10.78.0.100 is on eth0 already, as "+foreign) {
-			t.Errorf("removed %v; fault %q", removed, problem)
+			t.Errorf("removed %v, problem %q; want the foreign address reported and left alone", removed, problem)
 		}
 		must(n.IP("addr del " + foreign + " dev eth0"))
 	}
 	must(n.IP("link del eth0"))
 	if problem := l.check(); problem != "interface eth0 does not exist" {
-		t.Errorf("fault %q", problem)
+		t.Errorf("check = %q, want a missing interface", problem)
 	}
 }
 
@@ -162,32 +162,32 @@ func TestChooseSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		vip       config.VIP
 		nodeAddrs []netip.Addr
-		want      string // or a part of the error
+		want      string // the address, or part of the error
 	}{
-		"first":             {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nodeAddrs4, "10.78.0.11"},
-		"configured":        {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: nodeAddrs4[1]}, nodeAddrs4, "10.78.0.12"},
-		"configured, gone":  {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: a("10.9.9.9")}, nodeAddrs4, "source 10.9.9.9 is not"},
-		"known to others":   {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Peers: []netip.Addr{nodeAddrs4[1], a("10.78.0.13")}}, nodeAddrs4, "10.78.0.12"},
-		"none":              {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nil, "has no IPv4 address"},
-		"multicast6":        {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6, "fe80::11"},
-		"multicast6, none":  {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6[:1], "has no IPv6 link-local address"},
-		"unicast6":          {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fd00:78::12")}}, nodeAddrs6, "fd00:78::11"},
-		"unicast6, by link": {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fe80::12")}}, nodeAddrs6, "fe80::11"},
+		"first":                {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nodeAddrs4, "10.78.0.11"},
+		"configured":           {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: nodeAddrs4[1]}, nodeAddrs4, "10.78.0.12"},
+		"configured, missing":  {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Source: a("10.9.9.9")}, nodeAddrs4, "source 10.9.9.9 is not"},
+		"listed in peers":      {config.VIP{Addresses: []netip.Addr{virtualAddr4}, Peers: []netip.Addr{nodeAddrs4[1], a("10.78.0.13")}}, nodeAddrs4, "10.78.0.12"},
+		"none":                 {config.VIP{Addresses: []netip.Addr{virtualAddr4}}, nil, "has no IPv4 address"},
+		"multicast6":           {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6, "fe80::11"},
+		"multicast6, none":     {config.VIP{Addresses: []netip.Addr{virtualAddr6}}, nodeAddrs6[:1], "has no IPv6 link-local address"},
+		"unicast6":             {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fd00:78::12")}}, nodeAddrs6, "fd00:78::11"},
+		"unicast6, link-local": {config.VIP{Addresses: []netip.Addr{virtualAddr6}, Peers: []netip.Addr{a("fe80::12")}}, nodeAddrs6, "fe80::11"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := chooseSource(c.vip, c.nodeAddrs)
 			if err != nil {
 				if !strings.Contains(err.Error(), c.want) {
-					t.Errorf("%v, want %s", err, c.want)
+					t.Errorf("error = %v, want %s", err, c.want)
 				}
 			} else if got.String() != c.want {
-				t.Errorf("%v, want %s", got, c.want)
+				t.Errorf("source = %v, want %s", got, c.want)
 			}
 		})
 	}
 }
 
-// Gratuitous ARP as sent by arping(8) with -U and -A.
+// Gratuitous ARP matches what arping(8) sends with -U and -A.
 func TestGratuitousARPEncoding(t *testing.T) {
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	for op, want := range map[uint16]string{
@@ -200,7 +200,7 @@ func TestGratuitousARPEncoding(t *testing.T) {
 	}
 }
 
-// Announcements as decoded by tcpdump.
+// tcpdump decodes the announcements as expected.
 func TestAnnouncements(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
@@ -218,7 +218,7 @@ func TestAnnouncements(t *testing.T) {
 	capture.Await(t, "neighbor advertisement, length 32, tgt is fe80::100, Flags [override]")
 }
 
-// TestAnnouncementsOnRecreatedInterface that has the name of one before, but not its index.
+// Announcing works on a new interface that reuses an earlier name with a different index.
 func TestAnnouncementsOnRecreatedInterface(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
@@ -274,14 +274,13 @@ func TestSendNeverBlocks(t *testing.T) {
 				}
 			}
 			if !errors.Is(err, unix.ENOBUFS) {
-				t.Errorf("100 adverts to a peer that is not there, with room for a few: %v", err)
+				t.Errorf("send to an unreachable peer with a full queue = %v, want ENOBUFS", err)
 			}
 		})
 	}
 }
 
-// TestSocketFiltersOtherRouterIDs: the kernel passes on advertisements with this instance's
-// router_id, and drops those of other instances.
+// The kernel passes adverts with this instance's router_id, and drops those of other instances.
 func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 	t.Parallel()
 	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6} {
@@ -313,28 +312,28 @@ func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 			select {
 			case d := <-sockets[1].received:
 				if a, r := decode(d); r != nil || a.routerID != 51 {
-					t.Errorf("%+v, %+v", a, r)
+					t.Errorf("decode = %+v, %+v; want router_id 51", a, r)
 				}
 			case <-time.After(10 * time.Second):
-				t.Error("nothing came")
+				t.Error("no advert within 10s")
 			}
 		})
 	}
 }
 
-// An alarm is logged once a minute even if its text changes, because another router determines
-// part of that text.
+// An alarm is logged once a minute even if its text changes, because another router controls part
+// of that text.
 func TestAlarmLogIsRateLimited(t *testing.T) {
 	log := &bytes.Buffer{}
 	r := &router{log: zerolog.New(log)}
 	for priority := range 200 {
 		for _, name := range []string{alarmTwoOwners, alarmDuplicate255} {
-			if err := r.runAction(action{kind: actionAlarm, alarm: name, reason: fmt.Sprint("a rival has priority ", priority)}); err != nil {
+			if err := r.runAction(action{kind: actionAlarm, alarm: name, reason: fmt.Sprint("another master has priority ", priority)}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	if lines := strings.Count(log.String(), "\n"); lines != 2 {
-		t.Errorf("two alarms led to %d lines", lines)
+		t.Errorf("two alarms logged %d lines, want 2", lines)
 	}
 }

@@ -2,49 +2,50 @@ package vip
 
 import "time"
 
-// localMasterDelay is how long the Redis master must have been on this node, or away from it, before
-// prefer_local_master takes effect. Two failovers in a row thus move the addresses only once.
+// localMasterDelay is how long the Redis master must have been on this node, or away from it,
+// before prefer_local_master takes effect. Two failovers in a row thus move the addresses only
+// once.
 const localMasterDelay = 10 * time.Second
 
-// actionErrorBackoff is how long a router stays out of the election after the system has refused an operation
-// that it needs.
+// actionErrorBackoff is how long a router stays out of the election after an essential action has
+// failed.
 const actionErrorBackoff = 5 * time.Second
 
-// Announcements accompany advertisements: an advertisement makes a master of lower priority
-// yield, perhaps without a last one of its own, and its clients must then learn the new hardware
-// address. remind is the minimum age of the last announcement for a regular advertisement to
-// repeat it; answer is the same for the reply to another master.
+// Announcements accompany adverts: an advert makes a master of lower priority step down, perhaps
+// without a last advert of its own, and its clients must then learn the new hardware address. A
+// regular advert repeats the announcement after announceInterval; the reply to another master does
+// so after minAnnounceInterval.
 const (
 	announceInterval    = 500 * time.Millisecond
 	minAnnounceInterval = 100 * time.Millisecond
 )
 
-// minStallDuration is the minimum delay of a backup's tick that counts as a pause of the process,
-// however short the interval. Shorter delays are normal on a busy machine.
+// minStallDuration is the shortest delay of a backup's tick that counts as a stall of the process,
+// however short the advert interval. Shorter delays are normal on a busy machine.
 const minStallDuration = 100 * time.Millisecond
 
-// yieldTimeout is how long a living master may take to leave the addresses and its clients to this
-// node. If it does not support this, or dies meanwhile, the takeover is delayed by this time.
+// yieldTimeout is how long a live master may take to yield the addresses and its clients to this
+// node. If it does not support yielding, or dies meanwhile, the takeover is delayed by this time.
 const yieldTimeout = 2 * time.Second
 
-// priorityResign is the priority in the last advertisement of a master that gives up the addresses.
+// priorityResign is the priority in the last advert of a master that resigns.
 const priorityResign = 0
 
-// advertInterval returns the interval between this node's advertisements.
+// advertInterval returns this node's configured advert interval.
 func (m *machine) advertInterval() time.Duration { return time.Duration(m.vip.AdvertInterval) }
 
-// priority returns the priority in effect.
+// priority returns the effective priority.
 func (m *machine) priority() int {
 	switch {
 	case m.fitness.Standing <= Helpless && m.fitnessKnown:
 		return priorityTakeoverRequest
 	case m.fitness.Standing == Lesser && m.state != Master:
-		return min(priorityTakeoverRequest+1, m.healthyPriority()) // other routers go first
+		return min(priorityTakeoverRequest+1, m.healthyPriority()) // let other routers take over first
 	}
 	return m.healthyPriority()
 }
 
-// healthyPriority returns the priority of a node that can serve.
+// healthyPriority returns the priority that applies while the node can serve.
 func (m *machine) healthyPriority() int {
 	if m.preferLocal {
 		return m.vip.Priority + m.vip.PreferLocalMaster
@@ -52,9 +53,9 @@ func (m *machine) healthyPriority() int {
 	return m.vip.Priority
 }
 
-// skewTime returns the part of the wait that lets the backup with the highest priority take over
-// first: a fraction of a second in version 2 (RFC 3768 6.1), of the master's interval in version
-// 3 (RFC 9568 6.1).
+// skewTime returns Skew_Time, which lets the backup with the highest priority take over first. It
+// is a fraction of a second in version 2 (RFC 3768 6.1), and of the master's interval in version 3
+// (RFC 9568 6.1).
 func (m *machine) skewTime() time.Duration {
 	unit := m.masterInterval
 	if m.vip.Version == 2 {
@@ -63,11 +64,12 @@ func (m *machine) skewTime() time.Duration {
 	return time.Duration(256-m.priority()) * unit / 256
 }
 
-// masterDownInterval returns how long a master may be silent (same sections).
+// masterDownInterval returns Master_Down_Interval: how long a backup waits for an advert (RFC 3768
+// 6.1, RFC 9568 6.1).
 func (m *machine) masterDownInterval() time.Duration { return 3*m.masterInterval + m.skewTime() }
 
-// masterDownAt returns when a backup takes over. As with keepalived, a change of priority affects it
-// at once.
+// masterDownAt returns when a backup takes over. As in keepalived, a change of priority affects it
+// immediately.
 func (m *machine) masterDownAt() time.Time {
 	if m.masterResigned {
 		return m.downTimerStartedAt.Add(m.skewTime())
@@ -86,7 +88,7 @@ func laterOf(a, b time.Time) time.Time {
 	return b
 }
 
-// nextDeadline returns when tick is due; zero if only another input can change anything.
+// nextDeadline returns when tick must be called next, or zero if no timer is running.
 func (m *machine) nextDeadline() (deadline time.Time) {
 	consider := func(t time.Time) {
 		if !t.IsZero() && (deadline.IsZero() || t.Before(deadline)) {
@@ -109,8 +111,8 @@ func (m *machine) nextDeadline() (deadline time.Time) {
 	return deadline
 }
 
-// setTime sets the time of an input. If a backup should have taken over long ago, the process was
-// paused and does not know who is master now, so the backup waits once more.
+// setTime sets the time of the current input. If the Master_Down timer expired long ago, the
+// process has stalled and does not know who is master now, so the timer restarts.
 func (m *machine) setTime(now time.Time) {
 	m.now = now
 	if m.state == Backup && now.Sub(m.masterDownAt()) > max(m.masterInterval, minStallDuration) {
@@ -118,12 +120,12 @@ func (m *machine) setTime(now time.Time) {
 	}
 }
 
-// resetDownTimer restarts a backup's wait for the master.
+// resetDownTimer restarts a backup's Master_Down timer.
 func (m *machine) resetDownTimer(interval time.Duration) {
 	m.downTimerStartedAt, m.masterResigned, m.masterInterval, m.yieldRequestedAt = m.now, false, interval, time.Time{}
 }
 
-// runTimers does everything that is due.
+// runTimers handles all expired timers.
 func (m *machine) runTimers() {
 	expired := func(t time.Time) bool { return !t.IsZero() && !m.now.Before(t) }
 	if expired(m.preferLocalToggleAt) {
@@ -154,8 +156,8 @@ func (m *machine) runTimers() {
 	}
 }
 
-// advertise refreshes the lease and sends a master's advertisements. Neither ever happens
-// without the other; see lease.
+// advertise refreshes the lease and sends a master's adverts. Neither ever happens without the
+// other; see lease.
 func (m *machine) advertise() {
 	m.emit(actionRefreshLease)
 	m.sendMasterAdverts()
@@ -165,9 +167,9 @@ func (m *machine) advertise() {
 	}
 }
 
-// reassertMaster answers another router that acts as master: with an advertisement at once (RFC 9568
-// 6.4.3), and with an announcement, because the other router may just have sent its own. However
-// often it is called, at most ten advertisements are sent per interval.
+// reassertMaster responds to another router that acts as master with an immediate advert (RFC 9568
+// 6.4.3), and with an announcement, because the other router may just have sent its own. It sends
+// at most ten adverts per interval, however often it is called.
 func (m *machine) reassertMaster() {
 	if at := m.lastAdvertAt.Add(m.advertInterval() / 10); !m.now.Before(at) {
 		m.advertise()

@@ -12,13 +12,13 @@ import (
 	"holdfast/loglimit"
 )
 
-// netlinkEvent is a report from the kernel. It is only a hint: the interface may have changed again
-// since.
+// netlinkEvent is a link or address notification from the kernel. It is only a hint: the interface
+// may have changed again since.
 type netlinkEvent struct {
 	kind       eventKind
-	ifIndex    int        // of the interface; not set for missed
+	ifIndex    int        // not set for eventResync
 	addr       netip.Addr // for eventAddrAdded and eventAddrRemoved
-	isHostAddr bool       // the prefix contains only this address
+	isHostAddr bool       // addr is a /32 or /128
 }
 
 type eventKind int
@@ -27,23 +27,23 @@ const (
 	eventLinkChanged eventKind = iota // an interface has changed
 	eventAddrAdded                    // an address was added or refreshed
 	eventAddrRemoved                  // an address was removed
-	eventResync                       // reports were lost
+	eventResync                       // events may have been lost
 )
 
-// netlinkWatcher passes the kernel's reports to all routers.
+// netlinkWatcher passes netlink events to all routers.
 type netlinkWatcher struct {
 	routers  []*router
 	log      zerolog.Logger
 	logLimit loglimit.Limit
 }
 
-// netlinkBufferSize is the size of the kernel's buffer for unread reports.
+// netlinkBufferSize is the size in bytes of the kernel's buffer for unread events.
 const netlinkBufferSize = 1 << 20
 
 // resubscribeInterval is the minimum time between two subscriptions.
 const resubscribeInterval = 100 * time.Millisecond
 
-// run passes on reports until ctx ends, and subscribes again whenever some were lost.
+// run forwards events until ctx is done, and subscribes again whenever some were lost.
 func (w *netlinkWatcher) run(ctx context.Context) {
 	resubscribed := false
 	for ctx.Err() == nil {
@@ -60,12 +60,12 @@ func (w *netlinkWatcher) run(ctx context.Context) {
 	}
 }
 
-// subscribe subscribes and passes on reports until ctx ends or reports are lost. It begins with
-// missed, because the interface may have changed before the subscription.
+// subscribe forwards events until ctx is done or events are lost. It starts with eventResync,
+// because the interface may have changed before the subscription.
 func (w *netlinkWatcher) subscribe(ctx context.Context, resubscribed bool) error {
 	done := make(chan struct{})
 	defer close(done)
-	var lastErr atomic.Pointer[error] // the library reports the error that ends a subscription before it closes the channel
+	var lastErr atomic.Pointer[error] // the library reports a subscription's final error before it closes the channel
 	saveErr := func(err error) { lastErr.Store(&err) }
 	addrs := make(chan netlink.AddrUpdate)
 	links := make(chan netlink.LinkUpdate)
@@ -103,8 +103,8 @@ func (w *netlinkWatcher) subscribe(ctx context.Context, resubscribed bool) error
 	}
 }
 
-// discardAsync discards the remaining updates of a subscription, which might otherwise block on its
-// channel and never end. It ends with the subscription.
+// discardAsync discards the remaining updates of a subscription, which could otherwise block on its
+// channel forever. The goroutine exits when the channel is closed.
 func discardAsync[T any](updates <-chan T) {
 	go discard(updates)
 }
@@ -114,7 +114,7 @@ func discard[T any](updates <-chan T) {
 	}
 }
 
-// broadcast passes a change to every router, which normally takes microseconds.
+// broadcast passes an event to every router, which normally takes microseconds.
 func (w *netlinkWatcher) broadcast(ctx context.Context, ev netlinkEvent) {
 	for _, r := range w.routers {
 		select {

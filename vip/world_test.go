@@ -11,9 +11,8 @@ import (
 	"holdfast/config"
 )
 
-// simulation simulates several machines on one link, each with a kernel that ends the lease by itself
-// and queues packets while the process is paused, and clients that believe the last
-// announcement.
+// simulation models several routers on one link. Each has a kernel that expires the lease and
+// queues packets while the process is frozen. Clients follow the last announcement.
 type simulation struct {
 	t            *testing.T
 	rng          *rand.Rand
@@ -23,26 +22,26 @@ type simulation struct {
 	nodes        []*simNode
 	inFlight     []simPacket
 	clientTarget *simNode  // the node to which clients send
-	healthySince time.Time // since when all nodes are connected and running; zero: they are not
+	healthySince time.Time // since when all nodes are connected and running; zero if they are not
 	overlap      time.Duration
 	misdirected  time.Duration // how long clients have been sending to the wrong node
 	trace        strings.Builder
 }
 
-// simNode is one machine with its process and kernel.
+// simNode is one simulated node: the process and its kernel.
 type simNode struct {
 	*simulation
 	m              *machine
-	partitioned    bool      // from all other nodes and the clients
-	frozen         bool      // the process is paused
-	expiresAt      time.Time // when the kernel removes the addresses; zero: they are not there
+	partitioned    bool      // cut off from all other nodes and the clients
+	frozen         bool      // the process is not running
+	expiresAt      time.Time // when the kernel removes the addresses; zero if they are absent
 	refreshedAt    time.Time // last refresh, as known to the process
 	lifetime       time.Duration
 	queue          []simPacket
-	removalPending bool // the kernel has removed the addresses, and the process has not been told yet
+	removalPending bool // the kernel has removed the addresses, and the process has not seen the event yet
 }
 
-// simPacket is an advertisement or an announcement in transit.
+// simPacket is an advert or an announcement in transit.
 type simPacket struct {
 	arrivesAt time.Time
 	from, to  *simNode // to is nil for an announcement, which goes to the clients
@@ -97,7 +96,7 @@ func (sim *simulation) fatalf(format string, args ...any) {
 	sim.t.Fatalf("seed %d, preempt %v, interval %v: %s\n%s", sim.seed, sim.nodes[0].m.vip.Preempt, sim.nodes[0].m.advertInterval(), fmt.Sprintf(format, args...), sim.trace.String())
 }
 
-// apply carries out the machine's actions, like router.
+// apply runs the machine's actions, like router.apply.
 func (n *simNode) apply(actions []action) {
 	for i := 0; i < len(actions); i++ {
 		switch a := actions[i]; a.kind {
@@ -125,14 +124,14 @@ func (n *simNode) apply(actions []action) {
 	}
 }
 
-// refreshLease refreshes the lease like the kernel, which counts whole seconds and removes expired
-// addresses up to a second late.
+// refreshLease models the kernel, which counts whole seconds and removes expired addresses up to a
+// second late.
 func (n *simNode) refreshLease() {
 	n.refreshedAt = n.now
 	n.expiresAt = n.now.Add(n.lifetime + time.Duration(n.rng.Int64N(int64(time.Second))))
 }
 
-// deliver hands a parcel to its receiver.
+// deliver passes a packet to its receiver.
 func (sim *simulation) deliver(p simPacket) {
 	switch {
 	case p.from.partitioned, p.to != nil && p.to.partitioned:
@@ -147,7 +146,7 @@ func (sim *simulation) deliver(p simPacket) {
 	}
 }
 
-// thaw continues a paused process, which finds all pending inputs at once, in random order.
+// thaw resumes a frozen process, which handles its pending inputs in random order.
 func (n *simNode) thaw() {
 	n.frozen = false
 	inputs := []func(){
@@ -168,7 +167,7 @@ func (n *simNode) thaw() {
 	n.queue, n.removalPending = nil, false
 }
 
-// advanceTo advances the time to end, and measures the state in between.
+// advanceTo advances the time to end, and checks the invariants along the way.
 func (sim *simulation) advanceTo(end time.Time) {
 	for sim.now.Before(end) {
 		deadline := end
@@ -194,7 +193,7 @@ func (sim *simulation) advanceTo(end time.Time) {
 	}
 }
 
-// processDue processes everything that is due now.
+// processDue handles the packets, lease expiries and timers that are due now.
 func (sim *simulation) processDue() {
 	packets := sim.inFlight
 	sim.inFlight = nil
@@ -207,10 +206,10 @@ func (sim *simulation) processDue() {
 	}
 	for _, n := range sim.nodes {
 		if !n.expiresAt.IsZero() && !n.expiresAt.After(sim.now) {
-			sim.tracef("%s: the lease ends", n.name())
+			sim.tracef("%s: lease expired", n.name())
 			n.expiresAt = time.Time{}
 			if n.removalPending = n.frozen; !n.frozen {
-				sim.fatalf("%s lets its lease end while it lives", n.name())
+				sim.fatalf("%s let its lease expire while running", n.name())
 			}
 		}
 		if next := n.m.nextDeadline(); !n.frozen && !next.IsZero() && !next.After(sim.now) {
@@ -219,7 +218,8 @@ func (sim *simulation) processDue() {
 	}
 }
 
-// measure accounts for the current state lasting for d.
+// measure adds d to the time spent with two owners or misdirected clients, and fails if either
+// exceeds its limit.
 func (sim *simulation) measure(d time.Duration) {
 	owners := sim.owners()
 	if len(owners) > 1 {
@@ -236,8 +236,8 @@ func (sim *simulation) measure(d time.Duration) {
 		sim.overlap, sim.misdirected = 0, 0
 		return
 	}
-	// A node that returns is heard with its next advertisement, and clients learn of it with the
-	// next announcement.
+	// The other nodes notice a returning node at its next advert, and clients at the next
+	// announcement.
 	maxOverlap, maxMisdirected := 5*networkDelay, 5*networkDelay
 	interval := sim.nodes[0].m.advertInterval()
 	if healed := sim.now.Sub(sim.healthySince); healed < interval+announceInterval {
@@ -245,25 +245,25 @@ func (sim *simulation) measure(d time.Duration) {
 		maxMisdirected += interval + announceInterval
 	}
 	if sim.overlap > maxOverlap {
-		sim.fatalf("two own the addresses for %v", sim.overlap)
+		sim.fatalf("two nodes had the addresses for %v", sim.overlap)
 	}
 	if sim.misdirected > maxMisdirected {
-		sim.fatalf("clients are sent to the wrong node for %v", sim.misdirected)
+		sim.fatalf("clients sent to the wrong node for %v", sim.misdirected)
 	}
 }
 
-// injectFault causes a random fault on a node, or ends one.
+// injectFault starts or ends a random fault on a node.
 func (sim *simulation) injectFault(n *simNode) {
 	switch sim.rng.IntN(6) {
 	case 0:
 		n.partitioned = !n.partitioned
-		sim.tracef("%s is cut off: %v", n.name(), n.partitioned)
+		sim.tracef("%s partitioned: %v", n.name(), n.partitioned)
 	case 1:
-		sim.tracef("%s stands still", n.name())
+		sim.tracef("%s frozen", n.name())
 		n.frozen = true
 	case 2, 3:
 		if n.frozen {
-			sim.tracef("%s goes on", n.name())
+			sim.tracef("%s thawed", n.name())
 			n.thaw()
 		}
 	case 4:
@@ -271,7 +271,7 @@ func (sim *simulation) injectFault(n *simNode) {
 			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able}[sim.rng.IntN(6)], Waits: sim.rng.IntN(2) == 0,
 			Proved: sim.now, Why: "so",
 		}
-		sim.tracef("%s stands at %d", n.name(), f.Standing)
+		sim.tracef("%s has standing %d", n.name(), f.Standing)
 		if !n.frozen {
 			n.apply(n.m.onFitness(sim.now, f))
 		}
@@ -310,7 +310,7 @@ func TestSimulatedFaultsConverge(t *testing.T) {
 			sim.advanceTo(sim.now.Add(time.Duration(sim.rng.Int64N(int64(6 * interval)))))
 			sim.injectFault(sim.nodes[sim.rng.IntN(len(sim.nodes))])
 		}
-		sim.tracef("it is over")
+		sim.tracef("all faults cleared")
 		for _, n := range sim.nodes {
 			n.partitioned = false
 			if n.frozen {
@@ -324,19 +324,19 @@ func TestSimulatedFaultsConverge(t *testing.T) {
 		sim.advanceTo(sim.now.Add(12 * interval))
 		owners, best := sim.owners(), sim.nodes[len(sim.nodes)-1]
 		if len(owners) != 1 || owners[0].m.state != Master {
-			sim.fatalf("%d own the addresses in the end", len(owners))
+			sim.fatalf("%d nodes have the addresses at the end, want one master", len(owners))
 		}
 		if owners[0] != sim.clientTarget {
-			sim.fatalf("the clients know another owner in the end")
+			sim.fatalf("clients do not send to the master at the end")
 		}
 		if sim.nodes[0].m.vip.Preempt && owners[0].m.priority() != best.m.priority() {
-			sim.fatalf("%s owns in the end", owners[0].name())
+			sim.fatalf("%s is master at the end, want the node with the highest priority", owners[0].name())
 		}
 	}
 }
 
-// With an interval of a second or more, a master that dies or is paused has lost the addresses
-// before another node takes them, provided that its advertisements were received until then.
+// With an interval of a second or more, a dead or frozen master loses the addresses before another
+// node takes them, provided that its adverts were received until then.
 func TestSimulatedMasterStall(t *testing.T) {
 	for seed := range uint64(300) {
 		sim := newSimulation(t, seed)
@@ -347,12 +347,12 @@ func TestSimulatedMasterStall(t *testing.T) {
 		sim.advanceTo(sim.now.Add(8*interval + time.Duration(sim.rng.Int64N(int64(interval)))))
 		dead := sim.owners()[0]
 		dead.frozen = true
-		sim.tracef("%s stands still", dead.name())
+		sim.tracef("%s frozen", dead.name())
 		sim.advanceTo(sim.now.Add(8 * interval))
 		if owners := sim.owners(); len(owners) != 1 || owners[0] == dead || sim.clientTarget != owners[0] {
-			sim.fatalf("it does not go on")
+			sim.fatalf("no other node took over the addresses and the clients")
 		}
-		sim.tracef("%s goes on", dead.name())
+		sim.tracef("%s thawed", dead.name())
 		dead.thaw()
 		sim.advanceTo(sim.now.Add(8 * interval))
 	}
