@@ -139,7 +139,7 @@ func TestNotifierLogsMissingCommand(t *testing.T) {
 	go n.run()
 	n.notify(notification{state: notifyStateMaster})
 	n.close()
-	for _, want := range []string{`"error":"exit status 127"`, `/nowhere/notified: `, "no such file"} {
+	for _, want := range []string{`"error":"exit status 127"`, `/nonexistent/command: `, "no such file"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("log does not contain %s: %s", want, log)
 		}
