@@ -16,10 +16,10 @@ var Edges = [...]time.Duration{
 	time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute,
 }
 
-// bucket returns the index of the bucket for a duration.
-func bucket(took time.Duration) int {
+// bucketIndex returns the index of the bucket for a duration.
+func bucketIndex(d time.Duration) int {
 	i := 0 // most are short
-	for i < len(Edges) && took > Edges[i] {
+	for i < len(Edges) && d > Edges[i] {
 		i++
 	}
 	return i
@@ -33,10 +33,10 @@ type Counts struct {
 }
 
 // Add counts one duration.
-func (c *Counts) Add(took time.Duration) {
-	c.Each[bucket(took)]++
+func (c *Counts) Add(d time.Duration) {
+	c.Each[bucketIndex(d)]++
 	c.Count++
-	c.Seconds += took.Seconds()
+	c.Seconds += d.Seconds()
 }
 
 // Join adds the counts of o.
@@ -60,8 +60,8 @@ func (c Counts) Since(earlier Counts) Counts {
 
 // Within returns a percentile: part is 0.99 for the 99th. Like Prometheus, it assumes an even
 // distribution within a bucket. It returns 0 if nothing was counted.
-func (c Counts) Within(part float64) time.Duration {
-	rank, before := part*float64(c.Count), 0.0
+func (c Counts) Within(q float64) time.Duration {
+	rank, before := q*float64(c.Count), 0.0
 	for i, n := range c.Each[:len(Edges)] {
 		if n > 0 && before+float64(n) >= rank {
 			from := time.Duration(0)
@@ -80,21 +80,21 @@ func (c Counts) Within(part float64) time.Duration {
 
 // Histogram is a distribution that any goroutine may add to and read.
 type Histogram struct {
-	each  [len(Edges) + 1]atomic.Uint64
-	nanos atomic.Int64
+	buckets [len(Edges) + 1]atomic.Uint64
+	nanos   atomic.Int64
 }
 
 // Add counts one duration.
-func (h *Histogram) Add(took time.Duration) {
-	h.each[bucket(took)].Add(1)
-	h.nanos.Add(int64(took))
+func (h *Histogram) Add(d time.Duration) {
+	h.buckets[bucketIndex(d)].Add(1)
+	h.nanos.Add(int64(d))
 }
 
 // Counts returns what has been counted so far.
 func (h *Histogram) Counts() (c Counts) {
 	c.Seconds = time.Duration(h.nanos.Load()).Seconds()
-	for i := range h.each {
-		c.Each[i] = h.each[i].Load()
+	for i := range h.buckets {
+		c.Each[i] = h.buckets[i].Load()
 		c.Count += c.Each[i]
 	}
 	return c

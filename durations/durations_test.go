@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestWithin(t *testing.T) {
+func TestQuantile(t *testing.T) {
 	var h Histogram
 	if got := h.Counts().Within(0.5); got != 0 {
 		t.Errorf("nothing took %v", got)
@@ -17,9 +17,9 @@ func TestWithin(t *testing.T) {
 	h.Add(50 * time.Microsecond) // an edge belongs to what is below it
 	h.Add(time.Hour)
 	c := h.Counts()
-	for part, want := range map[float64]time.Duration{0.01: 50 * time.Microsecond, 0.5: 150 * time.Microsecond, 0.99: 200 * time.Microsecond, 1: time.Minute} {
-		if got := c.Within(part); got.Round(time.Microsecond) != want {
-			t.Errorf("%v took %v, want %v", part, got, want)
+	for q, want := range map[float64]time.Duration{0.01: 50 * time.Microsecond, 0.5: 150 * time.Microsecond, 0.99: 200 * time.Microsecond, 1: time.Minute} {
+		if got := c.Within(q); got.Round(time.Microsecond) != want {
+			t.Errorf("%v took %v, want %v", q, got, want)
 		}
 	}
 	if want := 3600 + 98*150e-6 + 50e-6; c.Count != 100 || math.Abs(c.Seconds-want) > 1e-9 {

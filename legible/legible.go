@@ -19,9 +19,9 @@ const Most = 1 << 10
 // Line returns text as one line that is safe to show on a terminal: unprintable characters
 // become spaces, and anything beyond Most is cut off.
 func Line(text string) string {
-	const more = " ..."
+	const ellipsis = " ..."
 	if len(text) > Most {
-		text = text[:Most-len(more)] + more
+		text = text[:Most-len(ellipsis)] + ellipsis
 	}
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -46,13 +46,13 @@ func JSON(document []byte) []byte {
 }
 
 // Counts lists the non-zero counts: "password 3, ttl 1"; "" if there are none.
-func Counts[N cmp.Ordered](by map[string]N) string {
-	var none N
-	var words []string
-	for _, what := range slices.Sorted(maps.Keys(by)) {
-		if by[what] != none {
-			words = append(words, fmt.Sprintf("%s %v", what, by[what]))
+func Counts[N cmp.Ordered](counts map[string]N) string {
+	var zero N
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		if counts[name] != zero {
+			parts = append(parts, fmt.Sprintf("%s %v", name, counts[name]))
 		}
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }

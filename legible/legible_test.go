@@ -30,17 +30,17 @@ func TestLine(t *testing.T) {
 }
 
 func TestJSON(t *testing.T) {
-	said := "\x1b[2J\u009b31m\x7f\u202e € 🙂"
-	document, err := json.Marshal(map[string]string{"said": said})
+	input := "\x1b[2J\u009b31m\x7f\u202e € 🙂"
+	document, err := json.Marshal(map[string]string{"said": input})
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown := JSON(append(document, '\n'))
-	if text := strings.TrimSuffix(string(shown), "\n"); Line(text) != text {
+	escaped := JSON(append(document, '\n'))
+	if text := strings.TrimSuffix(string(escaped), "\n"); Line(text) != text {
 		t.Errorf("%q", text)
 	}
-	var back map[string]string
-	if err := json.Unmarshal(shown, &back); err != nil || back["said"] != said {
-		t.Errorf("%q %v", back["said"], err)
+	var decoded map[string]string
+	if err := json.Unmarshal(escaped, &decoded); err != nil || decoded["said"] != input {
+		t.Errorf("%q %v", decoded["said"], err)
 	}
 }

@@ -15,8 +15,8 @@ const (
 	Other = 5 * time.Second
 )
 
-// mostKinds is how many kinds are remembered.
-const mostKinds = 64
+// maxKinds is how many kinds are remembered.
+const maxKinds = 64
 
 // Limit remembers what was logged. The zero value is ready to use. It is not safe for
 // concurrent use.
@@ -25,9 +25,9 @@ type Limit struct {
 }
 
 type event struct {
-	text    string
-	at      time.Time
-	leftOut int
+	text       string
+	loggedAt   time.Time
+	suppressed int
 }
 
 // Event returns e if it should be logged, with the number of suppressed events of its kind;
@@ -36,22 +36,22 @@ type event struct {
 func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerolog.Event {
 	last := l.last[kind]
 	if last != nil {
-		pause := Other
+		interval := Other
 		if last.text == text {
-			pause = Same
+			interval = Same
 		}
-		if now.Sub(last.at) < pause {
-			last.leftOut++
+		if now.Sub(last.loggedAt) < interval {
+			last.suppressed++
 			return e.Discard()
 		}
-		if last.leftOut > 0 {
-			e = e.Int("not_logged", last.leftOut)
+		if last.suppressed > 0 {
+			e = e.Int("not_logged", last.suppressed)
 		}
 	}
-	if l.last == nil || len(l.last) >= mostKinds {
+	if l.last == nil || len(l.last) >= maxKinds {
 		l.last = make(map[string]*event)
 	}
-	l.last[kind] = &event{text: text, at: now}
+	l.last[kind] = &event{text: text, loggedAt: now}
 	return e
 }
 

@@ -32,10 +32,10 @@ func TestLimit(t *testing.T) {
 	step(1, "b", `{"level":"warn","not_logged":1,"message":"b"}`)
 	l.Over("kind")
 	step(0, "b", `{"level":"warn","message":"b"}`)
-	for i := range 10 * mostKinds {
+	for i := range 10 * maxKinds {
 		l.Event(now, fmt.Sprint(i), "", log.Warn())
 	}
-	if len(l.last) > mostKinds {
+	if len(l.last) > maxKinds {
 		t.Errorf("%d kinds are remembered", len(l.last))
 	}
 }

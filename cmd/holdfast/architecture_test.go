@@ -19,8 +19,8 @@ func TestArchitectureIsComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inside := string(text[strings.Index(string(text), "### The inside of `proxy`"):])
-	starters := 0
+	proxySection := string(text[strings.Index(string(text), "### The inside of `proxy`"):])
+	goroutineFiles := 0
 	err = filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		name := strings.TrimPrefix(filepath.ToSlash(path), "../../")
 		switch {
@@ -32,7 +32,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 			return nil
 		}
 		if file, ok := strings.CutPrefix(name, "proxy/"); ok && !strings.Contains(file, "/") {
-			if room, _, _ := strings.Cut(strings.TrimSuffix(file, ".go"), "_"); room != "poll" && !strings.Contains(inside, "`"+room+"`") {
+			if stem, _, _ := strings.Cut(strings.TrimSuffix(file, ".go"), "_"); stem != "poll" && !strings.Contains(proxySection, "`"+stem+"`") {
 				t.Errorf("%s is not in the table of proxy's files", name)
 			}
 		}
@@ -40,23 +40,23 @@ func TestArchitectureIsComplete(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if starts(file) {
-			if starters++; !strings.Contains(string(text), "\n| `"+name+"` |") {
+		if hasGoStatement(file) {
+			if goroutineFiles++; !strings.Contains(string(text), "\n| `"+name+"` |") {
 				t.Errorf("%s starts a goroutine that is not in the table", name)
 			}
 		}
 		return nil
 	})
-	if err != nil || starters < 10 {
-		t.Errorf("%d files were found that start goroutines: %v", starters, err)
+	if err != nil || goroutineFiles < 10 {
+		t.Errorf("%d files were found that start goroutines: %v", goroutineFiles, err)
 	}
 }
 
-// starts reports whether a file has a go statement.
-func starts(file *ast.File) (found bool) {
+// hasGoStatement reports whether a file has a go statement.
+func hasGoStatement(file *ast.File) (found bool) {
 	ast.Inspect(file, func(n ast.Node) bool {
-		_, is := n.(*ast.GoStmt)
-		found = found || is
+		_, ok := n.(*ast.GoStmt)
+		found = found || ok
 		return true
 	})
 	return found

@@ -13,28 +13,28 @@ import (
 )
 
 const (
-	askTime  = 5 * time.Second
-	askBytes = 16 << 20 // maximum size of an answer
+	requestTimeout   = 5 * time.Second
+	maxResponseBytes = 16 << 20 // maximum size of an answer
 )
 
-// instance declares the flags that select a running holdfast. The returned function evaluates
+// targetFlags declares the flags that select a running holdfast. The returned function evaluates
 // them and returns its health address.
-func instance(set *flag.FlagSet) func(out streams) (target string, ok bool) {
-	address := set.String("a", "", "`address` of its health listener, host:port")
-	file := set.String("c", "", "its configuration `file`; without it and -a, "+healthVariable+" or the default address")
+func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool) {
+	address := flags.String("a", "", "`address` of its health listener, host:port")
+	file := flags.String("c", "", "its configuration `file`; without it and -a, "+healthEnvVar+" or the default address")
 	return func(out streams) (string, bool) {
 		if *address != "" && *file != "" {
 			fmt.Fprintln(out.err, "holdfast: -a and -c both tell the address; give one of them")
 			return "", false
 		}
 		if *address == "" {
-			configured, ok := healthOf(*file, out)
+			configured, ok := configuredHealthAddress(*file, out)
 			if !ok {
 				return "", false
 			}
 			*address = configured
 		}
-		target, err := reachable(*address)
+		target, err := dialAddress(*address)
 		if err != nil {
 			fmt.Fprintln(out.err, "holdfast:", err)
 			return "", false
@@ -43,9 +43,9 @@ func instance(set *flag.FlagSet) func(out streams) (target string, ok bool) {
 	}
 }
 
-// reachable returns where to connect to reach what listens on address: a listener on all
+// dialAddress returns where to connect to reach what listens on address: a listener on all
 // addresses is also on the loopback one.
-func reachable(address string) (string, error) {
+func dialAddress(address string) (string, error) {
 	if address == "" {
 		return "", errors.New("health.address is empty, so this holdfast has no HTTP server")
 	}
@@ -64,8 +64,8 @@ func reachable(address string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// send sends one request. It ignores proxies in the environment.
-func send(ctx context.Context, method, url string) (*http.Response, error) {
+// httpRequest sends one request. It ignores proxies in the environment.
+func httpRequest(ctx context.Context, method, url string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return nil, err
@@ -73,29 +73,29 @@ func send(ctx context.Context, method, url string) (*http.Response, error) {
 	return (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
 }
 
-// get returns the whole answer to a GET request.
-func get(ctx context.Context, url string) (code int, body []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+// httpGet returns the whole answer to a GET request.
+func httpGet(ctx context.Context, url string) (code int, body []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	answer, err := send(ctx, http.MethodGet, url)
+	resp, err := httpRequest(ctx, http.MethodGet, url)
 	if err != nil {
 		return 0, nil, err
 	}
-	defer answer.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(answer.Body, askBytes))
-	return answer.StatusCode, body, err
+	defer resp.Body.Close()
+	body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	return resp.StatusCode, body, err
 }
 
 // fetch returns what a holdfast serves at path. If ok is false, it has printed the reason, and
 // the command must end with the returned exit code.
 func fetch(ctx context.Context, target, path string, out streams) (body []byte, code int, ok bool) {
-	status, body, err := get(ctx, "http://"+target+path)
+	status, body, err := httpGet(ctx, "http://"+target+path)
 	if err == nil && status == http.StatusOK {
-		return body, fine, true
+		return body, exitOK, true
 	}
 	if err == nil {
 		err = fmt.Errorf("%s answered %d %s; is it the health address of a holdfast?", target, status, http.StatusText(status))
 	}
 	fmt.Fprintln(out.err, "holdfast:", err)
-	return nil, unreached, false
+	return nil, exitUnreachable, false
 }

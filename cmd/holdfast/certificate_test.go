@@ -15,16 +15,16 @@ import (
 	"holdfast/internal/suite"
 )
 
-// certified is a holdfast that presents the certificate of the user "holdfast" to its nodes.
-type certified struct {
+// certEnv is a holdfast that presents the certificate of the user "holdfast" to its nodes.
+type certEnv struct {
 	*rig.Holdfast
 	t         *testing.T
 	cluster   *redistest.Cluster
 	listeners []string
 }
 
-// namedByCertificate returns the options of nodes that log a connection in by its certificate.
-func namedByCertificate(t *testing.T, args ...string) redistest.Options {
+// certLoginOptions returns the options of nodes that log a connection in by its certificate.
+func certLoginOptions(t *testing.T, args ...string) redistest.Options {
 	t.Helper()
 	if _, err := redistest.Find("valkey-9"); err != nil {
 		suite.FullOnly(t, "needs Valkey 9")
@@ -33,8 +33,8 @@ func namedByCertificate(t *testing.T, args ...string) redistest.Options {
 	return redistest.Options{Server: "valkey-9", Args: append([]string{"--tls-auth-clients-user", "CN"}, args...)}
 }
 
-// certify starts the cluster and holdfast. Each of listeners has the further keys of one listener.
-func certify(t *testing.T, o redistest.Options, listeners ...string) *certified {
+// startCertEnv starts the cluster and holdfast. Each of listeners has the further keys of one listener.
+func startCertEnv(t *testing.T, o redistest.Options, listeners ...string) *certEnv {
 	t.Helper()
 	ca, err := pki.New(t.TempDir(), "ca")
 	for _, name := range []string{"server", "holdfast"} {
@@ -45,20 +45,20 @@ func certify(t *testing.T, o redistest.Options, listeners ...string) *certified 
 	if err != nil {
 		t.Fatal(err)
 	}
-	before := redistest.TLS
+	savedTLS := redistest.TLS
 	redistest.TLS = ca
-	t.Cleanup(func() { redistest.TLS = before })
+	t.Cleanup(func() { redistest.TLS = savedTLS })
 	o.Args = append(o.Args, "--tls-auth-clients", "optional",
 		"--user", "holdfast", "on", "~*", "&*", "+@all",
 		"--user", "app", "on", ">app-password", "~*", "&*", "+@all")
-	h := &certified{t: t, cluster: cluster(t, o)}
+	h := &certEnv{t: t, cluster: startCluster(t, o)}
 	text := fmt.Sprintf(`sentinel: {addresses: [%q], poll_interval: 100ms, tls: {enabled: true, ca_file: %q}}
 redis: {tls: {enabled: true, ca_file: %[2]q, cert_file: %q, key_file: %q}}
 limits: {max_clients: 100, loops: 1}
 listeners:
 `, h.cluster.SentinelAddrs()[0], ca.File("ca.pem"), ca.File("holdfast.pem"), ca.File("holdfast.key"))
 	for _, keys := range listeners {
-		h.listeners = append(h.listeners, address(t))
+		h.listeners = append(h.listeners, freeAddr(t))
 		text += fmt.Sprintf("  - {address: %q, master: mymaster, %s}\n", h.listeners[len(h.listeners)-1], keys)
 	}
 	h.Holdfast = rig.New(t, rig.Options{Config: text})
@@ -68,26 +68,26 @@ listeners:
 	return h
 }
 
-// caller is a client that fails the test if it gets no reply.
-type caller struct {
+// checkedConn is a client that fails the test if it gets no reply.
+type checkedConn struct {
 	*respclient.Conn
 	t *testing.T
 }
 
-func callAt(t *testing.T, addr string) caller {
+func dialChecked(t *testing.T, addr string) checkedConn {
 	t.Helper()
 	c, err := respclient.Dial(addr, rig.Timeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return caller{c, t}
+	return checkedConn{c, t}
 }
 
-func (h *certified) dial(listener int) caller { return callAt(h.t, h.listeners[listener]) }
+func (h *certEnv) dial(listener int) checkedConn { return dialChecked(h.t, h.listeners[listener]) }
 
 // want sends a command and expects a reply that contains part.
-func (c caller) want(part string, args ...string) caller {
+func (c checkedConn) want(part string, args ...string) checkedConn {
 	c.t.Helper()
 	reply, err := c.Do(args...)
 	if err != nil {
@@ -99,20 +99,20 @@ func (c caller) want(part string, args ...string) caller {
 	return c
 }
 
-// is expects the client to be this user, on a shared connection and on one of its own.
-func (c caller) is(user string) caller {
+// wantUser expects the client to be this user, on a shared connection and on one of its own.
+func (c checkedConn) wantUser(user string) checkedConn {
 	c.t.Helper()
 	c.want(`"`+user+`"`, "ACL", "WHOAMI").want("OK", "WATCH", "k")
 	return c.want(`"`+user+`"`, "ACL", "WHOAMI").want("OK", "UNWATCH")
 }
 
-func (c caller) isRefused() caller {
+func (c checkedConn) wantNoAuth() checkedConn {
 	c.t.Helper()
 	return c.want("NOAUTH", "GET", "k").want("NOAUTH", "ACL", "WHOAMI").want("NOAUTH", "WATCH", "k")
 }
 
 // failOver promotes the replica and waits until holdfast serves it.
-func (h *certified) failOver() {
+func (h *certEnv) failOver() {
 	h.t.Helper()
 	ctx := h.t.Context()
 	if err := h.cluster.Failover(ctx); err != nil {
@@ -134,61 +134,61 @@ func (h *certified) failOver() {
 	}
 }
 
-func (h *certified) reload() {
+func (h *certEnv) reload() {
 	h.t.Helper()
 	if out, err := h.Command(h.t.Context(), "reload"); err != nil {
 		h.t.Fatalf("%v: %s", err, out)
 	}
 }
 
-func TestCertificateLogsNoClientIn(t *testing.T) {
-	o := namedByCertificate(t)
+func TestCertificateDoesNotAuthenticateClients(t *testing.T) {
+	o := certLoginOptions(t)
 	o.Password, o.Replicas = "default-password", 1
-	h := certify(t, o, "mode: shared", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica",
+	h := startCertEnv(t, o, "mode: shared", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica",
 		"password: front", "password: front, redis: {username: app, password: app-password}")
 	check := func() {
 		for i := range 4 {
-			h.dial(i).isRefused()
-			h.dial(i).want("NOAUTH", "HELLO", "3").isRefused()
-			h.dial(i).want("NOAUTH", "SELECT", "1").isRefused()
-			h.dial(i).want("WRONGPASS", "AUTH", "app", "wrong").isRefused()
-			h.dial(i).want("WRONGPASS", "HELLO", "3", "AUTH", "app", "wrong").isRefused()
-			h.dial(i).want("OK", "AUTH", "app", "app-password").is("app").want("RESET", "RESET").isRefused()
+			h.dial(i).wantNoAuth()
+			h.dial(i).want("NOAUTH", "HELLO", "3").wantNoAuth()
+			h.dial(i).want("NOAUTH", "SELECT", "1").wantNoAuth()
+			h.dial(i).want("WRONGPASS", "AUTH", "app", "wrong").wantNoAuth()
+			h.dial(i).want("WRONGPASS", "HELLO", "3", "AUTH", "app", "wrong").wantNoAuth()
+			h.dial(i).want("OK", "AUTH", "app", "app-password").wantUser("app").want("RESET", "RESET").wantNoAuth()
 		}
-		h.dial(4).want("OK", "AUTH", "front").isRefused()
-		h.dial(5).isRefused().want("OK", "AUTH", "front").is("app").want("RESET", "RESET").isRefused()
+		h.dial(4).want("OK", "AUTH", "front").wantNoAuth()
+		h.dial(5).wantNoAuth().want("OK", "AUTH", "front").wantUser("app").want("RESET", "RESET").wantNoAuth()
 	}
-	shared, dedicated := h.dial(0).isRefused(), h.dial(1).isRefused()
+	shared, dedicated := h.dial(0).wantNoAuth(), h.dial(1).wantNoAuth()
 	check()
 	h.reload()
-	shared.isRefused()
+	shared.wantNoAuth()
 	check()
 	h.failOver()
-	for _, c := range []caller{shared, dedicated, h.dial(0), h.dial(1)} {
-		c.isRefused()
+	for _, c := range []checkedConn{shared, dedicated, h.dial(0), h.dial(1)} {
+		c.wantNoAuth()
 	}
 }
 
-func TestCertificateAddsNothingToTheDefaultUser(t *testing.T) {
+func TestCertificateGrantsDefaultUserNoExtraRights(t *testing.T) {
 	for name, args := range map[string][]string{
 		"with RESET":              nil,
 		"without RESET":           {"--rename-command", "RESET", ""},
 		"without RESET and HELLO": {"--rename-command", "RESET", "", "--rename-command", "HELLO", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := namedByCertificate(t, append(args, "--user", "default", "on", "nopass", "~public", "~k", "&*", "+@all")...)
-			h := certify(t, o, "mode: shared", "mode: dedicated", "password: front")
-			for _, c := range []caller{h.dial(0), h.dial(1), h.dial(2).want("OK", "AUTH", "front")} {
-				c.want("NOPERM", "GET", "private").is("default").want("OK", "SELECT", "1").is("default")
+			o := certLoginOptions(t, append(args, "--user", "default", "on", "nopass", "~public", "~k", "&*", "+@all")...)
+			h := startCertEnv(t, o, "mode: shared", "mode: dedicated", "password: front")
+			for _, c := range []checkedConn{h.dial(0), h.dial(1), h.dial(2).want("OK", "AUTH", "front")} {
+				c.want("NOPERM", "GET", "private").wantUser("default").want("OK", "SELECT", "1").wantUser("default")
 			}
 		})
 	}
 }
 
-func TestCertificateAddsNothingAtReplicas(t *testing.T) {
-	o := namedByCertificate(t, "--user", "default", "on", "nopass", "~public", "&*", "+@all")
+func TestCertificateGrantsNoExtraRightsOnReplicas(t *testing.T) {
+	o := certLoginOptions(t, "--user", "default", "on", "nopass", "~public", "&*", "+@all")
 	o.Replicas = 1
-	h := certify(t, o, "reads: replicas, consistency: eventual", "role: replica")
+	h := startCertEnv(t, o, "reads: replicas, consistency: eventual", "role: replica")
 	c := h.dial(0)
 	if err := rig.Poll(t.Context(), 20*time.Millisecond, func() error {
 		c.want("null", "GET", "public")
@@ -205,36 +205,36 @@ func TestCertificateAddsNothingAtReplicas(t *testing.T) {
 }
 
 // A trusted client and an anonymous one both have no password, and must not share connections.
-func TestTrustedClientsAreTheUserOfTheCertificate(t *testing.T) {
+func TestTrustedClientsUseCertificateUser(t *testing.T) {
 	for name, password := range map[string]string{"locked": "default-password", "open": ""} {
 		t.Run(name, func(t *testing.T) {
-			o := namedByCertificate(t)
+			o := certLoginOptions(t)
 			o.Password = password
-			h := certify(t, o, "trust: true", "trust: true, mode: dedicated", "mode: shared")
+			h := startCertEnv(t, o, "trust: true", "trust: true, mode: dedicated", "mode: shared")
 			for range 3 {
-				h.dial(0).is("holdfast").want("RESET", "RESET").is("holdfast").want("OK", "AUTH", "app", "app-password").is("app")
-				h.dial(1).is("holdfast")
+				h.dial(0).wantUser("holdfast").want("RESET", "RESET").wantUser("holdfast").want("OK", "AUTH", "app", "app-password").wantUser("app")
+				h.dial(1).wantUser("holdfast")
 				if c := h.dial(2); password == "" {
-					c.is("default").want("proto", "HELLO", "3").is("default")
+					c.wantUser("default").want("proto", "HELLO", "3").wantUser("default")
 				} else {
-					c.isRefused()
+					c.wantNoAuth()
 				}
 			}
 		})
 	}
 }
 
-func TestCertificateThatCannotBeLoggedOutServesNobody(t *testing.T) {
+func TestNoClientIsServedIfCertificateLoginCannotBeReset(t *testing.T) {
 	for name, args := range map[string][]string{
 		"without RESET":           {"--rename-command", "RESET", ""},
 		"without RESET and HELLO": {"--rename-command", "RESET", "", "--rename-command", "HELLO", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := namedByCertificate(t, args...)
+			o := certLoginOptions(t, args...)
 			o.Password = "default-password"
-			h := certify(t, o, "mode: shared", "mode: dedicated")
-			callers := []caller{h.dial(0), h.dial(1)}
-			for _, c := range callers {
+			h := startCertEnv(t, o, "mode: shared", "mode: dedicated")
+			conns := []checkedConn{h.dial(0), h.dial(1)}
+			for _, c := range conns {
 				if err := c.Send("SET", "k", "v"); err != nil {
 					t.Fatal(err)
 				}
@@ -263,12 +263,12 @@ func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 				for name := range strings.FieldsSeq(missing) {
 					o.Args = append(o.Args, "--rename-command", name, "")
 				}
-				h := certify(t, o, "mode: shared", "mode: dedicated")
-				for _, c := range []caller{h.dial(0), h.dial(1)} {
+				h := startCertEnv(t, o, "mode: shared", "mode: dedicated")
+				for _, c := range []checkedConn{h.dial(0), h.dial(1)} {
 					if password != "" {
-						c.isRefused().want("OK", "AUTH", password)
+						c.wantNoAuth().want("OK", "AUTH", password)
 					}
-					c.is("default")
+					c.wantUser("default")
 				}
 			})
 		}
@@ -278,12 +278,12 @@ func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 // A user with nopass accepts the empty password. Its client must not become another user on its
 // next connection.
 func TestEmptyPasswordIsALogin(t *testing.T) {
-	h := certify(t, redistest.Options{Args: []string{"--user", "guest", "on", "nopass", "~k", "+@all"}}, "mode: shared")
-	h.dial(0).want("OK", "AUTH", "guest", "").want("OK", "SELECT", "1").is("guest")
+	h := startCertEnv(t, redistest.Options{Args: []string{"--user", "guest", "on", "nopass", "~k", "+@all"}}, "mode: shared")
+	h.dial(0).want("OK", "AUTH", "guest", "").want("OK", "SELECT", "1").wantUser("guest")
 }
 
 func TestTrustInACertificateWithoutAUserIsReported(t *testing.T) {
-	h := certify(t, redistest.Options{Password: "default-password"}, "trust: true")
+	h := startCertEnv(t, redistest.Options{Password: "default-password"}, "trust: true")
 	if err := h.dial(0).Send("GET", "k"); err != nil {
 		t.Fatal(err)
 	}

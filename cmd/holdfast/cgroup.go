@@ -19,7 +19,7 @@ func cgroupMemory(root fs.FS) (limit int64, ok bool) {
 		return string(text)
 	}
 	limit = noLimit
-	lower := func(text string) {
+	lowerLimit := func(text string) {
 		if n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64); err == nil && n > 0 { // or "max"
 			limit = min(limit, n)
 		}
@@ -27,46 +27,48 @@ func cgroupMemory(root fs.FS) (limit int64, ok bool) {
 	mounts := read("/proc/self/mountinfo")
 	for line := range strings.Lines(read("/proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3) // id:controllers:path
-		if len(fields) < 3 || fields[1] != "" && !hasMemory(fields[1]) {
+		if len(fields) < 3 || fields[1] != "" && !hasMemoryController(fields[1]) {
 			continue
 		}
 		v2 := fields[1] == ""
 		for _, dir := range cgroupDirs(mounts, fields[2], v2) {
 			if v2 {
-				lower(read(path.Join(dir, "memory.max")))
-				lower(read(path.Join(dir, "memory.high")))
+				lowerLimit(read(path.Join(dir, "memory.max")))
+				lowerLimit(read(path.Join(dir, "memory.high")))
 				continue
 			}
-			lower(read(path.Join(dir, "memory.limit_in_bytes")))
+			lowerLimit(read(path.Join(dir, "memory.limit_in_bytes")))
 			// This one includes the ancestors that a container does not see.
 			_, rest, _ := strings.Cut(read(path.Join(dir, "memory.stat")), "hierarchical_memory_limit ")
 			inherited, _, _ := strings.Cut(rest, "\n")
-			lower(inherited)
+			lowerLimit(inherited)
 		}
 	}
 	return limit, limit < noLimit
 }
 
-func hasMemory(list string) bool { return slices.Contains(strings.Split(list, ","), "memory") }
+func hasMemoryController(list string) bool {
+	return slices.Contains(strings.Split(list, ","), "memory")
+}
 
-// unescape undoes the escapes of paths in mountinfo.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+// unescapeMountPath undoes the escapes of paths in mountinfo.
+var unescapeMountPath = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
 // cgroupDirs returns the directories of a cgroup and of its ancestors, as far as they are mounted.
 func cgroupDirs(mounts, group string, v2 bool) (dirs []string) {
 	for line := range strings.Lines(mounts) {
 		before, after, _ := strings.Cut(line, " - ")
-		mount, kind := strings.Fields(before), strings.Fields(after) // id parent device root point ...; type source options
-		if len(mount) < 5 || len(kind) < 3 || v2 && kind[0] != "cgroup2" || !v2 && (kind[0] != "cgroup" || !hasMemory(kind[2])) {
+		mount, fsInfo := strings.Fields(before), strings.Fields(after) // id parent device root point ...; type source options
+		if len(mount) < 5 || len(fsInfo) < 3 || v2 && fsInfo[0] != "cgroup2" || !v2 && (fsInfo[0] != "cgroup" || !hasMemoryController(fsInfo[2])) {
 			continue
 		}
-		below, inside := strings.CutPrefix(group+"/", strings.TrimSuffix(unescape(mount[3]), "/")+"/")
-		if !inside || strings.HasPrefix(below, "../") {
+		relPath, inside := strings.CutPrefix(group+"/", strings.TrimSuffix(unescapeMountPath(mount[3]), "/")+"/")
+		if !inside || strings.HasPrefix(relPath, "../") {
 			continue
 		}
-		dir := unescape(mount[4])
+		dir := unescapeMountPath(mount[4])
 		dirs = append(dirs, dir)
-		for _, name := range strings.FieldsFunc(below, func(r rune) bool { return r == '/' }) {
+		for _, name := range strings.FieldsFunc(relPath, func(r rune) bool { return r == '/' }) {
 			dir = path.Join(dir, name)
 			dirs = append(dirs, dir)
 		}

@@ -12,11 +12,11 @@ import (
 // command is one subcommand, with its documentation. Fields that the templates for completions
 // and the man page use are exported.
 type command struct {
-	Name    string
-	Operand string // argument besides flags: "MASTER", "[FILE]" if optional, "a|b" for a choice; "": none
-	Brief   string
-	About   string
-	declare func(*flag.FlagSet) action
+	Name        string
+	Operand     string // argument besides flags: "MASTER", "[FILE]" if optional, "a|b" for a choice; "": none
+	Brief       string
+	About       string
+	defineFlags func(*flag.FlagSet) action
 }
 
 // action runs a command after its flags are parsed. operand is "" if there is none.
@@ -27,34 +27,34 @@ type streams struct{ out, err io.Writer }
 
 // run parses args and runs the command. It returns the exit code.
 func (c command) run(ctx context.Context, args []string, out streams) int {
-	set := flag.NewFlagSet(c.Name, flag.ContinueOnError)
-	set.SetOutput(io.Discard)
-	do := c.declare(set)
-	operand, err := c.parse(set, args)
+	flags := flag.NewFlagSet(c.Name, flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	runAction := c.defineFlags(flags)
+	operand, err := c.parse(flags, args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		fmt.Fprint(out.out, c.help())
-		return fine
+		return exitOK
 	case err != nil:
 		fmt.Fprintf(out.err, "holdfast: %v\n%s\n", err, c.usage())
-		return misusage
+		return exitUsage
 	}
-	return do(ctx, operand, out)
+	return runAction(ctx, operand, out)
 }
 
 // parse reads flags into set, before and after the operand.
-func (c command) parse(set *flag.FlagSet, args []string) (operand string, err error) {
+func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err error) {
 	for {
-		if err := set.Parse(args); err != nil {
+		if err := flags.Parse(args); err != nil {
 			return "", err
 		}
-		if set.NArg() == 0 {
+		if flags.NArg() == 0 {
 			break
 		}
 		if operand != "" || c.Operand == "" {
-			return "", fmt.Errorf("%q is not understood", set.Arg(0))
+			return "", fmt.Errorf("%q is not understood", flags.Arg(0))
 		}
-		operand, args = set.Arg(0), set.Args()[1:]
+		operand, args = flags.Arg(0), flags.Args()[1:]
 	}
 	if operand == "" && c.Operand != "" && c.Operand[0] != '[' {
 		return "", fmt.Errorf("%s is missing", c.Operand)
@@ -70,9 +70,9 @@ type option struct {
 }
 
 func (c command) Options() (list []option) {
-	set := flag.NewFlagSet(c.Name, flag.ContinueOnError)
-	c.declare(set)
-	set.VisitAll(func(f *flag.Flag) {
+	flags := flag.NewFlagSet(c.Name, flag.ContinueOnError)
+	c.defineFlags(flags)
+	flags.VisitAll(func(f *flag.Flag) {
 		value, about := flag.UnquoteUsage(f)
 		if f.DefValue != "" && f.DefValue != "false" {
 			about += " (default " + f.DefValue + ")"
@@ -90,14 +90,14 @@ func (o option) String() string { return strings.TrimSpace(o.Name + " " + o.Valu
 
 // usage returns a one-line synopsis.
 func (c command) usage() string {
-	words := []string{"usage: holdfast", c.Name}
+	parts := []string{"usage: holdfast", c.Name}
 	if c.Operand != "" {
-		words = append(words, c.Operand)
+		parts = append(parts, c.Operand)
 	}
 	for _, o := range c.Options() {
-		words = append(words, "["+o.String()+"]")
+		parts = append(parts, "["+o.String()+"]")
 	}
-	return strings.Join(words, " ")
+	return strings.Join(parts, " ")
 }
 
 func (c command) help() string {

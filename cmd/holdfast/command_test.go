@@ -12,19 +12,19 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// words are what a shell offers after a line, by its own completion.
-var words = map[string]func(t *testing.T, script, line string) []string{
+// shellCompleters are what a shell offers after a line, by its own completion.
+var shellCompleters = map[string]func(t *testing.T, script, line string) []string{
 	"bash": func(t *testing.T, script, line string) []string {
-		return output(t, "bash", "-c", `source "$1"; compopt() { :; }; read -ra COMP_WORDS <<< "$2"
+		return outputFields(t, "bash", "-c", `source "$1"; compopt() { :; }; read -ra COMP_WORDS <<< "$2"
 			[ "${2% }" = "$2" ] || COMP_WORDS+=(""); COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
 			_holdfast; printf '%s\n' "${COMPREPLY[@]}"`, "bash", script, line)
 	},
 	"fish": func(t *testing.T, script, line string) []string {
-		return output(t, "fish", "--no-config", "-c", `source $argv[1]; complete -C $argv[2] | string replace -r '\t.*' ''; true`, script, line)
+		return outputFields(t, "fish", "--no-config", "-c", `source $argv[1]; complete -C $argv[2] | string replace -r '\t.*' ''; true`, script, line)
 	},
 }
 
-func output(t *testing.T, name string, args ...string) []string {
+func outputFields(t *testing.T, name string, args ...string) []string {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.Dir = t.TempDir()
@@ -38,17 +38,17 @@ func output(t *testing.T, name string, args ...string) []string {
 
 // TestCompletion: the shells themselves offer each command and flag, and nothing else.
 func TestCompletion(t *testing.T) {
-	for shell, offered := range words {
+	for shell, complete := range shellCompleters {
 		t.Run(shell, func(t *testing.T) {
 			redistest.Need(t, shell)
-			code, text, _ := call(t, "completion", shell)
-			script := write(t, text)
-			same := func(line string, want []string) {
+			code, text, _ := runCLI(t, "completion", shell)
+			script := writeTempFile(t, text)
+			wantCompletions := func(line string, want []string) {
 				t.Helper()
-				got := offered(t, script, line)
+				got := complete(t, script, line)
 				slices.Sort(got)
 				slices.Sort(want)
-				if code != fine || !slices.Equal(got, want) {
+				if code != exitOK || !slices.Equal(got, want) {
 					t.Errorf("after %q: %q, not %q", line, got, want)
 				}
 			}
@@ -61,43 +61,43 @@ func TestCompletion(t *testing.T) {
 						long = append(long, o.Name)
 					}
 				}
-				same("holdfast "+c.Name+" --", long)
+				wantCompletions("holdfast "+c.Name+" --", long)
 			}
 			if shell == "bash" {
 				names = append(names, "help")
 			}
-			same("holdfast ", names)
-			same("holdfast completion ", []string{"bash", "zsh", "fish"})
-			same("holdfast check -c "+script[:len(script)-1], []string{script})
-			same("holdfast status -a ", nil)
+			wantCompletions("holdfast ", names)
+			wantCompletions("holdfast completion ", []string{"bash", "zsh", "fish"})
+			wantCompletions("holdfast check -c "+script[:len(script)-1], []string{script})
+			wantCompletions("holdfast status -a ", nil)
 		})
 	}
 	t.Run("zsh", func(t *testing.T) {
 		redistest.Need(t, "zsh")
-		_, text, _ := call(t, "completion", "zsh")
-		output(t, "zsh", "-n", write(t, text))
+		_, text, _ := runCLI(t, "completion", "zsh")
+		outputFields(t, "zsh", "-n", writeTempFile(t, text))
 	})
-	if code, _, errOut := call(t, "completion", "tcsh"); code != misusage || !strings.Contains(errOut, "bash, zsh and fish") {
+	if code, _, errOut := runCLI(t, "completion", "tcsh"); code != exitUsage || !strings.Contains(errOut, "bash, zsh and fish") {
 		t.Errorf("%d %s", code, errOut)
 	}
 }
 
-// TestManual: the page is one that man can show, with each command and flag.
-func TestManual(t *testing.T) {
+// TestManPage: the page is one that man can show, with each command and flag.
+func TestManPage(t *testing.T) {
 	redistest.Need(t, "mandoc")
-	_, text, _ := call(t, "man")
+	_, text, _ := runCLI(t, "man")
 	page := filepath.Join(t.TempDir(), "holdfast.1")
 	if err := os.WriteFile(page, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if faults, err := exec.Command("mandoc", "-T", "lint", "-W", "error", page).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, faults)
+	if lintOutput, err := exec.Command("mandoc", "-T", "lint", "-W", "error", page).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, lintOutput)
 	}
-	shown := strings.Join(output(t, "mandoc", "-T", "ascii", "-O", "width=200", page), " ")
-	shown = regexp.MustCompile(".\b").ReplaceAllString(shown, "") // bold is one letter over the other
+	rendered := strings.Join(outputFields(t, "mandoc", "-T", "ascii", "-O", "width=200", page), " ")
+	rendered = regexp.MustCompile(".\b").ReplaceAllString(rendered, "") // bold is one letter over the other
 	for _, c := range commands() {
 		for _, o := range c.Options() {
-			if want := strings.Join(strings.Fields(o.String()+" "+o.About), " "); !strings.Contains(shown, want) {
+			if want := strings.Join(strings.Fields(o.String()+" "+o.About), " "); !strings.Contains(rendered, want) {
 				t.Errorf("%s: the page lacks %q", c.Name, want)
 			}
 		}

@@ -14,19 +14,19 @@ const aboutCompletion = `Prints a script that completes commands, flags and file
   zsh     holdfast completion zsh > /usr/local/share/zsh/site-functions/_holdfast
   fish    holdfast completion fish > /etc/fish/completions/holdfast.fish`
 
-// completion is the command completion.
-func completion(*flag.FlagSet) action {
+// completionCommand is the command completion.
+func completionCommand(*flag.FlagSet) action {
 	return func(_ context.Context, shell string, out streams) int {
-		script := scripts.Lookup(shell)
+		script := completionTemplates.Lookup(shell)
 		if script == nil {
 			fmt.Fprintf(out.err, "holdfast: there is nothing for %q; bash, zsh and fish are known\n", shell)
-			return misusage
+			return exitUsage
 		}
 		if err := script.Execute(out.out, commands()); err != nil {
 			fmt.Fprintln(out.err, "holdfast:", err)
-			return failed
+			return exitFailure
 		}
-		return fine
+		return exitOK
 	}
 }
 
@@ -38,9 +38,9 @@ func (c command) Choices() []string {
 	return nil
 }
 
-// scripts has one template for each shell. The argument of a flag is completed only if it is a
+// completionTemplates has one template for each shell. The argument of a flag is completed only if it is a
 // file.
-var scripts = template.Must(template.New("").Funcs(template.FuncMap{
+var completionTemplates = template.Must(template.New("").Funcs(template.FuncMap{
 	"file":   func(value string) bool { return strings.Trim(value, "[]") == "FILE" },
 	"join":   strings.Join,
 	"dashes": func(o option) string { return strings.TrimLeft(o.Name, "-") },

@@ -13,52 +13,52 @@ import (
 	"holdfast/vip"
 )
 
-const fileFlag = "configuration `file`; without it, the environment alone (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
+const configFlagUsage = "configuration `file`; without it, the environment alone (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
 
-// load reads a configuration. It prints all faults, one per line.
-func load(file string, out streams) (*config.Config, error) {
+// loadConfig reads a configuration. It prints all faults, one per line.
+func loadConfig(file string, out streams) (*config.Config, error) {
 	cfg, err := config.Load(file)
 	if err != nil {
-		printFaults(file, err, out)
+		printConfigErrors(file, err, out)
 	}
 	return cfg, err
 }
 
-func printFaults(file string, err error, out streams) {
+func printConfigErrors(file string, err error, out streams) {
 	if file == "" {
 		fmt.Fprintln(out.err, "holdfast: no file is named (-c), and the environment alone is no configuration:")
 	} else {
 		fmt.Fprintf(out.err, "holdfast: %s cannot be used:\n", file)
 	}
-	for fault := range strings.SplitSeq(err.Error(), "\n") {
-		fmt.Fprintf(out.err, "  %s\n", fault)
+	for problem := range strings.SplitSeq(err.Error(), "\n") {
+		fmt.Fprintf(out.err, "  %s\n", problem)
 	}
 }
 
-// source names the origin of a configuration.
-func source(file string) string { return cmp.Or(file, "the environment") }
+// configSource names the origin of a configuration.
+func configSource(file string) string { return cmp.Or(file, "the environment") }
 
 const aboutCheck = `Reads a configuration like run, and reports all its faults. It also reports what this
 machine lacks for it, such as capabilities or open files; that is no fault.`
 
-// check is the command check.
-func check(set *flag.FlagSet) action {
-	named := set.String("c", "", fileFlag)
-	show := set.Bool("print", false, "print the configuration in effect, defaults filled in and passwords as stars")
+// checkCommand is the command check.
+func checkCommand(flags *flag.FlagSet) action {
+	configFlag := flags.String("c", "", configFlagUsage)
+	printConfig := flags.Bool("print", false, "print the configuration in effect, defaults filled in and passwords as stars")
 	return func(_ context.Context, file string, out streams) int {
-		if file != "" && *named != "" {
+		if file != "" && *configFlag != "" {
 			fmt.Fprintln(out.err, "holdfast: a file is named twice; give it with -c or without")
-			return misusage
+			return exitUsage
 		}
-		file = cmp.Or(file, *named)
-		cfg, err := load(file, out)
+		file = cmp.Or(file, *configFlag)
+		cfg, err := loadConfig(file, out)
 		if err != nil {
-			return misusage
+			return exitUsage
 		}
-		if *show {
+		if *printConfig {
 			fmt.Fprint(out.out, cfg)
 		} else {
-			fmt.Fprintf(out.out, "%s is fine\n", source(file))
+			fmt.Fprintf(out.out, "%s is fine\n", configSource(file))
 		}
 		for _, warning := range cfg.Warnings() {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)
@@ -67,31 +67,31 @@ func check(set *flag.FlagSet) action {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
 		if err := vip.Check(cfg.VIP); err != nil {
-			for fault := range strings.SplitSeq(err.Error(), "\n") {
-				fmt.Fprintf(out.err, "holdfast: on this machine and for this user, %s\n", fault)
+			for problem := range strings.SplitSeq(err.Error(), "\n") {
+				fmt.Fprintf(out.err, "holdfast: on this machine and for this user, %s\n", problem)
 			}
 		}
-		return fine
+		return exitOK
 	}
 }
 
-// anything is a minimal configuration, used when only the health address matters.
-const anything = "sentinel: {addresses: [localhost:26379]}\nlisteners: [{address: 'localhost:0', master: any}]\n"
+// minimalConfig is a minimal configuration, used when only the health address matters.
+const minimalConfig = "sentinel: {addresses: [localhost:26379]}\nlisteners: [{address: 'localhost:0', master: any}]\n"
 
-// healthOf returns the configured health.address. Without a file it comes from the environment
+// configuredHealthAddress returns the configured health.address. Without a file it comes from the environment
 // or is the default. The rest of the environment is ignored, because the running holdfast may
 // have been started with a file.
-func healthOf(file string, out streams) (address string, ok bool) {
+func configuredHealthAddress(file string, out streams) (address string, ok bool) {
 	if file != "" {
 		health, err := config.LoadHealth(file)
 		if err != nil {
-			printFaults(file, err, out)
+			printConfigErrors(file, err, out)
 			return "", false
 		}
 		return health.Address, true
 	}
-	cfg, err := config.Parse([]byte(anything), func(name string) string {
-		if name != healthVariable {
+	cfg, err := config.Parse([]byte(minimalConfig), func(name string) string {
+		if name != healthEnvVar {
 			return ""
 		}
 		return os.Getenv(name)
@@ -103,4 +103,4 @@ func healthOf(file string, out streams) (address string, ok bool) {
 	return cfg.Health.Address, true
 }
 
-const healthVariable = "HOLDFAST_HEALTH"
+const healthEnvVar = "HOLDFAST_HEALTH"

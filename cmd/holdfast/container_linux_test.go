@@ -19,34 +19,34 @@ import (
 // no successor as a zombie.
 func TestFirstProcessOfAContainer(t *testing.T) {
 	suite.FullOnly(t, "needs root, for a PID namespace")
-	trial := exec.Command("true")
-	trial.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
-	if err := trial.Run(); err != nil {
+	probe := exec.Command("true")
+	probe.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
+	if err := probe.Run(); err != nil {
 		t.Skip("SKIPPED, not tested: a PID namespace needs root:", err)
 	}
-	p := configure(t, cluster(t, redistest.Options{}), "")
-	p.run(t, func(cmd *exec.Cmd) { cmd.SysProcAttr = trial.SysProcAttr })
-	p.awaitProbe(t, http.StatusOK, "ready")
+	p := newProcess(t, startCluster(t, redistest.Options{}), "")
+	p.start(t, func(cmd *exec.Cmd) { cmd.SysProcAttr = probe.SysProcAttr })
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	if pid := p.status(t).PID; pid != 1 {
 		t.Fatalf("it is process %d", pid)
 	}
 	c := p.dial(t)
-	c.do(t, "MULTI", "+OK")
+	c.expect(t, "MULTI", "+OK")
 	for range 3 {
 		p.reload(t)
 	}
-	c.do(t, "EXEC", "*0")
-	p.log.awaitNext(t, 2, "holdfast ends")
-	p.awaitStatus(t, "it has one child", func(health.Status) bool { return children(p.Pid()) == 1 })
+	c.expect(t, "EXEC", "*0")
+	p.log.awaitAfter(t, 2, "holdfast ends")
+	p.awaitStatus(t, "it has one child", func(health.Status) bool { return countChildren(p.Pid()) == 1 })
 	p.signal(t, syscall.SIGTERM)
-	c.ended(t)
-	if code := p.exit(t); code != fine {
+	c.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
-// children counts those of a process, zombies too.
-func children(pid int) (n int) {
+// countChildren counts those of a process, zombies too.
+func countChildren(pid int) (n int) {
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range all {
 		if text, _ := os.ReadFile(file); strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", pid)) {

@@ -21,7 +21,7 @@ func TestDemotionIsSaved(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: time.Minute})
 			old := c.Nodes[0]
 			h := rig.New(t, rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: mymaster}]\nfailover: {demote_old_master: %v}\n",
-				c.Sentinels[0].Addr, address(t), by == "demote_old_master")})
+				c.Sentinels[0].Addr, freeAddr(t), by == "demote_old_master")})
 			if err := h.AwaitReady(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -43,7 +43,7 @@ func TestDemotionIsSaved(t *testing.T) {
 			if role, err := old.Role(t.Context()); role != "slave" {
 				t.Errorf("it restarts as %s, %v", role, err)
 			}
-			if got := replyOf(t, old, "CONFIG", "GET", "min-replicas-to-write"); got != "[min-replicas-to-write 0]" {
+			if got := mustDo(t, old, "CONFIG", "GET", "min-replicas-to-write"); got != "[min-replicas-to-write 0]" {
 				t.Errorf("it restarts with %s", got)
 			}
 		})

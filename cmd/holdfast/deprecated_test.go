@@ -9,8 +9,8 @@ import (
 	"holdfast/config"
 )
 
-// formerRelease serves a status that release 18176ed has written, and 404 for everything else.
-func formerRelease(t *testing.T) (address string) {
+// serveOldRelease serves a status that release 18176ed has written, and 404 for everything else.
+func serveOldRelease(t *testing.T) (address string) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeFile(w, r, "testdata/status-18176ed.json")
@@ -20,18 +20,18 @@ func formerRelease(t *testing.T) (address string) {
 	return server.Listener.Addr().String()
 }
 
-func TestStatusOfFormerRelease(t *testing.T) {
-	code, out, errOut := call(t, "status", "-a", formerRelease(t))
-	if code != fine {
+func TestStatusOfOldRelease(t *testing.T) {
+	code, out, errOut := runCLI(t, "status", "-a", serveOldRelease(t))
+	if code != exitOK {
 		t.Fatalf("%d %s", code, errOut)
 	}
-	words := strings.Join(strings.Fields(out), " ")
+	normalized := strings.Join(strings.Fields(out), " ")
 	for _, want := range []string{
 		"serving, with troubles trouble Sentinel 10.0.1.2:26379 is in TILT: it distrusts its clock and does not act master",
 		"10.0.0.1:6379 mymaster linked - - -",
 		"mymaster 10.0.0.2:6379 in epoch 7",
 	} {
-		if !strings.Contains(words, want) {
+		if !strings.Contains(normalized, want) {
 			t.Errorf("%q is missing in\n%s", want, out)
 		}
 	}
@@ -40,17 +40,17 @@ func TestStatusOfFormerRelease(t *testing.T) {
 	}
 }
 
-func TestReloadOfFormerRelease(t *testing.T) {
-	if code, _, errOut := call(t, "reload", "-a", formerRelease(t)); code != failed || !strings.Contains(errOut, "(v1.2.3) cannot reload and needs a restart") {
+func TestReloadOfOldRelease(t *testing.T) {
+	if code, _, errOut := runCLI(t, "reload", "-a", serveOldRelease(t)); code != exitFailure || !strings.Contains(errOut, "(v1.2.3) cannot reload and needs a restart") {
 		t.Errorf("%d %s", code, errOut)
 	}
 }
 
 // Otherwise doctor reports its addresses as taken by another program.
-func TestFormerReleaseIsRecognised(t *testing.T) {
-	stranger, _ := answering(t, http.StatusOK, `{"masters": []}`)
-	for address, want := range map[string]bool{formerRelease(t): true, stranger: false} {
-		if _, got := runningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
+func TestOldReleaseIsRecognised(t *testing.T) {
+	otherServer, _ := fakeHealthServer(t, http.StatusOK, `{"masters": []}`)
+	for address, want := range map[string]bool{serveOldRelease(t): true, otherServer: false} {
+		if _, got := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
 			t.Errorf("a holdfast runs: %v, want %v", got, want)
 		}
 	}

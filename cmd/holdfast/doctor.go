@@ -20,51 +20,51 @@ their cause.
 Exit code 0: nothing needs to be done; 1: clients would not be served; 4: they would,
 but the next fault would cost clients or data, or anyone on the network could use Redis.`
 
-// diagnose is the command doctor.
-func diagnose(set *flag.FlagSet) action {
-	file := set.String("c", "", fileFlag)
-	raw := set.Bool("json", false, "print the troubles as JSON")
+// doctorCommand is the command doctor.
+func doctorCommand(flags *flag.FlagSet) action {
+	file := flags.String("c", "", configFlagUsage)
+	asJSON := flags.Bool("json", false, "print the troubles as JSON")
 	return func(ctx context.Context, _ string, out streams) int {
-		cfg, err := load(*file, out)
+		cfg, err := loadConfig(*file, out)
 		if err != nil {
-			return misusage
+			return exitUsage
 		}
-		_, running := runningHoldfast(ctx, cfg)
-		all := doctor.Examine(ctx, cfg, running)
-		if *raw {
-			body, err := json.MarshalIndent(append([]doctor.Trouble{}, all...), "", "  ")
+		_, running := findRunningHoldfast(ctx, cfg)
+		troubles := doctor.Examine(ctx, cfg, running)
+		if *asJSON {
+			body, err := json.MarshalIndent(append([]doctor.Trouble{}, troubles...), "", "  ")
 			if err != nil {
 				fmt.Fprintln(out.err, "holdfast:", err)
-				return failed
+				return exitFailure
 			}
 			_, _ = out.out.Write(legible.JSON(append(body, '\n')))
 		} else {
-			fmt.Fprint(out.out, doctor.Write(all))
+			fmt.Fprint(out.out, doctor.Write(troubles))
 		}
-		code := fine
-		for _, t := range all {
+		code := exitOK
+		for _, t := range troubles {
 			switch t.Severity {
 			case doctor.Critical:
-				return failed
+				return exitFailure
 			case doctor.Warning:
-				code = doomed
+				code = exitAtRisk
 			}
 		}
 		return code
 	}
 }
 
-// occupant returns the process of the holdfast that answers at the health address of a
+// runningHoldfastPID returns the process of the holdfast that answers at the health address of a
 // configuration; 0 if there is none or it is unknown.
-func occupant(ctx context.Context, cfg *config.Config) (pid int) {
-	pid, _ = runningHoldfast(ctx, cfg)
+func runningHoldfastPID(ctx context.Context, cfg *config.Config) (pid int) {
+	pid, _ = findRunningHoldfast(ctx, cfg)
 	return pid
 }
 
-// runningHoldfast reports whether a holdfast, and not another program, answers at the health
+// findRunningHoldfast reports whether a holdfast, and not another program, answers at the health
 // address of a configuration. pid is 0 for release 18176ed, whose status has none.
-func runningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool) {
-	at, err := reachable(cfg.Health.Address)
+func findRunningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool) {
+	addr, err := dialAddress(cfg.Health.Address)
 	if err != nil {
 		return 0, false
 	}
@@ -72,7 +72,7 @@ func runningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool)
 		PID                int
 		Masters, Sentinels []struct{}
 	}
-	code, body, err := get(ctx, "http://"+at+"/status")
+	code, body, err := httpGet(ctx, "http://"+addr+"/status")
 	if err != nil || code != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Masters == nil {
 		return 0, false
 	}

@@ -14,70 +14,70 @@ import (
 // What would make the next failover fail is found before, by whoever asks: the doctor, the
 // running process, a dry run, and then Sentinel itself.
 func TestDoctor(t *testing.T) {
-	w := started(t, "")
-	for _, n := range w.Nodes {
+	env := startSwitchoverEnv(t, "")
+	for _, n := range env.Nodes {
 		if _, err := n.Do(t.Context(), "CONFIG", "SET", "replica-priority", "0", "appendonly", "yes"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, s := range w.Sentinels { // else they ask for priorities every ten seconds
+	for _, s := range env.Sentinels { // else they ask for priorities every ten seconds
 		if _, err := s.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "200"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	line := w.log.await(t, "promotion-impossible")
+	line := env.log.await(t, "promotion-impossible")
 	if !strings.Contains(line, "all replicas have replica-priority 0") {
 		t.Error(line)
 	}
-	code, out, said := call(t, "doctor", "-c", w.file, "--json")
-	var all []doctor.Trouble
-	if err := json.Unmarshal([]byte(out), &all); err != nil || code != doomed {
-		t.Fatalf("%d %v %s%s", code, err, out, said)
+	code, out, output := runCLI(t, "doctor", "-c", env.file, "--json")
+	var troubles []doctor.Trouble
+	if err := json.Unmarshal([]byte(out), &troubles); err != nil || code != exitAtRisk {
+		t.Fatalf("%d %v %s%s", code, err, out, output)
 	}
-	if len(all) != 1 || all[0].ID != "promotion-impossible" || !strings.HasSuffix(all[0].Command, "CONFIG SET replica-priority 100") {
-		t.Errorf("%+v", all)
+	if len(troubles) != 1 || troubles[0].ID != "promotion-impossible" || !strings.HasSuffix(troubles[0].Command, "CONFIG SET replica-priority 100") {
+		t.Errorf("%+v", troubles)
 	}
-	if code, said := w.switchover("--dry-run"); code != failed || !strings.Contains(said, "has replica-priority 0") || !strings.Contains(said, "trouble: master mymaster: all replicas") {
-		t.Errorf("a dry run: %d %s", code, said)
+	if code, output := env.switchover("--dry-run"); code != exitFailure || !strings.Contains(output, "has replica-priority 0") || !strings.Contains(output, "trouble: master mymaster: all replicas") {
+		t.Errorf("a dry run: %d %s", code, output)
 	}
-	if _, err := w.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", "mymaster"); err == nil || !strings.HasPrefix(err.Error(), "NOGOODSLAVE") {
+	if _, err := env.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", "mymaster"); err == nil || !strings.HasPrefix(err.Error(), "NOGOODSLAVE") {
 		t.Errorf("Sentinel itself: %v", err)
 	}
 
-	mend := strings.Fields(all[0].Command)
-	n := w.NodeAt(mend[2] + ":" + mend[4])
+	fixCommand := strings.Fields(troubles[0].Command)
+	n := env.NodeAt(fixCommand[2] + ":" + fixCommand[4])
 	if _, err := n.Do(t.Context(), "CONFIG", "SET", "replica-priority", "100"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(patience); ; { // until the Sentinels have asked again
-		code, out, said := call(t, "doctor", "-c", w.file)
-		if code == fine && out == "no trouble was found\n" {
+	for deadline := time.Now().Add(testTimeout); ; { // until the Sentinels have asked again
+		code, out, output := runCLI(t, "doctor", "-c", env.file)
+		if code == exitOK && out == "no trouble was found\n" {
 			break
 		}
-		if time.Now().After(end) {
-			t.Fatalf("once mended: %d %s%s", code, out, said)
+		if time.Now().After(deadline) {
+			t.Fatalf("once mended: %d %s%s", code, out, output)
 		}
 	}
-	if code, _, _ := call(t, "doctor", "-c", "/nowhere"); code != misusage {
+	if code, _, _ := runCLI(t, "doctor", "-c", "/nowhere"); code != exitUsage {
 		t.Errorf("without a configuration: %d", code)
 	}
 }
 
 // A holdfast that is started twice by mistake names the other.
-func TestStartedTwice(t *testing.T) {
-	c := cluster(t, redistest.Options{})
-	first := start(t, c, "")
-	first.awaitProbe(t, 200, "ready")
-	second := configureAt(t, c, first.address, first.health, "")
-	second.run(t, nil)
+func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
+	c := startCluster(t, redistest.Options{})
+	first := startProcess(t, c, "")
+	first.awaitReadyz(t, 200, "ready")
+	second := newProcessAt(t, c, first.address, first.health, "")
+	second.start(t, nil)
 	second.log.await(t, "started twice", fmt.Sprintf(`"pid":%d,`, first.Pid()))
 }
 
 // Not every web server at health.address is a holdfast.
-func TestDoctorFindsAStrangerAtTheHealthAddress(t *testing.T) {
-	health, _ := answering(t, 200, `{"pid": 7}`)
-	p := configureAt(t, cluster(t, redistest.Options{}), address(t), health, "")
-	if _, out, _ := call(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on health.address") {
+func TestDoctorDetectsOtherServerAtHealthAddress(t *testing.T) {
+	health, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
+	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), health, "")
+	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on health.address") {
 		t.Error(out)
 	}
 }

@@ -12,38 +12,38 @@ import (
 	"holdfast/config"
 )
 
-// TestPromisesAreProved: the tests that CONTRIBUTING.md names for each promise exist.
-func TestPromisesAreProved(t *testing.T) {
-	_, table, _ := strings.Cut(document(t, "CONTRIBUTING.md"), "## Which test proves which promise")
-	proofs := 0
+// TestTestsListedForPromisesExist: the tests that CONTRIBUTING.md names for each promise exist.
+func TestTestsListedForPromisesExist(t *testing.T) {
+	_, table, _ := strings.Cut(readRepoFile(t, "CONTRIBUTING.md"), "## Which test proves which promise")
+	testFiles := 0
 	for _, row := range strings.Split(table, "\n") {
 		var file, content string
 		for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row, -1) {
 			switch name := quoted[1]; {
 			case strings.HasSuffix(name, "_test.go"):
-				file, content = name, document(t, name)
-				proofs++
+				file, content = name, readRepoFile(t, name)
+				testFiles++
 			case strings.HasPrefix(name, "Test") && !strings.Contains(content, "\nfunc "+name+"("):
 				t.Errorf("%s has no %s", file, name)
 			}
 		}
 	}
-	if proofs < 20 {
-		t.Errorf("only %d proofs were found", proofs)
+	if testFiles < 20 {
+		t.Errorf("only %d proofs were found", testFiles)
 	}
 }
 
-// TestLinksLeadSomewhere: what a document refers to is there, down to the heading.
-func TestLinksLeadSomewhere(t *testing.T) {
+// TestDocLinksResolve: what a document refers to is there, down to the heading.
+func TestDocLinksResolve(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	more, _ := filepath.Glob("../../*.md")
+	rootPages, _ := filepath.Glob("../../*.md")
 	links := 0
-	for _, page := range append(pages, more...) {
+	for _, page := range append(pages, rootPages...) {
 		page = strings.TrimPrefix(page, "../../")
-		for _, link := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(document(t, page), -1) {
+		for _, link := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(readRepoFile(t, page), -1) {
 			if strings.Contains(link[1], "://") {
 				continue
 			}
@@ -55,7 +55,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 			}
 			if _, err := os.Stat("../../" + to); err != nil {
 				t.Errorf("%s refers to %s, which is not there", page, link[1])
-			} else if heading != "" && !anchors(document(t, to))[heading] {
+			} else if heading != "" && !headingAnchors(readRepoFile(t, to))[heading] {
 				t.Errorf("%s refers to %s, and that page has no such heading", page, link[1])
 			}
 		}
@@ -65,7 +65,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-func document(t *testing.T, name string) string {
+func readRepoFile(t *testing.T, name string) string {
 	text, err := os.ReadFile("../../" + name)
 	if err != nil {
 		t.Fatal(err)
@@ -73,19 +73,19 @@ func document(t *testing.T, name string) string {
 	return string(text)
 }
 
-// anchors are the headings of a page as GitHub and most others make links of them.
-func anchors(page string) map[string]bool {
-	all := map[string]bool{}
+// headingAnchors are the headings of a page as GitHub and most others make links of them.
+func headingAnchors(page string) map[string]bool {
+	anchors := map[string]bool{}
 	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(page, -1) {
-		words := regexp.MustCompile(`[^\p{L}\p{N}_ -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
-		all[strings.ReplaceAll(words, " ", "-")] = true
+		slug := regexp.MustCompile(`[^\p{L}\p{N}_ -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
+		anchors[strings.ReplaceAll(slug, " ", "-")] = true
 	}
-	return all
+	return anchors
 }
 
 // A pod stays ready for as long as its clients wait, with Sentinel's default of down-after-milliseconds.
 func TestReadinessOutlastsTheHold(t *testing.T) {
-	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(document(t, "deploy/kubernetes/deployment.yaml"))
+	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(readRepoFile(t, "deploy/kubernetes/deployment.yaml"))
 	if found == nil {
 		t.Fatal("there is no readiness probe")
 	}

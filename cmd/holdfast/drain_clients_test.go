@@ -16,18 +16,18 @@ import (
 // In a drain each loop ends with its last client, while the others still serve.
 func TestClientsAreListedDuringADrain(t *testing.T) {
 	node := redistest.New(t, redistest.Options{}).Nodes[0]
-	w := watchSecrets(t, redistest.NewScriptedSentinel(t), node.Addr, "", "", "drain: {timeout: 1m}")
-	if err := w.AwaitReady(t.Context()); err != nil {
+	env := startScriptedEnv(t, redistest.NewScriptedSentinel(t), node.Addr, "", "", "drain: {timeout: 1m}")
+	if err := env.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	first := callAt(t, w.addr).want("OK", "MULTI")
-	if err := w.Signal(syscall.SIGTERM); err != nil {
+	first := dialChecked(t, env.addr).want("OK", "MULTI")
+	if err := env.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.AwaitLog(t.Context(), "draining"); err != nil {
+	if err := env.AwaitLog(t.Context(), "draining"); err != nil {
 		t.Fatal(err)
 	}
-	second := callAt(t, w.addr).want("OK", "MULTI") // in the other loop
+	second := dialChecked(t, env.addr).want("OK", "MULTI") // in the other loop
 	first.want("", "EXEC")
 	if _, err := first.Receive(); err == nil {
 		t.Fatal("the first client is not closed")
@@ -35,7 +35,7 @@ func TestClientsAreListedDuringADrain(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	for range 5 { // the loop ends a moment after its client
-		_, body, err := w.Get(ctx, "/clients")
+		_, body, err := env.Get(ctx, "/clients")
 		var all []proxy.ClientStats
 		if err == nil {
 			err = json.Unmarshal([]byte(body), &all)
@@ -47,7 +47,7 @@ func TestClientsAreListedDuringADrain(t *testing.T) {
 	}
 	if err := rig.Poll(ctx, 20*time.Millisecond, func() error {
 		var st struct{ Listeners []struct{ Commands int } }
-		if err := w.Status(ctx, &st); err != nil || st.Listeners[0].Commands != 3 {
+		if err := env.Status(ctx, &st); err != nil || st.Listeners[0].Commands != 3 {
 			return fmt.Errorf("the commands of the ended loop are not counted: %+v, %v", st, err)
 		}
 		return nil

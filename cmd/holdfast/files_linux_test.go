@@ -16,22 +16,22 @@ import (
 	"holdfast/internal/rig"
 )
 
-const maxClients = "-ERR max number of clients reached\r\n"
+const maxClientsReply = "-ERR max number of clients reached\r\n"
 
-// limited is a holdfast with a low limit of open files and the default max_clients.
-type limited struct {
+// fileLimitEnv is a holdfast with a low limit of open files and the default max_clients.
+type fileLimitEnv struct {
 	*testing.T
 	*rig.Holdfast
 	cluster *redistest.Cluster
 	ca      *pki.Authority
 	limit   int
-	at      map[string]string // the addresses of its listeners, by kind
+	addrs   map[string]string // the addresses of its listeners, by kind
 }
 
-// startLimited starts one with a listener of each kind: a mode, "tls" or "replica".
-func startLimited(t *testing.T, files int, kinds ...string) *limited {
+// startWithFileLimit starts one with a listener of each kind: a mode, "tls" or "replica".
+func startWithFileLimit(t *testing.T, files int, kinds ...string) *fileLimitEnv {
 	t.Helper()
-	h := &limited{T: t, cluster: cluster(t, redistest.Options{Replicas: 1, DownAfter: 5 * time.Second, Args: []string{"--databases", "256"}}), limit: files, at: map[string]string{}}
+	h := &fileLimitEnv{T: t, cluster: startCluster(t, redistest.Options{Replicas: 1, DownAfter: 5 * time.Second, Args: []string{"--databases", "256"}}), limit: files, addrs: map[string]string{}}
 	var err error
 	if h.ca, err = pki.New(t.TempDir(), "ca"); err != nil {
 		t.Fatal(err)
@@ -46,8 +46,8 @@ func startLimited(t *testing.T, files int, kinds ...string) *limited {
 		case "replica":
 			setting = "role: replica"
 		}
-		h.at[kind] = address(t)
-		text += fmt.Sprintf("  - {address: %q, master: %s, %s}\n", h.at[kind], h.cluster.Name(), setting)
+		h.addrs[kind] = freeAddr(t)
+		text += fmt.Sprintf("  - {address: %q, master: %s, %s}\n", h.addrs[kind], h.cluster.Name(), setting)
 	}
 	h.Holdfast = rig.New(t, rig.Options{Config: text, Prepare: func(cmd *exec.Cmd) {
 		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files)}, cmd.Args...)
@@ -56,27 +56,27 @@ func startLimited(t *testing.T, files int, kinds ...string) *limited {
 	return h
 }
 
-func (h *limited) must(err error) {
+func (h *fileLimitEnv) must(err error) {
 	h.Helper()
 	if err != nil {
 		h.Fatal(err)
 	}
 }
 
-func (h *limited) dial(kind string) *respclient.Conn {
+func (h *fileLimitEnv) dial(kind string) *respclient.Conn {
 	h.Helper()
-	c, err := net.Dial("tcp", h.at[kind])
+	c, err := net.Dial("tcp", h.addrs[kind])
 	h.must(err)
 	h.Cleanup(func() { c.Close() })
 	if kind == "tls" {
 		c = tls.Client(c, &tls.Config{RootCAs: h.ca.Pool(), ServerName: "localhost"})
 	}
-	return respclient.New(c, patience/2)
+	return respclient.New(c, testTimeout/2)
 }
 
 // replyOrError returns the reply to a command, or the error of the connection.
-func replyOrError(c *respclient.Conn, words ...string) string {
-	c.Send(words...)
+func replyOrError(c *respclient.Conn, args ...string) string {
+	c.Send(args...)
 	frame, err := c.Frame()
 	if err != nil {
 		return err.Error()
@@ -84,15 +84,15 @@ func replyOrError(c *respclient.Conn, words ...string) string {
 	return frame
 }
 
-// fill connects clients until one is refused, and returns the others.
-func (h *limited) fill(kind string) (admitted []*respclient.Conn) {
+// connectUntilRefused connects clients until one is refused, and returns the others.
+func (h *fileLimitEnv) connectUntilRefused(kind string) (admitted []*respclient.Conn) {
 	h.Helper()
 	for range h.limit {
 		c := h.dial(kind)
 		switch got := replyOrError(c, "PING"); {
 		case got == "+PONG\r\n":
 			admitted = append(admitted, c)
-		case got == maxClients, kind == "tls" && !strings.Contains(got, "timeout") && got[0] != '-':
+		case got == maxClientsReply, kind == "tls" && !strings.Contains(got, "timeout") && got[0] != '-':
 			return admitted
 		default:
 			h.Fatalf("client %d got %q", len(admitted)+1, got)
@@ -103,7 +103,7 @@ func (h *limited) fill(kind string) (admitted []*respclient.Conn) {
 }
 
 // failOver checks that holdfast follows a failover, and that /healthz answers.
-func (h *limited) failOver() {
+func (h *fileLimitEnv) failOver() {
 	h.Helper()
 	h.must(h.cluster.Failover(h.Context()))
 	next := h.cluster.Nodes[1]
@@ -121,7 +121,7 @@ func (h *limited) failOver() {
 	}))
 }
 
-func (h *limited) allWrite(clients []*respclient.Conn) {
+func (h *fileLimitEnv) wantWritesSucceed(clients []*respclient.Conn) {
 	h.Helper()
 	for i, c := range clients {
 		if got := replyOrError(c, "SET", "k", "v"); got != "+OK\r\n" {
@@ -133,7 +133,7 @@ func (h *limited) allWrite(clients []*respclient.Conn) {
 	}
 }
 
-func (h *limited) awaitTrouble(id string) {
+func (h *fileLimitEnv) awaitTrouble(id string) {
 	h.Helper()
 	h.must(h.Await(h.Context(), func() error {
 		if _, body, err := h.Get(h.Context(), "/status"); !strings.Contains(body, `"`+id+`"`) {
@@ -145,8 +145,8 @@ func (h *limited) awaitTrouble(id string) {
 
 func TestFileLimitWithIdleClients(t *testing.T) {
 	t.Parallel()
-	h := startLimited(t, 1024, "shared")
-	clients := h.fill("shared")
+	h := startWithFileLimit(t, 1024, "shared")
+	clients := h.connectUntilRefused("shared")
 	if len(clients) < 800 {
 		t.Errorf("only %d clients were admitted", len(clients))
 	}
@@ -166,7 +166,7 @@ func TestFileLimitWithIdleClients(t *testing.T) {
 		}
 	}
 	h.failOver()
-	h.allWrite(clients)
+	h.wantWritesSucceed(clients)
 
 	clients[0].Close()
 	h.must(h.Await(t.Context(), func() error {
@@ -178,9 +178,9 @@ func TestFileLimitWithIdleClients(t *testing.T) {
 }
 
 // Clients of these listeners need their second descriptor with their first command at the latest.
-func TestFileLimitWithOwnConnections(t *testing.T) {
+func TestFileLimitWithDedicatedConnections(t *testing.T) {
 	t.Parallel()
-	h := startLimited(t, 256, "shared", "dedicated", "tunnel", "replica")
+	h := startWithFileLimit(t, 256, "shared", "dedicated", "tunnel", "replica")
 	clients := []*respclient.Conn{h.dial("shared")}
 	reader := h.dial("replica")
 	for range 20 {
@@ -193,21 +193,21 @@ func TestFileLimitWithOwnConnections(t *testing.T) {
 		}
 		return nil
 	}))
-	h.fill("tunnel")
-	clients = append(clients, h.fill("dedicated")...)
-	clients = append(clients, h.fill("shared")...)
-	h.allWrite(clients)
+	h.connectUntilRefused("tunnel")
+	clients = append(clients, h.connectUntilRefused("dedicated")...)
+	clients = append(clients, h.connectUntilRefused("shared")...)
+	h.wantWritesSucceed(clients)
 	if got := replyOrError(reader, "PING"); got != "+PONG\r\n" {
 		t.Errorf("the client of the replica got %q", got)
 	}
 	h.failOver()
-	h.allWrite(clients)
+	h.wantWritesSucceed(clients)
 }
 
 func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 	t.Parallel()
-	h := startLimited(t, 256, "shared")
-	clients := h.fill("shared")
+	h := startWithFileLimit(t, 256, "shared")
+	clients := h.connectUntilRefused("shared")
 	writers, clients := clients[:2], clients[2:]
 	for i, c := range clients {
 		if i%2 == 0 {
@@ -221,7 +221,7 @@ func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 	refused := 0
 	for i := 0; i < len(clients); i += 2 {
 		switch got, err := clients[i].Frame(); {
-		case got == maxClients:
+		case got == maxClientsReply:
 			refused++
 		case strings.Contains(got, "subscribe"):
 			subscribers = append(subscribers, clients[i])
@@ -232,13 +232,13 @@ func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 	if refused == 0 || len(subscribers) == 0 {
 		t.Fatalf("%d were refused, %d have subscribed", refused, len(subscribers))
 	}
-	h.allWrite(writers)
+	h.wantWritesSucceed(writers)
 	if got := replyOrError(writers[1], "SELECT", "1"); got != "+OK\r\n" {
 		t.Errorf("SELECT got %q", got)
 	}
-	h.fill("shared")
+	h.connectUntilRefused("shared")
 	h.failOver()
-	h.allWrite(writers)
+	h.wantWritesSucceed(writers)
 	h.must(h.Await(t.Context(), func() error {
 		if got := replyOrError(writers[0], "PUBLISH", "news", "hello"); got != fmt.Sprintf(":%d\r\n", len(subscribers)) {
 			return fmt.Errorf("PUBLISH to %d subscribers got %q", len(subscribers), got)
@@ -250,8 +250,8 @@ func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 // Each database needs a shared connection of its own.
 func TestFileLimitWithManyDatabases(t *testing.T) {
 	t.Parallel()
-	h := startLimited(t, 256, "shared")
-	clients := h.fill("shared")
+	h := startWithFileLimit(t, 256, "shared")
+	clients := h.connectUntilRefused("shared")
 	for i, c := range clients {
 		c.Queue("SELECT", fmt.Sprint(i))
 		c.Send("PING")
@@ -264,19 +264,19 @@ func TestFileLimitWithManyDatabases(t *testing.T) {
 		}
 		if got == "+PONG\r\n" {
 			served = append(served, c)
-		} else if got != maxClients {
+		} else if got != maxClientsReply {
 			t.Fatalf("got %q, %v", got, err)
 		}
 	}
 	h.failOver()
-	h.allWrite(served[:1])
+	h.wantWritesSucceed(served[:1])
 }
 
 func TestFileLimitWithUnfinishedHandshakes(t *testing.T) {
 	t.Parallel()
-	h := startLimited(t, 256, "tls")
+	h := startWithFileLimit(t, 256, "tls")
 	clients := []*respclient.Conn{h.dial("tls")}
-	h.allWrite(clients)
+	h.wantWritesSucceed(clients)
 	for range 2 * h.limit {
 		h.dial("tls") // the handshake would begin with the first command
 	}
@@ -289,16 +289,16 @@ func TestFileLimitWithUnfinishedHandshakes(t *testing.T) {
 		return nil
 	}))
 	h.failOver()
-	h.allWrite(clients)
+	h.wantWritesSucceed(clients)
 }
 
-func TestFileLimitInAReload(t *testing.T) {
+func TestFileLimitDuringReload(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"dedicated", "tls"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			h := startLimited(t, 256, kind)
-			clients := h.fill(kind)
+			h := startWithFileLimit(t, 256, kind)
+			clients := h.connectUntilRefused(kind)
 			for _, c := range clients[:10] { // room for some relays, but not for all
 				c.Close()
 			}
@@ -308,9 +308,9 @@ func TestFileLimitInAReload(t *testing.T) {
 			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients have come along")) {
 				t.Errorf("of %d clients: %s", len(clients), out)
 			}
-			clients = append(clients, h.fill(kind)...)
+			clients = append(clients, h.connectUntilRefused(kind)...)
 			h.failOver()
-			h.allWrite(clients)
+			h.wantWritesSucceed(clients)
 			for _, pid := range append(h.Successors(), h.Pid()) {
 				if open, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid)); len(open) > h.limit-32 {
 					t.Errorf("process %d has %d files open", pid, len(open))

@@ -28,7 +28,7 @@ import (
 )
 
 func TestFormatIsExplicit(t *testing.T) {
-	upgrade.CheckNumbers(t, saySocket)
+	upgrade.CheckNumbers(t, msgSocket)
 	for _, f := range jsonFrameSamples(t) {
 		upgrade.CheckTags(t, f.value)
 	}
@@ -59,43 +59,43 @@ func TestFormatOfReports(t *testing.T) {
 func TestFormatOfFrames(t *testing.T) {
 	routers := []string{"front", "back"}
 	frames := map[string]handover.Frame{
-		"socket":         {Kind: saySocket, Payload: []byte("127.0.0.1:6379"), Files: []int{0}},
-		"socket/health":  {Kind: saySocket, Payload: []byte(webSocket + "127.0.0.1:9121"), Files: []int{0}},
-		"ready":          {Kind: sayReady, Payload: formatUnproven(nil)},
-		"ready/unproven": {Kind: sayReady, Payload: formatUnproven(map[string]string{"cache": "no Sentinel answers"})},
-		"go":             {Kind: sayGo, Payload: formatRouters(routers)},
-		"serving":        {Kind: sayServing},
-		"client":         {Kind: sayClient, Payload: []byte(`{"Form":1}`), Files: []int{0, 0}},
-		"taken":          {Kind: sayTaken},
-		"refused":        {Kind: sayRefused},
-		"yours":          {Kind: sayYours},
-		"yours/all":      {Kind: sayYours, Payload: []byte(allClients)},
-		"why":            {Kind: sayWhy, Payload: []byte("bad configuration")},
+		"socket":         {Kind: msgSocket, Payload: []byte("127.0.0.1:6379"), Files: []int{0}},
+		"socket/health":  {Kind: msgSocket, Payload: []byte(healthSocketPrefix + "127.0.0.1:9121"), Files: []int{0}},
+		"ready":          {Kind: msgReady, Payload: formatUnverified(nil)},
+		"ready/unproven": {Kind: msgReady, Payload: formatUnverified(map[string]string{"cache": "no Sentinel answers"})},
+		"go":             {Kind: msgTakeOver, Payload: formatRouters(routers)},
+		"serving":        {Kind: msgServing},
+		"client":         {Kind: msgClient, Payload: []byte(`{"Form":1}`), Files: []int{0, 0}},
+		"taken":          {Kind: msgClientAccepted},
+		"refused":        {Kind: msgClientRefused},
+		"yours":          {Kind: msgCommit},
+		"yours/all":      {Kind: msgCommit, Payload: []byte(commitAll)},
+		"why":            {Kind: msgFailure, Payload: []byte("bad configuration")},
 	}
 	upgrade.Golden(t, "frames.txt", frames, func(t *testing.T, want handover.Frame, golden []byte) {
-		if got := sentOnLine(t, func(l *handover.Line) { noError(t, l.Send(want)) }); !bytes.Equal(got, golden) {
+		if got := bytesSentToProcess(t, func(l *handover.Line) { noError(t, l.Send(want)) }); !bytes.Equal(got, golden) {
 			t.Errorf("encoded as %q, want %q", got, golden)
 		}
-		got, err := lineWith(t, golden, want.Files).Receive()
+		got, err := connWithInput(t, golden, want.Files).Receive()
 		noError(t, err)
 		defer got.Drop()
 		if got.Kind != want.Kind || !bytes.Equal(got.Payload, want.Payload) || len(got.Files) != len(want.Files) {
 			t.Errorf("decoded as %+v, want %+v", got, want)
 		}
 
-		expect := func(excused map[string]string) error {
-			return (&successor{line: lineWith(t, golden, nil)}).expect(sayReady, excused)
+		expect := func(allowed map[string]string) error {
+			return (&successor{conn: connWithInput(t, golden, nil)}).expect(msgReady, allowed)
 		}
 		switch {
-		case want.Kind == sayGo:
+		case want.Kind == msgTakeOver:
 			if names := parseRouters(got.Payload); !slices.Equal(names, routers) {
 				t.Errorf("the routers are decoded as %q", names)
 			}
-		case want.Kind == sayWhy:
+		case want.Kind == msgFailure:
 			if err := expect(nil); err == nil || err.Error() != string(want.Payload) {
 				t.Errorf("the reason is decoded as %v", err)
 			}
-		case want.Kind == sayReady && len(want.Payload) > 0:
+		case want.Kind == msgReady && len(want.Payload) > 0:
 			noError(t, expect(map[string]string{"cache": ""}))
 			if err := expect(nil); err == nil || !strings.HasSuffix(err.Error(), "no Sentinel answers") {
 				t.Errorf("the unproven master is decoded as %v", err)
@@ -107,7 +107,7 @@ func TestFormatOfFrames(t *testing.T) {
 func TestFormatOfJSONFrames(t *testing.T) {
 	upgrade.Golden(t, "json-frames.txt", jsonFrameSamples(t), func(t *testing.T, want jsonFrame, golden []byte) {
 		receive := func(b []byte) []byte {
-			f, err := lineWith(t, b, nil).Receive()
+			f, err := connWithInput(t, b, nil).Receive()
 			if err != nil || f.Kind != want.kind {
 				t.Fatalf("%q is decoded as kind %d (%v), want %d", b, f.Kind, err, want.kind)
 			}
@@ -115,14 +115,14 @@ func TestFormatOfJSONFrames(t *testing.T) {
 		}
 		payload := receive(golden)
 		checkDecoded(t, want.value, func(into any) error { return json.Unmarshal(payload, into) })
-		sent := sentOnLine(t, func(l *handover.Line) { noError(t, (&successor{line: l}).say(want.kind, want.value)) })
+		sent := bytesSentToProcess(t, func(l *handover.Line) { noError(t, (&successor{conn: l}).sendJSON(want.kind, want.value)) })
 		upgrade.CheckJSON(t, receive(sent), payload)
 	})
 }
 
 func TestFormatOfNodeMessages(t *testing.T) {
 	upgrade.Golden(t, "nodes.txt", nodeSamples(), func(t *testing.T, want any, golden []byte) {
-		upgrade.CheckJSON(t, sentToNode(t, want), golden)
+		upgrade.CheckJSON(t, bytesSentToNode(t, want), golden)
 		c, peer := connectNodes(t)
 		written := make(chan error, 1)
 		go func() { _, err := peer.Write(golden); written <- err }()
@@ -141,36 +141,36 @@ func checkDecoded(t *testing.T, want any, decode func(into any) error) {
 	}
 }
 
-// lineWith returns a line whose other end has sent these bytes and descriptors, and has closed.
-func lineWith(t *testing.T, b []byte, files []int) *handover.Line {
-	line, peer, err := handover.Pair()
+// connWithInput returns a line whose other end has sent these bytes and descriptors, and has closed.
+func connWithInput(t *testing.T, b []byte, files []int) *handover.Line {
+	conn, peer, err := handover.Pair()
 	noError(t, err)
 	defer peer.Close()
-	t.Cleanup(func() { line.Close() })
+	t.Cleanup(func() { conn.Close() })
 	var rights []byte
 	if len(files) > 0 {
 		rights = unix.UnixRights(files...)
 	}
-	noError(t, unix.Sendmsg(descriptor(peer), b, rights, nil, 0))
-	return line
+	noError(t, unix.Sendmsg(rawFD(peer), b, rights, nil, 0))
+	return conn
 }
 
 // formatConstants are what processes and nodes agree on outside of messages.
 func formatConstants() map[string]string {
 	return map[string]string{
-		"environment":        asSuccessor,
-		"descriptor/line":    fmt.Sprint(successorFD),
-		"descriptor/reports": fmt.Sprint(shepherdFD),
-		"signal/drain":       unix.SignalName(toDrain),
-		"signal/end":         unix.SignalName(toEnd),
-		"version/nodes":      fmt.Sprint(speech),
+		"environment":        successorEnvVar,
+		"descriptor/line":    fmt.Sprint(predecessorFD),
+		"descriptor/reports": fmt.Sprint(reportPipeFD),
+		"signal/drain":       unix.SignalName(sigDrain),
+		"signal/end":         unix.SignalName(sigExit),
+		"version/nodes":      fmt.Sprint(peerProtocolVersion),
 		"version/clients":    fmt.Sprint(proxy.Form),
 	}
 }
 
 // reportSamples are the codes that are reported to the first process.
 func reportSamples() map[string]int {
-	return map[string]int{"serves": serves, "fine": fine, "failed": failed, "misusage": misusage, "killed": 137}
+	return map[string]int{"serves": codeServing, "fine": exitOK, "failed": exitFailure, "misusage": exitUsage, "killed": 137}
 }
 
 const reportedPID = 1 << 30 // above every real one
@@ -179,7 +179,7 @@ func encodeReport(t *testing.T, code int) []byte {
 	r, w, err := os.Pipe()
 	noError(t, err)
 	defer r.Close()
-	(&shepherd{tell: w}).report(reportedPID, code)
+	(&processMonitor{reportPipe: w}).report(reportedPID, code)
 	w.Close()
 	b, err := io.ReadAll(r)
 	noError(t, err)
@@ -199,12 +199,12 @@ func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
 	}
 	at := func(second int) time.Time { return time.Date(2026, 1, 2, 3, 4, second, 6, time.UTC) }
 	return map[string]jsonFrame{
-		"scripts":  {sayScripts, map[string][]string{"cache": {"return 1", "return 2"}, "queue": nil}},
-		"replicas": {sayReplicas, map[string]sentinel.Choice{"cache": {Replica: "192.0.2.2:6379", Prefer: prefer}}},
-		"introductions": {sayIntroductions, map[string]proxy.Introduction{
+		"scripts":  {msgScripts, map[string][]string{"cache": {"return 1", "return 2"}, "queue": nil}},
+		"replicas": {msgMasterStates, map[string]sentinel.Choice{"cache": {Replica: "192.0.2.2:6379", Prefer: prefer}}},
+		"introductions": {msgServerInfos, map[string]proxy.Introduction{
 			"cache": {RunID: "run-1", Commands: []byte("*0\r\n"), MaxBulk: 512 << 20},
 		}},
-		"account": {sayAccount, health.Reload{TookOver: at(1), Clients: 2, Longest: 0.25, Stayed: 3, Began: at(4), Failed: at(5), Fault: "why"}},
+		"account": {msgSummary, health.Reload{TookOver: at(1), Clients: 2, Longest: 0.25, Stayed: 3, Began: at(4), Failed: at(5), Fault: "why"}},
 	}
 }
 
@@ -219,27 +219,27 @@ func nodeSamples() map[string]any {
 	w := &full.Window
 	w.UpdatedBy, w.Send, w.Largest, w.Receive, w.Told = 21, 22, 23, 24, 25
 	return map[string]any{
-		"greeting": greeting{Speech: speech, Form: proxy.Form, Addresses: addresses,
-			Serves: map[uint16]string{6379: "cache"}, Subscribers: [][]byte{[]byte(`{"Form":1}`)}},
-		"greeting/versions": greeting{Speech: 2, Form: 3},
-		"greeting/wants":    greeting{Addresses: addresses, Wants: true},
-		"answer/yes":        answer{},
-		"answer/no":         answer{Why: "does not own the addresses"},
-		"answer/offer":      answer{Priority: 100, Room: 9000, Subscribed: []uint64{1<<60 + 1}},
-		"answer/done":       answer{Clients: 2},
-		"clients":           []passenger{{Form: []byte(`{"Form":1}`), Socket: full}, {Socket: handover.Socket{Stamped: true}}},
-		"clients/none":      []passenger(nil),
+		"greeting": peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.Form, Addresses: addresses,
+			MastersByPort: map[uint16]string{6379: "cache"}, Subscribers: [][]byte{[]byte(`{"Form":1}`)}},
+		"greeting/versions": peerRequest{ProtocolVersion: 2, SnapshotVersion: 3},
+		"greeting/wants":    peerRequest{Addresses: addresses, Preempt: true},
+		"answer/yes":        peerReply{},
+		"answer/no":         peerReply{Error: "does not own the addresses"},
+		"answer/offer":      peerReply{Priority: 100, Capacity: 9000, Subscribed: []uint64{1<<60 + 1}},
+		"answer/done":       peerReply{Clients: 2},
+		"clients":           []migratingClient{{Snapshot: []byte(`{"Form":1}`), Socket: full}, {Socket: handover.Socket{Stamped: true}}},
+		"clients/none":      []migratingClient(nil),
 		"commit":            true,
 	}
 }
 
-// sentOnLine returns the bytes that send writes to a line.
-func sentOnLine(t *testing.T, send func(*handover.Line)) []byte {
-	line, peer, err := handover.Pair()
+// bytesSentToProcess returns the bytes that send writes to a line.
+func bytesSentToProcess(t *testing.T, send func(*handover.Line)) []byte {
+	conn, peer, err := handover.Pair()
 	noError(t, err)
 	defer peer.Close()
-	send(line)
-	line.Close()
+	send(conn)
+	conn.Close()
 	b, err := io.ReadAll(peer)
 	noError(t, err)
 	return b
@@ -259,13 +259,13 @@ func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
 		tls.Server(b, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
 }
 
-// sentToNode returns the bytes of a message within TLS.
-func sentToNode(t *testing.T, message any) []byte {
+// bytesSentToNode returns the bytes of a message within TLS.
+func bytesSentToNode(t *testing.T, message any) []byte {
 	c, peer := connectNodes(t)
-	said := make(chan error, 1)
-	go func() { said <- errors.Join(c.Say(message), c.Close()) }()
+	sendErr := make(chan error, 1)
+	go func() { sendErr <- errors.Join(c.Say(message), c.Close()) }()
 	b, err := io.ReadAll(peer)
-	noError(t, errors.Join(err, <-said))
+	noError(t, errors.Join(err, <-sendErr))
 	return b
 }
 

@@ -15,9 +15,9 @@ import (
 	"holdfast/internal/suite"
 )
 
-// withoutMaster starts holdfast with one listener for each of the settings, connects a client to each,
+// startAndKillMaster starts holdfast with one listener for each of the settings, connects a client to each,
 // and kills the master, which has no replica.
-func withoutMaster(t *testing.T, maxWait string, settings ...string) (h *rig.Holdfast, master *redistest.Node, clients []*respclient.Conn) {
+func startAndKillMaster(t *testing.T, maxWait string, settings ...string) (h *rig.Holdfast, master *redistest.Node, clients []*respclient.Conn) {
 	c := redistest.New(t, redistest.Options{Sentinels: 1})
 	text := fmt.Sprintf("sentinel: {addresses: [%q]}\nhold: {max_wait: %s}\nlisteners:\n", c.SentinelAddrs()[0], maxWait)
 	addrs := make([]string, len(settings))
@@ -40,11 +40,11 @@ func withoutMaster(t *testing.T, maxWait string, settings ...string) (h *rig.Hol
 	return h, c.Nodes[0], clients
 }
 
-func awaitMaster(t *testing.T, h *rig.Holdfast, what string, is func(health.Master) bool) {
+func awaitMaster(t *testing.T, h *rig.Holdfast, what string, cond func(health.Master) bool) {
 	t.Helper()
 	noError(t, h.Await(t.Context(), func() error {
 		var st health.Status
-		if err := h.Status(t.Context(), &st); err != nil || !is(st.Masters[0]) {
+		if err := h.Status(t.Context(), &st); err != nil || !cond(st.Masters[0]) {
 			return fmt.Errorf("waiting for %s (%v)", what, err)
 		}
 		return nil
@@ -61,7 +61,7 @@ func wantFrame(t *testing.T, c *respclient.Conn, prefix string) string {
 }
 
 func TestListenerHasItsOwnMaxWait(t *testing.T) {
-	h, master, clients := withoutMaster(t, "1m", "max_wait: 100ms", "mode: shared")
+	h, master, clients := startAndKillMaster(t, "1m", "max_wait: 100ms", "mode: shared")
 	short, long := clients[0], clients[1]
 	noError(t, long.Send("INCR", "long"))
 	noError(t, short.Send("INCR", "short"))
@@ -77,7 +77,7 @@ func TestListenerHasItsOwnMaxWait(t *testing.T) {
 
 // TestRepeatedWritesAreReported: Redisson retries on the same connection after its timeout.
 func TestRepeatedWritesAreReported(t *testing.T) {
-	h, master, clients := withoutMaster(t, "1m", "mode: shared")
+	h, master, clients := startAndKillMaster(t, "1m", "mode: shared")
 	retry := respclient.Request("EVAL", "return redis.call('INCR', 'n')", "0")
 	noError(t, clients[0].SendRaw(retry+respclient.Request("PING")+retry))
 	awaitMaster(t, h, "a waiting client", func(m health.Master) bool { return m.Traffic.Waiting == 1 })
@@ -95,7 +95,7 @@ func TestRepeatedWritesAreReported(t *testing.T) {
 // command as soon as it arrives in the successor.
 func TestWaitContinuesAcrossAReload(t *testing.T) {
 	suite.FullOnly(t, "a reload without a master takes 10 s")
-	h, _, clients := withoutMaster(t, "1m", "mode: shared", "mode: dedicated")
+	h, _, clients := startAndKillMaster(t, "1m", "mode: shared", "mode: dedicated")
 	for _, c := range clients {
 		noError(t, c.Send("GET", "k"))
 	}
@@ -117,7 +117,7 @@ func TestWaitContinuesAcrossAReload(t *testing.T) {
 // starts again.
 func TestScanContinuesAcrossAReload(t *testing.T) {
 	const keys = 1000
-	r := newRestartRig(t, "warn")
+	r := newRestartEnv(t, "warn")
 	r.do("EVAL", "for i = 2, tonumber(ARGV[1]) do redis.call('SET', i, 1) end", 0, keys)
 	scan := func(cursor string, pages int, seen map[string]int) string {
 		c, err := respclient.Dial(r.shared, rig.Timeout)

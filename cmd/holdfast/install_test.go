@@ -54,7 +54,7 @@ func TestInstall(t *testing.T) {
 	if err := h.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c, err := respclient.Dial(addr, patience)
+	c, err := respclient.Dial(addr, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,61 +20,61 @@ import (
 	"holdfast/vip"
 )
 
-// leaveAll moves all addresses that this node owns to other nodes, with their clients where
+// migrateAll moves all addresses that this node owns to other nodes, with their clients where
 // possible. The rest is released as usual.
-func (n *nodes) leaveAll(ctx context.Context) {
-	for _, r := range n.routers.Stats() {
+func (m *migrator) migrateAll(ctx context.Context) {
+	for _, r := range m.routers.Stats() {
 		if r.State != vip.Master {
 			continue
 		}
-		if _, err := n.leave(ctx, r, vip.Parting{}); err != nil {
-			n.log.Warn().Str("vip", r.Name).Str("reason", err.Error()).Msg("clients cannot move to another node")
+		if _, err := m.migrate(ctx, r, vip.Parting{}); err != nil {
+			m.log.Warn().Str("vip", r.Name).Str("reason", err.Error()).Msg("clients cannot move to another node")
 		}
 	}
 }
 
 // yield moves the addresses of one instance (all for "") to another node, and reports each
 // result through say.
-func (n *nodes) yield(ctx context.Context, name string, say func(string)) error {
-	var faults error
+func (m *migrator) yield(ctx context.Context, name string, report func(string)) error {
+	var errs error
 	owned := 0
-	for _, r := range n.routers.Stats() {
+	for _, r := range m.routers.Stats() {
 		if r.State != vip.Master || name != "" && name != r.Name {
 			continue
 		}
 		owned++
-		how := n.resign
-		if n.cfg.On() {
-			how = n.leave
+		move := m.releaseAddresses
+		if m.cfg.On() {
+			move = m.migrate
 		}
-		said, err := how(ctx, r, vip.Parting{Modest: true})
+		summary, err := move(ctx, r, vip.Parting{Modest: true})
 		if err != nil {
-			faults = errors.Join(faults, fmt.Errorf("vip %s: %w", r.Name, err))
+			errs = errors.Join(errs, fmt.Errorf("vip %s: %w", r.Name, err))
 			continue
 		}
-		say(fmt.Sprintf("vip %s: %s", r.Name, said))
+		report(fmt.Sprintf("vip %s: %s", r.Name, summary))
 	}
 	if owned == 0 {
 		return errors.New("this node owns no such addresses")
 	}
-	return faults
+	return errs
 }
 
-// resign releases the addresses as at the end of this process, and checks whether another node
+// releaseAddresses releases the addresses as at the end of this process, and checks whether another node
 // takes them.
-func (n *nodes) resign(ctx context.Context, r vip.Stats, p vip.Parting) (said string, err error) {
-	began := time.Now()
-	p.Ending = true
-	n.routers.Depart(r.Name, p)
-	tick := time.NewTicker(lookAgain)
+func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
+	start := time.Now()
+	opts.Ending = true
+	m.routers.Depart(r.Name, opts)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		for _, now := range n.routers.Stats() {
+		for _, current := range m.routers.Stats() {
 			switch {
-			case now.Name != r.Name:
-			case now.Peer != nil && now.Peer.Heard.After(began) && now.Peer.Priority > 0:
-				return fmt.Sprintf("%v has the addresses; clients must reconnect, because handover.address is not set", now.Peer.Address), nil
-			case now.State == vip.Master:
+			case current.Name != r.Name:
+			case current.Peer != nil && current.Peer.Heard.After(start) && current.Peer.Priority > 0:
+				return fmt.Sprintf("%v has the addresses; clients must reconnect, because handover.address is not set", current.Peer.Address), nil
+			case current.State == vip.Master:
 				return "", errors.New("no other node has taken the addresses, so this node has them again; clients must reconnect")
 			}
 		}
@@ -86,183 +86,183 @@ func (n *nodes) resign(ctx context.Context, r vip.Stats, p vip.Parting) (said st
 	}
 }
 
-// heir is a node that would take the addresses.
-type heir struct {
+// migrationTarget is a node that would take the addresses.
+type migrationTarget struct {
 	*handover.Channel
-	answer
+	peerReply
 	peer string
 }
 
-var errKept = errors.New("the other node has not taken the clients")
+var errClientsNotTaken = errors.New("the other node has not taken the clients")
 
-// leave moves the addresses of an instance to another node, with their clients, and describes
+// migrate moves the addresses of an instance to another node, with their clients, and describes
 // the result. If it returns an error, they are still here, unless the other node was told to
 // continue and no longer answers.
-func (n *nodes) leave(ctx context.Context, r vip.Stats, p vip.Parting) (said string, err error) {
-	n.moving.Lock()
-	defer n.moving.Unlock()
-	to, err := n.heir(ctx, r)
+func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
+	m.migrationMu.Lock()
+	defer m.migrationMu.Unlock()
+	target, err := m.chooseTarget(ctx, r)
 	if err != nil {
 		return "", err
 	}
-	defer to.Close()
-	began := time.Now()
-	gathering, stop := context.WithTimeout(ctx, gatherTime)
+	defer target.Close()
+	start := time.Now()
+	quiesceCtx, stop := context.WithTimeout(ctx, quiesceTimeout)
 	defer stop()
-	going := n.proxy.Gather(gathering, r.Addresses, to.Room, to.Subscribed)
-	ended := n.proxy.Leave(r.Addresses) // clients that cannot move are closed while the address is still here to send it from
-	if !n.routers.Depart(r.Name, p) {
-		n.goBack(going)
+	quiesced := m.proxy.Gather(quiesceCtx, r.Addresses, target.Capacity, target.Subscribed)
+	closed := m.proxy.Leave(r.Addresses) // clients that cannot move are closed while the address is still here to send it from
+	if !m.routers.Depart(r.Name, opts) {
+		m.resumeLocally(quiesced)
 		return "", errors.New("the addresses have left already")
 	}
-	departed := time.Now()
-	to.Within(n.absence(r.Name))
-	frozen, all := freeze(going)
-	if err = to.entrust(all); errors.Is(err, errKept) {
-		if n.timely(r.Name, departed) && n.routers.Assume(r.Name, "takes the addresses back: "+err.Error()) {
+	releasedAt := time.Now()
+	target.Within(m.maxUnownedTime(r.Name))
+	frozen, clients := freezeClients(quiesced)
+	if err = target.transferClients(clients); errors.Is(err, errClientsNotTaken) {
+		if m.beforeElection(r.Name, releasedAt) && m.routers.Assume(r.Name, "takes the addresses back: "+err.Error()) {
 			for _, c := range frozen {
 				handover.Thaw(c.Files[0])
 			}
-			n.goBack(frozen)
+			m.resumeLocally(frozen)
 		} else {
-			closeAll(frozen) // another node may own the addresses by now
-			ended += len(frozen)
+			closeClients(frozen) // another node may own the addresses by now
+			closed += len(frozen)
 			err = fmt.Errorf("%w; the addresses could not be taken back in time", err)
 		}
-		n.note(func(m *health.Moves) { m.Failed++; m.Ended += uint64(ended) })
+		m.updateStats(func(moves *health.Moves) { moves.Failed++; moves.Ended += uint64(closed) })
 		return "", err
 	}
-	took := time.Since(began)
-	closeAll(frozen)
-	ended += n.proxy.Leave(r.Addresses) + len(going) - to.Clients // including clients that connected at the last moment
-	n.note(func(m *health.Moves) {
-		m.Gone, m.Ended, m.Longest = m.Gone+uint64(to.Clients), m.Ended+uint64(ended), max(m.Longest, took.Seconds())
+	elapsed := time.Since(start)
+	closeClients(frozen)
+	closed += m.proxy.Leave(r.Addresses) + len(quiesced) - target.Clients // including clients that connected at the last moment
+	m.updateStats(func(moves *health.Moves) {
+		moves.Gone, moves.Ended, moves.Longest = moves.Gone+uint64(target.Clients), moves.Ended+uint64(closed), max(moves.Longest, elapsed.Seconds())
 	})
 	if err != nil {
-		return "", fmt.Errorf("%s was told to continue with %d clients, but no longer answers: %w", to.peer, len(all), err)
+		return "", fmt.Errorf("%s was told to continue with %d clients, but no longer answers: %w", target.peer, len(clients), err)
 	}
-	n.log.Info().Str("vip", r.Name).Str("to", to.peer).Int("clients", to.Clients).Int("ended", ended).
-		Str("within", took.Round(time.Millisecond).String()).Msg("clients have gone to another node, with their address")
+	m.log.Info().Str("vip", r.Name).Str("to", target.peer).Int("clients", target.Clients).Int("ended", closed).
+		Str("within", elapsed.Round(time.Millisecond).String()).Msg("clients have gone to another node, with their address")
 	return fmt.Sprintf("%s has the addresses and %d clients, which waited for %v; %d could not move and must reconnect",
-		to.peer, to.Clients, took.Round(time.Millisecond), ended), nil
+		target.peer, target.Clients, elapsed.Round(time.Millisecond), closed), nil
 }
 
-// heir returns the node that would win the election among those that can take clients.
-func (n *nodes) heir(ctx context.Context, r vip.Stats) (*heir, error) {
-	g := greeting{Speech: speech, Form: proxy.Form, Addresses: r.Addresses, Serves: n.proxy.Serves(r.Addresses[0]), Subscribers: n.proxy.Subscribers(r.Addresses)}
-	others := n.others()
-	heirs, faults := make([]*heir, len(others)), make([]error, len(others))
-	var asking sync.WaitGroup
-	for i, peer := range others {
-		asking.Go(func() { heirs[i], faults[i] = n.ask(ctx, peer, g) })
+// chooseTarget returns the node that would win the election among those that can take clients.
+func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTarget, error) {
+	req := peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.Form, Addresses: r.Addresses, MastersByPort: m.proxy.Serves(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
+	peers := m.otherPeers()
+	targets, errs := make([]*migrationTarget, len(peers)), make([]error, len(peers))
+	var wg sync.WaitGroup
+	for i, peer := range peers {
+		wg.Go(func() { targets[i], errs[i] = m.requestPeer(ctx, peer, req) })
 	}
-	asking.Wait()
-	heirs = slices.DeleteFunc(heirs, func(h *heir) bool { return h == nil })
-	if len(heirs) == 0 {
-		return nil, cmp.Or(errors.Join(faults...), errors.New("handover.peers has no other node"))
+	wg.Wait()
+	targets = slices.DeleteFunc(targets, func(t *migrationTarget) bool { return t == nil })
+	if len(targets) == 0 {
+		return nil, cmp.Or(errors.Join(errs...), errors.New("handover.peers has no other node"))
 	}
-	slices.SortFunc(heirs, func(a, b *heir) int { return b.Priority - a.Priority })
-	for _, h := range heirs[1:] {
-		h.Close()
+	slices.SortFunc(targets, func(a, b *migrationTarget) int { return b.Priority - a.Priority })
+	for _, t := range targets[1:] {
+		t.Close()
 	}
-	return heirs[0], nil
+	return targets[0], nil
 }
 
-// others returns the peers without this node. Unless it listens on one address, all those of the
+// otherPeers returns the peers without this node. Unless it listens on one address, all those of the
 // machine are its own.
-func (n *nodes) others() []string {
-	host, port, _ := net.SplitHostPort(n.cfg.Address)
-	var here []net.Addr
+func (m *migrator) otherPeers() []string {
+	host, port, _ := net.SplitHostPort(m.cfg.Address)
+	var localAddrs []net.Addr
 	if ip, err := netip.ParseAddr(host); err != nil || ip.IsUnspecified() {
-		here, _ = net.InterfaceAddrs() // without them, it is only asked in vain
+		localAddrs, _ = net.InterfaceAddrs() // without them, it is only asked in vain
 	}
-	return slices.DeleteFunc(slices.Clone(n.cfg.Peers), func(peer string) bool {
-		return peer == n.cfg.Address || slices.ContainsFunc(here, func(a net.Addr) bool {
+	return slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(peer string) bool {
+		return peer == m.cfg.Address || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
 			ip, _, _ := strings.Cut(a.String(), "/")
 			return peer == net.JoinHostPort(ip, port)
 		})
 	})
 }
 
-// ask asks a peer whether it would take clients and their addresses.
-func (n *nodes) ask(ctx context.Context, peer string, g greeting) (*heir, error) {
-	ctx, stop := context.WithTimeout(ctx, greetingTime)
+// requestPeer asks a peer whether it would take clients and their addresses.
+func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest) (*migrationTarget, error) {
+	ctx, stop := context.WithTimeout(ctx, peerRequestTimeout)
 	defer stop()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", peer)
 	if err != nil {
 		return nil, err
 	}
-	h := &heir{Channel: handover.Over(tls.Client(conn, n.cfg.To(peer))), peer: peer}
-	h.Within(greetingTime)
-	if err = h.Say(g); err == nil {
-		if len(g.Subscribers) > 0 {
-			h.Within(greetingTime + subscribeTime)
+	target := &migrationTarget{Channel: handover.Over(tls.Client(conn, m.cfg.To(peer))), peer: peer}
+	target.Within(peerRequestTimeout)
+	if err = target.Say(req); err == nil {
+		if len(req.Subscribers) > 0 {
+			target.Within(peerRequestTimeout + subscribeTimeout)
 		}
-		err = h.Hear(&h.answer)
+		err = target.Hear(&target.peerReply)
 	}
-	if err == nil && h.Why != "" {
-		err = errors.New(h.Why)
+	if err == nil && target.Error != "" {
+		err = errors.New(target.Error)
 	}
 	if err != nil {
-		h.Close()
+		target.Close()
 		return nil, fmt.Errorf("%s: %w", peer, err)
 	}
-	return h, nil
+	return target, nil
 }
 
-// entrust gives clients to the other node. After errKept they still belong to this one. After
+// transferClients gives clients to the other node. After errClientsNotTaken they still belong to this one. After
 // any other error it is unknown whether they continue there, and they must not continue here.
-func (h *heir) entrust(all []passenger) error {
-	err := h.Say(all)
-	var made, done answer
+func (t *migrationTarget) transferClients(clients []migratingClient) error {
+	err := t.Say(clients)
+	var prepared, committed peerReply
 	if err == nil {
-		err = h.Hear(&made)
+		err = t.Hear(&prepared)
 	}
-	if err == nil && made.Why != "" {
-		err = errors.New(made.Why)
+	if err == nil && prepared.Error != "" {
+		err = errors.New(prepared.Error)
 	}
 	if err == nil {
-		err = h.Say(true)
+		err = t.Say(true)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", errKept, err)
+		return fmt.Errorf("%w: %w", errClientsNotTaken, err)
 	}
-	h.Within(settleTime)
-	if err := h.Hear(&done); err != nil {
+	t.Within(finalReplyTimeout)
+	if err := t.Hear(&committed); err != nil {
 		return err
 	}
-	if done.Why != "" {
-		return fmt.Errorf("%w: it %s", errKept, done.Why)
+	if committed.Error != "" {
+		return fmt.Errorf("%w: it %s", errClientsNotTaken, committed.Error)
 	}
-	h.Clients = done.Clients
+	t.Clients = committed.Clients
 	return nil
 }
 
-// freeze takes the connections of clients out of the kernel. Clients that are just closing are
+// freezeClients takes the connections of clients out of the kernel. Clients that are just closing are
 // dropped.
-func freeze(going []proxy.Client) (frozen []proxy.Client, all []passenger) {
-	for _, c := range going {
+func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []migratingClient) {
+	for _, c := range quiesced {
 		socket, err := handover.Freeze(c.Files[0])
 		if err != nil {
-			closeAll([]proxy.Client{c})
+			closeClients([]proxy.Client{c})
 			continue
 		}
-		frozen, all = append(frozen, c), append(all, passenger{c.Form, socket})
+		frozen, clients = append(frozen, c), append(clients, migratingClient{c.Form, socket})
 	}
-	return frozen, all
+	return frozen, clients
 }
 
-// goBack continues clients in this process.
-func (n *nodes) goBack(all []proxy.Client) {
-	for _, c := range all {
-		if n.proxy.Adopt(c) != nil {
-			closeAll([]proxy.Client{c})
+// resumeLocally continues clients in this process.
+func (m *migrator) resumeLocally(clients []proxy.Client) {
+	for _, c := range clients {
+		if m.proxy.Adopt(c) != nil {
+			closeClients([]proxy.Client{c})
 		}
 	}
 }
 
-func closeAll(all []proxy.Client) {
-	for _, c := range all {
+func closeClients(clients []proxy.Client) {
+	for _, c := range clients {
 		for _, fd := range c.Files {
 			syscall.Close(fd)
 		}

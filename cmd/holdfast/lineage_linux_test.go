@@ -17,17 +17,17 @@ import (
 	"holdfast/internal/rig"
 )
 
-// restartRig is holdfast in front of a master whose restarts the Sentinel does not notice.
-type restartRig struct {
+// restartEnv is holdfast in front of a master whose restarts the Sentinel does not notice.
+type restartEnv struct {
 	*rig.Holdfast
 	t                         *testing.T
 	master, replica           *redistest.Node
 	shared, dedicated, tunnel string
 }
 
-func newRestartRig(t *testing.T, lineage string, args ...string) *restartRig {
+func newRestartEnv(t *testing.T, lineage string, args ...string) *restartEnv {
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: 10 * time.Minute, Args: args})
-	r := &restartRig{t: t, master: c.Nodes[0], replica: c.Nodes[1]}
+	r := &restartEnv{t: t, master: c.Nodes[0], replica: c.Nodes[1]}
 	noError(t, rig.FreeAddrs(nil, &r.shared, &r.dedicated, &r.tunnel))
 	r.do("SET", "kept", "1")
 	r.Holdfast = rig.New(t, rig.Options{Config: fmt.Sprintf(`
@@ -44,15 +44,15 @@ listeners:
 }
 
 // do sends a command directly to the master.
-func (r *restartRig) do(args ...any) any {
+func (r *restartEnv) do(args ...any) any {
 	r.t.Helper()
 	reply, err := r.master.Do(r.t.Context(), args...)
 	noError(r.t, err)
 	return reply
 }
 
-// write changes a value, but not the number of keys, and waits until the replica has it.
-func (r *restartRig) write() {
+// writeAndReplicate changes a value, but not the number of keys, and waits until the replica has it.
+func (r *restartEnv) writeAndReplicate() {
 	r.t.Helper()
 	want := fmt.Sprint(r.do("INCR", "kept"))
 	noError(r.t, r.Await(r.t.Context(), func() error {
@@ -64,14 +64,14 @@ func (r *restartRig) write() {
 }
 
 // crash kills the master and starts it again.
-func (r *restartRig) crash(data redistest.Data) {
+func (r *restartEnv) crash(data redistest.Data) {
 	r.t.Helper()
 	r.master.Kill()
 	noError(r.t, r.master.Restart(r.t.Context(), data))
 }
 
-// incr sends INCR of a new key through each listener at once, and returns how many were executed.
-func (r *restartRig) incr() (executed int) {
+// incrViaListeners sends INCR of a new key through each listener at once, and returns how many were executed.
+func (r *restartEnv) incrViaListeners() (executed int) {
 	r.t.Helper()
 	var conns []*respclient.Conn
 	for _, addr := range []string{r.shared, r.dedicated, r.tunnel} {
@@ -90,19 +90,19 @@ func (r *restartRig) incr() (executed int) {
 	return int(r.do("INCRBY", "new", 0).(int64))
 }
 
-func (r *restartRig) wantRefused() {
+func (r *restartEnv) wantRefused() {
 	r.t.Helper()
-	if n := r.incr(); n > 0 {
+	if n := r.incrViaListeners(); n > 0 {
 		r.t.Fatalf("the master has executed %d commands", n)
 	}
 	r.awaitStatus(false, "data-lost", "lineage-broken")
 }
 
-func (r *restartRig) wantServed() {
+func (r *restartEnv) wantServed() {
 	r.t.Helper()
 	noError(r.t, r.Await(r.t.Context(), func() error {
 		r.do("DEL", "new")
-		if n := r.incr(); n < 3 {
+		if n := r.incrViaListeners(); n < 3 {
 			return fmt.Errorf("the master has executed %d of 3 commands", n)
 		}
 		return nil
@@ -110,7 +110,7 @@ func (r *restartRig) wantServed() {
 }
 
 // awaitStatus waits until holdfast has noticed a restart, and checks the outcome.
-func (r *restartRig) awaitStatus(ready bool, troubles ...doctor.ID) (s health.Status) {
+func (r *restartEnv) awaitStatus(ready bool, troubles ...doctor.ID) (s health.Status) {
 	r.t.Helper()
 	noError(r.t, r.Await(r.t.Context(), func() error {
 		s = health.Status{}
@@ -131,7 +131,7 @@ func (r *restartRig) awaitStatus(ready bool, troubles ...doctor.ID) (s health.St
 }
 
 // reload reloads with this value of failover.lineage.
-func (r *restartRig) reload(lineage string) {
+func (r *restartEnv) reload(lineage string) {
 	r.t.Helper()
 	text, err := os.ReadFile(r.File)
 	noError(r.t, err)
@@ -145,18 +145,18 @@ func (r *restartRig) reload(lineage string) {
 func TestMasterWithOlderDataIsRefused(t *testing.T) {
 	for name, copied := range map[string]bool{"replica has the write": false, "replica has copied the snapshot": true} {
 		t.Run(name, func(t *testing.T) {
-			r := newRestartRig(t, "require")
+			r := newRestartEnv(t, "require")
 			if !copied {
 				r.do("CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "600")
 				r.do("CONFIG", "REWRITE")
 			}
 			noError(t, r.Freeze())
 			r.do("SAVE")
-			r.write()
+			r.writeAndReplicate()
 			r.crash(redistest.Keep)
 			if copied {
-				r.write()
-				r.write() // the first may match the lost value
+				r.writeAndReplicate()
+				r.writeAndReplicate() // the first may match the lost value
 			}
 			noError(t, r.Thaw())
 			r.wantRefused()
@@ -166,22 +166,22 @@ func TestMasterWithOlderDataIsRefused(t *testing.T) {
 
 // Without a connection to lose, holdfast would notice the restart only at its next probe.
 func TestNoCommandReachesARestartedMasterBeforeItsProbe(t *testing.T) {
-	r := newRestartRig(t, "require")
+	r := newRestartEnv(t, "require")
 	r.crash(redistest.Empty)
 	r.wantRefused()
 }
 
 func TestRestartWithoutLossIsServed(t *testing.T) {
 	t.Run("shutdown", func(t *testing.T) {
-		r := newRestartRig(t, "require")
-		r.write()
+		r := newRestartEnv(t, "require")
+		r.writeAndReplicate()
 		noError(t, r.master.Restart(t.Context(), redistest.Keep))
 		r.awaitStatus(true)
 		r.wantServed()
 	})
 	t.Run("appendonly", func(t *testing.T) {
-		r := newRestartRig(t, "require", "--appendonly", "yes")
-		r.write()
+		r := newRestartEnv(t, "require", "--appendonly", "yes")
+		r.writeAndReplicate()
 		r.crash(redistest.Keep)
 		r.awaitStatus(true)
 		r.wantServed()
@@ -189,12 +189,12 @@ func TestRestartWithoutLossIsServed(t *testing.T) {
 }
 
 func TestLineageSurvivesReloads(t *testing.T) {
-	r := newRestartRig(t, "require")
+	r := newRestartEnv(t, "require")
 	r.crash(redistest.Empty)
 	r.awaitStatus(false, "data-lost", "lineage-broken")
-	began := time.Now()
+	start := time.Now()
 	r.reload("require")
-	if took := time.Since(began); took >= 10*time.Second {
+	if took := time.Since(start); took >= 10*time.Second {
 		t.Errorf("the successor has waited %v for a refused master", took)
 	}
 	r.wantRefused()
@@ -210,7 +210,7 @@ func TestLineageSurvivesReloads(t *testing.T) {
 }
 
 func TestMasterThatIsDownDuringAReloadIsChecked(t *testing.T) {
-	r := newRestartRig(t, "require")
+	r := newRestartEnv(t, "require")
 	r.master.Kill()
 	noError(t, r.AwaitLog(t.Context(), "master doubt"))
 	reloaded := make(chan error, 1)

@@ -7,63 +7,63 @@ import (
 	"time"
 )
 
-// patience bounds every wait of these tests; what is awaited takes moments.
-const patience = 30 * time.Second
+// testTimeout bounds every wait of these tests; what is awaited takes moments.
+const testTimeout = 30 * time.Second
 
-// lines is a log that tests can wait for.
-type lines struct {
-	mu    sync.Mutex
-	text  strings.Builder
-	grown chan struct{} // closed at the next write
+// logBuffer is a log that tests can wait for.
+type logBuffer struct {
+	mu      sync.Mutex
+	text    strings.Builder
+	written chan struct{} // closed at the next write
 }
 
-func newLines() *lines { return &lines{grown: make(chan struct{})} }
+func newLogBuffer() *logBuffer { return &logBuffer{written: make(chan struct{})} }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	close(l.grown)
-	l.grown = make(chan struct{})
+	close(l.written)
+	l.written = make(chan struct{})
 	return l.text.Write(p)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
 // await returns the first line that has all these words.
-func (l *lines) await(t *testing.T, words ...string) string {
+func (l *logBuffer) await(t *testing.T, substrings ...string) string {
 	t.Helper()
-	return l.awaitNext(t, 0, words...)
+	return l.awaitAfter(t, 0, substrings...)
 }
 
-// awaitNext returns the first line that has all these words and comes after n others that do.
-func (l *lines) awaitNext(t *testing.T, n int, words ...string) string {
+// awaitAfter returns the first line that has all these words and comes after n others that do.
+func (l *logBuffer) awaitAfter(t *testing.T, n int, substrings ...string) string {
 	t.Helper()
-	late := time.NewTimer(patience)
-	defer late.Stop()
+	timeout := time.NewTimer(testTimeout)
+	defer timeout.Stop()
 	for {
 		l.mu.Lock()
-		grown := l.grown
+		written := l.written
 		l.mu.Unlock()
-		if found := l.with(words...); len(found) > n {
+		if found := l.matching(substrings...); len(found) > n {
 			return found[n]
 		}
 		select {
-		case <-grown:
-		case <-late.C:
-			t.Fatalf("the log does not say %q more than %d times:\n%s", words, n, l)
+		case <-written:
+		case <-timeout.C:
+			t.Fatalf("the log does not say %q more than %d times:\n%s", substrings, n, l)
 		}
 	}
 }
 
-// with returns the lines that have all these words.
-func (l *lines) with(words ...string) (found []string) {
+// matching returns the lines that have all these words.
+func (l *logBuffer) matching(substrings ...string) (found []string) {
 next:
 	for line := range strings.Lines(l.String()) {
-		for _, w := range words {
+		for _, w := range substrings {
 			if !strings.Contains(line, w) {
 				continue next
 			}

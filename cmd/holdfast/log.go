@@ -22,27 +22,27 @@ func newLog(cfg config.Log, stderr io.Writer) (zerolog.Logger, *logQueue) {
 	}
 	terminal := isTerminal(stderr)
 	if cfg.Format == "console" || cfg.Format == "auto" && terminal {
-		stderr = zerolog.ConsoleWriter{Out: stderr, NoColor: !terminal, TimeFormat: "15:04:05.000", FormatPrepare: quote}
+		stderr = zerolog.ConsoleWriter{Out: stderr, NoColor: !terminal, TimeFormat: "15:04:05.000", FormatPrepare: sanitizeLogFields}
 	} else {
-		stderr = legibleJSON{stderr}
+		stderr = escapingWriter{stderr}
 	}
-	q := &logQueue{lines: make(chan []byte, queuedLines), closing: make(chan struct{}), closed: make(chan struct{})}
+	q := &logQueue{lines: make(chan []byte, maxQueuedLines), closing: make(chan struct{}), closed: make(chan struct{})}
 	go q.run(stderr)
 	return zerolog.New(q).Level(level).With().Timestamp().Logger(), q
 }
 
-// legibleJSON escapes every character that could control a terminal in which the log is read.
+// escapingWriter escapes every character that could control a terminal in which the log is read.
 // JSON itself requires that only for some.
-type legibleJSON struct{ io.Writer }
+type escapingWriter struct{ io.Writer }
 
-func (w legibleJSON) Write(line []byte) (int, error) {
+func (w escapingWriter) Write(line []byte) (int, error) {
 	_, err := w.Writer.Write(legible.JSON(line))
 	return len(line), err
 }
 
-// quote escapes text from other programs: the console writer does that only for fields that are
+// sanitizeLogFields escapes text from other programs: the console writer does that only for fields that are
 // strings.
-func quote(line map[string]any) error {
+func sanitizeLogFields(line map[string]any) error {
 	for key, value := range line {
 		switch value := value.(type) {
 		case string:
@@ -50,9 +50,9 @@ func quote(line map[string]any) error {
 				line[key] = legible.Line(value)
 			}
 		case map[string]any:
-			for key, part := range value {
-				if words, ok := part.(string); ok {
-					value[key] = legible.Line(words)
+			for key, nested := range value {
+				if text, ok := nested.(string); ok {
+					value[key] = legible.Line(text)
 				}
 			}
 		}
@@ -70,18 +70,18 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// queuedLines is how many log lines may wait to be written.
-const queuedLines = 1024
+// maxQueuedLines is how many log lines may wait to be written.
+const maxQueuedLines = 1024
 
 // logQueue decouples the log from its reader: the loops write to the log, and whatever reads
 // stderr may be slow, stuck or gone. If the queue is full, lines are dropped and counted. (The
 // ring buffer that comes with zerolog can delay the last line until the next one is written.)
 type logQueue struct {
-	lines   chan []byte
-	dropped atomic.Uint64 // since the last warning
-	lost    atomic.Uint64 // since the start
-	closing chan struct{}
-	closed  chan struct{}
+	lines        chan []byte
+	dropped      atomic.Uint64 // since the last warning
+	totalDropped atomic.Uint64 // since the start
+	closing      chan struct{}
+	closed       chan struct{}
 }
 
 // Write never blocks and never fails.
@@ -90,22 +90,22 @@ func (q *logQueue) Write(line []byte) (int, error) {
 	case q.lines <- bytes.Clone(line): // zerolog reuses its buffer
 	default:
 		q.dropped.Add(1)
-		q.lost.Add(1)
+		q.totalDropped.Add(1)
 	}
 	return len(line), nil
 }
 
 // run writes the lines. It ends when the queue is closed and empty.
-func (q *logQueue) run(to io.Writer) {
+func (q *logQueue) run(w io.Writer) {
 	defer close(q.closed)
 	for {
 		select {
 		case line := <-q.lines:
-			q.put(to, line)
+			q.writeLine(w, line)
 		case <-q.closing:
 			select {
 			case line := <-q.lines:
-				q.put(to, line)
+				q.writeLine(w, line)
 			default:
 				return
 			}
@@ -113,10 +113,10 @@ func (q *logQueue) run(to io.Writer) {
 	}
 }
 
-func (q *logQueue) put(to io.Writer, line []byte) {
-	_, _ = to.Write(line) // an error cannot be reported anywhere
+func (q *logQueue) writeLine(w io.Writer, line []byte) {
+	_, _ = w.Write(line) // an error cannot be reported anywhere
 	if n := q.dropped.Swap(0); n > 0 {
-		log := zerolog.New(to).With().Timestamp().Logger()
+		log := zerolog.New(w).With().Timestamp().Logger()
 		log.Warn().Uint64("lines", n).Msg("log lines were dropped: stderr is not read fast enough")
 	}
 }

@@ -16,14 +16,14 @@ import (
 
 // The exit codes.
 const (
-	fine      = 0
-	failed    = 1 // at run time; or the answer is "no"
-	misusage  = 2
-	unreached = 3
-	doomed    = 4 // all is well now, but the next fault will cost clients or data
+	exitOK          = 0
+	exitFailure     = 1 // at run time; or the answer is "no"
+	exitUsage       = 2
+	exitUnreachable = 3
+	exitAtRisk      = 4 // all is well now, but the next fault will cost clients or data
 )
 
-const exitCodes = `0 fine, 1 failed at run time or "no", 2 wrong usage or configuration,
+const exitCodesHelp = `0 fine, 1 failed at run time or "no", 2 wrong usage or configuration,
 3 no running holdfast answers, 4 it would serve, and not bear the next fault
 (doctor).`
 
@@ -36,20 +36,20 @@ func main() {
 // it.
 func commands() []command {
 	return []command{
-		{"run", "", "serve until TERM or INT, then drain", aboutRun, serve},
-		{"check", "[FILE]", "check a configuration and report all its faults", aboutCheck, check},
-		{"doctor", "", "find out why a deployment fails, or will with the next fault", aboutDoctor, diagnose},
-		{"status", "", "show what a running holdfast sees", aboutStatus, status},
-		{"ready", "", "ask a running holdfast whether it can serve its clients", aboutReady, verdict("/readyz")},
-		{"health", "", "ask a running holdfast whether it is alive, for container health checks", aboutHealth, verdict("/healthz")},
-		{"clients", "", "list the clients of a running holdfast, or close one", aboutClients, clients},
-		{"slowlog", "", "list the commands that took long, and their clients", aboutSlowlog, slowlog},
-		{"switchover", "MASTER", "make another node the master, without losing writes", aboutSwitchover, switchover},
-		{"reload", "", "replace this process by the program and configuration on disk, with all clients", aboutReload, reloading},
-		{"yield", "[NAME]", "move virtual addresses to another node, with their clients", aboutYield, yield},
-		{"completion", "bash|zsh|fish", "print the completion script for a shell", aboutCompletion, completion},
-		{"man", "", "print the manual page", aboutMan, manual},
-		{"version", "", "print version and commit", "Prints version and commit.", printVersion},
+		{"run", "", "serve until TERM or INT, then drain", aboutRun, runCommand},
+		{"check", "[FILE]", "check a configuration and report all its faults", aboutCheck, checkCommand},
+		{"doctor", "", "find out why a deployment fails, or will with the next fault", aboutDoctor, doctorCommand},
+		{"status", "", "show what a running holdfast sees", aboutStatus, statusCommand},
+		{"ready", "", "ask a running holdfast whether it can serve its clients", aboutReady, probeCommand("/readyz")},
+		{"health", "", "ask a running holdfast whether it is alive, for container health checks", aboutHealth, probeCommand("/healthz")},
+		{"clients", "", "list the clients of a running holdfast, or close one", aboutClients, clientsCommand},
+		{"slowlog", "", "list the commands that took long, and their clients", aboutSlowlog, slowlogCommand},
+		{"switchover", "MASTER", "make another node the master, without losing writes", aboutSwitchover, switchoverCommand},
+		{"reload", "", "replace this process by the program and configuration on disk, with all clients", aboutReload, reloadCommand},
+		{"yield", "[NAME]", "move virtual addresses to another node, with their clients", aboutYield, yieldCommand},
+		{"completion", "bash|zsh|fish", "print the completion script for a shell", aboutCompletion, completionCommand},
+		{"man", "", "print the manual page", aboutMan, manCommand},
+		{"version", "", "print version and commit", "Prints version and commit.", versionCommand},
 	}
 }
 
@@ -57,15 +57,15 @@ func commands() []command {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	out := streams{stdout, stderr}
 	if len(args) == 0 {
-		usage(stderr)
-		return misusage
+		printUsage(stderr)
+		return exitUsage
 	}
 	name, rest := args[0], args[1:]
 	switch name {
 	case "help", "-h", "-help", "--help":
 		if len(rest) == 0 {
-			usage(stdout)
-			return fine
+			printUsage(stdout)
+			return exitOK
 		}
 		name, rest = rest[0], []string{"-h"}
 	case "-version", "--version":
@@ -77,14 +77,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		}
 	}
 	fmt.Fprintf(stderr, "holdfast: there is no command %q\n\n", name)
-	usage(stderr)
-	return misusage
+	printUsage(stderr)
+	return exitUsage
 }
 
-func usage(w io.Writer) {
+func printUsage(w io.Writer) {
 	fmt.Fprint(w, "holdfast is one Redis address in front of a Sentinel cluster.\n\n")
 	for _, c := range commands() {
 		fmt.Fprintf(w, "  holdfast %-10s %s\n", c.Name, c.Brief)
 	}
-	fmt.Fprintf(w, "\nholdfast COMMAND -h tells the flags of a command.\nExit codes: %s\n", exitCodes)
+	fmt.Fprintf(w, "\nholdfast COMMAND -h tells the flags of a command.\nExit codes: %s\n", exitCodesHelp)
 }

@@ -15,28 +15,28 @@ import (
 	"go.uber.org/goleak"
 )
 
-// asProgram makes this test binary the program itself, so that tests can run it
+// runMainEnvVar makes this test binary the program itself, so that tests can run it
 // as a process of its own.
-const asProgram = "HOLDFAST_TEST_AS_PROGRAM"
+const runMainEnvVar = "HOLDFAST_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) != "" {
-		misbehave(os.Args)
+	if os.Getenv(runMainEnvVar) != "" {
+		injectSuccessorFault(os.Args)
 		main()
 	}
 	os.Exit(m.Run())
 }
 
-// call runs the program within this process.
-func call(t *testing.T, args ...string) (code int, stdout, stderr string) {
+// runCLI runs the program within this process.
+func runCLI(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, err strings.Builder
 	code = run(t.Context(), args, &out, &err)
 	return code, out.String(), err.String()
 }
 
-// write puts text into a file of its own.
-func write(t *testing.T, text string) (path string) {
+// writeTempFile puts text into a file of its own.
+func writeTempFile(t *testing.T, text string) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "holdfast.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -45,13 +45,13 @@ func write(t *testing.T, text string) (path string) {
 	return path
 }
 
-const good = `sentinel: {addresses: [127.0.0.1:1]}
+const validConfig = `sentinel: {addresses: [127.0.0.1:1]}
 listeners: [{address: "127.0.0.1:0", master: mymaster}]
 health: {address: "127.0.0.1:0"}
 limits: {max_clients: 10}
 `
 
-const threeFaults = `sentinel: {addresses: []}
+const configWithThreeErrors = `sentinel: {addresses: []}
 listeners: [{address: 127.0.0.1:6379, master: mymaster, mode: magic}]
 hold: {max_wait: 2h}
 `
@@ -62,52 +62,54 @@ func TestUsage(t *testing.T) {
 		code        int
 		out, errOut string // contained; "" for nothing
 	}{
-		{nil, misusage, "", "holdfast run "},
-		{[]string{"help"}, fine, "holdfast run ", ""},
-		{[]string{"--help"}, fine, "holdfast run ", ""},
-		{[]string{"serve"}, misusage, "", `there is no command "serve"`},
-		{[]string{"run", "-h"}, fine, "HUP starts the program on disk", ""},
-		{[]string{"run", "-x"}, misusage, "", "flag provided but not defined: -x"},
-		{[]string{"run", "holdfast.yaml"}, misusage, "", `"holdfast.yaml" is not understood`},
-		{[]string{"check", "-h"}, fine, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
-		{[]string{"help", "check"}, fine, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
-		{[]string{"check", "a", "-c", "b"}, misusage, "", "named twice"},
-		{[]string{"switchover", "--dry-run"}, misusage, "", "MASTER is missing"},
-		{[]string{"--version"}, fine, runtime.Version(), ""},
-		{[]string{"version", "now"}, misusage, "", `"now" is not understood`},
-		{[]string{"version"}, fine, runtime.Version(), ""},
-		{[]string{"status", "-a", "h:1", "-c", "f"}, misusage, "", "give one of them"},
-		{[]string{"status", "-a", "nowhere"}, misusage, "", `"nowhere" is not host:port`},
-		{[]string{"health", "-a", "127.0.0.1:0"}, misusage, "", "port 0"},
+		{nil, exitUsage, "", "holdfast run "},
+		{[]string{"help"}, exitOK, "holdfast run ", ""},
+		{[]string{"--help"}, exitOK, "holdfast run ", ""},
+		{[]string{"serve"}, exitUsage, "", `there is no command "serve"`},
+		{[]string{"run", "-h"}, exitOK, "HUP starts the program on disk", ""},
+		{[]string{"run", "-x"}, exitUsage, "", "flag provided but not defined: -x"},
+		{[]string{"run", "holdfast.yaml"}, exitUsage, "", `"holdfast.yaml" is not understood`},
+		{[]string{"check", "-h"}, exitOK, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
+		{[]string{"help", "check"}, exitOK, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
+		{[]string{"check", "a", "-c", "b"}, exitUsage, "", "named twice"},
+		{[]string{"switchover", "--dry-run"}, exitUsage, "", "MASTER is missing"},
+		{[]string{"--version"}, exitOK, runtime.Version(), ""},
+		{[]string{"version", "now"}, exitUsage, "", `"now" is not understood`},
+		{[]string{"version"}, exitOK, runtime.Version(), ""},
+		{[]string{"status", "-a", "h:1", "-c", "f"}, exitUsage, "", "give one of them"},
+		{[]string{"status", "-a", "nowhere"}, exitUsage, "", `"nowhere" is not host:port`},
+		{[]string{"health", "-a", "127.0.0.1:0"}, exitUsage, "", "port 0"},
 	} {
-		code, out, errOut := call(t, c.args...)
-		if code != c.code || !says(out, c.out) || !says(errOut, c.errOut) {
+		code, out, errOut := runCLI(t, c.args...)
+		if code != c.code || !outputMatches(out, c.out) || !outputMatches(errOut, c.errOut) {
 			t.Errorf("%v: %d\n%s\n%s", c.args, code, out, errOut)
 		}
 	}
 }
 
-func says(text, part string) bool { return strings.Contains(text, part) && (part != "" || text == "") }
+func outputMatches(text, part string) bool {
+	return strings.Contains(text, part) && (part != "" || text == "")
+}
 
 func TestCheck(t *testing.T) {
-	file := write(t, good+"redis: {password: hush}\n")
+	file := writeTempFile(t, validConfig+"redis: {password: hush}\n")
 	for _, args := range [][]string{{"check", "-c", file}, {"check", file}} {
-		if code, out, errOut := call(t, args...); code != fine || out != file+" is fine\n" || errOut != "" {
+		if code, out, errOut := runCLI(t, args...); code != exitOK || out != file+" is fine\n" || errOut != "" {
 			t.Errorf("%d\n%s\n%s", code, out, errOut)
 		}
 	}
-	code, out, _ := call(t, "check", "-c", file, "--print")
-	if code != fine || !strings.Contains(out, "max_wait: auto") || strings.Contains(out, "hush") {
+	code, out, _ := runCLI(t, "check", "-c", file, "--print")
+	if code != exitOK || !strings.Contains(out, "max_wait: auto") || strings.Contains(out, "hush") {
 		t.Errorf("%d\n%s", code, out)
 	}
 }
 
 // What is wrong is told by run as by check: everything, and before anything is
 // started.
-func TestAllFaultsAreTold(t *testing.T) {
+func TestAllConfigErrorsAreReported(t *testing.T) {
 	for _, command := range []string{"run", "check"} {
-		code, out, errOut := call(t, command, "-c", write(t, threeFaults))
-		if code != misusage || out != "" {
+		code, out, errOut := runCLI(t, command, "-c", writeTempFile(t, configWithThreeErrors))
+		if code != exitUsage || out != "" {
 			t.Errorf("%s: %d %q", command, code, out)
 		}
 		for _, key := range []string{"sentinel.addresses: ", "listeners[0].mode: ", "hold.max_wait: "} {
@@ -116,63 +118,63 @@ func TestAllFaultsAreTold(t *testing.T) {
 			}
 		}
 	}
-	code, _, errOut := call(t, "run", "-c", filepath.Join(t.TempDir(), "absent.yaml"))
-	if code != misusage || !strings.Contains(errOut, "no such file") {
+	code, _, errOut := runCLI(t, "run", "-c", filepath.Join(t.TempDir(), "absent.yaml"))
+	if code != exitUsage || !strings.Contains(errOut, "no such file") {
 		t.Errorf("%d %s", code, errOut)
 	}
 }
 
-func TestEnvironmentAlone(t *testing.T) {
-	if code, _, errOut := call(t, "check"); code != misusage || !strings.Contains(errOut, "HOLDFAST_SENTINELS") {
+func TestConfigFromEnvironmentOnly(t *testing.T) {
+	if code, _, errOut := runCLI(t, "check"); code != exitUsage || !strings.Contains(errOut, "HOLDFAST_SENTINELS") {
 		t.Errorf("%d %s", code, errOut)
 	}
 	t.Setenv("HOLDFAST_SENTINELS", "10.0.0.1:26379,10.0.0.2:26379")
 	t.Setenv("HOLDFAST_MASTER", "mymaster")
-	if code, _, errOut := call(t, "check"); code != fine {
+	if code, _, errOut := runCLI(t, "check"); code != exitOK {
 		t.Errorf("%d %s", code, errOut)
 	}
 }
 
-// answering is a running holdfast, as far as the two commands that ask one see it.
-func answering(t *testing.T, code int, body string) (address string, asked *string) {
+// fakeHealthServer is a running holdfast, as far as the two commands that ask one see it.
+func fakeHealthServer(t *testing.T, code int, body string) (address string, requestedPath *string) {
 	t.Helper()
-	asked = new(string)
+	requestedPath = new(string)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		*asked = r.URL.Path
+		*requestedPath = r.URL.Path
 		w.WriteHeader(code)
 		_, _ = w.Write([]byte(body))
 	}))
 	t.Cleanup(server.Close)
-	return server.Listener.Addr().String(), asked
+	return server.Listener.Addr().String(), requestedPath
 }
 
 func TestStatus(t *testing.T) {
 	const body = `{"version": "v9", "host": "n1", "ready": true, "uptime": 60, "masters": [{"name": "mymaster", "state": "serving", "address": "10.0.0.1:6379"}]}`
-	address, asked := answering(t, http.StatusOK, body)
-	code, out, errOut := call(t, "status", "-a", address)
-	if code != fine || *asked != "/status" || !strings.Contains(out, "holdfast v9 on n1, up 1m0s: serving") || !strings.Contains(out, "10.0.0.1:6379") {
-		t.Errorf("%d %s\n%s\n%s", code, *asked, out, errOut)
+	address, requestedPath := fakeHealthServer(t, http.StatusOK, body)
+	code, out, errOut := runCLI(t, "status", "-a", address)
+	if code != exitOK || *requestedPath != "/status" || !strings.Contains(out, "holdfast v9 on n1, up 1m0s: serving") || !strings.Contains(out, "10.0.0.1:6379") {
+		t.Errorf("%d %s\n%s\n%s", code, *requestedPath, out, errOut)
 	}
-	if code, out, _ := call(t, "status", "-a", address, "--json"); code != fine || out != body {
+	if code, out, _ := runCLI(t, "status", "-a", address, "--json"); code != exitOK || out != body {
 		t.Errorf("%d %s", code, out)
 	}
-	unready, _ := answering(t, http.StatusOK, `{"ready": false}`)
-	if code, out, _ := call(t, "status", "-a", unready); code != failed || !strings.Contains(out, "not ready") {
+	unready, _ := fakeHealthServer(t, http.StatusOK, `{"ready": false}`)
+	if code, out, _ := runCLI(t, "status", "-a", unready); code != exitFailure || !strings.Contains(out, "not ready") {
 		t.Errorf("%d %s", code, out)
 	}
-	file := write(t, strings.Replace(good, `health: {address: "127.0.0.1:0"}`, "health: {address: '"+address+"'}", 1))
-	if code, out, _ := call(t, "status", "-c", file); code != fine || !strings.Contains(out, "v9") {
+	file := writeTempFile(t, strings.Replace(validConfig, `health: {address: "127.0.0.1:0"}`, "health: {address: '"+address+"'}", 1))
+	if code, out, _ := runCLI(t, "status", "-c", file); code != exitOK || !strings.Contains(out, "v9") {
 		t.Errorf("by its file: %d %s", code, out)
 	}
-	t.Setenv(healthVariable, address)
+	t.Setenv(healthEnvVar, address)
 	t.Setenv("HOLDFAST_SENTINELS", "10.0.0.1:26379") // as in a container
 	t.Setenv("HOLDFAST_MASTER", "mymaster")
-	if code, out, _ := call(t, "status"); code != fine || !strings.Contains(out, "v9") {
+	if code, out, _ := runCLI(t, "status"); code != exitOK || !strings.Contains(out, "v9") {
 		t.Errorf("by the environment: %d %s", code, out)
 	}
 }
 
-func TestStatusOfSomethingElse(t *testing.T) {
+func TestStatusOfOtherServer(t *testing.T) {
 	for _, c := range []struct {
 		code       int
 		body, want string
@@ -180,24 +182,24 @@ func TestStatusOfSomethingElse(t *testing.T) {
 		{http.StatusNotFound, "", "answered 404 Not Found; is it the health address of a holdfast?"},
 		{http.StatusOK, "<html>", "does not answer like holdfast"},
 	} {
-		address, _ := answering(t, c.code, c.body)
-		if code, _, errOut := call(t, "status", "-a", address); code == fine || !strings.Contains(errOut, c.want) {
+		address, _ := fakeHealthServer(t, c.code, c.body)
+		if code, _, errOut := runCLI(t, "status", "-a", address); code == exitOK || !strings.Contains(errOut, c.want) {
 			t.Errorf("%d %s", code, errOut)
 		}
 	}
-	if code, _, errOut := call(t, "status", "-a", "127.0.0.1:1"); code != unreached || !strings.Contains(errOut, "refused") {
+	if code, _, errOut := runCLI(t, "status", "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
 		t.Errorf("nobody there: %d %s", code, errOut)
 	}
 }
 
 // What answers at the address need not be a holdfast, nor mean well.
-func TestAbsurdAnswers(t *testing.T) {
+func TestMalformedHTTPResponses(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	says := make(chan string, 1)
+	responses := make(chan string, 1)
 	go func() {
 		for {
 			c, err := ln.Accept()
@@ -205,11 +207,11 @@ func TestAbsurdAnswers(t *testing.T) {
 				return
 			}
 			_, _ = c.Read(make([]byte, 4096))
-			_, _ = io.WriteString(c, <-says)
+			_, _ = io.WriteString(c, <-responses)
 			c.Close()
 		}
 	}()
-	for _, answer := range []string{
+	for _, response := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 9223372036854775807\r\n\r\n{",
 		"HTTP/1.1 200 OK\r\nContent-Length: 99999999999999999999\r\n\r\n{",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffffffffffff\r\n{",
@@ -217,72 +219,72 @@ func TestAbsurdAnswers(t *testing.T) {
 		"$9223372036854775807\r\n",
 	} {
 		for _, command := range [][]string{{"status"}, {"switchover", "mymaster"}} {
-			says <- answer
-			if code, _, errOut := call(t, append(command, "-a", ln.Addr().String())...); code != failed && code != unreached || errOut == "" {
-				t.Errorf("%s after %.60q: %d %s", command, answer, code, errOut)
+			responses <- response
+			if code, _, errOut := runCLI(t, append(command, "-a", ln.Addr().String())...); code != exitFailure && code != exitUnreachable || errOut == "" {
+				t.Errorf("%s after %.60q: %d %s", command, response, code, errOut)
 			}
 		}
 	}
 }
 
-// TestVerdicts: exit codes tell what a probe says, and whether there is one.
-func TestVerdicts(t *testing.T) {
+// TestProbeCommandExitCodes: exit codes tell what a probe says, and whether there is one.
+func TestProbeCommandExitCodes(t *testing.T) {
 	for command, path := range map[string]string{"health": "/healthz", "ready": "/readyz"} {
-		address, asked := answering(t, http.StatusOK, "ok\n")
-		if code, out, _ := call(t, command, "-a", address); code != fine || out != "ok\n" || *asked != path {
-			t.Errorf("%s: %d %s %s", command, code, out, *asked)
+		address, requestedPath := fakeHealthServer(t, http.StatusOK, "ok\n")
+		if code, out, _ := runCLI(t, command, "-a", address); code != exitOK || out != "ok\n" || *requestedPath != path {
+			t.Errorf("%s: %d %s %s", command, code, out, *requestedPath)
 		}
-		address, _ = answering(t, http.StatusServiceUnavailable, "one reason\nanother\n")
-		if code, _, errOut := call(t, command, "-a", address); code != failed || errOut != "one reason\nanother\n" {
+		address, _ = fakeHealthServer(t, http.StatusServiceUnavailable, "one reason\nanother\n")
+		if code, _, errOut := runCLI(t, command, "-a", address); code != exitFailure || errOut != "one reason\nanother\n" {
 			t.Errorf("%s: %d %s", command, code, errOut)
 		}
-		if code, _, errOut := call(t, command, "-a", "127.0.0.1:1"); code != unreached || !strings.Contains(errOut, "refused") {
+		if code, _, errOut := runCLI(t, command, "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
 			t.Errorf("%s: %d %s", command, code, errOut)
 		}
 	}
 }
 
-// TestStatusWatched: it goes on while nobody answers, and ends when it is told to.
-func TestStatusWatched(t *testing.T) {
-	address, _ := answering(t, http.StatusOK, `{"version": "v9"}`)
+// TestStatusWatch: it goes on while nobody answers, and ends when it is told to.
+func TestStatusWatch(t *testing.T) {
+	address, _ := fakeHealthServer(t, http.StatusOK, `{"version": "v9"}`)
 	for address, want := range map[string]string{address: "holdfast v9", "127.0.0.1:1": "refused"} {
 		ctx, cancel := context.WithCancel(t.Context())
-		log, ended := newLines(), make(chan int)
-		go func() { ended <- run(ctx, []string{"status", "--watch", "-a", address}, log, log) }()
+		log, exitCode := newLogBuffer(), make(chan int)
+		go func() { exitCode <- run(ctx, []string{"status", "--watch", "-a", address}, log, log) }()
 		log.await(t, want)
 		cancel()
-		if code := <-ended; code != fine {
+		if code := <-exitCode; code != exitOK {
 			t.Errorf("%d %s", code, log)
 		}
 	}
 }
 
-func TestReachable(t *testing.T) {
+func TestDialAddress(t *testing.T) {
 	for address, want := range map[string]string{
 		":9121": "127.0.0.1:9121", "0.0.0.0:9121": "127.0.0.1:9121", "[::]:9121": "[::1]:9121",
 		"10.0.0.7:9121": "10.0.0.7:9121", "redis.internal:9121": "redis.internal:9121",
 	} {
-		if got, err := reachable(address); got != want {
+		if got, err := dialAddress(address); got != want {
 			t.Errorf("%s: %q, %v", address, got, err)
 		}
 	}
-	if _, err := reachable(""); err == nil {
+	if _, err := dialAddress(""); err == nil {
 		t.Error("a holdfast without health can be asked")
 	}
 }
 
 // The whole house within this process: the end of the context is the first TERM,
 // and nothing is left of it.
-func TestRunEndsWithItsContext(t *testing.T) {
+func TestRunStopsWhenContextIsCancelled(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	log := newLines()
-	ended := make(chan int)
-	go func() { ended <- run(ctx, []string{"run", "-c", write(t, good)}, log, log) }()
+	log := newLogBuffer()
+	exitCode := make(chan int)
+	go func() { exitCode <- run(ctx, []string{"run", "-c", writeTempFile(t, validConfig)}, log, log) }()
 	log.await(t, "listening")
 	cancel()
-	if code := <-ended; code != fine {
+	if code := <-exitCode; code != exitOK {
 		t.Errorf("exit code %d\n%s", code, log)
 	}
 	log.await(t, "holdfast ends")

@@ -10,30 +10,30 @@ import (
 
 const aboutMan = `Prints the manual page: holdfast man | man -l -`
 
-// manual is the command man.
-func manual(*flag.FlagSet) action {
+// manCommand is the command man.
+func manCommand(*flag.FlagSet) action {
 	return func(_ context.Context, _ string, out streams) int {
-		err := page.Execute(out.out, struct {
+		err := manPageTemplate.Execute(out.out, struct {
 			Version, ExitCodes string
 			Commands           []command
-		}{build().Version, exitCodes, commands()})
+		}{buildInfo().Version, exitCodesHelp, commands()})
 		if err != nil {
 			fmt.Fprintln(out.err, "holdfast:", err)
-			return failed
+			return exitFailure
 		}
-		return fine
+		return exitOK
 	}
 }
 
-// roff escapes text for the manual page: paragraphs are filled, and indented lines are kept.
-func roff(text string) string {
+// toRoff escapes text for the manual page: paragraphs are filled, and indented lines are kept.
+func toRoff(text string) string {
 	var out strings.Builder
-	kept := false
-	for line := range strings.Lines(escape.Replace(text)) {
+	preformatted := false
+	for line := range strings.Lines(roffEscaper.Replace(text)) {
 		line = strings.TrimSuffix(line, "\n")
-		if indented := strings.HasPrefix(line, "  "); indented != kept && line != "" {
-			kept = indented
-			out.WriteString(map[bool]string{true: ".nf\n", false: ".fi\n"}[kept])
+		if indented := strings.HasPrefix(line, "  "); indented != preformatted && line != "" {
+			preformatted = indented
+			out.WriteString(map[bool]string{true: ".nf\n", false: ".fi\n"}[preformatted])
 		}
 		if line == "" {
 			line = ".PP"
@@ -42,15 +42,15 @@ func roff(text string) string {
 		}
 		out.WriteString(line + "\n")
 	}
-	if kept {
+	if preformatted {
 		out.WriteString(".fi\n")
 	}
 	return strings.TrimSuffix(out.String(), "\n")
 }
 
-var escape = strings.NewReplacer(`\`, `\e`, "-", `\-`)
+var roffEscaper = strings.NewReplacer(`\`, `\e`, "-", `\-`)
 
-var page = template.Must(template.New("").Funcs(template.FuncMap{"roff": roff}).Parse(`.TH HOLDFAST 1 "" "holdfast {{roff .Version}}" "User Commands"
+var manPageTemplate = template.Must(template.New("").Funcs(template.FuncMap{"roff": toRoff}).Parse(`.TH HOLDFAST 1 "" "holdfast {{roff .Version}}" "User Commands"
 .SH NAME
 holdfast \- one Redis address in front of a Sentinel cluster
 .SH SYNOPSIS

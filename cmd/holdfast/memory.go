@@ -17,47 +17,47 @@ import (
 type memoryLimit struct {
 	planned int64  // what the configured bounds need; 0: GOMEMLIMIT is set, and holdfast sets nothing
 	ceiling int64  // what the cgroup allows
-	from    string // the source of the limit at the start
+	source  string // the source of the limit at the start
 }
 
 const (
-	leastMemory  = 256 << 20 // a lower limit would only cause more collections
-	leastGarbage = 32 << 20  // room that the limit leaves above the live data
-	baseMemory   = 16 << 20
-	clientMemory = 4 << 10
+	minMemoryLimit  = 256 << 20 // a lower limit would only cause more collections
+	minHeadroom     = 32 << 20  // room that the limit leaves above the live data
+	baseMemory      = 16 << 20
+	memoryPerClient = 4 << 10
 )
 
 // newMemoryLimit plans the limit. root is the root of the file system, and explicit is the value
 // of GOMEMLIMIT.
-func newMemoryLimit(bounds []proxy.Bound, root fs.FS, explicit string) memoryLimit {
-	if explicit != "" {
-		return memoryLimit{from: "GOMEMLIMIT"}
+func newMemoryLimit(bounds []proxy.Bound, root fs.FS, goMemLimit string) memoryLimit {
+	if goMemLimit != "" {
+		return memoryLimit{source: "GOMEMLIMIT"}
 	}
-	m := memoryLimit{planned: baseMemory, ceiling: math.MaxInt64, from: "bounds"}
+	m := memoryLimit{planned: baseMemory, ceiling: math.MaxInt64, source: "bounds"}
 	for _, b := range bounds {
 		switch {
 		case b.Name == "clients":
-			m.planned += b.Limit * clientMemory
+			m.planned += b.Limit * memoryPerClient
 		case strings.HasSuffix(b.Name, "_bytes"):
 			m.planned += b.Limit + b.Limit/12 // buffers have unused capacity
 		}
 	}
-	m.planned = max(m.planned, leastMemory)
-	if most, ok := cgroupMemory(root); ok {
-		m.ceiling = most - most/10 // the cgroup also counts the program and socket buffers
+	m.planned = max(m.planned, minMemoryLimit)
+	if cgroupLimit, ok := cgroupMemory(root); ok {
+		m.ceiling = cgroupLimit - cgroupLimit/10 // the cgroup also counts the program and socket buffers
 	}
 	if m.ceiling < m.planned {
-		m.from = "cgroup"
+		m.source = "cgroup"
 	}
 	return m
 }
 
-// at returns the limit while so many bytes are live. The bounds do not cover everything, such as
+// limitFor returns the limit while so many bytes are live. The bounds do not cover everything, such as
 // commands in flight and TLS buffers. So the limit rises with live data that comes near it;
 // otherwise the collector would run continuously.
-func (m memoryLimit) at(live int64) int64 {
-	beyond := max(0, live-(m.planned-max(m.planned/32, leastGarbage)))
-	return min(m.planned+beyond+beyond/4, m.ceiling)
+func (m memoryLimit) limitFor(live int64) int64 {
+	excess := max(0, live-(m.planned-max(m.planned/32, minHeadroom)))
+	return min(m.planned+excess+excess/4, m.ceiling)
 }
 
 // apply sets the limit for the present live data.
@@ -71,13 +71,13 @@ func (m memoryLimit) apply() {
 	for _, s := range samples {
 		live += int64(s.Value.Uint64())
 	}
-	if limit := m.at(live); limit != debug.SetMemoryLimit(-1) { // setting it stops the world
+	if limit := m.limitFor(live); limit != debug.SetMemoryLimit(-1) { // setting it stops the world
 		debug.SetMemoryLimit(limit)
 	}
 }
 
-// follow keeps the limit up to date until ctx ends.
-func (m memoryLimit) follow(ctx context.Context) {
+// run keeps the limit up to date until ctx ends.
+func (m memoryLimit) run(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {

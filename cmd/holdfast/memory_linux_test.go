@@ -29,11 +29,11 @@ func numberAfter(t *testing.T, text, name string) int64 {
 	return int64(min(n, 1<<62))
 }
 
-func TestMemoryLimitOfTheProgram(t *testing.T) {
+func TestMemoryLimitOfRunningProcess(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string][2]int64{"": {1, 900 * mib}, "3GiB": {3 << 30, 3 << 30}, "off": {1 << 62, 1 << 62}} {
 		h := rig.New(t, rig.Options{Env: []string{"GOMEMLIMIT=" + value},
-			Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: m}]", address(t), address(t))})
+			Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: m}]", freeAddr(t), freeAddr(t))})
 		var metrics string
 		if err := h.Await(t.Context(), func() (err error) { _, metrics, err = h.Get(t.Context(), "/metrics"); return err }); err != nil {
 			t.Fatal(err)
@@ -49,13 +49,13 @@ func TestMemoryLimitOfTheProgram(t *testing.T) {
 func TestResidentMemoryWithFullBounds(t *testing.T) {
 	suite.FullOnly(t, "needs 2 GiB of memory")
 	suite.NoRepeat(t, suite.Server)
-	nodes := cluster(t, redistest.Options{Replicas: 1, DownAfter: time.Minute})
-	master, replica := address(t), address(t)
+	nodes := startCluster(t, redistest.Options{Replicas: 1, DownAfter: time.Minute})
+	master, replica := freeAddr(t), freeAddr(t)
 	h := rig.New(t, rig.Options{Env: []string{"GOMEMLIMIT=", "GOGC="}, Config: fmt.Sprintf(`sentinel: {addresses: [%q], timeout: 30s}
 listeners: [{address: %q, master: mymaster}, {address: %q, master: mymaster, role: replica, mode: dedicated}]
 hold: {max_wait: 5m}`, nodes.SentinelAddrs()[0], master, replica)})
 	dial := func(address string) *respclient.Conn {
-		c, err := respclient.Dial(address, patience)
+		c, err := respclient.Dial(address, testTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}

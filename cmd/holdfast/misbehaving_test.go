@@ -15,89 +15,89 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// steps are those of a successor, at which one that misbehaves ends or stands still. At the last, it
+// successorSteps are those of a successor, at which one that misbehaves ends or stands still. At the last, it
 // has got clients and not answered whether it takes them.
-var steps = []string{"start", "inherit", "ready", "go", "batch"}
+var successorSteps = []string{"start", "inherit", "ready", "go", "batch"}
 
-// faultOf is the file that says where the successor with this configuration misbehaves.
-func faultOf(configuration string) string { return configuration + ".fault" }
+// faultFile is the file that says where the successor with this configuration misbehaves.
+func faultFile(configuration string) string { return configuration + ".fault" }
 
-// misbehave has a successor do so, if it is to. The process before it is in a hurry then, so
+// injectSuccessorFault has a successor do so, if it is to. The process before it is in a hurry then, so
 // that nobody has to wait for one that stands still.
-func misbehave(args []string) {
-	fault, err := os.ReadFile(faultOf(args[len(args)-1]))
+func injectSuccessorFault(args []string) {
+	fault, err := os.ReadFile(faultFile(args[len(args)-1]))
 	if err != nil {
 		return
 	}
-	proofTime = 3 * time.Second
-	step, how, _ := strings.Cut(string(fault), " ")
-	if how == "hangs" { // only then: on a busy machine, other successors would miss these deadlines
-		startTime, exchangeTime = 2*time.Second, time.Second
+	verifyTimeout = 3 * time.Second
+	step, mode, _ := strings.Cut(string(fault), " ")
+	if mode == "hangs" { // only then: on a busy machine, other successors would miss these deadlines
+		startTimeout, replyTimeout = 2*time.Second, time.Second
 	}
-	if os.Getenv(asSuccessor) == "" || how == "" {
+	if os.Getenv(successorEnvVar) == "" || mode == "" {
 		return
 	}
-	var l *legacy
-	for _, now := range steps {
-		switch now {
+	var prev *predecessor
+	for _, current := range successorSteps {
+		switch current {
 		case "inherit":
-			l, err = inherit()
+			prev, err = receiveInheritedState()
 		case "ready":
-			err = l.line.Send(handover.Frame{Kind: sayReady})
+			err = prev.conn.Send(handover.Frame{Kind: msgReady})
 		case "go":
-			_, err = l.line.Receive()
+			_, err = prev.conn.Receive()
 		case "batch":
-			l.line.Send(handover.Frame{Kind: sayServing})
-			_, err = l.line.Receive()
+			prev.conn.Send(handover.Frame{Kind: msgServing})
+			_, err = prev.conn.Receive()
 		}
-		if err != nil || now == step {
+		if err != nil || current == step {
 			break
 		}
 	}
-	if how == "hangs" {
+	if mode == "hangs" {
 		time.Sleep(time.Hour)
 	}
 	os.Exit(7)
 }
 
-func (p *program) fault(t *testing.T, what string) {
+func (p *process) setFault(t *testing.T, fault string) {
 	t.Helper()
-	if err := os.WriteFile(faultOf(p.file), []byte(what), 0o600); err != nil {
+	if err := os.WriteFile(faultFile(p.file), []byte(fault), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // Whatever a successor does before it serves, the process before it goes on as it was, and so
 // do its clients.
-func TestSuccessorsThatMisbehave(t *testing.T) {
-	for how, reason := range map[string]string{"ends": "the successor has ended", "hangs": "the successor takes too long"} {
-		t.Run(how, func(t *testing.T) {
-			behind := cluster(t, redistest.Options{})
-			p := configure(t, behind, "")
-			p.fault(t, "start "+how)
-			p.run(t, nil)
-			p.awaitProbe(t, http.StatusOK, "ready")
+func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
+	for mode, reason := range map[string]string{"ends": "the successor has ended", "hangs": "the successor takes too long"} {
+		t.Run(mode, func(t *testing.T) {
+			servers := startCluster(t, redistest.Options{})
+			p := newProcess(t, servers, "")
+			p.setFault(t, "start "+mode)
+			p.start(t, nil)
+			p.awaitReadyz(t, http.StatusOK, "ready")
 			c := p.dial(t)
-			c.do(t, "MULTI", "+OK")
-			fails := func(fault, reason string) {
-				p.fault(t, fault)
-				if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, reason) {
-					t.Errorf("fault %q: reload ends with %d and says %q, not %q", fault, code, said, reason)
+			c.expect(t, "MULTI", "+OK")
+			wantReloadFailure := func(fault, reason string) {
+				p.setFault(t, fault)
+				if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, reason) {
+					t.Errorf("fault %q: reload ends with %d and says %q, not %q", fault, code, output, reason)
 				}
-				p.dial(t).do(t, "PING", "+PONG")
+				p.dial(t).expect(t, "PING", "+PONG")
 			}
-			for _, step := range steps {
-				fails(step+" "+how, reason)
-				c.do(t, "INCR n", "+QUEUED")
+			for _, step := range successorSteps {
+				wantReloadFailure(step+" "+mode, reason)
+				c.expect(t, "INCR n", "+QUEUED")
 			}
-			c.do(t, "EXEC", "*5")
-			if how == "ends" { // the other process does not wait long enough to learn the reason
-				behind.Sentinels[0].Kill()
-				fails("none", "does not find the master")
+			c.expect(t, "EXEC", "*5")
+			if mode == "ends" { // the other process does not wait long enough to learn the reason
+				servers.Sentinels[0].Kill()
+				wantReloadFailure("none", "does not find the master")
 			}
-			c.do(t, "SET n 1", "+OK")
+			c.expect(t, "SET n 1", "+OK")
 			p.signal(t, syscall.SIGTERM)
-			if code := p.exit(t); code != fine {
+			if code := p.awaitExit(t); code != exitOK {
 				t.Errorf("exit code %d", code)
 			}
 		})
@@ -106,20 +106,20 @@ func TestSuccessorsThatMisbehave(t *testing.T) {
 
 // A successor that fails over its first clients leaves them all to the process before it, which has
 // lost no reply and given none twice, and serves new clients, too.
-func TestSuccessorFailsOverItsFirstClients(t *testing.T) {
-	for _, how := range []string{"hangs", "ends"} {
-		t.Run(how, func(t *testing.T) {
-			behind := cluster(t, redistest.Options{})
-			p := configure(t, behind, "")
-			p.fault(t, "batch "+how)
-			p.run(t, nil)
-			p.awaitProbe(t, http.StatusOK, "ready")
+func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
+	for _, mode := range []string{"hangs", "ends"} {
+		t.Run(mode, func(t *testing.T) {
+			servers := startCluster(t, redistest.Options{})
+			p := newProcess(t, servers, "")
+			p.setFault(t, "batch "+mode)
+			p.start(t, nil)
+			p.awaitReadyz(t, http.StatusOK, "ready")
 
 			var replies [40]atomic.Int64
-			var busy sync.WaitGroup
+			var wg sync.WaitGroup
 			for i := range replies {
 				c := p.dial(t)
-				busy.Go(func() {
+				wg.Go(func() {
 					for {
 						c.Send("INCR", fmt.Sprint("n", i))
 						line, err := c.Frame()
@@ -134,21 +134,21 @@ func TestSuccessorFailsOverItsFirstClients(t *testing.T) {
 			}
 			p.signal(t, syscall.SIGHUP)
 			p.log.await(t, "the reload failed")
-			p.dial(t).do(t, "PING", "+PONG")
+			p.dial(t).expect(t, "PING", "+PONG")
 			for i := range replies {
-				for before, end := replies[i].Load(), time.Now().Add(patience); replies[i].Load() < before+2; time.Sleep(time.Millisecond) {
-					if time.Now().After(end) {
+				for before, deadline := replies[i].Load(), time.Now().Add(testTimeout); replies[i].Load() < before+2; time.Sleep(time.Millisecond) {
+					if time.Now().After(deadline) {
 						t.Fatalf("client %d is not served any more", i)
 					}
 				}
 			}
 			p.signal(t, syscall.SIGTERM)
-			busy.Wait()
-			if code := p.exit(t); code != fine {
+			wg.Wait()
+			if code := p.awaitExit(t); code != exitOK {
 				t.Errorf("exit code %d", code)
 			}
 			for i := range replies {
-				if n, err := behind.Nodes[0].Do(t.Context(), "GET", fmt.Sprint("n", i)); fmt.Sprint(n) != fmt.Sprint(replies[i].Load()) {
+				if n, err := servers.Nodes[0].Do(t.Context(), "GET", fmt.Sprint("n", i)); fmt.Sprint(n) != fmt.Sprint(replies[i].Load()) {
 					t.Errorf("client %d has %d replies, and Redis has counted %v, %v", i, replies[i].Load(), n, err)
 				}
 			}

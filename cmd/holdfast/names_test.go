@@ -27,9 +27,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// resolveAll makes every name that is not in the hosts file resolve to 127.0.0.host in this process.
-func resolveAll(t *testing.T, host *atomic.Int32) {
-	answer := func(c net.Conn) {
+// installFakeResolver makes every name that is not in the hosts file resolve to 127.0.0.host in this process.
+func installFakeResolver(t *testing.T, host *atomic.Int32) {
+	serveDNS := func(c net.Conn) {
 		defer c.Close()
 		var length uint16
 		if binary.Read(c, binary.BigEndian, &length) != nil {
@@ -55,13 +55,13 @@ func resolveAll(t *testing.T, host *atomic.Int32) {
 	t.Cleanup(func() { net.DefaultResolver = before })
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
-		go answer(server)
+		go serveDNS(server)
 		return client, nil
 	}}
 }
 
-// replyOf sends a command to a server, and returns the reply as text.
-func replyOf(t *testing.T, n *redistest.Node, args ...any) string {
+// mustDo sends a command to a server, and returns the reply as text.
+func mustDo(t *testing.T, n *redistest.Node, args ...any) string {
 	t.Helper()
 	reply, err := n.Do(t.Context(), args...)
 	if err != nil {
@@ -70,10 +70,10 @@ func replyOf(t *testing.T, n *redistest.Node, args ...any) string {
 	return fmt.Sprint(reply)
 }
 
-func pollUntil(t *testing.T, what string, holds func() bool) {
+func pollUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	if err := rig.Poll(t.Context(), 20*time.Millisecond, func() error {
-		if !holds() {
+		if !cond() {
 			return fmt.Errorf("never: %s", what)
 		}
 		return nil
@@ -96,8 +96,8 @@ func serverConfigFile(t *testing.T, n *redistest.Node) string {
 	return info["config_file"]
 }
 
-// examined returns what doctor says about a configuration.
-func examined(t *testing.T, file string) string {
+// doctorOutput returns what doctor says about a configuration.
+func doctorOutput(t *testing.T, file string) string {
 	out, _ := exec.CommandContext(t.Context(), rig.Program(t), "doctor", "-c", file).CombinedOutput() // troubles are an exit code
 	return string(out)
 }
@@ -108,15 +108,15 @@ func TestRestartedSentinelLeadsAFailover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	for _, how := range []string{"configured", "discovered"} {
-		t.Run(how, func(t *testing.T) {
+	for _, mode := range []string{"configured", "discovered"} {
+		t.Run(mode, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 3, DownAfter: time.Minute, SentinelConf: []string{"bind 127.0.0.1 127.0.0.2"}})
 			var host atomic.Int32
 			host.Store(2)
-			resolveAll(t, &host)
+			installFakeResolver(t, &host)
 			leader := c.Sentinels[2]
 			name, addresses := "pod.test:"+portPart(leader.Addr), c.SentinelAddrs()[:2]
-			if how == "configured" {
+			if mode == "configured" {
 				addresses = append(addresses, name)
 			}
 			cfg, err := config.Parse(fmt.Appendf(nil, `
@@ -130,14 +130,14 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 				t.Fatal(err)
 			}
 			defer h.Stop()
-			heard := func() int {
+			subscribed := func() int {
 				return len(slices.DeleteFunc(h.Group.Stats().Sentinels, func(s sentinel.SentinelStats) bool { return !s.Subscribed }))
 			}
-			pollUntil(t, "all Sentinels are heard", func() bool { return heard() == 3 })
+			pollUntil(t, "all Sentinels are heard", func() bool { return subscribed() == 3 })
 
 			file := serverConfigFile(t, leader)
 			leader.Stop()
-			pollUntil(t, "the Sentinel is missed", func() bool { return heard() == 2 })
+			pollUntil(t, "the Sentinel is missed", func() bool { return subscribed() == 2 })
 			conf, err := os.ReadFile(file)
 			if err == nil {
 				err = os.WriteFile(file, []byte(strings.ReplaceAll(string(conf), "127.0.0.2", "127.0.0.3")), 0o600)
@@ -150,21 +150,21 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 				t.Fatal(err)
 			}
 			// A busy machine gets some time, but less than a cached answer lasts.
-			for end := time.Now().Add(2 * time.Second); heard() < 3 && time.Now().Before(end); {
+			for deadline := time.Now().Add(2 * time.Second); subscribed() < 3 && time.Now().Before(deadline); {
 				time.Sleep(10 * time.Millisecond)
 			}
 
-			client, err := respclient.Dial(h.Addr(0), patience)
+			client, err := respclient.Dial(h.Addr(0), testTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer client.Close()
 			var acked atomic.Int64
-			var writing sync.WaitGroup
+			var wg sync.WaitGroup
 			ctx, stop := context.WithCancel(t.Context())
-			defer writing.Wait()
+			defer wg.Wait()
 			defer stop()
-			writing.Go(func() {
+			wg.Go(func() {
 				for rig.Sleep(ctx, 2*time.Millisecond) == nil {
 					if reply, err := client.Do("INCR", "n"); err != nil || reply.Failed() {
 						t.Errorf("INCR: %v, %v", reply, err)
@@ -182,8 +182,8 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 				return v.Serving() && v.Master == c.Nodes[1].Addr
 			})
 			stop()
-			writing.Wait()
-			if got := replyOf(t, c.Nodes[1], "GET", "n"); got != fmt.Sprint(acked.Load()) {
+			wg.Wait()
+			if got := mustDo(t, c.Nodes[1], "GET", "n"); got != fmt.Sprint(acked.Load()) {
 				t.Errorf("%s of %d acknowledged writes are left", got, acked.Load())
 			}
 			if st := h.Group.Stats(); len(st.Sentinels) != 3 || st.Masters[0].KnownSentinels != 3 {
@@ -209,24 +209,24 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	t.Cleanup(func() { redistest.TLS = before })
 	redistest.TLS = ca
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 2, DownAfter: time.Minute})
-	old, heir := c.Nodes[0], c.Nodes[1]
-	replyOf(t, heir, "CONFIG", "SET", "replica-announce-ip", "localhost")
-	replyOf(t, heir, "CONFIG", "SET", "replica-priority", 1) // or --to waits until the Sentinels have noticed
-	replyOf(t, heir, "REPLICAOF", "localhost", portPart(old.Addr))
-	pollUntil(t, "the replica has a name", func() bool { return strings.Contains(replyOf(t, old, "INFO", "replication"), "ip=localhost") })
+	old, newMaster := c.Nodes[0], c.Nodes[1]
+	mustDo(t, newMaster, "CONFIG", "SET", "replica-announce-ip", "localhost")
+	mustDo(t, newMaster, "CONFIG", "SET", "replica-priority", 1) // or --to waits until the Sentinels have noticed
+	mustDo(t, newMaster, "REPLICAOF", "localhost", portPart(old.Addr))
+	pollUntil(t, "the replica has a name", func() bool { return strings.Contains(mustDo(t, old, "INFO", "replication"), "ip=localhost") })
 	for _, s := range c.Sentinels {
-		replyOf(t, s, "SENTINEL", "REMOVE", c.Name())
+		mustDo(t, s, "SENTINEL", "REMOVE", c.Name())
 	}
 	for _, s := range c.Sentinels {
-		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes")
-		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "announce-hostnames", "yes")
-		replyOf(t, s, "SENTINEL", "CONFIG", "SET", "announce-ip", "localhost")
-		replyOf(t, s, "SENTINEL", "MONITOR", c.Name(), "localhost", portPart(old.Addr), 2)
+		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes")
+		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "announce-hostnames", "yes")
+		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "announce-ip", "localhost")
+		mustDo(t, s, "SENTINEL", "MONITOR", c.Name(), "localhost", portPart(old.Addr), 2)
 	}
 	for _, s := range c.Sentinels {
 		pollUntil(t, "the Sentinels know all servers by name", func() bool {
-			return strings.Contains(replyOf(t, s, "SENTINEL", "SENTINELS", c.Name()), "ip localhost") &&
-				strings.Contains(replyOf(t, s, "SENTINEL", "REPLICAS", c.Name()), "master-link-status ok")
+			return strings.Contains(mustDo(t, s, "SENTINEL", "SENTINELS", c.Name()), "ip localhost") &&
+				strings.Contains(mustDo(t, s, "SENTINEL", "REPLICAS", c.Name()), "master-link-status ok")
 		})
 	}
 
@@ -235,7 +235,7 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	conf := fmt.Sprintf("sentinel: {addresses: [\"localhost:%s\"], tls: {enabled: true, ca_file: %s}}\nredis: {tls: {enabled: true, ca_file: %[2]s}}\nlisteners:\n",
 		portPart(c.Sentinels[0].Addr), ca.File("ca.pem"))
 	for i, kind := range kinds {
-		addrs[i] = address(t)
+		addrs[i] = freeAddr(t)
 		conf += fmt.Sprintf("- {address: %q, master: mymaster, %s}\n", addrs[i], kind)
 	}
 	h := rig.New(t, rig.Options{Config: conf})
@@ -249,24 +249,24 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	if err := h.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	dial := func(i int) *client { return (&program{address: addrs[i]}).dial(t) }
-	dial(0).do(t, "SET k v", "+OK")
-	dial(1).do(t, "EXISTS k", ":1")
-	dial(3).do(t, "EXISTS k", ":1")
+	dial := func(i int) *client { return (&process{address: addrs[i]}).dial(t) }
+	dial(0).expect(t, "SET k v", "+OK")
+	dial(1).expect(t, "EXISTS k", ":1")
+	dial(3).expect(t, "EXISTS k", ":1")
 	reader := dial(2)
 	pollUntil(t, "the replica answers a read", func() bool {
 		if reply, err := reader.Do("STRLEN", "k"); err != nil || reply.Number() != 1 { // an inline command would go to the master
 			t.Fatalf("STRLEN: %v, %v", reply, err)
 		}
-		return strings.Contains(replyOf(t, heir, "INFO", "commandstats"), "cmdstat_strlen")
+		return strings.Contains(mustDo(t, newMaster, "INFO", "commandstats"), "cmdstat_strlen")
 	})
-	if out := examined(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // only the master can tell
+	if out := doctorOutput(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // only the master can tell
 		t.Errorf("doctor says:\n%s", out)
 	}
-	if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers", "--to", "localhost:"+portPart(heir.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
+	if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	dial(1).do(t, "DEL k", ":1")
+	dial(1).expect(t, "DEL k", ":1")
 	if strings.Contains(h.Log(), "x509") {
 		t.Error("a certificate was refused")
 	}
@@ -281,11 +281,11 @@ func TestStoppedSentinelsCountOnce(t *testing.T) {
 	c.Sentinels[1].Kill()
 	c.Sentinels[2].Kill()
 	names := strings.ReplaceAll(strings.Join(c.SentinelAddrs(), `", "`), "127.0.0.1", "localhost")
-	h := rig.New(t, rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [\"%s\"], timeout: 500ms}\nlisteners: [{address: %q, master: mymaster}]\n", names, address(t))})
+	h := rig.New(t, rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [\"%s\"], timeout: 500ms}\nlisteners: [{address: %q, master: mymaster}]\n", names, freeAddr(t))})
 	if err := h.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	out := examined(t, h.File)
+	out := doctorOutput(t, h.File)
 	if !strings.Contains(out, "1 of 3 Sentinels answer, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
 		t.Errorf("doctor says:\n%s", out)
 	}

@@ -39,234 +39,234 @@ import (
 // continues there. The new node does nothing before it receives "true", so no client ever
 // continues on both.
 
-// speech is the version of this protocol.
-const speech = 1
+// peerProtocolVersion is the version of this protocol.
+const peerProtocolVersion = 1
 
-// greeting is the first message.
-type greeting struct {
-	Speech      int               `json:"Speech"`                // version of this protocol
-	Form        int               `json:"Form"`                  // version of proxy.Client
-	Addresses   []netip.Addr      `json:"Addresses"`             // of one instance, which the sender owns
-	Wants       bool              `json:"Wants"`                 // the sender does not own them and asks for them; nothing else follows
-	Serves      map[uint16]string `json:"Serves"`                // masters by port
-	Subscribers [][]byte          `json:"Subscribers,omitempty"` // clients that can only move after the other node has subscribed for them
+// peerRequest is the first message.
+type peerRequest struct {
+	ProtocolVersion int               `json:"Speech"`                // version of this protocol
+	SnapshotVersion int               `json:"Form"`                  // version of proxy.Client
+	Addresses       []netip.Addr      `json:"Addresses"`             // of one instance, which the sender owns
+	Preempt         bool              `json:"Wants"`                 // the sender does not own them and asks for them; nothing else follows
+	MastersByPort   map[uint16]string `json:"Serves"`                // masters by port
+	Subscribers     [][]byte          `json:"Subscribers,omitempty"` // clients that can only move after the other node has subscribed for them
 }
 
-// answer is the other node's message. Why is the reason for a refusal.
-type answer struct {
-	Why      string `json:"Why,omitempty"`
+// peerReply is the other node's message. Why is the reason for a refusal.
+type peerReply struct {
+	Error    string `json:"Why,omitempty"`
 	Priority int    `json:"Priority,omitempty"` // in the election
-	Room     int    `json:"Room,omitempty"`     // how many clients it can take
+	Capacity int    `json:"Room,omitempty"`     // how many clients it can take
 	Clients  int    `json:"Clients,omitempty"`  // how many continue there
 
 	Subscribed []uint64 `json:"Subscribed,omitempty"` // the clients for which it has subscribed
 }
 
-// passenger is a client that is being moved.
-type passenger struct {
-	Form   []byte          `json:"Form"`
-	Socket handover.Socket `json:"Socket"`
+// migratingClient is a client that is being moved.
+type migratingClient struct {
+	Snapshot []byte          `json:"Form"`
+	Socket   handover.Socket `json:"Socket"`
 }
 
 const (
-	// greetingTime is how long to wait for a node that may not be there. Clients are served
+	// peerRequestTimeout is how long to wait for a node that may not be there. Clients are served
 	// meanwhile.
-	greetingTime = 300 * time.Millisecond
-	// subscribeTime is how long a node that answers may take to subscribe. Clients are served
+	peerRequestTimeout = 300 * time.Millisecond
+	// subscribeTimeout is how long a node that answers may take to subscribe. Clients are served
 	// meanwhile.
-	subscribeTime = 400 * time.Millisecond
-	// gatherTime is how long clients have to finish what is in flight, while some still do. Those
+	subscribeTimeout = 400 * time.Millisecond
+	// quiesceTimeout is how long clients have to finish what is in flight, while some still do. Those
 	// that are ready wait.
-	gatherTime = time.Second
-	// mostAbsence is how long no node may own the address, see nodes.absence.
-	mostAbsence = time.Second
-	// settleTime is how long to wait for the new node when nothing depends on it any more.
-	settleTime = 2 * time.Second
-	// leaveTime is more than all of these together.
-	leaveTime = 5 * time.Second
+	quiesceTimeout = time.Second
+	// unownedTimeCap is how long no node may own the address, see nodes.absence.
+	unownedTimeCap = time.Second
+	// finalReplyTimeout is how long to wait for the new node when nothing depends on it any more.
+	finalReplyTimeout = 2 * time.Second
+	// migrationTimeout is more than all of these together.
+	migrationTimeout = 5 * time.Second
 )
 
-// nodes talks to the other nodes that may own the same virtual addresses.
-type nodes struct {
-	cfg     config.Handover
-	vips    []config.VIP
-	proxy   *proxy.Proxy
-	routers *vip.Routers
-	log     zerolog.Logger
-	wanted  <-chan string // instances whose owner this node must ask for the addresses
-	unknown strangers
-	moving  sync.Mutex // held during a move, and from the moment when a successor owns the routers, so that no move begins here afterwards
+// migrator talks to the other nodes that may own the same virtual addresses.
+type migrator struct {
+	cfg             config.Handover
+	vips            []config.VIP
+	proxy           *proxy.Proxy
+	routers         *vip.Routers
+	log             zerolog.Logger
+	preemptRequests <-chan string // instances whose owner this node must ask for the addresses
+	unauthenticated unauthenticatedConns
+	migrationMu     sync.Mutex // held during a move, and from the moment when a successor owns the routers, so that no move begins here afterwards
 
-	mu         sync.Mutex // guards what follows
-	moves      health.Moves
-	complained time.Time // when complain last logged
+	mu            sync.Mutex // guards what follows
+	moves         health.Moves
+	lastWarningAt time.Time // when complain last logged
 }
 
-func (n *nodes) note(change func(*health.Moves)) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	change(&n.moves)
+func (m *migrator) updateStats(change func(*health.Moves)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.moves)
 }
 
 // stats returns the moves so far.
-func (n *nodes) stats() (m health.Moves) {
-	n.note(func(now *health.Moves) { m = *now })
-	return m
+func (m *migrator) stats() (moves health.Moves) {
+	m.updateStats(func(current *health.Moves) { moves = *current })
+	return moves
 }
 
-// absence returns how long no node may own the addresses of an instance: an election begins
+// maxUnownedTime returns how long no node may own the addresses of an instance: an election begins
 // after three missing adverts.
-func (n *nodes) absence(name string) time.Duration {
-	i := slices.IndexFunc(n.vips, func(v config.VIP) bool { return v.Name == name })
-	return min(mostAbsence, 2*time.Duration(n.vips[i].AdvertInterval))
+func (m *migrator) maxUnownedTime(name string) time.Duration {
+	i := slices.IndexFunc(m.vips, func(v config.VIP) bool { return v.Name == name })
+	return min(unownedTimeCap, 2*time.Duration(m.vips[i].AdvertInterval))
 }
 
-// timely reports whether no election can have taken place since then. This process may have
+// beforeElection reports whether no election can have taken place since then. This process may have
 // been suspended.
-func (n *nodes) timely(name string, since time.Time) bool {
-	return time.Since(since) < n.absence(name)*3/2
+func (m *migrator) beforeElection(name string, since time.Time) bool {
+	return time.Since(since) < m.maxUnownedTime(name)*3/2
 }
 
-// strangers are callers that have not said yet who they are. That takes a node some milliseconds, so the
+// unauthenticatedConns are callers that have not said yet who they are. That takes a node some milliseconds, so the
 // oldest gives way if there are too many: those who say nothing keep no node out.
-type strangers struct {
-	mu  sync.Mutex // guards all
-	all []net.Conn // the oldest first
+type unauthenticatedConns struct {
+	mu    sync.Mutex // guards all
+	conns []net.Conn // the oldest first
 }
 
-// mostStrangers is how many there may be.
-const mostStrangers = 16
+// maxUnauthenticatedConns is how many there may be.
+const maxUnauthenticatedConns = 16
 
-func (s *strangers) add(conn net.Conn) {
+func (s *unauthenticatedConns) add(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.all) == mostStrangers {
-		s.all[0].Close()
-		s.all = s.all[1:]
+	if len(s.conns) == maxUnauthenticatedConns {
+		s.conns[0].Close()
+		s.conns = s.conns[1:]
 	}
-	s.all = append(s.all, conn)
+	s.conns = append(s.conns, conn)
 }
 
 // remove is for a caller that has said who it is, or has gone.
-func (s *strangers) remove(conn net.Conn) {
+func (s *unauthenticatedConns) remove(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.all = slices.DeleteFunc(s.all, func(c net.Conn) bool { return c == conn })
+	s.conns = slices.DeleteFunc(s.conns, func(c net.Conn) bool { return c == conn })
 }
 
 // run serves other nodes until ctx ends.
-func (n *nodes) run(ctx context.Context) {
-	var talks sync.WaitGroup
-	defer talks.Wait()
-	talks.Go(func() { n.cfg.Keys().Follow(ctx, n.log) })
-	talks.Go(func() { n.askOwners(ctx) })
+func (m *migrator) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.cfg.Keys().Follow(ctx, m.log) })
+	wg.Go(func() { m.sendPreemptRequests(ctx) })
 	for ctx.Err() == nil {
-		err := n.listen(ctx, func(conn net.Conn) {
-			n.unknown.add(conn)
-			talks.Go(func() { n.attend(ctx, conn) })
+		err := m.listen(ctx, func(conn net.Conn) {
+			m.unauthenticated.add(conn)
+			wg.Go(func() { m.handlePeer(ctx, conn) })
 		})
 		if ctx.Err() == nil { // a predecessor may be about to release the port
-			n.complain(err, "cannot listen to other nodes (trying again)")
+			m.warnRateLimited(err, "cannot listen to other nodes (trying again)")
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(lookAgain):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-func (n *nodes) listen(ctx context.Context, welcome func(net.Conn)) error {
-	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", n.cfg.Address)
+func (m *migrator) listen(ctx context.Context, handle func(net.Conn)) error {
+	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", m.cfg.Address)
 	if err != nil {
 		return err
 	}
 	defer ln.Close()
 	defer context.AfterFunc(ctx, func() { ln.Close() })()
-	n.log.Info().Str("address", n.cfg.Address).Msg("listening for other nodes")
+	m.log.Info().Str("address", m.cfg.Address).Msg("listening for other nodes")
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return err
 		}
-		welcome(conn)
+		handle(conn)
 	}
 }
 
-// complain logs at most once a minute, because any host that reaches the port can cause these
+// warnRateLimited logs at most once a minute, because any host that reaches the port can cause these
 // messages.
-func (n *nodes) complain(err error, what string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if time.Since(n.complained) > time.Minute {
-		n.complained = time.Now()
-		n.log.Warn().Str("address", n.cfg.Address).Str("reason", err.Error()).Msg(what)
+func (m *migrator) warnRateLimited(err error, msg string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.lastWarningAt) > time.Minute {
+		m.lastWarningAt = time.Now()
+		m.log.Warn().Str("address", m.cfg.Address).Str("reason", err.Error()).Msg(msg)
 	}
 }
 
-// attend answers one node.
-func (n *nodes) attend(ctx context.Context, conn net.Conn) {
-	c := handover.Over(tls.Server(conn, n.cfg.From()))
+// handlePeer answers one node.
+func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
+	c := handover.Over(tls.Server(conn, m.cfg.From()))
 	defer c.Close()
-	c.Within(greetingTime)
-	var g greeting
-	err := c.Hear(&g)
-	if n.unknown.remove(conn); err != nil {
-		n.complain(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "a message that is not from another node, or cannot be understood (logged once a minute)")
+	c.Within(peerRequestTimeout)
+	var req peerRequest
+	err := c.Hear(&req)
+	if m.unauthenticated.remove(conn); err != nil {
+		m.warnRateLimited(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "a message that is not from another node, or cannot be understood (logged once a minute)")
 		return
 	}
-	if g.Wants {
-		n.serve(ctx, c, g, conn.RemoteAddr().String())
+	if req.Preempt {
+		m.handlePreemptRequest(ctx, c, req, conn.RemoteAddr().String())
 		return
 	}
-	if !n.moving.TryLock() {
-		c.Say(answer{Why: "is in the middle of another move"})
+	if !m.migrationMu.TryLock() {
+		c.Say(peerReply{Error: "is in the middle of another move"})
 		return
 	}
-	defer n.moving.Unlock()
-	name, a := n.fit(g)
-	if a.Why != "" {
-		c.Say(a)
+	defer m.migrationMu.Unlock()
+	name, reply := m.evaluateRequest(req)
+	if reply.Error != "" {
+		c.Say(reply)
 		return
 	}
-	subscribing, stop := context.WithTimeout(ctx, subscribeTime)
+	subscribeCtx, stop := context.WithTimeout(ctx, subscribeTimeout)
 	defer stop()
-	standIns := n.proxy.StandIn(subscribing, g.Subscribers)
-	defer standIns.Close()
-	a.Subscribed = standIns.Ready()
-	c.Within(greetingTime)
-	if c.Say(a) != nil {
+	shadows := m.proxy.StandIn(subscribeCtx, req.Subscribers)
+	defer shadows.Close()
+	reply.Subscribed = shadows.Ready()
+	c.Within(peerRequestTimeout)
+	if c.Say(reply) != nil {
 		return
 	}
-	if err := n.take(c, name, conn.RemoteAddr().String(), standIns); err != nil {
-		n.log.Warn().Str("vip", name).Str("from", conn.RemoteAddr().String()).Str("reason", err.Error()).Msg("the clients of another node could not be taken over")
+	if err := m.receiveClients(c, name, conn.RemoteAddr().String(), shadows); err != nil {
+		m.log.Warn().Str("vip", name).Str("from", conn.RemoteAddr().String()).Str("reason", err.Error()).Msg("the clients of another node could not be taken over")
 	}
 }
 
-// serve moves addresses that this node owns to a node of higher priority that asks for them.
-func (n *nodes) serve(ctx context.Context, c *handover.Channel, g greeting, from string) {
-	all := n.routers.Stats()
-	i := slices.IndexFunc(all, func(r vip.Stats) bool { return slices.Equal(r.Addresses, g.Addresses) && r.State == vip.Master })
+// handlePreemptRequest moves addresses that this node owns to a node of higher priority that asks for them.
+func (m *migrator) handlePreemptRequest(ctx context.Context, c *handover.Channel, req peerRequest, from string) {
+	routers := m.routers.Stats()
+	i := slices.IndexFunc(routers, func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) && r.State == vip.Master })
 	if i < 0 {
-		c.Say(answer{Why: "does not own the addresses"})
+		c.Say(peerReply{Error: "does not own the addresses"})
 		return
 	}
-	c.Say(answer{})
-	if _, err := n.leave(ctx, all[i], vip.Parting{}); err != nil {
-		n.log.Warn().Str("vip", all[i].Name).Str("from", from).Str("reason", err.Error()).Msg("clients cannot move to the node of higher priority")
+	c.Say(peerReply{})
+	if _, err := m.migrate(ctx, routers[i], vip.Parting{}); err != nil {
+		m.log.Warn().Str("vip", routers[i].Name).Str("from", from).Str("reason", err.Error()).Msg("clients cannot move to the node of higher priority")
 	}
 }
 
-// askOwners asks the owners for addresses that this node is about to take over.
-func (n *nodes) askOwners(ctx context.Context) {
+// sendPreemptRequests asks the owners for addresses that this node is about to take over.
+func (m *migrator) sendPreemptRequests(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case name := <-n.wanted:
-			i := slices.IndexFunc(n.vips, func(v config.VIP) bool { return v.Name == name })
-			for _, peer := range n.others() {
-				if h, err := n.ask(ctx, peer, greeting{Addresses: n.vips[i].Addresses, Wants: true}); err == nil {
-					h.Close()
+		case name := <-m.preemptRequests:
+			i := slices.IndexFunc(m.vips, func(v config.VIP) bool { return v.Name == name })
+			for _, peer := range m.otherPeers() {
+				if target, err := m.requestPeer(ctx, peer, peerRequest{Addresses: m.vips[i].Addresses, Preempt: true}); err == nil {
+					target.Close()
 					break
 				}
 			}
@@ -274,95 +274,95 @@ func (n *nodes) askOwners(ctx context.Context) {
 	}
 }
 
-// fit finds the instance that the greeting is about, and checks whether this node could own its
+// evaluateRequest finds the instance that the greeting is about, and checks whether this node could own its
 // addresses.
-func (n *nodes) fit(g greeting) (name string, a answer) {
-	i := slices.IndexFunc(n.routers.Stats(), func(r vip.Stats) bool { return slices.Equal(r.Addresses, g.Addresses) })
+func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerReply) {
+	i := slices.IndexFunc(m.routers.Stats(), func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) })
 	switch {
-	case g.Speech != speech || g.Form != proxy.Form:
-		return "", answer{Why: fmt.Sprintf("speaks version %d.%d, and not %d.%d", speech, proxy.Form, g.Speech, g.Form)}
+	case req.ProtocolVersion != peerProtocolVersion || req.SnapshotVersion != proxy.Form:
+		return "", peerReply{Error: fmt.Sprintf("speaks version %d.%d, and not %d.%d", peerProtocolVersion, proxy.Form, req.ProtocolVersion, req.SnapshotVersion)}
 	case i < 0:
-		return "", answer{Why: fmt.Sprintf("has no vip with the addresses %v", g.Addresses)}
+		return "", peerReply{Error: fmt.Sprintf("has no vip with the addresses %v", req.Addresses)}
 	}
-	r := n.routers.Stats()[i]
+	r := m.routers.Stats()[i]
 	if r.State != vip.Backup || r.Standing < vip.Lesser {
-		return "", answer{Why: fmt.Sprintf("could not own the addresses: it is %s, %s", r.State, r.Why)}
+		return "", peerReply{Error: fmt.Sprintf("could not own the addresses: it is %s, %s", r.State, r.Why)}
 	}
-	if serves := n.proxy.Serves(r.Addresses[0]); !maps.Equal(serves, g.Serves) {
-		return "", answer{Why: fmt.Sprintf("serves other masters on these addresses: %v, and not %v", serves, g.Serves)}
+	if masters := m.proxy.Serves(r.Addresses[0]); !maps.Equal(masters, req.MastersByPort) {
+		return "", peerReply{Error: fmt.Sprintf("serves other masters on these addresses: %v, and not %v", masters, req.MastersByPort)}
 	}
-	return r.Name, answer{Priority: r.Priority.Effective, Room: n.proxy.Room()}
+	return r.Name, peerReply{Priority: r.Priority.Effective, Capacity: m.proxy.Room()}
 }
 
-// take continues the clients of an owner, and takes over its addresses.
-func (n *nodes) take(c *handover.Channel, name, from string, standIns *proxy.StandIns) error {
-	c.Within(greetingTime + gatherTime + mostAbsence)
-	var all []passenger
-	if err := c.Hear(&all); errors.Is(err, io.EOF) {
+// receiveClients continues the clients of an owner, and takes over its addresses.
+func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadows *proxy.StandIns) error {
+	c.Within(peerRequestTimeout + quiesceTimeout + unownedTimeCap)
+	var clients []migratingClient
+	if err := c.Hear(&clients); errors.Is(err, io.EOF) {
 		return nil // the owner has chosen a third node
 	} else if err != nil {
 		return err
 	}
-	made, err := makeAll(all)
+	fds, err := restoreSockets(clients)
 	defer func() {
-		for _, fd := range made {
+		for _, fd := range fds {
 			syscall.Close(fd) // sends nothing if the connection still belongs to the other node
 		}
 	}()
 	if err != nil {
-		c.Say(answer{Why: err.Error()})
+		c.Say(peerReply{Error: err.Error()})
 		return err
 	}
-	ready, ours := time.Now(), false
-	if err := c.Say(answer{}); err != nil {
+	preparedAt, committed := time.Now(), false
+	if err := c.Say(peerReply{}); err != nil {
 		return err
 	}
-	if err := c.Hear(&ours); err != nil || !ours {
-		return fmt.Errorf("the other node keeps them: %w", cmp.Or(err, errKept))
+	if err := c.Hear(&committed); err != nil || !committed {
+		return fmt.Errorf("the other node keeps them: %w", cmp.Or(err, errClientsNotTaken))
 	}
-	if !n.timely(name, ready) || !n.routers.Assume(name, from+" has left it the addresses, with their clients") {
-		c.Say(answer{Why: "cannot own the addresses"})
+	if !m.beforeElection(name, preparedAt) || !m.routers.Assume(name, from+" has left it the addresses, with their clients") {
+		c.Say(peerReply{Error: "cannot own the addresses"})
 		return errors.New("this node cannot own the addresses")
 	}
-	c.Within(settleTime)
-	went := n.goOn(all, made, standIns)
-	made = nil
-	n.note(func(m *health.Moves) { m.Come += uint64(went) })
-	n.log.Info().Str("vip", name).Str("from", from).Int("clients", went).Msg("clients have come from another node, with their address")
-	return c.Say(answer{Clients: went})
+	c.Within(finalReplyTimeout)
+	resumed := m.resumeClients(clients, fds, shadows)
+	fds = nil
+	m.updateStats(func(moves *health.Moves) { moves.Come += uint64(resumed) })
+	m.log.Info().Str("vip", name).Str("from", from).Int("clients", resumed).Msg("clients have come from another node, with their address")
+	return c.Say(peerReply{Clients: resumed})
 }
 
-// makeAll creates all connections, or returns an error.
-func makeAll(all []passenger) (made []int, err error) {
-	for i := range all {
-		fd, err := all[i].Socket.Make()
+// restoreSockets creates all connections, or returns an error.
+func restoreSockets(clients []migratingClient) (fds []int, err error) {
+	for i := range clients {
+		fd, err := clients[i].Socket.Make()
 		if err != nil {
-			return made, err
+			return fds, err
 		}
-		made = append(made, fd)
+		fds = append(fds, fd)
 	}
-	return made, nil
+	return fds, nil
 }
 
-// goOn continues clients once their address is here. A client that cannot continue gets a
+// resumeClients continues clients once their address is here. A client that cannot continue gets a
 // reset.
-func (n *nodes) goOn(all []passenger, made []int, standIns *proxy.StandIns) (went int) {
-	for i, fd := range made {
-		s := &all[i].Socket
+func (m *migrator) resumeClients(clients []migratingClient, fds []int, shadows *proxy.StandIns) (resumed int) {
+	for i, fd := range fds {
+		s := &clients[i].Socket
 		err := handover.Thaw(fd)
 		if err == nil {
-			var goOn func(int, []byte) error
-			if goOn, err = n.proxy.Receive(all[i].Form, s.Local, standIns); err == nil {
-				err = goOn(fd, s.Unsent)
+			var resume func(int, []byte) error
+			if resume, err = m.proxy.Receive(clients[i].Snapshot, s.Local, shadows); err == nil {
+				err = resume(fd, s.Unsent)
 			}
 		}
 		if err != nil {
-			n.log.Warn().Str("client", s.Peer.String()).Str("reason", err.Error()).Msg("cannot continue a client of another node")
+			m.log.Warn().Str("client", s.Peer.String()).Str("reason", err.Error()).Msg("cannot continue a client of another node")
 			syscall.SetsockoptLinger(fd, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1})
 			syscall.Close(fd)
 			continue
 		}
-		went++
+		resumed++
 	}
-	return went
+	return resumed
 }

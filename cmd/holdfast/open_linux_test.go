@@ -14,7 +14,7 @@ import (
 // The wildcard address is bound in a network namespace of the test.
 func TestOpenListenerIsReported(t *testing.T) {
 	t.Parallel()
-	c := cluster(t, redistest.Options{Namespaces: true})
+	c := startCluster(t, redistest.Options{Namespaces: true})
 	h := rig.New(t, rig.Options{Host: c.Endpoint(),
 		Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: '0.0.0.0:6379', master: %s}]", c.SentinelAddrs()[0], c.Name())})
 	const want = "0.0.0.0:6379 is reachable from the network on all addresses, IPv4 and IPv6, and nobody has to log in"
@@ -32,7 +32,7 @@ func TestOpenListenerIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	var exit *exec.ExitError
-	if err := doctor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != doomed || !strings.Contains(doctor.Log(), want) {
+	if err := doctor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != exitAtRisk || !strings.Contains(doctor.Log(), want) {
 		t.Errorf("doctor ends with %v:\n%s", err, doctor.Log())
 	}
 }

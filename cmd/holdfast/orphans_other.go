@@ -2,5 +2,5 @@
 
 package main
 
-// adoptOrphans is not needed: the data path exists only on Linux.
-func adoptOrphans() {}
+// becomeSubreaper is not needed: the data path exists only on Linux.
+func becomeSubreaper() {}

@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// crowd has clients that increment numbers until the test ends.
-func (p *program) crowd(t *testing.T, clients int) {
+// startLoad has clients that increment numbers until the test ends.
+func (p *process) startLoad(t *testing.T, clients int) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait) // after the connections are closed
 	for range clients {
@@ -35,17 +35,17 @@ func TestPageInABrowser(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}})
-	p := start(t, c, "hold: {max_wait: 5m}\n")
-	p.awaitProbe(t, 200, "ready")
-	p.crowd(t, 50)
-	b := browse(t, "http://"+p.health+"/")
-	b.read("50 clients")
-	b.show(1100, "dark")
-	b.picture("before")
+	p := startProcess(t, c, "hold: {max_wait: 5m}\n")
+	p.awaitReadyz(t, 200, "ready")
+	p.startLoad(t, 50)
+	b := openBrowser(t, "http://"+p.health+"/")
+	b.awaitText("50 clients")
+	b.setViewport(1100, "dark")
+	b.screenshot("before")
 
-	b.show(390, "light")
+	b.setViewport(390, "light")
 	b.eval(`const table = document.querySelector(".scroll:has(td:nth-child(12))"); table.tabIndex = 0; table.focus(); table.scrollLeft = 5`)
-	undisturbed := func() {
+	wantTableUnchanged := func() {
 		t.Helper()
 		if got := b.eval("[table.isConnected, table.scrollLeft, document.activeElement === table].join()"); got != "true,5,true" {
 			t.Errorf("the table that somebody reads: %v", got)
@@ -55,28 +55,28 @@ func TestPageInABrowser(t *testing.T) {
 	for _, s := range c.Sentinels[1:] {
 		s.Kill()
 	}
-	b.read("sentinels-missing")
-	undisturbed()
-	b.picture("broken")
+	b.awaitText("sentinels-missing")
+	wantTableUnchanged()
+	b.screenshot("broken")
 
 	c.Nodes[0].Kill() // the master
-	b.read("50 wait")
-	b.read("master-unserved")
-	undisturbed()
-	b.picture("during")
+	b.awaitText("50 wait")
+	b.awaitText("master-unserved")
+	wantTableUnchanged()
+	b.screenshot("during")
 
 	for _, s := range c.Sentinels[1:] {
 		if err := s.Restart(t.Context(), redistest.Keep); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.read("50 held")
-	b.read("nobody waits")
-	undisturbed()
-	b.picture("after")
+	b.awaitText("50 held")
+	b.awaitText("nobody waits")
+	wantTableUnchanged()
+	b.screenshot("after")
 
 	b.do("Log.disable", nil, nil) // it cannot connect
 	p.Kill()
 	b.await(`live.className === "stale" && document.title === "holdfast does not answer"`)
-	b.picture("stale")
+	b.screenshot("stale")
 }

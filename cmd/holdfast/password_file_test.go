@@ -13,13 +13,13 @@ import (
 	"holdfast/internal/rig"
 )
 
-// secret is a password file as Kubernetes mounts it: a link through a link that is swapped.
-type secret struct{ dir, file string }
+// mountedSecret is a password file as Kubernetes mounts it: a link through a link that is swapped.
+type mountedSecret struct{ dir, file string }
 
-func newSecret(t *testing.T, password string) secret {
+func newMountedSecret(t *testing.T, password string) mountedSecret {
 	t.Helper()
 	dir := t.TempDir()
-	s := secret{dir, filepath.Join(dir, "password")}
+	s := mountedSecret{dir, filepath.Join(dir, "password")}
 	if err := os.Symlink("..data/password", s.file); err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func newSecret(t *testing.T, password string) secret {
 	return s
 }
 
-func (s secret) swap(t *testing.T, password string) {
+func (s mountedSecret) swap(t *testing.T, password string) {
 	t.Helper()
 	version, next := t.TempDir(), filepath.Join(s.dir, "..next")
 	if err := errors.Join(os.WriteFile(filepath.Join(version, "password"), []byte(password), 0o600),
@@ -36,8 +36,8 @@ func (s secret) swap(t *testing.T, password string) {
 	}
 }
 
-// serving starts the program and waits until it is ready.
-func serving(t *testing.T, o rig.Options) *rig.Holdfast {
+// startReady starts the program and waits until it is ready.
+func startReady(t *testing.T, o rig.Options) *rig.Holdfast {
 	t.Helper()
 	h := rig.New(t, o)
 	if err := h.AwaitReady(t.Context()); err != nil {
@@ -49,7 +49,7 @@ func serving(t *testing.T, o rig.Options) *rig.Holdfast {
 // firstReply returns the reply to the first command of a new client.
 func firstReply(t *testing.T, address, command string) string {
 	t.Helper()
-	c, err := respclient.Dial(address, patience)
+	c, err := respclient.Dial(address, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,20 +62,20 @@ func firstReply(t *testing.T, address, command string) string {
 	return frame
 }
 
-func TestListenerPasswordFileIsFollowed(t *testing.T) {
-	c := cluster(t, redistest.Options{})
-	for _, how := range []string{"shared", "dedicated", "environment"} {
-		t.Run(how, func(t *testing.T) {
-			s, p := newSecret(t, "first-one"), &program{address: address(t)}
+func TestListenerPasswordFileIsReread(t *testing.T) {
+	c := startCluster(t, redistest.Options{})
+	for _, mode := range []string{"shared", "dedicated", "environment"} {
+		t.Run(mode, func(t *testing.T) {
+			s, p := newMountedSecret(t, "first-one"), &process{address: freeAddr(t)}
 			o := rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [%q]}\n", c.SentinelAddrs()[0])}
-			if how == "environment" {
+			if mode == "environment" {
 				o.Env = []string{"HOLDFAST_MASTER=" + c.Name(), "HOLDFAST_LISTEN=" + p.address, "HOLDFAST_LISTEN_PASSWORD_FILE=" + s.file}
 			} else {
-				o.Config += fmt.Sprintf("listeners: [{address: %q, master: %s, mode: %s, password_file: %q}]\n", p.address, c.Name(), how, s.file)
+				o.Config += fmt.Sprintf("listeners: [{address: %q, master: %s, mode: %s, password_file: %q}]\n", p.address, c.Name(), mode, s.file)
 			}
-			h := serving(t, o)
+			h := startReady(t, o)
 			old := p.dial(t)
-			old.do(t, "AUTH first-one", "+OK")
+			old.expect(t, "AUTH first-one", "+OK")
 
 			s.swap(t, "second-one\n")
 			if err := h.Await(t.Context(), func() error {
@@ -86,7 +86,7 @@ func TestListenerPasswordFileIsFollowed(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			onlySecond := func() {
+			wantOnlySecondAccepted := func() {
 				t.Helper()
 				for command, want := range map[string]string{
 					"PING": "-NOAUTH", `AUTH ""`: "-WRONGPASS", "AUTH first-one": "-WRONGPASS", "AUTH default first-one": "-WRONGPASS",
@@ -97,24 +97,24 @@ func TestListenerPasswordFileIsFollowed(t *testing.T) {
 					}
 				}
 			}
-			onlySecond()
-			old.do(t, "SET k v", "+OK")
-			old.do(t, "RESET", "+RESET")
-			old.do(t, "AUTH first-one", "-WRONGPASS invalid username-password pair or user is disabled.")
-			if how != "shared" {
+			wantOnlySecondAccepted()
+			old.expect(t, "SET k v", "+OK")
+			old.expect(t, "RESET", "+RESET")
+			old.expect(t, "AUTH first-one", "-WRONGPASS invalid username-password pair or user is disabled.")
+			if mode != "shared" {
 				return
 			}
 
-			for logged, spoil := range map[string]func(){
+			for logged, corrupt := range map[string]func(){
 				"is empty":     func() { s.swap(t, "\n") },
 				"line break":   func() { s.swap(t, "first-one\nthird-one\n") },
 				"no such file": func() { os.Remove(filepath.Join(s.dir, "..data")) },
 			} {
-				spoil()
+				corrupt()
 				if err := h.AwaitLog(t.Context(), logged); err != nil {
 					t.Fatal(err)
 				}
-				onlySecond()
+				wantOnlySecondAccepted()
 			}
 			if strings.Contains(h.Log(), "-one") {
 				t.Error("the log has a password")
@@ -125,18 +125,18 @@ func TestListenerPasswordFileIsFollowed(t *testing.T) {
 
 // The files of holdfast's own logins are read before any server refuses the old password, and
 // may change before the servers do.
-func TestOwnPasswordFilesAreFollowed(t *testing.T) {
-	c := cluster(t, redistest.Options{Password: "first-one", SentinelPassword: "first-one"})
-	user := func(rules ...any) {
+func TestOwnPasswordFilesAreReread(t *testing.T) {
+	c := startCluster(t, redistest.Options{Password: "first-one", SentinelPassword: "first-one"})
+	setUser := func(rules ...any) {
 		t.Helper()
 		if _, err := c.Nodes[0].Do(t.Context(), append([]any{"ACL", "SETUSER", "app"}, rules...)...); err != nil {
 			t.Fatal(err)
 		}
 	}
-	user("on", ">first-one", "~*", "&*", "+@all")
-	sentinel, redis, app := newSecret(t, "first-one"), newSecret(t, "first-one"), newSecret(t, "first-one")
-	listeners := []*program{{address: address(t)}, {address: address(t)}, {address: address(t)}}
-	h := serving(t, rig.Options{Env: []string{"HOLDFAST_REDIS_PASSWORD_FILE=" + redis.file}, Config: fmt.Sprintf(`
+	setUser("on", ">first-one", "~*", "&*", "+@all")
+	sentinel, redis, app := newMountedSecret(t, "first-one"), newMountedSecret(t, "first-one"), newMountedSecret(t, "first-one")
+	listeners := []*process{{address: freeAddr(t)}, {address: freeAddr(t)}, {address: freeAddr(t)}}
+	h := startReady(t, rig.Options{Env: []string{"HOLDFAST_REDIS_PASSWORD_FILE=" + redis.file}, Config: fmt.Sprintf(`
 sentinel: {addresses: [%q], password_file: %q}
 listeners:
   - {address: %[5]q, master: %[3]s, trust: true}
@@ -146,29 +146,29 @@ listeners:
 	var old []*client
 	for _, p := range listeners {
 		old = append(old, p.dial(t))
-		old[len(old)-1].do(t, "SET k v", "+OK")
+		old[len(old)-1].expect(t, "SET k v", "+OK")
 	}
-	served := func(db int) { // another database needs a new connection to the node
+	wantServed := func(db int) { // another database needs a new connection to the node
 		t.Helper()
 		for i, p := range listeners {
 			for _, c := range []*client{old[i], p.dial(t)} {
-				c.do(t, "SET k v", "+OK")
-				c.do(t, fmt.Sprint("SELECT ", db), "+OK")
-				c.do(t, "MULTI", "+OK")
-				c.do(t, "EXEC", "*0")
+				c.expect(t, "SET k v", "+OK")
+				c.expect(t, fmt.Sprint("SELECT ", db), "+OK")
+				c.expect(t, "MULTI", "+OK")
+				c.expect(t, "EXEC", "*0")
 			}
 		}
 	}
 
-	for _, s := range []secret{sentinel, redis, app} {
+	for _, s := range []mountedSecret{sentinel, redis, app} {
 		s.swap(t, "second-one")
 	}
-	for _, s := range []secret{sentinel, redis, app} {
+	for _, s := range []mountedSecret{sentinel, redis, app} {
 		if err := h.AwaitLog(t.Context(), s.file); err != nil {
 			t.Fatal(err)
 		}
 	}
-	served(1)
-	user("resetpass", ">second-one")
-	served(2)
+	wantServed(1)
+	setUser("resetpass", ">second-one")
+	wantServed(2)
 }

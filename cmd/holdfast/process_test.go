@@ -18,16 +18,16 @@ import (
 	"holdfast/internal/rig"
 )
 
-// program is a holdfast in a process of its own, in front of a real cluster.
-type program struct {
+// process is a holdfast in a process of its own, in front of a real cluster.
+type process struct {
 	*rig.Holdfast
-	log             *lines
+	log             *logBuffer
 	address, health string
 	file            string // its configuration
 }
 
-// cluster is as small as it can be with a Sentinel.
-func cluster(t *testing.T, o redistest.Options) *redistest.Cluster {
+// startCluster is as small as it can be with a Sentinel.
+func startCluster(t *testing.T, o redistest.Options) *redistest.Cluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -36,8 +36,8 @@ func cluster(t *testing.T, o redistest.Options) *redistest.Cluster {
 	return redistest.New(t, o)
 }
 
-// address is free at this moment.
-func address(t *testing.T) (addr string) {
+// freeAddr is free at this moment.
+func freeAddr(t *testing.T) (addr string) {
 	t.Helper()
 	if err := rig.FreeAddrs(nil, &addr); err != nil {
 		t.Fatal(err)
@@ -45,72 +45,72 @@ func address(t *testing.T) (addr string) {
 	return addr
 }
 
-// start runs holdfast for c, with more configuration; it does not wait.
-func start(t *testing.T, c *redistest.Cluster, more string) *program {
+// startProcess runs holdfast for c, with more configuration; it does not wait.
+func startProcess(t *testing.T, c *redistest.Cluster, extraConfig string) *process {
 	t.Helper()
-	p := configure(t, c, more)
-	p.run(t, nil)
+	p := newProcess(t, c, extraConfig)
+	p.start(t, nil)
 	return p
 }
 
-// configure writes the configuration of a holdfast that has not started yet.
-func configure(t *testing.T, c *redistest.Cluster, more string) *program {
+// newProcess writes the configuration of a holdfast that has not started yet.
+func newProcess(t *testing.T, c *redistest.Cluster, extraConfig string) *process {
 	t.Helper()
-	return configureAt(t, c, address(t), address(t), more)
+	return newProcessAt(t, c, freeAddr(t), freeAddr(t), extraConfig)
 }
 
-func configureAt(t *testing.T, c *redistest.Cluster, address, health, more string) *program {
+func newProcessAt(t *testing.T, c *redistest.Cluster, address, health, extraConfig string) *process {
 	t.Helper()
-	return &program{log: newLines(), address: address, health: health, file: write(t, fmt.Sprintf(`sentinel: {addresses: ["%s"]}
+	return &process{log: newLogBuffer(), address: address, health: health, file: writeTempFile(t, fmt.Sprintf(`sentinel: {addresses: ["%s"]}
 listeners: [{address: "%s", master: %s}]
 health: {address: "%s"}
 limits: {max_clients: 100}
-`, strings.Join(c.SentinelAddrs(), `", "`), address, c.Name(), health)+more)}
+`, strings.Join(c.SentinelAddrs(), `", "`), address, c.Name(), health)+extraConfig)}
 }
 
-// run starts this test binary as holdfast, so that the race detector covers it. prepare may be nil.
-func (p *program) run(t *testing.T, prepare func(*exec.Cmd)) {
+// start starts this test binary as holdfast, so that the race detector covers it. prepare may be nil.
+func (p *process) start(t *testing.T, prepare func(*exec.Cmd)) {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("log of holdfast:\n%s", p.log)
 		}
 	})
-	p.Holdfast = rig.New(t, rig.Options{Program: os.Args[0], Env: []string{asProgram + "=1"}, File: p.file, Health: p.health, Log: p.log, Prepare: prepare})
+	p.Holdfast = rig.New(t, rig.Options{Program: os.Args[0], Env: []string{runMainEnvVar + "=1"}, File: p.file, Health: p.health, Log: p.log, Prepare: prepare})
 }
 
 // signal sends one.
-func (p *program) signal(t *testing.T, s syscall.Signal) {
+func (p *process) signal(t *testing.T, s syscall.Signal) {
 	t.Helper()
 	if err := p.Signal(s); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// exit waits for the end and returns its code.
-func (p *program) exit(t *testing.T) int {
+// awaitExit waits for the end and returns its code.
+func (p *process) awaitExit(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-p.Done():
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("holdfast does not end")
 	}
-	var ended *exec.ExitError
-	if err := p.Wait(); errors.As(err, &ended) {
-		return ended.ExitCode()
+	var exitErr *exec.ExitError
+	if err := p.Wait(); errors.As(err, &exitErr) {
+		return exitErr.ExitCode()
 	} else if err != nil {
 		t.Fatal(err)
 	}
 	return 0
 }
 
-// awaitProbe waits until /readyz answers with this code and these words.
-func (p *program) awaitProbe(t *testing.T, code int, words string) {
+// awaitReadyz waits until /readyz answers with this code and these words.
+func (p *process) awaitReadyz(t *testing.T, code int, wantText string) {
 	t.Helper()
 	if err := p.Await(t.Context(), func() error {
 		got, body, err := p.Get(t.Context(), "/readyz")
-		if err == nil && (got != code || !strings.Contains(body, words)) {
-			err = fmt.Errorf("/readyz answers %d %q, not %d %q", got, body, code, words)
+		if err == nil && (got != code || !strings.Contains(body, wantText)) {
+			err = fmt.Errorf("/readyz answers %d %q, not %d %q", got, body, code, wantText)
 		}
 		return err
 	}); err != nil {
@@ -121,9 +121,9 @@ func (p *program) awaitProbe(t *testing.T, code int, words string) {
 // client is a connection through holdfast.
 type client struct{ *respclient.Conn }
 
-func (p *program) dial(t *testing.T) *client {
+func (p *process) dial(t *testing.T) *client {
 	t.Helper()
-	c, err := respclient.Dial(p.address, patience)
+	c, err := respclient.Dial(p.address, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,13 +131,13 @@ func (p *program) dial(t *testing.T) *client {
 	return &client{c}
 }
 
-// secure makes c speak TLS.
-func (c *client) secure(ca *pki.Authority) *client {
-	return &client{respclient.New(tls.Client(c.Conn.Conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}), patience)}
+// withTLS makes c speak TLS.
+func (c *client) withTLS(ca *pki.Authority) *client {
+	return &client{respclient.New(tls.Client(c.Conn.Conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}), testTimeout)}
 }
 
-// do sends an inline command and compares the first lines of its reply.
-func (c *client) do(t *testing.T, command, want string) {
+// expect sends an inline command and compares the first lines of its reply.
+func (c *client) expect(t *testing.T, command, want string) {
 	t.Helper()
 	c.SendRaw(command + "\r\n")
 	if frame, err := c.Frame(); !strings.HasPrefix(frame, want+"\r\n") {
@@ -145,8 +145,8 @@ func (c *client) do(t *testing.T, command, want string) {
 	}
 }
 
-// ended waits for the end of the connection.
-func (c *client) ended(t *testing.T) {
+// wantClosed waits for the end of the connection.
+func (c *client) wantClosed(t *testing.T) {
 	t.Helper()
 	if frame, err := c.Frame(); len(c.Buffered()) > 0 || err != io.EOF && !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("instead of the end came %q, %v", frame+string(c.Buffered()), err)

@@ -20,12 +20,12 @@ type prometheus struct {
 	address string
 }
 
-// monitor has p scraped each second, and the alerts of deploy evaluated without their delays.
-func monitor(t *testing.T, p *program) prometheus {
+// startPrometheus has p scraped each second, and the alerts of deploy evaluated without their delays.
+func startPrometheus(t *testing.T, p *process) prometheus {
 	t.Helper()
-	prom := prometheus{t, address(t)}
-	rules := write(t, regexp.MustCompile(`\n *for: .*`).ReplaceAllString(document(t, "deploy/alerts.yaml"), ""))
-	file := write(t, fmt.Sprintf(`global: {scrape_interval: 1s, evaluation_interval: 1s}
+	prom := prometheus{t, freeAddr(t)}
+	rules := writeTempFile(t, regexp.MustCompile(`\n *for: .*`).ReplaceAllString(readRepoFile(t, "deploy/alerts.yaml"), ""))
+	file := writeTempFile(t, fmt.Sprintf(`global: {scrape_interval: 1s, evaluation_interval: 1s}
 scrape_configs: [{job_name: holdfast, static_configs: [{targets: ["%s"]}]}]
 rule_files: ["%s"]
 `, p.health, rules))
@@ -41,7 +41,7 @@ rule_files: ["%s"]
 // await waits until a query finds something, and returns the labels of that.
 func (p prometheus) await(query string) []map[string]string {
 	p.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		_, body, err := rig.Get(p.Context(), nil, "http://"+p.address+"/api/v1/query?query="+url.QueryEscape(query))
 		if err != nil {
 			continue // it is not there yet
@@ -69,9 +69,9 @@ func (p prometheus) await(query string) []map[string]string {
 	return nil
 }
 
-// dashboard checks that each variable and query of deploy/grafana.json has data, with the labels
+// checkDashboard checks that each variable and query of deploy/grafana.json has data, with the labels
 // that the legend shows.
-func (p prometheus) dashboard() {
+func (p prometheus) checkDashboard() {
 	p.Helper()
 	var dashboard struct {
 		Templating struct {
@@ -82,7 +82,7 @@ func (p prometheus) dashboard() {
 			Targets []struct{ Expr, LegendFormat string }
 		}
 	}
-	if err := json.Unmarshal([]byte(document(p.T, "deploy/grafana.json")), &dashboard); err != nil || len(dashboard.Panels) == 0 {
+	if err := json.Unmarshal([]byte(readRepoFile(p.T, "deploy/grafana.json")), &dashboard); err != nil || len(dashboard.Panels) == 0 {
 		p.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
 	for _, v := range dashboard.Templating.List {
@@ -90,10 +90,10 @@ func (p prometheus) dashboard() {
 			p.await(regexp.MustCompile(`^label_values\((\w+), (\w+)\)$`).ReplaceAllString(v.Query, `$1{$2!=""}`))
 		}
 	}
-	all := strings.NewReplacer("$master", ".*", "$instance", ".*", "$__rate_interval", "1m")
+	expandVars := strings.NewReplacer("$master", ".*", "$instance", ".*", "$__rate_interval", "1m")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			found := p.await(strings.TrimSuffix(all.Replace(target.Expr), " > 0"))
+			found := p.await(strings.TrimSuffix(expandVars.Replace(target.Expr), " > 0"))
 			for _, label := range regexp.MustCompile(`\{\{(\w+)\}\}`).FindAllStringSubmatch(target.LegendFormat, -1) {
 				for _, labels := range found {
 					if labels[label[1]] == "" {
@@ -113,16 +113,16 @@ func TestPrometheus(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3})
-	p := start(t, c, "hold: {max_wait: 1s}\nvip: [{name: redis, interface: nowhere7, addresses: [192.0.2.100], router_id: 51}]\n")
-	p.awaitProbe(t, 200, "ready")
-	prom := monitor(t, p)
+	p := startProcess(t, c, "hold: {max_wait: 1s}\nvip: [{name: redis, interface: nowhere7, addresses: [192.0.2.100], router_id: 51}]\n")
+	p.awaitReadyz(t, 200, "ready")
+	prom := startPrometheus(t, p)
 	if err := c.Failover(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	prom.dashboard()
+	prom.checkDashboard()
 
 	user := p.dial(t)
-	user.do(t, "SET key value", "+OK")
+	user.expect(t, "SET key value", "+OK")
 	for range 100 { // limits.max_clients
 		p.dial(t)
 	}

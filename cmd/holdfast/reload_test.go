@@ -18,8 +18,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// rewrite changes the configuration on disk.
-func (p *program) rewrite(t *testing.T, change func(string) string) {
+// editConfig changes the configuration on disk.
+func (p *process) editConfig(t *testing.T, change func(string) string) {
 	t.Helper()
 	text, err := os.ReadFile(p.file)
 	if err == nil {
@@ -31,92 +31,92 @@ func (p *program) rewrite(t *testing.T, change func(string) string) {
 }
 
 // reload sends HUP and waits until a successor has everything.
-func (p *program) reload(t *testing.T) {
+func (p *process) reload(t *testing.T) {
 	t.Helper()
-	const ends = "took over from the previous process"
-	n := len(p.log.with(ends))
+	const doneMessage = "took over from the previous process"
+	n := len(p.log.matching(doneMessage))
 	p.signal(t, syscall.SIGHUP)
-	p.log.awaitNext(t, n, ends)
+	p.log.awaitAfter(t, n, doneMessage)
 }
 
 // Whatever a reload is doing when HUP comes, the configuration of that moment is what counts.
-func TestHangUpAtAnyMomentOfAReload(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	for _, moment := range []string{
+func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	for _, stage := range []string{
 		"holdfast starts", "a successor serves and takes over the clients", "clients have gone to the successor", "took over from the previous process", "holdfast ends",
 	} {
-		n := len(p.log.with(moment))
+		n := len(p.log.matching(stage))
 		p.signal(t, syscall.SIGHUP)
-		p.log.awaitNext(t, n, moment)
-		late := address(t)
-		p.rewrite(t, func(text string) string {
-			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+late+`", master: mymaster}, `, 1)
+		p.log.awaitAfter(t, n, stage)
+		newAddr := freeAddr(t)
+		p.editConfig(t, func(text string) string {
+			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+newAddr+`", master: mymaster}, `, 1)
 		})
-		if moment != "holdfast starts" {
+		if stage != "holdfast starts" {
 			p.signal(t, syscall.SIGHUP)
-		} else if code, out, said := call(t, "reload", "-a", p.health); code != fine || p.status(t).Listeners[0].Address != late {
-			t.Errorf("reload ends with %d and says %q %q, before the new listener is there", code, out, said)
+		} else if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK || p.status(t).Listeners[0].Address != newAddr {
+			t.Errorf("reload ends with %d and says %q %q, before the new listener is there", code, out, output)
 		}
-		p.log.await(t, `"message":"listening"`, late)
+		p.log.await(t, `"message":"listening"`, newAddr)
 	}
-	if lost := p.log.with("cannot listen"); len(lost) > 0 {
-		t.Errorf("a socket was not passed on: %s", lost)
+	if failures := p.log.matching("cannot listen"); len(failures) > 0 {
+		t.Errorf("a socket was not passed on: %s", failures)
 	}
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
 // HUP has another process go on with the configuration as it is now, and clients notice
 // nothing: whatever they are in the middle of.
-func TestHangUpHandsOver(t *testing.T) {
-	behind := cluster(t, redistest.Options{})
-	p := start(t, behind, "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	plain, busy, blocked, listens := p.dial(t), p.dial(t), p.dial(t), p.dial(t)
-	plain.do(t, "SET key value", "+OK")
-	busy.do(t, "MULTI", "+OK")
-	busy.do(t, "INCR counter", "+QUEUED")
-	listens.do(t, "SUBSCRIBE news", "*3")
+func TestSIGHUPHandsOverClients(t *testing.T) {
+	servers := startCluster(t, redistest.Options{})
+	p := startProcess(t, servers, "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	plain, inTx, blocked, subscriber := p.dial(t), p.dial(t), p.dial(t), p.dial(t)
+	plain.expect(t, "SET key value", "+OK")
+	inTx.expect(t, "MULTI", "+OK")
+	inTx.expect(t, "INCR counter", "+QUEUED")
+	subscriber.expect(t, "SUBSCRIBE news", "*3")
 	blocked.SendRaw("BLPOP queue 0\r\n")
 
-	second := address(t)
-	p.rewrite(t, func(text string) string {
+	second := freeAddr(t)
+	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [", `listeners: [{address: "`+second+`", master: mymaster}, `, 1)
 	})
-	asked := func() string {
-		info, err := behind.Nodes[0].Info(t.Context(), "commandstats")
+	commandCalls := func() string {
+		info, err := servers.Nodes[0].Info(t.Context(), "commandstats")
 		calls, _, _ := strings.Cut(info["cmdstat_command"], ",")
 		return fmt.Sprint(calls, err)
 	}
-	before := asked()
+	before := commandCalls()
 	for range 3 {
 		p.reload(t)
-		plain.do(t, "GET key", "$5\r\nvalue")
+		plain.expect(t, "GET key", "$5\r\nvalue")
 	}
-	if now := asked(); now != before {
+	if now := commandCalls(); now != before {
 		t.Errorf("the master was asked for its commands again: %s, and before %s", now, before)
 	}
-	busy.do(t, "EXEC", "*1")
-	plain.do(t, "PUBLISH news hello", ":1")
-	if got, err := listens.Next(); !got.Is("message", "news", "hello") {
+	inTx.expect(t, "EXEC", "*1")
+	plain.expect(t, "PUBLISH news hello", ":1")
+	if got, err := subscriber.Next(); !got.Is("message", "news", "hello") {
 		t.Errorf("the subscriber is told %s, %v", got, err)
 	}
-	plain.do(t, "RPUSH queue x", ":1")
+	plain.expect(t, "RPUSH queue x", ":1")
 	if got, err := blocked.Next(); !got.Is("queue", "x") {
 		t.Errorf("who waited is told %s, %v", got, err)
 	}
-	p.awaitProbe(t, http.StatusOK, "ready")
-	if late, err := net.Dial("tcp", second); err != nil {
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	if conn, err := net.Dial("tcp", second); err != nil {
 		t.Errorf("the new listener: %v", err)
 	} else {
-		late.Close()
+		conn.Close()
 	}
 	p.signal(t, syscall.SIGTERM)
-	plain.ended(t)
-	if code := p.exit(t); code != fine {
+	plain.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
@@ -124,17 +124,17 @@ func TestHangUpHandsOver(t *testing.T) {
 // Clients whom a replica serves stay with it, though the successor, by itself, would choose another,
 // until that is what the configuration says.
 func TestReloadKeepsTheReplica(t *testing.T) {
-	c := cluster(t, redistest.Options{Replicas: 2})
-	p := configure(t, c, "")
-	p.rewrite(t, func(text string) string {
+	c := startCluster(t, redistest.Options{Replicas: 2})
+	p := newProcess(t, c, "")
+	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{role: replica, ", 1)
 	})
 	first := slices.MinFunc(c.Nodes[1:], func(a, b *redistest.Node) int { return cmp.Compare(a.Addr, b.Addr) })
 	if err := first.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	p.run(t, nil)
-	p.awaitProbe(t, http.StatusOK, "ready") // with the other replica
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusOK, "ready") // with the other replica
 	if err := first.Thaw(); err != nil {
 		t.Fatal(err)
 	}
@@ -142,15 +142,15 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 		known, err := c.Sentinels[0].Do(t.Context(), "SENTINEL", "REPLICAS", c.Name())
 		return err == nil && !strings.Contains(fmt.Sprint(known), "s_down")
 	})
-	busy := p.dial(t)
-	busy.do(t, "WATCH k", "+OK")
+	inTx := p.dial(t)
+	inTx.expect(t, "WATCH k", "+OK")
 	for range 2 {
 		p.reload(t)
 	}
-	busy.do(t, "MULTI", "+OK")
-	busy.do(t, "EXEC", "*0")
+	inTx.expect(t, "MULTI", "+OK")
+	inTx.expect(t, "EXEC", "*0")
 
-	p.rewrite(t, func(text string) string {
+	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{prefer: ["+first.Addr+"], ", 1)
 	})
 	p.reload(t)
@@ -169,22 +169,22 @@ func TestReloadsWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := configure(t, cluster(t, redistest.Options{}), "")
-	p.rewrite(t, func(text string) string {
+	p := newProcess(t, startCluster(t, redistest.Options{}), "")
+	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", fmt.Sprintf("listeners: [{tls: {cert_file: %s, key_file: %s}, ", authority.File("server.pem"), authority.File("server.key")), 1)
 	})
-	p.run(t, nil)
-	p.awaitProbe(t, http.StatusOK, "ready")
-	first, busy := p.dial(t).secure(authority), p.dial(t).secure(authority)
-	busy.do(t, "MULTI", "+OK")
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	first, inTx := p.dial(t).withTLS(authority), p.dial(t).withTLS(authority)
+	inTx.expect(t, "MULTI", "+OK")
 	pids := map[int]bool{}
 	for n := range 5 {
-		first.do(t, "INCR n", fmt.Sprintf(":%d", 2*n+1))
-		code, out, said := call(t, "reload", "-a", p.health)
-		if code != fine || !strings.Contains(out, "2 clients have come along") {
-			t.Fatalf("reload ends with %d and says %q %q", code, out, said)
+		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+1))
+		code, out, output := runCLI(t, "reload", "-a", p.health)
+		if code != exitOK || !strings.Contains(out, "2 clients have come along") {
+			t.Fatalf("reload ends with %d and says %q %q", code, out, output)
 		}
-		first.do(t, "INCR n", fmt.Sprintf(":%d", 2*n+2))
+		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+2))
 		for pid, clients := range p.status(t).Proxy.Via {
 			if pids[pid] = true; clients != 2 {
 				t.Errorf("%d clients are relayed by %d", clients, pid)
@@ -194,12 +194,12 @@ func TestReloadsWithTLS(t *testing.T) {
 	if len(pids) != 1 || !pids[p.Pid()] {
 		t.Errorf("relayed by %v, and not by %d alone", pids, p.Pid())
 	}
-	busy.do(t, "PING", "+QUEUED")
+	inTx.expect(t, "PING", "+QUEUED")
 	p.signal(t, syscall.SIGTERM)
 	p.log.await(t, `"clients":2`, `"message":"draining"`)
-	busy.do(t, "EXEC", "*1")
-	first.ended(t)
-	if code := p.exit(t); code != fine {
+	inTx.expect(t, "EXEC", "*1")
+	first.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
@@ -207,30 +207,30 @@ func TestReloadsWithTLS(t *testing.T) {
 // Who could not go at one reload goes at the next, by way of the process in between, which waits
 // for that.
 func TestReloadDuringAReload(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)
 	large := strings.Repeat("x", 3<<20)
 	fmt.Fprintf(c, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s", len(large), large[:2<<20])
 	for range 2 {
-		if code, out, said := call(t, "reload", "-a", p.health); code != fine {
-			t.Fatalf("reload ends with %d and says %q %q", code, out, said)
+		if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
+			t.Fatalf("reload ends with %d and says %q %q", code, out, output)
 		}
 	}
-	c.do(t, large[2<<20:], "+OK")
+	c.expect(t, large[2<<20:], "+OK")
 	p.awaitStatus(t, "the client comes to the process that serves", func(st health.Status) bool { return st.Proxy.Clients == 1 })
-	c.do(t, "STRLEN k", fmt.Sprintf(":%d", len(large)))
+	c.expect(t, "STRLEN k", fmt.Sprintf(":%d", len(large)))
 	p.signal(t, syscall.SIGTERM)
-	c.ended(t)
-	if code := p.exit(t); code != fine {
+	c.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
 // status is what /status says.
-func (p *program) status(t *testing.T) (st health.Status) {
+func (p *process) status(t *testing.T) (st health.Status) {
 	t.Helper()
-	_, out, _ := call(t, "status", "-json", "-a", p.health)
+	_, out, _ := runCLI(t, "status", "-json", "-a", p.health)
 	if err := json.Unmarshal([]byte(out), &st); err != nil {
 		t.Fatal(err)
 	}
@@ -238,79 +238,79 @@ func (p *program) status(t *testing.T) (st health.Status) {
 }
 
 // awaitStatus waits for a status that is as wanted.
-func (p *program) awaitStatus(t *testing.T, what string, is func(health.Status) bool) {
+func (p *process) awaitStatus(t *testing.T, what string, cond func(health.Status) bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !is(p.status(t)); time.Sleep(lookAgain) {
-		if time.Now().After(end) {
-			t.Fatalf("waited %v in vain until %s", patience, what)
+	for deadline := time.Now().Add(testTimeout); !cond(p.status(t)); time.Sleep(pollInterval) {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited %v in vain until %s", testTimeout, what)
 		}
 	}
 }
 
 // Who asks for a reload while another is under way is told the outcome of the next one.
-func TestReloadReportsAnAttemptThatBeganLater(t *testing.T) {
-	p := configure(t, cluster(t, redistest.Options{}), "")
-	p.fault(t, "none") // so that a successor does not look for a master for long
-	p.run(t, nil)
-	p.awaitProbe(t, http.StatusOK, "ready")
-	p.rewrite(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
-	n := len(p.log.with("holdfast starts"))
+func TestReloadCommandReportsLaterAttempt(t *testing.T) {
+	p := newProcess(t, startCluster(t, redistest.Options{}), "")
+	p.setFault(t, "none") // so that a successor does not look for a master for long
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
+	n := len(p.log.matching("holdfast starts"))
 	p.signal(t, syscall.SIGHUP)
-	p.log.awaitNext(t, n, "holdfast starts")
-	p.rewrite(t, func(text string) string { return strings.Replace(text, "master: not", "master: ", 1) })
-	if code, out, said := call(t, "reload", "-a", p.health); code != fine {
-		t.Errorf("reload ends with %d and says %q %q", code, out, said)
+	p.log.awaitAfter(t, n, "holdfast starts")
+	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: not", "master: ", 1) })
+	if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
+		t.Errorf("reload ends with %d and says %q %q", code, out, output)
 	}
-	p.rewrite(t, func(text string) string { return strings.Replace(text, p.health, address(t), 1) })
-	if code, _, said := call(t, "reload", "-a", p.health); code != unreached || !strings.Contains(said, "another health.address") {
-		t.Errorf("reload to another health.address ends with %d and says %q", code, said)
+	p.editConfig(t, func(text string) string { return strings.Replace(text, p.health, freeAddr(t), 1) })
+	if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(output, "another health.address") {
+		t.Errorf("reload to another health.address ends with %d and says %q", code, output)
 	}
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
 // A successor that cannot serve changes nothing.
-func TestSuccessorWithAWrongConfiguration(t *testing.T) {
-	p := configure(t, cluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
-	p.rewrite(t, func(text string) string {
+func TestReloadWithInvalidConfig(t *testing.T) {
+	p := newProcess(t, startCluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
+	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)
 	})
-	p.fault(t, "none") // so that a successor does not look for a master for long
-	p.run(t, nil)
-	p.awaitProbe(t, http.StatusOK, "ready")
+	p.setFault(t, "none") // so that a successor does not look for a master for long
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)
-	c.do(t, "SET key value", "+OK")
-	good, err := os.ReadFile(p.file)
+	c.expect(t, "SET key value", "+OK")
+	original, err := os.ReadFile(p.file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	occupied, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer taken.Close()
-	for fault, change := range map[string]func(string) string{
+	defer occupied.Close()
+	for wantError, change := range map[string]func(string) string{
 		"address already in use": func(text string) string {
-			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+taken.Addr().String()+`", master: mymaster}, `, 1)
+			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+occupied.Addr().String()+`", master: mymaster}, `, 1)
 		},
 		"refuses holdfast's own login": func(text string) string { return strings.Replace(text, "password: secret", "password: outdated", 1) },
 		"there is no such key":         func(text string) string { return text + "magic: true\n" },
 		"does not find the master":     func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) },
 	} {
-		p.rewrite(t, func(string) string { return change(string(good)) })
-		if code, _, said := call(t, "reload", "-a", p.health); code != failed || !strings.Contains(said, "nothing has changed") || !strings.Contains(said, fault) {
-			t.Errorf("%s: reload ends with %d and says %q", fault, code, said)
+		p.editConfig(t, func(string) string { return change(string(original)) })
+		if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, "nothing has changed") || !strings.Contains(output, wantError) {
+			t.Errorf("%s: reload ends with %d and says %q", wantError, code, output)
 		}
-		c.do(t, "GET key", "$5\r\nvalue")
-		p.dial(t).do(t, "PING", "+PONG")
-		if _, out, _ := call(t, "status", "-a", p.health); !strings.Contains(out, "[reload-failed, ") || !strings.Contains(out, fault) {
-			t.Errorf("%s: the status does not tell:\n%s", fault, out)
+		c.expect(t, "GET key", "$5\r\nvalue")
+		p.dial(t).expect(t, "PING", "+PONG")
+		if _, out, _ := runCLI(t, "status", "-a", p.health); !strings.Contains(out, "[reload-failed, ") || !strings.Contains(out, wantError) {
+			t.Errorf("%s: the status does not tell:\n%s", wantError, out)
 		}
 	}
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }

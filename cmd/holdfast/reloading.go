@@ -22,13 +22,13 @@ command waits and reports the result.
 Exit code 0: the new process serves; 1: it failed, and nothing has changed; 3: holdfast
 does not answer (any more).`
 
-// reloading is the command reload.
-func reloading(set *flag.FlagSet) action {
-	whom := instance(set)
+// reloadCommand is the command reload.
+func reloadCommand(flags *flag.FlagSet) action {
+	resolveTarget := targetFlags(flags)
 	return func(ctx context.Context, _ string, out streams) int {
-		target, ok := whom(out)
+		target, ok := resolveTarget(out)
 		if !ok {
-			return misusage
+			return exitUsage
 		}
 		body, code, ok := fetch(ctx, target, "/status", out)
 		if !ok {
@@ -37,62 +37,62 @@ func reloading(set *flag.FlagSet) action {
 		var before health.Status
 		if err := json.Unmarshal(body, &before); err != nil {
 			fmt.Fprintf(out.err, "holdfast: the answer of %s is not a status: %v\n", target, err)
-			return failed
+			return exitFailure
 		}
-		asked := time.Now()
-		answer, err := send(ctx, http.MethodPost, "http://"+target+"/reload")
+		requestedAt := time.Now()
+		resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+"/reload")
 		if err != nil {
 			fmt.Fprintln(out.err, "holdfast:", err)
-			return unreached
+			return exitUnreachable
 		}
-		answer.Body.Close()
-		if answer.StatusCode == http.StatusNotFound && before.Masters != nil {
+		resp.Body.Close()
+		if resp.StatusCode == http.StatusNotFound && before.Masters != nil {
 			fmt.Fprintf(out.err, "holdfast: the version that runs at %s (%s) cannot reload and needs a restart; nothing has changed\n",
 				target, legible.Line(before.Version))
-			return failed
+			return exitFailure
 		}
-		if answer.StatusCode != http.StatusAccepted {
-			fmt.Fprintf(out.err, "holdfast: %s answered %d %s\n", target, answer.StatusCode, http.StatusText(answer.StatusCode))
-			return failed
+		if resp.StatusCode != http.StatusAccepted {
+			fmt.Fprintf(out.err, "holdfast: %s answered %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
+			return exitFailure
 		}
-		return awaitReload(ctx, target, asked, before.PID, out)
+		return awaitReload(ctx, target, requestedAt, before.PID, out)
 	}
 }
 
 // awaitReload polls the status until a process that was started after asked reports that it has taken
 // over, or the present one that a reload failed which began after that. If one had begun before, another
 // follows.
-func awaitReload(ctx context.Context, target string, asked time.Time, before int, out streams) int {
-	reloadTime := 2 * (startTime + 3*exchangeTime) // the longest time for two successors to start and take over clients
-	ctx, cancel := context.WithTimeout(ctx, reloadTime)
+func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldPID int, out streams) int {
+	timeout := 2 * (startTimeout + 3*replyTimeout) // the longest time for two successors to start and take over clients
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		var now health.Status
-		code, body, err := get(ctx, "http://"+target+"/status")
+		var current health.Status
+		code, body, err := httpGet(ctx, "http://"+target+"/status")
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			fmt.Fprintf(out.err, "holdfast: %s does not answer any more: holdfast has ended, or has another health.address now\n", target)
-			return unreached
+			return exitUnreachable
 		}
-		if err == nil && code == http.StatusOK && json.Unmarshal(body, &now) == nil {
-			r := now.Reload
+		if err == nil && code == http.StatusOK && json.Unmarshal(body, &current) == nil {
+			r := current.Reload
 			switch {
-			case now.Since.After(asked) && !r.TookOver.IsZero():
-				fmt.Fprintf(out.out, "process %d (%s) has taken over from %d: %d clients have come along, the longest waited %s\n", now.PID,
-					legible.Line(now.Version), before, r.Clients, time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
+			case current.Since.After(requestedAt) && !r.TookOver.IsZero():
+				fmt.Fprintf(out.out, "process %d (%s) has taken over from %d: %d clients have come along, the longest waited %s\n", current.PID,
+					legible.Line(current.Version), oldPID, r.Clients, time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
 				if r.Stayed > 0 {
-					fmt.Fprintf(out.out, "%d clients stay with process %d for now; its log says why\n", r.Stayed, before)
+					fmt.Fprintf(out.out, "%d clients stay with process %d for now; its log says why\n", r.Stayed, oldPID)
 				}
-				return fine
-			case cmp.Or(r.Began, r.Failed).After(asked): // an older version does not say when it began
-				fmt.Fprintf(out.err, "holdfast: nothing has changed, process %d serves on: %s\n", now.PID, legible.Line(r.Fault))
-				return failed
+				return exitOK
+			case cmp.Or(r.Began, r.Failed).After(requestedAt): // an older version does not say when it began
+				fmt.Fprintf(out.err, "holdfast: nothing has changed, process %d serves on: %s\n", current.PID, legible.Line(r.Fault))
+				return exitFailure
 			}
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(lookAgain):
+		case <-time.After(pollInterval):
 		}
 	}
-	fmt.Fprintf(out.err, "holdfast: %s has not said within %s what came of it; its log does\n", target, reloadTime)
-	return failed
+	fmt.Fprintf(out.err, "holdfast: %s has not said within %s what came of it; its log does\n", target, timeout)
+	return exitFailure
 }

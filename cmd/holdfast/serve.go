@@ -31,35 +31,35 @@ signal stops at once.
 HUP starts the program on disk with the present configuration. It takes over all
 clients, which notice nothing.`
 
-// serve is the command run.
-func serve(set *flag.FlagSet) action {
-	file := set.String("c", "", fileFlag)
-	return func(ctx context.Context, _ string, out streams) int { return serveWith(ctx, *file, out) }
+// runCommand is the command run.
+func runCommand(flags *flag.FlagSet) action {
+	file := flags.String("c", "", configFlagUsage)
+	return func(ctx context.Context, _ string, out streams) int { return serve(ctx, *file, out) }
 }
 
-// serveWith serves with the configuration in file, or in the environment.
-func serveWith(ctx context.Context, file string, out streams) int {
-	before, err := inherit()
+// serve serves with the configuration in file, or in the environment.
+func serve(ctx context.Context, file string, out streams) int {
+	prev, err := receiveInheritedState()
 	if err != nil {
 		fmt.Fprintln(out.err, "holdfast: cannot take over from the previous process:", err)
-		return failed
+		return exitFailure
 	}
-	cfg, err := load(file, out)
+	cfg, err := loadConfig(file, out)
 	if err != nil {
-		before.giveUp(fmt.Errorf("%s cannot be used: %w", source(file), err))
-		return misusage
+		prev.reportFailure(fmt.Errorf("%s cannot be used: %w", configSource(file), err))
+		return exitUsage
 	}
-	log, lines := newLog(cfg.Log, out.err)
-	defer lines.close()
+	log, queue := newLog(cfg.Log, out.err)
+	defer queue.close()
 	signals := make(chan os.Signal, 4)
 	// Never stopped: a signal in the last moment would then kill the process and replace its exit code.
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, toDrain, toEnd)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, sigDrain, sigExit)
 	// Without this, the proxy would end with its log collector: Go ends a program whose stderr
 	// is a broken pipe.
 	signal.Ignore(syscall.SIGPIPE)
 
-	b := build()
-	log.Info().Str("version", b.Version).Str("commit", b.Commit).Str("configuration", source(file)).Msg("holdfast starts")
+	b := buildInfo()
+	log.Info().Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(file)).Msg("holdfast starts")
 	for _, warning := range cfg.Warnings() {
 		log.Warn().Str("reason", warning).Msg("the configuration may not mean what was intended")
 	}
@@ -67,50 +67,50 @@ func serveWith(ctx context.Context, file string, out streams) int {
 	p, err := proxy.New(cfg, group, log)
 	if err != nil {
 		log.Error().Err(err).Msg("cannot serve")
-		before.giveUp(err)
-		return failed
+		prev.reportFailure(err)
+		return exitFailure
 	}
 	bounds := p.Stats().Bounds
 	memory := newMemoryLimit(bounds, os.DirFS("/"), os.Getenv("GOMEMLIMIT"))
 	memory.apply()
 	logLimits(log, bounds, memory)
-	routers, err := vip.New(cfg.VIP, func(gone []netip.Addr) { p.Leave(gone) }, log)
+	routers, err := vip.New(cfg.VIP, func(removed []netip.Addr) { p.Leave(removed) }, log)
 	if err != nil {
-		for fault := range strings.SplitSeq(err.Error(), "\n") {
-			log.Error().Msg("cannot own virtual addresses: " + fault)
+		for problem := range strings.SplitSeq(err.Error(), "\n") {
+			log.Error().Msg("cannot own virtual addresses: " + problem)
 		}
-		before.giveUp(fmt.Errorf("cannot own virtual addresses: %w", err))
-		return failed
+		prev.reportFailure(fmt.Errorf("cannot own virtual addresses: %w", err))
+		return exitFailure
 	}
-	others := &nodes{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
+	mig := &migrator{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
 	if cfg.Handover.On() {
-		others.wanted = routers.Courteous()
+		mig.preemptRequests = routers.Courteous()
 	}
-	last := &lastReload{}
-	rounds := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
-	server := health.New(cfg.Health.Address, b, health.Below{
-		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: switcher(group, p),
-		Reload: last.now, Nodes: rounds.Nodes, LostLines: lines.lost.Load, Listeners: cfg.Listeners,
-		Yield: others.yield, Moves: others.stats,
+	lastReload := &reloadStatus{}
+	nodeChecks := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
+	healthServer := health.New(cfg.Health.Address, b, health.Below{
+		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: newSwitchoverFunc(group, p),
+		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners,
+		Yield: mig.yield, Moves: mig.stats,
 		Clients: p.Clients, Slow: p.Slow, Kill: p.Kill,
-		Occupant: func(ctx context.Context) int { return occupant(ctx, cfg) },
+		Occupant: func(ctx context.Context) int { return runningHoldfastPID(ctx, cfg) },
 	}, log)
-	if before == nil {
-		passed(p, server, cfg, log)
+	if prev == nil {
+		applyActivatedSockets(p, healthServer, cfg, log)
 	}
-	if err := before.furnish(ctx, group, p, server, cfg.Health.Address); err != nil {
+	if err := prev.applyState(ctx, group, p, healthServer, cfg.Health.Address); err != nil {
 		log.Error().Err(err).Msg("cannot listen; choose another listeners[].address or free this one")
-		before.giveUp(fmt.Errorf("cannot listen: %w", err))
-		return failed
+		prev.reportFailure(fmt.Errorf("cannot listen: %w", err))
+		return exitFailure
 	}
-	fitness := health.NewFitness(cfg.VIP, grace(cfg), group, p.Stats, p.Alive, routers.Asked(), routers.SetFitness)
-	h := house{
-		cfg: cfg, log: log, group: group, proxy: p, routers: routers, nodes: others,
-		fitness: fitness, health: server, rounds: rounds, memory: memory,
-		legacy: before, shepherd: newShepherd(before == nil), last: last, adopted: make(chan struct{}), arriving: &sync.Mutex{},
+	fitness := health.NewFitness(cfg.VIP, fitnessGracePeriod(cfg), group, p.Stats, p.Alive, routers.Asked(), routers.SetFitness)
+	srv := server{
+		cfg: cfg, log: log, group: group, proxy: p, routers: routers, migrator: mig,
+		fitness: fitness, health: healthServer, nodeChecks: nodeChecks, memory: memory,
+		predecessor: prev, monitor: newProcessMonitor(prev == nil), lastReload: lastReload, adoptionDone: make(chan struct{}), adoptionMu: &sync.Mutex{},
 	}
-	h.alone, h.leftAlone = context.WithCancel(context.Background())
-	return h.run(ctx, signals)
+	srv.takenOver, srv.markTakenOver = context.WithCancel(context.Background())
+	return srv.run(ctx, signals)
 }
 
 // logLimits logs the limits in effect.
@@ -118,7 +118,7 @@ func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
 	for _, b := range bounds {
 		if b.Name == "clients" {
 			log.Info().Int64("max_clients", b.Limit).Str("max_clients_from", b.Key).
-				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", memory.from).Msg("limits in effect")
+				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", memory.source).Msg("limits in effect")
 			if b.Key == "LimitNOFILE" {
 				log.Warn().Int64("max_clients", b.Limit).Msg("the limit of open files allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
 			}
@@ -126,238 +126,238 @@ func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
 	}
 }
 
-// grace returns how long a node may own addresses while it has no master that serves: as long
+// fitnessGracePeriod returns how long a node may own addresses while it has no master that serves: as long
 // as clients wait for one, which covers a failover.
-func grace(cfg *config.Config) func(time.Duration) time.Duration {
+func fitnessGracePeriod(cfg *config.Config) func(time.Duration) time.Duration {
 	return func(downAfter time.Duration) time.Duration {
 		return max(cfg.Hold.Wait(downAfter), time.Duration(cfg.Failover.FenceTimeout))
 	}
 }
 
-// house holds everything that runs.
-type house struct {
-	cfg     *config.Config
-	group   *sentinel.Group
-	proxy   *proxy.Proxy
-	routers *vip.Routers
-	nodes   *nodes
-	fitness *health.Fitness
-	health  *health.Server
-	rounds  *doctor.Rounds
-	memory  memoryLimit
-	log     zerolog.Logger
+// server holds everything that runs.
+type server struct {
+	cfg        *config.Config
+	group      *sentinel.Group
+	proxy      *proxy.Proxy
+	routers    *vip.Routers
+	migrator   *migrator
+	fitness    *health.Fitness
+	health     *health.Server
+	nodeChecks *doctor.Rounds
+	memory     memoryLimit
+	log        zerolog.Logger
 
-	legacy   *legacy // from the predecessor; nil: there was none
-	shepherd *shepherd
-	last     *lastReload
-	adopted  chan struct{} // closed when the predecessor has no more clients to hand over
-	arriving *sync.Mutex   // held while clients of the predecessor are accepted and not confirmed
+	predecessor  *predecessor // from the predecessor; nil: there was none
+	monitor      *processMonitor
+	lastReload   *reloadStatus
+	adoptionDone chan struct{} // closed when the predecessor has no more clients to hand over
+	adoptionMu   *sync.Mutex   // held while clients of the predecessor are accepted and not confirmed
 
-	alone     context.Context // ends when no predecessor would go on in place of this process
-	leftAlone context.CancelFunc
+	takenOver     context.Context // ends when no predecessor would go on in place of this process
+	markTakenOver context.CancelFunc
 }
 
-// yieldTime is how long the drain waits for the routers to release their addresses. They need a
+// releaseTimeout is how long the drain waits for the routers to release their addresses. They need a
 // fifth of it; notify commands may take longer.
-const yieldTime = time.Second
+const releaseTimeout = time.Second
 
-// course is the state of a process between its start and its end. It belongs to run.
-type course struct {
-	reload
-	others sync.WaitGroup // all goroutines except that of the data path
+// lifecycle is the state of a process between its start and its end. It belongs to run.
+type lifecycle struct {
+	reloader
+	background sync.WaitGroup // all goroutines except that of the data path
 
-	owning context.Context    // ends when virtual addresses must be released
-	yield  context.CancelFunc // ends owning
-	drain  context.CancelFunc // starts the drain of the proxy
-	hide   context.CancelFunc // ends what only the serving process shows: health, notifications
-	stop   context.CancelFunc // ends everything else
+	vipCtx       context.Context    // ends when virtual addresses must be released
+	releaseVIPs  context.CancelFunc // ends owning
+	startDrain   context.CancelFunc // starts the drain of the proxy
+	stopServices context.CancelFunc // ends what only the serving process shows: health, notifications
+	stopAll      context.CancelFunc // ends everything else
 
-	yielded, drained chan struct{}
-	fallen           <-chan struct{}  // closed when a successor that served has ended
-	overdue          <-chan time.Time // when the drain no longer waits for the routers
+	vipsReleased, drained chan struct{}
+	successorExited       <-chan struct{}  // closed when a successor that served has ended
+	releaseDeadline       <-chan time.Time // when the drain no longer waits for the routers
 }
 
 // run starts everything and returns the exit code when the routers have released their
 // addresses, the proxy has drained and everything else has ended, or at once after a second
 // signal. The first process also waits for its successors.
-func (h house) run(ctx context.Context, signals <-chan os.Signal) int {
-	c := &course{reload: reload{house: h, given: make(chan struct{}), outcome: make(chan outcome, 1)}}
+func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
+	lc := &lifecycle{reloader: reloader{server: srv, handoverDone: make(chan struct{}), startResults: make(chan startResult, 1)}}
 	// Sentinels and health outlive the drain: its clients may have to go through a failover,
 	// and /readyz must report the drain.
-	var lasting context.Context
-	lasting, c.stop = context.WithCancel(context.WithoutCancel(ctx))
-	defer c.stop()
-	c.owning, c.yield = context.WithCancel(ctx)
-	defer c.yield()
-	if err := c.begin(lasting); err != nil {
-		h.log.Error().Err(err).Msg("the previous process continues to serve")
-		return failed
+	var backgroundCtx context.Context
+	backgroundCtx, lc.stopAll = context.WithCancel(context.WithoutCancel(ctx))
+	defer lc.stopAll()
+	lc.vipCtx, lc.releaseVIPs = context.WithCancel(ctx)
+	defer lc.releaseVIPs()
+	if err := lc.start(backgroundCtx); err != nil {
+		srv.log.Error().Err(err).Msg("the previous process continues to serve")
+		return exitFailure
 	}
 	for {
 		select {
 		// Addresses are released first, so that new clients connect to another node, and
 		// present ones learn at once that this one is ending.
-		case <-c.yielded:
-			c.yielded = nil
-			c.drainLast()
-		case <-c.overdue:
-			c.drainLast()
-		case <-c.given:
-			c.given = nil
-			c.yield()
-		case <-c.fallen:
-			c.fallen = nil
-			h.log.Error().Msg("the serving process has ended, so this process ends, too")
-			c.yield()
-		case o := <-c.outcome:
-			c.settle(o)
-			if c.again {
-				c.again = false
-				c.reload.begin(c.owning)
+		case <-lc.vipsReleased:
+			lc.vipsReleased = nil
+			lc.drainAfterHandover()
+		case <-lc.releaseDeadline:
+			lc.drainAfterHandover()
+		case <-lc.handoverDone:
+			lc.handoverDone = nil
+			lc.releaseVIPs()
+		case <-lc.successorExited:
+			lc.successorExited = nil
+			srv.log.Error().Msg("the serving process has ended, so this process ends, too")
+			lc.releaseVIPs()
+		case result := <-lc.startResults:
+			lc.handleStartResult(result)
+			if lc.reloadPending {
+				lc.reloadPending = false
+				lc.reloader.startReload(lc.vipCtx)
 			}
-		case <-c.drained:
-			c.stop()
-			c.others.Wait()
-			h.log.Info().Msg("holdfast ends")
-			return c.end(signals, fine)
+		case <-lc.drained:
+			lc.stopAll()
+			lc.background.Wait()
+			srv.log.Info().Msg("holdfast ends")
+			return lc.finish(signals, exitOK)
 		case s := <-signals:
-			if c.obey(s) {
-				return c.end(signals, failed)
+			if lc.handleSignal(s) {
+				return lc.finish(signals, exitFailure)
 			}
 		}
 	}
 }
 
-// begin starts everything. If another process is serving, begin first waits for its turn.
-func (c *course) begin(lasting context.Context) error {
-	watching, unwatch := context.WithCancel(lasting)
-	c.unwatch = unwatch
-	c.others.Go(func() { c.group.Run(watching) })
-	c.others.Go(func() { c.rounds.Run(watching) })
-	c.others.Go(func() { c.memory.follow(lasting) })
-	if c.legacy != nil {
-		if err := c.awaitTurn(c.owning); err != nil {
+// start starts everything. If another process is serving, begin first waits for its turn.
+func (lc *lifecycle) start(backgroundCtx context.Context) error {
+	sentinelCtx, stopSentinels := context.WithCancel(backgroundCtx)
+	lc.stopSentinels = stopSentinels
+	lc.background.Go(func() { lc.group.Run(sentinelCtx) })
+	lc.background.Go(func() { lc.nodeChecks.Run(sentinelCtx) })
+	lc.background.Go(func() { lc.memory.run(backgroundCtx) })
+	if lc.predecessor != nil {
+		if err := lc.awaitTakeover(lc.vipCtx); err != nil {
 			return err
 		}
 	}
-	visible, hide := context.WithCancel(lasting)
-	c.hide = hide
-	show := func(what func(context.Context)) {
-		c.others.Go(func() {
+	servicesCtx, stopServices := context.WithCancel(backgroundCtx)
+	lc.stopServices = stopServices
+	startService := func(service func(context.Context)) {
+		lc.background.Go(func() {
 			select {
-			case <-c.alone.Done():
-				what(visible)
-			case <-visible.Done():
+			case <-lc.takenOver.Done():
+				service(servicesCtx)
+			case <-servicesCtx.Done():
 			}
 		})
 	}
-	show(c.health.Attend)
-	show(c.attend)
-	if c.cfg.Health.Address != "" {
-		show(c.health.Run)
+	startService(lc.health.Attend)
+	startService(lc.notifySupervisor)
+	if lc.cfg.Health.Address != "" {
+		startService(lc.health.Run)
 	}
-	if c.cfg.Handover.On() {
-		show(c.nodes.run)
+	if lc.cfg.Handover.On() {
+		startService(lc.migrator.run)
 	}
 
-	c.yielded, c.drained = make(chan struct{}), make(chan struct{})
-	yielded := c.yielded
-	c.others.Go(func() { c.own(c.owning, yielded) })
-	serving, drain := context.WithCancel(lasting)
-	c.drain = drain
-	go c.carry(serving, c.drained)
-	if c.legacy != nil {
-		c.others.Go(func() { c.adopt(lasting, c.owning) })
+	lc.vipsReleased, lc.drained = make(chan struct{}), make(chan struct{})
+	released := lc.vipsReleased
+	lc.background.Go(func() { lc.runRouters(lc.vipCtx, released) })
+	proxyCtx, startDrain := context.WithCancel(backgroundCtx)
+	lc.startDrain = startDrain
+	go lc.runProxy(proxyCtx, lc.drained)
+	if lc.predecessor != nil {
+		lc.background.Go(func() { lc.adoptClients(backgroundCtx, lc.vipCtx) })
 	} else {
-		c.leftAlone()
-		close(c.adopted)
+		lc.markTakenOver()
+		close(lc.adoptionDone)
 	}
 	return nil
 }
 
-// drainLast starts the drain when no client is on its way to or from this process: the proxy
+// drainAfterHandover starts the drain when no client is on its way to or from this process: the proxy
 // would end without it.
-func (c *course) drainLast() {
-	given := c.given
-	if !c.succeeded {
-		given = nil
+func (lc *lifecycle) drainAfterHandover() {
+	handoverDone := lc.handoverDone
+	if !lc.replaced {
+		handoverDone = nil
 	}
-	c.others.Go(func() {
-		if given != nil {
-			<-given
+	lc.background.Go(func() {
+		if handoverDone != nil {
+			<-handoverDone
 		}
-		c.arriving.Lock()
-		defer c.arriving.Unlock()
-		c.drain()
+		lc.adoptionMu.Lock()
+		defer lc.adoptionMu.Unlock()
+		lc.startDrain()
 	})
 }
 
-// settle applies the outcome of starting a successor. If that serves, clients move to it.
-func (c *course) settle(o outcome) {
-	if c.reload.settle(o) {
-		c.hide()
-		c.fallen = c.shepherd.fallen
-		c.others.Go(func() { c.giveAway(c.owning, o.successor, o.gone) })
+// handleStartResult applies the outcome of starting a successor. If that serves, clients move to it.
+func (lc *lifecycle) handleStartResult(result startResult) {
+	if lc.reloader.recordStartResult(result) {
+		lc.stopServices()
+		lc.successorExited = lc.monitor.servingExited
+		lc.background.Go(func() { lc.handOverClients(lc.vipCtx, result.successor, result.handedOver) })
 	}
 }
 
-// obey handles a signal, and reports whether the process must end at once.
-func (c *course) obey(s os.Signal) (atOnce bool) {
+// handleSignal handles a signal, and reports whether the process must end at once.
+func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	if s == syscall.SIGHUP {
-		c.reload.begin(c.owning)
+		lc.reloader.startReload(lc.vipCtx)
 		return false
 	}
-	if c.callOff != nil {
-		c.again = false
-		c.callOff()
-		c.settle(<-c.outcome)
+	if lc.cancelStart != nil {
+		lc.reloadPending = false
+		lc.cancelStart()
+		lc.handleStartResult(<-lc.startResults)
 	}
-	if c.shepherd.pass(s) == toEnd {
-		c.log.Warn().Stringer("signal", s).Msg("holdfast ends at once, at the second signal")
+	if lc.monitor.forwardSignal(s) == sigExit {
+		lc.log.Warn().Stringer("signal", s).Msg("holdfast ends at once, at the second signal")
 		return true
 	}
-	if c.owning.Err() != nil {
+	if lc.vipCtx.Err() != nil {
 		return false
 	}
-	c.log.Info().Stringer("signal", s).Msg("holdfast drains; a second signal ends it at once")
-	notify("STOPPING=1")
-	c.overdue = time.After(yieldTime)
-	if c.cfg.Handover.On() && !c.succeeded {
-		c.overdue = time.After(leaveTime + yieldTime)
-		c.others.Go(func() { c.nodes.leaveAll(c.owning); c.yield() })
+	lc.log.Info().Stringer("signal", s).Msg("holdfast drains; a second signal ends it at once")
+	sdNotify("STOPPING=1")
+	lc.releaseDeadline = time.After(releaseTimeout)
+	if lc.cfg.Handover.On() && !lc.replaced {
+		lc.releaseDeadline = time.After(migrationTimeout + releaseTimeout)
+		lc.background.Go(func() { lc.migrator.migrateAll(lc.vipCtx); lc.releaseVIPs() })
 	} else {
-		c.yield()
+		lc.releaseVIPs()
 	}
 	return false
 }
 
-// end returns the exit code. The first process waits for its successors and returns the code of
+// finish returns the exit code. The first process waits for its successors and returns the code of
 // the last one.
-func (c *course) end(signals <-chan os.Signal, code int) int {
-	if c.succeeded {
+func (lc *lifecycle) finish(signals <-chan os.Signal, code int) int {
+	if lc.replaced {
 		debug.FreeOSMemory() // the first process stays, in the same cgroup as its successor
-		return c.shepherd.end(signals)
+		return lc.monitor.waitForSuccessors(signals)
 	}
-	if !c.shepherd.first { // its parent may learn the code and end before it can report it
-		c.shepherd.report(os.Getpid(), code)
+	if !lc.monitor.isFirst { // its parent may learn the code and end before it can report it
+		lc.monitor.report(os.Getpid(), code)
 	}
 	return code
 }
 
-// own runs the virtual routers. It ends when their addresses are released and the notify
+// runRouters runs the virtual routers. It ends when their addresses are released and the notify
 // commands have ended.
-func (h house) own(ctx context.Context, yielded chan<- struct{}) {
-	defer close(yielded)
-	var judging sync.WaitGroup
-	if len(h.cfg.VIP) > 0 {
-		judging.Go(func() { h.fitness.Run(ctx) })
+func (srv server) runRouters(ctx context.Context, released chan<- struct{}) {
+	defer close(released)
+	var wg sync.WaitGroup
+	if len(srv.cfg.VIP) > 0 {
+		wg.Go(func() { srv.fitness.Run(ctx) })
 	}
-	h.routers.Run(ctx)
-	judging.Wait()
+	srv.routers.Run(ctx)
+	wg.Wait()
 }
 
-// carry runs the proxy. It ends when the proxy has drained.
-func (h house) carry(ctx context.Context, drained chan<- struct{}) {
+// runProxy runs the proxy. It ends when the proxy has drained.
+func (srv server) runProxy(ctx context.Context, drained chan<- struct{}) {
 	defer close(drained)
-	h.proxy.Run(ctx)
+	srv.proxy.Run(ctx)
 }

@@ -11,22 +11,22 @@ import (
 // TestExitCodeIsReported: a successor reports its exit code itself. Its parent learns the code too,
 // but may end before it has reported it, and the first process would return 1.
 func TestExitCodeIsReported(t *testing.T) {
-	hear, tell, err := os.Pipe()
+	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer hear.Close()
-	defer tell.Close()
-	c := &course{reload: reload{house: house{shepherd: &shepherd{tell: tell}}}}
-	if code := c.end(nil, fine); code != fine {
+	defer r.Close()
+	defer w.Close()
+	c := &lifecycle{reloader: reloader{server: server{monitor: &processMonitor{reportPipe: w}}}}
+	if code := c.finish(nil, exitOK); code != exitOK {
 		t.Errorf("ends with %d", code)
 	}
-	if err := hear.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := r.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
-	var said [8]byte
-	_, err = io.ReadFull(hear, said[:])
-	if pid, code := binary.NativeEndian.Uint32(said[:]), binary.NativeEndian.Uint32(said[4:]); err != nil || int(pid) != os.Getpid() || code != fine {
+	var report [8]byte
+	_, err = io.ReadFull(r, report[:])
+	if pid, code := binary.NativeEndian.Uint32(report[:]), binary.NativeEndian.Uint32(report[4:]); err != nil || int(pid) != os.Getpid() || code != exitOK {
 		t.Errorf("process %d reports %d, %v", pid, code, err)
 	}
 }

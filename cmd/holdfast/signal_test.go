@@ -13,85 +13,85 @@ import (
 )
 
 // After TERM a transaction that has begun is finished first, and until then everybody is served.
-func TestTermDrains(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	resting, busy := p.dial(t), p.dial(t)
-	resting.do(t, "SET key value", "+OK")
-	busy.do(t, "MULTI", "+OK")
-	busy.do(t, "INCR counter", "+QUEUED")
+func TestSIGTERMDrains(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	idle, inTx := p.dial(t), p.dial(t)
+	idle.expect(t, "SET key value", "+OK")
+	inTx.expect(t, "MULTI", "+OK")
+	inTx.expect(t, "INCR counter", "+QUEUED")
 
 	p.signal(t, syscall.SIGTERM)
-	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
-	p.dial(t).do(t, "PING", "+PONG")
-	resting.do(t, "PING", "+PONG")
-	busy.do(t, "EXEC", "*1\r\n:1")
-	busy.ended(t)
-	resting.ended(t)
-	if code := p.exit(t); code != fine {
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
+	p.dial(t).expect(t, "PING", "+PONG")
+	idle.expect(t, "PING", "+PONG")
+	inTx.expect(t, "EXEC", "*1\r\n:1")
+	inTx.wantClosed(t)
+	idle.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 	p.log.await(t, "holdfast ends")
 }
 
-func TestSecondTermEndsAtOnce(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "drain: {timeout: 1h}\n")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	busy := p.dial(t)
-	busy.do(t, "MULTI", "+OK")
+func TestSecondSIGTERMExitsImmediately(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "drain: {timeout: 1h}\n")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	inTx := p.dial(t)
+	inTx.expect(t, "MULTI", "+OK")
 	p.signal(t, syscall.SIGTERM)
-	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != failed {
+	if code := p.awaitExit(t); code != exitFailure {
 		t.Errorf("exit code %d", code)
 	}
 	p.log.await(t, "at once, at the second signal")
 }
 
 // A collector of logs that dies is no reason to die with it.
-func TestLogReaderGone(t *testing.T) {
-	c := cluster(t, redistest.Options{})
-	p := configure(t, c, "")
+func TestSurvivesClosedStderr(t *testing.T) {
+	c := startCluster(t, redistest.Options{})
+	p := newProcess(t, c, "")
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.run(t, func(cmd *exec.Cmd) { cmd.Stderr = writer })
+	p.start(t, func(cmd *exec.Cmd) { cmd.Stderr = writer })
 	writer.Close()
-	p.awaitProbe(t, http.StatusOK, "ready")
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	reader.Close()
 	p.signal(t, syscall.SIGHUP) // has a line written
-	p.dial(t).do(t, "PING", "+PONG")
+	p.dial(t).expect(t, "PING", "+PONG")
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
 func TestPortInUse(t *testing.T) {
-	c := cluster(t, redistest.Options{})
-	p := configure(t, c, "")
-	taken, err := net.Listen("tcp", p.address)
+	c := startCluster(t, redistest.Options{})
+	p := newProcess(t, c, "")
+	occupied, err := net.Listen("tcp", p.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer taken.Close()
-	p.run(t, nil)
-	p.awaitProbe(t, http.StatusServiceUnavailable, "listener "+p.address+" is not bound: ")
+	defer occupied.Close()
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "listener "+p.address+" is not bound: ")
 	p.log.await(t, "cannot listen", p.address, "in use")
-	taken.Close()
-	p.awaitProbe(t, http.StatusOK, "ready")
-	if said := p.log.with("cannot listen"); len(said) != 1 {
-		t.Errorf("said %d times: %q", len(said), said)
+	occupied.Close()
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	if logged := p.log.matching("cannot listen"); len(logged) != 1 {
+		t.Errorf("said %d times: %q", len(logged), logged)
 	}
 }
 
 // A wrong password is an operator's mistake that the process outlives and names,
 // without repeating the password.
 func TestWrongRedisPassword(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{Password: "right"}), "redis: {password: not-this}\n")
+	p := startProcess(t, startCluster(t, redistest.Options{Password: "right"}), "redis: {password: not-this}\n")
 	p.log.await(t, "refuses holdfast's own login", "WRONGPASS")
-	p.awaitProbe(t, http.StatusOK, "ready") // clients log in themselves
+	p.awaitReadyz(t, http.StatusOK, "ready") // clients log in themselves
 	if strings.Contains(p.log.String(), "not-this") {
 		t.Error("the password is in the log")
 	}
@@ -99,11 +99,11 @@ func TestWrongRedisPassword(t *testing.T) {
 
 func TestWrongSentinelPassword(t *testing.T) {
 	t.Setenv("HOLDFAST_SENTINEL_PASSWORD", "not-this")
-	p := start(t, cluster(t, redistest.Options{SentinelPassword: "right"}), "")
+	p := startProcess(t, startCluster(t, redistest.Options{SentinelPassword: "right"}), "")
 	p.log.await(t, "WRONGPASS", "sentinel.password")
-	p.awaitProbe(t, http.StatusServiceUnavailable, "no Sentinel")
-	if said := p.log.with("WRONGPASS"); len(said) != 1 {
-		t.Errorf("said %d times:\n%s", len(said), strings.Join(said, ""))
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "no Sentinel")
+	if logged := p.log.matching("WRONGPASS"); len(logged) != 1 {
+		t.Errorf("said %d times:\n%s", len(logged), strings.Join(logged, ""))
 	}
 	if strings.Contains(p.log.String(), "not-this") {
 		t.Error("the password is in the log")

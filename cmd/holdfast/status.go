@@ -17,23 +17,23 @@ const aboutStatus = `Shows the state of a running holdfast: masters, listeners, 
 failovers, and what is wrong. Exit code 0 if it is ready, 1 if not, 3 if it does not
 answer.`
 
-// status is the command status.
-func status(set *flag.FlagSet) action {
-	return show(set, instance(set), "/status", func(w io.Writer, st *health.Status) error { return st.WriteText(w) },
+// statusCommand is the command status.
+func statusCommand(flags *flag.FlagSet) action {
+	return displayAction(flags, targetFlags(flags), "/status", func(w io.Writer, st *health.Status) error { return st.WriteText(w) },
 		func(st *health.Status) bool { return st.Ready })
 }
 
-// show returns a command that shows what a running holdfast serves at path: as text, as JSON,
+// displayAction returns a command that shows what a running holdfast serves at path: as text, as JSON,
 // or repeatedly. If good is set and returns false, the exit code is failed.
-func show[T any](set *flag.FlagSet, whom func(streams) (string, bool), path string, text func(io.Writer, T) error, good func(T) bool) action {
-	raw := set.Bool("json", false, "print the answer as it came")
-	watching := set.Bool("watch", false, "show it anew each second, until interrupted")
+func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (string, bool), path string, writeText func(io.Writer, T) error, healthy func(T) bool) action {
+	asJSON := flags.Bool("json", false, "print the answer as it came")
+	watching := flags.Bool("watch", false, "show it anew each second, until interrupted")
 	return func(ctx context.Context, _ string, out streams) int {
-		target, ok := whom(out)
+		target, ok := resolveTarget(out)
 		if !ok {
-			return misusage
+			return exitUsage
 		}
-		once := func(out streams) int {
+		showOnce := func(out streams) int {
 			body, code, ok := fetch(ctx, target, path, out)
 			if !ok {
 				return code
@@ -43,23 +43,23 @@ func show[T any](set *flag.FlagSet, whom func(streams) (string, bool), path stri
 			switch {
 			case err != nil:
 				err = fmt.Errorf("%s does not answer like holdfast: %w", target, err)
-			case *raw:
+			case *asJSON:
 				_, err = out.out.Write(legible.JSON(body))
 			default:
-				err = text(out.out, content)
+				err = writeText(out.out, content)
 			}
 			if err != nil {
 				fmt.Fprintln(out.err, "holdfast:", err)
 			}
-			if err != nil || good != nil && !good(content) {
-				return failed
+			if err != nil || healthy != nil && !healthy(content) {
+				return exitFailure
 			}
-			return fine
+			return exitOK
 		}
 		if *watching {
-			return watch(ctx, out, once)
+			return watch(ctx, out, showOnce)
 		}
-		return once(out)
+		return showOnce(out)
 	}
 }
 
@@ -69,26 +69,26 @@ Exit code 0 if it can, 1 if not, 3 if it does not answer.`
 const aboutHealth = `Asks a running holdfast whether it is alive, regardless of Redis and the Sentinels.
 Exit code 0 if it is, 1 if not, 3 if it does not answer.`
 
-// verdict returns a command that shows the result of a probe.
-func verdict(path string) func(*flag.FlagSet) action {
-	return func(set *flag.FlagSet) action {
-		whom := instance(set)
+// probeCommand returns a command that shows the result of a probe.
+func probeCommand(path string) func(*flag.FlagSet) action {
+	return func(flags *flag.FlagSet) action {
+		resolveTarget := targetFlags(flags)
 		return func(ctx context.Context, _ string, out streams) int {
-			target, ok := whom(out)
+			target, ok := resolveTarget(out)
 			if !ok {
-				return misusage
+				return exitUsage
 			}
-			code, body, err := get(ctx, "http://"+target+path)
+			code, body, err := httpGet(ctx, "http://"+target+path)
 			if err != nil {
 				fmt.Fprintln(out.err, "holdfast:", err)
-				return unreached
+				return exitUnreachable
 			}
-			to, exit := out.out, fine
+			w, exit := out.out, exitOK
 			if code != http.StatusOK {
-				to, exit = out.err, failed
+				w, exit = out.err, exitFailure
 			}
 			for line := range strings.Lines(string(body)) {
-				fmt.Fprintln(to, legible.Line(strings.TrimSpace(line)))
+				fmt.Fprintln(w, legible.Line(strings.TrimSpace(line)))
 			}
 			return exit
 		}

@@ -16,10 +16,10 @@ import (
 	"holdfast/internal/suite"
 )
 
-// successor waits for a child of the process and returns its pid.
-func (p *program) successor(t *testing.T) int {
+// awaitChildPID waits for a child of the process and returns its pid.
+func (p *process) awaitChildPID(t *testing.T) int {
 	t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		lists, _ := filepath.Glob("/proc/" + strconv.Itoa(p.Pid()) + "/task/*/children")
 		for _, list := range lists {
 			text, _ := os.ReadFile(list)
@@ -33,16 +33,16 @@ func (p *program) successor(t *testing.T) int {
 	return 0
 }
 
-// kill sends a signal to a process that is no child of the test.
-func kill(t *testing.T, pid int, s syscall.Signal) {
+// signalPID sends a signal to a process that is no child of the test.
+func signalPID(t *testing.T, pid int, s syscall.Signal) {
 	t.Helper()
 	if err := syscall.Kill(pid, s); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// deserted makes sure that nobody listens any more.
-func (p *program) deserted(t *testing.T) {
+// wantNotListening makes sure that nobody listens any more.
+func (p *process) wantNotListening(t *testing.T) {
 	t.Helper()
 	if c, err := net.Dial("tcp", p.address); err == nil {
 		c.Close()
@@ -51,71 +51,71 @@ func (p *program) deserted(t *testing.T) {
 }
 
 // TERM means all of holdfast, also one that is just being started.
-func TestTermCallsASuccessorOff(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	busy := p.dial(t)
-	busy.do(t, "MULTI", "+OK")
+func TestSIGTERMCancelsReload(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	inTx := p.dial(t)
+	inTx.expect(t, "MULTI", "+OK")
 	p.signal(t, syscall.SIGHUP)
-	p.successor(t)
+	p.awaitChildPID(t)
 	p.signal(t, syscall.SIGTERM)
 	p.log.await(t, "holdfast drains")
-	busy.do(t, "EXEC", "*0")
-	busy.ended(t)
-	if code := p.exit(t); code != fine {
+	inTx.expect(t, "EXEC", "*0")
+	inTx.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
-	p.deserted(t)
+	p.wantNotListening(t)
 }
 
 // TERM ends all of holdfast in order at any moment of a reload, and of a second one that begins just
 // before: who is in the middle of something can finish it, and the exit code is 0.
-func TestTermAtAnyMomentOfAReload(t *testing.T) {
-	c := cluster(t, redistest.Options{})
-	for _, moment := range []struct {
-		said string
-		n    int // how often before
+func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
+	c := startCluster(t, redistest.Options{})
+	for _, stage := range []struct {
+		message string
+		n       int // how often before
 	}{{"a successor is started", 0}, {"holdfast starts", 1}, {"master serving", 1}, {"a successor serves", 0}, {"clients have gone", 0}, {"took over from", 0}} {
 		for _, again := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, again %v", moment.said, again), func(t *testing.T) {
-				p := start(t, c, "")
-				p.awaitProbe(t, http.StatusOK, "ready")
-				busy := p.dial(t)
-				busy.do(t, "MULTI", "+OK")
+			t.Run(fmt.Sprintf("%s, again %v", stage.message, again), func(t *testing.T) {
+				p := startProcess(t, c, "")
+				p.awaitReadyz(t, http.StatusOK, "ready")
+				inTx := p.dial(t)
+				inTx.expect(t, "MULTI", "+OK")
 				p.signal(t, syscall.SIGHUP)
-				p.log.awaitNext(t, moment.n, moment.said)
+				p.log.awaitAfter(t, stage.n, stage.message)
 				if again {
 					p.signal(t, syscall.SIGHUP)
 				}
 				p.signal(t, syscall.SIGTERM)
-				busy.do(t, "EXEC", "*0")
-				busy.ended(t)
-				if code := p.exit(t); code != fine {
+				inTx.expect(t, "EXEC", "*0")
+				inTx.wantClosed(t)
+				if code := p.awaitExit(t); code != exitOK {
 					t.Errorf("exit code %d", code)
 				}
-				p.deserted(t)
+				p.wantNotListening(t)
 			})
 		}
 	}
 }
 
 // A HUP that arrives in the last moment of a drain does not change the exit code.
-func TestHupWhileEnding(t *testing.T) {
+func TestSIGHUPDuringExitKeepsExitCode(t *testing.T) {
 	suite.NoRepeat(t, suite.Server)
-	c := cluster(t, redistest.Options{})
+	c := startCluster(t, redistest.Options{})
 	for range 5 {
-		p := start(t, c, "")
-		p.awaitProbe(t, http.StatusOK, "ready")
-		busy := p.dial(t)
-		busy.do(t, "MULTI", "+OK")
+		p := startProcess(t, c, "")
+		p.awaitReadyz(t, http.StatusOK, "ready")
+		inTx := p.dial(t)
+		inTx.expect(t, "MULTI", "+OK")
 		p.signal(t, syscall.SIGTERM)
 		p.log.await(t, "draining")
 		go func() {
 			for p.Signal(syscall.SIGHUP) == nil {
 			}
 		}()
-		busy.do(t, "EXEC", "*0")
-		if code := p.exit(t); code != fine {
+		inTx.expect(t, "EXEC", "*0")
+		if code := p.awaitExit(t); code != exitOK {
 			t.Fatalf("exit code %d", code)
 		}
 	}
@@ -123,121 +123,121 @@ func TestHupWhileEnding(t *testing.T) {
 
 // Who drains starts nobody.
 func TestNoSuccessorDuringADrain(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	busy := p.dial(t)
-	busy.do(t, "MULTI", "+OK")
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	inTx := p.dial(t)
+	inTx.expect(t, "MULTI", "+OK")
 	p.signal(t, syscall.SIGTERM)
-	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
 	p.signal(t, syscall.SIGHUP)
 	p.log.await(t, "no successor is started")
-	busy.do(t, "EXEC", "*0")
-	busy.ended(t)
-	if code := p.exit(t); code != fine {
+	inTx.expect(t, "EXEC", "*0")
+	inTx.wantClosed(t)
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
-	p.deserted(t)
+	p.wantNotListening(t)
 }
 
 // When the one that serves dies, those before it do not hide that from the supervisor,
 // though they have clients still.
-func TestEndOfWhoServesIsTheEnd(t *testing.T) {
+func TestAllProcessesExitWithServingProcess(t *testing.T) {
 	for _, generations := range []int{1, 2} {
 		t.Run(strconv.Itoa(generations), func(t *testing.T) {
-			tunnel := &program{address: address(t)}
-			p := configure(t, cluster(t, redistest.Options{}), "drain: {timeout: 100ms}\n")
-			p.rewrite(t, func(text string) string {
+			tunnel := &process{address: freeAddr(t)}
+			p := newProcess(t, startCluster(t, redistest.Options{}), "drain: {timeout: 100ms}\n")
+			p.editConfig(t, func(text string) string {
 				return strings.Replace(text, "listeners: [", `listeners: [{address: "`+tunnel.address+`", master: mymaster, mode: tunnel}, `, 1)
 			})
-			p.run(t, nil)
-			p.awaitProbe(t, http.StatusOK, "ready")
+			p.start(t, nil)
+			p.awaitReadyz(t, http.StatusOK, "ready")
 			pid := 0
 			for n := range generations {
-				tunnel.dial(t).do(t, "PING", "+PONG") // this client stays where it is
+				tunnel.dial(t).expect(t, "PING", "+PONG") // this client stays where it is
 				p.signal(t, syscall.SIGHUP)
-				pid = p.succeeded(t, n+1)
+				pid = p.awaitServingSuccessor(t, n+1)
 			}
-			kill(t, pid, syscall.SIGKILL)
-			if code := p.exit(t); code != 128+int(syscall.SIGKILL) {
+			signalPID(t, pid, syscall.SIGKILL)
+			if code := p.awaitExit(t); code != 128+int(syscall.SIGKILL) {
 				t.Errorf("exit code %d", code)
 			}
-			p.deserted(t)
+			p.wantNotListening(t)
 		})
 	}
 }
 
 // A second TERM ends the successor that serves, though it hangs.
-func TestSecondTermEndsAHungSuccessor(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
+func TestSecondSIGTERMKillsHungSuccessor(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	p.signal(t, syscall.SIGHUP)
-	pid := p.succeeded(t, 1)
-	kill(t, pid, syscall.SIGSTOP)
-	for over := false; !over; {
+	pid := p.awaitServingSuccessor(t, 1)
+	signalPID(t, pid, syscall.SIGSTOP)
+	for exited := false; !exited; {
 		p.Signal(syscall.SIGTERM)
 		select {
 		case <-p.Done():
-			over = true
+			exited = true
 		case <-time.After(50 * time.Millisecond): // two that are sent at once may arrive as one
 		}
 	}
-	if code := p.exit(t); code != 128+int(syscall.SIGKILL) {
+	if code := p.awaitExit(t); code != 128+int(syscall.SIGKILL) {
 		t.Errorf("exit code %d", code)
 	}
-	p.deserted(t)
+	p.wantNotListening(t)
 }
 
-// succeeded waits until n successors have served and returns the pid of the last.
-func (p *program) succeeded(t *testing.T, n int) (pid int) {
+// awaitServingSuccessor waits until n successors have served and returns the pid of the last.
+func (p *process) awaitServingSuccessor(t *testing.T, n int) (pid int) {
 	t.Helper()
-	_, rest, _ := strings.Cut(p.log.awaitNext(t, n-1, "a successor serves"), `"pid":`)
+	_, rest, _ := strings.Cut(p.log.awaitAfter(t, n-1, "a successor serves"), `"pid":`)
 	pid, _ = strconv.Atoi(rest[:strings.IndexAny(rest, ",}")])
 	return pid
 }
 
 // A supervisor may send TERM to every process, and the first passes it on: that is one.
-func TestTermToAllIsOne(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	busy := p.dial(t)
-	busy.do(t, "MULTI", "+OK")
+func TestSIGTERMToAllProcessesCountsOnce(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	inTx := p.dial(t)
+	inTx.expect(t, "MULTI", "+OK")
 	p.reload(t)
-	kill(t, p.successor(t), syscall.SIGTERM)
-	p.awaitProbe(t, http.StatusServiceUnavailable, "draining")
+	signalPID(t, p.awaitChildPID(t), syscall.SIGTERM)
+	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
 	time.Sleep(150 * time.Millisecond) // a supervisor may be slow: however late the second comes, it is the same one
 	p.signal(t, syscall.SIGTERM)
-	busy.do(t, "PING", "+QUEUED")
-	busy.do(t, "EXEC", "*1")
-	if code := p.exit(t); code != fine {
+	inTx.expect(t, "PING", "+QUEUED")
+	inTx.expect(t, "EXEC", "*1")
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }
 
 // A successor that stands still while a client is on its way, and wakes up later, does not
 // serve whom its predecessor has gone on with.
-func TestClientHasOneProcess(t *testing.T) {
-	p := start(t, cluster(t, redistest.Options{}), "")
-	p.awaitProbe(t, http.StatusOK, "ready")
+func TestClientIsServedByOnlyOneProcess(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)
-	c.do(t, "PING", "+PONG")
+	c.expect(t, "PING", "+PONG")
 	large := strings.Repeat("x", 3<<20)
 	fmt.Fprintf(c, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s", len(large), large[:2<<20])
 	p.signal(t, syscall.SIGHUP)
-	pid := p.succeeded(t, 1)
+	pid := p.awaitServingSuccessor(t, 1)
 	p.log.await(t, "clients have gone to the successor")
-	kill(t, pid, syscall.SIGSTOP)
-	c.do(t, large[2<<20:], "+OK")
-	c.do(t, "ECHO 1", "$1") // waits until the successor is given up
+	signalPID(t, pid, syscall.SIGSTOP)
+	c.expect(t, large[2<<20:], "+OK")
+	c.expect(t, "ECHO 1", "$1") // waits until the successor is given up
 	p.log.await(t, "the successor takes no more clients")
-	kill(t, pid, syscall.SIGCONT)
+	signalPID(t, pid, syscall.SIGCONT)
 	p.log.await(t, "took over from the previous process")
 	for range 200 {
-		c.do(t, "MULTI", "+OK")
-		c.do(t, "INCR n", "+QUEUED")
-		c.do(t, "EXEC", "*1")
+		c.expect(t, "MULTI", "+OK")
+		c.expect(t, "INCR n", "+QUEUED")
+		c.expect(t, "EXEC", "*1")
 	}
 	p.signal(t, syscall.SIGTERM)
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
 }

@@ -20,17 +20,17 @@ import (
 // The interface to a supervisor: notifications (sd_notify(3)) and socket activation
 // (sd_listen_fds(3)).
 
-// notifyTime is how long a supervisor that does not read may delay a reload or a drain.
-const notifyTime = 5 * time.Second
+// notifyTimeout is how long a supervisor that does not read may delay a reload or a drain.
+const notifyTimeout = 5 * time.Second
 
-// notify sends a state to the supervisor, if there is one.
-func notify(state string) {
+// sdNotify sends a state to the supervisor, if there is one.
+func sdNotify(state string) {
 	address := os.Getenv("NOTIFY_SOCKET")
 	if address == "" {
 		return
 	}
 	if c, err := net.Dial("unixgram", address); err == nil {
-		_ = c.SetWriteDeadline(time.Now().Add(notifyTime))
+		_ = c.SetWriteDeadline(time.Now().Add(notifyTimeout))
 		_, _ = c.Write([]byte(state)) // a supervisor that misses it will act by itself
 		c.Close()
 	}
@@ -41,31 +41,31 @@ func notify(state string) {
 func notifyReload() {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock always exists
-	notify("RELOADING=1\nMONOTONIC_USEC=" + strconv.FormatInt(now.Nano()/1000, 10))
+	sdNotify("RELOADING=1\nMONOTONIC_USEC=" + strconv.FormatInt(now.Nano()/1000, 10))
 }
 
-// attend tells the supervisor that clients are accepted, and then, as often as requested, that
+// notifySupervisor tells the supervisor that clients are accepted, and then, as often as requested, that
 // the loops are alive. Only the serving process does this.
-func (h house) attend(ctx context.Context) {
-	for !h.open() {
+func (srv server) notifySupervisor(ctx context.Context) {
+	for !srv.listenersStarted() {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(lookAgain):
+		case <-time.After(pollInterval):
 		}
 	}
-	notify("READY=1")
+	sdNotify("READY=1")
 	usec, _ := strconv.Atoi(os.Getenv("WATCHDOG_USEC"))
 	if usec <= 0 {
 		return
 	}
-	often := time.Duration(usec) * time.Microsecond / 3
-	tick := time.NewTicker(often)
+	interval := time.Duration(usec) * time.Microsecond / 3
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		answer, cancel := context.WithTimeout(ctx, often)
-		if h.proxy.Alive(answer) == nil {
-			notify("WATCHDOG=1")
+		aliveCtx, cancel := context.WithTimeout(ctx, interval)
+		if srv.proxy.Alive(aliveCtx) == nil {
+			sdNotify("WATCHDOG=1")
 		}
 		cancel()
 		select {
@@ -75,9 +75,9 @@ func (h house) attend(ctx context.Context) {
 	}
 }
 
-// open reports whether each listener accepts clients, or has reported why it does not.
-func (h house) open() bool {
-	for _, l := range h.proxy.Stats().Listeners {
+// listenersStarted reports whether each listener accepts clients, or has reported why it does not.
+func (srv server) listenersStarted() bool {
+	for _, l := range srv.proxy.Stats().Listeners {
 		if !l.Bound && l.Error == "" {
 			return false
 		}
@@ -85,28 +85,28 @@ func (h house) open() bool {
 	return true
 }
 
-// passed gives the sockets that a supervisor has passed to the listeners and the health server.
-func passed(p *proxy.Proxy, h *health.Server, cfg *config.Config, log zerolog.Logger) {
-	web := cfg.Health.Address
-	addresses := []string{web}
+// applyActivatedSockets gives the sockets that a supervisor has passed to the listeners and the health server.
+func applyActivatedSockets(p *proxy.Proxy, healthServer *health.Server, cfg *config.Config, log zerolog.Logger) {
+	healthAddr := cfg.Health.Address
+	addresses := []string{healthAddr}
 	for _, l := range cfg.Listeners {
 		addresses = append(addresses, l.Address)
 	}
-	sockets, unwanted := activated(addresses)
-	for _, address := range unwanted {
+	sockets, unmatched := activatedSockets(addresses)
+	for _, address := range unmatched {
 		log.Warn().Str("address", address).Msg("closed a socket from the supervisor that belongs to no listener")
 	}
-	h.Inherit(sockets[web])
-	delete(sockets, web)
+	healthServer.Inherit(sockets[healthAddr])
+	delete(sockets, healthAddr)
 	p.Inherit(sockets)
 }
 
-// firstPassed is the first descriptor that a supervisor passes.
-const firstPassed = 3
+// listenFDsStart is the first descriptor that a supervisor passes.
+const listenFDsStart = 3
 
-// activated returns the listening sockets that a supervisor has passed, by the address in
+// activatedSockets returns the listening sockets that a supervisor has passed, by the address in
 // addresses that they are bound to. unwanted lists the addresses of the others.
-func activated(addresses []string) (sockets map[string]*os.File, unwanted []string) {
+func activatedSockets(addresses []string) (sockets map[string]*os.File, unmatched []string) {
 	pid, _ := strconv.Atoi(os.Getenv("LISTEN_PID"))
 	n, _ := strconv.Atoi(os.Getenv("LISTEN_FDS"))
 	for _, name := range []string{"LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
@@ -116,7 +116,7 @@ func activated(addresses []string) (sockets map[string]*os.File, unwanted []stri
 		return nil, nil
 	}
 	sockets = map[string]*os.File{}
-	for fd := firstPassed; fd < firstPassed+n; fd++ {
+	for fd := listenFDsStart; fd < listenFDsStart+n; fd++ {
 		syscall.CloseOnExec(fd)
 		f := os.NewFile(uintptr(fd), "passed")
 		bound := ""
@@ -124,29 +124,29 @@ func activated(addresses []string) (sockets map[string]*os.File, unwanted []stri
 			bound = ln.Addr().String()
 			ln.Close()
 		}
-		wanted := false
+		matched := false
 		for _, address := range addresses {
-			if wanted = sockets[address] == nil && sameAddress(address, bound); wanted {
+			if matched = sockets[address] == nil && sameAddress(address, bound); matched {
 				sockets[address] = f
 				break
 			}
 		}
-		if !wanted {
-			unwanted = append(unwanted, bound)
+		if !matched {
+			unmatched = append(unmatched, bound)
 			f.Close()
 		}
 	}
-	return sockets, unwanted
+	return sockets, unmatched
 }
 
 // sameAddress reports whether a socket bound to bound serves a configured address.
 func sameAddress(configured, bound string) bool {
-	at, err := net.ResolveTCPAddr("tcp", configured)
-	to, err2 := netip.ParseAddrPort(bound)
-	if err != nil || err2 != nil || at.Port != int(to.Port()) {
+	want, err := net.ResolveTCPAddr("tcp", configured)
+	got, err2 := netip.ParseAddrPort(bound)
+	if err != nil || err2 != nil || want.Port != int(got.Port()) {
 		return false
 	}
-	ip, _ := netip.AddrFromSlice(at.IP)
+	ip, _ := netip.AddrFromSlice(want.IP)
 	ip = ip.Unmap()
-	return ip == to.Addr().Unmap() || (!ip.IsValid() || ip.IsUnspecified()) && to.Addr().IsUnspecified()
+	return ip == got.Addr().Unmap() || (!ip.IsValid() || ip.IsUnspecified()) && got.Addr().IsUnspecified()
 }

@@ -20,20 +20,20 @@ import (
 // A supervisor passes the listening socket, and hears when holdfast is ready, that it lives,
 // also when that is a successor, that a reload begins and is over, even if it failed, and that it stops.
 func TestSupervisor(t *testing.T) {
-	heard, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify")})
+	notifySocket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer heard.Close()
-	await := func(words string) (rest string) {
+	defer notifySocket.Close()
+	await := func(prefix string) (rest string) {
 		t.Helper()
-		heard.SetReadDeadline(time.Now().Add(patience))
+		notifySocket.SetReadDeadline(time.Now().Add(testTimeout))
 		for b := make([]byte, 100); ; {
-			n, err := heard.Read(b)
+			n, err := notifySocket.Read(b)
 			if err != nil {
-				t.Fatalf("it does not say %s: %v", words, err)
+				t.Fatalf("it does not say %s: %v", prefix, err)
 			}
-			if rest, is := strings.CutPrefix(string(b[:n]), words); is {
+			if rest, ok := strings.CutPrefix(string(b[:n]), prefix); ok {
 				return rest
 			}
 		}
@@ -53,19 +53,19 @@ func TestSupervisor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer socket.Close()
-	p := configureAt(t, cluster(t, redistest.Options{}), ln.Addr().String(), address(t), "")
+	p := newProcessAt(t, startCluster(t, redistest.Options{}), ln.Addr().String(), freeAddr(t), "")
 	early := p.dial(t) // before there is a process
-	p.run(t, func(cmd *exec.Cmd) {
+	p.start(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
-		cmd.Env = append(cmd.Env, "LISTEN_FDS=1", "WATCHDOG_USEC=30000", "NOTIFY_SOCKET="+heard.LocalAddr().String())
+		cmd.Env = append(cmd.Env, "LISTEN_FDS=1", "WATCHDOG_USEC=30000", "NOTIFY_SOCKET="+notifySocket.LocalAddr().String())
 	})
 	await("READY=1")
 	await("WATCHDOG=1")
-	early.do(t, "PING", "+PONG")
-	p.awaitProbe(t, http.StatusOK, "ready")
-	for _, c := range []struct{ more, outcome string }{{"", "took over from the previous process"}, {"magic: true\n", "the reload failed"}} {
-		p.rewrite(t, func(text string) string { return text + c.more })
+	early.expect(t, "PING", "+PONG")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	for _, c := range []struct{ extraConfig, wantLog string }{{"", "took over from the previous process"}, {"magic: true\n", "the reload failed"}} {
+		p.editConfig(t, func(text string) string { return text + c.extraConfig })
 		before := now()
 		p.signal(t, syscall.SIGHUP)
 		if at, _ := strconv.ParseInt(await("RELOADING=1\nMONOTONIC_USEC="), 10, 64); at < before || at > now() {
@@ -73,16 +73,16 @@ func TestSupervisor(t *testing.T) {
 		}
 		await("READY=1")
 		await("WATCHDOG=1")
-		p.log.await(t, c.outcome)
+		p.log.await(t, c.wantLog)
 	}
-	early.do(t, "PING", "+PONG")
+	early.expect(t, "PING", "+PONG")
 	p.signal(t, syscall.SIGTERM)
 	await("STOPPING=1")
-	if code := p.exit(t); code != fine {
+	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
-	if said := p.log.with("cannot listen"); len(said) > 0 {
-		t.Errorf("the socket was not used: %s", strings.Join(said, ""))
+	if logged := p.log.matching("cannot listen"); len(logged) > 0 {
+		t.Errorf("the socket was not used: %s", strings.Join(logged, ""))
 	}
 }
 

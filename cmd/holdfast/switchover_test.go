@@ -15,24 +15,24 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// ward is a cluster, a holdfast in front of it, and the node that is master.
-type ward struct {
+// switchoverEnv is a cluster, a holdfast in front of it, and the node that is master.
+type switchoverEnv struct {
 	*redistest.Cluster
-	*program
-	t   *testing.T
-	old *redistest.Node
+	*process
+	t         *testing.T
+	oldMaster *redistest.Node
 }
 
-// started has the master fed by two replicas and three Sentinels, that take nobody
+// startSwitchoverEnv has the master fed by two replicas and three Sentinels, that take nobody
 // for dead while the test lasts.
-func started(t *testing.T, more string) *ward {
+func startSwitchoverEnv(t *testing.T, extraConfig string) *switchoverEnv {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute})
-	p := start(t, c, "failover: {release: promoted}\n"+more)
-	p.awaitProbe(t, 200, "ready")
+	p := startProcess(t, c, "failover: {release: promoted}\n"+extraConfig)
+	p.awaitReadyz(t, 200, "ready")
 	for range 3 {
 		p.log.await(t, "Sentinel connected")
 	}
@@ -40,45 +40,45 @@ func started(t *testing.T, more string) *ward {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &ward{c, p, t, old}
+	return &switchoverEnv{c, p, t, old}
 }
 
 // switchover runs the command until it ends, and returns all that it said.
-func (w *ward) switchover(args ...string) (code int, said string) {
+func (w *switchoverEnv) switchover(args ...string) (code int, output string) {
 	w.t.Helper()
-	code, out, err := call(w.t, append([]string{"switchover", "mymaster", "-a", w.health}, args...)...)
+	code, out, err := runCLI(w.t, append([]string{"switchover", "mymaster", "-a", w.health}, args...)...)
 	w.t.Log("\n" + out + err)
 	return code, out + err
 }
 
-// unchanged checks that the old master is as it was, and serves.
-func (w *ward) unchanged() {
+// wantMasterUnchanged checks that the old master is as it was, and serves.
+func (w *switchoverEnv) wantMasterUnchanged() {
 	w.t.Helper()
-	if now, err := w.Master(w.t.Context()); err != nil || now != w.old {
+	if now, err := w.Master(w.t.Context()); err != nil || now != w.oldMaster {
 		w.t.Errorf("the master is %v, %v", now, err)
 	}
-	w.putBack()
-	w.dial(w.t).do(w.t, "SET after x", "+OK")
+	w.wantFenceRemoved()
+	w.dial(w.t).expect(w.t, "SET after x", "+OK")
 }
 
-// putBack checks that the old master takes writes, as far as we are concerned.
-func (w *ward) putBack() {
+// wantFenceRemoved checks that the old master takes writes, as far as we are concerned.
+func (w *switchoverEnv) wantFenceRemoved() {
 	w.t.Helper()
-	if got, err := w.old.Do(w.t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write 0]" {
+	if got, err := w.oldMaster.Do(w.t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write 0]" {
 		w.t.Errorf("left behind: %v, %v", got, err)
 	}
 }
 
-// writer appends numbers to a list of its own, one after the other, and keeps
+// listWriter appends numbers to a list of its own, one after the other, and keeps
 // those that were acknowledged.
-type writer struct {
+type listWriter struct {
 	key   string
 	acked []string
 	err   error // a refusal of another kind than it may be
 }
 
 // write writes to addr until stop.
-func (w *writer) write(addr string, stop <-chan struct{}, may string) {
+func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError string) {
 	c, err := respclient.Dial(addr, 0)
 	if err != nil {
 		w.err = err
@@ -95,7 +95,7 @@ func (w *writer) write(addr string, stop <-chan struct{}, may string) {
 		switch line, err := c.Frame(); {
 		case err == nil && line[0] == ':':
 			w.acked = append(w.acked, fmt.Sprint(n))
-		case may != "" && (err != nil || strings.HasPrefix(line, may)):
+		case allowedError != "" && (err != nil || strings.HasPrefix(line, allowedError)):
 			if err != nil {
 				return // thrown out: the old master is no master any more
 			}
@@ -106,22 +106,22 @@ func (w *writer) write(addr string, stop <-chan struct{}, may string) {
 	}
 }
 
-// kept checks that the node has all that was acknowledged, in order.
-func (w *writer) kept(t *testing.T, n *redistest.Node, exactly bool) {
+// wantNoWritesLost checks that the node has all that was acknowledged, in order.
+func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly bool) {
 	t.Helper()
 	got, err := n.Do(t.Context(), "LRANGE", w.key, "0", "-1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var left []string
+	var stored []string
 	for _, id := range got.([]any) {
-		left = append(left, id.(string))
+		stored = append(stored, id.(string))
 	}
-	if w.err != nil || len(w.acked) == 0 || exactly && !slices.Equal(left, w.acked) {
-		t.Errorf("%s: %d acknowledged, %d there, %v", w.key, len(w.acked), len(left), w.err)
+	if w.err != nil || len(w.acked) == 0 || exactly && !slices.Equal(stored, w.acked) {
+		t.Errorf("%s: %d acknowledged, %d there, %v", w.key, len(w.acked), len(stored), w.err)
 	}
 	for _, id := range w.acked {
-		if !slices.Contains(left, id) {
+		if !slices.Contains(stored, id) {
 			t.Errorf("%s: %s is lost", w.key, id)
 		}
 	}
@@ -132,45 +132,45 @@ func (w *writer) kept(t *testing.T, n *redistest.Node, exactly bool) {
 func TestSwitchover(t *testing.T) {
 	for _, fence := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fence-writers=%v", fence), func(t *testing.T) {
-			w := started(t, "")
-			var writing sync.WaitGroup
+			w := startSwitchoverEnv(t, "")
+			var wg sync.WaitGroup
 			stop := make(chan struct{})
-			var through []*writer
+			var proxied []*listWriter
 			for i := range 4 {
-				writer := &writer{key: fmt.Sprintf("through:%d", i)}
-				through = append(through, writer)
-				writing.Go(func() { writer.write(w.address, stop, "") })
+				writer := &listWriter{key: fmt.Sprintf("through:%d", i)}
+				proxied = append(proxied, writer)
+				wg.Go(func() { writer.write(w.address, stop, "") })
 			}
-			past := &writer{key: "past"}
+			direct := &listWriter{key: "past"}
 			var args []string
 			if fence {
 				args = append(args, "--fence-writers")
-				writing.Go(func() { past.write(w.old.Addr, stop, "-NOREPLICAS") })
+				wg.Go(func() { direct.write(w.oldMaster.Addr, stop, "-NOREPLICAS") })
 			}
-			code, said := w.switchover(args...)
+			code, output := w.switchover(args...)
 			close(stop)
-			writing.Wait()
-			if code != fine || !strings.Contains(said, "commands waited for") || !strings.Contains(said, "0 uncertain") {
-				t.Fatalf("%d %s", code, said)
+			wg.Wait()
+			if code != exitOK || !strings.Contains(output, "commands waited for") || !strings.Contains(output, "0 uncertain") {
+				t.Fatalf("%d %s", code, output)
 			}
-			now, err := w.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != w.old })
+			now, err := w.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != w.oldMaster })
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, writer := range through {
-				writer.kept(t, now, true)
+			for _, writer := range proxied {
+				writer.wantNoWritesLost(t, now, true)
 			}
 			if fence {
-				past.kept(t, now, false)
+				direct.wantNoWritesLost(t, now, false)
 			}
-			w.putBack()
+			w.wantFenceRemoved()
 		})
 	}
 }
 
 // TestSwitchoverTo: the node that is asked for becomes master, and has its own priority again.
 func TestSwitchoverTo(t *testing.T) {
-	w := started(t, "")
+	w := startSwitchoverEnv(t, "")
 	last := slices.MaxFunc(w.Nodes, func(a, b *redistest.Node) int { // Sentinel itself prefers the lowest run id
 		return strings.Compare(w.runID(a), w.runID(b))
 	})
@@ -179,11 +179,11 @@ func TestSwitchoverTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, said := w.switchover("--to", w.old.Addr); code != failed || !strings.Contains(said, "is not a replica that can take over; these can: ") {
-		t.Errorf("%d %s", code, said)
+	if code, output := w.switchover("--to", w.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; these can: ") {
+		t.Errorf("%d %s", code, output)
 	}
-	if code, said := w.switchover("--to", last.Addr, "--if-local"); code != fine || !strings.Contains(said, "serving "+last.Addr) {
-		t.Fatalf("%d %s", code, said)
+	if code, output := w.switchover("--to", last.Addr, "--if-local"); code != exitOK || !strings.Contains(output, "serving "+last.Addr) {
+		t.Fatalf("%d %s", code, output)
 	}
 	if got, err := last.Do(t.Context(), "CONFIG", "GET", "replica-priority"); err != nil || fmt.Sprint(got) != "[replica-priority 100]" {
 		t.Errorf("left behind: %v, %v", got, err)
@@ -191,13 +191,13 @@ func TestSwitchoverTo(t *testing.T) {
 }
 
 // runID is that of a replica; the master has none that counts.
-func (w *ward) runID(n *redistest.Node) string {
+func (w *switchoverEnv) runID(n *redistest.Node) string {
 	w.t.Helper()
 	info, err := n.Info(w.t.Context(), "server")
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if n == w.old {
+	if n == w.oldMaster {
 		return ""
 	}
 	return info["run_id"]
@@ -206,19 +206,19 @@ func (w *ward) runID(n *redistest.Node) string {
 // TestSwitchoverChecks: what cannot work is not begun, and a dry run changes
 // nothing.
 func TestSwitchoverChecks(t *testing.T) {
-	w := started(t, "")
-	if code, said := w.switchover("--dry-run", "--fence-writers"); code != fine || !strings.Contains(said, "dry run") {
-		t.Errorf("%d %s", code, said)
+	w := startSwitchoverEnv(t, "")
+	if code, output := w.switchover("--dry-run", "--fence-writers"); code != exitOK || !strings.Contains(output, "dry run") {
+		t.Errorf("%d %s", code, output)
 	}
-	w.unchanged()
+	w.wantMasterUnchanged()
 	for _, n := range w.Nodes {
-		if n != w.old {
+		if n != w.oldMaster {
 			if err := n.Freeze(); err != nil {
 				t.Fatal(err)
 			}
-			code, said := w.switchover()
-			if code != failed || !strings.Contains(said, "the replica "+n.Addr+" may be chosen, but") {
-				t.Errorf("an unreachable replica: %d %s", code, said)
+			code, output := w.switchover()
+			if code != exitFailure || !strings.Contains(output, "the replica "+n.Addr+" may be chosen, but") {
+				t.Errorf("an unreachable replica: %d %s", code, output)
 			}
 			if err := n.Thaw(); err != nil {
 				t.Fatal(err)
@@ -226,35 +226,35 @@ func TestSwitchoverChecks(t *testing.T) {
 			break
 		}
 	}
-	if code, _, said := call(t, "switchover", "other", "-a", w.health); code != failed {
-		t.Errorf("an unknown master: %d %s", code, said)
+	if code, _, output := runCLI(t, "switchover", "other", "-a", w.health); code != exitFailure {
+		t.Errorf("an unknown master: %d %s", code, output)
 	}
-	w.unchanged()
-	if len(w.log.with("master fenced")) != 0 {
+	w.wantMasterUnchanged()
+	if len(w.log.matching("master fenced")) != 0 {
 		t.Errorf("somebody had to wait:\n%s", w.log)
 	}
 }
 
-// busy has something under way that does not end: a command behind one that waits.
-func (w *ward) busy() {
+// startBlockedClient has something under way that does not end: a command behind one that waits.
+func (w *switchoverEnv) startBlockedClient() {
 	w.t.Helper()
 	c := w.dial(w.t)
-	c.do(w.t, "PING", "+PONG")
+	c.expect(w.t, "PING", "+PONG")
 	c.SendRaw("BLPOP queue 0\r\nPING\r\n")
 	w.awaitStatus(w.t, "a client is blocked", func(health.Status) bool {
-		info, _ := w.old.Info(w.t.Context(), "clients")
+		info, _ := w.oldMaster.Info(w.t.Context(), "clients")
 		return info["blocked_clients"] == "1"
 	})
 }
 
-// TestSwitchoverGivesUp: what cannot be drained is not switched, and all goes on.
-func TestSwitchoverGivesUp(t *testing.T) {
-	w := started(t, "")
-	w.busy()
-	if code, said := w.switchover("--fence-writers"); code != failed || !strings.Contains(said, "1 clients still wait for answers") {
-		t.Errorf("%d %s", code, said)
+// TestSwitchoverAbortsIfDrainFails: what cannot be drained is not switched, and all goes on.
+func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
+	w := startSwitchoverEnv(t, "")
+	w.startBlockedClient()
+	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "1 clients still wait for answers") {
+		t.Errorf("%d %s", code, output)
 	}
-	w.unchanged()
+	w.wantMasterUnchanged()
 }
 
 // TestSwitchoverInterrupted: whoever asked goes away in the middle, or holdfast has
@@ -262,31 +262,31 @@ func TestSwitchoverGivesUp(t *testing.T) {
 func TestSwitchoverInterrupted(t *testing.T) {
 	for _, term := range []bool{false, true} {
 		t.Run(fmt.Sprintf("term=%v", term), func(t *testing.T) {
-			w := started(t, "drain: {timeout: 100ms}\n")
-			w.busy()
+			w := startSwitchoverEnv(t, "drain: {timeout: 100ms}\n")
+			w.startBlockedClient()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			out, code := newLines(), make(chan int)
+			out, code := newLogBuffer(), make(chan int)
 			go func() {
 				code <- run(ctx, []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
 			}()
 			out.await(t, "covered are all writers")
 			if term {
 				w.signal(t, syscall.SIGTERM)
-				if got := w.exit(t); got != fine {
+				if got := w.awaitExit(t); got != exitOK {
 					t.Errorf("holdfast ends with %d", got)
 				}
-				w.putBack()
+				w.wantFenceRemoved()
 			} else {
 				cancel()
 			}
-			if got := <-code; got != failed {
+			if got := <-code; got != exitFailure {
 				t.Errorf("the command ends with %d", got)
 			}
 			if !term {
 				w.log.await(t, "switchover: ", "put back: ")
 				w.log.await(t, `"to":"serving"`, "role:master")
-				w.unchanged()
+				w.wantMasterUnchanged()
 			}
 		})
 	}
@@ -295,34 +295,34 @@ func TestSwitchoverInterrupted(t *testing.T) {
 // TestSwitchoverLeavesAForeignFence: the fence of another holdfast, or of one that was
 // killed, is taken for what it is, and not for the operator's setting.
 func TestSwitchoverLeavesAForeignFence(t *testing.T) {
-	w := started(t, "")
+	w := startSwitchoverEnv(t, "")
 	const fence = "1234567"
-	if _, err := w.old.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
+	if _, err := w.oldMaster.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
 		t.Fatal(err)
 	}
-	if code, said := w.switchover("--fence-writers"); code != failed || !strings.Contains(said, "min-replicas-to-write "+fence+": the fence of another switchover") {
-		t.Errorf("%d %s", code, said)
+	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+": the fence of another switchover") {
+		t.Errorf("%d %s", code, output)
 	}
-	if got, err := w.old.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
+	if got, err := w.oldMaster.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
 		t.Errorf("somebody else's fence became %v, %v", got, err)
 	}
 }
 
 // TestNoSuccessorServesDuringASwitchover: it would know nothing of the fence.
 func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
-	w := started(t, "")
-	w.busy()
-	out, over, givesUp := newLines(), make(chan int, 1), time.Now().Add(2*time.Second)
+	w := startSwitchoverEnv(t, "")
+	w.startBlockedClient()
+	out, done, abortsAt := newLogBuffer(), make(chan int, 1), time.Now().Add(2*time.Second)
 	go func() {
-		over <- run(t.Context(), []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
+		done <- run(t.Context(), []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
 	}()
 	out.await(t, "covered are all writers")
-	_, told, said := call(t, "reload", "-a", w.health)
-	if !strings.Contains(told+said, `a switchover of "mymaster" is under way`) && time.Now().Before(givesUp) {
-		t.Errorf("reload says %q %q", told, said)
+	_, stdout, stderr := runCLI(t, "reload", "-a", w.health)
+	if !strings.Contains(stdout+stderr, `a switchover of "mymaster" is under way`) && time.Now().Before(abortsAt) {
+		t.Errorf("reload says %q %q", stdout, stderr)
 	}
-	<-over
-	if code, told, said := call(t, "reload", "-a", w.health); code != fine {
-		t.Errorf("afterwards reload says %q %q", told, said)
+	<-done
+	if code, stdout, stderr := runCLI(t, "reload", "-a", w.health); code != exitOK {
+		t.Errorf("afterwards reload says %q %q", stdout, stderr)
 	}
 }

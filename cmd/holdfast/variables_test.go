@@ -11,9 +11,9 @@ import (
 	"holdfast/internal/rig"
 )
 
-func TestVariablesInTheFile(t *testing.T) {
-	c := cluster(t, redistest.Options{Password: "of-redis"})
-	at, health := address(t), address(t)
+func TestEnvVarsInConfigFile(t *testing.T) {
+	c := startCluster(t, redistest.Options{Password: "of-redis"})
+	addr, health := freeAddr(t), freeAddr(t)
 	text := fmt.Sprintf(`
 sentinel: {addresses: ["${TEST_SENTINEL}"]}
 redis:
@@ -24,39 +24,39 @@ listeners:
     master: ${TEST_MASTER}
     password: ${TEST_CLIENTS}
 health: {address: %q}
-`, at, health)
-	file := write(t, text)
-	h := serving(t, rig.Options{File: file, Health: health, Env: []string{
+`, addr, health)
+	file := writeTempFile(t, text)
+	h := startReady(t, rig.Options{File: file, Health: health, Env: []string{
 		"TEST_SENTINEL=" + c.SentinelAddrs()[0], "TEST_MASTER=" + c.Name(), "TEST_REDIS=of-redis", "TEST_CLIENTS=of-clients",
 	}})
-	logins := func() {
+	checkLogins := func() {
 		t.Helper()
 		for password, want := range map[string]string{"${TEST_CLIENTS}": "-WRONGPASS", "of-clients": "*"} {
-			if reply := firstReply(t, at, "HELLO 2 AUTH default "+password); !strings.HasPrefix(reply, want) {
+			if reply := firstReply(t, addr, "HELLO 2 AUTH default "+password); !strings.HasPrefix(reply, want) {
 				t.Errorf("%s: %q", password, reply)
 			}
 		}
 	}
-	logins()
+	checkLogins()
 
 	// This process has none of the variables, like an operator's shell.
 	for _, command := range []string{"status", "health", "ready", "clients", "reload"} {
-		if code, out, errOut := call(t, command, "-c", file); code != fine {
+		if code, out, errOut := runCLI(t, command, "-c", file); code != exitOK {
 			t.Errorf("%s: %d\n%s\n%s", command, code, out, errOut)
 		}
 	}
-	logins()
-	if code, _, errOut := call(t, "check", file); code != misusage || !strings.Contains(errOut, "TEST_CLIENTS") {
+	checkLogins()
+	if code, _, errOut := runCLI(t, "check", file); code != exitUsage || !strings.Contains(errOut, "TEST_CLIENTS") {
 		t.Errorf("check: %d\n%s", code, errOut)
 	}
 
 	if err := os.WriteFile(file, []byte(strings.Replace(text, "TEST_CLIENTS", "TEST_ABSENT", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, errOut := call(t, "reload", "-c", file); code != failed || !strings.Contains(errOut, "TEST_ABSENT") {
+	if code, _, errOut := runCLI(t, "reload", "-c", file); code != exitFailure || !strings.Contains(errOut, "TEST_ABSENT") {
 		t.Errorf("reload with an unset variable: %d\n%s", code, errOut)
 	}
-	logins()
+	checkLogins()
 	if strings.Contains(h.Log(), "of-clients") || strings.Contains(h.Log(), "of-redis") {
 		t.Error("the log has a password")
 	}
@@ -65,7 +65,7 @@ health: {address: %q}
 func TestListenerPasswordWithoutValue(t *testing.T) {
 	const text = "sentinel: {addresses: [127.0.0.1:1]}\nlisteners:\n  - address: 127.0.0.1:0\n    master: m\n    password:"
 	check := func(text string) (string, error) {
-		out, err := exec.CommandContext(t.Context(), rig.Program(t), "check", write(t, text)).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), rig.Program(t), "check", writeTempFile(t, text)).CombinedOutput()
 		return string(out), err
 	}
 	if out, err := check(text + " #Xy7\n"); err == nil || !strings.Contains(out, "quotes") || strings.Contains(out, "Xy7") {

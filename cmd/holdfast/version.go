@@ -15,8 +15,8 @@ import (
 // information is used.
 var version, commit string
 
-// build describes this program.
-func build() health.Build {
+// buildInfo describes this program.
+func buildInfo() health.Build {
 	b := health.Build{Version: version, Commit: commit, Go: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -32,11 +32,11 @@ func build() health.Build {
 	return b
 }
 
-// printVersion is the command version.
-func printVersion(*flag.FlagSet) action {
+// versionCommand is the command version.
+func versionCommand(*flag.FlagSet) action {
 	return func(_ context.Context, _ string, out streams) int {
-		b := build()
+		b := buildInfo()
 		fmt.Fprintf(out.out, "holdfast %s (commit %s, %s, %s/%s)\n", b.Version, b.Commit, b.Go, runtime.GOOS, runtime.GOARCH)
-		return fine
+		return exitOK
 	}
 }

@@ -12,15 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const watchEach = time.Second
+const watchInterval = time.Second
 
 // Control sequences of a terminal.
 const (
-	home         = "\x1b[H"
-	restOfLine   = "\x1b[K"
-	restOfScreen = "\x1b[J"
-	cutLines     = "\x1b[?7l"
-	wrapLines    = "\x1b[?7h"
+	cursorHome       = "\x1b[H"
+	clearToLineEnd   = "\x1b[K"
+	clearToScreenEnd = "\x1b[J"
+	disableLineWrap  = "\x1b[?7l"
+	enableLineWrap   = "\x1b[?7h"
 )
 
 // watch calls show once a second until it is interrupted. On a terminal, each output replaces
@@ -28,29 +28,29 @@ const (
 func watch(ctx context.Context, out streams, show func(streams) int) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	tick := time.NewTicker(watchEach)
+	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
-		if rows := height(out); rows == 0 {
+		if rows := terminalHeight(out); rows == 0 {
 			show(out)
 		} else {
 			var text strings.Builder
 			show(streams{&text, &text})
 			lines := strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
 			lines = lines[:min(len(lines), rows)]
-			fmt.Fprint(out.out, cutLines, home, strings.Join(lines, restOfLine+"\r\n"), restOfLine, restOfScreen, wrapLines)
+			fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			fmt.Fprintln(out.out)
-			return fine
+			return exitOK
 		}
 	}
 }
 
-// height returns the number of lines of the terminal that out writes to; 0 if it is none.
-func height(out streams) int {
+// terminalHeight returns the number of lines of the terminal that out writes to; 0 if it is none.
+func terminalHeight(out streams) int {
 	f, ok := out.out.(*os.File)
 	if !ok {
 		return 0

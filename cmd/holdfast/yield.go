@@ -16,14 +16,14 @@ owns them. To get them back, run the command on the node that has them.
 
 Exit code 0: another node has them; otherwise 1, and this node serves on.`
 
-// yield is the command yield.
-func yield(set *flag.FlagSet) action {
-	whom := instance(set)
+// yieldCommand is the command yield.
+func yieldCommand(flags *flag.FlagSet) action {
+	resolveTarget := targetFlags(flags)
 	return func(ctx context.Context, name string, out streams) int {
-		target, ok := whom(out)
+		target, ok := resolveTarget(out)
 		if !ok {
-			return misusage
+			return exitUsage
 		}
-		return follow(ctx, target, "/yield?"+url.Values{"vip": {name}}.Encode(), out)
+		return postAndStream(ctx, target, "/yield?"+url.Values{"vip": {name}}.Encode(), out)
 	}
 }
