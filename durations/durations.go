@@ -1,4 +1,4 @@
-// Package durations counts how long something took, in buckets from which percentiles can be
+// Package durations provides latency histograms with fixed buckets, from which percentiles can be
 // estimated.
 package durations
 
@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Edges are the upper bounds of the buckets. One more bucket is for what took longer.
+// Edges are the inclusive upper bounds of the buckets. An extra bucket counts longer durations.
 var Edges = [...]time.Duration{
 	50 * time.Microsecond, 100 * time.Microsecond, 200 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2 * time.Millisecond, 5 * time.Millisecond,
@@ -16,9 +16,9 @@ var Edges = [...]time.Duration{
 	time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute,
 }
 
-// bucketIndex returns the index of the bucket for a duration.
+// bucketIndex returns the index of the bucket that counts d.
 func bucketIndex(d time.Duration) int {
-	i := 0 // most are short
+	i := 0 // linear search, because most durations are short
 	for i < len(Edges) && d > Edges[i] {
 		i++
 	}
@@ -27,9 +27,9 @@ func bucketIndex(d time.Duration) int {
 
 // Counts is a distribution of durations. The zero value is empty.
 type Counts struct {
-	Each    [len(Edges) + 1]uint64 `json:"-"` // by bucket
+	Each    [len(Edges) + 1]uint64 `json:"-"` // count per bucket
 	Count   uint64                 `json:"count"`
-	Seconds float64                `json:"seconds"` // in total
+	Seconds float64                `json:"seconds"` // sum of all durations
 }
 
 // Add counts one duration.
@@ -39,7 +39,7 @@ func (c *Counts) Add(d time.Duration) {
 	c.Seconds += d.Seconds()
 }
 
-// Join adds the counts of o.
+// Merge adds the counts of o to c.
 func (c *Counts) Join(o Counts) {
 	for i, n := range o.Each {
 		c.Each[i] += n
@@ -48,7 +48,7 @@ func (c *Counts) Join(o Counts) {
 	c.Seconds += o.Seconds
 }
 
-// Since returns what was counted after earlier, a former state of c.
+// Since returns the difference between c and an earlier copy of c.
 func (c Counts) Since(earlier Counts) Counts {
 	for i, n := range earlier.Each {
 		c.Each[i] -= n
@@ -58,8 +58,8 @@ func (c Counts) Since(earlier Counts) Counts {
 	return c
 }
 
-// Within returns a percentile: part is 0.99 for the 99th. Like Prometheus, it assumes an even
-// distribution within a bucket. It returns 0 if nothing was counted.
+// Quantile estimates the q-quantile; q is 0.99 for the 99th percentile. Like Prometheus, it assumes
+// a uniform distribution within a bucket. It returns 0 if c is empty.
 func (c Counts) Within(q float64) time.Duration {
 	rank, before := q*float64(c.Count), 0.0
 	for i, n := range c.Each[:len(Edges)] {
@@ -78,7 +78,7 @@ func (c Counts) Within(q float64) time.Duration {
 	return Edges[len(Edges)-1]
 }
 
-// Histogram is a distribution that any goroutine may add to and read.
+// Histogram is a distribution of durations that is safe for concurrent use.
 type Histogram struct {
 	buckets [len(Edges) + 1]atomic.Uint64
 	nanos   atomic.Int64
@@ -90,7 +90,7 @@ func (h *Histogram) Add(d time.Duration) {
 	h.nanos.Add(int64(d))
 }
 
-// Counts returns what has been counted so far.
+// Counts returns a snapshot of the histogram.
 func (h *Histogram) Counts() (c Counts) {
 	c.Seconds = time.Duration(h.nanos.Load()).Seconds()
 	for i := range h.buckets {

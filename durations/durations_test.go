@@ -9,34 +9,34 @@ import (
 func TestQuantile(t *testing.T) {
 	var h Histogram
 	if got := h.Counts().Within(0.5); got != 0 {
-		t.Errorf("nothing took %v", got)
+		t.Errorf("median of an empty histogram = %v, want 0", got)
 	}
 	for range 98 {
 		h.Add(150 * time.Microsecond)
 	}
-	h.Add(50 * time.Microsecond) // an edge belongs to what is below it
+	h.Add(50 * time.Microsecond) // upper bounds are inclusive
 	h.Add(time.Hour)
 	c := h.Counts()
 	for q, want := range map[float64]time.Duration{0.01: 50 * time.Microsecond, 0.5: 150 * time.Microsecond, 0.99: 200 * time.Microsecond, 1: time.Minute} {
 		if got := c.Within(q); got.Round(time.Microsecond) != want {
-			t.Errorf("%v took %v, want %v", q, got, want)
+			t.Errorf("Quantile(%v) = %v, want %v", q, got, want)
 		}
 	}
 	if want := 3600 + 98*150e-6 + 50e-6; c.Count != 100 || math.Abs(c.Seconds-want) > 1e-9 {
-		t.Errorf("%d took %v s, want 100 and %v", c.Count, c.Seconds, want)
+		t.Errorf("Count, Seconds = %d, %v; want 100, %v", c.Count, c.Seconds, want)
 	}
 }
 
 func TestSince(t *testing.T) {
 	var all, one Counts
-	all.Add(250 * time.Millisecond) // without a rest, in binary too
+	all.Add(250 * time.Millisecond) // exactly representable as a float
 	earlier := all
 	all.Add(time.Second)
 	one.Add(time.Second)
 	if got := all.Since(earlier); got != one {
-		t.Errorf("%+v, want %+v", got, one)
+		t.Errorf("Since = %+v, want %+v", got, one)
 	}
 	if earlier.Join(one); earlier != all {
-		t.Errorf("%+v, want %+v", earlier, all)
+		t.Errorf("after Merge: %+v, want %+v", earlier, all)
 	}
 }

@@ -1,6 +1,6 @@
-// Package legible makes text from servers, clients and routers safe to show. Such text is
-// quoted in reasons, logs and tables, and could otherwise clear a terminal, set its title or
-// forge a line.
+// Package legible sanitizes untrusted text from servers, clients and routers. Such text appears in
+// errors, logs and tables, where it could otherwise clear a terminal, set its title or forge a log
+// line.
 package legible
 
 import (
@@ -13,11 +13,11 @@ import (
 	"unicode/utf8"
 )
 
-// Most is the maximum size of a Line in bytes.
+// MaxLineBytes is the length in bytes at which Line truncates its input.
 const Most = 1 << 10
 
-// Line returns text as one line that is safe to show on a terminal: unprintable characters
-// become spaces, and anything beyond Most is cut off.
+// Line returns text as a single line that is safe to print on a terminal. Unprintable characters
+// become spaces, and text longer than MaxLineBytes is truncated.
 func Line(text string) string {
 	const ellipsis = " ..."
 	if len(text) > Most {
@@ -31,8 +31,8 @@ func Line(text string) string {
 	}, strings.ToValidUTF8(text, ""))
 }
 
-// JSON returns the same document with all unprintable characters escaped; encoding/json escapes
-// only the first 32.
+// JSON returns an equivalent document with unprintable characters escaped. Of the control
+// characters, encoding/json escapes only the first 32.
 func JSON(document []byte) []byte {
 	out := make([]byte, 0, len(document))
 	for _, r := range string(document) {
@@ -45,7 +45,8 @@ func JSON(document []byte) []byte {
 	return out
 }
 
-// Counts lists the non-zero counts: "password 3, ttl 1"; "" if there are none.
+// Counts formats the non-zero counts, sorted by key, as in "password 3, ttl 1". It returns "" if
+// there are none.
 func Counts[N cmp.Ordered](counts map[string]N) string {
 	var zero N
 	var parts []string

@@ -18,13 +18,13 @@ func TestLine(t *testing.T) {
 		"user\u202egnp.exe\u2066\u200b\ufeff": "user gnp.exe   ",
 	} {
 		if got := Line(text); got != want {
-			t.Errorf("%q: %q, not %q", text, got, want)
+			t.Errorf("Line(%q) = %q, want %q", text, got, want)
 		}
 	}
 	for cut := range 5 {
 		long := Line(strings.Repeat("x", cut) + strings.Repeat("€", Most))
 		if len(long) > Most+2 || !utf8.ValidString(long) || !strings.HasSuffix(long, " ...") {
-			t.Errorf("%d bytes, ending in %q", len(long), long[len(long)-10:])
+			t.Errorf("got %d bytes ending in %q, want valid UTF-8 truncated with an ellipsis", len(long), long[len(long)-10:])
 		}
 	}
 }
@@ -37,10 +37,10 @@ func TestJSON(t *testing.T) {
 	}
 	escaped := JSON(append(document, '\n'))
 	if text := strings.TrimSuffix(string(escaped), "\n"); Line(text) != text {
-		t.Errorf("%q", text)
+		t.Errorf("output has unprintable characters: %q", text)
 	}
 	var decoded map[string]string
 	if err := json.Unmarshal(escaped, &decoded); err != nil || decoded["said"] != input {
-		t.Errorf("%q %v", decoded["said"], err)
+		t.Errorf("decoded %q, %v; want the original text", decoded["said"], err)
 	}
 }

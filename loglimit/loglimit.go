@@ -1,5 +1,5 @@
-// Package loglimit keeps the log readable while a problem lasts: the first event of a kind is
-// logged, and later ones only from time to time, with the number of events left out.
+// Package loglimit rate-limits log messages about persistent problems. The first event of a kind is
+// logged immediately. Later ones are logged at intervals, with the number of suppressed events.
 package loglimit
 
 import (
@@ -8,17 +8,17 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// How often events of one kind are logged while they last: those with the same text, and those
-// with another.
+// Minimum time between two logged events of one kind, depending on whether their text is the same
+// or has changed.
 const (
 	Same  = time.Minute
 	Other = 5 * time.Second
 )
 
-// maxKinds is how many kinds are remembered.
+// maxKinds limits the number of event kinds that a Limit tracks.
 const maxKinds = 64
 
-// Limit remembers what was logged. The zero value is ready to use. It is not safe for
+// Limit is a rate limiter for log events. The zero value is ready to use. It is not safe for
 // concurrent use.
 type Limit struct {
 	last map[string]*event
@@ -30,9 +30,9 @@ type event struct {
 	suppressed int
 }
 
-// Event returns e if it should be logged, with the number of suppressed events of its kind;
-// else nil, which zerolog ignores. text distinguishes events of one kind; it should be empty if
-// a peer can choose it.
+// Event returns e if it should be logged, adding the number of suppressed events of its kind.
+// Otherwise it returns nil, which zerolog ignores. text distinguishes events of one kind; it should
+// be empty if a peer controls it.
 func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerolog.Event {
 	last := l.last[kind]
 	if last != nil {
@@ -55,5 +55,5 @@ func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerol
 	return e
 }
 
-// Over forgets a kind, so that its next event is logged at once.
+// Reset forgets a kind, so that its next event is logged immediately.
 func (l *Limit) Over(kind string) { delete(l.last, kind) }

@@ -21,7 +21,7 @@ func TestLimit(t *testing.T) {
 		out.Reset()
 		l.Event(now, "kind", text, log.Warn()).Msg(text)
 		if got := strings.TrimSpace(out.String()); got != want {
-			t.Errorf("logged is %q, not %q", got, want)
+			t.Errorf("logged %q, want %q", got, want)
 		}
 	}
 	step(0, "a", `{"level":"warn","message":"a"}`)
@@ -36,6 +36,6 @@ func TestLimit(t *testing.T) {
 		l.Event(now, fmt.Sprint(i), "", log.Warn())
 	}
 	if len(l.last) > maxKinds {
-		t.Errorf("%d kinds are remembered", len(l.last))
+		t.Errorf("%d kinds are tracked, want at most maxKinds", len(l.last))
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// TestArchitectureIsComplete: docs/architecture.md says of each goroutine of the program what
-// it owns and when it ends, and of each file of proxy what it is about.
+// TestArchitectureIsComplete checks that docs/architecture.md lists every file that starts a
+// goroutine, and every file of package proxy.
 func TestArchitectureIsComplete(t *testing.T) {
 	text, err := os.ReadFile("../../docs/architecture.md")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 		}
 		if file, ok := strings.CutPrefix(name, "proxy/"); ok && !strings.Contains(file, "/") {
 			if stem, _, _ := strings.Cut(strings.TrimSuffix(file, ".go"), "_"); stem != "poll" && !strings.Contains(proxySection, "`"+stem+"`") {
-				t.Errorf("%s is not in the table of proxy's files", name)
+				t.Errorf("%s is missing from the table of proxy files in docs/architecture.md", name)
 			}
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
@@ -42,17 +42,17 @@ func TestArchitectureIsComplete(t *testing.T) {
 		}
 		if hasGoStatement(file) {
 			if goroutineFiles++; !strings.Contains(string(text), "\n| `"+name+"` |") {
-				t.Errorf("%s starts a goroutine that is not in the table", name)
+				t.Errorf("%s starts a goroutine but is missing from the goroutine table in docs/architecture.md", name)
 			}
 		}
 		return nil
 	})
 	if err != nil || goroutineFiles < 10 {
-		t.Errorf("%d files were found that start goroutines: %v", goroutineFiles, err)
+		t.Errorf("found %d files that start goroutines, want at least 10; error: %v", goroutineFiles, err)
 	}
 }
 
-// hasGoStatement reports whether a file has a go statement.
+// hasGoStatement reports whether file contains a go statement.
 func hasGoStatement(file *ast.File) (found bool) {
 	ast.Inspect(file, func(n ast.Node) bool {
 		_, ok := n.(*ast.GoStmt)

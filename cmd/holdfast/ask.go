@@ -14,11 +14,11 @@ import (
 
 const (
 	requestTimeout   = 5 * time.Second
-	maxResponseBytes = 16 << 20 // maximum size of an answer
+	maxResponseBytes = 16 << 20
 )
 
-// targetFlags declares the flags that select a running holdfast. The returned function evaluates
-// them and returns its health address.
+// targetFlags defines the flags -a and -c, which select a running holdfast. The returned function
+// evaluates them and returns the health address of that instance.
 func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool) {
 	address := flags.String("a", "", "`address` of its health listener, host:port")
 	file := flags.String("c", "", "its configuration `file`; without it and -a, "+healthEnvVar+" or the default address")
@@ -43,8 +43,8 @@ func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool)
 	}
 }
 
-// dialAddress returns where to connect to reach what listens on address: a listener on all
-// addresses is also on the loopback one.
+// dialAddress converts a listen address to an address to dial: a wildcard host becomes the loopback
+// address.
 func dialAddress(address string) (string, error) {
 	if address == "" {
 		return "", errors.New("health.address is empty, so this holdfast has no HTTP server")
@@ -64,7 +64,7 @@ func dialAddress(address string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// httpRequest sends one request. It ignores proxies in the environment.
+// httpRequest sends one request. It ignores the proxy environment variables.
 func httpRequest(ctx context.Context, method, url string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
@@ -73,7 +73,7 @@ func httpRequest(ctx context.Context, method, url string) (*http.Response, error
 	return (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
 }
 
-// httpGet returns the whole answer to a GET request.
+// httpGet sends a GET request and returns the status code and body of the response.
 func httpGet(ctx context.Context, url string) (code int, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -86,8 +86,8 @@ func httpGet(ctx context.Context, url string) (code int, body []byte, err error)
 	return resp.StatusCode, body, err
 }
 
-// fetch returns what a holdfast serves at path. If ok is false, it has printed the reason, and
-// the command must end with the returned exit code.
+// fetch gets path from the holdfast at target. If ok is false, fetch has printed the error and the
+// command must exit with code.
 func fetch(ctx context.Context, target, path string, out streams) (body []byte, code int, ok bool) {
 	status, body, err := httpGet(ctx, "http://"+target+path)
 	if err == nil && status == http.StatusOK {

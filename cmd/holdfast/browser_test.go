@@ -14,14 +14,14 @@ import (
 	"holdfast/internal/rig"
 )
 
-var screenshotDir = flag.String("pictures", "", "the `folder` in which to save pictures of the page")
+var screenshotDir = flag.String("pictures", "", "save screenshots of the status page in `directory`")
 
-// browser is a real one with one page, steered through its debugging pipe.
+// browser is a headless Chromium with one page, controlled through its DevTools pipe.
 type browser struct {
 	*testing.T
 	requests  *os.File
 	responses *bufio.Reader
-	sessionID string // its session
+	sessionID string // DevTools session of the page
 	lastID    int
 }
 
@@ -30,7 +30,7 @@ func openBrowser(t *testing.T, url string) *browser {
 	cmd := exec.Command("chromium", "--headless", "--remote-debugging-pipe", "--user-data-dir="+t.TempDir(), "--hide-scrollbars",
 		"--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync")
 	if os.Geteuid() == 0 {
-		cmd.Args = append(cmd.Args, "--no-sandbox") // it does not start as root otherwise
+		cmd.Args = append(cmd.Args, "--no-sandbox") // required when running as root
 	}
 	in, to, err := os.Pipe()
 	if err != nil {
@@ -71,8 +71,8 @@ func openBrowser(t *testing.T, url string) *browser {
 
 type jsonObject map[string]any
 
-// do has the browser execute a command of its debugging protocol. The test fails if the browser has
-// found an error in the page meanwhile.
+// do executes a DevTools protocol command. The test fails if the browser logs an error in the
+// meantime.
 func (b *browser) do(method string, params jsonObject, result any) {
 	b.Helper()
 	b.lastID++
@@ -102,7 +102,7 @@ func (b *browser) do(method string, params jsonObject, result any) {
 			b.Fatal(err)
 		}
 		if e := response.Params.Entry; e.Level == "error" {
-			b.Errorf("the browser says: %s", e.Text)
+			b.Errorf("browser error: %s", e.Text)
 		}
 		if response.ID != b.lastID {
 			continue
@@ -141,26 +141,27 @@ func (b *browser) await(expression string) {
 			return
 		}
 	}
-	b.Fatalf("%s stays false:\n%s", expression, b.eval("document.body.innerText"))
+	b.Fatalf("timed out waiting for %s; page text:\n%s", expression, b.eval("document.body.innerText"))
 }
 
-// awaitText waits until the page says something.
+// awaitText waits until the page contains text.
 func (b *browser) awaitText(text string) {
 	b.Helper()
 	b.await(fmt.Sprintf("document.body?.innerText.includes(%q)", text))
 }
 
-// setViewport sets the width and the colours. Whatever the width, only tables may have to be scrolled sideways.
+// setViewport sets the width and colour scheme, and checks that the page fits the width. Only
+// tables may scroll horizontally.
 func (b *browser) setViewport(width int, scheme string) {
 	b.Helper()
 	b.do("Emulation.setDeviceMetricsOverride", jsonObject{"width": width, "height": 850, "deviceScaleFactor": 1, "mobile": width < 600}, nil)
 	b.do("Emulation.setEmulatedMedia", jsonObject{"features": []jsonObject{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 	if got := b.eval("document.scrollingElement.scrollWidth"); got != float64(width) {
-		b.Errorf("at a width of %d, the page takes %v", width, got)
+		b.Errorf("viewport width is %d, but the page is %v wide", width, got)
 	}
 }
 
-// screenshot saves the whole page as an image.
+// screenshot saves an image of the whole page if -pictures is set.
 func (b *browser) screenshot(name string) {
 	b.Helper()
 	if *screenshotDir == "" {

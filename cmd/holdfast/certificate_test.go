@@ -15,7 +15,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// certEnv is a holdfast that presents the certificate of the user "holdfast" to its nodes.
+// certEnv is a cluster and a holdfast that presents a client certificate for the user "holdfast" to
+// the nodes.
 type certEnv struct {
 	*rig.Holdfast
 	t         *testing.T
@@ -23,7 +24,8 @@ type certEnv struct {
 	listeners []string
 }
 
-// certLoginOptions returns the options of nodes that log a connection in by its certificate.
+// certLoginOptions returns options for nodes that authenticate a connection by its client
+// certificate.
 func certLoginOptions(t *testing.T, args ...string) redistest.Options {
 	t.Helper()
 	if _, err := redistest.Find("valkey-9"); err != nil {
@@ -33,7 +35,8 @@ func certLoginOptions(t *testing.T, args ...string) redistest.Options {
 	return redistest.Options{Server: "valkey-9", Args: append([]string{"--tls-auth-clients-user", "CN"}, args...)}
 }
 
-// startCertEnv starts the cluster and holdfast. Each of listeners has the further keys of one listener.
+// startCertEnv starts the cluster and holdfast. Each element of listeners has extra YAML keys for
+// one listener.
 func startCertEnv(t *testing.T, o redistest.Options, listeners ...string) *certEnv {
 	t.Helper()
 	ca, err := pki.New(t.TempDir(), "ca")
@@ -68,7 +71,7 @@ listeners:
 	return h
 }
 
-// checkedConn is a client that fails the test if it gets no reply.
+// checkedConn is a client connection that fails the test if a command gets no reply.
 type checkedConn struct {
 	*respclient.Conn
 	t *testing.T
@@ -99,7 +102,7 @@ func (c checkedConn) want(part string, args ...string) checkedConn {
 	return c
 }
 
-// wantUser expects the client to be this user, on a shared connection and on one of its own.
+// wantUser checks that the client is logged in as user, on both a shared and a pinned connection.
 func (c checkedConn) wantUser(user string) checkedConn {
 	c.t.Helper()
 	c.want(`"`+user+`"`, "ACL", "WHOAMI").want("OK", "WATCH", "k")
@@ -194,7 +197,7 @@ func TestCertificateGrantsNoExtraRightsOnReplicas(t *testing.T) {
 		c.want("null", "GET", "public")
 		stats, err := h.cluster.Nodes[1].Info(t.Context(), "commandstats")
 		if err == nil && stats["cmdstat_get"] == "" {
-			err = errors.New("the replica has answered no read")
+			err = errors.New("the replica has not served a read yet")
 		}
 		return err
 	}); err != nil {
@@ -204,7 +207,8 @@ func TestCertificateGrantsNoExtraRightsOnReplicas(t *testing.T) {
 	h.dial(1).want("NOPERM", "GET", "private")
 }
 
-// A trusted client and an anonymous one both have no password, and must not share connections.
+// Neither a trusted client nor an anonymous one sends a password, but they must not share
+// connections.
 func TestTrustedClientsUseCertificateUser(t *testing.T) {
 	for name, password := range map[string]string{"locked": "default-password", "open": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -251,7 +255,8 @@ func TestNoClientIsServedIfCertificateLoginCannotBeReset(t *testing.T) {
 	}
 }
 
-// Most nodes only verify the certificate. Clients are served there whichever commands are missing.
+// Most nodes only verify the certificate and derive no user from it. They must be usable even if
+// RESET, HELLO or AUTH is disabled.
 func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 	for _, password := range []string{"", "default-password"} {
 		for _, missing := range []string{"RESET", "RESET HELLO", "RESET HELLO AUTH"} {
@@ -275,8 +280,8 @@ func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 	}
 }
 
-// A user with nopass accepts the empty password. Its client must not become another user on its
-// next connection.
+// A nopass user accepts an empty password. The client must still be that user on its next upstream
+// connection.
 func TestEmptyPasswordIsALogin(t *testing.T) {
 	h := startCertEnv(t, redistest.Options{Args: []string{"--user", "guest", "on", "nopass", "~k", "+@all"}}, "mode: shared")
 	h.dial(0).want("OK", "AUTH", "guest", "").want("OK", "SELECT", "1").wantUser("guest")

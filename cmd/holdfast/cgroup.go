@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// noLimit: cgroup v1 reports a number near 2^63 if there is no limit.
+// noLimit is the threshold for "unlimited", which cgroup v1 reports as a number near 2^63.
 const noLimit = 1 << 62
 
-// cgroupMemory returns the lowest memory limit of this process' cgroup and its ancestors, in
-// version 1 or 2. root is the root of the file system. See cgroups(7) and proc_pid_mountinfo(5).
+// cgroupMemory returns the lowest memory limit among the cgroup (v1 or v2) of this process and its
+// ancestors. root is the root of the file system. See cgroups(7) and proc_pid_mountinfo(5).
 func cgroupMemory(root fs.FS) (limit int64, ok bool) {
 	read := func(name string) string {
 		text, _ := fs.ReadFile(root, strings.TrimPrefix(name, "/")) // a missing file means no limit
@@ -20,7 +20,7 @@ func cgroupMemory(root fs.FS) (limit int64, ok bool) {
 	}
 	limit = noLimit
 	lowerLimit := func(text string) {
-		if n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64); err == nil && n > 0 { // or "max"
+		if n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64); err == nil && n > 0 { // "max" means no limit
 			limit = min(limit, n)
 		}
 	}
@@ -38,7 +38,7 @@ func cgroupMemory(root fs.FS) (limit int64, ok bool) {
 				continue
 			}
 			lowerLimit(read(path.Join(dir, "memory.limit_in_bytes")))
-			// This one includes the ancestors that a container does not see.
+			// hierarchical_memory_limit includes ancestors that are not visible in a container.
 			_, rest, _ := strings.Cut(read(path.Join(dir, "memory.stat")), "hierarchical_memory_limit ")
 			inherited, _, _ := strings.Cut(rest, "\n")
 			lowerLimit(inherited)
@@ -51,10 +51,10 @@ func hasMemoryController(list string) bool {
 	return slices.Contains(strings.Split(list, ","), "memory")
 }
 
-// unescapeMountPath undoes the escapes of paths in mountinfo.
+// unescapeMountPath decodes the octal escapes in a mountinfo path.
 var unescapeMountPath = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
-// cgroupDirs returns the directories of a cgroup and of its ancestors, as far as they are mounted.
+// cgroupDirs returns the mounted directories of a cgroup and its ancestors.
 func cgroupDirs(mounts, group string, v2 bool) (dirs []string) {
 	for line := range strings.Lines(mounts) {
 		before, after, _ := strings.Cut(line, " - ")

@@ -12,7 +12,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// startWithListener starts a holdfast whose listener has these keys in place of its master, and waits until it is ready.
+// startWithListener starts a holdfast whose listener has the given keys instead of the master key,
+// and waits until it is ready.
 func startWithListener(t *testing.T, c *redistest.Cluster, keys, extraConfig string) *process {
 	t.Helper()
 	p := newProcess(t, c, extraConfig)
@@ -22,17 +23,18 @@ func startWithListener(t *testing.T, c *redistest.Cluster, keys, extraConfig str
 	return p
 }
 
-// reloadWithChange replaces words in the configuration, reloads, and waits until the successor has this many clients.
+// reloadWithChange replaces text in the configuration, reloads, and waits until the successor has
+// the given number of clients.
 func (p *process) reloadWithChange(t *testing.T, from, to string, clients int) {
 	t.Helper()
 	p.editConfig(t, strings.NewReplacer(from, to).Replace)
 	if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-		t.Fatalf("reload ends with %d and says %q %q", code, out, output)
+		t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
 	}
-	p.awaitStatus(t, fmt.Sprint("the successor has clients: ", clients), func(st health.Status) bool { return st.Proxy.Clients == clients })
+	p.awaitStatus(t, fmt.Sprint("the successor's client count is ", clients), func(st health.Status) bool { return st.Proxy.Clients == clients })
 }
 
-// The table of changed settings in docs/operating.md.
+// This test covers the table of changed settings in docs/operating.md.
 func TestListenerChangesWithConnectedClient(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	host, port, _ := net.SplitHostPort(redistest.New(t, redistest.Options{}).Nodes[0].Addr)
@@ -83,7 +85,8 @@ func TestListenerChangesWithConnectedClient(t *testing.T) {
 	})
 }
 
-// After handover.linger the old process ends, with the clients that needed it, and the successor serves on.
+// When handover.linger expires, the old process closes the clients that depend on it and exits. The
+// successor keeps serving.
 func TestLingerExpires(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	ca, err := pki.New(t.TempDir(), "ca")
@@ -111,7 +114,7 @@ func TestLingerExpires(t *testing.T) {
 			p.reload(t)
 			a.wantClosed(t)
 			p.log.await(t, "holdfast ends")
-			p.awaitStatus(t, "nobody is left", func(st health.Status) bool { return st.Proxy.Clients == 0 && len(st.Proxy.Via) == 0 })
+			p.awaitStatus(t, "no clients or relays are left", func(st health.Status) bool { return st.Proxy.Clients == 0 && len(st.Proxy.Via) == 0 })
 			dialAndPing()
 		})
 	}

@@ -11,7 +11,7 @@ import (
 const aboutClients = `Lists the clients of a running holdfast: address, name, library, state, the command in
 flight, and why a client has its own connection to the master, if it does.`
 
-// clientsCommand is the command clients.
+// clientsCommand implements "holdfast clients".
 func clientsCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
 	kill := flags.Uint64("kill", 0, "end the client with this `id`, on the machine that holdfast runs on")
@@ -32,7 +32,7 @@ const aboutSlowlog = `Lists the last 128 commands that took longer than log.slow
 clients. If a command was slow on the node itself, the node's SLOWLOG has its
 arguments. While a node is busy with one command, others are slow, too.`
 
-// slowlogCommand is the command slowlog.
+// slowlogCommand implements "holdfast slowlog".
 func slowlogCommand(flags *flag.FlagSet) action {
 	return displayAction(flags, targetFlags(flags), "/slowlog", health.WriteSlow, nil)
 }

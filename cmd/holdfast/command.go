@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// command is one subcommand, with its documentation. Fields that the templates for completions
-// and the man page use are exported.
+// command is a subcommand and its documentation. The exported fields are used by the completion and
+// man page templates.
 type command struct {
 	Name        string
-	Operand     string // argument besides flags: "MASTER", "[FILE]" if optional, "a|b" for a choice; "": none
+	Operand     string // positional argument: "MASTER", "[FILE]" if optional, "a|b" for a choice, "" for none
 	Brief       string
 	About       string
 	defineFlags func(*flag.FlagSet) action
@@ -22,7 +22,7 @@ type command struct {
 // action runs a command after its flags are parsed. operand is "" if there is none.
 type action func(ctx context.Context, operand string, out streams) int
 
-// streams are where a command writes: answers to out, everything else to err.
+// streams are the outputs of a command: results go to out, diagnostics to err.
 type streams struct{ out, err io.Writer }
 
 // run parses args and runs the command. It returns the exit code.
@@ -42,7 +42,7 @@ func (c command) run(ctx context.Context, args []string, out streams) int {
 	return runAction(ctx, operand, out)
 }
 
-// parse reads flags into set, before and after the operand.
+// parse parses args into flags. Flags may come before or after the operand.
 func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err error) {
 	for {
 		if err := flags.Parse(args); err != nil {
@@ -62,10 +62,10 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 	return operand, nil
 }
 
-// option is a flag as the documentation shows it.
+// option describes a flag for the help text, the completions and the man page.
 type option struct {
-	Name  string // with its dashes
-	Value string // its argument, such as "FILE"; "": none
+	Name  string // including the dashes
+	Value string // placeholder for the argument, such as "FILE"; empty if there is none
 	About string
 }
 

@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// shellCompleters are what a shell offers after a line, by its own completion.
+// shellCompleters has a function for each shell that returns its completions for a command line.
 var shellCompleters = map[string]func(t *testing.T, script, line string) []string{
 	"bash": func(t *testing.T, script, line string) []string {
 		return outputFields(t, "bash", "-c", `source "$1"; compopt() { :; }; read -ra COMP_WORDS <<< "$2"
@@ -36,7 +36,7 @@ func outputFields(t *testing.T, name string, args ...string) []string {
 	return strings.Fields(string(out))
 }
 
-// TestCompletion: the shells themselves offer each command and flag, and nothing else.
+// TestCompletion checks that real shells complete exactly the existing commands and flags.
 func TestCompletion(t *testing.T) {
 	for shell, complete := range shellCompleters {
 		t.Run(shell, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestCompletion(t *testing.T) {
 				slices.Sort(got)
 				slices.Sort(want)
 				if code != exitOK || !slices.Equal(got, want) {
-					t.Errorf("after %q: %q, not %q", line, got, want)
+					t.Errorf("completions for %q = %q, want %q", line, got, want)
 				}
 			}
 			var names []string
@@ -78,11 +78,11 @@ func TestCompletion(t *testing.T) {
 		outputFields(t, "zsh", "-n", writeTempFile(t, text))
 	})
 	if code, _, errOut := runCLI(t, "completion", "tcsh"); code != exitUsage || !strings.Contains(errOut, "bash, zsh and fish") {
-		t.Errorf("%d %s", code, errOut)
+		t.Errorf("unknown shell: exit code %d, stderr: %s", code, errOut)
 	}
 }
 
-// TestManPage: the page is one that man can show, with each command and flag.
+// TestManPage checks that the man page is valid and lists every flag.
 func TestManPage(t *testing.T) {
 	redistest.Need(t, "mandoc")
 	_, text, _ := runCLI(t, "man")
@@ -94,11 +94,11 @@ func TestManPage(t *testing.T) {
 		t.Errorf("%v\n%s", err, lintOutput)
 	}
 	rendered := strings.Join(outputFields(t, "mandoc", "-T", "ascii", "-O", "width=200", page), " ")
-	rendered = regexp.MustCompile(".\b").ReplaceAllString(rendered, "") // bold is one letter over the other
+	rendered = regexp.MustCompile(".\b").ReplaceAllString(rendered, "") // remove the overstriking used for bold
 	for _, c := range commands() {
 		for _, o := range c.Options() {
 			if want := strings.Join(strings.Fields(o.String()+" "+o.About), " "); !strings.Contains(rendered, want) {
-				t.Errorf("%s: the page lacks %q", c.Name, want)
+				t.Errorf("%s: the man page does not contain %q", c.Name, want)
 			}
 		}
 	}

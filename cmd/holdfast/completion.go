@@ -14,7 +14,7 @@ const aboutCompletion = `Prints a script that completes commands, flags and file
   zsh     holdfast completion zsh > /usr/local/share/zsh/site-functions/_holdfast
   fish    holdfast completion fish > /etc/fish/completions/holdfast.fish`
 
-// completionCommand is the command completion.
+// completionCommand implements "holdfast completion".
 func completionCommand(*flag.FlagSet) action {
 	return func(_ context.Context, shell string, out streams) int {
 		script := completionTemplates.Lookup(shell)
@@ -30,7 +30,7 @@ func completionCommand(*flag.FlagSet) action {
 	}
 }
 
-// Choices returns the words that an operand may be; none if it is a file or a name.
+// Choices returns the allowed values of the operand, or nil if it is a file or a free-form name.
 func (c command) Choices() []string {
 	if strings.Contains(c.Operand, "|") {
 		return strings.Split(c.Operand, "|")
@@ -38,7 +38,7 @@ func (c command) Choices() []string {
 	return nil
 }
 
-// completionTemplates has one template for each shell. The argument of a flag is completed only if it is a
+// completionTemplates has one template per shell. A flag's argument is completed only if it is a
 // file.
 var completionTemplates = template.Must(template.New("").Funcs(template.FuncMap{
 	"file":   func(value string) bool { return strings.Trim(value, "[]") == "FILE" },

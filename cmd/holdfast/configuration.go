@@ -15,7 +15,7 @@ import (
 
 const configFlagUsage = "configuration `file`; without it, the environment alone (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
 
-// loadConfig reads a configuration. It prints all faults, one per line.
+// loadConfig reads a configuration and prints all its errors, one per line.
 func loadConfig(file string, out streams) (*config.Config, error) {
 	cfg, err := config.Load(file)
 	if err != nil {
@@ -35,13 +35,13 @@ func printConfigErrors(file string, err error, out streams) {
 	}
 }
 
-// configSource names the origin of a configuration.
+// configSource describes where the configuration comes from, for use in messages.
 func configSource(file string) string { return cmp.Or(file, "the environment") }
 
 const aboutCheck = `Reads a configuration like run, and reports all its faults. It also reports what this
 machine lacks for it, such as capabilities or open files; that is no fault.`
 
-// checkCommand is the command check.
+// checkCommand implements "holdfast check".
 func checkCommand(flags *flag.FlagSet) action {
 	configFlag := flags.String("c", "", configFlagUsage)
 	printConfig := flags.Bool("print", false, "print the configuration in effect, defaults filled in and passwords as stars")
@@ -75,12 +75,12 @@ func checkCommand(flags *flag.FlagSet) action {
 	}
 }
 
-// minimalConfig is a minimal configuration, used when only the health address matters.
+// minimalConfig is a placeholder configuration, used when only the health address matters.
 const minimalConfig = "sentinel: {addresses: [localhost:26379]}\nlisteners: [{address: 'localhost:0', master: any}]\n"
 
-// configuredHealthAddress returns the configured health.address. Without a file it comes from the environment
-// or is the default. The rest of the environment is ignored, because the running holdfast may
-// have been started with a file.
+// configuredHealthAddress returns health.address from file or, without a file, from HOLDFAST_HEALTH
+// or the default. Other environment variables are ignored, because the running holdfast may have
+// been started with a file.
 func configuredHealthAddress(file string, out streams) (address string, ok bool) {
 	if file != "" {
 		health, err := config.LoadHealth(file)

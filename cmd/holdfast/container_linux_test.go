@@ -15,8 +15,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// All processes of a container end with its first. That one stays, passes signals on, and leaves
-// no successor as a zombie.
+// A container stops when its first process exits. That process must stay alive, forward signals and
+// reap its successors.
 func TestFirstProcessOfAContainer(t *testing.T) {
 	suite.FullOnly(t, "needs root, for a PID namespace")
 	probe := exec.Command("true")
@@ -28,7 +28,7 @@ func TestFirstProcessOfAContainer(t *testing.T) {
 	p.start(t, func(cmd *exec.Cmd) { cmd.SysProcAttr = probe.SysProcAttr })
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	if pid := p.status(t).PID; pid != 1 {
-		t.Fatalf("it is process %d", pid)
+		t.Fatalf("PID = %d, want 1", pid)
 	}
 	c := p.dial(t)
 	c.expect(t, "MULTI", "+OK")
@@ -37,7 +37,7 @@ func TestFirstProcessOfAContainer(t *testing.T) {
 	}
 	c.expect(t, "EXEC", "*0")
 	p.log.awaitAfter(t, 2, "holdfast ends")
-	p.awaitStatus(t, "it has one child", func(health.Status) bool { return countChildren(p.Pid()) == 1 })
+	p.awaitStatus(t, "the first process has one child", func(health.Status) bool { return countChildren(p.Pid()) == 1 })
 	p.signal(t, syscall.SIGTERM)
 	c.wantClosed(t)
 	if code := p.awaitExit(t); code != exitOK {
@@ -45,7 +45,7 @@ func TestFirstProcessOfAContainer(t *testing.T) {
 	}
 }
 
-// countChildren counts those of a process, zombies too.
+// countChildren returns the number of children of a process, including zombies.
 func countChildren(pid int) (n int) {
 	all, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range all {

@@ -11,7 +11,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// An old master that holdfast has demoted restarts as a replica, and without the fence of a switchover.
+// An old master that holdfast has demoted restarts as a replica, without the switchover's write
+// fence.
 func TestDemotionIsSaved(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -35,16 +36,16 @@ func TestDemotionIsSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 			if conf, err := os.ReadFile(serverConfigFile(t, old)); err != nil || !strings.Contains(string(conf), "replicaof "+strings.Replace(c.Nodes[1].Addr, ":", " ", 1)) {
-				t.Errorf("%v; the file is:\n%s", err, conf)
+				t.Errorf("want a replicaof line; error %v, configuration file:\n%s", err, conf)
 			}
 			if err := old.Restart(t.Context(), redistest.Keep); err != nil {
 				t.Fatal(err)
 			}
 			if role, err := old.Role(t.Context()); role != "slave" {
-				t.Errorf("it restarts as %s, %v", role, err)
+				t.Errorf("role after the restart = %s, %v; want slave", role, err)
 			}
 			if got := mustDo(t, old, "CONFIG", "GET", "min-replicas-to-write"); got != "[min-replicas-to-write 0]" {
-				t.Errorf("it restarts with %s", got)
+				t.Errorf("after the restart: %s, want min-replicas-to-write 0", got)
 			}
 		})
 	}

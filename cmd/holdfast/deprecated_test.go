@@ -9,7 +9,7 @@ import (
 	"holdfast/config"
 )
 
-// serveOldRelease serves a status that release 18176ed has written, and 404 for everything else.
+// serveOldRelease serves a /status recorded from release 18176ed, and 404 for every other path.
 func serveOldRelease(t *testing.T) (address string) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
@@ -23,7 +23,7 @@ func serveOldRelease(t *testing.T) (address string) {
 func TestStatusOfOldRelease(t *testing.T) {
 	code, out, errOut := runCLI(t, "status", "-a", serveOldRelease(t))
 	if code != exitOK {
-		t.Fatalf("%d %s", code, errOut)
+		t.Fatalf("exit code %d, stderr: %s", code, errOut)
 	}
 	normalized := strings.Join(strings.Fields(out), " ")
 	for _, want := range []string{
@@ -32,26 +32,27 @@ func TestStatusOfOldRelease(t *testing.T) {
 		"mymaster 10.0.0.2:6379 in epoch 7",
 	} {
 		if !strings.Contains(normalized, want) {
-			t.Errorf("%q is missing in\n%s", want, out)
+			t.Errorf("%q is missing from the output:\n%s", want, out)
 		}
 	}
 	if strings.Contains(out, "latency") {
-		t.Errorf("that release measures no latency:\n%s", out)
+		t.Errorf("the output shows latency, which this release does not report:\n%s", out)
 	}
 }
 
 func TestReloadOfOldRelease(t *testing.T) {
 	if code, _, errOut := runCLI(t, "reload", "-a", serveOldRelease(t)); code != exitFailure || !strings.Contains(errOut, "(v1.2.3) cannot reload and needs a restart") {
-		t.Errorf("%d %s", code, errOut)
+		t.Errorf("exit code %d, stderr: %s", code, errOut)
 	}
 }
 
-// Otherwise doctor reports its addresses as taken by another program.
+// If the old release were not recognised, doctor would report its addresses as used by another
+// program.
 func TestOldReleaseIsRecognised(t *testing.T) {
 	otherServer, _ := fakeHealthServer(t, http.StatusOK, `{"masters": []}`)
 	for address, want := range map[string]bool{serveOldRelease(t): true, otherServer: false} {
 		if _, got := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
-			t.Errorf("a holdfast runs: %v, want %v", got, want)
+			t.Errorf("findRunningHoldfast = %v, want %v", got, want)
 		}
 	}
 }

@@ -20,7 +20,7 @@ their cause.
 Exit code 0: nothing needs to be done; 1: clients would not be served; 4: they would,
 but the next fault would cost clients or data, or anyone on the network could use Redis.`
 
-// doctorCommand is the command doctor.
+// doctorCommand implements "holdfast doctor".
 func doctorCommand(flags *flag.FlagSet) action {
 	file := flags.String("c", "", configFlagUsage)
 	asJSON := flags.Bool("json", false, "print the troubles as JSON")
@@ -54,21 +54,21 @@ func doctorCommand(flags *flag.FlagSet) action {
 	}
 }
 
-// runningHoldfastPID returns the process of the holdfast that answers at the health address of a
-// configuration; 0 if there is none or it is unknown.
+// runningHoldfastPID returns the PID of the holdfast at the configured health address, or 0 if
+// there is none or its PID is unknown.
 func runningHoldfastPID(ctx context.Context, cfg *config.Config) (pid int) {
 	pid, _ = findRunningHoldfast(ctx, cfg)
 	return pid
 }
 
-// findRunningHoldfast reports whether a holdfast, and not another program, answers at the health
-// address of a configuration. pid is 0 for release 18176ed, whose status has none.
+// findRunningHoldfast reports whether the server at the configured health address is a holdfast.
+// pid is 0 for release 18176ed, whose status has no PID.
 func findRunningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool) {
 	addr, err := dialAddress(cfg.Health.Address)
 	if err != nil {
 		return 0, false
 	}
-	var st struct { // no more, because it may be of another version
+	var st struct { // only these fields, because the server may be another version
 		PID                int
 		Masters, Sentinels []struct{}
 	}

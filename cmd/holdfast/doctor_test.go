@@ -11,8 +11,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// What would make the next failover fail is found before, by whoever asks: the doctor, the
-// running process, a dry run, and then Sentinel itself.
+// A setting that would make the next failover fail is reported in advance by the running process,
+// by doctor and by a dry run. Sentinel confirms that the failover would fail.
 func TestDoctor(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	for _, n := range env.Nodes {
@@ -20,7 +20,7 @@ func TestDoctor(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, s := range env.Sentinels { // else they ask for priorities every ten seconds
+	for _, s := range env.Sentinels { // by default Sentinels read priorities only every ten seconds
 		if _, err := s.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "200"); err != nil {
 			t.Fatal(err)
 		}
@@ -32,16 +32,16 @@ func TestDoctor(t *testing.T) {
 	code, out, output := runCLI(t, "doctor", "-c", env.file, "--json")
 	var troubles []doctor.Trouble
 	if err := json.Unmarshal([]byte(out), &troubles); err != nil || code != exitAtRisk {
-		t.Fatalf("%d %v %s%s", code, err, out, output)
+		t.Fatalf("doctor: exit code %d, error %v, output: %s%s", code, err, out, output)
 	}
 	if len(troubles) != 1 || troubles[0].ID != "promotion-impossible" || !strings.HasSuffix(troubles[0].Command, "CONFIG SET replica-priority 100") {
-		t.Errorf("%+v", troubles)
+		t.Errorf("troubles = %+v, want only promotion-impossible, with a fix", troubles)
 	}
 	if code, output := env.switchover("--dry-run"); code != exitFailure || !strings.Contains(output, "has replica-priority 0") || !strings.Contains(output, "trouble: master mymaster: all replicas") {
-		t.Errorf("a dry run: %d %s", code, output)
+		t.Errorf("dry run: exit code %d, output: %s", code, output)
 	}
 	if _, err := env.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", "mymaster"); err == nil || !strings.HasPrefix(err.Error(), "NOGOODSLAVE") {
-		t.Errorf("Sentinel itself: %v", err)
+		t.Errorf("SENTINEL FAILOVER: %v, want NOGOODSLAVE", err)
 	}
 
 	fixCommand := strings.Fields(troubles[0].Command)
@@ -49,21 +49,21 @@ func TestDoctor(t *testing.T) {
 	if _, err := n.Do(t.Context(), "CONFIG", "SET", "replica-priority", "100"); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(testTimeout); ; { // until the Sentinels have asked again
+	for deadline := time.Now().Add(testTimeout); ; { // until the Sentinels have read the new priority
 		code, out, output := runCLI(t, "doctor", "-c", env.file)
 		if code == exitOK && out == "no trouble was found\n" {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("once mended: %d %s%s", code, out, output)
+			t.Fatalf("after the fix: exit code %d, output: %s%s", code, out, output)
 		}
 	}
 	if code, _, _ := runCLI(t, "doctor", "-c", "/nowhere"); code != exitUsage {
-		t.Errorf("without a configuration: %d", code)
+		t.Errorf("missing configuration: exit code %d, want 2", code)
 	}
 }
 
-// A holdfast that is started twice by mistake names the other.
+// A holdfast that is started twice by mistake logs the PID of the first instance.
 func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	first := startProcess(t, c, "")
@@ -73,7 +73,7 @@ func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
 	second.log.await(t, "started twice", fmt.Sprintf(`"pid":%d,`, first.Pid()))
 }
 
-// Not every web server at health.address is a holdfast.
+// An unrelated web server at health.address must not be mistaken for a holdfast.
 func TestDoctorDetectsOtherServerAtHealthAddress(t *testing.T) {
 	health, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), health, "")

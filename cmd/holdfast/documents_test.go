@@ -12,7 +12,8 @@ import (
 	"holdfast/config"
 )
 
-// TestTestsListedForPromisesExist: the tests that CONTRIBUTING.md names for each promise exist.
+// TestTestsListedForPromisesExist checks that the tests that CONTRIBUTING.md lists for each promise
+// exist.
 func TestTestsListedForPromisesExist(t *testing.T) {
 	_, table, _ := strings.Cut(readRepoFile(t, "CONTRIBUTING.md"), "## Which test proves which promise")
 	testFiles := 0
@@ -24,16 +25,17 @@ func TestTestsListedForPromisesExist(t *testing.T) {
 				file, content = name, readRepoFile(t, name)
 				testFiles++
 			case strings.HasPrefix(name, "Test") && !strings.Contains(content, "\nfunc "+name+"("):
-				t.Errorf("%s has no %s", file, name)
+				t.Errorf("%s does not define %s", file, name)
 			}
 		}
 	}
 	if testFiles < 20 {
-		t.Errorf("only %d proofs were found", testFiles)
+		t.Errorf("found %d test files in the table, want at least 20", testFiles)
 	}
 }
 
-// TestDocLinksResolve: what a document refers to is there, down to the heading.
+// TestDocLinksResolve checks that every relative link in the docs points to an existing file and
+// heading.
 func TestDocLinksResolve(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
@@ -54,14 +56,14 @@ func TestDocLinksResolve(t *testing.T) {
 				to = filepath.Join(filepath.Dir(page), path)
 			}
 			if _, err := os.Stat("../../" + to); err != nil {
-				t.Errorf("%s refers to %s, which is not there", page, link[1])
+				t.Errorf("%s links to %s, which does not exist", page, link[1])
 			} else if heading != "" && !headingAnchors(readRepoFile(t, to))[heading] {
-				t.Errorf("%s refers to %s, and that page has no such heading", page, link[1])
+				t.Errorf("%s links to %s, but that page has no such heading", page, link[1])
 			}
 		}
 	}
 	if links < 20 {
-		t.Errorf("only %d links were found", links)
+		t.Errorf("found %d links, want at least 20", links)
 	}
 }
 
@@ -73,7 +75,7 @@ func readRepoFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// headingAnchors are the headings of a page as GitHub and most others make links of them.
+// headingAnchors returns the link anchors that GitHub generates for the headings of a page.
 func headingAnchors(page string) map[string]bool {
 	anchors := map[string]bool{}
 	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(page, -1) {
@@ -83,7 +85,8 @@ func headingAnchors(page string) map[string]bool {
 	return anchors
 }
 
-// A pod stays ready for as long as its clients wait, with Sentinel's default of down-after-milliseconds.
+// A pod must stay ready for as long as its clients are held, given Sentinel's default
+// down-after-milliseconds.
 func TestReadinessOutlastsTheHold(t *testing.T) {
 	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(readRepoFile(t, "deploy/kubernetes/deployment.yaml"))
 	if found == nil {
@@ -91,8 +94,8 @@ func TestReadinessOutlastsTheHold(t *testing.T) {
 	}
 	period, _ := strconv.Atoi(found[1])
 	failures, _ := strconv.Atoi(found[2])
-	tolerated := time.Duration(period*(failures-1)) * time.Second // the first may fail at once
+	tolerated := time.Duration(period*(failures-1)) * time.Second // the first probe may fail immediately
 	if wait := (config.Hold{MaxWait: config.Auto}).Wait(30 * time.Second); tolerated < wait {
-		t.Errorf("the probe tolerates %v, and clients wait for %v", tolerated, wait)
+		t.Errorf("the probe tolerates %v, but clients are held for %v", tolerated, wait)
 	}
 }

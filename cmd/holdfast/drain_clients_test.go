@@ -13,7 +13,7 @@ import (
 	"holdfast/proxy"
 )
 
-// In a drain each loop ends with its last client, while the others still serve.
+// During a drain each event loop stops with its last client, while the other loops keep serving.
 func TestClientsAreListedDuringADrain(t *testing.T) {
 	node := redistest.New(t, redistest.Options{}).Nodes[0]
 	env := startScriptedEnv(t, redistest.NewScriptedSentinel(t), node.Addr, "", "", "drain: {timeout: 1m}")
@@ -27,14 +27,14 @@ func TestClientsAreListedDuringADrain(t *testing.T) {
 	if err := env.AwaitLog(t.Context(), "draining"); err != nil {
 		t.Fatal(err)
 	}
-	second := dialChecked(t, env.addr).want("OK", "MULTI") // in the other loop
+	second := dialChecked(t, env.addr).want("OK", "MULTI") // served by the other loop
 	first.want("", "EXEC")
 	if _, err := first.Receive(); err == nil {
-		t.Fatal("the first client is not closed")
+		t.Fatal("the first client was not closed")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for range 5 { // the loop ends a moment after its client
+	for range 5 { // the loop stops shortly after its client is closed
 		_, body, err := env.Get(ctx, "/clients")
 		var all []proxy.ClientStats
 		if err == nil {
@@ -48,7 +48,7 @@ func TestClientsAreListedDuringADrain(t *testing.T) {
 	if err := rig.Poll(ctx, 20*time.Millisecond, func() error {
 		var st struct{ Listeners []struct{ Commands int } }
 		if err := env.Status(ctx, &st); err != nil || st.Listeners[0].Commands != 3 {
-			return fmt.Errorf("the commands of the ended loop are not counted: %+v, %v", st, err)
+			return fmt.Errorf("the commands of the stopped loop are not counted: %+v, %v", st, err)
 		}
 		return nil
 	}); err != nil {

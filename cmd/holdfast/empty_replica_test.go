@@ -9,7 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// A listener with role: replica is not ready while its only replica is empty, even if no client asks.
+// A listener with role: replica is not ready while its only replica is empty, even if no client is
+// connected.
 func TestEmptyReplicaIsNotReady(t *testing.T) {
 	c := startCluster(t, redistest.Options{Replicas: 1, DownAfter: time.Minute})
 	p := newProcess(t, c, "")

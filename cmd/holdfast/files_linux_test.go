@@ -18,17 +18,18 @@ import (
 
 const maxClientsReply = "-ERR max number of clients reached\r\n"
 
-// fileLimitEnv is a holdfast with a low limit of open files and the default max_clients.
+// fileLimitEnv is a cluster and a holdfast with a low open file limit and the default max_clients.
 type fileLimitEnv struct {
 	*testing.T
 	*rig.Holdfast
 	cluster *redistest.Cluster
 	ca      *pki.Authority
 	limit   int
-	addrs   map[string]string // the addresses of its listeners, by kind
+	addrs   map[string]string // listener addresses, by kind
 }
 
-// startWithFileLimit starts one with a listener of each kind: a mode, "tls" or "replica".
+// startWithFileLimit starts a holdfast with one listener per kind. A kind is a mode, "tls" or
+// "replica".
 func startWithFileLimit(t *testing.T, files int, kinds ...string) *fileLimitEnv {
 	t.Helper()
 	h := &fileLimitEnv{T: t, cluster: startCluster(t, redistest.Options{Replicas: 1, DownAfter: 5 * time.Second, Args: []string{"--databases", "256"}}), limit: files, addrs: map[string]string{}}
@@ -84,7 +85,7 @@ func replyOrError(c *respclient.Conn, args ...string) string {
 	return frame
 }
 
-// connectUntilRefused connects clients until one is refused, and returns the others.
+// connectUntilRefused connects clients until one is refused, and returns those that were admitted.
 func (h *fileLimitEnv) connectUntilRefused(kind string) (admitted []*respclient.Conn) {
 	h.Helper()
 	for range h.limit {
@@ -102,7 +103,7 @@ func (h *fileLimitEnv) connectUntilRefused(kind string) (admitted []*respclient.
 	return nil
 }
 
-// failOver checks that holdfast follows a failover, and that /healthz answers.
+// failOver triggers a failover and checks that holdfast follows it while /healthz keeps responding.
 func (h *fileLimitEnv) failOver() {
 	h.Helper()
 	h.must(h.cluster.Failover(h.Context()))
@@ -112,7 +113,7 @@ func (h *fileLimitEnv) failOver() {
 			Masters []struct{ Address, State string }
 		}
 		if code, _, err := h.Get(h.Context(), "/healthz"); code != 200 {
-			h.Fatalf("/healthz answers %d, %v", code, err)
+			h.Fatalf("/healthz returned %d, %v; want 200", code, err)
 		}
 		if err := h.Status(h.Context(), &st); err != nil || st.Masters[0].Address != next.Addr || st.Masters[0].State != "serving" {
 			return fmt.Errorf("%v, %v", st, err)
@@ -129,7 +130,7 @@ func (h *fileLimitEnv) wantWritesSucceed(clients []*respclient.Conn) {
 		}
 	}
 	if strings.Contains(h.Holdfast.Log(), "too many open files") {
-		h.Error("the descriptors ran out")
+		h.Error("holdfast ran out of file descriptors")
 	}
 }
 
@@ -154,7 +155,7 @@ func TestFileLimitWithIdleClients(t *testing.T) {
 	h.awaitTrouble("files-few")
 	h.awaitTrouble("clients-turned-away")
 
-	// These need more connections than are left, but only for a moment.
+	// These transactions briefly need more upstream connections than the limit allows.
 	for _, c := range clients {
 		c.Queue("MULTI")
 		c.Send("EXEC")
@@ -171,13 +172,13 @@ func TestFileLimitWithIdleClients(t *testing.T) {
 	clients[0].Close()
 	h.must(h.Await(t.Context(), func() error {
 		if got := replyOrError(h.dial("shared"), "PING"); got != "+PONG\r\n" {
-			return fmt.Errorf("after a client has left, the next gets %q", got)
+			return fmt.Errorf("after a client disconnected, a new client got %q", got)
 		}
 		return nil
 	}))
 }
 
-// Clients of these listeners need their second descriptor with their first command at the latest.
+// Each client of these listeners needs a second descriptor no later than its first command.
 func TestFileLimitWithDedicatedConnections(t *testing.T) {
 	t.Parallel()
 	h := startWithFileLimit(t, 256, "shared", "dedicated", "tunnel", "replica")
@@ -230,7 +231,7 @@ func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 		}
 	}
 	if refused == 0 || len(subscribers) == 0 {
-		t.Fatalf("%d were refused, %d have subscribed", refused, len(subscribers))
+		t.Fatalf("%d refused and %d subscribed, want some of each", refused, len(subscribers))
 	}
 	h.wantWritesSucceed(writers)
 	if got := replyOrError(writers[1], "SELECT", "1"); got != "+OK\r\n" {
@@ -247,7 +248,7 @@ func TestFileLimitWhenAdmittedClientsSubscribeOrBlock(t *testing.T) {
 	}))
 }
 
-// Each database needs a shared connection of its own.
+// Each database needs a separate shared connection.
 func TestFileLimitWithManyDatabases(t *testing.T) {
 	t.Parallel()
 	h := startWithFileLimit(t, 256, "shared")
@@ -278,7 +279,7 @@ func TestFileLimitWithUnfinishedHandshakes(t *testing.T) {
 	clients := []*respclient.Conn{h.dial("tls")}
 	h.wantWritesSucceed(clients)
 	for range 2 * h.limit {
-		h.dial("tls") // the handshake would begin with the first command
+		h.dial("tls") // sends nothing, so the handshake never starts
 	}
 	h.must(h.Await(t.Context(), func() error {
 		c := h.dial("tls")
@@ -299,14 +300,14 @@ func TestFileLimitDuringReload(t *testing.T) {
 			t.Parallel()
 			h := startWithFileLimit(t, 256, kind)
 			clients := h.connectUntilRefused(kind)
-			for _, c := range clients[:10] { // room for some relays, but not for all
+			for _, c := range clients[:10] { // free descriptors for some relays, but not for all
 				c.Close()
 			}
 			clients = clients[10:]
 			out, err := h.Command(t.Context(), "reload")
 			h.must(err)
 			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients have come along")) {
-				t.Errorf("of %d clients: %s", len(clients), out)
+				t.Errorf("want all %d clients handed over, got: %s", len(clients), out)
 			}
 			clients = append(clients, h.connectUntilRefused(kind)...)
 			h.failOver()

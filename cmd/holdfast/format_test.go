@@ -40,7 +40,7 @@ func TestFormatIsExplicit(t *testing.T) {
 func TestFormatOfConstants(t *testing.T) {
 	upgrade.Golden(t, "constants.txt", formatConstants(), func(t *testing.T, got string, golden []byte) {
 		if got != string(golden) {
-			t.Errorf("is %q, want %q", got, golden)
+			t.Errorf("got %q, want %q", got, golden)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestFormatOfFrames(t *testing.T) {
 		case want.Kind == msgReady && len(want.Payload) > 0:
 			noError(t, expect(map[string]string{"cache": ""}))
 			if err := expect(nil); err == nil || !strings.HasSuffix(err.Error(), "no Sentinel answers") {
-				t.Errorf("the unproven master is decoded as %v", err)
+				t.Errorf("the unverified master is decoded as %v", err)
 			}
 		}
 	})
@@ -131,7 +131,7 @@ func TestFormatOfNodeMessages(t *testing.T) {
 	})
 }
 
-// checkDecoded checks that decode makes a new value equal to want.
+// checkDecoded decodes into a new value and checks that it equals want.
 func checkDecoded(t *testing.T, want any, decode func(into any) error) {
 	t.Helper()
 	into := reflect.New(reflect.TypeOf(want))
@@ -141,7 +141,8 @@ func checkDecoded(t *testing.T, want any, decode func(into any) error) {
 	}
 }
 
-// connWithInput returns a line whose other end has sent these bytes and descriptors, and has closed.
+// connWithInput returns a connection whose peer has sent the given bytes and descriptors and then
+// closed.
 func connWithInput(t *testing.T, b []byte, files []int) *handover.Line {
 	conn, peer, err := handover.Pair()
 	noError(t, err)
@@ -155,7 +156,7 @@ func connWithInput(t *testing.T, b []byte, files []int) *handover.Line {
 	return conn
 }
 
-// formatConstants are what processes and nodes agree on outside of messages.
+// formatConstants returns the values outside of messages that processes and nodes must agree on.
 func formatConstants() map[string]string {
 	return map[string]string{
 		"environment":        successorEnvVar,
@@ -168,12 +169,12 @@ func formatConstants() map[string]string {
 	}
 }
 
-// reportSamples are the codes that are reported to the first process.
+// reportSamples returns sample codes for reports to the first process.
 func reportSamples() map[string]int {
 	return map[string]int{"serves": codeServing, "fine": exitOK, "failed": exitFailure, "misusage": exitUsage, "killed": 137}
 }
 
-const reportedPID = 1 << 30 // above every real one
+const reportedPID = 1 << 30 // larger than any real PID
 
 func encodeReport(t *testing.T, code int) []byte {
 	r, w, err := os.Pipe()
@@ -208,7 +209,7 @@ func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
 	}
 }
 
-// nodeSamples are the messages between nodes.
+// nodeSamples returns sample messages between nodes.
 func nodeSamples() map[string]any {
 	addresses := []netip.Addr{netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("2001:db8::100")}
 	full := handover.Socket{
@@ -233,7 +234,7 @@ func nodeSamples() map[string]any {
 	}
 }
 
-// bytesSentToProcess returns the bytes that send writes to a line.
+// bytesSentToProcess returns the bytes that send writes to a handover connection.
 func bytesSentToProcess(t *testing.T, send func(*handover.Line)) []byte {
 	conn, peer, err := handover.Pair()
 	noError(t, err)
@@ -245,7 +246,7 @@ func bytesSentToProcess(t *testing.T, send func(*handover.Line)) []byte {
 	return b
 }
 
-// connectNodes returns a channel, and its other end.
+// connectNodes returns a channel between nodes and the TLS connection at its other end.
 func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
 	ca, err := pki.New(t.TempDir(), "ca")
 	noError(t, err)
@@ -259,7 +260,7 @@ func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
 		tls.Server(b, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
 }
 
-// bytesSentToNode returns the bytes of a message within TLS.
+// bytesSentToNode returns the plaintext bytes that a channel sends for message.
 func bytesSentToNode(t *testing.T, message any) []byte {
 	c, peer := connectNodes(t)
 	sendErr := make(chan error, 1)

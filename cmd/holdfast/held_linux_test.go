@@ -15,8 +15,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// startAndKillMaster starts holdfast with one listener for each of the settings, connects a client to each,
-// and kills the master, which has no replica.
+// startAndKillMaster starts holdfast with one listener per element of settings and connects a
+// client to each. It then kills the master, which has no replica.
 func startAndKillMaster(t *testing.T, maxWait string, settings ...string) (h *rig.Holdfast, master *redistest.Node, clients []*respclient.Conn) {
 	c := redistest.New(t, redistest.Options{Sentinels: 1})
 	text := fmt.Sprintf("sentinel: {addresses: [%q]}\nhold: {max_wait: %s}\nlisteners:\n", c.SentinelAddrs()[0], maxWait)
@@ -75,7 +75,8 @@ func TestListenerHasItsOwnMaxWait(t *testing.T) {
 	}
 }
 
-// TestRepeatedWritesAreReported: Redisson retries on the same connection after its timeout.
+// Redisson resends a command on the same connection after its timeout. holdfast must warn about
+// that.
 func TestRepeatedWritesAreReported(t *testing.T) {
 	h, master, clients := startAndKillMaster(t, "1m", "mode: shared")
 	retry := respclient.Request("EVAL", "return redis.call('INCR', 'n')", "0")
@@ -91,8 +92,8 @@ func TestRepeatedWritesAreReported(t *testing.T) {
 	}))
 }
 
-// TestWaitContinuesAcrossAReload. Without a master a reload takes 10 s, so the new setting is over for the
-// command as soon as it arrives in the successor.
+// Without a master a reload takes 10 s, so the held commands have already exceeded the new max_wait
+// when they reach the successor.
 func TestWaitContinuesAcrossAReload(t *testing.T) {
 	suite.FullOnly(t, "a reload without a master takes 10 s")
 	h, _, clients := startAndKillMaster(t, "1m", "mode: shared", "mode: dedicated")
@@ -108,13 +109,12 @@ func TestWaitContinuesAcrossAReload(t *testing.T) {
 		reply := wantFrame(t, c, "-MASTERDOWN ")
 		waited, err := time.ParseDuration(regexp.MustCompile(`after waiting (\S+):`).FindStringSubmatch(reply)[1])
 		if err != nil || waited < 9*time.Second {
-			t.Errorf("the wait before the reload does not count: %s", reply)
+			t.Errorf("the time held before the reload was not counted: %s", reply)
 		}
 	}
 }
 
-// TestScanContinuesAcrossAReload that follows a change of server. Only a scan from before that change
-// starts again.
+// After a server restart and then a reload, only a scan that began before the restart starts over.
 func TestScanContinuesAcrossAReload(t *testing.T) {
 	const keys = 1000
 	r := newRestartEnv(t, "warn")
@@ -146,11 +146,11 @@ func TestScanContinuesAcrossAReload(t *testing.T) {
 	scan(stale, 100, before)
 	scan(fresh, 100, after)
 	if len(before) != keys || len(after) != keys {
-		t.Errorf("the scans return %d and %d of %d keys", len(before), len(after), keys)
+		t.Errorf("the scans returned %d and %d keys, want %d", len(before), len(after), keys)
 	}
 	for key, n := range after {
 		if n > 1 {
-			t.Fatalf("the reload has restarted a scan: %s comes %d times", key, n)
+			t.Fatalf("the reload restarted a scan: key %s was returned %d times", key, n)
 		}
 	}
 }

@@ -19,7 +19,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// predecessor is what a predecessor hands over before this process can serve.
+// predecessor contains the connection to the old process and the state that it sends before this
+// process starts serving.
 type predecessor struct {
 	conn        *handover.Line
 	sockets     map[string]*os.File
@@ -28,8 +29,8 @@ type predecessor struct {
 	scripts     map[string][]string
 }
 
-// masterState is the payload of msgMasterStates for one master. Release 8f31a87 knows only the Choice,
-// and treats an empty one like a missing one.
+// masterState is the payload of msgMasterStates for one master. Release 8f31a87 reads only Choice,
+// and treats an empty Choice like a missing one.
 type masterState struct {
 	sentinel.Choice
 	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
@@ -42,7 +43,7 @@ func masterStates(group *sentinel.Group, p *proxy.Proxy) map[string]masterState 
 	for name, lineage := range group.Lineages() {
 		states[name] = masterState{Choice: choices[name], Lineage: lineage}
 	}
-	for name, cursors := range p.Cursors() { // a master's replicas have a name of their own here
+	for name, cursors := range p.Cursors() { // the replicas of a master are listed under a separate name
 		state := states[name]
 		state.Cursors = cursors
 		states[name] = state
@@ -50,11 +51,12 @@ func masterStates(group *sentinel.Group, p *proxy.Proxy) map[string]masterState 
 	return states
 }
 
-// verifyTimeout is how long a successor tries to prove the masters before it reports which ones it
-// could not prove.
+// verifyTimeout is how long a successor tries to verify the masters before it reports those that
+// are still unverified.
 var verifyTimeout = 10 * time.Second // tests shorten it
 
-// receiveInheritedState receives what a predecessor hands over; nil if there is none.
+// receiveInheritedState receives the sockets and state of the predecessor. It returns nil if this
+// process was not started by a reload.
 func receiveInheritedState() (*predecessor, error) {
 	if os.Getenv(successorEnvVar) == "" {
 		return nil, nil
@@ -90,15 +92,17 @@ func receiveInheritedState() (*predecessor, error) {
 	}
 }
 
-// reportFailure tells the predecessor, if there is one, why this process ends without having served.
+// reportFailure sends the predecessor, if there is one, the reason why this process exits without
+// having served.
 func (prev *predecessor) reportFailure(reason error) {
 	if prev != nil {
-		_ = prev.conn.Send(handover.Frame{Kind: msgFailure, Payload: []byte(strings.ReplaceAll(reason.Error(), "\n", "; "))}) // the log has it, too
+		_ = prev.conn.Send(handover.Frame{Kind: msgFailure, Payload: []byte(strings.ReplaceAll(reason.Error(), "\n", "; "))}) // the reason is also in the log
 	}
 }
 
-// applyState gives the listeners and the health server their sockets, the proxy the scripts of its
-// clients, and the group the state of the masters. It fails if a new address cannot be bound.
+// applyState passes the inherited sockets to the listeners and the health server, the client
+// scripts to the proxy, and the master states to the Sentinel group. It fails if a new address
+// cannot be bound.
 func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, p *proxy.Proxy, healthServer *health.Server, healthAddr string) error {
 	if prev == nil {
 		return nil
@@ -116,12 +120,12 @@ func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, 
 	group.Inherit(choices)
 	group.InheritLineages(lineages)
 	for _, f := range prev.sockets {
-		f.Close() // its listener no longer exists
+		f.Close() // its listener was removed from the configuration
 	}
 	return p.Bind(ctx, slices.Collect(maps.Keys(prev.sockets)))
 }
 
-// awaitTakeover reports that this process is ready, and returns when it may serve.
+// awaitTakeover sends msgReady and waits until the predecessor allows this process to serve.
 func (srv server) awaitTakeover(ctx context.Context) error {
 	for deadline := time.Now().Add(verifyTimeout); srv.stillVerifying() && time.Now().Before(deadline) && ctx.Err() == nil; {
 		time.Sleep(10 * time.Millisecond)
@@ -138,7 +142,8 @@ func (srv server) awaitTakeover(ctx context.Context) error {
 	return err
 }
 
-// stillVerifying reports whether a master is not proven yet. Waiting does not help one that is refused.
+// stillVerifying reports whether any master is not verified yet. It ignores refused masters,
+// because waiting would not change their state.
 func (srv server) stillVerifying() bool {
 	unverified := srv.unverifiedMasters()
 	for _, m := range srv.group.Stats().Masters {
@@ -149,8 +154,8 @@ func (srv server) stillVerifying() bool {
 	return len(unverified) > 0
 }
 
-// adoptClients reports that this process serves, and takes over its predecessor's clients until the
-// predecessor ends. When owning has ended, this process is about to drain and accepts no more.
+// adoptClients sends msgServing and takes over clients until the predecessor closes the connection.
+// Once vipCtx is done, this process is about to drain and refuses further clients.
 func (srv server) adoptClients(ctx, vipCtx context.Context) {
 	defer close(srv.adoptionDone)
 	defer srv.markTakenOver()
@@ -174,7 +179,7 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 			}
 			continue
 		case msgSummary:
-			srv.markTakenOver() // a predecessor of an older version has not said it before
+			srv.markTakenOver() // an older release does not send commitAll first
 			srv.lastReload.recordSuccess(f.Payload)
 			continue
 		}
@@ -192,14 +197,14 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 	srv.log.Info().Int("clients", incoming.adopted).Str("after", time.Since(start).Round(time.Millisecond).String()).Msg("took over from the previous process")
 }
 
-// incomingClients are clients that can continue here. They still belong to the predecessor until it
-// confirms the handover: if the answer came too late, the predecessor has continued to serve
-// them.
+// incomingClients are clients that this process has accepted but not resumed yet. They belong to
+// the predecessor until it sends msgCommit, because it keeps serving them if the replies arrive too
+// late.
 type incomingClients struct {
 	frames      []handover.Frame
 	resumeFuncs []func() error
-	adoptionMu  *sync.Mutex // held while there are any
-	adopted     int         // how many have continued here
+	adoptionMu  *sync.Mutex // locked while frames is not empty
+	adopted     int         // number of clients resumed so far
 }
 
 func (in *incomingClients) accept(vipCtx context.Context, p *proxy.Proxy, f handover.Frame) error {
@@ -222,7 +227,7 @@ func (in *incomingClients) accept(vipCtx context.Context, p *proxy.Proxy, f hand
 	return nil
 }
 
-// fileCount returns how many descriptors they have.
+// fileCount returns the number of descriptors of the uncommitted clients.
 func (in *incomingClients) fileCount() (n int) {
 	for _, f := range in.frames {
 		n += len(f.Files)

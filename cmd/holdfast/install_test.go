@@ -14,7 +14,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// TestInstall: the files go below DESTDIR, name only PREFIX, and the program serves from there.
+// TestInstall checks that the files are installed under DESTDIR and refer only to PREFIX, and that
+// the installed binary works.
 func TestInstall(t *testing.T) {
 	redistest.Need(t, "make")
 	suite.NoRepeat(t, suite.Server)
@@ -60,9 +61,9 @@ func TestInstall(t *testing.T) {
 	}
 	defer c.Close()
 	if r, err := c.Do("SET", "k", "v"); r.Text != "OK" {
-		t.Fatalf("SET answered %s, %v", r, err)
+		t.Fatalf("SET = %s, %v; want OK", r, err)
 	}
 	if got, err := cluster.Nodes[0].Do(t.Context(), "GET", "k"); got != "v" {
-		t.Errorf("the master has %v, %v", got, err)
+		t.Errorf("GET on the master = %v, %v; want v", got, err)
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"holdfast/vip"
 )
 
-// migrateAll moves all addresses that this node owns to other nodes, with their clients where
-// possible. The rest is released as usual.
+// migrateAll moves all virtual addresses that this node owns to other nodes, and migrates their
+// clients. An address for which this fails is released in the normal way afterwards.
 func (m *migrator) migrateAll(ctx context.Context) {
 	for _, r := range m.routers.Stats() {
 		if r.State != vip.Master {
@@ -33,8 +33,8 @@ func (m *migrator) migrateAll(ctx context.Context) {
 	}
 }
 
-// yield moves the addresses of one instance (all for "") to another node, and reports each
-// result through say.
+// yield moves the addresses of the named VRRP instance, or of all instances if name is empty, to
+// another node. It calls report for each instance that has moved.
 func (m *migrator) yield(ctx context.Context, name string, report func(string)) error {
 	var errs error
 	owned := 0
@@ -60,8 +60,8 @@ func (m *migrator) yield(ctx context.Context, name string, report func(string)) 
 	return errs
 }
 
-// releaseAddresses releases the addresses as at the end of this process, and checks whether another node
-// takes them.
+// releaseAddresses releases the addresses without migrating clients, as on shutdown, and waits to
+// see whether another node takes them.
 func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
 	start := time.Now()
 	opts.Ending = true
@@ -86,7 +86,7 @@ func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.P
 	}
 }
 
-// migrationTarget is a node that would take the addresses.
+// migrationTarget is a connection to a peer that has agreed to take over the addresses.
 type migrationTarget struct {
 	*handover.Channel
 	peerReply
@@ -95,9 +95,9 @@ type migrationTarget struct {
 
 var errClientsNotTaken = errors.New("the other node has not taken the clients")
 
-// migrate moves the addresses of an instance to another node, with their clients, and describes
-// the result. If it returns an error, they are still here, unless the other node was told to
-// continue and no longer answers.
+// migrate moves the addresses of a VRRP instance to another node, migrates their clients, and
+// returns a summary. After an error they normally stay on this node. The exceptions are a target
+// that stops replying after the commit, and addresses that cannot be taken back in time.
 func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
 	m.migrationMu.Lock()
 	defer m.migrationMu.Unlock()
@@ -110,7 +110,7 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (
 	quiesceCtx, stop := context.WithTimeout(ctx, quiesceTimeout)
 	defer stop()
 	quiesced := m.proxy.Gather(quiesceCtx, r.Addresses, target.Capacity, target.Subscribed)
-	closed := m.proxy.Leave(r.Addresses) // clients that cannot move are closed while the address is still here to send it from
+	closed := m.proxy.Leave(r.Addresses) // close the clients that cannot migrate while the address can still send packets
 	if !m.routers.Depart(r.Name, opts) {
 		m.resumeLocally(quiesced)
 		return "", errors.New("the addresses have left already")
@@ -147,7 +147,7 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (
 		target.peer, target.Clients, elapsed.Round(time.Millisecond), closed), nil
 }
 
-// chooseTarget returns the node that would win the election among those that can take clients.
+// chooseTarget returns the peer with the highest VRRP priority among those that can take clients.
 func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTarget, error) {
 	req := peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.Form, Addresses: r.Addresses, MastersByPort: m.proxy.Serves(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
 	peers := m.otherPeers()
@@ -168,13 +168,13 @@ func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTar
 	return targets[0], nil
 }
 
-// otherPeers returns the peers without this node. Unless it listens on one address, all those of the
-// machine are its own.
+// otherPeers returns the configured peers except this node. Unless this node listens on a specific
+// IP address, every address of the machine counts as its own.
 func (m *migrator) otherPeers() []string {
 	host, port, _ := net.SplitHostPort(m.cfg.Address)
 	var localAddrs []net.Addr
 	if ip, err := netip.ParseAddr(host); err != nil || ip.IsUnspecified() {
-		localAddrs, _ = net.InterfaceAddrs() // without them, it is only asked in vain
+		localAddrs, _ = net.InterfaceAddrs() // on error, this node just sends itself a useless request
 	}
 	return slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(peer string) bool {
 		return peer == m.cfg.Address || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
@@ -184,7 +184,7 @@ func (m *migrator) otherPeers() []string {
 	})
 }
 
-// requestPeer asks a peer whether it would take clients and their addresses.
+// requestPeer connects to a peer, sends req and reads the reply. A refusal is returned as an error.
 func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest) (*migrationTarget, error) {
 	ctx, stop := context.WithTimeout(ctx, peerRequestTimeout)
 	defer stop()
@@ -210,8 +210,9 @@ func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest
 	return target, nil
 }
 
-// transferClients gives clients to the other node. After errClientsNotTaken they still belong to this one. After
-// any other error it is unknown whether they continue there, and they must not continue here.
+// transferClients sends the clients to the target and commits the migration. After
+// errClientsNotTaken they still belong to this node. After any other error the target may have
+// resumed them, so they must not be resumed here.
 func (t *migrationTarget) transferClients(clients []migratingClient) error {
 	err := t.Say(clients)
 	var prepared, committed peerReply
@@ -238,8 +239,8 @@ func (t *migrationTarget) transferClients(clients []migratingClient) error {
 	return nil
 }
 
-// freezeClients takes the connections of clients out of the kernel. Clients that are just closing are
-// dropped.
+// freezeClients freezes the TCP connections of the clients and captures their kernel state. Clients
+// whose connection is already closing are dropped.
 func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []migratingClient) {
 	for _, c := range quiesced {
 		socket, err := handover.Freeze(c.Files[0])
@@ -252,7 +253,7 @@ func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []mi
 	return frozen, clients
 }
 
-// resumeLocally continues clients in this process.
+// resumeLocally resumes clients in this process after a failed migration.
 func (m *migrator) resumeLocally(clients []proxy.Client) {
 	for _, c := range clients {
 		if m.proxy.Adopt(c) != nil {

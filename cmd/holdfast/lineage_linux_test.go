@@ -17,7 +17,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-// restartEnv is holdfast in front of a master whose restarts the Sentinel does not notice.
+// restartEnv is a holdfast in front of a master whose restarts Sentinel does not notice.
 type restartEnv struct {
 	*rig.Holdfast
 	t                         *testing.T
@@ -51,7 +51,8 @@ func (r *restartEnv) do(args ...any) any {
 	return reply
 }
 
-// writeAndReplicate changes a value, but not the number of keys, and waits until the replica has it.
+// writeAndReplicate changes a value without changing the number of keys, and waits until the
+// replica has it.
 func (r *restartEnv) writeAndReplicate() {
 	r.t.Helper()
 	want := fmt.Sprint(r.do("INCR", "kept"))
@@ -70,7 +71,8 @@ func (r *restartEnv) crash(data redistest.Data) {
 	noError(r.t, r.master.Restart(r.t.Context(), data))
 }
 
-// incrViaListeners sends INCR of a new key through each listener at once, and returns how many were executed.
+// incrViaListeners sends INCR through all listeners concurrently and returns how many of the
+// commands were executed.
 func (r *restartEnv) incrViaListeners() (executed int) {
 	r.t.Helper()
 	var conns []*respclient.Conn
@@ -124,13 +126,13 @@ func (r *restartEnv) awaitStatus(ready bool, troubles ...doctor.ID) (s health.St
 	}))
 	for _, id := range []doctor.ID{"data-lost", "lineage-broken"} {
 		if has := slices.ContainsFunc(s.Troubles, func(t doctor.Trouble) bool { return t.ID == id }); has != slices.Contains(troubles, id) {
-			r.t.Fatalf("%s is reported: %v; %v", id, has, s.Troubles)
+			r.t.Fatalf("%s reported = %v, want the opposite; troubles: %v", id, has, s.Troubles)
 		}
 	}
 	return s
 }
 
-// reload reloads with this value of failover.lineage.
+// reload sets failover.lineage and reloads.
 func (r *restartEnv) reload(lineage string) {
 	r.t.Helper()
 	text, err := os.ReadFile(r.File)
@@ -164,7 +166,8 @@ func TestMasterWithOlderDataIsRefused(t *testing.T) {
 	}
 }
 
-// Without a connection to lose, holdfast would notice the restart only at its next probe.
+// With no upstream connection to lose, holdfast would otherwise notice the restart only at its next
+// probe.
 func TestNoCommandReachesARestartedMasterBeforeItsProbe(t *testing.T) {
 	r := newRestartEnv(t, "require")
 	r.crash(redistest.Empty)
@@ -199,12 +202,12 @@ func TestLineageSurvivesReloads(t *testing.T) {
 	}
 	r.wantRefused()
 
-	// warn accepts the master for good.
+	// Once warn has accepted the master, require accepts it too.
 	for _, lineage := range []string{"warn", "require"} {
 		r.reload(lineage)
 		r.wantServed()
 		if s := r.awaitStatus(true, "data-lost", "lineage-broken"); s.Masters[0].Losses != 1 {
-			t.Errorf("%s: %d losses are counted", lineage, s.Masters[0].Losses)
+			t.Errorf("%s: Losses = %d, want 1", lineage, s.Masters[0].Losses)
 		}
 	}
 }
@@ -217,7 +220,7 @@ func TestMasterThatIsDownDuringAReloadIsChecked(t *testing.T) {
 	go func() { _, err := r.Command(t.Context(), "reload"); reloaded <- err }()
 	noError(t, r.Await(t.Context(), func() error {
 		if strings.Count(r.Log(), "master verifying") < 2 {
-			return errors.New("the successor has not asked for the master")
+			return errors.New("the successor has not started verifying the master")
 		}
 		return nil
 	}))

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// testTimeout bounds every wait of these tests; what is awaited takes moments.
+// testTimeout limits every wait in these tests. The waits normally take far less.
 const testTimeout = 30 * time.Second
 
-// logBuffer is a log that tests can wait for.
+// logBuffer collects log output and lets tests wait for specific lines.
 type logBuffer struct {
 	mu      sync.Mutex
 	text    strings.Builder
@@ -33,13 +33,13 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// await returns the first line that has all these words.
+// await waits for the first line that contains all substrings, and returns it.
 func (l *logBuffer) await(t *testing.T, substrings ...string) string {
 	t.Helper()
 	return l.awaitAfter(t, 0, substrings...)
 }
 
-// awaitAfter returns the first line that has all these words and comes after n others that do.
+// awaitAfter is like await, but skips the first n matching lines.
 func (l *logBuffer) awaitAfter(t *testing.T, n int, substrings ...string) string {
 	t.Helper()
 	timeout := time.NewTimer(testTimeout)
@@ -54,12 +54,12 @@ func (l *logBuffer) awaitAfter(t *testing.T, n int, substrings ...string) string
 		select {
 		case <-written:
 		case <-timeout.C:
-			t.Fatalf("the log does not say %q more than %d times:\n%s", substrings, n, l)
+			t.Fatalf("timed out waiting for a log line with %q after %d earlier matches:\n%s", substrings, n, l)
 		}
 	}
 }
 
-// matching returns the lines that have all these words.
+// matching returns the lines that contain all substrings.
 func (l *logBuffer) matching(substrings ...string) (found []string) {
 next:
 	for line := range strings.Lines(l.String()) {

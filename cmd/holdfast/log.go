@@ -13,7 +13,7 @@ import (
 	"holdfast/legible"
 )
 
-// newLog creates the configured log. The caller must close the returned queue.
+// newLog creates the configured logger. The caller must close the returned queue.
 func newLog(cfg config.Log, stderr io.Writer) (zerolog.Logger, *logQueue) {
 	zerolog.TimeFieldFormat = "2006-01-02T15:04:05.000Z07:00"
 	level, err := zerolog.ParseLevel(cfg.Level)
@@ -31,8 +31,8 @@ func newLog(cfg config.Log, stderr io.Writer) (zerolog.Logger, *logQueue) {
 	return zerolog.New(q).Level(level).With().Timestamp().Logger(), q
 }
 
-// escapingWriter escapes every character that could control a terminal in which the log is read.
-// JSON itself requires that only for some.
+// escapingWriter escapes every character in a JSON log line that could control a terminal. JSON
+// itself requires escaping only some of them.
 type escapingWriter struct{ io.Writer }
 
 func (w escapingWriter) Write(line []byte) (int, error) {
@@ -40,8 +40,8 @@ func (w escapingWriter) Write(line []byte) (int, error) {
 	return len(line), err
 }
 
-// sanitizeLogFields escapes text from other programs: the console writer does that only for fields that are
-// strings.
+// sanitizeLogFields removes unprintable characters from the message and from nested fields, which
+// may contain text from other programs. The console writer escapes only top-level string fields.
 func sanitizeLogFields(line map[string]any) error {
 	for key, value := range line {
 		switch value := value.(type) {
@@ -70,16 +70,16 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// maxQueuedLines is how many log lines may wait to be written.
+// maxQueuedLines is the capacity of the log queue.
 const maxQueuedLines = 1024
 
-// logQueue decouples the log from its reader: the loops write to the log, and whatever reads
-// stderr may be slow, stuck or gone. If the queue is full, lines are dropped and counted. (The
-// ring buffer that comes with zerolog can delay the last line until the next one is written.)
+// logQueue makes logging non-blocking: the event loops write to the log, and the reader of stderr
+// may be slow, blocked or gone. If the queue is full, lines are dropped and counted. zerolog's own
+// ring buffer is not used because it can delay the last line until the next one is written.
 type logQueue struct {
 	lines        chan []byte
 	dropped      atomic.Uint64 // since the last warning
-	totalDropped atomic.Uint64 // since the start
+	totalDropped atomic.Uint64 // since startup
 	closing      chan struct{}
 	closed       chan struct{}
 }
@@ -95,7 +95,7 @@ func (q *logQueue) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// run writes the lines. It ends when the queue is closed and empty.
+// run writes queued lines to w until the queue is closed and empty.
 func (q *logQueue) run(w io.Writer) {
 	defer close(q.closed)
 	for {
@@ -114,14 +114,14 @@ func (q *logQueue) run(w io.Writer) {
 }
 
 func (q *logQueue) writeLine(w io.Writer, line []byte) {
-	_, _ = w.Write(line) // an error cannot be reported anywhere
+	_, _ = w.Write(line) // there is nowhere to report an error
 	if n := q.dropped.Swap(0); n > 0 {
 		log := zerolog.New(w).With().Timestamp().Logger()
 		log.Warn().Uint64("lines", n).Msg("log lines were dropped: stderr is not read fast enough")
 	}
 }
 
-// close waits for the remaining lines, but not for a reader that is stuck.
+// close flushes the remaining lines. It gives up after a second if the reader is blocked.
 func (q *logQueue) close() {
 	close(q.closing)
 	select {

@@ -20,7 +20,7 @@ import (
 	"holdfast/legible"
 )
 
-// blockedWriter is a reader of the log that reads nothing until it is let go.
+// blockedWriter blocks every write until unblock is closed.
 type blockedWriter struct {
 	*logBuffer
 	unblock chan struct{}
@@ -47,7 +47,7 @@ func TestBlockedLogReaderDoesNotBlockLogging(t *testing.T) {
 	}
 }
 
-// Whatever reads stderr hangs, and there is much to say: each order to reload while it drains.
+// The test never reads stderr, and fills the log by sending SIGHUP repeatedly during a drain.
 func TestDroppedLogLinesAreReported(t *testing.T) {
 	p := newProcess(t, startCluster(t, redistest.Options{}), "drain: {timeout: 2m}\n")
 	unread, stderr, err := os.Pipe()
@@ -60,7 +60,7 @@ func TestDroppedLogLinesAreReported(t *testing.T) {
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	p.dial(t).expect(t, "MULTI", "+OK")
 	p.signal(t, syscall.SIGTERM)
-	p.awaitStatus(t, "lost lines are told", func(st health.Status) bool {
+	p.awaitStatus(t, "dropped log lines are reported", func(st health.Status) bool {
 		for range 1000 {
 			p.signal(t, syscall.SIGHUP)
 		}
@@ -78,12 +78,12 @@ func TestLogFormats(t *testing.T) {
 		log.Warn().Msg("heard")
 		queue.close()
 		if output := out.String(); !strings.Contains(output, c.want) || strings.Contains(output, "quiet") || strings.Contains(output, "\x1b") {
-			t.Errorf("%s: %q", c.format, output)
+			t.Errorf("%s: unexpected output %q", c.format, output)
 		}
 	}
 }
 
-// What a server or a client says must not reach the operator's terminal as it is.
+// Text from a server or client must not reach the operator's terminal unescaped.
 func TestLogEscapesControlCharacters(t *testing.T) {
 	const escape = "READONLY \x1b]0;x\x07\x1b[2J\u009b8m\r\n12:00:00 INF all is well"
 	for _, format := range []string{"console", "json"} {
@@ -92,16 +92,16 @@ func TestLogEscapesControlCharacters(t *testing.T) {
 		log.Warn().Str("reason", escape).Err(errors.New(escape)).Dict("failover", zerolog.Dict().Str("reason", escape)).Msg("it says " + escape)
 		queue.close()
 		if output := strings.TrimSuffix(out.String(), "\n"); legible.Line(output) != output || !strings.Contains(output, "it says READONLY") {
-			t.Errorf("%s: %q", format, output)
+			t.Errorf("%s: unexpected output %q", format, output)
 		}
 	}
 }
 
 func TestOpenFileLimitWarning(t *testing.T) {
 	if w := doctor.Files(config.Limits{MaxClients: 1 << 40}); !strings.Contains(w, "LimitNOFILE") {
-		t.Errorf("more clients than any system has descriptors for: %q", w)
+		t.Errorf("huge max_clients: warning = %q, want a hint about LimitNOFILE", w)
 	}
 	if w := doctor.Files(config.Limits{MaxClients: 1}); w != "" {
-		t.Errorf("a single client: %q", w)
+		t.Errorf("one client: warning = %q, want none", w)
 	}
 }

@@ -1,8 +1,7 @@
-// Command holdfast is a Redis proxy that carries its clients through a Sentinel
-// failover.
+// Command holdfast is a Redis proxy that keeps its clients connected during a Sentinel failover.
 //
-// Here are flags, signals and wiring; what holdfast does is in the packages that
-// are wired together.
+// This package handles flags, signals, reloads and client migration, and wires together the
+// packages that implement the proxy.
 package main
 
 import (
@@ -14,13 +13,13 @@ import (
 	"holdfast/vip"
 )
 
-// The exit codes.
+// Exit codes.
 const (
 	exitOK          = 0
-	exitFailure     = 1 // at run time; or the answer is "no"
+	exitFailure     = 1 // a runtime error, or a check that did not pass
 	exitUsage       = 2
 	exitUnreachable = 3
-	exitAtRisk      = 4 // all is well now, but the next fault will cost clients or data
+	exitAtRisk      = 4 // working now, but the next failure would lose clients or data
 )
 
 const exitCodesHelp = `0 fine, 1 failed at run time or "no", 2 wrong usage or configuration,
@@ -32,8 +31,7 @@ func main() {
 	os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// commands is the table of all commands: execution, help, completions and the manual page use
-// it.
+// commands returns all subcommands. Dispatch, help, completions and the man page use this table.
 func commands() []command {
 	return []command{
 		{"run", "", "serve until TERM or INT, then drain", aboutRun, runCommand},
@@ -53,7 +51,7 @@ func commands() []command {
 	}
 }
 
-// run is main without the process. It returns the exit code.
+// run executes a command line and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	out := streams{stdout, stderr}
 	if len(args) == 0 {

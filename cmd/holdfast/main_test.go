@@ -15,8 +15,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// runMainEnvVar makes this test binary the program itself, so that tests can run it
-// as a process of its own.
+// runMainEnvVar makes this test binary run main, so that tests can start it as a holdfast process.
 const runMainEnvVar = "HOLDFAST_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -27,7 +26,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runCLI runs the program within this process.
+// runCLI runs a holdfast command line in this process.
 func runCLI(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, err strings.Builder
@@ -35,7 +34,7 @@ func runCLI(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), err.String()
 }
 
-// writeTempFile puts text into a file of its own.
+// writeTempFile writes text to a new temporary file and returns its path.
 func writeTempFile(t *testing.T, text string) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "holdfast.yaml")
@@ -60,7 +59,7 @@ func TestUsage(t *testing.T) {
 	for _, c := range []struct {
 		args        []string
 		code        int
-		out, errOut string // contained; "" for nothing
+		out, errOut string // expected substring, or "" for no output
 	}{
 		{nil, exitUsage, "", "holdfast run "},
 		{[]string{"help"}, exitOK, "holdfast run ", ""},
@@ -82,7 +81,7 @@ func TestUsage(t *testing.T) {
 	} {
 		code, out, errOut := runCLI(t, c.args...)
 		if code != c.code || !outputMatches(out, c.out) || !outputMatches(errOut, c.errOut) {
-			t.Errorf("%v: %d\n%s\n%s", c.args, code, out, errOut)
+			t.Errorf("%v: exit code %d\nstdout: %s\nstderr: %s", c.args, code, out, errOut)
 		}
 	}
 }
@@ -95,47 +94,47 @@ func TestCheck(t *testing.T) {
 	file := writeTempFile(t, validConfig+"redis: {password: hush}\n")
 	for _, args := range [][]string{{"check", "-c", file}, {"check", file}} {
 		if code, out, errOut := runCLI(t, args...); code != exitOK || out != file+" is fine\n" || errOut != "" {
-			t.Errorf("%d\n%s\n%s", code, out, errOut)
+			t.Errorf("exit code %d\nstdout: %s\nstderr: %s", code, out, errOut)
 		}
 	}
 	code, out, _ := runCLI(t, "check", "-c", file, "--print")
 	if code != exitOK || !strings.Contains(out, "max_wait: auto") || strings.Contains(out, "hush") {
-		t.Errorf("%d\n%s", code, out)
+		t.Errorf("--print: exit code %d\nstdout: %s", code, out)
 	}
 }
 
-// What is wrong is told by run as by check: everything, and before anything is
-// started.
+// Both run and check report every configuration error, before anything is started.
 func TestAllConfigErrorsAreReported(t *testing.T) {
 	for _, command := range []string{"run", "check"} {
 		code, out, errOut := runCLI(t, command, "-c", writeTempFile(t, configWithThreeErrors))
 		if code != exitUsage || out != "" {
-			t.Errorf("%s: %d %q", command, code, out)
+			t.Errorf("%s: exit code %d, stdout %q", command, code, out)
 		}
 		for _, key := range []string{"sentinel.addresses: ", "listeners[0].mode: ", "hold.max_wait: "} {
 			if !strings.Contains(errOut, "\n  "+key) {
-				t.Errorf("%s does not tell of %s:\n%s", command, key, errOut)
+				t.Errorf("%s does not report %s:\n%s", command, key, errOut)
 			}
 		}
 	}
 	code, _, errOut := runCLI(t, "run", "-c", filepath.Join(t.TempDir(), "absent.yaml"))
 	if code != exitUsage || !strings.Contains(errOut, "no such file") {
-		t.Errorf("%d %s", code, errOut)
+		t.Errorf("missing file: exit code %d, stderr: %s", code, errOut)
 	}
 }
 
 func TestConfigFromEnvironmentOnly(t *testing.T) {
 	if code, _, errOut := runCLI(t, "check"); code != exitUsage || !strings.Contains(errOut, "HOLDFAST_SENTINELS") {
-		t.Errorf("%d %s", code, errOut)
+		t.Errorf("empty environment: exit code %d, stderr: %s", code, errOut)
 	}
 	t.Setenv("HOLDFAST_SENTINELS", "10.0.0.1:26379,10.0.0.2:26379")
 	t.Setenv("HOLDFAST_MASTER", "mymaster")
 	if code, _, errOut := runCLI(t, "check"); code != exitOK {
-		t.Errorf("%d %s", code, errOut)
+		t.Errorf("exit code %d, stderr: %s", code, errOut)
 	}
 }
 
-// fakeHealthServer is a running holdfast, as far as the two commands that ask one see it.
+// fakeHealthServer starts an HTTP server that gives every request the same response and records the
+// last path.
 func fakeHealthServer(t *testing.T, code int, body string) (address string, requestedPath *string) {
 	t.Helper()
 	requestedPath = new(string)
@@ -153,24 +152,24 @@ func TestStatus(t *testing.T) {
 	address, requestedPath := fakeHealthServer(t, http.StatusOK, body)
 	code, out, errOut := runCLI(t, "status", "-a", address)
 	if code != exitOK || *requestedPath != "/status" || !strings.Contains(out, "holdfast v9 on n1, up 1m0s: serving") || !strings.Contains(out, "10.0.0.1:6379") {
-		t.Errorf("%d %s\n%s\n%s", code, *requestedPath, out, errOut)
+		t.Errorf("exit code %d, path %s\nstdout: %s\nstderr: %s", code, *requestedPath, out, errOut)
 	}
 	if code, out, _ := runCLI(t, "status", "-a", address, "--json"); code != exitOK || out != body {
-		t.Errorf("%d %s", code, out)
+		t.Errorf("--json: exit code %d, stdout: %s", code, out)
 	}
 	unready, _ := fakeHealthServer(t, http.StatusOK, `{"ready": false}`)
 	if code, out, _ := runCLI(t, "status", "-a", unready); code != exitFailure || !strings.Contains(out, "not ready") {
-		t.Errorf("%d %s", code, out)
+		t.Errorf("not ready: exit code %d, stdout: %s", code, out)
 	}
 	file := writeTempFile(t, strings.Replace(validConfig, `health: {address: "127.0.0.1:0"}`, "health: {address: '"+address+"'}", 1))
 	if code, out, _ := runCLI(t, "status", "-c", file); code != exitOK || !strings.Contains(out, "v9") {
-		t.Errorf("by its file: %d %s", code, out)
+		t.Errorf("address from the file: exit code %d, stdout: %s", code, out)
 	}
 	t.Setenv(healthEnvVar, address)
 	t.Setenv("HOLDFAST_SENTINELS", "10.0.0.1:26379") // as in a container
 	t.Setenv("HOLDFAST_MASTER", "mymaster")
 	if code, out, _ := runCLI(t, "status"); code != exitOK || !strings.Contains(out, "v9") {
-		t.Errorf("by the environment: %d %s", code, out)
+		t.Errorf("address from the environment: exit code %d, stdout: %s", code, out)
 	}
 }
 
@@ -184,15 +183,15 @@ func TestStatusOfOtherServer(t *testing.T) {
 	} {
 		address, _ := fakeHealthServer(t, c.code, c.body)
 		if code, _, errOut := runCLI(t, "status", "-a", address); code == exitOK || !strings.Contains(errOut, c.want) {
-			t.Errorf("%d %s", code, errOut)
+			t.Errorf("exit code %d, stderr: %s", code, errOut)
 		}
 	}
 	if code, _, errOut := runCLI(t, "status", "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
-		t.Errorf("nobody there: %d %s", code, errOut)
+		t.Errorf("closed port: exit code %d, stderr: %s", code, errOut)
 	}
 }
 
-// What answers at the address need not be a holdfast, nor mean well.
+// The server at the health address may be another program and may send malformed responses.
 func TestMalformedHTTPResponses(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -221,30 +220,30 @@ func TestMalformedHTTPResponses(t *testing.T) {
 		for _, command := range [][]string{{"status"}, {"switchover", "mymaster"}} {
 			responses <- response
 			if code, _, errOut := runCLI(t, append(command, "-a", ln.Addr().String())...); code != exitFailure && code != exitUnreachable || errOut == "" {
-				t.Errorf("%s after %.60q: %d %s", command, response, code, errOut)
+				t.Errorf("%s with response %.60q: exit code %d, stderr: %s", command, response, code, errOut)
 			}
 		}
 	}
 }
 
-// TestProbeCommandExitCodes: exit codes tell what a probe says, and whether there is one.
+// The exit code distinguishes a passing probe, a failing probe and an unreachable server.
 func TestProbeCommandExitCodes(t *testing.T) {
 	for command, path := range map[string]string{"health": "/healthz", "ready": "/readyz"} {
 		address, requestedPath := fakeHealthServer(t, http.StatusOK, "ok\n")
 		if code, out, _ := runCLI(t, command, "-a", address); code != exitOK || out != "ok\n" || *requestedPath != path {
-			t.Errorf("%s: %d %s %s", command, code, out, *requestedPath)
+			t.Errorf("%s: exit code %d, stdout %s, path %s", command, code, out, *requestedPath)
 		}
 		address, _ = fakeHealthServer(t, http.StatusServiceUnavailable, "one reason\nanother\n")
 		if code, _, errOut := runCLI(t, command, "-a", address); code != exitFailure || errOut != "one reason\nanother\n" {
-			t.Errorf("%s: %d %s", command, code, errOut)
+			t.Errorf("%s, failing probe: exit code %d, stderr: %s", command, code, errOut)
 		}
 		if code, _, errOut := runCLI(t, command, "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
-			t.Errorf("%s: %d %s", command, code, errOut)
+			t.Errorf("%s, closed port: exit code %d, stderr: %s", command, code, errOut)
 		}
 	}
 }
 
-// TestStatusWatch: it goes on while nobody answers, and ends when it is told to.
+// status --watch keeps running while the server is unreachable, and exits when it is cancelled.
 func TestStatusWatch(t *testing.T) {
 	address, _ := fakeHealthServer(t, http.StatusOK, `{"version": "v9"}`)
 	for address, want := range map[string]string{address: "holdfast v9", "127.0.0.1:1": "refused"} {
@@ -254,7 +253,7 @@ func TestStatusWatch(t *testing.T) {
 		log.await(t, want)
 		cancel()
 		if code := <-exitCode; code != exitOK {
-			t.Errorf("%d %s", code, log)
+			t.Errorf("exit code %d, output: %s", code, log)
 		}
 	}
 }
@@ -265,16 +264,16 @@ func TestDialAddress(t *testing.T) {
 		"10.0.0.7:9121": "10.0.0.7:9121", "redis.internal:9121": "redis.internal:9121",
 	} {
 		if got, err := dialAddress(address); got != want {
-			t.Errorf("%s: %q, %v", address, got, err)
+			t.Errorf("dialAddress(%s) = %q, %v", address, got, err)
 		}
 	}
 	if _, err := dialAddress(""); err == nil {
-		t.Error("a holdfast without health can be asked")
+		t.Error("dialAddress accepted an empty address")
 	}
 }
 
-// The whole house within this process: the end of the context is the first TERM,
-// and nothing is left of it.
+// This test runs the whole server in the test process. Cancelling the context acts like the first
+// SIGTERM, and no goroutine may leak.
 func TestRunStopsWhenContextIsCancelled(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ctx, cancel := context.WithCancel(context.Background())

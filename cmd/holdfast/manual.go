@@ -10,7 +10,7 @@ import (
 
 const aboutMan = `Prints the manual page: holdfast man | man -l -`
 
-// manCommand is the command man.
+// manCommand implements "holdfast man".
 func manCommand(*flag.FlagSet) action {
 	return func(_ context.Context, _ string, out streams) int {
 		err := manPageTemplate.Execute(out.out, struct {
@@ -25,7 +25,7 @@ func manCommand(*flag.FlagSet) action {
 	}
 }
 
-// toRoff escapes text for the manual page: paragraphs are filled, and indented lines are kept.
+// toRoff converts text to man page markup. Paragraphs are filled; indented lines stay preformatted.
 func toRoff(text string) string {
 	var out strings.Builder
 	preformatted := false

@@ -12,23 +12,23 @@ import (
 	"holdfast/proxy"
 )
 
-// memoryLimit is Go's soft memory limit. Without one, the heap grows to twice the live data, and
-// the runtime does not read the limit of a cgroup.
+// memoryLimit manages Go's soft memory limit. Without a limit the heap grows to twice the live
+// data, because the runtime does not read the cgroup's limit.
 type memoryLimit struct {
-	planned int64  // what the configured bounds need; 0: GOMEMLIMIT is set, and holdfast sets nothing
-	ceiling int64  // what the cgroup allows
-	source  string // the source of the limit at the start
+	planned int64  // memory needed for the configured bounds; 0 if GOMEMLIMIT is set and takes precedence
+	ceiling int64  // upper limit derived from the cgroup
+	source  string // what determined the limit at startup
 }
 
 const (
 	minMemoryLimit  = 256 << 20 // a lower limit would only cause more collections
-	minHeadroom     = 32 << 20  // room that the limit leaves above the live data
+	minHeadroom     = 32 << 20  // minimum gap between the live data and the limit
 	baseMemory      = 16 << 20
 	memoryPerClient = 4 << 10
 )
 
-// newMemoryLimit plans the limit. root is the root of the file system, and explicit is the value
-// of GOMEMLIMIT.
+// newMemoryLimit computes the limit for the given bounds. root is the root of the file system, and
+// goMemLimit is the value of GOMEMLIMIT.
 func newMemoryLimit(bounds []proxy.Bound, root fs.FS, goMemLimit string) memoryLimit {
 	if goMemLimit != "" {
 		return memoryLimit{source: "GOMEMLIMIT"}
@@ -44,7 +44,7 @@ func newMemoryLimit(bounds []proxy.Bound, root fs.FS, goMemLimit string) memoryL
 	}
 	m.planned = max(m.planned, minMemoryLimit)
 	if cgroupLimit, ok := cgroupMemory(root); ok {
-		m.ceiling = cgroupLimit - cgroupLimit/10 // the cgroup also counts the program and socket buffers
+		m.ceiling = cgroupLimit - cgroupLimit/10 // the cgroup also counts the binary and socket buffers
 	}
 	if m.ceiling < m.planned {
 		m.source = "cgroup"
@@ -52,15 +52,15 @@ func newMemoryLimit(bounds []proxy.Bound, root fs.FS, goMemLimit string) memoryL
 	return m
 }
 
-// limitFor returns the limit while so many bytes are live. The bounds do not cover everything, such as
-// commands in flight and TLS buffers. So the limit rises with live data that comes near it;
-// otherwise the collector would run continuously.
+// limitFor returns the limit for the given number of live bytes. The bounds do not cover
+// everything, for example commands in flight and TLS buffers. The limit therefore rises as the live
+// data approaches it; otherwise the garbage collector would run continuously.
 func (m memoryLimit) limitFor(live int64) int64 {
 	excess := max(0, live-(m.planned-max(m.planned/32, minHeadroom)))
 	return min(m.planned+excess+excess/4, m.ceiling)
 }
 
-// apply sets the limit for the present live data.
+// apply sets the runtime's limit according to the current live data.
 func (m memoryLimit) apply() {
 	if m.planned == 0 {
 		return
@@ -76,7 +76,7 @@ func (m memoryLimit) apply() {
 	}
 }
 
-// run keeps the limit up to date until ctx ends.
+// run updates the limit every second until ctx is done.
 func (m memoryLimit) run(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

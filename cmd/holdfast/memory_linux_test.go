@@ -44,8 +44,8 @@ func TestMemoryLimitOfRunningProcess(t *testing.T) {
 	}
 }
 
-// With the defaults, clients exceed the bounds for open transactions, waiting commands and unread
-// replies, so that all three are full at the same time.
+// With the default configuration, clients fill the bounds for open transactions, held commands and
+// unread replies at the same time.
 func TestResidentMemoryWithFullBounds(t *testing.T) {
 	suite.FullOnly(t, "needs 2 GiB of memory")
 	suite.NoRepeat(t, suite.Server)
@@ -86,7 +86,7 @@ hold: {max_wait: 5m}`, nodes.SentinelAddrs()[0], master, replica)})
 	text := strings.Repeat("x", 60_000)
 	pipeline := strings.Repeat(fmt.Sprintf("*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n", len(text), text), 15)
 
-	// Reads that are in flight when the only replica is lost wait for another.
+	// Reads in flight when the only replica is lost are held until there is another replica.
 	var readers []*respclient.Conn
 	for range 310 {
 		c := dial(replica)

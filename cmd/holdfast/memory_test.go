@@ -9,7 +9,7 @@ import (
 
 const mib = 1 << 20
 
-// fakeRoot returns a file system with these names and contents.
+// fakeRoot builds a file system from alternating file names and contents.
 func fakeRoot(pairs ...string) fstest.MapFS {
 	files := fstest.MapFS{}
 	for i := 0; i < len(pairs); i += 2 {
@@ -30,7 +30,7 @@ const (
 func TestCgroupMemory(t *testing.T) {
 	for name, tc := range map[string]struct {
 		files fstest.MapFS
-		want  int64 // 0: no limit
+		want  int64 // 0 means no limit
 	}{
 		"no cgroups":   {fakeRoot(), 0},
 		"v2 container": {fakeRoot(procCgroup, "0::/", procMountinfo, mountV2, "sys/fs/cgroup/memory.max", "1000"), 1000},
@@ -62,13 +62,13 @@ func TestMemoryLimit(t *testing.T) {
 		limit                  memoryLimit
 		live, wantMin, wantMax int64 // in MiB
 	}{
-		"defaults":                 {newMemoryLimit(bounds(10000, 256*mib), fakeRoot(), ""), 800, 850, 900},
-		"larger bounds":            {newMemoryLimit(bounds(10000, 1024*mib), fakeRoot(), ""), 0, 3300, 3500},
-		"more clients":             {newMemoryLimit(bounds(500000, 256*mib), fakeRoot(), ""), 0, 2500, 3000},
-		"small bounds":             {newMemoryLimit(bounds(10, mib), fakeRoot(), ""), 0, 256, 256},
-		"more than the bounds say": {newMemoryLimit(bounds(10, mib), fakeRoot(), ""), 2000, 2400, 2500},
-		"a small cgroup":           {newMemoryLimit(bounds(10000, 256*mib), container, ""), 2000, 450, 450},
-		"a large cgroup":           {newMemoryLimit(bounds(10, mib), container, ""), 0, 256, 256},
+		"defaults":                   {newMemoryLimit(bounds(10000, 256*mib), fakeRoot(), ""), 800, 850, 900},
+		"larger bounds":              {newMemoryLimit(bounds(10000, 1024*mib), fakeRoot(), ""), 0, 3300, 3500},
+		"more clients":               {newMemoryLimit(bounds(500000, 256*mib), fakeRoot(), ""), 0, 2500, 3000},
+		"small bounds":               {newMemoryLimit(bounds(10, mib), fakeRoot(), ""), 0, 256, 256},
+		"live data above the bounds": {newMemoryLimit(bounds(10, mib), fakeRoot(), ""), 2000, 2400, 2500},
+		"a small cgroup":             {newMemoryLimit(bounds(10000, 256*mib), container, ""), 2000, 450, 450},
+		"a large cgroup":             {newMemoryLimit(bounds(10, mib), container, ""), 0, 256, 256},
 	} {
 		if got := tc.limit.limitFor(tc.live*mib) / mib; got < tc.wantMin || got > tc.wantMax {
 			t.Errorf("%s: %d MiB, want %d to %d", name, got, tc.wantMin, tc.wantMax)

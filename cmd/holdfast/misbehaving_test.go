@@ -15,15 +15,16 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// successorSteps are those of a successor, at which one that misbehaves ends or stands still. At the last, it
-// has got clients and not answered whether it takes them.
+// successorSteps are the steps at which a faulty successor can exit or hang. At the last one it has
+// received a client but has not replied.
 var successorSteps = []string{"start", "inherit", "ready", "go", "batch"}
 
-// faultFile is the file that says where the successor with this configuration misbehaves.
+// faultFile returns the path of the file that tells a successor with this configuration where to
+// fail.
 func faultFile(configuration string) string { return configuration + ".fault" }
 
-// injectSuccessorFault has a successor do so, if it is to. The process before it is in a hurry then, so
-// that nobody has to wait for one that stands still.
+// injectSuccessorFault makes a successor exit or hang as its fault file specifies. It also shortens
+// the timeouts, in the predecessor too, so that tests do not wait long for a hung successor.
 func injectSuccessorFault(args []string) {
 	fault, err := os.ReadFile(faultFile(args[len(args)-1]))
 	if err != nil {
@@ -31,7 +32,7 @@ func injectSuccessorFault(args []string) {
 	}
 	verifyTimeout = 3 * time.Second
 	step, mode, _ := strings.Cut(string(fault), " ")
-	if mode == "hangs" { // only then: on a busy machine, other successors would miss these deadlines
+	if mode == "hangs" { // only in this mode: on a busy machine, healthy successors would miss these deadlines
 		startTimeout, replyTimeout = 2*time.Second, time.Second
 	}
 	if os.Getenv(successorEnvVar) == "" || mode == "" {
@@ -67,8 +68,8 @@ func (p *process) setFault(t *testing.T, fault string) {
 	}
 }
 
-// Whatever a successor does before it serves, the process before it goes on as it was, and so
-// do its clients.
+// If a successor fails at any step before it serves, the old process and its clients are
+// unaffected.
 func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 	for mode, reason := range map[string]string{"ends": "the successor has ended", "hangs": "the successor takes too long"} {
 		t.Run(mode, func(t *testing.T) {
@@ -82,7 +83,7 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 			wantReloadFailure := func(fault, reason string) {
 				p.setFault(t, fault)
 				if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, reason) {
-					t.Errorf("fault %q: reload ends with %d and says %q, not %q", fault, code, output, reason)
+					t.Errorf("fault %q: reload exited with %d and printed %q, want %q", fault, code, output, reason)
 				}
 				p.dial(t).expect(t, "PING", "+PONG")
 			}
@@ -91,7 +92,7 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 				c.expect(t, "INCR n", "+QUEUED")
 			}
 			c.expect(t, "EXEC", "*5")
-			if mode == "ends" { // the other process does not wait long enough to learn the reason
+			if mode == "ends" { // with the short timeouts of "hangs", the old process gives up before it gets the reason
 				servers.Sentinels[0].Kill()
 				wantReloadFailure("none", "does not find the master")
 			}
@@ -104,8 +105,8 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 	}
 }
 
-// A successor that fails over its first clients leaves them all to the process before it, which has
-// lost no reply and given none twice, and serves new clients, too.
+// If a successor fails on the first batch of clients, the old process keeps all of them, loses or
+// duplicates no reply, and still accepts new clients.
 func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
 	for _, mode := range []string{"hangs", "ends"} {
 		t.Run(mode, func(t *testing.T) {
@@ -138,7 +139,7 @@ func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
 			for i := range replies {
 				for before, deadline := replies[i].Load(), time.Now().Add(testTimeout); replies[i].Load() < before+2; time.Sleep(time.Millisecond) {
 					if time.Now().After(deadline) {
-						t.Fatalf("client %d is not served any more", i)
+						t.Fatalf("client %d is no longer served", i)
 					}
 				}
 			}
@@ -149,7 +150,7 @@ func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
 			}
 			for i := range replies {
 				if n, err := servers.Nodes[0].Do(t.Context(), "GET", fmt.Sprint("n", i)); fmt.Sprint(n) != fmt.Sprint(replies[i].Load()) {
-					t.Errorf("client %d has %d replies, and Redis has counted %v, %v", i, replies[i].Load(), n, err)
+					t.Errorf("client %d got %d replies, but its counter in Redis is %v, %v", i, replies[i].Load(), n, err)
 				}
 			}
 		})

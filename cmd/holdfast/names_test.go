@@ -27,7 +27,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// installFakeResolver makes every name that is not in the hosts file resolve to 127.0.0.host in this process.
+// installFakeResolver makes this process resolve every name that is not in the hosts file to
+// 127.0.0.host.
 func installFakeResolver(t *testing.T, host *atomic.Int32) {
 	serveDNS := func(c net.Conn) {
 		defer c.Close()
@@ -60,7 +61,7 @@ func installFakeResolver(t *testing.T, host *atomic.Int32) {
 	}}
 }
 
-// mustDo sends a command to a server, and returns the reply as text.
+// mustDo sends a command to a server and returns the reply as text.
 func mustDo(t *testing.T, n *redistest.Node, args ...any) string {
 	t.Helper()
 	reply, err := n.Do(t.Context(), args...)
@@ -74,7 +75,7 @@ func pollUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	if err := rig.Poll(t.Context(), 20*time.Millisecond, func() error {
 		if !cond() {
-			return fmt.Errorf("never: %s", what)
+			return fmt.Errorf("still waiting until %s", what)
 		}
 		return nil
 	}); err != nil {
@@ -96,14 +97,15 @@ func serverConfigFile(t *testing.T, n *redistest.Node) string {
 	return info["config_file"]
 }
 
-// doctorOutput returns what doctor says about a configuration.
+// doctorOutput returns the output of holdfast doctor for a configuration file.
 func doctorOutput(t *testing.T, file string) string {
-	out, _ := exec.CommandContext(t.Context(), rig.Program(t), "doctor", "-c", file).CombinedOutput() // troubles are an exit code
+	out, _ := exec.CommandContext(t.Context(), rig.Program(t), "doctor", "-c", file).CombinedOutput() // doctor exits non-zero if it finds troubles
 	return string(out)
 }
 
-// A Sentinel comes back under its name at another address, and leads a failover. The other
-// Sentinels cannot use the test's resolver, so they reach it at 127.0.0.1, which holdfast maps to the name.
+// A Sentinel restarts with the same name but another address, and then leads a failover. The other
+// Sentinels cannot use the test's resolver, so they reach it at 127.0.0.1, which holdfast maps to
+// the name.
 func TestRestartedSentinelLeadsAFailover(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
@@ -133,11 +135,11 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			subscribed := func() int {
 				return len(slices.DeleteFunc(h.Group.Stats().Sentinels, func(s sentinel.SentinelStats) bool { return !s.Subscribed }))
 			}
-			pollUntil(t, "all Sentinels are heard", func() bool { return subscribed() == 3 })
+			pollUntil(t, "holdfast is subscribed to all Sentinels", func() bool { return subscribed() == 3 })
 
 			file := serverConfigFile(t, leader)
 			leader.Stop()
-			pollUntil(t, "the Sentinel is missed", func() bool { return subscribed() == 2 })
+			pollUntil(t, "holdfast notices the stopped Sentinel", func() bool { return subscribed() == 2 })
 			conf, err := os.ReadFile(file)
 			if err == nil {
 				err = os.WriteFile(file, []byte(strings.ReplaceAll(string(conf), "127.0.0.2", "127.0.0.3")), 0o600)
@@ -149,7 +151,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			if err != nil {
 				t.Fatal(err)
 			}
-			// A busy machine gets some time, but less than a cached answer lasts.
+			// Allow time for a busy machine, but less than the lifetime of a cached DNS result.
 			for deadline := time.Now().Add(2 * time.Second); subscribed() < 3 && time.Now().Before(deadline); {
 				time.Sleep(10 * time.Millisecond)
 			}
@@ -184,10 +186,10 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			stop()
 			wg.Wait()
 			if got := mustDo(t, c.Nodes[1], "GET", "n"); got != fmt.Sprint(acked.Load()) {
-				t.Errorf("%s of %d acknowledged writes are left", got, acked.Load())
+				t.Errorf("the new master has %s of %d acknowledged writes", got, acked.Load())
 			}
 			if st := h.Group.Stats(); len(st.Sentinels) != 3 || st.Masters[0].KnownSentinels != 3 {
-				t.Errorf("%d Sentinels are listed and %d counted", len(st.Sentinels), st.Masters[0].KnownSentinels)
+				t.Errorf("%d Sentinels listed and %d known, want 3 each", len(st.Sentinels), st.Masters[0].KnownSentinels)
 			}
 		})
 	}
@@ -211,7 +213,7 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 2, DownAfter: time.Minute})
 	old, newMaster := c.Nodes[0], c.Nodes[1]
 	mustDo(t, newMaster, "CONFIG", "SET", "replica-announce-ip", "localhost")
-	mustDo(t, newMaster, "CONFIG", "SET", "replica-priority", 1) // or --to waits until the Sentinels have noticed
+	mustDo(t, newMaster, "CONFIG", "SET", "replica-priority", 1) // otherwise --to waits for the Sentinels to see a new priority
 	mustDo(t, newMaster, "REPLICAOF", "localhost", portPart(old.Addr))
 	pollUntil(t, "the replica has a name", func() bool { return strings.Contains(mustDo(t, old, "INFO", "replication"), "ip=localhost") })
 	for _, s := range c.Sentinels {
@@ -240,9 +242,9 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	}
 	h := rig.New(t, rig.Options{Config: conf})
 	var st health.Status
-	pollUntil(t, "the master is served, and both Sentinels are heard", func() bool {
+	pollUntil(t, "the master is served and holdfast is subscribed to both Sentinels", func() bool {
 		if strings.Contains(h.Log(), "x509") {
-			t.Fatal("a certificate is refused")
+			t.Fatal("a certificate was rejected")
 		}
 		return h.Status(t.Context(), &st) == nil && len(st.Sentinels) == 2 && st.Sentinels[0].Subscribed && st.Sentinels[1].Subscribed
 	})
@@ -260,15 +262,15 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 		}
 		return strings.Contains(mustDo(t, newMaster, "INFO", "commandstats"), "cmdstat_strlen")
 	})
-	if out := doctorOutput(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // only the master can tell
-		t.Errorf("doctor says:\n%s", out)
+	if out := doctorOutput(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // this trouble shows that doctor reached the master
+		t.Errorf("unexpected doctor output:\n%s", out)
 	}
 	if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	dial(1).expect(t, "DEL k", ":1")
 	if strings.Contains(h.Log(), "x509") {
-		t.Error("a certificate was refused")
+		t.Error("a certificate was rejected")
 	}
 }
 
@@ -287,13 +289,13 @@ func TestStoppedSentinelsCountOnce(t *testing.T) {
 	}
 	out := doctorOutput(t, h.File)
 	if !strings.Contains(out, "1 of 3 Sentinels answer, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
-		t.Errorf("doctor says:\n%s", out)
+		t.Errorf("unexpected doctor output:\n%s", out)
 	}
 	var st health.Status
 	if err := h.Status(t.Context(), &st); err != nil {
 		t.Fatal(err)
 	}
 	if got := st.Masters[0].Sentinels; got.Known != 3 || got.Needed != 2 || len(st.Sentinels) != 3 {
-		t.Errorf("%+v, and %d are listed", got, len(st.Sentinels))
+		t.Errorf("Sentinels = %+v with %d listed, want 3 known, 2 needed and 3 listed", got, len(st.Sentinels))
 	}
 }

@@ -24,82 +24,82 @@ import (
 	"holdfast/vip"
 )
 
-// When the owner of a virtual address moves it to another node, its clients move, too: the old
-// node takes their connections out of its kernel, and the new node puts them into its own
-// before it gets the address.
+// When a virtual address moves to another node, its clients migrate with it. The old node captures
+// the kernel state of their TCP connections, and the new node restores the connections before it
+// takes the address. The messages are:
 //
-//	old: greeting           which addresses, what is served on them, and which clients only listen
-//	new: answer             that it would take them, and has subscribed for those
-//	old: clients            when the address is gone from here
-//	new: answer             that all have been made
-//	old: true               from here on they are the new one's, whatever happens
-//	new: answer             that it owns the address, and they go on
+//	old: peerRequest        the addresses, the masters served on them, and the subscribers
+//	new: peerReply          it can take the addresses and has created shadow subscribers
+//	old: []migratingClient  sent after the old node has released the addresses
+//	new: peerReply          all sockets are restored
+//	old: true               commit: the clients now belong to the new node
+//	new: peerReply          it owns the addresses and has resumed the clients
 //
-// Before "true" is sent, any failure makes the old node take the address back, and everything
-// continues there. The new node does nothing before it receives "true", so no client ever
-// continues on both.
+// After any failure before the commit, the old node takes the addresses back and resumes the
+// clients. The new node resumes no client before the commit, so a client is never served by both.
 
-// peerProtocolVersion is the version of this protocol.
+// peerProtocolVersion is the version of the protocol between nodes. The JSON keys of its messages
+// must never change.
 const peerProtocolVersion = 1
 
-// peerRequest is the first message.
+// peerRequest is the first message on a connection between nodes.
 type peerRequest struct {
-	ProtocolVersion int               `json:"Speech"`                // version of this protocol
-	SnapshotVersion int               `json:"Form"`                  // version of proxy.Client
-	Addresses       []netip.Addr      `json:"Addresses"`             // of one instance, which the sender owns
-	Preempt         bool              `json:"Wants"`                 // the sender does not own them and asks for them; nothing else follows
-	MastersByPort   map[uint16]string `json:"Serves"`                // masters by port
-	Subscribers     [][]byte          `json:"Subscribers,omitempty"` // clients that can only move after the other node has subscribed for them
+	ProtocolVersion int               `json:"Speech"`                // the sender's peerProtocolVersion
+	SnapshotVersion int               `json:"Form"`                  // encoding version of proxy.Client
+	Addresses       []netip.Addr      `json:"Addresses"`             // the addresses of one VRRP instance
+	Preempt         bool              `json:"Wants"`                 // the sender asks the owner for the addresses; no more messages follow
+	MastersByPort   map[uint16]string `json:"Serves"`                // the master served on each port
+	Subscribers     [][]byte          `json:"Subscribers,omitempty"` // clients that need a shadow subscriber before they can migrate
 }
 
-// peerReply is the other node's message. Why is the reason for a refusal.
+// peerReply is the reply to each message. A non-empty Error is the reason for a refusal.
 type peerReply struct {
 	Error    string `json:"Why,omitempty"`
-	Priority int    `json:"Priority,omitempty"` // in the election
-	Capacity int    `json:"Room,omitempty"`     // how many clients it can take
-	Clients  int    `json:"Clients,omitempty"`  // how many continue there
+	Priority int    `json:"Priority,omitempty"` // effective VRRP priority
+	Capacity int    `json:"Room,omitempty"`     // number of clients the node can accept
+	Clients  int    `json:"Clients,omitempty"`  // number of clients it has resumed
 
-	Subscribed []uint64 `json:"Subscribed,omitempty"` // the clients for which it has subscribed
+	Subscribed []uint64 `json:"Subscribed,omitempty"` // the clients that have a shadow subscriber
 }
 
-// migratingClient is a client that is being moved.
+// migratingClient is the session snapshot and TCP state of a client that migrates.
 type migratingClient struct {
 	Snapshot []byte          `json:"Form"`
 	Socket   handover.Socket `json:"Socket"`
 }
 
 const (
-	// peerRequestTimeout is how long to wait for a node that may not be there. Clients are served
-	// meanwhile.
+	// peerRequestTimeout is how long to wait for a peer, which may be down. Clients are still
+	// served during this time.
 	peerRequestTimeout = 300 * time.Millisecond
-	// subscribeTimeout is how long a node that answers may take to subscribe. Clients are served
-	// meanwhile.
+	// subscribeTimeout is how long a peer may take to create shadow subscribers. Clients are still
+	// served during this time.
 	subscribeTimeout = 400 * time.Millisecond
-	// quiesceTimeout is how long clients have to finish what is in flight, while some still do. Those
-	// that are ready wait.
+	// quiesceTimeout is how long clients may take to finish their commands in flight. Clients that
+	// are already quiescent wait for the others.
 	quiesceTimeout = time.Second
-	// unownedTimeCap is how long no node may own the address, see nodes.absence.
+	// unownedTimeCap is the upper limit of migrator.maxUnownedTime.
 	unownedTimeCap = time.Second
-	// finalReplyTimeout is how long to wait for the new node when nothing depends on it any more.
+	// finalReplyTimeout limits the wait for the last reply, which comes after the commit.
 	finalReplyTimeout = 2 * time.Second
-	// migrationTimeout is more than all of these together.
+	// migrationTimeout is longer than the sum of the timeouts above.
 	migrationTimeout = 5 * time.Second
 )
 
-// migrator talks to the other nodes that may own the same virtual addresses.
+// migrator migrates clients to and from the other nodes that share the virtual addresses.
 type migrator struct {
 	cfg             config.Handover
 	vips            []config.VIP
 	proxy           *proxy.Proxy
 	routers         *vip.Routers
 	log             zerolog.Logger
-	preemptRequests <-chan string // instances whose owner this node must ask for the addresses
+	preemptRequests <-chan string // VRRP instances whose addresses this node must request from their owner
 	unauthenticated unauthenticatedConns
-	migrationMu     sync.Mutex // held during a move, and from the moment when a successor owns the routers, so that no move begins here afterwards
+	migrationMu     sync.Mutex // locked during a migration, and permanently once a successor owns the routers
 
-	mu            sync.Mutex // guards what follows
+	mu            sync.Mutex // guards the fields below
 	moves         health.Moves
-	lastWarningAt time.Time // when complain last logged
+	lastWarningAt time.Time // when warnRateLimited last logged
 }
 
 func (m *migrator) updateStats(change func(*health.Moves)) {
@@ -108,33 +108,33 @@ func (m *migrator) updateStats(change func(*health.Moves)) {
 	change(&m.moves)
 }
 
-// stats returns the moves so far.
+// stats returns the migration counters.
 func (m *migrator) stats() (moves health.Moves) {
 	m.updateStats(func(current *health.Moves) { moves = *current })
 	return moves
 }
 
-// maxUnownedTime returns how long no node may own the addresses of an instance: an election begins
-// after three missing adverts.
+// maxUnownedTime returns how long the addresses of a VRRP instance may be without an owner during a
+// migration. An election begins after three missed adverts.
 func (m *migrator) maxUnownedTime(name string) time.Duration {
 	i := slices.IndexFunc(m.vips, func(v config.VIP) bool { return v.Name == name })
 	return min(unownedTimeCap, 2*time.Duration(m.vips[i].AdvertInterval))
 }
 
-// beforeElection reports whether no election can have taken place since then. This process may have
-// been suspended.
+// beforeElection reports whether too little time has passed since the given moment for a VRRP
+// election to have happened. The check is needed because this process may have been suspended.
 func (m *migrator) beforeElection(name string, since time.Time) bool {
 	return time.Since(since) < m.maxUnownedTime(name)*3/2
 }
 
-// unauthenticatedConns are callers that have not said yet who they are. That takes a node some milliseconds, so the
-// oldest gives way if there are too many: those who say nothing keep no node out.
+// unauthenticatedConns tracks connections that have not completed the TLS handshake and sent a
+// request yet. A real peer needs only milliseconds for that, so the oldest connection is closed
+// when there are too many. Idle connections therefore cannot lock out a peer.
 type unauthenticatedConns struct {
-	mu    sync.Mutex // guards all
-	conns []net.Conn // the oldest first
+	mu    sync.Mutex // guards conns
+	conns []net.Conn // oldest first
 }
 
-// maxUnauthenticatedConns is how many there may be.
 const maxUnauthenticatedConns = 16
 
 func (s *unauthenticatedConns) add(conn net.Conn) {
@@ -147,14 +147,14 @@ func (s *unauthenticatedConns) add(conn net.Conn) {
 	s.conns = append(s.conns, conn)
 }
 
-// remove is for a caller that has said who it is, or has gone.
+// remove stops tracking a connection that has authenticated or failed.
 func (s *unauthenticatedConns) remove(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.conns = slices.DeleteFunc(s.conns, func(c net.Conn) bool { return c == conn })
 }
 
-// run serves other nodes until ctx ends.
+// run accepts connections from peers and sends preempt requests until ctx is done.
 func (m *migrator) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -192,8 +192,8 @@ func (m *migrator) listen(ctx context.Context, handle func(net.Conn)) error {
 	}
 }
 
-// warnRateLimited logs at most once a minute, because any host that reaches the port can cause these
-// messages.
+// warnRateLimited logs at most one warning per minute, because any host that can reach the port can
+// trigger these warnings.
 func (m *migrator) warnRateLimited(err error, msg string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -203,7 +203,7 @@ func (m *migrator) warnRateLimited(err error, msg string) {
 	}
 }
 
-// handlePeer answers one node.
+// handlePeer handles one incoming connection.
 func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 	c := handover.Over(tls.Server(conn, m.cfg.From()))
 	defer c.Close()
@@ -242,7 +242,8 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// handlePreemptRequest moves addresses that this node owns to a node of higher priority that asks for them.
+// handlePreemptRequest moves addresses that this node owns after a node with a higher priority has
+// requested them.
 func (m *migrator) handlePreemptRequest(ctx context.Context, c *handover.Channel, req peerRequest, from string) {
 	routers := m.routers.Stats()
 	i := slices.IndexFunc(routers, func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) && r.State == vip.Master })
@@ -256,7 +257,7 @@ func (m *migrator) handlePreemptRequest(ctx context.Context, c *handover.Channel
 	}
 }
 
-// sendPreemptRequests asks the owners for addresses that this node is about to take over.
+// sendPreemptRequests asks the current owner for addresses that this node is about to preempt.
 func (m *migrator) sendPreemptRequests(ctx context.Context) {
 	for {
 		select {
@@ -274,8 +275,8 @@ func (m *migrator) sendPreemptRequests(ctx context.Context) {
 	}
 }
 
-// evaluateRequest finds the instance that the greeting is about, and checks whether this node could own its
-// addresses.
+// evaluateRequest finds the VRRP instance that req refers to and checks whether this node can take
+// over its addresses.
 func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerReply) {
 	i := slices.IndexFunc(m.routers.Stats(), func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) })
 	switch {
@@ -294,12 +295,13 @@ func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerRepl
 	return r.Name, peerReply{Priority: r.Priority.Effective, Capacity: m.proxy.Room()}
 }
 
-// receiveClients continues the clients of an owner, and takes over its addresses.
+// receiveClients receives the clients of the current owner, takes over its addresses and resumes
+// the clients.
 func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadows *proxy.StandIns) error {
 	c.Within(peerRequestTimeout + quiesceTimeout + unownedTimeCap)
 	var clients []migratingClient
 	if err := c.Hear(&clients); errors.Is(err, io.EOF) {
-		return nil // the owner has chosen a third node
+		return nil // the owner has chosen another peer
 	} else if err != nil {
 		return err
 	}
@@ -332,7 +334,8 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 	return c.Say(peerReply{Clients: resumed})
 }
 
-// restoreSockets creates all connections, or returns an error.
+// restoreSockets recreates the TCP connection of each client. On error it also returns the
+// descriptors created so far.
 func restoreSockets(clients []migratingClient) (fds []int, err error) {
 	for i := range clients {
 		fd, err := clients[i].Socket.Make()
@@ -344,8 +347,8 @@ func restoreSockets(clients []migratingClient) (fds []int, err error) {
 	return fds, nil
 }
 
-// resumeClients continues clients once their address is here. A client that cannot continue gets a
-// reset.
+// resumeClients resumes the clients once this node owns their address. It resets the connection of
+// any client that cannot be resumed.
 func (m *migrator) resumeClients(clients []migratingClient, fds []int, shadows *proxy.StandIns) (resumed int) {
 	for i, fd := range fds {
 		s := &clients[i].Socket

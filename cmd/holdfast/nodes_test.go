@@ -9,23 +9,24 @@ import (
 	"holdfast/config"
 )
 
-// TestOtherPeersExcludesSelf: this one is not among them, by whichever of its addresses, and another on the same
-// machine is.
+// otherPeers excludes this node under any of its addresses, but includes another node on the same
+// machine.
 func TestOtherPeersExcludesSelf(t *testing.T) {
 	peers := []string{"127.0.0.1:9122", "127.0.0.2:9122", "127.0.0.1:9123"}
 	for address, want := range map[string][]string{
 		"127.0.0.2:9122": {peers[0], peers[2]},
-		"0.0.0.0:9122":   peers[1:], // the machine's loopback interface has 127.0.0.1 only
+		"0.0.0.0:9122":   peers[1:], // the loopback interface has only 127.0.0.1
 		":9123":          peers[:2],
 	} {
 		n := migrator{cfg: config.Handover{Address: address, Peers: peers}}
 		if got := n.otherPeers(); !slices.Equal(got, want) {
-			t.Errorf("%s: %q, and not %q", address, got, want)
+			t.Errorf("%s: otherPeers() = %q, want %q", address, got, want)
 		}
 	}
 }
 
-// TestOldestUnauthenticatedConnIsEvicted to a newcomer, the oldest first, and who is known does not.
+// At the limit, a new connection evicts the oldest unauthenticated one. Authenticated connections
+// are not evicted.
 func TestOldestUnauthenticatedConnIsEvicted(t *testing.T) {
 	var s unauthenticatedConns
 	connect := func() (local, remote net.Conn) {
@@ -44,6 +45,6 @@ func TestOldestUnauthenticatedConnIsEvicted(t *testing.T) {
 		t.Error(err)
 	}
 	if len(s.conns) != maxUnauthenticatedConns || slices.Contains(s.conns, authenticated) {
-		t.Errorf("there are %d", len(s.conns))
+		t.Errorf("%d connections are tracked, want the maximum, without the authenticated one", len(s.conns))
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-// The wildcard address is bound in a network namespace of the test.
+// The wildcard address is bound inside the test's own network namespace.
 func TestOpenListenerIsReported(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, redistest.Options{Namespaces: true})
@@ -33,6 +33,6 @@ func TestOpenListenerIsReported(t *testing.T) {
 	}
 	var exit *exec.ExitError
 	if err := doctor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != exitAtRisk || !strings.Contains(doctor.Log(), want) {
-		t.Errorf("doctor ends with %v:\n%s", err, doctor.Log())
+		t.Errorf("doctor exited with %v:\n%s", err, doctor.Log())
 	}
 }

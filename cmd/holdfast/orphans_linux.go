@@ -2,6 +2,6 @@ package main
 
 import "syscall"
 
-// becomeSubreaper makes this process the parent of orphaned descendants (prctl(2),
-// PR_SET_CHILD_SUBREAPER).
+// becomeSubreaper makes this process the parent of its orphaned descendants. See
+// PR_SET_CHILD_SUBREAPER in prctl(2).
 func becomeSubreaper() { syscall.RawSyscall(syscall.SYS_PRCTL, 36, 1, 0) }

@@ -2,5 +2,5 @@
 
 package main
 
-// becomeSubreaper is not needed: the data path exists only on Linux.
+// becomeSubreaper does nothing, because the data path runs only on Linux.
 func becomeSubreaper() {}

@@ -9,7 +9,7 @@ import (
 	"holdfast/internal/suite"
 )
 
-// startLoad has clients that increment numbers until the test ends.
+// startLoad starts clients that send INCR until the test ends.
 func (p *process) startLoad(t *testing.T, clients int) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait) // after the connections are closed
@@ -26,8 +26,8 @@ func (p *process) startLoad(t *testing.T, clients int) {
 	}
 }
 
-// A real browser shows the page, which follows what happens and leaves a reader where he is. To look
-// at it: -pictures DIR.
+// In a real browser, the status page updates live and preserves the scroll position and focus. Use
+// -pictures DIR to save screenshots.
 func TestPageInABrowser(t *testing.T) {
 	suite.NoRepeat(t, suite.Server)
 	redistest.Need(t, "chromium")
@@ -48,7 +48,7 @@ func TestPageInABrowser(t *testing.T) {
 	wantTableUnchanged := func() {
 		t.Helper()
 		if got := b.eval("[table.isConnected, table.scrollLeft, document.activeElement === table].join()"); got != "true,5,true" {
-			t.Errorf("the table that somebody reads: %v", got)
+			t.Errorf("the focused table changed: connected, scroll offset, focused = %v", got)
 		}
 	}
 
@@ -75,7 +75,7 @@ func TestPageInABrowser(t *testing.T) {
 	wantTableUnchanged()
 	b.screenshot("after")
 
-	b.do("Log.disable", nil, nil) // it cannot connect
+	b.do("Log.disable", nil, nil) // connection errors are expected from here on
 	p.Kill()
 	b.await(`live.className === "stale" && document.title === "holdfast does not answer"`)
 	b.screenshot("stale")

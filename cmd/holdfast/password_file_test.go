@@ -13,7 +13,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// mountedSecret is a password file as Kubernetes mounts it: a link through a link that is swapped.
+// mountedSecret is a password file as Kubernetes mounts it: a symlink through a directory symlink
+// that is replaced atomically.
 type mountedSecret struct{ dir, file string }
 
 func newMountedSecret(t *testing.T, password string) mountedSecret {
@@ -36,7 +37,7 @@ func (s mountedSecret) swap(t *testing.T, password string) {
 	}
 }
 
-// startReady starts the program and waits until it is ready.
+// startReady starts holdfast and waits until it is ready.
 func startReady(t *testing.T, o rig.Options) *rig.Holdfast {
 	t.Helper()
 	h := rig.New(t, o)
@@ -117,14 +118,14 @@ func TestListenerPasswordFileIsReread(t *testing.T) {
 				wantOnlySecondAccepted()
 			}
 			if strings.Contains(h.Log(), "-one") {
-				t.Error("the log has a password")
+				t.Error("the log contains a password")
 			}
 		})
 	}
 }
 
-// The files of holdfast's own logins are read before any server refuses the old password, and
-// may change before the servers do.
+// holdfast rereads the password files for its own logins without waiting for a server to reject the
+// old password. The files may change before the servers do.
 func TestOwnPasswordFilesAreReread(t *testing.T) {
 	c := startCluster(t, redistest.Options{Password: "first-one", SentinelPassword: "first-one"})
 	setUser := func(rules ...any) {

@@ -18,15 +18,15 @@ import (
 	"holdfast/internal/rig"
 )
 
-// process is a holdfast in a process of its own, in front of a real cluster.
+// process is a holdfast that runs as a child process, in front of a real cluster.
 type process struct {
 	*rig.Holdfast
 	log             *logBuffer
 	address, health string
-	file            string // its configuration
+	file            string // configuration file
 }
 
-// startCluster is as small as it can be with a Sentinel.
+// startCluster starts a cluster with a single Sentinel.
 func startCluster(t *testing.T, o redistest.Options) *redistest.Cluster {
 	t.Helper()
 	if testing.Short() {
@@ -36,7 +36,7 @@ func startCluster(t *testing.T, o redistest.Options) *redistest.Cluster {
 	return redistest.New(t, o)
 }
 
-// freeAddr is free at this moment.
+// freeAddr returns an address that is currently unused.
 func freeAddr(t *testing.T) (addr string) {
 	t.Helper()
 	if err := rig.FreeAddrs(nil, &addr); err != nil {
@@ -45,7 +45,7 @@ func freeAddr(t *testing.T) (addr string) {
 	return addr
 }
 
-// startProcess runs holdfast for c, with more configuration; it does not wait.
+// startProcess starts holdfast for c with extraConfig appended. It does not wait for readiness.
 func startProcess(t *testing.T, c *redistest.Cluster, extraConfig string) *process {
 	t.Helper()
 	p := newProcess(t, c, extraConfig)
@@ -53,7 +53,7 @@ func startProcess(t *testing.T, c *redistest.Cluster, extraConfig string) *proce
 	return p
 }
 
-// newProcess writes the configuration of a holdfast that has not started yet.
+// newProcess writes the configuration for a holdfast, but does not start it.
 func newProcess(t *testing.T, c *redistest.Cluster, extraConfig string) *process {
 	t.Helper()
 	return newProcessAt(t, c, freeAddr(t), freeAddr(t), extraConfig)
@@ -68,7 +68,7 @@ limits: {max_clients: 100}
 `, strings.Join(c.SentinelAddrs(), `", "`), address, c.Name(), health)+extraConfig)}
 }
 
-// start starts this test binary as holdfast, so that the race detector covers it. prepare may be nil.
+// start runs this test binary as holdfast, so that the race detector covers it. prepare may be nil.
 func (p *process) start(t *testing.T, prepare func(*exec.Cmd)) {
 	t.Helper()
 	t.Cleanup(func() {
@@ -79,7 +79,6 @@ func (p *process) start(t *testing.T, prepare func(*exec.Cmd)) {
 	p.Holdfast = rig.New(t, rig.Options{Program: os.Args[0], Env: []string{runMainEnvVar + "=1"}, File: p.file, Health: p.health, Log: p.log, Prepare: prepare})
 }
 
-// signal sends one.
 func (p *process) signal(t *testing.T, s syscall.Signal) {
 	t.Helper()
 	if err := p.Signal(s); err != nil {
@@ -87,13 +86,13 @@ func (p *process) signal(t *testing.T, s syscall.Signal) {
 	}
 }
 
-// awaitExit waits for the end and returns its code.
+// awaitExit waits for the process to exit and returns its exit code.
 func (p *process) awaitExit(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-p.Done():
 	case <-time.After(testTimeout):
-		t.Fatal("holdfast does not end")
+		t.Fatal("holdfast did not exit")
 	}
 	var exitErr *exec.ExitError
 	if err := p.Wait(); errors.As(err, &exitErr) {
@@ -104,13 +103,13 @@ func (p *process) awaitExit(t *testing.T) int {
 	return 0
 }
 
-// awaitReadyz waits until /readyz answers with this code and these words.
+// awaitReadyz waits until /readyz returns code and a body that contains wantText.
 func (p *process) awaitReadyz(t *testing.T, code int, wantText string) {
 	t.Helper()
 	if err := p.Await(t.Context(), func() error {
 		got, body, err := p.Get(t.Context(), "/readyz")
 		if err == nil && (got != code || !strings.Contains(body, wantText)) {
-			err = fmt.Errorf("/readyz answers %d %q, not %d %q", got, body, code, wantText)
+			err = fmt.Errorf("/readyz = %d %q, want %d %q", got, body, code, wantText)
 		}
 		return err
 	}); err != nil {
@@ -131,12 +130,12 @@ func (p *process) dial(t *testing.T) *client {
 	return &client{c}
 }
 
-// withTLS makes c speak TLS.
+// withTLS wraps the connection in TLS.
 func (c *client) withTLS(ca *pki.Authority) *client {
 	return &client{respclient.New(tls.Client(c.Conn.Conn, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}), testTimeout)}
 }
 
-// expect sends an inline command and compares the first lines of its reply.
+// expect sends an inline command and checks that the reply starts with the lines in want.
 func (c *client) expect(t *testing.T, command, want string) {
 	t.Helper()
 	c.SendRaw(command + "\r\n")
@@ -145,10 +144,10 @@ func (c *client) expect(t *testing.T, command, want string) {
 	}
 }
 
-// wantClosed waits for the end of the connection.
+// wantClosed checks that holdfast closes the connection without sending more data.
 func (c *client) wantClosed(t *testing.T) {
 	t.Helper()
 	if frame, err := c.Frame(); len(c.Buffered()) > 0 || err != io.EOF && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("instead of the end came %q, %v", frame+string(c.Buffered()), err)
+		t.Errorf("got %q, %v; want the connection closed", frame+string(c.Buffered()), err)
 	}
 }

@@ -14,13 +14,14 @@ import (
 	"holdfast/internal/rig"
 )
 
-// prometheus is a real one.
+// prometheus is a running Prometheus server.
 type prometheus struct {
 	*testing.T
 	address string
 }
 
-// startPrometheus has p scraped each second, and the alerts of deploy evaluated without their delays.
+// startPrometheus starts a Prometheus that scrapes p every second and evaluates deploy/alerts.yaml
+// without the "for" delays.
 func startPrometheus(t *testing.T, p *process) prometheus {
 	t.Helper()
 	prom := prometheus{t, freeAddr(t)}
@@ -38,13 +39,13 @@ rule_files: ["%s"]
 	return prom
 }
 
-// await waits until a query finds something, and returns the labels of that.
+// await waits until a query has results and returns their labels.
 func (p prometheus) await(query string) []map[string]string {
 	p.Helper()
 	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		_, body, err := rig.Get(p.Context(), nil, "http://"+p.address+"/api/v1/query?query="+url.QueryEscape(query))
 		if err != nil {
-			continue // it is not there yet
+			continue // Prometheus is still starting
 		}
 		var found struct {
 			Error string
@@ -65,12 +66,12 @@ func (p prometheus) await(query string) []map[string]string {
 		}
 		return labels
 	}
-	p.Errorf("Prometheus finds nothing for %s", query)
+	p.Errorf("no results for query %s", query)
 	return nil
 }
 
-// checkDashboard checks that each variable and query of deploy/grafana.json has data, with the labels
-// that the legend shows.
+// checkDashboard checks that every variable and query in deploy/grafana.json returns data with the
+// labels used in its legend.
 func (p prometheus) checkDashboard() {
 	p.Helper()
 	var dashboard struct {
@@ -97,7 +98,7 @@ func (p prometheus) checkDashboard() {
 			for _, label := range regexp.MustCompile(`\{\{(\w+)\}\}`).FindAllStringSubmatch(target.LegendFormat, -1) {
 				for _, labels := range found {
 					if labels[label[1]] == "" {
-						p.Errorf("%s: what %s finds has no label %s", panel.Title, target.Expr, label[1])
+						p.Errorf("%s: a result of %s has no label %s", panel.Title, target.Expr, label[1])
 					}
 				}
 			}
@@ -105,7 +106,8 @@ func (p prometheus) checkDashboard() {
 	}
 }
 
-// A real Prometheus has data for the whole dashboard, and tells of a deployment that breaks.
+// A real Prometheus has data for the whole dashboard, and its alerts fire when the deployment
+// breaks.
 func TestPrometheus(t *testing.T) {
 	redistest.NeedRoot(t) // for CAP_NET_ADMIN
 	redistest.Need(t, "prometheus")

@@ -27,39 +27,40 @@ import (
 	"holdfast/proxy"
 )
 
-// HUP starts a successor: the program that is on disk now, with the same arguments. The
-// successor reads the configuration, proves the masters, and then takes over listening sockets
-// and clients. Nothing is changed in a running process, and until the successor serves, this
-// one continues as before.
+// SIGHUP starts a successor: a new process that runs the binary currently on disk with the same
+// arguments. The successor reads the configuration, verifies the masters, and then takes over the
+// listening sockets and the clients. A running process is never reconfigured, and the old process
+// keeps serving until the successor does.
 
-// Messages between the two processes, in this order except for the last two. Their numbers never
-// change, because the two may be of different versions. The successor sends msgReady or msgFailure,
-// msgServing and an answer for each client; the predecessor sends the others.
+// Kinds of messages between the two processes, in the order in which they are first sent unless
+// noted otherwise. The numbers must never change, because the processes may be different releases.
+// The successor sends msgReady or msgFailure, msgServing, and a reply to each msgClient. The
+// predecessor sends the rest.
 const (
 	msgSocket         byte = 1 // a listening socket, named by its configured address
-	msgScripts        byte = 2 // the scripts of the clients, by master
-	msgReady          byte = 3 // names the masters that are not proven, with the reasons
-	msgTakeOver       byte = 4 // names the virtual routers that the successor owns from now on
+	msgScripts        byte = 2 // the Lua scripts of the clients, by master
+	msgReady          byte = 3 // lists the unverified masters, with reasons
+	msgTakeOver       byte = 4 // lists the virtual routers that the successor now owns
 	msgServing        byte = 5
 	msgClient         byte = 6
 	msgClientAccepted byte = 7
 	msgClientRefused  byte = 8
-	msgCommit         byte = 9  // confirms the clients that the successor has accepted; with a payload, all the rest: it serves alone from now on
-	msgSummary        byte = 10 // what the reload meant to the clients, once most have moved
-	// Before msgScripts, by master:
-	msgMasterStates byte = 11 // a masterState: the replica that serves clients, the lineage, open cursors
-	msgServerInfos  byte = 12 // what the masters have said of themselves
-	// Instead of msgReady:
-	msgFailure byte = 13 // why the successor ends
+	msgCommit         byte = 9  // the accepted clients now belong to the successor; see also commitAll
+	msgSummary        byte = 10 // handover statistics, sent once most clients are handed over
+	// Sent before msgScripts, keyed by master:
+	msgMasterStates byte = 11 // a masterState: the selected replica, the lineage and open cursors
+	msgServerInfos  byte = 12 // the server info of each master
+	// Sent instead of msgReady:
+	msgFailure byte = 13 // the reason why the successor exits
 )
 
-// formatRouters returns the payload of msgTakeOver.
+// formatRouters encodes the payload of msgTakeOver.
 func formatRouters(names []string) []byte { return []byte(strings.Join(names, "\n")) }
 
-// parseRouters reads the payload of msgTakeOver.
+// parseRouters decodes the payload of msgTakeOver.
 func parseRouters(payload []byte) []string { return strings.Split(string(payload), "\n") }
 
-// formatUnverified returns the payload of msgReady, which successor.expect reads.
+// formatUnverified encodes the payload of msgReady. successor.expect decodes it.
 func formatUnverified(reasons map[string]string) (payload []byte) {
 	for name, reason := range reasons {
 		payload = fmt.Appendln(payload, name, legible.Line(reason))
@@ -67,39 +68,41 @@ func formatUnverified(reasons map[string]string) (payload []byte) {
 	return payload
 }
 
-// commitAll is the payload of the msgCommit after which the successor serves alone.
+// commitAll is the payload of the msgCommit that makes the takeover final: the predecessor will no
+// longer roll it back.
 const commitAll = "all"
 
-// healthSocketPrefix is the prefix for the address of the health server, among those of the listeners.
+// healthSocketPrefix distinguishes the health server's address from listener addresses in
+// msgSocket.
 const healthSocketPrefix = "health "
 
 const (
-	// predecessorFD is the descriptor of the line to the predecessor. The environment variable
-	// says that there is one.
+	// predecessorFD is a successor's descriptor for the connection to its predecessor. It is valid
+	// only if successorEnvVar is set.
 	predecessorFD   = 3
 	successorEnvVar = "HOLDFAST_SUCCESSOR"
 	pollInterval    = 100 * time.Millisecond
 )
 
-// Variables, because tests shorten them.
+// These are variables so that tests can shorten them.
 var (
-	startTimeout = 30 * time.Second // for a successor to be ready
-	replyTimeout = 5 * time.Second  // for any answer after that
+	startTimeout = 30 * time.Second // for a successor to become ready
+	replyTimeout = 5 * time.Second  // for each later reply
 )
 
-// reloader is the state of this process' handover to a successor. It belongs to house.run.
+// reloader manages the handover from this process to a successor. It is owned by server.run.
 type reloader struct {
 	server
-	cancelStart   context.CancelFunc // cancels the start of a successor; nil: none is being started
-	startedAt     time.Time          // when the start of the last successor began
-	reloadPending bool               // HUP has come meanwhile: that successor may have read the configuration too early
-	replaced      bool               // a successor serves
+	cancelStart   context.CancelFunc // cancels the successor that is starting; nil if there is none
+	startedAt     time.Time          // when the latest successor was started
+	reloadPending bool               // SIGHUP arrived during the start, so the successor's configuration may be stale
+	replaced      bool               // a successor is serving
 	startResults  chan startResult
-	handoverDone  chan struct{}      // closed when no client is left here
+	handoverDone  chan struct{}      // closed when handOverClients has finished
 	stopSentinels context.CancelFunc // stops watching the Sentinels
 }
 
-// reloadStatus describes the last reload.
+// reloadStatus records the result of the last reload, for /status.
 type reloadStatus struct {
 	mu     sync.Mutex
 	status health.Reload
@@ -125,14 +128,14 @@ func (l *reloadStatus) recordSuccess(summary []byte) {
 	}
 }
 
-// startResult is the result of starting a successor. Without an error, the successor serves.
+// startResult is the result of starting a successor. If err is nil, the successor is serving.
 type startResult struct {
 	successor  *successor
-	handedOver proxy.Passage // the first clients
+	handedOver proxy.Passage // statistics of the first batch of clients
 	err        error
 }
 
-// startReload handles HUP. A process that is draining has nothing to hand over.
+// startReload handles SIGHUP. A draining process does not reload.
 func (r *reloader) startReload(vipCtx context.Context) {
 	switch {
 	case r.replaced:
@@ -154,7 +157,8 @@ func (r *reloader) startReload(vipCtx context.Context) {
 	}
 }
 
-// recordStartResult applies the outcome, and reports whether a successor serves.
+// recordStartResult applies the result of starting a successor and reports whether the successor is
+// serving.
 func (r *reloader) recordStartResult(result startResult) bool {
 	r.cancelStart()
 	r.cancelStart = nil
@@ -162,7 +166,7 @@ func (r *reloader) recordStartResult(result startResult) bool {
 		r.log.Info().Int("pid", result.successor.process.Pid).Msg("a successor serves and takes over the clients")
 		r.proxy.Shut()
 	} else {
-		sdNotify("READY=1") // in place of the successor
+		sdNotify("READY=1") // the successor would have sent this
 		reason := result.err.Error()
 		r.lastReload.recordFailure(r.startedAt, reason)
 		r.log.Error().Str("reason", reason).Msg("the reload failed; this process continues to serve")
@@ -176,11 +180,11 @@ type successor struct {
 	process *os.Process
 	exited  <-chan struct{}
 	log     zerolog.Logger
-	err     error // why it takes no more clients; nil: it does
+	err     error // why it accepts no more clients; nil while it does
 }
 
-// executable is the path that this process was started from. The file there may now be another
-// version.
+// executable is the path that this process was started from. The file may have been replaced by
+// another version since.
 var executable = findExecutable()
 
 func findExecutable() string {
@@ -194,8 +198,8 @@ func findExecutable() string {
 	return path
 }
 
-// spawnSuccessor starts a successor. It inherits what this process has inherited, the line and the pipe
-// of the shepherd, but no other open file.
+// spawnSuccessor starts the new process. Apart from stdout, stderr and whatever this process
+// inherited, the only open files it gets are the handover connection and the report pipe.
 func (srv server) spawnSuccessor() (*successor, error) {
 	monitor := srv.monitor
 	if err := monitor.openPipe(); err != nil {
@@ -210,7 +214,7 @@ func (srv server) spawnSuccessor() (*successor, error) {
 	cmd.Env = append(os.Environ(), successorEnvVar+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.ExtraFiles = []*os.File{childEnd, monitor.reportPipe}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // this process forwards the signals of a terminal
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // this process forwards terminal signals itself
 	if err := cmd.Start(); err != nil {
 		conn.Close()
 		return nil, err
@@ -218,8 +222,9 @@ func (srv server) spawnSuccessor() (*successor, error) {
 	return &successor{conn: conn, process: cmd.Process, exited: monitor.watch(cmd.Process.Pid), log: srv.log}, nil
 }
 
-// startSuccessor starts a successor and returns when that has proven itself. If it returns an error, for
-// instance because ctx ended, the successor has ended and this process serves as before.
+// startSuccessor starts a successor and returns once it is serving and has survived the first batch
+// of clients. After an error, including the cancellation of ctx, the successor has been killed and
+// this process keeps serving.
 func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.Passage, err error) {
 	s, err = srv.spawnSuccessor()
 	if err != nil {
@@ -270,8 +275,9 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	return nil, handedOver, err
 }
 
-// handOverFirstBatch gives the successor its first clients, and leaves the rest to it unless it ends or hangs over
-// them: then only they are lost.
+// handOverFirstBatch hands one batch of clients to the successor as a trial, and then sends
+// commitAll. If the successor crashes or hangs on this batch, the reload fails and the other
+// clients are unaffected.
 func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (handedOver proxy.Passage, err error) {
 	batchCtx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
@@ -292,8 +298,7 @@ func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (han
 	return handedOver, s.conn.Send(handover.Frame{Kind: msgCommit, Payload: []byte(commitAll)})
 }
 
-// kill stops the successor and returns when it owns nothing any more, in particular no virtual
-// address.
+// kill kills the successor and waits for it to exit, so that it no longer owns any virtual address.
 func (s *successor) kill() {
 	s.process.Kill()
 	s.conn.Close()
@@ -303,7 +308,7 @@ func (s *successor) kill() {
 	}
 }
 
-// sendState gives a successor what it needs before it can serve.
+// sendState sends the listening sockets and the state that a successor needs before it can serve.
 func (s *successor) sendState(srv server) error {
 	sockets := srv.proxy.Listening()
 	if f := srv.health.Listening(); f != nil {
@@ -319,7 +324,7 @@ func (s *successor) sendState(srv server) error {
 	return cmp.Or(err, s.sendJSON(msgMasterStates, masterStates(srv.group, srv.proxy)), s.sendJSON(msgServerInfos, srv.proxy.Introductions()), s.sendJSON(msgScripts, srv.proxy.Scripts()))
 }
 
-// sendJSON sends a message whose payload is JSON.
+// sendJSON sends a message with a JSON payload.
 func (s *successor) sendJSON(kind byte, payloadValue any) error {
 	payload, err := json.Marshal(payloadValue)
 	if err != nil {
@@ -328,8 +333,8 @@ func (s *successor) sendJSON(kind byte, payloadValue any) error {
 	return s.conn.Send(handover.Frame{Kind: kind, Payload: payload})
 }
 
-// rawFD returns the descriptor of a file. Its method Fd would make the socket blocking for
-// every process that shares it.
+// rawFD returns the descriptor of f. Calling f.Fd would put the socket into blocking mode for every
+// process that shares it.
 func rawFD(f *os.File) (fd int) {
 	if raw, err := f.SyscallConn(); err == nil {
 		raw.Control(func(n uintptr) { fd = int(n) })
@@ -337,8 +342,9 @@ func rawFD(f *os.File) (fd int) {
 	return fd
 }
 
-// unverifiedMasters returns the masters, and the replicas for listeners of their own, that this process
-// does not serve or where its own login is refused or missing, each with the reason.
+// unverifiedMasters returns, by name and with the reason, the masters that this process cannot
+// serve or on which its own login is refused or missing. It also includes unavailable replicas of
+// listeners with role: replica.
 func (srv server) unverifiedMasters() map[string]string {
 	names, st := make(map[string]string), srv.group.Stats()
 	for _, m := range st.Masters {
@@ -356,15 +362,16 @@ func (srv server) unverifiedMasters() map[string]string {
 	return names
 }
 
-// expect waits for the next message of the successor. Each line of it names a master that the
-// successor could not prove, and the reason; it is an error if any of them is not in excused.
+// expect receives the successor's next message, which must be of the given kind. Each line of the
+// payload names an unverified master and the reason. It is an error if such a master is not in
+// allowed.
 func (s *successor) expect(kind byte, allowed map[string]string) error {
 	f, err := s.conn.Receive()
 	switch {
 	case err != nil:
 		return err
 	case f.Kind == msgFailure:
-		s.conn.Receive() // waits for its end: it still writes its log
+		s.conn.Receive() // wait for it to exit, so that it can flush its log
 		return errors.New(string(f.Payload))
 	case f.Kind != kind:
 		f.Drop()
@@ -379,10 +386,10 @@ func (s *successor) expect(kind byte, allowed map[string]string) error {
 	return nil
 }
 
-// transferClients offers clients to the successor, and reports for each whether it was accepted. The
-// successor owns them only after its answer is confirmed: if it was suspended and continues
-// later, it finds the line closed, and the clients have continued here. After an error it takes no
-// more, and the result is nil.
+// transferClients offers clients to the successor and reports which ones it accepted. The successor
+// owns them only after msgCommit. If it stalls and wakes up later, it finds the connection closed,
+// and the clients have stayed with this process. After an error the result is nil and no more
+// clients are transferred.
 func (s *successor) transferClients(clients []proxy.Client) []bool {
 	s.conn.Within(replyTimeout)
 	accepted, err := s.offerClients(clients)
@@ -415,20 +422,20 @@ func (s *successor) offerClients(clients []proxy.Client) (accepted []bool, err e
 	return accepted, nil
 }
 
-// handOverClients moves clients to the successor, each as soon as possible, until none is left or
-// handover.linger has passed. Clients that cannot move are served here meanwhile, and TLS
-// connections are relayed.
+// handOverClients hands each client to the successor as soon as possible, until none is left or
+// handover.linger expires. Meanwhile this process serves the clients that cannot be handed over,
+// and relays TLS connections.
 func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver proxy.Passage) {
-	monitorInformed := time.After(pollInterval) // the first process knows then who serves, and sends HUP here no more
+	monitorInformed := time.After(pollInterval) // time for the first process to learn that SIGHUP now goes to the successor
 	defer func() { <-monitorInformed; close(r.handoverDone) }()
 	defer s.conn.Close()
 	srv, reported, relaying := r.server, false, false
 	lingerCtx, cancel := context.WithTimeout(ctx, time.Duration(srv.cfg.Handover.Linger))
 	defer cancel()
 	for lingerCtx.Err() == nil {
-		adoptionFinished := r.adoptionFinished() // checked before the pass, so that the pass finds the last arrivals
+		adoptionFinished := r.adoptionFinished() // checked first, so that this pass includes the last adopted clients
 		for again := true; again && s.err == nil; {
-			// A second may be too short for thousands.
+			// With thousands of clients, a single one-second pass may not be enough.
 			passCtx, cancelPass := context.WithTimeout(lingerCtx, time.Second)
 			batch := srv.proxy.HandOver(passCtx, s.transferClients)
 			handedOver.Add(batch)
@@ -461,7 +468,8 @@ func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver
 	}
 }
 
-// adoptionFinished reports whether the predecessor of this process has no more clients to hand over.
+// adoptionFinished reports whether the predecessor of this process has no more clients to hand
+// over.
 func (srv server) adoptionFinished() bool {
 	select {
 	case <-srv.adoptionDone:
@@ -471,17 +479,17 @@ func (srv server) adoptionFinished() bool {
 	}
 }
 
-// reportSummary reports to the log and to the successor what the reload meant to the clients.
+// reportSummary logs the handover statistics and sends them to the successor.
 func (r *reloader) reportSummary(s *successor, handedOver proxy.Passage, remaining proxy.Stats) {
 	r.log.Info().Int("clients", handedOver.Clients).Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
 		Str("at_most", r.cfg.Handover.Linger.String()).Msg("clients have gone to the successor")
 	s.conn.Within(replyTimeout)
-	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // take reports a broken line
+	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection
 }
 
-// missingVIPs returns the virtual addresses that are not on this machine any more. Clients that
-// stayed with this process would never notice, because its routers no longer manage the
-// addresses.
+// missingVIPs returns the virtual addresses that are no longer on this machine. Clients that stayed
+// with this process must be closed explicitly when their address moves, because the routers now
+// belong to the successor.
 func (srv server) missingVIPs() (missing []netip.Addr) {
 	localAddrs, err := net.InterfaceAddrs()
 	if err != nil {

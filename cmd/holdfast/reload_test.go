@@ -18,7 +18,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// editConfig changes the configuration on disk.
+// editConfig changes the configuration file.
 func (p *process) editConfig(t *testing.T, change func(string) string) {
 	t.Helper()
 	text, err := os.ReadFile(p.file)
@@ -30,7 +30,7 @@ func (p *process) editConfig(t *testing.T, change func(string) string) {
 	}
 }
 
-// reload sends HUP and waits until a successor has everything.
+// reload sends SIGHUP and waits until the successor has taken over.
 func (p *process) reload(t *testing.T) {
 	t.Helper()
 	const doneMessage = "took over from the previous process"
@@ -39,7 +39,7 @@ func (p *process) reload(t *testing.T) {
 	p.log.awaitAfter(t, n, doneMessage)
 }
 
-// Whatever a reload is doing when HUP comes, the configuration of that moment is what counts.
+// A SIGHUP at any stage of a reload applies the configuration that is on disk at that time.
 func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -56,12 +56,12 @@ func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 		if stage != "holdfast starts" {
 			p.signal(t, syscall.SIGHUP)
 		} else if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK || p.status(t).Listeners[0].Address != newAddr {
-			t.Errorf("reload ends with %d and says %q %q, before the new listener is there", code, out, output)
+			t.Errorf("reload: exit code %d, stdout %q, stderr %q; want success with the new listener in place", code, out, output)
 		}
 		p.log.await(t, `"message":"listening"`, newAddr)
 	}
 	if failures := p.log.matching("cannot listen"); len(failures) > 0 {
-		t.Errorf("a socket was not passed on: %s", failures)
+		t.Errorf("a socket was not handed over: %s", failures)
 	}
 	p.signal(t, syscall.SIGTERM)
 	if code := p.awaitExit(t); code != exitOK {
@@ -69,8 +69,8 @@ func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 	}
 }
 
-// HUP has another process go on with the configuration as it is now, and clients notice
-// nothing: whatever they are in the middle of.
+// SIGHUP starts a new process with the current configuration. Clients are unaffected, whether they
+// are idle, in a transaction, blocked or subscribed.
 func TestSIGHUPHandsOverClients(t *testing.T) {
 	servers := startCluster(t, redistest.Options{})
 	p := startProcess(t, servers, "")
@@ -97,20 +97,20 @@ func TestSIGHUPHandsOverClients(t *testing.T) {
 		plain.expect(t, "GET key", "$5\r\nvalue")
 	}
 	if now := commandCalls(); now != before {
-		t.Errorf("the master was asked for its commands again: %s, and before %s", now, before)
+		t.Errorf("the successor sent COMMAND again: %s, previously %s", now, before)
 	}
 	inTx.expect(t, "EXEC", "*1")
 	plain.expect(t, "PUBLISH news hello", ":1")
 	if got, err := subscriber.Next(); !got.Is("message", "news", "hello") {
-		t.Errorf("the subscriber is told %s, %v", got, err)
+		t.Errorf("the subscriber got %s, %v", got, err)
 	}
 	plain.expect(t, "RPUSH queue x", ":1")
 	if got, err := blocked.Next(); !got.Is("queue", "x") {
-		t.Errorf("who waited is told %s, %v", got, err)
+		t.Errorf("the blocked client got %s, %v", got, err)
 	}
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	if conn, err := net.Dial("tcp", second); err != nil {
-		t.Errorf("the new listener: %v", err)
+		t.Errorf("dialing the new listener: %v", err)
 	} else {
 		conn.Close()
 	}
@@ -121,8 +121,8 @@ func TestSIGHUPHandsOverClients(t *testing.T) {
 	}
 }
 
-// Clients whom a replica serves stay with it, though the successor, by itself, would choose another,
-// until that is what the configuration says.
+// A successor keeps the selected replica even if it would choose another one at startup. It
+// switches only when the configuration prefers another one.
 func TestReloadKeepsTheReplica(t *testing.T) {
 	c := startCluster(t, redistest.Options{Replicas: 2})
 	p := newProcess(t, c, "")
@@ -134,11 +134,11 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.start(t, nil)
-	p.awaitReadyz(t, http.StatusOK, "ready") // with the other replica
+	p.awaitReadyz(t, http.StatusOK, "ready") // using the other replica
 	if err := first.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	p.awaitStatus(t, "the first could serve, too", func(health.Status) bool {
+	p.awaitStatus(t, "the first replica is available again", func(health.Status) bool {
 		known, err := c.Sentinels[0].Do(t.Context(), "SENTINEL", "REPLICAS", c.Name())
 		return err == nil && !strings.Contains(fmt.Sprint(known), "s_down")
 	})
@@ -155,12 +155,12 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 	})
 	p.reload(t)
 	if now := p.status(t).Masters[0].Address; now != first.Addr {
-		t.Errorf("%s serves, though %s is preferred now", now, first.Addr)
+		t.Errorf("the selected replica is %s, want the preferred %s", now, first.Addr)
 	}
 }
 
-// A client with TLS goes from one process to the next as any other, and what it needs of older
-// ones is seen and ends with it.
+// TLS clients are handed over like any others. The old process relays them, appears in the status
+// as their relay, and exits with them.
 func TestReloadsWithTLS(t *testing.T) {
 	authority, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -182,17 +182,17 @@ func TestReloadsWithTLS(t *testing.T) {
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+1))
 		code, out, output := runCLI(t, "reload", "-a", p.health)
 		if code != exitOK || !strings.Contains(out, "2 clients have come along") {
-			t.Fatalf("reload ends with %d and says %q %q", code, out, output)
+			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
 		}
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+2))
 		for pid, clients := range p.status(t).Proxy.Via {
 			if pids[pid] = true; clients != 2 {
-				t.Errorf("%d clients are relayed by %d", clients, pid)
+				t.Errorf("%d clients are relayed by process %d, want 2", clients, pid)
 			}
 		}
 	}
 	if len(pids) != 1 || !pids[p.Pid()] {
-		t.Errorf("relayed by %v, and not by %d alone", pids, p.Pid())
+		t.Errorf("relaying processes = %v, want only %d", pids, p.Pid())
 	}
 	inTx.expect(t, "PING", "+QUEUED")
 	p.signal(t, syscall.SIGTERM)
@@ -204,8 +204,8 @@ func TestReloadsWithTLS(t *testing.T) {
 	}
 }
 
-// Who could not go at one reload goes at the next, by way of the process in between, which waits
-// for that.
+// A client that cannot be handed over before the next reload reaches the newest process through the
+// intermediate one, which waits for it.
 func TestReloadDuringAReload(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -214,11 +214,11 @@ func TestReloadDuringAReload(t *testing.T) {
 	fmt.Fprintf(c, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s", len(large), large[:2<<20])
 	for range 2 {
 		if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-			t.Fatalf("reload ends with %d and says %q %q", code, out, output)
+			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
 		}
 	}
 	c.expect(t, large[2<<20:], "+OK")
-	p.awaitStatus(t, "the client comes to the process that serves", func(st health.Status) bool { return st.Proxy.Clients == 1 })
+	p.awaitStatus(t, "the client reaches the serving process", func(st health.Status) bool { return st.Proxy.Clients == 1 })
 	c.expect(t, "STRLEN k", fmt.Sprintf(":%d", len(large)))
 	p.signal(t, syscall.SIGTERM)
 	c.wantClosed(t)
@@ -227,7 +227,7 @@ func TestReloadDuringAReload(t *testing.T) {
 	}
 }
 
-// status is what /status says.
+// status fetches and decodes /status.
 func (p *process) status(t *testing.T) (st health.Status) {
 	t.Helper()
 	_, out, _ := runCLI(t, "status", "-json", "-a", p.health)
@@ -237,20 +237,20 @@ func (p *process) status(t *testing.T) (st health.Status) {
 	return st
 }
 
-// awaitStatus waits for a status that is as wanted.
+// awaitStatus waits until cond is true for the status.
 func (p *process) awaitStatus(t *testing.T, what string, cond func(health.Status) bool) {
 	t.Helper()
 	for deadline := time.Now().Add(testTimeout); !cond(p.status(t)); time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v in vain until %s", testTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", testTimeout, what)
 		}
 	}
 }
 
-// Who asks for a reload while another is under way is told the outcome of the next one.
+// If a reload is already in progress, holdfast reload reports the result of the next one.
 func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	p := newProcess(t, startCluster(t, redistest.Options{}), "")
-	p.setFault(t, "none") // so that a successor does not look for a master for long
+	p.setFault(t, "none") // shortens verifyTimeout
 	p.start(t, nil)
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
@@ -259,11 +259,11 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	p.log.awaitAfter(t, n, "holdfast starts")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: not", "master: ", 1) })
 	if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-		t.Errorf("reload ends with %d and says %q %q", code, out, output)
+		t.Errorf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
 	}
 	p.editConfig(t, func(text string) string { return strings.Replace(text, p.health, freeAddr(t), 1) })
 	if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(output, "another health.address") {
-		t.Errorf("reload to another health.address ends with %d and says %q", code, output)
+		t.Errorf("reload with a new health.address: exit code %d, stderr %q", code, output)
 	}
 	p.signal(t, syscall.SIGTERM)
 	if code := p.awaitExit(t); code != exitOK {
@@ -271,13 +271,13 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	}
 }
 
-// A successor that cannot serve changes nothing.
+// If the successor cannot serve, the old process and its clients are unaffected.
 func TestReloadWithInvalidConfig(t *testing.T) {
 	p := newProcess(t, startCluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
 	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)
 	})
-	p.setFault(t, "none") // so that a successor does not look for a master for long
+	p.setFault(t, "none") // shortens verifyTimeout
 	p.start(t, nil)
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)
@@ -301,12 +301,12 @@ func TestReloadWithInvalidConfig(t *testing.T) {
 	} {
 		p.editConfig(t, func(string) string { return change(string(original)) })
 		if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, "nothing has changed") || !strings.Contains(output, wantError) {
-			t.Errorf("%s: reload ends with %d and says %q", wantError, code, output)
+			t.Errorf("%s: reload: exit code %d, stderr %q", wantError, code, output)
 		}
 		c.expect(t, "GET key", "$5\r\nvalue")
 		p.dial(t).expect(t, "PING", "+PONG")
 		if _, out, _ := runCLI(t, "status", "-a", p.health); !strings.Contains(out, "[reload-failed, ") || !strings.Contains(out, wantError) {
-			t.Errorf("%s: the status does not tell:\n%s", wantError, out)
+			t.Errorf("%s: the status does not report the failure:\n%s", wantError, out)
 		}
 	}
 	p.signal(t, syscall.SIGTERM)

@@ -22,7 +22,7 @@ command waits and reports the result.
 Exit code 0: the new process serves; 1: it failed, and nothing has changed; 3: holdfast
 does not answer (any more).`
 
-// reloadCommand is the command reload.
+// reloadCommand implements "holdfast reload".
 func reloadCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
 	return func(ctx context.Context, _ string, out streams) int {
@@ -59,11 +59,11 @@ func reloadCommand(flags *flag.FlagSet) action {
 	}
 }
 
-// awaitReload polls the status until a process that was started after asked reports that it has taken
-// over, or the present one that a reload failed which began after that. If one had begun before, another
-// follows.
+// awaitReload polls /status until a process started after requestedAt has taken over, or a reload
+// that began after requestedAt has failed. A reload that was already in progress is ignored,
+// because another one follows it.
 func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldPID int, out streams) int {
-	timeout := 2 * (startTimeout + 3*replyTimeout) // the longest time for two successors to start and take over clients
+	timeout := 2 * (startTimeout + 3*replyTimeout) // worst case for two consecutive reloads
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -83,7 +83,7 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 					fmt.Fprintf(out.out, "%d clients stay with process %d for now; its log says why\n", r.Stayed, oldPID)
 				}
 				return exitOK
-			case cmp.Or(r.Began, r.Failed).After(requestedAt): // an older version does not say when it began
+			case cmp.Or(r.Began, r.Failed).After(requestedAt): // older releases do not report Began
 				fmt.Fprintf(out.err, "holdfast: nothing has changed, process %d serves on: %s\n", current.PID, legible.Line(r.Fault))
 				return exitFailure
 			}

@@ -9,21 +9,21 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// missingInterfaceConfig is a virtual address on an interface that this machine has not.
+// missingInterfaceConfig has a virtual address on an interface that does not exist.
 const missingInterfaceConfig = validConfig + "vip: [{name: redis, interface: nowhere7, addresses: [192.0.2.100], router_id: 51}]\n"
 
 const missingInterfaceError = "vip redis: interface nowhere7 does not exist; there are lo"
 
-// A configuration may be checked on another machine than it is for, so that what
-// this one lacks is a warning.
+// A configuration may be checked on a different machine from the one it is for, so a missing
+// interface is only a warning.
 func TestCheckWarnsAboutMissingInterface(t *testing.T) {
 	code, out, errOut := runCLI(t, "check", "-c", writeTempFile(t, missingInterfaceConfig))
 	if code != exitOK || !strings.Contains(out, "is fine") || !strings.Contains(errOut, "holdfast: on this machine and for this user, "+missingInterfaceError) {
-		t.Errorf("%d\n%s\n%s", code, out, errOut)
+		t.Errorf("exit code %d\nstdout: %s\nstderr: %s", code, out, errOut)
 	}
 }
 
-// An interface that is not there yet keeps nobody from being served on the others.
+// A missing interface does not prevent serving clients on other interfaces.
 func TestRunWithoutTheInterface(t *testing.T) {
 	redistest.NeedRoot(t) // for CAP_NET_ADMIN
 	if testing.Short() {

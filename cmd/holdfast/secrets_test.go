@@ -10,11 +10,11 @@ import (
 	"holdfast/internal/rig"
 )
 
-// passwordMarker is part of every password here. It stands at the beginning, where it survives a
-// server that shortens its errors.
+// passwordMarker is the prefix of every password in these tests. As a prefix, it is still visible
+// if a server truncates its error message.
 const passwordMarker = "hunter2"
 
-// scriptedEnv is a holdfast in front of a scripted Sentinel, with every log level on.
+// scriptedEnv is a holdfast with debug logging in front of a scripted Sentinel.
 type scriptedEnv struct {
 	*rig.Holdfast
 	t        *testing.T
@@ -22,7 +22,7 @@ type scriptedEnv struct {
 	sentinel *redistest.ScriptedSentinel
 }
 
-// startScriptedEnv starts it. sentinel and listener have further keys of those sections.
+// startScriptedEnv starts holdfast. sentinel and listener are extra YAML keys for those sections.
 func startScriptedEnv(t *testing.T, s *redistest.ScriptedSentinel, master, sentinel, listener, extraConfig string) *scriptedEnv {
 	t.Helper()
 	s.Change(func(st *redistest.SentinelState) {
@@ -38,13 +38,13 @@ limits: {max_clients: 100, loops: 2}
 	return env
 }
 
-// awaitBody waits until the answer for a path contains part.
+// awaitBody waits until the response for path contains part.
 func (env *scriptedEnv) awaitBody(path, part string) {
 	env.t.Helper()
 	if err := env.Await(env.t.Context(), func() error {
 		_, body, err := env.Get(env.t.Context(), path)
 		if err == nil && !strings.Contains(body, part) {
-			err = fmt.Errorf("%s lacks %q: %s", path, part, body)
+			err = fmt.Errorf("%s does not contain %q: %s", path, part, body)
 		}
 		return err
 	}); err != nil {
@@ -52,7 +52,8 @@ func (env *scriptedEnv) awaitBody(path, part string) {
 	}
 }
 
-// wantNoPasswordShown examines everything that holdfast shows, and these replies to clients.
+// wantNoPasswordShown checks that no password appears in the HTTP endpoints, the doctor output, the
+// log or the given replies.
 func (env *scriptedEnv) wantNoPasswordShown(replies ...string) {
 	env.t.Helper()
 	ctx := env.t.Context()
@@ -63,16 +64,16 @@ func (env *scriptedEnv) wantNoPasswordShown(replies ...string) {
 			env.t.Fatal(err)
 		}
 	}
-	shown["doctor"], _ = env.Command(ctx, "doctor") // it exits with 1 if it finds a trouble
+	shown["doctor"], _ = env.Command(ctx, "doctor") // doctor exits non-zero if it finds troubles
 	shown["the log"] = env.Log()
 	for where, text := range shown {
 		if at := strings.Index(strings.ToLower(text), passwordMarker); at >= 0 {
-			env.t.Errorf("%s has a password: %s", where, text[max(0, at-150):min(len(text), at+20)])
+			env.t.Errorf("%s contains a password: %s", where, text[max(0, at-150):min(len(text), at+20)])
 		}
 	}
 }
 
-// replyTo returns the reply to a command, whatever it is.
+// replyTo returns the reply to a command, including an error reply.
 func (c checkedConn) replyTo(args ...string) string {
 	c.t.Helper()
 	reply, err := c.Do(args...)
@@ -82,7 +83,8 @@ func (c checkedConn) replyTo(args ...string) string {
 	return reply.String()
 }
 
-// startNodeWithoutAuthCommands returns a real node that knows neither HELLO nor AUTH, and repeats their arguments.
+// startNodeWithoutAuthCommands starts a real node with HELLO and AUTH disabled. Its "unknown
+// command" errors echo their arguments.
 func startNodeWithoutAuthCommands(t *testing.T) *redistest.Node {
 	return redistest.New(t, redistest.Options{Args: []string{"--rename-command", "HELLO", "", "--rename-command", "AUTH", ""}}).Nodes[0]
 }
@@ -142,7 +144,8 @@ func TestReplayedLoginsAreNotShown(t *testing.T) {
 func TestUnknownCommandsAreNotShown(t *testing.T) {
 	for _, mode := range []string{"shared", "dedicated"} {
 		t.Run(mode, func(t *testing.T) {
-			// In mode dedicated holdfast never logs in here, so the node does not list its commands.
+			// In dedicated mode holdfast never logs in to this node, so it cannot fetch the command
+			// table.
 			node := redistest.New(t, redistest.Options{Password: passwordMarker}).Nodes[0]
 			env := startScriptedEnv(t, redistest.NewScriptedSentinel(t), node.Addr, "", "mode: "+mode, "")
 			if err := env.AwaitReady(t.Context()); err != nil {
@@ -151,7 +154,7 @@ func TestUnknownCommandsAreNotShown(t *testing.T) {
 			commands := []string{"*1\r\n$12\r\nAUTH hunter2\r\n", "Hunter2\r\n", "CLIENT hunter2\r\n", "*1\r\n$11\r\nget|hunter2\r\n", "sTrLen k\r\n"}
 			var conns []checkedConn
 			for range commands {
-				// The WATCH keeps the connection, so that each command is sent to the frozen node.
+				// WATCH pins the connection, so that each command is sent to the frozen node.
 				conns = append(conns, dialChecked(t, env.addr).want("OK", "AUTH", passwordMarker).want("OK", "WATCH", "k"))
 			}
 			if err := node.Freeze(); err != nil {

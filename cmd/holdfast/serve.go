@@ -31,13 +31,13 @@ signal stops at once.
 HUP starts the program on disk with the present configuration. It takes over all
 clients, which notice nothing.`
 
-// runCommand is the command run.
+// runCommand implements "holdfast run".
 func runCommand(flags *flag.FlagSet) action {
 	file := flags.String("c", "", configFlagUsage)
 	return func(ctx context.Context, _ string, out streams) int { return serve(ctx, *file, out) }
 }
 
-// serve serves with the configuration in file, or in the environment.
+// serve runs the proxy with the configuration from file, or from the environment if file is empty.
 func serve(ctx context.Context, file string, out streams) int {
 	prev, err := receiveInheritedState()
 	if err != nil {
@@ -52,10 +52,10 @@ func serve(ctx context.Context, file string, out streams) int {
 	log, queue := newLog(cfg.Log, out.err)
 	defer queue.close()
 	signals := make(chan os.Signal, 4)
-	// Never stopped: a signal in the last moment would then kill the process and replace its exit code.
+	// signal.Stop is never called: a late signal would then kill the process and change its exit
+	// code.
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, sigDrain, sigExit)
-	// Without this, the proxy would end with its log collector: Go ends a program whose stderr
-	// is a broken pipe.
+	// Go exits on a write to a broken stderr pipe. The proxy must survive its log collector.
 	signal.Ignore(syscall.SIGPIPE)
 
 	b := buildInfo()
@@ -126,15 +126,15 @@ func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
 	}
 }
 
-// fitnessGracePeriod returns how long a node may own addresses while it has no master that serves: as long
-// as clients wait for one, which covers a failover.
+// fitnessGracePeriod returns how long a node may keep its virtual addresses without a serving
+// master. This is at least as long as clients are held, which covers a failover.
 func fitnessGracePeriod(cfg *config.Config) func(time.Duration) time.Duration {
 	return func(downAfter time.Duration) time.Duration {
 		return max(cfg.Hold.Wait(downAfter), time.Duration(cfg.Failover.FenceTimeout))
 	}
 }
 
-// server holds everything that runs.
+// server groups the components of a running holdfast.
 type server struct {
 	cfg        *config.Config
 	group      *sentinel.Group
@@ -147,43 +147,43 @@ type server struct {
 	memory     memoryLimit
 	log        zerolog.Logger
 
-	predecessor  *predecessor // from the predecessor; nil: there was none
+	predecessor  *predecessor // nil unless this process was started by a reload
 	monitor      *processMonitor
 	lastReload   *reloadStatus
 	adoptionDone chan struct{} // closed when the predecessor has no more clients to hand over
-	adoptionMu   *sync.Mutex   // held while clients of the predecessor are accepted and not confirmed
+	adoptionMu   *sync.Mutex   // locked while clients from the predecessor are accepted but not committed
 
-	takenOver     context.Context // ends when no predecessor would go on in place of this process
+	takenOver     context.Context // done once no predecessor can roll back the takeover
 	markTakenOver context.CancelFunc
 }
 
-// releaseTimeout is how long the drain waits for the routers to release their addresses. They need a
-// fifth of it; notify commands may take longer.
+// releaseTimeout is how long the drain waits for the routers to release their addresses. The
+// routers need a fifth of this time, but notify commands may take longer.
 const releaseTimeout = time.Second
 
-// lifecycle is the state of a process between its start and its end. It belongs to run.
+// lifecycle is the state of a process from startup to exit. It is owned by server.run.
 type lifecycle struct {
 	reloader
-	background sync.WaitGroup // all goroutines except that of the data path
+	background sync.WaitGroup // all goroutines except runProxy
 
-	vipCtx       context.Context    // ends when virtual addresses must be released
-	releaseVIPs  context.CancelFunc // ends owning
-	startDrain   context.CancelFunc // starts the drain of the proxy
-	stopServices context.CancelFunc // ends what only the serving process shows: health, notifications
-	stopAll      context.CancelFunc // ends everything else
+	vipCtx       context.Context    // done when the virtual addresses must be released
+	releaseVIPs  context.CancelFunc // cancels vipCtx
+	startDrain   context.CancelFunc // makes the proxy drain
+	stopServices context.CancelFunc // stops what only the serving process runs: health, sd_notify, the migrator
+	stopAll      context.CancelFunc // stops everything else
 
 	vipsReleased, drained chan struct{}
-	successorExited       <-chan struct{}  // closed when a successor that served has ended
-	releaseDeadline       <-chan time.Time // when the drain no longer waits for the routers
+	successorExited       <-chan struct{}  // closed when the serving successor has exited
+	releaseDeadline       <-chan time.Time // fires when the drain stops waiting for the routers
 }
 
-// run starts everything and returns the exit code when the routers have released their
-// addresses, the proxy has drained and everything else has ended, or at once after a second
-// signal. The first process also waits for its successors.
+// run starts all components and returns the exit code. It returns once the virtual addresses are
+// released, the proxy has drained and everything else has stopped, or immediately after a second
+// stop signal. The first process also waits for its successors.
 func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 	lc := &lifecycle{reloader: reloader{server: srv, handoverDone: make(chan struct{}), startResults: make(chan startResult, 1)}}
-	// Sentinels and health outlive the drain: its clients may have to go through a failover,
-	// and /readyz must report the drain.
+	// The Sentinel group and the health server outlive the drain: a failover may happen during it,
+	// and /readyz must report it.
 	var backgroundCtx context.Context
 	backgroundCtx, lc.stopAll = context.WithCancel(context.WithoutCancel(ctx))
 	defer lc.stopAll()
@@ -195,8 +195,8 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 	}
 	for {
 		select {
-		// Addresses are released first, so that new clients connect to another node, and
-		// present ones learn at once that this one is ending.
+		// Release the addresses before draining, so that new clients connect to another node and
+		// existing clients learn immediately that this one is shutting down.
 		case <-lc.vipsReleased:
 			lc.vipsReleased = nil
 			lc.drainAfterHandover()
@@ -228,7 +228,7 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 	}
 }
 
-// start starts everything. If another process is serving, begin first waits for its turn.
+// start starts all components. A successor first waits until its predecessor allows it to serve.
 func (lc *lifecycle) start(backgroundCtx context.Context) error {
 	sentinelCtx, stopSentinels := context.WithCancel(backgroundCtx)
 	lc.stopSentinels = stopSentinels
@@ -275,8 +275,8 @@ func (lc *lifecycle) start(backgroundCtx context.Context) error {
 	return nil
 }
 
-// drainAfterHandover starts the drain when no client is on its way to or from this process: the proxy
-// would end without it.
+// drainAfterHandover starts the drain once no client is being handed over to or from this process.
+// Otherwise the proxy could stop while a client is in transit.
 func (lc *lifecycle) drainAfterHandover() {
 	handoverDone := lc.handoverDone
 	if !lc.replaced {
@@ -292,7 +292,8 @@ func (lc *lifecycle) drainAfterHandover() {
 	})
 }
 
-// handleStartResult applies the outcome of starting a successor. If that serves, clients move to it.
+// handleStartResult applies the result of starting a successor. If the successor is serving, it
+// starts handing over the clients.
 func (lc *lifecycle) handleStartResult(result startResult) {
 	if lc.reloader.recordStartResult(result) {
 		lc.stopServices()
@@ -301,7 +302,7 @@ func (lc *lifecycle) handleStartResult(result startResult) {
 	}
 }
 
-// handleSignal handles a signal, and reports whether the process must end at once.
+// handleSignal handles a signal and reports whether the process must exit immediately.
 func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	if s == syscall.SIGHUP {
 		lc.reloader.startReload(lc.vipCtx)
@@ -331,21 +332,21 @@ func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	return false
 }
 
-// finish returns the exit code. The first process waits for its successors and returns the code of
-// the last one.
+// finish returns the exit code. The first process waits for its successors and returns the exit
+// code of the last one.
 func (lc *lifecycle) finish(signals <-chan os.Signal, code int) int {
 	if lc.replaced {
-		debug.FreeOSMemory() // the first process stays, in the same cgroup as its successor
+		debug.FreeOSMemory() // the first process stays alive, in the same cgroup as its successor
 		return lc.monitor.waitForSuccessors(signals)
 	}
-	if !lc.monitor.isFirst { // its parent may learn the code and end before it can report it
+	if !lc.monitor.isFirst { // the parent may reap this process and exit before it reports the code
 		lc.monitor.report(os.Getpid(), code)
 	}
 	return code
 }
 
-// runRouters runs the virtual routers. It ends when their addresses are released and the notify
-// commands have ended.
+// runRouters runs the virtual routers. It returns when their addresses are released and the notify
+// commands have finished.
 func (srv server) runRouters(ctx context.Context, released chan<- struct{}) {
 	defer close(released)
 	var wg sync.WaitGroup
@@ -356,7 +357,7 @@ func (srv server) runRouters(ctx context.Context, released chan<- struct{}) {
 	wg.Wait()
 }
 
-// runProxy runs the proxy. It ends when the proxy has drained.
+// runProxy runs the proxy until it has drained.
 func (srv server) runProxy(ctx context.Context, drained chan<- struct{}) {
 	defer close(drained)
 	srv.proxy.Run(ctx)

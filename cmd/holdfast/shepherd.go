@@ -9,41 +9,42 @@ import (
 	"time"
 )
 
-// The process that a supervisor has started stays as long as one of its successors lives: a
-// container ends with its first process, and a supervisor knows no other. After handing
-// everything over, it only forwards signals, and ends when the last successor does.
+// The first process, which the supervisor started, stays alive as long as any successor does: a
+// container stops when its first process exits, and a supervisor tracks only that process. After
+// the handover it only forwards signals, and it exits with the last successor.
 
-// processMonitor is what the first process knows about its successors. Any other process knows only
-// its own successor, and reports about it to the first.
+// processMonitor tracks successor processes. In the first process it tracks all of them. In any
+// other process it tracks only the direct successor, and sends reports to the first process.
 type processMonitor struct {
 	isFirst    bool
-	reportPipe *os.File // writing end of a pipe that all processes inherit; the first process creates it when needed
+	reportPipe *os.File // write end of a pipe that all processes inherit; created on the first reload
 
 	mu            sync.Mutex
-	stopRequested bool           // a signal to end has come from outside
-	stopSignal    syscall.Signal // the last signal for all processes, sigDrain or toEnd; 0: none
-	servingPID    int            // the process that serves; 0: this one
+	stopRequested bool           // an external stop signal has arrived
+	stopSignal    syscall.Signal // the last signal sent to all processes: sigDrain, sigExit, or 0 for none
+	servingPID    int            // 0 if this process is serving
 	running       map[int]chan struct{}
-	exitCode      int           // exit code of the newest, once it has ended
-	servingExited chan struct{} // closed at that moment
-	allExited     chan struct{} // closed when the others have ended, too
+	exitCode      int           // exit code of the serving process, once it has exited
+	servingExited chan struct{} // closed when the serving process has exited
+	allExited     chan struct{} // closed when all other successors have exited too
 }
 
-// reportPipeFD is the descriptor of the pipe in a successor.
+// reportPipeFD is the descriptor of the report pipe in a successor.
 const reportPipeFD = 4
 
-// codeServing is reported in place of an exit code by a process that has begun to serve.
+// codeServing is reported instead of an exit code for a process that has started serving.
 const codeServing = -1
 
-// Signals between holdfast processes. Unlike TERM, whose second occurrence has another meaning,
-// each may arrive more than once: a supervisor may send TERM to all processes, and the first
-// one forwards it, too.
+// Signals between holdfast processes. Unlike SIGTERM, where a second one forces an exit, they are
+// idempotent. This matters because a supervisor may send SIGTERM to all processes while the first
+// process forwards it too.
 const (
 	sigDrain = syscall.SIGUSR1
-	sigExit  = syscall.SIGUSR2 // at once
+	sigExit  = syscall.SIGUSR2 // exit without draining
 )
 
-// killTimeout is how long a process may take to end at once. One that hangs heeds no signal but KILL.
+// killTimeout is how long a process may take to exit after sigExit. A hung process reacts only to
+// SIGKILL.
 const killTimeout = 2 * time.Second
 
 func newProcessMonitor(isFirst bool) *processMonitor {
@@ -55,7 +56,7 @@ func newProcessMonitor(isFirst bool) *processMonitor {
 	return m
 }
 
-// openPipe creates the pipe before the first successor is started.
+// openPipe creates the report pipe before the first successor is started.
 func (m *processMonitor) openPipe() error {
 	if m.reportPipe != nil {
 		return nil
@@ -70,20 +71,20 @@ func (m *processMonitor) openPipe() error {
 	return nil
 }
 
-// report tells the first process that another one now serves, or its exit code. The first
-// process uses the same pipe for what it sees itself, so that reports stay in order: it knows
-// which process serves before the previous one ends.
+// report sends the first process the exit code of a process, or codeServing. The first process
+// sends its own observations through the same pipe, so that reports stay ordered: it learns of the
+// new serving process before the old one exits.
 func (m *processMonitor) report(pid, code int) {
 	b := binary.NativeEndian.AppendUint32(nil, uint32(pid))
 	m.reportPipe.Write(binary.NativeEndian.AppendUint32(b, uint32(code)))
 }
 
-// parseReport reads what report writes.
+// parseReport decodes a message written by report.
 func parseReport(b []byte) (pid, code int) {
 	return int(binary.NativeEndian.Uint32(b)), int(int32(binary.NativeEndian.Uint32(b[4:])))
 }
 
-// readReports handles the reports until all processes have ended.
+// readReports handles reports until all successors have exited.
 func (m *processMonitor) readReports(r *os.File) {
 	defer r.Close()
 	var b [8]byte
@@ -102,15 +103,15 @@ func (m *processMonitor) readReports(r *os.File) {
 	}
 }
 
-// handleReport records which process serves. When that ends, all others must end; note reports whether
-// they have.
+// handleReport records which process is serving. When that process exits, it tells all others to
+// drain. It reports whether all of them have exited.
 func (m *processMonitor) handleReport(pid, code int) (allExited bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case code == codeServing:
 		m.servingPID = pid
-		syscall.Kill(pid, m.stopSignal) // the process was not known when the order was given
+		syscall.Kill(pid, m.stopSignal) // deliver any stop signal sent before this process was known
 	case pid == m.servingPID:
 		m.servingPID, m.exitCode = 0, code
 		close(m.servingExited)
@@ -124,7 +125,7 @@ func (m *processMonitor) handleReport(pid, code int) (allExited bool) {
 	}
 }
 
-// watch watches a process. The returned channel is closed when the process has ended.
+// watch starts tracking a process. The returned channel is closed when the process exits.
 func (m *processMonitor) watch(pid int) (exited <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +136,7 @@ func (m *processMonitor) watch(pid int) (exited <-chan struct{}) {
 	return m.running[pid]
 }
 
-// reportExit waits for a process to end, and reports its exit code.
+// reportExit waits for a process to exit and reports its exit code.
 func (m *processMonitor) reportExit(pid int) {
 	code := waitExitCode(pid)
 	m.mu.Lock()
@@ -145,8 +146,8 @@ func (m *processMonitor) reportExit(pid int) {
 	m.report(pid, code)
 }
 
-// waitExitCode returns the exit code of a process once it has ended. A process becomes a child of
-// this one when its own predecessor has ended; before that, the predecessor reports the code.
+// waitExitCode waits for a process to exit and returns its exit code. A process becomes a child of
+// this one only when its own predecessor has exited; until then, that predecessor reports the code.
 func waitExitCode(pid int) int {
 	var status syscall.WaitStatus
 	for {
@@ -156,7 +157,7 @@ func waitExitCode(pid int) int {
 		case got == pid:
 			return status.ExitStatus()
 		case err == syscall.ECHILD && syscall.Kill(pid, 0) == syscall.ESRCH:
-			time.Sleep(pollInterval) // the predecessor's report may be on its way
+			time.Sleep(pollInterval) // give the predecessor's report time to arrive
 			return exitFailure
 		case err != syscall.EINTR:
 			time.Sleep(pollInterval)
@@ -164,21 +165,21 @@ func waitExitCode(pid int) int {
 	}
 }
 
-// signalAll sends s to all known processes.
+// signalAll sends s to all tracked processes.
 func (m *processMonitor) signalAll(s syscall.Signal) {
 	for pid := range m.running {
 		syscall.Kill(pid, s)
 	}
 }
 
-// forwardSignal forwards a signal and returns its meaning: HUP, for the process that serves, or sigDrain
-// or toEnd, for all.
+// forwardSignal forwards a signal and returns the signal that it sent: SIGHUP to the serving
+// process, or sigDrain or sigExit to all processes.
 func (m *processMonitor) forwardSignal(s os.Signal) (forwarded syscall.Signal) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s == syscall.SIGHUP {
 		for pid := range m.running {
-			if pid == m.servingPID || m.servingPID == 0 { // there is only one successor that this process knows
+			if pid == m.servingPID || m.servingPID == 0 { // with servingPID 0, only the direct successor is tracked
 				syscall.Kill(pid, syscall.SIGHUP)
 			}
 		}
@@ -196,15 +197,16 @@ func (m *processMonitor) forwardSignal(s os.Signal) (forwarded syscall.Signal) {
 	return m.stopSignal
 }
 
-// killAll ends all other processes.
+// killAll sends SIGKILL to all tracked processes.
 func (m *processMonitor) killAll() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.signalAll(syscall.SIGKILL)
 }
 
-// waitForSuccessors is called when a process has handed everything over. The first process waits for the
-// others and returns the exit code of the last one that served.
+// waitForSuccessors is called after the handover is complete. The first process waits for all
+// successors and returns the exit code of the last one that served. Any other process returns
+// immediately.
 func (m *processMonitor) waitForSuccessors(signals <-chan os.Signal) int {
 	if !m.isFirst {
 		return exitOK

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestExitCodeIsReported: a successor reports its exit code itself. Its parent learns the code too,
-// but may end before it has reported it, and the first process would return 1.
+// A successor reports its own exit code. Its parent also gets the code, but may exit before
+// reporting it, and the first process would then exit with 1.
 func TestExitCodeIsReported(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -19,7 +19,7 @@ func TestExitCodeIsReported(t *testing.T) {
 	defer w.Close()
 	c := &lifecycle{reloader: reloader{server: server{monitor: &processMonitor{reportPipe: w}}}}
 	if code := c.finish(nil, exitOK); code != exitOK {
-		t.Errorf("ends with %d", code)
+		t.Errorf("finish() = %d, want 0", code)
 	}
 	if err := r.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
@@ -27,6 +27,6 @@ func TestExitCodeIsReported(t *testing.T) {
 	var report [8]byte
 	_, err = io.ReadFull(r, report[:])
 	if pid, code := binary.NativeEndian.Uint32(report[:]), binary.NativeEndian.Uint32(report[4:]); err != nil || int(pid) != os.Getpid() || code != exitOK {
-		t.Errorf("process %d reports %d, %v", pid, code, err)
+		t.Errorf("report has PID %d and code %d, error %v; want this process and code 0", pid, code, err)
 	}
 }

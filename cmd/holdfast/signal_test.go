@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// After TERM a transaction that has begun is finished first, and until then everybody is served.
+// After SIGTERM an open transaction may finish, and all clients are served until it does.
 func TestSIGTERMDrains(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -48,7 +48,7 @@ func TestSecondSIGTERMExitsImmediately(t *testing.T) {
 	p.log.await(t, "at once, at the second signal")
 }
 
-// A collector of logs that dies is no reason to die with it.
+// holdfast keeps serving after its log collector has exited.
 func TestSurvivesClosedStderr(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	p := newProcess(t, c, "")
@@ -60,7 +60,7 @@ func TestSurvivesClosedStderr(t *testing.T) {
 	writer.Close()
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	reader.Close()
-	p.signal(t, syscall.SIGHUP) // has a line written
+	p.signal(t, syscall.SIGHUP) // causes a log write
 	p.dial(t).expect(t, "PING", "+PONG")
 	p.signal(t, syscall.SIGTERM)
 	if code := p.awaitExit(t); code != exitOK {
@@ -82,12 +82,11 @@ func TestPortInUse(t *testing.T) {
 	occupied.Close()
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	if logged := p.log.matching("cannot listen"); len(logged) != 1 {
-		t.Errorf("said %d times: %q", len(logged), logged)
+		t.Errorf("logged %d times, want once: %q", len(logged), logged)
 	}
 }
 
-// A wrong password is an operator's mistake that the process outlives and names,
-// without repeating the password.
+// With a wrong password holdfast keeps running and logs the problem, but not the password.
 func TestWrongRedisPassword(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{Password: "right"}), "redis: {password: not-this}\n")
 	p.log.await(t, "refuses holdfast's own login", "WRONGPASS")
@@ -103,7 +102,7 @@ func TestWrongSentinelPassword(t *testing.T) {
 	p.log.await(t, "WRONGPASS", "sentinel.password")
 	p.awaitReadyz(t, http.StatusServiceUnavailable, "no Sentinel")
 	if logged := p.log.matching("WRONGPASS"); len(logged) != 1 {
-		t.Errorf("said %d times:\n%s", len(logged), strings.Join(logged, ""))
+		t.Errorf("logged %d times, want once:\n%s", len(logged), strings.Join(logged, ""))
 	}
 	if strings.Contains(p.log.String(), "not-this") {
 		t.Error("the password is in the log")

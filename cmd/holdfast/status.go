@@ -17,14 +17,15 @@ const aboutStatus = `Shows the state of a running holdfast: masters, listeners, 
 failovers, and what is wrong. Exit code 0 if it is ready, 1 if not, 3 if it does not
 answer.`
 
-// statusCommand is the command status.
+// statusCommand implements "holdfast status".
 func statusCommand(flags *flag.FlagSet) action {
 	return displayAction(flags, targetFlags(flags), "/status", func(w io.Writer, st *health.Status) error { return st.WriteText(w) },
 		func(st *health.Status) bool { return st.Ready })
 }
 
-// displayAction returns a command that shows what a running holdfast serves at path: as text, as JSON,
-// or repeatedly. If good is set and returns false, the exit code is failed.
+// displayAction returns an action that fetches path from a running holdfast and prints it as text
+// or JSON, once or every second. The exit code is exitFailure if healthy is not nil and returns
+// false.
 func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (string, bool), path string, writeText func(io.Writer, T) error, healthy func(T) bool) action {
 	asJSON := flags.Bool("json", false, "print the answer as it came")
 	watching := flags.Bool("watch", false, "show it anew each second, until interrupted")
@@ -69,7 +70,7 @@ Exit code 0 if it can, 1 if not, 3 if it does not answer.`
 const aboutHealth = `Asks a running holdfast whether it is alive, regardless of Redis and the Sentinels.
 Exit code 0 if it is, 1 if not, 3 if it does not answer.`
 
-// probeCommand returns a command that shows the result of a probe.
+// probeCommand returns a command that prints the result of the health probe at path.
 func probeCommand(path string) func(*flag.FlagSet) action {
 	return func(flags *flag.FlagSet) action {
 		resolveTarget := targetFlags(flags)

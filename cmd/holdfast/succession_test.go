@@ -16,7 +16,7 @@ import (
 	"holdfast/internal/suite"
 )
 
-// awaitChildPID waits for a child of the process and returns its pid.
+// awaitChildPID waits until the process has a child and returns the child's PID.
 func (p *process) awaitChildPID(t *testing.T) int {
 	t.Helper()
 	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
@@ -29,11 +29,11 @@ func (p *process) awaitChildPID(t *testing.T) int {
 			}
 		}
 	}
-	t.Fatal("no successor is started")
+	t.Fatal("no successor was started")
 	return 0
 }
 
-// signalPID sends a signal to a process that is no child of the test.
+// signalPID sends a signal to a process that is not a direct child of the test.
 func signalPID(t *testing.T, pid int, s syscall.Signal) {
 	t.Helper()
 	if err := syscall.Kill(pid, s); err != nil {
@@ -41,16 +41,16 @@ func signalPID(t *testing.T, pid int, s syscall.Signal) {
 	}
 }
 
-// wantNotListening makes sure that nobody listens any more.
+// wantNotListening checks that the listener's port is closed.
 func (p *process) wantNotListening(t *testing.T) {
 	t.Helper()
 	if c, err := net.Dial("tcp", p.address); err == nil {
 		c.Close()
-		t.Error("somebody still listens")
+		t.Error("the listener still accepts connections")
 	}
 }
 
-// TERM means all of holdfast, also one that is just being started.
+// SIGTERM stops all holdfast processes, including a successor that is still starting.
 func TestSIGTERMCancelsReload(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -68,13 +68,13 @@ func TestSIGTERMCancelsReload(t *testing.T) {
 	p.wantNotListening(t)
 }
 
-// TERM ends all of holdfast in order at any moment of a reload, and of a second one that begins just
-// before: who is in the middle of something can finish it, and the exit code is 0.
+// SIGTERM causes a clean shutdown at any stage of a reload, even just after a second SIGHUP: an
+// open transaction can finish, and the exit code is 0.
 func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	for _, stage := range []struct {
 		message string
-		n       int // how often before
+		n       int // number of earlier occurrences to skip
 	}{{"a successor is started", 0}, {"holdfast starts", 1}, {"master serving", 1}, {"a successor serves", 0}, {"clients have gone", 0}, {"took over from", 0}} {
 		for _, again := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, again %v", stage.message, again), func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
 	}
 }
 
-// A HUP that arrives in the last moment of a drain does not change the exit code.
+// A SIGHUP at the very end of a drain does not change the exit code.
 func TestSIGHUPDuringExitKeepsExitCode(t *testing.T) {
 	suite.NoRepeat(t, suite.Server)
 	c := startCluster(t, redistest.Options{})
@@ -121,7 +121,6 @@ func TestSIGHUPDuringExitKeepsExitCode(t *testing.T) {
 	}
 }
 
-// Who drains starts nobody.
 func TestNoSuccessorDuringADrain(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -139,8 +138,8 @@ func TestNoSuccessorDuringADrain(t *testing.T) {
 	p.wantNotListening(t)
 }
 
-// When the one that serves dies, those before it do not hide that from the supervisor,
-// though they have clients still.
+// When the serving process dies, its predecessors exit too, even if they still have clients, so
+// that the supervisor sees the failure.
 func TestAllProcessesExitWithServingProcess(t *testing.T) {
 	for _, generations := range []int{1, 2} {
 		t.Run(strconv.Itoa(generations), func(t *testing.T) {
@@ -153,7 +152,7 @@ func TestAllProcessesExitWithServingProcess(t *testing.T) {
 			p.awaitReadyz(t, http.StatusOK, "ready")
 			pid := 0
 			for n := range generations {
-				tunnel.dial(t).expect(t, "PING", "+PONG") // this client stays where it is
+				tunnel.dial(t).expect(t, "PING", "+PONG") // a tunnel client stays with its process
 				p.signal(t, syscall.SIGHUP)
 				pid = p.awaitServingSuccessor(t, n+1)
 			}
@@ -166,7 +165,7 @@ func TestAllProcessesExitWithServingProcess(t *testing.T) {
 	}
 }
 
-// A second TERM ends the successor that serves, though it hangs.
+// A second SIGTERM kills the serving successor even if it hangs.
 func TestSecondSIGTERMKillsHungSuccessor(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -178,7 +177,7 @@ func TestSecondSIGTERMKillsHungSuccessor(t *testing.T) {
 		select {
 		case <-p.Done():
 			exited = true
-		case <-time.After(50 * time.Millisecond): // two that are sent at once may arrive as one
+		case <-time.After(50 * time.Millisecond): // signals sent back to back may be coalesced
 		}
 	}
 	if code := p.awaitExit(t); code != 128+int(syscall.SIGKILL) {
@@ -187,7 +186,7 @@ func TestSecondSIGTERMKillsHungSuccessor(t *testing.T) {
 	p.wantNotListening(t)
 }
 
-// awaitServingSuccessor waits until n successors have served and returns the pid of the last.
+// awaitServingSuccessor waits until the nth successor is serving and returns its PID.
 func (p *process) awaitServingSuccessor(t *testing.T, n int) (pid int) {
 	t.Helper()
 	_, rest, _ := strings.Cut(p.log.awaitAfter(t, n-1, "a successor serves"), `"pid":`)
@@ -195,7 +194,8 @@ func (p *process) awaitServingSuccessor(t *testing.T, n int) (pid int) {
 	return pid
 }
 
-// A supervisor may send TERM to every process, and the first passes it on: that is one.
+// A supervisor may send SIGTERM to every process while the first process also forwards it. That
+// must count as a single signal.
 func TestSIGTERMToAllProcessesCountsOnce(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -204,7 +204,7 @@ func TestSIGTERMToAllProcessesCountsOnce(t *testing.T) {
 	p.reload(t)
 	signalPID(t, p.awaitChildPID(t), syscall.SIGTERM)
 	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
-	time.Sleep(150 * time.Millisecond) // a supervisor may be slow: however late the second comes, it is the same one
+	time.Sleep(150 * time.Millisecond) // even a late SIGTERM from a slow supervisor is not a second signal
 	p.signal(t, syscall.SIGTERM)
 	inTx.expect(t, "PING", "+QUEUED")
 	inTx.expect(t, "EXEC", "*1")
@@ -213,8 +213,8 @@ func TestSIGTERMToAllProcessesCountsOnce(t *testing.T) {
 	}
 }
 
-// A successor that stands still while a client is on its way, and wakes up later, does not
-// serve whom its predecessor has gone on with.
+// A successor that stalls during a client's handover and wakes up later must not serve that client,
+// because the predecessor has resumed it.
 func TestClientIsServedByOnlyOneProcess(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -227,7 +227,7 @@ func TestClientIsServedByOnlyOneProcess(t *testing.T) {
 	p.log.await(t, "clients have gone to the successor")
 	signalPID(t, pid, syscall.SIGSTOP)
 	c.expect(t, large[2<<20:], "+OK")
-	c.expect(t, "ECHO 1", "$1") // waits until the successor is given up
+	c.expect(t, "ECHO 1", "$1") // blocks until the handover times out
 	p.log.await(t, "the successor takes no more clients")
 	signalPID(t, pid, syscall.SIGCONT)
 	p.log.await(t, "took over from the previous process")

@@ -17,10 +17,11 @@ import (
 	"holdfast/proxy"
 )
 
-// The interface to a supervisor: notifications (sd_notify(3)) and socket activation
+// This file implements the systemd protocols for notifications (sd_notify(3)) and socket activation
 // (sd_listen_fds(3)).
 
-// notifyTimeout is how long a supervisor that does not read may delay a reload or a drain.
+// notifyTimeout limits how long a supervisor that does not read its socket can delay a reload or a
+// drain.
 const notifyTimeout = 5 * time.Second
 
 // sdNotify sends a state to the supervisor, if there is one.
@@ -31,21 +32,21 @@ func sdNotify(state string) {
 	}
 	if c, err := net.Dial("unixgram", address); err == nil {
 		_ = c.SetWriteDeadline(time.Now().Add(notifyTimeout))
-		_, _ = c.Write([]byte(state)) // a supervisor that misses it will act by itself
+		_, _ = c.Write([]byte(state)) // the supervisor handles a missing notification itself
 		c.Close()
 	}
 }
 
-// notifyReload tells the supervisor that a reload begins. systemd (Type=notify-reload) compares the
-// time with that of its signal, and then waits for READY=1.
+// notifyReload notifies the supervisor that a reload has begun. With Type=notify-reload, systemd
+// compares the timestamp with the time of its signal and then waits for READY=1.
 func notifyReload() {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // this clock always exists
 	sdNotify("RELOADING=1\nMONOTONIC_USEC=" + strconv.FormatInt(now.Nano()/1000, 10))
 }
 
-// notifySupervisor tells the supervisor that clients are accepted, and then, as often as requested, that
-// the loops are alive. Only the serving process does this.
+// notifySupervisor sends READY=1 once the listeners have started, and then watchdog notifications
+// for as long as the event loops respond. Only the serving process runs it.
 func (srv server) notifySupervisor(ctx context.Context) {
 	for !srv.listenersStarted() {
 		select {
@@ -75,7 +76,7 @@ func (srv server) notifySupervisor(ctx context.Context) {
 	}
 }
 
-// listenersStarted reports whether each listener accepts clients, or has reported why it does not.
+// listenersStarted reports whether every listener is bound or has reported an error.
 func (srv server) listenersStarted() bool {
 	for _, l := range srv.proxy.Stats().Listeners {
 		if !l.Bound && l.Error == "" {
@@ -85,7 +86,8 @@ func (srv server) listenersStarted() bool {
 	return true
 }
 
-// applyActivatedSockets gives the sockets that a supervisor has passed to the listeners and the health server.
+// applyActivatedSockets passes the sockets from socket activation to the listeners and the health
+// server.
 func applyActivatedSockets(p *proxy.Proxy, healthServer *health.Server, cfg *config.Config, log zerolog.Logger) {
 	healthAddr := cfg.Health.Address
 	addresses := []string{healthAddr}
@@ -101,11 +103,11 @@ func applyActivatedSockets(p *proxy.Proxy, healthServer *health.Server, cfg *con
 	p.Inherit(sockets)
 }
 
-// listenFDsStart is the first descriptor that a supervisor passes.
+// listenFDsStart is the first descriptor passed by socket activation (SD_LISTEN_FDS_START).
 const listenFDsStart = 3
 
-// activatedSockets returns the listening sockets that a supervisor has passed, by the address in
-// addresses that they are bound to. unwanted lists the addresses of the others.
+// activatedSockets returns the listening sockets from socket activation, keyed by the matching
+// entry of addresses. It closes sockets that match no entry and lists their addresses in unmatched.
 func activatedSockets(addresses []string) (sockets map[string]*os.File, unmatched []string) {
 	pid, _ := strconv.Atoi(os.Getenv("LISTEN_PID"))
 	n, _ := strconv.Atoi(os.Getenv("LISTEN_FDS"))
@@ -139,7 +141,7 @@ func activatedSockets(addresses []string) (sockets map[string]*os.File, unmatche
 	return sockets, unmatched
 }
 
-// sameAddress reports whether a socket bound to bound serves a configured address.
+// sameAddress reports whether a socket's bound address matches a configured address.
 func sameAddress(configured, bound string) bool {
 	want, err := net.ResolveTCPAddr("tcp", configured)
 	got, err2 := netip.ParseAddrPort(bound)

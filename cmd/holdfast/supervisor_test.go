@@ -17,8 +17,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// A supervisor passes the listening socket, and hears when holdfast is ready, that it lives,
-// also when that is a successor, that a reload begins and is over, even if it failed, and that it stops.
+// The test acts as a supervisor that passes the listening socket. It expects notifications for
+// readiness, the watchdog (also from a successor), the start and end of each reload (even a failed
+// one), and shutdown.
 func TestSupervisor(t *testing.T) {
 	notifySocket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify")})
 	if err != nil {
@@ -31,7 +32,7 @@ func TestSupervisor(t *testing.T) {
 		for b := make([]byte, 100); ; {
 			n, err := notifySocket.Read(b)
 			if err != nil {
-				t.Fatalf("it does not say %s: %v", prefix, err)
+				t.Fatalf("waiting for notification %s: %v", prefix, err)
 			}
 			if rest, ok := strings.CutPrefix(string(b[:n]), prefix); ok {
 				return rest
@@ -54,7 +55,7 @@ func TestSupervisor(t *testing.T) {
 	}
 	defer socket.Close()
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), ln.Addr().String(), freeAddr(t), "")
-	early := p.dial(t) // before there is a process
+	early := p.dial(t) // before holdfast starts
 	p.start(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
@@ -69,7 +70,7 @@ func TestSupervisor(t *testing.T) {
 		before := now()
 		p.signal(t, syscall.SIGHUP)
 		if at, _ := strconv.ParseInt(await("RELOADING=1\nMONOTONIC_USEC="), 10, 64); at < before || at > now() {
-			t.Errorf("HUP came at %d, and it reloads at %d", before, at)
+			t.Errorf("SIGHUP was sent at %d, but MONOTONIC_USEC = %d", before, at)
 		}
 		await("READY=1")
 		await("WATCHDOG=1")
@@ -102,7 +103,7 @@ func TestSameAddress(t *testing.T) {
 		{"127.0.0.1:6379", "", false},
 	} {
 		if got := sameAddress(c.configured, c.bound); got != c.same {
-			t.Errorf("%s and %q: %v", c.configured, c.bound, got)
+			t.Errorf("sameAddress(%s, %q) = %v", c.configured, c.bound, got)
 		}
 	}
 }

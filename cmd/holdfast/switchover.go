@@ -18,7 +18,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// newSwitchoverFunc connects a switchover to the proxy that it drains.
+// newSwitchoverFunc returns a function that runs a switchover and lets it drain the commands in
+// flight in p.
 func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Context, sentinel.Switchover) error {
 	return func(ctx context.Context, o sentinel.Switchover) error {
 		o.Drain = func(ctx context.Context) error { return p.Rest(ctx, o.Master) }
@@ -40,7 +41,7 @@ within ten seconds, and clients are served until then.
 
 Exit code 0: another node is master or, with --dry-run, could be; otherwise 1.`
 
-// switchoverCommand is the command switchover.
+// switchoverCommand implements "holdfast switchover".
 func switchoverCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
 	to := flags.String("to", "", "the `node` that is to be master, host:port or host; without it Sentinel chooses")
@@ -63,7 +64,8 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	}
 }
 
-// postAndStream sends a request and prints the lines of the answer as they arrive.
+// postAndStream sends a POST request, prints the lines of the response as they arrive, and returns
+// the exit code.
 func postAndStream(ctx context.Context, target, path string, out streams) int {
 	resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+path)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// switchoverEnv is a cluster, a holdfast in front of it, and the node that is master.
+// switchoverEnv is a cluster, a holdfast in front of it, and the initial master.
 type switchoverEnv struct {
 	*redistest.Cluster
 	*process
@@ -23,8 +23,8 @@ type switchoverEnv struct {
 	oldMaster *redistest.Node
 }
 
-// startSwitchoverEnv has the master fed by two replicas and three Sentinels, that take nobody
-// for dead while the test lasts.
+// startSwitchoverEnv starts a master, two replicas, three Sentinels and holdfast. The Sentinels'
+// down-after time is longer than the test.
 func startSwitchoverEnv(t *testing.T, extraConfig string) *switchoverEnv {
 	t.Helper()
 	if testing.Short() {
@@ -43,7 +43,7 @@ func startSwitchoverEnv(t *testing.T, extraConfig string) *switchoverEnv {
 	return &switchoverEnv{c, p, t, old}
 }
 
-// switchover runs the command until it ends, and returns all that it said.
+// switchover runs holdfast switchover and returns its exit code and combined output.
 func (w *switchoverEnv) switchover(args ...string) (code int, output string) {
 	w.t.Helper()
 	code, out, err := runCLI(w.t, append([]string{"switchover", "mymaster", "-a", w.health}, args...)...)
@@ -51,33 +51,33 @@ func (w *switchoverEnv) switchover(args ...string) (code int, output string) {
 	return code, out + err
 }
 
-// wantMasterUnchanged checks that the old master is as it was, and serves.
+// wantMasterUnchanged checks that the old master is still the master and accepts writes.
 func (w *switchoverEnv) wantMasterUnchanged() {
 	w.t.Helper()
 	if now, err := w.Master(w.t.Context()); err != nil || now != w.oldMaster {
-		w.t.Errorf("the master is %v, %v", now, err)
+		w.t.Errorf("master = %v, %v; want the old master", now, err)
 	}
 	w.wantFenceRemoved()
 	w.dial(w.t).expect(w.t, "SET after x", "+OK")
 }
 
-// wantFenceRemoved checks that the old master takes writes, as far as we are concerned.
+// wantFenceRemoved checks that min-replicas-to-write is restored on the old master.
 func (w *switchoverEnv) wantFenceRemoved() {
 	w.t.Helper()
 	if got, err := w.oldMaster.Do(w.t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write 0]" {
-		w.t.Errorf("left behind: %v, %v", got, err)
+		w.t.Errorf("the fence was not removed: %v, %v", got, err)
 	}
 }
 
-// listWriter appends numbers to a list of its own, one after the other, and keeps
-// those that were acknowledged.
+// listWriter appends consecutive numbers to its own list and records those that were acknowledged.
 type listWriter struct {
 	key   string
 	acked []string
-	err   error // a refusal of another kind than it may be
+	err   error // the first unexpected error
 }
 
-// write writes to addr until stop.
+// write writes to addr until stop is closed. If allowedError is set, replies with that prefix and a
+// closed connection are not errors.
 func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError string) {
 	c, err := respclient.Dial(addr, 0)
 	if err != nil {
@@ -97,7 +97,7 @@ func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError strin
 			w.acked = append(w.acked, fmt.Sprint(n))
 		case allowedError != "" && (err != nil || strings.HasPrefix(line, allowedError)):
 			if err != nil {
-				return // thrown out: the old master is no master any more
+				return // the old master closes its clients when it is demoted
 			}
 		default:
 			w.err = fmt.Errorf("%q, %w", line, err)
@@ -106,7 +106,8 @@ func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError strin
 	}
 }
 
-// wantNoWritesLost checks that the node has all that was acknowledged, in order.
+// wantNoWritesLost checks that n has every acknowledged write. If exactly is set, it must have no
+// others, and in the same order.
 func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly bool) {
 	t.Helper()
 	got, err := n.Do(t.Context(), "LRANGE", w.key, "0", "-1")
@@ -118,17 +119,17 @@ func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly b
 		stored = append(stored, id.(string))
 	}
 	if w.err != nil || len(w.acked) == 0 || exactly && !slices.Equal(stored, w.acked) {
-		t.Errorf("%s: %d acknowledged, %d there, %v", w.key, len(w.acked), len(stored), w.err)
+		t.Errorf("%s: %d acknowledged, %d stored, error %v", w.key, len(w.acked), len(stored), w.err)
 	}
 	for _, id := range w.acked {
 		if !slices.Contains(stored, id) {
-			t.Errorf("%s: %s is lost", w.key, id)
+			t.Errorf("%s: write %s was lost", w.key, id)
 		}
 	}
 }
 
-// TestSwitchover: writers through holdfast, and past it, lose nothing, and those
-// through it see nothing.
+// No acknowledged write is lost, whether it went through holdfast or, with --fence-writers,
+// directly to the master. Clients of holdfast see no errors.
 func TestSwitchover(t *testing.T) {
 	for _, fence := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fence-writers=%v", fence), func(t *testing.T) {
@@ -151,7 +152,7 @@ func TestSwitchover(t *testing.T) {
 			close(stop)
 			wg.Wait()
 			if code != exitOK || !strings.Contains(output, "commands waited for") || !strings.Contains(output, "0 uncertain") {
-				t.Fatalf("%d %s", code, output)
+				t.Fatalf("exit code %d, output: %s", code, output)
 			}
 			now, err := w.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != w.oldMaster })
 			if err != nil {
@@ -168,29 +169,29 @@ func TestSwitchover(t *testing.T) {
 	}
 }
 
-// TestSwitchoverTo: the node that is asked for becomes master, and has its own priority again.
+// With --to, the requested node becomes master and its replica-priority is restored.
 func TestSwitchoverTo(t *testing.T) {
 	w := startSwitchoverEnv(t, "")
-	last := slices.MaxFunc(w.Nodes, func(a, b *redistest.Node) int { // Sentinel itself prefers the lowest run id
+	last := slices.MaxFunc(w.Nodes, func(a, b *redistest.Node) int { // Sentinel would choose the lowest run ID
 		return strings.Compare(w.runID(a), w.runID(b))
 	})
-	for _, sentinel := range w.Sentinels { // else they ask for priorities every ten seconds
+	for _, sentinel := range w.Sentinels { // by default Sentinels read priorities only every ten seconds
 		if _, err := sentinel.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "500"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if code, output := w.switchover("--to", w.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; these can: ") {
-		t.Errorf("%d %s", code, output)
+		t.Errorf("--to the master: exit code %d, output: %s", code, output)
 	}
 	if code, output := w.switchover("--to", last.Addr, "--if-local"); code != exitOK || !strings.Contains(output, "serving "+last.Addr) {
-		t.Fatalf("%d %s", code, output)
+		t.Fatalf("--to a replica: exit code %d, output: %s", code, output)
 	}
 	if got, err := last.Do(t.Context(), "CONFIG", "GET", "replica-priority"); err != nil || fmt.Sprint(got) != "[replica-priority 100]" {
-		t.Errorf("left behind: %v, %v", got, err)
+		t.Errorf("replica-priority was not restored: %v, %v", got, err)
 	}
 }
 
-// runID is that of a replica; the master has none that counts.
+// runID returns the run ID of a replica, or "" for the old master.
 func (w *switchoverEnv) runID(n *redistest.Node) string {
 	w.t.Helper()
 	info, err := n.Info(w.t.Context(), "server")
@@ -203,12 +204,11 @@ func (w *switchoverEnv) runID(n *redistest.Node) string {
 	return info["run_id"]
 }
 
-// TestSwitchoverChecks: what cannot work is not begun, and a dry run changes
-// nothing.
+// A switchover that cannot succeed is not started, and a dry run changes nothing.
 func TestSwitchoverChecks(t *testing.T) {
 	w := startSwitchoverEnv(t, "")
 	if code, output := w.switchover("--dry-run", "--fence-writers"); code != exitOK || !strings.Contains(output, "dry run") {
-		t.Errorf("%d %s", code, output)
+		t.Errorf("dry run: exit code %d, output: %s", code, output)
 	}
 	w.wantMasterUnchanged()
 	for _, n := range w.Nodes {
@@ -218,7 +218,7 @@ func TestSwitchoverChecks(t *testing.T) {
 			}
 			code, output := w.switchover()
 			if code != exitFailure || !strings.Contains(output, "the replica "+n.Addr+" may be chosen, but") {
-				t.Errorf("an unreachable replica: %d %s", code, output)
+				t.Errorf("unreachable replica: exit code %d, output: %s", code, output)
 			}
 			if err := n.Thaw(); err != nil {
 				t.Fatal(err)
@@ -227,15 +227,16 @@ func TestSwitchoverChecks(t *testing.T) {
 		}
 	}
 	if code, _, output := runCLI(t, "switchover", "other", "-a", w.health); code != exitFailure {
-		t.Errorf("an unknown master: %d %s", code, output)
+		t.Errorf("unknown master: exit code %d, output: %s", code, output)
 	}
 	w.wantMasterUnchanged()
 	if len(w.log.matching("master fenced")) != 0 {
-		t.Errorf("somebody had to wait:\n%s", w.log)
+		t.Errorf("the master was fenced:\n%s", w.log)
 	}
 }
 
-// startBlockedClient has something under way that does not end: a command behind one that waits.
+// startBlockedClient starts a client that cannot be drained: it pipelines a command behind a
+// blocking one.
 func (w *switchoverEnv) startBlockedClient() {
 	w.t.Helper()
 	c := w.dial(w.t)
@@ -247,18 +248,18 @@ func (w *switchoverEnv) startBlockedClient() {
 	})
 }
 
-// TestSwitchoverAbortsIfDrainFails: what cannot be drained is not switched, and all goes on.
+// If the commands in flight cannot be drained, the switchover is aborted and the old master keeps
+// serving.
 func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
 	w := startSwitchoverEnv(t, "")
 	w.startBlockedClient()
 	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "1 clients still wait for answers") {
-		t.Errorf("%d %s", code, output)
+		t.Errorf("exit code %d, output: %s", code, output)
 	}
 	w.wantMasterUnchanged()
 }
 
-// TestSwitchoverInterrupted: whoever asked goes away in the middle, or holdfast has
-// to end.
+// The fence is removed if the switchover command is cancelled or holdfast receives SIGTERM.
 func TestSwitchoverInterrupted(t *testing.T) {
 	for _, term := range []bool{false, true} {
 		t.Run(fmt.Sprintf("term=%v", term), func(t *testing.T) {
@@ -274,14 +275,14 @@ func TestSwitchoverInterrupted(t *testing.T) {
 			if term {
 				w.signal(t, syscall.SIGTERM)
 				if got := w.awaitExit(t); got != exitOK {
-					t.Errorf("holdfast ends with %d", got)
+					t.Errorf("holdfast exited with %d, want 0", got)
 				}
 				w.wantFenceRemoved()
 			} else {
 				cancel()
 			}
 			if got := <-code; got != exitFailure {
-				t.Errorf("the command ends with %d", got)
+				t.Errorf("switchover exited with %d, want 1", got)
 			}
 			if !term {
 				w.log.await(t, "switchover: ", "put back: ")
@@ -292,8 +293,8 @@ func TestSwitchoverInterrupted(t *testing.T) {
 	}
 }
 
-// TestSwitchoverLeavesAForeignFence: the fence of another holdfast, or of one that was
-// killed, is taken for what it is, and not for the operator's setting.
+// A fence set by another holdfast, or left by one that was killed, is recognised as a fence and not
+// as the operator's setting.
 func TestSwitchoverLeavesAForeignFence(t *testing.T) {
 	w := startSwitchoverEnv(t, "")
 	const fence = "1234567"
@@ -301,14 +302,14 @@ func TestSwitchoverLeavesAForeignFence(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+": the fence of another switchover") {
-		t.Errorf("%d %s", code, output)
+		t.Errorf("exit code %d, output: %s", code, output)
 	}
 	if got, err := w.oldMaster.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
-		t.Errorf("somebody else's fence became %v, %v", got, err)
+		t.Errorf("the other switchover's fence was changed to %v, %v", got, err)
 	}
 }
 
-// TestNoSuccessorServesDuringASwitchover: it would know nothing of the fence.
+// A reload is refused during a switchover, because the successor would not know about the fence.
 func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
 	w := startSwitchoverEnv(t, "")
 	w.startBlockedClient()
@@ -319,10 +320,10 @@ func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
 	out.await(t, "covered are all writers")
 	_, stdout, stderr := runCLI(t, "reload", "-a", w.health)
 	if !strings.Contains(stdout+stderr, `a switchover of "mymaster" is under way`) && time.Now().Before(abortsAt) {
-		t.Errorf("reload says %q %q", stdout, stderr)
+		t.Errorf("reload during the switchover: stdout %q, stderr %q", stdout, stderr)
 	}
 	<-done
 	if code, stdout, stderr := runCLI(t, "reload", "-a", w.health); code != exitOK {
-		t.Errorf("afterwards reload says %q %q", stdout, stderr)
+		t.Errorf("reload after the switchover: stdout %q, stderr %q", stdout, stderr)
 	}
 }

@@ -33,32 +33,32 @@ health: {address: %q}
 		t.Helper()
 		for password, want := range map[string]string{"${TEST_CLIENTS}": "-WRONGPASS", "of-clients": "*"} {
 			if reply := firstReply(t, addr, "HELLO 2 AUTH default "+password); !strings.HasPrefix(reply, want) {
-				t.Errorf("%s: %q", password, reply)
+				t.Errorf("login with %s: got %q", password, reply)
 			}
 		}
 	}
 	checkLogins()
 
-	// This process has none of the variables, like an operator's shell.
+	// The test process has none of the variables set, like an operator's shell.
 	for _, command := range []string{"status", "health", "ready", "clients", "reload"} {
 		if code, out, errOut := runCLI(t, command, "-c", file); code != exitOK {
-			t.Errorf("%s: %d\n%s\n%s", command, code, out, errOut)
+			t.Errorf("%s: exit code %d\nstdout: %s\nstderr: %s", command, code, out, errOut)
 		}
 	}
 	checkLogins()
 	if code, _, errOut := runCLI(t, "check", file); code != exitUsage || !strings.Contains(errOut, "TEST_CLIENTS") {
-		t.Errorf("check: %d\n%s", code, errOut)
+		t.Errorf("check: exit code %d\n%s", code, errOut)
 	}
 
 	if err := os.WriteFile(file, []byte(strings.Replace(text, "TEST_CLIENTS", "TEST_ABSENT", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if code, _, errOut := runCLI(t, "reload", "-c", file); code != exitFailure || !strings.Contains(errOut, "TEST_ABSENT") {
-		t.Errorf("reload with an unset variable: %d\n%s", code, errOut)
+		t.Errorf("reload with an unset variable: exit code %d\n%s", code, errOut)
 	}
 	checkLogins()
 	if strings.Contains(h.Log(), "of-clients") || strings.Contains(h.Log(), "of-redis") {
-		t.Error("the log has a password")
+		t.Error("the log contains a password")
 	}
 }
 
@@ -69,7 +69,7 @@ func TestListenerPasswordWithoutValue(t *testing.T) {
 		return string(out), err
 	}
 	if out, err := check(text + " #Xy7\n"); err == nil || !strings.Contains(out, "quotes") || strings.Contains(out, "Xy7") {
-		t.Errorf("a password that is a comment: %v\n%s", err, out)
+		t.Errorf("password parsed as a YAML comment: %v\n%s", err, out)
 	}
 	const warning = "listeners[0].password: has no value"
 	if out, err := check(text + "\n"); err != nil || !strings.Contains(out, warning) {

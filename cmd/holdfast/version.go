@@ -15,7 +15,7 @@ import (
 // information is used.
 var version, commit string
 
-// buildInfo describes this program.
+// buildInfo returns the version, commit and Go version of this binary.
 func buildInfo() health.Build {
 	b := health.Build{Version: version, Commit: commit, Go: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
@@ -32,7 +32,7 @@ func buildInfo() health.Build {
 	return b
 }
 
-// versionCommand is the command version.
+// versionCommand implements "holdfast version".
 func versionCommand(*flag.FlagSet) action {
 	return func(_ context.Context, _ string, out streams) int {
 		b := buildInfo()

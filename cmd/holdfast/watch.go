@@ -14,7 +14,7 @@ import (
 
 const watchInterval = time.Second
 
-// Control sequences of a terminal.
+// ANSI terminal control sequences.
 const (
 	cursorHome       = "\x1b[H"
 	clearToLineEnd   = "\x1b[K"
@@ -49,7 +49,8 @@ func watch(ctx context.Context, out streams, show func(streams) int) int {
 	}
 }
 
-// terminalHeight returns the number of lines of the terminal that out writes to; 0 if it is none.
+// terminalHeight returns the number of rows of the terminal that out writes to, or 0 if it is not a
+// terminal.
 func terminalHeight(out streams) int {
 	f, ok := out.out.(*os.File)
 	if !ok {

@@ -16,7 +16,7 @@ owns them. To get them back, run the command on the node that has them.
 
 Exit code 0: another node has them; otherwise 1, and this node serves on.`
 
-// yieldCommand is the command yield.
+// yieldCommand implements "holdfast yield".
 func yieldCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
 	return func(ctx context.Context, name string, out streams) int {
