@@ -28,8 +28,8 @@ func startWithListener(t *testing.T, c *redistest.Cluster, keys, extraConfig str
 func (p *process) reloadWithChange(t *testing.T, from, to string, clients int) {
 	t.Helper()
 	p.editConfig(t, strings.NewReplacer(from, to).Replace)
-	if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-		t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
+	if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK {
+		t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 	}
 	p.awaitStatus(t, fmt.Sprint("the successor's client count is ", clients), func(st health.Status) bool { return st.Proxy.Clients == clients })
 }

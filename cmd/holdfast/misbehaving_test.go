@@ -82,8 +82,8 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 			c.expect(t, "MULTI", "+OK")
 			wantReloadFailure := func(fault, reason string) {
 				p.setFault(t, fault)
-				if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, reason) {
-					t.Errorf("fault %q: reload exited with %d and printed %q, want %q", fault, code, output, reason)
+				if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(errOut, reason) {
+					t.Errorf("fault %q: reload exited with %d and printed %q, want %q", fault, code, errOut, reason)
 				}
 				p.dial(t).expect(t, "PING", "+PONG")
 			}

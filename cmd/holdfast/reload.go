@@ -108,23 +108,23 @@ type reloadStatus struct {
 	status health.Reload
 }
 
-func (l *reloadStatus) get() health.Reload {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.status
+func (s *reloadStatus) get() health.Reload {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.status
 }
 
-func (l *reloadStatus) recordFailure(startedAt time.Time, reason string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.status.Began, l.status.Failed, l.status.Fault = startedAt, time.Now(), reason
+func (s *reloadStatus) recordFailure(startedAt time.Time, reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.status.Began, s.status.Failed, s.status.Fault = startedAt, time.Now(), reason
 }
 
-func (l *reloadStatus) recordSuccess(summary []byte) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if json.Unmarshal(summary, &l.status) == nil {
-		l.status.TookOver = time.Now()
+func (s *reloadStatus) recordSuccess(summary []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if json.Unmarshal(summary, &s.status) == nil {
+		s.status.TookOver = time.Now()
 	}
 }
 
@@ -325,8 +325,8 @@ func (s *successor) sendState(srv server) error {
 }
 
 // sendJSON sends a message with a JSON payload.
-func (s *successor) sendJSON(kind byte, payloadValue any) error {
-	payload, err := json.Marshal(payloadValue)
+func (s *successor) sendJSON(kind byte, v any) error {
+	payload, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}

@@ -55,8 +55,8 @@ func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 		})
 		if stage != "holdfast starts" {
 			p.signal(t, syscall.SIGHUP)
-		} else if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK || p.status(t).Listeners[0].Address != newAddr {
-			t.Errorf("reload: exit code %d, stdout %q, stderr %q; want success with the new listener in place", code, out, output)
+		} else if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK || p.status(t).Listeners[0].Address != newAddr {
+			t.Errorf("reload: exit code %d, stdout %q, stderr %q; want success with the new listener in place", code, out, errOut)
 		}
 		p.log.await(t, `"message":"listening"`, newAddr)
 	}
@@ -180,9 +180,9 @@ func TestReloadsWithTLS(t *testing.T) {
 	pids := map[int]bool{}
 	for n := range 5 {
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+1))
-		code, out, output := runCLI(t, "reload", "-a", p.health)
+		code, out, errOut := runCLI(t, "reload", "-a", p.health)
 		if code != exitOK || !strings.Contains(out, "2 clients have come along") {
-			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
+			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 		}
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+2))
 		for pid, clients := range p.status(t).Proxy.Via {
@@ -213,8 +213,8 @@ func TestReloadDuringAReload(t *testing.T) {
 	large := strings.Repeat("x", 3<<20)
 	fmt.Fprintf(c, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s", len(large), large[:2<<20])
 	for range 2 {
-		if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
+		if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK {
+			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 		}
 	}
 	c.expect(t, large[2<<20:], "+OK")
@@ -258,12 +258,12 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	p.signal(t, syscall.SIGHUP)
 	p.log.awaitAfter(t, n, "holdfast starts")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: not", "master: ", 1) })
-	if code, out, output := runCLI(t, "reload", "-a", p.health); code != exitOK {
-		t.Errorf("reload: exit code %d, stdout %q, stderr %q", code, out, output)
+	if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK {
+		t.Errorf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 	}
 	p.editConfig(t, func(text string) string { return strings.Replace(text, p.health, freeAddr(t), 1) })
-	if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(output, "another health.address") {
-		t.Errorf("reload with a new health.address: exit code %d, stderr %q", code, output)
+	if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(errOut, "another health.address") {
+		t.Errorf("reload with a new health.address: exit code %d, stderr %q", code, errOut)
 	}
 	p.signal(t, syscall.SIGTERM)
 	if code := p.awaitExit(t); code != exitOK {
@@ -300,8 +300,8 @@ func TestReloadWithInvalidConfig(t *testing.T) {
 		"does not find the master":     func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) },
 	} {
 		p.editConfig(t, func(string) string { return change(string(original)) })
-		if code, _, output := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(output, "nothing has changed") || !strings.Contains(output, wantError) {
-			t.Errorf("%s: reload: exit code %d, stderr %q", wantError, code, output)
+		if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(errOut, "nothing has changed") || !strings.Contains(errOut, wantError) {
+			t.Errorf("%s: reload: exit code %d, stderr %q", wantError, code, errOut)
 		}
 		c.expect(t, "GET key", "$5\r\nvalue")
 		p.dial(t).expect(t, "PING", "+PONG")

@@ -44,28 +44,28 @@ func startSwitchoverEnv(t *testing.T, extraConfig string) *switchoverEnv {
 }
 
 // switchover runs holdfast switchover and returns its exit code and combined output.
-func (w *switchoverEnv) switchover(args ...string) (code int, output string) {
-	w.t.Helper()
-	code, out, err := runCLI(w.t, append([]string{"switchover", "mymaster", "-a", w.health}, args...)...)
-	w.t.Log("\n" + out + err)
+func (env *switchoverEnv) switchover(args ...string) (code int, output string) {
+	env.t.Helper()
+	code, out, err := runCLI(env.t, append([]string{"switchover", "mymaster", "-a", env.health}, args...)...)
+	env.t.Log("\n" + out + err)
 	return code, out + err
 }
 
 // wantMasterUnchanged checks that the old master is still the master and accepts writes.
-func (w *switchoverEnv) wantMasterUnchanged() {
-	w.t.Helper()
-	if now, err := w.Master(w.t.Context()); err != nil || now != w.oldMaster {
-		w.t.Errorf("master = %v, %v; want the old master", now, err)
+func (env *switchoverEnv) wantMasterUnchanged() {
+	env.t.Helper()
+	if now, err := env.Master(env.t.Context()); err != nil || now != env.oldMaster {
+		env.t.Errorf("master = %v, %v; want the old master", now, err)
 	}
-	w.wantFenceRemoved()
-	w.dial(w.t).expect(w.t, "SET after x", "+OK")
+	env.wantFenceRemoved()
+	env.dial(env.t).expect(env.t, "SET after x", "+OK")
 }
 
 // wantFenceRemoved checks that min-replicas-to-write is restored on the old master.
-func (w *switchoverEnv) wantFenceRemoved() {
-	w.t.Helper()
-	if got, err := w.oldMaster.Do(w.t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write 0]" {
-		w.t.Errorf("the fence was not removed: %v, %v", got, err)
+func (env *switchoverEnv) wantFenceRemoved() {
+	env.t.Helper()
+	if got, err := env.oldMaster.Do(env.t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write 0]" {
+		env.t.Errorf("the fence was not removed: %v, %v", got, err)
 	}
 }
 
@@ -133,28 +133,28 @@ func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly b
 func TestSwitchover(t *testing.T) {
 	for _, fence := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fence-writers=%v", fence), func(t *testing.T) {
-			w := startSwitchoverEnv(t, "")
+			env := startSwitchoverEnv(t, "")
 			var wg sync.WaitGroup
 			stop := make(chan struct{})
 			var proxied []*listWriter
 			for i := range 4 {
 				writer := &listWriter{key: fmt.Sprintf("through:%d", i)}
 				proxied = append(proxied, writer)
-				wg.Go(func() { writer.write(w.address, stop, "") })
+				wg.Go(func() { writer.write(env.address, stop, "") })
 			}
 			direct := &listWriter{key: "past"}
 			var args []string
 			if fence {
 				args = append(args, "--fence-writers")
-				wg.Go(func() { direct.write(w.oldMaster.Addr, stop, "-NOREPLICAS") })
+				wg.Go(func() { direct.write(env.oldMaster.Addr, stop, "-NOREPLICAS") })
 			}
-			code, output := w.switchover(args...)
+			code, output := env.switchover(args...)
 			close(stop)
 			wg.Wait()
 			if code != exitOK || !strings.Contains(output, "commands waited for") || !strings.Contains(output, "0 uncertain") {
 				t.Fatalf("exit code %d, output: %s", code, output)
 			}
-			now, err := w.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != w.oldMaster })
+			now, err := env.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != env.oldMaster })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -164,26 +164,26 @@ func TestSwitchover(t *testing.T) {
 			if fence {
 				direct.wantNoWritesLost(t, now, false)
 			}
-			w.wantFenceRemoved()
+			env.wantFenceRemoved()
 		})
 	}
 }
 
 // With --to, the requested node becomes master and its replica-priority is restored.
 func TestSwitchoverTo(t *testing.T) {
-	w := startSwitchoverEnv(t, "")
-	last := slices.MaxFunc(w.Nodes, func(a, b *redistest.Node) int { // Sentinel would choose the lowest run ID
-		return strings.Compare(w.runID(a), w.runID(b))
+	env := startSwitchoverEnv(t, "")
+	last := slices.MaxFunc(env.Nodes, func(a, b *redistest.Node) int { // Sentinel would choose the lowest run ID
+		return strings.Compare(env.runID(a), env.runID(b))
 	})
-	for _, sentinel := range w.Sentinels { // by default Sentinels read priorities only every ten seconds
+	for _, sentinel := range env.Sentinels { // by default Sentinels read priorities only every ten seconds
 		if _, err := sentinel.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "500"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if code, output := w.switchover("--to", w.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; these can: ") {
+	if code, output := env.switchover("--to", env.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; these can: ") {
 		t.Errorf("--to the master: exit code %d, output: %s", code, output)
 	}
-	if code, output := w.switchover("--to", last.Addr, "--if-local"); code != exitOK || !strings.Contains(output, "serving "+last.Addr) {
+	if code, output := env.switchover("--to", last.Addr, "--if-local"); code != exitOK || !strings.Contains(output, "serving "+last.Addr) {
 		t.Fatalf("--to a replica: exit code %d, output: %s", code, output)
 	}
 	if got, err := last.Do(t.Context(), "CONFIG", "GET", "replica-priority"); err != nil || fmt.Sprint(got) != "[replica-priority 100]" {
@@ -192,13 +192,13 @@ func TestSwitchoverTo(t *testing.T) {
 }
 
 // runID returns the run ID of a replica, or "" for the old master.
-func (w *switchoverEnv) runID(n *redistest.Node) string {
-	w.t.Helper()
-	info, err := n.Info(w.t.Context(), "server")
+func (env *switchoverEnv) runID(n *redistest.Node) string {
+	env.t.Helper()
+	info, err := n.Info(env.t.Context(), "server")
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
-	if n == w.oldMaster {
+	if n == env.oldMaster {
 		return ""
 	}
 	return info["run_id"]
@@ -206,17 +206,17 @@ func (w *switchoverEnv) runID(n *redistest.Node) string {
 
 // A switchover that cannot succeed is not started, and a dry run changes nothing.
 func TestSwitchoverChecks(t *testing.T) {
-	w := startSwitchoverEnv(t, "")
-	if code, output := w.switchover("--dry-run", "--fence-writers"); code != exitOK || !strings.Contains(output, "dry run") {
+	env := startSwitchoverEnv(t, "")
+	if code, output := env.switchover("--dry-run", "--fence-writers"); code != exitOK || !strings.Contains(output, "dry run") {
 		t.Errorf("dry run: exit code %d, output: %s", code, output)
 	}
-	w.wantMasterUnchanged()
-	for _, n := range w.Nodes {
-		if n != w.oldMaster {
+	env.wantMasterUnchanged()
+	for _, n := range env.Nodes {
+		if n != env.oldMaster {
 			if err := n.Freeze(); err != nil {
 				t.Fatal(err)
 			}
-			code, output := w.switchover()
+			code, output := env.switchover()
 			if code != exitFailure || !strings.Contains(output, "the replica "+n.Addr+" may be chosen, but") {
 				t.Errorf("unreachable replica: exit code %d, output: %s", code, output)
 			}
@@ -226,24 +226,24 @@ func TestSwitchoverChecks(t *testing.T) {
 			break
 		}
 	}
-	if code, _, output := runCLI(t, "switchover", "other", "-a", w.health); code != exitFailure {
+	if code, _, output := runCLI(t, "switchover", "other", "-a", env.health); code != exitFailure {
 		t.Errorf("unknown master: exit code %d, output: %s", code, output)
 	}
-	w.wantMasterUnchanged()
-	if len(w.log.matching("master fenced")) != 0 {
-		t.Errorf("the master was fenced:\n%s", w.log)
+	env.wantMasterUnchanged()
+	if len(env.log.matching("master fenced")) != 0 {
+		t.Errorf("the master was fenced:\n%s", env.log)
 	}
 }
 
 // startBlockedClient starts a client that cannot be drained: it pipelines a command behind a
 // blocking one.
-func (w *switchoverEnv) startBlockedClient() {
-	w.t.Helper()
-	c := w.dial(w.t)
-	c.expect(w.t, "PING", "+PONG")
+func (env *switchoverEnv) startBlockedClient() {
+	env.t.Helper()
+	c := env.dial(env.t)
+	c.expect(env.t, "PING", "+PONG")
 	c.SendRaw("BLPOP queue 0\r\nPING\r\n")
-	w.awaitStatus(w.t, "a client is blocked", func(health.Status) bool {
-		info, _ := w.oldMaster.Info(w.t.Context(), "clients")
+	env.awaitStatus(env.t, "a client is blocked", func(health.Status) bool {
+		info, _ := env.oldMaster.Info(env.t.Context(), "clients")
 		return info["blocked_clients"] == "1"
 	})
 }
@@ -251,33 +251,33 @@ func (w *switchoverEnv) startBlockedClient() {
 // If the commands in flight cannot be drained, the switchover is aborted and the old master keeps
 // serving.
 func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
-	w := startSwitchoverEnv(t, "")
-	w.startBlockedClient()
-	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "1 clients still wait for answers") {
+	env := startSwitchoverEnv(t, "")
+	env.startBlockedClient()
+	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "1 clients still wait for answers") {
 		t.Errorf("exit code %d, output: %s", code, output)
 	}
-	w.wantMasterUnchanged()
+	env.wantMasterUnchanged()
 }
 
 // The fence is removed if the switchover command is cancelled or holdfast receives SIGTERM.
 func TestSwitchoverInterrupted(t *testing.T) {
 	for _, term := range []bool{false, true} {
 		t.Run(fmt.Sprintf("term=%v", term), func(t *testing.T) {
-			w := startSwitchoverEnv(t, "drain: {timeout: 100ms}\n")
-			w.startBlockedClient()
+			env := startSwitchoverEnv(t, "drain: {timeout: 100ms}\n")
+			env.startBlockedClient()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			out, code := newLogBuffer(), make(chan int)
 			go func() {
-				code <- run(ctx, []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
+				code <- run(ctx, []string{"switchover", "mymaster", "-a", env.health, "--fence-writers"}, out, out)
 			}()
 			out.await(t, "covered are all writers")
 			if term {
-				w.signal(t, syscall.SIGTERM)
-				if got := w.awaitExit(t); got != exitOK {
+				env.signal(t, syscall.SIGTERM)
+				if got := env.awaitExit(t); got != exitOK {
 					t.Errorf("holdfast exited with %d, want 0", got)
 				}
-				w.wantFenceRemoved()
+				env.wantFenceRemoved()
 			} else {
 				cancel()
 			}
@@ -285,9 +285,9 @@ func TestSwitchoverInterrupted(t *testing.T) {
 				t.Errorf("switchover exited with %d, want 1", got)
 			}
 			if !term {
-				w.log.await(t, "switchover: ", "put back: ")
-				w.log.await(t, `"to":"serving"`, "role:master")
-				w.wantMasterUnchanged()
+				env.log.await(t, "switchover: ", "put back: ")
+				env.log.await(t, `"to":"serving"`, "role:master")
+				env.wantMasterUnchanged()
 			}
 		})
 	}
@@ -296,34 +296,34 @@ func TestSwitchoverInterrupted(t *testing.T) {
 // A fence set by another holdfast, or left by one that was killed, is recognised as a fence and not
 // as the operator's setting.
 func TestSwitchoverLeavesAForeignFence(t *testing.T) {
-	w := startSwitchoverEnv(t, "")
+	env := startSwitchoverEnv(t, "")
 	const fence = "1234567"
-	if _, err := w.oldMaster.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
+	if _, err := env.oldMaster.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
 		t.Fatal(err)
 	}
-	if code, output := w.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+": the fence of another switchover") {
+	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+": the fence of another switchover") {
 		t.Errorf("exit code %d, output: %s", code, output)
 	}
-	if got, err := w.oldMaster.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
+	if got, err := env.oldMaster.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
 		t.Errorf("the other switchover's fence was changed to %v, %v", got, err)
 	}
 }
 
 // A reload is refused during a switchover, because the successor would not know about the fence.
 func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
-	w := startSwitchoverEnv(t, "")
-	w.startBlockedClient()
+	env := startSwitchoverEnv(t, "")
+	env.startBlockedClient()
 	out, done, abortsAt := newLogBuffer(), make(chan int, 1), time.Now().Add(2*time.Second)
 	go func() {
-		done <- run(t.Context(), []string{"switchover", "mymaster", "-a", w.health, "--fence-writers"}, out, out)
+		done <- run(t.Context(), []string{"switchover", "mymaster", "-a", env.health, "--fence-writers"}, out, out)
 	}()
 	out.await(t, "covered are all writers")
-	_, stdout, stderr := runCLI(t, "reload", "-a", w.health)
+	_, stdout, stderr := runCLI(t, "reload", "-a", env.health)
 	if !strings.Contains(stdout+stderr, `a switchover of "mymaster" is under way`) && time.Now().Before(abortsAt) {
 		t.Errorf("reload during the switchover: stdout %q, stderr %q", stdout, stderr)
 	}
 	<-done
-	if code, stdout, stderr := runCLI(t, "reload", "-a", w.health); code != exitOK {
+	if code, stdout, stderr := runCLI(t, "reload", "-a", env.health); code != exitOK {
 		t.Errorf("reload after the switchover: stdout %q, stderr %q", stdout, stderr)
 	}
 }
