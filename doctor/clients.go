@@ -2,80 +2,80 @@ package doctor
 
 import "time"
 
-// process reports troubles of the process itself.
-func (s Snapshot) process(l *list) {
+// checkProcess reports troubles of the process itself.
+func (s Snapshot) checkProcess(l *troubleList) {
 	if s.Proxy.Draining {
-		l.say("draining", "", "", "draining").unready()
+		l.add("draining", "", "", "draining").markUnready()
 	}
 	if s.ReloadFault != "" {
-		l.say("reload-failed", "", "", "the last reload changed nothing, because the new process could not take over: %s", s.ReloadFault)
+		l.add("reload-failed", "", "", "the last reload changed nothing, because the new process could not take over: %s", s.ReloadFault)
 	}
 }
 
-// nearly is the percentage of a limit from which on its use is reported.
-const nearly = 80
+// boundWarnPercent is the percentage of a limit from which on its use is reported.
+const boundWarnPercent = 80
 
-// bounds reports limits that are reached or nearly so.
-func (s Snapshot) bounds(l *list) {
-	reached := "limits.max_clients or the limit of open files"
+// checkBounds reports limits that are reached or nearly so.
+func (s Snapshot) checkBounds(l *troubleList) {
+	limitName := "limits.max_clients or the limit of open files"
 	for _, b := range s.Proxy.Bounds {
 		if b.Name == "clients" && b.Key == "LimitNOFILE" {
-			reached = "the limit of open files (LimitNOFILE=, ulimit -Hn)"
-			l.say("files-few", "", "", "%s allows only %d clients, fewer than limits.max_clients; raise that limit, or lower max_clients", reached, b.Limit)
+			limitName = "the limit of open files (LimitNOFILE=, ulimit -Hn)"
+			l.add("files-few", "", "", "%s allows only %d clients, fewer than limits.max_clients; raise that limit, or lower max_clients", limitName, b.Limit)
 		}
 	}
 	if s.TurnedAway > 0 {
-		l.say("clients-turned-away", "", "", "%d clients were turned away recently, because %s is reached: raise it, or look for clients that leave connections open", s.TurnedAway, reached).
-			mend("holdfast clients")
+		l.add("clients-turned-away", "", "", "%d clients were turned away recently, because %s is reached: raise it, or look for clients that leave connections open", s.TurnedAway, limitName).
+			withCommand("holdfast clients")
 	}
 	if s.LostLines > 0 {
-		l.say("log-dropped", "", "", "%d lines of the log were dropped recently, because stderr is not read fast enough: check the program that reads it, or raise log.level", s.LostLines)
+		l.add("log-dropped", "", "", "%d lines of the log were dropped recently, because stderr is not read fast enough: check the program that reads it, or raise log.level", s.LostLines)
 	}
 	for _, b := range s.Proxy.Bounds {
-		if b.Limit > 0 && 100*b.Used > nearly*b.Limit {
-			l.say("bound-near", "", b.Name, "%s: more than %d %% of the %d that %s allows are in use: raise the limit before clients are refused or closed", b.Name, nearly, b.Limit, b.Key)
+		if b.Limit > 0 && 100*b.Used > boundWarnPercent*b.Limit {
+			l.add("bound-near", "", b.Name, "%s: more than %d %% of the %d that %s allows are in use: raise the limit before clients are refused or closed", b.Name, boundWarnPercent, b.Limit, b.Key)
 		}
 	}
 }
 
-// listeners reports listeners that do not accept clients.
-func (s Snapshot) listeners(l *list) {
-	for _, on := range s.Proxy.Listeners {
+// checkListeners reports listeners that do not accept clients.
+func (s Snapshot) checkListeners(l *troubleList) {
+	for _, listener := range s.Proxy.Listeners {
 		switch {
-		case on.Bound || s.Proxy.Draining:
-		case on.Error != "":
-			l.say("listener-unbound", on.Master, on.Address, "listener %s is not bound: %s", on.Address, on.Error).mend("ss -ltnp").unready()
+		case listener.Bound || s.Proxy.Draining:
+		case listener.Error != "":
+			l.add("listener-unbound", listener.Master, listener.Address, "listener %s is not bound: %s", listener.Address, listener.Error).withCommand("ss -ltnp").markUnready()
 		default:
-			l.say("listener-unbound", on.Master, on.Address, "listener %s is not bound yet", on.Address).unready()
+			l.add("listener-unbound", listener.Master, listener.Address, "listener %s is not bound yet", listener.Address).markUnready()
 		}
 	}
 }
 
-// certificates checks those of listeners, and holdfast's own.
-func (s Snapshot) certificates(l *list) {
-	for _, on := range s.Proxy.Listeners {
-		if on.TLS != nil {
-			s.certificate(l, on.Address, "listener "+on.Address+": its", on.TLS.Expires, on.TLS.Fault)
+// checkCertificates checks those of listeners, and holdfast's own.
+func (s Snapshot) checkCertificates(l *troubleList) {
+	for _, listener := range s.Proxy.Listeners {
+		if listener.TLS != nil {
+			s.checkCertificate(l, listener.Address, "listener "+listener.Address+": its", listener.TLS.Expires, listener.TLS.Fault)
 		}
 	}
 	for _, c := range s.Sentinel.Certificates {
-		s.certificate(l, c.Key, c.Key+": holdfast's own", c.Expires, c.Fault)
+		s.checkCertificate(l, c.Key, c.Key+": holdfast's own", c.Expires, c.Fault)
 	}
 }
 
-// expiresSoon is how long before its expiry a certificate should have been renewed.
-const expiresSoon = 7 * 24 * time.Hour
+// expiryWarnPeriod is how long before its expiry a certificate should have been renewed.
+const expiryWarnPeriod = 7 * 24 * time.Hour
 
-func (s Snapshot) certificate(l *list, about, whose string, expires time.Time, fault string) {
-	end := expires.UTC().Format("2006-01-02 15:04 MST")
+func (s Snapshot) checkCertificate(l *troubleList, about, subject string, expires time.Time, loadErr string) {
+	expiry := expires.UTC().Format("2006-01-02 15:04 MST")
 	switch left := expires.Sub(s.Now); {
 	case expires.IsZero():
 	case left <= 0:
-		l.say("certificate-expired", "", about, "%s TLS certificate expired at %s; replace the file, which holdfast reads without a restart", whose, end)
-	case left < expiresSoon:
-		l.say("certificate-expires", "", about, "%s TLS certificate expires at %s; replace the file, which holdfast reads without a restart", whose, end)
+		l.add("certificate-expired", "", about, "%s TLS certificate expired at %s; replace the file, which holdfast reads without a restart", subject, expiry)
+	case left < expiryWarnPeriod:
+		l.add("certificate-expires", "", about, "%s TLS certificate expires at %s; replace the file, which holdfast reads without a restart", subject, expiry)
 	}
-	if fault != "" {
-		l.say("certificate-unusable", "", about, "%s TLS certificate was replaced by one that cannot be used, so the previous one stays in use: %s", whose, fault)
+	if loadErr != "" {
+		l.add("certificate-unusable", "", about, "%s TLS certificate was replaced by one that cannot be used, so the previous one stays in use: %s", subject, loadErr)
 	}
 }

@@ -14,38 +14,38 @@ import (
 	"holdfast/sentinel"
 )
 
-// pasted returns the arguments that redis-cli gets if the command of a trouble is pasted into a shell.
-func pasted(t *testing.T, all []Trouble, id ID) string {
+// shellArgs returns the arguments that redis-cli gets if the command of a trouble is pasted into a shell.
+func shellArgs(t *testing.T, troubles []Trouble, id ID) string {
 	t.Helper()
-	i := slices.IndexFunc(all, func(t Trouble) bool { return t.ID == id })
+	i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == id })
 	if i < 0 {
-		t.Fatalf("no %s in:\n%s", id, Write(all))
+		t.Fatalf("no %s in:\n%s", id, Write(troubles))
 	}
-	sh := exec.CommandContext(t.Context(), "sh", "-c", "alias redis-cli='printf \"<%s>\"'\n"+all[i].Command)
+	sh := exec.CommandContext(t.Context(), "sh", "-c", "alias redis-cli='printf \"<%s>\"'\n"+troubles[i].Command)
 	sh.Dir = t.TempDir()
 	out, err := sh.CombinedOutput()
 	if err != nil {
-		t.Errorf("%s: %v", all[i].Command, err)
+		t.Errorf("%s: %v", troubles[i].Command, err)
 	}
 	return string(out)
 }
 
 // A shell takes +sentinel|ckquorum for a pipe, and the user would get all of +sentinel.
-func TestRightsCanBePasted(t *testing.T) {
+func TestACLCommandIsShellQuoted(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1})
 	d.do(d.Sentinels, "ACL", "SETUSER", "r&d", "on", ">secret")
 	d.cfg.Sentinel.Login = config.Login{Username: "r&d", Password: "secret"}
 	d.cfg.Sentinel.Timeout = config.Duration(time.Minute)
-	l := &list{}
-	rights(t.Context(), l, d.cfg, sentinel.Stats{Sentinels: []sentinel.SentinelStats{{Address: d.Sentinels[0].Addr, Connected: true}}}, "mymaster")
-	if got := pasted(t, l.all, "rights-missing"); !strings.HasSuffix(got, "<SETUSER><r&d><+sentinel|ckquorum><+sentinel|failover>") {
+	l := &troubleList{}
+	checkSentinelACL(t.Context(), l, d.cfg, sentinel.Stats{Sentinels: []sentinel.SentinelStats{{Address: d.Sentinels[0].Addr, Connected: true}}}, "mymaster")
+	if got := shellArgs(t, l.troubles, "rights-missing"); !strings.HasSuffix(got, "<SETUSER><r&d><+sentinel|ckquorum><+sentinel|failover>") {
 		t.Error(got)
 	}
 }
 
 // A name or an address is one word to a shell, whoever has chosen it.
-func TestNamesCanBePasted(t *testing.T) {
+func TestNamesAreShellQuoted(t *testing.T) {
 	for _, name := range []string{"plain", "a b", "a;echo b", "$(echo a)", "`echo a`", "a>b", "/*", "~", "#a", `a\'b"`} {
 		m := sentinel.MasterStats{View: sentinel.View{Name: name, State: sentinel.Serving, Master: name + ":1"}}
 		s := Snapshot{Proxy: proxy.Stats{Masters: []proxy.MasterStats{{Name: name}}}, Sentinel: sentinel.Stats{
@@ -56,7 +56,7 @@ func TestNamesCanBePasted(t *testing.T) {
 			"promotion-impossible": "<-h><REPLICA><REPLICAOF><%s><1>",
 			"sentinel-disagrees":   "<-h><%s><-p><2><SENTINEL><RESET><%[1]s>",
 		} {
-			if got := pasted(t, s.Troubles(), id); got != fmt.Sprintf(want, name) {
+			if got := shellArgs(t, s.Troubles(), id); got != fmt.Sprintf(want, name) {
 				t.Errorf("%s: %s", name, got)
 			}
 		}

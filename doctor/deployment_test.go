@@ -24,7 +24,7 @@ type deployment struct {
 }
 
 // deploy starts one. more are further lines of the configuration.
-func deploy(t *testing.T, o redistest.Options, more ...string) *deployment {
+func deploy(t *testing.T, o redistest.Options, extraConfig ...string) *deployment {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("waits for what Sentinels notice")
@@ -40,7 +40,7 @@ func deploy(t *testing.T, o redistest.Options, more ...string) *deployment {
 		fmt.Sprintf("listeners: [{address: '127.0.0.1:%d', master: mymaster}]", port),
 		"limits: {max_clients: 10}",
 		"health: {address: ''}",
-	}, more...)
+	}, extraConfig...)
 	cfg, err := config.Parse([]byte(strings.Join(lines, "\n")), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -49,48 +49,48 @@ func deploy(t *testing.T, o redistest.Options, more ...string) *deployment {
 }
 
 // do has servers execute a command.
-func (d *deployment) do(servers []*redistest.Node, words ...any) {
+func (d *deployment) do(servers []*redistest.Node, args ...any) {
 	d.Helper()
 	for _, n := range servers {
-		if _, err := n.Do(d.Context(), words...); err != nil {
-			d.Fatalf("%s: %v: %v", n, words, err)
+		if _, err := n.Do(d.Context(), args...); err != nil {
+			d.Fatalf("%s: %v: %v", n, args, err)
 		}
 	}
 }
 
-// found awaits troubles, each as its kind and, after a space, something that its sentence
+// waitForTroubles awaits troubles, each as its kind and, after a space, something that its sentence
 // says. Sentinels notice some only after down-after-milliseconds.
-func (d *deployment) found(wanted ...string) {
+func (d *deployment) waitForTroubles(wants ...string) {
 	d.Helper()
-	var all []Trouble
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); {
-		all = Examine(d.Context(), d.cfg, false)
-		missing := slices.ContainsFunc(wanted, func(w string) bool {
-			id, words, _ := strings.Cut(w, " ")
-			return !slices.ContainsFunc(all, func(t Trouble) bool { return string(t.ID) == id && strings.Contains(t.Text, words) })
+	var troubles []Trouble
+	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
+		troubles = Examine(d.Context(), d.cfg, false)
+		missing := slices.ContainsFunc(wants, func(w string) bool {
+			id, substr, _ := strings.Cut(w, " ")
+			return !slices.ContainsFunc(troubles, func(t Trouble) bool { return string(t.ID) == id && strings.Contains(t.Text, substr) })
 		})
 		if !missing {
 			return
 		}
 	}
-	d.Errorf("wanted %q, found:\n%s", wanted, Write(all))
+	d.Errorf("wanted %q, found:\n%s", wants, Write(troubles))
 }
 
 // What is well is said to be well, and nothing else.
-func TestSoundDeployment(t *testing.T) {
+func TestHealthyDeployment(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other", Args: []string{"--appendonly", "yes"}})
-	if all := Examine(t.Context(), d.cfg, false); len(all) > 0 {
-		t.Error(Write(all))
+	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) > 0 {
+		t.Error(Write(troubles))
 	}
 	d.cfg.Redis.Login = config.Login{} // clients have their own
-	if all := Examine(t.Context(), d.cfg, false); len(all) != 1 || all[0].ID != "master-unproven" {
-		t.Error(Write(all))
+	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) != 1 || troubles[0].ID != "master-unproven" {
+		t.Error(Write(troubles))
 	}
 }
 
 // Faults that stand in the files of a deployment and cost nothing until the master dies.
-func TestDoomedByConfiguration(t *testing.T) {
+func TestLatentMisconfiguration(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{
 		Replicas: 2, Sentinels: 3, Quorum: 3, DownAfter: 30 * time.Second,
@@ -105,21 +105,21 @@ func TestDoomedByConfiguration(t *testing.T) {
 	}
 	d.cfg.Listeners[0].TLS = config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
 	d.cfg.Limits.MaxClients = 1 << 40
-	d.found("files-few open files", "certificate-expires "+d.cfg.Listeners[0].Address, "quorum-all all 3 Sentinels", "hold-short raise hold.max_wait to 45s", "vip-unserved 192.0.2.100",
+	d.waitForTroubles("files-few open files", "certificate-expires "+d.cfg.Listeners[0].Address, "quorum-all all 3 Sentinels", "hold-short raise hold.max_wait to 45s", "vip-unserved 192.0.2.100",
 		"promotion-impossible replica-priority 0", "restart-empties "+d.Nodes[0].Addr)
 
-	out := outside(t)
+	ip := externalIP(t)
 	for i, s := range d.cfg.Sentinel.Addresses {
 		_, port, _ := net.SplitHostPort(s)
-		d.cfg.Sentinel.Addresses[i] = net.JoinHostPort(out, port)
+		d.cfg.Sentinel.Addresses[i] = net.JoinHostPort(ip, port)
 	}
-	d.found("announces-loopback announces "+d.Nodes[0].Addr, "sentinels-together 3 of 3 Sentinels are at "+out)
+	d.waitForTroubles("announces-loopback announces "+d.Nodes[0].Addr, "sentinels-together 3 of 3 Sentinels are at "+ip)
 }
 
-// outside is an address of this machine that others reach.
-func outside(t *testing.T) string {
-	all, _ := net.InterfaceAddrs()
-	for _, a := range all {
+// externalIP is an address of this machine that others reach.
+func externalIP(t *testing.T) string {
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
 		if n, ok := a.(*net.IPNet); ok && !n.IP.IsLoopback() && n.IP.To4() != nil {
 			return n.IP.String()
 		}
@@ -134,23 +134,23 @@ func TestTwoSentinels(t *testing.T) {
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 2})
 	d.Nodes[2].Kill()
 	d.do(d.Sentinels[:1], "SENTINEL", "SET", "mymaster", "quorum", "1")
-	d.found("sentinels-few add one, on a third machine", "quorum-differs quorums", "replica-down "+d.Nodes[2].Addr)
+	d.waitForTroubles("sentinels-few add one, on a third machine", "quorum-differs quorums", "replica-down "+d.Nodes[2].Addr)
 
 	// What a login may not do is told by name, and who cannot be reached from here.
 	d.do(d.Sentinels, "ACL", "SETUSER", "lean", "on", ">secret", "resetchannels", "+ping", "+psubscribe", "+sentinel|myid",
 		"+sentinel|get-master-addr-by-name", "+sentinel|master", "+sentinel|replicas", "+sentinel|sentinels")
 	d.cfg.Sentinel.Login = config.Login{Username: "lean", Password: "secret"}
 	d.cfg.Sentinel.AddressMap = map[string]string{d.Nodes[1].Addr: "127.0.0.1:1"}
-	d.found("rights-missing ckquorum", "sentinel-partial info", "sentinel-deaf channels", "node-unreachable 127.0.0.1:1")
+	d.waitForTroubles("rights-missing ckquorum", "sentinel-partial info", "sentinel-deaf channels", "node-unreachable 127.0.0.1:1")
 	d.cfg.Sentinel.Login, d.cfg.Sentinel.AddressMap = config.Login{}, nil
 
 	d.cfg.Listeners[0].Master = "mymaaster"
-	d.found("sentinel-no-master misspelt")
+	d.waitForTroubles("sentinel-no-master misspelt")
 
 	host, port, _ := net.SplitHostPort(d.cfg.Listeners[0].Address)
 	d.cfg.Listeners[0].Master = "itself"
 	d.do(d.Sentinels, "SENTINEL", "MONITOR", "itself", host, port, "2")
-	d.found("announces-holdfast "+d.cfg.Listeners[0].Address, "master-unserved own listeners")
+	d.waitForTroubles("announces-holdfast "+d.cfg.Listeners[0].Address, "master-unserved own listeners")
 }
 
 // Passwords that were changed in one place and not in the others.
@@ -162,14 +162,14 @@ func TestStalePasswords(t *testing.T) {
 	d.do(d.Nodes[:1], "CLIENT", "KILL", "TYPE", "replica")
 	d.do(d.Sentinels, "SENTINEL", "CONFIG", "SET", "sentinel-pass", "wrong")
 	d.do(d.Sentinels, "CLIENT", "KILL", "TYPE", "normal")
-	d.found("sentinels-apart no failover is possible", "replica-unlinked WRONGPASS", "login-refused "+d.Nodes[2].Addr)
+	d.waitForTroubles("sentinels-apart no failover is possible", "replica-unlinked WRONGPASS", "login-refused "+d.Nodes[2].Addr)
 
 	d.cfg.Sentinel.Password = "outdated"
-	d.found("sentinel-unheard refuses the login", "master-unserved not serving")
+	d.waitForTroubles("sentinel-unheard refuses the login", "master-unserved not serving")
 }
 
 // Nodes that do their part, and could not take each other's place.
-func TestUnequalNodes(t *testing.T) {
+func TestMismatchedNodeSettings(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", Args: []string{"--appendonly", "yes"}})
 	d.do(d.Nodes[:1], "ACL", "SETUSER", "app", "on", ">word", "+@all", "~*")
@@ -185,77 +185,77 @@ func TestUnequalNodes(t *testing.T) {
 		}
 		defer c.Close()
 	}
-	d.found("replica-smaller maxclients is 40", "replica-writable "+d.Nodes[2].Addr, "writes-stop more data", "users-differ (app)", "users-differ "+d.Nodes[2].Addr, "writes-stop "+d.Nodes[2].Addr,
+	d.waitForTroubles("replica-smaller maxclients is 40", "replica-writable "+d.Nodes[2].Addr, "writes-stop more data", "users-differ (app)", "users-differ "+d.Nodes[2].Addr, "writes-stop "+d.Nodes[2].Addr,
 		"masterauth-refused "+d.Nodes[0].Addr+" of", "masterauth-refused "+d.Nodes[1].Addr+" of")
 	d.do(d.Nodes[:1], "CONFIG", "SET", "min-replicas-to-write", "3")
-	d.found("writes-refused NOREPLICAS")
+	d.waitForTroubles("writes-refused NOREPLICAS")
 	d.do(d.Nodes[:1], "CONFIG", "SET", "min-replicas-to-write", "0", "maxmemory", "1")
-	d.found("writes-refused OOM")
+	d.waitForTroubles("writes-refused OOM")
 	d.cfg.Redis.Password = "outdated"
 	d.cfg.Listeners[0].Trust = true
-	d.found("clients-barred refuses holdfast's own login")
+	d.waitForTroubles("clients-barred refuses holdfast's own login")
 	d.cfg.Redis.Password = ""
-	d.found("clients-barred holdfast has none")
+	d.waitForTroubles("clients-barred holdfast has none")
 	d.cfg.Redis.Password = "secret"
 	d.do(d.Sentinels[:1], "SENTINEL", "SET", "mymaster", "auth-pass", "outdated")
-	d.found("sentinel-blind " + d.Sentinels[0].Addr)
+	d.waitForTroubles("sentinel-blind " + d.Sentinels[0].Addr)
 }
 
 // A disk that takes no data, while writes are accepted.
 func TestSaveFails(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--stop-writes-on-bgsave-error", "no"}})
-	where, err := d.Nodes[0].Do(t.Context(), "CONFIG", "GET", "dir")
+	dirReply, err := d.Nodes[0].Do(t.Context(), "CONFIG", "GET", "dir")
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := filepath.Join(fmt.Sprint(where.([]any)[1]), "dump.rdb")
+	file := filepath.Join(fmt.Sprint(dirReply.([]any)[1]), "dump.rdb")
 	if err := errors.Join(os.RemoveAll(file), os.Mkdir(file, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	d.do(d.Nodes[:1], "BGSAVE")
-	d.found("save-failed " + d.Nodes[0].Addr)
+	d.waitForTroubles("save-failed " + d.Nodes[0].Addr)
 }
 
 // Sentinels that holdfast reaches, and that announce an address where the others do not.
-func TestWrongAnnouncement(t *testing.T) {
+func TestSentinelsAnnounceWrongPort(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
 	d.do(d.Sentinels, "SENTINEL", "CONFIG", "SET", "announce-port", "1")
-	d.found("sentinels-apart no failover is possible")
+	d.waitForTroubles("sentinels-apart no failover is possible")
 }
 
 // Nodes that Sentinels can watch, and not promote.
 func TestForbiddenPromotion(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", "SLAVEOF", "HIDDEN"}})
-	d.found("promotion-forbidden SLAVEOF")
+	d.waitForTroubles("promotion-forbidden SLAVEOF")
 
 	d = deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	d.do(d.Nodes, "ACL", "SETUSER", "lean", "on", ">word", "&*", "+ping", "+info", "+role", "+publish", "+subscribe", "+client|setname")
 	d.do(d.Sentinels, "SENTINEL", "SET", "mymaster", "auth-user", "lean", "auth-pass", "word")
-	d.found("promotion-forbidden user lean may not execute SLAVEOF")
+	d.waitForTroubles("promotion-forbidden user lean may not execute SLAVEOF")
 }
 
 // A port that another program has, a Sentinel of somebody else's, and one with a copied
 // sentinel.conf.
-func TestWrongNeighbours(t *testing.T) {
+func TestPortInUseAndForeignSentinels(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
 	id, err := d.Sentinels[0].Do(t.Context(), "SENTINEL", "MYID")
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger := redistest.New(t, redistest.Options{Sentinels: 1}).SentinelAddrs()[0]
-	twin := redistest.New(t, redistest.Options{Sentinels: 1, SentinelConf: []string{fmt.Sprint("sentinel myid ", id)}}).Sentinels
+	foreign := redistest.New(t, redistest.Options{Sentinels: 1}).SentinelAddrs()[0]
+	duplicate := redistest.New(t, redistest.Options{Sentinels: 1, SentinelConf: []string{fmt.Sprint("sentinel myid ", id)}}).Sentinels
 	host, port, _ := net.SplitHostPort(d.Nodes[0].Addr)
-	d.do(twin, "SENTINEL", "REMOVE", "mymaster")
-	d.do(twin, "SENTINEL", "MONITOR", "mymaster", host, port, "2")
-	d.cfg.Sentinel.Addresses = append(d.cfg.Sentinel.Addresses, stranger, twin[0].Addr)
+	d.do(duplicate, "SENTINEL", "REMOVE", "mymaster")
+	d.do(duplicate, "SENTINEL", "MONITOR", "mymaster", host, port, "2")
+	d.cfg.Sentinel.Addresses = append(d.cfg.Sentinel.Addresses, foreign, duplicate[0].Addr)
 	ln, err := net.Listen("tcp", d.cfg.Listeners[0].Address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	d.found("listener-unbound "+ln.Addr().String(), "sentinel-stranger "+stranger, "sentinel-twins "+twin[0].Addr)
+	d.waitForTroubles("listener-unbound "+ln.Addr().String(), "sentinel-stranger "+foreign, "sentinel-twins "+duplicate[0].Addr)
 }

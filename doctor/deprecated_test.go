@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTroublesAreDecodedFromTextsAndObjects(t *testing.T) {
+func TestTroubleUnmarshalsStringsAndObjects(t *testing.T) {
 	var got []Trouble
 	err := json.Unmarshal([]byte(`[ "draining", {"id": "sentinel-tilt", "severity": "warning", "text": "in TILT"}]`), &got)
 	want := []Trouble{{Text: "draining"}, {ID: "sentinel-tilt", Severity: Warning, Text: "in TILT"}}

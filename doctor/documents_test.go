@@ -17,39 +17,39 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write deploy/alerts.yaml anew")
 
-// section is what docs/troubles.md says of a kind: its severity and its first sentence.
-type section struct {
+// docSection is what docs/troubles.md says of a kind: its severity and its first sentence.
+type docSection struct {
 	severity Severity
-	means    string
+	summary  string
 }
 
-func sections(t *testing.T) map[ID]section {
+func readDocSections(t *testing.T) map[ID]docSection {
 	text, err := os.ReadFile("../docs/troubles.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := make(map[ID]section)
-	for _, found := range regexp.MustCompile("(?m)^### (.*)\n\n`(\\w+)` ((?:`[^`]+`|[^`])+?)[.:](?:\\s|$)").FindAllStringSubmatch(string(text), -1) {
-		all[ID(found[1])] = section{Severity(found[2]), strings.ReplaceAll(found[3], "\n", " ")}
+	byID := make(map[ID]docSection)
+	for _, match := range regexp.MustCompile("(?m)^### (.*)\n\n`(\\w+)` ((?:`[^`]+`|[^`])+?)[.:](?:\\s|$)").FindAllStringSubmatch(string(text), -1) {
+		byID[ID(match[1])] = docSection{Severity(match[2]), strings.ReplaceAll(match[3], "\n", " ")}
 	}
-	return all
+	return byID
 }
 
 // Whoever is told of a trouble finds it in the docs.
-func TestEachKindHasASection(t *testing.T) {
-	told := sections(t)
-	for id, severity := range kinds {
-		if told[id].severity != severity {
+func TestEveryTroubleIDIsDocumented(t *testing.T) {
+	documented := readDocSections(t)
+	for id, severity := range severities {
+		if documented[id].severity != severity {
 			t.Errorf("docs/troubles.md has no section ### %s that begins with `%s`", id, severity)
 		}
-		delete(told, id)
+		delete(documented, id)
 	}
-	for id := range told {
+	for id := range documented {
 		t.Errorf("docs/troubles.md has a section %s, and there is no such trouble", id)
 	}
 }
 
-const alertsHead = `# Alerts for Prometheus: one for each kind of trouble that wants a person, and some that only all nodes
+const alertsHeader = `# Alerts for Prometheus: one for each kind of trouble that wants a person, and some that only all nodes
 # together show. What each means and how to mend it is in docs/troubles.md; /status and "holdfast status" have
 # the trouble in words, with the node that has it. Made by: go test ./doctor -run Alerts -rewrite
 groups:
@@ -87,24 +87,24 @@ func alertName(id ID) string {
 	return name
 }
 
-// alerting are the kinds that want a person.
-func alerting() []ID {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(kinds)), func(id ID) bool { return kinds[id] == Info })
+// alertingIDs are the kinds that want a person.
+func alertingIDs() []ID {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(severities)), func(id ID) bool { return severities[id] == Info })
 }
 
 // Each trouble that wants a person has an alert, and promtool finds that it fires.
 func TestAlerts(t *testing.T) {
 	const path = "../deploy/alerts.yaml"
-	told, want := sections(t), alertsHead
-	for _, id := range alerting() {
-		last := map[Severity]string{Critical: "30s", Warning: "5m"}[kinds[id]]
+	documented, want := readDocSections(t), alertsHeader
+	for _, id := range alertingIDs() {
+		pendingFor := map[Severity]string{Critical: "30s", Warning: "5m"}[severities[id]]
 		want += fmt.Sprintf(`      - alert: %s
         expr: holdfast_trouble{id="%s"} > 0
         for: %s
         labels: {severity: %s}
         annotations:
           summary: %q
-`, alertName(id), id, last, kinds[id], "{{ $labels.instance }}: "+told[id].means)
+`, alertName(id), id, pendingFor, severities[id], "{{ $labels.instance }}: "+documented[id].summary)
 	}
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
@@ -114,30 +114,30 @@ func TestAlerts(t *testing.T) {
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
 		t.Errorf("%s is out of date (%v): go test ./doctor -run Alerts -rewrite", path, err)
 	}
-	t.Run("promtool", func(t *testing.T) { promtool(t, path) })
+	t.Run("promtool", func(t *testing.T) { checkWithPromtool(t, path) })
 }
 
-// promtool checks the rules, and has each alert fire when its trouble is there and not before.
-func promtool(t *testing.T, path string) {
+// checkWithPromtool checks the rules, and has each alert fire when its trouble is there and not before.
+func checkWithPromtool(t *testing.T, path string) {
 	redistest.Need(t, "promtool")
 	path, err := filepath.Abs(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests := fmt.Sprintf("rule_files: [%s]\nevaluation_interval: 15s\ntests:\n  - interval: 15s\n    input_series:\n%s", path, seriesOfHead)
+	tests := fmt.Sprintf("rule_files: [%s]\nevaluation_interval: 15s\ntests:\n  - interval: 15s\n    input_series:\n%s", path, headerInputSeries)
 	expected := "    alert_rule_test:\n"
-	fires := func(alert, labels, summary string) {
+	expectAlert := func(alert, labels, summary string) {
 		expected += fmt.Sprintf("      - {eval_time: 10m, alertname: %s, exp_alerts: []}\n", alert)
 		expected += fmt.Sprintf("      - {eval_time: 16m, alertname: %s, exp_alerts: [{exp_labels: {%s}, exp_annotations: {summary: %q}}]}\n", alert, labels, summary)
 	}
-	fires("HoldfastCommandsExpired", "severity: critical, master: main, reason: expired",
+	expectAlert("HoldfastCommandsExpired", "severity: critical, master: main, reason: expired",
 		"Commands to main waited for a master for longer than hold.max_wait and got an error")
-	fires("HoldfastCommandsUncertain", "severity: warning, master: main, reason: uncertain", "Clients of main do not know whether a write was applied")
-	fires("HoldfastCommandsUnconfirmed", "severity: warning, master: main", "Writes to main were executed, but too few replicas confirmed them (acknowledge)")
-	fires("HoldfastAddressOwners", "severity: critical, vip: redis", "2 nodes own the virtual addresses of redis")
-	for _, id := range alerting() {
+	expectAlert("HoldfastCommandsUncertain", "severity: warning, master: main, reason: uncertain", "Clients of main do not know whether a write was applied")
+	expectAlert("HoldfastCommandsUnconfirmed", "severity: warning, master: main", "Writes to main were executed, but too few replicas confirmed them (acknowledge)")
+	expectAlert("HoldfastAddressOwners", "severity: critical, vip: redis", "2 nodes own the virtual addresses of redis")
+	for _, id := range alertingIDs() {
 		tests += fmt.Sprintf("      - {series: 'holdfast_trouble{id=\"%s\"}', values: '0x40 1x40'}\n", id)
-		fires(alertName(id), fmt.Sprintf("severity: %s, id: %s", kinds[id], id), ": "+sections(t)[id].means)
+		expectAlert(alertName(id), fmt.Sprintf("severity: %s, id: %s", severities[id], id), ": "+readDocSections(t)[id].summary)
 	}
 	file := filepath.Join(t.TempDir(), "tests.yaml")
 	if err := os.WriteFile(file, []byte(tests+expected), 0o600); err != nil {
@@ -150,9 +150,9 @@ func promtool(t *testing.T, path string) {
 	}
 }
 
-// seriesOfHead is what the alerts of alertsHead are about, from the tenth minute on: errors, and a
+// headerInputSeries is what the alerts of alertsHeader are about, from the tenth minute on: errors, and a
 // second owner.
-const seriesOfHead = `      - {series: 'holdfast_commands_refused_total{master="main",reason="expired"}', values: '0x40 1+1x40'}
+const headerInputSeries = `      - {series: 'holdfast_commands_refused_total{master="main",reason="expired"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_commands_refused_total{master="main",reason="uncertain"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_commands_unconfirmed_total{master="main"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_vip_state{vip="redis",state="master",instance="a"}', values: '1x80'}

@@ -7,9 +7,9 @@ import (
 	"holdfast/config"
 )
 
-// besides is how many descriptors are needed besides those for clients: for HTTP, Sentinels,
+// fileOverhead is how many descriptors are needed besides those for clients: for HTTP, Sentinels,
 // probes, new connections, epoll, files.
-const besides = 1000
+const fileOverhead = 1000
 
 // Files returns a warning if there are too few file descriptors for all permitted clients: each
 // needs one, and a second for its own connection to the master. Only the hard limit matters,
@@ -19,7 +19,7 @@ func Files(l config.Limits) (warning string) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return fmt.Sprintf("the limit of open files cannot be read: %v", err)
 	}
-	need := 2*uint64(l.MaxClients) + besides
+	need := 2*uint64(l.MaxClients) + fileOverhead
 	if limit.Cur >= need {
 		return ""
 	}

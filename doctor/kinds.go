@@ -1,7 +1,7 @@
 package doctor
 
-// kinds lists all kinds of trouble with their severity.
-var kinds = map[ID]Severity{
+// severities lists all kinds of trouble with their severity.
+var severities = map[ID]Severity{
 	// Clients, and what they come to.
 	"draining":             Info,
 	"listener-unbound":     Critical,

@@ -11,8 +11,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestADeadReplicaIsToldOnce: that holdfast does not reach it either is no trouble of its own.
-func TestADeadReplicaIsToldOnce(t *testing.T) {
+// TestDeadReplicaIsReportedOnce: that holdfast does not reach it either is no trouble of its own.
+func TestDeadReplicaIsReportedOnce(t *testing.T) {
 	for flags, want := range map[string]ID{"slave,s_down": "replica-down", "slave": "node-unreachable"} {
 		s := Snapshot{
 			Now: time.Now(),
@@ -35,8 +35,8 @@ func TestADeadReplicaIsToldOnce(t *testing.T) {
 	}
 }
 
-// TestReplicasThatCannotConfirm, or of which the wrong one may be promoted.
-func TestReplicasThatCannotConfirm(t *testing.T) {
+// TestAcknowledgeTroubles, or of which the wrong one may be promoted.
+func TestAcknowledgeTroubles(t *testing.T) {
 	for _, c := range []struct {
 		acknowledge config.Replicas
 		priorities  []int
@@ -111,22 +111,22 @@ func TestReplicaWithFewerDatabases(t *testing.T) {
 }
 
 // A replica that runs is not to be started: the Sentinels do not reach the address that it announces.
-func TestReplicaThatSentinelsDoNotReach(t *testing.T) {
+func TestReplicaUnreachableFromSentinels(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
 		Replicas: []sentinel.Replica{{Address: "b:1", Flags: "s_down,slave", LinkUp: true, Sync: "online"}, {Address: "c:1", Flags: "s_down,slave"}},
 	}}}, Proxy: proxy.Stats{Masters: []proxy.MasterStats{{Name: "mymaster"}}}}
-	for addr, says := range map[string]string{"b:1": "replica-announce-ip", "c:1": "start it"} {
-		if all := s.Troubles(); !slices.ContainsFunc(all, func(t Trouble) bool {
-			return t.ID == "replica-down" && t.About == addr && strings.Contains(t.Text, says)
+	for addr, want := range map[string]string{"b:1": "replica-announce-ip", "c:1": "start it"} {
+		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool {
+			return t.ID == "replica-down" && t.About == addr && strings.Contains(t.Text, want)
 		}) {
-			t.Errorf("%s: nothing says %q:\n%s", addr, says, Write(all))
+			t.Errorf("%s: nothing says %q:\n%s", addr, want, Write(troubles))
 		}
 	}
 }
 
 // An old master that has just become a replica: the Sentinels still report its former role.
-func TestAFormerMasterIsSyncing(t *testing.T) {
+func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
 		Replicas: []sentinel.Replica{{Address: "b:1", Role: "master", Sync: "wait_bgsave"}, {Address: "c:1", Role: "master", Sync: "online"}},
@@ -135,14 +135,14 @@ func TestAFormerMasterIsSyncing(t *testing.T) {
 		"replica-syncing": "replica b:1 of mymaster is copying the whole data set and cannot take over before that is finished",
 		"replica-lagging": "replica c:1 of mymaster has acknowledged nothing for several seconds: the replica hangs, or the network between it and the master is down",
 	} {
-		if all := s.Troubles(); !slices.ContainsFunc(all, func(t Trouble) bool { return t.ID == id && t.Text == want }) {
-			t.Errorf("no %s that says %q:\n%s", id, want, Write(all))
+		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.ID == id && t.Text == want }) {
+			t.Errorf("no %s that says %q:\n%s", id, want, Write(troubles))
 		}
 	}
 }
 
 // A replica with replica-announced no confirms writes like any other, and its priority is unknown.
-func TestReplicasThatSentinelsDoNotList(t *testing.T) {
+func TestUnannouncedReplicas(t *testing.T) {
 	for _, c := range []struct {
 		acknowledge      config.Replicas
 		listed, attached int
@@ -156,12 +156,12 @@ func TestReplicasThatSentinelsDoNotList(t *testing.T) {
 	} {
 		m := sentinel.MasterStats{View: sentinel.View{Name: "m", State: sentinel.Serving, Master: "a:1"}, AttachedReplicas: c.attached,
 			Replicas: slices.Repeat([]sentinel.Replica{{Address: "b:1", LinkUp: true, Priority: 100}}, c.listed)}
-		l := &list{}
-		Snapshot{Proxy: proxy.Stats{Listeners: []proxy.ListenerStats{{Master: "m", Acknowledge: c.acknowledge}}}}.replicas(l, m)
+		l := &troubleList{}
+		Snapshot{Proxy: proxy.Stats{Listeners: []proxy.ListenerStats{{Master: "m", Acknowledge: c.acknowledge}}}}.checkReplicas(l, m)
 		if c.listed > 0 {
-			exchange(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
+			checkRoleSwap(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
 		}
-		if got := Write(l.all); len(l.all) > 1 || !strings.Contains(got, c.want) {
+		if got := Write(l.troubles); len(l.troubles) > 1 || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

@@ -11,29 +11,29 @@ import (
 	"holdfast/sentinel"
 )
 
-// openText returns the text of the trouble listener-open, or "".
-func openText(all []Trouble) string {
-	if i := slices.IndexFunc(all, func(t Trouble) bool { return t.ID == "listener-open" && t.Severity == Warning && !t.Unready }); i >= 0 {
-		return all[i].Text
+// openListenerText returns the text of the trouble listener-open, or "".
+func openListenerText(troubles []Trouble) string {
+	if i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == "listener-open" && t.Severity == Warning && !t.Unready }); i >= 0 {
+		return troubles[i].Text
 	}
 	return ""
 }
 
 func TestWhichListenersAreOpen(t *testing.T) {
 	const network = "192.0.2.1:6379"
-	certificates := config.ServerTLS{CertFile: "c", KeyFile: "k"}
-	mutual := config.ServerTLS{CertFile: "c", KeyFile: "k", ClientCAFile: "a"}
+	serverTLS := config.ServerTLS{CertFile: "c", KeyFile: "k"}
+	mutualTLS := config.ServerTLS{CertFile: "c", KeyFile: "k", ClientCAFile: "a"}
 	for name, tc := range map[string]struct {
-		bound string
-		on    config.Listener
-		open  string // the node that needs no password
-		want  string // "": no trouble
+		bound    string
+		listener config.Listener
+		open     string // the node that needs no password
+		want     string // "": no trouble
 	}{
 		"wildcard":                  {"[::]:6379", config.Listener{}, "master", "IPv4 and IPv6"},
 		"one address":               {network, config.Listener{}, "master", "default user of master"},
 		"link-local":                {"[fe80::1%eth0]:6379", config.Listener{}, "master", "default user"},
 		"tunnel":                    {network, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
-		"TLS alone":                 {network, config.Listener{TLS: certificates}, "master", "default user"},
+		"TLS alone":                 {network, config.Listener{TLS: serverTLS}, "master", "default user"},
 		"trust":                     {network, config.Listener{Trust: true}, "", "trust: true"},
 		"replica":                   {network, config.Listener{Role: config.ByReplicas}, "replica", "default user of replica"},
 		"replica with a password":   {network, config.Listener{Role: config.ByReplicas}, "master", ""},
@@ -41,16 +41,16 @@ func TestWhichListenersAreOpen(t *testing.T) {
 		"loopback":                  {"127.0.0.2:6379", config.Listener{Trust: true}, "master", ""},
 		"loopback of IPv6":          {"[::1]:6379", config.Listener{}, "master", ""},
 		"listener with a password":  {network, config.Listener{Password: "p"}, "master", ""},
-		"trust, client certificate": {network, config.Listener{Trust: true, TLS: mutual}, "master", ""},
+		"trust, client certificate": {network, config.Listener{Trust: true, TLS: mutualTLS}, "master", ""},
 	} {
-		tc.on.Master = "m"
+		tc.listener.Master = "m"
 		s := Snapshot{
-			Listeners: []config.Listener{tc.on},
+			Listeners: []config.Listener{tc.listener},
 			Proxy:     proxy.Stats{Listeners: []proxy.ListenerStats{{Address: tc.bound, Bound: true}}},
 			Sentinel:  sentinel.Stats{Masters: []sentinel.MasterStats{{View: sentinel.View{Name: "m", Master: "master"}}}},
-			Nodes:     []Node{{Address: "master", Master: "m", Open: tc.open == "master"}, {Address: "replica", Master: "m", Open: tc.open == "replica"}},
+			Nodes:     []Node{{Address: "master", Master: "m", AuthOptional: tc.open == "master"}, {Address: "replica", Master: "m", AuthOptional: tc.open == "replica"}},
 		}
-		if got := openText(s.Troubles()); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) || strings.Contains(got, "protected") {
+		if got := openListenerText(s.Troubles()); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) || strings.Contains(got, "protected") {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}
 	}
@@ -59,19 +59,19 @@ func TestWhichListenersAreOpen(t *testing.T) {
 // Examine binds nothing here, because it is told that a holdfast runs.
 func TestOpenListenerWithRealNodes(t *testing.T) {
 	t.Parallel()
-	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: settled * 20, Args: []string{"--enable-debug-command", "local"}})
-	check := func(situation string, wanted ...string) string {
+	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: logDelay * 20, Args: []string{"--enable-debug-command", "local"}})
+	check := func(situation string, wants ...string) string {
 		t.Helper()
-		got := openText(Examine(t.Context(), d.cfg, true))
-		if (got == "") != (len(wanted) == 0) || slices.ContainsFunc(wanted, func(w string) bool { return !strings.Contains(got, w) }) {
-			t.Errorf("%s: %q, want %q", situation, got, wanted)
+		got := openListenerText(Examine(t.Context(), d.cfg, true))
+		if (got == "") != (len(wants) == 0) || slices.ContainsFunc(wants, func(w string) bool { return !strings.Contains(got, w) }) {
+			t.Errorf("%s: %q, want %q", situation, got, wants)
 		}
 		return got
 	}
-	on := &d.cfg.Listeners[0]
-	on.Address = "localhost:1"
+	listener := &d.cfg.Listeners[0]
+	listener.Address = "localhost:1"
 	check("a name of loopback")
-	on.Address = "0.0.0.0:1"
+	listener.Address = "0.0.0.0:1"
 	if got := check("no password", "0.0.0.0:1", "IPv6", "enable-debug-command local"); strings.Contains(got, "protected mode") {
 		t.Errorf("protected mode is off: %s", got)
 	}
@@ -89,13 +89,13 @@ func TestOpenListenerWithRealNodes(t *testing.T) {
 	check("a password that holdfast does not have")
 	d.cfg.Redis.Login = config.Login{Username: "all", Password: "secret"}
 	check("a password")
-	on.Trust = true
+	listener.Trust = true
 	if got := check("trust", "trust: true"); strings.Contains(got, "protected mode") {
 		t.Errorf("protected mode has no effect with a password: %s", got)
 	}
 }
 
-func TestDefaultIsOpen(t *testing.T) {
+func TestDefaultUserIsOpen(t *testing.T) {
 	for line, want := range map[string]bool{
 		"user default on nopass sanitize-payload ~* &* +@all": true,
 		"user default on nopass -@all (~a* -@all +get)":       true,
@@ -104,7 +104,7 @@ func TestDefaultIsOpen(t *testing.T) {
 		"user default on #abc ~* &* +@all":                    false,
 		"user defaults on nopass ~* &* +@all":                 false,
 	} {
-		if defaultIsOpen([]string{line}) != want {
+		if defaultUserIsOpen([]string{line}) != want {
 			t.Errorf("%s: want %v", line, want)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-func TestSnapshotsAloneAreARisk(t *testing.T) {
+func TestRDBOnlyPersistenceIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1, Args: []string{"--save", "3600 1"}})
-	d.found("restart-loses " + d.Nodes[0].Addr)
+	d.waitForTroubles("restart-loses " + d.Nodes[0].Addr)
 }

@@ -17,7 +17,7 @@ import (
 
 // Faults that come while holdfast serves: of a certificate, of Sentinels, and a master that takes
 // no more clients.
-func TestStrained(t *testing.T) {
+func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 4, DownAfter: 30 * time.Second}, "drain: {timeout: 0}")
 	ca, err := pki.New(t.TempDir(), "ca")
@@ -27,59 +27,59 @@ func TestStrained(t *testing.T) {
 	if err := ca.IssueUntil("server", time.Now().Add(-time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	secure := d.cfg.Listeners[0]
-	secure.Address, secure.TLS = "127.0.0.1:0", config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
-	d.cfg.Listeners = append(d.cfg.Listeners, secure)
-	r := d.run()
-	r.tells("certificate-expired", "TLS certificate expired")
-	r.tells("sentinels-even", "4 Sentinels")
+	tlsListener := d.cfg.Listeners[0]
+	tlsListener.Address, tlsListener.TLS = "127.0.0.1:0", config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
+	d.cfg.Listeners = append(d.cfg.Listeners, tlsListener)
+	r := d.startHoldfast()
+	r.waitForTrouble("certificate-expired", "TLS certificate expired")
+	r.waitForTrouble("sentinels-even", "4 Sentinels")
 	if err := os.WriteFile(ca.File("server.pem"), []byte("half a certif"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.tells("certificate-unusable", "the previous one stays in use")
-	r.crowd()
+	r.waitForTrouble("certificate-unusable", "the previous one stays in use")
+	r.exhaustMaxclients()
 
 	// One Sentinel is told of another master, and two hang.
 	host, port, _ := net.SplitHostPort(r.Nodes[1].Addr)
 	r.do(r.Sentinels[:1], "SENTINEL", "REMOVE", "mymaster")
 	r.do(r.Sentinels[:1], "SENTINEL", "MONITOR", "mymaster", host, port, "2")
-	r.tells("sentinel-disagrees", r.Nodes[1].Addr)
+	r.waitForTrouble("sentinel-disagrees", r.Nodes[1].Addr)
 	for _, s := range r.Sentinels[2:] {
 		if err := s.Freeze(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.tells("sentinels-missing", "a failover needs 3")
+	r.waitForTrouble("sentinels-missing", "a failover needs 3")
 }
 
-// crowd has the master take no more clients than it has: first before any of holdfast's is
+// exhaustMaxclients has the master take no more clients than it has: first before any of holdfast's is
 // served, then when some share a connection and others want their own.
-func (r *running) crowd() {
+func (r *instance) exhaustMaxclients() {
 	r.Helper()
 	admin := r.connect(r.Nodes[0].Addr)
-	most := func(clients string) {
+	setMaxclients := func(clients string) {
 		if got := <-admin("CONFIG SET maxclients " + clients); got != "+OK\r\n" {
 			r.Fatal(got)
 		}
 	}
 	address := r.proxy.Stats().Listeners[0].Address
-	most("1")
+	setMaxclients("1")
 	pong := r.connect(address)("PING")
-	r.tells("clients-barred", "maxclients")
-	most("1000")
+	r.waitForTrouble("clients-barred", "maxclients")
+	setMaxclients("1000")
 	if got := <-pong; got != "+PONG\r\n" {
 		r.Fatal(got)
 	}
-	most("1")
+	setMaxclients("1")
 	for range 4 { // more than there are spare connections
 		r.connect(address)("BLPOP list 0")
 	}
-	r.tells("clients-unattached", "maxclients")
-	most("1000")
+	r.waitForTrouble("clients-unattached", "maxclients")
+	setMaxclients("1000")
 }
 
 // connect returns a function that sends a command and later returns the reply.
-func (r *running) connect(address string) func(command string) (reply <-chan string) {
+func (r *instance) connect(address string) func(command string) (reply <-chan string) {
 	r.Helper()
 	c, err := respclient.Dial(address, 0)
 	if err != nil {
@@ -98,26 +98,26 @@ func (r *running) connect(address string) func(command string) (reply <-chan str
 }
 
 // The Sentinels are told to watch a Redis with other data.
-func TestOtherData(t *testing.T) {
+func TestLineageBroken(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).run()
+	r := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).startHoldfast()
 	other := redistest.New(t, redistest.Options{}).Nodes
 	r.do(r.Nodes, "SET", "key", "ours")
 	r.do(other, "SET", "key", "theirs")
 	host, port, _ := net.SplitHostPort(other[0].Addr)
 	r.do(r.Sentinels, "SENTINEL", "REMOVE", "mymaster")
 	r.do(r.Sentinels, "SENTINEL", "MONITOR", "mymaster", host, port, "2")
-	r.tells("lineage-broken", other[0].Addr)
+	r.waitForTrouble("lineage-broken", other[0].Addr)
 }
 
 // While replicas and Sentinels turn to a new master, there is nothing to tell of them.
-func TestReplicasAreGivenTimeAfterAFailover(t *testing.T) {
+func TestNoReplicaTroublesRightAfterFailover(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).run()
-	r.told(func(all []Trouble) bool { return len(all) == 0 }, "that all is well")
+	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).startHoldfast()
+	r.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "that all is well")
 	r.do(r.Sentinels[:1], "SENTINEL", "FAILOVER", "mymaster")
-	r.told(func(all []Trouble) bool {
-		for _, trouble := range all {
+	r.waitUntil(func(troubles []Trouble) bool {
+		for _, trouble := range troubles {
 			if trouble.ID != "master-unserved" {
 				t.Fatal(trouble)
 			}

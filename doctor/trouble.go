@@ -72,76 +72,76 @@ type Snapshot struct {
 	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil: unknown
 	Unreplicated map[string]uint64 // writes that were refused recently for want of replicas, by master
 
-	wouldBind []string // for Examine: the addresses that Listeners would be bound to
+	resolvedAddrs []string // for Examine: the addresses that Listeners would be bound to
 }
 
 // Troubles returns all troubles, the worst first.
 func (s Snapshot) Troubles() []Trouble {
-	l := &list{}
-	s.process(l)
-	s.listeners(l)
-	s.openListeners(l)
-	s.bounds(l)
+	l := &troubleList{}
+	s.checkProcess(l)
+	s.checkListeners(l)
+	s.checkOpenListeners(l)
+	s.checkBounds(l)
 	for _, t := range s.Proxy.Masters {
-		s.master(l, t)
+		s.checkMaster(l, t)
 	}
-	s.sentinels(l)
-	s.certificates(l)
-	s.routers(l)
-	return sorted(l.all)
+	s.checkSentinels(l)
+	s.checkCertificates(l)
+	s.checkRouters(l)
+	return sortBySeverity(l.troubles)
 }
 
-// sorted sorts troubles by severity.
-func sorted(all []Trouble) []Trouble {
-	slices.SortStableFunc(all, func(a, b Trouble) int { return cmp.Compare(rank[a.Severity], rank[b.Severity]) })
-	return all
+// sortBySeverity sorts troubles by severity.
+func sortBySeverity(troubles []Trouble) []Trouble {
+	slices.SortStableFunc(troubles, func(a, b Trouble) int { return cmp.Compare(severityRank[a.Severity], severityRank[b.Severity]) })
+	return troubles
 }
 
-var rank = map[Severity]int{Critical: 0, Warning: 1, Info: 2}
+var severityRank = map[Severity]int{Critical: 0, Warning: 1, Info: 2}
 
 // Kinds returns all kinds of trouble with their severity.
-func Kinds() map[ID]Severity { return maps.Clone(kinds) }
+func Kinds() map[ID]Severity { return maps.Clone(severities) }
 
-// list collects troubles.
-type list struct{ all []Trouble }
+// troubleList collects troubles.
+type troubleList struct{ troubles []Trouble }
 
-// say adds a trouble. The result is valid until the next call.
-func (l *list) say(id ID, master, about, format string, args ...any) *Trouble {
-	severity, known := kinds[id]
+// add adds a trouble. The result is valid until the next call.
+func (l *troubleList) add(id ID, master, about, format string, args ...any) *Trouble {
+	severity, known := severities[id]
 	if !known {
 		panic("doctor: no kind of trouble is called " + string(id))
 	}
-	l.all = append(l.all, Trouble{ID: id, Severity: severity, Master: master, About: about, Text: legible.Line(fmt.Sprintf(format, args...))})
-	return &l.all[len(l.all)-1]
+	l.troubles = append(l.troubles, Trouble{ID: id, Severity: severity, Master: master, About: about, Text: legible.Line(fmt.Sprintf(format, args...))})
+	return &l.troubles[len(l.troubles)-1]
 }
 
-// shell is a part of a command line that needs no more quoting.
-type shell string
+// shellText is a part of a command line that needs no more quoting.
+type shellText string
 
 var (
-	plain   = regexp.MustCompile(`^[\w.:/@+-]+$`)
-	escapes = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish heeds a backslash between single quotes
+	shellSafe    = regexp.MustCompile(`^[\w.:/@+-]+$`)
+	shellEscaper = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish heeds a backslash between single quotes
 )
 
-// word returns text as one word of a command line.
-func word(text string) shell {
-	if plain.MatchString(text) {
-		return shell(text)
+// shellQuote returns text as one word of a command line.
+func shellQuote(text string) shellText {
+	if shellSafe.MatchString(text) {
+		return shellText(text)
 	}
-	return shell("'" + escapes.Replace(text) + "'")
+	return shellText("'" + shellEscaper.Replace(text) + "'")
 }
 
-// mend sets the command that solves the trouble, or shows its cause. Operators paste it into a
+// withCommand sets the command that solves the trouble, or shows its cause. Operators paste it into a
 // shell, so each string among args becomes one word.
-func (t *Trouble) mend(format string, args ...any) *Trouble {
+func (t *Trouble) withCommand(format string, args ...any) *Trouble {
 	for i, arg := range args {
-		if text, is := arg.(string); is {
-			args[i] = word(text)
+		if text, ok := arg.(string); ok {
+			args[i] = shellQuote(text)
 		}
 	}
 	t.Command = legible.Line(fmt.Sprintf(format, args...))
 	return t
 }
 
-// unready marks a trouble because of which clients should use another holdfast.
-func (t *Trouble) unready() { t.Unready = true }
+// markUnready marks a trouble because of which clients should use another holdfast.
+func (t *Trouble) markUnready() { t.Unready = true }

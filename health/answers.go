@@ -9,29 +9,29 @@ import (
 	"holdfast/legible"
 )
 
-// aliveTime is how long the loops have to answer. If one takes longer, its clients are waiting.
-const aliveTime = 2 * time.Second
+// healthzTimeout is how long the loops have to answer. If one takes longer, its clients are waiting.
+const healthzTimeout = 2 * time.Second
 
 // healthz answers 200 while the loops answer; otherwise the process should be restarted. It
 // says nothing about Redis or the Sentinels, because restarting holdfast would not help them.
-func (s *Server) healthz() answer {
-	ctx, cancel := context.WithTimeout(context.Background(), aliveTime) // not the request's context: other requests may wait for the same answer
+func (s *Server) healthz() response {
+	ctx, cancel := context.WithTimeout(context.Background(), healthzTimeout) // not the request's context: other requests may wait for the same answer
 	defer cancel()
-	if err := s.below.Alive(ctx); err != nil {
-		return text(http.StatusServiceUnavailable, err.Error())
+	if err := s.sources.Alive(ctx); err != nil {
+		return textResponse(http.StatusServiceUnavailable, err.Error())
 	}
-	return text(http.StatusOK, "ok")
+	return textResponse(http.StatusOK, "ok")
 }
 
-func (s *Server) statusJSON() answer {
-	return document(s.status())
+func (s *Server) statusJSON() response {
+	return jsonResponse(s.status())
 }
 
-// document returns an answer in JSON.
-func document(content any) answer {
+// jsonResponse returns an answer in JSON.
+func jsonResponse(content any) response {
 	body, err := json.MarshalIndent(content, "", "  ")
 	if err != nil {
-		return text(http.StatusInternalServerError, err.Error())
+		return textResponse(http.StatusInternalServerError, err.Error())
 	}
-	return answer{code: http.StatusOK, kind: "application/json", body: legible.JSON(append(body, '\n'))}
+	return response{code: http.StatusOK, contentType: "application/json", body: legible.JSON(append(body, '\n'))}
 }

@@ -14,57 +14,57 @@ import (
 	"holdfast/sentinel"
 )
 
-func TestReady(t *testing.T) {
+func TestReadyz(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		change func(*world)
+		change func(*fixture)
 		want   string // "" for ready
 	}{
-		{"all is well", func(*world) {}, ""},
-		{"draining", func(w *world) { w.proxy.Draining = true; w.proxy.Listeners[0].Bound = false }, "draining"},
-		{"listener waits", func(w *world) { w.proxy.Listeners[0].Bound = false },
+		{"all is well", func(*fixture) {}, ""},
+		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false }, "draining"},
+		{"listener waits", func(f *fixture) { f.proxy.Listeners[0].Bound = false },
 			"listener 0.0.0.0:6379 is not bound yet"},
-		{"listener fails", func(w *world) {
-			w.proxy.Listeners[0].Bound = false
-			w.proxy.Listeners[0].Error = "address already in use"
+		{"listener fails", func(f *fixture) {
+			f.proxy.Listeners[0].Bound = false
+			f.proxy.Listeners[0].Error = "address already in use"
 		},
 			"listener 0.0.0.0:6379 is not bound: address already in use"},
-		{"fenced", func(w *world) {
-			w.master().View.State = sentinel.Fenced
-			w.master().View.Reason = "a leader was elected"
+		{"fenced", func(f *fixture) {
+			f.master().View.State = sentinel.Fenced
+			f.master().View.Reason = "a leader was elected"
 		},
 			"master mymaster is not serving (fenced): a leader was elected"},
-		{"the reason of now goes first", func(w *world) {
-			w.master().View.State, w.master().View.Reason, w.master().Reason = sentinel.Doubt, "it is gone", "it says that it is a replica"
+		{"the reason of now goes first", func(f *fixture) {
+			f.master().View.State, f.master().View.Reason, f.master().Reason = sentinel.Doubt, "it is gone", "it says that it is a replica"
 		}, "master mymaster is not serving (doubt): it says that it is a replica"},
-		{"nothing known", func(w *world) { w.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
-		{"Sentinels cannot be spoken to", func(w *world) {
-			for i := range w.sentinel.Sentinels {
-				w.sentinel.Sentinels[i].Connected = false
+		{"nothing known", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
+		{"Sentinels cannot be spoken to", func(f *fixture) {
+			for i := range f.sentinel.Sentinels {
+				f.sentinel.Sentinels[i].Connected = false
 			}
-			w.sentinel.Sentinels[1].Error = "EOF (does it want TLS? sentinel.tls)"
-			w.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has answered yet"}
+			f.sentinel.Sentinels[1].Error = "EOF (does it want TLS? sentinel.tls)"
+			f.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has answered yet"}
 		}, "master mymaster is not serving (unknown): no Sentinel has answered yet; Sentinel 10.0.1.2:26379: EOF (does it want TLS? sentinel.tls)"},
-		{"nobody can be attached", func(w *world) {
-			w.proxy.Masters[0].Trouble, w.proxy.Masters[0].Barred = "10.0.0.1:6379: it is full", true
+		{"nobody can be attached", func(f *fixture) {
+			f.proxy.Masters[0].Trouble, f.proxy.Masters[0].Barred = "10.0.0.1:6379: it is full", true
 		}, "master mymaster: clients cannot be attached: 10.0.0.1:6379: it is full"},
-		{"two reasons", func(w *world) { w.proxy.Listeners[0].Bound = false; w.sentinel.Masters = nil },
+		{"two reasons", func(f *fixture) { f.proxy.Listeners[0].Bound = false; f.sentinel.Masters = nil },
 			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving (unknown)"},
-		{"Sentinels away, master served", func(w *world) {
-			for i := range w.sentinel.Sentinels {
-				w.sentinel.Sentinels[i].Connected = false
+		{"Sentinels away, master served", func(f *fixture) {
+			for i := range f.sentinel.Sentinels {
+				f.sentinel.Sentinels[i].Connected = false
 			}
-			w.master().SightedSentinels = 0
+			f.master().SightedSentinels = 0
 		}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := calm()
-			c.change(w)
+			f := healthyFixture()
+			c.change(f)
 			wantCode, want := http.StatusServiceUnavailable, c.want+"\n"
 			if c.want == "" {
 				wantCode, want = http.StatusOK, "ready\n"
 			}
-			if code, body := w.get(t, "/readyz"); code != wantCode || body != want {
+			if code, body := f.get(t, "/readyz"); code != wantCode || body != want {
 				t.Errorf("got %d %q, want %d %q", code, body, wantCode, want)
 			}
 		})
@@ -72,65 +72,65 @@ func TestReady(t *testing.T) {
 }
 
 // Of two masters, one that is gone takes nothing from the other.
-func TestReadyForEach(t *testing.T) {
-	w := calm()
-	other := w.proxy.Masters[0]
+func TestReadyzPerMaster(t *testing.T) {
+	f := healthyFixture()
+	other := f.proxy.Masters[0]
 	other.Name = "other"
-	w.proxy.Masters = append(w.proxy.Masters, other)
-	const gone = "master other is not serving (unknown)"
+	f.proxy.Masters = append(f.proxy.Masters, other)
+	const otherNotServing = "master other is not serving (unknown)"
 	for path, want := range map[string]struct {
 		code int
 		body string
 	}{
-		"/readyz":                 {200, "ready\nbut " + gone + "\n"},
+		"/readyz":                 {200, "ready\nbut " + otherNotServing + "\n"},
 		"/readyz?master=mymaster": {200, "ready\n"},
-		"/readyz?master=other":    {503, gone + "\n"},
+		"/readyz?master=other":    {503, otherNotServing + "\n"},
 		"/readyz?master=third":    {404, "no listener is for a master named \"third\"\n"},
 	} {
-		if code, body := w.get(t, path); code != want.code || body != want.body {
+		if code, body := f.get(t, path); code != want.code || body != want.body {
 			t.Errorf("%s: %d %q, want %d %q", path, code, body, want.code, want.body)
 		}
 	}
-	w.proxy.Draining = true
-	if code, _ := w.get(t, "/readyz?master=mymaster"); code != 503 {
+	f.proxy.Draining = true
+	if code, _ := f.get(t, "/readyz?master=mymaster"); code != 503 {
 		t.Errorf("draining: %d", code)
 	}
 }
 
-func TestAlive(t *testing.T) {
-	s := calm().server()
-	if code, body := ask(t, s, http.MethodGet, "/healthz"); code != http.StatusOK || body != "ok\n" {
+func TestHealthz(t *testing.T) {
+	s := healthyFixture().server()
+	if code, body := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusOK || body != "ok\n" {
 		t.Errorf("with loops that answer: %d %q", code, body)
 	}
-	s.below.Alive = func(ctx context.Context) error {
-		if _, bounded := ctx.Deadline(); !bounded {
+	s.sources.Alive = func(ctx context.Context) error {
+		if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 			t.Error("the loops may be waited for without end")
 		}
 		return nil
 	}
-	if code, _ := ask(t, s, http.MethodGet, "/healthz"); code != http.StatusOK {
+	if code, _ := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusOK {
 		t.Errorf("with loops that answer: %d", code)
 	}
-	s.below.Alive = func(context.Context) error { return errors.New("loop 1 of 2 does not answer") }
-	if code, body := ask(t, s, http.MethodGet, "/healthz"); code != http.StatusServiceUnavailable || body != "loop 1 of 2 does not answer\n" {
+	s.sources.Alive = func(context.Context) error { return errors.New("loop 1 of 2 does not answer") }
+	if code, body := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusServiceUnavailable || body != "loop 1 of 2 does not answer\n" {
 		t.Errorf("with a stuck loop: %d %q", code, body)
 	}
 }
 
-func TestOnlyReading(t *testing.T) {
-	s := calm().server()
+func TestReadEndpointsRejectPost(t *testing.T) {
+	s := healthyFixture().server()
 	for _, path := range []string{"/", "/healthz", "/readyz", "/status", "/metrics"} {
-		if code, _ := ask(t, s, http.MethodPost, path); code != http.StatusMethodNotAllowed {
+		if code, _ := doRequest(t, s, http.MethodPost, path); code != http.StatusMethodNotAllowed {
 			t.Errorf("POST %s: %d", path, code)
 		}
 	}
-	if code, _ := ask(t, s, http.MethodGet, "/debug/pprof/"); code != http.StatusNotFound {
+	if code, _ := doRequest(t, s, http.MethodGet, "/debug/pprof/"); code != http.StatusNotFound {
 		t.Errorf("an unknown path: %d", code)
 	}
 }
 
 func TestStatus(t *testing.T) {
-	_, body := calm().get(t, "/status")
+	_, body := healthyFixture().get(t, "/status")
 	var st Status
 	if err := json.Unmarshal([]byte(body), &st); err != nil {
 		t.Fatal(err)
@@ -157,104 +157,104 @@ func TestStatus(t *testing.T) {
 
 // A script that walks a list must find a list, if an empty one.
 func TestStatusHasNoNull(t *testing.T) {
-	w := &world{}
-	w.proxy.Masters = calm().proxy.Masters
-	w.proxy.Masters[0].Carried = nil
-	if _, body := w.get(t, "/status"); strings.Contains(body, "null") {
+	f := &fixture{}
+	f.proxy.Masters = healthyFixture().proxy.Masters
+	f.proxy.Masters[0].Carried = nil
+	if _, body := f.get(t, "/status"); strings.Contains(body, "null") {
 		t.Error(body)
 	}
 }
 
-func TestFailoverWithoutItsClients(t *testing.T) {
-	w := calm()
-	w.proxy.Masters[0].Carried[0].Number = 2
-	if f := w.server().status().Masters[0].Failovers[0]; f.Clients != nil {
+func TestFailoverIgnoresClientStatsOfOtherFailover(t *testing.T) {
+	f := healthyFixture()
+	f.proxy.Masters[0].Carried[0].Number = 2
+	if f := f.server().status().Masters[0].Failovers[0]; f.Clients != nil {
 		t.Errorf("the clients of another failover are told: %+v", f.Clients)
 	}
 }
 
 // What each fault is called, wherever it is told of; what is said of it in words is tried
 // with real deployments.
-func TestTroubles(t *testing.T) {
-	sentinels := func(change func(*sentinel.Report, int)) func(*world) {
-		return func(w *world) {
-			for i := range w.sentinel.Sentinels {
-				change(&w.sentinel.Sentinels[i].Masters[0], i)
+func TestTroubleIDs(t *testing.T) {
+	changeReports := func(change func(*sentinel.Report, int)) func(*fixture) {
+		return func(f *fixture) {
+			for i := range f.sentinel.Sentinels {
+				change(&f.sentinel.Sentinels[i].Masters[0], i)
 			}
 		}
 	}
 	for _, c := range []struct {
-		change func(*world)
+		change func(*fixture)
 		want   string
 	}{
-		{func(*world) {}, ""},
-		{func(w *world) { w.master().SightedSentinels = 1 }, "sentinels-missing"},
-		{func(w *world) { w.master().KnownSentinels = 2 }, "sentinels-few"},
-		{func(w *world) { w.master().KnownSentinels, w.master().NeededSentinels = 4, 3 }, "sentinels-even"},
-		{func(w *world) { w.master().NeededSentinels = 3 }, "quorum-all"},
-		{sentinels(func(r *sentinel.Report, i int) { r.Quorum = i + 1 }), "quorum-differs"},
-		{sentinels(func(r *sentinel.Report, _ int) { r.Quorum = 4 }), "sentinels-missing"},
-		{sentinels(func(r *sentinel.Report, i int) { r.Apart = []string{"id of 10.0.1.1"}[:min(i, 1)] }), "sentinels-apart"},
-		{sentinels(func(r *sentinel.Report, _ int) { r.Apart = []string{"id of 10.0.9.9"} }), ""}, // dead for all
-		{func(w *world) {
-			w.proxy.Masters[0].MaxWait, w.master().DownAfter = 30, 30*time.Second
+		{func(*fixture) {}, ""},
+		{func(f *fixture) { f.master().SightedSentinels = 1 }, "sentinels-missing"},
+		{func(f *fixture) { f.master().KnownSentinels = 2 }, "sentinels-few"},
+		{func(f *fixture) { f.master().KnownSentinels, f.master().NeededSentinels = 4, 3 }, "sentinels-even"},
+		{func(f *fixture) { f.master().NeededSentinels = 3 }, "quorum-all"},
+		{changeReports(func(r *sentinel.Report, i int) { r.Quorum = i + 1 }), "quorum-differs"},
+		{changeReports(func(r *sentinel.Report, _ int) { r.Quorum = 4 }), "sentinels-missing"},
+		{changeReports(func(r *sentinel.Report, i int) { r.Apart = []string{"id of 10.0.1.1"}[:min(i, 1)] }), "sentinels-apart"},
+		{changeReports(func(r *sentinel.Report, _ int) { r.Apart = []string{"id of 10.0.9.9"} }), ""}, // dead for all
+		{func(f *fixture) {
+			f.proxy.Masters[0].MaxWait, f.master().DownAfter = 30, 30*time.Second
 		}, "hold-short"},
-		{func(w *world) {
-			w.master().Abandoned = sentinel.Abandoned{Times: 2, Why: "no-good-slave", Last: time.Now()}
+		{func(f *fixture) {
+			f.master().Abandoned = sentinel.Abandoned{Times: 2, Why: "no-good-slave", Last: time.Now()}
 		}, "failover-abandoned"},
-		{func(w *world) { w.master().View.Proven = false; w.master().LastProbe = "NOAUTH" }, "master-unproven"},
-		{func(w *world) { w.master().View.Proven = false; w.master().LoginRefused = true }, "login-refused"},
-		{func(w *world) { w.master().View.State = sentinel.Doubt }, "master-unserved"},
-		{func(w *world) { w.master().View.State = sentinel.Doubt; w.master().Unserved = noon }, "master-unserved master-stuck"},
-		{func(w *world) { w.master().Replicas[0].Flags = "s_down,slave,disconnected" }, "replica-down promotion-impossible"},
-		{func(w *world) { w.master().Replicas[0].LinkUp = false }, "replica-unlinked promotion-impossible"},
-		{func(w *world) { w.master().Replicas[0].LinkUp, w.master().Replicas[0].Sync = false, "online" }, "replica-lagging promotion-impossible"},
-		{func(w *world) { w.master().Replicas[0].LinkUp, w.master().Replicas[0].Sync = false, "send_bulk" }, "promotion-impossible replica-syncing"},
-		{func(w *world) { w.master().Replicas[0].Lag = 1 << 30 }, "replica-lagging"},
-		{func(w *world) { w.master().Replicas[0].Priority = 0 }, "promotion-impossible"},
-		{func(w *world) { w.master().Replicas = nil }, "promotion-impossible"},
-		{func(w *world) {
-			w.proxy.Masters = append(w.proxy.Masters, proxy.MasterStats{Name: "mymaster/replicas"})
-			w.sentinel.Deputies = []*sentinel.View{{Name: "mymaster/replicas", State: sentinel.Serving, Master: "10.0.0.1:6379"}}
+		{func(f *fixture) { f.master().View.Proven = false; f.master().LastProbe = "NOAUTH" }, "master-unproven"},
+		{func(f *fixture) { f.master().View.Proven = false; f.master().LoginRefused = true }, "login-refused"},
+		{func(f *fixture) { f.master().View.State = sentinel.Doubt }, "master-unserved"},
+		{func(f *fixture) { f.master().View.State = sentinel.Doubt; f.master().Unserved = noon }, "master-unserved master-stuck"},
+		{func(f *fixture) { f.master().Replicas[0].Flags = "s_down,slave,disconnected" }, "replica-down promotion-impossible"},
+		{func(f *fixture) { f.master().Replicas[0].LinkUp = false }, "replica-unlinked promotion-impossible"},
+		{func(f *fixture) { f.master().Replicas[0].LinkUp, f.master().Replicas[0].Sync = false, "online" }, "replica-lagging promotion-impossible"},
+		{func(f *fixture) { f.master().Replicas[0].LinkUp, f.master().Replicas[0].Sync = false, "send_bulk" }, "promotion-impossible replica-syncing"},
+		{func(f *fixture) { f.master().Replicas[0].Lag = 1 << 30 }, "replica-lagging"},
+		{func(f *fixture) { f.master().Replicas[0].Priority = 0 }, "promotion-impossible"},
+		{func(f *fixture) { f.master().Replicas = nil }, "promotion-impossible"},
+		{func(f *fixture) {
+			f.proxy.Masters = append(f.proxy.Masters, proxy.MasterStats{Name: "mymaster/replicas"})
+			f.sentinel.Deputies = []*sentinel.View{{Name: "mymaster/replicas", State: sentinel.Serving, Master: "10.0.0.1:6379"}}
 		}, ""},
-		{func(w *world) {
-			w.proxy.Masters = append(w.proxy.Masters, proxy.MasterStats{Name: "mymaster/replicas"})
-			w.sentinel.Deputies = []*sentinel.View{{Name: "mymaster/replicas", State: sentinel.Doubt}}
+		{func(f *fixture) {
+			f.proxy.Masters = append(f.proxy.Masters, proxy.MasterStats{Name: "mymaster/replicas"})
+			f.sentinel.Deputies = []*sentinel.View{{Name: "mymaster/replicas", State: sentinel.Doubt}}
 		}, "replicas-unserved"},
-		{func(w *world) { w.master().Losses = 1 }, "data-lost"},
-		{func(w *world) { w.master().Troubles = []sentinel.Trouble{{Kind: "lineage-broken"}} }, "lineage-broken"},
-		{func(w *world) {
-			w.proxy.Masters[0].Clients, w.proxy.Masters[0].Pinned = 90, map[string]int{"client": 11, "watch": 80}
+		{func(f *fixture) { f.master().Losses = 1 }, "data-lost"},
+		{func(f *fixture) { f.master().Troubles = []sentinel.Trouble{{Kind: "lineage-broken"}} }, "lineage-broken"},
+		{func(f *fixture) {
+			f.proxy.Masters[0].Clients, f.proxy.Masters[0].Pinned = 90, map[string]int{"client": 11, "watch": 80}
 		}, "clients-pinned"},
-		{func(w *world) { w.proxy.Masters[0].Trouble = "WRONGPASS" }, "clients-unattached"},
-		{func(w *world) { w.proxy.Masters[0].Trouble, w.proxy.Masters[0].Barred = "it is full", true }, "clients-barred"},
-		{func(w *world) { w.proxy.Bounds = []proxy.Bound{{Name: "clients", Used: 81, Limit: 100}} }, "bound-near"},
-		{func(w *world) { w.proxy.Listeners[0].Bound = false }, "listener-unbound"},
-		{func(w *world) { w.proxy.Listeners[0].TLS.Expires = time.Now().Add(50 * time.Hour) }, "certificate-expires"},
-		{func(w *world) { w.proxy.Listeners[0].TLS.Expires = time.Now().Add(-time.Hour) }, "certificate-expired"},
-		{func(w *world) { w.proxy.Listeners[0].TLS.Fault = "no PEM" }, "certificate-unusable"},
-		{func(w *world) { w.sentinel.Certificates[0].Expires = time.Now().Add(-time.Hour) }, "certificate-expired"},
-		{func(w *world) { w.sentinel.Certificates[1].Fault = "no PEM" }, "certificate-unusable"},
-		{func(w *world) { w.proxy.Masters[0].Unexpected = 1 }, "reply-unexpected"},
-		{func(w *world) { w.sentinel.Sentinels[0].Error = "resolving redis-1: no such host" }, "sentinel-partial"},
-		{func(w *world) { w.sentinel.Sentinels[0].Connected = false }, "sentinel-unheard"},
-		{func(w *world) {
-			w.sentinel.Sentinels[0].Subscribed, w.sentinel.Sentinels[0].EventError = false, "NOPERM"
+		{func(f *fixture) { f.proxy.Masters[0].Trouble = "WRONGPASS" }, "clients-unattached"},
+		{func(f *fixture) { f.proxy.Masters[0].Trouble, f.proxy.Masters[0].Barred = "it is full", true }, "clients-barred"},
+		{func(f *fixture) { f.proxy.Bounds = []proxy.Bound{{Name: "clients", Used: 81, Limit: 100}} }, "bound-near"},
+		{func(f *fixture) { f.proxy.Listeners[0].Bound = false }, "listener-unbound"},
+		{func(f *fixture) { f.proxy.Listeners[0].TLS.Expires = time.Now().Add(50 * time.Hour) }, "certificate-expires"},
+		{func(f *fixture) { f.proxy.Listeners[0].TLS.Expires = time.Now().Add(-time.Hour) }, "certificate-expired"},
+		{func(f *fixture) { f.proxy.Listeners[0].TLS.Fault = "no PEM" }, "certificate-unusable"},
+		{func(f *fixture) { f.sentinel.Certificates[0].Expires = time.Now().Add(-time.Hour) }, "certificate-expired"},
+		{func(f *fixture) { f.sentinel.Certificates[1].Fault = "no PEM" }, "certificate-unusable"},
+		{func(f *fixture) { f.proxy.Masters[0].Unexpected = 1 }, "reply-unexpected"},
+		{func(f *fixture) { f.sentinel.Sentinels[0].Error = "resolving redis-1: no such host" }, "sentinel-partial"},
+		{func(f *fixture) { f.sentinel.Sentinels[0].Connected = false }, "sentinel-unheard"},
+		{func(f *fixture) {
+			f.sentinel.Sentinels[0].Subscribed, f.sentinel.Sentinels[0].EventError = false, "NOPERM"
 		}, "sentinel-deaf"},
-		{func(w *world) { w.sentinel.Sentinels[0].Tilt = true }, "sentinel-tilt"},
-		{func(w *world) { w.sentinel.Sentinels[0].Masters[0].Known = false }, "sentinel-no-master"},
-		{func(w *world) { w.sentinel.Sentinels[0].Masters[0].Own = true }, "announces-holdfast"},
-		{func(w *world) { r := &w.sentinel.Sentinels[0].Masters[0]; r.Address, r.Epoch = "10.0.0.1:6379", 6 }, "sentinel-disagrees"},
-		{func(w *world) {
-			r := &w.sentinel.Sentinels[0].Masters[0]
+		{func(f *fixture) { f.sentinel.Sentinels[0].Tilt = true }, "sentinel-tilt"},
+		{func(f *fixture) { f.sentinel.Sentinels[0].Masters[0].Known = false }, "sentinel-no-master"},
+		{func(f *fixture) { f.sentinel.Sentinels[0].Masters[0].Own = true }, "announces-holdfast"},
+		{func(f *fixture) { r := &f.sentinel.Sentinels[0].Masters[0]; r.Address, r.Epoch = "10.0.0.1:6379", 6 }, "sentinel-disagrees"},
+		{func(f *fixture) {
+			r := &f.sentinel.Sentinels[0].Masters[0]
 			r.Address, r.Announced = "127.0.0.1:6379", "127.0.0.1:6379"
 		},
 			"announces-loopback sentinel-disagrees"},
 	} {
-		w := calm()
-		c.change(w)
+		f := healthyFixture()
+		c.change(f)
 		var got []string
-		for _, trouble := range w.server().status().Troubles {
+		for _, trouble := range f.server().status().Troubles {
 			got = append(got, string(trouble.ID))
 		}
 		if strings.Join(got, " ") != c.want {
@@ -266,22 +266,22 @@ func TestTroubles(t *testing.T) {
 // TestClientsAndSlowlog: what others have called themselves is legible, and only this machine
 // ends a client.
 func TestClientsAndSlowlog(t *testing.T) {
-	s := calm().server()
-	s.below.Clients = func() []proxy.ClientStats {
+	s := healthyFixture().server()
+	s.sources.Clients = func() []proxy.ClientStats {
 		return []proxy.ClientStats{{ID: 7, Address: "10.0.0.9:4000", Name: "shop\x1b[2J", State: "waiting", Waits: 1.5, Command: "SET", Commands: 12345}}
 	}
-	s.below.Slow = func() []proxy.Slow { return []proxy.Slow{{Command: "KEYS", Took: 1.2, Client: 7, Name: "shop"}} }
-	s.below.Kill = func(id uint64) bool { return id == 7 }
-	var all []proxy.ClientStats
+	s.sources.Slow = func() []proxy.Slow { return []proxy.Slow{{Command: "KEYS", Took: 1.2, Client: 7, Name: "shop"}} }
+	s.sources.Kill = func(id uint64) bool { return id == 7 }
+	var clients []proxy.ClientStats
 	var slow []proxy.Slow
-	for path, content := range map[string]any{"/clients": &all, "/slowlog": &slow} {
-		code, body := ask(t, s, http.MethodGet, path)
+	for path, content := range map[string]any{"/clients": &clients, "/slowlog": &slow} {
+		code, body := doRequest(t, s, http.MethodGet, path)
 		if err := json.Unmarshal([]byte(body), content); code != http.StatusOK || err != nil {
 			t.Fatalf("%s: %d %s", path, code, body)
 		}
 	}
 	var out strings.Builder
-	if err := errors.Join(WriteClients(&out, all), WriteSlow(&out, slow)); err != nil {
+	if err := errors.Join(WriteClients(&out, clients), WriteSlow(&out, slow)); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"shop [2J", "waiting for 1.5s", "12 345", "KEYS", "1.2s"} {
@@ -291,13 +291,13 @@ func TestClientsAndSlowlog(t *testing.T) {
 	}
 	for _, c := range []struct {
 		peer, id, outcome string
-	}{{here, "7", OutcomeDone}, {here, "8", OutcomeFailed}, {here, "x", OutcomeFailed}, {"192.0.2.1:1000", "7", ""}} {
+	}{{localPeer, "7", OutcomeDone}, {localPeer, "8", OutcomeFailed}, {localPeer, "x", OutcomeFailed}, {"192.0.2.1:1000", "7", ""}} {
 		r := httptest.NewRequest(http.MethodPost, "/kill?client="+c.id, nil)
 		r.RemoteAddr, r.Host = c.peer, "127.0.0.1:9121"
-		w := httptest.NewRecorder()
-		s.routes.ServeHTTP(w, r)
-		if got := w.Result().Trailer.Get(OutcomeTrailer); got != c.outcome {
-			t.Errorf("%+v: %d %q %s", c, w.Code, got, w.Body)
+		rec := httptest.NewRecorder()
+		s.routes.ServeHTTP(rec, r)
+		if got := rec.Result().Trailer.Get(OutcomeTrailer); got != c.outcome {
+			t.Errorf("%+v: %d %q %s", c, rec.Code, got, rec.Body)
 		}
 	}
 }

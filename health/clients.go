@@ -11,52 +11,52 @@ import (
 	"holdfast/proxy"
 )
 
-// kill closes a client; ?client=ID.
-func (s *Server) kill(w http.ResponseWriter, r *http.Request) {
-	if why := local(r); why != "" {
-		text(http.StatusForbidden, why).write(w)
+// handleKill closes a client; ?client=ID.
+func (s *Server) handleKill(w http.ResponseWriter, r *http.Request) {
+	if reason := nonLocalReason(r); reason != "" {
+		textResponse(http.StatusForbidden, reason).write(w)
 		return
 	}
-	s.tell(w, r, exchangeTime, func(say func(string)) error {
+	s.runAction(w, r, requestTimeout, func(report func(string)) error {
 		id, err := strconv.ParseUint(r.URL.Query().Get("client"), 10, 64)
-		if err != nil || !s.below.Kill(id) {
+		if err != nil || !s.sources.Kill(id) {
 			return fmt.Errorf("there is no client %q", r.URL.Query().Get("client"))
 		}
-		say(fmt.Sprintf("client %d is ended", id))
+		report(fmt.Sprintf("client %d is ended", id))
 		return nil
 	})
 }
 
-// tabulate writes a table for a terminal. It escapes text that others have chosen.
-func tabulate(w io.Writer, head string, rows func(say func(format string, args ...any))) error {
+// writeTable writes a table for a terminal. It escapes text that others have chosen.
+func writeTable(w io.Writer, header string, rows func(printf func(format string, args ...any))) error {
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(out, head)
+	fmt.Fprintln(out, header)
 	rows(func(format string, args ...any) {
-		legibly(args, func(words string) string { return dash(legible.Line(words)) })
+		sanitizeArgs(args, func(s string) string { return orDash(legible.Line(s)) })
 		fmt.Fprintf(out, format+"\n", args...)
 	})
 	return out.Flush()
 }
 
 // WriteClients writes the clients for a terminal.
-func WriteClients(w io.Writer, all []proxy.ClientStats) error {
-	return tabulate(w, "id\taddress\tname\tlibrary\tuser\tlistener\tstate\tcommand\tpinned by\tidle\tcommands\tbytes in\tbytes out\tsince", func(say func(string, ...any)) {
-		for _, c := range all {
+func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
+	return writeTable(w, "id\taddress\tname\tlibrary\tuser\tlistener\tstate\tcommand\tpinned by\tidle\tcommands\tbytes in\tbytes out\tsince", func(printf func(string, ...any)) {
+		for _, c := range clients {
 			state := c.State
 			if c.Waits > 0 {
-				state += " for " + span(c.Waits)
+				state += " for " + formatSeconds(c.Waits)
 			}
-			say("%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", c.ID, c.Address, c.Name, c.Library, c.User, c.Listener,
-				state, c.Command, c.Pin, span(c.Idle), many(c.Commands), bytes(c.BytesIn), bytes(c.BytesOut), c.Since.Format("2006-01-02 15:04:05"))
+			printf("%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", c.ID, c.Address, c.Name, c.Library, c.User, c.Listener,
+				state, c.Command, c.Pin, formatSeconds(c.Idle), formatCount(c.Commands), formatBytes(c.BytesIn), formatBytes(c.BytesOut), c.Since.Format("2006-01-02 15:04:05"))
 		}
 	})
 }
 
 // WriteSlow writes the commands that took long for a terminal.
-func WriteSlow(w io.Writer, all []proxy.Slow) error {
-	return tabulate(w, "at\ttook\tcommand\tbytes\tnode\tclient\taddress\tname\tlibrary\tuser\tlistener", func(say func(string, ...any)) {
-		for _, s := range all {
-			say("%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\t%s", s.At.Format("2006-01-02 15:04:05.000"), span(s.Took), s.Command, s.Bytes, s.Node,
+func WriteSlow(w io.Writer, entries []proxy.Slow) error {
+	return writeTable(w, "at\ttook\tcommand\tbytes\tnode\tclient\taddress\tname\tlibrary\tuser\tlistener", func(printf func(string, ...any)) {
+		for _, s := range entries {
+			printf("%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\t%s", s.At.Format("2006-01-02 15:04:05.000"), formatSeconds(s.Took), s.Command, s.Bytes, s.Node,
 				s.Client, s.Address, s.Name, s.Library, s.User, s.Listener)
 		}
 	})

@@ -29,35 +29,35 @@ type Sentinel = sentinel.SentinelStats
 // Deprecated: use [sentinel.Report].
 type Says = sentinel.Report
 
-// deprecated adds the metrics that have been renamed under their former names.
-func (out sink) deprecated(seen doctor.Snapshot) {
-	use := func(name string) string { return "Deprecated: use " + namespace + name + "." }
-	for _, l := range seen.Proxy.Listeners {
+// deprecatedMetrics adds the metrics that have been renamed under their former names.
+func (out metricSink) deprecatedMetrics(snap doctor.Snapshot) {
+	deprecatedHelp := func(name string) string { return "Deprecated: use " + namespace + name + "." }
+	for _, l := range snap.Proxy.Listeners {
 		if l.TLS != nil && !l.TLS.Expires.IsZero() {
-			out.gauge("tls_certificate_expiry_seconds", use("tls_certificate_expiry_timestamp_seconds"), stamp(l.TLS.Expires),
+			out.gauge("tls_certificate_expiry_seconds", deprecatedHelp("tls_certificate_expiry_timestamp_seconds"), unixSeconds(l.TLS.Expires),
 				"listener", l.Address, "master", l.Master, "mode", l.Mode)
 		}
 	}
-	for _, m := range seen.Sentinel.Masters {
-		name := []string{"master", m.View.Name}
-		out.counter("interruptions_total", use("master_interruptions_total"), m.Interruptions, name...)
-		out.counter("old_masters_demoted_total", use("demotions_total"), m.Demotions, name...)
-		out.counter("old_masters_undemoted_total", use("demotion_failures_total"), m.Undemoted, name...)
-		out.counter("doubts_total", use("evidence_probes_total"), m.Doubts, name...)
-		out.reasons("sentinel_events_by_kind_total", use("master_events_total"), "event", m.Events, name...)
-		out.reasons("sentinel_reports_disbelieved_total", use("master_reports_disbelieved_total"), "reason", m.Disbelieved, name...)
+	for _, m := range snap.Sentinel.Masters {
+		labels := []string{"master", m.View.Name}
+		out.counter("interruptions_total", deprecatedHelp("master_interruptions_total"), m.Interruptions, labels...)
+		out.counter("old_masters_demoted_total", deprecatedHelp("demotions_total"), m.Demotions, labels...)
+		out.counter("old_masters_undemoted_total", deprecatedHelp("demotion_failures_total"), m.Undemoted, labels...)
+		out.counter("doubts_total", deprecatedHelp("evidence_probes_total"), m.Doubts, labels...)
+		out.counterVec("sentinel_events_by_kind_total", deprecatedHelp("master_events_total"), "event", m.Events, labels...)
+		out.counterVec("sentinel_reports_disbelieved_total", deprecatedHelp("master_reports_disbelieved_total"), "reason", m.Disbelieved, labels...)
 	}
-	for _, r := range seen.Routers {
-		out.counter("vip_lease_slept_total", use("vip_stalls_total"), uint64(r.Lease.Slept), "vip", r.Name)
+	for _, r := range snap.Routers {
+		out.counter("vip_lease_slept_total", deprecatedHelp("vip_stalls_total"), uint64(r.Lease.Slept), "vip", r.Name)
 	}
 }
 
-// legacy reports whether st is from release 18176ed. That has no process id, no latency, and no
+// isLegacy reports whether st is from release 18176ed. That has no process id, no latency, and no
 // lag or priority of replicas, so their zeros must not be shown.
-func (st *Status) legacy() bool { return st.PID == 0 }
+func (st *Status) isLegacy() bool { return st.PID == 0 }
 
-// withHolds returns m with its waits in both forms, because Below.Proxy may set only one.
-func withHolds(m proxy.MasterStats) proxy.MasterStats {
+// withDeprecatedHolds returns m with its waits in both forms, because Below.Proxy may set only one.
+func withDeprecatedHolds(m proxy.MasterStats) proxy.MasterStats {
 	if m.Held.Count == 0 {
 		m.Held.Count, m.Held.Seconds = m.Holds, m.HeldSeconds
 	}
@@ -65,9 +65,9 @@ func withHolds(m proxy.MasterStats) proxy.MasterStats {
 	return m
 }
 
-// withFit returns f with Fit set: the node is able to serve, or it was and its clients still wait
+// withDeprecatedFit returns f with Fit set: the node is able to serve, or it was and its clients still wait
 // for a master. Without Proved no listener has the addresses.
-func withFit(f, before vip.Fitness) vip.Fitness {
-	f.Fit = f.Standing == vip.Able && !f.Proved.IsZero() || f.Waits && before.Fit
+func withDeprecatedFit(f, prev vip.Fitness) vip.Fitness {
+	f.Fit = f.Standing == vip.Able && !f.Proved.IsZero() || f.Waits && prev.Fit
 	return f
 }

@@ -18,11 +18,11 @@ import (
 )
 
 func TestDeprecatedMetrics(t *testing.T) {
-	w := calm()
-	m := w.master()
-	m.Interruptions, m.Demotions, m.Undemoted, m.Doubts, w.routers[0].Lease.Slept = 11, 12, 13, 14, 15
-	_, body := w.get(t, "/metrics")
-	for _, c := range []struct{ name, kind, series, successor string }{
+	f := healthyFixture()
+	m := f.master()
+	m.Interruptions, m.Demotions, m.Undemoted, m.Doubts, f.routers[0].Lease.Slept = 11, 12, 13, 14, 15
+	_, body := f.get(t, "/metrics")
+	for _, c := range []struct{ name, kind, series, replacement string }{
 		{"tls_certificate_expiry_seconds", "gauge", `{listener="0.0.0.0:6379",master="mymaster",mode="dedicated"} 4.1024448e+09`, "tls_certificate_expiry_timestamp_seconds"},
 		{"interruptions_total", "counter", `{master="mymaster"} 11`, "master_interruptions_total"},
 		{"old_masters_demoted_total", "counter", `{master="mymaster"} 12`, "demotions_total"},
@@ -32,10 +32,10 @@ func TestDeprecatedMetrics(t *testing.T) {
 		{"sentinel_reports_disbelieved_total", "counter", `{master="mymaster",reason="older epoch"} 1`, "master_reports_disbelieved_total"},
 		{"vip_lease_slept_total", "counter", `{vip="redis"} 15`, "vip_stalls_total"},
 	} {
-		name, successor := "holdfast_"+c.name, "holdfast_"+c.successor
+		name, replacement := "holdfast_"+c.name, "holdfast_"+c.replacement
 		for _, want := range []string{
-			"# HELP " + name + " Deprecated: use " + successor + ".\n# TYPE " + name + " " + c.kind + "\n" + name + c.series + "\n# ",
-			"\n" + successor + c.series + "\n",
+			"# HELP " + name + " Deprecated: use " + replacement + ".\n# TYPE " + name + " " + c.kind + "\n" + name + c.series + "\n# ",
+			"\n" + replacement + c.series + "\n",
 		} {
 			if !strings.Contains(body, want) {
 				t.Errorf("missing:\n%s", want)
@@ -45,19 +45,19 @@ func TestDeprecatedMetrics(t *testing.T) {
 }
 
 func TestDeprecatedHolds(t *testing.T) {
-	current, former := calm(), calm()
+	current, legacy := healthyFixture(), healthyFixture()
 	current.proxy.Masters[0].Held = durations.Counts{Count: 4, Seconds: 2.5}
-	c := &former.proxy.Masters[0].Counters
+	c := &legacy.proxy.Masters[0].Counters
 	c.Held, c.Holds, c.HeldSeconds = durations.Counts{}, 4, 2.5
-	for name, w := range map[string]*world{"Held": current, "Holds": former} {
-		_, status := w.get(t, "/status")
-		_, metrics := w.get(t, "/metrics")
-		all := strings.Join(strings.Fields(status+metrics), " ")
+	for name, f := range map[string]*fixture{"Held": current, "Holds": legacy} {
+		_, status := f.get(t, "/status")
+		_, metrics := f.get(t, "/metrics")
+		output := strings.Join(strings.Fields(status+metrics), " ")
 		for _, want := range []string{
 			`"holds": 4, "held_seconds": 2.5 `, `"held": { "count": 4, "seconds": 2.5 }`,
 			`holdfast_hold_seconds_count{master="mymaster"} 4 `, `holdfast_hold_seconds_sum{master="mymaster"} 2.5 `,
 		} {
-			if !strings.Contains(all, want) {
+			if !strings.Contains(output, want) {
 				t.Errorf("with %s set, %s is missing", name, want)
 			}
 		}
@@ -65,19 +65,19 @@ func TestDeprecatedHolds(t *testing.T) {
 }
 
 func TestDeprecatedTypesAreDecoded(t *testing.T) {
-	_, body := calm().get(t, "/status")
+	_, body := healthyFixture().get(t, "/status")
 	var st Status
 	if err := json.Unmarshal([]byte(body), &st); err != nil {
 		t.Fatal(err)
 	}
-	former := struct {
+	legacy := struct {
 		totals    Totals
 		replicas  []Replica
 		sentinels []Sentinel
 		says      []Says
 	}{st.Proxy, st.Masters[0].Replicas, st.Sentinels, st.Sentinels[0].Says}
-	if former.totals.Clients != 31 || former.replicas[0].Offset != 100 || former.sentinels[0].Errors != 1 || len(former.says) != 1 || former.says[0].Epoch != 7 {
-		t.Errorf("%+v", former)
+	if legacy.totals.Clients != 31 || legacy.replicas[0].Offset != 100 || legacy.sentinels[0].Errors != 1 || len(legacy.says) != 1 || legacy.says[0].Epoch != 7 {
+		t.Errorf("%+v", legacy)
 	}
 }
 
@@ -90,48 +90,48 @@ func TestDeprecatedSaysIsShown(t *testing.T) {
 }
 
 func TestDeprecatedFit(t *testing.T) {
-	b := newBench(t)
-	var told vip.Fitness
+	fx := newFitnessFixture(t)
+	var notified vip.Fitness
 	expect := func(when string, d time.Duration, want bool) {
 		t.Helper()
-		b.now = b.now.Add(d)
-		b.master().Reached = b.now
-		v, _ := b.judge.verdict(b.now, nil, b.sentinel.Masters, b.proxy, nil)
-		if told = withFit(v, told); told.Fit != want {
-			t.Errorf("%s: %+v", when, told)
+		fx.now = fx.now.Add(d)
+		fx.master().Reached = fx.now
+		v, _ := fx.evaluator.evaluate(fx.now, nil, fx.sentinel.Masters, fx.proxy, nil)
+		if notified = withDeprecatedFit(v, notified); notified.Fit != want {
+			t.Errorf("%s: %+v", when, notified)
 		}
 	}
-	b.master().View.State = sentinel.Verifying
+	fx.master().View.State = sentinel.Verifying
 	expect("before a master is served", 0, false)
-	b.master().View.State = sentinel.Serving
+	fx.master().View.State = sentinel.Serving
 	expect("while it is served", time.Second, true)
-	b.master().View.State = sentinel.Fenced
+	fx.master().View.State = sentinel.Fenced
 	expect("while clients wait", time.Second, true)
-	expect("when they are refused", bearing, false)
-	b.master().View.State, b.master().SightedSentinels = sentinel.Serving, 1
+	expect("when they are refused", testGrace, false)
+	fx.master().View.State, fx.master().SightedSentinels = sentinel.Serving, 1
 	expect("with too few Sentinels", time.Second, false)
 }
 
-func TestDeprecatedFitIsTold(t *testing.T) {
+func TestDeprecatedFitIsNotified(t *testing.T) {
 	group := sentinel.New(config.Sentinel{}, config.Failover{}, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())
-	var told vip.Fitness
-	f := NewFitness([]config.VIP{{Name: "redis"}}, bears, group, calm().server().below.Proxy, nil, nil, func(_ string, v vip.Fitness) { told = v })
-	j := f.judges[0] // of a node that was fit until now
-	j.begun, j.spoken, j.told = noon.Add(-time.Hour), true, vip.Fitness{Standing: vip.Able, Fit: true}
-	if f.look(noon); !told.Waits || !told.Fit {
-		t.Errorf("%+v", told)
+	var notified vip.Fitness
+	f := NewFitness([]config.VIP{{Name: "redis"}}, fixedGrace, group, healthyFixture().server().sources.Proxy, nil, nil, func(_ string, v vip.Fitness) { notified = v })
+	e := f.evaluators[0] // of a node that was fit until now
+	e.startedAt, e.hasResult, e.lastNotified = noon.Add(-time.Hour), true, vip.Fitness{Standing: vip.Able, Fit: true}
+	if f.evaluateAll(noon); !notified.Waits || !notified.Fit {
+		t.Errorf("%+v", notified)
 	}
 }
 
 func TestDeprecatedLogKey(t *testing.T) {
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	occupied, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer taken.Close()
-	_, log := running(t, taken.Addr().String())
+	defer occupied.Close()
+	_, log := startServer(t, occupied.Addr().String())
 	var event struct{ Reason, Why string }
-	if err := json.Unmarshal([]byte(log.await(t, "cannot listen")), &event); err != nil || event.Why == "" || event.Why != event.Reason {
+	if err := json.Unmarshal([]byte(log.waitFor(t, "cannot listen")), &event); err != nil || event.Why == "" || event.Why != event.Reason {
 		t.Errorf("%+v, %v", event, err)
 	}
 }

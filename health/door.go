@@ -14,34 +14,34 @@ import (
 // How many connections there may be. Clients of Redis need the file descriptors first, and a
 // probe must always get through.
 const (
-	mostConns  = 256
-	ownConns   = 16 // of these, reserved for this machine
-	mostOfPeer = 16
+	maxConns           = 256
+	reservedLocalConns = 16 // of these, reserved for this machine
+	maxConnsPerPeer    = 16
 )
 
-// door keeps track of the connections. If there are too many, it closes the one that has been
+// connLimiter keeps track of the connections. If there are too many, it closes the one that has been
 // idle, or has been sending its request, for longest. If all are waiting for an answer, it
 // closes the one that has waited longest: answers take a moment, unless a client stays on
 // purpose or does not read.
-type door struct {
-	mu     sync.Mutex
-	guests map[net.Conn]*guest
+type connLimiter struct {
+	mu    sync.Mutex
+	conns map[net.Conn]*trackedConn
 }
 
-type guest struct {
-	from   netip.Addr
-	since  time.Time // when it connected, sent a request, or got its last answer
-	asked  bool      // it has sent a request that is not answered
-	served bool      // it has had an answer
-	acting bool      // its request changes something, and would be aborted
+type trackedConn struct {
+	peerIP       netip.Addr
+	lastActiveAt time.Time // when it connected, sent a request, or got its last answer
+	inFlight     bool      // it has sent a request that is not answered
+	served       bool      // it has had an answer
+	mutating     bool      // its request changes something, and would be aborted
 }
 
-// before reports whether g is closed sooner than o.
-func (g *guest) before(o *guest) bool {
-	if g.asked != o.asked {
-		return o.asked
+// evictsBefore reports whether g is closed sooner than o.
+func (tc *trackedConn) evictsBefore(other *trackedConn) bool {
+	if tc.inFlight != other.inFlight {
+		return other.inFlight
 	}
-	return g.since.Before(o.since)
+	return tc.lastActiveAt.Before(other.lastActiveAt)
 }
 
 // connKey is the key of the connection in a request's context.
@@ -51,82 +51,82 @@ func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// watch is the server's ConnState.
-func (d *door) watch(c net.Conn, state http.ConnState) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// onConnState is the server's ConnState.
+func (l *connLimiter) onConnState(c net.Conn, state http.ConnState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	switch state {
 	case http.StateNew:
-		from, _ := netip.ParseAddrPort(c.RemoteAddr().String())
-		g := &guest{from: from.Addr().Unmap(), since: time.Now()}
-		d.guests[c] = g
-		d.makeRoom(c, mostOfPeer, func(other *guest) bool { return other.from == g.from })
-		most := min(mostConns, proxy.HTTPFiles())
-		if !g.from.IsLoopback() {
-			d.makeRoom(c, most-min(ownConns, most/4), func(other *guest) bool { return !other.from.IsLoopback() })
+		peerAddr, _ := netip.ParseAddrPort(c.RemoteAddr().String())
+		tc := &trackedConn{peerIP: peerAddr.Addr().Unmap(), lastActiveAt: time.Now()}
+		l.conns[c] = tc
+		l.evictIfOver(c, maxConnsPerPeer, func(other *trackedConn) bool { return other.peerIP == tc.peerIP })
+		limit := min(maxConns, proxy.HTTPFiles())
+		if !tc.peerIP.IsLoopback() {
+			l.evictIfOver(c, limit-min(reservedLocalConns, limit/4), func(other *trackedConn) bool { return !other.peerIP.IsLoopback() })
 		}
-		d.makeRoom(c, most, func(*guest) bool { return true })
+		l.evictIfOver(c, limit, func(*trackedConn) bool { return true })
 	case http.StateIdle:
-		if g := d.guests[c]; g != nil {
-			g.asked, g.served, g.since = false, true, time.Now()
+		if tc := l.conns[c]; tc != nil {
+			tc.inFlight, tc.served, tc.lastActiveAt = false, true, time.Now()
 		}
 	case http.StateClosed, http.StateHijacked:
-		delete(d.guests, c)
+		delete(l.conns, c)
 	}
 }
 
-// owes reports whether a connection has had no answer yet.
-func (d *door) owes() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, g := range d.guests {
-		if !g.served {
+// hasUnservedConn reports whether a connection has had no answer yet.
+func (l *connLimiter) hasUnservedConn() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, tc := range l.conns {
+		if !tc.served {
 			return true
 		}
 	}
 	return false
 }
 
-// makeRoom closes one of the connections selected by of if there are more than most. The newest
+// evictIfOver closes one of the connections selected by of if there are more than most. The newest
 // is closed only if no other can be.
-func (d *door) makeRoom(newest net.Conn, most int, of func(*guest) bool) {
-	n, next := 0, newest
-	for c, g := range d.guests {
-		if !of(g) {
+func (l *connLimiter) evictIfOver(newest net.Conn, limit int, match func(*trackedConn) bool) {
+	n, victim := 0, newest
+	for c, tc := range l.conns {
+		if !match(tc) {
 			continue
 		}
 		n++
-		if c != newest && !g.acting && (next == newest || g.before(d.guests[next])) {
-			next = c
+		if c != newest && !tc.mutating && (victim == newest || tc.evictsBefore(l.conns[victim])) {
+			victim = c
 		}
 	}
-	if n > most {
-		delete(d.guests, next)
-		_ = next.Close()
+	if n > limit {
+		delete(l.conns, victim)
+		_ = victim.Close()
 	}
 }
 
-// act marks a request as one that changes something, until the returned function is called.
-func (d *door) act(r *http.Request) (over func()) {
-	d.note(r, func(g *guest) { g.acting = true })
-	return func() { d.note(r, func(g *guest) { g.acting = false }) }
+// markMutating marks a request as one that changes something, until the returned function is called.
+func (l *connLimiter) markMutating(r *http.Request) (done func()) {
+	l.update(r, func(tc *trackedConn) { tc.mutating = true })
+	return func() { l.update(r, func(tc *trackedConn) { tc.mutating = false }) }
 }
 
-// note updates the entry of a request's connection.
-func (d *door) note(r *http.Request, change func(*guest)) {
+// update updates the entry of a request's connection.
+func (l *connLimiter) update(r *http.Request, change func(*trackedConn)) {
 	c, _ := r.Context().Value(connKey{}).(net.Conn)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if g := d.guests[c]; g != nil {
-		change(g)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if tc := l.conns[c]; tc != nil {
+		change(tc)
 	}
 }
 
-// enter passes complete requests to handler, without their bodies, because a library would store
+// wrap passes complete requests to handler, without their bodies, because a library would store
 // what any client sends. Only the form of a switchover is read.
-func (d *door) enter(handler http.Handler) http.Handler {
+func (l *connLimiter) wrap(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		d.note(r, func(g *guest) { g.asked, g.since = true, time.Now() })
+		l.update(r, func(tc *trackedConn) { tc.inFlight, tc.lastActiveAt = true, time.Now() })
 		if r.ContentLength != 0 {
 			w.Header().Set("Connection", "close") // otherwise the server would read the body to find the next request
 			moveFormToQuery(w, r)

@@ -19,72 +19,72 @@ import (
 // Fitness tells the virtual routers how well this node can serve clients, and whether the Redis
 // master runs here. Only its own goroutine judges.
 type Fitness struct {
-	group *sentinel.Group
-	proxy func() proxy.Stats
-	alive func(context.Context) error
-	tell  func(name string, f vip.Fitness)
-	asked <-chan struct{}
-	stuck atomic.Pointer[error] // why the loops do not answer, set by watch; nil: they do
+	group         *sentinel.Group
+	proxyStats    func() proxy.Stats
+	checkLoops    func(context.Context) error
+	notify        func(name string, f vip.Fitness)
+	probeRequests <-chan struct{}
+	loopErr       atomic.Pointer[error] // why the loops do not answer, set by watch; nil: they do
 
-	judges []*judge
-	own    map[netip.Addr]bool // addresses of this machine
-	looked time.Time           // when own was last read
-	woken  chan struct{}       // receives a value when a View has changed
+	evaluators       []*evaluator
+	localAddrs       map[netip.Addr]bool // addresses of this machine
+	localAddrsReadAt time.Time           // when own was last read
+	viewChanged      chan struct{}       // receives a value when a View has changed
 }
 
 // Intervals for checks that no event triggers.
 const (
-	lookEvery    = 100 * time.Millisecond
-	addressEvery = time.Second
-	aliveEvery   = time.Second
-	// aliveWithin is how long a loop may take for one round, which normally takes milliseconds.
+	evaluateInterval   = 100 * time.Millisecond
+	localAddrsInterval = time.Second
+	loopCheckInterval  = time.Second
+	// loopCheckTimeout is how long a loop may take for one round, which normally takes milliseconds.
 	// It equals the lifetime of a lease that is not renewed: whatever delays a loop for that
 	// long on an overloaded machine also delays the lease.
-	aliveWithin = 3 * time.Second
+	loopCheckTimeout = 3 * time.Second
 )
 
 // NewFitness creates a Fitness for the routers of these instances. grace returns how long
 // clients wait for a master before their commands are refused, given the time in which the
 // Sentinels notice its death. alive is Proxy.Alive, asked is Routers.Asked. Run's goroutine
 // calls tell for every change; it must not block.
-func NewFitness(instances []config.VIP, grace func(downAfter time.Duration) time.Duration, group *sentinel.Group, proxy func() proxy.Stats,
-	alive func(context.Context) error, asked <-chan struct{}, tell func(name string, f vip.Fitness)) *Fitness {
-	f := &Fitness{group: group, proxy: proxy, alive: alive, asked: asked, tell: tell, woken: make(chan struct{}, 1)}
+func NewFitness(instances []config.VIP, grace func(downAfter time.Duration) time.Duration, group *sentinel.Group, proxyStats func() proxy.Stats,
+	checkLoops func(context.Context) error, probeRequests <-chan struct{}, notify func(name string, f vip.Fitness)) *Fitness {
+	f := &Fitness{group: group, proxyStats: proxyStats, checkLoops: checkLoops, probeRequests: probeRequests, notify: notify, viewChanged: make(chan struct{}, 1)}
 	for _, v := range instances {
-		f.judges = append(f.judges, &judge{vip: v.Name, addresses: v.Addresses, grace: grace})
+		f.evaluators = append(f.evaluators, &evaluator{vip: v.Name, addresses: v.Addresses, grace: grace})
 	}
 	return f
 }
 
 // Run judges until ctx ends: at once when a View changes, and every 100 ms.
 func (f *Fitness) Run(ctx context.Context) {
-	var following sync.WaitGroup
-	defer following.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for _, m := range f.group.Stats().Masters {
-		following.Go(func() { f.follow(ctx, f.group.Tracker(m.View.Name)) })
+		wg.Go(func() { f.watchViews(ctx, f.group.Tracker(m.View.Name)) })
 	}
-	following.Go(func() { f.watch(ctx) })
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
+	wg.Go(func() { f.watchLoops(ctx) })
+	ticker := time.NewTicker(evaluateInterval)
+	defer ticker.Stop()
 	for {
-		f.look(time.Now())
+		f.evaluateAll(time.Now())
 		select {
 		case <-ctx.Done():
 			return
-		case <-f.woken:
-		case <-f.asked:
-			f.prove()
-		case <-tick.C:
+		case <-f.viewChanged:
+		case <-f.probeRequests:
+			f.probeMasters()
+		case <-ticker.C:
 		}
 	}
 }
 
-// follow wakes Run at each new View of one master, until ctx ends.
-func (f *Fitness) follow(ctx context.Context, t *sentinel.Tracker) {
+// watchViews wakes Run at each new View of one master, until ctx ends.
+func (f *Fitness) watchViews(ctx context.Context, t *sentinel.Tracker) {
 	for {
 		v := t.View()
 		select {
-		case f.woken <- struct{}{}:
+		case f.viewChanged <- struct{}{}:
 		default: // woken already
 		}
 		select {
@@ -95,199 +95,199 @@ func (f *Fitness) follow(ctx context.Context, t *sentinel.Tracker) {
 	}
 }
 
-// watch checks that the loops are alive, until ctx ends.
-func (f *Fitness) watch(ctx context.Context) {
-	tick := time.NewTicker(aliveEvery)
-	defer tick.Stop()
+// watchLoops checks that the loops are alive, until ctx ends.
+func (f *Fitness) watchLoops(ctx context.Context) {
+	ticker := time.NewTicker(loopCheckInterval)
+	defer ticker.Stop()
 	for {
-		bounded, cancel := context.WithTimeout(ctx, aliveWithin)
-		err := f.alive(bounded)
+		checkCtx, cancel := context.WithTimeout(ctx, loopCheckTimeout)
+		err := f.checkLoops(checkCtx)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return // cancelled, which says nothing about the loops
 		case err != nil:
-			f.stuck.Store(&err)
+			f.loopErr.Store(&err)
 		default:
-			f.stuck.Store(nil)
+			f.loopErr.Store(nil)
 		}
 		select {
-		case <-tick.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// prove requests a probe of every master: the owner on another node cannot serve, and this node
+// probeMasters requests a probe of every master: the owner on another node cannot serve, and this node
 // takes over if it can.
-func (f *Fitness) prove() {
+func (f *Fitness) probeMasters() {
 	for _, m := range f.group.Stats().Masters {
 		t := f.group.Tracker(m.View.Name)
 		t.Doubt(t.View(), "the owner of a virtual address does not reach it")
 	}
 }
 
-func (f *Fitness) look(now time.Time) {
-	if now.Sub(f.looked) >= addressEvery {
-		f.own, f.looked = ownAddresses(), now
+func (f *Fitness) evaluateAll(now time.Time) {
+	if now.Sub(f.localAddrsReadAt) >= localAddrsInterval {
+		f.localAddrs, f.localAddrsReadAt = localAddresses(), now
 	}
-	masters, traffic := f.group.Stats().Masters, f.proxy()
-	for _, j := range f.judges {
-		verdict, ok := j.verdict(now, f.stuck.Load(), masters, traffic, f.own)
-		if verdict = withFit(verdict, j.told); ok && verdict != j.told {
-			j.told = verdict
-			f.tell(j.vip, verdict)
+	masters, proxyStats := f.group.Stats().Masters, f.proxyStats()
+	for _, e := range f.evaluators {
+		fitness, ok := e.evaluate(now, f.loopErr.Load(), masters, proxyStats, f.localAddrs)
+		if fitness = withDeprecatedFit(fitness, e.lastNotified); ok && fitness != e.lastNotified {
+			e.lastNotified = fitness
+			f.notify(e.vip, fitness)
 		}
 	}
 }
 
-// ownAddresses returns the addresses of all interfaces. If they cannot be read, there are none,
+// localAddresses returns the addresses of all interfaces. If they cannot be read, there are none,
 // so that the master counts as remote.
-func ownAddresses() map[netip.Addr]bool {
-	own := make(map[netip.Addr]bool)
-	list, _ := net.InterfaceAddrs()
-	for _, a := range list {
+func localAddresses() map[netip.Addr]bool {
+	localAddrs := make(map[netip.Addr]bool)
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
 		if n, ok := a.(*net.IPNet); ok {
 			ip, _ := netip.AddrFromSlice(n.IP)
-			own[ip.Unmap()] = true
+			localAddrs[ip.Unmap()] = true
 		}
 	}
-	return own
+	return localAddrs
 }
 
-// arrival is how long a starting process has to become fit before it is reported as unfit, so
+// startupGrace is how long a starting process has to become fit before it is reported as unfit, so
 // that not every start raises an alarm.
-const arrival = 5 * time.Second
+const startupGrace = 5 * time.Second
 
-// passing is how long the signs of a minority partition may come from a slow machine, if
+// partitionGrace is how long the signs of a minority partition may come from a slow machine, if
 // clients were served before. Meanwhile nothing is written, and that is soon over, whereas
 // releasing the addresses would close every client.
-const passing = time.Second
+const partitionGrace = time.Second
 
-// judge decides how well this node serves clients that connect to the addresses of one
+// evaluator decides how well this node serves clients that connect to the addresses of one
 // instance. Only the listeners on these addresses count, with their masters. It has no clock
 // and no goroutine.
 //
 // During a failover no node reaches a master. Moving the addresses then would close every
 // client, which is what holdfast avoids in a failover. The routers take care of that: a node
 // that is Helpless gives the addresses only to one that proves to do better.
-type judge struct {
+type evaluator struct {
 	vip       string
 	addresses []netip.Addr
 	grace     func(downAfter time.Duration) time.Duration
 
-	begun    time.Time // the first call; zero: none yet
-	spoken   bool      // there has been a verdict
-	helpless time.Time // since when clients cannot be served; zero: they can
-	local    bool      // whether the masters ran here when they last all served
-	told     vip.Fitness
+	startedAt     time.Time // the first call; zero: none yet
+	hasResult     bool      // there has been a verdict
+	helplessSince time.Time // since when clients cannot be served; zero: they can
+	masterIsLocal bool      // whether the masters ran here when they last all served
+	lastNotified  vip.Fitness
 }
 
-// verdict returns the present judgement; ok is false if there is none yet.
-func (j *judge) verdict(now time.Time, stuck *error, masters []sentinel.MasterStats, traffic proxy.Stats, own map[netip.Addr]bool) (f vip.Fitness, ok bool) {
-	if j.begun.IsZero() {
-		j.begun = now
+// evaluate returns the present judgement; ok is false if there is none yet.
+func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.MasterStats, proxyStats proxy.Stats, localAddrs map[netip.Addr]bool) (f vip.Fitness, ok bool) {
+	if e.startedAt.IsZero() {
+		e.startedAt = now
 	}
-	listeners := slices.DeleteFunc(slices.Clone(traffic.Listeners), func(l proxy.ListenerStats) bool { return !j.serves(l) })
+	listeners := slices.DeleteFunc(slices.Clone(proxyStats.Listeners), func(l proxy.ListenerStats) bool { return !e.listensOnVIP(l) })
 	masters = slices.DeleteFunc(slices.Clone(masters), func(m sentinel.MasterStats) bool {
 		return !slices.ContainsFunc(listeners, func(l proxy.ListenerStats) bool { return l.Master == m.View.Name })
 	})
-	f.Standing, f.Why = standing(now, stuck, masters, listeners, traffic.Masters)
+	f.Standing, f.Why = computeStanding(now, loopErr, masters, listeners, proxyStats.Masters)
 	switch {
 	case f.Standing > vip.Helpless:
-		j.helpless = time.Time{}
-		f.Proved = reached(masters)
-		j.local = allOn(own, masters)
-	case j.helpless.IsZero():
-		j.helpless = now
+		e.helplessSince = time.Time{}
+		f.Proved = oldestReplyAt(masters)
+		e.masterIsLocal = allMastersAt(localAddrs, masters)
+	case e.helplessSince.IsZero():
+		e.helplessSince = now
 	}
-	if f.Standing == vip.Barred && j.helpless.After(j.begun) && now.Sub(j.helpless) < passing {
+	if f.Standing == vip.Barred && e.helplessSince.After(e.startedAt) && now.Sub(e.helplessSince) < partitionGrace {
 		f.Standing = vip.Helpless
 	}
-	f.Waits = f.Standing == vip.Helpless && now.Sub(j.helpless) < j.grace(slowest(masters))
-	f.LocalMaster = j.local && f.Standing >= vip.Helpless
-	j.spoken = j.spoken || f.Standing > vip.Helpless || now.Sub(j.begun) >= arrival
-	return f, j.spoken
+	f.Waits = f.Standing == vip.Helpless && now.Sub(e.helplessSince) < e.grace(maxDownAfter(masters))
+	f.LocalMaster = e.masterIsLocal && f.Standing >= vip.Helpless
+	e.hasResult = e.hasResult || f.Standing > vip.Helpless || now.Sub(e.startedAt) >= startupGrace
+	return f, e.hasResult
 }
 
-// serves reports whether clients of the addresses reach this listener.
-func (j *judge) serves(l proxy.ListenerStats) bool {
-	at, err := netip.ParseAddrPort(l.Address)
-	return err != nil || at.Addr().IsUnspecified() || slices.Contains(j.addresses, at.Addr().Unmap())
+// listensOnVIP reports whether clients of the addresses reach this listener.
+func (e *evaluator) listensOnVIP(l proxy.ListenerStats) bool {
+	addr, err := netip.ParseAddrPort(l.Address)
+	return err != nil || addr.Addr().IsUnspecified() || slices.Contains(e.addresses, addr.Addr().Unmap())
 }
 
-// standing returns how well clients are served here, and why not better.
-func standing(now time.Time, stuck *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, clients []proxy.MasterStats) (s vip.Standing, why string) {
+// computeStanding returns how well clients are served here, and why not better.
+func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, clients []proxy.MasterStats) (s vip.Standing, reason string) {
 	s = vip.Able
-	worse := func(than vip.Standing, format string, args ...any) {
-		if than < s {
-			s, why = than, fmt.Sprintf(format, args...)
+	degrade := func(to vip.Standing, format string, args ...any) {
+		if to < s {
+			s, reason = to, fmt.Sprintf(format, args...)
 		}
 	}
-	if stuck != nil {
-		worse(vip.Closed, "%v", *stuck)
+	if loopErr != nil {
+		degrade(vip.Closed, "%v", *loopErr)
 	}
 	for _, l := range listeners {
 		if !l.Bound {
-			worse(vip.Closed, "listener %s is not bound: %s", l.Address, dash(l.Error))
+			degrade(vip.Closed, "listener %s is not bound: %s", l.Address, orDash(l.Error))
 		}
 	}
 	for _, m := range masters {
-		name, few := m.View.Name, m.SightedSentinels < m.NeededSentinels
-		sight := fmt.Sprintf("%d of %d Sentinels answer and %d are needed", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels)
+		name, tooFewSentinels := m.View.Name, m.SightedSentinels < m.NeededSentinels
+		sentinelSummary := fmt.Sprintf("%d of %d Sentinels answer and %d are needed", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels)
 		switch {
 		case m.CutOff != "":
-			worse(vip.Barred, "master %s: %s", name, m.CutOff)
-		case !m.View.Serving() && few:
-			worse(vip.Barred, "master %s is not served (%s), and %s: another side of a partition may have a new one", name, m.View.State, sight)
+			degrade(vip.Barred, "master %s: %s", name, m.CutOff)
+		case !m.View.Serving() && tooFewSentinels:
+			degrade(vip.Barred, "master %s is not served (%s), and %s: another side of a partition may have a new one", name, m.View.State, sentinelSummary)
 		case !m.View.Serving():
-			worse(vip.Helpless, "master %s is not served (%s): %s", name, m.View.State, m.Reason)
-		case now.Sub(m.Reached) > unreached, !m.Suspected.IsZero() && now.Sub(m.Suspected) > unanswered:
-			worse(vip.Helpless, "master %s is not reached from this node: %s", name, m.LastProbe)
-		case few:
-			worse(vip.Lesser, "master %s: %s", name, sight)
+			degrade(vip.Helpless, "master %s is not served (%s): %s", name, m.View.State, m.Reason)
+		case now.Sub(m.Reached) > maxProbeAge, !m.Suspected.IsZero() && now.Sub(m.Suspected) > probeReplyTimeout:
+			degrade(vip.Helpless, "master %s is not reached from this node: %s", name, m.LastProbe)
+		case tooFewSentinels:
+			degrade(vip.Lesser, "master %s: %s", name, sentinelSummary)
 		case m.LoginRefused: // which some clients may need
-			worse(vip.Lesser, "master %s: %s", name, m.LastProbe)
+			degrade(vip.Lesser, "master %s: %s", name, m.LastProbe)
 		}
 		if i := slices.IndexFunc(clients, func(c proxy.MasterStats) bool { return c.Name == name && c.Barred }); i >= 0 {
-			worse(vip.Helpless, "master %s: clients cannot be attached: %s", name, clients[i].Trouble)
+			degrade(vip.Helpless, "master %s: clients cannot be attached: %s", name, clients[i].Trouble)
 		}
 	}
-	return s, why
+	return s, reason
 }
 
 // A master is probed every second, and at once when clients get no answers from it. In both
 // cases it has this long to answer.
 const (
-	unanswered = 300 * time.Millisecond
-	unreached  = time.Second + unanswered
+	probeReplyTimeout = 300 * time.Millisecond
+	maxProbeAge       = time.Second + probeReplyTimeout
 )
 
-// reached returns when every master had last answered this node.
-func reached(masters []sentinel.MasterStats) (first time.Time) {
+// oldestReplyAt returns when every master had last answered this node.
+func oldestReplyAt(masters []sentinel.MasterStats) (oldest time.Time) {
 	for _, m := range masters {
-		if first.IsZero() || m.Reached.Before(first) {
-			first = m.Reached
+		if oldest.IsZero() || m.Reached.Before(oldest) {
+			oldest = m.Reached
 		}
 	}
-	return first
+	return oldest
 }
 
-// slowest returns how long the Sentinels need to notice the death of a master; the longest such
+// maxDownAfter returns how long the Sentinels need to notice the death of a master; the longest such
 // time.
-func slowest(masters []sentinel.MasterStats) (longest time.Duration) {
+func maxDownAfter(masters []sentinel.MasterStats) (longest time.Duration) {
 	for _, m := range masters {
 		longest = max(longest, m.DownAfter)
 	}
 	return longest
 }
 
-// allOn reports whether all masters are at these addresses.
-func allOn(own map[netip.Addr]bool, masters []sentinel.MasterStats) bool {
+// allMastersAt reports whether all masters are at these addresses.
+func allMastersAt(localAddrs map[netip.Addr]bool, masters []sentinel.MasterStats) bool {
 	for _, m := range masters {
-		at, err := netip.ParseAddrPort(m.View.Master)
-		if err != nil || !own[at.Addr().Unmap()] {
+		addr, err := netip.ParseAddrPort(m.View.Master)
+		if err != nil || !localAddrs[addr.Addr().Unmap()] {
 			return false
 		}
 	}

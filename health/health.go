@@ -67,7 +67,7 @@ type Below struct {
 	Switchover func(context.Context, sentinel.Switchover) error
 	// Yield moves the addresses of a vip, or of all for "", to another node, and reports the
 	// steps.
-	Yield func(ctx context.Context, name string, say func(string)) error
+	Yield func(ctx context.Context, name string, report func(string)) error
 	// Moves returns the moves of clients between nodes; nil: there are none.
 	Moves func() Moves
 	// Occupant returns the process of a holdfast that answers at the address, or 0; nil: nobody is asked.
@@ -113,69 +113,69 @@ func (b Below) moves() (m Moves) {
 
 // Server answers HTTP requests on health.address.
 type Server struct {
-	address string
-	build   Build
-	below   Below
-	log     zerolog.Logger
-	routes  http.Handler
-	door    door
-	chart   doctor.Chart
-	history history
+	address        string
+	build          Build
+	sources        Below
+	log            zerolog.Logger
+	routes         http.Handler
+	limiter        connLimiter
+	troubleHistory doctor.Chart
+	history        history
 
-	open atomic.Pointer[net.TCPListener] // while there is a socket, of a predecessor or of its own
+	listener atomic.Pointer[net.TCPListener] // while there is a socket, of a predecessor or of its own
 
-	switching sync.WaitGroup         // requests that change something; Run waits for them
-	bound     atomic.Pointer[string] // the address while it listens
+	actions   sync.WaitGroup         // requests that change something; Run waits for them
+	boundAddr atomic.Pointer[string] // the address while it listens
 }
 
 // New creates a server for address. It opens nothing yet.
-func New(address string, build Build, below Below, log zerolog.Logger) *Server {
-	s := &Server{address: address, build: build, below: below, log: log, door: door{guests: make(map[net.Conn]*guest)}}
+func New(address string, build Build, sources Below, log zerolog.Logger) *Server {
+	s := &Server{address: address, build: build, sources: sources, log: log, limiter: connLimiter{conns: make(map[net.Conn]*trackedConn)}}
 	mux := http.NewServeMux()
-	mux.Handle("GET /healthz", paged(s.healthz))
-	mux.Handle("GET /readyz", s.readyz())
-	mux.Handle("GET /status", paged(s.statusJSON))
-	mux.Handle("GET /metrics", s.metrics())
-	mux.Handle("GET /{$}", paged(s.page))
-	mux.Handle("GET /live", s.live())
-	mux.Handle("GET /clients", paged(func() answer { return document(s.below.Clients()) }))
-	mux.Handle("GET /slowlog", paged(func() answer { return document(s.below.Slow()) }))
-	mux.HandleFunc("POST /kill", s.kill)
-	mux.HandleFunc("POST /switchover", s.switchover)
-	mux.HandleFunc("POST /yield", s.yield)
-	mux.HandleFunc("POST /reload", s.reload)
-	s.routes = s.door.enter(mux)
+	mux.Handle("GET /healthz", throttledHandler(s.healthz))
+	mux.Handle("GET /readyz", s.readyzHandler())
+	mux.Handle("GET /status", throttledHandler(s.statusJSON))
+	mux.Handle("GET /metrics", s.metricsHandler())
+	mux.Handle("GET /{$}", throttledHandler(s.page))
+	mux.Handle("GET /live", s.liveHandler())
+	mux.Handle("GET /clients", throttledHandler(func() response { return jsonResponse(s.sources.Clients()) }))
+	mux.Handle("GET /slowlog", throttledHandler(func() response { return jsonResponse(s.sources.Slow()) }))
+	mux.HandleFunc("POST /kill", s.handleKill)
+	mux.HandleFunc("POST /switchover", s.handleSwitchover)
+	mux.HandleFunc("POST /yield", s.handleYield)
+	mux.HandleFunc("POST /reload", s.handleReload)
+	s.routes = s.limiter.wrap(mux)
 	return s
 }
 
 // What one reader may use. A scrape or a probe takes milliseconds and comes every few seconds
 // on the same connection.
 const (
-	mostHeader   = 16 << 10 // bytes
-	headerTime   = 2 * time.Second
-	exchangeTime = 10 * time.Second
-	idleTime     = 2 * time.Minute
-	lastCall     = 250 * time.Millisecond // for new connections, when the server ends
-	goodbye      = time.Second
-	relisten     = time.Second
+	maxHeaderBytes      = 16 << 10 // bytes
+	readHeaderTimeout   = 2 * time.Second
+	requestTimeout      = 10 * time.Second
+	idleTimeout         = 2 * time.Minute
+	firstRequestGrace   = 250 * time.Millisecond // for new connections, when the server ends
+	shutdownTimeout     = time.Second
+	listenRetryInterval = time.Second
 )
 
 // Run answers requests until ctx ends, and returns when everything that it started has ended.
 func (s *Server) Run(ctx context.Context) {
-	defer s.switching.Wait()
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watching.Go(func() { s.history.follow(ctx, s.below.Proxy) })
-	var complaints loglimit.Limit
+	defer s.actions.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.history.run(ctx, s.sources.Proxy) })
+	var logLimit loglimit.Limit
 	for first := true; ; first = false {
-		err := s.listen(ctx)
+		err := s.listenAndServe(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		complaints.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).Str("why", err.Error()).
+		logLimit.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).Str("why", err.Error()).
 			Msg("cannot listen for probes, metrics and status; choose another health.address or free this one (trying again)")
-		if first && s.below.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
-			if pid := s.below.Occupant(ctx); pid != 0 {
+		if first && s.sources.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
+			if pid := s.sources.Occupant(ctx); pid != 0 {
 				s.log.Error().Int("pid", pid).Str("address", s.address).
 					Msg("another holdfast runs here already; if it was started twice, end this one: holdfast reload applies a change")
 			}
@@ -183,7 +183,7 @@ func (s *Server) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(relisten):
+		case <-time.After(listenRetryInterval):
 		}
 	}
 }
@@ -193,41 +193,41 @@ func (s *Server) Run(ctx context.Context) {
 func (s *Server) Inherit(f *os.File) {
 	if f != nil {
 		ln, _ := handover.Listen(context.Background(), f, nil, "") // nil if it is of no use: Run binds the address
-		s.open.Store(ln)
+		s.listener.Store(ln)
 	}
 }
 
 // Listening returns a copy of the listening socket, which the caller must close; nil if there
 // is none.
-func (s *Server) Listening() *os.File { return handover.Copy(s.open.Load()) }
+func (s *Server) Listening() *os.File { return handover.Copy(s.listener.Load()) }
 
-// listen serves until ctx ends or the listener fails.
-func (s *Server) listen(ctx context.Context) error {
-	ln := s.open.Load()
+// listenAndServe serves until ctx ends or the listener fails.
+func (s *Server) listenAndServe(ctx context.Context) error {
+	ln := s.listener.Load()
 	if ln == nil {
 		var err error
 		if ln, err = handover.Listen(ctx, nil, new(net.ListenConfig), s.address); err != nil {
 			return err
 		}
-		s.open.Store(ln)
+		s.listener.Store(ln)
 	}
-	defer s.open.Store(nil)
+	defer s.listener.Store(nil)
 	addr := ln.Addr().String()
-	s.bound.Store(&addr)
-	defer s.bound.Store(nil)
+	s.boundAddr.Store(&addr)
+	defer s.boundAddr.Store(nil)
 	s.log.Info().Str("address", addr).Msg("serving probes, metrics and status")
-	asking, endRequests := context.WithCancel(context.WithoutCancel(ctx))
-	defer endRequests()
+	requestCtx, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelRequests()
 	server := &http.Server{
 		Handler:           s.routes,
-		BaseContext:       within(asking),
+		BaseContext:       baseContext(requestCtx),
 		ConnContext:       withConn,
-		ReadHeaderTimeout: headerTime,
-		ReadTimeout:       exchangeTime,
-		WriteTimeout:      exchangeTime,
-		IdleTimeout:       idleTime,
-		MaxHeaderBytes:    mostHeader,
-		ConnState:         s.door.watch,
+		ReadHeaderTimeout: readHeaderTimeout,
+		ReadTimeout:       requestTimeout,
+		WriteTimeout:      requestTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnState:         s.limiter.onConnState,
 		ErrorLog:          log.New(s.log, "", 0),
 	}
 	stop := context.AfterFunc(ctx, func() { ln.Close() })
@@ -236,17 +236,17 @@ func (s *Server) listen(ctx context.Context) error {
 		return errors.Join(err, server.Close())
 	}
 	// Shutdown drops a request that it has not read yet, and a successor cannot answer that either.
-	for until := time.Now().Add(lastCall); s.door.owes() && time.Now().Before(until); {
+	for deadline := time.Now().Add(firstRequestGrace); s.limiter.hasUnservedConn() && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
-	endRequests()
-	end(server)
+	cancelRequests()
+	shutdown(server)
 	return err
 }
 
-// end lets the current answers finish.
-func end(server *http.Server) {
-	ctx, cancel := context.WithTimeout(context.Background(), goodbye)
+// shutdown lets the current answers finish.
+func shutdown(server *http.Server) {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	if server.Shutdown(ctx) != nil {
 		_ = server.Close() // the remaining requests had their time

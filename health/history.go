@@ -14,79 +14,79 @@ import (
 
 // The plots on the page: five minutes, one point per second.
 const (
-	historyStep  = time.Second
-	historyDepth = 300
+	sampleInterval = time.Second
+	maxSamples     = 300
 )
 
-// lately is over how many moments the latency is computed: a minute.
-const lately = 60
+// latencySamples is over how many moments the latency is computed: a minute.
+const latencySamples = 60
 
-// moment is what was counted in one second.
-type moment struct {
+// sample is what was counted in one second.
+type sample struct {
 	answered, bytes uint64
-	waiting         int           // clients waiting at the end of it
-	slowest         time.Duration // 99th percentile of the latency
-	took            []took        // by master; nil: older than lately
+	waiting         int             // clients waiting at the end of it
+	p99             time.Duration   // 99th percentile of the latency
+	latencies       []latencyCounts // by master; nil: older than lately
 }
 
-// took is the latency of one master's commands, in total and at the node.
-type took struct{ whole, node durations.Counts }
+// latencyCounts is the latency of one master's commands, in total and at the node.
+type latencyCounts struct{ total, node durations.Counts }
 
-// since returns what was counted after earlier.
-func (m moment) since(earlier moment) moment {
-	d := moment{answered: m.answered - earlier.answered, bytes: m.bytes - earlier.bytes, waiting: m.waiting}
-	var all durations.Counts
-	for i, t := range m.took {
-		t = took{t.whole.Since(earlier.took[i].whole), t.node.Since(earlier.took[i].node)}
-		d.took = append(d.took, t)
-		all.Join(t.whole)
+// sub returns what was counted after earlier.
+func (s sample) sub(earlier sample) sample {
+	d := sample{answered: s.answered - earlier.answered, bytes: s.bytes - earlier.bytes, waiting: s.waiting}
+	var total durations.Counts
+	for i, t := range s.latencies {
+		t = latencyCounts{t.total.Since(earlier.latencies[i].total), t.node.Since(earlier.latencies[i].node)}
+		d.latencies = append(d.latencies, t)
+		total.Join(t.total)
 	}
-	d.slowest = all.Within(0.99)
+	d.p99 = total.Within(0.99)
 	return d
 }
 
 // history keeps the last minutes.
 type history struct {
-	mu   sync.Mutex // guards what follows
-	last []moment   // the oldest first
+	mu      sync.Mutex // guards what follows
+	samples []sample   // the oldest first
 }
 
-// follow adds a moment each second until ctx ends.
-func (h *history) follow(ctx context.Context, look func() proxy.Stats) {
-	tick := time.NewTicker(historyStep)
-	defer tick.Stop()
-	before := counted(look())
+// run adds a moment each second until ctx ends.
+func (h *history) run(ctx context.Context, stats func() proxy.Stats) {
+	ticker := time.NewTicker(sampleInterval)
+	defer ticker.Stop()
+	prev := cumulativeSample(stats())
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-ticker.C:
 		}
-		now := counted(look())
-		h.add(now.since(before))
-		before = now
+		cur := cumulativeSample(stats())
+		h.add(cur.sub(prev))
+		prev = cur
 	}
 }
 
-// counted returns the sums over all masters since the start.
-func counted(st proxy.Stats) (all moment) {
-	for _, m := range st.Masters {
-		all.answered += m.Answered
-		all.bytes += m.BytesIn + m.BytesOut
-		all.waiting += m.Waiting
-		all.took = append(all.took, took{m.Whole, m.Node})
+// cumulativeSample returns the sums over all masters since the start.
+func cumulativeSample(st proxy.Stats) (total sample) {
+	for _, s := range st.Masters {
+		total.answered += s.Answered
+		total.bytes += s.BytesIn + s.BytesOut
+		total.waiting += s.Waiting
+		total.latencies = append(total.latencies, latencyCounts{s.Whole, s.Node})
 	}
-	return all
+	return total
 }
 
-func (h *history) add(m moment) {
+func (h *history) add(s sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.last) == historyDepth {
-		h.last = slices.Delete(h.last, 0, 1)
+	if len(h.samples) == maxSamples {
+		h.samples = slices.Delete(h.samples, 0, 1)
 	}
-	if h.last = append(h.last, m); len(h.last) > lately {
-		h.last[len(h.last)-1-lately].took = nil
+	if h.samples = append(h.samples, s); len(h.samples) > latencySamples {
+		h.samples[len(h.samples)-1-latencySamples].latencies = nil
 	}
 }
 
@@ -103,16 +103,16 @@ type Latency struct {
 func (h *history) latency(master int) Latency {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var all took
-	for _, m := range h.last {
-		if m.took != nil {
-			all.whole.Join(m.took[master].whole)
-			all.node.Join(m.took[master].node)
+	var total latencyCounts
+	for _, s := range h.samples {
+		if s.latencies != nil {
+			total.total.Join(s.latencies[master].total)
+			total.node.Join(s.latencies[master].node)
 		}
 	}
 	return Latency{
-		Commands: all.whole.Count, Half: all.whole.Within(0.5).Seconds(), Most: all.whole.Within(0.99).Seconds(),
-		NodeHalf: all.node.Within(0.5).Seconds(), NodeMost: all.node.Within(0.99).Seconds(),
+		Commands: total.total.Count, Half: total.total.Within(0.5).Seconds(), Most: total.total.Within(0.99).Seconds(),
+		NodeHalf: total.node.Within(0.5).Seconds(), NodeMost: total.node.Within(0.99).Seconds(),
 	}
 }
 
@@ -120,36 +120,36 @@ func (h *history) latency(master int) Latency {
 type Line struct {
 	Title     string
 	Now, Most string
-	Points    string // of an SVG polyline, historyDepth wide and plotHeight high
+	Points    string // of an SVG polyline, maxSamples wide and plotHeight high
 }
 
 const plotHeight = 40
 
-// lines returns the plots of the page.
-func (h *history) lines() []Line {
+// plots returns the plots of the page.
+func (h *history) plots() []Line {
 	h.mu.Lock()
-	last := slices.Clone(h.last)
+	samples := slices.Clone(h.samples)
 	h.mu.Unlock()
-	if len(last) < 2 {
+	if len(samples) < 2 {
 		return nil
 	}
 	return []Line{
-		lineOf("commands a second", last, func(m moment) uint64 { return m.answered }, many),
-		lineOf("latency, p99", last, func(m moment) uint64 { return uint64(m.slowest) }, func(n uint64) string { return span(time.Duration(n).Seconds()) }),
-		lineOf("bytes a second", last, func(m moment) uint64 { return m.bytes }, bytes),
-		lineOf("clients waiting", last, func(m moment) uint64 { return uint64(m.waiting) }, many),
+		newPlot("commands a second", samples, func(s sample) uint64 { return s.answered }, formatCount),
+		newPlot("latency, p99", samples, func(s sample) uint64 { return uint64(s.p99) }, func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }),
+		newPlot("bytes a second", samples, func(s sample) uint64 { return s.bytes }, formatBytes),
+		newPlot("clients waiting", samples, func(s sample) uint64 { return uint64(s.waiting) }, formatCount),
 	}
 }
 
-func lineOf(title string, last []moment, of func(moment) uint64, say func(uint64) string) Line {
-	most := uint64(0)
-	for _, m := range last {
-		most = max(most, of(m))
+func newPlot(title string, samples []sample, value func(sample) uint64, format func(uint64) string) Line {
+	peak := uint64(0)
+	for _, s := range samples {
+		peak = max(peak, value(s))
 	}
 	var points strings.Builder
-	for i, m := range last {
-		height := float64(of(m)) / float64(max(most, 1)) * (plotHeight - 2)
-		fmt.Fprintf(&points, "%d,%.1f ", historyDepth-len(last)+i, plotHeight-1-height)
+	for i, s := range samples {
+		height := float64(value(s)) / float64(max(peak, 1)) * (plotHeight - 2)
+		fmt.Fprintf(&points, "%d,%.1f ", maxSamples-len(samples)+i, plotHeight-1-height)
 	}
-	return Line{Title: title, Now: say(of(last[len(last)-1])), Most: say(most), Points: strings.TrimSpace(points.String())}
+	return Line{Title: title, Now: format(value(samples[len(samples)-1])), Most: format(peak), Points: strings.TrimSpace(points.String())}
 }

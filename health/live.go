@@ -10,64 +10,64 @@ import (
 	"time"
 )
 
-// script shows in a browser what /live sends. It changes only what differs, so that a reader keeps
+// liveScript shows in a browser what /live sends. It changes only what differs, so that a reader keeps
 // scrolled tables, selected text and the focus. A browser without it reloads the page every few
 // seconds.
-const script = `
+const liveScript = `
 const live = document.getElementById("live");
-const become = (shown, now) => {
-  if (shown.isEqualNode(now)) return;
-  if (shown.nodeName !== now.nodeName || !now.attributes) return shown.replaceWith(now);
-  for (const { name } of [...shown.attributes]) if (!now.hasAttribute(name)) shown.removeAttribute(name);
-  for (const { name, value } of now.attributes) shown.setAttribute(name, value);
-  const before = [...shown.childNodes], after = [...now.childNodes];
-  after.forEach((node, i) => before[i] ? become(before[i], node) : shown.append(node));
-  before.slice(after.length).forEach((node) => node.remove());
+const patch = (current, next) => {
+  if (current.isEqualNode(next)) return;
+  if (current.nodeName !== next.nodeName || !next.attributes) return current.replaceWith(next);
+  for (const { name } of [...current.attributes]) if (!next.hasAttribute(name)) current.removeAttribute(name);
+  for (const { name, value } of next.attributes) current.setAttribute(name, value);
+  const oldNodes = [...current.childNodes], newNodes = [...next.childNodes];
+  newNodes.forEach((node, i) => oldNodes[i] ? patch(oldNodes[i], node) : current.append(node));
+  oldNodes.slice(newNodes.length).forEach((node) => node.remove());
 };
 const source = new EventSource("live");
 source.onmessage = (event) => {
-  const now = live.cloneNode();
-  now.className = "";
-  now.innerHTML = JSON.parse(event.data);
-  become(live, now);
-  heard();
+  const next = live.cloneNode();
+  next.className = "";
+  next.innerHTML = JSON.parse(event.data);
+  patch(live, next);
+  resetStaleTimer();
 };
-let silence;
-const heard = () => {
+let staleTimer;
+const resetStaleTimer = () => {
   document.title = live.querySelector("h1").textContent;
-  clearTimeout(silence);
-  silence = setTimeout(() => { live.className = "stale"; document.title = "holdfast does not answer"; }, 5000);
+  clearTimeout(staleTimer);
+  staleTimer = setTimeout(() => { live.className = "stale"; document.title = "holdfast does not answer"; }, 5000);
 };
-heard();
+resetStaleTimer();
 `
 
-// onlyThis allows a browser to run this script and to connect to this server, and nothing else.
-var onlyThis = func() string {
-	sum := sha256.Sum256([]byte(script))
+// contentSecurityPolicy allows a browser to run this script and to connect to this server, and nothing else.
+var contentSecurityPolicy = func() string {
+	sum := sha256.Sum256([]byte(liveScript))
 	return "default-src 'none'; style-src 'unsafe-inline'; connect-src 'self'; script-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }()
 
 const (
-	liveStep = time.Second
-	// liveTime is how long one answer of /live lasts: less than the time limit for answers. The
+	liveInterval = time.Second
+	// liveStreamDuration is how long one answer of /live lasts: less than the time limit for answers. The
 	// browser then reconnects at once.
-	liveTime = exchangeTime - 2*time.Second
+	liveStreamDuration = requestTimeout - 2*time.Second
 )
 
-// live sends the content of the page each second, as server-sent events.
-func (s *Server) live() http.Handler {
-	shown := &paced[string]{make: s.shown}
+// liveHandler sends the content of the page each second, as server-sent events.
+func (s *Server) liveHandler() http.Handler {
+	content := &throttled[string]{compute: s.renderLive}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		plain(w, "text/event-stream")
+		setContentHeaders(w, "text/event-stream")
 		fmt.Fprint(w, "retry: 100\n")
-		tick := time.NewTicker(liveStep)
-		defer tick.Stop()
-		for range liveTime / liveStep {
-			if _, err := fmt.Fprintf(w, "data: %s\n\n", shown.get()); err != nil || http.NewResponseController(w).Flush() != nil {
+		ticker := time.NewTicker(liveInterval)
+		defer ticker.Stop()
+		for range liveStreamDuration / liveInterval {
+			if _, err := fmt.Fprintf(w, "data: %s\n\n", content.get()); err != nil || http.NewResponseController(w).Flush() != nil {
 				return
 			}
 			select {
-			case <-tick.C:
+			case <-ticker.C:
 			case <-r.Context().Done():
 				return
 			}
@@ -75,10 +75,10 @@ func (s *Server) live() http.Handler {
 	})
 }
 
-// shown returns the content of the page as a JSON string.
-func (s *Server) shown() string {
+// renderLive returns the content of the page as a JSON string.
+func (s *Server) renderLive() string {
 	var body strings.Builder
-	if err := pageTemplate.ExecuteTemplate(&body, "live", s.sight()); err != nil {
+	if err := pageTemplate.ExecuteTemplate(&body, "live", s.pageData()); err != nil {
 		body.WriteString(err.Error())
 	}
 	text, _ := json.Marshal(body.String())

@@ -13,21 +13,21 @@ import (
 	"holdfast/proxy"
 )
 
-// TestLive: a browser is sent what the page shows, again and again, until the server ends.
-func TestLive(t *testing.T) {
-	w := calm()
-	ctx, end := context.WithCancel(t.Context())
-	defer end()
-	server := httptest.NewUnstartedServer(w.server().routes)
-	server.Config.BaseContext = within(ctx)
+// TestLiveStreamsPageUntilShutdown: a browser is sent what the page shows, again and again, until the server ends.
+func TestLiveStreamsPageUntilShutdown(t *testing.T) {
+	f := healthyFixture()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	server := httptest.NewUnstartedServer(f.server().routes)
+	server.Config.BaseContext = baseContext(ctx)
 	server.Start()
 	defer server.Close()
-	answer, err := http.Get(server.URL + "/live")
+	resp, err := http.Get(server.URL + "/live")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	lines, seen := bufio.NewScanner(answer.Body), 0
+	defer resp.Body.Close()
+	lines, events := bufio.NewScanner(resp.Body), 0
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		data, ok := strings.CutPrefix(lines.Text(), "data: ")
@@ -38,29 +38,29 @@ func TestLive(t *testing.T) {
 		if err := json.Unmarshal([]byte(data), &page); err != nil || !strings.Contains(page, "10.0.0.2:6379") {
 			t.Fatalf("%v: %.200s", err, data)
 		}
-		if seen++; seen == 2 {
-			end()
+		if events++; events == 2 {
+			cancel()
 		}
 	}
-	if seen != 2 {
-		t.Errorf("%d were sent", seen)
+	if events != 2 {
+		t.Errorf("%d were sent", events)
 	}
 }
 
 // TestHistory: what is drawn are differences, and five minutes of them.
 func TestHistory(t *testing.T) {
 	var h history
-	for i := range historyDepth + 5 {
-		h.add(moment{answered: uint64(i)})
+	for i := range maxSamples + 5 {
+		h.add(sample{answered: uint64(i)})
 	}
-	lines := h.lines()
-	if got := lines[0]; got.Now != "304" || got.Most != "304" || len(strings.Fields(got.Points)) != historyDepth {
+	plots := h.plots()
+	if got := plots[0]; got.Now != "304" || got.Most != "304" || len(strings.Fields(got.Points)) != maxSamples {
 		t.Errorf("%+v", got)
 	}
 	one := proxy.Counters{Answered: 3, BytesIn: 4, BytesOut: 5}
 	one.Whole.Add(time.Second)
 	before := proxy.Stats{Masters: []proxy.MasterStats{{Waiting: 2, Counters: one}, {Waiting: 1, Counters: proxy.Counters{Answered: 1}}}}
-	if all := counted(before); all.answered != 4 || all.bytes != 9 || all.waiting != 3 {
+	if all := cumulativeSample(before); all.answered != 4 || all.bytes != 9 || all.waiting != 3 {
 		t.Errorf("%+v", all)
 	}
 	two := one
@@ -68,14 +68,14 @@ func TestHistory(t *testing.T) {
 	two.Node.Add(time.Microsecond)
 	after := proxy.Stats{Masters: []proxy.MasterStats{{Counters: one}, {Counters: two}}}
 	before.Masters[1].Counters = one
-	for range lately {
-		h.add(counted(after).since(counted(before)))
+	for range latencySamples {
+		h.add(cumulativeSample(after).sub(cumulativeSample(before)))
 	}
-	if got := h.latency(1); got.Commands != lately || got.Half != 150e-6 || got.NodeHalf != 25e-6 || h.latency(0).Commands != 0 {
+	if got := h.latency(1); got.Commands != latencySamples || got.Half != 150e-6 || got.NodeHalf != 25e-6 || h.latency(0).Commands != 0 {
 		t.Errorf("%+v", got)
 	}
-	for range lately {
-		h.add(counted(after).since(counted(after)))
+	for range latencySamples {
+		h.add(cumulativeSample(after).sub(cumulativeSample(after)))
 	}
 	if got := h.latency(1); got != (Latency{}) {
 		t.Errorf("%+v, a minute later", got)

@@ -8,82 +8,82 @@ import (
 
 // How often an answer is computed: ten times at once, then ten times a second.
 const (
-	makeEach = 100 * time.Millisecond
-	inARow   = 10
+	computeInterval = 100 * time.Millisecond
+	computeBurst    = 10
 
-	mostShare = 10 // at most one tenth of the time is spent on it
+	computeCostFactor = 10 // at most one tenth of the time is spent on it
 )
 
-// paced computes a value at a limited rate, and returns the last one to all calls in between.
+// throttled computes a value at a limited rate, and returns the last one to all calls in between.
 // So the cost does not depend on the number of requests.
-type paced[T any] struct {
-	make func() T
+type throttled[T any] struct {
+	compute func() T
 
-	mu   sync.Mutex // guards what follows
-	last T
-	due  time.Time // when the pace is kept again
+	mu     sync.Mutex // guards what follows
+	last   T
+	nextAt time.Time // when the pace is kept again
 }
 
-func (p *paced[T]) get() T {
+func (p *throttled[T]) get() T {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if p.due.Before(now) {
-		p.due = now
+	if p.nextAt.Before(now) {
+		p.nextAt = now
 	}
-	if p.due.Sub(now) < inARow*makeEach {
-		p.last = p.make()
-		p.due = p.due.Add(max(makeEach, mostShare*time.Since(now)))
+	if p.nextAt.Sub(now) < computeBurst*computeInterval {
+		p.last = p.compute()
+		p.nextAt = p.nextAt.Add(max(computeInterval, computeCostFactor*time.Since(now)))
 	}
 	return p.last
 }
 
-// seldom is get for a function that can fail.
-func seldom[T any](make func() (T, error)) func() (T, error) {
-	type outcome struct {
-		made T
-		err  error
+// throttleFunc is get for a function that can fail.
+func throttleFunc[T any](compute func() (T, error)) func() (T, error) {
+	type result struct {
+		value T
+		err   error
 	}
-	p := &paced[outcome]{make: func() outcome {
-		made, err := make()
-		return outcome{made, err}
+	p := &throttled[result]{compute: func() result {
+		value, err := compute()
+		return result{value, err}
 	}}
 	return func() (T, error) {
-		o := p.get()
-		return o.made, o.err
+		res := p.get()
+		return res.value, res.err
 	}
 }
 
-// answer is the content of an HTTP response.
-type answer struct {
-	code   int
-	kind   string // Content-Type
-	body   []byte
-	header map[string]string // additional headers
+// response is the content of an HTTP response.
+type response struct {
+	code        int
+	contentType string // Content-Type
+	body        []byte
+	header      map[string]string // additional headers
 }
 
-// text returns an answer in plain text.
-func text(code int, words string) answer {
-	return answer{code: code, kind: "text/plain; charset=utf-8", body: []byte(words + "\n")}
+// textResponse returns an answer in plain text.
+func textResponse(code int, body string) response {
+	return response{code: code, contentType: "text/plain; charset=utf-8", body: []byte(body + "\n")}
 }
 
-// paged returns a handler for an answer that is computed at a limited rate.
-func paged(make func() answer) http.Handler {
-	p := &paced[answer]{make: make}
+// throttledHandler returns a handler for an answer that is computed at a limited rate.
+func throttledHandler(compute func() response) http.Handler {
+	p := &throttled[response]{compute: compute}
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { p.get().write(w) })
 }
 
-func (a answer) write(w http.ResponseWriter) {
-	plain(w, a.kind)
-	for name, value := range a.header {
+func (r response) write(w http.ResponseWriter) {
+	setContentHeaders(w, r.contentType)
+	for name, value := range r.header {
 		w.Header().Set(name, value)
 	}
-	w.WriteHeader(a.code)
-	_, _ = w.Write(a.body) // the reader may have gone
+	w.WriteHeader(r.code)
+	_, _ = w.Write(r.body) // the reader may have gone
 }
 
-// plain sets the content type, and forbids caching and guessing another type.
-func plain(w http.ResponseWriter, contentType string) {
+// setContentHeaders sets the content type, and forbids caching and guessing another type.
+func setContentHeaders(w http.ResponseWriter, contentType string) {
 	h := w.Header()
 	h.Set("Content-Type", contentType)
 	h.Set("Cache-Control", "no-store")

@@ -14,43 +14,43 @@ import (
 )
 
 //go:embed page.html
-var pageText string
+var pageSource string
 
 var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
-	"ago": ago, "lasting": lasting, "span": span, "many": many, "bytes": bytes, "dash": dash, "refused": refused,
-	"listenerState": listenerState, "routerMood": routerMood, "addresses": addresses, "lease": lease, "peer": peer, "replicaState": replicaState, "behind": behind, "readsAt": Master.readsAt, "reasons": func(by map[string]uint64) string { return dash(legible.Counts(by)) },
-	"amount": amount, "high": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
-	"plainly":   func(name string) string { return strings.ReplaceAll(name, "_", " ") },
-	"plotWidth": func() int { return historyDepth }, "plotHeight": func() int { return plotHeight },
+	"formatAgo": formatAgo, "formatElapsed": formatElapsed, "formatSeconds": formatSeconds, "formatCount": formatCount, "formatBytes": formatBytes, "orDash": orDash, "countRefused": countRefused,
+	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatReads": Master.formatReads, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
+	"formatAmount": formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
+	"underscoresToSpaces":   func(name string) string { return strings.ReplaceAll(name, "_", " ") },
+	"plotWidth": func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
 	"latestFirst": func(f []Failover) []Failover {
 		f = slices.Clone(f)
 		slices.Reverse(f)
 		return f
 	},
-	"clock": func(t time.Time) string { return t.Format("15:04:05") },
-	"day":   func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
-}).Parse(pageText))
+	"formatTime": func(t time.Time) string { return t.Format("15:04:05") },
+	"formatDateTime":   func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
+}).Parse(pageSource))
 
-// sight is the content of the page.
-type sight struct {
+// pageData is the content of the page.
+type pageData struct {
 	*Status
-	Lines  []Line
+	Plots  []Line
 	Script template.JS
 }
 
-func (s *Server) sight() sight {
-	return sight{Status: s.status(), Lines: s.history.lines(), Script: script}
+func (s *Server) pageData() pageData {
+	return pageData{Status: s.status(), Plots: s.history.plots(), Script: liveScript}
 }
 
 // page shows the status to a person: whether all is well, and if not, why. It loads nothing
 // from elsewhere.
-func (s *Server) page() answer {
+func (s *Server) page() response {
 	var body strings.Builder
-	if err := pageTemplate.Execute(&body, s.sight()); err != nil {
-		return text(http.StatusInternalServerError, err.Error())
+	if err := pageTemplate.Execute(&body, s.pageData()); err != nil {
+		return textResponse(http.StatusInternalServerError, err.Error())
 	}
-	return answer{code: http.StatusOK, kind: "text/html; charset=utf-8", body: []byte(body.String()),
-		header: map[string]string{"Content-Security-Policy": onlyThis}}
+	return response{code: http.StatusOK, contentType: "text/html; charset=utf-8", body: []byte(body.String()),
+		header: map[string]string{"Content-Security-Policy": contentSecurityPolicy}}
 }
 
 // Mood returns the colour of the headline: good, odd or bad.
@@ -58,7 +58,7 @@ func (st *Status) Mood() string {
 	switch {
 	case len(st.NotReady) > 0:
 		return "bad"
-	case st.troubled():
+	case st.needsAttention():
 		return "odd"
 	}
 	return "good"
@@ -66,7 +66,7 @@ func (st *Status) Mood() string {
 
 // Mood returns the colour of the master's state: good or bad.
 func (m Master) Mood() string {
-	if m.serving() {
+	if m.isServing() {
 		return "good"
 	}
 	return "bad"
@@ -81,18 +81,18 @@ type Kind struct {
 
 // Kinds returns the groups of a master's clients, the largest first.
 func (m Master) Kinds() []Kind {
-	apart := 0
-	var kinds []Kind
-	for why, n := range m.Traffic.Pinned {
-		if apart += n; n > 0 {
-			kinds = append(kinds, Kind{"alone: " + why, n})
+	pinned := 0
+	var groups []Kind
+	for reason, n := range m.Traffic.Pinned {
+		if pinned += n; n > 0 {
+			groups = append(groups, Kind{"alone: " + reason, n})
 		}
 	}
-	if together := m.Traffic.Clients - apart; together > 0 {
-		kinds = append(kinds, Kind{"with others", together})
+	if shared := m.Traffic.Clients - pinned; shared > 0 {
+		groups = append(groups, Kind{"with others", shared})
 	}
-	slices.SortFunc(kinds, func(a, b Kind) int { return cmp.Or(b.Clients-a.Clients, cmp.Compare(a.Why, b.Why)) })
-	return kinds
+	slices.SortFunc(groups, func(a, b Kind) int { return cmp.Or(b.Clients-a.Clients, cmp.Compare(a.Why, b.Why)) })
+	return groups
 }
 
 // Part is one step of a failover as a section of a bar.
@@ -103,31 +103,31 @@ type Part struct {
 }
 
 // Bar draws a failover to scale; 100 is the longest one shown.
-func (f Failover) Bar(longest float64) (parts []Part) {
+func (f Failover) Bar(longest float64) (segments []Part) {
 	for i, step := range f.Steps {
 		end := f.Held
 		if i+1 < len(f.Steps) {
 			end = f.Steps[i+1].After
 		}
 		if took := end - step.After; took > 0 && longest > 0 {
-			parts = append(parts, Part{What: step.What, Width: 100 * took / longest, Took: took})
+			segments = append(segments, Part{What: step.What, Width: 100 * took / longest, Took: took})
 		}
 	}
-	return parts
+	return segments
 }
 
 // Longest returns the longest time in seconds that a failover left the master unserved.
-func (m Master) Longest() (most float64) {
+func (m Master) Longest() (longest float64) {
 	for _, f := range m.Failovers {
-		most = max(most, f.Held)
+		longest = max(longest, f.Held)
 	}
-	return most
+	return longest
 }
 
-// amount formats a quantity of what a bound limits.
-func amount(name string, n int64) string {
+// formatAmount formats a quantity of what a bound limits.
+func formatAmount(name string, n int64) string {
 	if strings.HasSuffix(name, "bytes") {
-		return bytes(uint64(n))
+		return formatBytes(uint64(n))
 	}
-	return many(uint64(n))
+	return formatCount(uint64(n))
 }

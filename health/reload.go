@@ -18,16 +18,16 @@ type Reload struct {
 	Fault    string    `json:"fault,omitempty"`    // why it failed
 }
 
-// reload does the same as a HUP signal. The status shows the outcome, in this process or in the
+// handleReload does the same as a HUP signal. The status shows the outcome, in this process or in the
 // one that has taken over.
-func (s *Server) reload(w http.ResponseWriter, r *http.Request) {
-	if why := local(r); why != "" {
-		text(http.StatusForbidden, why).write(w)
+func (s *Server) handleReload(w http.ResponseWriter, r *http.Request) {
+	if reason := nonLocalReason(r); reason != "" {
+		textResponse(http.StatusForbidden, reason).write(w)
 		return
 	}
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
-		text(http.StatusInternalServerError, err.Error()).write(w)
+		textResponse(http.StatusInternalServerError, err.Error()).write(w)
 		return
 	}
-	text(http.StatusAccepted, "a successor is started").write(w)
+	textResponse(http.StatusAccepted, "a successor is started").write(w)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // router is the only one.
-func (w *world) router() *vip.Stats { return &w.routers[0] }
+func (f *fixture) router() *vip.Stats { return &f.routers[0] }
 
 func TestRouterTroubles(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -27,9 +27,9 @@ func TestRouterTroubles(t *testing.T) {
 		"failure": {func(r *vip.Stats) { r.Failures["take"] = 1 }, "vip redis: operations that the system has refused since the start: take 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := calm()
-			c.change(w.router())
-			st := w.server().status()
+			f := healthyFixture()
+			c.change(f.router())
+			st := f.server().status()
 			if c.want == "" && len(st.Troubles) > 0 || c.want != "" && !slices.ContainsFunc(st.Troubles, func(t doctor.Trouble) bool { return t.Text == c.want }) {
 				t.Errorf("%q, want %q", st.Troubles, c.want)
 			}
@@ -42,8 +42,8 @@ func TestRouterTroubles(t *testing.T) {
 
 // Scripts read it as it is; without virtual addresses nobody sees any of it.
 func TestRoutersInStatus(t *testing.T) {
-	w := calm()
-	_, body := w.get(t, "/status")
+	f := healthyFixture()
+	_, body := f.get(t, "/status")
 	var st Status
 	if err := json.Unmarshal([]byte(body), &st); err != nil {
 		t.Fatal(err)
@@ -51,18 +51,18 @@ func TestRoutersInStatus(t *testing.T) {
 	if r := st.Routers[0]; r.State != vip.Master || !r.Lease.Held || r.Peer.Priority != 100 || r.Rejected["ttl"] != 0 {
 		t.Errorf("%+v", r)
 	}
-	w.routers = nil
-	if _, body := w.get(t, "/status"); !strings.Contains(body, `"vip": []`) {
+	f.routers = nil
+	if _, body := f.get(t, "/status"); !strings.Contains(body, `"vip": []`) {
 		t.Error("no empty list in the status")
 	}
-	if _, body := w.get(t, "/"); strings.Contains(body, "Virtual addresses") {
+	if _, body := f.get(t, "/"); strings.Contains(body, "Virtual addresses") {
 		t.Error("the page has a table of nothing")
 	}
-	if _, body := w.get(t, "/metrics"); strings.Contains(body, "holdfast_vip_") {
+	if _, body := f.get(t, "/metrics"); strings.Contains(body, "holdfast_vip_") {
 		t.Error("there are metrics of nothing")
 	}
 	var text strings.Builder
-	if err := w.server().status().WriteText(&text); err != nil || strings.Contains(text.String(), "vip") {
+	if err := f.server().status().WriteText(&text); err != nil || strings.Contains(text.String(), "vip") {
 		t.Errorf("%v %s", err, text.String())
 	}
 }

@@ -19,29 +19,29 @@ import (
 // noon is when all that is told here happened.
 var noon = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 
-// inAges is when a certificate expires that is of no concern.
-var inAges = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
+// farFuture is when a certificate expires that is of no concern.
+var farFuture = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// world is what the floors below would say: all is well, after one failover.
-type world struct {
+// fixture is what the floors below would say: all is well, after one failover.
+type fixture struct {
 	sentinel sentinel.Stats
 	proxy    proxy.Stats
 	routers  []vip.Stats
 }
 
-func calm() *world {
+func healthyFixture() *fixture {
 	const node, old = "10.0.0.2:6379", "10.0.0.1:6379"
 	began := noon.Add(-time.Minute)
-	w := &world{}
+	f := &fixture{}
 	for _, host := range []string{"10.0.1.1", "10.0.1.2", "10.0.1.3"} {
-		w.sentinel.Sentinels = append(w.sentinel.Sentinels, sentinel.SentinelStats{
+		f.sentinel.Sentinels = append(f.sentinel.Sentinels, sentinel.SentinelStats{
 			Address: host + ":26379", ID: "id of " + host, Configured: host != "10.0.1.3",
 			Connected: true, Subscribed: true, Since: noon.Add(-time.Hour), LastHeard: noon.Add(-300 * time.Millisecond),
 			Polls: 3600, ErrorCount: 1, Events: 12,
 			Masters: []sentinel.Report{{Name: "mymaster", Known: true, Address: node, Epoch: 7, Flags: "master", Quorum: 2}},
 		})
 	}
-	w.sentinel.Masters = []sentinel.MasterStats{{
+	f.sentinel.Masters = []sentinel.MasterStats{{
 		View: sentinel.View{
 			Name: "mymaster", Seq: 9, State: sentinel.Serving, Epoch: 7, Master: node,
 			RunID: "f00d", Proven: true, Reason: "it proves its role", Since: noon.Add(-58900 * time.Millisecond),
@@ -57,10 +57,10 @@ func calm() *world {
 		Views: 9, Moves: 1, Probes: map[string]uint64{"master": 3600, "silent": 0},
 		Events: map[string]uint64{"+switch-master": 3}, Disbelieved: map[string]uint64{"older epoch": 1},
 	}}
-	w.sentinel.Certificates = []sentinel.Certificate{{Key: "redis.tls", Expires: inAges}, {Key: "sentinel.tls"}}
-	w.proxy = proxy.Stats{
+	f.sentinel.Certificates = []sentinel.Certificate{{Key: "redis.tls", Expires: farFuture}, {Key: "sentinel.tls"}}
+	f.proxy = proxy.Stats{
 		Totals: proxy.Totals{Clients: 31, Upstreams: 31, Shared: 1, Connections: 4000, TurnedAway: 2, Bounds: []proxy.Bound{{Name: "clients", Key: "limits.max_clients", Used: 31, Limit: 10000}}},
-		Listeners: []proxy.ListenerStats{{Address: "0.0.0.0:6379", Master: "mymaster", Mode: "dedicated", Clients: 31, Bound: true, TLS: &proxy.TLS{Failed: 3, Last: "remote error: tls: bad certificate", Expires: inAges},
+		Listeners: []proxy.ListenerStats{{Address: "0.0.0.0:6379", Master: "mymaster", Mode: "dedicated", Clients: 31, Bound: true, TLS: &proxy.TLS{Failed: 3, Last: "remote error: tls: bad certificate", Expires: farFuture},
 			Traffic: proxy.Traffic{Connections: 40, Commands: 1000, Reads: 700, Writes: 250, Blocking: 20, BytesIn: 50000, BytesOut: 90000}}},
 		Masters: []proxy.MasterStats{{
 			Name:    "mymaster",
@@ -76,12 +76,12 @@ func calm() *world {
 		}},
 	}
 	for range 30 {
-		w.proxy.Masters[0].Held.Add(1100 * time.Millisecond)
-		w.proxy.Masters[0].Whole.Add(300 * time.Microsecond)
-		w.proxy.Masters[0].Node.Add(180 * time.Microsecond)
+		f.proxy.Masters[0].Held.Add(1100 * time.Millisecond)
+		f.proxy.Masters[0].Whole.Add(300 * time.Microsecond)
+		f.proxy.Masters[0].Node.Add(180 * time.Microsecond)
 	}
-	w.master().Moving.Add(1100 * time.Millisecond)
-	w.routers = []vip.Stats{{
+	f.master().Moving.Add(1100 * time.Millisecond)
+	f.routers = []vip.Stats{{
 		Name: "redis", Interface: "eth0", RouterID: 51, Version: 2, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")},
 		Source: "10.0.0.1", State: vip.Master, Since: noon.Add(-time.Hour), Why: "no other was heard for 3.609s",
 		Priority: vip.Priority{Configured: 100, Effective: 150},
@@ -93,32 +93,32 @@ func calm() *world {
 		Transitions: map[vip.State]int{vip.Backup: 1, vip.Master: 1},
 		Alarms:      map[string]int{"two_owners": 0},
 	}}
-	return w
+	return f
 }
 
-func (w *world) server() *Server {
+func (f *fixture) server() *Server {
 	return New("127.0.0.1:0", Build{Version: "v1.2.3", Commit: "0123abc", Go: "go1.26"}, Below{
 		Alive:    func(context.Context) error { return nil },
-		Sentinel: func() sentinel.Stats { return w.sentinel },
-		Proxy:    func() proxy.Stats { return w.proxy },
-		Routers:  func() []vip.Stats { return w.routers },
+		Sentinel: func() sentinel.Stats { return f.sentinel },
+		Proxy:    func() proxy.Stats { return f.proxy },
+		Routers:  func() []vip.Stats { return f.routers },
 		Moves:    func() Moves { return Moves{Gone: 200, Come: 198, Ended: 2, Longest: 0.081} },
 		Reload:   func() Reload { return Reload{TookOver: time.Unix(1700000000, 0), Clients: 12, Longest: 0.25} },
 	}, zerolog.New(io.Discard))
 }
 
 // master is what the floor of Sentinels says of the only master.
-func (w *world) master() *sentinel.MasterStats { return &w.sentinel.Masters[0] }
+func (f *fixture) master() *sentinel.MasterStats { return &f.sentinel.Masters[0] }
 
 // get asks the server of this world.
-func (w *world) get(t *testing.T, path string) (code int, body string) {
+func (f *fixture) get(t *testing.T, path string) (code int, body string) {
 	t.Helper()
-	return ask(t, w.server(), http.MethodGet, path)
+	return doRequest(t, f.server(), http.MethodGet, path)
 }
 
-func ask(t *testing.T, s *Server, method, path string) (code int, body string) {
+func doRequest(t *testing.T, s *Server, method, path string) (code int, body string) {
 	t.Helper()
-	answer := httptest.NewRecorder()
-	s.routes.ServeHTTP(answer, httptest.NewRequest(method, path, nil))
-	return answer.Code, answer.Body.String()
+	rec := httptest.NewRecorder()
+	s.routes.ServeHTTP(rec, httptest.NewRequest(method, path, nil))
+	return rec.Code, rec.Body.String()
 }

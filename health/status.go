@@ -13,8 +13,8 @@ import (
 	"holdfast/vip"
 )
 
-// started is before this process reads its configuration.
-var started = time.Now()
+// processStartedAt is before this process reads its configuration.
+var processStartedAt = time.Now()
 
 // Status is all that holdfast knows of itself at one moment: the body of
 // /status. Times are absolute, spans are in seconds.
@@ -96,57 +96,57 @@ type Step struct {
 
 // status combines the snapshots of the lower packages.
 func (s *Server) status() *Status {
-	seen := s.look()
-	now, masters, traffic := seen.Now, seen.Sentinel, seen.Proxy
+	snap := s.snapshot()
+	now, sentinelStats, proxyStats := snap.Now, snap.Sentinel, snap.Proxy
 	host, _ := os.Hostname()
 	st := &Status{
-		Build: s.build, Host: host, PID: os.Getpid(), Now: now, Since: started, Uptime: now.Sub(started).Seconds(),
-		Masters: []Master{}, Sentinels: list(masters.Sentinels), Listeners: list(traffic.Listeners),
-		Routers: list(seen.Routers), Moves: s.below.moves(),
-		Proxy: traffic.Totals,
+		Build: s.build, Host: host, PID: os.Getpid(), Now: now, Since: processStartedAt, Uptime: now.Sub(processStartedAt).Seconds(),
+		Masters: []Master{}, Sentinels: nonNil(sentinelStats.Sentinels), Listeners: nonNil(proxyStats.Listeners),
+		Routers: nonNil(snap.Routers), Moves: s.sources.moves(),
+		Proxy: proxyStats.Totals,
 	}
-	st.Certificates, st.Reload = list(masters.Certificates), s.below.reload()
-	for i, t := range traffic.Masters {
-		m := masterOf(masters, withHolds(t))
+	st.Certificates, st.Reload = nonNil(sentinelStats.Certificates), s.sources.reload()
+	for i, t := range proxyStats.Masters {
+		m := masterStatus(sentinelStats, withDeprecatedHolds(t))
 		m.Latency = s.history.latency(i)
 		st.Masters = append(st.Masters, m)
 	}
-	for i, seen := range st.Sentinels {
-		st.Sentinels[i].Masters = list(seen.Masters)
+	for i, snap := range st.Sentinels {
+		st.Sentinels[i].Masters = nonNil(snap.Masters)
 	}
-	st.Proxy.Bounds = list(st.Proxy.Bounds)
-	st.Troubles = list(s.chart.Date(now, seen.Troubles()))
-	st.NotReady = list(st.unserved(""))
-	st.Ready = st.serves()
+	st.Proxy.Bounds = nonNil(st.Proxy.Bounds)
+	st.Troubles = nonNil(s.troubleHistory.Date(now, snap.Troubles()))
+	st.NotReady = nonNil(st.notReadyReasons(""))
+	st.Ready = st.servesAnyMaster()
 	return st
 }
 
-// list returns l, or an empty list for nil, so that JSON contains [] and not null.
-func list[T any](l []T) []T {
+// nonNil returns l, or an empty list for nil, so that JSON contains [] and not null.
+func nonNil[T any](l []T) []T {
 	if l == nil {
 		return []T{}
 	}
 	return l
 }
 
-// masterOf combines the information about one master.
-func masterOf(seen sentinel.Stats, traffic proxy.MasterStats) Master {
-	traffic.Carried = list(traffic.Carried)
+// masterStatus combines the information about one master.
+func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
+	proxyStats.Carried = nonNil(proxyStats.Carried)
 	m := Master{
-		Name: traffic.Name, Role: "master", State: sentinel.Unknown.String(), Traffic: traffic,
+		Name: proxyStats.Name, Role: "master", State: sentinel.Unknown.String(), Traffic: proxyStats,
 		Replicas: []sentinel.Replica{}, Failovers: []Failover{},
 	}
-	if i := slices.IndexFunc(seen.Deputies, func(v *sentinel.View) bool { return v.Name == traffic.Name }); i >= 0 {
-		v := seen.Deputies[i]
+	if i := slices.IndexFunc(stats.Deputies, func(v *sentinel.View) bool { return v.Name == proxyStats.Name }); i >= 0 {
+		v := stats.Deputies[i]
 		m.Role = "replica"
 		m.State, m.Address, m.RunID, m.Proven, m.Since, m.Reason = v.State.String(), v.Master, v.RunID, v.Proven, v.Since, v.Reason
 		return m
 	}
-	i := slices.IndexFunc(seen.Masters, func(s sentinel.MasterStats) bool { return s.View.Name == traffic.Name })
+	i := slices.IndexFunc(stats.Masters, func(s sentinel.MasterStats) bool { return s.View.Name == proxyStats.Name })
 	if i < 0 {
 		return m
 	}
-	s := seen.Masters[i]
+	s := stats.Masters[i]
 	m.State, m.Epoch, m.Address, m.RunID = s.View.State.String(), s.View.Epoch, s.View.Master, s.View.RunID
 	m.Proven, m.Since, m.Reason = s.View.Proven, s.View.Since, cmp.Or(s.Reason, s.View.Reason)
 	if !s.Unserved.IsZero() {
@@ -155,28 +155,28 @@ func masterOf(seen sentinel.Stats, traffic proxy.MasterStats) Master {
 	m.LastProbe, m.LastProof = s.LastProbe, s.LastProof
 	m.Sentinels = Sight{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
 	m.Attached, m.Restarts, m.Losses = s.AttachedReplicas, s.Reboots, s.Losses
-	m.Replicas = list(firstReplicas(s.Replicas))
+	m.Replicas = nonNil(truncateReplicas(s.Replicas))
 	for _, f := range s.Failovers {
-		m.Failovers = append(m.Failovers, failoverOf(f, traffic.Carried))
+		m.Failovers = append(m.Failovers, failoverStatus(f, proxyStats.Carried))
 	}
 	return m
 }
 
-func failoverOf(f sentinel.Failover, carried []proxy.Carried) Failover {
+func failoverStatus(f sentinel.Failover, clientStats []proxy.Carried) Failover {
 	out := Failover{
 		Number: f.Number, From: f.From, To: f.To, Epoch: f.Epoch, Why: f.Why, Began: f.Began,
-		Held: f.Held().Seconds(), Steps: stepsOf(f), Lost: f.Lost,
+		Held: f.Held().Seconds(), Steps: failoverSteps(f), Lost: f.Lost,
 	}
-	for i, c := range carried {
+	for i, c := range clientStats {
 		if c.Number == f.Number {
-			out.Clients = &carried[i]
+			out.Clients = &clientStats[i]
 		}
 	}
 	return out
 }
 
-// stepsOf lists the steps in order.
-func stepsOf(f sentinel.Failover) (steps []Step) {
+// failoverSteps lists the steps in order.
+func failoverSteps(f sentinel.Failover) (steps []Step) {
 	for _, s := range f.Steps() {
 		steps = append(steps, Step{What: s.Name, After: s.At.Sub(f.Began).Seconds()})
 	}
@@ -184,17 +184,17 @@ func stepsOf(f sentinel.Failover) (steps []Step) {
 	return steps
 }
 
-// serving reports whether commands reach a master.
-func (m Master) serving() bool { return m.State == sentinel.Serving.String() }
+// isServing reports whether commands reach a master.
+func (m Master) isServing() bool { return m.State == sentinel.Serving.String() }
 
 // Moved reports whether the failover ended with another master.
 func (f Failover) Moved() bool { return f.From != f.To }
 
 // Story returns the steps in one line: "fenced 0ms, selected 78ms, served 1.1s".
 func (f Failover) Story() string {
-	words := make([]string, len(f.Steps))
+	parts := make([]string, len(f.Steps))
 	for i, s := range f.Steps {
-		words[i] = s.What + " " + span(s.After)
+		parts[i] = s.What + " " + formatSeconds(s.After)
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }

@@ -18,10 +18,10 @@ import (
 
 // Time limits of a switchover that is requested here.
 const (
-	usualSwitchover   = 30 * time.Second
-	longestSwitchover = 5 * time.Minute
-	afterwards        = 20 * time.Second // to restore what was changed, and to report
-	accountTime       = 2 * time.Second  // for the proxy to complete its account of the failover
+	defaultSwitchoverTimeout = 30 * time.Second
+	maxSwitchoverTimeout     = 5 * time.Minute
+	cleanupTimeout           = 20 * time.Second // to restore what was changed, and to report
+	clientSummaryTimeout     = 2 * time.Second  // for the proxy to complete its account of the failover
 )
 
 // OutcomeTrailer is the HTTP trailer that contains the outcome of a switchover.
@@ -33,14 +33,14 @@ const (
 	OutcomeFailed = "failed"
 )
 
-// plainHeaders are the headers that a program on this machine may send.
-var plainHeaders = []string{"Accept", "Accept-Encoding", "Connection", "Content-Length", "Content-Type", "User-Agent"}
+// allowedHeaders are the headers that a program on this machine may send.
+var allowedHeaders = []string{"Accept", "Accept-Encoding", "Connection", "Content-Length", "Content-Type", "User-Agent"}
 
-// local returns why a request does not come from a program on this machine; "" if it does.
+// nonLocalReason returns why a request does not come from a program on this machine; "" if it does.
 // Requests that a proxy or a sidecar forwards also come from this machine. Most of these can be
 // recognised: they have additional headers, ask for another host name, use an older protocol,
 // or come from an unusual loopback address. Browsers can be recognised in the same way.
-func local(r *http.Request) (why string) {
+func nonLocalReason(r *http.Request) (reason string) {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -53,7 +53,7 @@ func local(r *http.Request) (why string) {
 		return "what changes something is asked for on the machine that holdfast runs on, through its loopback address"
 	}
 	for name := range r.Header {
-		if !slices.Contains(plainHeaders, name) {
+		if !slices.Contains(allowedHeaders, name) {
 			return "what changes something is for programs on this machine, not for browsers, and not passed on for others: there is a header " + legible.Line(name)
 		}
 	}
@@ -63,101 +63,101 @@ func local(r *http.Request) (why string) {
 	return ""
 }
 
-// switchover runs a switchover. If the reader disconnects, it ends and restores what it
+// handleSwitchover runs a switchover. If the reader disconnects, it ends and restores what it
 // changed.
-func (s *Server) switchover(w http.ResponseWriter, r *http.Request) {
-	if why := local(r); why != "" {
-		text(http.StatusForbidden, why).write(w)
+func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
+	if reason := nonLocalReason(r); reason != "" {
+		textResponse(http.StatusForbidden, reason).write(w)
 		return
 	}
-	o, ifLocal, err := wanted(r)
+	opts, ifLocal, err := parseSwitchover(r)
 	if err != nil {
-		text(http.StatusBadRequest, err.Error()).write(w)
+		textResponse(http.StatusBadRequest, err.Error()).write(w)
 		return
 	}
-	s.tell(w, r, o.Timeout+afterwards, func(say func(string)) error {
-		o.Say = say
-		if master, elsewhere := s.elsewhere(o.Master); elsewhere && ifLocal {
-			say("nothing to do: the master " + master + " does not run on this machine")
+	s.runAction(w, r, opts.Timeout+cleanupTimeout, func(report func(string)) error {
+		opts.Say = report
+		if master, remote := s.masterIsRemote(opts.Master); remote && ifLocal {
+			report("nothing to do: the master " + master + " does not run on this machine")
 			return nil
 		}
-		if o.DryRun {
-			s.warn(o.Master, say)
+		if opts.DryRun {
+			s.reportTroubles(opts.Master, report)
 		}
-		if err := s.below.Switchover(r.Context(), o); err != nil {
+		if err := s.sources.Switchover(r.Context(), opts); err != nil {
 			return fmt.Errorf("not switched over: %w", err)
 		}
-		if !o.DryRun {
-			say(s.account(r.Context(), o.Master))
+		if !opts.DryRun {
+			report(s.awaitClientSummary(r.Context(), opts.Master))
 		}
 		return nil
 	})
 }
 
-// warn reports other troubles of a master: the switchover may succeed, but the next crash would
+// reportTroubles reports other troubles of a master: the switchover may succeed, but the next crash would
 // cost more.
-func (s *Server) warn(master string, say func(string)) {
+func (s *Server) reportTroubles(master string, report func(string)) {
 	for _, t := range s.status().Troubles {
 		if t.Concerns(master) && t.Severity != doctor.Info {
-			say("trouble: " + t.Text)
+			report("trouble: " + t.Text)
 		}
 	}
 }
 
-// yield moves virtual addresses to another node; ?vip=NAME selects one instance.
-func (s *Server) yield(w http.ResponseWriter, r *http.Request) {
-	if why := local(r); why != "" {
-		text(http.StatusForbidden, why).write(w)
+// handleYield moves virtual addresses to another node; ?vip=NAME selects one instance.
+func (s *Server) handleYield(w http.ResponseWriter, r *http.Request) {
+	if reason := nonLocalReason(r); reason != "" {
+		textResponse(http.StatusForbidden, reason).write(w)
 		return
 	}
-	s.tell(w, r, afterwards, func(say func(string)) error { return s.below.Yield(r.Context(), r.URL.Query().Get("vip"), say) })
+	s.runAction(w, r, cleanupTimeout, func(report func(string)) error { return s.sources.Yield(r.Context(), r.URL.Query().Get("vip"), report) })
 }
 
-// tell performs an action and reports its steps as they happen, one per line. Only such actions
+// runAction performs an action and reports its steps as they happen, one per line. Only such actions
 // change anything, so they are limited to programs on this machine.
-func (s *Server) tell(w http.ResponseWriter, r *http.Request, within time.Duration, do func(say func(string)) error) {
-	s.switching.Add(1)
-	defer s.switching.Done()
-	defer s.door.act(r)()
-	out := http.NewResponseController(w)
-	deadline := time.Now().Add(within)
-	_ = out.SetReadDeadline(deadline) // otherwise the server's own limit applies
-	_ = out.SetWriteDeadline(deadline)
-	plain(w, "text/plain; charset=utf-8")
+func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.Duration, action func(report func(string)) error) {
+	s.actions.Add(1)
+	defer s.actions.Done()
+	defer s.limiter.markMutating(r)()
+	rc := http.NewResponseController(w)
+	deadline := time.Now().Add(timeout)
+	_ = rc.SetReadDeadline(deadline) // otherwise the server's own limit applies
+	_ = rc.SetWriteDeadline(deadline)
+	setContentHeaders(w, "text/plain; charset=utf-8")
 	w.Header().Set("Trailer", OutcomeTrailer)
-	say := func(line string) {
+	report := func(line string) {
 		fmt.Fprintln(w, legible.Line(line))
-		_ = out.Flush() // if the reader has gone, the context ends
+		_ = rc.Flush() // if the reader has gone, the context ends
 	}
 	outcome := OutcomeDone
-	if err := do(say); err != nil {
+	if err := action(report); err != nil {
 		outcome = OutcomeFailed
-		say(err.Error())
+		report(err.Error())
 	}
 	w.Header().Set(OutcomeTrailer, outcome)
 }
 
-// elsewhere reports whether the master runs on another machine.
-func (s *Server) elsewhere(name string) (master string, yes bool) {
-	for _, m := range s.below.Sentinel().Masters {
-		if at, err := netip.ParseAddrPort(m.View.Master); err == nil && m.View.Name == name {
-			return m.View.Master, !ownAddresses()[at.Addr().Unmap()]
+// masterIsRemote reports whether the master runs on another machine.
+func (s *Server) masterIsRemote(name string) (master string, remote bool) {
+	for _, m := range s.sources.Sentinel().Masters {
+		if addr, err := netip.ParseAddrPort(m.View.Master); err == nil && m.View.Name == name {
+			return m.View.Master, !localAddresses()[addr.Addr().Unmap()]
 		}
 	}
 	return "", false
 }
 
-// mostForm is the largest form of a switchover, in bytes.
-const mostForm = 4 << 10
+// maxFormBytes is the largest form of a switchover, in bytes.
+const maxFormBytes = 4 << 10
 
 // moveFormToQuery adds the parameters that a local request for a switchover has in its body
 // (curl -d or -F) to its query, unless that has them already.
 func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodPost || r.URL.Path != "/switchover" || r.ContentLength > mostForm || local(r) != "" {
+	if r.Method != http.MethodPost || r.URL.Path != "/switchover" || r.ContentLength > maxFormBytes || nonLocalReason(r) != "" {
 		return
 	}
-	r.Body = http.MaxBytesReader(w, r.Body, mostForm)
-	_ = r.ParseMultipartForm(mostForm) // also parses a URL-encoded form; any other body is ignored
+	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
+	_ = r.ParseMultipartForm(maxFormBytes) // also parses a URL-encoded form; any other body is ignored
 	query := r.URL.Query()
 	for name, values := range r.PostForm {
 		if !query.Has(name) {
@@ -167,35 +167,35 @@ func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
 	r.URL.RawQuery = query.Encode()
 }
 
-// wanted parses the request.
-func wanted(r *http.Request) (o sentinel.Switchover, ifLocal bool, err error) {
-	question := r.URL.Query()
-	o.Master, o.To = question.Get("master"), question.Get("to")
-	if o.Master == "" {
-		return o, false, fmt.Errorf("which master? /switchover?master=NAME")
+// parseSwitchover parses the request.
+func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, err error) {
+	query := r.URL.Query()
+	opts.Master, opts.To = query.Get("master"), query.Get("to")
+	if opts.Master == "" {
+		return opts, false, fmt.Errorf("which master? /switchover?master=NAME")
 	}
-	for name, to := range map[string]*bool{"dry_run": &o.DryRun, "fence_writers": &o.FenceWriters, "if_local": &ifLocal} {
-		if value := question.Get(name); value != "" {
-			if *to, err = strconv.ParseBool(value); err != nil {
-				return o, false, fmt.Errorf("%s is true or false, not %q", name, value)
+	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "if_local": &ifLocal} {
+		if value := query.Get(name); value != "" {
+			if *dest, err = strconv.ParseBool(value); err != nil {
+				return opts, false, fmt.Errorf("%s is true or false, not %q", name, value)
 			}
 		}
 	}
-	o.Timeout = usualSwitchover
-	if value := question.Get("timeout"); value != "" {
-		if o.Timeout, err = time.ParseDuration(value); err != nil || o.Timeout < time.Second || o.Timeout > longestSwitchover {
-			return o, false, fmt.Errorf("timeout is 1s to %v, not %q", longestSwitchover, value)
+	opts.Timeout = defaultSwitchoverTimeout
+	if value := query.Get("timeout"); value != "" {
+		if opts.Timeout, err = time.ParseDuration(value); err != nil || opts.Timeout < time.Second || opts.Timeout > maxSwitchoverTimeout {
+			return opts, false, fmt.Errorf("timeout is 1s to %v, not %q", maxSwitchoverTimeout, value)
 		}
 	}
-	return o, ifLocal, nil
+	return opts, ifLocal, nil
 }
 
-// account returns what the last switchover meant to the clients, as soon as the proxy knows.
-func (s *Server) account(ctx context.Context, master string) string {
-	ctx, cancel := context.WithTimeout(ctx, accountTime)
+// awaitClientSummary returns what the last switchover meant to the clients, as soon as the proxy knows.
+func (s *Server) awaitClientSummary(ctx context.Context, master string) string {
+	ctx, cancel := context.WithTimeout(ctx, clientSummaryTimeout)
 	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		for _, m := range s.status().Masters {
 			if n := len(m.Failovers); m.Name == master && n > 0 && m.Failovers[n-1].Clients != nil {
@@ -205,14 +205,14 @@ func (s *Server) account(ctx context.Context, master string) string {
 			}
 		}
 		select {
-		case <-tick.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return "clients: some still wait; see holdfast status"
 		}
 	}
 }
 
-// within makes ctx the base context of all requests.
-func within(ctx context.Context) func(net.Listener) context.Context {
+// baseContext makes ctx the base context of all requests.
+func baseContext(ctx context.Context) func(net.Listener) context.Context {
 	return func(net.Listener) context.Context { return ctx }
 }

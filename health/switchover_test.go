@@ -14,8 +14,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// post asks for a switchover as peer would.
-func post(s *Server, peer, query string, header ...string) *http.Response {
+// postSwitchover asks for a switchover as peer would.
+func postSwitchover(s *Server, peer, query string, header ...string) *http.Response {
 	r := httptest.NewRequest(http.MethodPost, "/switchover?"+query, nil)
 	r.RemoteAddr, r.Host = peer, "127.0.0.1:9121"
 	for i := 0; i+1 < len(header); i += 2 {
@@ -23,16 +23,16 @@ func post(s *Server, peer, query string, header ...string) *http.Response {
 			r.Host = header[i+1]
 		}
 	}
-	w := httptest.NewRecorder()
-	s.routes.ServeHTTP(w, r)
-	return w.Result()
+	rec := httptest.NewRecorder()
+	s.routes.ServeHTTP(rec, r)
+	return rec.Result()
 }
 
-const here = "127.0.0.1:1000"
+const localPeer = "127.0.0.1:1000"
 
-func TestSwitchoverIsRefused(t *testing.T) {
-	s := calm().server()
-	s.below.Switchover = func(context.Context, sentinel.Switchover) error {
+func TestSwitchoverRejectsBadRequests(t *testing.T) {
+	s := healthyFixture().server()
+	s.sources.Switchover = func(context.Context, sentinel.Switchover) error {
 		t.Error("it began")
 		return nil
 	}
@@ -43,60 +43,60 @@ func TestSwitchoverIsRefused(t *testing.T) {
 	}{
 		{"from elsewhere", "192.0.2.1:1000", "master=mymaster", nil, http.StatusForbidden},
 		{"from elsewhere, IPv6", "[2001:db8::1]:1000", "master=mymaster", nil, http.StatusForbidden},
-		{"by a page", here, "master=mymaster", []string{"Origin", "http://localhost"}, http.StatusForbidden},
-		{"through a proxy", here, "master=mymaster", []string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
-		{"through another", here, "master=mymaster", []string{"Forwarded", "for=203.0.113.9"}, http.StatusForbidden},
-		{"through one that does not say so", here, "master=mymaster", []string{"Host", "holdfast.example.com"}, http.StatusForbidden},
-		{"by a name that leads here", here, "master=mymaster", []string{"Host", "127.0.0.1.example.com:9121"}, http.StatusForbidden},
-		{"through one that has a header of its own", here, "master=mymaster", []string{"Cf-Connecting-Ip", "203.0.113.9"}, http.StatusForbidden},
+		{"by a page", localPeer, "master=mymaster", []string{"Origin", "http://localhost"}, http.StatusForbidden},
+		{"through a proxy", localPeer, "master=mymaster", []string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
+		{"through another", localPeer, "master=mymaster", []string{"Forwarded", "for=203.0.113.9"}, http.StatusForbidden},
+		{"through one that does not say so", localPeer, "master=mymaster", []string{"Host", "holdfast.example.com"}, http.StatusForbidden},
+		{"by a name that leads here", localPeer, "master=mymaster", []string{"Host", "127.0.0.1.example.com:9121"}, http.StatusForbidden},
+		{"through one that has a header of its own", localPeer, "master=mymaster", []string{"Cf-Connecting-Ip", "203.0.113.9"}, http.StatusForbidden},
 		{"through a sidecar", "127.0.0.6:1000", "master=mymaster", nil, http.StatusForbidden},
-		{"of nobody", here, "", nil, http.StatusBadRequest},
-		{"neither true nor false", here, "master=m&dry_run=maybe", nil, http.StatusBadRequest},
-		{"without end", here, "master=m&timeout=1h", nil, http.StatusBadRequest},
+		{"of nobody", localPeer, "", nil, http.StatusBadRequest},
+		{"neither true nor false", localPeer, "master=m&dry_run=maybe", nil, http.StatusBadRequest},
+		{"without end", localPeer, "master=m&timeout=1h", nil, http.StatusBadRequest},
 	} {
-		if answer := post(s, c.peer, c.query, c.header...); answer.StatusCode != c.want {
-			t.Errorf("%s: %s", c.name, answer.Status)
+		if resp := postSwitchover(s, c.peer, c.query, c.header...); resp.StatusCode != c.want {
+			t.Errorf("%s: %s", c.name, resp.Status)
 		}
 	}
-	if code, _ := ask(t, s, http.MethodGet, "/switchover?master=mymaster"); code != http.StatusMethodNotAllowed {
+	if code, _ := doRequest(t, s, http.MethodGet, "/switchover?master=mymaster"); code != http.StatusMethodNotAllowed {
 		t.Errorf("GET: %d", code)
 	}
 }
 
-func TestSwitchoverIsTold(t *testing.T) {
-	w := calm()
-	s := w.server()
-	var asked sentinel.Switchover
-	var outcome error
-	s.below.Switchover = func(_ context.Context, o sentinel.Switchover) error {
-		asked = o
+func TestSwitchoverReportsProgressAndOutcome(t *testing.T) {
+	f := healthyFixture()
+	s := f.server()
+	var got sentinel.Switchover
+	var switchoverErr error
+	s.sources.Switchover = func(_ context.Context, o sentinel.Switchover) error {
+		got = o
 		o.Say("a step")
-		carried := &w.proxy.Masters[0].Carried
-		last := (*carried)[len(*carried)-1]
+		clientStats := &f.proxy.Masters[0].Carried
+		last := (*clientStats)[len(*clientStats)-1]
 		last.Number, last.Held = 4, 7
-		*carried = append(*carried, last)
-		w.master().Failovers = append(w.master().Failovers, sentinel.Failover{Number: 4})
-		return outcome
+		*clientStats = append(*clientStats, last)
+		f.master().Failovers = append(f.master().Failovers, sentinel.Failover{Number: 4})
+		return switchoverErr
 	}
-	tell := func(query string) (said, trailer string) {
-		answer := post(s, here, query)
+	request := func(query string) (body, trailer string) {
+		resp := postSwitchover(s, localPeer, query)
 		var b strings.Builder
-		if err := answer.Write(&b); err != nil {
+		if err := resp.Write(&b); err != nil {
 			t.Fatal(err)
 		}
-		return b.String(), answer.Trailer.Get(OutcomeTrailer)
+		return b.String(), resp.Trailer.Get(OutcomeTrailer)
 	}
-	said, trailer := tell("master=mymaster&fence_writers=true&timeout=2s")
-	if trailer != OutcomeDone || !strings.Contains(said, "a step\n") || !strings.Contains(said, "clients: 7 waited") {
-		t.Errorf("%s %s", trailer, said)
+	body, trailer := request("master=mymaster&fence_writers=true&timeout=2s")
+	if trailer != OutcomeDone || !strings.Contains(body, "a step\n") || !strings.Contains(body, "clients: 7 waited") {
+		t.Errorf("%s %s", trailer, body)
 	}
-	if asked.Master != "mymaster" || !asked.FenceWriters || asked.DryRun || asked.Timeout != 2*time.Second {
-		t.Errorf("asked for %+v", asked)
+	if got.Master != "mymaster" || !got.FenceWriters || got.DryRun || got.Timeout != 2*time.Second {
+		t.Errorf("asked for %+v", got)
 	}
-	outcome = errors.New("no replica")
-	said, trailer = tell("master=mymaster&dry_run=true")
-	if trailer != OutcomeFailed || !strings.Contains(said, "not switched over: no replica") || !asked.DryRun || asked.Timeout != usualSwitchover {
-		t.Errorf("%s %s %+v", trailer, said, asked)
+	switchoverErr = errors.New("no replica")
+	body, trailer = request("master=mymaster&dry_run=true")
+	if trailer != OutcomeFailed || !strings.Contains(body, "not switched over: no replica") || !got.DryRun || got.Timeout != defaultSwitchoverTimeout {
+		t.Errorf("%s %s %+v", trailer, body, got)
 	}
 }
 
@@ -104,43 +104,43 @@ func TestSwitchoverIsTold(t *testing.T) {
 func TestSwitchoverIfLocal(t *testing.T) {
 	for _, c := range []struct {
 		master, query string
-		begins        bool
+		wantStarted   bool
 	}{
 		{"192.0.2.1:6379", "master=mymaster", true},
 		{"192.0.2.1:6379", "master=mymaster&if_local=true", false},
 		{"127.0.0.1:6379", "master=mymaster&if_local=true", true},
 		{"", "master=mymaster&if_local=true", true}, // it says that none is served
 	} {
-		below := calm()
-		below.sentinel.Masters[0].View.Master = c.master
-		s := below.server()
-		began := false
-		s.below.Switchover = func(context.Context, sentinel.Switchover) error {
-			began = true
+		f := healthyFixture()
+		f.sentinel.Masters[0].View.Master = c.master
+		s := f.server()
+		started := false
+		s.sources.Switchover = func(context.Context, sentinel.Switchover) error {
+			started = true
 			return errors.New("enough")
 		}
-		answer := post(s, here, c.query)
-		if began != c.begins || answer.Trailer.Get(OutcomeTrailer) == OutcomeDone == began {
-			t.Errorf("%+v: began %v, %s", c, began, answer.Trailer)
+		resp := postSwitchover(s, localPeer, c.query)
+		if started != c.wantStarted || resp.Trailer.Get(OutcomeTrailer) == OutcomeDone == started {
+			t.Errorf("%+v: began %v, %s", c, started, resp.Trailer)
 		}
 	}
 }
 
-// TestProxiesAreKnownByTheirQuestions: some pass on what others ask without a word, and in a
+// TestForwardedRequestsAreRejected: some pass on what others ask without a word, and in a
 // protocol, or a form, that no program on this machine would use.
-func TestProxiesAreKnownByTheirQuestions(t *testing.T) {
-	s, log := running(t, "127.0.0.1:0")
-	for question, want := range map[string]int{
+func TestForwardedRequestsAreRejected(t *testing.T) {
+	s, log := startServer(t, "127.0.0.1:0")
+	for request, want := range map[string]int{
 		"POST /kill?client=x HTTP/1.1\r\nHost: localhost\r\n":                      http.StatusOK,
 		"POST /kill?client=x HTTP/1.0\r\nHost: localhost\r\n":                      http.StatusForbidden,
 		"POST http://localhost/kill?client=x HTTP/1.1\r\nHost: h\r\n":              http.StatusForbidden,
 		"POST /kill?client=x HTTP/1.1\r\nHost: localhost\r\nTraceparent: 00-1\r\n": http.StatusForbidden,
 	} {
 		c := dial(t, s, log)
-		fmt.Fprint(c, question+"\r\n")
-		answer, err := http.ReadResponse(bufio.NewReader(c), nil)
-		if err != nil || answer.StatusCode != want {
-			t.Errorf("%q: %v, %v", question, answer, err)
+		fmt.Fprint(c, request+"\r\n")
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil || resp.StatusCode != want {
+			t.Errorf("%q: %v, %v", request, resp, err)
 		}
 	}
 }
@@ -148,8 +148,8 @@ func TestProxiesAreKnownByTheirQuestions(t *testing.T) {
 func TestSwitchoverReadsAForm(t *testing.T) {
 	const encoded, multipart = "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"
 	for _, c := range []struct {
-		query, kind, body string
-		master            string
+		query, contentType, body string
+		master                   string
 	}{
 		{"", encoded, "master=a&dry_run=true", "a"},
 		{"master=a", encoded, "dry_run=true", "a"},
@@ -157,18 +157,18 @@ func TestSwitchoverReadsAForm(t *testing.T) {
 		{"dry_run=true", multipart, "--x\r\nContent-Disposition: form-data; name=\"master\"\r\n\r\nb\r\n--x--\r\n", "b"},
 		{"master=a&dry_run=true", "application/json", "{}", "a"},
 	} {
-		s := calm().server()
-		var asked sentinel.Switchover
-		s.below.Switchover = func(_ context.Context, o sentinel.Switchover) error {
-			asked = o
+		s := healthyFixture().server()
+		var got sentinel.Switchover
+		s.sources.Switchover = func(_ context.Context, o sentinel.Switchover) error {
+			got = o
 			return nil
 		}
 		r := httptest.NewRequest(http.MethodPost, "/switchover?"+c.query, strings.NewReader(c.body))
-		r.RemoteAddr, r.Host = here, "localhost"
-		r.Header.Set("Content-Type", c.kind)
+		r.RemoteAddr, r.Host = localPeer, "localhost"
+		r.Header.Set("Content-Type", c.contentType)
 		s.routes.ServeHTTP(httptest.NewRecorder(), r)
-		if asked.Master != c.master || !asked.DryRun {
-			t.Errorf("%+v: asked for %+v", c, asked)
+		if got.Master != c.master || !got.DryRun {
+			t.Errorf("%+v: asked for %+v", c, got)
 		}
 	}
 }

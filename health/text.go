@@ -15,87 +15,87 @@ import (
 // WriteText writes the status for a terminal or a mail, without colours.
 func (st *Status) WriteText(w io.Writer) error {
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	say := func(format string, args ...any) {
-		legibly(args, legible.Line)
+	printf := func(format string, args ...any) {
+		sanitizeArgs(args, legible.Line)
 		fmt.Fprintf(out, format+"\n", args...)
 	}
-	say("holdfast %s on %s, up %s: %s", st.Version, dash(st.Host), span(st.Uptime), st.Verdict())
-	if !st.legacy() {
-		say("%s", st.Process())
+	printf("holdfast %s on %s, up %s: %s", st.Version, orDash(st.Host), formatSeconds(st.Uptime), st.Verdict())
+	if !st.isLegacy() {
+		printf("%s", st.Process())
 	}
 	for _, t := range st.Troubles {
 		if t.ID == "" { // release 18176ed has only the text
-			say("trouble   %s", t)
+			printf("trouble   %s", t)
 			continue
 		}
-		say("%-8s  %s  [%s, for %s]", t.Severity, t, t.ID, lasting(st.Now, t.Since))
+		printf("%-8s  %s  [%s, for %s]", t.Severity, t, t.ID, formatElapsed(st.Now, t.Since))
 		if t.Command != "" {
-			say("          $ %s", t.Command)
+			printf("          $ %s", t.Command)
 		}
 	}
-	say("\nmaster\tstate\tnode\tepoch\tsince\tSentinels\treplicas\tclients waiting")
+	printf("\nmaster\tstate\tnode\tepoch\tsince\tSentinels\treplicas\tclients waiting")
 	for _, m := range st.Masters {
-		say("%s\t%s\t%s\t%d\t%s\t%d of %d answer\t%d\t%d", m.Name, m.State, dash(m.Address), m.Epoch,
-			ago(st.Now, m.Since), m.Sentinels.Answer, m.Sentinels.Known, len(m.Replicas), m.Traffic.Waiting)
+		printf("%s\t%s\t%s\t%d\t%s\t%d of %d answer\t%d\t%d", m.Name, m.State, orDash(m.Address), m.Epoch,
+			formatAgo(st.Now, m.Since), m.Sentinels.Answer, m.Sentinels.Known, len(m.Replicas), m.Traffic.Waiting)
 	}
-	st.writeReplicas(say)
-	say("\nlistener\tmaster\tmode\tclients\tstate")
+	st.writeReplicas(printf)
+	printf("\nlistener\tmaster\tmode\tclients\tstate")
 	for _, l := range st.Listeners {
-		say("%s\t%s\t%s\t%d\t%s", l.Address, l.Master, l.Mode, l.Clients, listenerState(l))
+		printf("%s\t%s\t%s\t%d\t%s", l.Address, l.Master, l.Mode, l.Clients, listenerState(l))
 	}
-	st.writeRouters(say)
-	say("\nSentinel\tstate\theard\tnames")
+	st.writeRouters(printf)
+	printf("\nSentinel\tstate\theard\tnames")
 	for _, s := range st.Sentinels {
-		say("%s\t%s\t%s\t%s", s.Address, s.Seen(), ago(st.Now, s.LastHeard), s.Names())
+		printf("%s\t%s\t%s\t%s", s.Address, s.Seen(), formatAgo(st.Now, s.LastHeard), s.Names())
 	}
-	say("\ncommands of\ttaken\tanswered\trefused\tuncertain\tunconfirmed\tcut\tin flight\tsent again\tbytes in\tbytes out")
+	printf("\ncommands of\ttaken\tanswered\trefused\tuncertain\tunconfirmed\tcut\tin flight\tsent again\tbytes in\tbytes out")
 	for _, m := range st.Masters {
 		c := m.Traffic.Counters
-		say("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, many(c.Accepted), many(c.Answered), many(refused(c.Refused)),
-			many(c.Refused[uncertain]), many(c.Unconfirmed), many(c.Cut), many(c.InFlight), many(c.Resent), bytes(c.BytesIn), bytes(c.BytesOut))
+		printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatCount(c.Accepted), formatCount(c.Answered), formatCount(countRefused(c.Refused)),
+			formatCount(c.Refused[reasonUncertain]), formatCount(c.Unconfirmed), formatCount(c.Cut), formatCount(c.InFlight), formatCount(c.Resent), formatBytes(c.BytesIn), formatBytes(c.BytesOut))
 	}
-	if !st.legacy() {
-		st.writeLatency(say)
+	if !st.isLegacy() {
+		st.writeLatency(printf)
 	}
 	for _, m := range st.Masters {
-		m.writeFailovers(say)
+		m.writeFailovers(printf)
 	}
 	return out.Flush()
 }
 
-func (st *Status) writeLatency(say func(string, ...any)) {
-	say("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
+func (st *Status) writeLatency(printf func(string, ...any)) {
+	printf("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
 	for _, m := range st.Masters {
 		l := m.Latency
-		say("%s\t%s\t%s\t%s\t%s\t%s", m.Name, span(l.Half), span(l.Most), span(l.NodeHalf), span(l.NodeMost), many(l.Commands))
+		printf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatSeconds(l.Half), formatSeconds(l.Most), formatSeconds(l.NodeHalf), formatSeconds(l.NodeMost), formatCount(l.Commands))
 	}
 }
 
-// legibly replaces the args that are text, of whatever type, by what line returns for them. The
+// sanitizeArgs replaces the args that are text, of whatever type, by what line returns for them. The
 // program that answered with this status may not be a holdfast.
-func legibly(args []any, line func(string) string) {
+func sanitizeArgs(args []any, sanitize func(string) string) {
 	for i, arg := range args {
-		if _, speaks := arg.(fmt.Stringer); speaks || reflect.ValueOf(arg).Kind() == reflect.String {
-			args[i] = line(fmt.Sprint(arg))
+		if _, isStringer := arg.(fmt.Stringer); isStringer || reflect.ValueOf(arg).Kind() == reflect.String {
+			args[i] = sanitize(fmt.Sprint(arg))
 		}
 	}
 }
 
 // writeFailovers lists the failovers of one master, the latest first.
-func (m Master) writeFailovers(say func(string, ...any)) {
+func (m Master) writeFailovers(printf func(string, ...any)) {
 	if len(m.Failovers) == 0 {
 		return
 	}
-	say("\nlast failovers of %s", m.Name)
+	printf("\nlast failovers of %s", m.Name)
 	for i := len(m.Failovers) - 1; i >= 0; i-- {
 		f := m.Failovers[i]
-		say("  %s  %s, not served for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), span(f.Held), f.Why)
-		say("    %s", f.Story())
+		printf("  %s  %s, not served for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), formatSeconds(f.Held), f.Why)
+		printf("    %s", f.Story())
 		if loss := f.Loss(); loss != "" {
-			say("    %s", loss)
+			printf("    %s", loss)
 		}
 		if c := f.Clients; c != nil {
-			say("    clients: %d held, %d cut; commands: %d sent again, %d uncertain, %d expired",
+			printf("    clients: %d held, %d cut; commands: %d sent again, %d uncertain, %d expired",
 				c.Held, c.Cut, c.Resent, c.Uncertain, c.Expired)
 		}
 	}
@@ -114,20 +114,20 @@ func (f Failover) Loss() string {
 	if f.Lost <= 0 {
 		return ""
 	}
-	return "lost at least " + bytes(uint64(f.Lost)) + " of writes"
+	return "lost at least " + formatBytes(uint64(f.Lost)) + " of writes"
 }
 
 // Process describes which process serves, its reloads, and the older ones that relay clients to it.
 func (st *Status) Process() string {
 	r, line := st.Reload, fmt.Sprintf("process %d", st.PID)
 	if !r.TookOver.IsZero() {
-		line += fmt.Sprintf(" took over %s with %d clients", ago(st.Now, r.TookOver), r.Clients)
+		line += fmt.Sprintf(" took over %s with %d clients", formatAgo(st.Now, r.TookOver), r.Clients)
 	}
 	if r.Stayed > 0 {
 		line += fmt.Sprintf(" (%d stayed behind)", r.Stayed)
 	}
 	if !r.Failed.IsZero() { // a trouble says why
-		line += "; the last reload failed " + ago(st.Now, r.Failed)
+		line += "; the last reload failed " + formatAgo(st.Now, r.Failed)
 	}
 	for _, pid := range slices.Sorted(maps.Keys(st.Proxy.Via)) {
 		line += fmt.Sprintf("; process %d relays %d clients", pid, st.Proxy.Via[pid])

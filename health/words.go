@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// span formats seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
-func span(seconds float64) string {
+// formatSeconds formats seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
+func formatSeconds(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	switch {
 	case 5*time.Microsecond <= d && d < 10*time.Millisecond:
@@ -27,19 +27,21 @@ func span(seconds float64) string {
 	return strconv.Itoa(int(d/day)) + "d" + strconv.Itoa(int(hours%day/time.Hour)) + "h"
 }
 
-// ago formats the time since at; "never" for the zero time.
-func ago(now, at time.Time) string {
+// formatAgo formats the time since at; "never" for the zero time.
+func formatAgo(now, at time.Time) string {
 	if at.IsZero() {
 		return "never"
 	}
-	return lasting(now, at) + " ago"
+	return formatElapsed(now, at) + " ago"
 }
 
-// lasting formats how long something has lasted that began at since.
-func lasting(now, since time.Time) string { return span(max(now.Sub(since).Seconds(), 0)) }
+// formatElapsed formats how long something has lasted that began at since.
+func formatElapsed(now, since time.Time) string {
+	return formatSeconds(max(now.Sub(since).Seconds(), 0))
+}
 
-// many formats a number with spaces: 12 345 678.
-func many(n uint64) string {
+// formatCount formats a number with spaces: 12 345 678.
+func formatCount(n uint64) string {
 	digits := strconv.FormatUint(n, 10)
 	var b strings.Builder
 	for i := range len(digits) {
@@ -51,8 +53,8 @@ func many(n uint64) string {
 	return b.String()
 }
 
-// bytes formats an amount of data: 512 B, 1.5 KiB, 3.2 GiB.
-func bytes(n uint64) string {
+// formatBytes formats an amount of data: 512 B, 1.5 KiB, 3.2 GiB.
+func formatBytes(n uint64) string {
 	if n < 1<<10 {
 		return strconv.FormatUint(n, 10) + " B"
 	}
@@ -63,8 +65,8 @@ func bytes(n uint64) string {
 	return strconv.FormatFloat(value, 'f', 1, 64) + " " + "KMGTPE"[unit:unit+1] + "iB"
 }
 
-// dash returns "-" for an empty string.
-func dash(s string) string {
+// orDash returns "-" for an empty string.
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}
@@ -80,19 +82,19 @@ func (st *Status) Verdict() string {
 		return "not ready"
 	case len(st.NotReady) > 0:
 		return "serving in part"
-	case st.troubled():
+	case st.needsAttention():
 		return "serving, with troubles"
 	}
 	return "serving"
 }
 
-// uncertain is the reason of an error that leaves open whether the command was executed.
-const uncertain = "uncertain"
+// reasonUncertain is the reason of an error that leaves open whether the command was executed.
+const reasonUncertain = "uncertain"
 
-// refused returns how many commands holdfast has not had executed.
-func refused(by map[string]uint64) (sum uint64) {
-	for why, n := range by {
-		if why != uncertain {
+// countRefused returns how many commands holdfast has not had executed.
+func countRefused(counts map[string]uint64) (sum uint64) {
+	for reason, n := range counts {
+		if reason != reasonUncertain {
 			sum += n
 		}
 	}

@@ -31,34 +31,34 @@ type Servers struct {
 // commands wait. So another attempt starts every 50 ms, and each ends before the kernel would
 // repeat anything: at most twenty at a time.
 const (
-	dialAgain = 50 * time.Millisecond
-	dialEach  = time.Second
+	dialRetryInterval  = 50 * time.Millisecond
+	dialAttemptTimeout = time.Second
 )
 
-// dialled is the result of an attempt.
-type dialled struct {
+// dialResult is the result of an attempt.
+type dialResult struct {
 	conn net.Conn
 	err  error
 }
 
-// addresses returns every address that a host:port may be dialled at.
-func (s Servers) addresses(ctx context.Context, addr string) ([]string, error) {
+// resolve returns every address that a host:port may be dialled at.
+func (s Servers) resolve(ctx context.Context, addr string) ([]string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || s.Find == nil {
 		return []string{addr}, nil
 	}
 	ips, err := s.Find(ctx, host)
-	all := make([]string, len(ips))
+	addrs := make([]string, len(ips))
 	for i, ip := range ips {
-		all[i] = net.JoinHostPort(ip.Unmap().String(), port)
+		addrs[i] = net.JoinHostPort(ip.Unmap().String(), port)
 	}
-	return all, err
+	return addrs, err
 }
 
-// reach dials the addresses of a server until an attempt succeeds or fails, or ctx ends. All
+// dialStaggered dials the addresses of a server until an attempt succeeds or fails, or ctx ends. All
 // attempts have ended when it returns: a cancelled dial ends at once.
-func (s Servers) reach(ctx context.Context, addr string) (net.Conn, error) {
-	addrs, err := s.addresses(ctx, addr)
+func (s Servers) dialStaggered(ctx context.Context, addr string) (net.Conn, error) {
+	addrs, err := s.resolve(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -66,49 +66,49 @@ func (s Servers) reach(ctx context.Context, addr string) (net.Conn, error) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	defer cancel()
-	first := make(chan dialled)
-	tick := time.NewTicker(dialAgain)
-	defer tick.Stop()
+	results := make(chan dialResult)
+	ticker := time.NewTicker(dialRetryInterval)
+	defer ticker.Stop()
 	for i := 0; ; i++ {
 		next := i % len(addrs) // another address may answer where the previous one is silent
-		attempts.Go(func() { s.attempt(ctx, slices.Concat(addrs[next:], addrs[:next]), first) })
+		attempts.Go(func() { s.dialAttempt(ctx, slices.Concat(addrs[next:], addrs[:next]), results) })
 		select {
-		case d := <-first:
-			if errors.Is(d.err, syscall.ECONNRESET) { // accepted and closed before the socket was used
-				d.err = s.Unheard(d.err)
+		case res := <-results:
+			if errors.Is(res.err, syscall.ECONNRESET) { // accepted and closed before the socket was used
+				res.err = s.Unheard(res.err)
 			}
-			if d.err != nil {
-				s.unreached(addr)
+			if res.err != nil {
+				s.notifyUnreachable(addr)
 			}
-			return d.conn, Bare(d.err)
+			return res.conn, Bare(res.err)
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-tick.C:
-			s.unreached(addr)
+		case <-ticker.C:
+			s.notifyUnreachable(addr)
 		}
 	}
 }
 
-func (s Servers) unreached(addr string) {
+func (s Servers) notifyUnreachable(addr string) {
 	if s.Unreached != nil {
 		s.Unreached(addr)
 	}
 }
 
-// attempt runs one attempt. It ends after dialEach or with ctx, and closes a connection that
+// dialAttempt runs one attempt. It ends after dialAttemptTimeout or with ctx, and closes a connection that
 // comes too late.
-func (s Servers) attempt(ctx context.Context, addrs []string, first chan<- dialled) {
-	bounded, cancel := context.WithTimeout(ctx, dialEach)
+func (s Servers) dialAttempt(ctx context.Context, addrs []string, results chan<- dialResult) {
+	attemptCtx, cancel := context.WithTimeout(ctx, dialAttemptTimeout)
 	defer cancel()
-	conn, err := s.Dial(bounded, "tcp", addrs[0])
-	for i := 1; i < len(addrs) && err != nil && bounded.Err() == nil; i++ {
-		conn, err = s.Dial(bounded, "tcp", addrs[i])
+	conn, err := s.Dial(attemptCtx, "tcp", addrs[0])
+	for i := 1; i < len(addrs) && err != nil && attemptCtx.Err() == nil; i++ {
+		conn, err = s.Dial(attemptCtx, "tcp", addrs[i])
 	}
-	if err != nil && bounded.Err() != nil {
+	if err != nil && attemptCtx.Err() != nil {
 		return // other attempts continue
 	}
 	select {
-	case first <- dialled{conn, err}:
+	case results <- dialResult{conn, err}:
 	case <-ctx.Done():
 		if conn != nil {
 			_ = conn.Close()

@@ -11,79 +11,79 @@ import (
 	"time"
 )
 
-// knocked is a net.Conn that knows whether it was closed.
-type knocked struct {
+// fakeConn is a net.Conn that knows whether it was closed.
+type fakeConn struct {
 	net.Conn
 	closed atomic.Bool
 }
 
-func (k *knocked) Close() error { k.closed.Store(true); return nil }
+func (c *fakeConn) Close() error { c.closed.Store(true); return nil }
 
-// TestReach: packets to the node are lost until it comes into reach. A connection
+// TestDialSucceedsSoonAfterNodeBecomesReachable: packets to the node are lost until it comes into reach. A connection
 // that was begun before that is of no use, and one begun after it is there at once.
-func TestReach(t *testing.T) {
+func TestDialSucceedsSoonAfterNodeBecomesReachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		began, inReach := time.Now(), 3050*time.Millisecond
-		var now, most atomic.Int32
-		o := Servers{Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			most.Store(max(most.Load(), now.Add(1)))
-			defer now.Add(-1)
-			if time.Since(began) >= inReach {
-				return new(knocked), nil
+		began, reachableAfter := time.Now(), 3050*time.Millisecond
+		var active, peak atomic.Int32
+		s := Servers{Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			peak.Store(max(peak.Load(), active.Add(1)))
+			defer active.Add(-1)
+			if time.Since(began) >= reachableAfter {
+				return new(fakeConn), nil
 			}
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}}
-		conn, err := o.reach(t.Context(), "a")
+		conn, err := s.dialStaggered(t.Context(), "a")
 		if err != nil || conn == nil {
 			t.Fatal(err)
 		}
-		if late := time.Since(began) - inReach; late > dialAgain {
+		if late := time.Since(began) - reachableAfter; late > dialRetryInterval {
 			t.Errorf("%v late", late)
 		}
-		if n := most.Load(); n > int32(dialEach/dialAgain)+1 {
+		if n := peak.Load(); n > int32(dialAttemptTimeout/dialRetryInterval)+1 {
 			t.Errorf("%d attempts at a time", n)
 		}
 	})
 }
 
-// TestReachEnds: with the first answer, whatever it is, and with the context.
-func TestReachEnds(t *testing.T) {
+// TestDialStopsOnErrorOrContext: with the first answer, whatever it is, and with the context.
+func TestDialStopsOnErrorOrContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refusing := Servers{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }}
-		if _, err := refusing.reach(t.Context(), "a"); !errors.Is(err, syscall.ECONNREFUSED) {
+		if _, err := refusing.dialStaggered(t.Context(), "a"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%v from a node that refuses", err)
 		}
-		silence := Servers{Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }}
-		ctx, cancel := context.WithTimeout(t.Context(), 5*dialEach/2)
+		silent := Servers{Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*dialAttemptTimeout/2)
 		defer cancel()
-		if _, err := silence.reach(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := silent.dialStaggered(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v from a node that is silent", err)
 		}
 	})
 }
 
-// TestReachOnce: of three connections that are there at once, one is used and the
+// TestDialClosesExtraConnections: of three connections that are there at once, one is used and the
 // others are closed.
-func TestReachOnce(t *testing.T) {
+func TestDialClosesExtraConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		made := make(chan *knocked, 3)
+		conns := make(chan *fakeConn, 3)
 		release := make(chan struct{})
-		o := Servers{Dial: func(context.Context, string, string) (net.Conn, error) {
-			k := new(knocked)
-			if made <- k; len(made) == cap(made) {
+		s := Servers{Dial: func(context.Context, string, string) (net.Conn, error) {
+			c := new(fakeConn)
+			if conns <- c; len(conns) == cap(conns) {
 				close(release)
 			}
 			<-release
-			return k, nil
+			return c, nil
 		}}
-		conn, err := o.reach(t.Context(), "a")
+		conn, err := s.dialStaggered(t.Context(), "a")
 		if err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		for range cap(made) {
-			if k := <-made; k.closed.Load() != (k != conn) {
+		for range cap(conns) {
+			if c := <-conns; c.closed.Load() != (c != conn) {
 				t.Error("one that is used is closed, or one that is not used is open")
 			}
 		}

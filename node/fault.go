@@ -14,53 +14,53 @@ import (
 	"time"
 )
 
-// unheard is the error for a server that was reached and never replied.
-type unheard struct {
+// noReplyError is the error for a server that was reached and never replied.
+type noReplyError struct {
 	err     error
 	text    string
 	hint    string // what an operator may check, in brackets; or ""
-	secured bool   // the connection uses TLS
+	usesTLS bool   // the connection uses TLS
 }
 
-func (u *unheard) Error() string { return u.text + u.hint }
-func (u *unheard) Unwrap() error { return u.err }
+func (e *noReplyError) Error() string { return e.text + e.hint }
+func (e *noReplyError) Unwrap() error { return e.err }
 
 // Unheard explains why a TLS handshake failed, or why a connection ended before the first
 // reply. Both sides must agree on whether to use TLS, and neither says so if they do not. The
 // text is the same for each occurrence.
 func (s Servers) Unheard(err error) error {
-	u := &unheard{err: err, text: Bare(err).Error(), secured: s.TLS.Enabled}
-	var alien tls.RecordHeaderError
+	e := &noReplyError{err: err, text: Bare(err).Error(), usesTLS: s.TLS.Enabled}
+	var headerErr tls.RecordHeaderError
 	var invalid x509.CertificateInvalidError
 	switch {
 	case !s.TLS.Enabled && Gone(err):
-		u.text = "the connection was closed before any reply"
-		u.hint = fmt.Sprintf(" (does the server require TLS? %s)", s.Key)
+		e.text = "the connection was closed before any reply"
+		e.hint = fmt.Sprintf(" (does the server require TLS? %s)", s.Key)
 	case !s.TLS.Enabled:
 		return err
 	case Gone(err):
 		// With TLS there is no reply before the handshake: a server with too many clients just
 		// closes the connection. And an alert about a rejected certificate may be lost with
 		// data that was sent meanwhile.
-		u.text = "the connection was closed during the handshake"
-		u.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? %s)", s.Key)
-	case Silent(err), errors.As(err, &alien):
-		u.hint = fmt.Sprintf(" (does the server use TLS? %s)", s.Key)
+		e.text = "the connection was closed during the handshake"
+		e.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? %s)", s.Key)
+	case Silent(err), errors.As(err, &headerErr):
+		e.hint = fmt.Sprintf(" (does the server use TLS? %s)", s.Key)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && invalid.Cert != nil:
-		u.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's text contains the current time
+		e.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's text contains the current time
 			invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
 	}
 	if s.TLS.Enabled {
-		u.text = "TLS: " + u.text
+		e.text = "TLS: " + e.text
 	}
-	return u
+	return e
 }
 
 // Hint returns what an operator may check; "" if there is nothing.
 func Hint(err error) string {
-	var u *unheard
-	if errors.As(err, &u) {
-		return u.hint
+	var e *noReplyError
+	if errors.As(err, &e) {
+		return e.hint
 	}
 	return ""
 }
@@ -68,27 +68,27 @@ func Hint(err error) string {
 // Unhinted returns err without what an operator may check, for a server that is known to talk
 // to holdfast.
 func Unhinted(err error) error {
-	var u *unheard
-	if !errors.As(err, &u) {
+	var e *noReplyError
+	if !errors.As(err, &e) {
 		return err
 	}
-	known := *u
-	known.hint = ""
-	return &known
+	stripped := *e
+	stripped.hint = ""
+	return &stripped
 }
 
 // Unagreed reports whether the server was reached, but the TLS handshake failed.
 func Unagreed(err error) bool {
-	var u *unheard
-	return errors.As(err, &u) && u.secured
+	var e *noReplyError
+	return errors.As(err, &e) && e.usesTLS
 }
 
 // Bare removes the addresses that package net repeats around an error, and with them the local
 // port, which differs each time.
 func Bare(err error) error {
-	var u *unheard
-	if errors.As(err, &u) {
-		return u
+	var e *noReplyError
+	if errors.As(err, &e) {
+		return e
 	}
 	var op *net.OpError
 	if errors.As(err, &op) && op.Net != "" { // a TLS alert has none, and its text names the sender
@@ -103,12 +103,12 @@ func Silent(err error) bool {
 	var timeout net.Error
 	return errors.As(err, &timeout) && timeout.Timeout() ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) ||
-		slices.ContainsFunc(noWay, func(no syscall.Errno) bool { return errors.Is(err, no) })
+		slices.ContainsFunc(unreachableErrnos, func(errno syscall.Errno) bool { return errors.Is(err, errno) })
 }
 
-// noWay lists the kernel's errors for an unreachable address. The last three come from routes
+// unreachableErrnos lists the kernel's errors for an unreachable address. The last three come from routes
 // that say so (ip-route(8): blackhole, prohibit).
-var noWay = []syscall.Errno{syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.ENETDOWN, syscall.EHOSTDOWN, syscall.EINVAL, syscall.EACCES, syscall.EPERM}
+var unreachableErrnos = []syscall.Errno{syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.ENETDOWN, syscall.EHOSTDOWN, syscall.EINVAL, syscall.EACCES, syscall.EPERM}
 
 // Gone reports whether err means that the server refused or closed the connection.
 func Gone(err error) bool {

@@ -12,7 +12,7 @@ import (
 )
 
 // The words of one trouble are the same each time, or it would be logged each time.
-func TestBare(t *testing.T) {
+func TestStripAddrs(t *testing.T) {
 	cause := errors.New("reset")
 	read := &net.OpError{Op: "read", Net: "tcp", Source: &net.TCPAddr{Port: 50123}, Err: cause}
 	if got := Bare(fmt.Errorf("wrapped: %w", read)); got != cause {
@@ -26,8 +26,8 @@ func TestBare(t *testing.T) {
 
 // The kernel's errors, by what they say of the other side.
 func TestErrorKinds(t *testing.T) {
-	for _, no := range noWay {
-		if err := (&net.OpError{Op: "dial", Err: no}); !Silent(err) || Gone(err) {
+	for _, errno := range unreachableErrnos {
+		if err := (&net.OpError{Op: "dial", Err: errno}); !Silent(err) || Gone(err) {
 			t.Errorf("%v", err)
 		}
 	}

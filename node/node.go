@@ -34,34 +34,34 @@ type Conn struct {
 	// Greeting is the reply to HELLO, nil from a server that does not know it.
 	Greeting Reply
 
-	servers Servers
-	life    context.Context
-	stop    func() bool   // cancels the closing of the connection at the end of life
-	timeout time.Duration // for one answer; 0: the caller sets deadlines
+	servers       Servers
+	ctx           context.Context
+	stopAutoClose func() bool   // cancels the closing of the connection at the end of life
+	timeout       time.Duration // for one answer; 0: the caller sets deadlines
 
-	in     []byte // received and not yet read
-	heard  bool   // the server has sent something
-	resp3  bool   // RESP3 was requested
-	secret bool   // a password was sent, which the server may repeat
+	in           []byte // received and not yet read
+	receivedData bool   // the server has sent something
+	resp3        bool   // RESP3 was requested
+	sentPassword bool   // a password was sent, which the server may repeat
 }
 
 // Connect dials the server at addr and logs in, unless login is empty. The connection is closed
 // when ctx ends, even while another call waits for it; the caller must still call Close.
 // timeout applies to connecting and to each answer.
 func (s Servers) Connect(ctx context.Context, addr string, login config.Login, timeout time.Duration) (*Conn, error) {
-	soon, cancel := context.WithTimeout(ctx, timeout)
+	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	raw, err := s.reach(soon, addr)
+	raw, err := s.dialStaggered(dialCtx, addr)
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.Talk(soon, raw, addr)
+	c, err := s.Talk(dialCtx, raw, addr)
 	if err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
-	c.life, c.timeout = ctx, timeout
-	c.stop = context.AfterFunc(ctx, func() { _ = raw.Close() })
+	c.ctx, c.timeout = ctx, timeout
+	c.stopAutoClose = context.AfterFunc(ctx, func() { _ = raw.Close() })
 	if err := c.LoginAsHoldfast(login); err != nil {
 		c.Close()
 		return nil, err
@@ -80,35 +80,35 @@ func (c *Conn) LoginAsHoldfast(login config.Login) error {
 }
 
 // Visit connects to the server at addr, calls do and closes the connection, all within limit.
-func (s Servers) Visit(ctx context.Context, addr string, login config.Login, limit time.Duration, do func(*Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (s Servers) Visit(ctx context.Context, addr string, login config.Login, timeout time.Duration, fn func(*Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c, err := s.Connect(ctx, addr, login, limit)
+	c, err := s.Connect(ctx, addr, login, timeout)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return do(c)
+	return fn(c)
 }
 
 // Talk begins a conversation with the server at addr on an existing connection. The caller
 // closes the connection and sets its deadlines. ctx applies to the TLS handshake, if there is
 // one.
 func (s Servers) Talk(ctx context.Context, conn net.Conn, addr string) (*Conn, error) {
-	c := &Conn{Conn: conn, servers: s, life: context.Background()}
+	c := &Conn{Conn: conn, servers: s, ctx: context.Background()}
 	if conf := s.TLS.For(addr); conf != nil {
-		secured := tls.Client(conn, conf)
-		if err := secured.HandshakeContext(ctx); err != nil {
+		tlsConn := tls.Client(conn, conf)
+		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			return nil, s.Unheard(err)
 		}
-		c.Conn = secured
+		c.Conn = tlsConn
 	}
 	return c, nil
 }
 
 // Close ends a conversation that Connect began.
 func (c *Conn) Close() {
-	c.stop()
+	c.stopAutoClose()
 	_ = c.Conn.Close()
 }
 
@@ -134,9 +134,9 @@ func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) 
 // LoginAs is Login with exactly this user and password. Either may be empty: a user with nopass
 // accepts any password, and without a login the connection would belong to another user.
 func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options ...string) error {
-	known, err := c.hello(resp3, append([]string{"AUTH", user, string(password)}, options...)...)
+	supported, err := c.hello(resp3, append([]string{"AUTH", user, string(password)}, options...)...)
 	switch {
-	case known && err != noAuth:
+	case supported && err != errNoAuth:
 	case user == "default" && password != "":
 		_, err = c.Ask("AUTH", string(password))
 	default:
@@ -145,18 +145,18 @@ func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options 
 	return err
 }
 
-// noAuth is Valkey 9's reply to an unknown command, such as a renamed HELLO, before a login.
-const noAuth = Refusal("NOAUTH Authentication required.")
+// errNoAuth is Valkey 9's reply to an unknown command, such as a renamed HELLO, before a login.
+const errNoAuth = Refusal("NOAUTH Authentication required.")
 
 // hello sends HELLO. It is no error if the server does not know the command.
-func (c *Conn) hello(resp3 bool, options ...string) (known bool, err error) {
+func (c *Conn) hello(resp3 bool, options ...string) (supported bool, err error) {
 	c.resp3 = resp3
 	hello := []string{"HELLO", "2"}
 	if resp3 {
 		hello[1] = "3"
 	}
 	c.Greeting, err = c.Ask(append(hello, options...)...)
-	if no, refused := err.(Refusal); refused && strings.HasPrefix(string(no), "ERR unknown command") {
+	if refusal, refused := err.(Refusal); refused && strings.HasPrefix(string(refusal), "ERR unknown command") {
 		return false, nil
 	}
 	return true, err
@@ -164,8 +164,8 @@ func (c *Conn) hello(resp3 bool, options ...string) (known bool, err error) {
 
 // Ask sends one command and returns the answer. If the server answers with an error, that is
 // returned as a Refusal.
-func (c *Conn) Ask(words ...string) (Reply, error) {
-	replies, err := c.AskAll(words)
+func (c *Conn) Ask(args ...string) (Reply, error) {
+	replies, err := c.AskAll(args)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (c *Conn) Ask(words ...string) (Reply, error) {
 
 // AskAll sends commands together and returns all answers. Some of them may be refusals.
 func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
-	c.within(c.timeout)
+	c.setTimeout(c.timeout)
 	if err := c.Send(commands...); err != nil {
 		return nil, err
 	}
@@ -204,12 +204,12 @@ func (c *Conn) Transact(commands ...[]string) ([]Reply, error) {
 	}
 	results, err := replies[len(commands)+1].List()
 	for _, reply := range append(replies[:len(commands)+1:len(commands)+1], results...) {
-		if no := reply.Err(); no != nil {
-			return nil, no
+		if refusal := reply.Err(); refusal != nil {
+			return nil, refusal
 		}
 	}
 	if err == nil && len(results) != len(commands) {
-		err = unexpected(replies[len(commands)+1])
+		err = unexpectedReplyError(replies[len(commands)+1])
 	}
 	return results, err
 }
@@ -217,9 +217,9 @@ func (c *Conn) Transact(commands ...[]string) ([]Reply, error) {
 // Send sends commands without waiting for their answers.
 func (c *Conn) Send(commands ...[]string) error {
 	var out []byte
-	for _, words := range commands {
-		out = resp.AppendRequest(out, words...)
-		c.secret = c.secret || hasPassword(words)
+	for _, args := range commands {
+		out = resp.AppendRequest(out, args...)
+		c.sentPassword = c.sentPassword || hasPassword(args)
 	}
 	return c.SendRaw(out)
 }
@@ -227,52 +227,52 @@ func (c *Conn) Send(commands ...[]string) error {
 // SendRaw sends encoded commands.
 func (c *Conn) SendRaw(commands []byte) error {
 	_, err := c.Write(commands)
-	return c.fault(err)
+	return c.wrapError(err)
 }
 
 // Await is Next with its own time limit. After os.ErrDeadlineExceeded it may be called again:
 // no data is lost.
 func (c *Conn) Await(d time.Duration) (Reply, error) {
-	c.within(d)
+	c.setTimeout(d)
 	return c.Next()
 }
 
-// within sets the time limit for what follows; 0 keeps the present one.
-func (c *Conn) within(d time.Duration) {
+// setTimeout sets the time limit for what follows; 0 keeps the present one.
+func (c *Conn) setTimeout(d time.Duration) {
 	if d > 0 {
 		_ = c.SetDeadline(time.Now().Add(d)) // it fails on a closed connection, and then so does the next call
 	}
 }
 
-// mostReply is the maximum size of a reply in bytes. The largest expected ones are SENTINEL
+// maxReplySize is the maximum size of a reply in bytes. The largest expected ones are SENTINEL
 // REPLICAS, with some 3 KB per replica, INFO, and COMMAND with 200 KB. Messages between replies
 // may be larger.
-const mostReply = 8 << 20
+const maxReplySize = 8 << 20
 
 // Next returns the next reply or message. The caller owns it.
 func (c *Conn) Next() (Reply, error) {
 	var reply resp.Reply
-	for at := 0; ; {
-		n, done, err := reply.Scan(c.in[at:])
-		if at += n; err != nil || int64(at)+reply.Need() > mostReply || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
-			if c.secret {
+	for offset := 0; ; {
+		n, done, err := reply.Scan(c.in[offset:])
+		if offset += n; err != nil || int64(offset)+reply.Need() > maxReplySize || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
+			if c.sentPassword {
 				return nil, errors.New("the reply is none of Redis or a Sentinel")
 			}
 			line, _, _ := bytes.Cut(c.in, []byte("\r\n"))
 			return nil, fmt.Errorf("the reply %.60q is none of Redis or a Sentinel", line)
 		}
 		if done {
-			answer := Reply(c.in[:at:at])
-			c.in = c.in[at:]
-			return answer, nil
+			frame := Reply(c.in[:offset:offset])
+			c.in = c.in[offset:]
+			return frame, nil
 		}
 		if len(c.in) == cap(c.in) {
 			c.in = append(make([]byte, 0, max(4<<10, 2*len(c.in))), c.in...)
 		}
 		n, err = c.Read(c.in[len(c.in):cap(c.in)])
-		c.in, c.heard = c.in[:len(c.in)+n], c.heard || n > 0
+		c.in, c.receivedData = c.in[:len(c.in)+n], c.receivedData || n > 0
 		if n == 0 && err != nil {
-			return nil, c.fault(err)
+			return nil, c.wrapError(err)
 		}
 	}
 }
@@ -280,14 +280,14 @@ func (c *Conn) Next() (Reply, error) {
 // Rest returns what was received and not yet read.
 func (c *Conn) Rest() []byte { return c.in }
 
-// fault explains why a connection has ended.
-func (c *Conn) fault(err error) error {
+// wrapError explains why a connection has ended.
+func (c *Conn) wrapError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case c.life.Err() != nil:
-		return c.life.Err() // the end of life has closed the connection
-	case c.heard || Silent(err):
+	case c.ctx.Err() != nil:
+		return c.ctx.Err() // the end of life has closed the connection
+	case c.receivedData || Silent(err):
 		return Bare(err)
 	}
 	return c.servers.Unheard(err)

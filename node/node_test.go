@@ -10,11 +10,11 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestConversation with a real server: it says who it is, answers a transaction
+// TestConnWithRealServer with a real server: it says who it is, answers a transaction
 // command by command, and says why one was not executed.
-func TestConversation(t *testing.T) {
+func TestConnWithRealServer(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Password: "secret"})
-	err := nodes().Visit(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, patience, func(c *Conn) error {
+	err := plaintextServers().Visit(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if role := c.Greeting.Role(); role != "master" {
 			t.Errorf("says role:%s", role)
 		}
@@ -42,18 +42,18 @@ func TestConversation(t *testing.T) {
 		t.Error(err)
 	}
 	for _, l := range []config.Login{{}, {Password: "wrong"}} {
-		if _, err := nodes().Connect(t.Context(), c.Nodes[0].Addr, l, patience); !Refused(err) {
+		if _, err := plaintextServers().Connect(t.Context(), c.Nodes[0].Addr, l, testTimeout); !Refused(err) {
 			t.Errorf("login %q: %v", l.Username, err)
 		}
 	}
 }
 
-// TestOldServers know no HELLO.
-func TestOldServers(t *testing.T) {
+// TestLoginWithoutHello know no HELLO.
+func TestLoginWithoutHello(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 	n.Require("", "secret")
-	err := nodes().Visit(t.Context(), n.Addr(), config.Login{Password: "secret"}, patience, func(c *Conn) error {
+	err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if c.Greeting.Role() != "" {
 			t.Errorf("%q", c.Greeting)
 		}
@@ -65,8 +65,8 @@ func TestOldServers(t *testing.T) {
 	}
 }
 
-// TestAwait: who has waited in vain may wait again, and nothing is lost of what had come.
-func TestAwait(t *testing.T) {
+// TestAwaitResumesAfterTimeout: who has waited in vain may wait again, and nothing is lost of what had come.
+func TestAwaitResumesAfterTimeout(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	more := make(chan struct{})
 	n.Handle("PING", func(c *redistest.Conn, _ []string) {
@@ -75,7 +75,7 @@ func TestAwait(t *testing.T) {
 		<-more
 		c.WriteRaw([]byte("llo\r\n"))
 	})
-	err := nodes().Visit(t.Context(), n.Addr(), config.Login{}, patience, func(c *Conn) error {
+	err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{}, testTimeout, func(c *Conn) error {
 		if err := c.Send([]string{"PING"}); err != nil {
 			return err
 		}
@@ -85,7 +85,7 @@ func TestAwait(t *testing.T) {
 			}
 		}
 		close(more)
-		reply, err := c.Await(patience)
+		reply, err := c.Await(testTimeout)
 		if string(reply) != "$5\r\nhello\r\n" {
 			t.Errorf("%q", reply)
 		}

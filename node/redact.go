@@ -65,6 +65,6 @@ func redact(text, name string) string {
 }
 
 // hasPassword reports whether a command is a login.
-func hasPassword(words []string) bool {
-	return len(words) > 1 && words[0] == "AUTH" || len(words) > 2 && words[0] == "HELLO" && slices.Contains(words[2:], "AUTH")
+func hasPassword(args []string) bool {
+	return len(args) > 1 && args[0] == "AUTH" || len(args) > 2 && args[0] == "HELLO" && slices.Contains(args[2:], "AUTH")
 }

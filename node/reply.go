@@ -19,8 +19,8 @@ func (r Refusal) Error() string { return string(r) }
 
 // Refused reports whether err is a Refusal, so that the server is known to be alive.
 func Refused(err error) bool {
-	var no Refusal
-	return errors.As(err, &no)
+	var refusal Refusal
+	return errors.As(err, &refusal)
 }
 
 // LoginRefused reports whether err means that a login is wrong or missing.
@@ -28,9 +28,9 @@ func LoginRefused(err error) bool {
 	return strings.HasPrefix(err.Error(), "NOAUTH") || strings.HasPrefix(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "invalid password")
 }
 
-// unexpected returns the error for an answer of the wrong type. It quotes only the first line,
+// unexpectedReplyError returns the error for an answer of the wrong type. It quotes only the first line,
 // which has the type: the strings of a reply to CONFIG GET may be passwords.
-func unexpected(r Reply) error {
+func unexpectedReplyError(r Reply) error {
 	line, _, _ := bytes.Cut(r, []byte("\r\n"))
 	return fmt.Errorf("the reply %.60q does not fit the command", line)
 }
@@ -51,44 +51,44 @@ func (r Reply) Text() (string, error) {
 	if err := r.Err(); err != nil || ok {
 		return string(text), err
 	}
-	return "", unexpected(r)
+	return "", unexpectedReplyError(r)
 }
 
-// mostEntries is how many entries an array or an INFO reply may have. Each takes much more memory
+// maxEntries is how many entries an array or an INFO reply may have. Each takes much more memory
 // than its bytes, and no deployment has as many replicas or Sentinels.
-const mostEntries = 10_000
+const maxEntries = 10_000
 
 // List returns the elements of an array; none if it is null.
-func (r Reply) List() (all []Reply, err error) {
+func (r Reply) List() (items []Reply, err error) {
 	if r[0] != '*' {
 		if err := r.Err(); err != nil {
 			return nil, err
 		}
-		return nil, unexpected(r)
+		return nil, unexpectedReplyError(r)
 	}
 	for e := range resp.Elements(r) {
-		if all = append(all, e); len(all) > mostEntries {
-			return nil, unexpected(r)
+		if items = append(items, e); len(items) > maxEntries {
+			return nil, unexpectedReplyError(r)
 		}
 	}
-	return all, nil
+	return items, nil
 }
 
 // Strings returns an array of strings.
 func (r Reply) Strings() ([]string, error) {
 	list, err := r.List()
-	all := make([]string, len(list))
+	items := make([]string, len(list))
 	for i := 0; i < len(list) && err == nil; i++ {
-		all[i], err = list[i].Text()
+		items[i], err = list[i].Text()
 	}
-	return all, err
+	return items, err
 }
 
 // Fields returns an array that alternates names and values.
 func (r Reply) Fields() (map[string]string, error) {
 	list, err := r.Strings()
 	if err == nil && len(list)%2 != 0 {
-		err = unexpected(r)
+		err = unexpectedReplyError(r)
 	}
 	if err != nil {
 		return nil, err
@@ -103,11 +103,11 @@ func (r Reply) Fields() (map[string]string, error) {
 // Table returns an array of Fields.
 func (r Reply) Table() ([]map[string]string, error) {
 	list, err := r.List()
-	all := make([]map[string]string, len(list))
+	items := make([]map[string]string, len(list))
 	for i := 0; i < len(list) && err == nil; i++ {
-		all[i], err = list[i].Fields()
+		items[i], err = list[i].Fields()
 	}
-	return all, err
+	return items, err
 }
 
 // Info adds the fields of an INFO reply to fields.
@@ -120,8 +120,8 @@ func (r Reply) Info(fields map[string]string) error {
 		if name, value, ok := strings.Cut(strings.TrimRight(line, "\r\n"), ":"); ok {
 			fields[name] = value
 		}
-		if len(fields) > mostEntries {
-			return unexpected(r)
+		if len(fields) > maxEntries {
+			return unexpectedReplyError(r)
 		}
 	}
 	return nil
