@@ -7,25 +7,25 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Chart records when each trouble began, and logs troubles. It is safe for concurrent use.
+// History records when each trouble began and logs troubles. It is safe for concurrent use.
 type Chart struct {
 	mu       sync.Mutex
 	troubles map[troubleKey]*troubleState
 	counters map[string]*counterState
 }
 
-// counterState describes the recent increase of a counter.
+// counterState tracks the recent increase of a counter.
 type counterState struct {
 	total       uint64
-	baseline    uint64 // the total before it began to grow
+	baseline    uint64 // value of total before the recent increase
 	increasedAt time.Time
 }
 
-// recentWindow is how long an increase is reported.
+// recentWindow is how long an increase is reported after the counter stops growing.
 const recentWindow = 5 * time.Minute
 
-// Lately returns how much a counter has grown without a pause of some minutes. Its first value
-// does not count.
+// RecentIncrease returns how much the named counter has grown since it last stayed constant for
+// five minutes. The first value seen is the baseline.
 func (h *Chart) Lately(now time.Time, name string, total uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -45,7 +45,7 @@ func (h *Chart) Lately(now time.Time, name string, total uint64) uint64 {
 	return counter.total - counter.baseline
 }
 
-// troubleKey identifies a trouble, whatever its text.
+// troubleKey identifies a trouble independently of its text.
 type troubleKey struct {
 	id            ID
 	master, about string
@@ -53,19 +53,19 @@ type troubleKey struct {
 
 type troubleState struct {
 	since      time.Time
-	lastSeenAt time.Time // when it was last present
-	loggedAt   time.Time // when it was last logged; zero: never
-	loggedText string    // the logged text
+	lastSeenAt time.Time
+	loggedAt   time.Time // zero if it has not been logged
+	loggedText string
 }
 
-// Times for logging and forgetting.
+// Timing of trouble logging.
 const (
-	resolveDelay  = 10 * time.Second // a trouble that returns within this time was never gone
-	logDelay      = 3 * time.Second  // a trouble is logged only after this time, because a start and a failover cause many short ones
-	relogInterval = 10 * time.Minute // a lasting trouble is logged again after this time
+	resolveDelay  = 10 * time.Second // a trouble that returns within this time counts as continuous
+	logDelay      = 3 * time.Second  // minimum age for logging; startups and failovers cause many brief troubles
+	relogInterval = 10 * time.Minute // how often a persistent trouble is logged again
 )
 
-// Date sets when each trouble began, unless it is already set.
+// SetSince fills in the start time of each trouble that has none, and returns troubles.
 func (h *Chart) Date(now time.Time, troubles []Trouble) []Trouble {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -86,7 +86,7 @@ func (h *Chart) Date(now time.Time, troubles []Trouble) []Trouble {
 	return troubles
 }
 
-// Log logs new and lasting troubles, and those that are over.
+// Log logs new, persistent and resolved troubles.
 func (h *Chart) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

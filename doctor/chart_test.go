@@ -9,7 +9,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// The log has a trouble once it has lasted, seldom while it does, and its end; a gap is none.
+// A trouble is logged after logDelay, again after relogInterval, and when it is resolved. A short
+// gap does not resolve it.
 func TestHistoryLogsTroubles(t *testing.T) {
 	var out bytes.Buffer
 	var h Chart
@@ -35,15 +36,15 @@ func TestHistoryLogsTroubles(t *testing.T) {
 		out.Reset()
 		troubles := observeAt(step.elapsed, step.present)
 		if got := out.String(); step.wantLog == "" && got != "" || !strings.Contains(got, step.wantLog) {
-			t.Errorf("after %d s the log says %q, not %q", step.elapsed, got, step.wantLog)
+			t.Errorf("after %d s: log = %q, want %q", step.elapsed, got, step.wantLog)
 		}
 		if step.present && step.elapsed < 700 && !troubles[0].Since.Equal(start) {
-			t.Errorf("after %d s it lasts since %v", step.elapsed, troubles[0].Since)
+			t.Errorf("after %d s: Since = %v, want the start time", step.elapsed, troubles[0].Since)
 		}
 	}
 }
 
-// What was counted before holdfast was asked, and what was long ago, is no trouble of now.
+// Neither a counter's initial value nor an old increase counts as recent.
 func TestRecentIncrease(t *testing.T) {
 	var h Chart
 	began := time.Now()
@@ -52,7 +53,7 @@ func TestRecentIncrease(t *testing.T) {
 		total, want uint64
 	}{{0, 7, 0}, {time.Second, 9, 2}, {time.Minute, 9, 2}, {4 * time.Minute, 10, 3}, {8 * time.Minute, 10, 3}, {10 * time.Minute, 10, 0}, {11 * time.Minute, 12, 2}} {
 		if got := h.Lately(began.Add(step.elapsed), "x", step.total); got != step.want {
-			t.Errorf("after %v: %d, not %d", step.elapsed, got, step.want)
+			t.Errorf("after %v: increase = %d, want %d", step.elapsed, got, step.want)
 		}
 	}
 }

@@ -2,7 +2,7 @@ package doctor
 
 import "time"
 
-// checkProcess reports troubles of the process itself.
+// checkProcess reports troubles of the holdfast process itself.
 func (s Snapshot) checkProcess(l *troubleList) {
 	if s.Proxy.Draining {
 		l.add("draining", "", "", "draining").markUnready()
@@ -12,10 +12,10 @@ func (s Snapshot) checkProcess(l *troubleList) {
 	}
 }
 
-// boundWarnPercent is the percentage of a limit from which on its use is reported.
+// boundWarnPercent is the percentage of a limit above which its usage is reported.
 const boundWarnPercent = 80
 
-// checkBounds reports limits that are reached or nearly so.
+// checkBounds reports limits that are reached or nearly reached.
 func (s Snapshot) checkBounds(l *troubleList) {
 	limitName := "limits.max_clients or the limit of open files"
 	for _, b := range s.Proxy.Bounds {
@@ -38,7 +38,7 @@ func (s Snapshot) checkBounds(l *troubleList) {
 	}
 }
 
-// checkListeners reports listeners that do not accept clients.
+// checkListeners reports listeners that are not bound.
 func (s Snapshot) checkListeners(l *troubleList) {
 	for _, listener := range s.Proxy.Listeners {
 		switch {
@@ -51,7 +51,7 @@ func (s Snapshot) checkListeners(l *troubleList) {
 	}
 }
 
-// checkCertificates checks those of listeners, and holdfast's own.
+// checkCertificates checks the listeners' certificates and holdfast's client certificates.
 func (s Snapshot) checkCertificates(l *troubleList) {
 	for _, listener := range s.Proxy.Listeners {
 		if listener.TLS != nil {
@@ -63,7 +63,7 @@ func (s Snapshot) checkCertificates(l *troubleList) {
 	}
 }
 
-// expiryWarnPeriod is how long before its expiry a certificate should have been renewed.
+// expiryWarnPeriod is how long before its expiry a certificate is reported.
 const expiryWarnPeriod = 7 * 24 * time.Hour
 
 func (s Snapshot) checkCertificate(l *troubleList, about, subject string, expires time.Time, loadErr string) {

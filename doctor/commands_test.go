@@ -14,12 +14,13 @@ import (
 	"holdfast/sentinel"
 )
 
-// shellArgs returns the arguments that redis-cli gets if the command of a trouble is pasted into a shell.
+// shellArgs runs the suggested command of trouble id in a shell and returns the arguments that
+// redis-cli would receive.
 func shellArgs(t *testing.T, troubles []Trouble, id ID) string {
 	t.Helper()
 	i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == id })
 	if i < 0 {
-		t.Fatalf("no %s in:\n%s", id, Write(troubles))
+		t.Fatalf("no %s trouble in:\n%s", id, Write(troubles))
 	}
 	sh := exec.CommandContext(t.Context(), "sh", "-c", "alias redis-cli='printf \"<%s>\"'\n"+troubles[i].Command)
 	sh.Dir = t.TempDir()
@@ -30,7 +31,7 @@ func shellArgs(t *testing.T, troubles []Trouble, id ID) string {
 	return string(out)
 }
 
-// A shell takes +sentinel|ckquorum for a pipe, and the user would get all of +sentinel.
+// Unquoted, +sentinel|ckquorum is a shell pipeline, which would grant the user all of +sentinel.
 func TestACLCommandIsShellQuoted(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1})
@@ -44,7 +45,7 @@ func TestACLCommandIsShellQuoted(t *testing.T) {
 	}
 }
 
-// A name or an address is one word to a shell, whoever has chosen it.
+// Any master name or address must reach the command as a single shell argument.
 func TestNamesAreShellQuoted(t *testing.T) {
 	for _, name := range []string{"plain", "a b", "a;echo b", "$(echo a)", "`echo a`", "a>b", "/*", "~", "#a", `a\'b"`} {
 		m := sentinel.MasterStats{View: sentinel.View{Name: name, State: sentinel.Serving, Master: name + ":1"}}

@@ -16,18 +16,18 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// deployment is a real one, and the configuration of a holdfast for it.
+// deployment is a real Redis and Sentinel cluster with a holdfast configuration for it.
 type deployment struct {
 	*testing.T
 	*redistest.Cluster
 	cfg *config.Config
 }
 
-// deploy starts one. more are further lines of the configuration.
+// deploy starts a deployment. extraConfig lines are appended to the configuration.
 func deploy(t *testing.T, o redistest.Options, extraConfig ...string) *deployment {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("waits for what Sentinels notice")
+		t.Skip("slow: waits for Sentinels to detect failures")
 	}
 	c := redistest.New(t, o)
 	port, err := redistest.FreePort()
@@ -48,7 +48,7 @@ func deploy(t *testing.T, o redistest.Options, extraConfig ...string) *deploymen
 	return &deployment{T: t, Cluster: c, cfg: cfg}
 }
 
-// do has servers execute a command.
+// do runs a command on each of the servers.
 func (d *deployment) do(servers []*redistest.Node, args ...any) {
 	d.Helper()
 	for _, n := range servers {
@@ -58,8 +58,9 @@ func (d *deployment) do(servers []*redistest.Node, args ...any) {
 	}
 }
 
-// waitForTroubles awaits troubles, each as its kind and, after a space, something that its sentence
-// says. Sentinels notice some only after down-after-milliseconds.
+// waitForTroubles calls Examine until it reports all wants. Each is a trouble ID, a space and a
+// substring of the trouble's text. Sentinels detect some problems only after
+// down-after-milliseconds.
 func (d *deployment) waitForTroubles(wants ...string) {
 	d.Helper()
 	var troubles []Trouble
@@ -73,23 +74,23 @@ func (d *deployment) waitForTroubles(wants ...string) {
 			return
 		}
 	}
-	d.Errorf("wanted %q, found:\n%s", wants, Write(troubles))
+	d.Errorf("want troubles %q, got:\n%s", wants, Write(troubles))
 }
 
-// What is well is said to be well, and nothing else.
+// A healthy deployment has no troubles.
 func TestHealthyDeployment(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other", Args: []string{"--appendonly", "yes"}})
 	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) > 0 {
 		t.Error(Write(troubles))
 	}
-	d.cfg.Redis.Login = config.Login{} // clients have their own
+	d.cfg.Redis.Login = config.Login{} // clients authenticate themselves
 	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) != 1 || troubles[0].ID != "master-unproven" {
 		t.Error(Write(troubles))
 	}
 }
 
-// Faults that stand in the files of a deployment and cost nothing until the master dies.
+// Configuration errors that have no effect until the master dies are reported.
 func TestLatentMisconfiguration(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{
@@ -116,7 +117,7 @@ func TestLatentMisconfiguration(t *testing.T) {
 	d.waitForTroubles("announces-loopback announces "+d.Nodes[0].Addr, "sentinels-together 3 of 3 Sentinels are at "+ip)
 }
 
-// externalIP is an address of this machine that others reach.
+// externalIP returns a non-loopback IPv4 address of this machine.
 func externalIP(t *testing.T) string {
 	addrs, _ := net.InterfaceAddrs()
 	for _, a := range addrs {
@@ -124,11 +125,12 @@ func externalIP(t *testing.T) string {
 			return n.IP.String()
 		}
 	}
-	t.Skip("SKIPPED, not tested: this machine has no address but loopback")
+	t.Skip("SKIPPED, not tested: this machine has only loopback addresses")
 	return ""
 }
 
-// Two Sentinels that disagree, one that names holdfast itself, and a replica that is dead.
+// TestTwoSentinels covers two Sentinels with different quorums, a dead replica, and Sentinels that
+// announce holdfast itself as the master.
 func TestTwoSentinels(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 2})
@@ -136,7 +138,7 @@ func TestTwoSentinels(t *testing.T) {
 	d.do(d.Sentinels[:1], "SENTINEL", "SET", "mymaster", "quorum", "1")
 	d.waitForTroubles("sentinels-few add one, on a third machine", "quorum-differs quorums", "replica-down "+d.Nodes[2].Addr)
 
-	// What a login may not do is told by name, and who cannot be reached from here.
+	// Missing ACL permissions and unreachable nodes are reported by name.
 	d.do(d.Sentinels, "ACL", "SETUSER", "lean", "on", ">secret", "resetchannels", "+ping", "+psubscribe", "+sentinel|myid",
 		"+sentinel|get-master-addr-by-name", "+sentinel|master", "+sentinel|replicas", "+sentinel|sentinels")
 	d.cfg.Sentinel.Login = config.Login{Username: "lean", Password: "secret"}
@@ -153,7 +155,7 @@ func TestTwoSentinels(t *testing.T) {
 	d.waitForTroubles("announces-holdfast "+d.cfg.Listeners[0].Address, "master-unserved own listeners")
 }
 
-// Passwords that were changed in one place and not in the others.
+// Passwords that were changed on only some servers are reported.
 func TestStalePasswords(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other"})
@@ -168,7 +170,7 @@ func TestStalePasswords(t *testing.T) {
 	d.waitForTroubles("sentinel-unheard refuses the login", "master-unserved not serving")
 }
 
-// Nodes that do their part, and could not take each other's place.
+// Nodes that work in their current roles but could not swap them are reported.
 func TestMismatchedNodeSettings(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", Args: []string{"--appendonly", "yes"}})
@@ -201,7 +203,7 @@ func TestMismatchedNodeSettings(t *testing.T) {
 	d.waitForTroubles("sentinel-blind " + d.Sentinels[0].Addr)
 }
 
-// A disk that takes no data, while writes are accepted.
+// A failed save is reported even though the master still accepts writes.
 func TestSaveFails(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--stop-writes-on-bgsave-error", "no"}})
@@ -217,7 +219,7 @@ func TestSaveFails(t *testing.T) {
 	d.waitForTroubles("save-failed " + d.Nodes[0].Addr)
 }
 
-// Sentinels that holdfast reaches, and that announce an address where the others do not.
+// holdfast reaches the Sentinels, but they announce a port on which they cannot reach each other.
 func TestSentinelsAnnounceWrongPort(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
@@ -225,7 +227,7 @@ func TestSentinelsAnnounceWrongPort(t *testing.T) {
 	d.waitForTroubles("sentinels-apart no failover is possible")
 }
 
-// Nodes that Sentinels can watch, and not promote.
+// The Sentinels can monitor the nodes but cannot promote them.
 func TestForbiddenPromotion(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", "SLAVEOF", "HIDDEN"}})
@@ -237,8 +239,8 @@ func TestForbiddenPromotion(t *testing.T) {
 	d.waitForTroubles("promotion-forbidden user lean may not execute SLAVEOF")
 }
 
-// A port that another program has, a Sentinel of somebody else's, and one with a copied
-// sentinel.conf.
+// Another program uses the listener's port, one Sentinel belongs to another cluster, and one has a
+// copied sentinel.conf.
 func TestPortInUseAndForeignSentinels(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})

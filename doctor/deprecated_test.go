@@ -11,9 +11,9 @@ func TestTroubleUnmarshalsStringsAndObjects(t *testing.T) {
 	err := json.Unmarshal([]byte(`[ "draining", {"id": "sentinel-tilt", "severity": "warning", "text": "in TILT"}]`), &got)
 	want := []Trouble{{Text: "draining"}, {ID: "sentinel-tilt", Severity: Warning, Text: "in TILT"}}
 	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("%#v, %v", got, err)
+		t.Errorf("Unmarshal = %#v, %v; want both troubles", got, err)
 	}
 	if err := json.Unmarshal([]byte(`[7]`), &got); err == nil {
-		t.Error("a number is accepted")
+		t.Error("Unmarshal accepted a number")
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write deploy/alerts.yaml anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate deploy/alerts.yaml")
 
-// docSection is what docs/troubles.md says of a kind: its severity and its first sentence.
+// docSection is the severity and first sentence of a trouble's section in docs/troubles.md.
 type docSection struct {
 	severity Severity
 	summary  string
@@ -35,7 +35,6 @@ func readDocSections(t *testing.T) map[ID]docSection {
 	return byID
 }
 
-// Whoever is told of a trouble finds it in the docs.
 func TestEveryTroubleIDIsDocumented(t *testing.T) {
 	documented := readDocSections(t)
 	for id, severity := range severities {
@@ -45,7 +44,7 @@ func TestEveryTroubleIDIsDocumented(t *testing.T) {
 		delete(documented, id)
 	}
 	for id := range documented {
-		t.Errorf("docs/troubles.md has a section %s, and there is no such trouble", id)
+		t.Errorf("docs/troubles.md has a section for unknown trouble %s", id)
 	}
 }
 
@@ -78,7 +77,7 @@ groups:
           summary: "{{ $value }} nodes own the virtual addresses of {{ $labels.vip }}"
 `
 
-// alertName is HoldfastSentinelsApart for sentinels-apart.
+// alertName converts a trouble ID to an alert name: sentinels-apart becomes HoldfastSentinelsApart.
 func alertName(id ID) string {
 	name := "Holdfast"
 	for word := range strings.SplitSeq(string(id), "-") {
@@ -87,12 +86,12 @@ func alertName(id ID) string {
 	return name
 }
 
-// alertingIDs are the kinds that want a person.
+// alertingIDs returns the sorted IDs of all warning and critical troubles.
 func alertingIDs() []ID {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(severities)), func(id ID) bool { return severities[id] == Info })
 }
 
-// Each trouble that wants a person has an alert, and promtool finds that it fires.
+// Every warning or critical trouble has an alert, and promtool confirms that it fires.
 func TestAlerts(t *testing.T) {
 	const path = "../deploy/alerts.yaml"
 	documented, want := readDocSections(t), alertsHeader
@@ -117,7 +116,8 @@ func TestAlerts(t *testing.T) {
 	t.Run("promtool", func(t *testing.T) { checkWithPromtool(t, path) })
 }
 
-// checkWithPromtool checks the rules, and has each alert fire when its trouble is there and not before.
+// checkWithPromtool validates the rules and checks that each alert fires when its trouble appears,
+// and not before.
 func checkWithPromtool(t *testing.T, path string) {
 	redistest.Need(t, "promtool")
 	path, err := filepath.Abs(path)
@@ -150,8 +150,8 @@ func checkWithPromtool(t *testing.T, path string) {
 	}
 }
 
-// headerInputSeries is what the alerts of alertsHeader are about, from the tenth minute on: errors, and a
-// second owner.
+// headerInputSeries triggers the alerts in alertsHeader: after ten minutes, errors start and a
+// second node owns the virtual address.
 const headerInputSeries = `      - {series: 'holdfast_commands_refused_total{master="main",reason="expired"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_commands_refused_total{master="main",reason="uncertain"}', values: '0x40 1+1x40'}
       - {series: 'holdfast_commands_unconfirmed_total{master="main"}', values: '0x40 1+1x40'}

@@ -17,10 +17,10 @@ import (
 	"holdfast/vip"
 )
 
-// Examine finds the troubles that a configuration would have on this machine. It asks Sentinels
-// and nodes as holdfast does, and changes nothing. If no holdfast is running here (serves), it
-// also checks the requirements on the machine. It takes a few seconds at most, even if nothing
-// answers.
+// Examine returns the troubles that cfg would have on this machine. It queries Sentinels and nodes
+// as holdfast does, and changes nothing. running says whether holdfast already runs here; if it
+// does not, Examine also checks the host's requirements. It returns within a few seconds even if no
+// server responds.
 func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	l := &troubleList{}
 	if !running {
@@ -31,7 +31,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	group := sentinel.New(cfg.Sentinel, failover, cfg.Masters(), cfg.Redis.TLS, zerolog.Nop())
 	for _, listener := range cfg.Listeners {
 		isUnbound := func(t Trouble) bool { return t.ID == "listener-unbound" && t.About == listener.Address }
-		if !slices.ContainsFunc(l.troubles, isUnbound) { // otherwise the program with this address may be the node itself
+		if !slices.ContainsFunc(l.troubles, isUnbound) { // if the address is in use, its owner may be the Redis node itself
 			group.Occupy(listener.Address)
 		}
 	}
@@ -57,7 +57,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 		s.Routers = append(s.Routers, vip.Stats{Name: v.Name, Addresses: v.Addresses})
 	}
 	announcedCfg := *cfg
-	announcedCfg.Sentinel.TLS = group.Sentinels().TLS // it accepts the names that discovered Sentinels announce
+	announcedCfg.Sentinel.TLS = group.Sentinels().TLS // accepts the names that discovered Sentinels announce
 	for _, m := range s.Sentinel.Masters {
 		checkSentinelACL(ctx, l, &announcedCfg, s.Sentinel, m.View.Name)
 	}
@@ -67,7 +67,8 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	return sortBySeverity(append(l.troubles, s.Troubles()...))
 }
 
-// idleProxyStats returns the statistics of a proxy whose listeners accept and which has no clients.
+// idleProxyStats returns the statistics of a proxy that has bound all its listeners and has no
+// clients.
 func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 	for _, listener := range cfg.Listeners {
 		l := proxy.ListenerStats{Address: listener.Address, Master: listener.Master, Bound: true, Acknowledge: listener.Acknowledge, AcknowledgeWithout: listener.AcknowledgeWithout}
@@ -88,8 +89,8 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 	return st
 }
 
-// waitForDiscovery returns when every Sentinel has answered or failed and every master is served, after
-// limit at the latest.
+// waitForDiscovery waits up to timeout until every Sentinel has responded or failed and every
+// master is served.
 func waitForDiscovery(ctx context.Context, group *sentinel.Group, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -118,9 +119,10 @@ func discoveryDone(s sentinel.Stats) bool {
 	return len(s.Sentinels) > 0
 }
 
-// checkHost reports what this machine lacks.
+// checkHost reports addresses that cannot be bound, a low open-file limit, and unmet requirements
+// for virtual addresses.
 func checkHost(l *troubleList, cfg *config.Config) {
-	virtualIPs := make(map[string]bool) // virtual addresses, which need not be on this machine
+	virtualIPs := make(map[string]bool) // need not be assigned to this machine
 	for _, v := range cfg.VIP {
 		for _, a := range v.Addresses {
 			virtualIPs[a.String()] = true
@@ -152,7 +154,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 	}
 }
 
-// checkSentinelACL checks whether the login at the Sentinels permits a switchover.
+// checkSentinelACL checks that holdfast's Sentinel user is allowed to run a switchover.
 func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, stats sentinel.Stats, master string) {
 	sentinels := node.Servers{TLS: cfg.Sentinel.TLS, Key: "sentinel.tls", Dial: new(net.Dialer).DialContext}
 	for _, s := range stats.Sentinels {
@@ -170,8 +172,8 @@ func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, s
 	}
 }
 
-// checkNodeACL checks whether the user that Sentinels log in as at a node may promote and demote it. Redis 7
-// can tell that.
+// checkNodeACL checks that the user with which Sentinels log in to n may promote and demote it. It
+// needs ACL DRYRUN, from Redis 7.
 func (p *Rounds) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 	_ = p.servers.Visit(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
 		reply, err := c.Ask("CLIENT", "LIST")
@@ -201,7 +203,7 @@ func (p *Rounds) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 	})
 }
 
-// Write formats troubles for a terminal, each with its command, if it has one.
+// Format formats troubles for a terminal, each followed by its suggested command, if any.
 func Write(troubles []Trouble) string {
 	if len(troubles) == 0 {
 		return "no trouble was found\n"

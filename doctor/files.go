@@ -7,13 +7,13 @@ import (
 	"holdfast/config"
 )
 
-// fileOverhead is how many descriptors are needed besides those for clients: for HTTP, Sentinels,
-// probes, new connections, epoll, files.
+// fileOverhead is the number of descriptors needed in addition to those for clients: for HTTP,
+// Sentinels, probes, new connections, epoll and files.
 const fileOverhead = 1000
 
-// Files returns a warning if there are too few file descriptors for all permitted clients: each
-// needs one, and a second for its own connection to the master. Only the hard limit matters,
-// because Go raises the soft limit at the start.
+// CheckFileLimit returns a warning if the open-file limit is too low for the maximum number of
+// clients, or "" otherwise. Each client needs one descriptor, plus one for a dedicated upstream.
+// Only the hard limit matters, because Go raises the soft limit at startup.
 func Files(l config.Limits) (warning string) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

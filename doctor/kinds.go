@@ -1,8 +1,8 @@
 package doctor
 
-// severities lists all kinds of trouble with their severity.
+// severities maps every trouble ID to its severity.
 var severities = map[ID]Severity{
-	// Clients, and what they come to.
+	// Clients, listeners and the process.
 	"draining":             Info,
 	"listener-unbound":     Critical,
 	"listener-open":        Warning,

@@ -42,7 +42,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	checkClients(l, m, traffic)
 }
 
-// checkReplicaSelector reports the troubles of clients that only replicas serve.
+// checkReplicaSelector reports troubles of listeners that serve only replicas.
 func checkReplicaSelector(l *troubleList, v sentinel.View, traffic proxy.MasterStats) {
 	if !v.Serving() {
 		trouble := l.add("replicas-unserved", v.Name, "", "%s: no replica serves the clients of listeners with role: replica (%s)", v.Name, v.Reason)
@@ -51,11 +51,11 @@ func checkReplicaSelector(l *troubleList, v sentinel.View, traffic proxy.MasterS
 	checkClients(l, sentinel.MasterStats{View: v}, traffic)
 }
 
-// maxFailoverDuration is how long a failover takes at most, after the Sentinels have noticed the
-// failure. If a master is missing for longer, none will come by itself.
+// maxFailoverDuration is the longest that a failover normally takes once the Sentinels have
+// detected the failure. After that, no automatic failover is expected.
 const maxFailoverDuration = 20 * time.Second
 
-// checkServing reports why a master is not served, or that its role is not proven.
+// checkServing reports a master that is not served or whose role is not verified.
 func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	v := m.View
 	reason := cmp.Or(m.Reason, v.Reason)
@@ -78,8 +78,8 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// sentinelConnError returns the problem of the first Sentinel that cannot be reached; "" if any Sentinel
-// answers.
+// sentinelConnError returns the first Sentinel connection error, or "" if any Sentinel is
+// connected.
 func (s Snapshot) sentinelConnError() (reason string) {
 	for _, sn := range s.Sentinel.Sentinels {
 		if sn.Connected {
@@ -92,11 +92,11 @@ func (s Snapshot) sentinelConnError() (reason string) {
 	return reason
 }
 
-// maxPinnedClients is how many clients may have their own connection to the master without a report, or a
-// tenth of all clients.
+// Permanently pinned clients are reported if there are more than maxPinnedClients and they make up
+// more than a tenth of all clients.
 const maxPinnedClients = 10
 
-// checkClients reports problems that clients of a master have.
+// checkClients reports problems that affect a master's clients.
 func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterStats) {
 	switch {
 	case traffic.Trouble != "" && traffic.Barred && m.View.Serving():
@@ -117,7 +117,7 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 // isDown reports whether the Sentinels consider a replica down.
 func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
 
-// Apart returns why a replica could not take over, in a few words; "" if it could.
+// ReplicaProblem returns a short reason why r could not take over as master, or "" if it could.
 func Apart(r sentinel.Replica) string {
 	switch {
 	case isDown(r):
@@ -127,28 +127,28 @@ func Apart(r sentinel.Replica) string {
 	case !r.LinkUp && r.Sync == "online":
 		return "has acknowledged nothing for several seconds"
 	case r.Role == "master":
-		return "says role:master" // an old master does so for some ten seconds after a failover
+		return "says role:master" // normal for an old master for about ten seconds after a failover
 	case !r.LinkUp:
 		return "is not linked to the master"
 	}
 	return ""
 }
 
-// maxCheckedReplicas is how many replicas of a master are examined, because a Sentinel can claim any
+// maxCheckedReplicas limits the replicas checked per master, because a Sentinel can report any
 // number.
 const maxCheckedReplicas = 100
 
-// failoverSettleTime is how long replicas and Sentinels may need to follow a new master. Sentinel turns to the
-// old one after ten seconds.
+// failoverSettleTime is how long replicas and Sentinels may need to follow a new master. Sentinel
+// reconfigures the old master after ten seconds.
 const failoverSettleTime = 12 * time.Second
 
-// justFailedOver reports whether there was a failover only just now.
+// justFailedOver reports whether a failover finished within failoverSettleTime.
 func (s Snapshot) justFailedOver(m sentinel.MasterStats) bool {
 	n := len(m.Failovers)
 	return n > 0 && m.View.Serving() && s.Now.Sub(m.Failovers[n-1].Served) < failoverSettleTime
 }
 
-// checkReplicas reports replicas that could not take over, and whether any could.
+// checkReplicas reports each replica that could not take over, and a master for which none could.
 func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	name, replicas := m.View.Name, m.Replicas[:min(len(m.Replicas), maxCheckedReplicas)]
 	if m.View.Master == "" || s.justFailedOver(m) {
@@ -166,13 +166,13 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	}
 	switch {
 	case len(replicas) == 0 && s.anySentinelReportsDown(name):
-		// That is why they know none.
+		// Sentinels cannot discover replicas of a master that they cannot reach.
 	case len(replicas) == 0 && m.AttachedReplicas > 0:
 		l.add("promotion-impossible", name, "", "master %s: the Sentinels list none of its %d replicas, so a failover from %s may be impossible: they find a new one within ten seconds, and hide one with replica-announced no", name, m.AttachedReplicas, m.View.Master).
 			withCommand("redis-cli -h REPLICA CONFIG SET replica-announced yes")
 	case len(replicas) == 0:
 		trouble := l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible: add one", name, m.View.Master)
-		if m.View.Serving() { // otherwise it may be no master
+		if m.View.Serving() { // otherwise the address may not be a master
 			trouble.withCommand("redis-cli -h REPLICA REPLICAOF %s", hostPortArgs(m.View.Master))
 		}
 	case promotable == 0:
@@ -186,8 +186,8 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// countLinkedReplicas returns how many replicas follow a master, and how many of these the Sentinels do not
-// list (replica-announced no).
+// countLinkedReplicas returns the number of replicas linked to the master, and how many of them the
+// Sentinels do not list (replica-announced no).
 func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 	listed := 0
 	for _, r := range m.Replicas {
@@ -199,8 +199,9 @@ func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 	return total, total - listed
 }
 
-// checkAcknowledge reports listeners whose writes too few replicas can confirm, now or after a failover, or for
-// which one may be promoted that has not confirmed them.
+// checkAcknowledge reports listeners that have too few replicas to acknowledge writes, now or after
+// a failover. It also reports when a failover could promote a replica that has not acknowledged a
+// write.
 func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 	name, unequal := m.View.Name, false
 	linked, unlisted := countLinkedReplicas(m)
@@ -209,7 +210,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 	}
 	for _, listener := range s.Proxy.Listeners {
 		n, refuses := int(listener.Acknowledge), listener.AcknowledgeWithout == config.Refuse
-		required := max(n, 1) // "all" is at least one
+		required := max(n, 1) // "all" requires at least one
 		switch {
 		case listener.Master != name || listener.Acknowledge == config.ByMaster:
 		case linked < required:
@@ -235,10 +236,11 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// maxLagBytes is more than a replica can catch up with while clients wait.
+// maxLagBytes is the most replication lag that a replica can make up while clients are held.
 const maxLagBytes = 64 << 20
 
-// currentAddress returns another address under which the Sentinels know the node of a replica; "" if there is none.
+// currentAddress detects a stale Sentinel entry. It returns the address under which the same node
+// is now known, or "" if there is none.
 func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
 	switch i := slices.IndexFunc(m.Replicas, func(o sentinel.Replica) bool { return o.RunID == r.RunID && o.LinkUp }); {
 	case r.LinkUp || r.RunID == "":
@@ -251,7 +253,7 @@ func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
 	return ""
 }
 
-// checkReplica reports what is wrong with one replica.
+// checkReplica reports the troubles of one replica.
 func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentinel.Replica) {
 	name, reason := m.View.Name, Apart(r)
 	switch currentAddr := currentAddress(m, r); {
@@ -264,7 +266,7 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels: start it, or make the Sentinels forget it", r.Address, name).
 			withCommand("%s SENTINEL RESET %s", s.sentinelCLI(name), name)
 	case !m.View.Serving():
-		// Without a master, no replica is linked, which is not a trouble of the replica.
+		// Without a master no replica is linked, so this is not the replica's problem.
 	case r.Sync != "" && r.Sync != "online":
 		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot take over before that is finished", r.Address, name, reason)
 	case !r.LinkUp && r.Sync == "online":
@@ -282,7 +284,7 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 	}
 }
 
-// findNode returns what a node has said about itself; an empty Node if it was not asked.
+// findNode returns the poll result for addr, or a zero Node if it was not polled.
 func (s Snapshot) findNode(addr string) Node {
 	if i := slices.IndexFunc(s.Nodes, func(n Node) bool { return n.Address == addr }); i >= 0 {
 		return s.Nodes[i]
@@ -290,7 +292,7 @@ func (s Snapshot) findNode(addr string) Node {
 	return Node{}
 }
 
-// checkNodes reports troubles that the nodes' own answers show.
+// checkNodes reports troubles found by polling the nodes directly.
 func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 	name := m.View.Name
 	for _, n := range s.Nodes {
@@ -318,8 +320,8 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// checkRoleSwap reports what prevents that a node and the master take each other's place, though the node
-// does its present part.
+// checkRoleSwap reports problems of a node that is the master or a linked replica, mainly those
+// that would appear once it swapped roles.
 func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 	name := m.View.Name
 	linked, _ := countLinkedReplicas(m)
@@ -348,7 +350,7 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 			withCommand("%s CONFIG SET replica-read-only yes", redisCLI(n.Address))
 	}
 	if isMaster || m.Replicas[i].Priority == 0 {
-		return // the rest is about a failover to it
+		return // the remaining checks apply only to promotable replicas
 	}
 	if len(n.Unknown) > 0 {
 		l.add("users-differ", name, n.Address, "replica %s of %s lacks users of the master, or has other passwords for them (%s): after a failover to it they could not log in; replicas do not copy users, so create them there, too",
@@ -369,7 +371,8 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 	}
 }
 
-// capacityShortfall returns which clients of the master a replica would refuse, or "".
+// capacityShortfall explains why replica n would reject some of the master's clients, or returns
+// "".
 func capacityShortfall(n, master Node) string {
 	maxClients, _ := strconv.Atoi(n.Settings["maxclients"])
 	databases, _ := strconv.Atoi(n.Settings["databases"])
@@ -383,12 +386,12 @@ func capacityShortfall(n, master Node) string {
 	return ""
 }
 
-// addPromotionForbidden reports a node that does not let Sentinels promote or demote it.
+// addPromotionForbidden reports a node that the Sentinels cannot promote or demote.
 func addPromotionForbidden(l *troubleList, master, addr, reason string) {
 	l.add("promotion-forbidden", master, addr, "the Sentinels cannot make %s of %s master or replica: %s", addr, master, reason)
 }
 
-// hostPortArgs returns host:port as "host port".
+// hostPortArgs converts host:port to two shell arguments.
 func hostPortArgs(address string) shellText {
 	host, port, _ := net.SplitHostPort(address)
 	return shellQuote(host) + " " + shellQuote(port)

@@ -11,7 +11,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestDeadReplicaIsReportedOnce: that holdfast does not reach it either is no trouble of its own.
+// A replica that the Sentinels consider down is not also reported as unreachable from holdfast.
 func TestDeadReplicaIsReportedOnce(t *testing.T) {
 	for flags, want := range map[string]ID{"slave,s_down": "replica-down", "slave": "node-unreachable"} {
 		s := Snapshot{
@@ -30,12 +30,13 @@ func TestDeadReplicaIsReportedOnce(t *testing.T) {
 			}
 		}
 		if !slices.Equal(about, []ID{want}) {
-			t.Errorf("%s: %q", flags, about)
+			t.Errorf("flags %s: troubles = %q, want exactly the expected one", flags, about)
 		}
 	}
 }
 
-// TestAcknowledgeTroubles, or of which the wrong one may be promoted.
+// TestAcknowledgeTroubles covers too few replicas to acknowledge writes, and priorities that could
+// promote the wrong replica.
 func TestAcknowledgeTroubles(t *testing.T) {
 	for _, c := range []struct {
 		acknowledge config.Replicas
@@ -68,7 +69,7 @@ func TestAcknowledgeTroubles(t *testing.T) {
 			}
 		}
 		if got != c.want {
-			t.Errorf("acknowledge %v, priorities %v: %q, not %q", c.acknowledge, c.priorities, got, c.want)
+			t.Errorf("acknowledge %v, priorities %v: got %q, want %q", c.acknowledge, c.priorities, got, c.want)
 		}
 	}
 }
@@ -86,11 +87,11 @@ func TestReplicaListedTwice(t *testing.T) {
 		}
 	}
 	if !slices.Equal(twice, []string{"old-b:1", "old-a:1"}) {
-		t.Errorf("listed twice: %q", twice)
+		t.Errorf("replica-twice reported for %q, want old-b:1 and old-a:1", twice)
 	}
 }
 
-// A replica that has fewer databases refuses those clients who have selected another.
+// After a failover, a replica with fewer databases would reject clients that selected a higher one.
 func TestReplicaWithFewerDatabases(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
@@ -106,11 +107,12 @@ func TestReplicaWithFewerDatabases(t *testing.T) {
 		}
 	}
 	if !slices.Equal(about, []string{"c:1"}) {
-		t.Errorf("would refuse clients: %q", about)
+		t.Errorf("replica-smaller reported for %q, want c:1", about)
 	}
 }
 
-// A replica that runs is not to be started: the Sentinels do not reach the address that it announces.
+// If a replica is running but the Sentinels cannot reach it, the advice is to check its announced
+// address, not to start it.
 func TestReplicaUnreachableFromSentinels(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
@@ -120,12 +122,12 @@ func TestReplicaUnreachableFromSentinels(t *testing.T) {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool {
 			return t.ID == "replica-down" && t.About == addr && strings.Contains(t.Text, want)
 		}) {
-			t.Errorf("%s: nothing says %q:\n%s", addr, want, Write(troubles))
+			t.Errorf("%s: no trouble contains %q:\n%s", addr, want, Write(troubles))
 		}
 	}
 }
 
-// An old master that has just become a replica: the Sentinels still report its former role.
+// Just after an old master becomes a replica, the Sentinels still report its former role.
 func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
@@ -136,12 +138,13 @@ func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 		"replica-lagging": "replica c:1 of mymaster has acknowledged nothing for several seconds: the replica hangs, or the network between it and the master is down",
 	} {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.ID == id && t.Text == want }) {
-			t.Errorf("no %s that says %q:\n%s", id, want, Write(troubles))
+			t.Errorf("no %s trouble with text %q:\n%s", id, want, Write(troubles))
 		}
 	}
 }
 
-// A replica with replica-announced no confirms writes like any other, and its priority is unknown.
+// A replica with replica-announced no acknowledges writes like any other, but its priority is
+// unknown.
 func TestUnannouncedReplicas(t *testing.T) {
 	for _, c := range []struct {
 		acknowledge      config.Replicas

@@ -15,54 +15,55 @@ import (
 	"holdfast/sentinel"
 )
 
-// Node is what a node has told holdfast about itself.
+// Node is the result of polling one Redis node.
 type Node struct {
 	Address string
-	Master  string // the name of its master at the Sentinels
+	Master  string // the name under which the Sentinels monitor its master
 
-	Fault   string // why it cannot be asked; "" if it was
-	Refused bool   // the node refuses the login
+	Fault   string // why the poll failed; "" on success
+	Refused bool   // the node rejected holdfast's login
 
-	Settings map[string]string // those that were asked for; nil if it does not permit reading them
-	NoWrites string            // its reply, if it is the master and refuses all writes
+	Settings map[string]string // polled CONFIG values; nil if CONFIG GET is not permitted
+	NoWrites string            // the error reply of a master that refuses all writes
 
-	Stranger string   // the first node that refuses its masterauth; the master, if that does
-	Estrange string   // that node's reply
-	Unknown  []string // users of the master that could not log in here
-	Unsaved  bool     // it could not write its data to disk when it last tried
-	Overfull bool     // its data need more memory than its maxmemory; a replica does not heed that
-	Clients  int      // that are connected to it
-	Missing  []string // commands that it does not have, of those by which Sentinels promote and demote
+	Stranger string   // address of the first node, starting with the master, that rejects this node's masterauth
+	Estrange string   // the error reply from Stranger
+	Unknown  []string // users of the master that could not log in to this node
+	Unsaved  bool     // the last write to disk failed
+	Overfull bool     // the data set exceeds maxmemory, which a replica ignores
+	Clients  int      // number of connected clients
+	Missing  []string // commands that Sentinel needs for promotion and demotion, and that the node lacks
 
-	AuthOptional bool // its default user may run commands without a password
-	ViaLoopback  bool // holdfast reaches it over loopback
+	AuthOptional bool // the default user may run commands without a password
+	ViaLoopback  bool // holdfast connects to the node over loopback
 }
 
-// promotionCommands are the commands by which a Sentinel makes a node master or replica.
+// promotionCommands are the commands that a Sentinel uses to promote or demote a node.
 var promotionCommands = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 
-// polledSettings are read in addition to INFO: those that determine what a restart preserves, how the node
-// logs in to its master, when it refuses writes or clients as a master, and what only local clients may do.
+// polledSettings are read with CONFIG GET. They determine what survives a restart, how the node
+// logs in to its master, when it would refuse writes or clients as a master, and what only local
+// clients may do.
 var polledSettings = append([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings...)
 
-// Rounds asks all nodes in turn. It is safe for concurrent use.
+// NodePoller polls all Redis nodes, one at a time. It is safe for concurrent use.
 type Rounds struct {
 	servers         node.Servers
 	logins          map[string]config.Login
-	timeout         time.Duration   // for one node
-	authPassthrough map[string]bool // masters with a listener that leaves the login to the nodes
+	timeout         time.Duration   // per node
+	authPassthrough map[string]bool // masters with a listener that leaves authentication to Redis
 	masters         func() []sentinel.MasterStats
 	last            atomic.Pointer[[]Node]
 }
 
-// pollInterval is how often each node is asked.
 const pollInterval = 10 * time.Second
 
-// maxPolledReplicas is how many replicas of a master are asked, because a Sentinel can claim any
+// maxPolledReplicas limits the replicas polled per master, because a Sentinel can report any
 // number.
 const maxPolledReplicas = 20
 
-// NewRounds creates Rounds for the nodes of these masters. Nothing happens before Run.
+// NewNodePoller creates a poller for the given masters and their replicas. It does not connect
+// until Run or Poll is called.
 func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Rounds {
 	p := &Rounds{
 		servers: node.Servers{TLS: cfg.Redis.TLS, Key: "redis.tls", Dial: new(net.Dialer).DialContext},
@@ -76,18 +77,19 @@ func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Round
 	return p
 }
 
-// Through makes r connect to nodes as the group does, which knows their announced names. Call it before Run.
+// UseDialerOf makes p connect to nodes the way group does, which knows the names that they
+// announce. It must be called before Run.
 func (p *Rounds) Through(group *sentinel.Group) *Rounds {
 	p.servers = group.Nodes()
 	return p
 }
 
-// Nodes returns the result of the last round.
+// Nodes returns the results of the last poll.
 func (p *Rounds) Nodes() []Node { return *p.last.Load() }
 
-// Run makes rounds until ctx ends.
+// Run polls periodically until ctx is done.
 func (p *Rounds) Run(ctx context.Context) {
-	delay := time.Second // the first masters will soon be known
+	delay := time.Second // short until the first masters are known
 	for {
 		select {
 		case <-ctx.Done():
@@ -100,7 +102,7 @@ func (p *Rounds) Run(ctx context.Context) {
 	}
 }
 
-// Make makes one round.
+// Poll polls every node once.
 func (p *Rounds) Make(ctx context.Context) {
 	var nodes []Node
 	for _, m := range p.masters() {
@@ -110,7 +112,7 @@ func (p *Rounds) Make(ctx context.Context) {
 		}
 		group := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving())}
 		for _, replica := range m.Replicas[:min(len(m.Replicas), maxPolledReplicas)] {
-			if !strings.Contains(replica.Flags, "_down") && replica.Address != v.Master { // the Sentinels already report it
+			if !strings.Contains(replica.Flags, "_down") && replica.Address != v.Master { // the Sentinels already report replicas that are down
 				group = append(group, p.pollNode(ctx, v.Name, replica.Address, false))
 			}
 		}
@@ -124,14 +126,14 @@ func (p *Rounds) Make(ctx context.Context) {
 	}
 }
 
-// polledNode is a Node with the passwords that are only compared.
+// polledNode is a Node plus credentials, which are compared but never published.
 type polledNode struct {
 	Node
-	masterauth *config.Login     // with which it logs in to its master; nil if that is unknown
-	users      map[string]string // its users, each with what a client must know to log in; nil if that is unknown
+	masterauth *config.Login     // the login it uses for its master; nil if unknown
+	users      map[string]string // result of parseCredentials; nil if unknown
 }
 
-// pollNode asks one node; a master also for a write that would change nothing.
+// pollNode queries one node. If checkWrites is set, it also tries a write that changes nothing.
 func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bool) polledNode {
 	n := polledNode{Node: Node{Address: addr, Master: name}}
 	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...)}
@@ -166,7 +168,7 @@ func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bo
 			}
 		}
 		if checkWrites {
-			_, err = c.Ask("SETRANGE", "holdfast", "0", "") // late during a CLIENT PAUSE, which is no fault
+			_, err = c.Ask("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error
 			n.NoWrites = writeRefusal(err)
 		}
 		return nil
@@ -174,7 +176,7 @@ func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bo
 	if err != nil {
 		n.Fault = err.Error()
 		if n.Refused = node.Refused(err) && (strings.HasPrefix(n.Fault, "WRONGPASS") || strings.HasPrefix(n.Fault, "NOAUTH")); n.Refused && p.logins[name] == (config.Login{}) {
-			return polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login: clients have their own
+			return polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login; clients authenticate themselves
 		}
 	}
 	if n.users == nil && p.authPassthrough[name] && (err == nil || node.Refused(err)) {
@@ -187,15 +189,15 @@ func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bo
 	return n
 }
 
-// exceedsMaxmemory reports whether INFO memory tells of more than maxmemory. A cache that deletes what is too much
-// is always near it.
+// exceedsMaxmemory reports whether INFO memory shows usage well above maxmemory. The margin is
+// needed because a cache that evicts keys is always near the limit.
 func exceedsMaxmemory(info map[string]string) bool {
 	used, _ := strconv.ParseFloat(info["used_memory"], 64)
 	maxmemory, _ := strconv.ParseFloat(info["maxmemory"], 64)
 	return maxmemory > 0 && used > 1.2*maxmemory
 }
 
-// writeRefusal returns the reply of a master that refuses all writes, or "".
+// writeRefusal returns the text of err if it means that the master refuses all writes, or "".
 func writeRefusal(err error) string {
 	if err != nil {
 		for _, code := range []string{"NOREPLICAS", "MISCONF", "OOM"} {
@@ -207,7 +209,7 @@ func writeRefusal(err error) string {
 	return ""
 }
 
-// parseCredentials returns for each user of ACL LIST whether it is on, and its passwords.
+// parseCredentials maps each user in an ACL LIST reply to its on/off state and password hashes.
 func parseCredentials(aclRules []string) map[string]string {
 	users := make(map[string]string)
 	for _, line := range aclRules {
@@ -224,8 +226,8 @@ func parseCredentials(aclRules []string) map[string]string {
 	return users
 }
 
-// compareLogins finds out whether the nodes of a group, of which the first is the master, can take each
-// other's place: whether they accept each other's masterauth, and the same users.
+// compareLogins checks that the nodes in group accept each other's masterauth and have the master's
+// users, so that they can swap roles. The master is group[0].
 func (p *Rounds) compareLogins(ctx context.Context, group []polledNode) {
 	type attempt struct {
 		addr  string
@@ -254,8 +256,8 @@ func (p *Rounds) compareLogins(ctx context.Context, group []polledNode) {
 	}
 }
 
-// configGetCommands returns the commands that read these settings. Several settings in one command need
-// Redis 7.
+// configGetCommands returns one CONFIG GET per setting, because several settings in one command
+// require Redis 7.
 func configGetCommands(settings []string) (commands [][]string) {
 	for _, name := range settings {
 		commands = append(commands, []string{"CONFIG", "GET", name})
@@ -263,13 +265,14 @@ func configGetCommands(settings []string) (commands [][]string) {
 	return commands
 }
 
-// masterauthError logs in to a node as a replica does, and returns its refusal, or "".
+// masterauthError logs in to a node as a replica would. It returns why the login was rejected, or
+// "".
 func (p *Rounds) masterauthError(ctx context.Context, addr string, login config.Login) string {
 	err := p.servers.Visit(ctx, addr, login, p.timeout, func(c *node.Conn) error {
 		if login.Username != "" || login.Password == "" {
 			return nil
 		}
-		_, err := c.Ask("AUTH", string(login.Password)) // unlike HELLO, this is refused if the node has no password
+		_, err := c.Ask("AUTH", string(login.Password)) // unlike HELLO, AUTH fails if the node has no password
 		return err
 	})
 	switch {

@@ -13,10 +13,11 @@ import (
 	"holdfast/node"
 )
 
-// localSettings may have the value "local", which allows something to clients on loopback only.
+// localSettings are the settings whose value "local" restricts a feature to loopback clients.
 var localSettings = []string{"enable-debug-command", "enable-module-command", "enable-protected-configs"}
 
-// checkOpenListeners reports listeners that can be reached from the network and used without a login.
+// checkOpenListeners reports listeners that are reachable from the network and need no
+// authentication.
 func (s Snapshot) checkOpenListeners(l *troubleList) {
 	for i, listener := range s.Listeners[:min(len(s.Listeners), len(s.Proxy.Listeners))] {
 		bound := s.Proxy.Listeners[i]
@@ -47,12 +48,13 @@ func (s Snapshot) checkOpenListeners(l *troubleList) {
 	}
 }
 
-// authenticatesClients reports whether the listener itself requires a password or a certificate.
+// authenticatesClients reports whether the listener itself requires a password or a client
+// certificate.
 func authenticatesClients(listener config.Listener) bool {
 	return listener.Password != "" || listener.PasswordFile != "" || listener.TLS.On() && listener.TLS.ClientCAFile != ""
 }
 
-// servingNodes returns the nodes that decide whether a listener's clients are admitted.
+// servingNodes returns the nodes that serve, and therefore authenticate, the listener's clients.
 func (s Snapshot) servingNodes(listener config.Listener) (nodes []Node) {
 	for _, m := range s.Sentinel.Masters {
 		for _, n := range s.Nodes {
@@ -64,7 +66,9 @@ func (s Snapshot) servingNodes(listener config.Listener) (nodes []Node) {
 	return nodes
 }
 
-// bypassedProtections names what a node restricts to local clients, and holdfast passes on to all of its own.
+// bypassedProtections describes the features that a node restricts to local clients, but that all
+// of holdfast's clients get because holdfast connects over loopback. It returns "" if there are
+// none.
 func bypassedProtections(nodes []Node) string {
 	for _, n := range nodes {
 		var protections []string
@@ -86,7 +90,8 @@ func bypassedProtections(nodes []Node) string {
 	return ""
 }
 
-// defaultUserIsOpen reports whether ACL LIST lets the default user run any command without a password.
+// defaultUserIsOpen reports whether, according to ACL LIST, the default user can run some command
+// without a password.
 func defaultUserIsOpen(aclRules []string) bool {
 	return slices.ContainsFunc(aclRules, func(line string) bool {
 		rules := strings.Fields(line)
@@ -95,8 +100,8 @@ func defaultUserIsOpen(aclRules []string) bool {
 	})
 }
 
-// tryWithoutLogin finds out whether a node whose ACL LIST cannot be read serves a client without a
-// login. RESET drops a login that the node derives from holdfast's TLS certificate.
+// tryWithoutLogin checks whether a node serves unauthenticated clients, for use when its ACL LIST
+// cannot be read. RESET drops any login that the node derived from holdfast's TLS certificate.
 func (p *Rounds) tryWithoutLogin(ctx context.Context, addr string) (open, local bool) {
 	_ = p.servers.Visit(ctx, addr, config.Login{}, p.timeout, func(c *node.Conn) error {
 		replies, err := c.AskAll([]string{"RESET"}, []string{"PING"}, []string{"EXISTS", "holdfast"})
@@ -107,13 +112,13 @@ func (p *Rounds) tryWithoutLogin(ctx context.Context, addr string) (open, local 
 	return open, local
 }
 
-// isLoopbackConn reports whether the node sees this connection as a local one.
+// isLoopbackConn reports whether the node sees c as a local connection.
 func isLoopbackConn(c *node.Conn) bool {
 	from, ok := c.LocalAddr().(*net.TCPAddr)
 	return ok && from.IP.IsLoopback()
 }
 
-// resolveListenAddr returns the address that a listener would be bound to, as net.Listen chooses it.
+// resolveListenAddr returns the address that net.Listen would bind for address.
 func resolveListenAddr(ctx context.Context, address string, timeout time.Duration) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// openListenerText returns the text of the trouble listener-open, or "".
+// openListenerText returns the text of the listener-open trouble, or "".
 func openListenerText(troubles []Trouble) string {
 	if i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == "listener-open" && t.Severity == Warning && !t.Unready }); i >= 0 {
 		return troubles[i].Text
@@ -27,21 +27,21 @@ func TestWhichListenersAreOpen(t *testing.T) {
 		bound    string
 		listener config.Listener
 		open     string // the node that needs no password
-		want     string // "": no trouble
+		want     string // empty if no trouble is expected
 	}{
-		"wildcard":                  {"[::]:6379", config.Listener{}, "master", "IPv4 and IPv6"},
-		"one address":               {network, config.Listener{}, "master", "default user of master"},
-		"link-local":                {"[fe80::1%eth0]:6379", config.Listener{}, "master", "default user"},
-		"tunnel":                    {network, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
-		"TLS alone":                 {network, config.Listener{TLS: serverTLS}, "master", "default user"},
-		"trust":                     {network, config.Listener{Trust: true}, "", "trust: true"},
-		"replica":                   {network, config.Listener{Role: config.ByReplicas}, "replica", "default user of replica"},
-		"replica with a password":   {network, config.Listener{Role: config.ByReplicas}, "master", ""},
-		"master with a password":    {network, config.Listener{}, "replica", ""},
-		"loopback":                  {"127.0.0.2:6379", config.Listener{Trust: true}, "master", ""},
-		"loopback of IPv6":          {"[::1]:6379", config.Listener{}, "master", ""},
-		"listener with a password":  {network, config.Listener{Password: "p"}, "master", ""},
-		"trust, client certificate": {network, config.Listener{Trust: true, TLS: mutualTLS}, "master", ""},
+		"wildcard":                        {"[::]:6379", config.Listener{}, "master", "IPv4 and IPv6"},
+		"one address":                     {network, config.Listener{}, "master", "default user of master"},
+		"link-local":                      {"[fe80::1%eth0]:6379", config.Listener{}, "master", "default user"},
+		"tunnel":                          {network, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
+		"TLS without client certificates": {network, config.Listener{TLS: serverTLS}, "master", "default user"},
+		"trust":                           {network, config.Listener{Trust: true}, "", "trust: true"},
+		"replica":                         {network, config.Listener{Role: config.ByReplicas}, "replica", "default user of replica"},
+		"replica with a password":         {network, config.Listener{Role: config.ByReplicas}, "master", ""},
+		"master with a password":          {network, config.Listener{}, "replica", ""},
+		"loopback":                        {"127.0.0.2:6379", config.Listener{Trust: true}, "master", ""},
+		"IPv6 loopback":                   {"[::1]:6379", config.Listener{}, "master", ""},
+		"listener with a password":        {network, config.Listener{Password: "p"}, "master", ""},
+		"trust, client certificate":       {network, config.Listener{Trust: true, TLS: mutualTLS}, "master", ""},
 	} {
 		tc.listener.Master = "m"
 		s := Snapshot{
@@ -56,7 +56,7 @@ func TestWhichListenersAreOpen(t *testing.T) {
 	}
 }
 
-// Examine binds nothing here, because it is told that a holdfast runs.
+// Examine is called with running set, so it does not bind the listener addresses.
 func TestOpenListenerWithRealNodes(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: logDelay * 20, Args: []string{"--enable-debug-command", "local"}})
@@ -70,10 +70,10 @@ func TestOpenListenerWithRealNodes(t *testing.T) {
 	}
 	listener := &d.cfg.Listeners[0]
 	listener.Address = "localhost:1"
-	check("a name of loopback")
+	check("host name that resolves to loopback")
 	listener.Address = "0.0.0.0:1"
 	if got := check("no password", "0.0.0.0:1", "IPv6", "enable-debug-command local"); strings.Contains(got, "protected mode") {
-		t.Errorf("protected mode is off: %s", got)
+		t.Errorf("protected mode is reported although it is off: %s", got)
 	}
 	d.do(d.Nodes, "CONFIG", "SET", "protected-mode", "yes")
 	check("protected mode", "defeats Redis' protected mode,")
@@ -91,7 +91,7 @@ func TestOpenListenerWithRealNodes(t *testing.T) {
 	check("a password")
 	listener.Trust = true
 	if got := check("trust", "trust: true"); strings.Contains(got, "protected mode") {
-		t.Errorf("protected mode has no effect with a password: %s", got)
+		t.Errorf("protected mode is reported although a password is set: %s", got)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"holdfast/vip"
 )
 
-// checkRouters reports troubles of virtual addresses. Rejected adverts and alarms are reported until
-// the next start, because they mean that two nodes own addresses at once, or did.
+// checkRouters reports troubles of virtual addresses. Rejected adverts and alarms stay reported
+// until a restart, because they mean that two nodes own, or owned, the addresses at the same time.
 func (s Snapshot) checkRouters(l *troubleList) {
 	for _, r := range s.Routers {
 		for _, a := range r.Addresses {
@@ -38,8 +38,8 @@ func (s Snapshot) checkRouters(l *troubleList) {
 	}
 }
 
-// listensOn reports whether a listener with this address accepts clients at a.
+// listensOn reports whether a listener bound to address accepts clients on a.
 func listensOn(address string, a netip.Addr) bool {
 	addr, err := netip.ParseAddrPort(address)
-	return err != nil || addr.Addr().IsUnspecified() || addr.Addr().Unmap() == a // err: all addresses, or a host name
+	return err != nil || addr.Addr().IsUnspecified() || addr.Addr().Unmap() == a // err means an empty host or a host name
 }

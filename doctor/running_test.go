@@ -17,7 +17,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// instance is a holdfast in front of a deployment: what is told of it while it serves.
+// instance is a running holdfast in front of a deployment.
 type instance struct {
 	*deployment
 	group   *sentinel.Group
@@ -26,7 +26,7 @@ type instance struct {
 	history Chart
 }
 
-// startHoldfast serves until the test's end.
+// startHoldfast starts an instance, waits until it is ready, and stops it when the test ends.
 func (d *deployment) startHoldfast() *instance {
 	d.Helper()
 	h, err := rig.Serve(d.Context(), d.cfg, zerolog.Nop(), nil)
@@ -38,11 +38,11 @@ func (d *deployment) startHoldfast() *instance {
 	r.poller = NewRounds(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
 	r.waitUntil(func(troubles []Trouble) bool {
 		return !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.Unready })
-	}, "that it serves")
+	}, "readiness")
 	return r
 }
 
-// troubles is the list as it is now, or would be that much later.
+// troubles returns the current troubles, evaluated as if the clock were offset ahead.
 func (r *instance) troubles(offset time.Duration) []Trouble {
 	now, proxyStats := time.Now(), r.proxy.Stats()
 	return r.history.Date(now, Snapshot{
@@ -51,7 +51,7 @@ func (r *instance) troubles(offset time.Duration) []Trouble {
 	}.Troubles())
 }
 
-// waitUntil awaits a list.
+// waitUntil waits until the troubles satisfy cond. what describes cond in the failure message.
 func (r *instance) waitUntil(cond func([]Trouble) bool, what string) {
 	r.Helper()
 	var troubles []Trouble
@@ -60,10 +60,10 @@ func (r *instance) waitUntil(cond func([]Trouble) bool, what string) {
 			return
 		}
 	}
-	r.Fatalf("it never tells %s, but:\n%s", what, Write(troubles))
+	r.Fatalf("timed out waiting for %s; troubles:\n%s", what, Write(troubles))
 }
 
-// waitForTrouble awaits a trouble of that kind whose sentence has these words.
+// waitForTrouble waits for a trouble with the given ID whose text contains substr.
 func (r *instance) waitForTrouble(id ID, substr string) (found Trouble) {
 	r.Helper()
 	r.waitUntil(func(troubles []Trouble) bool {
@@ -76,8 +76,8 @@ func (r *instance) waitForTrouble(id ID, substr string) (found Trouble) {
 	return found
 }
 
-// Nobody may be promoted, and then the master dies: it is told why no failover comes, and
-// since when there is no master, whatever is tried meanwhile.
+// When the master dies and no replica can be promoted, the troubles explain why there is no
+// failover. The start time of the outage stays the same across failover attempts.
 func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3, FailoverTimeout: time.Second, Args: []string{"--replica-priority", "0"}}).startHoldfast()
@@ -87,23 +87,23 @@ func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 	first := r.waitForTrouble("master-unserved", r.Nodes[0].Addr)
 	r.waitForTrouble("failover-abandoned", "because no replica may be promoted")
 	if now := r.waitForTrouble("master-unserved", ""); !now.Since.Equal(first.Since) || now.Since.Before(killed) {
-		t.Errorf("since %v, and at first %v", now.Since, first.Since)
+		t.Errorf("Since = %v, want the initial value %v, after the kill", now.Since, first.Since)
 	}
 	if since := r.group.Stats().Masters[0].Unserved; since.Before(killed) {
-		t.Errorf("not served since %v, killed at %v", since, killed)
+		t.Errorf("outage starts at %v, before the kill at %v", since, killed)
 	}
 	late := r.troubles(time.Minute)
 	if !slices.ContainsFunc(late, func(t Trouble) bool { return t.ID == "master-stuck" }) {
-		t.Errorf("after a minute:\n%s", Write(late))
+		t.Errorf("no master-stuck trouble after a minute:\n%s", Write(late))
 	}
 }
 
-// Servers that hang, begin anew, or have another password, while holdfast serves.
+// Servers freeze, restart or change their password while holdfast is serving.
 func TestServerFailuresWhileServing(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 20 * time.Second, Password: "secret"}).startHoldfast()
 	if wait := r.proxy.Stats().Masters[0].MaxWait; wait != 35 {
-		t.Errorf("commands wait for %v s, and a crash is noticed after 20", wait)
+		t.Errorf("MaxWait = %v s, want 35 for a down-after of 20 s", wait)
 	}
 	if err := r.Sentinels[2].Freeze(); err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestServerFailuresWhileServing(t *testing.T) {
 	r.waitForTrouble("sentinel-tilt", r.Sentinels[2].Addr)
 
 	r.do(r.Nodes[:1], "SET", "key", "value")
-	r.waitUntil(func([]Trouble) bool { return r.group.Stats().Masters[0].Keys == 1 }, "how much there is")
+	r.waitUntil(func([]Trouble) bool { return r.group.Stats().Masters[0].Keys == 1 }, "the master's key count")
 	r.Nodes[0].Kill()
 	if err := r.Nodes[0].Restart(t.Context(), redistest.Empty); err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestServerFailuresWhileServing(t *testing.T) {
 	r.waitForTrouble("login-refused", "only the Sentinels say that it is master")
 }
 
-// Clients that fill what there is, and have connections of their own.
+// Clients pin their connections and then exceed limits.max_clients.
 func TestClientLimitAndPinnedClients(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
@@ -154,7 +154,8 @@ func TestClientLimitAndPinnedClients(t *testing.T) {
 	h.waitForTrouble("clients-turned-away", "3 clients")
 }
 
-// Replicas of unequal priority die, and a listener is for them alone, another has them confirm writes.
+// Two replicas with different priorities die. One listener serves only replicas, and another needs
+// them to acknowledge writes.
 func TestNoReplicaServes(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 1})
@@ -171,7 +172,7 @@ func TestNoReplicaServes(t *testing.T) {
 	r.waitForTrouble("acknowledge-short", "0 follow master")
 }
 
-// What no command has asked for comes from the master, or from what is in between.
+// The master, or something on the way to it, sends a reply that belongs to no command.
 func TestUnexpectedReplyIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
@@ -189,7 +190,7 @@ func TestUnexpectedReplyIsReported(t *testing.T) {
 	r.waitForTrouble("reply-unexpected", "no client was waiting for")
 }
 
-// The old master comes back as another process, with data that the new one lacks.
+// The old master restarts with a data set that differs from the new master's.
 func TestOldMasterDiverged(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})
@@ -200,7 +201,7 @@ func TestOldMasterDiverged(t *testing.T) {
 	r.waitUntil(func([]Trouble) bool {
 		v := r.group.Stats().Masters[0].View
 		return v.Serving() && v.Master != old.Addr
-	}, "that another is master")
+	}, "a new master")
 	if err := old.Restart(t.Context(), redistest.Empty); err != nil {
 		t.Fatal(err)
 	}

@@ -47,8 +47,8 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 	}
 }
 
-// checkAnnouncedMaster reports what is wrong with the address that a Sentinel gives for a master. It returns
-// true if no address can be dialled for that reason.
+// checkAnnouncedMaster reports problems with the master address that a Sentinel announces. It
+// returns true if the problem leaves no address to dial.
 func checkAnnouncedMaster(l *troubleList, sn sentinel.SentinelStats, r sentinel.Report) bool {
 	switch {
 	case !sn.Connected:
@@ -75,13 +75,13 @@ func isLoopback(address string) bool {
 	return err == nil && ip.IsLoopback() || host == "localhost"
 }
 
-// redisCLI returns the command line to ask the server at address.
+// redisCLI returns the redis-cli command line for the server at address.
 func redisCLI(address string) shellText {
 	host, port, _ := net.SplitHostPort(address)
 	return "redis-cli -h " + shellQuote(host) + " -p " + shellQuote(port)
 }
 
-// checkAgainstView reports a Sentinel that disagrees with the present View.
+// checkAgainstView reports a Sentinel that disagrees with the current View.
 func checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m sentinel.MasterStats) {
 	v := m.View
 	for _, r := range sn.Masters {
@@ -98,18 +98,17 @@ func checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m sentinel.Mast
 	}
 }
 
-// anySentinelReportsDown reports whether a Sentinel considers this master down.
 func (s Snapshot) anySentinelReportsDown(master string) bool {
 	return slices.ContainsFunc(s.masterReports(master), func(r masterReport) bool { return strings.Contains(r.Flags, "_down") })
 }
 
-// masterReport is what one answering Sentinel says about a master.
+// masterReport is one connected Sentinel's report about a master.
 type masterReport struct {
 	sentinelAddr, sentinelID string
 	sentinel.Report
 }
 
-// masterReports returns those about one master.
+// masterReports returns the reports of all connected Sentinels that know the named master.
 func (s Snapshot) masterReports(name string) (reports []masterReport) {
 	for _, sn := range s.Sentinel.Sentinels {
 		for _, r := range sn.Masters {
@@ -121,7 +120,8 @@ func (s Snapshot) masterReports(name string) (reports []masterReport) {
 	return reports
 }
 
-// sentinelCLI returns the command line to ask a Sentinel that answers and knows the master.
+// sentinelCLI returns the redis-cli command line for a connected Sentinel that knows the master, or
+// a placeholder if there is none.
 func (s Snapshot) sentinelCLI(name string) shellText {
 	if reports := s.masterReports(name); len(reports) > 0 {
 		return redisCLI(reports[0].sentinelAddr)
@@ -129,12 +129,12 @@ func (s Snapshot) sentinelCLI(name string) shellText {
 	return "redis-cli -h SENTINEL -p 26379"
 }
 
-// checkElection reports why the Sentinels could not elect the leader of a failover, or only just.
+// checkElection reports conditions that prevent or endanger the election of a failover leader.
 func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	name, known, needed := m.View.Name, m.KnownSentinels, m.NeededSentinels
 	reports := s.masterReports(name)
 	if len(reports) == 0 {
-		return // no Sentinel answers; each is reported separately
+		return // no Sentinel responds; each one is reported separately
 	}
 	minQuorum := slices.MinFunc(reports, func(a, b masterReport) int { return cmp.Compare(a.Quorum, b.Quorum) }).Quorum
 	switch {
@@ -168,8 +168,8 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// busiestHost returns the machine with the most Sentinels, and their number. Those at loopback addresses do not
-// count: that is somebody who tries it out.
+// busiestHost returns the host with the most Sentinels and their number. Loopback addresses are
+// ignored, because they indicate a test setup.
 func busiestHost(reports []masterReport) (host string, count int) {
 	perHost := make(map[string]int)
 	for _, r := range reports {
@@ -182,7 +182,8 @@ func busiestHost(reports []masterReport) (host string, count int) {
 	return host, count
 }
 
-// checkSentinelLinks reports Sentinels that answer holdfast but cannot reach each other, and so cannot vote.
+// checkSentinelLinks reports Sentinels that respond to holdfast but cannot reach each other, and so
+// cannot vote.
 func checkSentinelLinks(l *troubleList, name string, needed int, reports []masterReport) {
 	var missingLinks []string
 	maxReachable := 0
@@ -210,7 +211,7 @@ func checkSentinelLinks(l *troubleList, name string, needed int, reports []maste
 		withCommand("%s SENTINEL CKQUORUM %s", redisCLI(reports[0].sentinelAddr), name)
 }
 
-// formatPerSentinel lists a value for every Sentinel: "10.0.0.1:26379 2, 10.0.0.2:26379 3".
+// formatPerSentinel lists a value for each Sentinel: "10.0.0.1:26379 2, 10.0.0.2:26379 3".
 func formatPerSentinel(reports []masterReport, value func(masterReport) string) string {
 	parts := make([]string, len(reports))
 	for i, r := range reports {
@@ -219,25 +220,26 @@ func formatPerSentinel(reports []masterReport, value func(masterReport) string) 
 	return strings.Join(parts, ", ")
 }
 
-// crashFailoverDuration is how long a failover takes after a crash, in addition to down-after-milliseconds.
+// crashFailoverDuration is how long a failover takes after a crash, on top of
+// down-after-milliseconds.
 const crashFailoverDuration = 3 * time.Second
 
-// checkMaxWait reports if clients would give up just before the new master serves.
+// checkMaxWait reports a hold.max_wait that would expire before a new master is served.
 func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, t proxy.MasterStats) {
 	downAfter, reports := m.DownAfter, s.masterReports(t.Name)
 	wait := time.Duration(t.MaxWait * float64(time.Second))
 	if wait == 0 || len(reports) == 0 || downAfter+crashFailoverDuration <= wait {
-		return // 0: commands do not wait by choice
+		return // a wait of 0 means that holding is deliberately disabled
 	}
 	l.add("hold-short", t.Name, "", "master %s: the Sentinels notice a crash after %v (down-after-milliseconds) and commands wait for %v, so every client gets an error "+
 		"before there is a new master: lower down-after-milliseconds, or raise hold.max_wait to %v", t.Name, downAfter, wait, downAfter+15*time.Second).
 		withCommand("%s SENTINEL SET %s down-after-milliseconds 5000", redisCLI(reports[0].sentinelAddr), t.Name)
 }
 
-// abandonedWindow is how long an abandoned failover is reported.
+// abandonedWindow is how long an abandoned failover stays reported.
 const abandonedWindow = 10 * time.Minute
 
-// checkAbandonedFailovers reports why Sentinels gave up a failover.
+// checkAbandonedFailovers reports why the Sentinels recently gave up a failover.
 func (s Snapshot) checkAbandonedFailovers(l *troubleList, m sentinel.MasterStats) {
 	a := m.Abandoned
 	if a.Times == 0 || s.Now.Sub(a.Last) > abandonedWindow {

@@ -15,8 +15,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// Faults that come while holdfast serves: of a certificate, of Sentinels, and a master that takes
-// no more clients.
+// While holdfast is serving, a certificate goes bad, the master reaches maxclients, and Sentinels
+// misbehave.
 func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 4, DownAfter: 30 * time.Second}, "drain: {timeout: 0}")
@@ -39,7 +39,7 @@ func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	r.waitForTrouble("certificate-unusable", "the previous one stays in use")
 	r.exhaustMaxclients()
 
-	// One Sentinel is told of another master, and two hang.
+	// One Sentinel is pointed at another master, and two freeze.
 	host, port, _ := net.SplitHostPort(r.Nodes[1].Addr)
 	r.do(r.Sentinels[:1], "SENTINEL", "REMOVE", "mymaster")
 	r.do(r.Sentinels[:1], "SENTINEL", "MONITOR", "mymaster", host, port, "2")
@@ -52,8 +52,8 @@ func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	r.waitForTrouble("sentinels-missing", "a failover needs 3")
 }
 
-// exhaustMaxclients has the master take no more clients than it has: first before any of holdfast's is
-// served, then when some share a connection and others want their own.
+// exhaustMaxclients makes the master reject new connections twice: first before any client is
+// served, then while some clients share a connection and others need a dedicated one.
 func (r *instance) exhaustMaxclients() {
 	r.Helper()
 	admin := r.connect(r.Nodes[0].Addr)
@@ -71,14 +71,15 @@ func (r *instance) exhaustMaxclients() {
 		r.Fatal(got)
 	}
 	setMaxclients("1")
-	for range 4 { // more than there are spare connections
+	for range 4 { // more than the number of spare connections
 		r.connect(address)("BLPOP list 0")
 	}
 	r.waitForTrouble("clients-unattached", "maxclients")
 	setMaxclients("1000")
 }
 
-// connect returns a function that sends a command and later returns the reply.
+// connect dials address and returns a function that sends a command and delivers its reply on a
+// channel.
 func (r *instance) connect(address string) func(command string) (reply <-chan string) {
 	r.Helper()
 	c, err := respclient.Dial(address, 0)
@@ -97,7 +98,7 @@ func (r *instance) connect(address string) func(command string) (reply <-chan st
 	}
 }
 
-// The Sentinels are told to watch a Redis with other data.
+// The Sentinels are reconfigured to monitor a Redis with unrelated data.
 func TestLineageBroken(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).startHoldfast()
@@ -110,11 +111,11 @@ func TestLineageBroken(t *testing.T) {
 	r.waitForTrouble("lineage-broken", other[0].Addr)
 }
 
-// While replicas and Sentinels turn to a new master, there is nothing to tell of them.
+// Replicas and Sentinels are not reported while they switch to a new master.
 func TestNoReplicaTroublesRightAfterFailover(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).startHoldfast()
-	r.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "that all is well")
+	r.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "no troubles")
 	r.do(r.Sentinels[:1], "SENTINEL", "FAILOVER", "mymaster")
 	r.waitUntil(func(troubles []Trouble) bool {
 		for _, trouble := range troubles {
@@ -125,9 +126,9 @@ func TestNoReplicaTroublesRightAfterFailover(t *testing.T) {
 		m := r.group.Stats().Masters[0]
 		for _, replica := range m.Replicas {
 			if replica.Address == m.View.Master {
-				t.Fatalf("%s is said to be a replica of its own", replica.Address)
+				t.Fatalf("%s is listed as its own replica", replica.Address)
 			}
 		}
 		return m.Moves == 1 && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.LinkUp })
-	}, "that a replica follows the new master")
+	}, "a replica to follow the new master")
 }

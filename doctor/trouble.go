@@ -1,9 +1,10 @@
-// Package doctor finds out why a deployment fails, or will with the next fault. Its list of
-// troubles is the source for the status, the page, the log, the probes and the alerts.
+// Package doctor diagnoses why a deployment is failing, or would fail after the next outage of a
+// server. Its list of troubles feeds the status, the status page, the log, the probes and the
+// alerts.
 //
-// A trouble is a sentence that names the node, the cause and the remedy. The decisions are
-// pure functions of a Snapshot: they use no clock, socket or memory. A Chart records when each
-// trouble began, and what was logged.
+// A [Trouble] names the affected server, the cause and the remedy. The checks are pure functions of
+// a [Snapshot]: they use no clock, network or stored state. A [History] records when each trouble
+// began and what has been logged.
 package doctor
 
 import (
@@ -22,30 +23,29 @@ import (
 	"holdfast/vip"
 )
 
-// Severity is how soon an operator has to look.
+// Severity indicates how urgently an operator should act.
 type Severity string
 
-// The severities.
+// Severity levels.
 const (
-	Critical Severity = "critical" // clients are not served now
-	Warning  Severity = "warning"  // something is lost already, or will be with the next fault
-	Info     Severity = "info"     // it can wait
+	Critical Severity = "critical" // clients are not being served
+	Warning  Severity = "warning"  // something is already lost, or will be with the next failure
+	Info     Severity = "info"     // not urgent
 )
 
-// ID is the kind of a trouble. It never changes, because alerts and scripts use it, and
-// docs/troubles.md has a section with this name.
+// ID identifies a kind of trouble. IDs never change, because alerts and scripts depend on them.
+// Each has a section in docs/troubles.md.
 type ID string
 
-// Trouble is one thing that an operator should look at.
+// Trouble is one problem that an operator should look at.
 type Trouble struct {
 	ID       ID       `json:"id"`
 	Severity Severity `json:"severity"`
-	Master   string   `json:"master,omitempty"`  // the master whose clients are affected; "": all
-	About    string   `json:"about,omitempty"`   // the node, Sentinel, listener or instance with the problem
-	Text     string   `json:"text"`              // a sentence with the problem, its cause and the remedy
-	Command  string   `json:"command,omitempty"` // a shell command that solves it, or shows its cause
-	// Unready: the clients of this master, or all clients, should use another holdfast
-	// meanwhile.
+	Master   string   `json:"master,omitempty"`  // the master whose clients are affected; omitted if all are
+	About    string   `json:"about,omitempty"`   // the affected node, Sentinel, listener or VRRP instance
+	Text     string   `json:"text"`              // the problem, its cause and the remedy
+	Command  string   `json:"command,omitempty"` // a shell command that fixes the problem or shows its cause
+	// Unready: true if the affected clients should use another holdfast while the trouble lasts.
 	Unready bool      `json:"unready,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
 }
@@ -53,29 +53,29 @@ type Trouble struct {
 // String returns the text.
 func (t Trouble) String() string { return t.Text }
 
-// Concerns reports whether it affects clients of this master; "" stands for any.
+// Concerns reports whether t affects clients of master. An empty name matches any master.
 func (t Trouble) Concerns(master string) bool {
 	return master == "" || t.Master == "" || t.Master == master
 }
 
-// Snapshot is what the lower packages know at one moment.
+// Snapshot is the state of the lower packages at one point in time.
 type Snapshot struct {
 	Now         time.Time
 	Sentinel    sentinel.Stats
 	Proxy       proxy.Stats
 	Routers     []vip.Stats
-	Nodes       []Node // what nodes have recently said about themselves
-	TurnedAway  uint64 // clients, recently
-	LostLines   uint64 // of the log, recently
-	ReloadFault string // why the last reload failed; "": it did not, or there was none
+	Nodes       []Node // results of the last poll of the Redis nodes
+	TurnedAway  uint64 // clients rejected recently
+	LostLines   uint64 // log lines dropped recently
+	ReloadFault string // why the last reload failed; "" if it succeeded or there was none
 
-	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil: unknown
-	Unreplicated map[string]uint64 // writes that were refused recently for want of replicas, by master
+	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil if unknown
+	Unreplicated map[string]uint64 // writes recently refused for lack of replicas, by master
 
-	resolvedAddrs []string // for Examine: the addresses that Listeners would be bound to
+	resolvedAddrs []string // set by Examine: the addresses that Listeners would bind
 }
 
-// Troubles returns all troubles, the worst first.
+// Troubles returns all troubles, most severe first.
 func (s Snapshot) Troubles() []Trouble {
 	l := &troubleList{}
 	s.checkProcess(l)
@@ -91,7 +91,7 @@ func (s Snapshot) Troubles() []Trouble {
 	return sortBySeverity(l.troubles)
 }
 
-// sortBySeverity sorts troubles by severity.
+// sortBySeverity sorts troubles in place, most severe first, and returns them.
 func sortBySeverity(troubles []Trouble) []Trouble {
 	slices.SortStableFunc(troubles, func(a, b Trouble) int { return cmp.Compare(severityRank[a.Severity], severityRank[b.Severity]) })
 	return troubles
@@ -99,13 +99,13 @@ func sortBySeverity(troubles []Trouble) []Trouble {
 
 var severityRank = map[Severity]int{Critical: 0, Warning: 1, Info: 2}
 
-// Kinds returns all kinds of trouble with their severity.
+// Kinds returns every trouble ID with its severity.
 func Kinds() map[ID]Severity { return maps.Clone(severities) }
 
 // troubleList collects troubles.
 type troubleList struct{ troubles []Trouble }
 
-// add adds a trouble. The result is valid until the next call.
+// add appends a trouble. The returned pointer is valid until the next call.
 func (l *troubleList) add(id ID, master, about, format string, args ...any) *Trouble {
 	severity, known := severities[id]
 	if !known {
@@ -115,15 +115,15 @@ func (l *troubleList) add(id ID, master, about, format string, args ...any) *Tro
 	return &l.troubles[len(l.troubles)-1]
 }
 
-// shellText is a part of a command line that needs no more quoting.
+// shellText is part of a command line that is already quoted.
 type shellText string
 
 var (
 	shellSafe    = regexp.MustCompile(`^[\w.:/@+-]+$`)
-	shellEscaper = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish heeds a backslash between single quotes
+	shellEscaper = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish interprets backslashes inside single quotes
 )
 
-// shellQuote returns text as one word of a command line.
+// shellQuote quotes text as a single shell argument.
 func shellQuote(text string) shellText {
 	if shellSafe.MatchString(text) {
 		return shellText(text)
@@ -131,8 +131,8 @@ func shellQuote(text string) shellText {
 	return shellText("'" + shellEscaper.Replace(text) + "'")
 }
 
-// withCommand sets the command that solves the trouble, or shows its cause. Operators paste it into a
-// shell, so each string among args becomes one word.
+// withCommand sets the command that fixes the trouble or shows its cause. Operators paste it into a
+// shell, so each string in args is quoted.
 func (t *Trouble) withCommand(format string, args ...any) *Trouble {
 	for i, arg := range args {
 		if text, ok := arg.(string); ok {
@@ -143,5 +143,5 @@ func (t *Trouble) withCommand(format string, args ...any) *Trouble {
 	return t
 }
 
-// markUnready marks a trouble because of which clients should use another holdfast.
+// markUnready marks t as a reason for clients to use another holdfast.
 func (t *Trouble) markUnready() { t.Unready = true }

@@ -9,13 +9,14 @@ import (
 	"holdfast/legible"
 )
 
-// healthzTimeout is how long the loops have to answer. If one takes longer, its clients are waiting.
+// healthzTimeout is how long the event loops have to respond. If one takes longer, its clients are
+// stalled.
 const healthzTimeout = 2 * time.Second
 
-// healthz answers 200 while the loops answer; otherwise the process should be restarted. It
-// says nothing about Redis or the Sentinels, because restarting holdfast would not help them.
+// healthz returns 200 while the event loops respond; otherwise the process should be restarted. It
+// ignores the state of Redis and the Sentinels, because restarting holdfast would not help them.
 func (s *Server) healthz() response {
-	ctx, cancel := context.WithTimeout(context.Background(), healthzTimeout) // not the request's context: other requests may wait for the same answer
+	ctx, cancel := context.WithTimeout(context.Background(), healthzTimeout) // not the request's context: other requests may share this response
 	defer cancel()
 	if err := s.sources.Alive(ctx); err != nil {
 		return textResponse(http.StatusServiceUnavailable, err.Error())
@@ -27,7 +28,7 @@ func (s *Server) statusJSON() response {
 	return jsonResponse(s.status())
 }
 
-// jsonResponse returns an answer in JSON.
+// jsonResponse returns a response with content encoded as JSON.
 func jsonResponse(content any) response {
 	body, err := json.MarshalIndent(content, "", "  ")
 	if err != nil {

@@ -20,11 +20,11 @@ func TestReadyz(t *testing.T) {
 		change func(*fixture)
 		want   string // "" for ready
 	}{
-		{"all is well", func(*fixture) {}, ""},
+		{"healthy", func(*fixture) {}, ""},
 		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false }, "draining"},
-		{"listener waits", func(f *fixture) { f.proxy.Listeners[0].Bound = false },
+		{"listener not bound yet", func(f *fixture) { f.proxy.Listeners[0].Bound = false },
 			"listener 0.0.0.0:6379 is not bound yet"},
-		{"listener fails", func(f *fixture) {
+		{"listener cannot bind", func(f *fixture) {
 			f.proxy.Listeners[0].Bound = false
 			f.proxy.Listeners[0].Error = "address already in use"
 		},
@@ -34,23 +34,23 @@ func TestReadyz(t *testing.T) {
 			f.master().View.Reason = "a leader was elected"
 		},
 			"master mymaster is not serving (fenced): a leader was elected"},
-		{"the reason of now goes first", func(f *fixture) {
+		{"current reason overrides that of the View", func(f *fixture) {
 			f.master().View.State, f.master().View.Reason, f.master().Reason = sentinel.Doubt, "it is gone", "it says that it is a replica"
 		}, "master mymaster is not serving (doubt): it says that it is a replica"},
-		{"nothing known", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
-		{"Sentinels cannot be spoken to", func(f *fixture) {
+		{"master unknown", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
+		{"Sentinels unreachable", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
 			}
 			f.sentinel.Sentinels[1].Error = "EOF (does it want TLS? sentinel.tls)"
 			f.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has answered yet"}
 		}, "master mymaster is not serving (unknown): no Sentinel has answered yet; Sentinel 10.0.1.2:26379: EOF (does it want TLS? sentinel.tls)"},
-		{"nobody can be attached", func(f *fixture) {
+		{"no client can be attached", func(f *fixture) {
 			f.proxy.Masters[0].Trouble, f.proxy.Masters[0].Barred = "10.0.0.1:6379: it is full", true
 		}, "master mymaster: clients cannot be attached: 10.0.0.1:6379: it is full"},
 		{"two reasons", func(f *fixture) { f.proxy.Listeners[0].Bound = false; f.sentinel.Masters = nil },
 			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving (unknown)"},
-		{"Sentinels away, master served", func(f *fixture) {
+		{"Sentinels down, master served", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
 			}
@@ -71,7 +71,7 @@ func TestReadyz(t *testing.T) {
 	}
 }
 
-// Of two masters, one that is gone takes nothing from the other.
+// If one of two masters is unavailable, the other stays ready.
 func TestReadyzPerMaster(t *testing.T) {
 	f := healthyFixture()
 	other := f.proxy.Masters[0]
@@ -88,32 +88,32 @@ func TestReadyzPerMaster(t *testing.T) {
 		"/readyz?master=third":    {404, "no listener is for a master named \"third\"\n"},
 	} {
 		if code, body := f.get(t, path); code != want.code || body != want.body {
-			t.Errorf("%s: %d %q, want %d %q", path, code, body, want.code, want.body)
+			t.Errorf("GET %s = %d %q, want %d %q", path, code, body, want.code, want.body)
 		}
 	}
 	f.proxy.Draining = true
 	if code, _ := f.get(t, "/readyz?master=mymaster"); code != 503 {
-		t.Errorf("draining: %d", code)
+		t.Errorf("code while draining = %d, want 503", code)
 	}
 }
 
 func TestHealthz(t *testing.T) {
 	s := healthyFixture().server()
 	if code, body := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusOK || body != "ok\n" {
-		t.Errorf("with loops that answer: %d %q", code, body)
+		t.Errorf("responsive loops: got %d %q, want 200", code, body)
 	}
 	s.sources.Alive = func(ctx context.Context) error {
 		if _, hasDeadline := ctx.Deadline(); !hasDeadline {
-			t.Error("the loops may be waited for without end")
+			t.Error("the liveness check has no deadline")
 		}
 		return nil
 	}
 	if code, _ := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusOK {
-		t.Errorf("with loops that answer: %d", code)
+		t.Errorf("responsive loops: code = %d, want 200", code)
 	}
 	s.sources.Alive = func(context.Context) error { return errors.New("loop 1 of 2 does not answer") }
 	if code, body := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusServiceUnavailable || body != "loop 1 of 2 does not answer\n" {
-		t.Errorf("with a stuck loop: %d %q", code, body)
+		t.Errorf("stuck loop: got %d %q, want 503", code, body)
 	}
 }
 
@@ -121,11 +121,11 @@ func TestReadEndpointsRejectPost(t *testing.T) {
 	s := healthyFixture().server()
 	for _, path := range []string{"/", "/healthz", "/readyz", "/status", "/metrics"} {
 		if code, _ := doRequest(t, s, http.MethodPost, path); code != http.StatusMethodNotAllowed {
-			t.Errorf("POST %s: %d", path, code)
+			t.Errorf("POST %s = %d, want 405", path, code)
 		}
 	}
 	if code, _ := doRequest(t, s, http.MethodGet, "/debug/pprof/"); code != http.StatusNotFound {
-		t.Errorf("an unknown path: %d", code)
+		t.Errorf("GET of an unknown path = %d, want 404", code)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestStatus(t *testing.T) {
 	m := st.Masters[0]
 	switch {
 	case !st.Ready, len(st.Troubles) != 0, st.Version != "v1.2.3", st.Proxy.TurnedAway != 2:
-		t.Errorf("head: %+v", st)
+		t.Errorf("unexpected top-level fields: %+v", st)
 	case m.Name != "mymaster", m.State != "serving", m.Epoch != 7, m.Address != "10.0.0.2:6379", m.Reason != "it proves its role":
 		t.Errorf("master: %+v", m)
 	case m.Traffic.Accepted != 12345678, m.Traffic.Refused["uncertain"] != 1:
@@ -148,14 +148,14 @@ func TestStatus(t *testing.T) {
 	}
 	f := m.Failovers[0]
 	if want := "fenced 0ms, selected 78ms, promoted 132ms, switched 1.1s, served 1.1s"; f.Story() != want {
-		t.Errorf("story %q, want %q", f.Story(), want)
+		t.Errorf("timeline = %q, want %q", f.Story(), want)
 	}
 	if f.Clients == nil || f.Clients.Held != 30 {
-		t.Errorf("what the failover was to the clients: %+v", f.Clients)
+		t.Errorf("failover client stats = %+v, want 30 held", f.Clients)
 	}
 }
 
-// A script that walks a list must find a list, if an empty one.
+// Empty lists are encoded as [], so that scripts can iterate over them.
 func TestStatusHasNoNull(t *testing.T) {
 	f := &fixture{}
 	f.proxy.Masters = healthyFixture().proxy.Masters
@@ -169,12 +169,12 @@ func TestFailoverIgnoresClientStatsOfOtherFailover(t *testing.T) {
 	f := healthyFixture()
 	f.proxy.Masters[0].Carried[0].Number = 2
 	if f := f.server().status().Masters[0].Failovers[0]; f.Clients != nil {
-		t.Errorf("the clients of another failover are told: %+v", f.Clients)
+		t.Errorf("client stats = %+v, want nil: they belong to another failover", f.Clients)
 	}
 }
 
-// What each fault is called, wherever it is told of; what is said of it in words is tried
-// with real deployments.
+// TestTroubleIDs checks which trouble IDs each problem produces. Package doctor tests the texts
+// against real deployments.
 func TestTroubleIDs(t *testing.T) {
 	changeReports := func(change func(*sentinel.Report, int)) func(*fixture) {
 		return func(f *fixture) {
@@ -195,7 +195,7 @@ func TestTroubleIDs(t *testing.T) {
 		{changeReports(func(r *sentinel.Report, i int) { r.Quorum = i + 1 }), "quorum-differs"},
 		{changeReports(func(r *sentinel.Report, _ int) { r.Quorum = 4 }), "sentinels-missing"},
 		{changeReports(func(r *sentinel.Report, i int) { r.Apart = []string{"id of 10.0.1.1"}[:min(i, 1)] }), "sentinels-apart"},
-		{changeReports(func(r *sentinel.Report, _ int) { r.Apart = []string{"id of 10.0.9.9"} }), ""}, // dead for all
+		{changeReports(func(r *sentinel.Report, _ int) { r.Apart = []string{"id of 10.0.9.9"} }), ""}, // no Sentinel can reach it
 		{func(f *fixture) {
 			f.proxy.Masters[0].MaxWait, f.master().DownAfter = 30, 30*time.Second
 		}, "hold-short"},
@@ -263,8 +263,7 @@ func TestTroubleIDs(t *testing.T) {
 	}
 }
 
-// TestClientsAndSlowlog: what others have called themselves is legible, and only this machine
-// ends a client.
+// Client-supplied names are sanitized, and only local requests can kill a client.
 func TestClientsAndSlowlog(t *testing.T) {
 	s := healthyFixture().server()
 	s.sources.Clients = func() []proxy.ClientStats {

@@ -11,7 +11,7 @@ import (
 	"holdfast/proxy"
 )
 
-// handleKill closes a client; ?client=ID.
+// handleKill closes the client selected by ?client=ID.
 func (s *Server) handleKill(w http.ResponseWriter, r *http.Request) {
 	if reason := nonLocalReason(r); reason != "" {
 		textResponse(http.StatusForbidden, reason).write(w)
@@ -27,7 +27,7 @@ func (s *Server) handleKill(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// writeTable writes a table for a terminal. It escapes text that others have chosen.
+// writeTable writes a table for a terminal, sanitizing untrusted text.
 func writeTable(w io.Writer, header string, rows func(printf func(format string, args ...any))) error {
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(out, header)
@@ -38,7 +38,7 @@ func writeTable(w io.Writer, header string, rows func(printf func(format string,
 	return out.Flush()
 }
 
-// WriteClients writes the clients for a terminal.
+// WriteClients writes the client list as a table for a terminal.
 func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
 	return writeTable(w, "id\taddress\tname\tlibrary\tuser\tlistener\tstate\tcommand\tpinned by\tidle\tcommands\tbytes in\tbytes out\tsince", func(printf func(string, ...any)) {
 		for _, c := range clients {
@@ -52,7 +52,7 @@ func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
 	})
 }
 
-// WriteSlow writes the commands that took long for a terminal.
+// WriteSlow writes the slow log as a table for a terminal.
 func WriteSlow(w io.Writer, entries []proxy.Slow) error {
 	return writeTable(w, "at\ttook\tcommand\tbytes\tnode\tclient\taddress\tname\tlibrary\tuser\tlistener", func(printf func(string, ...any)) {
 		for _, s := range entries {

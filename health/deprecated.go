@@ -9,7 +9,7 @@ import (
 	"holdfast/vip"
 )
 
-// Totals are figures about all listeners and masters together.
+// Totals are statistics summed over all listeners and masters.
 //
 // Deprecated: use [proxy.Totals].
 type Totals = proxy.Totals
@@ -24,12 +24,12 @@ type Replica = sentinel.Replica
 // Deprecated: use [sentinel.SentinelStats].
 type Sentinel = sentinel.SentinelStats
 
-// Says is what a Sentinel last said about a master.
+// Says is a Sentinel's latest report about a master.
 //
 // Deprecated: use [sentinel.Report].
 type Says = sentinel.Report
 
-// deprecatedMetrics adds the metrics that have been renamed under their former names.
+// deprecatedMetrics also exports the renamed metrics under their old names.
 func (out metricSink) deprecatedMetrics(snap doctor.Snapshot) {
 	deprecatedHelp := func(name string) string { return "Deprecated: use " + namespace + name + "." }
 	for _, l := range snap.Proxy.Listeners {
@@ -52,11 +52,12 @@ func (out metricSink) deprecatedMetrics(snap doctor.Snapshot) {
 	}
 }
 
-// isLegacy reports whether st is from release 18176ed. That has no process id, no latency, and no
-// lag or priority of replicas, so their zeros must not be shown.
+// isLegacy reports whether st comes from release 18176ed. That release reports no process ID,
+// latency, replica lag or replica priority, so their zero values must not be shown.
 func (st *Status) isLegacy() bool { return st.PID == 0 }
 
-// withDeprecatedHolds returns m with its waits in both forms, because Below.Proxy may set only one.
+// withDeprecatedHolds returns m with both the current and the deprecated hold counters set, because
+// Sources.Proxy may set only one of them.
 func withDeprecatedHolds(m proxy.MasterStats) proxy.MasterStats {
 	if m.Held.Count == 0 {
 		m.Held.Count, m.Held.Seconds = m.Holds, m.HeldSeconds
@@ -65,8 +66,9 @@ func withDeprecatedHolds(m proxy.MasterStats) proxy.MasterStats {
 	return m
 }
 
-// withDeprecatedFit returns f with Fit set: the node is able to serve, or it was and its clients still wait
-// for a master. Without Proved no listener has the addresses.
+// withDeprecatedFit returns f with the deprecated Fit field set. A node is fit if it can serve, or
+// if it was fit and its clients are still being held. A zero Proved means that no listener uses the
+// virtual addresses.
 func withDeprecatedFit(f, prev vip.Fitness) vip.Fitness {
 	f.Fit = f.Standing == vip.Able && !f.Proved.IsZero() || f.Waits && prev.Fit
 	return f

@@ -38,7 +38,7 @@ func TestDeprecatedMetrics(t *testing.T) {
 			"\n" + replacement + c.series + "\n",
 		} {
 			if !strings.Contains(body, want) {
-				t.Errorf("missing:\n%s", want)
+				t.Errorf("metrics do not contain:\n%s", want)
 			}
 		}
 	}
@@ -77,7 +77,7 @@ func TestDeprecatedTypesAreDecoded(t *testing.T) {
 		says      []Says
 	}{st.Proxy, st.Masters[0].Replicas, st.Sentinels, st.Sentinels[0].Says}
 	if legacy.totals.Clients != 31 || legacy.replicas[0].Offset != 100 || legacy.sentinels[0].Errors != 1 || len(legacy.says) != 1 || legacy.says[0].Epoch != 7 {
-		t.Errorf("%+v", legacy)
+		t.Errorf("decoded values differ from the fixture: %+v", legacy)
 	}
 }
 
@@ -98,16 +98,16 @@ func TestDeprecatedFit(t *testing.T) {
 		fx.master().Reached = fx.now
 		v, _ := fx.evaluator.evaluate(fx.now, nil, fx.sentinel.Masters, fx.proxy, nil)
 		if notified = withDeprecatedFit(v, notified); notified.Fit != want {
-			t.Errorf("%s: %+v", when, notified)
+			t.Errorf("%s: wrong Fit in %+v", when, notified)
 		}
 	}
 	fx.master().View.State = sentinel.Verifying
 	expect("before a master is served", 0, false)
 	fx.master().View.State = sentinel.Serving
-	expect("while it is served", time.Second, true)
+	expect("while the master is served", time.Second, true)
 	fx.master().View.State = sentinel.Fenced
-	expect("while clients wait", time.Second, true)
-	expect("when they are refused", testGrace, false)
+	expect("while clients are held", time.Second, true)
+	expect("after the hold has expired", testGrace, false)
 	fx.master().View.State, fx.master().SightedSentinels = sentinel.Serving, 1
 	expect("with too few Sentinels", time.Second, false)
 }
@@ -116,10 +116,10 @@ func TestDeprecatedFitIsNotified(t *testing.T) {
 	group := sentinel.New(config.Sentinel{}, config.Failover{}, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())
 	var notified vip.Fitness
 	f := NewFitness([]config.VIP{{Name: "redis"}}, fixedGrace, group, healthyFixture().server().sources.Proxy, nil, nil, func(_ string, v vip.Fitness) { notified = v })
-	e := f.evaluators[0] // of a node that was fit until now
+	e := f.evaluators[0] // set up as a node that has been fit so far
 	e.startedAt, e.hasResult, e.lastNotified = noon.Add(-time.Hour), true, vip.Fitness{Standing: vip.Able, Fit: true}
 	if f.evaluateAll(noon); !notified.Waits || !notified.Fit {
-		t.Errorf("%+v", notified)
+		t.Errorf("fitness = %+v, want Waits and Fit", notified)
 	}
 }
 
@@ -132,6 +132,6 @@ func TestDeprecatedLogKey(t *testing.T) {
 	_, log := startServer(t, occupied.Addr().String())
 	var event struct{ Reason, Why string }
 	if err := json.Unmarshal([]byte(log.waitFor(t, "cannot listen")), &event); err != nil || event.Why == "" || event.Why != event.Reason {
-		t.Errorf("%+v, %v", event, err)
+		t.Errorf("log event = %+v, %v; want equal, non-empty why and reason", event, err)
 	}
 }

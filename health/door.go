@@ -11,18 +11,18 @@ import (
 	"holdfast/proxy"
 )
 
-// How many connections there may be. Clients of Redis need the file descriptors first, and a
-// probe must always get through.
+// Limits on HTTP connections. Redis clients have priority for file descriptors, but a health probe
+// must always get through.
 const (
 	maxConns           = 256
-	reservedLocalConns = 16 // of these, reserved for this machine
+	reservedLocalConns = 16 // part of maxConns that is reserved for loopback peers
 	maxConnsPerPeer    = 16
 )
 
-// connLimiter keeps track of the connections. If there are too many, it closes the one that has been
-// idle, or has been sending its request, for longest. If all are waiting for an answer, it
-// closes the one that has waited longest: answers take a moment, unless a client stays on
-// purpose or does not read.
+// connLimiter tracks HTTP connections and enforces their limits. Over a limit, it closes the
+// connection that has spent longest idle or sending its request. If all have a request in flight,
+// it closes the one with the oldest request: responses are fast unless a client deliberately stays
+// connected or does not read.
 type connLimiter struct {
 	mu    sync.Mutex
 	conns map[net.Conn]*trackedConn
@@ -30,13 +30,13 @@ type connLimiter struct {
 
 type trackedConn struct {
 	peerIP       netip.Addr
-	lastActiveAt time.Time // when it connected, sent a request, or got its last answer
-	inFlight     bool      // it has sent a request that is not answered
-	served       bool      // it has had an answer
-	mutating     bool      // its request changes something, and would be aborted
+	lastActiveAt time.Time // time of the last connect, request or response
+	inFlight     bool      // a request is awaiting its response
+	served       bool      // at least one response has been sent
+	mutating     bool      // the request changes state, and closing would abort it
 }
 
-// evictsBefore reports whether g is closed sooner than o.
+// evictsBefore reports whether tc should be closed before other.
 func (tc *trackedConn) evictsBefore(other *trackedConn) bool {
 	if tc.inFlight != other.inFlight {
 		return other.inFlight
@@ -44,14 +44,14 @@ func (tc *trackedConn) evictsBefore(other *trackedConn) bool {
 	return tc.lastActiveAt.Before(other.lastActiveAt)
 }
 
-// connKey is the key of the connection in a request's context.
+// connKey is the context key for a request's connection.
 type connKey struct{}
 
 func withConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// onConnState is the server's ConnState.
+// onConnState is the http.Server.ConnState hook.
 func (l *connLimiter) onConnState(c net.Conn, state http.ConnState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,7 +75,7 @@ func (l *connLimiter) onConnState(c net.Conn, state http.ConnState) {
 	}
 }
 
-// hasUnservedConn reports whether a connection has had no answer yet.
+// hasUnservedConn reports whether any connection has not received a response yet.
 func (l *connLimiter) hasUnservedConn() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,8 +87,8 @@ func (l *connLimiter) hasUnservedConn() bool {
 	return false
 }
 
-// evictIfOver closes one of the connections selected by of if there are more than most. The newest
-// is closed only if no other can be.
+// evictIfOver closes one matching connection if more than limit match. It closes the newest only if
+// there is no other candidate.
 func (l *connLimiter) evictIfOver(newest net.Conn, limit int, match func(*trackedConn) bool) {
 	n, victim := 0, newest
 	for c, tc := range l.conns {
@@ -106,13 +106,13 @@ func (l *connLimiter) evictIfOver(newest net.Conn, limit int, match func(*tracke
 	}
 }
 
-// markMutating marks a request as one that changes something, until the returned function is called.
+// markMutating protects a state-changing request from eviction until done is called.
 func (l *connLimiter) markMutating(r *http.Request) (done func()) {
 	l.update(r, func(tc *trackedConn) { tc.mutating = true })
 	return func() { l.update(r, func(tc *trackedConn) { tc.mutating = false }) }
 }
 
-// update updates the entry of a request's connection.
+// update applies change to the entry for the request's connection.
 func (l *connLimiter) update(r *http.Request, change func(*trackedConn)) {
 	c, _ := r.Context().Value(connKey{}).(net.Conn)
 	l.mu.Lock()
@@ -122,8 +122,8 @@ func (l *connLimiter) update(r *http.Request, change func(*trackedConn)) {
 	}
 }
 
-// wrap passes complete requests to handler, without their bodies, because a library would store
-// what any client sends. Only the form of a switchover is read.
+// wrap marks each request as in flight and passes it to handler without its body, because a library
+// would buffer whatever a client sends. The only body that is read is a switchover form.
 func (l *connLimiter) wrap(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.update(r, func(tc *trackedConn) { tc.inFlight, tc.lastActiveAt = true, time.Now() })

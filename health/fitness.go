@@ -16,37 +16,39 @@ import (
 	"holdfast/vip"
 )
 
-// Fitness tells the virtual routers how well this node can serve clients, and whether the Redis
-// master runs here. Only its own goroutine judges.
+// Fitness reports to the virtual routers how well this node can serve clients, and whether the
+// Redis master runs on this machine. All evaluation happens in Run's goroutine.
 type Fitness struct {
 	group         *sentinel.Group
 	proxyStats    func() proxy.Stats
 	checkLoops    func(context.Context) error
 	notify        func(name string, f vip.Fitness)
 	probeRequests <-chan struct{}
-	loopErr       atomic.Pointer[error] // why the loops do not answer, set by watch; nil: they do
+	loopErr       atomic.Pointer[error] // set by watchLoops; nil while the event loops respond
 
 	evaluators       []*evaluator
 	localAddrs       map[netip.Addr]bool // addresses of this machine
-	localAddrsReadAt time.Time           // when own was last read
-	viewChanged      chan struct{}       // receives a value when a View has changed
+	localAddrsReadAt time.Time
+	viewChanged      chan struct{} // signaled when a View changes
 }
 
-// Intervals for checks that no event triggers.
+// Polling intervals for conditions that raise no event.
 const (
 	evaluateInterval   = 100 * time.Millisecond
 	localAddrsInterval = time.Second
 	loopCheckInterval  = time.Second
-	// loopCheckTimeout is how long a loop may take for one round, which normally takes milliseconds.
-	// It equals the lifetime of a lease that is not renewed: whatever delays a loop for that
-	// long on an overloaded machine also delays the lease.
+	// loopCheckTimeout limits one iteration of an event loop, which normally takes milliseconds. It
+	// equals the lifetime of an unrenewed address lease: overload that delays a loop for that long
+	// also delays the lease renewal.
 	loopCheckTimeout = 3 * time.Second
 )
 
-// NewFitness creates a Fitness for the routers of these instances. grace returns how long
-// clients wait for a master before their commands are refused, given the time in which the
-// Sentinels notice its death. alive is Proxy.Alive, asked is Routers.Asked. Run's goroutine
-// calls tell for every change; it must not block.
+// NewFitness creates a Fitness for the routers of the given VRRP instances.
+//
+// Given the Sentinels' down-after time, grace returns how long clients are held before their
+// commands are refused. checkLoops returns an error if the proxy's event loops do not respond. The
+// routers signal probeRequests to have all masters probed. Run's goroutine calls notify on every
+// change, so notify must not block.
 func NewFitness(instances []config.VIP, grace func(downAfter time.Duration) time.Duration, group *sentinel.Group, proxyStats func() proxy.Stats,
 	checkLoops func(context.Context) error, probeRequests <-chan struct{}, notify func(name string, f vip.Fitness)) *Fitness {
 	f := &Fitness{group: group, proxyStats: proxyStats, checkLoops: checkLoops, probeRequests: probeRequests, notify: notify, viewChanged: make(chan struct{}, 1)}
@@ -56,7 +58,7 @@ func NewFitness(instances []config.VIP, grace func(downAfter time.Duration) time
 	return f
 }
 
-// Run judges until ctx ends: at once when a View changes, and every 100 ms.
+// Run evaluates fitness every 100 ms and whenever a View changes, until ctx is done.
 func (f *Fitness) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -79,13 +81,13 @@ func (f *Fitness) Run(ctx context.Context) {
 	}
 }
 
-// watchViews wakes Run at each new View of one master, until ctx ends.
+// watchViews wakes Run for each new View of one master, until ctx is done.
 func (f *Fitness) watchViews(ctx context.Context, t *sentinel.Tracker) {
 	for {
 		v := t.View()
 		select {
 		case f.viewChanged <- struct{}{}:
-		default: // woken already
+		default: // a wakeup is already pending
 		}
 		select {
 		case <-v.Superseded():
@@ -95,7 +97,7 @@ func (f *Fitness) watchViews(ctx context.Context, t *sentinel.Tracker) {
 	}
 }
 
-// watchLoops checks that the loops are alive, until ctx ends.
+// watchLoops periodically checks that the event loops respond, until ctx is done.
 func (f *Fitness) watchLoops(ctx context.Context) {
 	ticker := time.NewTicker(loopCheckInterval)
 	defer ticker.Stop()
@@ -105,7 +107,7 @@ func (f *Fitness) watchLoops(ctx context.Context) {
 		cancel()
 		switch {
 		case ctx.Err() != nil:
-			return // cancelled, which says nothing about the loops
+			return // cancellation does not mean that a loop is stuck
 		case err != nil:
 			f.loopErr.Store(&err)
 		default:
@@ -119,8 +121,8 @@ func (f *Fitness) watchLoops(ctx context.Context) {
 	}
 }
 
-// probeMasters requests a probe of every master: the owner on another node cannot serve, and this node
-// takes over if it can.
+// probeMasters requests a probe of every master. It is called when the node that owns the addresses
+// cannot serve, so that this node can take over if it reaches the masters.
 func (f *Fitness) probeMasters() {
 	for _, m := range f.group.Stats().Masters {
 		t := f.group.Tracker(m.View.Name)
@@ -142,8 +144,8 @@ func (f *Fitness) evaluateAll(now time.Time) {
 	}
 }
 
-// localAddresses returns the addresses of all interfaces. If they cannot be read, there are none,
-// so that the master counts as remote.
+// localAddresses returns the addresses of all interfaces. If they cannot be read, the result is
+// empty and the master counts as remote.
 func localAddresses() map[netip.Addr]bool {
 	localAddrs := make(map[netip.Addr]bool)
 	addrs, _ := net.InterfaceAddrs()
@@ -156,35 +158,36 @@ func localAddresses() map[netip.Addr]bool {
 	return localAddrs
 }
 
-// startupGrace is how long a starting process has to become fit before it is reported as unfit, so
-// that not every start raises an alarm.
+// startupGrace is how long a new process has to become fit before it is reported as unfit. It
+// avoids an alarm on every start.
 const startupGrace = 5 * time.Second
 
-// partitionGrace is how long the signs of a minority partition may come from a slow machine, if
-// clients were served before. Meanwhile nothing is written, and that is soon over, whereas
-// releasing the addresses would close every client.
+// partitionGrace is how long a node that was serving tolerates signs of a minority partition, which
+// a slow machine can also cause. Nothing is written during this short time, whereas releasing the
+// addresses would disconnect every client.
 const partitionGrace = time.Second
 
-// evaluator decides how well this node serves clients that connect to the addresses of one
-// instance. Only the listeners on these addresses count, with their masters. It has no clock
-// and no goroutine.
+// evaluator decides how well this node serves clients that connect to the addresses of one VRRP
+// instance. It considers only the listeners on those addresses and their masters. It has no clock
+// or goroutine of its own.
 //
-// During a failover no node reaches a master. Moving the addresses then would close every
-// client, which is what holdfast avoids in a failover. The routers take care of that: a node
-// that is Helpless gives the addresses only to one that proves to do better.
+// During a failover no node reaches a master. Moving the addresses then would disconnect every
+// client, which is exactly what holdfast is meant to prevent. The routers handle this: a node that
+// cannot reach the master gives up the addresses only to a node that has shown it can.
 type evaluator struct {
 	vip       string
 	addresses []netip.Addr
 	grace     func(downAfter time.Duration) time.Duration
 
-	startedAt     time.Time // the first call; zero: none yet
-	hasResult     bool      // there has been a verdict
-	helplessSince time.Time // since when clients cannot be served; zero: they can
-	masterIsLocal bool      // whether the masters ran here when they last all served
+	startedAt     time.Time // time of the first evaluation; zero before it
+	hasResult     bool      // evaluate has returned a result
+	helplessSince time.Time // when clients stopped being served; zero while they are served
+	masterIsLocal bool      // all masters were local the last time they were all served
 	lastNotified  vip.Fitness
 }
 
-// evaluate returns the present judgement; ok is false if there is none yet.
+// evaluate returns the current fitness. ok is false while the process is starting up and has not
+// been fit yet.
 func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.MasterStats, proxyStats proxy.Stats, localAddrs map[netip.Addr]bool) (f vip.Fitness, ok bool) {
 	if e.startedAt.IsZero() {
 		e.startedAt = now
@@ -211,13 +214,13 @@ func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.M
 	return f, e.hasResult
 }
 
-// listensOnVIP reports whether clients of the addresses reach this listener.
+// listensOnVIP reports whether l accepts clients on the instance's addresses.
 func (e *evaluator) listensOnVIP(l proxy.ListenerStats) bool {
 	addr, err := netip.ParseAddrPort(l.Address)
 	return err != nil || addr.Addr().IsUnspecified() || slices.Contains(e.addresses, addr.Addr().Unmap())
 }
 
-// computeStanding returns how well clients are served here, and why not better.
+// computeStanding returns how well this node serves clients and, if it is degraded, the reason.
 func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, clients []proxy.MasterStats) (s vip.Standing, reason string) {
 	s = vip.Able
 	degrade := func(to vip.Standing, format string, args ...any) {
@@ -247,7 +250,7 @@ func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterSta
 			degrade(vip.Helpless, "master %s is not reached from this node: %s", name, m.LastProbe)
 		case tooFewSentinels:
 			degrade(vip.Lesser, "master %s: %s", name, sentinelSummary)
-		case m.LoginRefused: // which some clients may need
+		case m.LoginRefused: // some clients may depend on holdfast's login
 			degrade(vip.Lesser, "master %s: %s", name, m.LastProbe)
 		}
 		if i := slices.IndexFunc(clients, func(c proxy.MasterStats) bool { return c.Name == name && c.Barred }); i >= 0 {
@@ -257,14 +260,14 @@ func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterSta
 	return s, reason
 }
 
-// A master is probed every second, and at once when clients get no answers from it. In both
-// cases it has this long to answer.
+// A master is probed every second, and immediately when clients get no replies from it. In both
+// cases it must reply within probeReplyTimeout.
 const (
 	probeReplyTimeout = 300 * time.Millisecond
 	maxProbeAge       = time.Second + probeReplyTimeout
 )
 
-// oldestReplyAt returns when every master had last answered this node.
+// oldestReplyAt returns the oldest of the masters' last reply times.
 func oldestReplyAt(masters []sentinel.MasterStats) (oldest time.Time) {
 	for _, m := range masters {
 		if oldest.IsZero() || m.Reached.Before(oldest) {
@@ -274,8 +277,8 @@ func oldestReplyAt(masters []sentinel.MasterStats) (oldest time.Time) {
 	return oldest
 }
 
-// maxDownAfter returns how long the Sentinels need to notice the death of a master; the longest such
-// time.
+// maxDownAfter returns the longest time that the Sentinels need to detect the failure of any of the
+// masters.
 func maxDownAfter(masters []sentinel.MasterStats) (longest time.Duration) {
 	for _, m := range masters {
 		longest = max(longest, m.DownAfter)
@@ -283,7 +286,7 @@ func maxDownAfter(masters []sentinel.MasterStats) (longest time.Duration) {
 	return longest
 }
 
-// allMastersAt reports whether all masters are at these addresses.
+// allMastersAt reports whether there is at least one master and all of them are at localAddrs.
 func allMastersAt(localAddrs map[netip.Addr]bool, masters []sentinel.MasterStats) bool {
 	for _, m := range masters {
 		addr, err := netip.ParseAddrPort(m.View.Master)

@@ -18,12 +18,12 @@ import (
 	"holdfast/vip"
 )
 
-// testGrace is how long a master may be unserved in these tests.
+// testGrace is how long clients are held in these tests.
 const testGrace = 30 * time.Second
 
 func fixedGrace(time.Duration) time.Duration { return testGrace }
 
-// fitnessFixture is a judge and what it is shown; all is well at first.
+// fitnessFixture is an evaluator and its inputs, which are initially healthy.
 type fitnessFixture struct {
 	*fixture
 	t          *testing.T
@@ -39,9 +39,9 @@ func newFitnessFixture(t *testing.T) *fitnessFixture {
 	return &fitnessFixture{fixture: healthyFixture(), t: t, evaluator: evaluator{grace: fixedGrace, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, now: noon, localAddrs: map[netip.Addr]bool{}}
 }
 
-// expectAfter lets time pass and checks the verdict: "" is able, "?" that there is none
-// yet, and else the standing and a part of the reason. The master answers all the
-// while, if it is served.
+// expectAfter advances the clock by d and checks the result. want is "" for fully fit, "?" for no
+// result yet, or else a substring of "standing: reason". The master keeps replying unless
+// masterUnreachable is set.
 func (fx *fitnessFixture) expectAfter(d time.Duration, want string) vip.Fitness {
 	fx.t.Helper()
 	fx.now = fx.now.Add(d)
@@ -52,15 +52,15 @@ func (fx *fitnessFixture) expectAfter(d time.Duration, want string) vip.Fitness 
 	switch {
 	case !ok:
 		if want != "?" {
-			fx.t.Errorf("no verdict, want %q", want)
+			fx.t.Errorf("no result, want %q", want)
 		}
 	case want == "":
 		if v.Standing != vip.Able || v.Why != "" {
-			fx.t.Errorf("%+v, want able", v)
+			fx.t.Errorf("fitness = %+v, want able", v)
 		}
 	default:
 		if got := v.Standing.String() + ": " + v.Why; v.Standing == vip.Able || !strings.Contains(got, want) {
-			fx.t.Errorf("%s, want %q", got, want)
+			fx.t.Errorf("fitness = %s, want %q", got, want)
 		}
 	}
 	return v
@@ -70,29 +70,29 @@ func (fx *fitnessFixture) setState(s sentinel.State, reason string) {
 	fx.master().View.State, fx.master().Reason = s, reason
 }
 
-// In a failover the node is helpless, which moves no address by itself; that clients
-// are refused is told when they are.
+// During a failover the standing is "helpless", which alone does not move an address. Waits is
+// cleared once clients are refused instead of held.
 func TestStandingDuringFailover(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.expectAfter(0, "")
 	fx.setState(sentinel.Doubt, "connection refused")
 	if v := fx.expectAfter(time.Second, "helpless: master mymaster is not served (doubt): connection refused"); !v.Waits {
-		t.Errorf("clients wait: %+v", v)
+		t.Errorf("at the start of the hold: %+v, want Waits", v)
 	}
 	fx.setState(sentinel.Fenced, "a leader was elected")
 	if v := fx.expectAfter(testGrace-time.Millisecond, "helpless"); !v.Waits {
-		t.Errorf("clients wait still: %+v", v)
+		t.Errorf("just before the hold expires: %+v, want Waits", v)
 	}
 	if v := fx.expectAfter(time.Millisecond, "helpless"); v.Waits {
-		t.Errorf("clients are refused by now: %+v", v)
+		t.Errorf("after the hold has expired: %+v, want Waits cleared", v)
 	}
 	fx.setState(sentinel.Serving, "")
 	if v := fx.expectAfter(time.Second, ""); !v.Proved.Equal(fx.now) {
-		t.Errorf("%+v", v)
+		t.Errorf("fitness = %+v, want Proved to be the current time", v)
 	}
 }
 
-// What may make another node the better one, and how much.
+// TestStandings checks each condition that lowers a node's standing, and the resulting standing.
 func TestStandings(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*fitnessFixture)
@@ -126,7 +126,7 @@ func TestStandings(t *testing.T) {
 			fx.expectAfter(0, "")
 			c.change(fx)
 			if suffix, barred := strings.CutPrefix(c.want, "barred"); barred {
-				fx.expectAfter(time.Millisecond, "helpless"+suffix) // it may be over in a moment
+				fx.expectAfter(time.Millisecond, "helpless"+suffix) // tolerated during partitionGrace
 				fx.expectAfter(time.Second-time.Millisecond, "helpless"+suffix)
 			}
 			fx.expectAfter(time.Millisecond, c.want)
@@ -136,7 +136,7 @@ func TestStandings(t *testing.T) {
 	}
 }
 
-// Only what those who come to the addresses come to counts.
+// Only listeners on the virtual addresses, and their masters, affect fitness.
 func TestFitnessIgnoresListenersOnOtherAddresses(t *testing.T) {
 	fx := newFitnessFixture(t)
 	other := fx.sentinel.Masters[0]
@@ -150,7 +150,7 @@ func TestFitnessIgnoresListenersOnOtherAddresses(t *testing.T) {
 	fx.expectAfter(0, "helpless: master other is not served")
 }
 
-// A node that starts is not said to be unfit before it had the time to be fit.
+// A starting node is not reported as unfit until it has had time to become fit.
 func TestStartupGrace(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.sentinel.Masters[0].View.State = sentinel.Unknown
@@ -166,25 +166,25 @@ func TestStartupGrace(t *testing.T) {
 	fx.expectAfter(time.Millisecond, "is not bound")
 }
 
-// The node of the master keeps its preference until the master is elsewhere.
+// The master's machine stays preferred until another machine becomes master.
 func TestLocalMaster(t *testing.T) {
 	fx := newFitnessFixture(t)
 	if v := fx.expectAfter(0, ""); v.LocalMaster {
-		t.Error("the master is on another machine")
+		t.Error("LocalMaster = true for a remote master")
 	}
 	fx.localAddrs[netip.MustParseAddr("10.0.0.2")] = true
 	if v := fx.expectAfter(time.Second, ""); !v.LocalMaster {
-		t.Error("the master is here")
+		t.Error("LocalMaster = false for a local master")
 	}
 	fx.setState(sentinel.Doubt, "connection refused")
 	fx.master().View.Master = ""
 	if v := fx.expectAfter(time.Second, "helpless"); !v.LocalMaster {
-		t.Error("nobody else is master yet")
+		t.Error("LocalMaster = false before another node became master")
 	}
 	fx.setState(sentinel.Serving, "")
 	fx.master().View.Master = "10.0.0.1:6379"
 	if v := fx.expectAfter(time.Second, ""); v.LocalMaster {
-		t.Error("the master is on another machine again")
+		t.Error("LocalMaster = true after a failover to a remote node")
 	}
 	other := fx.sentinel.Masters[0]
 	other.View.Name, other.View.Master = "other", "10.0.0.2:6380"
@@ -192,11 +192,11 @@ func TestLocalMaster(t *testing.T) {
 	fx.sentinel.Masters = append(fx.sentinel.Masters, other)
 	fx.proxy.Listeners = append(fx.proxy.Listeners, proxy.ListenerStats{Address: "0.0.0.0:6380", Master: "other", Bound: true})
 	if v := fx.expectAfter(time.Second, ""); v.LocalMaster {
-		t.Error("one of two masters is on another machine")
+		t.Error("LocalMaster = true although one of two masters is remote")
 	}
 }
 
-// A loop that does not answer serves nobody, however well all else is.
+// A stuck event loop makes the node unfit, even if everything else is healthy.
 func TestUnfitWhileALoopIsStuck(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.expectAfter(0, "")
@@ -207,7 +207,7 @@ func TestUnfitWhileALoopIsStuck(t *testing.T) {
 	fx.expectAfter(time.Second, "")
 }
 
-// The loops are asked again and again, and what they say counts as long as they say it.
+// The event loops are checked repeatedly, and only the latest result counts.
 func TestWatchLoopsTracksLatestResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		results := make(chan error)
@@ -225,20 +225,20 @@ func TestWatchLoopsTracksLatestResult(t *testing.T) {
 			results <- want
 			synctest.Wait()
 			if got := f.loopErr.Load(); (got == nil) != (want == nil) {
-				t.Errorf("said %v: stuck is %v", want, got)
+				t.Errorf("after a check returned %v, loopErr = %v", want, got)
 			}
 		}
-		<-time.After(loopCheckInterval) // it is asked again, and does not answer yet
+		<-time.After(loopCheckInterval) // start another check, which blocks
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
 		if f.loopErr.Load() != nil {
-			t.Error("being called off is taken for a loop that is stuck")
+			t.Error("cancellation was treated as a stuck loop")
 		}
 	})
 }
 
-// Who never was fit is said to be unfit, once, and why.
+// A node that never became fit is reported as unfit exactly once, with the reason.
 func TestUnfitNodeIsReportedOnce(t *testing.T) {
 	group := sentinel.New(config.Sentinel{}, config.Failover{}, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(io.Discard))
 	notified := make(chan vip.Fitness, 10)
@@ -252,14 +252,14 @@ func TestUnfitNodeIsReportedOnce(t *testing.T) {
 	done := make(chan struct{})
 	go func() { defer close(done); f.Run(ctx) }()
 	if v := <-notified; v.Standing != vip.Barred || !strings.Contains(v.Why, "0 of 0 Sentinels answer and 1 are needed") {
-		t.Errorf("%+v", v)
+		t.Errorf("fitness = %+v, want barred for lack of Sentinels", v)
 	}
 	cancel()
 	<-done
 	if len(notified) > 0 {
-		t.Errorf("told again: %+v", <-notified)
+		t.Errorf("unexpected second notification: %+v", <-notified)
 	}
 	if !localAddresses()[netip.MustParseAddr("127.0.0.1")] {
-		t.Error("the loopback address is not among the machine's own")
+		t.Error("localAddresses does not include 127.0.0.1")
 	}
 }

@@ -1,14 +1,14 @@
-// Package health shows what the lower packages know: probes for machines, metrics for graphs,
-// a status for scripts and a page for people.
+// Package health serves the state of the lower packages over HTTP: health probes, Prometheus
+// metrics, a JSON status and a status page.
 //
-// Reading changes nothing. Four requests do: to switch over, to reload, to yield virtual
-// addresses and to close a client; health passes them on. Everything shown comes from
-// snapshots, so readers cost the data path nothing, and their number, rate, time and data are
-// limited. The server answers from the first moment of the process to the last, and never
-// ends it: if its address is in use, it tries again.
+// GET requests have no side effects. Four POST requests change state: switchover, reload, yield (of
+// virtual addresses) and kill (of a client); this package only forwards them. All output comes from
+// snapshots, so requests do not slow down the data path, and their number, rate, duration and size
+// are limited. The server runs for the whole life of the process and never makes it exit: if its
+// address is in use, it retries.
 //
-// One decision is made here, because only this package has all the information for it: whether
-// this node is fit to own the virtual addresses (Fitness).
+// The package makes one decision, because no other has all the inputs: whether this node is fit to
+// own the virtual addresses. See [Fitness].
 package health
 
 import (
@@ -34,53 +34,55 @@ import (
 	"holdfast/vip"
 )
 
-// Build describes this program.
+// Build identifies the holdfast binary.
 type Build struct {
 	Version string `json:"version"`
 	Commit  string `json:"commit"`
 	Go      string `json:"go"`
 }
 
-// Below provides the snapshots of the lower packages. The functions must be safe for concurrent
-// use.
+// Sources connects the server to the snapshots and actions of the lower packages. All functions
+// must be safe for concurrent use.
 type Below struct {
 	Sentinel func() sentinel.Stats
 	Proxy    func() proxy.Stats
 	Routers  func() []vip.Stats
-	// Alive returns once every loop has answered. It returns an error if one has not when the
-	// context ends.
+	// Alive returns once every event loop has responded, or with an error if the context is done
+	// first.
 	Alive func(context.Context) error
-	// Reload returns what is known about the last reload; nil: there are no reloads.
+	// Reload returns the state of the last reload. It may be nil.
 	Reload func() Reload
-	// Nodes returns what nodes say about themselves; nil: they are not asked.
+	// Nodes returns the results of the last poll of the Redis nodes. It may be nil.
 	Nodes func() []doctor.Node
-	// Listeners are the configured listeners; nil: open ones are not reported.
+	// Listeners are the configured listeners. If nil, listeners that need no authentication are not
+	// reported.
 	Listeners []config.Listener
-	// LostLines returns how many log lines were dropped since the start; nil: none.
+	// LostLines returns the number of log lines dropped since startup. It may be nil.
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats
 	Slow      func() []proxy.Slow
-	// Kill closes the client with this id, and reports whether there was one.
+	// Kill closes the client with the given ID and reports whether it existed.
 	Kill func(id uint64) bool
-	// Switchover runs a planned failover, and returns when it is over and everything changed is
-	// restored. It supplies Drain itself.
+	// Switchover runs a planned failover. It returns when the failover has finished and all
+	// temporary changes are undone. It sets the Drain option itself.
 	Switchover func(context.Context, sentinel.Switchover) error
-	// Yield moves the addresses of a vip, or of all for "", to another node, and reports the
-	// steps.
+	// Yield moves the addresses of the named vip (of all, if name is empty) to another node, and
+	// calls report for each step.
 	Yield func(ctx context.Context, name string, report func(string)) error
-	// Moves returns the moves of clients between nodes; nil: there are none.
+	// Moves returns statistics on client migration between nodes. It may be nil.
 	Moves func() Moves
-	// Occupant returns the process of a holdfast that answers at the address, or 0; nil: nobody is asked.
+	// Occupant returns the PID of another holdfast that serves the health address, or 0. It may be
+	// nil.
 	Occupant func(context.Context) (pid int)
 }
 
-// Moves are the moves of virtual addresses between this node and others, with their clients.
+// Moves counts the clients that migrated with virtual addresses between this node and others.
 type Moves struct {
-	Gone    uint64  `json:"gone"`            // clients that moved to another node
-	Come    uint64  `json:"come"`            // clients that came from another node
-	Ended   uint64  `json:"ended"`           // clients that could not move
-	Failed  uint64  `json:"failed"`          // moves that were cancelled; their clients stayed here
-	Longest float64 `json:"longest_seconds"` // the longest time that clients waited
+	Gone    uint64  `json:"gone"`            // clients that migrated to another node
+	Come    uint64  `json:"come"`            // clients that migrated from another node
+	Ended   uint64  `json:"ended"`           // clients that were closed because they could not migrate
+	Failed  uint64  `json:"failed"`          // cancelled migrations; their clients stayed on this node
+	Longest float64 `json:"longest_seconds"` // longest time that clients waited during a migration
 }
 
 func (b Below) nodes() []doctor.Node {
@@ -111,7 +113,7 @@ func (b Below) moves() (m Moves) {
 	return m
 }
 
-// Server answers HTTP requests on health.address.
+// Server serves HTTP on health.address.
 type Server struct {
 	address        string
 	build          Build
@@ -122,13 +124,13 @@ type Server struct {
 	troubleHistory doctor.Chart
 	history        history
 
-	listener atomic.Pointer[net.TCPListener] // while there is a socket, of a predecessor or of its own
+	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
 
-	actions   sync.WaitGroup         // requests that change something; Run waits for them
-	boundAddr atomic.Pointer[string] // the address while it listens
+	actions   sync.WaitGroup         // state-changing requests in progress; Run waits for them
+	boundAddr atomic.Pointer[string] // nil while not listening
 }
 
-// New creates a server for address. It opens nothing yet.
+// New creates a server for address. It does not listen until Run is called.
 func New(address string, build Build, sources Below, log zerolog.Logger) *Server {
 	s := &Server{address: address, build: build, sources: sources, log: log, limiter: connLimiter{conns: make(map[net.Conn]*trackedConn)}}
 	mux := http.NewServeMux()
@@ -148,19 +150,19 @@ func New(address string, build Build, sources Below, log zerolog.Logger) *Server
 	return s
 }
 
-// What one reader may use. A scrape or a probe takes milliseconds and comes every few seconds
-// on the same connection.
+// Server limits and timeouts. A typical scrape or probe takes milliseconds and repeats every few
+// seconds on the same connection.
 const (
-	maxHeaderBytes      = 16 << 10 // bytes
+	maxHeaderBytes      = 16 << 10
 	readHeaderTimeout   = 2 * time.Second
 	requestTimeout      = 10 * time.Second
 	idleTimeout         = 2 * time.Minute
-	firstRequestGrace   = 250 * time.Millisecond // for new connections, when the server ends
+	firstRequestGrace   = 250 * time.Millisecond // at shutdown, for connections that were just accepted
 	shutdownTimeout     = time.Second
 	listenRetryInterval = time.Second
 )
 
-// Run answers requests until ctx ends, and returns when everything that it started has ended.
+// Run serves requests until ctx is done. It returns after all its goroutines have exited.
 func (s *Server) Run(ctx context.Context) {
 	defer s.actions.Wait()
 	var wg sync.WaitGroup
@@ -188,20 +190,20 @@ func (s *Server) Run(ctx context.Context) {
 	}
 }
 
-// Inherit makes the server use this socket instead of binding its address; nil has no effect.
-// It must be called before Run.
+// Inherit makes the server use the socket f instead of binding its address. It does nothing if f is
+// nil, and must be called before Run.
 func (s *Server) Inherit(f *os.File) {
 	if f != nil {
-		ln, _ := handover.Listen(context.Background(), f, nil, "") // nil if it is of no use: Run binds the address
+		ln, _ := handover.Listen(context.Background(), f, nil, "") // nil if f is unusable; Run then binds the address
 		s.listener.Store(ln)
 	}
 }
 
-// Listening returns a copy of the listening socket, which the caller must close; nil if there
-// is none.
+// ListenerFile returns a duplicate of the listening socket, or nil if there is none. The caller
+// must close it.
 func (s *Server) Listening() *os.File { return handover.Copy(s.listener.Load()) }
 
-// listenAndServe serves until ctx ends or the listener fails.
+// listenAndServe serves until ctx is done or the listener fails.
 func (s *Server) listenAndServe(ctx context.Context) error {
 	ln := s.listener.Load()
 	if ln == nil {
@@ -235,7 +237,8 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 	if stop() {
 		return errors.Join(err, server.Close())
 	}
-	// Shutdown drops a request that it has not read yet, and a successor cannot answer that either.
+	// Shutdown drops requests that have not been read yet, and a new process cannot serve them
+	// either, so wait briefly for them.
 	for deadline := time.Now().Add(firstRequestGrace); s.limiter.hasUnservedConn() && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
@@ -244,11 +247,11 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 	return err
 }
 
-// shutdown lets the current answers finish.
+// shutdown stops the server, giving active requests shutdownTimeout to finish.
 func shutdown(server *http.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	if server.Shutdown(ctx) != nil {
-		_ = server.Close() // the remaining requests had their time
+		_ = server.Close() // abort the remaining requests
 	}
 }

@@ -12,27 +12,27 @@ import (
 	"holdfast/proxy"
 )
 
-// The plots on the page: five minutes, one point per second.
+// The plots on the status page cover five minutes, with one sample per second.
 const (
 	sampleInterval = time.Second
 	maxSamples     = 300
 )
 
-// latencySamples is over how many moments the latency is computed: a minute.
+// latencySamples is the number of samples (one minute) over which latency is computed.
 const latencySamples = 60
 
-// sample is what was counted in one second.
+// sample is the traffic of one sampleInterval.
 type sample struct {
 	answered, bytes uint64
-	waiting         int             // clients waiting at the end of it
-	p99             time.Duration   // 99th percentile of the latency
-	latencies       []latencyCounts // by master; nil: older than lately
+	waiting         int             // clients waiting at the end of the interval
+	p99             time.Duration   // latency across all masters
+	latencies       []latencyCounts // by master; nil in samples older than latencySamples
 }
 
-// latencyCounts is the latency of one master's commands, in total and at the node.
+// latencyCounts is the latency distribution of one master's commands, end to end and at the node.
 type latencyCounts struct{ total, node durations.Counts }
 
-// sub returns what was counted after earlier.
+// sub returns the difference between two cumulative samples.
 func (s sample) sub(earlier sample) sample {
 	d := sample{answered: s.answered - earlier.answered, bytes: s.bytes - earlier.bytes, waiting: s.waiting}
 	var total durations.Counts
@@ -45,13 +45,13 @@ func (s sample) sub(earlier sample) sample {
 	return d
 }
 
-// history keeps the last minutes.
+// history stores the last maxSamples samples.
 type history struct {
-	mu      sync.Mutex // guards what follows
-	samples []sample   // the oldest first
+	mu      sync.Mutex // guards the fields below
+	samples []sample   // oldest first
 }
 
-// run adds a moment each second until ctx ends.
+// run adds a sample every second until ctx is done.
 func (h *history) run(ctx context.Context, stats func() proxy.Stats) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
@@ -68,7 +68,7 @@ func (h *history) run(ctx context.Context, stats func() proxy.Stats) {
 	}
 }
 
-// cumulativeSample returns the sums over all masters since the start.
+// cumulativeSample returns the totals over all masters since startup.
 func cumulativeSample(st proxy.Stats) (total sample) {
 	for _, s := range st.Masters {
 		total.answered += s.Answered
@@ -90,16 +90,16 @@ func (h *history) add(s sample) {
 	}
 }
 
-// Latency is that of commands in the last minute, in seconds.
+// Latency is the command latency over the last minute, in seconds.
 type Latency struct {
-	Commands uint64  `json:"commands"` // how many were timed: one at a time for each client
+	Commands uint64  `json:"commands"` // number of commands timed; each client has at most one timed at a time
 	Half     float64 `json:"p50"`
 	Most     float64 `json:"p99"`
-	NodeHalf float64 `json:"node_p50"` // at the master or a replica
+	NodeHalf float64 `json:"node_p50"` // median time spent at the master or a replica
 	NodeMost float64 `json:"node_p99"`
 }
 
-// latency returns that of the master with this index.
+// latency returns the latency of the master with the given index.
 func (h *history) latency(master int) Latency {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,16 +116,16 @@ func (h *history) latency(master int) Latency {
 	}
 }
 
-// Line is one plot.
+// Plot is one graph on the status page.
 type Line struct {
 	Title     string
 	Now, Most string
-	Points    string // of an SVG polyline, maxSamples wide and plotHeight high
+	Points    string // SVG polyline points, maxSamples wide and plotHeight high
 }
 
 const plotHeight = 40
 
-// plots returns the plots of the page.
+// plots returns the graphs for the status page.
 func (h *history) plots() []Line {
 	h.mu.Lock()
 	samples := slices.Clone(h.samples)

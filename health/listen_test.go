@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// logLines is a log that a test can wait for.
+// logLines is a log writer that delivers each line on a channel.
 type logLines chan string
 
 func (l logLines) Write(line []byte) (int, error) {
@@ -24,7 +24,7 @@ func (l logLines) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// waitFor returns the next line that says this.
+// waitFor returns the next line that contains substr.
 func (l logLines) waitFor(t *testing.T, substr string) string {
 	t.Helper()
 	for {
@@ -34,12 +34,12 @@ func (l logLines) waitFor(t *testing.T, substr string) string {
 				return line
 			}
 		case <-time.After(10 * time.Second):
-			t.Fatalf("the log never says %q", substr)
+			t.Fatalf("timed out waiting for a log line containing %q", substr)
 		}
 	}
 }
 
-// startServer runs a server on address until the test's end, and waits for that.
+// startServer runs a server on address. The test's cleanup stops it and waits for Run to return.
 func startServer(t *testing.T, address string) (*Server, logLines) {
 	t.Helper()
 	s, log := healthyFixture().server(), make(logLines, 100)
@@ -57,7 +57,7 @@ func startServer(t *testing.T, address string) (*Server, logLines) {
 	return s, log
 }
 
-// A process may have a successor before it answers itself.
+// A process may be reloaded again before its own server has started.
 func TestInheritedSocketCanBeHandedOverBeforeRun(t *testing.T) {
 	first, log := startServer(t, "127.0.0.1:0")
 	log.waitFor(t, "serving probes, metrics and status")
@@ -66,7 +66,7 @@ func TestInheritedSocketCanBeHandedOverBeforeRun(t *testing.T) {
 	for range 2 {
 		f := second.Listening()
 		if f == nil {
-			t.Fatal("the second server has no socket to pass on")
+			t.Fatal("the second server has no socket to hand over")
 		}
 		f.Close()
 	}
@@ -82,7 +82,7 @@ func TestPortInUse(t *testing.T) {
 	address := occupied.Addr().String()
 	_, log := startServer(t, address)
 	if line := log.waitFor(t, "trying again"); !strings.Contains(line, address) || !strings.Contains(line, "in use") {
-		t.Errorf("the line does not say what is wrong: %s", line)
+		t.Errorf("log line lacks the address or the cause: %s", line)
 	}
 	occupied.Close()
 	log.waitFor(t, "serving probes, metrics and status")
@@ -96,7 +96,7 @@ func TestPortInUse(t *testing.T) {
 	}
 }
 
-// dial connects to the server once it listens.
+// dial waits until the server listens and connects to it.
 func dial(t *testing.T, s *Server, log logLines) net.Conn {
 	t.Helper()
 	if s.boundAddr.Load() == nil {
@@ -113,17 +113,17 @@ func dial(t *testing.T, s *Server, log logLines) net.Conn {
 	return c
 }
 
-// checkHealthz asks as a container's health check does, on a connection of its own.
+// checkHealthz requests /healthz on a new connection, like a container health check.
 func checkHealthz(t *testing.T, s *Server, log logLines) {
 	t.Helper()
 	c := dial(t, s, log)
 	fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
 	if line, err := bufio.NewReader(c).ReadString('\n'); !strings.Contains(line, "200") {
-		t.Errorf("a probe gets %q, %v", line, err)
+		t.Errorf("GET /healthz = %q, %v; want 200", line, err)
 	}
 }
 
-// TestIncompleteRequestsDoNotBlockProbes, and connections on which nothing is asked, keep no probe out.
+// Neither incomplete requests nor idle connections lock out a probe.
 func TestIncompleteRequestsDoNotBlockProbes(t *testing.T) {
 	s, log := startServer(t, "127.0.0.1:0")
 	var first net.Conn
@@ -135,20 +135,20 @@ func TestIncompleteRequestsDoNotBlockProbes(t *testing.T) {
 	}
 	checkHealthz(t, s, log)
 	if n, err := first.Read(make([]byte, 1)); n != 0 || err == nil {
-		t.Error("the oldest does not give way")
+		t.Error("the oldest connection was not closed")
 	}
 	for range 2 * maxConnsPerPeer {
 		c := dial(t, s, log)
 		fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n")
 		if line, err := bufio.NewReader(c).ReadString('\n'); !strings.Contains(line, "200") {
-			t.Errorf("one that stays gets %q, %v", line, err)
+			t.Errorf("keep-alive request = %q, %v; want 200", line, err)
 		}
 	}
 	checkHealthz(t, s, log)
 }
 
-// TestConnLimiterEviction: who waits for an answer stays, and others keep nobody out who asks from
-// this machine.
+// Idle connections are evicted before those with a request in flight, mutating requests are never
+// evicted, and remote peers cannot lock out local ones.
 func TestConnLimiterEviction(t *testing.T) {
 	limiter := connLimiter{conns: make(map[net.Conn]*trackedConn)}
 	connect := func(from string) *fakeConn {
@@ -165,25 +165,25 @@ func TestConnLimiterEviction(t *testing.T) {
 		connect(fmt.Sprint("10.0.0.1:", 3+i))
 	}
 	if waiting.closed || !idle.closed || len(limiter.conns) != maxConnsPerPeer {
-		t.Errorf("%d are there; closed are the one that waits %v, the oldest %v", len(limiter.conns), waiting.closed, idle.closed)
+		t.Errorf("%d connections; in-flight one closed = %v, want false; oldest idle one closed = %v, want true", len(limiter.conns), waiting.closed, idle.closed)
 	}
 	for i := range 2 * maxConns {
 		connect(fmt.Sprintf("10.0.%d.%d:1", 1+i/250, 1+i%250))
 	}
-	for i := range 2 * maxConnsPerPeer { // all of them are being answered, for ever
+	for i := range 2 * maxConnsPerPeer { // each has a request in flight that never finishes
 		limiter.conns[connect(fmt.Sprint("10.0.0.1:", 100+i))].inFlight = true
 	}
 	if !waiting.closed || mutating.closed {
-		t.Errorf("closed are the one that waited longest %v, the one that changes something %v", waiting.closed, mutating.closed)
+		t.Errorf("oldest in-flight connection closed = %v, want true; mutating one closed = %v, want false", waiting.closed, mutating.closed)
 	}
 	local := connect("127.0.0.1:1")
 	connect("10.0.9.9:1")
 	if local.closed || mutating.closed || len(limiter.conns) != maxConns-reservedLocalConns+1 {
-		t.Errorf("%d are there; closed are the one of this machine %v, the one that changes something %v", len(limiter.conns), local.closed, mutating.closed)
+		t.Errorf("%d connections; local one closed = %v, mutating one closed = %v; want both open", len(limiter.conns), local.closed, mutating.closed)
 	}
 }
 
-// fakeConn is a connection that is only looked at.
+// fakeConn is a net.Conn that only has a remote address and records Close.
 type fakeConn struct {
 	net.Conn
 	remoteAddr net.Addr
@@ -193,7 +193,7 @@ type fakeConn struct {
 func (v *fakeConn) RemoteAddr() net.Addr { return v.remoteAddr }
 func (v *fakeConn) Close() error         { v.closed = true; return nil }
 
-// TestBodiesAreNotRead, however long they are said to be.
+// Request bodies are not read, whatever length is announced.
 func TestBodiesAreNotRead(t *testing.T) {
 	s, log := startServer(t, "127.0.0.1:0")
 	for _, request := range []string{
@@ -210,12 +210,12 @@ func TestBodiesAreNotRead(t *testing.T) {
 			continue
 		}
 		if resp.Body.Close(); !resp.Close {
-			t.Errorf("%.60q: the connection is to go on", request)
+			t.Errorf("%.60q: the response does not close the connection", request)
 		}
 	}
 }
 
-// TestThrottledLimitsComputations cost what a few do.
+// A flood of requests causes only a few computations.
 func TestThrottledLimitsComputations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
@@ -224,11 +224,11 @@ func TestThrottledLimitsComputations(t *testing.T) {
 			p.get()
 		}
 		if calls != computeBurst {
-			t.Errorf("made %d times at once", calls)
+			t.Errorf("a burst caused %d computations, want computeBurst", calls)
 		}
-		<-time.After(computeInterval) // of the bubble's clock
+		<-time.After(computeInterval) // synctest's fake clock
 		if got := p.get(); got != computeBurst+1 {
-			t.Errorf("later it is the one of before: %d", got)
+			t.Errorf("get after computeInterval = %d, want a fresh value", got)
 		}
 	})
 }
@@ -236,11 +236,11 @@ func TestThrottledLimitsComputations(t *testing.T) {
 func TestIncompleteRequestDoesNotBlockShutdown(t *testing.T) {
 	s, log := startServer(t, "127.0.0.1:0")
 	c := dial(t, s, log)
-	fmt.Fprint(c, "GET /healthz HT") // and never the rest: the test's end waits for Run
+	fmt.Fprint(c, "GET /healthz HT") // never completed; the test's cleanup waits for Run
 }
 
-// TestLongLivedRequestsDoNotBlockProbes: neither those who take the live page, nor those who
-// announce a body and do not send it.
+// Neither /live streams nor requests that announce a body and never send it lock out other
+// requests.
 func TestLongLivedRequestsDoNotBlockProbes(t *testing.T) {
 	for _, request := range []string{
 		"GET /live HTTP/1.1\r\nHost: h\r\n\r\n",
@@ -251,14 +251,15 @@ func TestLongLivedRequestsDoNotBlockProbes(t *testing.T) {
 			c := dial(t, s, log)
 			fmt.Fprint(c, request)
 			if _, err := bufio.NewReader(c).ReadString('\n'); err != nil {
-				t.Errorf("%.20q: one more gets no answer: %v", request, err)
+				t.Errorf("%.20q: no response on an additional connection: %v", request, err)
 			}
 		}
 		checkHealthz(t, s, log)
 	}
 }
 
-// TestAcceptedProbeIsServedDuringShutdown, though the server ends before it is read: a reload fails no probe.
+// A probe on an accepted connection is served even if shutdown starts before it is read, so a
+// reload never fails a probe.
 func TestAcceptedProbeIsServedDuringShutdown(t *testing.T) {
 	s, log := healthyFixture().server(), make(logLines, 100)
 	s.address, s.log = "127.0.0.1:0", zerolog.New(log)
@@ -268,7 +269,7 @@ func TestAcceptedProbeIsServedDuringShutdown(t *testing.T) {
 	defer cancel()
 	wg.Go(func() { s.Run(ctx) })
 	c := dial(t, s, log)
-	checkHealthz(t, s, log) // is accepted after c
+	checkHealthz(t, s, log) // accepted after c, so c has been accepted too
 	graceDeadline := time.Now().Add(firstRequestGrace)
 	cancel()
 	for f := s.Listening(); f != nil; f = s.Listening() {
@@ -276,6 +277,6 @@ func TestAcceptedProbeIsServedDuringShutdown(t *testing.T) {
 	}
 	fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n")
 	if line, err := bufio.NewReader(c).ReadString('\n'); !strings.Contains(line, "200") && time.Now().Before(graceDeadline) {
-		t.Errorf("it gets %q, %v", line, err)
+		t.Errorf("response = %q, %v; want 200", line, err)
 	}
 }

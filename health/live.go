@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// liveScript shows in a browser what /live sends. It changes only what differs, so that a reader keeps
-// scrolled tables, selected text and the focus. A browser without it reloads the page every few
-// seconds.
+// liveScript updates the page from the /live stream. It patches only the DOM nodes that differ,
+// which preserves scroll positions, text selection and focus. Without JavaScript, the page reloads
+// every few seconds.
 const liveScript = `
 const live = document.getElementById("live");
 const patch = (current, next) => {
@@ -41,7 +41,7 @@ const resetStaleTimer = () => {
 resetStaleTimer();
 `
 
-// contentSecurityPolicy allows a browser to run this script and to connect to this server, and nothing else.
+// contentSecurityPolicy allows only liveScript, inline styles and connections to this server.
 var contentSecurityPolicy = func() string {
 	sum := sha256.Sum256([]byte(liveScript))
 	return "default-src 'none'; style-src 'unsafe-inline'; connect-src 'self'; script-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
@@ -49,12 +49,12 @@ var contentSecurityPolicy = func() string {
 
 const (
 	liveInterval = time.Second
-	// liveStreamDuration is how long one answer of /live lasts: less than the time limit for answers. The
-	// browser then reconnects at once.
+	// liveStreamDuration is how long one /live response lasts. It is shorter than requestTimeout.
+	// The browser then reconnects immediately.
 	liveStreamDuration = requestTimeout - 2*time.Second
 )
 
-// liveHandler sends the content of the page each second, as server-sent events.
+// liveHandler streams the page content once a second as server-sent events.
 func (s *Server) liveHandler() http.Handler {
 	content := &throttled[string]{compute: s.renderLive}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -75,7 +75,7 @@ func (s *Server) liveHandler() http.Handler {
 	})
 }
 
-// renderLive returns the content of the page as a JSON string.
+// renderLive returns the page content as a JSON string.
 func (s *Server) renderLive() string {
 	var body strings.Builder
 	if err := pageTemplate.ExecuteTemplate(&body, "live", s.pageData()); err != nil {

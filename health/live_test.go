@@ -13,7 +13,6 @@ import (
 	"holdfast/proxy"
 )
 
-// TestLiveStreamsPageUntilShutdown: a browser is sent what the page shows, again and again, until the server ends.
 func TestLiveStreamsPageUntilShutdown(t *testing.T) {
 	f := healthyFixture()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -43,11 +42,11 @@ func TestLiveStreamsPageUntilShutdown(t *testing.T) {
 		}
 	}
 	if events != 2 {
-		t.Errorf("%d were sent", events)
+		t.Errorf("received %d events, want 2", events)
 	}
 }
 
-// TestHistory: what is drawn are differences, and five minutes of them.
+// Samples are differences between cumulative counters, and five minutes of them are plotted.
 func TestHistory(t *testing.T) {
 	var h history
 	for i := range maxSamples + 5 {
@@ -55,13 +54,13 @@ func TestHistory(t *testing.T) {
 	}
 	plots := h.plots()
 	if got := plots[0]; got.Now != "304" || got.Most != "304" || len(strings.Fields(got.Points)) != maxSamples {
-		t.Errorf("%+v", got)
+		t.Errorf("plot = %+v, want maxSamples points ending at 304", got)
 	}
 	one := proxy.Counters{Answered: 3, BytesIn: 4, BytesOut: 5}
 	one.Whole.Add(time.Second)
 	before := proxy.Stats{Masters: []proxy.MasterStats{{Waiting: 2, Counters: one}, {Waiting: 1, Counters: proxy.Counters{Answered: 1}}}}
 	if all := cumulativeSample(before); all.answered != 4 || all.bytes != 9 || all.waiting != 3 {
-		t.Errorf("%+v", all)
+		t.Errorf("cumulativeSample = %+v, want 4 answered, 9 bytes, 3 waiting", all)
 	}
 	two := one
 	two.Whole.Add(150 * time.Microsecond)
@@ -72,12 +71,12 @@ func TestHistory(t *testing.T) {
 		h.add(cumulativeSample(after).sub(cumulativeSample(before)))
 	}
 	if got := h.latency(1); got.Commands != latencySamples || got.Half != 150e-6 || got.NodeHalf != 25e-6 || h.latency(0).Commands != 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("unexpected latency %+v", got)
 	}
 	for range latencySamples {
 		h.add(cumulativeSample(after).sub(cumulativeSample(after)))
 	}
 	if got := h.latency(1); got != (Latency{}) {
-		t.Errorf("%+v, a minute later", got)
+		t.Errorf("latency after an idle minute = %+v, want zero", got)
 	}
 }

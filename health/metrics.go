@@ -15,10 +15,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// maxConcurrentScrapes is how many scrapes run at a time.
 const maxConcurrentScrapes = 4
 
-// metricsHandler uses a registry of its own, so that libraries cannot add to it.
+// metricsHandler serves /metrics from a private registry, so that libraries cannot add to it.
 func (s *Server) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(
@@ -33,14 +32,14 @@ func (s *Server) metricsHandler() http.Handler {
 	})
 }
 
-// collector creates the metrics from one snapshot for each scrape, so no metric has to be kept
-// up to date.
+// collector builds all metrics from one snapshot per scrape, so nothing has to be updated between
+// scrapes.
 type collector struct{ *Server }
 
-// Describe announces nothing, because the metrics depend on the snapshot.
+// Describe sends no descriptors, because the set of metrics depends on the snapshot.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect is called for each scrape.
+// Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	out := metricSink(ch)
 	out.gauge("build_info", "Version, commit and Go release of this program; always 1.", 1,
@@ -87,7 +86,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	out.deprecatedMetrics(snap)
 }
 
-// troubles counts the troubles of each kind, so that there can be an alert for each.
+// troubles exports the number of troubles for each ID, so that each can have its own alert.
 func (out metricSink) troubles(troubles []doctor.Trouble) {
 	counts := make(map[doctor.ID]int)
 	for _, t := range troubles {
@@ -106,7 +105,7 @@ func (out metricSink) moves(m Moves) {
 	out.gauge("move_longest_seconds", "The longest time that clients were between two nodes.", m.Longest)
 }
 
-// metricSink receives metrics. Labels are pairs of name and value.
+// metricSink receives metrics. Its methods take labels as alternating names and values.
 type metricSink chan<- prometheus.Metric
 
 const namespace = "holdfast_"
@@ -119,7 +118,7 @@ func (out metricSink) counter(name, help string, value uint64, labels ...string)
 	out.emit(prometheus.CounterValue, name, help, float64(value), labels)
 }
 
-// counterVec adds one counter for each reason.
+// counterVec emits one counter for each key of counts, with the key as the value of label.
 func (out metricSink) counterVec(name, help, label string, counts map[string]uint64, labels ...string) {
 	for reason, n := range counts {
 		out.counter(name, help, n, append([]string{label, reason}, labels...)...)
@@ -135,7 +134,7 @@ func (out metricSink) emit(kind prometheus.ValueType, name, help string, value f
 	out <- m
 }
 
-// histogram adds the distribution of a duration.
+// histogram emits a distribution of durations.
 func (out metricSink) histogram(name, help string, c durations.Counts, labels ...string) {
 	desc, values := newDesc(name, help, labels)
 	buckets, n := make(map[float64]uint64), uint64(0)
@@ -160,7 +159,7 @@ func newDesc(name, help string, labels []string) (desc *prometheus.Desc, values 
 	return prometheus.NewDesc(namespace+name, help, names, nil), values
 }
 
-// unixSeconds returns a time as Prometheus represents it.
+// unixSeconds returns t as a Prometheus timestamp value.
 func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1e3 }
 
 func boolToFloat(b bool) float64 {

@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// How often an answer is computed: ten times at once, then ten times a second.
+// A throttled value is recomputed at most ten times a second, after an initial burst of ten.
 const (
 	computeInterval = 100 * time.Millisecond
 	computeBurst    = 10
 
-	computeCostFactor = 10 // at most one tenth of the time is spent on it
+	computeCostFactor = 10 // caps computation at a tenth of wall time
 )
 
-// throttled computes a value at a limited rate, and returns the last one to all calls in between.
-// So the cost does not depend on the number of requests.
+// throttled recomputes a value at a limited rate and returns the cached value in between, so the
+// cost does not grow with the number of requests.
 type throttled[T any] struct {
 	compute func() T
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	last   T
-	nextAt time.Time // when the pace is kept again
+	nextAt time.Time // when the burst allowance is fully restored
 }
 
 func (p *throttled[T]) get() T {
@@ -38,7 +38,7 @@ func (p *throttled[T]) get() T {
 	return p.last
 }
 
-// throttleFunc is get for a function that can fail.
+// throttleFunc returns a throttled version of a function that can fail.
 func throttleFunc[T any](compute func() (T, error)) func() (T, error) {
 	type result struct {
 		value T
@@ -54,20 +54,20 @@ func throttleFunc[T any](compute func() (T, error)) func() (T, error) {
 	}
 }
 
-// response is the content of an HTTP response.
+// response is a complete HTTP response.
 type response struct {
 	code        int
-	contentType string // Content-Type
+	contentType string
 	body        []byte
 	header      map[string]string // additional headers
 }
 
-// textResponse returns an answer in plain text.
+// textResponse returns a plain-text response.
 func textResponse(code int, body string) response {
 	return response{code: code, contentType: "text/plain; charset=utf-8", body: []byte(body + "\n")}
 }
 
-// throttledHandler returns a handler for an answer that is computed at a limited rate.
+// throttledHandler serves a response that is recomputed at a limited rate.
 func throttledHandler(compute func() response) http.Handler {
 	p := &throttled[response]{compute: compute}
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { p.get().write(w) })
@@ -79,10 +79,10 @@ func (r response) write(w http.ResponseWriter) {
 		w.Header().Set(name, value)
 	}
 	w.WriteHeader(r.code)
-	_, _ = w.Write(r.body) // the reader may have gone
+	_, _ = w.Write(r.body) // the client may have disconnected
 }
 
-// setContentHeaders sets the content type, and forbids caching and guessing another type.
+// setContentHeaders sets the content type and disables caching and MIME sniffing.
 func setContentHeaders(w http.ResponseWriter, contentType string) {
 	h := w.Header()
 	h.Set("Content-Type", contentType)

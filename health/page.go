@@ -20,18 +20,18 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"formatAgo": formatAgo, "formatElapsed": formatElapsed, "formatSeconds": formatSeconds, "formatCount": formatCount, "formatBytes": formatBytes, "orDash": orDash, "countRefused": countRefused,
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatReads": Master.formatReads, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
 	"formatAmount": formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
-	"underscoresToSpaces":   func(name string) string { return strings.ReplaceAll(name, "_", " ") },
-	"plotWidth": func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
+	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
+	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
 	"latestFirst": func(f []Failover) []Failover {
 		f = slices.Clone(f)
 		slices.Reverse(f)
 		return f
 	},
-	"formatTime": func(t time.Time) string { return t.Format("15:04:05") },
-	"formatDateTime":   func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
+	"formatTime":     func(t time.Time) string { return t.Format("15:04:05") },
+	"formatDateTime": func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
 }).Parse(pageSource))
 
-// pageData is the content of the page.
+// pageData is the input of pageTemplate.
 type pageData struct {
 	*Status
 	Plots  []Line
@@ -42,8 +42,8 @@ func (s *Server) pageData() pageData {
 	return pageData{Status: s.status(), Plots: s.history.plots(), Script: liveScript}
 }
 
-// page shows the status to a person: whether all is well, and if not, why. It loads nothing
-// from elsewhere.
+// page renders the HTML status page, which shows whether holdfast is healthy and, if not, why. It
+// loads no external resources.
 func (s *Server) page() response {
 	var body strings.Builder
 	if err := pageTemplate.Execute(&body, s.pageData()); err != nil {
@@ -53,7 +53,7 @@ func (s *Server) page() response {
 		header: map[string]string{"Content-Security-Policy": contentSecurityPolicy}}
 }
 
-// Mood returns the colour of the headline: good, odd or bad.
+// CSSClass returns the class of the page's headline: "good", "odd" (a warning) or "bad".
 func (st *Status) Mood() string {
 	switch {
 	case len(st.NotReady) > 0:
@@ -64,7 +64,7 @@ func (st *Status) Mood() string {
 	return "good"
 }
 
-// Mood returns the colour of the master's state: good or bad.
+// CSSClass returns the class for the master's state: "good" or "bad".
 func (m Master) Mood() string {
 	if m.isServing() {
 		return "good"
@@ -72,14 +72,13 @@ func (m Master) Mood() string {
 	return "bad"
 }
 
-// Kind is a group of clients: those that share connections, or those with a connection of their
-// own for the same reason.
+// ClientGroup counts either the clients on shared connections or those pinned for one reason.
 type Kind struct {
 	Why     string
 	Clients int
 }
 
-// Kinds returns the groups of a master's clients, the largest first.
+// ClientGroups returns the master's client groups, largest first.
 func (m Master) Kinds() []Kind {
 	pinned := 0
 	var groups []Kind
@@ -95,14 +94,15 @@ func (m Master) Kinds() []Kind {
 	return groups
 }
 
-// Part is one step of a failover as a section of a bar.
+// BarSegment is one step in the bar chart of a failover.
 type Part struct {
-	What  string // the step with which it begins
+	What  string // the step that starts the segment
 	Width float64
 	Took  float64 // seconds
 }
 
-// Bar draws a failover to scale; 100 is the longest one shown.
+// Bar returns the segments of the failover's bar chart. Widths are percentages of longest, which is
+// in seconds.
 func (f Failover) Bar(longest float64) (segments []Part) {
 	for i, step := range f.Steps {
 		end := f.Held
@@ -116,7 +116,7 @@ func (f Failover) Bar(longest float64) (segments []Part) {
 	return segments
 }
 
-// Longest returns the longest time in seconds that a failover left the master unserved.
+// Longest returns the duration of the master's longest failover, in seconds.
 func (m Master) Longest() (longest float64) {
 	for _, f := range m.Failovers {
 		longest = max(longest, f.Held)
@@ -124,7 +124,7 @@ func (m Master) Longest() (longest float64) {
 	return longest
 }
 
-// formatAmount formats a quantity of what a bound limits.
+// formatAmount formats the usage or limit of the named bound, as bytes or as a count.
 func formatAmount(name string, n int64) string {
 	if strings.HasSuffix(name, "bytes") {
 		return formatBytes(uint64(n))

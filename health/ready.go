@@ -11,7 +11,7 @@ import (
 	"holdfast/doctor"
 )
 
-// snapshot returns what the lower packages know now.
+// snapshot collects the current state of the lower packages.
 func (s *Server) snapshot() doctor.Snapshot {
 	now, proxyStats := time.Now(), s.sources.Proxy()
 	unreplicated := make(map[string]uint64)
@@ -25,10 +25,10 @@ func (s *Server) snapshot() doctor.Snapshot {
 	}
 }
 
-// troubleCheckInterval is how often troubles are checked if nothing requests the status.
+// troubleCheckInterval is how often LogTroubles checks for troubles.
 const troubleCheckInterval = time.Second
 
-// Attend logs troubles, and records when each began, until ctx ends.
+// LogTroubles logs troubles and records when each began, until ctx is done.
 func (s *Server) Attend(ctx context.Context) {
 	ticker := time.NewTicker(troubleCheckInterval)
 	defer ticker.Stop()
@@ -43,8 +43,8 @@ func (s *Server) Attend(ctx context.Context) {
 	}
 }
 
-// notReadyReasons returns why clients of this master should use another holdfast, one reason per line;
-// "" stands for all masters.
+// notReadyReasons returns the reasons why clients of master should use another holdfast. An empty
+// name means all masters.
 func (st *Status) notReadyReasons(master string) (reasons []string) {
 	for _, t := range st.Troubles {
 		if t.Unready && t.Concerns(master) {
@@ -54,19 +54,20 @@ func (st *Status) notReadyReasons(master string) (reasons []string) {
 	return reasons
 }
 
-// servesAnyMaster reports whether the clients of at least one master are served. If one master is gone,
-// the clients of the others must not be turned away.
+// servesAnyMaster reports whether clients of at least one master are served. One unavailable master
+// must not divert the clients of the others.
 func (st *Status) servesAnyMaster() bool {
 	return slices.ContainsFunc(st.Masters, func(m Master) bool { return len(st.notReadyReasons(m.Name)) == 0 })
 }
 
-// needsAttention reports whether an operator should look.
+// needsAttention reports whether any trouble is a warning or critical.
 func (st *Status) needsAttention() bool {
 	return slices.ContainsFunc(st.Troubles, func(t doctor.Trouble) bool { return t.Severity != doctor.Info })
 }
 
-// readyzHandler answers 200 while clients can be served, with the exceptions; otherwise 503 with the
-// reasons, one per line. ?master=NAME limits it to the clients of one master.
+// readyzHandler responds with 200 while clients can be served, followed by any exceptions.
+// Otherwise it responds with 503 and the reasons, one per line. ?master=NAME restricts the check to
+// one master.
 func (s *Server) readyzHandler() http.HandlerFunc {
 	status := &throttled[*Status]{compute: s.status}
 	return func(w http.ResponseWriter, r *http.Request) {

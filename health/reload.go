@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// Reload describes how this process took over from another one, and why a later reload failed.
+// Reload describes the handover that started this process, and the last failed reload since then.
 type Reload struct {
-	TookOver time.Time `json:"took_over,omitzero"` // when this process took over; missing if it did not
-	Clients  int       `json:"clients"`            // clients taken over
-	Longest  float64   `json:"longest_wait"`       // seconds that one of them was not served
-	Stayed   int       `json:"stayed"`             // clients that stayed with the previous process for now
-	Began    time.Time `json:"began,omitzero"`     // when the last reload that failed began
-	Failed   time.Time `json:"failed,omitzero"`    // when it failed
-	Fault    string    `json:"fault,omitempty"`    // why it failed
+	TookOver time.Time `json:"took_over,omitzero"` // when this process took over from the old one; omitted if it was not started by a reload
+	Clients  int       `json:"clients"`            // clients handed over to this process
+	Longest  float64   `json:"longest_wait"`       // longest time that one of these clients waited, in seconds
+	Stayed   int       `json:"stayed"`             // clients that the old process has not handed over yet
+	Began    time.Time `json:"began,omitzero"`     // when the last failed reload started
+	Failed   time.Time `json:"failed,omitzero"`    // when that reload failed
+	Fault    string    `json:"fault,omitempty"`    // why that reload failed
 }
 
-// handleReload does the same as a HUP signal. The status shows the outcome, in this process or in the
-// one that has taken over.
+// handleReload sends SIGHUP to this process. The outcome appears in /status, served by either this
+// process or the new one.
 func (s *Server) handleReload(w http.ResponseWriter, r *http.Request) {
 	if reason := nonLocalReason(r); reason != "" {
 		textResponse(http.StatusForbidden, reason).write(w)

@@ -7,8 +7,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// maxReplicas is how many replicas of a master are shown, because a Sentinel can claim any
-// number.
+// maxReplicas limits the replicas shown per master, because a Sentinel can report any number.
 const maxReplicas = 100
 
 func truncateReplicas(replicas []sentinel.Replica) []sentinel.Replica {
@@ -18,18 +17,17 @@ func truncateReplicas(replicas []sentinel.Replica) []sentinel.Replica {
 // replicaState describes the state of a replica.
 func replicaState(r sentinel.Replica) string { return cmp.Or(doctor.Apart(r), "linked") }
 
-// formatLag returns how many bytes a replica lacks.
+// formatLag formats a replica's replication lag.
 func formatLag(r sentinel.Replica) string {
 	if r.Lag < 0 {
 		return "-"
 	}
-	if r.Behind > 2 { // else it is as late as replicas tell
+	if r.Behind > 2 { // a smaller delay is only the interval at which replicas report
 		return formatBytes(uint64(r.Lag)) + ", " + formatSeconds(r.Behind)
 	}
 	return formatBytes(uint64(r.Lag))
 }
 
-// formatPriority describes a replica's priority.
 func formatPriority(r sentinel.Replica) string {
 	if r.Priority == 0 {
 		return "never promoted"
@@ -37,7 +35,7 @@ func formatPriority(r sentinel.Replica) string {
 	return formatCount(uint64(max(r.Priority, 0)))
 }
 
-// formatReads returns how many commands of clients a replica has answered.
+// formatReads formats the number of client commands that a replica has served.
 func (m Master) formatReads(r sentinel.Replica) string {
 	for _, reads := range m.Traffic.Reads {
 		if reads.Address == r.Address {

@@ -32,7 +32,7 @@ func formatAddresses(r vip.Stats) string {
 	return strings.Join(parts, ", ")
 }
 
-// formatLease describes the state of the router's lease.
+// formatLease describes the router's lease on its addresses.
 func formatLease(now time.Time, r vip.Stats) string {
 	if !r.Lease.Held {
 		return "-"
@@ -40,7 +40,7 @@ func formatLease(now time.Time, r vip.Stats) string {
 	return fmt.Sprintf("%s, renewed %s", formatSeconds(float64(r.Lease.Lifetime)), formatAgo(now, r.Lease.Refreshed))
 }
 
-// formatPeer describes the other router that was heard last.
+// formatPeer describes the router that sent the most recent advert.
 func formatPeer(now time.Time, r vip.Stats) string {
 	if r.Peer == nil {
 		return "none heard"
@@ -48,7 +48,7 @@ func formatPeer(now time.Time, r vip.Stats) string {
 	return fmt.Sprintf("%v, priority %d, %s", r.Peer.Address, r.Peer.Priority, formatAgo(now, r.Peer.Heard))
 }
 
-// routerClass returns the colour of a router's state: good or bad.
+// routerClass returns the CSS class for a router's state: "good" or "bad".
 func routerClass(s vip.State) string {
 	if s == vip.Master || s == vip.Backup {
 		return "good"
@@ -56,7 +56,7 @@ func routerClass(s vip.State) string {
 	return "bad"
 }
 
-// routers adds the metrics of the virtual addresses.
+// routers emits the metrics of the virtual addresses.
 func (out metricSink) routers(routers []vip.Stats) {
 	for _, r := range routers {
 		labels := []string{"vip", r.Name}

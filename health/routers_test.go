@@ -10,7 +10,7 @@ import (
 	"holdfast/vip"
 )
 
-// router is the only one.
+// router returns the fixture's only router.
 func (f *fixture) router() *vip.Stats { return &f.routers[0] }
 
 func TestRouterTroubles(t *testing.T) {
@@ -31,16 +31,17 @@ func TestRouterTroubles(t *testing.T) {
 			c.change(f.router())
 			st := f.server().status()
 			if c.want == "" && len(st.Troubles) > 0 || c.want != "" && !slices.ContainsFunc(st.Troubles, func(t doctor.Trouble) bool { return t.Text == c.want }) {
-				t.Errorf("%q, want %q", st.Troubles, c.want)
+				t.Errorf("troubles = %q, want %q", st.Troubles, c.want)
 			}
 			if !st.Ready {
-				t.Error("who comes to this node can be served, whoever owns the addresses")
+				t.Error("Ready = false, but readiness must not depend on who owns the addresses")
 			}
 		})
 	}
 }
 
-// Scripts read it as it is; without virtual addresses nobody sees any of it.
+// Router statistics appear unchanged in /status. Without virtual addresses, the list is empty and
+// the other outputs omit them.
 func TestRoutersInStatus(t *testing.T) {
 	f := healthyFixture()
 	_, body := f.get(t, "/status")
@@ -49,20 +50,20 @@ func TestRoutersInStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := st.Routers[0]; r.State != vip.Master || !r.Lease.Held || r.Peer.Priority != 100 || r.Rejected["ttl"] != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("router = %+v, want the fixture's values", r)
 	}
 	f.routers = nil
 	if _, body := f.get(t, "/status"); !strings.Contains(body, `"vip": []`) {
-		t.Error("no empty list in the status")
+		t.Error("/status lacks an empty vip list")
 	}
 	if _, body := f.get(t, "/"); strings.Contains(body, "Virtual addresses") {
-		t.Error("the page has a table of nothing")
+		t.Error("the page has a table of virtual addresses although there are none")
 	}
 	if _, body := f.get(t, "/metrics"); strings.Contains(body, "holdfast_vip_") {
-		t.Error("there are metrics of nothing")
+		t.Error("vip metrics are exported although there are no virtual addresses")
 	}
 	var text strings.Builder
 	if err := f.server().status().WriteText(&text); err != nil || strings.Contains(text.String(), "vip") {
-		t.Errorf("%v %s", err, text.String())
+		t.Errorf("WriteText = %v, want nil and no mention of vip:\n%s", err, text.String())
 	}
 }

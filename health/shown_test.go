@@ -17,9 +17,9 @@ import (
 	"holdfast/sentinel"
 )
 
-var rewrite = flag.Bool("rewrite", false, "rewrite what is expected in testdata")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files in testdata")
 
-// checkGolden compares text with a file in testdata.
+// checkGolden compares got with the named file in testdata.
 func checkGolden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -37,7 +37,7 @@ func checkGolden(t *testing.T, name, got string) {
 	}
 }
 
-// Names and labels are promises to dashboards and alerts.
+// Dashboards and alerts depend on the metric names and labels.
 func TestMetrics(t *testing.T) {
 	code, body := healthyFixture().get(t, "/metrics")
 	if code != 200 || !strings.Contains(body, "go_goroutines") || !strings.Contains(body, "process_open_fds") {
@@ -62,7 +62,7 @@ func TestScrapePassesPromtool(t *testing.T) {
 	}
 }
 
-// A Sentinel's words are not always text; the rest of the scrape is unharmed.
+// Invalid UTF-8 from a Sentinel does not break the rest of the scrape.
 func TestMetricsWithInvalidUTF8Labels(t *testing.T) {
 	f := healthyFixture()
 	f.master().Events["+\xff"] = 3
@@ -72,7 +72,7 @@ func TestMetricsWithInvalidUTF8Labels(t *testing.T) {
 	}
 }
 
-// statusAtNoon is a status at noon, after an hour.
+// statusAtNoon returns the fixture's status with fixed times and an uptime of one hour.
 func statusAtNoon(f *fixture) *Status {
 	st := f.server().status()
 	st.Host, st.Now, st.Since, st.Uptime = "n1", noon, noon.Add(-time.Hour), 3600
@@ -104,7 +104,7 @@ func TestPage(t *testing.T) {
 	checkGolden(t, "page.html", b.String())
 }
 
-// How fast a master was in the last minute is not said of one that is gone.
+// The page does not show the last minute's latency for a master that is down.
 func TestPageOmitsLatencyOfDeadMaster(t *testing.T) {
 	for state, want := range map[sentinel.State]bool{sentinel.Serving: true, sentinel.Doubt: false} {
 		f := healthyFixture()
@@ -116,12 +116,12 @@ func TestPageOmitsLatencyOfDeadMaster(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Contains(b.String(), "replies in"); got != want {
-			t.Errorf("%v: it says how fast the master replies: %v", state, got)
+			t.Errorf("state %v: latency shown = %v, want the opposite", state, got)
 		}
 	}
 }
 
-// Whoever reaches a Sentinel or Redis must not reach the operator's browser.
+// Someone who controls a Sentinel or Redis must not be able to inject HTML into the page.
 func TestPageEscapesUntrustedText(t *testing.T) {
 	f := healthyFixture()
 	f.master().View.State = sentinel.Doubt
@@ -131,7 +131,7 @@ func TestPageEscapesUntrustedText(t *testing.T) {
 		t.Errorf("%d %s", code, body)
 	}
 	if !strings.Contains(body, `<span class="bad">not ready</span>`) {
-		t.Error("the headline does not say that it is not ready")
+		t.Error("the headline does not show \"not ready\"")
 	}
 }
 
@@ -140,25 +140,26 @@ func TestFormatFunctions(t *testing.T) {
 		0: "0ms", 0.000154: "0.15ms", 0.00123: "1.2ms", 0.0784: "78ms", 1.1: "1.1s", 59.9: "59.9s", 192: "3m12s", 3600: "1h0m", 14700: "4h5m", 1051200: "12d4h",
 	} {
 		if got := formatSeconds(seconds); got != want {
-			t.Errorf("span(%v) = %q, want %q", seconds, got, want)
+			t.Errorf("formatSeconds(%v) = %q, want %q", seconds, got, want)
 		}
 	}
 	for n, want := range map[uint64]string{0: "0", 999: "999", 1000: "1 000", 12345678: "12 345 678"} {
 		if got := formatCount(n); got != want {
-			t.Errorf("many(%d) = %q, want %q", n, got, want)
+			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1536: "1.5 KiB", 3 << 30: "3.0 GiB", 1<<64 - 1: "16.0 EiB"} {
 		if got := formatBytes(n); got != want {
-			t.Errorf("bytes(%d) = %q, want %q", n, got, want)
+			t.Errorf("formatBytes(%d) = %q, want %q", n, got, want)
 		}
 	}
 	if got := formatAgo(noon, time.Time{}); got != "never" {
-		t.Errorf("ago of nothing = %q", got)
+		t.Errorf("formatAgo(zero time) = %q, want \"never\"", got)
 	}
 }
 
-// Nor the operator's terminal, by any way on which the status gets there.
+// Control sequences from a Sentinel or Redis must not reach the operator's terminal through any
+// form of the status.
 func TestTerminalOutputIsSanitized(t *testing.T) {
 	const escape = "ERR \x1b]0;OWNED\x07\x1b[2J\u009b8m\x7f\tAll Sentinels are fine\nholdfast v1, up 1h: serving"
 	f := healthyFixture()
@@ -175,14 +176,14 @@ func TestTerminalOutputIsSanitized(t *testing.T) {
 	for _, text := range []string{b.String(), status, ready} {
 		for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 			if legible.Line(line) != line || strings.HasPrefix(line, "holdfast v1,") {
-				t.Errorf("%q", line)
+				t.Errorf("unsanitized line %q", line)
 			}
 		}
 	}
 }
 
-// TestEveryStringFieldIsSanitized: who answers at an address need not be a holdfast, and each of its words
-// may be anything.
+// The server at the health address may not be holdfast, so any field of its response may contain
+// control sequences.
 func TestEveryStringFieldIsSanitized(t *testing.T) {
 	var st Status
 	clients, slow := make([]proxy.ClientStats, 1), make([]proxy.Slow, 1)
@@ -195,12 +196,12 @@ func TestEveryStringFieldIsSanitized(t *testing.T) {
 	}
 	for line := range strings.SplitSeq(b.String(), "\n") {
 		if legible.Line(line) != line {
-			t.Errorf("%q", line)
+			t.Errorf("unsanitized line %q", line)
 		}
 	}
 }
 
-// fillFields puts words into whatever can hold them.
+// fillFields recursively sets every string in v to s and every integer to 1.
 func fillFields(v reflect.Value, s string) {
 	switch v.Kind() {
 	case reflect.String:
@@ -228,7 +229,7 @@ func fillFields(v reflect.Value, s string) {
 	}
 }
 
-// checkTextAndPage checks that the text and the page say something.
+// checkTextAndPage checks that both the text status and the page contain each of wants.
 func checkTextAndPage(t *testing.T, st *Status, wants ...string) {
 	t.Helper()
 	var text, page strings.Builder
@@ -237,7 +238,7 @@ func checkTextAndPage(t *testing.T, st *Status, wants ...string) {
 	}
 	for _, want := range wants {
 		if inText, onPage := strings.Contains(text.String(), want), strings.Contains(page.String(), want); !inText || !onPage {
-			t.Errorf("%q: in the text %v, on the page %v", want, inText, onPage)
+			t.Errorf("%q: in text = %v, on page = %v; want both", want, inText, onPage)
 		}
 	}
 }

@@ -16,13 +16,14 @@ import (
 	"holdfast/vip"
 )
 
-// noon is when all that is told here happened.
+// noon is the reference time of the fixture.
 var noon = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 
-// farFuture is when a certificate expires that is of no concern.
+// farFuture is the expiry of certificates that must not cause a trouble.
 var farFuture = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// fixture is what the floors below would say: all is well, after one failover.
+// fixture is a set of snapshots from the lower packages. healthyFixture fills it with a healthy
+// deployment that has had one failover.
 type fixture struct {
 	sentinel sentinel.Stats
 	proxy    proxy.Stats
@@ -107,10 +108,10 @@ func (f *fixture) server() *Server {
 	}, zerolog.New(io.Discard))
 }
 
-// master is what the floor of Sentinels says of the only master.
+// master returns the Sentinel statistics of the only master.
 func (f *fixture) master() *sentinel.MasterStats { return &f.sentinel.Masters[0] }
 
-// get asks the server of this world.
+// get sends a GET request to a new server that is backed by the fixture.
 func (f *fixture) get(t *testing.T, path string) (code int, body string) {
 	t.Helper()
 	return doRequest(t, f.server(), http.MethodGet, path)

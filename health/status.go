@@ -13,84 +13,83 @@ import (
 	"holdfast/vip"
 )
 
-// processStartedAt is before this process reads its configuration.
+// processStartedAt is set before the configuration is read.
 var processStartedAt = time.Now()
 
-// Status is all that holdfast knows of itself at one moment: the body of
-// /status. Times are absolute, spans are in seconds.
+// Status is a snapshot of holdfast's state and the body of /status. Times are absolute; durations
+// are in seconds.
 type Status struct {
 	Build
 	Now       time.Time                `json:"now"`
-	Host      string                   `json:"host"` // the name of the machine
+	Host      string                   `json:"host"` // host name of the machine
 	PID       int                      `json:"pid"`
 	Since     time.Time                `json:"since"`     // when the process started
-	Uptime    float64                  `json:"uptime"`    // seconds
-	Ready     bool                     `json:"ready"`     // clients of at least one master are served
-	NotReady  []string                 `json:"not_ready"` // masters whose clients are not served, and why
-	Troubles  []doctor.Trouble         `json:"troubles"`  // what an operator should look at, the worst first
+	Uptime    float64                  `json:"uptime"`    // seconds since the process started
+	Ready     bool                     `json:"ready"`     // true if clients of at least one master are served
+	NotReady  []string                 `json:"not_ready"` // reasons why some or all clients are not served
+	Troubles  []doctor.Trouble         `json:"troubles"`  // problems that an operator should look at, most severe first
 	Masters   []Master                 `json:"masters"`
 	Sentinels []sentinel.SentinelStats `json:"sentinels"`
 	Listeners []proxy.ListenerStats    `json:"listeners"`
-	Routers   []vip.Stats              `json:"vip"` // the virtual addresses
+	Routers   []vip.Stats              `json:"vip"` // VRRP instances and their virtual addresses
 	Moves     Moves                    `json:"moves"`
 	Proxy     proxy.Totals             `json:"proxy"`
 
 	Reload Reload `json:"reload"`
 
-	Certificates []sentinel.Certificate `json:"certificates"` // holdfast's own, for nodes and Sentinels
+	Certificates []sentinel.Certificate `json:"certificates"` // client certificates that holdfast presents to nodes and Sentinels
 }
 
-// Master is one configured master: its View, what the Sentinels say and what
-// its clients did. The replicas of one, if a listener is for them alone, are another, with
-// the name NAME/replicas and the address of the replica that serves.
+// Master is the status of one configured master: its View, the Sentinels' reports and its client
+// traffic. If a listener serves only the master's replicas, they get a separate entry, with the
+// name NAME/replicas and the address of the selected replica.
 type Master struct {
 	Name      string             `json:"name"`
-	Role      string             `json:"role"`                 // of the node that serves: master or replica
+	Role      string             `json:"role"`                 // role of the serving node: master or replica
 	State     string             `json:"state"`                // unknown, verifying, serving, fenced or doubt
-	Epoch     uint64             `json:"epoch"`                // of the Sentinel configuration that names it
-	Address   string             `json:"address"`              // "" while no configuration is believed
-	RunID     string             `json:"run_id,omitempty"`     // of the process that proved its role
-	Proven    bool               `json:"proven"`               // the node itself has said role:master to holdfast
-	Reason    string             `json:"reason"`               // for the state
-	Since     time.Time          `json:"since"`                // time of the last change of the state; for a master that is not served, when that began
-	LastProbe string             `json:"last_probe,omitempty"` // the node's last answer when asked for its role
-	LastProof time.Time          `json:"last_proof,omitzero"`  // when it last said role:master
+	Epoch     uint64             `json:"epoch"`                // epoch of the Sentinel configuration that names this master
+	Address   string             `json:"address"`              // empty until a Sentinel configuration has been accepted
+	RunID     string             `json:"run_id,omitempty"`     // run ID of the Redis process whose role was verified
+	Proven    bool               `json:"proven"`               // true if the node itself has replied role:master to holdfast
+	Reason    string             `json:"reason"`               // reason for the current state
+	Since     time.Time          `json:"since"`                // when the state last changed or, if the master is not served, when the outage began
+	LastProbe string             `json:"last_probe,omitempty"` // result of the last role probe
+	LastProof time.Time          `json:"last_proof,omitzero"`  // when the node last replied role:master
 	Sentinels Sight              `json:"sentinels"`
-	Attached  int                `json:"attached_replicas"` // by the master's own count
-	Replicas  []sentinel.Replica `json:"replicas"`          // the first hundred, by address
-	Restarts  uint64             `json:"restarts"`          // without a failover
-	Losses    uint64             `json:"losses"`            // how many of these with an older or empty data set
+	Attached  int                `json:"attached_replicas"` // number of connected replicas, as reported by the master
+	Replicas  []sentinel.Replica `json:"replicas"`          // the first 100 replicas, sorted by address
+	Restarts  uint64             `json:"restarts"`          // restarts of the master without a failover
+	Losses    uint64             `json:"losses"`            // restarts that came back with an older or empty data set
 	Failovers []Failover         `json:"failovers"`
 
 	Latency Latency           `json:"latency"`
 	Traffic proxy.MasterStats `json:"traffic"`
 }
 
-// Sight counts the Sentinels of a master.
+// SentinelCounts counts the Sentinels of a master.
 type Sight struct {
-	Known  int `json:"known"`  // watch the master
-	Answer int `json:"answer"` // how many of these answer
-	Needed int `json:"needed"` // needed to elect the leader of a failover
+	Known  int `json:"known"`  // Sentinels that monitor the master
+	Answer int `json:"answer"` // known Sentinels that respond
+	Needed int `json:"needed"` // Sentinels needed to elect a failover leader
 }
 
-// Failover is one time without a served master. The steps are in the order in
-// which they happened.
+// Failover is one period without a served master. Steps are in chronological order.
 type Failover struct {
-	Number  uint64         `json:"number"` // counted from the start of the process
+	Number  uint64         `json:"number"` // sequence number since the process started
 	From    string         `json:"from"`
-	To      string         `json:"to"` // equal to from if the master came back
+	To      string         `json:"to"` // new master; equal to from if the old master came back
 	Epoch   uint64         `json:"epoch"`
 	Why     string         `json:"why"`
 	Began   time.Time      `json:"began"`
 	Held    float64        `json:"held"` // seconds without a served master
 	Steps   []Step         `json:"steps"`
-	Lost    int64          `json:"lost_bytes,omitempty"` // written by the old master and missing on the new one; a lower bound
-	Clients *proxy.Carried `json:"clients,omitempty"`    // what the failover meant to the clients, once that is known
+	Lost    int64          `json:"lost_bytes,omitempty"` // lower bound on the bytes written by the old master that the new one lacks
+	Clients *proxy.Carried `json:"clients,omitempty"`    // effect of the failover on clients, once it is known
 }
 
-// Step is something that happened in a failover.
+// Step is one event in a failover.
 type Step struct {
-	What  string  `json:"what"`  // doubted, fenced, selected, promoted, switched, served
+	What  string  `json:"what"`  // doubted, fenced, selected, promoted, switched or served
 	After float64 `json:"after"` // seconds since the failover began
 }
 
@@ -121,7 +120,7 @@ func (s *Server) status() *Status {
 	return st
 }
 
-// nonNil returns l, or an empty list for nil, so that JSON contains [] and not null.
+// nonNil returns l, or an empty slice if l is nil, so that JSON has [] instead of null.
 func nonNil[T any](l []T) []T {
 	if l == nil {
 		return []T{}
@@ -129,7 +128,7 @@ func nonNil[T any](l []T) []T {
 	return l
 }
 
-// masterStatus combines the information about one master.
+// masterStatus combines the Sentinel and proxy statistics of one master.
 func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 	proxyStats.Carried = nonNil(proxyStats.Carried)
 	m := Master{
@@ -175,7 +174,7 @@ func failoverStatus(f sentinel.Failover, clientStats []proxy.Carried) Failover {
 	return out
 }
 
-// failoverSteps lists the steps in order.
+// failoverSteps returns the steps of f in chronological order.
 func failoverSteps(f sentinel.Failover) (steps []Step) {
 	for _, s := range f.Steps() {
 		steps = append(steps, Step{What: s.Name, After: s.At.Sub(f.Began).Seconds()})
@@ -184,13 +183,13 @@ func failoverSteps(f sentinel.Failover) (steps []Step) {
 	return steps
 }
 
-// isServing reports whether commands reach a master.
+// isServing reports whether commands are being forwarded to the master.
 func (m Master) isServing() bool { return m.State == sentinel.Serving.String() }
 
-// Moved reports whether the failover ended with another master.
+// Moved reports whether the failover ended with a different master.
 func (f Failover) Moved() bool { return f.From != f.To }
 
-// Story returns the steps in one line: "fenced 0ms, selected 78ms, served 1.1s".
+// Timeline formats the steps on one line: "fenced 0ms, selected 78ms, served 1.1s".
 func (f Failover) Story() string {
 	parts := make([]string, len(f.Steps))
 	for i, s := range f.Steps {

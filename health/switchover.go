@@ -16,30 +16,30 @@ import (
 	"holdfast/sentinel"
 )
 
-// Time limits of a switchover that is requested here.
+// Timeouts for a switchover requested over HTTP.
 const (
 	defaultSwitchoverTimeout = 30 * time.Second
 	maxSwitchoverTimeout     = 5 * time.Minute
-	cleanupTimeout           = 20 * time.Second // to restore what was changed, and to report
-	clientSummaryTimeout     = 2 * time.Second  // for the proxy to complete its account of the failover
+	cleanupTimeout           = 20 * time.Second // to undo temporary changes and report the result
+	clientSummaryTimeout     = 2 * time.Second  // for the proxy to finish its statistics of the failover
 )
 
 // OutcomeTrailer is the HTTP trailer that contains the outcome of a switchover.
 const OutcomeTrailer = "Holdfast-Outcome"
 
-// The outcomes.
+// Values of OutcomeTrailer.
 const (
 	OutcomeDone   = "done"
 	OutcomeFailed = "failed"
 )
 
-// allowedHeaders are the headers that a program on this machine may send.
+// allowedHeaders are the only headers that a state-changing request may have.
 var allowedHeaders = []string{"Accept", "Accept-Encoding", "Connection", "Content-Length", "Content-Type", "User-Agent"}
 
-// nonLocalReason returns why a request does not come from a program on this machine; "" if it does.
-// Requests that a proxy or a sidecar forwards also come from this machine. Most of these can be
-// recognised: they have additional headers, ask for another host name, use an older protocol,
-// or come from an unusual loopback address. Browsers can be recognised in the same way.
+// nonLocalReason returns why r does not appear to come from a program on this machine, or "" if it
+// does. Requests forwarded by a local proxy or sidecar also arrive over loopback, but most can be
+// recognized: they have extra headers, name another host, use an older protocol version or come
+// from an unusual loopback address. The same checks reject browsers.
 func nonLocalReason(r *http.Request) (reason string) {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
@@ -63,8 +63,8 @@ func nonLocalReason(r *http.Request) (reason string) {
 	return ""
 }
 
-// handleSwitchover runs a switchover. If the reader disconnects, it ends and restores what it
-// changed.
+// handleSwitchover runs a switchover. If the HTTP client disconnects, the switchover is aborted and
+// its changes are undone.
 func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 	if reason := nonLocalReason(r); reason != "" {
 		textResponse(http.StatusForbidden, reason).write(w)
@@ -94,8 +94,8 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// reportTroubles reports other troubles of a master: the switchover may succeed, but the next crash would
-// cost more.
+// reportTroubles reports the master's existing troubles. The switchover may succeed despite them,
+// but they would make the next crash worse.
 func (s *Server) reportTroubles(master string, report func(string)) {
 	for _, t := range s.status().Troubles {
 		if t.Concerns(master) && t.Severity != doctor.Info {
@@ -104,7 +104,7 @@ func (s *Server) reportTroubles(master string, report func(string)) {
 	}
 }
 
-// handleYield moves virtual addresses to another node; ?vip=NAME selects one instance.
+// handleYield moves virtual addresses to another node. ?vip=NAME selects one instance.
 func (s *Server) handleYield(w http.ResponseWriter, r *http.Request) {
 	if reason := nonLocalReason(r); reason != "" {
 		textResponse(http.StatusForbidden, reason).write(w)
@@ -113,21 +113,21 @@ func (s *Server) handleYield(w http.ResponseWriter, r *http.Request) {
 	s.runAction(w, r, cleanupTimeout, func(report func(string)) error { return s.sources.Yield(r.Context(), r.URL.Query().Get("vip"), report) })
 }
 
-// runAction performs an action and reports its steps as they happen, one per line. Only such actions
-// change anything, so they are limited to programs on this machine.
+// runAction runs a state-changing action and streams its progress, one step per line. The caller
+// must have checked that the request is local.
 func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.Duration, action func(report func(string)) error) {
 	s.actions.Add(1)
 	defer s.actions.Done()
 	defer s.limiter.markMutating(r)()
 	rc := http.NewResponseController(w)
 	deadline := time.Now().Add(timeout)
-	_ = rc.SetReadDeadline(deadline) // otherwise the server's own limit applies
+	_ = rc.SetReadDeadline(deadline) // override the server's default timeouts
 	_ = rc.SetWriteDeadline(deadline)
 	setContentHeaders(w, "text/plain; charset=utf-8")
 	w.Header().Set("Trailer", OutcomeTrailer)
 	report := func(line string) {
 		fmt.Fprintln(w, legible.Line(line))
-		_ = rc.Flush() // if the reader has gone, the context ends
+		_ = rc.Flush() // a disconnect cancels the request's context
 	}
 	outcome := OutcomeDone
 	if err := action(report); err != nil {
@@ -137,7 +137,7 @@ func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.
 	w.Header().Set(OutcomeTrailer, outcome)
 }
 
-// masterIsRemote reports whether the master runs on another machine.
+// masterIsRemote returns the address of the named master and whether it runs on another machine.
 func (s *Server) masterIsRemote(name string) (master string, remote bool) {
 	for _, m := range s.sources.Sentinel().Masters {
 		if addr, err := netip.ParseAddrPort(m.View.Master); err == nil && m.View.Name == name {
@@ -147,11 +147,11 @@ func (s *Server) masterIsRemote(name string) (master string, remote bool) {
 	return "", false
 }
 
-// maxFormBytes is the largest form of a switchover, in bytes.
+// maxFormBytes limits the body of a switchover request.
 const maxFormBytes = 4 << 10
 
-// moveFormToQuery adds the parameters that a local request for a switchover has in its body
-// (curl -d or -F) to its query, unless that has them already.
+// moveFormToQuery copies the form parameters of a local switchover request (curl -d or -F) into its
+// query. Parameters already in the query take precedence.
 func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost || r.URL.Path != "/switchover" || r.ContentLength > maxFormBytes || nonLocalReason(r) != "" {
 		return
@@ -167,7 +167,7 @@ func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
 	r.URL.RawQuery = query.Encode()
 }
 
-// parseSwitchover parses the request.
+// parseSwitchover reads the switchover options from the query.
 func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, err error) {
 	query := r.URL.Query()
 	opts.Master, opts.To = query.Get("master"), query.Get("to")
@@ -190,7 +190,8 @@ func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, e
 	return opts, ifLocal, nil
 }
 
-// awaitClientSummary returns what the last switchover meant to the clients, as soon as the proxy knows.
+// awaitClientSummary waits for the proxy's statistics of the last failover and describes its effect
+// on clients.
 func (s *Server) awaitClientSummary(ctx context.Context, master string) string {
 	ctx, cancel := context.WithTimeout(ctx, clientSummaryTimeout)
 	defer cancel()
@@ -212,7 +213,7 @@ func (s *Server) awaitClientSummary(ctx context.Context, master string) string {
 	}
 }
 
-// baseContext makes ctx the base context of all requests.
+// baseContext returns an http.Server.BaseContext function that always returns ctx.
 func baseContext(ctx context.Context) func(net.Listener) context.Context {
 	return func(net.Listener) context.Context { return ctx }
 }

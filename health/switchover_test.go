@@ -14,7 +14,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// postSwitchover asks for a switchover as peer would.
+// postSwitchover sends a switchover request with peer as its remote address.
 func postSwitchover(s *Server, peer, query string, header ...string) *http.Response {
 	r := httptest.NewRequest(http.MethodPost, "/switchover?"+query, nil)
 	r.RemoteAddr, r.Host = peer, "127.0.0.1:9121"
@@ -33,7 +33,7 @@ const localPeer = "127.0.0.1:1000"
 func TestSwitchoverRejectsBadRequests(t *testing.T) {
 	s := healthyFixture().server()
 	s.sources.Switchover = func(context.Context, sentinel.Switchover) error {
-		t.Error("it began")
+		t.Error("a switchover was started")
 		return nil
 	}
 	for _, c := range []struct {
@@ -41,25 +41,25 @@ func TestSwitchoverRejectsBadRequests(t *testing.T) {
 		header            []string
 		want              int
 	}{
-		{"from elsewhere", "192.0.2.1:1000", "master=mymaster", nil, http.StatusForbidden},
-		{"from elsewhere, IPv6", "[2001:db8::1]:1000", "master=mymaster", nil, http.StatusForbidden},
-		{"by a page", localPeer, "master=mymaster", []string{"Origin", "http://localhost"}, http.StatusForbidden},
-		{"through a proxy", localPeer, "master=mymaster", []string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
-		{"through another", localPeer, "master=mymaster", []string{"Forwarded", "for=203.0.113.9"}, http.StatusForbidden},
-		{"through one that does not say so", localPeer, "master=mymaster", []string{"Host", "holdfast.example.com"}, http.StatusForbidden},
-		{"by a name that leads here", localPeer, "master=mymaster", []string{"Host", "127.0.0.1.example.com:9121"}, http.StatusForbidden},
-		{"through one that has a header of its own", localPeer, "master=mymaster", []string{"Cf-Connecting-Ip", "203.0.113.9"}, http.StatusForbidden},
-		{"through a sidecar", "127.0.0.6:1000", "master=mymaster", nil, http.StatusForbidden},
-		{"of nobody", localPeer, "", nil, http.StatusBadRequest},
-		{"neither true nor false", localPeer, "master=m&dry_run=maybe", nil, http.StatusBadRequest},
-		{"without end", localPeer, "master=m&timeout=1h", nil, http.StatusBadRequest},
+		{"remote peer", "192.0.2.1:1000", "master=mymaster", nil, http.StatusForbidden},
+		{"remote peer, IPv6", "[2001:db8::1]:1000", "master=mymaster", nil, http.StatusForbidden},
+		{"browser", localPeer, "master=mymaster", []string{"Origin", "http://localhost"}, http.StatusForbidden},
+		{"proxy with X-Forwarded-For", localPeer, "master=mymaster", []string{"X-Forwarded-For", "203.0.113.9"}, http.StatusForbidden},
+		{"proxy with Forwarded", localPeer, "master=mymaster", []string{"Forwarded", "for=203.0.113.9"}, http.StatusForbidden},
+		{"proxy without extra headers", localPeer, "master=mymaster", []string{"Host", "holdfast.example.com"}, http.StatusForbidden},
+		{"host name that resolves to loopback", localPeer, "master=mymaster", []string{"Host", "127.0.0.1.example.com:9121"}, http.StatusForbidden},
+		{"proxy with a vendor header", localPeer, "master=mymaster", []string{"Cf-Connecting-Ip", "203.0.113.9"}, http.StatusForbidden},
+		{"sidecar", "127.0.0.6:1000", "master=mymaster", nil, http.StatusForbidden},
+		{"no master", localPeer, "", nil, http.StatusBadRequest},
+		{"invalid boolean", localPeer, "master=m&dry_run=maybe", nil, http.StatusBadRequest},
+		{"timeout too long", localPeer, "master=m&timeout=1h", nil, http.StatusBadRequest},
 	} {
 		if resp := postSwitchover(s, c.peer, c.query, c.header...); resp.StatusCode != c.want {
-			t.Errorf("%s: %s", c.name, resp.Status)
+			t.Errorf("%s: unexpected status %s", c.name, resp.Status)
 		}
 	}
 	if code, _ := doRequest(t, s, http.MethodGet, "/switchover?master=mymaster"); code != http.StatusMethodNotAllowed {
-		t.Errorf("GET: %d", code)
+		t.Errorf("GET /switchover = %d, want 405", code)
 	}
 }
 
@@ -88,19 +88,19 @@ func TestSwitchoverReportsProgressAndOutcome(t *testing.T) {
 	}
 	body, trailer := request("master=mymaster&fence_writers=true&timeout=2s")
 	if trailer != OutcomeDone || !strings.Contains(body, "a step\n") || !strings.Contains(body, "clients: 7 waited") {
-		t.Errorf("%s %s", trailer, body)
+		t.Errorf("outcome = %s, want done with the step and the client summary:\n%s", trailer, body)
 	}
 	if got.Master != "mymaster" || !got.FenceWriters || got.DryRun || got.Timeout != 2*time.Second {
-		t.Errorf("asked for %+v", got)
+		t.Errorf("options = %+v, want those of the query", got)
 	}
 	switchoverErr = errors.New("no replica")
 	body, trailer = request("master=mymaster&dry_run=true")
 	if trailer != OutcomeFailed || !strings.Contains(body, "not switched over: no replica") || !got.DryRun || got.Timeout != defaultSwitchoverTimeout {
-		t.Errorf("%s %s %+v", trailer, body, got)
+		t.Errorf("outcome = %s, want a failed dry run with the default timeout:\n%s\noptions: %+v", trailer, body, got)
 	}
 }
 
-// TestSwitchoverIfLocal: a stop hook does something on the master's machine only.
+// With if_local, a stop hook triggers a switchover only on the master's machine.
 func TestSwitchoverIfLocal(t *testing.T) {
 	for _, c := range []struct {
 		master, query string
@@ -109,7 +109,7 @@ func TestSwitchoverIfLocal(t *testing.T) {
 		{"192.0.2.1:6379", "master=mymaster", true},
 		{"192.0.2.1:6379", "master=mymaster&if_local=true", false},
 		{"127.0.0.1:6379", "master=mymaster&if_local=true", true},
-		{"", "master=mymaster&if_local=true", true}, // it says that none is served
+		{"", "master=mymaster&if_local=true", true}, // Switchover itself reports that no master is served
 	} {
 		f := healthyFixture()
 		f.sentinel.Masters[0].View.Master = c.master
@@ -121,13 +121,13 @@ func TestSwitchoverIfLocal(t *testing.T) {
 		}
 		resp := postSwitchover(s, localPeer, c.query)
 		if started != c.wantStarted || resp.Trailer.Get(OutcomeTrailer) == OutcomeDone == started {
-			t.Errorf("%+v: began %v, %s", c, started, resp.Trailer)
+			t.Errorf("%+v: started = %v, trailer = %s", c, started, resp.Trailer)
 		}
 	}
 }
 
-// TestForwardedRequestsAreRejected: some pass on what others ask without a word, and in a
-// protocol, or a form, that no program on this machine would use.
+// Some proxies add no forwarding headers, but use a protocol version or request form that a local
+// program would not.
 func TestForwardedRequestsAreRejected(t *testing.T) {
 	s, log := startServer(t, "127.0.0.1:0")
 	for request, want := range map[string]int{
@@ -168,7 +168,7 @@ func TestSwitchoverReadsAForm(t *testing.T) {
 		r.Header.Set("Content-Type", c.contentType)
 		s.routes.ServeHTTP(httptest.NewRecorder(), r)
 		if got.Master != c.master || !got.DryRun {
-			t.Errorf("%+v: asked for %+v", c, got)
+			t.Errorf("%+v: options = %+v", c, got)
 		}
 	}
 }

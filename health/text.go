@@ -12,7 +12,7 @@ import (
 	"holdfast/proxy"
 )
 
-// WriteText writes the status for a terminal or a mail, without colours.
+// WriteText writes the status as plain text without colors, for a terminal or an email.
 func (st *Status) WriteText(w io.Writer) error {
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	printf := func(format string, args ...any) {
@@ -71,8 +71,8 @@ func (st *Status) writeLatency(printf func(string, ...any)) {
 	}
 }
 
-// sanitizeArgs replaces the args that are text, of whatever type, by what line returns for them. The
-// program that answered with this status may not be a holdfast.
+// sanitizeArgs passes every string and Stringer in args through sanitize, in place. The server that
+// returned the status may not be holdfast.
 func sanitizeArgs(args []any, sanitize func(string) string) {
 	for i, arg := range args {
 		if _, isStringer := arg.(fmt.Stringer); isStringer || reflect.ValueOf(arg).Kind() == reflect.String {
@@ -81,7 +81,7 @@ func sanitizeArgs(args []any, sanitize func(string) string) {
 	}
 }
 
-// writeFailovers lists the failovers of one master, the latest first.
+// writeFailovers lists the master's failovers, most recent first.
 func (m Master) writeFailovers(printf func(string, ...any)) {
 	if len(m.Failovers) == 0 {
 		return
@@ -101,7 +101,7 @@ func (m Master) writeFailovers(printf func(string, ...any)) {
 	}
 }
 
-// Route describes from where to where the failover went.
+// Route describes the old and new master of the failover.
 func (f Failover) Route() string {
 	if !f.Moved() {
 		return f.From + " came back"
@@ -109,7 +109,7 @@ func (f Failover) Route() string {
 	return fmt.Sprintf("%s -> %s (epoch %d)", f.From, f.To, f.Epoch)
 }
 
-// Loss describes what the old master had and the new one lacks; "" if nothing is known to be lost.
+// Loss describes the writes lost in the failover, or returns "" if none are known.
 func (f Failover) Loss() string {
 	if f.Lost <= 0 {
 		return ""
@@ -117,7 +117,8 @@ func (f Failover) Loss() string {
 	return "lost at least " + formatBytes(uint64(f.Lost)) + " of writes"
 }
 
-// Process describes which process serves, its reloads, and the older ones that relay clients to it.
+// Process describes the serving process, its reloads, and any old processes that relay clients to
+// it.
 func (st *Status) Process() string {
 	r, line := st.Reload, fmt.Sprintf("process %d", st.PID)
 	if !r.TookOver.IsZero() {
@@ -126,7 +127,7 @@ func (st *Status) Process() string {
 	if r.Stayed > 0 {
 		line += fmt.Sprintf(" (%d stayed behind)", r.Stayed)
 	}
-	if !r.Failed.IsZero() { // a trouble says why
+	if !r.Failed.IsZero() { // the reason is in the reload-failed trouble
 		line += "; the last reload failed " + formatAgo(st.Now, r.Failed)
 	}
 	for _, pid := range slices.Sorted(maps.Keys(st.Proxy.Via)) {

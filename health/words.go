@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// formatSeconds formats seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
+// formatSeconds formats a duration given in seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
 func formatSeconds(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	switch {
@@ -27,7 +27,7 @@ func formatSeconds(seconds float64) string {
 	return strconv.Itoa(int(d/day)) + "d" + strconv.Itoa(int(hours%day/time.Hour)) + "h"
 }
 
-// formatAgo formats the time since at; "never" for the zero time.
+// formatAgo formats how long ago at was, or returns "never" for the zero time.
 func formatAgo(now, at time.Time) string {
 	if at.IsZero() {
 		return "never"
@@ -35,12 +35,12 @@ func formatAgo(now, at time.Time) string {
 	return formatElapsed(now, at) + " ago"
 }
 
-// formatElapsed formats how long something has lasted that began at since.
+// formatElapsed formats the duration between since and now.
 func formatElapsed(now, since time.Time) string {
 	return formatSeconds(max(now.Sub(since).Seconds(), 0))
 }
 
-// formatCount formats a number with spaces: 12 345 678.
+// formatCount formats n with spaces as thousands separators: 12 345 678.
 func formatCount(n uint64) string {
 	digits := strconv.FormatUint(n, 10)
 	var b strings.Builder
@@ -65,7 +65,7 @@ func formatBytes(n uint64) string {
 	return strconv.FormatFloat(value, 'f', 1, 64) + " " + "KMGTPE"[unit:unit+1] + "iB"
 }
 
-// orDash returns "-" for an empty string.
+// orDash returns s, or "-" if s is empty.
 func orDash(s string) string {
 	if s == "" {
 		return "-"
@@ -73,7 +73,7 @@ func orDash(s string) string {
 	return s
 }
 
-// Verdict summarises the status in a few words.
+// Summary describes the status in a few words.
 func (st *Status) Verdict() string {
 	switch {
 	case st.Proxy.Draining:
@@ -88,10 +88,10 @@ func (st *Status) Verdict() string {
 	return "serving"
 }
 
-// reasonUncertain is the reason of an error that leaves open whether the command was executed.
+// reasonUncertain is the refusal reason for commands that may or may not have been executed.
 const reasonUncertain = "uncertain"
 
-// countRefused returns how many commands holdfast has not had executed.
+// countRefused returns the number of refused commands that were certainly not executed.
 func countRefused(counts map[string]uint64) (sum uint64) {
 	for reason, n := range counts {
 		if reason != reasonUncertain {

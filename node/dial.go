@@ -13,35 +13,35 @@ import (
 	"holdfast/config"
 )
 
-// Servers describes how to reach servers of one kind: nodes or Sentinels.
+// Servers describes how to connect to one kind of server: Redis nodes or Sentinels.
 type Servers struct {
 	TLS config.ClientTLS
-	Key string // the name of the TLS section in the configuration
+	Key string // configuration key of the TLS section, for error messages
 
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	Find func(ctx context.Context, host string) ([]netip.Addr, error) // looks up a host name; nil: Dial does it
+	Find func(ctx context.Context, host string) ([]netip.Addr, error) // resolves a host name; if nil, Dial does
 
-	// Unreached, if set, is called with an address that refuses a dial, and repeatedly while one
-	// is silent. It must not block.
+	// OnUnreachable, if set, is called when a dial to addr fails, and repeatedly while it gets no
+	// response. It must not block.
 	Unreached func(addr string)
 }
 
-// A kernel repeats a lost SYN only after a second (RFC 6298, section 2). A single attempt, made
-// just before a node becomes reachable, would therefore succeed a second late, while all
-// commands wait. So another attempt starts every 50 ms, and each ends before the kernel would
-// repeat anything: at most twenty at a time.
+// The kernel retransmits a lost SYN only after a second (RFC 6298, section 2). A single attempt
+// made just before a node becomes reachable would therefore succeed a second late, while all
+// commands wait. Instead, a new attempt starts every 50 ms, and each times out before the kernel
+// would retransmit, so at most twenty run at a time.
 const (
 	dialRetryInterval  = 50 * time.Millisecond
 	dialAttemptTimeout = time.Second
 )
 
-// dialResult is the result of an attempt.
+// dialResult is the result of one dial attempt.
 type dialResult struct {
 	conn net.Conn
 	err  error
 }
 
-// resolve returns every address that a host:port may be dialled at.
+// resolve returns all addresses to dial for a host:port.
 func (s Servers) resolve(ctx context.Context, addr string) ([]string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || s.Find == nil {
@@ -55,8 +55,8 @@ func (s Servers) resolve(ctx context.Context, addr string) ([]string, error) {
 	return addrs, err
 }
 
-// dialStaggered dials the addresses of a server until an attempt succeeds or fails, or ctx ends. All
-// attempts have ended when it returns: a cancelled dial ends at once.
+// dialStaggered starts overlapping dial attempts until one succeeds or fails, or ctx is done. It
+// waits for all attempts to exit, which cancelled dials do immediately.
 func (s Servers) dialStaggered(ctx context.Context, addr string) (net.Conn, error) {
 	addrs, err := s.resolve(ctx, addr)
 	if err != nil {
@@ -70,7 +70,7 @@ func (s Servers) dialStaggered(ctx context.Context, addr string) (net.Conn, erro
 	ticker := time.NewTicker(dialRetryInterval)
 	defer ticker.Stop()
 	for i := 0; ; i++ {
-		next := i % len(addrs) // another address may answer where the previous one is silent
+		next := i % len(addrs) // rotate, in case only some addresses respond
 		attempts.Go(func() { s.dialAttempt(ctx, slices.Concat(addrs[next:], addrs[:next]), results) })
 		select {
 		case res := <-results:
@@ -95,8 +95,8 @@ func (s Servers) notifyUnreachable(addr string) {
 	}
 }
 
-// dialAttempt runs one attempt. It ends after dialAttemptTimeout or with ctx, and closes a connection that
-// comes too late.
+// dialAttempt tries addrs in order, for at most dialAttemptTimeout or until ctx is done. It closes
+// a connection that is no longer needed.
 func (s Servers) dialAttempt(ctx context.Context, addrs []string, results chan<- dialResult) {
 	attemptCtx, cancel := context.WithTimeout(ctx, dialAttemptTimeout)
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// fakeConn is a net.Conn that knows whether it was closed.
+// fakeConn is a net.Conn that records whether it was closed.
 type fakeConn struct {
 	net.Conn
 	closed atomic.Bool
@@ -19,8 +19,8 @@ type fakeConn struct {
 
 func (c *fakeConn) Close() error { c.closed.Store(true); return nil }
 
-// TestDialSucceedsSoonAfterNodeBecomesReachable: packets to the node are lost until it comes into reach. A connection
-// that was begun before that is of no use, and one begun after it is there at once.
+// Packets to the node are dropped until it becomes reachable. Dials started before then hang, and
+// dials started afterwards succeed immediately.
 func TestDialSucceedsSoonAfterNodeBecomesReachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, reachableAfter := time.Now(), 3050*time.Millisecond
@@ -39,32 +39,31 @@ func TestDialSucceedsSoonAfterNodeBecomesReachable(t *testing.T) {
 			t.Fatal(err)
 		}
 		if late := time.Since(began) - reachableAfter; late > dialRetryInterval {
-			t.Errorf("%v late", late)
+			t.Errorf("connected %v after the node became reachable, want at most dialRetryInterval", late)
 		}
 		if n := peak.Load(); n > int32(dialAttemptTimeout/dialRetryInterval)+1 {
-			t.Errorf("%d attempts at a time", n)
+			t.Errorf("too many concurrent attempts: %d", n)
 		}
 	})
 }
 
-// TestDialStopsOnErrorOrContext: with the first answer, whatever it is, and with the context.
+// Dialing stops at the first result, even an error, or when the context is done.
 func TestDialStopsOnErrorOrContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refusing := Servers{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }}
 		if _, err := refusing.dialStaggered(t.Context(), "a"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("%v from a node that refuses", err)
+			t.Errorf("dial to a refusing node = %v, want ECONNREFUSED", err)
 		}
 		silent := Servers{Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*dialAttemptTimeout/2)
 		defer cancel()
 		if _, err := silent.dialStaggered(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v from a node that is silent", err)
+			t.Errorf("dial to an unresponsive node = %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
-// TestDialClosesExtraConnections: of three connections that are there at once, one is used and the
-// others are closed.
+// If three attempts succeed at the same time, one connection is returned and the others are closed.
 func TestDialClosesExtraConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conns := make(chan *fakeConn, 3)
@@ -84,7 +83,7 @@ func TestDialClosesExtraConnections(t *testing.T) {
 		synctest.Wait()
 		for range cap(conns) {
 			if c := <-conns; c.closed.Load() != (c != conn) {
-				t.Error("one that is used is closed, or one that is not used is open")
+				t.Error("the returned connection is closed, or an extra one is still open")
 			}
 		}
 	})

@@ -14,20 +14,20 @@ import (
 	"time"
 )
 
-// noReplyError is the error for a server that was reached and never replied.
+// noReplyError is the error for a server that was reached but never replied.
 type noReplyError struct {
 	err     error
 	text    string
-	hint    string // what an operator may check, in brackets; or ""
-	usesTLS bool   // the connection uses TLS
+	hint    string // optional advice for the operator, in parentheses
+	usesTLS bool
 }
 
 func (e *noReplyError) Error() string { return e.text + e.hint }
 func (e *noReplyError) Unwrap() error { return e.err }
 
-// Unheard explains why a TLS handshake failed, or why a connection ended before the first
-// reply. Both sides must agree on whether to use TLS, and neither says so if they do not. The
-// text is the same for each occurrence.
+// ExplainNoReply wraps an error from a failed TLS handshake, or from a connection that closed
+// before the first reply, with its likely cause. Both sides must agree on whether to use TLS, and
+// neither reports a mismatch. The same problem always produces the same text.
 func (s Servers) Unheard(err error) error {
 	e := &noReplyError{err: err, text: Bare(err).Error(), usesTLS: s.TLS.Enabled}
 	var headerErr tls.RecordHeaderError
@@ -39,15 +39,15 @@ func (s Servers) Unheard(err error) error {
 	case !s.TLS.Enabled:
 		return err
 	case Gone(err):
-		// With TLS there is no reply before the handshake: a server with too many clients just
-		// closes the connection. And an alert about a rejected certificate may be lost with
-		// data that was sent meanwhile.
+		// A TLS server cannot send an error reply before the handshake, so one with too many
+		// clients just closes the connection. An alert about a rejected certificate may also be
+		// lost if data was sent in the meantime.
 		e.text = "the connection was closed during the handshake"
 		e.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? %s)", s.Key)
 	case Silent(err), errors.As(err, &headerErr):
 		e.hint = fmt.Sprintf(" (does the server use TLS? %s)", s.Key)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && invalid.Cert != nil:
-		e.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's text contains the current time
+		e.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's own message includes the current time
 			invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
 	}
 	if s.TLS.Enabled {
@@ -56,7 +56,7 @@ func (s Servers) Unheard(err error) error {
 	return e
 }
 
-// Hint returns what an operator may check; "" if there is nothing.
+// Hint returns the advice that ExplainNoReply added to err, or "".
 func Hint(err error) string {
 	var e *noReplyError
 	if errors.As(err, &e) {
@@ -65,8 +65,8 @@ func Hint(err error) string {
 	return ""
 }
 
-// Unhinted returns err without what an operator may check, for a server that is known to talk
-// to holdfast.
+// WithoutHint returns err without its hint. Use it for a server that is known to work with
+// holdfast's settings.
 func Unhinted(err error) error {
 	var e *noReplyError
 	if !errors.As(err, &e) {
@@ -77,28 +77,28 @@ func Unhinted(err error) error {
 	return &stripped
 }
 
-// Unagreed reports whether the server was reached, but the TLS handshake failed.
+// IsTLSFailure reports whether the server was reached but the TLS handshake failed.
 func Unagreed(err error) bool {
 	var e *noReplyError
 	return errors.As(err, &e) && e.usesTLS
 }
 
-// Bare removes the addresses that package net repeats around an error, and with them the local
-// port, which differs each time.
+// StripAddrs removes the addresses that package net adds to an error. They include the local port,
+// which would make each occurrence of the error differ.
 func Bare(err error) error {
 	var e *noReplyError
 	if errors.As(err, &e) {
 		return e
 	}
 	var op *net.OpError
-	if errors.As(err, &op) && op.Net != "" { // a TLS alert has none, and its text names the sender
+	if errors.As(err, &op) && op.Net != "" { // a TLS alert has no Net, and its text says which side sent it
 		return op.Err
 	}
 	return err
 }
 
-// Silent reports whether err means that no answer came in time, or that packets do not get
-// there: the server may still be alive.
+// IsUnreachable reports whether err is a timeout or a routing error. In both cases the server may
+// still be running.
 func Silent(err error) bool {
 	var timeout net.Error
 	return errors.As(err, &timeout) && timeout.Timeout() ||
@@ -106,11 +106,11 @@ func Silent(err error) bool {
 		slices.ContainsFunc(unreachableErrnos, func(errno syscall.Errno) bool { return errors.Is(err, errno) })
 }
 
-// unreachableErrnos lists the kernel's errors for an unreachable address. The last three come from routes
-// that say so (ip-route(8): blackhole, prohibit).
+// unreachableErrnos are the kernel's errors for an unreachable address. The last three come from
+// blackhole and prohibit routes; see ip-route(8).
 var unreachableErrnos = []syscall.Errno{syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.ENETDOWN, syscall.EHOSTDOWN, syscall.EINVAL, syscall.EACCES, syscall.EPERM}
 
-// Gone reports whether err means that the server refused or closed the connection.
+// IsConnClosed reports whether err means that the server refused or closed the connection.
 func Gone(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
 		errors.Is(err, syscall.ECONNABORTED) || errors.Is(err, syscall.EPIPE) ||

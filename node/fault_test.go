@@ -11,12 +11,12 @@ import (
 	"testing"
 )
 
-// The words of one trouble are the same each time, or it would be logged each time.
+// A recurring error must have the same text each time, or each occurrence would be logged as new.
 func TestStripAddrs(t *testing.T) {
 	cause := errors.New("reset")
 	read := &net.OpError{Op: "read", Net: "tcp", Source: &net.TCPAddr{Port: 50123}, Err: cause}
 	if got := Bare(fmt.Errorf("wrapped: %w", read)); got != cause {
-		t.Errorf("%v", got)
+		t.Errorf("StripAddrs = %v, want the bare cause", got)
 	}
 	alert := &net.OpError{Op: "remote error", Err: tls.AlertError(42)}
 	if got := Bare(alert).Error(); !strings.HasPrefix(got, "remote error: tls:") {
@@ -24,19 +24,19 @@ func TestStripAddrs(t *testing.T) {
 	}
 }
 
-// The kernel's errors, by what they say of the other side.
+// Errors are classified by what they imply about the server.
 func TestErrorKinds(t *testing.T) {
 	for _, errno := range unreachableErrnos {
 		if err := (&net.OpError{Op: "dial", Err: errno}); !Silent(err) || Gone(err) {
-			t.Errorf("%v", err)
+			t.Errorf("%v: want unreachable only", err)
 		}
 	}
 	for _, err := range []error{io.EOF, &net.OpError{Op: "read", Err: syscall.ECONNRESET}} {
 		if !Gone(err) || Silent(err) || Refused(err) {
-			t.Errorf("%v", err)
+			t.Errorf("%v: want closed only", err)
 		}
 	}
 	if err := errors.New("x"); Gone(err) || Silent(err) || Refused(err) {
-		t.Errorf("%v", err)
+		t.Errorf("%v: want no classification", err)
 	}
 }

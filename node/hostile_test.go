@@ -15,13 +15,13 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// testTimeout is how long anything may take that a test waits for.
+// testTimeout limits every wait in these tests.
 const testTimeout = 30 * time.Second
 
-// plaintextServers are spoken to in the clear.
+// plaintextServers returns a Servers that connects without TLS.
 func plaintextServers() Servers { return Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext} }
 
-// malformedReplies are answers that nobody asked for, and what is told of them.
+// malformedReplies are invalid or oversized replies, each with the text that the error must quote.
 var malformedReplies = map[string]struct{ reply, wantErr string }{
 	"length":           {"$9223372036854775807\r\n", `"$9223372036854775807"`},
 	"large length":     {"$9999999999\r\n", `"$9999999999"`},
@@ -37,8 +37,8 @@ var malformedReplies = map[string]struct{ reply, wantErr string }{
 	"RESP3 attributes": {strings.Repeat("|0\r\n", maxReplySize/4), `"|0"`},
 }
 
-// TestMalformedRepliesAreRejected reserve no memory and keep nobody waiting, whatever was asked; the
-// error tells what was said.
+// A malformed reply to any command fails without a large allocation or a hang, and the error quotes
+// the reply.
 func TestMalformedRepliesAreRejected(t *testing.T) {
 	for name, tc := range malformedReplies {
 		t.Run(name, func(t *testing.T) {
@@ -55,20 +55,20 @@ func TestMalformedRepliesAreRejected(t *testing.T) {
 					return err
 				})
 				if err == nil || !strings.Contains(err.Error(), tc.wantErr) {
-					t.Errorf("%s: %v", command, err)
+					t.Errorf("%s: error = %v, want it to quote the reply", command, err)
 				}
 			}
 		})
 	}
 }
 
-// TestOversizedTLSHandshakeIsRejected: the lengths of a handshake are announced, too.
+// A TLS handshake also announces lengths, which must be bounded too.
 func TestOversizedTLSHandshakeIsRejected(t *testing.T) {
 	ca, err := pki.New(t.TempDir(), "ca")
 	if err != nil {
 		t.Fatal(err)
 	}
-	const record, hello = "\x16\x03\x03\x00\x04", "\x02\xff\xff\xff" // of 4 bytes; a message of 16 MB
+	const record, hello = "\x16\x03\x03\x00\x04", "\x02\xff\xff\xff" // a 4-byte record that announces a 16 MB message
 	client, server := net.Pipe()
 	defer server.Close()
 	go func() {
@@ -87,11 +87,11 @@ func TestOversizedTLSHandshakeIsRejected(t *testing.T) {
 	}
 }
 
-// replayConn is a connection on which all answers have come already.
+// replayConn is a net.Conn that reads from a fixed buffer.
 type replayConn struct {
 	net.Conn
 	data      []byte
-	chunkSize int // bytes at a time, at most
+	chunkSize int // maximum bytes per Read
 }
 
 func (c *replayConn) Read(b []byte) (int, error) {
@@ -103,9 +103,8 @@ func (c *replayConn) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// FuzzReplies reads whatever a server says, in each form that is asked for: it neither
-// panics nor reserves much more than an answer may have, and finds the same in one piece
-// and in many.
+// FuzzReplies feeds arbitrary data to Next and the Reply accessors. They must not panic or allocate
+// much more than maxReplySize, and the result must not depend on how the data is split.
 func FuzzReplies(f *testing.F) {
 	for _, tc := range malformedReplies {
 		f.Add([]byte(tc.reply[:min(len(tc.reply), 100)]), 7)
@@ -121,7 +120,7 @@ func FuzzReplies(f *testing.F) {
 			wholeReply, err := whole.Next()
 			splitReply, err2 := split.Next()
 			if string(wholeReply) != string(splitReply) || (err == nil) != (err2 == nil) {
-				t.Fatalf("%q, %v in one piece, %q, %v in many", wholeReply, err, splitReply, err2)
+				t.Fatalf("got %q, %v from a single read, but %q, %v from split reads", wholeReply, err, splitReply, err2)
 			}
 			if err != nil {
 				break
@@ -134,12 +133,13 @@ func FuzzReplies(f *testing.F) {
 		}
 		runtime.ReadMemStats(&after)
 		if got := after.TotalAlloc - before.TotalAlloc; got > uint64(16*maxReplySize+200*len(reply)) {
-			t.Errorf("%d bytes were reserved for %d", got, len(reply))
+			t.Errorf("allocated %d bytes for %d bytes of input", got, len(reply))
 		}
 	})
 }
 
-// TestEntriesAreBounded: the bytes of a reply are, but its entries take fifty times as much.
+// The size limit alone is not enough, because parsed entries take up to fifty times their wire
+// size.
 func TestEntriesAreBounded(t *testing.T) {
 	var info strings.Builder
 	for i := range maxEntries + 1 {
@@ -152,6 +152,6 @@ func TestEntriesAreBounded(t *testing.T) {
 	_, tableErr := oversizedArray("*0\r\n").Table()
 	infoErr := Reply(fmt.Sprintf("$%d\r\n%s\r\n", info.Len(), info.String())).Info(map[string]string{})
 	if listErr == nil || tableErr == nil || infoErr == nil {
-		t.Errorf("%v, %v, %v", listErr, tableErr, infoErr)
+		t.Errorf("List, Table, Info errors = %v, %v, %v; want all non-nil", listErr, tableErr, infoErr)
 	}
 }

@@ -1,15 +1,14 @@
-// Package node holds conversations with single servers, Redis nodes and Sentinels: it dials,
-// agrees on TLS, logs in, asks, and explains what went wrong.
+// Package node is a minimal client for a single Redis node or Sentinel. It dials, negotiates TLS,
+// logs in, runs commands and explains errors.
 //
-// These invariants always hold:
+// It guarantees the following:
 //
-//   - Every wait ends, with its time limit or with its context.
-//   - A reply has at most 8 MiB, and memory is allocated for received data only, not for
-//     lengths that a server announces.
-//   - An error says what is wrong with the server, in the same words each time, and contains
-//     neither a password nor a local port.
-//   - A broken connection is not reopened: the caller decides whether, when and where to
-//     connect again.
+//   - Every wait is bounded by a timeout or a context.
+//   - A reply is at most 8 MiB. Memory is allocated only for data received, not for lengths that
+//     the server announces.
+//   - An error describes the server's problem with the same text each time, and never contains a
+//     password or a local port.
+//   - A broken connection is not reopened. The caller decides whether, when and where to reconnect.
 package node
 
 import (
@@ -27,27 +26,27 @@ import (
 	"holdfast/resp"
 )
 
-// Conn is a conversation with one server. It must be used by one goroutine at a time.
+// Conn is a connection to one server. It is not safe for concurrent use.
 type Conn struct {
-	net.Conn // a *tls.Conn, where there is TLS
+	net.Conn // a *tls.Conn if TLS is enabled
 
-	// Greeting is the reply to HELLO, nil from a server that does not know it.
+	// Greeting is the reply to HELLO, or nil if the server does not support HELLO.
 	Greeting Reply
 
 	servers       Servers
 	ctx           context.Context
-	stopAutoClose func() bool   // cancels the closing of the connection at the end of life
-	timeout       time.Duration // for one answer; 0: the caller sets deadlines
+	stopAutoClose func() bool   // stops ctx from closing the connection
+	timeout       time.Duration // per reply; if 0, the caller sets deadlines
 
-	in           []byte // received and not yet read
-	receivedData bool   // the server has sent something
-	resp3        bool   // RESP3 was requested
-	sentPassword bool   // a password was sent, which the server may repeat
+	in           []byte // received but not yet consumed
+	receivedData bool
+	resp3        bool // RESP3 was requested
+	sentPassword bool // if set, errors must not quote replies, which may echo the password
 }
 
 // Connect dials the server at addr and logs in, unless login is empty. The connection is closed
-// when ctx ends, even while another call waits for it; the caller must still call Close.
-// timeout applies to connecting and to each answer.
+// when ctx is done, even if a call is blocked on it; the caller must still call Close. timeout
+// applies to connecting and to each reply.
 func (s Servers) Connect(ctx context.Context, addr string, login config.Login, timeout time.Duration) (*Conn, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -69,8 +68,8 @@ func (s Servers) Connect(ctx context.Context, addr string, login config.Login, t
 	return c, nil
 }
 
-// LoginAsHoldfast is Login for a connection that serves no client, with a name that says so. If the
-// password is refused, its file is read again for the next connection.
+// LoginAsHoldfast is Login for holdfast's internal connections, which it names "holdfast-own". If
+// the password is rejected, the password file is reread for the next connection.
 func (c *Conn) LoginAsHoldfast(login config.Login) error {
 	err := c.Login(config.Renewed(login), false, "SETNAME", "holdfast-own")
 	if err != nil && LoginRefused(err) {
@@ -79,7 +78,7 @@ func (c *Conn) LoginAsHoldfast(login config.Login) error {
 	return err
 }
 
-// Visit connects to the server at addr, calls do and closes the connection, all within limit.
+// WithConn connects to the server at addr, calls fn and closes the connection, all within timeout.
 func (s Servers) Visit(ctx context.Context, addr string, login config.Login, timeout time.Duration, fn func(*Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -91,9 +90,8 @@ func (s Servers) Visit(ctx context.Context, addr string, login config.Login, tim
 	return fn(c)
 }
 
-// Talk begins a conversation with the server at addr on an existing connection. The caller
-// closes the connection and sets its deadlines. ctx applies to the TLS handshake, if there is
-// one.
+// NewConn wraps an existing connection to the server at addr. The caller sets its deadlines and
+// closes it. ctx applies only to the TLS handshake, if any.
 func (s Servers) Talk(ctx context.Context, conn net.Conn, addr string) (*Conn, error) {
 	c := &Conn{Conn: conn, servers: s, ctx: context.Background()}
 	if conf := s.TLS.For(addr); conf != nil {
@@ -106,18 +104,20 @@ func (s Servers) Talk(ctx context.Context, conn net.Conn, addr string) (*Conn, e
 	return c, nil
 }
 
-// Close ends a conversation that Connect began.
+// Close closes a connection that was opened by Connect.
 func (c *Conn) Close() {
 	c.stopAutoClose()
 	_ = c.Conn.Close()
 }
 
-// Login logs in and asks the server for its role. HELLO does both in one round trip; servers
-// before 6.0 only know AUTH. The error is a Refusal if the server refuses. No other command may
-// be in flight: since 7.2 Redis does not reply to a failed AUTH while other replies are due.
-// options are further ones for HELLO.
+// Login authenticates and queries the server's role. HELLO does both in one round trip; servers
+// before 6.0 support only AUTH. options are appended to HELLO. If the server rejects the login, the
+// error is a Refusal.
+//
+// No other command may be in flight: since 7.2, Redis does not reply to a failed AUTH while other
+// replies are pending.
 func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) {
-	if previous, ok := config.Previous(l); ok { // a password file may change before the servers do
+	if previous, ok := config.Previous(l); ok { // a password file may be updated before the servers are
 		defer func() {
 			if Refused(err) && LoginRefused(err) {
 				err = c.Login(previous, resp3, options...)
@@ -131,8 +131,9 @@ func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) 
 	return err
 }
 
-// LoginAs is Login with exactly this user and password. Either may be empty: a user with nopass
-// accepts any password, and without a login the connection would belong to another user.
+// LoginAs is Login with exactly this user and password. Either may be empty and is still sent: a
+// nopass user accepts any password, and skipping the login would leave the connection with another
+// user.
 func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options ...string) error {
 	supported, err := c.hello(resp3, append([]string{"AUTH", user, string(password)}, options...)...)
 	switch {
@@ -145,10 +146,11 @@ func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options 
 	return err
 }
 
-// errNoAuth is Valkey 9's reply to an unknown command, such as a renamed HELLO, before a login.
+// errNoAuth is Valkey 9's reply to an unknown command, such as a renamed HELLO, before
+// authentication.
 const errNoAuth = Refusal("NOAUTH Authentication required.")
 
-// hello sends HELLO. It is no error if the server does not know the command.
+// hello sends HELLO. If the server does not support it, hello returns false and no error.
 func (c *Conn) hello(resp3 bool, options ...string) (supported bool, err error) {
 	c.resp3 = resp3
 	hello := []string{"HELLO", "2"}
@@ -162,8 +164,7 @@ func (c *Conn) hello(resp3 bool, options ...string) (supported bool, err error) 
 	return true, err
 }
 
-// Ask sends one command and returns the answer. If the server answers with an error, that is
-// returned as a Refusal.
+// Do sends one command and returns its reply. An error reply is returned as a Refusal.
 func (c *Conn) Ask(args ...string) (Reply, error) {
 	replies, err := c.AskAll(args)
 	if err != nil {
@@ -175,7 +176,7 @@ func (c *Conn) Ask(args ...string) (Reply, error) {
 	return replies[0], nil
 }
 
-// AskAll sends commands together and returns all answers. Some of them may be refusals.
+// Pipeline sends commands in one batch and returns all their replies, including error replies.
 func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
 	c.setTimeout(c.timeout)
 	if err := c.Send(commands...); err != nil {
@@ -194,8 +195,8 @@ func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
 	return replies, nil
 }
 
-// Transact runs commands in one transaction and returns their results. The error is the first
-// Refusal, if there is one.
+// Transact runs commands in MULTI/EXEC and returns their results. If any command fails, the error
+// is the first Refusal.
 func (c *Conn) Transact(commands ...[]string) ([]Reply, error) {
 	all := append(append([][]string{{"MULTI"}}, commands...), []string{"EXEC"})
 	replies, err := c.AskAll(all...)
@@ -214,7 +215,7 @@ func (c *Conn) Transact(commands ...[]string) ([]Reply, error) {
 	return results, err
 }
 
-// Send sends commands without waiting for their answers.
+// Send sends commands without waiting for their replies.
 func (c *Conn) Send(commands ...[]string) error {
 	var out []byte
 	for _, args := range commands {
@@ -224,29 +225,29 @@ func (c *Conn) Send(commands ...[]string) error {
 	return c.SendRaw(out)
 }
 
-// SendRaw sends encoded commands.
+// SendRaw sends commands that are already encoded as RESP.
 func (c *Conn) SendRaw(commands []byte) error {
 	_, err := c.Write(commands)
 	return c.wrapError(err)
 }
 
-// Await is Next with its own time limit. After os.ErrDeadlineExceeded it may be called again:
-// no data is lost.
+// Await is Next with the timeout d. It can be called again after os.ErrDeadlineExceeded without
+// losing data.
 func (c *Conn) Await(d time.Duration) (Reply, error) {
 	c.setTimeout(d)
 	return c.Next()
 }
 
-// setTimeout sets the time limit for what follows; 0 keeps the present one.
+// setTimeout sets the deadline to d from now. If d is 0, the deadline is unchanged.
 func (c *Conn) setTimeout(d time.Duration) {
 	if d > 0 {
-		_ = c.SetDeadline(time.Now().Add(d)) // it fails on a closed connection, and then so does the next call
+		_ = c.SetDeadline(time.Now().Add(d)) // fails only on a closed connection, which the next call reports
 	}
 }
 
-// maxReplySize is the maximum size of a reply in bytes. The largest expected ones are SENTINEL
-// REPLICAS, with some 3 KB per replica, INFO, and COMMAND with 200 KB. Messages between replies
-// may be larger.
+// maxReplySize limits a reply, in bytes. The largest expected replies are to SENTINEL REPLICAS
+// (about 3 KB per replica), INFO and COMMAND (200 KB). Messages that arrive between replies may be
+// larger.
 const maxReplySize = 8 << 20
 
 // Next returns the next reply or message. The caller owns it.
@@ -277,16 +278,16 @@ func (c *Conn) Next() (Reply, error) {
 	}
 }
 
-// Rest returns what was received and not yet read.
+// Buffered returns the data that has been received but not yet consumed.
 func (c *Conn) Rest() []byte { return c.in }
 
-// wrapError explains why a connection has ended.
+// wrapError turns a read or write error into one that explains why the connection failed.
 func (c *Conn) wrapError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case c.ctx.Err() != nil:
-		return c.ctx.Err() // the end of life has closed the connection
+		return c.ctx.Err() // the context closed the connection
 	case c.receivedData || Silent(err):
 		return Bare(err)
 	}

@@ -10,31 +10,31 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestConnWithRealServer with a real server: it says who it is, answers a transaction
-// command by command, and says why one was not executed.
+// A real server reports its role, returns one result per command of a transaction, and reports why
+// a transaction failed.
 func TestConnWithRealServer(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Password: "secret"})
 	err := plaintextServers().Visit(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if role := c.Greeting.Role(); role != "master" {
-			t.Errorf("says role:%s", role)
+			t.Errorf("role = %s, want master", role)
 		}
 		if name, err := c.Ask("CLIENT", "GETNAME"); string(name) != "$12\r\nholdfast-own\r\n" {
-			t.Errorf("the node knows it as %q, %v", name, err)
+			t.Errorf("CLIENT GETNAME = %q, %v; want holdfast-own", name, err)
 		}
 		replies, err := c.Transact([]string{"SET", "k", "v"}, []string{"MGET", "k"})
 		if err != nil {
 			return err
 		}
 		if got, err := replies[1].Strings(); err != nil || len(got) != 1 || got[0] != "v" {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("MGET = %q, %v; want v", got, err)
 		}
 		if _, err := c.Transact([]string{"SET", "k", "w"}, []string{"GET"}); !Refused(err) {
-			t.Errorf("half a command: %v", err)
+			t.Errorf("transaction with an invalid command = %v, want a Refusal", err)
 		}
 		info := make(map[string]string)
 		reply, err := c.Ask("INFO", "replication")
 		if err = errors.Join(err, reply.Info(info)); info["role"] != "master" {
-			t.Errorf("%q", info)
+			t.Errorf("INFO = %q, want role master", info)
 		}
 		return err
 	})
@@ -43,19 +43,19 @@ func TestConnWithRealServer(t *testing.T) {
 	}
 	for _, l := range []config.Login{{}, {Password: "wrong"}} {
 		if _, err := plaintextServers().Connect(t.Context(), c.Nodes[0].Addr, l, testTimeout); !Refused(err) {
-			t.Errorf("login %q: %v", l.Username, err)
+			t.Errorf("login %q = %v, want a Refusal", l.Username, err)
 		}
 	}
 }
 
-// TestLoginWithoutHello know no HELLO.
+// Login falls back to AUTH on servers that do not support HELLO.
 func TestLoginWithoutHello(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 	n.Require("", "secret")
 	err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if c.Greeting.Role() != "" {
-			t.Errorf("%q", c.Greeting)
+			t.Errorf("Greeting = %q, want none", c.Greeting)
 		}
 		_, err := c.Ask("PING")
 		return err
@@ -65,7 +65,7 @@ func TestLoginWithoutHello(t *testing.T) {
 	}
 }
 
-// TestAwaitResumesAfterTimeout: who has waited in vain may wait again, and nothing is lost of what had come.
+// Await can be retried after a timeout without losing a partial reply.
 func TestAwaitResumesAfterTimeout(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	more := make(chan struct{})
@@ -79,15 +79,15 @@ func TestAwaitResumesAfterTimeout(t *testing.T) {
 		if err := c.Send([]string{"PING"}); err != nil {
 			return err
 		}
-		for len(c.in) == 0 { // on a busy machine the first half takes longer
+		for len(c.in) == 0 { // the first half may be delayed on a busy machine
 			if _, err := c.Await(10 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
-				t.Errorf("half an answer: %v", err)
+				t.Errorf("Await with a partial reply = %v, want a timeout", err)
 			}
 		}
 		close(more)
 		reply, err := c.Await(testTimeout)
 		if string(reply) != "$5\r\nhello\r\n" {
-			t.Errorf("%q", reply)
+			t.Errorf("reply = %q, want hello", reply)
 		}
 		return err
 	})

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// An error reply may repeat the arguments of its command, shortened or with characters replaced,
-// so a password cannot be found in it reliably. The server's reply to a login is therefore never
-// kept: it only selects one of the texts below.
+// An error reply may echo the command's arguments, truncated or with characters replaced, so a
+// password cannot be reliably removed from it. The server's error reply to a login is therefore
+// always discarded and only selects one of the texts below.
 
-// loginErrors are errors that Redis and Valkey send in reply to AUTH and HELLO, and how they
-// begin. The first that matches is used, so a text comes before its own prefixes.
+// loginErrors are known errors, or prefixes of errors, that Redis and Valkey return for AUTH and
+// HELLO. The first match wins, so each text comes before its own prefixes.
 var loginErrors = []string{
 	"WRONGPASS invalid username-password pair or user is disabled.",
 	"WRONGPASS invalid username-password pair",
@@ -35,11 +35,11 @@ var loginErrors = []string{
 	"BUSY Valkey is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 }
 
-// errorCodes are the first words that are kept of any other error.
+// errorCodes are the codes that are preserved when any other error is redacted.
 var errorCodes = []string{"WRONGPASS", "NOAUTH", "NOPERM", "NOPROTO", "DENIED", "LOADING", "BUSY", "MASTERDOWN", "TRYAGAIN", "OOM"}
 
-// Redacted returns the reply to a command with a password; name is that command's. An error reply
-// keeps its meaning, but none of the server's text.
+// Redacted returns a safe version of the reply to the named command, which contained a password. An
+// error reply keeps its meaning, but none of the server's text.
 func (r Reply) Redacted(name string) Reply {
 	err := r.Err()
 	if err == nil {
@@ -64,7 +64,7 @@ func redact(text, name string) string {
 	return code + " in reply to " + name + " (the text is not shown, because it may contain the password)"
 }
 
-// hasPassword reports whether a command is a login.
+// hasPassword reports whether the command is AUTH, or HELLO with AUTH.
 func hasPassword(args []string) bool {
 	return len(args) > 1 && args[0] == "AUTH" || len(args) > 2 && args[0] == "HELLO" && slices.Contains(args[2:], "AUTH")
 }

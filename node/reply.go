@@ -9,7 +9,7 @@ import (
 	"holdfast/resp"
 )
 
-// Reply is one complete answer, as the server sent it.
+// Reply is one complete RESP reply, as sent by the server.
 type Reply []byte
 
 // Refusal is an error reply, without the leading "-": "NOAUTH ...".
@@ -17,25 +17,25 @@ type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
 
-// Refused reports whether err is a Refusal, so that the server is known to be alive.
+// Refused reports whether err is a Refusal, which implies that the server is running.
 func Refused(err error) bool {
 	var refusal Refusal
 	return errors.As(err, &refusal)
 }
 
-// LoginRefused reports whether err means that a login is wrong or missing.
+// LoginRefused reports whether err means that credentials are wrong or missing.
 func LoginRefused(err error) bool {
 	return strings.HasPrefix(err.Error(), "NOAUTH") || strings.HasPrefix(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "invalid password")
 }
 
-// unexpectedReplyError returns the error for an answer of the wrong type. It quotes only the first line,
-// which has the type: the strings of a reply to CONFIG GET may be passwords.
+// unexpectedReplyError returns the error for a reply of the wrong type. It quotes only the first
+// line, which shows the type, because a reply to CONFIG GET may contain passwords.
 func unexpectedReplyError(r Reply) error {
 	line, _, _ := bytes.Cut(r, []byte("\r\n"))
 	return fmt.Errorf("the reply %.60q does not fit the command", line)
 }
 
-// Err returns the reply as a Refusal; nil if it is no error.
+// Err returns the reply as a Refusal, or nil if it is not an error reply.
 func (r Reply) Err() error {
 	if r[0] != '-' {
 		return nil
@@ -44,8 +44,8 @@ func (r Reply) Err() error {
 	return Refusal(text)
 }
 
-// Text returns the reply as a string. For an error reply, Text and the methods below return a
-// Refusal; for a reply of another type, an error that says so.
+// Text returns the reply as a string. Text and the methods below return a Refusal for an error
+// reply, and another error for a reply of the wrong type.
 func (r Reply) Text() (string, error) {
 	text, ok := resp.String(r)
 	if err := r.Err(); err != nil || ok {
@@ -54,11 +54,11 @@ func (r Reply) Text() (string, error) {
 	return "", unexpectedReplyError(r)
 }
 
-// maxEntries is how many entries an array or an INFO reply may have. Each takes much more memory
-// than its bytes, and no deployment has as many replicas or Sentinels.
+// maxEntries limits the entries in an array or an INFO reply. A parsed entry takes much more memory
+// than its wire size, and no deployment has this many replicas or Sentinels.
 const maxEntries = 10_000
 
-// List returns the elements of an array; none if it is null.
+// List returns the elements of an array reply. A null array has none.
 func (r Reply) List() (items []Reply, err error) {
 	if r[0] != '*' {
 		if err := r.Err(); err != nil {
@@ -74,7 +74,7 @@ func (r Reply) List() (items []Reply, err error) {
 	return items, nil
 }
 
-// Strings returns an array of strings.
+// Strings parses an array of strings.
 func (r Reply) Strings() ([]string, error) {
 	list, err := r.List()
 	items := make([]string, len(list))
@@ -84,7 +84,7 @@ func (r Reply) Strings() ([]string, error) {
 	return items, err
 }
 
-// Fields returns an array that alternates names and values.
+// Fields parses an array of alternating names and values.
 func (r Reply) Fields() (map[string]string, error) {
 	list, err := r.Strings()
 	if err == nil && len(list)%2 != 0 {
@@ -100,7 +100,7 @@ func (r Reply) Fields() (map[string]string, error) {
 	return fields, nil
 }
 
-// Table returns an array of Fields.
+// Table parses an array whose elements have the form that Fields accepts.
 func (r Reply) Table() ([]map[string]string, error) {
 	list, err := r.List()
 	items := make([]map[string]string, len(list))
@@ -127,8 +127,8 @@ func (r Reply) Info(fields map[string]string) error {
 	return nil
 }
 
-// Role returns the role in a reply to HELLO: master or replica; "" for a Sentinel or another
-// reply.
+// Role returns the role in a HELLO reply: "master" or "replica". It returns "" for a Sentinel or
+// any other reply.
 func (r Reply) Role() string {
 	name := ""
 	for e := range resp.Elements(r) {
