@@ -45,7 +45,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 		cancel()
 		<-done
 	}()
-	waitForDiscovery(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+logDelay)
+	waitForDiscovery(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+settleTime)
 	poller := NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
 	poller.Make(ctx)
 	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Listeners: cfg.Listeners}

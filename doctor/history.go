@@ -61,7 +61,7 @@ type troubleState struct {
 // Timing of trouble logging.
 const (
 	resolveDelay  = 10 * time.Second // a trouble that returns within this time counts as continuous
-	logDelay      = 3 * time.Second  // minimum age for logging; startups and failovers cause many brief troubles
+	settleTime    = 3 * time.Second  // startups and failovers cause many brief troubles, so younger ones are not logged
 	relogInterval = 10 * time.Minute // how often a persistent trouble is logged again
 )
 
@@ -92,7 +92,7 @@ func (h *Chart) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 	defer h.mu.Unlock()
 	for _, t := range troubles {
 		e := h.troubles[troubleKey{t.ID, t.Master, t.About}]
-		if e == nil || now.Sub(e.since) < logDelay || !e.loggedAt.IsZero() && now.Sub(e.loggedAt) < relogInterval {
+		if e == nil || now.Sub(e.since) < settleTime || !e.loggedAt.IsZero() && now.Sub(e.loggedAt) < relogInterval {
 			continue
 		}
 		e.loggedAt, e.loggedText = now, t.Text

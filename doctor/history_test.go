@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// A trouble is logged after logDelay, again after relogInterval, and when it is resolved. A short
+// A trouble is logged after settleTime, again after relogInterval, and when it is resolved. A short
 // gap does not resolve it.
 func TestHistoryLogsTroubles(t *testing.T) {
 	var out bytes.Buffer

@@ -59,7 +59,7 @@ func TestWhichListenersAreOpen(t *testing.T) {
 // Examine is called with running set, so it does not bind the listener addresses.
 func TestOpenListenerWithRealNodes(t *testing.T) {
 	t.Parallel()
-	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: logDelay * 20, Args: []string{"--enable-debug-command", "local"}})
+	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: settleTime * 20, Args: []string{"--enable-debug-command", "local"}})
 	check := func(situation string, wants ...string) string {
 		t.Helper()
 		got := openListenerText(Examine(t.Context(), d.cfg, true))
