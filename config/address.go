@@ -27,59 +27,59 @@ func (e endpoint) overlaps(o endpoint) bool {
 	return e.port == o.port && e.port != 0 && (e.host == o.host || e.host == "" || o.host == "")
 }
 
-// readListenAddress resolves an address to listen on, in place. One that is a
+// resolveListenAddress resolves an address to listen on, in place. One that is a
 // fault gives the zero endpoint, which overlaps with none.
-func (d *draft) readListenAddress(key string, address *string) endpoint {
-	e, _ := d.readAddress(key, address)
+func (d *loader) resolveListenAddress(key string, address *string) endpoint {
+	e, _ := d.resolveAddress(key, address)
 	if ip, err := netip.ParseAddr(e.host); err == nil && ip.IsUnspecified() {
 		e.host = ""
 	}
 	return e
 }
 
-// readDialAddress resolves an address to connect to, in place.
-func (d *draft) readDialAddress(key string, address *string) (endpoint, bool) {
-	e, ok := d.readAddress(key, address)
+// resolveDialAddress resolves an address to connect to, in place.
+func (d *loader) resolveDialAddress(key string, address *string) (endpoint, bool) {
+	e, ok := d.resolveAddress(key, address)
 	switch {
 	case !ok:
 	case e.host == "":
-		d.fault(key, "%q has no host; write host:port", *address)
+		d.errorf(key, "%q has no host; write host:port", *address)
 	case e.port == 0:
-		d.fault(key, "%q has no port to connect to; ports are 1 to 65535", *address)
+		d.errorf(key, "%q has no port to connect to; ports are 1 to 65535", *address)
 	default:
 		return e, true
 	}
 	return e, false
 }
 
-func (d *draft) readAddress(key string, address *string) (endpoint, bool) {
-	resolved, err := resolve(*address)
+func (d *loader) resolveAddress(key string, address *string) (endpoint, bool) {
+	resolved, err := expandAddress(*address)
 	if err != nil {
-		d.fault(key, "%v", err)
+		d.errorf(key, "%v", err)
 		return endpoint{}, false
 	}
 	e, err := parseAddress(resolved)
 	if err != nil {
-		d.fault(key, "%v", err)
+		d.errorf(key, "%v", err)
 		return endpoint{}, false
 	}
 	*address = resolved
 	return e, true
 }
 
-// resolve fills in a go-sockaddr template: {{ GetInterfaceIP "eth0" }}:6379.
+// expandAddress fills in a go-sockaddr template: {{ GetInterfaceIP "eth0" }}:6379.
 // The templates' functions answer with nothing when there is no such interface
 // or address, and a listener on ":6379" would then be open to the world.
-func resolve(address string) (string, error) {
-	resolved, err := expand(address)
+func expandAddress(address string) (string, error) {
+	resolved, err := expandTemplate(address)
 	if err == nil && resolved != address && (strings.HasPrefix(resolved, ":") || strings.HasPrefix(resolved, "[]")) {
 		return "", fmt.Errorf("%q finds no address on this machine", address)
 	}
 	return resolved, err
 }
 
-// expand is what a template comes to; text that is none stays as it is.
-func expand(text string) (string, error) {
+// expandTemplate is what a template comes to; text that is none stays as it is.
+func expandTemplate(text string) (string, error) {
 	if !strings.Contains(text, "{{") {
 		return text, nil
 	}
@@ -94,7 +94,7 @@ func expand(text string) (string, error) {
 // unset variable leaves it. It runs the template, because an empty string is harmless anywhere
 // else, such as the separator of join. Other errors are left to template.Parse.
 func selectsByEmptyName(text string) (empty bool) {
-	noting := func(find func(string) (string, error)) func(string) (string, error) {
+	recordEmpty := func(find func(string) (string, error)) func(string) (string, error) {
 		return func(name string) (string, error) {
 			empty = empty || name == ""
 			return find(name)
@@ -103,8 +103,8 @@ func selectsByEmptyName(text string) (empty bool) {
 	t, err := gotemplate.New("").
 		Funcs(template.SourceFuncs).Funcs(template.SortFuncs).Funcs(template.FilterFuncs).Funcs(template.HelperFuncs).
 		Funcs(gotemplate.FuncMap{
-			"GetInterfaceIP":  noting(sockaddr.GetInterfaceIP),
-			"GetInterfaceIPs": noting(sockaddr.GetInterfaceIPs),
+			"GetInterfaceIP":  recordEmpty(sockaddr.GetInterfaceIP),
+			"GetInterfaceIPs": recordEmpty(sockaddr.GetInterfaceIPs),
 			"include": func(selector, pattern string, from sockaddr.IfAddrs) (sockaddr.IfAddrs, error) {
 				empty = empty || pattern == ""
 				return sockaddr.IncludeIfs(selector, pattern, from)
@@ -121,15 +121,15 @@ func selectsByEmptyName(text string) (empty bool) {
 
 // decodeIP sets ip from an address of any interface's, a template of one, or
 // a CIDR, of which the length does not count. An empty text leaves it.
-func (d *draft) decodeIP(key, text string, ip *netip.Addr) {
-	expanded, err := expand(text)
+func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
+	expanded, err := expandTemplate(text)
 	if err != nil {
-		d.fault(key, "%v", err)
+		d.errorf(key, "%v", err)
 		return
 	}
 	if expanded == "" {
 		if text != "" {
-			d.fault(key, "%q finds no address on this machine", text)
+			d.errorf(key, "%q finds no address on this machine", text)
 		}
 		return
 	}
@@ -138,7 +138,7 @@ func (d *draft) decodeIP(key, text string, ip *netip.Addr) {
 		parsed, err = prefix.Addr(), nil
 	}
 	if err != nil || parsed.Zone() != "" {
-		d.fault(key, "%q is not an IP address", expanded)
+		d.errorf(key, "%q is not an IP address", expanded)
 		return
 	}
 	*ip = parsed.Unmap()

@@ -50,14 +50,14 @@ func loopbackInterface(t *testing.T) string {
 // A variable that was not set leaves an empty name, which go-sockaddr takes for any.
 func TestEmptyNameInTemplate(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
-		if got, err := resolve(address); err == nil {
+		if got, err := expandAddress(address); err == nil {
 			t.Errorf("%s is %s", address, got)
 		}
 	}
 }
 
 // An empty name is refused however it reaches the function that selects by it.
-func TestEmptyNameIsFoundAnywhere(t *testing.T) {
+func TestEmptyNameInAnyTemplateExpression(t *testing.T) {
 	for _, text := range []string{
 		`{{ GetInterfaceIPs "" }}`,
 		`{{ "" | GetInterfaceIP }}`,
@@ -65,13 +65,13 @@ func TestEmptyNameIsFoundAnywhere(t *testing.T) {
 		`{{ GetInterfaceIP (printf "%s" "") }}`,
 		`{{ . | include "address" "" | attr "address" }}`,
 	} {
-		if got, err := expand(text); err == nil || !strings.Contains(err.Error(), "empty name") {
+		if got, err := expandTemplate(text); err == nil || !strings.Contains(err.Error(), "empty name") {
 			t.Errorf("%s is %q, %v", text, got, err)
 		}
 	}
 }
 
-func TestBlankStringsThatAreNoNames(t *testing.T) {
+func TestTemplateAllowsOtherEmptyStrings(t *testing.T) {
 	name := loopbackInterface(t)
 	loopback := `GetAllInterfaces | include "name" "` + name + `" | include "address" "^127.0.0.1"`
 	for _, text := range []string{
@@ -83,7 +83,7 @@ func TestBlankStringsThatAreNoNames(t *testing.T) {
 		`{{ or "" "127.0.0.1" }}`,
 		`{{/* not "" */}}127.0.0.1`,
 	} {
-		if got, err := resolve(text + ":6379"); err != nil || got != "127.0.0.1:6379" {
+		if got, err := expandAddress(text + ":6379"); err != nil || got != "127.0.0.1:6379" {
 			t.Errorf("%s is %q, %v", text, got, err)
 		}
 	}
@@ -127,7 +127,7 @@ func TestParseAddress(t *testing.T) {
 }
 
 // The rule for wildcards is what the system does: one port, one owner.
-func TestOverlapIsWhatTheSystemRefuses(t *testing.T) {
+func TestOverlapsMatchesListen(t *testing.T) {
 	for _, host := range []string{"", "0.0.0.0", "127.0.0.1"} {
 		first, err := net.Listen("tcp", host+":0")
 		if err != nil {
@@ -139,9 +139,9 @@ func TestOverlapIsWhatTheSystemRefuses(t *testing.T) {
 			if err == nil {
 				second.Close()
 			}
-			var d draft
+			var d loader
 			a, b := host+":"+port, other+":"+port
-			overlaps := d.readListenAddress("a", &a).overlaps(d.readListenAddress("b", &b))
+			overlaps := d.resolveListenAddress("a", &a).overlaps(d.resolveListenAddress("b", &b))
 			if overlaps != (err != nil) {
 				t.Errorf("%s and %s: overlap %v, but the system says %v", a, b, overlaps, err)
 			}

@@ -9,7 +9,7 @@ import (
 
 // One file for each rule, with the exact text that an operator reads. The
 // password in all of them is hunter2, which no text may repeat.
-var bad = map[string]string{
+var badFileErrors = map[string]string{
 	"address_map_empty":     `sentinel.address_map[10.0.0.1]: write announced: reachable, neither of them empty (line 3)`,
 	"address_map_mixed":     `sentinel.address_map[10.0.0.1]: write host: host, or host:port: host:port (line 4)`,
 	"anchor":                `not YAML: a value that begins with * stands for an anchor, and there is none of this name; if it is text, put quotes around it`,
@@ -122,8 +122,8 @@ hold.max_wait: 2h is out of range; it may be 0s to 1h (line 10)`,
 
 func TestBadFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
-	if err != nil || len(files) != len(bad) {
-		t.Fatalf("%d files, %d expectations, %v", len(files), len(bad), err)
+	if err != nil || len(files) != len(badFileErrors) {
+		t.Fatalf("%d files, %d expectations, %v", len(files), len(badFileErrors), err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
@@ -136,8 +136,8 @@ func TestBadFiles(t *testing.T) {
 			if config != nil || err == nil {
 				t.Fatalf("accepted as\n%v", config)
 			}
-			if err.Error() != bad[name] {
-				t.Errorf("says\n%v\nwant\n%s", err, bad[name])
+			if err.Error() != badFileErrors[name] {
+				t.Errorf("says\n%v\nwant\n%s", err, badFileErrors[name])
 			}
 			if strings.Contains(err.Error(), "hunter") {
 				t.Error("tells a password")

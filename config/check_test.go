@@ -8,7 +8,7 @@ import (
 
 // The ends of every range are inside, and the next value is not.
 func TestRanges(t *testing.T) {
-	for _, c := range []struct{ section, key, below, least, most, above string }{
+	for _, c := range []struct{ section, key, below, lowest, highest, above string }{
 		{"sentinel", "poll_interval", "99ms", "100ms", "1m", "60001ms"},
 		{"sentinel", "timeout", "49ms", "50ms", "1m", "60001ms"},
 		{"hold", "max_wait", "-1ns", "0", "1h", "1h1ns"},
@@ -21,7 +21,7 @@ func TestRanges(t *testing.T) {
 		{"limits", "loops", "-1", "0", "256", "257"},
 		{"drain", "timeout", "-1ns", "0", "1h", "1h1ns"},
 	} {
-		fault := func(value string) error {
+		parseValue := func(value string) error {
 			// Sentinel's addresses come first in its section, so that any key may follow.
 			sections := map[string]string{"sentinel": "  addresses: [s1:26379]\n"}
 			sections[c.section] += fmt.Sprintf("  %s: %s\n", c.key, value)
@@ -33,13 +33,13 @@ func TestRanges(t *testing.T) {
 			return err
 		}
 		key := c.section + "." + c.key
-		for _, value := range []string{c.least, c.most} {
-			if err := fault(value); err != nil {
+		for _, value := range []string{c.lowest, c.highest} {
+			if err := parseValue(value); err != nil {
 				t.Errorf("%s refused: %v", value, err)
 			}
 		}
 		for _, value := range []string{c.below, c.above} {
-			if err := fault(value); err == nil || !strings.HasPrefix(err.Error(), key+": ") || !strings.Contains(err.Error(), "out of range") {
+			if err := parseValue(value); err == nil || !strings.HasPrefix(err.Error(), key+": ") || !strings.Contains(err.Error(), "out of range") {
 				t.Errorf("%s: %s is answered with %v", key, value, err)
 			}
 		}

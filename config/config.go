@@ -278,7 +278,7 @@ func (c *Config) Lends(master string) bool {
 // password that came from a file is left out: the two keys exclude each other.
 func (c Config) String() string {
 	c.Listeners, c.VIP = slices.Clone(c.Listeners), slices.Clone(c.VIP)
-	c.eachPassword(func(_ string, password *Secret, file string) {
+	c.forEachPassword(func(_ string, password *Secret, file string) {
 		if file != "" {
 			*password = ""
 		}

@@ -17,18 +17,18 @@ import (
 	"holdfast/internal/suite"
 )
 
-const example = "../config.example.yaml"
+const examplePath = "../config.example.yaml"
 
 func readExample(t *testing.T) []byte {
 	t.Helper()
-	data, err := os.ReadFile(example)
+	data, err := os.ReadFile(examplePath)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return data
 }
 
-func TestExampleIsTheDefaults(t *testing.T) {
+func TestExampleMatchesDefaults(t *testing.T) {
 	config, err := Parse(readExample(t), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -44,27 +44,27 @@ func TestExampleIsTheDefaults(t *testing.T) {
 	}
 }
 
-// uncommented finds the keys of the example that are off.
-var uncommented = regexp.MustCompile(`(?m)^( *)#([^ #\n])`)
+// commentedKey finds the keys of the example that are off.
+var commentedKey = regexp.MustCompile(`(?m)^( *)#([^ #\n])`)
 
 // Once its commented keys are uncommented, the example names each key of the
 // structs at its place, and no other.
-func TestExampleNamesEveryKey(t *testing.T) {
-	text := uncommented.ReplaceAll(readExample(t), []byte("$1$2"))
+func TestExampleListsEveryKey(t *testing.T) {
+	text := commentedKey.ReplaceAll(readExample(t), []byte("$1$2"))
 	var root yaml.Node
 	if err := yaml.Unmarshal(text, &root); err != nil {
 		t.Fatal(err)
 	}
-	named := make(map[string]bool)
-	pathsOfNode("", root.Content[0], named)
+	inExample := make(map[string]bool)
+	collectNodePaths("", root.Content[0], inExample)
 	known := make(map[string]bool)
-	pathsOfType("", reflect.TypeFor[Config](), known)
+	collectTypePaths("", reflect.TypeFor[Config](), known)
 	for path := range known {
-		if !named[path] {
+		if !inExample[path] {
 			t.Errorf("%s is not in the example", path)
 		}
 	}
-	for path := range named {
+	for path := range inExample {
 		if !known[path] {
 			t.Errorf("%s in the example is no key", path)
 		}
@@ -74,11 +74,11 @@ func TestExampleNamesEveryKey(t *testing.T) {
 	}
 }
 
-func pathsOfType(path string, typ reflect.Type, paths map[string]bool) {
+func collectTypePaths(path string, typ reflect.Type, paths map[string]bool) {
 	switch {
 	case reflect.PointerTo(typ).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
 	case typ.Kind() == reflect.Slice:
-		pathsOfType(path, typ.Elem(), paths)
+		collectTypePaths(path, typ.Elem(), paths)
 	case typ.Kind() == reflect.Struct:
 		for i := range typ.NumField() {
 			if !typ.Field(i).IsExported() {
@@ -91,26 +91,26 @@ func pathsOfType(path string, typ reflect.Type, paths map[string]bool) {
 			} else {
 				name = path
 			}
-			pathsOfType(name, typ.Field(i).Type, paths)
+			collectTypePaths(name, typ.Field(i).Type, paths)
 		}
 	}
 }
 
-func pathsOfNode(path string, n *yaml.Node, paths map[string]bool) {
+func collectNodePaths(path string, n *yaml.Node, paths map[string]bool) {
 	for i := 0; i < len(n.Content); i++ {
 		switch {
 		case n.Kind == yaml.SequenceNode:
-			pathsOfNode(path, n.Content[i], paths)
+			collectNodePaths(path, n.Content[i], paths)
 		case n.Kind == yaml.MappingNode && path != ".sentinel.address_map":
 			name := path + "." + n.Content[i].Value
 			paths[name] = true
 			i++
-			pathsOfNode(name, n.Content[i], paths)
+			collectNodePaths(name, n.Content[i], paths)
 		}
 	}
 }
 
-func TestExampleNamesEveryVariable(t *testing.T) {
+func TestExampleListsEveryVariable(t *testing.T) {
 	text := string(readExample(t))
 	Parse(nil, func(name string) string {
 		for _, suffix := range []string{"_USERNAME", "_PASSWORD", "_PASSWORD_FILE"} {
@@ -126,21 +126,21 @@ func TestExampleNamesEveryVariable(t *testing.T) {
 }
 
 // What is printed can be read again.
-func TestStringLoads(t *testing.T) {
+func TestStringRoundTrip(t *testing.T) {
 	config, err := Parse(readExample(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := Parse([]byte(config.String()), nil)
+	reparsed, err := Parse([]byte(config.String()), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again.String() != config.String() {
-		t.Errorf("becomes\n%v\nwas\n%v", again, config)
+	if reparsed.String() != config.String() {
+		t.Errorf("becomes\n%v\nwas\n%v", reparsed, config)
 	}
 }
 
-func TestEveryValueIsRead(t *testing.T) {
+func TestParseAllKeys(t *testing.T) {
 	config, err := Parse([]byte(`
 sentinel:
   addresses: [s1:26379, "[::1]:26380"]
@@ -185,11 +185,11 @@ log: {level: debug, format: console, slow_commands: 2s}
 		t.Fatal(err)
 	}
 	const second, pem = Duration(1e9), "testdata/tls.pem"
-	if at := config.Redis.TLS.For("10.0.0.1:6379"); at.ServerName != "redis.internal" || at.RootCAs == nil || at.GetClientCertificate == nil {
-		t.Errorf("nodes are spoken to with %+v", at)
+	if conf := config.Redis.TLS.For("10.0.0.1:6379"); conf.ServerName != "redis.internal" || conf.RootCAs == nil || conf.GetClientCertificate == nil {
+		t.Errorf("nodes are spoken to with %+v", conf)
 	}
-	if at := config.Sentinel.TLS.For("[::1]:26380"); at.ServerName != "::1" || at.RootCAs != nil || at.GetClientCertificate != nil {
-		t.Errorf("Sentinels are spoken to with %+v", at)
+	if conf := config.Sentinel.TLS.For("[::1]:26380"); conf.ServerName != "::1" || conf.RootCAs != nil || conf.GetClientCertificate != nil {
+		t.Errorf("Sentinels are spoken to with %+v", conf)
 	}
 	config.Redis.TLS.conf, config.Sentinel.TLS.conf = nil, nil
 	ip := netip.MustParseAddr
@@ -207,7 +207,7 @@ log: {level: debug, format: console, slow_commands: 2s}
 			TLS:   ClientTLS{Enabled: true, CAFile: pem, CertFile: pem, KeyFile: pem, ServerName: "redis.internal"},
 		},
 		Listeners: []Listener{
-			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []Place{place("10.1.0.0/16"), place("[::1]:6379"), place("10.0.0.7")}, SkipPriority0: true, Acknowledge: ByAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, MaxUnreplicated: 3 * second},
+			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []Place{mustParsePattern("10.1.0.0/16"), mustParsePattern("[::1]:6379"), mustParsePattern("10.0.0.7")}, SkipPriority0: true, Acknowledge: ByAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, MaxUnreplicated: 3 * second},
 			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Tunnel, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse},
 			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, Redis: Login{Password: "true"}, Password: "x", TLS: ServerTLS{CertFile: pem, KeyFile: pem, ClientCAFile: pem}},
 		},
@@ -238,7 +238,7 @@ log: {level: debug, format: console, slow_commands: 2s}
 	}
 }
 
-func TestNullIsNotGiven(t *testing.T) {
+func TestNullKeepsDefault(t *testing.T) {
 	config, err := Parse([]byte("sentinel: {addresses: [s1:26379], username: , password: , poll_interval: }\n"+
 		"listeners: [{address: ':1', master: m, mode: , redis: }]\nlog:\n"), nil)
 	if err != nil {
@@ -271,19 +271,19 @@ func TestAliasesAreBounded(t *testing.T) {
 }
 
 func TestLogins(t *testing.T) {
-	ours, own := Login{Password: "ours"}, Login{Username: "app", Password: "own"}
-	listeners := []Listener{{Master: "a"}, {Master: "a", Redis: own}, {Master: "b", Redis: own}, {Master: "b"}}
+	global, override := Login{Password: "ours"}, Login{Username: "app", Password: "own"}
+	listeners := []Listener{{Master: "a"}, {Master: "a", Redis: override}, {Master: "b", Redis: override}, {Master: "b"}}
 	for _, c := range []struct {
-		top  Login
-		each []Login
-		want map[string]Login
+		top         Login
+		perListener []Login
+		want        map[string]Login
 	}{
-		{Login{}, []Login{{}, own, own, {}}, map[string]Login{"a": own, "b": own}},
-		{ours, []Login{ours, own, own, ours}, map[string]Login{"a": ours, "b": own}},
+		{Login{}, []Login{{}, override, override, {}}, map[string]Login{"a": override, "b": override}},
+		{global, []Login{global, override, override, global}, map[string]Login{"a": global, "b": override}},
 	} {
 		config := Config{Redis: Redis{Login: c.top}, Listeners: listeners}
 		for i, l := range listeners {
-			if got := config.LoginFor(l); got != c.each[i] {
+			if got := config.LoginFor(l); got != c.perListener[i] {
 				t.Errorf("listener %d with %#v logs in as %#v", i, c.top, got)
 			}
 		}
@@ -301,7 +301,7 @@ func TestLoad(t *testing.T) {
 		t.Errorf("says %v of an endless file", err)
 	}
 	t.Setenv("HOLDFAST_REDIS_PASSWORD", "p")
-	if config, err := Load(example); err != nil || config.Redis.Password != "p" {
+	if config, err := Load(examplePath); err != nil || config.Redis.Password != "p" {
 		t.Errorf("the example with a variable is\n%v\n%v", config, err)
 	}
 	t.Setenv("HOLDFAST_SENTINELS", "s1:26379")
@@ -313,7 +313,7 @@ func TestLoad(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	files, _ := filepath.Glob("testdata/bad/*.yaml")
-	for _, file := range slices.Concat(files, []string{example}) {
+	for _, file := range slices.Concat(files, []string{examplePath}) {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			f.Fatal(err)
@@ -329,12 +329,12 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := Parse([]byte(config.String()), nil)
+		reparsed, err := Parse([]byte(config.String()), nil)
 		if err != nil {
 			t.Fatalf("is printed as\n%v\nand then refused: %v", config, err)
 		}
-		if again.String() != config.String() {
-			t.Fatalf("becomes\n%v\nwas\n%v", again, config)
+		if reparsed.String() != config.String() {
+			t.Fatalf("becomes\n%v\nwas\n%v", reparsed, config)
 		}
 	})
 }

@@ -19,37 +19,37 @@ import (
 // leaves the default and counts as not given. The types of a Config do not
 // contain themselves, so an anchor inside its own value cannot make this
 // endless.
-func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
+func (d *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	if isNull(n) {
 		return
 	}
-	d.origin[key] = lineOf(line)
+	d.origin[key] = lineLabel(line)
 	if v.Kind() == reflect.Pointer { // a key whose absence differs from every value
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
 	switch t := v.Addr().Interface().(type) {
 	case *netip.Addr: // its own text form knows neither templates nor operators
-		if text, ok := d.value(key, n); ok {
+		if text, ok := d.expandedText(key, n); ok {
 			d.decodeIP(key, text, t)
 		}
 		return
 	case *Command:
-		d.literal = true // its variables are those of the command's own shell
-		defer func() { d.literal = false }()
+		d.noExpand = true // its variables are those of the command's own shell
+		defer func() { d.noExpand = false }()
 		if n.Kind == yaml.ScalarNode {
-			if text, ok := d.text(key, n); ok {
+			if text, ok := d.scalarText(key, n); ok {
 				*t = strings.Fields(text)
 			}
 			return
 		}
 	case encoding.TextUnmarshaler:
-		if text, ok := d.value(key, n); ok {
+		if text, ok := d.expandedText(key, n); ok {
 			if err := t.UnmarshalText([]byte(text)); err != nil {
-				d.fault(key, "%v", err)
+				d.errorf(key, "%v", err)
 			}
 		}
 		return
@@ -62,16 +62,16 @@ func (d *draft) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	case reflect.Map:
 		d.decodeMap(key, n, v)
 	case reflect.String:
-		if text, ok := d.value(key, n); ok {
+		if text, ok := d.expandedText(key, n); ok {
 			v.SetString(text)
 		}
 	case reflect.Bool:
-		if d.scalar(key, n).Decode(v.Addr().Interface()) != nil {
-			d.fault(key, "must be true or false")
+		if d.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
+			d.errorf(key, "must be true or false")
 		}
 	case reflect.Int:
-		if d.scalar(key, n).Decode(v.Addr().Interface()) != nil {
-			d.fault(key, "must be a whole number")
+		if d.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
+			d.errorf(key, "must be a whole number")
 		}
 	}
 }
@@ -80,51 +80,51 @@ func isNull(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" && n.Anchor == ""
 }
 
-func (d *draft) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
-	names, fields := keysOf(v)
-	d.eachKey(key, n, func(name, value *yaml.Node) {
-		at := keyUnder(key, name.Value)
-		d.named[at] = name.Line
+func (d *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
+	names, fields := yamlFields(v)
+	d.forEachKey(key, n, func(name, value *yaml.Node) {
+		path := fieldPath(key, name.Value)
+		d.keyLines[path] = name.Line
 		switch field, known := fields[name.Value]; {
 		case known && field.Type() == reflect.TypeFor[Secret]():
-			d.decodePassword(at, name, value, field.Addr().Interface().(*Secret))
+			d.decodePassword(path, name, value, field.Addr().Interface().(*Secret))
 		case known:
-			d.decode(at, name.Line, value, field)
+			d.decode(path, name.Line, value, field)
 		case fields["password"].IsValid() && !strings.Contains(name.Value, ":") && splitsPassword(n, name):
-			d.fault(keyUnder(key, "password"), "is followed by a comma and an unknown key; if they are part of it, "+quoteIt)
+			d.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of it, "+msgQuotePassword)
 		default:
-			d.origin[at] = lineOf(name.Line)
-			d.fault(at, "there is no such key; known here: %s", strings.Join(names, ", "))
+			d.origin[path] = lineLabel(name.Line)
+			d.errorf(path, "there is no such key; known here: %s", strings.Join(names, ", "))
 		}
 	})
 }
 
-func (d *draft) decodeMap(key string, n *yaml.Node, v reflect.Value) {
+func (d *loader) decodeMap(key string, n *yaml.Node, v reflect.Value) {
 	v.Set(reflect.MakeMap(v.Type()))
-	d.eachKey(key, n, func(name, value *yaml.Node) {
+	d.forEachKey(key, n, func(name, value *yaml.Node) {
 		element := reflect.New(v.Type().Elem()).Elem()
 		entry := name.Value
-		if reference.MatchString(entry) {
-			d.origin[entryOf(key, entry)] = lineOf(name.Line)
-			entry, _ = d.value(entryOf(key, entry), name)
+		if variableRef.MatchString(entry) {
+			d.origin[entryPath(key, entry)] = lineLabel(name.Line)
+			entry, _ = d.expandedText(entryPath(key, entry), name)
 		}
-		at := entryOf(key, entry)
+		path := entryPath(key, entry)
 		if v.MapIndex(reflect.ValueOf(entry)).IsValid() {
-			d.fault(at, "given twice, again in line %d", name.Line)
+			d.errorf(path, "given twice, again in line %d", name.Line)
 		}
-		d.decode(at, name.Line, value, element)
+		d.decode(path, name.Line, value, element)
 		v.SetMapIndex(reflect.ValueOf(entry), element)
 	})
 }
 
-func (d *draft) decodeList(key string, n *yaml.Node, v reflect.Value) {
+func (d *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 	if n.Kind != yaml.SequenceNode {
-		d.fault(key, "must be a list")
+		d.errorf(key, "must be a list")
 		return
 	}
 	v.Set(reflect.MakeSlice(v.Type(), len(n.Content), len(n.Content)))
 	for i, item := range n.Content {
-		if d.values++; d.values > maxValues {
+		if d.valueCount++; d.valueCount > maxValues {
 			return
 		}
 		switch element := v.Index(i).Addr().Interface().(type) {
@@ -133,60 +133,60 @@ func (d *draft) decodeList(key string, n *yaml.Node, v reflect.Value) {
 		case *VIP:
 			*element = DefaultVIP()
 		}
-		d.decode(elementOf(key, i), item.Line, item, v.Index(i))
+		d.decode(elementPath(key, i), item.Line, item, v.Index(i))
 	}
 }
 
-// eachKey calls put for every key of the mapping n. A key that is given twice
+// forEachKey calls put for every key of the mapping n. A key that is given twice
 // or is no text is a fault.
-func (d *draft) eachKey(key string, n *yaml.Node, put func(name, value *yaml.Node)) {
+func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
 	if n.Kind != yaml.MappingNode {
-		d.fault(key, "must be a mapping, lines of key: value")
+		d.errorf(key, "must be a mapping, lines of key: value")
 		return
 	}
-	first := make(map[string]int)
+	firstLine := make(map[string]int)
 	for i := 0; i < len(n.Content); i += 2 {
-		if d.values++; d.values > maxValues {
+		if d.valueCount++; d.valueCount > maxValues {
 			return
 		}
 		name, value := n.Content[i], n.Content[i+1]
-		at := keyUnder(key, name.Value)
-		switch line := first[name.Value]; {
+		path := fieldPath(key, name.Value)
+		switch line := firstLine[name.Value]; {
 		case name.Kind != yaml.ScalarNode:
-			at = keyUnder(key, "?")
-			d.origin[at] = lineOf(name.Line)
-			d.fault(at, "a key must be plain text")
+			path = fieldPath(key, "?")
+			d.origin[path] = lineLabel(name.Line)
+			d.errorf(path, "a key must be plain text")
 		case line != 0:
-			d.origin[at] = lineOf(name.Line)
-			d.fault(at, "given twice, before in line %d", line)
+			d.origin[path] = lineLabel(name.Line)
+			d.errorf(path, "given twice, before in line %d", line)
 		default:
-			first[name.Value] = name.Line
-			put(name, value)
+			firstLine[name.Value] = name.Line
+			visit(name, value)
 		}
 	}
 }
 
-// text is what stands in a scalar, however YAML would read it: a password of
+// scalarText is what stands in a scalar, however YAML would read it: a password of
 // 0123 stays as it is written. The fault does not repeat the value: it may be
 // one.
-func (d *draft) text(key string, n *yaml.Node) (string, bool) {
+func (d *loader) scalarText(key string, n *yaml.Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode {
-		d.fault(key, "must be a single value")
+		d.errorf(key, "must be a single value")
 		return "", false
 	}
 	switch n.ShortTag() {
 	case "!!str", "!!int", "!!float", "!!bool", "!!timestamp":
 		return n.Value, true
 	}
-	d.fault(key, specialCharacter)
+	d.errorf(key, msgSpecialCharacter)
 	return "", false
 }
 
-const specialCharacter = "begins with a character that has a special meaning in YAML; put quotes around the value"
+const msgSpecialCharacter = "begins with a character that has a special meaning in YAML; put quotes around the value"
 
-// keysOf gives v's fields by their keys, those of inlined structs included,
+// yamlFields gives v's fields by their keys, those of inlined structs included,
 // and the keys in the order of the fields.
-func keysOf(v reflect.Value) (names []string, fields map[string]reflect.Value) {
+func yamlFields(v reflect.Value) (names []string, fields map[string]reflect.Value) {
 	fields = make(map[string]reflect.Value)
 	for i := range v.NumField() {
 		if !v.Type().Field(i).IsExported() {
@@ -194,7 +194,7 @@ func keysOf(v reflect.Value) (names []string, fields map[string]reflect.Value) {
 		}
 		name, option, _ := strings.Cut(v.Type().Field(i).Tag.Get("yaml"), ",")
 		if option == "inline" {
-			inner, innerFields := keysOf(v.Field(i))
+			inner, innerFields := yamlFields(v.Field(i))
 			names = append(names, inner...)
 			for _, name := range inner {
 				fields[name] = innerFields[name]
@@ -207,10 +207,10 @@ func keysOf(v reflect.Value) (names []string, fields map[string]reflect.Value) {
 	return names, fields
 }
 
-// keyUnder is the path of name under key. A name that no key of ours could
+// fieldPath is the path of name under key. A name that no key of ours could
 // have is quoted, lest it pass for a path of its own; and without what may have been meant for
 // the value: {password:secret} is a key, since YAML wants a space after the colon.
-func keyUnder(key, name string) string {
+func fieldPath(key, name string) string {
 	if i := strings.IndexAny(name, ":= "); i > 0 {
 		name = name[:i+1] + "..."
 	}
@@ -223,12 +223,12 @@ func keyUnder(key, name string) string {
 	return key + "." + name
 }
 
-// elementOf is the path of an element of a list.
-func elementOf(key string, i int) string { return fmt.Sprintf("%s[%d]", key, i) }
+// elementPath is the path of an element of a list.
+func elementPath(key string, i int) string { return fmt.Sprintf("%s[%d]", key, i) }
 
-// entryOf is the path of an entry of a map.
-func entryOf(key, name string) string {
+// entryPath is the path of an entry of a map.
+func entryPath(key, name string) string {
 	return key + "[" + strings.Trim(strconv.Quote(name), `"`) + "]"
 }
 
-func lineOf(line int) string { return fmt.Sprintf("line %d", line) }
+func lineLabel(line int) string { return fmt.Sprintf("line %d", line) }

@@ -15,7 +15,7 @@ import (
 	"holdfast/internal/pki"
 )
 
-func issuedServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {
+func newServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {
 	t.Helper()
 	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -28,7 +28,7 @@ func issuedServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {
 }
 
 func TestDeprecatedServerTLSMethods(t *testing.T) {
-	s, caFile := issuedServerTLS(t)
+	s, caFile := newServerTLS(t)
 	if pool, err := s.ClientCAs(); pool != nil || err != nil {
 		t.Errorf("without client_ca_file: %v, %v", pool, err)
 	}
@@ -57,7 +57,7 @@ func TestDeprecatedServerTLSMethods(t *testing.T) {
 }
 
 func TestDeprecatedLogKey(t *testing.T) {
-	s, _ := issuedServerTLS(t)
+	s, _ := newServerTLS(t)
 	keys, err := s.Keys()
 	if err == nil {
 		err = os.Remove(s.KeyFile)

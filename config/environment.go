@@ -5,35 +5,35 @@ import (
 	"strings"
 )
 
-// fillFrom takes from the environment what the file leaves unset. A value
+// applyEnvironment takes from the environment what the file leaves unset. A value
 // given in both is a fault, so nobody has to know which of them would win. A
 // variable that is empty counts as unset: that is how compose files and charts
 // leave one out.
 //
 // Variables are asked for by name and never searched: beside a Service called
 // holdfast, Kubernetes sets HOLDFAST_PORT and others that are not ours.
-func (d *draft) fillFrom() {
+func (d *loader) applyEnvironment() {
 	e := environment{d}
-	if value, ok := e.take("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
+	if value, ok := e.lookup("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
 		for address := range strings.SplitSeq(value, ",") {
 			d.Sentinel.Addresses = append(d.Sentinel.Addresses, strings.TrimSpace(address))
 		}
 	}
-	put(e, "HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &d.Sentinel.Username)
-	put(e, "HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &d.Sentinel.Password)
-	put(e, "HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &d.Sentinel.PasswordFile)
-	put(e, "HOLDFAST_REDIS_USERNAME", "redis.username", &d.Redis.Username)
-	put(e, "HOLDFAST_REDIS_PASSWORD", "redis.password", &d.Redis.Password)
-	put(e, "HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &d.Redis.PasswordFile)
-	put(e, "HOLDFAST_RELEASE", "failover.release", &d.Failover.Release)
-	put(e, "HOLDFAST_HEALTH", "health.address", &d.Health.Address)
-	put(e, "HOLDFAST_LOG_LEVEL", "log.level", &d.Log.Level)
-	e.fillListener()
+	setFromEnv(e, "HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &d.Sentinel.Username)
+	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &d.Sentinel.Password)
+	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &d.Sentinel.PasswordFile)
+	setFromEnv(e, "HOLDFAST_REDIS_USERNAME", "redis.username", &d.Redis.Username)
+	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD", "redis.password", &d.Redis.Password)
+	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &d.Redis.PasswordFile)
+	setFromEnv(e, "HOLDFAST_RELEASE", "failover.release", &d.Failover.Release)
+	setFromEnv(e, "HOLDFAST_HEALTH", "health.address", &d.Health.Address)
+	setFromEnv(e, "HOLDFAST_LOG_LEVEL", "log.level", &d.Log.Level)
+	e.applyListener()
 }
 
-// warnOfEmptyVariables warns if the listener of the environment has no password because the
+// warnEmptyVariables warns if the listener of the environment has no password because the
 // variable for it is empty, as Compose leaves one that it cannot substitute.
-func (d *draft) warnOfEmptyVariables(lookup func(name string) (string, bool)) {
+func (d *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
 	if d.origin["listeners[0].master"] != "HOLDFAST_MASTER" || d.Listeners[0].Password != "" {
 		return
 	}
@@ -44,31 +44,31 @@ func (d *draft) warnOfEmptyVariables(lookup func(name string) (string, bool)) {
 	}
 }
 
-type environment struct{ *draft }
+type environment struct{ *loader }
 
-// take gives what variable name says for key, unless the file has said it.
-func (e environment) take(name, key string) (string, bool) {
+// lookup gives what variable name says for key, unless the file has said it.
+func (e environment) lookup(name, key string) (string, bool) {
 	value := e.getenv(name)
 	if value == "" {
 		return "", false
 	}
 	if e.origin[key] != "" {
-		e.fault(key, "given in the file and as %s; keep one", name)
+		e.errorf(key, "given in the file and as %s; keep one", name)
 		return "", false
 	}
 	e.origin[key] = name
 	return value, true
 }
 
-func put[T ~string](e environment, name, key string, field *T) {
-	if value, ok := e.take(name, key); ok {
+func setFromEnv[T ~string](e environment, name, key string, field *T) {
+	if value, ok := e.lookup(name, key); ok {
 		*field = T(value)
 	}
 }
 
-// fillListener describes one listener without any file. Listeners of the file
+// applyListener describes one listener without any file. Listeners of the file
 // are described there alone: it would not be clear which one a variable means.
-func (e environment) fillListener() {
+func (e environment) applyListener() {
 	var set []string
 	for _, name := range []string{
 		"HOLDFAST_LISTEN", "HOLDFAST_MASTER", "HOLDFAST_TRUST",
@@ -83,20 +83,20 @@ func (e environment) fillListener() {
 	}
 	names := strings.Join(set, ", ")
 	if e.origin["listeners"] != "" {
-		e.fault("listeners", "given in the file and as %s; keep one", names)
+		e.errorf("listeners", "given in the file and as %s; keep one", names)
 		return
 	}
 	e.origin["listeners"] = names
 	l := DefaultListener()
 	l.Address = "0.0.0.0:6379" // a container's loopback address would reach nobody
-	put(e, "HOLDFAST_LISTEN", "listeners[0].address", &l.Address)
-	put(e, "HOLDFAST_MASTER", "listeners[0].master", &l.Master)
-	put(e, "HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password)
-	put(e, "HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile)
-	if value, ok := e.take("HOLDFAST_TRUST", "listeners[0].trust"); ok {
+	setFromEnv(e, "HOLDFAST_LISTEN", "listeners[0].address", &l.Address)
+	setFromEnv(e, "HOLDFAST_MASTER", "listeners[0].master", &l.Master)
+	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password)
+	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile)
+	if value, ok := e.lookup("HOLDFAST_TRUST", "listeners[0].trust"); ok {
 		var err error
 		if l.Trust, err = strconv.ParseBool(value); err != nil {
-			e.fault("listeners[0].trust", "must be true or false")
+			e.errorf("listeners[0].trust", "must be true or false")
 		}
 	}
 	e.Listeners = []Listener{l}

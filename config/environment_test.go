@@ -11,7 +11,7 @@ type env map[string]string
 
 func (e env) get(name string) string { return e[name] }
 
-func TestEnvironmentAlone(t *testing.T) {
+func TestEnvironmentWithoutFile(t *testing.T) {
 	config, err := Parse(nil, env{
 		"HOLDFAST_SENTINELS": "s1:26379, s2:26379",
 		"HOLDFAST_MASTER":    "mymaster",
@@ -28,7 +28,7 @@ func TestEnvironmentAlone(t *testing.T) {
 	}
 }
 
-func TestEnvironmentInFull(t *testing.T) {
+func TestEnvironmentAllVariables(t *testing.T) {
 	full := env{
 		"HOLDFAST_SENTINELS":         "s1:26379",
 		"HOLDFAST_SENTINEL_USERNAME": "watcher",
@@ -77,7 +77,7 @@ func TestEnvironmentPasswordFiles(t *testing.T) {
 	}
 }
 
-func TestEnvironmentFillsTheFile(t *testing.T) {
+func TestEnvironmentSupplementsFile(t *testing.T) {
 	file := "sentinel: {addresses: [s1:26379], username: watcher}\nlisteners: [{address: ':6379', master: m}]\nredis:\n"
 	config, err := Parse([]byte(file), env{
 		"HOLDFAST_SENTINEL_PASSWORD": "p1",
@@ -92,7 +92,7 @@ func TestEnvironmentFillsTheFile(t *testing.T) {
 	}
 }
 
-func TestEnvironmentFaults(t *testing.T) {
+func TestEnvironmentErrors(t *testing.T) {
 	const sentinels, listeners = "sentinel:\n  addresses: [s1:26379]\n", "listeners:\n  - {address: ':6379', master: m}\n"
 	for _, c := range []struct {
 		name, file string

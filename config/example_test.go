@@ -29,7 +29,7 @@ listeners:
 }
 
 // All faults of a file are named at once.
-func ExampleParse_faults() {
+func ExampleParse_errors() {
 	_, err := config.Parse([]byte(`
 sentinel:
   adresses: [10.0.0.1:26379]

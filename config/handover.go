@@ -15,28 +15,28 @@ func (h Handover) Keys() *Keys { return h.keys }
 
 // To is how this node speaks to the peer at host:port.
 func (h Handover) To(peer string) *tls.Config {
-	held := h.keys.Now()
+	material := h.keys.Now()
 	host, _, _ := net.SplitHostPort(peer)
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: host, RootCAs: held.Authorities,
-		Certificates: []tls.Certificate{*held.Certificate},
+		MinVersion: tls.VersionTLS13, ServerName: host, RootCAs: material.Authorities,
+		Certificates: []tls.Certificate{*material.Certificate},
 	}
 }
 
-var errNoPeer = errors.New("the certificate is for no host in handover.peers")
+var errNotPeer = errors.New("the certificate is for no host in handover.peers")
 
 // From is how peers are answered. Others with a certificate of the same authority are no peers.
 func (h Handover) From() *tls.Config {
-	held := h.keys.Now()
+	material := h.keys.Now()
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, ClientCAs: held.Authorities, ClientAuth: tls.RequireAndVerifyClientCert,
-		Certificates: []tls.Certificate{*held.Certificate},
+		MinVersion: tls.VersionTLS13, ClientCAs: material.Authorities, ClientAuth: tls.RequireAndVerifyClientCert,
+		Certificates: []tls.Certificate{*material.Certificate},
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if !slices.ContainsFunc(h.Peers, func(peer string) bool {
 				host, _, _ := net.SplitHostPort(peer)
 				return s.PeerCertificates[0].VerifyHostname(host) == nil
 			}) {
-				return errNoPeer
+				return errNotPeer
 			}
 			return nil
 		},
@@ -45,34 +45,34 @@ func (h Handover) From() *tls.Config {
 
 // checkHandover holds that nodes which are to speak with each other can, and that nobody else is
 // listened to: what they say are clients' sessions and passwords.
-func (d *draft) checkHandover(taken []endpoint) {
+func (d *loader) checkHandover(bound []endpoint) {
 	h := &d.Handover
 	if !h.On() {
 		if len(h.Peers) > 0 || h.CAFile != "" || h.CertFile != "" || h.KeyFile != "" {
-			d.fault("handover.address", "is missing: where other nodes find this one; without it the other keys mean nothing")
+			d.errorf("handover.address", "is missing: where other nodes find this one; without it the other keys mean nothing")
 		}
 		return
 	}
-	e := d.readListenAddress("handover.address", &h.Address)
-	d.checkFree("handover.address", h.Address, e, taken)
+	e := d.resolveListenAddress("handover.address", &h.Address)
+	d.checkPortConflict("handover.address", h.Address, e, bound)
 	if len(d.VIP) == 0 {
-		d.fault("handover.address", "is for virtual addresses that move between nodes, and vip has none")
+		d.errorf("handover.address", "is for virtual addresses that move between nodes, and vip has none")
 	}
 	if len(h.Peers) == 0 {
-		d.fault("handover.peers", "at least one is needed: the handover.address of each node")
+		d.errorf("handover.peers", "at least one is needed: the handover.address of each node")
 	}
 	for i := range h.Peers {
-		d.readDialAddress(elementOf("handover.peers", i), &h.Peers[i])
+		d.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i])
 	}
 	if h.CAFile == "" {
-		d.fault("handover.ca_file", "is missing: nodes speak with each other over TLS only, and both show a certificate")
+		d.errorf("handover.ca_file", "is missing: nodes speak with each other over TLS only, and both show a certificate")
 		return
 	}
-	if !d.checkAuthorities("handover.ca_file", h.CAFile) || !d.checkPair("handover", h.CertFile, h.KeyFile, true) {
+	if !d.checkCAFile("handover.ca_file", h.CAFile) || !d.checkKeyPair("handover", h.CertFile, h.KeyFile, true) {
 		return
 	}
 	var err error
 	if h.keys, err = newKeys(h.CertFile, h.KeyFile, h.CAFile); err != nil { // they have changed just now
-		d.fault("handover", "%v", err)
+		d.errorf("handover", "%v", err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestListenerReplacesMaxWait(t *testing.T) {
+func TestListenerOverridesMaxWait(t *testing.T) {
 	const head = "sentinel: {addresses: [s:26379]}\nhold: {max_wait: 9s}\nlisteners:\n- {address: ':1', master: m"
 	for setting, want := range map[string]time.Duration{
 		"":                   9 * time.Second,

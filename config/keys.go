@@ -18,8 +18,8 @@ import (
 // than proxies are restarted, so Follow keeps up with the files. Any goroutine may
 // ask, and none that does ever waits for a disk.
 type Keys struct {
-	cert, key, authorities string // PEM files; "": there is none
-	held                   atomic.Pointer[Held]
+	certFile, keyFile, caFile string // PEM files; "": there is none
+	current                   atomic.Pointer[Held]
 }
 
 // Held is what is in force. It is not changed.
@@ -32,105 +32,105 @@ type Held struct {
 }
 
 // Expires is when the certificate does, the zero time if there is none.
-func (h *Held) Expires() time.Time {
-	if h.Certificate == nil {
+func (m *Held) Expires() time.Time {
+	if m.Certificate == nil {
 		return time.Time{}
 	}
-	return h.Certificate.Leaf.NotAfter
+	return m.Certificate.Leaf.NotAfter
 }
 
 // newKeys reads the files. A certificate that has expired is held all the same: some
 // do not mind, and the others say what is wrong.
-func newKeys(cert, key, authorities string) (*Keys, error) {
-	k := &Keys{cert: cert, key: key, authorities: authorities}
-	k.held.Store(&Held{version: "unread"})
-	h := k.look()
-	if h.Fault != "" {
-		return nil, errors.New(h.Fault)
+func newKeys(certFile, keyFile, caFile string) (*Keys, error) {
+	k := &Keys{certFile: certFile, keyFile: keyFile, caFile: caFile}
+	k.current.Store(&Held{version: "unread"})
+	m := k.read()
+	if m.Fault != "" {
+		return nil, errors.New(m.Fault)
 	}
-	k.held.Store(h)
+	k.current.Store(m)
 	return k, nil
 }
 
 // Now is what is in force. Files that cannot be used, because only one of them is new
 // yet, leave what was before.
-func (k *Keys) Now() *Held { return k.held.Load() }
+func (k *Keys) Now() *Held { return k.current.Load() }
 
 // How often the files are looked at, and after how long it is said that they do not
 // answer.
 const (
-	lookEach = time.Second
-	lookTime = 5 * time.Second
+	keysPollInterval = time.Second
+	fileReadTimeout  = 5 * time.Second
 )
 
 // Follow looks at the files until ctx ends. A disk may not answer: then one goroutine
 // waits for it, however long, and nobody for that one.
 func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
-	log = log.With().Str("file", cmp.Or(k.cert, k.authorities)).Logger()
+	log = log.With().Str("file", cmp.Or(k.certFile, k.caFile)).Logger()
 	if expires := k.Now().Expires(); !expires.IsZero() && time.Now().After(expires) {
 		log.Warn().Time("expired", expires).Msg("the TLS certificate has expired")
 	}
-	tick := time.NewTicker(lookEach)
+	tick := time.NewTicker(keysPollInterval)
 	defer tick.Stop()
-	looks := make(chan *Held, 1)
-	var began time.Time // of the look under way; zero: there is none
+	results := make(chan *Held, 1)
+	var startedAt time.Time // of the look under way; zero: there is none
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case h := <-looks:
-			began = time.Time{}
-			k.take(h, log)
+		case m := <-results:
+			startedAt = time.Time{}
+			k.publish(m, log)
 		case now := <-tick.C:
-			if began.IsZero() {
-				began = now
-				go func() { looks <- k.look() }()
-			} else if now.Sub(began) > lookTime {
-				k.take(k.Now().but("the files do not answer"), log)
+			if startedAt.IsZero() {
+				startedAt = now
+				go func() { results <- k.read() }()
+			} else if now.Sub(startedAt) > fileReadTimeout {
+				k.publish(k.Now().withError("the files do not answer"), log)
 			}
 		}
 	}
 }
 
-// take has h be in force, and logs what is new about it.
-func (k *Keys) take(h *Held, log zerolog.Logger) {
-	before := k.held.Swap(h)
+// publish has h be in force, and logs what is new about it.
+func (k *Keys) publish(m *Held, log zerolog.Logger) {
+	before := k.current.Swap(m)
 	switch {
-	case h.Fault != "" && h.Fault != before.Fault:
-		log.Error().Str("reason", h.Fault).Str("why", h.Fault).Msg("renewed TLS files cannot be used; the previous ones stay in use")
-	case h.Fault == "" && h.version != before.version:
-		log.Info().Time("expires", h.Expires()).Msg("renewed TLS files are in use")
+	case m.Fault != "" && m.Fault != before.Fault:
+		log.Error().Str("reason", m.Fault).Str("why", m.Fault).Msg("renewed TLS files cannot be used; the previous ones stay in use")
+	case m.Fault == "" && m.version != before.version:
+		log.Info().Time("expires", m.Expires()).Msg("renewed TLS files are in use")
 	}
 }
 
-// but is h with this fault.
-func (h *Held) but(fault string) *Held {
-	return &Held{Certificate: h.Certificate, Authorities: h.Authorities, Fault: fault}
+// withError is h with this fault.
+func (m *Held) withError(reason string) *Held {
+	return &Held{Certificate: m.Certificate, Authorities: m.Authorities, Fault: reason}
 }
 
-// look is what is to be in force, by the files as they are now.
-func (k *Keys) look() *Held {
+// read is what is to be in force, by the files as they are now.
+func (k *Keys) read() *Held {
 	before, version := k.Now(), k.version()
 	if version == before.version {
 		return before
 	}
-	h := &Held{version: version}
+	m := &Held{version: version}
 	var err error
-	if k.cert != "" {
-		h.Certificate, err = readPair(k.cert, k.key)
+	if k.certFile != "" {
+		m.Certificate, err = readKeyPair(k.certFile, k.keyFile)
 	}
-	if k.authorities != "" && err == nil {
-		h.Authorities, err = readAuthorities(k.authorities)
+	if k.caFile != "" && err == nil {
+		m.Authorities, err = readCAPool(k.caFile)
 	}
 	if err != nil {
-		return before.but(err.Error()) // without a version: they are read again
+		return before.withError(err.Error()) // without a version: they are read again
 	}
-	return h
+	return m
 }
 
 // version tells the files as they are now from what they were before.
 func (k *Keys) version() (version string) {
-	for _, file := range []string{k.cert, k.key, k.authorities} {
+	for _, file := range []string{k.certFile, k.keyFile, k.caFile} {
 		if info, err := os.Stat(file); err == nil {
 			version += fmt.Sprintf("%d bytes of %v, ", info.Size(), info.ModTime().UnixNano())
 		}

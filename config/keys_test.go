@@ -19,15 +19,15 @@ import (
 	"holdfast/internal/pki"
 )
 
-// following is a configuration whose own certificate towards nodes is kept up with
+// keysFixture is a configuration whose own certificate towards nodes is kept up with
 // its files.
-type following struct {
+type keysFixture struct {
 	*testing.T
 	*pki.Authority
 	tls config.ClientTLS
 }
 
-func newFollowing(t *testing.T) following {
+func newKeysFixture(t *testing.T) keysFixture {
 	t.Parallel() // they wait for a clock
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -44,7 +44,7 @@ redis: {tls: {enabled: true, ca_file: %s, cert_file: %s, key_file: %s}}
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := following{t, a, cfg.Redis.TLS}
+	f := keysFixture{t, a, cfg.Redis.TLS}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { f.tls.Keys().Follow(ctx, zerolog.Nop()) })
@@ -55,8 +55,8 @@ redis: {tls: {enabled: true, ca_file: %s, cert_file: %s, key_file: %s}}
 	return f
 }
 
-// shown is the serial number of what a node is shown.
-func (f following) shown() string {
+// presentedSerial is the serial number of what a node is shown.
+func (f keysFixture) presentedSerial() string {
 	f.Helper()
 	pair, err := f.tls.For("127.0.0.1:1").GetClientCertificate(nil)
 	if err != nil {
@@ -65,23 +65,23 @@ func (f following) shown() string {
 	return pair.Leaf.SerialNumber.String()
 }
 
-func (f following) eventually(what string, holds func() bool) {
+func (f keysFixture) eventually(what string, cond func() bool) {
 	f.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(20 * time.Second); !holds(); <-tick.C {
+	for end := time.Now().Add(20 * time.Second); !cond(); <-tick.C {
 		if time.Now().After(end) {
 			f.Fatal("never: ", what)
 		}
 	}
 }
 
-func (f following) fault() string { return f.tls.Keys().Now().Fault }
+func (f keysFixture) keysError() string { return f.tls.Keys().Now().Fault }
 
-// TestOwnCertificateIsRenewed: half a renewal is told, and leaves what was before.
-func TestOwnCertificateIsRenewed(t *testing.T) {
-	f := newFollowing(t)
-	first := f.shown()
+// TestClientCertificateIsReloaded: half a renewal is told, and leaves what was before.
+func TestClientCertificateIsReloaded(t *testing.T) {
+	f := newKeysFixture(t)
+	first := f.presentedSerial()
 	old, err := os.ReadFile(f.File("own.key"))
 	if err != nil {
 		t.Fatal(err)
@@ -89,25 +89,25 @@ func TestOwnCertificateIsRenewed(t *testing.T) {
 	if err := f.Issue("own"); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the new one", func() bool { return f.shown() != first })
-	second := f.shown()
+	f.eventually("the new one", func() bool { return f.presentedSerial() != first })
+	second := f.presentedSerial()
 	if err := os.WriteFile(f.File("own.key"), old, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the fault", func() bool { return strings.Contains(f.fault(), "private key does not match") })
-	if f.shown() != second {
+	f.eventually("the fault", func() bool { return strings.Contains(f.keysError(), "private key does not match") })
+	if f.presentedSerial() != second {
 		t.Error("half a renewal is shown")
 	}
 	expires := time.Now().Add(time.Hour).Truncate(time.Second)
 	if err := f.IssueUntil("own", expires); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the whole renewal", func() bool { return f.fault() == "" && f.tls.Keys().Now().Expires().Equal(expires) })
+	f.eventually("the whole renewal", func() bool { return f.keysError() == "" && f.tls.Keys().Now().Expires().Equal(expires) })
 }
 
-// TestOwnAuthoritiesAreRenewed, too.
-func TestOwnAuthoritiesAreRenewed(t *testing.T) {
-	f := newFollowing(t)
+// TestCAFileIsReloaded, too.
+func TestCAFileIsReloaded(t *testing.T) {
+	f := newKeysFixture(t)
 	other, err := pki.New(t.TempDir(), "other")
 	if err == nil {
 		err = other.Issue("node")
@@ -136,10 +136,10 @@ func TestOwnAuthoritiesAreRenewed(t *testing.T) {
 	f.eventually("it to be trusted", trusted)
 }
 
-// TestFilesThatDoNotAnswer cost nobody but the goroutine that reads them, and heal.
-func TestFilesThatDoNotAnswer(t *testing.T) {
-	f := newFollowing(t)
-	first, path := f.shown(), f.File("own.pem")
+// TestStalledTLSFileRead cost nobody but the goroutine that reads them, and heal.
+func TestStalledTLSFileRead(t *testing.T) {
+	f := newKeysFixture(t)
+	first, path := f.presentedSerial(), f.File("own.pem")
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = os.Remove(path)
@@ -150,19 +150,19 @@ func TestFilesThatDoNotAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the fault", func() bool { return strings.Contains(f.fault(), "do not answer") })
-	if f.shown() != first {
+	f.eventually("the fault", func() bool { return strings.Contains(f.keysError(), "do not answer") })
+	if f.presentedSerial() != first {
 		t.Error("another certificate is shown")
 	}
-	back, err := os.OpenFile(path, os.O_WRONLY, 0)
+	fifo, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err == nil {
-		_, err = back.Write(text)
+		_, err = fifo.Write(text)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	back.Close()
-	f.eventually("its end", func() bool { return f.fault() == "" })
+	fifo.Close()
+	f.eventually("its end", func() bool { return f.keysError() == "" })
 }
 
 // TestExpiredCertificate is told at the start, and shown all the same.
@@ -178,10 +178,10 @@ func TestExpiredCertificate(t *testing.T) {
 	if err != nil || keys.Now().Certificate == nil {
 		t.Fatal(err)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out bytes.Buffer
-	if keys.Follow(ended, zerolog.New(&out)); !strings.Contains(out.String(), "has expired") {
+	if keys.Follow(canceled, zerolog.New(&out)); !strings.Contains(out.String(), "has expired") {
 		t.Errorf("said is %q", out.String())
 	}
 }

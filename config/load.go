@@ -19,9 +19,9 @@ import (
 // A configuration is a page, a password a line. Whoever names a device or a
 // disk image by mistake is told so instead of filling the memory.
 const (
-	maxFile   = 1 << 20
-	maxSecret = 64 << 10
-	maxValues = 1 << 18 // an alias of YAML can stand for thousands
+	maxFileSize   = 1 << 20
+	maxSecretSize = 64 << 10
+	maxValues     = 1 << 18 // an alias of YAML can stand for thousands
 )
 
 // Load reads the configuration in the file at path and what the environment
@@ -43,23 +43,23 @@ func LoadHealth(path string) (Health, error) {
 	if err != nil {
 		return Health{}, err
 	}
-	if d.unset {
-		d.faults = slices.DeleteFunc(d.faults, func(err error) bool { return !strings.HasPrefix(err.Error(), "health") })
+	if d.hasUnsetVariable {
+		d.errs = slices.DeleteFunc(d.errs, func(err error) bool { return !strings.HasPrefix(err.Error(), "health") })
 	}
-	return d.Health, errors.Join(d.faults...)
+	return d.Health, errors.Join(d.errs...)
 }
 
-func load(path string) (d *draft, err error) {
+func load(path string) (d *loader, err error) {
 	var data []byte
 	if path != "" {
-		if data, err = readFile(path, maxFile); err != nil {
+		if data, err = readFile(path, maxFileSize); err != nil {
 			return nil, err
 		}
 	}
 	if d, err = parse(data, os.Getenv); err != nil {
 		return nil, err
 	}
-	d.warnOfEmptyVariables(os.LookupEnv)
+	d.warnEmptyVariables(os.LookupEnv)
 	return d, nil
 }
 
@@ -76,36 +76,36 @@ func Parse(data []byte, getenv func(name string) string) (*Config, error) {
 }
 
 // parse returns an error only if data cannot be decoded. Other errors are in the draft.
-func parse(data []byte, getenv func(name string) string) (*draft, error) {
-	root, err := document(data)
+func parse(data []byte, getenv func(name string) string) (*loader, error) {
+	root, err := parseDocument(data)
 	if err != nil {
 		return nil, withHint(err, data)
 	}
 	if getenv == nil {
 		getenv = func(string) string { return "" }
 	}
-	d := &draft{
-		Config: Default(), getenv: getenv, lines: linesOf(data),
-		origin: make(map[string]string), named: make(map[string]int), faulty: make(map[string]bool),
-		hidden: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool),
+	d := &loader{
+		Config: Default(), getenv: getenv, lines: splitLines(data),
+		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
+		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool),
 	}
 	if root != nil {
 		findAliased(root, d.aliased)
 		d.decodeStruct("", root, reflect.ValueOf(&d.Config).Elem())
 	}
-	if d.values > maxValues {
+	if d.valueCount > maxValues {
 		return nil, fmt.Errorf("there are more than %d values, including those that aliases stand for", maxValues)
 	}
-	d.fillFrom()
+	d.applyEnvironment()
 	d.readSecrets()
 	d.check()
-	d.warnOfOpenListeners()
+	d.warnEmptyListenerPasswords()
 	return d, nil
 }
 
-func (d *draft) result() (*Config, error) {
-	if len(d.faults) > 0 {
-		return nil, errors.Join(d.faults...)
+func (d *loader) result() (*Config, error) {
+	if len(d.errs) > 0 {
+		return nil, errors.Join(d.errs...)
 	}
 	config := d.Config // a copy, so that the draft and the file's text are not kept
 	return &config, nil
@@ -113,58 +113,58 @@ func (d *draft) result() (*Config, error) {
 
 // A draft is a configuration that is still being read. Keys are written as
 // paths: listeners[0].mode.
-type draft struct {
+type loader struct {
 	Config
-	origin map[string]string // key -> the line or variable that gave it; only keys that were given
-	faulty map[string]bool   // keys that have a fault already
-	faults []error
-	values int // decoded so far
+	origin     map[string]string // key -> the line or variable that gave it; only keys that were given
+	hasError   map[string]bool   // keys that have a fault already
+	errs       []error
+	valueCount int // decoded so far
 
-	lines   [][]rune            // of the file
-	named   map[string]int      // key -> its line, even if it has no value
-	aliased map[*yaml.Node]bool // nodes whose anchor is used
+	lines    [][]rune            // of the file
+	keyLines map[string]int      // key -> its line, even if it has no value
+	aliased  map[*yaml.Node]bool // nodes whose anchor is used
 
-	getenv  func(name string) string
-	literal bool                         // variables are not expanded in the value that is being decoded
-	unset   bool                         // a value needs a variable that is not set
-	hidden  map[string]*strings.Replacer // key -> what removes its expanded value from an error
+	getenv           func(name string) string
+	noExpand         bool                         // variables are not expanded in the value that is being decoded
+	hasUnsetVariable bool                         // a value needs a variable that is not set
+	redactors        map[string]*strings.Replacer // key -> what removes its expanded value from an error
 }
 
 // warn notes something that is valid, but probably not what was meant.
-func (d *draft) warn(key string, line int, text string) {
-	d.warnings = append(d.warnings, key+": "+text+" ("+lineOf(line)+")")
+func (d *loader) warn(key string, line int, text string) {
+	d.warnings = append(d.warnings, key+": "+text+" ("+lineLabel(line)+")")
 }
 
-// fault notes what is wrong with key and where it was said. Only the first
+// errorf notes what is wrong with key and where it was said. Only the first
 // fault of a key counts: whatever else is wrong with it, or with a key under
 // it, follows from that one.
-func (d *draft) fault(key, format string, args ...any) {
-	for k := range upward(key) {
-		if d.faulty[k] {
+func (d *loader) errorf(key, format string, args ...any) {
+	for k := range keyAndParents(key) {
+		if d.hasError[k] {
 			return
 		}
 	}
-	d.faulty[key] = true
+	d.hasError[key] = true
 	text := fmt.Sprintf(format, args...)
-	if hide := d.hidden[key]; hide != nil {
-		text = hide.Replace(text)
+	if redactor := d.redactors[key]; redactor != nil {
+		text = redactor.Replace(text)
 	}
-	d.faults = append(d.faults, errors.New(key+": "+text+d.where(key)))
+	d.errs = append(d.errs, errors.New(key+": "+text+d.originSuffix(key)))
 }
 
-// where says, in brackets, which line or variable gave key, or the nearest key
+// originSuffix says, in brackets, which line or variable gave key, or the nearest key
 // above it that was given at all.
-func (d *draft) where(key string) string {
-	for k := range upward(key) {
-		if at := d.origin[k]; at != "" {
-			return " (" + at + ")"
+func (d *loader) originSuffix(key string) string {
+	for k := range keyAndParents(key) {
+		if origin := d.origin[k]; origin != "" {
+			return " (" + origin + ")"
 		}
 	}
 	return ""
 }
 
-// upward is key and every key above it.
-func upward(key string) iter.Seq[string] {
+// keyAndParents is key and every key above it.
+func keyAndParents(key string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for yield(key) {
 			i := strings.LastIndexAny(key, ".[")
@@ -176,8 +176,8 @@ func upward(key string) iter.Seq[string] {
 	}
 }
 
-// document is the only document in data; nil if there is none.
-func document(data []byte) (*yaml.Node, error) {
+// parseDocument is the only document in data; nil if there is none.
+func parseDocument(data []byte) (*yaml.Node, error) {
 	var root, next yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	if err := decoder.Decode(&root); err == io.EOF {
@@ -215,30 +215,30 @@ func syntaxError(err error) error {
 // withHint adds the remedy to a syntax error that comes from a value without quotes inside [...]
 // or {...}. A cause is named only if the error changes once it is removed.
 func withHint(err error, data []byte) error {
-	cures := func(changed []byte) bool {
-		_, other := document(changed)
+	changesError := func(changed []byte) bool {
+		_, other := parseDocument(changed)
 		return other == nil || other.Error() != err.Error()
 	}
 	switch {
-	case cures(reference.ReplaceAll(data, []byte("x"))):
+	case changesError(variableRef.ReplaceAll(data, []byte("x"))):
 		return fmt.Errorf(`%w; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`, err)
-	case cures(commentedPassword.ReplaceAll(data, []byte("${1}x"))):
-		return fmt.Errorf("%w; a password begins with #, which starts a comment in YAML; %s", err, quoteIt)
+	case changesError(commentedPassword.ReplaceAll(data, []byte("${1}x"))):
+		return fmt.Errorf("%w; a password begins with #, which starts a comment in YAML; %s", err, msgQuotePassword)
 	}
 	return err
 }
 
-// readNamed is readFile for a file that the configuration names. The error does not
+// readConfiguredFile is readFile for a file that the configuration names. The error does not
 // repeat the name where that may be what was to stand in the file: the commonest slip
 // with a password_file or a key_file.
-func readNamed(path string, limit int64) ([]byte, error) {
+func readConfiguredFile(path string, limit int64) ([]byte, error) {
 	data, err := readFile(path, limit)
-	var failed *fs.PathError
+	var pathErr *fs.PathError
 	dir := filepath.Dir(path)
-	if _, missing := os.Stat(dir); filepath.IsAbs(path) || dir != "." && missing == nil || !errors.As(err, &failed) {
+	if _, statErr := os.Stat(dir); filepath.IsAbs(path) || dir != "." && statErr == nil || !errors.As(err, &pathErr) {
 		return data, err
 	}
-	return nil, fmt.Errorf("%w; the name is not repeated here, because it may be a secret itself", failed.Err)
+	return nil, fmt.Errorf("%w; the name is not repeated here, because it may be a secret itself", pathErr.Err)
 }
 
 // readFile is what is in the file at path, if it is no longer than limit bytes.

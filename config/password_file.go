@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	followEach = 500 * time.Millisecond // between two reads of a password file
-	settleTime = 100 * time.Millisecond // a new password must be read twice, because its file may be half written
-	rereadTime = time.Second            // how long Reread waits for a disk
+	passwordPollInterval = 500 * time.Millisecond // between two reads of a password file
+	passwordSettleDelay  = 100 * time.Millisecond // a new password must be read twice, because its file may be half written
+	rereadTimeout        = time.Second            // how long Reread waits for a disk
 )
 
 // passwordFiles maps the name of a file to its *passwordFile. All who use a file share it.
@@ -23,22 +23,22 @@ var passwordFiles sync.Map
 
 // passwordFile is what was read from a password file since the start.
 type passwordFile struct {
-	name    string
-	reading sync.Mutex // held during a read, so that a disk that does not answer blocks one goroutine only
-	state   atomic.Pointer[passwords]
-	logged  atomic.Pointer[passwords] // the state that was logged last
+	name   string
+	readMu sync.Mutex // held during a read, so that a disk that does not answer blocks one goroutine only
+	state  atomic.Pointer[passwordState]
+	logged atomic.Pointer[passwordState] // the state that was logged last
 }
 
-// passwords is the state of a passwordFile. It is not changed.
-type passwords struct {
+// passwordState is the state of a passwordFile. It is not changed.
+type passwordState struct {
 	current  Secret
 	previous Secret // "": the file has not changed
-	fault    string // why the file cannot be used now; current is then its last valid content
+	problem  string // why the file cannot be used now; current is then its last valid content
 }
 
-func fileOf(l Login) *passwordFile {
+func sharedPasswordFile(l Login) *passwordFile {
 	f := &passwordFile{name: l.PasswordFile}
-	f.state.Store(&passwords{current: l.Password})
+	f.state.Store(&passwordState{current: l.Password})
 	f.logged.Store(f.state.Load())
 	shared, _ := passwordFiles.LoadOrStore(f.name, f)
 	return shared.(*passwordFile)
@@ -68,11 +68,11 @@ func Reread(l Login) bool {
 	if l.PasswordFile == "" {
 		return false
 	}
-	f := fileOf(l)
+	f := sharedPasswordFile(l)
 	before := f.state.Load().current
 	select {
 	case <-f.refresh():
-	case <-time.After(rereadTime):
+	case <-time.After(rereadTimeout):
 	}
 	return f.state.Load().current != before
 }
@@ -83,35 +83,35 @@ func FollowPassword(ctx context.Context, log zerolog.Logger, password Secret, fi
 	if file == "" {
 		return
 	}
-	f := fileOf(Login{Password: password, PasswordFile: file})
+	f := sharedPasswordFile(Login{Password: password, PasswordFile: file})
 	log = log.With().Str("file", file).Logger()
 	for ctx.Err() == nil {
-		done, late := f.refresh(), time.After(lookTime)
+		done, timeout := f.refresh(), time.After(fileReadTimeout)
 		for done != nil {
 			select {
 			case <-ctx.Done():
 				return
-			case <-late:
+			case <-timeout:
 				log.Error().Msg("reading a password file takes too long; the previous password stays in use")
 			case <-done:
 				done = nil
 			}
 		}
-		f.report(log)
+		f.logChange(log)
 		select {
 		case <-ctx.Done():
-		case <-time.After(followEach):
+		case <-time.After(passwordPollInterval):
 		}
 	}
 }
 
-// report logs what is new about the file.
-func (f *passwordFile) report(log zerolog.Logger) {
-	now := f.state.Load()
-	switch before := f.logged.Swap(now); {
-	case *now == *before:
-	case now.fault != "":
-		log.Error().Str("reason", now.fault).Msg("a password file cannot be used; the previous password stays in use")
+// logChange logs what is new about the file.
+func (f *passwordFile) logChange(log zerolog.Logger) {
+	state := f.state.Load()
+	switch before := f.logged.Swap(state); {
+	case *state == *before:
+	case state.problem != "":
+		log.Error().Str("reason", state.problem).Msg("a password file cannot be used; the previous password stays in use")
 	default:
 		log.Info().Msg("a renewed password file is in use")
 	}
@@ -121,19 +121,19 @@ func (f *passwordFile) report(log zerolog.Logger) {
 // there is nothing more to wait for.
 func (f *passwordFile) refresh() <-chan struct{} {
 	done := make(chan struct{})
-	if !f.reading.TryLock() {
+	if !f.readMu.TryLock() {
 		close(done)
 		return done
 	}
 	go func() {
 		defer close(done)
-		defer f.reading.Unlock()
+		defer f.readMu.Unlock()
 		before := f.state.Load()
 		found := f.read(*before)
 		if found == *before {
 			return
 		}
-		if time.Sleep(settleTime); f.read(*before) == found {
+		if time.Sleep(passwordSettleDelay); f.read(*before) == found {
 			f.state.Store(&found)
 		}
 	}()
@@ -142,22 +142,22 @@ func (f *passwordFile) refresh() <-chan struct{} {
 
 // read returns the state that follows p. It opens the file by its name each time and compares
 // the content, so it does not matter how the file was replaced.
-func (f *passwordFile) read(p passwords) passwords {
+func (f *passwordFile) read(p passwordState) passwordState {
 	if info, err := os.Stat(f.name); err == nil && !info.Mode().IsRegular() {
-		p.fault = fmt.Sprintf("%s is not a regular file, so it is not read again", f.name) // a pipe or a terminal
+		p.problem = fmt.Sprintf("%s is not a regular file, so it is not read again", f.name) // a pipe or a terminal
 		return p
 	}
 	switch found, err := readPassword(f.name); {
 	case err != nil:
-		p.fault = err.Error()
+		p.problem = err.Error()
 	case found == "":
-		p.fault = f.name + " is empty"
+		p.problem = f.name + " is empty"
 	case strings.ContainsAny(string(found), "\r\n"):
-		p.fault = f.name + " contains a line break; a password is one line"
+		p.problem = f.name + " contains a line break; a password is one line"
 	case found == p.current:
-		p.fault = ""
+		p.problem = ""
 	default:
-		p = passwords{current: found, previous: p.current}
+		p = passwordState{current: found, previous: p.current}
 	}
 	return p
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestPasswordIsFollowedWithinTwoSeconds(t *testing.T) {
+func TestPasswordFileIsReloadedWithinTwoSeconds(t *testing.T) {
 	login := Login{Password: "one", PasswordFile: filepath.Join(t.TempDir(), "password")}
 	synctest.Test(t, func(t *testing.T) {
 		write := func(content string) {

@@ -14,8 +14,8 @@ import (
 // an anchor or a tag. The parsed nodes do not show that reliably, so the file's text is consulted.
 
 var (
-	// gluedComment matches "#Xy7", but not "# a comment" or "## a comment".
-	gluedComment = regexp.MustCompile(`^[ \t]+#+[^#\s]`)
+	// unspacedComment matches "#Xy7", but not "# a comment" or "## a comment".
+	unspacedComment = regexp.MustCompile(`^[ \t]+#+[^#\s]`)
 	// passwordKey matches a password's key up to its colon.
 	passwordKey = regexp.MustCompile(`^["']?password["']?[ \t]*:`)
 	// commentedPassword finds both in a file that cannot be parsed.
@@ -24,105 +24,105 @@ var (
 	lineBreak = regexp.MustCompile("\r\n|[\r\n\u0085\u2028\u2029]")
 )
 
-const quoteIt = "put quotes around the password"
+const msgQuotePassword = "put quotes around the password"
 
 // decodePassword sets password from n, the value of the key name.
-func (d *draft) decodePassword(key string, name, n *yaml.Node, password *Secret) {
-	written := n
+func (d *loader) decodePassword(key string, name, n *yaml.Node, password *Secret) {
+	original := n
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	if isNull(n) {
 		rest := d.textAt(name)
 		switch rest = rest[len(passwordKey.FindString(rest)):]; {
-		case n.Value == "" && gluedComment.MatchString(rest):
-			d.origin[key] = lineOf(name.Line)
-			d.fault(key, "begins with #, which starts a comment in YAML; %s, or a space after the # of a comment", quoteIt)
+		case n.Value == "" && unspacedComment.MatchString(rest):
+			d.origin[key] = lineLabel(name.Line)
+			d.errorf(key, "begins with #, which starts a comment in YAML; %s, or a space after the # of a comment", msgQuotePassword)
 		case strings.HasPrefix(strings.TrimSpace(rest), "!"):
-			d.origin[key] = lineOf(name.Line)
-			d.fault(key, specialCharacter)
+			d.origin[key] = lineLabel(name.Line)
+			d.errorf(key, msgSpecialCharacter)
 		}
 		return
 	}
-	d.origin[key] = lineOf(name.Line)
-	text, ok := d.text(key, n)
+	d.origin[key] = lineLabel(name.Line)
+	text, ok := d.scalarText(key, n)
 	if !ok {
 		return
 	}
 	switch {
-	case text != "" && reference.FindString(text) == text:
-		text, _ = d.value(key, n)
+	case text != "" && variableRef.FindString(text) == text:
+		text, _ = d.expandedText(key, n)
 	case strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}"):
 		d.warn(key, name.Line, "is used as typed; only a password of the form ${NAME} is taken from the environment")
-	case text == stars:
+	case text == redacted:
 		d.warn(key, name.Line, "is the placeholder that check --print writes; replace it with the password")
-	case written == n:
-		d.checkDropped(key, n)
+	case original == n:
+		d.warnDroppedText(key, n)
 	}
 	*password = Secret(text)
 }
 
-// checkDropped warns if YAML may have dropped a part of a password without quotes. These forms
+// warnDroppedText warns if YAML may have dropped a part of a password without quotes. These forms
 // are also valid ways to write a password, so they are not refused.
-func (d *draft) checkDropped(key string, n *yaml.Node) {
+func (d *loader) warnDroppedText(key string, n *yaml.Node) {
 	if n.Style&^yaml.TaggedStyle != 0 {
 		return
 	}
-	typed := d.textAt(n)
-	switch rest, plain := strings.CutPrefix(typed, n.Value); {
+	source := d.textAt(n)
+	switch rest, plain := strings.CutPrefix(source, n.Value); {
 	case n.Anchor != "" && !d.aliased[n]:
-		d.warn(key, n.Line, "begins with &, so YAML drops its first word; "+quoteIt)
-	case strings.HasPrefix(typed, "! "):
-		d.warn(key, n.Line, "begins with !, which YAML drops; "+quoteIt)
-	case plain && gluedComment.MatchString(rest):
-		d.warn(key, n.Line, "ends before the #, which starts a comment in YAML; "+quoteIt)
+		d.warn(key, n.Line, "begins with &, so YAML drops its first word; "+msgQuotePassword)
+	case strings.HasPrefix(source, "! "):
+		d.warn(key, n.Line, "begins with !, which YAML drops; "+msgQuotePassword)
+	case plain && unspacedComment.MatchString(rest):
+		d.warn(key, n.Line, "ends before the #, which starts a comment in YAML; "+msgQuotePassword)
 	}
 }
 
 // splitsPassword reports whether name, a key of the mapping n, looks like the rest of a password:
 // {password: ab,cd} has the key cd.
 func splitsPassword(n, name *yaml.Node) bool {
-	after := false
+	afterPassword := false
 	for i := 0; i < len(n.Content) && n.Style&yaml.FlowStyle != 0; i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
-		if after = after && isNull(value) && value.Value == ""; key == name {
-			return after
+		if afterPassword = afterPassword && isNull(value) && value.Value == ""; key == name {
+			return afterPassword
 		}
-		after = after || key.Value == "password" && value.Style == 0
+		afterPassword = afterPassword || key.Value == "password" && value.Style == 0
 	}
 	return false
 }
 
-// warnOfOpenListeners warns of listeners whose password or password_file is written without a
+// warnEmptyListenerPasswords warns of listeners whose password or password_file is written without a
 // value, as a template leaves it.
-func (d *draft) warnOfOpenListeners() {
+func (d *loader) warnEmptyListenerPasswords() {
 	for i, l := range d.Listeners {
 		for _, name := range []string{"password", "password_file"} {
-			if key := listenerKey(i, name); d.named[key] != 0 && l.Password == "" {
-				d.warn(key, d.named[key], "has no value, so this listener has no password of its own; set one, or remove the key")
+			if key := listenerKey(i, name); d.keyLines[key] != 0 && l.Password == "" {
+				d.warn(key, d.keyLines[key], "has no value, so this listener has no password of its own; set one, or remove the key")
 			}
 		}
 	}
 }
 
-// lookAhead limits how much text after a node is looked at. A whole file may be one line.
-const lookAhead = 256
+// maxLookahead limits how much text after a node is looked at. A whole file may be one line.
+const maxLookahead = 256
 
 // textAt returns the text of n's line, starting at n.
-func (d *draft) textAt(n *yaml.Node) string {
+func (d *loader) textAt(n *yaml.Node) string {
 	if n.Line < 1 || n.Line > len(d.lines) {
 		return ""
 	}
 	line := d.lines[n.Line-1]
 	line = line[min(max(n.Column-1, 0), len(line)):]
-	return string(line[:min(len(line), len(n.Value)+lookAhead)])
+	return string(line[:min(len(line), len(n.Value)+maxLookahead)])
 }
 
-// linesOf splits a file as yaml.v3 does, which also reads UTF-16 and counts columns in characters.
-func linesOf(data []byte) (lines [][]rune) {
+// splitLines splits a file as yaml.v3 does, which also reads UTF-16 and counts columns in characters.
+func splitLines(data []byte) (lines [][]rune) {
 	text := string(data)
-	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if bytes.HasPrefix(data, []byte(mark)) {
+	for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
+		if bytes.HasPrefix(data, []byte(bom)) {
 			units := make([]uint16, len(data)/2)
 			for i := range units {
 				units[i] = order.Uint16(data[2*i:])

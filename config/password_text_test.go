@@ -8,26 +8,26 @@ import (
 	"unicode/utf16"
 )
 
-const oneListener = "sentinel: {addresses: [s1:26379]}\nlisteners:\n  - address: ':1'\n    master: m\n    "
+const listenerPrefix = "sentinel: {addresses: [s1:26379]}\nlisteners:\n  - address: ':1'\n    master: m\n    "
 
-func TestPasswordThatIsAComment(t *testing.T) {
+func TestPasswordParsedAsCommentIsRejected(t *testing.T) {
 	const vip = "vip:\n  - name: v\n    interface: e\n    addresses: [10.0.0.1]\n    router_id: 1\n    "
-	for _, place := range []string{
-		oneListener + "%s\n",
-		oneListener + "redis:\n      %s\n",
-		oneListener + "redis: {%s}\n",
-		oneListener + "redis: {username: ü, %s\n      }\n",
+	for _, layout := range []string{
+		listenerPrefix + "%s\n",
+		listenerPrefix + "redis:\n      %s\n",
+		listenerPrefix + "redis: {%s}\n",
+		listenerPrefix + "redis: {username: ü, %s\n      }\n",
 		"listeners: [{address: ':1', master: m}]\nsentinel:\n  %s\n  addresses: [s1:26379]\n",
 		"sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', %s, master: m}]\n",
-		"redis:\n  %s\n" + twoLines,
-		twoLines + vip + "%s",
+		"redis:\n  %s\n" + minimalConfig,
+		minimalConfig + vip + "%s",
 	} {
 		for _, line := range []string{"password: #hunter2", "password:\t##hunter2 more", `"password" :   #hunter2`} {
-			text := fmt.Sprintf(place, line)
-			wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text)))
+			text := fmt.Sprintf(layout, line)
+			utf16Text, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text)))
 			forms := []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")}
-			if !strings.Contains(place, "%s}") && !strings.Contains(place, "%s,") {
-				forms = append(forms, string(wide))
+			if !strings.Contains(layout, "%s}") && !strings.Contains(layout, "%s,") {
+				forms = append(forms, string(utf16Text))
 			}
 			for _, form := range forms {
 				if _, err := Parse([]byte(form), nil); err == nil || !strings.Contains(err.Error(), "put quotes") || strings.Contains(err.Error(), "hunter") {
@@ -38,12 +38,12 @@ func TestPasswordThatIsAComment(t *testing.T) {
 	}
 }
 
-func TestMisreadPasswordsAreRefused(t *testing.T) {
+func TestMisparsedPasswordsAreRejected(t *testing.T) {
 	for _, text := range []string{
 		"password: !", "password: !hunter2 b", "password: &hunter2", "password: #hunter2\n    password_file: testdata/secret",
 		"redis: {password: a,hunter2}", "redis: {password: a,b,hunter2, username: u}",
 	} {
-		if _, err := Parse([]byte(oneListener+text), nil); err == nil || !strings.Contains(err.Error(), "put quotes") || strings.Contains(err.Error(), "hunter") {
+		if _, err := Parse([]byte(listenerPrefix+text), nil); err == nil || !strings.Contains(err.Error(), "put quotes") || strings.Contains(err.Error(), "hunter") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -77,7 +77,7 @@ func TestPasswordWarnings(t *testing.T) {
 		{"password: &p abc\n    redis: {password: *p}", "abc", ""},
 		{"password: abc\n    password_file: ''", "abc", ""},
 	} {
-		config, err := Parse([]byte(oneListener+c.text+"\n"), nil)
+		config, err := Parse([]byte(listenerPrefix+c.text+"\n"), nil)
 		if err != nil {
 			t.Errorf("%s: %v", c.text, err)
 			continue
@@ -102,7 +102,7 @@ func TestEmptyPasswordVariable(t *testing.T) {
 
 func TestPrintedConfigurationHasNoWarning(t *testing.T) {
 	const files = "password_file: testdata/secret\n    redis: {password_file: testdata/secret}\nredis: {password_file: testdata/secret}\n"
-	for _, text := range []string{string(readExample(t)), oneListener + files} {
+	for _, text := range []string{string(readExample(t)), listenerPrefix + files} {
 		for range 2 {
 			config, err := Parse([]byte(text), nil)
 			if err != nil {

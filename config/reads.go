@@ -13,12 +13,12 @@ type Lag struct {
 	Time  Duration
 }
 
-// leastLag is the shortest time that can be measured: replicas acknowledge once a second.
-const leastLag = 2 * time.Second
+// minLagTime is the shortest time that can be measured: replicas acknowledge once a second.
+const minLagTime = 2 * time.Second
 
 // Allows reports whether a replica may lack so many bytes for so long.
-func (l Lag) Allows(bytes int64, since time.Duration) bool {
-	return (l.Bytes == 0 || bytes <= int64(l.Bytes)) && (l.Time == 0 || since <= time.Duration(l.Time))
+func (l Lag) Allows(bytes int64, behind time.Duration) bool {
+	return (l.Bytes == 0 || bytes <= int64(l.Bytes)) && (l.Time == 0 || behind <= time.Duration(l.Time))
 }
 
 // String returns the form used in the configuration.
@@ -46,8 +46,8 @@ func (l *Lag) UnmarshalText(text []byte) error {
 		case l.Bytes == 0 && size.UnmarshalText(part) == nil:
 			l.Bytes = size
 		case l.Time == 0 && span.UnmarshalText(part) == nil && span != Auto:
-			if l.Time = span; time.Duration(span) < leastLag {
-				return fmt.Errorf("%s is too short: replicas acknowledge once a second, so the minimum is %s", span, Duration(leastLag))
+			if l.Time = span; time.Duration(span) < minLagTime {
+				return fmt.Errorf("%s is too short: replicas acknowledge once a second, so the minimum is %s", span, Duration(minLagTime))
 			}
 		default:
 			return fmt.Errorf("%q is neither a size like 10MB, nor a duration like 5s, nor one of each with a comma between", text)
@@ -78,8 +78,8 @@ func (p Place) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // UnmarshalText reads 10.0.0.2, 10.0.0.2:6379 or 10.0.0.0/24.
 func (p *Place) UnmarshalText(text []byte) error {
-	if at, err := netip.ParseAddrPort(string(text)); err == nil && at.Port() != 0 {
-		*p = Place{netip.PrefixFrom(at.Addr().Unmap(), at.Addr().Unmap().BitLen()), at.Port()}
+	if addrPort, err := netip.ParseAddrPort(string(text)); err == nil && addrPort.Port() != 0 {
+		*p = Place{netip.PrefixFrom(addrPort.Addr().Unmap(), addrPort.Addr().Unmap().BitLen()), addrPort.Port()}
 		return nil
 	}
 	if addr, err := netip.ParseAddr(string(text)); err == nil && addr.Zone() == "" {
@@ -96,6 +96,6 @@ func (p *Place) UnmarshalText(text []byte) error {
 
 // Holds reports whether the node with this address, host:port, belongs to the place.
 func (p Place) Holds(address string) bool {
-	at, err := netip.ParseAddrPort(address)
-	return err == nil && p.net.Contains(at.Addr().Unmap()) && (p.port == 0 || p.port == at.Port())
+	addrPort, err := netip.ParseAddrPort(address)
+	return err == nil && p.net.Contains(addrPort.Addr().Unmap()) && (p.port == 0 || p.port == addrPort.Port())
 }

@@ -2,17 +2,17 @@ package config
 
 import "testing"
 
-func place(text string) (p Place) {
+func mustParsePattern(text string) (p Place) {
 	if err := p.UnmarshalText([]byte(text)); err != nil {
 		panic(err)
 	}
 	return p
 }
 
-func TestPlace(t *testing.T) {
+func TestAddressPatternMatches(t *testing.T) {
 	for _, c := range []struct {
-		place, address string
-		there          bool
+		pattern, address string
+		want             bool
 	}{
 		{"10.1.0.0/16", "10.1.2.3:6379", true},
 		{"10.1.0.0/16", "10.2.2.3:6379", false},
@@ -23,8 +23,8 @@ func TestPlace(t *testing.T) {
 		{"fd00::/8", "[fd00::1]:6379", true},
 		{"10.1.0.0/16", "redis-1:6379", false},
 	} {
-		if place(c.place).Holds(c.address) != c.there {
-			t.Errorf("%s in %s: not %v", c.address, c.place, c.there)
+		if mustParsePattern(c.pattern).Holds(c.address) != c.want {
+			t.Errorf("%s in %s: not %v", c.address, c.pattern, c.want)
 		}
 	}
 }

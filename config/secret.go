@@ -10,14 +10,14 @@ import (
 // string(s) is the password itself.
 type Secret string
 
-const stars = "***"
+const redacted = "***"
 
 // String is "***", or empty when there is no secret.
 func (s Secret) String() string {
 	if s == "" {
 		return ""
 	}
-	return stars
+	return redacted
 }
 
 // Format is String under every verb: with String alone, %d would print the
@@ -30,48 +30,48 @@ func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // readSecrets puts every password where it is used, from its file if it has
 // one.
-func (d *draft) readSecrets() { d.eachPassword(d.readSecret) }
+func (d *loader) readSecrets() { d.forEachPassword(d.readSecret) }
 
-// eachPassword calls do for every password, with the path that its key begins with.
-func (c *Config) eachPassword(do func(under string, password *Secret, file string)) {
-	do("sentinel.", &c.Sentinel.Password, c.Sentinel.PasswordFile)
-	do("redis.", &c.Redis.Password, c.Redis.PasswordFile)
+// forEachPassword calls do for every password, with the path that its key begins with.
+func (c *Config) forEachPassword(visit func(prefix string, password *Secret, file string)) {
+	visit("sentinel.", &c.Sentinel.Password, c.Sentinel.PasswordFile)
+	visit("redis.", &c.Redis.Password, c.Redis.PasswordFile)
 	for i := range c.Listeners {
 		l := &c.Listeners[i]
-		do(listenerKey(i, "redis."), &l.Redis.Password, l.Redis.PasswordFile)
-		do(listenerKey(i, ""), &l.Password, l.PasswordFile)
+		visit(listenerKey(i, "redis."), &l.Redis.Password, l.Redis.PasswordFile)
+		visit(listenerKey(i, ""), &l.Password, l.PasswordFile)
 	}
 	for i := range c.VIP {
-		do(vipKey(i, ""), &c.VIP[i].Password, c.VIP[i].PasswordFile)
+		visit(vipKey(i, ""), &c.VIP[i].Password, c.VIP[i].PasswordFile)
 	}
 }
 
 // readSecret fills password from file, if one is given. Line breaks at the end
 // of a file are its editor's, not the password's; any other comes of a block
 // scalar, of echo or of the wrong file, and no client could present it.
-func (d *draft) readSecret(under string, password *Secret, file string) {
-	key := under + "password"
+func (d *loader) readSecret(prefix string, password *Secret, file string) {
+	key := prefix + "password"
 	if file != "" {
-		key = under + "password_file"
+		key = prefix + "password_file"
 		if *password != "" {
-			d.fault(key, "given together with %spassword%s; keep one", under, d.where(under+"password"))
+			d.errorf(key, "given together with %spassword%s; keep one", prefix, d.originSuffix(prefix+"password"))
 			return
 		}
 		var err error
 		if *password, err = readPassword(file); err != nil {
-			d.fault(key, "%v", err)
+			d.errorf(key, "%v", err)
 			return
 		}
 		if *password == "" {
-			d.fault(key, "%s is empty", file)
+			d.errorf(key, "%s is empty", file)
 		}
 	}
 	if strings.ContainsAny(string(*password), "\r\n") {
-		d.fault(key, "contains a line break; a password is one line")
+		d.errorf(key, "contains a line break; a password is one line")
 	}
 }
 
 func readPassword(file string) (Secret, error) {
-	data, err := readNamed(file, maxSecret)
+	data, err := readConfiguredFile(file, maxSecretSize)
 	return Secret(strings.TrimRight(string(data), "\r\n")), err
 }

@@ -35,45 +35,45 @@ func TestPasswordFile(t *testing.T) {
 
 // %p and %w never ask a type how it wants to be shown; go vet refuses them for
 // what is no pointer or error.
-func TestSecretsAreNotShown(t *testing.T) {
+func TestSecretsAreRedacted(t *testing.T) {
 	const password = "hunter2"
 	login := Login{Username: "user", Password: password}
 	config := Default()
 	config.Redis, config.Sentinel.Login = Redis{Login: login}, login
 	config.Listeners = []Listener{{Redis: login, Password: password}}
 
-	var shown bytes.Buffer
+	var output bytes.Buffer
 	for _, value := range []any{
 		config, &config, config.Sentinel, &config.Sentinel, login, &login, config.Listeners, config.Listeners[0],
 		config.Masters(), login.Password, &login.Password, []Secret{password}, map[string]Secret{"key": password},
 	} {
 		for _, flag := range []string{"", "+", "#", "-20", "020", " ", ".3"} {
 			for _, verb := range "vTtbcdoOqxXUeEfFgGsz" {
-				fmt.Fprintf(&shown, "%"+flag+string(verb)+"\n", value)
+				fmt.Fprintf(&output, "%"+flag+string(verb)+"\n", value)
 			}
 		}
-		fmt.Fprintln(&shown, value)
+		fmt.Fprintln(&output, value)
 		if text, err := yaml.Marshal(value); err != nil {
 			t.Error(err)
 		} else {
-			shown.Write(text)
+			output.Write(text)
 		}
 		if text, err := json.Marshal(value); err != nil {
 			t.Error(err)
 		} else {
-			shown.Write(text)
+			output.Write(text)
 		}
-		logger := zerolog.New(&shown)
+		logger := zerolog.New(&output)
 		logger.Info().Interface("value", value).Any("any", value).Msg("")
-		slog.New(slog.NewTextHandler(&shown, nil)).Info("", "value", value)
-		slog.New(slog.NewJSONHandler(&shown, nil)).Info("", "value", value)
+		slog.New(slog.NewTextHandler(&output, nil)).Info("", "value", value)
+		slog.New(slog.NewJSONHandler(&output, nil)).Info("", "value", value)
 	}
 	for _, form := range []string{password, fmt.Sprintf("%x", password), fmt.Sprintf("%X", password), fmt.Sprintf("% x", password), password[:3]} {
-		if at := strings.Index(shown.String(), form); at >= 0 {
-			t.Errorf("%q is shown: %.200q", form, shown.String()[max(0, at-100):])
+		if at := strings.Index(output.String(), form); at >= 0 {
+			t.Errorf("%q is shown: %.200q", form, output.String()[max(0, at-100):])
 		}
 	}
-	if !strings.Contains(shown.String(), "***") {
+	if !strings.Contains(output.String(), "***") {
 		t.Error("nothing was shown at all")
 	}
 	if text := fmt.Sprint(Secret("")); text != "" {
@@ -83,7 +83,7 @@ func TestSecretsAreNotShown(t *testing.T) {
 
 // A secret that stands in another place than its own is a slip that is made once, and
 // would be in the journal for good.
-func TestMisplacedSecretsAreNotTold(t *testing.T) {
+func TestErrorsOmitMisplacedSecrets(t *testing.T) {
 	const pem = "|\n   -----BEGIN PRIVATE KEY-----\n   hunter2/hunter2\n   -----END PRIVATE KEY-----\n"
 	for text, want := range map[string]string{
 		"redis: {password_file: hunter2}":                                                   "redis.password_file: no such file or directory;",

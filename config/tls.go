@@ -25,11 +25,11 @@ type ClientTLS struct {
 	KeyFile    string `yaml:"key_file"`    // PEM: its private key
 	ServerName string `yaml:"server_name"` // the name in their certificates; "": the host that is announced or dialled
 
-	conf *speaking // what all of this comes to; set when it is checked
+	conf *clientTLSState // what all of this comes to; set when it is checked
 }
 
-// speaking is a client's side of TLS.
-type speaking struct {
+// clientTLSState is a client's side of TLS.
+type clientTLSState struct {
 	*tls.Config
 	keys    *Keys
 	aliases func(addr string) []string // see WithAliases; may be nil
@@ -54,7 +54,7 @@ func (t ClientTLS) Keys() *Keys {
 // safe for concurrent use. ServerName, if set, remains the only name that is accepted.
 func (t ClientTLS) WithAliases(aliases func(addr string) []string) ClientTLS {
 	if t.conf != nil {
-		t.conf = &speaking{Config: t.conf.Config, keys: t.conf.keys, aliases: aliases}
+		t.conf = &clientTLSState{Config: t.conf.Config, keys: t.conf.keys, aliases: aliases}
 	}
 	return t
 }
@@ -113,24 +113,24 @@ func verifyAny(chain []*x509.Certificate, roots *x509.CertPool, hosts []string) 
 	return nil
 }
 
-func readPair(cert, key string) (*tls.Certificate, error) {
-	chain, err := readNamed(cert, maxFile)
+func readKeyPair(cert, key string) (*tls.Certificate, error) {
+	chain, err := readConfiguredFile(cert, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
-	secret, err := readNamed(key, maxFile)
+	keyPEM, err := readConfiguredFile(key, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
-	pair, err := tls.X509KeyPair(chain, secret)
+	pair, err := tls.X509KeyPair(chain, keyPEM)
 	if err != nil {
 		return nil, fmt.Errorf("%s and %s: %w", cert, key, err)
 	}
 	return &pair, nil
 }
 
-func readAuthorities(file string) (*x509.CertPool, error) {
-	data, err := readNamed(file, maxFile)
+func readCAPool(file string) (*x509.CertPool, error) {
+	data, err := readConfiguredFile(file, maxFileSize)
 	if err != nil {
 		return nil, err
 	}
@@ -142,30 +142,30 @@ func readAuthorities(file string) (*x509.CertPool, error) {
 }
 
 // checkServerTLS holds that the files can be used as they are now.
-func (d *draft) checkServerTLS(key string, t ServerTLS) {
-	if t.On() && d.checkPair(key, t.CertFile, t.KeyFile, true) {
-		d.checkAuthorities(key+".client_ca_file", t.ClientCAFile)
+func (d *loader) checkServerTLS(key string, t ServerTLS) {
+	if t.On() && d.checkKeyPair(key, t.CertFile, t.KeyFile, true) {
+		d.checkCAFile(key+".client_ca_file", t.ClientCAFile)
 	}
 }
 
 // checkClientTLS does the same, and keeps what it has read.
-func (d *draft) checkClientTLS(key string, t *ClientTLS) {
+func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 	if !t.Enabled {
 		if *t != (ClientTLS{}) {
-			d.fault(key+".enabled", "must be true for the other keys of %s to mean anything", key)
+			d.errorf(key+".enabled", "must be true for the other keys of %s to mean anything", key)
 		}
 		return
 	}
-	trusted, paired := d.checkAuthorities(key+".ca_file", t.CAFile), d.checkPair(key, t.CertFile, t.KeyFile, false)
-	if !trusted || !paired {
+	caOK, pairOK := d.checkCAFile(key+".ca_file", t.CAFile), d.checkKeyPair(key, t.CertFile, t.KeyFile, false)
+	if !caOK || !pairOK {
 		return
 	}
 	keys, err := newKeys(t.CertFile, t.KeyFile, t.CAFile)
 	if err != nil { // they have changed just now
-		d.fault(key, "%v", err)
+		d.errorf(key, "%v", err)
 		return
 	}
-	t.conf = &speaking{keys: keys, Config: &tls.Config{
+	t.conf = &clientTLSState{keys: keys, Config: &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// After a failover all connections are made anew at once.
 		ClientSessionCache: tls.NewLRUClientSessionCache(0),
@@ -177,32 +177,32 @@ func (d *draft) checkClientTLS(key string, t *ClientTLS) {
 	}
 }
 
-// checkAuthorities holds that a file has some; "" is none.
-func (d *draft) checkAuthorities(key, file string) bool {
+// checkCAFile holds that a file has some; "" is none.
+func (d *loader) checkCAFile(key, file string) bool {
 	if file == "" {
 		return true
 	}
-	if _, err := readAuthorities(file); err != nil {
-		d.fault(key, "%v", err)
+	if _, err := readCAPool(file); err != nil {
+		d.errorf(key, "%v", err)
 		return false
 	}
 	return true
 }
 
-// checkPair holds that a certificate and its key belong together.
-func (d *draft) checkPair(key, cert, secret string, needed bool) bool {
+// checkKeyPair holds that a certificate and its key belong together.
+func (d *loader) checkKeyPair(key, certFile, keyFile string, required bool) bool {
 	switch {
-	case cert == "" && secret == "" && !needed:
+	case certFile == "" && keyFile == "" && !required:
 		return true
-	case cert == "":
-		d.fault(key+".cert_file", "is missing")
+	case certFile == "":
+		d.errorf(key+".cert_file", "is missing")
 		return false
-	case secret == "":
-		d.fault(key+".key_file", "is missing: the private key of %s", cert)
+	case keyFile == "":
+		d.errorf(key+".key_file", "is missing: the private key of %s", certFile)
 		return false
 	}
-	if _, err := readPair(cert, secret); err != nil {
-		d.fault(key+".cert_file", "%v", err)
+	if _, err := readKeyPair(certFile, keyFile); err != nil {
+		d.errorf(key+".cert_file", "%v", err)
 		return false
 	}
 	return true

@@ -94,7 +94,7 @@ type Size int64
 // Largest first, so that String finds the shortest form. Redis' own 1mb and
 // 1m are not here: there one is 1048576 and the other 1000000 bytes, and a
 // reader should not have to know which.
-var units = []struct {
+var sizeUnits = []struct {
 	name  string
 	bytes Size
 }{
@@ -107,7 +107,7 @@ var units = []struct {
 
 // String writes s exactly, in the largest unit that leaves no fraction.
 func (s Size) String() string {
-	for _, u := range units {
+	for _, u := range sizeUnits {
 		if s != 0 && s%u.bytes == 0 {
 			return strconv.FormatInt(int64(s/u.bytes), 10) + u.name
 		}
@@ -124,7 +124,7 @@ func (s *Size) UnmarshalText(text []byte) error {
 	digits := strings.TrimRight(string(text), "BKMGTki ")
 	name := strings.TrimSpace(string(text[len(digits):]))
 	n, err := strconv.ParseUint(digits, 10, 64)
-	for _, u := range units {
+	for _, u := range sizeUnits {
 		if u.name != name || err != nil && !errors.Is(err, strconv.ErrRange) {
 			continue
 		}

@@ -9,8 +9,8 @@ import (
 
 func TestDuration(t *testing.T) {
 	for text, want := range map[string]struct {
-		value time.Duration
-		shown string
+		value     time.Duration
+		formatted string
 	}{
 		"1500ms": {1500 * time.Millisecond, "1.5s"},
 		"30s":    {30 * time.Second, "30s"},
@@ -23,12 +23,12 @@ func TestDuration(t *testing.T) {
 		"0":      {0, "0s"},
 		"250us":  {250 * time.Microsecond, "250µs"},
 	} {
-		var d, again Duration
-		if err := d.UnmarshalText([]byte(text)); err != nil || time.Duration(d) != want.value || d.String() != want.shown {
+		var d, reparsed Duration
+		if err := d.UnmarshalText([]byte(text)); err != nil || time.Duration(d) != want.value || d.String() != want.formatted {
 			t.Errorf("%s is %v, shown as %s, %v", text, time.Duration(d), d, err)
 		}
-		if err := again.UnmarshalText([]byte(want.shown)); err != nil || again != d {
-			t.Errorf("%s is read as %v, %v", want.shown, time.Duration(again), err)
+		if err := reparsed.UnmarshalText([]byte(want.formatted)); err != nil || reparsed != d {
+			t.Errorf("%s is read as %v, %v", want.formatted, time.Duration(reparsed), err)
 		}
 	}
 	for _, text := range []string{"", "30", "s", "1 s", "1d", "1e3s", "9999999h"} {
@@ -40,8 +40,8 @@ func TestDuration(t *testing.T) {
 
 func TestSize(t *testing.T) {
 	for text, want := range map[string]struct {
-		value Size
-		shown string
+		value     Size
+		formatted string
 	}{
 		"0":                   {0, "0"},
 		"1":                   {1, "1B"},
@@ -58,12 +58,12 @@ func TestSize(t *testing.T) {
 		"8388607TiB":          {8388607 << 40, "8388607TiB"},
 		"9223372036854775807": {math.MaxInt64, "9223372036854775807B"},
 	} {
-		var s, again Size
-		if err := s.UnmarshalText([]byte(text)); err != nil || s != want.value || s.String() != want.shown {
+		var s, reparsed Size
+		if err := s.UnmarshalText([]byte(text)); err != nil || s != want.value || s.String() != want.formatted {
 			t.Errorf("%s is %d, shown as %s, %v", text, int64(s), s, err)
 		}
-		if err := again.UnmarshalText([]byte(want.shown)); err != nil || again != s {
-			t.Errorf("%s is read as %d, %v", want.shown, int64(again), err)
+		if err := reparsed.UnmarshalText([]byte(want.formatted)); err != nil || reparsed != s {
+			t.Errorf("%s is read as %d, %v", want.formatted, int64(reparsed), err)
 		}
 	}
 	for _, text := range []string{"", "KiB", "1.5MiB", "-1", "+1", "1mb", "1m", "1K", "1iB", "1 K iB", "KiB1", "0x10", "8388608TiB", "9223372036854775808", "99999999999999999999KB"} {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func withVariables(text string, variables map[string]string) (*Config, error) {
+func parseWithVariables(text string, variables map[string]string) (*Config, error) {
 	return Parse([]byte(text), func(name string) string { return variables[name] })
 }
 
@@ -44,15 +44,15 @@ vip:
     notify_backup: [sh, -c, "echo ${HOLDFAST_VIP_STATE}"]
     password: ${TWO}
 `
-	const odd = ` #a: [b], "${TWO}' &*!`
-	c, err := withVariables(text, map[string]string{"HOST": "s1", "PORT": "26379", "TWO": "2", "YES": "true", "ODD": odd})
+	const special = ` #a: [b], "${TWO}' &*!`
+	c, err := parseWithVariables(text, map[string]string{"HOST": "s1", "PORT": "26379", "TWO": "2", "YES": "true", "ODD": special})
 	if err != nil {
 		t.Fatal(err)
 	}
 	l, v := c.Listeners[0], c.VIP[0]
 	for i, pair := range [][2]any{
 		{c.Sentinel.Addresses, []string{"s1:26379"}}, {c.Sentinel.Timeout.String(), "2s"}, {c.Sentinel.AddressMap, map[string]string{"s1": "s1.example"}},
-		{string(c.Sentinel.Password), odd}, {c.Redis.Username, odd}, {string(c.Redis.Password), odd},
+		{string(c.Sentinel.Password), special}, {c.Redis.Username, special}, {string(c.Redis.Password), special},
 		{l.Address, "127.0.0.1:26379"}, {l.Master, "$m$$-${}-${1}-${A:-b}-$2"}, {string(l.Password), "a${TWO}"}, {string(l.Redis.Password), "${TWO}${TWO}"},
 		{l.MaxWait.String(), "2s"}, {l.Acknowledge, Replicas(2)}, {l.Prefer[0].String(), "10.0.0.2"},
 		{c.Hold.MaxBytes, Size(2 << 20)}, {c.Failover.RequireQuorum, true}, {c.Limits.Loops, 2},
@@ -65,9 +65,9 @@ vip:
 	}
 }
 
-const twoLines = "sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: m}]\n"
+const minimalConfig = "sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: m}]\n"
 
-func TestErrorsOfVariables(t *testing.T) {
+func TestVariableErrors(t *testing.T) {
 	const unset = "the environment variable ABSENT is not set, or is empty"
 	for text, want := range map[string]string{
 		"redis:\n  username: u\n  password: ${ABSENT}": "redis.password: " + unset + " (line 5)",
@@ -85,7 +85,7 @@ func TestErrorsOfVariables(t *testing.T) {
 		"handover:\n  peers: [${A}:1]":                 `not YAML: line 3: did not find expected ',' or ']'; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`,
 		"log:\n  level: ${A}\nhandover: [":             "not YAML: line 5: did not find expected node content",
 	} {
-		_, err := withVariables(twoLines+text, map[string]string{"SECRET": "/hunter2", "NULL": "null", "LINES": "hunter2\nb: c"})
+		_, err := parseWithVariables(minimalConfig+text, map[string]string{"SECRET": "/hunter2", "NULL": "null", "LINES": "hunter2\nb: c"})
 		if err == nil || err.Error() != want {
 			t.Errorf("%s\nsays %v\nwant %s", text, err, want)
 		}
@@ -101,7 +101,7 @@ func TestLoadHealth(t *testing.T) {
 		"limits: {loops: -1}":                                                                   "out of range",
 	} {
 		file := filepath.Join(t.TempDir(), "holdfast.yaml")
-		if err := os.WriteFile(file, []byte(twoLines+text), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(minimalConfig+text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if health, err := LoadHealth(file); err == nil && health.Address != want || err != nil && !strings.Contains(err.Error(), want) {

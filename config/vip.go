@@ -56,49 +56,49 @@ func DefaultVIP() VIP {
 // maxAddresses keeps an advert in one packet, with IPv6 too.
 const maxAddresses = 64
 
-func (d *draft) checkVIPs() {
+func (d *loader) checkVIPs() {
 	for i := range d.VIP {
 		v := &d.VIP[i]
 		d.checkInterface(vipKey(i, "interface"), &v.Interface)
 		d.checkVIP(i, v)
-		d.checkVersion(i, v)
-		d.checkAddresses(i, v)
-		d.checkPeers(i, v)
+		d.checkVRRPVersion(i, v)
+		d.checkVIPAddresses(i, v)
+		d.checkVIPPeers(i, v)
 		d.checkElection(i, v)
 		for j := range i {
-			d.checkTwo(i, v, j, &d.VIP[j])
+			d.checkVIPConflict(i, v, j, &d.VIP[j])
 		}
 	}
 }
 
 // checkInterface resolves the name, in place. Whether there is such an
 // interface is seen at start: it may belong to another node.
-func (d *draft) checkInterface(key string, name *string) {
-	expanded, err := expand(*name)
+func (d *loader) checkInterface(key string, name *string) {
+	expanded, err := expandTemplate(*name)
 	switch {
 	case err != nil:
-		d.fault(key, "%v", err)
+		d.errorf(key, "%v", err)
 	case *name == "":
-		d.fault(key, "is missing; write the network interface for the addresses")
+		d.errorf(key, "is missing; write the network interface for the addresses")
 	case expanded == "":
-		d.fault(key, "%q finds no interface on this machine", *name)
+		d.errorf(key, "%q finds no interface on this machine", *name)
 	case len(expanded) > 15 || strings.ContainsFunc(expanded, func(r rune) bool { return r == '/' || unicode.IsSpace(r) || unicode.IsControl(r) }):
-		d.fault(key, "%q is not the name of one network interface", expanded) // Linux's own rule
+		d.errorf(key, "%q is not the name of one network interface", expanded) // Linux's own rule
 	default:
 		*name = expanded
 	}
 }
 
-func (d *draft) checkVIP(i int, v *VIP) {
+func (d *loader) checkVIP(i int, v *VIP) {
 	if v.Name == "" {
-		d.fault(vipKey(i, "name"), "is missing: what logs, metrics and the status are to call it")
+		d.errorf(vipKey(i, "name"), "is missing: what logs, metrics and the status are to call it")
 	}
-	within(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
-	within(d, vipKey(i, "priority"), v.Priority, 1, 255)
-	oneOf(d, vipKey(i, "checksum"), v.Checksum, Pseudo, Plain)
+	checkRange(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
+	checkRange(d, vipKey(i, "priority"), v.Priority, 1, 255)
+	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, Pseudo, Plain)
 	notify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
-			d.fault(vipKey(i, name), "names no program")
+			d.errorf(vipKey(i, name), "names no program")
 		}
 	}
 	notify("notify_master", v.NotifyMaster)
@@ -107,149 +107,149 @@ func (d *draft) checkVIP(i int, v *VIP) {
 	notify("notify_stop", v.NotifyStop)
 }
 
-// checkVersion holds that an advert of the version can say what is configured.
-func (d *draft) checkVersion(i int, v *VIP) {
+// checkVRRPVersion holds that an advert of the version can say what is configured.
+func (d *loader) checkVRRPVersion(i int, v *VIP) {
 	interval, password := vipKey(i, "advert_interval"), vipKey(i, "password")
 	switch v.Version {
 	case 2:
-		within(d, interval, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
+		checkRange(d, interval, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
 		if v.AdvertInterval%Duration(time.Second) != 0 {
-			d.fault(interval, "%v is not a whole number of seconds, which version 2 requires; version 3 does not", v.AdvertInterval)
+			d.errorf(interval, "%v is not a whole number of seconds, which version 2 requires; version 3 does not", v.AdvertInterval)
 		}
 	case 3:
-		within(d, interval, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
+		checkRange(d, interval, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
 		if v.AdvertInterval%Duration(10*time.Millisecond) != 0 {
-			d.fault(interval, "%v is not a multiple of 10ms, the unit of version 3", v.AdvertInterval)
+			d.errorf(interval, "%v is not a multiple of 10ms, the unit of version 3", v.AdvertInterval)
 		}
 		if v.Password != "" || v.PasswordFile != "" {
-			d.fault(password, "version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
+			d.errorf(password, "version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
 		}
 	default:
-		d.fault(vipKey(i, "version"), "%d is not known; this version knows 2, 3", v.Version)
+		d.errorf(vipKey(i, "version"), "%d is not known; this version knows 2, 3", v.Version)
 	}
 	if len(v.Password) > 8 {
-		d.fault(password, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
+		d.errorf(password, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
 	}
 	if v.Checksum == Plain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
-		d.fault(vipKey(i, "checksum"), "only version 3 over IPv4 has two forms of it; leave it out")
+		d.errorf(vipKey(i, "checksum"), "only version 3 over IPv4 has two forms of it; leave it out")
 	}
 }
 
-// checkAddresses holds that one advert can carry them.
-func (d *draft) checkAddresses(i int, v *VIP) {
+// checkVIPAddresses holds that one advert can carry them.
+func (d *loader) checkVIPAddresses(i int, v *VIP) {
 	key := vipKey(i, "addresses")
 	if len(v.Addresses) == 0 {
-		d.fault(key, "at least one address is needed, which applications connect to")
+		d.errorf(key, "at least one address is needed, which applications connect to")
 	}
 	if len(v.Addresses) > maxAddresses {
-		d.fault(key, "are more than %d; use a second instance for the others", maxAddresses)
+		d.errorf(key, "are more than %d; use a second instance for the others", maxAddresses)
 	}
 	for n, a := range v.Addresses {
-		at := elementOf(key, n)
+		path := elementPath(key, n)
 		switch first := slices.Index(v.Addresses, a); {
 		case !a.IsValid():
-			d.fault(at, "is missing; write an IP address")
-		case !isOfNode(a):
-			d.fault(at, "%v cannot be the address of a node", a)
+			d.errorf(path, "is missing; write an IP address")
+		case !isUnicast(a):
+			d.errorf(path, "%v cannot be the address of a node", a)
 		case a.Is4() != v.Addresses[0].Is4():
-			d.fault(at, "%v is not of the same family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
+			d.errorf(path, "%v is not of the same family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
 		case a.Is6() && v.Version == 2:
-			d.fault(at, "%v is IPv6, which needs version: 3", a)
+			d.errorf(path, "%v is IPv6, which needs version: 3", a)
 		case first < n:
-			d.fault(at, "%v is %s already", a, elementOf(key, first))
+			d.errorf(path, "%v is %s already", a, elementPath(key, first))
 		}
 	}
 }
 
-// isOfNode reports whether a can be the address of one node on a link.
-func isOfNode(a netip.Addr) bool {
+// isUnicast reports whether a can be the address of one node on a link.
+func isUnicast(a netip.Addr) bool {
 	return a.IsValid() && !a.IsUnspecified() && !a.IsMulticast() && !a.IsLoopback() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})
 }
 
-// checkPeers holds that adverts can go from the source to the peers. The source
+// checkVIPPeers holds that adverts can go from the source to the peers. The source
 // may be among them, so that one file serves all nodes.
-func (d *draft) checkPeers(i int, v *VIP) {
+func (d *loader) checkVIPPeers(i int, v *VIP) {
 	for n, a := range v.Peers {
 		key := vipKey(i, "peers")
 		if first := slices.Index(v.Peers, a); first < n && a.IsValid() {
-			d.fault(elementOf(key, n), "%v is %s already", a, elementOf(key, first))
+			d.errorf(elementPath(key, n), "%v is %s already", a, elementPath(key, first))
 		} else {
-			d.checkSender(elementOf(key, n), v, a)
+			d.checkAdvertSource(elementPath(key, n), v, a)
 		}
 	}
 	if !v.Source.IsValid() {
 		return
 	}
 	source := vipKey(i, "source")
-	d.checkSender(source, v, v.Source)
+	d.checkAdvertSource(source, v, v.Source)
 	if v.Source.Is6() && !v.Source.IsLinkLocalUnicast() && len(v.Peers) == 0 {
-		d.fault(source, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
+		d.errorf(source, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
 	}
 }
 
-// checkSender holds that adverts of v may come from a.
-func (d *draft) checkSender(key string, v *VIP, a netip.Addr) {
+// checkAdvertSource holds that adverts of v may come from a.
+func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	switch {
 	case !a.IsValid():
-		d.fault(key, "is missing; write an IP address")
-	case !isOfNode(a):
-		d.fault(key, "%v cannot be the address of a node", a)
+		d.errorf(key, "is missing; write an IP address")
+	case !isUnicast(a):
+		d.errorf(key, "%v cannot be the address of a node", a)
 	case slices.Contains(v.Addresses, a):
-		d.fault(key, "%v is one of the virtual addresses; write the node's own address", a)
+		d.errorf(key, "%v is one of the virtual addresses; write the node's own address", a)
 	case len(v.Addresses) > 0 && a.Is4() != v.Addresses[0].Is4():
-		d.fault(key, "%v is not of the same family as %v", a, v.Addresses[0])
+		d.errorf(key, "%v is not of the same family as %v", a, v.Addresses[0])
 	}
 }
 
-// ownsAlways is the priority of a router that no other can outdo.
-const ownsAlways = 255
+// ownerPriority is the priority of a router that no other can outdo.
+const ownerPriority = 255
 
-func (d *draft) checkElection(i int, v *VIP) {
+func (d *loader) checkElection(i int, v *VIP) {
 	preempt, delay, local := vipKey(i, "preempt"), vipKey(i, "preempt_delay"), vipKey(i, "prefer_local_master")
-	within(d, delay, v.PreemptDelay, 0, Duration(1000*time.Second))
-	within(d, local, v.PreferLocalMaster, 0, 253)
-	if v.Priority == ownsAlways {
+	checkRange(d, delay, v.PreemptDelay, 0, Duration(1000*time.Second))
+	checkRange(d, local, v.PreferLocalMaster, 0, 253)
+	if v.Priority == ownerPriority {
 		if !v.Preempt {
-			d.fault(preempt, "cannot be false with priority 255, which takes the addresses at the start; use 254 at most")
+			d.errorf(preempt, "cannot be false with priority 255, which takes the addresses at the start; use 254 at most")
 		}
 		if v.PreemptDelay > 0 {
-			d.fault(delay, "cannot be set with priority 255, which takes the addresses at the start; use 254 at most")
+			d.errorf(delay, "cannot be set with priority 255, which takes the addresses at the start; use 254 at most")
 		}
 		if v.PreferLocalMaster > 0 {
-			d.fault(local, "cannot be set with priority 255, which is the maximum")
+			d.errorf(local, "cannot be set with priority 255, which is the maximum")
 		}
 		return
 	}
-	if v.Priority+v.PreferLocalMaster >= ownsAlways {
-		d.fault(local, "%d and priority %d are more than 254 together", v.PreferLocalMaster, v.Priority)
+	if v.Priority+v.PreferLocalMaster >= ownerPriority {
+		d.errorf(local, "%d and priority %d are more than 254 together", v.PreferLocalMaster, v.Priority)
 	}
 	if v.Preempt {
 		return
 	}
 	if v.PreemptDelay > 0 {
-		d.fault(delay, "has no effect with preempt: false")
+		d.errorf(delay, "has no effect with preempt: false")
 	}
 	if v.PreferLocalMaster > 0 {
-		d.fault(local, "has no effect with preempt: false, because the addresses then stay with their owner")
+		d.errorf(local, "has no effect with preempt: false, because the addresses then stay with their owner")
 	}
 }
 
-// checkTwo holds that two instances do not stand in each other's way.
-func (d *draft) checkTwo(i int, v *VIP, j int, earlier *VIP) {
+// checkVIPConflict holds that two instances do not stand in each other's way.
+func (d *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
 	if v.Name == earlier.Name {
-		d.fault(vipKey(i, "name"), "%q is the name of %s already", v.Name, elementOf("vip", j))
+		d.errorf(vipKey(i, "name"), "%q is the name of %s already", v.Name, elementPath("vip", j))
 	}
 	for n, a := range v.Addresses {
 		if slices.Contains(earlier.Addresses, a) {
-			d.fault(elementOf(vipKey(i, "addresses"), n), "%v is in %s already", a, vipKey(j, "addresses"))
+			d.errorf(elementPath(vipKey(i, "addresses"), n), "%v is in %s already", a, vipKey(j, "addresses"))
 		}
 	}
 	if len(v.Addresses) == 0 || len(earlier.Addresses) == 0 || v.Addresses[0].Is4() != earlier.Addresses[0].Is4() {
 		return
 	}
 	if v.RouterID == earlier.RouterID && v.Interface == earlier.Interface {
-		d.fault(vipKey(i, "router_id"), "%d is %s on %s already", v.RouterID, vipKey(j, "router_id"), v.Interface)
+		d.errorf(vipKey(i, "router_id"), "%d is %s on %s already", v.RouterID, vipKey(j, "router_id"), v.Interface)
 	}
 }
 
-func vipKey(i int, name string) string { return elementOf("vip", i) + "." + name }
+func vipKey(i int, name string) string { return elementPath("vip", i) + "." + name }

@@ -12,11 +12,11 @@ const withoutVIP = "sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1
 
 // What stands after a key in the example's instance is its default, except of
 // those that have none.
-func TestExampleInstanceIsTheDefaults(t *testing.T) {
+func TestExampleVIPMatchesDefaults(t *testing.T) {
 	var root struct {
 		VIP []map[string]any `yaml:"vip"`
 	}
-	text := uncommented.ReplaceAll(readExample(t), []byte("$1$2"))
+	text := commentedKey.ReplaceAll(readExample(t), []byte("$1$2"))
 	if err := yaml.Unmarshal(text, &root); err != nil || len(root.VIP) != 1 {
 		t.Fatal(root, err)
 	}
@@ -43,8 +43,8 @@ func TestExampleInstanceIsTheDefaults(t *testing.T) {
 
 // Each key of the example can be in force at once with the others, but for the
 // two ways to give a password.
-func TestExampleInstanceIsAccepted(t *testing.T) {
-	text := string(uncommented.ReplaceAll(readExample(t), []byte("$1$2")))
+func TestExampleVIPIsValid(t *testing.T) {
+	text := string(commentedKey.ReplaceAll(readExample(t), []byte("$1$2")))
 	_, instance, _ := strings.Cut(text, "\nvip:\n")
 	instance, _, _ = strings.Cut(instance, "\nlog:\n")
 	instance = strings.ReplaceAll(instance, "    password_file: /run/secrets/vrrp\n", "")
@@ -58,14 +58,14 @@ func TestExampleInstanceIsAccepted(t *testing.T) {
 	}
 }
 
-func TestInstances(t *testing.T) {
-	const whole = "name: a, interface: eth0, addresses: [10.0.0.100], router_id: 51"
-	const whole6 = "name: a, interface: eth0, addresses: [fe80::100], router_id: 51, version: 3"
-	for _, c := range []struct{ one, another, want string }{
-		{whole, "name: b, interface: eth0, addresses: [10.0.0.101], router_id: 52", ""},
-		{whole, "name: b, interface: eth1, addresses: [10.0.0.101], router_id: 51", ""},
-		{whole, "name: b, interface: eth0, addresses: ['2001:db8::1'], version: 3, router_id: 51", ""},
-		{whole, whole, `vip[1].name: "a" is the name of vip[0] already
+func TestVIPValidation(t *testing.T) {
+	const valid = "name: a, interface: eth0, addresses: [10.0.0.100], router_id: 51"
+	const valid6 = "name: a, interface: eth0, addresses: [fe80::100], router_id: 51, version: 3"
+	for _, c := range []struct{ first, second, want string }{
+		{valid, "name: b, interface: eth0, addresses: [10.0.0.101], router_id: 52", ""},
+		{valid, "name: b, interface: eth1, addresses: [10.0.0.101], router_id: 51", ""},
+		{valid, "name: b, interface: eth0, addresses: ['2001:db8::1'], version: 3, router_id: 51", ""},
+		{valid, valid, `vip[1].name: "a" is the name of vip[0] already
 vip[1].addresses[0]: 10.0.0.100 is in vip[0].addresses already
 vip[1].router_id: 51 is vip[0].router_id on eth0 already`},
 
@@ -73,7 +73,7 @@ vip[1].router_id: 51 is vip[0].router_id on eth0 already`},
 vip[0].name: is missing: what logs, metrics and the status are to call it
 vip[0].router_id: 0 is out of range; it may be 1 to 255
 vip[0].addresses: at least one address is needed, which applications connect to`},
-		{whole + ", router_id: 256", "", `vip[0].router_id: given twice, before in line 4`},
+		{valid + ", router_id: 256", "", `vip[0].router_id: given twice, before in line 4`},
 		{"name: a, interface: eth0, addresses: [10.0.0.100], router_id: 256", "", `vip[0].router_id: 256 is out of range; it may be 1 to 255`},
 		{"name: a, interface: eth 0, addresses: [10.0.0.100], router_id: 1", "", `vip[0].interface: "eth 0" is not the name of one network interface`},
 		{"name: a, interface: 0123456789abcdef, addresses: [10.0.0.100], router_id: 1", "", `vip[0].interface: "0123456789abcdef" is not the name of one network interface`},
@@ -100,52 +100,52 @@ vip[0].addresses[2]: 10.0.0.100 is vip[0].addresses[0] already`},
 			`vip[0].addresses[0]: "{{ GetInterfaceIP \"absent0\" }}" finds no address on this machine`},
 		{"name: a, interface: eth0, router_id: 1, addresses: [" + strings.Repeat("10.0.0.100,", 65) + "]", "", "vip[0].addresses: are more than 64; use a second instance for the others"},
 
-		{whole + ", version: 4", "", `vip[0].version: 4 is not known; this version knows 2, 3`},
-		{whole + ", advert_interval: 1500ms", "", `vip[0].advert_interval: 1.5s is not a whole number of seconds, which version 2 requires; version 3 does not`},
-		{whole + ", advert_interval: 100ms", "", `vip[0].advert_interval: 100ms is out of range; it may be 1s to 4m15s`},
-		{whole + ", advert_interval: 256s", "", `vip[0].advert_interval: 4m16s is out of range; it may be 1s to 4m15s`},
-		{whole + ", version: 3, advert_interval: 15ms", "", `vip[0].advert_interval: 15ms is not a multiple of 10ms, the unit of version 3`},
-		{whole + ", version: 3, advert_interval: 41s", "", `vip[0].advert_interval: 41s is out of range; it may be 10ms to 40.95s`},
-		{whole + ", version: 3, password: x", "", `vip[0].password: version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them`},
-		{whole + ", version: 3, password_file: testdata/secret", "", `vip[0].password: version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them`},
-		{whole + ", password: hunter2hunter2", "", `vip[0].password: is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password`},
-		{whole + ", password: x, password_file: testdata/secret", "", `vip[0].password_file: given together with vip[0].password (line 4); keep one`},
-		{whole + ", checksum: none", "", `vip[0].checksum: "none" is not known; this version knows pseudo, plain`},
-		{whole + ", checksum: plain", "", `vip[0].checksum: only version 3 over IPv4 has two forms of it; leave it out`},
-		{whole6 + ", checksum: plain", "", `vip[0].checksum: only version 3 over IPv4 has two forms of it; leave it out`},
+		{valid + ", version: 4", "", `vip[0].version: 4 is not known; this version knows 2, 3`},
+		{valid + ", advert_interval: 1500ms", "", `vip[0].advert_interval: 1.5s is not a whole number of seconds, which version 2 requires; version 3 does not`},
+		{valid + ", advert_interval: 100ms", "", `vip[0].advert_interval: 100ms is out of range; it may be 1s to 4m15s`},
+		{valid + ", advert_interval: 256s", "", `vip[0].advert_interval: 4m16s is out of range; it may be 1s to 4m15s`},
+		{valid + ", version: 3, advert_interval: 15ms", "", `vip[0].advert_interval: 15ms is not a multiple of 10ms, the unit of version 3`},
+		{valid + ", version: 3, advert_interval: 41s", "", `vip[0].advert_interval: 41s is out of range; it may be 10ms to 40.95s`},
+		{valid + ", version: 3, password: x", "", `vip[0].password: version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them`},
+		{valid + ", version: 3, password_file: testdata/secret", "", `vip[0].password: version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them`},
+		{valid + ", password: hunter2hunter2", "", `vip[0].password: is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password`},
+		{valid + ", password: x, password_file: testdata/secret", "", `vip[0].password_file: given together with vip[0].password (line 4); keep one`},
+		{valid + ", checksum: none", "", `vip[0].checksum: "none" is not known; this version knows pseudo, plain`},
+		{valid + ", checksum: plain", "", `vip[0].checksum: only version 3 over IPv4 has two forms of it; leave it out`},
+		{valid6 + ", checksum: plain", "", `vip[0].checksum: only version 3 over IPv4 has two forms of it; leave it out`},
 
-		{whole + ", source: 10.0.0.100", "", `vip[0].source: 10.0.0.100 is one of the virtual addresses; write the node's own address`},
-		{whole + ", source: 224.0.0.1", "", `vip[0].source: 224.0.0.1 cannot be the address of a node`},
-		{whole + ", source: 'fe80::1'", "", `vip[0].source: fe80::1 is not of the same family as 10.0.0.100`},
-		{whole6 + ", source: '2001:db8::1'", "", `vip[0].source: 2001:db8::1 is not a link-local address, which IPv6 multicast needs`},
-		{whole6 + ", source: '2001:db8::1', peers: ['2001:db8::2']", "", ""},
-		{whole + ", peers: ['', 10.0.0.100, 10.0.0.1, 10.0.0.1, 'fe80::1']", "", `vip[0].peers[0]: is missing; write an IP address
+		{valid + ", source: 10.0.0.100", "", `vip[0].source: 10.0.0.100 is one of the virtual addresses; write the node's own address`},
+		{valid + ", source: 224.0.0.1", "", `vip[0].source: 224.0.0.1 cannot be the address of a node`},
+		{valid + ", source: 'fe80::1'", "", `vip[0].source: fe80::1 is not of the same family as 10.0.0.100`},
+		{valid6 + ", source: '2001:db8::1'", "", `vip[0].source: 2001:db8::1 is not a link-local address, which IPv6 multicast needs`},
+		{valid6 + ", source: '2001:db8::1', peers: ['2001:db8::2']", "", ""},
+		{valid + ", peers: ['', 10.0.0.100, 10.0.0.1, 10.0.0.1, 'fe80::1']", "", `vip[0].peers[0]: is missing; write an IP address
 vip[0].peers[1]: 10.0.0.100 is one of the virtual addresses; write the node's own address
 vip[0].peers[3]: 10.0.0.1 is vip[0].peers[2] already
 vip[0].peers[4]: fe80::1 is not of the same family as 10.0.0.100`},
 
-		{whole + ", priority: 0", "", `vip[0].priority: 0 is out of range; it may be 1 to 255`},
-		{whole + ", priority: 255", "", ""},
-		{whole + ", priority: 255, preempt: false, preempt_delay: 5s, prefer_local_master: 1", "",
+		{valid + ", priority: 0", "", `vip[0].priority: 0 is out of range; it may be 1 to 255`},
+		{valid + ", priority: 255", "", ""},
+		{valid + ", priority: 255, preempt: false, preempt_delay: 5s, prefer_local_master: 1", "",
 			`vip[0].preempt: cannot be false with priority 255, which takes the addresses at the start; use 254 at most
 vip[0].preempt_delay: cannot be set with priority 255, which takes the addresses at the start; use 254 at most
 vip[0].prefer_local_master: cannot be set with priority 255, which is the maximum`},
-		{whole + ", preempt: false", "", ""},
-		{whole + ", preempt: false, preempt_delay: 5s, prefer_local_master: 50", "",
+		{valid + ", preempt: false", "", ""},
+		{valid + ", preempt: false, preempt_delay: 5s, prefer_local_master: 50", "",
 			`vip[0].preempt_delay: has no effect with preempt: false
 vip[0].prefer_local_master: has no effect with preempt: false, because the addresses then stay with their owner`},
-		{whole + ", preempt_delay: 1001s", "", `vip[0].preempt_delay: 16m41s is out of range; it may be 0s to 16m40s`},
-		{whole + ", prefer_local_master: 154", "", ""},
-		{whole + ", prefer_local_master: 155", "", `vip[0].prefer_local_master: 155 and priority 100 are more than 254 together`},
-		{whole + ", prefer_local_master: 254", "", `vip[0].prefer_local_master: 254 is out of range; it may be 0 to 253`},
+		{valid + ", preempt_delay: 1001s", "", `vip[0].preempt_delay: 16m41s is out of range; it may be 0s to 16m40s`},
+		{valid + ", prefer_local_master: 154", "", ""},
+		{valid + ", prefer_local_master: 155", "", `vip[0].prefer_local_master: 155 and priority 100 are more than 254 together`},
+		{valid + ", prefer_local_master: 254", "", `vip[0].prefer_local_master: 254 is out of range; it may be 0 to 253`},
 
-		{whole + ", notify_master: ['', x], notify_stop: ['']", "", `vip[0].notify_master: names no program
+		{valid + ", notify_master: ['', x], notify_stop: ['']", "", `vip[0].notify_master: names no program
 vip[0].notify_stop: names no program`},
-		{whole + ", notify_fault: {}", "", `vip[0].notify_fault: must be a list`},
+		{valid + ", notify_fault: {}", "", `vip[0].notify_fault: must be a list`},
 	} {
-		text := withoutVIP + "vip:\n  - {" + c.one + "}\n"
-		if c.another != "" {
-			text += "  - {" + c.another + "}\n"
+		text := withoutVIP + "vip:\n  - {" + c.first + "}\n"
+		if c.second != "" {
+			text += "  - {" + c.second + "}\n"
 		}
 		_, err := Parse([]byte(text), nil)
 		got := ""

@@ -27,10 +27,10 @@ func Args(dst [][]byte, frame []byte) [][]byte {
 	if frame[0] != '*' {
 		return splitLine(dst, frame)
 	}
-	count, n := number(frame, 1)
-	dst = slices.Grow(dst, min(count, len(frame)/smallestArgument))
+	count, n := parseLength(frame, 1)
+	dst = slices.Grow(dst, min(count, len(frame)/minArgSize))
 	for ; count > 0 && n < len(frame) && frame[n] == '$'; count-- {
-		size, body := number(frame, n+1)
+		size, body := parseLength(frame, n+1)
 		end := body + size
 		if body == 0 || end > len(frame) {
 			break
@@ -51,21 +51,21 @@ func Name(p []byte) []byte {
 			return p[8 : 8+size : 8+size]
 		}
 	}
-	return longName(p)
+	return nameSlow(p)
 }
 
-func longName(p []byte) []byte {
+func nameSlow(p []byte) []byte {
 	if len(p) == 0 {
 		return nil
 	}
 	if p[0] != '*' {
 		return inlineName(p)
 	}
-	count, n := number(p, 1)
+	count, n := parseLength(p, 1)
 	if count == 0 || n >= len(p) || p[n] != '$' {
 		return nil
 	}
-	size, body := number(p, n+1)
+	size, body := parseLength(p, n+1)
 	if body == 0 || len(p)-body < size {
 		return nil
 	}

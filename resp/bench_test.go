@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// get is what a client sends for a key of the usual length.
-var get = []byte("*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000001\r\n")
+// getRequest is what a client sends for a key of the usual length.
+var getRequest = []byte("*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000001\r\n")
 
-// small are replies of the size that most are.
-var small = []struct {
+// smallReplies are replies of the size that most are.
+var smallReplies = []struct {
 	name string
 	p    []byte
 }{
@@ -37,9 +37,9 @@ func BenchmarkRequest(b *testing.B) {
 		p       []byte
 		request int
 	}{
-		{"GET", get, 1},
+		{"GET", getRequest, 1},
 		{"SET64", set, 1},
-		{"GETx100", bytes.Repeat(get, 100), 100},
+		{"GETx100", bytes.Repeat(getRequest, 100), 100},
 		{"inline", []byte("GET key:000000000001\r\n"), 1},
 	} {
 		b.Run(c.name, func(b *testing.B) {
@@ -65,8 +65,8 @@ func BenchmarkRequestName(b *testing.B) {
 	var r Request
 	var length int
 	for b.Loop() {
-		n, _, _ := r.Scan(get)
-		length += len(Name(get[:n]))
+		n, _, _ := r.Scan(getRequest)
+		length += len(Name(getRequest[:n]))
 	}
 	if length != 3*b.N {
 		b.Fatal(length)
@@ -77,7 +77,7 @@ func BenchmarkName(b *testing.B) {
 	b.ReportAllocs()
 	var length int
 	for b.Loop() {
-		length += len(Name(get))
+		length += len(Name(getRequest))
 	}
 	if length != 3*b.N {
 		b.Fatal(length)
@@ -85,7 +85,7 @@ func BenchmarkName(b *testing.B) {
 }
 
 func BenchmarkReply(b *testing.B) {
-	for _, c := range small {
+	for _, c := range smallReplies {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			var r Reply
@@ -96,7 +96,7 @@ func BenchmarkReply(b *testing.B) {
 			}
 		})
 	}
-	p := bytes.Repeat(small[3].p, 100)
+	p := bytes.Repeat(smallReplies[3].p, 100)
 	b.Run("bulk64x100", func(b *testing.B) {
 		b.ReportAllocs()
 		var r Reply

@@ -6,14 +6,14 @@ type ProtocolError struct{ reason string }
 
 // The reasons, in Redis' words.
 var (
-	errMultibulkString = &ProtocolError{"too big mbulk count string"}
-	errMultibulkLength = &ProtocolError{"invalid multibulk length"}
-	errMultibulkAuth   = &ProtocolError{"unauthenticated multibulk length"}
-	errBulkString      = &ProtocolError{"too big bulk count string"}
-	errBulkLength      = &ProtocolError{"invalid bulk length"}
-	errBulkAuth        = &ProtocolError{"unauthenticated bulk length"}
-	errInline          = &ProtocolError{"too big inline request"}
-	errQuotes          = &ProtocolError{"unbalanced quotes in request"}
+	errMultibulkHeaderTooLong = &ProtocolError{"too big mbulk count string"}
+	errMultibulkLength        = &ProtocolError{"invalid multibulk length"}
+	errMultibulkAuth          = &ProtocolError{"unauthenticated multibulk length"}
+	errBulkHeaderTooLong      = &ProtocolError{"too big bulk count string"}
+	errBulkLength             = &ProtocolError{"invalid bulk length"}
+	errBulkAuth               = &ProtocolError{"unauthenticated bulk length"}
+	errInlineTooLong          = &ProtocolError{"too big inline request"}
+	errUnbalancedQuotes       = &ProtocolError{"unbalanced quotes in request"}
 
 	// errCRLF is Valkey's (7.2.14, 8.0.11, 9.0.6 and later). Redis skips the two
 	// bytes after a bulk, and the one after a CR, whatever they are. Passed on to
@@ -43,7 +43,7 @@ type ReplyError struct{ reason string }
 func (e *ReplyError) Error() string { return "malformed reply: " + e.reason }
 
 var (
-	errBulkEnd = &ReplyError{"no CR LF where a bulk ends"}
-	errLineEnd = &ReplyError{"no LF after a length's CR"}
-	errEndless = &ReplyError{"endless line"}
+	errBulkEnd     = &ReplyError{"no CR LF where a bulk ends"}
+	errLineEnd     = &ReplyError{"no LF after a length's CR"}
+	errLineTooLong = &ReplyError{"endless line"}
 )

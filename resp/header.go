@@ -6,21 +6,21 @@ import "math/bits"
 // any pieces. A number is what Redis' string2ll takes for one: no sign but a
 // minus, no leading zero, no minus zero, nothing beyond 64 bits.
 type header struct {
-	kind  byte // the first byte of the line
-	cr    bool // the CR was seen
-	lf    bool // a LF followed it
-	neg   bool
-	bad   bool   // no number, whatever follows
-	size  int32  // bytes before the CR, kind included
-	value uint64 // magnitude
+	kind    byte // the first byte of the line
+	cr      bool // the CR was seen
+	lf      bool // a LF followed it
+	neg     bool
+	invalid bool   // no number, whatever follows
+	size    int32  // bytes before the CR, kind included
+	value   uint64 // magnitude
 }
 
-// maxHeader is the most bytes that Redis looks through for the end of a
+// maxHeaderLen is the most bytes that Redis looks through for the end of a
 // header line before it gives up (PROTO_INLINE_MAX_SIZE).
-const maxHeader = 64 << 10
+const maxHeaderLen = 64 << 10
 
 // read consumes p up to the byte after the CR, which ends the line (done),
-// even if it is no LF. A line of more than maxHeader bytes is done too, without
+// even if it is no LF. A line of more than maxHeaderLen bytes is done too, without
 // a CR.
 func (h *header) read(p []byte) (n int, done bool) {
 	for n < len(p) {
@@ -37,18 +37,18 @@ func (h *header) read(p []byte) (n int, done bool) {
 			h.cr = true
 			continue
 		}
-		if h.size++; h.size > maxHeader {
+		if h.size++; h.size > maxHeaderLen {
 			return n, true
 		}
 		if h.size > 1 {
-			h.add(c)
+			h.addByte(c)
 		}
 	}
 	return n, false
 }
 
-// add takes one more byte of the number.
-func (h *header) add(c byte) {
+// addByte takes one more byte of the number.
+func (h *header) addByte(c byte) {
 	d, limit := uint64(c-'0'), uint64(1<<63-1)
 	if h.neg {
 		limit++
@@ -60,18 +60,18 @@ func (h *header) add(c byte) {
 		h.value == 0 && h.neg && d == 0,      // -0
 		h.value == 0 && !h.neg && h.size > 2, // a leading zero
 		h.value > (limit-d)/10:
-		h.bad = true
+		h.invalid = true
 	default:
 		h.value = h.value*10 + d
 	}
 }
 
-// begun says that some of the line was read.
-func (h *header) begun() bool { return h.size > 0 || h.cr }
+// started says that some of the line was read.
+func (h *header) started() bool { return h.size > 0 || h.cr }
 
 // number is the value of an ended line; ok is false if it is none.
 func (h *header) number() (v int64, ok bool) {
-	if h.bad || h.size <= 1 || h.neg && h.size == 2 {
+	if h.invalid || h.size <= 1 || h.neg && h.size == 2 {
 		return 0, false
 	}
 	if h.neg {
@@ -84,10 +84,10 @@ func (h *header) number() (v int64, ok bool) {
 // the length of a buffer.
 const maxDigits = 9 * bits.UintSize / 32
 
-// number reads a whole "<digits>\r\n" at p[i:]. Next is where what follows
+// parseLength reads a whole "<digits>\r\n" at p[i:]. Next is where what follows
 // begins, or 0 if the line does not end in p or wants a header's closer look: a
 // sign, a leading zero, very many digits, garbage.
-func number(p []byte, i int) (v, next int) {
+func parseLength(p []byte, i int) (v, next int) {
 	// One and two digits, as nearly every header has.
 	if q := p[i:]; len(q) >= 4 {
 		d, e := q[0]-'0', q[1]-'0'
@@ -100,10 +100,10 @@ func number(p []byte, i int) (v, next int) {
 			return int(d)*10 + int(e), i + 4
 		}
 	}
-	return longNumber(p, i)
+	return parseLengthSlow(p, i)
 }
 
-func longNumber(p []byte, i int) (v, next int) {
+func parseLengthSlow(p []byte, i int) (v, next int) {
 	j := i
 	for ; j < len(p) && j <= i+maxDigits; j++ {
 		d := p[j] - '0'

@@ -1,74 +1,74 @@
 package resp
 
-// quoting is where in an inline request's line a byte stands, as far as
+// quoteState is where in an inline request's line a byte stands, as far as
 // sdssplitargs' quotes go.
-type quoting uint8
+type quoteState uint8
 
 const (
-	between      quoting = iota // in the white space around arguments
-	bare                        // in an argument, outside of quotes
-	double                      // in "..."
-	doubleEscape                // after a \ in "..."
-	single                      // in '...'
-	singleEscape                // after a \ in '...'
-	closed                      // after a closing quote, which white space must follow
-	broken                      // something else followed it
-	afterNUL                    // the line has no end any more
+	betweenArgs       quoteState = iota // in the white space around arguments
+	unquoted                            // in an argument, outside of quotes
+	inDoubleQuotes                      // in "..."
+	afterDoubleEscape                   // after a \ in "..."
+	inSingleQuotes                      // in '...'
+	afterSingleEscape                   // after a \ in '...'
+	afterClosingQuote                   // after a closing quote, which white space must follow
+	invalidQuoting                      // something else followed it
+	afterNUL                            // the line has no end any more
 )
 
 // next is where the byte after c stands. C is never the LF that ends the line.
-func (q quoting) next(c byte) quoting {
+func (q quoteState) next(c byte) quoteState {
 	if c == 0 || q == afterNUL {
 		return afterNUL
 	}
 	switch q {
-	case between, bare:
+	case betweenArgs, unquoted:
 		switch {
 		case c == '"':
-			return double
+			return inDoubleQuotes
 		case c == '\'':
-			return single
-		case q == between && isSpace(c), endsBare(c):
-			return between
+			return inSingleQuotes
+		case q == betweenArgs && isSpace(c), endsUnquoted(c):
+			return betweenArgs
 		}
-		return bare
-	case double:
+		return unquoted
+	case inDoubleQuotes:
 		switch c {
 		case '"':
-			return closed
+			return afterClosingQuote
 		case '\\':
-			return doubleEscape
+			return afterDoubleEscape
 		}
-		return double
-	case doubleEscape: // of \x41 too: its digits neither quote nor escape
-		return double
-	case single, singleEscape:
+		return inDoubleQuotes
+	case afterDoubleEscape: // of \x41 too: its digits neither quote nor escape
+		return inDoubleQuotes
+	case inSingleQuotes, afterSingleEscape:
 		switch {
 		case c == '\\':
-			return singleEscape
-		case c == '\'' && q == single:
-			return closed
+			return afterSingleEscape
+		case c == '\'' && q == inSingleQuotes:
+			return afterClosingQuote
 		}
-		return single
-	case closed:
+		return inSingleQuotes
+	case afterClosingQuote:
 		if isSpace(c) {
-			return between
+			return betweenArgs
 		}
 	}
-	return broken
+	return invalidQuoting
 }
 
-// open says that the line must not end here.
-func (q quoting) open() bool {
-	return q != between && q != bare && q != closed
+// unbalanced says that the line must not end here.
+func (q quoteState) unbalanced() bool {
+	return q != betweenArgs && q != unquoted && q != afterClosingQuote
 }
 
 // isSpace is the C locale's isspace.
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-// endsBare says which bytes end an argument outside of quotes: fewer than
+// endsUnquoted says which bytes end an argument outside of quotes: fewer than
 // isspace, so that a vertical tab belongs to the argument that it follows.
-func endsBare(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' || c == 0 }
+func endsUnquoted(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' || c == 0 }
 
 // splitLine appends the arguments of an inline request's line to dst.
 func splitLine(dst [][]byte, line []byte) [][]byte {
@@ -93,34 +93,34 @@ func nextWord(line []byte, i int) (arg []byte, next int) {
 // "..." knows escapes, '...' only \', and a closing quote ends the argument. Next
 // is where the search for the following one begins; nil is unbalanced quotes.
 func readWord(line []byte, i int) (arg []byte, next int) {
-	w := word{line: line, from: i, to: i}
+	w := wordBuilder{line: line, from: i, to: i}
 	var quote byte
 	for ; i < len(line); i++ {
 		c := line[i]
-		more := line[i+1:]
+		rest := line[i+1:]
 		switch {
-		case quote == 0 && endsBare(c):
+		case quote == 0 && endsUnquoted(c):
 			return w.bytes(), i
 		case quote == 0 && (c == '"' || c == '\''):
 			quote = c
 		case quote == 0:
-			w.keep(i)
+			w.appendAt(i)
 		case c == quote:
-			if len(more) > 0 && !isSpace(more[0]) {
+			if len(rest) > 0 && !isSpace(rest[0]) {
 				return nil, 0
 			}
 			return w.bytes(), i + 1
-		case c == '\\' && quote == '"' && len(more) >= 3 && more[0] == 'x' && isHex(more[1]) && isHex(more[2]):
-			w.put(unhex(more[1])<<4 | unhex(more[2]))
+		case c == '\\' && quote == '"' && len(rest) >= 3 && rest[0] == 'x' && isHex(rest[1]) && isHex(rest[2]):
+			w.appendByte(unhex(rest[1])<<4 | unhex(rest[2]))
 			i += 3
-		case c == '\\' && quote == '"' && len(more) >= 1:
+		case c == '\\' && quote == '"' && len(rest) >= 1:
 			i++
-			w.escaped(i)
-		case c == '\\' && quote == '\'' && len(more) >= 1 && more[0] == '\'':
+			w.appendEscaped(i)
+		case c == '\\' && quote == '\'' && len(rest) >= 1 && rest[0] == '\'':
 			i++
-			w.keep(i)
+			w.appendAt(i)
 		default:
-			w.keep(i)
+			w.appendAt(i)
 		}
 	}
 	if quote != 0 {
@@ -129,16 +129,16 @@ func readWord(line []byte, i int) (arg []byte, next int) {
 	return w.bytes(), i
 }
 
-// word is an argument in the making. It points into the line as long as its
+// wordBuilder is an argument in the making. It points into the line as long as its
 // bytes stand there side by side, and is copied when they cease to.
-type word struct {
+type wordBuilder struct {
 	line     []byte
 	from, to int
 	copied   []byte
 }
 
-// keep adds line[i].
-func (w *word) keep(i int) {
+// appendAt adds line[i].
+func (w *wordBuilder) appendAt(i int) {
 	switch {
 	case w.copied != nil:
 		w.copied = append(w.copied, w.line[i])
@@ -147,37 +147,37 @@ func (w *word) keep(i int) {
 	case w.to == i:
 		w.to++
 	default:
-		w.put(w.line[i])
+		w.appendByte(w.line[i])
 	}
 }
 
-// put adds a byte that does not stand in the line, or not there.
-func (w *word) put(c byte) {
+// appendByte adds a byte that does not stand in the line, or not there.
+func (w *wordBuilder) appendByte(c byte) {
 	if w.copied == nil {
 		w.copied = append([]byte(nil), w.line[w.from:w.to]...)
 	}
 	w.copied = append(w.copied, c)
 }
 
-// escaped adds what line[i] means after a \ in "...".
-func (w *word) escaped(i int) {
+// appendEscaped adds what line[i] means after a \ in "...".
+func (w *wordBuilder) appendEscaped(i int) {
 	switch w.line[i] {
 	case 'n':
-		w.put('\n')
+		w.appendByte('\n')
 	case 'r':
-		w.put('\r')
+		w.appendByte('\r')
 	case 't':
-		w.put('\t')
+		w.appendByte('\t')
 	case 'b':
-		w.put('\b')
+		w.appendByte('\b')
 	case 'a':
-		w.put('\a')
+		w.appendByte('\a')
 	default:
-		w.keep(i)
+		w.appendAt(i)
 	}
 }
 
-func (w *word) bytes() []byte {
+func (w *wordBuilder) bytes() []byte {
 	if w.copied != nil {
 		return w.copied
 	}

@@ -12,33 +12,33 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// redis is a real server, with what its kind makes of requests that are out of shape.
-type redis struct {
-	addr   string
-	valkey bool // drops \xff from a command in plain words
-	looks  bool // at the bytes between two arguments: Valkey 9, and the last of those before
-	quotes bool // may stand anywhere in a word: Valkey 9
+// testServer is a real server, with what its kind makes of requests that are out of shape.
+type testServer struct {
+	addr       string
+	valkey     bool // drops \xff from a command in plain words
+	checksCRLF bool // at the bytes between two arguments: Valkey 9, and the last of those before
+	laxQuotes  bool // may stand anywhere in a word: Valkey 9
 }
 
-// onEach runs a test on each server at hand.
-func onEach(t *testing.T, o redistest.Options, test func(*testing.T, redis)) {
+// forEachServer runs a test on each server at hand.
+func forEachServer(t *testing.T, o redistest.Options, test func(*testing.T, testServer)) {
 	if testing.Short() {
 		t.Skip("starts servers")
 	}
 	for _, o.Server = range redistest.Servers(t) {
 		t.Run(o.Server, func(t *testing.T) {
-			s := redis{addr: redistest.New(t, o).Nodes[0].Addr}
-			_, crlf := s.judge(t, []byte("*1\r\n$4\r\nPINGxx"))
-			_, quotes := s.judge(t, []byte("ECHO \"a\"b\r\n"))
-			s.valkey, s.looks, s.quotes = strings.HasPrefix(o.Server, "valkey"), crlf != "", quotes == ""
+			s := testServer{addr: redistest.New(t, o).Nodes[0].Addr}
+			_, crlf := s.countReplies(t, []byte("*1\r\n$4\r\nPINGxx"))
+			_, quotes := s.countReplies(t, []byte("ECHO \"a\"b\r\n"))
+			s.valkey, s.checksCRLF, s.laxQuotes = strings.HasPrefix(o.Server, "valkey"), crlf != "", quotes == ""
 			test(t, s)
 		})
 	}
 }
 
-// ask sends all of in on a connection of its own and returns all that comes back
+// roundTrip sends all of in on a connection of its own and returns all that comes back
 // until Redis closes, because of a protocol error or the end of the input.
-func (s redis) ask(t *testing.T, in []byte) []byte {
+func (s testServer) roundTrip(t *testing.T, in []byte) []byte {
 	t.Helper()
 	conn, err := net.Dial("tcp", s.addr)
 	if err != nil {
@@ -60,12 +60,12 @@ func (s redis) ask(t *testing.T, in []byte) []byte {
 	return out
 }
 
-// judge says what Redis made of in: how many requests it answered, and the
+// countReplies says what Redis made of in: how many requests it answered, and the
 // protocol error at the end.
-func (s redis) judge(t *testing.T, in []byte) (answered int, protocolError string) {
+func (s testServer) countReplies(t *testing.T, in []byte) (answered int, protocolError string) {
 	t.Helper()
 	var r Reply
-	for out := s.ask(t, in); len(out) > 0; {
+	for out := s.roundTrip(t, in); len(out) > 0; {
 		n, done, err := r.Scan(out)
 		if !done || err != nil {
 			t.Fatalf("%q: reply %q: %v", in, out, err)
@@ -83,63 +83,63 @@ func (s redis) judge(t *testing.T, in []byte) (answered int, protocolError strin
 	return answered, protocolError
 }
 
-// agree checks that Redis makes of in what the scanner makes of it.
-func (s redis) agree(t *testing.T, r Request, in []byte) {
+// checkScannerAgrees checks that Redis makes of in what the scanner makes of it.
+func (s testServer) checkScannerAgrees(t *testing.T, r Request, in []byte) {
 	t.Helper()
 	o := scanRequests(t, r, in)
-	if o.err == errCRLF.Text() || o.err == errQuotes.Text() && s.quotes {
+	if o.err == errCRLF.Text() || o.err == errUnbalancedQuotes.Text() && s.laxQuotes {
 		return
 	}
 	want := 0
-	for _, e := range o.ends {
+	for _, e := range o.frames {
 		if !strings.Contains(e, "empty=true") {
 			want++
 		}
 	}
-	if answered, err := s.judge(t, in); answered != want || err != o.err {
+	if answered, err := s.countReplies(t, in); answered != want || err != o.err {
 		t.Errorf("%.200q: Redis answered %d and %q, scanned %d and %q", in, answered, err, want, o.err)
 	}
 }
 
-func TestRequestAsRedis(t *testing.T) {
-	onEach(t, redistest.Options{}, func(t *testing.T, s redis) {
+func TestRequestMatchesRedis(t *testing.T) {
+	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
 		for _, c := range append(requestCases, longLines()...) {
-			s.agree(t, Request{}, []byte(c.in))
+			s.checkScannerAgrees(t, Request{}, []byte(c.in))
 		}
-		for _, c := range laxCases {
-			if _, err := s.judge(t, []byte(c.in)); (err == errCRLF.Text()) != s.looks {
+		for _, c := range badCRLFCases {
+			if _, err := s.countReplies(t, []byte(c.in)); (err == errCRLF.Text()) != s.checksCRLF {
 				t.Errorf("%q: %s", c.in, err)
 			}
 		}
 	})
 }
 
-func TestRequestAsRedisUnauthenticated(t *testing.T) {
-	onEach(t, redistest.Options{Password: "secret"}, func(t *testing.T, s redis) {
+func TestUnauthenticatedRequestMatchesRedis(t *testing.T) {
+	forEachServer(t, redistest.Options{Password: "secret"}, func(t *testing.T, s testServer) {
 		var r Request
 		r.Unauthenticated(true)
 		for _, c := range unauthenticatedCases {
-			s.agree(t, r, []byte(c.in))
+			s.checkScannerAgrees(t, r, []byte(c.in))
 		}
 	})
 }
 
 // Damaged requests end where Redis has them end, and break where it gives up.
-func TestRequestAsRedisDamaged(t *testing.T) {
-	onEach(t, redistest.Options{}, func(t *testing.T, s redis) {
-		sound := []string{
+func TestCorruptedRequestMatchesRedis(t *testing.T) {
+	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
+		valid := []string{
 			"*1\r\n$4\r\nPING\r\n", "*2\r\n$4\r\nECHO\r\n$3\r\nabc\r\n", "PING\r\n", "*0\r\n", "\r\n",
 			"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$12\r\n012345678901\r\n", "ECHO 'a \\' b'\r\n", "ECHO \"a\\x41 \\\" b\"\n",
 		}
-		const damage = "*$:-+0123459 \r\n\t\v\"'\\xaPG\xff"
+		const noise = "*$:-+0123459 \r\n\t\v\"'\\xaPG\xff"
 		rnd := rand.New(rand.NewPCG(1, 2))
 		for range 3000 {
 			var in []byte
 			for range 1 + rnd.IntN(4) {
-				in = append(in, sound[rnd.IntN(len(sound))]...)
+				in = append(in, valid[rnd.IntN(len(valid))]...)
 			}
 			for range rnd.IntN(4) {
-				at, c := rnd.IntN(len(in)), damage[rnd.IntN(len(damage))]
+				at, c := rnd.IntN(len(in)), noise[rnd.IntN(len(noise))]
 				switch rnd.IntN(3) {
 				case 0:
 					in[at] = c
@@ -152,7 +152,7 @@ func TestRequestAsRedisDamaged(t *testing.T) {
 					break
 				}
 			}
-			s.agree(t, Request{}, in)
+			s.checkScannerAgrees(t, Request{}, in)
 			if t.Failed() {
 				return
 			}
@@ -161,8 +161,8 @@ func TestRequestAsRedisDamaged(t *testing.T) {
 }
 
 // Inline arguments are what Redis takes them for.
-func TestArgsAsRedis(t *testing.T) {
-	onEach(t, redistest.Options{}, func(t *testing.T, s redis) {
+func TestArgsMatchesRedis(t *testing.T) {
+	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
 		for _, word := range []string{
 			`abc`, `"a b"`, `'a b'`, `a"b c"`, `a'b c'`, `"\n\r\t\b\a\q\\\""`, `'\n\'\\ '`, `"\x41\xfF\x4\xg1"`, `""`, `''`,
 			"a\vb", "\v\fa", `"'"`, `'"'`, `\n`, `a\`, `"a\\"`, "\xff\xfe", `"\` + "\xff" + `"`,
@@ -176,7 +176,7 @@ func TestArgsAsRedis(t *testing.T) {
 			if s.valkey && strings.Contains(word, "\xff") {
 				continue
 			}
-			if got, ok := String(s.ask(t, line)); !ok || string(got) != string(args[1]) {
+			if got, ok := String(s.roundTrip(t, line)); !ok || string(got) != string(args[1]) {
 				t.Errorf("%q: Redis says %q, Args %q", line, got, args[1])
 			}
 		}
@@ -184,8 +184,8 @@ func TestArgsAsRedis(t *testing.T) {
 }
 
 // Every type of reply that Redis can show is told apart and ends where it should.
-func TestReplyOfRedis(t *testing.T) {
-	onEach(t, redistest.Options{Args: []string{"--enable-debug-command", "yes"}}, func(t *testing.T, s redis) {
+func TestReplyScansAllRedisTypes(t *testing.T) {
+	forEachServer(t, redistest.Options{Args: []string{"--enable-debug-command", "yes"}}, func(t *testing.T, s testServer) {
 		in := []byte("HELLO 3\r\n")
 		want := "%"
 		for _, c := range []struct{ name, kinds string }{
@@ -197,11 +197,11 @@ func TestReplyOfRedis(t *testing.T) {
 		}
 		in = append(in, "HELLO 2\r\nGET none\r\nLRANGE none 0 -1\r\nMULTI\r\nBLPOP none 0\r\nEXEC\r\nNOSUCH\r\nPING\r\n"...)
 		want += "*$*++*-+"
-		out := s.ask(t, in)
-		for pieces := range cuts(out) {
+		out := s.roundTrip(t, in)
+		for pieces := range allSplits(out) {
 			o := scanReplies(t, pieces...)
 			var got string
-			for _, e := range o.ends {
+			for _, e := range o.frames {
 				got += e[:1]
 			}
 			got = strings.Replace(got, "$$>", "$>$", 1) // since 7.2 the push comes behind the reply

@@ -7,9 +7,9 @@ import (
 
 // What exceeds these was not meant by any server.
 const (
-	// maxReply bounds a bulk's length in bytes, and the elements that are missing
+	// maxReplyLen bounds a bulk's length in bytes, and the elements that are missing
 	// from one reply: so neither sum can overflow.
-	maxReply = 1 << 40
+	maxReplyLen = 1 << 40
 	// maxReplyLine bounds a simple string or error in bytes. MONITOR writes a
 	// whole command into one, with up to four bytes for each of its own.
 	maxReplyLine = 4 << 30
@@ -25,14 +25,14 @@ const (
 //
 // A push is a reply here like any other, told apart by its Type.
 type Reply struct {
-	state   replyState
-	kind    byte  // Type
-	missing int64 // values, the one being read included
-	body    int64 // bytes of the current bulk still to come
-	line    int64 // bytes of the current text line so far
-	cr      bool  // the last of them is a CR
-	head    header
-	err     error
+	state     replyState
+	kind      byte  // Type
+	remaining int64 // values, the one being read included
+	bodyLeft  int64 // bytes of the current bulk still to come
+	lineLen   int64 // bytes of the current text line so far
+	cr        bool  // the last of them is a CR
+	head      header
+	err       error
 }
 
 type replyState uint8
@@ -45,26 +45,26 @@ const (
 	replyBody                    // in a bulk's bytes
 	replyCR                      // before the CR that ends a bulk
 	replyLF                      // before the LF that ends a bulk
-	replyBroken
+	replyFailed
 )
 
-// class is how a type's end is found.
-type class uint8
+// typeClass is how a type's end is found.
+type typeClass uint8
 
 const (
-	text      class = iota + 1 // at the first CR LF
-	bulk                       // by counting bytes
-	array                      // by counting elements
-	pairs                      // twice as many
-	attribute                  // twice as many, and one more value
+	classLine      typeClass = iota + 1 // at the first CR LF
+	classBulk                           // by counting bytes
+	classArray                          // by counting elements
+	classMap                            // twice as many
+	classAttribute                      // twice as many, and one more value
 )
 
-var classes = [256]class{
-	'+': text, '-': text, ':': text, '_': text, '#': text, ',': text, '(': text,
-	'$': bulk, '=': bulk, '!': bulk,
-	'*': array, '~': array, '>': array,
-	'%': pairs,
-	'|': attribute,
+var typeClasses = [256]typeClass{
+	'+': classLine, '-': classLine, ':': classLine, '_': classLine, '#': classLine, ',': classLine, '(': classLine,
+	'$': classBulk, '=': classBulk, '!': classBulk,
+	'*': classArray, '~': classArray, '>': classArray,
+	'%': classMap,
+	'|': classAttribute,
 }
 
 // Scan consumes bytes of p up to the end of the current reply. If it is done,
@@ -72,7 +72,7 @@ var classes = [256]class{
 // goes on with the bytes that follow. The error is a *ReplyError and lasts.
 func (r *Reply) Scan(p []byte) (n int, done bool, err error) {
 	if r.state == replyIdle && len(p) > 0 {
-		r.kind, r.missing = 0, 1
+		r.kind, r.remaining = 0, 1
 		r.state = replyValue
 		n = r.skip(p, 0)
 		if r.state == replyIdle {
@@ -90,27 +90,27 @@ func (r *Reply) scan(p []byte, n int) (int, bool, error) {
 		case replyValue:
 			n = r.skip(p, n)
 			if r.state == replyValue && n < len(p) {
-				err = r.begin(p[n])
+				err = r.beginValue(p[n])
 			}
 
 		case replyLine:
 			k, ended := r.readLine(p[n:])
 			n += k
-			if r.line > maxReplyLine {
-				err = errEndless
+			if r.lineLen > maxReplyLine {
+				err = errLineTooLong
 			} else if ended {
-				r.ended()
+				r.endValue()
 			}
 
 		case replyHead:
 			k, ended := r.head.read(p[n:])
 			n += k
-			err = r.announced(ended)
+			err = r.applyHeader(ended)
 
 		case replyBody:
-			k := min(r.body, int64(len(p)-n))
+			k := min(r.bodyLeft, int64(len(p)-n))
 			n += int(k)
-			if r.body -= k; r.body == 0 {
+			if r.bodyLeft -= k; r.bodyLeft == 0 {
 				r.state = replyCR
 			}
 
@@ -126,13 +126,13 @@ func (r *Reply) scan(p []byte, n int) (int, bool, error) {
 				err = errBulkEnd
 			}
 			n++
-			r.ended()
+			r.endValue()
 
-		case replyBroken:
+		case replyFailed:
 			return n, false, r.err
 		}
 		if err != nil {
-			r.state, r.err = replyBroken, err
+			r.state, r.err = replyFailed, err
 			return n, false, err
 		}
 		if r.state == replyIdle {
@@ -149,21 +149,21 @@ func (r *Reply) scan(p []byte, n int) (int, bool, error) {
 func (r *Reply) skip(p []byte, n int) int {
 	for r.state == replyValue && n < len(p) {
 		kind := p[n]
-		if r.kind == 0 && r.missing == 1 && kind != '|' {
+		if r.kind == 0 && r.remaining == 1 && kind != '|' {
 			r.kind = kind
 		}
 		next := 0
-		switch c := classes[kind]; c {
-		case text:
+		switch c := typeClasses[kind]; c {
+		case classLine:
 			next = n + bytes.IndexByte(p[n:], '\n') + 1
 			if next == n || p[next-2] != '\r' || int64(next-n) > maxReplyLine {
 				return n
 			}
-			r.ended()
-		case bulk:
+			r.endValue()
+		case classBulk:
 			next = r.skipBulk(p, n)
-		case array, pairs, attribute:
-			next = r.skipCount(p, n, c)
+		case classArray, classMap, classAttribute:
+			next = r.skipAggregateHeader(p, n, c)
 		}
 		if next == 0 {
 			return n
@@ -176,31 +176,31 @@ func (r *Reply) skip(p []byte, n int) int {
 // skipBulk passes over the bulk at p[n:] or, if that is not all there, over its
 // header. Next is 0 if it could do neither.
 func (r *Reply) skipBulk(p []byte, n int) (next int) {
-	size, body := number(p, n+1)
+	size, body := parseLength(p, n+1)
 	switch end := body + size + 2; {
 	case body == 0 && isNull(p[n:], '$'):
 		next = n + nullSize
-	case body == 0 || int64(size) > maxReply:
+	case body == 0 || int64(size) > maxReplyLen:
 		return 0
 	case end > len(p) || string(p[end-2:end]) != "\r\n":
-		r.body, r.state = int64(size), replyBody
+		r.bodyLeft, r.state = int64(size), replyBody
 		return body
 	default:
 		next = end
 	}
-	r.ended()
+	r.endValue()
 	return next
 }
 
-// skipCount passes over the header of an aggregate at p[n:]. Next is 0 if it
+// skipAggregateHeader passes over the header of an aggregate at p[n:]. Next is 0 if it
 // could not.
-func (r *Reply) skipCount(p []byte, n int, c class) (next int) {
-	count, next := number(p, n+1)
+func (r *Reply) skipAggregateHeader(p []byte, n int, c typeClass) (next int) {
+	count, next := parseLength(p, n+1)
 	switch {
 	case next == 0 && isNull(p[n:], '*'):
-		r.ended()
+		r.endValue()
 		return n + nullSize
-	case next == 0 || !r.expect(int64(count), c):
+	case next == 0 || !r.addElements(int64(count), c):
 		return 0
 	}
 	return next
@@ -213,13 +213,13 @@ func isNull(p []byte, kind byte) bool {
 	return len(p) >= nullSize && p[0] == kind && string(p[1:nullSize]) == "-1\r\n"
 }
 
-// begin starts a value that skip did not pass over.
-func (r *Reply) begin(kind byte) *ReplyError {
-	switch classes[kind] {
-	case text:
-		r.line, r.cr = 0, false
+// beginValue starts a value that skip did not pass over.
+func (r *Reply) beginValue(kind byte) *ReplyError {
+	switch typeClasses[kind] {
+	case classLine:
+		r.lineLen, r.cr = 0, false
 		r.state = replyLine
-	case bulk, array, pairs, attribute:
+	case classBulk, classArray, classMap, classAttribute:
 		r.head = header{}
 		r.state = replyHead
 	default:
@@ -228,31 +228,31 @@ func (r *Reply) begin(kind byte) *ReplyError {
 	return nil
 }
 
-// ended takes a value off the missing ones.
-func (r *Reply) ended() {
+// endValue takes a value off the missing ones.
+func (r *Reply) endValue() {
 	r.state = replyValue
-	if r.missing--; r.missing == 0 {
+	if r.remaining--; r.remaining == 0 {
 		r.state = replyIdle
 	}
 }
 
-// expect adds what an aggregate announced to the missing values and takes the
+// addElements adds what an aggregate announced to the missing values and takes the
 // aggregate off; false if that would be absurdly many.
-func (r *Reply) expect(count int64, c class) bool {
-	if c != array {
-		if count > maxReply {
+func (r *Reply) addElements(count int64, c typeClass) bool {
+	if c != classArray {
+		if count > maxReplyLen {
 			return false
 		}
 		count *= 2
 	}
-	if count > maxReply-r.missing {
+	if count > maxReplyLen-r.remaining {
 		return false
 	}
-	r.missing += count
-	if c == attribute {
+	r.remaining += count
+	if c == classAttribute {
 		r.state = replyValue
 	} else {
-		r.ended()
+		r.endValue()
 	}
 	return true
 }
@@ -272,31 +272,31 @@ func (r *Reply) readLine(p []byte) (n int, ended bool) {
 		ended = r.cr
 		n += end + 1
 	}
-	r.line += int64(n)
+	r.lineLen += int64(n)
 	return n, ended
 }
 
-// announced judges a header line, which may not have ended yet.
-func (r *Reply) announced(ended bool) *ReplyError {
+// applyHeader judges a header line, which may not have ended yet.
+func (r *Reply) applyHeader(ended bool) *ReplyError {
 	kind := r.head.kind
 	v, ok := r.head.number()
 	switch {
-	case !ended && !r.head.bad:
+	case !ended && !r.head.invalid:
 		return nil
 	case !ok:
 		return &ReplyError{fmt.Sprintf("no number after %q", kind)}
 	case !r.head.lf:
 		return errLineEnd
 	case v == -1 && (kind == '$' || kind == '*'):
-		r.ended()
+		r.endValue()
 		return nil
 	case v < 0:
 		return &ReplyError{fmt.Sprintf("%d after %q", v, kind)}
 	}
-	if c := classes[kind]; c == bulk && v <= maxReply {
-		r.body = v
+	if c := typeClasses[kind]; c == classBulk && v <= maxReplyLen {
+		r.bodyLeft = v
 		r.state = replyBody
-	} else if c == bulk || !r.expect(v, c) {
+	} else if c == classBulk || !r.addElements(v, c) {
 		return &ReplyError{fmt.Sprintf("absurd %d after %q", v, kind)}
 	}
 	return nil
@@ -309,24 +309,24 @@ func (r *Reply) Type() byte { return r.kind }
 
 // Pending says that a reply has begun and not ended.
 func (r *Reply) Pending() bool {
-	return r.state != replyIdle && r.state != replyBroken
+	return r.state != replyIdle && r.state != replyFailed
 }
 
-// smallestValue is "_\r\n".
-const smallestValue = 3
+// minValueSize is "_\r\n".
+const minValueSize = 3
 
 // Need is a lower bound of the bytes still missing from the current reply, 0 if
 // nothing can be said. It is what the server announced and not to be reserved
 // unchecked.
 func (r *Reply) Need() int64 {
-	rest := smallestValue * (r.missing - 1)
+	rest := minValueSize * (r.remaining - 1)
 	switch r.state {
 	case replyValue:
-		return smallestValue + rest
+		return minValueSize + rest
 	case replyLine, replyHead:
 		return 1 + rest
 	case replyBody:
-		return r.body + 2 + rest
+		return r.bodyLeft + 2 + rest
 	case replyCR:
 		return 2 + rest
 	case replyLF:

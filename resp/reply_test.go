@@ -11,15 +11,15 @@ import (
 
 // scanReplies feeds the pieces to one Reply and checks on the way what must hold
 // after each call.
-func scanReplies(t testing.TB, pieces ...[]byte) (o outcome) {
+func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 	t.Helper()
 	var r Reply
-	var at, begun, promised int // offsets: now, of the current reply, of its earliest end
+	var offset, start, minEnd int // offsets: now, of the current reply, of its earliest end
 	all := bytes.Join(pieces, nil)
 	for _, p := range pieces {
 		for len(p) > 0 {
 			n, done, err := r.Scan(p)
-			at += n
+			offset += n
 			if err != nil {
 				var re *ReplyError
 				if !errors.As(err, &re) {
@@ -35,16 +35,16 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o outcome) {
 				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
 			}
 			if !done {
-				promised = max(promised, at+int(min(r.Need(), 1<<40)))
+				minEnd = max(minEnd, offset+int(min(r.Need(), 1<<40)))
 				break
 			}
-			if r.Need() != 0 || at < promised {
-				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, promised, at)
+			if r.Need() != 0 || offset < minEnd {
+				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, minEnd, offset)
 			}
-			frame := all[begun:at]
-			o.ends = append(o.ends, fmt.Sprintf("%c %q", r.Type(), frame))
+			frame := all[start:offset]
+			o.frames = append(o.frames, fmt.Sprintf("%c %q", r.Type(), frame))
 			checkValue(t, frame, r.Type())
-			begun, promised = at, 0
+			start, minEnd = offset, 0
 			p = p[n:]
 		}
 	}
@@ -72,8 +72,8 @@ func checkValue(t testing.TB, frame []byte, kind byte) {
 	}
 }
 
-// replies are each one reply, by its type.
-var replies = []struct {
+// replyCases are each one reply, by its type.
+var replyCases = []struct {
 	kind byte
 	in   string
 }{
@@ -116,15 +116,15 @@ var replies = []struct {
 }
 
 func TestReply(t *testing.T) {
-	for _, c := range replies {
-		want := outcome{ends: []string{fmt.Sprintf("%c %q", c.kind, c.in)}}
-		for pieces := range cuts([]byte(c.in)) {
+	for _, c := range replyCases {
+		want := scanResult{frames: []string{fmt.Sprintf("%c %q", c.kind, c.in)}}
+		for pieces := range allSplits([]byte(c.in)) {
 			if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
 				t.Fatalf("%q as %q: %+v", c.in, pieces, o)
 			}
 		}
 		for i := 1; i < len(c.in); i++ {
-			if o := scanReplies(t, []byte(c.in[:i])); !o.pending || o.ends != nil {
+			if o := scanReplies(t, []byte(c.in[:i])); !o.pending || o.frames != nil {
 				t.Fatalf("%q: %+v", c.in[:i], o)
 			}
 		}
@@ -132,14 +132,14 @@ func TestReply(t *testing.T) {
 }
 
 // Replies follow each other without a gap, and each is told apart.
-func TestReplies(t *testing.T) {
+func TestConsecutiveReplies(t *testing.T) {
 	var all []byte
-	var want outcome
-	for _, c := range replies {
+	var want scanResult
+	for _, c := range replyCases {
 		all = append(all, c.in...)
-		want.ends = append(want.ends, fmt.Sprintf("%c %q", c.kind, c.in))
+		want.frames = append(want.frames, fmt.Sprintf("%c %q", c.kind, c.in))
 	}
-	for pieces := range cuts(all) {
+	for pieces := range allSplits(all) {
 		if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
 			t.Fatalf("%q: %+v", pieces, o)
 		}
@@ -184,8 +184,8 @@ func TestReplyMalformed(t *testing.T) {
 		"*1099511627775\r\n:1\r\n$3\r\na": "",
 		"$1099511627776\r\nx":             "",
 	} {
-		for pieces := range cuts([]byte(in)) {
-			if o := scanReplies(t, pieces...); o.err != want || o.pending != (want == "") || o.ends != nil {
+		for pieces := range allSplits([]byte(in)) {
+			if o := scanReplies(t, pieces...); o.err != want || o.pending != (want == "") || o.frames != nil {
 				t.Fatalf("%q as %q: %+v", in, pieces, o)
 			}
 		}
@@ -194,7 +194,7 @@ func TestReplyMalformed(t *testing.T) {
 
 // A server that never ends its line is found out, however it is cut; a line of
 // just that length is taken.
-func TestReplyEndlessLine(t *testing.T) {
+func TestReplyLineTooLong(t *testing.T) {
 	if testing.Short() {
 		t.Skip("scans some gigabytes")
 	}
@@ -214,10 +214,10 @@ func TestReplyEndlessLine(t *testing.T) {
 	if n, done, err := feed(maxReplyLine - 2).Scan([]byte("\r\n")); n != 2 || !done || err != nil {
 		t.Error(n, done, err)
 	}
-	if _, _, err := feed(maxReplyLine - 1).Scan([]byte("\r\n")); err != errEndless {
+	if _, _, err := feed(maxReplyLine - 1).Scan([]byte("\r\n")); err != errLineTooLong {
 		t.Error(err)
 	}
-	if _, _, err := feed(maxReplyLine).Scan([]byte("x")); err != errEndless {
+	if _, _, err := feed(maxReplyLine).Scan([]byte("x")); err != errLineTooLong {
 		t.Error(err)
 	}
 }
@@ -259,7 +259,7 @@ func TestReplyNeed(t *testing.T) {
 		"*3\r\n:1\r\n$5\r\nhello": 2 + 3,
 		"+OK\r\n":                 0,
 	} {
-		for pieces := range cuts([]byte(in)) {
+		for pieces := range allSplits([]byte(in)) {
 			var r Reply
 			for _, p := range pieces {
 				r.Scan(p)

@@ -25,8 +25,8 @@ const (
 	DefaultMaxArgs = math.MaxInt32 // since Redis 7; 1024*1024 before
 	maxInline      = 64 << 10      // bytes before the LF, PROTO_INLINE_MAX_SIZE
 
-	unauthenticatedBulk = 16384 // bytes
-	unauthenticatedArgs = 10
+	maxUnauthenticatedBulk = 16384 // bytes
+	maxUnauthenticatedArgs = 10
 )
 
 // Request says where a request ends: a multibulk one ("*2\r\n$3\r\nGET\r\n...")
@@ -38,13 +38,13 @@ type Request struct {
 	MaxArgs int   // most arguments of a request, 0 for DefaultMaxArgs
 
 	state           requestState
-	quote           quoting // of an inline request
+	quote           quoteState // of an inline request
 	inline          bool
 	unauthenticated bool
 	args            int
-	left            int    // arguments whose header has not ended yet
-	body            int64  // bytes of the current argument still to come
-	line            int    // bytes of an inline request so far
+	argsLeft        int    // arguments whose header has not ended yet
+	bodyLeft        int64  // bytes of the current argument still to come
+	lineLen         int    // bytes of an inline request so far
 	head            header // zero outside of a header line
 	err             error
 }
@@ -59,7 +59,7 @@ const (
 	requestCR                        // before the CR that ends an argument
 	requestLF                        // before the LF that ends an argument
 	requestLine                      // in an inline request
-	requestBroken
+	requestFailed
 )
 
 // Scan consumes bytes of p up to the end of the current request. If it is done,
@@ -85,7 +85,7 @@ func (r *Request) scan(p []byte, n int) (int, bool, error) {
 			k, ended := r.head.read(p[n:])
 			n += k
 			if ended {
-				err = r.count()
+				err = r.applyCountHeader()
 			}
 
 		case requestSize:
@@ -95,13 +95,13 @@ func (r *Request) scan(p []byte, n int) (int, bool, error) {
 			k, ended := r.head.read(p[n:])
 			n += k
 			if ended {
-				err = r.size()
+				err = r.applySizeHeader()
 			}
 
 		case requestBody:
-			k := min(r.body, int64(len(p)-n))
+			k := min(r.bodyLeft, int64(len(p)-n))
 			n += int(k)
-			if r.body -= k; r.body == 0 {
+			if r.bodyLeft -= k; r.bodyLeft == 0 {
 				r.state = requestCR
 			}
 
@@ -117,18 +117,18 @@ func (r *Request) scan(p []byte, n int) (int, bool, error) {
 				err = errCRLF
 			}
 			n++
-			r.next()
+			r.advance()
 
 		case requestLine:
 			var k int
 			k, err = r.readLine(p[n:])
 			n += k
 
-		case requestBroken:
+		case requestFailed:
 			return n, false, r.err
 		}
 		if err != nil {
-			r.state, r.err = requestBroken, err
+			r.state, r.err = requestFailed, err
 			return n, false, err
 		}
 		if r.state == requestIdle {
@@ -140,16 +140,16 @@ func (r *Request) scan(p []byte, n int) (int, bool, error) {
 
 // begin starts a request at p and passes over what of it needs no closer look.
 func (r *Request) begin(p []byte) (n int) {
-	r.args, r.left = 0, 0
+	r.args, r.argsLeft = 0, 0
 	r.inline = p[0] != '*'
 	if r.inline {
-		r.line, r.quote = 0, between
+		r.lineLen, r.quote = 0, betweenArgs
 		r.state = requestLine
 		return 0
 	}
 	r.state = requestCount
-	if count, next := number(p, 1); count > 0 && count <= r.argsLimit() {
-		r.args, r.left = count, count
+	if count, next := parseLength(p, 1); count > 0 && count <= r.argsLimit() {
+		r.args, r.argsLeft = count, count
 		r.state = requestSize
 		return r.skip(p, next)
 	}
@@ -161,43 +161,43 @@ func (r *Request) begin(p []byte) (n int) {
 // stops in front of a header (requestSize), behind one (requestBody), or behind
 // the last argument (requestIdle).
 func (r *Request) skip(p []byte, n int) int {
-	if r.head.begun() {
+	if r.head.started() {
 		return n // in the middle of a header
 	}
-	left, limit := r.left, r.bulkLimit()
+	left, limit := r.argsLeft, r.bulkLimit()
 	for left > 0 && n < len(p) && p[n] == '$' {
-		size, body := number(p, n+1)
+		size, body := parseLength(p, n+1)
 		if body == 0 || int64(size) > limit {
 			break
 		}
 		left--
 		end := body + size + 2
 		if end > len(p) || string(p[end-2:end]) != "\r\n" {
-			r.left, r.body = left, int64(size)
+			r.argsLeft, r.bodyLeft = left, int64(size)
 			r.state = requestBody
 			return body
 		}
 		n = end
 	}
-	r.left = left
-	r.next()
+	r.argsLeft = left
+	r.advance()
 	return n
 }
 
-// next is for the place behind an argument or the count.
-func (r *Request) next() {
+// advance is for the place behind an argument or the count.
+func (r *Request) advance() {
 	r.state = requestSize
-	if r.left == 0 {
+	if r.argsLeft == 0 {
 		r.state = requestIdle
 	}
 }
 
-// count judges an ended "*<count>\r\n", in Redis' order.
-func (r *Request) count() *ProtocolError {
+// applyCountHeader judges an ended "*<count>\r\n", in Redis' order.
+func (r *Request) applyCountHeader() *ProtocolError {
 	v, ok := r.head.number()
 	switch {
 	case !r.head.cr:
-		return errMultibulkString
+		return errMultibulkHeaderTooLong
 	case !r.head.lf:
 		return errCRLF
 	case !ok, v > int64(r.maxArgs()):
@@ -206,18 +206,18 @@ func (r *Request) count() *ProtocolError {
 		return errMultibulkAuth
 	}
 	r.args = int(max(v, 0))
-	r.left = r.args
+	r.argsLeft = r.args
 	r.head = header{}
-	r.next()
+	r.advance()
 	return nil
 }
 
-// size judges an ended "$<size>\r\n", in Redis' order.
-func (r *Request) size() *ProtocolError {
+// applySizeHeader judges an ended "$<size>\r\n", in Redis' order.
+func (r *Request) applySizeHeader() *ProtocolError {
 	v, ok := r.head.number()
 	switch {
 	case !r.head.cr:
-		return errBulkString
+		return errBulkHeaderTooLong
 	case r.head.kind != '$':
 		return expectedDollar(r.head.kind)
 	case !r.head.lf:
@@ -227,8 +227,8 @@ func (r *Request) size() *ProtocolError {
 	case v > r.bulkLimit():
 		return errBulkAuth
 	}
-	r.body = v
-	r.left--
+	r.bodyLeft = v
+	r.argsLeft--
 	r.head = header{}
 	r.state = requestBody
 	return nil
@@ -251,14 +251,14 @@ func (r *Request) maxBulk() int64 {
 // argsLimit and bulkLimit are the limits in force.
 func (r *Request) argsLimit() int {
 	if r.unauthenticated {
-		return min(unauthenticatedArgs, r.maxArgs())
+		return min(maxUnauthenticatedArgs, r.maxArgs())
 	}
 	return r.maxArgs()
 }
 
 func (r *Request) bulkLimit() int64 {
 	if r.unauthenticated {
-		return min(unauthenticatedBulk, r.maxBulk())
+		return min(maxUnauthenticatedBulk, r.maxBulk())
 	}
 	return r.maxBulk()
 }
@@ -270,17 +270,17 @@ func (r *Request) readLine(p []byte) (n int, err *ProtocolError) {
 		c := p[n]
 		n++
 		if c == '\n' && r.quote != afterNUL {
-			if r.quote.open() {
-				return n, errQuotes
+			if r.quote.unbalanced() {
+				return n, errUnbalancedQuotes
 			}
 			r.state = requestIdle
 			return n, nil
 		}
-		if r.line++; r.line > maxInline {
-			return n, errInline
+		if r.lineLen++; r.lineLen > maxInline {
+			return n, errInlineTooLong
 		}
-		was := r.quote
-		if r.quote = was.next(c); was == between && r.quote != between {
+		prev := r.quote
+		if r.quote = prev.next(c); prev == betweenArgs && r.quote != betweenArgs {
 			r.args++
 		}
 	}
@@ -304,28 +304,28 @@ func (r *Request) Args() int { return r.args }
 
 // Pending says that a request has begun and not ended.
 func (r *Request) Pending() bool {
-	return r.state != requestIdle && r.state != requestBroken
+	return r.state != requestIdle && r.state != requestFailed
 }
 
-// smallestArgument is "$0\r\n\r\n".
-const smallestArgument = 6
+// minArgSize is "$0\r\n\r\n".
+const minArgSize = 6
 
 // Need is a lower bound of the bytes still missing from the current request, 0
 // if nothing can be said. It is what the client announced, gigabytes perhaps, and
 // not to be reserved unchecked.
 func (r *Request) Need() int64 {
-	rest := smallestArgument * int64(r.left)
+	rest := minArgSize * int64(r.argsLeft)
 	switch r.state {
 	case requestSize:
 		switch {
 		case r.head.cr:
-			return rest - smallestArgument + 3
-		case r.head.begun():
-			return rest - smallestArgument + 4
+			return rest - minArgSize + 3
+		case r.head.started():
+			return rest - minArgSize + 4
 		}
 		return rest
 	case requestBody:
-		return r.body + 2 + rest
+		return r.bodyLeft + 2 + rest
 	case requestCR:
 		return 2 + rest
 	case requestLF:

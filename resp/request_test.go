@@ -10,23 +10,23 @@ import (
 	"testing"
 )
 
-// outcome is all that a scanner says about some bytes, however they were cut.
-type outcome struct {
-	ends    []string // each frame, with what was said about it
+// scanResult is all that a scanner says about some bytes, however they were cut.
+type scanResult struct {
+	frames  []string // each frame, with what was said about it
 	err     string   // the error's whole text
 	pending bool
 }
 
 // scanRequests feeds the pieces to one Request and checks on the way what must
 // hold after each call.
-func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o outcome) {
+func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 	t.Helper()
-	var at, begun, promised int // offsets: now, of the current request, of its earliest end
+	var offset, start, minEnd int // offsets: now, of the current request, of its earliest end
 	all := bytes.Join(pieces, nil)
 	for _, p := range pieces {
 		for len(p) > 0 {
 			n, done, err := r.Scan(p)
-			at += n
+			offset += n
 			if err != nil {
 				o.err = errorText(t, err)
 				if _, _, again := r.Scan([]byte("*1\r\n")); again != err {
@@ -38,16 +38,16 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o outcome) {
 				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
 			}
 			if !done {
-				promised = max(promised, at+int(min(r.Need(), 1<<40)))
+				minEnd = max(minEnd, offset+int(min(r.Need(), 1<<40)))
 				break
 			}
-			if r.Need() != 0 || at < promised {
-				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, promised, at)
+			if r.Need() != 0 || offset < minEnd {
+				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, minEnd, offset)
 			}
-			frame := all[begun:at]
-			o.ends = append(o.ends, fmt.Sprintf("%q %d empty=%v inline=%v", frame, r.Args(), r.Empty(), r.Inline()))
+			frame := all[start:offset]
+			o.frames = append(o.frames, fmt.Sprintf("%q %d empty=%v inline=%v", frame, r.Args(), r.Empty(), r.Inline()))
 			checkArgs(t, frame, r.Args())
-			begun, promised = at, 0
+			start, minEnd = offset, 0
 			p = p[n:]
 		}
 	}
@@ -79,8 +79,8 @@ func errorText(t testing.TB, err error) string {
 	return pe.Text()
 }
 
-// cuts are the ways to feed p: whole, byte by byte, and cut once at each place.
-func cuts(p []byte) iter.Seq[[][]byte] {
+// allSplits are the ways to feed p: whole, byte by byte, and cut once at each place.
+func allSplits(p []byte) iter.Seq[[][]byte] {
 	return func(yield func([][]byte) bool) {
 		if !yield([][]byte{p}) || !yield(chunks(p, 1)) {
 			return
@@ -102,33 +102,33 @@ func chunks(p []byte, size int) (pieces [][]byte) {
 
 // requestCase is some bytes and what Redis makes of them.
 type requestCase struct {
-	in   string
-	ends []int  // number of arguments of each request; -1 has none and gets no reply
-	err  string // without "-ERR Protocol error: "
-	open bool   // more is awaited
+	in        string
+	argCounts []int  // number of arguments of each request; -1 has none and gets no reply
+	err       string // without "-ERR Protocol error: "
+	pending   bool   // more is awaited
 }
 
 var requestCases = []requestCase{
 	{in: ""},
-	{in: "*1\r\n$4\r\nPING\r\n", ends: []int{1}},
-	{in: "*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", ends: []int{2}},
-	{in: "*2\r\n$4\r\nECHO\r\n$12\r\nab\r\n$1\r\nc*1\r\r\n", ends: []int{2}},
-	{in: "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPING\r\nPING\r\n\r\n*0\r\nPING\r\n", ends: []int{1, 1, 1, -1, -1, 1}},
-	{in: "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPIN", ends: []int{1}, open: true},
-	{in: "*11\r\n" + strings.Repeat("$1\r\nx\r\n", 11), ends: []int{11}},
-	{in: "*2\r\n$4\r\nECHO\r\n$120\r\n" + strings.Repeat("x", 120) + "\r\n", ends: []int{2}},
+	{in: "*1\r\n$4\r\nPING\r\n", argCounts: []int{1}},
+	{in: "*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", argCounts: []int{2}},
+	{in: "*2\r\n$4\r\nECHO\r\n$12\r\nab\r\n$1\r\nc*1\r\r\n", argCounts: []int{2}},
+	{in: "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPING\r\nPING\r\n\r\n*0\r\nPING\r\n", argCounts: []int{1, 1, 1, -1, -1, 1}},
+	{in: "*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPIN", argCounts: []int{1}, pending: true},
+	{in: "*11\r\n" + strings.Repeat("$1\r\nx\r\n", 11), argCounts: []int{11}},
+	{in: "*2\r\n$4\r\nECHO\r\n$120\r\n" + strings.Repeat("x", 120) + "\r\n", argCounts: []int{2}},
 
 	// no arguments
-	{in: "*0\r\n", ends: []int{-1}},
-	{in: "*-1\r\n", ends: []int{-1}},
-	{in: "*-10\r\n", ends: []int{-1}},
-	{in: "*-9223372036854775808\r\n", ends: []int{-1}},
-	{in: "\r\n", ends: []int{-1}},
-	{in: "\n \n\t\v\f\r\r\n", ends: []int{-1, -1, -1}},
+	{in: "*0\r\n", argCounts: []int{-1}},
+	{in: "*-1\r\n", argCounts: []int{-1}},
+	{in: "*-10\r\n", argCounts: []int{-1}},
+	{in: "*-9223372036854775808\r\n", argCounts: []int{-1}},
+	{in: "\r\n", argCounts: []int{-1}},
+	{in: "\n \n\t\v\f\r\r\n", argCounts: []int{-1, -1, -1}},
 
 	// counts
-	{in: "*", open: true},
-	{in: "*1\r", open: true},
+	{in: "*", pending: true},
+	{in: "*1\r", pending: true},
 	{in: "*\r\n", err: "invalid multibulk length"},
 	{in: "*-\r\n", err: "invalid multibulk length"},
 	{in: "*-0\r\n", err: "invalid multibulk length"},
@@ -141,7 +141,7 @@ var requestCases = []requestCase{
 	{in: "*1\n\r\n", err: "invalid multibulk length"},
 	{in: "*1a\r\n", err: "invalid multibulk length"},
 	{in: "*1-\r\n", err: "invalid multibulk length"},
-	{in: "*2147483647\r\n", open: true},
+	{in: "*2147483647\r\n", pending: true},
 	{in: "*2147483648\r\n", err: "invalid multibulk length"},
 	{in: "*9223372036854775807\r\n", err: "invalid multibulk length"},
 	{in: "*9223372036854775808\r\n", err: "invalid multibulk length"},
@@ -158,40 +158,40 @@ var requestCases = []requestCase{
 	{in: "*1\r\n\n\r\n", err: "expected '$', got ' '"},
 	{in: "*1\r\n\xff\r\n", err: "expected '$', got '\xff'"},
 	{in: "*2\r\n$4\r\nECHO\r\n:1\r\n", err: "expected '$', got ':'"},
-	{in: "*1\r\nP", open: true},
+	{in: "*1\r\nP", pending: true},
 
 	// sizes
-	{in: "*1\r\n$", open: true},
-	{in: "*1\r\n$4\r", open: true},
-	{in: "*1\r\n$4\r\n", open: true},
-	{in: "*1\r\n$4\r\nPING", open: true},
-	{in: "*1\r\n$4\r\nPING\r", open: true},
+	{in: "*1\r\n$", pending: true},
+	{in: "*1\r\n$4\r", pending: true},
+	{in: "*1\r\n$4\r\n", pending: true},
+	{in: "*1\r\n$4\r\nPING", pending: true},
+	{in: "*1\r\n$4\r\nPING\r", pending: true},
 	{in: "*1\r\n$\r\n", err: "invalid bulk length"},
 	{in: "*1\r\n$-1\r\n", err: "invalid bulk length"},
 	{in: "*1\r\n$04\r\nPING\r\n", err: "invalid bulk length"},
 	{in: "*1\r\n$4x\r\nPING\r\n", err: "invalid bulk length"},
-	{in: "*1\r\n$536870912\r\n", open: true},
+	{in: "*1\r\n$536870912\r\n", pending: true},
 	{in: "*1\r\n$536870913\r\n", err: "invalid bulk length"},
 	{in: "*1\r\n$9223372036854775807\r\n", err: "invalid bulk length"},
 	{in: "*2\r\n$4\r\nECHO\r\n$99999999999999999999\r\n", err: "invalid bulk length"},
 
 	// inline
-	{in: "PING\r\n", ends: []int{1}},
-	{in: "PING\nPING\r\n", ends: []int{1, 1}},
-	{in: " \tPING  x\ty\r\n", ends: []int{3}},
-	{in: "$1\r\n", ends: []int{1}},
-	{in: "PI\vNG\r\n", ends: []int{1}},
-	{in: "\vPING\f\r\n", ends: []int{1}},
-	{in: "PI\rNG\r\n", ends: []int{2}},
-	{in: "\"PING\"\v\r\n", ends: []int{1}},
-	{in: "\"\" x\r\n", ends: []int{2}},
-	{in: "ECHO \"a b\\\"c\\\\\" 'd \\' \\\\ '\r\n", ends: []int{3}},
-	{in: "ECHO x\"a b\" y'c d'\r\n", ends: []int{3}},
-	{in: "ECHO \"\\x41\\xZZ\\n\"\r\n", ends: []int{2}},
-	{in: "PING", open: true},
-	{in: "\"PING\"", open: true},
-	{in: "\"PING\"x", open: true},
-	{in: "PING\x00\r\nPING\r\n", open: true},
+	{in: "PING\r\n", argCounts: []int{1}},
+	{in: "PING\nPING\r\n", argCounts: []int{1, 1}},
+	{in: " \tPING  x\ty\r\n", argCounts: []int{3}},
+	{in: "$1\r\n", argCounts: []int{1}},
+	{in: "PI\vNG\r\n", argCounts: []int{1}},
+	{in: "\vPING\f\r\n", argCounts: []int{1}},
+	{in: "PI\rNG\r\n", argCounts: []int{2}},
+	{in: "\"PING\"\v\r\n", argCounts: []int{1}},
+	{in: "\"\" x\r\n", argCounts: []int{2}},
+	{in: "ECHO \"a b\\\"c\\\\\" 'd \\' \\\\ '\r\n", argCounts: []int{3}},
+	{in: "ECHO x\"a b\" y'c d'\r\n", argCounts: []int{3}},
+	{in: "ECHO \"\\x41\\xZZ\\n\"\r\n", argCounts: []int{2}},
+	{in: "PING", pending: true},
+	{in: "\"PING\"", pending: true},
+	{in: "\"PING\"x", pending: true},
+	{in: "PING\x00\r\nPING\r\n", pending: true},
 	{in: "\"PING\r\n", err: "unbalanced quotes in request"},
 	{in: "'PING\r\n", err: "unbalanced quotes in request"},
 	{in: "\"PING\\\r\n", err: "unbalanced quotes in request"},
@@ -199,12 +199,12 @@ var requestCases = []requestCase{
 	{in: "'PING\\'\r\n", err: "unbalanced quotes in request"},
 	{in: "\"PING\"x\r\n", err: "unbalanced quotes in request"},
 	{in: "'PING'\"x\"\r\n", err: "unbalanced quotes in request"},
-	{in: "PING\r\nECHO \"\r\n", ends: []int{1}, err: "unbalanced quotes in request"},
+	{in: "PING\r\nECHO \"\r\n", argCounts: []int{1}, err: "unbalanced quotes in request"},
 }
 
-// laxCases are refused here, in Valkey's words, though Redis takes any bytes for
+// badCRLFCases are refused here, in Valkey's words, though Redis takes any bytes for
 // a CR LF that it can count on.
-var laxCases = []requestCase{
+var badCRLFCases = []requestCase{
 	{in: "*1\rx$4\r\nPING\r\n", err: "invalid CRLF in request"},
 	{in: "*1\r\n$4\rxPING\r\n", err: "invalid CRLF in request"},
 	{in: "*1\r\n$4\r\nPINGxx", err: "invalid CRLF in request"},
@@ -215,30 +215,30 @@ var laxCases = []requestCase{
 }
 
 var unauthenticatedCases = []requestCase{
-	{in: "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10), ends: []int{10}},
+	{in: "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10), argCounts: []int{10}},
 	{in: "*11\r\n", err: "unauthenticated multibulk length"},
 	{in: "*2147483648\r\n", err: "invalid multibulk length"},
-	{in: "*1\r\n$16384\r\n", open: true},
+	{in: "*1\r\n$16384\r\n", pending: true},
 	{in: "*1\r\n$16385\r\n", err: "unauthenticated bulk length"},
 	{in: "*1\r\n$536870913\r\n", err: "invalid bulk length"},
-	{in: strings.Repeat("x ", 30) + "\r\n", ends: []int{30}},
+	{in: strings.Repeat("x ", 30) + "\r\n", argCounts: []int{30}},
 }
 
 func (c requestCase) check(t *testing.T, r Request) {
 	t.Helper()
-	for pieces := range cuts([]byte(c.in)) {
+	for pieces := range allSplits([]byte(c.in)) {
 		o := scanRequests(t, r, pieces...)
 		var wantErr string
 		if c.err != "" {
 			wantErr = "-ERR Protocol error: " + c.err + "\r\n"
 		}
-		if o.err != wantErr || o.pending != c.open || len(o.ends) != len(c.ends) {
+		if o.err != wantErr || o.pending != c.pending || len(o.frames) != len(c.argCounts) {
 			t.Fatalf("%q as %q: %+v", c.in, pieces, o)
 		}
-		for i, args := range c.ends {
-			said := fmt.Sprintf(" %d empty=%v ", max(args, 0), args < 0)
-			if !strings.Contains(o.ends[i], said) {
-				t.Fatalf("%q as %q: %q, want %s", c.in, pieces, o.ends[i], said)
+		for i, args := range c.argCounts {
+			wantSummary := fmt.Sprintf(" %d empty=%v ", max(args, 0), args < 0)
+			if !strings.Contains(o.frames[i], wantSummary) {
+				t.Fatalf("%q as %q: %q, want %s", c.in, pieces, o.frames[i], wantSummary)
 			}
 		}
 	}
@@ -248,7 +248,7 @@ func TestRequest(t *testing.T) {
 	for _, c := range requestCases {
 		c.check(t, Request{})
 	}
-	for _, c := range laxCases {
+	for _, c := range badCRLFCases {
 		c.check(t, Request{})
 	}
 }
@@ -260,31 +260,31 @@ func TestRequestUnauthenticated(t *testing.T) {
 		c.check(t, r)
 	}
 	r.Unauthenticated(false)
-	requestCase{in: "*11\r\n", open: true}.check(t, r)
-	requestCase{in: "*1\r\n$16385\r\n", open: true}.check(t, r)
+	requestCase{in: "*11\r\n", pending: true}.check(t, r)
+	requestCase{in: "*1\r\n$16385\r\n", pending: true}.check(t, r)
 }
 
 func TestRequestLimits(t *testing.T) {
 	r := Request{MaxBulk: 5, MaxArgs: 2}
-	requestCase{in: "*2\r\n$5\r\n12345\r\n$5\r\n12345\r\n", ends: []int{2}}.check(t, r)
+	requestCase{in: "*2\r\n$5\r\n12345\r\n$5\r\n12345\r\n", argCounts: []int{2}}.check(t, r)
 	requestCase{in: "*1\r\n$6\r\n", err: "invalid bulk length"}.check(t, r)
 	requestCase{in: "*3\r\n", err: "invalid multibulk length"}.check(t, r)
 	r = Request{MaxBulk: 600 << 20}
-	requestCase{in: "*1\r\n$629145600\r\n", open: true}.check(t, r)
+	requestCase{in: "*1\r\n$629145600\r\n", pending: true}.check(t, r)
 	requestCase{in: "*1\r\n$629145601\r\n", err: "invalid bulk length"}.check(t, r)
 }
 
 // longLines are as long as Redis lets them be, and one byte longer.
 func longLines() []requestCase {
 	return []requestCase{
-		{in: strings.Repeat("x", maxInline) + "\n", ends: []int{1}},
-		{in: strings.Repeat("x", maxInline), open: true},
+		{in: strings.Repeat("x", maxInline) + "\n", argCounts: []int{1}},
+		{in: strings.Repeat("x", maxInline), pending: true},
 		{in: strings.Repeat("x", maxInline+1), err: "too big inline request"},
 		{in: "PING\x00" + strings.Repeat("\n", maxInline), err: "too big inline request"},
-		{in: "*" + strings.Repeat("1", maxInline-1), open: true},
+		{in: "*" + strings.Repeat("1", maxInline-1), pending: true},
 		{in: "*" + strings.Repeat("1", maxInline-1) + "\r\n", err: "invalid multibulk length"},
 		{in: "*" + strings.Repeat("1", maxInline), err: "too big mbulk count string"},
-		{in: "*1\r\n$" + strings.Repeat("1", maxInline-1), open: true},
+		{in: "*1\r\n$" + strings.Repeat("1", maxInline-1), pending: true},
 		{in: "*1\r\n" + strings.Repeat("x", maxInline) + "\r\n", err: "expected '$', got 'x'"},
 		{in: "*1\r\n" + strings.Repeat("x", maxInline+1), err: "too big bulk count string"},
 		{in: "*1\r\n$" + strings.Repeat("1", maxInline), err: "too big bulk count string"},
@@ -294,7 +294,7 @@ func longLines() []requestCase {
 func TestRequestLongLines(t *testing.T) {
 	for _, c := range longLines() {
 		want := scanRequests(t, Request{}, []byte(c.in))
-		if len(want.ends) != len(c.ends) || want.pending != c.open || !strings.Contains(want.err, c.err) || c.err == "" && want.err != "" {
+		if len(want.frames) != len(c.argCounts) || want.pending != c.pending || !strings.Contains(want.err, c.err) || c.err == "" && want.err != "" {
 			t.Errorf("%.20q: %+v", c.in, want)
 		}
 		for _, size := range []int{1, 7, 4096, maxInline, maxInline + 1, maxInline + 2} {
@@ -345,7 +345,7 @@ func TestRequestNeed(t *testing.T) {
 		"PING":                           0,
 		"*2147483647\r\n$536870912\r\n1": 536870911 + 2 + 6*2147483646,
 	} {
-		for pieces := range cuts([]byte(in)) {
+		for pieces := range allSplits([]byte(in)) {
 			var r Request
 			for _, p := range pieces {
 				r.Scan(p)

@@ -11,12 +11,12 @@ import (
 // over; those of an element come with it. Anything else has no elements.
 func Elements(frame []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		c, count, rest := aggregate(withoutAttributes(frame))
-		if c == pairs {
+		c, count, rest := splitAggregate(withoutAttributes(frame))
+		if c == classMap {
 			count *= 2
 		}
 		for ; count > 0; count-- {
-			n := first(rest)
+			n := firstValueLen(rest)
 			if n == 0 || !yield(rest[:n:n]) {
 				return
 			}
@@ -30,14 +30,14 @@ func Elements(frame []byte) iter.Seq[[]byte] {
 // and everything else is not ok.
 func String(frame []byte) (s []byte, ok bool) {
 	frame = withoutAttributes(frame)
-	if len(frame) < smallestValue {
+	if len(frame) < minValueSize {
 		return nil, false
 	}
 	switch frame[0] {
 	case '+', '-':
 		return frame[1 : len(frame)-2], true
 	case '$', '!', '=':
-		size, body := number(frame, 1)
+		size, body := parseLength(frame, 1)
 		if body == 0 || len(frame)-body < size {
 			return nil, false
 		}
@@ -53,7 +53,7 @@ func String(frame []byte) (s []byte, ok bool) {
 // Int is the value of frame, one complete integer.
 func Int(frame []byte) (v int64, ok bool) {
 	frame = withoutAttributes(frame)
-	if len(frame) < smallestValue || frame[0] != ':' {
+	if len(frame) < minValueSize || frame[0] != ':' {
 		return 0, false
 	}
 	v, err := strconv.ParseInt(string(frame[1:len(frame)-2]), 10, 64)
@@ -63,9 +63,9 @@ func Int(frame []byte) (v int64, ok bool) {
 // withoutAttributes is what the attributes in front of frame describe.
 func withoutAttributes(frame []byte) []byte {
 	for len(frame) > 0 && frame[0] == '|' {
-		_, count, rest := aggregate(frame)
+		_, count, rest := splitAggregate(frame)
 		for count *= 2; count > 0; count-- {
-			n := first(rest)
+			n := firstValueLen(rest)
 			if n == 0 {
 				return nil
 			}
@@ -76,21 +76,21 @@ func withoutAttributes(frame []byte) []byte {
 	return frame
 }
 
-// aggregate is the header of frame and what follows it; a count of 0 and nothing
+// splitAggregate is the header of frame and what follows it; a count of 0 and nothing
 // if frame is no aggregate.
-func aggregate(frame []byte) (c class, count int, rest []byte) {
-	if len(frame) == 0 || classes[frame[0]] < array {
+func splitAggregate(frame []byte) (c typeClass, count int, rest []byte) {
+	if len(frame) == 0 || typeClasses[frame[0]] < classArray {
 		return 0, 0, nil
 	}
-	count, next := number(frame, 1)
+	count, next := parseLength(frame, 1)
 	if next == 0 {
 		return 0, 0, nil
 	}
-	return classes[frame[0]], count, frame[next:]
+	return typeClasses[frame[0]], count, frame[next:]
 }
 
-// first is the length of the value that p begins with, 0 if it is not all there.
-func first(p []byte) int {
+// firstValueLen is the length of the value that p begins with, 0 if it is not all there.
+func firstValueLen(p []byte) int {
 	var r Reply
 	if n, done, _ := r.Scan(p); done {
 		return n

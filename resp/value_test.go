@@ -46,7 +46,7 @@ func TestElements(t *testing.T) {
 }
 
 func TestString(t *testing.T) {
-	const no = "<none>"
+	const none = "<none>"
 	for in, want := range map[string]string{
 		"+OK\r\n":                    "OK",
 		"+\r\n":                      "",
@@ -57,18 +57,18 @@ func TestString(t *testing.T) {
 		"=8\r\ntxt:some\r\n":         "some",
 		"=3\r\nabc\r\n":              "abc",
 		"|1\r\n+a\r\n+b\r\n+OK\r\n":  "OK",
-		"$-1\r\n":                    no,
-		"_\r\n":                      no,
-		":1\r\n":                     no,
-		"*0\r\n":                     no,
-		"":                           no,
-		"+":                          no,
-		"$5\r\nhell":                 no,
-		"$x\r\n":                     no,
-		"|1\r\n+a\r\n":               no,
-		"|99999999999999\r\n+a\r\n+": no,
+		"$-1\r\n":                    none,
+		"_\r\n":                      none,
+		":1\r\n":                     none,
+		"*0\r\n":                     none,
+		"":                           none,
+		"+":                          none,
+		"$5\r\nhell":                 none,
+		"$x\r\n":                     none,
+		"|1\r\n+a\r\n":               none,
+		"|99999999999999\r\n+a\r\n+": none,
 	} {
-		got := no
+		got := none
 		if s, ok := String([]byte(in)); ok {
 			got = string(s)
 		}
@@ -107,12 +107,12 @@ func TestNoAllocations(t *testing.T) {
 	var scanner Reply
 	for name, f := range map[string]func(){
 		"request": func() {
-			scanAll(t, &request, get)
+			scanAll(t, &request, getRequest)
 			scanAll(t, &request, inline)
 		},
 		"reply": func() { scanAll(t, &scanner, reply) },
-		"args":  func() { args = Args(Args(args[:0], get), inline) },
-		"name":  func() { _, _ = Name(get), Name(inline) },
+		"args":  func() { args = Args(Args(args[:0], getRequest), inline) },
+		"name":  func() { _, _ = Name(getRequest), Name(inline) },
 		"elements": func() {
 			for e := range Elements(reply) {
 				String(e)

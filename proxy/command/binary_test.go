@@ -12,16 +12,16 @@ import (
 	"holdfast/resp"
 )
 
-// travelled is the state as another process gets it.
-func travelled(t *testing.T, v *State) *State {
+// roundTrip is the state as another process gets it.
+func roundTrip(t *testing.T, v *State) *State {
 	t.Helper()
-	form, err := v.AppendBinary([]byte("before"))
-	if err != nil || !bytes.HasPrefix(form, []byte("before")) {
-		t.Fatalf("%q, %v", form, err)
+	encoded, err := v.AppendBinary([]byte("before"))
+	if err != nil || !bytes.HasPrefix(encoded, []byte("before")) {
+		t.Fatalf("%q, %v", encoded, err)
 	}
-	other := &State{db: 7, elsewhere: true} // nothing of what was there is left
-	if err := other.UnmarshalBinary(form[len("before"):]); err != nil {
-		t.Fatalf("%v: %x", err, form)
+	other := &State{db: 7, unknown: true} // nothing of what was there is left
+	if err := other.UnmarshalBinary(encoded[len("before"):]); err != nil {
+		t.Fatalf("%v: %x", err, encoded)
 	}
 	return other
 }
@@ -33,25 +33,25 @@ func sameState(a, b *State) bool {
 	return reflect.DeepEqual(one, two)
 }
 
-// everything is a state of which every field has a value of its own.
-func everything() *State {
-	v := acks(&State{}, "READONLY", "AUTH alice hers", "HELLO 3 SETNAME me", "CLIENT TRACKING on BCAST", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR",
+// fullState is a state of which every field has a value of its own.
+func fullState() *State {
+	v := acceptAll(&State{}, "READONLY", "AUTH alice hers", "HELLO 3 SETNAME me", "CLIENT TRACKING on BCAST", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR",
 		"CLIENT NO-EVICT on", "CLIENT SETINFO LIB-NAME x", "CLIENT SETINFO LIB-VER 1", "CLIENT CAPA redirect", "CLIENT CACHING yes", "AUTH bob his", "WATCH k")
-	for _, what := range []string{"subscribe", "psubscribe", "ssubscribe"} {
-		v.Confirm([]byte(what), []byte("one"))
-		v.Confirm([]byte(what), []byte("two"))
+	for _, kind := range []string{"subscribe", "psubscribe", "ssubscribe"} {
+		v.Confirm([]byte(kind), []byte("one"))
+		v.Confirm([]byte(kind), []byte("two"))
 	}
 	v.Notify(EndpointExternalIP)
-	v.optIn, v.uncached, v.elsewhere, v.broken = []byte{}, true, true, true
+	v.deferredOptIn, v.cacheEmpty, v.unknown, v.watchLost = []byte{}, true, true, true
 	v.Begin()
-	v.Queue(Script, []byte(line("EVAL x 0")), 1<<20, PinModule)
-	v.Queue(Select, []byte(line("SELECT 5")), 1<<20, PinNone)
-	v.multi.lost, v.multi.aborts, v.multi.running, v.multi.more = true, true, true, 3
+	v.Queue(Script, []byte(request("EVAL x 0")), 1<<20, PinModule)
+	v.Queue(Select, []byte(request("SELECT 5")), 1<<20, PinNone)
+	v.multi.queueLost, v.multi.aborts, v.multi.executing, v.multi.pendingResults = true, true, true, 3
 	return v
 }
 
-func TestAStateTravelsWhole(t *testing.T) {
-	full := everything()
+func TestStateBinaryRoundTrip(t *testing.T) {
+	full := fullState()
 	for i, fields := 0, reflect.ValueOf(full).Elem(); i < fields.NumField(); i++ {
 		if fields.Field(i).IsZero() {
 			t.Errorf("%s is not tried", fields.Type().Field(i).Name)
@@ -63,39 +63,39 @@ func TestAStateTravelsWhole(t *testing.T) {
 		}
 	}
 	for _, v := range []*State{{}, full} {
-		if other := travelled(t, v); !sameState(v, other) {
+		if other := roundTrip(t, v); !sameState(v, other) {
 			t.Errorf("%+v has become\n%+v", v, other)
 		}
 	}
 }
 
-// TestTheFormOfAVersionStays: processes of the same version understand each other. If this
+// TestStateEncodingIsStable: processes of the same version understand each other. If this
 // fails, a field has moved or a number means something else: raise the version, and keep the
 // form that the failure has written.
-func TestTheFormOfAVersionStays(t *testing.T) {
-	name := filepath.Join("testdata", fmt.Sprint("state-", version))
-	form, _ := everything().AppendBinary(nil)
-	if kept, err := os.ReadFile(name); err != nil {
-		t.Error(err, os.WriteFile(name, form, 0o644))
-	} else if !bytes.Equal(form, kept) {
-		t.Errorf("the form is\n%q, not\n%q", form, kept)
+func TestStateEncodingIsStable(t *testing.T) {
+	name := filepath.Join("testdata", fmt.Sprint("state-", formatVersion))
+	encoded, _ := fullState().AppendBinary(nil)
+	if golden, err := os.ReadFile(name); err != nil {
+		t.Error(err, os.WriteFile(name, encoded, 0o644))
+	} else if !bytes.Equal(encoded, golden) {
+		t.Errorf("the form is\n%q, not\n%q", encoded, golden)
 	}
 }
 
-func TestOtherFormsAreRefused(t *testing.T) {
-	form, _ := everything().AppendBinary(nil)
-	newer := bytes.Clone(form)
+func TestInvalidStateEncodingIsRejected(t *testing.T) {
+	encoded, _ := fullState().AppendBinary(nil)
+	newer := bytes.Clone(encoded)
 	newer[0]++
-	for name, other := range map[string][]byte{"nothing": nil, "a newer version": newer, "more": append(bytes.Clone(form), 0)} {
-		v := everything()
+	for name, other := range map[string][]byte{"nothing": nil, "a newer version": newer, "more": append(bytes.Clone(encoded), 0)} {
+		v := fullState()
 		if err := v.UnmarshalBinary(other); err == nil {
 			t.Errorf("%s is taken for a state", name)
 		}
 	}
-	for n := range form {
-		v := everything()
-		if err := v.UnmarshalBinary(form[:n]); err == nil || !sameState(v, &State{}) {
-			t.Fatalf("the first %d bytes of %d are taken for a state", n, len(form))
+	for n := range encoded {
+		v := fullState()
+		if err := v.UnmarshalBinary(encoded[:n]); err == nil || !sameState(v, &State{}) {
+			t.Fatalf("the first %d bytes of %d are taken for a state", n, len(encoded))
 		}
 	}
 }
@@ -103,27 +103,27 @@ func TestOtherFormsAreRefused(t *testing.T) {
 // FuzzState has a server accept any commands: their state travels whole. Then it takes
 // what the fuzzer says for the form of a state: what is accepted is kept.
 func FuzzState(f *testing.F) {
-	form, _ := everything().AppendBinary(nil)
-	f.Add("SELECT 3;CLIENT SETNAME me;SUBSCRIBE a b;HELLO 3 AUTH a b SETNAME c;MULTI;SET k v;CLIENT TRACKING on OPTIN;EXEC;AUTH x;WATCH y", form)
-	f.Add("CLIENT TRACKING on PREFIX a;CLIENT TRACKING off;READONLY;RESET;MONITOR;MULTI;DISCARD;CLIENT CAPA x;UNSUBSCRIBE a", []byte{version})
-	f.Fuzz(func(t *testing.T, commands string, form []byte) {
+	encoded, _ := fullState().AppendBinary(nil)
+	f.Add("SELECT 3;CLIENT SETNAME me;SUBSCRIBE a b;HELLO 3 AUTH a b SETNAME c;MULTI;SET k v;CLIENT TRACKING on OPTIN;EXEC;AUTH x;WATCH y", encoded)
+	f.Add("CLIENT TRACKING on PREFIX a;CLIENT TRACKING off;READONLY;RESET;MONITOR;MULTI;DISCARD;CLIENT CAPA x;UNSUBSCRIBE a", []byte{formatVersion})
+	f.Fuzz(func(t *testing.T, commands string, encoded []byte) {
 		v := &State{}
 		for words := range strings.SplitSeq(commands, ";") {
-			accepted(v, []byte(line(words)))
-			if other := travelled(t, v); !sameState(v, other) {
+			applyAccepted(v, []byte(request(words)))
+			if other := roundTrip(t, v); !sameState(v, other) {
 				t.Fatalf("after %q %+v has become\n%+v", words, v, other)
 			}
 		}
-		if v := (&State{}); v.UnmarshalBinary(form) == nil {
-			if other := travelled(t, v); !sameState(v, other) {
+		if v := (&State{}); v.UnmarshalBinary(encoded) == nil {
+			if other := roundTrip(t, v); !sameState(v, other) {
 				t.Fatalf("%+v has become\n%+v", v, other)
 			}
 		}
 	})
 }
 
-// accepted is what a server that finds no fault makes of a command.
-func accepted(v *State, cmd []byte) {
+// applyAccepted is what a server that finds no fault makes of a command.
+func applyAccepted(v *State, cmd []byte) {
 	switch k := KindOf(resp.Name(cmd)); {
 	case k == Plain:
 	case k == Multi:

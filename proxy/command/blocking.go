@@ -13,48 +13,48 @@ func (t *Table) Reissue(cmd []byte, waited time.Duration) []byte {
 	if !t.Of(cmd).Blocks {
 		return nil
 	}
-	return remaining(cmd, waited)
+	return withRemainingTimeout(cmd, waited)
 }
 
-// remaining reduces the timeout of a blocking command by the time that it has waited. It
+// withRemainingTimeout reduces the timeout of a blocking command by the time that it has waited. It
 // returns nil if the form of the command is unknown.
-func remaining(cmd []byte, waited time.Duration) []byte {
+func withRemainingTimeout(cmd []byte, waited time.Duration) []byte {
 	args := resp.Args(nil, cmd)
-	at, unit := timeoutOf(args)
-	if at <= 0 || at >= len(args) {
+	pos, unit := timeoutArg(args)
+	if pos <= 0 || pos >= len(args) {
 		return nil
 	}
-	given, err := amount(string(args[at]))
-	if err != nil || given < 0 {
+	timeout, err := parseTimeout(string(args[pos]))
+	if err != nil || timeout < 0 {
 		return nil
 	}
-	if given == 0 {
+	if timeout == 0 {
 		return cmd // no timeout
 	}
 	words := make([]string, len(args))
 	for i, a := range args {
 		words[i] = string(a)
 	}
-	left := given - float64(waited)/float64(unit)
+	left := timeout - float64(waited)/float64(unit)
 	if unit == time.Millisecond {
-		words[at] = strconv.FormatInt(max(1, int64(left)), 10)
+		words[pos] = strconv.FormatInt(max(1, int64(left)), 10)
 	} else {
-		words[at] = strconv.FormatFloat(max(0.001, left), 'f', 3, 64)
+		words[pos] = strconv.FormatFloat(max(0.001, left), 'f', 3, 64)
 	}
 	return Encode(words...)
 }
 
-// amount parses a timeout as the server does (strtold): a hexadecimal one needs no exponent.
-func amount(text string) (float64, error) {
+// parseTimeout parses a timeout as the server does (strtold): a hexadecimal one needs no exponent.
+func parseTimeout(text string) (float64, error) {
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
 		return n, nil
 	}
 	return strconv.ParseFloat(text+"p0", 64)
 }
 
-// timeoutOf returns the index and the unit of a blocking command's timeout. at is 0 if it has
+// timeoutArg returns the index and the unit of a blocking command's timeout. at is 0 if it has
 // none.
-func timeoutOf(args [][]byte) (at int, unit time.Duration) {
+func timeoutArg(args [][]byte) (pos int, unit time.Duration) {
 	if len(args) == 0 {
 		return 0, 0
 	}
@@ -64,8 +64,8 @@ func timeoutOf(args [][]byte) (at int, unit time.Duration) {
 	case "blmpop", "bzmpop":
 		return 1, time.Second
 	case "xread", "xreadgroup":
-		at, _ = blockOption(args)
-		return at, time.Millisecond
+		pos, _ = blockOption(args)
+		return pos, time.Millisecond
 	}
 	return 0, 0
 }
@@ -73,22 +73,22 @@ func timeoutOf(args [][]byte) (at int, unit time.Duration) {
 // blockOption returns the index of the BLOCK timeout in an XREAD or XREADGROUP. Redis accepts
 // options in any order, and the last of a kind applies. at is 0 if there is none, or if its
 // position is uncertain. may reports whether the command may wait.
-func blockOption(args [][]byte) (at int, may bool) {
+func blockOption(args [][]byte) (pos int, mayBlock bool) {
 	for i := 1; i < len(args)-1; i++ {
 		switch {
 		case IsOption(args[i], "streams"):
-			return at, at > 0
+			return pos, pos > 0
 		case IsOption(args[i], "block"):
 			i++
-			at = i
+			pos = i
 		case IsOption(args[i], "count"):
 			i++
 		case IsOption(args[i], "group"):
 			i += 2 // the group and the consumer may have any name
 		case IsOption(args[i], "noack"):
 		default: // an option of a newer server, with an unknown number of words
-			return 0, at > 0 || slices.ContainsFunc(args[i:], func(a []byte) bool { return IsOption(a, "block") })
+			return 0, pos > 0 || slices.ContainsFunc(args[i:], func(a []byte) bool { return IsOption(a, "block") })
 		}
 	}
-	return at, at > 0
+	return pos, pos > 0
 }

@@ -10,9 +10,9 @@ import (
 	"holdfast/resp"
 )
 
-// streamReads are forms of XREAD and XREADGROUP, and the place of the timeout that
+// streamReadTimeoutArgs are forms of XREAD and XREADGROUP, and the place of the timeout that
 // is in force; 0: none, the command never waits.
-var streamReads = map[string]int{
+var streamReadTimeoutArgs = map[string]int{
 	"XREAD STREAMS s $":                                      0,
 	"XREAD COUNT 1 STREAMS s $":                              0,
 	"XREAD BLOCK 0 STREAMS s $":                              2,
@@ -31,26 +31,26 @@ var streamReads = map[string]int{
 	"XREADGROUP GROUP g c STREAMS block >":                   0,
 }
 
-func TestTheTimeoutOfAStreamReadIsFoundWhereverItStands(t *testing.T) {
-	for words, want := range streamReads {
-		at, may := blockOption(resp.Args(nil, []byte(line(words))))
-		if at != want || may != (want > 0) {
-			t.Errorf("%s: the timeout is word %d, not %d; it may wait: %v", words, at, want, may)
+func TestBlockOptionAtAnyPosition(t *testing.T) {
+	for words, want := range streamReadTimeoutArgs {
+		pos, mayBlock := blockOption(resp.Args(nil, []byte(request(words))))
+		if pos != want || mayBlock != (want > 0) {
+			t.Errorf("%s: the timeout is word %d, not %d; it may wait: %v", words, pos, want, mayBlock)
 		}
 	}
 }
 
-// TestAnUnknownOptionOfAStreamReadMayBeFollowedByBLOCK: a server newer than this
+// TestBlockOptionAfterUnknownOption: a server newer than this
 // program may have one. That it may wait is enough to keep others from behind it;
 // to send it again with another timeout takes certainty.
-func TestAnUnknownOptionOfAStreamReadMayBeFollowedByBLOCK(t *testing.T) {
+func TestBlockOptionAfterUnknownOption(t *testing.T) {
 	for words, want := range map[string]bool{
 		"XREADGROUP CLAIM 5 GROUP g c STREAMS s >":             false,
 		"XREADGROUP NEW streams BLOCK 0 GROUP g c STREAMS s >": true,
 		"XREADGROUP NEW GROUP g c STREAMS block 0":             true,
 	} {
-		if at, may := blockOption(resp.Args(nil, []byte(line(words)))); at != 0 || may != want {
-			t.Errorf("%s: the timeout is word %d, it may wait: %v", words, at, may)
+		if pos, mayBlock := blockOption(resp.Args(nil, []byte(request(words)))); pos != 0 || mayBlock != want {
+			t.Errorf("%s: the timeout is word %d, it may wait: %v", words, pos, mayBlock)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 		{"NOSUCHBLOCKING a 1", ""},
 	} {
 		var got []string
-		for _, arg := range resp.Args(nil, remaining([]byte(line(tc.cmd)), 2500*time.Millisecond)) {
+		for _, arg := range resp.Args(nil, withRemainingTimeout([]byte(request(tc.cmd)), 2500*time.Millisecond)) {
 			got = append(got, string(arg))
 		}
 		if strings.Join(got, " ") != tc.want {
@@ -97,7 +97,7 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 // TestEveryBlockingCommandOfTheServerIsKnown: one that is not would be answered
 // with UNCERTAIN, and not issued again.
 func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
-	everyServer(t, func(t *testing.T, _ *Table, all map[string][]string) {
+	forEachServer(t, func(t *testing.T, _ *Table, all map[string][]string) {
 		for name, flags := range all {
 			if !slices.Contains(flags, "blocking") || KindOf([]byte(name)) == Wait {
 				continue
@@ -109,28 +109,28 @@ func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
 			if len(words) == 0 {
 				words = []string{name, "a", "10"}
 			}
-			if remaining(Encode(words...), time.Millisecond) == nil {
+			if withRemainingTimeout(Encode(words...), time.Millisecond) == nil {
 				t.Errorf("%s is not known", name)
 			}
 		}
 	})
 }
 
-// TestRemainingNeverWaitsForEver: 0 means for ever, so what is overdue must not
+// TestRemainingTimeoutIsNeverZero: 0 means for ever, so what is overdue must not
 // become it.
-func TestRemainingNeverWaitsForEver(t *testing.T) {
-	for _, given := range []string{"0.0001", "0.001", "1", "2.5", "2.5001"} {
-		args := resp.Args(nil, remaining([]byte(line("BLPOP a "+given)), 2500*time.Millisecond))
+func TestRemainingTimeoutIsNeverZero(t *testing.T) {
+	for _, timeout := range []string{"0.0001", "0.001", "1", "2.5", "2.5001"} {
+		args := resp.Args(nil, withRemainingTimeout([]byte(request("BLPOP a "+timeout)), 2500*time.Millisecond))
 		if left, err := strconv.ParseFloat(string(args[2]), 64); err != nil || left <= 0 {
-			t.Errorf("BLPOP a %s became %q", given, args[2])
+			t.Errorf("BLPOP a %s became %q", timeout, args[2])
 		}
 	}
-	for _, given := range []string{"0", "0.0", "0x0"} {
-		if cmd := line("BLPOP a " + given); string(remaining([]byte(cmd), time.Hour)) != cmd {
-			t.Errorf("BLPOP a %s does not wait for ever any more", given)
+	for _, timeout := range []string{"0", "0.0", "0x0"} {
+		if cmd := request("BLPOP a " + timeout); string(withRemainingTimeout([]byte(cmd), time.Hour)) != cmd {
+			t.Errorf("BLPOP a %s does not wait for ever any more", timeout)
 		}
 	}
-	args := resp.Args(nil, remaining([]byte(line("XREAD BLOCK 1 STREAMS s $")), time.Hour))
+	args := resp.Args(nil, withRemainingTimeout([]byte(request("XREAD BLOCK 1 STREAMS s $")), time.Hour))
 	if string(args[2]) != "1" {
 		t.Errorf("XREAD BLOCK 1 became %q", args[2])
 	}

@@ -8,27 +8,27 @@ import (
 )
 
 func (v *State) setName(name []byte) {
-	v.set(settingName, nil)
+	v.storeSetting(settingName, nil)
 	if len(name) > 0 {
-		v.set(settingName, Encode("CLIENT", "SETNAME", string(name)))
+		v.storeSetting(settingName, Encode("CLIENT", "SETNAME", string(name)))
 	}
 }
 
-// set keeps a setting. If it is unusually large, only the server has it, on this connection.
-func (v *State) set(i int, cmd []byte) {
-	if len(cmd) > longestSetting {
-		v.elsewhere, cmd = true, nil
+// storeSetting keeps a setting. If it is unusually large, only the server has it, on this connection.
+func (v *State) storeSetting(i int, cmd []byte) {
+	if len(cmd) > maxSettingSize {
+		v.unknown, cmd = true, nil
 	}
-	v.settings[i], v.by[i] = cmd, v.who
+	v.settings[i], v.setBy[i] = cmd, v.login
 }
 
 func (v *State) acceptClient(args [][]byte, cmd []byte) {
 	if len(args) < 3 {
 		return
 	}
-	keep := func(i int) { v.set(i, bytes.Clone(cmd)) }
+	keep := func(i int) { v.storeSetting(i, bytes.Clone(cmd)) }
 	onOff := func(i int) {
-		v.set(i, nil)
+		v.storeSetting(i, nil)
 		if IsOption(args[2], "on") {
 			keep(i)
 		}
@@ -41,7 +41,7 @@ func (v *State) acceptClient(args [][]byte, cmd []byte) {
 	case Is(args[1], "setinfo") && IsOption(args[2], "lib-ver"):
 		keep(settingLibVer)
 	case Is(args[1], "capa"):
-		v.set(settingCapa, addWords(v.settings[settingCapa], args))
+		v.storeSetting(settingCapa, mergeCapa(v.settings[settingCapa], args))
 	case Is(args[1], "no-evict"):
 		onOff(settingNoEvict)
 	case Is(args[1], "no-touch"):
@@ -49,30 +49,30 @@ func (v *State) acceptClient(args [][]byte, cmd []byte) {
 	case Is(args[1], "tracking"):
 		switch v.caching = nil; {
 		case !IsOption(args[2], "on"):
-			v.settings[settingTracking], v.optIn = nil, nil
+			v.settings[settingTracking], v.deferredOptIn = nil, nil
 		case !v.Tracks() && OptsIn(args) && !v.watching: // else the node was told, by the client itself on its own connection
-			v.optIn = bytes.Clone(cmd)
+			v.deferredOptIn = bytes.Clone(cmd)
 		default:
-			v.track(args)
+			v.applyTracking(args)
 		}
 	case Is(args[1], "caching"):
-		if v.optIn != nil {
-			v.track(resp.Args(nil, v.optIn))
+		if v.deferredOptIn != nil {
+			v.applyTracking(resp.Args(nil, v.deferredOptIn))
 		}
 		v.caching = bytes.Clone(cmd)
 	}
 }
 
-// mostWords bounds the capabilities that are kept, and with them the work for each CLIENT CAPA.
+// maxCapaWords bounds the capabilities that are kept, and with them the work for each CLIENT CAPA.
 // Servers know one or two, and ignore all other words.
-const mostWords = 16
+const maxCapaWords = 16
 
-// addWords returns a CLIENT command with the arguments of two commands, each once: the server
+// mergeCapa returns a CLIENT command with the arguments of two commands, each once: the server
 // adds them up.
-func addWords(before []byte, args [][]byte) []byte {
+func mergeCapa(before []byte, args [][]byte) []byte {
 	var words []string
 	for _, a := range append(resp.Args(nil, before), args...) {
-		if len(words) < mostWords && !slices.Contains(words, string(a)) {
+		if len(words) < maxCapaWords && !slices.Contains(words, string(a)) {
 			words = append(words, string(a))
 		}
 	}
@@ -102,29 +102,29 @@ func OptsIn(args [][]byte) bool {
 	return len(args) == 4 && Is(args[1], "tracking") && IsOption(args[2], "on") && IsOption(args[3], "optin")
 }
 
-// optedIn lists the subcommands of CLIENT that depend on the tracking mode.
-var optedIn = map[string]bool{"caching": true, "getredir": true, "info": true, "tracking": true, "trackinginfo": true}
+// trackingSubcommands lists the subcommands of CLIENT that depend on the tracking mode.
+var trackingSubcommands = map[string]bool{"caching": true, "getredir": true, "info": true, "tracking": true, "trackinginfo": true}
 
 // NeedsOptIn reports whether the node must first be told that the client has opted in to
 // tracking, for cmd to have the right effect.
 func (v *State) NeedsOptIn(cmd []byte) bool {
-	if v == nil || v.optIn == nil {
+	if v == nil || v.deferredOptIn == nil {
 		return false
 	}
 	args := resp.Args(nil, cmd)
-	return len(args) > 1 && (Is(args[0], "watch") || optedIn[Lower(args[1])])
+	return len(args) > 1 && (Is(args[0], "watch") || trackingSubcommands[Lower(args[1])])
 }
 
 // TellOptIn returns the command that tells the node, and treats it as accepted.
 func (v *State) TellOptIn() []byte {
-	cmd := v.optIn
-	v.track(resp.Args(nil, cmd))
-	v.uncached = v.multi != nil
+	cmd := v.deferredOptIn
+	v.applyTracking(resp.Args(nil, cmd))
+	v.cacheEmpty = v.multi != nil
 	return cmd
 }
 
 // IsOptIn reports whether cmd is the CLIENT TRACKING that the node was not told yet.
-func (v *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cmd, v.optIn) }
+func (v *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cmd, v.deferredOptIn) }
 
 // Tracks reports whether the node remembers the keys that the client has read.
 func (v *State) Tracks() bool { return v != nil && v.settings[settingTracking] != nil }
@@ -135,36 +135,36 @@ func (v *State) Forgets() bool {
 	if v == nil {
 		return false
 	}
-	all := v.Tracks() && v.RESP3() && !v.uncached
-	v.uncached = false
-	return all
+	invalidate := v.Tracks() && v.RESP3() && !v.cacheEmpty
+	v.cacheEmpty = false
+	return invalidate
 }
 
-// track applies an accepted CLIENT TRACKING on. The options of the last one apply, and the
+// applyTracking applies an accepted CLIENT TRACKING on. The options of the last one apply, and the
 // prefixes of all.
-func (v *State) track(args [][]byte) {
+func (v *State) applyTracking(args [][]byte) {
 	before := v.settings[settingTracking]
-	options, prefixes, redirects := trackingOf(args)
-	v.elsewhere = v.elsewhere || redirects // the id means another client on another node
+	options, prefixes, redirects := parseTracking(args)
+	v.unknown = v.unknown || redirects // the id means another client on another node
 	if before != nil && len(prefixes) > 0 {
-		_, more, _ := trackingOf(resp.Args(nil, before))
-		if prefixes = append(more, prefixes...); len(more) == 0 {
+		_, oldPrefixes, _ := parseTracking(resp.Args(nil, before))
+		if prefixes = append(oldPrefixes, prefixes...); len(oldPrefixes) == 0 {
 			prefixes = nil // all keys, as before
 		}
 	}
-	if v.elsewhere {
+	if v.unknown {
 		prefixes = nil // they are never replayed, and would cost more with each one
 	}
 	for _, p := range prefixes {
 		options = append(options, "PREFIX", p)
 	}
-	v.set(settingTracking, Encode(options...))
-	v.optIn = nil
+	v.storeSetting(settingTracking, Encode(options...))
+	v.deferredOptIn = nil
 }
 
-// trackingOf splits a CLIENT TRACKING: everything but its prefixes, its prefixes, and whether
+// parseTracking splits a CLIENT TRACKING: everything but its prefixes, its prefixes, and whether
 // it redirects invalidations to another connection.
-func trackingOf(args [][]byte) (options, prefixes []string, redirects bool) {
+func parseTracking(args [][]byte) (options, prefixes []string, redirects bool) {
 	for i := 0; i < len(args); i++ {
 		switch {
 		case i > 2 && i+1 < len(args) && IsOption(args[i], "prefix"):

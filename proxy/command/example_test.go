@@ -9,7 +9,7 @@ import (
 
 // What a command may do is taken from the server's own COMMAND. One that it does not name
 // gets a connection of its own.
-func ExampleTable_Of() {
+func ExampleTable_Lookup() {
 	table := command.ParseTable([]byte("*1\r\n*7\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n*2\r\n+@read\r\n+@string\r\n"))
 	for _, words := range [][]string{{"GET", "k"}, {"SUBSCRIBE", "news"}, {"NEWCOMMAND"}} {
 		route := table.Of(command.Encode(words...))

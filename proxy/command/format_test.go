@@ -29,28 +29,28 @@ func stateSamples() map[string]*State {
 	alice, bob := &Identity{"alice", "a-secret"}, &Identity{"bob", ""}
 	all := map[string]*State{
 		"new":            {},
-		"login":          {who: alice},
+		"login":          {login: alice},
 		"protocol":       {proto: 3},
 		"database":       {db: 300},
 		"readonly":       {readonly: true},
 		"monitor":        {monitor: true},
-		"uncached":       {uncached: true},
-		"elsewhere":      {elsewhere: true},
+		"uncached":       {cacheEmpty: true},
+		"elsewhere":      {unknown: true},
 		"watching":       {watching: true},
-		"watch-lost":     {broken: true},
-		"opt-in":         {optIn: []byte("CLIENT TRACKING on OPTIN\r\n")},
-		"opt-in-empty":   {optIn: []byte{}},
+		"watch-lost":     {watchLost: true},
+		"opt-in":         {deferredOptIn: []byte("CLIENT TRACKING on OPTIN\r\n")},
+		"opt-in-empty":   {deferredOptIn: []byte{}},
 		"caching":        {caching: []byte("CLIENT CACHING yes\r\n")},
 		"multi":          {multi: &transaction{}},
 		"multi/queue":    {multi: &transaction{queue: []byte("INCR n\r\n")}},
 		"multi/commands": {multi: &transaction{commands: 200}},
-		"multi/lost":     {multi: &transaction{lost: true}},
+		"multi/lost":     {multi: &transaction{queueLost: true}},
 		"multi/stateful": {multi: &transaction{stateful: true}},
-		"multi/scripts":  {multi: &transaction{scripts: true}},
+		"multi/scripts":  {multi: &transaction{loadsScripts: true}},
 		"multi/aborts":   {multi: &transaction{aborts: true}},
-		"multi/running":  {multi: &transaction{running: true}},
-		"multi/lasts":    {multi: &transaction{lasts: PinModule}},
-		"multi/more":     {multi: &transaction{more: 2}},
+		"multi/running":  {multi: &transaction{executing: true}},
+		"multi/lasts":    {multi: &transaction{pinAfterExec: PinModule}},
+		"multi/more":     {multi: &transaction{pendingResults: 2}},
 	}
 	for name, e := range map[string]Endpoint{
 		"unasked": EndpointUnasked, "any": EndpointAny, "none": EndpointNone,
@@ -63,16 +63,16 @@ func stateSamples() map[string]*State {
 		"name": settingName, "lib-name": settingLibName, "lib-ver": settingLibVer, "capa": settingCapa,
 		"no-evict": settingNoEvict, "no-touch": settingNoTouch, "tracking": settingTracking,
 	} {
-		v := &State{who: alice}
-		v.settings[i], v.by[i] = []byte(name), alice
+		v := &State{login: alice}
+		v.settings[i], v.setBy[i] = []byte(name), alice
 		all["setting/"+name] = v
 	}
-	for name, i := range map[string]int{"select": doneSelect, "readonly": doneReadonly, "monitor": doneMonitor} {
-		v := &State{who: alice}
-		v.by[i] = bob
+	for name, i := range map[string]int{"select": setBySelect, "readonly": setByReadonly, "monitor": setByMonitor} {
+		v := &State{login: alice}
+		v.setBy[i] = bob
 		all["by/"+name] = v
 	}
-	for name, family := range map[string]int{"channels": channels, "patterns": patterns, "shards": shards} {
+	for name, family := range map[string]int{"channels": familyChannel, "patterns": familyPattern, "shards": familyShard} {
 		v := &State{}
 		v.subscribe(family, "a", nil)
 		v.subscribe(family, "b", alice)

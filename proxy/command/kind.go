@@ -41,8 +41,8 @@ const (
 
 // KindOf returns the kind of the command with this name, in any case.
 func KindOf(name []byte) Kind {
-	var buf [longestName]byte
-	return meanings[string(fold(buf[:0], name))].Kind
+	var buf [maxNameLen]byte
+	return builtinRoutes[string(appendLower(buf[:0], name))].Kind
 }
 
 // Stateful reports whether the command changes the state of its connection. Its bytes must then
@@ -74,8 +74,8 @@ func (k Kind) Subscription() bool { return k == Subscribe || k == Unsubscribe }
 func (k Kind) Resendable(cmd []byte) bool {
 	switch k {
 	case Client: // except those that affect other clients
-		var few [4][]byte
-		args := resp.Args(few[:0], cmd)
+		var argBuf [4][]byte
+		args := resp.Args(argBuf[:0], cmd)
 		return len(args) > 1 && !Is(args[1], "kill") && !Is(args[1], "unblock") && !Is(args[1], "pause") && !Is(args[1], "unpause")
 	case Auth, Hello, Select, Watch, Unwatch, Subscribe, Unsubscribe, Monitor, Reset, Readonly, Readwrite, Discard, NullExec, Replies:
 		return true

@@ -7,7 +7,7 @@ import (
 	"holdfast/resp"
 )
 
-var kinds = map[Kind]string{
+var namesByKind = map[Kind]string{
 	Auth: "auth", Hello: "hello", Select: "select", Client: "client", Multi: "multi", Exec: "exec",
 	Discard: "discard", Watch: "watch", Unwatch: "unwatch", Subscribe: "subscribe psubscribe ssubscribe",
 	Unsubscribe: "unsubscribe punsubscribe sunsubscribe", Monitor: "monitor", Reset: "reset", Quit: "quit", Web: "post host:",
@@ -15,19 +15,19 @@ var kinds = map[Kind]string{
 	Script: "eval eval_ro script", Plain: "get set evalsha fcall publish pubsub blpop command config client2 xauth aut execx",
 }
 
-func TestNamesAreKnownInAnyCase(t *testing.T) {
-	for k, names := range kinds {
+func TestKindOfIgnoresCase(t *testing.T) {
+	for k, names := range namesByKind {
 		for _, name := range strings.Fields(names) {
-			for _, spelt := range []string{name, strings.ToUpper(name), strings.ToUpper(name[:1]) + name[1:]} {
-				if got := KindOf([]byte(spelt)); got != k {
-					t.Errorf("%s is of kind %d, not %d", spelt, got, k)
+			for _, spelling := range []string{name, strings.ToUpper(name), strings.ToUpper(name[:1]) + name[1:]} {
+				if got := KindOf([]byte(spelling)); got != k {
+					t.Errorf("%s is of kind %d, not %d", spelling, got, k)
 				}
 			}
 		}
 	}
-	for _, none := range []string{"", "a", "aut", "authauthauthauth", strings.Repeat("x", 100), "auth\x00", "\xe1uth", "a@th", "a`th"} {
-		if got := KindOf([]byte(none)); got != Plain {
-			t.Errorf("%q is of kind %d", none, got)
+	for _, name := range []string{"", "a", "aut", "authauthauthauth", strings.Repeat("x", 100), "auth\x00", "\xe1uth", "a@th", "a`th"} {
+		if got := KindOf([]byte(name)); got != Plain {
+			t.Errorf("%q is of kind %d", name, got)
 		}
 	}
 }
@@ -35,20 +35,20 @@ func TestNamesAreKnownInAnyCase(t *testing.T) {
 // TestInlineAndMultibulkNamesAreTheSame: whatever way a command is written, it
 // changes the connection alike.
 func TestInlineAndMultibulkNamesAreTheSame(t *testing.T) {
-	for _, frame := range []string{"SELECT 3\r\n", "  select 3\n", "\"SEL\\x45CT\" 3\r\n", "'select' 3\r\n", line("SELECT 3")} {
+	for _, frame := range []string{"SELECT 3\r\n", "  select 3\n", "\"SEL\\x45CT\" 3\r\n", "'select' 3\r\n", request("SELECT 3")} {
 		if got := KindOf(resp.Name([]byte(frame))); got != Select {
 			t.Errorf("%q is of kind %d", frame, got)
 		}
 	}
 }
 
-// TestWhatIsSentAgainChangesOnlyTheConnection compares our list with the flags
+// TestResendableCommandsDoNotWrite compares our list with the flags
 // that the server gives to the same commands.
-func TestWhatIsSentAgainChangesOnlyTheConnection(t *testing.T) {
-	everyServer(t, func(t *testing.T, _ *Table, flags map[string][]string) {
-		for k, names := range kinds {
+func TestResendableCommandsDoNotWrite(t *testing.T) {
+	forEachServer(t, func(t *testing.T, _ *Table, flags map[string][]string) {
+		for k, names := range namesByKind {
 			for _, name := range strings.Fields(names) {
-				if !k.Resendable([]byte(line(name))) {
+				if !k.Resendable([]byte(request(name))) {
 					continue
 				}
 				for _, f := range flags[name] {

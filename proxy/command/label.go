@@ -14,8 +14,8 @@ type Label [settingLibVer + 1][]byte
 // Named returns the Label of a connection that has only a name.
 func Named(name string) Label { return Label{settingName: Encode("CLIENT", "SETNAME", name)} }
 
-// unlabel holds the commands that remove the names.
-var unlabel = Label{
+// clearLabel holds the commands that remove the names.
+var clearLabel = Label{
 	Encode("CLIENT", "SETNAME", ""),
 	Encode("CLIENT", "SETINFO", "lib-name", ""),
 	Encode("CLIENT", "SETINFO", "lib-ver", ""),
@@ -60,7 +60,7 @@ func (d Label) From(before Label) (cmds [][]byte) {
 		switch {
 		case bytes.Equal(cmd, before[i]):
 		case cmd == nil:
-			cmds = append(cmds, unlabel[i])
+			cmds = append(cmds, clearLabel[i])
 		default:
 			cmds = append(cmds, cmd)
 		}
@@ -85,5 +85,5 @@ func (d Label) Restore(cmd []byte) []byte {
 	if d[i] != nil {
 		return d[i]
 	}
-	return unlabel[i]
+	return clearLabel[i]
 }

@@ -10,10 +10,10 @@ import (
 
 // The server's replies to a malformed AUTH or HELLO.
 const (
-	authUsage = "-ERR wrong number of arguments for 'auth' command\r\n"
-	syntax    = "-ERR syntax error\r\n"
-	noVersion = "-ERR Protocol version is not an integer or out of range\r\n"
-	noProto   = "-NOPROTO unsupported protocol version\r\n"
+	replyAuthArity       = "-ERR wrong number of arguments for 'auth' command\r\n"
+	replySyntaxError     = "-ERR syntax error\r\n"
+	replyBadProtoVersion = "-ERR Protocol version is not an integer or out of range\r\n"
+	replyNoProto         = "-NOPROTO unsupported protocol version\r\n"
 )
 
 // Login is a parsed AUTH or HELLO.
@@ -25,39 +25,39 @@ type Login struct {
 }
 
 // ParseLogin parses an AUTH or a HELLO. fault is the server's reply if it is malformed.
-func ParseLogin(k Kind, cmd []byte) (in Login, fault string) {
+func ParseLogin(k Kind, cmd []byte) (in Login, errReply string) {
 	switch args := resp.Args(nil, cmd); {
 	case k == Hello:
 		return parseHello(args)
 	case len(args) < 2:
-		return in, authUsage
+		return in, replyAuthArity
 	case len(args) == 2:
 		return Login{Given: true, User: []byte("default"), Pass: args[1]}, ""
 	case len(args) == 3:
 		return Login{Given: true, User: args[1], Pass: args[2]}, ""
 	}
-	return in, syntax
+	return in, replySyntaxError
 }
 
 // parseHello reports the same faults as helloCommand, in the same order.
-func parseHello(args [][]byte) (in Login, fault string) {
+func parseHello(args [][]byte) (in Login, errReply string) {
 	rest := []string{"HELLO"}
 	if len(args) > 1 {
 		version, err := strconv.Atoi(string(args[1]))
 		switch {
 		case err != nil:
-			return in, noVersion
+			return in, replyBadProtoVersion
 		case version != 2 && version != 3:
-			return in, noProto
+			return in, replyNoProto
 		}
 		in.Proto, rest = version, append(rest, string(args[1]))
 	}
 	for i := 2; i < len(args); i++ {
-		switch more := len(args) - 1 - i; {
-		case IsOption(args[i], "auth") && more >= 2:
+		switch argsLeft := len(args) - 1 - i; {
+		case IsOption(args[i], "auth") && argsLeft >= 2:
 			in.Given, in.User, in.Pass = true, args[i+1], args[i+2]
 			i += 2
-		case IsOption(args[i], "setname") && more >= 1:
+		case IsOption(args[i], "setname") && argsLeft >= 1:
 			rest = append(rest, "SETNAME", string(args[i+1]))
 			i++
 		default:

@@ -8,14 +8,14 @@ import (
 // Knows reports whether name, in any case, is that of a command: the server has listed it, or it
 // is one of the usual ones. The table may be nil.
 func (t *Table) Knows(name []byte) bool {
-	var buf [longestName]byte
-	lower := string(fold(buf[:0], name))
-	return t != nil && t.MayHave(lower) || slices.Contains(usualNames, lower)
+	var buf [maxNameLen]byte
+	lower := string(appendLower(buf[:0], name))
+	return t != nil && t.MayHave(lower) || slices.Contains(builtinNames, lower)
 }
 
-// usualNames are the commands of Redis 8.8 and Valkey 9, for servers that have not listed theirs:
+// builtinNames are the commands of Redis 8.8 and Valkey 9, for servers that have not listed theirs:
 // the user may lack the right, or holdfast may never have logged in.
-var usualNames = strings.Fields(`
+var builtinNames = strings.Fields(`
 	acl append arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
 	arscan arseek arset asking auth bgrewriteaof bgsave bitcount bitfield bitfield_ro bitop bitpos blmove blmpop blpop brpop
 	brpoplpush bzmpop bzpopmax bzpopmin client cluster clusterscan command commandlog config copy dbsize debug decr decrby del delex

@@ -25,24 +25,24 @@ var endpoints = map[string]Endpoint{
 
 // ParseNotify parses CLIENT MAINT_NOTIFICATIONS. asks: cmd is one; known: its arguments are
 // valid.
-func ParseNotify(cmd []byte) (to Endpoint, asks, known bool) {
-	var few [8][]byte
-	args := resp.Args(few[:0], cmd)
-	switch asks = len(args) > 1 && Is(args[1], "maint_notifications"); {
-	case !asks:
+func ParseNotify(cmd []byte) (endpoint Endpoint, matched, valid bool) {
+	var argBuf [8][]byte
+	args := resp.Args(argBuf[:0], cmd)
+	switch matched = len(args) > 1 && Is(args[1], "maint_notifications"); {
+	case !matched:
 	case len(args) == 3 && Is(args[2], "off"):
 		return EndpointUnasked, true, true
 	case len(args) == 3 && Is(args[2], "on"):
 		return EndpointAny, true, true
 	case len(args) == 5 && Is(args[2], "on") && Is(args[3], "moving-endpoint-type"):
-		to, known = endpoints[Lower(args[4])]
+		endpoint, valid = endpoints[Lower(args[4])]
 	}
-	return to, asks, known
+	return endpoint, matched, valid
 }
 
 // Notify records that the client has asked for notifications. The proxy handles them, not the
 // server.
-func (v *State) Notify(to Endpoint) { v.notify = to }
+func (v *State) Notify(endpoint Endpoint) { v.notify = endpoint }
 
 // Notified returns how the client wants to be notified.
 func (v *State) Notified() Endpoint {

@@ -28,58 +28,58 @@ func (v *State) Replay() []Step {
 	if v == nil {
 		return nil
 	}
-	return append(v.done(func(*Identity) bool { return true }), v.open()...)
+	return append(v.stateSteps(func(*Identity) bool { return true }), v.transientSteps()...)
 }
 
 // Retrace returns the replay in its original order if the client has had several logins: an
 // earlier user may have had a right that the present one lacks. It begins with the login first;
 // nil for none. If steps is nil, Replay does the same.
 func (v *State) Retrace() (first *Identity, steps []Step) {
-	if v == nil || v.who == nil {
+	if v == nil || v.login == nil {
 		return nil, nil
 	}
-	before := v.others()
-	if len(before) == 0 {
+	earlier := v.earlierLogins()
+	if len(earlier) == 0 {
 		return nil, nil
 	}
-	for i, who := range append(before, v.who) {
+	for i, login := range append(earlier, v.login) {
 		if i > 0 {
-			steps = append(steps, Step{Cmd: Encode("AUTH", who.User, who.Pass), Replies: 1, What: "login", Alone: true})
+			steps = append(steps, Step{Cmd: Encode("AUTH", login.User, login.Pass), Replies: 1, What: "login", Alone: true})
 		}
-		steps = append(steps, v.done(who.same)...)
+		steps = append(steps, v.stateSteps(login.sameUser)...)
 	}
-	return before[0], append(steps, v.open()...)
+	return earlier[0], append(steps, v.transientSteps()...)
 }
 
-// others returns the earlier logins under which the client did something that is still in
+// earlierLogins returns the earlier logins under which the client did something that is still in
 // force. No login comes first, because a connection cannot return to it.
-func (v *State) others() (all []*Identity) {
-	note := func(who *Identity) {
+func (v *State) earlierLogins() (all []*Identity) {
+	add := func(login *Identity) {
 		switch {
-		case who.same(v.who) || slices.ContainsFunc(all, who.same):
-		case who == nil:
-			all = slices.Insert(all, 0, who)
+		case login.sameUser(v.login) || slices.ContainsFunc(all, login.sameUser):
+		case login == nil:
+			all = slices.Insert(all, 0, login)
 		default:
-			all = append(all, who)
+			all = append(all, login)
 		}
 	}
-	for i, who := range v.by {
-		if i < settingCount && v.settings[i] != nil || i == doneSelect && v.db != 0 || i == doneReadonly && v.readonly || i == doneMonitor && v.monitor {
-			note(who)
+	for i, login := range v.setBy {
+		if i < settingCount && v.settings[i] != nil || i == setBySelect && v.db != 0 || i == setByReadonly && v.readonly || i == setByMonitor && v.monitor {
+			add(login)
 		}
 	}
 	for _, family := range v.subs {
-		for _, who := range family {
-			note(who)
+		for _, login := range family {
+			add(login)
 		}
 	}
 	return all
 }
 
-// done returns the commands that the selected logins have applied to the connection.
-func (v *State) done(meant func(*Identity) bool) (steps []Step) {
-	add := func(what int, cmd []byte, soft bool, name string) {
-		if meant(v.by[what]) {
+// stateSteps returns the commands that the selected logins have applied to the connection.
+func (v *State) stateSteps(include func(*Identity) bool) (steps []Step) {
+	add := func(slot int, cmd []byte, soft bool, name string) {
+		if include(v.setBy[slot]) {
 			steps = append(steps, Step{Cmd: cmd, Replies: 1, Soft: soft, What: name})
 		}
 	}
@@ -89,27 +89,27 @@ func (v *State) done(meant func(*Identity) bool) (steps []Step) {
 		}
 	}
 	if v.db != 0 {
-		add(doneSelect, Encode("SELECT", strconv.Itoa(v.db)), false, "SELECT")
+		add(setBySelect, Encode("SELECT", strconv.Itoa(v.db)), false, "SELECT")
 	}
 	if cmd := v.settings[settingTracking]; cmd != nil {
 		add(settingTracking, cmd, false, "CLIENT TRACKING")
 	}
 	if v.readonly {
-		add(doneReadonly, Encode("READONLY"), true, "READONLY")
+		add(setByReadonly, Encode("READONLY"), true, "READONLY")
 	}
 	if v.monitor {
-		add(doneMonitor, Encode("MONITOR"), false, "MONITOR")
+		add(setByMonitor, Encode("MONITOR"), false, "MONITOR")
 	}
 	for family, name := range [...]string{"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"} {
-		steps = append(steps, subscriptions(name, v.subs[family], meant)...)
+		steps = append(steps, subscribeSteps(name, v.subs[family], include)...)
 	}
 	return steps
 }
 
-// open returns the commands for what is still open on the connection.
-func (v *State) open() (steps []Step) {
-	add := func(cmd []byte, replies int, soft bool, what string) {
-		steps = append(steps, Step{Cmd: cmd, Replies: replies, Soft: soft, What: what})
+// transientSteps returns the commands for what is still open on the connection.
+func (v *State) transientSteps() (steps []Step) {
+	add := func(cmd []byte, replies int, soft bool, name string) {
+		steps = append(steps, Step{Cmd: cmd, Replies: replies, Soft: soft, What: name})
 	}
 	if v.caching != nil {
 		add(v.caching, 1, true, "CLIENT CACHING")
@@ -119,7 +119,7 @@ func (v *State) open() (steps []Step) {
 		// A command that is refused now aborts the transaction, as it would have on the old
 		// node: EXEC answers EXECABORT. A transaction whose queue was too large to be kept is
 		// aborted on purpose.
-		if t.lost || t.aborts {
+		if t.queueLost || t.aborts {
 			add(Abort, 1, true, "MULTI queue")
 		} else if t.commands > 0 {
 			add(t.queue, t.commands, true, "MULTI queue")
@@ -128,7 +128,7 @@ func (v *State) open() (steps []Step) {
 	return steps
 }
 
-func subscriptions(name string, set map[string]*Identity, meant func(*Identity) bool) []Step {
+func subscribeSteps(name string, set map[string]*Identity, include func(*Identity) bool) []Step {
 	var steps []Step
 	batch := []string{name}
 	flush := func() {
@@ -137,8 +137,8 @@ func subscriptions(name string, set map[string]*Identity, meant func(*Identity) 
 			batch = batch[:1]
 		}
 	}
-	for channel, who := range set {
-		if !meant(who) {
+	for channel, login := range set {
+		if !include(login) {
 			continue
 		}
 		if batch = append(batch, channel); len(batch) > subscribeBatch {

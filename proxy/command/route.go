@@ -30,20 +30,20 @@ type Route struct {
 	Scans     bool // it takes and returns a cursor, which is only valid on one server
 	TellsRole bool // its reply may say whether the server is a master
 
-	more bool // the arguments must be examined, too
+	needsArgs bool // the arguments must be examined, too
 }
 
 // Local reports whether replicas get nothing from the command: it only reads, or asks or changes
 // something that belongs to the node, as INFO and CONFIG do.
 func (r Route) Local() bool { return r.Reads || !r.Pauses && !r.Worded && r.Pin != PinUnknown }
 
-// meanings holds what is known about commands regardless of the server.
-var meanings = map[string]Route{
+// builtinRoutes holds what is known about commands regardless of the server.
+var builtinRoutes = map[string]Route{
 	"auth":         {Kind: Auth, Pin: PinLogin},
 	"hello":        {Kind: Hello, Pin: PinLogin, TellsRole: true},
 	"select":       {Kind: Select, Pin: PinLogin},
 	"reset":        {Kind: Reset, Pin: PinLogin},
-	"client":       {Kind: Client, Pin: PinClient, more: true},
+	"client":       {Kind: Client, Pin: PinClient, needsArgs: true},
 	"monitor":      {Kind: Monitor, Pin: PinClient},
 	"readonly":     {Kind: Readonly, Pin: PinClient},
 	"readwrite":    {Kind: Readwrite, Pin: PinClient},
@@ -62,7 +62,7 @@ var meanings = map[string]Route{
 	"waitaof":      {Kind: Wait, Pin: PinBlocking},
 
 	"eval":         {Kind: Script, Turns: true, Writes: true, Worded: true},
-	"script":       {Kind: Script, Writes: true, more: true},
+	"script":       {Kind: Script, Writes: true, needsArgs: true},
 	"script|kill":  {Kills: true},
 	"script|debug": {Pin: PinAdmin, Lasts: true},
 	"evalsha":      {Worded: true, Writes: true},
@@ -100,14 +100,14 @@ var meanings = map[string]Route{
 	"ping":       {Reads: true},
 	"echo":       {Reads: true},
 	"time":       {Reads: true},
-	"xread":      {more: true},
-	"xreadgroup": {more: true},
+	"xread":      {needsArgs: true},
+	"xreadgroup": {needsArgs: true},
 }
 
-// unnamed returns the Route of a command that the server has not listed. A dot in the name marks a
+// unlistedRoute returns the Route of a command that the server has not listed. A dot in the name marks a
 // module's command: the module may have been loaded since then.
-func unnamed(name []byte, t *Table) Route {
-	r, module := meanings[string(name)], bytes.IndexByte(name, '.') >= 0
+func unlistedRoute(name []byte, t *Table) Route {
+	r, module := builtinRoutes[string(name)], bytes.IndexByte(name, '.') >= 0
 	if r.Kind == Plain {
 		r.Worded = r.Worded || t != nil || len(name) == 0 || module
 	}
@@ -116,52 +116,52 @@ func unnamed(name []byte, t *Table) Route {
 	case t != nil && module:
 		r.Pin = PinModule
 	default:
-		r.Pin, r.Lasts, r.more = PinUnknown, t != nil, false
+		r.Pin, r.Lasts, r.needsArgs = PinUnknown, t != nil, false
 		r.Writes = r.Writes || t == nil && !r.Reads
 	}
 	return r
 }
 
-// find returns what the name of a command tells.
-func (t *Table) find(name []byte) Route {
-	var buf [longestName]byte
-	name = fold(buf[:0], name)
+// lookupName returns what the name of a command tells.
+func (t *Table) lookupName(name []byte) Route {
+	var buf [maxNameLen]byte
+	name = appendLower(buf[:0], name)
 	if t != nil {
-		if r, named := t.routes[string(name)]; named {
+		if r, found := t.routes[string(name)]; found {
 			return r
 		}
 	}
-	return unnamed(name, t)
+	return unlistedRoute(name, t)
 }
 
 // Of returns the Route of a command. An incomplete command is judged by what has arrived. A nil
 // table stands for a server that does not list its commands.
 func (t *Table) Of(cmd []byte) Route {
-	r := t.find(resp.Name(cmd))
-	if !r.more {
+	r := t.lookupName(resp.Name(cmd))
+	if !r.needsArgs {
 		return r
 	}
-	var few [16][]byte
-	switch args := resp.Args(few[:0], cmd); {
+	var argBuf [16][]byte
+	switch args := resp.Args(argBuf[:0], cmd); {
 	case Is(args[0], "xread"), Is(args[0], "xreadgroup"):
-		if _, may := blockOption(args); may {
+		if _, mayBlock := blockOption(args); mayBlock {
 			r.Pin = PinBlocking
 		}
 	case len(args) < 2:
 	case r.Kind == Client:
-		r.client(args, len(cmd))
+		r.applyClientArgs(args, len(cmd))
 	default:
-		t.subcommand(&r, args)
+		t.applySubcommand(&r, args)
 	}
 	return r
 }
 
-// followed lists the subcommands of CLIENT after which the state of the connection is still
+// knownClientSubcommands lists the subcommands of CLIENT after which the state of the connection is still
 // known: they only ask, affect other clients, or set something that State records. The value is
 // true for those that every client library sends when it connects. They have one reply and
 // leave nothing behind that is not corrected at once (see Label), so they may share a
 // connection; otherwise every client would need its own.
-var followed = map[string]bool{
+var knownClientSubcommands = map[string]bool{
 	"getname": true, "id": true, "reply": true, "setinfo": true, "setname": true,
 	"caching": false, "capa": false, "getredir": false, "help": false, "info": false, "kill": false, "list": false,
 	"no-evict": false, "no-touch": false, "pause": false, "tracking": false, "trackinginfo": false, "unblock": false, "unpause": false,
@@ -171,13 +171,13 @@ var followed = map[string]bool{
 // connection.
 const LongestLabel = 1 << 10
 
-// client adds what the arguments of CLIENT tell. size is the size of the command.
-func (r *Route) client(args [][]byte, size int) {
-	var buf [longestName]byte
-	introduces, known := followed[string(fold(buf[:0], args[1]))]
+// applyClientArgs adds what the arguments of CLIENT tell. size is the size of the command.
+func (r *Route) applyClientArgs(args [][]byte, size int) {
+	var buf [maxNameLen]byte
+	shareable, known := knownClientSubcommands[string(appendLower(buf[:0], args[1]))]
 	r.Lasts = !known
 	switch {
-	case !introduces && !OptsIn(args):
+	case !shareable && !OptsIn(args):
 	case size > LongestLabel:
 		r.Pin = PinLarge
 	default:
@@ -185,20 +185,20 @@ func (r *Route) client(args [][]byte, size int) {
 	}
 }
 
-// subcommand replaces the Route of a command by that of its subcommand. Servers before Redis 7
+// applySubcommand replaces the Route of a command by that of its subcommand. Servers before Redis 7
 // do not list subcommands; what is known about the command itself then applies.
-func (t *Table) subcommand(r *Route, args [][]byte) {
-	var buf [2 * longestName]byte
-	name := append(fold(buf[:0], args[0]), '|')
-	name = fold(name, args[1])
-	is, named := meanings[string(name)]
-	if t != nil && !named {
-		is, named = t.routes[string(name)]
+func (t *Table) applySubcommand(r *Route, args [][]byte) {
+	var buf [2 * maxNameLen]byte
+	name := append(appendLower(buf[:0], args[0]), '|')
+	name = appendLower(name, args[1])
+	sub, found := builtinRoutes[string(name)]
+	if t != nil && !found {
+		sub, found = t.routes[string(name)]
 	}
 	switch {
-	case named:
-		is.Kind, is.Worded = r.Kind, r.Worded
-		*r = is
+	case found:
+		sub.Kind, sub.Worded = r.Kind, r.Worded
+		*r = sub
 	case r.Kind != Script:
 		*r = Route{Pin: PinUnknown, Lasts: true, Worded: r.Worded}
 	}

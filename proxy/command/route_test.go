@@ -13,7 +13,7 @@ func TestRoutesByServer(t *testing.T) {
 	)))
 	t.Run("6", func(t *testing.T) { testRoutes(t, old) })
 	t.Run("silent", func(t *testing.T) { testRoutes(t, nil) })
-	everyServer(t, func(t *testing.T, table *Table, _ map[string][]string) { testRoutes(t, table) })
+	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) { testRoutes(t, table) })
 }
 
 func testRoutes(t *testing.T, table *Table) {
@@ -38,43 +38,43 @@ func testRoutes(t *testing.T, table *Table) {
 		if table == nil && (words[0] == 'X' || words == "EVALSHA x 0") {
 			want = Route{Pin: PinUnknown} // no less apart
 		}
-		r := table.Of([]byte(line(words)))
+		r := table.Of([]byte(request(words)))
 		if r.Pin != want.Pin || r.Lasts != want.Lasts || r.Turns != want.Turns || r.Kills != want.Kills {
 			t.Errorf("%s: %+v, not %+v", words, r, want)
 		}
 	}
 }
 
-// TestWhatMayRoam: what any replica may answer.
-func TestWhatMayRoam(t *testing.T) {
-	everyServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
+// TestReplicaEligibleCommands: what any replica may answer.
+func TestReplicaEligibleCommands(t *testing.T) {
+	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "EVAL_RO x 0": true,
 			"SCAN 0": false, "hscan k 0": false, "TOUCH k": false, "GETEX k": false, "SORT k": false} {
-			if r := table.Of([]byte(line(words))); r.Roams != want {
+			if r := table.Of([]byte(request(words))); r.Roams != want {
 				t.Errorf("%s: %v", words, r.Roams)
 			}
 		}
 	})
 }
 
-// TestWhatReplicasGet: what may reach them, as far as anybody knows.
-func TestWhatReplicasGet(t *testing.T) {
-	everyServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
+// TestReplicatedCommandsAreNotLocal: what may reach them, as far as anybody knows.
+func TestReplicatedCommandsAreNotLocal(t *testing.T) {
+	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,
 			"PUBLISH ch x": true, "NOSUCHCOMMAND": true, "MODULE.NEW k": true,
 			"GET k": false, "PING": false, "INFO": false, "CONFIG GET port": false, "ROLE": false, "ACL WHOAMI": false, "EVAL_RO x 0": false} {
-			if r := table.Of([]byte(line(words))); r.Local() == want {
+			if r := table.Of([]byte(request(words))); r.Local() == want {
 				t.Errorf("%s: %+v", words, r)
 			}
 		}
 	})
 }
 
-// TestRoutesCostNoMemory, whatever the command is: each is asked for once at least.
-func TestRoutesCostNoMemory(t *testing.T) {
-	everyServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
+// TestLookupDoesNotAllocate, whatever the command is: each is asked for once at least.
+func TestLookupDoesNotAllocate(t *testing.T) {
+	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for _, words := range []string{"GET k", "EVAL x 0", "XREAD STREAMS s $", "OBJECT ENCODING k", "BLPOP k 0", "MULTI", "CLIENT SETNAME me", "NOSUCHCOMMAND x"} {
-			cmd := []byte(line(words))
+			cmd := []byte(request(words))
 			if n := testing.AllocsPerRun(100, func() { table.Of(cmd) }); n > 0 {
 				t.Errorf("%s: %v allocations", words, n)
 			}

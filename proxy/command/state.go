@@ -12,33 +12,33 @@ import (
 // and capabilities, which RESET does not clear. It is replayed on the client's next connection.
 // A nil State is that of a fresh connection. It is not safe for concurrent use.
 type State struct {
-	changes   uint32    // number of changes
-	who       *Identity // nil: no login of its own
-	proto     int       // 3 after HELLO 3
-	db        int
-	settings  [settingCount][]byte // the command that made each setting
-	readonly  bool
-	monitor   bool
-	notify    Endpoint                // maintenance notifications; they need RESP3
-	optIn     []byte                  // a CLIENT TRACKING on OPTIN that the node was not told yet
-	uncached  bool                    // the node was just told about tracking, and nothing was cached before
-	caching   []byte                  // a CLIENT CACHING, until the next command or transaction has used it
-	subs      [3]map[string]*Identity // by family, the channels and the login that subscribed
-	elsewhere bool                    // only the server knows a part of the state: it is too large to be kept, was not acknowledged, or means something else on another node
-	subBytes  int                     // memory that subs take
-	multi     *transaction
-	watching  bool // a WATCH is in force
-	broken    bool // the WATCH was lost with its connection: the next EXEC answers null
+	changes       uint32    // number of changes
+	login         *Identity // nil: no login of its own
+	proto         int       // 3 after HELLO 3
+	db            int
+	settings      [settingCount][]byte // the command that made each setting
+	readonly      bool
+	monitor       bool
+	notify        Endpoint                // maintenance notifications; they need RESP3
+	deferredOptIn []byte                  // a CLIENT TRACKING on OPTIN that the node was not told yet
+	cacheEmpty    bool                    // the node was just told about tracking, and nothing was cached before
+	caching       []byte                  // a CLIENT CACHING, until the next command or transaction has used it
+	subs          [3]map[string]*Identity // by family, the channels and the login that subscribed
+	unknown       bool                    // only the server knows a part of the state: it is too large to be kept, was not acknowledged, or means something else on another node
+	subBytes      int                     // memory that subs take
+	multi         *transaction
+	watching      bool // a WATCH is in force
+	watchLost     bool // the WATCH was lost with its connection: the next EXEC answers null
 
-	by [doneCount]*Identity // the logins that made the settings, and those for the constants below
+	setBy [setByCount]*Identity // the logins that made the settings, and those for the constants below
 }
 
 // Identity is a login that the server has accepted.
 type Identity struct{ User, Pass string }
 
-// same reports whether two logins have the same user.
-func (who *Identity) same(o *Identity) bool {
-	return who == o || who != nil && o != nil && who.User == o.User
+// sameUser reports whether two logins have the same user.
+func (login *Identity) sameUser(o *Identity) bool {
+	return login == o || login != nil && o != nil && login.User == o.User
 }
 
 // What CLIENT subcommands set, in the order of the replay. The numbers are positions in the binary
@@ -56,14 +56,14 @@ const (
 
 // Other changes for which the login is recorded. The numbers continue those of the settings.
 const (
-	doneSelect   = 7
-	doneReadonly = 8
-	doneMonitor  = 9
-	doneCount    = 10
+	setBySelect   = 7
+	setByReadonly = 8
+	setByMonitor  = 9
+	setByCount    = 10
 )
 
-// longestSetting is the maximum size in bytes of the command for a setting that is kept.
-const longestSetting = 16 << 10
+// maxSettingSize is the maximum size in bytes of the command for a setting that is kept.
+const maxSettingSize = 16 << 10
 
 // Version returns a number that changes with the state. It is never 0.
 func (v *State) Version() uint32 {
@@ -78,7 +78,7 @@ func (v *State) Who() *Identity {
 	if v == nil {
 		return nil
 	}
-	return v.who
+	return v.login
 }
 
 // DB returns the selected database.
@@ -101,16 +101,16 @@ func (v *State) Listens() bool { return v.Subscribed() || v.Monitors() || v.Trac
 
 // Known reports whether the whole state is known, and not only to the server. If it is not, it
 // cannot be restored on another connection.
-func (v *State) Known() bool { return v == nil || !v.elsewhere }
+func (v *State) Known() bool { return v == nil || !v.unknown }
 
 // Lose records that the state is no longer known, because something has changed without an
 // acknowledgement.
-func (v *State) Lose() { v.elsewhere = true }
+func (v *State) Lose() { v.unknown = true }
 
 // Plain reports whether the state is nothing but a user, a database, a protocol and a name.
 // (READONLY and CLIENT CAPA only matter on replicas, where Unredirected makes up for them.)
 func (v *State) Plain() bool {
-	return v == nil || !v.elsewhere && v.multi == nil && !v.watching && !v.broken && !v.Listens() &&
+	return v == nil || !v.unknown && v.multi == nil && !v.watching && !v.watchLost && !v.Listens() &&
 		v.settings[settingNoEvict] == nil && v.settings[settingNoTouch] == nil
 }
 
@@ -133,21 +133,21 @@ func (v *State) Reset() *State {
 	if v == nil {
 		return nil
 	}
-	left := State{changes: v.changes + 1}
+	next := State{changes: v.changes + 1}
 	for _, i := range []int{settingLibName, settingLibVer, settingCapa} {
-		left.settings[i] = v.settings[i]
+		next.settings[i] = v.settings[i]
 	}
-	return &left
+	return &next
 }
 
 // ForMany returns the state of a connection that many clients like this one can share, with
 // database db. selected: this client has selected the database itself.
 func (v *State) ForMany(db int, selected bool) *State {
-	many := &State{db: db, who: v.Who()}
-	if many.by[doneSelect] = many.who; selected && v != nil {
-		many.by[doneSelect] = v.by[doneSelect]
+	shared := &State{db: db, login: v.Who()}
+	if shared.setBy[setBySelect] = shared.login; selected && v != nil {
+		shared.setBy[setBySelect] = v.setBy[setBySelect]
 	}
-	return many
+	return shared
 }
 
 // Accept applies cmd, a complete request that the server has accepted. EXEC, DISCARD, MULTI,
@@ -163,20 +163,20 @@ func (v *State) Accept(k Kind, cmd []byte) {
 	case Select:
 		if len(args) == 2 {
 			v.db, _ = strconv.Atoi(string(args[1]))
-			v.by[doneSelect] = v.who
+			v.setBy[setBySelect] = v.login
 		}
 	case Client:
 		v.acceptClient(args, cmd)
 	case Watch:
 		v.watching = true
 	case Unwatch:
-		v.watching, v.broken = false, false
+		v.watching, v.watchLost = false, false
 	case Readonly:
-		v.readonly, v.by[doneReadonly] = true, v.who
+		v.readonly, v.setBy[setByReadonly] = true, v.login
 	case Readwrite:
 		v.readonly = false
 	case Monitor:
-		v.monitor, v.by[doneMonitor] = true, v.who
+		v.monitor, v.setBy[setByMonitor] = true, v.login
 	}
 }
 
@@ -186,16 +186,16 @@ func (v *State) AcceptUnseen(k Kind) {
 	if k == Watch {
 		v.watching = true
 	} else {
-		v.elsewhere = true
+		v.unknown = true
 	}
 }
 
 func (v *State) acceptAuth(args [][]byte) {
 	switch len(args) {
 	case 1:
-		v.who = &Identity{"default", string(args[0])}
+		v.login = &Identity{"default", string(args[0])}
 	case 2:
-		v.who = &Identity{string(args[0]), string(args[1])}
+		v.login = &Identity{string(args[0]), string(args[1])}
 	}
 }
 
@@ -220,76 +220,76 @@ func (v *State) acceptHello(args [][]byte) {
 
 // WatchLost reports whether a WATCH was lost with its connection, so that the next EXEC must
 // answer null.
-func (v *State) WatchLost() bool { return v != nil && v.broken }
+func (v *State) WatchLost() bool { return v != nil && v.watchLost }
 
 // Leave records that the connection is gone, and with it a WATCH.
 func (v *State) Leave() {
 	if v != nil && v.watching {
-		v.watching, v.broken = false, true
+		v.watching, v.watchLost = false, true
 	}
 }
 
 // Unwatch records that no key is watched any more.
 func (v *State) Unwatch() {
 	if v != nil {
-		v.watching, v.broken = false, false
+		v.watching, v.watchLost = false, false
 	}
 }
 
 // The families of subscriptions, by the letter before "subscribe". The numbers are positions in
 // the binary form.
 const (
-	channels = 0
-	patterns = 1
-	shards   = 2
+	familyChannel = 0
+	familyPattern = 1
+	familyShard   = 2
 )
 
-// subSize is the memory that a subscription takes in addition to its name, in bytes.
-const subSize = 48
+// subscriptionOverhead is the memory that a subscription takes in addition to its name, in bytes.
+const subscriptionOverhead = 48
 
 // Subscribed reports whether there are subscriptions, so that messages may arrive.
 func (v *State) Subscribed() bool {
-	return v != nil && len(v.subs[channels])+len(v.subs[patterns])+len(v.subs[shards]) > 0
+	return v != nil && len(v.subs[familyChannel])+len(v.subs[familyPattern])+len(v.subs[familyShard]) > 0
 }
 
 // IsMessage reports whether an array with this first string is a message to a subscriber.
-func IsMessage(what []byte) bool {
-	return string(what) == "message" || string(what) == "pmessage" || string(what) == "smessage"
+func IsMessage(kind []byte) bool {
+	return string(kind) == "message" || string(kind) == "pmessage" || string(kind) == "smessage"
 }
 
 // Confirm applies one confirmation of a subscription or its end.
-func (v *State) Confirm(what, channel []byte) {
+func (v *State) Confirm(kind, channel []byte) {
 	v.changes++
-	family := channels
-	if len(what) == 0 {
+	family := familyChannel
+	if len(kind) == 0 {
 		return
 	}
-	switch what[0] {
+	switch kind[0] {
 	case 'p':
-		family = patterns
+		family = familyPattern
 	case 's':
-		if len(what) > 1 && what[1] == 's' || bytes.HasPrefix(what, []byte("sun")) {
-			family = shards
+		if len(kind) > 1 && kind[1] == 's' || bytes.HasPrefix(kind, []byte("sun")) {
+			family = familyShard
 		}
 	}
-	if bytes.HasSuffix(what, []byte("unsubscribe")) {
+	if bytes.HasSuffix(kind, []byte("unsubscribe")) {
 		if _, ok := v.subs[family][string(channel)]; ok {
 			delete(v.subs[family], string(channel))
-			v.subBytes -= len(channel) + subSize
+			v.subBytes -= len(channel) + subscriptionOverhead
 		}
 		return
 	}
 	if _, ok := v.subs[family][string(channel)]; !ok {
-		v.subscribe(family, string(channel), v.who)
+		v.subscribe(family, string(channel), v.login)
 	}
 }
 
-func (v *State) subscribe(family int, channel string, who *Identity) {
+func (v *State) subscribe(family int, channel string, login *Identity) {
 	if v.subs[family] == nil {
 		v.subs[family] = map[string]*Identity{}
 	}
-	v.subs[family][channel] = who
-	v.subBytes += len(channel) + subSize
+	v.subs[family][channel] = login
+	v.subBytes += len(channel) + subscriptionOverhead
 }
 
 // Confirmations returns how many confirmations will answer a (un)subscribe command.
@@ -298,12 +298,12 @@ func (v *State) Confirmations(cmd []byte) int {
 	if len(args) > 1 {
 		return len(args) - 1
 	}
-	family := channels
+	family := familyChannel
 	switch args[0][0] | 0x20 {
 	case 'p':
-		family = patterns
+		family = familyPattern
 	case 's':
-		family = shards
+		family = familyShard
 	}
 	return max(1, len(v.subs[family]))
 }

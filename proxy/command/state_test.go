@@ -9,8 +9,8 @@ import (
 	"holdfast/resp"
 )
 
-// replayed is what a State tells the next upstream, one line per command.
-func replayed(v *State) (list []string) {
+// replayLines is what a State tells the next upstream, one line per command.
+func replayLines(v *State) (list []string) {
 	for _, st := range v.Replay() {
 		rest := st.Cmd
 		for len(rest) > 0 {
@@ -30,10 +30,10 @@ func replayed(v *State) (list []string) {
 	return list
 }
 
-// acks lets Redis accept commands, one after the other.
-func acks(v *State, all ...string) *State {
+// acceptAll lets Redis accept commands, one after the other.
+func acceptAll(v *State, all ...string) *State {
 	for _, words := range all {
-		cmd := []byte(line(words))
+		cmd := []byte(request(words))
 		v.Accept(KindOf(resp.Name(cmd)), cmd)
 	}
 	return v
@@ -72,9 +72,9 @@ func TestStateOfEachCommand(t *testing.T) {
 	} {
 		v := &State{}
 		if commands != "" {
-			acks(v, strings.Split(commands, ";")...)
+			acceptAll(v, strings.Split(commands, ";")...)
 		}
-		if got := strings.Join(replayed(v), ";"); got != want {
+		if got := strings.Join(replayLines(v), ";"); got != want {
 			t.Errorf("%s: replayed as %q, not %q", commands, got, want)
 		}
 	}
@@ -83,10 +83,10 @@ func TestStateOfEachCommand(t *testing.T) {
 	}
 }
 
-func TestStateEmptyNameIsNoName(t *testing.T) {
-	v := acks(&State{}, "CLIENT SETNAME me")
+func TestEmptyNameClearsName(t *testing.T) {
+	v := acceptAll(&State{}, "CLIENT SETNAME me")
 	v.Accept(Client, Encode("CLIENT", "SETNAME", ""))
-	if got := replayed(v); len(got) > 0 {
+	if got := replayLines(v); len(got) > 0 {
 		t.Errorf("replayed as %q", got)
 	}
 }
@@ -106,13 +106,13 @@ func TestStateLogin(t *testing.T) {
 		"HELLO 3 AUTH alice hers;HELLO":          {"alice", "hers", 3},
 		"HELLO 3 AUTH auth setname SETNAME auth": {"auth", "setname", 3},
 	} {
-		v := acks(&State{}, strings.Split(commands, ";")...)
-		who := Identity{}
-		if v.who != nil {
-			who = *v.who
+		v := acceptAll(&State{}, strings.Split(commands, ";")...)
+		login := Identity{}
+		if v.login != nil {
+			login = *v.login
 		}
-		if who.User != want.user || who.Pass != want.pass || v.proto != want.proto || v.RESP3() != (want.proto == 3) {
-			t.Errorf("%s: login %q %q, proto %d", commands, who.User, who.Pass, v.proto)
+		if login.User != want.user || login.Pass != want.pass || v.proto != want.proto || v.RESP3() != (want.proto == 3) {
+			t.Errorf("%s: login %q %q, proto %d", commands, login.User, login.Pass, v.proto)
 		}
 	}
 }
@@ -120,14 +120,14 @@ func TestStateLogin(t *testing.T) {
 // TestReplayOrder: what RESP2 forbids to a subscriber comes before the
 // subscriptions, what a transaction would queue before MULTI, silence last.
 func TestReplayOrder(t *testing.T) {
-	v := acks(&State{}, "READONLY", "CLIENT TRACKING on", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR", "CLIENT NO-EVICT on",
+	v := acceptAll(&State{}, "READONLY", "CLIENT TRACKING on", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR", "CLIENT NO-EVICT on",
 		"CLIENT SETINFO LIB-NAME x", "CLIENT SETNAME me")
 	v.Confirm([]byte("ssubscribe"), []byte("s"))
 	v.Confirm([]byte("psubscribe"), []byte("p*"))
 	v.Confirm([]byte("subscribe"), []byte("c"))
 	v.Begin()
-	v.Queue(Plain, []byte(line("SET k v")), 1<<20, PinNone)
-	got := replayed(v)
+	v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
+	got := replayLines(v)
 	want := []string{"CLIENT SETNAME me", "CLIENT SETINFO LIB-NAME x", "CLIENT NO-EVICT on", "CLIENT NO-TOUCH on", "SELECT 2",
 		"CLIENT TRACKING on", "READONLY", "MONITOR", "SUBSCRIBE c", "PSUBSCRIBE p*", "SSUBSCRIBE s", "MULTI", "SET k v"}
 	if !slices.Equal(got, want) {
@@ -135,15 +135,15 @@ func TestReplayOrder(t *testing.T) {
 	}
 }
 
-// TestReplayCountsItsAnswers: as many as the commands and channels in it.
-func TestReplayCountsItsAnswers(t *testing.T) {
-	v := acks(&State{}, "SELECT 2")
+// TestReplayReplyCounts: as many as the commands and channels in it.
+func TestReplayReplyCounts(t *testing.T) {
+	v := acceptAll(&State{}, "SELECT 2")
 	for i := range 3*subscribeBatch + 7 {
 		v.Confirm([]byte("subscribe"), fmt.Appendf(nil, "channel-%d", i))
 	}
 	v.Begin()
 	for range 5 {
-		v.Queue(Plain, []byte(line("SET k v")), 1<<20, PinNone)
+		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
 	}
 	channels, largest := 0, 0
 	for _, st := range v.Replay() {
@@ -165,16 +165,16 @@ func TestReplayCountsItsAnswers(t *testing.T) {
 
 func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 	v := &State{}
-	for _, what := range []string{"subscribe", "psubscribe", "ssubscribe"} {
-		v.Confirm([]byte(what), []byte("x"))
-		v.Confirm([]byte(what), []byte("x"))
+	for _, kind := range []string{"subscribe", "psubscribe", "ssubscribe"} {
+		v.Confirm([]byte(kind), []byte("x"))
+		v.Confirm([]byte(kind), []byte("x"))
 	}
-	if !v.Subscribed() || !v.Listens() || len(v.subs[channels]) != 1 || len(v.subs[patterns]) != 1 || len(v.subs[shards]) != 1 {
+	if !v.Subscribed() || !v.Listens() || len(v.subs[familyChannel]) != 1 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
 		t.Fatalf("%v", v.subs)
 	}
 	v.Confirm([]byte("unsubscribe"), []byte("x"))
 	v.Confirm([]byte("unsubscribe"), nil)
-	if len(v.subs[channels]) != 0 || len(v.subs[patterns]) != 1 || len(v.subs[shards]) != 1 {
+	if len(v.subs[familyChannel]) != 0 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
 		t.Fatalf("%v", v.subs)
 	}
 	v.Confirm([]byte("sunsubscribe"), []byte("x"))
@@ -185,7 +185,7 @@ func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 	v.Confirm(nil, nil) // a server that says nothing
 }
 
-func TestConfirmationsToExpect(t *testing.T) {
+func TestConfirmationCount(t *testing.T) {
 	v := &State{}
 	for _, ch := range []string{"a", "b", "c"} {
 		v.Confirm([]byte("subscribe"), []byte(ch))
@@ -195,35 +195,35 @@ func TestConfirmationsToExpect(t *testing.T) {
 		"SUBSCRIBE a": 1, "SUBSCRIBE a b a": 3, "PSUBSCRIBE x y": 2, "UNSUBSCRIBE x": 1, "UNSUBSCRIBE": 3, "unsubscribe": 3,
 		"PUNSUBSCRIBE": 1, "SUNSUBSCRIBE": 1, "punsubscribe a b": 2,
 	} {
-		if got := v.Confirmations([]byte(line(words))); got != want {
+		if got := v.Confirmations([]byte(request(words))); got != want {
 			t.Errorf("%s is confirmed %d times, not %d", words, got, want)
 		}
 	}
 }
 
-// TestExecRunsOnlyWhatItSays: state inside a transaction counts if EXEC ran it
+// TestExecAppliesOnlySuccessfulCommands: state inside a transaction counts if EXEC ran it
 // and it did not fail.
-func TestExecRunsOnlyWhatItSays(t *testing.T) {
+func TestExecAppliesOnlySuccessfulCommands(t *testing.T) {
 	for reply, want := range map[string]string{
-		array(ok, ok, ok):                      "CLIENT SETNAME me;SELECT 5",
-		array(ok, "-ERR out of range\r\n", ok): "CLIENT SETNAME me;SELECT 1",
-		array("-ERR\r\n", ok, "-ERR\r\n"):      "SELECT 5",
-		"*-1\r\n":                              "SELECT 1",
-		"_\r\n":                                "SELECT 1",
-		"-EXECABORT no\r\n":                    "SELECT 1",
-		"":                                     "CLIENT SETNAME me;SELECT 5", // too large to look at
+		array(okReply, okReply, okReply):                 "CLIENT SETNAME me;SELECT 5",
+		array(okReply, "-ERR out of range\r\n", okReply): "CLIENT SETNAME me;SELECT 1",
+		array("-ERR\r\n", okReply, "-ERR\r\n"):           "SELECT 5",
+		"*-1\r\n":                                        "SELECT 1",
+		"_\r\n":                                          "SELECT 1",
+		"-EXECABORT no\r\n":                              "SELECT 1",
+		"":                                               "CLIENT SETNAME me;SELECT 5", // too large to look at
 	} {
-		v := acks(&State{}, "SELECT 1", "WATCH k")
+		v := acceptAll(&State{}, "SELECT 1", "WATCH k")
 		v.Begin()
 		for _, words := range []string{"SET k v", "SELECT 5", "CLIENT SETNAME me"} {
-			cmd := []byte(line(words))
+			cmd := []byte(request(words))
 			v.Queue(KindOf(resp.Name(cmd)), cmd, 1<<20, PinNone)
 		}
 		v.Execute([]byte(reply), nil)
-		if got := strings.Join(replayed(v), ";"); got != want {
+		if got := strings.Join(replayLines(v), ";"); got != want {
 			t.Errorf("EXEC answered %q: replayed as %q, not %q", reply, got, want)
 		}
-		if v.multi != nil || v.watching || v.broken {
+		if v.multi != nil || v.watching || v.watchLost {
 			t.Errorf("EXEC answered %q: %+v", reply, v)
 		}
 	}
@@ -232,32 +232,32 @@ func TestExecRunsOnlyWhatItSays(t *testing.T) {
 func TestQueueIsBounded(t *testing.T) {
 	v := &State{}
 	v.Begin()
-	set := []byte(line("SET k v"))
+	set := []byte(request("SET k v"))
 	for range 10 {
 		v.Queue(Plain, set, 3*len(set), PinNone)
 	}
-	if len(v.multi.queue) > 3*len(set) || !v.multi.lost {
+	if len(v.multi.queue) > 3*len(set) || !v.multi.queueLost {
 		t.Errorf("%d bytes are kept", len(v.multi.queue))
 	}
-	if got := replayed(v); len(got) != 2 || got[0] != "MULTI" || got[1] != "HOLDFAST.QUEUE.NOT.KEPT" {
+	if got := replayLines(v); len(got) != 2 || got[0] != "MULTI" || got[1] != "HOLDFAST.QUEUE.NOT.KEPT" {
 		t.Errorf("replayed as %q", got)
 	}
 	v.Execute(nil, nil)
-	if got := replayed(v); len(got) > 0 {
+	if got := replayLines(v); len(got) > 0 {
 		t.Errorf("replayed as %q", got)
 	}
 }
 
-func TestShedCommandPoisonsOrEndsTheTransaction(t *testing.T) {
+func TestRejectedCommandAbortsOrEndsTransaction(t *testing.T) {
 	for k, want := range map[Kind]string{
 		Plain: "MULTI;HOLDFAST.QUEUE.NOT.KEPT", Select: "MULTI;HOLDFAST.QUEUE.NOT.KEPT",
 		Exec: "", Discard: "", NullExec: "",
 	} {
 		v := &State{}
 		v.Begin()
-		v.Queue(Plain, []byte(line("SET k v")), 1<<20, PinNone)
+		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
 		v.Shed(k)
-		if got := strings.Join(replayed(v), ";"); got != want {
+		if got := strings.Join(replayLines(v), ";"); got != want {
 			t.Errorf("kind %d: replayed as %q, not %q", k, got, want)
 		}
 	}
@@ -268,17 +268,17 @@ func TestShedCommandPoisonsOrEndsTheTransaction(t *testing.T) {
 	}
 }
 
-func TestRedirectedTrackingIsKnownToTheServerAlone(t *testing.T) {
-	if acks(&State{}, "CLIENT TRACKING on redirect 7", "CLIENT TRACKING off").Known() || !acks(&State{}, "CLIENT TRACKING on BCAST").Known() {
+func TestRedirectedTrackingMakesStateUnknown(t *testing.T) {
+	if acceptAll(&State{}, "CLIENT TRACKING on redirect 7", "CLIENT TRACKING off").Known() || !acceptAll(&State{}, "CLIENT TRACKING on BCAST").Known() {
 		t.Error("REDIRECT is not seen, or seen where there is none")
 	}
 }
 
-// TestWhatAddsUpIsBounded: each command costs as much as all that is kept of those before it.
-func TestWhatAddsUpIsBounded(t *testing.T) {
-	v := acks(&State{}, "CLIENT CAPA redirect", "HELLO 3")
+// TestAccumulatedSettingsAreBounded: each command costs as much as all that is kept of those before it.
+func TestAccumulatedSettingsAreBounded(t *testing.T) {
+	v := acceptAll(&State{}, "CLIENT CAPA redirect", "HELLO 3")
 	for i := range 2000 {
-		acks(v, fmt.Sprint("CLIENT CAPA word", i), fmt.Sprint("CLIENT TRACKING on BCAST PREFIX k", i))
+		acceptAll(v, fmt.Sprint("CLIENT CAPA word", i), fmt.Sprint("CLIENT TRACKING on BCAST PREFIX k", i))
 	}
 	if kept := string(v.settings[settingCapa]); len(kept) > 500 || !strings.Contains(kept, "redirect") {
 		t.Errorf("%d bytes of capabilities are kept", len(kept))

@@ -2,10 +2,10 @@ package command
 
 import "strings"
 
-// stateless lists the commands of Redis 6.2 to 8.8 and Valkey 8 to 9.1 that neither read nor write
+// statelessCommands lists the commands of Redis 6.2 to 8.8 and Valkey 8 to 9.1 that neither read nor write
 // by their flags, and leave nothing behind on their connection. Any other such command may exist to
 // change its connection, as HIMPORT PREPARE does. See also meanings.
-var stateless = setOf(`
+var statelessCommands = setOf(`
 	bgrewriteaof bgsave command echo eval evalsha failover fcall info lastsave pfselftest ping publish
 	replicaof role save shutdown slaveof spublish time
 	acl acl|cat acl|deluser acl|dryrun acl|genpass acl|getuser acl|list acl|load acl|log acl|save
@@ -26,7 +26,7 @@ var stateless = setOf(`
 // as it was. CLUSTER only returns errors on the servers that Sentinel manages.
 func isStateless(name string) bool {
 	container, sub, _ := strings.Cut(name, "|")
-	return stateless[name] || sub == "help" || container == "cluster"
+	return statelessCommands[name] || sub == "help" || container == "cluster"
 }
 
 func setOf(names string) map[string]bool {

@@ -11,9 +11,9 @@ import (
 // Swift returns the Route of such a command by its name, in upper or in lower case; nil for
 // others. The Route must not be changed.
 func (t *Table) Swift(name []byte) *Route {
-	a, b := packed(name)
-	for i := slotOf(a, b); ; i = (i + 1) % slots {
-		switch s := &t.swift.slots[i]; {
+	a, b := packName(name)
+	for i := homeSlot(a, b); ; i = (i + 1) % slotCount {
+		switch s := &t.fastPath.slots[i]; {
 		case s.size == 0:
 			return nil
 		case s.a == a && s.b == b && s.size == len(name):
@@ -22,44 +22,44 @@ func (t *Table) Swift(name []byte) *Route {
 	}
 }
 
-// index is a hash table with linear probing.
-type index struct {
-	slots [slots]struct {
+// fastPathIndex is a hash table with linear probing.
+type fastPathIndex struct {
+	slots [slotCount]struct {
 		a, b uint64 // the name, with its size
 		size int
 		Route
 	}
-	taken int
+	used int
 }
 
 const (
-	slots    = 1 << slotBits // four times as many as Redis has commands
-	slotBits = 11
+	slotCount = 1 << slotBits // four times as many as Redis has commands
+	slotBits  = 11
 )
 
-func slotOf(a, b uint64) uint64 { return (a ^ b*31) * 0x9E3779B97F4A7C15 >> (64 - slotBits) }
+func homeSlot(a, b uint64) uint64 { return (a ^ b*31) * 0x9E3779B97F4A7C15 >> (64 - slotBits) }
 
 // add enters a name as clients write it. Names in mixed case, and those for which there is no
 // room, are found in the map.
-func (x *index) add(name string, r Route) {
-	if len(name) == 0 || len(name) > 16 || x.taken > slots*3/4 {
+func (x *fastPathIndex) add(name string, r Route) {
+	if len(name) == 0 || len(name) > 16 || x.used > slotCount*3/4 {
 		return
 	}
 	for _, name := range []string{strings.ToLower(name), strings.ToUpper(name)} {
-		x.taken++
-		a, b := packed([]byte(name))
-		i := slotOf(a, b)
+		x.used++
+		a, b := packName([]byte(name))
+		i := homeSlot(a, b)
 		for x.slots[i].size != 0 {
-			i = (i + 1) % slots
+			i = (i + 1) % slotCount
 		}
 		s := &x.slots[i]
 		s.a, s.b, s.size, s.Route = a, b, len(name), r
 	}
 }
 
-// packed returns a name of at most 16 bytes as two numbers. Together with the size they are
+// packName returns a name of at most 16 bytes as two numbers. Together with the size they are
 // unique.
-func packed(name []byte) (a, b uint64) {
+func packName(name []byte) (a, b uint64) {
 	switch n := len(name); {
 	case n >= 8:
 		return binary.LittleEndian.Uint64(name), binary.LittleEndian.Uint64(name[n-8:])

@@ -10,30 +10,30 @@ import (
 // Table combines the server's reply to COMMAND with what is known about commands anyway. It is
 // immutable.
 type Table struct {
-	routes map[string]Route // by lower-case name and by "container|subcommand"
-	swift  index
+	routes   map[string]Route // by lower-case name and by "container|subcommand"
+	fastPath fastPathIndex
 }
 
-// says is a set of the flags and ACL categories that matter here.
-type says uint16
+// flagSet is a set of the flags and ACL categories that matter here.
+type flagSet uint16
 
 const (
-	saysRead       says = 1 << iota
-	saysWrite           // or it may be replicated
-	saysBlocking        //
-	saysWaits           // the category; servers before Redis 7 have no flag
-	saysAdmin           //
-	saysBusy            // allowed while a script runs
-	saysModule          //
-	saysConnection      //
-	saysScripting       //
-	saysFast            // it never takes long
+	flagReadonly       flagSet = 1 << iota
+	flagWrite                  // or it may be replicated
+	flagBlocking               //
+	categoryBlocking           // the category; servers before Redis 7 have no flag
+	flagAdmin                  //
+	flagAllowBusy              // allowed while a script runs
+	flagModule                 //
+	categoryConnection         //
+	categoryScripting          //
+	flagFast                   // it never takes long
 )
 
-var sayings = map[string]says{
-	"readonly": saysRead, "write": saysWrite, "may_replicate": saysWrite, "blocking": saysBlocking, "admin": saysAdmin,
-	"allow_busy": saysBusy, "module": saysModule, "fast": saysFast,
-	"@connection": saysConnection, "@blocking": saysWaits, "@scripting": saysScripting,
+var flagsByName = map[string]flagSet{
+	"readonly": flagReadonly, "write": flagWrite, "may_replicate": flagWrite, "blocking": flagBlocking, "admin": flagAdmin,
+	"allow_busy": flagAllowBusy, "module": flagModule, "fast": flagFast,
+	"@connection": categoryConnection, "@blocking": categoryBlocking, "@scripting": categoryScripting,
 }
 
 // ParseTable reads the reply to COMMAND. Each command is an array of name, arity, flags,
@@ -45,8 +45,8 @@ func ParseTable(reply []byte) *Table {
 		t.add(row, false)
 	}
 	for name, r := range t.routes {
-		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.Scans && !r.TellsRole && !r.more {
-			t.swift.add(name, r)
+		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.Scans && !r.TellsRole && !r.needsArgs {
+			t.fastPath.add(name, r)
 		}
 	}
 	return t
@@ -63,9 +63,9 @@ func (t *Table) MayHave(name string) bool {
 
 // add adds a command and its subcommands, which have none themselves: a row that is nested deeper
 // is no server's, and would take hours.
-func (t *Table) add(row []byte, within bool) {
+func (t *Table) add(row []byte, nested bool) {
 	var name string
-	var is says
+	var flags flagSet
 	fields, container := 0, false
 	for field := range resp.Elements(row) {
 		switch fields++; fields {
@@ -75,59 +75,59 @@ func (t *Table) add(row []byte, within bool) {
 		case 3, 7:
 			for word := range resp.Elements(field) {
 				text, _ := resp.String(word)
-				is |= sayings[string(text)]
+				flags |= flagsByName[string(text)]
 			}
 		case 10:
 			for sub := range resp.Elements(field) {
-				if container = true; !within {
+				if container = true; !nested {
 					t.add(sub, true)
 				}
 			}
 		}
 	}
-	if fields <= 7 && is&saysWaits != 0 {
-		is |= saysBlocking
+	if fields <= 7 && flags&categoryBlocking != 0 {
+		flags |= flagBlocking
 	}
 	if name != "" {
-		t.routes[name] = is.route(name, container)
+		t.routes[name] = flags.route(name, container)
 	}
 }
 
 // route combines what is known about a command with what the server says.
-func (is says) route(name string, container bool) Route {
-	r := meanings[name]
-	r.Reads = r.Reads || is&saysRead != 0 && is&(saysWrite|saysAdmin) == 0
-	r.Writes = r.Writes || is&saysWrite != 0
+func (flags flagSet) route(name string, container bool) Route {
+	r := builtinRoutes[name]
+	r.Reads = r.Reads || flags&flagReadonly != 0 && flags&(flagWrite|flagAdmin) == 0
+	r.Writes = r.Writes || flags&flagWrite != 0
 	r.Pauses = r.Pauses || r.Writes
-	r.Blocks = is&saysBlocking != 0
-	r.Fast = is&saysFast != 0
+	r.Blocks = flags&flagBlocking != 0
+	r.Fast = flags&flagFast != 0
 	// A cursor is only valid on the node that returned it, and TOUCH is for the node that evicts.
 	r.Roams = r.Reads && !r.Writes && !strings.HasSuffix(name, "scan") && name != "touch"
-	r.Worded = r.Worded || is&saysModule != 0
-	if r.Pin == PinNone && r.Kind != Script && !r.more {
-		r.heed(is, name)
-		if is&(saysRead|saysWrite) == 0 && r.Kind == Plain && !container && !isStateless(name) {
+	r.Worded = r.Worded || flags&flagModule != 0
+	if r.Pin == PinNone && r.Kind != Script && !r.needsArgs {
+		r.applyFlags(flags, name)
+		if flags&(flagReadonly|flagWrite) == 0 && r.Kind == Plain && !container && !isStateless(name) {
 			r.Pin, r.Lasts, r.Kills = cmp.Or(r.Pin, PinUnknown), true, false
 		}
 		_, _, sub := strings.Cut(name, "|")
-		r.Turns = is&saysScripting != 0 && !container && !sub
+		r.Turns = flags&categoryScripting != 0 && !container && !sub
 	}
-	r.more = r.more || container
+	r.needsArgs = r.needsArgs || container
 	return r
 }
 
-// heed derives from a command's flags whether it may share a connection.
-func (r *Route) heed(is says, name string) {
+// applyFlags derives from a command's flags whether it may share a connection.
+func (r *Route) applyFlags(flags flagSet, name string) {
 	switch container, _, _ := strings.Cut(name, "|"); {
-	case is&saysModule != 0:
+	case flags&flagModule != 0:
 		r.Pin = PinModule
-	case is&saysBlocking != 0:
+	case flags&flagBlocking != 0:
 		r.Pin = PinBlocking
-	case is&saysAdmin != 0:
+	case flags&flagAdmin != 0:
 		r.Pin = PinAdmin
-	case is&saysBusy != 0:
+	case flags&flagAllowBusy != 0:
 		r.Kills = true
-	case is&saysConnection != 0 && container != "ping" && container != "echo" && container != "command":
+	case flags&categoryConnection != 0 && container != "ping" && container != "echo" && container != "command":
 		// A newer server may remember more about a connection.
 		r.Pin, r.Lasts = PinUnknown, true
 	}

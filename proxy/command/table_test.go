@@ -8,7 +8,7 @@ import (
 	"holdfast/resp"
 )
 
-func TestWhatOnlyReadsIsKnown(t *testing.T) {
+func TestReadOnlyCommands(t *testing.T) {
 	wanted := map[string]bool{
 		"GET k": true, "get k": true, "MGET a b": true, "LRANGE l 0 -1": true, "EXISTS k": true, "SCAN 0": true, "KEYS *": true,
 		"EVAL_RO x 0": true, "EVALSHA_RO x 0": true, "FCALL_RO x 0": true, "SORT_RO k": true, "XREAD STREAMS s 0": true, "TOUCH k": true,
@@ -20,30 +20,30 @@ func TestWhatOnlyReadsIsKnown(t *testing.T) {
 		"XGROUP CREATE s g $": false, "OBJECT": false, "OBJECT NONSENSE k": false, "SCRIPT LOAD x": false, "FUNCTION DELETE x": false,
 		"NOSUCHCOMMAND x": false, "": false, "REPLICAOF NO ONE": false, "RESTORE k 0 x": false,
 	}
-	everyServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
+	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		for words, read := range wanted {
-			if got := table.Of([]byte(line(words))).Reads; got != read {
+			if got := table.Of([]byte(request(words))).Reads; got != read {
 				t.Errorf("%q is read-only: %v (flags %v)", words, got, flags[strings.ToLower(strings.Fields(words + " -")[0])])
 			}
 		}
 	})
 }
 
-// TestNothingThatWritesIsReadOnly goes through all that each server has.
-func TestNothingThatWritesIsReadOnly(t *testing.T) {
-	everyServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
+// TestRoutesMatchServerFlags goes through all that each server has.
+func TestRoutesMatchServerFlags(t *testing.T) {
+	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		reads := 0
-		for name, is := range flags {
+		for name, cmdFlags := range flags {
 			r := table.Of(Encode(append(strings.Split(name, "|"), "x")...))
-			writes := slices.Contains(is, "write") || slices.Contains(is, "may_replicate")
-			if r.Reads && (writes || slices.Contains(is, "admin") || !slices.Contains(is, "readonly") && !meanings[name].Reads) {
-				t.Errorf("%s is read-only to us, and %v", name, is)
+			writes := slices.Contains(cmdFlags, "write") || slices.Contains(cmdFlags, "may_replicate")
+			if r.Reads && (writes || slices.Contains(cmdFlags, "admin") || !slices.Contains(cmdFlags, "readonly") && !builtinRoutes[name].Reads) {
+				t.Errorf("%s is read-only to us, and %v", name, cmdFlags)
 			}
 			if writes && !r.Writes {
-				t.Errorf("%s writes nothing to us, and is %v", name, is)
+				t.Errorf("%s writes nothing to us, and is %v", name, cmdFlags)
 			}
-			if r.Blocks != slices.Contains(is, "blocking") {
-				t.Errorf("%s blocks: %v, and is %v", name, r.Blocks, is)
+			if r.Blocks != slices.Contains(cmdFlags, "blocking") {
+				t.Errorf("%s blocks: %v, and is %v", name, r.Blocks, cmdFlags)
 			}
 			if r.Reads {
 				reads++
@@ -55,10 +55,10 @@ func TestNothingThatWritesIsReadOnly(t *testing.T) {
 	})
 }
 
-// TestSwiftIsWhatNeedsNoSecondLook: what Swift finds is what Of says, and nothing is there
+// TestFastPathRouteMatchesLookup: what Swift finds is what Of says, and nothing is there
 // of which the arguments, its connection or others tell more.
-func TestSwiftIsWhatNeedsNoSecondLook(t *testing.T) {
-	everyServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
+func TestFastPathRouteMatchesLookup(t *testing.T) {
+	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		found := 0
 		for name := range flags {
 			cmd := Encode(append(strings.Split(strings.ToUpper(name), "|"), "x")...)
@@ -90,27 +90,27 @@ func TestTableOfAnOldServer(t *testing.T) {
 		array(bulk("xgroup"), integer(-2), array("+write\r\n"), integer(2), integer(2), integer(1)),
 	)))
 	for words, read := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "XGROUP CREATE s": false} {
-		if got := table.Of([]byte(line(words))).Reads; got != read {
+		if got := table.Of([]byte(request(words))).Reads; got != read {
 			t.Errorf("%q is read-only: %v", words, got)
 		}
 	}
 }
 
-// TestWithoutATableAllIsAWrite: a login that may not ask for it.
-func TestWithoutATableAllIsAWrite(t *testing.T) {
+// TestNoTableTreatsCommandsAsWrites: a login that may not ask for it.
+func TestNoTableTreatsCommandsAsWrites(t *testing.T) {
 	var none *Table
-	if none.Of([]byte(line("GET k"))).Reads || none.Reissue([]byte(line("BLPOP k 0")), 0) != nil {
+	if none.Of([]byte(request("GET k"))).Reads || none.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
 		t.Error("a command is known although nothing is")
 	}
 	for _, reply := range []string{"", "-NOPERM\r\n", "*0\r\n", "*1\r\n*0\r\n", "*1\r\n$3\r\nget\r\n", array(array(bulk("get"))), "_\r\n"} {
-		if ParseTable([]byte(reply)).Of([]byte(line("GET k"))).Reads {
+		if ParseTable([]byte(reply)).Of([]byte(request("GET k"))).Reads {
 			t.Errorf("GET is known to be read-only from %q", reply)
 		}
 	}
 }
 
-// TestSubcommandsHaveNone: a node that nests them without an end would keep holdfast busy for hours.
-func TestSubcommandsHaveNone(t *testing.T) {
+// TestNestedSubcommandsAreIgnored: a node that nests them without an end would keep holdfast busy for hours.
+func TestNestedSubcommandsAreIgnored(t *testing.T) {
 	reply := "*0\r\n"
 	for _, name := range []string{"c", "b", "a"} {
 		reply = "*1\r\n*10\r\n+" + name + "\r\n" + strings.Repeat("*0\r\n", 8) + reply

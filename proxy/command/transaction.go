@@ -9,16 +9,16 @@ import (
 
 // transaction is an open MULTI, with the commands that were answered +QUEUED.
 type transaction struct {
-	queue    []byte
-	commands int
-	lost     bool // a command was not kept, or the queue exceeded its limit
-	stateful bool // it has commands that change the state of the connection when EXEC runs
-	scripts  bool // it has commands that may load a script
-	aborts   bool // a command was refused instead of queued
-	lasts    Pin  // why the connection stays pinned: a command's effect on it is unknown
+	queue        []byte
+	commands     int
+	queueLost    bool // a command was not kept, or the queue exceeded its limit
+	stateful     bool // it has commands that change the state of the connection when EXEC runs
+	loadsScripts bool // it has commands that may load a script
+	aborts       bool // a command was refused instead of queued
+	pinAfterExec Pin  // why the connection stays pinned: a command's effect on it is unknown
 
-	running bool // the reply to EXEC is arriving; queue holds the commands without a result yet
-	more    int  // confirmations still due for the first of them; without a queue, results still due
+	executing      bool // the reply to EXEC is arriving; queue holds the commands without a result yet
+	pendingResults int  // confirmations still due for the first of them; without a queue, results still due
 }
 
 // InMulti reports whether a transaction is open.
@@ -45,24 +45,24 @@ func (v *State) Begin() {
 // watched keys.
 func (v *State) End() {
 	v.changes++
-	v.multi, v.watching, v.broken = nil, false, false
+	v.multi, v.watching, v.watchLost = nil, false, false
 }
 
 // Queue records a command that was answered +QUEUED. limit bounds the bytes kept for the whole
 // transaction. lasts is why the connection will stay pinned after EXEC.
-func (v *State) Queue(k Kind, cmd []byte, limit int, lasts Pin) {
+func (v *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
 	v.changes++
 	t := v.multi
 	if len(cmd) == 0 || len(t.queue)+len(cmd) > limit {
-		t.lost, t.queue = true, nil
+		t.queueLost, t.queue = true, nil
 	}
 	t.commands++
 	t.stateful = t.stateful || k.Stateful()
-	t.scripts = t.scripts || k == Script
-	if lasts != PinNone {
-		t.lasts = lasts
+	t.loadsScripts = t.loadsScripts || k == Script
+	if pin != PinNone {
+		t.pinAfterExec = pin
 	}
-	if !t.lost && !t.aborts {
+	if !t.queueLost && !t.aborts {
 		t.queue = append(t.queue, cmd...)
 	}
 }
@@ -90,7 +90,7 @@ func (v *State) Shed(k Kind) {
 		v.End()
 	default:
 		v.changes++
-		v.multi.lost, v.multi.queue = true, nil
+		v.multi.queueLost, v.multi.queue = true, nil
 	}
 }
 
@@ -105,17 +105,17 @@ func (v *State) Queued() (cmds []byte, stateful bool) {
 
 // Holds reports whether the open transaction is kept, none of it has run, and each of its commands is
 // as wanted. Without a transaction it is so, too.
-func (v *State) Holds(wanted func(cmd []byte) bool) bool {
+func (v *State) Holds(match func(cmd []byte) bool) bool {
 	if !v.InMulti() {
 		return true
 	}
-	if v.multi.lost || v.multi.running {
+	if v.multi.queueLost || v.multi.executing {
 		return false
 	}
 	var req resp.Request
 	for rest := v.multi.queue; len(rest) > 0; {
 		n, _, _ := req.Scan(rest)
-		if !wanted(rest[:n]) {
+		if !match(rest[:n]) {
 			return false
 		}
 		rest = rest[n:]
@@ -151,49 +151,49 @@ func (v *State) Lasts() Pin {
 	if !v.InMulti() {
 		return PinNone
 	}
-	return v.multi.lasts
+	return v.multi.pinAfterExec
 }
 
 // Execute applies the reply to EXEC. frame is nil if it was too large to be kept; then every
 // queued command is assumed to have succeeded. More of the reply may follow, see Running.
 // script is called with commands that may have loaded a script, and their results.
-func (v *State) Execute(frame []byte, script func(cmd, result []byte)) {
-	t, nothing := v.multi, len(frame) > 0 && (frame[0] == '-' || resp.IsNull(frame))
+func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
+	t, notExecuted := v.multi, len(frame) > 0 && (frame[0] == '-' || resp.IsNull(frame))
 	switch {
-	case t == nil || nothing:
+	case t == nil || notExecuted:
 		v.End()
 		return
 	case len(t.queue) == 0: // it had no commands, or they were not kept
-		v.elsewhere = v.elsewhere || t.stateful
-		if t.more = v.messages(frame); t.more == 0 {
+		v.unknown = v.unknown || t.stateful
+		if t.pendingResults = v.countMessages(frame); t.pendingResults == 0 {
 			v.End()
 		}
-		t.running = true
+		t.executing = true
 		return
-	case !t.stateful && !t.scripts && (len(frame) == 0 || !v.Subscribed()):
+	case !t.stateful && !t.loadsScripts && (len(frame) == 0 || !v.Subscribed()):
 		v.End()
 		return
 	}
-	if t.running { // a large result has come behind the announced ones, and others may follow
+	if t.executing { // a large result has come behind the announced ones, and others may follow
 		v.Lose()
 	}
-	t.running = true
+	t.executing = true
 	for result := range resp.Elements(frame) {
 		if !v.Running() {
 			v.Lose() // there are more results than commands
 			return
 		}
-		v.Ran(result, script)
+		v.Ran(result, onScript)
 	}
 	for len(frame) == 0 && v.Running() {
-		v.Ran(nil, script)
+		v.Ran(nil, onScript)
 	}
 }
 
 // Running reports whether more of the reply to EXEC is due. The reply announces one element for
 // each command, but a subscription to n channels has n results, and messages may arrive between
 // results.
-func (v *State) Running() bool { return v.InMulti() && v.multi.running }
+func (v *State) Running() bool { return v.InMulti() && v.multi.executing }
 
 // Among reports whether an element of the reply to EXEC is a message between two results. RESP2
 // has no other place for one, and Redis 7.0 puts there what a transaction publishes to its own
@@ -202,13 +202,13 @@ func (v *State) Among(result []byte) bool {
 	if len(result) == 0 || result[0] != '>' && (result[0] != '*' || v.RESP3() || !v.Subscribed()) {
 		return false
 	}
-	what, _ := resp.FirstTwo(result)
-	return IsMessage(what)
+	kind, _ := resp.FirstTwo(result)
+	return IsMessage(kind)
 }
 
-// messages returns how many messages are among the elements of the reply to EXEC. As many results
+// countMessages returns how many messages are among the elements of the reply to EXEC. As many results
 // follow it.
-func (v *State) messages(frame []byte) (n int) {
+func (v *State) countMessages(frame []byte) (n int) {
 	if v.Subscribed() {
 		for result := range resp.Elements(frame) {
 			if v.Among(result) {
@@ -220,13 +220,13 @@ func (v *State) messages(frame []byte) (n int) {
 }
 
 // Ran applies the next result of a queued command; nil if it was not kept.
-func (v *State) Ran(result []byte, script func(cmd, result []byte)) {
+func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	if v.Among(result) {
 		return
 	}
 	t := v.multi
 	if len(t.queue) == 0 {
-		if t.more--; t.more == 0 {
+		if t.pendingResults--; t.pendingResults == 0 {
 			v.End()
 		}
 		return
@@ -236,7 +236,7 @@ func (v *State) Ran(result []byte, script func(cmd, result []byte)) {
 	cmd := t.queue[:n]
 	switch k := KindOf(resp.Name(cmd)); {
 	case k == Script:
-		script(cmd, result)
+		onScript(cmd, result)
 	case len(result) > 0 && result[0] == '-':
 	case k.Subscription() && len(result) == 0:
 		args := resp.Args(nil, cmd)
@@ -247,11 +247,11 @@ func (v *State) Ran(result []byte, script func(cmd, result []byte)) {
 			v.Confirm([]byte(Lower(args[0])), channel)
 		}
 	case k.Subscription():
-		if t.more == 0 {
-			t.more = v.Confirmations(cmd)
+		if t.pendingResults == 0 {
+			t.pendingResults = v.Confirmations(cmd)
 		}
 		v.Confirm(resp.FirstTwo(result))
-		if t.more--; t.more > 0 {
+		if t.pendingResults--; t.pendingResults > 0 {
 			return
 		}
 	case k.Stateful():

@@ -28,16 +28,16 @@ func IsOption(word []byte, lower string) bool {
 // Lower returns a word in lower case, as in the tables of this package.
 func Lower(word []byte) string { return strings.ToLower(string(word)) }
 
-// longestName has room for the names of all known commands.
-const longestName = 32
+// maxNameLen has room for the names of all known commands.
+const maxNameLen = 32
 
-// fold appends a word in lower case (ASCII, as servers do).
-func fold(to, word []byte) []byte {
+// appendLower appends a word in lower case (ASCII, as servers do).
+func appendLower(dst, word []byte) []byte {
 	for _, c := range word {
 		if 'A' <= c && c <= 'Z' {
 			c |= 0x20
 		}
-		to = append(to, c)
+		dst = append(dst, c)
 	}
-	return to
+	return dst
 }

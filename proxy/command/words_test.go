@@ -13,30 +13,30 @@ import (
 
 // What requests and replies are made of.
 
-const ok = "+OK\r\n"
+const okReply = "+OK\r\n"
 
-func line(words string) string { return string(Encode(strings.Fields(words)...)) }
-func integer(n int) string     { return ":" + strconv.Itoa(n) + "\r\n" }
-func bulk(s string) string     { return "$" + strconv.Itoa(len(s)) + "\r\n" + s + "\r\n" }
+func request(words string) string { return string(Encode(strings.Fields(words)...)) }
+func integer(n int) string        { return ":" + strconv.Itoa(n) + "\r\n" }
+func bulk(s string) string        { return "$" + strconv.Itoa(len(s)) + "\r\n" + s + "\r\n" }
 func array(all ...string) string {
 	return "*" + strconv.Itoa(len(all)) + "\r\n" + strings.Join(all, "")
 }
 
-// everyServer runs a test with the commands of each server at hand: as they are read here,
+// forEachServer runs a test with the commands of each server at hand: as they are read here,
 // and the flags of each by its name.
-func everyServer(t *testing.T, test func(t *testing.T, table *Table, flags map[string][]string)) {
+func forEachServer(t *testing.T, test func(t *testing.T, table *Table, flags map[string][]string)) {
 	for _, server := range redistest.Servers(t) {
 		t.Run(server, func(t *testing.T) {
-			reply := commandsOf(t, redistest.New(t, redistest.Options{Server: server}).Nodes[0].Addr)
+			reply := fetchCommandReply(t, redistest.New(t, redistest.Options{Server: server}).Nodes[0].Addr)
 			flags := map[string][]string{}
-			collect(flags, reply)
+			collectFlags(flags, reply)
 			test(t, ParseTable(reply), flags)
 		})
 	}
 }
 
-// commandsOf is a server's reply to COMMAND.
-func commandsOf(t *testing.T, addr string) []byte {
+// fetchCommandReply is a server's reply to COMMAND.
+func fetchCommandReply(t *testing.T, addr string) []byte {
 	t.Helper()
 	c, err := respclient.Dial(addr, time.Minute)
 	if err != nil {
@@ -51,7 +51,7 @@ func commandsOf(t *testing.T, addr string) []byte {
 	return []byte(reply)
 }
 
-func collect(flags map[string][]string, commands []byte) {
+func collectFlags(flags map[string][]string, commands []byte) {
 	for row := range resp.Elements(commands) {
 		var fields [][]byte
 		for f := range resp.Elements(row) {
@@ -64,7 +64,7 @@ func collect(flags map[string][]string, commands []byte) {
 			all = append(all, string(text))
 		}
 		if flags[Lower(name)] = all; len(fields) > 9 {
-			collect(flags, fields[9])
+			collectFlags(flags, fields[9])
 		}
 	}
 }

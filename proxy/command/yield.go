@@ -10,8 +10,8 @@ import (
 type Yield uint8
 
 const (
-	// Receipt only says that the write was done.
-	Receipt Yield = iota
+	// ResultAck only says that the write was done.
+	ResultAck Yield = iota
 	// Nothing says that there was no element to take.
 	Nothing
 	// Taken has elements that the command has removed or claimed, and stands for no other write.
@@ -21,34 +21,34 @@ const (
 )
 
 var (
-	takers = setOf(`lpop rpop blpop brpop lmpop blmpop lmove blmove rpoplpush brpoplpush spop
+	consumingCommands = setOf(`lpop rpop blpop brpop lmpop blmpop lmove blmove rpoplpush brpoplpush spop
 		zpopmin zpopmax bzpopmin bzpopmax zmpop bzmpop getdel hgetdel xreadgroup xclaim xautoclaim`)
-	// stringReceipts answer with a string that can be read again.
-	stringReceipts = setOf(`xadd incrbyfloat hincrbyfloat zincrby zadd getex hgetex script function`)
+	// stringAckCommands answer with a string that can be read again.
+	stringAckCommands = setOf(`xadd incrbyfloat hincrbyfloat zincrby zadd getex hgetex script function`)
 )
 
 // YieldOf classifies the reply to a write. cmd is empty if it was not kept. worded: it is or contains
 // a script or a module's command, whose author chooses the reply. large: reply is only the beginning.
-func YieldOf(cmd, reply []byte, worded, large bool) Yield {
-	var buf [longestName]byte
-	name := fold(buf[:0], resp.Name(cmd))
-	data := large || hasString(reply)
+func YieldOf(cmd, reply []byte, customReply, truncated bool) Yield {
+	var buf [maxNameLen]byte
+	name := appendLower(buf[:0], resp.Name(cmd))
+	hasData := truncated || hasBulkString(reply)
 	switch {
-	case takers[string(name)] && data:
+	case consumingCommands[string(name)] && hasData:
 		return Taken
-	case takers[string(name)]:
+	case consumingCommands[string(name)]:
 		return Nothing
-	case stringReceipts[string(name)]:
-		return Receipt
-	case data, worded && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
+	case stringAckCommands[string(name)]:
+		return ResultAck
+	case hasData, customReply && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
 		return Mixed
 	}
-	return Receipt
+	return ResultAck
 }
 
-// hasString reports whether a reply contains a bulk string. Before the first one, each value begins a
+// hasBulkString reports whether a reply contains a bulk string. Before the first one, each value begins a
 // line.
-func hasString(reply []byte) bool {
+func hasBulkString(reply []byte) bool {
 	for line := range bytes.Lines(reply) {
 		if line[0] == '$' && !bytes.HasPrefix(line, []byte("$-1")) || line[0] == '=' {
 			return true
