@@ -14,21 +14,21 @@ import (
 	"github.com/hashicorp/go-sockaddr/template"
 )
 
-// An endpoint is a host:port in comparable form.
+// An endpoint is a host:port normalized for comparison.
 type endpoint struct {
-	host string // lower-case name or canonical address; empty: every address of this machine
+	host string // lower-case name or canonical IP; empty means all local addresses
 	port int
 }
 
-// overlaps reports whether one machine cannot listen on both. A wildcard takes
-// the port of all addresses, those of the other IP version too, as Go listens.
-// Port 0 is another one each time.
+// overlaps reports whether listening on both e and o would conflict. A wildcard binds the port on
+// all addresses, and Go includes those of the other IP version. Port 0 never conflicts, because the
+// system picks a free port.
 func (e endpoint) overlaps(o endpoint) bool {
 	return e.port == o.port && e.port != 0 && (e.host == o.host || e.host == "" || o.host == "")
 }
 
-// resolveListenAddress resolves an address to listen on, in place. One that is a
-// fault gives the zero endpoint, which overlaps with none.
+// resolveListenAddress expands and validates a listen address in place. For an invalid address it
+// returns the zero endpoint, which overlaps with nothing.
 func (d *loader) resolveListenAddress(key string, address *string) endpoint {
 	e, _ := d.resolveAddress(key, address)
 	if ip, err := netip.ParseAddr(e.host); err == nil && ip.IsUnspecified() {
@@ -37,7 +37,7 @@ func (d *loader) resolveListenAddress(key string, address *string) endpoint {
 	return e
 }
 
-// resolveDialAddress resolves an address to connect to, in place.
+// resolveDialAddress expands and validates a dial address in place.
 func (d *loader) resolveDialAddress(key string, address *string) (endpoint, bool) {
 	e, ok := d.resolveAddress(key, address)
 	switch {
@@ -67,9 +67,9 @@ func (d *loader) resolveAddress(key string, address *string) (endpoint, bool) {
 	return e, true
 }
 
-// expandAddress fills in a go-sockaddr template: {{ GetInterfaceIP "eth0" }}:6379.
-// The templates' functions answer with nothing when there is no such interface
-// or address, and a listener on ":6379" would then be open to the world.
+// expandAddress expands a go-sockaddr template such as {{ GetInterfaceIP "eth0" }}:6379. Template
+// functions return an empty string if the interface or address does not exist. That is an error
+// here, because a listener on ":6379" would be exposed on all interfaces.
 func expandAddress(address string) (string, error) {
 	resolved, err := expandTemplate(address)
 	if err == nil && resolved != address && (strings.HasPrefix(resolved, ":") || strings.HasPrefix(resolved, "[]")) {
@@ -78,7 +78,7 @@ func expandAddress(address string) (string, error) {
 	return resolved, err
 }
 
-// expandTemplate is what a template comes to; text that is none stays as it is.
+// expandTemplate evaluates a go-sockaddr template. Other text is returned unchanged.
 func expandTemplate(text string) (string, error) {
 	if !strings.Contains(text, "{{") {
 		return text, nil
@@ -90,9 +90,10 @@ func expandTemplate(text string) (string, error) {
 	return strings.TrimSpace(expanded), err
 }
 
-// selectsByEmptyName reports whether a template selects interfaces by an empty pattern, as an
-// unset variable leaves it. It runs the template, because an empty string is harmless anywhere
-// else, such as the separator of join. Other errors are left to template.Parse.
+// selectsByEmptyName reports whether a template selects interfaces by an empty pattern, which is
+// typically the result of an unset variable. It executes the template to find out, because an empty
+// string is harmless elsewhere, for example as the separator of join. Other errors are left to
+// template.Parse.
 func selectsByEmptyName(text string) (empty bool) {
 	recordEmpty := func(find func(string) (string, error)) func(string) (string, error) {
 		return func(name string) (string, error) {
@@ -119,8 +120,8 @@ func selectsByEmptyName(text string) (empty bool) {
 	return empty
 }
 
-// decodeIP sets ip from an address of any interface's, a template of one, or
-// a CIDR, of which the length does not count. An empty text leaves it.
+// decodeIP sets ip from an IP address, a template that yields one, or a CIDR whose prefix length is
+// ignored. Empty text leaves ip unchanged.
 func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
 	expanded, err := expandTemplate(text)
 	if err != nil {
@@ -144,13 +145,13 @@ func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
 	*ip = parsed.Unmap()
 }
 
-// parseAddress takes host:port apart. The host may be empty and the port 0.
+// parseAddress parses host:port. The host may be empty and the port may be 0.
 func parseAddress(address string) (endpoint, error) {
 	if address == "" {
 		return endpoint{}, errors.New("is missing; write host:port")
 	}
-	// What is no address may be a URL, an option or a list with a password in it, so it is
-	// not repeated: the key and the line are told.
+	// An invalid address may be a URL, an option or a list that contains a password, so the errors
+	// do not quote it. The caller adds the key and the line.
 	if strings.ContainsAny(address, "/@") {
 		return endpoint{}, errors.New("is not host:port; leave out scheme, user and path")
 	}
@@ -173,7 +174,7 @@ func parseAddress(address string) (endpoint, error) {
 	return endpoint{host, int(port)}, nil
 }
 
-// parseHost gives a name or an IP address in comparable form.
+// parseHost normalizes a host name or IP address for comparison.
 func parseHost(host string) (string, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip.Unmap().String(), nil

@@ -24,7 +24,7 @@ func TestTemplates(t *testing.T) {
 		config.Health.Address:        "127.0.0.1:9121",
 	} {
 		if got != want {
-			t.Errorf("is %s, want %s", got, want)
+			t.Errorf("address = %s, want %s", got, want)
 		}
 	}
 }
@@ -43,20 +43,20 @@ func loopbackInterface(t *testing.T) string {
 			}
 		}
 	}
-	t.Skip("127.0.0.1 is on no interface here")
+	t.Skip("no interface has the address 127.0.0.1")
 	return ""
 }
 
-// A variable that was not set leaves an empty name, which go-sockaddr takes for any.
+// An unset variable leaves an empty name, which go-sockaddr matches with any interface.
 func TestEmptyNameInTemplate(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
 		if got, err := expandAddress(address); err == nil {
-			t.Errorf("%s is %s", address, got)
+			t.Errorf("expandAddress(%s) = %s, want an error", address, got)
 		}
 	}
 }
 
-// An empty name is refused however it reaches the function that selects by it.
+// An empty name is rejected no matter how it is passed to the selecting function.
 func TestEmptyNameInAnyTemplateExpression(t *testing.T) {
 	for _, text := range []string{
 		`{{ GetInterfaceIPs "" }}`,
@@ -66,7 +66,7 @@ func TestEmptyNameInAnyTemplateExpression(t *testing.T) {
 		`{{ . | include "address" "" | attr "address" }}`,
 	} {
 		if got, err := expandTemplate(text); err == nil || !strings.Contains(err.Error(), "empty name") {
-			t.Errorf("%s is %q, %v", text, got, err)
+			t.Errorf("expandTemplate(%s) = %q, %v; want an empty name error", text, got, err)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestTemplateAllowsOtherEmptyStrings(t *testing.T) {
 		`{{/* not "" */}}127.0.0.1`,
 	} {
 		if got, err := expandAddress(text + ":6379"); err != nil || got != "127.0.0.1:6379" {
-			t.Errorf("%s is %q, %v", text, got, err)
+			t.Errorf("expandAddress(%s) = %q, %v; want 127.0.0.1:6379", text, got, err)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestDollarIsNotExpanded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if l := config.Listeners[0]; l.Master != "$HOME" || l.Password != "a${HOME}" {
-		t.Errorf("became %s and %s", l.Master, string(l.Password))
+		t.Errorf("master = %s, password = %s; want both unexpanded", l.Master, string(l.Password))
 	}
 }
 
@@ -113,7 +113,7 @@ func TestParseAddress(t *testing.T) {
 		"1.redis.svc.cluster.local:6": {"1.redis.svc.cluster.local", 6},
 	} {
 		if got, err := parseAddress(address); err != nil || got != want {
-			t.Errorf("%s is %v, %v", address, got, err)
+			t.Errorf("parseAddress(%s) = %v, %v", address, got, err)
 		}
 	}
 	for _, address := range []string{
@@ -121,12 +121,12 @@ func TestParseAddress(t *testing.T) {
 		".:1", "..:1", "::1:6379", "[::1]", "[::1", "a/b:1", "http://a:1", "u@a:1", "a:1:2", "127.0.0.1 127.0.0.2:1",
 	} {
 		if got, err := parseAddress(address); err == nil {
-			t.Errorf("%q is taken for %v", address, got)
+			t.Errorf("parseAddress(%q) = %v, want an error", address, got)
 		}
 	}
 }
 
-// The rule for wildcards is what the system does: one port, one owner.
+// overlaps must report a conflict exactly when the second net.Listen fails.
 func TestOverlapsMatchesListen(t *testing.T) {
 	for _, host := range []string{"", "0.0.0.0", "127.0.0.1"} {
 		first, err := net.Listen("tcp", host+":0")
@@ -143,7 +143,7 @@ func TestOverlapsMatchesListen(t *testing.T) {
 			a, b := host+":"+port, other+":"+port
 			overlaps := d.resolveListenAddress("a", &a).overlaps(d.resolveListenAddress("b", &b))
 			if overlaps != (err != nil) {
-				t.Errorf("%s and %s: overlap %v, but the system says %v", a, b, overlaps, err)
+				t.Errorf("%s and %s: overlaps = %v, but Listen returned %v", a, b, overlaps, err)
 			}
 		}
 		first.Close()

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// One file for each rule, with the exact text that an operator reads. The
-// password in all of them is hunter2, which no text may repeat.
+// badFileErrors maps each file in testdata/bad, one per validation rule, to its exact error text.
+// The password in all files is hunter2, which must not appear in any error.
 var badFileErrors = map[string]string{
 	"address_map_empty":     `sentinel.address_map[10.0.0.1]: write announced: reachable, neither of them empty (line 3)`,
 	"address_map_mixed":     `sentinel.address_map[10.0.0.1]: write host: host, or host:port: host:port (line 4)`,
@@ -134,13 +134,13 @@ func TestBadFiles(t *testing.T) {
 			}
 			config, err := Parse(data, nil)
 			if config != nil || err == nil {
-				t.Fatalf("accepted as\n%v", config)
+				t.Fatalf("Parse succeeded, want an error; got\n%v", config)
 			}
 			if err.Error() != badFileErrors[name] {
-				t.Errorf("says\n%v\nwant\n%s", err, badFileErrors[name])
+				t.Errorf("error:\n%v\nwant:\n%s", err, badFileErrors[name])
 			}
 			if strings.Contains(err.Error(), "hunter") {
-				t.Error("tells a password")
+				t.Error("the error contains the password")
 			}
 		})
 	}

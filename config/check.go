@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// check finds what is out of range, missing or contradictory, and resolves
-// addresses, so that duplicates are seen however they are written.
+// check reports values that are out of range, missing or contradictory. It also resolves addresses,
+// so that duplicates are detected regardless of spelling.
 func (d *loader) check() {
 	d.checkSentinel()
 	d.checkLogin("redis.", d.Redis.Login)
@@ -65,8 +65,8 @@ func (d *loader) checkSentinel() {
 	}
 }
 
-// checkAddressMapEntry holds that both sides of the address map are of one kind: a host
-// for a host, whatever the port, or a host:port for a host:port.
+// checkAddressMapEntry checks that an entry maps either a host to a host (for any port) or a
+// host:port to a host:port.
 func (d *loader) checkAddressMapEntry(announced, reachable string) {
 	key := entryPath("sentinel.address_map", announced)
 	if announced == "" || reachable == "" {
@@ -87,7 +87,7 @@ func (d *loader) checkAddressMapEntry(announced, reachable string) {
 	}
 }
 
-// checkLogin holds that a user has a password. A password alone is for the
+// checkLogin checks that a username comes with a password. A password without a username is for the
 // default user.
 func (d *loader) checkLogin(prefix string, l Login) {
 	if l.Username != "" && !hasPassword(l) {
@@ -95,10 +95,10 @@ func (d *loader) checkLogin(prefix string, l Login) {
 	}
 }
 
-// hasPassword says that a password was given, even if its file was a fault.
+// hasPassword reports whether a password is configured, even if its file could not be read.
 func hasPassword(l Login) bool { return l.Password != "" || l.PasswordFile != "" }
 
-// checkListeners gives the addresses of all listeners.
+// checkListeners validates all listeners and returns their addresses.
 func (d *loader) checkListeners() (bound []endpoint) {
 	if len(d.Listeners) == 0 {
 		d.errorf("listeners", "at least one is needed, here or as HOLDFAST_MASTER")
@@ -115,8 +115,8 @@ func (d *loader) checkListeners() (bound []endpoint) {
 	return bound
 }
 
-// checkReplicaSelection holds that one replica can serve the clients of all listeners
-// of a master's replicas.
+// checkReplicaSelection checks that all replica listeners of a master have the same selection
+// criteria, because one replica serves them all.
 func (d *loader) checkReplicaSelection(i int, l *Listener) {
 	first := slices.IndexFunc(d.Listeners, func(o Listener) bool { return o.Role == ByReplicas && o.Master == l.Master })
 	if o := d.Listeners[max(first, 0)]; l.Role == ByReplicas && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
@@ -129,7 +129,7 @@ func (d *loader) checkListener(i int, l *Listener) {
 	if l.Master == "" {
 		d.errorf(master, "is missing; write the name of the master at the Sentinels, here or in HOLDFAST_MASTER")
 	}
-	// Sentinel separates the words of its events by spaces.
+	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
 		d.errorf(master, "%q cannot be a name at a Sentinel: there is a space in it", l.Master)
 	}
@@ -166,7 +166,7 @@ func (d *loader) checkListener(i int, l *Listener) {
 	}
 }
 
-// checkTunnel refuses what only one who understands the bytes could do.
+// checkTunnel rejects settings that require parsing the protocol.
 func (d *loader) checkTunnel(i int, l *Listener) {
 	reject := func(name string, isSet bool) {
 		if isSet {
@@ -190,7 +190,7 @@ func (d *loader) checkHealth(bound []endpoint) {
 	d.checkPortConflict("health.address", d.Health.Address, e, bound)
 }
 
-// checkPortConflict holds that no listener in taken has the port already.
+// checkPortConflict checks that e does not overlap with a listener address in bound.
 func (d *loader) checkPortConflict(key, address string, e endpoint, bound []endpoint) {
 	for i := range bound {
 		if e.overlaps(bound[i]) {

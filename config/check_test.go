@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-// The ends of every range are inside, and the next value is not.
+// Both bounds of each range are accepted, and the values just outside are rejected.
 func TestRanges(t *testing.T) {
 	for _, c := range []struct{ section, key, below, lowest, highest, above string }{
 		{"sentinel", "poll_interval", "99ms", "100ms", "1m", "60001ms"},
 		{"sentinel", "timeout", "49ms", "50ms", "1m", "60001ms"},
 		{"hold", "max_wait", "-1ns", "0", "1h", "1h1ns"},
-		{"drain", "timeout", "auto", "0", "1h", "auto"}, // only where it means something
+		{"drain", "timeout", "auto", "0", "1h", "auto"}, // auto is only valid for some keys
 		{"hold", "max_bytes", "65535", "64KiB", "1TiB", "1099511627777"},
 		{"failover", "fence_timeout", "99ms", "100ms", "10m", "10m1ns"},
 		{"limits", "max_clients", "0", "1", "1000000", "1000001"},
@@ -22,7 +22,7 @@ func TestRanges(t *testing.T) {
 		{"drain", "timeout", "-1ns", "0", "1h", "1h1ns"},
 	} {
 		parseValue := func(value string) error {
-			// Sentinel's addresses come first in its section, so that any key may follow.
+			// addresses comes first in the sentinel section, so that any key can be appended.
 			sections := map[string]string{"sentinel": "  addresses: [s1:26379]\n"}
 			sections[c.section] += fmt.Sprintf("  %s: %s\n", c.key, value)
 			text := "listeners: [{address: ':6379', master: m}]\n"
@@ -35,12 +35,12 @@ func TestRanges(t *testing.T) {
 		key := c.section + "." + c.key
 		for _, value := range []string{c.lowest, c.highest} {
 			if err := parseValue(value); err != nil {
-				t.Errorf("%s refused: %v", value, err)
+				t.Errorf("%s was rejected: %v", value, err)
 			}
 		}
 		for _, value := range []string{c.below, c.above} {
 			if err := parseValue(value); err == nil || !strings.HasPrefix(err.Error(), key+": ") || !strings.Contains(err.Error(), "out of range") {
-				t.Errorf("%s: %s is answered with %v", key, value, err)
+				t.Errorf("%s: %s: error = %v, want out of range", key, value, err)
 			}
 		}
 	}

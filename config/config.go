@@ -1,9 +1,8 @@
-// Package config is the configuration file as one checked value.
+// Package config loads and validates the configuration.
 //
-// A Config that Load or Parse gives out is whole: defaults are filled in,
-// secrets are read, addresses are resolved and no two keys contradict each
-// other, so nobody else checks again. It is not changed afterwards. A password
-// inside it is a Secret, which prints as stars.
+// A Config returned by Load or Parse is complete: defaults are applied, secrets are read, addresses
+// are resolved and no keys contradict each other. Other packages need not validate it again, and
+// must not modify it. Passwords have type Secret, which prints as "***".
 package config
 
 import (
@@ -13,8 +12,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Config is everything an operator can say. Load fills the defaults, so a
-// zero field here means "off", never "default".
+// Config is the complete configuration. Load applies the defaults, so a zero field means "off",
+// never "default".
 type Config struct {
 	Sentinel  Sentinel   `yaml:"sentinel"`
 	Redis     Redis      `yaml:"redis"`
@@ -31,38 +30,39 @@ type Config struct {
 	warnings []string
 }
 
-// Warnings lists what is valid in the configuration but probably not meant, such as a listener's
-// password without a value. No warning contains a password.
+// Warnings lists settings that are valid but probably unintended, such as a listener's password key
+// without a value. No warning contains a password.
 func (c *Config) Warnings() []string { return c.warnings }
 
-// Login is a user and password; both empty means: do not log in. It has no
+// Login is a username and password. If both are empty, holdfast does not authenticate. Login has no
 // methods, because Sentinel embeds it and would inherit them.
 type Login struct {
 	Username     string `yaml:"username"`
-	Password     Secret `yaml:"password"`      // what was in PasswordFile, if that is given
-	PasswordFile string `yaml:"password_file"` // has been read already
+	Password     Secret `yaml:"password"`      // the content of PasswordFile, if that is set
+	PasswordFile string `yaml:"password_file"` // already read into Password
 }
 
-// Redis says how holdfast talks to the data nodes.
+// Redis configures connections to the Redis nodes.
 type Redis struct {
 	Login `yaml:",inline"`
-	TLS   ClientTLS `yaml:"tls"` // not in mode tunnel
+	TLS   ClientTLS `yaml:"tls"` // not used in tunnel mode
 }
 
-// Sentinel says where the Sentinels are and how to talk to them.
+// Sentinel configures the Sentinel addresses and the connections to them.
 type Sentinel struct {
-	Addresses    []string          `yaml:"addresses"` // host:port of at least one; the others are discovered
-	Login        `yaml:",inline"`  // for the Sentinels themselves
+	Addresses    []string          `yaml:"addresses"` // host:port of at least one Sentinel; the others are discovered
+	Login        `yaml:",inline"`  // credentials for the Sentinels
 	TLS          ClientTLS         `yaml:"tls"`
-	PollInterval Duration          `yaml:"poll_interval"` // between two polls of one Sentinel
-	Timeout      Duration          `yaml:"timeout"`       // for one dial, question or role probe
-	AddressMap   map[string]string `yaml:"address_map"`   // announced host:port or host -> reachable one
+	PollInterval Duration          `yaml:"poll_interval"` // time between two polls of a Sentinel
+	Timeout      Duration          `yaml:"timeout"`       // for one dial, query or role probe
+	AddressMap   map[string]string `yaml:"address_map"`   // maps an announced host or host:port to a reachable one
 }
 
-// Role is what a listener's clients are served by.
+// Role selects the kind of node that serves a listener's clients.
 type Role string
 
-// Clients are served by the master, but for what its replicas may answer, or by replicas alone.
+// With RoleMaster the master serves the clients, except for reads that Listener.Reads sends to
+// replicas. With RoleReplica only replicas serve them.
 const (
 	ByTheMaster Role = "master"
 	ByReplicas  Role = "replica"
@@ -73,25 +73,25 @@ type Mode string
 
 // The modes of a listener.
 const (
-	Shared    Mode = "shared"    // clients share upstreams while their connection has no state of its own
-	Dedicated Mode = "dedicated" // every client has an upstream of its own
-	Tunnel    Mode = "tunnel"    // bytes only, nothing is understood or carried over
+	Shared    Mode = "shared"    // clients share upstreams unless they need per-connection state
+	Dedicated Mode = "dedicated" // each client has its own upstream
+	Tunnel    Mode = "tunnel"    // bytes are forwarded unparsed; no state survives a failover
 )
 
-// Reads is where a listener's clients read.
+// Reads selects where a listener sends read-only commands.
 type Reads string
 
-// What only reads goes to the master with all else, or to replicas.
+// Read-only commands go either to the master, like all other commands, or to replicas.
 const (
 	FromMaster   Reads = "master"
 	FromReplicas Reads = "replicas"
 )
 
-// Consistency is what a client may find at replicas.
+// Consistency is the guarantee for reads from replicas.
 type Consistency string
 
-// What a client reads is never older than what it has written or read, or it is whatever a
-// replica has.
+// With BySession a client never reads data older than what it has already written or read. With
+// Eventual it reads whatever the replica has.
 const (
 	BySession Consistency = "session"
 	Eventual  Consistency = "eventual"
@@ -99,48 +99,50 @@ const (
 
 // Listener is one address that applications connect to.
 type Listener struct {
-	Address      string    `yaml:"address"` // host:port, go-sockaddr templates resolved; port 0: the system picks one
-	Master       string    `yaml:"master"`  // the master's name at the Sentinels
+	Address      string    `yaml:"address"` // host:port with go-sockaddr templates expanded; with port 0 the system picks one
+	Master       string    `yaml:"master"`  // the master's name in Sentinel
 	Role         Role      `yaml:"role"`
 	Mode         Mode      `yaml:"mode"`
-	Redis        Login     `yaml:"redis"`                   // replaces the top-level redis login for this listener, see LoginFor
-	Password     Secret    `yaml:"password,omitempty"`      // what clients must present to holdfast itself
-	PasswordFile string    `yaml:"password_file,omitempty"` // has been read already
-	Trust        bool      `yaml:"trust"`                   // clients are let in as the redis login without a password of their own
-	TLS          ServerTLS `yaml:"tls"`                     // how clients are spoken to
+	Redis        Login     `yaml:"redis"`                   // overrides the top-level redis login; see LoginFor
+	Password     Secret    `yaml:"password,omitempty"`      // password that clients must send to holdfast itself
+	PasswordFile string    `yaml:"password_file,omitempty"` // already read into Password
+	Trust        bool      `yaml:"trust"`                   // clients need no password and use the redis login
+	TLS          ServerTLS `yaml:"tls"`                     // TLS for client connections
 
-	MaxWait *Duration `yaml:"max_wait,omitempty"` // replaces hold.max_wait for this listener; nil: it does not, see HoldFor
+	MaxWait *Duration `yaml:"max_wait,omitempty"` // overrides hold.max_wait unless nil; see HoldFor
 
-	Reads       Reads       `yaml:"reads"`       // where what only reads goes
-	Consistency Consistency `yaml:"consistency"` // of what replicas answer
-	MaxLag      Lag         `yaml:"max_lag"`     // a replica that is further behind is not read from
-	Prefer      []Place     `yaml:"prefer"`      // replicas there are read from first
+	Reads       Reads       `yaml:"reads"`       // where read-only commands go
+	Consistency Consistency `yaml:"consistency"` // guarantee for reads from replicas
+	MaxLag      Lag         `yaml:"max_lag"`     // replicas that lag more are not used for reads
+	Prefer      []Place     `yaml:"prefer"`      // matching replicas are preferred for reads
 
-	SkipPriority0 bool `yaml:"skip_priority_0"` // replicas that are never promoted are not read from
+	SkipPriority0 bool `yaml:"skip_priority_0"` // do not read from replicas that can never be promoted
 
-	Acknowledge        Replicas `yaml:"acknowledge"`         // who must have a write before its client hears of it
-	AcknowledgeTimeout Duration `yaml:"acknowledge_timeout"` // for the replicas to confirm it
-	AcknowledgeWithout Without  `yaml:"acknowledge_without"` // what becomes of writes while the master has too few replicas
-	MaxUnreplicated    Duration `yaml:"max_unreplicated"`    // writes are refused when one has been the master's alone for longer; 0: they are not
+	Acknowledge        Replicas `yaml:"acknowledge"`         // replicas that must confirm a write before the client gets the reply
+	AcknowledgeTimeout Duration `yaml:"acknowledge_timeout"` // how long to wait for that confirmation
+	AcknowledgeWithout Without  `yaml:"acknowledge_without"` // how to handle writes while the master has too few replicas
+	MaxUnreplicated    Duration `yaml:"max_unreplicated"`    // reject writes once a write has been unreplicated for longer; 0 disables this
 }
 
-// Without is what becomes of writes while the master has fewer replicas than have to confirm them.
+// ShortagePolicy selects how writes are handled while the master has fewer replicas than must
+// acknowledge them.
 type Without string
 
-// The policies for writes without replicas.
+// The replica shortage policies.
 const (
-	Refuse   Without = "refuse"   // they are refused
-	Continue Without = "continue" // the master's word is enough
+	Refuse   Without = "refuse"   // reject writes
+	Continue Without = "continue" // the master's reply is sufficient
 )
 
-// Hold bounds the waiting for a master.
+// Hold limits how long commands wait for a master, and how much memory they use.
 type Hold struct {
-	MaxWait  Duration `yaml:"max_wait"`  // per command; 0: answer at once; see Wait
-	MaxBytes Size     `yaml:"max_bytes"` // unsent commands of all waiting clients together; unread replies of all, too
+	MaxWait  Duration `yaml:"max_wait"`  // per command; 0 fails immediately; see Wait
+	MaxBytes Size     `yaml:"max_bytes"` // total for the unsent commands of all held clients; also limits all unread replies
 }
 
-// Wait is how long a command may wait for a master whose Sentinels hold it for dead after
-// downAfter: with Auto it outlasts a crash.
+// Wait returns how long a command may be held. downAfter is the time after which the Sentinels
+// consider the master down. With Auto, the result is long enough to cover the failover after a
+// crash.
 func (h Hold) Wait(downAfter time.Duration) time.Duration {
 	if h.MaxWait != Auto {
 		return time.Duration(h.MaxWait)
@@ -148,78 +150,79 @@ func (h Hold) Wait(downAfter time.Duration) time.Duration {
 	return max(30*time.Second, downAfter+15*time.Second)
 }
 
-// Release is when a new master may be used.
+// Release selects when a new master may be used.
 type Release string
 
-// The release policies. Both hold commands until then and neither loses any.
+// The release policies. Both hold commands until then, and neither loses any.
 const (
-	Promoted  Release = "promoted"  // the named replica itself says role:master
-	Confirmed Release = "confirmed" // a Sentinel's configuration names it too
+	Promoted  Release = "promoted"  // the selected replica reports role:master
+	Confirmed Release = "confirmed" // a Sentinel's configuration also names it as the master
 )
 
-// Lineage is what to do with a new master whose data do not continue those of the one before.
+// Lineage selects how to handle a new master whose data does not descend from that of the previous
+// master.
 type Lineage string
 
 // The lineage policies.
 const (
-	LineageWarn    Lineage = "warn"    // serve it, and say so
-	LineageRequire Lineage = "require" // do not serve it before an operator has looked at it
+	LineageWarn    Lineage = "warn"    // use the master and warn
+	LineageRequire Lineage = "require" // do not use the master until an operator intervenes
 )
 
-// Failover says what happens around a change of master.
+// Failover configures the behavior during a change of master.
 type Failover struct {
 	Lineage         Lineage  `yaml:"lineage"`
 	Release         Release  `yaml:"release"`
-	FenceTimeout    Duration `yaml:"fence_timeout"`     // a fence without a promotion ends after this
-	RequireQuorum   bool     `yaml:"require_quorum"`    // fence as soon as fewer than a quorum of Sentinels answer
-	DemoteOldMaster bool     `yaml:"demote_old_master"` // make an old master that still claims its role a replica, instead of waiting for Sentinel
+	FenceTimeout    Duration `yaml:"fence_timeout"`     // a fence is lifted after this time if no promotion follows
+	RequireQuorum   bool     `yaml:"require_quorum"`    // fence as soon as fewer than a quorum of Sentinels respond
+	DemoteOldMaster bool     `yaml:"demote_old_master"` // turn an old master that still reports role:master into a replica without waiting for Sentinel
 
-	// ReissueBlocking has BLPOP and the like wait on at the new master, though the old
-	// one may have taken an element for an answer that never came.
+	// ReissueBlocking resends BLPOP and similar commands to the new master, even though the old
+	// master may have popped an element whose reply was lost.
 	ReissueBlocking bool `yaml:"reissue_blocking"`
 }
 
-// Limits bounds memory and descriptors.
+// Limits bounds the use of memory and file descriptors.
 type Limits struct {
-	MaxClients   int  `yaml:"max_clients"`   // of all listeners together
-	ClientBuffer Size `yaml:"client_buffer"` // unsent replies per client, then its upstream is not read
-	ReplayBytes  Size `yaml:"replay_bytes"`  // unanswered commands kept per client, to send them again
-	Loops        int  `yaml:"loops"`         // event loops; 0: 1 up to 3 cores, then half of them, at most 4
+	MaxClients   int  `yaml:"max_clients"`   // total for all listeners
+	ClientBuffer Size `yaml:"client_buffer"` // unsent replies per client; above this its upstream is not read
+	ReplayBytes  Size `yaml:"replay_bytes"`  // unanswered commands retained per client for resending
+	Loops        int  `yaml:"loops"`         // event loops; 0 means 1 for up to 3 cores, otherwise half the cores, at most 4
 }
 
-// Drain bounds the shutdown.
+// Drain configures graceful shutdown.
 type Drain struct {
-	Timeout Duration `yaml:"timeout"` // 0: cut everybody at once
+	Timeout Duration `yaml:"timeout"` // 0 disconnects all clients immediately
 }
 
-// Handover is how clients go on with another process: on this machine at a reload, and on another node when
-// a virtual address moves there.
+// Handover configures how clients move to another process: to the new process during a reload, and
+// to another node when a virtual address moves there.
 type Handover struct {
-	Linger   Duration `yaml:"linger"`    // for how long the process before serves those who cannot go to the next
-	Address  string   `yaml:"address"`   // where other nodes find this one; empty: clients go to no other node
-	Peers    []string `yaml:"peers"`     // those of all nodes, this one's own may be among them
-	CAFile   string   `yaml:"ca_file"`   // PEM: who has signed the nodes' certificates
-	CertFile string   `yaml:"cert_file"` // PEM: this node's, for its host in peers
-	KeyFile  string   `yaml:"key_file"`  // PEM: its private key
+	Linger   Duration `yaml:"linger"`    // how long the old process keeps serving clients that cannot be handed over
+	Address  string   `yaml:"address"`   // listen address for other nodes; empty disables migration
+	Peers    []string `yaml:"peers"`     // handover addresses of all nodes; may include this node's
+	CAFile   string   `yaml:"ca_file"`   // PEM file of the CAs that signed the nodes' certificates
+	CertFile string   `yaml:"cert_file"` // PEM certificate of this node, valid for its host in Peers
+	KeyFile  string   `yaml:"key_file"`  // PEM private key for CertFile
 
-	keys *Keys // set when it is checked
+	keys *Keys // set during validation
 }
 
-// Health is the address of the probes, metrics and status; empty: none.
+// Health configures the HTTP server for probes, metrics and status. An empty Address disables it.
 type Health struct {
 	Address string `yaml:"address"`
 }
 
-// Log says what is logged and how.
+// Log configures logging.
 type Log struct {
 	Level  string `yaml:"level"`  // debug, info, warn, error
 	Format string `yaml:"format"` // json, console, auto (json unless stderr is a terminal)
 
-	Slow Duration `yaml:"slow_commands"` // those that take longer are in the slow log; 0: none
+	Slow Duration `yaml:"slow_commands"` // slower commands are recorded in the slow log; 0 disables it
 }
 
-// Default is the configuration in which nothing was said. It is not usable as
-// it stands: Sentinels and listeners have no default.
+// Default returns a Config with all default values. It is not valid by itself, because Sentinel
+// addresses and listeners have no default.
 func Default() Config {
 	return Config{
 		Sentinel: Sentinel{PollInterval: Duration(time.Second), Timeout: Duration(time.Second)},
@@ -233,13 +236,13 @@ func Default() Config {
 	}
 }
 
-// DefaultListener is a listener of which nothing was said.
+// DefaultListener returns a Listener with all default values.
 func DefaultListener() Listener {
 	return Listener{Role: ByTheMaster, Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}
 }
 
-// LoginFor is how holdfast logs in to Redis for l: l's own login, else the one
-// of the whole configuration, else none.
+// LoginFor returns the Redis login for l: the listener's own if it has one, otherwise the top-level
+// login, which may be empty.
 func (c *Config) LoginFor(l Listener) Login {
 	if l.Redis != (Login{}) {
 		return l.Redis
@@ -247,7 +250,7 @@ func (c *Config) LoginFor(l Listener) Login {
 	return c.Redis.Login
 }
 
-// HoldFor returns the limits on waiting that apply to l's clients.
+// HoldFor returns the hold limits for the clients of l.
 func (c *Config) HoldFor(l Listener) Hold {
 	hold := c.Hold
 	if l.MaxWait != nil {
@@ -256,9 +259,8 @@ func (c *Config) HoldFor(l Listener) Hold {
 	return hold
 }
 
-// Masters names every master in use and how to log in to its nodes to prove
-// their role. Of several listeners of one master, the first that has a login
-// gives it.
+// Masters maps the name of each configured master to the login used to verify the role of its
+// nodes. If a master has several listeners, the first one with a login provides it.
 func (c *Config) Masters() map[string]Login {
 	masters := make(map[string]Login)
 	for _, l := range c.Listeners {
@@ -269,13 +271,15 @@ func (c *Config) Masters() map[string]Login {
 	return masters
 }
 
-// Lends reports whether clients of this master are logged in as holdfast, at one of its listeners at least.
+// LogsInForClients reports whether at least one listener of master authenticates its clients to
+// Redis with holdfast's own login.
 func (c *Config) Lends(master string) bool {
 	return slices.ContainsFunc(c.Listeners, func(l Listener) bool { return l.Master == master && (l.Trust || l.Password != "") })
 }
 
-// String is the configuration in effect as YAML, secrets as stars. It can be loaded again, so a
-// password that came from a file is left out: the two keys exclude each other.
+// String returns the effective configuration as YAML, with secrets redacted. To keep the output
+// loadable, it omits passwords that came from a file, because password and password_file are
+// mutually exclusive.
 func (c Config) String() string {
 	c.Listeners, c.VIP = slices.Clone(c.Listeners), slices.Clone(c.VIP)
 	c.forEachPassword(func(_ string, password *Secret, file string) {

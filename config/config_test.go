@@ -36,19 +36,18 @@ func TestExampleMatchesDefaults(t *testing.T) {
 	listener := DefaultListener()
 	listener.Address, listener.Master = config.Listeners[0].Address, config.Listeners[0].Master
 	if !reflect.DeepEqual(config.Listeners, []Listener{listener}) {
-		t.Errorf("listeners are %+v, want %+v", config.Listeners, listener)
+		t.Errorf("listeners = %+v, want %+v", config.Listeners, listener)
 	}
 	config.Sentinel.Addresses, config.Listeners = nil, nil
 	if want := Default(); !reflect.DeepEqual(*config, want) {
-		t.Errorf("loads as\n%v\nwant\n%v", config, want)
+		t.Errorf("config:\n%v\nwant:\n%v", config, want)
 	}
 }
 
-// commentedKey finds the keys of the example that are off.
+// commentedKey matches the commented-out keys in the example file.
 var commentedKey = regexp.MustCompile(`(?m)^( *)#([^ #\n])`)
 
-// Once its commented keys are uncommented, the example names each key of the
-// structs at its place, and no other.
+// With all keys uncommented, the example contains exactly the key paths of Config.
 func TestExampleListsEveryKey(t *testing.T) {
 	text := commentedKey.ReplaceAll(readExample(t), []byte("$1$2"))
 	var root yaml.Node
@@ -66,7 +65,7 @@ func TestExampleListsEveryKey(t *testing.T) {
 	}
 	for path := range inExample {
 		if !known[path] {
-			t.Errorf("%s in the example is no key", path)
+			t.Errorf("%s is in the example but is not a known key", path)
 		}
 	}
 	if len(known) < 40 {
@@ -125,7 +124,7 @@ func TestExampleListsEveryVariable(t *testing.T) {
 	})
 }
 
-// What is printed can be read again.
+// The output of String can be parsed again.
 func TestStringRoundTrip(t *testing.T) {
 	config, err := Parse(readExample(t), nil)
 	if err != nil {
@@ -136,7 +135,7 @@ func TestStringRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reparsed.String() != config.String() {
-		t.Errorf("becomes\n%v\nwas\n%v", reparsed, config)
+		t.Errorf("after round trip:\n%v\nwant:\n%v", reparsed, config)
 	}
 }
 
@@ -186,10 +185,10 @@ log: {level: debug, format: console, slow_commands: 2s}
 	}
 	const second, pem = Duration(1e9), "testdata/tls.pem"
 	if conf := config.Redis.TLS.For("10.0.0.1:6379"); conf.ServerName != "redis.internal" || conf.RootCAs == nil || conf.GetClientCertificate == nil {
-		t.Errorf("nodes are spoken to with %+v", conf)
+		t.Errorf("Redis TLS config = %+v", conf)
 	}
 	if conf := config.Sentinel.TLS.For("[::1]:26380"); conf.ServerName != "::1" || conf.RootCAs != nil || conf.GetClientCertificate != nil {
-		t.Errorf("Sentinels are spoken to with %+v", conf)
+		t.Errorf("Sentinel TLS config = %+v", conf)
 	}
 	config.Redis.TLS.conf, config.Sentinel.TLS.conf = nil, nil
 	ip := netip.MustParseAddr
@@ -234,7 +233,7 @@ log: {level: debug, format: console, slow_commands: 2s}
 		Log: Log{Level: "debug", Format: "console", Slow: Duration(2e9)},
 	}
 	if !reflect.DeepEqual(config, want) {
-		t.Errorf("is\n%#v\nwant\n%#v", config, want)
+		t.Errorf("config:\n%#v\nwant:\n%#v", config, want)
 	}
 }
 
@@ -245,7 +244,7 @@ func TestNullKeepsDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := Default(); config.Sentinel.PollInterval != want.Sentinel.PollInterval || config.Log != want.Log || config.Listeners[0].Mode != Shared {
-		t.Errorf("lost a default:\n%v", config)
+		t.Errorf("a null value replaced a default:\n%v", config)
 	}
 }
 
@@ -255,11 +254,11 @@ func TestAlias(t *testing.T) {
 		t.Fatal(err)
 	}
 	if config.Listeners[0].Password != "x" {
-		t.Errorf("an alias is not its anchor's value:\n%v", config)
+		t.Errorf("the alias did not resolve to its anchor's value:\n%v", config)
 	}
 }
 
-// TestAliasesAreBounded: a page of them could stand for all memory there is.
+// Without a limit, a small file with aliases could expand to exhaust memory.
 func TestAliasesAreBounded(t *testing.T) {
 	suite.BasicOnly(t)
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
@@ -284,30 +283,30 @@ func TestLogins(t *testing.T) {
 		config := Config{Redis: Redis{Login: c.top}, Listeners: listeners}
 		for i, l := range listeners {
 			if got := config.LoginFor(l); got != c.perListener[i] {
-				t.Errorf("listener %d with %#v logs in as %#v", i, c.top, got)
+				t.Errorf("listener %d with top-level login %#v: LoginFor = %#v", i, c.top, got)
 			}
 		}
 		if got := config.Masters(); !maps.Equal(got, c.want) {
-			t.Errorf("masters with %#v are %#v", c.top, got)
+			t.Errorf("top-level login %#v: Masters = %#v", c.top, got)
 		}
 	}
 }
 
 func TestLoad(t *testing.T) {
 	if _, err := Load(filepath.Join(t.TempDir(), "absent.yaml")); err == nil || !strings.Contains(err.Error(), "absent.yaml: no such file") {
-		t.Errorf("says %v of an absent file", err)
+		t.Errorf("Load of a missing file: error = %v", err)
 	}
 	if _, err := Load("/dev/zero"); err == nil || err.Error() != "/dev/zero is longer than 1MiB" {
-		t.Errorf("says %v of an endless file", err)
+		t.Errorf("Load of an endless file: error = %v", err)
 	}
 	t.Setenv("HOLDFAST_REDIS_PASSWORD", "p")
 	if config, err := Load(examplePath); err != nil || config.Redis.Password != "p" {
-		t.Errorf("the example with a variable is\n%v\n%v", config, err)
+		t.Errorf("Load of the example with a password variable:\n%v\nerror: %v", config, err)
 	}
 	t.Setenv("HOLDFAST_SENTINELS", "s1:26379")
 	t.Setenv("HOLDFAST_MASTER", "m")
 	if config, err := Load(""); err != nil || config.Listeners[0].Master != "m" {
-		t.Errorf("the environment alone is\n%v\n%v", config, err)
+		t.Errorf("Load without a file:\n%v\nerror: %v", config, err)
 	}
 }
 
@@ -321,7 +320,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		// Neither other files nor this machine's interfaces belong to the input.
+		// Skip input whose result depends on other files or on this machine's interfaces.
 		if strings.Contains(string(data), "_file") || strings.Contains(string(data), "{{") {
 			t.Skip()
 		}
@@ -331,10 +330,10 @@ func FuzzParse(f *testing.F) {
 		}
 		reparsed, err := Parse([]byte(config.String()), nil)
 		if err != nil {
-			t.Fatalf("is printed as\n%v\nand then refused: %v", config, err)
+			t.Fatalf("printed config:\n%v\nwas rejected: %v", config, err)
 		}
 		if reparsed.String() != config.String() {
-			t.Fatalf("becomes\n%v\nwas\n%v", reparsed, config)
+			t.Fatalf("after round trip:\n%v\nwant:\n%v", reparsed, config)
 		}
 	})
 }

@@ -11,14 +11,13 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// The file is parsed by yaml.v3 and decoded here. Its own decoder knows no
-// paths, speaks of Go types, forgets to be strict inside custom hooks
-// (Node.Decode starts a new decoder) and clears the defaults of list elements.
+// yaml.v3 only parses the file; decoding is done here. The yaml.v3 decoder does not report key
+// paths, mentions Go types in its errors, is not strict inside custom unmarshalers (Node.Decode
+// starts a new decoder) and clears the defaults of list elements.
 
-// decode sets v, which holds its default, from n, given in this line. A null
-// leaves the default and counts as not given. The types of a Config do not
-// contain themselves, so an anchor inside its own value cannot make this
-// endless.
+// decode decodes n, which appears on the given line, into v, which contains the default. A null
+// keeps the default and counts as unset. The types in Config are not recursive, so a
+// self-referencing anchor cannot cause infinite recursion.
 func (d *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -27,18 +26,18 @@ func (d *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 		return
 	}
 	d.origin[key] = lineLabel(line)
-	if v.Kind() == reflect.Pointer { // a key whose absence differs from every value
+	if v.Kind() == reflect.Pointer { // an optional key, where nil means unset
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
 	switch t := v.Addr().Interface().(type) {
-	case *netip.Addr: // its own text form knows neither templates nor operators
+	case *netip.Addr: // its UnmarshalText supports no templates and has errors unsuitable for operators
 		if text, ok := d.expandedText(key, n); ok {
 			d.decodeIP(key, text, t)
 		}
 		return
 	case *Command:
-		d.noExpand = true // its variables are those of the command's own shell
+		d.noExpand = true // variables are left for the command's own shell
 		defer func() { d.noExpand = false }()
 		if n.Kind == yaml.ScalarNode {
 			if text, ok := d.scalarText(key, n); ok {
@@ -137,8 +136,8 @@ func (d *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 	}
 }
 
-// forEachKey calls put for every key of the mapping n. A key that is given twice
-// or is no text is a fault.
+// forEachKey calls visit for each key of the mapping n. It reports duplicate and non-scalar keys as
+// errors.
 func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
 	if n.Kind != yaml.MappingNode {
 		d.errorf(key, "must be a mapping, lines of key: value")
@@ -166,9 +165,8 @@ func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *ya
 	}
 }
 
-// scalarText is what stands in a scalar, however YAML would read it: a password of
-// 0123 stays as it is written. The fault does not repeat the value: it may be
-// one.
+// scalarText returns the literal text of a scalar regardless of its YAML type, so that a password
+// such as 0123 stays as written. Errors do not quote the value, which may be a password.
 func (d *loader) scalarText(key string, n *yaml.Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode {
 		d.errorf(key, "must be a single value")
@@ -184,8 +182,8 @@ func (d *loader) scalarText(key string, n *yaml.Node) (string, bool) {
 
 const msgSpecialCharacter = "begins with a character that has a special meaning in YAML; put quotes around the value"
 
-// yamlFields gives v's fields by their keys, those of inlined structs included,
-// and the keys in the order of the fields.
+// yamlFields returns the YAML keys of the struct v in declaration order, and its fields by key. It
+// includes the fields of inlined structs.
 func yamlFields(v reflect.Value) (names []string, fields map[string]reflect.Value) {
 	fields = make(map[string]reflect.Value)
 	for i := range v.NumField() {
@@ -207,9 +205,9 @@ func yamlFields(v reflect.Value) (names []string, fields map[string]reflect.Valu
 	return names, fields
 }
 
-// fieldPath is the path of name under key. A name that no key of ours could
-// have is quoted, lest it pass for a path of its own; and without what may have been meant for
-// the value: {password:secret} is a key, since YAML wants a space after the colon.
+// fieldPath returns the path of name under key. A name that cannot be a valid key is quoted, so
+// that it is not mistaken for a path. Anything that looks like a value is cut off: YAML requires a
+// space after the colon, so it parses {password:secret} as a single key.
 func fieldPath(key, name string) string {
 	if i := strings.IndexAny(name, ":= "); i > 0 {
 		name = name[:i+1] + "..."
@@ -223,10 +221,10 @@ func fieldPath(key, name string) string {
 	return key + "." + name
 }
 
-// elementPath is the path of an element of a list.
+// elementPath returns the path of a list element.
 func elementPath(key string, i int) string { return fmt.Sprintf("%s[%d]", key, i) }
 
-// entryPath is the path of an entry of a map.
+// entryPath returns the path of a map entry.
 func entryPath(key, name string) string {
 	return key + "[" + strings.Trim(strconv.Quote(name), `"`) + "]"
 }

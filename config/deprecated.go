@@ -5,14 +5,14 @@ import (
 	"crypto/x509"
 )
 
-// Certificate reads the certificate and its key as the files are now.
+// Certificate loads the certificate and its key from their files.
 //
-// Deprecated: use Keys, and the Certificate of [Keys.Now].
+// Deprecated: use Keys and the Certificate field of [Keys.Current].
 func (t ServerTLS) Certificate() (*tls.Certificate, error) { return readKeyPair(t.CertFile, t.KeyFile) }
 
-// ClientCAs reads the authorities of client certificates. It returns nil if clients need none.
+// ClientCAs loads the CAs for client certificates. It returns nil if ClientCAFile is empty.
 //
-// Deprecated: use Keys, and the Authorities of [Keys.Now].
+// Deprecated: use Keys and the Authorities field of [Keys.Current].
 func (t ServerTLS) ClientCAs() (*x509.CertPool, error) {
 	if t.ClientCAFile == "" {
 		return nil, nil
@@ -20,7 +20,7 @@ func (t ServerTLS) ClientCAs() (*x509.CertPool, error) {
 	return readCAPool(t.ClientCAFile)
 }
 
-// Version returns a text that changes when the file of the certificate or of its key does.
+// Version returns a string that changes when the certificate file or the key file changes.
 //
 // Deprecated: use Keys; [Keys.Follow] reads changed files.
 func (t ServerTLS) Version() string {

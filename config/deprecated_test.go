@@ -51,7 +51,7 @@ func TestDeprecatedServerTLSMethods(t *testing.T) {
 			t.Fatal(err)
 		}
 		if after := s.Version(); (after != before) != changes {
-			t.Errorf("%s changed: the version was %q and is %q", file, before, after)
+			t.Errorf("after touching %s: version before = %q, after = %q", file, before, after)
 		}
 	}
 }

@@ -5,13 +5,12 @@ import (
 	"strings"
 )
 
-// applyEnvironment takes from the environment what the file leaves unset. A value
-// given in both is a fault, so nobody has to know which of them would win. A
-// variable that is empty counts as unset: that is how compose files and charts
-// leave one out.
+// applyEnvironment fills the keys that the file leaves unset from environment variables. Setting a
+// key in both places is an error, so there is no precedence to remember. An empty variable counts
+// as unset, because that is how Compose files and Helm charts omit one.
 //
-// Variables are asked for by name and never searched: beside a Service called
-// holdfast, Kubernetes sets HOLDFAST_PORT and others that are not ours.
+// Variables are looked up by name and never enumerated: for a Service named holdfast, Kubernetes
+// sets HOLDFAST_PORT and other unrelated variables.
 func (d *loader) applyEnvironment() {
 	e := environment{d}
 	if value, ok := e.lookup("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
@@ -31,8 +30,9 @@ func (d *loader) applyEnvironment() {
 	e.applyListener()
 }
 
-// warnEmptyVariables warns if the listener of the environment has no password because the
-// variable for it is empty, as Compose leaves one that it cannot substitute.
+// warnEmptyVariables warns if a listener configured through the environment has no password because
+// its password variable is empty. Compose sets a variable to the empty string when it cannot
+// substitute it.
 func (d *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
 	if d.origin["listeners[0].master"] != "HOLDFAST_MASTER" || d.Listeners[0].Password != "" {
 		return
@@ -46,7 +46,8 @@ func (d *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
 
 type environment struct{ *loader }
 
-// lookup gives what variable name says for key, unless the file has said it.
+// lookup returns the value of the variable name, which sets key. It reports an error if the file
+// also sets key.
 func (e environment) lookup(name, key string) (string, bool) {
 	value := e.getenv(name)
 	if value == "" {
@@ -66,8 +67,8 @@ func setFromEnv[T ~string](e environment, name, key string, field *T) {
 	}
 }
 
-// applyListener describes one listener without any file. Listeners of the file
-// are described there alone: it would not be clear which one a variable means.
+// applyListener configures a single listener from the environment. The variables cannot be combined
+// with listeners in the file, because it would be unclear which listener they refer to.
 func (e environment) applyListener() {
 	var set []string
 	for _, name := range []string{
@@ -88,7 +89,7 @@ func (e environment) applyListener() {
 	}
 	e.origin["listeners"] = names
 	l := DefaultListener()
-	l.Address = "0.0.0.0:6379" // a container's loopback address would reach nobody
+	l.Address = "0.0.0.0:6379" // a container's loopback address is unreachable from outside
 	setFromEnv(e, "HOLDFAST_LISTEN", "listeners[0].address", &l.Address)
 	setFromEnv(e, "HOLDFAST_MASTER", "listeners[0].master", &l.Master)
 	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// env is an environment.
+// env is a fake set of environment variables.
 type env map[string]string
 
 func (e env) get(name string) string { return e[name] }
@@ -24,7 +24,7 @@ func TestEnvironmentWithoutFile(t *testing.T) {
 	want.Sentinel.Addresses = []string{"s1:26379", "s2:26379"}
 	want.Listeners = []Listener{{Address: "0.0.0.0:6379", Master: "mymaster", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}}
 	if !reflect.DeepEqual(*config, want) {
-		t.Errorf("is\n%v\nwant\n%v", config, want)
+		t.Errorf("config:\n%v\nwant:\n%v", config, want)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestEnvironmentAllVariables(t *testing.T) {
 	want.Log.Level = "debug"
 	want.Failover.Release = Promoted
 	if !reflect.DeepEqual(*config, want) {
-		t.Errorf("is\n%v\nwant\n%v", config, want)
+		t.Errorf("config:\n%v\nwant:\n%v", config, want)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestEnvironmentPasswordFiles(t *testing.T) {
 	}
 	for _, got := range []Secret{config.Sentinel.Password, config.Redis.Password, config.Listeners[0].Password} {
 		if got != "hunter2" {
-			t.Errorf("a password is %q", string(got))
+			t.Errorf("password = %q, want the content of the file", string(got))
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestEnvironmentSupplementsFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if config.Sentinel.Login != (Login{Username: "watcher", Password: "p1"}) || config.Redis.Login != (Login{Password: "p2"}) {
-		t.Errorf("logins are %#v and %#v", config.Sentinel.Login, config.Redis)
+		t.Errorf("Sentinel login = %#v, Redis = %#v", config.Sentinel.Login, config.Redis)
 	}
 }
 
@@ -99,18 +99,18 @@ func TestEnvironmentErrors(t *testing.T) {
 		env        env
 		want       string
 	}{
-		{"nothing at all", "", nil,
+		{"empty configuration", "", nil,
 			`sentinel.addresses: at least one is needed, here or as HOLDFAST_SENTINELS; the others are found through it
 listeners: at least one is needed, here or as HOLDFAST_MASTER`},
-		{"in both", sentinels + listeners + "log:\n  level: info\n",
+		{"set in both file and environment", sentinels + listeners + "log:\n  level: info\n",
 			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "info", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": ":1"},
 			`sentinel.addresses: given in the file and as HOLDFAST_SENTINELS; keep one (line 2)
 log.level: given in the file and as HOLDFAST_LOG_LEVEL; keep one (line 6)
 listeners: given in the file and as HOLDFAST_LISTEN, HOLDFAST_MASTER; keep one (line 3)`},
-		{"password here, file there", sentinels + listeners + "redis:\n  password_file: testdata/secret\n",
+		{"password in environment, password_file in file", sentinels + listeners + "redis:\n  password_file: testdata/secret\n",
 			env{"HOLDFAST_REDIS_PASSWORD": "hunter2"},
 			`redis.password_file: given together with redis.password (HOLDFAST_REDIS_PASSWORD); keep one (line 6)`},
-		{"its values are checked", "",
+		{"invalid values", "",
 			env{"HOLDFAST_SENTINELS": "s1:26379,s1", "HOLDFAST_LISTEN": "6379", "HOLDFAST_TRUST": "maybe", "HOLDFAST_RELEASE": "now", "HOLDFAST_REDIS_PASSWORD": "hunter2\n"},
 			`listeners[0].trust: must be true or false (HOLDFAST_TRUST)
 redis.password: contains a line break; a password is one line (HOLDFAST_REDIS_PASSWORD)
@@ -118,18 +118,18 @@ sentinel.addresses[1]: is not host:port; an IPv6 address is written in brackets,
 listeners[0].address: is not host:port; an IPv6 address is written in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
 listeners[0].master: is missing; write the name of the master at the Sentinels, here or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
 failover.release: "now" is not known; this version knows confirmed, promoted (HOLDFAST_RELEASE)`},
-		{"an absent file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
+		{"missing password file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
 			`sentinel.password_file: open testdata/absent: no such file or directory (HOLDFAST_SENTINEL_PASSWORD_FILE)`},
-		{"one listener's password for several", sentinels + listeners, env{"HOLDFAST_LISTEN_PASSWORD": "hunter2"},
+		{"listener password with listeners in file", sentinels + listeners, env{"HOLDFAST_LISTEN_PASSWORD": "hunter2"},
 			`listeners: given in the file and as HOLDFAST_LISTEN_PASSWORD; keep one (line 3)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config, err := Parse([]byte(c.file), c.env.get)
 			if config != nil || err == nil {
-				t.Fatalf("accepted as\n%v", config)
+				t.Fatalf("Parse succeeded, want an error; got\n%v", config)
 			}
 			if err.Error() != c.want {
-				t.Errorf("says\n%v\nwant\n%s", err, c.want)
+				t.Errorf("error:\n%v\nwant:\n%s", err, c.want)
 			}
 		})
 	}

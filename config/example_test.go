@@ -28,7 +28,7 @@ listeners:
 	// a password that is printed: ***
 }
 
-// All faults of a file are named at once.
+// Parse reports all errors in a file together.
 func ExampleParse_errors() {
 	_, err := config.Parse([]byte(`
 sentinel:
@@ -45,7 +45,7 @@ hold:
 	// sentinel.addresses: at least one is needed, here or as HOLDFAST_SENTINELS; the others are found through it (line 2)
 }
 
-// The environment alone does for the usual case.
+// Environment variables are enough for the common case.
 func ExampleParse_environment() {
 	environment := map[string]string{"HOLDFAST_SENTINELS": "10.0.0.1:26379", "HOLDFAST_MASTER": "mymaster"}
 	cfg, err := config.Parse(nil, func(name string) string { return environment[name] })

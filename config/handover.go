@@ -7,13 +7,14 @@ import (
 	"slices"
 )
 
-// On reports whether clients go to other nodes with a virtual address.
+// On reports whether clients migrate to other nodes with a virtual address.
 func (h Handover) On() bool { return h.Address != "" }
 
-// Keys are those by which nodes know each other; they are the caller's to Follow.
+// Keys returns the certificate and CAs with which nodes authenticate each other. The caller must
+// run Keys.Follow to pick up changes.
 func (h Handover) Keys() *Keys { return h.keys }
 
-// To is how this node speaks to the peer at host:port.
+// ClientTLSConfig returns the TLS configuration for dialing the peer at host:port.
 func (h Handover) To(peer string) *tls.Config {
 	material := h.keys.Now()
 	host, _, _ := net.SplitHostPort(peer)
@@ -25,7 +26,8 @@ func (h Handover) To(peer string) *tls.Config {
 
 var errNotPeer = errors.New("the certificate is for no host in handover.peers")
 
-// From is how peers are answered. Others with a certificate of the same authority are no peers.
+// ServerTLSConfig returns the TLS configuration for accepting peers. A certificate from the right
+// CA is not enough: it must also be valid for a host in Peers.
 func (h Handover) From() *tls.Config {
 	material := h.keys.Now()
 	return &tls.Config{
@@ -43,8 +45,8 @@ func (h Handover) From() *tls.Config {
 	}
 }
 
-// checkHandover holds that nodes which are to speak with each other can, and that nobody else is
-// listened to: what they say are clients' sessions and passwords.
+// checkHandover checks that the nodes can reach and authenticate each other. Mutual TLS is
+// required, because the nodes exchange client sessions and passwords.
 func (d *loader) checkHandover(bound []endpoint) {
 	h := &d.Handover
 	if !h.On() {
@@ -72,7 +74,7 @@ func (d *loader) checkHandover(bound []endpoint) {
 		return
 	}
 	var err error
-	if h.keys, err = newKeys(h.CertFile, h.KeyFile, h.CAFile); err != nil { // they have changed just now
+	if h.keys, err = newKeys(h.CertFile, h.KeyFile, h.CAFile); err != nil { // the files changed after the checks above
 		d.errorf("handover", "%v", err)
 	}
 }

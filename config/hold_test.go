@@ -21,11 +21,11 @@ func TestListenerOverridesMaxWait(t *testing.T) {
 		}
 		printed, err := Parse([]byte(c.String()), nil)
 		if err != nil {
-			t.Fatalf("%q, printed: %v", setting, err)
+			t.Fatalf("%q, after round trip: %v", setting, err)
 		}
 		for _, c := range []*Config{c, printed} {
 			if got := c.HoldFor(c.Listeners[0]).Wait(time.Second); got != want {
-				t.Errorf("%q: waits %v, want %v", setting, got, want)
+				t.Errorf("%q: Wait = %v, want %v", setting, got, want)
 			}
 		}
 	}

@@ -14,24 +14,24 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Keys are what the files of a tls section hold. Certificates are renewed more often
-// than proxies are restarted, so Follow keeps up with the files. Any goroutine may
-// ask, and none that does ever waits for a disk.
+// Keys provides the certificate and CAs loaded from the files of a tls section. Certificates are
+// renewed more often than proxies restart, so Follow reloads the files when they change. Keys is
+// safe for concurrent use, and Current never blocks on disk I/O.
 type Keys struct {
-	certFile, keyFile, caFile string // PEM files; "": there is none
+	certFile, keyFile, caFile string // PEM files; empty if not configured
 	current                   atomic.Pointer[Held]
 }
 
-// Held is what is in force. It is not changed.
+// KeyMaterial is an immutable snapshot of the certificate and CAs in use.
 type Held struct {
-	Certificate *tls.Certificate // nil: there is none
-	Authorities *x509.CertPool   // nil: there are none, or the system's
-	Fault       string           // why the files cannot be used as they are now; "": they can
+	Certificate *tls.Certificate // nil if not configured
+	Authorities *x509.CertPool   // nil means none, or the system roots
+	Fault       string           // why the current files are unusable; empty if they are usable
 
-	version string // of the files that were read last
+	version string // identifies the file versions that were loaded
 }
 
-// Expires is when the certificate does, the zero time if there is none.
+// Expires returns the expiry time of the certificate, or the zero time if there is no certificate.
 func (m *Held) Expires() time.Time {
 	if m.Certificate == nil {
 		return time.Time{}
@@ -39,8 +39,8 @@ func (m *Held) Expires() time.Time {
 	return m.Certificate.Leaf.NotAfter
 }
 
-// newKeys reads the files. A certificate that has expired is held all the same: some
-// do not mind, and the others say what is wrong.
+// newKeys loads the files. It accepts an expired certificate: some peers do not check expiry, and
+// the others report a clear error.
 func newKeys(certFile, keyFile, caFile string) (*Keys, error) {
 	k := &Keys{certFile: certFile, keyFile: keyFile, caFile: caFile}
 	k.current.Store(&Held{version: "unread"})
@@ -52,19 +52,19 @@ func newKeys(certFile, keyFile, caFile string) (*Keys, error) {
 	return k, nil
 }
 
-// Now is what is in force. Files that cannot be used, because only one of them is new
-// yet, leave what was before.
+// Current returns the key material in use. If the files are unusable, for example because only one
+// of them has been replaced so far, the previous material stays in use.
 func (k *Keys) Now() *Held { return k.current.Load() }
 
-// How often the files are looked at, and after how long it is said that they do not
-// answer.
+// How often the TLS files are polled, and how long a read may take before it is reported as
+// stalled.
 const (
 	keysPollInterval = time.Second
 	fileReadTimeout  = 5 * time.Second
 )
 
-// Follow looks at the files until ctx ends. A disk may not answer: then one goroutine
-// waits for it, however long, and nobody for that one.
+// Follow polls the files for changes until ctx is done. If a read stalls, a single goroutine stays
+// blocked in it, and Follow does not wait for that goroutine.
 func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 	log = log.With().Str("file", cmp.Or(k.certFile, k.caFile)).Logger()
 	if expires := k.Now().Expires(); !expires.IsZero() && time.Now().After(expires) {
@@ -73,7 +73,7 @@ func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 	tick := time.NewTicker(keysPollInterval)
 	defer tick.Stop()
 	results := make(chan *Held, 1)
-	var startedAt time.Time // of the look under way; zero: there is none
+	var startedAt time.Time // start of the read in progress; zero if there is none
 	for {
 		select {
 		case <-ctx.Done():
@@ -92,7 +92,7 @@ func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 	}
 }
 
-// publish has h be in force, and logs what is new about it.
+// publish makes m the current key material and logs any change.
 func (k *Keys) publish(m *Held, log zerolog.Logger) {
 	before := k.current.Swap(m)
 	switch {
@@ -103,12 +103,12 @@ func (k *Keys) publish(m *Held, log zerolog.Logger) {
 	}
 }
 
-// withError is h with this fault.
+// withError returns a copy of m, without a version, whose Fault is reason.
 func (m *Held) withError(reason string) *Held {
 	return &Held{Certificate: m.Certificate, Authorities: m.Authorities, Fault: reason}
 }
 
-// read is what is to be in force, by the files as they are now.
+// read returns the key material to use, reloading the files if they have changed.
 func (k *Keys) read() *Held {
 	before, version := k.Now(), k.version()
 	if version == before.version {
@@ -123,12 +123,12 @@ func (k *Keys) read() *Held {
 		m.Authorities, err = readCAPool(k.caFile)
 	}
 	if err != nil {
-		return before.withError(err.Error()) // without a version: they are read again
+		return before.withError(err.Error()) // has no version, so the next poll reads the files again
 	}
 	return m
 }
 
-// version tells the files as they are now from what they were before.
+// version returns a string that changes when the size or modification time of a file does.
 func (k *Keys) version() (version string) {
 	for _, file := range []string{k.certFile, k.keyFile, k.caFile} {
 		if info, err := os.Stat(file); err == nil {

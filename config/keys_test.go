@@ -19,8 +19,7 @@ import (
 	"holdfast/internal/pki"
 )
 
-// keysFixture is a configuration whose own certificate towards nodes is kept up with
-// its files.
+// keysFixture is a Redis client TLS configuration with Keys.Follow running.
 type keysFixture struct {
 	*testing.T
 	*pki.Authority
@@ -28,7 +27,7 @@ type keysFixture struct {
 }
 
 func newKeysFixture(t *testing.T) keysFixture {
-	t.Parallel() // they wait for a clock
+	t.Parallel() // these tests mostly wait for the poll interval
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
 		err = a.Issue("own")
@@ -55,7 +54,7 @@ redis: {tls: {enabled: true, ca_file: %s, cert_file: %s, key_file: %s}}
 	return f
 }
 
-// presentedSerial is the serial number of what a node is shown.
+// presentedSerial returns the serial number of the client certificate presented to nodes.
 func (f keysFixture) presentedSerial() string {
 	f.Helper()
 	pair, err := f.tls.For("127.0.0.1:1").GetClientCertificate(nil)
@@ -71,14 +70,14 @@ func (f keysFixture) eventually(what string, cond func() bool) {
 	defer tick.Stop()
 	for end := time.Now().Add(20 * time.Second); !cond(); <-tick.C {
 		if time.Now().After(end) {
-			f.Fatal("never: ", what)
+			f.Fatal("timed out waiting for ", what)
 		}
 	}
 }
 
 func (f keysFixture) keysError() string { return f.tls.Keys().Now().Fault }
 
-// TestClientCertificateIsReloaded: half a renewal is told, and leaves what was before.
+// A partial renewal is reported, and the previous certificate stays in use.
 func TestClientCertificateIsReloaded(t *testing.T) {
 	f := newKeysFixture(t)
 	first := f.presentedSerial()
@@ -89,23 +88,22 @@ func TestClientCertificateIsReloaded(t *testing.T) {
 	if err := f.Issue("own"); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the new one", func() bool { return f.presentedSerial() != first })
+	f.eventually("the new certificate", func() bool { return f.presentedSerial() != first })
 	second := f.presentedSerial()
 	if err := os.WriteFile(f.File("own.key"), old, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the fault", func() bool { return strings.Contains(f.keysError(), "private key does not match") })
+	f.eventually("the key mismatch error", func() bool { return strings.Contains(f.keysError(), "private key does not match") })
 	if f.presentedSerial() != second {
-		t.Error("half a renewal is shown")
+		t.Error("the certificate changed after a partial renewal")
 	}
 	expires := time.Now().Add(time.Hour).Truncate(time.Second)
 	if err := f.IssueUntil("own", expires); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the whole renewal", func() bool { return f.keysError() == "" && f.tls.Keys().Now().Expires().Equal(expires) })
+	f.eventually("the complete renewal", func() bool { return f.keysError() == "" && f.tls.Keys().Now().Expires().Equal(expires) })
 }
 
-// TestCAFileIsReloaded, too.
 func TestCAFileIsReloaded(t *testing.T) {
 	f := newKeysFixture(t)
 	other, err := pki.New(t.TempDir(), "other")
@@ -124,7 +122,7 @@ func TestCAFileIsReloaded(t *testing.T) {
 		return err == nil
 	}
 	if trusted() {
-		t.Fatal("a stranger is trusted")
+		t.Fatal("a certificate from another CA is trusted before the CA file changed")
 	}
 	text, err := os.ReadFile(other.File("other.pem"))
 	if err == nil {
@@ -133,10 +131,10 @@ func TestCAFileIsReloaded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("it to be trusted", trusted)
+	f.eventually("the new CA to be trusted", trusted)
 }
 
-// TestStalledTLSFileRead cost nobody but the goroutine that reads them, and heal.
+// A stalled read blocks only the reading goroutine, and the error clears when the read completes.
 func TestStalledTLSFileRead(t *testing.T) {
 	f := newKeysFixture(t)
 	first, path := f.presentedSerial(), f.File("own.pem")
@@ -145,14 +143,14 @@ func TestStalledTLSFileRead(t *testing.T) {
 		err = os.Remove(path)
 	}
 	if err == nil {
-		err = syscall.Mkfifo(path, 0o600) // stands for a file server that is away
+		err = syscall.Mkfifo(path, 0o600) // simulates an unresponsive file server
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the fault", func() bool { return strings.Contains(f.keysError(), "do not answer") })
+	f.eventually("the stalled read error", func() bool { return strings.Contains(f.keysError(), "do not answer") })
 	if f.presentedSerial() != first {
-		t.Error("another certificate is shown")
+		t.Error("the certificate changed during the stalled read")
 	}
 	fifo, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err == nil {
@@ -162,10 +160,10 @@ func TestStalledTLSFileRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	fifo.Close()
-	f.eventually("its end", func() bool { return f.keysError() == "" })
+	f.eventually("the error to clear", func() bool { return f.keysError() == "" })
 }
 
-// TestExpiredCertificate is told at the start, and shown all the same.
+// An expired certificate is logged at startup but still used.
 func TestExpiredCertificate(t *testing.T) {
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -182,6 +180,6 @@ func TestExpiredCertificate(t *testing.T) {
 	cancel()
 	var out bytes.Buffer
 	if keys.Follow(canceled, zerolog.New(&out)); !strings.Contains(out.String(), "has expired") {
-		t.Errorf("said is %q", out.String())
+		t.Errorf("log = %q, want an expiry warning", out.String())
 	}
 }

@@ -16,17 +16,17 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// A configuration is a page, a password a line. Whoever names a device or a
-// disk image by mistake is told so instead of filling the memory.
+// Size limits, so that naming a device or a disk image by mistake causes an error instead of
+// exhausting memory.
 const (
 	maxFileSize   = 1 << 20
 	maxSecretSize = 64 << 10
-	maxValues     = 1 << 18 // an alias of YAML can stand for thousands
+	maxValues     = 1 << 18 // one YAML alias can expand to thousands of values
 )
 
-// Load reads the configuration in the file at path and what the environment
-// adds to it. An empty path means the environment alone. The error names every
-// fault, one a line, each beginning with the path of its key.
+// Load reads the configuration from the file at path and from the environment. With an empty path
+// it uses only the environment. The error lists all problems, one per line, each starting with the
+// path of its key.
 func Load(path string) (*Config, error) {
 	d, err := load(path)
 	if err != nil {
@@ -35,9 +35,9 @@ func Load(path string) (*Config, error) {
 	return d.result()
 }
 
-// LoadHealth returns the health section of a configuration, for commands that only talk to a
-// running holdfast. Their environment may lack the variables of the service. The rest of the file
-// cannot be checked then, and only errors of that section count.
+// LoadHealth returns the health section of a configuration, for commands that only query a running
+// holdfast. Their environment may lack the variables of the service. In that case the rest of the
+// file cannot be validated, and only errors in the health section are returned.
 func LoadHealth(path string) (Health, error) {
 	d, err := load(path)
 	if err != nil {
@@ -63,10 +63,9 @@ func load(path string) (d *loader, err error) {
 	return d, nil
 }
 
-// Parse is Load with the file's content and an environment at hand; without
-// getenv there is no environment. It reads password files, relative to the
-// working directory, and the addresses of the network interfaces where a
-// template asks for them.
+// Parse is like Load, but takes the file content and the environment as arguments. A nil getenv
+// means an empty environment. Parse still reads password files, relative to the working directory,
+// and queries the network interfaces for address templates.
 func Parse(data []byte, getenv func(name string) string) (*Config, error) {
 	d, err := parse(data, getenv)
 	if err != nil {
@@ -75,7 +74,7 @@ func Parse(data []byte, getenv func(name string) string) (*Config, error) {
 	return d.result()
 }
 
-// parse returns an error only if data cannot be decoded. Other errors are in the draft.
+// parse returns an error only if data cannot be decoded. Other errors are collected in the loader.
 func parse(data []byte, getenv func(name string) string) (*loader, error) {
 	root, err := parseDocument(data)
 	if err != nil {
@@ -107,37 +106,36 @@ func (d *loader) result() (*Config, error) {
 	if len(d.errs) > 0 {
 		return nil, errors.Join(d.errs...)
 	}
-	config := d.Config // a copy, so that the draft and the file's text are not kept
+	config := d.Config // copy, so that the loader and the file content are not retained
 	return &config, nil
 }
 
-// A draft is a configuration that is still being read. Keys are written as
-// paths: listeners[0].mode.
+// A loader builds a Config and collects its errors. Keys are identified by paths such as
+// listeners[0].mode.
 type loader struct {
 	Config
-	origin     map[string]string // key -> the line or variable that gave it; only keys that were given
-	hasError   map[string]bool   // keys that have a fault already
+	origin     map[string]string // key -> the line or variable that set it; unset keys are absent
+	hasError   map[string]bool   // keys that already have an error
 	errs       []error
-	valueCount int // decoded so far
+	valueCount int // number of values decoded so far
 
-	lines    [][]rune            // of the file
+	lines    [][]rune            // the file content
 	keyLines map[string]int      // key -> its line, even if it has no value
-	aliased  map[*yaml.Node]bool // nodes whose anchor is used
+	aliased  map[*yaml.Node]bool // nodes that an alias refers to
 
 	getenv           func(name string) string
-	noExpand         bool                         // variables are not expanded in the value that is being decoded
-	hasUnsetVariable bool                         // a value needs a variable that is not set
-	redactors        map[string]*strings.Replacer // key -> what removes its expanded value from an error
+	noExpand         bool                         // do not expand variables in the value being decoded
+	hasUnsetVariable bool                         // a value refers to an unset variable
+	redactors        map[string]*strings.Replacer // key -> replacer that removes its expanded value from errors
 }
 
-// warn notes something that is valid, but probably not what was meant.
+// warn records a setting that is valid but probably unintended.
 func (d *loader) warn(key string, line int, text string) {
 	d.warnings = append(d.warnings, key+": "+text+" ("+lineLabel(line)+")")
 }
 
-// errorf notes what is wrong with key and where it was said. Only the first
-// fault of a key counts: whatever else is wrong with it, or with a key under
-// it, follows from that one.
+// errorf records an error for key, along with where the key was set. Only the first error is kept,
+// because further errors for the key or its children are usually consequences of it.
 func (d *loader) errorf(key, format string, args ...any) {
 	for k := range keyAndParents(key) {
 		if d.hasError[k] {
@@ -152,8 +150,8 @@ func (d *loader) errorf(key, format string, args ...any) {
 	d.errs = append(d.errs, errors.New(key+": "+text+d.originSuffix(key)))
 }
 
-// originSuffix says, in brackets, which line or variable gave key, or the nearest key
-// above it that was given at all.
+// originSuffix returns, in parentheses, the line or variable that set key or its nearest parent
+// that was set.
 func (d *loader) originSuffix(key string) string {
 	for k := range keyAndParents(key) {
 		if origin := d.origin[k]; origin != "" {
@@ -163,7 +161,7 @@ func (d *loader) originSuffix(key string) string {
 	return ""
 }
 
-// keyAndParents is key and every key above it.
+// keyAndParents yields key and then each of its parents.
 func keyAndParents(key string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for yield(key) {
@@ -176,7 +174,7 @@ func keyAndParents(key string) iter.Seq[string] {
 	}
 }
 
-// parseDocument is the only document in data; nil if there is none.
+// parseDocument returns the only YAML document in data, or nil if there is none.
 func parseDocument(data []byte) (*yaml.Node, error) {
 	var root, next yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
@@ -185,7 +183,7 @@ func parseDocument(data []byte) (*yaml.Node, error) {
 	} else if err != nil {
 		return nil, syntaxError(err)
 	}
-	// A decoder stops after one document and would ignore whatever follows.
+	// Decode stops after one document and would silently ignore the rest.
 	if err := decoder.Decode(&next); err == nil {
 		return nil, fmt.Errorf("a second document begins (line %d); a configuration is one document", next.Line)
 	} else if err != io.EOF {
@@ -201,9 +199,8 @@ func parseDocument(data []byte) (*yaml.Node, error) {
 	return nil, fmt.Errorf("not a configuration: that is a mapping, lines of key: value (line %d)", content.Line)
 }
 
-// syntaxError tells it to an operator. An unquoted password that begins with a
-// star is YAML for "the value of the anchor so named", and the parser's own
-// text would print it.
+// syntaxError rewords a YAML parser error for operators. YAML treats an unquoted password that
+// starts with * as an alias, and the parser's error would print it.
 func syntaxError(err error) error {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	if strings.HasPrefix(text, "unknown anchor") {
@@ -212,8 +209,8 @@ func syntaxError(err error) error {
 	return errors.New("not YAML: " + text)
 }
 
-// withHint adds the remedy to a syntax error that comes from a value without quotes inside [...]
-// or {...}. A cause is named only if the error changes once it is removed.
+// withHint adds a hint to a syntax error caused by an unquoted value inside [...] or {...}. A cause
+// is only suggested if removing it changes the error.
 func withHint(err error, data []byte) error {
 	changesError := func(changed []byte) bool {
 		_, other := parseDocument(changed)
@@ -228,9 +225,8 @@ func withHint(err error, data []byte) error {
 	return err
 }
 
-// readConfiguredFile is readFile for a file that the configuration names. The error does not
-// repeat the name where that may be what was to stand in the file: the commonest slip
-// with a password_file or a key_file.
+// readConfiguredFile is readFile for a path from the configuration. The error omits the path if it
+// could be the secret itself, which is the most common mistake with password_file and key_file.
 func readConfiguredFile(path string, limit int64) ([]byte, error) {
 	data, err := readFile(path, limit)
 	var pathErr *fs.PathError
@@ -241,7 +237,8 @@ func readConfiguredFile(path string, limit int64) ([]byte, error) {
 	return nil, fmt.Errorf("%w; the name is not repeated here, because it may be a secret itself", pathErr.Err)
 }
 
-// readFile is what is in the file at path, if it is no longer than limit bytes.
+// readFile returns the content of the file at path. It fails if the file is longer than limit
+// bytes.
 func readFile(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -13,27 +13,27 @@ import (
 )
 
 const (
-	passwordPollInterval = 500 * time.Millisecond // between two reads of a password file
-	passwordSettleDelay  = 100 * time.Millisecond // a new password must be read twice, because its file may be half written
-	rereadTimeout        = time.Second            // how long Reread waits for a disk
+	passwordPollInterval = 500 * time.Millisecond // time between two reads of a password file
+	passwordSettleDelay  = 100 * time.Millisecond // a new password is read again after this delay, in case the file was partially written
+	rereadTimeout        = time.Second            // how long RereadPassword waits for the read
 )
 
-// passwordFiles maps the name of a file to its *passwordFile. All who use a file share it.
+// passwordFiles maps a file name to the *passwordFile that all users of the file share.
 var passwordFiles sync.Map
 
-// passwordFile is what was read from a password file since the start.
+// passwordFile tracks the content of a password file over the life of the process.
 type passwordFile struct {
 	name   string
-	readMu sync.Mutex // held during a read, so that a disk that does not answer blocks one goroutine only
+	readMu sync.Mutex // locked during a read, so that a stalled disk blocks only one goroutine
 	state  atomic.Pointer[passwordState]
 	logged atomic.Pointer[passwordState] // the state that was logged last
 }
 
-// passwordState is the state of a passwordFile. It is not changed.
+// passwordState is an immutable snapshot of a passwordFile.
 type passwordState struct {
 	current  Secret
-	previous Secret // "": the file has not changed
-	problem  string // why the file cannot be used now; current is then its last valid content
+	previous Secret // empty if the file has never changed
+	problem  string // why the file is unusable; current is then its last valid content
 }
 
 func sharedPasswordFile(l Login) *passwordFile {
@@ -44,7 +44,7 @@ func sharedPasswordFile(l Login) *passwordFile {
 	return shared.(*passwordFile)
 }
 
-// Renewed is the login with the last valid password of its file. It never reads the file.
+// CurrentLogin returns l with the last valid password from its password file. It does no I/O.
 func Renewed(l Login) Login {
 	if f, ok := passwordFiles.Load(l.PasswordFile); ok {
 		l.Password = f.(*passwordFile).state.Load().current
@@ -52,8 +52,9 @@ func Renewed(l Login) Login {
 	return l
 }
 
-// Previous returns the login with the password that its file had before the last change, for a
-// server that does not have the new one yet. The result names no file, so it has no Previous.
+// PreviousLogin returns l with the password that its file had before the last change, for servers
+// that do not have the new password yet. The result has no PasswordFile, so it has no previous
+// login itself.
 func Previous(l Login) (previous Login, ok bool) {
 	if f, found := passwordFiles.Load(l.PasswordFile); found {
 		previous = Login{Username: l.Username, Password: f.(*passwordFile).state.Load().previous}
@@ -61,9 +62,8 @@ func Previous(l Login) (previous Login, ok bool) {
 	return previous, previous.Password != "" && previous.Password != l.Password
 }
 
-// Reread looks for another password in the login's file, after the one it had was
-// refused. It reports whether there is one, within a second; not to be called by who
-// must not wait.
+// RereadPassword reads the login's password file again, after a server has rejected the password.
+// It reports whether the password changed. It may block for up to a second.
 func Reread(l Login) bool {
 	if l.PasswordFile == "" {
 		return false
@@ -77,8 +77,9 @@ func Reread(l Login) bool {
 	return f.state.Load().current != before
 }
 
-// FollowPassword keeps Renewed current for a password that was read from file, until ctx ends.
-// Without a file it returns at once. Several goroutines may follow the same file.
+// FollowPassword polls the file from which password was read, and keeps CurrentLogin up to date
+// until ctx is done. It returns immediately if file is empty. Several goroutines may follow the
+// same file.
 func FollowPassword(ctx context.Context, log zerolog.Logger, password Secret, file string) {
 	if file == "" {
 		return
@@ -105,7 +106,7 @@ func FollowPassword(ctx context.Context, log zerolog.Logger, password Secret, fi
 	}
 }
 
-// logChange logs what is new about the file.
+// logChange logs the state of the file if it has changed since it was last logged.
 func (f *passwordFile) logChange(log zerolog.Logger) {
 	state := f.state.Load()
 	switch before := f.logged.Swap(state); {
@@ -117,8 +118,8 @@ func (f *passwordFile) logChange(log zerolog.Logger) {
 	}
 }
 
-// refresh reads the file in a goroutine, unless one does so already. The channel is closed when
-// there is nothing more to wait for.
+// refresh reads the file in a new goroutine and returns a channel that is closed when the read is
+// done. If a read is already in progress, the channel is closed immediately.
 func (f *passwordFile) refresh() <-chan struct{} {
 	done := make(chan struct{})
 	if !f.readMu.TryLock() {
@@ -140,11 +141,11 @@ func (f *passwordFile) refresh() <-chan struct{} {
 	return done
 }
 
-// read returns the state that follows p. It opens the file by its name each time and compares
-// the content, so it does not matter how the file was replaced.
+// read returns the state that follows p. It reopens the file by name and compares the content, so
+// it does not matter how the file was replaced.
 func (f *passwordFile) read(p passwordState) passwordState {
 	if info, err := os.Stat(f.name); err == nil && !info.Mode().IsRegular() {
-		p.problem = fmt.Sprintf("%s is not a regular file, so it is not read again", f.name) // a pipe or a terminal
+		p.problem = fmt.Sprintf("%s is not a regular file, so it is not read again", f.name) // for example a pipe or a terminal
 		return p
 	}
 	switch found, err := readPassword(f.name); {

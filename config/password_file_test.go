@@ -17,12 +17,12 @@ func TestPasswordFileIsReloadedWithinTwoSeconds(t *testing.T) {
 			if err := os.WriteFile(login.PasswordFile, []byte(content), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			// The same time for each, as cp -p may leave it.
+			// Keep the modification time constant, as cp -p may do.
 			if err := os.Chtimes(login.PasswordFile, time.Unix(1, 0), time.Unix(1, 0)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		write("t") // half written
+		write("t") // a partially written file
 		go FollowPassword(t.Context(), zerolog.Nop(), login.Password, login.PasswordFile)
 		synctest.Wait()
 		for _, step := range []struct {
@@ -33,7 +33,7 @@ func TestPasswordFileIsReloadedWithinTwoSeconds(t *testing.T) {
 			time.Sleep(1050 * time.Millisecond)
 			current := Renewed(login)
 			if previous, _ := Previous(current); current.Password != step.current || previous.Password != step.previous {
-				t.Errorf("after %q: %q, before it %q", step.content, string(current.Password), string(previous.Password))
+				t.Errorf("after writing %q: current = %q, previous = %q", step.content, string(current.Password), string(previous.Password))
 			}
 		}
 	})

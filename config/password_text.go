@@ -10,17 +10,19 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// YAML gives a meaning to characters that passwords contain, and drops what it takes for a comment,
-// an anchor or a tag. The parsed nodes do not show that reliably, so the file's text is consulted.
+// Passwords may contain characters that are special in YAML, and the parser drops anything it reads
+// as a comment, an anchor or a tag. The parsed nodes do not show this reliably, so the checks in
+// this file inspect the source text.
 
 var (
 	// unspacedComment matches "#Xy7", but not "# a comment" or "## a comment".
 	unspacedComment = regexp.MustCompile(`^[ \t]+#+[^#\s]`)
-	// passwordKey matches a password's key up to its colon.
+	// passwordKey matches the password key up to and including its colon.
 	passwordKey = regexp.MustCompile(`^["']?password["']?[ \t]*:`)
-	// commentedPassword finds both in a file that cannot be parsed.
+	// commentedPassword matches a password key followed by an unspaced comment. It is used on files
+	// that fail to parse.
 	commentedPassword = regexp.MustCompile(`(password["']?[ \t]*:[ \t]+)#[^\s,}]+`)
-	// lineBreak is what yaml.v3 counts as one.
+	// lineBreak matches the line breaks that yaml.v3 recognizes.
 	lineBreak = regexp.MustCompile("\r\n|[\r\n\u0085\u2028\u2029]")
 )
 
@@ -62,8 +64,8 @@ func (d *loader) decodePassword(key string, name, n *yaml.Node, password *Secret
 	*password = Secret(text)
 }
 
-// warnDroppedText warns if YAML may have dropped a part of a password without quotes. These forms
-// are also valid ways to write a password, so they are not refused.
+// warnDroppedText warns if YAML may have dropped part of an unquoted password. These forms can also
+// be intentional, so they are not errors.
 func (d *loader) warnDroppedText(key string, n *yaml.Node) {
 	if n.Style&^yaml.TaggedStyle != 0 {
 		return
@@ -79,8 +81,8 @@ func (d *loader) warnDroppedText(key string, n *yaml.Node) {
 	}
 }
 
-// splitsPassword reports whether name, a key of the mapping n, looks like the rest of a password:
-// {password: ab,cd} has the key cd.
+// splitsPassword reports whether name, a key of the mapping n, looks like the rest of a password
+// that contains a comma. For example, {password: ab,cd} has the key cd.
 func splitsPassword(n, name *yaml.Node) bool {
 	afterPassword := false
 	for i := 0; i < len(n.Content) && n.Style&yaml.FlowStyle != 0; i += 2 {
@@ -93,8 +95,8 @@ func splitsPassword(n, name *yaml.Node) bool {
 	return false
 }
 
-// warnEmptyListenerPasswords warns of listeners whose password or password_file is written without a
-// value, as a template leaves it.
+// warnEmptyListenerPasswords warns about listeners that have a password or password_file key
+// without a value, which often comes from an unfilled template.
 func (d *loader) warnEmptyListenerPasswords() {
 	for i, l := range d.Listeners {
 		for _, name := range []string{"password", "password_file"} {
@@ -105,7 +107,8 @@ func (d *loader) warnEmptyListenerPasswords() {
 	}
 }
 
-// maxLookahead limits how much text after a node is looked at. A whole file may be one line.
+// maxLookahead limits how much text after a node is inspected, because the whole file may be a
+// single line.
 const maxLookahead = 256
 
 // textAt returns the text of n's line, starting at n.
@@ -118,7 +121,8 @@ func (d *loader) textAt(n *yaml.Node) string {
 	return string(line[:min(len(line), len(n.Value)+maxLookahead)])
 }
 
-// splitLines splits a file as yaml.v3 does, which also reads UTF-16 and counts columns in characters.
+// splitLines splits a file into lines as yaml.v3 does: it supports UTF-16 and counts columns in
+// runes.
 func splitLines(data []byte) (lines [][]rune) {
 	text := string(data)
 	for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
@@ -136,7 +140,7 @@ func splitLines(data []byte) (lines [][]rune) {
 	return lines
 }
 
-// findAliased records the nodes under n that an alias stands for.
+// findAliased records the nodes under n that an alias refers to.
 func findAliased(n *yaml.Node, aliased map[*yaml.Node]bool) {
 	if n.Kind == yaml.AliasNode {
 		aliased[n.Alias] = true

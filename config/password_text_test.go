@@ -84,7 +84,7 @@ func TestPasswordWarnings(t *testing.T) {
 		}
 		got := strings.Join(config.Warnings(), "\n")
 		if string(config.Listeners[0].Password) != c.password || !strings.Contains(got, c.warning) || (got == "") != (c.warning == "") || strings.Contains(got, "abc") {
-			t.Errorf("%s: the password is %q, with the warning %q", c.text, string(config.Listeners[0].Password), got)
+			t.Errorf("%s: password = %q, warnings = %q", c.text, string(config.Listeners[0].Password), got)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func TestPrintedConfigurationHasNoWarning(t *testing.T) {
 			}
 			before := config.Listeners[0].Password
 			if text = config.String(); len(config.Warnings()) > 0 || config.Listeners[0].Password != before {
-				t.Errorf("%v for\n%s", config.Warnings(), text)
+				t.Errorf("warnings %v or a modified password for\n%s", config.Warnings(), text)
 			}
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"time"
 )
 
-// Lag limits how far behind a replica may be, in bytes, in time, or both. 0: no limit.
+// Lag limits how far a replica may be behind its master, in bytes, in time, or both. A zero field
+// means no limit.
 type Lag struct {
 	Bytes Size
 	Time  Duration
 }
 
-// minLagTime is the shortest time that can be measured: replicas acknowledge once a second.
+// minLagTime is the shortest lag that can be measured, because replicas acknowledge once a second.
 const minLagTime = 2 * time.Second
 
-// Allows reports whether a replica may lack so many bytes for so long.
+// Allows reports whether a replica that is behind by the given bytes and time is within the limit.
 func (l Lag) Allows(bytes int64, behind time.Duration) bool {
 	return (l.Bytes == 0 || bytes <= int64(l.Bytes)) && (l.Time == 0 || behind <= time.Duration(l.Time))
 }
@@ -32,10 +33,10 @@ func (l Lag) String() string {
 	return l.Bytes.String() + ", " + l.Time.String()
 }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (l Lag) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText reads a size, a duration, or one of each with a comma between.
+// UnmarshalText parses a size, a duration, or one of each separated by a comma.
 func (l *Lag) UnmarshalText(text []byte) error {
 	*l = Lag{}
 	for part := range strings.SplitSeq(string(text), ",") {
@@ -56,10 +57,10 @@ func (l *Lag) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Place is a node, a host or a network, by IP address.
+// AddressPattern matches nodes by IP address and port, by IP address alone, or by network.
 type Place struct {
 	net  netip.Prefix
-	port uint16 // 0: any
+	port uint16 // 0 matches any port
 }
 
 // String returns the form used in the configuration.
@@ -73,10 +74,10 @@ func (p Place) String() string {
 	return p.net.String()
 }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (p Place) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText reads 10.0.0.2, 10.0.0.2:6379 or 10.0.0.0/24.
+// UnmarshalText parses the forms 10.0.0.2, 10.0.0.2:6379 and 10.0.0.0/24.
 func (p *Place) UnmarshalText(text []byte) error {
 	if addrPort, err := netip.ParseAddrPort(string(text)); err == nil && addrPort.Port() != 0 {
 		*p = Place{netip.PrefixFrom(addrPort.Addr().Unmap(), addrPort.Addr().Unmap().BitLen()), addrPort.Port()}
@@ -94,7 +95,7 @@ func (p *Place) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Holds reports whether the node with this address, host:port, belongs to the place.
+// Matches reports whether address, given as ip:port, matches the pattern.
 func (p Place) Holds(address string) bool {
 	addrPort, err := netip.ParseAddrPort(address)
 	return err == nil && p.net.Contains(addrPort.Addr().Unmap()) && (p.port == 0 || p.port == addrPort.Port())

@@ -24,7 +24,7 @@ func TestAddressPatternMatches(t *testing.T) {
 		{"10.1.0.0/16", "redis-1:6379", false},
 	} {
 		if mustParsePattern(c.pattern).Holds(c.address) != c.want {
-			t.Errorf("%s in %s: not %v", c.address, c.pattern, c.want)
+			t.Errorf("address %s, pattern %s: want Matches = %v", c.address, c.pattern, c.want)
 		}
 	}
 }
@@ -38,11 +38,11 @@ func TestLag(t *testing.T) {
 	}
 	for _, text := range []string{"", "10MB, 20MB", "5s, 6s", "auto", "-1s", "10MB 5s"} {
 		if err := new(Lag).UnmarshalText([]byte(text)); err == nil {
-			t.Errorf("%q is taken", text)
+			t.Errorf("UnmarshalText(%q) succeeded, want an error", text)
 		}
 	}
 	both := Lag{1000, 5e9}
 	if !both.Allows(1000, 5e9) || both.Allows(1001, 0) || both.Allows(0, 6e9) || !(Lag{}).Allows(1<<60, 1e18) {
-		t.Error("another is allowed than said")
+		t.Error("Allows does not match the configured limits")
 	}
 }

@@ -11,7 +11,7 @@ func TestReplicas(t *testing.T) {
 	}
 	for _, text := range []string{"", "0", "-1", "101", "one", "ALL", "1.0"} {
 		if new(Replicas).UnmarshalText([]byte(text)) == nil {
-			t.Errorf("%q is taken", text)
+			t.Errorf("UnmarshalText(%q) succeeded, want an error", text)
 		}
 	}
 }

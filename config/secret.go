@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// Secret is a password. It shows itself as stars to fmt, JSON and YAML;
-// string(s) is the password itself.
+// Secret is a password that prints as "***" in fmt, JSON and YAML output. Use string(s) to get the
+// password.
 type Secret string
 
 const redacted = "***"
 
-// String is "***", or empty when there is no secret.
+// String returns "***", or "" if the secret is empty.
 func (s Secret) String() string {
 	if s == "" {
 		return ""
@@ -20,19 +20,17 @@ func (s Secret) String() string {
 	return redacted
 }
 
-// Format is String under every verb: with String alone, %d would print the
-// password within its complaint. Beyond any type's reach are %p and %w, which
-// go vet refuses.
+// Format prints String for every verb. Without it, %d would print the password in its bad-verb
+// message. No type can intercept %p and %w, but go vet rejects those.
 func (s Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, s.String()) }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// readSecrets puts every password where it is used, from its file if it has
-// one.
+// readSecrets loads all passwords that come from files, and validates all passwords.
 func (d *loader) readSecrets() { d.forEachPassword(d.readSecret) }
 
-// forEachPassword calls do for every password, with the path that its key begins with.
+// forEachPassword calls visit for each password, with the path prefix of its key.
 func (c *Config) forEachPassword(visit func(prefix string, password *Secret, file string)) {
 	visit("sentinel.", &c.Sentinel.Password, c.Sentinel.PasswordFile)
 	visit("redis.", &c.Redis.Password, c.Redis.PasswordFile)
@@ -46,9 +44,9 @@ func (c *Config) forEachPassword(visit func(prefix string, password *Secret, fil
 	}
 }
 
-// readSecret fills password from file, if one is given. Line breaks at the end
-// of a file are its editor's, not the password's; any other comes of a block
-// scalar, of echo or of the wrong file, and no client could present it.
+// readSecret sets password from file, if file is not empty. Trailing line breaks in a file are
+// stripped, because editors add them. Any other line break is an error: it comes from a YAML block
+// scalar, from echo or from the wrong file, and no client would send it.
 func (d *loader) readSecret(prefix string, password *Secret, file string) {
 	key := prefix + "password"
 	if file != "" {

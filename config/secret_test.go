@@ -28,13 +28,13 @@ func TestPasswordFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l := config.Listeners[0]; l.Password != want || l.Redis.Password != want {
-			t.Errorf("%q gives %q and %q", content, string(l.Password), string(l.Redis.Password))
+			t.Errorf("file content %q: passwords = %q and %q", content, string(l.Password), string(l.Redis.Password))
 		}
 	}
 }
 
-// %p and %w never ask a type how it wants to be shown; go vet refuses them for
-// what is no pointer or error.
+// %p and %w are not tested: they bypass fmt.Formatter, and go vet rejects them for values that are
+// not pointers or errors.
 func TestSecretsAreRedacted(t *testing.T) {
 	const password = "hunter2"
 	login := Login{Username: "user", Password: password}
@@ -70,19 +70,19 @@ func TestSecretsAreRedacted(t *testing.T) {
 	}
 	for _, form := range []string{password, fmt.Sprintf("%x", password), fmt.Sprintf("%X", password), fmt.Sprintf("% x", password), password[:3]} {
 		if at := strings.Index(output.String(), form); at >= 0 {
-			t.Errorf("%q is shown: %.200q", form, output.String()[max(0, at-100):])
+			t.Errorf("output contains %q: %.200q", form, output.String()[max(0, at-100):])
 		}
 	}
 	if !strings.Contains(output.String(), "***") {
-		t.Error("nothing was shown at all")
+		t.Error("output contains no redacted secret")
 	}
 	if text := fmt.Sprint(Secret("")); text != "" {
-		t.Errorf("no secret is shown as %q", text)
+		t.Errorf("empty Secret prints as %q, want an empty string", text)
 	}
 }
 
-// A secret that stands in another place than its own is a slip that is made once, and
-// would be in the journal for good.
+// A secret entered under the wrong key must not appear in errors, or a single mistake would leave
+// it in the logs permanently.
 func TestErrorsOmitMisplacedSecrets(t *testing.T) {
 	const pem = "|\n   -----BEGIN PRIVATE KEY-----\n   hunter2/hunter2\n   -----END PRIVATE KEY-----\n"
 	for text, want := range map[string]string{
@@ -106,6 +106,6 @@ func TestErrorsOmitMisplacedSecrets(t *testing.T) {
 		}
 	}
 	if _, err := Parse([]byte("redis: {password_file: /run/secrets/absent}"), nil); err == nil || !strings.Contains(err.Error(), "/run/secrets/absent") {
-		t.Errorf("a path is not told: %v", err)
+		t.Errorf("error = %v, want it to contain the path", err)
 	}
 }

@@ -9,39 +9,39 @@ import (
 	"slices"
 )
 
-// ServerTLS says how the clients of a listener are spoken to; without a
-// certificate they are spoken to in the clear.
+// ServerTLS configures TLS for the clients of a listener. Without a certificate, clients connect in
+// plaintext.
 type ServerTLS struct {
-	CertFile     string `yaml:"cert_file"`      // PEM: the certificate, and those between it and its authority
-	KeyFile      string `yaml:"key_file"`       // PEM: its private key
-	ClientCAFile string `yaml:"client_ca_file"` // PEM: clients must present a certificate of one of these authorities
+	CertFile     string `yaml:"cert_file"`      // PEM certificate, followed by any intermediates
+	KeyFile      string `yaml:"key_file"`       // PEM private key for CertFile
+	ClientCAFile string `yaml:"client_ca_file"` // PEM; if set, clients must present a certificate from one of these CAs
 }
 
-// ClientTLS says how Redis nodes or Sentinels are spoken to.
+// ClientTLS configures TLS for connections to Redis nodes or Sentinels.
 type ClientTLS struct {
 	Enabled    bool   `yaml:"enabled"`
-	CAFile     string `yaml:"ca_file"`     // PEM: who may have signed their certificates; "": the system's authorities
-	CertFile   string `yaml:"cert_file"`   // PEM: presented to them; "": none
-	KeyFile    string `yaml:"key_file"`    // PEM: its private key
-	ServerName string `yaml:"server_name"` // the name in their certificates; "": the host that is announced or dialled
+	CAFile     string `yaml:"ca_file"`     // PEM CAs for server certificates; empty means the system roots
+	CertFile   string `yaml:"cert_file"`   // PEM client certificate; optional
+	KeyFile    string `yaml:"key_file"`    // PEM private key for CertFile
+	ServerName string `yaml:"server_name"` // name to verify; empty means the announced or dialed host
 
-	conf *clientTLSState // what all of this comes to; set when it is checked
+	conf *clientTLSState // set during validation
 }
 
-// clientTLSState is a client's side of TLS.
+// clientTLSState is the runtime state built from a ClientTLS.
 type clientTLSState struct {
 	*tls.Config
 	keys    *Keys
 	aliases func(addr string) []string // see WithAliases; may be nil
 }
 
-// On reports whether there is TLS.
+// On reports whether TLS is configured.
 func (t ServerTLS) On() bool { return t != ServerTLS{} }
 
-// Keys reads the files; they are the caller's to Follow.
+// Keys loads the certificate files. The caller must run Keys.Follow to pick up changes.
 func (t ServerTLS) Keys() (*Keys, error) { return newKeys(t.CertFile, t.KeyFile, t.ClientCAFile) }
 
-// Keys are those that For presents and trusts; nil if there is no TLS.
+// Keys returns the client certificate and CAs that For uses, or nil if TLS is disabled.
 func (t ClientTLS) Keys() *Keys {
 	if t.conf == nil {
 		return nil
@@ -49,9 +49,9 @@ func (t ClientTLS) Keys() *Keys {
 	return t.conf.keys
 }
 
-// WithAliases returns a copy that also accepts a server's certificate if it is valid for another
-// name of that server. aliases returns these for a dialled address, each as host:port. It must be
-// safe for concurrent use. ServerName, if set, remains the only name that is accepted.
+// WithAliases returns a copy of t that also accepts a certificate that is valid for another name of
+// the server. aliases returns those names, as host:port, for a dialed address, and must be safe for
+// concurrent use. If ServerName is set, it remains the only accepted name.
 func (t ClientTLS) WithAliases(aliases func(addr string) []string) ClientTLS {
 	if t.conf != nil {
 		t.conf = &clientTLSState{Config: t.conf.Config, keys: t.conf.keys, aliases: aliases}
@@ -59,7 +59,7 @@ func (t ClientTLS) WithAliases(aliases func(addr string) []string) ClientTLS {
 	return t
 }
 
-// For is how the server at host:port is spoken to; nil: in the clear.
+// For returns the TLS configuration for dialing addr (host:port), or nil if TLS is disabled.
 func (t ClientTLS) For(addr string) *tls.Config {
 	if !t.Enabled {
 		return nil
@@ -71,8 +71,8 @@ func (t ClientTLS) For(addr string) *tls.Config {
 	}
 	hosts := t.hosts(addr)
 	if c.ServerName = hosts[0]; len(hosts) > 1 {
-		// crypto/tls checks one name only, so verifyAny replaces its verification. It is called
-		// for resumed sessions, too.
+		// crypto/tls checks only one name, so verifyAny replaces its verification. VerifyConnection
+		// is also called for resumed sessions.
 		roots := c.RootCAs
 		c.InsecureSkipVerify = true
 		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyAny(s.PeerCertificates, roots, hosts) }
@@ -141,14 +141,14 @@ func readCAPool(file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// checkServerTLS holds that the files can be used as they are now.
+// checkServerTLS checks that the configured files can be loaded.
 func (d *loader) checkServerTLS(key string, t ServerTLS) {
 	if t.On() && d.checkKeyPair(key, t.CertFile, t.KeyFile, true) {
 		d.checkCAFile(key+".client_ca_file", t.ClientCAFile)
 	}
 }
 
-// checkClientTLS does the same, and keeps what it has read.
+// checkClientTLS checks that the configured files can be loaded, and stores the result in t.
 func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 	if !t.Enabled {
 		if *t != (ClientTLS{}) {
@@ -161,15 +161,16 @@ func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 		return
 	}
 	keys, err := newKeys(t.CertFile, t.KeyFile, t.CAFile)
-	if err != nil { // they have changed just now
+	if err != nil { // the files changed after the checks above
 		d.errorf(key, "%v", err)
 		return
 	}
 	t.conf = &clientTLSState{keys: keys, Config: &tls.Config{
 		MinVersion: tls.VersionTLS12,
-		// After a failover all connections are made anew at once.
+		// Session resumption helps after a failover, when all connections reconnect at the same
+		// time.
 		ClientSessionCache: tls.NewLRUClientSessionCache(0),
-		// Whole records from the first: a pipeline is wanted in one piece.
+		// Use full-size records from the start, so that a pipeline is not split up.
 		DynamicRecordSizingDisabled: true,
 	}}
 	if t.CertFile != "" {
@@ -177,7 +178,7 @@ func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 	}
 }
 
-// checkCAFile holds that a file has some; "" is none.
+// checkCAFile checks that file contains at least one certificate. An empty file name is valid.
 func (d *loader) checkCAFile(key, file string) bool {
 	if file == "" {
 		return true
@@ -189,7 +190,7 @@ func (d *loader) checkCAFile(key, file string) bool {
 	return true
 }
 
-// checkKeyPair holds that a certificate and its key belong together.
+// checkKeyPair checks that a certificate matches its private key.
 func (d *loader) checkKeyPair(key, certFile, keyFile string, required bool) bool {
 	switch {
 	case certFile == "" && keyFile == "" && !required:

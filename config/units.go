@@ -12,10 +12,10 @@ import (
 // Duration is a time.Duration written as 1500ms or 30s.
 type Duration time.Duration
 
-// Auto is for a Duration that follows from something else, where that is allowed.
+// Auto marks a Duration that is derived from other settings. Only some keys allow it.
 const Auto Duration = math.MinInt64
 
-// String is the shortest way to write d: 1m, not 1m0s.
+// String returns the shortest form of d: 1m, not 1m0s.
 func (d Duration) String() string {
 	if d == Auto {
 		return "auto"
@@ -30,10 +30,10 @@ func (d Duration) String() string {
 	return s
 }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads a number with its unit; 0 needs none.
+// UnmarshalText parses "auto" or a number with a unit. 0 needs no unit.
 func (d *Duration) UnmarshalText(text []byte) error {
 	if string(text) == "auto" {
 		*d = Auto
@@ -47,16 +47,18 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Replicas is how many have to confirm a write: master, all or a number.
+// Replicas is the number of replicas that must acknowledge a write. It is written as master, all or
+// a number.
 type Replicas int
 
-// The answer of the master is enough; all that follow it, one at least, have to confirm.
+// With AckMaster the master's reply is sufficient. With AckAll, all replicas of the master must
+// acknowledge, and there must be at least one.
 const (
 	ByMaster Replicas = 0
 	ByAll    Replicas = -1
 )
 
-// String is how it is written.
+// String returns the form used in the configuration.
 func (r Replicas) String() string {
 	switch r {
 	case ByMaster:
@@ -67,10 +69,10 @@ func (r Replicas) String() string {
 	return strconv.Itoa(int(r))
 }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (r Replicas) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalText reads master, all or a number from 1 to 100.
+// UnmarshalText parses master, all or a number from 1 to 100.
 func (r *Replicas) UnmarshalText(text []byte) error {
 	switch string(text) {
 	case "master":
@@ -91,9 +93,8 @@ func (r *Replicas) UnmarshalText(text []byte) error {
 // Size is a number of bytes written as 64KiB or 1MB.
 type Size int64
 
-// Largest first, so that String finds the shortest form. Redis' own 1mb and
-// 1m are not here: there one is 1048576 and the other 1000000 bytes, and a
-// reader should not have to know which.
+// sizeUnits is sorted largest first, so that String finds the shortest form. The Redis forms 1mb
+// (1048576 bytes) and 1m (1000000 bytes) are not supported, because they are easy to confuse.
 var sizeUnits = []struct {
 	name  string
 	bytes Size
@@ -105,7 +106,7 @@ var sizeUnits = []struct {
 	{"B", 1}, {"", 1},
 }
 
-// String writes s exactly, in the largest unit that leaves no fraction.
+// String formats s in the largest unit that divides it evenly.
 func (s Size) String() string {
 	for _, u := range sizeUnits {
 		if s != 0 && s%u.bytes == 0 {
@@ -115,11 +116,11 @@ func (s Size) String() string {
 	return "0"
 }
 
-// MarshalText is String, for YAML and JSON.
+// MarshalText implements encoding.TextMarshaler using String.
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads a whole number of bytes, or of a unit: KB, MB, GB, TB
-// count in thousands, KiB, MiB, GiB, TiB in 1024s.
+// UnmarshalText parses an integer with an optional unit. KB, MB, GB and TB are powers of 1000; KiB,
+// MiB, GiB and TiB are powers of 1024.
 func (s *Size) UnmarshalText(text []byte) error {
 	digits := strings.TrimRight(string(text), "BKMGTki ")
 	name := strings.TrimSpace(string(text[len(digits):]))

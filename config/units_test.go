@@ -25,15 +25,15 @@ func TestDuration(t *testing.T) {
 	} {
 		var d, reparsed Duration
 		if err := d.UnmarshalText([]byte(text)); err != nil || time.Duration(d) != want.value || d.String() != want.formatted {
-			t.Errorf("%s is %v, shown as %s, %v", text, time.Duration(d), d, err)
+			t.Errorf("UnmarshalText(%s) = %v, formatted as %s, error %v", text, time.Duration(d), d, err)
 		}
 		if err := reparsed.UnmarshalText([]byte(want.formatted)); err != nil || reparsed != d {
-			t.Errorf("%s is read as %v, %v", want.formatted, time.Duration(reparsed), err)
+			t.Errorf("UnmarshalText(%s) = %v, error %v", want.formatted, time.Duration(reparsed), err)
 		}
 	}
 	for _, text := range []string{"", "30", "s", "1 s", "1d", "1e3s", "9999999h"} {
 		if d := Duration(7); d.UnmarshalText([]byte(text)) == nil || d != 7 {
-			t.Errorf("%q is taken for %v", text, d)
+			t.Errorf("UnmarshalText(%q) = %v, want an error and no change", text, d)
 		}
 	}
 }
@@ -60,15 +60,15 @@ func TestSize(t *testing.T) {
 	} {
 		var s, reparsed Size
 		if err := s.UnmarshalText([]byte(text)); err != nil || s != want.value || s.String() != want.formatted {
-			t.Errorf("%s is %d, shown as %s, %v", text, int64(s), s, err)
+			t.Errorf("UnmarshalText(%s) = %d, formatted as %s, error %v", text, int64(s), s, err)
 		}
 		if err := reparsed.UnmarshalText([]byte(want.formatted)); err != nil || reparsed != s {
-			t.Errorf("%s is read as %d, %v", want.formatted, int64(reparsed), err)
+			t.Errorf("UnmarshalText(%s) = %d, error %v", want.formatted, int64(reparsed), err)
 		}
 	}
 	for _, text := range []string{"", "KiB", "1.5MiB", "-1", "+1", "1mb", "1m", "1K", "1iB", "1 K iB", "KiB1", "0x10", "8388608TiB", "9223372036854775808", "99999999999999999999KB"} {
 		if s := Size(7); s.UnmarshalText([]byte(text)) == nil || s != 7 {
-			t.Errorf("%q is taken for %v", text, s)
+			t.Errorf("UnmarshalText(%q) = %v, want an error and no change", text, s)
 		}
 	}
 }

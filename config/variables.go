@@ -8,15 +8,16 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// variableRef matches ${NAME}. Any other $ is text, such as a variable of a go-sockaddr template.
+// variableRef matches ${NAME}. Any other $ is literal text, such as a variable in a go-sockaddr
+// template.
 var variableRef = regexp.MustCompile(`\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
-// expandedText is the text of a scalar with its variables expanded. That happens once and after YAML is
-// parsed, so a variable may contain anything.
+// expandedText returns the text of a scalar with its variables expanded. Expansion happens once,
+// after YAML parsing, so a variable may contain any characters.
 //
-// An empty variable counts as unset, as in applyEnvironment. It would leave a listener without a password,
-// or turn ${HOST}:6379 into all addresses. The reference then stays in the text, so that the checks
-// of other keys do not report this one as missing.
+// An empty variable counts as unset, as in applyEnvironment. Otherwise it could leave a listener
+// without a password, or make ${HOST}:6379 listen on all addresses. An unset reference stays in the
+// text, so that the checks of other keys do not also report this key as missing.
 func (d *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	raw, ok := d.scalarText(key, n)
 	if !ok || d.noExpand || !strings.Contains(raw, "${") {
@@ -37,7 +38,7 @@ func (d *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	case len(unset) > 1:
 		d.errorf(key, "the environment variables %s are not set, or are empty", strings.Join(unset, ", "))
 	case text != raw:
-		// The variable may hold a secret that was meant for another key.
+		// The variable may contain a secret that was meant for another key.
 		d.redactors[key] = strings.NewReplacer(
 			strconv.Quote(text), "the value of "+strconv.Quote(raw),
 			"open "+text+":", "open "+raw+":")
@@ -46,8 +47,9 @@ func (d *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	return text, true
 }
 
-// expandedScalar returns the node from which a number or a boolean is decoded: n, or its expanded text as
-// if it stood there without quotes. Inside [...] and {...} a reference needs them.
+// expandedScalar returns the node to decode a number or boolean from: n itself, or a node with its
+// expanded text, treated as unquoted. Quotes are ignored because a reference inside [...] or {...}
+// requires them.
 func (d *loader) expandedScalar(key string, n *yaml.Node) *yaml.Node {
 	if n.Kind != yaml.ScalarNode || !variableRef.MatchString(n.Value) {
 		return n

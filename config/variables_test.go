@@ -60,7 +60,7 @@ vip:
 		{v.NotifyMaster, Command{"tell", "${TWO}", "${ABSENT}"}}, {v.NotifyBackup, Command{"sh", "-c", "echo ${HOLDFAST_VIP_STATE}"}},
 	} {
 		if !reflect.DeepEqual(pair[0], pair[1]) {
-			t.Errorf("value %d is %v, want %v", i, pair[0], pair[1])
+			t.Errorf("value %d = %v, want %v", i, pair[0], pair[1])
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestVariableErrors(t *testing.T) {
 	} {
 		_, err := parseWithVariables(minimalConfig+text, map[string]string{"SECRET": "/hunter2", "NULL": "null", "LINES": "hunter2\nb: c"})
 		if err == nil || err.Error() != want {
-			t.Errorf("%s\nsays %v\nwant %s", text, err, want)
+			t.Errorf("%s\nerror: %v\nwant:  %s", text, err, want)
 		}
 	}
 }

@@ -8,44 +8,45 @@ import (
 	"unicode"
 )
 
-// VIP is one VRRP instance: addresses of which one node at a time is the owner.
+// VIP configures one VRRP instance: a set of addresses owned by one node at a time.
 type VIP struct {
-	Name              string       `yaml:"name"`                // what logs, metrics and the status call it
-	Interface         string       `yaml:"interface"`           // go-sockaddr template resolved
-	Addresses         []netip.Addr `yaml:"addresses"`           // of one family, no two instances have the same; held as /32 or /128
+	Name              string       `yaml:"name"`                // used in logs, metrics and the status
+	Interface         string       `yaml:"interface"`           // with go-sockaddr templates expanded
+	Addresses         []netip.Addr `yaml:"addresses"`           // one IP family, unique across instances; assigned as /32 or /128
 	RouterID          int          `yaml:"router_id"`           // 1 to 255, unique per interface and family
-	Priority          int          `yaml:"priority"`            // 1 to 254, or 255: owns whenever it can
-	AdvertInterval    Duration     `yaml:"advert_interval"`     // whole seconds in version 2, hundredths in version 3
-	Version           int          `yaml:"version"`             // of VRRP: 2 or 3
-	Password          Secret       `yaml:"password"`            // up to 8 bytes, version 2 only; empty: no authentication
-	PasswordFile      string       `yaml:"password_file"`       // has been read already
-	Source            netip.Addr   `yaml:"source"`              // of adverts; not valid: the first one of the interface
-	Peers             []netip.Addr `yaml:"peers"`               // of all nodes, this one's own may be among them; none: multicast
-	Preempt           bool         `yaml:"preempt"`             // take the addresses from a living owner of lower priority
-	PreemptDelay      Duration     `yaml:"preempt_delay"`       // for how long such an owner is let be first
-	PreferLocalMaster int          `yaml:"prefer_local_master"` // added to the priority where the Redis master is; 0: nothing
-	Checksum          Checksum     `yaml:"checksum"`            // of adverts of version 3 over IPv4
-	NotifyMaster      Command      `yaml:"notify_master"`       // run on entering the state, as are those below
+	Priority          int          `yaml:"priority"`            // 1 to 254, or 255 to own the addresses whenever possible
+	AdvertInterval    Duration     `yaml:"advert_interval"`     // whole seconds in version 2, multiples of 10ms in version 3
+	Version           int          `yaml:"version"`             // VRRP version: 2 or 3
+	Password          Secret       `yaml:"password"`            // up to 8 bytes, version 2 only; empty disables authentication
+	PasswordFile      string       `yaml:"password_file"`       // already read into Password
+	Source            netip.Addr   `yaml:"source"`              // source address of adverts; zero means the interface's first address
+	Peers             []netip.Addr `yaml:"peers"`               // addresses of all nodes, may include this node's; empty means multicast
+	Preempt           bool         `yaml:"preempt"`             // take the addresses from a live owner with lower priority
+	PreemptDelay      Duration     `yaml:"preempt_delay"`       // how long to wait before preempting
+	PreferLocalMaster int          `yaml:"prefer_local_master"` // added to the priority on the node that runs the Redis master
+	Checksum          Checksum     `yaml:"checksum"`            // for version 3 adverts over IPv4
+	NotifyMaster      Command      `yaml:"notify_master"`       // each Notify command runs when its state is entered
 	NotifyBackup      Command      `yaml:"notify_backup"`
 	NotifyFault       Command      `yaml:"notify_fault"`
 	NotifyStop        Command      `yaml:"notify_stop"`
-	NotifyCapable     bool         `yaml:"notify_capable"` // they get the capabilities of holdfast
+	NotifyCapable     bool         `yaml:"notify_capable"` // notify commands inherit holdfast's Linux capabilities
 }
 
-// Checksum is which bytes an advert's checksum covers. Both are accepted.
+// Checksum selects which bytes the checksum of a sent advert covers. Both forms are accepted in
+// received adverts.
 type Checksum string
 
-// The checksums of version 3 over IPv4.
+// The checksum forms for VRRP version 3 over IPv4.
 const (
-	Pseudo Checksum = "pseudo" // with a pseudo-header: RFC 5798, every keepalived
-	Plain  Checksum = "plain"  // the message only: RFC 9568
+	Pseudo Checksum = "pseudo" // includes a pseudo-header, as in RFC 5798 and all keepalived versions
+	Plain  Checksum = "plain"  // covers only the message, as in RFC 9568
 )
 
-// Command is a program and its arguments; no shell reads it. Empty: none.
+// Command is an executable and its arguments, run without a shell. An empty Command runs nothing.
 type Command []string
 
-// DefaultVIP is an instance of which nothing was said. It is not usable as it
-// stands: name, interface, addresses and router id have no default.
+// DefaultVIP returns a VIP with all default values. It is not valid by itself, because the name,
+// interface, addresses and router ID have no default.
 func DefaultVIP() VIP {
 	return VIP{
 		Priority: 100, AdvertInterval: Duration(time.Second), Version: 2,
@@ -53,7 +54,7 @@ func DefaultVIP() VIP {
 	}
 }
 
-// maxAddresses keeps an advert in one packet, with IPv6 too.
+// maxAddresses ensures that an advert fits in one packet, even with IPv6.
 const maxAddresses = 64
 
 func (d *loader) checkVIPs() {
@@ -71,8 +72,8 @@ func (d *loader) checkVIPs() {
 	}
 }
 
-// checkInterface resolves the name, in place. Whether there is such an
-// interface is seen at start: it may belong to another node.
+// checkInterface expands and validates the interface name in place. Whether the interface exists is
+// only checked at startup, because the file may be meant for another node.
 func (d *loader) checkInterface(key string, name *string) {
 	expanded, err := expandTemplate(*name)
 	switch {
@@ -83,7 +84,7 @@ func (d *loader) checkInterface(key string, name *string) {
 	case expanded == "":
 		d.errorf(key, "%q finds no interface on this machine", *name)
 	case len(expanded) > 15 || strings.ContainsFunc(expanded, func(r rune) bool { return r == '/' || unicode.IsSpace(r) || unicode.IsControl(r) }):
-		d.errorf(key, "%q is not the name of one network interface", expanded) // Linux's own rule
+		d.errorf(key, "%q is not the name of one network interface", expanded) // the same rule as in Linux
 	default:
 		*name = expanded
 	}
@@ -107,7 +108,7 @@ func (d *loader) checkVIP(i int, v *VIP) {
 	notify("notify_stop", v.NotifyStop)
 }
 
-// checkVRRPVersion holds that an advert of the version can say what is configured.
+// checkVRRPVersion checks that the configured VRRP version supports the other settings.
 func (d *loader) checkVRRPVersion(i int, v *VIP) {
 	interval, password := vipKey(i, "advert_interval"), vipKey(i, "password")
 	switch v.Version {
@@ -135,7 +136,7 @@ func (d *loader) checkVRRPVersion(i int, v *VIP) {
 	}
 }
 
-// checkVIPAddresses holds that one advert can carry them.
+// checkVIPAddresses checks that the addresses are valid and fit in one advert.
 func (d *loader) checkVIPAddresses(i int, v *VIP) {
 	key := vipKey(i, "addresses")
 	if len(v.Addresses) == 0 {
@@ -161,13 +162,13 @@ func (d *loader) checkVIPAddresses(i int, v *VIP) {
 	}
 }
 
-// isUnicast reports whether a can be the address of one node on a link.
+// isUnicast reports whether a is a unicast address other than loopback.
 func isUnicast(a netip.Addr) bool {
 	return a.IsValid() && !a.IsUnspecified() && !a.IsMulticast() && !a.IsLoopback() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})
 }
 
-// checkVIPPeers holds that adverts can go from the source to the peers. The source
-// may be among them, so that one file serves all nodes.
+// checkVIPPeers validates the source and peer addresses. The peers may include the source, so that
+// all nodes can use the same file.
 func (d *loader) checkVIPPeers(i int, v *VIP) {
 	for n, a := range v.Peers {
 		key := vipKey(i, "peers")
@@ -187,7 +188,7 @@ func (d *loader) checkVIPPeers(i int, v *VIP) {
 	}
 }
 
-// checkAdvertSource holds that adverts of v may come from a.
+// checkAdvertSource checks that a is a valid source address for the adverts of v.
 func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	switch {
 	case !a.IsValid():
@@ -201,7 +202,7 @@ func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	}
 }
 
-// ownerPriority is the priority of a router that no other can outdo.
+// ownerPriority is the highest VRRP priority, which wins every election.
 const ownerPriority = 255
 
 func (d *loader) checkElection(i int, v *VIP) {
@@ -234,7 +235,8 @@ func (d *loader) checkElection(i int, v *VIP) {
 	}
 }
 
-// checkVIPConflict holds that two instances do not stand in each other's way.
+// checkVIPConflict checks that two instances do not share a name or an address, or a router ID on
+// the same interface and IP family.
 func (d *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
 	if v.Name == earlier.Name {
 		d.errorf(vipKey(i, "name"), "%q is the name of %s already", v.Name, elementPath("vip", j))

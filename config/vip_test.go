@@ -10,8 +10,7 @@ import (
 
 const withoutVIP = "sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: m}]\n"
 
-// What stands after a key in the example's instance is its default, except of
-// those that have none.
+// The VRRP instance in the example shows the default of every key that has one.
 func TestExampleVIPMatchesDefaults(t *testing.T) {
 	var root struct {
 		VIP []map[string]any `yaml:"vip"`
@@ -37,24 +36,24 @@ func TestExampleVIPMatchesDefaults(t *testing.T) {
 	got, want := config.VIP[0], DefaultVIP()
 	want.Name, want.Interface, want.Addresses, want.RouterID = got.Name, got.Interface, got.Addresses, got.RouterID
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("is\n%+v\nwant\n%+v", got, want)
+		t.Errorf("VIP:\n%+v\nwant:\n%+v", got, want)
 	}
 }
 
-// Each key of the example can be in force at once with the others, but for the
-// two ways to give a password.
+// All VRRP keys in the example are valid together, except that password and password_file are
+// mutually exclusive.
 func TestExampleVIPIsValid(t *testing.T) {
 	text := string(commentedKey.ReplaceAll(readExample(t), []byte("$1$2")))
 	_, instance, _ := strings.Cut(text, "\nvip:\n")
 	instance, _, _ = strings.Cut(instance, "\nlog:\n")
 	instance = strings.ReplaceAll(instance, "    password_file: /run/secrets/vrrp\n", "")
-	instance = strings.ReplaceAll(instance, `'{{ GetInterfaceIP "eth0" }}'`, "10.0.0.1") // of this machine
+	instance = strings.ReplaceAll(instance, `'{{ GetInterfaceIP "eth0" }}'`, "10.0.0.1") // the template's result depends on the machine
 	config, err := Parse([]byte(withoutVIP+"vip:\n"+instance), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if v := config.VIP[0]; v.Password != "secret" || len(v.Peers) != 2 || len(v.NotifyBackup) != 2 {
-		t.Errorf("is %+v", v)
+		t.Errorf("VIP = %+v, want the values from the example", v)
 	}
 }
 
@@ -154,10 +153,10 @@ vip[0].notify_stop: names no program`},
 			got = strings.TrimSuffix(got, "\n")
 		}
 		if got != c.want {
-			t.Errorf("%s\nsays\n%s\nwant\n%s", text, got, c.want)
+			t.Errorf("%s\nerror:\n%s\nwant:\n%s", text, got, c.want)
 		}
 		if strings.Contains(got, "hunter") {
-			t.Error("tells a password")
+			t.Error("the error contains the password")
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strconv"
 )
 
-// AppendRequest appends a request of these words to dst.
+// AppendRequest appends a multibulk request with the given arguments to dst.
 func AppendRequest(dst []byte, words ...string) []byte {
 	dst = strconv.AppendInt(append(dst, '*'), int64(len(words)), 10)
 	for _, w := range words {
@@ -16,10 +16,9 @@ func AppendRequest(dst []byte, words ...string) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// Args appends the arguments of frame, one complete request, to dst. They point
-// into frame and live as long as it; only an argument of an inline request whose
-// quotes or escapes must be taken out is a copy. Of what is not a complete
-// request it appends the arguments that can be read.
+// Args appends the arguments of frame, a complete request, to dst. The arguments alias frame,
+// except for inline arguments that had to be copied to remove quotes or escapes. If frame is
+// incomplete, Args appends the arguments that it can read.
 func Args(dst [][]byte, frame []byte) [][]byte {
 	if len(frame) == 0 {
 		return dst
@@ -41,11 +40,10 @@ func Args(dst [][]byte, frame []byte) [][]byte {
 	return dst
 }
 
-// Name is the first argument of the request that p begins with, the command's
-// name; nil if it has none or it is not all there. It points into p, save as
-// Args says.
+// Name returns the command name of the request at the start of p, or nil if the request is empty or
+// the name is incomplete. The result aliases p, with the same exception as for Args.
 func Name(p []byte) []byte {
-	// "*3\r\n$3\r\nSET": one digit each, as nearly every request has.
+	// Fast path for a one-digit count and length, as in "*3\r\n$3\r\nSET".
 	if len(p) > 8 && p[0] == '*' && p[2] == '\r' && p[4] == '$' && p[6] == '\r' {
 		if size := int(p[5] - '0'); size <= 9 && p[1]-'1' < 9 && len(p)-8 >= size {
 			return p[8 : 8+size : 8+size]

@@ -28,7 +28,7 @@ func TestArgs(t *testing.T) {
 		"ECHO a\"b c\"d'e f'\r\n":                        {"ECHO"}, // a closing quote ends the argument
 		"ECHO a\"b c\" d'e f'\r\n":                       {"ECHO", "ab c", "de f"},
 		"PI\vNG \v\f x\r\n":                              {"PI\vNG", "x"},
-		"a\x00 b\r\n":                                    {"a"}, // ends as a C string does, though no request does
+		"a\x00 b\r\n":                                    {"a"}, // a NUL ends the line as in a C string, although the scanner never yields such a request
 		"a\rb\r\n":                                       {"a", "b"},
 	} {
 		got := fmt.Sprintf("%q", Args(nil, []byte(in)))
@@ -38,7 +38,7 @@ func TestArgs(t *testing.T) {
 	}
 }
 
-// Appending to one argument must not reach into the next.
+// Appending to one argument must not overwrite the next.
 func TestArgsDoNotOverlap(t *testing.T) {
 	for _, in := range []string{"*2\r\n$1\r\na\r\n$1\r\nb\r\n", "a b\r\n", "'a' b\r\n", "\"\\n\" b\r\n"} {
 		args := Args(nil, []byte(in))
@@ -58,7 +58,7 @@ func TestArgsAppends(t *testing.T) {
 	}
 }
 
-// A line of words that must be copied costs no more than its own length.
+// Copying escaped arguments uses memory proportional to the length of the line.
 func TestArgsCopiesNoMoreThanTheLine(t *testing.T) {
 	line := []byte(strings.Repeat(`"\n" `, maxInline/5) + "\r\n")
 	if got := len(Args(nil, line)); got != maxInline/5 {
@@ -69,7 +69,7 @@ func TestArgsCopiesNoMoreThanTheLine(t *testing.T) {
 		size += cap(arg)
 	}
 	if size > 4*len(line) {
-		t.Errorf("%d bytes for a line of %d", size, len(line))
+		t.Errorf("allocated %d bytes for a line of %d bytes", size, len(line))
 	}
 }
 
@@ -126,16 +126,16 @@ func TestAppendRequest(t *testing.T) {
 			got = append(got, string(a))
 		}
 		if !slices.Equal(got, words) {
-			t.Errorf("%q, not %q", got, words)
+			t.Errorf("args = %q, want %q", got, words)
 		}
 	}
 }
 
-// TestManyArgsTakeOneAllocation: growing the list while it is filled took eight times as long, and
-// a loop's other clients wait meanwhile.
+// Growing the slice incrementally is about eight times slower, and blocks the other clients of the
+// event loop for that time.
 func TestManyArgsTakeOneAllocation(t *testing.T) {
 	frame := AppendRequest(nil, make([]string, 100_000)...)
 	if n := testing.AllocsPerRun(5, func() { Args(nil, frame) }); n > 2 { // another goroutine may allocate, too
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want at most 2", n)
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// getRequest is what a client sends for a key of the usual length.
+// getRequest is a GET with a key of typical length.
 var getRequest = []byte("*2\r\n$3\r\nGET\r\n$16\r\nkey:000000000001\r\n")
 
-// smallReplies are replies of the size that most are.
+// smallReplies are replies of typical size.
 var smallReplies = []struct {
 	name string
 	p    []byte
@@ -20,7 +20,7 @@ var smallReplies = []struct {
 	{"bulk64", fmt.Appendf(nil, "$64\r\n%064d\r\n", 0)},
 }
 
-// bigMap is a map of n pairs of strings and integers.
+// bigMap returns a map reply with n pairs of a string and an integer.
 func bigMap(n int) []byte {
 	p := fmt.Appendf(nil, "%%%d\r\n", n)
 	for i := range n {
@@ -59,7 +59,7 @@ func BenchmarkRequest(b *testing.B) {
 	}
 }
 
-// BenchmarkRequestName is the whole price of a command on the hot path.
+// BenchmarkRequestName measures the full parsing cost of a command on the hot path.
 func BenchmarkRequestName(b *testing.B) {
 	b.ReportAllocs()
 	var r Request

@@ -1,10 +1,9 @@
 package resp
 
-// ProtocolError is a request that Redis refuses: it sends Text and closes the
-// connection.
+// ProtocolError describes a request that Redis rejects by sending Text and closing the connection.
 type ProtocolError struct{ reason string }
 
-// The reasons, in Redis' words.
+// The messages match those of Redis.
 var (
 	errMultibulkHeaderTooLong = &ProtocolError{"too big mbulk count string"}
 	errMultibulkLength        = &ProtocolError{"invalid multibulk length"}
@@ -15,14 +14,14 @@ var (
 	errInlineTooLong          = &ProtocolError{"too big inline request"}
 	errUnbalancedQuotes       = &ProtocolError{"unbalanced quotes in request"}
 
-	// errCRLF is Valkey's (7.2.14, 8.0.11, 9.0.6 and later). Redis skips the two
-	// bytes after a bulk, and the one after a CR, whatever they are. Passed on to
-	// a Valkey, such a request would end a connection that others share.
+	// errCRLF comes from Valkey (7.2.14, 8.0.11, 9.0.6 and later). Redis skips the two bytes after
+	// a bulk string and the byte after a CR without checking them. Forwarding such a request to
+	// Valkey would close a connection that other clients share.
 	errCRLF = &ProtocolError{"invalid CRLF in request"}
 )
 
-// expectedDollar is the error for an argument that begins with got. Redis blanks
-// a line break in it, which would end the error reply too early.
+// expectedDollar returns the error for an argument that starts with got instead of '$'. Like Redis,
+// it replaces a line break with a space, so that the error reply stays on one line.
 func expectedDollar(got byte) *ProtocolError {
 	if got == '\r' || got == '\n' {
 		got = ' '
@@ -30,14 +29,14 @@ func expectedDollar(got byte) *ProtocolError {
 	return &ProtocolError{"expected '$', got '" + string([]byte{got}) + "'"}
 }
 
-// Error is the reason as Redis words it, without its "ERR".
+// Error returns the Redis error message without the "ERR" prefix.
 func (e *ProtocolError) Error() string { return "Protocol error: " + e.reason }
 
-// Text is the whole error reply that Redis sends, with its line end.
+// Text returns the complete error reply that Redis sends, including CRLF.
 func (e *ProtocolError) Text() string { return "-ERR Protocol error: " + e.reason + "\r\n" }
 
-// ReplyError is a reply that no server means to send: the connection it came
-// from is out of step or does not speak the protocol.
+// ReplyError describes a malformed reply. The connection is out of sync, or the peer does not speak
+// RESP.
 type ReplyError struct{ reason string }
 
 func (e *ReplyError) Error() string { return "malformed reply: " + e.reason }

@@ -6,8 +6,8 @@ import (
 	"holdfast/resp"
 )
 
-// Two commands of a pipeline come in three reads. The second read ends the first command
-// and begins the second, of which the scanner remembers how far it has come.
+// Two pipelined commands arrive in three reads. The second read ends the first command and starts
+// the second. The scanner keeps its position between reads.
 func ExampleRequest() {
 	var request resp.Request
 	for _, read := range []string{"*2\r\n$3\r\nGE", "T\r\n$1\r\nk\r\nPI", "NG\r\n"} {
@@ -24,7 +24,7 @@ func ExampleRequest() {
 	// "NG\r\n" done=true <nil>
 }
 
-// A reply is one frame, whatever is nested in it.
+// A reply is one frame, including all nested values.
 func ExampleReply() {
 	var reply resp.Reply
 	stream := []byte("*2\r\n:1\r\n*1\r\n+two\r\n$5\r\nthree\r\n")

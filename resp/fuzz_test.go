@@ -11,14 +11,14 @@ import (
 	"github.com/tidwall/redcon"
 )
 
-// splitInThree is p cut at two places, wherever the fuzzer says.
+// splitInThree splits p at two positions derived from a and b.
 func splitInThree(p []byte, a, b uint16) [][]byte {
 	i := int(a) % (len(p) + 1)
 	j := i + int(b)%(len(p)-i+1)
 	return [][]byte{p[:i], p[i:j], p[j:]}
 }
 
-// How the bytes of requests are cut never matters.
+// The result of scanning requests does not depend on how the input is split.
 func FuzzRequestSplit(f *testing.F) {
 	for _, c := range append(append(requestCases, badCRLFCases...), unauthenticatedCases...) {
 		f.Add([]byte(c.in), uint16(1), uint16(3), false)
@@ -30,15 +30,15 @@ func FuzzRequestSplit(f *testing.F) {
 		want := scanRequests(t, r, p)
 		for _, pieces := range [][][]byte{splitInThree(p, a, b), chunks(p, 1)} {
 			if o := scanRequests(t, r, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q: %+v, whole %+v", pieces, o, want)
+				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, o, want)
 			}
 		}
-		Args(nil, p) // no panic on anything
+		Args(nil, p) // must not panic on any input
 		Name(p)
 	})
 }
 
-// How the bytes of replies are cut never matters.
+// The result of scanning replies does not depend on how the input is split.
 func FuzzReplySplit(f *testing.F) {
 	for _, c := range replyCases {
 		f.Add([]byte(c.in), uint16(1), uint16(3))
@@ -51,25 +51,25 @@ func FuzzReplySplit(f *testing.F) {
 		want := scanReplies(t, p)
 		for _, pieces := range [][][]byte{splitInThree(p, a, b), chunks(p, 1)} {
 			if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q: %+v, whole %+v", pieces, o, want)
+				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, o, want)
 			}
 		}
-		for range Elements(p) { // no panic on anything
+		for range Elements(p) { // must not panic on any input
 		}
 		String(p)
 		Int(p)
 	})
 }
 
-// redconRequest is redcon's reading of the request that p begins with. Sane is
-// false where it panics, as it does on some negative lengths.
+// redconRequest parses the request at the start of p with redcon. ok is false if redcon panics,
+// which it does on some negative lengths.
 func redconRequest(p []byte) (args [][]byte, n int, complete, ok bool) {
 	defer func() { recover() }()
 	complete, args, _, rest, _ := redcon.ReadNextCommand(p, nil)
 	return args, len(p) - len(rest), complete, true
 }
 
-// Requests end where redcon has them end, and have the same arguments.
+// Request boundaries and arguments match those that redcon finds.
 func FuzzRequestRedcon(f *testing.F) {
 	for _, c := range append(requestCases, badCRLFCases...) {
 		f.Add([]byte(c.in))
@@ -79,7 +79,7 @@ func FuzzRequestRedcon(f *testing.F) {
 			return
 		}
 		if p[0] != '*' && bytes.ContainsAny(p, "\x00\t\v\f\r\"'\\") {
-			return // redcon knows no white space but ' ', and quotes otherwise
+			return // redcon treats only ' ' as white space, and has different quoting rules
 		}
 		var r Request
 		n, done, err := r.Scan(p)
@@ -88,9 +88,9 @@ func FuzzRequestRedcon(f *testing.F) {
 		case !ok:
 			return
 		case done && r.Empty() && p[0] == '*':
-			return // *-1, which redcon refuses
+			return // redcon rejects *-1
 		case complete && (err == errMultibulkLength || err == errBulkLength):
-			return // redcon takes "", "-", "01" and what overflows for numbers
+			return // redcon accepts "", "-", "01" and overflowing values as numbers
 		case done != complete || done && n != redconN:
 			t.Fatalf("%q: n %d, done %v, err %v; redcon n %d, complete %v", p, n, done, err, redconN, complete)
 		case done:
@@ -101,8 +101,8 @@ func FuzzRequestRedcon(f *testing.F) {
 	})
 }
 
-// redconReply is the length of the RESP2 reply that p begins with, by redcon.
-// Sane is false where it panics, as it does on lengths that overflow.
+// redconReply returns the length of the RESP2 reply at the start of p according to redcon. ok is
+// false if redcon panics, which it does on lengths that overflow.
 func redconReply(p []byte) (n int, ok bool) {
 	defer func() { recover() }()
 	n, _ = redcon.ReadNextRESP(p)
@@ -111,8 +111,8 @@ func redconReply(p []byte) (n int, ok bool) {
 
 var integerReply = regexp.MustCompile(`^:-?[0-9]+\r\n$`)
 
-// redconSupports reports whether frame is RESP2 as redcon reads it: it ends a line at
-// the first LF, and looks into integers.
+// redconSupports reports whether redcon can parse frame. It supports only RESP2, ends a line at the
+// first LF, and validates integers.
 func redconSupports(frame []byte) bool {
 	switch frame[0] {
 	case '+', '-':
@@ -132,7 +132,7 @@ func redconSupports(frame []byte) bool {
 	return false
 }
 
-// RESP2 replies end where redcon has them end.
+// RESP2 reply boundaries match those that redcon finds.
 func FuzzReplyRedcon(f *testing.F) {
 	for _, c := range replyCases {
 		f.Add([]byte(c.in))
@@ -148,14 +148,14 @@ func FuzzReplyRedcon(f *testing.F) {
 		case !ok:
 			return
 		case redconN > 0 && err != nil && strings.Contains(err.Error(), " after "):
-			return // redcon takes "+1" and "01" for numbers, and any negative one for null
+			return // redcon accepts "+1" and "01" as numbers, and any negative length as null
 		case redconN > 0 && !(done && n == redconN), redconN == 0 && done && redconSupports(p[:n]):
 			t.Fatalf("%q: n %d, done %v, err %v; redcon %d", p, n, done, err, redconN)
 		}
 	})
 }
 
-// valueGenerator makes a valid RESP3 value of whatever bytes it is given.
+// valueGenerator builds a valid RESP3 value from arbitrary bytes.
 type valueGenerator struct{ input []byte }
 
 func (m *valueGenerator) next() int {
@@ -167,7 +167,7 @@ func (m *valueGenerator) next() int {
 	return int(c)
 }
 
-// take is up to n of the bytes themselves.
+// take consumes and returns up to n input bytes.
 func (m *valueGenerator) take(n int) []byte {
 	n = min(n, len(m.input))
 	p := m.input[:n]
@@ -175,14 +175,14 @@ func (m *valueGenerator) take(n int) []byte {
 	return p
 }
 
-// line is like take, but with CR or LF alone.
+// line returns input bytes that may contain CR or LF, but not both.
 func (m *valueGenerator) line() []byte {
 	size := m.next() % 40
 	replaced := "\r\n"[size%2 : size%2+1]
 	return bytes.TrimSuffix(bytes.ReplaceAll(m.take(size), []byte(replaced), nil), []byte("\r"))
 }
 
-// value appends a value, and says its type.
+// value appends a value to p and returns its type byte.
 func (m *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
 	const kinds = "+-:_#,($=!" + "*~>%|" + "NM"
 	kind = kinds[m.next()%len(kinds)]
@@ -214,7 +214,7 @@ func (m *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
 	return p, kind
 }
 
-// The end of a valid RESP3 reply is found exactly, whatever follows it.
+// The scanner finds the exact end of a valid RESP3 reply, regardless of what follows.
 func FuzzReplyValid(f *testing.F) {
 	f.Add([]byte("\x0a\x03\x02\x00\x05hello\x0b\x01"), []byte("+OK\r\n"), uint16(1), uint16(9))
 	f.Add([]byte("\x0e\x01\x00\x03abc\x00\x03abc\x0d\x02\x07\xff\x01abcdefghijk"), []byte("$"), uint16(3), uint16(4))

@@ -2,26 +2,24 @@ package resp
 
 import "math/bits"
 
-// header is the number of one line "<kind><number>\r\n" whose bytes come in
-// any pieces. A number is what Redis' string2ll takes for one: no sign but a
-// minus, no leading zero, no minus zero, nothing beyond 64 bits.
+// header incrementally parses a line of the form "<kind><number>\r\n". It accepts the same numbers
+// as string2ll in Redis: no plus sign, no leading zero, no negative zero, and at most 64 bits.
 type header struct {
 	kind    byte // the first byte of the line
 	cr      bool // the CR was seen
-	lf      bool // a LF followed it
+	lf      bool // an LF followed the CR
 	neg     bool
-	invalid bool   // no number, whatever follows
-	size    int32  // bytes before the CR, kind included
-	value   uint64 // magnitude
+	invalid bool   // not a number, regardless of what follows
+	size    int32  // bytes before the CR, including kind
+	value   uint64 // absolute value
 }
 
-// maxHeaderLen is the most bytes that Redis looks through for the end of a
-// header line before it gives up (PROTO_INLINE_MAX_SIZE).
+// maxHeaderLen is how many bytes Redis searches for the end of a header line
+// (PROTO_INLINE_MAX_SIZE).
 const maxHeaderLen = 64 << 10
 
-// read consumes p up to the byte after the CR, which ends the line (done),
-// even if it is no LF. A line of more than maxHeaderLen bytes is done too, without
-// a CR.
+// read consumes p through the byte after the CR. That byte ends the line (done) even if it is not
+// an LF. A line that exceeds maxHeaderLen bytes also ends, without a CR.
 func (h *header) read(p []byte) (n int, done bool) {
 	for n < len(p) {
 		c := p[n]
@@ -47,7 +45,7 @@ func (h *header) read(p []byte) (n int, done bool) {
 	return n, false
 }
 
-// addByte takes one more byte of the number.
+// addByte parses the next byte of the number.
 func (h *header) addByte(c byte) {
 	d, limit := uint64(c-'0'), uint64(1<<63-1)
 	if h.neg {
@@ -66,10 +64,10 @@ func (h *header) addByte(c byte) {
 	}
 }
 
-// started says that some of the line was read.
+// started reports whether any part of the line has been read.
 func (h *header) started() bool { return h.size > 0 || h.cr }
 
-// number is the value of an ended line; ok is false if it is none.
+// number returns the value of a complete line. ok is false if it is not a valid number.
 func (h *header) number() (v int64, ok bool) {
 	if h.invalid || h.size <= 1 || h.neg && h.size == 2 {
 		return 0, false
@@ -80,15 +78,15 @@ func (h *header) number() (v int64, ok bool) {
 	return int64(h.value), true
 }
 
-// maxDigits is how many digits any value may have to fit an int together with
-// the length of a buffer.
+// maxDigits is the number of digits up to which a value plus a buffer length cannot overflow an
+// int.
 const maxDigits = 9 * bits.UintSize / 32
 
-// parseLength reads a whole "<digits>\r\n" at p[i:]. Next is where what follows
-// begins, or 0 if the line does not end in p or wants a header's closer look: a
-// sign, a leading zero, very many digits, garbage.
+// parseLength parses a complete "<digits>\r\n" at p[i:] and returns the offset after it. next is 0
+// if the line is incomplete or needs the full header parser, because it has a sign, a leading zero,
+// too many digits or other characters.
 func parseLength(p []byte, i int) (v, next int) {
-	// One and two digits, as nearly every header has.
+	// Fast path for one or two digits, which covers nearly all headers.
 	if q := p[i:]; len(q) >= 4 {
 		d, e := q[0]-'0', q[1]-'0'
 		switch {

@@ -1,7 +1,6 @@
 package resp
 
-// quoteState is where in an inline request's line a byte stands, as far as
-// sdssplitargs' quotes go.
+// quoteState is the quoting state within an inline request, following sdssplitargs in Redis.
 type quoteState uint8
 
 const (
@@ -11,12 +10,12 @@ const (
 	afterDoubleEscape                   // after a \ in "..."
 	inSingleQuotes                      // in '...'
 	afterSingleEscape                   // after a \ in '...'
-	afterClosingQuote                   // after a closing quote, which white space must follow
-	invalidQuoting                      // something else followed it
-	afterNUL                            // the line has no end any more
+	afterClosingQuote                   // after a closing quote; white space must follow
+	invalidQuoting                      // something other than white space followed a closing quote
+	afterNUL                            // after a NUL byte; an LF no longer ends the line
 )
 
-// next is where the byte after c stands. C is never the LF that ends the line.
+// next returns the state after c, which is never the LF that ends the line.
 func (q quoteState) next(c byte) quoteState {
 	if c == 0 || q == afterNUL {
 		return afterNUL
@@ -40,7 +39,7 @@ func (q quoteState) next(c byte) quoteState {
 			return afterDoubleEscape
 		}
 		return inDoubleQuotes
-	case afterDoubleEscape: // of \x41 too: its digits neither quote nor escape
+	case afterDoubleEscape: // also covers \x41, because hex digits are neither quotes nor escapes
 		return inDoubleQuotes
 	case inSingleQuotes, afterSingleEscape:
 		switch {
@@ -58,16 +57,16 @@ func (q quoteState) next(c byte) quoteState {
 	return invalidQuoting
 }
 
-// unbalanced says that the line must not end here.
+// unbalanced reports whether ending the line in this state is a quoting error.
 func (q quoteState) unbalanced() bool {
 	return q != betweenArgs && q != unquoted && q != afterClosingQuote
 }
 
-// isSpace is the C locale's isspace.
+// isSpace matches isspace in the C locale.
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 
-// endsUnquoted says which bytes end an argument outside of quotes: fewer than
-// isspace, so that a vertical tab belongs to the argument that it follows.
+// endsUnquoted reports whether c ends an unquoted argument. Unlike isSpace, it excludes vertical
+// tab and form feed, which become part of the argument they follow.
 func endsUnquoted(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' || c == 0 }
 
 // splitLine appends the arguments of an inline request's line to dst.
@@ -78,7 +77,7 @@ func splitLine(dst [][]byte, line []byte) [][]byte {
 	return dst
 }
 
-// nextWord reads the next argument from line[i:]; nil if there is none.
+// nextWord returns the next argument in line[i:], or nil if there is none.
 func nextWord(line []byte, i int) (arg []byte, next int) {
 	for i < len(line) && isSpace(line[i]) {
 		i++
@@ -89,9 +88,9 @@ func nextWord(line []byte, i int) (arg []byte, next int) {
 	return readWord(line, i)
 }
 
-// readWord reads the argument that begins at line[i], by sdssplitargs' rules:
-// "..." knows escapes, '...' only \', and a closing quote ends the argument. Next
-// is where the search for the following one begins; nil is unbalanced quotes.
+// readWord reads the argument that starts at line[i], following sdssplitargs: "..." supports
+// escapes, '...' supports only \', and a closing quote ends the argument. next is the offset at
+// which to look for the following argument. arg is nil if the quotes are unbalanced.
 func readWord(line []byte, i int) (arg []byte, next int) {
 	w := wordBuilder{line: line, from: i, to: i}
 	var quote byte
@@ -129,15 +128,15 @@ func readWord(line []byte, i int) (arg []byte, next int) {
 	return w.bytes(), i
 }
 
-// wordBuilder is an argument in the making. It points into the line as long as its
-// bytes stand there side by side, and is copied when they cease to.
+// wordBuilder accumulates one argument. It aliases the line as long as the argument's bytes are
+// contiguous there, and switches to a copy otherwise.
 type wordBuilder struct {
 	line     []byte
 	from, to int
 	copied   []byte
 }
 
-// appendAt adds line[i].
+// appendAt appends line[i].
 func (w *wordBuilder) appendAt(i int) {
 	switch {
 	case w.copied != nil:
@@ -151,7 +150,7 @@ func (w *wordBuilder) appendAt(i int) {
 	}
 }
 
-// appendByte adds a byte that does not stand in the line, or not there.
+// appendByte appends c, switching to a copy if necessary.
 func (w *wordBuilder) appendByte(c byte) {
 	if w.copied == nil {
 		w.copied = append([]byte(nil), w.line[w.from:w.to]...)
@@ -159,7 +158,7 @@ func (w *wordBuilder) appendByte(c byte) {
 	w.copied = append(w.copied, c)
 }
 
-// appendEscaped adds what line[i] means after a \ in "...".
+// appendEscaped appends the byte that line[i] represents after a backslash in "...".
 func (w *wordBuilder) appendEscaped(i int) {
 	switch w.line[i] {
 	case 'n':

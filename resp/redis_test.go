@@ -12,15 +12,15 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// testServer is a real server, with what its kind makes of requests that are out of shape.
+// testServer is a real server, along with how its version handles malformed requests.
 type testServer struct {
 	addr       string
-	valkey     bool // drops \xff from a command in plain words
-	checksCRLF bool // at the bytes between two arguments: Valkey 9, and the last of those before
-	laxQuotes  bool // may stand anywhere in a word: Valkey 9
+	valkey     bool // drops \xff from inline commands
+	checksCRLF bool // validates the CRLF between arguments: Valkey 9 and recent patch releases of older versions
+	laxQuotes  bool // allows quotes anywhere in a word: Valkey 9
 }
 
-// forEachServer runs a test on each server at hand.
+// forEachServer runs test against each available server.
 func forEachServer(t *testing.T, o redistest.Options, test func(*testing.T, testServer)) {
 	if testing.Short() {
 		t.Skip("starts servers")
@@ -36,8 +36,8 @@ func forEachServer(t *testing.T, o redistest.Options, test func(*testing.T, test
 	}
 }
 
-// roundTrip sends all of in on a connection of its own and returns all that comes back
-// until Redis closes, because of a protocol error or the end of the input.
+// roundTrip sends in on a new connection and returns everything that Redis sends before it closes
+// the connection, after a protocol error or the end of the input.
 func (s testServer) roundTrip(t *testing.T, in []byte) []byte {
 	t.Helper()
 	conn, err := net.Dial("tcp", s.addr)
@@ -60,8 +60,8 @@ func (s testServer) roundTrip(t *testing.T, in []byte) []byte {
 	return out
 }
 
-// countReplies says what Redis made of in: how many requests it answered, and the
-// protocol error at the end.
+// countReplies sends in and returns the number of requests that Redis answered, and the final
+// protocol error, if any.
 func (s testServer) countReplies(t *testing.T, in []byte) (answered int, protocolError string) {
 	t.Helper()
 	var r Reply
@@ -83,7 +83,8 @@ func (s testServer) countReplies(t *testing.T, in []byte) (answered int, protoco
 	return answered, protocolError
 }
 
-// checkScannerAgrees checks that Redis makes of in what the scanner makes of it.
+// checkScannerAgrees checks that the scanner and Redis find the same number of requests and the
+// same error in the input.
 func (s testServer) checkScannerAgrees(t *testing.T, r Request, in []byte) {
 	t.Helper()
 	o := scanRequests(t, r, in)
@@ -97,7 +98,7 @@ func (s testServer) checkScannerAgrees(t *testing.T, r Request, in []byte) {
 		}
 	}
 	if answered, err := s.countReplies(t, in); answered != want || err != o.err {
-		t.Errorf("%.200q: Redis answered %d and %q, scanned %d and %q", in, answered, err, want, o.err)
+		t.Errorf("%.200q: Redis sent %d replies and error %q; scanner found %d requests and error %q", in, answered, err, want, o.err)
 	}
 }
 
@@ -124,7 +125,7 @@ func TestUnauthenticatedRequestMatchesRedis(t *testing.T) {
 	})
 }
 
-// Damaged requests end where Redis has them end, and break where it gives up.
+// For randomly corrupted requests, the scanner finds the same requests and errors as Redis.
 func TestCorruptedRequestMatchesRedis(t *testing.T) {
 	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
 		valid := []string{
@@ -160,7 +161,7 @@ func TestCorruptedRequestMatchesRedis(t *testing.T) {
 	})
 }
 
-// Inline arguments are what Redis takes them for.
+// Args parses inline arguments the same way as Redis.
 func TestArgsMatchesRedis(t *testing.T) {
 	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
 		for _, word := range []string{
@@ -177,13 +178,13 @@ func TestArgsMatchesRedis(t *testing.T) {
 				continue
 			}
 			if got, ok := String(s.roundTrip(t, line)); !ok || string(got) != string(args[1]) {
-				t.Errorf("%q: Redis says %q, Args %q", line, got, args[1])
+				t.Errorf("%q: Redis echoed %q, Args returned %q", line, got, args[1])
 			}
 		}
 	})
 }
 
-// Every type of reply that Redis can show is told apart and ends where it should.
+// The scanner finds the type and the end of every kind of reply that Redis can produce.
 func TestReplyScansAllRedisTypes(t *testing.T) {
 	forEachServer(t, redistest.Options{Args: []string{"--enable-debug-command", "yes"}}, func(t *testing.T, s testServer) {
 		in := []byte("HELLO 3\r\n")
@@ -204,7 +205,7 @@ func TestReplyScansAllRedisTypes(t *testing.T) {
 			for _, e := range o.frames {
 				got += e[:1]
 			}
-			got = strings.Replace(got, "$$>", "$>$", 1) // since 7.2 the push comes behind the reply
+			got = strings.Replace(got, "$$>", "$>$", 1) // since Redis 7.2 the push comes after the reply
 			if got != want || o.pending || o.err != "" {
 				t.Fatalf("%q: %s, %+v", out, got, o)
 			}

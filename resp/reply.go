@@ -5,32 +5,33 @@ import (
 	"fmt"
 )
 
-// What exceeds these was not meant by any server.
+// Replies that exceed these limits are treated as malformed.
 const (
-	// maxReplyLen bounds a bulk's length in bytes, and the elements that are missing
-	// from one reply: so neither sum can overflow.
+	// maxReplyLen limits the length of a bulk string in bytes and the number of outstanding
+	// elements in a reply, so that neither counter can overflow.
 	maxReplyLen = 1 << 40
-	// maxReplyLine bounds a simple string or error in bytes. MONITOR writes a
-	// whole command into one, with up to four bytes for each of its own.
+	// maxReplyLine limits the length of a simple string or error in bytes. MONITOR sends a whole
+	// command as one line, with up to four bytes per original byte.
 	maxReplyLine = 4 << 30
 )
 
-// Reply says where a reply ends: all types of RESP2 and RESP3, nested, empty and
-// null ones too, but not the streamed ones of unknown length, which Redis never
-// sends. The zero value is ready, and ready again after each reply.
+// Reply is an incremental scanner that finds the end of a reply. It supports all RESP2 and RESP3
+// types, including nested, empty and null values, except streamed types of unknown length, which
+// Redis never sends. The zero value is ready to use, and the scanner resets itself after each
+// reply.
 //
-// A counter of missing elements stands for the stack of open aggregates: each
-// value is one fewer, each aggregate as many more as it announces. An attribute
-// announces pairs, but is no value itself: what it describes follows.
+// Instead of a stack of open aggregates it keeps a count of remaining values. Each value decrements
+// the count, and each aggregate adds its number of elements. An attribute adds its pairs but does
+// not count as a value, because the value it describes follows it.
 //
-// A push is a reply here like any other, told apart by its Type.
+// A push is scanned like any other reply. Use Type to distinguish it.
 type Reply struct {
 	state     replyState
-	kind      byte  // Type
-	remaining int64 // values, the one being read included
-	bodyLeft  int64 // bytes of the current bulk still to come
-	lineLen   int64 // bytes of the current text line so far
-	cr        bool  // the last of them is a CR
+	kind      byte  // returned by Type
+	remaining int64 // values left, including the current one
+	bodyLeft  int64 // bytes left in the current bulk string
+	lineLen   int64 // bytes read of the current text line
+	cr        bool  // the last byte read of that line is a CR
 	head      header
 	err       error
 }
@@ -42,21 +43,21 @@ const (
 	replyValue                   // before a value
 	replyLine                    // in a line of text
 	replyHead                    // in a header line
-	replyBody                    // in a bulk's bytes
-	replyCR                      // before the CR that ends a bulk
-	replyLF                      // before the LF that ends a bulk
+	replyBody                    // in the body of a bulk string
+	replyCR                      // before the CR that ends a bulk string
+	replyLF                      // before the LF that ends a bulk string
 	replyFailed
 )
 
-// typeClass is how a type's end is found.
+// typeClass groups RESP types by how their end is found.
 type typeClass uint8
 
 const (
-	classLine      typeClass = iota + 1 // at the first CR LF
-	classBulk                           // by counting bytes
-	classArray                          // by counting elements
-	classMap                            // twice as many
-	classAttribute                      // twice as many, and one more value
+	classLine      typeClass = iota + 1 // ends at the first CRLF
+	classBulk                           // has a byte count
+	classArray                          // has an element count
+	classMap                            // has a count of pairs
+	classAttribute                      // has a count of pairs, and is followed by one more value
 )
 
 var typeClasses = [256]typeClass{
@@ -67,9 +68,9 @@ var typeClasses = [256]typeClass{
 	'|': classAttribute,
 }
 
-// Scan consumes bytes of p up to the end of the current reply. If it is done,
-// p[:n] ends it. If not, all of p belongs to it: n is len(p), and the next call
-// goes on with the bytes that follow. The error is a *ReplyError and lasts.
+// Scan consumes p up to the end of the current reply. If done is true, the reply ends with p[:n].
+// Otherwise all of p belongs to the reply, n is len(p), and the next call continues with the
+// following bytes. An error is a *ReplyError, and all later calls return it too.
 func (r *Reply) Scan(p []byte) (n int, done bool, err error) {
 	if r.state == replyIdle && len(p) > 0 {
 		r.kind, r.remaining = 0, 1
@@ -82,7 +83,7 @@ func (r *Reply) Scan(p []byte) (n int, done bool, err error) {
 	return r.scan(p, n)
 }
 
-// scan goes on with the current reply at p[n:].
+// scan continues the current reply at p[n:].
 func (r *Reply) scan(p []byte, n int) (int, bool, error) {
 	for n < len(p) {
 		var err *ReplyError
@@ -142,10 +143,9 @@ func (r *Reply) scan(p []byte, n int) (int, bool, error) {
 	return n, false, r.err
 }
 
-// skip passes over the values at p[n:] as long as they lie wholly in p and need
-// no closer look; it is what nearly every reply consists of. It stops in front
-// of a value, behind the header of a bulk (replyBody), or behind the last value
-// (replyIdle).
+// skip is the fast path, which handles nearly every reply. It skips the values at p[n:] while they
+// are complete and need no special handling. It stops before a value, after the header of a bulk
+// string (replyBody), or after the last value (replyIdle).
 func (r *Reply) skip(p []byte, n int) int {
 	for r.state == replyValue && n < len(p) {
 		kind := p[n]
@@ -173,8 +173,8 @@ func (r *Reply) skip(p []byte, n int) int {
 	return n
 }
 
-// skipBulk passes over the bulk at p[n:] or, if that is not all there, over its
-// header. Next is 0 if it could do neither.
+// skipBulk skips the bulk string at p[n:], or only its header if the body is incomplete. It returns
+// 0 if it can skip neither.
 func (r *Reply) skipBulk(p []byte, n int) (next int) {
 	size, body := parseLength(p, n+1)
 	switch end := body + size + 2; {
@@ -192,8 +192,7 @@ func (r *Reply) skipBulk(p []byte, n int) (next int) {
 	return next
 }
 
-// skipAggregateHeader passes over the header of an aggregate at p[n:]. Next is 0 if it
-// could not.
+// skipAggregateHeader skips the header of the aggregate at p[n:]. It returns 0 if it cannot.
 func (r *Reply) skipAggregateHeader(p []byte, n int, c typeClass) (next int) {
 	count, next := parseLength(p, n+1)
 	switch {
@@ -208,12 +207,12 @@ func (r *Reply) skipAggregateHeader(p []byte, n int, c typeClass) (next int) {
 
 const nullSize = len("$-1\r\n")
 
-// isNull reports whether p begins with RESP2's null of that kind.
+// isNull reports whether p starts with a RESP2 null of the given kind.
 func isNull(p []byte, kind byte) bool {
 	return len(p) >= nullSize && p[0] == kind && string(p[1:nullSize]) == "-1\r\n"
 }
 
-// beginValue starts a value that skip did not pass over.
+// beginValue starts a value that skip could not handle.
 func (r *Reply) beginValue(kind byte) *ReplyError {
 	switch typeClasses[kind] {
 	case classLine:
@@ -228,7 +227,7 @@ func (r *Reply) beginValue(kind byte) *ReplyError {
 	return nil
 }
 
-// endValue takes a value off the missing ones.
+// endValue counts one value as complete.
 func (r *Reply) endValue() {
 	r.state = replyValue
 	if r.remaining--; r.remaining == 0 {
@@ -236,8 +235,9 @@ func (r *Reply) endValue() {
 	}
 }
 
-// addElements adds what an aggregate announced to the missing values and takes the
-// aggregate off; false if that would be absurdly many.
+// addElements adds the elements of an aggregate to the remaining values, and counts the aggregate
+// itself as complete unless it is an attribute. It returns false if the total would exceed
+// maxReplyLen.
 func (r *Reply) addElements(count int64, c typeClass) bool {
 	if c != classArray {
 		if count > maxReplyLen {
@@ -257,7 +257,7 @@ func (r *Reply) addElements(count int64, c typeClass) bool {
 	return true
 }
 
-// readLine reads on in a line of text. A CR or LF alone does not end it.
+// readLine continues reading a text line. A lone CR or LF does not end it.
 func (r *Reply) readLine(p []byte) (n int, ended bool) {
 	for n < len(p) && !ended {
 		end := bytes.IndexByte(p[n:], '\n')
@@ -276,7 +276,7 @@ func (r *Reply) readLine(p []byte) (n int, ended bool) {
 	return n, ended
 }
 
-// applyHeader judges a header line, which may not have ended yet.
+// applyHeader validates a header line, which may be incomplete, and applies it once it has ended.
 func (r *Reply) applyHeader(ended bool) *ReplyError {
 	kind := r.head.kind
 	v, ok := r.head.number()
@@ -302,22 +302,20 @@ func (r *Reply) applyHeader(ended bool) *ReplyError {
 	return nil
 }
 
-// Type is the first byte of the current or just ended reply: '+', '-', ':', '$',
-// '*', '>' and so on. Attributes in front of it do not count: Type is 0 while
-// only they were seen.
+// Type returns the type byte of the current or last completed reply: '+', '-', ':', '$', '*', '>'
+// and so on. Leading attributes are ignored; Type returns 0 while only attributes have been seen.
 func (r *Reply) Type() byte { return r.kind }
 
-// Pending says that a reply has begun and not ended.
+// Pending reports whether a reply has started but not ended.
 func (r *Reply) Pending() bool {
 	return r.state != replyIdle && r.state != replyFailed
 }
 
-// minValueSize is "_\r\n".
+// minValueSize is the length of "_\r\n".
 const minValueSize = 3
 
-// Need is a lower bound of the bytes still missing from the current reply, 0 if
-// nothing can be said. It is what the server announced and not to be reserved
-// unchecked.
+// Need returns a lower bound on the bytes left in the current reply, or 0 if unknown. The value is
+// based on lengths sent by the server, so check it before allocating that much.
 func (r *Reply) Need() int64 {
 	rest := minValueSize * (r.remaining - 1)
 	switch r.state {

@@ -9,12 +9,11 @@ import (
 	"testing"
 )
 
-// scanReplies feeds the pieces to one Reply and checks on the way what must hold
-// after each call.
+// scanReplies feeds the pieces to one Reply and checks its invariants after each call.
 func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 	t.Helper()
 	var r Reply
-	var offset, start, minEnd int // offsets: now, of the current reply, of its earliest end
+	var offset, start, minEnd int // current offset, start of the current reply, and its earliest end according to Need
 	all := bytes.Join(pieces, nil)
 	for _, p := range pieces {
 		for len(p) > 0 {
@@ -26,7 +25,7 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 					t.Fatalf("%T: %v", err, err)
 				}
 				if _, _, again := r.Scan([]byte("+OK\r\n")); again != err {
-					t.Fatalf("after %v: %v", err, again)
+					t.Fatalf("Scan after error %v returned %v, want the same error", err, again)
 				}
 				o.err = err.Error()
 				return o
@@ -39,7 +38,7 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 				break
 			}
 			if r.Need() != 0 || offset < minEnd {
-				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, minEnd, offset)
+				t.Fatalf("%q: Need implied at least %d bytes, but the reply ended after %d", all, minEnd, offset)
 			}
 			frame := all[start:offset]
 			o.frames = append(o.frames, fmt.Sprintf("%c %q", r.Type(), frame))
@@ -52,7 +51,7 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 	return o
 }
 
-// checkValue checks that what looks into a reply sees all that was scanned.
+// checkValue checks that String, Int and Elements are consistent with the scanned frame.
 func checkValue(t testing.TB, frame []byte, kind byte) {
 	t.Helper()
 	value := withoutAttributes(frame)
@@ -72,7 +71,7 @@ func checkValue(t testing.TB, frame []byte, kind byte) {
 	}
 }
 
-// replyCases are each one reply, by its type.
+// replyCases are single replies with their type bytes.
 var replyCases = []struct {
 	kind byte
 	in   string
@@ -131,7 +130,7 @@ func TestReply(t *testing.T) {
 	}
 }
 
-// Replies follow each other without a gap, and each is told apart.
+// Back-to-back replies are scanned as separate frames.
 func TestConsecutiveReplies(t *testing.T) {
 	var all []byte
 	var want scanResult
@@ -192,11 +191,11 @@ func TestReplyMalformed(t *testing.T) {
 	}
 }
 
-// A server that never ends its line is found out, however it is cut; a line of
-// just that length is taken.
+// A line longer than maxReplyLine is an error, even across many reads. A line of exactly that
+// length is accepted.
 func TestReplyLineTooLong(t *testing.T) {
 	if testing.Short() {
-		t.Skip("scans some gigabytes")
+		t.Skip("scans several gigabytes")
 	}
 	piece := bytes.Repeat([]byte{'x'}, 64<<20)
 	feed := func(size int64) *Reply {
@@ -238,7 +237,7 @@ func TestReplyType(t *testing.T) {
 		{"$5", '$'},
 	} {
 		if r.Scan([]byte(step.in)); r.Type() != step.kind {
-			t.Errorf("after %q: %q", step.in, r.Type())
+			t.Errorf("after %q: Type = %q", step.in, r.Type())
 		}
 	}
 }
@@ -265,7 +264,7 @@ func TestReplyNeed(t *testing.T) {
 				r.Scan(p)
 			}
 			if r.Need() != want {
-				t.Errorf("%q: %d, want %d", pieces, r.Need(), want)
+				t.Errorf("%q: Need = %d, want %d", pieces, r.Need(), want)
 			}
 		}
 	}

@@ -1,25 +1,23 @@
-// Package resp finds where requests and replies of the Redis protocol end. It
-// holds no socket, starts no goroutine and does not allocate; whoever owns a
-// connection owns its scanners.
+// Package resp finds the boundaries of requests and replies in the Redis protocol. Its scanners do
+// no I/O, start no goroutines and do not allocate. Each scanner belongs to the owner of its
+// connection.
 //
-// Its invariants:
+// Invariants:
 //
-//   - How the bytes are cut into pieces never matters: the same bytes give the
-//     same ends and the same errors.
-//   - Nothing is scanned again because more had to come, except the one header
-//     line that was cut, and no byte of a bulk is looked at at all: a frame
-//     larger than every buffer is passed on by counting.
-//   - What a scanner calls a request, Redis (since 7) and Valkey call the same
-//     request. What one of them would refuse, by closing the connection, is an
-//     error here: so a frame that was scanned can be written to a connection
-//     that is shared with others.
-//   - Nothing that a peer announces is believed to the extent of reserving
-//     memory for it, or of overflowing a counter.
+//   - The result does not depend on how the input is split: the same bytes yield the same
+//     boundaries and the same errors.
+//   - Input is not rescanned when more arrives, except for a header line that was split. The body
+//     of a bulk string is only counted and never inspected, so a frame can be larger than any
+//     buffer.
+//   - The scanner finds the same requests as Redis 7 or later and Valkey. Input that either of them
+//     rejects by closing the connection is an error here, so a scanned frame is safe to write to a
+//     shared connection.
+//   - Lengths sent by the peer never cause an allocation or overflow a counter.
 package resp
 
 import "math"
 
-// Redis' own limits for a request.
+// The request limits of Redis.
 const (
 	DefaultMaxBulk = 512 << 20     // bytes, proto-max-bulk-len
 	DefaultMaxArgs = math.MaxInt32 // since Redis 7; 1024*1024 before
@@ -29,22 +27,22 @@ const (
 	maxUnauthenticatedArgs = 10
 )
 
-// Request says where a request ends: a multibulk one ("*2\r\n$3\r\nGET\r\n...")
-// or an inline one ("GET key\r\n"), by the rules of Redis' processMultibulkBuffer
-// and processInlineBuffer. The zero value is ready, and ready again after each
-// request.
+// Request is an incremental scanner that finds the end of a multibulk request
+// ("*2\r\n$3\r\nGET\r\n...") or an inline request ("GET key\r\n"). It follows
+// processMultibulkBuffer and processInlineBuffer in Redis. The zero value is ready to use, and the
+// scanner resets itself after each request.
 type Request struct {
-	MaxBulk int64 // bytes of the longest argument, 0 for DefaultMaxBulk
-	MaxArgs int   // most arguments of a request, 0 for DefaultMaxArgs
+	MaxBulk int64 // maximum argument length in bytes; 0 means DefaultMaxBulk
+	MaxArgs int   // maximum number of arguments; 0 means DefaultMaxArgs
 
 	state           requestState
-	quote           quoteState // of an inline request
+	quote           quoteState // for inline requests
 	inline          bool
 	unauthenticated bool
 	args            int
-	argsLeft        int    // arguments whose header has not ended yet
-	bodyLeft        int64  // bytes of the current argument still to come
-	lineLen         int    // bytes of an inline request so far
+	argsLeft        int    // arguments whose header is not complete yet
+	bodyLeft        int64  // bytes left in the current argument
+	lineLen         int    // bytes read of an inline request
 	head            header // zero outside of a header line
 	err             error
 }
@@ -55,17 +53,17 @@ const (
 	requestIdle  requestState = iota // between two requests
 	requestCount                     // in "*<count>\r\n"
 	requestSize                      // in "$<size>\r\n", or before it
-	requestBody                      // in an argument's bytes
+	requestBody                      // in the body of an argument
 	requestCR                        // before the CR that ends an argument
 	requestLF                        // before the LF that ends an argument
 	requestLine                      // in an inline request
 	requestFailed
 )
 
-// Scan consumes bytes of p up to the end of the current request. If it is done,
-// p[:n] ends it. If not, all of p belongs to it: n is len(p), and the next call
-// goes on with the bytes that follow. The error is a *ProtocolError and lasts, as
-// Redis closes the connection after it.
+// Scan consumes p up to the end of the current request. If done is true, the request ends with
+// p[:n]. Otherwise all of p belongs to the request, n is len(p), and the next call continues with
+// the following bytes. An error is a *ProtocolError, and all later calls return it too, because
+// Redis would close the connection.
 func (r *Request) Scan(p []byte) (n int, done bool, err error) {
 	if r.state == requestIdle && len(p) > 0 {
 		n = r.begin(p)
@@ -76,7 +74,7 @@ func (r *Request) Scan(p []byte) (n int, done bool, err error) {
 	return r.scan(p, n)
 }
 
-// scan goes on with the current request at p[n:].
+// scan continues the current request at p[n:].
 func (r *Request) scan(p []byte, n int) (int, bool, error) {
 	for n < len(p) {
 		var err *ProtocolError
@@ -138,7 +136,7 @@ func (r *Request) scan(p []byte, n int) (int, bool, error) {
 	return n, false, r.err
 }
 
-// begin starts a request at p and passes over what of it needs no closer look.
+// begin starts a request at p and consumes as much of it as the fast path can handle.
 func (r *Request) begin(p []byte) (n int) {
 	r.args, r.argsLeft = 0, 0
 	r.inline = p[0] != '*'
@@ -156,10 +154,9 @@ func (r *Request) begin(p []byte) (n int) {
 	return 0
 }
 
-// skip passes over the arguments at p[n:] as long as their headers lie wholly in
-// p and need no closer look; it is what nearly every request consists of. It
-// stops in front of a header (requestSize), behind one (requestBody), or behind
-// the last argument (requestIdle).
+// skip is the fast path, which handles nearly every request. It skips the arguments at p[n:] while
+// their headers are complete and need no special handling. It stops before a header (requestSize),
+// after a header (requestBody), or after the last argument (requestIdle).
 func (r *Request) skip(p []byte, n int) int {
 	if r.head.started() {
 		return n // in the middle of a header
@@ -184,7 +181,7 @@ func (r *Request) skip(p []byte, n int) int {
 	return n
 }
 
-// advance is for the place behind an argument or the count.
+// advance sets the state that follows an argument or the count header.
 func (r *Request) advance() {
 	r.state = requestSize
 	if r.argsLeft == 0 {
@@ -192,7 +189,8 @@ func (r *Request) advance() {
 	}
 }
 
-// applyCountHeader judges an ended "*<count>\r\n", in Redis' order.
+// applyCountHeader validates and applies a complete "*<count>\r\n". The checks are in the same
+// order as in Redis.
 func (r *Request) applyCountHeader() *ProtocolError {
 	v, ok := r.head.number()
 	switch {
@@ -212,7 +210,8 @@ func (r *Request) applyCountHeader() *ProtocolError {
 	return nil
 }
 
-// applySizeHeader judges an ended "$<size>\r\n", in Redis' order.
+// applySizeHeader validates and applies a complete "$<size>\r\n". The checks are in the same order
+// as in Redis.
 func (r *Request) applySizeHeader() *ProtocolError {
 	v, ok := r.head.number()
 	switch {
@@ -248,7 +247,7 @@ func (r *Request) maxBulk() int64 {
 	return DefaultMaxBulk
 }
 
-// argsLimit and bulkLimit are the limits in force.
+// argsLimit and bulkLimit return the effective limits, which are lower for unauthenticated clients.
 func (r *Request) argsLimit() int {
 	if r.unauthenticated {
 		return min(maxUnauthenticatedArgs, r.maxArgs())
@@ -263,8 +262,8 @@ func (r *Request) bulkLimit() int64 {
 	return r.maxBulk()
 }
 
-// readLine reads on in an inline request, which a LF ends. Redis looks for that
-// LF with strchr: after a NUL it finds none, and waits until the line is too big.
+// readLine continues reading an inline request, which ends with an LF. Redis searches for the LF
+// with strchr, so after a NUL it never finds one and waits until the line is too long.
 func (r *Request) readLine(p []byte) (n int, err *ProtocolError) {
 	for n < len(p) {
 		c := p[n]
@@ -287,32 +286,32 @@ func (r *Request) readLine(p []byte) (n int, err *ProtocolError) {
 	return n, nil
 }
 
-// Unauthenticated puts the limits in force that Redis has for a client which has
-// yet to authenticate: 10 arguments of 16384 bytes.
+// Unauthenticated enables or disables the limits that Redis applies to clients that have not
+// authenticated yet: 10 arguments of 16384 bytes each.
 func (r *Request) Unauthenticated(on bool) { r.unauthenticated = on }
 
-// Empty says that the request which just ended has no arguments: an empty line,
-// "*0", "*-1". Redis ignores it and sends no reply.
+// Empty reports whether the request that just ended has no arguments: an empty line, "*0" or "*-1".
+// Redis ignores such a request and sends no reply.
 func (r *Request) Empty() bool { return r.args == 0 }
 
-// Inline reports whether the current or just ended request is an inline one.
+// Inline reports whether the current or last completed request is an inline request.
 func (r *Request) Inline() bool { return r.inline }
 
-// Args is the number of arguments that the current or just ended multibulk
-// request announced; of an inline one, those seen so far.
+// Args returns the argument count of the current or last completed request. For a multibulk request
+// that is the count in its header; for an inline request, the arguments seen so far.
 func (r *Request) Args() int { return r.args }
 
-// Pending says that a request has begun and not ended.
+// Pending reports whether a request has started but not ended.
 func (r *Request) Pending() bool {
 	return r.state != requestIdle && r.state != requestFailed
 }
 
-// minArgSize is "$0\r\n\r\n".
+// minArgSize is the length of "$0\r\n\r\n".
 const minArgSize = 6
 
-// Need is a lower bound of the bytes still missing from the current request, 0
-// if nothing can be said. It is what the client announced, gigabytes perhaps, and
-// not to be reserved unchecked.
+// Need returns a lower bound on the bytes left in the current request, or 0 if unknown. The value
+// is based on lengths sent by the client and may be gigabytes, so check it before allocating that
+// much.
 func (r *Request) Need() int64 {
 	rest := minArgSize * int64(r.argsLeft)
 	switch r.state {

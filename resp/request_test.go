@@ -10,18 +10,18 @@ import (
 	"testing"
 )
 
-// scanResult is all that a scanner says about some bytes, however they were cut.
+// scanResult is everything a scanner reports about an input. It must not depend on how the input is
+// split.
 type scanResult struct {
-	frames  []string // each frame, with what was said about it
-	err     string   // the error's whole text
+	frames  []string // each frame, with the properties reported for it
+	err     string   // the full error text
 	pending bool
 }
 
-// scanRequests feeds the pieces to one Request and checks on the way what must
-// hold after each call.
+// scanRequests feeds the pieces to one Request and checks its invariants after each call.
 func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 	t.Helper()
-	var offset, start, minEnd int // offsets: now, of the current request, of its earliest end
+	var offset, start, minEnd int // current offset, start of the current request, and its earliest end according to Need
 	all := bytes.Join(pieces, nil)
 	for _, p := range pieces {
 		for len(p) > 0 {
@@ -30,7 +30,7 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 			if err != nil {
 				o.err = errorText(t, err)
 				if _, _, again := r.Scan([]byte("*1\r\n")); again != err {
-					t.Fatalf("after %v: %v", err, again)
+					t.Fatalf("Scan after error %v returned %v, want the same error", err, again)
 				}
 				return o
 			}
@@ -42,7 +42,7 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 				break
 			}
 			if r.Need() != 0 || offset < minEnd {
-				t.Fatalf("%q: %d bytes were promised, it ended after %d", all, minEnd, offset)
+				t.Fatalf("%q: Need implied at least %d bytes, but the request ended after %d", all, minEnd, offset)
 			}
 			frame := all[start:offset]
 			o.frames = append(o.frames, fmt.Sprintf("%q %d empty=%v inline=%v", frame, r.Args(), r.Empty(), r.Inline()))
@@ -55,12 +55,12 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 	return o
 }
 
-// checkArgs checks that what looks into a request sees what the scanner counted.
+// checkArgs checks that Args and Name are consistent with the scanner's argument count.
 func checkArgs(t testing.TB, frame []byte, count int) {
 	t.Helper()
 	args := Args(nil, frame)
 	if len(args) != count {
-		t.Fatalf("%q: %d arguments counted, %q read", frame, count, args)
+		t.Fatalf("%q: scanner counted %d arguments, Args returned %q", frame, count, args)
 	}
 	if name := Name(frame); count == 0 && name != nil || count > 0 && (name == nil || !bytes.Equal(name, args[0])) {
 		t.Fatalf("%q: name %q, arguments %q", frame, name, args)
@@ -79,7 +79,7 @@ func errorText(t testing.TB, err error) string {
 	return pe.Text()
 }
 
-// allSplits are the ways to feed p: whole, byte by byte, and cut once at each place.
+// allSplits yields p unsplit, byte by byte, and split in two at each offset.
 func allSplits(p []byte) iter.Seq[[][]byte] {
 	return func(yield func([][]byte) bool) {
 		if !yield([][]byte{p}) || !yield(chunks(p, 1)) {
@@ -100,12 +100,12 @@ func chunks(p []byte, size int) (pieces [][]byte) {
 	return append(pieces, p)
 }
 
-// requestCase is some bytes and what Redis makes of them.
+// requestCase is an input and the way Redis parses it.
 type requestCase struct {
 	in        string
-	argCounts []int  // number of arguments of each request; -1 has none and gets no reply
+	argCounts []int  // argument count of each request; -1 is an empty request, which gets no reply
 	err       string // without "-ERR Protocol error: "
-	pending   bool   // more is awaited
+	pending   bool   // the last request is incomplete
 }
 
 var requestCases = []requestCase{
@@ -149,7 +149,7 @@ var requestCases = []requestCase{
 	{in: "*-9223372036854775809\r\n", err: "invalid multibulk length"},
 	{in: "*100000000000000000000000000000000000001\r\n", err: "invalid multibulk length"},
 
-	// what should be a '$'
+	// missing '$'
 	{in: "*1\r\nPING\r\n", err: "expected '$', got 'P'"},
 	{in: "*1\r\n*1\r\n", err: "expected '$', got '*'"},
 	{in: "*1\r\n4\r\nPING\r\n", err: "expected '$', got '4'"},
@@ -202,8 +202,8 @@ var requestCases = []requestCase{
 	{in: "PING\r\nECHO \"\r\n", argCounts: []int{1}, err: "unbalanced quotes in request"},
 }
 
-// badCRLFCases are refused here, in Valkey's words, though Redis takes any bytes for
-// a CR LF that it can count on.
+// badCRLFCases are rejected with Valkey's error message. Redis accepts them, because it does not
+// check the bytes where it expects a CRLF.
 var badCRLFCases = []requestCase{
 	{in: "*1\rx$4\r\nPING\r\n", err: "invalid CRLF in request"},
 	{in: "*1\r\n$4\rxPING\r\n", err: "invalid CRLF in request"},
@@ -274,7 +274,7 @@ func TestRequestLimits(t *testing.T) {
 	requestCase{in: "*1\r\n$629145601\r\n", err: "invalid bulk length"}.check(t, r)
 }
 
-// longLines are as long as Redis lets them be, and one byte longer.
+// longLines returns cases at the line length limit of Redis and one byte above it.
 func longLines() []requestCase {
 	return []requestCase{
 		{in: strings.Repeat("x", maxInline) + "\n", argCounts: []int{1}},
@@ -305,7 +305,7 @@ func TestRequestLongLines(t *testing.T) {
 	}
 }
 
-// A frame larger than every buffer is counted, whatever its bytes.
+// The body of a frame larger than any buffer is skipped by counting, regardless of its content.
 func TestRequestLargerThanBuffer(t *testing.T) {
 	var r Request
 	if n, done, err := r.Scan([]byte("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000000\r\n")); n == 0 || done || err != nil {
@@ -314,7 +314,7 @@ func TestRequestLargerThanBuffer(t *testing.T) {
 	buffer := bytes.Repeat([]byte("\r\n*$"), 64<<10)
 	for left := 400_000_000; left > 0; {
 		if want := int64(left + 2); r.Need() != want {
-			t.Fatalf("need %d, want %d", r.Need(), want)
+			t.Fatalf("Need = %d, want %d", r.Need(), want)
 		}
 		p := buffer[:min(left, len(buffer))]
 		n, done, err := r.Scan(p)
@@ -351,7 +351,7 @@ func TestRequestNeed(t *testing.T) {
 				r.Scan(p)
 			}
 			if r.Need() != want {
-				t.Errorf("%q: %d, want %d", pieces, r.Need(), want)
+				t.Errorf("%q: Need = %d, want %d", pieces, r.Need(), want)
 			}
 		}
 	}

@@ -5,10 +5,10 @@ import (
 	"strconv"
 )
 
-// Elements iterates over the elements of frame, one complete array, set, push
-// or map; a map gives its keys and values in turn. Each element is a complete
-// frame itself and points into frame. Attributes in front of frame are passed
-// over; those of an element come with it. Anything else has no elements.
+// Elements iterates over the elements of frame, which is a complete array, set, push or map. For a
+// map it yields keys and values alternately. Each element is a complete frame that aliases the
+// input. Attributes before frame are skipped; attributes before an element are part of that
+// element. Other types have no elements.
 func Elements(frame []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		c, count, rest := splitAggregate(withoutAttributes(frame))
@@ -25,9 +25,9 @@ func Elements(frame []byte) iter.Seq[[]byte] {
 	}
 }
 
-// String is the text of frame, one complete bulk, simple or verbatim string
-// (without the verbatim string's format) or error. It points into frame. A null
-// and everything else is not ok.
+// String returns the text of frame, which is a complete bulk string, simple string, verbatim string
+// (without its format prefix) or error. The result aliases frame. ok is false for a null and for
+// all other types.
 func String(frame []byte) (s []byte, ok bool) {
 	frame = withoutAttributes(frame)
 	if len(frame) < minValueSize {
@@ -50,7 +50,7 @@ func String(frame []byte) (s []byte, ok bool) {
 	return nil, false
 }
 
-// Int is the value of frame, one complete integer.
+// Int returns the value of frame, which is a complete integer reply.
 func Int(frame []byte) (v int64, ok bool) {
 	frame = withoutAttributes(frame)
 	if len(frame) < minValueSize || frame[0] != ':' {
@@ -60,7 +60,7 @@ func Int(frame []byte) (v int64, ok bool) {
 	return v, err == nil
 }
 
-// withoutAttributes is what the attributes in front of frame describe.
+// withoutAttributes returns frame without its leading attributes.
 func withoutAttributes(frame []byte) []byte {
 	for len(frame) > 0 && frame[0] == '|' {
 		_, count, rest := splitAggregate(frame)
@@ -76,8 +76,8 @@ func withoutAttributes(frame []byte) []byte {
 	return frame
 }
 
-// splitAggregate is the header of frame and what follows it; a count of 0 and nothing
-// if frame is no aggregate.
+// splitAggregate parses the header of an aggregate and returns the bytes after it. It returns zero
+// values if frame is not an aggregate.
 func splitAggregate(frame []byte) (c typeClass, count int, rest []byte) {
 	if len(frame) == 0 || typeClasses[frame[0]] < classArray {
 		return 0, 0, nil
@@ -89,7 +89,7 @@ func splitAggregate(frame []byte) (c typeClass, count int, rest []byte) {
 	return typeClasses[frame[0]], count, frame[next:]
 }
 
-// firstValueLen is the length of the value that p begins with, 0 if it is not all there.
+// firstValueLen returns the length of the value at the start of p, or 0 if it is incomplete.
 func firstValueLen(p []byte) int {
 	var r Reply
 	if n, done, _ := r.Scan(p); done {
@@ -98,7 +98,7 @@ func firstValueLen(p []byte) int {
 	return 0
 }
 
-// IsNull reports whether a reply is a null, in either protocol.
+// IsNull reports whether frame is a RESP2 or RESP3 null.
 func IsNull(frame []byte) bool {
 	return frame[0] == '_' || len(frame) > 1 && (frame[0] == '*' || frame[0] == '$') && frame[1] == '-'
 }

@@ -17,7 +17,7 @@ func TestElements(t *testing.T) {
 		"*1\r\n|1\r\n+a\r\n+b\r\n:1\r\n": {"|1\r\n+a\r\n+b\r\n:1\r\n"},
 		"|1\r\n+a\r\n*1\r\n+b\r\n|0\r\n*2\r\n:1\r\n:2\r\n": {":1\r\n", ":2\r\n"},
 
-		// not one complete aggregate
+		// not a complete aggregate
 		"":                      nil,
 		"|1\r\n+a\r\n":          nil,
 		"|1\r\n+a\r\n+b\r\n":    nil,
@@ -31,7 +31,7 @@ func TestElements(t *testing.T) {
 		var got []string
 		for e := range Elements([]byte(in)) {
 			got = append(got, string(e))
-			_ = append(e, "xxxxxxxxx"...) // must not reach into the next
+			_ = append(e, "xxxxxxxxx"...) // must not overwrite the next element
 		}
 		if fmt.Sprintf("%q", got) != fmt.Sprintf("%q", want) {
 			t.Errorf("%q: %q", in, got)
@@ -98,7 +98,7 @@ func TestInt(t *testing.T) {
 	}
 }
 
-// Scanning and looking into a reply allocate nothing, however they are cut.
+// Scanning and parsing do not allocate, no matter how the input is split.
 func TestNoAllocations(t *testing.T) {
 	reply := []byte("|1\r\n+a\r\n%1\r\n+b\r\n+c\r\n%2\r\n+d\r\n$3\r\nabc\r\n+e\r\n*2\r\n:1234567\r\n$-1\r\n")
 	inline := []byte("GET key\r\n")
@@ -128,7 +128,7 @@ func TestNoAllocations(t *testing.T) {
 	}
 }
 
-// scanAll feeds frame whole and then cut at each place.
+// scanAll scans frame unsplit, and then split at each offset.
 func scanAll(t *testing.T, s interface {
 	Scan([]byte) (int, bool, error)
 }, frame []byte) {

@@ -7,22 +7,24 @@ import (
 	"slices"
 )
 
-// The binary form of a State, for another process: one byte with the version, then the fields
-// in the order of wire.state. Numbers are varints; strings follow their size. Earlier releases
-// refuse another version and any additional byte, so this form is fixed: new state needs an
-// optional field in the JSON around it.
+// formatVersion is the first byte of an encoded State. The fields follow in the order of
+// codec.state, with numbers as varints and strings prefixed by their length. Earlier releases
+// reject other versions and trailing bytes, so this format is frozen: new state needs an optional
+// field in the enclosing JSON.
 const formatVersion = 1
 
 var errBadEncoding = errors.New("no state of a connection in the form of this version")
 
-// AppendBinary appends the binary form of the state to b. It never fails.
+// AppendBinary appends the binary encoding of the state to b, for transfer to another process. It
+// never fails.
 func (v *State) AppendBinary(b []byte) ([]byte, error) {
 	c := codec{b: append(b, formatVersion)}
 	c.state(v)
 	return c.b, nil
 }
 
-// UnmarshalBinary reads the binary form. After an error, v is the state of a new connection.
+// UnmarshalBinary decodes the output of AppendBinary. On error, v is reset to the state of a new
+// connection.
 func (v *State) UnmarshalBinary(b []byte) error {
 	*v = State{}
 	if len(b) == 0 || b[0] != formatVersion {
@@ -36,13 +38,13 @@ func (v *State) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// codec either appends the values that it is given to b, or reads them from b, so that the same
-// code does both.
+// codec either appends values to b or decodes them from b, so that encoding and decoding share the
+// same code.
 type codec struct {
 	b         []byte
 	decoding  bool
 	failed    bool
-	lastLogin *Identity // the last login written or read
+	lastLogin *Identity // the last login encoded or decoded
 }
 
 func (c *codec) state(v *State) {
@@ -97,8 +99,8 @@ func (c *codec) transaction(t *transaction) {
 	c.failed = c.failed || t.pinAfterExec >= PinCount
 }
 
-// login encodes no login as 0, the same as the last one as 1, and another as 2 followed by its
-// strings.
+// login encodes nil as 0, a repeat of the last login as 1, and any other login as 2 followed by its
+// user and password.
 func (c *codec) login(login **Identity) {
 	n := 2
 	switch *login {
@@ -134,7 +136,7 @@ func codeUvarint[T ~int | ~uint8](c *codec, n *T) {
 	c.b = c.b[size:]
 }
 
-// flags encodes booleans as one number, a bit for each.
+// flags encodes booleans as the bits of one number.
 func (c *codec) flags(all ...*bool) {
 	n := 0
 	for i, f := range all {
@@ -148,7 +150,7 @@ func (c *codec) flags(all ...*bool) {
 	}
 }
 
-// bytes encodes the size plus one, so that nil and empty slices stay different.
+// bytes encodes the length plus one, to distinguish nil from an empty slice.
 func (c *codec) bytes(p *[]byte) {
 	n := 0
 	if *p != nil {

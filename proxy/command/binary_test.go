@@ -12,28 +12,28 @@ import (
 	"holdfast/resp"
 )
 
-// roundTrip is the state as another process gets it.
+// roundTrip encodes and decodes v, as a handover does.
 func roundTrip(t *testing.T, v *State) *State {
 	t.Helper()
 	encoded, err := v.AppendBinary([]byte("before"))
 	if err != nil || !bytes.HasPrefix(encoded, []byte("before")) {
 		t.Fatalf("%q, %v", encoded, err)
 	}
-	other := &State{db: 7, unknown: true} // nothing of what was there is left
+	other := &State{db: 7, unknown: true} // decoding must overwrite existing values
 	if err := other.UnmarshalBinary(encoded[len("before"):]); err != nil {
 		t.Fatalf("%v: %x", err, encoded)
 	}
 	return other
 }
 
-// sameState reports whether two states are the same but for how often they have changed.
+// sameState reports whether two states are equal, ignoring their change counters.
 func sameState(a, b *State) bool {
 	one, two := *a, *b
 	one.changes, two.changes = 0, 0
 	return reflect.DeepEqual(one, two)
 }
 
-// fullState is a state of which every field has a value of its own.
+// fullState returns a State in which every field is non-zero.
 func fullState() *State {
 	v := acceptAll(&State{}, "READONLY", "AUTH alice hers", "HELLO 3 SETNAME me", "CLIENT TRACKING on BCAST", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR",
 		"CLIENT NO-EVICT on", "CLIENT SETINFO LIB-NAME x", "CLIENT SETINFO LIB-VER 1", "CLIENT CAPA redirect", "CLIENT CACHING yes", "AUTH bob his", "WATCH k")
@@ -54,31 +54,31 @@ func TestStateBinaryRoundTrip(t *testing.T) {
 	full := fullState()
 	for i, fields := 0, reflect.ValueOf(full).Elem(); i < fields.NumField(); i++ {
 		if fields.Field(i).IsZero() {
-			t.Errorf("%s is not tried", fields.Type().Field(i).Name)
+			t.Errorf("fullState does not set State.%s", fields.Type().Field(i).Name)
 		}
 	}
 	for i, fields := 0, reflect.ValueOf(full.multi).Elem(); i < fields.NumField(); i++ {
 		if fields.Field(i).IsZero() {
-			t.Errorf("%s of the transaction is not tried", fields.Type().Field(i).Name)
+			t.Errorf("fullState does not set transaction.%s", fields.Type().Field(i).Name)
 		}
 	}
 	for _, v := range []*State{{}, full} {
 		if other := roundTrip(t, v); !sameState(v, other) {
-			t.Errorf("%+v has become\n%+v", v, other)
+			t.Errorf("before round trip: %+v\nafter: %+v", v, other)
 		}
 	}
 }
 
-// TestStateEncodingIsStable: processes of the same version understand each other. If this
-// fails, a field has moved or a number means something else: raise the version, and keep the
-// form that the failure has written.
+// Processes with the same format version must be able to decode each other's state. If this test
+// fails, a field has moved or a number has changed its meaning. Restore the encoding: see
+// formatVersion. The test writes the golden file if it is missing.
 func TestStateEncodingIsStable(t *testing.T) {
 	name := filepath.Join("testdata", fmt.Sprint("state-", formatVersion))
 	encoded, _ := fullState().AppendBinary(nil)
 	if golden, err := os.ReadFile(name); err != nil {
 		t.Error(err, os.WriteFile(name, encoded, 0o644))
 	} else if !bytes.Equal(encoded, golden) {
-		t.Errorf("the form is\n%q, not\n%q", encoded, golden)
+		t.Errorf("encoding:\n%q, want\n%q", encoded, golden)
 	}
 }
 
@@ -86,22 +86,22 @@ func TestInvalidStateEncodingIsRejected(t *testing.T) {
 	encoded, _ := fullState().AppendBinary(nil)
 	newer := bytes.Clone(encoded)
 	newer[0]++
-	for name, other := range map[string][]byte{"nothing": nil, "a newer version": newer, "more": append(bytes.Clone(encoded), 0)} {
+	for name, other := range map[string][]byte{"empty input": nil, "a newer version": newer, "trailing byte": append(bytes.Clone(encoded), 0)} {
 		v := fullState()
 		if err := v.UnmarshalBinary(other); err == nil {
-			t.Errorf("%s is taken for a state", name)
+			t.Errorf("%s: UnmarshalBinary succeeded, want an error", name)
 		}
 	}
 	for n := range encoded {
 		v := fullState()
 		if err := v.UnmarshalBinary(encoded[:n]); err == nil || !sameState(v, &State{}) {
-			t.Fatalf("the first %d bytes of %d are taken for a state", n, len(encoded))
+			t.Fatalf("first %d of %d bytes: want an error and a reset state", n, len(encoded))
 		}
 	}
 }
 
-// FuzzState has a server accept any commands: their state travels whole. Then it takes
-// what the fuzzer says for the form of a state: what is accepted is kept.
+// FuzzState checks that the state after arbitrary accepted commands survives a round trip, and so
+// does any state decoded from arbitrary bytes.
 func FuzzState(f *testing.F) {
 	encoded, _ := fullState().AppendBinary(nil)
 	f.Add("SELECT 3;CLIENT SETNAME me;SUBSCRIBE a b;HELLO 3 AUTH a b SETNAME c;MULTI;SET k v;CLIENT TRACKING on OPTIN;EXEC;AUTH x;WATCH y", encoded)
@@ -111,18 +111,18 @@ func FuzzState(f *testing.F) {
 		for words := range strings.SplitSeq(commands, ";") {
 			applyAccepted(v, []byte(request(words)))
 			if other := roundTrip(t, v); !sameState(v, other) {
-				t.Fatalf("after %q %+v has become\n%+v", words, v, other)
+				t.Fatalf("after %q, before round trip: %+v\nafter: %+v", words, v, other)
 			}
 		}
 		if v := (&State{}); v.UnmarshalBinary(encoded) == nil {
 			if other := roundTrip(t, v); !sameState(v, other) {
-				t.Fatalf("%+v has become\n%+v", v, other)
+				t.Fatalf("before round trip: %+v\nafter: %+v", v, other)
 			}
 		}
 	})
 }
 
-// applyAccepted is what a server that finds no fault makes of a command.
+// applyAccepted updates v as if the server had accepted cmd.
 func applyAccepted(v *State, cmd []byte) {
 	switch k := KindOf(resp.Name(cmd)); {
 	case k == Plain:

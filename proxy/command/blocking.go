@@ -8,7 +8,8 @@ import (
 	"holdfast/resp"
 )
 
-// Reissue returns a blocking command with the rest of its timeout; nil for any other command.
+// Reissue returns the blocking command cmd with its timeout reduced by waited. It returns nil for
+// any other command.
 func (t *Table) Reissue(cmd []byte, waited time.Duration) []byte {
 	if !t.Of(cmd).Blocks {
 		return nil
@@ -16,8 +17,8 @@ func (t *Table) Reissue(cmd []byte, waited time.Duration) []byte {
 	return withRemainingTimeout(cmd, waited)
 }
 
-// withRemainingTimeout reduces the timeout of a blocking command by the time that it has waited. It
-// returns nil if the form of the command is unknown.
+// withRemainingTimeout returns the blocking command cmd with its timeout reduced by waited. It
+// returns nil if it cannot find or parse the timeout.
 func withRemainingTimeout(cmd []byte, waited time.Duration) []byte {
 	args := resp.Args(nil, cmd)
 	pos, unit := timeoutArg(args)
@@ -44,7 +45,8 @@ func withRemainingTimeout(cmd []byte, waited time.Duration) []byte {
 	return Encode(words...)
 }
 
-// parseTimeout parses a timeout as the server does (strtold): a hexadecimal one needs no exponent.
+// parseTimeout parses a timeout like the server's strtold, which accepts hexadecimal numbers
+// without an exponent.
 func parseTimeout(text string) (float64, error) {
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
 		return n, nil
@@ -52,7 +54,7 @@ func parseTimeout(text string) (float64, error) {
 	return strconv.ParseFloat(text+"p0", 64)
 }
 
-// timeoutArg returns the index and the unit of a blocking command's timeout. at is 0 if it has
+// timeoutArg returns the index and the unit of a blocking command's timeout. pos is 0 if there is
 // none.
 func timeoutArg(args [][]byte) (pos int, unit time.Duration) {
 	if len(args) == 0 {
@@ -71,8 +73,8 @@ func timeoutArg(args [][]byte) (pos int, unit time.Duration) {
 }
 
 // blockOption returns the index of the BLOCK timeout in an XREAD or XREADGROUP. Redis accepts
-// options in any order, and the last of a kind applies. at is 0 if there is none, or if its
-// position is uncertain. may reports whether the command may wait.
+// options in any order, and the last occurrence wins. pos is 0 if there is no timeout or its
+// position is uncertain. mayBlock reports whether the command might block.
 func blockOption(args [][]byte) (pos int, mayBlock bool) {
 	for i := 1; i < len(args)-1; i++ {
 		switch {
@@ -86,7 +88,7 @@ func blockOption(args [][]byte) (pos int, mayBlock bool) {
 		case IsOption(args[i], "group"):
 			i += 2 // the group and the consumer may have any name
 		case IsOption(args[i], "noack"):
-		default: // an option of a newer server, with an unknown number of words
+		default: // an option of a newer server, with an unknown number of arguments
 			return 0, pos > 0 || slices.ContainsFunc(args[i:], func(a []byte) bool { return IsOption(a, "block") })
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"holdfast/resp"
 )
 
-// streamReadTimeoutArgs are forms of XREAD and XREADGROUP, and the place of the timeout that
-// is in force; 0: none, the command never waits.
+// streamReadTimeoutArgs maps XREAD and XREADGROUP commands to the index of their effective timeout,
+// or to 0 if they never block.
 var streamReadTimeoutArgs = map[string]int{
 	"XREAD STREAMS s $":                                      0,
 	"XREAD COUNT 1 STREAMS s $":                              0,
@@ -35,14 +35,14 @@ func TestBlockOptionAtAnyPosition(t *testing.T) {
 	for words, want := range streamReadTimeoutArgs {
 		pos, mayBlock := blockOption(resp.Args(nil, []byte(request(words))))
 		if pos != want || mayBlock != (want > 0) {
-			t.Errorf("%s: the timeout is word %d, not %d; it may wait: %v", words, pos, want, mayBlock)
+			t.Errorf("%s: timeout index = %d, want %d; mayBlock = %v", words, pos, want, mayBlock)
 		}
 	}
 }
 
-// TestBlockOptionAfterUnknownOption: a server newer than this
-// program may have one. That it may wait is enough to keep others from behind it;
-// to send it again with another timeout takes certainty.
+// A newer server may have options that holdfast does not know. A possible BLOCK is enough to keep
+// the command off shared connections, but rewriting the timeout requires knowing its exact
+// position.
 func TestBlockOptionAfterUnknownOption(t *testing.T) {
 	for words, want := range map[string]bool{
 		"XREADGROUP CLAIM 5 GROUP g c STREAMS s >":             false,
@@ -50,7 +50,7 @@ func TestBlockOptionAfterUnknownOption(t *testing.T) {
 		"XREADGROUP NEW GROUP g c STREAMS block 0":             true,
 	} {
 		if pos, mayBlock := blockOption(resp.Args(nil, []byte(request(words)))); pos != 0 || mayBlock != want {
-			t.Errorf("%s: the timeout is word %d, it may wait: %v", words, pos, mayBlock)
+			t.Errorf("%s: timeout index = %d, mayBlock = %v", words, pos, mayBlock)
 		}
 	}
 }
@@ -63,14 +63,14 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 		{"brpop a 2.5", "brpop a 0.001"},
 		{"BRPOPLPUSH a b 10", "BRPOPLPUSH a b 7.500"},
 		{"BZPOPMIN a 10", "BZPOPMIN a 7.500"},
-		{"BZPOPMAX a 1", "BZPOPMAX a 0.001"}, // overdue: asked once more, for the shortest time
+		{"BZPOPMAX a 1", "BZPOPMAX a 0.001"}, // expired: reissued with the shortest timeout
 		{"BLMOVE a b LEFT RIGHT 10", "BLMOVE a b LEFT RIGHT 7.500"},
 		{"BLMPOP 10 1 a LEFT", "BLMPOP 7.500 1 a LEFT"},
 		{"BZMPOP 10 1 a MIN", "BZMPOP 7.500 1 a MIN"},
 		{"XREAD BLOCK 10000 STREAMS s $", "XREAD BLOCK 7500 STREAMS s $"},
 		{"XREAD COUNT 1 block 1 STREAMS s $", "XREAD COUNT 1 block 1 STREAMS s $"},
 		{"XREADGROUP GROUP g c BLOCK 10000 STREAMS s >", "XREADGROUP GROUP g c BLOCK 7500 STREAMS s >"},
-		{"BLPOP a 0", "BLPOP a 0"}, // for ever
+		{"BLPOP a 0", "BLPOP a 0"}, // no timeout
 		{"XREAD BLOCK 0 STREAMS s $", "XREAD BLOCK 0 STREAMS s $"},
 		{"XREADGROUP GROUP block 5 BLOCK 10000 STREAMS s >", "XREADGROUP GROUP block 5 BLOCK 7500 STREAMS s >"},
 		{"XREAD BLOCK 10000 STREAMS block 5", "XREAD BLOCK 7500 STREAMS block 5"},
@@ -79,7 +79,7 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 		{"BLPOP", ""},
 		{"XREAD BLOCK", ""},
 		{"XREAD STREAMS s $", ""},
-		{"XREADGROUP GROUP g c STREAMS block 0", ""}, // does not block: a write
+		{"XREADGROUP GROUP g c STREAMS block 0", ""}, // a non-blocking write
 		{"XREADGROUP GROUP g block STREAMS s 0", ""},
 		{"WAIT 1 0", ""},
 		{"NOSUCHBLOCKING a 1", ""},
@@ -89,13 +89,12 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 			got = append(got, string(arg))
 		}
 		if strings.Join(got, " ") != tc.want {
-			t.Errorf("%s, after 2.5 s: %q, not %q", tc.cmd, got, tc.want)
+			t.Errorf("%s after 2.5s = %q, want %q", tc.cmd, got, tc.want)
 		}
 	}
 }
 
-// TestEveryBlockingCommandOfTheServerIsKnown: one that is not would be answered
-// with UNCERTAIN, and not issued again.
+// An unrecognized blocking command would fail with UNCERTAIN instead of being reissued.
 func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
 	forEachServer(t, func(t *testing.T, _ *Table, all map[string][]string) {
 		for name, flags := range all {
@@ -110,28 +109,27 @@ func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
 				words = []string{name, "a", "10"}
 			}
 			if withRemainingTimeout(Encode(words...), time.Millisecond) == nil {
-				t.Errorf("%s is not known", name)
+				t.Errorf("cannot find the timeout of %s", name)
 			}
 		}
 	})
 }
 
-// TestRemainingTimeoutIsNeverZero: 0 means for ever, so what is overdue must not
-// become it.
+// A timeout of 0 blocks forever, so an expired timeout must not be reduced to 0.
 func TestRemainingTimeoutIsNeverZero(t *testing.T) {
 	for _, timeout := range []string{"0.0001", "0.001", "1", "2.5", "2.5001"} {
 		args := resp.Args(nil, withRemainingTimeout([]byte(request("BLPOP a "+timeout)), 2500*time.Millisecond))
 		if left, err := strconv.ParseFloat(string(args[2]), 64); err != nil || left <= 0 {
-			t.Errorf("BLPOP a %s became %q", timeout, args[2])
+			t.Errorf("BLPOP a %s: remaining timeout = %q, want a positive number", timeout, args[2])
 		}
 	}
 	for _, timeout := range []string{"0", "0.0", "0x0"} {
 		if cmd := request("BLPOP a " + timeout); string(withRemainingTimeout([]byte(cmd), time.Hour)) != cmd {
-			t.Errorf("BLPOP a %s does not wait for ever any more", timeout)
+			t.Errorf("BLPOP a %s was rewritten, want it unchanged", timeout)
 		}
 	}
 	args := resp.Args(nil, withRemainingTimeout([]byte(request("XREAD BLOCK 1 STREAMS s $")), time.Hour))
 	if string(args[2]) != "1" {
-		t.Errorf("XREAD BLOCK 1 became %q", args[2])
+		t.Errorf("XREAD BLOCK 1: remaining timeout = %q, want 1", args[2])
 	}
 }

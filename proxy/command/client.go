@@ -14,7 +14,8 @@ func (v *State) setName(name []byte) {
 	}
 }
 
-// storeSetting keeps a setting. If it is unusually large, only the server has it, on this connection.
+// storeSetting records the command for a setting. An oversized command is not stored, which makes
+// the state unknown.
 func (v *State) storeSetting(i int, cmd []byte) {
 	if len(cmd) > maxSettingSize {
 		v.unknown, cmd = true, nil
@@ -50,7 +51,7 @@ func (v *State) acceptClient(args [][]byte, cmd []byte) {
 		switch v.caching = nil; {
 		case !IsOption(args[2], "on"):
 			v.settings[settingTracking], v.deferredOptIn = nil, nil
-		case !v.Tracks() && OptsIn(args) && !v.watching: // else the node was told, by the client itself on its own connection
+		case !v.Tracks() && OptsIn(args) && !v.watching: // otherwise the client has already sent it to the node on its own connection
 			v.deferredOptIn = bytes.Clone(cmd)
 		default:
 			v.applyTracking(args)
@@ -63,12 +64,12 @@ func (v *State) acceptClient(args [][]byte, cmd []byte) {
 	}
 }
 
-// maxCapaWords bounds the capabilities that are kept, and with them the work for each CLIENT CAPA.
-// Servers know one or two, and ignore all other words.
+// maxCapaWords limits the stored capabilities, and thus the cost of each CLIENT CAPA. Servers
+// support one or two capabilities and ignore all others.
 const maxCapaWords = 16
 
-// mergeCapa returns a CLIENT command with the arguments of two commands, each once: the server
-// adds them up.
+// mergeCapa returns a CLIENT CAPA with the distinct arguments of both commands, because
+// capabilities accumulate on the server.
 func mergeCapa(before []byte, args [][]byte) []byte {
 	var words []string
 	for _, a := range append(resp.Args(nil, before), args...) {
@@ -79,8 +80,9 @@ func mergeCapa(before []byte, args [][]byte) []byte {
 	return Encode(words...)
 }
 
-// Unredirected returns a CLIENT command with which the client does not ask to be sent to the master. A
-// Valkey replica would answer its reads with -REDIRECT. Words that Valkey does not know are ignored.
+// WithoutRedirect replaces the redirect capability in a CLIENT CAPA with a word that Valkey
+// ignores. With that capability, a Valkey replica would answer reads with -REDIRECT. Other commands
+// are returned unchanged.
 func Unredirected(cmd []byte) []byte {
 	args := resp.Args(nil, cmd)
 	if len(args) < 3 || !Is(args[1], "capa") {
@@ -95,18 +97,18 @@ func Unredirected(cmd []byte) []byte {
 	return Encode(words...)
 }
 
-// OptsIn reports whether a command is CLIENT TRACKING on OPTIN. This has no effect until the
-// client sends CLIENT CACHING yes, so the client may still share a connection; only then must
-// the node be told, see TellOptIn.
+// OptsIn reports whether a command is CLIENT TRACKING on OPTIN. That has no effect until the client
+// sends CLIENT CACHING yes, so the command is deferred and the client can keep sharing a
+// connection. See TakeOptIn.
 func OptsIn(args [][]byte) bool {
 	return len(args) == 4 && Is(args[1], "tracking") && IsOption(args[2], "on") && IsOption(args[3], "optin")
 }
 
-// trackingSubcommands lists the subcommands of CLIENT that depend on the tracking mode.
+// trackingSubcommands lists the CLIENT subcommands that depend on the tracking mode.
 var trackingSubcommands = map[string]bool{"caching": true, "getredir": true, "info": true, "tracking": true, "trackinginfo": true}
 
-// NeedsOptIn reports whether the node must first be told that the client has opted in to
-// tracking, for cmd to have the right effect.
+// NeedsOptIn reports whether the deferred CLIENT TRACKING on OPTIN must be sent to the node before
+// cmd.
 func (v *State) NeedsOptIn(cmd []byte) bool {
 	if v == nil || v.deferredOptIn == nil {
 		return false
@@ -115,7 +117,8 @@ func (v *State) NeedsOptIn(cmd []byte) bool {
 	return len(args) > 1 && (Is(args[0], "watch") || trackingSubcommands[Lower(args[1])])
 }
 
-// TellOptIn returns the command that tells the node, and treats it as accepted.
+// TakeOptIn returns the deferred CLIENT TRACKING on OPTIN for the caller to send, and records it as
+// accepted.
 func (v *State) TellOptIn() []byte {
 	cmd := v.deferredOptIn
 	v.applyTracking(resp.Args(nil, cmd))
@@ -123,14 +126,15 @@ func (v *State) TellOptIn() []byte {
 	return cmd
 }
 
-// IsOptIn reports whether cmd is the CLIENT TRACKING that the node was not told yet.
+// IsOptIn reports whether cmd is the deferred CLIENT TRACKING command.
 func (v *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cmd, v.deferredOptIn) }
 
-// Tracks reports whether the node remembers the keys that the client has read.
+// Tracks reports whether client tracking is enabled on the node.
 func (v *State) Tracks() bool { return v != nil && v.settings[settingTracking] != nil }
 
-// Forgets reports whether the client must be told on a new connection that everything it has
-// cached is invalid, because the node there does not know which keys it has read.
+// TakeInvalidation reports whether the client's whole cache must be invalidated on a new
+// connection, because the node does not know which keys the client has read. It clears the
+// exemption for a client that has only just opted in.
 func (v *State) Forgets() bool {
 	if v == nil {
 		return false
@@ -140,20 +144,20 @@ func (v *State) Forgets() bool {
 	return invalidate
 }
 
-// applyTracking applies an accepted CLIENT TRACKING on. The options of the last one apply, and the
-// prefixes of all.
+// applyTracking applies an accepted CLIENT TRACKING on. Its options replace the earlier ones, but
+// prefixes accumulate.
 func (v *State) applyTracking(args [][]byte) {
 	before := v.settings[settingTracking]
 	options, prefixes, redirects := parseTracking(args)
-	v.unknown = v.unknown || redirects // the id means another client on another node
+	v.unknown = v.unknown || redirects // the client ID is meaningless on another node
 	if before != nil && len(prefixes) > 0 {
 		_, oldPrefixes, _ := parseTracking(resp.Args(nil, before))
 		if prefixes = append(oldPrefixes, prefixes...); len(oldPrefixes) == 0 {
-			prefixes = nil // all keys, as before
+			prefixes = nil // keep tracking all keys
 		}
 	}
 	if v.unknown {
-		prefixes = nil // they are never replayed, and would cost more with each one
+		prefixes = nil // they will never be replayed, and each one would make later commands slower
 	}
 	for _, p := range prefixes {
 		options = append(options, "PREFIX", p)
@@ -162,7 +166,7 @@ func (v *State) applyTracking(args [][]byte) {
 	v.deferredOptIn = nil
 }
 
-// parseTracking splits a CLIENT TRACKING: everything but its prefixes, its prefixes, and whether
+// parseTracking splits a CLIENT TRACKING into its prefixes and all other words, and reports whether
 // it redirects invalidations to another connection.
 func parseTracking(args [][]byte) (options, prefixes []string, redirects bool) {
 	for i := 0; i < len(args); i++ {

@@ -7,8 +7,8 @@ import (
 	"holdfast/resp"
 )
 
-// What a command may do is taken from the server's own COMMAND. One that it does not name
-// gets a connection of its own.
+// Routes are derived from the server's COMMAND reply. A command that is not listed there needs a
+// dedicated connection.
 func ExampleTable_Lookup() {
 	table := command.ParseTable([]byte("*1\r\n*7\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n*2\r\n+@read\r\n+@string\r\n"))
 	for _, words := range [][]string{{"GET", "k"}, {"SUBSCRIBE", "news"}, {"NEWCOMMAND"}} {
@@ -21,7 +21,7 @@ func ExampleTable_Lookup() {
 	// NEWCOMMAND: pin="unknown_command" reads=false
 }
 
-// What a server has accepted is what the next one is told.
+// Commands that one server has accepted are replayed on the next connection.
 func ExampleState_Replay() {
 	state := new(command.State)
 	for _, words := range [][]string{{"SELECT", "3"}, {"CLIENT", "SETNAME", "worker-1"}, {"SELECT", "4"}} {

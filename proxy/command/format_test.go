@@ -24,7 +24,7 @@ func TestFormatIsExplicit(t *testing.T) {
 	upgrade.CheckNumbers(t, Plain, PinNone, EndpointUnasked)
 }
 
-// stateSamples sets one field or number at a time, so that no two can change places unnoticed.
+// stateSamples sets one field or constant per sample, so that swapping any two is detected.
 func stateSamples() map[string]*State {
 	alice, bob := &Identity{"alice", "a-secret"}, &Identity{"bob", ""}
 	all := map[string]*State{

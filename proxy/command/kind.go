@@ -2,7 +2,8 @@ package command
 
 import "holdfast/resp"
 
-// Kind is what a command means for its connection. Commands that only deal with data are Plain.
+// Kind classifies a command by its effect on the connection. Commands that only access data are
+// Plain.
 type Kind uint8
 
 // The numbers are part of the handover format.
@@ -17,36 +18,36 @@ const (
 	Discard     Kind = 7
 	Watch       Kind = 8
 	Unwatch     Kind = 9
-	Subscribe   Kind = 10 // and its families
-	Unsubscribe Kind = 11 // likewise
+	Subscribe   Kind = 10 // also PSUBSCRIBE and SSUBSCRIBE
+	Unsubscribe Kind = 11 // also PUNSUBSCRIBE and SUNSUBSCRIBE
 	Monitor     Kind = 12
 	Reset       Kind = 13
 	Quit        Kind = 14
 	Readonly    Kind = 15
 	Readwrite   Kind = 16
-	Web         Kind = 17 // POST, Host: - sent by a browser, not by a Redis client
+	Web         Kind = 17 // POST or Host:, sent by an HTTP client
 	Replica     Kind = 18 // SYNC, PSYNC, REPLCONF
 	Wait        Kind = 19 // WAIT, WAITAOF
-	Script      Kind = 20 // EVAL, SCRIPT: may give the node a script
+	Script      Kind = 20 // EVAL, SCRIPT: may load a script on the node
 
-	// Kinds of commands that the proxy adds.
+	// Kinds of commands that the proxy generates.
 
-	NullExec Kind = 21 // a DISCARD in place of an EXEC whose WATCH was lost
-	Prove    Kind = 22 // a HELLO that asks for the role after the client has logged in
-	Replies  Kind = 23 // a CLIENT REPLY that changes nothing at the node
-	Own      Kind = 24 // any other command of the proxy; the client does not get the reply
-	Poison   Kind = 25 // a command that makes EXEC abort, in place of a queued one that the proxy answers
-	Answer   Kind = 26 // never sent: an answer of the proxy that waits for its turn
+	NullExec Kind = 21 // a DISCARD that replaces an EXEC whose WATCH was lost
+	Prove    Kind = 22 // a HELLO that queries the node's role after the client has logged in
+	Replies  Kind = 23 // a CLIENT REPLY that has no effect on the node
+	Own      Kind = 24 // any other command from the proxy; its reply is not sent to the client
+	Poison   Kind = 25 // makes EXEC abort; replaces a queued command that the proxy answered
+	Answer   Kind = 26 // never sent: a reply from the proxy, queued behind earlier replies
 )
 
-// KindOf returns the kind of the command with this name, in any case.
+// KindOf returns the kind of the named command, ignoring case.
 func KindOf(name []byte) Kind {
 	var buf [maxNameLen]byte
 	return builtinRoutes[string(appendLower(buf[:0], name))].Kind
 }
 
-// Stateful reports whether the command changes the state of its connection. Its bytes must then
-// be kept until the reply.
+// Stateful reports whether the command changes the state of its connection. Such a command must be
+// retained until its reply arrives.
 func (k Kind) Stateful() bool {
 	switch k {
 	case Plain, Script, Wait, Replica, Answer, Quit:
@@ -55,8 +56,9 @@ func (k Kind) Stateful() bool {
 	return true
 }
 
-// Governs reports whether later commands mean something else, or the client receives something else,
-// if this one is not executed. MULTI and what ends it are left out: they only govern what is between them.
+// AffectsLaterCommands reports whether skipping this command would change the meaning of later
+// commands or what the client receives. MULTI, EXEC and DISCARD are excluded, because they only
+// affect the commands of their transaction.
 func (k Kind) Governs() bool {
 	switch k {
 	case Auth, Hello, Select, Reset, Watch, Unwatch, Client, Replies, Subscribe, Unsubscribe, Monitor, Readonly, Readwrite:
@@ -65,15 +67,15 @@ func (k Kind) Governs() bool {
 	return false
 }
 
-// Subscription reports whether the command begins or ends subscriptions.
+// Subscription reports whether the command subscribes or unsubscribes.
 func (k Kind) Subscription() bool { return k == Subscribe || k == Unsubscribe }
 
-// Resendable reports whether cmd, which is of this kind and was sent and not answered, may be
-// sent again even if the server's table says nothing about it: it only changes its connection,
-// and that is gone.
+// Resendable reports whether cmd, an unanswered command of this kind, is safe to resend regardless
+// of the server's command table. That is the case if it only changes its own connection, which has
+// been lost.
 func (k Kind) Resendable(cmd []byte) bool {
 	switch k {
-	case Client: // except those that affect other clients
+	case Client: // except subcommands that affect other clients
 		var argBuf [4][]byte
 		args := resp.Args(argBuf[:0], cmd)
 		return len(args) > 1 && !Is(args[1], "kill") && !Is(args[1], "unblock") && !Is(args[1], "pause") && !Is(args[1], "unpause")

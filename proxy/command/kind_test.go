@@ -20,30 +20,29 @@ func TestKindOfIgnoresCase(t *testing.T) {
 		for _, name := range strings.Fields(names) {
 			for _, spelling := range []string{name, strings.ToUpper(name), strings.ToUpper(name[:1]) + name[1:]} {
 				if got := KindOf([]byte(spelling)); got != k {
-					t.Errorf("%s is of kind %d, not %d", spelling, got, k)
+					t.Errorf("KindOf(%s) = %d, want %d", spelling, got, k)
 				}
 			}
 		}
 	}
 	for _, name := range []string{"", "a", "aut", "authauthauthauth", strings.Repeat("x", 100), "auth\x00", "\xe1uth", "a@th", "a`th"} {
 		if got := KindOf([]byte(name)); got != Plain {
-			t.Errorf("%q is of kind %d", name, got)
+			t.Errorf("KindOf(%q) = %d, want Plain", name, got)
 		}
 	}
 }
 
-// TestInlineAndMultibulkNamesAreTheSame: whatever way a command is written, it
-// changes the connection alike.
+// A command has the same kind in inline and multibulk form.
 func TestInlineAndMultibulkNamesAreTheSame(t *testing.T) {
 	for _, frame := range []string{"SELECT 3\r\n", "  select 3\n", "\"SEL\\x45CT\" 3\r\n", "'select' 3\r\n", request("SELECT 3")} {
 		if got := KindOf(resp.Name([]byte(frame))); got != Select {
-			t.Errorf("%q is of kind %d", frame, got)
+			t.Errorf("kind of %q = %d, want Select", frame, got)
 		}
 	}
 }
 
-// TestResendableCommandsDoNotWrite compares our list with the flags
-// that the server gives to the same commands.
+// TestResendableCommandsDoNotWrite checks Resendable against the command flags that the server
+// reports.
 func TestResendableCommandsDoNotWrite(t *testing.T) {
 	forEachServer(t, func(t *testing.T, _ *Table, flags map[string][]string) {
 		for k, names := range namesByKind {
@@ -53,7 +52,7 @@ func TestResendableCommandsDoNotWrite(t *testing.T) {
 				}
 				for _, f := range flags[name] {
 					if f == "write" || f == "may_replicate" || f == "admin" && name != "monitor" {
-						t.Errorf("%s is sent again whatever the table says, and is %v", name, flags[name])
+						t.Errorf("%s is resendable, but has flags %v", name, flags[name])
 					}
 				}
 			}
@@ -61,7 +60,7 @@ func TestResendableCommandsDoNotWrite(t *testing.T) {
 	})
 	for _, k := range []Kind{Plain, Exec, Multi, Wait, Script, Replica, Quit} {
 		if k.Resendable(nil) {
-			t.Errorf("kind %d is sent again whatever the table says", k)
+			t.Errorf("kind %d: Resendable = true, want false", k)
 		}
 	}
 }

@@ -7,21 +7,20 @@ import (
 	"holdfast/resp"
 )
 
-// Label holds the names of a connection: the commands that set its name, the name of its
-// library and that library's version.
+// Label contains the commands that set a connection's name, library name and library version.
 type Label [settingLibVer + 1][]byte
 
 // Named returns the Label of a connection that has only a name.
 func Named(name string) Label { return Label{settingName: Encode("CLIENT", "SETNAME", name)} }
 
-// clearLabel holds the commands that remove the names.
+// clearLabel contains the commands that clear each part of a Label.
 var clearLabel = Label{
 	Encode("CLIENT", "SETNAME", ""),
 	Encode("CLIENT", "SETINFO", "lib-name", ""),
 	Encode("CLIENT", "SETINFO", "lib-ver", ""),
 }
 
-// Label returns the names that the client has given its connection.
+// Label returns the name and library information that the client has set.
 func (v *State) Label() (d Label) {
 	if v != nil {
 		copy(d[:], v.settings[:])
@@ -29,7 +28,7 @@ func (v *State) Label() (d Label) {
 	return d
 }
 
-// Name returns the name of the connection; nil if it has none.
+// Name returns the name of the connection, or nil if it has none.
 func (v *State) Name() []byte {
 	if v == nil || v.settings[settingName] == nil {
 		return nil
@@ -37,7 +36,7 @@ func (v *State) Name() []byte {
 	return resp.Args(nil, v.settings[settingName])[2]
 }
 
-// Library returns the name of the client's library; nil if unknown.
+// Library returns the name of the client library, or nil if it is unknown.
 func (v *State) Library() []byte {
 	if v == nil || v.settings[settingLibName] == nil {
 		return nil
@@ -68,8 +67,8 @@ func (d Label) From(before Label) (cmds [][]byte) {
 	return cmds
 }
 
-// Restore returns the command that restores d after cmd, a CLIENT or a HELLO, has changed a
-// name; nil if cmd changes none.
+// Restore returns the command that restores d after cmd, a CLIENT or HELLO, has changed part of the
+// label. It returns nil if cmd does not change the label.
 func (d Label) Restore(cmd []byte) []byte {
 	i, args := 0, resp.Args(nil, cmd)
 	switch {

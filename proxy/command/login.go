@@ -18,13 +18,14 @@ const (
 
 // Login is a parsed AUTH or HELLO.
 type Login struct {
-	Given      bool // it has a user and a password
+	Given      bool // the command contains credentials
 	User, Pass []byte
-	Proto      int    // 2 or 3; 0: not given
-	Rest       []byte // the HELLO without its login
+	Proto      int    // 2 or 3; 0 if not specified
+	Rest       []byte // the HELLO without its AUTH option
 }
 
-// ParseLogin parses an AUTH or a HELLO. fault is the server's reply if it is malformed.
+// ParseLogin parses an AUTH or a HELLO. If the command is malformed, errReply is the error that the
+// server would send.
 func ParseLogin(k Kind, cmd []byte) (in Login, errReply string) {
 	switch args := resp.Args(nil, cmd); {
 	case k == Hello:
@@ -39,7 +40,7 @@ func ParseLogin(k Kind, cmd []byte) (in Login, errReply string) {
 	return in, replySyntaxError
 }
 
-// parseHello reports the same faults as helloCommand, in the same order.
+// parseHello reports the same errors as helloCommand in Redis, in the same order.
 func parseHello(args [][]byte) (in Login, errReply string) {
 	rest := []string{"HELLO"}
 	if len(args) > 1 {
@@ -68,13 +69,13 @@ func parseHello(args [][]byte) (in Login, errReply string) {
 	return in, ""
 }
 
-// oneLine removes control characters, which would break the framing.
+// oneLine replaces control characters with spaces, so that they cannot break the framing.
 func oneLine(word []byte) string {
 	return strings.Map(func(c rune) rune { return max(c, ' ') }, string(word))
 }
 
-// LeavesRESP3 reports whether an AUTH, HELLO or RESET ends RESP3, and with it pushes to the
-// client.
+// LeavesRESP3 reports whether an AUTH, HELLO or RESET switches the connection to RESP2, which has
+// no pushes.
 func LeavesRESP3(k Kind, cmd []byte) bool {
 	args := resp.Args(nil, cmd)
 	return k == Reset || k == Hello && len(args) > 1 && string(args[1]) == "2"

@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// Knows reports whether name, in any case, is that of a command: the server has listed it, or it
-// is one of the usual ones. The table may be nil.
+// IsCommandName reports whether name is listed by the server or is a built-in Redis or Valkey
+// command, ignoring case. The table may be nil.
 func (t *Table) Knows(name []byte) bool {
 	var buf [maxNameLen]byte
 	lower := string(appendLower(buf[:0], name))
 	return t != nil && t.MayHave(lower) || slices.Contains(builtinNames, lower)
 }
 
-// builtinNames are the commands of Redis 8.8 and Valkey 9, for servers that have not listed theirs:
-// the user may lack the right, or holdfast may never have logged in.
+// builtinNames lists the commands of Redis 8.8 and Valkey 9. It is the fallback when there is no
+// COMMAND reply, because the user lacks permission or holdfast has never logged in.
 var builtinNames = strings.Fields(`
 	acl append arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
 	arscan arseek arset asking auth bgrewriteaof bgsave bitcount bitfield bitfield_ro bitop bitpos blmove blmpop blpop brpop

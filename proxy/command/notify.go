@@ -2,15 +2,15 @@ package command
 
 import "holdfast/resp"
 
-// Endpoint is whether a client has asked for maintenance notifications, and in which form it
-// wants new addresses in them.
+// Endpoint records whether a client has requested maintenance notifications, and which type of
+// address it wants in them.
 type Endpoint uint8
 
 // The numbers are part of the handover format.
 const (
-	EndpointUnasked      Endpoint = 0 // it has not asked for notifications
+	EndpointUnasked      Endpoint = 0 // notifications are off
 	EndpointAny          Endpoint = 1 // the proxy may choose
-	EndpointNone         Endpoint = 2 // without an address
+	EndpointNone         Endpoint = 2 // notifications contain no address
 	EndpointInternalIP   Endpoint = 3
 	EndpointInternalFQDN Endpoint = 4
 	EndpointExternalIP   Endpoint = 5
@@ -23,8 +23,8 @@ var endpoints = map[string]Endpoint{
 	"external-ip": EndpointExternalIP, "external-fqdn": EndpointExternalFQDN,
 }
 
-// ParseNotify parses CLIENT MAINT_NOTIFICATIONS. asks: cmd is one; known: its arguments are
-// valid.
+// ParseNotify parses CLIENT MAINT_NOTIFICATIONS. matched reports whether cmd is that command, and
+// valid whether its arguments are valid.
 func ParseNotify(cmd []byte) (endpoint Endpoint, matched, valid bool) {
 	var argBuf [8][]byte
 	args := resp.Args(argBuf[:0], cmd)
@@ -40,11 +40,11 @@ func ParseNotify(cmd []byte) (endpoint Endpoint, matched, valid bool) {
 	return endpoint, matched, valid
 }
 
-// Notify records that the client has asked for notifications. The proxy handles them, not the
+// Notify records the client's choice of maintenance notifications. The proxy sends them, not the
 // server.
 func (v *State) Notify(endpoint Endpoint) { v.notify = endpoint }
 
-// Notified returns how the client wants to be notified.
+// Notified returns the client's choice of maintenance notifications.
 func (v *State) Notified() Endpoint {
 	if v == nil {
 		return EndpointUnasked

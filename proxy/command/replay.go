@@ -5,25 +5,25 @@ import (
 	"strconv"
 )
 
-// Step is a part of a replay: commands that are written together, and how the server must
-// answer before the connection may be used.
+// Step is one part of a replay: commands that are written together, and the replies required before
+// the connection can be used.
 type Step struct {
 	Cmd     []byte
-	Replies int    // how many replies it has; messages do not count
-	Soft    bool   // an error is acceptable (an older server)
-	What    string // names it in errors
-	Alone   bool   // nothing else may be in flight, as with any login
+	Replies int    // number of replies, not counting Pub/Sub messages
+	Soft    bool   // an error reply is tolerated, for example from an older server
+	What    string // name of the step in error messages
+	Alone   bool   // no other command may be in flight, as for any login
 }
 
-// Abort is a command that no server knows, and which therefore aborts its transaction.
+// Abort is a command that no server implements, so queuing it aborts the transaction.
 var Abort = Encode("HOLDFAST.QUEUE.NOT.KEPT")
 
-// subscribeBatch is the number of channels in one replayed SUBSCRIBE.
+// subscribeBatch is the maximum number of channels in one replayed SUBSCRIBE.
 const subscribeBatch = 512
 
-// Replay returns the commands that give the next connection the acknowledged state, after its
-// login, in an order that Redis accepts: commands that RESP2 forbids to subscribers come before
-// the subscriptions.
+// Replay returns the commands that restore the state on a new connection after its login.
+// Subscriptions come after the settings, because RESP2 does not allow those commands in subscribed
+// mode.
 func (v *State) Replay() []Step {
 	if v == nil {
 		return nil
@@ -31,9 +31,10 @@ func (v *State) Replay() []Step {
 	return append(v.stateSteps(func(*Identity) bool { return true }), v.transientSteps()...)
 }
 
-// Retrace returns the replay in its original order if the client has had several logins: an
-// earlier user may have had a right that the present one lacks. It begins with the login first;
-// nil for none. If steps is nil, Replay does the same.
+// ReplayByLogin returns a replay in which each command runs under the login that originally sent
+// it, because an earlier user may have had permissions that the current one lacks. The connection
+// must start with the login first, which is nil for no login. If steps is nil, only one login is
+// involved and Replay is sufficient.
 func (v *State) Retrace() (first *Identity, steps []Step) {
 	if v == nil || v.login == nil {
 		return nil, nil
@@ -51,8 +52,8 @@ func (v *State) Retrace() (first *Identity, steps []Step) {
 	return earlier[0], append(steps, v.transientSteps()...)
 }
 
-// earlierLogins returns the earlier logins under which the client did something that is still in
-// force. No login comes first, because a connection cannot return to it.
+// earlierLogins returns the previous logins whose changes are still in effect. The nil login comes
+// first, because a connection cannot return to the unauthenticated state.
 func (v *State) earlierLogins() (all []*Identity) {
 	add := func(login *Identity) {
 		switch {
@@ -76,7 +77,8 @@ func (v *State) earlierLogins() (all []*Identity) {
 	return all
 }
 
-// stateSteps returns the commands that the selected logins have applied to the connection.
+// stateSteps returns the steps for the settings and subscriptions made by the logins that include
+// selects.
 func (v *State) stateSteps(include func(*Identity) bool) (steps []Step) {
 	add := func(slot int, cmd []byte, soft bool, name string) {
 		if include(v.setBy[slot]) {
@@ -106,7 +108,7 @@ func (v *State) stateSteps(include func(*Identity) bool) (steps []Step) {
 	return steps
 }
 
-// transientSteps returns the commands for what is still open on the connection.
+// transientSteps returns the steps for a pending CLIENT CACHING and an open transaction.
 func (v *State) transientSteps() (steps []Step) {
 	add := func(cmd []byte, replies int, soft bool, name string) {
 		steps = append(steps, Step{Cmd: cmd, Replies: replies, Soft: soft, What: name})
@@ -116,9 +118,8 @@ func (v *State) transientSteps() (steps []Step) {
 	}
 	if t := v.multi; t != nil {
 		add(Encode("MULTI"), 1, false, "MULTI")
-		// A command that is refused now aborts the transaction, as it would have on the old
-		// node: EXEC answers EXECABORT. A transaction whose queue was too large to be kept is
-		// aborted on purpose.
+		// If the new node rejects a queued command, EXEC fails with EXECABORT, as it would have on
+		// the old node. A transaction whose queue was too large to retain is aborted deliberately.
 		if t.queueLost || t.aborts {
 			add(Abort, 1, true, "MULTI queue")
 		} else if t.commands > 0 {

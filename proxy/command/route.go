@@ -1,8 +1,8 @@
-// Package command knows what commands mean, and what they make of a connection.
+// Package command classifies Redis commands and tracks the state they give a connection.
 //
-// It gets everything that it needs as arguments: it uses no socket and no goroutine. A Table
-// (what the server's commands are) is immutable; a State (what a connection has become)
-// belongs to whoever serves the client. Begin with Route, then State.
+// It does no I/O and starts no goroutines. A Table describes the commands of a server and is
+// immutable. A State describes one client connection and belongs to the goroutine that serves the
+// client. Start reading at Route, then State.
 package command
 
 import (
@@ -11,33 +11,33 @@ import (
 	"holdfast/resp"
 )
 
-// Route is everything that is known about a command before it is sent: from its name, from its
-// arguments if they matter, and from the server's COMMAND.
+// Route is everything known about a command before it is sent. It is derived from the command's
+// name, the server's COMMAND reply and, where relevant, the arguments.
 type Route struct {
 	Kind   Kind
-	Pin    Pin  // why it needs its own connection; PinNone: it may share one
-	Lasts  bool // once accepted, it may have changed its connection in a way that the proxy cannot follow
-	Turns  bool // it may run a script, during which the server answers all others that it is busy
-	Kills  bool // it ends or examines a running script, so it must not need a connection that a busy server would refuse
-	Reads  bool // it changes nothing and may be sent twice
+	Pin    Pin  // why it needs a dedicated connection; PinNone if it can share one
+	Lasts  bool // once accepted, it may have changed the connection in a way that the proxy cannot track
+	Turns  bool // it may run a script, during which the server replies BUSY to other clients
+	Kills  bool // it stops or inspects a running script, so it must not depend on a new connection, which a busy server would reject
+	Reads  bool // it changes nothing and is safe to resend
 	Writes bool
-	Pauses bool // the server delays it together with writes, because replicas may get it: CLIENT PAUSE WRITE, FAILOVER
-	Roams  bool // a replica with the same data gives the same answer
+	Pauses bool // CLIENT PAUSE WRITE and FAILOVER pause it like a write, because it may be replicated
+	Roams  bool // it can be sent to a replica: one with the same data gives the same reply
 	Fast   bool // it never takes long
-	Blocks bool // it may wait for data
-	Worded bool // its author can choose the text of its errors, and it may have written something before an error
+	Blocks bool // it may block waiting for data
+	Worded bool // it can return custom errors, as scripts do, and may have written data before an error
 
 	Scans     bool // it takes and returns a cursor, which is only valid on one server
-	TellsRole bool // its reply may say whether the server is a master
+	TellsRole bool // its reply may show whether the server is a master
 
-	needsArgs bool // the arguments must be examined, too
+	needsArgs bool // the route also depends on the arguments
 }
 
-// Local reports whether replicas get nothing from the command: it only reads, or asks or changes
-// something that belongs to the node, as INFO and CONFIG do.
+// Local reports whether the command is never replicated: it is read-only, or only concerns the node
+// itself, like INFO and CONFIG.
 func (r Route) Local() bool { return r.Reads || !r.Pauses && !r.Worded && r.Pin != PinUnknown }
 
-// builtinRoutes holds what is known about commands regardless of the server.
+// builtinRoutes contains what is known about commands independently of the server.
 var builtinRoutes = map[string]Route{
 	"auth":         {Kind: Auth, Pin: PinLogin},
 	"hello":        {Kind: Hello, Pin: PinLogin, TellsRole: true},
@@ -72,13 +72,13 @@ var builtinRoutes = map[string]Route{
 	"fcall_ro":     {Worded: true},
 	"debug":        {Worded: true, Pin: PinAdmin, Lasts: true},
 
-	// No flag says that these are replicated.
-	"pfcount":  {Pauses: true}, // it may store what it has counted
+	// These are replicated, although no flag indicates it.
+	"pfcount":  {Pauses: true}, // it may write the cached cardinality
 	"publish":  {Pauses: true},
 	"spublish": {Pauses: true},
 
-	// No flag says that these block their client, and only their client: Redis 8 first frees
-	// all memory on another thread.
+	// These block only the calling client, although no flag indicates it: Redis 8 frees the memory
+	// on another thread before it replies.
 	"flushall": {Pin: PinBlocking},
 	"flushdb":  {Pin: PinBlocking},
 	"sflush":   {Pin: PinBlocking},
@@ -104,8 +104,8 @@ var builtinRoutes = map[string]Route{
 	"xreadgroup": {needsArgs: true},
 }
 
-// unlistedRoute returns the Route of a command that the server has not listed. A dot in the name marks a
-// module's command: the module may have been loaded since then.
+// unlistedRoute returns the Route of a command that is not in the table. A name with a dot is
+// assumed to belong to a module, which may have been loaded after the table was read.
 func unlistedRoute(name []byte, t *Table) Route {
 	r, module := builtinRoutes[string(name)], bytes.IndexByte(name, '.') >= 0
 	if r.Kind == Plain {
@@ -122,7 +122,7 @@ func unlistedRoute(name []byte, t *Table) Route {
 	return r
 }
 
-// lookupName returns what the name of a command tells.
+// lookupName returns the Route for a command name, without regard to arguments.
 func (t *Table) lookupName(name []byte) Route {
 	var buf [maxNameLen]byte
 	name = appendLower(buf[:0], name)
@@ -134,8 +134,8 @@ func (t *Table) lookupName(name []byte) Route {
 	return unlistedRoute(name, t)
 }
 
-// Of returns the Route of a command. An incomplete command is judged by what has arrived. A nil
-// table stands for a server that does not list its commands.
+// Lookup returns the Route of a command. For an incomplete command it uses the part that has
+// arrived. A nil table represents a server that does not list its commands.
 func (t *Table) Of(cmd []byte) Route {
 	r := t.lookupName(resp.Name(cmd))
 	if !r.needsArgs {
@@ -156,22 +156,22 @@ func (t *Table) Of(cmd []byte) Route {
 	return r
 }
 
-// knownClientSubcommands lists the subcommands of CLIENT after which the state of the connection is still
-// known: they only ask, affect other clients, or set something that State records. The value is
-// true for those that every client library sends when it connects. They have one reply and
-// leave nothing behind that is not corrected at once (see Label), so they may share a
-// connection; otherwise every client would need its own.
+// knownClientSubcommands lists the CLIENT subcommands that leave the connection state known: they
+// are queries, affect other clients, or set something that State records. The value is true for
+// those that client libraries send on connect. These have one reply, and their effects are undone
+// immediately (see Label), so they can use a shared connection. Otherwise every client would need a
+// dedicated one.
 var knownClientSubcommands = map[string]bool{
 	"getname": true, "id": true, "reply": true, "setinfo": true, "setname": true,
 	"caching": false, "capa": false, "getredir": false, "help": false, "info": false, "kill": false, "list": false,
 	"no-evict": false, "no-touch": false, "pause": false, "tracking": false, "trackinginfo": false, "unblock": false, "unpause": false,
 }
 
-// LongestLabel is the maximum size in bytes of a command with a name that may still share a
-// connection.
+// LongestLabel is the maximum size in bytes of a command such as CLIENT SETNAME that can still use
+// a shared connection.
 const LongestLabel = 1 << 10
 
-// applyClientArgs adds what the arguments of CLIENT tell. size is the size of the command.
+// applyClientArgs refines r using the arguments of a CLIENT command of size bytes.
 func (r *Route) applyClientArgs(args [][]byte, size int) {
 	var buf [maxNameLen]byte
 	shareable, known := knownClientSubcommands[string(appendLower(buf[:0], args[1]))]
@@ -185,8 +185,8 @@ func (r *Route) applyClientArgs(args [][]byte, size int) {
 	}
 }
 
-// applySubcommand replaces the Route of a command by that of its subcommand. Servers before Redis 7
-// do not list subcommands; what is known about the command itself then applies.
+// applySubcommand replaces r with the Route of the subcommand. Servers before Redis 7 do not list
+// subcommands, so the Route of the parent command applies there.
 func (t *Table) applySubcommand(r *Route, args [][]byte) {
 	var buf [2 * maxNameLen]byte
 	name := append(appendLower(buf[:0], args[0]), '|')

@@ -2,8 +2,8 @@ package command
 
 import "testing"
 
-// TestRoutesByServer: what is dangerous to strangers is known of servers that say little
-// of their commands, or nothing.
+// Commands that could affect other clients are recognized even if the server's COMMAND reply is
+// sparse or missing.
 func TestRoutesByServer(t *testing.T) {
 	old := ParseTable([]byte(array(
 		array(bulk("eval"), integer(-3), array("+noscript\r\n"), integer(0), integer(0), integer(0), array("+@slow\r\n", "+@scripting\r\n")),
@@ -11,8 +11,8 @@ func TestRoutesByServer(t *testing.T) {
 		array(bulk("script"), integer(-2), array("+noscript\r\n"), integer(0), integer(0), integer(0), array("+@slow\r\n", "+@scripting\r\n")),
 		array(bulk("xread"), integer(-4), array("+readonly\r\n"), integer(0), integer(0), integer(0), array("+@read\r\n", "+@blocking\r\n")),
 	)))
-	t.Run("6", func(t *testing.T) { testRoutes(t, old) })
-	t.Run("silent", func(t *testing.T) { testRoutes(t, nil) })
+	t.Run("Redis 6", func(t *testing.T) { testRoutes(t, old) })
+	t.Run("no table", func(t *testing.T) { testRoutes(t, nil) })
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) { testRoutes(t, table) })
 }
 
@@ -36,47 +36,46 @@ func testRoutes(t *testing.T, table *Table) {
 		"NOSUCHCOMMAND":             {Pin: PinUnknown, Lasts: table != nil},
 	} {
 		if table == nil && (words[0] == 'X' || words == "EVALSHA x 0") {
-			want = Route{Pin: PinUnknown} // no less apart
+			want = Route{Pin: PinUnknown} // still gets a dedicated connection
 		}
 		r := table.Of([]byte(request(words)))
 		if r.Pin != want.Pin || r.Lasts != want.Lasts || r.Turns != want.Turns || r.Kills != want.Kills {
-			t.Errorf("%s: %+v, not %+v", words, r, want)
+			t.Errorf("%s: route = %+v, want %+v", words, r, want)
 		}
 	}
 }
 
-// TestReplicaEligibleCommands: what any replica may answer.
 func TestReplicaEligibleCommands(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "EVAL_RO x 0": true,
 			"SCAN 0": false, "hscan k 0": false, "TOUCH k": false, "GETEX k": false, "SORT k": false} {
 			if r := table.Of([]byte(request(words))); r.Roams != want {
-				t.Errorf("%s: %v", words, r.Roams)
+				t.Errorf("%s: Roams = %v, want the opposite", words, r.Roams)
 			}
 		}
 	})
 }
 
-// TestReplicatedCommandsAreNotLocal: what may reach them, as far as anybody knows.
+// Local is false for every command that might be replicated, including unknown ones.
 func TestReplicatedCommandsAreNotLocal(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,
 			"PUBLISH ch x": true, "NOSUCHCOMMAND": true, "MODULE.NEW k": true,
 			"GET k": false, "PING": false, "INFO": false, "CONFIG GET port": false, "ROLE": false, "ACL WHOAMI": false, "EVAL_RO x 0": false} {
 			if r := table.Of([]byte(request(words))); r.Local() == want {
-				t.Errorf("%s: %+v", words, r)
+				t.Errorf("%s: wrong result of Local for route %+v", words, r)
 			}
 		}
 	})
 }
 
-// TestLookupDoesNotAllocate, whatever the command is: each is asked for once at least.
+// Lookup runs at least once per command, so it must not allocate.
 func TestLookupDoesNotAllocate(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for _, words := range []string{"GET k", "EVAL x 0", "XREAD STREAMS s $", "OBJECT ENCODING k", "BLPOP k 0", "MULTI", "CLIENT SETNAME me", "NOSUCHCOMMAND x"} {
 			cmd := []byte(request(words))
 			if n := testing.AllocsPerRun(100, func() { table.Of(cmd) }); n > 0 {
-				t.Errorf("%s: %v allocations", words, n)
+				t.Errorf("%s: %v allocations, want 0", words, n)
 			}
 		}
 	})

@@ -7,30 +7,30 @@ import (
 	"holdfast/resp"
 )
 
-// State is the state of a client's connection: the effect of the commands that the server has
-// accepted. It contains what RESET clears (clearClientConnectionState), and the library's name
-// and capabilities, which RESET does not clear. It is replayed on the client's next connection.
-// A nil State is that of a fresh connection. It is not safe for concurrent use.
+// State is the state of a client connection that results from the commands the server has accepted.
+// It covers everything that RESET clears (clearClientConnectionState in Redis), plus the library
+// information and capabilities, which RESET keeps. It is replayed on the client's next upstream. A
+// nil State represents a new connection. State is not safe for concurrent use.
 type State struct {
 	changes       uint32    // number of changes
-	login         *Identity // nil: no login of its own
+	login         *Identity // nil if the client has not logged in itself
 	proto         int       // 3 after HELLO 3
 	db            int
 	settings      [settingCount][]byte // the command that made each setting
 	readonly      bool
 	monitor       bool
 	notify        Endpoint                // maintenance notifications; they need RESP3
-	deferredOptIn []byte                  // a CLIENT TRACKING on OPTIN that the node was not told yet
-	cacheEmpty    bool                    // the node was just told about tracking, and nothing was cached before
-	caching       []byte                  // a CLIENT CACHING, until the next command or transaction has used it
-	subs          [3]map[string]*Identity // by family, the channels and the login that subscribed
-	unknown       bool                    // only the server knows a part of the state: it is too large to be kept, was not acknowledged, or means something else on another node
-	subBytes      int                     // memory that subs take
+	deferredOptIn []byte                  // a CLIENT TRACKING on OPTIN that has not been sent to the node yet
+	cacheEmpty    bool                    // tracking was only just enabled on the node, so the client has nothing cached
+	caching       []byte                  // a CLIENT CACHING, until the next command or transaction consumes it
+	subs          [3]map[string]*Identity // per family: channel -> the login that subscribed
+	unknown       bool                    // part of the state cannot be replayed: it is too large, was not acknowledged, or is specific to the node
+	subBytes      int                     // memory used by subs
 	multi         *transaction
-	watching      bool // a WATCH is in force
-	watchLost     bool // the WATCH was lost with its connection: the next EXEC answers null
+	watching      bool // a WATCH is active
+	watchLost     bool // the WATCH was lost with its connection, so the next EXEC returns null
 
-	setBy [setByCount]*Identity // the logins that made the settings, and those for the constants below
+	setBy [setByCount]*Identity // the login that made each change, indexed by the setting and setBy constants
 }
 
 // Identity is a login that the server has accepted.
@@ -41,8 +41,8 @@ func (login *Identity) sameUser(o *Identity) bool {
 	return login == o || login != nil && o != nil && login.User == o.User
 }
 
-// What CLIENT subcommands set, in the order of the replay. The numbers are positions in the binary
-// form.
+// The settings of CLIENT subcommands, in replay order. The numbers are positions in the binary
+// encoding.
 const (
 	settingName     = 0
 	settingLibName  = 1
@@ -54,7 +54,7 @@ const (
 	settingCount    = 7
 )
 
-// Other changes for which the login is recorded. The numbers continue those of the settings.
+// Indexes in State.setBy for other changes. They continue the numbering of the settings.
 const (
 	setBySelect   = 7
 	setByReadonly = 8
@@ -62,7 +62,7 @@ const (
 	setByCount    = 10
 )
 
-// maxSettingSize is the maximum size in bytes of the command for a setting that is kept.
+// maxSettingSize is the maximum size in bytes of a stored setting command.
 const maxSettingSize = 16 << 10
 
 // Version returns a number that changes with the state. It is never 0.
@@ -73,7 +73,7 @@ func (v *State) Version() uint32 {
 	return v.changes + 1
 }
 
-// Who returns the client's own login; nil if it has none.
+// Identity returns the client's own login, or nil if it has none.
 func (v *State) Who() *Identity {
 	if v == nil {
 		return nil
@@ -92,30 +92,30 @@ func (v *State) DB() int {
 // RESP3 reports whether the connection uses RESP3.
 func (v *State) RESP3() bool { return v != nil && v.proto == 3 }
 
-// Monitors reports whether a MONITOR is in force.
+// Monitors reports whether the connection is in MONITOR mode.
 func (v *State) Monitors() bool { return v != nil && v.monitor }
 
-// Listens reports whether the client may receive something without sending a command, so that
-// it always needs a connection.
+// ReceivesPushes reports whether the client may receive data without sending a command (messages,
+// MONITOR output or invalidations), and so needs an upstream at all times.
 func (v *State) Listens() bool { return v.Subscribed() || v.Monitors() || v.Tracks() }
 
-// Known reports whether the whole state is known, and not only to the server. If it is not, it
-// cannot be restored on another connection.
+// Known reports whether the proxy knows the complete state. If not, the state cannot be restored on
+// another connection.
 func (v *State) Known() bool { return v == nil || !v.unknown }
 
-// Lose records that the state is no longer known, because something has changed without an
-// acknowledgement.
+// MarkUnknown records that the state may have changed without an acknowledgement from the server.
 func (v *State) Lose() { v.unknown = true }
 
-// Plain reports whether the state is nothing but a user, a database, a protocol and a name.
-// (READONLY and CLIENT CAPA only matter on replicas, where Unredirected makes up for them.)
+// Plain reports whether the state consists only of a user, a database, a protocol version and a
+// name. READONLY and CLIENT CAPA are ignored: they only matter on replicas, where WithoutRedirect
+// compensates for them.
 func (v *State) Plain() bool {
 	return v == nil || !v.unknown && v.multi == nil && !v.watching && !v.watchLost && !v.Listens() &&
 		v.settings[settingNoEvict] == nil && v.settings[settingNoTouch] == nil
 }
 
-// Size returns the approximate size of the state in bytes. The settings are small, see
-// LongestLabel.
+// Size returns the approximate size of the state in bytes. Settings are not counted because they
+// are small; see LongestLabel.
 func (v *State) Size() int {
 	if v == nil {
 		return 0
@@ -127,7 +127,7 @@ func (v *State) Size() int {
 	return n
 }
 
-// Reset returns the state after a RESET: Redis keeps the library's name, its version and the
+// Reset returns the state after a RESET. Redis keeps the library name, the library version and the
 // capabilities.
 func (v *State) Reset() *State {
 	if v == nil {
@@ -140,8 +140,8 @@ func (v *State) Reset() *State {
 	return &next
 }
 
-// ForMany returns the state of a connection that many clients like this one can share, with
-// database db. selected: this client has selected the database itself.
+// ForSharedConn returns the state for a connection to database db that can be shared by clients
+// with the same login. selected reports whether this client selected the database itself.
 func (v *State) ForMany(db int, selected bool) *State {
 	shared := &State{db: db, login: v.Who()}
 	if shared.setBy[setBySelect] = shared.login; selected && v != nil {
@@ -150,8 +150,8 @@ func (v *State) ForMany(db int, selected bool) *State {
 	return shared
 }
 
-// Accept applies cmd, a complete request that the server has accepted. EXEC, DISCARD, MULTI,
-// RESET and subscriptions have methods of their own.
+// Accept applies cmd, a complete request that the server has accepted. EXEC, DISCARD, MULTI, RESET
+// and subscriptions have separate methods.
 func (v *State) Accept(k Kind, cmd []byte) {
 	v.changes++
 	args := resp.Args(nil, cmd)
@@ -180,7 +180,7 @@ func (v *State) Accept(k Kind, cmd []byte) {
 	}
 }
 
-// AcceptUnseen records that the server has accepted a command that was too large to be kept.
+// AcceptOversized records that the server has accepted a command that was too large to retain.
 func (v *State) AcceptUnseen(k Kind) {
 	v.changes++
 	if k == Watch {
@@ -218,33 +218,33 @@ func (v *State) acceptHello(args [][]byte) {
 	}
 }
 
-// WatchLost reports whether a WATCH was lost with its connection, so that the next EXEC must
-// answer null.
+// WatchLost reports whether a WATCH was lost with its connection, so that the next EXEC must return
+// null.
 func (v *State) WatchLost() bool { return v != nil && v.watchLost }
 
-// Leave records that the connection is gone, and with it a WATCH.
+// MarkDisconnected records that the upstream is closed, which loses any active WATCH.
 func (v *State) Leave() {
 	if v != nil && v.watching {
 		v.watching, v.watchLost = false, true
 	}
 }
 
-// Unwatch records that no key is watched any more.
+// Unwatch records that no keys are watched.
 func (v *State) Unwatch() {
 	if v != nil {
 		v.watching, v.watchLost = false, false
 	}
 }
 
-// The families of subscriptions, by the letter before "subscribe". The numbers are positions in
-// the binary form.
+// The subscription families: SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE. The numbers are positions in the
+// binary encoding.
 const (
 	familyChannel = 0
 	familyPattern = 1
 	familyShard   = 2
 )
 
-// subscriptionOverhead is the memory that a subscription takes in addition to its name, in bytes.
+// subscriptionOverhead is the memory that a subscription uses in addition to its name, in bytes.
 const subscriptionOverhead = 48
 
 // Subscribed reports whether there are subscriptions, so that messages may arrive.
@@ -252,12 +252,12 @@ func (v *State) Subscribed() bool {
 	return v != nil && len(v.subs[familyChannel])+len(v.subs[familyPattern])+len(v.subs[familyShard]) > 0
 }
 
-// IsMessage reports whether an array with this first string is a message to a subscriber.
+// IsMessage reports whether an array whose first element is kind is a Pub/Sub message.
 func IsMessage(kind []byte) bool {
 	return string(kind) == "message" || string(kind) == "pmessage" || string(kind) == "smessage"
 }
 
-// Confirm applies one confirmation of a subscription or its end.
+// Confirm applies one subscribe or unsubscribe confirmation.
 func (v *State) Confirm(kind, channel []byte) {
 	v.changes++
 	family := familyChannel
@@ -292,7 +292,8 @@ func (v *State) subscribe(family int, channel string, login *Identity) {
 	v.subBytes += len(channel) + subscriptionOverhead
 }
 
-// Confirmations returns how many confirmations will answer a (un)subscribe command.
+// Confirmations returns how many confirmations the server will send for a subscribe or unsubscribe
+// command.
 func (v *State) Confirmations(cmd []byte) int {
 	args := resp.Args(nil, cmd)
 	if len(args) > 1 {

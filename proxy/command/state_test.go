@@ -9,7 +9,7 @@ import (
 	"holdfast/resp"
 )
 
-// replayLines is what a State tells the next upstream, one line per command.
+// replayLines returns the replay of v, one string per command.
 func replayLines(v *State) (list []string) {
 	for _, st := range v.Replay() {
 		rest := st.Cmd
@@ -30,7 +30,7 @@ func replayLines(v *State) (list []string) {
 	return list
 }
 
-// acceptAll lets Redis accept commands, one after the other.
+// acceptAll applies the commands to v in order, as if the server had accepted them.
 func acceptAll(v *State, all ...string) *State {
 	for _, words := range all {
 		cmd := []byte(request(words))
@@ -66,7 +66,7 @@ func TestStateOfEachCommand(t *testing.T) {
 		"READONLY":                                           "READONLY",
 		"READONLY;READWRITE":                                 "",
 		"MONITOR":                                            "MONITOR",
-		"WATCH a b":                                          "", // never: it could not be the same
+		"WATCH a b":                                          "", // never replayed: the keys may have changed in the meantime
 		"WATCH a;UNWATCH":                                    "",
 		"AUTH p":                                             "", // part of the login
 	} {
@@ -75,11 +75,11 @@ func TestStateOfEachCommand(t *testing.T) {
 			acceptAll(v, strings.Split(commands, ";")...)
 		}
 		if got := strings.Join(replayLines(v), ";"); got != want {
-			t.Errorf("%s: replayed as %q, not %q", commands, got, want)
+			t.Errorf("%s: replay = %q, want %q", commands, got, want)
 		}
 	}
 	if steps := (*State)(nil).Replay(); steps != nil {
-		t.Errorf("a fresh connection is replayed as %v", steps)
+		t.Errorf("replay of a nil State = %v, want nil", steps)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestEmptyNameClearsName(t *testing.T) {
 	v := acceptAll(&State{}, "CLIENT SETNAME me")
 	v.Accept(Client, Encode("CLIENT", "SETNAME", ""))
 	if got := replayLines(v); len(got) > 0 {
-		t.Errorf("replayed as %q", got)
+		t.Errorf("replay = %q, want none", got)
 	}
 }
 
@@ -117,8 +117,8 @@ func TestStateLogin(t *testing.T) {
 	}
 }
 
-// TestReplayOrder: what RESP2 forbids to a subscriber comes before the
-// subscriptions, what a transaction would queue before MULTI, silence last.
+// Settings are replayed before subscriptions, because RESP2 forbids them in subscribed mode. MULTI
+// comes last, because it would queue the other commands.
 func TestReplayOrder(t *testing.T) {
 	v := acceptAll(&State{}, "READONLY", "CLIENT TRACKING on", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR", "CLIENT NO-EVICT on",
 		"CLIENT SETINFO LIB-NAME x", "CLIENT SETNAME me")
@@ -131,11 +131,11 @@ func TestReplayOrder(t *testing.T) {
 	want := []string{"CLIENT SETNAME me", "CLIENT SETINFO LIB-NAME x", "CLIENT NO-EVICT on", "CLIENT NO-TOUCH on", "SELECT 2",
 		"CLIENT TRACKING on", "READONLY", "MONITOR", "SUBSCRIBE c", "PSUBSCRIBE p*", "SSUBSCRIBE s", "MULTI", "SET k v"}
 	if !slices.Equal(got, want) {
-		t.Errorf("replayed as %q,\nnot %q", got, want)
+		t.Errorf("replay = %q,\nwant %q", got, want)
 	}
 }
 
-// TestReplayReplyCounts: as many as the commands and channels in it.
+// Each step expects one reply per command, or per channel for SUBSCRIBE.
 func TestReplayReplyCounts(t *testing.T) {
 	v := acceptAll(&State{}, "SELECT 2")
 	for i := range 3*subscribeBatch + 7 {
@@ -152,14 +152,14 @@ func TestReplayReplyCounts(t *testing.T) {
 			channels += st.Replies
 			largest = max(largest, len(args)-1)
 			if st.Replies != len(args)-1 {
-				t.Errorf("%d channels are answered with %d confirmations", len(args)-1, st.Replies)
+				t.Errorf("SUBSCRIBE with %d channels: Replies = %d", len(args)-1, st.Replies)
 			}
 		} else if name == "SET" && st.Replies != 5 || name != "SET" && st.Replies != 1 {
-			t.Errorf("%s is answered %d times", name, st.Replies)
+			t.Errorf("%s: unexpected Replies = %d", name, st.Replies)
 		}
 	}
 	if channels != 3*subscribeBatch+7 || largest > subscribeBatch {
-		t.Errorf("%d channels, %d at a time", channels, largest)
+		t.Errorf("replayed %d channels, largest batch %d", channels, largest)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 	if v.Subscribed() || v.Listens() {
 		t.Fatalf("%v", v.subs)
 	}
-	v.Confirm(nil, nil) // a server that says nothing
+	v.Confirm(nil, nil) // an empty confirmation must not panic
 }
 
 func TestConfirmationCount(t *testing.T) {
@@ -196,13 +196,12 @@ func TestConfirmationCount(t *testing.T) {
 		"PUNSUBSCRIBE": 1, "SUNSUBSCRIBE": 1, "punsubscribe a b": 2,
 	} {
 		if got := v.Confirmations([]byte(request(words))); got != want {
-			t.Errorf("%s is confirmed %d times, not %d", words, got, want)
+			t.Errorf("Confirmations(%s) = %d, want %d", words, got, want)
 		}
 	}
 }
 
-// TestExecAppliesOnlySuccessfulCommands: state inside a transaction counts if EXEC ran it
-// and it did not fail.
+// A state change inside a transaction applies only if EXEC ran the command successfully.
 func TestExecAppliesOnlySuccessfulCommands(t *testing.T) {
 	for reply, want := range map[string]string{
 		array(okReply, okReply, okReply):                 "CLIENT SETNAME me;SELECT 5",
@@ -211,7 +210,7 @@ func TestExecAppliesOnlySuccessfulCommands(t *testing.T) {
 		"*-1\r\n":                                        "SELECT 1",
 		"_\r\n":                                          "SELECT 1",
 		"-EXECABORT no\r\n":                              "SELECT 1",
-		"":                                               "CLIENT SETNAME me;SELECT 5", // too large to look at
+		"":                                               "CLIENT SETNAME me;SELECT 5", // the reply was too large to inspect
 	} {
 		v := acceptAll(&State{}, "SELECT 1", "WATCH k")
 		v.Begin()
@@ -221,10 +220,10 @@ func TestExecAppliesOnlySuccessfulCommands(t *testing.T) {
 		}
 		v.Execute([]byte(reply), nil)
 		if got := strings.Join(replayLines(v), ";"); got != want {
-			t.Errorf("EXEC answered %q: replayed as %q, not %q", reply, got, want)
+			t.Errorf("EXEC reply %q: replay = %q, want %q", reply, got, want)
 		}
 		if v.multi != nil || v.watching || v.watchLost {
-			t.Errorf("EXEC answered %q: %+v", reply, v)
+			t.Errorf("EXEC reply %q: transaction or WATCH not cleared: %+v", reply, v)
 		}
 	}
 }
@@ -237,14 +236,14 @@ func TestQueueIsBounded(t *testing.T) {
 		v.Queue(Plain, set, 3*len(set), PinNone)
 	}
 	if len(v.multi.queue) > 3*len(set) || !v.multi.queueLost {
-		t.Errorf("%d bytes are kept", len(v.multi.queue))
+		t.Errorf("queue retains %d bytes, want it dropped", len(v.multi.queue))
 	}
 	if got := replayLines(v); len(got) != 2 || got[0] != "MULTI" || got[1] != "HOLDFAST.QUEUE.NOT.KEPT" {
-		t.Errorf("replayed as %q", got)
+		t.Errorf("replay = %q, want MULTI and Abort", got)
 	}
 	v.Execute(nil, nil)
 	if got := replayLines(v); len(got) > 0 {
-		t.Errorf("replayed as %q", got)
+		t.Errorf("replay after EXEC = %q, want none", got)
 	}
 }
 
@@ -258,32 +257,33 @@ func TestRejectedCommandAbortsOrEndsTransaction(t *testing.T) {
 		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
 		v.Shed(k)
 		if got := strings.Join(replayLines(v), ";"); got != want {
-			t.Errorf("kind %d: replayed as %q, not %q", k, got, want)
+			t.Errorf("kind %d: replay = %q, want %q", k, got, want)
 		}
 	}
 	(*State)(nil).Shed(Plain)
 	v := &State{}
 	if v.Shed(Plain); v.multi != nil {
-		t.Error("a transaction begins where there was none")
+		t.Error("RecordRejected started a transaction")
 	}
 }
 
 func TestRedirectedTrackingMakesStateUnknown(t *testing.T) {
 	if acceptAll(&State{}, "CLIENT TRACKING on redirect 7", "CLIENT TRACKING off").Known() || !acceptAll(&State{}, "CLIENT TRACKING on BCAST").Known() {
-		t.Error("REDIRECT is not seen, or seen where there is none")
+		t.Error("want Known = false with REDIRECT and true without")
 	}
 }
 
-// TestAccumulatedSettingsAreBounded: each command costs as much as all that is kept of those before it.
+// The cost of each command grows with the stored capabilities and prefixes, so they must be
+// bounded.
 func TestAccumulatedSettingsAreBounded(t *testing.T) {
 	v := acceptAll(&State{}, "CLIENT CAPA redirect", "HELLO 3")
 	for i := range 2000 {
 		acceptAll(v, fmt.Sprint("CLIENT CAPA word", i), fmt.Sprint("CLIENT TRACKING on BCAST PREFIX k", i))
 	}
 	if kept := string(v.settings[settingCapa]); len(kept) > 500 || !strings.Contains(kept, "redirect") {
-		t.Errorf("%d bytes of capabilities are kept", len(kept))
+		t.Errorf("stored capabilities take %d bytes, want at most 500 and including redirect", len(kept))
 	}
 	if kept := v.settings[settingTracking]; len(kept) > 500 || !v.Tracks() || v.Known() {
-		t.Errorf("%d bytes of prefixes are kept; tracks: %v; known: %v", len(kept), v.Tracks(), v.Known())
+		t.Errorf("stored prefixes take %d bytes; Tracks = %v, Known = %v", len(kept), v.Tracks(), v.Known())
 	}
 }

@@ -2,9 +2,9 @@ package command
 
 import "strings"
 
-// statelessCommands lists the commands of Redis 6.2 to 8.8 and Valkey 8 to 9.1 that neither read nor write
-// by their flags, and leave nothing behind on their connection. Any other such command may exist to
-// change its connection, as HIMPORT PREPARE does. See also meanings.
+// statelessCommands lists the commands of Redis 6.2 to 8.8 and Valkey 8 to 9.1 that have neither a
+// read nor a write flag and do not change their connection. Any other command without these flags
+// might change its connection, as HIMPORT PREPARE does. See also builtinRoutes.
 var statelessCommands = setOf(`
 	bgrewriteaof bgsave command echo eval evalsha failover fcall info lastsave pfselftest ping publish
 	replicaof role save shutdown slaveof spublish time
@@ -22,8 +22,8 @@ var statelessCommands = setOf(`
 	script|exists script|flush script|kill script|load script|show
 	slowlog slowlog|get slowlog|len slowlog|reset`)
 
-// isStateless reports whether a command that neither reads nor writes is known to leave its connection
-// as it was. CLUSTER only returns errors on the servers that Sentinel manages.
+// isStateless reports whether a command without read or write flags is known to leave its
+// connection unchanged. CLUSTER only returns errors on servers that Sentinel manages.
 func isStateless(name string) bool {
 	container, sub, _ := strings.Cut(name, "|")
 	return statelessCommands[name] || sub == "help" || container == "cluster"

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Nearly all commands are plain, may share a connection whatever their arguments are, and have
-// short names. This index finds them at less cost than a map.
+// Nearly all commands are Plain, have short names and can share a connection regardless of their
+// arguments. The fast path index finds them more cheaply than a map.
 
-// Swift returns the Route of such a command by its name, in upper or in lower case; nil for
-// others. The Route must not be changed.
+// FastPathRoute returns the Route for an all-uppercase or all-lowercase command name, or nil if the
+// name is not in the fast path index. The caller must not modify the Route.
 func (t *Table) Swift(name []byte) *Route {
 	a, b := packName(name)
 	for i := homeSlot(a, b); ; i = (i + 1) % slotCount {
@@ -25,7 +25,7 @@ func (t *Table) Swift(name []byte) *Route {
 // fastPathIndex is a hash table with linear probing.
 type fastPathIndex struct {
 	slots [slotCount]struct {
-		a, b uint64 // the name, with its size
+		a, b uint64 // the packed name; see packName
 		size int
 		Route
 	}
@@ -33,14 +33,14 @@ type fastPathIndex struct {
 }
 
 const (
-	slotCount = 1 << slotBits // four times as many as Redis has commands
+	slotCount = 1 << slotBits // four times the number of Redis commands
 	slotBits  = 11
 )
 
 func homeSlot(a, b uint64) uint64 { return (a ^ b*31) * 0x9E3779B97F4A7C15 >> (64 - slotBits) }
 
-// add enters a name as clients write it. Names in mixed case, and those for which there is no
-// room, are found in the map.
+// add inserts name in lower and upper case. Names in mixed case, and names that do not fit, are
+// only found through Table.routes.
 func (x *fastPathIndex) add(name string, r Route) {
 	if len(name) == 0 || len(name) > 16 || x.used > slotCount*3/4 {
 		return
@@ -57,8 +57,8 @@ func (x *fastPathIndex) add(name string, r Route) {
 	}
 }
 
-// packName returns a name of at most 16 bytes as two numbers. Together with the size they are
-// unique.
+// packName packs a name of at most 16 bytes into two integers. Together with the length they
+// identify the name.
 func packName(name []byte) (a, b uint64) {
 	switch n := len(name); {
 	case n >= 8:

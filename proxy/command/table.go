@@ -7,27 +7,27 @@ import (
 	"holdfast/resp"
 )
 
-// Table combines the server's reply to COMMAND with what is known about commands anyway. It is
+// Table combines the server's COMMAND reply with built-in knowledge about commands. It is
 // immutable.
 type Table struct {
 	routes   map[string]Route // by lower-case name and by "container|subcommand"
 	fastPath fastPathIndex
 }
 
-// flagSet is a set of the flags and ACL categories that matter here.
+// flagSet is a set of the command flags and ACL categories that affect routing.
 type flagSet uint16
 
 const (
-	flagReadonly       flagSet = 1 << iota
-	flagWrite                  // or it may be replicated
-	flagBlocking               //
-	categoryBlocking           // the category; servers before Redis 7 have no flag
-	flagAdmin                  //
-	flagAllowBusy              // allowed while a script runs
-	flagModule                 //
-	categoryConnection         //
-	categoryScripting          //
-	flagFast                   // it never takes long
+	flagReadonly flagSet = 1 << iota
+	flagWrite            // write or may_replicate
+	flagBlocking
+	categoryBlocking // for servers before Redis 7, which lack the blocking flag
+	flagAdmin
+	flagAllowBusy // allowed while a script runs
+	flagModule
+	categoryConnection
+	categoryScripting
+	flagFast
 )
 
 var flagsByName = map[string]flagSet{
@@ -36,9 +36,9 @@ var flagsByName = map[string]flagSet{
 	"@connection": categoryConnection, "@blocking": categoryBlocking, "@scripting": categoryScripting,
 }
 
-// ParseTable reads the reply to COMMAND. Each command is an array of name, arity, flags,
-// first key, last key, step and, since 6.0, ACL categories, since 7.0 tips, key
-// specifications and subcommands.
+// ParseTable parses a COMMAND reply. Each command is an array of name, arity, flags, first key,
+// last key and step. Redis 6.0 adds ACL categories, and 7.0 adds tips, key specifications and
+// subcommands.
 func ParseTable(reply []byte) *Table {
 	t := &Table{routes: map[string]Route{}}
 	for row := range resp.Elements(reply) {
@@ -52,7 +52,7 @@ func ParseTable(reply []byte) *Table {
 	return t
 }
 
-// MayHave reports whether the server has the command with this name, or may have it.
+// MayHave reports whether the server lists the named command. It returns true for a nil table.
 func (t *Table) MayHave(name string) bool {
 	if t == nil {
 		return true
@@ -61,8 +61,8 @@ func (t *Table) MayHave(name string) bool {
 	return has
 }
 
-// add adds a command and its subcommands, which have none themselves: a row that is nested deeper
-// is no server's, and would take hours.
+// add adds a command and its subcommands. Deeper nesting is ignored: no real server sends it, and
+// parsing it could take hours.
 func (t *Table) add(row []byte, nested bool) {
 	var name string
 	var flags flagSet
@@ -93,7 +93,7 @@ func (t *Table) add(row []byte, nested bool) {
 	}
 }
 
-// route combines what is known about a command with what the server says.
+// route combines the built-in Route of a command with the flags from the server.
 func (flags flagSet) route(name string, container bool) Route {
 	r := builtinRoutes[name]
 	r.Reads = r.Reads || flags&flagReadonly != 0 && flags&(flagWrite|flagAdmin) == 0
@@ -101,7 +101,8 @@ func (flags flagSet) route(name string, container bool) Route {
 	r.Pauses = r.Pauses || r.Writes
 	r.Blocks = flags&flagBlocking != 0
 	r.Fast = flags&flagFast != 0
-	// A cursor is only valid on the node that returned it, and TOUCH is for the node that evicts.
+	// A cursor is only valid on the node that returned it, and TOUCH must reach the node that
+	// evicts keys.
 	r.Roams = r.Reads && !r.Writes && !strings.HasSuffix(name, "scan") && name != "touch"
 	r.Worded = r.Worded || flags&flagModule != 0
 	if r.Pin == PinNone && r.Kind != Script && !r.needsArgs {
@@ -116,7 +117,7 @@ func (flags flagSet) route(name string, container bool) Route {
 	return r
 }
 
-// applyFlags derives from a command's flags whether it may share a connection.
+// applyFlags determines from a command's flags whether it can share a connection.
 func (r *Route) applyFlags(flags flagSet, name string) {
 	switch container, _, _ := strings.Cut(name, "|"); {
 	case flags&flagModule != 0:
@@ -128,7 +129,7 @@ func (r *Route) applyFlags(flags flagSet, name string) {
 	case flags&flagAllowBusy != 0:
 		r.Kills = true
 	case flags&categoryConnection != 0 && container != "ping" && container != "echo" && container != "command":
-		// A newer server may remember more about a connection.
+		// A newer server may keep connection state that holdfast does not know about.
 		r.Pin, r.Lasts = PinUnknown, true
 	}
 }

@@ -23,13 +23,13 @@ func TestReadOnlyCommands(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		for words, read := range wanted {
 			if got := table.Of([]byte(request(words))).Reads; got != read {
-				t.Errorf("%q is read-only: %v (flags %v)", words, got, flags[strings.ToLower(strings.Fields(words + " -")[0])])
+				t.Errorf("%q: Reads = %v, want the opposite (flags %v)", words, got, flags[strings.ToLower(strings.Fields(words + " -")[0])])
 			}
 		}
 	})
 }
 
-// TestRoutesMatchServerFlags goes through all that each server has.
+// TestRoutesMatchServerFlags checks every command of each server.
 func TestRoutesMatchServerFlags(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		reads := 0
@@ -37,26 +37,26 @@ func TestRoutesMatchServerFlags(t *testing.T) {
 			r := table.Of(Encode(append(strings.Split(name, "|"), "x")...))
 			writes := slices.Contains(cmdFlags, "write") || slices.Contains(cmdFlags, "may_replicate")
 			if r.Reads && (writes || slices.Contains(cmdFlags, "admin") || !slices.Contains(cmdFlags, "readonly") && !builtinRoutes[name].Reads) {
-				t.Errorf("%s is read-only to us, and %v", name, cmdFlags)
+				t.Errorf("%s: Reads = true, but flags are %v", name, cmdFlags)
 			}
 			if writes && !r.Writes {
-				t.Errorf("%s writes nothing to us, and is %v", name, cmdFlags)
+				t.Errorf("%s: Writes = false, but flags are %v", name, cmdFlags)
 			}
 			if r.Blocks != slices.Contains(cmdFlags, "blocking") {
-				t.Errorf("%s blocks: %v, and is %v", name, r.Blocks, cmdFlags)
+				t.Errorf("%s: Blocks = %v, but flags are %v", name, r.Blocks, cmdFlags)
 			}
 			if r.Reads {
 				reads++
 			}
 		}
 		if reads < 80 || len(flags) < 300 {
-			t.Errorf("%d of %d commands are read-only: the table was not read", reads, len(flags))
+			t.Errorf("only %d of %d commands are read-only; the table is incomplete", reads, len(flags))
 		}
 	})
 }
 
-// TestFastPathRouteMatchesLookup: what Swift finds is what Of says, and nothing is there
-// of which the arguments, its connection or others tell more.
+// FastPathRoute returns the same Route as Lookup, and omits commands that depend on their arguments
+// or affect the connection or other clients.
 func TestFastPathRouteMatchesLookup(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		found := 0
@@ -67,22 +67,21 @@ func TestFastPathRouteMatchesLookup(t *testing.T) {
 				continue
 			}
 			if found++; *r != table.Of(cmd) || r.Kind != Plain || r.Pin != PinNone || r.Turns {
-				t.Errorf("%s: %+v, and %+v with its arguments", name, *r, table.Of(cmd))
+				t.Errorf("%s: FastPathRoute = %+v, Lookup = %+v", name, *r, table.Of(cmd))
 			}
 		}
 		if found < 150 {
-			t.Errorf("only %d commands are swift", found)
+			t.Errorf("only %d commands are in the fast path index, want at least 150", found)
 		}
 		for _, name := range []string{"", "nosuchcommand", "g", "gett", "GE\x14", "multi", "eval", "xread", "client", "object", "blpop", "debug", "flushall", "zrangebyscorexxxxx"} {
 			if table.Swift([]byte(name)) != nil {
-				t.Errorf("%q is swift", name)
+				t.Errorf("FastPathRoute(%q) returned a route, want nil", name)
 			}
 		}
 	})
 }
 
-// TestTableOfAnOldServer: before 7.0 there are no subcommands in it, and in RESP3
-// flags are a set.
+// Before Redis 7.0, COMMAND lists no subcommands. In RESP3 the flags are a set.
 func TestTableOfAnOldServer(t *testing.T) {
 	table := ParseTable([]byte(array(
 		array(bulk("get"), integer(2), "~2\r\n+readonly\r\n+fast\r\n", integer(1), integer(1), integer(1), array("+@read\r\n")),
@@ -91,25 +90,25 @@ func TestTableOfAnOldServer(t *testing.T) {
 	)))
 	for words, read := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "XGROUP CREATE s": false} {
 		if got := table.Of([]byte(request(words))).Reads; got != read {
-			t.Errorf("%q is read-only: %v", words, got)
+			t.Errorf("%q: Reads = %v, want the opposite", words, got)
 		}
 	}
 }
 
-// TestNoTableTreatsCommandsAsWrites: a login that may not ask for it.
+// There is no table if the user is not allowed to run COMMAND.
 func TestNoTableTreatsCommandsAsWrites(t *testing.T) {
 	var none *Table
 	if none.Of([]byte(request("GET k"))).Reads || none.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
-		t.Error("a command is known although nothing is")
+		t.Error("a nil table treats GET as read-only or BLPOP as reissuable")
 	}
 	for _, reply := range []string{"", "-NOPERM\r\n", "*0\r\n", "*1\r\n*0\r\n", "*1\r\n$3\r\nget\r\n", array(array(bulk("get"))), "_\r\n"} {
 		if ParseTable([]byte(reply)).Of([]byte(request("GET k"))).Reads {
-			t.Errorf("GET is known to be read-only from %q", reply)
+			t.Errorf("COMMAND reply %q: GET has Reads = true, want false", reply)
 		}
 	}
 }
 
-// TestNestedSubcommandsAreIgnored: a node that nests them without an end would keep holdfast busy for hours.
+// Without a depth limit, deeply nested subcommands would keep holdfast busy for hours.
 func TestNestedSubcommandsAreIgnored(t *testing.T) {
 	reply := "*0\r\n"
 	for _, name := range []string{"c", "b", "a"} {
@@ -117,6 +116,6 @@ func TestNestedSubcommandsAreIgnored(t *testing.T) {
 	}
 	table := ParseTable([]byte(reply))
 	if !table.MayHave("a") || !table.MayHave("b") || table.MayHave("c") {
-		t.Errorf("%v", table.routes)
+		t.Errorf("routes = %v, want only a and b", table.routes)
 	}
 }

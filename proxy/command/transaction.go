@@ -7,28 +7,29 @@ import (
 	"holdfast/resp"
 )
 
-// transaction is an open MULTI, with the commands that were answered +QUEUED.
+// transaction is an open MULTI and the commands that the server answered with +QUEUED.
 type transaction struct {
 	queue        []byte
 	commands     int
-	queueLost    bool // a command was not kept, or the queue exceeded its limit
-	stateful     bool // it has commands that change the state of the connection when EXEC runs
-	loadsScripts bool // it has commands that may load a script
-	aborts       bool // a command was refused instead of queued
-	pinAfterExec Pin  // why the connection stays pinned: a command's effect on it is unknown
+	queueLost    bool // a command was not retained, or the queue exceeded its limit
+	stateful     bool // contains commands that change the connection state when EXEC runs
+	loadsScripts bool // contains commands that may load a script
+	aborts       bool // the server rejected a command instead of queuing it
+	pinAfterExec Pin  // set if a command has an unknown effect on the connection, which then stays pinned
 
-	executing      bool // the reply to EXEC is arriving; queue holds the commands without a result yet
-	pendingResults int  // confirmations still due for the first of them; without a queue, results still due
+	executing      bool // the EXEC reply is arriving; queue contains the commands that have no result yet
+	pendingResults int  // confirmations still expected for the first queued command; without a queue, results still expected
 }
 
 // InMulti reports whether a transaction is open.
 func (v *State) InMulti() bool { return v != nil && v.multi != nil }
 
-// Transient reports whether a reply may end something: a transaction or a CLIENT CACHING.
+// Transient reports whether there is state that a reply may end: an open transaction or a pending
+// CLIENT CACHING.
 func (v *State) Transient() bool { return v != nil && (v.multi != nil || v.caching != nil) }
 
-// UseUp records that a command was answered, which ends a CLIENT CACHING. In a transaction only
-// EXEC does.
+// ConsumeCaching records that a command was answered, which ends a pending CLIENT CACHING. Inside a
+// transaction, only EXEC ends it.
 func (v *State) UseUp() {
 	if v != nil && v.multi == nil {
 		v.caching = nil
@@ -41,15 +42,15 @@ func (v *State) Begin() {
 	v.multi = &transaction{}
 }
 
-// End applies the end of a transaction, executed or discarded. The server also forgets the
-// watched keys.
+// End records that the transaction was executed or discarded. The server also unwatches all keys.
 func (v *State) End() {
 	v.changes++
 	v.multi, v.watching, v.watchLost = nil, false, false
 }
 
-// Queue records a command that was answered +QUEUED. limit bounds the bytes kept for the whole
-// transaction. lasts is why the connection will stay pinned after EXEC.
+// Queue records a command that the server answered with +QUEUED. limit is the maximum number of
+// bytes retained for the whole transaction. pin, unless it is PinNone, is the reason why the
+// connection stays pinned after EXEC.
 func (v *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
 	v.changes++
 	t := v.multi
@@ -67,8 +68,9 @@ func (v *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
 	}
 }
 
-// Refuse records an error in place of +QUEUED. EXEC will then abort, and must do so on the next
-// node, too. Two errors have no such effect.
+// Refuse records that the server replied with an error instead of +QUEUED. EXEC will then abort,
+// and must also abort on the next node. The errors for a nested MULTI and for WATCH inside MULTI do
+// not abort the transaction.
 func (v *State) Refuse(k Kind, reply []byte) {
 	if !v.InMulti() || k == Exec || bytes.HasPrefix(reply, []byte("-ERR MULTI calls can not be nested")) ||
 		bytes.HasPrefix(reply, []byte("-ERR WATCH inside MULTI is not allowed")) {
@@ -80,9 +82,8 @@ func (v *State) Refuse(k Kind, reply []byte) {
 // Aborts reports whether the server will refuse to execute the transaction.
 func (v *State) Aborts() bool { return v.InMulti() && v.multi.aborts }
 
-// Shed records that the proxy answered a command with an error and did not forward it: the
-// transaction that contains it must abort; if it would have ended the transaction, that is
-// over.
+// RecordRejected records that the proxy answered a command with an error instead of forwarding it.
+// An EXEC or DISCARD ends the open transaction; any other command makes it abort.
 func (v *State) Shed(k Kind) {
 	switch {
 	case !v.InMulti():
@@ -94,8 +95,8 @@ func (v *State) Shed(k Kind) {
 	}
 }
 
-// Queued returns the commands of a transaction that will change the state of the connection,
-// and whether it will. If the commands were not kept, there are none.
+// Queued reports whether the open transaction will change the connection state, and if so returns
+// its commands. cmds is empty if they were not retained.
 func (v *State) Queued() (cmds []byte, stateful bool) {
 	if !v.InMulti() || !v.multi.stateful {
 		return nil, false
@@ -103,8 +104,8 @@ func (v *State) Queued() (cmds []byte, stateful bool) {
 	return v.multi.queue, true
 }
 
-// Holds reports whether the open transaction is kept, none of it has run, and each of its commands is
-// as wanted. Without a transaction it is so, too.
+// AllQueued reports whether the open transaction is fully retained, has not started executing, and
+// match returns true for each of its commands. It returns true if no transaction is open.
 func (v *State) Holds(match func(cmd []byte) bool) bool {
 	if !v.InMulti() {
 		return true
@@ -123,9 +124,9 @@ func (v *State) Holds(match func(cmd []byte) bool) bool {
 	return true
 }
 
-// Results yields the elements of the reply to EXEC, each with its command. That is empty for a message
-// among the results, and if the commands were not kept. The pairs are wrong after a subscription to
-// several channels, which has a result for each.
+// ExecResults yields each element of an EXEC reply with its command. The command is empty for an
+// interleaved message, and if the commands were not retained. The pairing is wrong after a
+// subscription to several channels, which has one result per channel.
 func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(cmd, result []byte) bool) {
 		if !v.InMulti() {
@@ -146,7 +147,8 @@ func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// Lasts returns why the connection stays pinned after the transaction; PinNone if it does not.
+// PinAfterExec returns the reason why the connection stays pinned after the transaction, or
+// PinNone.
 func (v *State) Lasts() Pin {
 	if !v.InMulti() {
 		return PinNone
@@ -154,16 +156,16 @@ func (v *State) Lasts() Pin {
 	return v.multi.pinAfterExec
 }
 
-// Execute applies the reply to EXEC. frame is nil if it was too large to be kept; then every
-// queued command is assumed to have succeeded. More of the reply may follow, see Running.
-// script is called with commands that may have loaded a script, and their results.
+// Execute applies an EXEC reply. frame is nil if the reply was too large to retain, in which case
+// all queued commands are assumed to have succeeded. More results may follow; see ExecInProgress.
+// onScript is called with each command that may have loaded a script, and its result.
 func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
 	t, notExecuted := v.multi, len(frame) > 0 && (frame[0] == '-' || resp.IsNull(frame))
 	switch {
 	case t == nil || notExecuted:
 		v.End()
 		return
-	case len(t.queue) == 0: // it had no commands, or they were not kept
+	case len(t.queue) == 0: // there were no commands, or they were not retained
 		v.unknown = v.unknown || t.stateful
 		if t.pendingResults = v.countMessages(frame); t.pendingResults == 0 {
 			v.End()
@@ -174,7 +176,7 @@ func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
 		v.End()
 		return
 	}
-	if t.executing { // a large result has come behind the announced ones, and others may follow
+	if t.executing { // a large result arrived after the announced ones, and more may follow
 		v.Lose()
 	}
 	t.executing = true
@@ -190,14 +192,14 @@ func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
 	}
 }
 
-// Running reports whether more of the reply to EXEC is due. The reply announces one element for
-// each command, but a subscription to n channels has n results, and messages may arrive between
-// results.
+// ExecInProgress reports whether more results of EXEC are expected. The reply header announces one
+// element per command, but a subscription to n channels has n results, and messages may arrive
+// between results.
 func (v *State) Running() bool { return v.InMulti() && v.multi.executing }
 
-// Among reports whether an element of the reply to EXEC is a message between two results. RESP2
-// has no other place for one, and Redis 7.0 puts there what a transaction publishes to its own
-// client.
+// IsInterleavedMessage reports whether an element of an EXEC reply is a Pub/Sub message instead of
+// a result. RESP2 cannot deliver messages any other way, and Redis 7.0 puts messages there that a
+// transaction publishes to its own client.
 func (v *State) Among(result []byte) bool {
 	if len(result) == 0 || result[0] != '>' && (result[0] != '*' || v.RESP3() || !v.Subscribed()) {
 		return false
@@ -206,8 +208,8 @@ func (v *State) Among(result []byte) bool {
 	return IsMessage(kind)
 }
 
-// countMessages returns how many messages are among the elements of the reply to EXEC. As many results
-// follow it.
+// countMessages returns the number of interleaved messages in an EXEC reply. The same number of
+// results follows after the frame.
 func (v *State) countMessages(frame []byte) (n int) {
 	if v.Subscribed() {
 		for result := range resp.Elements(frame) {
@@ -219,7 +221,7 @@ func (v *State) countMessages(frame []byte) (n int) {
 	return n
 }
 
-// Ran applies the next result of a queued command; nil if it was not kept.
+// ApplyResult applies the next result of a queued command. result is nil if it was not retained.
 func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	if v.Among(result) {
 		return
@@ -240,7 +242,7 @@ func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	case len(result) > 0 && result[0] == '-':
 	case k.Subscription() && len(result) == 0:
 		args := resp.Args(nil, cmd)
-		if len(args) != 2 { // it may have had several results, so that others are still to come
+		if len(args) != 2 { // it may have had several results, so more may still follow
 			v.Lose()
 		}
 		for _, channel := range args[1:] {
@@ -262,8 +264,8 @@ func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	}
 }
 
-// MayExecute reports whether the server would accept this EXEC: its arguments are right and the
-// client may send it.
+// MayExecute reports whether the server would accept this EXEC: it has no arguments, and the client
+// is not in RESP2 subscribed mode.
 func (v *State) MayExecute(exec []byte) bool {
 	return len(resp.Args(nil, exec)) == 1 && (v.RESP3() || !v.Subscribed())
 }

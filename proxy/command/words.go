@@ -6,18 +6,18 @@ import (
 	"holdfast/resp"
 )
 
-// Encode returns a request made of words.
+// Encode returns a multibulk request with the given arguments.
 func Encode(words ...string) []byte {
 	return resp.AppendRequest(nil, words...)
 }
 
-// Is reports whether a word of a command equals lower, ignoring case.
+// Is reports whether an argument equals lower, ignoring case.
 func Is(word []byte, lower string) bool {
 	return len(word) == len(lower) && strings.EqualFold(string(word), lower)
 }
 
-// IsOption is Is for options, which Redis compares as C strings: a NUL ends them. (Names of
-// commands and subcommands are compared in full.)
+// IsOption is like Is, but for options, which Redis compares as NUL-terminated C strings. Command
+// and subcommand names are compared in full.
 func IsOption(word []byte, lower string) bool {
 	if len(word) > len(lower) && word[len(lower)] == 0 {
 		word = word[:len(lower)]
@@ -25,13 +25,13 @@ func IsOption(word []byte, lower string) bool {
 	return Is(word, lower)
 }
 
-// Lower returns a word in lower case, as in the tables of this package.
+// Lower returns word in lower case, the form used by the tables in this package.
 func Lower(word []byte) string { return strings.ToLower(string(word)) }
 
-// maxNameLen has room for the names of all known commands.
+// maxNameLen is at least the length of every known command name.
 const maxNameLen = 32
 
-// appendLower appends a word in lower case (ASCII, as servers do).
+// appendLower appends word to dst in lower case. Like the server, it converts only ASCII letters.
 func appendLower(dst, word []byte) []byte {
 	for _, c := range word {
 		if 'A' <= c && c <= 'Z' {

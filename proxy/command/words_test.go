@@ -11,7 +11,7 @@ import (
 	"holdfast/resp"
 )
 
-// What requests and replies are made of.
+// Helpers that build requests and replies.
 
 const okReply = "+OK\r\n"
 
@@ -22,8 +22,8 @@ func array(all ...string) string {
 	return "*" + strconv.Itoa(len(all)) + "\r\n" + strings.Join(all, "")
 }
 
-// forEachServer runs a test with the commands of each server at hand: as they are read here,
-// and the flags of each by its name.
+// forEachServer runs test for each available server, with its parsed Table and the raw flags of
+// each command by name.
 func forEachServer(t *testing.T, test func(t *testing.T, table *Table, flags map[string][]string)) {
 	for _, server := range redistest.Servers(t) {
 		t.Run(server, func(t *testing.T) {
@@ -35,7 +35,7 @@ func forEachServer(t *testing.T, test func(t *testing.T, table *Table, flags map
 	}
 }
 
-// fetchCommandReply is a server's reply to COMMAND.
+// fetchCommandReply returns the server's reply to COMMAND.
 func fetchCommandReply(t *testing.T, addr string) []byte {
 	t.Helper()
 	c, err := respclient.Dial(addr, time.Minute)

@@ -6,29 +6,31 @@ import (
 	"holdfast/resp"
 )
 
-// Yield is what the reply to a write means to its client.
+// WriteResult classifies the reply to a write by what it carries for the client.
 type Yield uint8
 
 const (
-	// ResultAck only says that the write was done.
+	// ResultAck only confirms that the write was executed.
 	ResultAck Yield = iota
-	// Nothing says that there was no element to take.
+	// ResultEmpty means that there was no element to remove or claim.
 	Nothing
-	// Taken has elements that the command has removed or claimed, and stands for no other write.
+	// ResultTaken contains elements that the command removed or claimed, and confirms no other
+	// write.
 	Taken
-	// Mixed may have the only copy of data, and may also be the receipt for a write.
+	// ResultMixed may contain the only copy of some data, and may also confirm a write.
 	Mixed
 )
 
 var (
 	consumingCommands = setOf(`lpop rpop blpop brpop lmpop blmpop lmove blmove rpoplpush brpoplpush spop
 		zpopmin zpopmax bzpopmin bzpopmax zmpop bzmpop getdel hgetdel xreadgroup xclaim xautoclaim`)
-	// stringAckCommands answer with a string that can be read again.
+	// stringAckCommands reply with a string that can be read again later.
 	stringAckCommands = setOf(`xadd incrbyfloat hincrbyfloat zincrby zadd getex hgetex script function`)
 )
 
-// YieldOf classifies the reply to a write. cmd is empty if it was not kept. worded: it is or contains
-// a script or a module's command, whose author chooses the reply. large: reply is only the beginning.
+// ClassifyWriteReply classifies the reply to a write. cmd is empty if it was not retained.
+// customReply means that cmd is or contains a script or module command, which can reply with
+// anything. truncated means that reply is only the start of a large reply.
 func YieldOf(cmd, reply []byte, customReply, truncated bool) Yield {
 	var buf [maxNameLen]byte
 	name := appendLower(buf[:0], resp.Name(cmd))
@@ -46,8 +48,8 @@ func YieldOf(cmd, reply []byte, customReply, truncated bool) Yield {
 	return ResultAck
 }
 
-// hasBulkString reports whether a reply contains a bulk string. Before the first one, each value begins a
-// line.
+// hasBulkString reports whether a reply contains a bulk string. Scanning by line is safe, because
+// up to the first bulk string every value starts a new line.
 func hasBulkString(reply []byte) bool {
 	for line := range bytes.Lines(reply) {
 		if line[0] == '$' && !bytes.HasPrefix(line, []byte("$-1")) || line[0] == '=' {
