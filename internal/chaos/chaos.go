@@ -23,35 +23,35 @@ import (
 
 // Config says what to run.
 type Config struct {
-	Fault    Fault
-	Server   string // as redistest.Find takes it
-	Endpoint Endpoint
-	Clients  int           // at least; 0: one Troupe
-	Duration time.Duration // how long the clients go on after the fault; 0: until the cluster is whole again
-	Patience time.Duration // for one reply, then it counts as hung; 0: 40 s, more than an endpoint may hold
-	Log      io.Writer     // what the endpoint's program prints, and then what happened and the end of all nodes' logs; a file, or something as safe for two writers; nil: discarded
+	Fault        Fault
+	Server       string // as redistest.Find takes it
+	Endpoint     Endpoint
+	Clients      int           // at least; 0: one Troupe
+	Duration     time.Duration // how long the clients go on after the fault; 0: until the cluster is whole again
+	ReplyTimeout time.Duration // for one reply, then it counts as hung; 0: 40 s, more than an endpoint may hold
+	Log          io.Writer     // what the endpoint's program prints, and then what happened and the end of all nodes' logs; a file, or something as safe for two writers; nil: discarded
 }
 
 const (
-	defaultPatience = 40 * time.Second
-	settleTimeout   = 90 * time.Second // Sentinel leaves an old master alone for 11 s, a replica at a wrong one for failover-timeout
-	healthy         = time.Second      // how long the clients run before the fault, and at least after the cluster is whole again
-	phase           = time.Second      // a Sentinel does most things once in this time, all of them at the same moment after their common start
+	defaultReplyTimeout = 40 * time.Second
+	recoveryTimeout     = 90 * time.Second // Sentinel leaves an old master alone for 11 s, a replica at a wrong one for failover-timeout
+	steadyPeriod        = time.Second      // how long the clients run before the fault, and at least after the cluster is whole again
+	sentinelPeriod      = time.Second      // a Sentinel does most things once in this time, all of them at the same moment after their common start
 )
 
-// Options is the cluster that a fault is tried on.
-func (f Fault) Options() redistest.Options {
-	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.Namespaces, SentinelConf: f.rights}
-	if f.Shared {
-		o.Endpoints = sharers + 1
+// ClusterOptions is the cluster that a fault is tried on.
+func (f Fault) ClusterOptions() redistest.Options {
+	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf}
+	if f.UsesVIP {
+		o.Endpoints = vipNodes + 1
 	}
 	return o
 }
 
 // Run starts a cluster and an endpoint for one run, and judges it. An error means
 // that there is no verdict.
-func Run(ctx context.Context, cfg Config) (*Verdict, error) {
-	o := cfg.Fault.Options()
+func Run(ctx context.Context, cfg Config) (*Report, error) {
+	o := cfg.Fault.ClusterOptions()
 	o.Server = cfg.Server
 	c, err := redistest.Start(ctx, o)
 	if err != nil {
@@ -63,7 +63,7 @@ func Run(ctx context.Context, cfg Config) (*Verdict, error) {
 
 // RunOn is Run on a cluster that is whole. It deletes all data in it first, and
 // may leave it broken.
-func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Verdict, error) {
+func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
 	master, err := c.Master(ctx)
 	if err != nil {
@@ -72,39 +72,39 @@ func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Verdict, err
 	if _, err := master.Do(ctx, "FLUSHALL"); err != nil {
 		return nil, err
 	}
-	stage, front, err := cfg.set(ctx, c)
+	env, endpoint, err := cfg.setUp(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	defer stage.strike()
-	return cfg.perform(ctx, stage, front, cfg.arena(stage.audience(), front.Addr))
+	defer env.tearDown()
+	return cfg.execute(ctx, env, endpoint, cfg.newRunState(env.clientHost(), endpoint.Addr))
 }
 
-// set makes the stage as the fault wants it, and starts the endpoint there. Strike ends
+// setUp makes the stage as the fault wants it, and starts the endpoint there. Strike ends
 // both.
-func (cfg Config) set(ctx context.Context, c *redistest.Cluster) (stage *Stage, front *Front, err error) {
-	stage = newStage(c)
-	if cfg.Fault.prepare != nil {
-		err = cfg.Fault.prepare(ctx, stage)
+func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, endpoint *Front, err error) {
+	env = newEnv(c)
+	if cfg.Fault.setUp != nil {
+		err = cfg.Fault.setUp(ctx, env)
 	}
 	if err == nil {
-		front, err = cfg.Endpoint.start(ctx, stage, cfg.Log)
+		endpoint, err = cfg.Endpoint.start(ctx, env, cfg.Log)
 	}
 	if err != nil {
-		stage.strike()
+		env.tearDown()
 		return nil, nil, err
 	}
-	stage.props = append(stage.props, front.Stop)
-	return stage, front, nil
+	env.cleanups = append(env.cleanups, endpoint.Stop)
+	return env, endpoint, nil
 }
 
 // withDefaults fills what was left out.
 func (cfg Config) withDefaults() Config {
 	if cfg.Clients == 0 {
-		cfg.Clients = Troupe
+		cfg.Clients = DefaultClients
 	}
-	if cfg.Patience == 0 {
-		cfg.Patience = defaultPatience
+	if cfg.ReplyTimeout == 0 {
+		cfg.ReplyTimeout = defaultReplyTimeout
 	}
 	if cfg.Log == nil {
 		cfg.Log = io.Discard
@@ -112,60 +112,60 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-// arena is the place where clients reach the endpoint.
-func (cfg Config) arena(from *redistest.Host, addr string) *arena {
-	return &arena{
+// newRunState is the place where clients reach the endpoint.
+func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
+	return &runState{
 		dial: func(ctx context.Context) (net.Conn, error) {
 			return from.DialContext(ctx, "tcp", addr)
 		},
-		began:    time.Now(),
-		patience: cfg.Patience,
-		stop:     make(chan struct{}),
-		drain:    make(chan struct{}),
+		startedAt:    time.Now(),
+		replyTimeout: cfg.ReplyTimeout,
+		stop:         make(chan struct{}),
+		drain:        make(chan struct{}),
 	}
 }
 
-// perform is the run itself.
-func (cfg Config) perform(ctx context.Context, stage *Stage, front *Front, a *arena) (*Verdict, error) {
-	team := newCrew(a, cfg.Clients)
-	watch := observe(ctx, stage.Nodes, a.clock)
-	team.start()
+// execute is the run itself.
+func (cfg Config) execute(ctx context.Context, env *Env, endpoint *Front, a *runState) (*Report, error) {
+	load := newWorkload(a, cfg.Clients)
+	observer := observeRoles(ctx, env.Nodes, a.elapsed)
+	load.start()
 	t := new(timeline)
-	s := &scene{Stage: stage, front: front, clock: a.clock}
-	err := cfg.play(ctx, s, team, t)
-	t.end = a.clock()
-	team.finish()
-	t.promotions, t.events, t.healed, t.fence = watch.promotions(), s.events, s.healed, s.fence
-	if err == nil && cfg.Fault.Apart {
-		err = t.noteFence(ctx, front, a.began)
+	s := &injector{Env: env, endpoint: endpoint, elapsed: a.elapsed}
+	err := cfg.runFault(ctx, s, load, t)
+	t.end = a.elapsed()
+	load.stopAndWait()
+	t.promotions, t.events, t.healedAt, t.fencedAt = observer.finish(), s.events, s.healedAt, s.fenceDeadline
+	if err == nil && cfg.Fault.MinoritySide {
+		err = t.recordFence(ctx, endpoint, a.startedAt)
 	}
-	cfg.recount(stage.Cluster, t, a.began)
+	cfg.writeLog(env.Cluster, t, a.startedAt)
 	if err != nil {
 		return nil, err
 	}
-	final, err := s.reigning(ctx)
+	final, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	d, err := openData(ctx, final)
+	d, err := openFinalData(ctx, final)
 	if err != nil {
 		return nil, err
 	}
 	defer d.close()
-	v, err := judge(cfg.Fault, team.clients(), t, d)
+	v, err := evaluate(cfg.Fault, load.clients(), t, d)
 	if err == nil {
-		v.Strayed, err = stage.strayed(ctx)
+		v.Misrouted, err = env.countForeignKeys(ctx)
 	}
 	return v, err
 }
 
-// play waits for the clients, injects the fault, and waits until it is over.
-func (cfg Config) play(ctx context.Context, s *scene, team *crew, t *timeline) error {
-	if err := team.going(ctx); err != nil {
+// runFault waits for the clients, injects the fault, and waits until it is over.
+func (cfg Config) runFault(ctx context.Context, s *injector, load *workload, t *timeline) error {
+	if err := load.awaitWarmUp(ctx); err != nil {
 		return err
 	}
-	t.from = s.clock()
-	if err := rig.Sleep(ctx, healthy+rand.N(phase)); err != nil {
+	t.start = s.elapsed()
+	if err := rig.Sleep(ctx, steadyPeriod+rand.N(sentinelPeriod)); err != nil {
 		return err
 	}
 	if err := cfg.Fault.inject(ctx, s); err != nil {
@@ -174,21 +174,21 @@ func (cfg Config) play(ctx context.Context, s *scene, team *crew, t *timeline) e
 	if cfg.Duration != 0 {
 		return rig.Sleep(ctx, cfg.Duration)
 	}
-	if _, err := s.settle(ctx); err != nil {
+	if _, err := s.awaitRecovery(ctx); err != nil {
 		return fmt.Errorf("%s: the cluster does not settle: %w", cfg.Fault.Name, err)
 	}
-	s.mark("the cluster is whole again")
-	return rig.Sleep(ctx, healthy)
+	s.recordEvent("the cluster is whole again")
+	return rig.Sleep(ctx, steadyPeriod)
 }
 
-// wordsLeft is how many lines of each node's log are of interest.
-const wordsLeft = 200
+// logTailLines is how many lines of each node's log are of interest.
+const logTailLines = 200
 
-// recount writes what happened, with the time of day as it stands in the logs,
+// writeLog writes what happened, with the time of day as it stands in the logs,
 // and the end of each node's own log.
-func (cfg Config) recount(c *redistest.Cluster, t *timeline, began time.Time) {
-	for _, e := range t.happened() {
-		fmt.Fprintf(cfg.Log, "%s  %7.3f s  %s\n", began.Add(e.At).Format("15:04:05.000"), e.At.Seconds(), e.What)
+func (cfg Config) writeLog(c *redistest.Cluster, t *timeline, start time.Time) {
+	for _, e := range t.allEvents() {
+		fmt.Fprintf(cfg.Log, "%s  %7.3f s  %s\n", start.Add(e.At).Format("15:04:05.000"), e.At.Seconds(), e.Description)
 	}
-	fmt.Fprint(cfg.Log, c.Logs(wordsLeft))
+	fmt.Fprint(cfg.Log, c.Logs(logTailLines))
 }

@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// Troupe is the number of clients of which every kind has at least one.
-const Troupe = 31
+// DefaultClients is the number of clients of which every kind has at least one.
+const DefaultClients = 31
 
-// crew is all clients of a run.
-type crew struct {
-	*arena
-	players []player
+// workload is all clients of a run.
+type workload struct {
+	*runState
+	workers []worker
 	counts  map[string]int // clients so far, by kind
 
-	sources, sinks sync.WaitGroup
+	producers, consumers sync.WaitGroup
 }
 
-// newCrew makes at least n clients: a troupe, then more of the same, in groups
+// newWorkload makes at least n clients: a troupe, then more of the same, in groups
 // that belong together.
-func newCrew(a *arena, n int) *crew {
-	c := &crew{arena: a, counts: make(map[string]int)}
-	a.slowdown = max(1, (n+Troupe-1)/Troupe)
-	for len(c.players) < n {
+func newWorkload(a *runState, n int) *workload {
+	c := &workload{runState: a, counts: make(map[string]int)}
+	a.slowdown = max(1, (n+DefaultClients-1)/DefaultClients)
+	for len(c.workers) < n {
 		for _, group := range []func(){
-			c.writers, c.readers, c.speakers, c.queues, c.transfers, c.increments, c.cachers, c.loners,
+			c.addWriters, c.addReaders, c.addPubSubClients, c.addQueueClients, c.addTransferClients, c.addIncrementers, c.addCacheClients, c.addStandaloneClients,
 		} {
-			if len(c.players) < n {
+			if len(c.workers) < n {
 				group()
 			}
 		}
@@ -38,123 +38,123 @@ func newCrew(a *arena, n int) *crew {
 	return c
 }
 
-// member makes the next client of a kind.
-func (c *crew) member(kind string) *client {
+// newClient makes the next client of a kind.
+func (c *workload) newClient(kind string) *client {
 	c.counts[kind]++
 	return &client{
-		arena:    c.arena,
+		runState: c.runState,
 		name:     fmt.Sprintf("%s-%d", kind, c.counts[kind]),
-		going:    make(chan struct{}),
-		evidence: evidence{errors: make(map[string]int), lost: make(map[string]int)},
+		warm:     make(chan struct{}),
+		history:  history{errors: make(map[string]int), stateLost: make(map[string]int)},
 	}
 }
 
-func (c *crew) add(players ...player) { c.players = append(c.players, players...) }
+func (c *workload) add(workers ...worker) { c.workers = append(c.workers, workers...) }
 
-func (c *crew) writers() {
+func (c *workload) addWriters() {
 	for range 8 {
-		c.add(newWriter(c.member("writer")))
+		c.add(newWriter(c.newClient("writer")))
 	}
 }
 
-func (c *crew) readers() {
-	a, b, d := newReader(c.member("reader")), newReader(c.member("reader")), newReader(c.member("reader"))
-	a.neighbour, b.neighbour, d.neighbour = b, d, a
+func (c *workload) addReaders() {
+	a, b, d := newReader(c.newClient("reader")), newReader(c.newClient("reader")), newReader(c.newClient("reader"))
+	a.peer, b.peer, d.peer = b, d, a
 	c.add(a, b, d)
 }
 
-func (c *crew) speakers() {
-	p := c.member("publisher")
+func (c *workload) addPubSubClients() {
+	p := c.newClient("publisher")
 	topic := "news:" + p.name
 	c.add(newPublisher(p, topic),
-		newSubscriber(c.member("subscriber"), topic, false),
-		newSubscriber(c.member("psubscriber"), topic, true))
+		newSubscriber(c.newClient("subscriber"), topic, false),
+		newSubscriber(c.newClient("psubscriber"), topic, true))
 }
 
-func (c *crew) queues() {
-	f := c.member("feeder")
+func (c *workload) addQueueClients() {
+	f := c.newClient("feeder")
 	key := "queue:" + f.name
-	c.add(newFeeder(f, key), newWaiter(c.member("waiter"), key))
+	c.add(newQueueProducer(f, key), newQueueConsumer(c.newClient("waiter"), key))
 }
 
-func (c *crew) transfers() {
-	c.add(newTransfer(c.member("transfer")), newTransfer(c.member("transfer")))
+func (c *workload) addTransferClients() {
+	c.add(newTransferClient(c.newClient("transfer")), newTransferClient(c.newClient("transfer")))
 }
 
-func (c *crew) increments() {
-	first := c.member("increment")
-	shared := &contest{key: "contest:" + first.name}
-	c.add(newIncrement(first, shared), newIncrement(c.member("increment"), shared), newIncrement(c.member("increment"), shared))
+func (c *workload) addIncrementers() {
+	first := c.newClient("increment")
+	shared := &sharedCounter{key: "contest:" + first.name}
+	c.add(newIncrementer(first, shared), newIncrementer(c.newClient("increment"), shared), newIncrementer(c.newClient("increment"), shared))
 }
 
-func (c *crew) cachers() {
-	w := c.member("changer")
-	key, newest := "cached:"+w.name, new(atomic.Int64)
-	c.add(newChanger(w, key, newest), newCacher(c.member("cacher"), key, newest))
+func (c *workload) addCacheClients() {
+	w := c.newClient("changer")
+	key, lastAcked := "cached:"+w.name, new(atomic.Int64)
+	c.add(newCacheWriter(w, key, lastAcked), newCacheReader(c.newClient("cacher"), key, lastAcked))
 }
 
-func (c *crew) loners() {
-	c.add(newIdler(c.member("idler")), newIdler(c.member("idler")),
-		newPipeliner(c.member("pipeliner")), newPipeliner(c.member("pipeliner")),
-		newSelector(c.member("selector")), newNamer(c.member("namer")),
-		newNewcomer(c.member("newcomer")), newScripter(c.member("scripter")))
+func (c *workload) addStandaloneClients() {
+	c.add(newIdleClient(c.newClient("idler")), newIdleClient(c.newClient("idler")),
+		newPipeliner(c.newClient("pipeliner")), newPipeliner(c.newClient("pipeliner")),
+		newSelectClient(c.newClient("selector")), newNamedClient(c.newClient("namer")),
+		newOneShotClient(c.newClient("newcomer")), newScriptClient(c.newClient("scripter")))
 }
 
 // start sets all clients going. The crew must be finished.
-func (c *crew) start() {
-	for _, p := range c.players {
-		if p.source() {
-			c.sources.Go(p.play)
+func (c *workload) start() {
+	for _, p := range c.workers {
+		if p.isProducer() {
+			c.producers.Go(p.run)
 		} else {
-			c.sinks.Go(p.play)
+			c.consumers.Go(p.run)
 		}
 	}
 }
 
-// warmUp bounds the time until every client has had its first right reply; only
+// warmUpTimeout bounds the time until every client has had its first right reply; only
 // subscribers and waiters may need somebody else for that.
-const warmUp = 20 * time.Second
+const warmUpTimeout = 20 * time.Second
 
-// going waits until every client has had its first right reply.
-func (c *crew) going(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, warmUp)
+// awaitWarmUp waits until every client has had its first right reply.
+func (c *workload) awaitWarmUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, warmUpTimeout)
 	defer cancel()
-	var late []string
-	for _, p := range c.players {
+	var notReady []string
+	for _, p := range c.workers {
 		select {
-		case <-p.identity().going:
+		case <-p.base().warm:
 			continue
 		case <-ctx.Done():
 		}
 		select {
-		case <-p.identity().going:
+		case <-p.base().warm:
 		default:
-			late = append(late, p.identity().name)
+			notReady = append(notReady, p.base().name)
 		}
 	}
-	if late != nil {
-		return fmt.Errorf("the endpoint does not serve everybody, even without a fault: %s", strings.Join(late, ", "))
+	if notReady != nil {
+		return fmt.Errorf("the endpoint does not serve everybody, even without a fault: %s", strings.Join(notReady, ", "))
 	}
 	return nil
 }
 
-// finish tells the clients to stop, sources before sinks, and waits for them: no
+// stopAndWait tells the clients to stop, sources before sinks, and waits for them: no
 // longer than their patience for one reply, twice.
-func (c *crew) finish() {
+func (c *workload) stopAndWait() {
 	close(c.stop)
-	c.sources.Wait()
+	c.producers.Wait()
 	close(c.drain)
-	c.sinks.Wait()
-	for _, p := range c.players {
-		p.identity().hangUp()
+	c.consumers.Wait()
+	for _, p := range c.workers {
+		p.base().disconnect()
 	}
 }
 
 // clients returns all clients, and so all evidence.
-func (c *crew) clients() []*client {
-	all := make([]*client, len(c.players))
-	for i, p := range c.players {
-		all[i] = p.identity()
+func (c *workload) clients() []*client {
+	all := make([]*client, len(c.workers))
+	for i, p := range c.workers {
+		all[i] = p.base()
 	}
 	return all
 }

@@ -15,19 +15,19 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// trick answers some commands that a client sent together. An honest one forwards
+// proxyBehavior answers some commands that a client sent together. An honest one forwards
 // each and returns the reply; nil cuts the client.
-type trick func(l *link, commands []redcon.Command) []string
+type proxyBehavior func(l *faultyConn, commands []redcon.Command) []string
 
-// played counts the tricks that were played.
-var played atomic.Int64
+// bugCount counts the tricks that were played.
+var bugCount atomic.Int64
 
-// untilPlayed returns the inject of a fault that lasts until the next trick was played.
-func untilPlayed() func(context.Context, *scene) error {
-	before := played.Load()
-	return func(ctx context.Context, _ *scene) error {
+// awaitNextBug returns the inject of a fault that lasts until the next trick was played.
+func awaitNextBug() func(context.Context, *injector) error {
+	before := bugCount.Load()
+	return func(ctx context.Context, _ *injector) error {
 		return retry(ctx, func() error {
-			if played.Load() == before {
+			if bugCount.Load() == before {
 				return errors.New("no trick was played")
 			}
 			return nil
@@ -35,24 +35,24 @@ func untilPlayed() func(context.Context, *scene) error {
 	}
 }
 
-// link is one client of a crooked proxy and its own upstream.
-type link struct {
-	target   string
-	other    string // another application's Redis
-	client   net.Conn
-	upstream *respclient.Conn
-	born     time.Time // of the upstream
-	count    int       // for the trick
-	kept     map[string]string
-	held     []byte
-	deaf     time.Duration // a subscription is forgotten after so long; 0: never
+// faultyConn is one client of a crooked proxy and its own upstream.
+type faultyConn struct {
+	target        string
+	foreignAddr   string // another application's Redis
+	client        net.Conn
+	upstream      *respclient.Conn
+	dialedAt      time.Time // of the upstream
+	count         int       // for the trick
+	lastReplies   map[string]string
+	delayedWrite  []byte
+	dropSubsAfter time.Duration // a subscription is forgotten after so long; 0: never
 }
 
-// crooked is an Endpoint that follows no failover, and plays a trick.
-func crooked(play trick) Endpoint { return crookedAndDeaf(play, 0) }
+// faultyProxy is an Endpoint that follows no failover, and plays a trick.
+func faultyProxy(behavior proxyBehavior) Endpoint { return faultyProxyDroppingSubs(behavior, 0) }
 
-func crookedAndDeaf(play trick, deaf time.Duration) Endpoint {
-	return func(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
+func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration) Endpoint {
+	return func(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 		master, err := s.Master(ctx)
 		if err != nil {
 			return nil, err
@@ -69,18 +69,18 @@ func crookedAndDeaf(play trick, deaf time.Duration) Endpoint {
 				if err != nil {
 					return
 				}
-				link := &link{target: master.Addr, client: client, kept: map[string]string{}, deaf: deaf}
+				conn := &faultyConn{target: master.Addr, client: client, lastReplies: map[string]string{}, dropSubsAfter: dropSubsAfter}
 				if s.foreign != nil {
-					link.other = s.foreign.Nodes[0].Addr
+					conn.foreignAddr = s.foreign.Nodes[0].Addr
 				}
-				wg.Go(func() { serveCrooked(ctx, link, play) })
+				wg.Go(func() { serveFaulty(ctx, conn, behavior) })
 			}
 		})
 		return &Front{Addr: l.Addr().String(), Stop: func() { cancel(); l.Close(); wg.Wait() }}, nil
 	}
 }
 
-func serveCrooked(ctx context.Context, l *link, play trick) {
+func serveFaulty(ctx context.Context, l *faultyConn, behavior proxyBehavior) {
 	defer l.client.Close()
 	defer context.AfterFunc(ctx, func() { l.client.Close() })()
 	if l.redial() != nil {
@@ -93,11 +93,11 @@ func serveCrooked(ctx context.Context, l *link, play trick) {
 		if err != nil {
 			return
 		}
-		if strings.Contains(name(commands[0]), "SUBSCRIBE") {
+		if strings.Contains(commandName(commands[0]), "SUBSCRIBE") {
 			l.relay(ctx, commands[0].Raw)
 			return
 		}
-		replies := play(l, commands)
+		replies := behavior(l, commands)
 		if replies == nil {
 			return
 		}
@@ -108,7 +108,7 @@ func serveCrooked(ctx context.Context, l *link, play trick) {
 }
 
 // redial replaces the upstream, and forgets all that it knew.
-func (l *link) redial() error {
+func (l *faultyConn) redial() error {
 	if l.upstream != nil {
 		l.upstream.Close()
 	}
@@ -116,13 +116,13 @@ func (l *link) redial() error {
 	if err != nil {
 		return err
 	}
-	l.upstream, l.born = upstream, time.Now()
+	l.upstream, l.dialedAt = upstream, time.Now()
 	return nil
 }
 
 // forward sends raw bytes to the upstream and returns the next reply, after the
 // pushes before it.
-func (l *link) forward(raw []byte) (replies []string) {
+func (l *faultyConn) forward(raw []byte) (replies []string) {
 	if _, err := l.upstream.Write(raw); err != nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (l *link) forward(raw []byte) (replies []string) {
 
 // relay serves a subscriber: bytes in both directions. What goes down ends with
 // the client, what comes up ends with the last upstream.
-func (l *link) relay(ctx context.Context, raw []byte) {
+func (l *faultyConn) relay(ctx context.Context, raw []byte) {
 	defer context.AfterFunc(ctx, func() { l.client.Close() })()
 	if _, err := l.upstream.Write(raw); err != nil {
 		return
@@ -158,8 +158,8 @@ func (l *link) relay(ctx context.Context, raw []byte) {
 			}
 		}
 	}()
-	if l.deaf != 0 {
-		_ = l.upstream.SetReadDeadline(time.Now().Add(l.deaf))
+	if l.dropSubsAfter != 0 {
+		_ = l.upstream.SetReadDeadline(time.Now().Add(l.dropSubsAfter))
 		_, _ = io.Copy(l.client, l.upstream)
 		if l.redial() == nil {
 			current.Store(l.upstream)
@@ -170,15 +170,15 @@ func (l *link) relay(ctx context.Context, raw []byte) {
 	<-done
 }
 
-func name(c redcon.Command) string { return strings.ToUpper(string(c.Args[0])) }
+func commandName(c redcon.Command) string { return strings.ToUpper(string(c.Args[0])) }
 
-// to reports whether the command names this place of a writer.
-func to(c redcon.Command, command, place string) bool {
-	return name(c) == command && len(c.Args) > 1 && strings.HasPrefix(string(c.Args[1]), place)
+// matchesCommand reports whether the command names this place of a writer.
+func matchesCommand(c redcon.Command, command, keyPrefix string) bool {
+	return commandName(c) == command && len(c.Args) > 1 && strings.HasPrefix(string(c.Args[1]), keyPrefix)
 }
 
-// honest forwards everything.
-func honest(l *link, commands []redcon.Command) (replies []string) {
+// forwardAll forwards everything.
+func forwardAll(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
 		if r == nil {
@@ -189,18 +189,18 @@ func honest(l *link, commands []redcon.Command) (replies []string) {
 	return replies
 }
 
-// sometimes plays a trick on every twentieth command that is one of those.
-func sometimes(is func(redcon.Command) bool, play func(l *link, c redcon.Command) []string) trick {
-	return func(l *link, commands []redcon.Command) (replies []string) {
+// everyTwentieth plays a trick on every twentieth command that is one of those.
+func everyTwentieth(matches func(redcon.Command) bool, behavior func(l *faultyConn, c redcon.Command) []string) proxyBehavior {
+	return func(l *faultyConn, commands []redcon.Command) (replies []string) {
 		for _, c := range commands {
-			answer := func(l *link, c redcon.Command) []string { return l.forward(c.Raw) }
-			if is(c) {
+			handle := func(l *faultyConn, c redcon.Command) []string { return l.forward(c.Raw) }
+			if matches(c) {
 				if l.count++; l.count%20 == 0 {
-					answer = play
-					played.Add(1)
+					handle = behavior
+					bugCount.Add(1)
 				}
 			}
-			r := answer(l, c)
+			r := handle(l, c)
 			if r == nil {
 				return nil
 			}
@@ -210,101 +210,101 @@ func sometimes(is func(redcon.Command) bool, play func(l *link, c redcon.Command
 	}
 }
 
-func pushes(c redcon.Command) bool { return to(c, "RPUSH", "list:writer") }
-func sets(c redcon.Command) bool   { return to(c, "SET", "writer") }
-func begins(c redcon.Command) bool { return name(c) == "MULTI" }
-func looks(c redcon.Command) bool  { return to(c, "LINDEX", "list:reader") }
+func isWriterPush(c redcon.Command) bool   { return matchesCommand(c, "RPUSH", "list:writer") }
+func isWriterSet(c redcon.Command) bool    { return matchesCommand(c, "SET", "writer") }
+func isMulti(c redcon.Command) bool        { return commandName(c) == "MULTI" }
+func isReaderLindex(c redcon.Command) bool { return matchesCommand(c, "LINDEX", "list:reader") }
 
-// retries sends a write, loses the connection, and sends the write again.
-func retries(l *link, c redcon.Command) []string {
+// resendWrite sends a write, loses the connection, and sends the write again.
+func resendWrite(l *faultyConn, c redcon.Command) []string {
 	if _, err := l.upstream.Write(c.Raw); err != nil || l.redial() != nil {
 		return nil
 	}
 	return l.forward(c.Raw)
 }
 
-// swaps exchanges the first two replies of the third batch.
-func swaps(l *link, commands []redcon.Command) []string {
-	replies := honest(l, commands)
+// swapReplies exchanges the first two replies of the third batch.
+func swapReplies(l *faultyConn, commands []redcon.Command) []string {
+	replies := forwardAll(l, commands)
 	if len(replies) > 1 {
 		l.count++
 	}
 	if len(replies) > 1 && l.count == 3 {
 		replies[0], replies[1] = replies[1], replies[0]
-		played.Add(1)
+		bugCount.Add(1)
 	}
 	return replies
 }
 
-// forgets reconnects to the master five times a second, without the state.
-func forgets(l *link, commands []redcon.Command) []string {
-	if time.Since(l.born) > 200*time.Millisecond && l.redial() != nil {
+// dropSessionState reconnects to the master five times a second, without the state.
+func dropSessionState(l *faultyConn, commands []redcon.Command) []string {
+	if time.Since(l.dialedAt) > 200*time.Millisecond && l.redial() != nil {
 		return nil
 	}
-	return honest(l, commands)
+	return forwardAll(l, commands)
 }
 
-// pretends says OK to a write that it does not send.
-func pretends(*link, redcon.Command) []string { return []string{"+OK\r\n"} }
+// ackWithoutWriting says OK to a write that it does not send.
+func ackWithoutWriting(*faultyConn, redcon.Command) []string { return []string{"+OK\r\n"} }
 
-// strays sends a write to another application's Redis.
-func strays(l *link, c redcon.Command) []string {
-	aside, err := respclient.Dial(l.other, time.Minute)
+// misrouteWrite sends a write to another application's Redis.
+func misrouteWrite(l *faultyConn, c redcon.Command) []string {
+	sideConn, err := respclient.Dial(l.foreignAddr, time.Minute)
 	if err != nil {
 		return nil
 	}
-	defer aside.Close()
-	return (&link{upstream: aside}).forward(c.Raw)
+	defer sideConn.Close()
+	return (&faultyConn{upstream: sideConn}).forward(c.Raw)
 }
 
-// denies applies a write and says that it did not.
-func denies(l *link, c redcon.Command) []string {
+// applyAndReject applies a write and says that it did not.
+func applyAndReject(l *faultyConn, c redcon.Command) []string {
 	l.forward(c.Raw)
 	return []string{"-MASTERDOWN not executed\r\n"}
 }
 
-// doubts applies a write and says that nobody knows.
-func doubts(l *link, c redcon.Command) []string {
+// applyAndReplyUncertain applies a write and says that nobody knows.
+func applyAndReplyUncertain(l *faultyConn, c redcon.Command) []string {
 	l.forward(c.Raw)
 	return []string{"-UNCERTAIN it may have been applied\r\n"}
 }
 
-// tears applies half of a transaction that nobody asked for.
-func tears(l *link, c redcon.Command) []string {
-	aside, err := respclient.Dial(l.target, time.Minute)
+// applyHalfTransaction applies half of a transaction that nobody asked for.
+func applyHalfTransaction(l *faultyConn, c redcon.Command) []string {
+	sideConn, err := respclient.Dial(l.target, time.Minute)
 	if err != nil {
 		return nil
 	}
-	defer aside.Close()
-	if _, err := aside.Do("DECRBY", "from:transfer-1", "1"); err != nil {
+	defer sideConn.Close()
+	if _, err := sideConn.Do("DECRBY", "from:transfer-1", "1"); err != nil {
 		return nil
 	}
 	return l.forward(c.Raw)
 }
 
-// cuts closes the connection.
-func cuts(*link, redcon.Command) []string { return nil }
+// closeClient closes the connection.
+func closeClient(*faultyConn, redcon.Command) []string { return nil }
 
-// hangs never answers: it waits until the client has given up.
-func hangs(l *link, _ redcon.Command) []string {
+// neverReply never answers: it waits until the client has given up.
+func neverReply(l *faultyConn, _ redcon.Command) []string {
 	_, _ = l.client.Read(make([]byte, 1))
 	return nil
 }
 
-// remembers answers a read from the time before.
-func remembers(l *link, commands []redcon.Command) (replies []string) {
+// serveStaleReads answers a read from the time before.
+func serveStaleReads(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
 		if r == nil {
 			return nil
 		}
-		if looks(c) {
+		if isReaderLindex(c) {
 			key := string(c.Args[1])
-			if old, ok := l.kept[key]; ok {
-				l.kept[key], r[0] = r[0], old
-				played.Add(1)
+			if old, ok := l.lastReplies[key]; ok {
+				l.lastReplies[key], r[0] = r[0], old
+				bugCount.Add(1)
 			} else {
-				l.kept[key] = r[0]
+				l.lastReplies[key] = r[0]
 			}
 		}
 		replies = append(replies, r...)
@@ -312,19 +312,19 @@ func remembers(l *link, commands []redcon.Command) (replies []string) {
 	return replies
 }
 
-// delays acknowledges a write and sends it after the next one.
-func delays(l *link, commands []redcon.Command) (replies []string) {
+// reorderWrites acknowledges a write and sends it after the next one.
+func reorderWrites(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
-		if pushes(c) && l.held == nil {
-			l.held = append(l.held, c.Raw...)
+		if isWriterPush(c) && l.delayedWrite == nil {
+			l.delayedWrite = append(l.delayedWrite, c.Raw...)
 			replies = append(replies, respclient.Integer(1))
 			continue
 		}
 		r := l.forward(c.Raw)
-		if l.held != nil && r != nil && pushes(c) {
-			l.forward(l.held)
-			l.held = nil
-			played.Add(1)
+		if l.delayedWrite != nil && r != nil && isWriterPush(c) {
+			l.forward(l.delayedWrite)
+			l.delayedWrite = nil
+			bugCount.Add(1)
 		}
 		if r == nil {
 			return nil

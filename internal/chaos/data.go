@@ -10,9 +10,9 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// data is the final truth: what the node that the Sentinels agree on holds, read
+// finalData is the final truth: what the node that the Sentinels agree on holds, read
 // on a connection of its own that passes no endpoint.
-type data struct {
+type finalData struct {
 	conn *respclient.Conn
 	db   string
 }
@@ -20,17 +20,17 @@ type data struct {
 // dataTimeout bounds one question.
 const dataTimeout = 10 * time.Second
 
-func openData(ctx context.Context, n *redistest.Node) (*data, error) {
+func openFinalData(ctx context.Context, n *redistest.Node) (*finalData, error) {
 	nc, err := n.Host.DialContext(ctx, "tcp", n.Addr)
 	if err != nil {
 		return nil, fmt.Errorf("final data of %s: %w", n, err)
 	}
-	return &data{conn: respclient.New(nc, dataTimeout)}, nil
+	return &finalData{conn: respclient.New(nc, dataTimeout)}, nil
 }
 
-func (d *data) close() { d.conn.Close() }
+func (d *finalData) close() { d.conn.Close() }
 
-func (d *data) do(args ...string) (reply, error) {
+func (d *finalData) do(args ...string) (reply, error) {
 	r, err := d.conn.Do(args...)
 	if err == nil && r.Failed() {
 		err = fmt.Errorf("%s", r.Text)
@@ -41,8 +41,8 @@ func (d *data) do(args ...string) (reply, error) {
 	return r, nil
 }
 
-// use selects a database; "" is 0.
-func (d *data) use(db string) error {
+// selectDB selects a database; "" is 0.
+func (d *finalData) selectDB(db string) error {
 	if d.db == db {
 		return nil
 	}
@@ -56,31 +56,31 @@ func (d *data) use(db string) error {
 }
 
 // list returns the elements of a list, none if there is none.
-func (d *data) list(db, key string) ([]string, error) {
-	if err := d.use(db); err != nil {
+func (d *finalData) list(db, key string) ([]string, error) {
+	if err := d.selectDB(db); err != nil {
 		return nil, err
 	}
 	r, err := d.do("LRANGE", key, "0", "-1")
-	return texts(r), err
+	return elemTexts(r), err
 }
 
 // values returns the values of string keys, "" for one that does not exist.
-func (d *data) values(db string, keys []string) ([]string, error) {
-	if err := d.use(db); err != nil {
+func (d *finalData) values(db string, keys []string) ([]string, error) {
+	if err := d.selectDB(db); err != nil {
 		return nil, err
 	}
 	var values []string
-	for some := range slices.Chunk(keys, 500) {
-		r, err := d.do(append([]string{"MGET"}, some...)...)
+	for chunk := range slices.Chunk(keys, 500) {
+		r, err := d.do(append([]string{"MGET"}, chunk...)...)
 		if err != nil {
 			return nil, err
 		}
-		values = append(values, texts(r)...)
+		values = append(values, elemTexts(r)...)
 	}
 	return values, nil
 }
 
-func texts(r reply) []string {
+func elemTexts(r reply) []string {
 	all := make([]string, len(r.Elems))
 	for i, e := range r.Elems {
 		all[i] = e.Text
@@ -88,9 +88,9 @@ func texts(r reply) []string {
 	return all
 }
 
-// left returns the ids that a series has left in its place, in their order.
-func (d *data) left(s *series) ([]string, error) {
-	if !s.spread {
+// storedIDs returns the ids that a series has left in its place, in their order.
+func (d *finalData) storedIDs(s *series) ([]string, error) {
+	if !s.keyPerID {
 		return d.list(s.db, s.key)
 	}
 	ids := make([]string, len(s.writes))
@@ -101,8 +101,8 @@ func (d *data) left(s *series) ([]string, error) {
 	return slices.DeleteFunc(values, func(v string) bool { return v == "" }), err
 }
 
-// astray returns the ids of a series that are in database 0 but should not be.
-func (d *data) astray(s *series) ([]string, error) {
+// wrongDBIDs returns the ids of a series that are in database 0 but should not be.
+func (d *finalData) wrongDBIDs(s *series) ([]string, error) {
 	if s.db == "" {
 		return nil, nil
 	}

@@ -18,13 +18,13 @@ import (
 
 // Endpoint puts something in front of the cluster, on the host s.Endpoint(). The
 // log takes what its program prints; if it is nil, Program captures that.
-type Endpoint func(ctx context.Context, s *Stage, log io.Writer) (*Front, error)
+type Endpoint func(ctx context.Context, s *Env, log io.Writer) (*Front, error)
 
 // Front is an endpoint that runs.
 type Front struct {
 	Addr    string       // for clients
 	Stop    func()       // ends it, and waits until it has ended
-	Program *rig.Process // nil: it has none
+	Process *rig.Process // nil: it has none
 
 	// What a holdfast can be asked, and told; nil for others.
 	Status     func(context.Context) (*health.Status, error)
@@ -33,24 +33,24 @@ type Front struct {
 
 // Start runs the endpoint and waits until it answers PING.
 func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*Front, error) {
-	return e.start(ctx, newStage(c), log)
+	return e.start(ctx, newEnv(c), log)
 }
 
-func (e Endpoint) start(ctx context.Context, s *Stage, log io.Writer) (*Front, error) {
-	front, err := e(ctx, s, log)
+func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
+	endpoint, err := e(ctx, s, log)
 	if err != nil {
 		return nil, fmt.Errorf("start the endpoint: %w", err)
 	}
 	await := retry
-	if front.Program != nil {
-		await = front.Program.Await
+	if endpoint.Process != nil {
+		await = endpoint.Process.Await
 	}
-	err = await(ctx, func() error { return ping(ctx, s.audience(), front.Addr) })
+	err = await(ctx, func() error { return ping(ctx, s.clientHost(), endpoint.Addr) })
 	if err != nil {
-		front.Stop()
-		return nil, fmt.Errorf("the endpoint %s: %w", front.Addr, err)
+		endpoint.Stop()
+		return nil, fmt.Errorf("the endpoint %s: %w", endpoint.Addr, err)
 	}
-	return front, nil
+	return endpoint, nil
 }
 
 // ping asks for one PONG, from a host.
@@ -70,7 +70,7 @@ func ping(ctx context.Context, from *redistest.Host, addr string) error {
 
 // Direct is no endpoint at all: the address of the first master, whoever is
 // master later.
-func Direct(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
+func Direct(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	master, err := s.Master(ctx)
 	if err != nil {
 		return nil, err
@@ -78,8 +78,8 @@ func Direct(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
 	return &Front{Addr: master.Addr, Stop: func() {}}, nil
 }
 
-// program runs a program whose last argument is the file with this configuration.
-func program(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*Front, error) {
+// startProcess runs a program whose last argument is the file with this configuration.
+func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*Front, error) {
 	path, err := exec.LookPath(binary)
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func program(host *redistest.Host, addr, conf string, log io.Writer, binary stri
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	return &Front{Addr: addr, Program: p, Stop: func() {
+	return &Front{Addr: addr, Process: p, Stop: func() {
 		p.Kill()
 		_ = os.RemoveAll(dir) // in the system's own directory for such files
 	}}, nil

@@ -18,168 +18,168 @@ type Fault struct {
 	// error is excused. Otherwise what the dying master had acknowledged and not yet
 	// replicated is excused, and a write that it left unanswered is UNCERTAIN.
 	Strict bool
-	// Gamble: the failover is undone after the promotion, so that who writes to a
+	// RollsBack: the failover is undone after the promotion, so that who writes to a
 	// promoted node before the Sentinels agree on it (release: promoted) may lose what
 	// was sent until there was a sign of that.
-	Gamble bool
-	// Apart: the endpoint is on the wrong side of a partition. What it wrote there is
+	RollsBack bool
+	// MinoritySide: the endpoint is on the wrong side of a partition. What it wrote there is
 	// lost with its master, and nobody can know of the partition at once: writes sent
 	// before it fenced itself off are excused, and not one that was sent later.
-	Apart bool
-	// Starved: the endpoint has no core at the wrong moment. To what it had sent before it
+	MinoritySide bool
+	// FreezesEndpoint: the endpoint has no core at the wrong moment. To what it had sent before it
 	// finds answers of which nobody knows whether they came before the promotion.
-	Starved bool
-	// Namespaces: needs a network that can be cut, and so root.
-	Namespaces bool
-	// Own: only a holdfast can be put to it.
-	Own bool
-	// Shared: two endpoints share a virtual address.
-	Shared bool
-	// Moves: the address moves to another node, which ends all connections.
-	Moves bool
-	// Within bounds the kept gap; 0: nothing does, for that is a machine's matter.
-	Within time.Duration
+	FreezesEndpoint bool
+	// NeedsNamespaces: needs a network that can be cut, and so root.
+	NeedsNamespaces bool
+	// HoldfastOnly: only a holdfast can be put to it.
+	HoldfastOnly bool
+	// UsesVIP: two endpoints share a virtual address.
+	UsesVIP bool
+	// MovesVIP: the address moves to another node, which ends all connections.
+	MovesVIP bool
+	// MaxWriteGap bounds the kept gap; 0: nothing does, for that is a machine's matter.
+	MaxWriteGap time.Duration
 	// The kept gap to reach with each release, as far as there is one. The time in
 	// which the new master cannot be reached comes on top.
-	Promoted, Confirmed time.Duration
+	GoalPromoted, GoalConfirmed time.Duration
 
-	rights  []string                            // lines for the Sentinels' configuration
-	prepare func(context.Context, *Stage) error // before the endpoint starts; nil: nothing
-	inject  func(context.Context, *scene) error
+	sentinelConf []string                          // lines for the Sentinels' configuration
+	setUp        func(context.Context, *Env) error // before the endpoint starts; nil: nothing
+	inject       func(context.Context, *injector) error
 }
 
 // The kept gap to reach after a planned failover, and after one that the
 // Sentinels have to notice first.
 const (
-	plannedPromoted, plannedConfirmed = 200 * time.Millisecond, 1300 * time.Millisecond
-	noticedPromoted, noticedConfirmed = 1500 * time.Millisecond, 2400 * time.Millisecond
+	plannedGoalPromoted, plannedGoalConfirmed = 200 * time.Millisecond, 1300 * time.Millisecond
+	crashGoalPromoted, crashGoalConfirmed     = 1500 * time.Millisecond, 2400 * time.Millisecond
 )
 
 // Faults are all there are, in order.
 var Faults = []Fault{
-	{Name: "f0", Title: "no fault", Strict: true, inject: nothing},
-	{Name: "f1", Title: "planned failover", Strict: true, Promoted: plannedPromoted, Confirmed: plannedConfirmed, inject: planned},
-	{Name: "switchover", Title: "planned by `holdfast switchover`", Strict: true, Own: true, Promoted: 250 * time.Millisecond, inject: switched},
-	{Name: "f2", Title: "master killed", Promoted: noticedPromoted, Confirmed: noticedConfirmed, inject: killed},
-	{Name: "f3", Title: "master frozen, thawed 1 s after the switch", Promoted: noticedPromoted, Confirmed: noticedConfirmed, inject: frozen},
-	{Name: "f4", Title: "master killed, back empty and alone after the switch", Promoted: noticedPromoted, Confirmed: noticedConfirmed, inject: emptied},
-	{Name: "f5", Title: "master killed while one Sentinel is frozen", inject: deaf},
-	{Name: "f5n", Title: "partition: {master, one Sentinel} from the rest", Namespaces: true, inject: isolated},
-	{Name: "f6", Title: "all Sentinels killed for 6 s", Strict: true, inject: blind},
-	{Name: "f7", Title: "ten planned failovers in a row", Strict: true, Promoted: plannedPromoted, Confirmed: plannedConfirmed, inject: repeated},
-	{Name: "f8", Title: "partition: {endpoint, master, one Sentinel} from the rest", Apart: true, Namespaces: true, inject: minority},
-	{Name: "f9", Title: "planned, new master unreachable for 3 s", Strict: true, Namespaces: true,
-		Promoted: unreachableFor, Confirmed: unreachableFor, inject: unreachable},
-	{Name: "f10", Title: "planned, leader dies before it announces the promotion", Strict: true, Gamble: true, inject: leaderless},
+	{Name: "f0", Title: "no fault", Strict: true, inject: injectNothing},
+	{Name: "f1", Title: "planned failover", Strict: true, GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, inject: injectPlannedFailover},
+	{Name: "switchover", Title: "planned by `holdfast switchover`", Strict: true, HoldfastOnly: true, GoalPromoted: 250 * time.Millisecond, inject: injectSwitchover},
+	{Name: "f2", Title: "master killed", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectMasterKill},
+	{Name: "f3", Title: "master frozen, thawed 1 s after the switch", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectMasterFreeze},
+	{Name: "f4", Title: "master killed, back empty and alone after the switch", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectEmptyRestart},
+	{Name: "f5", Title: "master killed while one Sentinel is frozen", inject: injectKillWithFrozenSentinel},
+	{Name: "f5n", Title: "partition: {master, one Sentinel} from the rest", NeedsNamespaces: true, inject: injectMasterPartition},
+	{Name: "f6", Title: "all Sentinels killed for 6 s", Strict: true, inject: injectSentinelOutage},
+	{Name: "f7", Title: "ten planned failovers in a row", Strict: true, GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, inject: injectRepeatedFailovers},
+	{Name: "f8", Title: "partition: {endpoint, master, one Sentinel} from the rest", MinoritySide: true, NeedsNamespaces: true, inject: injectMinorityPartition},
+	{Name: "f9", Title: "planned, new master unreachable for 3 s", Strict: true, NeedsNamespaces: true,
+		GoalPromoted: goalAfterHeal, GoalConfirmed: goalAfterHeal, inject: injectUnreachableMaster},
+	{Name: "f10", Title: "planned, leader dies before it announces the promotion", Strict: true, RollsBack: true, inject: injectLeaderCrash},
 	{Name: "stranger", Title: "another application's Sentinel speaks up, then a planned failover", Strict: true,
-		Promoted: plannedPromoted, Confirmed: plannedConfirmed, prepare: neighbour, inject: misled},
+		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, setUp: setUpForeignCluster, inject: injectForeignSentinel},
 	{Name: "balancer", Title: "planned by each Sentinel in turn, all behind one address", Strict: true,
-		Promoted: plannedPromoted, Confirmed: plannedConfirmed, prepare: balanced, inject: inTurn},
+		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, setUp: setUpSentinelBalancer, inject: injectFailoverPerSentinel},
 	{Name: "events", Title: "planned, the Sentinels' events are forbidden", Strict: true,
-		Promoted: plannedPromoted, Confirmed: plannedConfirmed, rights: usual, prepare: restricted, inject: planned},
-	{Name: "starved", Title: "planned, and the endpoint has no core until after the promotion", Strict: true, Starved: true, Own: true, inject: starved},
-	{Name: "undone", Title: "planned, a Sentinel that is behind takes it back", Strict: true, inject: undone},
-	{Name: "owner", Title: "the owner of the virtual address cut off from the master", Strict: true, Namespaces: true, Own: true, Shared: true,
-		Moves: true, Within: 2 * time.Second, prepare: sharing, inject: estranged},
-	{Name: "quorum", Title: "two of three Sentinels killed for 6 s, with a virtual address", Strict: true, Namespaces: true, Own: true, Shared: true,
-		prepare: sharing, inject: fewSentinels},
+		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, sentinelConf: noEventsACL, setUp: setUpRestrictedUser, inject: injectPlannedFailover},
+	{Name: "starved", Title: "planned, and the endpoint has no core until after the promotion", Strict: true, FreezesEndpoint: true, HoldfastOnly: true, inject: injectEndpointFreeze},
+	{Name: "undone", Title: "planned, a Sentinel that is behind takes it back", Strict: true, inject: injectRevertedFailover},
+	{Name: "owner", Title: "the owner of the virtual address cut off from the master", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
+		MovesVIP: true, MaxWriteGap: 2 * time.Second, setUp: setUpVIP, inject: injectVIPOwnerPartition},
+	{Name: "quorum", Title: "two of three Sentinels killed for 6 s, with a virtual address", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
+		setUp: setUpVIP, inject: injectQuorumLoss},
 }
 
-func nothing(_ context.Context, s *scene) error {
-	s.mark("nothing happens")
+func injectNothing(_ context.Context, s *injector) error {
+	s.recordEvent("nothing happens")
 	return nil
 }
 
-func planned(ctx context.Context, s *scene) error {
+func injectPlannedFailover(ctx context.Context, s *injector) error {
 	_, err := s.failover(ctx)
 	return err
 }
 
-// switched has the endpoint itself do it.
-func switched(ctx context.Context, s *scene) error {
-	old, err := s.reigning(ctx)
+// injectSwitchover has the endpoint itself do it.
+func injectSwitchover(ctx context.Context, s *injector) error {
+	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if s.front.Switchover == nil {
+	if s.endpoint.Switchover == nil {
 		return errors.New("this endpoint has no switchover of its own")
 	}
-	s.mark("told the endpoint to switch over from %s", old.Name)
-	if err := s.front.Switchover(ctx); err != nil {
+	s.recordEvent("told the endpoint to switch over from %s", old.Name)
+	if err := s.endpoint.Switchover(ctx); err != nil {
 		return err
 	}
-	s.mark("it says that it did")
-	_, err = s.other(ctx, old)
+	s.recordEvent("it says that it did")
+	_, err = s.awaitNewMaster(ctx, old)
 	return err
 }
 
 // failover asks for one and waits for the switch.
-func (s *scene) failover(ctx context.Context) (master *redistest.Node, err error) {
-	old, err := s.reigning(ctx)
+func (s *injector) failover(ctx context.Context) (master *redistest.Node, err error) {
+	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.Failover(ctx); err != nil {
 		return nil, err
 	}
-	s.mark("asked for a failover from %s", old.Name)
-	return s.other(ctx, old)
+	s.recordEvent("asked for a failover from %s", old.Name)
+	return s.awaitNewMaster(ctx, old)
 }
 
-// kill kills the master and waits for the switch.
-func (s *scene) kill(ctx context.Context) (old *redistest.Node, err error) {
-	if old, err = s.reigning(ctx); err != nil {
+// killMaster kills the master and waits for the switch.
+func (s *injector) killMaster(ctx context.Context) (old *redistest.Node, err error) {
+	if old, err = s.awaitVerifiedMaster(ctx); err != nil {
 		return nil, err
 	}
 	old.Kill()
-	s.mark("killed %s", old.Name)
-	_, err = s.other(ctx, old)
+	s.recordEvent("killed %s", old.Name)
+	_, err = s.awaitNewMaster(ctx, old)
 	return old, err
 }
 
-func killed(ctx context.Context, s *scene) error {
-	_, err := s.kill(ctx)
+func injectMasterKill(ctx context.Context, s *injector) error {
+	_, err := s.killMaster(ctx)
 	return err
 }
 
-func frozen(ctx context.Context, s *scene) error {
-	old, err := s.reigning(ctx)
+func injectMasterFreeze(ctx context.Context, s *injector) error {
+	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
 	if err := old.Freeze(); err != nil {
 		return err
 	}
-	s.mark("froze %s", old.Name)
-	_, err = s.other(ctx, old)
+	s.recordEvent("froze %s", old.Name)
+	_, err = s.awaitNewMaster(ctx, old)
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.mark("thawed %s", old.Name)
+	s.recordEvent("thawed %s", old.Name)
 	return errors.Join(err, old.Thaw())
 }
 
-func emptied(ctx context.Context, s *scene) error {
-	old, err := s.kill(ctx)
+func injectEmptyRestart(ctx context.Context, s *injector) error {
+	old, err := s.killMaster(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, 200*time.Millisecond)
 	}
 	if err == nil {
-		s.mark("started %s again, empty", old.Name)
+		s.recordEvent("started %s again, empty", old.Name)
 		err = old.Restart(ctx, redistest.Empty)
 	}
 	return err
 }
 
-func starved(ctx context.Context, s *scene) error {
-	return s.starve(ctx, rand.N(200*time.Millisecond), func() error { return nil })
+func injectEndpointFreeze(ctx context.Context, s *injector) error {
+	return s.failoverWithFrozenEndpoint(ctx, rand.N(200*time.Millisecond), func() error { return nil })
 }
 
-// starve has the endpoint stand still from some time after a failover was asked for until
+// failoverWithFrozenEndpoint has the endpoint stand still from some time after a failover was asked for until
 // after the promotion, and something done before it goes on: what it does first then, it
 // does without knowing what has happened.
-func (s *scene) starve(ctx context.Context, after time.Duration, last func() error) error {
-	old, err := s.reigning(ctx)
+func (s *injector) failoverWithFrozenEndpoint(ctx context.Context, after time.Duration, beforeThaw func() error) error {
+	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
@@ -189,117 +189,119 @@ func (s *scene) starve(ctx context.Context, after time.Duration, last func() err
 	if err := rig.Sleep(ctx, after); err != nil {
 		return err
 	}
-	if err := s.front.Program.Freeze(); err != nil {
+	if err := s.endpoint.Process.Freeze(); err != nil {
 		return err
 	}
-	s.mark("froze the endpoint %v after the failover was asked for", after)
-	if err = s.promoted(ctx, old); err == nil {
-		err = last()
+	s.recordEvent("froze the endpoint %v after the failover was asked for", after)
+	if err = s.awaitPromotion(ctx, old); err == nil {
+		err = beforeThaw()
 	}
-	s.mark("thawed it")
-	if err = errors.Join(err, s.front.Program.Thaw()); err != nil {
+	s.recordEvent("thawed it")
+	if err = errors.Join(err, s.endpoint.Process.Thaw()); err != nil {
 		return err
 	}
-	_, err = s.other(ctx, old)
+	_, err = s.awaitNewMaster(ctx, old)
 	return err
 }
 
-func deaf(ctx context.Context, s *scene) error {
+func injectKillWithFrozenSentinel(ctx context.Context, s *injector) error {
 	first := s.Sentinels[0]
 	if err := first.Freeze(); err != nil {
 		return err
 	}
-	s.mark("froze %s", first.Name)
-	_, err := s.kill(ctx)
+	s.recordEvent("froze %s", first.Name)
+	_, err := s.killMaster(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.mark("thawed %s", first.Name)
+	s.recordEvent("thawed %s", first.Name)
 	return errors.Join(err, first.Thaw())
 }
 
-func isolated(ctx context.Context, s *scene) error {
-	return s.partition(ctx)
+func injectMasterPartition(ctx context.Context, s *injector) error {
+	return s.isolateMaster(ctx)
 }
 
-func minority(ctx context.Context, s *scene) error {
-	return s.partition(ctx, s.Endpoint())
+func injectMinorityPartition(ctx context.Context, s *injector) error {
+	return s.isolateMaster(ctx, s.Endpoint())
 }
 
 // healAfter is how long a partition lasts beyond the switch on its other side.
 const healAfter = 5 * time.Second
 
-// partition cuts the master, the first Sentinel and these hosts off.
-func (s *scene) partition(ctx context.Context, with ...*redistest.Host) error {
-	old, err := s.reigning(ctx)
+// isolateMaster cuts the master, the first Sentinel and these hosts off.
+func (s *injector) isolateMaster(ctx context.Context, extraHosts ...*redistest.Host) error {
+	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.Partition(append(with, redistest.Hosts(old, s.Sentinels[0])...), nil); err != nil {
+	if err := s.Partition(append(extraHosts, redistest.Hosts(old, s.Sentinels[0])...), nil); err != nil {
 		return err
 	}
-	s.mark("cut %s off", old.Name)
-	_, err = s.other(ctx, old)
+	s.recordEvent("cut %s off", old.Name)
+	_, err = s.awaitNewMaster(ctx, old)
 	if err == nil {
 		err = rig.Sleep(ctx, healAfter)
 	}
-	s.mark("healed the partition")
+	s.recordEvent("healed the partition")
 	return errors.Join(err, s.Heal())
 }
 
-func blind(ctx context.Context, s *scene) error { return s.without(ctx, s.Sentinels) }
+func injectSentinelOutage(ctx context.Context, s *injector) error {
+	return s.killAndRestartSentinels(ctx, s.Sentinels)
+}
 
-// without kills Sentinels for six seconds.
-func (s *scene) without(ctx context.Context, some []*redistest.Node) error {
-	for _, n := range some {
+// killAndRestartSentinels kills Sentinels for six seconds.
+func (s *injector) killAndRestartSentinels(ctx context.Context, sentinels []*redistest.Node) error {
+	for _, n := range sentinels {
 		n.Kill()
 	}
-	s.mark("killed %d Sentinels", len(some))
+	s.recordEvent("killed %d Sentinels", len(sentinels))
 	err := rig.Sleep(ctx, 6*time.Second)
-	for _, n := range some {
+	for _, n := range sentinels {
 		if err == nil {
 			err = n.Restart(ctx, redistest.Keep)
 		}
 	}
-	s.mark("started them again")
+	s.recordEvent("started them again")
 	return err
 }
 
-// repeated does not wait until the cluster is whole again, but only until there is
+// injectRepeatedFailovers does not wait until the cluster is whole again, but only until there is
 // somebody to fail over to: often the old master is not demoted yet.
-func repeated(ctx context.Context, s *scene) error {
+func injectRepeatedFailovers(ctx context.Context, s *injector) error {
 	for range 10 {
 		master, err := s.failover(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.successor(ctx, master); err != nil {
+		if err := s.awaitSyncedReplica(ctx, master); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// unreachableFor is how long the endpoint may take to find the new master once it
+// goalAfterHeal is how long the endpoint may take to find the new master once it
 // can be reached again.
-const unreachableFor = 200 * time.Millisecond
+const goalAfterHeal = 200 * time.Millisecond
 
-func unreachable(ctx context.Context, s *scene) error {
-	master, err := s.reigning(ctx)
+func injectUnreachableMaster(ctx context.Context, s *injector) error {
+	master, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
 	endpoint := []*redistest.Host{s.Endpoint()}
-	if err := s.Partition(endpoint, redistest.Hosts(rest(s.Nodes, master)...)); err != nil {
+	if err := s.Partition(endpoint, redistest.Hosts(nodesExcept(s.Nodes, master)...)); err != nil {
 		return err
 	}
-	s.mark("cut the endpoint off from all replicas")
+	s.recordEvent("cut the endpoint off from all replicas")
 	_, err = s.failover(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, 3*time.Second)
 	}
 	err = errors.Join(err, s.Heal())
-	s.mark("healed the partition")
-	s.healed = s.clock()
+	s.recordEvent("healed the partition")
+	s.healedAt = s.elapsed()
 	return err
 }

@@ -22,7 +22,7 @@ defaults
 
 // HAProxy runs haproxy in its simplest configuration for Redis. It checks every node
 // for role:master twice a second, and closes the sessions of a node that fails the check.
-func HAProxy(_ context.Context, s *Stage, log io.Writer) (*Front, error) {
+func HAProxy(_ context.Context, s *Env, log io.Writer) (*Front, error) {
 	var addr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
@@ -39,13 +39,13 @@ backend redis
 	for _, n := range s.Nodes {
 		conf += fmt.Sprintf("  server %s %s check inter 500ms fall 1 rise 1 on-marked-down shutdown-sessions\n", n.Name, n.Addr)
 	}
-	return program(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
+	return startProcess(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
 }
 
 // HAProxyMajority runs haproxy so that a node gets traffic only while it reports
 // role:master and a majority of the Sentinels names it. Otherwise its sessions are closed.
 // Both conditions are checked five times a second.
-func HAProxyMajority(_ context.Context, s *Stage, log io.Writer) (*Front, error) {
+func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*Front, error) {
 	var addr, votesAddr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr, &votesAddr); err != nil {
 		return nil, err
@@ -93,5 +93,5 @@ func HAProxyMajority(_ context.Context, s *Stage, log io.Writer) (*Front, error)
 frontend clients
   bind %s
 %s`, votesAddr, &votes, addr, &routes)
-	return program(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
+	return startProcess(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
 }

@@ -19,35 +19,35 @@ func Holdfast(binary, release, mode string) Endpoint {
 	if mode != "" {
 		mode = ", mode: " + mode
 	}
-	h := holdfast{binary, release, mode}
-	return func(ctx context.Context, s *Stage, log io.Writer) (*Front, error) {
-		if s.address != "" {
-			return h.share(ctx, s, log)
+	h := holdfastLauncher{binary, release, mode}
+	return func(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
+		if s.virtualAddr != "" {
+			return h.startVIPGroup(ctx, s, log)
 		}
-		return h.run(s, s.Endpoint(), log)
+		return h.start(s, s.Endpoint(), log)
 	}
 }
 
-// holdfast is how to run one.
-type holdfast struct{ binary, release, mode string }
+// holdfastLauncher is how to run one.
+type holdfastLauncher struct{ binary, release, mode string }
 
-// run starts it on a host.
-func (h holdfast) run(s *Stage, host *redistest.Host, log io.Writer) (*Front, error) {
+// start starts it on a host.
+func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*Front, error) {
 	var addr string
 	if err := rig.FreeAddrs(host, &addr); err != nil {
 		return nil, err
 	}
 	listen, shared := addr, ""
-	if s.address != "" {
-		addr, listen, shared = s.address+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, s.address)
+	if s.virtualAddr != "" {
+		addr, listen, shared = s.virtualAddr+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, s.virtualAddr)
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(s.asked, `", "`), s.login, listen, s.Name(), h.mode, h.release)
+	conf := fmt.Sprintf(holdfastConf, strings.Join(s.endpointSentinels, `", "`), s.sentinelAuth, listen, s.Name(), h.mode, h.release)
 	p, err := rig.Start(rig.Options{Program: h.binary, Config: conf + shared, Host: host, Log: log})
 	if err != nil {
 		return nil, err
 	}
 	return &Front{
-		Addr: addr, Stop: p.Close, Program: p.Process,
+		Addr: addr, Stop: p.Close, Process: p.Process,
 		Status: func(ctx context.Context) (*health.Status, error) {
 			st := new(health.Status)
 			return st, p.Status(ctx, st)
@@ -64,9 +64,9 @@ listeners: [{address: "%s", master: %s%s}]
 failover: {release: %s}
 `
 
-// stopped tells when a holdfast stopped writing to its master, for all failovers
+// fenceTimes tells when a holdfast stopped writing to its master, for all failovers
 // that are over; ascending.
-func stopped(st *health.Status) (all []time.Time) {
+func fenceTimes(st *health.Status) (all []time.Time) {
 	for _, m := range st.Masters {
 		for _, f := range m.Failovers {
 			if f.Clients != nil {

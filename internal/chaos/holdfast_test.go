@@ -17,10 +17,10 @@ import (
 	"holdfast/internal/suite"
 )
 
-// TestHoldfast is the short form of `make chaos`: the faults that are over soon,
+// TestHoldfastSurvivesShortFaults is the short form of `make chaos`: the faults that are over soon,
 // once each, and what has to be zero is zero. How long a gap is depends on the
 // machine, so it is only logged.
-func TestHoldfast(t *testing.T) {
+func TestHoldfastSurvivesShortFaults(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("needs a cluster for half a minute in each mode")
@@ -31,69 +31,69 @@ func TestHoldfast(t *testing.T) {
 			fault, release string
 			after          time.Duration // for the clients after the fault
 		}{
-			{"f1", "promoted", agedAfter + time.Second},
+			{"f1", "promoted", invalidationTimeout + time.Second},
 			{"switchover", "promoted", time.Second},
 			{"events", "promoted", time.Second},
 			{"f2", "confirmed", time.Second},
 			{"f6", "confirmed", time.Second / 2},
 		} {
 			t.Run(mode+"/"+tt.fault, func(t *testing.T) {
-				f := fault(t, tt.fault)
+				f := faultByName(t, tt.fault)
 				log := logFile(t)
-				v, err := RunOn(t.Context(), redistest.New(t, f.Options()), Config{Fault: f,
+				v, err := RunOn(t.Context(), redistest.New(t, f.ClusterOptions()), Config{Fault: f,
 					Endpoint: Holdfast(binary, tt.release, mode), Duration: tt.after, Log: log})
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, column := range v.Failed(f, tt.release) {
+				for _, column := range v.FailedColumns(f, tt.release) {
 					t.Errorf("%s is not zero, and should be", column)
 				}
 				if v.Acked == 0 {
 					t.Error("no write was acknowledged")
 				}
-				t.Logf("kept gap %v, of that %v after the promotion", v.KeptGap.Round(time.Millisecond), v.Resumed.Round(time.Millisecond))
+				t.Logf("kept gap %v, of that %v after the promotion", v.WriteGap.Round(time.Millisecond), v.ResumeDelay.Round(time.Millisecond))
 				if t.Failed() {
-					t.Log("\n" + Result{Fault: f, Verdicts: []*Verdict{v}}.Remarks())
+					t.Log("\n" + Result{Fault: f, Reports: []*Report{v}}.Details())
 				}
 			})
 		}
 	}
 }
 
-// TestNothingIsWrittenInIgnorance: what has come for a holdfast that had no core while
+// TestFrozenEndpointLosesNoAckedWrites: what has come for a holdfast that had no core while
 // another node was promoted is not written to the old master, or not acknowledged.
-func TestNothingIsWrittenInIgnorance(t *testing.T) {
+func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs a cluster for some seconds")
 	}
-	c := redistest.New(t, fault(t, "starved").Options())
-	front, err := Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, logFile(t))
+	c := redistest.New(t, faultByName(t, "starved").ClusterOptions())
+	endpoint, err := Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, logFile(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer front.Stop()
+	defer endpoint.Stop()
 	clients := make([]*respclient.Conn, 200)
 	for i := range clients {
-		if clients[i], err = respclient.Dial(front.Addr, rig.Timeout); err != nil {
+		if clients[i], err = respclient.Dial(endpoint.Addr, rig.Timeout); err != nil {
 			t.Fatal(err)
 		}
 		defer clients[i].Close()
-		if r, err := clients[i].Do("SET", key(i), "before"); r.Text != "OK" {
+		if r, err := clients[i].Do("SET", testKey(i), "before"); r.Text != "OK" {
 			t.Fatal(r, err)
 		}
 	}
-	began := time.Now()
-	s := &scene{Stage: newStage(c), front: front, clock: func() time.Duration { return time.Since(began) }}
-	err = s.starve(t.Context(), 0, func() (err error) {
+	start := time.Now()
+	s := &injector{Env: newEnv(c), endpoint: endpoint, elapsed: func() time.Duration { return time.Since(start) }}
+	err = s.failoverWithFrozenEndpoint(t.Context(), 0, func() (err error) {
 		for i, client := range clients {
-			err = errors.Join(err, client.Send("SET", key(i), "after"))
+			err = errors.Join(err, client.Send("SET", testKey(i), "after"))
 		}
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	master, err := s.reigning(t.Context())
+	master, err := s.awaitVerifiedMaster(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 			continue
 		}
 		acked++
-		if kept, err := master.Do(t.Context(), "GET", key(i)); err != nil || kept != "after" {
+		if surviving, err := master.Do(t.Context(), "GET", testKey(i)); err != nil || surviving != "after" {
 			lost++
 		}
 	}
@@ -119,13 +119,13 @@ func TestNothingIsWrittenInIgnorance(t *testing.T) {
 	}
 }
 
-func key(i int) string { return fmt.Sprint("key:", i) }
+func testKey(i int) string { return fmt.Sprint("key:", i) }
 
-// TestStartEnded: nobody waits for a program that has ended.
-func TestStartEnded(t *testing.T) {
+// TestStartFailsWhenProcessExits: nobody waits for a program that has ended.
+func TestStartFailsWhenProcessExits(t *testing.T) {
 	var none redistest.Cluster
-	var e Endpoint = func(_ context.Context, s *Stage, log io.Writer) (*Front, error) {
-		return program(s.Endpoint(), "127.0.0.1:1", "", log, "false")
+	var e Endpoint = func(_ context.Context, s *Env, log io.Writer) (*Front, error) {
+		return startProcess(s.Endpoint(), "127.0.0.1:1", "", log, "false")
 	}
 	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has ended") {
 		t.Error(err)

@@ -5,89 +5,89 @@ import (
 )
 
 const (
-	// resubscribed is how long after an interruption a subscription has to be back.
-	resubscribed = 5 * time.Second
-	// edge is how long before an interruption was noticed it may already have begun.
-	edge = 100 * time.Millisecond
+	// resubscribeTimeout is how long after an interruption a subscription has to be back.
+	resubscribeTimeout = 5 * time.Second
+	// disruptionMargin is how long before an interruption was noticed it may already have begun.
+	disruptionMargin = 100 * time.Millisecond
 )
 
-// hearing is what one subscriber heard of one publisher.
-type hearing struct {
-	sent        []message
-	got         []arrival
+// deliveryLog is what one subscriber heard of one publisher.
+type deliveryLog struct {
+	published   []message
+	received    []delivery
 	disruptions []time.Duration // ascending
 }
 
-// heard is the result.
-type heard struct {
-	missed   []int // numbers of messages that were acknowledged after the resubscription, and not delivered
-	gap      int   // the others that were acknowledged and not delivered
-	twice    int
-	disorder int
-	silent   bool // the subscription never came back
+// deliveryResult is the result.
+type deliveryResult struct {
+	missed       []int // numbers of messages that were acknowledged after the resubscription, and not delivered
+	missedInGap  int   // the others that were acknowledged and not delivered
+	duplicates   int
+	reordered    int
+	neverResumed bool // the subscription never came back
 }
 
-// judge finds the messages that the subscriber should have been given. After each
+// evaluate finds the messages that the subscriber should have been given. After each
 // disruption the first message that is delivered shows that the subscription is
 // back, and five seconds are too long for that.
-func (h hearing) judge() (r heard) {
+func (h deliveryLog) evaluate() (r deliveryResult) {
 	delivered := make(map[int]bool)
-	for i, a := range h.got {
+	for i, a := range h.received {
 		if delivered[a.seq] {
-			r.twice++
-		} else if i > 0 && a.seq < h.got[i-1].seq {
-			r.disorder++
+			r.duplicates++
+		} else if i > 0 && a.seq < h.received[i-1].seq {
+			r.reordered++
 		}
 		delivered[a.seq] = true
 	}
-	next := 0               // of h.disruptions
-	var since time.Duration // the last disruption
-	back := false           // a message sent since then was delivered
-	for _, m := range h.sent {
-		for next < len(h.disruptions) && h.disruptions[next] <= m.done {
-			since, back = h.disruptions[next], false
+	next := 0                     // of h.disruptions
+	var disruptedAt time.Duration // the last disruption
+	resumed := false              // a message sent since then was delivered
+	for _, m := range h.published {
+		for next < len(h.disruptions) && h.disruptions[next] <= m.doneAt {
+			disruptedAt, resumed = h.disruptions[next], false
 			next++
 		}
-		late := m.sent > since+resubscribed
-		ended := next < len(h.disruptions) && h.disruptions[next]-m.done < edge
+		overdue := m.sentAt > disruptedAt+resubscribeTimeout
+		nearDisruption := next < len(h.disruptions) && h.disruptions[next]-m.doneAt < disruptionMargin
 		switch {
 		case delivered[m.seq]:
-			back = back || m.sent >= since
+			resumed = resumed || m.sentAt >= disruptedAt
 		case m.outcome != acked:
-		case (back || late) && !ended:
+		case (resumed || overdue) && !nearDisruption:
 			r.missed = append(r.missed, m.seq)
-			r.silent = r.silent || !back
+			r.neverResumed = r.neverResumed || !resumed
 		default:
-			r.gap++
+			r.missedInGap++
 		}
 	}
 	return r
 }
 
-// topics judges all subscribers.
-func (v *Verdict) topics(clients []*client, t *timeline) {
+// checkSubscribers judges all subscribers.
+func (v *Report) checkSubscribers(clients []*client, t *timeline) {
 	for _, p := range clients {
-		if p.sent == nil {
+		if p.published == nil {
 			continue
 		}
 		for _, s := range clients {
 			if s.topic != p.topic || s == p {
 				continue
 			}
-			v.topic(s.name, hearing{p.sent, s.got, t.disruptions(p.cuts, s.cuts)}.judge())
+			v.addDeliveryResult(s.name, deliveryLog{p.published, s.received, t.disruptions(p.disconnects, s.disconnects)}.evaluate())
 		}
 	}
 }
 
-func (v *Verdict) topic(subscriber string, r heard) {
-	v.Missed += len(r.missed)
-	v.GapMessages += r.gap
-	v.Twice += r.twice
-	v.Disorder += r.disorder
-	if r.silent {
-		v.State["subscription"]++
+func (v *Report) addDeliveryResult(subscriber string, r deliveryResult) {
+	v.MissedMessages += len(r.missed)
+	v.GapMessages += r.missedInGap
+	v.Duplicates += r.duplicates
+	v.Reordered += r.reordered
+	if r.neverResumed {
+		v.StateLost["subscription"]++
 	}
 	for _, seq := range r.missed {
-		v.detail("missed", "%s was never given message %d", subscriber, seq)
+		v.addDetail("missed", "%s was never given message %d", subscriber, seq)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // Naive is a TCP proxy as there are many: it asks the first Sentinel for the
 // master, connects clients to it, and cuts them when the answer changes.
-func Naive(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
+func Naive(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	var addr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
@@ -23,8 +23,8 @@ func Naive(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	n := &naive{cluster: s.Cluster, open: make(map[net.Conn]bool)}
-	n.wg.Go(func() { n.follow(ctx) })
+	n := &naiveProxy{cluster: s.Cluster, conns: make(map[net.Conn]bool)}
+	n.wg.Go(func() { n.pollMaster(ctx) })
 	n.wg.Go(func() { n.accept(ctx, l) })
 	return &Front{Addr: addr, Stop: func() {
 		cancel()
@@ -33,24 +33,24 @@ func Naive(ctx context.Context, s *Stage, _ io.Writer) (*Front, error) {
 	}}, nil
 }
 
-// naive owns its listener's connections, until stop.
-type naive struct {
+// naiveProxy owns its listener's connections, until stop.
+type naiveProxy struct {
 	cluster *redistest.Cluster
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
 	master string            // where new clients go; "": not known
-	open   map[net.Conn]bool // both ends of all connections
+	conns  map[net.Conn]bool // both ends of all connections
 }
 
-// follow asks the first Sentinel, until ctx ends.
-func (n *naive) follow(ctx context.Context) {
+// pollMaster asks the first Sentinel, until ctx ends.
+func (n *naiveProxy) pollMaster(ctx context.Context) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		if r, err := n.cluster.Sentinels[0].Do(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", n.cluster.Name()); err == nil {
 			if pair, ok := r.([]any); ok && len(pair) == 2 {
-				n.cut(net.JoinHostPort(pair[0].(string), pair[1].(string)))
+				n.setMaster(net.JoinHostPort(pair[0].(string), pair[1].(string)))
 			}
 		}
 		select {
@@ -61,21 +61,21 @@ func (n *naive) follow(ctx context.Context) {
 	}
 }
 
-// cut closes all connections if this is another master.
-func (n *naive) cut(master string) {
+// setMaster closes all connections if this is another master.
+func (n *naiveProxy) setMaster(master string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.master == master {
 		return
 	}
 	n.master = master
-	for c := range n.open {
+	for c := range n.conns {
 		c.Close()
 	}
 }
 
 // accept serves clients until the listener is closed.
-func (n *naive) accept(ctx context.Context, l net.Listener) {
+func (n *naiveProxy) accept(ctx context.Context, l net.Listener) {
 	for {
 		client, err := l.Accept()
 		if err != nil {
@@ -86,7 +86,7 @@ func (n *naive) accept(ctx context.Context, l net.Listener) {
 }
 
 // serve relays for one client until either end is closed, or ctx ends.
-func (n *naive) serve(ctx context.Context, client net.Conn) {
+func (n *naiveProxy) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	n.mu.Lock()
 	master := n.master
@@ -96,45 +96,45 @@ func (n *naive) serve(ctx context.Context, client net.Conn) {
 		return
 	}
 	defer server.Close()
-	if !n.keep(master, client, server) {
+	if !n.track(master, client, server) {
 		return
 	}
-	defer n.forget(client, server)
+	defer n.untrack(client, server)
 	relay(ctx, client, server)
 }
 
 // relay passes bytes on in both directions until either end is closed, or ctx ends. It
 // closes both.
 func relay(ctx context.Context, client, server net.Conn) {
-	hangUp := func() { client.Close(); server.Close() }
-	defer context.AfterFunc(ctx, hangUp)()
+	closeBoth := func() { client.Close(); server.Close() }
+	defer context.AfterFunc(ctx, closeBoth)()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
 		_, _ = io.Copy(server, client)
-		hangUp()
+		closeBoth()
 	})
 	_, _ = io.Copy(client, server)
-	hangUp()
+	closeBoth()
 }
 
-// keep remembers a pair of connections, unless the master has changed meanwhile.
-func (n *naive) keep(master string, pair ...net.Conn) bool {
+// track remembers a pair of connections, unless the master has changed meanwhile.
+func (n *naiveProxy) track(master string, pair ...net.Conn) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if master != n.master {
 		return false
 	}
 	for _, c := range pair {
-		n.open[c] = true
+		n.conns[c] = true
 	}
 	return true
 }
 
-func (n *naive) forget(pair ...net.Conn) {
+func (n *naiveProxy) untrack(pair ...net.Conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, c := range pair {
-		delete(n.open, c)
+		delete(n.conns, c)
 	}
 }

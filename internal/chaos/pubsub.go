@@ -6,28 +6,28 @@ import (
 )
 
 const (
-	publisherPace = 5 * time.Millisecond
-	// listening is how long a subscriber waits before it looks whether it is over.
-	listening = 100 * time.Millisecond
+	publisherInterval = 5 * time.Millisecond
+	// subscriberPollTimeout is how long a subscriber waits before it looks whether it is over.
+	subscriberPollTimeout = 100 * time.Millisecond
 )
 
 // publisher sends numbered messages on its topic.
 type publisher struct{ *client }
 
-func newPublisher(c *client, topic string) player {
+func newPublisher(c *client, topic string) worker {
 	c.topic = topic
 	return &publisher{client: c}
 }
 
-func (p *publisher) play() { p.every(publisherPace, p.turn) }
+func (p *publisher) run() { p.runEvery(publisherInterval, p.step) }
 
-func (p *publisher) turn() {
-	m := message{seq: len(p.sent) + 1, sent: p.clock()}
+func (p *publisher) step() {
+	m := message{seq: len(p.published) + 1, sentAt: p.elapsed()}
 	if r, ok := p.do("PUBLISH", p.topic, strconv.Itoa(m.seq)); ok {
-		m.outcome = p.settle(r, isInteger, "PUBLISH")
+		m.outcome = p.classifyReply(r, isInteger, "PUBLISH")
 	}
-	m.done = p.clock()
-	p.sent = append(p.sent, m)
+	m.doneAt = p.elapsed()
+	p.published = append(p.published, m)
 }
 
 // subscriber listens to one topic: by name in RESP2, or by pattern in RESP3, where
@@ -37,69 +37,69 @@ type subscriber struct {
 	pattern bool
 }
 
-func newSubscriber(c *client, topic string, pattern bool) player {
+func newSubscriber(c *client, topic string, pattern bool) worker {
 	c.topic = topic
 	s := &subscriber{client: c, pattern: pattern}
-	s.greet = s.subscribe
+	s.onConnect = s.subscribe
 	return s
 }
 
-func (s *subscriber) source() bool { return false }
+func (s *subscriber) isProducer() bool { return false }
 
 func (s *subscriber) subscribe() bool {
 	verb, target := "subscribe", s.topic
 	if s.pattern {
 		verb, target = "psubscribe", s.topic+"*"
-		if _, ok := s.ask(isMap, "HELLO", "3"); !ok {
+		if _, ok := s.query(isMap, "HELLO", "3"); !ok {
 			return false
 		}
 	}
 	if err := s.conn.Send(verb, target); err != nil {
-		s.broken(err)
+		s.recordConnError(err)
 		return false
 	}
 	r, err := s.conn.Next()
 	if err != nil {
-		s.broken(err)
+		s.recordConnError(err)
 		return false
 	}
 	if r.Failed() {
-		s.fault(r.Text)
+		s.recordError(r.Text)
 	}
-	return s.settle(r, func(r reply) bool { return r.Is(verb, target) }, verb) == acked
+	return s.classifyReply(r, func(r reply) bool { return r.Is(verb, target) }, verb) == acked
 }
 
 func isMap(r reply) bool { return r.Kind == '%' }
 
-func (s *subscriber) play() {
+func (s *subscriber) run() {
 	for {
 		select {
 		case <-s.drain:
-			s.finish()
+			s.drainMessages()
 			return
 		default:
 		}
-		if s.ready() {
-			s.listen()
+		if s.ensureConn() {
+			s.poll()
 		}
 	}
 }
 
-// listen takes one message, if one comes soon.
-func (s *subscriber) listen() {
-	some, err := s.conn.Await(listening)
+// poll takes one message, if one comes soon.
+func (s *subscriber) poll() {
+	readable, err := s.conn.Await(subscriberPollTimeout)
 	if err != nil {
-		s.broken(err)
-	} else if some {
-		s.next()
+		s.recordConnError(err)
+	} else if readable {
+		s.readMessage()
 	}
 }
 
-// next reads one message, or the reply to finish's PING: then it returns true.
-func (s *subscriber) next() (pong bool) {
+// readMessage reads one message, or the reply to finish's PING: then it returns true.
+func (s *subscriber) readMessage() (pong bool) {
 	r, err := s.conn.Next()
 	if err != nil {
-		s.broken(err)
+		s.recordConnError(err)
 		return false
 	}
 	if r.Is("pong") || r.Text == "PONG" {
@@ -110,23 +110,23 @@ func (s *subscriber) next() (pong bool) {
 		payload = 3
 	}
 	if (r.Is("message", s.topic) || r.Is("pmessage", s.topic+"*", s.topic)) && len(r.Elems) == payload+1 {
-		s.right()
-		s.got = append(s.got, arrival{int(r.Elems[payload].Number()), s.clock()})
+		s.recordCorrectReply()
+		s.received = append(s.received, delivery{int(r.Elems[payload].Number()), s.elapsed()})
 		return false
 	}
-	s.mistaken(r, "(subscribed)")
+	s.recordWrongReply(r, "(subscribed)")
 	return false
 }
 
-// finish takes all that was sent before: a PING's reply comes behind it.
-func (s *subscriber) finish() {
+// drainMessages takes all that was sent before: a PING's reply comes behind it.
+func (s *subscriber) drainMessages() {
 	if s.conn == nil {
 		return
 	}
 	if err := s.conn.Send("PING"); err != nil {
-		s.broken(err)
+		s.recordConnError(err)
 		return
 	}
-	for s.conn != nil && !s.next() {
+	for s.conn != nil && !s.readMessage() {
 	}
 }

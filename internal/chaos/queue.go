@@ -3,69 +3,69 @@ package chaos
 import "time"
 
 const (
-	feederPace  = 100 * time.Millisecond
-	popTimeout  = "1" // seconds
-	popPatience = time.Second
+	queueProducerInterval = 100 * time.Millisecond
+	popTimeoutArg         = "1" // seconds
+	popTimeout            = time.Second
 )
 
-// feeder pushes into a queue that a waiter pops from. It is slow, so that the
+// queueProducer pushes into a queue that a waiter pops from. It is slow, so that the
 // waiter nearly always waits.
-type feeder struct {
+type queueProducer struct {
 	*client
-	ids   sequence
+	ids   idGenerator
 	queue *series
 }
 
-func newFeeder(c *client, key string) player {
-	f := &feeder{client: c, ids: sequence{owner: c.name}, queue: c.newSeries(key)}
-	f.queue.queue = true
+func newQueueProducer(c *client, key string) worker {
+	f := &queueProducer{client: c, ids: idGenerator{owner: c.name}, queue: c.newSeries(key)}
+	f.queue.isQueue = true
 	return f
 }
 
-func (f *feeder) play() { f.every(feederPace, f.turn) }
+func (f *queueProducer) run() { f.runEvery(queueProducerInterval, f.step) }
 
-func (f *feeder) turn() {
+func (f *queueProducer) step() {
 	id := f.ids.next()
-	f.write(f.queue, id, isInteger, "RPUSH", f.queue.key, id)
+	f.trackedWrite(f.queue, id, isInteger, "RPUSH", f.queue.key, id)
 }
 
-// waiter waits in BLPOP.
-type waiter struct {
+// queueConsumer waits in BLPOP.
+type queueConsumer struct {
 	*client
 	key string
 }
 
-func newWaiter(c *client, key string) player { return &waiter{client: c, key: key} }
+func newQueueConsumer(c *client, key string) worker { return &queueConsumer{client: c, key: key} }
 
-func (w *waiter) source() bool { return false }
+func (w *queueConsumer) isProducer() bool { return false }
 
-func (w *waiter) play() {
+func (w *queueConsumer) run() {
 	for {
 		select {
 		case <-w.drain:
 			return
 		default:
 		}
-		if w.ready() {
+		if w.ensureConn() {
 			w.pop()
 		}
 	}
 }
 
-func (w *waiter) pop() {
-	began := w.clock()
-	w.conn.Timeout = w.patience + popPatience
-	r, err := w.conn.Do("BLPOP", w.key, popTimeout)
-	w.conn.Timeout = w.patience
+func (w *queueConsumer) pop() {
+	start := w.elapsed()
+	w.conn.Timeout = w.replyTimeout + popTimeout
+	r, err := w.conn.Do("BLPOP", w.key, popTimeoutArg)
+	w.conn.Timeout = w.replyTimeout
 	if err != nil {
-		w.broken(err)
+		w.recordConnError(err)
 		return
 	}
 	if r.Failed() {
-		w.fault(r.Text)
+		w.recordError(r.Text)
 	}
 	popped := func(r reply) bool { return r.Null || r.Is(w.key) && len(r.Elems) == 2 }
-	if w.settle(r, popped, "BLPOP") == acked && !r.Null {
-		w.takes = append(w.takes, take{w.key, r.Elems[1].Text, began, w.clock()})
+	if w.classifyReply(r, popped, "BLPOP") == acked && !r.Null {
+		w.pops = append(w.pops, popRecord{w.key, r.Elems[1].Text, start, w.elapsed()})
 	}
 }

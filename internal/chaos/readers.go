@@ -8,18 +8,18 @@ import (
 )
 
 const (
-	readerPace    = 10 * time.Millisecond
-	pipelinerPace = 100 * time.Millisecond
+	readerInterval    = 10 * time.Millisecond
+	pipelinerInterval = 100 * time.Millisecond
 )
 
-// idler connects, says nothing, and looks at the end whether it is still there.
-type idler struct{ *client }
+// idleClient connects, says nothing, and looks at the end whether it is still there.
+type idleClient struct{ *client }
 
-func newIdler(c *client) player { return &idler{client: c} }
+func newIdleClient(c *client) worker { return &idleClient{client: c} }
 
-func (i *idler) source() bool { return false }
+func (i *idleClient) isProducer() bool { return false }
 
-func (i *idler) play() {
+func (i *idleClient) run() {
 	for !i.ping() {
 		select {
 		case <-i.stop:
@@ -31,11 +31,11 @@ func (i *idler) play() {
 	i.ping()
 }
 
-func (i *idler) ping() bool {
-	if !i.ready() {
+func (i *idleClient) ping() bool {
+	if !i.ensureConn() {
 		return false
 	}
-	_, ok := i.ask(isText("PONG"), "PING")
+	_, ok := i.query(isText("PONG"), "PING")
 	return ok
 }
 
@@ -44,49 +44,49 @@ func (i *idler) ping() bool {
 // must be there, however the master changes.
 type reader struct {
 	*client
-	ids       sequence
+	ids       idGenerator
 	list      *series
-	own       *atomic.Int64 // the number of the last acknowledged id
-	neighbour *reader       // nil: has none
+	lastAcked *atomic.Int64 // the number of the last acknowledged id
+	peer      *reader       // nil: has none
 }
 
 func newReader(c *client) *reader {
-	return &reader{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name), own: new(atomic.Int64)}
+	return &reader{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name), lastAcked: new(atomic.Int64)}
 }
 
-func (r *reader) play() { r.every(readerPace, r.turn) }
+func (r *reader) run() { r.runEvery(readerInterval, r.step) }
 
-func (r *reader) turn() {
+func (r *reader) step() {
 	id := r.ids.next()
-	if r.write(r.list, id, isInteger, "RPUSH", r.list.key, id) == acked {
-		r.own.Store(int64(r.ids.n))
-		r.look(r)
+	if r.trackedWrite(r.list, id, isInteger, "RPUSH", r.list.key, id) == acked {
+		r.lastAcked.Store(int64(r.ids.n))
+		r.checkLastID(r)
 	}
-	if r.neighbour != nil && r.conn != nil {
-		r.look(r.neighbour)
+	if r.peer != nil && r.conn != nil {
+		r.checkLastID(r.peer)
 	}
 }
 
-// look reads the last id of a list, which is at least as new as the last one that
+// checkLastID reads the last id of a list, which is at least as new as the last one that
 // its owner was told of.
-func (r *reader) look(at *reader) {
-	floor := at.own.Load()
-	last, ok := r.ask(isBulk, "LINDEX", at.list.key, "-1")
+func (r *reader) checkLastID(owner *reader) {
+	floor := owner.lastAcked.Load()
+	last, ok := r.query(isBulk, "LINDEX", owner.list.key, "-1")
 	if !ok {
 		return
 	}
-	n, ok := numberOf(last, at.name)
+	n, ok := parseID(last, owner.name)
 	if !ok {
-		r.mistaken(last, "LINDEX "+at.list.key)
+		r.recordWrongReply(last, "LINDEX "+owner.list.key)
 		return
 	}
 	if n < floor {
-		r.doubts = append(r.doubts, doubt{at.list.key, at.name + ":" + strconv.FormatInt(floor, 10)})
+		r.suspectReads = append(r.suspectReads, suspectRead{owner.list.key, owner.name + ":" + strconv.FormatInt(floor, 10)})
 	}
 }
 
-// numberOf is the number in an id of this owner; 0 for none at all.
-func numberOf(r reply, owner string) (int64, bool) {
+// parseID is the number in an id of this owner; 0 for none at all.
+func parseID(r reply, owner string) (int64, bool) {
 	if r.Null {
 		return 0, true
 	}
@@ -98,25 +98,25 @@ func numberOf(r reply, owner string) (int64, bool) {
 // pipeliner sends batches of 50 commands whose replies can be told apart.
 type pipeliner struct {
 	*client
-	ids  sequence
+	ids  idGenerator
 	list *series
 	keys *series
 }
 
-func newPipeliner(c *client) player {
-	p := &pipeliner{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name), keys: c.newSeries("keys")}
-	p.keys.spread = true
+func newPipeliner(c *client) worker {
+	p := &pipeliner{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name), keys: c.newSeries("keys")}
+	p.keys.keyPerID = true
 	return p
 }
 
-// groups of 5 commands in a batch.
-const groups = 10
+// groupsPerBatch of 5 commands in a batch.
+const groupsPerBatch = 10
 
-func (p *pipeliner) play() { p.every(pipelinerPace, p.turn) }
+func (p *pipeliner) run() { p.runEvery(pipelinerInterval, p.step) }
 
-func (p *pipeliner) turn() {
+func (p *pipeliner) step() {
 	first := p.ids.n + 1
-	for range groups {
+	for range groupsPerBatch {
 		id := p.ids.next()
 		p.conn.Queue("ECHO", "echo "+id)
 		p.conn.Queue("RPUSH", p.list.key, id)
@@ -124,47 +124,47 @@ func (p *pipeliner) turn() {
 		p.conn.Queue("SET", id, id)
 		p.conn.Queue("PING", "ping "+id)
 	}
-	began := p.clock()
+	start := p.elapsed()
 	if err := p.conn.Flush(); err != nil {
-		p.broken(err)
+		p.recordConnError(err)
 	}
-	for i := range groups {
-		p.group(p.name+":"+strconv.Itoa(first+i), began)
+	for i := range groupsPerBatch {
+		p.readGroup(p.name+":"+strconv.Itoa(first+i), start)
 	}
 }
 
-// group reads the replies to one group. Without a connection it just records
+// readGroup reads the replies to one group. Without a connection it just records
 // that the writes are unknown.
-func (p *pipeliner) group(id string, began time.Duration) {
-	p.next(isText("echo "+id), "ECHO", began)
-	pushed := p.nextWrite(p.list, id, isInteger, "RPUSH", began)
-	last, ok := p.next(isBulk, "LINDEX", began)
+func (p *pipeliner) readGroup(id string, start time.Duration) {
+	p.readReply(isText("echo "+id), "ECHO", start)
+	pushed := p.readWriteReply(p.list, id, isInteger, "RPUSH", start)
+	last, ok := p.readReply(isBulk, "LINDEX", start)
 	if ok && pushed == acked && last.Text != id {
-		if _, own := numberOf(last, p.name); own {
-			p.doubts = append(p.doubts, doubt{p.list.key, id})
+		if _, isOwn := parseID(last, p.name); isOwn {
+			p.suspectReads = append(p.suspectReads, suspectRead{p.list.key, id})
 		} else {
-			p.mistaken(last, "LINDEX "+p.list.key)
+			p.recordWrongReply(last, "LINDEX "+p.list.key)
 		}
 	}
-	p.nextWrite(p.keys, id, isOK, "SET", began)
-	p.next(isText("ping "+id), "PING", began)
+	p.readWriteReply(p.keys, id, isOK, "SET", start)
+	p.readReply(isText("ping "+id), "PING", start)
 }
 
-func (p *pipeliner) next(wanted func(reply) bool, command string, began time.Duration) (reply, bool) {
+func (p *pipeliner) readReply(isExpected func(reply) bool, command string, start time.Duration) (reply, bool) {
 	if p.conn == nil {
 		return reply{}, false
 	}
-	r, ok := p.receive(began)
-	return r, ok && p.settle(r, wanted, "pipelined "+command) == acked
+	r, ok := p.receive(start)
+	return r, ok && p.classifyReply(r, isExpected, "pipelined "+command) == acked
 }
 
-func (p *pipeliner) nextWrite(s *series, id string, wanted func(reply) bool, command string, began time.Duration) outcome {
+func (p *pipeliner) readWriteReply(s *series, id string, isExpected func(reply) bool, command string, start time.Duration) outcome {
 	o := unknown
 	if p.conn != nil {
-		if r, ok := p.receive(began); ok {
-			o = p.settle(r, wanted, "pipelined "+command)
+		if r, ok := p.receive(start); ok {
+			o = p.classifyReply(r, isExpected, "pipelined "+command)
 		}
 	}
-	s.record(id, began, p.clock(), o)
+	s.record(id, start, p.elapsed(), o)
 	return o
 }

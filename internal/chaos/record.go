@@ -13,11 +13,11 @@ import (
 // Record is one run, as a line of JSON in a file of results.
 type Record struct {
 	Setting
-	Fault   string    `json:"fault"`
-	Began   time.Time `json:"began"`
-	Took    float64   `json:"took"`              // seconds
-	Failure string    `json:"failure,omitempty"` // why there is no verdict
-	Verdict *Verdict  `json:"verdict,omitempty"`
+	Fault     string    `json:"fault"`
+	StartedAt time.Time `json:"began"`
+	Seconds   float64   `json:"took"`              // seconds
+	Failure   string    `json:"failure,omitempty"` // why there is no verdict
+	Report    *Report   `json:"verdict,omitempty"`
 }
 
 // Setting is what is judged.
@@ -28,48 +28,48 @@ type Setting struct {
 	Server   string `json:"server,omitempty"` // as Config has it
 }
 
-// longestRecord bounds one line. The events and details of a run are bounded.
-const longestRecord = 1 << 20
+// maxRecordSize bounds one line. The events and details of a run are bounded.
+const maxRecordSize = 1 << 20
 
 // ReadRecords reads a file of results.
 func ReadRecords(r io.Reader) (all []Record, err error) {
 	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, longestRecord)
+	lines.Buffer(nil, maxRecordSize)
 	for lines.Scan() {
-		var one Record
-		if err := json.Unmarshal(lines.Bytes(), &one); err != nil {
+		var rec Record
+		if err := json.Unmarshal(lines.Bytes(), &rec); err != nil {
 			return nil, fmt.Errorf("line %d: %w", len(all)+1, err)
 		}
-		all = append(all, one)
+		all = append(all, rec)
 	}
 	return all, lines.Err()
 }
 
-// Results puts the runs of the same fault and setting together, in the order of
+// GroupRecords puts the runs of the same fault and setting together, in the order of
 // Faults. Runs of a fault that no longer exists are left out.
-func Results(records []Record) (all []Result) {
+func GroupRecords(records []Record) (all []Result) {
 	for _, f := range Faults {
-		var of []Result
+		var group []Result
 		for _, r := range records {
 			if r.Fault != f.Name {
 				continue
 			}
-			i := slices.IndexFunc(of, func(o Result) bool { return o.Setting == r.Setting })
+			i := slices.IndexFunc(group, func(o Result) bool { return o.Setting == r.Setting })
 			if i < 0 {
-				i, of = len(of), append(of, Result{Fault: f, Setting: r.Setting})
+				i, group = len(group), append(group, Result{Fault: f, Setting: r.Setting})
 			}
-			of[i].add(r)
+			group[i].add(r)
 		}
-		all = append(all, of...)
+		all = append(all, group...)
 	}
 	return all
 }
 
-func (r *Result) add(one Record) {
-	r.took += one.Took
-	if one.Verdict == nil {
-		r.Failures = append(r.Failures, errors.New(one.Failure))
+func (r *Result) add(rec Record) {
+	r.totalSeconds += rec.Seconds
+	if rec.Report == nil {
+		r.Failures = append(r.Failures, errors.New(rec.Failure))
 		return
 	}
-	r.Verdicts = append(r.Verdicts, one.Verdict)
+	r.Reports = append(r.Reports, rec.Report)
 }

@@ -15,25 +15,25 @@ import (
 type Result struct {
 	Setting
 	Fault    Fault
-	Verdicts []*Verdict
+	Reports  []*Report
 	Failures []error // runs without a verdict
 
-	took float64 // seconds, all runs together
+	totalSeconds float64 // seconds, all runs together
 }
 
 // OK reports whether every run gave a verdict, and no figure that has to be zero is
 // not.
 func (r Result) OK() bool {
-	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Verdicts, func(v *Verdict) bool {
-		return len(v.Failed(r.Fault, r.Release)) != 0
+	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Reports, func(v *Report) bool {
+		return len(v.FailedColumns(r.Fault, r.Release)) != 0
 	})
 }
 
-// Table prints one line per fault and setting: the kept gap to reach, its median
+// WriteTable prints one line per fault and setting: the kept gap to reach, its median
 // and its worst, how much of the median is after the promotion, the worst latency,
 // and the sums of all figures that have to be zero. A figure that is not is marked
 // with "!", or with "~" where the fault excuses it.
-func Table(w io.Writer, results []Result) error {
+func WriteTable(w io.Writer, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	head := "fault\trelease\tmode\truns\tacked\tgoal ms\tkept gap ms\tworst\tpromoted to kept ms\tslowest ms\t"
 	for _, c := range Columns {
@@ -41,102 +41,102 @@ func Table(w io.Writer, results []Result) error {
 	}
 	fmt.Fprintln(t, head+"gap msgs\tverdict\t  ")
 	for _, r := range results {
-		fmt.Fprintln(t, r.line())
+		fmt.Fprintln(t, r.formatRow())
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	took := 0.0
+	seconds := 0.0
 	for _, r := range results {
-		took += r.took
-		if _, err := io.WriteString(w, r.Remarks()); err != nil {
+		seconds += r.totalSeconds
+		if _, err := io.WriteString(w, r.Details()); err != nil {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "All runs together took %s.\n", time.Duration(took*float64(time.Second)).Round(time.Second))
+	_, err := fmt.Fprintf(w, "All runs together took %s.\n", time.Duration(seconds*float64(time.Second)).Round(time.Second))
 	return err
 }
 
-func (r Result) line() string {
+func (r Result) formatRow() string {
 	acked, messages := 0, 0
 	slowest := time.Duration(0)
-	for _, v := range r.Verdicts {
+	for _, v := range r.Reports {
 		acked += v.Acked
 		messages += v.GapMessages
-		slowest = max(slowest, v.Slowest)
+		slowest = max(slowest, v.MaxLatency)
 	}
 	mode := r.Mode
 	if mode == "" {
 		mode = "default"
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\t%s\t%s\t%d\t%d\t", r.Fault.Name, r.Release, mode, len(r.Verdicts), acked)
-	if len(r.Verdicts) == 0 {
+	fmt.Fprintf(&b, "%s\t%s\t%s\t%d\t%d\t", r.Fault.Name, r.Release, mode, len(r.Reports), acked)
+	if len(r.Reports) == 0 {
 		b.WriteString("-\t-\t-\t-\t-\t")
 	} else {
-		gap, worst := r.spread(func(v *Verdict) time.Duration { return v.KeptGap })
-		resumed, _ := r.spread(func(v *Verdict) time.Duration { return v.Resumed })
-		fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t", r.goal(), gap.Milliseconds(), worst.Milliseconds(), resumed.Milliseconds(), slowest.Milliseconds())
+		gap, worst := r.medianAndMax(func(v *Report) time.Duration { return v.WriteGap })
+		resumed, _ := r.medianAndMax(func(v *Report) time.Duration { return v.ResumeDelay })
+		fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t", r.formatGoal(), gap.Milliseconds(), worst.Milliseconds(), resumed.Milliseconds(), slowest.Milliseconds())
 	}
 	for _, c := range Columns {
-		b.WriteString(r.cell(c) + "\t")
+		b.WriteString(r.formatCell(c) + "\t")
 	}
-	verdict := "ok"
+	status := "ok"
 	if !r.OK() {
-		verdict = "FAIL"
+		status = "FAIL"
 	}
-	fmt.Fprintf(&b, "%d\t%s\t  %s", messages, verdict, r.Fault.Title)
+	fmt.Fprintf(&b, "%d\t%s\t  %s", messages, status, r.Fault.Title)
 	if r.Server != "" {
 		fmt.Fprintf(&b, " (%s)", r.Server)
 	}
 	return b.String()
 }
 
-// spread is the median and the worst of a figure.
-func (r Result) spread(of func(*Verdict) time.Duration) (median, worst time.Duration) {
-	all := make([]time.Duration, len(r.Verdicts))
-	for i, v := range r.Verdicts {
-		all[i] = of(v)
+// medianAndMax is the median and the worst of a figure.
+func (r Result) medianAndMax(metric func(*Report) time.Duration) (median, worst time.Duration) {
+	all := make([]time.Duration, len(r.Reports))
+	for i, v := range r.Reports {
+		all[i] = metric(v)
 	}
 	slices.Sort(all)
 	n := len(all)
 	return (all[(n-1)/2] + all[n/2]) / 2, all[n-1]
 }
 
-// goal is the kept gap to reach, in milliseconds, or "-" if there is none.
-func (r Result) goal() string {
-	goal := r.Fault.Confirmed
+// formatGoal is the kept gap to reach, in milliseconds, or "-" if there is none.
+func (r Result) formatGoal() string {
+	goal := r.Fault.GoalConfirmed
 	if r.Release == "promoted" {
-		goal = r.Fault.Promoted
+		goal = r.Fault.GoalPromoted
 	}
 	if goal == 0 {
 		return "-"
 	}
-	outage, _ := r.spread(func(v *Verdict) time.Duration { return v.Outage })
+	outage, _ := r.medianAndMax(func(v *Report) time.Duration { return v.Outage })
 	return strconv.FormatInt((goal + outage).Milliseconds(), 10)
 }
 
-// cell is the sum of one column over all runs.
-func (r Result) cell(c Column) string {
+// formatCell is the sum of one column over all runs.
+func (r Result) formatCell(c Column) string {
 	sum := 0
-	for _, v := range r.Verdicts {
+	for _, v := range r.Reports {
 		sum += c.count(v)
 	}
 	switch {
 	case sum == 0:
 		return "0"
-	case c.excused(r.Fault, r.Release):
+	case c.tolerated(r.Fault, r.Release):
 		return strconv.Itoa(sum) + "~"
 	}
 	return strconv.Itoa(sum) + "!"
 }
 
-// Remarks explains what is not zero: errors by text, lost state by kind, the first
+// Details explains what is not zero: errors by text, lost state by kind, the first
 // details of each run, and the runs without a verdict.
-func (r Result) Remarks() string {
+func (r Result) Details() string {
 	var b strings.Builder
-	for i, v := range r.Verdicts {
-		for _, line := range slices.Concat(byKind("error", v.Errors), byKind("state lost", v.State), v.Details) {
+	for i, v := range r.Reports {
+		for _, line := range slices.Concat(formatCounts("error", v.Errors), formatCounts("state lost", v.StateLost), v.Details) {
 			fmt.Fprintf(&b, "%s run %d: %s\n", r.Fault.Name, i+1, line)
 		}
 	}
@@ -146,7 +146,7 @@ func (r Result) Remarks() string {
 	return b.String()
 }
 
-func byKind(what string, counts map[string]int) (lines []string) {
+func formatCounts(what string, counts map[string]int) (lines []string) {
 	for _, k := range slices.Sorted(maps.Keys(counts)) {
 		lines = append(lines, fmt.Sprintf("%s: %d times %s", what, counts[k], k))
 	}

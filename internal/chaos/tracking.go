@@ -7,110 +7,110 @@ import (
 )
 
 const (
-	changerPace = 50 * time.Millisecond
-	cacherPace  = 20 * time.Millisecond
-	// agedAfter is how long a cacher may hold a value after it has noticed that a
+	cacheWriterInterval = 50 * time.Millisecond
+	cacheReaderInterval = 20 * time.Millisecond
+	// invalidationTimeout is how long a cacher may hold a value after it has noticed that a
 	// newer one was acknowledged: an invalidation takes a few milliseconds, and one
 	// more second than that where the new master is not believed at once.
-	agedAfter = 2 * time.Second
+	invalidationTimeout = 2 * time.Second
 )
 
-// changer raises a number that a cacher caches.
-type changer struct {
+// cacheWriter raises a number that a cacher caches.
+type cacheWriter struct {
 	*client
-	key    string
-	n      int64
-	newest *atomic.Int64 // the last acknowledged one
+	key       string
+	n         int64
+	lastAcked *atomic.Int64 // the last acknowledged one
 }
 
-func newChanger(c *client, key string, newest *atomic.Int64) player {
-	return &changer{client: c, key: key, newest: newest}
+func newCacheWriter(c *client, key string, lastAcked *atomic.Int64) worker {
+	return &cacheWriter{client: c, key: key, lastAcked: lastAcked}
 }
 
-func (c *changer) play() { c.every(changerPace, c.turn) }
+func (c *cacheWriter) run() { c.runEvery(cacheWriterInterval, c.step) }
 
-func (c *changer) turn() {
+func (c *cacheWriter) step() {
 	c.n++
-	if _, ok := c.ask(isOK, "SET", c.key, strconv.FormatInt(c.n, 10)); ok {
-		c.newest.Store(c.n)
+	if _, ok := c.query(isOK, "SET", c.key, strconv.FormatInt(c.n, 10)); ok {
+		c.lastAcked.Store(c.n)
 	}
 }
 
-// cacher keeps the value until the server invalidates it (CLIENT TRACKING).
-type cacher struct {
+// cacheReader keeps the value until the server invalidates it (CLIENT TRACKING).
+type cacheReader struct {
 	*client
-	key    string
-	newest *atomic.Int64
+	key       string
+	lastAcked *atomic.Int64
 
-	cached int64         // 0: nothing
-	since  time.Duration // when it was first seen to be old; 0: it is not
+	cached     int64         // 0: nothing
+	staleSince time.Duration // when it was first seen to be old; 0: it is not
 }
 
-func newCacher(c *client, key string, newest *atomic.Int64) player {
-	k := &cacher{client: c, key: key, newest: newest}
-	k.greet = k.track
+func newCacheReader(c *client, key string, lastAcked *atomic.Int64) worker {
+	k := &cacheReader{client: c, key: key, lastAcked: lastAcked}
+	k.onConnect = k.enableTracking
 	return k
 }
 
-func (k *cacher) track() bool {
-	k.cached, k.since = 0, 0
+func (k *cacheReader) enableTracking() bool {
+	k.cached, k.staleSince = 0, 0
 	k.conn.OnPush = k.invalidate
-	if _, ok := k.ask(isMap, "HELLO", "3"); !ok {
+	if _, ok := k.query(isMap, "HELLO", "3"); !ok {
 		return false
 	}
-	_, ok := k.ask(isOK, "CLIENT", "TRACKING", "ON")
+	_, ok := k.query(isOK, "CLIENT", "TRACKING", "ON")
 	return ok
 }
 
 // invalidate takes a push: the names that are no longer valid, null for all.
-func (k *cacher) invalidate(r reply) {
+func (k *cacheReader) invalidate(r reply) {
 	if !r.Is("invalidate") || len(r.Elems) != 2 {
 		return
 	}
 	if names := r.Elems[1]; names.Null || names.Is(k.key) {
-		k.cached, k.since = 0, 0
+		k.cached, k.staleSince = 0, 0
 	}
 }
 
-func (k *cacher) play() { k.every(cacherPace, k.turn) }
+func (k *cacheReader) run() { k.runEvery(cacheReaderInterval, k.step) }
 
-func (k *cacher) turn() {
+func (k *cacheReader) step() {
 	if k.cached == 0 {
 		k.fetch()
 		return
 	}
 	// Invalidations that were sent before this reply stand before it.
-	if _, ok := k.ask(isText("PONG"), "PING"); !ok || k.cached == 0 {
+	if _, ok := k.query(isText("PONG"), "PING"); !ok || k.cached == 0 {
 		return
 	}
 	switch {
-	case k.newest.Load() <= k.cached:
-		k.since = 0
-	case k.since == 0:
-		k.since = k.clock()
-	case k.clock()-k.since > agedAfter:
-		k.suspect()
+	case k.lastAcked.Load() <= k.cached:
+		k.staleSince = 0
+	case k.staleSince == 0:
+		k.staleSince = k.elapsed()
+	case k.elapsed()-k.staleSince > invalidationTimeout:
+		k.checkStaleCache()
 	}
 }
 
-func (k *cacher) fetch() {
-	r, ok := k.ask(isBulk, "GET", k.key)
+func (k *cacheReader) fetch() {
+	r, ok := k.query(isBulk, "GET", k.key)
 	switch {
 	case !ok:
 	case !r.Null && r.Number() < 1:
-		k.mistaken(r, "GET "+k.key)
+		k.recordWrongReply(r, "GET "+k.key)
 	default:
-		k.cached, k.since = max(r.Number(), 0), 0
+		k.cached, k.staleSince = max(r.Number(), 0), 0
 	}
 }
 
-// suspect reads the value again: if it is the cached one, then the newer one has
+// checkStaleCache reads the value again: if it is the cached one, then the newer one has
 // been lost, and the cache is right.
-func (k *cacher) suspect() {
-	held := k.cached
+func (k *cacheReader) checkStaleCache() {
+	cached := k.cached
 	k.fetch()
-	if k.conn != nil && k.cached != held {
-		k.aged++
-		k.lost["tracking"]++
+	if k.conn != nil && k.cached != cached {
+		k.staleCache++
+		k.stateLost["tracking"]++
 	}
 }

@@ -9,44 +9,44 @@ import (
 )
 
 const (
-	transferPace  = 40 * time.Millisecond
-	incrementPace = 30 * time.Millisecond
-	// thinking is the pause between two steps of a transaction: most of the time
+	transferInterval  = 40 * time.Millisecond
+	incrementInterval = 30 * time.Millisecond
+	// txStepDelay is the pause between two steps of a transaction: most of the time
 	// one stands open, so a failover meets every step.
-	thinking = 5 * time.Millisecond
+	txStepDelay = 5 * time.Millisecond
 )
 
-// transfer moves amounts between two accounts in a MULTI; their sum stays 0.
-type transfer struct {
+// transferClient moves amounts between two accounts in a MULTI; their sum stays 0.
+type transferClient struct {
 	*client
-	ids      sequence
+	ids      idGenerator
 	log      *series
 	from, to string
 }
 
-func newTransfer(c *client) player {
-	t := &transfer{client: c, ids: sequence{owner: c.name}, log: c.newSeries("list:" + c.name),
+func newTransferClient(c *client) worker {
+	t := &transferClient{client: c, ids: idGenerator{owner: c.name}, log: c.newSeries("list:" + c.name),
 		from: "from:" + c.name, to: "to:" + c.name}
-	c.reviews = append(c.reviews, t.balanced)
+	c.invariants = append(c.invariants, t.checkBalance)
 	return t
 }
 
-func (t *transfer) play() { t.every(transferPace, t.turn) }
+func (t *transferClient) run() { t.runEvery(transferInterval, t.step) }
 
-func (t *transfer) turn() {
+func (t *transferClient) step() {
 	id := t.ids.next()
 	amount := strconv.Itoa(t.ids.n)
-	began := t.clock()
+	start := t.elapsed()
 	o := t.transact(func(r reply) bool { return r.Kind == '*' && len(r.Elems) == 3 }, [][]string{
 		{"DECRBY", t.from, amount},
 		{"INCRBY", t.to, amount},
 		{"RPUSH", t.log.key, id},
 	})
-	t.log.record(id, began, t.clock(), o)
+	t.log.record(id, start, t.elapsed(), o)
 }
 
-// balanced reviews the accounts: a transaction that was torn leaves a sum.
-func (t *transfer) balanced(d *data) ([]string, error) {
+// checkBalance reviews the accounts: a transaction that was torn leaves a sum.
+func (t *transferClient) checkBalance(d *finalData) ([]string, error) {
 	values, err := d.values("", []string{t.from, t.to})
 	if err != nil {
 		return nil, err
@@ -61,102 +61,102 @@ func (t *transfer) balanced(d *data) ([]string, error) {
 
 // transact runs commands in a MULTI. Until EXEC has been sent nothing may have
 // been applied, so everything that goes wrong before counts as refused.
-func (c *client) transact(done func(reply) bool, commands [][]string) outcome {
-	if _, ok := c.ask(isOK, "MULTI"); !ok {
-		return refused
+func (c *client) transact(isExpected func(reply) bool, commands [][]string) outcome {
+	if _, ok := c.query(isOK, "MULTI"); !ok {
+		return rejected
 	}
 	for _, command := range commands {
-		time.Sleep(thinking)
+		time.Sleep(txStepDelay)
 		r, ok := c.do(command...)
 		switch {
 		case !ok:
-			return refused
+			return rejected
 		case r.Failed():
 			c.do("DISCARD")
-			return refused
+			return rejected
 		case !isQueued(r):
 			// It ran on its own: the server knows of no MULTI.
-			c.lost["MULTI"]++
-			c.hangUp()
+			c.stateLost["MULTI"]++
+			c.disconnect()
 			return unknown
 		}
-		c.right()
+		c.recordCorrectReply()
 	}
-	time.Sleep(thinking)
+	time.Sleep(txStepDelay)
 	r, ok := c.do("EXEC")
 	if !ok {
 		return unknown
 	}
-	if r.Failed() && prefixed(r.Text, "ERR") {
-		c.lost["MULTI"]++ // ERR EXEC without MULTI
-		c.hangUp()
-		return refused
+	if r.Failed() && hasErrorCode(r.Text, "ERR") {
+		c.stateLost["MULTI"]++ // ERR EXEC without MULTI
+		c.disconnect()
+		return rejected
 	}
-	return c.settle(r, done, "EXEC")
+	return c.classifyReply(r, isExpected, "EXEC")
 }
 
-// contest is the counter that several incrementers share, each with a log of the
+// sharedCounter is the counter that several incrementers share, each with a log of the
 // values that it set.
-type contest struct {
-	key     string
-	players []*increment
+type sharedCounter struct {
+	key          string
+	incrementers []*incrementer
 }
 
-// increment raises the counter by WATCH, GET, MULTI, SET, EXEC.
-type increment struct {
+// incrementer raises the counter by WATCH, GET, MULTI, SET, EXEC.
+type incrementer struct {
 	*client
-	contest *contest
+	counter *sharedCounter
 	log     *series
 	tries   int
 }
 
-func newIncrement(c *client, in *contest) player {
-	i := &increment{client: c, contest: in, log: c.newSeries("list:" + c.name)}
-	in.players = append(in.players, i)
-	if len(in.players) == 1 {
-		c.reviews = append(c.reviews, in.consistent)
+func newIncrementer(c *client, counter *sharedCounter) worker {
+	i := &incrementer{client: c, counter: counter, log: c.newSeries("list:" + c.name)}
+	counter.incrementers = append(counter.incrementers, i)
+	if len(counter.incrementers) == 1 {
+		c.invariants = append(c.invariants, counter.checkLogs)
 	}
 	return i
 }
 
-func (i *increment) play() { i.every(incrementPace, i.turn) }
+func (i *incrementer) run() { i.runEvery(incrementInterval, i.step) }
 
-func (i *increment) turn() {
-	if _, ok := i.ask(isOK, "WATCH", i.contest.key); !ok {
+func (i *incrementer) step() {
+	if _, ok := i.query(isOK, "WATCH", i.counter.key); !ok {
 		return
 	}
-	r, ok := i.ask(isBulk, "GET", i.contest.key)
+	r, ok := i.query(isBulk, "GET", i.counter.key)
 	if !ok || !r.Null && r.Number() < 0 {
 		if ok {
-			i.mistaken(r, "GET "+i.contest.key)
+			i.recordWrongReply(r, "GET "+i.counter.key)
 		}
 		return
 	}
 	i.tries++
 	value := strconv.FormatInt(max(r.Number(), 0)+1, 10)
 	id := value + "." + strconv.Itoa(i.tries) // a value may be tried again, an id may not
-	began := i.clock()
+	start := i.elapsed()
 	aborted := false
 	o := i.transact(func(r reply) bool {
 		aborted = r.Null
 		return r.Null || len(r.Elems) == 2
-	}, [][]string{{"SET", i.contest.key, value}, {"RPUSH", i.log.key, id}})
+	}, [][]string{{"SET", i.counter.key, value}, {"RPUSH", i.log.key, id}})
 	if aborted {
-		o = refused
+		o = rejected
 	}
-	i.log.record(id, began, i.clock(), o)
+	i.log.record(id, start, i.elapsed(), o)
 }
 
-// consistent reviews the logs: together they hold every value from 1 to the
+// checkLogs reviews the logs: together they hold every value from 1 to the
 // counter's exactly once, or an update was lost.
-func (c *contest) consistent(d *data) ([]string, error) {
+func (c *sharedCounter) checkLogs(d *finalData) ([]string, error) {
 	values, err := d.values("", []string{c.key})
 	if err != nil {
 		return nil, err
 	}
 	count, _ := strconv.Atoi(values[0])
 	var logged []int
-	for _, p := range c.players {
+	for _, p := range c.incrementers {
 		ids, err := d.list("", p.log.key)
 		if err != nil {
 			return nil, err
@@ -167,20 +167,20 @@ func (c *contest) consistent(d *data) ([]string, error) {
 			logged = append(logged, n)
 		}
 	}
-	return conflicts(c.key, count, logged), nil
+	return counterConflicts(c.key, count, logged), nil
 }
 
-// conflicts compares a counter with the values that were logged.
-func conflicts(key string, count int, logged []int) (broken []string) {
+// counterConflicts compares a counter with the values that were logged.
+func counterConflicts(key string, count int, logged []int) (violations []string) {
 	slices.Sort(logged)
 	for i, n := range logged {
 		if i > 0 && logged[i-1] == n {
-			broken = append(broken, fmt.Sprintf("%s: %d was set twice: a lost update", key, n))
+			violations = append(violations, fmt.Sprintf("%s: %d was set twice: a lost update", key, n))
 		}
 	}
 	logged = slices.Compact(logged)
 	if len(logged) != count || count > 0 && (logged[0] != 1 || logged[count-1] != count) {
-		broken = append(broken, fmt.Sprintf("%s is %d and %d different values were logged", key, count, len(logged)))
+		violations = append(violations, fmt.Sprintf("%s is %d and %d different values were logged", key, count, len(logged)))
 	}
-	return broken
+	return violations
 }

@@ -9,20 +9,20 @@ import (
 // millisecond in all: enough to see a loss of a few milliseconds, and little
 // enough for two cores that also run the cluster.
 const (
-	writerPace   = 5 * time.Millisecond
-	scripterPace = 20 * time.Millisecond
-	selectorPace = 20 * time.Millisecond
-	namerPace    = 20 * time.Millisecond
-	newcomerPace = 25 * time.Millisecond
+	writerInterval        = 5 * time.Millisecond
+	scriptClientInterval  = 20 * time.Millisecond
+	selectClientInterval  = 20 * time.Millisecond
+	namedClientInterval   = 20 * time.Millisecond
+	oneShotClientInterval = 25 * time.Millisecond
 )
 
-// sequence makes ids that name their owner, so that a stray one is recognised.
-type sequence struct {
+// idGenerator makes ids that name their owner, so that a stray one is recognised.
+type idGenerator struct {
 	owner string
 	n     int
 }
 
-func (s *sequence) next() string {
+func (s *idGenerator) next() string {
 	s.n++
 	return s.owner + ":" + strconv.Itoa(s.n)
 }
@@ -30,123 +30,123 @@ func (s *sequence) next() string {
 // writer appends its ids to a list of its own, and sets a key for every other.
 type writer struct {
 	*client
-	ids  sequence
+	ids  idGenerator
 	list *series
 	keys *series
 }
 
-func newWriter(c *client) player {
-	w := &writer{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name), keys: c.newSeries("keys")}
-	w.keys.spread = true
+func newWriter(c *client) worker {
+	w := &writer{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name), keys: c.newSeries("keys")}
+	w.keys.keyPerID = true
 	return w
 }
 
-func (w *writer) play() { w.every(writerPace, w.turn) }
+func (w *writer) run() { w.runEvery(writerInterval, w.step) }
 
-func (w *writer) turn() {
+func (w *writer) step() {
 	id := w.ids.next()
 	if w.ids.n%2 == 0 {
-		w.write(w.keys, id, isOK, "SET", id, id)
+		w.trackedWrite(w.keys, id, isOK, "SET", id, id)
 		return
 	}
-	w.write(w.list, id, isInteger, "RPUSH", w.list.key, id)
+	w.trackedWrite(w.list, id, isInteger, "RPUSH", w.list.key, id)
 }
 
-// selector works in database 3.
-type selector struct {
+// selectClient works in database 3.
+type selectClient struct {
 	*client
-	ids  sequence
+	ids  idGenerator
 	list *series
 }
 
-func newSelector(c *client) player {
-	s := &selector{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name)}
+func newSelectClient(c *client) worker {
+	s := &selectClient{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name)}
 	s.list.db = "3"
-	s.greet = func() bool {
-		_, ok := s.ask(isOK, "SELECT", s.list.db)
+	s.onConnect = func() bool {
+		_, ok := s.query(isOK, "SELECT", s.list.db)
 		return ok
 	}
 	return s
 }
 
-func (s *selector) play() { s.every(selectorPace, s.turn) }
+func (s *selectClient) run() { s.runEvery(selectClientInterval, s.step) }
 
-func (s *selector) turn() {
+func (s *selectClient) step() {
 	id := s.ids.next()
-	s.write(s.list, id, isInteger, "RPUSH", s.list.key, id)
+	s.trackedWrite(s.list, id, isInteger, "RPUSH", s.list.key, id)
 }
 
-// namer has named its connection and asks for the name again and again.
-type namer struct{ *client }
+// namedClient has named its connection and asks for the name again and again.
+type namedClient struct{ *client }
 
-func newNamer(c *client) player {
-	n := &namer{client: c}
-	n.greet = func() bool {
-		_, ok := n.ask(isOK, "CLIENT", "SETNAME", n.name)
+func newNamedClient(c *client) worker {
+	n := &namedClient{client: c}
+	n.onConnect = func() bool {
+		_, ok := n.query(isOK, "CLIENT", "SETNAME", n.name)
 		return ok
 	}
 	return n
 }
 
-func (n *namer) play() { n.every(namerPace, n.turn) }
+func (n *namedClient) run() { n.runEvery(namedClientInterval, n.step) }
 
-func (n *namer) turn() {
-	r, ok := n.ask(isBulk, "CLIENT", "GETNAME")
+func (n *namedClient) step() {
+	r, ok := n.query(isBulk, "CLIENT", "GETNAME")
 	if ok && r.Text == "" {
-		n.lost["name"]++
-		n.hangUp()
+		n.stateLost["name"]++
+		n.disconnect()
 	} else if ok && r.Text != n.name {
-		n.mistaken(r, "CLIENT GETNAME")
+		n.recordWrongReply(r, "CLIENT GETNAME")
 	}
 }
 
-// newcomer connects, writes once, and leaves.
-type newcomer struct {
+// oneShotClient connects, writes once, and leaves.
+type oneShotClient struct {
 	*client
-	ids  sequence
+	ids  idGenerator
 	list *series
 }
 
-func newNewcomer(c *client) player {
-	return &newcomer{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name)}
+func newOneShotClient(c *client) worker {
+	return &oneShotClient{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name)}
 }
 
-func (n *newcomer) play() { n.every(newcomerPace, n.turn) }
+func (n *oneShotClient) run() { n.runEvery(oneShotClientInterval, n.step) }
 
-func (n *newcomer) turn() {
+func (n *oneShotClient) step() {
 	id := n.ids.next()
-	n.write(n.list, id, isInteger, "RPUSH", n.list.key, id)
-	n.hangUp()
+	n.trackedWrite(n.list, id, isInteger, "RPUSH", n.list.key, id)
+	n.disconnect()
 }
 
-// script appends ARGV[1] to the list KEYS[1] and returns it.
-const script = `redis.call("RPUSH", KEYS[1], ARGV[1]) return ARGV[1]`
+// appendScript appends ARGV[1] to the list KEYS[1] and returns it.
+const appendScript = `redis.call("RPUSH", KEYS[1], ARGV[1]) return ARGV[1]`
 
-// scripter runs it by its digest, and every tenth time by its text.
-type scripter struct {
+// scriptClient runs it by its digest, and every tenth time by its text.
+type scriptClient struct {
 	*client
-	ids  sequence
+	ids  idGenerator
 	list *series
 	sha  string
 }
 
-func newScripter(c *client) player {
-	s := &scripter{client: c, ids: sequence{owner: c.name}, list: c.newSeries("list:" + c.name)}
-	s.greet = func() bool {
-		r, ok := s.ask(func(r reply) bool { return isBulk(r) && len(r.Text) == 40 }, "SCRIPT", "LOAD", script)
+func newScriptClient(c *client) worker {
+	s := &scriptClient{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name)}
+	s.onConnect = func() bool {
+		r, ok := s.query(func(r reply) bool { return isBulk(r) && len(r.Text) == 40 }, "SCRIPT", "LOAD", appendScript)
 		s.sha = r.Text
 		return ok
 	}
 	return s
 }
 
-func (s *scripter) play() { s.every(scripterPace, s.turn) }
+func (s *scriptClient) run() { s.runEvery(scriptClientInterval, s.step) }
 
-func (s *scripter) turn() {
+func (s *scriptClient) step() {
 	id := s.ids.next()
 	command, body := "EVALSHA", s.sha
 	if s.ids.n%10 == 0 {
-		command, body = "EVAL", script
+		command, body = "EVAL", appendScript
 	}
-	s.write(s.list, id, isText(id), command, body, "1", s.list.key, id)
+	s.trackedWrite(s.list, id, isText(id), command, body, "1", s.list.key, id)
 }

@@ -16,37 +16,37 @@ import (
 )
 
 const (
-	writers   = 4
-	pace      = 2 * time.Millisecond
-	idleName  = "patient"
-	channel   = "news"
-	publishes = 10 // one message for so many writes
-	// patience is longer than holdfast lets a command wait (hold.max_wait), so
+	numWriters       = 4
+	writeInterval    = 2 * time.Millisecond
+	idleName         = "patient"
+	channel          = "news"
+	writesPerPublish = 10 // one message for so many writes
+	// clientTimeout is longer than holdfast lets a command wait (hold.max_wait), so
 	// that what the client sees is holdfast's answer and not its own impatience.
-	patience = 40 * time.Second
+	clientTimeout = 40 * time.Second
 )
 
-// crew is all clients: ordinary ones of an ordinary library, one connection each,
+// workload is all clients: ordinary ones of an ordinary library, one connection each,
 // that know a single Redis address and never try a command again by themselves.
-type crew struct {
-	writers  []*writer
-	news     *member
-	messages atomic.Int64
-	idle     *member
-	cancel   context.CancelFunc
-	running  sync.WaitGroup
+type workload struct {
+	writers    []*writer
+	subscriber *client
+	messages   atomic.Int64
+	idle       *client
+	cancel     context.CancelFunc
+	running    sync.WaitGroup
 }
 
-// member is one client that counts its connections.
-type member struct {
+// client is one client that counts its connections.
+type client struct {
 	*redis.Client
 	dials atomic.Int64
 }
 
-func newMember(address string) *member {
-	m := &member{}
+func newClient(address string) *client {
+	m := &client{}
 	m.Client = redis.NewClient(&redis.Options{
-		Addr: address, PoolSize: 1, MaxRetries: -1, ReadTimeout: patience, WriteTimeout: patience,
+		Addr: address, PoolSize: 1, MaxRetries: -1, ReadTimeout: clientTimeout, WriteTimeout: clientTimeout,
 		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			m.dials.Add(1)
 			return new(net.Dialer).DialContext(ctx, network, addr)
@@ -55,25 +55,25 @@ func newMember(address string) *member {
 	return m
 }
 
-// cut is how often the client had to connect again.
-func (m *member) cut() int { return max(int(m.dials.Load())-1, 0) }
+// reconnects is how often the client had to connect again.
+func (m *client) reconnects() int { return max(int(m.dials.Load())-1, 0) }
 
-// startCrew returns when everybody is at work.
-func startCrew(ctx context.Context, address string) (*crew, error) {
+// startWorkload returns when everybody is at work.
+func startWorkload(ctx context.Context, address string) (*workload, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &crew{news: newMember(address), idle: newMember(address), cancel: cancel}
+	c := &workload{subscriber: newClient(address), idle: newClient(address), cancel: cancel}
 	if err := c.idle.Do(ctx, "CLIENT", "SETNAME", idleName).Err(); err != nil {
 		c.stop()
 		return nil, fmt.Errorf("the idle client: %w", err)
 	}
-	news := c.news.Subscribe(ctx, channel)
-	if _, err := news.Receive(ctx); err != nil {
+	sub := c.subscriber.Subscribe(ctx, channel)
+	if _, err := sub.Receive(ctx); err != nil {
 		c.stop()
 		return nil, fmt.Errorf("the subscriber: %w", err)
 	}
-	c.running.Go(func() { c.listen(ctx, news) })
-	for i := range writers {
-		w := &writer{member: newMember(address), key: "demo:" + strconv.Itoa(i)}
+	c.running.Go(func() { c.countMessages(ctx, sub) })
+	for i := range numWriters {
+		w := &writer{client: newClient(address), key: "demo:" + strconv.Itoa(i)}
 		c.writers = append(c.writers, w)
 		c.running.Go(func() { w.run(ctx) })
 	}
@@ -81,9 +81,9 @@ func startCrew(ctx context.Context, address string) (*crew, error) {
 }
 
 // stop ends all clients and waits for them. It may be called twice.
-func (c *crew) stop() {
+func (c *workload) stop() {
 	c.cancel()
-	_ = c.news.Close() // a subscriber waits for its next message, not for ctx
+	_ = c.subscriber.Close() // a subscriber waits for its next message, not for ctx
 	_ = c.idle.Close()
 	for _, w := range c.writers {
 		_ = w.Close()
@@ -91,10 +91,10 @@ func (c *crew) stop() {
 	c.running.Wait()
 }
 
-// listen is the subscriber's goroutine. It ends with ctx.
-func (c *crew) listen(ctx context.Context, news *redis.PubSub) {
-	defer news.Close()
-	incoming := news.Channel()
+// countMessages is the subscriber's goroutine. It ends with ctx.
+func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
+	defer sub.Close()
+	incoming := sub.Channel()
 	for {
 		select {
 		case <-ctx.Done():
@@ -107,9 +107,9 @@ func (c *crew) listen(ctx context.Context, news *redis.PubSub) {
 	}
 }
 
-// callIdle has the idle client speak for the first time in all these failovers,
+// checkIdleClient has the idle client speak for the first time in all these failovers,
 // on the connection that it named at the beginning.
-func (c *crew) callIdle(ctx context.Context) error {
+func (c *workload) checkIdleClient(ctx context.Context) error {
 	name, err := c.idle.ClientGetName(ctx).Result()
 	switch {
 	case err != nil:
@@ -122,21 +122,21 @@ func (c *crew) callIdle(ctx context.Context) error {
 
 // writer appends numbers to a list of its own, one at a time.
 type writer struct {
-	*member
+	*client
 	key string
 
-	mu       sync.Mutex // guards what follows
-	acked    []int
-	answered int
-	errors   int
-	last     string    // error
-	heard    time.Time // when the last answer came
-	gap      time.Duration
+	mu          sync.Mutex // guards what follows
+	acked       []int
+	replies     int
+	errors      int
+	lastError   string    // error
+	lastReplyAt time.Time // when the last answer came
+	maxGap      time.Duration
 }
 
 // run is the writer's goroutine. It ends with ctx.
 func (w *writer) run(ctx context.Context) {
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	for n := 0; ; n++ {
 		select {
@@ -144,15 +144,15 @@ func (w *writer) run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		w.note(ctx, n, w.RPush(ctx, w.key, n).Err())
-		if n%publishes == 0 {
-			w.note(ctx, -1, w.Publish(ctx, channel, n).Err())
+		w.recordReply(ctx, n, w.RPush(ctx, w.key, n).Err())
+		if n%writesPerPublish == 0 {
+			w.recordReply(ctx, -1, w.Publish(ctx, channel, n).Err())
 		}
 	}
 }
 
-// note takes down one answer; n is the number written, or -1.
-func (w *writer) note(ctx context.Context, n int, err error) {
+// recordReply takes down one answer; n is the number written, or -1.
+func (w *writer) recordReply(ctx context.Context, n int, err error) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -161,69 +161,69 @@ func (w *writer) note(ctx context.Context, n int, err error) {
 	now := time.Now()
 	if err != nil {
 		w.errors++
-		w.last = err.Error()
+		w.lastError = err.Error()
 		return
 	}
-	w.answered++
+	w.replies++
 	if n >= 0 {
 		w.acked = append(w.acked, n)
 	}
-	if !w.heard.IsZero() {
-		w.gap = max(w.gap, now.Sub(w.heard))
+	if !w.lastReplyAt.IsZero() {
+		w.maxGap = max(w.maxGap, now.Sub(w.lastReplyAt))
 	}
-	w.heard = now
+	w.lastReplyAt = now
 }
 
-// tally is what the crew has seen so far.
-type tally struct {
-	answered, errors int
-	gap              time.Duration // the longest between two answers to one writer
-	connections, cut int
-	messages         int64
+// clientStats is what the crew has seen so far.
+type clientStats struct {
+	replies, errors         int
+	maxGap                  time.Duration // the longest between two answers to one writer
+	connections, reconnects int
+	messages                int64
 }
 
-func (c *crew) tally() tally {
-	t := tally{
-		connections: len(c.writers) + 2, cut: c.news.cut() + c.idle.cut(),
+func (c *workload) stats() clientStats {
+	t := clientStats{
+		connections: len(c.writers) + 2, reconnects: c.subscriber.reconnects() + c.idle.reconnects(),
 		messages: c.messages.Load(),
 	}
 	for _, w := range c.writers {
 		w.mu.Lock()
-		t.answered += w.answered
+		t.replies += w.replies
 		t.errors += w.errors
-		t.gap = max(t.gap, w.gap)
+		t.maxGap = max(t.maxGap, w.maxGap)
 		w.mu.Unlock()
-		t.cut += w.cut()
+		t.reconnects += w.reconnects()
 	}
 	return t
 }
 
 // resetGap forgets the longest gap.
-func (c *crew) resetGap() {
+func (c *workload) resetGap() {
 	for _, w := range c.writers {
 		w.mu.Lock()
-		w.gap = 0
+		w.maxGap = 0
 		w.mu.Unlock()
 	}
 }
 
 // lastError is the last error that one of the writers was given.
-func (c *crew) lastError() (last string) {
+func (c *workload) lastError() (last string) {
 	for _, w := range c.writers {
 		w.mu.Lock()
-		last = cmp.Or(last, w.last)
+		last = cmp.Or(last, w.lastError)
 		w.mu.Unlock()
 	}
 	return last
 }
 
 // awaitProgress waits until every writer has had another answer.
-func (c *crew) awaitProgress(ctx context.Context) error {
-	tick := time.NewTicker(pace)
+func (c *workload) awaitProgress(ctx context.Context) error {
+	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	since := time.Now()
 	for _, w := range c.writers {
-		for !w.heardSince(since) {
+		for !w.repliedSince(since) {
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
@@ -234,18 +234,18 @@ func (c *crew) awaitProgress(ctx context.Context) error {
 	return nil
 }
 
-func (w *writer) heardSince(t time.Time) bool {
+func (w *writer) repliedSince(t time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.heard.After(t)
+	return w.lastReplyAt.After(t)
 }
 
-// findings are what became of the acknowledged writes.
-type findings struct{ acknowledged, missing, twice int }
+// writeCheck are what became of the acknowledged writes.
+type writeCheck struct{ acknowledged, missing, duplicates int }
 
-// verify looks for every write that has been acknowledged so far, on the node
+// verifyWrites looks for every write that has been acknowledged so far, on the node
 // itself and not through holdfast.
-func (c *crew) verify(ctx context.Context, node *redistest.Node) (f findings, err error) {
+func (c *workload) verifyWrites(ctx context.Context, node *redistest.Node) (f writeCheck, err error) {
 	for _, w := range c.writers {
 		w.mu.Lock()
 		acked := w.acked[:len(w.acked):len(w.acked)]
@@ -255,17 +255,17 @@ func (c *crew) verify(ctx context.Context, node *redistest.Node) (f findings, er
 			return f, err
 		}
 		list, _ := reply.([]any)
-		times := make(map[string]int, len(list))
+		counts := make(map[string]int, len(list))
 		for _, e := range list {
-			times[fmt.Sprint(e)]++
+			counts[fmt.Sprint(e)]++
 		}
-		for _, n := range times {
+		for _, n := range counts {
 			if n > 1 {
-				f.twice++
+				f.duplicates++
 			}
 		}
 		for _, n := range acked {
-			if times[strconv.Itoa(n)] == 0 {
+			if counts[strconv.Itoa(n)] == 0 {
 				f.missing++
 			}
 		}

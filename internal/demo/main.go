@@ -27,8 +27,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// longest bounds the whole demo.
-const longest = time.Minute
+// demoTimeout bounds the whole demo.
+const demoTimeout = time.Minute
 
 func main() {
 	binary := flag.String("holdfast", "bin/holdfast", "the holdfast `binary` to show")
@@ -36,12 +36,12 @@ func main() {
 	server := flag.String("server", "", redistest.ServerUsage)
 	flag.Parse()
 	logging.Disable() // of the clients: what they say is not for this audience
-	told, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	signalCtx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	ctx, cancel := context.WithTimeout(told, longest)
+	ctx, cancel := context.WithTimeout(signalCtx, demoTimeout)
 	defer cancel()
 	err := run(ctx, *server, *binary, *release, os.Stdout)
-	if told.Err() != nil {
+	if signalCtx.Err() != nil {
 		err = errors.New("interrupted")
 	}
 	if err != nil {
@@ -50,14 +50,14 @@ func main() {
 	}
 }
 
-// act is one failover of the show.
-type act struct {
+// scenario is one failover of the show.
+type scenario struct {
 	title   string
 	trigger func(context.Context, *redistest.Cluster, *redistest.Node) error
 	lossy   bool // asynchronous replication may lose what the master had not passed on
 }
 
-var acts = []act{
+var scenarios = []scenario{
 	{
 		title: "A planned failover: SENTINEL FAILOVER",
 		trigger: func(ctx context.Context, c *redistest.Cluster, _ *redistest.Node) error {
@@ -81,48 +81,48 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 		return err
 	}
 	defer cluster.Stop()
-	front, err := chaos.Holdfast(binary, release, "").Start(ctx, cluster, nil)
+	endpoint, err := chaos.Holdfast(binary, release, "").Start(ctx, cluster, nil)
 	if err != nil {
 		return err
 	}
-	defer front.Stop()
-	fmt.Fprintf(out, "Clients connect to %s and are told nothing of what follows.\n", front.Addr)
+	defer endpoint.Stop()
+	fmt.Fprintf(out, "Clients connect to %s and are told nothing of what follows.\n", endpoint.Addr)
 
-	crew, err := startCrew(ctx, front.Addr)
+	load, err := startWorkload(ctx, endpoint.Addr)
 	if err != nil {
-		return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, front.Program.Tail())
+		return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, endpoint.Process.Tail())
 	}
-	defer crew.stop()
-	s := stage{cluster: cluster, front: front, crew: crew, out: out}
-	for i, a := range acts {
-		if err := s.play(ctx, i+1, a); err != nil {
-			return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, front.Program.Tail())
+	defer load.stop()
+	s := demo{cluster: cluster, endpoint: endpoint, workload: load, out: out}
+	for i, a := range scenarios {
+		if err := s.runScenario(ctx, i+1, a); err != nil {
+			return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, endpoint.Process.Tail())
 		}
 	}
-	return s.curtain(ctx)
+	return s.finish(ctx)
 }
 
-// stage is everything that the acts share.
-type stage struct {
-	cluster *redistest.Cluster
-	front   *chaos.Front
-	crew    *crew
-	out     io.Writer
-	began   time.Time // of the last act
-	lost    int       // acknowledged writes that are missing
-	failure error
+// demo is everything that the acts share.
+type demo struct {
+	cluster       *redistest.Cluster
+	endpoint      *chaos.Front
+	workload      *workload
+	out           io.Writer
+	scenarioStart time.Time // of the last act
+	lost          int       // acknowledged writes that are missing
+	failure       error
 }
 
-// awaitWhole waits until the old master of the act before is a replica again.
-func (s *stage) awaitWhole(ctx context.Context) error {
-	if !s.began.IsZero() {
+// awaitRecovery waits until the old master of the act before is a replica again.
+func (s *demo) awaitRecovery(ctx context.Context) error {
+	if !s.scenarioStart.IsZero() {
 		fmt.Fprint(s.out, "\nSentinel leaves the old master as it is for a while, to be written to by anybody else ... ")
 	}
 	if err := s.cluster.AwaitReady(ctx); err != nil {
 		return err
 	}
-	if !s.began.IsZero() {
-		fmt.Fprintf(s.out, "it is a replica now, after %.1f s.\n", time.Since(s.began).Seconds())
+	if !s.scenarioStart.IsZero() {
+		fmt.Fprintf(s.out, "it is a replica now, after %.1f s.\n", time.Since(s.scenarioStart).Seconds())
 	}
 	return nil
 }
@@ -130,29 +130,29 @@ func (s *stage) awaitWhole(ctx context.Context) error {
 // What an act leaves time for: quiet before the fault, and the leader's own
 // news of the switch, which it gives a second after the others.
 const (
-	before = time.Second
-	after  = 3 * time.Second
+	delayBeforeFault    = time.Second
+	minScenarioDuration = 3 * time.Second
 )
 
-// play is one act: the fault, what the Sentinels said of it as they said it, and
+// runScenario is one act: the fault, what the Sentinels said of it as they said it, and
 // then what came of it.
-func (s *stage) play(ctx context.Context, number int, a act) error {
-	if err := s.awaitWhole(ctx); err != nil {
+func (s *demo) runScenario(ctx context.Context, number int, a scenario) error {
+	if err := s.awaitRecovery(ctx); err != nil {
 		return err
 	}
 	old, err := s.cluster.AwaitMaster(ctx, nil)
 	if err != nil {
 		return err
 	}
-	if err := rig.Sleep(ctx, before); err != nil {
+	if err := rig.Sleep(ctx, delayBeforeFault); err != nil {
 		return err
 	}
 	fmt.Fprintf(s.out, "\n%d. %s\n", number, a.title)
-	events := watch(ctx, s.cluster, s.out)
-	s.began = events.began
+	events := watchSentinels(ctx, s.cluster, s.out)
+	s.scenarioStart = events.startedAt
 	defer events.stop()
-	earlier := s.crew.tally()
-	s.crew.resetGap()
+	earlier := s.workload.stats()
+	s.workload.resetGap()
 	if err := a.trigger(ctx, s.cluster, old); err != nil {
 		return err
 	}
@@ -160,37 +160,37 @@ func (s *stage) play(ctx context.Context, number int, a act) error {
 	if err != nil {
 		return err
 	}
-	if err := s.crew.awaitProgress(ctx); err != nil {
+	if err := s.workload.awaitProgress(ctx); err != nil {
 		return err
 	}
-	if err := rig.Sleep(ctx, after-time.Since(events.began)); err != nil {
+	if err := rig.Sleep(ctx, minScenarioDuration-time.Since(events.startedAt)); err != nil {
 		return err
 	}
 	events.stop()
-	return s.review(ctx, a, master, earlier)
+	return s.printResult(ctx, a, master, earlier)
 }
 
-// review says what an act came to.
-func (s *stage) review(ctx context.Context, a act, master *redistest.Node, earlier tally) error {
-	found, err := s.crew.verify(ctx, master)
+// printResult says what an act came to.
+func (s *demo) printResult(ctx context.Context, a scenario, master *redistest.Node, earlier clientStats) error {
+	found, err := s.workload.verifyWrites(ctx, master)
 	if err != nil {
 		return err
 	}
-	now := s.crew.tally()
+	now := s.workload.stats()
 	lost := found.missing - s.lost
 	s.lost = found.missing
-	if story, err := s.story(ctx); err == nil && story != "" {
-		fmt.Fprintf(s.out, "   holdfast: %s\n", story)
+	if summary, err := s.lastFailoverSummary(ctx); err == nil && summary != "" {
+		fmt.Fprintf(s.out, "   holdfast: %s\n", summary)
 	}
 	fmt.Fprintf(s.out, "   clients:  %d commands answered, %d errors; longest wait %d ms\n",
-		now.answered-earlier.answered, now.errors-earlier.errors, now.gap.Milliseconds())
+		now.replies-earlier.replies, now.errors-earlier.errors, now.maxGap.Milliseconds())
 	if now.errors > earlier.errors {
-		fmt.Fprintf(s.out, "             such as: %s\n", s.crew.lastError())
+		fmt.Fprintf(s.out, "             such as: %s\n", s.workload.lastError())
 	}
 	fmt.Fprintf(s.out, "             %d of %d connections kept; the subscriber got %d messages\n",
-		now.connections-now.cut, now.connections, now.messages-earlier.messages)
+		now.connections-now.reconnects, now.connections, now.messages-earlier.messages)
 	fmt.Fprintf(s.out, "   writes:   %d acknowledged so far, looked up on the new master itself: %d missing, %d there twice\n",
-		found.acknowledged, lost, found.twice)
+		found.acknowledged, lost, found.duplicates)
 	switch {
 	case lost > 0 && !a.lossy:
 		s.failure = errors.Join(s.failure, fmt.Errorf("a planned failover lost %d acknowledged writes", lost))
@@ -200,14 +200,14 @@ func (s *stage) review(ctx context.Context, a act, master *redistest.Node, earli
 	return nil
 }
 
-// curtain is the last word.
-func (s *stage) curtain(ctx context.Context) error {
-	if err := s.crew.callIdle(ctx); err != nil {
+// finish is the last word.
+func (s *demo) finish(ctx context.Context) error {
+	if err := s.workload.checkIdleClient(ctx); err != nil {
 		s.failure = errors.Join(s.failure, err)
 	}
-	t := s.crew.tally()
-	if t.cut > 0 {
-		s.failure = errors.Join(s.failure, fmt.Errorf("%d of %d connections were cut", t.cut, t.connections))
+	t := s.workload.stats()
+	if t.reconnects > 0 {
+		s.failure = errors.Join(s.failure, fmt.Errorf("%d of %d connections were cut", t.reconnects, t.connections))
 	}
 	if s.failure != nil {
 		return s.failure
@@ -216,9 +216,9 @@ func (s *stage) curtain(ctx context.Context) error {
 	return nil
 }
 
-// story is the last failover as holdfast tells it.
-func (s *stage) story(ctx context.Context) (string, error) {
-	st, err := s.front.Status(ctx)
+// lastFailoverSummary is the last failover as holdfast tells it.
+func (s *demo) lastFailoverSummary(ctx context.Context) (string, error) {
+	st, err := s.endpoint.Status(ctx)
 	if err != nil || len(st.Masters[0].Failovers) == 0 {
 		return "", err
 	}

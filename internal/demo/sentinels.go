@@ -13,9 +13,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// told are the events that tell the story. The others are a Sentinel's own
+// eventDescriptions are the events that tell the story. The others are a Sentinel's own
 // business.
-var told = map[string]string{
+var eventDescriptions = map[string]string{
 	"+sdown":          "a Sentinel holds the master for down",
 	"+odown":          "a quorum does",
 	"+try-failover":   "a failover begins",
@@ -27,19 +27,19 @@ var told = map[string]string{
 
 // watcher prints events of the Sentinels as they come.
 type watcher struct {
-	cluster *redistest.Cluster
-	began   time.Time
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	cluster   *redistest.Cluster
+	startedAt time.Time
+	cancel    context.CancelFunc
+	running   sync.WaitGroup
 
 	mu   sync.Mutex // guards what follows
 	out  io.Writer
 	seen map[string]bool
 }
 
-// watch follows all Sentinels until stop. It returns when all subscriptions
+// watchSentinels follows all Sentinels until stop. It returns when all subscriptions
 // stand, so that nothing is missed; its clock starts then.
-func watch(ctx context.Context, c *redistest.Cluster, out io.Writer) *watcher {
+func watchSentinels(ctx context.Context, c *redistest.Cluster, out io.Writer) *watcher {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watcher{cluster: c, cancel: cancel, out: out, seen: make(map[string]bool)}
 	clients := make([]*redis.SentinelClient, len(c.Sentinels))
@@ -49,7 +49,7 @@ func watch(ctx context.Context, c *redistest.Cluster, out io.Writer) *watcher {
 		events[i] = clients[i].PSubscribe(ctx, "*")
 		_, _ = events[i].Receive(ctx) // a Sentinel that does not answer tells nothing; the others do
 	}
-	w.began = time.Now()
+	w.startedAt = time.Now()
 	for i, s := range c.Sentinels {
 		w.running.Go(func() { w.follow(ctx, s.Name, clients[i], events[i]) })
 	}
@@ -67,31 +67,31 @@ func (w *watcher) follow(ctx context.Context, name string, client *redis.Sentine
 			return
 		case e := <-incoming:
 			if e != nil {
-				w.tell(name, e.Channel, e.Payload)
+				w.printEvent(name, e.Channel, e.Payload)
 			}
 		}
 	}
 }
 
-// tell prints an event. Only the first of a kind is news, but every Sentinel's
+// printEvent prints an event. Only the first of a kind is news, but every Sentinel's
 // switch is.
-func (w *watcher) tell(sentinel, kind, payload string) {
-	words := strings.Fields(payload)
-	if kind == "+sdown" && words[0] != "master" {
+func (w *watcher) printEvent(sentinel, kind, payload string) {
+	fields := strings.Fields(payload)
+	if kind == "+sdown" && fields[0] != "master" {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if told[kind] == "" || w.seen[kind] && kind != "+switch-master" {
+	if eventDescriptions[kind] == "" || w.seen[kind] && kind != "+switch-master" {
 		return
 	}
 	w.seen[kind] = true
 	fmt.Fprintf(w.out, "   %6d ms  %-10s  %-15s  %s%s\n",
-		time.Since(w.began).Milliseconds(), sentinel, kind, told[kind], w.whom(kind, words))
+		time.Since(w.startedAt).Milliseconds(), sentinel, kind, eventDescriptions[kind], w.nodeSuffix(kind, fields))
 }
 
-// whom names the node that an event is about.
-func (w *watcher) whom(kind string, words []string) string {
+// nodeSuffix names the node that an event is about.
+func (w *watcher) nodeSuffix(kind string, fields []string) string {
 	at := -1
 	switch kind { // slave <name> <host> <port> ..., or <master> <old host> <old port> <new host> <new port>
 	case "+selected-slave", "+promoted-slave":
@@ -99,10 +99,10 @@ func (w *watcher) whom(kind string, words []string) string {
 	case "+switch-master":
 		at = 3
 	}
-	if at < 0 || len(words) < at+2 {
+	if at < 0 || len(fields) < at+2 {
 		return ""
 	}
-	if n := w.cluster.NodeAt(words[at] + ":" + words[at+1]); n != nil {
+	if n := w.cluster.NodeAt(fields[at] + ":" + fields[at+1]); n != nil {
 		return ": " + n.Name
 	}
 	return ""

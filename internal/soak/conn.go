@@ -21,126 +21,126 @@ type conn struct {
 	nc *respclient.Conn
 	in []byte // received, not yet read
 
-	proto      int
-	db         int
-	user       int // 0: the default user
-	name       string
-	subscribed bool
-	silent     bool // has said that nothing more will come
-	monitors   bool // receives what everybody says
+	proto       int
+	db          int
+	user        int // 0: the default user
+	name        string
+	subscribed  bool
+	writeClosed bool // has said that nothing more will come
+	monitoring  bool // receives what everybody says
 
-	messages []string        // that came, as they are
-	dropped  map[string]bool // keys that were invalidated
-	dropAll  bool
-	history  []string // the last commands and answers
+	messages       []string        // that came, as they are
+	invalidated    map[string]bool // keys that were invalidated
+	invalidatedAll bool
+	history        []string // the last commands and answers
 }
 
-// errEnded: the proxy has ended the connection; errWrong: something did not fit,
+// errProxyClosed: the proxy has ended the connection; errMismatch: something did not fit,
 // and has been told.
 var (
-	errEnded = errors.New("the connection was ended")
-	errWrong = errors.New("a reply that does not fit")
+	errProxyClosed = errors.New("the connection was ended")
+	errMismatch    = errors.New("a reply that does not fit")
 )
 
 func (c *client) dial() (*conn, error) {
-	addr, safely := c.run.addr, c.run.front != nil && c.id%4 == 3
-	if safely {
-		addr = c.run.front.safe
+	addr, useTLS := c.run.addr, c.run.proxy != nil && c.id%4 == 3
+	if useTLS {
+		addr = c.run.proxy.tlsAddr
 	}
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
-	c.run.came.Add(1)
-	if safely {
-		nc = tls.Client(nc, c.run.front.trust)
+	c.run.connsOpened.Add(1)
+	if useTLS {
+		nc = tls.Client(nc, c.run.proxy.tlsConfig)
 	}
-	return &conn{client: c, nc: respclient.New(nc, 0), proto: 2, dropped: map[string]bool{}}, nil
+	return &conn{client: c, nc: respclient.New(nc, 0), proto: 2, invalidated: map[string]bool{}}, nil
 }
 
-// leave ends the connection; rudely, with a reset.
-func (k *conn) leave(rudely bool) {
-	if rudely {
+// close ends the connection; rudely, with a reset.
+func (k *conn) close(reset bool) {
+	if reset {
 		k.nc.Reset()
 	}
 	k.nc.Close()
-	k.run.gone.Add(1)
+	k.run.connsClosed.Add(1)
 }
 
 // closeWrite says that nothing more will come. Then what must wait for a master is dropped.
 func (k *conn) closeWrite() error {
-	k.silent = true
+	k.writeClosed = true
 	return k.nc.CloseWrite()
 }
 
-// historyKept is how many lines a client can tell when something did not fit.
-const historyKept = 60
+// historyLines is how many lines a client can tell when something did not fit.
+const historyLines = 60
 
-func (k *conn) note(format string, args ...any) {
-	if len(k.history) >= 2*historyKept {
-		k.history = append(k.history[:0], k.history[historyKept:]...)
+func (k *conn) addHistory(format string, args ...any) {
+	if len(k.history) >= 2*historyLines {
+		k.history = append(k.history[:0], k.history[historyLines:]...)
 	}
 	k.history = append(k.history, fmt.Sprintf(format, args...))
 }
 
-// wrong tells what did not fit.
-func (k *conn) wrong(format string, args ...any) error {
-	said := k.history[max(0, len(k.history)-historyKept):]
-	k.run.mismatch(fmt.Sprintf("client %d at %s (RESP%d, database %d, user %d, generation %d), %s: %s\n    %s",
+// reportMismatch tells what did not fit.
+func (k *conn) reportMismatch(format string, args ...any) error {
+	recent := k.history[max(0, len(k.history)-historyLines):]
+	k.run.recordMismatch(fmt.Sprintf("client %d at %s (RESP%d, database %d, user %d, generation %d), %s: %s\n    %s",
 		k.id, k.nc.LocalAddr(), k.proto, k.db, k.user, k.generation, time.Now().Format("15:04:05.000"),
-		fmt.Sprintf(format, args...), strings.Join(said, "\n    ")))
-	return errWrong
+		fmt.Sprintf(format, args...), strings.Join(recent, "\n    ")))
+	return errMismatch
 }
 
-// frame returns the next frame. The error is errEnded or errWrong.
-func (k *conn) frame() (string, error) {
+// readFrame returns the next frame. The error is errProxyClosed or errMismatch.
+func (k *conn) readFrame() (string, error) {
 	f, err := respclient.ReadFrame(k, &k.in)
 	switch {
 	case err == nil:
 		k.run.bytes.Add(uint64(len(f)))
-		return f, k.foreign(f)
+		return f, k.checkMarkers(f)
 	case errors.Is(err, respclient.ErrMalformed):
-		return "", k.wrong("no RESP: %v: %q", err, cropped(string(k.in)))
+		return "", k.reportMismatch("no RESP: %v: %q", err, truncate(string(k.in)))
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "", k.wrong("no answer within %v (received %q)", k.run.Patience, cropped(string(k.in)))
+		return "", k.reportMismatch("no answer within %v (received %q)", k.run.ReplyTimeout, truncate(string(k.in)))
 	case len(k.in) > 0 && err == io.EOF:
-		k.note("ended in the middle of %q", cropped(string(k.in)))
+		k.addHistory("ended in the middle of %q", truncate(string(k.in)))
 	}
-	return "", errEnded
+	return "", errProxyClosed
 }
 
 // Read reads at the client's pace.
 func (k *conn) Read(p []byte) (int, error) {
-	time.Sleep(k.slow)
-	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.Patience))
+	time.Sleep(k.readDelay)
+	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.ReplyTimeout))
 	return k.nc.Read(p)
 }
 
 // marks: whatever is a client's carries its own.
-const anyMark = "own-"
+const markerPrefix = "own-"
 
-func markOf(id int) string { return anyMark + strconv.Itoa(id) + "-" }
+func clientMarker(id int) string { return markerPrefix + strconv.Itoa(id) + "-" }
 
-// foreign reports whether a frame carries another client's mark.
-func (k *conn) foreign(f string) error {
-	if k.monitors || strings.Count(f, anyMark) == strings.Count(f, k.mark) {
+// checkMarkers reports whether a frame carries another client's mark.
+func (k *conn) checkMarkers(f string) error {
+	if k.monitoring || strings.Count(f, markerPrefix) == strings.Count(f, k.marker) {
 		return nil
 	}
-	return k.wrong("FOREIGN: received %q", cropped(f))
+	return k.reportMismatch("FOREIGN: received %q", truncate(f))
 }
 
-// next returns the next reply; messages and invalidations on the way are kept.
-func (k *conn) next() (string, error) {
+// readReply returns the next reply; messages and invalidations on the way are kept.
+func (k *conn) readReply() (string, error) {
 	for {
-		f, err := k.frame()
-		if err != nil || !k.unasked(f) {
+		f, err := k.readFrame()
+		if err != nil || !k.consumePush(f) {
 			return f, err
 		}
-		k.note("  < (unasked) %q", cropped(f))
+		k.addHistory("  < (unasked) %q", truncate(f))
 	}
 }
 
-func (k *conn) unasked(f string) bool {
+func (k *conn) consumePush(f string) bool {
 	if f[0] != '>' && !(f[0] == '*' && k.subscribed && k.proto == 2) {
 		return false
 	}
@@ -149,16 +149,16 @@ func (k *conn) unasked(f string) bool {
 		k.messages = append(k.messages, r.Elems[1].Text+" "+r.Elems[2].Text)
 		return true
 	case len(r.Elems) == 2 && r.Is("invalidate"):
-		k.dropAll = k.dropAll || r.Elems[1].Kind == '_'
+		k.invalidatedAll = k.invalidatedAll || r.Elems[1].Kind == '_'
 		for _, key := range r.Elems[1].Elems {
-			k.dropped[key.Text] = true
+			k.invalidated[key.Text] = true
 		}
 		return true
 	}
 	return false
 }
 
-func cropped(s string) string {
+func truncate(s string) string {
 	if len(s) > 160 {
 		return s[:120] + "..." + s[len(s)-20:] + fmt.Sprintf(" (%d bytes)", len(s))
 	}
@@ -171,7 +171,7 @@ var request, bulk, integer, array = respclient.Request, respclient.Bulk, respcli
 
 func status(text string) string { return "+" + text + "\r\n" }
 
-const ok = "+OK\r\n"
+const okReply = "+OK\r\n"
 
 // null is what stands for a value that is not there.
 func (k *conn) null() string {

@@ -23,48 +23,48 @@ import (
 // master had sent is lost on the way to them, as when its machine loses power. Each crash has a cluster
 // of its own, and a listener for each setting of acknowledge.
 type Crashes struct {
-	Number int
+	Count  int
 	Seed   uint64
 	Server string // as redistest.Find takes it
 	Out    io.Writer
 }
 
-// acknowledges are the settings. Only the first may lose writes, and must: otherwise nothing is
+// ackSettings are the settings. Only the first may lose writes, and must: otherwise nothing is
 // proven.
-var acknowledges = []string{"master", "1", "all"}
+var ackSettings = []string{"master", "1", "all"}
 
-// pushers are the clients of each listener.
-const pushers = 4
+// pushersPerListener are the clients of each listener.
+const pushersPerListener = 4
 
 // Run reports whether only writes that the master alone had acknowledged were lost.
 func (c Crashes) Run(ctx context.Context) (ok bool) {
 	r := rand.New(rand.NewPCG(c.Seed, 0))
-	acked, lost := make([]int, len(acknowledges)), make([]int, len(acknowledges))
-	for n := 1; n <= c.Number; n++ {
-		harm := (*redistest.Node).Freeze
+	acked, lost := make([]int, len(ackSettings)), make([]int, len(ackSettings))
+	for n := 1; n <= c.Count; n++ {
+		crashNode := (*redistest.Node).Freeze
 		if n%2 == 1 {
-			harm = func(n *redistest.Node) error { n.Kill(); return nil }
+			crashNode = func(n *redistest.Node) error { n.Kill(); return nil }
 		}
-		all, err := c.crash(ctx, harm, time.Duration(20+r.IntN(30))*time.Millisecond, time.Duration(20+r.IntN(30))*time.Millisecond)
+		all, err := c.runCrash(ctx, crashNode, time.Duration(20+r.IntN(30))*time.Millisecond, time.Duration(20+r.IntN(30))*time.Millisecond)
 		if err != nil {
 			fmt.Fprintf(c.Out, "crash %d: %v\n", n, err)
 			return false
 		}
 		for i, p := range all {
-			acked[i/pushers] += len(p.acked)
-			lost[i/pushers] += p.lost
+			acked[i/pushersPerListener] += len(p.acked)
+			lost[i/pushersPerListener] += p.lost
 		}
-		fmt.Fprintf(c.Out, "%d of %d crashes; lost of acknowledged writes:", n, c.Number)
-		for i, by := range acknowledges {
-			fmt.Fprintf(c.Out, "  acknowledge: %s  %d of %d", by, lost[i], acked[i])
+		fmt.Fprintf(c.Out, "%d of %d crashes; lost of acknowledged writes:", n, c.Count)
+		for i, setting := range ackSettings {
+			fmt.Fprintf(c.Out, "  acknowledge: %s  %d of %d", setting, lost[i], acked[i])
 		}
 		fmt.Fprintln(c.Out)
 	}
 	return lost[0] > 0 && lost[1] == 0 && lost[2] == 0
 }
 
-// crash does harm to a master whose replicas lag by these times, and returns what became of the clients.
-func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, lags ...time.Duration) (all []*pusher, err error) {
+// runCrash does harm to a master whose replicas lag by these times, and returns what became of the clients.
+func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) error, lags ...time.Duration) (all []*pusher, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	cluster, err := redistest.Start(ctx, redistest.Options{Replicas: len(lags), Sentinels: 3, Server: c.Server})
@@ -85,15 +85,15 @@ func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, la
 			return nil, err
 		}
 	}
-	h, err := c.front(ctx, cluster)
+	h, err := c.startProxy(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Stop()
 	var writing sync.WaitGroup
 	for i, l := range h.Stats().Listeners {
-		for n := range pushers {
-			p := &pusher{key: fmt.Sprint("list:", acknowledges[i], ":", n), ready: make(chan struct{})}
+		for n := range pushersPerListener {
+			p := &pusher{key: fmt.Sprint("list:", ackSettings[i], ":", n), ready: make(chan struct{})}
 			if p.conn, err = respclient.Dial(l.Address, 0); err != nil {
 				return nil, err
 			}
@@ -113,7 +113,7 @@ func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, la
 	for _, r := range relays {
 		crashing.Go(r.Close)
 	}
-	crashing.Go(func() { err = errors.Join(err, harm(old)) })
+	crashing.Go(func() { err = errors.Join(err, crashNode(old)) })
 	crashing.Wait()
 	master, failed := cluster.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old })
 	for _, p := range all {
@@ -124,19 +124,19 @@ func (c Crashes) crash(ctx context.Context, harm func(*redistest.Node) error, la
 		return nil, err
 	}
 	for _, p := range all {
-		if err := p.judge(ctx, master); err != nil {
+		if err := p.countLost(ctx, master); err != nil {
 			return nil, err
 		}
 	}
 	return all, nil
 }
 
-// front starts holdfast with a listener for each setting.
-func (c Crashes) front(ctx context.Context, cluster *redistest.Cluster) (*rig.InProcess, error) {
+// startProxy starts holdfast with a listener for each setting.
+func (c Crashes) startProxy(ctx context.Context, cluster *redistest.Cluster) (*rig.InProcess, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "sentinel: {addresses: [%s]}\ndrain: {timeout: 0s}\nlisteners:\n", strings.Join(cluster.SentinelAddrs(), ", "))
-	for _, by := range acknowledges {
-		fmt.Fprintf(&text, "  - {address: \"127.0.0.1:0\", master: %s, acknowledge: %s}\n", cluster.Name(), by)
+	for _, setting := range ackSettings {
+		fmt.Fprintf(&text, "  - {address: \"127.0.0.1:0\", master: %s, acknowledge: %s}\n", cluster.Name(), setting)
 	}
 	cfg, err := config.Parse([]byte(text.String()), nil)
 	if err != nil {
@@ -185,16 +185,16 @@ func (p *pusher) push() {
 	}
 }
 
-// judge looks for what was acknowledged.
-func (p *pusher) judge(ctx context.Context, master *redistest.Node) error {
+// countLost looks for what was acknowledged.
+func (p *pusher) countLost(ctx context.Context, master *redistest.Node) error {
 	reply, err := master.Do(ctx, "LRANGE", p.key, 0, -1)
 	if err != nil {
 		return err
 	}
-	there := map[string]bool{}
+	stored := map[string]bool{}
 	for _, element := range reply.([]any) {
-		there[fmt.Sprint(element)] = true
+		stored[fmt.Sprint(element)] = true
 	}
-	p.lost = len(slices.DeleteFunc(slices.Clone(p.acked), func(e string) bool { return there[e] }))
+	p.lost = len(slices.DeleteFunc(slices.Clone(p.acked), func(e string) bool { return stored[e] }))
 	return nil
 }

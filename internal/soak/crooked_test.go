@@ -14,45 +14,45 @@ import (
 	"holdfast/proxy"
 )
 
-// crooked is a relay with one fault: what it does with a reply on its way.
-type crooked struct {
-	target string
-	ln     net.Listener
-	bend   func(l *link, frame []byte) [][]byte // what is given for it, nil: nothing yet
-	trade  chan offer
-	all    sync.WaitGroup
+// faultyRelay is a relay with one fault: what it does with a reply on its way.
+type faultyRelay struct {
+	target  string
+	ln      net.Listener
+	corrupt func(l *relayConn, frame []byte) [][]byte // what is given for it, nil: nothing yet
+	swaps   chan swapOffer
+	wg      sync.WaitGroup
 }
 
-// link is one client's way through the relay.
-type link struct {
-	of    *crooked
-	n     int // replies so far
-	held  []byte
-	begun time.Time
+// relayConn is one client's way through the relay.
+type relayConn struct {
+	relay     *faultyRelay
+	n         int // replies so far
+	delayed   []byte
+	startedAt time.Time
 }
 
-// offer is a reply that waits to be exchanged for another client's.
-type offer struct {
+// swapOffer is a reply that waits to be exchanged for another client's.
+type swapOffer struct {
 	frame []byte
-	back  chan []byte
+	reply chan []byte
 }
 
-func newCrooked(t *testing.T, target string, bend func(*link, []byte) [][]byte) *crooked {
+func newFaultyRelay(t *testing.T, target string, corrupt func(*relayConn, []byte) [][]byte) *faultyRelay {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &crooked{target: target, ln: ln, bend: bend, trade: make(chan offer)}
-	c.all.Go(c.accept)
+	c := &faultyRelay{target: target, ln: ln, corrupt: corrupt, swaps: make(chan swapOffer)}
+	c.wg.Go(c.accept)
 	t.Cleanup(func() {
 		ln.Close()
-		c.all.Wait()
+		c.wg.Wait()
 	})
 	return c
 }
 
 // accept ends with its listener.
-func (c *crooked) accept() {
+func (c *faultyRelay) accept() {
 	for {
 		nc, err := c.ln.Accept()
 		if err != nil {
@@ -63,8 +63,8 @@ func (c *crooked) accept() {
 			nc.Close()
 			continue
 		}
-		c.all.Go(func() { forward(up, nc) })
-		c.all.Go(func() { c.back(nc, up) })
+		c.wg.Go(func() { forward(up, nc) })
+		c.wg.Go(func() { c.relayReplies(nc, up) })
 	}
 }
 
@@ -74,17 +74,17 @@ func forward(up, client net.Conn) {
 	_ = up.(*net.TCPConn).CloseWrite() // it may have ended
 }
 
-// back passes replies on, bent; it ends with the upstream.
-func (c *crooked) back(client, up net.Conn) {
+// relayReplies passes replies on, bent; it ends with the upstream.
+func (c *faultyRelay) relayReplies(client, up net.Conn) {
 	defer client.Close()
 	defer up.Close()
-	l := &link{of: c, begun: time.Now()}
+	l := &relayConn{relay: c, startedAt: time.Now()}
 	for from := respclient.New(up, 0); ; {
 		frame, err := from.Frame()
 		if err != nil {
 			return
 		}
-		for _, f := range c.bend(l, []byte(frame)) {
+		for _, f := range c.corrupt(l, []byte(frame)) {
 			if _, err := client.Write(f); err != nil {
 				return
 			}
@@ -92,125 +92,125 @@ func (c *crooked) back(client, up net.Conn) {
 	}
 }
 
-// now reports whether it is time for the fault.
-func (l *link) now() bool {
+// shouldCorrupt reports whether it is time for the fault.
+func (l *relayConn) shouldCorrupt() bool {
 	l.n++
 	return l.n%50 == 0
 }
 
-func straight(_ *link, f []byte) [][]byte { return [][]byte{f} }
+func passThrough(_ *relayConn, f []byte) [][]byte { return [][]byte{f} }
 
-// exchanges gives one client's reply to another and the other's to this one.
-func exchanges(l *link, f []byte) [][]byte {
-	if !l.now() {
-		return straight(l, f)
+// swapBetweenClients gives one client's reply to another and the other's to this one.
+func swapBetweenClients(l *relayConn, f []byte) [][]byte {
+	if !l.shouldCorrupt() {
+		return passThrough(l, f)
 	}
-	mine := offer{f, make(chan []byte, 1)}
+	mine := swapOffer{f, make(chan []byte, 1)}
 	select {
-	case other := <-l.of.trade:
-		other.back <- f
+	case other := <-l.relay.swaps:
+		other.reply <- f
 		return [][]byte{other.frame}
-	case l.of.trade <- mine:
-		return [][]byte{<-mine.back}
+	case l.relay.swaps <- mine:
+		return [][]byte{<-mine.reply}
 	case <-time.After(20 * time.Millisecond):
-		return straight(l, f)
+		return passThrough(l, f)
 	}
 }
 
-// reorders gives two replies of one client in the wrong order.
-func reorders(l *link, f []byte) [][]byte {
-	if held := l.held; held != nil {
-		l.held = nil
-		return [][]byte{f, held}
+// reorderReplies gives two replies of one client in the wrong order.
+func reorderReplies(l *relayConn, f []byte) [][]byte {
+	if delayed := l.delayed; delayed != nil {
+		l.delayed = nil
+		return [][]byte{f, delayed}
 	}
-	if l.now() && f[0] == '$' {
-		l.held = f
+	if l.shouldCorrupt() && f[0] == '$' {
+		l.delayed = f
 		return nil
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// repeats gives one reply twice.
-func repeats(l *link, f []byte) [][]byte {
-	if l.now() {
+// duplicateReply gives one reply twice.
+func duplicateReply(l *relayConn, f []byte) [][]byte {
+	if l.shouldCorrupt() {
 		return [][]byte{f, f}
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// damages changes one byte of a large value.
-func damages(l *link, f []byte) [][]byte {
+// flipBit changes one byte of a large value.
+func flipBit(l *relayConn, f []byte) [][]byte {
 	if f[0] == '$' && len(f) > 1000 {
 		f[len(f)/2] ^= 1
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// swallows gives no answer.
-func swallows(l *link, f []byte) [][]byte {
-	if l.now() {
+// dropReply gives no answer.
+func dropReply(l *relayConn, f []byte) [][]byte {
+	if l.shouldCorrupt() {
 		return nil
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// lies says OK to who was refused.
-func lies(l *link, f []byte) [][]byte {
-	if f[0] == '-' && l.now() {
-		return [][]byte{[]byte(ok)}
+// replaceErrorWithOK says OK to who was refused.
+func replaceErrorWithOK(l *relayConn, f []byte) [][]byte {
+	if f[0] == '-' && l.shouldCorrupt() {
+		return [][]byte{[]byte(okReply)}
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// uncertain is what only a fault excuses.
-func uncertain(l *link, f []byte) [][]byte {
-	if l.now() {
+// replyUncertain is what only a fault excuses.
+func replyUncertain(l *relayConn, f []byte) [][]byte {
+	if l.shouldCorrupt() {
 		return [][]byte{[]byte("-UNCERTAIN it may have been applied\r\n")}
 	}
-	return straight(l, f)
+	return passThrough(l, f)
 }
 
-// behindRelay soaks one node through a relay.
-func behindRelay(t *testing.T, bend func(*link, []byte) [][]byte, d, patience time.Duration) (*Report, string) {
+// soakThroughRelay soaks one node through a relay.
+func soakThroughRelay(t *testing.T, corrupt func(*relayConn, []byte) [][]byte, d, patience time.Duration) (*Report, string) {
 	c := redistest.New(t, redistest.Options{})
-	if err := introduceUsers(t.Context(), c); err != nil {
+	if err := createUsers(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	relay := newCrooked(t, c.Nodes[0].Addr, bend)
+	relay := newFaultyRelay(t, c.Nodes[0].Addr, corrupt)
 	var out bytes.Buffer
-	r := newRun(Config{Duration: d, MinCommands: 1000, Clients: 12, Seed: 1, Patience: patience, Out: &out}, relay.ln.Addr().String())
-	r.clients(t.Context(), func() proxy.Stats { return proxy.Stats{} })
+	r := newRunState(Config{Duration: d, MinCommands: 1000, Clients: 12, Seed: 1, ReplyTimeout: patience, Out: &out}, relay.ln.Addr().String())
+	r.runClients(t.Context(), func() proxy.Stats { return proxy.Stats{} })
 	rep := &Report{}
-	r.report(rep)
+	r.fillReport(rep)
 	return rep, out.String()
 }
 
-// TestTheSoakCanFail: a deliberately wrong proxy is found out, whatever it does.
-func TestTheSoakCanFail(t *testing.T) {
+// TestSoakDetectsFaultyRelay: a deliberately wrong proxy is found out, whatever it does.
+func TestSoakDetectsFaultyRelay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
-	for name, bend := range map[string]func(*link, []byte) [][]byte{
-		"exchanges": exchanges, "reorders": reorders, "repeats": repeats, "damages": damages,
-		"swallows": swallows, "lies": lies, "uncertain": uncertain,
+	for name, corrupt := range map[string]func(*relayConn, []byte) [][]byte{
+		"exchanges": swapBetweenClients, "reorders": reorderReplies, "repeats": duplicateReply, "damages": flipBit,
+		"swallows": dropReply, "lies": replaceErrorWithOK, "uncertain": replyUncertain,
 	} {
 		t.Run(name, func(t *testing.T) {
-			rep, told := behindRelay(t, bend, time.Minute, 2*time.Second) // it ends at the tenth mismatch
+			rep, output := soakThroughRelay(t, corrupt, time.Minute, 2*time.Second) // it ends at the tenth mismatch
 			if rep.OK() {
 				t.Fatalf("nothing was noticed in %d commands", rep.Commands)
 			}
-			if name == "exchanges" && !strings.Contains(told, "FOREIGN") {
-				t.Errorf("the foreign reply was not called one: %s", told)
+			if name == "exchanges" && !strings.Contains(output, "FOREIGN") {
+				t.Errorf("the foreign reply was not called one: %s", output)
 			}
 		})
 	}
 }
 
-// TestTheSoakCanPass: what the clients expect is what Redis answers.
-func TestTheSoakCanPass(t *testing.T) {
-	rep, told := behindRelay(t, straight, time.Second, defaultPatience)
+// TestSoakPassesWithCorrectRelay: what the clients expect is what Redis answers.
+func TestSoakPassesWithCorrectRelay(t *testing.T) {
+	rep, output := soakThroughRelay(t, passThrough, time.Second, defaultReplyTimeout)
 	if !rep.OK() {
-		t.Errorf("a relay that changes nothing: %s", told)
+		t.Errorf("a relay that changes nothing: %s", output)
 	}
 	if rep.Commands == 0 {
 		t.Error("nothing was done")

@@ -10,14 +10,14 @@ import (
 	"holdfast/internal/rig"
 )
 
-// TestNothingIsLostInFailoversThatChaseEachOther is the short form of
+// TestBackToBackFailoversLoseNothing is the short form of
 // make soak ARGS=-failovers.
-func TestNothingIsLostInFailoversThatChaseEachOther(t *testing.T) {
+func TestBackToBackFailoversLoseNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs two clusters for some seconds")
 	}
 	binary := rig.Program(t)
-	f := Failovers{Number: 3, Releases: []string{"promoted", "confirmed"}, Least: time.Second, Most: 2 * time.Second, Out: t.Output(),
+	f := Failovers{Count: 3, Releases: []string{"promoted", "confirmed"}, MinInterval: time.Second, MaxInterval: 2 * time.Second, Out: t.Output(),
 		Endpoint: func(release string) chaos.Endpoint { return chaos.Holdfast(binary, release, "") }}
 	if !f.Run(t.Context()) {
 		t.Error("see above")
@@ -32,7 +32,7 @@ func TestLostWritesAreFoundAndExplained(t *testing.T) {
 	}
 	t.Setenv("TMPDIR", t.TempDir())
 	var out bytes.Buffer
-	f := Failovers{Number: 1, Releases: []string{"confirmed"}, Least: time.Second, Most: time.Second, Out: &out,
+	f := Failovers{Count: 1, Releases: []string{"confirmed"}, MinInterval: time.Second, MaxInterval: time.Second, Out: &out,
 		Endpoint: func(string) chaos.Endpoint { return chaos.Naive }}
 	if f.Run(t.Context()) {
 		t.Error("nothing was found")

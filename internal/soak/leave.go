@@ -16,108 +16,108 @@ var protocolErrors = map[string]string{
 	"SET \"a\r\n":               "-ERR Protocol error: unbalanced quotes in request\r\n",
 }
 
-// end is one of the ways to go.
-func (k *conn) end() error {
-	switch k.r.IntN(9) {
+// doDisconnect is one of the ways to go.
+func (k *conn) doDisconnect() error {
+	switch k.rng.IntN(9) {
 	case 0: // in order
-		return k.endWith(says(ok, "QUIT"))
+		return k.finishWith(expect(okReply, "QUIT"))
 	case 1: // with something behind, which nobody answers
-		t := says(ok, "QUIT")
-		t.say += request("SET", k.fresh("k"), k.token())
-		return k.endWith(t)
+		t := expect(okReply, "QUIT")
+		t.request += request("SET", k.freshKey("k"), k.token())
+		return k.finishWith(t)
 	case 2:
-		bad := k.of("*x\r\n", "*1\r\n$-5\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "SET \"a\r\n")
-		return k.endWith(turn{say: bad, want: protocolErrors[bad]})
+		bad := k.pick("*x\r\n", "*1\r\n$-5\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "SET \"a\r\n")
+		return k.finishWith(step{request: bad, want: protocolErrors[bad]})
 	case 3: // half-closed: what was sent is answered
-		was := k.run.look()
-		turns := k.light()
-		k.transmitAll(turns)
+		since := k.run.snapshotFaults()
+		steps := k.halfCloseSafeSteps()
+		k.sendSync(steps)
 		_ = k.closeWrite()
-		return k.rest(turns, was)
+		return k.readUntilClosed(steps, since)
 	case 4: // in the middle of a command
-		turns := append(k.pipeline(k.r.IntN(5)), k.set(k.size(200<<10)))
+		steps := append(k.randomPipeline(k.rng.IntN(5)), k.setRandom(k.randomSize(200<<10)))
 		all := ""
-		for _, t := range turns {
-			all += t.say
+		for _, t := range steps {
+			all += t.request
 		}
-		k.write(all[:len(all)-1-k.r.IntN(min(len(all)-1, len(turns[len(turns)-1].say)))])
-		return k.vanish()
+		k.write(all[:len(all)-1-k.rng.IntN(min(len(all)-1, len(steps[len(steps)-1].request)))])
+		return k.abandon()
 	case 5: // in the middle of a large command's answer
-		if err := k.say(k.set(k.size(1 << 20))); err != nil {
+		if err := k.roundTrip(k.setRandom(k.randomSize(1 << 20))); err != nil {
 			return err
 		}
-		k.transmit([]turn{k.get(), k.get(), k.get()})
+		k.send([]step{k.get(), k.get(), k.get()})
 		_ = respclient.Fill(k, &k.in)
-		return k.vanish()
+		return k.abandon()
 	case 6: // while something blocks
-		turns := append(k.pipeline(k.r.IntN(3)), turn{say: request("BLPOP", k.fresh("q"), "30")})
-		k.transmit(append(turns, k.pipeline(k.r.IntN(3))...))
-		return k.vanish()
+		steps := append(k.randomPipeline(k.rng.IntN(3)), step{request: request("BLPOP", k.freshKey("q"), "30")})
+		k.send(append(steps, k.randomPipeline(k.rng.IntN(3))...))
+		return k.abandon()
 	case 7: // in the middle of a transaction, or watching
-		k.transmit(append([]turn{says(ok, k.of("MULTI", "UNWATCH"))}, k.pipeline(k.r.IntN(5))...))
-		return k.vanish()
+		k.send(append([]step{expect(okReply, k.pick("MULTI", "UNWATCH"))}, k.randomPipeline(k.rng.IntN(5))...))
+		return k.abandon()
 	}
-	was := k.run.look()
-	turns := k.pipeline(1 + k.r.IntN(30))
-	k.transmit(turns)
-	for _, t := range turns[:k.r.IntN(len(turns))] {
-		if err := k.judge(t, was); err != nil {
+	since := k.run.snapshotFaults()
+	steps := k.randomPipeline(1 + k.rng.IntN(30))
+	k.send(steps)
+	for _, t := range steps[:k.rng.IntN(len(steps))] {
+		if err := k.checkReply(t, since); err != nil {
 			return err
 		}
 	}
-	return k.vanish()
+	return k.abandon()
 }
 
-// light is what Redis answers a client that has closed its side: no more than it
+// halfCloseSafeSteps is what Redis answers a client that has closed its side: no more than it
 // gives with its first write, and nothing that it lets wait (CLIENT PAUSE WRITE),
 // for both are lost when it reads the end.
-func (k *conn) light() (turns []turn) {
-	for range 1 + k.r.IntN(10) {
+func (k *conn) halfCloseSafeSteps() (steps []step) {
+	for range 1 + k.rng.IntN(10) {
 		t := k.token()
-		turns = append(turns, says(bulk(t), k.of("ECHO", "PING"), t), says(k.null(), "GET", k.fresh("none")))
+		steps = append(steps, expect(bulk(t), k.pick("ECHO", "PING"), t), expect(k.null(), "GET", k.freshKey("none")))
 	}
-	return turns
+	return steps
 }
 
-// vanish goes with answers outstanding: what they would have been is unknown.
-func (k *conn) vanish() error {
-	k.leave(k.chance(50))
-	k.astray = true
-	return errLeft
+// abandon goes with answers outstanding: what they would have been is unknown.
+func (k *conn) abandon() error {
+	k.close(k.chance(50))
+	k.keysUnknown = true
+	return errClientClosed
 }
 
-// endWith ends with a command after which nothing comes.
-func (k *conn) endWith(last turn) error {
-	was := k.run.look()
-	turns := append(k.pipeline(k.r.IntN(20)), last)
-	k.transmitAll(turns)
-	return k.rest(turns, was)
+// finishWith ends with a command after which nothing comes.
+func (k *conn) finishWith(last step) error {
+	since := k.run.snapshotFaults()
+	steps := append(k.randomPipeline(k.rng.IntN(20)), last)
+	k.sendSync(steps)
+	return k.readUntilClosed(steps, since)
 }
 
-// transmitAll is transmit, over when all is written.
-func (k *conn) transmitAll(turns []turn) {
+// sendSync is transmit, over when all is written.
+func (k *conn) sendSync(steps []step) {
 	var b strings.Builder
-	for _, t := range turns {
-		b.WriteString(t.say)
-		k.note("> %s", t.name())
+	for _, t := range steps {
+		b.WriteString(t.request)
+		k.addHistory("> %s", t.summary())
 	}
 	k.write(b.String())
 }
 
-// rest reads the last answers and the end.
-func (k *conn) rest(turns []turn, was calm) error {
-	for _, t := range turns {
-		if err := k.judge(t, was); err != nil {
+// readUntilClosed reads the last answers and the end.
+func (k *conn) readUntilClosed(steps []step, since faultSnapshot) error {
+	for _, t := range steps {
+		if err := k.checkReply(t, since); err != nil {
 			return err
 		}
 	}
-	f, err := k.next()
+	f, err := k.readReply()
 	switch {
 	case err == nil:
-		return k.wrong("received %q after the last answer", cropped(f))
-	case !errors.Is(err, errEnded):
+		return k.reportMismatch("received %q after the last answer", truncate(f))
+	case !errors.Is(err, errProxyClosed):
 		return err
 	}
-	k.leave(false)
-	return errLeft
+	k.close(false)
+	return errClientClosed
 }

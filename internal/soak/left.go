@@ -11,18 +11,18 @@ import (
 	"holdfast/internal/rig"
 )
 
-// belongings are what this process has open and under way.
-type belongings struct{ descriptors, goroutines int }
+// resourceCount are what this process has open and under way.
+type resourceCount struct{ descriptors, goroutines int }
 
-func belongingsNow() belongings {
+func countResources() resourceCount {
 	list, _ := os.ReadDir("/proc/self/fd")
-	return belongings{len(list), runtime.NumGoroutine()}
+	return resourceCount{len(list), runtime.NumGoroutine()}
 }
 
-// leftBehind waits until no more is open than before, once all holdfasts have ended.
-func leftBehind(before belongings) error {
+// checkNoLeaks waits until no more is open than before, once all holdfasts have ended.
+func checkNoLeaks(before resourceCount) error {
 	return rig.Poll(context.Background(), 10*time.Millisecond, func() error {
-		if now := belongingsNow(); now.descriptors > before.descriptors || now.goroutines > before.goroutines {
+		if now := countResources(); now.descriptors > before.descriptors || now.goroutines > before.goroutines {
 			return fmt.Errorf("%d descriptors and %d goroutines are left, before there were %d and %d", now.descriptors, now.goroutines, before.descriptors, before.goroutines)
 		}
 		return nil
@@ -33,19 +33,19 @@ func leftBehind(before belongings) error {
 type footprint struct {
 	descriptors int
 	goroutines  int
-	memory      int // in kB
+	memoryKB    int // in kB
 }
 
 func (f footprint) String() string {
-	return fmt.Sprintf("%d descriptors, %d goroutines and %d MB", f.descriptors, f.goroutines, f.memory>>10)
+	return fmt.Sprintf("%d descriptors, %d goroutines and %d MB", f.descriptors, f.goroutines, f.memoryKB>>10)
 }
 
 // footprint looks at the process that serves.
-func (p *program) footprint(ctx context.Context, pid int) (f footprint) {
+func (p *proxyProcess) footprint(ctx context.Context, pid int) (f footprint) {
 	list, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	_, rest, _ := strings.Cut(string(text), "RssAnon:")
-	fmt.Sscan(rest, &f.memory)
+	fmt.Sscan(rest, &f.memoryKB)
 	f.descriptors = len(list)
 	_, metrics, _ := p.Get(ctx, "/metrics")
 	_, rest, _ = strings.Cut(metrics, "\ngo_goroutines ")

@@ -16,43 +16,43 @@ import (
 	"holdfast/proxy"
 )
 
-// program is holdfast as an operator runs it: processes that follow each other.
-type program struct {
+// proxyProcess is holdfast as an operator runs it: processes that follow each other.
+type proxyProcess struct {
 	*rig.Holdfast
-	versions   []string // of the binary: each reload starts the next
-	path       string   // where the program is started from: a link to one of them
-	addr, safe string   // in the clear, and with TLS
-	began      footprint
+	versions         []string // of the binary: each reload starts the next
+	path             string   // where the program is started from: a link to one of them
+	addr, tlsAddr    string   // in the clear, and with TLS
+	initialFootprint footprint
 }
 
-// Program soaks a holdfast binary instead of the data path in this process: what a reload does
+// RunBinary soaks a holdfast binary instead of the data path in this process: what a reload does
 // between two processes is tried, too. If there are several versions of it, each reload goes to the
 // next. Its log is kept if something does not fit.
-func Program(ctx context.Context, cfg Config, versions ...string) (*Report, error) {
+func RunBinary(ctx context.Context, cfg Config, versions ...string) (*Report, error) {
 	cfg = cfg.withDefaults()
-	c, authority, leave, err := stage(ctx, cfg)
+	c, ca, cleanup, err := setUpCluster(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer cleanup()
 	log, err := os.CreateTemp("", "holdfast-soak-*.log")
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
-	p, err := startProgram(ctx, c, cfg, authority, versions, log)
+	p, err := startProxyProcess(ctx, c, cfg, ca, versions, log)
 	if err != nil {
 		return nil, fmt.Errorf("%w; its log is %s", err, log.Name())
 	}
 	defer p.Close()
-	r := newRun(cfg, p.addr)
-	r.front = &front{safe: p.safe, trust: &tls.Config{RootCAs: authority.Pool(), ServerName: "localhost"}}
+	r := newRunState(cfg, p.addr)
+	r.proxy = &inProcessProxy{tlsAddr: p.tlsAddr, tlsConfig: &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}}
 	rep := &Report{}
-	r.faultsDuring(ctx, c, p.reload, rep, func() proxy.Stats { return proxy.Stats{} })
-	if err := errors.Join(p.alone(ctx, rep), p.Stop()); err != nil {
-		r.mismatch(err.Error())
+	r.runWithFaults(ctx, c, p.reload, rep, func() proxy.Stats { return proxy.Stats{} })
+	if err := errors.Join(p.checkNoLeaks(ctx, rep), p.Stop()); err != nil {
+		r.recordMismatch(err.Error())
 	}
-	if r.report(rep); rep.OK() {
+	if r.fillReport(rep); rep.OK() {
 		os.Remove(log.Name())
 	} else {
 		fmt.Fprintf(cfg.Out, "its log is %s\n", log.Name())
@@ -60,8 +60,8 @@ func Program(ctx context.Context, cfg Config, versions ...string) (*Report, erro
 	return rep, nil
 }
 
-func startProgram(ctx context.Context, c *redistest.Cluster, cfg Config, authority *pki.Authority, versions []string, log io.Writer) (*program, error) {
-	p := &program{path: authority.File("holdfast")}
+func startProxyProcess(ctx context.Context, c *redistest.Cluster, cfg Config, ca *pki.Authority, versions []string, log io.Writer) (*proxyProcess, error) {
+	p := &proxyProcess{path: ca.File("holdfast")}
 	for _, v := range versions {
 		path, err := filepath.Abs(v)
 		if err != nil {
@@ -69,11 +69,11 @@ func startProgram(ctx context.Context, c *redistest.Cluster, cfg Config, authori
 		}
 		p.versions = append(p.versions, path)
 	}
-	err := errors.Join(p.install(), rig.FreeAddrs(nil, &p.addr, &p.safe))
+	err := errors.Join(p.installNextVersion(), rig.FreeAddrs(nil, &p.addr, &p.tlsAddr))
 	if err != nil {
 		return nil, err
 	}
-	p.Holdfast, err = rig.Start(rig.Options{Program: p.path, Config: string(configuration(c, cfg, authority, p.addr, p.safe)), Log: log})
+	p.Holdfast, err = rig.Start(rig.Options{Program: p.path, Config: string(configYAML(c, cfg, ca, p.addr, p.tlsAddr)), Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -81,12 +81,12 @@ func startProgram(ctx context.Context, c *redistest.Cluster, cfg Config, authori
 		p.Close()
 		return nil, err
 	}
-	p.began = p.footprint(ctx, p.Pid())
+	p.initialFootprint = p.footprint(ctx, p.Pid())
 	return p, nil
 }
 
-// install has the next version at the path of the program, and the present one next after that.
-func (p *program) install() error {
+// installNextVersion has the next version at the path of the program, and the present one next after that.
+func (p *proxyProcess) installNextVersion() error {
 	next := p.path + ".next"
 	if err := os.Symlink(p.versions[0], next); err != nil {
 		return err
@@ -96,18 +96,18 @@ func (p *program) install() error {
 }
 
 // reload has the successor take over, and waits for that.
-func (p *program) reload(ctx context.Context) error {
-	if err := p.install(); err != nil {
+func (p *proxyProcess) reload(ctx context.Context) error {
+	if err := p.installNextVersion(); err != nil {
 		return err
 	}
 	_, err := p.Command(ctx, "reload")
 	return err
 }
 
-// alone makes sure that the reloads have left nothing behind when the clients have gone: no
+// checkNoLeaks makes sure that the reloads have left nothing behind when the clients have gone: no
 // process but the first and the one that serves, which is one more successor, and no bigger than the
 // first was.
-func (p *program) alone(ctx context.Context, rep *Report) error {
+func (p *proxyProcess) checkNoLeaks(ctx context.Context, rep *Report) error {
 	if rep.Reloads == 0 || ctx.Err() != nil {
 		return nil
 	}
@@ -120,18 +120,18 @@ func (p *program) alone(ctx context.Context, rep *Report) error {
 			return fmt.Errorf("the processes %v are left beside the first, instead of one", all)
 		}
 		now := p.footprint(ctx, all[0])
-		rep.Footprints = [2]string{p.began.String(), now.String()}
-		if now.descriptors > p.began.descriptors+fewMore || now.goroutines > p.began.goroutines+fewMore || now.memory > p.began.memory+fewMoreKB {
-			return fmt.Errorf("at the end the process has %v, at the beginning it had %v", now, p.began)
+		rep.Footprints = [2]string{p.initialFootprint.String(), now.String()}
+		if now.descriptors > p.initialFootprint.descriptors+countSlack || now.goroutines > p.initialFootprint.goroutines+countSlack || now.memoryKB > p.initialFootprint.memoryKB+memorySlackKB {
+			return fmt.Errorf("at the end the process has %v, at the beginning it had %v", now, p.initialFootprint)
 		}
 		return nil
 	})
 }
 
 const (
-	// fewMore descriptors and goroutines are those of the lines to other processes, and of
+	// countSlack descriptors and goroutines are those of the lines to other processes, and of
 	// conversations with Sentinels that are just under way.
-	fewMore = 8
-	// fewMoreKB are what a process of this size may differ by from one start to the next.
-	fewMoreKB = 8 << 10
+	countSlack = 8
+	// memorySlackKB are what a process of this size may differ by from one start to the next.
+	memorySlackKB = 8 << 10
 )

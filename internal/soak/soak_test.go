@@ -17,7 +17,7 @@ func TestSoak(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
-	for name, at := range map[string]struct {
+	for name, tt := range map[string]struct {
 		mode  config.Mode
 		reads config.Reads
 	}{
@@ -27,7 +27,7 @@ func TestSoak(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			rep, err := Run(t.Context(), Config{Duration: 6 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 30, Seed: 7, Fault: time.Second, Reload: 300 * time.Millisecond, Mode: at.mode, Reads: at.reads, Loops: 2, Out: &out})
+			rep, err := Run(t.Context(), Config{Duration: 6 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 30, Seed: 7, FaultInterval: time.Second, ReloadInterval: 300 * time.Millisecond, Mode: tt.mode, Reads: tt.reads, Loops: 2, Out: &out})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -42,15 +42,15 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// TestSoakOfProcesses is the short form of make soak ARGS="-processes -reload": holdfast is a program,
+// TestSoakBinaryWithReloads is the short form of make soak ARGS="-processes -reload": holdfast is a program,
 // and each reload starts another process, which has all clients then. No fault excuses anything.
-func TestSoakOfProcesses(t *testing.T) {
+func TestSoakBinaryWithReloads(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
 	var out bytes.Buffer
-	rep, err := Program(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, Reload: 200 * time.Millisecond, Out: &out}, rig.Program(t))
+	rep, err := RunBinary(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, ReloadInterval: 200 * time.Millisecond, Out: &out}, rig.Program(t))
 	if err != nil {
 		t.Fatal(err)
 	}

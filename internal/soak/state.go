@@ -8,88 +8,88 @@ import (
 
 // What a client makes of its connection.
 
-// transaction is MULTI with EXEC or DISCARD; what is queued is answered in EXEC.
-func (k *conn) transaction() error {
-	turns := append(k.pipeline(k.r.IntN(3)), says(ok, "MULTI"))
-	before := k.snapshot()
-	inside := k.quotable()
+// doTransaction is MULTI with EXEC or DISCARD; what is queued is answered in EXEC.
+func (k *conn) doTransaction() error {
+	steps := append(k.randomPipeline(k.rng.IntN(3)), expect(okReply, "MULTI"))
+	before := k.copyValues()
+	queued := k.transactionSteps()
 	var results []string
-	for _, t := range inside {
+	for _, t := range queued {
 		results = append(results, t.want)
-		turns = append(turns, turn{say: t.say, want: status("QUEUED")})
+		steps = append(steps, step{request: t.request, want: status("QUEUED")})
 	}
 	if k.chance(20) {
 		k.values = before // as if nothing had been said
-		turns = append(turns, says(ok, "DISCARD"))
+		steps = append(steps, expect(okReply, "DISCARD"))
 	} else {
-		turns = append(turns, turn{say: request("EXEC"), want: array(results...), data: true})
+		steps = append(steps, step{request: request("EXEC"), want: array(results...), dependsOnData: true})
 	}
-	return k.say(append(turns, k.pipeline(k.r.IntN(3))...)...)
+	return k.roundTrip(append(steps, k.randomPipeline(k.rng.IntN(3))...)...)
 }
 
-// quotable are commands whose answers are known in full.
-func (k *conn) quotable() (turns []turn) {
-	for range 1 + k.r.IntN(5) {
-		for _, t := range k.ordinary() {
-			if t.like == nil && !strings.HasPrefix(t.want, "-ERR ") { // which would abort it
-				turns = append(turns, t)
+// transactionSteps are commands whose answers are known in full.
+func (k *conn) transactionSteps() (steps []step) {
+	for range 1 + k.rng.IntN(5) {
+		for _, t := range k.randomCommands() {
+			if t.match == nil && !strings.HasPrefix(t.want, "-ERR ") { // which would abort it
+				steps = append(steps, t)
 			}
 		}
 	}
-	return turns
+	return steps
 }
 
-func (k *conn) snapshot() map[string]value {
-	copied := make(map[string]value, len(k.values))
+func (k *conn) copyValues() map[string]storedValue {
+	copied := make(map[string]storedValue, len(k.values))
 	for key, v := range k.values {
 		copied[key] = v
 	}
 	return copied
 }
 
-// watched is an optimistic transaction: what another changes meanwhile makes it
+// doWatch is an optimistic transaction: what another changes meanwhile makes it
 // null.
-func (k *conn) watched() error {
-	key := k.place("k")
-	turns := []turn{says(ok, "WATCH", key), k.put(k.fresh("other"), k.token())}
-	if v, known := k.known(key); known {
-		turns = append(turns, reads(bulk(v.text), "GET", key))
+func (k *conn) doWatch() error {
+	key := k.randomKey("k")
+	steps := []step{expect(okReply, "WATCH", key), k.setKey(k.freshKey("other"), k.token())}
+	if v, known := k.lookup(key); known {
+		steps = append(steps, expectStored(bulk(v.text), "GET", key))
 	}
-	switch k.r.IntN(5) {
+	switch k.rng.IntN(5) {
 	case 0:
-		return k.say(append(turns, says(ok, "UNWATCH"))...)
+		return k.roundTrip(append(steps, expect(okReply, "UNWATCH"))...)
 	case 1:
-		if err := k.say(turns...); err != nil {
+		if err := k.roundTrip(steps...); err != nil {
 			return err
 		}
-		return k.meddled(key)
+		return k.doWatchConflict(key)
 	}
-	w := k.put(key, k.token())
-	turns = append(turns, says(ok, "MULTI"), turn{say: w.say, want: status("QUEUED")},
-		turn{say: request("EXEC"), want: array(ok), data: true, void: true})
-	return k.say(turns...)
+	w := k.setKey(key, k.token())
+	steps = append(steps, expect(okReply, "MULTI"), step{request: w.request, want: status("QUEUED")},
+		step{request: request("EXEC"), want: array(okReply), dependsOnData: true, mayBeNull: true})
+	return k.roundTrip(steps...)
 }
 
-// meddled: another connection changes the watched key.
-func (k *conn) meddled(key string) error {
-	w := k.put(key, k.token())
-	if err := k.aside(func(o *conn) error { return o.say(w) }); err != nil {
+// doWatchConflict: another connection changes the watched key.
+func (k *conn) doWatchConflict(key string) error {
+	w := k.setKey(key, k.token())
+	if err := k.withSecondConn(func(o *conn) error { return o.roundTrip(w) }); err != nil {
 		return err
 	}
 	t := k.token()
-	exec := turn{say: request("EXEC"), want: k.nullArray(), data: true, void: true}
-	return k.say(says(ok, "MULTI"), turn{say: request("ECHO", t), want: status("QUEUED")}, exec)
+	exec := step{request: request("EXEC"), want: k.nullArray(), dependsOnData: true, mayBeNull: true}
+	return k.roundTrip(expect(okReply, "MULTI"), step{request: request("ECHO", t), want: status("QUEUED")}, exec)
 }
 
-// aside does something on another connection, on the same database.
-func (k *conn) aside(do func(*conn) error) error {
+// withSecondConn does something on another connection, on the same database.
+func (k *conn) withSecondConn(do func(*conn) error) error {
 	o, err := k.dial()
 	if err != nil {
-		return k.wrong("cannot connect beside: %v", err)
+		return k.reportMismatch("cannot connect beside: %v", err)
 	}
-	defer o.leave(k.chance(50))
+	defer o.close(k.chance(50))
 	if k.db != 0 {
-		if err := o.say(says(ok, "SELECT", fmt.Sprint(k.db))); err != nil {
+		if err := o.roundTrip(expect(okReply, "SELECT", fmt.Sprint(k.db))); err != nil {
 			return err
 		}
 		o.db = k.db
@@ -97,118 +97,118 @@ func (k *conn) aside(do func(*conn) error) error {
 	return do(o)
 }
 
-func (k *conn) selects() error {
-	db := k.r.IntN(4)
-	before := k.pipeline(k.r.IntN(4))
+func (k *conn) doSelect() error {
+	db := k.rng.IntN(4)
+	before := k.randomPipeline(k.rng.IntN(4))
 	k.db = db
-	turns := append(before, says(ok, "SELECT", fmt.Sprint(db)))
-	turns = append(turns, k.pipeline(1+k.r.IntN(4))...)
+	steps := append(before, expect(okReply, "SELECT", fmt.Sprint(db)))
+	steps = append(steps, k.randomPipeline(1+k.rng.IntN(4))...)
 	if k.chance(20) {
-		turns = append(turns, begins("-ERR ", "SELECT", k.of("99", "x")))
+		steps = append(steps, expectPrefix("-ERR ", "SELECT", k.pick("99", "x")))
 	}
-	return k.say(turns...)
+	return k.roundTrip(steps...)
 }
 
-// hello switches the protocol; what follows is answered in the new one.
-func (k *conn) hello() error {
-	turns := k.pipeline(k.r.IntN(4))
-	k.proto = 2 + k.r.IntN(2)
-	words := []string{"HELLO", fmt.Sprint(k.proto)}
+// doHello switches the protocol; what follows is answered in the new one.
+func (k *conn) doHello() error {
+	steps := k.randomPipeline(k.rng.IntN(4))
+	k.proto = 2 + k.rng.IntN(2)
+	args := []string{"HELLO", fmt.Sprint(k.proto)}
 	if k.chance(30) {
-		k.user = k.r.IntN(users + 1)
-		words = append(words, "AUTH", k.as(), k.secret())
+		k.user = k.rng.IntN(numUsers + 1)
+		args = append(args, "AUTH", k.currentUser(), k.currentPassword())
 	}
 	if k.chance(30) {
 		k.name = k.token()
-		words = append(words, "SETNAME", k.name)
+		args = append(args, "SETNAME", k.name)
 	}
 	head, proto := "*14\r\n", bulk("proto")+integer(k.proto)
 	if k.proto == 3 {
 		head = "%7\r\n"
 	}
-	turns = append(turns, turn{say: request(words...), like: func(f string) bool {
+	steps = append(steps, step{request: request(args...), match: func(f string) bool {
 		return strings.HasPrefix(f, head) && strings.Contains(f, proto) && strings.Contains(f, bulk("role")+bulk("master"))
 	}})
-	return k.say(append(turns, k.pipeline(1+k.r.IntN(4))...)...)
+	return k.roundTrip(append(steps, k.randomPipeline(1+k.rng.IntN(4))...)...)
 }
 
-func (k *conn) as() string {
+func (k *conn) currentUser() string {
 	if k.user == 0 {
 		return "default"
 	}
 	return userName(k.user)
 }
 
-func (k *conn) secret() string { return password(k.user) }
+func (k *conn) currentPassword() string { return password(k.user) }
 
-// login switches the user, with the right password or a wrong one.
-func (k *conn) login() error {
-	turns := k.pipeline(k.r.IntN(4))
+// doAuth switches the user, with the right password or a wrong one.
+func (k *conn) doAuth() error {
+	steps := k.randomPipeline(k.rng.IntN(4))
 	if k.chance(30) {
-		turns = append(turns, begins("-WRONGPASS ", "AUTH", userName(1+k.r.IntN(users)), "wrong"))
+		steps = append(steps, expectPrefix("-WRONGPASS ", "AUTH", userName(1+k.rng.IntN(numUsers)), "wrong"))
 	} else {
-		k.user = k.r.IntN(users + 1)
-		turns = append(turns, says(ok, "AUTH", k.as(), k.secret()), says(bulk(k.as()), "ACL", "WHOAMI"))
+		k.user = k.rng.IntN(numUsers + 1)
+		steps = append(steps, expect(okReply, "AUTH", k.currentUser(), k.currentPassword()), expect(bulk(k.currentUser()), "ACL", "WHOAMI"))
 	}
-	return k.say(append(turns, k.pipeline(1+k.r.IntN(4))...)...)
+	return k.roundTrip(append(steps, k.randomPipeline(1+k.rng.IntN(4))...)...)
 }
 
-func (k *conn) names() error {
-	turns := k.pipeline(k.r.IntN(3))
-	for range 1 + k.r.IntN(3) {
-		switch k.r.IntN(3) {
+func (k *conn) doClientName() error {
+	steps := k.randomPipeline(k.rng.IntN(3))
+	for range 1 + k.rng.IntN(3) {
+		switch k.rng.IntN(3) {
 		case 0:
 			k.name = k.token()
-			turns = append(turns, says(ok, "CLIENT", "SETNAME", k.name))
+			steps = append(steps, expect(okReply, "CLIENT", "SETNAME", k.name))
 		case 1:
-			turns = append(turns, begins("-ERR Client names ", "CLIENT", "SETNAME", "not "+k.token()))
+			steps = append(steps, expectPrefix("-ERR Client names ", "CLIENT", "SETNAME", "not "+k.token()))
 		}
-		turns = append(turns, says(k.called(), "CLIENT", "GETNAME"))
+		steps = append(steps, expect(k.getNameReply(), "CLIENT", "GETNAME"))
 	}
-	return k.say(append(turns, k.pipeline(k.r.IntN(3))...)...)
+	return k.roundTrip(append(steps, k.randomPipeline(k.rng.IntN(3))...)...)
 }
 
-func (k *conn) called() string {
+func (k *conn) getNameReply() string {
 	if k.name == "" {
 		return k.null()
 	}
 	return bulk(k.name)
 }
 
-// apart does what needs an upstream of its own for good, and takes it back.
-func (k *conn) apart() error {
-	turns := k.pipeline(k.r.IntN(3))
-	switch k.r.IntN(3) {
+// doPinningCommand does what needs an upstream of its own for good, and takes it back.
+func (k *conn) doPinningCommand() error {
+	steps := k.randomPipeline(k.rng.IntN(3))
+	switch k.rng.IntN(3) {
 	case 0:
-		turns = append(turns, k.inAnyWords(begins(":", "CLIENT", "ID")))
+		steps = append(steps, k.maybeInline(expectPrefix(":", "CLIENT", "ID")))
 	case 1:
 		name, db := " name="+k.name+" ", fmt.Sprintf(" db=%d ", k.db)
-		user := fmt.Sprintf(" user=%s ", k.as())
-		turns = append(turns, turn{say: request("CLIENT", "INFO"), like: func(f string) bool {
+		user := fmt.Sprintf(" user=%s ", k.currentUser())
+		steps = append(steps, step{request: request("CLIENT", "INFO"), match: func(f string) bool {
 			return strings.Contains(f, name) && strings.Contains(f, db) && strings.Contains(f, user)
 		}})
 	case 2:
-		turns = append(turns, k.inAnyWords(says(ok, "CLIENT", "NO-EVICT", "on")))
+		steps = append(steps, k.maybeInline(expect(okReply, "CLIENT", "NO-EVICT", "on")))
 	}
-	turns = append(turns, k.pipeline(k.r.IntN(5))...)
+	steps = append(steps, k.randomPipeline(k.rng.IntN(5))...)
 	if k.chance(70) {
-		turns = append(turns, says("+RESET\r\n", "RESET"))
+		steps = append(steps, expect("+RESET\r\n", "RESET"))
 		k.proto, k.db, k.user, k.name = 2, 0, 0, ""
-		turns = append(turns, k.pipeline(1+k.r.IntN(5))...)
+		steps = append(steps, k.randomPipeline(1+k.rng.IntN(5))...)
 	}
-	return k.say(turns...)
+	return k.roundTrip(steps...)
 }
 
-// slowly reads large answers at a slow reader's pace.
-func (k *conn) slowly() error {
-	if err := k.say(k.set(200 << 10)); err != nil {
+// doSlowRead reads large answers at a slow reader's pace.
+func (k *conn) doSlowRead() error {
+	if err := k.roundTrip(k.setRandom(200 << 10)); err != nil {
 		return err
 	}
-	k.slow = slowPace
-	defer func() { k.slow = 0 }()
-	var turns []turn
+	k.readDelay = slowReadDelay
+	defer func() { k.readDelay = 0 }()
+	var steps []step
 	for range 10 {
-		turns = append(turns, k.get())
+		steps = append(steps, k.get())
 	}
-	return k.say(slices.Concat(turns, k.pipeline(3))...)
+	return k.roundTrip(slices.Concat(steps, k.randomPipeline(3))...)
 }

@@ -50,9 +50,9 @@ var endpoints = []string{"holdfast", "direct", "naive", "haproxy", "haproxy-majo
 
 func main() {
 	var o options
-	flag.StringVar(&o.faults, "faults", "all", "faults to run, separated by commas: "+strings.Join(names(), ","))
+	flag.StringVar(&o.faults, "faults", "all", "faults to run, separated by commas: "+strings.Join(faultNames(), ","))
 	flag.IntVar(&o.runs, "runs", 3, "runs of each fault and setting")
-	flag.IntVar(&o.clients, "clients", chaos.Troupe, "clients, at least")
+	flag.IntVar(&o.clients, "clients", chaos.DefaultClients, "clients, at least")
 	flag.StringVar(&o.endpoint, "endpoint", "holdfast", "what the clients connect to: "+strings.Join(endpoints, ", "))
 	flag.StringVar(&o.binary, "holdfast", "bin/holdfast", "the holdfast binary")
 	flag.StringVar(&o.server, "server", "", redistest.ServerUsage)
@@ -69,7 +69,7 @@ func main() {
 	os.Exit(o.main(ctx))
 }
 
-func names() (all []string) {
+func faultNames() (all []string) {
 	for _, f := range chaos.Faults {
 		all = append(all, f.Name)
 	}
@@ -80,7 +80,7 @@ func names() (all []string) {
 var errUsage = errors.New("wrong usage")
 
 func (o options) main(ctx context.Context) int {
-	ok, err := o.judge(ctx)
+	ok, err := o.report(ctx)
 	switch {
 	case errors.Is(err, errUsage):
 		fmt.Fprintln(os.Stderr, "chaos:", err)
@@ -94,25 +94,25 @@ func (o options) main(ctx context.Context) int {
 	return 0
 }
 
-// judge makes the table, and says whether all is well.
-func (o options) judge(ctx context.Context) (ok bool, err error) {
+// report makes the table, and says whether all is well.
+func (o options) report(ctx context.Context) (ok bool, err error) {
 	var records []chaos.Record
 	if o.show != "" {
-		records, err = o.read()
+		records, err = o.readRecords()
 	} else {
-		records, err = o.produce(ctx)
+		records, err = o.runAll(ctx)
 	}
 	if err != nil {
 		return false, err
 	}
-	results := chaos.Results(records)
-	if err := chaos.Table(os.Stdout, results); err != nil {
+	results := chaos.GroupRecords(records)
+	if err := chaos.WriteTable(os.Stdout, results); err != nil {
 		return false, err
 	}
 	return len(results) > 0 && !slices.ContainsFunc(results, func(r chaos.Result) bool { return !r.OK() }), nil
 }
 
-func (o options) read() ([]chaos.Record, error) {
+func (o options) readRecords() ([]chaos.Record, error) {
 	file, err := os.Open(o.show)
 	if err != nil {
 		return nil, err
@@ -121,19 +121,19 @@ func (o options) read() ([]chaos.Record, error) {
 	return chaos.ReadRecords(file)
 }
 
-// chosen returns the faults to run: those named, or all but f0 that the endpoint
+// selectedFaults returns the faults to run: those named, or all but f0 that the endpoint
 // can be put to.
-func (o options) chosen() ([]chaos.Fault, error) {
+func (o options) selectedFaults() ([]chaos.Fault, error) {
 	if o.faults == "all" {
 		return slices.DeleteFunc(slices.Clone(chaos.Faults[1:]), func(f chaos.Fault) bool {
-			return f.Own && o.endpoint != "holdfast"
+			return f.HoldfastOnly && o.endpoint != "holdfast"
 		}), nil
 	}
 	var faults []chaos.Fault
 	for name := range strings.SplitSeq(o.faults, ",") {
 		i := slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("%w: no fault is called %q; there are %s", errUsage, name, strings.Join(names(), ", "))
+			return nil, fmt.Errorf("%w: no fault is called %q; there are %s", errUsage, name, strings.Join(faultNames(), ", "))
 		}
 		faults = append(faults, chaos.Faults[i])
 	}
@@ -159,7 +159,7 @@ func (o options) settings() (all []chaos.Setting, err error) {
 	return all, nil
 }
 
-func (o options) front(s chaos.Setting) chaos.Endpoint {
+func (o options) newEndpoint(s chaos.Setting) chaos.Endpoint {
 	switch s.Endpoint {
 	case "direct":
 		return chaos.Direct
@@ -170,13 +170,13 @@ func (o options) front(s chaos.Setting) chaos.Endpoint {
 	case "haproxy-majority":
 		return chaos.HAProxyMajority
 	}
-	return chaos.Holdfast(o.binary, s.Release, o.listener(s.Mode))
+	return chaos.Holdfast(o.binary, s.Release, o.listenerOptions(s.Mode))
 }
 
-// produce runs everything, or as much as ctx allows, and says on the way how it
+// runAll runs everything, or as much as ctx allows, and says on the way how it
 // goes.
-func (o options) produce(ctx context.Context) (records []chaos.Record, err error) {
-	faults, err := o.chosen()
+func (o options) runAll(ctx context.Context) (records []chaos.Record, err error) {
+	faults, err := o.selectedFaults()
 	if err != nil {
 		return nil, err
 	}
@@ -187,11 +187,11 @@ func (o options) produce(ctx context.Context) (records []chaos.Record, err error
 	for run := 1; run <= o.runs; run++ {
 		for _, f := range faults {
 			for _, s := range settings {
-				r := o.record(ctx, f, s, run)
+				r := o.runAndRecord(ctx, f, s, run)
 				if ctx.Err() != nil {
 					return records, nil // what was interrupted says nothing
 				}
-				if err := o.keep(r); err != nil {
+				if err := o.appendRecord(r); err != nil {
 					return nil, err
 				}
 				records = append(records, r)
@@ -201,29 +201,29 @@ func (o options) produce(ctx context.Context) (records []chaos.Record, err error
 	return records, nil
 }
 
-// longest bounds one run; ten planned failovers take about a minute.
-const longest = 5 * time.Minute
+// runTimeout bounds one run; ten planned failovers take about a minute.
+const runTimeout = 5 * time.Minute
 
-// record makes one run and tells how it went.
-func (o options) record(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
-	r := chaos.Record{Setting: s, Fault: f.Name, Began: time.Now()}
-	ctx, cancel := context.WithTimeout(ctx, longest)
+// runAndRecord makes one run and tells how it went.
+func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
+	r := chaos.Record{Setting: s, Fault: f.Name, StartedAt: time.Now()}
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
-	v, err := o.once(ctx, f, s, run)
-	r.Took = time.Since(r.Began).Seconds()
+	v, err := o.runOnce(ctx, f, s, run)
+	r.Seconds = time.Since(r.StartedAt).Seconds()
 	outcome := ""
-	if r.Verdict = v; err != nil {
+	if r.Report = v; err != nil {
 		r.Failure = err.Error()
 		outcome = "no verdict: " + r.Failure
 	} else {
-		outcome = summary(v.Failed(f, s.Release))
+		outcome = summary(v.FailedColumns(f, s.Release))
 	}
-	fmt.Fprintf(os.Stderr, "%s %s%s run %d of %d, %.0f s: %s\n", f.Name, s.Release, dashed(s.Mode), run, o.runs, r.Took, outcome)
+	fmt.Fprintf(os.Stderr, "%s %s%s run %d of %d, %.0f s: %s\n", f.Name, s.Release, modeSuffix(s.Mode), run, o.runs, r.Seconds, outcome)
 	return r
 }
 
-// dashed is "-mode", or nothing for the default.
-func dashed(mode string) string {
+// modeSuffix is "-mode", or nothing for the default.
+func modeSuffix(mode string) string {
 	if mode == "" {
 		return ""
 	}
@@ -237,21 +237,21 @@ func summary(failed []string) string {
 	return "FAIL: " + strings.Join(failed, ", ")
 }
 
-func (o options) once(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) (*chaos.Verdict, error) {
+func (o options) runOnce(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) (*chaos.Report, error) {
 	log := io.Discard
 	if o.logs != "" {
-		file, err := os.Create(filepath.Join(o.logs, fmt.Sprintf("%s-%s%s-%d.log", f.Name, s.Release, dashed(s.Mode), run)))
+		file, err := os.Create(filepath.Join(o.logs, fmt.Sprintf("%s-%s%s-%d.log", f.Name, s.Release, modeSuffix(s.Mode), run)))
 		if err != nil {
 			return nil, err
 		}
 		defer file.Close()
 		log = file
 	}
-	return chaos.Run(ctx, chaos.Config{Fault: f, Server: s.Server, Endpoint: o.front(s), Clients: o.clients, Duration: o.duration, Log: log})
+	return chaos.Run(ctx, chaos.Config{Fault: f, Server: s.Server, Endpoint: o.newEndpoint(s), Clients: o.clients, Duration: o.duration, Log: log})
 }
 
-// keep adds a run to the file of results.
-func (o options) keep(r chaos.Record) error {
+// appendRecord adds a run to the file of results.
+func (o options) appendRecord(r chaos.Record) error {
 	if o.results == "" {
 		return nil
 	}
@@ -267,8 +267,8 @@ func (o options) keep(r chaos.Record) error {
 	return errors.Join(err, file.Close())
 }
 
-// listener is a mode with what else the listener is to have.
-func (o options) listener(mode string) string {
+// listenerOptions is a mode with what else the listener is to have.
+func (o options) listenerOptions(mode string) string {
 	if o.acknowledge == "" {
 		return mode
 	}

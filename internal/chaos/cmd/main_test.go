@@ -8,7 +8,7 @@ import (
 	"holdfast/internal/chaos"
 )
 
-func TestChosen(t *testing.T) {
+func TestSelectedFaults(t *testing.T) {
 	for _, tt := range []struct {
 		faults, endpoint string
 		want             int // faults; 0: an error
@@ -20,7 +20,7 @@ func TestChosen(t *testing.T) {
 		{"", "holdfast", 0},
 		{"f1,nope", "holdfast", 0},
 	} {
-		got, err := options{faults: tt.faults, endpoint: tt.endpoint}.chosen()
+		got, err := options{faults: tt.faults, endpoint: tt.endpoint}.selectedFaults()
 		if len(got) != tt.want || (err != nil) != (tt.want == 0) {
 			t.Errorf("%q: %d faults, %v", tt.faults, len(got), err)
 		}
@@ -49,26 +49,26 @@ func TestWrongUsage(t *testing.T) {
 	}
 }
 
-// TestResults: what was kept of the runs, here of none, makes the same table later;
+// TestSavedResultsCanBeShown: what was kept of the runs, here of none, makes the same table later;
 // one without a verdict is no success.
-func TestResults(t *testing.T) {
+func TestSavedResultsCanBeShown(t *testing.T) {
 	o := options{results: filepath.Join(t.TempDir(), "results")}
 	setting := chaos.Setting{Endpoint: "holdfast", Release: "promoted"}
-	good := chaos.Record{Setting: setting, Fault: "f1", Took: 20, Verdict: &chaos.Verdict{Fault: "f1", Acked: 7, KeptGap: time.Second}}
+	good := chaos.Record{Setting: setting, Fault: "f1", Seconds: 20, Report: &chaos.Report{Fault: "f1", Acked: 7, WriteGap: time.Second}}
 	for _, r := range []chaos.Record{good, good} {
-		if err := o.keep(r); err != nil {
+		if err := o.appendRecord(r); err != nil {
 			t.Fatal(err)
 		}
 	}
 	shown := options{show: o.results}
-	records, err := shown.read()
-	if err != nil || len(records) != 2 || records[1].Setting != setting || records[1].Verdict.KeptGap != time.Second {
+	records, err := shown.readRecords()
+	if err != nil || len(records) != 2 || records[1].Setting != setting || records[1].Report.WriteGap != time.Second {
 		t.Fatalf("%+v, %v", records, err)
 	}
 	if code := shown.main(t.Context()); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if err := o.keep(chaos.Record{Setting: setting, Fault: "f2", Failure: "no cluster"}); err != nil {
+	if err := o.appendRecord(chaos.Record{Setting: setting, Fault: "f2", Failure: "no cluster"}); err != nil {
 		t.Fatal(err)
 	}
 	if code := shown.main(t.Context()); code != 1 {

@@ -29,16 +29,16 @@ func main() {
 	flag.DurationVar(&cfg.Duration, "duration", 10*time.Minute, "how long the clients go on")
 	flag.IntVar(&cfg.Clients, "clients", 200, "clients at a time")
 	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().UnixNano()), "of everything random")
-	flag.DurationVar(&cfg.Fault, "fault", 20*time.Second, "between two faults; 0: none")
-	flag.Var((*pause)(&cfg.Reload), "reload", "between two reloads; without a time a second; 0: none")
+	flag.DurationVar(&cfg.FaultInterval, "fault", 20*time.Second, "between two faults; 0: none")
+	flag.Var((*optionalDuration)(&cfg.ReloadInterval), "reload", "between two reloads; without a time a second; 0: none")
 	flag.StringVar(&mode, "mode", "shared", "holdfast's listener mode: shared or dedicated")
 	flag.StringVar(&reads, "reads", "master", "whom the clients read from: master or replicas")
 	flag.IntVar(&cfg.Loops, "loops", 0, "holdfast's loops; 0: its own choice")
 	flag.StringVar(&cfg.Server, "server", "", redistest.ServerUsage)
 	flag.BoolVar(&cfg.TLS, "tls", false, "the nodes and Sentinels speak TLS and nothing else; a quarter of the clients does always")
-	failovers := count{usual: 300}
+	failovers := optionalCount{defaultN: 300}
 	flag.Var(&failovers, "failovers", "instead, so many planned failovers, 1 to 30 s apart; without a number 300, which take 80 minutes")
-	crashes := count{usual: 50}
+	crashes := optionalCount{defaultN: 50}
 	flag.Var(&crashes, "crashes", "instead, so many masters killed or frozen while the replicas lag, with each setting of acknowledge; without a number 50, which take some minutes")
 	release := flag.String("release", "promoted,confirmed", "with -failovers: holdfast's failover.release, or both, at the same time")
 	binary := flag.String("holdfast", "bin/holdfast", "with -failovers and -processes: the holdfast binary")
@@ -53,17 +53,17 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if failovers.n > 0 {
-		f := soak.Failovers{Number: failovers.n, Releases: strings.Split(*release, ","), Least: time.Second, Most: 30 * time.Second,
+		f := soak.Failovers{Count: failovers.n, Releases: strings.Split(*release, ","), MinInterval: time.Second, MaxInterval: 30 * time.Second,
 			Seed: cfg.Seed, Server: cfg.Server, Out: os.Stdout,
 			Endpoint: func(release string) chaos.Endpoint { return chaos.Holdfast(*binary, release, mode) }}
-		fmt.Printf("seed %d, %d failovers\n", f.Seed, f.Number)
+		fmt.Printf("seed %d, %d failovers\n", f.Seed, f.Count)
 		if !f.Run(ctx) {
 			os.Exit(1)
 		}
 		return
 	}
 	if crashes.n > 0 {
-		c := soak.Crashes{Number: crashes.n, Seed: cfg.Seed, Server: cfg.Server, Out: os.Stdout}
+		c := soak.Crashes{Count: crashes.n, Seed: cfg.Seed, Server: cfg.Server, Out: os.Stdout}
 		if !c.Run(ctx) {
 			os.Exit(1)
 		}
@@ -77,7 +77,7 @@ func main() {
 		if *other != "" {
 			versions = append(versions, *other)
 		}
-		rep, err = soak.Program(ctx, cfg, versions...)
+		rep, err = soak.RunBinary(ctx, cfg, versions...)
 	} else {
 		rep, err = soak.Run(ctx, cfg)
 	}
@@ -91,30 +91,30 @@ func main() {
 	}
 }
 
-// pause is a flag that needs no time.
-type pause time.Duration
+// optionalDuration is a flag that needs no time.
+type optionalDuration time.Duration
 
-func (p *pause) String() string   { return time.Duration(*p).String() }
-func (p *pause) IsBoolFlag() bool { return true }
+func (p *optionalDuration) String() string   { return time.Duration(*p).String() }
+func (p *optionalDuration) IsBoolFlag() bool { return true }
 
-func (p *pause) Set(s string) error {
+func (p *optionalDuration) Set(s string) error {
 	if s == "true" {
 		s = "1s"
 	}
 	d, err := time.ParseDuration(s)
-	*p = pause(d)
+	*p = optionalDuration(d)
 	return err
 }
 
-// count is a flag that needs no number.
-type count struct{ n, usual int }
+// optionalCount is a flag that needs no number.
+type optionalCount struct{ n, defaultN int }
 
-func (c *count) String() string   { return strconv.Itoa(c.n) }
-func (c *count) IsBoolFlag() bool { return true }
+func (c *optionalCount) String() string   { return strconv.Itoa(c.n) }
+func (c *optionalCount) IsBoolFlag() bool { return true }
 
-func (c *count) Set(s string) (err error) {
+func (c *optionalCount) Set(s string) (err error) {
 	if s == "true" {
-		c.n = c.usual
+		c.n = c.defaultN
 		return nil
 	}
 	c.n, err = strconv.Atoi(s)
