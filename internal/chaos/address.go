@@ -12,12 +12,12 @@ import (
 	"holdfast/vip"
 )
 
-// The faults of a virtual address that two holdfasts share.
+// This file has the faults in which two holdfast instances share a virtual address.
 
-// vipNodes is how many there are. Clients have a host of their own beside them.
+// vipNodes is the number of instances that share the address. Clients run on an additional host.
 const vipNodes = 2
 
-// setUpVIP gives the stage a virtual address, on the segment of the endpoints.
+// setUpVIP picks a virtual address in the endpoints' subnet.
 func setUpVIP(_ context.Context, s *Env) error {
 	endpointAddr := s.Endpoint().Addr()
 	s.virtualAddr = endpointAddr[:strings.LastIndexByte(endpointAddr, '.')] + ".100"
@@ -27,8 +27,9 @@ func setUpVIP(_ context.Context, s *Env) error {
 const vipConf = `vip: [{name: chaos, interface: eth0, addresses: [%s], router_id: 51, preempt: false}]
 `
 
-// startVIPGroup runs a holdfast on each host but the clients', one after the other, so that the
-// first owns the address. That one is who can be asked.
+// startVIPGroup starts holdfast on every endpoint host except the clients'. It starts them in
+// sequence, so the first one owns the address. Status and Switchover of the result go to that
+// instance.
 func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
 	var all []*Front
 	stop := func() {
@@ -54,18 +55,18 @@ func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writ
 	return &first, nil
 }
 
-// awaitVIPState waits until a holdfast serves, and its router is in this state.
+// awaitVIPState waits until holdfast is ready and its VRRP router is in the given state.
 func (f *Front) awaitVIPState(ctx context.Context, state vip.State) error {
 	return retry(ctx, func() error {
 		st, err := f.Status(ctx)
 		if err == nil && (!st.Ready || len(st.Routers) != 1 || st.Routers[0].State != state) {
-			err = fmt.Errorf("it is not ready as %s: %q, %+v", state, st.NotReady, st.Routers)
+			err = fmt.Errorf("not ready in state %s: %q, %+v", state, st.NotReady, st.Routers)
 		}
 		return err
 	})
 }
 
-// injectVIPOwnerPartition cuts the owner of the address off from the master, and from nobody else.
+// injectVIPOwnerPartition partitions the owner of the virtual address from the master only.
 func injectVIPOwnerPartition(ctx context.Context, s *injector) error {
 	master, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -74,13 +75,13 @@ func injectVIPOwnerPartition(ctx context.Context, s *injector) error {
 	if err := s.Partition([]*redistest.Host{s.Endpoint()}, redistest.Hosts(master)); err != nil {
 		return err
 	}
-	s.recordEvent("cut the owner of the address off from %s", master.Name)
+	s.recordEvent("partitioned the owner of the virtual address from %s", master.Name)
 	err = rig.Sleep(ctx, healAfter)
 	s.recordEvent("healed the partition")
 	return errors.Join(err, s.Heal())
 }
 
-// injectQuorumLoss leaves one of them, fewer than a failover needs, for some time.
+// injectQuorumLoss temporarily kills all but one Sentinel, which leaves too few for a failover.
 func injectQuorumLoss(ctx context.Context, s *injector) error {
 	return s.killAndRestartSentinels(ctx, s.Sentinels[1:])
 }

@@ -1,12 +1,14 @@
-// Package chaos proves what is promised about failovers: it runs clients of every kind
-// through an endpoint in front of a real cluster, breaks something, and compares
-// what the clients were told with what the cluster holds in the end.
+// Package chaos tests holdfast's failover guarantees. It runs many kinds of clients through an
+// endpoint in front of a real cluster, injects a fault, and compares the replies that the clients
+// received with the cluster's final data.
 //
-// Its invariants: a client sends a command once and never hides a broken
-// connection, so whatever happened is in its evidence; the judge believes no
-// endpoint, but reads the final data from the node that the Sentinels agree on,
-// past the endpoint; an endpoint is an address, so any can be judged, and those
-// that are known to fail must.
+// Invariants:
+//   - A client sends each command once and never hides a broken connection, so its history is
+//     complete.
+//   - The checks do not trust the endpoint. They read the final data directly from the node that
+//     the Sentinels agree on.
+//   - An endpoint is only an address, so any proxy can be tested. Proxies that are known to be
+//     unsafe must fail.
 package chaos
 
 import (
@@ -21,25 +23,25 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Config says what to run.
+// Config describes a run.
 type Config struct {
 	Fault        Fault
-	Server       string // as redistest.Find takes it
+	Server       string // passed to redistest.Find
 	Endpoint     Endpoint
-	Clients      int           // at least; 0: one Troupe
-	Duration     time.Duration // how long the clients go on after the fault; 0: until the cluster is whole again
-	ReplyTimeout time.Duration // for one reply, then it counts as hung; 0: 40 s, more than an endpoint may hold
-	Log          io.Writer     // what the endpoint's program prints, and then what happened and the end of all nodes' logs; a file, or something as safe for two writers; nil: discarded
+	Clients      int           // minimum number of clients; 0 means DefaultClients
+	Duration     time.Duration // how long the clients keep running after the fault; 0 means until the cluster has recovered
+	ReplyTimeout time.Duration // wait for one reply; 0 means 40 s, longer than an endpoint may hold a command
+	Log          io.Writer     // receives the endpoint's output, then the timeline and the tail of each node's log; must be safe for two writers, like a file; nil discards
 }
 
 const (
 	defaultReplyTimeout = 40 * time.Second
-	recoveryTimeout     = 90 * time.Second // Sentinel leaves an old master alone for 11 s, a replica at a wrong one for failover-timeout
-	steadyPeriod        = time.Second      // how long the clients run before the fault, and at least after the cluster is whole again
-	sentinelPeriod      = time.Second      // a Sentinel does most things once in this time, all of them at the same moment after their common start
+	recoveryTimeout     = 90 * time.Second // Sentinel leaves an old master unchanged for 11 s, and a replica of the wrong master for failover-timeout
+	steadyPeriod        = time.Second      // minimum time that the clients run before the fault and after recovery
+	sentinelPeriod      = time.Second      // period of most Sentinel timers, which are in phase because the Sentinels start together
 )
 
-// ClusterOptions is the cluster that a fault is tried on.
+// ClusterOptions returns the options of the cluster that the fault needs.
 func (f Fault) ClusterOptions() redistest.Options {
 	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf}
 	if f.UsesVIP {
@@ -48,8 +50,8 @@ func (f Fault) ClusterOptions() redistest.Options {
 	return o
 }
 
-// Run starts a cluster and an endpoint for one run, and judges it. An error means
-// that there is no verdict.
+// Run starts a cluster and an endpoint, injects the fault and checks the outcome. An error means
+// that the run produced no report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	o := cfg.Fault.ClusterOptions()
 	o.Server = cfg.Server
@@ -61,8 +63,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	return RunOn(ctx, c, cfg)
 }
 
-// RunOn is Run on a cluster that is whole. It deletes all data in it first, and
-// may leave it broken.
+// RunOn is like Run but uses an existing, healthy cluster. It first deletes all data, and may leave
+// the cluster broken.
 func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
 	master, err := c.Master(ctx)
@@ -80,7 +82,7 @@ func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, erro
 	return cfg.execute(ctx, env, endpoint, cfg.newRunState(env.clientHost(), endpoint.Addr))
 }
 
-// setUp makes the stage as the fault wants it, and starts the endpoint there. Strike ends
+// setUp prepares the environment for the fault and starts the endpoint in it. Env.tearDown undoes
 // both.
 func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, endpoint *Front, err error) {
 	env = newEnv(c)
@@ -98,7 +100,6 @@ func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, en
 	return env, endpoint, nil
 }
 
-// withDefaults fills what was left out.
 func (cfg Config) withDefaults() Config {
 	if cfg.Clients == 0 {
 		cfg.Clients = DefaultClients
@@ -112,7 +113,7 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-// newRunState is the place where clients reach the endpoint.
+// newRunState returns the shared state for clients that dial addr from the given host.
 func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
 	return &runState{
 		dial: func(ctx context.Context) (net.Conn, error) {
@@ -125,7 +126,7 @@ func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
 	}
 }
 
-// execute is the run itself.
+// execute runs the workload and the fault, then evaluates the clients' histories.
 func (cfg Config) execute(ctx context.Context, env *Env, endpoint *Front, a *runState) (*Report, error) {
 	load := newWorkload(a, cfg.Clients)
 	observer := observeRoles(ctx, env.Nodes, a.elapsed)
@@ -159,7 +160,7 @@ func (cfg Config) execute(ctx context.Context, env *Env, endpoint *Front, a *run
 	return v, err
 }
 
-// runFault waits for the clients, injects the fault, and waits until it is over.
+// runFault waits for the clients to warm up, injects the fault, and waits until it is over.
 func (cfg Config) runFault(ctx context.Context, s *injector, load *workload, t *timeline) error {
 	if err := load.awaitWarmUp(ctx); err != nil {
 		return err
@@ -175,17 +176,17 @@ func (cfg Config) runFault(ctx context.Context, s *injector, load *workload, t *
 		return rig.Sleep(ctx, cfg.Duration)
 	}
 	if _, err := s.awaitRecovery(ctx); err != nil {
-		return fmt.Errorf("%s: the cluster does not settle: %w", cfg.Fault.Name, err)
+		return fmt.Errorf("%s: cluster did not recover: %w", cfg.Fault.Name, err)
 	}
-	s.recordEvent("the cluster is whole again")
+	s.recordEvent("the cluster has recovered")
 	return rig.Sleep(ctx, steadyPeriod)
 }
 
-// logTailLines is how many lines of each node's log are of interest.
+// logTailLines is how many lines of each node's log writeLog includes.
 const logTailLines = 200
 
-// writeLog writes what happened, with the time of day as it stands in the logs,
-// and the end of each node's own log.
+// writeLog writes the timeline and the tail of each node's log. Events carry the time of day so
+// that they can be matched with the logs.
 func (cfg Config) writeLog(c *redistest.Cluster, t *timeline, start time.Time) {
 	for _, e := range t.allEvents() {
 		fmt.Fprintf(cfg.Log, "%s  %7.3f s  %s\n", start.Add(e.At).Format("15:04:05.000"), e.At.Seconds(), e.Description)

@@ -12,18 +12,17 @@ import (
 	"holdfast/internal/suite"
 )
 
-// faultByName returns the fault of this name.
 func faultByName(t *testing.T, name string) Fault {
 	t.Helper()
 	i := slices.IndexFunc(Faults, func(f Fault) bool { return f.Name == name })
 	if i < 0 {
-		t.Fatalf("no fault is called %s", name)
+		t.Fatalf("unknown fault %s", name)
 	}
 	return Faults[i]
 }
 
-// TestCheckerDetectsEachViolation shows every way to break the promises to the judge, which must see
-// it, and nothing else.
+// TestCheckerDetectsEachViolation runs a faulty proxy for each kind of violation. The report must
+// show that violation and no unrelated one.
 func TestCheckerDetectsEachViolation(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
@@ -33,27 +32,27 @@ func TestCheckerDetectsEachViolation(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		behavior proxyBehavior
-		want     []string // columns
-		allowed  []string // columns that may follow from it
+		want     []string // columns that must fail
+		allowed  []string // columns that may fail as a side effect
 	}{
-		{"honest", forwardAll, nil, nil},
-		{"retries", everyTwentieth(isWriterPush, resendWrite), []string{"twice"}, nil},
-		{"swaps", swapReplies, []string{"wrong"}, []string{"stale"}},
-		{"pretends", everyTwentieth(isWriterSet, ackWithoutWriting), []string{"lag"}, nil},
-		{"denies", everyTwentieth(isWriterPush, applyAndReject), []string{"expired", "denied"}, nil},
-		{"doubts", everyTwentieth(isWriterPush, applyAndReplyUncertain), []string{"uncertain"}, nil},
-		{"tears", everyTwentieth(isMulti, applyHalfTransaction), []string{"broken"}, nil},
-		{"cuts", everyTwentieth(isWriterPush, closeClient), []string{"cut"}, nil},
-		{"hangs", everyTwentieth(isWriterPush, neverReply), []string{"hung"}, nil},
-		{"remembers", serveStaleReads, []string{"stale"}, nil},
-		{"delays", reorderWrites, []string{"disorder"}, []string{"lag"}},
+		{"correct proxy", forwardAll, nil, nil},
+		{"resends a write", everyTwentieth(isWriterPush, resendWrite), []string{"duplicates"}, nil},
+		{"swaps replies", swapReplies, []string{"wrong replies"}, []string{"stale reads"}},
+		{"acknowledges without writing", everyTwentieth(isWriterSet, ackWithoutWriting), []string{"lost (lag)"}, nil},
+		{"rejects an applied write", everyTwentieth(isWriterPush, applyAndReject), []string{"masterdown", "false rejects"}, nil},
+		{"replies UNCERTAIN", everyTwentieth(isWriterPush, applyAndReplyUncertain), []string{"uncertain"}, nil},
+		{"applies half a transaction", everyTwentieth(isMulti, applyHalfTransaction), []string{"inconsistent"}, nil},
+		{"closes the client", everyTwentieth(isWriterPush, closeClient), []string{"disconnects"}, nil},
+		{"never replies", everyTwentieth(isWriterPush, neverReply), []string{"timeouts"}, nil},
+		{"serves stale reads", serveStaleReads, []string{"stale reads"}, nil},
+		{"reorders writes", reorderWrites, []string{"reordered"}, []string{"lost (lag)"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cfg := Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxy(tt.behavior), Duration: 500 * time.Millisecond}
 			if tt.want != nil {
 				cfg.Fault.inject = awaitNextBug()
 			}
-			if slices.Contains(tt.want, "hung") {
+			if slices.Contains(tt.want, "timeouts") {
 				cfg.ReplyTimeout = 2 * time.Second
 			}
 			v, err := RunOn(t.Context(), c, cfg)
@@ -63,25 +62,26 @@ func TestCheckerDetectsEachViolation(t *testing.T) {
 			checkFailedColumns(t, v, faultByName(t, "f0"), tt.want, tt.allowed)
 		})
 	}
-	t.Run("dawdles", func(t *testing.T) { testWriteGapExceeded(t, c) })
-	t.Run("strays", func(t *testing.T) { testMisroutedWrites(t, c) })
-	t.Run("forgets", func(t *testing.T) { testLostSessionState(t, c) })
-	t.Run("deaf", func(t *testing.T) { testDroppedSubscriptions(t, c) })
-	t.Run("refuses", func(t *testing.T) { testRefusedConnections(t, c) })
+	t.Run("exceeds the write gap", func(t *testing.T) { testWriteGapExceeded(t, c) })
+	t.Run("misroutes writes", func(t *testing.T) { testMisroutedWrites(t, c) })
+	t.Run("loses session state", func(t *testing.T) { testLostSessionState(t, c) })
+	t.Run("drops subscriptions", func(t *testing.T) { testDroppedSubscriptions(t, c) })
+	t.Run("refuses connections", func(t *testing.T) { testRefusedConnections(t, c) })
 }
 
-// checkFailedColumns compares the columns that failed with those that must and may fail.
+// checkFailedColumns checks that all columns in want failed, and that any other failed column is in
+// allowed.
 func checkFailedColumns(t *testing.T, v *Report, f Fault, want, allowed []string) {
 	t.Helper()
 	failed := v.FailedColumns(f, "confirmed")
 	for _, name := range want {
 		if !slices.Contains(failed, name) {
-			t.Errorf("%s is zero, and should not be", name)
+			t.Errorf("column %s = 0, want nonzero", name)
 		}
 	}
 	for _, name := range failed {
 		if !slices.Contains(want, name) && !slices.Contains(allowed, name) {
-			t.Errorf("%s is not zero, and should be", name)
+			t.Errorf("column %s is nonzero, want 0", name)
 		}
 	}
 	if t.Failed() {
@@ -89,29 +89,29 @@ func checkFailedColumns(t *testing.T, v *Report, f Fault, want, allowed []string
 	}
 }
 
-// testWriteGapExceeded asks for more than any endpoint can do.
+// testWriteGapExceeded sets a write gap limit that no endpoint can meet.
 func testWriteGapExceeded(t *testing.T, c *redistest.Cluster) {
-	f := Fault{Name: "dawdle", Strict: true, MaxWriteGap: time.Nanosecond, inject: injectNothing}
+	f := Fault{Name: "impossible-gap", Strict: true, MaxWriteGap: time.Nanosecond, inject: injectNothing}
 	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(forwardAll), Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, f, []string{"late"}, nil)
+	checkFailedColumns(t, v, f, []string{"gap exceeded"}, nil)
 }
 
-// testMisroutedWrites lets some writes go to another application's Redis.
+// testMisroutedWrites sends some writes to another application's Redis.
 func testMisroutedWrites(t *testing.T, c *redistest.Cluster) {
-	f := Fault{Name: "stray", Strict: true, setUp: setUpForeignCluster, inject: awaitNextBug()}
+	f := Fault{Name: "misroute", Strict: true, setUp: setUpForeignCluster, inject: awaitNextBug()}
 	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(everyTwentieth(isWriterSet, misrouteWrite)),
 		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, f, []string{"strayed", "lag"}, nil)
+	checkFailedColumns(t, v, f, []string{"misrouted", "lost (lag)"}, nil)
 }
 
-// testLostSessionState looks for every kind of state in an endpoint that keeps connections
-// and loses what belongs to them.
+// testLostSessionState checks that every kind of lost state is detected when an endpoint keeps
+// client connections open but drops their state.
 func testLostSessionState(t *testing.T, c *redistest.Cluster) {
 	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxy(dropSessionState),
 		Duration: 4 * time.Second, ReplyTimeout: 2 * time.Second})
@@ -120,15 +120,15 @@ func testLostSessionState(t *testing.T, c *redistest.Cluster) {
 	}
 	for _, kind := range []string{"db", "name", "MULTI", "tracking"} {
 		if v.StateLost[kind] == 0 {
-			t.Errorf("it did not see that the endpoint forgets: %s", kind)
+			t.Errorf("lost session state was not detected: %s", kind)
 		}
 	}
 	if v.Disconnects != 0 {
-		t.Errorf("%d connections were cut, by an endpoint that cuts none", v.Disconnects)
+		t.Errorf("Disconnects = %d, want 0", v.Disconnects)
 	}
 }
 
-// testRefusedConnections closes the endpoint's listener in mid-run.
+// testRefusedConnections closes the endpoint's listener during the run.
 func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
 	closing := func(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
 		inner, err := faultyProxy(forwardAll)(ctx, s, log)
@@ -151,10 +151,10 @@ func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"refused"}, []string{"cut"})
+	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"refused"}, []string{"disconnects"})
 }
 
-// relayFirstN relays so many connections to addr, and then listens no more.
+// relayFirstN relays the first n connections to addr and then closes the listener.
 func relayFirstN(l net.Listener, addr string, n int) {
 	for range n {
 		client, err := l.Accept()
@@ -177,8 +177,8 @@ func relayFirstN(l net.Listener, addr string, n int) {
 	l.Close()
 }
 
-// TestFailoverExposesNaiveEndpoints runs a planned failover against endpoints that are known to lose
-// clients, or writes.
+// TestFailoverExposesNaiveEndpoints runs a planned failover against endpoints that are known to
+// drop clients or lose writes.
 func TestFailoverExposesNaiveEndpoints(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
@@ -189,8 +189,8 @@ func TestFailoverExposesNaiveEndpoints(t *testing.T) {
 		endpoint Endpoint
 		want     []string
 	}{
-		{"follows and cuts", Naive, []string{"cut", "lost"}},
-		{"stays", faultyProxy(forwardAll), []string{"lost"}},
+		{"follows the master and closes clients", Naive, []string{"disconnects", "lost (old master)"}},
+		{"stays with the old master", faultyProxy(forwardAll), []string{"lost (old master)"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := faultByName(t, "f1")
@@ -200,20 +200,20 @@ func TestFailoverExposesNaiveEndpoints(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkFailedColumns(t, v, f, tt.want, []string{"lag", "stale", "missed", "state"})
+			checkFailedColumns(t, v, f, tt.want, []string{"lost (lag)", "stale reads", "missed msgs", "state lost"})
 			if v.WriteGap < 100*time.Millisecond {
-				t.Errorf("the gap is %s, although all writes after the promotion were lost for a while", v.WriteGap)
+				t.Errorf("WriteGap = %s, want at least 100ms because writes were lost after the promotion", v.WriteGap)
 			}
 		})
 	}
 }
 
-// testDroppedSubscriptions lets the endpoint lose subscriptions without a word.
+// testDroppedSubscriptions uses an endpoint that silently drops subscriptions.
 func testDroppedSubscriptions(t *testing.T, c *redistest.Cluster) {
 	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxyDroppingSubs(forwardAll, time.Second/2),
 		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"missed"}, nil)
+	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"missed msgs"}, nil)
 }

@@ -14,52 +14,52 @@ import (
 
 type reply = respclient.Reply
 
-// runState is what all clients of one run share. It does not change, but for the
-// channels, which are closed in this order.
+// runState is shared by all clients of a run. It is immutable, except that stop and then drain are
+// closed.
 type runState struct {
-	dial         func(context.Context) (net.Conn, error) // to the endpoint
+	dial         func(context.Context) (net.Conn, error) // connects to the endpoint
 	startedAt    time.Time
-	replyTimeout time.Duration // how long a client waits for a reply, before it calls the command hung
-	slowdown     int           // factor for every client's pace: more clients, the same load
-	pauseMu      sync.RWMutex  // held by each client that is at work, and by who wants them all to pause
+	replyTimeout time.Duration // how long a client waits for a reply
+	slowdown     int           // multiplies every client's interval, so that more clients produce the same load
+	pauseMu      sync.RWMutex  // read-locked by a client during a step; write-locked to pause all clients
 
-	stop  chan struct{} // no more work: sources end
-	drain chan struct{} // all sources have ended: sinks take what is under way and end
+	stop  chan struct{} // closed to stop the producers
+	drain chan struct{} // closed once all producers have stopped; consumers read what is in flight and stop
 }
 
 func (a *runState) elapsed() time.Duration { return time.Since(a.startedAt) }
 
-// worker is one client program.
+// worker is one simulated application.
 type worker interface {
-	run()             // until stop or drain
-	base() *client    // its connection and evidence
-	isProducer() bool // ends at stop; a sink ends at drain
+	run()             // returns after stop or drain is closed
+	base() *client    // its connection and history
+	isProducer() bool // a producer returns at stop, a consumer at drain
 }
 
-// client is one connection and what it saw. When it is cut it connects again,
-// and it never sends a command twice.
+// client is one connection and its history. It reconnects after a disconnect and never sends a
+// command twice.
 type client struct {
 	*runState
 	history
 	name         string
-	conn         *respclient.Conn // nil while there is none
-	onConnect    func() bool      // sets up the session of a new connection
-	needsBackoff bool             // the last connection broke: wait before the next
+	conn         *respclient.Conn // nil while disconnected
+	onConnect    func() bool      // sets up the session on a new connection
+	needsBackoff bool             // the last connection failed, so wait before dialing again
 
 	warmOnce sync.Once
-	warm     chan struct{} // closed after the first right reply
+	warm     chan struct{} // closed after the first correct reply
 }
 
 func (c *client) base() *client    { return c }
 func (c *client) isProducer() bool { return true }
 
-// redialDelay is the pause after a connection broke or could not be opened. Without it
-// an endpoint that accepts and cuts would be asked so often that the Sentinels
-// starve on a small machine.
+// redialDelay is the pause after a connection broke or could not be opened. Without it, an endpoint
+// that accepts and immediately closes connections would be dialed so often that the Sentinels get
+// no CPU time on a small machine.
 const redialDelay = 50 * time.Millisecond
 
-// runEvery calls turn about once per pause, with a connection whose session is set
-// up, until stop.
+// runEvery calls step about once per interval until stop is closed. It connects first if necessary,
+// and skips the step if that fails.
 func (c *client) runEvery(interval time.Duration, step func()) {
 	tick := time.NewTicker(interval * time.Duration(c.slowdown))
 	defer tick.Stop()
@@ -77,7 +77,8 @@ func (c *client) runEvery(interval time.Duration, step func()) {
 	}
 }
 
-// ensureConn connects and sets up the session, unless that is done.
+// ensureConn connects and sets up the session if necessary. It reports whether the client is
+// connected.
 func (c *client) ensureConn() bool {
 	if c.conn != nil {
 		return true
@@ -102,7 +103,7 @@ func (c *client) ensureConn() bool {
 	return true
 }
 
-// disconnect closes the connection of our own will.
+// disconnect closes the connection from the client's side.
 func (c *client) disconnect() {
 	if c.conn != nil {
 		c.conn.Close()
@@ -110,7 +111,7 @@ func (c *client) disconnect() {
 	}
 }
 
-// recordConnError notes why there is no reply, and closes.
+// recordConnError counts err as a timeout or a disconnect and closes the connection.
 func (c *client) recordConnError(err error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -122,8 +123,8 @@ func (c *client) recordConnError(err error) {
 	c.needsBackoff = true
 }
 
-// do sends a command and waits for its reply. Without one it returns false, and
-// the connection is gone.
+// do sends a command and waits for the reply. If none arrives, it closes the connection and returns
+// false.
 func (c *client) do(args ...string) (reply, bool) {
 	start := c.elapsed()
 	if err := c.conn.Send(args...); err != nil {
@@ -133,7 +134,7 @@ func (c *client) do(args ...string) (reply, bool) {
 	return c.receive(start)
 }
 
-// receive waits for the reply to a command sent at began.
+// receive waits for the reply to a command that was sent at start.
 func (c *client) receive(start time.Duration) (reply, bool) {
 	r, err := c.conn.Receive()
 	if err != nil {
@@ -147,32 +148,31 @@ func (c *client) receive(start time.Duration) (reply, bool) {
 	return r, true
 }
 
-// maxWrongReplies bounds the wrong replies that one client remembers.
+// maxWrongReplies limits the wrong replies that one client records.
 const maxWrongReplies = 100
 
-// recordWrongReply notes a reply that cannot be the answer to its command. What follows
-// on this connection could not be told from answers, so it is closed.
+// recordWrongReply records a reply that cannot belong to its command. It closes the connection,
+// because later replies could no longer be matched to commands.
 func (c *client) recordWrongReply(r reply, command string) {
 	if len(c.wrongReplies) < maxWrongReplies {
-		c.wrongReplies = append(c.wrongReplies, fmt.Sprintf("%s: %s answered %.80s", c.name, command, r))
+		c.wrongReplies = append(c.wrongReplies, fmt.Sprintf("%s: %s returned %.80s", c.name, command, r))
 	}
 	c.disconnect()
 }
 
-// recordCorrectReply notes a reply that is an answer to its command.
 func (c *client) recordCorrectReply() {
 	c.replies++
 	c.warmOnce.Do(func() { close(c.warm) })
 }
 
-// query sends a command that has no effect. It returns false without a reply, with
-// an error, or with a reply that wanted does not accept, which is then a wrong one.
+// query sends a command whose effect is not tracked. It returns false if there is no reply, an
+// error reply, or a reply that isExpected rejects. The last case is recorded as a wrong reply.
 func (c *client) query(isExpected func(reply) bool, args ...string) (reply, bool) {
 	r, ok := c.do(args...)
 	return r, ok && c.classifyReply(r, isExpected, args[0]) == acked
 }
 
-// classifyReply says what a reply means for its command.
+// classifyReply returns the outcome of a command, given its reply.
 func (c *client) classifyReply(r reply, isExpected func(reply) bool, command string) outcome {
 	switch {
 	case r.Failed() && hasErrorCode(r.Text, codeUncertain):
@@ -187,7 +187,7 @@ func (c *client) classifyReply(r reply, isExpected func(reply) bool, command str
 	return acked
 }
 
-// trackedWrite sends a command that leaves id in s, and records what became of it.
+// trackedWrite sends a command that stores id in s, and records the outcome.
 func (c *client) trackedWrite(s *series, id string, isExpected func(reply) bool, args ...string) outcome {
 	start := c.elapsed()
 	o := unknown
@@ -198,25 +198,25 @@ func (c *client) trackedWrite(s *series, id string, isExpected func(reply) bool,
 	return o
 }
 
-// newSeries makes a series of this client.
+// newSeries adds a series to the client's history.
 func (c *client) newSeries(key string) *series {
 	s := &series{key: key}
 	c.series = append(c.series, s)
 	return s
 }
 
-// hasErrorCode reports whether an error text begins with this word.
+// hasErrorCode reports whether word is the first word of an error reply's text.
 func hasErrorCode(text, word string) bool {
 	return text == word || len(text) > len(word) && text[:len(word)+1] == word+" "
 }
 
-// The replies that commands are known by.
+// Predicates for expected replies.
 
 func isOK(r reply) bool      { return r.Kind == '+' && r.Text == "OK" }
 func isInteger(r reply) bool { return r.Kind == ':' }
 func isQueued(r reply) bool  { return r.Kind == '+' && r.Text == "QUEUED" }
 
-// isText reports whether the reply is this very text.
+// isText returns a predicate that matches a bulk or simple string equal to text.
 func isText(text string) func(reply) bool {
 	return func(r reply) bool { return (r.Kind == '$' || r.Kind == '+') && r.Text == text }
 }

@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// DefaultClients is the number of clients of which every kind has at least one.
+// DefaultClients is the smallest number of clients that includes every kind.
 const DefaultClients = 31
 
-// workload is all clients of a run.
+// workload is the set of all clients of a run.
 type workload struct {
 	*runState
 	workers []worker
-	counts  map[string]int // clients so far, by kind
+	counts  map[string]int // number of clients created, by kind
 
 	producers, consumers sync.WaitGroup
 }
 
-// newWorkload makes at least n clients: a troupe, then more of the same, in groups
-// that belong together.
+// newWorkload creates at least n clients. It adds them in groups that work together, cycling
+// through all kinds.
 func newWorkload(a *runState, n int) *workload {
 	c := &workload{runState: a, counts: make(map[string]int)}
 	a.slowdown = max(1, (n+DefaultClients-1)/DefaultClients)
@@ -38,7 +38,7 @@ func newWorkload(a *runState, n int) *workload {
 	return c
 }
 
-// newClient makes the next client of a kind.
+// newClient creates the next client of a kind.
 func (c *workload) newClient(kind string) *client {
 	c.counts[kind]++
 	return &client{
@@ -72,9 +72,9 @@ func (c *workload) addPubSubClients() {
 }
 
 func (c *workload) addQueueClients() {
-	f := c.newClient("feeder")
+	f := c.newClient("producer")
 	key := "queue:" + f.name
-	c.add(newQueueProducer(f, key), newQueueConsumer(c.newClient("waiter"), key))
+	c.add(newQueueProducer(f, key), newQueueConsumer(c.newClient("consumer"), key))
 }
 
 func (c *workload) addTransferClients() {
@@ -88,19 +88,19 @@ func (c *workload) addIncrementers() {
 }
 
 func (c *workload) addCacheClients() {
-	w := c.newClient("changer")
+	w := c.newClient("cache-writer")
 	key, lastAcked := "cached:"+w.name, new(atomic.Int64)
-	c.add(newCacheWriter(w, key, lastAcked), newCacheReader(c.newClient("cacher"), key, lastAcked))
+	c.add(newCacheWriter(w, key, lastAcked), newCacheReader(c.newClient("cache-reader"), key, lastAcked))
 }
 
 func (c *workload) addStandaloneClients() {
-	c.add(newIdleClient(c.newClient("idler")), newIdleClient(c.newClient("idler")),
+	c.add(newIdleClient(c.newClient("idle")), newIdleClient(c.newClient("idle")),
 		newPipeliner(c.newClient("pipeliner")), newPipeliner(c.newClient("pipeliner")),
-		newSelectClient(c.newClient("selector")), newNamedClient(c.newClient("namer")),
-		newOneShotClient(c.newClient("newcomer")), newScriptClient(c.newClient("scripter")))
+		newSelectClient(c.newClient("select")), newNamedClient(c.newClient("named")),
+		newOneShotClient(c.newClient("one-shot")), newScriptClient(c.newClient("script")))
 }
 
-// start sets all clients going. The crew must be finished.
+// start starts all clients. The caller must call stopAndWait.
 func (c *workload) start() {
 	for _, p := range c.workers {
 		if p.isProducer() {
@@ -111,11 +111,11 @@ func (c *workload) start() {
 	}
 }
 
-// warmUpTimeout bounds the time until every client has had its first right reply; only
-// subscribers and waiters may need somebody else for that.
+// warmUpTimeout limits the wait for every client's first correct reply. Only subscribers and queue
+// consumers may depend on another client for theirs.
 const warmUpTimeout = 20 * time.Second
 
-// awaitWarmUp waits until every client has had its first right reply.
+// awaitWarmUp waits until every client has received a correct reply.
 func (c *workload) awaitWarmUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, warmUpTimeout)
 	defer cancel()
@@ -133,13 +133,13 @@ func (c *workload) awaitWarmUp(ctx context.Context) error {
 		}
 	}
 	if notReady != nil {
-		return fmt.Errorf("the endpoint does not serve everybody, even without a fault: %s", strings.Join(notReady, ", "))
+		return fmt.Errorf("clients got no correct reply before the fault was injected: %s", strings.Join(notReady, ", "))
 	}
 	return nil
 }
 
-// stopAndWait tells the clients to stop, sources before sinks, and waits for them: no
-// longer than their patience for one reply, twice.
+// stopAndWait stops the producers, then the consumers, and waits for them. It takes at most twice
+// the reply timeout.
 func (c *workload) stopAndWait() {
 	close(c.stop)
 	c.producers.Wait()
@@ -150,7 +150,7 @@ func (c *workload) stopAndWait() {
 	}
 }
 
-// clients returns all clients, and so all evidence.
+// clients returns all clients with their histories.
 func (c *workload) clients() []*client {
 	all := make([]*client, len(c.workers))
 	for i, p := range c.workers {

@@ -15,40 +15,40 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// proxyBehavior answers some commands that a client sent together. An honest one forwards
-// each and returns the reply; nil cuts the client.
+// proxyBehavior returns the replies to a batch of commands from one client. A correct one forwards
+// each command. A nil result closes the client.
 type proxyBehavior func(l *faultyConn, commands []redcon.Command) []string
 
-// bugCount counts the tricks that were played.
+// bugCount counts how often a faulty proxy has misbehaved.
 var bugCount atomic.Int64
 
-// awaitNextBug returns the inject of a fault that lasts until the next trick was played.
+// awaitNextBug returns an inject function that waits until a faulty proxy misbehaves again.
 func awaitNextBug() func(context.Context, *injector) error {
 	before := bugCount.Load()
 	return func(ctx context.Context, _ *injector) error {
 		return retry(ctx, func() error {
 			if bugCount.Load() == before {
-				return errors.New("no trick was played")
+				return errors.New("the faulty proxy has not misbehaved yet")
 			}
 			return nil
 		})
 	}
 }
 
-// faultyConn is one client of a crooked proxy and its own upstream.
+// faultyConn is one client of a faulty proxy, with its dedicated upstream.
 type faultyConn struct {
 	target        string
 	foreignAddr   string // another application's Redis
 	client        net.Conn
 	upstream      *respclient.Conn
-	dialedAt      time.Time // of the upstream
-	count         int       // for the trick
+	dialedAt      time.Time // when the upstream was dialed
+	count         int       // for use by the proxyBehavior
 	lastReplies   map[string]string
 	delayedWrite  []byte
-	dropSubsAfter time.Duration // a subscription is forgotten after so long; 0: never
+	dropSubsAfter time.Duration // subscriptions are dropped after this time; 0 means never
 }
 
-// faultyProxy is an Endpoint that follows no failover, and plays a trick.
+// faultyProxy returns an Endpoint with the given behavior. It does not follow failovers.
 func faultyProxy(behavior proxyBehavior) Endpoint { return faultyProxyDroppingSubs(behavior, 0) }
 
 func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration) Endpoint {
@@ -107,7 +107,7 @@ func serveFaulty(ctx context.Context, l *faultyConn, behavior proxyBehavior) {
 	}
 }
 
-// redial replaces the upstream, and forgets all that it knew.
+// redial replaces the upstream, which discards its session state.
 func (l *faultyConn) redial() error {
 	if l.upstream != nil {
 		l.upstream.Close()
@@ -120,8 +120,8 @@ func (l *faultyConn) redial() error {
 	return nil
 }
 
-// forward sends raw bytes to the upstream and returns the next reply, after the
-// pushes before it.
+// forward sends raw bytes to the upstream and returns the next reply, preceded by any push
+// messages.
 func (l *faultyConn) forward(raw []byte) (replies []string) {
 	if _, err := l.upstream.Write(raw); err != nil {
 		return nil
@@ -137,8 +137,8 @@ func (l *faultyConn) forward(raw []byte) (replies []string) {
 	}
 }
 
-// relay serves a subscriber: bytes in both directions. What goes down ends with
-// the client, what comes up ends with the last upstream.
+// relay copies bytes in both directions for a subscriber. Copying to the server ends when the
+// client closes; copying to the client ends when the last upstream closes.
 func (l *faultyConn) relay(ctx context.Context, raw []byte) {
 	defer context.AfterFunc(ctx, func() { l.client.Close() })()
 	if _, err := l.upstream.Write(raw); err != nil {
@@ -172,12 +172,12 @@ func (l *faultyConn) relay(ctx context.Context, raw []byte) {
 
 func commandName(c redcon.Command) string { return strings.ToUpper(string(c.Args[0])) }
 
-// matchesCommand reports whether the command names this place of a writer.
+// matchesCommand reports whether c is the given command and its key starts with keyPrefix.
 func matchesCommand(c redcon.Command, command, keyPrefix string) bool {
 	return commandName(c) == command && len(c.Args) > 1 && strings.HasPrefix(string(c.Args[1]), keyPrefix)
 }
 
-// forwardAll forwards everything.
+// forwardAll forwards every command, as a correct proxy does.
 func forwardAll(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
@@ -189,7 +189,7 @@ func forwardAll(l *faultyConn, commands []redcon.Command) (replies []string) {
 	return replies
 }
 
-// everyTwentieth plays a trick on every twentieth command that is one of those.
+// everyTwentieth applies behavior to every twentieth matching command and forwards the rest.
 func everyTwentieth(matches func(redcon.Command) bool, behavior func(l *faultyConn, c redcon.Command) []string) proxyBehavior {
 	return func(l *faultyConn, commands []redcon.Command) (replies []string) {
 		for _, c := range commands {
@@ -215,7 +215,7 @@ func isWriterSet(c redcon.Command) bool    { return matchesCommand(c, "SET", "wr
 func isMulti(c redcon.Command) bool        { return commandName(c) == "MULTI" }
 func isReaderLindex(c redcon.Command) bool { return matchesCommand(c, "LINDEX", "list:reader") }
 
-// resendWrite sends a write, loses the connection, and sends the write again.
+// resendWrite sends a write, reconnects, and sends the write again.
 func resendWrite(l *faultyConn, c redcon.Command) []string {
 	if _, err := l.upstream.Write(c.Raw); err != nil || l.redial() != nil {
 		return nil
@@ -223,7 +223,7 @@ func resendWrite(l *faultyConn, c redcon.Command) []string {
 	return l.forward(c.Raw)
 }
 
-// swapReplies exchanges the first two replies of the third batch.
+// swapReplies swaps the first two replies of the third batch.
 func swapReplies(l *faultyConn, commands []redcon.Command) []string {
 	replies := forwardAll(l, commands)
 	if len(replies) > 1 {
@@ -236,7 +236,7 @@ func swapReplies(l *faultyConn, commands []redcon.Command) []string {
 	return replies
 }
 
-// dropSessionState reconnects to the master five times a second, without the state.
+// dropSessionState reconnects to the master five times a second without restoring session state.
 func dropSessionState(l *faultyConn, commands []redcon.Command) []string {
 	if time.Since(l.dialedAt) > 200*time.Millisecond && l.redial() != nil {
 		return nil
@@ -244,7 +244,7 @@ func dropSessionState(l *faultyConn, commands []redcon.Command) []string {
 	return forwardAll(l, commands)
 }
 
-// ackWithoutWriting says OK to a write that it does not send.
+// ackWithoutWriting replies OK to a write without forwarding it.
 func ackWithoutWriting(*faultyConn, redcon.Command) []string { return []string{"+OK\r\n"} }
 
 // misrouteWrite sends a write to another application's Redis.
@@ -257,19 +257,19 @@ func misrouteWrite(l *faultyConn, c redcon.Command) []string {
 	return (&faultyConn{upstream: sideConn}).forward(c.Raw)
 }
 
-// applyAndReject applies a write and says that it did not.
+// applyAndReject applies a write and replies that it was not executed.
 func applyAndReject(l *faultyConn, c redcon.Command) []string {
 	l.forward(c.Raw)
 	return []string{"-MASTERDOWN not executed\r\n"}
 }
 
-// applyAndReplyUncertain applies a write and says that nobody knows.
+// applyAndReplyUncertain applies a write and replies that its outcome is unknown.
 func applyAndReplyUncertain(l *faultyConn, c redcon.Command) []string {
 	l.forward(c.Raw)
 	return []string{"-UNCERTAIN it may have been applied\r\n"}
 }
 
-// applyHalfTransaction applies half of a transaction that nobody asked for.
+// applyHalfTransaction applies one half of a transfer that no client sent.
 func applyHalfTransaction(l *faultyConn, c redcon.Command) []string {
 	sideConn, err := respclient.Dial(l.target, time.Minute)
 	if err != nil {
@@ -282,16 +282,15 @@ func applyHalfTransaction(l *faultyConn, c redcon.Command) []string {
 	return l.forward(c.Raw)
 }
 
-// closeClient closes the connection.
 func closeClient(*faultyConn, redcon.Command) []string { return nil }
 
-// neverReply never answers: it waits until the client has given up.
+// neverReply waits until the client gives up.
 func neverReply(l *faultyConn, _ redcon.Command) []string {
 	_, _ = l.client.Read(make([]byte, 1))
 	return nil
 }
 
-// serveStaleReads answers a read from the time before.
+// serveStaleReads replies to a read with the result of the previous read of that key.
 func serveStaleReads(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		r := l.forward(c.Raw)
@@ -312,7 +311,7 @@ func serveStaleReads(l *faultyConn, commands []redcon.Command) (replies []string
 	return replies
 }
 
-// reorderWrites acknowledges a write and sends it after the next one.
+// reorderWrites acknowledges a write immediately but forwards it after the next one.
 func reorderWrites(l *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
 		if isWriterPush(c) && l.delayedWrite == nil {

@@ -10,20 +10,20 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// finalData is the final truth: what the node that the Sentinels agree on holds, read
-// on a connection of its own that passes no endpoint.
+// finalData reads the data of the master that the Sentinels agree on. It uses a direct connection
+// that bypasses the endpoint.
 type finalData struct {
 	conn *respclient.Conn
 	db   string
 }
 
-// dataTimeout bounds one question.
+// dataTimeout limits one query.
 const dataTimeout = 10 * time.Second
 
 func openFinalData(ctx context.Context, n *redistest.Node) (*finalData, error) {
 	nc, err := n.Host.DialContext(ctx, "tcp", n.Addr)
 	if err != nil {
-		return nil, fmt.Errorf("final data of %s: %w", n, err)
+		return nil, fmt.Errorf("read final data from %s: %w", n, err)
 	}
 	return &finalData{conn: respclient.New(nc, dataTimeout)}, nil
 }
@@ -36,12 +36,12 @@ func (d *finalData) do(args ...string) (reply, error) {
 		err = fmt.Errorf("%s", r.Text)
 	}
 	if err != nil {
-		return r, fmt.Errorf("final data, %s: %w", args[0], err)
+		return r, fmt.Errorf("read final data: %s: %w", args[0], err)
 	}
 	return r, nil
 }
 
-// selectDB selects a database; "" is 0.
+// selectDB selects a database; "" means 0.
 func (d *finalData) selectDB(db string) error {
 	if d.db == db {
 		return nil
@@ -55,7 +55,7 @@ func (d *finalData) selectDB(db string) error {
 	return err
 }
 
-// list returns the elements of a list, none if there is none.
+// list returns the elements of a list, or none if the key does not exist.
 func (d *finalData) list(db, key string) ([]string, error) {
 	if err := d.selectDB(db); err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (d *finalData) list(db, key string) ([]string, error) {
 	return elemTexts(r), err
 }
 
-// values returns the values of string keys, "" for one that does not exist.
+// values returns the values of string keys, with "" for a missing key.
 func (d *finalData) values(db string, keys []string) ([]string, error) {
 	if err := d.selectDB(db); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func elemTexts(r reply) []string {
 	return all
 }
 
-// storedIDs returns the ids that a series has left in its place, in their order.
+// storedIDs returns the IDs of a series that are present in the data, in stored order.
 func (d *finalData) storedIDs(s *series) ([]string, error) {
 	if !s.keyPerID {
 		return d.list(s.db, s.key)
@@ -101,7 +101,7 @@ func (d *finalData) storedIDs(s *series) ([]string, error) {
 	return slices.DeleteFunc(values, func(v string) bool { return v == "" }), err
 }
 
-// wrongDBIDs returns the ids of a series that are in database 0 but should not be.
+// wrongDBIDs returns the IDs of a series that are in database 0 but belong in another.
 func (d *finalData) wrongDBIDs(s *series) ([]string, error) {
 	if s.db == "" {
 		return nil, nil

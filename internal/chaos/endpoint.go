@@ -16,22 +16,22 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Endpoint puts something in front of the cluster, on the host s.Endpoint(). The
-// log takes what its program prints; if it is nil, Program captures that.
+// Endpoint starts a proxy in front of the cluster, on the host s.Endpoint(). The proxy's output
+// goes to log. If log is nil, RunningEndpoint.Process captures it.
 type Endpoint func(ctx context.Context, s *Env, log io.Writer) (*Front, error)
 
-// Front is an endpoint that runs.
+// RunningEndpoint is an endpoint that has been started.
 type Front struct {
-	Addr    string       // for clients
-	Stop    func()       // ends it, and waits until it has ended
-	Process *rig.Process // nil: it has none
+	Addr    string       // address that clients connect to
+	Stop    func()       // stops the endpoint and waits for it to exit
+	Process *rig.Process // nil if the endpoint is not a separate process
 
-	// What a holdfast can be asked, and told; nil for others.
+	// Status and Switchover are nil unless the endpoint is holdfast.
 	Status     func(context.Context) (*health.Status, error)
-	Switchover func(context.Context) error // a planned failover of its own making
+	Switchover func(context.Context) error // runs holdfast switchover
 }
 
-// Start runs the endpoint and waits until it answers PING.
+// Start starts the endpoint and waits until it replies to PING.
 func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*Front, error) {
 	return e.start(ctx, newEnv(c), log)
 }
@@ -48,12 +48,12 @@ func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*Front, err
 	err = await(ctx, func() error { return ping(ctx, s.clientHost(), endpoint.Addr) })
 	if err != nil {
 		endpoint.Stop()
-		return nil, fmt.Errorf("the endpoint %s: %w", endpoint.Addr, err)
+		return nil, fmt.Errorf("endpoint %s: %w", endpoint.Addr, err)
 	}
 	return endpoint, nil
 }
 
-// ping asks for one PONG, from a host.
+// ping sends PING to addr from the given host and expects PONG.
 func ping(ctx context.Context, from *redistest.Host, addr string) error {
 	nc, err := from.DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -63,13 +63,13 @@ func ping(ctx context.Context, from *redistest.Host, addr string) error {
 	defer c.Close()
 	r, err := c.Do("PING")
 	if err == nil && r.Text != "PONG" {
-		err = fmt.Errorf("PING answered %s", r)
+		err = fmt.Errorf("PING returned %s", r)
 	}
 	return err
 }
 
-// Direct is no endpoint at all: the address of the first master, whoever is
-// master later.
+// Direct is an Endpoint without a proxy: clients connect to the initial master, even after a
+// failover.
 func Direct(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	master, err := s.Master(ctx)
 	if err != nil {
@@ -78,7 +78,7 @@ func Direct(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	return &Front{Addr: master.Addr, Stop: func() {}}, nil
 }
 
-// startProcess runs a program whose last argument is the file with this configuration.
+// startProcess writes conf to a temporary file and runs binary with that file as its last argument.
 func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*Front, error) {
 	path, err := exec.LookPath(binary)
 	if err != nil {
@@ -100,6 +100,6 @@ func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary
 	}
 	return &Front{Addr: addr, Process: p, Stop: func() {
 		p.Kill()
-		_ = os.RemoveAll(dir) // in the system's own directory for such files
+		_ = os.RemoveAll(dir) // best effort: it is in the system's temporary directory
 	}}, nil
 }

@@ -10,83 +10,82 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Fault is one thing that goes wrong.
+// Fault is a failure scenario that a run injects.
 type Fault struct {
 	Name  string // f1, f2, ...
 	Title string
-	// Strict: no node fails, so nothing that was acknowledged may be missing and no
-	// error is excused. Otherwise what the dying master had acknowledged and not yet
-	// replicated is excused, and a write that it left unanswered is UNCERTAIN.
+	// Strict means that no data node fails, so no acknowledged write may be missing and no error is
+	// tolerated. Otherwise, writes that the failing master had acknowledged but not replicated may
+	// be lost, and writes that it did not reply to may return UNCERTAIN.
 	Strict bool
-	// RollsBack: the failover is undone after the promotion, so that who writes to a
-	// promoted node before the Sentinels agree on it (release: promoted) may lose what
-	// was sent until there was a sign of that.
+	// RollsBack means that the failover is undone after the promotion. An endpoint that writes to a
+	// promoted node before the Sentinels agree on it (release: promoted) may lose the writes that
+	// it sent before it could detect the rollback.
 	RollsBack bool
-	// MinoritySide: the endpoint is on the wrong side of a partition. What it wrote there is
-	// lost with its master, and nobody can know of the partition at once: writes sent
-	// before it fenced itself off are excused, and not one that was sent later.
+	// MinoritySide means that the endpoint is on the minority side of a partition, where writes are
+	// lost with the old master. A partition cannot be detected immediately, so losing writes sent
+	// before the endpoint fenced is tolerated. Losing any later write is not.
 	MinoritySide bool
-	// FreezesEndpoint: the endpoint has no core at the wrong moment. To what it had sent before it
-	// finds answers of which nobody knows whether they came before the promotion.
+	// FreezesEndpoint means that the endpoint gets no CPU time during the failover. When it
+	// resumes, it cannot tell whether the replies waiting for it were sent before the promotion.
 	FreezesEndpoint bool
-	// NeedsNamespaces: needs a network that can be cut, and so root.
+	// NeedsNamespaces means that the fault partitions the network, which requires root.
 	NeedsNamespaces bool
-	// HoldfastOnly: only a holdfast can be put to it.
+	// HoldfastOnly means that the fault applies to no other endpoint.
 	HoldfastOnly bool
-	// UsesVIP: two endpoints share a virtual address.
+	// UsesVIP means that two endpoints share a virtual address.
 	UsesVIP bool
-	// MovesVIP: the address moves to another node, which ends all connections.
+	// MovesVIP means that the virtual address moves to another node, which closes all connections.
 	MovesVIP bool
-	// MaxWriteGap bounds the kept gap; 0: nothing does, for that is a machine's matter.
+	// MaxWriteGap limits Report.WriteGap. 0 means no limit, because the gap depends on the machine.
 	MaxWriteGap time.Duration
-	// The kept gap to reach with each release, as far as there is one. The time in
-	// which the new master cannot be reached comes on top.
+	// GoalPromoted and GoalConfirmed are the target write gaps for each failover.release setting,
+	// or 0 if there is none. Any time during which the new master is unreachable is added.
 	GoalPromoted, GoalConfirmed time.Duration
 
-	sentinelConf []string                          // lines for the Sentinels' configuration
-	setUp        func(context.Context, *Env) error // before the endpoint starts; nil: nothing
+	sentinelConf []string                          // extra lines for the Sentinels' configuration
+	setUp        func(context.Context, *Env) error // optional; runs before the endpoint starts
 	inject       func(context.Context, *injector) error
 }
 
-// The kept gap to reach after a planned failover, and after one that the
-// Sentinels have to notice first.
+// Target write gaps for a planned failover, and for a crash that the Sentinels must detect first.
 const (
 	plannedGoalPromoted, plannedGoalConfirmed = 200 * time.Millisecond, 1300 * time.Millisecond
 	crashGoalPromoted, crashGoalConfirmed     = 1500 * time.Millisecond, 2400 * time.Millisecond
 )
 
-// Faults are all there are, in order.
+// Faults lists all faults in table order.
 var Faults = []Fault{
 	{Name: "f0", Title: "no fault", Strict: true, inject: injectNothing},
 	{Name: "f1", Title: "planned failover", Strict: true, GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, inject: injectPlannedFailover},
-	{Name: "switchover", Title: "planned by `holdfast switchover`", Strict: true, HoldfastOnly: true, GoalPromoted: 250 * time.Millisecond, inject: injectSwitchover},
+	{Name: "switchover", Title: "planned failover with `holdfast switchover`", Strict: true, HoldfastOnly: true, GoalPromoted: 250 * time.Millisecond, inject: injectSwitchover},
 	{Name: "f2", Title: "master killed", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectMasterKill},
-	{Name: "f3", Title: "master frozen, thawed 1 s after the switch", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectMasterFreeze},
-	{Name: "f4", Title: "master killed, back empty and alone after the switch", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectEmptyRestart},
+	{Name: "f3", Title: "master frozen, resumed 1 s after the failover", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectMasterFreeze},
+	{Name: "f4", Title: "master killed, restarted empty and standalone after the failover", GoalPromoted: crashGoalPromoted, GoalConfirmed: crashGoalConfirmed, inject: injectEmptyRestart},
 	{Name: "f5", Title: "master killed while one Sentinel is frozen", inject: injectKillWithFrozenSentinel},
 	{Name: "f5n", Title: "partition: {master, one Sentinel} from the rest", NeedsNamespaces: true, inject: injectMasterPartition},
 	{Name: "f6", Title: "all Sentinels killed for 6 s", Strict: true, inject: injectSentinelOutage},
 	{Name: "f7", Title: "ten planned failovers in a row", Strict: true, GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, inject: injectRepeatedFailovers},
 	{Name: "f8", Title: "partition: {endpoint, master, one Sentinel} from the rest", MinoritySide: true, NeedsNamespaces: true, inject: injectMinorityPartition},
-	{Name: "f9", Title: "planned, new master unreachable for 3 s", Strict: true, NeedsNamespaces: true,
+	{Name: "f9", Title: "planned failover, new master unreachable for 3 s", Strict: true, NeedsNamespaces: true,
 		GoalPromoted: goalAfterHeal, GoalConfirmed: goalAfterHeal, inject: injectUnreachableMaster},
-	{Name: "f10", Title: "planned, leader dies before it announces the promotion", Strict: true, RollsBack: true, inject: injectLeaderCrash},
-	{Name: "stranger", Title: "another application's Sentinel speaks up, then a planned failover", Strict: true,
+	{Name: "f10", Title: "planned failover, leader dies before it announces the promotion", Strict: true, RollsBack: true, inject: injectLeaderCrash},
+	{Name: "stranger", Title: "another application's Sentinel comes online, then a planned failover", Strict: true,
 		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, setUp: setUpForeignCluster, inject: injectForeignSentinel},
-	{Name: "balancer", Title: "planned by each Sentinel in turn, all behind one address", Strict: true,
+	{Name: "balancer", Title: "planned failover by each Sentinel in turn, all behind one address", Strict: true,
 		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, setUp: setUpSentinelBalancer, inject: injectFailoverPerSentinel},
-	{Name: "events", Title: "planned, the Sentinels' events are forbidden", Strict: true,
+	{Name: "events", Title: "planned failover, an ACL denies access to Sentinel events", Strict: true,
 		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, sentinelConf: noEventsACL, setUp: setUpRestrictedUser, inject: injectPlannedFailover},
-	{Name: "starved", Title: "planned, and the endpoint has no core until after the promotion", Strict: true, FreezesEndpoint: true, HoldfastOnly: true, inject: injectEndpointFreeze},
-	{Name: "undone", Title: "planned, a Sentinel that is behind takes it back", Strict: true, inject: injectRevertedFailover},
-	{Name: "owner", Title: "the owner of the virtual address cut off from the master", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
+	{Name: "starved", Title: "planned failover, endpoint frozen until after the promotion", Strict: true, FreezesEndpoint: true, HoldfastOnly: true, inject: injectEndpointFreeze},
+	{Name: "undone", Title: "planned failover, reverted by a Sentinel with stale state", Strict: true, inject: injectRevertedFailover},
+	{Name: "owner", Title: "owner of the virtual address partitioned from the master", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
 		MovesVIP: true, MaxWriteGap: 2 * time.Second, setUp: setUpVIP, inject: injectVIPOwnerPartition},
 	{Name: "quorum", Title: "two of three Sentinels killed for 6 s, with a virtual address", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
 		setUp: setUpVIP, inject: injectQuorumLoss},
 }
 
 func injectNothing(_ context.Context, s *injector) error {
-	s.recordEvent("nothing happens")
+	s.recordEvent("no fault injected")
 	return nil
 }
 
@@ -95,25 +94,25 @@ func injectPlannedFailover(ctx context.Context, s *injector) error {
 	return err
 }
 
-// injectSwitchover has the endpoint itself do it.
+// injectSwitchover makes the endpoint perform the failover.
 func injectSwitchover(ctx context.Context, s *injector) error {
 	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
 	if s.endpoint.Switchover == nil {
-		return errors.New("this endpoint has no switchover of its own")
+		return errors.New("this endpoint does not support switchover")
 	}
-	s.recordEvent("told the endpoint to switch over from %s", old.Name)
+	s.recordEvent("requested a switchover from %s", old.Name)
 	if err := s.endpoint.Switchover(ctx); err != nil {
 		return err
 	}
-	s.recordEvent("it says that it did")
+	s.recordEvent("the endpoint reported that the switchover succeeded")
 	_, err = s.awaitNewMaster(ctx, old)
 	return err
 }
 
-// failover asks for one and waits for the switch.
+// failover requests a planned failover and waits for the new master.
 func (s *injector) failover(ctx context.Context) (master *redistest.Node, err error) {
 	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -122,11 +121,11 @@ func (s *injector) failover(ctx context.Context) (master *redistest.Node, err er
 	if err := s.Failover(ctx); err != nil {
 		return nil, err
 	}
-	s.recordEvent("asked for a failover from %s", old.Name)
+	s.recordEvent("requested a failover from %s", old.Name)
 	return s.awaitNewMaster(ctx, old)
 }
 
-// killMaster kills the master and waits for the switch.
+// killMaster kills the master and waits for the new one.
 func (s *injector) killMaster(ctx context.Context) (old *redistest.Node, err error) {
 	if old, err = s.awaitVerifiedMaster(ctx); err != nil {
 		return nil, err
@@ -155,7 +154,7 @@ func injectMasterFreeze(ctx context.Context, s *injector) error {
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.recordEvent("thawed %s", old.Name)
+	s.recordEvent("resumed %s", old.Name)
 	return errors.Join(err, old.Thaw())
 }
 
@@ -165,7 +164,7 @@ func injectEmptyRestart(ctx context.Context, s *injector) error {
 		err = rig.Sleep(ctx, 200*time.Millisecond)
 	}
 	if err == nil {
-		s.recordEvent("started %s again, empty", old.Name)
+		s.recordEvent("restarted %s without data", old.Name)
 		err = old.Restart(ctx, redistest.Empty)
 	}
 	return err
@@ -175,9 +174,9 @@ func injectEndpointFreeze(ctx context.Context, s *injector) error {
 	return s.failoverWithFrozenEndpoint(ctx, rand.N(200*time.Millisecond), func() error { return nil })
 }
 
-// failoverWithFrozenEndpoint has the endpoint stand still from some time after a failover was asked for until
-// after the promotion, and something done before it goes on: what it does first then, it
-// does without knowing what has happened.
+// failoverWithFrozenEndpoint requests a failover and freezes the endpoint after the given delay.
+// Once a replica is promoted, it calls beforeThaw and resumes the endpoint, which then starts
+// working with a stale view of the cluster.
 func (s *injector) failoverWithFrozenEndpoint(ctx context.Context, after time.Duration, beforeThaw func() error) error {
 	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -192,11 +191,11 @@ func (s *injector) failoverWithFrozenEndpoint(ctx context.Context, after time.Du
 	if err := s.endpoint.Process.Freeze(); err != nil {
 		return err
 	}
-	s.recordEvent("froze the endpoint %v after the failover was asked for", after)
+	s.recordEvent("froze the endpoint %v after requesting the failover", after)
 	if err = s.awaitPromotion(ctx, old); err == nil {
 		err = beforeThaw()
 	}
-	s.recordEvent("thawed it")
+	s.recordEvent("resumed the endpoint")
 	if err = errors.Join(err, s.endpoint.Process.Thaw()); err != nil {
 		return err
 	}
@@ -214,7 +213,7 @@ func injectKillWithFrozenSentinel(ctx context.Context, s *injector) error {
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.recordEvent("thawed %s", first.Name)
+	s.recordEvent("resumed %s", first.Name)
 	return errors.Join(err, first.Thaw())
 }
 
@@ -226,10 +225,10 @@ func injectMinorityPartition(ctx context.Context, s *injector) error {
 	return s.isolateMaster(ctx, s.Endpoint())
 }
 
-// healAfter is how long a partition lasts beyond the switch on its other side.
+// healAfter is how long a partition lasts after the majority side has failed over.
 const healAfter = 5 * time.Second
 
-// isolateMaster cuts the master, the first Sentinel and these hosts off.
+// isolateMaster partitions the master, the first Sentinel and extraHosts from the rest.
 func (s *injector) isolateMaster(ctx context.Context, extraHosts ...*redistest.Host) error {
 	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -238,7 +237,7 @@ func (s *injector) isolateMaster(ctx context.Context, extraHosts ...*redistest.H
 	if err := s.Partition(append(extraHosts, redistest.Hosts(old, s.Sentinels[0])...), nil); err != nil {
 		return err
 	}
-	s.recordEvent("cut %s off", old.Name)
+	s.recordEvent("partitioned %s from the majority", old.Name)
 	_, err = s.awaitNewMaster(ctx, old)
 	if err == nil {
 		err = rig.Sleep(ctx, healAfter)
@@ -251,7 +250,7 @@ func injectSentinelOutage(ctx context.Context, s *injector) error {
 	return s.killAndRestartSentinels(ctx, s.Sentinels)
 }
 
-// killAndRestartSentinels kills Sentinels for six seconds.
+// killAndRestartSentinels kills the given Sentinels and restarts them after six seconds.
 func (s *injector) killAndRestartSentinels(ctx context.Context, sentinels []*redistest.Node) error {
 	for _, n := range sentinels {
 		n.Kill()
@@ -263,12 +262,12 @@ func (s *injector) killAndRestartSentinels(ctx context.Context, sentinels []*red
 			err = n.Restart(ctx, redistest.Keep)
 		}
 	}
-	s.recordEvent("started them again")
+	s.recordEvent("restarted the Sentinels")
 	return err
 }
 
-// injectRepeatedFailovers does not wait until the cluster is whole again, but only until there is
-// somebody to fail over to: often the old master is not demoted yet.
+// injectRepeatedFailovers starts each failover as soon as a replica is in sync, without waiting for
+// full recovery. Often the previous master has not been demoted yet.
 func injectRepeatedFailovers(ctx context.Context, s *injector) error {
 	for range 10 {
 		master, err := s.failover(ctx)
@@ -282,8 +281,8 @@ func injectRepeatedFailovers(ctx context.Context, s *injector) error {
 	return nil
 }
 
-// goalAfterHeal is how long the endpoint may take to find the new master once it
-// can be reached again.
+// goalAfterHeal is how long the endpoint may take to find the new master once it is reachable
+// again.
 const goalAfterHeal = 200 * time.Millisecond
 
 func injectUnreachableMaster(ctx context.Context, s *injector) error {
@@ -295,7 +294,7 @@ func injectUnreachableMaster(ctx context.Context, s *injector) error {
 	if err := s.Partition(endpoint, redistest.Hosts(nodesExcept(s.Nodes, master)...)); err != nil {
 		return err
 	}
-	s.recordEvent("cut the endpoint off from all replicas")
+	s.recordEvent("partitioned the endpoint from all replicas")
 	_, err = s.failover(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, 3*time.Second)

@@ -12,9 +12,9 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Holdfast runs a holdfast binary with this failover.release, "confirmed" or
-// "promoted", and this mode of its listener; "" leaves that to holdfast. Where the
-// stage has a virtual address, two of them share it.
+// Holdfast returns an Endpoint that runs a holdfast binary. release is its failover.release,
+// "confirmed" or "promoted". mode is the listener's mode, or "" for the default. If the environment
+// has a virtual address, two instances share it.
 func Holdfast(binary, release, mode string) Endpoint {
 	if mode != "" {
 		mode = ", mode: " + mode
@@ -28,10 +28,10 @@ func Holdfast(binary, release, mode string) Endpoint {
 	}
 }
 
-// holdfastLauncher is how to run one.
+// holdfastLauncher starts holdfast instances with the same settings.
 type holdfastLauncher struct{ binary, release, mode string }
 
-// start starts it on a host.
+// start starts one instance on host.
 func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*Front, error) {
 	var addr string
 	if err := rig.FreeAddrs(host, &addr); err != nil {
@@ -64,8 +64,8 @@ listeners: [{address: "%s", master: %s%s}]
 failover: {release: %s}
 `
 
-// fenceTimes tells when a holdfast stopped writing to its master, for all failovers
-// that are over; ascending.
+// fenceTimes returns, for each completed failover, when holdfast stopped writing to the old master,
+// in ascending order.
 func fenceTimes(st *health.Status) (all []time.Time) {
 	for _, m := range st.Masters {
 		for _, f := range m.Failovers {

@@ -17,9 +17,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// TestHoldfastSurvivesShortFaults is the short form of `make chaos`: the faults that are over soon,
-// once each, and what has to be zero is zero. How long a gap is depends on the
-// machine, so it is only logged.
+// TestHoldfastSurvivesShortFaults is the short form of `make chaos`. It runs each quick fault once
+// and requires that no column fails. The write gap depends on the machine, so it is only logged.
 func TestHoldfastSurvivesShortFaults(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
@@ -29,7 +28,7 @@ func TestHoldfastSurvivesShortFaults(t *testing.T) {
 	for _, mode := range []string{"dedicated", "shared"} {
 		for _, tt := range []struct {
 			fault, release string
-			after          time.Duration // for the clients after the fault
+			after          time.Duration // how long the clients run after the fault
 		}{
 			{"f1", "promoted", invalidationTimeout + time.Second},
 			{"switchover", "promoted", time.Second},
@@ -46,12 +45,12 @@ func TestHoldfastSurvivesShortFaults(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, column := range v.FailedColumns(f, tt.release) {
-					t.Errorf("%s is not zero, and should be", column)
+					t.Errorf("column %s is nonzero, want 0", column)
 				}
 				if v.Acked == 0 {
 					t.Error("no write was acknowledged")
 				}
-				t.Logf("kept gap %v, of that %v after the promotion", v.WriteGap.Round(time.Millisecond), v.ResumeDelay.Round(time.Millisecond))
+				t.Logf("write gap %v, including %v after the promotion", v.WriteGap.Round(time.Millisecond), v.ResumeDelay.Round(time.Millisecond))
 				if t.Failed() {
 					t.Log("\n" + Result{Fault: f, Reports: []*Report{v}}.Details())
 				}
@@ -60,11 +59,11 @@ func TestHoldfastSurvivesShortFaults(t *testing.T) {
 	}
 }
 
-// TestFrozenEndpointLosesNoAckedWrites: what has come for a holdfast that had no core while
-// another node was promoted is not written to the old master, or not acknowledged.
+// TestFrozenEndpointLosesNoAckedWrites sends writes to a holdfast that is frozen while another node
+// is promoted. Each write must either not go to the old master or not be acknowledged.
 func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 	if testing.Short() {
-		t.Skip("needs a cluster for some seconds")
+		t.Skip("needs a cluster for several seconds")
 	}
 	c := redistest.New(t, faultByName(t, "starved").ClusterOptions())
 	endpoint, err := Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, logFile(t))
@@ -115,13 +114,12 @@ func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 		t.Errorf("%d acknowledged writes are missing on the new master", lost)
 	}
 	if acked == 0 {
-		t.Error("all were written to the old master, and nobody knows what became of them")
+		t.Error("no write was acknowledged: all went to the old master and have an unknown outcome")
 	}
 }
 
 func testKey(i int) string { return fmt.Sprint("key:", i) }
 
-// TestStartFailsWhenProcessExits: nobody waits for a program that has ended.
 func TestStartFailsWhenProcessExits(t *testing.T) {
 	var none redistest.Cluster
 	var e Endpoint = func(_ context.Context, s *Env, log io.Writer) (*Front, error) {
@@ -132,7 +130,7 @@ func TestStartFailsWhenProcessExits(t *testing.T) {
 	}
 }
 
-// logFile takes what is logged, and is shown if the test fails.
+// logFile returns a temporary file whose content is logged if the test fails.
 func logFile(t *testing.T) *os.File {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))

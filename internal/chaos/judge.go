@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// evaluate compares the evidence with the final data.
+// evaluate compares the clients' histories with the final data.
 func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, error) {
 	v := &Report{Fault: f.Name, Clients: len(clients), Errors: make(map[string]int), StateLost: make(map[string]int),
 		Events: t.allEvents(), Details: []string{}, detailCounts: make(map[string]int)}
@@ -49,7 +49,7 @@ func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, e
 	return v, nil
 }
 
-// addCounts adds what needs no comparison.
+// addCounts adds the counters of a history that need no comparison with the data.
 func (v *Report) addCounts(e *history) {
 	v.Replies += e.replies
 	v.Disconnects += len(e.disconnects)
@@ -65,18 +65,18 @@ func (v *Report) addCounts(e *history) {
 	delete(v.Errors, codeUncertain)
 	delete(v.Errors, codeMasterDown)
 	for _, w := range e.wrongReplies {
-		v.addDetail("wrong", "%s", w)
+		v.addDetail("wrong replies", "%s", w)
 	}
 }
 
-// seriesData is what is left of a series: where it belongs, in database 0 instead, and
-// in the hands of those who popped from it.
+// seriesData is where the IDs of a series ended up: under its key, in database 0 by mistake, or
+// popped by a consumer.
 type seriesData struct {
 	stored, inWrongDB []string
 	popped            []popRecord
 }
 
-// checkSeries compares what a client was told about its writes with what is left.
+// checkSeries compares the outcomes of a client's writes with the stored data.
 func (v *Report) checkSeries(owner string, s *series, p seriesData, t *timeline) {
 	count := make(map[string]int)
 	for _, id := range p.stored {
@@ -95,11 +95,12 @@ func (v *Report) checkSeries(owner string, s *series, p seriesData, t *timeline)
 			v.recordLostWrite(fmt.Sprintf("%s in %s", w.id, s.key), w.sentAt, w.doneAt, t)
 		case w.outcome == rejected && count[w.id] > 0:
 			v.FalseRejects++
-			v.addDetail("denied", "%s is in %s", w.id, s.key)
+			v.addDetail("false rejects", "%s is in %s", w.id, s.key)
 		}
 		if w.outcome == acked {
 			v.Acked++
-			// What a waiter was given is not in the data: it may come from an old master.
+			// A popped element does not prove that the write survived: it may come from an old
+			// master.
 			if count[w.id] > 0 && !s.isQueue {
 				v.survivingAcks = append(v.survivingAcks, w.doneAt)
 			}
@@ -108,7 +109,7 @@ func (v *Report) checkSeries(owner string, s *series, p seriesData, t *timeline)
 	for id := range count {
 		if order[id] == 0 {
 			v.WrongReplies++
-			v.addDetail("wrong", "%s of %s holds %q, which it never wrote", s.key, owner, id)
+			v.addDetail("wrong replies", "key %s of %s contains %q, which that client never wrote", s.key, owner, id)
 		}
 	}
 	if s.isQueue {
@@ -121,15 +122,15 @@ func (v *Report) checkSeries(owner string, s *series, p seriesData, t *timeline)
 	}
 }
 
-// recordLostWrite counts one acknowledged write (or pop) that is not in the data.
+// recordLostWrite counts an acknowledged write or pop that is missing from the data.
 func (v *Report) recordLostWrite(what string, sent, done time.Duration, t *timeline) {
-	kind := "lost to replication lag"
+	kind := "lost (lag)"
 	switch {
 	case sent < t.fencedAt:
-		kind = "lost with a master"
+		kind = "lost (pre-fence)"
 		v.LostPreFence++
 	case t.fencedAt > 0 || t.sentToOldMaster(sent, done):
-		kind = "lost to an old master"
+		kind = "lost (old master)"
 		v.LostOldMaster++
 	default:
 		v.LostLag++
@@ -137,17 +138,17 @@ func (v *Report) recordLostWrite(what string, sent, done time.Duration, t *timel
 	v.addDetail(kind, "%s, sent %.3fs, acknowledged %.3fs", what, sent.Seconds(), done.Seconds())
 }
 
-// checkDuplicates counts what is there more than once.
+// checkDuplicates counts IDs that are stored more than once.
 func (v *Report) checkDuplicates(s *series, count map[string]int) {
 	for id, n := range count {
 		if n > 1 {
 			v.Duplicates += n - 1
-			v.addDetail("twice", "%s in %s", id, s.key)
+			v.addDetail("duplicates", "%s in %s", id, s.key)
 		}
 	}
 }
 
-// checkOrder counts what stands behind something that was sent later.
+// checkOrder counts IDs that are stored after an ID that was sent later.
 func (v *Report) checkOrder(key string, ids []string, order map[string]int) {
 	last := 0
 	for _, id := range ids {
@@ -157,15 +158,14 @@ func (v *Report) checkOrder(key string, ids []string, order map[string]int) {
 		}
 		if n < last {
 			v.Reordered++
-			v.addDetail("disorder", "%s in %s", id, key)
+			v.addDetail("reordered", "%s in %s", id, key)
 		}
 		last = n
 	}
 }
 
-// checkQueue judges a queue. An element that comes a second time after a promotion was
-// popped on the old master and the pop is what was lost; without a promotion
-// between, it was pushed twice.
+// checkQueue checks a queue's pops. If an element appears again after a promotion, it was popped on
+// the old master and the pop was lost. Without a promotion in between, it was pushed twice.
 func (v *Report) checkQueue(s *series, p seriesData, order map[string]int, t *timeline) {
 	first := make(map[string]popRecord)
 	var ids []string
@@ -175,7 +175,7 @@ func (v *Report) checkQueue(s *series, p seriesData, order map[string]int, t *ti
 			return
 		}
 		v.Duplicates++
-		v.addDetail("twice", "%s in %s", id, s.key)
+		v.addDetail("duplicates", "%s in %s", id, s.key)
 	}
 	for _, k := range p.popped {
 		if earlier, seen := first[k.id]; seen {
@@ -193,7 +193,7 @@ func (v *Report) checkQueue(s *series, p seriesData, order map[string]int, t *ti
 	v.checkOrder(s.key, ids, order)
 }
 
-// checkInvariants counts the invariants that are broken.
+// checkInvariants counts the violated invariants.
 func (v *Report) checkInvariants(invariants []invariantCheck, d *finalData) error {
 	for _, check := range invariants {
 		violations, err := check(d)
@@ -202,23 +202,24 @@ func (v *Report) checkInvariants(invariants []invariantCheck, d *finalData) erro
 		}
 		v.Inconsistent += len(violations)
 		for _, b := range violations {
-			v.addDetail("broken", "%s", b)
+			v.addDetail("inconsistent", "%s", b)
 		}
 	}
 	return nil
 }
 
-// checkStaleReads counts the reads that missed a write that is there after all.
+// checkStaleReads counts the reads that missed a write that is in the final data.
 func (v *Report) checkStaleReads(reader string, suspects []suspectRead, present map[suspectRead]bool) {
 	for _, b := range suspects {
 		if present[b] {
 			v.StaleReads++
-			v.addDetail("stale", "%s did not see %s", reader, b.id)
+			v.addDetail("stale reads", "%s did not see %s", reader, b.id)
 		}
 	}
 }
 
-// longestGap is the longest time between two moments, from the first to the last.
+// longestGap returns the longest interval between from and end that contains none of the given
+// times.
 func longestGap(at []time.Duration, from, end time.Duration) (gap time.Duration) {
 	slices.Sort(at)
 	last := from
@@ -232,9 +233,9 @@ func longestGap(at []time.Duration, from, end time.Duration) (gap time.Duration)
 	return gap
 }
 
-// resumeDelay is the longest time from a promotion to the first write after it that
-// survived: the part of a gap that is not the Sentinels' time to notice and to
-// choose. The moments are ascending.
+// resumeDelay returns the longest time from a promotion to the next surviving write. This is the
+// write gap without the time that the Sentinels need to detect the failure and choose a replica.
+// surviving must be in ascending order.
 func resumeDelay(surviving []time.Duration, t *timeline) (gap time.Duration) {
 	for _, p := range t.promotions {
 		next, _ := slices.BinarySearch(surviving, p)

@@ -18,7 +18,7 @@ func newReport() *Report {
 	return &Report{Errors: map[string]int{}, StateLost: map[string]int{}, detailCounts: map[string]int{}}
 }
 
-// writeAt is a write with this outcome, sent so many seconds after the beginning.
+// writeAt returns a write that was sent the given number of seconds into the run.
 func writeAt(id string, sent time.Duration, o outcome) write {
 	return write{id: id, sentAt: sent * second, doneAt: sent*second + second/100, outcome: o}
 }
@@ -29,29 +29,29 @@ func TestCheckSeries(t *testing.T) {
 		name   string
 		series series
 		data   seriesData
-		want   Report // its counts
+		want   Report // only the counters are compared
 	}{
-		{"all there", series{writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}}, seriesData{stored: []string{"a", "b"}}, Report{Acked: 2}},
-		{"lag", series{writes: []write{writeAt("a", 9, acked)}}, seriesData{}, Report{Acked: 1, LostLag: 1}},
-		{"old master", series{writes: []write{writeAt("a", 11, acked)}}, seriesData{}, Report{Acked: 1, LostOldMaster: 1}},
-		{"twice", series{writes: []write{writeAt("a", 1, acked)}}, seriesData{stored: []string{"a", "a"}}, Report{Acked: 1, Duplicates: 1}},
-		{"denied", series{writes: []write{writeAt("a", 1, rejected)}}, seriesData{stored: []string{"a"}}, Report{FalseRejects: 1}},
-		{"refused", series{writes: []write{writeAt("a", 1, rejected)}}, seriesData{}, Report{}},
+		{"all stored", series{writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}}, seriesData{stored: []string{"a", "b"}}, Report{Acked: 2}},
+		{"lost to replication lag", series{writes: []write{writeAt("a", 9, acked)}}, seriesData{}, Report{Acked: 1, LostLag: 1}},
+		{"lost on the old master", series{writes: []write{writeAt("a", 11, acked)}}, seriesData{}, Report{Acked: 1, LostOldMaster: 1}},
+		{"stored twice", series{writes: []write{writeAt("a", 1, acked)}}, seriesData{stored: []string{"a", "a"}}, Report{Acked: 1, Duplicates: 1}},
+		{"rejected but applied", series{writes: []write{writeAt("a", 1, rejected)}}, seriesData{stored: []string{"a"}}, Report{FalseRejects: 1}},
+		{"rejected and not applied", series{writes: []write{writeAt("a", 1, rejected)}}, seriesData{}, Report{}},
 		{"unknown and applied", series{writes: []write{writeAt("a", 1, unknown)}}, seriesData{stored: []string{"a"}}, Report{}},
 		{"unknown and not applied", series{writes: []write{writeAt("a", 1, unknown)}}, seriesData{}, Report{}},
-		{"unknown and twice", series{writes: []write{writeAt("a", 1, unknown)}}, seriesData{stored: []string{"a", "a"}}, Report{Duplicates: 1}},
-		{"stranger", series{}, seriesData{stored: []string{"z"}}, Report{WrongReplies: 1}},
-		{"order", series{writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}}, seriesData{stored: []string{"b", "a"}}, Report{Acked: 2, Reordered: 1}},
-		{"astray", series{db: "3", writes: []write{writeAt("a", 11, acked)}}, seriesData{inWrongDB: []string{"a"}}, Report{Acked: 1, StateLost: map[string]int{"db": 1}}},
+		{"unknown and stored twice", series{writes: []write{writeAt("a", 1, unknown)}}, seriesData{stored: []string{"a", "a"}}, Report{Duplicates: 1}},
+		{"ID of another client", series{}, seriesData{stored: []string{"z"}}, Report{WrongReplies: 1}},
+		{"reordered", series{writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}}, seriesData{stored: []string{"b", "a"}}, Report{Acked: 2, Reordered: 1}},
+		{"wrong database", series{db: "3", writes: []write{writeAt("a", 11, acked)}}, seriesData{inWrongDB: []string{"a"}}, Report{Acked: 1, StateLost: map[string]int{"db": 1}}},
 		{"popped", series{isQueue: true, writes: []write{writeAt("a", 1, acked)}},
 			seriesData{popped: []popRecord{{id: "a", sentAt: 0, doneAt: 1 * second}}}, Report{Acked: 1}},
 		{"popped twice", series{isQueue: true, writes: []write{writeAt("a", 1, acked)}},
 			seriesData{popped: []popRecord{{id: "a", doneAt: 1 * second}, {id: "a", sentAt: 2 * second, doneAt: 3 * second}}}, Report{Acked: 1, Duplicates: 1}},
 		{"pop lost", series{isQueue: true, writes: []write{writeAt("a", 8, acked)}},
 			seriesData{popped: []popRecord{{id: "a", sentAt: 8 * second, doneAt: 9 * second}, {id: "a", sentAt: 11 * second, doneAt: 12 * second}}}, Report{Acked: 1, LostLag: 1}},
-		{"popped and still there", series{isQueue: true, writes: []write{writeAt("a", 11, acked)}},
+		{"popped but still stored", series{isQueue: true, writes: []write{writeAt("a", 11, acked)}},
 			seriesData{popped: []popRecord{{id: "a", sentAt: 11 * second, doneAt: 12 * second}}, stored: []string{"a"}}, Report{Acked: 1, Duplicates: 1}},
-		{"popped in disorder", series{isQueue: true, writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}},
+		{"popped out of order", series{isQueue: true, writes: []write{writeAt("a", 1, acked), writeAt("b", 2, acked)}},
 			seriesData{popped: []popRecord{{id: "b"}, {id: "a"}}}, Report{Acked: 2, Reordered: 1}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -69,8 +69,9 @@ func TestCheckSeries(t *testing.T) {
 	}
 }
 
-// TestLossesAreClassifiedByFenceTime: on the wrong side of a partition it is the fence that divides, not the
-// promotion, and what was sent after it is lost as ever.
+// TestLossesAreClassifiedByFenceTime checks that on the minority side of a partition the fence, not
+// the promotion, decides whether a loss is tolerated. Losing a write sent after the fence is always
+// a failure.
 func TestLossesAreClassifiedByFenceTime(t *testing.T) {
 	minoritySide, majoritySide := faultByName(t, "f8"), faultByName(t, "f5n")
 	split := &timeline{promotions: []time.Duration{10 * second}, fencedAt: 12 * second, end: 30 * second}
@@ -78,26 +79,27 @@ func TestLossesAreClassifiedByFenceTime(t *testing.T) {
 	v := newReport()
 	v.checkSeries("x", &s, seriesData{stored: []string{"d"}}, split)
 	if v.LostPreFence != 2 || v.LostOldMaster != 1 || v.LostLag != 0 {
-		t.Errorf("%d sent before the fence, %d after, %d lag", v.LostPreFence, v.LostOldMaster, v.LostLag)
+		t.Errorf("LostPreFence, LostOldMaster, LostLag = %d, %d, %d, want 2, 1, 0", v.LostPreFence, v.LostOldMaster, v.LostLag)
 	}
-	if got := v.FailedColumns(minoritySide, "confirmed"); !slices.Equal(got, []string{"lost"}) {
-		t.Errorf("%q", got)
+	if got := v.FailedColumns(minoritySide, "confirmed"); !slices.Equal(got, []string{"lost (old master)"}) {
+		t.Errorf("f8 with a loss after the fence: failed columns = %q", got)
 	}
 	v.LostOldMaster = 0
 	if got := v.FailedColumns(minoritySide, "confirmed"); len(got) != 0 {
-		t.Errorf("%q", got)
+		t.Errorf("f8 with losses before the fence only: failed columns = %q, want none", got)
 	}
-	if got := v.FailedColumns(majoritySide, "confirmed"); !slices.Equal(got, []string{"apart"}) {
-		t.Errorf("another fault: %q", got)
+	if got := v.FailedColumns(majoritySide, "confirmed"); !slices.Equal(got, []string{"lost (pre-fence)"}) {
+		t.Errorf("f5n: failed columns = %q", got)
 	}
-	for release, want := range map[string][]string{"promoted": nil, "confirmed": {"apart"}} {
+	for release, want := range map[string][]string{"promoted": nil, "confirmed": {"lost (pre-fence)"}} {
 		if got := v.FailedColumns(faultByName(t, "f10"), release); !slices.Equal(got, want) {
-			t.Errorf("a gamble with %s: %q", release, got)
+			t.Errorf("f10 with release %s: failed columns = %q", release, got)
 		}
 	}
 }
 
-// TestRecordFenceUsesFirstAfterFault: the first after the fault began counts, and no other.
+// TestRecordFenceUsesFirstAfterFault checks that only the first fence after the start of the fault
+// is recorded.
 func TestRecordFenceUsesFirstAfterFault(t *testing.T) {
 	start := time.Now()
 	endpoint := &Front{Status: func(context.Context) (*health.Status, error) {
@@ -107,17 +109,17 @@ func TestRecordFenceUsesFirstAfterFault(t *testing.T) {
 		}
 		return st, nil
 	}}
-	fenced := &timeline{events: []Event{{2 * second, "cut"}}}
+	fenced := &timeline{events: []Event{{2 * second, "partition"}}}
 	if err := fenced.recordFence(t.Context(), endpoint, start); err != nil || fenced.fencedAt != 3*second+fenceSlack {
-		t.Errorf("%v, %v", fenced.fencedAt, err)
+		t.Errorf("fencedAt = %v, err = %v, want 3s plus fenceSlack", fenced.fencedAt, err)
 	}
-	neverFenced := &timeline{events: []Event{{5 * second, "cut"}}}
+	neverFenced := &timeline{events: []Event{{5 * second, "partition"}}}
 	if err := neverFenced.recordFence(t.Context(), endpoint, start); err != nil || neverFenced.fencedAt != 0 {
-		t.Errorf("%v, %v", neverFenced.fencedAt, err)
+		t.Errorf("fencedAt = %v, err = %v, want 0", neverFenced.fencedAt, err)
 	}
 	endpoint.Status = func(context.Context) (*health.Status, error) { return nil, errors.New("gone") }
 	if fenced.recordFence(t.Context(), endpoint, start) == nil {
-		t.Error("an endpoint that cannot be asked has no verdict")
+		t.Error("recordFence succeeded although Status failed")
 	}
 }
 
@@ -128,35 +130,35 @@ func TestSentToOldMaster(t *testing.T) {
 		want       bool
 	}{
 		{9 * second, 9 * second, false},
-		{9 * second, 11 * second, false}, // the old master of the day took it
+		{9 * second, 11 * second, false}, // sent while the old master was still the master
 		{10 * second, 10 * second, true},
 		{15 * second, 15 * second, true},
-		{19900 * time.Millisecond, 19950 * time.Millisecond, false}, // just before the second
+		{19900 * time.Millisecond, 19950 * time.Millisecond, false}, // just before the second promotion
 		{21 * second, 21 * second, true},
 	} {
 		if got := two.sentToOldMaster(tt.sent, tt.done); got != tt.want {
-			t.Errorf("sent %s, done %s: stale = %v", tt.sent, tt.done, got)
+			t.Errorf("sentToOldMaster(%s, %s) = %v", tt.sent, tt.done, got)
 		}
 	}
 }
 
-// TestDeliveryLogEvaluate sends a message every second and looks at those that were not
-// delivered.
+// TestDeliveryLogEvaluate publishes one message per second and checks how undelivered messages are
+// classified.
 func TestDeliveryLogEvaluate(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
-		delivered   string // one letter per message: x delivered, - not, u not and not acknowledged
+		delivered   string // one character per message: x delivered, - not delivered, u neither delivered nor acknowledged
 		disruptions []time.Duration
 		want        deliveryResult
 	}{
-		{"all", "xxxxxxxxxx", nil, deliveryResult{}},
-		{"one in the midst", "xx-xxxxxxx", nil, deliveryResult{missed: []int{3}}},
-		{"one that was not acknowledged", "xxuxxxxxxx", nil, deliveryResult{}},
-		{"before the subscription", "--xxxxxxxx", nil, deliveryResult{missedInGap: 2}},
-		{"until the subscription is back", "xxx--xxxxx", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 2}},
-		{"after it is back", "xxx--x-xxx", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 2, missed: []int{7}}},
-		{"just before a disruption", "xx-xxxxxxx", []time.Duration{2050 * time.Millisecond}, deliveryResult{missedInGap: 1}},
-		{"for good", "xxx---------", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 5, missed: []int{9, 10, 11, 12}, neverResumed: true}},
+		{"all delivered", "xxxxxxxxxx", nil, deliveryResult{}},
+		{"one missing in the middle", "xx-xxxxxxx", nil, deliveryResult{missed: []int{3}}},
+		{"one unacknowledged", "xxuxxxxxxx", nil, deliveryResult{}},
+		{"missing before the subscription", "--xxxxxxxx", nil, deliveryResult{missedInGap: 2}},
+		{"missing until resubscribed", "xxx--xxxxx", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 2}},
+		{"missing after resubscribing", "xxx--x-xxx", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 2, missed: []int{7}}},
+		{"missing just before a disruption", "xx-xxxxxxx", []time.Duration{2050 * time.Millisecond}, deliveryResult{missedInGap: 1}},
+		{"never resubscribed", "xxx---------", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 5, missed: []int{9, 10, 11, 12}, neverResumed: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			h := deliveryLog{disruptions: tt.disruptions}
@@ -178,7 +180,7 @@ func TestDeliveryLogEvaluate(t *testing.T) {
 	}
 	r := deliveryLog{received: []delivery{{1, 0}, {3, 0}, {2, 0}, {2, 0}}}.evaluate()
 	if r.duplicates != 1 || r.reordered != 1 {
-		t.Errorf("1 3 2 2: %d twice, %d in disorder", r.duplicates, r.reordered)
+		t.Errorf("sequence 1 3 2 2: %d duplicates and %d reordered, want 1 and 1", r.duplicates, r.reordered)
 	}
 }
 
@@ -190,10 +192,10 @@ func TestLongestGap(t *testing.T) {
 		{nil, 10 * second},
 		{[]time.Duration{2 * second}, 8 * second},
 		{[]time.Duration{9 * second, 1 * second, 4 * second}, 5 * second},
-		{[]time.Duration{4 * second, 12 * second}, 6 * second}, // answered after the end
+		{[]time.Duration{4 * second, 12 * second}, 6 * second}, // reply arrived after the end of the run
 	} {
 		if got := longestGap(tt.at, 0, 10*second); got != tt.want {
-			t.Errorf("%v: %s, want %s", tt.at, got, tt.want)
+			t.Errorf("longestGap(%v) = %s, want %s", tt.at, got, tt.want)
 		}
 	}
 }
@@ -207,7 +209,7 @@ func TestCounterConflicts(t *testing.T) {
 		{0, nil, 0},
 		{3, []int{2, 1, 3}, 0},
 		{3, []int{1, 2, 2, 3}, 1}, // a lost update
-		{3, []int{1, 2}, 1},       // a torn transaction
+		{3, []int{1, 2}, 1},       // a partly applied transaction
 		{2, []int{1, 2, 3}, 1},
 		{2, []int{2, 3}, 1},
 	} {
@@ -229,7 +231,7 @@ func TestRecordErrorGroupsByCode(t *testing.T) {
 		t.Errorf("got %v", e.errors)
 	}
 	if len(e.errors) > maxErrorKinds+1 {
-		t.Errorf("%d kinds of errors are kept", len(e.errors))
+		t.Errorf("%d kinds of errors recorded, want at most maxErrorKinds+1", len(e.errors))
 	}
 }
 
@@ -240,10 +242,10 @@ func TestFailedColumnsSkipsTolerated(t *testing.T) {
 		fault, release string
 		want           []string
 	}{
-		{"f1", "promoted", []string{"cut", "uncertain", "lost", "lag"}},
-		{"f2", "confirmed", []string{"cut", "lost"}},
-		{"f10", "confirmed", []string{"cut", "uncertain", "lost", "lag"}},
-		{"f10", "promoted", []string{"cut", "lost", "lag"}},
+		{"f1", "promoted", []string{"disconnects", "uncertain", "lost (old master)", "lost (lag)"}},
+		{"f2", "confirmed", []string{"disconnects", "lost (old master)"}},
+		{"f10", "confirmed", []string{"disconnects", "uncertain", "lost (old master)", "lost (lag)"}},
+		{"f10", "promoted", []string{"disconnects", "lost (old master)", "lost (lag)"}},
 	} {
 		if got := bad.FailedColumns(faultByName(t, tt.fault), tt.release); !slices.Equal(got, tt.want) {
 			t.Errorf("%s with %s: %q, want %q", tt.fault, tt.release, got, tt.want)
@@ -270,14 +272,15 @@ func TestTable(t *testing.T) {
 	if err := WriteTable(&b, results); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"1000  ", "3000", "7!", "8~", "9!", "9 times READONLY", "no verdict: no cluster", "master killed"} {
+	for _, want := range []string{"1000  ", "3000", "7!", "8~", "9!", "9 times READONLY", "no report: no cluster", "master killed"} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("the table does not say %q:\n%s", want, b.String())
+			t.Errorf("table does not contain %q:\n%s", want, b.String())
 		}
 	}
 }
 
-// TestGoalIncludesOutage: the time in which the new master cannot be reached comes on top.
+// TestGoalIncludesOutage checks that the time during which the new master is unreachable is added
+// to the goal.
 func TestGoalIncludesOutage(t *testing.T) {
 	reachable := newReport()
 	unreachable := newReport()
@@ -305,12 +308,12 @@ func TestResumeDelay(t *testing.T) {
 	tl := &timeline{promotions: []time.Duration{10 * second, 20 * second}, healedAt: 13 * second}
 	surviving := []time.Duration{9 * second, 11 * second, 19 * second, 22 * second}
 	if got := resumeDelay(surviving, tl); got != 2*second {
-		t.Errorf("%v", got)
+		t.Errorf("resumeDelay = %v, want 2s", got)
 	}
 	if got := resumeDelay(nil, tl); got != 0 {
-		t.Errorf("%v, although no write was kept", got)
+		t.Errorf("resumeDelay without surviving writes = %v, want 0", got)
 	}
 	if got := tl.outage(); got != 3*second {
-		t.Errorf("an outage of %v", got)
+		t.Errorf("outage = %v, want 3s", got)
 	}
 }

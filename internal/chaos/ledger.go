@@ -5,38 +5,37 @@ import (
 	"time"
 )
 
-// outcome is what a client was told about a write.
+// outcome is the result of a write as the client saw it.
 type outcome uint8
 
 const (
-	unknown  outcome = iota // no reply, or one that says that nobody knows
-	acked                   // it was applied
-	rejected                // it was not applied, and the client may believe that
+	unknown  outcome = iota // no reply, or UNCERTAIN
+	acked                   // the reply says that the write was applied
+	rejected                // the reply says that the write was not applied
 )
 
-// The prefixes of the errors that have a column of their own: the one that does not
-// deny the write, and the one of a command that has waited for as long as it may.
+// Error codes that have their own column. UNCERTAIN means that the write may have been applied.
+// MASTERDOWN means that the command was held for the maximum time.
 const (
 	codeUncertain  = "UNCERTAIN"
 	codeMasterDown = "MASTERDOWN"
 )
 
-// write is one write and what became of it. It is sent once: its id is never
-// used again.
+// write is one write and its outcome. It is sent once, and its ID is never reused.
 type write struct {
 	id      string
-	sentAt  time.Duration // since the run began
-	doneAt  time.Duration // the reply, or the end of waiting for one
+	sentAt  time.Duration // relative to the start of the run
+	doneAt  time.Duration // when the reply arrived or the client gave up
 	outcome outcome
 }
 
-// series is the writes of one client to one place, in the order in which they
-// were sent. Each one, if it was applied, has left its id there.
+// series is one client's writes to one destination, in the order sent. Each applied write stores
+// its ID there.
 type series struct {
 	key      string
-	db       string // "" is database 0
-	keyPerID bool   // not a list of the ids: each id is the name of a string key
-	isQueue  bool   // a list that others pop from
+	db       string // "" means database 0
+	keyPerID bool   // each ID is a string key instead of a list element
+	isQueue  bool   // the list is popped by other clients
 	writes   []write
 }
 
@@ -46,11 +45,11 @@ type popRecord struct {
 	sentAt, doneAt time.Duration
 }
 
-// suspectRead is a read that did not show a write it should have: stale, unless that
+// suspectRead is a read that did not see an acknowledged write. It counts as stale unless that
 // write turns out to be lost.
 type suspectRead struct{ key, id string }
 
-// message is one PUBLISH, arrival one message as it was delivered.
+// message is one PUBLISH. A delivery is one message that a subscriber received.
 type message struct {
 	seq            int
 	sentAt, doneAt time.Duration
@@ -62,35 +61,36 @@ type delivery struct {
 	at  time.Duration
 }
 
-// invariantCheck looks at the final data and says what is broken.
+// invariantCheck returns the violations that it finds in the final data.
 type invariantCheck func(*finalData) (violations []string, err error)
 
-// history is all that one client saw. It belongs to the client's goroutine until
-// that ends, and to the judge afterwards.
+// history is everything that one client observed. The client's goroutine owns it until it exits;
+// evaluate reads it afterwards.
 type history struct {
-	replies      int            // replies that were right
-	errors       map[string]int // error replies, by text
+	replies      int            // correct replies
+	errors       map[string]int // error replies, by kind (see recordError)
 	disconnects  []time.Duration
 	refused      int            // connections that could not be opened
-	timeouts     int            // commands without a reply for longer than the client's patience
-	wrongReplies []string       // replies that cannot be the answer to their command
-	stateLost    map[string]int // session state that was gone, by kind
-	staleCache   int            // cached values that nobody invalidated
-	maxLatency   time.Duration  // of all replies but those of blocking commands
+	timeouts     int            // commands without a reply within the reply timeout
+	wrongReplies []string       // replies that cannot belong to their command
+	stateLost    map[string]int // lost session state, by kind
+	staleCache   int            // outdated cached values that were never invalidated
+	maxLatency   time.Duration  // excludes blocking commands
 
 	series       []*series
 	pops         []popRecord
 	suspectReads []suspectRead
-	topic        string // what sent or got is about
+	topic        string // channel of published or received
 	published    []message
 	received     []delivery
-	invariants   []invariantCheck // what else must hold in the final data
+	invariants   []invariantCheck // additional checks of the final data
 }
 
-// maxErrorKinds bounds the number of different error texts one client keeps.
+// maxErrorKinds limits the distinct kinds of errors that one client records.
 const maxErrorKinds = 20
 
-// recordError counts an error reply by its prefix; for the general ERR by its text.
+// recordError counts an error reply by its code, or by its full text if the code is the generic
+// ERR.
 func (e *history) recordError(text string) {
 	kind, _, _ := strings.Cut(text, " ")
 	if kind == "ERR" {

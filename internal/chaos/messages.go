@@ -5,31 +5,31 @@ import (
 )
 
 const (
-	// resubscribeTimeout is how long after an interruption a subscription has to be back.
+	// resubscribeTimeout is how soon after a disruption a subscription must work again.
 	resubscribeTimeout = 5 * time.Second
-	// disruptionMargin is how long before an interruption was noticed it may already have begun.
+	// disruptionMargin is how long a disruption may have lasted before it was noticed.
 	disruptionMargin = 100 * time.Millisecond
 )
 
-// deliveryLog is what one subscriber heard of one publisher.
+// deliveryLog is what one publisher sent and one subscriber received.
 type deliveryLog struct {
 	published   []message
 	received    []delivery
 	disruptions []time.Duration // ascending
 }
 
-// deliveryResult is the result.
+// deliveryResult is the result of evaluating a deliveryLog.
 type deliveryResult struct {
-	missed       []int // numbers of messages that were acknowledged after the resubscription, and not delivered
-	missedInGap  int   // the others that were acknowledged and not delivered
+	missed       []int // sequence numbers of messages acknowledged after the resubscription but not delivered
+	missedInGap  int   // other messages that were acknowledged but not delivered
 	duplicates   int
 	reordered    int
-	neverResumed bool // the subscription never came back
+	neverResumed bool // the subscription was not restored in time
 }
 
-// evaluate finds the messages that the subscriber should have been given. After each
-// disruption the first message that is delivered shows that the subscription is
-// back, and five seconds are too long for that.
+// evaluate finds the messages that the subscriber should have received. After a disruption, the
+// subscription counts as restored from the first delivered message, or after resubscribeTimeout at
+// the latest.
 func (h deliveryLog) evaluate() (r deliveryResult) {
 	delivered := make(map[int]bool)
 	for i, a := range h.received {
@@ -40,8 +40,8 @@ func (h deliveryLog) evaluate() (r deliveryResult) {
 		}
 		delivered[a.seq] = true
 	}
-	next := 0                     // of h.disruptions
-	var disruptedAt time.Duration // the last disruption
+	next := 0                     // index into h.disruptions
+	var disruptedAt time.Duration // time of the last disruption
 	resumed := false              // a message sent since then was delivered
 	for _, m := range h.published {
 		for next < len(h.disruptions) && h.disruptions[next] <= m.doneAt {
@@ -64,7 +64,7 @@ func (h deliveryLog) evaluate() (r deliveryResult) {
 	return r
 }
 
-// checkSubscribers judges all subscribers.
+// checkSubscribers evaluates every subscriber against its publisher.
 func (v *Report) checkSubscribers(clients []*client, t *timeline) {
 	for _, p := range clients {
 		if p.published == nil {
@@ -88,6 +88,6 @@ func (v *Report) addDeliveryResult(subscriber string, r deliveryResult) {
 		v.StateLost["subscription"]++
 	}
 	for _, seq := range r.missed {
-		v.addDetail("missed", "%s was never given message %d", subscriber, seq)
+		v.addDetail("missed msgs", "%s never received message %d", subscriber, seq)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Naive is a TCP proxy as there are many: it asks the first Sentinel for the
-// master, connects clients to it, and cuts them when the answer changes.
+// Naive is a typical simple TCP proxy. It polls the first Sentinel for the master, connects clients
+// to that node, and closes them when the master changes.
 func Naive(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	var addr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
@@ -33,17 +33,17 @@ func Naive(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	}}, nil
 }
 
-// naiveProxy owns its listener's connections, until stop.
+// naiveProxy owns the connections of its listener until it is stopped.
 type naiveProxy struct {
 	cluster *redistest.Cluster
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
-	master string            // where new clients go; "": not known
-	conns  map[net.Conn]bool // both ends of all connections
+	master string            // address for new clients; "" if unknown
+	conns  map[net.Conn]bool // client and server side of every connection
 }
 
-// pollMaster asks the first Sentinel, until ctx ends.
+// pollMaster queries the first Sentinel until ctx is done.
 func (n *naiveProxy) pollMaster(ctx context.Context) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -61,7 +61,7 @@ func (n *naiveProxy) pollMaster(ctx context.Context) {
 	}
 }
 
-// setMaster closes all connections if this is another master.
+// setMaster records the master and closes all connections if it has changed.
 func (n *naiveProxy) setMaster(master string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -85,7 +85,7 @@ func (n *naiveProxy) accept(ctx context.Context, l net.Listener) {
 	}
 }
 
-// serve relays for one client until either end is closed, or ctx ends.
+// serve relays one client until either side closes or ctx is done.
 func (n *naiveProxy) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	n.mu.Lock()
@@ -103,8 +103,8 @@ func (n *naiveProxy) serve(ctx context.Context, client net.Conn) {
 	relay(ctx, client, server)
 }
 
-// relay passes bytes on in both directions until either end is closed, or ctx ends. It
-// closes both.
+// relay copies bytes in both directions until either side closes or ctx is done. It closes both
+// connections.
 func relay(ctx context.Context, client, server net.Conn) {
 	closeBoth := func() { client.Close(); server.Close() }
 	defer context.AfterFunc(ctx, closeBoth)()
@@ -118,7 +118,8 @@ func relay(ctx context.Context, client, server net.Conn) {
 	closeBoth()
 }
 
-// track remembers a pair of connections, unless the master has changed meanwhile.
+// track registers a pair of connections. It returns false if the master has changed since they were
+// opened.
 func (n *naiveProxy) track(master string, pair ...net.Conn) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	rolePollInterval = 3 * time.Millisecond   // between two looks at one node's role
-	roleTimeout      = 300 * time.Millisecond // for one look; a frozen node has no role
+	rolePollInterval = 3 * time.Millisecond   // between two ROLE queries to one node
+	roleTimeout      = 300 * time.Millisecond // for one query; a frozen node does not reply
 )
 
-// roleObserver asks every data node for its role all the time, from inside the node's
-// host, so that no partition hides it. It ends with its context.
+// roleObserver polls every data node for its role until its context is done. It connects from the
+// node's own host, so partitions do not affect it.
 type roleObserver struct {
 	elapsed func() time.Duration
 	wg      sync.WaitGroup
@@ -26,8 +26,8 @@ type roleObserver struct {
 	logs    []*roleLog
 }
 
-// roleLog is the promotions of one node. It belongs to the goroutine that watches
-// the node until that ends.
+// roleLog records the promotions of one node. The goroutine that watches the node owns it until it
+// exits.
 type roleLog struct {
 	node       *redistest.Node
 	promotions []time.Duration
@@ -44,7 +44,7 @@ func observeRoles(ctx context.Context, nodes []*redistest.Node, elapsed func() t
 	return o
 }
 
-// finish ends the observation and returns all promotions, ascending.
+// finish stops the observer and returns all promotion times in ascending order.
 func (o *roleObserver) finish() []time.Duration {
 	o.cancel()
 	o.wg.Wait()
@@ -56,8 +56,8 @@ func (o *roleObserver) finish() []time.Duration {
 	return all
 }
 
-// watch follows one node until ctx ends. A promotion is a replica that says
-// master, at once or when it answers again.
+// watch polls one node until ctx is done. It records a promotion whenever the role changes from
+// slave to master, even if the node was unreachable in between.
 func (o *roleObserver) watch(ctx context.Context, l *roleLog) {
 	tick := time.NewTicker(rolePollInterval)
 	defer tick.Stop()
@@ -83,8 +83,8 @@ func (o *roleObserver) watch(ctx context.Context, l *roleLog) {
 	}
 }
 
-// queryRole asks a node for its role, on c or, if that is nil, on a new connection. It
-// returns the connection while it is good.
+// queryRole queries a node's role on c, or on a new connection if c is nil. It returns the
+// connection if it is still usable.
 func queryRole(ctx context.Context, n *redistest.Node, c *respclient.Conn) (*respclient.Conn, string) {
 	if c == nil {
 		nc, err := n.Host.DialContext(ctx, "tcp", n.Addr)
@@ -104,33 +104,32 @@ func queryRole(ctx context.Context, n *redistest.Node, c *respclient.Conn) (*res
 	return c, r.Elems[0].Text
 }
 
-// Event is something that was done or that happened, and when: nanoseconds since
-// the run began.
+// Event is an entry in the timeline of a run. At is relative to the start of the run.
 type Event struct {
 	At          time.Duration `json:"at"`
 	Description string        `json:"what"`
 }
 
-// timeline is what the judge needs to know of the run besides the evidence.
+// timeline is what evaluate needs to know about a run besides the clients' histories.
 type timeline struct {
-	promotions []time.Duration // when a node was first seen to be master that was a replica before; ascending
-	events     []Event         // the fault's own steps; ascending
-	start, end time.Duration   // when all clients were going, and when they were told to stop
-	fencedAt   time.Duration   // Apart, Gamble: when the endpoint stopped, or has to stop, writing to a master that is lost; 0: it did not
-	healedAt   time.Duration   // when the new master could be reached again; 0: it always could
+	promotions []time.Duration // when a replica was first seen as master; ascending
+	events     []Event         // the steps of the fault; ascending
+	start, end time.Duration   // when all clients had warmed up, and when they were told to stop
+	fencedAt   time.Duration   // for MinoritySide and RollsBack: when the endpoint stopped, or had to stop, writing to the discarded master; 0 if it did not
+	healedAt   time.Duration   // when the new master became reachable again; 0 if it always was
 }
 
-// allEvents is what was done and what came of it; ascending.
+// allEvents returns the fault's steps and the promotions in time order.
 func (t *timeline) allEvents() []Event {
 	all := slices.Clone(t.events)
 	for _, p := range t.promotions {
-		all = append(all, Event{p, "a replica says master"})
+		all = append(all, Event{p, "a replica reports role:master"})
 	}
 	slices.SortStableFunc(all, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
 	return all
 }
 
-// outage is how long the new master could not be reached.
+// outage returns how long the new master was unreachable.
 func (t *timeline) outage() time.Duration {
 	if t.healedAt == 0 || len(t.promotions) == 0 {
 		return 0
@@ -138,37 +137,37 @@ func (t *timeline) outage() time.Duration {
 	return t.healedAt - t.promotions[0]
 }
 
-// fenceSlack is how much earlier than it acts an endpoint may note that it does: on a
-// machine with more work than cores it can lose its core between the two.
+// fenceSlack is how long after its recorded fence time an endpoint may still write. On an
+// overloaded machine it can be descheduled between recording the fence and applying it.
 const fenceSlack = time.Millisecond
 
-// recordFence asks the endpoint when it first stopped writing to its master after
-// the fault began.
+// recordFence queries the endpoint for the first time after the start of the fault at which it
+// stopped writing to its master.
 func (t *timeline) recordFence(ctx context.Context, endpoint *Front, start time.Time) error {
 	if endpoint.Status == nil {
 		return nil
 	}
 	st, err := endpoint.Status(ctx)
 	if err != nil {
-		return fmt.Errorf("ask the endpoint when it fenced: %w", err)
+		return fmt.Errorf("query the endpoint's fence time: %w", err)
 	}
 	for _, f := range fenceTimes(st) {
 		if at := f.Sub(start); len(t.events) > 0 && at > t.events[0].At {
 			t.fencedAt = at + fenceSlack
-			t.events = append(t.events, Event{at, "the endpoint writes no more to its master"})
+			t.events = append(t.events, Event{at, "the endpoint stopped writing to its master"})
 			return nil
 		}
 	}
 	return nil
 }
 
-// lagWindow is how long before a later promotion a missing write may have been
-// acknowledged to be taken for replication lag.
+// lagWindow is how long before the next promotion a missing write may have been acknowledged and
+// still be attributed to replication lag.
 const lagWindow = 250 * time.Millisecond
 
-// sentToOldMaster reports whether a missing write was acknowledged by a node that was no longer
-// the master when the write was sent. What is missing otherwise was acknowledged
-// by the master of its day, and not replicated when that ended.
+// sentToOldMaster reports whether a missing write was acknowledged by a node that had already been
+// replaced when the write was sent. Any other missing write was acknowledged by the current master,
+// which failed before replicating it.
 func (t *timeline) sentToOldMaster(sent, done time.Duration) bool {
 	after, _ := slices.BinarySearch(t.promotions, sent+1)
 	if after == 0 {
@@ -177,12 +176,12 @@ func (t *timeline) sentToOldMaster(sent, done time.Duration) bool {
 	return after == len(t.promotions) || t.promotions[after]-done > lagWindow
 }
 
-// promotedBetween reports whether a promotion lies between two moments.
+// promotedBetween reports whether a promotion happened between a and b.
 func (t *timeline) promotedBetween(a, b time.Duration) bool {
 	return slices.ContainsFunc(t.promotions, func(p time.Duration) bool { return a <= p && p <= b })
 }
 
-// disruptions are the moments at which a subscription may have been interrupted.
+// disruptions returns the times at which a subscription may have been interrupted.
 func (t *timeline) disruptions(disconnects ...[]time.Duration) []time.Duration {
 	all := slices.Clone(t.promotions)
 	for _, e := range t.events {

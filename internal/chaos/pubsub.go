@@ -7,7 +7,8 @@ import (
 
 const (
 	publisherInterval = 5 * time.Millisecond
-	// subscriberPollTimeout is how long a subscriber waits before it looks whether it is over.
+	// subscriberPollTimeout is how long a subscriber waits for a message before it checks whether
+	// the run is over.
 	subscriberPollTimeout = 100 * time.Millisecond
 )
 
@@ -30,8 +31,8 @@ func (p *publisher) step() {
 	p.published = append(p.published, m)
 }
 
-// subscriber listens to one topic: by name in RESP2, or by pattern in RESP3, where
-// messages are pushes.
+// subscriber subscribes to one topic: by name with RESP2, or by pattern with RESP3, where messages
+// are pushes.
 type subscriber struct {
 	*client
 	pattern bool
@@ -85,7 +86,7 @@ func (s *subscriber) run() {
 	}
 }
 
-// poll takes one message, if one comes soon.
+// poll reads one message if it arrives within subscriberPollTimeout.
 func (s *subscriber) poll() {
 	readable, err := s.conn.Await(subscriberPollTimeout)
 	if err != nil {
@@ -95,7 +96,8 @@ func (s *subscriber) poll() {
 	}
 }
 
-// readMessage reads one message, or the reply to finish's PING: then it returns true.
+// readMessage reads one message. It returns true if it read the reply to drainMessages' PING
+// instead.
 func (s *subscriber) readMessage() (pong bool) {
 	r, err := s.conn.Next()
 	if err != nil {
@@ -118,7 +120,7 @@ func (s *subscriber) readMessage() (pong bool) {
 	return false
 }
 
-// drainMessages takes all that was sent before: a PING's reply comes behind it.
+// drainMessages reads all messages in flight by sending PING and reading up to its reply.
 func (s *subscriber) drainMessages() {
 	if s.conn == nil {
 		return

@@ -8,8 +8,8 @@ const (
 	popTimeout            = time.Second
 )
 
-// queueProducer pushes into a queue that a waiter pops from. It is slow, so that the
-// waiter nearly always waits.
+// queueProducer pushes to a queue that a queueConsumer pops from. It is slow, so the consumer is
+// almost always blocked.
 type queueProducer struct {
 	*client
 	ids   idGenerator
@@ -29,7 +29,7 @@ func (f *queueProducer) step() {
 	f.trackedWrite(f.queue, id, isInteger, "RPUSH", f.queue.key, id)
 }
 
-// queueConsumer waits in BLPOP.
+// queueConsumer blocks in BLPOP.
 type queueConsumer struct {
 	*client
 	key string

@@ -12,7 +12,8 @@ const (
 	pipelinerInterval = 100 * time.Millisecond
 )
 
-// idleClient connects, says nothing, and looks at the end whether it is still there.
+// idleClient connects, stays idle, and checks at the end of the run that its connection still
+// works.
 type idleClient struct{ *client }
 
 func newIdleClient(c *client) worker { return &idleClient{client: c} }
@@ -39,15 +40,14 @@ func (i *idleClient) ping() bool {
 	return ok
 }
 
-// reader reads its own writes, and those of its neighbour. Both go through the
-// same endpoint, so what the endpoint has acknowledged before the read was sent
-// must be there, however the master changes.
+// reader reads its own writes and those of its peer. Both use the same endpoint, so a read must see
+// every write that was acknowledged before the read was sent, even across a failover.
 type reader struct {
 	*client
 	ids       idGenerator
 	list      *series
-	lastAcked *atomic.Int64 // the number of the last acknowledged id
-	peer      *reader       // nil: has none
+	lastAcked *atomic.Int64 // sequence number of the last acknowledged ID
+	peer      *reader       // may be nil
 }
 
 func newReader(c *client) *reader {
@@ -67,8 +67,8 @@ func (r *reader) step() {
 	}
 }
 
-// checkLastID reads the last id of a list, which is at least as new as the last one that
-// its owner was told of.
+// checkLastID reads the last ID in owner's list. It must be at least as new as the last one
+// acknowledged to owner.
 func (r *reader) checkLastID(owner *reader) {
 	floor := owner.lastAcked.Load()
 	last, ok := r.query(isBulk, "LINDEX", owner.list.key, "-1")
@@ -85,7 +85,7 @@ func (r *reader) checkLastID(owner *reader) {
 	}
 }
 
-// parseID is the number in an id of this owner; 0 for none at all.
+// parseID returns the sequence number in one of owner's IDs, or 0 for a null reply.
 func parseID(r reply, owner string) (int64, bool) {
 	if r.Null {
 		return 0, true
@@ -95,7 +95,7 @@ func parseID(r reply, owner string) (int64, bool) {
 	return n, ok && err == nil
 }
 
-// pipeliner sends batches of 50 commands whose replies can be told apart.
+// pipeliner sends batches of 50 commands with distinguishable replies.
 type pipeliner struct {
 	*client
 	ids  idGenerator
@@ -109,7 +109,7 @@ func newPipeliner(c *client) worker {
 	return p
 }
 
-// groupsPerBatch of 5 commands in a batch.
+// groupsPerBatch is the number of five-command groups in a batch.
 const groupsPerBatch = 10
 
 func (p *pipeliner) run() { p.runEvery(pipelinerInterval, p.step) }
@@ -133,8 +133,8 @@ func (p *pipeliner) step() {
 	}
 }
 
-// readGroup reads the replies to one group. Without a connection it just records
-// that the writes are unknown.
+// readGroup reads the replies to one group. Without a connection it only records the writes'
+// outcome as unknown.
 func (p *pipeliner) readGroup(id string, start time.Duration) {
 	p.readReply(isText("echo "+id), "ECHO", start)
 	pushed := p.readWriteReply(p.list, id, isInteger, "RPUSH", start)

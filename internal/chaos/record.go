@@ -10,28 +10,28 @@ import (
 	"time"
 )
 
-// Record is one run, as a line of JSON in a file of results.
+// Record describes one run. A results file has one JSON-encoded Record per line.
 type Record struct {
 	Setting
 	Fault     string    `json:"fault"`
 	StartedAt time.Time `json:"began"`
-	Seconds   float64   `json:"took"`              // seconds
-	Failure   string    `json:"failure,omitempty"` // why there is no verdict
+	Seconds   float64   `json:"took"`              // duration of the run
+	Failure   string    `json:"failure,omitempty"` // why there is no report
 	Report    *Report   `json:"verdict,omitempty"`
 }
 
-// Setting is what is judged.
+// Setting is the endpoint configuration under test.
 type Setting struct {
 	Endpoint string `json:"endpoint"`
-	Mode     string `json:"mode,omitempty"`   // of a holdfast's listener; "": its default
+	Mode     string `json:"mode,omitempty"`   // holdfast's listener mode; "" means the default
 	Release  string `json:"release"`          // "confirmed" or "promoted"
-	Server   string `json:"server,omitempty"` // as Config has it
+	Server   string `json:"server,omitempty"` // see Config.Server
 }
 
-// maxRecordSize bounds one line. The events and details of a run are bounded.
+// maxRecordSize limits one line. It suffices because a run's events and details are bounded.
 const maxRecordSize = 1 << 20
 
-// ReadRecords reads a file of results.
+// ReadRecords reads a results file.
 func ReadRecords(r io.Reader) (all []Record, err error) {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxRecordSize)
@@ -45,8 +45,8 @@ func ReadRecords(r io.Reader) (all []Record, err error) {
 	return all, lines.Err()
 }
 
-// GroupRecords puts the runs of the same fault and setting together, in the order of
-// Faults. Runs of a fault that no longer exists are left out.
+// GroupRecords groups runs by fault and setting, in the order of Faults. It skips runs of unknown
+// faults.
 func GroupRecords(records []Record) (all []Result) {
 	for _, f := range Faults {
 		var group []Result

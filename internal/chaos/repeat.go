@@ -9,28 +9,27 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// RepeatedRun is one fault again and again: the same cluster, the same endpoint, and
-// the same clients, which stay connected. Before each next fault they pause, and
-// all that they were ever told is compared with what the master of that moment
-// holds, so that a write is missed, too, that is lost later than at once.
+// RepeatedRun injects one fault repeatedly, with the same cluster, endpoint and client connections.
+// Before each next fault the clients pause, and their entire histories are compared with the
+// current master's data. This also detects writes that are lost in a later round.
 type RepeatedRun struct {
-	Config                        // without Clients and Duration
-	Interval func() time.Duration // from one fault to the next; longer while the master has no replica in sync
-	// OnReport gets each verdict, which is on everything since the beginning, and says
-	// whether to go on. In vain: the Sentinels have called that failover off.
+	Config                        // Clients and Duration are ignored
+	Interval func() time.Duration // time between faults; extended until the master has a replica in sync
+	// OnReport receives the cumulative report after each round and returns whether to continue.
+	// aborted means that the Sentinels aborted that round's failover.
 	OnReport func(v *Report, aborted bool) (on bool)
 }
 
-// failoverTimeout is how long a failover may take before it counts as called off: Sentinel
-// waits for its failover-timeout, 10 s here.
+// failoverTimeout is how long a failover may take before it counts as aborted. Sentinel's own
+// failover-timeout is 10 s here.
 const failoverTimeout = 15 * time.Second
 
-// repeatSlowdown is how much slower than others these clients are: their evidence grows
-// for an hour, and all of it is compared each time.
+// repeatSlowdown slows the clients down, because their histories grow for an hour and are compared
+// in full after every round.
 const repeatSlowdown = 10
 
-// Run starts a cluster and an endpoint, and ends when Judged says so. An error
-// means that something could not be judged.
+// Run starts a cluster and an endpoint, and runs until OnReport returns false. An error means that
+// a round produced no report.
 func (r RepeatedRun) Run(ctx context.Context) error {
 	r.Config = r.withDefaults()
 	o := r.Fault.ClusterOptions()
@@ -62,7 +61,7 @@ func (r RepeatedRun) Run(ctx context.Context) error {
 	}
 }
 
-// newPausableWorkload makes clients that only ever act in turns, and so can pause.
+// newPausableWorkload creates only clients that work in discrete steps and can therefore be paused.
 func newPausableWorkload(a *runState) *workload {
 	c := &workload{runState: a, counts: make(map[string]int)}
 	a.slowdown = repeatSlowdown
@@ -73,14 +72,14 @@ func newPausableWorkload(a *runState) *workload {
 	return c
 }
 
-// runRound injects the fault, waits until the next is due, and judges.
+// runRound injects the fault, waits until the next one is due, and evaluates the histories.
 func (r RepeatedRun) runRound(ctx context.Context, s *injector, load *workload, t *timeline) (v *Report, aborted bool, err error) {
 	next := time.After(r.Interval())
 	observer := observeRoles(ctx, s.Nodes, s.elapsed)
 	injectCtx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
 	if err = r.Fault.inject(injectCtx, s); err != nil && injectCtx.Err() != nil {
-		s.recordEvent("nothing came of it: %v", err)
+		s.recordEvent("the failover did not complete: %v", err)
 		aborted, err = true, nil
 	}
 	if err == nil {
@@ -108,7 +107,7 @@ func (r RepeatedRun) runRound(ctx context.Context, s *injector, load *workload, 
 	return v, aborted, err
 }
 
-// awaitNextRound waits until the next fault is due and there is somebody to fail over to.
+// awaitNextRound waits until the next fault is due and a replica is in sync.
 func (s *injector) awaitNextRound(ctx context.Context, next <-chan time.Time) error {
 	select {
 	case <-ctx.Done():
@@ -124,8 +123,8 @@ func (s *injector) awaitNextRound(ctx context.Context, next <-chan time.Time) er
 	})
 }
 
-// recordReplicationState marks how far each node is, since when its data are its own, and what
-// the endpoint says of its last failover: what a loss is explained with.
+// recordReplicationState adds each node's replication IDs and offsets, and the endpoint's last
+// failover, to the timeline. They help to explain a lost write.
 func (s *injector) recordReplicationState(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -136,7 +135,7 @@ func (s *injector) recordReplicationState(ctx context.Context) {
 			nodes = append(nodes, fmt.Sprintf("%s: %v", n.Name, err))
 			continue
 		}
-		nodes = append(nodes, fmt.Sprintf("%s is %s at %s of %.8s, which left %.8s at %s", n,
+		nodes = append(nodes, fmt.Sprintf("%s is %s at offset %s of replication ID %.8s (previous ID %.8s until offset %s)", n,
 			i["role"], i["master_repl_offset"], i["master_replid"], i["master_replid2"], i["second_repl_offset"]))
 	}
 	s.recordEvent("%s", strings.Join(nodes, "; "))
@@ -145,13 +144,13 @@ func (s *injector) recordReplicationState(ctx context.Context) {
 	}
 	st, err := s.endpoint.Status(ctx)
 	if err != nil {
-		s.recordEvent("the endpoint has no status: %v", err)
+		s.recordEvent("cannot get the endpoint's status: %v", err)
 		return
 	}
 	for _, m := range st.Masters {
 		if n := len(m.Failovers); n > 0 {
 			f := m.Failovers[n-1]
-			s.recordEvent("the endpoint went from %s to %s, epoch %d, at %s: %s; seconds later %v; lost bytes %d",
+			s.recordEvent("the endpoint switched from %s to %s, epoch %d, at %s: %s; steps in seconds %v; lost bytes %d",
 				f.From, f.To, f.Epoch, f.Began.Format("15:04:05.000"), f.Why, f.Steps, f.Lost)
 		}
 	}

@@ -11,27 +11,26 @@ import (
 	"holdfast/internal/rig"
 )
 
-// injector is where a fault happens: the stage, and the record of what was done
-// there. It belongs to the goroutine of the run.
+// injector applies a fault to an Env and records each step. The goroutine of the run owns it.
 type injector struct {
 	*Env
 	endpoint      *Front
 	elapsed       func() time.Duration
 	events        []Event
-	healedAt      time.Duration // when the new master could be reached again; 0: it always could
-	fenceDeadline time.Duration // Gamble: when the endpoint has to have stopped writing to the promoted node
+	healedAt      time.Duration // when the new master became reachable again; 0 if it always was
+	fenceDeadline time.Duration // for RollsBack: when the endpoint must have stopped writing to the promoted node
 }
 
-// recordEvent records that something has just been done.
+// recordEvent adds an event at the current time.
 func (s *injector) recordEvent(format string, args ...any) {
 	s.events = append(s.events, Event{s.elapsed(), fmt.Sprintf(format, args...)})
 }
 
-// queryTimeout bounds one question to all Sentinels: a frozen one never answers.
+// queryTimeout limits one query to the Sentinels or a node. A frozen one never replies.
 const queryTimeout = 500 * time.Millisecond
 
-// verifiedMaster returns the node that a majority of the Sentinels names and that itself
-// says that it is a master.
+// verifiedMaster returns the node that a majority of the Sentinels names, if it reports
+// role:master.
 func (s *injector) verifiedMaster(ctx context.Context) (*redistest.Node, error) {
 	queryCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -43,23 +42,23 @@ func (s *injector) verifiedMaster(ctx context.Context) (*redistest.Node, error) 
 	defer cancel()
 	role, err := master.Role(queryCtx)
 	if err == nil && role != "master" {
-		err = fmt.Errorf("%s is named, but says role:%s", master.Name, role)
+		err = fmt.Errorf("the Sentinels name %s as master, but it reports role:%s", master.Name, role)
 	}
 	return master, err
 }
 
-// awaitVerifiedMaster waits for a master that is one: on a machine with more work than cores a
-// look at it may come to nothing.
+// awaitVerifiedMaster retries verifiedMaster, because a single query can time out on an overloaded
+// machine.
 func (s *injector) awaitVerifiedMaster(ctx context.Context) (master *redistest.Node, err error) {
 	err = retry(ctx, func() error { master, err = s.verifiedMaster(ctx); return err })
 	return master, err
 }
 
-// awaitNewMaster waits until the master is somebody else than old.
+// awaitNewMaster waits until a node other than old is the verified master.
 func (s *injector) awaitNewMaster(ctx context.Context, old *redistest.Node) (master *redistest.Node, err error) {
 	err = retry(ctx, func() error {
 		if master, err = s.verifiedMaster(ctx); err == nil && master == old {
-			err = fmt.Errorf("%s still is the master", old.Name)
+			err = fmt.Errorf("%s is still the master", old.Name)
 		}
 		return err
 	})
@@ -69,7 +68,7 @@ func (s *injector) awaitNewMaster(ctx context.Context, old *redistest.Node) (mas
 	return master, err
 }
 
-// awaitPromotion waits until a node other than old says that it is master.
+// awaitPromotion waits until a node other than old reports role:master.
 func (s *injector) awaitPromotion(ctx context.Context, old *redistest.Node) error {
 	return retry(ctx, func() error {
 		for _, n := range nodesExcept(s.Nodes, old) {
@@ -77,11 +76,10 @@ func (s *injector) awaitPromotion(ctx context.Context, old *redistest.Node) erro
 				return nil
 			}
 		}
-		return errors.New("nobody is promoted")
+		return errors.New("no replica has been promoted")
 	})
 }
 
-// nodesExcept returns the nodes of all but one.
 func nodesExcept(nodes []*redistest.Node, except *redistest.Node) (others []*redistest.Node) {
 	for _, n := range nodes {
 		if n != except {
@@ -91,8 +89,8 @@ func nodesExcept(nodes []*redistest.Node, except *redistest.Node) (others []*red
 	return others
 }
 
-// awaitRecovery waits until a majority of the Sentinels names a master that says so
-// itself, and all other nodes that are alive are its replicas and in sync.
+// awaitRecovery waits until there is a verified master and all other live nodes are its replicas
+// and in sync.
 func (s *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, err error) {
 	err = retry(ctx, func() error {
 		if master, err = s.verifiedMaster(ctx); err != nil {
@@ -110,9 +108,9 @@ func (s *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, e
 	return master, err
 }
 
-// awaitSyncedReplica waits until the master has a replica in sync that its failover would
-// choose. An old master that still claims its role is a candidate too, but one
-// with nothing replicated, which Sentinel takes only if there is no better.
+// awaitSyncedReplica waits until the master has a replica in sync for the next failover to choose.
+// An old master that still reports role:master is also a candidate, but it has replicated nothing,
+// so Sentinel picks it only as a last resort.
 func (s *injector) awaitSyncedReplica(ctx context.Context, master *redistest.Node) error {
 	return retry(ctx, func() (err error) {
 		for _, n := range nodesExcept(s.Nodes, master) {
@@ -134,12 +132,12 @@ func checkReplicaOf(ctx context.Context, n, master *redistest.Node) error {
 	}
 	masterAddr := net.JoinHostPort(info["master_host"], info["master_port"])
 	if info["role"] != "slave" || info["master_link_status"] != "up" || masterAddr != master.Addr {
-		return fmt.Errorf("%s says role:%s of %s, link %s", n.Name, info["role"], masterAddr, info["master_link_status"])
+		return fmt.Errorf("%s reports role:%s, master %s, link %s", n.Name, info["role"], masterAddr, info["master_link_status"])
 	}
 	return nil
 }
 
-// retry repeats check until it succeeds, for recoveryTimeout at most.
+// retry calls check until it succeeds, for at most recoveryTimeout.
 func retry(ctx context.Context, check func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()

@@ -11,16 +11,15 @@ import (
 	"holdfast/internal/rig"
 )
 
-// The faults of Sentinels: what they say is wrong, comes late or not at all, or is
-// taken back.
+// This file has the faults in which Sentinels give wrong, late or no information, or revert a
+// failover.
 
-// sentinelDeathSlack is how long an endpoint may take to see that a Sentinel has died, on a
-// machine with more work than cores: its connections to it end at once.
+// sentinelDeathSlack is how long an endpoint on an overloaded machine may take to notice that a
+// Sentinel has died. Its connections to that Sentinel close immediately.
 const sentinelDeathSlack = 250 * time.Millisecond
 
-// injectLeaderCrash makes the Sentinel that leads the failover die at the moment when it
-// learns of the promotion, so that no other Sentinel ever hears of it. They turn
-// the promoted node back into a replica.
+// injectLeaderCrash makes the failover leader crash as soon as it learns of the promotion. The
+// other Sentinels never learn of it and turn the promoted node back into a replica.
 func injectLeaderCrash(ctx context.Context, s *injector) error {
 	leader := s.Sentinels[0]
 	if _, err := leader.Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {
@@ -29,7 +28,7 @@ func injectLeaderCrash(ctx context.Context, s *injector) error {
 	if _, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.Name()); err != nil {
 		return err
 	}
-	s.recordEvent("asked %s for a failover that it will not survive", leader.Name)
+	s.recordEvent("requested a failover from %s, which will crash after the promotion", leader.Name)
 	return retry(ctx, func() error {
 		if leader.Alive() {
 			return errors.New(leader.Name + " is still alive")
@@ -40,17 +39,18 @@ func injectLeaderCrash(ctx context.Context, s *injector) error {
 	})
 }
 
-// sentinelPollWait is how long an endpoint has to hear, and to believe, what a Sentinel says:
-// each one is asked every second, and one that did not answer is tried again soon.
+// sentinelPollWait gives an endpoint enough time to query a Sentinel and act on its reply. Each
+// Sentinel is polled every second, and an unreachable one is retried soon.
 const sentinelPollWait = 5 * time.Second
 
-// injectForeignSentinel has another application's Sentinel come up at its address.
+// injectForeignSentinel starts another application's Sentinel at an address that the endpoint
+// knows, then runs a planned failover.
 func injectForeignSentinel(ctx context.Context, s *injector) error {
 	foreignSentinel := s.foreign.Sentinels[0]
 	if err := foreignSentinel.Restart(ctx, redistest.Keep); err != nil {
 		return err
 	}
-	s.recordEvent("another application's Sentinel names %s under epoch %d", s.foreign.Nodes[0].Addr, foreignEpoch)
+	s.recordEvent("another application's Sentinel reports master %s with epoch %d", s.foreign.Nodes[0].Addr, foreignEpoch)
 	if err := rig.Sleep(ctx, sentinelPollWait); err != nil {
 		return err
 	}
@@ -58,18 +58,18 @@ func injectForeignSentinel(ctx context.Context, s *injector) error {
 	return err
 }
 
-// requestFailover has a Sentinel lead a planned failover, as soon as it will.
+// requestFailover asks leader for a planned failover, retrying until it accepts.
 func (s *injector) requestFailover(ctx context.Context, leader *redistest.Node) error {
 	err := retry(ctx, func() error {
 		_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.Name())
 		return err
 	})
-	s.recordEvent("asked %s for a failover", leader.Name)
+	s.recordEvent("asked %s to lead a failover", leader.Name)
 	return err
 }
 
-// injectFailoverPerSentinel has every Sentinel lead one, so that the one that the endpoint asks does, and
-// the one whose events it hears.
+// injectFailoverPerSentinel makes each Sentinel lead one failover. This covers both the Sentinel
+// that the endpoint queries and the one whose events it receives.
 func injectFailoverPerSentinel(ctx context.Context, s *injector) error {
 	for _, leader := range s.Sentinels {
 		old, err := s.awaitVerifiedMaster(ctx)
@@ -89,15 +89,14 @@ func injectFailoverPerSentinel(ctx context.Context, s *injector) error {
 	return nil
 }
 
-// staleRoleDelay is how long after it has demoted an old master a Sentinel still takes it for
-// one, less what a failover takes to promote it again: it asks for its role every ten
+// staleRoleDelay is how long a Sentinel keeps seeing a node as master after demoting it, minus the
+// time that a failover needs to promote the node again. Sentinel refreshes a node's role every ten
 // seconds.
 const staleRoleDelay = 9350 * time.Millisecond
 
-// injectRevertedFailover fails over to the old master of the failover before, at a time when the
-// Sentinel that has demoted it is about to look again. That one finds a master, as it
-// believes since ten seconds, and demotes it, before the leader has said that it was
-// promoted.
+// injectRevertedFailover fails over, then fails back to the first master just before the Sentinel
+// that demoted it refreshes its role. To that Sentinel the node appears to have been a master for
+// ten seconds, so it demotes the node again before the leader announces the promotion.
 func injectRevertedFailover(ctx context.Context, s *injector) error {
 	old, err := s.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -116,7 +115,7 @@ func injectRevertedFailover(ctx context.Context, s *injector) error {
 	if err != nil {
 		return err
 	}
-	s.recordEvent("%s has demoted %s", demotedBy.Name, old.Name)
+	s.recordEvent("%s demoted %s", demotedBy.Name, old.Name)
 	if err := rig.Sleep(ctx, staleRoleDelay); err != nil {
 		return err
 	}
@@ -124,13 +123,13 @@ func injectRevertedFailover(ctx context.Context, s *injector) error {
 		return err
 	}
 	if demotedBy, err = s.awaitDemotion(ctx, old, 1); err == nil {
-		s.recordEvent("%s has demoted %s again", demotedBy.Name, old.Name)
+		s.recordEvent("%s demoted %s again", demotedBy.Name, old.Name)
 	}
 	return err
 }
 
-// awaitDemotion waits until Sentinels have demoted a node more often than so many times, and
-// returns the last that did.
+// awaitDemotion waits until the Sentinels have demoted n more than the given number of times. It
+// returns the last Sentinel in the list that did so.
 func (s *injector) awaitDemotion(ctx context.Context, n *redistest.Node, times int) (demotedBy *redistest.Node, err error) {
 	err = retry(ctx, func() error {
 		count := 0

@@ -10,27 +10,27 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Env is what an endpoint is put in front of: a cluster, and what a fault has set
-// up beside it before the endpoint starts.
+// Env is the environment of an endpoint: a cluster, plus whatever the fault sets up before the
+// endpoint starts.
 type Env struct {
 	*redistest.Cluster
-	virtualAddr       string             // virtual, and shared by two endpoints; "": there is one, at an address of its own
-	endpointSentinels []string           // the addresses of Sentinels that the endpoint is told
-	sentinelAuth      string             // what its configuration says besides, to be let in by them
-	foreign           *redistest.Cluster // another application's; nil: there is none
-	cleanups          []func()           // what strike takes away, the last first
+	virtualAddr       string             // shared by two endpoints; "" means a single endpoint with its own address
+	endpointSentinels []string           // Sentinel addresses in the endpoint's configuration
+	sentinelAuth      string             // Sentinel credentials, as a fragment of the endpoint's configuration
+	foreign           *redistest.Cluster // another application's cluster, or nil
+	cleanups          []func()           // run by tearDown in reverse order
 }
 
 func newEnv(c *redistest.Cluster) *Env { return &Env{Cluster: c, endpointSentinels: c.SentinelAddrs()} }
 
-// clientHost is the host where clients are: beside the endpoint, so that a partition that
-// hits it does not come between.
+// clientHost returns the host that clients run on. It is next to the endpoint, so a partition never
+// separates the two.
 func (s *Env) clientHost() *redistest.Host {
 	hosts := s.Endpoints()
 	return hosts[len(hosts)-1]
 }
 
-// tearDown takes away what was set up beside the cluster.
+// tearDown removes everything that was set up in addition to the cluster.
 func (s *Env) tearDown() {
 	for _, cleanup := range slices.Backward(s.cleanups) {
 		cleanup()
@@ -38,19 +38,19 @@ func (s *Env) tearDown() {
 	s.cleanups = nil
 }
 
-// foreignEpoch is an epoch that the cluster on the stage does not reach.
+// foreignEpoch is higher than any epoch that the cluster under test reaches.
 const foreignEpoch = 700
 
-// setUpForeignCluster is another application's Redis with one Sentinel, for a master of the same
-// name and under a newer epoch. That Sentinel is down; it has an address that the
-// endpoint is told, as of one that was retired and is still on its list.
+// setUpForeignCluster starts another application's Redis with one Sentinel, using the same master
+// name and a higher epoch. That Sentinel is initially down. Its address is in the endpoint's
+// configuration, like that of a retired Sentinel that was never removed.
 func setUpForeignCluster(ctx context.Context, s *Env) (err error) {
 	s.foreign, err = redistest.Start(ctx, redistest.Options{Sentinels: 1, MasterName: s.Name(), SentinelConf: []string{
 		fmt.Sprintf("sentinel config-epoch %s %d", s.Name(), foreignEpoch),
 		fmt.Sprintf("sentinel current-epoch %d", foreignEpoch),
 	}})
 	if err != nil {
-		return fmt.Errorf("another application's Redis: %w", err)
+		return fmt.Errorf("start another application's Redis: %w", err)
 	}
 	s.cleanups = append(s.cleanups, s.foreign.Stop)
 	s.foreign.Sentinels[0].Kill()
@@ -58,17 +58,18 @@ func setUpForeignCluster(ctx context.Context, s *Env) (err error) {
 	return nil
 }
 
-// noEventsACL is what Sentinel's documentation lets a client do: all but hear its events.
+// noEventsACL is the client ACL from the Sentinel documentation. It does not allow subscribing to
+// events.
 var noEventsACL = []string{"user application on >secret resetchannels -@all +auth +client|getname +client|id +client|setname +command +hello +ping +role " +
 	"+sentinel|get-master-addr-by-name +sentinel|master +sentinel|myid +sentinel|replicas +sentinel|sentinels +sentinel|masters"}
 
-// setUpRestrictedUser has the endpoint log in as such a client.
+// setUpRestrictedUser makes the endpoint log in as the user of noEventsACL.
 func setUpRestrictedUser(_ context.Context, s *Env) error {
 	s.sentinelAuth = ", username: application, password: secret"
 	return nil
 }
 
-// setUpSentinelBalancer puts all Sentinels behind one address, which leads to another one each time.
+// setUpSentinelBalancer puts all Sentinels behind one round-robin address.
 func setUpSentinelBalancer(ctx context.Context, s *Env) error {
 	l, err := s.Endpoint().Listen("tcp", net.JoinHostPort(s.Endpoint().Addr(), "0"))
 	if err != nil {
@@ -91,7 +92,7 @@ func setUpSentinelBalancer(ctx context.Context, s *Env) error {
 	return nil
 }
 
-// relayTo passes bytes on between a client and a server, until either ends or ctx does.
+// relayTo relays client to the given address until either side closes or ctx is done.
 func (s *Env) relayTo(ctx context.Context, client net.Conn, to string) {
 	defer client.Close()
 	server, err := s.Endpoint().DialContext(ctx, "tcp", to)
@@ -101,7 +102,7 @@ func (s *Env) relayTo(ctx context.Context, client net.Conn, to string) {
 	relay(ctx, client, server)
 }
 
-// countForeignKeys counts the keys in another application's Redis.
+// countForeignKeys counts the keys in the other application's Redis.
 func (s *Env) countForeignKeys(ctx context.Context) (keys int, err error) {
 	if s.foreign == nil {
 		return 0, nil
@@ -110,7 +111,7 @@ func (s *Env) countForeignKeys(ctx context.Context) (keys int, err error) {
 	for _, db := range info {
 		n := 0
 		if _, scanErr := fmt.Sscanf(db, "keys=%d", &n); scanErr != nil {
-			return 0, fmt.Errorf("keyspace of another application's Redis: %q", db)
+			return 0, fmt.Errorf("cannot parse the keyspace of another application's Redis: %q", db)
 		}
 		keys += n
 	}

@@ -11,35 +11,33 @@ import (
 	"time"
 )
 
-// Result is all runs of one fault with one setting.
+// Result aggregates all runs of one fault with one setting.
 type Result struct {
 	Setting
 	Fault    Fault
 	Reports  []*Report
-	Failures []error // runs without a verdict
+	Failures []error // errors of the runs that produced no report
 
-	totalSeconds float64 // seconds, all runs together
+	totalSeconds float64 // duration of all runs
 }
 
-// OK reports whether every run gave a verdict, and no figure that has to be zero is
-// not.
+// OK reports whether every run produced a report without failed columns.
 func (r Result) OK() bool {
 	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Reports, func(v *Report) bool {
 		return len(v.FailedColumns(r.Fault, r.Release)) != 0
 	})
 }
 
-// WriteTable prints one line per fault and setting: the kept gap to reach, its median
-// and its worst, how much of the median is after the promotion, the worst latency,
-// and the sums of all figures that have to be zero. A figure that is not is marked
-// with "!", or with "~" where the fault excuses it.
+// WriteTable prints one row per fault and setting. A row shows the target, median and worst write
+// gap, the median resume delay, the maximum latency, and the sum of each of the Columns. A nonzero
+// sum is marked "!", or "~" if the fault tolerates it.
 func WriteTable(w io.Writer, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	head := "fault\trelease\tmode\truns\tacked\tgoal ms\tkept gap ms\tworst\tpromoted to kept ms\tslowest ms\t"
+	head := "fault\trelease\tmode\truns\tacked\tgoal ms\twrite gap ms\tworst gap ms\tresume ms\tmax latency ms\t"
 	for _, c := range Columns {
 		head += c.Name + "\t"
 	}
-	fmt.Fprintln(t, head+"gap msgs\tverdict\t  ")
+	fmt.Fprintln(t, head+"msgs lost in gap\tresult\t  ")
 	for _, r := range results {
 		fmt.Fprintln(t, r.formatRow())
 	}
@@ -53,7 +51,7 @@ func WriteTable(w io.Writer, results []Result) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(w, "All runs together took %s.\n", time.Duration(seconds*float64(time.Second)).Round(time.Second))
+	_, err := fmt.Fprintf(w, "Total run time: %s.\n", time.Duration(seconds*float64(time.Second)).Round(time.Second))
 	return err
 }
 
@@ -92,7 +90,7 @@ func (r Result) formatRow() string {
 	return b.String()
 }
 
-// medianAndMax is the median and the worst of a figure.
+// medianAndMax returns the median and maximum of a metric over all runs.
 func (r Result) medianAndMax(metric func(*Report) time.Duration) (median, worst time.Duration) {
 	all := make([]time.Duration, len(r.Reports))
 	for i, v := range r.Reports {
@@ -103,7 +101,7 @@ func (r Result) medianAndMax(metric func(*Report) time.Duration) (median, worst 
 	return (all[(n-1)/2] + all[n/2]) / 2, all[n-1]
 }
 
-// formatGoal is the kept gap to reach, in milliseconds, or "-" if there is none.
+// formatGoal returns the target write gap in milliseconds, or "-" if there is none.
 func (r Result) formatGoal() string {
 	goal := r.Fault.GoalConfirmed
 	if r.Release == "promoted" {
@@ -116,7 +114,7 @@ func (r Result) formatGoal() string {
 	return strconv.FormatInt((goal + outage).Milliseconds(), 10)
 }
 
-// formatCell is the sum of one column over all runs.
+// formatCell returns the sum of one column over all runs.
 func (r Result) formatCell(c Column) string {
 	sum := 0
 	for _, v := range r.Reports {
@@ -131,8 +129,8 @@ func (r Result) formatCell(c Column) string {
 	return strconv.Itoa(sum) + "!"
 }
 
-// Details explains what is not zero: errors by text, lost state by kind, the first
-// details of each run, and the runs without a verdict.
+// Details explains the nonzero columns. It lists errors and lost state by kind, the first
+// violations of each run, and the runs that produced no report.
 func (r Result) Details() string {
 	var b strings.Builder
 	for i, v := range r.Reports {
@@ -141,7 +139,7 @@ func (r Result) Details() string {
 		}
 	}
 	for _, err := range r.Failures {
-		fmt.Fprintf(&b, "%s: no verdict: %v\n", r.Fault.Name, err)
+		fmt.Fprintf(&b, "%s: no report: %v\n", r.Fault.Name, err)
 	}
 	return b.String()
 }

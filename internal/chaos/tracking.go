@@ -9,18 +9,18 @@ import (
 const (
 	cacheWriterInterval = 50 * time.Millisecond
 	cacheReaderInterval = 20 * time.Millisecond
-	// invalidationTimeout is how long a cacher may hold a value after it has noticed that a
-	// newer one was acknowledged: an invalidation takes a few milliseconds, and one
-	// more second than that where the new master is not believed at once.
+	// invalidationTimeout is how long a cacheReader may keep a value after noticing that a newer
+	// one was acknowledged. An invalidation takes a few milliseconds, plus a second if the endpoint
+	// does not accept the new master immediately.
 	invalidationTimeout = 2 * time.Second
 )
 
-// cacheWriter raises a number that a cacher caches.
+// cacheWriter increments a number that a cacheReader caches.
 type cacheWriter struct {
 	*client
 	key       string
 	n         int64
-	lastAcked *atomic.Int64 // the last acknowledged one
+	lastAcked *atomic.Int64 // last acknowledged value
 }
 
 func newCacheWriter(c *client, key string, lastAcked *atomic.Int64) worker {
@@ -36,14 +36,14 @@ func (c *cacheWriter) step() {
 	}
 }
 
-// cacheReader keeps the value until the server invalidates it (CLIENT TRACKING).
+// cacheReader caches the value until the server invalidates it (CLIENT TRACKING).
 type cacheReader struct {
 	*client
 	key       string
 	lastAcked *atomic.Int64
 
-	cached     int64         // 0: nothing
-	staleSince time.Duration // when it was first seen to be old; 0: it is not
+	cached     int64         // 0 if nothing is cached
+	staleSince time.Duration // when the cached value was first seen to be outdated; 0 if it is current
 }
 
 func newCacheReader(c *client, key string, lastAcked *atomic.Int64) worker {
@@ -62,7 +62,7 @@ func (k *cacheReader) enableTracking() bool {
 	return ok
 }
 
-// invalidate takes a push: the names that are no longer valid, null for all.
+// invalidate handles a push message with the invalidated keys. Null means all keys.
 func (k *cacheReader) invalidate(r reply) {
 	if !r.Is("invalidate") || len(r.Elems) != 2 {
 		return
@@ -79,7 +79,7 @@ func (k *cacheReader) step() {
 		k.fetch()
 		return
 	}
-	// Invalidations that were sent before this reply stand before it.
+	// Any invalidation sent earlier arrives before this reply.
 	if _, ok := k.query(isText("PONG"), "PING"); !ok || k.cached == 0 {
 		return
 	}
@@ -104,8 +104,8 @@ func (k *cacheReader) fetch() {
 	}
 }
 
-// checkStaleCache reads the value again: if it is the cached one, then the newer one has
-// been lost, and the cache is right.
+// checkStaleCache reads the value again. If it equals the cached value, the newer write was lost
+// and the cache is correct.
 func (k *cacheReader) checkStaleCache() {
 	cached := k.cached
 	k.fetch()

@@ -11,12 +11,12 @@ import (
 const (
 	transferInterval  = 40 * time.Millisecond
 	incrementInterval = 30 * time.Millisecond
-	// txStepDelay is the pause between two steps of a transaction: most of the time
-	// one stands open, so a failover meets every step.
+	// txStepDelay is the pause between the commands of a transaction. It keeps a transaction open
+	// most of the time, so that failovers hit every step.
 	txStepDelay = 5 * time.Millisecond
 )
 
-// transferClient moves amounts between two accounts in a MULTI; their sum stays 0.
+// transferClient moves amounts between two accounts inside MULTI. Their sum stays 0.
 type transferClient struct {
 	*client
 	ids      idGenerator
@@ -45,7 +45,7 @@ func (t *transferClient) step() {
 	t.log.record(id, start, t.elapsed(), o)
 }
 
-// checkBalance reviews the accounts: a transaction that was torn leaves a sum.
+// checkBalance checks the accounts. A partly applied transaction leaves a nonzero sum.
 func (t *transferClient) checkBalance(d *finalData) ([]string, error) {
 	values, err := d.values("", []string{t.from, t.to})
 	if err != nil {
@@ -54,13 +54,13 @@ func (t *transferClient) checkBalance(d *finalData) ([]string, error) {
 	from, _ := strconv.Atoi(values[0])
 	to, _ := strconv.Atoi(values[1])
 	if from+to != 0 {
-		return []string{fmt.Sprintf("%s: the accounts hold %d and %d", t.name, from, to)}, nil
+		return []string{fmt.Sprintf("%s: balances %d and %d do not sum to 0", t.name, from, to)}, nil
 	}
 	return nil, nil
 }
 
-// transact runs commands in a MULTI. Until EXEC has been sent nothing may have
-// been applied, so everything that goes wrong before counts as refused.
+// transact runs commands inside MULTI. Nothing may be applied before EXEC is sent, so any earlier
+// error counts as rejected.
 func (c *client) transact(isExpected func(reply) bool, commands [][]string) outcome {
 	if _, ok := c.query(isOK, "MULTI"); !ok {
 		return rejected
@@ -75,7 +75,7 @@ func (c *client) transact(isExpected func(reply) bool, commands [][]string) outc
 			c.do("DISCARD")
 			return rejected
 		case !isQueued(r):
-			// It ran on its own: the server knows of no MULTI.
+			// The command was executed instead of queued, so the MULTI was lost.
 			c.stateLost["MULTI"]++
 			c.disconnect()
 			return unknown
@@ -95,14 +95,13 @@ func (c *client) transact(isExpected func(reply) bool, commands [][]string) outc
 	return c.classifyReply(r, isExpected, "EXEC")
 }
 
-// sharedCounter is the counter that several incrementers share, each with a log of the
-// values that it set.
+// sharedCounter is a counter that several incrementers update. Each logs the values that it set.
 type sharedCounter struct {
 	key          string
 	incrementers []*incrementer
 }
 
-// incrementer raises the counter by WATCH, GET, MULTI, SET, EXEC.
+// incrementer increments the counter with WATCH, GET, MULTI, SET and EXEC.
 type incrementer struct {
 	*client
 	counter *sharedCounter
@@ -134,7 +133,7 @@ func (i *incrementer) step() {
 	}
 	i.tries++
 	value := strconv.FormatInt(max(r.Number(), 0)+1, 10)
-	id := value + "." + strconv.Itoa(i.tries) // a value may be tried again, an id may not
+	id := value + "." + strconv.Itoa(i.tries) // a value can be retried, but IDs must be unique
 	start := i.elapsed()
 	aborted := false
 	o := i.transact(func(r reply) bool {
@@ -147,8 +146,8 @@ func (i *incrementer) step() {
 	i.log.record(id, start, i.elapsed(), o)
 }
 
-// checkLogs reviews the logs: together they hold every value from 1 to the
-// counter's exactly once, or an update was lost.
+// checkLogs checks that the logs together contain every value from 1 to the counter's exactly once.
+// Otherwise an update was lost.
 func (c *sharedCounter) checkLogs(d *finalData) ([]string, error) {
 	values, err := d.values("", []string{c.key})
 	if err != nil {
@@ -170,7 +169,7 @@ func (c *sharedCounter) checkLogs(d *finalData) ([]string, error) {
 	return counterConflicts(c.key, count, logged), nil
 }
 
-// counterConflicts compares a counter with the values that were logged.
+// counterConflicts compares a counter with the logged values.
 func counterConflicts(key string, count int, logged []int) (violations []string) {
 	slices.Sort(logged)
 	for i, n := range logged {
@@ -180,7 +179,7 @@ func counterConflicts(key string, count int, logged []int) (violations []string)
 	}
 	logged = slices.Compact(logged)
 	if len(logged) != count || count > 0 && (logged[0] != 1 || logged[count-1] != count) {
-		violations = append(violations, fmt.Sprintf("%s is %d and %d different values were logged", key, count, len(logged)))
+		violations = append(violations, fmt.Sprintf("%s is %d, but %d distinct values were logged", key, count, len(logged)))
 	}
 	return violations
 }

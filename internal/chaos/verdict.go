@@ -7,68 +7,67 @@ import (
 	"time"
 )
 
-// Report is what a run showed. All counts are of things that went wrong, but for
-// Answers, Acked and LostLag, LostPreFence, GapMessages, Uncertain and Expired where
-// the fault excuses them.
+// Report is the outcome of one run. Apart from Clients, Replies, Acked and GapMessages, the
+// counters count violations. Columns defines which of them a fault tolerates.
 type Report struct {
 	Fault   string `json:"fault"`
 	Clients int    `json:"clients"`
-	Replies int    `json:"answers"` // right replies
+	Replies int    `json:"answers"` // correct replies
 	Acked   int    `json:"acked"`   // acknowledged writes
 
 	Disconnects int            `json:"cut"`       // connections that the endpoint closed
 	Refused     int            `json:"refused"`   // connections that could not be opened
-	Timeouts    int            `json:"hung"`      // commands that were not answered at all
-	Errors      map[string]int `json:"errors"`    // error replies by text, without the next two
-	Uncertain   int            `json:"uncertain"` // error replies that say that nobody knows
-	MasterDown  int            `json:"expired"`   // error replies that say that it waited too long, and was not executed
+	Timeouts    int            `json:"hung"`      // commands that got no reply
+	Errors      map[string]int `json:"errors"`    // error replies by kind, except the next two
+	Uncertain   int            `json:"uncertain"` // UNCERTAIN replies: the outcome is unknown
+	MasterDown  int            `json:"expired"`   // MASTERDOWN replies: held too long and not executed
 
-	LostOldMaster int `json:"lost_stale"` // acknowledged writes missing, sent after the promotion: a node that was no master took them
-	LostLag       int `json:"lost_lag"`   // acknowledged writes missing, sent before: not replicated in time
-	LostPreFence  int `json:"lost_apart"` // acknowledged writes missing, sent to a master that was lost with its data, before the endpoint could know
-	Misrouted     int `json:"strayed"`    // keys that came into another application's Redis
-	Duplicates    int `json:"twice"`      // writes applied twice, messages delivered twice
-	FalseRejects  int `json:"denied"`     // writes applied although the client was told that they were not
-	Reordered     int `json:"disorder"`   // writes and messages of one client out of order
-	WrongReplies  int `json:"wrong"`      // replies to another command, elements of another client
+	LostOldMaster int `json:"lost_stale"` // missing acknowledged writes that were sent after the promotion, to a replaced master
+	LostLag       int `json:"lost_lag"`   // missing acknowledged writes that were sent before the promotion and not replicated in time
+	LostPreFence  int `json:"lost_apart"` // missing acknowledged writes that were sent to a discarded master before the endpoint could detect the fault
+	Misrouted     int `json:"strayed"`    // keys written to another application's Redis
+	Duplicates    int `json:"twice"`      // writes applied twice and messages delivered twice
+	FalseRejects  int `json:"denied"`     // writes that were applied although the reply said they were not
+	Reordered     int `json:"disorder"`   // writes and messages of one client that are out of order
+	WrongReplies  int `json:"wrong"`      // replies to a different command, and elements of a different client
 
-	StateLost  map[string]int `json:"state"` // session state lost: db, name, MULTI, subscription, tracking
-	StaleReads int            `json:"stale"` // reads that did not show what had been acknowledged before
-	StaleCache int            `json:"aged"`  // cached values that nobody invalidated
+	StateLost  map[string]int `json:"state"` // lost session state: db, name, MULTI, subscription, tracking
+	StaleReads int            `json:"stale"` // reads that missed a previously acknowledged write
+	StaleCache int            `json:"aged"`  // outdated cached values that were never invalidated
 
-	MissedMessages int `json:"missed"`       // messages acknowledged after the resubscription and never delivered
-	GapMessages    int `json:"gap_messages"` // messages acknowledged before it and never delivered
-	Inconsistent   int `json:"broken"`       // invariants that do not hold in the final data: torn transactions, lost updates
+	MissedMessages int `json:"missed"`       // messages acknowledged after the resubscription but never delivered
+	GapMessages    int `json:"gap_messages"` // messages acknowledged before the resubscription but never delivered
+	Inconsistent   int `json:"broken"`       // violated invariants in the final data: partial transactions, lost updates
 
-	WriteGap    time.Duration `json:"kept_gap_ns"` // the longest time without an acknowledged write that survived
-	ResumeDelay time.Duration `json:"resumed_ns"`  // the longest time from a promotion to the next such write
-	Outage      time.Duration `json:"outage_ns"`   // from the promotion until the new master could be reached, where that was the fault
-	MaxLatency  time.Duration `json:"slowest_ns"`  // reply to a command that does not block
+	WriteGap    time.Duration `json:"kept_gap_ns"` // longest time without an acknowledged write that survived
+	ResumeDelay time.Duration `json:"resumed_ns"`  // longest time from a promotion to the next such write
+	Outage      time.Duration `json:"outage_ns"`   // time from the promotion until the new master was reachable, if the fault blocked it
+	MaxLatency  time.Duration `json:"slowest_ns"`  // slowest reply to a non-blocking command
 
-	GapExceeded int `json:"late"` // 1: the kept gap is longer than the fault allows
+	GapExceeded int `json:"late"` // 1 if WriteGap exceeds Fault.MaxWriteGap
 
 	Events  []Event  `json:"events"`
-	Details []string `json:"details"` // the first things that went wrong, in words
+	Details []string `json:"details"` // descriptions of the first violations of each kind
 
 	survivingAcks []time.Duration // when each surviving write was acknowledged
-	detailCounts  map[string]int  // details, by kind
+	detailCounts  map[string]int  // calls of addDetail, by kind
 }
 
-// maxDetails bounds Details, for each kind.
+// maxDetails limits the entries of each kind in Report.Details.
 const maxDetails = 5
 
-// addDetail notes one thing that went wrong.
+// addDetail describes one violation.
 func (v *Report) addDetail(kind, format string, args ...any) {
 	if v.detailCounts[kind]++; v.detailCounts[kind] <= maxDetails {
 		v.Details = append(v.Details, kind+": "+fmt.Sprintf(format, args...))
 	}
 }
 
-// Column is one figure of a verdict that has to be zero.
+// Column is a counter in a Report that must be zero unless the fault tolerates it.
 type Column struct {
 	Name  string
 	count func(*Report) int
-	// tolerated says that this fault is expected to cause some.
+	// tolerated reports whether the fault is expected to make the counter nonzero.
 	tolerated func(f Fault, release string) bool
 }
 
@@ -82,28 +81,28 @@ func ifOutcomeUnknown(f Fault, r string) bool {
 }
 func ifMasterDiscarded(f Fault, r string) bool { return f.MinoritySide || ifRolledBack(f, r) }
 
-// Columns are all figures that have to be zero.
+// Columns lists all checked counters in table order.
 var Columns = []Column{
-	{"late", func(v *Report) int { return v.GapExceeded }, never},
-	{"cut", func(v *Report) int { return v.Disconnects }, ifVIPMoves},
+	{"gap exceeded", func(v *Report) int { return v.GapExceeded }, never},
+	{"disconnects", func(v *Report) int { return v.Disconnects }, ifVIPMoves},
 	{"refused", func(v *Report) int { return v.Refused }, ifVIPMoves},
-	{"hung", func(v *Report) int { return v.Timeouts }, never},
+	{"timeouts", func(v *Report) int { return v.Timeouts }, never},
 	{"errors", func(v *Report) int { return sumCounts(v.Errors) }, never},
 	{"uncertain", func(v *Report) int { return v.Uncertain }, ifOutcomeUnknown},
-	{"expired", func(v *Report) int { return v.MasterDown }, ifMinoritySide},
-	{"lost", func(v *Report) int { return v.LostOldMaster }, never},
-	{"lag", func(v *Report) int { return v.LostLag }, ifMasterFails},
-	{"apart", func(v *Report) int { return v.LostPreFence }, ifMasterDiscarded},
-	{"strayed", func(v *Report) int { return v.Misrouted }, never},
-	{"twice", func(v *Report) int { return v.Duplicates }, never},
-	{"denied", func(v *Report) int { return v.FalseRejects }, never},
-	{"disorder", func(v *Report) int { return v.Reordered }, never},
-	{"wrong", func(v *Report) int { return v.WrongReplies }, never},
-	{"state", func(v *Report) int { return sumCounts(v.StateLost) }, never},
-	{"stale", func(v *Report) int { return v.StaleReads }, ifRolledBack},
-	{"aged", func(v *Report) int { return v.StaleCache }, never},
-	{"missed", func(v *Report) int { return v.MissedMessages }, never},
-	{"broken", func(v *Report) int { return v.Inconsistent }, ifRolledBack},
+	{"masterdown", func(v *Report) int { return v.MasterDown }, ifMinoritySide},
+	{"lost (old master)", func(v *Report) int { return v.LostOldMaster }, never},
+	{"lost (lag)", func(v *Report) int { return v.LostLag }, ifMasterFails},
+	{"lost (pre-fence)", func(v *Report) int { return v.LostPreFence }, ifMasterDiscarded},
+	{"misrouted", func(v *Report) int { return v.Misrouted }, never},
+	{"duplicates", func(v *Report) int { return v.Duplicates }, never},
+	{"false rejects", func(v *Report) int { return v.FalseRejects }, never},
+	{"reordered", func(v *Report) int { return v.Reordered }, never},
+	{"wrong replies", func(v *Report) int { return v.WrongReplies }, never},
+	{"state lost", func(v *Report) int { return sumCounts(v.StateLost) }, never},
+	{"stale reads", func(v *Report) int { return v.StaleReads }, ifRolledBack},
+	{"stale cache", func(v *Report) int { return v.StaleCache }, never},
+	{"missed msgs", func(v *Report) int { return v.MissedMessages }, never},
+	{"inconsistent", func(v *Report) int { return v.Inconsistent }, ifRolledBack},
 }
 
 func sumCounts(counts map[string]int) (n int) {
@@ -113,7 +112,7 @@ func sumCounts(counts map[string]int) (n int) {
 	return n
 }
 
-// FailedColumns returns the names of the columns that are not zero and not excused.
+// FailedColumns returns the names of the columns that are nonzero and not tolerated.
 func (v *Report) FailedColumns(f Fault, release string) (names []string) {
 	for _, c := range Columns {
 		if c.count(v) != 0 && !c.tolerated(f, release) {

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// The pace of the sources. A troupe of 31 clients writes about two times per
-// millisecond in all: enough to see a loss of a few milliseconds, and little
-// enough for two cores that also run the cluster.
+// Intervals between the producers' steps. The default 31 clients make about two writes per
+// millisecond in total. That is enough to detect a loss of a few milliseconds, and light enough for
+// two cores that also run the cluster.
 const (
 	writerInterval        = 5 * time.Millisecond
 	scriptClientInterval  = 20 * time.Millisecond
@@ -16,7 +16,8 @@ const (
 	oneShotClientInterval = 25 * time.Millisecond
 )
 
-// idGenerator makes ids that name their owner, so that a stray one is recognised.
+// idGenerator generates IDs that include the owner's name, so that a misplaced one can be
+// recognized.
 type idGenerator struct {
 	owner string
 	n     int
@@ -27,7 +28,7 @@ func (s *idGenerator) next() string {
 	return s.owner + ":" + strconv.Itoa(s.n)
 }
 
-// writer appends its ids to a list of its own, and sets a key for every other.
+// writer alternates between appending an ID to its own list and setting a key named after the ID.
 type writer struct {
 	*client
 	ids  idGenerator
@@ -52,7 +53,7 @@ func (w *writer) step() {
 	w.trackedWrite(w.list, id, isInteger, "RPUSH", w.list.key, id)
 }
 
-// selectClient works in database 3.
+// selectClient writes to database 3.
 type selectClient struct {
 	*client
 	ids  idGenerator
@@ -76,7 +77,7 @@ func (s *selectClient) step() {
 	s.trackedWrite(s.list, id, isInteger, "RPUSH", s.list.key, id)
 }
 
-// namedClient has named its connection and asks for the name again and again.
+// namedClient sets a connection name and repeatedly reads it back.
 type namedClient struct{ *client }
 
 func newNamedClient(c *client) worker {
@@ -100,7 +101,7 @@ func (n *namedClient) step() {
 	}
 }
 
-// oneShotClient connects, writes once, and leaves.
+// oneShotClient opens a new connection for every write.
 type oneShotClient struct {
 	*client
 	ids  idGenerator
@@ -119,10 +120,10 @@ func (n *oneShotClient) step() {
 	n.disconnect()
 }
 
-// appendScript appends ARGV[1] to the list KEYS[1] and returns it.
+// appendScript appends ARGV[1] to the list KEYS[1] and returns ARGV[1].
 const appendScript = `redis.call("RPUSH", KEYS[1], ARGV[1]) return ARGV[1]`
 
-// scriptClient runs it by its digest, and every tenth time by its text.
+// scriptClient runs appendScript with EVALSHA, and every tenth time with EVAL.
 type scriptClient struct {
 	*client
 	ids  idGenerator

@@ -18,16 +18,16 @@ import (
 const (
 	numWriters       = 4
 	writeInterval    = 2 * time.Millisecond
-	idleName         = "patient"
+	idleName         = "idle-client"
 	channel          = "news"
-	writesPerPublish = 10 // one message for so many writes
-	// clientTimeout is longer than holdfast lets a command wait (hold.max_wait), so
-	// that what the client sees is holdfast's answer and not its own impatience.
+	writesPerPublish = 10 // a writer publishes one message per this many writes
+	// clientTimeout is longer than holdfast's hold.max_wait, so that a client sees holdfast's reply
+	// instead of timing out.
 	clientTimeout = 40 * time.Second
 )
 
-// workload is all clients: ordinary ones of an ordinary library, one connection each,
-// that know a single Redis address and never try a command again by themselves.
+// workload is the set of all clients. They are plain go-redis clients with one connection each,
+// know a single Redis address, and never retry a command.
 type workload struct {
 	writers    []*writer
 	subscriber *client
@@ -37,7 +37,7 @@ type workload struct {
 	running    sync.WaitGroup
 }
 
-// client is one client that counts its connections.
+// client is a Redis client that counts its connections.
 type client struct {
 	*redis.Client
 	dials atomic.Int64
@@ -55,21 +55,21 @@ func newClient(address string) *client {
 	return m
 }
 
-// reconnects is how often the client had to connect again.
+// reconnects returns how often the client had to reconnect.
 func (m *client) reconnects() int { return max(int(m.dials.Load())-1, 0) }
 
-// startWorkload returns when everybody is at work.
+// startWorkload starts all clients and waits until they are running.
 func startWorkload(ctx context.Context, address string) (*workload, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	c := &workload{subscriber: newClient(address), idle: newClient(address), cancel: cancel}
 	if err := c.idle.Do(ctx, "CLIENT", "SETNAME", idleName).Err(); err != nil {
 		c.stop()
-		return nil, fmt.Errorf("the idle client: %w", err)
+		return nil, fmt.Errorf("idle client: %w", err)
 	}
 	sub := c.subscriber.Subscribe(ctx, channel)
 	if _, err := sub.Receive(ctx); err != nil {
 		c.stop()
-		return nil, fmt.Errorf("the subscriber: %w", err)
+		return nil, fmt.Errorf("subscriber: %w", err)
 	}
 	c.running.Go(func() { c.countMessages(ctx, sub) })
 	for i := range numWriters {
@@ -80,10 +80,10 @@ func startWorkload(ctx context.Context, address string) (*workload, error) {
 	return c, c.awaitProgress(ctx)
 }
 
-// stop ends all clients and waits for them. It may be called twice.
+// stop stops all clients and waits for them. It may be called twice.
 func (c *workload) stop() {
 	c.cancel()
-	_ = c.subscriber.Close() // a subscriber waits for its next message, not for ctx
+	_ = c.subscriber.Close() // the subscriber blocks on its next message and ignores ctx
 	_ = c.idle.Close()
 	for _, w := range c.writers {
 		_ = w.Close()
@@ -91,7 +91,7 @@ func (c *workload) stop() {
 	c.running.Wait()
 }
 
-// countMessages is the subscriber's goroutine. It ends with ctx.
+// countMessages counts the subscriber's messages until ctx is done.
 func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
 	defer sub.Close()
 	incoming := sub.Channel()
@@ -107,34 +107,34 @@ func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
 	}
 }
 
-// checkIdleClient has the idle client speak for the first time in all these failovers,
-// on the connection that it named at the beginning.
+// checkIdleClient checks that the connection that was idle during all failovers still has the name
+// set at the start.
 func (c *workload) checkIdleClient(ctx context.Context) error {
 	name, err := c.idle.ClientGetName(ctx).Result()
 	switch {
 	case err != nil:
-		return fmt.Errorf("the idle client: %w", err)
+		return fmt.Errorf("idle client: %w", err)
 	case name != idleName:
-		return fmt.Errorf("the idle client was called %q and is now called %q", idleName, name)
+		return fmt.Errorf("idle client: connection name changed from %q to %q", idleName, name)
 	}
 	return nil
 }
 
-// writer appends numbers to a list of its own, one at a time.
+// writer appends numbers to its own list, one at a time.
 type writer struct {
 	*client
 	key string
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	acked       []int
 	replies     int
 	errors      int
-	lastError   string    // error
-	lastReplyAt time.Time // when the last answer came
+	lastError   string
+	lastReplyAt time.Time // time of the last successful reply
 	maxGap      time.Duration
 }
 
-// run is the writer's goroutine. It ends with ctx.
+// run writes until ctx is done.
 func (w *writer) run(ctx context.Context) {
 	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
@@ -151,7 +151,7 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// recordReply takes down one answer; n is the number written, or -1.
+// recordReply records the result of one command. n is the number written, or -1 for PUBLISH.
 func (w *writer) recordReply(ctx context.Context, n int, err error) {
 	if ctx.Err() != nil {
 		return
@@ -174,10 +174,10 @@ func (w *writer) recordReply(ctx context.Context, n int, err error) {
 	w.lastReplyAt = now
 }
 
-// clientStats is what the crew has seen so far.
+// clientStats summarizes what the clients have seen so far.
 type clientStats struct {
 	replies, errors         int
-	maxGap                  time.Duration // the longest between two answers to one writer
+	maxGap                  time.Duration // longest time between two successful replies to one writer
 	connections, reconnects int
 	messages                int64
 }
@@ -198,7 +198,7 @@ func (c *workload) stats() clientStats {
 	return t
 }
 
-// resetGap forgets the longest gap.
+// resetGap resets every writer's maxGap.
 func (c *workload) resetGap() {
 	for _, w := range c.writers {
 		w.mu.Lock()
@@ -207,7 +207,7 @@ func (c *workload) resetGap() {
 	}
 }
 
-// lastError is the last error that one of the writers was given.
+// lastError returns the last error of the first writer that had one.
 func (c *workload) lastError() (last string) {
 	for _, w := range c.writers {
 		w.mu.Lock()
@@ -217,7 +217,7 @@ func (c *workload) lastError() (last string) {
 	return last
 }
 
-// awaitProgress waits until every writer has had another answer.
+// awaitProgress waits until every writer has received another successful reply.
 func (c *workload) awaitProgress(ctx context.Context) error {
 	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
@@ -227,7 +227,7 @@ func (c *workload) awaitProgress(ctx context.Context) error {
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
-				return fmt.Errorf("writer %s gets no answers: %w", w.key, ctx.Err())
+				return fmt.Errorf("writer %s is not getting replies: %w", w.key, ctx.Err())
 			}
 		}
 	}
@@ -240,11 +240,11 @@ func (w *writer) repliedSince(t time.Time) bool {
 	return w.lastReplyAt.After(t)
 }
 
-// writeCheck are what became of the acknowledged writes.
+// writeCheck is the result of verifyWrites.
 type writeCheck struct{ acknowledged, missing, duplicates int }
 
-// verifyWrites looks for every write that has been acknowledged so far, on the node
-// itself and not through holdfast.
+// verifyWrites looks up every write acknowledged so far. It queries the node directly, not through
+// holdfast.
 func (c *workload) verifyWrites(ctx context.Context, node *redistest.Node) (f writeCheck, err error) {
 	for _, w := range c.writers {
 		w.mu.Lock()

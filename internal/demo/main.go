@@ -1,12 +1,11 @@
-// Command demo shows a failover from both sides: what the Sentinels did and what
-// the clients of a holdfast saw of it.
+// Command demo shows a failover from both sides: what the Sentinels do and what holdfast's clients
+// see.
 //
-// It runs a cluster of its own, on loopback and free ports, with a holdfast in
-// front: a master, two replicas, three Sentinels. Clients work through the
-// endpoint all the time, while the demo asks for a planned failover and then kills
-// the master. It ends with 1 if a client's connection was cut, if the planned
-// failover lost an acknowledged write, or if something did not come about within
-// a minute. Nothing of it is left behind.
+// It starts a master, two replicas and three Sentinels on free loopback ports, with holdfast in
+// front. While clients keep sending commands, it requests a planned failover and then kills the
+// master. It exits with status 1 if a client is disconnected, if the planned failover loses an
+// acknowledged write, or if the demo takes more than a minute. It cleans up everything that it
+// started.
 package main
 
 import (
@@ -27,15 +26,14 @@ import (
 	"holdfast/internal/rig"
 )
 
-// demoTimeout bounds the whole demo.
 const demoTimeout = time.Minute
 
 func main() {
-	binary := flag.String("holdfast", "bin/holdfast", "the holdfast `binary` to show")
-	release := flag.String("release", "confirmed", "its failover.release: confirmed or promoted")
+	binary := flag.String("holdfast", "bin/holdfast", "path of the holdfast `binary`")
+	release := flag.String("release", "confirmed", "holdfast's failover.release: confirmed or promoted")
 	server := flag.String("server", "", redistest.ServerUsage)
 	flag.Parse()
-	logging.Disable() // of the clients: what they say is not for this audience
+	logging.Disable() // keep go-redis log messages out of the demo's output
 	signalCtx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	ctx, cancel := context.WithTimeout(signalCtx, demoTimeout)
@@ -50,22 +48,22 @@ func main() {
 	}
 }
 
-// scenario is one failover of the show.
+// scenario is one failover of the demo.
 type scenario struct {
 	title   string
 	trigger func(context.Context, *redistest.Cluster, *redistest.Node) error
-	lossy   bool // asynchronous replication may lose what the master had not passed on
+	lossy   bool // writes that the master had not yet replicated may be lost
 }
 
 var scenarios = []scenario{
 	{
-		title: "A planned failover: SENTINEL FAILOVER",
+		title: "Planned failover (SENTINEL FAILOVER)",
 		trigger: func(ctx context.Context, c *redistest.Cluster, _ *redistest.Node) error {
 			return c.Failover(ctx)
 		},
 	},
 	{
-		title: "The master is killed: kill -9",
+		title: "Master crash (kill -9)",
 		trigger: func(_ context.Context, _ *redistest.Cluster, master *redistest.Node) error {
 			master.Kill()
 			return nil
@@ -86,56 +84,57 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 		return err
 	}
 	defer endpoint.Stop()
-	fmt.Fprintf(out, "Clients connect to %s and are told nothing of what follows.\n", endpoint.Addr)
+	fmt.Fprintf(out, "Clients connect to holdfast at %s. They know nothing about Sentinel and never retry.\n", endpoint.Addr)
 
 	load, err := startWorkload(ctx, endpoint.Addr)
 	if err != nil {
-		return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, endpoint.Process.Tail())
+		return fmt.Errorf("%w\nlast lines of holdfast's log:\n%s", err, endpoint.Process.Tail())
 	}
 	defer load.stop()
 	s := demo{cluster: cluster, endpoint: endpoint, workload: load, out: out}
 	for i, a := range scenarios {
 		if err := s.runScenario(ctx, i+1, a); err != nil {
-			return fmt.Errorf("%w\nthe end of holdfast's log:\n%s", err, endpoint.Process.Tail())
+			return fmt.Errorf("%w\nlast lines of holdfast's log:\n%s", err, endpoint.Process.Tail())
 		}
 	}
 	return s.finish(ctx)
 }
 
-// demo is everything that the acts share.
+// demo is the state shared by all scenarios.
 type demo struct {
 	cluster       *redistest.Cluster
 	endpoint      *chaos.Front
 	workload      *workload
 	out           io.Writer
-	scenarioStart time.Time // of the last act
-	lost          int       // acknowledged writes that are missing
+	scenarioStart time.Time // start of the most recent scenario
+	lost          int       // acknowledged writes found missing so far
 	failure       error
 }
 
-// awaitRecovery waits until the old master of the act before is a replica again.
+// awaitRecovery waits until the previous scenario's old master has become a replica.
 func (s *demo) awaitRecovery(ctx context.Context) error {
 	if !s.scenarioStart.IsZero() {
-		fmt.Fprint(s.out, "\nSentinel leaves the old master as it is for a while, to be written to by anybody else ... ")
+		fmt.Fprint(s.out, "\nWaiting for Sentinel to demote the old master, which still accepts direct writes ... ")
 	}
 	if err := s.cluster.AwaitReady(ctx); err != nil {
 		return err
 	}
 	if !s.scenarioStart.IsZero() {
-		fmt.Fprintf(s.out, "it is a replica now, after %.1f s.\n", time.Since(s.scenarioStart).Seconds())
+		fmt.Fprintf(s.out, "done, %.1f s after the failover started.\n", time.Since(s.scenarioStart).Seconds())
 	}
 	return nil
 }
 
-// What an act leaves time for: quiet before the fault, and the leader's own
-// news of the switch, which it gives a second after the others.
+// Each scenario runs undisturbed for delayBeforeFault. It then lasts at least minScenarioDuration,
+// to include the leader's +switch-master event, which comes a second after those of the other
+// Sentinels.
 const (
 	delayBeforeFault    = time.Second
 	minScenarioDuration = 3 * time.Second
 )
 
-// runScenario is one act: the fault, what the Sentinels said of it as they said it, and
-// then what came of it.
+// runScenario triggers the failover, prints the Sentinels' events as they arrive, and then prints
+// the result.
 func (s *demo) runScenario(ctx context.Context, number int, a scenario) error {
 	if err := s.awaitRecovery(ctx); err != nil {
 		return err
@@ -170,7 +169,8 @@ func (s *demo) runScenario(ctx context.Context, number int, a scenario) error {
 	return s.printResult(ctx, a, master, earlier)
 }
 
-// printResult says what an act came to.
+// printResult prints what holdfast and the clients saw, and records a failure if a planned failover
+// lost writes.
 func (s *demo) printResult(ctx context.Context, a scenario, master *redistest.Node, earlier clientStats) error {
 	found, err := s.workload.verifyWrites(ctx, master)
 	if err != nil {
@@ -182,41 +182,41 @@ func (s *demo) printResult(ctx context.Context, a scenario, master *redistest.No
 	if summary, err := s.lastFailoverSummary(ctx); err == nil && summary != "" {
 		fmt.Fprintf(s.out, "   holdfast: %s\n", summary)
 	}
-	fmt.Fprintf(s.out, "   clients:  %d commands answered, %d errors; longest wait %d ms\n",
+	fmt.Fprintf(s.out, "   clients:  %d commands succeeded, %d errors; longest wait %d ms\n",
 		now.replies-earlier.replies, now.errors-earlier.errors, now.maxGap.Milliseconds())
 	if now.errors > earlier.errors {
-		fmt.Fprintf(s.out, "             such as: %s\n", s.workload.lastError())
+		fmt.Fprintf(s.out, "             example error: %s\n", s.workload.lastError())
 	}
-	fmt.Fprintf(s.out, "             %d of %d connections kept; the subscriber got %d messages\n",
+	fmt.Fprintf(s.out, "             %d of %d connections stayed open; the subscriber received %d messages\n",
 		now.connections-now.reconnects, now.connections, now.messages-earlier.messages)
-	fmt.Fprintf(s.out, "   writes:   %d acknowledged so far, looked up on the new master itself: %d missing, %d there twice\n",
+	fmt.Fprintf(s.out, "   writes:   %d acknowledged so far, checked directly on the new master: %d missing, %d duplicated\n",
 		found.acknowledged, lost, found.duplicates)
 	switch {
 	case lost > 0 && !a.lossy:
 		s.failure = errors.Join(s.failure, fmt.Errorf("a planned failover lost %d acknowledged writes", lost))
 	case lost > 0:
-		fmt.Fprintln(s.out, "             (acknowledged by the killed master before it had passed them on: replication is asynchronous)")
+		fmt.Fprintln(s.out, "             (replication is asynchronous: the killed master had acknowledged these writes but not yet replicated them)")
 	}
 	return nil
 }
 
-// finish is the last word.
+// finish runs the final checks and prints the summary.
 func (s *demo) finish(ctx context.Context) error {
 	if err := s.workload.checkIdleClient(ctx); err != nil {
 		s.failure = errors.Join(s.failure, err)
 	}
 	t := s.workload.stats()
 	if t.reconnects > 0 {
-		s.failure = errors.Join(s.failure, fmt.Errorf("%d of %d connections were cut", t.reconnects, t.connections))
+		s.failure = errors.Join(s.failure, fmt.Errorf("%d of %d connections were dropped", t.reconnects, t.connections))
 	}
 	if s.failure != nil {
 		return s.failure
 	}
-	fmt.Fprintf(s.out, "\nTwo failovers, %d connections, none cut. The client that was idle all the time still answers to its name.\n", t.connections)
+	fmt.Fprintf(s.out, "\nAll %d connections stayed open through both failovers. The idle client's connection still has its CLIENT SETNAME name.\n", t.connections)
 	return nil
 }
 
-// lastFailoverSummary is the last failover as holdfast tells it.
+// lastFailoverSummary returns holdfast's own description of the last failover.
 func (s *demo) lastFailoverSummary(ctx context.Context) (string, error) {
 	st, err := s.endpoint.Status(ctx)
 	if err != nil || len(st.Masters[0].Failovers) == 0 {

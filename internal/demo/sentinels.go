@@ -13,32 +13,31 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// eventDescriptions are the events that tell the story. The others are a Sentinel's own
-// business.
+// eventDescriptions lists the Sentinel events that the demo prints. It ignores all others.
 var eventDescriptions = map[string]string{
-	"+sdown":          "a Sentinel holds the master for down",
-	"+odown":          "a quorum does",
-	"+try-failover":   "a failover begins",
-	"+elected-leader": "this Sentinel leads it",
-	"+selected-slave": "the replica to promote is chosen",
-	"+promoted-slave": "it says that it is master",
-	"+switch-master":  "the new configuration is in force here",
+	"+sdown":          "one Sentinel considers the master down",
+	"+odown":          "a quorum agrees that the master is down",
+	"+try-failover":   "failover started",
+	"+elected-leader": "this Sentinel leads the failover",
+	"+selected-slave": "replica selected for promotion",
+	"+promoted-slave": "replica promoted to master",
+	"+switch-master":  "this Sentinel switched to the new master",
 }
 
-// watcher prints events of the Sentinels as they come.
+// watcher prints Sentinel events as they arrive.
 type watcher struct {
 	cluster   *redistest.Cluster
 	startedAt time.Time
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	out  io.Writer
 	seen map[string]bool
 }
 
-// watchSentinels follows all Sentinels until stop. It returns when all subscriptions
-// stand, so that nothing is missed; its clock starts then.
+// watchSentinels prints the events of all Sentinels until stop is called. It returns once all
+// subscriptions are active, so that no event is missed. Printed times are relative to that moment.
 func watchSentinels(ctx context.Context, c *redistest.Cluster, out io.Writer) *watcher {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &watcher{cluster: c, cancel: cancel, out: out, seen: make(map[string]bool)}
@@ -47,7 +46,7 @@ func watchSentinels(ctx context.Context, c *redistest.Cluster, out io.Writer) *w
 	for i, s := range c.Sentinels {
 		clients[i] = redis.NewSentinelClient(&redis.Options{Addr: s.Addr})
 		events[i] = clients[i].PSubscribe(ctx, "*")
-		_, _ = events[i].Receive(ctx) // a Sentinel that does not answer tells nothing; the others do
+		_, _ = events[i].Receive(ctx) // ignore an unreachable Sentinel; the others still report events
 	}
 	w.startedAt = time.Now()
 	for i, s := range c.Sentinels {
@@ -56,7 +55,7 @@ func watchSentinels(ctx context.Context, c *redistest.Cluster, out io.Writer) *w
 	return w
 }
 
-// follow is the goroutine of one subscription. It ends with ctx.
+// follow handles one subscription until ctx is done.
 func (w *watcher) follow(ctx context.Context, name string, client *redis.SentinelClient, events *redis.PubSub) {
 	defer client.Close()
 	defer events.Close()
@@ -73,8 +72,7 @@ func (w *watcher) follow(ctx context.Context, name string, client *redis.Sentine
 	}
 }
 
-// printEvent prints an event. Only the first of a kind is news, but every Sentinel's
-// switch is.
+// printEvent prints the first event of each kind, and every Sentinel's +switch-master.
 func (w *watcher) printEvent(sentinel, kind, payload string) {
 	fields := strings.Fields(payload)
 	if kind == "+sdown" && fields[0] != "master" {
@@ -90,7 +88,7 @@ func (w *watcher) printEvent(sentinel, kind, payload string) {
 		time.Since(w.startedAt).Milliseconds(), sentinel, kind, eventDescriptions[kind], w.nodeSuffix(kind, fields))
 }
 
-// nodeSuffix names the node that an event is about.
+// nodeSuffix returns ": " and the name of the node that an event refers to, or "" if there is none.
 func (w *watcher) nodeSuffix(kind string, fields []string) string {
 	at := -1
 	switch kind { // slave <name> <host> <port> ..., or <master> <old host> <old port> <new host> <new port>
@@ -108,7 +106,7 @@ func (w *watcher) nodeSuffix(kind string, fields []string) string {
 	return ""
 }
 
-// stop ends all subscriptions. It may be called twice.
+// stop closes all subscriptions. It may be called twice.
 func (w *watcher) stop() {
 	w.cancel()
 	w.running.Wait()

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// doRandomAction does one thing. Most of it is ordinary; the rest is what moves a session
-// between shared upstreams and one of its own.
+// doRandomAction performs one random action. Most are plain pipelines; the rest move the session
+// between shared and dedicated upstreams.
 func (c *client) doRandomAction() error {
 	k := c.main
 	switch n := c.rng.IntN(1000); {
@@ -50,7 +50,7 @@ func (c *client) doRandomAction() error {
 	return k.doExpensiveAction()
 }
 
-// doExpensiveAction is what costs the server or the machine too much to be done often.
+// doExpensiveAction performs an action that costs the server or the machine too much to run often.
 func (k *conn) doExpensiveAction() error {
 	switch k.rng.IntN(40) {
 	case 0:
@@ -61,7 +61,7 @@ func (k *conn) doExpensiveAction() error {
 	return k.doSlowRead()
 }
 
-// pipelineLength is of a pipeline: mostly short, up to 500.
+// pipelineLength returns a random pipeline length: usually short, at most 500.
 func (k *conn) pipelineLength() int {
 	switch n := k.rng.IntN(100); {
 	case n < 50:
@@ -74,7 +74,7 @@ func (k *conn) pipelineLength() int {
 	return 1 + k.rng.IntN(500)
 }
 
-// randomPipeline is so many ordinary commands.
+// randomPipeline concatenates n results of randomCommands.
 func (k *conn) randomPipeline(n int) (steps []step) {
 	for range n {
 		steps = append(steps, k.randomCommands()...)
@@ -86,7 +86,7 @@ const echoScript = "return ARGV[1]"
 
 var echoSHA = fmt.Sprintf("%x", sha1.Sum([]byte(echoScript)))
 
-// randomCommands is one command, or a few that belong together.
+// randomCommands returns one ordinary command, or a few that belong together.
 func (k *conn) randomCommands() []step {
 	t := k.token()
 	switch n := k.rng.IntN(100); {
@@ -123,12 +123,12 @@ func (k *conn) listCommands(t string) []step {
 		expectStored(bulk(t), "LPOP", key), expectStored(integer(1), "DEL", key)}
 }
 
-// keysPerKind is how many keys of a kind a client has in each database, for each user.
+// keysPerKind is how many keys of each kind a client has per database and user.
 const keysPerKind = 4
 
 func (k *conn) randomKey(kind string) string { return k.key(fmt.Sprint(kind, k.rng.IntN(keysPerKind))) }
 
-// get reads a key whose value is known, or writes one.
+// get reads a random key, or writes it if its value is unknown.
 func (k *conn) get() step {
 	key := k.randomKey("k")
 	v, known := k.lookup(key)
@@ -157,7 +157,7 @@ func (k *conn) mget() step {
 	return expectStored(array(want...), args...)
 }
 
-// incr counts: each INCR is applied exactly once, or its outcome is unknown.
+// incr increments a counter. Each INCR must be applied exactly once, unless its outcome is unknown.
 func (k *conn) incr() []step {
 	slot := k.key(fmt.Sprint("counter", k.rng.IntN(keysPerKind)))
 	v, known := k.lookup(slot)
@@ -171,7 +171,7 @@ func (k *conn) incr() []step {
 	return []step{expectStored(integer(v.count), "INCR", v.text)}
 }
 
-// invalidCommand is a command that Redis refuses.
+// invalidCommand returns a command that Redis rejects.
 func (k *conn) invalidCommand() []step {
 	t := k.token()
 	switch k.rng.IntN(7) {
@@ -211,13 +211,13 @@ func (k *conn) doLargeValues() error {
 	return k.roundTrip(steps...)
 }
 
-// doHugeValue is a value that takes both ways in many pieces.
+// doHugeValue writes and reads a value that needs many reads and writes in both directions.
 func (k *conn) doHugeValue() error {
 	key, text := k.freshKey("huge"), k.payload(20<<20)
 	return k.roundTrip(expect(okReply, "SET", key, text, "PX", keyTTL), expectStored(bulk(text), "GET", key), expectStored(integer(1), "DEL", key))
 }
 
-// doInlineCommands are inline commands between others.
+// doInlineCommands mixes inline commands into a pipeline.
 func (k *conn) doInlineCommands() error {
 	t := k.token()
 	steps := k.randomPipeline(k.rng.IntN(3))

@@ -8,29 +8,28 @@ import (
 	"time"
 )
 
-// client is one application: it connects, does all kinds of things, goes away in
-// all kinds of ways, and connects again. One goroutine is all of it.
+// client simulates one application in one goroutine. It connects, performs random actions,
+// disconnects in various ways, and reconnects.
 type client struct {
 	run    *runState
 	id     int
 	marker string
 	rng    *rand.Rand
-	main   *conn // nil while there is none
+	main   *conn // nil while disconnected
 
 	seq          int
-	generation   int                    // of keys; those of the last may be anything
+	generation   int                    // part of every key name; keys of earlier generations have unknown values
 	values       map[string]storedValue // by database and key
-	keysUnknown  bool                   // an outcome is unknown: a new generation is due
-	staleReplies []string               // answers of its own, but older ones, that only an unknown outcome explains
-	readDelay    time.Duration          // before each reading
+	keysUnknown  bool                   // a command's outcome is unknown, so the client must start a new generation
+	staleReplies []string               // replies with the client's own but unexpected data, which only an unknown outcome can explain
+	readDelay    time.Duration          // sleep before each read
 }
 
-// storedValue is what a client has stored. Everything is stored with a life of keyTTL,
-// and nothing older than maxKeyAge is relied on, so that a cluster does not fill up
-// with what clients left behind.
+// storedValue is a value that the client has written. Keys expire after keyTTL so that the cluster
+// does not fill up, and the client relies on none older than maxKeyAge.
 type storedValue struct {
-	text     string // of a string
-	count    int    // of a counter
+	text     string // value of a string, or key of a counter
+	count    int    // value of a counter
 	storedAt time.Time
 }
 
@@ -43,10 +42,11 @@ func newClient(r *runState, id int) *client {
 	return &client{run: r, id: id, marker: clientMarker(id), rng: rand.New(rand.NewPCG(r.Seed, uint64(id))), values: map[string]storedValue{}}
 }
 
-// isLongLived clients never leave on their own account: a fifth of all, so that some have gone through every reload.
+// isLongLived reports whether the client never disconnects voluntarily. A fifth of the clients are
+// long-lived, so that some connections go through every reload.
 func (c *client) isLongLived() bool { return c.id%5 == 0 }
 
-// loop ends when the run is over.
+// loop performs random actions until the run stops.
 func (c *client) loop() {
 	for !c.run.isStopped() {
 		if c.main == nil && !c.connect() {
@@ -73,7 +73,7 @@ func (c *client) loop() {
 	}
 }
 
-// connect opens the main connection; that it cannot be opened is an end, too.
+// connect opens the main connection. If that fails, it records a mismatch and returns false.
 func (c *client) connect() bool {
 	k, err := c.dial()
 	if err != nil {
@@ -84,29 +84,29 @@ func (c *client) connect() bool {
 	return true
 }
 
-// errClientClosed: the client has left on its own account.
-var errClientClosed = errors.New("left")
+// errClientClosed means that the client closed the connection on purpose.
+var errClientClosed = errors.New("closed by the client")
 
-// disconnect ends the main connection; what was under way is not known.
+// disconnect closes the main connection. The outcome of commands in flight is unknown.
 func (c *client) disconnect(reset bool) {
 	c.main.close(reset)
 	c.main, c.keysUnknown = nil, true
 }
 
-// resetKeys begins with fresh keys.
+// resetKeys starts a new generation of keys.
 func (c *client) resetKeys() {
 	c.generation++
 	clear(c.values)
 	c.keysUnknown = false
 }
 
-// token is a word that nobody else says and that this client says but once.
+// token returns a string that is unique across all clients and calls.
 func (c *client) token() string {
 	c.seq++
 	return fmt.Sprintf("%s%x.", c.marker, c.seq)
 }
 
-// payload is a token of n bytes or more: the mark is in every part of it.
+// payload returns a unique string of at least n bytes that repeats the client's marker throughout.
 func (c *client) payload(n int) string {
 	t := c.token()
 	if n <= len(t) {
@@ -115,7 +115,7 @@ func (c *client) payload(n int) string {
 	return strings.Repeat(t, n/len(t)) + strings.Repeat("x", n%len(t))
 }
 
-// key names one of the client's own keys, which its user may use.
+// key returns the name of one of the client's keys that the current user may access.
 func (k *conn) key(name string) string {
 	prefix := ""
 	if k.user > 0 {
@@ -126,7 +126,7 @@ func (k *conn) key(name string) string {
 
 func (k *conn) qualifiedKey(key string) string { return fmt.Sprint(k.db, "/", key) }
 
-// lookup is what the client has stored there, if it may rely on it.
+// lookup returns the value that the client stored under key, and whether it can be relied on.
 func (k *conn) lookup(key string) (storedValue, bool) {
 	v, ok := k.values[k.qualifiedKey(key)]
 	return v, ok && time.Since(v.storedAt) < maxKeyAge
@@ -134,7 +134,7 @@ func (k *conn) lookup(key string) (storedValue, bool) {
 
 func (k *conn) store(key string, v storedValue) { k.values[k.qualifiedKey(key)] = v }
 
-// freshKey is a key that was never used before.
+// freshKey returns a key that has never been used.
 func (k *conn) freshKey(kind string) string {
 	k.seq++
 	return k.key(fmt.Sprint(kind, k.seq))
@@ -143,7 +143,7 @@ func (k *conn) freshKey(kind string) string {
 func (c *client) pick(args ...string) string { return args[c.rng.IntN(len(args))] }
 func (c *client) chance(percent int) bool    { return c.rng.IntN(100) < percent }
 
-// randomSize is a length in bytes: small ones are as likely as large ones are heavy.
+// randomSize returns a size in bytes, at most maxSize. Larger sizes are less likely.
 func (c *client) randomSize(maxSize int) int {
 	n := 1
 	for n < maxSize && c.rng.IntN(100) < 70 {

@@ -14,32 +14,32 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// conn is one connection of a client, and what it has become: what the client
-// knows of it, not what the proxy says.
+// conn is one connection of a client. Its session state is what the client expects, not what the
+// proxy reports.
 type conn struct {
 	*client
 	nc *respclient.Conn
-	in []byte // received, not yet read
+	in []byte // received but not yet parsed
 
 	proto       int
 	db          int
-	user        int // 0: the default user
+	user        int // 0 means the default user
 	name        string
 	subscribed  bool
-	writeClosed bool // has said that nothing more will come
-	monitoring  bool // receives what everybody says
+	writeClosed bool // the client has half-closed the connection
+	monitoring  bool // in MONITOR mode, so it also receives other clients' commands
 
-	messages       []string        // that came, as they are
-	invalidated    map[string]bool // keys that were invalidated
+	messages       []string        // Pub/Sub messages in the order received
+	invalidated    map[string]bool // keys named in invalidation messages
 	invalidatedAll bool
-	history        []string // the last commands and answers
+	history        []string // recent commands and replies
 }
 
-// errProxyClosed: the proxy has ended the connection; errMismatch: something did not fit,
-// and has been told.
+// errProxyClosed means that the proxy closed the connection. errMismatch means that a mismatch was
+// found and has already been reported.
 var (
-	errProxyClosed = errors.New("the connection was ended")
-	errMismatch    = errors.New("a reply that does not fit")
+	errProxyClosed = errors.New("closed by the proxy")
+	errMismatch    = errors.New("unexpected reply")
 )
 
 func (c *client) dial() (*conn, error) {
@@ -58,7 +58,7 @@ func (c *client) dial() (*conn, error) {
 	return &conn{client: c, nc: respclient.New(nc, 0), proto: 2, invalidated: map[string]bool{}}, nil
 }
 
-// close ends the connection; rudely, with a reset.
+// close closes the connection, with a TCP reset if reset is true.
 func (k *conn) close(reset bool) {
 	if reset {
 		k.nc.Reset()
@@ -67,13 +67,13 @@ func (k *conn) close(reset bool) {
 	k.run.connsClosed.Add(1)
 }
 
-// closeWrite says that nothing more will come. Then what must wait for a master is dropped.
+// closeWrite half-closes the connection. The proxy then drops commands that it would have to hold.
 func (k *conn) closeWrite() error {
 	k.writeClosed = true
 	return k.nc.CloseWrite()
 }
 
-// historyLines is how many lines a client can tell when something did not fit.
+// historyLines is how many lines of history are printed with a mismatch.
 const historyLines = 60
 
 func (k *conn) addHistory(format string, args ...any) {
@@ -83,7 +83,7 @@ func (k *conn) addHistory(format string, args ...any) {
 	k.history = append(k.history, fmt.Sprintf(format, args...))
 }
 
-// reportMismatch tells what did not fit.
+// reportMismatch records a mismatch with the connection's recent history and returns errMismatch.
 func (k *conn) reportMismatch(format string, args ...any) error {
 	recent := k.history[max(0, len(k.history)-historyLines):]
 	k.run.recordMismatch(fmt.Sprintf("client %d at %s (RESP%d, database %d, user %d, generation %d), %s: %s\n    %s",
@@ -100,28 +100,28 @@ func (k *conn) readFrame() (string, error) {
 		k.run.bytes.Add(uint64(len(f)))
 		return f, k.checkMarkers(f)
 	case errors.Is(err, respclient.ErrMalformed):
-		return "", k.reportMismatch("no RESP: %v: %q", err, truncate(string(k.in)))
+		return "", k.reportMismatch("invalid RESP: %v: %q", err, truncate(string(k.in)))
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "", k.reportMismatch("no answer within %v (received %q)", k.run.ReplyTimeout, truncate(string(k.in)))
+		return "", k.reportMismatch("no reply within %v (received %q)", k.run.ReplyTimeout, truncate(string(k.in)))
 	case len(k.in) > 0 && err == io.EOF:
-		k.addHistory("ended in the middle of %q", truncate(string(k.in)))
+		k.addHistory("connection closed in the middle of %q", truncate(string(k.in)))
 	}
 	return "", errProxyClosed
 }
 
-// Read reads at the client's pace.
+// Read sleeps for readDelay and then reads from the connection.
 func (k *conn) Read(p []byte) (int, error) {
 	time.Sleep(k.readDelay)
 	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.ReplyTimeout))
 	return k.nc.Read(p)
 }
 
-// marks: whatever is a client's carries its own.
+// markerPrefix starts every client's marker. All data of a client contains its marker.
 const markerPrefix = "own-"
 
 func clientMarker(id int) string { return markerPrefix + strconv.Itoa(id) + "-" }
 
-// checkMarkers reports whether a frame carries another client's mark.
+// checkMarkers reports a mismatch if the frame contains another client's marker.
 func (k *conn) checkMarkers(f string) error {
 	if k.monitoring || strings.Count(f, markerPrefix) == strings.Count(f, k.marker) {
 		return nil
@@ -129,14 +129,14 @@ func (k *conn) checkMarkers(f string) error {
 	return k.reportMismatch("FOREIGN: received %q", truncate(f))
 }
 
-// readReply returns the next reply; messages and invalidations on the way are kept.
+// readReply returns the next reply. It stores any messages and invalidations that precede it.
 func (k *conn) readReply() (string, error) {
 	for {
 		f, err := k.readFrame()
 		if err != nil || !k.consumePush(f) {
 			return f, err
 		}
-		k.addHistory("  < (unasked) %q", truncate(f))
+		k.addHistory("  < (push) %q", truncate(f))
 	}
 }
 
@@ -165,7 +165,7 @@ func truncate(s string) string {
 	return s
 }
 
-// Requests and replies as Redis writes them.
+// RESP encoders.
 
 var request, bulk, integer, array = respclient.Request, respclient.Bulk, respclient.Integer, respclient.Array
 
@@ -173,7 +173,7 @@ func status(text string) string { return "+" + text + "\r\n" }
 
 const okReply = "+OK\r\n"
 
-// null is what stands for a value that is not there.
+// null returns the null reply in the connection's protocol version.
 func (k *conn) null() string {
 	if k.proto == 3 {
 		return "_\r\n"

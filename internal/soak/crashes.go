@@ -19,24 +19,23 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Crashes kills and freezes one master after the other while clients write and the replicas lag. What the
-// master had sent is lost on the way to them, as when its machine loses power. Each crash has a cluster
-// of its own, and a listener for each setting of acknowledge.
+// Crashes repeatedly kills or freezes a master while clients write and the replicas lag.
+// Replication data in flight is dropped, as when the master's machine loses power. Each crash uses
+// a new cluster and one listener for each acknowledge setting.
 type Crashes struct {
 	Count  int
 	Seed   uint64
-	Server string // as redistest.Find takes it
+	Server string // passed to redistest.Find
 	Out    io.Writer
 }
 
-// ackSettings are the settings. Only the first may lose writes, and must: otherwise nothing is
-// proven.
+// ackSettings are the acknowledge settings under test. Only the first may lose writes. It must lose
+// some, or the test proves nothing.
 var ackSettings = []string{"master", "1", "all"}
 
-// pushersPerListener are the clients of each listener.
 const pushersPerListener = 4
 
-// Run reports whether only writes that the master alone had acknowledged were lost.
+// Run reports whether writes were lost with acknowledge: master and with no other setting.
 func (c Crashes) Run(ctx context.Context) (ok bool) {
 	r := rand.New(rand.NewPCG(c.Seed, 0))
 	acked, lost := make([]int, len(ackSettings)), make([]int, len(ackSettings))
@@ -54,7 +53,7 @@ func (c Crashes) Run(ctx context.Context) (ok bool) {
 			acked[i/pushersPerListener] += len(p.acked)
 			lost[i/pushersPerListener] += p.lost
 		}
-		fmt.Fprintf(c.Out, "%d of %d crashes; lost of acknowledged writes:", n, c.Count)
+		fmt.Fprintf(c.Out, "%d of %d crashes; acknowledged writes lost:", n, c.Count)
 		for i, setting := range ackSettings {
 			fmt.Fprintf(c.Out, "  acknowledge: %s  %d of %d", setting, lost[i], acked[i])
 		}
@@ -63,7 +62,8 @@ func (c Crashes) Run(ctx context.Context) (ok bool) {
 	return lost[0] > 0 && lost[1] == 0 && lost[2] == 0
 }
 
-// runCrash does harm to a master whose replicas lag by these times, and returns what became of the clients.
+// runCrash crashes a master whose replicas have the given lags, and returns the clients with their
+// results.
 func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) error, lags ...time.Duration) (all []*pusher, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -106,7 +106,7 @@ func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) e
 		select {
 		case <-p.ready:
 		case <-ctx.Done():
-			err = fmt.Errorf("%s was not written to: %w", p.key, ctx.Err())
+			err = fmt.Errorf("too few writes to %s were acknowledged: %w", p.key, ctx.Err())
 		}
 	}
 	var crashing sync.WaitGroup
@@ -131,7 +131,7 @@ func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) e
 	return all, nil
 }
 
-// startProxy starts holdfast with a listener for each setting.
+// startProxy starts holdfast with one listener for each setting.
 func (c Crashes) startProxy(ctx context.Context, cluster *redistest.Cluster) (*rig.InProcess, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "sentinel: {addresses: [%s]}\ndrain: {timeout: 0s}\nlisteners:\n", strings.Join(cluster.SentinelAddrs(), ", "))
@@ -145,7 +145,7 @@ func (c Crashes) startProxy(ctx context.Context, cluster *redistest.Cluster) (*r
 	return rig.Serve(ctx, cfg, zerolog.Nop(), nil)
 }
 
-// replicate has a node follow another address, and returns when it does.
+// replicate makes n a replica of addr and waits until the link is up.
 func replicate(ctx context.Context, n *redistest.Node, addr string) error {
 	host, port, _ := strings.Cut(addr, ":")
 	if _, err := n.Do(ctx, "REPLICAOF", host, port); err != nil {
@@ -153,7 +153,7 @@ func replicate(ctx context.Context, n *redistest.Node, addr string) error {
 	}
 	return rig.Poll(ctx, 5*time.Millisecond, func() error {
 		if info, _ := n.Info(ctx, "replication"); info["master_link_status"] != "up" || info["master_port"] != port {
-			return fmt.Errorf("%s does not follow its master", n)
+			return fmt.Errorf("%s is not replicating from its master", n)
 		}
 		return nil
 	})
@@ -163,12 +163,12 @@ func replicate(ctx context.Context, n *redistest.Node, addr string) error {
 type pusher struct {
 	key   string
 	conn  *respclient.Conn
-	ready chan struct{} // closed when some were acknowledged
+	ready chan struct{} // closed after five acknowledged writes
 	acked []string
-	lost  int // of these
+	lost  int // acknowledged writes missing on the new master
 }
 
-// push ends with the connection.
+// push writes until the connection closes.
 func (p *pusher) push() {
 	for n := 0; ; n++ {
 		element := fmt.Sprint(n)
@@ -177,7 +177,7 @@ func (p *pusher) push() {
 			return
 		}
 		if reply.Kind != ':' {
-			continue // it makes no promise
+			continue // not acknowledged
 		}
 		if p.acked = append(p.acked, element); len(p.acked) == 5 {
 			close(p.ready)
@@ -185,7 +185,7 @@ func (p *pusher) push() {
 	}
 }
 
-// countLost looks for what was acknowledged.
+// countLost counts the acknowledged writes that are missing on master.
 func (p *pusher) countLost(ctx context.Context, master *redistest.Node) error {
 	reply, err := master.Do(ctx, "LRANGE", p.key, 0, -1)
 	if err != nil {

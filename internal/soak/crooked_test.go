@@ -14,16 +14,16 @@ import (
 	"holdfast/proxy"
 )
 
-// faultyRelay is a relay with one fault: what it does with a reply on its way.
+// faultyRelay is a TCP relay that corrupts replies in one specific way.
 type faultyRelay struct {
 	target  string
 	ln      net.Listener
-	corrupt func(l *relayConn, frame []byte) [][]byte // what is given for it, nil: nothing yet
+	corrupt func(l *relayConn, frame []byte) [][]byte // returns the frames to send instead; nil sends nothing
 	swaps   chan swapOffer
 	wg      sync.WaitGroup
 }
 
-// relayConn is one client's way through the relay.
+// relayConn is the relay's state for one client.
 type relayConn struct {
 	relay     *faultyRelay
 	n         int // replies so far
@@ -31,7 +31,7 @@ type relayConn struct {
 	startedAt time.Time
 }
 
-// swapOffer is a reply that waits to be exchanged for another client's.
+// swapOffer is a reply waiting to be swapped with another client's.
 type swapOffer struct {
 	frame []byte
 	reply chan []byte
@@ -51,7 +51,7 @@ func newFaultyRelay(t *testing.T, target string, corrupt func(*relayConn, []byte
 	return c
 }
 
-// accept ends with its listener.
+// accept runs until the listener is closed.
 func (c *faultyRelay) accept() {
 	for {
 		nc, err := c.ln.Accept()
@@ -68,13 +68,13 @@ func (c *faultyRelay) accept() {
 	}
 }
 
-// forward passes requests on as they are; it ends with either side.
+// forward copies requests unchanged until either side closes.
 func forward(up, client net.Conn) {
 	_, _ = io.Copy(up, client)
-	_ = up.(*net.TCPConn).CloseWrite() // it may have ended
+	_ = up.(*net.TCPConn).CloseWrite() // it may already be closed
 }
 
-// relayReplies passes replies on, bent; it ends with the upstream.
+// relayReplies passes replies through corrupt until the upstream closes.
 func (c *faultyRelay) relayReplies(client, up net.Conn) {
 	defer client.Close()
 	defer up.Close()
@@ -92,7 +92,7 @@ func (c *faultyRelay) relayReplies(client, up net.Conn) {
 	}
 }
 
-// shouldCorrupt reports whether it is time for the fault.
+// shouldCorrupt returns true on every 50th call.
 func (l *relayConn) shouldCorrupt() bool {
 	l.n++
 	return l.n%50 == 0
@@ -100,7 +100,7 @@ func (l *relayConn) shouldCorrupt() bool {
 
 func passThrough(_ *relayConn, f []byte) [][]byte { return [][]byte{f} }
 
-// swapBetweenClients gives one client's reply to another and the other's to this one.
+// swapBetweenClients swaps the replies of two clients.
 func swapBetweenClients(l *relayConn, f []byte) [][]byte {
 	if !l.shouldCorrupt() {
 		return passThrough(l, f)
@@ -117,7 +117,7 @@ func swapBetweenClients(l *relayConn, f []byte) [][]byte {
 	}
 }
 
-// reorderReplies gives two replies of one client in the wrong order.
+// reorderReplies swaps two consecutive replies of one client.
 func reorderReplies(l *relayConn, f []byte) [][]byte {
 	if delayed := l.delayed; delayed != nil {
 		l.delayed = nil
@@ -130,7 +130,6 @@ func reorderReplies(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// duplicateReply gives one reply twice.
 func duplicateReply(l *relayConn, f []byte) [][]byte {
 	if l.shouldCorrupt() {
 		return [][]byte{f, f}
@@ -138,7 +137,7 @@ func duplicateReply(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// flipBit changes one byte of a large value.
+// flipBit changes one bit of a large value.
 func flipBit(l *relayConn, f []byte) [][]byte {
 	if f[0] == '$' && len(f) > 1000 {
 		f[len(f)/2] ^= 1
@@ -146,7 +145,6 @@ func flipBit(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// dropReply gives no answer.
 func dropReply(l *relayConn, f []byte) [][]byte {
 	if l.shouldCorrupt() {
 		return nil
@@ -154,7 +152,6 @@ func dropReply(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// replaceErrorWithOK says OK to who was refused.
 func replaceErrorWithOK(l *relayConn, f []byte) [][]byte {
 	if f[0] == '-' && l.shouldCorrupt() {
 		return [][]byte{[]byte(okReply)}
@@ -162,7 +159,7 @@ func replaceErrorWithOK(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// replyUncertain is what only a fault excuses.
+// replyUncertain returns an error that is acceptable only during a fault.
 func replyUncertain(l *relayConn, f []byte) [][]byte {
 	if l.shouldCorrupt() {
 		return [][]byte{[]byte("-UNCERTAIN it may have been applied\r\n")}
@@ -170,7 +167,7 @@ func replyUncertain(l *relayConn, f []byte) [][]byte {
 	return passThrough(l, f)
 }
 
-// soakThroughRelay soaks one node through a relay.
+// soakThroughRelay runs the soak clients against one node through a faulty relay.
 func soakThroughRelay(t *testing.T, corrupt func(*relayConn, []byte) [][]byte, d, patience time.Duration) (*Report, string) {
 	c := redistest.New(t, redistest.Options{})
 	if err := createUsers(t.Context(), c); err != nil {
@@ -185,34 +182,34 @@ func soakThroughRelay(t *testing.T, corrupt func(*relayConn, []byte) [][]byte, d
 	return rep, out.String()
 }
 
-// TestSoakDetectsFaultyRelay: a deliberately wrong proxy is found out, whatever it does.
+// TestSoakDetectsFaultyRelay checks that every kind of corruption is detected.
 func TestSoakDetectsFaultyRelay(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes some seconds")
+		t.Skip("takes several seconds")
 	}
 	for name, corrupt := range map[string]func(*relayConn, []byte) [][]byte{
-		"exchanges": swapBetweenClients, "reorders": reorderReplies, "repeats": duplicateReply, "damages": flipBit,
-		"swallows": dropReply, "lies": replaceErrorWithOK, "uncertain": replyUncertain,
+		"swap between clients": swapBetweenClients, "reorder": reorderReplies, "duplicate": duplicateReply, "flip a bit": flipBit,
+		"drop": dropReply, "replace error with OK": replaceErrorWithOK, "uncertain": replyUncertain,
 	} {
 		t.Run(name, func(t *testing.T) {
-			rep, output := soakThroughRelay(t, corrupt, time.Minute, 2*time.Second) // it ends at the tenth mismatch
+			rep, output := soakThroughRelay(t, corrupt, time.Minute, 2*time.Second) // stops at the tenth mismatch
 			if rep.OK() {
-				t.Fatalf("nothing was noticed in %d commands", rep.Commands)
+				t.Fatalf("no mismatch detected in %d commands", rep.Commands)
 			}
-			if name == "exchanges" && !strings.Contains(output, "FOREIGN") {
-				t.Errorf("the foreign reply was not called one: %s", output)
+			if name == "swap between clients" && !strings.Contains(output, "FOREIGN") {
+				t.Errorf("another client's reply was not reported as FOREIGN: %s", output)
 			}
 		})
 	}
 }
 
-// TestSoakPassesWithCorrectRelay: what the clients expect is what Redis answers.
+// TestSoakPassesWithCorrectRelay checks that the clients' expectations match what Redis replies.
 func TestSoakPassesWithCorrectRelay(t *testing.T) {
 	rep, output := soakThroughRelay(t, passThrough, time.Second, defaultReplyTimeout)
 	if !rep.OK() {
-		t.Errorf("a relay that changes nothing: %s", output)
+		t.Errorf("mismatches through a correct relay: %s", output)
 	}
 	if rep.Commands == 0 {
-		t.Error("nothing was done")
+		t.Error("Commands = 0, want more")
 	}
 }

@@ -17,22 +17,20 @@ import (
 	"holdfast/internal/chaos"
 )
 
-// Failovers is planned failovers one after the other, at random distances: what
-// goes wrong in one of a hundred is seen in hundreds. The clients and the judge are
-// the chaos package's, and every figure has to be zero that it wants to be, but for
-// writes that holdfast calls uncertain: on a machine with more work than cores a
-// master may need longer for an answer than there is time before the promotion.
+// Failovers runs many planned failovers at random intervals, to find bugs that affect only one
+// failover in a hundred. It uses the clients and checks of package chaos. Every column must be zero
+// except "uncertain": on an overloaded machine, a master may not reply before the promotion.
 type Failovers struct {
-	Count                    int      // with each release
-	Releases                 []string // holdfast's failover.release: each has a cluster of its own, at the same time
+	Count                    int      // failovers for each release setting
+	Releases                 []string // values of failover.release; each runs concurrently on its own cluster
 	MinInterval, MaxInterval time.Duration
-	Seed                     uint64                              // of the distances, which are between Least and Most
-	Server                   string                              // as redistest.Find takes it
-	Endpoint                 func(release string) chaos.Endpoint // what is judged
-	Out                      io.Writer                           // a line for each failover, and what explains a loss
+	Seed                     uint64                              // seeds the intervals between failovers
+	Server                   string                              // passed to redistest.Find
+	Endpoint                 func(release string) chaos.Endpoint // returns the endpoint under test
+	Out                      io.Writer                           // receives one line per failover, and details of any failure
 }
 
-// Run reports whether all failovers took place and all was well.
+// Run reports whether all failovers completed and all checks passed.
 func (f Failovers) Run(ctx context.Context) (ok bool) {
 	f.Out = zerolog.SyncWriter(f.Out)
 	all := make([]releaseRun, len(f.Releases))
@@ -45,42 +43,41 @@ func (f Failovers) Run(ctx context.Context) (ok bool) {
 	wg.Wait()
 	ok = true
 	for _, t := range all {
-		fmt.Fprintf(f.Out, "%s: %d failovers, and %d that the Sentinels called off; %d acknowledged writes, %d uncertain; %d TIMES SOMETHING WRONG\n",
+		fmt.Fprintf(f.Out, "%s: %d failovers, %d aborted by the Sentinels; %d acknowledged writes, %d uncertain; %d FAILURES\n",
 			t.release, t.done, t.aborted, t.acked, t.uncertain, t.failures)
 		ok = ok && t.failures == 0 && t.done == f.Count
 	}
 	return ok
 }
 
-// releaseRun is what came of one release so far.
+// releaseRun is the state of the failovers for one release setting.
 type releaseRun struct {
 	Failovers
 	release string
 	rng     *rand.Rand
 	fault   chaos.Fault
 
-	done, aborted    int // failovers, and those that the Sentinels called off
-	acked, uncertain int // writes, on all clusters
-	failures         int // clusters on which something was, or could not be judged
+	done, aborted    int // completed failovers, and those that the Sentinels aborted
+	acked, uncertain int // writes, summed over all clusters
+	failures         int // clusters on which a check failed or could not run
 }
 
-// run goes on with a new cluster after something was wrong: how rare that is is
-// worth knowing.
+// run continues with a new cluster after a failure, to show how often it occurs.
 func (t *releaseRun) run(ctx context.Context) {
 	t.fault = chaos.Faults[slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == "f1" })]
 	for before := -1; before < t.done && t.done < t.Count && ctx.Err() == nil; {
 		before = t.done
 		if err := t.runCluster(ctx); err != nil {
 			t.failures++
-			fmt.Fprintf(t.Out, "%s: WRONG after failover %d: %v\n", t.release, t.done, err)
+			fmt.Fprintf(t.Out, "%s: FAILED after failover %d: %v\n", t.release, t.done, err)
 		}
 	}
 }
 
-var errChecksFailed = errors.New("see above")
+var errChecksFailed = errors.New("checks failed, see above")
 
-// runCluster makes failovers of one cluster until there were enough or something is
-// wrong. Then the log of holdfast and of all nodes is kept.
+// runCluster fails over one cluster until Count is reached or a check fails. After a failure it
+// keeps the log of holdfast and the nodes.
 func (t *releaseRun) runCluster(ctx context.Context) error {
 	log, err := os.CreateTemp("", "failovers-"+t.release+"-*.log")
 	if err != nil {
@@ -108,35 +105,34 @@ func (t *releaseRun) runCluster(ctx context.Context) error {
 	if err == nil {
 		return os.Remove(log.Name())
 	}
-	return fmt.Errorf("%w; what holdfast and the nodes logged is in %s", err, log.Name())
+	return fmt.Errorf("%w; the log of holdfast and the nodes is in %s", err, log.Name())
 }
 
-// failedColumns are the figures that are not zero and should be.
+// failedColumns returns the failed columns other than "uncertain".
 func (t *releaseRun) failedColumns(v *chaos.Report) []string {
 	return slices.DeleteFunc(v.FailedColumns(t.fault, t.release), func(name string) bool { return name == "uncertain" })
 }
 
-// maxEventsShown is how many of the last events are told with something that is wrong:
-// those of some failovers.
+// maxEventsShown is how many recent events are printed with a failure. It covers several failovers.
 const maxEventsShown = 30
 
-// onReport tells how it went, and says whether to go on.
+// onReport prints the outcome of a round and returns whether to continue.
 func (t *releaseRun) onReport(v *chaos.Report, aborted bool) bool {
 	what := "failover"
 	if aborted {
 		t.aborted++
-		what = "one called off after failover"
+		what = "aborted attempt after failover"
 	} else {
 		t.done++
 	}
-	fmt.Fprintf(t.Out, "%s  %s: %s %d of %d, %d acknowledged writes compared, %d uncertain\n",
+	fmt.Fprintf(t.Out, "%s  %s: %s %d of %d, %d acknowledged writes checked, %d uncertain\n",
 		time.Now().Format(time.TimeOnly), t.release, what, t.done, t.Count, v.Acked, v.Uncertain)
 	failed := t.failedColumns(v)
 	if len(failed) == 0 {
 		return t.done < t.Count
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: not zero: %s\n", t.release, strings.Join(failed, ", "))
+	fmt.Fprintf(&b, "%s: failed checks: %s\n", t.release, strings.Join(failed, ", "))
 	b.WriteString(chaos.Result{Fault: t.fault, Reports: []*chaos.Report{v}}.Details())
 	for _, e := range v.Events[max(0, len(v.Events)-maxEventsShown):] {
 		fmt.Fprintf(&b, "%10.3f s  %s\n", e.At.Seconds(), e.Description)

@@ -10,8 +10,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// numUsers are the ACL users that clients log in as; each has keys of its own. ACLs
-// are not replicated, so every node must be told.
+// numUsers is the number of ACL users that clients log in as. Each user has its own keys. ACLs are
+// not replicated, so the users are created on every node.
 const numUsers = 4
 
 func userName(i int) string { return fmt.Sprint("user", i) }
@@ -28,12 +28,13 @@ func createUsers(ctx context.Context, c *redistest.Cluster) error {
 	return nil
 }
 
-// faultGracePeriod is how long after a fault a client may still learn of it, if it does not dwell.
+// faultGracePeriod is how long after a fault a client may still see its effects, not counting the
+// client's own pauses.
 const faultGracePeriod = 3 * time.Second
 
-// injectFaults makes faults until ctx ends: planned failovers by the Sentinels; in between
-// the master drops all connections, stands still for a moment so that the sockets
-// to it fill, or lets writes wait, which is no fault at all and excuses nothing.
+// injectFaults injects faults until ctx is done. Between planned failovers, the master closes all
+// connections, freezes briefly so that its sockets fill up, or pauses writes. A write pause does
+// not count as a fault, so no errors are tolerated during it.
 func (r *runState) injectFaults(ctx context.Context, c *redistest.Cluster, rep *Report) {
 	for n := 0; rig.Sleep(ctx, r.FaultInterval) == nil; n++ {
 		var err error
@@ -54,12 +55,12 @@ func (r *runState) injectFaults(ctx context.Context, c *redistest.Cluster, rep *
 			err = r.withFaultWindow(ctx, c, r.failover)
 		}
 		if err != nil && ctx.Err() == nil {
-			fmt.Fprintf(r.Out, "a fault could not be made: %v\n", err)
+			fmt.Fprintf(r.Out, "cannot inject a fault: %v\n", err)
 		}
 	}
 }
 
-// reloadLoop has another holdfast take over, again and again, until ctx ends.
+// reloadLoop reloads holdfast repeatedly until ctx is done.
 func (r *runState) reloadLoop(ctx context.Context, reload func(context.Context) error) {
 	for rig.Sleep(ctx, r.ReloadInterval) == nil {
 		since := r.snapshotFaults()
@@ -68,14 +69,14 @@ func (r *runState) reloadLoop(ctx context.Context, reload func(context.Context) 
 			r.reloads.Add(1)
 		case ctx.Err() != nil:
 		case r.noFaultSince(since):
-			r.recordMismatch(fmt.Sprintf("a reload failed: %v", err))
+			r.recordMismatch(fmt.Sprintf("reload failed: %v", err))
 		default:
-			fmt.Fprintf(r.Out, "a reload failed: %v\n", err)
+			fmt.Fprintf(r.Out, "reload failed: %v\n", err)
 		}
 	}
 }
 
-// withFaultWindow makes a fault of which clients may learn.
+// withFaultWindow injects a fault and marks the period in which clients may see its effects.
 func (r *runState) withFaultWindow(ctx context.Context, c *redistest.Cluster, fault func(context.Context, *redistest.Cluster) error) error {
 	r.faultEdges.Add(1)
 	defer r.faultEdges.Add(1)
@@ -83,8 +84,8 @@ func (r *runState) withFaultWindow(ctx context.Context, c *redistest.Cluster, fa
 	return errors.Join(err, rig.Sleep(ctx, faultGracePeriod+2*r.ReloadInterval))
 }
 
-// stallDuration is how long a master stands still: long enough for others to be led past
-// it, and short enough for Sentinels to notice nothing.
+// stallDuration is how long the master stalls: long enough for the proxy to route other clients
+// around a stalled upstream, and too short for the Sentinels to notice.
 const stallDuration = 200 * time.Millisecond
 
 func (r *runState) pauseWrites(ctx context.Context, c *redistest.Cluster) error {
@@ -117,8 +118,8 @@ func (r *runState) killConnections(ctx context.Context, c *redistest.Cluster) er
 	return err
 }
 
-// failover has another master and waits until the cluster is whole again, because
-// a busy one would lose what is written to it next.
+// failover runs a planned failover and waits until the cluster has recovered. Otherwise a busy
+// cluster would lose the next writes.
 func (r *runState) failover(ctx context.Context, c *redistest.Cluster) error {
 	old, err := c.Master(ctx)
 	if err != nil {
@@ -133,8 +134,8 @@ func (r *runState) failover(ctx context.Context, c *redistest.Cluster) error {
 	return c.AwaitReady(ctx)
 }
 
-// faultSnapshot is how things stand at the beginning of something; quiet says whether no
-// fault has been about since, and spared whether no fault that ends connections.
+// faultSnapshot holds the fault counters at the start of an operation. noFaultSince reports whether
+// no fault has been active since then. noKillSince does the same for faults that close connections.
 type faultSnapshot struct{ faults, kills int64 }
 
 func (r *runState) snapshotFaults() faultSnapshot {

@@ -20,29 +20,29 @@ import (
 	"holdfast/proxy"
 )
 
-// inProcessProxy is holdfast's data path in this process: with the race detector, or with
-// a panic, it tells more than a program of its own.
+// inProcessProxy runs holdfast's data path in this process, where the race detector and panics give
+// more information than with a separate binary.
 type inProcessProxy struct {
 	addr      string
-	tlsAddr   string      // where TLS is spoken
-	tlsConfig *tls.Config // how
+	tlsAddr   string      // address of the TLS listener
+	tlsConfig *tls.Config // client configuration for tlsAddr
 
 	cfg              *config.Config
 	log              zerolog.Logger
 	current          atomic.Pointer[proxyInstance]
-	predecessors     sync.WaitGroup // those that still have clients
+	predecessors     sync.WaitGroup // old instances that still have clients
 	mu               sync.Mutex
-	totals           proxy.Counters // of those that have ended: replies that nobody waited for, and why clients were
-	maxHandoverPause time.Duration  // that a client was not served at a reload
+	totals           proxy.Counters // unexpected replies and close reasons, summed over stopped instances
+	maxHandoverPause time.Duration  // longest time that a client was not served during a reload
 }
 
-// proxyInstance is one of those that follow each other.
+// proxyInstance is one proxy in the sequence of reloads.
 type proxyInstance struct {
 	*rig.InProcess
-	handoverDone chan struct{} // closes when the one before has no more clients for it
+	handoverDone chan struct{} // closed when the predecessor has no more clients to hand over
 }
 
-// configYAML is that of a holdfast that clients come to at two addresses.
+// configYAML returns a holdfast configuration with one plaintext and one TLS listener.
 func configYAML(c *redistest.Cluster, cfg Config, ca *pki.Authority, plainAddr, tlsAddr string) []byte {
 	upstreamTLS := "tls: {}"
 	if cfg.TLS {
@@ -75,7 +75,7 @@ func startInProcessProxy(ctx context.Context, c *redistest.Cluster, cfg Config, 
 	return f, nil
 }
 
-// start runs a holdfast that goes on with these sockets, or binds its own.
+// start starts an instance that takes over the given sockets, or binds its own if there are none.
 func (f *inProcessProxy) start(ctx context.Context, sockets map[string]*os.File) (*proxyInstance, error) {
 	p, err := rig.Serve(ctx, f.cfg, f.log, sockets)
 	return &proxyInstance{p, make(chan struct{})}, err
@@ -88,7 +88,8 @@ func (f *inProcessProxy) stop() {
 	f.predecessors.Wait()
 }
 
-// reload has another holdfast go on with all clients, as HUP does. The one before relays TLS.
+// reload hands all clients over to a new instance, as SIGHUP does. The old instance keeps relaying
+// TLS connections.
 func (f *inProcessProxy) reload(ctx context.Context) error {
 	old := f.current.Load()
 	next, err := f.start(ctx, old.Listening())
@@ -110,7 +111,7 @@ func (f *inProcessProxy) reload(ctx context.Context) error {
 	return nil
 }
 
-// handOverUntil hands over whom old has, at least once, until that is over.
+// handOverUntil hands old's clients over to next, at least once and until done returns true.
 func (f *inProcessProxy) handOverUntil(old, next *proxyInstance, done func() bool) {
 	for again := true; again; again = !done() {
 		passCtx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -123,7 +124,7 @@ func (f *inProcessProxy) handOverUntil(old, next *proxyInstance, done func() boo
 	}
 }
 
-// addCounters keeps what a holdfast that has ended had counted.
+// addCounters adds the counters of a stopped instance to the totals.
 func (f *inProcessProxy) addCounters(c proxy.Counters) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -136,7 +137,8 @@ func (f *inProcessProxy) addCounters(c proxy.Counters) {
 	}
 }
 
-// adoptClients adopts clients whose descriptors are closed by the one before.
+// adoptClients adopts clients from the predecessor. It duplicates their descriptors, because the
+// predecessor closes the originals.
 func (h *proxyInstance) adoptClients(all []proxy.Client) (adopted []bool) {
 	for _, c := range all {
 		dup := proxy.Client{Form: c.Form}

@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-// resourceCount are what this process has open and under way.
+// resourceCount is the number of descriptors and goroutines in this process.
 type resourceCount struct{ descriptors, goroutines int }
 
 func countResources() resourceCount {
@@ -19,28 +19,29 @@ func countResources() resourceCount {
 	return resourceCount{len(list), runtime.NumGoroutine()}
 }
 
-// checkNoLeaks waits until no more is open than before, once all holdfasts have ended.
+// checkNoLeaks waits until the process uses no more resources than before. Call it after all proxy
+// instances have stopped.
 func checkNoLeaks(before resourceCount) error {
 	return rig.Poll(context.Background(), 10*time.Millisecond, func() error {
 		if now := countResources(); now.descriptors > before.descriptors || now.goroutines > before.goroutines {
-			return fmt.Errorf("%d descriptors and %d goroutines are left, before there were %d and %d", now.descriptors, now.goroutines, before.descriptors, before.goroutines)
+			return fmt.Errorf("leak: %d descriptors and %d goroutines at the end, %d and %d at the start", now.descriptors, now.goroutines, before.descriptors, before.goroutines)
 		}
 		return nil
 	})
 }
 
-// footprint is what a process takes of the machine.
+// footprint is the resource usage of a process.
 type footprint struct {
 	descriptors int
 	goroutines  int
-	memoryKB    int // in kB
+	memoryKB    int // anonymous resident memory
 }
 
 func (f footprint) String() string {
 	return fmt.Sprintf("%d descriptors, %d goroutines and %d MB", f.descriptors, f.goroutines, f.memoryKB>>10)
 }
 
-// footprint looks at the process that serves.
+// footprint measures the serving process, whose ID is pid.
 func (p *proxyProcess) footprint(ctx context.Context, pid int) (f footprint) {
 	list, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

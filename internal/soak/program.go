@@ -16,18 +16,18 @@ import (
 	"holdfast/proxy"
 )
 
-// proxyProcess is holdfast as an operator runs it: processes that follow each other.
+// proxyProcess runs the holdfast binary as an operator does. Each reload starts a new process.
 type proxyProcess struct {
 	*rig.Holdfast
-	versions         []string // of the binary: each reload starts the next
-	path             string   // where the program is started from: a link to one of them
-	addr, tlsAddr    string   // in the clear, and with TLS
+	versions         []string // paths of binaries; each reload starts the next one
+	path             string   // symlink to one of the versions, from which holdfast is started
+	addr, tlsAddr    string   // plaintext and TLS listener
 	initialFootprint footprint
 }
 
-// RunBinary soaks a holdfast binary instead of the data path in this process: what a reload does
-// between two processes is tried, too. If there are several versions of it, each reload goes to the
-// next. Its log is kept if something does not fit.
+// RunBinary is like Run but tests a holdfast binary, which also covers the handover between
+// processes. With several versions, each reload switches to the next one. The log file is kept if
+// there is a mismatch.
 func RunBinary(ctx context.Context, cfg Config, versions ...string) (*Report, error) {
 	cfg = cfg.withDefaults()
 	c, ca, cleanup, err := setUpCluster(ctx, cfg)
@@ -42,7 +42,7 @@ func RunBinary(ctx context.Context, cfg Config, versions ...string) (*Report, er
 	defer log.Close()
 	p, err := startProxyProcess(ctx, c, cfg, ca, versions, log)
 	if err != nil {
-		return nil, fmt.Errorf("%w; its log is %s", err, log.Name())
+		return nil, fmt.Errorf("%w; holdfast's log is in %s", err, log.Name())
 	}
 	defer p.Close()
 	r := newRunState(cfg, p.addr)
@@ -55,7 +55,7 @@ func RunBinary(ctx context.Context, cfg Config, versions ...string) (*Report, er
 	if r.fillReport(rep); rep.OK() {
 		os.Remove(log.Name())
 	} else {
-		fmt.Fprintf(cfg.Out, "its log is %s\n", log.Name())
+		fmt.Fprintf(cfg.Out, "holdfast's log is in %s\n", log.Name())
 	}
 	return rep, nil
 }
@@ -85,7 +85,7 @@ func startProxyProcess(ctx context.Context, c *redistest.Cluster, cfg Config, ca
 	return p, nil
 }
 
-// installNextVersion has the next version at the path of the program, and the present one next after that.
+// installNextVersion points the symlink at the next version and rotates the list.
 func (p *proxyProcess) installNextVersion() error {
 	next := p.path + ".next"
 	if err := os.Symlink(p.versions[0], next); err != nil {
@@ -95,7 +95,7 @@ func (p *proxyProcess) installNextVersion() error {
 	return os.Rename(next, p.path)
 }
 
-// reload has the successor take over, and waits for that.
+// reload runs holdfast reload and waits until the new process has taken over.
 func (p *proxyProcess) reload(ctx context.Context) error {
 	if err := p.installNextVersion(); err != nil {
 		return err
@@ -104,9 +104,9 @@ func (p *proxyProcess) reload(ctx context.Context) error {
 	return err
 }
 
-// checkNoLeaks makes sure that the reloads have left nothing behind when the clients have gone: no
-// process but the first and the one that serves, which is one more successor, and no bigger than the
-// first was.
+// checkNoLeaks checks that the reloads left nothing behind once the clients are gone. After one
+// more reload, only the first process and the serving process may remain, and the latter must be no
+// larger than the first was at startup.
 func (p *proxyProcess) checkNoLeaks(ctx context.Context, rep *Report) error {
 	if rep.Reloads == 0 || ctx.Err() != nil {
 		return nil
@@ -117,21 +117,21 @@ func (p *proxyProcess) checkNoLeaks(ctx context.Context, rep *Report) error {
 	return rig.Poll(context.WithoutCancel(ctx), 10*time.Millisecond, func() error {
 		all := p.Successors()
 		if len(all) != 1 {
-			return fmt.Errorf("the processes %v are left beside the first, instead of one", all)
+			return fmt.Errorf("processes %v remain besides the first one, want exactly one", all)
 		}
 		now := p.footprint(ctx, all[0])
 		rep.Footprints = [2]string{p.initialFootprint.String(), now.String()}
 		if now.descriptors > p.initialFootprint.descriptors+countSlack || now.goroutines > p.initialFootprint.goroutines+countSlack || now.memoryKB > p.initialFootprint.memoryKB+memorySlackKB {
-			return fmt.Errorf("at the end the process has %v, at the beginning it had %v", now, p.initialFootprint)
+			return fmt.Errorf("leak: the process uses %v at the end, but used %v at the start", now, p.initialFootprint)
 		}
 		return nil
 	})
 }
 
 const (
-	// countSlack descriptors and goroutines are those of the lines to other processes, and of
-	// conversations with Sentinels that are just under way.
+	// countSlack allows for the descriptors and goroutines of connections to other holdfast
+	// processes and of Sentinel queries in progress.
 	countSlack = 8
-	// memorySlackKB are what a process of this size may differ by from one start to the next.
+	// memorySlackKB allows for the variation in memory use from one start to the next.
 	memorySlackKB = 8 << 10
 )

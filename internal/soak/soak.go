@@ -1,13 +1,13 @@
-// Package soak looks for the worst thing that a multiplexer can do: to give one
-// client the reply of another. Many clients do all that clients do, good manners
-// and bad, through a proxy in front of a real cluster whose master changes, and
-// check every reply against what they alone can expect.
+// Package soak looks for the worst bug that a multiplexer can have: sending one client's reply to
+// another. Many clients, well-behaved and not, send random commands through a proxy in front of a
+// real cluster whose master changes. Each checks every reply against the one it expects.
 //
-// Its invariants: whatever a client stores, asks to be echoed or calls its own
-// carries its mark, so that a foreign byte is known wherever it turns up; what it
-// expects is the whole frame, byte for byte, before the command is sent; a
-// command is sent once, and after an outcome that nobody knows the client goes on
-// with fresh keys, so that nothing late can be taken for a mistake.
+// Invariants:
+//   - Everything that a client stores, echoes or names contains its marker, so another client's
+//     data is recognized wherever it appears.
+//   - The expected reply is known byte for byte before the command is sent.
+//   - Each command is sent once. After an unknown outcome the client switches to fresh keys, so a
+//     late write cannot cause a false mismatch.
 package soak
 
 import (
@@ -25,24 +25,24 @@ import (
 	"holdfast/proxy"
 )
 
-// Config says what to run.
+// Config describes a run.
 type Config struct {
-	Duration         time.Duration // how long the clients go on
+	Duration         time.Duration // how long the clients run
 	Clients          int
-	Seed             uint64        // the same seed makes the same clients, if not the same order of events
-	FaultInterval    time.Duration // between two faults; 0: none
-	ReloadInterval   time.Duration // between two reloads, which are no fault and excuse nothing; 0: none
-	Mode             config.Mode   // of holdfast's listener; "": shared
-	Reads            config.Reads  // whom the clients read from; "": the master
-	Loops            int           // of holdfast; 0: its own default
-	Server           string        // as redistest.Find takes it
-	TLS              bool          // the nodes and Sentinels speak nothing else; a quarter of the clients does so always
-	ReplyTimeout     time.Duration // for one reply; 0: 45 s, more than holdfast may hold it
-	ProgressInterval time.Duration // between two lines of progress; 0: 10 s
-	Out              io.Writer     // progress, and what did not fit
+	Seed             uint64        // the same seed gives the same client behavior, but not the same interleaving
+	FaultInterval    time.Duration // 0 disables faults
+	ReloadInterval   time.Duration // 0 disables reloads; a reload is not a fault, so no errors are tolerated during one
+	Mode             config.Mode   // holdfast's listener mode; "" means shared
+	Reads            config.Reads  // where reads go; "" means the master
+	Loops            int           // number of event loops; 0 means holdfast's default
+	Server           string        // passed to redistest.Find
+	TLS              bool          // nodes and Sentinels accept only TLS; a quarter of the clients use TLS regardless
+	ReplyTimeout     time.Duration // 0 means 45 s, longer than holdfast may hold a command
+	ProgressInterval time.Duration // 0 means 10 s
+	Out              io.Writer     // receives progress and mismatches
 
-	// On a slow machine the clients go on after Duration, for overtime at most, until
-	// there have been this many.
+	// On a slow machine the clients keep running after Duration, for at most maxOvertime, until
+	// these minimums are reached.
 	MinCommands, MinReloads uint64
 }
 
@@ -50,8 +50,8 @@ const (
 	defaultReplyTimeout     = 45 * time.Second
 	defaultProgressInterval = 10 * time.Second
 	maxOvertime             = 2 * time.Minute
-	// maxMismatches are told in full; after that it is clear that something is
-	// wrong, and the run ends.
+	// maxMismatches is the number of mismatches after which the run stops. Only that many are
+	// printed.
 	maxMismatches = 10
 )
 
@@ -74,43 +74,43 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-// Report is what came of a run.
+// Report is the outcome of a run.
 type Report struct {
-	Commands                 uint64 // that were answered, and the answer judged
-	Bytes                    uint64 // of answers
-	ConnsOpened, ConnsClosed uint64 // connections of clients
-	Disconnects              uint64 // of these, ended by the proxy while a fault was about
-	Unknown                  uint64 // commands answered with UNCERTAIN or MASTERDOWN
-	Lost                     uint64 // times that a client found, after a failover, that what was acknowledged before is missing
+	Commands                 uint64 // commands whose reply was checked
+	Bytes                    uint64 // bytes of replies
+	ConnsOpened, ConnsClosed uint64 // client connections
+	Disconnects              uint64 // connections that the proxy closed during a fault
+	Unknown                  uint64 // commands that returned UNCERTAIN, MASTERDOWN or EXECABORT during a fault
+	Lost                     uint64 // times that a client found an acknowledged write missing after a failover
 	Failovers                int
-	Kills                    int // of all connections of the master
-	Stalls                   int // of the master, for a moment
+	Kills                    int // times that the master closed all connections
+	Stalls                   int // times that the master was briefly frozen or paused
 	Reloads                  int
-	MaxHandoverPause         time.Duration     // that a client was not served at one of these; of proxies in this process
-	CloseReasons             map[string]uint64 // why connections ended, by their own count
-	Footprints               [2]string         // of the process that served, at the beginning and at the end; of holdfast as a program
-	Mismatches               []string          // what did not fit, with what the client had done before
+	MaxHandoverPause         time.Duration     // longest time that a client was not served during a reload; set by Run only
+	CloseReasons             map[string]uint64 // closed connections by reason, as counted by the proxy
+	Footprints               [2]string         // resource usage of the serving process at the start and at the end; set by RunBinary only
+	Mismatches               []string          // each mismatch, with the client's recent history
 	Proxy                    proxy.Stats
 }
 
-// OK reports whether every reply was what its client alone could expect.
+// OK reports whether the run found no mismatch.
 func (r *Report) OK() bool { return len(r.Mismatches) == 0 }
 
-// runState is what all clients of one run share.
+// runState is shared by all clients of a run.
 type runState struct {
 	Config
 	addr     string
-	proxy    *inProcessProxy // nil: it is no holdfast that the clients are judged by
+	proxy    *inProcessProxy // nil if the clients do not connect to holdfast
 	stop     chan struct{}
 	stopOnce sync.Once
 
 	commands, bytes, connsOpened, connsClosed, disconnects, unknown, lost, reloads atomic.Uint64
 
-	// faultEdges counts the beginnings and the ends of faults: odd while one is about.
+	// faultEdges is incremented when a fault starts and when it ends, so it is odd during a fault.
 	faultEdges atomic.Int64
-	killEdges  atomic.Int64 // the same of those in which the master closes its connections
+	killEdges  atomic.Int64 // likewise, for faults in which the master closes its connections
 
-	mu            sync.Mutex // guards what follows
+	mu            sync.Mutex // guards the fields below
 	mismatches    []string
 	numMismatches int
 }
@@ -119,7 +119,7 @@ func newRunState(cfg Config, addr string) *runState {
 	return &runState{Config: cfg.withDefaults(), addr: addr, stop: make(chan struct{})}
 }
 
-// setUpCluster starts the cluster, and makes the certificates. leave ends it.
+// setUpCluster creates the certificates and starts the cluster. cleanup removes both.
 func setUpCluster(ctx context.Context, cfg Config) (c *redistest.Cluster, ca *pki.Authority, cleanup func(), err error) {
 	dir, err := os.MkdirTemp("", "holdfast-soak-")
 	if err != nil {
@@ -139,7 +139,8 @@ func setUpCluster(ctx context.Context, cfg Config) (c *redistest.Cluster, ca *pk
 		redistest.TLS = ca
 	}
 	if err == nil {
-		// Sentinels that find a busy master down would make faults that excuse nothing.
+		// Use a long DownAfter: if the Sentinels marked a busy master as down, the clients would
+		// report the unplanned failover as mismatches.
 		c, err = redistest.Start(ctx, redistest.Options{Server: cfg.Server, Replicas: 2, Sentinels: 3, DownAfter: 10 * time.Second})
 	}
 	if err == nil {
@@ -151,8 +152,8 @@ func setUpCluster(ctx context.Context, cfg Config) (c *redistest.Cluster, ca *pk
 	return c, ca, cleanup, err
 }
 
-// Run soaks holdfast, in this process, in front of a cluster of its own. An error
-// means that there is no report.
+// Run starts a cluster and soak-tests an in-process holdfast in front of it. An error means that
+// there is no report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
 	c, ca, cleanup, err := setUpCluster(ctx, cfg)
@@ -178,13 +179,13 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		r.recordMismatch(err.Error())
 	}
 	if n := f.totals.Unexpected; n > 0 {
-		r.recordMismatch(fmt.Sprintf("the proxy itself counts %d replies that nobody waited for", n))
+		r.recordMismatch(fmt.Sprintf("the proxy counted %d unexpected replies", n))
 	}
 	r.fillReport(rep)
 	return rep, nil
 }
 
-// runWithFaults has the clients at work, and makes faults and reloads meanwhile.
+// runWithFaults runs the clients while injecting faults and reloading.
 func (r *runState) runWithFaults(ctx context.Context, c *redistest.Cluster, reload func(context.Context) error, rep *Report, stats func() proxy.Stats) {
 	var faults sync.WaitGroup
 	faultCtx, stopFaults := context.WithCancel(ctx)
@@ -200,8 +201,8 @@ func (r *runState) runWithFaults(ctx context.Context, c *redistest.Cluster, relo
 	rep.Reloads = int(r.reloads.Load())
 }
 
-// runClients has all of them at work until the time is over, ctx ends, or enough has
-// gone wrong; progress is told on the way.
+// runClients runs all clients until the time is up, ctx is done, or maxMismatches is reached. It
+// prints progress periodically.
 func (r *runState) runClients(ctx context.Context, stats func() proxy.Stats) {
 	var all sync.WaitGroup
 	for i := range r.Clients {
@@ -232,7 +233,7 @@ func (r *runState) runClients(ctx context.Context, stats func() proxy.Stats) {
 
 func (r *runState) requestStop() { r.stopOnce.Do(func() { close(r.stop) }) }
 
-// isStopped reports whether the clients are to end.
+// isStopped reports whether the clients should stop.
 func (r *runState) isStopped() bool {
 	select {
 	case <-r.stop:
@@ -242,7 +243,7 @@ func (r *runState) isStopped() bool {
 	}
 }
 
-// recordMismatch notes what did not fit.
+// recordMismatch records and prints a mismatch, and stops the run at maxMismatches.
 func (r *runState) recordMismatch(msg string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -255,10 +256,9 @@ func (r *runState) recordMismatch(msg string) {
 	}
 }
 
-// recordLoss notes an acknowledged write that is missing after a failover. It is no
-// mismatch: every byte was the client's own. How much a failover may lose, and
-// that a fenced one loses nothing on a machine that is not starved, is the chaos
-// package's to judge.
+// recordLoss records an acknowledged write that is missing after a failover. This is not a
+// mismatch, because the client saw only its own data. Package chaos checks how much a failover may
+// lose, and that a fenced failover loses nothing unless the machine is overloaded.
 func (r *runState) recordLoss(msg string) {
 	if r.lost.Add(1) <= maxMismatches {
 		fmt.Fprintf(r.Out, "LOST %s\n", msg)

@@ -10,12 +10,11 @@ import (
 	"holdfast/internal/suite"
 )
 
-// TestSoak is the short form of make soak: some seconds, with one change of
-// master, and a reload now and then.
+// TestSoak is the short form of make soak: a few seconds with one failover and frequent reloads.
 func TestSoak(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
-		t.Skip("takes some seconds")
+		t.Skip("takes several seconds")
 	}
 	for name, tt := range map[string]struct {
 		mode  config.Mode
@@ -35,19 +34,20 @@ func TestSoak(t *testing.T) {
 				t.Errorf("%s", out.String())
 			}
 			if rep.Failovers == 0 || rep.Commands < 1000 || rep.Reloads < 3 {
-				t.Errorf("%d commands, %d failovers and %d reloads prove nothing", rep.Commands, rep.Failovers, rep.Reloads)
+				t.Errorf("got %d commands, %d failovers and %d reloads, want at least 1000, 1 and 3", rep.Commands, rep.Failovers, rep.Reloads)
 			}
 			rep.Print(t.Output())
 		})
 	}
 }
 
-// TestSoakBinaryWithReloads is the short form of make soak ARGS="-processes -reload": holdfast is a program,
-// and each reload starts another process, which has all clients then. No fault excuses anything.
+// TestSoakBinaryWithReloads is the short form of make soak ARGS="-processes -reload". Each reload
+// hands all clients over to a new holdfast process. There are no faults, so no errors are
+// tolerated.
 func TestSoakBinaryWithReloads(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
-		t.Skip("takes some seconds")
+		t.Skip("takes several seconds")
 	}
 	var out bytes.Buffer
 	rep, err := RunBinary(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, ReloadInterval: 200 * time.Millisecond, Out: &out}, rig.Program(t))
@@ -58,7 +58,7 @@ func TestSoakBinaryWithReloads(t *testing.T) {
 		t.Errorf("%s", out.String())
 	}
 	if rep.Commands < 1000 || rep.Reloads < 3 {
-		t.Errorf("%d commands and %d reloads prove nothing", rep.Commands, rep.Reloads)
+		t.Errorf("got %d commands and %d reloads, want at least 1000 and 3", rep.Commands, rep.Reloads)
 	}
 	rep.Print(t.Output())
 }

@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// What a client makes of its connection.
+// This file has the actions that change a connection's session state.
 
-// doTransaction is MULTI with EXEC or DISCARD; what is queued is answered in EXEC.
+// doTransaction sends MULTI and ends it with EXEC or DISCARD. EXEC must return the replies of the
+// queued commands.
 func (k *conn) doTransaction() error {
 	steps := append(k.randomPipeline(k.rng.IntN(3)), expect(okReply, "MULTI"))
 	before := k.copyValues()
@@ -19,7 +20,7 @@ func (k *conn) doTransaction() error {
 		steps = append(steps, step{request: t.request, want: status("QUEUED")})
 	}
 	if k.chance(20) {
-		k.values = before // as if nothing had been said
+		k.values = before // discarded commands have no effect
 		steps = append(steps, expect(okReply, "DISCARD"))
 	} else {
 		steps = append(steps, step{request: request("EXEC"), want: array(results...), dependsOnData: true})
@@ -27,11 +28,11 @@ func (k *conn) doTransaction() error {
 	return k.roundTrip(append(steps, k.randomPipeline(k.rng.IntN(3))...)...)
 }
 
-// transactionSteps are commands whose answers are known in full.
+// transactionSteps returns commands whose exact replies are known.
 func (k *conn) transactionSteps() (steps []step) {
 	for range 1 + k.rng.IntN(5) {
 		for _, t := range k.randomCommands() {
-			if t.match == nil && !strings.HasPrefix(t.want, "-ERR ") { // which would abort it
+			if t.match == nil && !strings.HasPrefix(t.want, "-ERR ") { // such errors may abort the transaction
 				steps = append(steps, t)
 			}
 		}
@@ -47,8 +48,8 @@ func (k *conn) copyValues() map[string]storedValue {
 	return copied
 }
 
-// doWatch is an optimistic transaction: what another changes meanwhile makes it
-// null.
+// doWatch runs an optimistic transaction. EXEC returns null if another connection changes the
+// watched key.
 func (k *conn) doWatch() error {
 	key := k.randomKey("k")
 	steps := []step{expect(okReply, "WATCH", key), k.setKey(k.freshKey("other"), k.token())}
@@ -70,7 +71,7 @@ func (k *conn) doWatch() error {
 	return k.roundTrip(steps...)
 }
 
-// doWatchConflict: another connection changes the watched key.
+// doWatchConflict changes the watched key on a second connection and expects EXEC to return null.
 func (k *conn) doWatchConflict(key string) error {
 	w := k.setKey(key, k.token())
 	if err := k.withSecondConn(func(o *conn) error { return o.roundTrip(w) }); err != nil {
@@ -81,11 +82,11 @@ func (k *conn) doWatchConflict(key string) error {
 	return k.roundTrip(expect(okReply, "MULTI"), step{request: request("ECHO", t), want: status("QUEUED")}, exec)
 }
 
-// withSecondConn does something on another connection, on the same database.
+// withSecondConn calls do with a temporary second connection to the same database.
 func (k *conn) withSecondConn(do func(*conn) error) error {
 	o, err := k.dial()
 	if err != nil {
-		return k.reportMismatch("cannot connect beside: %v", err)
+		return k.reportMismatch("cannot open a second connection: %v", err)
 	}
 	defer o.close(k.chance(50))
 	if k.db != 0 {
@@ -109,7 +110,7 @@ func (k *conn) doSelect() error {
 	return k.roundTrip(steps...)
 }
 
-// doHello switches the protocol; what follows is answered in the new one.
+// doHello selects a random protocol version, which later replies must use.
 func (k *conn) doHello() error {
 	steps := k.randomPipeline(k.rng.IntN(4))
 	k.proto = 2 + k.rng.IntN(2)
@@ -141,7 +142,7 @@ func (k *conn) currentUser() string {
 
 func (k *conn) currentPassword() string { return password(k.user) }
 
-// doAuth switches the user, with the right password or a wrong one.
+// doAuth sends AUTH with a correct or a wrong password.
 func (k *conn) doAuth() error {
 	steps := k.randomPipeline(k.rng.IntN(4))
 	if k.chance(30) {
@@ -175,7 +176,8 @@ func (k *conn) getNameReply() string {
 	return bulk(k.name)
 }
 
-// doPinningCommand does what needs an upstream of its own for good, and takes it back.
+// doPinningCommand sends a command that pins the session to a dedicated upstream, and usually
+// undoes that with RESET.
 func (k *conn) doPinningCommand() error {
 	steps := k.randomPipeline(k.rng.IntN(3))
 	switch k.rng.IntN(3) {
@@ -199,7 +201,7 @@ func (k *conn) doPinningCommand() error {
 	return k.roundTrip(steps...)
 }
 
-// doSlowRead reads large answers at a slow reader's pace.
+// doSlowRead reads large replies slowly.
 func (k *conn) doSlowRead() error {
 	if err := k.roundTrip(k.setRandom(200 << 10)); err != nil {
 		return err

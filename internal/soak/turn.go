@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// step is one command and what answers it.
+// step is one command and its expected reply.
 type step struct {
-	request       string // the bytes of the request
-	want          string // the whole frame; or
+	request       string // encoded request
+	want          string // exact expected frame; ignored if match is set
 	match         func(frame string) bool
-	dependsOnData bool // the answer depends on what was stored before
-	mayBeNull     bool // a fault may make it null: an EXEC whose WATCH is lost, a pop whose answer was
+	dependsOnData bool // the reply depends on previously stored data
+	mayBeNull     bool // a fault may make the reply null: an EXEC whose WATCH was lost, or a pop whose reply was lost
 }
 
-// summary is the command as it stands in a history.
+// summary returns the command as it is shown in the history.
 func (t step) summary() string { return truncate(strings.ReplaceAll(t.request, "\r\n", " ")) }
 
 func expect(want string, args ...string) step { return step{request: request(args...), want: want} }
 
-// expectStored is a turn whose answer depends on what was stored.
+// expectStored returns a step whose reply depends on stored data.
 func expectStored(want string, args ...string) step {
 	return step{request: request(args...), want: want, dependsOnData: true}
 }
@@ -30,8 +30,8 @@ func expectPrefix(prefix string, args ...string) step {
 	return step{request: request(args...), match: func(f string) bool { return strings.HasPrefix(f, prefix) }}
 }
 
-// roundTrip sends all turns at once and judges what comes. The error is errProxyClosed or
-// errMismatch; after errProxyClosed the client must not rely on anything it stored.
+// roundTrip sends the steps as a pipeline and checks the replies. The error is errProxyClosed or
+// errMismatch. After errProxyClosed the client must not rely on anything that it stored.
 func (k *conn) roundTrip(steps ...step) error {
 	since := k.run.snapshotFaults()
 	if len(steps) > 1 && k.shouldPause() {
@@ -45,10 +45,11 @@ func (k *conn) roundTrip(steps ...step) error {
 	return k.sendAndCheck(steps, since)
 }
 
-// sendAndCheck is say for turns before which others may have been said, when all was calm or not.
+// sendAndCheck sends steps and checks the replies. since is the fault snapshot from the start of
+// the round trip, which may have included earlier steps.
 func (k *conn) sendAndCheck(steps []step, since faultSnapshot) error {
 	k.send(steps)
-	k.maybePause() // with its replies unread
+	k.maybePause() // pause with the replies unread
 	for _, t := range steps {
 		if err := k.checkReply(t, since); err != nil {
 			return err
@@ -57,8 +58,8 @@ func (k *conn) sendAndCheck(steps []step, since faultSnapshot) error {
 	return nil
 }
 
-// shouldPause says whether the client pauses in the middle of something, so that a reload meets it
-// there; dwell is that pause.
+// shouldPause randomly decides whether the client pauses in the middle of an action, so that a
+// reload can happen at that point.
 func (k *conn) shouldPause() bool { return k.run.ReloadInterval > 0 && k.chance(3) }
 func (k *conn) pause()            { time.Sleep(time.Duration(k.rng.Int64N(int64(2 * k.run.ReloadInterval)))) }
 
@@ -68,8 +69,8 @@ func (k *conn) maybePause() {
 	}
 }
 
-// send writes without waiting for answers, and beside the reading when it is
-// more than the sockets may take.
+// send writes the steps without waiting for replies. Data that may exceed the socket buffers is
+// written in a goroutine, so that the caller can read concurrently.
 func (k *conn) send(steps []step) {
 	var b strings.Builder
 	for _, t := range steps {
@@ -90,18 +91,18 @@ func (k *conn) send(steps []step) {
 	go k.write(b.String())
 }
 
-// write ends with the last byte or the connection; that it failed is seen in what
-// comes back.
+// write blocks until s is written or the connection closes. It ignores errors, because the next
+// read detects them.
 func (k *conn) write(s string) { _, _ = k.nc.Write([]byte(s)) }
 
-// checkReply reads one reply and says whether it fits.
+// checkReply reads one reply and checks it against the step.
 func (k *conn) checkReply(t step, since faultSnapshot) error {
 	f, err := k.readReply()
 	switch {
 	case errors.Is(err, errProxyClosed) && k.run.noFaultSince(since):
-		return k.reportMismatch("ended instead of answering %s", t.summary())
+		return k.reportMismatch("connection closed before the reply to %s", t.summary())
 	case errors.Is(err, errProxyClosed) && k.run.noKillSince(since) && len(k.in) == 0 && !k.writeClosed:
-		return k.reportMismatch("ended by a change of master instead of answering %s", t.summary())
+		return k.reportMismatch("connection closed by a failover before the reply to %s", t.summary())
 	case errors.Is(err, errProxyClosed):
 		k.run.disconnects.Add(1)
 		k.keysUnknown = true
@@ -115,7 +116,7 @@ func (k *conn) checkReply(t step, since faultSnapshot) error {
 		return nil
 	}
 	if k.run.noFaultSince(since) {
-		return k.reportMismatch("%s: answered %q, not %q", t.summary(), truncate(f), truncate(t.want))
+		return k.reportMismatch("%s: got %q, want %q", t.summary(), truncate(f), truncate(t.want))
 	}
 	switch {
 	case strings.HasPrefix(f, "-UNCERTAIN "), strings.HasPrefix(f, "-MASTERDOWN "), strings.HasPrefix(f, "-EXECABORT "):
@@ -125,13 +126,13 @@ func (k *conn) checkReply(t step, since faultSnapshot) error {
 	case t.mayBeNull && f == k.nullArray():
 		k.keysUnknown = true
 		return nil
-	case t.dependsOnData && (f[0] == t.want[0] || f == "_\r\n" || f == "$-1\r\n" || f == "*-1\r\n"): // HELLO may follow
-		// A read that was sent again sees what a later command of the same
-		// pipeline has done, whose own answer is then unknown.
-		k.staleReplies = append(k.staleReplies, fmt.Sprintf("%s: answered %q, not %q", t.summary(), truncate(f), truncate(t.want)))
+	case t.dependsOnData && (f[0] == t.want[0] || f == "_\r\n" || f == "$-1\r\n" || f == "*-1\r\n"): // either protocol's null is accepted, because HELLO may follow
+		// A resent read can see the effect of a later command in the same pipeline. That command's
+		// outcome is then reported as unknown.
+		k.staleReplies = append(k.staleReplies, fmt.Sprintf("%s: got %q, want %q", t.summary(), truncate(f), truncate(t.want)))
 		return nil
 	}
-	return k.reportMismatch("%s: answered %q, not %q (during a fault)", t.summary(), truncate(f), truncate(t.want))
+	return k.reportMismatch("%s: got %q, want %q (during a fault)", t.summary(), truncate(f), truncate(t.want))
 }
 
 func (t step) matches(f string) bool {

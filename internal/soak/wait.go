@@ -9,17 +9,17 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// What a client waits for, or gets without asking.
+// This file has the actions that block or receive push messages.
 
 const slowReadDelay = 5 * time.Millisecond
 
-// doBlockingRead waits for an element of its own list or stream, which it has pushed itself or another
-// connection of its pushes.
+// doBlockingRead blocks on one of the client's lists or streams. The element is pushed beforehand
+// or by a second connection.
 func (k *conn) doBlockingRead() error {
 	key, t := k.freshKey("q"), k.token()
 	pop := step{request: request(k.pick("BLPOP", "BRPOP"), key, "20"), want: array(bulk(key), bulk(t)), dependsOnData: true, mayBeNull: true}
 	push := step{request: request("RPUSH", key, t), match: func(f string) bool {
-		return f == integer(1) || f == integer(0) // 0: it was given to who waited, at once, by a server that counts so
+		return f == integer(1) || f == integer(0) // some servers return 0 if a blocked client took the element immediately
 	}}
 	switch k.rng.IntN(4) {
 	case 0:
@@ -48,7 +48,7 @@ func (k *conn) doBlockingRead() error {
 	return nil
 }
 
-// xreadReply is the answer of XREAD with one entry.
+// xreadReply returns the expected XREAD reply for a single entry.
 func (k *conn) xreadReply(key, t string) string {
 	entry := array(bulk("1-1"), array(bulk("f"), bulk(t)))
 	if k.proto == 3 {
@@ -57,7 +57,7 @@ func (k *conn) xreadReply(key, t string) string {
 	return array(array(bulk(key), array(entry)))
 }
 
-// doStream reads a stream of its own, waiting or not.
+// doStream reads one of the client's streams, with and without blocking.
 func (k *conn) doStream() error {
 	key, t := k.freshKey("x"), k.token()
 	want := k.xreadReply(key, t)
@@ -68,7 +68,7 @@ func (k *conn) doStream() error {
 	return k.roundTrip(append(steps, k.randomPipeline(k.rng.IntN(3))...)...)
 }
 
-// subscriptionReply is the answer to a subscription.
+// subscriptionReply returns the expected reply to SUBSCRIBE or UNSUBSCRIBE.
 func (k *conn) subscriptionReply(what, channel string, n int) string {
 	f := array(bulk(what), bulk(channel), integer(n))
 	if k.proto == 3 {
@@ -77,8 +77,8 @@ func (k *conn) subscriptionReply(what, channel string, n int) string {
 	return f
 }
 
-// doPubSub subscribes to a channel of its own, on which another connection of its
-// says something. All of it comes, and nothing else.
+// doPubSub subscribes to a private channel and publishes to it on a second connection. Exactly the
+// published messages must arrive.
 func (k *conn) doPubSub() error {
 	channel, since := k.token(), k.run.snapshotFaults()
 	if err := k.roundTrip(expect(k.subscriptionReply("subscribe", channel, 1), "SUBSCRIBE", channel)); err != nil {
@@ -115,14 +115,15 @@ func (k *conn) doPubSub() error {
 	}
 	switch noFault := k.run.noFaultSince(since); {
 	case noFault && !slices.Equal(k.messages, sent):
-		return k.reportMismatch("received %q of what was published: %q", k.messages, sent)
+		return k.reportMismatch("received messages %q, want %q", k.messages, sent)
 	case !isSubsequence(k.messages, sent):
-		return k.reportMismatch("received %q, which is not in the order of what was published: %q", k.messages, sent)
+		return k.reportMismatch("received messages %q, want a subsequence of %q", k.messages, sent)
 	}
 	return nil
 }
 
-// doMonitor watches the node on another connection: what this one does then is told once.
+// doMonitor runs MONITOR on a second connection. A command sent on this connection must appear
+// there exactly once.
 func (k *conn) doMonitor() error {
 	return k.withSecondConn(func(o *conn) error {
 		since, t := k.run.snapshotFaults(), k.token()
@@ -144,7 +145,7 @@ func (k *conn) doMonitor() error {
 			case strings.Contains(f, t):
 				seen++
 			case f == "+RESET\r\n" && seen != 1 && k.run.noFaultSince(since):
-				return o.reportMismatch("the monitor was told %d times of %s", seen, t)
+				return o.reportMismatch("MONITOR showed %d lines containing %s, want 1", seen, t)
 			case f == "+RESET\r\n":
 				return nil
 			}
@@ -152,7 +153,7 @@ func (k *conn) doMonitor() error {
 	})
 }
 
-// isSubsequence reports whether some are among all, in the same order.
+// isSubsequence reports whether the elements of sub appear in all in the same order.
 func isSubsequence(sub, all []string) bool {
 	for _, s := range sub {
 		i := slices.Index(all, s)
@@ -164,7 +165,7 @@ func isSubsequence(sub, all []string) bool {
 	return true
 }
 
-// doTracking has its own keys' changes told.
+// doTracking enables client tracking and checks the invalidations for one of the client's keys.
 func (k *conn) doTracking() error {
 	if k.proto != 3 {
 		if err := k.roundTrip(expectPrefix("%7\r\n", "HELLO", "3")); err != nil {
@@ -183,11 +184,11 @@ func (k *conn) doTracking() error {
 		return err
 	}
 	if k.run.noFaultSince(since) && !k.invalidated[key] {
-		return k.reportMismatch("the change of %s was not told, but only %v", key, k.invalidated)
+		return k.reportMismatch("no invalidation for %s, only for %v", key, k.invalidated)
 	}
 	for invalidatedKey := range k.invalidated {
 		if !strings.Contains(invalidatedKey, k.marker) {
-			return k.reportMismatch("FOREIGN: told of %s", invalidatedKey)
+			return k.reportMismatch("FOREIGN: received an invalidation for %s", invalidatedKey)
 		}
 	}
 	clear(k.invalidated)
@@ -202,7 +203,7 @@ func (k *conn) doTracking() error {
 	return nil
 }
 
-// maybeInline may say the same in plain words.
+// maybeInline sometimes rewrites the request as an inline command.
 func (k *conn) maybeInline(t step) step {
 	if k.chance(30) {
 		var args []string

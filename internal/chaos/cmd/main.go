@@ -1,10 +1,8 @@
-// Command chaos proves what is promised about failovers: it runs every fault
-// several times and prints a table. It exits with 1 if a figure that has to be zero
-// is not, and with 2 for wrong usage.
+// Command chaos tests holdfast's failover guarantees. It runs every fault several times and prints
+// a table. It exits with status 1 if a check fails and with 2 on a usage error.
 //
-// It goes through all faults and settings before it begins the next run of each,
-// so that a table that was interrupted shows them all. A run that fails is noted
-// and does not stop the others.
+// It runs every fault and setting once before it repeats any, so the table covers all of them even
+// if the command is interrupted. A failed run is recorded and does not stop the others.
 package main
 
 import (
@@ -27,7 +25,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
 	faults   string
 	runs     int
@@ -50,19 +48,19 @@ var endpoints = []string{"holdfast", "direct", "naive", "haproxy", "haproxy-majo
 
 func main() {
 	var o options
-	flag.StringVar(&o.faults, "faults", "all", "faults to run, separated by commas: "+strings.Join(faultNames(), ","))
-	flag.IntVar(&o.runs, "runs", 3, "runs of each fault and setting")
-	flag.IntVar(&o.clients, "clients", chaos.DefaultClients, "clients, at least")
+	flag.StringVar(&o.faults, "faults", "all", "comma-separated faults to run: "+strings.Join(faultNames(), ","))
+	flag.IntVar(&o.runs, "runs", 3, "number of runs for each fault and setting")
+	flag.IntVar(&o.clients, "clients", chaos.DefaultClients, "minimum number of clients")
 	flag.StringVar(&o.endpoint, "endpoint", "holdfast", "what the clients connect to: "+strings.Join(endpoints, ", "))
-	flag.StringVar(&o.binary, "holdfast", "bin/holdfast", "the holdfast binary")
+	flag.StringVar(&o.binary, "holdfast", "bin/holdfast", "path of the holdfast binary")
 	flag.StringVar(&o.server, "server", "", redistest.ServerUsage)
-	flag.StringVar(&o.mode, "mode", "", "holdfast's listener mode: shared, dedicated, or both with a comma between (default: holdfast's own)")
-	flag.StringVar(&o.acknowledge, "acknowledge", "", "the listener's acknowledge: master, a number of replicas, or all (default: holdfast's own)")
-	flag.StringVar(&o.release, "release", "confirmed", "holdfast's failover.release: confirmed, promoted, or both with a comma between")
-	flag.DurationVar(&o.duration, "duration", 0, "how long the clients go on after a fault (0: until the cluster is whole again, and a second)")
+	flag.StringVar(&o.mode, "mode", "", "holdfast's listener mode: shared, dedicated, or both, comma-separated (default: holdfast's default)")
+	flag.StringVar(&o.acknowledge, "acknowledge", "", "the listener's acknowledge setting: master, a number of replicas, or all (default: holdfast's default)")
+	flag.StringVar(&o.release, "release", "confirmed", "holdfast's failover.release: confirmed, promoted, or both, comma-separated")
+	flag.DurationVar(&o.duration, "duration", 0, "how long the clients keep running after a fault (0: until one second after the cluster has recovered)")
 	flag.StringVar(&o.logs, "logs", "", "directory for the logs of each run")
-	flag.StringVar(&o.results, "results", "", "file to which each run is added as soon as it is over, a line of JSON each")
-	flag.StringVar(&o.show, "show", "", "run nothing, and print the table of such a file")
+	flag.StringVar(&o.results, "results", "", "append each finished run to this file as a line of JSON")
+	flag.StringVar(&o.show, "show", "", "print the table for this results file instead of running")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -76,8 +74,7 @@ func faultNames() (all []string) {
 	return all
 }
 
-// errUsage is wrong usage.
-var errUsage = errors.New("wrong usage")
+var errUsage = errors.New("invalid usage")
 
 func (o options) main(ctx context.Context) int {
 	ok, err := o.report(ctx)
@@ -94,7 +91,8 @@ func (o options) main(ctx context.Context) int {
 	return 0
 }
 
-// report makes the table, and says whether all is well.
+// report runs the faults, or reads a results file, and prints the table. It reports whether all
+// checks passed.
 func (o options) report(ctx context.Context) (ok bool, err error) {
 	var records []chaos.Record
 	if o.show != "" {
@@ -121,8 +119,8 @@ func (o options) readRecords() ([]chaos.Record, error) {
 	return chaos.ReadRecords(file)
 }
 
-// selectedFaults returns the faults to run: those named, or all but f0 that the endpoint
-// can be put to.
+// selectedFaults returns the faults named by -faults. "all" selects every fault that applies to the
+// endpoint, except f0.
 func (o options) selectedFaults() ([]chaos.Fault, error) {
 	if o.faults == "all" {
 		return slices.DeleteFunc(slices.Clone(chaos.Faults[1:]), func(f chaos.Fault) bool {
@@ -133,14 +131,14 @@ func (o options) selectedFaults() ([]chaos.Fault, error) {
 	for name := range strings.SplitSeq(o.faults, ",") {
 		i := slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("%w: no fault is called %q; there are %s", errUsage, name, strings.Join(faultNames(), ", "))
+			return nil, fmt.Errorf("%w: unknown fault %q; choose from %s", errUsage, name, strings.Join(faultNames(), ", "))
 		}
 		faults = append(faults, chaos.Faults[i])
 	}
 	return faults, nil
 }
 
-// settings returns what is to be judged.
+// settings returns every combination of the selected modes and releases.
 func (o options) settings() (all []chaos.Setting, err error) {
 	if !slices.Contains(endpoints, o.endpoint) {
 		return nil, fmt.Errorf("%w: unknown endpoint %q; choose one of %s", errUsage, o.endpoint, strings.Join(endpoints, ", "))
@@ -173,8 +171,7 @@ func (o options) newEndpoint(s chaos.Setting) chaos.Endpoint {
 	return chaos.Holdfast(o.binary, s.Release, o.listenerOptions(s.Mode))
 }
 
-// runAll runs everything, or as much as ctx allows, and says on the way how it
-// goes.
+// runAll performs all runs, or as many as ctx allows, and prints progress.
 func (o options) runAll(ctx context.Context) (records []chaos.Record, err error) {
 	faults, err := o.selectedFaults()
 	if err != nil {
@@ -189,7 +186,7 @@ func (o options) runAll(ctx context.Context) (records []chaos.Record, err error)
 			for _, s := range settings {
 				r := o.runAndRecord(ctx, f, s, run)
 				if ctx.Err() != nil {
-					return records, nil // what was interrupted says nothing
+					return records, nil // discard the interrupted run
 				}
 				if err := o.appendRecord(r); err != nil {
 					return nil, err
@@ -201,10 +198,10 @@ func (o options) runAll(ctx context.Context) (records []chaos.Record, err error)
 	return records, nil
 }
 
-// runTimeout bounds one run; ten planned failovers take about a minute.
+// runTimeout limits one run. Ten planned failovers take about a minute.
 const runTimeout = 5 * time.Minute
 
-// runAndRecord makes one run and tells how it went.
+// runAndRecord performs one run, prints its outcome and returns its record.
 func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
 	r := chaos.Record{Setting: s, Fault: f.Name, StartedAt: time.Now()}
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
@@ -214,7 +211,7 @@ func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Settin
 	outcome := ""
 	if r.Report = v; err != nil {
 		r.Failure = err.Error()
-		outcome = "no verdict: " + r.Failure
+		outcome = "no report: " + r.Failure
 	} else {
 		outcome = summary(v.FailedColumns(f, s.Release))
 	}
@@ -222,7 +219,7 @@ func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Settin
 	return r
 }
 
-// modeSuffix is "-mode", or nothing for the default.
+// modeSuffix returns "-" followed by mode, or "" for the default mode.
 func modeSuffix(mode string) string {
 	if mode == "" {
 		return ""
@@ -250,7 +247,7 @@ func (o options) runOnce(ctx context.Context, f chaos.Fault, s chaos.Setting, ru
 	return chaos.Run(ctx, chaos.Config{Fault: f, Server: s.Server, Endpoint: o.newEndpoint(s), Clients: o.clients, Duration: o.duration, Log: log})
 }
 
-// appendRecord adds a run to the file of results.
+// appendRecord appends a run to the results file, if there is one.
 func (o options) appendRecord(r chaos.Record) error {
 	if o.results == "" {
 		return nil
@@ -267,7 +264,7 @@ func (o options) appendRecord(r chaos.Record) error {
 	return errors.Join(err, file.Close())
 }
 
-// listenerOptions is a mode with what else the listener is to have.
+// listenerOptions returns the mode followed by any other listener settings, as a YAML fragment.
 func (o options) listenerOptions(mode string) string {
 	if o.acknowledge == "" {
 		return mode

@@ -11,7 +11,7 @@ import (
 func TestSelectedFaults(t *testing.T) {
 	for _, tt := range []struct {
 		faults, endpoint string
-		want             int // faults; 0: an error
+		want             int // number of faults; 0 means an error
 	}{
 		{"all", "holdfast", len(chaos.Faults) - 1},
 		{"all", "haproxy", len(chaos.Faults) - 5},
@@ -22,7 +22,7 @@ func TestSelectedFaults(t *testing.T) {
 	} {
 		got, err := options{faults: tt.faults, endpoint: tt.endpoint}.selectedFaults()
 		if len(got) != tt.want || (err != nil) != (tt.want == 0) {
-			t.Errorf("%q: %d faults, %v", tt.faults, len(got), err)
+			t.Errorf("-faults %q: got %d faults, error %v", tt.faults, len(got), err)
 		}
 	}
 }
@@ -32,7 +32,7 @@ func TestSettings(t *testing.T) {
 	all, err := o.settings()
 	want := chaos.Setting{Endpoint: "holdfast", Mode: "dedicated", Release: "confirmed"}
 	if err != nil || len(all) != 4 || all[2] != want {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("settings() = %+v, %v", all, err)
 	}
 }
 
@@ -49,8 +49,8 @@ func TestWrongUsage(t *testing.T) {
 	}
 }
 
-// TestSavedResultsCanBeShown: what was kept of the runs, here of none, makes the same table later;
-// one without a verdict is no success.
+// TestSavedResultsCanBeShown checks that saved records are read back unchanged, and that -show
+// fails if a run has no report.
 func TestSavedResultsCanBeShown(t *testing.T) {
 	o := options{results: filepath.Join(t.TempDir(), "results")}
 	setting := chaos.Setting{Endpoint: "holdfast", Release: "promoted"}
@@ -63,15 +63,15 @@ func TestSavedResultsCanBeShown(t *testing.T) {
 	shown := options{show: o.results}
 	records, err := shown.readRecords()
 	if err != nil || len(records) != 2 || records[1].Setting != setting || records[1].Report.WriteGap != time.Second {
-		t.Fatalf("%+v, %v", records, err)
+		t.Fatalf("readRecords() = %+v, %v", records, err)
 	}
 	if code := shown.main(t.Context()); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
 	if err := o.appendRecord(chaos.Record{Setting: setting, Fault: "f2", Failure: "no cluster"}); err != nil {
 		t.Fatal(err)
 	}
 	if code := shown.main(t.Context()); code != 1 {
-		t.Errorf("exit code %d, although a run has no verdict", code)
+		t.Errorf("exit code %d, want 1 because a run has no report", code)
 	}
 }

@@ -1,9 +1,9 @@
-// Command soak has many clients check every reply that comes through holdfast, in
-// front of a real cluster whose master changes. It exits with 1 if one byte of
-// one reply was not what that client alone could expect, and with 2 for wrong
-// usage. With -failovers a few clients keep account of what was acknowledged to
-// them through hundreds of planned failovers, and it exits with 1 if one write is
-// missing.
+// Command soak runs many clients through holdfast, in front of a real cluster whose master changes,
+// and checks every reply. It exits with status 1 if any reply differs from what its client
+// expected, and with 2 on a usage error.
+//
+// With -failovers, a few clients track their acknowledged writes through hundreds of planned
+// failovers, and the command exits with status 1 if one is missing.
 package main
 
 import (
@@ -26,24 +26,24 @@ import (
 func main() {
 	cfg := soak.Config{Out: os.Stdout}
 	mode, reads := "", ""
-	flag.DurationVar(&cfg.Duration, "duration", 10*time.Minute, "how long the clients go on")
-	flag.IntVar(&cfg.Clients, "clients", 200, "clients at a time")
-	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().UnixNano()), "of everything random")
-	flag.DurationVar(&cfg.FaultInterval, "fault", 20*time.Second, "between two faults; 0: none")
-	flag.Var((*optionalDuration)(&cfg.ReloadInterval), "reload", "between two reloads; without a time a second; 0: none")
+	flag.DurationVar(&cfg.Duration, "duration", 10*time.Minute, "how long the clients run")
+	flag.IntVar(&cfg.Clients, "clients", 200, "number of concurrent clients")
+	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().UnixNano()), "random seed")
+	flag.DurationVar(&cfg.FaultInterval, "fault", 20*time.Second, "interval between faults; 0 disables them")
+	flag.Var((*optionalDuration)(&cfg.ReloadInterval), "reload", "interval between reloads: -reload means 1s, -reload=5s sets another, 0 disables them")
 	flag.StringVar(&mode, "mode", "shared", "holdfast's listener mode: shared or dedicated")
-	flag.StringVar(&reads, "reads", "master", "whom the clients read from: master or replicas")
-	flag.IntVar(&cfg.Loops, "loops", 0, "holdfast's loops; 0: its own choice")
+	flag.StringVar(&reads, "reads", "master", "where reads go: master or replicas")
+	flag.IntVar(&cfg.Loops, "loops", 0, "number of holdfast event loops; 0 uses its default")
 	flag.StringVar(&cfg.Server, "server", "", redistest.ServerUsage)
-	flag.BoolVar(&cfg.TLS, "tls", false, "the nodes and Sentinels speak TLS and nothing else; a quarter of the clients does always")
+	flag.BoolVar(&cfg.TLS, "tls", false, "use TLS for all nodes and Sentinels (a quarter of the clients always use TLS)")
 	failovers := optionalCount{defaultN: 300}
-	flag.Var(&failovers, "failovers", "instead, so many planned failovers, 1 to 30 s apart; without a number 300, which take 80 minutes")
+	flag.Var(&failovers, "failovers", "run planned failovers 1 to 30 s apart instead of the soak test: -failovers runs 300 (about 80 minutes), -failovers=N runs N")
 	crashes := optionalCount{defaultN: 50}
-	flag.Var(&crashes, "crashes", "instead, so many masters killed or frozen while the replicas lag, with each setting of acknowledge; without a number 50, which take some minutes")
-	release := flag.String("release", "promoted,confirmed", "with -failovers: holdfast's failover.release, or both, at the same time")
-	binary := flag.String("holdfast", "bin/holdfast", "with -failovers and -processes: the holdfast binary")
-	processes := flag.Bool("processes", false, "soak the holdfast binary, whose reloads are processes that follow each other, and not the data path in this process")
-	other := flag.String("other", "", "with -processes: another version of the binary; every other reload goes to it")
+	flag.Var(&crashes, "crashes", "instead of the soak test, kill or freeze masters while the replicas lag, with each acknowledge setting: -crashes runs 50 (a few minutes), -crashes=N runs N")
+	release := flag.String("release", "promoted,confirmed", "with -failovers: comma-separated values of failover.release to test concurrently")
+	binary := flag.String("holdfast", "bin/holdfast", "with -failovers or -processes: path of the holdfast binary")
+	processes := flag.Bool("processes", false, "test the holdfast binary, with a new process for each reload, instead of an in-process proxy")
+	other := flag.String("other", "", "with -processes: a second holdfast binary; reloads alternate between the two")
 	flag.Parse()
 	cfg.Reads = config.Reads(reads)
 	if cfg.Mode = config.Mode(mode); flag.NArg() > 0 || cfg.Clients < 1 || cfg.Mode != config.Shared && cfg.Mode != config.Dedicated {
@@ -91,7 +91,7 @@ func main() {
 	}
 }
 
-// optionalDuration is a flag that needs no time.
+// optionalDuration is a duration flag whose value may be omitted, which means one second.
 type optionalDuration time.Duration
 
 func (p *optionalDuration) String() string   { return time.Duration(*p).String() }
@@ -106,7 +106,7 @@ func (p *optionalDuration) Set(s string) error {
 	return err
 }
 
-// optionalCount is a flag that needs no number.
+// optionalCount is an integer flag whose value may be omitted, which means defaultN.
 type optionalCount struct{ n, defaultN int }
 
 func (c *optionalCount) String() string   { return strconv.Itoa(c.n) }
