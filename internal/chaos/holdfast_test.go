@@ -106,7 +106,7 @@ func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 			continue
 		}
 		acked++
-		if surviving, err := master.Do(t.Context(), "GET", testKey(i)); err != nil || surviving != "after" {
+		if stored, err := master.Do(t.Context(), "GET", testKey(i)); err != nil || stored != "after" {
 			lost++
 		}
 	}

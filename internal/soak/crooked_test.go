@@ -168,14 +168,14 @@ func replyUncertain(l *relayConn, f []byte) [][]byte {
 }
 
 // soakThroughRelay runs the soak clients against one node through a faulty relay.
-func soakThroughRelay(t *testing.T, corrupt func(*relayConn, []byte) [][]byte, d, patience time.Duration) (*Report, string) {
+func soakThroughRelay(t *testing.T, corrupt func(*relayConn, []byte) [][]byte, d, replyTimeout time.Duration) (*Report, string) {
 	c := redistest.New(t, redistest.Options{})
 	if err := createUsers(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	relay := newFaultyRelay(t, c.Nodes[0].Addr, corrupt)
 	var out bytes.Buffer
-	r := newRunState(Config{Duration: d, MinCommands: 1000, Clients: 12, Seed: 1, ReplyTimeout: patience, Out: &out}, relay.ln.Addr().String())
+	r := newRunState(Config{Duration: d, MinCommands: 1000, Clients: 12, Seed: 1, ReplyTimeout: replyTimeout, Out: &out}, relay.ln.Addr().String())
 	r.runClients(t.Context(), func() proxy.Stats { return proxy.Stats{} })
 	rep := &Report{}
 	r.fillReport(rep)

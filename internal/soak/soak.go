@@ -211,13 +211,13 @@ func (r *runState) runClients(ctx context.Context, stats func() proxy.Stats) {
 	end := time.After(r.Duration)
 	tick := time.NewTicker(r.ProgressInterval)
 	defer tick.Stop()
-	for began := time.Now(); ; {
+	for start := time.Now(); ; {
 		select {
 		case <-tick.C:
-			r.printProgress(time.Since(began), stats())
+			r.printProgress(time.Since(start), stats())
 			continue
 		case <-end:
-			if (r.commands.Load() < r.MinCommands || r.reloads.Load() < r.MinReloads) && time.Since(began) < r.Duration+maxOvertime {
+			if (r.commands.Load() < r.MinCommands || r.reloads.Load() < r.MinReloads) && time.Since(start) < r.Duration+maxOvertime {
 				end = time.After(100 * time.Millisecond)
 				continue
 			}
