@@ -15,8 +15,8 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// pace is how often the application writes.
-const pace = 10 * time.Millisecond
+// writeInterval is how often the application writes.
+const writeInterval = 10 * time.Millisecond
 
 // replyTimeout is longer than holdfast lets a command wait for a master.
 const replyTimeout = 25 * time.Second
@@ -25,36 +25,36 @@ const replyTimeout = 25 * time.Second
 // numbers to a list, each once, and connects again when its connection has ended.
 // It notes what was acknowledged to it.
 type application struct {
-	s     *site
-	wait  int // replicas that must have a write for it to count, asked for with WAIT
-	stop  context.CancelFunc
-	ended chan struct{}
+	env          *testEnv
+	waitReplicas int // replicas that must have a write for it to count, asked for with WAIT
+	stop         context.CancelFunc
+	done         chan struct{}
 
-	mu    sync.Mutex
-	acked []acked
-	conns int    // made
-	last  string // trouble
+	mu        sync.Mutex
+	acked     []ackedWrite
+	connCount int    // made
+	lastErr   string // trouble
 }
 
-type acked struct {
+type ackedWrite struct {
 	number int
 	at     time.Time
 }
 
-// work has the application begin. It ends with the test, or with lost.
-func (s *site) work(wait int) {
-	s.Helper()
+// startApplication has the application begin. It ends with the test, or with lost.
+func (env *testEnv) startApplication(waitReplicas int) {
+	env.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	s.app = &application{s: s, wait: wait, stop: stop, ended: make(chan struct{})}
-	go s.app.run(ctx)
-	s.Cleanup(func() { stop(); <-s.app.ended })
-	s.app.goesOn()
+	env.app = &application{env: env, waitReplicas: waitReplicas, stop: stop, done: make(chan struct{})}
+	go env.app.run(ctx)
+	env.Cleanup(func() { stop(); <-env.app.done })
+	env.app.awaitProgress()
 }
 
 // run writes until ctx ends.
 func (a *application) run(ctx context.Context) {
-	defer close(a.ended)
-	tick := time.NewTicker(pace)
+	defer close(a.done)
+	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	var conn *connection
 	for number := 0; ; {
@@ -67,13 +67,13 @@ func (a *application) run(ctx context.Context) {
 		var err error
 		if conn == nil {
 			if conn, err = a.connect(ctx); err != nil {
-				a.note(err)
+				a.recordError(err)
 				continue
 			}
 		}
 		number++
 		if err = a.write(conn, number); err != nil {
-			a.note(err)
+			a.recordError(err)
 		}
 		if conn.broken {
 			conn.close()
@@ -91,7 +91,7 @@ type connection struct {
 func (a *application) connect(ctx context.Context) (*connection, error) {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	conn, err := a.s.lan.Client.DialContext(ctx, "tcp", netip.AddrPortFrom(a.s.address, 6379).String())
+	conn, err := a.env.lan.Client.DialContext(ctx, "tcp", netip.AddrPortFrom(a.env.vip, 6379).String())
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (a *application) connect(ctx context.Context) (*connection, error) {
 		return nil, err
 	}
 	a.mu.Lock()
-	a.conns++
+	a.connCount++
 	a.mu.Unlock()
 	return c, nil
 }
@@ -126,60 +126,60 @@ func (a *application) write(c *connection, number int) error {
 	if _, err := c.do("RPUSH", "ledger", strconv.Itoa(number)); err != nil {
 		return err
 	}
-	if a.wait > 0 {
-		line, err := c.do("WAIT", strconv.Itoa(a.wait), "1000")
+	if a.waitReplicas > 0 {
+		line, err := c.do("WAIT", strconv.Itoa(a.waitReplicas), "1000")
 		if err != nil {
 			return err
 		}
-		if n, err := strconv.Atoi(strings.TrimPrefix(line, ":")); err != nil || n < a.wait {
+		if n, err := strconv.Atoi(strings.TrimPrefix(line, ":")); err != nil || n < a.waitReplicas {
 			return fmt.Errorf("WAIT answered %s", line)
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.acked = append(a.acked, acked{number, time.Now()})
+	a.acked = append(a.acked, ackedWrite{number, time.Now()})
 	return nil
 }
 
-// trouble is what last went wrong, "" if nothing did.
-func (a *application) trouble() string {
+// lastError is what last went wrong, "" if nothing did.
+func (a *application) lastError() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.last
+	return a.lastErr
 }
 
-func (a *application) note(err error) {
+func (a *application) recordError(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.last = err.Error()
+	a.lastErr = err.Error()
 }
 
-// goesOn waits until 20 more writes were acknowledged.
-func (a *application) goesOn() {
-	a.s.Helper()
+// awaitProgress waits until 20 more writes were acknowledged.
+func (a *application) awaitProgress() {
+	a.env.Helper()
 	written := func() int {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		return len(a.acked)
 	}
 	before := written()
-	a.s.until("the application writes", func() error {
+	a.env.await("the application writes", func() error {
 		if written() < before+20 {
-			return errors.New(a.trouble())
+			return errors.New(a.lastError())
 		}
 		return nil
 	})
 }
 
-// connections is how many it has made.
-func (a *application) connections() int {
+// connectionCount is how many it has made.
+func (a *application) connectionCount() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.conns
+	return a.connCount
 }
 
-// outage is the longest time without an acknowledgement since then.
-func (a *application) outage(since time.Time) (longest time.Duration) {
+// longestOutage is the longest time without an acknowledgement since then.
+func (a *application) longestOutage(since time.Time) (longest time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	last := since
@@ -191,26 +191,26 @@ func (a *application) outage(since time.Time) (longest time.Duration) {
 	return max(longest, time.Since(last))
 }
 
-// nothingLost ends the application, and checks that all that was acknowledged is
+// checkNoWritesLost ends the application, and checks that all that was acknowledged is
 // there, in order. Numbers that were not may be there, too.
-func (s *site) nothingLost(master *machine) {
-	s.Helper()
-	s.app.stop()
-	<-s.app.ended
-	list, err := master.ask(6380, password, "LRANGE", "ledger", 0, -1).StringSlice()
-	s.must(err)
-	lost, at := 0, 0
-	for _, w := range s.app.acked {
-		for at < len(list) && list[at] != strconv.Itoa(w.number) {
-			at++
+func (env *testEnv) checkNoWritesLost(master *machine) {
+	env.Helper()
+	env.app.stop()
+	<-env.app.done
+	list, err := master.do(6380, password, "LRANGE", "ledger", 0, -1).StringSlice()
+	env.must(err)
+	lost, pos := 0, 0
+	for _, w := range env.app.acked {
+		for pos < len(list) && list[pos] != strconv.Itoa(w.number) {
+			pos++
 		}
-		if at == len(list) {
+		if pos == len(list) {
 			lost++
-			at = 0
+			pos = 0
 		}
 	}
-	if lost > 0 || len(s.app.acked) == 0 {
-		s.Errorf("%d of %d acknowledged writes are lost", lost, len(s.app.acked))
+	if lost > 0 || len(env.app.acked) == 0 {
+		env.Errorf("%d of %d acknowledged writes are lost", lost, len(env.app.acked))
 	}
-	s.Logf("%d writes acknowledged, %d in the list, %d connections", len(s.app.acked), len(list), s.app.conns)
+	env.Logf("%d writes acknowledged, %d in the list, %d connections", len(env.app.acked), len(list), env.app.connCount)
 }

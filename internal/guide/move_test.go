@@ -23,100 +23,100 @@ import (
 	"holdfast/proxy"
 )
 
-// companions are two nodes of which one goes on with the clients of the other.
-func companions(t *testing.T, more ...string) (s *site, n1, n2 *machine) {
+// deployWithMigration are two nodes of which one goes on with the clients of the other.
+func deployWithMigration(t *testing.T, extraConfig ...string) (env *testEnv, n1, n2 *machine) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts machines")
 	}
-	keys, err := os.MkdirTemp("", "keys")
+	certDir, err := os.MkdirTemp("", "keys")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(keys) })
-	ca, err := pki.New(keys, "ca")
+	t.Cleanup(func() { os.RemoveAll(certDir) })
+	ca, err := pki.New(certDir, "ca")
 	if err == nil {
 		err = ca.IssueFor("node", []byte{10, 78, 0, 11}, []byte{10, 78, 0, 12})
 	}
 	for _, file := range []string{"", "ca.pem", "node.pem", "node.key"} {
-		err = errors.Join(err, os.Chmod(filepath.Join(keys, file), 0o755))
+		err = errors.Join(err, os.Chmod(filepath.Join(certDir, file), 0o755))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = deploy(t, "two-nodes.yaml", 2, append(more, fmt.Sprintf(`
+	env = deploy(t, "two-nodes.yaml", 2, append(extraConfig, fmt.Sprintf(`
 handover:
   address: ":9122"
   peers: [10.78.0.11:9122, 10.78.0.12:9122]
   ca_file: %[1]s/ca.pem
   cert_file: %[1]s/node.pem
   key_file: %[1]s/node.key
-`, keys))...)
-	s.machines[1].keys = keys
-	return s, s.machines[0], s.machines[1]
+`, certDir))...)
+	env.machines[1].certDir = certDir
+	return env, env.machines[0], env.machines[1]
 }
 
-// crowd are clients that count, each with a key of its own, as fast as they are answered. Whoever misses a
+// workload are clients that count, each with a key of its own, as fast as they are answered. Whoever misses a
 // number or gets one twice has lost an answer, or had a command executed twice.
-type crowd struct {
-	s       *site
-	all     []*connection
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	counts  []count
+type workload struct {
+	env      *testEnv
+	conns    []*connection
+	stop     context.CancelFunc
+	wg       sync.WaitGroup
+	counters []counter
 }
 
-type count struct {
+type counter struct {
 	sync.Mutex
-	n       int
-	longest time.Duration // for an answer
-	fault   error
+	n          int
+	maxLatency time.Duration // for an answer
+	err        error
 }
 
-func (s *site) gather(size int) *crowd {
-	s.Helper()
+func (env *testEnv) startWorkload(size int) *workload {
+	env.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	c := &crowd{s: s, stop: stop, all: make([]*connection, size), counts: make([]count, size)}
-	s.Cleanup(c.end)
-	s.gathered++
-	for i := range c.all {
-		c.all[i] = s.dial()
+	c := &workload{env: env, stop: stop, conns: make([]*connection, size), counters: make([]counter, size)}
+	env.Cleanup(c.close)
+	env.workloadCount++
+	for i := range c.conns {
+		c.conns[i] = env.dial()
 	}
-	for i, one := range c.all {
-		c.running.Go(func() { c.counts[i].run(ctx, one, fmt.Sprintf("count:%d:%d", s.gathered, i)) })
+	for i, conn := range c.conns {
+		c.wg.Go(func() { c.counters[i].run(ctx, conn, fmt.Sprintf("count:%d:%d", env.workloadCount, i)) })
 	}
 	return c
 }
 
 // dial opens a connection to the address, and logs in.
-func (s *site) dial() *connection {
-	s.Helper()
-	conn, err := s.lan.Client.DialContext(s.Context(), "tcp", netip.AddrPortFrom(s.address, 6379).String())
-	s.must(err)
-	s.Cleanup(func() { conn.Close() })
+func (env *testEnv) dial() *connection {
+	env.Helper()
+	conn, err := env.lan.Client.DialContext(env.Context(), "tcp", netip.AddrPortFrom(env.vip, 6379).String())
+	env.must(err)
+	env.Cleanup(func() { conn.Close() })
 	c := &connection{Conn: respclient.New(conn, replyTimeout)}
-	c.wants(s, "+OK", "AUTH", password)
+	c.expect(env, "+OK", "AUTH", password)
 	return c
 }
 
-// wants sends a command and insists on the answer.
-func (c *connection) wants(t testing.TB, answer string, command ...string) {
+// expect sends a command and insists on the answer.
+func (c *connection) expect(t testing.TB, reply string, command ...string) {
 	t.Helper()
-	if got, err := c.do(command...); err != nil || got != answer {
+	if got, err := c.do(command...); err != nil || got != reply {
 		t.Fatalf("%s: %q, %v", command, got, err)
 	}
 }
 
-func (c *count) run(ctx context.Context, conn *connection, key string) {
+func (c *counter) run(ctx context.Context, conn *connection, key string) {
 	for n := 1; ctx.Err() == nil; n++ {
-		asked := time.Now()
+		sentAt := time.Now()
 		got, err := conn.do("INCR", key)
 		if err == nil && got != fmt.Sprintf(":%d", n) {
 			err = fmt.Errorf("%s is %s and not %d", key, got, n)
 		}
 		c.Lock()
-		if c.n, c.longest = n, max(c.longest, time.Since(asked)); err != nil {
-			c.fault = fmt.Errorf("at %d, after %v: %w", n, time.Since(asked), err)
+		if c.n, c.maxLatency = n, max(c.maxLatency, time.Since(sentAt)); err != nil {
+			c.err = fmt.Errorf("at %d, after %v: %w", n, time.Since(sentAt), err)
 			c.Unlock()
 			return
 		}
@@ -124,21 +124,21 @@ func (c *count) run(ctx context.Context, conn *connection, key string) {
 	}
 }
 
-// goesOn waits until each has counted on, and returns the longest wait since the last time.
-func (c *crowd) goesOn() (longest time.Duration) {
-	c.s.Helper()
-	from := make([]int, len(c.counts))
-	look := func(i int) int {
-		n, waited := c.counts[i].now(c.s)
-		longest = max(longest, waited)
+// awaitProgress waits until each has counted on, and returns the longest wait since the last time.
+func (c *workload) awaitProgress() (longest time.Duration) {
+	c.env.Helper()
+	initial := make([]int, len(c.counters))
+	read := func(i int) int {
+		n, latency := c.counters[i].progress(c.env)
+		longest = max(longest, latency)
 		return n
 	}
-	for i := range from {
-		from[i] = look(i)
+	for i := range initial {
+		initial[i] = read(i)
 	}
-	c.s.until("every client goes on", func() error {
-		for i := range from {
-			if look(i) < from[i]+3 {
+	c.env.await("every client goes on", func() error {
+		for i := range initial {
+			if read(i) < initial[i]+3 {
 				return fmt.Errorf("client %d stands still", i)
 			}
 		}
@@ -147,133 +147,133 @@ func (c *crowd) goesOn() (longest time.Duration) {
 	return longest
 }
 
-// now is how far it has come, and its longest wait.
-func (c *count) now(s *site) (n int, longest time.Duration) {
-	s.Helper()
+// progress is how far it has come, and its longest wait.
+func (c *counter) progress(env *testEnv) (n int, longest time.Duration) {
+	env.Helper()
 	c.Lock()
 	defer c.Unlock()
-	if c.fault != nil {
-		s.Fatal(c.fault)
+	if c.err != nil {
+		env.Fatal(c.err)
 	}
-	longest, c.longest = c.longest, 0
+	longest, c.maxLatency = c.maxLatency, 0
 	return c.n, longest
 }
 
-// end is why it has ended; nil: it has not.
-func (c *count) end() error {
+// failure is why it has ended; nil: it has not.
+func (c *counter) failure() error {
 	c.Lock()
 	defer c.Unlock()
-	return c.fault
+	return c.err
 }
 
-// end has them leave.
-func (c *crowd) end() {
+// close has them leave.
+func (c *workload) close() {
 	c.stop()
-	c.running.Wait()
-	for _, one := range c.all {
-		one.close()
+	c.wg.Wait()
+	for _, conn := range c.conns {
+		conn.close()
 	}
 }
 
 // The address goes from node to node and back, and no client notices but for a pause. At last a node is
 // taken out of service.
-func TestClientsGoAlong(t *testing.T) {
-	s, n1, n2 := companions(t)
+func TestClientsMigrateWithAddress(t *testing.T) {
+	env, n1, n2 := deployWithMigration(t)
 	// A router in between, as which this node takes itself, must not spoil it.
-	s.must(n1.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
-	c := s.gather(200)
-	listens, waits := s.dial(), s.dial()
-	listens.wants(s, `*["subscribe" "news" :1]`, "SUBSCRIBE", "news")
-	s.must(waits.SendRaw("BLPOP queue 0\r\n"))
-	c.goesOn()
-	begun := time.Now()
+	env.must(n1.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
+	c := env.startWorkload(200)
+	subscriber, blocked := env.dial(), env.dial()
+	subscriber.expect(env, `*["subscribe" "news" :1]`, "SUBSCRIBE", "news")
+	env.must(blocked.SendRaw("BLPOP queue 0\r\n"))
+	c.awaitProgress()
+	start := time.Now()
 	for _, from := range []*machine{n1, n2, n1, n2} {
 		from.yield("has the addresses and 202 clients, which waited for")
-		t.Logf("from %s: the longest wait of %d clients: %v", from.Name, len(c.counts), c.goesOn())
+		t.Logf("from %s: the longest wait of %d clients: %v", from.Name, len(c.counters), c.awaitProgress())
 	}
 	n1.holdfast.Stop(t)
-	s.owners.Await(t, "n2")
-	t.Logf("n1 stops: the longest wait of %d clients: %v", len(c.counts), c.goesOn())
-	n1.prefer(150)
+	env.owners.Await(t, "n2")
+	t.Logf("n1 stops: the longest wait of %d clients: %v", len(c.counters), c.awaitProgress())
+	n1.setPriority(150)
 	n1.startHoldfast()
-	s.owners.Await(t, "n1")
-	t.Logf("n1 comes back, and goes before n2: the longest wait of %d clients: %v", len(c.counts), c.goesOn())
-	s.moved(begun, 6)
-	other := s.dial()
-	other.wants(s, ":1", "PUBLISH", "news", "hello")
-	other.wants(s, ":1", "RPUSH", "queue", "x")
-	for one, want := range map[*connection]string{listens: `*["message" "news" "hello"]`, waits: `*["queue" "x"]`} {
-		if got, err := one.Next(); got.String() != want {
-			s.Errorf("%s, %v, and not %s", got, err, want)
+	env.owners.Await(t, "n1")
+	t.Logf("n1 comes back, and goes before n2: the longest wait of %d clients: %v", len(c.counters), c.awaitProgress())
+	env.checkAddressMoves(start, 6)
+	other := env.dial()
+	other.expect(env, ":1", "PUBLISH", "news", "hello")
+	other.expect(env, ":1", "RPUSH", "queue", "x")
+	for conn, want := range map[*connection]string{subscriber: `*["message" "news" "hello"]`, blocked: `*["queue" "x"]`} {
+		if got, err := conn.Next(); got.String() != want {
+			env.Errorf("%s, %v, and not %s", got, err, want)
 		}
 	}
-	t.Logf("nobody owned the address for %v", s.owners.None(begun))
+	t.Logf("nobody owned the address for %v", env.owners.None(start))
 	st, err := n2.status()
-	if s.must(err); st.Moves.Come != 606 || st.Moves.Gone != 606 || st.Moves.Ended != 0 {
+	if env.must(err); st.Moves.Come != 606 || st.Moves.Gone != 606 || st.Moves.Ended != 0 {
 		t.Errorf("%+v", st.Moves)
 	}
 }
 
 // Without a way to each other, nodes still leave the address to each other when asked; clients connect again.
-func TestAddressIsLeftWithoutClients(t *testing.T) {
-	s, n1, n2 := twoNodes(t)
-	connections := s.app.connections()
+func TestYieldWithoutMigration(t *testing.T) {
+	env, n1, n2 := deployTwoNodes(t)
+	connections := env.app.connectionCount()
 	for i, from := range []*machine{n1, n2} {
 		from.yield("clients must reconnect")
-		s.owners.Await(t, s.machines[1-i].Name)
-		s.app.goesOn()
+		env.owners.Await(t, env.machines[1-i].Name)
+		env.app.awaitProgress()
 	}
-	if n := s.app.connections(); n != connections+2 {
+	if n := env.app.connectionCount(); n != connections+2 {
 		t.Errorf("the application had to connect %d times", n-connections)
 	}
 }
 
 // yield has the machine leave the address to the other one, which may be too busy at first to answer in time.
-func (m *machine) yield(said string) {
-	m.s.Helper()
-	m.s.until("the other node takes the address", func() error {
-		out, err := m.asksToYield()
+func (m *machine) yield(wantOutput string) {
+	m.env.Helper()
+	m.env.await("the other node takes the address", func() error {
+		out, err := m.runYield()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
-		if !strings.Contains(out, said) {
-			m.s.Fatalf("it said %s", out)
+		if !strings.Contains(out, wantOutput) {
+			m.env.Fatalf("it said %s", out)
 		}
 		return nil
 	})
 }
 
-// asksToYield returns what the command says.
-func (m *machine) asksToYield() (said string, err error) {
+// runYield returns what the command says.
+func (m *machine) runYield() (output string, err error) {
 	err = m.Inside(func() error {
-		out, err := exec.Command(m.s.program, "yield", "redis").CombinedOutput()
-		said = string(out)
+		out, err := exec.Command(m.env.binary, "yield", "redis").CombinedOutput()
+		output = string(out)
 		return err
 	})
-	return said, err
+	return output, err
 }
 
-// prefer gives the machine's holdfast another priority, from its next start on.
-func (m *machine) prefer(priority int) {
-	m.s.Helper()
+// setPriority gives the machine's holdfast another priority, from its next start on.
+func (m *machine) setPriority(priority int) {
+	m.env.Helper()
 	m.reconfigure("router_id:", fmt.Sprintf("priority: %d\n    router_id:", priority))
 }
 
 // reconfigure replaces texts in the configuration of the machine's holdfast.
 func (m *machine) reconfigure(replacements ...string) {
-	m.s.Helper()
-	text, err := os.ReadFile(m.file("holdfast.yaml"))
-	m.s.must(err)
-	m.s.must(os.WriteFile(m.file("holdfast.yaml"), []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
+	m.env.Helper()
+	text, err := os.ReadFile(m.path("holdfast.yaml"))
+	m.env.must(err)
+	m.env.must(os.WriteFile(m.path("holdfast.yaml"), []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
 }
 
-// impostor speaks for a node once, up to where it fails.
-func (m *machine) impostor(says ...string) {
-	m.s.Helper()
-	pair, err := tls.LoadX509KeyPair(m.keys+"/node.pem", m.keys+"/node.key")
-	m.s.must(err)
+// startFakePeer speaks for a node once, up to where it fails.
+func (m *machine) startFakePeer(messages ...string) {
+	m.env.Helper()
+	cert, err := tls.LoadX509KeyPair(m.certDir+"/node.pem", m.certDir+"/node.key")
+	m.env.must(err)
 	l, err := m.Listen("tcp", ":9122")
-	m.s.must(err)
+	m.env.must(err)
 	go func() {
 		conn, err := l.Accept()
 		l.Close()
@@ -281,114 +281,114 @@ func (m *machine) impostor(says ...string) {
 			return
 		}
 		defer conn.Close()
-		over := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}})
-		in := json.NewDecoder(over)
-		for _, answer := range says {
-			if in.Decode(new(any)) != nil {
+		tlsConn := tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{cert}})
+		dec := json.NewDecoder(tlsConn)
+		for _, reply := range messages {
+			if dec.Decode(new(any)) != nil {
 				return
 			}
-			if answer == "mute" {
-				in.Decode(new(any)) // until the other one has had enough
+			if reply == "mute" {
+				dec.Decode(new(any)) // until the other one has had enough
 				return
 			}
-			over.Write([]byte(answer))
+			tlsConn.Write([]byte(reply))
 		}
 	}()
 }
 
 // Whatever becomes of the other node before it goes on with the clients, they go on here.
-func TestClientsStayWhenTheOtherNodeFails(t *testing.T) {
-	const ready, no = `{"Priority": 100, "Room": 1000}`, `{"Why": "does not like them"}`
-	s, n1, n2 := companions(t)
-	c := s.gather(50)
-	begun := time.Now()
+func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
+	const ready, refusal = `{"Priority": 100, "Room": 1000}`, `{"Why": "does not like them"}`
+	env, n1, n2 := deployWithMigration(t)
+	c := env.startWorkload(50)
+	start := time.Now()
 	kill(&n2.holdfast)
 	for _, failure := range []struct {
-		name string
-		says []string
+		name     string
+		messages []string
 	}{
 		{"silent", []string{"mute"}},
 		{"gone", nil},
-		{"refuses", []string{no}},
+		{"refuses", []string{refusal}},
 		{"silent with clients", []string{ready, "mute"}},
 		{"gone with clients", []string{ready}},
-		{"cannot make them", []string{ready, no}},
-		{"cannot own the address", []string{ready, `{}`, no}},
+		{"cannot make them", []string{ready, refusal}},
+		{"cannot own the address", []string{ready, `{}`, refusal}},
 	} {
-		c.goesOn()
-		n2.impostor(failure.says...)
-		n1.Start(t, exec.Command(s.program, "yield")).Await(t, "the request was not completed")
-		t.Logf("%s: the longest wait was %v", failure.name, c.goesOn())
+		c.awaitProgress()
+		n2.startFakePeer(failure.messages...)
+		n1.Start(t, exec.Command(env.binary, "yield")).Await(t, "the request was not completed")
+		t.Logf("%s: the longest wait was %v", failure.name, c.awaitProgress())
 	}
-	s.owners.Await(t, "n1")
-	if two := s.owners.Two(begun); two > 0 {
-		t.Errorf("two nodes owned the address for %v", two)
+	env.owners.Await(t, "n1")
+	if overlap := env.owners.Two(start); overlap > 0 {
+		t.Errorf("two nodes owned the address for %v", overlap)
 	}
 
 	// Told to go on with them, it is never heard again. Nobody knows whether it does, so they must not go on here.
-	s.until("the other node is told to go on with them", func() error { // it may be too busy at first to answer in time
-		n2.impostor(ready, `{}`)
-		out, err := n1.asksToYield()
+	env.await("the other node is told to go on with them", func() error { // it may be too busy at first to answer in time
+		n2.startFakePeer(ready, `{}`)
+		out, err := n1.runYield()
 		if err == nil || !strings.Contains(out, "no longer answers") {
 			return fmt.Errorf("it said %q, %v", out, err)
 		}
 		return nil
 	})
-	s.owners.Await(t, "n1")
-	s.until("their connections end", func() error {
-		for i := range c.counts {
-			if err := c.counts[i].end(); err == nil || strings.Contains(err.Error(), " and not ") {
+	env.owners.Await(t, "n1")
+	env.await("their connections end", func() error {
+		for i := range c.counters {
+			if err := c.counters[i].failure(); err == nil || strings.Contains(err.Error(), " and not ") {
 				return fmt.Errorf("client %d: %v", i, err)
 			}
 		}
 		return nil
 	})
-	s.work(0)
+	env.startApplication(0)
 }
 
 // Whatever becomes of the owner before it has said that its clients are the other node's, that one leaves the
 // address alone.
-func TestAddressStaysWhenTheOwnerFails(t *testing.T) {
-	s, n1, n2 := companions(t)
-	c := s.gather(10)
-	begun := time.Now()
-	pair, err := tls.LoadX509KeyPair(n2.keys+"/node.pem", n2.keys+"/node.key")
-	s.must(err)
+func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
+	env, n1, n2 := deployWithMigration(t)
+	c := env.startWorkload(10)
+	start := time.Now()
+	cert, err := tls.LoadX509KeyPair(n2.certDir+"/node.pem", n2.certDir+"/node.key")
+	env.must(err)
 	greeting := fmt.Sprintf(`{"Speech": 1, "Form": %d, "Addresses": ["10.78.0.100"], "Serves": {"6379": "mymaster"}}`, proxy.Form)
-	for says, want := range map[string]string{
+	for message, want := range map[string]string{
 		`{}`:                           "speaks version",
 		greeting + ` [{}]`:             "there is no connection",
 		greeting + ` nonsense`:         `"Room"`,
 		greeting + ` []`:               "{}\n",
 		`{"Addresses": ["10.0.0.1"]} `: "speaks version",
 	} {
-		s.until("it answers "+want, func() error {
+		env.await("it answers "+want, func() error {
 			conn, err := n1.DialContext(t.Context(), "tcp", "10.78.0.12:9122")
-			s.must(err)
+			env.must(err)
 			defer conn.Close() // as an owner that dies
 			conn.SetDeadline(time.Now().Add(10 * time.Second))
-			over := tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true})
-			over.Write([]byte(says))
-			heard, b := "", make([]byte, 1000)
-			for !strings.Contains(heard, want) {
-				n, err := over.Read(b)
-				if heard += string(b[:n]); err != nil {
-					return fmt.Errorf("to %s it said %q: %w", says, heard, err)
+			tlsConn := tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
+			tlsConn.Write([]byte(message))
+			received, b := "", make([]byte, 1000)
+			for !strings.Contains(received, want) {
+				n, err := tlsConn.Read(b)
+				if received += string(b[:n]); err != nil {
+					return fmt.Errorf("to %s it said %q: %w", message, received, err)
 				}
 			}
 			return nil
 		})
 	}
-	stranger, err := n1.DialContext(t.Context(), "tcp", "10.78.0.12:9122")
-	s.must(err)
-	defer stranger.Close()
-	over := tls.Client(stranger, &tls.Config{InsecureSkipVerify: true})
-	over.Write([]byte(greeting))
-	if heard, err := io.ReadAll(over); err == nil || len(heard) > 0 {
-		t.Errorf("somebody without a certificate was told %q, %v", heard, err)
+	anonymous, err := n1.DialContext(t.Context(), "tcp", "10.78.0.12:9122")
+	env.must(err)
+	defer anonymous.Close()
+	tlsConn := tls.Client(anonymous, &tls.Config{InsecureSkipVerify: true})
+	tlsConn.Write([]byte(greeting))
+	if received, err := io.ReadAll(tlsConn); err == nil || len(received) > 0 {
+		t.Errorf("somebody without a certificate was told %q, %v", received, err)
 	}
-	c.goesOn()
-	s.moved(begun, 0)
+	c.awaitProgress()
+	env.checkAddressMoves(start, 0)
 	n1.yield("has the addresses and 10 clients")
-	c.goesOn()
+	c.awaitProgress()
 }

@@ -18,13 +18,13 @@ import (
 	"holdfast/internal/rig"
 )
 
-// address is what applications connect to, unless a site has another.
-var address = netip.MustParseAddr("10.78.0.100")
+// defaultVIP is what applications connect to, unless a site has another.
+var defaultVIP = netip.MustParseAddr("10.78.0.100")
 
 const (
-	examples = "../../deploy"
-	password = "change-me" // of the examples
-	patience = 40 * time.Second
+	examplesDir = "../../deploy"
+	password    = "change-me" // of the examples
+	readTimeout = 40 * time.Second
 )
 
 func TestMain(m *testing.M) {
@@ -33,127 +33,127 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// site is some machines with one of the examples on them, and an application.
-type site struct {
+// testEnv is some machines with one of the examples on them, and an application.
+type testEnv struct {
 	*testing.T
-	lan      *lan.LAN
-	program  string // holdfast, where a user that is not root can run it
-	address  netip.Addr
-	machines []*machine
-	owners   *lan.Owners
-	app      *application
-	gathered int // crowds so far
+	lan           *lan.LAN
+	binary        string // holdfast, where a user that is not root can run it
+	vip           netip.Addr
+	machines      []*machine
+	owners        *lan.Owners
+	app           *application
+	workloadCount int // crowds so far
 }
 
 // deploy sets three machines up as the example says. The first one is master and
-// owner; withData have Redis and holdfast, and all have a Sentinel. More are lines
+// owner; dataNodes have Redis and holdfast, and all have a Sentinel. More are lines
 // that the example does not have.
-func deploy(t *testing.T, example string, withData int, more ...string) *site {
+func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) *testEnv {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts machines, and waits for failovers")
 	}
 	t.Parallel()
-	s := &site{T: t, lan: lan.New(t, 3), address: address}
+	env := &testEnv{T: t, lan: lan.New(t, 3), vip: defaultVIP}
 	redistest.Need(t, "redis-server")
 	dir, err := os.MkdirTemp("", "guide")
-	s.must(err)
+	env.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	s.must(os.Chmod(dir, 0o755))
+	env.must(os.Chmod(dir, 0o755))
 	// Copied by another process: a fork of this one could keep the file open for writing.
-	s.program = filepath.Join(dir, "holdfast")
-	s.must(exec.Command("install", "-m", "755", rig.Program(t), s.program).Run())
-	for _, h := range s.lan.Nodes {
-		s.machines = append(s.machines, newMachine(s, h, filepath.Join(dir, h.Name), example, more))
+	env.binary = filepath.Join(dir, "holdfast")
+	env.must(exec.Command("install", "-m", "755", rig.Program(t), env.binary).Run())
+	for _, h := range env.lan.Nodes {
+		env.machines = append(env.machines, newMachine(env, h, filepath.Join(dir, h.Name), example, extraConfig))
 	}
-	s.owners = s.lan.Watch(t, address)
-	with := s.machines[:withData]
-	for _, m := range with {
+	env.owners = env.lan.Watch(t, defaultVIP)
+	dataMachines := env.machines[:dataNodes]
+	for _, m := range dataMachines {
 		m.startRedis()
 	}
-	s.until("the replicas are in sync", func() error { return with[0].hasReplicas(withData - 1) })
-	for _, m := range s.machines {
+	env.await("the replicas are in sync", func() error { return dataMachines[0].checkReplicaCount(dataNodes - 1) })
+	for _, m := range env.machines {
 		m.startSentinel()
 	}
-	for _, m := range s.machines {
-		s.until("the Sentinels know each other", func() error { return m.knows(withData-1, len(s.machines)-1) })
+	for _, m := range env.machines {
+		env.await("the Sentinels know each other", func() error { return m.checkSentinelDiscovery(dataNodes-1, len(env.machines)-1) })
 	}
-	for i, m := range with {
+	for i, m := range dataMachines {
 		m.startHoldfast()
 		if i == 0 {
-			s.owners.Await(t, m.Name)
+			env.owners.Await(t, m.Name)
 		}
-		s.until(m.Name+" is ready", m.ready)
+		env.await(m.Name+" is ready", m.checkReady)
 	}
-	return s
+	return env
 }
 
-// install puts a file of the examples on a machine, with the replacements that it
+// installExample puts a file of the examples on a machine, with the replacements that it
 // tells of.
-func install(s *site, file, to string, replacements ...string) {
-	s.Helper()
-	text, err := os.ReadFile(filepath.Join(examples, file))
-	s.must(err)
+func installExample(env *testEnv, file, to string, replacements ...string) {
+	env.Helper()
+	text, err := os.ReadFile(filepath.Join(examplesDir, file))
+	env.must(err)
 	for i := 0; i < len(replacements); i += 2 {
 		if !strings.Contains(string(text), replacements[i]) {
-			s.Fatalf("%s does not have %q", file, replacements[i])
+			env.Fatalf("%s does not have %q", file, replacements[i])
 		}
 	}
-	s.must(os.WriteFile(to, []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
+	env.must(os.WriteFile(to, []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
 }
 
-func (s *site) must(err error) {
-	s.Helper()
+func (env *testEnv) must(err error) {
+	env.Helper()
 	if err != nil {
-		s.Fatal(err)
+		env.Fatal(err)
 	}
 }
 
-// until waits until check finds nothing wrong.
-func (s *site) until(what string, check func() error) {
-	s.Helper()
-	if err := rig.Poll(s.Context(), 50*time.Millisecond, check); err != nil {
-		s.Fatalf("%s: %v", what, err)
+// await waits until check finds nothing wrong.
+func (env *testEnv) await(what string, check func() error) {
+	env.Helper()
+	if err := rig.Poll(env.Context(), 50*time.Millisecond, check); err != nil {
+		env.Fatalf("%s: %v", what, err)
 	}
 }
 
 // awaitMaster waits until all Sentinels that live and can be reached name one of
 // these as the master, and it takes itself for it.
-func (s *site) awaitMaster(of ...*machine) (now *machine) {
-	s.Helper()
-	s.until("there is a master", func() error {
-		named := make(map[string]int)
-		asked := 0
-		for _, m := range s.machines {
-			if m.sentinel == nil || m.cut {
+func (env *testEnv) awaitMaster(candidates ...*machine) (master *machine) {
+	env.Helper()
+	env.await("there is a master", func() error {
+		votes := make(map[string]int)
+		queried := 0
+		for _, m := range env.machines {
+			if m.sentinel == nil || m.isolated {
 				continue
 			}
-			ip, err := m.names()
+			ip, err := m.reportedMasterIP()
 			if err != nil {
 				return err
 			}
-			asked++
-			named[ip]++
+			queried++
+			votes[ip]++
 		}
-		for _, m := range of {
-			if named[m.Addr.String()] == asked {
-				now = m
-				return m.isMaster()
+		for _, m := range candidates {
+			if votes[m.Addr.String()] == queried {
+				master = m
+				return m.checkMaster()
 			}
 		}
-		return fmt.Errorf("the Sentinels name %v", named)
+		return fmt.Errorf("the Sentinels name %v", votes)
 	})
-	return now
+	return master
 }
 
-// moved checks that the address has moved so often since then, and was never on
+// checkAddressMoves checks that the address has moved so often since then, and was never on
 // two machines for longer than a kernel's clock is coarse.
-func (s *site) moved(since time.Time, times int) {
-	s.Helper()
-	if n := s.owners.Moves(since); n != times {
-		s.Errorf("the address has moved %d times, want %d", n, times)
+func (env *testEnv) checkAddressMoves(since time.Time, want int) {
+	env.Helper()
+	if n := env.owners.Moves(since); n != want {
+		env.Errorf("the address has moved %d times, want %d", n, want)
 	}
-	if two := s.owners.Two(since); two > time.Second {
-		s.Errorf("two machines owned the address for %v", two)
+	if overlap := env.owners.Two(since); overlap > time.Second {
+		env.Errorf("two machines owned the address for %v", overlap)
 	}
 }

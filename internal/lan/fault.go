@@ -8,10 +8,16 @@ import (
 )
 
 // Unplug takes the carrier away from the host, as a switch port that goes down.
-func (h *Host) Unplug(tb testing.TB) { tb.Helper(); must(tb, h.fabric.IP("link set "+h.port+" down")) }
+func (h *Host) Unplug(tb testing.TB) {
+	tb.Helper()
+	must(tb, h.switchHost.IP("link set "+h.switchPort+" down"))
+}
 
 // Plug gives the carrier back.
-func (h *Host) Plug(tb testing.TB) { tb.Helper(); must(tb, h.fabric.IP("link set "+h.port+" up")) }
+func (h *Host) Plug(tb testing.TB) {
+	tb.Helper()
+	must(tb, h.switchHost.IP("link set "+h.switchPort+" up"))
+}
 
 // Down takes the host's interface down from inside.
 func (h *Host) Down(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interface+" down")) }
@@ -22,8 +28,8 @@ func (h *Host) Up(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interf
 // Replug takes the interface away and makes a new one of the same name.
 func (h *Host) Replug(tb testing.TB) {
 	tb.Helper()
-	must(tb, h.fabric.IP("link del "+h.port))
-	must(tb, h.connect())
+	must(tb, h.switchHost.IP("link del "+h.switchPort))
+	must(tb, h.createInterface())
 }
 
 // Partition makes the switch drop everything from and to the host. The carrier
@@ -49,9 +55,9 @@ func (l *LAN) Join(tb testing.TB) {
 	}
 }
 
-func (h *Host) setPort(tb testing.TB, what, value string) {
+func (h *Host) setPort(tb testing.TB, option, value string) {
 	tb.Helper()
-	must(tb, h.fabric.run(exec.Command("bridge", "link", "set", "dev", h.port, what, value)))
+	must(tb, h.switchHost.run(exec.Command("bridge", "link", "set", "dev", h.switchPort, option, value)))
 }
 
 func must(tb testing.TB, err error) {

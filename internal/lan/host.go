@@ -19,13 +19,13 @@ const Interface = "eth0"
 // Host is a machine: a network namespace with an interface to the switch.
 type Host struct {
 	*redistest.Host
-	Name  string
-	Addr  netip.Addr // IPv4, of the subnet 10.78.0.0/24
-	Addr6 netip.Addr // of the subnet fd00:78::/64
-	Local netip.Addr // IPv6 link-local
+	Name      string
+	Addr      netip.Addr // IPv4, of the subnet 10.78.0.0/24
+	Addr6     netip.Addr // of the subnet fd00:78::/64
+	LinkLocal netip.Addr // IPv6 link-local
 
-	port   string // at the switch
-	fabric *Host  // the switch
+	switchPort string // at the switch
+	switchHost *Host  // the switch
 }
 
 func newHost(name string) (*Host, error) {
@@ -40,9 +40,9 @@ func (h *Host) IP(commands ...string) error {
 	return h.run(cmd)
 }
 
-// sysctl sets a value of the host's own network, such as
+// setSysctl sets a value of the host's own network, such as
 // net/ipv6/conf/all/accept_dad.
-func (h *Host) sysctl(name, value string) error {
+func (h *Host) setSysctl(name, value string) error {
 	return h.Inside(func() error { return os.WriteFile("/proc/sys/"+name, []byte(value), 0o644) })
 }
 

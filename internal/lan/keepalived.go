@@ -19,16 +19,16 @@ import (
 
 // Keepalived is one VRRP instance of keepalived.
 type Keepalived struct {
-	RouterID  int
-	Priority  int
-	Advert    time.Duration
-	Version   int
-	Password  string // PASS; empty: none
-	Source    netip.Addr
-	Peers     []netip.Addr // none: multicast
-	Addresses []netip.Addr
-	NoPreempt bool
-	More      []string // lines for the instance
+	RouterID   int
+	Priority   int
+	Advert     time.Duration
+	Version    int
+	Password   string // PASS; empty: none
+	Source     netip.Addr
+	Peers      []netip.Addr // none: multicast
+	Addresses  []netip.Addr
+	NoPreempt  bool
+	ExtraLines []string // lines for the instance
 }
 
 // Keepalived runs Debian's keepalived on the host until the test's end.
@@ -37,7 +37,7 @@ func (h *Host) Keepalived(tb testing.TB, k Keepalived) *Process {
 	redistest.Need(tb, "keepalived")
 	dir := tb.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
-	must(tb, os.WriteFile(file("keepalived.conf"), []byte(k.configuration(h.Name)), 0o600))
+	must(tb, os.WriteFile(file("keepalived.conf"), []byte(k.render(h.Name)), 0o600))
 	cmd := exec.Command("keepalived", "--dont-fork", "--log-console", "--log-detail", "--no-syslog", "--vrrp",
 		"--use-file", file("keepalived.conf"), "--pid", file("parent"), "--vrrp_pid", file("vrrp"))
 	p := h.Start(tb, cmd)
@@ -49,11 +49,11 @@ func (h *Host) Keepalived(tb testing.TB, k Keepalived) *Process {
 func (h *Host) Reload(tb testing.TB, p *Process, k Keepalived) {
 	tb.Helper()
 	file := p.argv[slices.Index(p.argv, "--use-file")+1]
-	must(tb, os.WriteFile(file, []byte(k.configuration(h.Name)), 0o600))
+	must(tb, os.WriteFile(file, []byte(k.render(h.Name)), 0o600))
 	p.Signal(syscall.SIGHUP)
 }
 
-func (k Keepalived) configuration(host string) string {
+func (k Keepalived) render(host string) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("global_defs {\n router_id %s\n}\nvrrp_instance vip {", host)
@@ -75,8 +75,8 @@ func (k Keepalived) configuration(host string) string {
 	if k.NoPreempt {
 		line(" nopreempt")
 	}
-	for _, more := range k.More {
-		line(" %s", more)
+	for _, extra := range k.ExtraLines {
+		line(" %s", extra)
 	}
 	line(" virtual_ipaddress {")
 	for _, a := range k.Addresses {

@@ -22,7 +22,7 @@ type LAN struct {
 	Nodes  []*Host // n1, n2, ...
 	Client *Host
 
-	fabric *Host
+	switchHost *Host
 }
 
 // New makes a LAN of that many nodes for a test, and takes it away at the test's
@@ -48,51 +48,51 @@ func New(tb testing.TB, nodes int) *LAN {
 var errNamespaces = errors.New("network namespaces cannot be made")
 
 func (l *LAN) build(nodes int) (err error) {
-	if l.fabric, err = newHost("switch"); err != nil {
+	if l.switchHost, err = newHost("switch"); err != nil {
 		return fmt.Errorf("%w: %w", errNamespaces, err)
 	}
 	// Without snooping the switch floods multicast, as most do until they have
 	// heard somebody join.
-	if err := l.fabric.IP("link add lan type bridge stp_state 0 mcast_snooping 0", "link set lan up"); err != nil {
+	if err := l.switchHost.IP("link add lan type bridge stp_state 0 mcast_snooping 0", "link set lan up"); err != nil {
 		return fmt.Errorf("%w: %w", errNamespaces, err)
 	}
 	for i := 1; i <= nodes; i++ {
-		h, err := l.attach(fmt.Sprintf("n%d", i), 10+i)
+		h, err := l.addHost(fmt.Sprintf("n%d", i), 10+i)
 		if err != nil {
 			return err
 		}
 		l.Nodes = append(l.Nodes, h)
 	}
-	l.Client, err = l.attach("client", 200)
+	l.Client, err = l.addHost("client", 200)
 	return err
 }
 
-// attach makes a host and plugs it into the switch.
-func (l *LAN) attach(name string, number int) (*Host, error) {
+// addHost makes a host and plugs it into the switch.
+func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 	h, err := newHost(name)
 	if err != nil {
 		return nil, err
 	}
-	h.fabric, h.port = l.fabric, "port"+name
-	h.Addr = netip.AddrFrom4([4]byte{10, 78, 0, byte(number)})
-	h.Addr6 = netip.MustParseAddr(fmt.Sprintf("fd00:78::%d", number))
+	h.switchHost, h.switchPort = l.switchHost, "port"+name
+	h.Addr = netip.AddrFrom4([4]byte{10, 78, 0, byte(hostNum)})
+	h.Addr6 = netip.MustParseAddr(fmt.Sprintf("fd00:78::%d", hostNum))
 	for _, scope := range []string{"all", "default"} {
 		// The addresses are new and nobody else's: no second of waiting for that.
-		if err := h.sysctl("net/ipv6/conf/"+scope+"/accept_dad", "0"); err != nil {
+		if err := h.setSysctl("net/ipv6/conf/"+scope+"/accept_dad", "0"); err != nil {
 			return h, err
 		}
 	}
 	if err := h.IP("link set lo up"); err != nil {
 		return h, err
 	}
-	return h, h.connect()
+	return h, h.createInterface()
 }
 
-// connect makes the host's interface.
-func (h *Host) connect() error {
-	err := h.fabric.IP(
-		fmt.Sprintf("link add %s type veth peer name %s netns /proc/%d/fd/%d", h.port, Interface, os.Getpid(), h.Namespace().Fd()),
-		fmt.Sprintf("link set %s master lan up", h.port))
+// createInterface makes the host's interface.
+func (h *Host) createInterface() error {
+	err := h.switchHost.IP(
+		fmt.Sprintf("link add %s type veth peer name %s netns /proc/%d/fd/%d", h.switchPort, Interface, os.Getpid(), h.Namespace().Fd()),
+		fmt.Sprintf("link set %s master lan up", h.switchPort))
 	if err != nil {
 		return err
 	}
@@ -102,12 +102,12 @@ func (h *Host) connect() error {
 	if err != nil {
 		return err
 	}
-	return h.awaitLocal()
+	return h.awaitLinkLocal()
 }
 
-// awaitLocal waits for the link-local address, which comes with the carrier, and
+// awaitLinkLocal waits for the link-local address, which comes with the carrier, and
 // for the kernel to have made it ready for use.
-func (h *Host) awaitLocal() error {
+func (h *Host) awaitLinkLocal() error {
 	handle, err := netlink.NewHandleAt(netns.NsHandle(h.Namespace().Fd()), unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (h *Host) awaitLocal() error {
 		}
 		for _, a := range found {
 			if ip, ok := netip.AddrFromSlice(a.IP); ok && ip.IsLinkLocalUnicast() && a.Flags&unix.IFA_F_TENTATIVE == 0 {
-				h.Local = ip
+				h.LinkLocal = ip
 				return nil
 			}
 		}
@@ -132,7 +132,7 @@ func (h *Host) awaitLocal() error {
 }
 
 func (l *LAN) close() {
-	for _, h := range append(l.Nodes, l.Client, l.fabric) {
+	for _, h := range append(l.Nodes, l.Client, l.switchHost) {
 		if h != nil {
 			h.Close()
 		}

@@ -20,30 +20,30 @@ import (
 )
 
 const (
-	probeEvery   = 10 * time.Millisecond
-	probeTimeout = 500 * time.Millisecond // for connecting and the answer
+	probeInterval = 10 * time.Millisecond
+	probeTimeout  = 500 * time.Millisecond // for connecting and the answer
 )
 
 // Probe is a client that asks a server at an address every 10 ms, each time on a
 // connection of its own.
 type Probe struct {
-	to netip.AddrPort
+	target netip.AddrPort
 
 	mu      sync.Mutex
-	answers []answer
+	replies []probeReply
 	changed chan struct{} // closed at the next answer
 }
 
-// answer is a good one.
-type answer struct {
-	asked, at time.Time
-	from      string
+// probeReply is a good one.
+type probeReply struct {
+	sentAt, receivedAt time.Time
+	from               string
 }
 
 // Probe starts to ask from the client, until the test's end.
 func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
 	tb.Helper()
-	p := &Probe{to: netip.AddrPortFrom(addr, Port), changed: make(chan struct{})}
+	p := &Probe{target: netip.AddrPortFrom(addr, Port), changed: make(chan struct{})}
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go p.run(ctx, l.Client, done)
@@ -51,7 +51,7 @@ func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
 		stop()
 		<-done
 		if tb.Failed() {
-			tb.Logf("client of %v:%s", addr, p.story())
+			tb.Logf("client of %v:%s", addr, p.history())
 		}
 	})
 	return p
@@ -61,31 +61,31 @@ func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
 // is not the place for other goroutines.
 func (p *Probe) run(ctx context.Context, client *Host, done chan<- struct{}) {
 	defer close(done)
-	tick := time.NewTicker(probeEvery)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			asked := time.Now()
+			sentAt := time.Now()
 			var conn *os.File
 			err := client.Inside(func() (err error) {
-				conn, err = dial(p.to)
+				conn, err = dialNonblocking(p.target)
 				return err
 			})
 			if err == nil {
-				asking.Go(func() { p.ask(conn, asked) })
+				wg.Go(func() { p.recordReply(conn, sentAt) })
 			}
 		}
 	}
 }
 
-// dial begins to connect and does not wait for it: a connect that waits would have
+// dialNonblocking begins to connect and does not wait for it: a connect that waits would have
 // to do that on a thread inside the client.
-func dial(to netip.AddrPort) (*os.File, error) {
+func dialNonblocking(to netip.AddrPort) (*os.File, error) {
 	family, sa := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(to.Port())})
 	if to.Addr().Is4() {
 		sa.(*unix.SockaddrInet4).Addr = to.Addr().As4()
@@ -105,22 +105,22 @@ func dial(to netip.AddrPort) (*os.File, error) {
 	return os.NewFile(uintptr(fd), to.String()), nil
 }
 
-// ask ends with the answer or its time.
-func (p *Probe) ask(conn *os.File, asked time.Time) {
+// recordReply ends with the answer or its time.
+func (p *Probe) recordReply(conn *os.File, sentAt time.Time) {
 	defer conn.Close()
-	from, err := converse(conn)
+	from, err := roundTrip(conn)
 	if err != nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.answers = append(p.answers, answer{asked: asked, at: time.Now(), from: from})
+	p.replies = append(p.replies, probeReply{sentAt: sentAt, receivedAt: time.Now(), from: from})
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
-// converse asks one question on a connection that is being made.
-func converse(conn *os.File) (from string, err error) {
+// roundTrip asks one question on a connection that is being made.
+func roundTrip(conn *os.File) (from string, err error) {
 	if err := conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
 		return "", err
 	}
@@ -131,8 +131,8 @@ func converse(conn *os.File) (from string, err error) {
 	// Called first at once, and then when there is news.
 	err = raw.Write(func(fd uintptr) bool {
 		_, err := unix.Getpeername(int(fd))
-		failed, _ := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR)
-		return err == nil || failed != 0
+		sockErr, _ := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR)
+		return err == nil || sockErr != 0
 	})
 	if err != nil {
 		return "", err
@@ -153,7 +153,7 @@ func (p *Probe) Await(tb testing.TB, node string) {
 	for {
 		p.mu.Lock()
 		changed := p.changed
-		ok := slices.ContainsFunc(p.answers, func(a answer) bool { return a.from == node && a.asked.After(since) })
+		ok := slices.ContainsFunc(p.replies, func(a probeReply) bool { return a.from == node && a.sentAt.After(since) })
 		p.mu.Unlock()
 		if ok {
 			return
@@ -171,29 +171,29 @@ func (p *Probe) Outage(since time.Time) (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := since
-	for _, a := range p.answers {
-		if a.at.After(last) {
-			longest, last = max(longest, a.at.Sub(last)), a.at
+	for _, a := range p.replies {
+		if a.receivedAt.After(last) {
+			longest, last = max(longest, a.receivedAt.Sub(last)), a.receivedAt
 		}
 	}
 	return max(longest, time.Since(last))
 }
 
-// story is who answered from when to when, for the log of a failed test.
-func (p *Probe) story() string {
+// history is who answered from when to when, for the log of a failed test.
+func (p *Probe) history() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var b strings.Builder
-	for i, a := range p.answers {
-		if i == 0 || a.from != p.answers[i-1].from || a.at.Sub(p.answers[i-1].at) > 10*probeEvery {
+	for i, a := range p.replies {
+		if i == 0 || a.from != p.replies[i-1].from || a.receivedAt.Sub(p.replies[i-1].receivedAt) > 10*probeInterval {
 			if i > 0 {
-				fmt.Fprintf(&b, " to %s", p.answers[i-1].at.Format("15:04:05.000"))
+				fmt.Fprintf(&b, " to %s", p.replies[i-1].receivedAt.Format("15:04:05.000"))
 			}
-			fmt.Fprintf(&b, "\n  %s answered from %s", a.from, a.at.Format("15:04:05.000"))
+			fmt.Fprintf(&b, "\n  %s answered from %s", a.from, a.receivedAt.Format("15:04:05.000"))
 		}
 	}
-	if n := len(p.answers); n > 0 {
-		fmt.Fprintf(&b, " to %s", p.answers[n-1].at.Format("15:04:05.000"))
+	if n := len(p.replies); n > 0 {
+		fmt.Fprintf(&b, " to %s", p.replies[n-1].receivedAt.Format("15:04:05.000"))
 	}
 	return b.String()
 }
@@ -202,30 +202,30 @@ func (p *Probe) story() string {
 // returns how often each node answered; "" is nobody.
 func (l *LAN) Fresh(tb testing.TB, addr netip.Addr, n int) map[string]int {
 	tb.Helper()
-	answered := make(map[string]int)
+	replies := make(map[string]int)
 	for range n {
 		// If there is no entry to remove, that is as good.
 		_ = l.Client.run(exec.Command("ip", "neigh", "flush", "to", addr.String(), "dev", Interface))
 		var conn *os.File
 		err := l.Client.Inside(func() (err error) {
-			conn, err = dial(netip.AddrPortFrom(addr, Port))
+			conn, err = dialNonblocking(netip.AddrPortFrom(addr, Port))
 			return err
 		})
 		from := ""
 		if err == nil {
-			from, _ = converse(conn)
+			from, _ = roundTrip(conn)
 			conn.Close()
 		}
-		answered[from]++
+		replies[from]++
 	}
-	return answered
+	return replies
 }
 
 // Held is a client that connects once, says nothing more after the first answer,
 // and waits.
 type Held struct {
-	ended chan struct{}
-	at    time.Time // valid once ended is closed
+	closed   chan struct{}
+	closedAt time.Time // valid once ended is closed
 }
 
 // Hold connects from the client.
@@ -240,26 +240,26 @@ func (l *LAN) Hold(tb testing.TB, addr netip.Addr) *Held {
 	reader := bufio.NewReader(conn)
 	_, err = reader.ReadString('\n')
 	must(tb, err)
-	held := &Held{ended: make(chan struct{})}
-	go held.wait(reader)
-	tb.Cleanup(func() { conn.Close(); <-held.ended })
-	return held
+	idle := &Held{closed: make(chan struct{})}
+	go idle.watchClose(reader)
+	tb.Cleanup(func() { conn.Close(); <-idle.closed })
+	return idle
 }
 
-// wait ends with the connection.
-func (h *Held) wait(reader *bufio.Reader) {
-	defer close(h.ended)
+// watchClose ends with the connection.
+func (c *Held) watchClose(reader *bufio.Reader) {
+	defer close(c.closed)
 	_, _ = reader.ReadString('\n')
-	h.at = time.Now()
+	c.closedAt = time.Now()
 }
 
 // Ended waits, for 10 s at most, until the server has ended the connection.
-func (h *Held) Ended(tb testing.TB) time.Time {
+func (c *Held) Ended(tb testing.TB) time.Time {
 	tb.Helper()
 	select {
-	case <-h.ended:
+	case <-c.closed:
 	case <-time.After(10 * time.Second):
 		tb.Fatal("the held connection was not ended within 10 s")
 	}
-	return h.at
+	return c.closedAt
 }

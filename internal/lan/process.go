@@ -21,14 +21,14 @@ import (
 type Process struct {
 	*redistest.Process
 	argv []string
-	out  output
+	out  outputBuffer
 }
 
 // Start starts cmd inside the host for a test. What it prints is shown if the test
 // fails; the test's end kills it if it still runs.
 func (h *Host) Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
-	p := &Process{argv: cmd.Args, out: output{grown: make(chan struct{})}}
+	p := &Process{argv: cmd.Args, out: outputBuffer{changed: make(chan struct{})}}
 	cmd.Stdout, cmd.Stderr = &p.out, &p.out
 	var err error
 	if p.Process, err = h.Host.Start(cmd); err != nil {
@@ -37,7 +37,7 @@ func (h *Host) Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Cleanup(func() {
 		p.Kill()
 		if tb.Failed() {
-			tb.Logf("%s in %s said:\n%s", cmd.Args[0], h.Name, p.Said())
+			tb.Logf("%s in %s said:\n%s", cmd.Args[0], h.Name, p.Output())
 		}
 	})
 	return p
@@ -59,27 +59,27 @@ func (p *Process) Stop(tb testing.TB) {
 // children die and start others.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGSTOP)
-	p.toAll(syscall.SIGKILL)
+	p.signalTree(syscall.SIGKILL)
 	<-p.Done()
 }
 
 // Freeze stops the program and its descendants where they are.
-func (p *Process) Freeze() { p.toAll(syscall.SIGSTOP) }
+func (p *Process) Freeze() { p.signalTree(syscall.SIGSTOP) }
 
 // Thaw ends Freeze.
-func (p *Process) Thaw() { p.toAll(syscall.SIGCONT) }
+func (p *Process) Thaw() { p.signalTree(syscall.SIGCONT) }
 
-func (p *Process) toAll(sig syscall.Signal) {
+func (p *Process) signalTree(sig syscall.Signal) {
 	for _, pid := range descendants(p.Pid()) {
 		_ = syscall.Kill(pid, sig)
 	}
 	p.Signal(sig)
 }
 
-func descendants(of int) (pids []int) {
-	lists, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", of))
-	for _, task := range lists {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/children", of, task.Name()))
+func descendants(parent int) (pids []int) {
+	tasks, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", parent))
+	for _, task := range tasks {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/children", parent, task.Name()))
 		for field := range strings.FieldsSeq(string(text)) {
 			if pid, err := strconv.Atoi(field); err == nil {
 				pids = append(append(pids, pid), descendants(pid)...)
@@ -94,14 +94,14 @@ func (p *Process) Await(tb testing.TB, text string) string {
 	tb.Helper()
 	deadline := time.After(20 * time.Second)
 	for {
-		line, grown := p.out.find(text)
+		line, changed := p.out.findLine(text)
 		if line != "" {
 			return line
 		}
 		select {
-		case <-grown:
+		case <-changed:
 		case <-p.Done():
-			if line, _ := p.out.find(text); line != "" {
+			if line, _ := p.out.findLine(text); line != "" {
 				return line
 			}
 			tb.Fatalf("%s ended and never said %q", p.argv[0], text)
@@ -111,46 +111,46 @@ func (p *Process) Await(tb testing.TB, text string) string {
 	}
 }
 
-// Said returns the last of what the program has printed.
-func (p *Process) Said() string { return p.out.tail(6000) }
+// Output returns the last of what the program has printed.
+func (p *Process) Output() string { return p.out.tail(6000) }
 
 // Quiet fails the test if the program has printed text.
 func (p *Process) Quiet(tb testing.TB, text string) {
 	tb.Helper()
-	if line, _ := p.out.find(text); line != "" {
+	if line, _ := p.out.findLine(text); line != "" {
 		tb.Errorf("%s said: %s", p.argv[0], line)
 	}
 }
 
-// output is what a program printed.
-type output struct {
-	mu    sync.Mutex
-	text  []byte
-	grown chan struct{} // closed at the next write
+// outputBuffer is what a program printed.
+type outputBuffer struct {
+	mu      sync.Mutex
+	text    []byte
+	changed chan struct{} // closed at the next write
 }
 
-func (o *output) Write(b []byte) (int, error) {
+func (o *outputBuffer) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.text = append(o.text, b...)
-	close(o.grown)
-	o.grown = make(chan struct{})
+	close(o.changed)
+	o.changed = make(chan struct{})
 	return len(b), nil
 }
 
-func (o *output) find(text string) (line string, grown <-chan struct{}) {
+func (o *outputBuffer) findLine(text string) (line string, changed <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for l := range bytes.Lines(o.text) {
 		if bytes.HasSuffix(l, []byte("\n")) && bytes.Contains(l, []byte(text)) {
-			return string(l), o.grown
+			return string(l), o.changed
 		}
 	}
-	return "", o.grown
+	return "", o.changed
 }
 
-func (o *output) tail(most int) string {
+func (o *outputBuffer) tail(maxBytes int) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return string(o.text[max(0, len(o.text)-most):])
+	return string(o.text[max(0, len(o.text)-maxBytes):])
 }

@@ -27,7 +27,7 @@ type Server struct {
 // Serve makes a server of a listener. It ends with Close.
 func Serve(l net.Listener, name string) *Server {
 	s := &Server{name: name, listener: l, conns: make(map[net.Conn]bool)}
-	go s.accept()
+	go s.acceptLoop()
 	return s
 }
 
@@ -41,8 +41,8 @@ func (h *Host) Serve(tb testing.TB) *Server {
 	return s
 }
 
-// accept ends when the listener is closed.
-func (s *Server) accept() {
+// acceptLoop ends when the listener is closed.
+func (s *Server) acceptLoop() {
 	for {
 		conn, err := s.listener.Accept()
 		if err != nil {
@@ -53,14 +53,14 @@ func (s *Server) accept() {
 			conn.Close()
 		} else {
 			s.conns[conn] = true
-			go s.answer(conn)
+			go s.serveConn(conn)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// answer serves one client until it or the server closes the connection.
-func (s *Server) answer(conn net.Conn) {
+// serveConn serves one client until it or the server closes the connection.
+func (s *Server) serveConn(conn net.Conn) {
 	lines := bufio.NewScanner(conn)
 	for lines.Scan() {
 		if _, err := conn.Write([]byte(s.name + "\n")); err != nil {
@@ -78,8 +78,8 @@ func (s *Server) End(addrs []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for conn := range s.conns {
-		to := conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-		if slices.Contains(addrs, to) {
+		localAddr := conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
+		if slices.Contains(addrs, localAddr) {
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			conn.Close()
 		}

@@ -32,9 +32,9 @@ func New(dir, name string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Authority{dir: dir, key: key, cert: template(name)}
+	a := &Authority{dir: dir, key: key, cert: certTemplate(name)}
 	a.cert.IsCA, a.cert.BasicConstraintsValid, a.cert.KeyUsage = true, true, x509.KeyUsageCertSign
-	return a, a.write(name, a.cert, key)
+	return a, a.signAndWrite(name, a.cert, key)
 }
 
 // Issue makes a certificate of this machine's loopback addresses, for either end
@@ -44,8 +44,8 @@ func (a *Authority) Issue(name string) error {
 }
 
 // IssueUntil makes one that expires then, which may be up to an hour ago.
-func (a *Authority) IssueUntil(name string, expires time.Time) error {
-	return a.issue(name, expires, net.IPv4(127, 0, 0, 1), net.IPv6loopback)
+func (a *Authority) IssueUntil(name string, expiresAt time.Time) error {
+	return a.issue(name, expiresAt, net.IPv4(127, 0, 0, 1), net.IPv6loopback)
 }
 
 // IssueFor makes one of another machine.
@@ -53,17 +53,17 @@ func (a *Authority) IssueFor(name string, addresses ...net.IP) error {
 	return a.issue(name, time.Now().Add(24*time.Hour), addresses...)
 }
 
-func (a *Authority) issue(name string, expires time.Time, addresses ...net.IP) error {
+func (a *Authority) issue(name string, expiresAt time.Time, addresses ...net.IP) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return err
 	}
-	t := template(name)
-	t.NotAfter = expires
+	t := certTemplate(name)
+	t.NotAfter = expiresAt
 	t.DNSNames = []string{"localhost"}
 	t.IPAddresses = addresses
 	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
-	return a.write(name, t, key)
+	return a.signAndWrite(name, t, key)
 }
 
 // Pool trusts this authority.
@@ -90,7 +90,7 @@ redis: {tls: {enabled: true, ca_file: %s}}
 // File is the path of a file that was made here.
 func (a *Authority) File(name string) string { return filepath.Join(a.dir, name) }
 
-func (a *Authority) write(name string, t *x509.Certificate, key *ecdsa.PrivateKey) error {
+func (a *Authority) signAndWrite(name string, t *x509.Certificate, key *ecdsa.PrivateKey) error {
 	der, err := x509.CreateCertificate(rand.Reader, t, a.cert, key.Public(), a.key)
 	if err != nil {
 		return err
@@ -99,17 +99,17 @@ func (a *Authority) write(name string, t *x509.Certificate, key *ecdsa.PrivateKe
 	if a.pem == nil {
 		a.pem = text
 	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return err
 	}
 	if err := os.WriteFile(a.File(name+".pem"), text, 0o600); err != nil {
 		return err
 	}
-	return os.WriteFile(a.File(name+".key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600)
+	return os.WriteFile(a.File(name+".key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600)
 }
 
-func template(name string) *x509.Certificate {
+func certTemplate(name string) *x509.Certificate {
 	serial, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120)) // rand.Reader never fails
 	return &x509.Certificate{
 		SerialNumber: serial,

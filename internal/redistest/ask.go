@@ -12,8 +12,8 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// askTimeout bounds a command whose context has no deadline.
-const askTimeout = 10 * time.Second
+// commandTimeout bounds a command whose context has no deadline.
+const commandTimeout = 10 * time.Second
 
 // ReplyError is an error reply as the server sent it, without the leading "-".
 type ReplyError string
@@ -25,7 +25,7 @@ func (e ReplyError) Error() string { return string(e) }
 // node's password. It returns nil, string, int64 or []any, as RESP2 has them; an
 // error reply is a ReplyError. Without a deadline in ctx it takes 10 s at most.
 func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
-	ctx, cancel := bounded(ctx, askTimeout)
+	ctx, cancel := withDefaultTimeout(ctx, commandTimeout)
 	defer cancel()
 	conn, err := n.Host.DialContext(ctx, "tcp", n.Addr)
 	if err != nil {
@@ -37,43 +37,43 @@ func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 	}
 	// Closing at cancellation ends a read that hangs on a frozen node.
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	reply, err := ask(toServer(conn), n.password, args)
-	var refused ReplyError
-	if err != nil && !errors.As(err, &refused) {
+	reply, err := authAndSend(wrapClientTLS(conn), n.password, args)
+	var replyErr ReplyError
+	if err != nil && !errors.As(err, &replyErr) {
 		err = fmt.Errorf("%s: %v: %w", n.Name, args[0], errors.Join(err, ctx.Err()))
 	}
 	return reply, err
 }
 
-// ask authenticates and sends the command in one write, and returns the reply
+// authAndSend authenticates and sends the command in one write, and returns the reply
 // to the command.
-func ask(conn net.Conn, password string, args []any) (any, error) {
+func authAndSend(conn net.Conn, password string, args []any) (any, error) {
 	c := respclient.New(conn, 0)
 	if password != "" {
 		c.Queue("AUTH", password)
 	}
-	r, err := c.Do(words(args)...)
+	r, err := c.Do(stringArgs(args)...)
 	if password != "" && err == nil && !r.Failed() {
 		r, err = c.Receive()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return value(r)
+	return goValue(r)
 }
 
-func words(args []any) (all []string) {
+func stringArgs(args []any) (strs []string) {
 	for _, a := range args {
 		if b, ok := a.([]byte); ok {
 			a = string(b)
 		}
-		all = append(all, fmt.Sprint(a))
+		strs = append(strs, fmt.Sprint(a))
 	}
-	return all
+	return strs
 }
 
-// value turns a reply into Go's types.
-func value(r respclient.Reply) (any, error) {
+// goValue turns a reply into Go's types.
+func goValue(r respclient.Reply) (any, error) {
 	switch {
 	case r.Null:
 		return nil, nil
@@ -87,15 +87,15 @@ func value(r respclient.Reply) (any, error) {
 	items := make([]any, len(r.Elems))
 	for i, e := range r.Elems {
 		var err error
-		if items[i], err = value(e); err != nil {
+		if items[i], err = goValue(e); err != nil {
 			items[i] = err // an error inside EXEC's reply is a value there
 		}
 	}
 	return items, nil
 }
 
-// fields reads a flat array of names and values, as the SENTINEL commands reply.
-func fields(reply any) map[string]string {
+// fieldMap reads a flat array of names and values, as the SENTINEL commands reply.
+func fieldMap(reply any) map[string]string {
 	list, _ := reply.([]any)
 	m := make(map[string]string, len(list)/2)
 	for i := 0; i+1 < len(list); i += 2 {

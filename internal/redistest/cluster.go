@@ -13,9 +13,9 @@ import (
 	"sync"
 )
 
-// startAttempts is how often Start begins anew when another process took a port
+// maxStartAttempts is how often Start begins anew when another process took a port
 // between its choice and its use.
-const startAttempts = 5
+const maxStartAttempts = 5
 
 // Cluster is a master with its replicas and Sentinels. Nodes and Sentinels never
 // change; who is master does.
@@ -23,10 +23,10 @@ type Cluster struct {
 	Nodes     []*Node // the data nodes; Nodes[0] is the first master
 	Sentinels []*Node
 
-	opts    Options
-	dir     *dir
-	network *network // nil without Options.Namespaces
-	stop    sync.Once
+	opts     Options
+	tempDir  *tempDir
+	network  *network // nil without Options.Namespaces
+	stopOnce sync.Once
 }
 
 // Start runs a cluster. It returns when the replicas are in sync and every
@@ -39,7 +39,7 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := bounded(ctx, awaitTimeout)
+	ctx, cancel := withDefaultTimeout(ctx, awaitTimeout)
 	defer cancel()
 	for attempt := 1; ; attempt++ {
 		c := &Cluster{opts: o}
@@ -49,29 +49,29 @@ func Start(ctx context.Context, o Options) (*Cluster, error) {
 		}
 		logs := c.Logs(10)
 		c.Stop()
-		if !errors.Is(err, errPortTaken) || attempt == startAttempts || ctx.Err() != nil {
+		if !errors.Is(err, errPortTaken) || attempt == maxStartAttempts || ctx.Err() != nil {
 			return nil, fmt.Errorf("start cluster: %w\n%s", err, logs)
 		}
 	}
 }
 
 func (c *Cluster) start(ctx context.Context) (err error) {
-	if c.dir, err = newDir(); err != nil {
+	if c.tempDir, err = newTempDir(); err != nil {
 		return err
 	}
-	data, sentinels := names("redis", 1+c.opts.Replicas), names("sentinel", c.opts.Sentinels)
+	dataNodes, sentinels := numberedNames("redis", 1+c.opts.Replicas), numberedNames("sentinel", c.opts.Sentinels)
 	if c.opts.Namespaces {
-		if c.network, err = newNetwork(slices.Concat(data, sentinels), names("endpoint", c.opts.Endpoints)); err != nil {
+		if c.network, err = newNetwork(slices.Concat(dataNodes, sentinels), numberedNames("endpoint", c.opts.Endpoints)); err != nil {
 			return err
 		}
 	}
-	for _, name := range data {
+	for _, name := range dataNodes {
 		n, err := c.newNode(name, 6379)
 		if err != nil {
 			return err
 		}
 		n.password = c.opts.Password
-		n.command = slices.Concat([]string{c.opts.Server, n.conf()}, c.opts.Args)
+		n.command = slices.Concat([]string{c.opts.Server, n.confPath()}, c.opts.Args)
 		c.Nodes = append(c.Nodes, n)
 	}
 	for _, name := range sentinels {
@@ -80,16 +80,16 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 			return err
 		}
 		n.password = c.opts.SentinelPassword
-		n.command = []string{c.opts.Server, n.conf(), "--sentinel"}
-		n.id = newID()
-		n.fresh = func(id, master string) string { return c.opts.sentinelConf(n, id, master, nil) }
+		n.command = []string{c.opts.Server, n.confPath(), "--sentinel"}
+		n.sentinelID = newRunID()
+		n.emptyConf = func(id, master string) string { return c.opts.sentinelConf(n, id, master, nil) }
 		c.Sentinels = append(c.Sentinels, n)
 	}
-	return c.boot(ctx)
+	return c.startNodes(ctx)
 }
 
-// names are kind-0, kind-1 and so on.
-func names(kind string, n int) []string {
+// numberedNames are kind-0, kind-1 and so on.
+func numberedNames(kind string, n int) []string {
 	list := make([]string, n)
 	for i := range list {
 		list[i] = fmt.Sprintf("%s-%d", kind, i)
@@ -99,7 +99,7 @@ func names(kind string, n int) []string {
 
 // newNode gives a node its name, host, address and directory.
 func (c *Cluster) newNode(name string, port int) (*Node, error) {
-	n := &Node{Name: name, dir: filepath.Join(c.dir.path, name)}
+	n := &Node{Name: name, dir: filepath.Join(c.tempDir.path, name)}
 	if c.network != nil {
 		n.Host = c.network.hosts[len(c.Nodes)+len(c.Sentinels)]
 	} else {
@@ -112,55 +112,55 @@ func (c *Cluster) newNode(name string, port int) (*Node, error) {
 	return n, os.Mkdir(n.dir, 0o700)
 }
 
-// boot writes the configurations and starts everything in the order that is
+// startNodes writes the configurations and starts everything in the order that is
 // fastest: a replica whose master is up syncs at once (else it tries again after
 // a second), and a Sentinel that meets replicas in sync needs no second INFO.
-func (c *Cluster) boot(ctx context.Context) error {
+func (c *Cluster) startNodes(ctx context.Context) error {
 	master, replicas := c.Nodes[0], c.Nodes[1:]
 	for _, n := range c.Nodes {
-		of := master.Addr
+		replicaOf := master.Addr
 		if n == master {
-			of = ""
+			replicaOf = ""
 		}
-		if err := os.WriteFile(n.conf(), []byte(c.opts.dataConf(n, of)), 0o600); err != nil {
+		if err := os.WriteFile(n.confPath(), []byte(c.opts.dataNodeConf(n, replicaOf)), 0o600); err != nil {
 			return err
 		}
 	}
 	for _, s := range c.Sentinels {
-		conf := c.opts.sentinelConf(s, s.id, master.Addr, replicas)
-		if err := os.WriteFile(s.conf(), []byte(conf), 0o600); err != nil {
+		conf := c.opts.sentinelConf(s, s.sentinelID, master.Addr, replicas)
+		if err := os.WriteFile(s.confPath(), []byte(conf), 0o600); err != nil {
 			return err
 		}
 	}
 	if err := master.start(ctx); err != nil {
 		return err
 	}
-	if err := each(replicas, func(n *Node) error { return n.start(ctx) }); err != nil {
+	if err := forEachNode(replicas, func(n *Node) error { return n.start(ctx) }); err != nil {
 		return err
 	}
-	if err := poll(ctx, func() error { return c.inSync(ctx, master) }); err != nil {
+	if err := poll(ctx, func() error { return c.checkReplication(ctx, master) }); err != nil {
 		return err
 	}
-	if err := each(c.Sentinels, func(n *Node) error { return n.start(ctx) }); err != nil {
+	if err := forEachNode(c.Sentinels, func(n *Node) error { return n.start(ctx) }); err != nil {
 		return err
 	}
-	if err := each(c.Sentinels, func(n *Node) error { return c.introduce(ctx, n) }); err != nil {
+	if err := forEachNode(c.Sentinels, func(n *Node) error { return c.publishHellos(ctx, n) }); err != nil {
 		return err
 	}
 	return c.AwaitReady(ctx)
 }
 
-// introduce tells Sentinel s of all the others. A PUBLISH to a Sentinel is taken
+// publishHellos tells Sentinel s of all the others. A PUBLISH to a Sentinel is taken
 // as a hello, so they need not wait for the real ones, which come every 2 s; and
 // since all are up by now, none finds another one down at first, as happens with
 // known-sentinel lines (the next try comes after a second).
-func (c *Cluster) introduce(ctx context.Context, s *Node) error {
-	for _, o := range c.Sentinels {
-		if o == s {
+func (c *Cluster) publishHellos(ctx context.Context, s *Node) error {
+	for _, other := range c.Sentinels {
+		if other == s {
 			continue
 		}
-		hello := strings.Join([]string{o.Host.Addr(), port(o.Addr), o.id, "0",
-			c.opts.MasterName, c.Nodes[0].Host.Addr(), port(c.Nodes[0].Addr), "0"}, ",")
+		hello := strings.Join([]string{other.Host.Addr(), portOf(other.Addr), other.sentinelID, "0",
+			c.opts.MasterName, c.Nodes[0].Host.Addr(), portOf(c.Nodes[0].Addr), "0"}, ",")
 		if _, err := s.Do(ctx, "PUBLISH", "__sentinel__:hello", hello); err != nil {
 			return err
 		}
@@ -168,8 +168,8 @@ func (c *Cluster) introduce(ctx context.Context, s *Node) error {
 	return nil
 }
 
-// each runs f on all nodes at once and returns all errors.
-func each(nodes []*Node, f func(*Node) error) error {
+// forEachNode runs f on all nodes at once and returns all errors.
+func forEachNode(nodes []*Node, f func(*Node) error) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
@@ -179,12 +179,12 @@ func each(nodes []*Node, f func(*Node) error) error {
 	return errors.Join(errs...)
 }
 
-func (c *Cluster) all() []*Node { return slices.Concat(c.Nodes, c.Sentinels) }
+func (c *Cluster) allNodes() []*Node { return slices.Concat(c.Nodes, c.Sentinels) }
 
 // Stop ends every process at once and removes everything. It may be called twice.
 func (c *Cluster) Stop() {
-	c.stop.Do(func() {
-		_ = each(c.all(), func(n *Node) error {
+	c.stopOnce.Do(func() {
+		_ = forEachNode(c.allNodes(), func(n *Node) error {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			if n.proc != nil {
@@ -193,8 +193,8 @@ func (c *Cluster) Stop() {
 			return nil
 		})
 		c.network.close()
-		if c.dir != nil {
-			_ = c.dir.remove() // a later run sweeps what is left
+		if c.tempDir != nil {
+			_ = c.tempDir.remove() // a later run sweeps what is left
 		}
 	})
 }
@@ -202,7 +202,7 @@ func (c *Cluster) Stop() {
 // Logs returns the last lines of each process' log, for a diagnosis.
 func (c *Cluster) Logs(lines int) string {
 	var b strings.Builder
-	for _, n := range c.all() {
+	for _, n := range c.allNodes() {
 		fmt.Fprintf(&b, "--- log of %s\n%s\n", n, tail(n.Log(), lines))
 	}
 	return b.String()
@@ -213,7 +213,7 @@ func (c *Cluster) Name() string { return c.opts.MasterName }
 
 // NodeAt returns the data node or Sentinel with this address, or nil.
 func (c *Cluster) NodeAt(addr string) *Node {
-	for _, n := range c.all() {
+	for _, n := range c.allNodes() {
 		if n.Addr == addr {
 			return n
 		}

@@ -17,28 +17,28 @@ import (
 	"go.uber.org/goleak"
 )
 
-// failing is how long anything with a failover may take. A machine that stalls
+// failoverTestTimeout is how long anything with a failover may take. A machine that stalls
 // for 2 s sends the Sentinels into TILT, and then they do nothing for 30 s.
-const failing = 2 * time.Minute
+const failoverTestTimeout = 2 * time.Minute
 
-// within bounds a test's waiting.
-func within(t *testing.T, d time.Duration) context.Context {
+// timeoutContext bounds a test's waiting.
+func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// gone reports whether a process does not exist, or is a zombie that its parent has
+// hasExited reports whether a process does not exist, or is a zombie that its parent has
 // not reaped yet.
-func gone(pid int) bool {
+func hasExited(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err != nil || strings.Contains(string(stat), ") Z ")
 }
 
-func TestClusterStartsAndLeavesNothing(t *testing.T) {
+func TestClusterStartsAndCleansUp(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	ctx := within(t, 30*time.Second)
-	before := time.Now()
+	ctx := timeoutContext(t, 30*time.Second)
+	start := time.Now()
 	c, err := Start(ctx, Options{Replicas: 2, Sentinels: 3})
 	if errors.Is(err, errNoServer) {
 		Missing(t, err.Error())
@@ -47,7 +47,7 @@ func TestClusterStartsAndLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Stop()
-	t.Logf("started in %v", time.Since(before).Round(time.Millisecond))
+	t.Logf("started in %v", time.Since(start).Round(time.Millisecond))
 	if master, err := c.Master(ctx); err != nil || master != c.Nodes[0] {
 		t.Errorf("master %v, %v, instead of %v", master, err, c.Nodes[0])
 	}
@@ -68,19 +68,19 @@ func TestClusterStartsAndLeavesNothing(t *testing.T) {
 
 	c.Stop()
 	c.Stop()
-	for _, n := range c.all() {
+	for _, n := range c.allNodes() {
 		if err := syscall.Kill(n.Pid(), 0); !errors.Is(err, syscall.ESRCH) {
 			t.Errorf("%s still exists: %v", n, err)
 		}
 	}
-	if _, err := os.Stat(c.dir.path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s is left: %v", c.dir.path, err)
+	if _, err := os.Stat(c.tempDir.path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is left: %v", c.tempDir.path, err)
 	}
 }
 
-func TestPasswords(t *testing.T) {
+func TestClusterWithPasswords(t *testing.T) {
 	t.Parallel()
-	ctx := within(t, failing)
+	ctx := timeoutContext(t, failoverTestTimeout)
 	c := New(t, Options{Replicas: 1, Sentinels: 3, Password: `dat"a pass`, SentinelPassword: "sentinel pass", MasterName: "other"})
 	if _, err := c.Nodes[0].Do(ctx, "SET", "k", "v"); err != nil {
 		t.Error(err)
@@ -101,7 +101,7 @@ func TestPasswords(t *testing.T) {
 
 func TestFailoverChangesMaster(t *testing.T) {
 	t.Parallel()
-	ctx := within(t, failing)
+	ctx := timeoutContext(t, failoverTestTimeout)
 	c := New(t, Options{Replicas: 2, Sentinels: 3})
 	old := c.Nodes[0]
 	if err := c.Failover(ctx); err != nil {
@@ -127,7 +127,7 @@ func TestFailoverChangesMaster(t *testing.T) {
 
 func TestKilledMasterIsReplaced(t *testing.T) {
 	t.Parallel()
-	ctx := within(t, failing)
+	ctx := timeoutContext(t, failoverTestTimeout)
 	c := New(t, Options{Replicas: 2, Sentinels: 3, DownAfter: 500 * time.Millisecond})
 	c.Nodes[0].Kill()
 	if _, err := c.AwaitMaster(ctx, func(n *Node) bool { return n != c.Nodes[0] }); err != nil {
@@ -135,8 +135,8 @@ func TestKilledMasterIsReplaced(t *testing.T) {
 	}
 }
 
-func TestWithoutSentinels(t *testing.T) {
-	ctx := within(t, 30*time.Second)
+func TestMasterWithoutSentinels(t *testing.T) {
+	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1})
 	if master, err := c.Master(ctx); err != nil || master != c.Nodes[0] {
 		t.Errorf("master %v, %v", master, err)
@@ -151,18 +151,18 @@ func TestWithoutSentinels(t *testing.T) {
 
 // A server binary that claims, the first time, that its port is taken.
 func TestPortCollisionIsRetried(t *testing.T) {
-	real, err := Find("")
+	serverPath, err := Find("")
 	if err != nil {
 		Missing(t, err.Error())
 	}
 	dir := t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\n[ -e %[1]s/once ] && exec %[2]s \"$@\"\ntouch %[1]s/once\n"+
-		"echo 'bind: Address already in use'\nexit 1\n", dir, real)
+		"echo 'bind: Address already in use'\nexit 1\n", dir, serverPath)
 	binary := filepath.Join(dir, "server")
 	if err := os.WriteFile(binary, []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	c, err := Start(within(t, 30*time.Second), Options{Server: binary})
+	c, err := Start(timeoutContext(t, 30*time.Second), Options{Server: binary})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,8 +172,8 @@ func TestPortCollisionIsRetried(t *testing.T) {
 	}
 }
 
-func TestStartSaysWhatIsWrong(t *testing.T) {
-	ctx := within(t, 30*time.Second)
+func TestStartReportsErrors(t *testing.T) {
+	ctx := timeoutContext(t, 30*time.Second)
 	if _, err := Start(ctx, Options{Server: "no-such-server"}); !errors.Is(err, exec.ErrNotFound) {
 		t.Errorf("a missing binary is reported as %v", err)
 	}
@@ -190,7 +190,7 @@ func TestStartSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestMain also is the program that TestNobodySurvivesUs kills.
+// TestMain also is the program that TestNodesDieWithParentProcess kills.
 func TestMain(m *testing.M) {
 	if os.Getenv("REDISTEST_VICTIM") == "" {
 		os.Exit(m.Run())
@@ -200,25 +200,25 @@ func TestMain(m *testing.M) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
-	for _, n := range c.all() {
+	for _, n := range c.allNodes() {
 		fmt.Println(n.Pid())
 	}
-	fmt.Println(c.dir.path)
+	fmt.Println(c.tempDir.path)
 	select {}
 }
 
-func TestNobodySurvivesUs(t *testing.T) {
+func TestNodesDieWithParentProcess(t *testing.T) {
 	if _, err := Find(""); err != nil {
 		Missing(t, err.Error())
 	}
-	ctx := within(t, 30*time.Second)
-	victim := exec.Command(os.Args[0])
-	victim.Env = append(os.Environ(), "REDISTEST_VICTIM=1")
-	out, err := victim.StdoutPipe()
+	ctx := timeoutContext(t, 30*time.Second)
+	child := exec.Command(os.Args[0])
+	child.Env = append(os.Environ(), "REDISTEST_VICTIM=1")
+	out, err := child.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := (*Host)(nil).Start(victim)
+	p, err := (*Host)(nil).Start(child)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,17 +228,17 @@ func TestNobodySurvivesUs(t *testing.T) {
 	for range 3 {
 		lines.Scan()
 		pid, err := strconv.Atoi(lines.Text())
-		if err != nil || gone(pid) {
+		if err != nil || hasExited(pid) {
 			t.Fatalf("the victim's cluster: %q, %v", lines.Text(), err)
 		}
 		pids = append(pids, pid)
 	}
 	lines.Scan()
-	left := lines.Text()
+	childDir := lines.Text()
 	p.Kill()
 	err = poll(ctx, func() error {
 		for _, pid := range pids {
-			if !gone(pid) {
+			if !hasExited(pid) {
 				return fmt.Errorf("process %d is still there", pid)
 			}
 		}
@@ -247,11 +247,11 @@ func TestNobodySurvivesUs(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(left); err != nil {
+	if _, err := os.Stat(childDir); err != nil {
 		t.Fatalf("the victim's directory: %v", err)
 	}
-	sweep()
-	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s has not been swept: %v", left, err)
+	removeStaleDirs()
+	if _, err := os.Stat(childDir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s has not been swept: %v", childDir, err)
 	}
 }

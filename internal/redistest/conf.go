@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// dataConf is the configuration file of a data node; master is "" for the
+// dataNodeConf is the configuration file of a data node; master is "" for the
 // master itself. There is a file, and not only arguments, because Sentinel has
 // every node rewrite its configuration after a failover: so a restarted old
 // master comes back as what it was told to be last, as it does in production.
-func (o Options) dataConf(n *Node, master string) string {
+func (o Options) dataNodeConf(n *Node, master string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%sdir %s\n", listenConf(n), n.dir)
 	b.WriteString("protected-mode no\nappendonly no\nsave \"\"\n")
@@ -25,7 +25,7 @@ func (o Options) dataConf(n *Node, master string) string {
 		fmt.Fprintf(&b, "requirepass %q\nmasterauth %q\n", o.Password, o.Password)
 	}
 	if master != "" {
-		fmt.Fprintf(&b, "replicaof %s\n", spaced(master))
+		fmt.Fprintf(&b, "replicaof %s\n", spaceSeparated(master))
 	}
 	return b.String()
 }
@@ -41,7 +41,7 @@ func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) stri
 	}
 	name := o.MasterName
 	fmt.Fprintf(&b, "sentinel myid %s\n", id)
-	fmt.Fprintf(&b, "sentinel monitor %s %s %d\n", name, spaced(master), o.Quorum)
+	fmt.Fprintf(&b, "sentinel monitor %s %s %d\n", name, spaceSeparated(master), o.Quorum)
 	fmt.Fprintf(&b, "sentinel down-after-milliseconds %s %d\n", name, o.DownAfter.Milliseconds())
 	fmt.Fprintf(&b, "sentinel failover-timeout %s %d\n", name, o.FailoverTimeout.Milliseconds())
 	fmt.Fprintf(&b, "sentinel parallel-syncs %s 1\n", name)
@@ -49,7 +49,7 @@ func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) stri
 		fmt.Fprintf(&b, "sentinel auth-pass %s %q\n", name, o.Password)
 	}
 	for _, r := range replicas {
-		fmt.Fprintf(&b, "sentinel known-replica %s %s\n", name, spaced(r.Addr))
+		fmt.Fprintf(&b, "sentinel known-replica %s %s\n", name, spaceSeparated(r.Addr))
 	}
 	for _, line := range o.SentinelConf {
 		fmt.Fprintln(&b, line)
@@ -57,8 +57,8 @@ func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) stri
 	return b.String()
 }
 
-// monitored returns the master that a Sentinel's configuration file names.
-func monitored(conf string) (addr string, err error) {
+// monitoredMaster returns the master that a Sentinel's configuration file names.
+func monitoredMaster(conf string) (addr string, err error) {
 	f, err := os.Open(conf)
 	if err != nil {
 		return "", err
@@ -73,14 +73,14 @@ func monitored(conf string) (addr string, err error) {
 	return "", fmt.Errorf("%s: no line says sentinel monitor", conf)
 }
 
-// spaced writes host:port as "host port", as Redis' configuration has it.
-func spaced(addr string) string {
+// spaceSeparated writes host:port as "host port", as Redis' configuration has it.
+func spaceSeparated(addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
 	return host + " " + port
 }
 
-// newID makes a run id: 40 hexadecimal digits.
-func newID() string {
+// newRunID makes a run id: 40 hexadecimal digits.
+func newRunID() string {
 	var id [20]byte
 	rand.Read(id[:]) // never fails
 	return hex.EncodeToString(id[:])

@@ -12,45 +12,45 @@ import (
 // sent when they return, or at Flush.
 type Conn struct {
 	*redcon.Writer
-	script *Script
-	number int
+	server *ScriptedServer
+	id     int
 	socket net.Conn
-	net    net.Conn // the same, or TLS over it
+	stream net.Conn // the same, or TLS over it
 	proto  int      // 2 or 3
 
-	sending sync.Mutex // one sender at a time: the handler's Flush, or Publish
-	once    sync.Once
-	done    chan struct{}
+	writeMu   sync.Mutex // one sender at a time: the handler's Flush, or Publish
+	closeOnce sync.Once
+	done      chan struct{}
 
 	// Guarded by the script's lock.
-	loggedIn bool
-	channels map[string]bool
-	patterns map[string]bool
+	authenticated bool
+	channels      map[string]bool
+	patterns      map[string]bool
 }
 
-func newConn(s *Script, number int, nc net.Conn) *Conn {
-	c := &Conn{script: s, number: number, socket: nc, net: ofServer(nc), proto: 2, done: make(chan struct{}),
+func newConn(s *ScriptedServer, id int, nc net.Conn) *Conn {
+	c := &Conn{server: s, id: id, socket: nc, stream: wrapServerTLS(nc), proto: 2, done: make(chan struct{}),
 		channels: make(map[string]bool), patterns: make(map[string]bool)}
-	c.Writer = redcon.NewWriter(sender{c})
+	c.Writer = redcon.NewWriter(lockedWriter{c})
 	return c
 }
 
-// sender writes to the connection, whole buffers at a time.
-type sender struct{ c *Conn }
+// lockedWriter writes to the connection, whole buffers at a time.
+type lockedWriter struct{ c *Conn }
 
-func (s sender) Write(p []byte) (int, error) {
-	s.c.sending.Lock()
-	defer s.c.sending.Unlock()
-	return s.c.net.Write(p)
+func (s lockedWriter) Write(p []byte) (int, error) {
+	s.c.writeMu.Lock()
+	defer s.c.writeMu.Unlock()
+	return s.c.stream.Write(p)
 }
 
-// ear reads from the connection, and has the script's Overhear know.
-type ear struct{ c *Conn }
+// hookReader reads from the connection, and has the script's Overhear know.
+type hookReader struct{ c *Conn }
 
-func (e ear) Read(p []byte) (int, error) {
-	n, err := e.c.net.Read(p)
-	if hear := e.c.script.hears(); hear != nil && n > 0 {
-		hear(e.c, p[:n])
+func (e hookReader) Read(p []byte) (int, error) {
+	n, err := e.c.stream.Read(p)
+	if hook := e.c.server.readHook(); hook != nil && n > 0 {
+		hook(e.c, p[:n])
 		err = errors.Join(err, e.c.Flush())
 	}
 	return n, err
@@ -58,8 +58,8 @@ func (e ear) Read(p []byte) (int, error) {
 
 // serve reads and answers commands until either side closes the connection.
 func (c *Conn) serve() {
-	defer c.forget()
-	for commands := redcon.NewReader(ear{c}); ; {
+	defer c.unregister()
+	for commands := redcon.NewReader(hookReader{c}); ; {
 		cmd, err := commands.ReadCommand()
 		if err != nil {
 			return
@@ -68,23 +68,23 @@ func (c *Conn) serve() {
 		for i, a := range cmd.Args {
 			args[i] = string(a)
 		}
-		c.script.receive(c, args)(c, args)
+		c.server.dispatch(c, args)(c, args)
 		if c.Flush() != nil {
 			return
 		}
 	}
 }
 
-func (c *Conn) forget() {
+func (c *Conn) unregister() {
 	c.Cut()
-	c.script.mu.Lock()
-	defer c.script.mu.Unlock()
-	delete(c.script.conns, c)
-	c.script.change()
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	delete(c.server.conns, c)
+	c.server.notifyChanged()
 }
 
 // Number is the connection's number, as in Command: 1 for the first.
-func (c *Conn) Number() int { return c.number }
+func (c *Conn) Number() int { return c.id }
 
 // Proto is the protocol version that HELLO chose: 2 or 3.
 func (c *Conn) Proto() int { return c.proto }
@@ -94,7 +94,7 @@ func (c *Conn) Done() <-chan struct{} { return c.done }
 
 // Cut closes the connection. What was written but not sent is lost.
 func (c *Conn) Cut() {
-	c.once.Do(func() {
+	c.closeOnce.Do(func() {
 		close(c.done)
 		c.socket.Close()
 	})
@@ -120,7 +120,7 @@ func (c *Conn) WriteStrings(list ...string) {
 // RESP2.
 func (c *Conn) WriteMap(n int) {
 	if c.proto == 3 {
-		c.WriteRaw(header('%', n))
+		c.WriteRaw(aggregateHeader('%', n))
 		return
 	}
 	c.WriteArray(2 * n)
@@ -139,15 +139,15 @@ func (c *Conn) writeNull(resp2 string) {
 	c.WriteRaw([]byte(resp2))
 }
 
-// header is the first line of an aggregate.
-func header(kind byte, n int) []byte {
+// aggregateHeader is the first line of an aggregate.
+func aggregateHeader(kind byte, n int) []byte {
 	line := redcon.AppendArray(nil, n)
 	line[0] = kind
 	return line
 }
 
-// nothing answers nothing.
-func nothing(*Conn, []string) {}
+// noReply answers nothing.
+func noReply(*Conn, []string) {}
 
 // Hang answers nothing and reads no further, until the script cuts the
 // connection.
@@ -182,11 +182,11 @@ func Error(text string) Handler {
 // second, and so on; the last one answers all that follow.
 func InTurn(handlers ...Handler) Handler {
 	var mu sync.Mutex
-	turn := 0
+	next := 0
 	return func(c *Conn, args []string) {
 		mu.Lock()
-		h := handlers[min(turn, len(handlers)-1)]
-		turn++
+		h := handlers[min(next, len(handlers)-1)]
+		next++
 		mu.Unlock()
 		h(c, args)
 	}

@@ -8,19 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const dirPattern = "holdfast-redis-"
+const tempDirPrefix = "holdfast-redis-"
 
-// dir is a temporary directory with a locked file in it. The kernel drops the
+// tempDir is a temporary directory with a locked file in it. The kernel drops the
 // lock when its owner dies, which is how a later run knows what was left behind.
-type dir struct {
+type tempDir struct {
 	path string
 	lock *os.File
 }
 
-// newDir makes a directory, after it removed those of owners that are gone.
-func newDir() (*dir, error) {
-	sweep()
-	path, err := os.MkdirTemp("", dirPattern)
+// newTempDir makes a directory, after it removed those of owners that are gone.
+func newTempDir() (*tempDir, error) {
+	removeStaleDirs()
+	path, err := os.MkdirTemp("", tempDirPrefix)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func newDir() (*dir, error) {
 		os.RemoveAll(path)
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
-	return &dir{path: path, lock: lock}, nil
+	return &tempDir{path: path, lock: lock}, nil
 }
 
 func lockFile(path, name string, flag int) (*os.File, error) {
@@ -47,11 +47,11 @@ func lockFile(path, name string, flag int) (*os.File, error) {
 	return f, nil
 }
 
-// sweep removes the directories whose lock nobody holds. One without a lock
+// removeStaleDirs removes the directories whose lock nobody holds. One without a lock
 // file is being made just now: it is left alone.
-func sweep() {
-	left, _ := filepath.Glob(filepath.Join(os.TempDir(), dirPattern+"*"))
-	for _, path := range left {
+func removeStaleDirs() {
+	paths, _ := filepath.Glob(filepath.Join(os.TempDir(), tempDirPrefix+"*"))
+	for _, path := range paths {
 		if lock, err := lockFile(path, "lock", 0); err == nil {
 			os.RemoveAll(path)
 			lock.Close()
@@ -59,7 +59,7 @@ func sweep() {
 	}
 }
 
-func (d *dir) remove() error {
+func (d *tempDir) remove() error {
 	defer d.lock.Close()
 	return os.RemoveAll(d.path)
 }

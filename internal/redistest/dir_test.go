@@ -5,14 +5,14 @@ import (
 	"testing"
 )
 
-// TestDirsMadeAtOnce: who makes a directory is not taken for one that is gone.
-func TestDirsMadeAtOnce(t *testing.T) {
+// TestConcurrentTempDirs: who makes a directory is not taken for one that is gone.
+func TestConcurrentTempDirs(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			for range 200 {
-				d, err := newDir()
+				d, err := newTempDir()
 				if err == nil {
 					err = d.remove()
 				}
@@ -22,5 +22,5 @@ func TestDirsMadeAtOnce(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }

@@ -13,11 +13,11 @@ import (
 // counted, calls the master; without Sentinels the only one that itself says so.
 func (c *Cluster) Master(ctx context.Context) (*Node, error) {
 	if len(c.Sentinels) == 0 {
-		return c.selfMade(ctx)
+		return c.masterByRole(ctx)
 	}
 	var mu sync.Mutex
 	votes := make(map[string]int)
-	err := each(c.Sentinels, func(s *Node) error {
+	err := forEachNode(c.Sentinels, func(s *Node) error {
 		addr, err := s.masterAddr(ctx, c.opts.MasterName)
 		if err == nil {
 			mu.Lock()
@@ -50,7 +50,7 @@ func (n *Node) masterAddr(ctx context.Context, name string) (string, error) {
 	return net.JoinHostPort(fmt.Sprint(pair[0]), fmt.Sprint(pair[1])), nil
 }
 
-func (c *Cluster) selfMade(ctx context.Context) (*Node, error) {
+func (c *Cluster) masterByRole(ctx context.Context) (*Node, error) {
 	var masters []*Node
 	var errs []error
 	for _, n := range c.Nodes {
@@ -100,7 +100,7 @@ func (c *Cluster) Failover(ctx context.Context) error {
 				return nil
 			}
 			errs = append(errs, err)
-			if busy(err) {
+			if isFailoverBusy(err) {
 				break // another Sentinel would begin a second failover beside it
 			}
 		}
@@ -108,12 +108,12 @@ func (c *Cluster) Failover(ctx context.Context) error {
 	})
 }
 
-// busy reports whether the Sentinel will do a failover, but not now.
-func busy(err error) bool {
+// isFailoverBusy reports whether the Sentinel will do a failover, but not now.
+func isFailoverBusy(err error) bool {
 	return strings.HasPrefix(err.Error(), "INPROG") || strings.HasPrefix(err.Error(), "NOGOODSLAVE")
 }
 
-func port(addr string) string {
+func portOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr)
 	return port
 }

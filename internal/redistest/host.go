@@ -21,7 +21,7 @@ type Host struct {
 
 // NewHost makes an empty namespace. The caller closes it.
 func NewHost(name string) (*Host, error) {
-	back, err := leave()
+	restore, err := saveNamespace()
 	if err != nil {
 		return nil, err
 	}
@@ -29,26 +29,26 @@ func NewHost(name string) (*Host, error) {
 	if err = newNamespace(); err == nil {
 		ns, err = os.Open("/proc/thread-self/ns/net")
 	}
-	if err = errors.Join(err, back()); err != nil {
+	if err = errors.Join(err, restore()); err != nil {
 		return nil, fmt.Errorf("namespace for %s: %w", name, err)
 	}
 	return &Host{name: name, ns: ns}, nil
 }
 
-// leave prepares for a stay in another namespace: it pins the goroutine to its
+// saveNamespace prepares for a stay in another namespace: it pins the goroutine to its
 // thread and remembers the thread's own namespace. back returns there. If that
 // fails the thread stays pinned, and so dies with the goroutine: no other
 // goroutine ever runs in the wrong network.
-func leave() (back func() error, err error) {
+func saveNamespace() (restore func() error, err error) {
 	runtime.LockOSThread()
-	own, err := os.Open("/proc/thread-self/ns/net")
+	original, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
 		runtime.UnlockOSThread()
 		return nil, err
 	}
 	return func() error {
-		defer own.Close()
-		if err := enterNamespace(own); err != nil {
+		defer original.Close()
+		if err := enterNamespace(original); err != nil {
 			return fmt.Errorf("back to the own network namespace: %w", err)
 		}
 		runtime.UnlockOSThread()
@@ -63,14 +63,14 @@ func (h *Host) Inside(f func() error) error {
 	if h == nil {
 		return f()
 	}
-	back, err := leave()
+	restore, err := saveNamespace()
 	if err != nil {
 		return err
 	}
 	if err := enterNamespace(h.ns); err != nil {
-		return errors.Join(fmt.Errorf("enter %s: %w", h.name, err), back())
+		return errors.Join(fmt.Errorf("enter %s: %w", h.name, err), restore())
 	}
-	return errors.Join(f(), back())
+	return errors.Join(f(), restore())
 }
 
 // Addr is the host's address: 127.0.0.1 for this process' own network.

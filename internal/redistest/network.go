@@ -24,8 +24,8 @@ type network struct {
 	router *Host
 	hosts  []*Host // the nodes', then the endpoints'
 
-	mu  sync.Mutex
-	cut []string // the routing rules in force: "from A to B blackhole"
+	mu         sync.Mutex
+	blackholes []string // the routing rules in force: "from A to B blackhole"
 }
 
 // newNetwork makes hosts of these names that reach each other: nodes with 10.77.<i>.2
@@ -43,57 +43,57 @@ func (w *network) build(nodes, endpoints []string) (err error) {
 	if w.router, err = NewHost("router"); err != nil {
 		return err
 	}
-	if err := w.router.Inside(forward); err != nil {
+	if err := w.router.Inside(enableForwarding); err != nil {
 		return err
 	}
 	for i, name := range nodes {
-		if err := w.connect(name, i, 2, "addr add 10.77.%d.1/24 dev port%d", i, i); err != nil {
+		if err := w.addHost(name, i, 2, "addr add 10.77.%d.1/24 dev port%d", i, i); err != nil {
 			return err
 		}
 	}
 	segment := len(nodes)
-	if err := w.router.ip("link add lan type bridge stp_state 0 mcast_snooping 0",
+	if err := w.router.runIP("link add lan type bridge stp_state 0 mcast_snooping 0",
 		fmt.Sprintf("addr add 10.77.%d.1/24 dev lan", segment), "link set lan up"); err != nil {
 		return err
 	}
 	for i, name := range endpoints {
-		if err := w.connect(name, segment, 2+i, "link set port%d master lan", segment+i); err != nil {
+		if err := w.addHost(name, segment, 2+i, "link set port%d master lan", segment+i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// forward makes the namespace it runs in pass on what is not for itself.
-func forward() error {
+// enableForwarding makes the namespace it runs in pass on what is not for itself.
+func enableForwarding() error {
 	return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)
 }
 
-// connect makes the next host, 10.77.<segment>.<number>, and a link from it to a port of
+// addHost makes the next host, 10.77.<segment>.<number>, and a link from it to a port of
 // the router, with which this command is done there.
-func (w *network) connect(name string, segment, number int, command string, args ...any) error {
+func (w *network) addHost(name string, segment, hostNum int, command string, args ...any) error {
 	h, err := NewHost(name)
 	if err != nil {
 		return err
 	}
 	port := fmt.Sprintf("port%d", len(w.hosts))
 	w.hosts = append(w.hosts, h)
-	h.addr = fmt.Sprintf("10.77.%d.%d", segment, number)
-	err = w.router.ip(
+	h.addr = fmt.Sprintf("10.77.%d.%d", segment, hostNum)
+	err = w.router.runIP(
 		fmt.Sprintf("link add %s type veth peer name eth0 netns /proc/%d/fd/%d", port, os.Getpid(), h.ns.Fd()),
 		fmt.Sprintf(command, args...),
 		fmt.Sprintf("link set %s up", port))
 	if err != nil {
 		return err
 	}
-	return h.ip("link set lo up",
+	return h.runIP("link set lo up",
 		"link set eth0 up",
 		"addr add "+h.addr+"/24 dev eth0",
 		fmt.Sprintf("route add default via 10.77.%d.1", segment))
 }
 
-// ip runs commands of ip(8) inside the host, until one fails.
-func (h *Host) ip(commands ...string) error {
+// runIP runs commands of ip(8) inside the host, until one fails.
+func (h *Host) runIP(commands ...string) error {
 	cmd := exec.Command("ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n"))
 	var out bytes.Buffer
@@ -122,21 +122,21 @@ func (w *network) partition(a, b []*Host) error {
 				fmt.Sprintf("from %s to %s blackhole", y.addr, x.addr))
 		}
 	}
-	rules = slices.DeleteFunc(rules, func(r string) bool { return slices.Contains(w.cut, r) })
-	w.cut = append(w.cut, rules...)
-	return w.rules("add", rules)
+	rules = slices.DeleteFunc(rules, func(r string) bool { return slices.Contains(w.blackholes, r) })
+	w.blackholes = append(w.blackholes, rules...)
+	return w.applyRules("add", rules)
 }
 
 // heal removes all cuts.
 func (w *network) heal() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	cut := w.cut
-	w.cut = nil
-	return w.rules("del", cut)
+	rules := w.blackholes
+	w.blackholes = nil
+	return w.applyRules("del", rules)
 }
 
-func (w *network) rules(verb string, rules []string) error {
+func (w *network) applyRules(verb string, rules []string) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (w *network) rules(verb string, rules []string) error {
 	for i, r := range rules {
 		commands[i] = "rule " + verb + " " + r
 	}
-	return w.router.ip(commands...)
+	return w.router.runIP(commands...)
 }
 
 // close lets go of all namespaces.

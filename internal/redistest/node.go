@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// graceful is how long a node may take to stop on request, before it is killed.
-const graceful = 5 * time.Second
+// stopTimeout is how long a node may take to stop on request, before it is killed.
+const stopTimeout = 5 * time.Second
 
 // errPortTaken: another process had the node's port.
 var errPortTaken = errors.New("its port is taken")
@@ -41,22 +41,22 @@ type Node struct {
 	Addr string // host:port
 	Host *Host  // nil without Options.Namespaces
 
-	password string
-	dir      string
-	command  []string                       // how to start it
-	id       string                         // of a Sentinel: its id, as first configured
-	fresh    func(id, master string) string // of a Sentinel: the configuration of an empty one
+	password   string
+	dir        string
+	command    []string                       // how to start it
+	sentinelID string                         // of a Sentinel: its id, as first configured
+	emptyConf  func(id, master string) string // of a Sentinel: the configuration of an empty one
 
 	mu   sync.Mutex
 	proc *Process // the running or last one; never nil once started
 }
 
-func (n *Node) conf() string { return filepath.Join(n.dir, "redis.conf") }
-func (n *Node) log() string  { return filepath.Join(n.dir, "log") }
+func (n *Node) confPath() string { return filepath.Join(n.dir, "redis.conf") }
+func (n *Node) logPath() string  { return filepath.Join(n.dir, "log") }
 
 // start starts the process and waits until it answers.
 func (n *Node) start(ctx context.Context) error {
-	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(n.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -69,29 +69,29 @@ func (n *Node) start(ctx context.Context) error {
 		return fmt.Errorf("%s: %w", n.Name, err)
 	}
 	n.proc = proc
-	err = poll(ctx, func() error { return n.answers(ctx) })
+	err = poll(ctx, func() error { return n.checkStarted(ctx) })
 	if err != nil {
 		n.proc.Kill()
-		last := tail(n.Log(), 3)
-		if strings.Contains(last, "Address already in use") {
+		logTail := tail(n.Log(), 3)
+		if strings.Contains(logTail, "Address already in use") {
 			err = errors.Join(errPortTaken, err)
 		}
-		return fmt.Errorf("%s does not start: %w, saying %s", n.Name, err, last)
+		return fmt.Errorf("%s does not start: %w, saying %s", n.Name, err, logTail)
 	}
 	return nil
 }
 
-// answers reports whether this very process answers, with its data loaded.
-func (n *Node) answers(ctx context.Context) error {
+// checkStarted reports whether this very process answers, with its data loaded.
+func (n *Node) checkStarted(ctx context.Context) error {
 	if !n.proc.Alive() {
-		return final{fmt.Errorf("it ended: %v", n.proc.Wait())}
+		return permanentError{fmt.Errorf("it ended: %v", n.proc.Wait())}
 	}
 	if _, err := n.Do(ctx, "PING"); err != nil {
 		return err
 	}
 	info, err := n.Info(ctx, "server")
 	if err == nil && info["process_id"] != strconv.Itoa(n.proc.Pid()) {
-		err = final{fmt.Errorf("%w: process %s answers there", errPortTaken, info["process_id"])}
+		err = permanentError{fmt.Errorf("%w: process %s answers there", errPortTaken, info["process_id"])}
 	}
 	return err
 }
@@ -151,10 +151,10 @@ func (n *Node) stop() {
 	if !n.proc.Alive() {
 		return
 	}
-	defer time.AfterFunc(graceful, n.proc.Kill).Stop()
+	defer time.AfterFunc(stopTimeout, n.proc.Kill).Stop()
 	_ = n.proc.Thaw() // a frozen one could not stop
-	if n.id == "" {
-		ctx, cancel := context.WithTimeout(context.Background(), graceful)
+	if n.sentinelID == "" {
+		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		// A success has no reply, the connection just ends. A refusal (saving
 		// failed) leaves the process to the signal.
@@ -170,10 +170,10 @@ func (n *Node) stop() {
 // Restart starts the process again, on the same address, and waits until it
 // answers. One that still runs is ended before: by Stop if its data are to be
 // kept, else by Kill.
-func (n *Node) Restart(ctx context.Context, data Data) error {
+func (n *Node) Restart(ctx context.Context, mode Data) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if data == Keep {
+	if mode == Keep {
 		n.stop()
 	} else {
 		n.proc.Kill()
@@ -198,19 +198,19 @@ func (n *Node) wipe() error {
 			}
 		}
 	}
-	if n.fresh == nil {
+	if n.emptyConf == nil {
 		return nil
 	}
-	master, err := monitored(n.conf())
+	master, err := monitoredMaster(n.confPath())
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(n.conf(), []byte(n.fresh(newID(), master)), 0o600)
+	return os.WriteFile(n.confPath(), []byte(n.emptyConf(newRunID(), master)), 0o600)
 }
 
 // Log returns what the process, and those before it on this node, logged so far.
 func (n *Node) Log() string {
-	text, err := os.ReadFile(n.log())
+	text, err := os.ReadFile(n.logPath())
 	if err != nil {
 		return err.Error()
 	}

@@ -14,56 +14,56 @@ import (
 	"go.uber.org/goleak"
 )
 
-// reaches reports whether a PING from one host to a node is answered within the
+// pingFrom reports whether a PING from one host to a node is answered within the
 // time of ctx, over a connection of its own or one that exists.
-func reaches(ctx context.Context, from *Host, n *Node) error {
+func pingFrom(ctx context.Context, from *Host, n *Node) error {
 	_, err := (&Node{Name: n.Name, Addr: n.Addr, Host: from}).Do(ctx, "PING")
 	return err
 }
 
 func TestPartitionDropsSilentlyAndHeals(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	ctx := within(t, 30*time.Second)
+	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1, Namespaces: true})
 	defer c.Stop()
 	a, b, endpoint := c.Nodes[0], c.Nodes[1], c.Endpoint()
-	open, err := endpoint.DialContext(ctx, "tcp", a.Addr)
+	conn, err := endpoint.DialContext(ctx, "tcp", a.Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer open.Close()
+	defer conn.Close()
 
 	if err := c.Partition([]*Host{endpoint}, Hosts(a)); err != nil {
 		t.Fatal(err)
 	}
-	if err := reaches(ctx, endpoint, b); err != nil {
+	if err := pingFrom(ctx, endpoint, b); err != nil {
 		t.Errorf("a partition from one node cuts another: %v", err)
 	}
-	if err := reaches(ctx, b.Host, a); err != nil {
+	if err := pingFrom(ctx, b.Host, a); err != nil {
 		t.Errorf("the nodes are apart: %v", err)
 	}
-	brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	shortCtx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	var silence net.Error
-	if err := reaches(brief, endpoint, a); !errors.As(err, &silence) || !silence.Timeout() {
+	var netErr net.Error
+	if err := pingFrom(shortCtx, endpoint, a); !errors.As(err, &netErr) || !netErr.Timeout() {
 		t.Errorf("a dial across a partition is not silent: %v", err)
 	}
-	if _, err := open.Write([]byte("PING\r\n")); err != nil {
+	if _, err := conn.Write([]byte("PING\r\n")); err != nil {
 		t.Errorf("a write across a partition: %v", err)
 	}
-	_ = open.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
+	_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 	reply := make([]byte, 16)
-	if _, err := open.Read(reply); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if _, err := conn.Read(reply); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a read across a partition is not silent: %v", err)
 	}
 	if err := c.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	_ = open.SetReadDeadline(time.Now().Add(20 * time.Second))
-	if n, err := open.Read(reply); err != nil || string(reply[:n]) != "+PONG\r\n" {
+	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
+	if n, err := conn.Read(reply); err != nil || string(reply[:n]) != "+PONG\r\n" {
 		t.Errorf("after the partition: %q, %v", reply[:n], err)
 	}
-	if err := reaches(ctx, endpoint, a); err != nil {
+	if err := pingFrom(ctx, endpoint, a); err != nil {
 		t.Error(err)
 	}
 }
@@ -72,7 +72,7 @@ func TestPartitionDropsSilentlyAndHeals(t *testing.T) {
 // one Sentinel of three.
 func TestMinorityPartition(t *testing.T) {
 	t.Parallel()
-	ctx := within(t, failing)
+	ctx := timeoutContext(t, failoverTestTimeout)
 	c := New(t, Options{Replicas: 2, Sentinels: 3, Namespaces: true, DownAfter: 500 * time.Millisecond})
 	minority := append(Hosts(c.Nodes[0], c.Sentinels[0]), c.Endpoint())
 	if err := c.Partition(minority, nil); err != nil {
@@ -85,19 +85,19 @@ func TestMinorityPartition(t *testing.T) {
 	if addr, err := c.Sentinels[0].masterAddr(ctx, c.Name()); err != nil || addr != c.Nodes[0].Addr {
 		t.Errorf("the Sentinel that is cut off names %s, %v", addr, err)
 	}
-	if err := reaches(ctx, c.Endpoint(), c.Nodes[0]); err != nil {
+	if err := pingFrom(ctx, c.Endpoint(), c.Nodes[0]); err != nil {
 		t.Errorf("the endpoint does not reach its own side: %v", err)
 	}
 	if err := c.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	if err := reaches(ctx, c.Endpoint(), master); err != nil {
+	if err := pingFrom(ctx, c.Endpoint(), master); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestEndpointRunsPrograms(t *testing.T) {
-	ctx := within(t, 30*time.Second)
+	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Namespaces: true})
 	l, err := c.Endpoint().Listen("tcp", net.JoinHostPort(c.Endpoint().Addr(), "0"))
 	if err != nil {

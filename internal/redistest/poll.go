@@ -12,42 +12,42 @@ const (
 	awaitTimeout = 60 * time.Second
 	// The pause between two looks at a condition grows by a quarter each time,
 	// within these bounds: quick for what is quick, light for what takes long.
-	shortestPause = 5 * time.Millisecond
-	longestPause  = 100 * time.Millisecond
+	minPollInterval = 5 * time.Millisecond
+	maxPollInterval = 100 * time.Millisecond
 )
 
-// bounded gives a context a deadline if it has none.
-func bounded(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+// withDefaultTimeout gives a context a deadline if it has none.
+func withDefaultTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, d)
 }
 
-// final marks an error that no further waiting will cure.
-type final struct{ error }
+// permanentError marks an error that no further waiting will cure.
+type permanentError struct{ error }
 
-func (f final) Unwrap() error { return f.error }
+func (f permanentError) Unwrap() error { return f.error }
 
 // poll calls check until it returns nil, a final error, or until ctx ends: then
 // poll returns the last thing that was not right yet.
 func poll(ctx context.Context, check func() error) error {
-	ctx, cancel := bounded(ctx, awaitTimeout)
+	ctx, cancel := withDefaultTimeout(ctx, awaitTimeout)
 	defer cancel()
-	pause := shortestPause
-	timer := time.NewTimer(pause)
+	interval := minPollInterval
+	timer := time.NewTimer(interval)
 	defer timer.Stop()
 	for {
 		err := check()
-		if err == nil || errors.As(err, new(final)) {
+		if err == nil || errors.As(err, new(permanentError)) {
 			return err
 		}
-		timer.Reset(pause)
+		timer.Reset(interval)
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w, and waiting ended: %w", err, context.Cause(ctx))
 		case <-timer.C:
 		}
-		pause = min(pause*5/4, longestPause)
+		interval = min(interval*5/4, maxPollInterval)
 	}
 }

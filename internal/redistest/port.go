@@ -14,35 +14,35 @@ import (
 // process takes its ports from a block of its own: two that choose at the same
 // time would choose the same ones.
 const (
-	lowestPort = 10000
-	blocks     = 44
-	blockSize  = 500
+	minPort       = 10000
+	numPortBlocks = 44
+	portBlockSize = 500
 )
 
-// block listens on the first port of this process' block until the process ends,
+// reservePortBlock listens on the first port of this process' block until the process ends,
 // which keeps others out.
-var block = sync.OnceValues(func() (net.Listener, error) {
-	for _, n := range rand.Perm(blocks) {
-		if l, err := listenAt(lowestPort + n*blockSize); err == nil {
+var reservePortBlock = sync.OnceValues(func() (net.Listener, error) {
+	for _, n := range rand.Perm(numPortBlocks) {
+		if l, err := listenAt(minPort + n*portBlockSize); err == nil {
 			return l, nil
 		}
 	}
-	return nil, fmt.Errorf("all %d blocks of loopback ports from %d on are in use", blocks, lowestPort)
+	return nil, fmt.Errorf("all %d blocks of loopback ports from %d on are in use", numPortBlocks, minPort)
 })
 
-// given counts the ports that were given. They go round, so that none is given to
+// portCounter counts the ports that were given. They go round, so that none is given to
 // two nodes that have not started yet.
-var given atomic.Uint32
+var portCounter atomic.Uint32
 
 // FreePort returns a TCP port of 127.0.0.1 that nobody listens on and that this
 // process was not given lately. A program that is no test may take it before its use.
 func FreePort() (int, error) {
-	mine, err := block()
+	block, err := reservePortBlock()
 	if err != nil {
 		return 0, err
 	}
-	for range blockSize {
-		port := mine.Addr().(*net.TCPAddr).Port + 1 + int(given.Add(1)%(blockSize-1))
+	for range portBlockSize {
+		port := block.Addr().(*net.TCPAddr).Port + 1 + int(portCounter.Add(1)%(portBlockSize-1))
 		if l, err := listenAt(port); err == nil {
 			return port, l.Close()
 		}

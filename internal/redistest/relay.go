@@ -11,25 +11,25 @@ import (
 // Relay passes connections on to a server and keeps back for a while what that one says: a replica
 // that follows its master by way of a Relay lags by so much.
 type Relay struct {
-	ln    net.Listener
-	to    string
-	delay atomic.Int64
-	alter atomic.Pointer[func(said []byte)]
+	ln      net.Listener
+	target  string
+	delay   atomic.Int64
+	rewrite atomic.Pointer[func(data []byte)]
 
-	mu     sync.Mutex
-	conns  map[net.Conn]bool // whether it is a client's; nil: closed
-	active sync.WaitGroup
+	mu    sync.Mutex
+	conns map[net.Conn]bool // whether it is a client's; nil: closed
+	wg    sync.WaitGroup
 }
 
 // NewRelay begins to pass on to an address. The caller must Close it.
-func NewRelay(to string, delay time.Duration) (*Relay, error) {
+func NewRelay(target string, delay time.Duration) (*Relay, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	r := &Relay{ln: ln, to: to, conns: map[net.Conn]bool{}}
+	r := &Relay{ln: ln, target: target, conns: map[net.Conn]bool{}}
 	r.Delay(delay)
-	r.active.Go(r.accept)
+	r.wg.Go(r.acceptLoop)
 	return r, nil
 }
 
@@ -40,14 +40,14 @@ func (r *Relay) Addr() string { return r.ln.Addr().String() }
 func (r *Relay) Delay(d time.Duration) { r.delay.Store(int64(d)) }
 
 // Alter has what the server says from now on changed in place before it is passed on.
-func (r *Relay) Alter(change func(said []byte)) { r.alter.Store(&change) }
+func (r *Relay) Alter(rewrite func(data []byte)) { r.rewrite.Store(&rewrite) }
 
 // Say sends all clients a reply that the server has not given.
 func (r *Relay) Say(reply string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for c, client := range r.conns {
-		if client {
+	for c, isClient := range r.conns {
+		if isClient {
 			io.WriteString(c, reply)
 		}
 	}
@@ -62,41 +62,41 @@ func (r *Relay) Close() {
 	}
 	r.conns = nil
 	r.mu.Unlock()
-	r.active.Wait()
+	r.wg.Wait()
 }
 
-func (r *Relay) accept() {
+func (r *Relay) acceptLoop() {
 	for {
-		near, err := r.ln.Accept()
+		client, err := r.ln.Accept()
 		if err != nil {
 			return
 		}
-		far, err := net.Dial("tcp", r.to)
+		server, err := net.Dial("tcp", r.target)
 		if err != nil {
-			near.Close()
+			client.Close()
 			continue
 		}
-		if !r.keep(near, far) {
+		if !r.register(client, server) {
 			return
 		}
-		r.active.Go(func() { io.Copy(far, near); far.Close() })
-		r.active.Go(func() { r.slowly(near, far); near.Close(); r.drop(near, far) })
+		r.wg.Go(func() { io.Copy(server, client); server.Close() })
+		r.wg.Go(func() { r.copyDelayed(client, server); client.Close(); r.unregister(client, server) })
 	}
 }
 
-func (r *Relay) keep(near, far net.Conn) bool {
+func (r *Relay) register(client, server net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.conns == nil {
-		near.Close()
-		far.Close()
+		client.Close()
+		server.Close()
 		return false
 	}
-	r.conns[near], r.conns[far] = true, false
+	r.conns[client], r.conns[server] = true, false
 	return true
 }
 
-func (r *Relay) drop(conns ...net.Conn) {
+func (r *Relay) unregister(conns ...net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range conns {
@@ -104,31 +104,31 @@ func (r *Relay) drop(conns ...net.Conn) {
 	}
 }
 
-// late is what has come, and when it is to be passed on.
-type late struct {
-	bytes []byte
-	due   time.Time
+// delayedChunk is what has come, and when it is to be passed on.
+type delayedChunk struct {
+	data   []byte
+	sendAt time.Time
 }
 
-func (r *Relay) slowly(to, from net.Conn) {
-	chunks := make(chan late, 1<<12)
-	r.active.Go(func() {
+func (r *Relay) copyDelayed(dst, src net.Conn) {
+	chunks := make(chan delayedChunk, 1<<12)
+	r.wg.Go(func() {
 		defer close(chunks)
 		for {
 			b := make([]byte, 16<<10)
-			n, err := from.Read(b)
+			n, err := src.Read(b)
 			if err != nil {
 				return
 			}
-			if change := r.alter.Load(); change != nil {
-				(*change)(b[:n])
+			if rewrite := r.rewrite.Load(); rewrite != nil {
+				(*rewrite)(b[:n])
 			}
-			chunks <- late{b[:n], time.Now().Add(time.Duration(r.delay.Load()))}
+			chunks <- delayedChunk{b[:n], time.Now().Add(time.Duration(r.delay.Load()))}
 		}
 	})
 	for c := range chunks {
-		time.Sleep(time.Until(c.due))
-		to.Write(c.bytes) // if it has gone, the rest is for nobody
+		time.Sleep(time.Until(c.sendAt))
+		dst.Write(c.data) // if it has gone, the rest is for nobody
 	}
-	from.Close()
+	src.Close()
 }

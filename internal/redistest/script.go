@@ -25,36 +25,36 @@ type Command struct {
 	Args []string
 }
 
-// Script is a server that speaks RESP and does exactly what it is told: what it
+// ScriptedServer is a server that speaks RESP and does exactly what it is told: what it
 // answers to each command can be changed at any time, and it can refuse, hang,
 // cut, and answer half a frame. It records every command before it answers. It
 // knows no command by itself but the subscribing ones.
-type Script struct {
+type ScriptedServer struct {
 	addr string
 
-	mu       sync.Mutex // guards what follows
-	listener net.Listener
-	closed   bool
-	silent   bool
-	handlers map[string]Handler // by upper-case name
-	hear     func(*Conn, []byte)
-	conns    map[*Conn]struct{}
-	accepted int
-	commands []Command
-	taken    map[string]int // how many of commands AwaitCommand has seen, by name
-	username string
-	password string
-	changed  chan struct{} // closed and replaced whenever something of the above changes
+	mu          sync.Mutex // guards what follows
+	listener    net.Listener
+	closed      bool
+	silent      bool
+	handlers    map[string]Handler // by upper-case name
+	onRead      func(*Conn, []byte)
+	conns       map[*Conn]struct{}
+	lastConnID  int
+	commands    []Command
+	awaitCursor map[string]int // how many of commands AwaitCommand has seen, by name
+	username    string
+	password    string
+	changed     chan struct{} // closed and replaced whenever something of the above changes
 
-	running sync.WaitGroup // accept loops and connections
+	wg sync.WaitGroup // accept loops and connections
 }
 
-// NewScript starts a script on a loopback port for a test, and closes it at the
+// NewScriptedServer starts a script on a loopback port for a test, and closes it at the
 // test's end.
-func NewScript(tb testing.TB) *Script {
+func NewScriptedServer(tb testing.TB) *ScriptedServer {
 	tb.Helper()
 	suite.Uses(tb, suite.TLS)
-	s, err := Listen("")
+	s, err := ListenScripted("")
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -62,9 +62,9 @@ func NewScript(tb testing.TB) *Script {
 	return s
 }
 
-// Listen starts a script on addr; "" is a free port of 127.0.0.1. The caller must
+// ListenScripted starts a script on addr; "" is a free port of 127.0.0.1. The caller must
 // Close it.
-func Listen(addr string) (*Script, error) {
+func ListenScripted(addr string) (*ScriptedServer, error) {
 	if addr == "" {
 		port, err := FreePort()
 		if err != nil {
@@ -72,15 +72,15 @@ func Listen(addr string) (*Script, error) {
 		}
 		addr = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	s := &Script{
-		addr:     addr,
-		handlers: make(map[string]Handler),
-		conns:    make(map[*Conn]struct{}),
-		taken:    make(map[string]int),
-		changed:  make(chan struct{}),
+	s := &ScriptedServer{
+		addr:        addr,
+		handlers:    make(map[string]Handler),
+		conns:       make(map[*Conn]struct{}),
+		awaitCursor: make(map[string]int),
+		changed:     make(chan struct{}),
 	}
-	maps.Copy(s.handlers, pubsub)
-	if err := s.Accept(); err != nil {
+	maps.Copy(s.handlers, pubsubHandlers)
+	if err := s.AcceptConns(); err != nil {
 		return nil, err
 	}
 	s.addr = s.listener.Addr().String() // addr may have named port 0
@@ -88,10 +88,10 @@ func Listen(addr string) (*Script, error) {
 }
 
 // Addr is the script's host:port; it stays the same.
-func (s *Script) Addr() string { return s.addr }
+func (s *ScriptedServer) Addr() string { return s.addr }
 
-// Accept takes new connections again after Refuse.
-func (s *Script) Accept() error {
+// AcceptConns takes new connections again after Refuse.
+func (s *ScriptedServer) AcceptConns() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || s.listener != nil {
@@ -102,12 +102,12 @@ func (s *Script) Accept() error {
 		return fmt.Errorf("scripted server: %w", err)
 	}
 	s.listener = l
-	s.running.Go(func() { s.acceptAll(l) })
+	s.wg.Go(func() { s.acceptLoop(l) })
 	return nil
 }
 
-// acceptAll ends when the listener is closed, by Refuse or Close.
-func (s *Script) acceptAll(l net.Listener) {
+// acceptLoop ends when the listener is closed, by Refuse or Close.
+func (s *ScriptedServer) acceptLoop(l net.Listener) {
 	for {
 		nc, err := l.Accept()
 		if err != nil {
@@ -119,18 +119,18 @@ func (s *Script) acceptAll(l net.Listener) {
 			nc.Close()
 			return
 		}
-		s.accepted++
-		c := newConn(s, s.accepted, nc)
+		s.lastConnID++
+		c := newConn(s, s.lastConnID, nc)
 		s.conns[c] = struct{}{}
-		s.running.Go(c.serve)
-		s.change()
+		s.wg.Go(c.serve)
+		s.notifyChanged()
 		s.mu.Unlock()
 	}
 }
 
 // Refuse closes the listener, so that new connections are refused by the kernel.
 // Those that exist stay.
-func (s *Script) Refuse() {
+func (s *ScriptedServer) Refuse() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.listener != nil {
@@ -140,7 +140,7 @@ func (s *Script) Refuse() {
 }
 
 // Cut closes all connections.
-func (s *Script) Cut() {
+func (s *ScriptedServer) Cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
@@ -151,7 +151,7 @@ func (s *Script) Cut() {
 // Silence makes the script accept, read and record as before but answer nothing,
 // as a frozen process whose kernel still accepts. What came meanwhile is not
 // answered later.
-func (s *Script) Silence(on bool) {
+func (s *ScriptedServer) Silence(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.silent = on
@@ -160,26 +160,26 @@ func (s *Script) Silence(on bool) {
 // Require makes every connection log in with AUTH or HELLO before anything else.
 // An empty password asks for nothing, an empty username means "default".
 // Connections that are logged in stay so.
-func (s *Script) Require(username, password string) {
+func (s *ScriptedServer) Require(username, password string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.username, s.password = username, password
 }
 
 // Close ends the listener and all connections and waits for their goroutines.
-func (s *Script) Close() {
+func (s *ScriptedServer) Close() {
 	s.mu.Lock()
 	s.closed = true // no Accept from here on
 	s.mu.Unlock()
 	s.Refuse()
 	s.Cut()
-	s.running.Wait()
+	s.wg.Wait()
 }
 
 // Handle makes h the answer to a command from now on. The name is of one or two
 // words ("SENTINEL MASTER"), of which two go first; "" is every command that has
 // no handler of its own. A nil h makes the command unknown.
-func (s *Script) Handle(name string, h Handler) {
+func (s *ScriptedServer) Handle(name string, h Handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h == nil {
@@ -191,29 +191,29 @@ func (s *Script) Handle(name string, h Handler) {
 
 // Overhear has f see all bytes as they come, before the commands that they belong to
 // are whole. It runs on the connection's goroutine and may answer, as handlers do.
-func (s *Script) Overhear(f func(c *Conn, b []byte)) {
+func (s *ScriptedServer) Overhear(f func(c *Conn, b []byte)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.hear = f
+	s.onRead = f
 }
 
-func (s *Script) hears() func(*Conn, []byte) {
+func (s *ScriptedServer) readHook() func(*Conn, []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.hear
+	return s.onRead
 }
 
-// receive records a command and says how to answer it.
-func (s *Script) receive(c *Conn, args []string) Handler {
+// dispatch records a command and says how to answer it.
+func (s *ScriptedServer) dispatch(c *Conn, args []string) Handler {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.commands = append(s.commands, Command{Conn: c.number, Args: args})
-	s.change()
+	s.commands = append(s.commands, Command{Conn: c.id, Args: args})
+	s.notifyChanged()
 	name := strings.ToUpper(args[0])
 	switch {
 	case s.silent:
-		return nothing
-	case s.password != "" && !c.loggedIn && name != "AUTH" && name != "HELLO":
+		return noReply
+	case s.password != "" && !c.authenticated && name != "AUTH" && name != "HELLO":
 		return Error("NOAUTH Authentication required.")
 	}
 	if len(args) > 1 {
@@ -227,10 +227,10 @@ func (s *Script) receive(c *Conn, args []string) Handler {
 	if h, ok := s.handlers[""]; ok {
 		return h
 	}
-	return unknown
+	return unknownCommand
 }
 
-func unknown(c *Conn, args []string) {
+func unknownCommand(c *Conn, args []string) {
 	text := fmt.Sprintf("ERR unknown command '%s', with args beginning with: ", args[0])
 	for _, a := range args[1:] {
 		text += "'" + a + "' "
@@ -239,23 +239,23 @@ func unknown(c *Conn, args []string) {
 }
 
 // Commands returns everything that was received so far.
-func (s *Script) Commands() []Command {
+func (s *ScriptedServer) Commands() []Command {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.commands)
 }
 
 // Count says how many commands of that name (one or more words) were received.
-func (s *Script) Count(name string) (n int) {
+func (s *ScriptedServer) Count(name string) (n int) {
 	for _, cmd := range s.Commands() {
-		if cmd.is(name) {
+		if cmd.matches(name) {
 			n++
 		}
 	}
 	return n
 }
 
-func (c Command) is(name string) bool {
+func (c Command) matches(name string) bool {
 	words := strings.Fields(name)
 	return len(words) <= len(c.Args) && slices.EqualFunc(words, c.Args[:len(words)], strings.EqualFold)
 }
@@ -263,11 +263,11 @@ func (c Command) is(name string) bool {
 // AwaitCommand returns the next command of that name (one or more words) which
 // no earlier AwaitCommand with the same name has returned, and waits for it if
 // it has not come yet.
-func (s *Script) AwaitCommand(ctx context.Context, name string) (cmd Command, err error) {
+func (s *ScriptedServer) AwaitCommand(ctx context.Context, name string) (cmd Command, err error) {
 	err = s.await(ctx, "the command "+name, func() bool {
-		for i, received := range s.commands[s.taken[name]:] {
-			if received.is(name) {
-				s.taken[name] += i + 1
+		for i, received := range s.commands[s.awaitCursor[name]:] {
+			if received.matches(name) {
+				s.awaitCursor[name] += i + 1
 				cmd = received
 				return true
 			}
@@ -278,22 +278,22 @@ func (s *Script) AwaitCommand(ctx context.Context, name string) (cmd Command, er
 }
 
 // Conns is the number of open connections.
-func (s *Script) Conns() int {
+func (s *ScriptedServer) Conns() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.conns)
 }
 
-// AwaitConns waits until exactly n connections are open.
-func (s *Script) AwaitConns(ctx context.Context, n int) error {
+// AwaitConnCount waits until exactly n connections are open.
+func (s *ScriptedServer) AwaitConnCount(ctx context.Context, n int) error {
 	return s.await(ctx, fmt.Sprintf("%d connections", n), func() bool { return len(s.conns) == n })
 }
 
 // await waits until holds, which is called under the lock, is true.
-func (s *Script) await(ctx context.Context, what string, holds func() bool) error {
+func (s *ScriptedServer) await(ctx context.Context, what string, cond func() bool) error {
 	for {
 		s.mu.Lock()
-		ok, changed := holds(), s.changed
+		ok, changed := cond(), s.changed
 		s.mu.Unlock()
 		if ok {
 			return nil
@@ -306,8 +306,8 @@ func (s *Script) await(ctx context.Context, what string, holds func() bool) erro
 	}
 }
 
-// change wakes everybody who awaits something. The lock must be held.
-func (s *Script) change() {
+// notifyChanged wakes everybody who awaits something. The lock must be held.
+func (s *ScriptedServer) notifyChanged() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }

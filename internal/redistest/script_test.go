@@ -15,14 +15,14 @@ import (
 	"go.uber.org/goleak"
 )
 
-// plain is a bare connection to a scripted server.
-type plain struct {
+// rawClient is a bare connection to a scripted server.
+type rawClient struct {
 	net.Conn
 	t *testing.T
 	r *bufio.Reader
 }
 
-func dial(t *testing.T, addr string) *plain {
+func dial(t *testing.T, addr string) *rawClient {
 	t.Helper()
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -30,17 +30,17 @@ func dial(t *testing.T, addr string) *plain {
 	}
 	t.Cleanup(func() { nc.Close() })
 	_ = nc.SetDeadline(time.Now().Add(20 * time.Second))
-	return &plain{nc, t, bufio.NewReader(nc)}
+	return &rawClient{nc, t, bufio.NewReader(nc)}
 }
 
-func (p *plain) send(text string) {
+func (p *rawClient) send(text string) {
 	p.t.Helper()
 	if _, err := io.WriteString(p, text); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
-func (p *plain) expect(text string) {
+func (p *rawClient) expect(text string) {
 	p.t.Helper()
 	got := make([]byte, len(text))
 	if n, err := io.ReadFull(p.r, got); err != nil || string(got) != text {
@@ -48,8 +48,8 @@ func (p *plain) expect(text string) {
 	}
 }
 
-// quiet says that nothing more comes within a moment.
-func (p *plain) quiet() {
+// expectSilence says that nothing more comes within a moment.
+func (p *rawClient) expectSilence() {
 	p.t.Helper()
 	_ = p.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	defer func() { _ = p.SetReadDeadline(time.Now().Add(20 * time.Second)) }()
@@ -58,8 +58,8 @@ func (p *plain) quiet() {
 	}
 }
 
-func TestScriptAnswersAsTold(t *testing.T) {
-	s := NewScript(t)
+func TestScriptedServerHandlers(t *testing.T) {
+	s := NewScriptedServer(t)
 	p := dial(t, s.Addr())
 	p.send("PING x\r\n")
 	p.expect("-ERR unknown command 'PING', with args beginning with: 'x' \r\n")
@@ -78,28 +78,28 @@ func TestScriptAnswersAsTold(t *testing.T) {
 	}
 }
 
-func TestScriptMisbehaves(t *testing.T) {
-	ctx := within(t, 20*time.Second)
-	s := NewScript(t)
+func TestScriptedServerFaults(t *testing.T) {
+	ctx := timeoutContext(t, 20*time.Second)
+	s := NewScriptedServer(t)
 	s.Handle("HALF", Half("$10\r\nabc"))
 	s.Handle("HANG", Hang)
 	s.Handle("CUT", Cut)
 	s.Handle("RESET", func(c *Conn, _ []string) { c.Reset() })
 	s.Handle("PING", OK)
 
-	half := dial(t, s.Addr())
-	half.send("PING\r\nHALF\r\nPING\r\n")
-	half.expect("+OK\r\n$10\r\nabc")
-	half.quiet()
+	partial := dial(t, s.Addr())
+	partial.send("PING\r\nHALF\r\nPING\r\n")
+	partial.expect("+OK\r\n$10\r\nabc")
+	partial.expectSilence()
 	hang := dial(t, s.Addr())
 	hang.send("HANG\r\nPING\r\n")
 	if _, err := s.AwaitCommand(ctx, "HANG"); err != nil {
 		t.Fatal(err)
 	}
-	hang.quiet()
-	cut := dial(t, s.Addr())
-	cut.send("CUT\r\n")
-	if _, err := cut.r.ReadByte(); !errors.Is(err, io.EOF) {
+	hang.expectSilence()
+	closed := dial(t, s.Addr())
+	closed.send("CUT\r\n")
+	if _, err := closed.r.ReadByte(); !errors.Is(err, io.EOF) {
 		t.Errorf("a cut connection: %v", err)
 	}
 	reset := dial(t, s.Addr())
@@ -120,15 +120,15 @@ func TestScriptMisbehaves(t *testing.T) {
 	s.Silence(false)
 	silent.send("PING\r\n")
 	silent.expect("+OK\r\n")
-	silent.quiet()
+	silent.expectSilence()
 }
 
-func TestScriptRefusesAndAccepts(t *testing.T) {
-	ctx := within(t, 20*time.Second)
-	s := NewScript(t)
+func TestScriptedServerRefusesAndAcceptsConns(t *testing.T) {
+	ctx := timeoutContext(t, 20*time.Second)
+	s := NewScriptedServer(t)
 	s.Handle("PING", OK)
 	old := dial(t, s.Addr())
-	if err := s.AwaitConns(ctx, 1); err != nil {
+	if err := s.AwaitConnCount(ctx, 1); err != nil {
 		t.Fatal(err)
 	}
 	s.Refuse()
@@ -137,15 +137,15 @@ func TestScriptRefusesAndAccepts(t *testing.T) {
 	}
 	old.send("PING\r\n")
 	old.expect("+OK\r\n")
-	if err := s.Accept(); err != nil {
+	if err := s.AcceptConns(); err != nil {
 		t.Fatal(err)
 	}
 	dial(t, s.Addr()).send("PING\r\n")
-	if err := s.AwaitConns(ctx, 2); err != nil {
+	if err := s.AwaitConnCount(ctx, 2); err != nil {
 		t.Fatal(err)
 	}
 	s.Cut()
-	if err := s.AwaitConns(ctx, 0); err != nil {
+	if err := s.AwaitConnCount(ctx, 0); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := old.r.ReadByte(); !errors.Is(err, io.EOF) {
@@ -153,8 +153,8 @@ func TestScriptRefusesAndAccepts(t *testing.T) {
 	}
 }
 
-func TestScriptAwaits(t *testing.T) {
-	s := NewScript(t)
+func TestAwaitCommand(t *testing.T) {
+	s := NewScriptedServer(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if _, err := s.AwaitCommand(ctx, "PING"); !errors.Is(err, context.DeadlineExceeded) {
@@ -162,7 +162,7 @@ func TestScriptAwaits(t *testing.T) {
 	}
 	p := dial(t, s.Addr())
 	p.send("CLIENT SETNAME a\r\nclient setname b\r\n")
-	ctx = within(t, 20*time.Second)
+	ctx = timeoutContext(t, 20*time.Second)
 	for _, name := range []string{"a", "b"} {
 		if cmd, err := s.AwaitCommand(ctx, "CLIENT SETNAME"); err != nil || cmd.Args[2] != name {
 			t.Errorf("received %v, %v, instead of name %s", cmd, err, name)
@@ -174,12 +174,12 @@ func TestScriptAwaits(t *testing.T) {
 }
 
 func TestPublish(t *testing.T) {
-	ctx := within(t, 20*time.Second)
+	ctx := timeoutContext(t, 20*time.Second)
 	n := NewScriptedNode(t)
-	two, three := dial(t, n.Addr()), dial(t, n.Addr())
-	two.send("SUBSCRIBE a b\r\n")
-	two.expect("*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*3\r\n$9\r\nsubscribe\r\n$1\r\nb\r\n:2\r\n")
-	three.send("HELLO 3\r\nPSUBSCRIBE +*\r\n")
+	resp2, resp3 := dial(t, n.Addr()), dial(t, n.Addr())
+	resp2.send("SUBSCRIBE a b\r\n")
+	resp2.expect("*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*3\r\n$9\r\nsubscribe\r\n$1\r\nb\r\n:2\r\n")
+	resp3.send("HELLO 3\r\nPSUBSCRIBE +*\r\n")
 	if err := n.AwaitSubscriber(ctx, "+*"); err != nil {
 		t.Fatal(err)
 	}
@@ -189,33 +189,33 @@ func TestPublish(t *testing.T) {
 	if got := []int{n.Publish("b", "x"), n.Publish("+sdown", "y"), n.Publish("c", "z")}; !slices.Equal(got, []int{1, 1, 0}) {
 		t.Errorf("receivers: %v", got)
 	}
-	two.expect("*3\r\n$7\r\nmessage\r\n$1\r\nb\r\n$1\r\nx\r\n")
-	two.send("UNSUBSCRIBE b\r\nPING\r\n")
-	two.expect("*3\r\n$11\r\nunsubscribe\r\n$1\r\nb\r\n:1\r\n*2\r\n$4\r\npong\r\n$0\r\n\r\n")
-	three.expect("%7\r\n$6\r\nserver\r\n")
+	resp2.expect("*3\r\n$7\r\nmessage\r\n$1\r\nb\r\n$1\r\nx\r\n")
+	resp2.send("UNSUBSCRIBE b\r\nPING\r\n")
+	resp2.expect("*3\r\n$11\r\nunsubscribe\r\n$1\r\nb\r\n:1\r\n*2\r\n$4\r\npong\r\n$0\r\n\r\n")
+	resp3.expect("%7\r\n$6\r\nserver\r\n")
 	for line := ""; line != ">4\r\n"; {
 		var err error
-		if line, err = three.r.ReadString('\n'); err != nil {
+		if line, err = resp3.r.ReadString('\n'); err != nil {
 			t.Fatal("no push: ", err)
 		}
 	}
-	three.expect("$8\r\npmessage\r\n$2\r\n+*\r\n$6\r\n+sdown\r\n$1\r\ny\r\n")
+	resp3.expect("$8\r\npmessage\r\n$2\r\n+*\r\n$6\r\n+sdown\r\n$1\r\ny\r\n")
 }
 
-func TestScriptCloseLeavesNothing(t *testing.T) {
+func TestScriptedServerCloseCleansUp(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	s, err := Listen("")
+	s, err := ListenScripted("")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Handle("HANG", Hang)
 	p := dial(t, s.Addr())
 	p.send("HANG\r\n")
-	if _, err := s.AwaitCommand(within(t, 20*time.Second), "HANG"); err != nil {
+	if _, err := s.AwaitCommand(timeoutContext(t, 20*time.Second), "HANG"); err != nil {
 		t.Fatal(err)
 	}
 	s.Close()
-	if err := s.Accept(); err != nil {
+	if err := s.AcceptConns(); err != nil {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", s.Addr()); !errors.Is(err, syscall.ECONNREFUSED) {

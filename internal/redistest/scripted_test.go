@@ -15,12 +15,12 @@ import (
 func TestScriptedNodeWithGoRedis(t *testing.T) {
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
-			ctx := within(t, 20*time.Second)
+			ctx := timeoutContext(t, 20*time.Second)
 			n := NewScriptedNode(t)
 			n.Require("", "secret")
-			stranger := redis.NewClient(&redis.Options{Addr: n.Addr(), Protocol: proto, MaxRetries: -1})
-			defer stranger.Close()
-			if err := stranger.Get(ctx, "k").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
+			anonymous := redis.NewClient(&redis.Options{Addr: n.Addr(), Protocol: proto, MaxRetries: -1})
+			defer anonymous.Close()
+			if err := anonymous.Get(ctx, "k").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
 				t.Errorf("without a password: %v", err)
 			}
 			if proto == 2 {
@@ -28,12 +28,12 @@ func TestScriptedNodeWithGoRedis(t *testing.T) {
 			}
 			r := redis.NewClient(&redis.Options{Addr: n.Addr(), Password: "secret", Protocol: proto, DB: 1, ClientName: "me"})
 			defer r.Close()
-			useNode(ctx, t, n, r)
+			checkNodeCommands(ctx, t, n, r)
 		})
 	}
 }
 
-func useNode(ctx context.Context, t *testing.T, n *ScriptedNode, r *redis.Client) {
+func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *redis.Client) {
 	if err := r.Get(ctx, "k").Err(); err != redis.Nil {
 		t.Errorf("a missing key: %v", err)
 	}
@@ -68,16 +68,16 @@ func useNode(ctx context.Context, t *testing.T, n *ScriptedNode, r *redis.Client
 	}
 }
 
-// watched is a scripted Sentinel in the middle of a failover that it leads.
-func watched(t *testing.T) *ScriptedSentinel {
+// sentinelInFailover is a scripted Sentinel in the middle of a failover that it leads.
+func sentinelInFailover(t *testing.T) *ScriptedSentinel {
 	s := NewScriptedSentinel(t)
 	s.Change(func(st *SentinelState) {
 		st.Masters["mymaster"] = &MasterState{
-			Addr: "127.0.0.1:2", Listed: "127.0.0.1:1", Epoch: 7, Quorum: 2, RunID: newID(),
+			Addr: "127.0.0.1:2", Listed: "127.0.0.1:1", Epoch: 7, Quorum: 2, RunID: newRunID(),
 			Flags:     "master,failover_in_progress",
 			Fields:    map[string]string{"failover-state": "reconf_slaves"},
-			Replicas:  []PeerState{{Addr: "127.0.0.1:2", ID: newID(), Flags: "slave,promoted", Fields: map[string]string{"role-reported": "master"}}},
-			Sentinels: []PeerState{{Addr: "127.0.0.1:3", ID: newID()}, {Addr: "127.0.0.1:4", ID: newID(), Flags: "s_down,sentinel"}},
+			Replicas:  []PeerState{{Addr: "127.0.0.1:2", ID: newRunID(), Flags: "slave,promoted", Fields: map[string]string{"role-reported": "master"}}},
+			Sentinels: []PeerState{{Addr: "127.0.0.1:3", ID: newRunID()}, {Addr: "127.0.0.1:4", ID: newRunID(), Flags: "s_down,sentinel"}},
 		}
 	})
 	return s
@@ -86,16 +86,16 @@ func watched(t *testing.T) *ScriptedSentinel {
 func TestScriptedSentinelWithGoRedis(t *testing.T) {
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
-			ctx := within(t, 20*time.Second)
-			s := watched(t)
+			ctx := timeoutContext(t, 20*time.Second)
+			s := sentinelInFailover(t)
 			s.Require("watcher", "secret")
 			if proto == 2 {
 				s.Handle("HELLO", nil)
 			}
 			r := redis.NewSentinelClient(&redis.Options{Addr: s.Addr(), Username: "watcher", Password: "secret", Protocol: proto})
 			defer r.Close()
-			askSentinel(ctx, t, r)
-			listen(ctx, t, s, r)
+			checkSentinelCommands(ctx, t, r)
+			checkSwitchMasterEvent(ctx, t, s, r)
 			s.Handle("SENTINEL MASTER", Error("NOPERM this user has no permissions to run the 'sentinel|master' command"))
 			if err := r.Master(ctx, "mymaster").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOPERM") {
 				t.Errorf("a forbidden command: %v", err)
@@ -104,7 +104,7 @@ func TestScriptedSentinelWithGoRedis(t *testing.T) {
 	}
 }
 
-func askSentinel(ctx context.Context, t *testing.T, r *redis.SentinelClient) {
+func checkSentinelCommands(ctx context.Context, t *testing.T, r *redis.SentinelClient) {
 	if got, err := r.GetMasterAddrByName(ctx, "mymaster").Result(); err != nil || !slices.Equal(got, []string{"127.0.0.1", "2"}) {
 		t.Errorf("GET-MASTER-ADDR-BY-NAME %v, %v", got, err)
 	}
@@ -132,8 +132,8 @@ func askSentinel(ctx context.Context, t *testing.T, r *redis.SentinelClient) {
 	}
 }
 
-// listen sees a switch as an event and then as an answer.
-func listen(ctx context.Context, t *testing.T, s *ScriptedSentinel, r *redis.SentinelClient) {
+// checkSwitchMasterEvent sees a switch as an event and then as an answer.
+func checkSwitchMasterEvent(ctx context.Context, t *testing.T, s *ScriptedSentinel, r *redis.SentinelClient) {
 	events := r.PSubscribe(ctx, "*")
 	defer events.Close()
 	if _, err := events.Receive(ctx); err != nil {
@@ -154,19 +154,19 @@ func listen(ctx context.Context, t *testing.T, s *ScriptedSentinel, r *redis.Sen
 
 // What scripted servers say has the shape of what real ones say: everything in
 // it is known to them too, in the same order.
-func TestScriptedServersLookReal(t *testing.T) {
-	ctx := within(t, 30*time.Second)
+func TestScriptedRepliesMatchRealServers(t *testing.T) {
+	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1, Sentinels: 2})
-	s, n := watched(t), NewScriptedNode(t)
+	s, n := sentinelInFailover(t), NewScriptedNode(t)
 	s.Change(func(st *SentinelState) { st.Masters["mymaster"].Fields = nil })
 	scripted := &Node{Name: "scripted Sentinel", Addr: s.Addr()}
-	for _, what := range []string{"MASTER", "REPLICAS", "SENTINELS"} {
-		real, fake := do(t, c.Sentinels[0], "SENTINEL", what, "mymaster"), do(t, scripted, "SENTINEL", what, "mymaster")
-		if what != "MASTER" {
+	for _, subcommand := range []string{"MASTER", "REPLICAS", "SENTINELS"} {
+		real, fake := mustDo(t, c.Sentinels[0], "SENTINEL", subcommand, "mymaster"), mustDo(t, scripted, "SENTINEL", subcommand, "mymaster")
+		if subcommand != "MASTER" {
 			real, fake = real.([]any)[0], fake.([]any)[0]
 		}
-		if got, want := keys(fake), keys(real); !slices.Equal(got, want) {
-			t.Errorf("SENTINEL %s has\n%v\ninstead of\n%v", what, got, want)
+		if got, want := fieldNames(fake), fieldNames(real); !slices.Equal(got, want) {
+			t.Errorf("SENTINEL %s has\n%v\ninstead of\n%v", subcommand, got, want)
 		}
 	}
 	n.Change(func(st *NodeState) { st.Replicas = []string{"127.0.0.1:1"} })
@@ -174,21 +174,21 @@ func TestScriptedServersLookReal(t *testing.T) {
 	for _, args := range [][]any{{"ROLE"}, {"AUTH", "x"}, {"AUTH", "x", "y"}, {"HELLO", 9}, {"GET"}, {"NONSENSE", "a", "b c"}} {
 		real, err := c.Nodes[0].Do(ctx, args...)
 		fake, err2 := master.Do(ctx, args...)
-		if shape(real) != shape(fake) || fmt.Sprint(err) != fmt.Sprint(err2) {
-			t.Errorf("%v: %s, %v instead of %s, %v", args, shape(fake), err2, shape(real), err)
+		if typeSignature(real) != typeSignature(fake) || fmt.Sprint(err) != fmt.Sprint(err2) {
+			t.Errorf("%v: %s, %v instead of %s, %v", args, typeSignature(fake), err2, typeSignature(real), err)
 		}
 	}
 }
 
-// TestScriptedHelloLooksReal, but for the modules, of which some servers have their own.
-func TestScriptedHelloLooksReal(t *testing.T) {
-	real, fake := do(t, New(t, Options{}).Nodes[0], "HELLO", 2), do(t, &Node{Addr: NewScriptedNode(t).Addr()}, "HELLO", 2)
-	if got, want := keys(fake), keys(real); !slices.Equal(got, want) {
+// TestScriptedHelloMatchesRealServer, but for the modules, of which some servers have their own.
+func TestScriptedHelloMatchesRealServer(t *testing.T) {
+	real, fake := mustDo(t, New(t, Options{}).Nodes[0], "HELLO", 2), mustDo(t, &Node{Addr: NewScriptedNode(t).Addr()}, "HELLO", 2)
+	if got, want := fieldNames(fake), fieldNames(real); !slices.Equal(got, want) {
 		t.Errorf("HELLO has\n%v\ninstead of\n%v", got, want)
 	}
 }
 
-func keys(flat any) (list []string) {
+func fieldNames(flat any) (list []string) {
 	for i, e := range flat.([]any) {
 		if i%2 == 0 {
 			list = append(list, fmt.Sprint(e))
@@ -197,15 +197,15 @@ func keys(flat any) (list []string) {
 	return list
 }
 
-// shape is the types of a reply.
-func shape(v any) string {
+// typeSignature is the types of a reply.
+func typeSignature(v any) string {
 	list, ok := v.([]any)
 	if !ok {
 		return fmt.Sprint(reflect.TypeOf(v))
 	}
 	var b strings.Builder
 	for _, e := range list {
-		b.WriteString(shape(e) + " ")
+		b.WriteString(typeSignature(e) + " ")
 	}
 	return "[" + b.String() + "]"
 }

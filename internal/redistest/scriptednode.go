@@ -25,7 +25,7 @@ type NodeState struct {
 // the subscribing commands from its state. Handle replaces any of them. Require
 // (of Script) sets the password.
 type ScriptedNode struct {
-	*Script
+	*ScriptedServer
 
 	mu    sync.Mutex
 	state NodeState
@@ -36,23 +36,23 @@ type ScriptedNode struct {
 // test's end.
 func NewScriptedNode(tb testing.TB) *ScriptedNode {
 	n := &ScriptedNode{
-		Script: NewScript(tb),
-		state:  NodeState{Role: "master", RunID: newID()},
-		data:   make(map[string]string),
+		ScriptedServer: NewScriptedServer(tb),
+		state:          NodeState{Role: "master", RunID: newRunID()},
+		data:           make(map[string]string),
 	}
-	n.speak(func() (mode, role string) {
+	n.addSessionHandlers(func() (mode, role string) {
 		if n.State().Role == "master" {
 			return "standalone", "master"
 		}
 		return "standalone", "replica"
 	})
 	n.Handle("SELECT", OK)
-	n.Handle("ROLE", n.role)
-	n.Handle("INFO", n.info)
-	n.Handle("REPLICAOF", n.replicaOf)
-	n.Handle("SLAVEOF", n.replicaOf)
-	n.Handle("GET", n.get)
-	n.Handle("SET", n.set)
+	n.Handle("ROLE", n.handleRole)
+	n.Handle("INFO", n.handleInfo)
+	n.Handle("REPLICAOF", n.handleReplicaOf)
+	n.Handle("SLAVEOF", n.handleReplicaOf)
+	n.Handle("GET", n.handleGet)
+	n.Handle("SET", n.handleSet)
 	return n
 }
 
@@ -77,7 +77,7 @@ func (n *ScriptedNode) Data() map[string]string {
 	return maps.Clone(n.data)
 }
 
-func (n *ScriptedNode) role(c *Conn, _ []string) {
+func (n *ScriptedNode) handleRole(c *Conn, _ []string) {
 	st := n.State()
 	if st.Role == "master" {
 		c.WriteArray(3)
@@ -91,7 +91,7 @@ func (n *ScriptedNode) role(c *Conn, _ []string) {
 		return
 	}
 	host, port, _ := net.SplitHostPort(st.Master)
-	number, _ := strconv.Atoi(port) // 0 while it replicates nobody
+	portNum, _ := strconv.Atoi(port) // 0 while it replicates nobody
 	link := "connected"
 	if st.LinkDown {
 		link = "connect"
@@ -99,18 +99,18 @@ func (n *ScriptedNode) role(c *Conn, _ []string) {
 	c.WriteArray(5)
 	c.WriteBulkString(st.Role)
 	c.WriteBulkString(host)
-	c.WriteInt(number)
+	c.WriteInt(portNum)
 	c.WriteBulkString(link)
 	c.WriteInt64(st.Offset)
 }
 
-// info answers the server and the replication section, whichever is asked for.
-func (n *ScriptedNode) info(c *Conn, _ []string) {
+// handleInfo answers the server and the replication section, whichever is asked for.
+func (n *ScriptedNode) handleInfo(c *Conn, _ []string) {
 	st := n.State()
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\r\n", args...) }
 	line("# Server\r\nredis_version:%s\r\nredis_mode:standalone\r\nrun_id:%s\r\ntcp_port:%s",
-		serverVersion, st.RunID, port(n.Addr()))
+		serverVersion, st.RunID, portOf(n.Addr()))
 	line("\r\n# Replication\r\nrole:%s", st.Role)
 	if st.Role != "master" {
 		host, port, _ := net.SplitHostPort(st.Master)
@@ -130,8 +130,8 @@ func (n *ScriptedNode) info(c *Conn, _ []string) {
 	c.WriteBulkString(b.String())
 }
 
-// replicaOf turns the node into a replica, or with NO ONE into a master.
-func (n *ScriptedNode) replicaOf(c *Conn, args []string) {
+// handleReplicaOf turns the node into a replica, or with NO ONE into a master.
+func (n *ScriptedNode) handleReplicaOf(c *Conn, args []string) {
 	if len(args) != 3 {
 		c.WriteError("ERR wrong number of arguments for 'replicaof' command")
 		return
@@ -146,7 +146,7 @@ func (n *ScriptedNode) replicaOf(c *Conn, args []string) {
 	c.WriteString("OK")
 }
 
-func (n *ScriptedNode) get(c *Conn, args []string) {
+func (n *ScriptedNode) handleGet(c *Conn, args []string) {
 	if len(args) != 2 {
 		c.WriteError("ERR wrong number of arguments for 'get' command")
 		return
@@ -161,8 +161,8 @@ func (n *ScriptedNode) get(c *Conn, args []string) {
 	c.WriteBulkString(value)
 }
 
-// set takes no options; a replica is read-only.
-func (n *ScriptedNode) set(c *Conn, args []string) {
+// handleSet takes no options; a replica is read-only.
+func (n *ScriptedNode) handleSet(c *Conn, args []string) {
 	if len(args) != 3 {
 		c.WriteError("ERR syntax error")
 		return

@@ -48,7 +48,7 @@ type PeerState struct {
 // SLAVES from its state. Handle replaces any of them ("SENTINEL MASTER"), Publish
 // sends an event, Require sets the password.
 type ScriptedSentinel struct {
-	*Script
+	*ScriptedServer
 
 	mu    sync.Mutex
 	state SentinelState
@@ -57,40 +57,40 @@ type ScriptedSentinel struct {
 // NewScriptedSentinel starts a scripted Sentinel for a test, which has its end
 // with it. It monitors nothing yet.
 func NewScriptedSentinel(tb testing.TB) *ScriptedSentinel {
-	return asSentinel(NewScript(tb))
+	return newScriptedSentinel(NewScriptedServer(tb))
 }
 
 // ListenSentinel is a scripted Sentinel without a test. The caller must Close it.
 func ListenSentinel() (*ScriptedSentinel, error) {
-	s, err := Listen("")
+	s, err := ListenScripted("")
 	if err != nil {
 		return nil, err
 	}
-	return asSentinel(s), nil
+	return newScriptedSentinel(s), nil
 }
 
-func asSentinel(script *Script) *ScriptedSentinel {
+func newScriptedSentinel(server *ScriptedServer) *ScriptedSentinel {
 	s := &ScriptedSentinel{
-		Script: script,
-		state:  SentinelState{ID: newID(), Masters: make(map[string]*MasterState)},
+		ScriptedServer: server,
+		state:          SentinelState{ID: newRunID(), Masters: make(map[string]*MasterState)},
 	}
-	s.speak(func() (mode, role string) { return "sentinel", "" })
-	s.Handle("INFO", s.locked(s.info))
-	s.Handle("ROLE", s.locked(s.role))
-	s.Handle("SENTINEL MYID", s.locked(func(c *Conn, _ []string) { c.WriteBulkString(s.state.ID) }))
-	s.Handle("SENTINEL MASTERS", s.locked(s.masters))
+	s.addSessionHandlers(func() (mode, role string) { return "sentinel", "" })
+	s.Handle("INFO", s.withLock(s.handleInfo))
+	s.Handle("ROLE", s.withLock(s.handleRole))
+	s.Handle("SENTINEL MYID", s.withLock(func(c *Conn, _ []string) { c.WriteBulkString(s.state.ID) }))
+	s.Handle("SENTINEL MASTERS", s.withLock(s.handleMasters))
 	s.Handle("SENTINEL", Error("ERR Unknown sentinel subcommand or wrong number of arguments"))
-	for name, answer := range map[string]func(*Conn, string, *MasterState){
-		"CKQUORUM":  ckquorum,
+	for name, handle := range map[string]func(*Conn, string, *MasterState){
+		"CKQUORUM":  handleCkquorum,
 		"FAILOVER":  func(c *Conn, _ string, _ *MasterState) { c.WriteString("OK") },
 		"MASTER":    func(c *Conn, name string, m *MasterState) { c.writeFields(m.fields(name)) },
 		"REPLICAS":  func(c *Conn, _ string, m *MasterState) { c.writeReplicas(m) },
 		"SLAVES":    func(c *Conn, _ string, m *MasterState) { c.writeReplicas(m) },
 		"SENTINELS": func(c *Conn, _ string, m *MasterState) { c.writeSentinels(m) },
 	} {
-		s.Handle("SENTINEL "+name, s.locked(s.about(answer)))
+		s.Handle("SENTINEL "+name, s.withLock(s.withMaster(handle)))
 	}
-	s.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", s.locked(s.masterAddr))
+	s.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", s.withLock(s.handleMasterAddr))
 	return s
 }
 
@@ -107,14 +107,14 @@ func (s *ScriptedSentinel) Switch(name, to string, epoch uint64) {
 	var from string
 	s.Change(func(st *SentinelState) {
 		m := st.Masters[name]
-		from = m.listed()
+		from = m.listedAddr()
 		m.Addr, m.Listed, m.Epoch = to, "", epoch
 	})
-	s.Publish("+switch-master", strings.Join([]string{name, spaced(from), spaced(to)}, " "))
+	s.Publish("+switch-master", strings.Join([]string{name, spaceSeparated(from), spaceSeparated(to)}, " "))
 }
 
-// locked keeps the state as it is while a command is answered.
-func (s *ScriptedSentinel) locked(h Handler) Handler {
+// withLock keeps the state as it is while a command is answered.
+func (s *ScriptedSentinel) withLock(h Handler) Handler {
 	return func(c *Conn, args []string) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -122,8 +122,8 @@ func (s *ScriptedSentinel) locked(h Handler) Handler {
 	}
 }
 
-// about is a SENTINEL subcommand whose argument is a master's name.
-func (s *ScriptedSentinel) about(answer func(*Conn, string, *MasterState)) Handler {
+// withMaster is a SENTINEL subcommand whose argument is a master's name.
+func (s *ScriptedSentinel) withMaster(handle func(*Conn, string, *MasterState)) Handler {
 	return func(c *Conn, args []string) {
 		if len(args) != 3 {
 			c.WriteError(fmt.Sprintf("ERR wrong number of arguments for 'sentinel|%s' command", strings.ToLower(args[1])))
@@ -134,12 +134,12 @@ func (s *ScriptedSentinel) about(answer func(*Conn, string, *MasterState)) Handl
 			c.WriteError("ERR No such master with that name")
 			return
 		}
-		answer(c, args[2], m)
+		handle(c, args[2], m)
 	}
 }
 
-// masterAddr answers a null for an unknown name, not an error like the others.
-func (s *ScriptedSentinel) masterAddr(c *Conn, args []string) {
+// handleMasterAddr answers a null for an unknown name, not an error like the others.
+func (s *ScriptedSentinel) handleMasterAddr(c *Conn, args []string) {
 	m := s.state.Masters[args[len(args)-1]]
 	if m == nil {
 		c.WriteNullArray()
@@ -149,24 +149,24 @@ func (s *ScriptedSentinel) masterAddr(c *Conn, args []string) {
 	c.WriteStrings(host, port)
 }
 
-func (s *ScriptedSentinel) masters(c *Conn, _ []string) {
+func (s *ScriptedSentinel) handleMasters(c *Conn, _ []string) {
 	c.WriteArray(len(s.state.Masters))
-	for _, name := range s.names() {
+	for _, name := range s.masterNames() {
 		c.writeFields(s.state.Masters[name].fields(name))
 	}
 }
 
-func (s *ScriptedSentinel) names() []string {
+func (s *ScriptedSentinel) masterNames() []string {
 	return slices.Sorted(maps.Keys(s.state.Masters))
 }
 
-func (s *ScriptedSentinel) role(c *Conn, _ []string) {
+func (s *ScriptedSentinel) handleRole(c *Conn, _ []string) {
 	c.WriteArray(2)
 	c.WriteBulkString("sentinel")
-	c.WriteStrings(s.names()...)
+	c.WriteStrings(s.masterNames()...)
 }
 
-func (s *ScriptedSentinel) info(c *Conn, _ []string) {
+func (s *ScriptedSentinel) handleInfo(c *Conn, _ []string) {
 	tilt, since := 0, -1
 	if s.state.Tilt {
 		tilt, since = 1, 1
@@ -175,25 +175,25 @@ func (s *ScriptedSentinel) info(c *Conn, _ []string) {
 	fmt.Fprintf(&b, "# Server\r\nredis_version:%s\r\nredis_mode:sentinel\r\nrun_id:%s\r\n\r\n", serverVersion, s.state.ID)
 	fmt.Fprintf(&b, "# Sentinel\r\nsentinel_masters:%d\r\nsentinel_tilt:%d\r\nsentinel_tilt_since_seconds:%d\r\n",
 		len(s.state.Masters), tilt, since)
-	for i, name := range s.names() {
+	for i, name := range s.masterNames() {
 		m := s.state.Masters[name]
 		status := "ok"
 		for _, down := range []string{"s_down", "o_down"} { // the worse of the two is told
-			if has(m.Flags, down) {
+			if hasFlag(m.Flags, down) {
 				status = strings.ReplaceAll(down, "_", "")
 			}
 		}
 		fmt.Fprintf(&b, "master%d:name=%s,status=%s,address=%s,slaves=%d,sentinels=%d\r\n",
-			i, name, status, m.listed(), len(m.Replicas), len(m.Sentinels)+1)
+			i, name, status, m.listedAddr(), len(m.Replicas), len(m.Sentinels)+1)
 	}
 	c.WriteBulkString(b.String())
 }
 
-// ckquorum counts the Sentinel itself and all others that are not down.
-func ckquorum(c *Conn, _ string, m *MasterState) {
+// handleCkquorum counts the Sentinel itself and all others that are not down.
+func handleCkquorum(c *Conn, _ string, m *MasterState) {
 	usable, known := 1, 1+len(m.Sentinels)
 	for _, p := range m.Sentinels {
-		if !has(p.Flags, "s_down") {
+		if !hasFlag(p.Flags, "s_down") {
 			usable++
 		}
 	}
@@ -207,25 +207,25 @@ func ckquorum(c *Conn, _ string, m *MasterState) {
 	}
 }
 
-// has reports whether a comma-separated list of flags has one.
-func has(flags, flag string) bool { return slices.Contains(strings.Split(flags, ","), flag) }
+// hasFlag reports whether a comma-separated list of flags has one.
+func hasFlag(flags, flag string) bool { return slices.Contains(strings.Split(flags, ","), flag) }
 
-func (m *MasterState) listed() string {
+func (m *MasterState) listedAddr() string {
 	if m.Listed != "" {
 		return m.Listed
 	}
 	return m.Addr
 }
 
-// pair is a name and its value in a Sentinel's reply.
-type pair struct{ name, value string }
+// field is a name and its value in a Sentinel's reply.
+type field struct{ name, value string }
 
-func (m *MasterState) fields(name string) []pair {
+func (m *MasterState) fields(name string) []field {
 	flags := m.Flags
 	if flags == "" {
 		flags = "master"
 	}
-	return with(slices.Concat(instance(name, m.listed(), m.RunID, flags), []pair{
+	return mergeFields(slices.Concat(instanceFields(name, m.listedAddr(), m.RunID, flags), []field{
 		{"info-refresh", "1000"},
 		{"role-reported", "master"},
 		{"role-reported-time", "1000"},
@@ -238,10 +238,10 @@ func (m *MasterState) fields(name string) []pair {
 	}), m.Fields)
 }
 
-// instance are the fields that all kinds of instances have.
-func instance(name, addr, id, flags string) []pair {
+// instanceFields are the fields that all kinds of instances have.
+func instanceFields(name, addr, id, flags string) []field {
 	host, port, _ := net.SplitHostPort(addr)
-	return []pair{
+	return []field{
 		{"name", name}, {"ip", host}, {"port", port}, {"runid", id}, {"flags", flags},
 		{"link-pending-commands", "0"}, {"link-refcount", "1"},
 		{"last-ping-sent", "0"}, {"last-ok-ping-reply", "100"}, {"last-ping-reply", "100"},
@@ -249,20 +249,20 @@ func instance(name, addr, id, flags string) []pair {
 	}
 }
 
-// with replaces fields and adds those that are new.
-func with(list []pair, further map[string]string) []pair {
-	for _, name := range slices.Sorted(maps.Keys(further)) {
-		i := slices.IndexFunc(list, func(p pair) bool { return p.name == name })
+// mergeFields replaces fields and adds those that are new.
+func mergeFields(list []field, overrides map[string]string) []field {
+	for _, name := range slices.Sorted(maps.Keys(overrides)) {
+		i := slices.IndexFunc(list, func(p field) bool { return p.name == name })
 		if i < 0 {
-			list = append(list, pair{name, further[name]})
+			list = append(list, field{name, overrides[name]})
 		} else {
-			list[i].value = further[name]
+			list[i].value = overrides[name]
 		}
 	}
 	return list
 }
 
-func (c *Conn) writeFields(list []pair) {
+func (c *Conn) writeFields(list []field) {
 	c.WriteMap(len(list))
 	for _, p := range list {
 		c.writePairs(p.name, p.value)
@@ -271,10 +271,10 @@ func (c *Conn) writeFields(list []pair) {
 
 // writeReplicas lists the replicas, under their addresses as names.
 func (c *Conn) writeReplicas(m *MasterState) {
-	host, port, _ := net.SplitHostPort(m.listed())
+	host, port, _ := net.SplitHostPort(m.listedAddr())
 	c.WriteArray(len(m.Replicas))
 	for _, r := range m.Replicas {
-		c.writeFields(with(slices.Concat(instance(r.Addr, r.Addr, r.ID, r.flags("slave")), []pair{
+		c.writeFields(mergeFields(slices.Concat(instanceFields(r.Addr, r.Addr, r.ID, r.flagsOr("slave")), []field{
 			{"info-refresh", "1000"},
 			{"role-reported", "slave"},
 			{"role-reported-time", "1000"},
@@ -293,7 +293,7 @@ func (c *Conn) writeReplicas(m *MasterState) {
 func (c *Conn) writeSentinels(m *MasterState) {
 	c.WriteArray(len(m.Sentinels))
 	for _, o := range m.Sentinels {
-		c.writeFields(with(slices.Concat(instance(o.ID, o.Addr, o.ID, o.flags("sentinel")), []pair{
+		c.writeFields(mergeFields(slices.Concat(instanceFields(o.ID, o.Addr, o.ID, o.flagsOr("sentinel")), []field{
 			{"last-hello-message", "100"},
 			{"voted-leader", "?"},
 			{"voted-leader-epoch", "0"},
@@ -301,7 +301,7 @@ func (c *Conn) writeSentinels(m *MasterState) {
 	}
 }
 
-func (p PeerState) flags(kind string) string {
+func (p PeerState) flagsOr(kind string) string {
 	if p.Flags == "" {
 		return kind
 	}

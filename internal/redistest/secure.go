@@ -26,16 +26,16 @@ func listenConf(n *Node) string {
 	return b.String()
 }
 
-// toServer is the client's end of a connection to one of our servers.
-func toServer(nc net.Conn) net.Conn {
+// wrapClientTLS is the client's end of a connection to one of our servers.
+func wrapClientTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
 	}
 	return tls.Client(nc, &tls.Config{RootCAs: TLS.Pool(), ServerName: "localhost"})
 }
 
-// ofServer is a script's end of a connection.
-func ofServer(nc net.Conn) net.Conn {
+// wrapServerTLS is a script's end of a connection.
+func wrapServerTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
 	}

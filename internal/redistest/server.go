@@ -24,12 +24,12 @@ const ServerUsage = "the `server` to run: redis-8, valkey-8 or valkey-9, which m
 // $HOLDFAST_TEST_SERVER, which chooses for a whole run, else the machine's own.
 func Find(name string) (path string, err error) {
 	if name == "" {
-		name = cmp.Or(os.Getenv("HOLDFAST_TEST_SERVER"), installed())
+		name = cmp.Or(os.Getenv("HOLDFAST_TEST_SERVER"), installedServer())
 	}
 	if name == "" {
 		return "", errNoServer
 	}
-	if path, err = exec.LookPath(filepath.Join(fetched(), name)); err == nil {
+	if path, err = exec.LookPath(filepath.Join(fetchedServersDir(), name)); err == nil {
 		return path, nil
 	}
 	if path, err = exec.LookPath(name); err != nil {
@@ -38,8 +38,8 @@ func Find(name string) (path string, err error) {
 	return path, nil
 }
 
-// installed names the machine's own server, or is "".
-func installed() string {
+// installedServer names the machine's own server, or is "".
+func installedServer() string {
 	for _, name := range []string{"redis-server", "valkey-server"} {
 		if _, err := exec.LookPath(name); err == nil {
 			return name
@@ -48,8 +48,8 @@ func installed() string {
 	return ""
 }
 
-// fetched is where fetch.sh puts its programs.
-func fetched() string {
+// fetchedServersDir is where fetch.sh puts its programs.
+func fetchedServersDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "" // without a home nothing was fetched
@@ -67,10 +67,10 @@ func Servers(tb testing.TB) []string {
 		return []string{only}
 	}
 	var names []string
-	if own := installed(); own != "" {
-		names = append(names, own)
+	if installed := installedServer(); installed != "" {
+		names = append(names, installed)
 	}
-	entries, _ := os.ReadDir(fetched()) // sorted; there is no folder if nothing was fetched
+	entries, _ := os.ReadDir(fetchedServersDir()) // sorted; there is no folder if nothing was fetched
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}

@@ -7,11 +7,11 @@ import (
 )
 
 // Every server at hand is one as our clusters need it: master, replica and Sentinel.
-func TestEveryServerAtHandFailsOver(t *testing.T) {
+func TestEveryAvailableServerFailsOver(t *testing.T) {
 	for _, server := range Servers(t) {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			ctx := within(t, failing)
+			ctx := timeoutContext(t, failoverTestTimeout)
 			c := New(t, Options{Server: server, Replicas: 1, Sentinels: 1})
 			if err := c.Failover(ctx); err != nil {
 				t.Fatal(err)
@@ -23,7 +23,7 @@ func TestEveryServerAtHandFailsOver(t *testing.T) {
 	}
 }
 
-func TestAServerIsFoundByNameAndPath(t *testing.T) {
+func TestFindServerByNameAndPath(t *testing.T) {
 	t.Setenv("HOLDFAST_TEST_SERVER", "")
 	for _, name := range Servers(t) {
 		path, err := Find(name)

@@ -9,41 +9,41 @@ import (
 // serverVersion is the version that scripted servers claim.
 const serverVersion = "7.0.15"
 
-// session are the commands that Redis and Sentinel have in common and that need
+// sessionHandlers are the commands that Redis and Sentinel have in common and that need
 // to know nothing but the connection.
-var session = map[string]Handler{
-	"AUTH":    (*Conn).auth,
-	"CLIENT":  (*Conn).client,
-	"COMMAND": (*Conn).command,
+var sessionHandlers = map[string]Handler{
+	"AUTH":    (*Conn).handleAuth,
+	"CLIENT":  (*Conn).handleClient,
+	"COMMAND": (*Conn).handleCommand,
 	"ECHO":    func(c *Conn, args []string) { c.WriteBulkString(args[len(args)-1]) },
-	"PING":    (*Conn).ping,
+	"PING":    (*Conn).handlePing,
 	"QUIT":    func(c *Conn, args []string) { OK(c, args); _ = c.Flush(); c.Cut() },
 }
 
-// speak gives a script the common commands; hello says what HELLO's reply tells
+// addSessionHandlers gives a script the common commands; hello says what HELLO's reply tells
 // beside the protocol.
-func (s *Script) speak(hello func() (mode, role string)) {
+func (s *ScriptedServer) addSessionHandlers(modeAndRole func() (mode, role string)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.Copy(s.handlers, session)
-	s.handlers["HELLO"] = func(c *Conn, args []string) { c.hello(args, hello) }
+	maps.Copy(s.handlers, sessionHandlers)
+	s.handlers["HELLO"] = func(c *Conn, args []string) { c.handleHello(args, modeAndRole) }
 }
 
-// logIn checks a username and password, as AUTH and HELLO give them. Where none
+// authenticate checks a username and password, as AUTH and HELLO give them. Where none
 // is required, the default user gets in with any password, as in Redis.
-func (c *Conn) logIn(username, password string) bool {
-	c.script.mu.Lock()
-	defer c.script.mu.Unlock()
-	wanted := c.script.username
-	if wanted == "" {
-		wanted = "default"
+func (c *Conn) authenticate(username, password string) bool {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	wantUser := c.server.username
+	if wantUser == "" {
+		wantUser = "default"
 	}
-	ok := username == wanted && (c.script.password == "" || password == c.script.password)
-	c.loggedIn = c.loggedIn || ok
+	ok := username == wantUser && (c.server.password == "" || password == c.server.password)
+	c.authenticated = c.authenticated || ok
 	return ok
 }
 
-func (c *Conn) auth(args []string) {
+func (c *Conn) handleAuth(args []string) {
 	username := "default"
 	switch len(args) {
 	case 2:
@@ -54,24 +54,24 @@ func (c *Conn) auth(args []string) {
 		return
 	}
 	switch {
-	case c.script.open() && len(args) == 2:
+	case c.server.hasNoPassword() && len(args) == 2:
 		c.WriteError("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
-	case !c.logIn(username, args[len(args)-1]):
+	case !c.authenticate(username, args[len(args)-1]):
 		c.WriteError("WRONGPASS invalid username-password pair or user is disabled.")
 	default:
 		c.WriteString("OK")
 	}
 }
 
-// open reports whether nobody needs to log in.
-func (s *Script) open() bool {
+// hasNoPassword reports whether nobody needs to log in.
+func (s *ScriptedServer) hasNoPassword() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.password == ""
 }
 
-// hello understands HELLO [2|3 [AUTH username password] [SETNAME name]].
-func (c *Conn) hello(args []string, tell func() (mode, role string)) {
+// handleHello understands HELLO [2|3 [AUTH username password] [SETNAME name]].
+func (c *Conn) handleHello(args []string, modeAndRole func() (mode, role string)) {
 	proto := c.proto
 	if len(args) > 1 {
 		var err error
@@ -81,22 +81,22 @@ func (c *Conn) hello(args []string, tell func() (mode, role string)) {
 		}
 	}
 	for i := 2; i+2 < len(args); i++ {
-		if strings.EqualFold(args[i], "AUTH") && !c.logIn(args[i+1], args[i+2]) {
+		if strings.EqualFold(args[i], "AUTH") && !c.authenticate(args[i+1], args[i+2]) {
 			c.WriteError("WRONGPASS invalid username-password pair or user is disabled.")
 			return
 		}
 	}
-	c.script.mu.Lock()
-	allowed := c.loggedIn || c.script.password == ""
+	c.server.mu.Lock()
+	allowed := c.authenticated || c.server.password == ""
 	if allowed {
 		c.proto = proto
 	}
-	c.script.mu.Unlock()
+	c.server.mu.Unlock()
 	if !allowed {
 		c.WriteError("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
 		return
 	}
-	mode, role := tell()
+	mode, role := modeAndRole()
 	c.writeHello(mode, role)
 }
 
@@ -111,7 +111,7 @@ func (c *Conn) writeHello(mode, role string) {
 	c.WriteBulkString("proto")
 	c.WriteInt(c.proto)
 	c.WriteBulkString("id")
-	c.WriteInt(c.number)
+	c.WriteInt(c.id)
 	c.writePairs("mode", mode)
 	if role != "" {
 		c.writePairs("role", role)
@@ -121,17 +121,17 @@ func (c *Conn) writeHello(mode, role string) {
 }
 
 // writePairs writes names and values in turn, without a header.
-func (c *Conn) writePairs(words ...string) {
-	for _, w := range words {
+func (c *Conn) writePairs(strs ...string) {
+	for _, w := range strs {
 		c.WriteBulkString(w)
 	}
 }
 
-// ping answers a subscriber in RESP2 as Redis does: with an array.
-func (c *Conn) ping(args []string) {
-	c.script.mu.Lock()
+// handlePing answers a subscriber in RESP2 as Redis does: with an array.
+func (c *Conn) handlePing(args []string) {
+	c.server.mu.Lock()
 	subscriber := c.proto == 2 && len(c.channels)+len(c.patterns) > 0
-	c.script.mu.Unlock()
+	c.server.mu.Unlock()
 	switch {
 	case subscriber && len(args) == 1:
 		c.WriteStrings("pong", "")
@@ -144,11 +144,11 @@ func (c *Conn) ping(args []string) {
 	}
 }
 
-// client agrees to everything; it remembers nothing and kills nobody.
-func (c *Conn) client(args []string) {
+// handleClient agrees to everything; it remembers nothing and kills nobody.
+func (c *Conn) handleClient(args []string) {
 	switch sub := strings.ToUpper(args[len(args)-1]); {
 	case len(args) == 2 && sub == "ID":
-		c.WriteInt(c.number)
+		c.WriteInt(c.id)
 	case len(args) > 2 && strings.EqualFold(args[1], "KILL"):
 		c.WriteInt(0)
 	default:
@@ -181,8 +181,8 @@ var commandTable = []struct {
 	{"psubscribe", -2, []string{"pubsub", "noscript", "loading", "stale"}, 0, 0, 0},
 }
 
-// command answers COMMAND and COMMAND COUNT.
-func (c *Conn) command(args []string) {
+// handleCommand answers COMMAND and COMMAND COUNT.
+func (c *Conn) handleCommand(args []string) {
 	if len(args) > 1 {
 		c.WriteInt(len(commandTable))
 		return

@@ -62,10 +62,10 @@ func Need(tb testing.TB, programs ...string) {
 }
 
 // Missing skips the test, or fails it where skipping would hide it for good.
-func Missing(tb testing.TB, what string) {
+func Missing(tb testing.TB, reason string) {
 	tb.Helper()
 	if os.Getenv("CI") == "true" {
-		tb.Fatal("cannot run:", what)
+		tb.Fatal("cannot run:", reason)
 	}
-	tb.Skip("SKIPPED, not tested:", what)
+	tb.Skip("SKIPPED, not tested:", reason)
 }

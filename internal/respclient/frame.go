@@ -19,29 +19,29 @@ const maxLength = 1 << 30
 // Framer finds where replies end. It resumes where the last call stopped, so a large
 // reply is scanned once. The zero value is ready to use.
 type Framer struct {
-	at      int // offset of the first value that has not been scanned
-	missing int // values until the end of the frame
+	offset    int // offset of the first value that has not been scanned
+	remaining int // values until the end of the frame
 }
 
 // Cut removes the next reply or push from in and returns it, with its attributes.
 // ok is false if it is incomplete; until then, in may only be appended to.
 func (f *Framer) Cut(in *[]byte) (frame string, ok bool, err error) {
-	for f.missing = max(f.missing, 1); f.missing > 0; {
-		size, more, err := scan((*in)[f.at:])
+	for f.remaining = max(f.remaining, 1); f.remaining > 0; {
+		size, children, err := scan((*in)[f.offset:])
 		if size == 0 {
 			return "", false, err
 		}
-		f.at += size
-		f.missing += more - 1
+		f.offset += size
+		f.remaining += children - 1
 	}
-	frame = string((*in)[:f.at])
-	*in, f.at = (*in)[f.at:], 0
+	frame = string((*in)[:f.offset])
+	*in, f.offset = (*in)[f.offset:], 0
 	return frame, true, nil
 }
 
 // scan returns the size of the scalar or aggregate header at the start of p, or 0 if it
 // is incomplete, and the number of values that it announces.
-func scan(p []byte) (size, more int, err error) {
+func scan(p []byte) (size, children int, err error) {
 	size = bytes.IndexByte(p, '\n') + 1
 	if size == 0 {
 		return 0, 0, nil
@@ -84,13 +84,13 @@ func malformed(line []byte) (int, int, error) {
 	return 0, 0, fmt.Errorf("%w %.100q", ErrMalformed, line)
 }
 
-// buffers are shared, so that a connection keeps only the data that it has received.
-var buffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
+// readBuffers are shared, so that a connection keeps only the data that it has received.
+var readBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
 // Fill reads once from r and appends to in. It returns an error only if nothing was read.
 func Fill(r io.Reader, in *[]byte) error {
-	buf := buffers.Get().(*[64 << 10]byte)
-	defer buffers.Put(buf)
+	buf := readBuffers.Get().(*[64 << 10]byte)
+	defer readBuffers.Put(buf)
 	n, err := r.Read(buf[:])
 	if *in = append(*in, buf[:n]...); n > 0 {
 		return nil

@@ -44,11 +44,11 @@ func TestFrames(t *testing.T) {
 }
 
 func TestBadFrames(t *testing.T) {
-	for want, all := range map[error][]string{
+	for want, inputs := range map[error][]string{
 		io.EOF:       {"", "+OK", "*1\r\n", "$2\r\nab\r", "|0\r\n"},
 		ErrMalformed: {"+OK\n", "\r\n", "?\r\n", "?1\r\n", "$x\r\n", "$+1\r\n", "$9999999999\r\n", "*-2\r\n", "$1\r\nabc\r\n"},
 	} {
-		for _, in := range all {
+		for _, in := range inputs {
 			if frame, err := ReadFrame(strings.NewReader(in), new([]byte)); !errors.Is(err, want) {
 				t.Errorf("%q: cut %q, %v; want %v", in, frame, err, want)
 			}
@@ -67,8 +67,8 @@ func TestFramerResumes(t *testing.T) {
 	}
 }
 
-// pair returns a client and the server's end of its connection.
-func pair(t *testing.T) (*Conn, net.Conn) {
+// connPair returns a client and the server's end of its connection.
+func connPair(t *testing.T) (*Conn, net.Conn) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func pair(t *testing.T) (*Conn, net.Conn) {
 }
 
 func TestPipeline(t *testing.T) {
-	c, server := pair(t)
+	c, server := connPair(t)
 	var pushed Reply
 	c.OnPush = func(r Reply) { pushed = r }
 	io.WriteString(server, Push(Bulk("message"))+":7\r\n-ERR no\r\nrest")
@@ -111,12 +111,12 @@ func TestPipeline(t *testing.T) {
 }
 
 func TestTimeoutAndReset(t *testing.T) {
-	c, server := pair(t)
-	if some, err := c.Await(time.Millisecond); some || err != nil {
-		t.Errorf("%v, %v", some, err)
+	c, server := connPair(t)
+	if readable, err := c.Await(time.Millisecond); readable || err != nil {
+		t.Errorf("%v, %v", readable, err)
 	}
 	io.WriteString(server, "+O")
-	if some, err := c.Await(time.Minute); !some {
+	if readable, err := c.Await(time.Minute); !readable {
 		t.Error(err)
 	}
 	c.Timeout = time.Millisecond

@@ -31,16 +31,16 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 		return nil, err
 	}
 	p.Inherit(sockets)
-	watching, endWatching := context.WithCancel(context.Background())
-	serving, endServing := context.WithCancel(context.Background())
-	var watch, serve sync.WaitGroup
+	watchCtx, stopWatching := context.WithCancel(context.Background())
+	serveCtx, stopServing := context.WithCancel(context.Background())
+	var watchWG, serveWG sync.WaitGroup
 	h := &InProcess{p, group, func() {
-		endServing()
-		serve.Wait()
-		endWatching() // last: the drain may need a failover
-		watch.Wait()
+		stopServing()
+		serveWG.Wait()
+		stopWatching() // last: the drain may need a failover
+		watchWG.Wait()
 	}}
-	watch.Go(func() { group.Run(watching) })
+	watchWG.Go(func() { group.Run(watchCtx) })
 	// Like the program, a successor accepts no client before it has verified the master.
 	if err = Poll(ctx, time.Millisecond, func() error {
 		for _, l := range cfg.Listeners {
@@ -50,11 +50,11 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 		}
 		return nil
 	}); err != nil {
-		endServing() // Run only releases what the proxy holds
+		stopServing() // Run only releases what the proxy holds
 	}
-	serve.Go(func() { p.Run(serving) })
+	serveWG.Go(func() { p.Run(serveCtx) })
 	if err == nil {
-		err = Poll(ctx, 5*time.Millisecond, h.bound)
+		err = Poll(ctx, 5*time.Millisecond, h.checkBound)
 	}
 	if err != nil {
 		h.Stop()
@@ -63,7 +63,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 	return h, nil
 }
 
-func (h *InProcess) bound() error {
+func (h *InProcess) checkBound() error {
 	for _, l := range h.Stats().Listeners {
 		if !l.Bound {
 			return fmt.Errorf("%s is not bound: %s", l.Address, l.Error)

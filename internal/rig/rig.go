@@ -32,14 +32,14 @@ const ProgramEnv = "HOLDFAST_TEST_PROGRAM"
 // Program returns the path of the holdfast binary, which is built at most once per process.
 func Program(tb testing.TB) string {
 	tb.Helper()
-	path, err := build()
+	path, err := buildOnce()
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return path
 }
 
-var build = sync.OnceValues(func() (string, error) {
+var buildOnce = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv(ProgramEnv); path != "" {
 		return filepath.Abs(path)
 	}
@@ -85,10 +85,10 @@ type Options struct {
 // until all its successors have ended.
 type Holdfast struct {
 	*Process
-	File   string // the configuration, which a reload reads again
-	Health string // health.address
-	o      Options
-	dir    string // temporary
+	File    string // the configuration, which a reload reads again
+	Health  string // health.address
+	opts    Options
+	tempDir string // temporary
 }
 
 // New starts holdfast for a test and does not wait for it. It is killed when the test
@@ -118,13 +118,13 @@ func Start(o Options) (*Holdfast, error) {
 		}
 		o.Config += fmt.Sprintf("\nhealth: {address: %q}\n", o.Health)
 	}
-	h := &Holdfast{File: o.File, Health: o.Health, o: o}
+	h := &Holdfast{File: o.File, Health: o.Health, opts: o}
 	var err error
 	if o.File == "" {
-		if h.dir, err = os.MkdirTemp("", "holdfast-rig-"); err != nil {
+		if h.tempDir, err = os.MkdirTemp("", "holdfast-rig-"); err != nil {
 			return nil, err
 		}
-		h.File = filepath.Join(h.dir, "holdfast.yaml")
+		h.File = filepath.Join(h.tempDir, "holdfast.yaml")
 		err = os.WriteFile(h.File, []byte(o.Config), 0o600)
 	}
 	cmd := h.command("run", "-c", h.File)
@@ -136,21 +136,21 @@ func Start(o Options) (*Holdfast, error) {
 		h.Process, err = StartProcess(o.Host, cmd)
 	}
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(h.dir))
+		return nil, errors.Join(err, os.RemoveAll(h.tempDir))
 	}
 	return h, nil
 }
 
 func (h *Holdfast) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(h.o.Program, args...)
-	cmd.Env = append(os.Environ(), h.o.Env...)
+	cmd := exec.Command(h.opts.Program, args...)
+	cmd.Env = append(os.Environ(), h.opts.Env...)
 	return cmd
 }
 
 // Command runs a subcommand such as reload or switchover against h, and returns its
 // output. The error wraps an *exec.ExitError if the exit code is not 0.
 func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) {
-	p, err := StartProcess(h.o.Host, h.command(append(args[:len(args):len(args)], "-a", h.Health)...))
+	p, err := StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.Health)...))
 	if err != nil {
 		return "", err
 	}
@@ -164,7 +164,7 @@ func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) 
 
 // Get requests a path from the health server.
 func (h *Holdfast) Get(ctx context.Context, path string) (code int, body string, err error) {
-	return Get(ctx, h.o.Host, "http://"+h.Health+path)
+	return Get(ctx, h.opts.Host, "http://"+h.Health+path)
 }
 
 // Get requests a URL from the network of host, on a new connection.
@@ -174,13 +174,13 @@ func Get(ctx context.Context, host *redistest.Host, url string) (code int, body 
 		return 0, "", err
 	}
 	client := http.Client{Timeout: Timeout / 4, Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}
-	answer, err := client.Do(request)
+	resp, err := client.Do(request)
 	if err != nil {
 		return 0, "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	return answer.StatusCode, string(text), err
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(text), err
 }
 
 // Status decodes /status into a *health.Status.
@@ -240,5 +240,5 @@ func (h *Holdfast) Close() {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	<-h.Done()
-	os.RemoveAll(h.dir)
+	os.RemoveAll(h.tempDir)
 }

@@ -37,7 +37,7 @@ func ping(addr string) error {
 	return nil
 }
 
-func TestProgram(t *testing.T) {
+func TestBinaryReloadsAndStops(t *testing.T) {
 	conf, addr := setup(t)
 	h := New(t, Options{Config: conf})
 	if err := h.AwaitReady(t.Context()); err != nil {
@@ -48,8 +48,8 @@ func TestProgram(t *testing.T) {
 	if err := errors.Join(err, h.AwaitLog(t.Context(), "took over"), ping(addr), h.Status(t.Context(), &status)); err != nil {
 		t.Fatal(err)
 	}
-	if all := h.Successors(); len(all) != 1 || all[0] != status.PID {
-		t.Errorf("the successors are %v, and %d serves", all, status.PID)
+	if pids := h.Successors(); len(pids) != 1 || pids[0] != status.PID {
+		t.Errorf("the successors are %v, and %d serves", pids, status.PID)
 	}
 	if err := h.Stop(); err != nil || len(h.Successors()) > 0 {
 		t.Errorf("%v are left: %v", h.Successors(), err)

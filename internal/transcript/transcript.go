@@ -14,7 +14,7 @@ var update = flag.Bool("update", false, "rewrite the stories in testdata as they
 
 // Play has each of testdata/*.txt played, which has to lead to the same text. With -update
 // it is rewritten.
-func Play(t *testing.T, play func(t *testing.T, story string) string) {
+func Play(t *testing.T, replay func(t *testing.T, transcript string) string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no stories:", err)
@@ -25,7 +25,7 @@ func Play(t *testing.T, play func(t *testing.T, story string) string) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := play(t, string(text))
+			got := replay(t, string(text))
 			if *update {
 				if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 					t.Fatal(err)

@@ -55,33 +55,33 @@ func (c client) call(command string, replies ...string) {
 // can be repeated after the check.
 type scenario func() (check func())
 
-// statefulClients are those whose state survives both a reload and a failover.
-func (d *deployment) statefulClients() []scenario {
+// statefulScenarios are those whose state survives both a reload and a failover.
+func (d *deployment) statefulScenarios() []scenario {
 	return []scenario{
-		d.identity(d.dial("identity-shared", d.shared)),
-		d.identity(d.dial("identity-dedicated", d.dedicated)),
-		d.identity(d.dial("identity-tls", d.secure)),
-		d.subscriber(d.dial("subscriber", d.shared)),
-		d.transaction(d.dial("transaction", d.shared)),
-		d.abortedTransaction(d.dial("aborted", d.shared)),
-		d.blocked(d.dial("blocked", d.shared)),
-		d.halfSent(d.dial("half-sent", d.shared)),
-		d.silent(d.dial("silent", d.shared)),
+		d.identityScenario(d.dial("identity-shared", d.sharedAddr)),
+		d.identityScenario(d.dial("identity-dedicated", d.dedicatedAddr)),
+		d.identityScenario(d.dial("identity-tls", d.tlsAddr)),
+		d.subscriberScenario(d.dial("subscriber", d.sharedAddr)),
+		d.transactionScenario(d.dial("transaction", d.sharedAddr)),
+		d.abortedTransactionScenario(d.dial("aborted", d.sharedAddr)),
+		d.blockedScenario(d.dial("blocked", d.sharedAddr)),
+		d.partialCommandScenario(d.dial("half-sent", d.sharedAddr)),
+		d.replyOffScenario(d.dial("silent", d.sharedAddr)),
 	}
 }
 
-// busyClients depend on their connection to the master, which a failover ends.
-func (d *deployment) busyClients() []scenario {
+// upstreamBoundScenarios depend on their connection to the master, which a failover ends.
+func (d *deployment) upstreamBoundScenarios() []scenario {
 	return []scenario{
-		d.watcher(d.dial("watch-kept", d.shared), false),
-		d.watcher(d.dial("watch-changed", d.shared), true),
-		d.inFlight(d.dial("in-flight", d.dedicated)),
-		d.unread(d.dial("unread", d.shared)),
+		d.watchScenario(d.dial("watch-kept", d.sharedAddr), false),
+		d.watchScenario(d.dial("watch-changed", d.sharedAddr), true),
+		d.inFlightScenario(d.dial("in-flight", d.dedicatedAddr)),
+		d.unreadRepliesScenario(d.dial("unread", d.sharedAddr)),
 	}
 }
 
-// identity has a login, RESP3, a name, a database and an id.
-func (d *deployment) identity(c client) scenario {
+// identityScenario has a login, RESP3, a name, a database and an id.
+func (d *deployment) identityScenario(c client) scenario {
 	c.send("HELLO 3 AUTH alice secret SETNAME " + c.name)
 	if r := c.next(); r.Kind != '%' {
 		d.t.Fatalf("%s: HELLO answers %v", c.name, r)
@@ -102,7 +102,7 @@ func (d *deployment) identity(c client) scenario {
 	}
 }
 
-func (d *deployment) subscriber(c client) scenario {
+func (d *deployment) subscriberScenario(c client) scenario {
 	c.call("SUBSCRIBE news", `*["subscribe" "news" :1]`)
 	c.call("PSUBSCRIBE n*", `*["psubscribe" "n*" :2]`)
 	return func() func() {
@@ -116,7 +116,7 @@ func (d *deployment) subscriber(c client) scenario {
 	}
 }
 
-func (d *deployment) transaction(c client) scenario {
+func (d *deployment) transactionScenario(c client) scenario {
 	return func() func() {
 		c.send("MULTI", "SET tx 10", "INCR tx")
 		c.expect("+OK", "+QUEUED", "+QUEUED")
@@ -127,7 +127,7 @@ func (d *deployment) transaction(c client) scenario {
 	}
 }
 
-func (d *deployment) abortedTransaction(c client) scenario {
+func (d *deployment) abortedTransactionScenario(c client) scenario {
 	return func() func() {
 		c.send("MULTI", "INCR")
 		c.expect("+OK", "-ERR wrong number of arguments for 'incr' command")
@@ -135,12 +135,12 @@ func (d *deployment) abortedTransaction(c client) scenario {
 	}
 }
 
-func (d *deployment) watcher(c client, change bool) scenario {
+func (d *deployment) watchScenario(c client, modifyKey bool) scenario {
 	return func() func() {
 		c.call("WATCH "+c.name, "+OK")
 		return func() {
 			want := "*[+PONG]"
-			if change {
+			if modifyKey {
 				d.do("INCR", c.name)
 				want = "null"
 			}
@@ -169,15 +169,15 @@ func (d *deployment) unblock(c client) {
 	c.expect(`*["` + c.name + `" "job"]`)
 }
 
-func (d *deployment) blocked(c client) scenario {
+func (d *deployment) blockedScenario(c client) scenario {
 	return func() func() {
 		d.block(c)
 		return func() { d.unblock(c) }
 	}
 }
 
-// inFlight has commands of several kinds that are sent and not answered.
-func (d *deployment) inFlight(c client) scenario {
+// inFlightScenario has commands of several kinds that are sent and not answered.
+func (d *deployment) inFlightScenario(c client) scenario {
 	return func() func() {
 		d.block(c, "SET f 1", "WATCH f", "MULTI", "INCR f", "EXEC", "EVAL return(7) 0", "MULTI", "INCR f")
 		return func() {
@@ -188,7 +188,7 @@ func (d *deployment) inFlight(c client) scenario {
 	}
 }
 
-func (d *deployment) halfSent(c client) scenario {
+func (d *deployment) partialCommandScenario(c client) scenario {
 	return func() func() {
 		// The reply to the first command shows that holdfast has read the write.
 		echo := respclient.Request("ECHO", "two halves")
@@ -201,7 +201,7 @@ func (d *deployment) halfSent(c client) scenario {
 	}
 }
 
-func (d *deployment) silent(c client) scenario {
+func (d *deployment) replyOffScenario(c client) scenario {
 	return func() func() {
 		c.send("CLIENT REPLY OFF")
 		return func() {
@@ -211,8 +211,8 @@ func (d *deployment) silent(c client) scenario {
 	}
 }
 
-// unread does not read its replies until the check.
-func (d *deployment) unread(c client) scenario {
+// unreadRepliesScenario does not read its replies until the check.
+func (d *deployment) unreadRepliesScenario(c client) scenario {
 	const replies = 20
 	value := strings.Repeat("0123456789", 3000)
 	d.do("SET", "large", value)
@@ -230,9 +230,9 @@ func (d *deployment) unread(c client) scenario {
 	}
 }
 
-// interrupted has commands in flight when the master ends. Those that may be sent again wait for
+// startInterruptedPipeline has commands in flight when the master ends. Those that may be sent again wait for
 // the next master, and between them waits holdfast's answer to a write.
-func (d *deployment) interrupted(c client) (check func()) {
+func (d *deployment) startInterruptedPipeline(c client) (check func()) {
 	d.block(c, "INCR u", "GET u")
 	return func() {
 		d.unblock(c)
@@ -243,22 +243,22 @@ func (d *deployment) interrupted(c client) (check func()) {
 	}
 }
 
-// waiter sends commands while there is no master, and checks their replies after the failover.
-type waiter struct{ send, check func() }
+// heldClient sends commands while there is no master, and checks their replies after the failover.
+type heldClient struct{ send, check func() }
 
-func (d *deployment) waitingClients() []waiter {
-	wait := func(c client, commands []string, replies ...string) waiter {
-		return waiter{func() { c.send(commands...) }, func() { c.expect(replies...) }}
+func (d *deployment) heldClients() []heldClient {
+	hold := func(c client, commands []string, replies ...string) heldClient {
+		return heldClient{func() { c.send(commands...) }, func() { c.expect(replies...) }}
 	}
-	watcher := d.dial("waiting-watch", d.shared)
+	watcher := d.dial("waiting-watch", d.sharedAddr)
 	watcher.call("WATCH w", "+OK")
-	return []waiter{
-		wait(d.dial("waiting-shared", d.shared), []string{"INCR a", "INCR a", "GET a"}, ":1", ":2", `"2"`),
-		wait(d.dial("waiting-dedicated", d.dedicated), []string{"INCR b", "MULTI", "INCR b", "EXEC", "EVAL return(7) 0"},
+	return []heldClient{
+		hold(d.dial("waiting-shared", d.sharedAddr), []string{"INCR a", "INCR a", "GET a"}, ":1", ":2", `"2"`),
+		hold(d.dial("waiting-dedicated", d.dedicatedAddr), []string{"INCR b", "MULTI", "INCR b", "EXEC", "EVAL return(7) 0"},
 			":1", "+OK", "+QUEUED", "*[:2]", ":7"),
-		wait(d.dial("waiting-tls", d.secure), []string{"INCR c"}, ":1"),
-		wait(d.dial("waiting-subscribe", d.shared), []string{"SUBSCRIBE x y"}, `*["subscribe" "x" :1]`, `*["subscribe" "y" :2]`),
+		hold(d.dial("waiting-tls", d.tlsAddr), []string{"INCR c"}, ":1"),
+		hold(d.dial("waiting-subscribe", d.sharedAddr), []string{"SUBSCRIBE x y"}, `*["subscribe" "x" :1]`, `*["subscribe" "y" :2]`),
 		// The WATCH is lost with the master, so the transaction must not run.
-		wait(watcher, []string{"MULTI", "INCR w", "EXEC", "GET w"}, "+OK", "+QUEUED", "null", "null"),
+		hold(watcher, []string{"MULTI", "INCR w", "EXEC", "GET w"}, "+OK", "+QUEUED", "null", "null"),
 	}
 }

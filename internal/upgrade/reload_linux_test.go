@@ -23,19 +23,19 @@ import (
 )
 
 func TestReloadToReleaseAndBack(t *testing.T) {
-	tree, release := programs(t)
+	tree, release := buildBinaries(t)
 	d := deploy(t, tree, redistest.Options{Sentinels: 1, DownAfter: 10 * time.Minute})
-	all := append(d.statefulClients(), d.busyClients()...)
-	stop := d.load()
+	scenarios := append(d.statefulScenarios(), d.upstreamBoundScenarios()...)
+	stop := d.startLoad()
 
 	// Several reloads in a row check that each build passes on what it has received.
-	for _, round := range [][]program{{release}, {tree}, {release, tree, release}, {tree, release, tree}} {
+	for _, round := range [][]binary{{release}, {tree}, {release, tree, release}, {tree, release, tree}} {
 		var checks []func()
-		for _, begin := range all {
-			checks = append(checks, begin())
+		for _, setUp := range scenarios {
+			checks = append(checks, setUp())
 		}
 		for _, p := range round {
-			if taken := d.reload(p).Masters[0].Traffic.TakenOver; taken == 0 {
+			if takenOver := d.reload(p).Masters[0].Traffic.TakenOver; takenOver == 0 {
 				t.Fatal("no command in flight was taken over")
 			}
 		}
@@ -48,24 +48,24 @@ func TestReloadToReleaseAndBack(t *testing.T) {
 }
 
 func TestReloadDuringFailover(t *testing.T) {
-	tree, release := programs(t)
-	for name, p := range map[string][2]program{"downgrade": {tree, release}, "upgrade": {release, tree}} {
+	tree, release := buildBinaries(t)
+	for name, p := range map[string][2]binary{"downgrade": {tree, release}, "upgrade": {release, tree}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // the successor looks for a master for 10 s
 
 			// With priority 0 the replica is not promoted, so the failover lasts as long as needed.
 			d := deploy(t, p[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
 			var checks, sends []func()
-			for _, begin := range d.statefulClients() {
-				checks = append(checks, begin())
+			for _, setUp := range d.statefulScenarios() {
+				checks = append(checks, setUp())
 			}
-			checks = append(checks, d.interrupted(d.dial("interrupted", d.dedicated)))
-			for _, w := range d.waitingClients() {
+			checks = append(checks, d.startInterruptedPipeline(d.dial("interrupted", d.dedicatedAddr)))
+			for _, w := range d.heldClients() {
 				checks, sends = append(checks, w.check), append(sends, w.send)
 			}
 
 			d.master.Kill()
-			d.await(func(s health.Status) error {
+			d.awaitStatus(func(s health.Status) error {
 				if s.Ready || s.Proxy.Upstreams > 0 {
 					return errors.New("the master is still served")
 				}
@@ -74,7 +74,7 @@ func TestReloadDuringFailover(t *testing.T) {
 			for _, send := range sends {
 				send()
 			}
-			d.await(func(s health.Status) error {
+			d.awaitStatus(func(s health.Status) error {
 				// The two others were blocked when the master ended.
 				if n := s.Masters[0].Traffic.Waiting; n < len(sends)+2 {
 					return fmt.Errorf("%d clients wait", n)
@@ -83,8 +83,8 @@ func TestReloadDuringFailover(t *testing.T) {
 			})
 
 			s := d.reload(p[1])
-			if taken := s.Masters[0].Traffic.TakenOver; s.Ready || taken == 0 {
-				t.Fatalf("%d waiting commands were taken over; ready: %v", taken, s.Ready)
+			if takenOver := s.Masters[0].Traffic.TakenOver; s.Ready || takenOver == 0 {
+				t.Fatalf("%d waiting commands were taken over; ready: %v", takenOver, s.Ready)
 			}
 
 			d.master = d.cluster.Nodes[1]
@@ -99,14 +99,14 @@ func TestReloadDuringFailover(t *testing.T) {
 	}
 }
 
-// program is a build of holdfast.
-type program struct {
-	path    string
-	release bool
+// binary is a build of holdfast.
+type binary struct {
+	path      string
+	isRelease bool
 }
 
-// programs builds this tree and the release.
-func programs(t *testing.T) (tree, release program) {
+// buildBinaries builds this tree and the release.
+func buildBinaries(t *testing.T) (tree, release binary) {
 	suite.FullOnly(t, "builds an earlier release")
 	if testing.Short() {
 		t.Skip("builds an earlier release")
@@ -116,9 +116,9 @@ func programs(t *testing.T) (tree, release program) {
 		redistest.Missing(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
 	}
 	dir := t.TempDir()
-	run := func(in string, args ...string) {
+	run := func(workDir string, args ...string) {
 		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Dir, cmd.Env = in, append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
+		cmd.Dir, cmd.Env = workDir, append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%q: %v\n%s", args, err, out)
 		}
@@ -128,57 +128,57 @@ func programs(t *testing.T) (tree, release program) {
 	run(dir, "tar", "-xf", archive)
 	// The lock lets a test in another process wait for the build cache.
 	run(".", "flock", "upgrade.go", "go", "build", "-C", dir, "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
-	return program{path: rig.Program(t)}, program{path: path, release: true}
+	return binary{path: rig.Program(t)}, binary{path: path, isRelease: true}
 }
 
 // deployment is Redis, Sentinel and a holdfast whose program can be replaced.
 type deployment struct {
-	t        *testing.T
-	cluster  *redistest.Cluster
-	master   *redistest.Node
-	holdfast *rig.Holdfast
-	link     string // the path that holdfast is started from
-	ca       *pki.Authority
-	clients  int
+	t           *testing.T
+	cluster     *redistest.Cluster
+	master      *redistest.Node
+	holdfast    *rig.Holdfast
+	symlink     string // the path that holdfast is started from
+	ca          *pki.Authority
+	clientCount int
 
-	shared, dedicated, secure string // addresses of the listeners
+	sharedAddr, dedicatedAddr, tlsAddr string // addresses of the listeners
 }
 
-func deploy(t *testing.T, first program, o redistest.Options) *deployment {
+func deploy(t *testing.T, first binary, o redistest.Options) *deployment {
 	o.Args = append(o.Args, "--user", "alice", "on", ">secret", "~*", "&*", "+@all")
 	dir := t.TempDir()
-	d := &deployment{t: t, cluster: redistest.New(t, o), link: filepath.Join(dir, "holdfast")}
+	d := &deployment{t: t, cluster: redistest.New(t, o), symlink: filepath.Join(dir, "holdfast")}
 	d.master = d.cluster.Nodes[0]
 	var err error
 	d.ca, err = pki.New(dir, "ca")
 	must(t, err)
 	must(t, d.ca.Issue("server"))
-	must(t, rig.FreeAddrs(nil, &d.shared, &d.dedicated, &d.secure))
-	must(t, os.Symlink(first.path, d.link))
-	d.holdfast = rig.New(t, rig.Options{Program: d.link, Config: fmt.Sprintf(`
+	must(t, rig.FreeAddrs(nil, &d.sharedAddr, &d.dedicatedAddr, &d.tlsAddr))
+	must(t, os.Symlink(first.path, d.symlink))
+	d.holdfast = rig.New(t, rig.Options{Program: d.symlink, Config: fmt.Sprintf(`
 sentinel: {addresses: [%[1]q]}
 hold: {max_wait: 10m}
 listeners:
   - {address: %[3]q, master: %[2]s}
   - {address: %[4]q, master: %[2]s, mode: dedicated}
   - {address: %[5]q, master: %[2]s, tls: {cert_file: %[6]q, key_file: %[7]q}}
-`, d.cluster.SentinelAddrs()[0], d.cluster.Name(), d.shared, d.dedicated, d.secure, d.ca.File("server.pem"), d.ca.File("server.key"))})
+`, d.cluster.SentinelAddrs()[0], d.cluster.Name(), d.sharedAddr, d.dedicatedAddr, d.tlsAddr, d.ca.File("server.pem"), d.ca.File("server.key"))})
 	must(t, d.holdfast.AwaitReady(t.Context()))
 	d.checkRunning(d.status(), first)
 	return d
 }
 
 // reload installs a program and returns the status of the successor once that has all clients.
-func (d *deployment) reload(to program) health.Status {
+func (d *deployment) reload(to binary) health.Status {
 	d.t.Helper()
 	before := d.status()
-	must(d.t, os.Remove(d.link))
-	must(d.t, os.Symlink(to.path, d.link))
+	must(d.t, os.Remove(d.symlink))
+	must(d.t, os.Symlink(to.path, d.symlink))
 	_, err := d.holdfast.Command(d.t.Context(), "reload")
 	must(d.t, err)
-	s := d.await(func(s health.Status) error {
-		if s.PID == before.PID || s.Proxy.Clients != d.clients {
-			return fmt.Errorf("process %d has %d of the %d clients of process %d", s.PID, s.Proxy.Clients, d.clients, before.PID)
+	s := d.awaitStatus(func(s health.Status) error {
+		if s.PID == before.PID || s.Proxy.Clients != d.clientCount {
+			return fmt.Errorf("process %d has %d of the %d clients of process %d", s.PID, s.Proxy.Clients, d.clientCount, before.PID)
 		}
 		return nil
 	})
@@ -189,13 +189,13 @@ func (d *deployment) reload(to program) health.Status {
 	return s
 }
 
-func (d *deployment) checkRunning(s health.Status, want program) {
+func (d *deployment) checkRunning(s health.Status, want binary) {
 	d.t.Helper()
 	running, err := os.Stat(fmt.Sprintf("/proc/%d/exe", s.PID))
 	must(d.t, err)
 	installed, err := os.Stat(want.path)
 	must(d.t, err)
-	if !os.SameFile(running, installed) || (s.Version == upgrade.Release) != want.release {
+	if !os.SameFile(running, installed) || (s.Version == upgrade.Release) != want.isRelease {
 		d.t.Fatalf("process %d of version %s is not %s", s.PID, s.Version, want.path)
 	}
 }
@@ -204,17 +204,17 @@ func (d *deployment) checkRunning(s health.Status, want program) {
 func (d *deployment) stop() {
 	d.t.Helper()
 	must(d.t, d.holdfast.Stop())
-	if left := d.holdfast.Successors(); len(left) > 0 {
-		d.t.Errorf("processes %v are left", left)
+	if pids := d.holdfast.Successors(); len(pids) > 0 {
+		d.t.Errorf("processes %v are left", pids)
 	}
 }
 
 func (d *deployment) status() health.Status {
 	d.t.Helper()
-	return d.await(func(health.Status) error { return nil })
+	return d.awaitStatus(func(health.Status) error { return nil })
 }
 
-func (d *deployment) await(check func(health.Status) error) (s health.Status) {
+func (d *deployment) awaitStatus(check func(health.Status) error) (s health.Status) {
 	d.t.Helper()
 	must(d.t, d.holdfast.Await(d.t.Context(), func() error {
 		s = health.Status{}
@@ -238,24 +238,24 @@ func (d *deployment) dial(name, addr string) client {
 	d.t.Helper()
 	conn, err := net.DialTimeout("tcp", addr, rig.Timeout)
 	must(d.t, err)
-	if addr == d.secure {
+	if addr == d.tlsAddr {
 		conn = tls.Client(conn, &tls.Config{RootCAs: d.ca.Pool(), ServerName: "localhost"})
 	}
 	d.t.Cleanup(func() { conn.Close() })
-	d.clients++
+	d.clientCount++
 	c := client{Conn: respclient.New(conn, rig.Timeout), t: d.t, name: name}
 	c.call("PING", "+PONG")
 	return c
 }
 
-// load keeps pipelines in flight on each listener until stop is called. Each INCR must be executed
+// startLoad keeps pipelines in flight on each listener until stop is called. Each INCR must be executed
 // and answered exactly once.
-func (d *deployment) load() (stop func()) {
+func (d *deployment) startLoad() (stop func()) {
 	var done atomic.Bool
-	var running sync.WaitGroup
-	for i, addr := range []string{d.shared, d.shared, d.dedicated, d.secure} {
+	var wg sync.WaitGroup
+	for i, addr := range []string{d.sharedAddr, d.sharedAddr, d.dedicatedAddr, d.tlsAddr} {
 		c := d.dial(fmt.Sprint("load-", i), addr)
-		running.Go(func() {
+		wg.Go(func() {
 			const depth = 50
 			for n := int64(0); !done.Load(); time.Sleep(2 * time.Millisecond) {
 				for range depth {
@@ -275,7 +275,7 @@ func (d *deployment) load() (stop func()) {
 			}
 		})
 	}
-	stop = func() { done.Store(true); running.Wait() }
+	stop = func() { done.Store(true); wg.Wait() }
 	d.t.Cleanup(stop)
 	return stop
 }

@@ -64,24 +64,24 @@ func CheckJSON(t *testing.T, got, golden []byte) {
 		}
 		return v
 	}
-	if !contains(decode(got), decode(golden)) {
+	if !containsJSON(decode(got), decode(golden)) {
 		t.Errorf("encoded as\n%s\nbut %s wrote\n%s", got, Release, golden)
 	}
 }
 
-func contains(got, want any) bool {
+func containsJSON(got, want any) bool {
 	switch want := want.(type) {
 	case map[string]any:
 		got, ok := got.(map[string]any)
 		for key, w := range want {
-			if g, has := got[key]; !has || !contains(g, w) {
+			if g, has := got[key]; !has || !containsJSON(g, w) {
 				return false
 			}
 		}
 		return ok
 	case []any:
 		got, ok := got.([]any)
-		return ok && slices.EqualFunc(got, want, contains)
+		return ok && slices.EqualFunc(got, want, containsJSON)
 	}
 	return got == want
 }
@@ -135,7 +135,7 @@ func CheckNumbers(t *testing.T, values ...any) {
 			}
 			for _, c := range block {
 				name := c.Names[0].Name
-				n, ok := literal(c)
+				n, ok := literalValue(c)
 				switch {
 				case !ok:
 					t.Errorf("%s has no explicit number", name)
@@ -152,7 +152,7 @@ func CheckNumbers(t *testing.T, values ...any) {
 	}
 }
 
-func literal(c *ast.ValueSpec) (n uint64, ok bool) {
+func literalValue(c *ast.ValueSpec) (n uint64, ok bool) {
 	if len(c.Values) != 1 {
 		return 0, false
 	}
