@@ -15,25 +15,25 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// writeInterval is how often the application writes.
+// writeInterval is the time between two writes of the application.
 const writeInterval = 10 * time.Millisecond
 
-// replyTimeout is longer than holdfast lets a command wait for a master.
+// replyTimeout is longer than holdfast holds a command while there is no master.
 const replyTimeout = 25 * time.Second
 
-// application is a client such as applications have: it knows one address, writes
-// numbers to a list, each once, and connects again when its connection has ended.
-// It notes what was acknowledged to it.
+// application is a typical client. It connects to the virtual address, appends consecutive numbers
+// to a list without retrying any, and reconnects when its connection breaks. It records which
+// writes were acknowledged.
 type application struct {
 	env          *testEnv
-	waitReplicas int // replicas that must have a write for it to count, asked for with WAIT
+	waitReplicas int // if positive, a write counts only once WAIT reports this many replicas
 	stop         context.CancelFunc
 	done         chan struct{}
 
 	mu        sync.Mutex
 	acked     []ackedWrite
-	connCount int    // made
-	lastErr   string // trouble
+	connCount int // connections opened so far
+	lastErr   string
 }
 
 type ackedWrite struct {
@@ -41,7 +41,8 @@ type ackedWrite struct {
 	at     time.Time
 }
 
-// startApplication has the application begin. It ends with the test, or with lost.
+// startApplication starts the application and waits for its first writes. It runs until the test
+// ends or calls checkNoWritesLost.
 func (env *testEnv) startApplication(waitReplicas int) {
 	env.Helper()
 	ctx, stop := context.WithCancel(context.Background())
@@ -51,7 +52,7 @@ func (env *testEnv) startApplication(waitReplicas int) {
 	env.app.awaitProgress()
 }
 
-// run writes until ctx ends.
+// run writes until ctx is done.
 func (a *application) run(ctx context.Context) {
 	defer close(a.done)
 	tick := time.NewTicker(writeInterval)
@@ -82,7 +83,7 @@ func (a *application) run(ctx context.Context) {
 	}
 }
 
-// connection is one to the address.
+// connection is a client connection to the virtual address.
 type connection struct {
 	*respclient.Conn
 	broken bool
@@ -112,7 +113,7 @@ func (c *connection) close() {
 	}
 }
 
-// do sends a command. An error reply is an error.
+// do sends a command. It returns an error reply as an error.
 func (c *connection) do(command ...string) (reply string, err error) {
 	r, err := c.Do(command...)
 	if c.broken = err != nil; r.Failed() {
@@ -121,7 +122,7 @@ func (c *connection) do(command ...string) (reply string, err error) {
 	return r.String(), err
 }
 
-// write writes one number, and notes it if it was acknowledged.
+// write appends one number and records it if the write is acknowledged.
 func (a *application) write(c *connection, number int) error {
 	if _, err := c.do("RPUSH", "ledger", strconv.Itoa(number)); err != nil {
 		return err
@@ -132,7 +133,7 @@ func (a *application) write(c *connection, number int) error {
 			return err
 		}
 		if n, err := strconv.Atoi(strings.TrimPrefix(line, ":")); err != nil || n < a.waitReplicas {
-			return fmt.Errorf("WAIT answered %s", line)
+			return fmt.Errorf("WAIT returned %s", line)
 		}
 	}
 	a.mu.Lock()
@@ -141,7 +142,7 @@ func (a *application) write(c *connection, number int) error {
 	return nil
 }
 
-// lastError is what last went wrong, "" if nothing did.
+// lastError returns the most recent error, or "" if there was none.
 func (a *application) lastError() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -154,7 +155,7 @@ func (a *application) recordError(err error) {
 	a.lastErr = err.Error()
 }
 
-// awaitProgress waits until 20 more writes were acknowledged.
+// awaitProgress waits until 20 more writes have been acknowledged.
 func (a *application) awaitProgress() {
 	a.env.Helper()
 	written := func() int {
@@ -163,7 +164,7 @@ func (a *application) awaitProgress() {
 		return len(a.acked)
 	}
 	before := written()
-	a.env.await("the application writes", func() error {
+	a.env.await("application makes progress", func() error {
 		if written() < before+20 {
 			return errors.New(a.lastError())
 		}
@@ -171,14 +172,14 @@ func (a *application) awaitProgress() {
 	})
 }
 
-// connectionCount is how many it has made.
+// connectionCount returns the number of connections opened so far.
 func (a *application) connectionCount() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.connCount
 }
 
-// longestOutage is the longest time without an acknowledgement since then.
+// longestOutage returns the longest interval without an acknowledged write since the given time.
 func (a *application) longestOutage(since time.Time) (longest time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -191,8 +192,8 @@ func (a *application) longestOutage(since time.Time) (longest time.Duration) {
 	return max(longest, time.Since(last))
 }
 
-// checkNoWritesLost ends the application, and checks that all that was acknowledged is
-// there, in order. Numbers that were not may be there, too.
+// checkNoWritesLost stops the application and checks that the list contains all acknowledged
+// writes, in order. Unacknowledged writes may be present too.
 func (env *testEnv) checkNoWritesLost(master *machine) {
 	env.Helper()
 	env.app.stop()

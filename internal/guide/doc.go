@@ -1,5 +1,4 @@
-// Package guide has the stories that guides to Redis with a virtual address tell,
-// as tests: two nodes and a witness, and three nodes, each a network namespace with
-// the Redis, the Sentinel and the holdfast of the examples in deploy, whose files
-// are used as they are. They need Linux, root and ip(8).
+// Package guide tests the failure scenarios that guides to Redis with a virtual address describe,
+// on two nodes with a witness and on three nodes. Each node is a network namespace that runs Redis,
+// Sentinel and holdfast with the example files in deploy. The tests need Linux, root and ip(8).
 package guide

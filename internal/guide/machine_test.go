@@ -26,16 +26,17 @@ import (
 	"holdfast/internal/rig"
 )
 
-// machine is a node of an example with what runs on it. What does not run is nil.
+// machine is one node of an example deployment. A process field is nil if that process is not
+// running.
 type machine struct {
 	*lan.Host
 	env *testEnv
-	dir string // instead of /etc and /var/lib
+	dir string // replaces /etc and /var/lib
 
 	redis, sentinel, holdfast *lan.Process
 
-	isolated bool   // off from all others
-	certDir  string // directory of its certificate, if it speaks with other nodes
+	isolated bool   // partitioned from all other hosts
+	certDir  string // contains its certificate, if migration is configured
 }
 
 func newMachine(env *testEnv, h *lan.Host, dir, example string, extraConfig []string) *machine {
@@ -46,7 +47,7 @@ func newMachine(env *testEnv, h *lan.Host, dir, example string, extraConfig []st
 	}
 	network := []string{"10.0.0.", "10.78.0."}
 	installExample(env, example, m.path("holdfast.yaml"), append(network, "/etc/holdfast/", m.path(""))...)
-	// If all Sentinels have voted for themselves, they try again after twice this time.
+	// Shorten failover-timeout: after a split vote, the Sentinels retry after twice that time.
 	installExample(env, "sentinel.conf", m.path("sentinel.conf"), append(network, "/var/lib/sentinel", m.path("sentinel"), "mymaster 30000", "mymaster 6000")...)
 	redisReplacements := append(network, "/var/lib/redis", m.path("redis"))
 	if h != env.lan.Nodes[0] {
@@ -62,7 +63,8 @@ func newMachine(env *testEnv, h *lan.Host, dir, example string, extraConfig []st
 	return m
 }
 
-// path is one in the machine's directory; "" is the directory with its slash.
+// path returns the path of a file in the machine's directory. For "" it returns the directory with
+// a trailing slash.
 func (m *machine) path(name string) string {
 	if name == "" {
 		return m.dir + "/"
@@ -82,13 +84,13 @@ func (m *machine) startSentinel() {
 	m.sentinel.Await(m.env, "Sentinel ID is")
 }
 
-// capabilities that may stand in the unit.
+// capabilities are those that the systemd unit may grant.
 var capabilities = map[string]uintptr{
 	"CAP_NET_ADMIN": unix.CAP_NET_ADMIN, "CAP_NET_RAW": unix.CAP_NET_RAW, "CAP_SYS_NICE": unix.CAP_SYS_NICE,
 }
 
-// startHoldfast does what systemd would: it runs what the unit says, as a user that
-// is not root, with the capabilities that the unit gives and no others.
+// startHoldfast imitates systemd: it runs the unit's ExecStart as an unprivileged user, with only
+// the unit's ambient capabilities.
 func (m *machine) startHoldfast() {
 	m.env.Helper()
 	unit := make(map[string][]string)
@@ -113,13 +115,13 @@ func (m *machine) startHoldfast() {
 	m.holdfast.Await(m.env, "sending and receiving adverts")
 }
 
-// kill ends a program as a crash does.
+// kill simulates a crash of the process and sets *p to nil.
 func kill(p **lan.Process) {
 	(*p).Kill()
 	*p = nil
 }
 
-// powerOff is the machine losing its power.
+// powerOff simulates a power failure.
 func (m *machine) powerOff() {
 	m.env.Helper()
 	m.Unplug(m.env)
@@ -130,7 +132,7 @@ func (m *machine) powerOff() {
 	}
 }
 
-// boot is the machine coming back.
+// boot brings the machine back after powerOff.
 func (m *machine) boot() {
 	m.env.Helper()
 	m.Plug(m.env)
@@ -139,13 +141,13 @@ func (m *machine) boot() {
 	m.startHoldfast()
 }
 
-// isolate cuts the machine off from all others, without its noticing.
+// isolate partitions the machine from all others. Its link stays up.
 func (m *machine) isolate() { m.env.Helper(); m.Partition(m.env); m.isolated = true }
 
-// rejoin ends isolate.
+// rejoin undoes isolate.
 func (m *machine) rejoin() { m.env.Helper(); m.Heal(m.env); m.isolated = false }
 
-// do sends one command to a server on the machine itself.
+// do sends one command to a local server of the machine.
 func (m *machine) do(port int, password string, command ...any) *redis.Cmd {
 	c := redis.NewClient(&redis.Options{
 		Addr: net.JoinHostPort(m.Addr.String(), fmt.Sprint(port)), Dialer: m.DialContext, Password: password, Protocol: 2,
@@ -155,7 +157,7 @@ func (m *machine) do(port int, password string, command ...any) *redis.Cmd {
 	return c.Do(m.env.Context(), command...)
 }
 
-// replicationInfo is the section of that name of the machine's Redis.
+// replicationInfo returns INFO replication of the machine's Redis.
 func (m *machine) replicationInfo() (string, error) {
 	return m.do(6380, password, "INFO", "replication").Text()
 }
@@ -170,8 +172,7 @@ func (m *machine) checkReplicaCount(n int) error {
 
 func (m *machine) checkMaster() error { return m.checkReplicationInfo("role:master") }
 
-// checkReplicaOf reports whether the machine's Redis is a replica of another's, and up to
-// date.
+// checkReplicaOf returns nil if the machine's Redis replicates that of master and the link is up.
 func (m *machine) checkReplicaOf(master *machine) error {
 	return m.checkReplicationInfo("role:slave", "master_host:"+master.Addr.String()+"\r", "master_link_status:up")
 }
@@ -186,7 +187,7 @@ func (m *machine) checkReplicationInfo(want ...string) error {
 	return err
 }
 
-// reportedMasterIP is whom the machine's Sentinel names as the master.
+// reportedMasterIP returns the master's IP address according to the machine's Sentinel.
 func (m *machine) reportedMasterIP() (ip string, err error) {
 	reply, err := m.do(26379, "", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster").StringSlice()
 	if err != nil || len(reply) != 2 {
@@ -195,8 +196,8 @@ func (m *machine) reportedMasterIP() (ip string, err error) {
 	return reply[0], nil
 }
 
-// checkSentinelDiscovery reports whether the machine's Sentinel has found so many replicas and others of
-// its kind.
+// checkSentinelDiscovery returns nil if the machine's Sentinel has discovered this many replicas
+// and other Sentinels.
 func (m *machine) checkSentinelDiscovery(replicas, sentinels int) error {
 	reply, err := m.do(26379, "", "INFO", "sentinel").Text()
 	want := fmt.Sprintf("status=ok,address=10.78.0.11:6380,slaves=%d,sentinels=%d", replicas, sentinels+1)
@@ -206,19 +207,19 @@ func (m *machine) checkSentinelDiscovery(replicas, sentinels int) error {
 	return err
 }
 
-// status asks the machine's holdfast.
+// status fetches /status from the machine's holdfast.
 func (m *machine) status() (st health.Status, err error) {
 	_, body, err := rig.Get(m.env.Context(), m.Host.Host, "http://127.0.0.1:9121/status")
 	if err == nil {
 		err = json.Unmarshal([]byte(body), &st)
 	}
 	if err == nil && len(st.Routers) != 1 {
-		err = fmt.Errorf("there are %d routers", len(st.Routers))
+		err = fmt.Errorf("/status lists %d routers, want 1", len(st.Routers))
 	}
 	return st, err
 }
 
-// checkReady reports whether the machine's holdfast serves, and could own the address.
+// checkReady returns nil if the machine's holdfast is ready and able to own the virtual address.
 func (m *machine) checkReady() error {
 	st, err := m.status()
 	if err == nil && (!st.Ready || st.Routers[0].State != "master" && st.Routers[0].State != "backup") {
@@ -227,20 +228,20 @@ func (m *machine) checkReady() error {
 	return err
 }
 
-// awaitTrouble awaits a trouble of that kind whose sentence has these words.
+// awaitTrouble waits until /status lists a trouble with this id and with want in its text.
 func (m *machine) awaitTrouble(id doctor.ID, want string) {
 	m.env.Helper()
-	m.env.await(fmt.Sprintf("%s tells %s", m.Name, id), func() error {
+	m.env.await(fmt.Sprintf("%s reports trouble %s", m.Name, id), func() error {
 		st, err := m.status()
 		if err == nil && !slices.ContainsFunc(st.Troubles, func(t doctor.Trouble) bool { return t.ID == id && strings.Contains(t.Text, want) }) {
-			err = fmt.Errorf("it tells %v", st.Troubles)
+			err = fmt.Errorf("troubles: %v", st.Troubles)
 		}
 		return err
 	})
 }
 
-// TestSystemdUnitIsHardened, with virtual addresses too, by systemd's own measure: 0 is a program
-// that can do nothing, 10 one that may do everything.
+// The unit must score at most 3.0 in systemd-analyze security (0 is fully restricted, 10
+// unrestricted), both with and without the drop-in for virtual addresses.
 func TestSystemdUnitIsHardened(t *testing.T) {
 	redistest.Need(t, "systemd-analyze")
 	root := t.TempDir()
@@ -259,8 +260,8 @@ func TestSystemdUnitIsHardened(t *testing.T) {
 	}
 }
 
-// TestSystemdUnitAlwaysRestarts: whatever ends the process, and however often, systemd does not
-// give up, as it does by default after five starts in ten seconds.
+// systemd must restart holdfast however and however often it exits. By default it gives up after
+// five starts in ten seconds.
 func TestSystemdUnitAlwaysRestarts(t *testing.T) {
 	unit, err := os.ReadFile(filepath.Join(examplesDir, "holdfast.service"))
 	if err != nil {
@@ -268,11 +269,10 @@ func TestSystemdUnitAlwaysRestarts(t *testing.T) {
 	}
 	unitSection, serviceSection, _ := strings.Cut(string(unit), "\n[Service]\n")
 	if !strings.Contains(unitSection, "\nStartLimitIntervalSec=0\n") || !strings.Contains(serviceSection, "\nRestart=always\n") {
-		t.Error("it is left dead")
+		t.Error("the unit lacks StartLimitIntervalSec=0 or Restart=always")
 	}
 }
 
-// Every example is a configuration without a fault.
 func TestExampleConfigsAreValid(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds holdfast")

@@ -23,7 +23,7 @@ import (
 	"holdfast/proxy"
 )
 
-// deployWithMigration are two nodes of which one goes on with the clients of the other.
+// deployWithMigration deploys two nodes that migrate their clients when the virtual address moves.
 func deployWithMigration(t *testing.T, extraConfig ...string) (env *testEnv, n1, n2 *machine) {
 	t.Helper()
 	if testing.Short() {
@@ -56,8 +56,8 @@ handover:
 	return env, env.machines[0], env.machines[1]
 }
 
-// workload are clients that count, each with a key of its own, as fast as they are answered. Whoever misses a
-// number or gets one twice has lost an answer, or had a command executed twice.
+// workload is a set of clients that each increment their own key as fast as possible. A skipped or
+// repeated number means that a reply was lost or a command was executed twice.
 type workload struct {
 	env      *testEnv
 	conns    []*connection
@@ -69,7 +69,7 @@ type workload struct {
 type counter struct {
 	sync.Mutex
 	n          int
-	maxLatency time.Duration // for an answer
+	maxLatency time.Duration // since the last call of progress
 	err        error
 }
 
@@ -88,7 +88,7 @@ func (env *testEnv) startWorkload(size int) *workload {
 	return c
 }
 
-// dial opens a connection to the address, and logs in.
+// dial opens an authenticated connection to the virtual address.
 func (env *testEnv) dial() *connection {
 	env.Helper()
 	conn, err := env.lan.Client.DialContext(env.Context(), "tcp", netip.AddrPortFrom(env.vip, 6379).String())
@@ -99,7 +99,7 @@ func (env *testEnv) dial() *connection {
 	return c
 }
 
-// expect sends a command and insists on the answer.
+// expect sends a command and fails the test unless it gets this reply.
 func (c *connection) expect(t testing.TB, reply string, command ...string) {
 	t.Helper()
 	if got, err := c.do(command...); err != nil || got != reply {
@@ -112,7 +112,7 @@ func (c *counter) run(ctx context.Context, conn *connection, key string) {
 		sentAt := time.Now()
 		got, err := conn.do("INCR", key)
 		if err == nil && got != fmt.Sprintf(":%d", n) {
-			err = fmt.Errorf("%s is %s and not %d", key, got, n)
+			err = fmt.Errorf("wrong count: %s = %s, want %d", key, got, n)
 		}
 		c.Lock()
 		if c.n, c.maxLatency = n, max(c.maxLatency, time.Since(sentAt)); err != nil {
@@ -124,7 +124,8 @@ func (c *counter) run(ctx context.Context, conn *connection, key string) {
 	}
 }
 
-// awaitProgress waits until each has counted on, and returns the longest wait since the last time.
+// awaitProgress waits until every client has made progress, and returns the highest latency since
+// the previous call.
 func (c *workload) awaitProgress() (longest time.Duration) {
 	c.env.Helper()
 	initial := make([]int, len(c.counters))
@@ -136,10 +137,10 @@ func (c *workload) awaitProgress() (longest time.Duration) {
 	for i := range initial {
 		initial[i] = read(i)
 	}
-	c.env.await("every client goes on", func() error {
+	c.env.await("every client makes progress", func() error {
 		for i := range initial {
 			if read(i) < initial[i]+3 {
-				return fmt.Errorf("client %d stands still", i)
+				return fmt.Errorf("client %d is stalled", i)
 			}
 		}
 		return nil
@@ -147,7 +148,8 @@ func (c *workload) awaitProgress() (longest time.Duration) {
 	return longest
 }
 
-// progress is how far it has come, and its longest wait.
+// progress returns the current count and the highest latency since the previous call. It fails the
+// test if the client has failed.
 func (c *counter) progress(env *testEnv) (n int, longest time.Duration) {
 	env.Helper()
 	c.Lock()
@@ -159,14 +161,14 @@ func (c *counter) progress(env *testEnv) (n int, longest time.Duration) {
 	return c.n, longest
 }
 
-// failure is why it has ended; nil: it has not.
+// failure returns the error that stopped the client, or nil if it is still running.
 func (c *counter) failure() error {
 	c.Lock()
 	defer c.Unlock()
 	return c.err
 }
 
-// close has them leave.
+// close stops and disconnects all clients.
 func (c *workload) close() {
 	c.stop()
 	c.wg.Wait()
@@ -175,11 +177,11 @@ func (c *workload) close() {
 	}
 }
 
-// The address goes from node to node and back, and no client notices but for a pause. At last a node is
-// taken out of service.
+// The address moves back and forth between the nodes, and clients notice only a pause. Finally one
+// node is stopped and started again.
 func TestClientsMigrateWithAddress(t *testing.T) {
 	env, n1, n2 := deployWithMigration(t)
-	// A router in between, as which this node takes itself, must not spoil it.
+	// Migration must also work if the node forwards packets like a router.
 	env.must(n1.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
 	c := env.startWorkload(200)
 	subscriber, blocked := env.dial(), env.dial()
@@ -189,32 +191,32 @@ func TestClientsMigrateWithAddress(t *testing.T) {
 	start := time.Now()
 	for _, from := range []*machine{n1, n2, n1, n2} {
 		from.yield("has the addresses and 202 clients, which waited for")
-		t.Logf("from %s: the longest wait of %d clients: %v", from.Name, len(c.counters), c.awaitProgress())
+		t.Logf("yield on %s: highest latency of %d clients: %v", from.Name, len(c.counters), c.awaitProgress())
 	}
 	n1.holdfast.Stop(t)
 	env.owners.Await(t, "n2")
-	t.Logf("n1 stops: the longest wait of %d clients: %v", len(c.counters), c.awaitProgress())
+	t.Logf("n1 stops: highest latency of %d clients: %v", len(c.counters), c.awaitProgress())
 	n1.setPriority(150)
 	n1.startHoldfast()
 	env.owners.Await(t, "n1")
-	t.Logf("n1 comes back, and goes before n2: the longest wait of %d clients: %v", len(c.counters), c.awaitProgress())
+	t.Logf("n1 restarts with a higher priority: highest latency of %d clients: %v", len(c.counters), c.awaitProgress())
 	env.checkAddressMoves(start, 6)
 	other := env.dial()
 	other.expect(env, ":1", "PUBLISH", "news", "hello")
 	other.expect(env, ":1", "RPUSH", "queue", "x")
 	for conn, want := range map[*connection]string{subscriber: `*["message" "news" "hello"]`, blocked: `*["queue" "x"]`} {
 		if got, err := conn.Next(); got.String() != want {
-			env.Errorf("%s, %v, and not %s", got, err, want)
+			env.Errorf("got %s, %v, want %s", got, err, want)
 		}
 	}
-	t.Logf("nobody owned the address for %v", env.owners.None(start))
+	t.Logf("the address had no owner for %v", env.owners.None(start))
 	st, err := n2.status()
 	if env.must(err); st.Moves.Come != 606 || st.Moves.Gone != 606 || st.Moves.Ended != 0 {
-		t.Errorf("%+v", st.Moves)
+		t.Errorf("Moves = %+v, want 606 clients in, 606 out and none closed", st.Moves)
 	}
 }
 
-// Without a way to each other, nodes still leave the address to each other when asked; clients connect again.
+// If migration is not configured, yield still moves the address, and clients reconnect.
 func TestYieldWithoutMigration(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	connections := env.app.connectionCount()
@@ -224,11 +226,12 @@ func TestYieldWithoutMigration(t *testing.T) {
 		env.app.awaitProgress()
 	}
 	if n := env.app.connectionCount(); n != connections+2 {
-		t.Errorf("the application had to connect %d times", n-connections)
+		t.Errorf("the application reconnected %d times, want 2", n-connections)
 	}
 }
 
-// yield has the machine leave the address to the other one, which may be too busy at first to answer in time.
+// yield moves the address from m to the other node, and checks the command's output. It retries,
+// because the other node may be too busy to answer in time.
 func (m *machine) yield(wantOutput string) {
 	m.env.Helper()
 	m.env.await("the other node takes the address", func() error {
@@ -237,13 +240,13 @@ func (m *machine) yield(wantOutput string) {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		if !strings.Contains(out, wantOutput) {
-			m.env.Fatalf("it said %s", out)
+			m.env.Fatalf("unexpected output of holdfast yield: %s", out)
 		}
 		return nil
 	})
 }
 
-// runYield returns what the command says.
+// runYield runs holdfast yield on the machine and returns its output.
 func (m *machine) runYield() (output string, err error) {
 	err = m.Inside(func() error {
 		out, err := exec.Command(m.env.binary, "yield", "redis").CombinedOutput()
@@ -253,13 +256,13 @@ func (m *machine) runYield() (output string, err error) {
 	return output, err
 }
 
-// setPriority gives the machine's holdfast another priority, from its next start on.
+// setPriority sets the VRRP priority that the machine's holdfast uses from its next start.
 func (m *machine) setPriority(priority int) {
 	m.env.Helper()
 	m.reconfigure("router_id:", fmt.Sprintf("priority: %d\n    router_id:", priority))
 }
 
-// reconfigure replaces texts in the configuration of the machine's holdfast.
+// reconfigure applies pairs of old and new text to the machine's holdfast.yaml.
 func (m *machine) reconfigure(replacements ...string) {
 	m.env.Helper()
 	text, err := os.ReadFile(m.path("holdfast.yaml"))
@@ -267,7 +270,9 @@ func (m *machine) reconfigure(replacements ...string) {
 	m.env.must(os.WriteFile(m.path("holdfast.yaml"), []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
 }
 
-// startFakePeer speaks for a node once, up to where it fails.
+// startFakePeer accepts one migration connection in place of the machine's holdfast. It answers
+// each request with the next of messages, and then disconnects. The message "hang" makes it stop
+// answering.
 func (m *machine) startFakePeer(messages ...string) {
 	m.env.Helper()
 	cert, err := tls.LoadX509KeyPair(m.certDir+"/node.pem", m.certDir+"/node.key")
@@ -287,8 +292,8 @@ func (m *machine) startFakePeer(messages ...string) {
 			if dec.Decode(new(any)) != nil {
 				return
 			}
-			if reply == "mute" {
-				dec.Decode(new(any)) // until the other one has had enough
+			if reply == "hang" {
+				dec.Decode(new(any)) // blocks until the other node gives up
 				return
 			}
 			tlsConn.Write([]byte(reply))
@@ -296,7 +301,8 @@ func (m *machine) startFakePeer(messages ...string) {
 	}()
 }
 
-// Whatever becomes of the other node before it goes on with the clients, they go on here.
+// If the target node fails in any way before it resumes the clients, the source node keeps serving
+// them.
 func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	const ready, refusal = `{"Priority": 100, "Room": 1000}`, `{"Why": "does not like them"}`
 	env, n1, n2 := deployWithMigration(t)
@@ -307,37 +313,38 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 		name     string
 		messages []string
 	}{
-		{"silent", []string{"mute"}},
-		{"gone", nil},
+		{"no reply to the greeting", []string{"hang"}},
+		{"disconnects immediately", nil},
 		{"refuses", []string{refusal}},
-		{"silent with clients", []string{ready, "mute"}},
-		{"gone with clients", []string{ready}},
-		{"cannot make them", []string{ready, refusal}},
+		{"no reply to the clients", []string{ready, "hang"}},
+		{"disconnects before accepting the clients", []string{ready}},
+		{"cannot restore the clients", []string{ready, refusal}},
 		{"cannot own the address", []string{ready, `{}`, refusal}},
 	} {
 		c.awaitProgress()
 		n2.startFakePeer(failure.messages...)
 		n1.Start(t, exec.Command(env.binary, "yield")).Await(t, "the request was not completed")
-		t.Logf("%s: the longest wait was %v", failure.name, c.awaitProgress())
+		t.Logf("%s: highest latency %v", failure.name, c.awaitProgress())
 	}
 	env.owners.Await(t, "n1")
 	if overlap := env.owners.Two(start); overlap > 0 {
 		t.Errorf("two nodes owned the address for %v", overlap)
 	}
 
-	// Told to go on with them, it is never heard again. Nobody knows whether it does, so they must not go on here.
-	env.await("the other node is told to go on with them", func() error { // it may be too busy at first to answer in time
+	// The target disappears after it is told to resume the clients. It may have done so, so the
+	// source must not keep serving them.
+	env.await("the target is told to resume the clients", func() error { // retried: the node may be too busy to answer in time
 		n2.startFakePeer(ready, `{}`)
 		out, err := n1.runYield()
 		if err == nil || !strings.Contains(out, "no longer answers") {
-			return fmt.Errorf("it said %q, %v", out, err)
+			return fmt.Errorf("holdfast yield returned %q, %v", out, err)
 		}
 		return nil
 	})
 	env.owners.Await(t, "n1")
-	env.await("their connections end", func() error {
+	env.await("all client connections are closed", func() error {
 		for i := range c.counters {
-			if err := c.counters[i].failure(); err == nil || strings.Contains(err.Error(), " and not ") {
+			if err := c.counters[i].failure(); err == nil || strings.Contains(err.Error(), "wrong count") {
 				return fmt.Errorf("client %d: %v", i, err)
 			}
 		}
@@ -346,8 +353,8 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	env.startApplication(0)
 }
 
-// Whatever becomes of the owner before it has said that its clients are the other node's, that one leaves the
-// address alone.
+// If the owner fails in any way before it commits the migration, the target node does not take the
+// address.
 func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	env, n1, n2 := deployWithMigration(t)
 	c := env.startWorkload(10)
@@ -362,10 +369,10 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 		greeting + ` []`:               "{}\n",
 		`{"Addresses": ["10.0.0.1"]} `: "speaks version",
 	} {
-		env.await("it answers "+want, func() error {
+		env.await("the reply contains "+want, func() error {
 			conn, err := n1.DialContext(t.Context(), "tcp", "10.78.0.12:9122")
 			env.must(err)
-			defer conn.Close() // as an owner that dies
+			defer conn.Close() // simulates a crash of the owner
 			conn.SetDeadline(time.Now().Add(10 * time.Second))
 			tlsConn := tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
 			tlsConn.Write([]byte(message))
@@ -373,7 +380,7 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 			for !strings.Contains(received, want) {
 				n, err := tlsConn.Read(b)
 				if received += string(b[:n]); err != nil {
-					return fmt.Errorf("to %s it said %q: %w", message, received, err)
+					return fmt.Errorf("sent %s, received %q: %w", message, received, err)
 				}
 			}
 			return nil
@@ -385,7 +392,7 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	tlsConn := tls.Client(anonymous, &tls.Config{InsecureSkipVerify: true})
 	tlsConn.Write([]byte(greeting))
 	if received, err := io.ReadAll(tlsConn); err == nil || len(received) > 0 {
-		t.Errorf("somebody without a certificate was told %q, %v", received, err)
+		t.Errorf("a peer without a certificate received %q, %v, want only an error", received, err)
 	}
 	c.awaitProgress()
 	env.checkAddressMoves(start, 0)

@@ -13,14 +13,15 @@ import (
 	"time"
 )
 
-// migrationRounds is HOLDFAST_TEST_MOVES: how often clients go there and back, or the other node is killed on
-// the way; 0: it is not set, and some seconds are enough.
+// migrationRounds returns $HOLDFAST_TEST_MOVES, which scales the number of round trips and of
+// killed targets in the tests below. It returns 0 if the variable is unset; the tests then take
+// only a few seconds.
 func migrationRounds() int {
 	n, _ := strconv.Atoi(os.Getenv("HOLDFAST_TEST_MOVES"))
 	return n
 }
 
-// switchToIPv6 gives the site an address of the other family, with adverts of that family, too.
+// switchToIPv6 restarts the nodes with an IPv6 virtual address and IPv6 adverts.
 func (env *testEnv) switchToIPv6(owners ...*machine) {
 	env.Helper()
 	env.vip = netip.MustParseAddr("fd00:78::100")
@@ -37,10 +38,10 @@ func (env *testEnv) switchToIPv6(owners ...*machine) {
 	}
 }
 
-// All clients go to the other node and back, whether few or many, over IPv4 or IPv6, and whether or not the
-// nodes forward packets, as routers do.
+// All clients migrate to the other node and back: few or many, over IPv4 or IPv6, and with or
+// without IP forwarding on the nodes.
 func TestMigrationRoundTrips(t *testing.T) {
-	rounds, sizes, families := 1, []int{50}, []string{"IPv6"} // TestClientsMigrateWithAddress has the other
+	rounds, sizes, families := 1, []int{50}, []string{"IPv6"} // TestClientsMigrateWithAddress covers IPv4
 	if n := migrationRounds(); n > 0 {
 		rounds, sizes, families = n, []int{1, 200, 2000}, []string{"IPv4", "IPv6"}
 	}
@@ -65,7 +66,7 @@ func TestMigrationRoundTrips(t *testing.T) {
 							longest = max(longest, c.awaitProgress())
 						}
 					}
-					t.Logf("forwarding %s, %d clients, %d times there and back: the longest wait was %v", forwarding, size, rounds, longest)
+					t.Logf("forwarding %s, %d clients, %d round trips: highest latency %v", forwarding, size, rounds, longest)
 					if overlap := env.owners.Two(start); overlap > time.Second {
 						t.Errorf("two machines owned the address for %v", overlap)
 					}
@@ -76,10 +77,11 @@ func TestMigrationRoundTrips(t *testing.T) {
 	}
 }
 
-// The other node dies while clients go there, each time a moment later. Either they go on, or their
-// connections end, and never is a command executed twice or an answer lost. The address is there again soon.
+// The target node is killed during a migration, a little later in each round. Each client either
+// continues or is disconnected, and none skips or repeats a number. The address soon returns to the
+// source node.
 func TestTargetKilledDuringMigration(t *testing.T) {
-	const maxMigrationTime = 150 * time.Millisecond // for a move
+	const maxMigrationTime = 150 * time.Millisecond
 	env, n1, n2 := deployWithMigration(t)
 	rounds := max(2, 2*migrationRounds())
 	c := env.startWorkload(50)
@@ -87,15 +89,15 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 		c.awaitProgress()
 		delay := maxMigrationTime * time.Duration(i) / time.Duration(rounds)
 		yield := n1.Start(t, exec.Command(env.binary, "yield"))
-		time.Sleep(delay) // it is a moment that is tried, and not an event
+		time.Sleep(delay) // the delay itself is under test, so there is no event to wait for
 		kill(&n2.holdfast)
 		<-yield.Done()
 		env.owners.Await(t, "n1")
 		if strings.Contains(yield.Output(), "another move") {
-			t.Errorf("it has asked itself: %s", yield.Output())
+			t.Errorf("the node sent the migration request to itself: %s", yield.Output())
 		}
 		survivors := c.awaitProgressOrClose()
-		t.Logf("killed after %v: %d of %d clients go on; it said %s", delay, survivors, len(c.counters), strings.TrimSpace(yield.Output()))
+		t.Logf("killed after %v: %d of %d clients survived; output of yield: %s", delay, survivors, len(c.counters), strings.TrimSpace(yield.Output()))
 		if survivors < len(c.counters) {
 			c.close()
 			c = env.startWorkload(len(c.counters))
@@ -105,7 +107,8 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 	}
 }
 
-// awaitProgressOrClose waits until each client has counted on, or its connection has ended, and returns how many go on.
+// awaitProgressOrClose waits until each client has made progress or lost its connection, and
+// returns the number that are still connected.
 func (c *workload) awaitProgressOrClose() (survivors int) {
 	c.env.Helper()
 	initial := make([]int, len(c.counters))
@@ -113,7 +116,7 @@ func (c *workload) awaitProgressOrClose() (survivors int) {
 		cnt := &c.counters[i]
 		cnt.Lock()
 		defer cnt.Unlock()
-		if cnt.err != nil && strings.Contains(cnt.err.Error(), " and not ") {
+		if cnt.err != nil && strings.Contains(cnt.err.Error(), "wrong count") {
 			c.env.Fatal(cnt.err)
 		}
 		return cnt.n, cnt.err
@@ -121,13 +124,13 @@ func (c *workload) awaitProgressOrClose() (survivors int) {
 	for i := range initial {
 		initial[i], _ = read(i)
 	}
-	c.env.await("every client goes on or has ended", func() error {
+	c.env.await("every client makes progress or is disconnected", func() error {
 		survivors = 0
 		for i := range initial {
 			switch n, err := read(i); {
 			case err != nil:
 			case n < initial[i]+3:
-				return fmt.Errorf("client %d stands still", i)
+				return fmt.Errorf("client %d is stalled", i)
 			default:
 				survivors++
 			}

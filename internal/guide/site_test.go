@@ -18,40 +18,40 @@ import (
 	"holdfast/internal/rig"
 )
 
-// defaultVIP is what applications connect to, unless a site has another.
+// defaultVIP is the virtual address of the examples.
 var defaultVIP = netip.MustParseAddr("10.78.0.100")
 
 const (
 	examplesDir = "../../deploy"
-	password    = "change-me" // of the examples
+	password    = "change-me" // as in the examples
 	readTimeout = 40 * time.Second
 )
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	_ = flag.Set("test.parallel", "6") // most of the time they wait, but not at the beginning
+	_ = flag.Set("test.parallel", "6") // the tests mostly wait, though their startup is CPU-bound
 	os.Exit(m.Run())
 }
 
-// testEnv is some machines with one of the examples on them, and an application.
+// testEnv is a set of machines that run one of the examples, and an application.
 type testEnv struct {
 	*testing.T
 	lan           *lan.LAN
-	binary        string // holdfast, where a user that is not root can run it
+	binary        string // a copy of holdfast that an unprivileged user can run
 	vip           netip.Addr
 	machines      []*machine
 	owners        *lan.Owners
 	app           *application
-	workloadCount int // crowds so far
+	workloadCount int // workloads started so far; keeps their keys distinct
 }
 
-// deploy sets three machines up as the example says. The first one is master and
-// owner; dataNodes have Redis and holdfast, and all have a Sentinel. More are lines
-// that the example does not have.
+// deploy sets up three machines according to an example. All run a Sentinel, and the first
+// dataNodes also run Redis and holdfast. The first machine has the master and owns the address.
+// extraConfig is appended to holdfast's configuration.
 func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) *testEnv {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("starts machines, and waits for failovers")
+		t.Skip("starts machines and waits for failovers")
 	}
 	t.Parallel()
 	env := &testEnv{T: t, lan: lan.New(t, 3), vip: defaultVIP}
@@ -60,7 +60,8 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 	env.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	env.must(os.Chmod(dir, 0o755))
-	// Copied by another process: a fork of this one could keep the file open for writing.
+	// Copy it in a separate process: a concurrent fork of this one could keep the file open for
+	// writing.
 	env.binary = filepath.Join(dir, "holdfast")
 	env.must(exec.Command("install", "-m", "755", rig.Program(t), env.binary).Run())
 	for _, h := range env.lan.Nodes {
@@ -88,15 +89,15 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 	return env
 }
 
-// installExample puts a file of the examples on a machine, with the replacements that it
-// tells of.
+// installExample copies an example file, applying pairs of old and new text. Each old text must
+// occur in the file.
 func installExample(env *testEnv, file, to string, replacements ...string) {
 	env.Helper()
 	text, err := os.ReadFile(filepath.Join(examplesDir, file))
 	env.must(err)
 	for i := 0; i < len(replacements); i += 2 {
 		if !strings.Contains(string(text), replacements[i]) {
-			env.Fatalf("%s does not have %q", file, replacements[i])
+			env.Fatalf("%s does not contain %q", file, replacements[i])
 		}
 	}
 	env.must(os.WriteFile(to, []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o644))
@@ -109,16 +110,16 @@ func (env *testEnv) must(err error) {
 	}
 }
 
-// await waits until check finds nothing wrong.
+// await polls check until it returns nil. what describes the awaited condition.
 func (env *testEnv) await(what string, check func() error) {
 	env.Helper()
 	if err := rig.Poll(env.Context(), 50*time.Millisecond, check); err != nil {
-		env.Fatalf("%s: %v", what, err)
+		env.Fatalf("waiting until %s: %v", what, err)
 	}
 }
 
-// awaitMaster waits until all Sentinels that live and can be reached name one of
-// these as the master, and it takes itself for it.
+// awaitMaster waits until all running, reachable Sentinels report the same one of the candidates as
+// the master, and its Redis reports role:master.
 func (env *testEnv) awaitMaster(candidates ...*machine) (master *machine) {
 	env.Helper()
 	env.await("there is a master", func() error {
@@ -141,17 +142,17 @@ func (env *testEnv) awaitMaster(candidates ...*machine) (master *machine) {
 				return m.checkMaster()
 			}
 		}
-		return fmt.Errorf("the Sentinels name %v", votes)
+		return fmt.Errorf("masters reported by the Sentinels: %v", votes)
 	})
 	return master
 }
 
-// checkAddressMoves checks that the address has moved so often since then, and was never on
-// two machines for longer than a kernel's clock is coarse.
+// checkAddressMoves checks how often the address has moved since the given time. It also checks
+// that two machines had it for at most a second, the granularity of the kernel's address lifetimes.
 func (env *testEnv) checkAddressMoves(since time.Time, want int) {
 	env.Helper()
 	if n := env.owners.Moves(since); n != want {
-		env.Errorf("the address has moved %d times, want %d", n, want)
+		env.Errorf("the address moved %d times, want %d", n, want)
 	}
 	if overlap := env.owners.Two(since); overlap > time.Second {
 		env.Errorf("two machines owned the address for %v", overlap)

@@ -11,8 +11,9 @@ import (
 	"holdfast/vip"
 )
 
-// deployThreeNodes are equal; the first is master and owner. The application takes a
-// write for done when a replica has it, too: Redis itself does not wait for that.
+// deployThreeNodes deploys three identical nodes; n1 has the master and owns the address.
+// Replication is asynchronous, so the application uses WAIT and counts a write only once a replica
+// has it.
 func deployThreeNodes(t *testing.T) (env *testEnv, n1, n2, n3 *machine) {
 	t.Helper()
 	env = deploy(t, "three-nodes.yaml", 3)
@@ -20,9 +21,8 @@ func deployThreeNodes(t *testing.T) (env *testEnv, n1, n2, n3 *machine) {
 	return env, env.machines[0], env.machines[1], env.machines[2]
 }
 
-// The master's node dies. Address and master are both up again elsewhere, and in
-// the end at the same place; the node comes back as a replica; nothing that was
-// acknowledged is lost.
+// The master's machine dies. The master and the address fail over and end up on the same machine.
+// The dead machine comes back as a replica, and no acknowledged write is lost.
 func TestMasterMachineDies(t *testing.T) {
 	env, n1, n2, n3 := deployThreeNodes(t)
 	start := time.Now()
@@ -30,7 +30,7 @@ func TestMasterMachineDies(t *testing.T) {
 
 	master := env.awaitMaster(n2, n3)
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 	env.owners.Await(t, master.Name)
 
 	bootedAt := time.Now()
@@ -46,32 +46,32 @@ func TestMasterMachineDies(t *testing.T) {
 	env.checkNoWritesLost(master)
 }
 
-// The network cuts the owner, which is the master, off from the others. It hears
-// nobody who could take the address from it, and leaves it all the same, with the
-// majority of the Sentinels. When it is back, one node owns.
+// The machine with the master and the address is partitioned from the others. It receives no advert
+// that would preempt it, but releases the address because it cannot reach a majority of the
+// Sentinels. After the partition heals, there is one owner.
 func TestMinorityReleasesAddress(t *testing.T) {
 	env, n1, n2, n3 := deployThreeNodes(t)
 	start := time.Now()
 	n1.isolate()
 
 	var st vip.Stats
-	env.await("n1 leaves the address", func() error {
+	env.await("n1 releases the address", func() error {
 		status, err := n1.status()
 		if err == nil {
 			st = status.Routers[0]
 			if st.State != vip.Fault || st.Lease.Held {
-				err = fmt.Errorf("it is %s: %s", st.State, st.Why)
+				err = fmt.Errorf("router state is %s: %s", st.State, st.Why)
 			}
 		}
 		return err
 	})
-	t.Logf("n1 left it after %v: %s", st.Since.Sub(start).Round(time.Millisecond), st.Why)
+	t.Logf("n1 released the address after %v: %s", st.Since.Sub(start).Round(time.Millisecond), st.Why)
 	if !strings.Contains(st.Why, "Sentinels answer") {
-		t.Errorf("it left it because %s", st.Why)
+		t.Errorf("reason for the release = %s, want the loss of the Sentinel majority", st.Why)
 	}
 	master := env.awaitMaster(n2, n3)
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 
 	healedAt := time.Now()
 	n1.rejoin()
@@ -80,7 +80,7 @@ func TestMinorityReleasesAddress(t *testing.T) {
 	env.app.awaitProgress()
 	env.owners.Await(t, master.Name)
 	if overlap := env.owners.Two(healedAt); overlap > 200*time.Millisecond {
-		t.Errorf("two nodes owned the address for %v after the heal", overlap)
+		t.Errorf("two nodes owned the address for %v after the partition healed", overlap)
 	}
 	env.checkNoWritesLost(master)
 }

@@ -17,7 +17,8 @@ import (
 	"holdfast/vip"
 )
 
-// deployTwoNodes are n1, which is master and owner, and n2. n3 is the witness.
+// deployTwoNodes deploys n1, which has the master and owns the address, and n2. The third machine
+// is the witness, which runs only a Sentinel.
 func deployTwoNodes(t *testing.T) (env *testEnv, n1, n2 *machine) {
 	t.Helper()
 	env = deploy(t, "two-nodes.yaml", 2)
@@ -25,8 +26,8 @@ func deployTwoNodes(t *testing.T) (env *testEnv, n1, n2 *machine) {
 	return env, env.machines[0], env.machines[1]
 }
 
-// Case 1: proxy and Redis of the first node die. The second node has the address
-// and the master; the first one comes back as a replica, and takes nothing away.
+// Case 1: holdfast and Redis on n1 die. The address and the master move to n2. n1 comes back as a
+// replica and takes neither back.
 func TestProxyDiesWithRedis(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start := time.Now()
@@ -36,7 +37,7 @@ func TestProxyDiesWithRedis(t *testing.T) {
 	env.owners.Await(t, "n2")
 	env.awaitMaster(n2)
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 
 	n1.startRedis()
 	n1.startHoldfast()
@@ -47,8 +48,8 @@ func TestProxyDiesWithRedis(t *testing.T) {
 	env.checkNoWritesLost(n2)
 }
 
-// Case 2: the proxy of the first node dies, its Redis lives. The address goes to
-// the second node, which serves the master on the first.
+// Case 2: holdfast on n1 dies, but its Redis survives. The address moves to n2, which proxies to
+// the master on n1.
 func TestProxyDiesRedisLives(t *testing.T) {
 	env, n1, _ := deployTwoNodes(t)
 	start := time.Now()
@@ -56,7 +57,7 @@ func TestProxyDiesRedisLives(t *testing.T) {
 
 	env.owners.Await(t, "n2")
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 	env.awaitMaster(n1)
 
 	n1.startHoldfast()
@@ -66,15 +67,15 @@ func TestProxyDiesRedisLives(t *testing.T) {
 	env.checkNoWritesLost(n1)
 }
 
-// A machine has another address from one moment to the next: its connections to the master are dead, and
-// nobody tells it. Who uses one learns that within seconds.
+// A machine's IP address changes, which silently breaks its connections to the master. A client
+// that uses one of them gets an error within seconds.
 func TestDeadUpstreamsAreDetected(t *testing.T) {
 	env, _, n2 := deployTwoNodes(t)
 	c := redis.NewClient(&redis.Options{
 		Addr: "127.0.0.1:6379", Dialer: n2.DialContext, Password: password, Protocol: 2, PoolSize: 2, MaxRetries: -1, ReadTimeout: readTimeout,
 	})
 	defer c.Close()
-	dedicated := c.Conn() // has its own connection to the master
+	dedicated := c.Conn() // WATCH gives it a dedicated upstream
 	defer dedicated.Close()
 	env.must(dedicated.Do(t.Context(), "WATCH", "elsewhere").Err())
 	env.must(c.Set(t.Context(), "elsewhere", "1", 0).Err())
@@ -82,17 +83,17 @@ func TestDeadUpstreamsAreDetected(t *testing.T) {
 	start := time.Now()
 	for _, client := range []redis.Cmdable{c, dedicated} {
 		if err := client.Set(t.Context(), "elsewhere", "2", 0).Err(); err == nil || !strings.HasPrefix(err.Error(), "UNCERTAIN ") {
-			t.Errorf("who writes on a dead connection is told %v", err)
+			t.Errorf("write on a dead upstream: %v, want UNCERTAIN", err)
 		}
-		t.Logf("after %v", time.Since(start))
+		t.Logf("write failed after %v", time.Since(start))
 	}
 	env.must(c.Set(t.Context(), "elsewhere", "3", 0).Err())
 	env.must(c.Get(t.Context(), "elsewhere").Err())
-	t.Logf("after %v", time.Since(start))
+	t.Logf("recovered after %v", time.Since(start))
 }
 
-// Case 3: Redis of the first node dies, its proxy lives. The address stays, the
-// master moves, and the application keeps its connection.
+// Case 3: Redis on n1 dies, but its holdfast survives. The address stays, the master moves, and the
+// application keeps its connection.
 func TestRedisDiesProxyLives(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start, connections := time.Now(), env.app.connectionCount()
@@ -100,7 +101,7 @@ func TestRedisDiesProxyLives(t *testing.T) {
 
 	env.awaitMaster(n2)
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 	n1.startRedis()
 	env.await("n1 is a replica", func() error { return n1.checkReplicaOf(n2) })
 	env.app.awaitProgress()
@@ -108,43 +109,42 @@ func TestRedisDiesProxyLives(t *testing.T) {
 	env.checkAddressMoves(start, 0)
 	env.owners.Await(t, "n1")
 	if n := env.app.connectionCount(); n != connections {
-		t.Errorf("the application had to connect %d times", n-connections)
+		t.Errorf("the application reconnected %d times, want 0", n-connections)
 	}
 	env.checkNoWritesLost(n2)
 }
 
-// Case 4: nothing dies. The operator moves the master, which no application
-// notices, and then takes the first node out of service, which costs each one new
-// connection.
+// Case 4: nothing fails. The operator switches the master over, which applications do not notice,
+// and then stops holdfast on n1, which makes each of them reconnect once.
 func TestPlannedSwitchoverAndShutdown(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start, connections := time.Now(), env.app.connectionCount()
 	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).Await(t, "clients: ")
 	env.awaitMaster(n2)
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v while the master moved", env.app.longestOutage(start))
+	t.Logf("application outage during the switchover: %v", env.app.longestOutage(start))
 	env.checkAddressMoves(start, 0)
 	if n := env.app.connectionCount(); n != connections {
-		t.Errorf("the application had to connect %d times", n-connections)
+		t.Errorf("the application reconnected %d times, want 0", n-connections)
 	}
 
 	stoppedAt := time.Now()
 	n1.holdfast.Stop(t)
 	env.owners.Await(t, "n2")
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v while the address moved", env.app.longestOutage(stoppedAt))
+	t.Logf("application outage while the address moved: %v", env.app.longestOutage(stoppedAt))
 	if st, err := n2.status(); err != nil || !strings.Contains(st.Routers[0].Why, "resigned") {
-		t.Errorf("n2 has waited as for a node that died: %+v, %v", st.Routers, err)
+		t.Errorf("n2 took over after a timeout, not because n1 resigned: %+v, %v", st.Routers, err)
 	}
 	if n := env.app.connectionCount(); n != connections+1 {
-		t.Errorf("the application had to connect %d times", n-connections)
+		t.Errorf("the application reconnected %d times, want 1", n-connections)
 	}
 	env.checkAddressMoves(stoppedAt, 1)
 	env.checkNoWritesLost(n2)
 }
 
-// The owner loses the way to the master, and to nothing else: every Sentinel is in
-// sight, and all is well for the other node. That one takes the address.
+// The owner cannot reach the master but still reaches all Sentinels. The other node is unaffected
+// and takes the address.
 func TestOwnerCutOffFromMaster(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).Await(t, "clients: ")
@@ -155,19 +155,19 @@ func TestOwnerCutOffFromMaster(t *testing.T) {
 	env.must(n1.IP("rule add to " + n2.Addr.String() + " ipproto tcp dport 6380 blackhole"))
 	env.owners.Await(t, "n2")
 	env.app.awaitProgress()
-	t.Logf("the application waited for %v", env.app.longestOutage(blockedAt))
-	env.await("n1 says why", func() error {
+	t.Logf("application outage: %v", env.app.longestOutage(blockedAt))
+	env.await("n1 reports the reason", func() error {
 		st, err := n1.status()
 		if r := st.Routers; err == nil && (r[0].State != vip.Backup || !strings.Contains(r[0].Shortcoming, "master mymaster is not ")) {
-			err = fmt.Errorf("it is %s: %s", r[0].State, r[0].Shortcoming)
+			err = fmt.Errorf("router state is %s: %s", r[0].State, r[0].Shortcoming)
 		}
 		return err
 	})
 	env.checkNoWritesLost(n2)
 }
 
-// All of Redis dies, and clients are not to wait for it for long. No node can serve,
-// so the address stays where it is, and who comes there is told what is wrong.
+// Both Redis servers die, and hold.max_wait is short. No node can serve, so the address stays where
+// it is and clients get MASTERDOWN.
 func TestAddressStaysWhenNoNodeCanServe(t *testing.T) {
 	env := deploy(t, "two-nodes.yaml", 2, "hold: {max_wait: 2s}", "failover: {fence_timeout: 1s}")
 	n1, n2 := env.machines[0], env.machines[1]
@@ -177,17 +177,17 @@ func TestAddressStaysWhenNoNodeCanServe(t *testing.T) {
 	kill(&n1.redis)
 
 	for _, m := range []*machine{n1, n2} {
-		env.await(m.Name+" says why", func() error {
+		env.await(m.Name+" reports the reason", func() error {
 			st, err := m.status()
 			if r := st.Routers; err == nil && (r[0].Standing != vip.Helpless || !strings.Contains(r[0].Shortcoming, "master mymaster is not served")) {
-				err = fmt.Errorf("it is %s: %s", r[0].Standing, r[0].Shortcoming)
+				err = fmt.Errorf("router standing is %s: %s", r[0].Standing, r[0].Shortcoming)
 			}
 			return err
 		})
 	}
-	env.await("the application is told, too", func() error {
+	env.await("the application gets MASTERDOWN", func() error {
 		if last := env.app.lastError(); !strings.Contains(last, "MASTERDOWN") {
-			return fmt.Errorf("it was last told %q", last)
+			return fmt.Errorf("last error: %q", last)
 		}
 		return nil
 	})
@@ -197,8 +197,8 @@ func TestAddressStaysWhenNoNodeCanServe(t *testing.T) {
 	env.checkNoWritesLost(n1)
 }
 
-// The owner is upgraded, again and again, without root. The application keeps its
-// connection, and the other node its peace.
+// The owner is reloaded repeatedly, without root. The application keeps its connection, and the
+// address does not move.
 func TestOwnerReloadKeepsAddressAndClients(t *testing.T) {
 	env, n1, _ := deployTwoNodes(t)
 	start, connections := time.Now(), env.app.connectionCount()
@@ -208,23 +208,23 @@ func TestOwnerReloadKeepsAddressAndClients(t *testing.T) {
 		n1.holdfast.Signal(syscall.SIGHUP)
 		env.await("a successor has taken over", func() error {
 			if now, err := n1.status(); err != nil || now.PID == before.PID || now.Reload.TookOver.IsZero() {
-				return fmt.Errorf("process %d serves after %d: %v", now.PID, before.PID, err)
+				return fmt.Errorf("process %d is serving, want a successor of %d: %v", now.PID, before.PID, err)
 			}
 			return nil
 		})
 		env.app.awaitProgress()
 	}
-	t.Logf("the application waited for %v", env.app.longestOutage(start))
+	t.Logf("application outage: %v", env.app.longestOutage(start))
 	env.await("n1 is ready", n1.checkReady)
 	env.checkAddressMoves(start, 0)
 	env.owners.Await(t, "n1")
 	if n := env.app.connectionCount(); n != connections {
-		t.Errorf("the application had to connect %d times", n-connections)
+		t.Errorf("the application reconnected %d times, want 0", n-connections)
 	}
 	env.checkNoWritesLost(n1)
 }
 
-// Faults of a virtual address are told by the node that has them.
+// Each problem with the virtual address is reported as a trouble by the affected node.
 func TestVirtualAddressTroubles(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	env.must(n2.IP("addr add 10.78.0.100/32 dev lo"))
@@ -234,7 +234,7 @@ func TestVirtualAddressTroubles(t *testing.T) {
 	n2.awaitTrouble("vip-fault", "eth0")
 	n2.Up(t)
 
-	// The witness has an old keepalived that nobody has thought of.
+	// The witness runs a forgotten keepalived.
 	witness := env.machines[2]
 	witness.Keepalived(t, lan.Keepalived{
 		RouterID: 51, Priority: 50, Advert: time.Second, Version: 2, Source: witness.Addr,
@@ -242,7 +242,7 @@ func TestVirtualAddressTroubles(t *testing.T) {
 	})
 	n1.awaitTrouble("vip-rejected", "since the start")
 
-	env.must(n1.IP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // as a firewall does
+	env.must(n1.IP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // like a firewall
 	n1.awaitTrouble("vip-failure", "send")
 	kill(&n1.redis)
 	kill(&n2.redis)

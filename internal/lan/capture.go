@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Capture runs tcpdump on the host's interface until the test's end. What it
-// decodes is what the process says.
+// Capture runs tcpdump on the host's interface until the test ends. The decoded packets are the
+// output of the returned process.
 func (h *Host) Capture(tb testing.TB, filter string) *Process {
 	tb.Helper()
 	redistest.Need(tb, "tcpdump")

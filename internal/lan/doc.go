@@ -1,8 +1,7 @@
-// Package lan is a local network for tests: hosts in network namespaces on one
-// switch, with faults that can be made and healed, and with eyes on it: who owns
-// an address, what a client sees, what is on the wire. It needs Linux, root and
-// ip(8).
+// Package lan provides a local network for tests: hosts in network namespaces, connected by one
+// switch. Tests can inject and repair faults, and observe which node owns an address, what a client
+// sees, and which packets are sent. It needs Linux, root and ip(8).
 //
-// Nothing outlives the test's process: namespaces are held by descriptors only,
-// and every program that is started dies with its launcher.
+// Nothing outlives the test process: namespaces are kept alive only by file descriptors, and child
+// processes die with their parent.
 package lan

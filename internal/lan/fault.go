@@ -7,39 +7,39 @@ import (
 	"testing"
 )
 
-// Unplug takes the carrier away from the host, as a switch port that goes down.
+// Unplug takes the host's switch port down, so that the host loses its carrier.
 func (h *Host) Unplug(tb testing.TB) {
 	tb.Helper()
 	must(tb, h.switchHost.IP("link set "+h.switchPort+" down"))
 }
 
-// Plug gives the carrier back.
+// Plug undoes Unplug.
 func (h *Host) Plug(tb testing.TB) {
 	tb.Helper()
 	must(tb, h.switchHost.IP("link set "+h.switchPort+" up"))
 }
 
-// Down takes the host's interface down from inside.
+// LinkDown takes the interface down from inside the host.
 func (h *Host) Down(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interface+" down")) }
 
-// Up takes it up again. IPv6 addresses have to be given anew.
+// LinkUp undoes LinkDown. It does not restore IPv6 addresses.
 func (h *Host) Up(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interface+" up")) }
 
-// Replug takes the interface away and makes a new one of the same name.
+// RecreateInterface deletes the host's interface and creates a new one with the same name.
 func (h *Host) Replug(tb testing.TB) {
 	tb.Helper()
 	must(tb, h.switchHost.IP("link del "+h.switchPort))
 	must(tb, h.createInterface())
 }
 
-// Partition makes the switch drop everything from and to the host. The carrier
-// stays: nobody is told.
+// Partition makes the switch drop all packets from and to the host. The carrier stays up, so the
+// host gets no notification.
 func (h *Host) Partition(tb testing.TB) { tb.Helper(); h.setPort(tb, "state", "disabled") }
 
-// Heal ends Partition.
+// Heal undoes Partition.
 func (h *Host) Heal(tb testing.TB) { tb.Helper(); h.setPort(tb, "state", "forwarding") }
 
-// Split makes the nodes deaf to each other, while the client hears all of them.
+// IsolateNodes blocks traffic between the nodes. The client still reaches all of them.
 func (l *LAN) Split(tb testing.TB) {
 	tb.Helper()
 	for _, h := range l.Nodes {
@@ -47,7 +47,7 @@ func (l *LAN) Split(tb testing.TB) {
 	}
 }
 
-// Join ends Split.
+// ReconnectNodes undoes IsolateNodes.
 func (l *LAN) Join(tb testing.TB) {
 	tb.Helper()
 	for _, h := range l.Nodes {

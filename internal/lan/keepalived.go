@@ -17,21 +17,21 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Keepalived is one VRRP instance of keepalived.
+// KeepalivedConfig configures one VRRP instance of keepalived.
 type Keepalived struct {
 	RouterID   int
 	Priority   int
 	Advert     time.Duration
 	Version    int
-	Password   string // PASS; empty: none
+	Password   string // for auth_type PASS; empty: no authentication
 	Source     netip.Addr
-	Peers      []netip.Addr // none: multicast
+	Peers      []netip.Addr // unicast peers; empty: multicast
 	Addresses  []netip.Addr
 	NoPreempt  bool
-	ExtraLines []string // lines for the instance
+	ExtraLines []string // appended to the vrrp_instance block
 }
 
-// Keepalived runs Debian's keepalived on the host until the test's end.
+// StartKeepalived runs keepalived on the host until the test ends.
 func (h *Host) Keepalived(tb testing.TB, k Keepalived) *Process {
 	tb.Helper()
 	redistest.Need(tb, "keepalived")
@@ -45,7 +45,7 @@ func (h *Host) Keepalived(tb testing.TB, k Keepalived) *Process {
 	return p
 }
 
-// Reload gives a keepalived on the host another configuration while it runs.
+// ReloadKeepalived rewrites the configuration of the running keepalived p and sends it SIGHUP.
 func (h *Host) Reload(tb testing.TB, p *Process, k Keepalived) {
 	tb.Helper()
 	file := p.argv[slices.Index(p.argv, "--use-file")+1]

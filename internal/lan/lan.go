@@ -17,7 +17,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// LAN is some nodes and a client on one switch.
+// LAN is a set of nodes and a client, connected by one switch.
 type LAN struct {
 	Nodes  []*Host // n1, n2, ...
 	Client *Host
@@ -25,10 +25,9 @@ type LAN struct {
 	switchHost *Host
 }
 
-// New makes a LAN of that many nodes for a test, and takes it away at the test's
-// end. Without root the test is skipped. It is skipped, too, where ip is missing or
-// root may not make namespaces, but with CI=true in the environment that is a
-// failure.
+// New creates a LAN with the given number of nodes and removes it when the test ends. The test is
+// skipped without root. If ip(8) is missing or root cannot create namespaces, New calls
+// redistest.SkipOrFail.
 func New(tb testing.TB, nodes int) *LAN {
 	tb.Helper()
 	redistest.NeedRoot(tb)
@@ -45,14 +44,14 @@ func New(tb testing.TB, nodes int) *LAN {
 	return l
 }
 
-var errNamespaces = errors.New("network namespaces cannot be made")
+var errNamespaces = errors.New("cannot create network namespaces")
 
 func (l *LAN) build(nodes int) (err error) {
 	if l.switchHost, err = newHost("switch"); err != nil {
 		return fmt.Errorf("%w: %w", errNamespaces, err)
 	}
-	// Without snooping the switch floods multicast, as most do until they have
-	// heard somebody join.
+	// Disable snooping so that the switch floods multicast, as most switches do until they see a
+	// host join the group.
 	if err := l.switchHost.IP("link add lan type bridge stp_state 0 mcast_snooping 0", "link set lan up"); err != nil {
 		return fmt.Errorf("%w: %w", errNamespaces, err)
 	}
@@ -67,7 +66,7 @@ func (l *LAN) build(nodes int) (err error) {
 	return err
 }
 
-// addHost makes a host and plugs it into the switch.
+// addHost creates a host and connects it to the switch.
 func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 	h, err := newHost(name)
 	if err != nil {
@@ -77,7 +76,7 @@ func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 	h.Addr = netip.AddrFrom4([4]byte{10, 78, 0, byte(hostNum)})
 	h.Addr6 = netip.MustParseAddr(fmt.Sprintf("fd00:78::%d", hostNum))
 	for _, scope := range []string{"all", "default"} {
-		// The addresses are new and nobody else's: no second of waiting for that.
+		// The addresses are unique, so skip duplicate address detection, which takes a second.
 		if err := h.setSysctl("net/ipv6/conf/"+scope+"/accept_dad", "0"); err != nil {
 			return h, err
 		}
@@ -88,7 +87,7 @@ func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 	return h, h.createInterface()
 }
 
-// createInterface makes the host's interface.
+// createInterface creates the host's interface and assigns its addresses.
 func (h *Host) createInterface() error {
 	err := h.switchHost.IP(
 		fmt.Sprintf("link add %s type veth peer name %s netns /proc/%d/fd/%d", h.switchPort, Interface, os.Getpid(), h.Namespace().Fd()),
@@ -105,8 +104,8 @@ func (h *Host) createInterface() error {
 	return h.awaitLinkLocal()
 }
 
-// awaitLinkLocal waits for the link-local address, which comes with the carrier, and
-// for the kernel to have made it ready for use.
+// awaitLinkLocal waits until the link-local address, which the kernel assigns when the carrier
+// comes up, is ready for use.
 func (h *Host) awaitLinkLocal() error {
 	handle, err := netlink.NewHandleAt(netns.NsHandle(h.Namespace().Fd()), unix.NETLINK_ROUTE)
 	if err != nil {

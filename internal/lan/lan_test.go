@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// Two keepalived hand an address over: everything that watches must see it.
+// When an address fails over between two keepalived instances, Owners, Probe and Capture must all
+// observe it.
 func TestKeepalivedFailoverIsObserved(t *testing.T) {
 	l := New(t, 2)
 	vip := netip.MustParseAddr("10.78.0.100")
@@ -32,22 +33,22 @@ func TestKeepalivedFailoverIsObserved(t *testing.T) {
 	owners.Await(t, "n2")
 	probe.Await(t, "n2")
 	if unowned := owners.None(start); unowned == 0 || unowned > 5*time.Second {
-		t.Errorf("nobody had the address for %v", unowned)
+		t.Errorf("the address had no owner for %v, want more than 0 and at most 5s", unowned)
 	}
 	if overlap := owners.Two(start); overlap != 0 {
-		t.Errorf("two had the address for %v", overlap)
+		t.Errorf("the address had two owners for %v", overlap)
 	}
 	if n := owners.Moves(start); n != 1 {
-		t.Errorf("the address moved %d times", n)
+		t.Errorf("the address moved %d times, want 1", n)
 	}
 	capture.Await(t, "Request who-has 10.78.0.100")
-	t.Logf("outage %v, nobody %v", probe.Outage(start), owners.None(start))
+	t.Logf("outage %v, no owner for %v", probe.Outage(start), owners.None(start))
 	if replies := l.Fresh(t, vip, 5); replies["n2"] != 5 {
-		t.Errorf("fresh clients reached %v", replies)
+		t.Errorf("replies without a neighbour cache = %v, want 5 from n2", replies)
 	}
 }
 
-// Faults must be what they are called.
+// Each fault must make the host unreachable, and leave its interface in the expected state.
 func TestLinkFaults(t *testing.T) {
 	l := New(t, 2)
 	n := l.Nodes[0]
@@ -57,7 +58,7 @@ func TestLinkFaults(t *testing.T) {
 	for _, f := range []struct {
 		name           string
 		inject, repair func(testing.TB)
-		up, carrier    bool // what the host itself sees meanwhile: the interface is up, it has a carrier
+		up, carrier    bool // state of the host's interface during the fault
 	}{
 		{"partition", n.Partition, n.Heal, true, true},
 		{"unplug", n.Unplug, n.Plug, true, false},
@@ -67,7 +68,7 @@ func TestLinkFaults(t *testing.T) {
 			f.inject(t)
 			n.awaitFlags(t, f.up, f.carrier)
 			if replies := l.Fresh(t, n.Addr, 1); replies["n1"] != 0 {
-				t.Errorf("reached through a broken link: %v", replies)
+				t.Errorf("host is reachable despite the fault: %v", replies)
 			}
 			f.repair(t)
 			probe.Await(t, "n1")
@@ -75,8 +76,8 @@ func TestLinkFaults(t *testing.T) {
 	}
 }
 
-// awaitFlags waits until the host's interface is as said: a carrier that has gone is
-// told to it by a thread of the kernel, which takes its time on a busy machine.
+// awaitFlags waits until the host's interface has the given state. A kernel thread propagates the
+// loss of the carrier, which can take a while on a busy machine.
 func (h *Host) awaitFlags(t *testing.T, up, carrier bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -97,12 +98,12 @@ func (h *Host) awaitFlags(t *testing.T, up, carrier bool) {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("for 10 s not up %v, carrier %v: %v", up, carrier, flags)
+			t.Fatalf("timed out waiting for up=%v, carrier=%v; flags: %v", up, carrier, flags)
 		}
 	}
 }
 
-// Nodes that are split do not hear each other, and the client hears both.
+// Isolated nodes cannot reach each other, but the client still reaches them.
 func TestIsolateNodes(t *testing.T) {
 	l := New(t, 2)
 	n1, n2 := l.Nodes[0], l.Nodes[1]
@@ -119,20 +120,20 @@ func TestIsolateNodes(t *testing.T) {
 	probe := l.Probe(t, n1.Addr)
 	probe.Await(t, "n1")
 	if !reachable() {
-		t.Fatal("the nodes do not reach each other")
+		t.Fatal("nodes cannot reach each other before IsolateNodes")
 	}
 	l.Split(t)
 	if reachable() {
-		t.Error("split nodes reach each other")
+		t.Error("isolated nodes can reach each other")
 	}
 	probe.Await(t, "n1")
 	l.Join(t)
 	if !reachable() {
-		t.Error("joined nodes do not reach each other")
+		t.Error("nodes cannot reach each other after ReconnectNodes")
 	}
 }
 
-// A held connection ends when the server ends it, and not before.
+// An IdleConn reports a close only after the server has reset that connection.
 func TestIdleConnReportsClose(t *testing.T) {
 	l := New(t, 1)
 	server := l.Nodes[0].Serve(t)
@@ -140,7 +141,7 @@ func TestIdleConnReportsClose(t *testing.T) {
 	server.End([]netip.Addr{l.Nodes[0].Addr6})
 	select {
 	case <-idle.closed:
-		t.Error("the connection ended with those to another address")
+		t.Error("ResetConns for another address closed the connection")
 	default:
 	}
 	server.End([]netip.Addr{l.Nodes[0].Addr})

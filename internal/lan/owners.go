@@ -16,28 +16,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Owners watches which nodes have an address, by what their kernels tell.
+// Owners tracks which nodes have an address, using netlink notifications.
 type Owners struct {
 	addr netip.Addr
 
 	mu      sync.Mutex
 	events  []addrEvent
-	changed chan struct{} // closed at the next move
+	changed chan struct{} // closed and replaced at each event
 }
 
-// addrEvent is one node that got the address or lost it.
+// addrEvent records that the address was added to or removed from a node.
 type addrEvent struct {
 	at    time.Time
 	node  string
 	added bool
 }
 
-// netlinkBufferSize is the kernel's room for what it tells and was not read yet: for
-// thousands of changes, for there are tests that make them and a busy machine may
-// let nobody read meanwhile.
+// netlinkBufferSize is the receive buffer size of a subscription. It has room for thousands of
+// notifications, because some tests cause that many and a busy machine may delay the reader.
 const netlinkBufferSize = 16 << 20
 
-// Watch begins to watch an address on all nodes, until the test's end.
+// WatchOwners tracks an address on all nodes until the test ends.
 func (l *LAN) Watch(tb testing.TB, addr netip.Addr) *Owners {
 	tb.Helper()
 	o := &Owners{addr: addr, changed: make(chan struct{})}
@@ -46,7 +45,7 @@ func (l *LAN) Watch(tb testing.TB, addr netip.Addr) *Owners {
 	for _, h := range l.Nodes {
 		updates := make(chan netlink.AddrUpdate)
 		ns := netns.NsHandle(h.Namespace().Fd())
-		// Not with ListExisting: that sends its question to all other subscribers, too.
+		// Do not use ListExisting: it also sends its request to all other subscribers.
 		must(tb, netlink.AddrSubscribeWithOptions(updates, done, netlink.AddrSubscribeOptions{
 			Namespace: &ns, ReceiveBufferSize: netlinkBufferSize, ReceiveBufferForceSize: true,
 			ErrorCallback: func(err error) { o.reportError(tb, done, err) }}))
@@ -66,7 +65,7 @@ func (l *LAN) Watch(tb testing.TB, addr netip.Addr) *Owners {
 	return o
 }
 
-// hasAddr reports whether the address is on the host now.
+// hasAddr reports whether the host currently has the address.
 func (h *Host) hasAddr(tb testing.TB, addr netip.Addr) bool {
 	tb.Helper()
 	handle, err := netlink.NewHandleAt(netns.NsHandle(h.Namespace().Fd()), unix.NETLINK_ROUTE)
@@ -80,7 +79,8 @@ func (h *Host) hasAddr(tb testing.TB, addr netip.Addr) bool {
 	})
 }
 
-// reportError is told about errors of a subscription, of which the last is its end.
+// reportError fails the test on a subscription error, except for the error that closing the
+// subscription causes.
 func (o *Owners) reportError(tb testing.TB, done <-chan struct{}, err error) {
 	select {
 	case <-done:
@@ -89,7 +89,7 @@ func (o *Owners) reportError(tb testing.TB, done <-chan struct{}, err error) {
 	}
 }
 
-// readUpdates notes what one node's kernel tells. It ends with the subscription.
+// readUpdates records the address changes of one node until the subscription is closed.
 func (o *Owners) readUpdates(node string, updates <-chan netlink.AddrUpdate, wg *sync.WaitGroup) {
 	defer wg.Done()
 	for u := range updates {
@@ -104,14 +104,14 @@ func (o *Owners) record(node string, added bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if slices.Contains(o.currentLocked(), node) == added {
-		return // a lease that was refreshed
+		return // only the address's lifetime was refreshed
 	}
 	o.events = append(o.events, addrEvent{time.Now(), node, added})
 	close(o.changed)
 	o.changed = make(chan struct{})
 }
 
-// currentLocked are the nodes that have the address now, in order; o.mu is held.
+// currentLocked returns the sorted names of the nodes that have the address. o.mu must be locked.
 func (o *Owners) currentLocked() (nodes []string) {
 	for _, m := range o.events {
 		if m.added {
@@ -124,14 +124,14 @@ func (o *Owners) currentLocked() (nodes []string) {
 	return nodes
 }
 
-// Now are the names of the nodes that have the address.
+// Current returns the sorted names of the nodes that have the address.
 func (o *Owners) Now() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.currentLocked()
 }
 
-// Await waits, for 30 s at most, until exactly these nodes have the address.
+// Await waits up to 30 s until exactly these nodes have the address.
 func (o *Owners) Await(tb testing.TB, nodes ...string) {
 	tb.Helper()
 	deadline := time.After(30 * time.Second)
@@ -145,22 +145,22 @@ func (o *Owners) Await(tb testing.TB, nodes ...string) {
 		select {
 		case <-changed:
 		case <-deadline:
-			tb.Fatalf("%v is on %v, and for 30 s not on %v", o.addr, current, nodes)
+			tb.Fatalf("owners of %v after 30 s = %v, want %v", o.addr, current, nodes)
 		}
 	}
 }
 
-// Two is for how long two or more nodes had the address since then.
+// OverlapTime returns how long two or more nodes have had the address since the given time.
 func (o *Owners) Two(since time.Time) time.Duration {
 	return o.totalTime(since, func(owners int) bool { return owners > 1 })
 }
 
-// None is for how long no node had the address since then.
+// UnownedTime returns how long no node has had the address since the given time.
 func (o *Owners) None(since time.Time) time.Duration {
 	return o.totalTime(since, func(owners int) bool { return owners == 0 })
 }
 
-// Moves is how often the address came to a node since then.
+// Moves returns how often a node has acquired the address since the given time.
 func (o *Owners) Moves(since time.Time) (n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -196,15 +196,15 @@ func (o *Owners) totalTime(since time.Time, include func(owners int) bool) (sum 
 	return sum
 }
 
-// history is every move, for the log of a failed test.
+// history formats all events for the log of a failed test.
 func (o *Owners) history() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var b strings.Builder
 	for _, m := range o.events {
-		verb := "lost by"
+		verb := "removed from"
 		if m.added {
-			verb = "came to"
+			verb = "added to"
 		}
 		fmt.Fprintf(&b, "\n  %s %s %s", m.at.Format("15:04:05.000"), verb, m.node)
 	}

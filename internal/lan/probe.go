@@ -21,26 +21,25 @@ import (
 
 const (
 	probeInterval = 10 * time.Millisecond
-	probeTimeout  = 500 * time.Millisecond // for connecting and the answer
+	probeTimeout  = 500 * time.Millisecond // covers connecting and the reply
 )
 
-// Probe is a client that asks a server at an address every 10 ms, each time on a
-// connection of its own.
+// Probe is a client that sends a request to an address every 10 ms, each on a new connection.
 type Probe struct {
 	target netip.AddrPort
 
 	mu      sync.Mutex
 	replies []probeReply
-	changed chan struct{} // closed at the next answer
+	changed chan struct{} // closed and replaced at each reply
 }
 
-// probeReply is a good one.
+// probeReply records a successful request.
 type probeReply struct {
 	sentAt, receivedAt time.Time
 	from               string
 }
 
-// Probe starts to ask from the client, until the test's end.
+// StartProbe probes addr from the client host until the test ends.
 func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
 	tb.Helper()
 	p := &Probe{target: netip.AddrPortFrom(addr, Port), changed: make(chan struct{})}
@@ -51,14 +50,14 @@ func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
 		stop()
 		<-done
 		if tb.Failed() {
-			tb.Logf("client of %v:%s", addr, p.history())
+			tb.Logf("probe of %v:%s", addr, p.history())
 		}
 	})
 	return p
 }
 
-// run asks until ctx ends. Its thread lives in the client and ends with it, for it
-// is not the place for other goroutines.
+// run sends requests until ctx is done. It enters the client's namespace only to create each
+// socket.
 func (p *Probe) run(ctx context.Context, client *Host, done chan<- struct{}) {
 	defer close(done)
 	tick := time.NewTicker(probeInterval)
@@ -83,8 +82,8 @@ func (p *Probe) run(ctx context.Context, client *Host, done chan<- struct{}) {
 	}
 }
 
-// dialNonblocking begins to connect and does not wait for it: a connect that waits would have
-// to do that on a thread inside the client.
+// dialNonblocking starts to connect and returns immediately. A blocking connect would occupy a
+// thread inside the client's namespace.
 func dialNonblocking(to netip.AddrPort) (*os.File, error) {
 	family, sa := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(to.Port())})
 	if to.Addr().Is4() {
@@ -96,7 +95,7 @@ func dialNonblocking(to netip.AddrPort) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Thousands of connections are not to fill the table of TIME_WAIT sockets.
+	// Keep thousands of connections from filling the TIME_WAIT table.
 	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	if err := unix.Connect(fd, sa); err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		unix.Close(fd)
@@ -105,7 +104,7 @@ func dialNonblocking(to netip.AddrPort) (*os.File, error) {
 	return os.NewFile(uintptr(fd), to.String()), nil
 }
 
-// recordReply ends with the answer or its time.
+// recordReply sends one request on conn and records the reply, if one arrives in time.
 func (p *Probe) recordReply(conn *os.File, sentAt time.Time) {
 	defer conn.Close()
 	from, err := roundTrip(conn)
@@ -119,7 +118,8 @@ func (p *Probe) recordReply(conn *os.File, sentAt time.Time) {
 	p.changed = make(chan struct{})
 }
 
-// roundTrip asks one question on a connection that is being made.
+// roundTrip waits for conn to connect, sends one request and returns the name of the server that
+// replied.
 func roundTrip(conn *os.File) (from string, err error) {
 	if err := conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
 		return "", err
@@ -128,7 +128,7 @@ func roundTrip(conn *os.File) (from string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// Called first at once, and then when there is news.
+	// The callback runs once immediately, and again whenever the socket becomes writable.
 	err = raw.Write(func(fd uintptr) bool {
 		_, err := unix.Getpeername(int(fd))
 		sockErr, _ := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_ERROR)
@@ -144,8 +144,7 @@ func roundTrip(conn *os.File) (from string, err error) {
 	return strings.TrimSpace(line), err
 }
 
-// Await waits, for 30 s at most, for an answer of this node to a question that was
-// asked later than the call.
+// Await waits up to 30 s for node to reply to a request that was sent after the call.
 func (p *Probe) Await(tb testing.TB, node string) {
 	tb.Helper()
 	since := time.Now()
@@ -161,12 +160,12 @@ func (p *Probe) Await(tb testing.TB, node string) {
 		select {
 		case <-changed:
 		case <-deadline:
-			tb.Fatalf("the client had no answer of %s for 30 s", node)
+			tb.Fatalf("no reply from %s within 30 s", node)
 		}
 	}
 }
 
-// Outage is the longest time without a good answer since then.
+// LongestOutage returns the longest interval without a reply since the given time.
 func (p *Probe) Outage(since time.Time) (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -179,7 +178,7 @@ func (p *Probe) Outage(since time.Time) (longest time.Duration) {
 	return max(longest, time.Since(last))
 }
 
-// history is who answered from when to when, for the log of a failed test.
+// history formats which node replied during which periods, for the log of a failed test.
 func (p *Probe) history() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -198,13 +197,13 @@ func (p *Probe) history() string {
 	return b.String()
 }
 
-// Fresh asks n times as a client that does not know yet where the address is, and
-// returns how often each node answered; "" is nobody.
+// ProbeUncached sends n requests, removing addr from the client's neighbour cache before each. It
+// returns the number of replies from each node; the key "" counts unanswered requests.
 func (l *LAN) Fresh(tb testing.TB, addr netip.Addr, n int) map[string]int {
 	tb.Helper()
 	replies := make(map[string]int)
 	for range n {
-		// If there is no entry to remove, that is as good.
+		// There may be no entry to remove.
 		_ = l.Client.run(exec.Command("ip", "neigh", "flush", "to", addr.String(), "dev", Interface))
 		var conn *os.File
 		err := l.Client.Inside(func() (err error) {
@@ -221,14 +220,13 @@ func (l *LAN) Fresh(tb testing.TB, addr netip.Addr, n int) map[string]int {
 	return replies
 }
 
-// Held is a client that connects once, says nothing more after the first answer,
-// and waits.
+// IdleConn is a client connection that stays idle after one request and records when it is closed.
 type Held struct {
 	closed   chan struct{}
-	closedAt time.Time // valid once ended is closed
+	closedAt time.Time // valid once closed is closed
 }
 
-// Hold connects from the client.
+// DialIdle opens an IdleConn from the client host to addr.
 func (l *LAN) Hold(tb testing.TB, addr netip.Addr) *Held {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -246,20 +244,21 @@ func (l *LAN) Hold(tb testing.TB, addr netip.Addr) *Held {
 	return idle
 }
 
-// watchClose ends with the connection.
+// watchClose blocks until the connection is closed, and records the time.
 func (c *Held) watchClose(reader *bufio.Reader) {
 	defer close(c.closed)
 	_, _ = reader.ReadString('\n')
 	c.closedAt = time.Now()
 }
 
-// Ended waits, for 10 s at most, until the server has ended the connection.
+// AwaitClose waits up to 10 s for the server to close the connection, and returns when that
+// happened.
 func (c *Held) Ended(tb testing.TB) time.Time {
 	tb.Helper()
 	select {
 	case <-c.closed:
 	case <-time.After(10 * time.Second):
-		tb.Fatal("the held connection was not ended within 10 s")
+		tb.Fatal("the idle connection was not closed within 10 s")
 	}
 	return c.closedAt
 }

@@ -17,15 +17,15 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Process is a program inside a host, of which all that it prints is kept.
+// Process is a process inside a host. Its output is captured.
 type Process struct {
 	*redistest.Process
 	argv []string
 	out  outputBuffer
 }
 
-// Start starts cmd inside the host for a test. What it prints is shown if the test
-// fails; the test's end kills it if it still runs.
+// Start starts cmd inside the host and kills it when the test ends. Its output is logged if the
+// test fails.
 func (h *Host) Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
 	p := &Process{argv: cmd.Args, out: outputBuffer{changed: make(chan struct{})}}
@@ -37,36 +37,35 @@ func (h *Host) Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Cleanup(func() {
 		p.Kill()
 		if tb.Failed() {
-			tb.Logf("%s in %s said:\n%s", cmd.Args[0], h.Name, p.Output())
+			tb.Logf("output of %s in %s:\n%s", cmd.Args[0], h.Name, p.Output())
 		}
 	})
 	return p
 }
 
-// Stop asks the program to end (SIGTERM) and waits until it has.
+// Stop sends SIGTERM and waits for the process to exit.
 func (p *Process) Stop(tb testing.TB) {
 	tb.Helper()
 	p.Signal(syscall.SIGTERM)
 	select {
 	case <-p.Done():
 	case <-time.After(10 * time.Second):
-		tb.Fatalf("%s has not ended 10 s after SIGTERM", p.argv[0])
+		tb.Fatalf("%s is still running 10 s after SIGTERM", p.argv[0])
 	}
 }
 
-// Kill ends the program and its descendants at once, without a last word of any of
-// them, and waits until it is reaped. It is stopped first, or it would see its
-// children die and start others.
+// Kill kills the process and its descendants without letting any of them clean up, and waits until
+// it is reaped. It suspends the process first, so that it cannot restart its children.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGSTOP)
 	p.signalTree(syscall.SIGKILL)
 	<-p.Done()
 }
 
-// Freeze stops the program and its descendants where they are.
+// Freeze suspends the process and its descendants.
 func (p *Process) Freeze() { p.signalTree(syscall.SIGSTOP) }
 
-// Thaw ends Freeze.
+// Thaw undoes Freeze.
 func (p *Process) Thaw() { p.signalTree(syscall.SIGCONT) }
 
 func (p *Process) signalTree(sig syscall.Signal) {
@@ -89,7 +88,7 @@ func descendants(parent int) (pids []int) {
 	return pids
 }
 
-// Await waits until the program has printed text, and returns the line with it.
+// AwaitOutput waits until the process has printed a line that contains text, and returns that line.
 func (p *Process) Await(tb testing.TB, text string) string {
 	tb.Helper()
 	deadline := time.After(20 * time.Second)
@@ -104,29 +103,29 @@ func (p *Process) Await(tb testing.TB, text string) string {
 			if line, _ := p.out.findLine(text); line != "" {
 				return line
 			}
-			tb.Fatalf("%s ended and never said %q", p.argv[0], text)
+			tb.Fatalf("%s exited without printing %q", p.argv[0], text)
 		case <-deadline:
-			tb.Fatalf("%s has not said %q for 20 s", p.argv[0], text)
+			tb.Fatalf("%s did not print %q within 20 s", p.argv[0], text)
 		}
 	}
 }
 
-// Output returns the last of what the program has printed.
+// Output returns the last 6000 bytes of the output.
 func (p *Process) Output() string { return p.out.tail(6000) }
 
-// Quiet fails the test if the program has printed text.
+// ExpectNoOutput fails the test if the process has printed a line that contains text.
 func (p *Process) Quiet(tb testing.TB, text string) {
 	tb.Helper()
 	if line, _ := p.out.findLine(text); line != "" {
-		tb.Errorf("%s said: %s", p.argv[0], line)
+		tb.Errorf("unexpected output from %s: %s", p.argv[0], line)
 	}
 }
 
-// outputBuffer is what a program printed.
+// outputBuffer collects the output of a process.
 type outputBuffer struct {
 	mu      sync.Mutex
 	text    []byte
-	changed chan struct{} // closed at the next write
+	changed chan struct{} // closed and replaced at each write
 }
 
 func (o *outputBuffer) Write(b []byte) (int, error) {

@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// Port is where servers listen, on all addresses of their host.
+// Port is the port on which Host.Serve listens, on all addresses of the host.
 const Port = 6379
 
-// Server answers every line with its name.
+// Server replies to every line with its name.
 type Server struct {
 	name     string
 	listener net.Listener
@@ -24,14 +24,14 @@ type Server struct {
 	closed bool
 }
 
-// Serve makes a server of a listener. It ends with Close.
+// Serve starts a Server on l. The caller must Close it.
 func Serve(l net.Listener, name string) *Server {
 	s := &Server{name: name, listener: l, conns: make(map[net.Conn]bool)}
 	go s.acceptLoop()
 	return s
 }
 
-// Serve runs a server on the host until the test's end.
+// Serve runs a Server on the host until the test ends.
 func (h *Host) Serve(tb testing.TB) *Server {
 	tb.Helper()
 	l, err := h.Listen("tcp", ":6379")
@@ -41,7 +41,7 @@ func (h *Host) Serve(tb testing.TB) *Server {
 	return s
 }
 
-// acceptLoop ends when the listener is closed.
+// acceptLoop runs until the listener is closed.
 func (s *Server) acceptLoop() {
 	for {
 		conn, err := s.listener.Accept()
@@ -59,7 +59,7 @@ func (s *Server) acceptLoop() {
 	}
 }
 
-// serveConn serves one client until it or the server closes the connection.
+// serveConn serves one client until either side closes the connection.
 func (s *Server) serveConn(conn net.Conn) {
 	lines := bufio.NewScanner(conn)
 	for lines.Scan() {
@@ -73,7 +73,7 @@ func (s *Server) serveConn(conn net.Conn) {
 	s.mu.Unlock()
 }
 
-// End ends the clients that came to these addresses, by a reset.
+// ResetConns resets the connections whose local address is in addrs.
 func (s *Server) End(addrs []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,7 +86,7 @@ func (s *Server) End(addrs []netip.Addr) {
 	}
 }
 
-// Close ends the server and its clients.
+// Close closes the listener and all connections.
 func (s *Server) Close() {
 	s.listener.Close()
 	s.mu.Lock()

@@ -1,4 +1,4 @@
-// Package pki makes throwaway certificates, for tests and the benchmark only.
+// Package pki creates throwaway certificates, for tests and the benchmark only.
 package pki
 
 import (
@@ -18,7 +18,7 @@ import (
 	"holdfast/config"
 )
 
-// Authority signs certificates and writes them to a folder.
+// Authority is a certificate authority that writes its certificates to a directory.
 type Authority struct {
 	dir  string
 	cert *x509.Certificate
@@ -26,7 +26,7 @@ type Authority struct {
 	pem  []byte
 }
 
-// New makes an authority whose files are name.pem and name.key in dir.
+// New creates an authority and writes its name.pem and name.key to dir.
 func New(dir, name string) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -37,18 +37,18 @@ func New(dir, name string) (*Authority, error) {
 	return a, a.signAndWrite(name, a.cert, key)
 }
 
-// Issue makes a certificate of this machine's loopback addresses, for either end
-// of a connection; its files are name.pem and name.key.
+// Issue writes name.pem and name.key: a client and server certificate for localhost and the
+// loopback addresses.
 func (a *Authority) Issue(name string) error {
 	return a.IssueUntil(name, time.Now().Add(24*time.Hour))
 }
 
-// IssueUntil makes one that expires then, which may be up to an hour ago.
+// IssueUntil is like Issue but sets the expiry time, which may be up to an hour in the past.
 func (a *Authority) IssueUntil(name string, expiresAt time.Time) error {
 	return a.issue(name, expiresAt, net.IPv4(127, 0, 0, 1), net.IPv6loopback)
 }
 
-// IssueFor makes one of another machine.
+// IssueFor is like Issue but uses the given addresses instead of the loopback addresses.
 func (a *Authority) IssueFor(name string, addresses ...net.IP) error {
 	return a.issue(name, time.Now().Add(24*time.Hour), addresses...)
 }
@@ -66,15 +66,15 @@ func (a *Authority) issue(name string, expiresAt time.Time, addresses ...net.IP)
 	return a.signAndWrite(name, t, key)
 }
 
-// Pool trusts this authority.
+// Pool returns a certificate pool that trusts this authority.
 func (a *Authority) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(a.pem)
 	return pool
 }
 
-// Trusting is the configuration of holdfast that speaks TLS to servers of this
-// authority.
+// ClientTLS returns a holdfast TLS configuration that trusts this authority, which must be named
+// "ca".
 func (a *Authority) Trusting() (config.ClientTLS, error) {
 	cfg, err := config.Parse(fmt.Appendf(nil, `
 sentinel: {addresses: [127.0.0.1:1]}
@@ -87,7 +87,7 @@ redis: {tls: {enabled: true, ca_file: %s}}
 	return cfg.Redis.TLS, nil
 }
 
-// File is the path of a file that was made here.
+// File returns the path of a file in the authority's directory.
 func (a *Authority) File(name string) string { return filepath.Join(a.dir, name) }
 
 func (a *Authority) signAndWrite(name string, t *x509.Certificate, key *ecdsa.PrivateKey) error {

@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// commandTimeout bounds a command whose context has no deadline.
+// commandTimeout limits a command whose context has no deadline.
 const commandTimeout = 10 * time.Second
 
 // ReplyError is an error reply as the server sent it, without the leading "-".
@@ -20,10 +20,10 @@ type ReplyError string
 
 func (e ReplyError) Error() string { return string(e) }
 
-// Do sends one command on a connection of its own, which comes from inside the
-// node's host (a partition does not cut it off) and is authenticated with the
-// node's password. It returns nil, string, int64 or []any, as RESP2 has them; an
-// error reply is a ReplyError. Without a deadline in ctx it takes 10 s at most.
+// Do sends one command on a new connection, authenticated with the node's password. It dials from
+// the node's own host, so partitions do not affect it. The result is nil, a string, an int64 or a
+// []any, following RESP2; an error reply is returned as a ReplyError. If ctx has no deadline, Do
+// times out after 10 s.
 func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 	ctx, cancel := withDefaultTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -33,9 +33,9 @@ func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 	}
 	defer conn.Close()
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // polling is not to fill the table of TIME_WAIT sockets
+		_ = tcp.SetLinger(0) // keep polling from filling the TIME_WAIT table
 	}
-	// Closing at cancellation ends a read that hangs on a frozen node.
+	// Closing on cancellation unblocks a read from a frozen node.
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	reply, err := authAndSend(wrapClientTLS(conn), n.password, args)
 	var replyErr ReplyError
@@ -45,8 +45,7 @@ func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 	return reply, err
 }
 
-// authAndSend authenticates and sends the command in one write, and returns the reply
-// to the command.
+// authAndSend sends AUTH and the command in one write, and returns the command's reply.
 func authAndSend(conn net.Conn, password string, args []any) (any, error) {
 	c := respclient.New(conn, 0)
 	if password != "" {
@@ -72,7 +71,7 @@ func stringArgs(args []any) (strs []string) {
 	return strs
 }
 
-// goValue turns a reply into Go's types.
+// goValue converts a reply to the Go types that Do returns.
 func goValue(r respclient.Reply) (any, error) {
 	switch {
 	case r.Null:
@@ -88,13 +87,13 @@ func goValue(r respclient.Reply) (any, error) {
 	for i, e := range r.Elems {
 		var err error
 		if items[i], err = goValue(e); err != nil {
-			items[i] = err // an error inside EXEC's reply is a value there
+			items[i] = err // a nested error, as in EXEC's reply, becomes an element
 		}
 	}
 	return items, nil
 }
 
-// fieldMap reads a flat array of names and values, as the SENTINEL commands reply.
+// fieldMap converts a flat array of names and values, as SENTINEL commands return it, to a map.
 func fieldMap(reply any) map[string]string {
 	list, _ := reply.([]any)
 	m := make(map[string]string, len(list)/2)
@@ -104,7 +103,7 @@ func fieldMap(reply any) map[string]string {
 	return m
 }
 
-// Info returns the fields of INFO section.
+// Info returns the fields of an INFO section.
 func (n *Node) Info(ctx context.Context, section string) (map[string]string, error) {
 	reply, err := n.Do(ctx, "INFO", section)
 	if err != nil {
@@ -119,8 +118,7 @@ func (n *Node) Info(ctx context.Context, section string) (map[string]string, err
 	return m, nil
 }
 
-// Role is "master" or "slave", as the node itself says with ROLE; for a Sentinel
-// "sentinel".
+// Role returns the role that the node reports for ROLE: "master", "slave" or "sentinel".
 func (n *Node) Role(ctx context.Context) (string, error) {
 	reply, err := n.Do(ctx, "ROLE")
 	if err != nil {
@@ -128,7 +126,7 @@ func (n *Node) Role(ctx context.Context) (string, error) {
 	}
 	list, ok := reply.([]any)
 	if !ok || len(list) == 0 {
-		return "", fmt.Errorf("%s: ROLE answered %v", n.Name, reply)
+		return "", fmt.Errorf("%s: unexpected reply to ROLE: %v", n.Name, reply)
 	}
 	return fmt.Sprint(list[0]), nil
 }

@@ -13,14 +13,14 @@ import (
 	"sync"
 )
 
-// maxStartAttempts is how often Start begins anew when another process took a port
-// between its choice and its use.
+// maxStartAttempts limits how often Start tries when another process takes a port between its
+// selection and its use.
 const maxStartAttempts = 5
 
-// Cluster is a master with its replicas and Sentinels. Nodes and Sentinels never
-// change; who is master does.
+// Cluster is a master with its replicas and Sentinels. The Nodes and Sentinels slices never change,
+// but the master may.
 type Cluster struct {
-	Nodes     []*Node // the data nodes; Nodes[0] is the first master
+	Nodes     []*Node // the data nodes; Nodes[0] is the initial master
 	Sentinels []*Node
 
 	opts     Options
@@ -29,11 +29,12 @@ type Cluster struct {
 	stopOnce sync.Once
 }
 
-// Start runs a cluster. It returns when the replicas are in sync and every
-// Sentinel knows all of them and all other Sentinels. A master that dies in the
-// first second after that is noticed up to a second late, for a Sentinel tries a
-// connection that is so young only once. Without a deadline in ctx Start takes
-// 60 s at most. The caller must Stop the cluster.
+// Start starts a cluster. It returns when the replicas are in sync and every Sentinel has
+// discovered all replicas and all other Sentinels. If ctx has no deadline, Start times out after 60
+// s. The caller must Stop the cluster.
+//
+// If the master dies within a second of the start, the Sentinels may notice up to a second late,
+// because they do not retry a connection that is so new.
 func Start(ctx context.Context, o Options) (*Cluster, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -88,7 +89,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	return c.startNodes(ctx)
 }
 
-// numberedNames are kind-0, kind-1 and so on.
+// numberedNames returns n names: kind-0, kind-1 and so on.
 func numberedNames(kind string, n int) []string {
 	list := make([]string, n)
 	for i := range list {
@@ -97,7 +98,7 @@ func numberedNames(kind string, n int) []string {
 	return list
 }
 
-// newNode gives a node its name, host, address and directory.
+// newNode creates a node and assigns its host, address and directory.
 func (c *Cluster) newNode(name string, port int) (*Node, error) {
 	n := &Node{Name: name, dir: filepath.Join(c.tempDir.path, name)}
 	if c.network != nil {
@@ -112,9 +113,9 @@ func (c *Cluster) newNode(name string, port int) (*Node, error) {
 	return n, os.Mkdir(n.dir, 0o700)
 }
 
-// startNodes writes the configurations and starts everything in the order that is
-// fastest: a replica whose master is up syncs at once (else it tries again after
-// a second), and a Sentinel that meets replicas in sync needs no second INFO.
+// startNodes writes the configuration files and starts the processes in the fastest order. A
+// replica syncs immediately if its master is up, but otherwise retries only after a second. A
+// Sentinel that finds the replicas in sync needs no second INFO.
 func (c *Cluster) startNodes(ctx context.Context) error {
 	master, replicas := c.Nodes[0], c.Nodes[1:]
 	for _, n := range c.Nodes {
@@ -150,10 +151,9 @@ func (c *Cluster) startNodes(ctx context.Context) error {
 	return c.AwaitReady(ctx)
 }
 
-// publishHellos tells Sentinel s of all the others. A PUBLISH to a Sentinel is taken
-// as a hello, so they need not wait for the real ones, which come every 2 s; and
-// since all are up by now, none finds another one down at first, as happens with
-// known-sentinel lines (the next try comes after a second).
+// publishHellos announces the other Sentinels to s. A Sentinel treats a PUBLISH as a hello message,
+// so it need not wait for the real ones, which are sent every 2 s. With known-sentinel lines
+// instead, it could find a peer not yet started and would retry only after a second.
 func (c *Cluster) publishHellos(ctx context.Context, s *Node) error {
 	for _, other := range c.Sentinels {
 		if other == s {
@@ -168,7 +168,7 @@ func (c *Cluster) publishHellos(ctx context.Context, s *Node) error {
 	return nil
 }
 
-// forEachNode runs f on all nodes at once and returns all errors.
+// forEachNode runs f on all nodes concurrently and joins the errors.
 func forEachNode(nodes []*Node, f func(*Node) error) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -181,7 +181,8 @@ func forEachNode(nodes []*Node, f func(*Node) error) error {
 
 func (c *Cluster) allNodes() []*Node { return slices.Concat(c.Nodes, c.Sentinels) }
 
-// Stop ends every process at once and removes everything. It may be called twice.
+// Stop kills all processes and removes the cluster's namespaces and files. It may be called more
+// than once.
 func (c *Cluster) Stop() {
 	c.stopOnce.Do(func() {
 		_ = forEachNode(c.allNodes(), func(n *Node) error {
@@ -194,12 +195,12 @@ func (c *Cluster) Stop() {
 		})
 		c.network.close()
 		if c.tempDir != nil {
-			_ = c.tempDir.remove() // a later run sweeps what is left
+			_ = c.tempDir.remove() // a later run removes any leftovers
 		}
 	})
 }
 
-// Logs returns the last lines of each process' log, for a diagnosis.
+// Logs returns the last lines of each process's log.
 func (c *Cluster) Logs(lines int) string {
 	var b strings.Builder
 	for _, n := range c.allNodes() {
@@ -208,7 +209,7 @@ func (c *Cluster) Logs(lines int) string {
 	return b.String()
 }
 
-// Name is the master's name at the Sentinels.
+// MasterName returns the name under which the Sentinels monitor the master.
 func (c *Cluster) Name() string { return c.opts.MasterName }
 
 // NodeAt returns the data node or Sentinel with this address, or nil.

@@ -17,19 +17,18 @@ import (
 	"go.uber.org/goleak"
 )
 
-// failoverTestTimeout is how long anything with a failover may take. A machine that stalls
-// for 2 s sends the Sentinels into TILT, and then they do nothing for 30 s.
+// failoverTestTimeout limits tests that involve a failover. It is long because a 2 s stall of the
+// machine puts the Sentinels into TILT mode for 30 s.
 const failoverTestTimeout = 2 * time.Minute
 
-// timeoutContext bounds a test's waiting.
+// timeoutContext returns a context that expires after d or at the end of the test.
 func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// hasExited reports whether a process does not exist, or is a zombie that its parent has
-// not reaped yet.
+// hasExited reports whether a process no longer exists or is a zombie.
 func hasExited(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err != nil || strings.Contains(string(stat), ") Z ")
@@ -49,21 +48,21 @@ func TestClusterStartsAndCleansUp(t *testing.T) {
 	defer c.Stop()
 	t.Logf("started in %v", time.Since(start).Round(time.Millisecond))
 	if master, err := c.Master(ctx); err != nil || master != c.Nodes[0] {
-		t.Errorf("master %v, %v, instead of %v", master, err, c.Nodes[0])
+		t.Errorf("Master() = %v, %v, want %v", master, err, c.Nodes[0])
 	}
 	if got := c.SentinelAddrs(); len(got) != 3 || c.NodeAt(got[1]) != c.Sentinels[1] {
-		t.Errorf("Sentinel addresses %v", got)
+		t.Errorf("SentinelAddrs() = %v, want the addresses of the 3 Sentinels", got)
 	}
 	for _, s := range c.Sentinels {
 		if reply, err := s.Do(ctx, "SENTINEL", "CKQUORUM", c.Name()); err != nil || !strings.HasPrefix(fmt.Sprint(reply), "OK 3 ") {
 			t.Errorf("CKQUORUM at %s: %v, %v", s, reply, err)
 		}
 		if strings.Contains(s.Log(), "+sdown") {
-			t.Errorf("%s saw somebody down:\n%s", s, s.Log())
+			t.Errorf("%s marked an instance as down:\n%s", s, s.Log())
 		}
 	}
 	if err := c.Partition(nil, nil); err == nil {
-		t.Error("a cluster without namespaces can be partitioned")
+		t.Error("Partition succeeded without namespaces")
 	}
 
 	c.Stop()
@@ -74,7 +73,7 @@ func TestClusterStartsAndCleansUp(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(c.tempDir.path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s is left: %v", c.tempDir.path, err)
+		t.Errorf("%s was not removed: %v", c.tempDir.path, err)
 	}
 }
 
@@ -88,7 +87,7 @@ func TestClusterWithPasswords(t *testing.T) {
 	for _, n := range []*Node{c.Nodes[0], c.Nodes[1], c.Sentinels[0]} {
 		anonymous := &Node{Name: n.Name, Addr: n.Addr}
 		if _, err := anonymous.Do(ctx, "PING"); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
-			t.Errorf("%s lets anybody in: %v", n, err)
+			t.Errorf("PING to %s without a password: %v, want NOAUTH", n, err)
 		}
 	}
 	if err := c.Failover(ctx); err != nil {
@@ -112,7 +111,7 @@ func TestFailoverChangesMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	if role, err := master.Role(ctx); err != nil || role != "master" {
-		t.Errorf("%s says role:%s, %v", master, role, err)
+		t.Errorf("Role of %s = %s, %v, want master", master, role, err)
 	}
 	if testing.Short() {
 		return
@@ -121,7 +120,7 @@ func TestFailoverChangesMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	if role, err := old.Role(ctx); err != nil || role != "slave" {
-		t.Errorf("the old master says role:%s, %v", role, err)
+		t.Errorf("Role of the old master = %s, %v, want slave", role, err)
 	}
 }
 
@@ -139,17 +138,17 @@ func TestMasterWithoutSentinels(t *testing.T) {
 	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1})
 	if master, err := c.Master(ctx); err != nil || master != c.Nodes[0] {
-		t.Errorf("master %v, %v", master, err)
+		t.Errorf("Master() = %v, %v, want the first node", master, err)
 	}
 	if _, err := c.Nodes[1].Do(ctx, "REPLICAOF", "NO", "ONE"); err != nil {
 		t.Fatal(err)
 	}
 	if master, err := c.Master(ctx); err == nil {
-		t.Errorf("of two masters %v is the master", master)
+		t.Errorf("Master() = %v with two masters, want an error", master)
 	}
 }
 
-// A server binary that claims, the first time, that its port is taken.
+// The server binary is a script that reports "Address already in use" on its first run.
 func TestPortCollisionIsRetried(t *testing.T) {
 	serverPath, err := Find("")
 	if err != nil {
@@ -175,22 +174,22 @@ func TestPortCollisionIsRetried(t *testing.T) {
 func TestStartReportsErrors(t *testing.T) {
 	ctx := timeoutContext(t, 30*time.Second)
 	if _, err := Start(ctx, Options{Server: "no-such-server"}); !errors.Is(err, exec.ErrNotFound) {
-		t.Errorf("a missing binary is reported as %v", err)
+		t.Errorf("Start with a missing binary: %v, want exec.ErrNotFound", err)
 	}
 	if _, err := Find(""); err != nil {
 		Missing(t, err.Error())
 	}
 	_, err := Start(ctx, Options{Args: []string{"--no-such-option", "1"}})
 	if err == nil || !strings.Contains(err.Error(), "no-such-option") {
-		t.Errorf("a bad argument is reported as %v", err)
+		t.Errorf("Start with a bad argument: %v, want an error that names it", err)
 	}
 	t.Setenv("HOLDFAST_TEST_SERVER", "/no-such-server")
 	if _, err := Start(ctx, Options{}); err == nil || errors.Is(err, errNoServer) {
-		t.Errorf("a missing binary that the environment names is reported as %v", err)
+		t.Errorf("Start with a missing $HOLDFAST_TEST_SERVER: %v, want an error other than errNoServer", err)
 	}
 }
 
-// TestMain also is the program that TestNodesDieWithParentProcess kills.
+// TestMain doubles as the child process that TestNodesDieWithParentProcess kills.
 func TestMain(m *testing.M) {
 	if os.Getenv("REDISTEST_VICTIM") == "" {
 		os.Exit(m.Run())
@@ -229,7 +228,7 @@ func TestNodesDieWithParentProcess(t *testing.T) {
 		lines.Scan()
 		pid, err := strconv.Atoi(lines.Text())
 		if err != nil || hasExited(pid) {
-			t.Fatalf("the victim's cluster: %q, %v", lines.Text(), err)
+			t.Fatalf("child printed %q, %v, want the pid of a running node", lines.Text(), err)
 		}
 		pids = append(pids, pid)
 	}
@@ -239,7 +238,7 @@ func TestNodesDieWithParentProcess(t *testing.T) {
 	err = poll(ctx, func() error {
 		for _, pid := range pids {
 			if !hasExited(pid) {
-				return fmt.Errorf("process %d is still there", pid)
+				return fmt.Errorf("process %d is still running", pid)
 			}
 		}
 		return nil
@@ -248,10 +247,10 @@ func TestNodesDieWithParentProcess(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(childDir); err != nil {
-		t.Fatalf("the victim's directory: %v", err)
+		t.Fatalf("stat of the child's directory: %v", err)
 	}
 	removeStaleDirs()
 	if _, err := os.Stat(childDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%s has not been swept: %v", childDir, err)
+		t.Errorf("removeStaleDirs did not remove %s: %v", childDir, err)
 	}
 }

@@ -10,16 +10,15 @@ import (
 	"strings"
 )
 
-// dataNodeConf is the configuration file of a data node; master is "" for the
-// master itself. There is a file, and not only arguments, because Sentinel has
-// every node rewrite its configuration after a failover: so a restarted old
-// master comes back as what it was told to be last, as it does in production.
+// dataNodeConf returns the configuration file of a data node; master is "" for the master itself.
+// Arguments alone would not do: after a failover, Sentinel makes every node rewrite its file, so
+// that a restarted node comes back in its latest role, as in production.
 func (o Options) dataNodeConf(n *Node, master string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%sdir %s\n", listenConf(n), n.dir)
 	b.WriteString("protected-mode no\nappendonly no\nsave \"\"\n")
-	// With a diskless transfer the stream begins only at the first ACK, up to a
-	// second later.
+	// After a diskless sync, the replication stream starts only at the first ACK, up to a second
+	// later.
 	b.WriteString("repl-diskless-sync no\n")
 	if o.Password != "" {
 		fmt.Fprintf(&b, "requirepass %q\nmasterauth %q\n", o.Password, o.Password)
@@ -30,9 +29,9 @@ func (o Options) dataNodeConf(n *Node, master string) string {
 	return b.String()
 }
 
-// sentinelConf is the configuration file of a Sentinel. With the replicas
-// written down, as Sentinel itself would have done, it need not wait for the
-// master's INFO, which it asks for every 10 s, to find them.
+// sentinelConf returns the configuration file of a Sentinel. It lists the replicas, as Sentinel
+// itself would, so that Sentinel need not discover them from the master's INFO, which it polls
+// every 10 s.
 func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%sdir %s\nprotected-mode no\n", listenConf(n), n.dir)
@@ -57,7 +56,7 @@ func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) stri
 	return b.String()
 }
 
-// monitoredMaster returns the master that a Sentinel's configuration file names.
+// monitoredMaster returns the master address in a Sentinel's configuration file.
 func monitoredMaster(conf string) (addr string, err error) {
 	f, err := os.Open(conf)
 	if err != nil {
@@ -70,16 +69,16 @@ func monitoredMaster(conf string) (addr string, err error) {
 			return net.JoinHostPort(w[3], w[4]), nil
 		}
 	}
-	return "", fmt.Errorf("%s: no line says sentinel monitor", conf)
+	return "", fmt.Errorf("%s: no sentinel monitor line", conf)
 }
 
-// spaceSeparated writes host:port as "host port", as Redis' configuration has it.
+// spaceSeparated converts host:port to "host port", the form used in Redis configuration files.
 func spaceSeparated(addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
 	return host + " " + port
 }
 
-// newRunID makes a run id: 40 hexadecimal digits.
+// newRunID returns a random run id of 40 hexadecimal digits.
 func newRunID() string {
 	var id [20]byte
 	rand.Read(id[:]) // never fails

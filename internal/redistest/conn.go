@@ -8,21 +8,21 @@ import (
 	"github.com/tidwall/redcon"
 )
 
-// Conn is one connection to a Script, as its handlers see it. What they write is
-// sent when they return, or at Flush.
+// Conn is a client connection of a ScriptedServer, as passed to handlers. Writes are buffered until
+// the handler returns or calls Flush.
 type Conn struct {
 	*redcon.Writer
 	server *ScriptedServer
 	id     int
 	socket net.Conn
-	stream net.Conn // the same, or TLS over it
+	stream net.Conn // socket, or TLS on top of it
 	proto  int      // 2 or 3
 
-	writeMu   sync.Mutex // one sender at a time: the handler's Flush, or Publish
+	writeMu   sync.Mutex // serializes writes by handlers and by Publish
 	closeOnce sync.Once
 	done      chan struct{}
 
-	// Guarded by the script's lock.
+	// Guarded by the server's mu.
 	authenticated bool
 	channels      map[string]bool
 	patterns      map[string]bool
@@ -35,7 +35,7 @@ func newConn(s *ScriptedServer, id int, nc net.Conn) *Conn {
 	return c
 }
 
-// lockedWriter writes to the connection, whole buffers at a time.
+// lockedWriter writes to the connection under writeMu, so that writes do not interleave.
 type lockedWriter struct{ c *Conn }
 
 func (s lockedWriter) Write(p []byte) (int, error) {
@@ -44,7 +44,7 @@ func (s lockedWriter) Write(p []byte) (int, error) {
 	return s.c.stream.Write(p)
 }
 
-// hookReader reads from the connection, and has the script's Overhear know.
+// hookReader reads from the connection and passes the data to the server's OnRead hook.
 type hookReader struct{ c *Conn }
 
 func (e hookReader) Read(p []byte) (int, error) {
@@ -83,16 +83,16 @@ func (c *Conn) unregister() {
 	c.server.notifyChanged()
 }
 
-// Number is the connection's number, as in Command: 1 for the first.
+// ID returns the connection's number, as in Command. The first connection is 1.
 func (c *Conn) Number() int { return c.id }
 
-// Proto is the protocol version that HELLO chose: 2 or 3.
+// Proto returns the protocol version selected by HELLO: 2 or 3.
 func (c *Conn) Proto() int { return c.proto }
 
-// Done is closed when the connection has been cut from this side.
+// Done returns a channel that is closed when the server closes the connection.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Cut closes the connection. What was written but not sent is lost.
+// Close closes the connection and discards unflushed writes.
 func (c *Conn) Cut() {
 	c.closeOnce.Do(func() {
 		close(c.done)
@@ -100,10 +100,10 @@ func (c *Conn) Cut() {
 	})
 }
 
-// Reset closes the connection with a TCP reset, as a host that lost its state.
+// Reset closes the connection with a TCP reset, like a host that has lost its TCP state.
 func (c *Conn) Reset() {
 	if tcp, ok := c.socket.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // else it is an ordinary end
+		_ = tcp.SetLinger(0) // on failure this is a normal close
 	}
 	c.Cut()
 }
@@ -116,8 +116,7 @@ func (c *Conn) WriteStrings(list ...string) {
 	}
 }
 
-// WriteMap announces n pairs: a map, or the flat array that stands for it in
-// RESP2.
+// WriteMap writes the header for n pairs: a map in RESP3, a flat array in RESP2.
 func (c *Conn) WriteMap(n int) {
 	if c.proto == 3 {
 		c.WriteRaw(aggregateHeader('%', n))
@@ -139,47 +138,47 @@ func (c *Conn) writeNull(resp2 string) {
 	c.WriteRaw([]byte(resp2))
 }
 
-// aggregateHeader is the first line of an aggregate.
+// aggregateHeader encodes the header of an aggregate with the given type byte.
 func aggregateHeader(kind byte, n int) []byte {
 	line := redcon.AppendArray(nil, n)
 	line[0] = kind
 	return line
 }
 
-// noReply answers nothing.
+// noReply ignores the command.
 func noReply(*Conn, []string) {}
 
-// Hang answers nothing and reads no further, until the script cuts the
-// connection.
+// Hang is a Handler that stops replying and reading until the server closes the connection.
 func Hang(c *Conn, _ []string) { <-c.Done() }
 
-// Cut closes the connection instead of answering.
+// Disconnect is a Handler that closes the connection without replying.
 func Cut(c *Conn, _ []string) { c.Cut() }
 
-// OK answers +OK.
+// OK is a Handler that replies +OK.
 func OK(c *Conn, _ []string) { c.WriteString("OK") }
 
-// Raw answers these bytes, whatever they are.
+// Raw returns a Handler that replies with bytes verbatim.
 func Raw(bytes string) Handler {
 	return func(c *Conn, _ []string) { c.WriteRaw([]byte(bytes)) }
 }
 
-// Half sends these bytes, the beginning of a reply, and hangs.
+// PartialReply returns a Handler that sends bytes, the start of a reply, and then hangs.
 func Half(bytes string) Handler {
 	return func(c *Conn, args []string) {
 		c.WriteRaw([]byte(bytes))
-		_ = c.Flush() // the other side may be gone
+		_ = c.Flush() // the client may have disconnected
 		Hang(c, args)
 	}
 }
 
-// Error answers an error; text begins with its code and has no "-".
+// Error returns a Handler that replies with an error. text starts with the error code, without the
+// "-".
 func Error(text string) Handler {
 	return Raw("-" + text + "\r\n")
 }
 
-// InTurn answers the first command with the first handler, the second with the
-// second, and so on; the last one answers all that follow.
+// Sequence returns a Handler that uses the next of handlers for each command. The last one handles
+// all remaining commands.
 func InTurn(handlers ...Handler) Handler {
 	var mu sync.Mutex
 	next := 0

@@ -10,14 +10,14 @@ import (
 
 const tempDirPrefix = "holdfast-redis-"
 
-// tempDir is a temporary directory with a locked file in it. The kernel drops the
-// lock when its owner dies, which is how a later run knows what was left behind.
+// tempDir is a temporary directory that contains a locked file. The kernel releases the lock when
+// the owning process dies, which lets a later run detect stale directories.
 type tempDir struct {
 	path string
 	lock *os.File
 }
 
-// newTempDir makes a directory, after it removed those of owners that are gone.
+// newTempDir removes stale directories and creates a new one.
 func newTempDir() (*tempDir, error) {
 	removeStaleDirs()
 	path, err := os.MkdirTemp("", tempDirPrefix)
@@ -26,7 +26,7 @@ func newTempDir() (*tempDir, error) {
 	}
 	lock, err := lockFile(path, "making", os.O_CREATE)
 	if err == nil {
-		err = os.Rename(lock.Name(), filepath.Join(path, "lock")) // so it is never there without its lock
+		err = os.Rename(lock.Name(), filepath.Join(path, "lock")) // so that "lock" never exists unlocked
 	}
 	if err != nil {
 		os.RemoveAll(path)
@@ -47,8 +47,8 @@ func lockFile(path, name string, flag int) (*os.File, error) {
 	return f, nil
 }
 
-// removeStaleDirs removes the directories whose lock nobody holds. One without a lock
-// file is being made just now: it is left alone.
+// removeStaleDirs removes the directories whose lock is free. It skips those without a lock file,
+// which are still being created.
 func removeStaleDirs() {
 	paths, _ := filepath.Glob(filepath.Join(os.TempDir(), tempDirPrefix+"*"))
 	for _, path := range paths {

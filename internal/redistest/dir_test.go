@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestConcurrentTempDirs: who makes a directory is not taken for one that is gone.
+// A directory that is still being created must not be removed as stale.
 func TestConcurrentTempDirs(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	var wg sync.WaitGroup

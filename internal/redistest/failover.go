@@ -9,8 +9,8 @@ import (
 	"sync"
 )
 
-// Master returns the data node that a majority of all Sentinels, dead ones
-// counted, calls the master; without Sentinels the only one that itself says so.
+// Master returns the data node that a majority of all Sentinels, including dead ones, reports as
+// the master. Without Sentinels, it returns the only node whose role is master.
 func (c *Cluster) Master(ctx context.Context) (*Node, error) {
 	if len(c.Sentinels) == 0 {
 		return c.masterByRole(ctx)
@@ -31,13 +31,13 @@ func (c *Cluster) Master(ctx context.Context) (*Node, error) {
 			if node := c.NodeAt(addr); node != nil {
 				return node, nil
 			}
-			return nil, fmt.Errorf("the Sentinels' master %s is none of ours", addr)
+			return nil, fmt.Errorf("the Sentinels report master %s, which is not in the cluster", addr)
 		}
 	}
 	return nil, errors.Join(fmt.Errorf("no majority of Sentinels for a master: %v", votes), err)
 }
 
-// masterAddr asks one Sentinel.
+// masterAddr returns the master address that this Sentinel reports.
 func (n *Node) masterAddr(ctx context.Context, name string) (string, error) {
 	reply, err := n.Do(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
 	if err != nil {
@@ -45,7 +45,7 @@ func (n *Node) masterAddr(ctx context.Context, name string) (string, error) {
 	}
 	pair, ok := reply.([]any)
 	if !ok || len(pair) != 2 {
-		return "", fmt.Errorf("%s does not know %s", n.Name, name)
+		return "", fmt.Errorf("%s does not monitor %s", n.Name, name)
 	}
 	return net.JoinHostPort(fmt.Sprint(pair[0]), fmt.Sprint(pair[1])), nil
 }
@@ -61,24 +61,24 @@ func (c *Cluster) masterByRole(ctx context.Context) (*Node, error) {
 		}
 	}
 	if len(masters) != 1 {
-		return nil, errors.Join(fmt.Errorf("the nodes that say they are master: %v", masters), errors.Join(errs...))
+		return nil, errors.Join(fmt.Errorf("want exactly one node with role master, got %v", masters), errors.Join(errs...))
 	}
 	return masters[0], nil
 }
 
-// AwaitMaster waits until a majority of the Sentinels agrees on a master that
-// itself says role:master and that accept (nil: anyone) accepts.
+// AwaitMaster waits until a majority of the Sentinels agrees on a master that reports role:master
+// and satisfies accept. A nil accept allows any node.
 func (c *Cluster) AwaitMaster(ctx context.Context, accept func(*Node) bool) (master *Node, err error) {
 	err = poll(ctx, func() error {
 		if master, err = c.Master(ctx); err != nil {
 			return err
 		}
 		if accept != nil && !accept(master) {
-			return fmt.Errorf("the master is %s, not the one awaited", master)
+			return fmt.Errorf("the master is %s, not the expected node", master)
 		}
 		role, err := master.Role(ctx)
 		if err == nil && role != "master" {
-			err = fmt.Errorf("%s still says role:%s", master, role)
+			err = fmt.Errorf("%s still reports role:%s", master, role)
 		}
 		return err
 	})
@@ -88,9 +88,9 @@ func (c *Cluster) AwaitMaster(ctx context.Context, accept func(*Node) bool) (mas
 	return master, nil
 }
 
-// Failover asks the first Sentinel that is alive for a planned failover, and
-// again for as long as it is busy with another one or sees no good replica. It
-// returns when the failover has been accepted: AwaitMaster sees it happen.
+// Failover sends SENTINEL FAILOVER to the first live Sentinel, and retries while that Sentinel has
+// a failover in progress or no good replica. It returns once the command is accepted; use
+// AwaitMaster to wait for the result.
 func (c *Cluster) Failover(ctx context.Context) error {
 	return poll(ctx, func() error {
 		var errs []error
@@ -101,14 +101,14 @@ func (c *Cluster) Failover(ctx context.Context) error {
 			}
 			errs = append(errs, err)
 			if isFailoverBusy(err) {
-				break // another Sentinel would begin a second failover beside it
+				break // another Sentinel would start a second, concurrent failover
 			}
 		}
 		return fmt.Errorf("failover of %s: %w", c.opts.MasterName, errors.Join(errs...))
 	})
 }
 
-// isFailoverBusy reports whether the Sentinel will do a failover, but not now.
+// isFailoverBusy reports whether err is a temporary refusal of SENTINEL FAILOVER.
 func isFailoverBusy(err error) bool {
 	return strings.HasPrefix(err.Error(), "INPROG") || strings.HasPrefix(err.Error(), "NOGOODSLAVE")
 }

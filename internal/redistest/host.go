@@ -9,17 +9,16 @@ import (
 	"runtime"
 )
 
-// Host is a network namespace with one address, or, as a nil *Host, the network
-// of this process. The namespace has no name: it is held by a descriptor, and
-// when this process ends, however that happens, the kernel takes the namespace
-// and the links in it away. So there are no leftovers to look for.
+// Host is a network namespace with one address. A nil *Host is the network of this process. The
+// namespace is unnamed and kept alive by a file descriptor, so the kernel removes it and its links
+// however this process exits.
 type Host struct {
 	name string
-	addr string // its own IPv4 address; "" for the router
+	addr string // IPv4 address; "" for the router
 	ns   *os.File
 }
 
-// NewHost makes an empty namespace. The caller closes it.
+// NewHost creates an empty network namespace. The caller must Close it.
 func NewHost(name string) (*Host, error) {
 	restore, err := saveNamespace()
 	if err != nil {
@@ -35,10 +34,9 @@ func NewHost(name string) (*Host, error) {
 	return &Host{name: name, ns: ns}, nil
 }
 
-// saveNamespace prepares for a stay in another namespace: it pins the goroutine to its
-// thread and remembers the thread's own namespace. back returns there. If that
-// fails the thread stays pinned, and so dies with the goroutine: no other
-// goroutine ever runs in the wrong network.
+// saveNamespace locks the goroutine to its thread and records the thread's network namespace.
+// restore switches back to it and unlocks the thread. If that fails, the thread stays locked and
+// exits with the goroutine, so no other goroutine runs in the wrong namespace.
 func saveNamespace() (restore func() error, err error) {
 	runtime.LockOSThread()
 	original, err := os.Open("/proc/thread-self/ns/net")
@@ -49,16 +47,15 @@ func saveNamespace() (restore func() error, err error) {
 	return func() error {
 		defer original.Close()
 		if err := enterNamespace(original); err != nil {
-			return fmt.Errorf("back to the own network namespace: %w", err)
+			return fmt.Errorf("restore network namespace: %w", err)
 		}
 		runtime.UnlockOSThread()
 		return nil
 	}, nil
 }
 
-// Inside runs f on a thread inside the namespace: sockets that f makes and
-// programs that f starts belong to it, for good. f must not start goroutines
-// that are to do the same.
+// InNamespace runs f on a thread inside the namespace. Sockets and processes that f creates stay in
+// the namespace. Goroutines that f starts do not run in it.
 func (h *Host) Inside(f func() error) error {
 	if h == nil {
 		return f()
@@ -73,7 +70,7 @@ func (h *Host) Inside(f func() error) error {
 	return errors.Join(f(), restore())
 }
 
-// Addr is the host's address: 127.0.0.1 for this process' own network.
+// Addr returns the host's IP address, or 127.0.0.1 for a nil Host.
 func (h *Host) Addr() string {
 	if h == nil {
 		return "127.0.0.1"
@@ -81,8 +78,7 @@ func (h *Host) Addr() string {
 	return h.addr
 }
 
-// String names the host for a log, and its namespace as `nsenter --net=` takes
-// it.
+// String returns the host's name and the path of its namespace, as `nsenter --net=` expects it.
 func (h *Host) String() string {
 	if h == nil {
 		return "this host"
@@ -90,8 +86,8 @@ func (h *Host) String() string {
 	return fmt.Sprintf("%s (/proc/%d/fd/%d)", h.name, os.Getpid(), h.ns.Fd())
 }
 
-// DialContext dials from inside the host. addr must hold a literal IP address.
-// It fits go-redis' Dialer.
+// DialContext dials from inside the host. addr must contain a literal IP address. The method can be
+// used as a go-redis Dialer.
 func (h *Host) DialContext(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 	err = h.Inside(func() error {
 		var d net.Dialer
@@ -110,10 +106,10 @@ func (h *Host) Listen(network, addr string) (l net.Listener, err error) {
 	return l, err
 }
 
-// Namespace is what the host is.
+// Namespace returns the open file of the network namespace.
 func (h *Host) Namespace() *os.File { return h.ns }
 
-// Close lets go of the namespace; it ends with the last program inside it.
+// Close releases the namespace. The kernel removes it when the last process in it exits.
 func (h *Host) Close() {
 	if h != nil {
 		h.ns.Close()

@@ -12,24 +12,23 @@ import (
 )
 
 var (
-	errNamespaces = errors.New("network namespaces cannot be made")
+	errNamespaces = errors.New("cannot create network namespaces")
 	errNoNetwork  = errors.New("the cluster was started without Options.Namespaces")
 )
 
-// network is the hosts of a cluster, each with a link to a router of its own
-// namespace. It is routed, not bridged, so that any pair of hosts can be cut
-// apart while both still reach all others; but for the endpoints, which share a
-// segment.
+// network connects the hosts of a cluster to a router, which has its own namespace. It is routed
+// rather than bridged, so that any two hosts can be partitioned while both still reach all others.
+// Only the endpoints share a bridged segment.
 type network struct {
 	router *Host
-	hosts  []*Host // the nodes', then the endpoints'
+	hosts  []*Host // the nodes, followed by the endpoints
 
 	mu         sync.Mutex
-	blackholes []string // the routing rules in force: "from A to B blackhole"
+	blackholes []string // active routing rules: "from A to B blackhole"
 }
 
-// newNetwork makes hosts of these names that reach each other: nodes with 10.77.<i>.2
-// as addresses, and the endpoints behind them on one segment, 10.77.<nodes>.0/24.
+// newNetwork creates connected hosts with these names. Node i has the address 10.77.<i>.2, and the
+// endpoints share the next segment, 10.77.<len(nodes)>.0/24.
 func newNetwork(nodes, endpoints []string) (*network, error) {
 	w := &network{}
 	if err := w.build(nodes, endpoints); err != nil {
@@ -64,13 +63,13 @@ func (w *network) build(nodes, endpoints []string) (err error) {
 	return nil
 }
 
-// enableForwarding makes the namespace it runs in pass on what is not for itself.
+// enableForwarding turns on IPv4 forwarding in the current namespace.
 func enableForwarding() error {
 	return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)
 }
 
-// addHost makes the next host, 10.77.<segment>.<number>, and a link from it to a port of
-// the router, with which this command is done there.
+// addHost creates a host with the address 10.77.<segment>.<hostNum> and links it to a new port of
+// the router. command and args format the ip(8) command that configures that port.
 func (w *network) addHost(name string, segment, hostNum int, command string, args ...any) error {
 	h, err := NewHost(name)
 	if err != nil {
@@ -92,7 +91,7 @@ func (w *network) addHost(name string, segment, hostNum int, command string, arg
 		fmt.Sprintf("route add default via 10.77.%d.1", segment))
 }
 
-// runIP runs commands of ip(8) inside the host, until one fails.
+// runIP runs ip(8) commands inside the host and stops at the first failure.
 func (h *Host) runIP(commands ...string) error {
 	cmd := exec.Command("ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n"))
@@ -108,9 +107,8 @@ func (h *Host) runIP(commands ...string) error {
 	return nil
 }
 
-// partition drops everything between the hosts of a and those of b: silently,
-// in both directions, on the way, as a broken network does. It adds to the cuts
-// already made.
+// partition makes the router silently drop all packets between the hosts in a and those in b, in
+// both directions. Existing partitions stay in effect.
 func (w *network) partition(a, b []*Host) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,7 +125,7 @@ func (w *network) partition(a, b []*Host) error {
 	return w.applyRules("add", rules)
 }
 
-// heal removes all cuts.
+// heal removes all partitions.
 func (w *network) heal() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,7 +145,7 @@ func (w *network) applyRules(verb string, rules []string) error {
 	return w.router.runIP(commands...)
 }
 
-// close lets go of all namespaces.
+// close releases all namespaces.
 func (w *network) close() {
 	if w == nil {
 		return

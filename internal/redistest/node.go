@@ -14,41 +14,39 @@ import (
 	"time"
 )
 
-// stopTimeout is how long a node may take to stop on request, before it is killed.
+// stopTimeout is how long a node may take to shut down before it is killed.
 const stopTimeout = 5 * time.Second
 
-// errPortTaken: another process had the node's port.
-var errPortTaken = errors.New("its port is taken")
+// errPortTaken means that another process is using the node's port.
+var errPortTaken = errors.New("port is in use")
 
-// Data says with what a node comes back from Restart.
+// RestartMode selects whether Restart keeps a node's data.
 type Data int
 
 const (
-	// Keep is everything the node wrote down: all of it after Stop, and after
-	// Kill what its persistence (off unless Options.Args turn it on) has saved.
+	// KeepData keeps the node's files. After Stop they contain all data; after Kill, only what was
+	// persisted. Persistence is off unless Options.Args enables it.
 	Keep Data = iota
-	// Empty is a data node without data but with its configuration, and so its
-	// role; or a Sentinel with a fresh id, at epoch 0, that knows the address of
-	// the master and nothing else.
+	// WipeData removes a data node's data but keeps its configuration, and thus its role. A
+	// Sentinel restarts with a new id at epoch 0, and knows only the master's address.
 	Empty
 )
 
-// Node is one Redis or Sentinel process with a fixed address. Its methods may be
-// called from any goroutine, but those that start and end the process wait for
-// each other.
+// Node is a Redis or Sentinel process with a fixed address. Its methods are safe for concurrent
+// use; those that start or stop the process are serialized.
 type Node struct {
-	Name string // redis-0 (the first master), redis-1, ..., sentinel-0, ...
+	Name string // redis-0 (the initial master), redis-1, ..., sentinel-0, ...
 	Addr string // host:port
 	Host *Host  // nil without Options.Namespaces
 
 	password   string
 	dir        string
-	command    []string                       // how to start it
-	sentinelID string                         // of a Sentinel: its id, as first configured
-	emptyConf  func(id, master string) string // of a Sentinel: the configuration of an empty one
+	command    []string                       // command line
+	sentinelID string                         // Sentinels only: the initial id
+	emptyConf  func(id, master string) string // Sentinels only: returns the configuration for WipeData
 
 	mu   sync.Mutex
-	proc *Process // the running or last one; never nil once started
+	proc *Process // the current or most recent process; never nil once started
 }
 
 func (n *Node) confPath() string { return filepath.Join(n.dir, "redis.conf") }
@@ -76,50 +74,51 @@ func (n *Node) start(ctx context.Context) error {
 		if strings.Contains(logTail, "Address already in use") {
 			err = errors.Join(errPortTaken, err)
 		}
-		return fmt.Errorf("%s does not start: %w, saying %s", n.Name, err, logTail)
+		return fmt.Errorf("%s failed to start: %w; log: %s", n.Name, err, logTail)
 	}
 	return nil
 }
 
-// checkStarted reports whether this very process answers, with its data loaded.
+// checkStarted returns nil once the node has loaded its data and the replies come from its process,
+// not from another one on the same port.
 func (n *Node) checkStarted(ctx context.Context) error {
 	if !n.proc.Alive() {
-		return permanentError{fmt.Errorf("it ended: %v", n.proc.Wait())}
+		return permanentError{fmt.Errorf("process exited: %v", n.proc.Wait())}
 	}
 	if _, err := n.Do(ctx, "PING"); err != nil {
 		return err
 	}
 	info, err := n.Info(ctx, "server")
 	if err == nil && info["process_id"] != strconv.Itoa(n.proc.Pid()) {
-		err = permanentError{fmt.Errorf("%w: process %s answers there", errPortTaken, info["process_id"])}
+		err = permanentError{fmt.Errorf("%w by process %s", errPortTaken, info["process_id"])}
 	}
 	return err
 }
 
-// Pid is the process id of the running process, or of the last one.
+// Pid returns the id of the current or most recent process.
 func (n *Node) Pid() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.proc.Pid()
 }
 
-// Alive reports whether the process exists, if only frozen.
+// Alive reports whether the process exists. A frozen process is alive.
 func (n *Node) Alive() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.proc.Alive()
 }
 
-// Kill ends the process with SIGKILL and waits until it is gone.
+// Kill sends SIGKILL and waits for the process to exit.
 func (n *Node) Kill() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.proc.Kill()
 }
 
-// Freeze stops the process in its tracks (SIGSTOP): its connections stay open
-// and its port still takes new ones, but nothing is answered. A Sentinel that is
-// thawed after more than 2 s is in TILT for the next 30 s.
+// Freeze suspends the process with SIGSTOP. Its connections stay open and the kernel still accepts
+// new ones, but there are no replies. A Sentinel that is thawed after more than 2 s enters TILT
+// mode for 30 s.
 func (n *Node) Freeze() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -129,7 +128,7 @@ func (n *Node) Freeze() error {
 	return nil
 }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen process.
 func (n *Node) Thaw() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -139,8 +138,8 @@ func (n *Node) Thaw() error {
 	return nil
 }
 
-// Stop ends the process as an operator would, with its data saved, and kills it
-// if it has not ended after 5 s.
+// Stop shuts the process down gracefully and saves its data. It kills the process if that takes
+// more than 5 s.
 func (n *Node) Stop() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -152,12 +151,12 @@ func (n *Node) stop() {
 		return
 	}
 	defer time.AfterFunc(stopTimeout, n.proc.Kill).Stop()
-	_ = n.proc.Thaw() // a frozen one could not stop
+	_ = n.proc.Thaw() // a frozen process cannot shut down
 	if n.sentinelID == "" {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
-		// A success has no reply, the connection just ends. A refusal (saving
-		// failed) leaves the process to the signal.
+		// On success the connection closes without a reply. An error reply means that saving
+		// failed, so fall back to SIGTERM.
 		if _, err := n.Do(ctx, "SHUTDOWN", "SAVE"); errors.As(err, new(ReplyError)) {
 			_ = n.proc.Signal(syscall.SIGTERM)
 		}
@@ -167,9 +166,8 @@ func (n *Node) stop() {
 	<-n.proc.Done()
 }
 
-// Restart starts the process again, on the same address, and waits until it
-// answers. One that still runs is ended before: by Stop if its data are to be
-// kept, else by Kill.
+// Restart starts the process again on the same address and waits until it answers. If it is still
+// running, it is first stopped (KeepData) or killed (WipeData).
 func (n *Node) Restart(ctx context.Context, mode Data) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -178,13 +176,14 @@ func (n *Node) Restart(ctx context.Context, mode Data) error {
 	} else {
 		n.proc.Kill()
 		if err := n.wipe(); err != nil {
-			return fmt.Errorf("empty %s: %w", n.Name, err)
+			return fmt.Errorf("wipe %s: %w", n.Name, err)
 		}
 	}
 	return n.start(ctx)
 }
 
-// wipe removes everything but the log and, of a data node, its configuration.
+// wipe removes all files except the log and the configuration, and resets the configuration of a
+// Sentinel.
 func (n *Node) wipe() error {
 	keep := map[string]bool{"log": true, "redis.conf": true}
 	files, err := os.ReadDir(n.dir)
@@ -208,7 +207,7 @@ func (n *Node) wipe() error {
 	return os.WriteFile(n.confPath(), []byte(n.emptyConf(newRunID(), master)), 0o600)
 }
 
-// Log returns what the process, and those before it on this node, logged so far.
+// Log returns the node's log, including that of earlier processes.
 func (n *Node) Log() string {
 	text, err := os.ReadFile(n.logPath())
 	if err != nil {
@@ -217,7 +216,7 @@ func (n *Node) Log() string {
 	return string(text)
 }
 
-// String is the node's name and address.
+// String returns the node's name and address.
 func (n *Node) String() string { return n.Name + " " + n.Addr }
 
 // tail returns the last lines of text.

@@ -29,17 +29,17 @@ func TestRestartKeepsOrWipesData(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := mustDo(t, n, "GET", "k"); got != "v" {
-			t.Errorf("after Restart with Keep: %v", got)
+			t.Errorf("GET after a restart with KeepData = %v, want v", got)
 		}
 		if n.Pid() == pid || !hasExited(pid) {
-			t.Errorf("the old process %d is there", pid)
+			t.Errorf("old process %d is still running", pid)
 		}
 	}
 	if err := n.Restart(ctx, Empty); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, n, "DBSIZE"); got != int64(0) {
-		t.Errorf("after Restart with Empty: %v keys", got)
+		t.Errorf("DBSIZE after a restart with WipeData = %v, want 0", got)
 	}
 }
 
@@ -49,13 +49,13 @@ func TestKilledNodeRefusesConnections(t *testing.T) {
 	n := c.Nodes[0]
 	n.Kill()
 	if n.Alive() {
-		t.Error("it is alive")
+		t.Error("Alive() = true after Kill")
 	}
 	if _, err := n.Do(ctx, "PING"); err == nil {
-		t.Error("it answers")
+		t.Error("PING succeeded after Kill")
 	}
 	if err := n.Freeze(); err == nil {
-		t.Error("it can be frozen")
+		t.Error("Freeze succeeded after Kill")
 	}
 	n.Kill()
 	n.Stop()
@@ -64,7 +64,7 @@ func TestKilledNodeRefusesConnections(t *testing.T) {
 	}
 }
 
-// A port that was taken meanwhile is named, whether or not a server answers there.
+// Restart must return errPortTaken even if another server answers on the node's port.
 func TestRestartOnTakenPort(t *testing.T) {
 	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{})
@@ -78,10 +78,10 @@ func TestRestartOnTakenPort(t *testing.T) {
 	other.Handle("PING", OK)
 	other.Handle("INFO", Raw("$14\r\nprocess_id:1\r\n\r\n"))
 	if err := n.Restart(ctx, Keep); !errors.Is(err, errPortTaken) {
-		t.Errorf("restart on a taken port: %v", err)
+		t.Errorf("Restart on a taken port: %v, want errPortTaken", err)
 	}
 	if n.Alive() {
-		t.Error("it is alive")
+		t.Error("Alive() = true after a failed Restart")
 	}
 	other.Close()
 	if err := n.Restart(ctx, Keep); err != nil {
@@ -98,20 +98,20 @@ func TestFreezeAndThaw(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, err := n.Do(ctx, "PING"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a frozen node: %v", err)
+		t.Errorf("PING to a frozen node: %v, want a timeout", err)
 	}
 	if err := n.Thaw(); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, n, "PING"); got != "PONG" {
-		t.Errorf("a thawed node: %v", got)
+		t.Errorf("PING to a thawed node = %v, want PONG", got)
 	}
 	if err := n.Freeze(); err != nil {
 		t.Fatal(err)
 	}
 	n.Stop()
 	if n.Alive() {
-		t.Error("a frozen node does not stop")
+		t.Error("Stop did not stop a frozen node")
 	}
 }
 
@@ -129,11 +129,11 @@ func TestWipedSentinelKnowsOnlyMaster(t *testing.T) {
 	s := c.Sentinels[0]
 	epoch := func() string { return fieldMap(mustDo(t, s, "SENTINEL", "MASTER", c.Name()))["config-epoch"] }
 	id := mustDo(t, s, "SENTINEL", "MYID")
-	// GET-MASTER-ADDR is ahead of the file, which names the new master only when
-	// the failover has ended.
+	// GET-MASTER-ADDR-BY-NAME reports the new master early, but the configuration file changes only
+	// when the failover has ended.
 	err = poll(ctx, func() error {
 		if addr, err := monitoredMaster(s.confPath()); err != nil || addr != master.Addr {
-			return fmt.Errorf("the file names %s, %v", addr, err)
+			return fmt.Errorf("master in the configuration file = %s, %v", addr, err)
 		}
 		return nil
 	})
@@ -144,16 +144,16 @@ func TestWipedSentinelKnowsOnlyMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, s, "SENTINEL", "MYID"); got != id || epoch() == "0" {
-		t.Errorf("a restarted Sentinel has id %v instead of %v, epoch %s", got, id, epoch())
+		t.Errorf("restarted Sentinel has id %v (want %v), epoch %s (want non-zero)", got, id, epoch())
 	}
 	if err := s.Restart(ctx, Empty); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, s, "SENTINEL", "MYID"); got == id || epoch() != "0" {
-		t.Errorf("a rebuilt Sentinel has id %v, which was %v, epoch %s", got, id, epoch())
+		t.Errorf("wiped Sentinel has id %v (want other than %v), epoch %s (want 0)", got, id, epoch())
 	}
 	if addr, err := s.masterAddr(ctx, c.Name()); err != nil || addr != master.Addr {
-		t.Errorf("a rebuilt Sentinel names %s, %v, instead of %s", addr, err, master)
+		t.Errorf("wiped Sentinel reports master %s, %v, want %s", addr, err, master)
 	}
 }
 
@@ -162,20 +162,20 @@ func TestDoConvertsReplies(t *testing.T) {
 	c := New(t, Options{})
 	n := c.Nodes[0]
 	if got := mustDo(t, n, "EVAL", "return {1, 'two', {false, {ok='three'}}, redis.error_reply('OH no')}", 0); fmt.Sprint(got) != "[1 two [<nil> three] OH no]" {
-		t.Errorf("a nested reply is %v", got)
+		t.Errorf("nested reply = %v", got)
 	}
 	if got := mustDo(t, n, "GET", []byte("nothing")); got != nil {
-		t.Errorf("a null is %v", got)
+		t.Errorf("null reply = %v, want nil", got)
 	}
 	if _, err := n.Do(ctx, "INCR"); !errors.As(err, new(ReplyError)) {
-		t.Errorf("an error reply is %v", err)
+		t.Errorf("error reply = %v, want a ReplyError", err)
 	}
 	big := make([]byte, 1<<20)
 	mustDo(t, n, "SET", "big", big)
 	if got, _ := mustDo(t, n, "GET", "big").(string); len(got) != len(big) {
-		t.Errorf("a large value comes back as %d bytes", len(got))
+		t.Errorf("large value has %d bytes, want 1 MiB", len(got))
 	}
 	if info, err := n.Info(ctx, "server"); err != nil || info["process_id"] != fmt.Sprint(n.Pid()) {
-		t.Errorf("process id %s, %v, instead of %d", info["process_id"], err, n.Pid())
+		t.Errorf("process_id = %s, %v, want %d", info["process_id"], err, n.Pid())
 	}
 }

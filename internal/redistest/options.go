@@ -1,33 +1,33 @@
-// Package redistest runs real Redis (or Valkey) clusters with Sentinels, and
-// scripted servers for what real ones will not do on command. It is for tests,
-// the demo and the benchmarks.
+// Package redistest runs real Redis or Valkey clusters with Sentinels, and scripted servers for
+// behaviour that real ones cannot produce on demand. Tests, the demo and the benchmarks use it.
 //
-// Its invariants: every process it starts is ended by its own pid, at the latest
-// by the kernel when this process ends; everything is on loopback, or in network
-// namespaces of its own; Stop leaves no process, directory, namespace or
-// goroutine behind; nothing waits by sleeping for a fixed time.
+// It guarantees the following:
+//   - Every process that it starts is killed by pid, or by the kernel when this process exits.
+//   - Servers listen only on loopback or in private network namespaces.
+//   - Stop leaves no process, directory, namespace or goroutine behind.
+//   - It waits for conditions, never for a fixed time.
 package redistest
 
 import "time"
 
 // Options describe a cluster. The zero value is one master without Sentinels.
 type Options struct {
-	Replicas         int           // a cluster is one master and so many replicas
-	Sentinels        int           // none: no failover, Master asks the nodes themselves
+	Replicas         int           // number of replicas; there is always one master
+	Sentinels        int           // 0: no failover, and Master queries the data nodes
 	MasterName       string        // "": mymaster
-	Password         string        // of the data nodes, for clients, replicas and Sentinels alike
-	SentinelPassword string        // of the Sentinels, for clients and for each other
+	Password         string        // of the data nodes; used by clients, replicas and Sentinels
+	SentinelPassword string        // of the Sentinels; used by clients and other Sentinels
 	Quorum           int           // 0: the majority of Sentinels
 	DownAfter        time.Duration // 0: 1 s. Whole milliseconds.
 	FailoverTimeout  time.Duration // 0: 10 s. Whole milliseconds.
-	Server           string        // as Find takes it
-	Args             []string      // further arguments for the data nodes: "--appendonly", "yes"
-	SentinelConf     []string      // further lines for sentinel.conf, after all others
-	Namespaces       bool          // each node in a network namespace of its own, for Partition; needs root
-	Endpoints        int           // with Namespaces: hosts for the caller's programs, all on one segment; 0: 1
+	Server           string        // server binary; see FindServer
+	Args             []string      // extra arguments for the data nodes: "--appendonly", "yes"
+	SentinelConf     []string      // extra lines appended to sentinel.conf
+	Namespaces       bool          // run each node in its own network namespace, for Partition; needs root
+	Endpoints        int           // with Namespaces: number of hosts for the caller's use (see Cluster.Endpoints); 0: 1
 }
 
-// withDefaults fills what was left out.
+// withDefaults fills in unset options and resolves Server to a path.
 func (o Options) withDefaults() (Options, error) {
 	if o.MasterName == "" {
 		o.MasterName = "mymaster"

@@ -2,13 +2,13 @@ package redistest
 
 import "slices"
 
-// Endpoint is a host of its own for the caller's programs, sockets and listeners
-// (Start, DialContext, Listen, Inside): it reaches all nodes, unless it is cut
-// off. It is nil, this process' own network, without Options.Namespaces.
+// Endpoint returns a separate host for the caller's processes, connections and listeners. It
+// reaches all nodes unless it is partitioned from them. Without Options.Namespaces it is nil, which
+// is the network of this process.
 func (c *Cluster) Endpoint() *Host { return c.Endpoints()[0] }
 
-// Endpoints are all such hosts. They share a segment, on which an address can move
-// from one to another, and so cannot be cut off from each other.
+// Endpoints returns all endpoint hosts. They share a segment, so a virtual address can move between
+// them, but they cannot be partitioned from each other.
 func (c *Cluster) Endpoints() []*Host {
 	if c.network == nil {
 		return []*Host{nil}
@@ -16,10 +16,9 @@ func (c *Cluster) Endpoints() []*Host {
 	return c.network.hosts[len(c.network.hosts)-c.opts.Endpoints:]
 }
 
-// Partition cuts the network between the hosts of a and those of b, until Heal:
-// packets vanish in both directions, connections stay open and say nothing. Hosts
-// in neither group reach everybody. With nil as b, it is everybody who is not in
-// a. Further calls add to what is cut. It fails without Options.Namespaces.
+// Partition drops all packets between the hosts in a and those in b until Heal is called.
+// Connections stay open but stall. Hosts in neither group are unaffected. A nil b means all hosts
+// that are not in a. Repeated calls add up. Partition fails without Options.Namespaces.
 func (c *Cluster) Partition(a, b []*Host) error {
 	if c.network == nil {
 		return errNoNetwork
@@ -30,8 +29,7 @@ func (c *Cluster) Partition(a, b []*Host) error {
 	return c.network.partition(a, b)
 }
 
-// Heal ends all partitions. Connections whose packets were lost meanwhile go on
-// when TCP sends again.
+// Heal removes all partitions. Stalled connections resume when TCP retransmits.
 func (c *Cluster) Heal() error {
 	if c.network == nil {
 		return errNoNetwork
@@ -39,7 +37,7 @@ func (c *Cluster) Heal() error {
 	return c.network.heal()
 }
 
-// Hosts are the hosts of these nodes, to be given to Partition.
+// Hosts returns the hosts of the nodes, for use with Partition.
 func Hosts(nodes ...*Node) []*Host {
 	hosts := make([]*Host, len(nodes))
 	for i, n := range nodes {

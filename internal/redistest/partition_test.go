@@ -14,8 +14,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// pingFrom reports whether a PING from one host to a node is answered within the
-// time of ctx, over a connection of its own or one that exists.
+// pingFrom sends PING to n on a new connection from the given host.
 func pingFrom(ctx context.Context, from *Host, n *Node) error {
 	_, err := (&Node{Name: n.Name, Addr: n.Addr, Host: from}).Do(ctx, "PING")
 	return err
@@ -37,39 +36,39 @@ func TestPartitionDropsSilentlyAndHeals(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := pingFrom(ctx, endpoint, b); err != nil {
-		t.Errorf("a partition from one node cuts another: %v", err)
+		t.Errorf("partition from one node also affects another: %v", err)
 	}
 	if err := pingFrom(ctx, b.Host, a); err != nil {
-		t.Errorf("the nodes are apart: %v", err)
+		t.Errorf("nodes cannot reach each other: %v", err)
 	}
 	shortCtx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
 	var netErr net.Error
 	if err := pingFrom(shortCtx, endpoint, a); !errors.As(err, &netErr) || !netErr.Timeout() {
-		t.Errorf("a dial across a partition is not silent: %v", err)
+		t.Errorf("dial across a partition: %v, want a timeout", err)
 	}
 	if _, err := conn.Write([]byte("PING\r\n")); err != nil {
-		t.Errorf("a write across a partition: %v", err)
+		t.Errorf("write across a partition: %v", err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 	reply := make([]byte, 16)
 	if _, err := conn.Read(reply); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a read across a partition is not silent: %v", err)
+		t.Errorf("read across a partition: %v, want a timeout", err)
 	}
 	if err := c.Heal(); err != nil {
 		t.Fatal(err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 	if n, err := conn.Read(reply); err != nil || string(reply[:n]) != "+PONG\r\n" {
-		t.Errorf("after the partition: %q, %v", reply[:n], err)
+		t.Errorf("read after Heal = %q, %v, want +PONG", reply[:n], err)
 	}
 	if err := pingFrom(ctx, endpoint, a); err != nil {
 		t.Error(err)
 	}
 }
 
-// The partition that hurts most: the endpoint and the old master are alone with
-// one Sentinel of three.
+// The worst case: the endpoint, the old master and one of three Sentinels are partitioned from the
+// rest.
 func TestMinorityPartition(t *testing.T) {
 	t.Parallel()
 	ctx := timeoutContext(t, failoverTestTimeout)
@@ -83,10 +82,10 @@ func TestMinorityPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	if addr, err := c.Sentinels[0].masterAddr(ctx, c.Name()); err != nil || addr != c.Nodes[0].Addr {
-		t.Errorf("the Sentinel that is cut off names %s, %v", addr, err)
+		t.Errorf("partitioned Sentinel reports master %s, %v, want the old master", addr, err)
 	}
 	if err := pingFrom(ctx, c.Endpoint(), c.Nodes[0]); err != nil {
-		t.Errorf("the endpoint does not reach its own side: %v", err)
+		t.Errorf("endpoint cannot reach its own side of the partition: %v", err)
 	}
 	if err := c.Heal(); err != nil {
 		t.Fatal(err)
@@ -125,6 +124,6 @@ func TestEndpointRunsPrograms(t *testing.T) {
 		t.Fatalf("%v in %q", err, out.String())
 	}
 	if from, _, _ := net.SplitHostPort(addr); from != c.Endpoint().Addr() {
-		t.Errorf("the node sees %s instead of %s", from, c.Endpoint().Addr())
+		t.Errorf("client address at the node = %s, want %s", from, c.Endpoint().Addr())
 	}
 }

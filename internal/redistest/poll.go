@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// awaitTimeout bounds whatever waits under a context without a deadline.
+	// awaitTimeout limits waits whose context has no deadline.
 	awaitTimeout = 60 * time.Second
-	// The pause between two looks at a condition grows by a quarter each time,
-	// within these bounds: quick for what is quick, light for what takes long.
+	// The polling interval grows by a quarter each time within these bounds, so that short waits
+	// return quickly and long ones cause little load.
 	minPollInterval = 5 * time.Millisecond
 	maxPollInterval = 100 * time.Millisecond
 )
 
-// withDefaultTimeout gives a context a deadline if it has none.
+// withDefaultTimeout applies the timeout d if ctx has no deadline.
 func withDefaultTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
@@ -24,13 +24,13 @@ func withDefaultTimeout(ctx context.Context, d time.Duration) (context.Context, 
 	return context.WithTimeout(ctx, d)
 }
 
-// permanentError marks an error that no further waiting will cure.
+// permanentError wraps an error that makes poll stop retrying.
 type permanentError struct{ error }
 
 func (f permanentError) Unwrap() error { return f.error }
 
-// poll calls check until it returns nil, a final error, or until ctx ends: then
-// poll returns the last thing that was not right yet.
+// poll calls check until it returns nil or a permanentError. If ctx is done first, poll returns the
+// last error of check, joined with the context's cause.
 func poll(ctx context.Context, check func() error) error {
 	ctx, cancel := withDefaultTimeout(ctx, awaitTimeout)
 	defer cancel()
@@ -45,7 +45,7 @@ func poll(ctx context.Context, check func() error) error {
 		timer.Reset(interval)
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%w, and waiting ended: %w", err, context.Cause(ctx))
+			return fmt.Errorf("%w; gave up waiting: %w", err, context.Cause(ctx))
 		case <-timer.C:
 		}
 		interval = min(interval*5/4, maxPollInterval)

@@ -9,33 +9,31 @@ import (
 	"sync/atomic"
 )
 
-// Ports are taken below Linux' ephemeral range (32768 and up), so that no
-// outgoing connection of anybody sits on the port of a node that is down. Each
-// process takes its ports from a block of its own: two that choose at the same
-// time would choose the same ones.
+// Ports are allocated below Linux's ephemeral range (32768 and up), so that no outgoing connection
+// can take the port of a stopped node. Each process allocates from its own block, so that
+// concurrent processes do not pick the same ports.
 const (
 	minPort       = 10000
 	numPortBlocks = 44
 	portBlockSize = 500
 )
 
-// reservePortBlock listens on the first port of this process' block until the process ends,
-// which keeps others out.
+// reservePortBlock claims a block of ports by listening on its first port until the process exits.
 var reservePortBlock = sync.OnceValues(func() (net.Listener, error) {
 	for _, n := range rand.Perm(numPortBlocks) {
 		if l, err := listenAt(minPort + n*portBlockSize); err == nil {
 			return l, nil
 		}
 	}
-	return nil, fmt.Errorf("all %d blocks of loopback ports from %d on are in use", numPortBlocks, minPort)
+	return nil, fmt.Errorf("all %d blocks of loopback ports starting at %d are in use", numPortBlocks, minPort)
 })
 
-// portCounter counts the ports that were given. They go round, so that none is given to
-// two nodes that have not started yet.
+// portCounter cycles through the block, so that two nodes that have not started yet never get the
+// same port.
 var portCounter atomic.Uint32
 
-// FreePort returns a TCP port of 127.0.0.1 that nobody listens on and that this
-// process was not given lately. A program that is no test may take it before its use.
+// FreePort returns an unused TCP port of 127.0.0.1 that it has not returned recently. An unrelated
+// process may still take the port before it is used.
 func FreePort() (int, error) {
 	block, err := reservePortBlock()
 	if err != nil {

@@ -11,23 +11,22 @@ import (
 	"syscall"
 )
 
-// Process is a program that this process started and that cannot outlive it:
-// the kernel kills it when its launcher's thread ends, even if that is because
-// this process was killed itself.
+// Process is a child process that cannot outlive this one. The kernel kills it when the thread that
+// started it exits, even if this process is killed.
 type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{}
-	err  error // of Wait; valid once done is closed
+	err  error // result of cmd.Wait; valid once done is closed
 }
 
-// Start starts cmd inside h (in this process' own network when h is nil) as a
-// Process. The caller sets up cmd's input, output and environment before.
+// Start starts cmd inside h, or in the network of this process if h is nil. The caller sets cmd's
+// input, output and environment beforehand.
 func (h *Host) Start(cmd *exec.Cmd) (*Process, error) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	dieWithParent(cmd.SysProcAttr)
-	cmd.SysProcAttr.Setpgid = true // a terminal's ^C is for us alone
+	cmd.SysProcAttr.Setpgid = true // keep a terminal's ^C from reaching the child
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error, 1)
 	go p.launch(h, started)
@@ -37,9 +36,8 @@ func (h *Host) Start(cmd *exec.Cmd) (*Process, error) {
 	return p, nil
 }
 
-// launch starts the program and reaps it; it ends when the program has. The
-// goroutine keeps its thread for all that time, because Pdeathsig fires when
-// the *thread* that forked ends, and Go ends idle threads as it likes.
+// launch starts the process and waits for it to exit. The goroutine stays locked to its thread,
+// because Pdeathsig fires when the forking thread exits, and Go may terminate other threads.
 func (p *Process) launch(h *Host, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -51,28 +49,28 @@ func (p *Process) launch(h *Host, started chan<- error) {
 	}
 }
 
-// Pid is the process id.
+// Pid returns the process id.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Done is closed once the program has ended and been reaped.
+// Done returns a channel that is closed once the process has exited and been reaped.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Wait waits for the end and says how it ended, as exec.Cmd.Wait does.
+// Wait waits for the process to exit and returns the result of exec.Cmd.Wait.
 func (p *Process) Wait() error {
 	<-p.done
 	return p.err
 }
 
-// Signal sends a signal; os.ErrProcessDone if the program has ended.
+// Signal sends a signal. It returns os.ErrProcessDone if the process has exited.
 func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// Kill ends the program at once, stopped or not, and waits until it is reaped.
+// Kill kills the process, even a frozen one, and waits until it is reaped.
 func (p *Process) Kill() {
-	_ = p.Signal(syscall.SIGKILL) // it may have ended already: then Done is or will be closed
+	_ = p.Signal(syscall.SIGKILL) // fails if it has already exited; done is closed either way
 	<-p.done
 }
 
-// Freeze stops every thread of the program in its tracks (SIGSTOP).
+// Freeze sends SIGSTOP and waits until every thread of the process has stopped.
 func (p *Process) Freeze() error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -81,16 +79,16 @@ func (p *Process) Freeze() error {
 	defer cancel()
 	return poll(ctx, func() error {
 		if !p.stopped() {
-			return errors.New("it still runs")
+			return errors.New("process is still running")
 		}
 		return nil
 	})
 }
 
-// Thaw lets a frozen program go on.
+// Thaw resumes a frozen process.
 func (p *Process) Thaw() error { return p.Signal(syscall.SIGCONT) }
 
-// Alive reports whether the program has not been reaped.
+// Alive reports whether the process has not been reaped yet.
 func (p *Process) Alive() bool {
 	select {
 	case <-p.done:
@@ -100,8 +98,8 @@ func (p *Process) Alive() bool {
 	}
 }
 
-// stopped reports whether every thread of the program stands still (SIGSTOP works
-// on a process thread by thread).
+// stopped reports whether all threads of the process are stopped. SIGSTOP takes effect thread by
+// thread.
 func (p *Process) stopped() bool {
 	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", p.Pid()))
 	if err != nil {
@@ -110,9 +108,10 @@ func (p *Process) stopped() bool {
 	for _, t := range tasks {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/stat", p.Pid(), t.Name()))
 		if err != nil {
-			continue // that thread has just ended
+			continue // the thread has just exited
 		}
-		// "pid (name) state ...": the name may hold anything, so look behind its last parenthesis.
+		// The format is "pid (name) state ...". The name may contain any character, so parse from
+		// the last parenthesis.
 		_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')'):]), " ")
 		if !strings.HasPrefix(rest, "T") {
 			return false

@@ -9,10 +9,10 @@ import (
 	"github.com/tidwall/redcon"
 )
 
-// publishTimeout bounds the sending to a subscriber that does not read.
+// publishTimeout limits a write to a subscriber that does not read.
 const publishTimeout = 5 * time.Second
 
-// pubsubHandlers are the commands that every script knows.
+// pubsubHandlers are installed in every ScriptedServer.
 var pubsubHandlers = map[string]Handler{
 	"SUBSCRIBE":    (*Conn).handleSubscribe,
 	"PSUBSCRIBE":   (*Conn).handleSubscribe,
@@ -20,8 +20,8 @@ var pubsubHandlers = map[string]Handler{
 	"PUNSUBSCRIBE": (*Conn).handleUnsubscribe,
 }
 
-// subscriptions returns the set that a command is about, and the command's name
-// as its confirmation has it.
+// subscriptions returns the set that a command changes (channels or patterns), and the command's
+// name as it appears in the confirmation.
 func (c *Conn) subscriptions(command string) (set map[string]bool, name string) {
 	name = strings.ToLower(command)
 	if name[0] == 'p' {
@@ -30,7 +30,7 @@ func (c *Conn) subscriptions(command string) (set map[string]bool, name string) 
 	return c.channels, name
 }
 
-// handleSubscribe confirms first and counts the subscription then, so that no message
+// handleSubscribe sends the confirmation before it registers the subscription, so that no message
 // overtakes the confirmation.
 func (c *Conn) handleSubscribe(args []string) {
 	set, name := c.subscriptions(args[0])
@@ -52,7 +52,7 @@ func (c *Conn) handleSubscribe(args []string) {
 	}
 }
 
-// handleUnsubscribe without names ends all subscriptions of the kind.
+// handleUnsubscribe removes the named subscriptions, or all of that kind if none is named.
 func (c *Conn) handleUnsubscribe(args []string) {
 	set, name := c.subscriptions(args[0])
 	c.server.mu.Lock()
@@ -77,8 +77,7 @@ func (c *Conn) writeConfirmation(name, channel string, count int) {
 	c.WriteInt(count)
 }
 
-// pushHeader is the header of n elements that are no reply: RESP3's push, an array in
-// RESP2.
+// pushHeader returns the header of a push with n elements. In RESP2 it is an array.
 func (c *Conn) pushHeader(n int) []byte {
 	if c.proto == 3 {
 		return aggregateHeader('>', n)
@@ -86,9 +85,8 @@ func (c *Conn) pushHeader(n int) []byte {
 	return aggregateHeader('*', n)
 }
 
-// Publish sends a message to all subscribers of the channel, by name and by
-// pattern, and returns to how many. A subscriber that reads nothing for 5 s is
-// not waited for.
+// Publish sends a message to all subscribers of the channel, including pattern subscribers, and
+// returns the number of deliveries. It gives up on a subscriber after a write has blocked for 5 s.
 func (s *ScriptedServer) Publish(channel, payload string) (receivers int) {
 	type message struct {
 		c     *Conn
@@ -132,8 +130,8 @@ func (c *Conn) sendFrame(frame []byte) error {
 	return err
 }
 
-// AwaitSubscriber waits until a connection has subscribed to a channel, or to a
-// pattern that is spelled like this.
+// AwaitSubscriber waits until a connection has subscribed to a channel or pattern with exactly this
+// name.
 func (s *ScriptedServer) AwaitSubscriber(ctx context.Context, channel string) error {
 	return s.await(ctx, "a subscriber of "+channel, func() bool {
 		for c := range s.conns {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Relay passes connections on to a server and keeps back for a while what that one says: a replica
-// that follows its master by way of a Relay lags by so much.
+// Relay is a TCP proxy that delays the data from the server. A replica that connects to its master
+// through a Relay lags by that delay.
 type Relay struct {
 	ln      net.Listener
 	target  string
@@ -17,11 +17,11 @@ type Relay struct {
 	rewrite atomic.Pointer[func(data []byte)]
 
 	mu    sync.Mutex
-	conns map[net.Conn]bool // whether it is a client's; nil: closed
+	conns map[net.Conn]bool // true for client connections; nil after Close
 	wg    sync.WaitGroup
 }
 
-// NewRelay begins to pass on to an address. The caller must Close it.
+// NewRelay starts a relay to target. The caller must Close it.
 func NewRelay(target string, delay time.Duration) (*Relay, error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -33,16 +33,16 @@ func NewRelay(target string, delay time.Duration) (*Relay, error) {
 	return r, nil
 }
 
-// Addr is where it listens.
+// Addr returns the relay's listening address.
 func (r *Relay) Addr() string { return r.ln.Addr().String() }
 
-// Delay changes by how much what comes from now on is late.
+// SetDelay sets the delay for data that arrives from now on.
 func (r *Relay) Delay(d time.Duration) { r.delay.Store(int64(d)) }
 
-// Alter has what the server says from now on changed in place before it is passed on.
+// SetRewrite sets a function that modifies the server's data in place before it is forwarded.
 func (r *Relay) Alter(rewrite func(data []byte)) { r.rewrite.Store(&rewrite) }
 
-// Say sends all clients a reply that the server has not given.
+// Inject sends all clients a reply that did not come from the server.
 func (r *Relay) Say(reply string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -53,7 +53,7 @@ func (r *Relay) Say(reply string) {
 	}
 }
 
-// Close ends all connections, and returns when nothing is left of them.
+// Close closes the listener and all connections, and waits for their goroutines.
 func (r *Relay) Close() {
 	r.ln.Close()
 	r.mu.Lock()
@@ -104,7 +104,7 @@ func (r *Relay) unregister(conns ...net.Conn) {
 	}
 }
 
-// delayedChunk is what has come, and when it is to be passed on.
+// delayedChunk is data from the server that waits to be forwarded.
 type delayedChunk struct {
 	data   []byte
 	sendAt time.Time
@@ -128,7 +128,7 @@ func (r *Relay) copyDelayed(dst, src net.Conn) {
 	})
 	for c := range chunks {
 		time.Sleep(time.Until(c.sendAt))
-		dst.Write(c.data) // if it has gone, the rest is for nobody
+		dst.Write(c.data) // if the client has disconnected, the data is discarded
 	}
 	src.Close()
 }

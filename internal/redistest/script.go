@@ -14,25 +14,25 @@ import (
 	"holdfast/internal/suite"
 )
 
-// Handler answers one command. It runs on the connection's own goroutine, which
-// reads the next command when it has returned; what it writes is sent then, or
-// at Flush. A handler that waits for something must also wait for Conn.Done.
+// Handler answers one command. It runs on the connection's goroutine, so the next command is not
+// read until it returns. Its writes are sent when it returns or calls Flush. A handler that blocks
+// must also select on Conn.Done.
 type Handler func(c *Conn, args []string)
 
-// Command is one command that a script received.
+// Command is a command that a ScriptedServer has received.
 type Command struct {
-	Conn int // the connection's number, from 1 on
+	Conn int // see Conn.ID
 	Args []string
 }
 
-// ScriptedServer is a server that speaks RESP and does exactly what it is told: what it
-// answers to each command can be changed at any time, and it can refuse, hang,
-// cut, and answer half a frame. It records every command before it answers. It
-// knows no command by itself but the subscribing ones.
+// ScriptedServer is a RESP server whose behaviour a test controls. The handler of each command can
+// be replaced at any time, and the server can refuse connections, hang, disconnect or send a
+// partial reply. It records every command before it replies. Only the subscribe and unsubscribe
+// commands are built in.
 type ScriptedServer struct {
 	addr string
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the following fields
 	listener    net.Listener
 	closed      bool
 	silent      bool
@@ -41,16 +41,15 @@ type ScriptedServer struct {
 	conns       map[*Conn]struct{}
 	lastConnID  int
 	commands    []Command
-	awaitCursor map[string]int // how many of commands AwaitCommand has seen, by name
+	awaitCursor map[string]int // for each name, the index in commands at which AwaitCommand resumes
 	username    string
 	password    string
-	changed     chan struct{} // closed and replaced whenever something of the above changes
+	changed     chan struct{} // closed and replaced by notifyChanged
 
 	wg sync.WaitGroup // accept loops and connections
 }
 
-// NewScriptedServer starts a script on a loopback port for a test, and closes it at the
-// test's end.
+// NewScriptedServer starts a server on a loopback port and closes it when the test ends.
 func NewScriptedServer(tb testing.TB) *ScriptedServer {
 	tb.Helper()
 	suite.Uses(tb, suite.TLS)
@@ -62,8 +61,8 @@ func NewScriptedServer(tb testing.TB) *ScriptedServer {
 	return s
 }
 
-// ListenScripted starts a script on addr; "" is a free port of 127.0.0.1. The caller must
-// Close it.
+// ListenScripted starts a server on addr, or on a free port of 127.0.0.1 if addr is "". The caller
+// must Close it.
 func ListenScripted(addr string) (*ScriptedServer, error) {
 	if addr == "" {
 		port, err := FreePort()
@@ -83,14 +82,14 @@ func ListenScripted(addr string) (*ScriptedServer, error) {
 	if err := s.AcceptConns(); err != nil {
 		return nil, err
 	}
-	s.addr = s.listener.Addr().String() // addr may have named port 0
+	s.addr = s.listener.Addr().String() // addr may have had port 0
 	return s, nil
 }
 
-// Addr is the script's host:port; it stays the same.
+// Addr returns the server's host:port, which never changes.
 func (s *ScriptedServer) Addr() string { return s.addr }
 
-// AcceptConns takes new connections again after Refuse.
+// AcceptConns resumes listening after RefuseConns.
 func (s *ScriptedServer) AcceptConns() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +105,7 @@ func (s *ScriptedServer) AcceptConns() error {
 	return nil
 }
 
-// acceptLoop ends when the listener is closed, by Refuse or Close.
+// acceptLoop runs until RefuseConns or Close closes the listener.
 func (s *ScriptedServer) acceptLoop(l net.Listener) {
 	for {
 		nc, err := l.Accept()
@@ -114,7 +113,7 @@ func (s *ScriptedServer) acceptLoop(l net.Listener) {
 			return
 		}
 		s.mu.Lock()
-		if s.listener != l { // refused or closed meanwhile
+		if s.listener != l { // the listener was closed in the meantime
 			s.mu.Unlock()
 			nc.Close()
 			return
@@ -128,8 +127,8 @@ func (s *ScriptedServer) acceptLoop(l net.Listener) {
 	}
 }
 
-// Refuse closes the listener, so that new connections are refused by the kernel.
-// Those that exist stay.
+// RefuseConns closes the listener, so that the kernel refuses new connections. Existing connections
+// stay open.
 func (s *ScriptedServer) Refuse() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,7 +138,7 @@ func (s *ScriptedServer) Refuse() {
 	}
 }
 
-// Cut closes all connections.
+// CloseConns closes all client connections.
 func (s *ScriptedServer) Cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,37 +147,37 @@ func (s *ScriptedServer) Cut() {
 	}
 }
 
-// Silence makes the script accept, read and record as before but answer nothing,
-// as a frozen process whose kernel still accepts. What came meanwhile is not
-// answered later.
+// SetSilent turns silent mode on or off. A silent server accepts connections and records commands
+// but does not reply, so it looks like a frozen process. Those commands are not answered later
+// either.
 func (s *ScriptedServer) Silence(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.silent = on
 }
 
-// Require makes every connection log in with AUTH or HELLO before anything else.
-// An empty password asks for nothing, an empty username means "default".
-// Connections that are logged in stay so.
+// RequireAuth makes connections authenticate with AUTH or HELLO before any other command. An empty
+// password disables the check, and an empty username means "default". Connections that are already
+// authenticated stay so.
 func (s *ScriptedServer) Require(username, password string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.username, s.password = username, password
 }
 
-// Close ends the listener and all connections and waits for their goroutines.
+// Close closes the listener and all connections, and waits for their goroutines.
 func (s *ScriptedServer) Close() {
 	s.mu.Lock()
-	s.closed = true // no Accept from here on
+	s.closed = true // AcceptConns does nothing from now on
 	s.mu.Unlock()
 	s.Refuse()
 	s.Cut()
 	s.wg.Wait()
 }
 
-// Handle makes h the answer to a command from now on. The name is of one or two
-// words ("SENTINEL MASTER"), of which two go first; "" is every command that has
-// no handler of its own. A nil h makes the command unknown.
+// Handle sets the handler of a command. name has one or two words, and a two-word name such as
+// "SENTINEL MASTER" takes precedence. The name "" matches every command that has no handler of its
+// own. A nil h removes the handler.
 func (s *ScriptedServer) Handle(name string, h Handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,8 +188,8 @@ func (s *ScriptedServer) Handle(name string, h Handler) {
 	s.handlers[strings.ToUpper(name)] = h
 }
 
-// Overhear has f see all bytes as they come, before the commands that they belong to
-// are whole. It runs on the connection's goroutine and may answer, as handlers do.
+// OnRead sets a hook that sees all bytes as they arrive, even those of incomplete commands. It runs
+// on the connection's goroutine and may write replies, like a Handler.
 func (s *ScriptedServer) Overhear(f func(c *Conn, b []byte)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,7 +202,7 @@ func (s *ScriptedServer) readHook() func(*Conn, []byte) {
 	return s.onRead
 }
 
-// dispatch records a command and says how to answer it.
+// dispatch records a command and returns its handler.
 func (s *ScriptedServer) dispatch(c *Conn, args []string) Handler {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -238,14 +237,15 @@ func unknownCommand(c *Conn, args []string) {
 	Error(text)(c, args)
 }
 
-// Commands returns everything that was received so far.
+// Commands returns all commands received so far.
 func (s *ScriptedServer) Commands() []Command {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.commands)
 }
 
-// Count says how many commands of that name (one or more words) were received.
+// CountCommands returns the number of received commands that start with name, which may have
+// several words.
 func (s *ScriptedServer) Count(name string) (n int) {
 	for _, cmd := range s.Commands() {
 		if cmd.matches(name) {
@@ -260,9 +260,8 @@ func (c Command) matches(name string) bool {
 	return len(words) <= len(c.Args) && slices.EqualFunc(words, c.Args[:len(words)], strings.EqualFold)
 }
 
-// AwaitCommand returns the next command of that name (one or more words) which
-// no earlier AwaitCommand with the same name has returned, and waits for it if
-// it has not come yet.
+// AwaitCommand waits for and returns the next command that starts with name, which may have several
+// words. Successive calls with the same name return successive commands.
 func (s *ScriptedServer) AwaitCommand(ctx context.Context, name string) (cmd Command, err error) {
 	err = s.await(ctx, "the command "+name, func() bool {
 		for i, received := range s.commands[s.awaitCursor[name]:] {
@@ -277,7 +276,7 @@ func (s *ScriptedServer) AwaitCommand(ctx context.Context, name string) (cmd Com
 	return cmd, err
 }
 
-// Conns is the number of open connections.
+// ConnCount returns the number of open connections.
 func (s *ScriptedServer) Conns() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -289,7 +288,7 @@ func (s *ScriptedServer) AwaitConnCount(ctx context.Context, n int) error {
 	return s.await(ctx, fmt.Sprintf("%d connections", n), func() bool { return len(s.conns) == n })
 }
 
-// await waits until holds, which is called under the lock, is true.
+// await waits until cond, which is called with s.mu locked, returns true.
 func (s *ScriptedServer) await(ctx context.Context, what string, cond func() bool) error {
 	for {
 		s.mu.Lock()
@@ -301,12 +300,12 @@ func (s *ScriptedServer) await(ctx context.Context, what string, cond func() boo
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return errors.Join(fmt.Errorf("%s awaited in vain: %s", s.addr, what), context.Cause(ctx))
+			return errors.Join(fmt.Errorf("%s: gave up waiting for %s", s.addr, what), context.Cause(ctx))
 		}
 	}
 }
 
-// notifyChanged wakes everybody who awaits something. The lock must be held.
+// notifyChanged wakes all callers of await. s.mu must be locked.
 func (s *ScriptedServer) notifyChanged() {
 	close(s.changed)
 	s.changed = make(chan struct{})

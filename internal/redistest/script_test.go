@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// rawClient is a bare connection to a scripted server.
+// rawClient exchanges raw bytes with a scripted server.
 type rawClient struct {
 	net.Conn
 	t *testing.T
@@ -44,17 +44,17 @@ func (p *rawClient) expect(text string) {
 	p.t.Helper()
 	got := make([]byte, len(text))
 	if n, err := io.ReadFull(p.r, got); err != nil || string(got) != text {
-		p.t.Fatalf("received %q, %v, instead of %q", got[:n], err, text)
+		p.t.Fatalf("received %q, %v, want %q", got[:n], err, text)
 	}
 }
 
-// expectSilence says that nothing more comes within a moment.
+// expectSilence fails the test if any data arrives within 50 ms.
 func (p *rawClient) expectSilence() {
 	p.t.Helper()
 	_ = p.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	defer func() { _ = p.SetReadDeadline(time.Now().Add(20 * time.Second)) }()
 	if b, err := p.r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		p.t.Fatalf("received %q, %v, instead of nothing", b, err)
+		p.t.Fatalf("received %q, %v, want no data", b, err)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestScriptedServerHandlers(t *testing.T) {
 	p.send("CONFIG SET x y\r\n")
 	p.expect("+OK\r\n")
 	if n := s.Count("config set"); n != 2 {
-		t.Errorf("CONFIG SET counted %d times", n)
+		t.Errorf("count of CONFIG SET = %d, want 2", n)
 	}
 }
 
@@ -100,22 +100,22 @@ func TestScriptedServerFaults(t *testing.T) {
 	closed := dial(t, s.Addr())
 	closed.send("CUT\r\n")
 	if _, err := closed.r.ReadByte(); !errors.Is(err, io.EOF) {
-		t.Errorf("a cut connection: %v", err)
+		t.Errorf("read from a closed connection: %v, want EOF", err)
 	}
 	reset := dial(t, s.Addr())
 	reset.send("RESET\r\n")
 	if _, err := reset.r.ReadByte(); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("a reset connection: %v", err)
+		t.Errorf("read from a reset connection: %v, want ECONNRESET", err)
 	}
 
 	s.Silence(true)
 	silent := dial(t, s.Addr())
 	silent.send("PING\r\n")
 	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.Conn != 1 {
-		t.Errorf("the first PING is %v, %v", cmd, err)
+		t.Errorf("first PING = %v, %v, want it on connection 1", cmd, err)
 	}
 	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.Conn != 5 {
-		t.Errorf("the second PING is %v, %v", cmd, err)
+		t.Errorf("second PING = %v, %v, want it on connection 5", cmd, err)
 	}
 	s.Silence(false)
 	silent.send("PING\r\n")
@@ -133,7 +133,7 @@ func TestScriptedServerRefusesAndAcceptsConns(t *testing.T) {
 	}
 	s.Refuse()
 	if _, err := net.Dial("tcp", s.Addr()); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("dial while refusing: %v", err)
+		t.Errorf("dial while refusing: %v, want ECONNREFUSED", err)
 	}
 	old.send("PING\r\n")
 	old.expect("+OK\r\n")
@@ -149,7 +149,7 @@ func TestScriptedServerRefusesAndAcceptsConns(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := old.r.ReadByte(); !errors.Is(err, io.EOF) {
-		t.Errorf("after Cut: %v", err)
+		t.Errorf("read after CloseConns: %v, want EOF", err)
 	}
 }
 
@@ -158,18 +158,18 @@ func TestAwaitCommand(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	if _, err := s.AwaitCommand(ctx, "PING"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a command that never came: %v", err)
+		t.Errorf("AwaitCommand without a command: %v, want a timeout", err)
 	}
 	p := dial(t, s.Addr())
 	p.send("CLIENT SETNAME a\r\nclient setname b\r\n")
 	ctx = timeoutContext(t, 20*time.Second)
 	for _, name := range []string{"a", "b"} {
 		if cmd, err := s.AwaitCommand(ctx, "CLIENT SETNAME"); err != nil || cmd.Args[2] != name {
-			t.Errorf("received %v, %v, instead of name %s", cmd, err, name)
+			t.Errorf("AwaitCommand = %v, %v, want client name %s", cmd, err, name)
 		}
 	}
 	if cmd, err := s.AwaitCommand(ctx, "CLIENT"); err != nil || cmd.Args[2] != "a" {
-		t.Errorf("another name has been handed out %v, %v", cmd, err)
+		t.Errorf("AwaitCommand(CLIENT) = %v, %v, want the first CLIENT command", cmd, err)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestPublish(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := []int{n.Publish("b", "x"), n.Publish("+sdown", "y"), n.Publish("c", "z")}; !slices.Equal(got, []int{1, 1, 0}) {
-		t.Errorf("receivers: %v", got)
+		t.Errorf("receivers = %v, want [1 1 0]", got)
 	}
 	resp2.expect("*3\r\n$7\r\nmessage\r\n$1\r\nb\r\n$1\r\nx\r\n")
 	resp2.send("UNSUBSCRIBE b\r\nPING\r\n")
@@ -219,6 +219,6 @@ func TestScriptedServerCloseCleansUp(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", s.Addr()); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("dial after Close: %v", err)
+		t.Errorf("dial after Close: %v, want ECONNREFUSED", err)
 	}
 }

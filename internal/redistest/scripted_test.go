@@ -21,10 +21,10 @@ func TestScriptedNodeWithGoRedis(t *testing.T) {
 			anonymous := redis.NewClient(&redis.Options{Addr: n.Addr(), Protocol: proto, MaxRetries: -1})
 			defer anonymous.Close()
 			if err := anonymous.Get(ctx, "k").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
-				t.Errorf("without a password: %v", err)
+				t.Errorf("GET without a password: %v, want NOAUTH", err)
 			}
 			if proto == 2 {
-				n.Handle("HELLO", nil) // as before Redis 6
+				n.Handle("HELLO", nil) // like Redis before version 6
 			}
 			r := redis.NewClient(&redis.Options{Addr: n.Addr(), Password: "secret", Protocol: proto, DB: 1, ClientName: "me"})
 			defer r.Close()
@@ -35,7 +35,7 @@ func TestScriptedNodeWithGoRedis(t *testing.T) {
 
 func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *redis.Client) {
 	if err := r.Get(ctx, "k").Err(); err != redis.Nil {
-		t.Errorf("a missing key: %v", err)
+		t.Errorf("GET of a missing key: %v, want redis.Nil", err)
 	}
 	if err := r.Set(ctx, "k", "v", 0).Err(); err != nil {
 		t.Error(err)
@@ -51,7 +51,7 @@ func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *re
 		t.Error(err)
 	}
 	if err := r.Set(ctx, "k", "w", 0).Err(); err == nil || !strings.HasPrefix(err.Error(), "READONLY") {
-		t.Errorf("a write to a replica: %v", err)
+		t.Errorf("SET on a replica: %v, want READONLY", err)
 	}
 	if got, err := r.Do(ctx, "ROLE").Result(); err != nil || fmt.Sprint(got) != "[slave 127.0.0.1 8 connected 42]" {
 		t.Errorf("ROLE %v, %v", got, err)
@@ -64,11 +64,11 @@ func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *re
 		t.Errorf("COMMAND %v, %v", got, err)
 	}
 	if n.Count("CLIENT SETNAME") == 0 && n.Count("HELLO") == 0 || n.Count("SELECT 1") == 0 {
-		t.Errorf("the session was not set up: %v", n.Commands())
+		t.Errorf("go-redis did not set the client name and database: %v", n.Commands())
 	}
 }
 
-// sentinelInFailover is a scripted Sentinel in the middle of a failover that it leads.
+// sentinelInFailover returns a scripted Sentinel that is leading a failover.
 func sentinelInFailover(t *testing.T) *ScriptedSentinel {
 	s := NewScriptedSentinel(t)
 	s.Change(func(st *SentinelState) {
@@ -98,7 +98,7 @@ func TestScriptedSentinelWithGoRedis(t *testing.T) {
 			checkSwitchMasterEvent(ctx, t, s, r)
 			s.Handle("SENTINEL MASTER", Error("NOPERM this user has no permissions to run the 'sentinel|master' command"))
 			if err := r.Master(ctx, "mymaster").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOPERM") {
-				t.Errorf("a forbidden command: %v", err)
+				t.Errorf("forbidden command: %v, want NOPERM", err)
 			}
 		})
 	}
@@ -109,10 +109,10 @@ func checkSentinelCommands(ctx context.Context, t *testing.T, r *redis.SentinelC
 		t.Errorf("GET-MASTER-ADDR-BY-NAME %v, %v", got, err)
 	}
 	if err := r.GetMasterAddrByName(ctx, "nobody").Err(); err != redis.Nil {
-		t.Errorf("an unknown master: %v", err)
+		t.Errorf("address of an unknown master: %v, want redis.Nil", err)
 	}
 	if err := r.Master(ctx, "nobody").Err(); err == nil || err.Error() != "ERR No such master with that name" {
-		t.Errorf("an unknown master: %v", err)
+		t.Errorf("SENTINEL MASTER of an unknown master: %v, want ERR No such master", err)
 	}
 	m, err := r.Master(ctx, "mymaster").Result()
 	if err != nil || m["port"] != "1" || m["config-epoch"] != "7" || m["failover-state"] != "reconf_slaves" || m["num-other-sentinels"] != "2" {
@@ -132,7 +132,8 @@ func checkSentinelCommands(ctx context.Context, t *testing.T, r *redis.SentinelC
 	}
 }
 
-// checkSwitchMasterEvent sees a switch as an event and then as an answer.
+// checkSwitchMasterEvent checks that SwitchMaster publishes an event and changes the reply to
+// SENTINEL MASTER.
 func checkSwitchMasterEvent(ctx context.Context, t *testing.T, s *ScriptedSentinel, r *redis.SentinelClient) {
 	events := r.PSubscribe(ctx, "*")
 	defer events.Close()
@@ -152,8 +153,8 @@ func checkSwitchMasterEvent(ctx context.Context, t *testing.T, s *ScriptedSentin
 	}
 }
 
-// What scripted servers say has the shape of what real ones say: everything in
-// it is known to them too, in the same order.
+// Replies of scripted servers must have the same fields and types as those of real servers, in the
+// same order.
 func TestScriptedRepliesMatchRealServers(t *testing.T) {
 	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1, Sentinels: 2})
@@ -166,7 +167,7 @@ func TestScriptedRepliesMatchRealServers(t *testing.T) {
 			real, fake = real.([]any)[0], fake.([]any)[0]
 		}
 		if got, want := fieldNames(fake), fieldNames(real); !slices.Equal(got, want) {
-			t.Errorf("SENTINEL %s has\n%v\ninstead of\n%v", subcommand, got, want)
+			t.Errorf("SENTINEL %s has fields\n%v\nwant\n%v", subcommand, got, want)
 		}
 	}
 	n.Change(func(st *NodeState) { st.Replicas = []string{"127.0.0.1:1"} })
@@ -175,16 +176,16 @@ func TestScriptedRepliesMatchRealServers(t *testing.T) {
 		real, err := c.Nodes[0].Do(ctx, args...)
 		fake, err2 := master.Do(ctx, args...)
 		if typeSignature(real) != typeSignature(fake) || fmt.Sprint(err) != fmt.Sprint(err2) {
-			t.Errorf("%v: %s, %v instead of %s, %v", args, typeSignature(fake), err2, typeSignature(real), err)
+			t.Errorf("%v: got %s, %v, want %s, %v", args, typeSignature(fake), err2, typeSignature(real), err)
 		}
 	}
 }
 
-// TestScriptedHelloMatchesRealServer, but for the modules, of which some servers have their own.
+// Only the field names are compared, because some servers have built-in modules.
 func TestScriptedHelloMatchesRealServer(t *testing.T) {
 	real, fake := mustDo(t, New(t, Options{}).Nodes[0], "HELLO", 2), mustDo(t, &Node{Addr: NewScriptedNode(t).Addr()}, "HELLO", 2)
 	if got, want := fieldNames(fake), fieldNames(real); !slices.Equal(got, want) {
-		t.Errorf("HELLO has\n%v\ninstead of\n%v", got, want)
+		t.Errorf("HELLO has fields\n%v\nwant\n%v", got, want)
 	}
 }
 
@@ -197,7 +198,7 @@ func fieldNames(flat any) (list []string) {
 	return list
 }
 
-// typeSignature is the types of a reply.
+// typeSignature describes the Go types of a reply and its elements.
 func typeSignature(v any) string {
 	list, ok := v.([]any)
 	if !ok {

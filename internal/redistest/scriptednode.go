@@ -10,20 +10,19 @@ import (
 	"testing"
 )
 
-// NodeState is what a ScriptedNode says of itself.
+// NodeState is the state that a ScriptedNode reports.
 type NodeState struct {
-	Role     string   // "master" or "slave", as in ROLE and INFO; HELLO says "replica"
+	Role     string   // "master" or "slave", as in ROLE and INFO; HELLO reports "replica"
 	RunID    string   // INFO server
 	Offset   int64    // replication offset
-	Replicas []string // of a master: host:port
-	Master   string   // of a slave: host:port of the master that it replicates
-	LinkDown bool     // of a slave: it does not reach its master
+	Replicas []string // master only: host:port of each replica
+	Master   string   // replica only: host:port of its master
+	LinkDown bool     // replica only: the link to the master is down
 }
 
-// ScriptedNode is a scripted data node: a Script that answers AUTH, CLIENT,
-// COMMAND, ECHO, GET, HELLO, INFO, PING, QUIT, REPLICAOF, ROLE, SELECT, SET and
-// the subscribing commands from its state. Handle replaces any of them. Require
-// (of Script) sets the password.
+// ScriptedNode is a ScriptedServer that acts as a data node. It implements AUTH, CLIENT, COMMAND,
+// ECHO, GET, HELLO, INFO, PING, QUIT, REPLICAOF, ROLE, SELECT, SET and the subscribe commands.
+// Handle overrides any of them, and RequireAuth sets the password.
 type ScriptedNode struct {
 	*ScriptedServer
 
@@ -32,8 +31,7 @@ type ScriptedNode struct {
 	data  map[string]string
 }
 
-// NewScriptedNode starts a scripted master for a test, and closes it at the
-// test's end.
+// NewScriptedNode starts a scripted master and closes it when the test ends.
 func NewScriptedNode(tb testing.TB) *ScriptedNode {
 	n := &ScriptedNode{
 		ScriptedServer: NewScriptedServer(tb),
@@ -56,21 +54,21 @@ func NewScriptedNode(tb testing.TB) *ScriptedNode {
 	return n
 }
 
-// Change changes the state; the next command is answered from the new one.
+// Update calls f to modify the state. The change applies from the next command on.
 func (n *ScriptedNode) Change(f func(*NodeState)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f(&n.state)
 }
 
-// State returns the state as it is; its slices are not to be changed.
+// State returns the current state. The caller must not modify its slices.
 func (n *ScriptedNode) State() NodeState {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state
 }
 
-// Data returns a copy of everything that was SET.
+// Data returns a copy of the keys and values stored with SET.
 func (n *ScriptedNode) Data() map[string]string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +89,7 @@ func (n *ScriptedNode) handleRole(c *Conn, _ []string) {
 		return
 	}
 	host, port, _ := net.SplitHostPort(st.Master)
-	portNum, _ := strconv.Atoi(port) // 0 while it replicates nobody
+	portNum, _ := strconv.Atoi(port) // 0 if Master is empty
 	link := "connected"
 	if st.LinkDown {
 		link = "connect"
@@ -104,7 +102,7 @@ func (n *ScriptedNode) handleRole(c *Conn, _ []string) {
 	c.WriteInt64(st.Offset)
 }
 
-// handleInfo answers the server and the replication section, whichever is asked for.
+// handleInfo returns the server and replication sections, whatever section is requested.
 func (n *ScriptedNode) handleInfo(c *Conn, _ []string) {
 	st := n.State()
 	var b strings.Builder
@@ -130,7 +128,7 @@ func (n *ScriptedNode) handleInfo(c *Conn, _ []string) {
 	c.WriteBulkString(b.String())
 }
 
-// handleReplicaOf turns the node into a replica, or with NO ONE into a master.
+// handleReplicaOf makes the node a replica, or a master for REPLICAOF NO ONE.
 func (n *ScriptedNode) handleReplicaOf(c *Conn, args []string) {
 	if len(args) != 3 {
 		c.WriteError("ERR wrong number of arguments for 'replicaof' command")
@@ -161,7 +159,7 @@ func (n *ScriptedNode) handleGet(c *Conn, args []string) {
 	c.WriteBulkString(value)
 }
 
-// handleSet takes no options; a replica is read-only.
+// handleSet supports no options, and fails on a replica.
 func (n *ScriptedNode) handleSet(c *Conn, args []string) {
 	if len(args) != 3 {
 		c.WriteError("ERR syntax error")

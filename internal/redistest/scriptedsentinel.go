@@ -11,42 +11,42 @@ import (
 	"testing"
 )
 
-// SentinelState is what a ScriptedSentinel believes.
+// SentinelState is the state that a ScriptedSentinel reports.
 type SentinelState struct {
 	ID      string // SENTINEL MYID
 	Tilt    bool
 	Masters map[string]*MasterState // by name
 }
 
-// MasterState is a master as a Sentinel sees it. While a Sentinel leads a
-// failover, from the promotion to its end, it answers GET-MASTER-ADDR-BY-NAME
-// with the new address already, but SENTINEL MASTER, MASTERS and INFO with the
-// old one, beside the new epoch: then Listed is the old address.
+// MasterState is a master as a Sentinel reports it.
+//
+// Between the promotion and the end of a failover, the leading Sentinel already returns the new
+// address for GET-MASTER-ADDR-BY-NAME, while SENTINEL MASTER, MASTERS and INFO show the old address
+// with the new epoch. To simulate this, set ListedAddr to the old address.
 type MasterState struct {
 	Addr      string // host:port, for GET-MASTER-ADDR-BY-NAME
-	Listed    string // host:port, for SENTINEL MASTER, MASTERS and INFO; "": as Addr
+	Listed    string // host:port, for SENTINEL MASTER, MASTERS and INFO; "": same as Addr
 	Epoch     uint64 // config-epoch
 	Quorum    int
 	RunID     string
 	Flags     string            // "": master
-	Fields    map[string]string // further or replaced fields: "failover-state"
+	Fields    map[string]string // extra or overridden fields, such as "failover-state"
 	Replicas  []PeerState
-	Sentinels []PeerState // the others
+	Sentinels []PeerState // the other Sentinels
 }
 
-// PeerState is a replica or another Sentinel as a Sentinel sees it.
+// PeerState is a replica or another Sentinel as a Sentinel reports it.
 type PeerState struct {
 	Addr   string // host:port
-	ID     string // its run id
+	ID     string // run id
 	Flags  string // "": slave or sentinel
 	Fields map[string]string
 }
 
-// ScriptedSentinel is a scripted Sentinel: a Script that answers AUTH, CLIENT,
-// HELLO, INFO, PING, ROLE, the subscribing commands, and of SENTINEL: CKQUORUM,
-// FAILOVER, GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, MYID, REPLICAS, SENTINELS and
-// SLAVES from its state. Handle replaces any of them ("SENTINEL MASTER"), Publish
-// sends an event, Require sets the password.
+// ScriptedSentinel is a ScriptedServer that acts as a Sentinel. It implements AUTH, CLIENT, HELLO,
+// INFO, PING, ROLE, the subscribe commands and the SENTINEL subcommands CKQUORUM, FAILOVER,
+// GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, MYID, REPLICAS, SENTINELS and SLAVES. Handle overrides
+// any of them, Publish sends an event, and RequireAuth sets the password.
 type ScriptedSentinel struct {
 	*ScriptedServer
 
@@ -54,13 +54,13 @@ type ScriptedSentinel struct {
 	state SentinelState
 }
 
-// NewScriptedSentinel starts a scripted Sentinel for a test, which has its end
-// with it. It monitors nothing yet.
+// NewScriptedSentinel starts a scripted Sentinel and closes it when the test ends. It initially
+// monitors no master.
 func NewScriptedSentinel(tb testing.TB) *ScriptedSentinel {
 	return newScriptedSentinel(NewScriptedServer(tb))
 }
 
-// ListenSentinel is a scripted Sentinel without a test. The caller must Close it.
+// ListenSentinel starts a scripted Sentinel outside a test. The caller must Close it.
 func ListenSentinel() (*ScriptedSentinel, error) {
 	s, err := ListenScripted("")
 	if err != nil {
@@ -94,15 +94,15 @@ func newScriptedSentinel(server *ScriptedServer) *ScriptedSentinel {
 	return s
 }
 
-// Change changes the state; the next command is answered from the new one.
+// Update calls f to modify the state. The change applies from the next command on.
 func (s *ScriptedSentinel) Change(f func(*SentinelState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(&s.state)
 }
 
-// Switch makes to the address of the named master under this epoch and then
-// publishes +switch-master, as a Sentinel that follows a failover does.
+// SwitchMaster sets the address and epoch of the named master and then publishes +switch-master,
+// like a Sentinel that learns of a failover.
 func (s *ScriptedSentinel) Switch(name, to string, epoch uint64) {
 	var from string
 	s.Change(func(st *SentinelState) {
@@ -113,7 +113,7 @@ func (s *ScriptedSentinel) Switch(name, to string, epoch uint64) {
 	s.Publish("+switch-master", strings.Join([]string{name, spaceSeparated(from), spaceSeparated(to)}, " "))
 }
 
-// withLock keeps the state as it is while a command is answered.
+// withLock wraps h so that the state cannot change while it runs.
 func (s *ScriptedSentinel) withLock(h Handler) Handler {
 	return func(c *Conn, args []string) {
 		s.mu.Lock()
@@ -122,7 +122,7 @@ func (s *ScriptedSentinel) withLock(h Handler) Handler {
 	}
 }
 
-// withMaster is a SENTINEL subcommand whose argument is a master's name.
+// withMaster returns the Handler for a SENTINEL subcommand whose argument is a master name.
 func (s *ScriptedSentinel) withMaster(handle func(*Conn, string, *MasterState)) Handler {
 	return func(c *Conn, args []string) {
 		if len(args) != 3 {
@@ -138,7 +138,8 @@ func (s *ScriptedSentinel) withMaster(handle func(*Conn, string, *MasterState)) 
 	}
 }
 
-// handleMasterAddr answers a null for an unknown name, not an error like the others.
+// handleMasterAddr replies null for an unknown name, where the other subcommands reply with an
+// error.
 func (s *ScriptedSentinel) handleMasterAddr(c *Conn, args []string) {
 	m := s.state.Masters[args[len(args)-1]]
 	if m == nil {
@@ -178,7 +179,7 @@ func (s *ScriptedSentinel) handleInfo(c *Conn, _ []string) {
 	for i, name := range s.masterNames() {
 		m := s.state.Masters[name]
 		status := "ok"
-		for _, down := range []string{"s_down", "o_down"} { // the worse of the two is told
+		for _, down := range []string{"s_down", "o_down"} { // o_down takes precedence
 			if hasFlag(m.Flags, down) {
 				status = strings.ReplaceAll(down, "_", "")
 			}
@@ -189,7 +190,7 @@ func (s *ScriptedSentinel) handleInfo(c *Conn, _ []string) {
 	c.WriteBulkString(b.String())
 }
 
-// handleCkquorum counts the Sentinel itself and all others that are not down.
+// handleCkquorum counts this Sentinel and all others that are not down as usable.
 func handleCkquorum(c *Conn, _ string, m *MasterState) {
 	usable, known := 1, 1+len(m.Sentinels)
 	for _, p := range m.Sentinels {
@@ -207,7 +208,7 @@ func handleCkquorum(c *Conn, _ string, m *MasterState) {
 	}
 }
 
-// hasFlag reports whether a comma-separated list of flags has one.
+// hasFlag reports whether the comma-separated list flags contains flag.
 func hasFlag(flags, flag string) bool { return slices.Contains(strings.Split(flags, ","), flag) }
 
 func (m *MasterState) listedAddr() string {
@@ -238,7 +239,7 @@ func (m *MasterState) fields(name string) []field {
 	}), m.Fields)
 }
 
-// instanceFields are the fields that all kinds of instances have.
+// instanceFields returns the fields common to masters, replicas and Sentinels.
 func instanceFields(name, addr, id, flags string) []field {
 	host, port, _ := net.SplitHostPort(addr)
 	return []field{
@@ -249,7 +250,7 @@ func instanceFields(name, addr, id, flags string) []field {
 	}
 }
 
-// mergeFields replaces fields and adds those that are new.
+// mergeFields applies overrides to list, appending the fields that it lacks.
 func mergeFields(list []field, overrides map[string]string) []field {
 	for _, name := range slices.Sorted(maps.Keys(overrides)) {
 		i := slices.IndexFunc(list, func(p field) bool { return p.name == name })
@@ -269,7 +270,7 @@ func (c *Conn) writeFields(list []field) {
 	}
 }
 
-// writeReplicas lists the replicas, under their addresses as names.
+// writeReplicas writes the list of replicas. A replica's name is its address.
 func (c *Conn) writeReplicas(m *MasterState) {
 	host, port, _ := net.SplitHostPort(m.listedAddr())
 	c.WriteArray(len(m.Replicas))
@@ -289,7 +290,7 @@ func (c *Conn) writeReplicas(m *MasterState) {
 	}
 }
 
-// writeSentinels lists the other Sentinels, under their ids as names.
+// writeSentinels writes the list of other Sentinels. A Sentinel's name is its id.
 func (c *Conn) writeSentinels(m *MasterState) {
 	c.WriteArray(len(m.Sentinels))
 	for _, o := range m.Sentinels {

@@ -9,12 +9,12 @@ import (
 	"holdfast/internal/pki"
 )
 
-// TLS, when it is set before anything is started, makes every server of this
-// package speak it and nothing else, replication and Sentinel included; they show
-// the certificate "server" of this authority and ask their peers for none.
+// TLS, if set before any server is started, makes all servers of this package use TLS only,
+// including for replication and between Sentinels. They present the certificate "server" of this
+// authority and do not request client certificates.
 var TLS *pki.Authority
 
-// listenConf is where a process listens.
+// listenConf returns the configuration lines for a node's address and TLS settings.
 func listenConf(n *Node) string {
 	host, port, _ := net.SplitHostPort(n.Addr)
 	if TLS == nil {
@@ -26,7 +26,7 @@ func listenConf(n *Node) string {
 	return b.String()
 }
 
-// wrapClientTLS is the client's end of a connection to one of our servers.
+// wrapClientTLS wraps nc in a TLS client if TLS is set.
 func wrapClientTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
@@ -34,7 +34,7 @@ func wrapClientTLS(nc net.Conn) net.Conn {
 	return tls.Client(nc, &tls.Config{RootCAs: TLS.Pool(), ServerName: "localhost"})
 }
 
-// wrapServerTLS is a script's end of a connection.
+// wrapServerTLS wraps nc in a TLS server if TLS is set.
 func wrapServerTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc

@@ -12,16 +12,16 @@ import (
 	"holdfast/internal/suite"
 )
 
-// errNoServer: none was asked for and none is installed. One that was asked for
-// and does not exist is another error, which no test may skip.
+// errNoServer means that no server was requested and none is installed. A requested server that
+// does not exist causes a different error, which must fail a test rather than skip it.
 var errNoServer = errors.New("neither redis-server nor valkey-server is in PATH")
 
-// ServerUsage explains the flag of a command that takes what Find does.
-const ServerUsage = "the `server` to run: redis-8, valkey-8 or valkey-9, which make deps fetches, or a program (default: redis-server)"
+// ServerUsage is the help text for a flag whose value is passed to FindServer.
+const ServerUsage = "the `server` to run: redis-8, valkey-8 or valkey-9 (fetched by make deps), or a binary (default: redis-server)"
 
-// Find returns the path of a server's program. name is a path, a program in PATH
-// or a server that "make deps" has fetched: redis-8, valkey-8 or valkey-9. "" is
-// $HOLDFAST_TEST_SERVER, which chooses for a whole run, else the machine's own.
+// FindServer returns the path of a server binary. name is a path, a binary in PATH or a server that
+// "make deps" has fetched: redis-8, valkey-8 or valkey-9. An empty name selects
+// $HOLDFAST_TEST_SERVER if it is set, and otherwise the installed server.
 func Find(name string) (path string, err error) {
 	if name == "" {
 		name = cmp.Or(os.Getenv("HOLDFAST_TEST_SERVER"), installedServer())
@@ -38,7 +38,7 @@ func Find(name string) (path string, err error) {
 	return path, nil
 }
 
-// installedServer names the machine's own server, or is "".
+// installedServer returns the name of the server in PATH, or "" if there is none.
 func installedServer() string {
 	for _, name := range []string{"redis-server", "valkey-server"} {
 		if _, err := exec.LookPath(name); err == nil {
@@ -48,19 +48,19 @@ func installedServer() string {
 	return ""
 }
 
-// fetchedServersDir is where fetch.sh puts its programs.
+// fetchedServersDir returns the directory in which fetch.sh puts the server binaries.
 func fetchedServersDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return "" // without a home nothing was fetched
+		return "" // without a cache directory, nothing can have been fetched
 	}
 	return filepath.Join(cache, "holdfast", "servers", "bin")
 }
 
-// Servers names all servers at hand, for Options.Server and the names of subtests:
-// the machine's own and those that "make deps" has fetched. $HOLDFAST_TEST_SERVER,
-// if it is set, is the only one, and with -short or in "make test" the first is.
-// Without any the test ends as New's does.
+// AvailableServers returns the names of the installed server and of those that "make deps" has
+// fetched, for use in Options.Server and as subtest names. If $HOLDFAST_TEST_SERVER is set, it
+// returns only that server. With -short or in "make test", it returns only the first. If there is
+// none, it calls SkipOrFail.
 func Servers(tb testing.TB) []string {
 	tb.Helper()
 	if only := os.Getenv("HOLDFAST_TEST_SERVER"); only != "" {
@@ -70,7 +70,7 @@ func Servers(tb testing.TB) []string {
 	if installed := installedServer(); installed != "" {
 		names = append(names, installed)
 	}
-	entries, _ := os.ReadDir(fetchedServersDir()) // sorted; there is no folder if nothing was fetched
+	entries, _ := os.ReadDir(fetchedServersDir()) // sorted; the directory is missing if nothing was fetched
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}

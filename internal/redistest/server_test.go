@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Every server at hand is one as our clusters need it: master, replica and Sentinel.
+// Every available server must work as master, replica and Sentinel.
 func TestEveryAvailableServerFailsOver(t *testing.T) {
 	for _, server := range Servers(t) {
 		t.Run(server, func(t *testing.T) {
@@ -28,18 +28,18 @@ func TestFindServerByNameAndPath(t *testing.T) {
 	for _, name := range Servers(t) {
 		path, err := Find(name)
 		if err != nil || !filepath.IsAbs(path) {
-			t.Errorf("%s is found at %q, %v", name, path, err)
+			t.Errorf("FindServer(%s) = %q, %v, want an absolute path", name, path, err)
 		}
 		if again, err := Find(path); err != nil || again != path {
-			t.Errorf("%s is found at %q, %v", path, again, err)
+			t.Errorf("FindServer(%s) = %q, %v, want the same path", path, again, err)
 		}
 		t.Setenv("HOLDFAST_TEST_SERVER", name)
 		if chosen, err := Find(""); err != nil || chosen != path || !slices.Equal(Servers(t), []string{name}) {
-			t.Errorf("of a run with %s only the server is %q, %v", name, chosen, err)
+			t.Errorf("with HOLDFAST_TEST_SERVER=%s, the default server is %q, %v; want only that server", name, chosen, err)
 		}
 		t.Setenv("HOLDFAST_TEST_SERVER", "")
 	}
 	if _, err := Find("valkey-0"); err == nil {
-		t.Error("found what is not there")
+		t.Error("FindServer succeeded for a server that does not exist")
 	}
 }

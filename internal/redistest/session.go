@@ -6,11 +6,10 @@ import (
 	"strings"
 )
 
-// serverVersion is the version that scripted servers claim.
+// serverVersion is the version that scripted servers report.
 const serverVersion = "7.0.15"
 
-// sessionHandlers are the commands that Redis and Sentinel have in common and that need
-// to know nothing but the connection.
+// sessionHandlers are the commands common to Redis and Sentinel that depend only on the connection.
 var sessionHandlers = map[string]Handler{
 	"AUTH":    (*Conn).handleAuth,
 	"CLIENT":  (*Conn).handleClient,
@@ -20,8 +19,8 @@ var sessionHandlers = map[string]Handler{
 	"QUIT":    func(c *Conn, args []string) { OK(c, args); _ = c.Flush(); c.Cut() },
 }
 
-// addSessionHandlers gives a script the common commands; hello says what HELLO's reply tells
-// beside the protocol.
+// addSessionHandlers installs sessionHandlers and HELLO. modeAndRole supplies those two fields of
+// HELLO's reply.
 func (s *ScriptedServer) addSessionHandlers(modeAndRole func() (mode, role string)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,8 +28,8 @@ func (s *ScriptedServer) addSessionHandlers(modeAndRole func() (mode, role strin
 	s.handlers["HELLO"] = func(c *Conn, args []string) { c.handleHello(args, modeAndRole) }
 }
 
-// authenticate checks a username and password, as AUTH and HELLO give them. Where none
-// is required, the default user gets in with any password, as in Redis.
+// authenticate checks the credentials of AUTH or HELLO. If no password is required, the default
+// user is accepted with any password, as in Redis.
 func (c *Conn) authenticate(username, password string) bool {
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
@@ -63,14 +62,14 @@ func (c *Conn) handleAuth(args []string) {
 	}
 }
 
-// hasNoPassword reports whether nobody needs to log in.
+// hasNoPassword reports whether clients may skip authentication.
 func (s *ScriptedServer) hasNoPassword() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.password == ""
 }
 
-// handleHello understands HELLO [2|3 [AUTH username password] [SETNAME name]].
+// handleHello implements HELLO [2|3 [AUTH username password] [SETNAME name]].
 func (c *Conn) handleHello(args []string, modeAndRole func() (mode, role string)) {
 	proto := c.proto
 	if len(args) > 1 {
@@ -100,7 +99,7 @@ func (c *Conn) handleHello(args []string, modeAndRole func() (mode, role string)
 	c.writeHello(mode, role)
 }
 
-// writeHello leaves the role out where it is "", as a Sentinel does.
+// writeHello writes HELLO's reply. It omits an empty role, as a Sentinel does.
 func (c *Conn) writeHello(mode, role string) {
 	pairs := 6
 	if role != "" {
@@ -120,14 +119,14 @@ func (c *Conn) writeHello(mode, role string) {
 	c.WriteArray(0)
 }
 
-// writePairs writes names and values in turn, without a header.
+// writePairs writes alternating names and values, without a header.
 func (c *Conn) writePairs(strs ...string) {
 	for _, w := range strs {
 		c.WriteBulkString(w)
 	}
 }
 
-// handlePing answers a subscriber in RESP2 as Redis does: with an array.
+// handlePing implements PING. Like Redis, it replies to a RESP2 subscriber with an array.
 func (c *Conn) handlePing(args []string) {
 	c.server.mu.Lock()
 	subscriber := c.proto == 2 && len(c.channels)+len(c.patterns) > 0
@@ -144,7 +143,7 @@ func (c *Conn) handlePing(args []string) {
 	}
 }
 
-// handleClient agrees to everything; it remembers nothing and kills nobody.
+// handleClient accepts every CLIENT subcommand, but stores nothing and closes no connection.
 func (c *Conn) handleClient(args []string) {
 	switch sub := strings.ToUpper(args[len(args)-1]); {
 	case len(args) == 2 && sub == "ID":
@@ -156,7 +155,7 @@ func (c *Conn) handleClient(args []string) {
 	}
 }
 
-// commandTable is what COMMAND tells: name, arity, flags, first and last key, step.
+// commandTable is the reply to COMMAND: name, arity, flags, first key, last key and step.
 var commandTable = []struct {
 	name              string
 	arity             int
@@ -181,7 +180,7 @@ var commandTable = []struct {
 	{"psubscribe", -2, []string{"pubsub", "noscript", "loading", "stale"}, 0, 0, 0},
 }
 
-// handleCommand answers COMMAND and COMMAND COUNT.
+// handleCommand implements COMMAND and COMMAND COUNT.
 func (c *Conn) handleCommand(args []string) {
 	if len(args) > 1 {
 		c.WriteInt(len(commandTable))

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What only Linux has: network namespaces, and children that end with us.
+// This file contains the Linux-only parts: network namespaces and the parent-death signal.
 
 func newNamespace() error { return unix.Unshare(unix.CLONE_NEWNET) }
 

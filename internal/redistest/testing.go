@@ -10,11 +10,11 @@ import (
 	"holdfast/internal/suite"
 )
 
-// New starts a cluster for a test and stops it at the test's end; a failed test
-// then prints the last lines of each process' log. The test is skipped when
-// it wants Options.Namespaces and this is not root. It is skipped, too, without a
-// server in PATH, or when root cannot make namespaces: but where the environment
-// says CI=true these two are failures.
+// New starts a cluster and stops it when the test ends. If the test fails, the last lines of each
+// process's log are printed.
+//
+// The test is skipped if it needs Options.Namespaces and is not run as root. If there is no server
+// in PATH, or root cannot create namespaces, New calls SkipOrFail.
 func New(tb testing.TB, o Options) *Cluster {
 	tb.Helper()
 	if o.Namespaces {
@@ -40,7 +40,8 @@ func New(tb testing.TB, o Options) *Cluster {
 	return c
 }
 
-// NeedRoot leaves a test that makes namespaces to the full suite, and skips it there without root.
+// RequireRoot skips the test unless it runs in the full suite and as root. Tests that create
+// namespaces call it.
 func NeedRoot(tb testing.TB) {
 	tb.Helper()
 	suite.FullOnly(tb, "needs root")
@@ -49,8 +50,8 @@ func NeedRoot(tb testing.TB) {
 	}
 }
 
-// Need leaves a test that runs these programs to the full suite, and calls Missing there if
-// one is not in PATH.
+// RequirePrograms skips the test unless it runs in the full suite, and calls SkipOrFail if one of
+// the programs is not in PATH.
 func Need(tb testing.TB, programs ...string) {
 	tb.Helper()
 	suite.FullOnly(tb, "needs "+strings.Join(programs, ", "))
@@ -61,7 +62,8 @@ func Need(tb testing.TB, programs ...string) {
 	}
 }
 
-// Missing skips the test, or fails it where skipping would hide it for good.
+// SkipOrFail skips a test that lacks a prerequisite. With CI=true it fails the test instead,
+// because a skip would go unnoticed there.
 func Missing(tb testing.TB, reason string) {
 	tb.Helper()
 	if os.Getenv("CI") == "true" {

@@ -1,6 +1,6 @@
-// Package respclient is the RESP client of the tests and tools. It sends what it is
-// told, once, and never reconnects. It does not use package resp: a framing mistake on
-// both sides of a connection would cancel out.
+// Package respclient is the RESP client of the tests and tools. It never retries a command and
+// never reconnects. It does not use package resp, because a framing bug on both sides of a
+// connection would cancel out.
 package respclient
 
 import (
@@ -36,13 +36,13 @@ func Dial(addr string, timeout time.Duration) (*Conn, error) {
 	return New(nc, timeout), nil
 }
 
-// Queue adds a command to what Flush sends.
+// Queue buffers a command for the next Flush.
 func (c *Conn) Queue(args ...string) { c.out = appendRequest(c.out, args) }
 
 // Flush sends the queued commands in one write.
 func (c *Conn) Flush() error {
 	if c.Timeout > 0 {
-		_ = c.SetWriteDeadline(time.Now().Add(c.Timeout)) // if it is closed, Write says so
+		_ = c.SetWriteDeadline(time.Now().Add(c.Timeout)) // on a closed connection, Write reports the error
 	}
 	_, err := c.Write(c.out)
 	c.out = c.out[:0]
@@ -55,17 +55,16 @@ func (c *Conn) Send(args ...string) error {
 	return c.Flush()
 }
 
-// SendRaw sends text as it is, after the commands that are queued.
+// SendRaw sends text verbatim, after any queued commands.
 func (c *Conn) SendRaw(text string) error {
 	c.out = append(c.out, text...)
 	return c.Flush()
 }
 
-// Frame returns the next reply or push as it was received. It can be repeated after
-// a timeout.
+// Frame returns the next reply or push without decoding it. It can be called again after a timeout.
 func (c *Conn) Frame() (string, error) {
 	if c.Timeout > 0 {
-		_ = c.SetReadDeadline(time.Now().Add(c.Timeout)) // if it is closed, Read says so
+		_ = c.SetReadDeadline(time.Now().Add(c.Timeout)) // on a closed connection, Read reports the error
 	}
 	return ReadFrame(c.Conn, &c.in)
 }
@@ -100,12 +99,12 @@ func (c *Conn) Do(args ...string) (Reply, error) {
 	return c.Receive()
 }
 
-// Await reports whether there is data to read within d. It changes the read deadline.
+// AwaitData reports whether there is data to read within d. It changes the read deadline.
 func (c *Conn) Await(d time.Duration) (bool, error) {
 	if len(c.in) > 0 {
 		return true, nil
 	}
-	_ = c.SetReadDeadline(time.Now().Add(d)) // if it is closed, Read says so
+	_ = c.SetReadDeadline(time.Now().Add(d)) // on a closed connection, Read reports the error
 	err := Fill(c.Conn, &c.in)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return false, nil

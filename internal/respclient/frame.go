@@ -20,7 +20,7 @@ const maxLength = 1 << 30
 // reply is scanned once. The zero value is ready to use.
 type Framer struct {
 	offset    int // offset of the first value that has not been scanned
-	remaining int // values until the end of the frame
+	remaining int // number of values left in the frame
 }
 
 // Cut removes the next reply or push from in and returns it, with its attributes.
@@ -84,7 +84,7 @@ func malformed(line []byte) (int, int, error) {
 	return 0, 0, fmt.Errorf("%w %.100q", ErrMalformed, line)
 }
 
-// readBuffers are shared, so that a connection keeps only the data that it has received.
+// readBuffers are pooled, so that a connection retains only the data that it has received.
 var readBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
 // Fill reads once from r and appends to in. It returns an error only if nothing was read.

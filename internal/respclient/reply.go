@@ -10,7 +10,7 @@ import (
 type Reply struct {
 	Kind  byte // the type byte: '+', '-', ':', '$', '*', '>', ...
 	Text  string
-	Elems []Reply // of an aggregate; a map has names and values in turn
+	Elems []Reply // elements of an aggregate; in a map, names and values alternate
 	Null  bool
 }
 
@@ -49,10 +49,10 @@ func decode(rest *string) Reply {
 	return r
 }
 
-// Failed reports whether r is an error reply.
+// IsError reports whether r is an error reply.
 func (r Reply) Failed() bool { return r.Kind == '-' || r.Kind == '!' }
 
-// Number returns the value of an integer, or of a string that holds one; -1 otherwise.
+// Int returns the value of an integer or a numeric string, and -1 for any other reply.
 func (r Reply) Number() int64 {
 	n, err := strconv.ParseInt(r.Text, 10, 64)
 	if err != nil {
@@ -61,7 +61,7 @@ func (r Reply) Number() int64 {
 	return n
 }
 
-// Is reports whether r is an aggregate that begins with these texts.
+// HasPrefix reports whether r is an aggregate whose first elements have these texts.
 func (r Reply) Is(texts ...string) bool {
 	if len(r.Elems) < len(texts) {
 		return false

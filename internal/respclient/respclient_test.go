@@ -36,7 +36,7 @@ func TestFrames(t *testing.T) {
 			var in []byte
 			for range 2 {
 				if frame, err := ReadFrame(r, &in); frame != tt.in || Decode(frame).String() != tt.want {
-					t.Errorf("%q: cut %q, %v; want it decoded as %s", tt.in, frame, err, tt.want)
+					t.Errorf("ReadFrame(%q) = %q, %v; want it decoded as %s", tt.in, frame, err, tt.want)
 				}
 			}
 		}
@@ -50,7 +50,7 @@ func TestBadFrames(t *testing.T) {
 	} {
 		for _, in := range inputs {
 			if frame, err := ReadFrame(strings.NewReader(in), new([]byte)); !errors.Is(err, want) {
-				t.Errorf("%q: cut %q, %v; want %v", in, frame, err, want)
+				t.Errorf("ReadFrame(%q) = %q, %v; want %v", in, frame, err, want)
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func TestFramerResumes(t *testing.T) {
 	clear(in) // malformed, if it were scanned again
 	in = append(in, ":2\r\n"...)
 	if _, ok, err := f.Cut(&in); !ok || len(in) > 0 {
-		t.Errorf("left %q, %v", in, err)
+		t.Errorf("Cut left %q, %v; want a complete frame and no rest", in, err)
 	}
 }
 
@@ -93,10 +93,10 @@ func TestPipeline(t *testing.T) {
 	io.WriteString(server, Push(Bulk("message"))+":7\r\n-ERR no\r\nrest")
 	c.Queue("INCR", "k")
 	if r, err := c.Do("GET", ""); r.Number() != 7 || !pushed.Is("message") {
-		t.Errorf("%s after %s, %v", r, pushed, err)
+		t.Errorf("Do = %s after push %s, %v; want :7 after a message", r, pushed, err)
 	}
 	if r, err := c.Receive(); !r.Failed() {
-		t.Errorf("%s, %v", r, err)
+		t.Errorf("Receive = %s, %v; want an error reply", r, err)
 	}
 	if err := errors.Join(c.SendRaw("PING\r\n"), c.CloseWrite()); err != nil {
 		t.Fatal(err)
@@ -106,14 +106,14 @@ func TestPipeline(t *testing.T) {
 	}
 	server.Close()
 	if rest, err := io.ReadAll(c); string(rest) != "rest" {
-		t.Errorf("%q, %v", rest, err)
+		t.Errorf("remaining data = %q, %v; want rest", rest, err)
 	}
 }
 
 func TestTimeoutAndReset(t *testing.T) {
 	c, server := connPair(t)
 	if readable, err := c.Await(time.Millisecond); readable || err != nil {
-		t.Errorf("%v, %v", readable, err)
+		t.Errorf("AwaitData = %v, %v; want false, nil", readable, err)
 	}
 	io.WriteString(server, "+O")
 	if readable, err := c.Await(time.Minute); !readable {
@@ -121,15 +121,15 @@ func TestTimeoutAndReset(t *testing.T) {
 	}
 	c.Timeout = time.Millisecond
 	if _, err := c.Frame(); !errors.Is(err, os.ErrDeadlineExceeded) || string(c.Buffered()) != "+O" {
-		t.Errorf("%q, %v", c.Buffered(), err)
+		t.Errorf("Frame buffered %q, %v; want +O and a timeout", c.Buffered(), err)
 	}
 	c.Timeout = time.Minute
 	io.WriteString(server, "K\r\n")
 	if frame, err := c.Frame(); frame != "+OK\r\n" {
-		t.Errorf("%q, %v", frame, err)
+		t.Errorf("Frame = %q, %v; want +OK", frame, err)
 	}
 	c.Reset()
 	if _, err := io.ReadAll(server); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the server reads %v", err)
+		t.Errorf("read after Reset: %v, want ECONNRESET", err)
 	}
 }

@@ -14,16 +14,16 @@ import (
 	"holdfast/sentinel"
 )
 
-// InProcess is the proxy and its Sentinel watchers in this process, where the race
-// detector covers them. It has no health server and no virtual addresses.
+// InProcess runs the proxy and its Sentinel watchers in this process, where the race detector
+// covers them. It has no health server and no virtual addresses.
 type InProcess struct {
 	*proxy.Proxy
 	Group *sentinel.Group
-	Stop  func() // drains the proxy, and waits until everything has ended
+	Stop  func() // drains the proxy and waits for all goroutines
 }
 
-// Serve returns when all masters are served and all listeners are bound. sockets are
-// the listening sockets of a predecessor, or nil. ctx only bounds the start.
+// StartInProcess returns when all masters are served and all listeners are bound. sockets are the
+// listening sockets of a predecessor, or nil. ctx applies only to the startup.
 func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets map[string]*os.File) (*InProcess, error) {
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
 	p, err := proxy.New(cfg, group, log)
@@ -41,7 +41,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 		watchWG.Wait()
 	}}
 	watchWG.Go(func() { group.Run(watchCtx) })
-	// Like the program, a successor accepts no client before it has verified the master.
+	// As in the binary, a successor accepts no clients until it has verified the master.
 	if err = Poll(ctx, time.Millisecond, func() error {
 		for _, l := range cfg.Listeners {
 			if v := group.Tracker(l.Master).View(); !v.Serving() {
@@ -50,7 +50,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 		}
 		return nil
 	}); err != nil {
-		stopServing() // Run only releases what the proxy holds
+		stopServing() // Run then only releases the proxy's resources
 	}
 	serveWG.Go(func() { p.Run(serveCtx) })
 	if err == nil {
@@ -58,7 +58,7 @@ func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets 
 	}
 	if err != nil {
 		h.Stop()
-		return nil, fmt.Errorf("holdfast does not serve: %w", err)
+		return nil, fmt.Errorf("holdfast is not serving: %w", err)
 	}
 	return h, nil
 }

@@ -18,11 +18,11 @@ import (
 type Process struct {
 	*redistest.Process
 	Args []string
-	log  *os.File // unlinked; nil if the caller takes the output
+	log  *os.File // unlinked; nil if the caller redirects the output
 }
 
-// StartProcess starts cmd in the network of host; nil is that of this process. Unless
-// cmd.Stderr is set, the output goes to a file, so that reading it costs the process nothing.
+// StartProcess starts cmd in the network of host, or of this process if host is nil. Unless
+// cmd.Stderr is set, the output goes to a file, so that a slow reader cannot block the process.
 func StartProcess(host *redistest.Host, cmd *exec.Cmd) (p *Process, err error) {
 	p = &Process{Args: cmd.Args}
 	if cmd.Stderr == nil {
@@ -53,7 +53,7 @@ func (p *Process) Tail() string {
 	return text[max(0, len(text)-3000):]
 }
 
-// Await calls check until it returns nil. It fails like Poll, or when the process ends.
+// Await calls check until it returns nil. It gives up like Poll, or when the process exits.
 func (p *Process) Await(ctx context.Context, check func() error) error {
 	return p.await(ctx, 20*time.Millisecond, check)
 }
@@ -72,8 +72,8 @@ func (p *Process) await(ctx context.Context, interval time.Duration, check func(
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	err := Poll(ctx, interval, func() error {
-		if !p.Alive() { // check once more: it may have got that far
-			cancel(fmt.Errorf("the process has ended (%v)", p.Wait()))
+		if !p.Alive() { // check once more: it may have succeeded before exiting
+			cancel(fmt.Errorf("the process has exited (%v)", p.Wait()))
 		}
 		return check()
 	})
@@ -83,8 +83,8 @@ func (p *Process) await(ctx context.Context, interval time.Duration, check func(
 	return nil
 }
 
-// Poll calls check until it returns nil or ctx ends. Without a deadline in ctx, it gives
-// up after Timeout.
+// Poll calls check until it returns nil or ctx is done. If ctx has no deadline, it gives up after
+// Timeout.
 func Poll(ctx context.Context, interval time.Duration, check func() error) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -97,12 +97,12 @@ func Poll(ctx context.Context, interval time.Duration, check func() error) error
 			return nil
 		}
 		if cause := Sleep(ctx, interval); cause != nil {
-			return fmt.Errorf("%w, and waiting ended: %w", err, cause)
+			return fmt.Errorf("%w; gave up waiting: %w", err, cause)
 		}
 	}
 }
 
-// Sleep waits for d, or returns why ctx has ended.
+// Sleep waits for d. If ctx is done first, it returns the context's cause.
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

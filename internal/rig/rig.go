@@ -1,5 +1,5 @@
-// Package rig builds holdfast and starts it for tests and tools, as a program or in
-// this process. It imports neither health nor doctor, so that their tests can use it.
+// Package rig builds holdfast and starts it for tests and tools, as a child process or in this
+// process. It imports neither health nor doctor, so that their tests can use it.
 package rig
 
 import (
@@ -23,13 +23,14 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// Timeout bounds every wait of this package.
+// Timeout is the default limit for waits in this package.
 const Timeout = time.Minute
 
-// ProgramEnv names a holdfast binary to test instead of building one.
+// BinaryEnv is the environment variable that names a holdfast binary to test instead of building
+// one.
 const ProgramEnv = "HOLDFAST_TEST_PROGRAM"
 
-// Program returns the path of the holdfast binary, which is built at most once per process.
+// Binary returns the path of the holdfast binary, which is built at most once per process.
 func Program(tb testing.TB) string {
 	tb.Helper()
 	path, err := buildOnce()
@@ -57,7 +58,7 @@ var buildOnce = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// FreeAddrs sets each of addrs to an unused TCP address of host; nil is the loopback.
+// FreeAddrs sets each of addrs to an unused TCP address of host. A nil host means loopback.
 func FreeAddrs(host *redistest.Host, addrs ...*string) error {
 	for _, addr := range addrs {
 		port, err := redistest.FreePort()
@@ -69,26 +70,26 @@ func FreeAddrs(host *redistest.Host, addrs ...*string) error {
 	return nil
 }
 
-// Options say how to run holdfast as a program.
+// Options describe how to run the holdfast binary.
 type Options struct {
-	Program string          // path of the binary; New defaults to Program
+	Program string          // path of the binary; New defaults to the function Binary
 	Config  string          // YAML
-	File    string          // an existing configuration file, instead of Config; requires Health
+	File    string          // an existing configuration file, instead of Config; requires HealthAddr
 	Health  string          // the configured health.address; if empty, a free one is added to Config
-	Env     []string        // in addition to that of this process
+	Env     []string        // added to the environment of this process
 	Host    *redistest.Host // network namespace; nil: that of this process
-	Log     io.Writer       // takes the output; nil: it is captured for the method Log
+	Log     io.Writer       // receives the output; nil: captured for the method Log
 	Prepare func(*exec.Cmd) // if set, changes the command before it is started
 }
 
-// Holdfast is a running program. The embedded Process is the first one, which stays
-// until all its successors have ended.
+// Holdfast is a running holdfast. The embedded Process is the first process, which keeps running
+// until all its successors have exited.
 type Holdfast struct {
 	*Process
-	File    string // the configuration, which a reload reads again
+	File    string // read again at each reload
 	Health  string // health.address
 	opts    Options
-	tempDir string // temporary
+	tempDir string
 }
 
 // New starts holdfast for a test and does not wait for it. It is killed when the test
@@ -110,7 +111,7 @@ func New(tb testing.TB, o Options) *Holdfast {
 	return h
 }
 
-// Start starts holdfast and does not wait for it. The caller calls Close.
+// Start starts holdfast and does not wait for it. The caller must call Close.
 func Start(o Options) (*Holdfast, error) {
 	if o.Health == "" {
 		if err := FreeAddrs(o.Host, &o.Health); err != nil {
@@ -147,8 +148,8 @@ func (h *Holdfast) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Command runs a subcommand such as reload or switchover against h, and returns its
-// output. The error wraps an *exec.ExitError if the exit code is not 0.
+// RunCommand runs a subcommand such as reload or switchover against h, and returns its output. The
+// error wraps an *exec.ExitError if the exit code is not 0.
 func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) {
 	p, err := StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.Health)...))
 	if err != nil {
@@ -197,7 +198,7 @@ func (h *Holdfast) AwaitReady(ctx context.Context) error {
 	return h.Await(ctx, func() error {
 		code, body, err := h.Get(ctx, "/readyz")
 		if err == nil && code != http.StatusOK {
-			err = fmt.Errorf("/readyz answers %d: %s", code, body)
+			err = fmt.Errorf("/readyz returned %d: %s", code, body)
 		}
 		return err
 	})
@@ -217,7 +218,7 @@ func (h *Holdfast) Successors() (pids []int) {
 	return pids
 }
 
-// Stop sends TERM, as a supervisor does, and returns an error unless holdfast exits with 0.
+// Stop sends SIGTERM, as a supervisor does, and returns an error unless holdfast exits with code 0.
 func (h *Holdfast) Stop() error {
 	if err := h.Signal(syscall.SIGTERM); err != nil {
 		return err
@@ -225,11 +226,11 @@ func (h *Holdfast) Stop() error {
 	select {
 	case <-h.Done():
 		if err := h.Wait(); err != nil {
-			return fmt.Errorf("holdfast ends with %w", err)
+			return fmt.Errorf("holdfast exited: %w", err)
 		}
 		return nil
 	case <-time.After(Timeout):
-		return errors.New("holdfast does not end")
+		return errors.New("holdfast did not exit after SIGTERM")
 	}
 }
 

@@ -32,7 +32,7 @@ func ping(addr string) error {
 	}
 	defer c.Close()
 	if r, err := c.Do("PING"); r.Text != "PONG" {
-		return fmt.Errorf("PING answered %s, %v", r, err)
+		return fmt.Errorf("PING = %s, %v, want PONG", r, err)
 	}
 	return nil
 }
@@ -49,13 +49,13 @@ func TestBinaryReloadsAndStops(t *testing.T) {
 		t.Fatal(err)
 	}
 	if pids := h.Successors(); len(pids) != 1 || pids[0] != status.PID {
-		t.Errorf("the successors are %v, and %d serves", pids, status.PID)
+		t.Errorf("Successors() = %v, want only the serving process %d", pids, status.PID)
 	}
 	if err := h.Stop(); err != nil || len(h.Successors()) > 0 {
-		t.Errorf("%v are left: %v", h.Successors(), err)
+		t.Errorf("after Stop, processes %v are still running; error: %v", h.Successors(), err)
 	}
 	if _, err := h.Command(t.Context(), "ready"); err == nil {
-		t.Error("it is ready after its end")
+		t.Error("holdfast ready succeeded after Stop")
 	}
 }
 

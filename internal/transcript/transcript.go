@@ -1,5 +1,5 @@
-// Package transcript keeps tests whose expectation is a file that people read: what went in
-// with, indented below each line, what came of it.
+// Package transcript runs golden tests written as readable transcripts: each input line is followed
+// by its results, indented.
 package transcript
 
 import (
@@ -10,14 +10,14 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite the stories in testdata as they happen now")
+var update = flag.Bool("update", false, "rewrite the transcripts in testdata with the current results")
 
-// Play has each of testdata/*.txt played, which has to lead to the same text. With -update
-// it is rewritten.
+// Run calls replay for each file in testdata/*.txt, as a subtest, and expects it to return the
+// file's text unchanged. With -update, Run rewrites the file instead.
 func Play(t *testing.T, replay func(t *testing.T, transcript string) string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatal("no stories:", err)
+		t.Fatal("no transcripts in testdata:", err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
@@ -31,7 +31,7 @@ func Play(t *testing.T, replay func(t *testing.T, transcript string) string) {
 					t.Fatal(err)
 				}
 			} else if got != string(text) {
-				t.Errorf("it went otherwise; -update and read the diff:\n%s", got)
+				t.Errorf("transcript differs; run with -update and review the diff. Got:\n%s", got)
 			}
 		})
 	}

@@ -8,8 +8,8 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// client is a connection to holdfast. Commands are words, and replies are written as
-// respclient.Reply prints them.
+// client is a connection to holdfast. Commands are given as space-separated words, and expected
+// replies in the format of respclient.Reply.String.
 type client struct {
 	*respclient.Conn
 	t    *testing.T
@@ -51,11 +51,11 @@ func (c client) call(command string, replies ...string) {
 	c.expect(replies...)
 }
 
-// scenario puts a client into a state, and returns the check that it is still in that state. It
-// can be repeated after the check.
+// scenario puts a client into a state, and returns a function that checks that it is still in that
+// state. A scenario can be run again after its check.
 type scenario func() (check func())
 
-// statefulScenarios are those whose state survives both a reload and a failover.
+// statefulScenarios returns the scenarios whose state survives both a reload and a failover.
 func (d *deployment) statefulScenarios() []scenario {
 	return []scenario{
 		d.identityScenario(d.dial("identity-shared", d.sharedAddr)),
@@ -70,7 +70,8 @@ func (d *deployment) statefulScenarios() []scenario {
 	}
 }
 
-// upstreamBoundScenarios depend on their connection to the master, which a failover ends.
+// upstreamBoundScenarios returns the scenarios whose state depends on the upstream, and so survives
+// a reload but not a failover.
 func (d *deployment) upstreamBoundScenarios() []scenario {
 	return []scenario{
 		d.watchScenario(d.dial("watch-kept", d.sharedAddr), false),
@@ -80,11 +81,11 @@ func (d *deployment) upstreamBoundScenarios() []scenario {
 	}
 }
 
-// identityScenario has a login, RESP3, a name, a database and an id.
+// identityScenario checks the user, protocol version, name, database and id of a connection.
 func (d *deployment) identityScenario(c client) scenario {
 	c.send("HELLO 3 AUTH alice secret SETNAME " + c.name)
 	if r := c.next(); r.Kind != '%' {
-		d.t.Fatalf("%s: HELLO answers %v", c.name, r)
+		d.t.Fatalf("%s: HELLO = %v, want a map", c.name, r)
 	}
 	c.call("SELECT 5", "+OK")
 	c.send("CLIENT ID")
@@ -107,7 +108,7 @@ func (d *deployment) subscriberScenario(c client) scenario {
 	c.call("PSUBSCRIBE n*", `*["psubscribe" "n*" :2]`)
 	return func() func() {
 		return func() {
-			c.call("PING", `*["pong" ""]`) // after a failover: the subscriptions are restored
+			c.call("PING", `*["pong" ""]`) // after a failover, the reply means that the subscriptions are restored
 			if n := d.do("PUBLISH", "news", "hello"); n != int64(2) {
 				d.t.Fatalf("%v subscriptions, want 2", n)
 			}
@@ -176,7 +177,7 @@ func (d *deployment) blockedScenario(c client) scenario {
 	}
 }
 
-// inFlightScenario has commands of several kinds that are sent and not answered.
+// inFlightScenario leaves several kinds of commands sent but unanswered.
 func (d *deployment) inFlightScenario(c client) scenario {
 	return func() func() {
 		d.block(c, "SET f 1", "WATCH f", "MULTI", "INCR f", "EXEC", "EVAL return(7) 0", "MULTI", "INCR f")
@@ -190,7 +191,7 @@ func (d *deployment) inFlightScenario(c client) scenario {
 
 func (d *deployment) partialCommandScenario(c client) scenario {
 	return func() func() {
-		// The reply to the first command shows that holdfast has read the write.
+		// The reply to PING shows that holdfast has also read the partial command.
 		echo := respclient.Request("ECHO", "two halves")
 		must(d.t, c.SendRaw(respclient.Request("PING")+echo[:len(echo)-8]))
 		c.expect("+PONG")
@@ -230,14 +231,14 @@ func (d *deployment) unreadRepliesScenario(c client) scenario {
 	}
 }
 
-// startInterruptedPipeline has commands in flight when the master ends. Those that may be sent again wait for
-// the next master, and between them waits holdfast's answer to a write.
+// startInterruptedPipeline leaves commands in flight for when the master is killed. The retryable
+// ones are held for the next master, and the -UNCERTAIN reply to the write is queued between them.
 func (d *deployment) startInterruptedPipeline(c client) (check func()) {
 	d.block(c, "INCR u", "GET u")
 	return func() {
 		d.unblock(c)
 		if r := c.next(); !r.Failed() || !strings.Contains(r.Text, "UNCERTAIN the connection to the master was lost") {
-			d.t.Fatalf("%s: INCR answers %v, want UNCERTAIN", c.name, r)
+			d.t.Fatalf("%s: INCR = %v, want UNCERTAIN", c.name, r)
 		}
 		c.expect("null")
 	}

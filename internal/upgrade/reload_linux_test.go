@@ -51,7 +51,7 @@ func TestReloadDuringFailover(t *testing.T) {
 	tree, release := buildBinaries(t)
 	for name, p := range map[string][2]binary{"downgrade": {tree, release}, "upgrade": {release, tree}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel() // the successor looks for a master for 10 s
+			t.Parallel() // the successor waits 10 s for a master
 
 			// With priority 0 the replica is not promoted, so the failover lasts as long as needed.
 			d := deploy(t, p[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
@@ -75,16 +75,16 @@ func TestReloadDuringFailover(t *testing.T) {
 				send()
 			}
 			d.awaitStatus(func(s health.Status) error {
-				// The two others were blocked when the master ended.
+				// Two more clients were blocked when the master was killed.
 				if n := s.Masters[0].Traffic.Waiting; n < len(sends)+2 {
-					return fmt.Errorf("%d clients wait", n)
+					return fmt.Errorf("only %d clients are held", n)
 				}
 				return nil
 			})
 
 			s := d.reload(p[1])
 			if takenOver := s.Masters[0].Traffic.TakenOver; s.Ready || takenOver == 0 {
-				t.Fatalf("%d waiting commands were taken over; ready: %v", takenOver, s.Ready)
+				t.Fatalf("%d held commands were taken over, ready: %v; want some, and not ready", takenOver, s.Ready)
 			}
 
 			d.master = d.cluster.Nodes[1]
@@ -131,7 +131,7 @@ func buildBinaries(t *testing.T) (tree, release binary) {
 	return binary{path: rig.Program(t)}, binary{path: path, isRelease: true}
 }
 
-// deployment is Redis, Sentinel and a holdfast whose program can be replaced.
+// deployment is Redis, Sentinel and a holdfast whose binary can be replaced.
 type deployment struct {
 	t           *testing.T
 	cluster     *redistest.Cluster
@@ -168,7 +168,8 @@ listeners:
 	return d
 }
 
-// reload installs a program and returns the status of the successor once that has all clients.
+// reload switches holdfast to another binary, and returns the successor's status once it has all
+// clients.
 func (d *deployment) reload(to binary) health.Status {
 	d.t.Helper()
 	before := d.status()
@@ -200,12 +201,12 @@ func (d *deployment) checkRunning(s health.Status, want binary) {
 	}
 }
 
-// stop checks that the first process can end successors of the other build.
+// stop checks that the first process can stop successors of the other build.
 func (d *deployment) stop() {
 	d.t.Helper()
 	must(d.t, d.holdfast.Stop())
 	if pids := d.holdfast.Successors(); len(pids) > 0 {
-		d.t.Errorf("processes %v are left", pids)
+		d.t.Errorf("processes %v are still running", pids)
 	}
 }
 
@@ -248,8 +249,8 @@ func (d *deployment) dial(name, addr string) client {
 	return c
 }
 
-// startLoad keeps pipelines in flight on each listener until stop is called. Each INCR must be executed
-// and answered exactly once.
+// startLoad keeps pipelines in flight on each listener until stop is called. Each INCR must be
+// executed and answered exactly once.
 func (d *deployment) startLoad() (stop func()) {
 	var done atomic.Bool
 	var wg sync.WaitGroup
@@ -268,7 +269,7 @@ func (d *deployment) startLoad() (stop func()) {
 				for range depth {
 					n++
 					if r, err := c.Next(); err != nil || r.Number() != n {
-						d.t.Errorf("%s: INCR answers %v (%v), want %d", c.name, r, err, n)
+						d.t.Errorf("%s: INCR = %v (%v), want %d", c.name, r, err, n)
 						return
 					}
 				}

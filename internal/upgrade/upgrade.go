@@ -1,6 +1,6 @@
-// Package upgrade checks that this tree and an earlier release understand each other. Its test
-// reloads between the two programs. Its functions serve the tests of the handover format in
-// other packages.
+// Package upgrade checks that this tree is compatible with an earlier release. Its tests reload
+// between the two binaries. Its functions are helpers for the tests of the handover format in other
+// packages.
 package upgrade
 
 import (
@@ -19,7 +19,7 @@ import (
 	"testing"
 )
 
-// Release is the commit that defines form 1 of the handover format.
+// Release is the commit that defines version 1 of the handover format.
 const Release = "8f31a87"
 
 // Golden runs a subtest for each value that Release wrote to the calling package's testdata.
@@ -86,7 +86,8 @@ func containsJSON(got, want any) bool {
 	return got == want
 }
 
-// CheckTags checks that each exported field of these values, at any depth, names its JSON key.
+// CheckJSONTags checks that each exported field of these values, at any depth, has an explicit JSON
+// key.
 func CheckTags(t *testing.T, values ...any) {
 	t.Helper()
 	seen := map[reflect.Type]bool{}
@@ -118,7 +119,7 @@ func CheckTags(t *testing.T, values ...any) {
 	}
 }
 
-// CheckNumbers checks the const blocks of the calling package that declare a constant of the
+// CheckConstValues checks the const blocks of the calling package that declare a constant of the
 // type of one of these values. Each constant in them must be a literal, and no two may be equal.
 func CheckNumbers(t *testing.T, values ...any) {
 	t.Helper()
