@@ -58,19 +58,19 @@ func TestMigrationRoundTrips(t *testing.T) {
 					}))
 				}
 				for _, size := range sizes {
-					c, start, longest := env.startWorkload(size), time.Now(), time.Duration(0)
-					c.awaitProgress()
+					load, start, longest := env.startWorkload(size), time.Now(), time.Duration(0)
+					load.awaitProgress()
 					for range rounds {
 						for _, from := range []*machine{n1, n2} {
 							from.yield(fmt.Sprintf("has the addresses and %d clients", size))
-							longest = max(longest, c.awaitProgress())
+							longest = max(longest, load.awaitProgress())
 						}
 					}
 					t.Logf("forwarding %s, %d clients, %d round trips: highest latency %v", forwarding, size, rounds, longest)
 					if overlap := env.owners.Two(start); overlap > time.Second {
 						t.Errorf("two machines owned the address for %v", overlap)
 					}
-					c.close()
+					load.close()
 				}
 			}
 		})
@@ -84,9 +84,9 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 	const maxMigrationTime = 150 * time.Millisecond
 	env, n1, n2 := deployWithMigration(t)
 	rounds := max(2, 2*migrationRounds())
-	c := env.startWorkload(50)
+	load := env.startWorkload(50)
 	for i := range rounds {
-		c.awaitProgress()
+		load.awaitProgress()
 		delay := maxMigrationTime * time.Duration(i) / time.Duration(rounds)
 		yield := n1.Start(t, exec.Command(env.binary, "yield"))
 		time.Sleep(delay) // the delay itself is under test, so there is no event to wait for
@@ -96,11 +96,11 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 		if strings.Contains(yield.Output(), "another move") {
 			t.Errorf("the node sent the migration request to itself: %s", yield.Output())
 		}
-		survivors := c.awaitProgressOrClose()
-		t.Logf("killed after %v: %d of %d clients survived; output of yield: %s", delay, survivors, len(c.counters), strings.TrimSpace(yield.Output()))
-		if survivors < len(c.counters) {
-			c.close()
-			c = env.startWorkload(len(c.counters))
+		survivors := load.awaitProgressOrClose()
+		t.Logf("killed after %v: %d of %d clients survived; output of yield: %s", delay, survivors, len(load.counters), strings.TrimSpace(yield.Output()))
+		if survivors < len(load.counters) {
+			load.close()
+			load = env.startWorkload(len(load.counters))
 		}
 		n2.startHoldfast()
 		env.await("n2 is ready", n2.checkReady)
@@ -109,22 +109,22 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 
 // awaitProgressOrClose waits until each client has made progress or lost its connection, and
 // returns the number that are still connected.
-func (c *workload) awaitProgressOrClose() (survivors int) {
-	c.env.Helper()
-	initial := make([]int, len(c.counters))
+func (load *workload) awaitProgressOrClose() (survivors int) {
+	load.env.Helper()
+	initial := make([]int, len(load.counters))
 	read := func(i int) (n int, err error) {
-		cnt := &c.counters[i]
+		cnt := &load.counters[i]
 		cnt.Lock()
 		defer cnt.Unlock()
 		if cnt.err != nil && strings.Contains(cnt.err.Error(), "wrong count") {
-			c.env.Fatal(cnt.err)
+			load.env.Fatal(cnt.err)
 		}
 		return cnt.n, cnt.err
 	}
 	for i := range initial {
 		initial[i], _ = read(i)
 	}
-	c.env.await("every client makes progress or is disconnected", func() error {
+	load.env.await("every client makes progress or is disconnected", func() error {
 		survivors = 0
 		for i := range initial {
 			switch n, err := read(i); {

@@ -76,16 +76,16 @@ type counter struct {
 func (env *testEnv) startWorkload(size int) *workload {
 	env.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	c := &workload{env: env, stop: stop, conns: make([]*connection, size), counters: make([]counter, size)}
-	env.Cleanup(c.close)
+	load := &workload{env: env, stop: stop, conns: make([]*connection, size), counters: make([]counter, size)}
+	env.Cleanup(load.close)
 	env.workloadCount++
-	for i := range c.conns {
-		c.conns[i] = env.dial()
+	for i := range load.conns {
+		load.conns[i] = env.dial()
 	}
-	for i, conn := range c.conns {
-		c.wg.Go(func() { c.counters[i].run(ctx, conn, fmt.Sprintf("count:%d:%d", env.workloadCount, i)) })
+	for i, conn := range load.conns {
+		load.wg.Go(func() { load.counters[i].run(ctx, conn, fmt.Sprintf("count:%d:%d", env.workloadCount, i)) })
 	}
-	return c
+	return load
 }
 
 // dial opens an authenticated connection to the virtual address.
@@ -126,18 +126,18 @@ func (c *counter) run(ctx context.Context, conn *connection, key string) {
 
 // awaitProgress waits until every client has made progress, and returns the highest latency since
 // the previous call.
-func (c *workload) awaitProgress() (longest time.Duration) {
-	c.env.Helper()
-	initial := make([]int, len(c.counters))
+func (load *workload) awaitProgress() (longest time.Duration) {
+	load.env.Helper()
+	initial := make([]int, len(load.counters))
 	read := func(i int) int {
-		n, latency := c.counters[i].progress(c.env)
+		n, latency := load.counters[i].progress(load.env)
 		longest = max(longest, latency)
 		return n
 	}
 	for i := range initial {
 		initial[i] = read(i)
 	}
-	c.env.await("every client makes progress", func() error {
+	load.env.await("every client makes progress", func() error {
 		for i := range initial {
 			if read(i) < initial[i]+3 {
 				return fmt.Errorf("client %d is stalled", i)
@@ -169,10 +169,10 @@ func (c *counter) failure() error {
 }
 
 // close stops and disconnects all clients.
-func (c *workload) close() {
-	c.stop()
-	c.wg.Wait()
-	for _, conn := range c.conns {
+func (load *workload) close() {
+	load.stop()
+	load.wg.Wait()
+	for _, conn := range load.conns {
 		conn.close()
 	}
 }
@@ -183,23 +183,23 @@ func TestClientsMigrateWithAddress(t *testing.T) {
 	env, n1, n2 := deployWithMigration(t)
 	// Migration must also work if the node forwards packets like a router.
 	env.must(n1.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
-	c := env.startWorkload(200)
+	load := env.startWorkload(200)
 	subscriber, blocked := env.dial(), env.dial()
 	subscriber.expect(env, `*["subscribe" "news" :1]`, "SUBSCRIBE", "news")
 	env.must(blocked.SendRaw("BLPOP queue 0\r\n"))
-	c.awaitProgress()
+	load.awaitProgress()
 	start := time.Now()
 	for _, from := range []*machine{n1, n2, n1, n2} {
 		from.yield("has the addresses and 202 clients, which waited for")
-		t.Logf("yield on %s: highest latency of %d clients: %v", from.Name, len(c.counters), c.awaitProgress())
+		t.Logf("yield on %s: highest latency of %d clients: %v", from.Name, len(load.counters), load.awaitProgress())
 	}
 	n1.holdfast.Stop(t)
 	env.owners.Await(t, "n2")
-	t.Logf("n1 stops: highest latency of %d clients: %v", len(c.counters), c.awaitProgress())
+	t.Logf("n1 stops: highest latency of %d clients: %v", len(load.counters), load.awaitProgress())
 	n1.setPriority(150)
 	n1.startHoldfast()
 	env.owners.Await(t, "n1")
-	t.Logf("n1 restarts with a higher priority: highest latency of %d clients: %v", len(c.counters), c.awaitProgress())
+	t.Logf("n1 restarts with a higher priority: highest latency of %d clients: %v", len(load.counters), load.awaitProgress())
 	env.checkAddressMoves(start, 6)
 	other := env.dial()
 	other.expect(env, ":1", "PUBLISH", "news", "hello")
@@ -306,7 +306,7 @@ func (m *machine) startFakePeer(messages ...string) {
 func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	const ready, refusal = `{"Priority": 100, "Room": 1000}`, `{"Why": "does not like them"}`
 	env, n1, n2 := deployWithMigration(t)
-	c := env.startWorkload(50)
+	load := env.startWorkload(50)
 	start := time.Now()
 	kill(&n2.holdfast)
 	for _, failure := range []struct {
@@ -321,10 +321,10 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 		{"cannot restore the clients", []string{ready, refusal}},
 		{"cannot own the address", []string{ready, `{}`, refusal}},
 	} {
-		c.awaitProgress()
+		load.awaitProgress()
 		n2.startFakePeer(failure.messages...)
 		n1.Start(t, exec.Command(env.binary, "yield")).Await(t, "the request was not completed")
-		t.Logf("%s: highest latency %v", failure.name, c.awaitProgress())
+		t.Logf("%s: highest latency %v", failure.name, load.awaitProgress())
 	}
 	env.owners.Await(t, "n1")
 	if overlap := env.owners.Two(start); overlap > 0 {
@@ -343,8 +343,8 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	})
 	env.owners.Await(t, "n1")
 	env.await("all client connections are closed", func() error {
-		for i := range c.counters {
-			if err := c.counters[i].failure(); err == nil || strings.Contains(err.Error(), "wrong count") {
+		for i := range load.counters {
+			if err := load.counters[i].failure(); err == nil || strings.Contains(err.Error(), "wrong count") {
 				return fmt.Errorf("client %d: %v", i, err)
 			}
 		}
@@ -357,7 +357,7 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 // address.
 func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	env, n1, n2 := deployWithMigration(t)
-	c := env.startWorkload(10)
+	load := env.startWorkload(10)
 	start := time.Now()
 	cert, err := tls.LoadX509KeyPair(n2.certDir+"/node.pem", n2.certDir+"/node.key")
 	env.must(err)
@@ -394,8 +394,8 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	if received, err := io.ReadAll(tlsConn); err == nil || len(received) > 0 {
 		t.Errorf("a peer without a certificate received %q, %v, want only an error", received, err)
 	}
-	c.awaitProgress()
+	load.awaitProgress()
 	env.checkAddressMoves(start, 0)
 	n1.yield("has the addresses and 10 clients")
-	c.awaitProgress()
+	load.awaitProgress()
 }

@@ -63,8 +63,8 @@ func fetchedServersDir() string {
 // none, it calls SkipOrFail.
 func Servers(tb testing.TB) []string {
 	tb.Helper()
-	if only := os.Getenv("HOLDFAST_TEST_SERVER"); only != "" {
-		return []string{only}
+	if selected := os.Getenv("HOLDFAST_TEST_SERVER"); selected != "" {
+		return []string{selected}
 	}
 	var names []string
 	if installed := installedServer(); installed != "" {
