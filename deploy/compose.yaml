@@ -1,11 +1,11 @@
-# A master, two replicas, three Sentinels and holdfast, to try:
+# A trial setup with a master, two replicas, three Sentinels and holdfast:
 #
 #   make image && docker compose -f deploy/compose.yaml up
-#   redis-cli -p 6379 SET key value        and the page: http://127.0.0.1:9121
+#   redis-cli -p 6379 SET key value        status page: http://127.0.0.1:9121
 #   docker compose -f deploy/compose.yaml kill redis-1
 #
-# For use, give Redis a password and volumes, and each Sentinel a machine of its own. Without a
-# password, the page shows the warning listener-open, although the ports are published on 127.0.0.1 only.
+# In production, give Redis a password and volumes, and run each Sentinel on its own machine. Without
+# a password, the status page warns of listener-open, although the ports are published only on 127.0.0.1.
 name: holdfast
 
 x-redis: &redis
@@ -15,7 +15,7 @@ x-redis: &redis
 x-sentinel: &sentinel
   <<: *redis
   depends_on: [redis-1, redis-2, redis-3]
-  # Sentinel rewrites its file, so it makes one of its own at the first start.
+  # Sentinel rewrites its configuration file, so create it only at the first start.
   command:
     - sh
     - -c

@@ -14,7 +14,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The hook, and then drain.timeout.
+      # Covers the preStop hook plus drain.timeout.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -34,7 +34,7 @@ spec:
           envFrom:
             - configMapRef: {name: holdfast}
           env:
-            # The login with which holdfast proves who is master.
+            # holdfast's own login, to check node roles.
             - name: HOLDFAST_REDIS_PASSWORD
               valueFrom:
                 secretKeyRef: {name: redis, key: password, optional: true}
@@ -47,18 +47,18 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
-            # A failover is no reason to take the address away: clients wait for it here.
-            # They do for hold.max_wait: 45 s with Sentinel's default of down-after-milliseconds.
+            # Stay ready during a failover, while commands wait for the new master. They wait up to
+            # hold.max_wait, which is 45 s with Sentinel's default down-after-milliseconds.
             failureThreshold: 25
           lifecycle:
             preStop:
               exec:
-                # It matters where holdfast is a container of the master's own pod: then another node
-                # is master before this one stops. Elsewhere it does nothing. The name is HOLDFAST_MASTER.
+                # If the master runs in this pod, switch over before it stops; otherwise this does nothing.
+                # The name must match HOLDFAST_MASTER.
                 command: [/holdfast, switchover, mymaster, --if-local]
           resources:
             requests: {cpu: 100m, memory: 64Mi}
-            # Four times hold.max_bytes, see docs/operating.md. holdfast reads this limit from its cgroup.
+            # Four times hold.max_bytes (docs/operating.md#memory). holdfast reads this limit from its cgroup.
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false

@@ -1,10 +1,10 @@
-# Two holdfasts in front of a Redis with Sentinels that is there. In an overlay of your own set
-# the image, the namespace, and the addresses in holdfast.env:
+# Two holdfast pods in front of an existing Redis with Sentinel. In your overlay, set the image,
+# the namespace, and the addresses in holdfast.env:
 #
-#   resources: [github.com/.../deploy/kubernetes]      or a copy of this folder
+#   resources: [github.com/.../deploy/kubernetes]      or a copy of this directory
 #   images: [{name: holdfast, newName: registry.example.com/holdfast, newTag: v1}]
 #
-# ServiceMonitor is a kind of the Prometheus operator; without that leave monitor.yaml out.
+# monitor.yaml needs the Prometheus operator. Remove it if you do not run that.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [deployment.yaml, service.yaml, budget.yaml, network.yaml, monitor.yaml]

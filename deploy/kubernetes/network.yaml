@@ -1,5 +1,5 @@
-# Clients of this namespace may use Redis. The health port has no password: it is for Prometheus,
-# and for the probes of the node, which no policy stops.
+# Pods in this namespace may reach the Redis port. The health port has no password, so only
+# Prometheus may reach it. Kubelet probes are not subject to network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

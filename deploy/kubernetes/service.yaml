@@ -7,7 +7,7 @@ spec:
   ports:
     - {name: redis, port: 6379, targetPort: redis}
 ---
-# For Prometheus alone.
+# For Prometheus only.
 apiVersion: v1
 kind: Service
 metadata:

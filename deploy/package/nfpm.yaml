@@ -1,5 +1,4 @@
-# The Debian package; make release builds it, and has put together ${ROOT} as it is to
-# lie on the disk.
+# The Debian package. "make release" stages its files in ${ROOT} and builds it.
 name: holdfast
 arch: ${ARCH}
 platform: linux
@@ -11,8 +10,8 @@ maintainer: ${MAINTAINER}
 description: |-
   one Redis address in front of a Sentinel cluster
   Applications connect to holdfast as to a single Redis. It follows the
-  Sentinels, proves who the master is, and carries its clients through a
-  failover: they wait for a moment, and keep their connections.
+  Sentinels and verifies the master's role. During a failover, clients stay
+  connected and their commands wait for the new master.
 license: Apache-2.0
 depends: [passwd]
 recommends: [redis-tools]
