@@ -34,12 +34,12 @@ func busyTime() (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	return parseBusy(text)
+	return parseBusyTime(text)
 }
 
-// parseBusy adds up user, nice, system, irq, softirq and steal of the first
+// parseBusyTime adds up user, nice, system, irq, softirq and steal of the first
 // line of /proc/stat; guest time is contained in user (proc_stat(5)).
-func parseBusy(text []byte) (time.Duration, error) {
+func parseBusyTime(text []byte) (time.Duration, error) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on every Linux that Go runs on
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	fields := bytes.Fields(line)
@@ -57,35 +57,35 @@ func parseBusy(text []byte) (time.Duration, error) {
 	return time.Duration(ticks) * tick, nil
 }
 
-// meter reads the clocks of everybody who takes part in a run.
-type meter struct {
-	proxy  int   // pid of the process under test; 0: the generator talks to Redis itself
-	redis  int   // pid of the Redis behind it
-	others []int // pids of our further processes, idle while this one is measured
+// cpuMeter reads the clocks of everybody who takes part in a run.
+type cpuMeter struct {
+	proxyPID  int   // pid of the process under test; 0: the generator talks to Redis itself
+	redisPID  int   // pid of the Redis behind it
+	otherPIDs []int // pids of our further processes, idle while this one is measured
 }
 
-// reading is the state of all clocks at one moment.
-type reading struct {
+// cpuSample is the state of all clocks at one moment.
+type cpuSample struct {
 	at                      time.Time
 	proxy, redis, generator time.Duration
 	others, busy            time.Duration
 }
 
-func (m *meter) read() (reading, error) {
-	r := reading{at: time.Now()}
+func (m *cpuMeter) read() (cpuSample, error) {
+	r := cpuSample{at: time.Now()}
 	var err error
-	clock := func(pid int, into *time.Duration) {
+	clock := func(pid int, dst *time.Duration) {
 		if pid == 0 || err != nil {
 			return
 		}
 		var t time.Duration
 		t, err = cpuTime(pid)
-		*into += t
+		*dst += t
 	}
-	clock(m.proxy, &r.proxy)
-	clock(m.redis, &r.redis)
+	clock(m.proxyPID, &r.proxy)
+	clock(m.redisPID, &r.redis)
 	clock(os.Getpid(), &r.generator)
-	for _, pid := range m.others {
+	for _, pid := range m.otherPIDs {
 		clock(pid, &r.others)
 	}
 	if err == nil {
@@ -94,15 +94,15 @@ func (m *meter) read() (reading, error) {
 	return r, err
 }
 
-// usage is what was used between two readings.
-type usage struct {
+// cpuUsage is what was used between two readings.
+type cpuUsage struct {
 	wall                    time.Duration
 	proxy, redis, generator time.Duration
-	foreign                 float64 // cores used by processes that are not ours
+	foreignCores            float64 // cores used by processes that are not ours
 }
 
-func (r reading) since(start reading) usage {
-	u := usage{
+func (r cpuSample) since(start cpuSample) cpuUsage {
+	u := cpuUsage{
 		wall:      r.at.Sub(start.at),
 		proxy:     r.proxy - start.proxy,
 		redis:     r.redis - start.redis,
@@ -110,7 +110,7 @@ func (r reading) since(start reading) usage {
 	}
 	ours := u.proxy + u.redis + u.generator + r.others - start.others
 	if u.wall > 0 {
-		u.foreign = max(float64(r.busy-start.busy-ours)/float64(u.wall), 0)
+		u.foreignCores = max(float64(r.busy-start.busy-ours)/float64(u.wall), 0)
 	}
 	return u
 }
@@ -121,21 +121,21 @@ type footprint struct {
 	fds       int   // open descriptors
 }
 
-// near says that nothing moved but a few pages.
-func (f footprint) near(g footprint) bool {
+// approxEqual says that nothing moved but a few pages.
+func (f footprint) approxEqual(g footprint) bool {
 	const slack = 64 // KiB
 	return f.fds == g.fds && max(f.anon-g.anon, g.anon-f.anon) <= slack
 }
 
-// footprintOf walks the page tables of a process (smaps_rollup), because the
+// readFootprint walks the page tables of a process (smaps_rollup), because the
 // counters of /proc/PID/status are approximate on a machine with many cores.
-func footprintOf(pid int) (footprint, error) {
+func readFootprint(pid int) (footprint, error) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	text, err := os.ReadFile(dir + "/smaps_rollup")
 	if err != nil {
 		return footprint{}, err
 	}
-	f, err := parseRollup(text)
+	f, err := parseSmapsRollup(text)
 	if err != nil {
 		return footprint{}, err
 	}
@@ -149,8 +149,8 @@ func footprintOf(pid int) (footprint, error) {
 	return f, err
 }
 
-// parseRollup takes Rss and Anonymous from smaps_rollup (proc_pid_smaps(5)).
-func parseRollup(text []byte) (footprint, error) {
+// parseSmapsRollup takes Rss and Anonymous from smaps_rollup (proc_pid_smaps(5)).
+func parseSmapsRollup(text []byte) (footprint, error) {
 	var f footprint
 	found := 0
 	for line := range bytes.Lines(text) {
@@ -158,12 +158,12 @@ func parseRollup(text []byte) (footprint, error) {
 		if len(fields) != 3 || string(fields[2]) != "kB" {
 			continue
 		}
-		var into *int64
+		var dst *int64
 		switch string(fields[0]) {
 		case "Rss:":
-			into = &f.rss
+			dst = &f.rss
 		case "Anonymous:":
-			into = &f.anon
+			dst = &f.anon
 		default:
 			continue
 		}
@@ -171,7 +171,7 @@ func parseRollup(text []byte) (footprint, error) {
 		if err != nil {
 			return f, fmt.Errorf("smaps_rollup: %w", err)
 		}
-		*into = n
+		*dst = n
 		found++
 	}
 	if found != 2 {

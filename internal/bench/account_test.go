@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// own reads this process' CPU clock in the ordinary way.
-func own(t *testing.T) time.Duration {
+// selfCPUTime reads this process' CPU clock in the ordinary way.
+func selfCPUTime(t *testing.T) time.Duration {
 	t.Helper()
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
@@ -23,9 +23,9 @@ func own(t *testing.T) time.Duration {
 
 func TestCPUTimeIsTheProcessClock(t *testing.T) {
 	for range 100 {
-		before := own(t)
+		before := selfCPUTime(t)
 		got, err := cpuTime(os.Getpid())
-		after := own(t)
+		after := selfCPUTime(t)
 		if err != nil || got < before || got > after {
 			t.Fatalf("cpuTime = %v, %v; the process' own clock went from %v to %v", got, err, before, after)
 		}
@@ -57,13 +57,13 @@ func TestCPUTimeOfAnotherProcess(t *testing.T) {
 	}
 }
 
-func TestParseBusy(t *testing.T) {
-	got, err := parseBusy([]byte("cpu  10 2 30 4000 500 6 7 8 90 91\ncpu0 1 1 1 1 1 1 1 1 1 1\n"))
+func TestParseBusyTime(t *testing.T) {
+	got, err := parseBusyTime([]byte("cpu  10 2 30 4000 500 6 7 8 90 91\ncpu0 1 1 1 1 1 1 1 1 1 1\n"))
 	if want := (10 + 2 + 30 + 6 + 7 + 8) * 10 * time.Millisecond; err != nil || got != want {
 		t.Errorf("parseBusy = %v, %v; want %v", got, err, want)
 	}
 	for _, bad := range []string{"", "cpu 1 2 3\n", "intr 1 2 3 4 5 6 7 8 9\n", "cpu 1 2 x 4 5 6 7 8 9\n"} {
-		if got, err := parseBusy([]byte(bad)); err == nil {
+		if got, err := parseBusyTime([]byte(bad)); err == nil {
 			t.Errorf("parseBusy(%q) = %v, want an error", bad, got)
 		}
 	}
@@ -75,9 +75,9 @@ func TestBusyTimeOfThisMachine(t *testing.T) {
 	}
 }
 
-func TestForeignLoadIsWhatIsNotOurs(t *testing.T) {
-	start := reading{at: time.Unix(100, 0), proxy: 5, redis: 7, generator: 9, others: 11, busy: 13}
-	end := reading{
+func TestForeignCoresExcludeBenchmarkProcesses(t *testing.T) {
+	start := cpuSample{at: time.Unix(100, 0), proxy: 5, redis: 7, generator: 9, others: 11, busy: 13}
+	end := cpuSample{
 		at:    time.Unix(102, 0),
 		proxy: 5 + 500*time.Millisecond, redis: 7 + 300*time.Millisecond, generator: 9 + 200*time.Millisecond,
 		others: 11 + 100*time.Millisecond, busy: 13 + 2100*time.Millisecond,
@@ -86,17 +86,17 @@ func TestForeignLoadIsWhatIsNotOurs(t *testing.T) {
 	if u.wall != 2*time.Second || u.proxy != 500*time.Millisecond || u.redis != 300*time.Millisecond || u.generator != 200*time.Millisecond {
 		t.Errorf("usage = %+v", u)
 	}
-	if u.foreign != 0.5 {
-		t.Errorf("foreign = %v cores, want 0.5", u.foreign)
+	if u.foreignCores != 0.5 {
+		t.Errorf("foreign = %v cores, want 0.5", u.foreignCores)
 	}
 	end.busy = start.busy // ticks are coarse: ours may seem to be more than all
-	if u := end.since(start); u.foreign != 0 {
-		t.Errorf("foreign = %v cores, want 0", u.foreign)
+	if u := end.since(start); u.foreignCores != 0 {
+		t.Errorf("foreign = %v cores, want 0", u.foreignCores)
 	}
 }
 
-func TestMeterReadsEveryone(t *testing.T) {
-	m := &meter{proxy: os.Getpid(), redis: os.Getpid(), others: []int{os.Getpid(), os.Getpid()}}
+func TestCPUMeterReadsAllProcesses(t *testing.T) {
+	m := &cpuMeter{proxyPID: os.Getpid(), redisPID: os.Getpid(), otherPIDs: []int{os.Getpid(), os.Getpid()}}
 	r, err := m.read()
 	if err != nil {
 		t.Fatal(err)
@@ -104,26 +104,26 @@ func TestMeterReadsEveryone(t *testing.T) {
 	if r.proxy <= 0 || r.redis < r.proxy || r.generator < r.redis || r.others < 2*r.proxy {
 		t.Errorf("reading = %+v", r)
 	}
-	if r, err := (&meter{redis: os.Getpid()}).read(); err != nil || r.proxy != 0 {
+	if r, err := (&cpuMeter{redisPID: os.Getpid()}).read(); err != nil || r.proxy != 0 {
 		t.Errorf("without a proxy: %+v, %v", r, err)
 	}
-	if _, err := (&meter{redis: 1 << 22}).read(); err == nil {
+	if _, err := (&cpuMeter{redisPID: 1 << 22}).read(); err == nil {
 		t.Error("a process that does not exist was read")
 	}
 }
 
-func TestParseRollup(t *testing.T) {
+func TestParseSmapsRollup(t *testing.T) {
 	text := "5566-7788 ---p 00000000 00:00 0   [rollup]\nRss:    1234 kB\nPss:   12 kB\nAnonymous:     567 kB\nLocked: 0 kB\n"
-	if f, err := parseRollup([]byte(text)); err != nil || f != (footprint{rss: 1234, anon: 567}) {
+	if f, err := parseSmapsRollup([]byte(text)); err != nil || f != (footprint{rss: 1234, anon: 567}) {
 		t.Errorf("parseRollup = %+v, %v", f, err)
 	}
-	if _, err := parseRollup([]byte("Rss: 1 kB\n")); err == nil {
+	if _, err := parseSmapsRollup([]byte("Rss: 1 kB\n")); err == nil {
 		t.Error("no Anonymous was accepted")
 	}
 }
 
 func TestFootprintCountsDescriptorsAndMemory(t *testing.T) {
-	before, err := footprintOf(os.Getpid())
+	before, err := readFootprint(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func TestFootprintCountsDescriptorsAndMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Munmap(block)
-	after, err := footprintOf(os.Getpid())
+	after, err := readFootprint(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,10 +150,10 @@ func TestFootprintCountsDescriptorsAndMemory(t *testing.T) {
 	if got := after.anon - before.anon; got < size>>10/2 || got > size>>10*2 {
 		t.Errorf("memory grew by %d KiB, want about %d", got, size>>10)
 	}
-	if before.near(after) {
+	if before.approxEqual(after) {
 		t.Error("that is near")
 	}
-	if !before.near(before) {
+	if !before.approxEqual(before) {
 		t.Error("a footprint is not near itself")
 	}
 }

@@ -10,109 +10,109 @@ import (
 
 // class is one kind of load. Endpoints are compared within a class only.
 type class struct {
-	name     string
-	title    string
-	command  string  // GET, SET or mixed
-	size     int     // bytes of a value
-	conns    int     // busy connections
-	pipeline int     // commands per batch; the next batch leaves when all are answered
-	rate     float64 // commands per second of all connections together (open loop); 0: closed loop
-	idle     int     // connections that do one PING and then nothing
-	program  bool    // conns are goroutines that share a client of go-redis, with as many connections as that likes
-	short    bool    // a connection is closed with its first answer, and another takes its place
-	tls      bool    // clients speak TLS to the endpoint, which speaks to Redis in the clear
-	writes   int     // of a hundred commands, in a row
-	replicas bool    // Redis has two, from which an endpoint may read
-	waits    int     // of the endpoint whose clients ask with WAIT for so many replicas, behind each batch
-	constant bool    // of the endpoint that knows no data: every GET is answered with the value of key 0
+	name          string
+	title         string
+	command       string  // GET, SET or mixed
+	valueSize     int     // bytes of a value
+	conns         int     // busy connections
+	pipeline      int     // commands per batch; the next batch leaves when all are answered
+	rate          float64 // commands per second of all connections together (open loop); 0: closed loop
+	idleConns     int     // connections that do one PING and then nothing
+	useGoRedis    bool    // conns are goroutines that share a client of go-redis, with as many connections as that likes
+	shortLived    bool    // a connection is closed with its first answer, and another takes its place
+	tls           bool    // clients speak TLS to the endpoint, which speaks to Redis in the clear
+	writePercent  int     // of a hundred commands, in a row
+	withReplicas  bool    // Redis has two, from which an endpoint may read
+	waitReplicas  int     // of the endpoint whose clients ask with WAIT for so many replicas, behind each batch
+	constantReply bool    // of the endpoint that knows no data: every GET is answered with the value of key 0
 }
 
-// mixed is a class' command when one in ten is a transaction and one in ten a
+// mixedCommands is a class' command when one in ten is a transaction and one in ten a
 // blocking command, which no connection shared by many can simply pass on.
-const mixed = "mixed"
+const mixedCommands = "mixed"
 
-func get(name, title string, size, conns, pipeline int) class {
-	return class{name: name, title: title, command: "GET", size: size, conns: conns, pipeline: pipeline}
+func getClass(name, title string, size, conns, pipeline int) class {
+	return class{name: name, title: title, command: "GET", valueSize: size, conns: conns, pipeline: pipeline}
 }
 
-// smallValue is the size, in bytes, of the classes that are about commands
+// smallValueSize is the size, in bytes, of the classes that are about commands
 // rather than about bytes.
-const smallValue = 64
+const smallValueSize = 64
 
 // classes in the order in which they run.
 var classes = []class{
-	get("c1", "GET 64 B, 1 connection", smallValue, 1, 1),
-	get("c50", "GET 64 B, 50 connections", smallValue, 50, 1),
-	get("c500", "GET 64 B, 500 connections", smallValue, 500, 1),
-	get("p16", "GET 64 B, 50 connections, pipeline 16", smallValue, 50, 16),
-	get("p100", "GET 64 B, 50 connections, pipeline 100", smallValue, 50, 100),
-	{name: "set", title: "SET 64 B, 50 connections", command: "SET", size: smallValue, conns: 50, pipeline: 1},
-	get("1k", "GET 1 KiB, 50 connections", 1<<10, 50, 1),
-	get("16k", "GET 16 KiB, 50 connections", 16<<10, 50, 1),
-	get("64k", "GET 64 KiB, 20 connections", 64<<10, 20, 1),
-	get("256k", "GET 256 KiB, 10 connections", 256<<10, 10, 1),
-	get("1m", "GET 1 MiB, 10 connections", 1<<20, 10, 1),
+	getClass("c1", "GET 64 B, 1 connection", smallValueSize, 1, 1),
+	getClass("c50", "GET 64 B, 50 connections", smallValueSize, 50, 1),
+	getClass("c500", "GET 64 B, 500 connections", smallValueSize, 500, 1),
+	getClass("p16", "GET 64 B, 50 connections, pipeline 16", smallValueSize, 50, 16),
+	getClass("p100", "GET 64 B, 50 connections, pipeline 100", smallValueSize, 50, 100),
+	{name: "set", title: "SET 64 B, 50 connections", command: "SET", valueSize: smallValueSize, conns: 50, pipeline: 1},
+	getClass("1k", "GET 1 KiB, 50 connections", 1<<10, 50, 1),
+	getClass("16k", "GET 16 KiB, 50 connections", 16<<10, 50, 1),
+	getClass("64k", "GET 64 KiB, 20 connections", 64<<10, 20, 1),
+	getClass("256k", "GET 256 KiB, 10 connections", 256<<10, 10, 1),
+	getClass("1m", "GET 1 MiB, 10 connections", 1<<20, 10, 1),
 	{name: "open", title: "GET 64 B, open loop, 10 000/s over 50 connections (Poisson, latency from the due time)",
-		command: "GET", size: smallValue, conns: 50, pipeline: 1, rate: 10_000},
+		command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, rate: 10_000},
 	{name: "mix", title: "50 connections: 80 % GET 64 B, 10 % MULTI GET EXEC in one write (counted as one command), 10 % BLMOVE of a list that is never empty",
-		command: mixed, size: smallValue, conns: 50, pipeline: 1},
-	{name: "goredis", title: "a program with go-redis as it comes: GET 64 B from 50 goroutines", command: "GET", size: smallValue, conns: 50, pipeline: 1, program: true},
-	{name: "short", title: "connect, GET 64 B, close: 50 connections at a time", command: "GET", size: smallValue, conns: 50, pipeline: 1, short: true},
+		command: mixedCommands, valueSize: smallValueSize, conns: 50, pipeline: 1},
+	{name: "goredis", title: "a program with go-redis as it comes: GET 64 B from 50 goroutines", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, useGoRedis: true},
+	{name: "short", title: "connect, GET 64 B, close: 50 connections at a time", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, shortLived: true},
 	idleClass("idle5k", 5_000),
 	idleClass("idle15k", 15_000),
-	fromReplicas(get("r50", "", smallValue, 50, 1), 0),
-	fromReplicas(get("r50w1", "", smallValue, 50, 1), 1),
-	fromReplicas(get("r50w", "", smallValue, 50, 1), 10),
-	fromReplicas(get("r500", "", smallValue, 500, 1), 0),
-	fromReplicas(get("r500w1", "", smallValue, 500, 1), 1),
-	fromReplicas(get("r500w", "", smallValue, 500, 1), 10),
-	fromReplicas(get("rp16", "", smallValue, 50, 16), 0),
-	fromReplicas(get("rp16w1", "", smallValue, 50, 16), 1),
-	fromReplicas(get("rp16w", "", smallValue, 50, 16), 10),
-	replicated("w1", 1, 1),
-	replicated("w50", 50, 1),
-	replicated("w500", 500, 1),
-	replicated("wp16", 50, 16),
-	overTLS(get("tls50", "GET 64 B, 50 connections with TLS", smallValue, 50, 1)),
-	overTLS(get("tls500", "GET 64 B, 500 connections with TLS", smallValue, 500, 1)),
-	overTLS(get("tls64k", "GET 64 KiB, 20 connections with TLS", 64<<10, 20, 1)),
+	withReplicaReads(getClass("r50", "", smallValueSize, 50, 1), 0),
+	withReplicaReads(getClass("r50w1", "", smallValueSize, 50, 1), 1),
+	withReplicaReads(getClass("r50w", "", smallValueSize, 50, 1), 10),
+	withReplicaReads(getClass("r500", "", smallValueSize, 500, 1), 0),
+	withReplicaReads(getClass("r500w1", "", smallValueSize, 500, 1), 1),
+	withReplicaReads(getClass("r500w", "", smallValueSize, 500, 1), 10),
+	withReplicaReads(getClass("rp16", "", smallValueSize, 50, 16), 0),
+	withReplicaReads(getClass("rp16w1", "", smallValueSize, 50, 16), 1),
+	withReplicaReads(getClass("rp16w", "", smallValueSize, 50, 16), 10),
+	replicatedSetClass("w1", 1, 1),
+	replicatedSetClass("w50", 50, 1),
+	replicatedSetClass("w500", 500, 1),
+	replicatedSetClass("wp16", 50, 16),
+	withTLS(getClass("tls50", "GET 64 B, 50 connections with TLS", smallValueSize, 50, 1)),
+	withTLS(getClass("tls500", "GET 64 B, 500 connections with TLS", smallValueSize, 500, 1)),
+	withTLS(getClass("tls64k", "GET 64 KiB, 20 connections with TLS", 64<<10, 20, 1)),
 }
 
-func fromReplicas(c class, writes int) class {
-	c.replicas, c.writes = true, writes
+func withReplicaReads(c class, writes int) class {
+	c.withReplicas, c.writePercent = true, writes
 	c.title = fmt.Sprintf("GET 64 B and %d %% SET, %d connections, pipeline %d, two replicas", writes, c.conns, c.pipeline)
 	return c
 }
 
-func replicated(name string, conns, pipeline int) class {
+func replicatedSetClass(name string, conns, pipeline int) class {
 	return class{name: name, title: fmt.Sprintf("SET 64 B, %d connections, pipeline %d, two replicas", conns, pipeline),
-		command: "SET", size: smallValue, conns: conns, pipeline: pipeline, replicas: true}
+		command: "SET", valueSize: smallValueSize, conns: conns, pipeline: pipeline, withReplicas: true}
 }
 
-func overTLS(c class) class {
+func withTLS(c class) class {
 	c.tls = true
 	return c
 }
 
 func idleClass(name string, idle int) class {
 	return class{name: name, title: fmt.Sprintf("%d idle connections, then 50 busy ones on top (GET 64 B)", idle),
-		command: "GET", size: smallValue, conns: 50, pipeline: 1, idle: idle}
+		command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, idleConns: idle}
 }
 
-// chooseClasses picks those that a comma list names; an empty list picks all.
-func chooseClasses(list string) ([]class, error) {
+// selectClasses picks those that a comma list names; an empty list picks all.
+func selectClasses(list string) ([]class, error) {
 	if list == "" {
 		return classes, nil
 	}
-	var chosen []class
+	var selected []class
 	for name := range strings.SplitSeq(list, ",") {
 		i := slices.IndexFunc(classes, func(c class) bool { return c.name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("no class %q; there are %s", name, classNames())
 		}
-		chosen = append(chosen, classes[i])
+		selected = append(selected, classes[i])
 	}
-	return chosen, nil
+	return selected, nil
 }
 
 func classNames() string {

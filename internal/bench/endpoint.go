@@ -19,64 +19,64 @@ const masterName = "bench"
 
 // endpoint is one way to the Redis of a rig.
 type endpoint struct {
-	name    string
-	program string   // found in PATH; empty: Redis itself
-	version []string // arguments that make it tell its version; none: it is ours
+	name        string
+	binary      string   // found in PATH; empty: Redis itself
+	versionArgs []string // arguments that make it tell its version; none: it is ours
 	// setup writes what a proxy needs into dir and gives its arguments. It
 	// listens on i.port, for TLS on i.tlsPort, and shows itself on i.side.
-	setup    func(r *rig, i *instance, dir string) ([]string, error)
-	lacks    []func(c class) string // each says why a class is not for it, or nothing
-	waits    int                    // see class.waits
-	constant bool                   // knows no data: see class.constant
-	holdfast bool                   // tells its allocations
+	setup         func(r *testbed, i *instance, dir string) ([]string, error)
+	skipRules     []func(c class) string // each says why a class is not for it, or nothing
+	waitReplicas  int                    // see class.waits
+	constantReply bool                   // knows no data: see class.constant
+	isHoldfast    bool                   // tells its allocations
 }
 
 // Endpoints that ratios refer to.
 const (
-	direct    = "direct"
-	shared    = "holdfast-shared"
-	before    = "holdfast-before"
-	dedicated = "holdfast-dedicated"
-	replicas  = "holdfast-replicas"
-	ack1      = "holdfast-ack1"
-	ack2      = "holdfast-ack2"
-	wait1     = "direct-wait1"
-	haproxy1  = "haproxy-1t"
-	twemproxy = "nutcracker"
-	floorName = "floor"
+	epDirect    = "direct"
+	epShared    = "holdfast-shared"
+	epBefore    = "holdfast-before"
+	epDedicated = "holdfast-dedicated"
+	epReplicas  = "holdfast-replicas"
+	epAck1      = "holdfast-ack1"
+	epAck2      = "holdfast-ack2"
+	epWait1     = "direct-wait1"
+	epHAProxy1  = "haproxy-1t"
+	epTwemproxy = "nutcracker"
+	epFloor     = "floor"
 )
 
-// endpointTable holds every endpoint that can be compared, in the order of the
+// allEndpoints holds every endpoint that can be compared, in the order of the
 // tables; binary is the path of holdfast, older that of one to compare it with (empty:
 // none), self that of this program.
-func endpointTable(binary, older, self string) []endpoint {
-	type lacks = []func(class) string
+func allEndpoints(binary, beforeBinary, self string) []endpoint {
+	type skipRules = []func(class) string
 	all := []endpoint{
-		{name: direct},
-		{name: shared, program: binary, version: []string{"version"}, setup: holdfast("shared"), holdfast: true},
-		{name: dedicated, program: binary, version: []string{"version"}, setup: holdfast("dedicated"), lacks: lacks{twoDescriptors}, holdfast: true},
-		{name: replicas, program: binary, version: []string{"version"}, setup: holdfast("shared, reads: replicas"), lacks: lacks{replicasOnly}, holdfast: true},
-		{name: ack1, program: binary, version: []string{"version"}, setup: holdfast("shared, acknowledge: 1"), lacks: lacks{replicatedOnly}, holdfast: true},
-		{name: ack2, program: binary, version: []string{"version"}, setup: holdfast("shared, acknowledge: 2"), lacks: lacks{replicatedOnly}, holdfast: true},
-		{name: wait1, waits: 1, lacks: lacks{replicatedOnly}},
-		{name: "direct-wait2", waits: 2, lacks: lacks{replicatedOnly}},
-		{name: haproxy1, program: "haproxy", version: []string{"-v"}, setup: haproxy(1, toMaster), lacks: lacks{twoDescriptors}},
-		{name: "haproxy-2t", program: "haproxy", version: []string{"-v"}, setup: haproxy(2, toMaster), lacks: lacks{twoDescriptors}},
-		{name: "haproxy-replicas", program: "haproxy", version: []string{"-v"}, setup: haproxy(1, toReplicas), lacks: lacks{twoDescriptors, replicasOnly, onlyReads}},
-		{name: twemproxy, program: "nutcracker", version: []string{"-V"}, setup: nutcracker, lacks: lacks{dataCommandsOnly, noTLS}},
-		{name: floorName, program: self, setup: floorArguments, lacks: lacks{smallValuesOnly, noTLS}, constant: true},
+		{name: epDirect},
+		{name: epShared, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
+		{name: epDedicated, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("dedicated"), skipRules: skipRules{needsTwoFDsPerClient}, isHoldfast: true},
+		{name: epReplicas, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas"), skipRules: skipRules{needsReplicas}, isHoldfast: true},
+		{name: epAck1, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, acknowledge: 1"), skipRules: skipRules{replicatedWritesOnly}, isHoldfast: true},
+		{name: epAck2, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, acknowledge: 2"), skipRules: skipRules{replicatedWritesOnly}, isHoldfast: true},
+		{name: epWait1, waitReplicas: 1, skipRules: skipRules{replicatedWritesOnly}},
+		{name: "direct-wait2", waitReplicas: 2, skipRules: skipRules{replicatedWritesOnly}},
+		{name: epHAProxy1, binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, masterPorts), skipRules: skipRules{needsTwoFDsPerClient}},
+		{name: "haproxy-2t", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(2, masterPorts), skipRules: skipRules{needsTwoFDsPerClient}},
+		{name: "haproxy-replicas", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, replicaPorts), skipRules: skipRules{needsTwoFDsPerClient, needsReplicas, readsOnly}},
+		{name: epTwemproxy, binary: "nutcracker", versionArgs: []string{"-V"}, setup: twemproxySetup, skipRules: skipRules{dataCommandsOnly, noTLS}},
+		{name: epFloor, binary: self, setup: floorSetup, skipRules: skipRules{smallValuesOnly, noTLS}, constantReply: true},
 	}
-	if older != "" {
-		all = slices.Insert(all, 2, endpoint{name: before, program: older, version: []string{"version"}, setup: holdfast("shared"), holdfast: true})
+	if beforeBinary != "" {
+		all = slices.Insert(all, 2, endpoint{name: epBefore, binary: beforeBinary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true})
 	}
 	return all
 }
 
-// twoDescriptors keeps a proxy with a connection to Redis for each client from
+// needsTwoFDsPerClient keeps a proxy with a connection to Redis for each client from
 // more clients than the limit of descriptors has room for.
-func twoDescriptors(c class) string {
+func needsTwoFDsPerClient(c class) string {
 	var limit unix.Rlimit
-	need := 2*uint64(c.idle+c.conns) + 1000
+	need := 2*uint64(c.idleConns+c.conns) + 1000
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil && limit.Cur < need {
 		return fmt.Sprintf("it needs two descriptors for a client, %d in all, and the limit is %d", need, limit.Cur)
 	}
@@ -85,37 +85,37 @@ func twoDescriptors(c class) string {
 
 func dataCommandsOnly(c class) string {
 	switch {
-	case c.command == mixed:
+	case c.command == mixedCommands:
 		return "it has neither transactions nor blocking commands"
-	case c.program:
+	case c.useGoRedis:
 		return "it has no HELLO"
 	}
 	return ""
 }
 
 func smallValuesOnly(c class) string {
-	if c.command == mixed || c.program || c.size != smallValue || c.writes > 0 {
+	if c.command == mixedCommands || c.useGoRedis || c.valueSize != smallValueSize || c.writePercent > 0 {
 		return "it answers one small constant"
 	}
 	return ""
 }
 
-func replicasOnly(c class) string {
-	if !c.replicas {
+func needsReplicas(c class) string {
+	if !c.withReplicas {
 		return "there are no replicas to read from"
 	}
 	return ""
 }
 
-func onlyReads(c class) string {
-	if c.command == "SET" || c.writes > 0 {
+func readsOnly(c class) string {
+	if c.command == "SET" || c.writePercent > 0 {
 		return "replicas refuse writes"
 	}
 	return ""
 }
 
-func replicatedOnly(c class) string {
-	if !c.replicas || c.command != "SET" {
+func replicatedWritesOnly(c class) string {
+	if !c.withReplicas || c.command != "SET" {
 		return "it is about writes that replicas confirm"
 	}
 	return ""
@@ -128,9 +128,9 @@ func noTLS(c class) string {
 	return ""
 }
 
-// chooseEndpoints picks those that a comma list names. An empty list picks all
+// selectEndpoints picks those that a comma list names. An empty list picks all
 // and leaves out, with a word to the user, those whose program is not there.
-func chooseEndpoints(all []endpoint, list string) (chosen []endpoint, missing []string, err error) {
+func selectEndpoints(all []endpoint, list string) (selected []endpoint, skipped []string, err error) {
 	named := strings.Split(list, ",")
 	for _, name := range named {
 		if list != "" && !slices.ContainsFunc(all, func(e endpoint) bool { return e.name == name }) {
@@ -141,18 +141,18 @@ func chooseEndpoints(all []endpoint, list string) (chosen []endpoint, missing []
 		if list != "" && !slices.Contains(named, e.name) {
 			continue
 		}
-		if e.program != "" {
-			if _, err := exec.LookPath(e.program); err != nil {
+		if e.binary != "" {
+			if _, err := exec.LookPath(e.binary); err != nil {
 				if list != "" {
 					return nil, nil, fmt.Errorf("%s: %w", e.name, err)
 				}
-				missing = append(missing, fmt.Sprintf("%s is left out: %v", e.name, err))
+				skipped = append(skipped, fmt.Sprintf("%s is left out: %v", e.name, err))
 				continue
 			}
 		}
-		chosen = append(chosen, e)
+		selected = append(selected, e)
 	}
-	return chosen, missing, nil
+	return selected, skipped, nil
 }
 
 func endpointNames(all []endpoint) string {
@@ -163,15 +163,15 @@ func endpointNames(all []endpoint) string {
 	return strings.Join(names, ", ")
 }
 
-func toMaster(r *rig) []int   { return []int{r.redisPort} }
-func toReplicas(r *rig) []int { return r.replicaPorts }
+func masterPorts(r *testbed) []int  { return []int{r.redisPort} }
+func replicaPorts(r *testbed) []int { return r.replicaPorts }
 
-// haproxy passes bytes on, each connection to the next server in turn; timeouts are
+// haproxySetup passes bytes on, each connection to the next server in turn; timeouts are
 // long, so that idle connections stay.
-func haproxy(threads int, to func(*rig) []int) func(*rig, *instance, string) ([]string, error) {
-	return func(r *rig, i *instance, dir string) ([]string, error) {
+func haproxySetup(threads int, ports func(*testbed) []int) func(*testbed, *instance, string) ([]string, error) {
+	return func(r *testbed, i *instance, dir string) ([]string, error) {
 		var servers strings.Builder
-		for n, port := range to(r) {
+		for n, port := range ports(r) {
 			fmt.Fprintf(&servers, "  server redis%d 127.0.0.1:%d\n", n, port)
 		}
 		path, err := writeFile(dir, "haproxy.cfg", `global
@@ -192,14 +192,14 @@ frontend redis
   default_backend redis
 backend redis
   balance roundrobin
-%s`, threads, tls.CipherSuiteName(tlsCipher), i.port, i.tlsPort, r.identity.both, &servers)
+%s`, threads, tls.CipherSuiteName(tlsCipher), i.port, i.tlsPort, r.certs.combined, &servers)
 		return []string{"-db", "-f", path}, err
 	}
 }
 
-// nutcracker is twemproxy; it sends all clients' commands over one connection,
+// twemproxySetup is twemproxy; it sends all clients' commands over one connection,
 // its default.
-func nutcracker(r *rig, i *instance, dir string) ([]string, error) {
+func twemproxySetup(r *testbed, i *instance, dir string) ([]string, error) {
 	path, err := writeFile(dir, "nutcracker.yml", `bench:
   listen: 127.0.0.1:%d
   redis: true
@@ -210,13 +210,13 @@ func nutcracker(r *rig, i *instance, dir string) ([]string, error) {
   servers:
    - 127.0.0.1:%d:1
 `, i.port, r.redisPort)
-	return []string{"-c", path, "-a", "127.0.0.1", "-s", fmt.Sprint(i.side), "-p", filepath.Join(dir, "nutcracker.pid")}, err
+	return []string{"-c", path, "-a", "127.0.0.1", "-s", fmt.Sprint(i.metricsPort), "-p", filepath.Join(dir, "nutcracker.pid")}, err
 }
 
-// holdfast asks the rig's Sentinel; nothing but the limit of clients differs
+// holdfastSetup asks the rig's Sentinel; nothing but the limit of clients differs
 // from its defaults.
-func holdfast(mode string) func(*rig, *instance, string) ([]string, error) {
-	return func(r *rig, i *instance, dir string) ([]string, error) {
+func holdfastSetup(mode string) func(*testbed, *instance, string) ([]string, error) {
+	return func(r *testbed, i *instance, dir string) ([]string, error) {
 		path, err := writeFile(dir, "holdfast.yaml", `sentinel:
   addresses: ["127.0.0.1:%d"]
 listeners:
@@ -227,12 +227,12 @@ limits:
 health:
   address: "127.0.0.1:%d"
 `, r.sentinelPort, i.port, masterName, mode,
-			i.tlsPort, masterName, mode, r.identity.cert, r.identity.key, i.side)
+			i.tlsPort, masterName, mode, r.certs.cert, r.certs.key, i.metricsPort)
 		return []string{"run", "-c", path}, err
 	}
 }
 
-func floorArguments(_ *rig, i *instance, _ string) ([]string, error) {
+func floorSetup(_ *testbed, i *instance, _ string) ([]string, error) {
 	return []string{"-floor", fmt.Sprint(i.port)}, nil
 }
 

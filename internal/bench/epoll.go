@@ -22,21 +22,21 @@ import (
 // read and write are recvfrom and sendto, which spare the way through the
 // kernel's file layer.
 
-func read(fd int, p []byte) (int, unix.Errno) {
+func rawRead(fd int, p []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd),
 		uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), 0, 0, 0)
 	return int(n), errno
 }
 
-func write(fd int, p []byte) (int, unix.Errno) {
+func rawWrite(fd int, p []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd),
 		uintptr(unsafe.Pointer(unsafe.SliceData(p))), uintptr(len(p)), unix.MSG_NOSIGNAL, 0, 0)
 	return int(n), errno
 }
 
-// wait is epoll_pwait2, the one whose timeout is in nanoseconds: an open loop
+// epollWait is epoll_pwait2, the one whose timeout is in nanoseconds: an open loop
 // of 10 000 commands a second sleeps for less than a millisecond.
-func wait(epoll int, events []unix.EpollEvent, timeout time.Duration) (int, unix.Errno) {
+func epollWait(epoll int, events []unix.EpollEvent, timeout time.Duration) (int, unix.Errno) {
 	ts := unix.NsecToTimespec(int64(max(timeout, 0)))
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT2, uintptr(epoll),
 		uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)),
@@ -81,10 +81,10 @@ func connect(fd, port int) error {
 	}
 }
 
-// socket is the descriptor of a blocking socket.
-type socket int
+// blockingSocket is the descriptor of a blocking socket.
+type blockingSocket int
 
-func (s socket) Write(p []byte) (int, error) {
+func (s blockingSocket) Write(p []byte) (int, error) {
 	for done := 0; done < len(p); {
 		n, err := unix.Write(int(s), p[done:])
 		if err == unix.EINTR {
@@ -98,7 +98,7 @@ func (s socket) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (s socket) Read(p []byte) (int, error) {
+func (s blockingSocket) Read(p []byte) (int, error) {
 	for {
 		n, err := unix.Read(int(s), p)
 		switch {
@@ -115,8 +115,8 @@ func (s socket) Read(p []byte) (int, error) {
 	}
 }
 
-// receive reads exactly the wanted reply, and names the first bytes that differ.
-func receive(from io.Reader, want []byte) error {
+// expectReply reads exactly the wanted reply, and names the first bytes that differ.
+func expectReply(from io.Reader, want []byte) error {
 	buf := make([]byte, min(len(want), 64<<10))
 	for got := 0; got < len(want); {
 		n, err := from.Read(buf[:min(len(buf), len(want)-got)])
@@ -135,22 +135,22 @@ func receive(from io.Reader, want []byte) error {
 	return nil
 }
 
-// door is where somebody listens.
-type door struct {
+// dialTarget is where somebody listens.
+type dialTarget struct {
 	port int
 	tls  *tls.Config // how it is spoken there; nil: it is not
 }
 
-// ask does one request on a connection of its own.
-func ask(at door, timeout time.Duration, request, want []byte) error {
-	fd, err := dial(at.port, timeout)
+// roundTrip does one request on a connection of its own.
+func roundTrip(target dialTarget, timeout time.Duration, request, want []byte) error {
+	fd, err := dial(target.port, timeout)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	var peer io.ReadWriter = socket(fd)
-	if at.tls != nil {
-		t, err := handshake(socket(fd), at.tls)
+	var peer io.ReadWriter = blockingSocket(fd)
+	if target.tls != nil {
+		t, err := tlsHandshake(blockingSocket(fd), target.tls)
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func ask(at door, timeout time.Duration, request, want []byte) error {
 	if _, err := peer.Write(request); err != nil {
 		return err
 	}
-	return receive(peer, want)
+	return expectReply(peer, want)
 }
 
 // excerpt shows the beginning of what a peer sent.

@@ -24,13 +24,13 @@ func TestMain(m *testing.M) {
 
 // newTestFloor is one that does not run; its listener and epoll are closed by
 // the test's end.
-func newTestFloor(t *testing.T) *floor {
+func newTestFloor(t *testing.T) *floorServer {
 	t.Helper()
 	port, err := redistest.FreePort()
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := newFloor(port)
+	f, err := newFloorServer(port)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,30 +38,30 @@ func newTestFloor(t *testing.T) *floor {
 	return f
 }
 
-func TestFloorAnswersWholeRequestsOnly(t *testing.T) {
+func TestFloorRepliesOnlyToCompleteRequests(t *testing.T) {
 	f := newTestFloor(t)
-	value := string(f.value)
+	value := string(f.getReply)
 	stream := bytes.Join([][]byte{encode("GET", "a"), encode("PING"), encode("SET", "b", "c"), encode("GET", "d")}, nil)
 	want := value + "+PONG\r\n+OK\r\n" + value
-	for cut := range stream {
-		rest, ok := f.answer(stream[:cut])
+	for split := range stream {
+		rest, ok := f.handleRequests(stream[:split])
 		if !ok {
-			t.Fatalf("cut at %d: refused", cut)
+			t.Fatalf("cut at %d: refused", split)
 		}
 		got := string(f.out)
-		if rest, ok = f.answer(append(bytes.Clone(rest), stream[cut:]...)); !ok || len(rest) != 0 {
-			t.Fatalf("cut at %d: %q is left, %v", cut, rest, ok)
+		if rest, ok = f.handleRequests(append(bytes.Clone(rest), stream[split:]...)); !ok || len(rest) != 0 {
+			t.Fatalf("cut at %d: %q is left, %v", split, rest, ok)
 		}
 		if got += string(f.out); got != want {
-			t.Fatalf("cut at %d: %q, want %q", cut, got, want)
+			t.Fatalf("cut at %d: %q, want %q", split, got, want)
 		}
 	}
-	if _, ok := f.answer([]byte("*1\r\n+\r\n")); ok {
+	if _, ok := f.handleRequests([]byte("*1\r\n+\r\n")); ok {
 		t.Error("what is no request was accepted")
 	}
 }
 
-func TestFloorKeepsWhatAClientDoesNotTake(t *testing.T) {
+func TestFloorBuffersUnsentReplies(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -93,18 +93,18 @@ func TestFloorKeepsWhatAClientDoesNotTake(t *testing.T) {
 
 func TestFloorDoesNotAllocate(t *testing.T) {
 	f := newTestFloor(t)
-	batch := classOf("GET", 64, 16).script().batch(0, 16)
-	if n := testing.AllocsPerRun(100, func() { f.answer(batch) }); n != 0 {
+	batch := newTestClass("GET", 64, 16).newScript().batch(0, 16)
+	if n := testing.AllocsPerRun(100, func() { f.handleRequests(batch) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-func BenchmarkFloorAnswer(b *testing.B) {
+func BenchmarkFloorHandleRequests(b *testing.B) {
 	b.ReportAllocs()
-	f := &floor{buf: make([]byte, 256<<10)}
-	_, f.value = getting(64, 0)
-	batch := classOf("GET", 64, 16).script().batch(0, 16)
+	f := &floorServer{buf: make([]byte, 256<<10)}
+	_, f.getReply = getExchange(64, 0)
+	batch := newTestClass("GET", 64, 16).newScript().batch(0, 16)
 	for b.Loop() {
-		f.answer(batch)
+		f.handleRequests(batch)
 	}
 }

@@ -10,9 +10,9 @@ import (
 // A bucket is a 128th of the power of two it lies in, so a quantile is off by
 // less than 0.8 %; what takes longer than about 68 s counts as 68 s.
 const (
-	subBits    = 7
-	topBits    = 36
-	numBuckets = (topBits-subBits-1)<<subBits + 2<<subBits
+	subBucketBits = 7
+	maxValueBits  = 36
+	numBuckets    = (maxValueBits-subBucketBits-1)<<subBucketBits + 2<<subBucketBits
 )
 
 // histogram counts latencies in fixed buckets. It never allocates, so that
@@ -23,26 +23,26 @@ type histogram struct {
 	max    int64 // exact
 }
 
-// bucketOf gives the bucket of a latency in nanoseconds: values under 256 have
+// bucketIndex gives the bucket of a latency in nanoseconds: values under 256 have
 // a bucket each, then every power of two has 128.
-func bucketOf(ns int64) int {
-	v := uint64(min(max(ns, 0), 1<<topBits-1))
-	shift := max(bits.Len64(v)-subBits-1, 0)
-	return shift<<subBits + int(v>>shift)
+func bucketIndex(ns int64) int {
+	v := uint64(min(max(ns, 0), 1<<maxValueBits-1))
+	shift := max(bits.Len64(v)-subBucketBits-1, 0)
+	return shift<<subBucketBits + int(v>>shift)
 }
 
-// middleOf is the value that stands for a bucket.
-func middleOf(bucket int) int64 {
-	if bucket < 2<<subBits {
+// bucketMidpoint is the value that stands for a bucket.
+func bucketMidpoint(bucket int) int64 {
+	if bucket < 2<<subBucketBits {
 		return int64(bucket)
 	}
-	shift := bucket>>subBits - 1
-	low := int64(bucket-shift<<subBits) << shift
+	shift := bucket>>subBucketBits - 1
+	low := int64(bucket-shift<<subBucketBits) << shift
 	return low + int64(1)<<shift/2
 }
 
 func (h *histogram) add(ns int64) {
-	h.counts[bucketOf(ns)]++
+	h.counts[bucketIndex(ns)]++
 	h.total++
 	h.max = max(h.max, ns)
 }
@@ -58,7 +58,7 @@ func (h *histogram) quantile(q float64) time.Duration {
 	for i, n := range h.counts {
 		seen += n
 		if seen >= rank {
-			return time.Duration(min(middleOf(i), h.max))
+			return time.Duration(min(bucketMidpoint(i), h.max))
 		}
 	}
 	return time.Duration(h.max)

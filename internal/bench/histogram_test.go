@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-func TestBucketsAreInOrderAndWithoutGap(t *testing.T) {
+func TestBucketsAreOrderedAndContiguous(t *testing.T) {
 	last := -1
 	for _, ns := range []int64{0, 1, 127, 128, 255, 256, 257, 258, 511, 512, 1023, 1024, 1 << 20, 1<<36 - 1} {
-		b := bucketOf(ns)
+		b := bucketIndex(ns)
 		if b < last || b >= numBuckets {
 			t.Errorf("bucketOf(%d) = %d after %d, of %d", ns, b, last, numBuckets)
 		}
@@ -22,17 +22,17 @@ func TestBucketsAreInOrderAndWithoutGap(t *testing.T) {
 		t.Errorf("the greatest value is in bucket %d of %d", last, numBuckets)
 	}
 	for b := range numBuckets {
-		if got := bucketOf(middleOf(b)); got != b {
-			t.Fatalf("the middle %d of bucket %d is in bucket %d", middleOf(b), b, got)
+		if got := bucketIndex(bucketMidpoint(b)); got != b {
+			t.Fatalf("the middle %d of bucket %d is in bucket %d", bucketMidpoint(b), b, got)
 		}
 	}
 }
 
 func TestBucketsOfValuesOutOfRange(t *testing.T) {
-	if got := bucketOf(-5); got != 0 {
+	if got := bucketIndex(-5); got != 0 {
 		t.Errorf("bucketOf(-5) = %d", got)
 	}
-	if got := bucketOf(math.MaxInt64); got != numBuckets-1 {
+	if got := bucketIndex(math.MaxInt64); got != numBuckets-1 {
 		t.Errorf("bucketOf(MaxInt64) = %d", got)
 	}
 }
@@ -71,7 +71,7 @@ func TestQuantileOfFewValues(t *testing.T) {
 	}
 }
 
-func BenchmarkAdd(b *testing.B) {
+func BenchmarkHistogramAdd(b *testing.B) {
 	var h histogram
 	for i := range b.N {
 		h.add(int64(i) * 17 % 5_000_000)

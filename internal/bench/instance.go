@@ -18,29 +18,29 @@ import (
 // instance is a running endpoint; of direct there is no process but Redis.
 type instance struct {
 	endpoint
-	port    int
-	tlsPort int         // where it speaks TLS, if it does
-	client  *tls.Config // for that port
-	side    int         // where it tells its metrics, if it does
-	proc    *process    // nil: direct
+	port        int
+	tlsPort     int         // where it speaks TLS, if it does
+	clientTLS   *tls.Config // for that port
+	metricsPort int         // where it tells its metrics, if it does
+	proc        *process    // nil: direct
 }
 
-// door is where a class' clients come in.
-func (i *instance) door(c class) door {
+// dialTarget is where a class' clients come in.
+func (i *instance) dialTarget(c class) dialTarget {
 	if c.tls {
-		return door{i.tlsPort, i.client}
+		return dialTarget{i.tlsPort, i.clientTLS}
 	}
-	return door{port: i.port}
+	return dialTarget{port: i.port}
 }
 
-// start runs an endpoint of its own and returns when it answers PING. The
+// startEndpoint runs an endpoint of its own and returns when it answers PING. The
 // caller stops it with rig.stop.
-func (r *rig) start(ctx context.Context, e endpoint) (*instance, error) {
-	i := &instance{endpoint: e, port: r.redisPort, tlsPort: r.redisTLSPort, client: r.identity.client}
-	if e.program == "" {
+func (r *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, error) {
+	i := &instance{endpoint: e, port: r.redisPort, tlsPort: r.redisTLSPort, clientTLS: r.certs.client}
+	if e.binary == "" {
 		return i, nil
 	}
-	for _, port := range []*int{&i.port, &i.tlsPort, &i.side} {
+	for _, port := range []*int{&i.port, &i.tlsPort, &i.metricsPort} {
 		var err error
 		if *port, err = redistest.FreePort(); err != nil {
 			return nil, err
@@ -54,75 +54,75 @@ func (r *rig) start(ctx context.Context, e endpoint) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	if i.proc, err = r.run(append([]string{e.program}, args...)); err != nil {
+	if i.proc, err = r.startProcess(append([]string{e.binary}, args...)); err != nil {
 		return nil, err
 	}
-	if err := i.proc.Await(ctx, i.pong); err != nil {
-		r.stop(i)
+	if err := i.proc.Await(ctx, i.ping); err != nil {
+		r.stopEndpoint(i)
 		return nil, err
 	}
 	return i, nil
 }
 
-// pong asks at every door that there is.
-func (i *instance) pong() error {
+// ping asks at every door that there is.
+func (i *instance) ping() error {
 	for _, c := range []class{{}, {tls: true}} {
-		if c.tls && !i.takes(c) {
+		if c.tls && !i.supports(c) {
 			continue
 		}
-		if err := ask(i.door(c), time.Second, encode("PING"), []byte("+PONG\r\n")); err != nil {
+		if err := roundTrip(i.dialTarget(c), time.Second, encode("PING"), []byte("+PONG\r\n")); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// takes reports whether a class is for this endpoint.
-func (e endpoint) takes(c class) bool { return e.lack(c) == "" }
+// supports reports whether a class is for this endpoint.
+func (e endpoint) supports(c class) bool { return e.skipReason(c) == "" }
 
-// lack is why a class is not for this endpoint, all that there is to say.
-func (e endpoint) lack(c class) string {
+// skipReason is why a class is not for this endpoint, all that there is to say.
+func (e endpoint) skipReason(c class) string {
 	var reasons []string
-	for _, lacks := range e.lacks {
-		if why := lacks(c); why != "" {
-			reasons = append(reasons, why)
+	for _, lacks := range e.skipRules {
+		if reason := lacks(c); reason != "" {
+			reasons = append(reasons, reason)
 		}
 	}
 	return strings.Join(reasons, "; ")
 }
 
-// as is the class as this endpoint answers it.
-func (e endpoint) as(c class) class {
-	c.constant, c.waits = e.constant, e.waits
+// adaptClass is the class as this endpoint answers it.
+func (e endpoint) adaptClass(c class) class {
+	c.constantReply, c.waitReplicas = e.constantReply, e.waitReplicas
 	return c
 }
 
-// verify asks an endpoint for one value of every size and one of every kind of
+// verifyReplies asks an endpoint for one value of every size and one of every kind of
 // command in full, byte for byte, because the generator compares large replies
 // only at their ends.
-func (i *instance) verify(chosen []class) error {
-	for _, c := range chosen {
-		if !i.takes(c) {
+func (i *instance) verifyReplies(selected []class) error {
+	for _, c := range selected {
+		if !i.supports(c) {
 			continue
 		}
-		for _, key := range []int{0, 3, 7, keysFor(c.size) - 1} {
-			request, reply := i.as(c).step(key)
-			if err := ask(i.door(c), connTimeout, request, reply); err != nil {
-				return fmt.Errorf("%s: %s of %d bytes: %w", i.name, c.command, c.size, err)
+		for _, key := range []int{0, 3, 7, keyCount(c.valueSize) - 1} {
+			request, reply := i.adaptClass(c).exchange(key)
+			if err := roundTrip(i.dialTarget(c), connTimeout, request, reply); err != nil {
+				return fmt.Errorf("%s: %s of %d bytes: %w", i.name, c.command, c.valueSize, err)
 			}
 		}
 	}
 	return nil
 }
 
-// mallocsGrain is how many objects mallocs may be off by: the runtime counts small
+// mallocsTolerance is how many objects mallocs may be off by: the runtime counts small
 // ones by the page that they fill, and being asked costs a few thousand.
-const mallocsGrain = 10_000
+const mallocsTolerance = 10_000
 
 // mallocs is how many objects a holdfast has allocated on its heap so far, by
 // its own metrics.
 func (i *instance) mallocs() (float64, error) {
-	_, metrics, err := launch.Get(context.Background(), nil, fmt.Sprintf("http://127.0.0.1:%d/metrics", i.side))
+	_, metrics, err := launch.Get(context.Background(), nil, fmt.Sprintf("http://127.0.0.1:%d/metrics", i.metricsPort))
 	if err != nil {
 		return 0, err
 	}

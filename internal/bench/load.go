@@ -14,98 +14,98 @@ import (
 
 // Bounds of a run.
 const (
-	connTimeout  = 5 * time.Second // to connect
-	drainTimeout = 5 * time.Second // for the answers that are out when the window ends
-	openLoopRoom = 1024            // unanswered commands of one connection in an open loop
-	readRoom     = 256 << 10       // what one read takes at most
+	connTimeout         = 5 * time.Second // to connect
+	drainTimeout        = 5 * time.Second // for the answers that are out when the window ends
+	maxOpenLoopInFlight = 1024            // unanswered commands of one connection in an open loop
+	readBufferSize      = 256 << 10       // what one read takes at most
 )
 
 // conn is one connection of the generator; fd is -1 once it has failed.
 type conn struct {
-	fd     int
-	tls    *sealed // nil: in the clear
-	next   int     // step of the next request
-	reply  cursor  // where its replies are
-	asked  []int64 // ring of the moments that unanswered commands count from
-	head   uint32  // of the oldest in asked
-	tail   uint32  // behind the newest
-	unsent []byte  // what the socket has not taken
+	fd         int
+	tls        *tlsConn    // nil: in the clear
+	nextStep   int         // step of the next request
+	replyPos   replyCursor // where its replies are
+	startTimes []int64     // ring of the moments that unanswered commands count from
+	head       uint32      // of the oldest in asked
+	tail       uint32      // behind the newest
+	unsent     []byte      // what the socket has not taken
 }
 
-func (c *conn) owed() int { return int(c.tail - c.head) }
+func (c *conn) inFlight() int { return int(c.tail - c.head) }
 
 // generator is a single-threaded load generator: one epoll instance, one read
 // buffer, no allocation while it measures but those of crypto/tls. One goroutine
 // owns it.
 type generator struct {
-	script   *script
-	pipeline int
-	gap      float64 // mean nanoseconds between two commands of an open loop; 0: closed loop
-	short    bool    // each batch has a connection of its own, to at
-	at       door
+	script       *script
+	pipeline     int
+	meanInterval float64 // mean nanoseconds between two commands of an open loop; 0: closed loop
+	shortLived   bool    // each batch has a connection of its own, to at
+	target       dialTarget
 
-	epoll   int
-	events  []unix.EpollEvent
-	buf     []byte
-	records []byte // what is received in TLS
-	conns   []conn
-	alive   int
-	start   time.Time
-	random  *rand.Rand
-	due     int64 // when the next command of an open loop has to leave
-	turn    int   // which connection takes it
-	stopped bool  // ask nothing more
+	epoll      int
+	events     []unix.EpollEvent
+	buf        []byte
+	tlsBuf     []byte // what is received in TLS
+	conns      []conn
+	liveConns  int
+	startedAt  time.Time
+	random     *rand.Rand
+	nextSendAt int64 // when the next command of an open loop has to leave
+	nextConn   int   // which connection takes it
+	stopped    bool  // ask nothing more
 
-	latency  histogram
-	answered int64
-	errors   int64
-	fault    string // the first error
+	latency    histogram
+	answered   int64
+	errors     int64
+	firstError string // the first error
 }
 
-// outcome is what one run measured.
-type outcome struct {
-	commands int64 // answered rightly within the window
-	served   int64 // those, and those of measure before and after it
-	errors   int64 // wrong replies, lost connections, commands never answered
-	fault    string
-	usage    usage
-	mallocs  float64 // of a holdfast, for all that were served; beyond mallocsGrain
+// loadResult is what one run measured.
+type loadResult struct {
+	commands      int64 // answered rightly within the window
+	totalCommands int64 // those, and those of measure before and after it
+	errors        int64 // wrong replies, lost connections, commands never answered
+	firstError    string
+	usage         cpuUsage
+	mallocs       float64 // of a holdfast, for all that were served; beyond mallocsTolerance
 
 	p50, p99, p999, max time.Duration
 }
 
 // newGenerator opens all connections of a class. The caller closes the generator.
-func newGenerator(at door, c class) (*generator, error) {
+func newGenerator(target dialTarget, c class) (*generator, error) {
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("epoll_create1: %w", err)
 	}
 	g := &generator{
-		script:   c.script(),
-		pipeline: c.pipeline,
-		short:    c.short,
-		at:       at,
-		epoll:    epoll,
-		events:   make([]unix.EpollEvent, 512),
-		buf:      make([]byte, readRoom),
-		conns:    make([]conn, 0, c.conns),
-		start:    time.Now(),
-		random:   rand.New(rand.NewPCG(1, 2)), // the same arrivals for every endpoint
+		script:     c.newScript(),
+		pipeline:   c.pipeline,
+		shortLived: c.shortLived,
+		target:     target,
+		epoll:      epoll,
+		events:     make([]unix.EpollEvent, 512),
+		buf:        make([]byte, readBufferSize),
+		conns:      make([]conn, 0, c.conns),
+		startedAt:  time.Now(),
+		random:     rand.New(rand.NewPCG(1, 2)), // the same arrivals for every endpoint
 	}
-	if at.tls != nil {
-		g.records = make([]byte, recordsRoom)
+	if target.tls != nil {
+		g.tlsBuf = make([]byte, tlsReadBufferSize)
 	}
-	room := 1
-	for room < c.pipeline {
-		room *= 2
+	ringSize := 1
+	for ringSize < c.pipeline {
+		ringSize *= 2
 	}
 	if c.rate > 0 {
-		g.gap, room = 1e9/c.rate, openLoopRoom
+		g.meanInterval, ringSize = 1e9/c.rate, maxOpenLoopInFlight
 	}
 	for i := range c.conns {
-		g.conns = append(g.conns, conn{next: i * c.pipeline % g.script.steps, asked: make([]int64, room)})
-		g.alive++
-		if err := g.open(i); err != nil {
+		g.conns = append(g.conns, conn{nextStep: i * c.pipeline % g.script.steps, startTimes: make([]int64, ringSize)})
+		g.liveConns++
+		if err := g.connect(i); err != nil {
 			g.close()
 			return nil, fmt.Errorf("connection %d: %w", i+1, err)
 		}
@@ -113,15 +113,15 @@ func newGenerator(at door, c class) (*generator, error) {
 	return g, nil
 }
 
-// open connects; the first reply is that to the next request.
-func (g *generator) open(index int) (err error) {
+// connect connects; the first reply is that to the next request.
+func (g *generator) connect(index int) (err error) {
 	c := &g.conns[index]
-	c.reply = cursor{step: c.next}
-	if c.fd, err = dial(g.at.port, connTimeout); err != nil {
+	c.replyPos = replyCursor{step: c.nextStep}
+	if c.fd, err = dial(g.target.port, connTimeout); err != nil {
 		return err
 	}
-	if g.at.tls != nil {
-		t, err := handshake(socket(c.fd), g.at.tls)
+	if g.target.tls != nil {
+		t, err := tlsHandshake(blockingSocket(c.fd), g.target.tls)
 		if err != nil {
 			return err
 		}
@@ -148,20 +148,20 @@ func (g *generator) close() {
 }
 
 // now is the generator's clock in nanoseconds.
-func (g *generator) now() int64 { return int64(time.Since(g.start)) }
+func (g *generator) now() int64 { return int64(time.Since(g.startedAt)) }
 
-// warm sets everything going and loads the endpoint for a while.
-func (g *generator) warm(ctx context.Context, d time.Duration) error {
-	g.begin()
-	return g.drive(ctx, d)
+// warmUp sets everything going and loads the endpoint for a while.
+func (g *generator) warmUp(ctx context.Context, d time.Duration) error {
+	g.startLoad()
+	return g.runFor(ctx, d)
 }
 
 // measure goes on for settle, then for window, and returns what happened in the
 // window. Faults count from the very first command to the last answer.
-func (g *generator) measure(ctx context.Context, m *meter, settle, window time.Duration) (outcome, error) {
-	var o outcome
+func (g *generator) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error) {
+	var o loadResult
 	served := g.answered
-	if err := g.drive(ctx, settle); err != nil {
+	if err := g.runFor(ctx, settleTime); err != nil {
 		return o, err
 	}
 	before, err := m.read()
@@ -170,7 +170,7 @@ func (g *generator) measure(ctx context.Context, m *meter, settle, window time.D
 	}
 	served = g.answered - served
 	g.latency, g.answered = histogram{}, 0
-	if err := g.drive(ctx, window); err != nil {
+	if err := g.runFor(ctx, window); err != nil {
 		return o, err
 	}
 	after, err := m.read()
@@ -181,36 +181,36 @@ func (g *generator) measure(ctx context.Context, m *meter, settle, window time.D
 	o.p50, o.p99 = g.latency.quantile(0.50), g.latency.quantile(0.99)
 	o.p999, o.max = g.latency.quantile(0.999), time.Duration(g.latency.max)
 	g.drain(ctx)
-	o.served = served + g.answered
-	o.errors, o.fault = g.errors, g.fault
+	o.totalCommands = served + g.answered
+	o.errors, o.firstError = g.errors, g.firstError
 	return o, nil
 }
 
-// begin starts every connection of a closed loop, or the clock of an open one.
-func (g *generator) begin() {
-	g.due = g.now()
-	if g.gap > 0 {
+// startLoad starts every connection of a closed loop, or the clock of an open one.
+func (g *generator) startLoad() {
+	g.nextSendAt = g.now()
+	if g.meanInterval > 0 {
 		return
 	}
 	for i := range g.conns {
-		g.ask(i, g.pipeline, g.now())
+		g.sendBatch(i, g.pipeline, g.now())
 	}
 }
 
-// drive runs rounds for a while. It ends early when no connection is left.
-func (g *generator) drive(ctx context.Context, d time.Duration) error {
-	until := g.now() + int64(d)
-	for g.alive > 0 {
+// runFor runs rounds for a while. It ends early when no connection is left.
+func (g *generator) runFor(ctx context.Context, d time.Duration) error {
+	deadline := g.now() + int64(d)
+	for g.liveConns > 0 {
 		now := g.now()
-		if now >= until {
+		if now >= deadline {
 			break
 		}
-		wake := until
-		if g.gap > 0 {
-			g.askDue(now)
-			wake = min(until, g.due)
+		wakeAt := deadline
+		if g.meanInterval > 0 {
+			g.sendScheduled(now)
+			wakeAt = min(deadline, g.nextSendAt)
 		}
-		if err := g.round(time.Duration(wake - g.now())); err != nil {
+		if err := g.pollOnce(time.Duration(wakeAt - g.now())); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -224,28 +224,28 @@ func (g *generator) drive(ctx context.Context, d time.Duration) error {
 // not weigh on the next, and counts those that never come.
 func (g *generator) drain(ctx context.Context) {
 	g.stopped = true
-	for until := g.now() + int64(drainTimeout); g.now() < until && ctx.Err() == nil; {
-		owed := 0
+	for deadline := g.now() + int64(drainTimeout); g.now() < deadline && ctx.Err() == nil; {
+		inFlight := 0
 		for i := range g.conns {
-			owed += g.conns[i].owed()
+			inFlight += g.conns[i].inFlight()
 		}
-		if owed == 0 {
+		if inFlight == 0 {
 			return
 		}
-		if g.round(50*time.Millisecond) != nil {
+		if g.pollOnce(50*time.Millisecond) != nil {
 			return
 		}
 	}
 	for i := range g.conns {
-		if g.conns[i].owed() > 0 {
-			g.fail(i, fmt.Sprintf("no answer within %v", drainTimeout))
+		if g.conns[i].inFlight() > 0 {
+			g.failConn(i, fmt.Sprintf("no answer within %v", drainTimeout))
 		}
 	}
 }
 
-// round waits for ready connections, at most for 100 ms, and serves each once.
-func (g *generator) round(timeout time.Duration) error {
-	n, errno := wait(g.epoll, g.events, min(timeout, 100*time.Millisecond))
+// pollOnce waits for ready connections, at most for 100 ms, and serves each once.
+func (g *generator) pollOnce(timeout time.Duration) error {
+	n, errno := epollWait(g.epoll, g.events, min(timeout, 100*time.Millisecond))
 	if errno == unix.EINTR {
 		return nil
 	}
@@ -264,65 +264,65 @@ func (g *generator) round(timeout time.Duration) error {
 	return nil
 }
 
-// askDue sends what an open loop owes: arrivals are a Poisson process over all
+// sendScheduled sends what an open loop owes: arrivals are a Poisson process over all
 // connections in turn, and a command counts from when it was due, so neither a
 // slow endpoint nor a late generator hides waiting.
-func (g *generator) askDue(now int64) {
-	for g.due <= now {
-		if c := &g.conns[g.turn]; c.fd >= 0 {
-			if c.owed() == len(c.asked) || len(c.unsent) > 0 {
-				g.fail(g.turn, fmt.Sprintf("takes no more, with %d commands unanswered", c.owed()))
+func (g *generator) sendScheduled(now int64) {
+	for g.nextSendAt <= now {
+		if c := &g.conns[g.nextConn]; c.fd >= 0 {
+			if c.inFlight() == len(c.startTimes) || len(c.unsent) > 0 {
+				g.failConn(g.nextConn, fmt.Sprintf("takes no more, with %d commands unanswered", c.inFlight()))
 			} else {
-				g.ask(g.turn, 1, g.due)
+				g.sendBatch(g.nextConn, 1, g.nextSendAt)
 			}
 		}
-		if g.turn++; g.turn == len(g.conns) {
-			g.turn = 0
+		if g.nextConn++; g.nextConn == len(g.conns) {
+			g.nextConn = 0
 		}
-		g.due += int64(g.random.ExpFloat64() * g.gap)
+		g.nextSendAt += int64(g.random.ExpFloat64() * g.meanInterval)
 	}
 }
 
-// ask sends a batch of n requests, which count from a moment.
-func (g *generator) ask(index, n int, from int64) {
+// sendBatch sends a batch of n requests, which count from a moment.
+func (g *generator) sendBatch(index, n int, from int64) {
 	c := &g.conns[index]
-	mask := uint32(len(c.asked) - 1)
+	mask := uint32(len(c.startTimes) - 1)
 	for range n {
-		c.asked[c.tail&mask] = from
+		c.startTimes[c.tail&mask] = from
 		c.tail++
 	}
-	c.unsent = g.script.batch(c.next, n)
-	c.next = (c.next + n) % g.script.steps
+	c.unsent = g.script.batch(c.nextStep, n)
+	c.nextStep = (c.nextStep + n) % g.script.steps
 	if c.tls != nil {
-		c.unsent = c.tls.seal(c.unsent)
+		c.unsent = c.tls.encrypt(c.unsent)
 	}
 	g.flush(index, false)
 }
 
 // flush writes what the socket takes. waiting: epoll watches for room already.
-func (g *generator) flush(index int, waiting bool) {
+func (g *generator) flush(index int, watchingWrite bool) {
 	c := &g.conns[index]
 	if c.fd < 0 {
 		return
 	}
-	n, errno := write(c.fd, c.unsent)
+	n, errno := rawWrite(c.fd, c.unsent)
 	switch errno {
 	case 0:
 		c.unsent = c.unsent[n:]
 	case unix.EAGAIN, unix.EINTR:
 	default:
-		g.fail(index, "write: "+errno.Error())
+		g.failConn(index, "write: "+errno.Error())
 		return
 	}
 	var err error
 	switch more := len(c.unsent) > 0; {
-	case more && !waiting:
+	case more && !watchingWrite:
 		err = g.register(unix.EPOLL_CTL_MOD, index, unix.EPOLLIN|unix.EPOLLOUT)
-	case !more && waiting:
+	case !more && watchingWrite:
 		err = g.register(unix.EPOLL_CTL_MOD, index, unix.EPOLLIN)
 	}
 	if err != nil {
-		g.fail(index, "epoll_ctl: "+err.Error())
+		g.failConn(index, "epoll_ctl: "+err.Error())
 	}
 }
 
@@ -333,77 +333,77 @@ func (g *generator) receive(index int) {
 	if c.fd < 0 {
 		return
 	}
-	n, why := g.take(c)
-	if why != "" {
-		g.fail(index, why)
+	n, reason := g.readPlaintext(c)
+	if reason != "" {
+		g.failConn(index, reason)
 	}
 	if n == 0 {
 		return
 	}
 	now := g.now()
-	done, ok := g.script.match(&c.reply, g.buf[:n], c.owed())
-	mask := uint32(len(c.asked) - 1)
+	done, ok := g.script.match(&c.replyPos, g.buf[:n], c.inFlight())
+	mask := uint32(len(c.startTimes) - 1)
 	for range done {
-		g.latency.add(now - c.asked[c.head&mask])
+		g.latency.add(now - c.startTimes[c.head&mask])
 		c.head++
 	}
 	g.answered += int64(done)
 	if !ok {
-		g.fail(index, "wrong reply, in "+excerpt(g.buf[:n]))
+		g.failConn(index, "wrong reply, in "+excerpt(g.buf[:n]))
 		return
 	}
-	if c.owed() > 0 || g.gap > 0 || g.stopped {
+	if c.inFlight() > 0 || g.meanInterval > 0 || g.stopped {
 		return
 	}
-	if g.short {
+	if g.shortLived {
 		unix.Close(c.fd)
-		if err := g.open(index); err != nil {
-			g.fail(index, err.Error())
+		if err := g.connect(index); err != nil {
+			g.failConn(index, err.Error())
 			return
 		}
 	}
-	g.ask(index, g.pipeline, now) // so the latency of a short one has its connecting in it
+	g.sendBatch(index, g.pipeline, now) // so the latency of a short one has its connecting in it
 }
 
-// take reads once and puts what came into g.buf, in the clear; why is what failed.
+// readPlaintext reads once and puts what came into g.buf, in the clear; why is what failed.
 // It may be nothing: half a record of TLS has no content yet.
-func (g *generator) take(c *conn) (n int, why string) {
-	into := g.buf
+func (g *generator) readPlaintext(c *conn) (n int, reason string) {
+	dst := g.buf
 	if c.tls != nil {
-		into = g.records
+		dst = g.tlsBuf
 	}
-	n, errno := read(c.fd, into)
+	n, errno := rawRead(c.fd, dst)
 	switch {
 	case errno == unix.EAGAIN || errno == unix.EINTR:
 		return 0, ""
 	case errno != 0:
 		return 0, "read: " + errno.Error()
 	case n == 0:
-		return 0, closed
+		return 0, closedByEndpoint
 	case c.tls == nil:
 		return n, ""
 	}
-	n, err := c.tls.unseal(into[:n], g.buf)
+	n, err := c.tls.decrypt(dst[:n], g.buf)
 	switch err {
 	case nil:
 		return n, ""
 	case io.EOF:
-		return 0, closed
+		return 0, closedByEndpoint
 	}
 	return 0, "TLS: " + err.Error()
 }
 
-const closed = "closed by the endpoint"
+const closedByEndpoint = "closed by the endpoint"
 
-// fail gives a connection up: behind a wrong reply nothing can be believed.
+// failConn gives a connection up: behind a wrong reply nothing can be believed.
 // Each command it still owes an answer to is an error, and at least one.
-func (g *generator) fail(index int, why string) {
+func (g *generator) failConn(index int, reason string) {
 	c := &g.conns[index]
-	g.errors += int64(max(c.owed(), 1))
-	if g.fault == "" {
-		g.fault = why
+	g.errors += int64(max(c.inFlight(), 1))
+	if g.firstError == "" {
+		g.firstError = reason
 	}
 	unix.Close(c.fd)
 	c.fd, c.head, c.unsent = -1, c.tail, nil
-	g.alive--
+	g.liveConns--
 }

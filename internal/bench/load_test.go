@@ -19,37 +19,37 @@ import (
 	"holdfast/internal/suite"
 )
 
-// answers serves the test's connections: it reads a class' requests, which are all
+// startFakeServer serves the test's connections: it reads a class' requests, which are all
 // of one length, and lets a function write what comes back.
-func answers(t *testing.T, c class, reply func(w io.Writer, request []byte) error) door {
+func startFakeServer(t *testing.T, c class, reply func(w io.Writer, request []byte) error) dialTarget {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
-	at := door{port: l.Addr().(*net.TCPAddr).Port}
+	target := dialTarget{port: l.Addr().(*net.TCPAddr).Port}
 	if c.tls {
-		l, at.tls = secretly(t, l, tls.VersionTLS13)
+		l, target.tls = newTLSListener(t, l, tls.VersionTLS13)
 	}
-	request, _ := c.step(0)
-	go accept(l, len(request), reply)
-	return at
+	request, _ := c.exchange(0)
+	go acceptLoop(l, len(request), reply)
+	return target
 }
 
-// accept ends with the listener.
-func accept(l net.Listener, requestLen int, reply func(w io.Writer, request []byte) error) {
+// acceptLoop ends with the listener.
+func acceptLoop(l net.Listener, requestLen int, reply func(w io.Writer, request []byte) error) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
 			return
 		}
-		go serve(conn, requestLen, reply)
+		go serveConn(conn, requestLen, reply)
 	}
 }
 
-// serve ends when the client closes or reply fails.
-func serve(conn net.Conn, requestLen int, reply func(w io.Writer, request []byte) error) {
+// serveConn ends when the client closes or reply fails.
+func serveConn(conn net.Conn, requestLen int, reply func(w io.Writer, request []byte) error) {
 	defer conn.Close()
 	in, out := bufio.NewReader(conn), bufio.NewWriter(conn)
 	defer out.Flush()
@@ -67,11 +67,11 @@ func serve(conn net.Conn, requestLen int, reply func(w io.Writer, request []byte
 	}
 }
 
-// right answers every GET as Redis would.
-func right(c class) func(io.Writer, []byte) error {
+// correctReplies answers every GET as Redis would.
+func correctReplies(c class) func(io.Writer, []byte) error {
 	known := map[string][]byte{}
-	for key := range keysFor(c.size) {
-		request, reply := c.step(key)
+	for key := range keyCount(c.valueSize) {
+		request, reply := c.exchange(key)
 		known[string(request)] = reply
 	}
 	return func(w io.Writer, request []byte) error {
@@ -80,25 +80,25 @@ func right(c class) func(io.Writer, []byte) error {
 	}
 }
 
-func measured(t *testing.T, c class, reply func(io.Writer, []byte) error) outcome {
+func measureFakeServer(t *testing.T, c class, reply func(io.Writer, []byte) error) loadResult {
 	t.Helper()
-	at := answers(t, c, reply)
-	return worked(t, 50*time.Millisecond, func(window time.Duration) (outcome, error) {
-		g, err := newGenerator(at, c)
+	target := startFakeServer(t, c, reply)
+	return measureUntilProgress(t, 50*time.Millisecond, func(window time.Duration) (loadResult, error) {
+		g, err := newGenerator(target, c)
 		if err != nil {
-			return outcome{}, err
+			return loadResult{}, err
 		}
 		defer g.close()
-		if err := g.warm(t.Context(), 10*time.Millisecond); err != nil {
-			return outcome{}, err
+		if err := g.warmUp(t.Context(), 10*time.Millisecond); err != nil {
+			return loadResult{}, err
 		}
-		return g.measure(t.Context(), &meter{redis: os.Getpid()}, 10*time.Millisecond, window)
+		return g.measure(t.Context(), &cpuMeter{redisPID: os.Getpid()}, 10*time.Millisecond, window)
 	})
 }
 
-// worked measures in ever longer windows, at first in that of the length given, until one is long
+// measureUntilProgress measures in ever longer windows, at first in that of the length given, until one is long
 // enough for a command on a machine that is busy with other things.
-func worked(t *testing.T, window time.Duration, measure func(time.Duration) (outcome, error)) outcome {
+func measureUntilProgress(t *testing.T, window time.Duration, measure func(time.Duration) (loadResult, error)) loadResult {
 	t.Helper()
 	for ; ; window *= 2 {
 		o, err := measure(window)
@@ -111,18 +111,18 @@ func worked(t *testing.T, window time.Duration, measure func(time.Duration) (out
 	}
 }
 
-func TestGeneratorCountsRightAnswers(t *testing.T) {
+func TestGeneratorCountsCorrectReplies(t *testing.T) {
 	for _, c := range []class{
-		get("", "", 64, 1, 1), get("", "", 64, 20, 16), get("", "", 64<<10, 5, 1), get("", "", 1<<20, 2, 3),
-		{command: "SET", size: 64, conns: 3, pipeline: 1},
-		{command: "SET", size: 1 << 20, conns: 2, pipeline: 4}, // more than a socket takes at once
-		{command: "GET", size: 64, conns: 7, pipeline: 1, rate: 2000},
-		{command: "GET", size: 64, conns: 20, pipeline: 16, tls: true}, {command: "GET", size: 1 << 20, conns: 2, pipeline: 3, tls: true},
-		{command: "SET", size: 1 << 20, conns: 2, pipeline: 4, tls: true}, {command: "GET", size: 64, conns: 7, pipeline: 1, rate: 2000, tls: true},
+		getClass("", "", 64, 1, 1), getClass("", "", 64, 20, 16), getClass("", "", 64<<10, 5, 1), getClass("", "", 1<<20, 2, 3),
+		{command: "SET", valueSize: 64, conns: 3, pipeline: 1},
+		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4}, // more than a socket takes at once
+		{command: "GET", valueSize: 64, conns: 7, pipeline: 1, rate: 2000},
+		{command: "GET", valueSize: 64, conns: 20, pipeline: 16, tls: true}, {command: "GET", valueSize: 1 << 20, conns: 2, pipeline: 3, tls: true},
+		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4, tls: true}, {command: "GET", valueSize: 64, conns: 7, pipeline: 1, rate: 2000, tls: true},
 	} {
-		o := measured(t, c, right(c))
-		if o.errors != 0 || o.commands == 0 || o.served < o.commands {
-			t.Errorf("%+v: %d commands of %d served, %d errors: %s", c, o.commands, o.served, o.errors, o.fault)
+		o := measureFakeServer(t, c, correctReplies(c))
+		if o.errors != 0 || o.commands == 0 || o.totalCommands < o.commands {
+			t.Errorf("%+v: %d commands of %d served, %d errors: %s", c, o.commands, o.totalCommands, o.errors, o.firstError)
 		}
 		if o.p50 <= 0 || o.p99 < o.p50 || o.max < o.p99 || o.usage.wall < 50*time.Millisecond {
 			t.Errorf("%+v: p50 %v, p99 %v, max %v in %v", c, o.p50, o.p99, o.max, o.usage.wall)
@@ -130,7 +130,7 @@ func TestGeneratorCountsRightAnswers(t *testing.T) {
 	}
 }
 
-func TestGeneratorNamesFaults(t *testing.T) {
+func TestGeneratorReportsErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
 		reply      func(io.Writer, []byte) error
@@ -145,53 +145,53 @@ func TestGeneratorNamesFaults(t *testing.T) {
 			return io.EOF
 		}},
 	} {
-		for _, load := range []class{get("", "", 64, 4, 2), overTLS(get("", "", 64, 4, 2))} {
+		for _, load := range []class{getClass("", "", 64, 4, 2), withTLS(getClass("", "", 64, 4, 2))} {
 			t.Run(fmt.Sprintf("%s, TLS %v", c.name, load.tls), func(t *testing.T) {
-				o := measured(t, load, c.reply)
-				if o.commands != 0 || o.errors < 4 || !strings.Contains(o.fault, c.want) {
-					t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.fault)
+				o := measureFakeServer(t, load, c.reply)
+				if o.commands != 0 || o.errors < 4 || !strings.Contains(o.firstError, c.want) {
+					t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.firstError)
 				}
 			})
 		}
 	}
 }
 
-func TestGeneratorCountsWhatIsNeverAnswered(t *testing.T) {
+func TestGeneratorCountsUnansweredCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for the answers' time limit")
 	}
-	o := measured(t, get("", "", 64, 3, 2), func(io.Writer, []byte) error { return nil })
-	if o.commands != 0 || o.errors != 6 || !strings.Contains(o.fault, "no answer within") {
-		t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.fault)
+	o := measureFakeServer(t, getClass("", "", 64, 3, 2), func(io.Writer, []byte) error { return nil })
+	if o.commands != 0 || o.errors != 6 || !strings.Contains(o.firstError, "no answer within") {
+		t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.firstError)
 	}
 }
 
-func TestGeneratorEndsWithItsContext(t *testing.T) {
-	c := get("", "", 64, 2, 1)
-	g, err := newGenerator(answers(t, c, right(c)), c)
+func TestGeneratorStopsOnContextCancel(t *testing.T) {
+	c := getClass("", "", 64, 2, 1)
+	g, err := newGenerator(startFakeServer(t, c, correctReplies(c)), c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer g.close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := g.warm(ctx, time.Hour); err != context.Canceled {
+	if err := g.warmUp(ctx, time.Hour); err != context.Canceled {
 		t.Errorf("warm: %v", err)
 	}
-	if _, err := g.measure(ctx, &meter{redis: os.Getpid()}, time.Hour, time.Hour); err != context.Canceled {
+	if _, err := g.measure(ctx, &cpuMeter{redisPID: os.Getpid()}, time.Hour, time.Hour); err != context.Canceled {
 		t.Errorf("measure: %v", err)
 	}
 }
 
-func TestIdleConnectionsThatAreRefused(t *testing.T) {
-	const taken = 150
-	served := make(chan struct{}, taken)
+func TestOpenIdleReportsRefusedConnections(t *testing.T) {
+	const maxAccepted = 150
+	served := make(chan struct{}, maxAccepted)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	go accept(l, len(encode("PING")), func(w io.Writer, _ []byte) error {
+	go acceptLoop(l, len(encode("PING")), func(w io.Writer, _ []byte) error {
 		select {
 		case served <- struct{}{}:
 			_, err := io.WriteString(w, "+PONG\r\n")
@@ -202,13 +202,13 @@ func TestIdleConnectionsThatAreRefused(t *testing.T) {
 	})
 	fds, err := openIdle(t.Context(), l.Addr().(*net.TCPAddr).Port, 300)
 	closeAll(fds)
-	if len(fds) < 100 || len(fds) > taken || err == nil || !strings.Contains(err.Error(), "closed after 0 of 7 bytes") {
+	if len(fds) < 100 || len(fds) > maxAccepted || err == nil || !strings.Contains(err.Error(), "closed after 0 of 7 bytes") {
 		t.Errorf("%d connections, %v", len(fds), err)
 	}
 }
 
-// TestRig starts the real things, as far as they are installed.
-func TestRig(t *testing.T) {
+// TestInstalledEndpoints starts the real things, as far as they are installed.
+func TestInstalledEndpoints(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -218,13 +218,13 @@ func TestRig(t *testing.T) {
 		}
 		t.Skip(err)
 	}
-	chosen := []class{
-		get("small", "", 64, 5, 1), get("big", "", 64<<10, 2, 1),
-		{command: "SET", size: 64, conns: 2, pipeline: 1}, {command: mixed, size: 64, conns: 4, pipeline: 1},
-		overTLS(get("small", "", 64, 5, 1)), overTLS(get("big", "", 64<<10, 2, 1)),
-		{command: "GET", size: 64, conns: 3, pipeline: 1, short: true}, {command: "GET", size: 64, conns: 3, pipeline: 1, program: true},
+	selected := []class{
+		getClass("small", "", 64, 5, 1), getClass("big", "", 64<<10, 2, 1),
+		{command: "SET", valueSize: 64, conns: 2, pipeline: 1}, {command: mixedCommands, valueSize: 64, conns: 4, pipeline: 1},
+		withTLS(getClass("small", "", 64, 5, 1)), withTLS(getClass("big", "", 64<<10, 2, 1)),
+		{command: "GET", valueSize: 64, conns: 3, pipeline: 1, shortLived: true}, {command: "GET", valueSize: 64, conns: 3, pipeline: 1, useGoRedis: true},
 	}
-	r, err := newRig(t.Context(), "redis-server", chosen)
+	r, err := newTestbed(t.Context(), "redis-server", selected)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,18 +233,18 @@ func TestRig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ends, missing, err := chooseEndpoints(endpointTable("/nonexistent/holdfast", "", self), "")
+	endpoints, skipped, err := selectEndpoints(allEndpoints("/nonexistent/holdfast", "", self), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Log(missing)
-	ends = slices.DeleteFunc(ends, func(e endpoint) bool { return !slices.ContainsFunc(chosen, e.takes) })
-	for _, e := range ends {
+	t.Log(skipped)
+	endpoints = slices.DeleteFunc(endpoints, func(e endpoint) bool { return !slices.ContainsFunc(selected, e.supports) })
+	for _, e := range endpoints {
 		t.Run(e.name, func(t *testing.T) {
-			if e.program != "" && e.program != self {
-				suite.FullOnly(t, "needs "+e.program)
+			if e.binary != "" && e.binary != self {
+				suite.FullOnly(t, "needs "+e.binary)
 			}
-			testEndpoint(t, r, e, chosen)
+			testEndpoint(t, r, e, selected)
 		})
 	}
 	if i := len(r.running); i != 2 {
@@ -252,33 +252,33 @@ func TestRig(t *testing.T) {
 	}
 }
 
-func testEndpoint(t *testing.T, r *rig, e endpoint, chosen []class) {
-	i, err := r.start(t.Context(), e)
+func testEndpoint(t *testing.T, r *testbed, e endpoint, selected []class) {
+	i, err := r.startEndpoint(t.Context(), e)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.stop(i)
-	if err := i.verify(chosen); err != nil {
+	defer r.stopEndpoint(i)
+	if err := i.verifyReplies(selected); err != nil {
 		t.Error(err)
 	}
-	for _, c := range chosen {
-		if !e.takes(c) {
+	for _, c := range selected {
+		if !e.supports(c) {
 			continue
 		}
-		o := worked(t, 20*time.Millisecond, func(window time.Duration) (outcome, error) { return r.measureBusy(t.Context(), i, c, window) })
+		o := measureUntilProgress(t, 20*time.Millisecond, func(window time.Duration) (loadResult, error) { return r.measureBusy(t.Context(), i, c, window) })
 		if o.errors > 0 || o.commands == 0 || i.proc != nil && o.usage.proxy <= 0 {
 			t.Errorf("%s, %+v: %+v", e.name, c, o)
 		}
-		if throughRedis := !e.constant; throughRedis && o.usage.redis <= 0 {
+		if throughRedis := !e.constantReply; throughRedis && o.usage.redis <= 0 {
 			t.Errorf("%s: Redis did nothing", e.name)
 		}
 	}
 	idle := idleClass("", 200)
-	if !e.takes(idle) {
+	if !e.supports(idle) {
 		return
 	}
 	cost, err := r.measureIdle(t.Context(), e, idle, 20*time.Millisecond)
-	if err != nil || cost.opened != 200 || cost.busy.errors > 0 || cost.still.wall < time.Second {
+	if err != nil || cost.opened != 200 || cost.busyResult.errors > 0 || cost.idleUsage.wall < time.Second {
 		t.Errorf("%s: %+v, %v", e.name, cost, err)
 	}
 }

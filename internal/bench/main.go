@@ -52,7 +52,7 @@ func main() {
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err = bench(ctx, o)
+	err = runBench(ctx, o)
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
@@ -70,26 +70,26 @@ type options struct {
 	rounds    int
 	classes   []class
 	endpoints []endpoint
-	missing   []string // endpoints that are left out, and why
-	json      string
+	skipped   []string // endpoints that are left out, and why
+	jsonPath  string
 	reload    bool   // measure what a reload costs, and nothing else
-	floor     string // port; not empty: be that server
+	floorPort string // port; not empty: be that server
 }
 
 func parseFlags(args []string) (options, error) {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	binary := f.String("holdfast", "bin/holdfast", "the holdfast `program`")
-	older := f.String("before", "", "another holdfast `program`, to compare with in every class as the endpoint "+before)
+	beforeBinary := f.String("before", "", "another holdfast `program`, to compare with in every class as the endpoint "+epBefore)
 	f.StringVar(&o.server, "redis", "redis-server", "the redis-server `program`; Sentinel is the same")
 	f.DurationVar(&o.window, "duration", time.Second, "how long to measure one endpoint in one round, after a quarter of it to warm up")
 	f.IntVar(&o.rounds, "rounds", 5, "how often all endpoints are measured; idle classes run once")
 	quick := f.Bool("quick", false, "1 round of 200 ms: shows that everything works, not how fast it is")
 	classList := f.String("classes", "", "comma `list`, of "+classNames())
-	endpointList := f.String("endpoints", "", "comma `list`, of "+endpointNames(endpointTable("", "", "")))
+	endpointList := f.String("endpoints", "", "comma `list`, of "+endpointNames(allEndpoints("", "", "")))
 	f.BoolVar(&o.reload, "reload", false, "instead, what a reload costs 100, 1 000 and 10 000 clients")
-	f.StringVar(&o.json, "json", "", "write the figures of every run to this `file`, anew after each class")
-	f.StringVar(&o.floor, "floor", "", "measure nothing, answer a constant on this `port`: this is how the endpoint floor runs")
+	f.StringVar(&o.jsonPath, "json", "", "write the figures of every run to this `file`, anew after each class")
+	f.StringVar(&o.floorPort, "floor", "", "measure nothing, answer a constant on this `port`: this is how the endpoint floor runs")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -106,23 +106,23 @@ func parseFlags(args []string) (options, error) {
 	if err != nil {
 		return o, err
 	}
-	if o.classes, err = chooseClasses(*classList); err != nil {
+	if o.classes, err = selectClasses(*classList); err != nil {
 		return o, err
 	}
-	o.endpoints, o.missing, err = chooseEndpoints(endpointTable(*binary, *older, self), *endpointList)
+	o.endpoints, o.skipped, err = selectEndpoints(allEndpoints(*binary, *beforeBinary, self), *endpointList)
 	return o, err
 }
 
-// expected is about how long everything takes, opening and settling of
+// estimatedDuration is about how long everything takes, opening and settling of
 // connections included.
-func (o options) expected() time.Duration {
+func (o options) estimatedDuration() time.Duration {
 	var sum time.Duration
 	for _, c := range o.classes {
 		for _, e := range o.endpoints {
 			switch {
-			case !e.takes(c):
-			case c.idle > 0:
-				sum += 2*o.window*5/4 + 4*time.Second + time.Duration(c.idle)*100*time.Microsecond
+			case !e.supports(c):
+			case c.idleConns > 0:
+				sum += 2*o.window*5/4 + 4*time.Second + time.Duration(c.idleConns)*100*time.Microsecond
 			default:
 				sum += time.Duration(o.rounds) * (o.window*5/4 + 20*time.Millisecond)
 			}
@@ -131,18 +131,18 @@ func (o options) expected() time.Duration {
 	return sum
 }
 
-// bench runs everything that was chosen and ends what it started.
-func bench(ctx context.Context, o options) error {
-	if o.floor != "" {
-		return serveFloor(o.floor)
+// runBench runs everything that was chosen and ends what it started.
+func runBench(ctx context.Context, o options) error {
+	if o.floorPort != "" {
+		return serveFloor(o.floorPort)
 	}
-	for _, m := range o.missing {
+	for _, m := range o.skipped {
 		fmt.Fprintln(os.Stderr, "bench:", m)
 	}
-	if err := prepare(); err != nil {
+	if err := tuneProcess(); err != nil {
 		return err
 	}
-	r, err := newRig(ctx, o.server, o.classes)
+	r, err := newTestbed(ctx, o.server, o.classes)
 	if err != nil {
 		return err
 	}
@@ -150,38 +150,38 @@ func bench(ctx context.Context, o options) error {
 	if o.reload {
 		return measureReloads(ctx, r, o, os.Stdout)
 	}
-	instances, err := startAll(ctx, r, o)
+	instances, err := startEndpoints(ctx, r, o)
 	if err != nil {
 		return err
 	}
 	rep := newReport(o)
-	rep.header(os.Stdout, o)
+	rep.writeHeader(os.Stdout, o)
 	for _, c := range o.classes {
-		if err := rep.measure(ctx, r, c, o.rounds, o.window, instances); err != nil {
+		if err := rep.measureClass(ctx, r, c, o.rounds, o.window, instances); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
-		if err := rep.table(c, o.endpoints).write(os.Stdout); err != nil {
+		if err := rep.classTable(c, o.endpoints).write(os.Stdout); err != nil {
 			return err
 		}
-		if o.json == "" {
+		if o.jsonPath == "" {
 			continue
 		}
-		if err := rep.save(o.json); err != nil {
+		if err := rep.save(o.jsonPath); err != nil {
 			return err
 		}
 	}
 	if err := rep.targetTable().write(os.Stdout); err != nil {
 		return err
 	}
-	if n := rep.errors(); n > 0 {
+	if n := rep.errorCount(); n > 0 {
 		return fmt.Errorf("%d errors: the figures of those runs are not to be believed", n)
 	}
 	return nil
 }
 
-// prepare raises the limit of descriptors, which our processes inherit: a
+// tuneProcess raises the limit of descriptors, which our processes inherit: a
 // pass-through proxy needs two per client.
-func prepare() error {
+func tuneProcess() error {
 	// An open loop sleeps for microseconds; by default the kernel adds up to 50.
 	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("timer slack: %w", err)
@@ -202,19 +202,19 @@ func prepare() error {
 	return nil
 }
 
-// startAll runs all endpoints that a class is for side by side, and has each show
+// startEndpoints runs all endpoints that a class is for side by side, and has each show
 // that it gives the right answers.
-func startAll(ctx context.Context, r *rig, o options) ([]*instance, error) {
+func startEndpoints(ctx context.Context, r *testbed, o options) ([]*instance, error) {
 	var all []*instance
 	for _, e := range o.endpoints {
-		if !slices.ContainsFunc(o.classes, e.takes) {
+		if !slices.ContainsFunc(o.classes, e.supports) {
 			continue
 		}
-		i, err := r.start(ctx, e)
+		i, err := r.startEndpoint(ctx, e)
 		if err != nil {
 			return nil, err
 		}
-		if err := i.verify(o.classes); err != nil {
+		if err := i.verifyReplies(o.classes); err != nil {
 			return nil, err
 		}
 		all = append(all, i)
@@ -222,19 +222,19 @@ func startAll(ctx context.Context, r *rig, o options) ([]*instance, error) {
 	return all, nil
 }
 
-// measure runs all rounds of one class. Every round begins with another
+// measureClass runs all rounds of one class. Every round begins with another
 // endpoint, so that none always follows the same neighbour.
-func (r *report) measure(ctx context.Context, rig *rig, c class, rounds int, window time.Duration, instances []*instance) error {
-	if c.idle > 0 {
+func (r *report) measureClass(ctx context.Context, bed *testbed, c class, rounds int, window time.Duration, instances []*instance) error {
+	if c.idleConns > 0 {
 		rounds = 1
 	}
 	for round := range rounds {
 		for k := range instances {
 			i := instances[(k+round)%len(instances)]
-			if !i.takes(c) {
+			if !i.supports(c) {
 				continue
 			}
-			a, err := measureOnce(ctx, rig, c, i, round, window)
+			a, err := measureOnce(ctx, bed, c, i, round, window)
 			if err != nil {
 				return fmt.Errorf("%s: %w", i.name, err)
 			}
@@ -244,14 +244,14 @@ func (r *report) measure(ctx context.Context, rig *rig, c class, rounds int, win
 	return nil
 }
 
-func measureOnce(ctx context.Context, rig *rig, c class, i *instance, round int, window time.Duration) (run, error) {
-	if c.idle == 0 {
-		o, err := rig.measureBusy(ctx, i, c, window)
-		return newRun(c, i.endpoint, round, o), err
+func measureOnce(ctx context.Context, bed *testbed, c class, i *instance, round int, window time.Duration) (runRecord, error) {
+	if c.idleConns == 0 {
+		o, err := bed.measureBusy(ctx, i, c, window)
+		return newRunRecord(c, i.endpoint, round, o), err
 	}
-	cost, err := rig.measureIdle(ctx, i.endpoint, c, window)
-	a := newRun(c, i.endpoint, round, cost.busy)
-	a.Idle = newIdle(i.endpoint, cost)
+	cost, err := bed.measureIdle(ctx, i.endpoint, c, window)
+	a := newRunRecord(c, i.endpoint, round, cost.busyResult)
+	a.Idle = newIdleRecord(i.endpoint, cost)
 	return a, err
 }
 
@@ -259,22 +259,22 @@ func newReport(o options) *report {
 	rep := &report{
 		When: time.Now().UTC(), Cores: runtime.NumCPU(),
 		Window: o.window.Seconds(), Rounds: o.rounds,
-		Versions: map[string]string{"redis": version(o.server, "--version")},
+		Versions: map[string]string{"redis": versionOf(o.server, "--version")},
 	}
 	var u unix.Utsname
 	if unix.Uname(&u) == nil {
 		rep.Kernel = unix.ByteSliceToString(u.Release[:])
 	}
 	for _, e := range o.endpoints {
-		if e.version != nil {
-			rep.Versions[e.name] = version(e.program, e.version...)
+		if e.versionArgs != nil {
+			rep.Versions[e.name] = versionOf(e.binary, e.versionArgs...)
 		}
 	}
 	return rep
 }
 
-// version is the first line that a program says of itself.
-func version(program string, args ...string) string {
+// versionOf is the first line that a program says of itself.
+func versionOf(program string, args ...string) string {
 	out, err := exec.Command(program, args...).CombinedOutput()
 	line, _, _ := strings.Cut(string(out), "\n")
 	if line == "" && err != nil {
@@ -283,10 +283,10 @@ func version(program string, args ...string) string {
 	return line
 }
 
-// header says what the tables cannot.
-func (r *report) header(w io.Writer, o options) {
+// writeHeader says what the tables cannot.
+func (r *report) writeHeader(w io.Writer, o options) {
 	fmt.Fprintf(w, "%s, Linux %s, %d cores; rounds of %v s: %d, medians; ratios are taken within a round. About %v.\n",
-		r.When.Format(time.DateTime), r.Kernel, r.Cores, r.Window, r.Rounds, o.expected().Round(time.Second))
+		r.When.Format(time.DateTime), r.Kernel, r.Cores, r.Window, r.Rounds, o.estimatedDuration().Round(time.Second))
 	fmt.Fprintf(w, "CPU time: the processes' CPU clocks, in the window of the measured commands.\n"+
 		"cores: used in that window; generator near 1: it is the limit; foreign: by processes that are not ours.\n")
 	fmt.Fprintf(w, "redis: %s\n", r.Versions["redis"])

@@ -13,18 +13,18 @@ import (
 	"time"
 )
 
-// outcomeOf is a run of one second.
-func outcomeOf(commands int64, proxy time.Duration) outcome {
-	return outcome{commands: commands, served: commands, mallocs: float64(commands) / 4, p50: 500 * time.Microsecond,
-		usage: usage{wall: time.Second, proxy: proxy, redis: 400 * time.Millisecond, generator: 250 * time.Millisecond}}
+// oneSecondResult is a run of one second.
+func oneSecondResult(commands int64, proxy time.Duration) loadResult {
+	return loadResult{commands: commands, totalCommands: commands, mallocs: float64(commands) / 4, p50: 500 * time.Microsecond,
+		usage: cpuUsage{wall: time.Second, proxy: proxy, redis: 400 * time.Millisecond, generator: 250 * time.Millisecond}}
 }
 
-// cell is what stands in a class' table; of rows of one name the nth (from 0).
-func cell(t *testing.T, tab table, endpoint, name string, nth int) string {
+// tableCell is what stands in a class' table; of rows of one name the nth (from 0).
+func tableCell(t *testing.T, tab table, endpoint, name string, nth int) string {
 	t.Helper()
-	column := slices.Index(tab.head, endpoint)
+	column := slices.Index(tab.header, endpoint)
 	if column < 0 {
-		t.Fatalf("no column %q in %q", endpoint, tab.head)
+		t.Fatalf("no column %q in %q", endpoint, tab.header)
 	}
 	for _, row := range tab.rows {
 		if strings.TrimSpace(row[0]) != name {
@@ -41,67 +41,67 @@ func cell(t *testing.T, tab table, endpoint, name string, nth int) string {
 
 func TestReportTakesRatiosWithinARound(t *testing.T) {
 	c := classes[1]
-	ends := []endpoint{{name: direct}, {name: haproxy1, program: "x"}, {name: shared, program: "x", holdfast: true}}
+	endpoints := []endpoint{{name: epDirect}, {name: epHAProxy1, binary: "x"}, {name: epShared, binary: "x", isHoldfast: true}}
 	var r report
 	// The machine is twice as slow in round 1, for all alike, and in round 2 holdfast has an error.
 	for round, slow := range []int64{1, 2, 1} {
 		used := time.Duration(slow) * time.Second / 2
 		r.Runs = append(r.Runs,
-			newRun(c, ends[0], round, outcomeOf(100_000/slow, 0)),
-			newRun(c, ends[1], round, outcomeOf(50_000/slow, used)),
-			newRun(c, ends[2], round, outcomeOf(80_000/slow, used)))
+			newRunRecord(c, endpoints[0], round, oneSecondResult(100_000/slow, 0)),
+			newRunRecord(c, endpoints[1], round, oneSecondResult(50_000/slow, used)),
+			newRunRecord(c, endpoints[2], round, oneSecondResult(80_000/slow, used)))
 	}
-	r.Runs[8].Errors, r.Runs[8].Fault = 2, "closed"
-	barred := endpoint{name: "barred", lacks: []func(class) string{
+	r.Runs[8].Errors, r.Runs[8].FirstError = 2, "closed"
+	unsupported := endpoint{name: "barred", skipRules: []func(class) string{
 		func(class) string { return "no" }, func(class) string { return "" }, func(class) string { return "never" },
 	}}
-	tab := r.table(c, append(ends, endpoint{name: "absent"}, barred))
+	tab := r.classTable(c, append(endpoints, endpoint{name: "absent"}, unsupported))
 	for _, want := range []struct {
 		endpoint, row string
 		nth           int
 		text          string
 	}{
-		{direct, "commands/s", 0, "100000"}, {direct, "x direct", 0, "1.00"}, {direct, "proxy CPU us/command", 0, "-"}, {direct, "x haproxy-1t", 1, "-"},
-		{direct, "p50 us", 0, "500"}, {direct, "Redis CPU us/command", 0, "4.00"}, {direct, "generator CPU us/command", 0, "2.50"},
-		{direct, "cores: generator", 0, "0.25"}, {direct, "cores: Redis", 0, "0.40"}, {direct, "proxy allocations/command", 0, "-"},
-		{haproxy1, "x direct", 0, "0.50"}, {haproxy1, "proxy CPU us/command", 0, "10.0"}, {haproxy1, "x haproxy-1t", 1, "1.00"}, {haproxy1, "errors", 0, "0"},
-		{shared, "x direct", 0, "0.80"}, {shared, "x haproxy-1t", 0, "1.60"}, {shared, "proxy CPU us/command", 0, "6.25"},
-		{shared, "x haproxy-1t", 1, "0.62"}, {shared, "proxy allocations/command", 0, "0.25"}, {shared, "errors", 0, "2"},
+		{epDirect, "commands/s", 0, "100000"}, {epDirect, "x direct", 0, "1.00"}, {epDirect, "proxy CPU us/command", 0, "-"}, {epDirect, "x haproxy-1t", 1, "-"},
+		{epDirect, "p50 us", 0, "500"}, {epDirect, "Redis CPU us/command", 0, "4.00"}, {epDirect, "generator CPU us/command", 0, "2.50"},
+		{epDirect, "cores: generator", 0, "0.25"}, {epDirect, "cores: Redis", 0, "0.40"}, {epDirect, "proxy allocations/command", 0, "-"},
+		{epHAProxy1, "x direct", 0, "0.50"}, {epHAProxy1, "proxy CPU us/command", 0, "10.0"}, {epHAProxy1, "x haproxy-1t", 1, "1.00"}, {epHAProxy1, "errors", 0, "0"},
+		{epShared, "x direct", 0, "0.80"}, {epShared, "x haproxy-1t", 0, "1.60"}, {epShared, "proxy CPU us/command", 0, "6.25"},
+		{epShared, "x haproxy-1t", 1, "0.62"}, {epShared, "proxy allocations/command", 0, "0.25"}, {epShared, "errors", 0, "2"},
 	} {
-		if got := cell(t, tab, want.endpoint, want.row, want.nth); got != want.text {
+		if got := tableCell(t, tab, want.endpoint, want.row, want.nth); got != want.text {
 			t.Errorf("%s of %s = %q, want %q", want.row, want.endpoint, got, want.text)
 		}
 	}
-	if len(tab.head) != 4 || !slices.Equal(tab.notes, []string{shared + ", round 2: closed", "barred is left out: no; never"}) || r.errors() != 2 {
-		t.Errorf("columns %q, notes %q, %d errors", tab.head, tab.notes, r.errors())
+	if len(tab.header) != 4 || !slices.Equal(tab.notes, []string{epShared + ", round 2: closed", "barred is left out: no; never"}) || r.errorCount() != 2 {
+		t.Errorf("columns %q, notes %q, %d errors", tab.header, tab.notes, r.errorCount())
 	}
 }
 
-func TestReportTellsOfAFullGenerator(t *testing.T) {
-	o := outcomeOf(1000, 0)
+func TestReportNotesSaturatedGenerator(t *testing.T) {
+	o := oneSecondResult(1000, 0)
 	o.usage.generator = 950 * time.Millisecond
-	r := report{Runs: []run{newRun(classes[0], endpoint{name: direct}, 0, o)}}
-	if notes := r.table(classes[0], []endpoint{{name: direct}}).notes; len(notes) != 1 || !strings.Contains(notes[0], "the generator used 0.95 cores") {
+	r := report{Runs: []runRecord{newRunRecord(classes[0], endpoint{name: epDirect}, 0, o)}}
+	if notes := r.classTable(classes[0], []endpoint{{name: epDirect}}).notes; len(notes) != 1 || !strings.Contains(notes[0], "the generator used 0.95 cores") {
 		t.Errorf("notes %q", notes)
 	}
 }
 
 func TestReportOfIdleConnections(t *testing.T) {
 	c := idleClass("idle", 1000)
-	e := endpoint{name: "mine", program: "x"}
-	cost := idleCost{opened: 500, busy: outcome{errors: 1, fault: "full"}, still: usage{wall: time.Second, proxy: 20 * time.Millisecond}}
-	cost.before = footing{proxy: footprint{rss: 1024, anon: 500, fds: 10}, redis: footprint{fds: 7}}
-	cost.after = footing{proxy: footprint{rss: 2048, anon: 1500, fds: 1010}, redis: footprint{fds: 507}}
-	r := report{Runs: []run{newRun(c, e, 0, cost.busy), newRun(c, endpoint{name: direct}, 0, outcomeOf(1, 0))}}
-	r.Runs[0].Idle, r.Runs[1].Idle = newIdle(e, cost), newIdle(endpoint{name: direct}, idleCost{opened: 1000})
-	tab := r.table(c, []endpoint{{name: direct}, e})
+	e := endpoint{name: "mine", binary: "x"}
+	cost := idleCost{opened: 500, busyResult: loadResult{errors: 1, firstError: "full"}, idleUsage: cpuUsage{wall: time.Second, proxy: 20 * time.Millisecond}}
+	cost.before = footprints{proxy: footprint{rss: 1024, anon: 500, fds: 10}, redis: footprint{fds: 7}}
+	cost.after = footprints{proxy: footprint{rss: 2048, anon: 1500, fds: 1010}, redis: footprint{fds: 507}}
+	r := report{Runs: []runRecord{newRunRecord(c, e, 0, cost.busyResult), newRunRecord(c, endpoint{name: epDirect}, 0, oneSecondResult(1, 0))}}
+	r.Runs[0].Idle, r.Runs[1].Idle = newIdleRecord(e, cost), newIdleRecord(endpoint{name: epDirect}, idleCost{opened: 1000})
+	tab := r.classTable(c, []endpoint{{name: epDirect}, e})
 	for row, want := range map[string]string{"idle connections": "500", "proxy KiB/idle": "2.05", "proxy descriptors/idle": "2.00",
 		"Redis descriptors/idle": "1.00", "proxy RSS MiB, idle": "2.00", "cores: proxy, all idle": "0.02", "commands/s": "-"} {
-		if got := cell(t, tab, "mine", row, 0); got != want {
+		if got := tableCell(t, tab, "mine", row, 0); got != want {
 			t.Errorf("%s = %q, want %q", row, got, want)
 		}
 	}
-	if got := cell(t, tab, direct, "proxy KiB/idle", 0); got != missing {
+	if got := tableCell(t, tab, epDirect, "proxy KiB/idle", 0); got != noValue {
 		t.Errorf("memory per client of no proxy = %q", got)
 	}
 	path := filepath.Join(t.TempDir(), "raw.json")
@@ -112,33 +112,33 @@ func TestReportOfIdleConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var back report
-	if err := json.Unmarshal(text, &back); err != nil || back.Runs[0].Idle.FdsPerClient != 2 || back.Runs[0].Fault != "full" {
-		t.Errorf("read back %+v, %v", back.Runs, err)
+	var decoded report
+	if err := json.Unmarshal(text, &decoded); err != nil || decoded.Runs[0].Idle.FdsPerClient != 2 || decoded.Runs[0].FirstError != "full" {
+		t.Errorf("read back %+v, %v", decoded.Runs, err)
 	}
 }
 
-// reportOf has one run of each endpoint per element of its figures: commands per
+// newTestReport has one run of each endpoint per element of its figures: commands per
 // second and cores of foreign load.
-func reportOf(class string, figures map[string][][2]float64) *report {
+func newTestReport(class string, figures map[string][][2]float64) *report {
 	r := &report{}
 	for name, rounds := range figures {
 		for round, f := range rounds {
-			r.Runs = append(r.Runs, run{Class: class, Endpoint: name, Round: round, Seconds: 1, Commands: 1,
-				PerSecond: f[0], Foreign: f[1], Proxy: f[0]})
+			r.Runs = append(r.Runs, runRecord{Class: class, Endpoint: name, Round: round, Seconds: 1, Commands: 1,
+				PerSecond: f[0], ForeignCores: f[1], ProxyCPU: f[0]})
 		}
 	}
 	return r
 }
 
-func TestVerdict(t *testing.T) {
-	rate := target{class: "c", endpoint: "mine", base: "its", of: throughput, atLeast: true, limit: 0.8, aim: 1, timed: true}
-	cost := target{class: "c", endpoint: "mine", base: "its", of: proxyCPU, limit: 0.5}
+func TestEvaluateTarget(t *testing.T) {
+	rate := target{class: "c", endpoint: "mine", baseline: "its", metric: throughput, atLeast: true, limit: 0.8, stretchGoal: 1, loadSensitive: true}
+	cost := target{class: "c", endpoint: "mine", baseline: "its", metric: proxyCPU, limit: 0.5}
 	for _, c := range []struct {
-		name         string
-		g            target
-		mine, its    [][2]float64
-		reached, met string
+		name              string
+		g                 target
+		subject, baseline [][2]float64
+		reached, met      string
 	}{
 		{"met", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0}}, "0.90", "yes"},
 		{"the aim", rate, [][2]float64{{110, 0}}, [][2]float64{{100, 0}}, "1.10", "yes, and the aim"},
@@ -146,36 +146,36 @@ func TestVerdict(t *testing.T) {
 		{"missed", rate, [][2]float64{{79, 0}}, [][2]float64{{100, 0}}, "0.79", "no"},
 		{"median", rate, [][2]float64{{10, 0}, {90, 0}, {95, 0}}, [][2]float64{{100, 0}, {100, 0}, {100, 0}}, "0.90 (0.10 to 0.95)", "yes"},
 		{"a loud round does not count", rate, [][2]float64{{10, 0.2}, {90, 0}}, [][2]float64{{100, 0}, {100, 0.19}}, "0.90", "yes"},
-		{"loud beside the other", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0.2}}, missing, "not comparable"},
+		{"loud beside the other", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0.2}}, noValue, "not comparable"},
 		{"cost counts always", cost, [][2]float64{{50, 1}}, [][2]float64{{100, 1}}, "0.50", "yes"},
 		{"cost", cost, [][2]float64{{51, 0}}, [][2]float64{{100, 0}}, "0.51", "no"},
-		{"nothing there", cost, nil, [][2]float64{{100, 1}}, missing, "not measured"},
-		{"nothing to compare with", cost, [][2]float64{{50, 1}}, nil, missing, "not measured"},
+		{"nothing there", cost, nil, [][2]float64{{100, 1}}, noValue, "not measured"},
+		{"nothing to compare with", cost, [][2]float64{{50, 1}}, nil, noValue, "not measured"},
 	} {
-		r := reportOf("c", map[string][][2]float64{"mine": c.mine, "its": c.its})
-		if reached, met := r.verdict(c.g); reached != c.reached || met != c.met {
+		r := newTestReport("c", map[string][][2]float64{"mine": c.subject, "its": c.baseline})
+		if reached, met := r.evaluate(c.g); reached != c.reached || met != c.met {
 			t.Errorf("%s: %q, %q; want %q, %q", c.name, reached, met, c.reached, c.met)
 		}
 	}
-	r := reportOf("c", map[string][][2]float64{"mine": {{50, 0}}, "its": {{100, 0}}})
+	r := newTestReport("c", map[string][][2]float64{"mine": {{50, 0}}, "its": {{100, 0}}})
 	r.Runs[0].Errors = 1
-	if _, met := r.verdict(cost); met != "not measured" {
+	if _, met := r.evaluate(cost); met != "not measured" {
 		t.Errorf("a run with errors was believed: %q", met)
 	}
 }
 
 func TestTargetsNameClassesAndEndpointsThatExist(t *testing.T) {
-	ends := endpointTable("", "", "")
+	endpoints := allEndpoints("", "", "")
 	for _, g := range targets {
-		if _, err := chooseClasses(g.class); err != nil {
+		if _, err := selectClasses(g.class); err != nil {
 			t.Errorf("%v: %v", g, err)
 		}
-		for _, name := range []string{g.endpoint, g.base} {
-			if name != "" && !slices.ContainsFunc(ends, func(e endpoint) bool { return e.name == name }) {
+		for _, name := range []string{g.endpoint, g.baseline} {
+			if name != "" && !slices.ContainsFunc(endpoints, func(e endpoint) bool { return e.name == name }) {
 				t.Errorf("%v: no endpoint %q", g, name)
 			}
 		}
-		if rounded(g.limit) != g.limit || rounded(g.aim) != g.aim {
+		if roundToHundredths(g.limit) != g.limit || roundToHundredths(g.stretchGoal) != g.stretchGoal {
 			t.Errorf("%v: is not printed in full", g)
 		}
 	}
@@ -186,32 +186,32 @@ func TestTargetsNameClassesAndEndpointsThatExist(t *testing.T) {
 	}
 }
 
-func TestAllocationsOfNothingAreNotAFigure(t *testing.T) {
-	if v := allocations(newRun(classes[0], endpoint{name: shared, holdfast: true}, 0, outcome{})); !math.IsNaN(v) {
+func TestAllocationsAreNaNWithoutCommands(t *testing.T) {
+	if v := allocations(newRunRecord(classes[0], endpoint{name: epShared, isHoldfast: true}, 0, loadResult{})); !math.IsNaN(v) {
 		t.Errorf("allocations = %v", v)
 	}
 }
 
-func TestChoice(t *testing.T) {
-	some, err := chooseClasses("c50,idle15k")
-	if err != nil || len(some) != 2 || some[0].name != "c50" || some[1].idle != 15_000 {
+func TestSelectClassesAndEndpoints(t *testing.T) {
+	some, err := selectClasses("c50,idle15k")
+	if err != nil || len(some) != 2 || some[0].name != "c50" || some[1].idleConns != 15_000 {
 		t.Errorf("chooseClasses = %+v, %v", some, err)
 	}
-	if all, err := chooseClasses(""); err != nil || len(all) != len(classes) {
+	if all, err := selectClasses(""); err != nil || len(all) != len(classes) {
 		t.Errorf("%d classes by default, %v", len(all), err)
 	}
-	if _, err := chooseClasses("c50,nothing"); err == nil || !strings.Contains(err.Error(), `"nothing"`) {
+	if _, err := selectClasses("c50,nothing"); err == nil || !strings.Contains(err.Error(), `"nothing"`) {
 		t.Errorf("a class that does not exist: %v", err)
 	}
-	table := endpointTable("/nonexistent/holdfast", "", "/nonexistent/bench")
-	if _, _, err := chooseEndpoints(table, "direct,holdfast-dedicated"); err == nil {
+	table := allEndpoints("/nonexistent/holdfast", "", "/nonexistent/bench")
+	if _, _, err := selectEndpoints(table, "direct,holdfast-dedicated"); err == nil {
 		t.Error("a named endpoint without its program was accepted")
 	}
-	if _, _, err := chooseEndpoints(table, "nothing"); err == nil {
+	if _, _, err := selectEndpoints(table, "nothing"); err == nil {
 		t.Error("an endpoint that does not exist was accepted")
 	}
-	chosen, left, err := chooseEndpoints(table, "")
-	if err != nil || len(chosen) == 0 || chosen[0].name != direct || !strings.Contains(strings.Join(left, "\n"), dedicated) {
-		t.Errorf("chosen %v, left out %q, %v", endpointNames(chosen), left, err)
+	selected, skipped, err := selectEndpoints(table, "")
+	if err != nil || len(selected) == 0 || selected[0].name != epDirect || !strings.Contains(strings.Join(skipped, "\n"), epDedicated) {
+		t.Errorf("chosen %v, left out %q, %v", endpointNames(selected), skipped, err)
 	}
 }

@@ -20,29 +20,29 @@ import (
 
 type process = launch.Process
 
-// rig is one Redis without persistence, one Sentinel that watches it, and the
+// testbed is one Redis without persistence, one Sentinel that watches it, and the
 // endpoints in front of them. It knows every process that it started.
-type rig struct {
+type testbed struct {
 	dir                     string // temporary, removed by close
 	redis                   *process
 	redisPort, sentinelPort int
 	redisTLSPort            int // 0: no class wants one
 	replicaPorts            []int
-	identity                *identity
+	certs                   *certFiles
 	running                 []*process
 }
 
-// newRig returns when both answer and Redis holds the values of the classes.
-func newRig(ctx context.Context, server string, chosen []class) (*rig, error) {
+// newTestbed returns when both answer and Redis holds the values of the classes.
+func newTestbed(ctx context.Context, server string, selected []class) (*testbed, error) {
 	dir, err := os.MkdirTemp("", "holdfast-bench-")
 	if err != nil {
 		return nil, err
 	}
-	r := &rig{dir: dir}
-	if r.identity, err = newIdentity(dir); err == nil {
-		err = r.startRedis(ctx, server, chosen)
+	r := &testbed{dir: dir}
+	if r.certs, err = newCertFiles(dir); err == nil {
+		err = r.startRedis(ctx, server, selected)
 	}
-	if slices.ContainsFunc(chosen, func(c class) bool { return c.replicas }) {
+	if slices.ContainsFunc(selected, func(c class) bool { return c.withReplicas }) {
 		for i := 0; i < 2 && err == nil; i++ {
 			err = r.startReplica(ctx, server, i)
 		}
@@ -51,7 +51,7 @@ func newRig(ctx context.Context, server string, chosen []class) (*rig, error) {
 		err = r.startSentinel(ctx, server)
 	}
 	if err == nil {
-		err = r.load(chosen)
+		err = r.seedData(selected)
 	}
 	if err != nil {
 		r.close()
@@ -61,31 +61,31 @@ func newRig(ctx context.Context, server string, chosen []class) (*rig, error) {
 }
 
 // startRedis asks TLS of Redis only where it is wanted: not every build has it.
-func (r *rig) startRedis(ctx context.Context, server string, chosen []class) error {
+func (r *testbed) startRedis(ctx context.Context, server string, selected []class) error {
 	var err error
 	if r.redisPort, err = redistest.FreePort(); err != nil {
 		return err
 	}
 	argv := []string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(r.redisPort),
 		"--dir", r.dir, "--save", "", "--appendonly", "no", "--tcp-backlog", "4096", "--maxclients", "20000"}
-	if slices.ContainsFunc(chosen, func(c class) bool { return c.tls }) {
+	if slices.ContainsFunc(selected, func(c class) bool { return c.tls }) {
 		if r.redisTLSPort, err = redistest.FreePort(); err != nil {
 			return err
 		}
-		argv = append(argv, "--tls-port", fmt.Sprint(r.redisTLSPort), "--tls-cert-file", r.identity.cert, "--tls-key-file", r.identity.key,
+		argv = append(argv, "--tls-port", fmt.Sprint(r.redisTLSPort), "--tls-cert-file", r.certs.cert, "--tls-key-file", r.certs.key,
 			"--tls-auth-clients", "no", "--tls-protocols", "TLSv1.3", "--tls-ciphersuites", tls.CipherSuiteName(tlsCipher))
 	}
-	if r.redis, err = r.run(argv); err != nil {
+	if r.redis, err = r.startProcess(argv); err != nil {
 		return err
 	}
 	return r.redis.Await(ctx, func() error {
-		return ask(door{port: r.redisPort}, time.Second, encode("PING"), []byte("+PONG\r\n"))
+		return roundTrip(dialTarget{port: r.redisPort}, time.Second, encode("PING"), []byte("+PONG\r\n"))
 	})
 }
 
 // startReplica returns when the replica follows: the Sentinel, which is started then, finds it
 // at its first look.
-func (r *rig) startReplica(ctx context.Context, server string, i int) error {
+func (r *testbed) startReplica(ctx context.Context, server string, i int) error {
 	port, err := redistest.FreePort()
 	if err != nil {
 		return err
@@ -94,21 +94,21 @@ func (r *rig) startReplica(ctx context.Context, server string, i int) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	p, err := r.run([]string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
+	p, err := r.startProcess([]string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
 		"--maxclients", "20000", "--replicaof", "127.0.0.1", fmt.Sprint(r.redisPort)})
 	if err != nil {
 		return err
 	}
 	r.replicaPorts = append(r.replicaPorts, port)
-	master := encode("WAIT", fmt.Sprint(i+1), "100")
+	waitRequest := encode("WAIT", fmt.Sprint(i+1), "100")
 	return p.Await(ctx, func() error {
-		return ask(door{port: r.redisPort}, time.Second, master, fmt.Appendf(nil, ":%d\r\n", i+1))
+		return roundTrip(dialTarget{port: r.redisPort}, time.Second, waitRequest, fmt.Appendf(nil, ":%d\r\n", i+1))
 	})
 }
 
 // startSentinel runs a Sentinel that is slow to call a saturated Redis down: no
 // failover is wanted here.
-func (r *rig) startSentinel(ctx context.Context, server string) error {
+func (r *testbed) startSentinel(ctx context.Context, server string) error {
 	var err error
 	if r.sentinelPort, err = redistest.FreePort(); err != nil {
 		return err
@@ -122,33 +122,33 @@ sentinel down-after-milliseconds %s 60000
 	if err != nil {
 		return err
 	}
-	p, err := r.run([]string{server, path, "--sentinel"})
+	p, err := r.startProcess([]string{server, path, "--sentinel"})
 	if err != nil {
 		return err
 	}
 	request := encode("SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
 	address := encode("127.0.0.1", fmt.Sprint(r.redisPort))
-	return p.Await(ctx, func() error { return ask(door{port: r.sentinelPort}, time.Second, request, address) })
+	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: r.sentinelPort}, time.Second, request, address) })
 }
 
-// load stores every value that a class asks for.
-func (r *rig) load(chosen []class) error {
+// seedData stores every value that a class asks for.
+func (r *testbed) seedData(selected []class) error {
 	fd, err := dial(r.redisPort, connTimeout)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
 	loaded := map[string]bool{} // by request
-	for _, c := range chosen {
-		for _, store := range c.stores() {
-			if loaded[string(store[0])] {
+	for _, c := range selected {
+		for _, seed := range c.seedCommands() {
+			if loaded[string(seed[0])] {
 				continue
 			}
-			loaded[string(store[0])] = true
-			if _, err := socket(fd).Write(store[0]); err != nil {
+			loaded[string(seed[0])] = true
+			if _, err := blockingSocket(fd).Write(seed[0]); err != nil {
 				return fmt.Errorf("redis: %w", err)
 			}
-			if err := receive(socket(fd), store[1]); err != nil {
+			if err := expectReply(blockingSocket(fd), seed[1]); err != nil {
 				return fmt.Errorf("redis: %w", err)
 			}
 		}
@@ -156,7 +156,7 @@ func (r *rig) load(chosen []class) error {
 	return nil
 }
 
-func (r *rig) run(argv []string) (*process, error) {
+func (r *testbed) startProcess(argv []string) (*process, error) {
 	p, err := launch.StartProcess(nil, exec.Command(argv[0], argv[1:]...))
 	if err == nil {
 		r.running = append(r.running, p)
@@ -164,8 +164,8 @@ func (r *rig) run(argv []string) (*process, error) {
 	return p, err
 }
 
-// stop ends an endpoint; direct is ended with the rig.
-func (r *rig) stop(i *instance) {
+// stopEndpoint ends an endpoint; direct is ended with the rig.
+func (r *testbed) stopEndpoint(i *instance) {
 	if i.proc == nil {
 		return
 	}
@@ -174,7 +174,7 @@ func (r *rig) stop(i *instance) {
 }
 
 // close ends every process and removes the files.
-func (r *rig) close() {
+func (r *testbed) close() {
 	for _, p := range slices.Backward(r.running) {
 		p.Kill()
 	}
@@ -183,14 +183,14 @@ func (r *rig) close() {
 
 // meterFor reads the clocks of a run through i; everything else that runs in
 // the rig is ours too.
-func (r *rig) meterFor(i *instance) *meter {
-	m := &meter{redis: r.redis.Pid()}
+func (r *testbed) meterFor(i *instance) *cpuMeter {
+	m := &cpuMeter{redisPID: r.redis.Pid()}
 	if i.proc != nil {
-		m.proxy = i.proc.Pid()
+		m.proxyPID = i.proc.Pid()
 	}
 	for _, p := range r.running {
-		if pid := p.Pid(); pid != m.redis && pid != m.proxy {
-			m.others = append(m.others, pid)
+		if pid := p.Pid(); pid != m.redisPID && pid != m.proxyPID {
+			m.otherPIDs = append(m.otherPIDs, pid)
 		}
 	}
 	return m

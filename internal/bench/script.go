@@ -26,17 +26,17 @@ type script struct {
 	steps    int
 	requests []byte // of step 0, 1, ... steps-1, 0, 1, ...: a batch is one piece of it
 	starts   []int  // where in requests each begins, and behind the last where that ends
-	replies  []expected
+	replies  []expectedReply
 }
 
-// expected is one known reply.
-type expected struct {
+// expectedReply is one known reply.
+type expectedReply struct {
 	head, tail []byte
 	size       int
 }
 
-// cursor is where a connection is in its stream of replies.
-type cursor struct {
+// replyCursor is where a connection is in its stream of replies.
+type replyCursor struct {
 	step int // whose reply comes next or has begun
 	off  int // bytes of it that have come
 }
@@ -56,23 +56,23 @@ func valueOf(size, key int) []byte {
 	return b[:size]
 }
 
-// keysFor bounds the data set to a few MiB per size.
-func keysFor(size int) int {
+// keyCount bounds the data set to a few MiB per size.
+func keyCount(size int) int {
 	if size <= 1<<10 {
 		return 256
 	}
 	return 16
 }
 
-// script asks for (GET) or stores (SET) one key after the other, in batches of
+// newScript asks for (GET) or stores (SET) one key after the other, in batches of
 // up to c.pipeline requests.
-func (c class) script() *script {
-	s := &script{steps: keysFor(c.size)}
+func (c class) newScript() *script {
+	s := &script{steps: keyCount(c.valueSize)}
 	for i := range s.steps + c.pipeline {
-		request, reply := c.step(i % s.steps)
-		e := expect(reply)
-		if c.waits > 0 && i%c.pipeline == c.pipeline-1 {
-			request = append(request, encode("WAIT", strconv.Itoa(c.waits), "0")...)
+		request, reply := c.exchange(i % s.steps)
+		e := newExpectedReply(reply)
+		if c.waitReplicas > 0 && i%c.pipeline == c.pipeline-1 {
+			request = append(request, encode("WAIT", strconv.Itoa(c.waitReplicas), "0")...)
 			e.size += len(":2\r\n") // or 1, so this part is only counted
 		}
 		s.starts = append(s.starts, len(s.requests))
@@ -85,34 +85,34 @@ func (c class) script() *script {
 	return s
 }
 
-// step is one request and the whole of its reply.
-func (c class) step(key int) (request, reply []byte) {
+// exchange is one request and the whole of its reply.
+func (c class) exchange(key int) (request, reply []byte) {
 	switch {
-	case c.command == "SET" || key*100 < c.writes*keysFor(c.size):
-		return setting(c.size, key)
-	case c.command == mixed && key%10 == 3:
-		return transaction(c.size, key)
-	case c.command == mixed && key%10 == 7:
-		return blocking()
-	case c.constant:
-		request, _ = getting(c.size, key)
-		_, reply = getting(c.size, 0)
+	case c.command == "SET" || key*100 < c.writePercent*keyCount(c.valueSize):
+		return setExchange(c.valueSize, key)
+	case c.command == mixedCommands && key%10 == 3:
+		return transactionExchange(c.valueSize, key)
+	case c.command == mixedCommands && key%10 == 7:
+		return blockingExchange()
+	case c.constantReply:
+		request, _ = getExchange(c.valueSize, key)
+		_, reply = getExchange(c.valueSize, 0)
 		return request, reply
 	}
-	return getting(c.size, key)
+	return getExchange(c.valueSize, key)
 }
 
-func getting(size, key int) (request, reply []byte) {
+func getExchange(size, key int) (request, reply []byte) {
 	return encode("GET", keyName(size, key)), fmt.Appendf(nil, "$%d\r\n%s\r\n", size, valueOf(size, key))
 }
 
-func setting(size, key int) (request, reply []byte) {
+func setExchange(size, key int) (request, reply []byte) {
 	return encode("SET", keyName(size, key), string(valueOf(size, key))), []byte("+OK\r\n")
 }
 
-// transaction leaves in one write, as client libraries send one.
-func transaction(size, key int) (request, reply []byte) {
-	get, value := getting(size, key)
+// transactionExchange leaves in one write, as client libraries send one.
+func transactionExchange(size, key int) (request, reply []byte) {
+	get, value := getExchange(size, key)
 	request = slices.Concat(encode("MULTI"), get, encode("EXEC"))
 	return request, slices.Concat([]byte("+OK\r\n+QUEUED\r\n*1\r\n"), value)
 }
@@ -122,31 +122,31 @@ const (
 	listItem = "item"
 )
 
-// blocking turns a list of one element round: a command that may block but,
+// blockingExchange turns a list of one element round: a command that may block but,
 // since the list never becomes empty, has one answer for everybody.
-func blocking() (request, reply []byte) {
+func blockingExchange() (request, reply []byte) {
 	return encode("BLMOVE", listName, listName, "LEFT", "RIGHT", "1"), fmt.Appendf(nil, "$%d\r\n%s\r\n", len(listItem), listItem)
 }
 
-// stores are the requests that bring in what a class asks for, each with its
+// seedCommands are the requests that bring in what a class asks for, each with its
 // reply.
-func (c class) stores() [][2][]byte {
+func (c class) seedCommands() [][2][]byte {
 	var all [][2][]byte
-	for key := range keysFor(c.size) {
-		request, reply := setting(c.size, key)
+	for key := range keyCount(c.valueSize) {
+		request, reply := setExchange(c.valueSize, key)
 		all = append(all, [2][]byte{request, reply})
 	}
-	if c.command == mixed {
+	if c.command == mixedCommands {
 		all = append(all, [2][]byte{encode("RPUSH", listName, listItem), []byte(":1\r\n")})
 	}
 	return all
 }
 
-func expect(reply []byte) expected {
+func newExpectedReply(reply []byte) expectedReply {
 	if len(reply) <= headLen {
-		return expected{head: reply, size: len(reply)}
+		return expectedReply{head: reply, size: len(reply)}
 	}
-	return expected{
+	return expectedReply{
 		head: bytes.Clone(reply[:headLen]),
 		tail: bytes.Clone(reply[max(headLen, len(reply)-tailLen):]),
 		size: len(reply),
@@ -164,14 +164,14 @@ func (s *script) batch(step, n int) []byte {
 // match checks the next bytes of a connection that is owed that many replies.
 // It counts the replies that p completes; ok is false as soon as a byte is not
 // the one that had to come, or when a reply comes that nobody asked for.
-func (s *script) match(c *cursor, p []byte, owed int) (done int, ok bool) {
+func (s *script) match(c *replyCursor, p []byte, inFlight int) (done int, ok bool) {
 	for len(p) > 0 {
-		if done == owed {
+		if done == inFlight {
 			return done, false
 		}
 		e := &s.replies[c.step]
 		n := min(len(p), e.size-c.off)
-		if !e.agrees(p[:n], c.off) {
+		if !e.matches(p[:n], c.off) {
 			return done, false
 		}
 		p = p[n:]
@@ -187,9 +187,9 @@ func (s *script) match(c *cursor, p []byte, owed int) (done int, ok bool) {
 	return done, true
 }
 
-// agrees compares the part of a reply that begins at off with what is known of
+// matches compares the part of a reply that begins at off with what is known of
 // it; the part does not go beyond the reply's end.
-func (e *expected) agrees(part []byte, off int) bool {
+func (e *expectedReply) matches(part []byte, off int) bool {
 	if off < len(e.head) {
 		known := e.head[off:]
 		n := min(len(known), len(part))

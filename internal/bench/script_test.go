@@ -9,27 +9,27 @@ import (
 	"testing"
 )
 
-func classOf(command string, size, pipeline int) class {
-	return class{command: command, size: size, pipeline: pipeline}
+func newTestClass(command string, size, pipeline int) class {
+	return class{command: command, valueSize: size, pipeline: pipeline}
 }
 
-// repliesOf steps from, from+1, ... as Redis sends them.
-func repliesOf(c class, from, n int) []byte {
+// replyStream steps from, from+1, ... as Redis sends them.
+func replyStream(c class, from, n int) []byte {
 	var b []byte
 	for k := range n {
-		_, reply := c.step((from + k) % keysFor(c.size))
+		_, reply := c.exchange((from + k) % keyCount(c.valueSize))
 		b = append(b, reply...)
 	}
 	return b
 }
 
 func TestBatchIsOneRequestPerStep(t *testing.T) {
-	for _, command := range []string{"GET", "SET", mixed} {
-		c := classOf(command, 64, 16)
-		s := c.script()
+	for _, command := range []string{"GET", "SET", mixedCommands} {
+		c := newTestClass(command, 64, 16)
+		s := c.newScript()
 		var want []byte
 		for k := range 16 {
-			request, _ := c.step((s.steps - 3 + k) % s.steps)
+			request, _ := c.exchange((s.steps - 3 + k) % s.steps)
 			want = append(want, request...)
 		}
 		if got := s.batch(s.steps-3, 16); !bytes.Equal(got, want) {
@@ -44,7 +44,7 @@ func TestEncode(t *testing.T) {
 	}
 }
 
-func TestValuesNameKeyAndPlace(t *testing.T) {
+func TestValuesEncodeKeyAndOffset(t *testing.T) {
 	for _, size := range []int{1, 64, 1000, 1 << 20} {
 		if got := len(valueOf(size, 3)); got != size {
 			t.Fatalf("valueOf(%d) has %d bytes", size, got)
@@ -63,12 +63,12 @@ func TestMatchAcrossEverySplit(t *testing.T) {
 	for _, c := range []struct {
 		command string
 		size    int
-	}{{"GET", 64}, {"GET", 100}, {"GET", 300}, {"SET", 64}, {mixed, 64}} {
-		class := classOf(c.command, c.size, 14)
-		s := class.script()
-		stream := repliesOf(class, s.steps-2, 14)
+	}{{"GET", 64}, {"GET", 100}, {"GET", 300}, {"SET", 64}, {mixedCommands, 64}} {
+		class := newTestClass(c.command, c.size, 14)
+		s := class.newScript()
+		stream := replyStream(class, s.steps-2, 14)
 		for step := 1; step <= len(stream); step++ {
-			at := cursor{step: s.steps - 2}
+			at := replyCursor{step: s.steps - 2}
 			total := 0
 			for part := range slices.Chunk(stream, step) {
 				done, ok := s.match(&at, part, 14-total)
@@ -84,68 +84,68 @@ func TestMatchAcrossEverySplit(t *testing.T) {
 	}
 }
 
-func TestMatchRefusesEveryWrongByteThatItCompares(t *testing.T) {
+func TestMatchRejectsCorruptHeadAndTail(t *testing.T) {
 	for _, size := range []int{64, 100, 300} {
-		c := classOf("GET", size, 1)
-		s := c.script()
-		right := repliesOf(c, 0, 1)
-		for i := range right {
-			compared := i < headLen || i >= len(right)-tailLen
-			for _, step := range []int{len(right), 7} {
-				wrong := bytes.Clone(right)
-				wrong[i] ^= 1
-				at, refused := cursor{}, false
-				for part := range slices.Chunk(wrong, step) {
+		c := newTestClass("GET", size, 1)
+		s := c.newScript()
+		correct := replyStream(c, 0, 1)
+		for i := range correct {
+			compared := i < headLen || i >= len(correct)-tailLen
+			for _, step := range []int{len(correct), 7} {
+				corrupt := bytes.Clone(correct)
+				corrupt[i] ^= 1
+				at, rejected := replyCursor{}, false
+				for part := range slices.Chunk(corrupt, step) {
 					if _, ok := s.match(&at, part, 1); !ok {
-						refused = true
+						rejected = true
 						break
 					}
 				}
-				if refused != compared {
-					t.Fatalf("size %d, byte %d of %d wrong, steps of %d: refused %v, want %v", size, i, len(right), step, refused, compared)
+				if rejected != compared {
+					t.Fatalf("size %d, byte %d of %d wrong, steps of %d: refused %v, want %v", size, i, len(correct), step, rejected, compared)
 				}
 			}
 		}
 	}
 }
 
-// TestClientsThatWait ask once behind each batch, and are told of one replica or more.
-func TestClientsThatWait(t *testing.T) {
-	c := classOf("SET", 64, 2)
-	c.waits = 1
-	s := c.script()
+// TestScriptAppendsWaitToEachBatch ask once behind each batch, and are told of one replica or more.
+func TestScriptAppendsWaitToEachBatch(t *testing.T) {
+	c := newTestClass("SET", 64, 2)
+	c.waitReplicas = 1
+	s := c.newScript()
 	if batch := string(s.batch(0, 2)); strings.Count(batch, "WAIT") != 1 || !strings.HasSuffix(batch, "$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n") {
 		t.Errorf("a batch is %q", batch)
 	}
 	for _, replies := range []string{"+OK\r\n+OK\r\n:1\r\n", "+OK\r\n+OK\r\n:2\r\n"} {
-		at := cursor{}
+		at := replyCursor{}
 		if done, ok := s.match(&at, []byte(replies), 2); !ok || done != 2 {
 			t.Errorf("%q: %d, %v", replies, done, ok)
 		}
 	}
-	if _, ok := s.match(&cursor{}, []byte("+OK\r\n-ERR"), 2); ok {
+	if _, ok := s.match(&replyCursor{}, []byte("+OK\r\n-ERR"), 2); ok {
 		t.Error("an error was accepted")
 	}
 }
 
-func TestMatchRefusesWhatWasNotAskedFor(t *testing.T) {
-	c := classOf("GET", 64, 1)
-	s := c.script()
-	two := repliesOf(c, 0, 2)
-	at := cursor{}
+func TestMatchRejectsUnexpectedReplies(t *testing.T) {
+	c := newTestClass("GET", 64, 1)
+	s := c.newScript()
+	two := replyStream(c, 0, 2)
+	at := replyCursor{}
 	if done, ok := s.match(&at, two, 1); ok || done != 1 {
 		t.Errorf("a second reply to one request: %d, %v", done, ok)
 	}
-	at = cursor{}
+	at = replyCursor{}
 	if _, ok := s.match(&at, []byte("$"), 0); ok {
 		t.Error("a byte that nobody asked for was accepted")
 	}
-	at = cursor{}
-	if _, ok := s.match(&at, repliesOf(c, 1, 1), 1); ok {
+	at = replyCursor{}
+	if _, ok := s.match(&at, replyStream(c, 1, 1), 1); ok {
 		t.Error("the reply to another key was accepted")
 	}
 	for _, other := range []string{"-ERR no\r\n", "$-1\r\n", "$65\r\n", "+OK\r\n"} {
-		at = cursor{}
+		at = replyCursor{}
 		if _, ok := s.match(&at, []byte(other), 1); ok {
 			t.Errorf("%q was accepted", other)
 		}
@@ -153,12 +153,12 @@ func TestMatchRefusesWhatWasNotAskedFor(t *testing.T) {
 }
 
 func TestMatchAndAddDoNotAllocate(t *testing.T) {
-	c := classOf("GET", 64, 16)
-	s := c.script()
-	stream := repliesOf(c, 0, 16)
+	c := newTestClass("GET", 64, 16)
+	s := c.newScript()
+	stream := replyStream(c, 0, 16)
 	var h histogram
 	if n := testing.AllocsPerRun(100, func() {
-		at := cursor{}
+		at := replyCursor{}
 		done, _ := s.match(&at, stream, 16)
 		for range done {
 			h.add(12345)
@@ -169,24 +169,24 @@ func TestMatchAndAddDoNotAllocate(t *testing.T) {
 }
 
 func BenchmarkMatch(b *testing.B) {
-	c := classOf("GET", 64, 16)
-	s := c.script()
-	stream := repliesOf(c, 0, 16)
+	c := newTestClass("GET", 64, 16)
+	s := c.newScript()
+	stream := replyStream(c, 0, 16)
 	b.ReportAllocs()
 	for b.Loop() {
-		at := cursor{}
+		at := replyCursor{}
 		if _, ok := s.match(&at, stream, 16); !ok {
 			b.Fatal("refused")
 		}
 	}
 }
 
-func TestMixIsOneTenthOfEach(t *testing.T) {
-	c := classOf(mixed, 64, 1)
+func TestMixedClassProportions(t *testing.T) {
+	c := newTestClass(mixedCommands, 64, 1)
 	const steps = 250
 	transactions, blocking := 0, 0
 	for key := range steps {
-		request, reply := c.step(key)
+		request, reply := c.exchange(key)
 		if bytes.Contains(request, []byte("MULTI")) {
 			transactions++
 			value := valueOf(64, key)
@@ -203,12 +203,12 @@ func TestMixIsOneTenthOfEach(t *testing.T) {
 	}
 }
 
-func TestConstantAnswersEveryGetAlike(t *testing.T) {
-	c := classOf("GET", 64, 1)
-	c.constant = true
-	request, reply := c.step(9)
-	wantRequest, _ := getting(64, 9)
-	_, wantReply := getting(64, 0)
+func TestConstantReplyIsSameForEveryKey(t *testing.T) {
+	c := newTestClass("GET", 64, 1)
+	c.constantReply = true
+	request, reply := c.exchange(9)
+	wantRequest, _ := getExchange(64, 9)
+	_, wantReply := getExchange(64, 0)
 	if !bytes.Equal(request, wantRequest) || !bytes.Equal(reply, wantReply) {
 		t.Errorf("%q, %q", request, reply)
 	}

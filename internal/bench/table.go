@@ -14,22 +14,22 @@ import (
 // table is printed as aligned Markdown: readable in a terminal, and it can go
 // into a document as it is.
 type table struct {
-	title string
-	head  []string
-	rows  [][]string // each as long as head
-	notes []string
+	title  string
+	header []string
+	rows   [][]string // each as long as head
+	notes  []string
 }
 
 func (t table) write(w io.Writer) error {
-	width := make([]int, len(t.head))
-	for _, row := range append([][]string{t.head}, t.rows...) {
+	width := make([]int, len(t.header))
+	for _, row := range append([][]string{t.header}, t.rows...) {
 		for i, cell := range row {
 			width[i] = max(width[i], utf8.RuneCountInString(cell))
 		}
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "### %s\n\n", t.title)
-	writeRow(&b, t.head, width)
+	writeRow(&b, t.header, width)
 	for i, n := range width {
 		if i == 0 {
 			b.WriteString("|" + strings.Repeat("-", n+2) + "|")
@@ -65,15 +65,15 @@ func writeRow(b *strings.Builder, cells []string, width []int) {
 	b.WriteString("\n")
 }
 
-// missing stands where a figure does not apply or could not be had; it is
+// noValue stands where a figure does not apply or could not be had; it is
 // stored as NaN.
-const missing = "-"
+const noValue = "-"
 
-// figure shows three digits of a number, more of a large whole one.
-func figure(v float64) string {
+// formatNumber shows three digits of a number, more of a large whole one.
+func formatNumber(v float64) string {
 	switch a := math.Abs(v); {
 	case math.IsNaN(v) || math.IsInf(v, 0):
-		return missing
+		return noValue
 	case a >= 100:
 		return fmt.Sprintf("%.0f", v)
 	case a >= 10:

@@ -11,10 +11,10 @@ import (
 func TestTableIsAlignedMarkdown(t *testing.T) {
 	var b strings.Builder
 	err := table{
-		title: "c1: one",
-		head:  []string{"endpoint", "cmds/s", "µ"},
-		rows:  [][]string{{"direct", "100000", "1.00"}, {"holdfast-dedicated", "9", "-"}},
-		notes: []string{"direct, round 0: closed"},
+		title:  "c1: one",
+		header: []string{"endpoint", "cmds/s", "µ"},
+		rows:   [][]string{{"direct", "100000", "1.00"}, {"holdfast-dedicated", "9", "-"}},
+		notes:  []string{"direct, round 0: closed"},
 	}.write(&b)
 	want := `### c1: one
 
@@ -31,12 +31,12 @@ func TestTableIsAlignedMarkdown(t *testing.T) {
 	}
 }
 
-func TestFigure(t *testing.T) {
+func TestFormatNumber(t *testing.T) {
 	for v, want := range map[float64]string{
 		0: "0.00", 0.126: "0.13", 9.876: "9.88", 12.34: "12.3", 123.4: "123", 1234567: "1234567", -0.5: "-0.50",
-		math.Inf(1): missing, math.NaN(): missing,
+		math.Inf(1): noValue, math.NaN(): noValue,
 	} {
-		if got := figure(v); got != want {
+		if got := formatNumber(v); got != want {
 			t.Errorf("figure(%v) = %q, want %q", v, got, want)
 		}
 	}

@@ -23,14 +23,14 @@ const (
 	tlsCipher  = tls.TLS_AES_128_GCM_SHA256
 )
 
-// identity is the certificate of all endpoints.
-type identity struct {
+// certFiles is the certificate of all endpoints.
+type certFiles struct {
 	cert, key string      // PEM files
-	both      string      // one file with the two, as HAProxy wants it
+	combined  string      // one file with the two, as HAProxy wants it
 	client    *tls.Config // trusts it, and nothing else
 }
 
-func newIdentity(dir string) (*identity, error) {
+func newCertFiles(dir string) (*certFiles, error) {
 	ca, err := pki.New(dir, "ca")
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func newIdentity(dir string) (*identity, error) {
 	if err := ca.Issue("server"); err != nil {
 		return nil, err
 	}
-	id := &identity{cert: ca.File("server.pem"), key: ca.File("server.key"), both: ca.File("both.pem")}
+	id := &certFiles{cert: ca.File("server.pem"), key: ca.File("server.key"), combined: ca.File("both.pem")}
 	id.client = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tlsVersion}
 	cert, err := os.ReadFile(id.cert)
 	if err != nil {
@@ -48,28 +48,28 @@ func newIdentity(dir string) (*identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	return id, os.WriteFile(id.both, slices.Concat(cert, key), 0o600)
+	return id, os.WriteFile(id.combined, slices.Concat(cert, key), 0o600)
 }
 
-// sealed is a TLS connection. crypto/tls works on the blocking socket until
+// tlsConn is a TLS connection. crypto/tls works on the blocking socket until
 // detach, and from then on between two buffers in memory: the generator reads and
 // writes the descriptor itself, as it does in the clear. What makes that possible
 // is that a read of a tls.Conn that has timed out may be repeated.
-type sealed struct {
-	conn *tls.Conn
-	wire wire
+type tlsConn struct {
+	conn      *tls.Conn
+	transport tlsTransport
 }
 
-// wire is what a tls.Conn takes for its connection.
-type wire struct {
+// tlsTransport is what a tls.Conn takes for its connection.
+type tlsTransport struct {
 	net.Conn // nil: nothing is called but Read and Write
-	socket   socket
+	socket   blockingSocket
 	detached bool
 	in       []byte // was received, and conn has not taken it
 	out      []byte // conn made it
 }
 
-func (w *wire) Read(p []byte) (int, error) {
+func (w *tlsTransport) Read(p []byte) (int, error) {
 	if !w.detached {
 		return w.socket.Read(p)
 	}
@@ -81,7 +81,7 @@ func (w *wire) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (w *wire) Write(p []byte) (int, error) {
+func (w *tlsTransport) Write(p []byte) (int, error) {
 	if !w.detached {
 		return w.socket.Write(p)
 	}
@@ -89,18 +89,18 @@ func (w *wire) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// handshake begins TLS on a blocking socket, and holds that what was agreed on is
+// tlsHandshake begins TLS on a blocking socket, and holds that what was agreed on is
 // what is to be measured.
-func handshake(s socket, conf *tls.Config) (*sealed, error) {
-	t := &sealed{wire: wire{socket: s}}
-	t.conn = tls.Client(&t.wire, conf)
+func tlsHandshake(s blockingSocket, conf *tls.Config) (*tlsConn, error) {
+	t := &tlsConn{transport: tlsTransport{socket: s}}
+	t.conn = tls.Client(&t.transport, conf)
 	if err := t.conn.Handshake(); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return t, agreed(t.conn.ConnectionState())
+	return t, checkNegotiated(t.conn.ConnectionState())
 }
 
-func agreed(s tls.ConnectionState) error {
+func checkNegotiated(s tls.ConnectionState) error {
 	if s.Version != tlsVersion || s.CipherSuite != tlsCipher {
 		return fmt.Errorf("TLS: agreed on %s and %s, not on %s and %s", tls.VersionName(s.Version), tls.CipherSuiteName(s.CipherSuite),
 			tls.VersionName(tlsVersion), tls.CipherSuiteName(tlsCipher))
@@ -109,19 +109,19 @@ func agreed(s tls.ConnectionState) error {
 }
 
 // detach leaves the socket to the caller.
-func (t *sealed) detach() { t.wire.detached = true }
+func (t *tlsConn) detach() { t.transport.detached = true }
 
-// seal makes records of p, valid until the next call.
-func (t *sealed) seal(p []byte) []byte {
-	t.wire.out = t.wire.out[:0]
+// encrypt makes records of p, valid until the next call.
+func (t *tlsConn) encrypt(p []byte) []byte {
+	t.transport.out = t.transport.out[:0]
 	t.conn.Write(p) // fails only once unseal has
-	return t.wire.out
+	return t.transport.out
 }
 
-// unseal puts the content of received records into buf, and is io.EOF when the
+// decrypt puts the content of received records into buf, and is io.EOF when the
 // peer has said that no more will come. The beginning of a record stays in conn.
-func (t *sealed) unseal(received, buf []byte) (n int, err error) {
-	t.wire.in = received
+func (t *tlsConn) decrypt(received, buf []byte) (n int, err error) {
+	t.transport.in = received
 	for n < len(buf) {
 		k, err := t.conn.Read(buf[n:])
 		n += k
@@ -132,9 +132,9 @@ func (t *sealed) unseal(received, buf []byte) (n int, err error) {
 			return n, err
 		}
 	}
-	return n, io.ErrShortBuffer // see recordsRoom
+	return n, io.ErrShortBuffer // see tlsReadBufferSize
 }
 
-// recordsRoom is how much one read takes in TLS: less than there is room for its
+// tlsReadBufferSize is how much one read takes in TLS: less than there is room for its
 // content, by far more than the one record whose beginning conn may hold.
-const recordsRoom = readRoom / 2
+const tlsReadBufferSize = readBufferSize / 2

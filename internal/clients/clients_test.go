@@ -26,9 +26,9 @@ import (
 // library is a client library and the program that connects twenty clients with it,
 // has each SET and GET, tells the version and stays until its input ends.
 type library struct {
-	name    string
-	command string
-	system  bool // it is the one that this machine has
+	name            string
+	command         string
+	systemInstalled bool // it is the one that this machine has
 }
 
 var libraries = []library{
@@ -42,18 +42,18 @@ var libraries = []library{
 	{"hiredis", "{c} {host} {port}", true},
 }
 
-// firstWords are what libraries that are not run here say when they connect, by their
+// recordedHandshakes are what libraries that are not run here say when they connect, by their
 // sources, one connection each.
-var firstWords = map[string]string{
+var recordedHandshakes = map[string]string{
 	"Jedis":   "CLIENT SETINFO LIB-NAME jedis, CLIENT SETINFO LIB-VER 7.0.0",
 	"Lettuce": "HELLO 3, CLIENT SETINFO lib-name Lettuce, CLIENT SETINFO lib-ver 7.0.0, CLIENT MAINT_NOTIFICATIONS on moving-endpoint-type internal-ip",
 	"StackExchange.Redis": "HELLO 3, CLIENT SETNAME app, CLIENT SETINFO lib-name SE.Redis, CLIENT SETINFO lib-ver 3.4.0, CLIENT ID, CONFIG GET timeout, " +
 		"CONFIG GET slave-read-only, CONFIG GET databases, SENTINEL MASTERS, INFO replication, INFO server, CLUSTER NODES, ECHO x",
 }
 
-// mostShared is how many connections the clients of one protocol may share: one, and
+// maxSharedConns is how many connections the clients of one protocol may share: one, and
 // more only while a busy machine keeps the server from answering at once.
-const mostShared = 4
+const maxSharedConns = 4
 
 // TestLibrariesShareConnections: no library's first words cost its users what redis-cli
 // shares, and docs/compatibility.md names the versions for which that is known.
@@ -75,21 +75,21 @@ func TestLibrariesShareConnections(t *testing.T) {
 			} else if rest, ok := strings.CutPrefix(command, "{c}"); ok {
 				command = build(t, "cc", "-o", "{}", "c/hiredis.c", "-lhiredis") + rest
 			}
-			f := holdfast(t, c)
-			version := start(t, f.Addr, command).says()
-			shared(t, f)
-			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(string(documented), row) && (!lib.system || os.Getenv("CI") == "true") {
+			f := startHoldfast(t, c)
+			version := startClient(t, f.Addr, command).readLine()
+			awaitAllShared(t, f)
+			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(string(documented), row) && (!lib.systemInstalled || os.Getenv("CI") == "true") {
 				t.Errorf("docs/compatibility.md has no row %q", row)
 			}
 		})
 	}
-	for name, words := range firstWords {
+	for name, commandList := range recordedHandshakes {
 		t.Run(name, func(t *testing.T) {
-			f := holdfast(t, c)
+			f := startHoldfast(t, c)
 			for range 20 {
-				speak(t, f.Addr, words+", SET k v, GET k")
+				sendCommands(t, f.Addr, commandList+", SET k v, GET k")
 			}
-			shared(t, f)
+			awaitAllShared(t, f)
 			if !strings.Contains(string(documented), "| "+name+" | ") {
 				t.Errorf("docs/compatibility.md has no row for %s", name)
 			}
@@ -97,9 +97,9 @@ func TestLibrariesShareConnections(t *testing.T) {
 	}
 }
 
-// TestGoRedisSitsAFailoverOut with a timeout that is mostly shorter than one takes: it
+// TestGoRedisWaitsOutFailover with a timeout that is mostly shorter than one takes: it
 // was told in time, and waits as long as it has to.
-func TestGoRedisSitsAFailoverOut(t *testing.T) {
+func TestGoRedisWaitsOutFailover(t *testing.T) {
 	suite.FullOnly(t, "builds a module with client libraries")
 	if testing.Short() {
 		t.Skip("builds programs, and waits for two failovers")
@@ -111,19 +111,19 @@ func TestGoRedisSitsAFailoverOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
-			f := holdfast(t, c)
-			p := start(t, f.Addr, writer+" go-redis-writer {host} {port}")
-			p.says() // that it writes
-			old := served(t, f)
+			f := startHoldfast(t, c)
+			p := startClient(t, f.Addr, writer+" go-redis-writer {host} {port}")
+			p.readLine() // that it writes
+			old := servingMaster(t, f)
 			if err := failover(t.Context(), c, f); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, func() (bool, string) {
-				now := served(t, f)
+				now := servingMaster(t, f)
 				return now != old && now != "", "served is " + now
 			})
 			p.in.Close()
-			slowest := p.says()
+			slowest := p.readLine()
 			if _, err := time.ParseDuration(slowest); err != nil {
 				t.Error(slowest)
 			}
@@ -132,23 +132,23 @@ func TestGoRedisSitsAFailoverOut(t *testing.T) {
 	}
 }
 
-// patience bounds everything that a test waits for.
-const patience = 30 * time.Second
+// testTimeout bounds everything that a test waits for.
+const testTimeout = 30 * time.Second
 
-// shared insists that the clients of f, twenty or more, travel together.
-func shared(t *testing.T, f *chaos.Front) {
+// awaitAllShared insists that the clients of f, twenty or more, travel together.
+func awaitAllShared(t *testing.T, f *chaos.Front) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		st := status(t, f)
 		pinned := st.Masters[0].Traffic.Pinned
 		maps.DeleteFunc(pinned, func(_ string, n int) bool { return n == 0 })
-		return st.Proxy.Clients >= 20 && st.Proxy.Shared <= mostShared && len(pinned) == 0,
+		return st.Proxy.Clients >= 20 && st.Proxy.Shared <= maxSharedConns && len(pinned) == 0,
 			fmt.Sprintf("%d clients share %d connections, and others are pinned: %v", st.Proxy.Clients, st.Proxy.Shared, pinned)
 	})
 }
 
-// served is the master that f serves, "" while it serves none.
-func served(t *testing.T, f *chaos.Front) string {
+// servingMaster is the master that f serves, "" while it serves none.
+func servingMaster(t *testing.T, f *chaos.Front) string {
 	t.Helper()
 	if m := status(t, f).Masters[0]; m.State == "serving" {
 		return m.Address
@@ -166,11 +166,11 @@ func status(t *testing.T, f *chaos.Front) *health.Status {
 }
 
 // eventually looks until it holds; the text says how it stands.
-func eventually(t *testing.T, holds func() (bool, string)) {
+func eventually(t *testing.T, cond func() (bool, string)) {
 	t.Helper()
 	if err := rig.Poll(t.Context(), 5*time.Millisecond, func() error {
-		if ok, stands := holds(); !ok {
-			return errors.New(stands)
+		if ok, state := cond(); !ok {
+			return errors.New(state)
 		}
 		return nil
 	}); err != nil {
@@ -178,7 +178,7 @@ func eventually(t *testing.T, holds func() (bool, string)) {
 	}
 }
 
-func holdfast(t *testing.T, c *redistest.Cluster) *chaos.Front {
+func startHoldfast(t *testing.T, c *redistest.Cluster) *chaos.Front {
 	t.Helper()
 	f, err := chaos.Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, io.Discard)
 	if err != nil {
@@ -188,16 +188,16 @@ func holdfast(t *testing.T, c *redistest.Cluster) *chaos.Front {
 	return f
 }
 
-// speak connects, says commands of simple words and waits for as many replies. The
+// sendCommands connects, says commands of simple words and waits for as many replies. The
 // connection stays until the test ends.
-func speak(t *testing.T, addr, words string) {
+func sendCommands(t *testing.T, addr, commandList string) {
 	t.Helper()
-	c, err := respclient.Dial(addr, patience)
+	c, err := respclient.Dial(addr, testTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	commands := strings.Split(words, ", ")
+	commands := strings.Split(commandList, ", ")
 	for _, command := range commands {
 		c.Send(strings.Fields(command)...)
 	}
@@ -208,16 +208,16 @@ func speak(t *testing.T, addr, words string) {
 	}
 }
 
-// program is one that runs until its input ends.
-type program struct {
+// clientProcess is one that runs until its input ends.
+type clientProcess struct {
 	t   *testing.T
 	cmd *exec.Cmd
 	in  io.Closer
 	out *bufio.Reader
 }
 
-// start runs a program until the test's end.
-func start(t *testing.T, addr, command string) *program {
+// startClient runs a program until the test's end.
+func startClient(t *testing.T, addr, command string) *clientProcess {
 	t.Helper()
 	host, port, _ := net.SplitHostPort(addr)
 	argv := strings.Fields(strings.NewReplacer("{host}", host, "{port}", port).Replace(command))
@@ -236,19 +236,19 @@ func start(t *testing.T, addr, command string) *program {
 	}
 	t.Cleanup(func() {
 		in.Close()
-		stop := time.AfterFunc(patience, func() { cmd.Process.Kill() })
+		stop := time.AfterFunc(testTimeout, func() { cmd.Process.Kill() })
 		defer stop.Stop()
 		if err := cmd.Wait(); err != nil && !t.Failed() && !t.Skipped() {
 			t.Errorf("%s: %v", command, err)
 		}
 	})
-	return &program{t, cmd, in, bufio.NewReader(out)}
+	return &clientProcess{t, cmd, in, bufio.NewReader(out)}
 }
 
-// says returns the next line that the program prints.
-func (p *program) says() string {
+// readLine returns the next line that the program prints.
+func (p *clientProcess) readLine() string {
 	p.t.Helper()
-	stop := time.AfterFunc(patience, func() { p.cmd.Process.Kill() })
+	stop := time.AfterFunc(testTimeout, func() { p.cmd.Process.Kill() })
 	defer stop.Stop()
 	line, err := p.out.ReadString('\n')
 	if err != nil {

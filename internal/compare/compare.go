@@ -22,17 +22,17 @@ import (
 
 // Config says what to run.
 type Config struct {
-	Duration time.Duration
-	Seed     uint64         // of the first talk; the next has the next
-	Talks    int            // at most; 0: as many as there is time for
-	Server   string         // the program; "": as redistest.Options has it
-	Mode     config.Mode    // of holdfast's listener; "": shared
-	Loops    int            // of holdfast; 0: 1
-	Password bool           // the listener has one, as the servers have
-	Keep     int            // differences that are looked for; 0: 1
-	Except   *regexp.Regexp // differences whose text it matches are passed over; nil: none
-	Out      io.Writer      // progress and differences
-	Log      io.Writer      // of holdfast
+	Duration       time.Duration
+	Seed           uint64         // of the first talk; the next has the next
+	MaxScenarios   int            // at most; 0: as many as there is time for
+	Server         string         // the program; "": as redistest.Options has it
+	Mode           config.Mode    // of holdfast's listener; "": shared
+	Loops          int            // of holdfast; 0: 1
+	Password       bool           // the listener has one, as the servers have
+	MaxDifferences int            // differences that are looked for; 0: 1
+	Ignore         *regexp.Regexp // differences whose text it matches are passed over; nil: none
+	Out            io.Writer      // progress and differences
+	Log            io.Writer      // of holdfast
 }
 
 func (cfg Config) withDefaults() Config {
@@ -42,8 +42,8 @@ func (cfg Config) withDefaults() Config {
 	if cfg.Loops == 0 {
 		cfg.Loops = 1
 	}
-	if cfg.Keep == 0 {
-		cfg.Keep = 1
+	if cfg.MaxDifferences == 0 {
+		cfg.MaxDifferences = 1
 	}
 	if cfg.Out == nil {
 		cfg.Out = io.Discard
@@ -54,164 +54,164 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-func (cfg Config) excepts(what string) bool { return cfg.Except != nil && cfg.Except.MatchString(what) }
+func (cfg Config) ignores(diff string) bool { return cfg.Ignore != nil && cfg.Ignore.MatchString(diff) }
 
 // Report is what came of a run.
 type Report struct {
-	Talks, Turns, Commands int
-	Differences            []Difference
-	Once                   int // others, that did not come again: on a busy machine an answer may be late
+	Scenarios, Steps, Commands int
+	Differences                []Difference
+	Unreproduced               int // others, that did not come again: on a busy machine an answer may be late
 }
 
 // Difference is the smallest talk that was found to show one.
 type Difference struct {
-	Seed uint64
-	Talk Talk
-	What string
-	Once bool // it did not come again in five more tries, with more time for each answer
+	Seed         uint64
+	Scenario     Scenario
+	Description  string
+	Unreproduced bool // it did not come again in five more tries, with more time for each answer
 }
 
 func (d Difference) String() string {
-	once := ""
-	if d.Once {
-		once = " (once, and not again)"
+	note := ""
+	if d.Unreproduced {
+		note = " (once, and not again)"
 	}
-	return fmt.Sprintf("seed %d%s:\n%s=> %s\n", d.Seed, once, d.Talk, d.What)
+	return fmt.Sprintf("seed %d%s:\n%s=> %s\n", d.Seed, note, d.Scenario, d.Description)
 }
 
 // Run compares talks made up at random. An error means that it could not go on.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
-	w, err := newWorld(ctx, cfg)
+	w, err := newTestEnv(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	defer w.end()
+	defer w.close()
 	rep := &Report{}
-	line := time.Now()
-	for end, seed := time.Now().Add(cfg.Duration), cfg.Seed; time.Now().Before(end) && ctx.Err() == nil; seed++ {
-		if cfg.Talks > 0 && rep.Talks == cfg.Talks {
+	lastProgressAt := time.Now()
+	for deadline, seed := time.Now().Add(cfg.Duration), cfg.Seed; time.Now().Before(deadline) && ctx.Err() == nil; seed++ {
+		if cfg.MaxScenarios > 0 && rep.Scenarios == cfg.MaxScenarios {
 			break
 		}
-		talk := Random(seed)
+		scenario := RandomScenario(seed)
 		if cfg.Password {
-			talk = talk.loggingIn()
+			scenario = scenario.withLogins()
 		}
-		rep.Talks++
-		for _, t := range talk {
-			rep.Turns++
-			rep.Commands += len(t.Says)
+		rep.Scenarios++
+		for _, t := range scenario {
+			rep.Steps++
+			rep.Commands += len(t.Commands)
 		}
-		what, err := w.compare(talk, hasty)
+		diff, err := w.compare(scenario, searchTimeout)
 		if err != nil {
-			return rep, fmt.Errorf("seed %d: %w, of\n%s", seed, err, talk)
+			return rep, fmt.Errorf("seed %d: %w, of\n%s", seed, err, scenario)
 		}
-		if what != "" && !cfg.excepts(what) {
-			d := w.smallest(ctx, talk, what)
-			if d.Seed = seed; cfg.excepts(d.String()) {
+		if diff != "" && !cfg.ignores(diff) {
+			d := w.minimize(ctx, scenario, diff)
+			if d.Seed = seed; cfg.ignores(d.String()) {
 				continue
 			}
 			fmt.Fprintln(cfg.Out, d)
-			if d.Once {
-				rep.Once++
+			if d.Unreproduced {
+				rep.Unreproduced++
 				continue
 			}
-			if rep.Differences = append(rep.Differences, d); len(rep.Differences) == cfg.Keep {
+			if rep.Differences = append(rep.Differences, d); len(rep.Differences) == cfg.MaxDifferences {
 				break
 			}
 		}
-		if time.Since(line) > 10*time.Second {
-			line = time.Now()
-			fmt.Fprintf(cfg.Out, "seed %d: %d talks, %d commands, %d differences\n", seed, rep.Talks, rep.Commands, len(rep.Differences))
+		if time.Since(lastProgressAt) > 10*time.Second {
+			lastProgressAt = time.Now()
+			fmt.Fprintf(cfg.Out, "seed %d: %d talks, %d commands, %d differences\n", seed, rep.Scenarios, rep.Commands, len(rep.Differences))
 		}
 	}
 	return rep, nil
 }
 
-// Repeat compares one talk and returns the smallest difference in it; nil: there is
+// RunScenario compares one talk and returns the smallest difference in it; nil: there is
 // none.
-func Repeat(ctx context.Context, cfg Config, talk Talk) (*Difference, error) {
-	w, err := newWorld(ctx, cfg.withDefaults())
+func RunScenario(ctx context.Context, cfg Config, scenario Scenario) (*Difference, error) {
+	w, err := newTestEnv(ctx, cfg.withDefaults())
 	if err != nil {
 		return nil, err
 	}
-	defer w.end()
-	what, err := w.compare(talk, patient)
-	if err != nil || what == "" {
+	defer w.close()
+	diff, err := w.compare(scenario, confirmTimeout)
+	if err != nil || diff == "" {
 		return nil, err
 	}
-	d := w.smallest(ctx, talk, what)
+	d := w.minimize(ctx, scenario, diff)
 	return &d, nil
 }
 
 // How long holdfast may take for a turn beyond what the server takes: while a
 // difference is looked for, and before it is believed.
 const (
-	hasty   = 500 * time.Millisecond
-	patient = 5 * time.Second
+	searchTimeout  = 500 * time.Millisecond
+	confirmTimeout = 5 * time.Second
 )
 
 // compare has a talk on both sides and says what differs, "" if nothing.
-func (w *world) compare(talk Talk, patience time.Duration) (string, error) {
-	if !talk.fit() {
+func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, error) {
+	if !scenario.isComparable() {
 		return "", nil
 	}
-	for _, s := range []*side{w.direct, w.through} {
-		if err := s.begin(talk); err != nil {
+	for _, s := range []*side{w.direct, w.proxied} {
+		if err := s.beginScenario(scenario); err != nil {
 			return "", err
 		}
 	}
-	for i, t := range talk {
-		want, got, err := w.turn(t, patience)
+	for i, t := range scenario {
+		want, got, err := w.runStep(t, timeout)
 		if err != nil {
 			return "", err
 		}
-		if what := differ(want, got); what != "" {
-			if isKnown(talk[:i+1], what) {
+		if diff := diffOutcomes(want, got); diff != "" {
+			if isKnownDifference(scenario[:i+1], diff) {
 				return "", nil
 			}
-			return fmt.Sprintf("turn %d (%s): %s", i+1, cropped(t.String()), what), nil
+			return fmt.Sprintf("turn %d (%s): %s", i+1, truncate(t.String()), diff), nil
 		}
 	}
-	w.direct.next()
-	w.through.next()
-	if err := errors.Join(w.direct.farewell(), w.through.farewell()); err != nil {
+	w.direct.beginStep()
+	w.proxied.beginStep()
+	if err := errors.Join(w.direct.halfCloseClients(), w.proxied.halfCloseClients()); err != nil {
 		return "", err
 	}
-	want, err := w.direct.gone()
+	want, err := w.direct.awaitClosed()
 	if err != nil {
 		return "", err
 	}
-	got, err := w.through.come(want, patience)
+	got, err := w.proxied.awaitOutcome(want, timeout)
 	if err != nil {
 		return "", err
 	}
-	if what := differ(want, got); what != "" {
-		if what = "after the end: " + what; !isKnown(talk, what) {
-			return what, nil
+	if diff := diffOutcomes(want, got); diff != "" {
+		if diff = "after the end: " + diff; !isKnownDifference(scenario, diff) {
+			return diff, nil
 		}
 	}
 	return "", nil
 }
 
-// turn has a turn on both sides.
-func (w *world) turn(t Turn, patience time.Duration) (want, got *outcome, err error) {
-	w.direct.next()
-	w.through.next()
+// runStep has a turn on both sides.
+func (w *testEnv) runStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
+	w.direct.beginStep()
+	w.proxied.beginStep()
 	switch {
-	case t.What == failover, t.What == alarm:
-		return w.event(t, patience)
-	case t.Who == admin:
-		if err := errors.Join(w.direct.change(t.Says), w.through.change(t.Says)); err != nil {
+	case t.Event == eventFailover, t.Event == eventAbortedFailover:
+		return w.runFailoverStep(t, timeout)
+	case t.Client == admin:
+		if err := errors.Join(w.direct.applyAdminCommands(t.Commands), w.proxied.applyAdminCommands(t.Commands)); err != nil {
 			return nil, nil, err
 		}
 	}
-	if want, err = w.direct.direct(t); err != nil {
+	if want, err = w.direct.runDirect(t); err != nil {
 		return nil, nil, fmt.Errorf("directly: %w", err)
 	}
-	if err := w.through.say(t); err != nil {
+	if err := w.proxied.send(t); err != nil {
 		return nil, nil, fmt.Errorf("through holdfast: %w", err)
 	}
-	got, err = w.through.come(want, patience)
+	got, err = w.proxied.awaitOutcome(want, timeout)
 	return want, got, err
 }

@@ -12,35 +12,35 @@ import (
 )
 
 //go:embed testdata/kept.txt
-var kept string
+var regressions string
 
-// TestKeptTalks has each talk that once showed a difference again.
-func TestKeptTalks(t *testing.T) {
-	w, err := newWorld(t.Context(), Config{}.withDefaults())
+// TestRegressionScenarios has each talk that once showed a difference again.
+func TestRegressionScenarios(t *testing.T) {
+	w, err := newTestEnv(t.Context(), Config{}.withDefaults())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.end()
-	for _, text := range strings.Split(kept, "\n\n")[1:] {
-		what, _, _ := strings.Cut(text, "\n")
-		t.Run(strings.TrimPrefix(what, "# "), func(t *testing.T) {
-			talk, err := ParseTalk(text)
+	defer w.close()
+	for _, text := range strings.Split(regressions, "\n\n")[1:] {
+		title, _, _ := strings.Cut(text, "\n")
+		t.Run(strings.TrimPrefix(title, "# "), func(t *testing.T) {
+			scenario, err := ParseScenario(text)
 			if err != nil {
 				t.Fatal(err)
 			}
-			difference, err := w.compare(talk, patient)
+			difference, err := w.compare(scenario, confirmTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if difference != "" {
-				t.Errorf("%s=> %s", talk, difference)
+				t.Errorf("%s=> %s", scenario, difference)
 			}
 		})
 	}
 }
 
-// TestRandomTalks is the short form of make compare.
-func TestRandomTalks(t *testing.T) {
+// TestRandomScenarios is the short form of make compare.
+func TestRandomScenarios(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
 		t.Skip("takes some seconds")
@@ -48,7 +48,7 @@ func TestRandomTalks(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
 			var out bytes.Buffer
-			rep, err := Run(t.Context(), Config{Duration: time.Minute, Talks: 100, Seed: 1, Mode: mode, Out: &out})
+			rep, err := Run(t.Context(), Config{Duration: time.Minute, MaxScenarios: 100, Seed: 1, Mode: mode, Out: &out})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -60,20 +60,20 @@ func TestRandomTalks(t *testing.T) {
 }
 
 // A talk is the same after it was written down.
-func TestTalkText(t *testing.T) {
+func TestScenarioTextRoundTrip(t *testing.T) {
 	for seed := range uint64(300) {
-		talk := Random(seed)
-		again, err := ParseTalk(talk.String())
+		scenario := RandomScenario(seed)
+		parsed, err := ParseScenario(scenario.String())
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		if again.String() != talk.String() || !same(again, talk) {
-			t.Fatalf("seed %d: %s became %s", seed, talk, again)
+		if parsed.String() != scenario.String() || !sameWrites(parsed, scenario) {
+			t.Fatalf("seed %d: %s became %s", seed, scenario, parsed)
 		}
 	}
 }
 
-func same(a, b Talk) bool {
+func sameWrites(a, b Scenario) bool {
 	for i := range a {
 		if strings.Join(a[i].writes(), "|") != strings.Join(b[i].writes(), "|") {
 			return false
@@ -93,11 +93,11 @@ func TestClientReplyIsKnownOnlyInATransaction(t *testing.T) {
 		"a: MULTI\na leaves\na: CLIENT REPLY ON":    false,
 		"a: MULTI\nb: CLIENT REPLY ON":              false,
 	} {
-		talk, err := ParseTalk(text)
+		scenario, err := ParseScenario(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := isKnown(talk, "a is told\n  directly 1\n  holdfast 2"); got != want {
+		if got := isKnownDifference(scenario, "a is told\n  directly 1\n  holdfast 2"); got != want {
 			t.Errorf("%q: known is %v", text, got)
 		}
 	}

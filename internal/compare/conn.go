@@ -17,12 +17,12 @@ import (
 // conn is a connection that is read and written without waiting, so that what has
 // arrived by now is known for certain.
 type conn struct {
-	nc    net.Conn
-	fd    int
-	in    []byte
-	whole respclient.Framer
-	came  []string // whole frames, since they were last taken
-	ended bool     // by the other side
+	nc         net.Conn
+	fd         int
+	in         []byte
+	framer     respclient.Framer
+	frames     []string // whole frames, since they were last taken
+	peerClosed bool     // by the other side
 }
 
 func dial(addr string) (*conn, error) {
@@ -48,66 +48,66 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // drain takes in what has arrived, and says whether that was anything.
-func (c *conn) drain() (news bool) {
-	for !c.ended {
+func (c *conn) drain() (progressed bool) {
+	for !c.peerClosed {
 		switch err := respclient.Fill(c, &c.in); {
 		case err == nil:
-			news = true
+			progressed = true
 		case errors.Is(err, syscall.EINTR):
 		case errors.Is(err, syscall.EAGAIN):
-			c.cut()
-			return news
+			c.splitFrames()
+			return progressed
 		default: // its end, or a reset
-			c.ended, news = true, true
+			c.peerClosed, progressed = true, true
 		}
 	}
-	c.cut()
-	return news
+	c.splitFrames()
+	return progressed
 }
 
-// cut takes whole frames off what came. What is no RESP stays in one piece.
-func (c *conn) cut() {
+// splitFrames takes whole frames off what came. What is no RESP stays in one piece.
+func (c *conn) splitFrames() {
 	for {
-		frame, done, err := c.whole.Cut(&c.in)
+		frame, done, err := c.framer.Cut(&c.in)
 		if !done || err != nil {
 			return
 		}
-		c.came = append(c.came, frame)
+		c.frames = append(c.frames, frame)
 	}
 }
 
-// heard is all that came since it was last forgotten; an unfinished frame is part of
+// received is all that came since it was last forgotten; an unfinished frame is part of
 // it only once the connection has ended.
-func (c *conn) heard() []string {
-	if c.ended && len(c.in) > 0 {
-		return append(slices.Clone(c.came), string(c.in))
+func (c *conn) received() []string {
+	if c.peerClosed && len(c.in) > 0 {
+		return append(slices.Clone(c.frames), string(c.in))
 	}
-	return c.came
+	return c.frames
 }
 
-func (c *conn) forget() {
-	if c.came = nil; c.ended {
-		c.in, c.whole = nil, respclient.Framer{}
+func (c *conn) clearReceived() {
+	if c.frames = nil; c.peerClosed {
+		c.in, c.framer = nil, respclient.Framer{}
 	}
 }
 
-// errSlow: a server does not take, or not answer, what it is sent.
-var errSlow = errors.New("it takes too long")
+// errTimeout: a server does not take, or not answer, what it is sent.
+var errTimeout = errors.New("it takes too long")
 
 // write sends it all and reads meanwhile, for a server that is not read stops
 // reading. What the other side does not want any more is no error.
-func (c *conn) write(p string, patience time.Duration) error {
-	for end := time.Now().Add(patience); len(p) > 0 && !c.ended; {
+func (c *conn) write(p string, timeout time.Duration) error {
+	for deadline := time.Now().Add(timeout); len(p) > 0 && !c.peerClosed; {
 		n, err := unix.Write(c.fd, []byte(p[:min(len(p), 1<<20)]))
 		switch {
 		case n > 0:
 			p = p[n:]
 		case errors.Is(err, syscall.EINTR):
 		case errors.Is(err, syscall.EAGAIN):
-			if time.Now().After(end) {
-				return fmt.Errorf("%w to take %d bytes more", errSlow, len(p))
+			if time.Now().After(deadline) {
+				return fmt.Errorf("%w to take %d bytes more", errTimeout, len(p))
 			}
-			await([]*conn{c}, unix.POLLIN|unix.POLLOUT, 10*time.Millisecond)
+			pollConns([]*conn{c}, unix.POLLIN|unix.POLLOUT, 10*time.Millisecond)
 			c.drain()
 		default:
 			return nil // the end is read, with what was said before it
@@ -116,33 +116,33 @@ func (c *conn) write(p string, patience time.Duration) error {
 	return nil
 }
 
-// await waits until something happens to one of them.
-func await(conns []*conn, events int16, most time.Duration) {
+// pollConns waits until something happens to one of them.
+func pollConns(conns []*conn, events int16, timeout time.Duration) {
 	var fds []unix.PollFd
 	for _, c := range conns {
-		if !c.ended {
+		if !c.peerClosed {
 			fds = append(fds, unix.PollFd{Fd: int32(c.fd), Events: events})
 		}
 	}
-	_, _ = unix.Poll(fds, int(most.Milliseconds())) // an interrupted wait is a short one
+	_, _ = unix.Poll(fds, int(timeout.Milliseconds())) // an interrupted wait is a short one
 }
 
-// ask says something and returns the frames of its answers.
-func (c *conn) ask(answers int, commands ...Command) ([]string, error) {
-	if err := c.write(Turn{Says: commands}.writes()[0], patience); err != nil {
+// roundTrip says something and returns the frames of its answers.
+func (c *conn) roundTrip(numReplies int, commands ...Command) ([]string, error) {
+	if err := c.write(Step{Commands: commands}.writes()[0], serverTimeout); err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(patience); len(c.came) < answers; {
-		if c.ended {
+	for deadline := time.Now().Add(serverTimeout); len(c.frames) < numReplies; {
+		if c.peerClosed {
 			return nil, errors.New("the server has ended the connection")
 		}
-		if time.Now().After(end) {
-			return nil, fmt.Errorf("%w to answer %v", errSlow, commands)
+		if time.Now().After(deadline) {
+			return nil, fmt.Errorf("%w to answer %v", errTimeout, commands)
 		}
-		await([]*conn{c}, unix.POLLIN, 10*time.Millisecond)
+		pollConns([]*conn{c}, unix.POLLIN, 10*time.Millisecond)
 		c.drain()
 	}
-	came := c.came
-	c.came = nil
-	return came, nil
+	frames := c.frames
+	c.frames = nil
+	return frames, nil
 }

@@ -10,80 +10,80 @@ import (
 	"holdfast/sentinel"
 )
 
-// change has somebody tell all servers something.
-func (s *side) change(commands []Command) error {
-	s.changed = true
-	return s.tell(commands...)
+// applyAdminCommands has somebody tell all servers something.
+func (s *side) applyAdminCommands(commands []Command) error {
+	s.reconfigured = true
+	return s.doAll(commands...)
 }
 
-// event has a failover begin, a client say something meanwhile, if the turn has it do
+// runFailoverStep has a failover begin, a client say something meanwhile, if the turn has it do
 // so, and the failover end: with the replica behind holdfast as master, or called off.
 // Directly there is none: but as after one, watched keys count as changed, and clients
 // have to forget what they keep.
-func (w *world) event(t Turn, patience time.Duration) (want, got *outcome, err error) {
-	s, said := w.through, Turn{Who: t.Who, Cuts: t.Cuts, Says: t.Says}
-	if _, err := s.client(t.Who); err != nil {
+func (w *testEnv) runFailoverStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
+	s, clientStep := w.proxied, Step{Client: t.Client, SplitSeed: t.SplitSeed, Commands: t.Commands}
+	if _, err := s.client(t.Client); err != nil {
 		return nil, nil, err
 	}
-	if err := w.fence(); err != nil {
+	if err := w.beginFailover(); err != nil {
 		return nil, nil, err
 	}
-	if err := s.say(said); err != nil {
+	if err := s.send(clientStep); err != nil {
 		return nil, nil, err
 	}
-	if t.What == alarm {
-		w.stage("")
-		w.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+spaced(s.addr()))
+	if t.Event == eventAbortedFailover {
+		w.setFailoverState("")
+		w.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+hostSpacePort(s.masterAddr()))
 	} else if err := w.promote(); err != nil {
 		return nil, nil, err
 	}
-	if err := w.follows(patience, func(v *sentinel.View) bool { return v.Serving() && v.Master == s.addr() }); err != nil {
+	if err := w.awaitView(timeout, func(v *sentinel.View) bool { return v.Serving() && v.Master == s.masterAddr() }); err != nil {
 		return nil, nil, err
 	}
-	if t.What == failover {
-		if _, err := w.direct.ask(touching...); err != nil {
+	if t.Event == eventFailover {
+		if _, err := w.direct.doMaster(touchAllKeys...); err != nil {
 			return nil, nil, err
 		}
 	}
-	if want, err = w.direct.direct(said); err != nil {
+	if want, err = w.direct.runDirect(clientStep); err != nil {
 		return nil, nil, err
 	}
-	got, err = w.through.come(want, patience)
+	got, err = w.proxied.awaitOutcome(want, timeout)
 	return want, got, err
 }
 
-// fence has the Sentinel lead a failover that is about to promote somebody.
-func (w *world) fence() error {
-	if err := w.through.inSync(); err != nil {
+// beginFailover has the Sentinel lead a failover that is about to promote somebody.
+func (w *testEnv) beginFailover() error {
+	if err := w.proxied.awaitSync(); err != nil {
 		return err
 	}
-	w.stage("select_slave")
-	about := "master " + masterName + " " + spaced(w.through.addr())
+	w.setFailoverState("select_slave")
+	masterInfo := "master " + masterName + " " + hostSpacePort(w.proxied.masterAddr())
 	w.sentinel.Publish("+new-epoch", fmt.Sprint(w.epoch+1))
-	w.sentinel.Publish("+try-failover", about)
-	w.sentinel.Publish("+elected-leader", about)
-	w.sentinel.Publish("+failover-state-select-slave", about)
-	return w.follows(patience, func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
+	w.sentinel.Publish("+try-failover", masterInfo)
+	w.sentinel.Publish("+elected-leader", masterInfo)
+	w.sentinel.Publish("+failover-state-select-slave", masterInfo)
+	return w.awaitView(serverTimeout, func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
 // promote makes the replica behind holdfast the master, as a Sentinel does that was
 // asked to.
-func (w *world) promote() error {
-	s := w.through
+func (w *testEnv) promote() error {
+	s := w.proxied
 	old, next := s.cluster.Nodes[s.master], s.cluster.Nodes[1-s.master]
-	if err := s.inSync(); err != nil {
+	if err := s.awaitSync(); err != nil {
 		return err
 	}
-	if _, err := s.admins[1-s.master].ask(1, Command{"REPLICAOF", "NO", "ONE"}); err != nil {
+	if _, err := s.admins[1-s.master].roundTrip(1, Command{"REPLICAOF", "NO", "ONE"}); err != nil {
 		return err
 	}
 	host, port, _ := net.SplitHostPort(next.Addr)
-	if _, err := s.ask(Command{"REPLICAOF", host, port}, Command{"CLIENT", "KILL", "TYPE", "normal"}, Command{"CLIENT", "KILL", "TYPE", "pubsub"}); err != nil {
+	if _, err := s.doMaster(Command{"REPLICAOF", host, port}, Command{"CLIENT", "KILL", "TYPE", "normal"}, Command{"CLIENT", "KILL", "TYPE", "pubsub"}); err != nil {
 		return err
 	}
 	s.master = 1 - s.master
 	w.epoch++
-	w.stage("")
+	w.setFailoverState("")
 	w.sentinel.Change(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: old.Addr, ID: "0"}}
 	})
@@ -91,39 +91,39 @@ func (w *world) promote() error {
 	return nil
 }
 
-// follows waits until holdfast sees the master so.
-func (w *world) follows(patience time.Duration, is func(*sentinel.View) bool) error {
-	for end := time.Now().Add(patience * 4); !is(w.tracker.View()); await(nil, 0, time.Millisecond) {
-		if time.Now().After(end) {
+// awaitView waits until holdfast sees the master so.
+func (w *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) bool) error {
+	for deadline := time.Now().Add(timeout * 4); !cond(w.tracker.View()); pollConns(nil, 0, time.Millisecond) {
+		if time.Now().After(deadline) {
 			return fmt.Errorf("holdfast does not follow a failover: %s", w.tracker.View().Reason)
 		}
 	}
 	return nil
 }
 
-func (w *world) stage(stage string) {
+func (w *testEnv) setFailoverState(state string) {
 	w.sentinel.Change(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
 		m.Flags = "master"
-		if stage != "" {
-			m.Fields["failover-state"] = stage
+		if state != "" {
+			m.Fields["failover-state"] = state
 			m.Flags = "master,failover_in_progress"
 		}
 	})
 }
 
-func spaced(addr string) string { return strings.Replace(addr, ":", " ", 1) }
+func hostSpacePort(addr string) string { return strings.Replace(addr, ":", " ", 1) }
 
-// touching changes every key that a talk may know, and leaves it as it was.
-var touching = func() (all []Command) {
+// touchAllKeys changes every key that a talk may know, and leaves it as it was.
+var touchAllKeys = func() (all []Command) {
 	touch := Command{"EVAL", `for _, k in ipairs(KEYS) do
 		local left = redis.call('PTTL', k)
 		if left == -2 then redis.call('SET', k, '') redis.call('DEL', k)
 		else redis.call('PEXPIRE', k, 100000) if left == -1 then redis.call('PERSIST', k) end end
 	end`, "0"}
 	for _, kind := range []string{"$str", "$list", "$hash", "$set", "$zset", "$stream"} {
-		touch = append(touch, kinds[kind]...)
+		touch = append(touch, placeholders[kind]...)
 	}
 	touch = append(touch, "nothing")
 	touch[2] = fmt.Sprint(len(touch) - 3)

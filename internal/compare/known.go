@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// known are the differences that docs/compatibility.md names: the talk up to there,
+// knownDifferences are the differences that docs/compatibility.md names: the talk up to there,
 // and what differs. A talk ends with one.
-var known = []*regexp.Regexp{
+var knownDifferences = []*regexp.Regexp{
 	// Whom the server ends on a connection that others share travels on.
 	regexp.MustCompile(`(?s)\nadmin: (ACL DELUSER|CLIENT KILL) [^\n]*\n=> \w+'s connection has ended: directly true, through holdfast false`),
 	// Who came in without a login has to log in for another connection, once that is asked for.
@@ -77,7 +77,7 @@ var known = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)REPLY (OFF|SKIP).*MULTI.*(SUBSCRIBE|PUBLISH).*EXEC.*\n=> \w+ is told\n  directly .*(subscribe|message)`),
 	// Whether a short wait is over before its client has gone is chance.
 	regexp.MustCompile(`(?s) 0\.0\d+( |\n|\\).*\n=> after the end: \w+ is told\n`),
-	// CLIENT REPLY is refused where the server would queue it. repliesInMulti covers what follows from that.
+	// CLIENT REPLY is refused where the server would queue it. hasClientReplyInMulti covers what follows from that.
 	regexp.MustCompile(`\n  directly (\(\d+ that are the same\) )?"\+QUEUED.*\n  holdfast (\(\d+ that are the same\) )?"-ERR Command 'client\|reply' not allowed`),
 	// Who is killed is gone at the node, or here, a moment later.
 	regexp.MustCompile(`(?is)CLIENT KILL [^\n|]*ID #.*(PUBLISH|PUBSUB|CLIENT KILL).*\n  directly .*":0\\r\\n".*\n  holdfast .*":1\\r\\n"`),
@@ -106,32 +106,32 @@ var known = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)\nfailover[^\n]*(\n(.*\n)?[^\n]*)?WAIT[^\n]*\n=> \w+ is told\n  directly [^\n]*":1\\r\\n"[^\n]*\n  holdfast [^\n]*":0\\r\\n"`),
 }
 
-func isKnown(talk Talk, what string) bool {
-	said := fmt.Sprintf("\n%s=> %s", talk, what)
-	for _, k := range known {
-		if k.MatchString(said) {
+func isKnownDifference(scenario Scenario, diff string) bool {
+	transcript := fmt.Sprintf("\n%s=> %s", scenario, diff)
+	for _, k := range knownDifferences {
+		if k.MatchString(transcript) {
 			return true
 		}
 	}
-	return repliesInMulti(talk)
+	return hasClientReplyInMulti(scenario)
 }
 
-// repliesInMulti reports whether a client says CLIENT REPLY inside its own MULTI. That is refused, and
+// hasClientReplyInMulti reports whether a client says CLIENT REPLY inside its own MULTI. That is refused, and
 // so is the EXEC.
-func repliesInMulti(talk Talk) bool {
-	open := make(map[string]bool)
-	for _, turn := range talk {
-		if turn.What == leaves {
-			delete(open, turn.Who)
+func hasClientReplyInMulti(scenario Scenario) bool {
+	inMulti := make(map[string]bool)
+	for _, step := range scenario {
+		if step.Event == eventLeave {
+			delete(inMulti, step.Client)
 		}
-		for _, c := range turn.Says {
-			switch strings.ToUpper(strings.TrimSpace(strings.TrimPrefix(strings.Join(c, " "), rawMark))) {
+		for _, c := range step.Commands {
+			switch strings.ToUpper(strings.TrimSpace(strings.TrimPrefix(strings.Join(c, " "), rawPrefix))) {
 			case "MULTI":
-				open[turn.Who] = true
+				inMulti[step.Client] = true
 			case "EXEC", "DISCARD", "RESET":
-				delete(open, turn.Who)
+				delete(inMulti, step.Client)
 			case "CLIENT REPLY ON", "CLIENT REPLY OFF", "CLIENT REPLY SKIP":
-				if open[turn.Who] {
+				if inMulti[step.Client] {
 					return true
 				}
 			}

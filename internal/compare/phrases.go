@@ -2,8 +2,8 @@ package compare
 
 import "strings"
 
-// kinds are what stands for a word of the phrase book.
-var kinds = map[string][]string{
+// placeholders are what stands for a word of the phrase book.
+var placeholders = map[string][]string{
 	"$str":     {"s1", "s2", "s3"},
 	"$list":    {"l1", "l2"},
 	"$hash":    {"h1", "h2"},
@@ -22,15 +22,15 @@ var kinds = map[string][]string{
 	"$short":   {"0.001", "0.01"},
 }
 
-// phrase is a kind of thing to say, and how often it is said.
-type phrase struct {
-	weight int
-	lines  []string
+// templateGroup is a kind of thing to say, and how often it is said.
+type templateGroup struct {
+	weight    int
+	templates []string
 }
 
-// phrases is what clients say. Commands of one line are said together, if not
+// templateGroups is what clients say. Commands of one line are said together, if not
 // necessarily in one write.
-var phrases = []phrase{
+var templateGroups = []templateGroup{
 	{30, []string{ // reads and writes of all types
 		"SET $str $value", "SET $str $value EX 100", "SET $str $value NX|XX GET", "GET $str", "GET $key", "GETDEL $str", "APPEND $str $value", "STRLEN $key",
 		"INCR $str", "INCRBY $str $int", "INCRBYFLOAT $str $int", "DECR s9", "GETRANGE $str 0 2", "SETRANGE $str 3 $value", "MGET $str $key", "MSET s1 $value s2 $value",
@@ -139,22 +139,22 @@ var phrases = []phrase{
 	}},
 }
 
-// lastWords end a connection. They end a turn, too: what a client sends when the
+// closingCommands end a connection. They end a turn, too: what a client sends when the
 // server has closed may cost it the server's last words.
-var lastWords = []string{
+var closingCommands = []string{
 	`raw *1\r\n!3\r\n`, `raw *2\r\n$3\r\nGET\r\n:5\r\n`, `raw *9999999999\r\n`, `raw *1\r\n$-5\r\n`, `raw *1\r\n$999999999999\r\n`, `raw *x\r\n`, `raw SET "a\r\n`, "QUIT",
 }
 
-// changes are what an operator tells the servers meanwhile.
-var changes = []string{
+// adminCommands are what an operator tells the servers meanwhile.
+var adminCommands = []string{
 	"CONFIG SET requirepass pw", "ACL SETUSER default off", "ACL SETUSER all off", "ACL SETUSER all -@write", "ACL SETUSER all >other <pw", "ACL SETUSER some +select +client", "ACL SETUSER reader -select", "ACL DELUSER all|some",
 	"CONFIG SET proto-max-bulk-len 1mb", "CONFIG SET notify-keyspace-events KEA", "SCRIPT FLUSH", "CLIENT KILL USER all|some|reader", "PUBLISH ch1 news",
 	"ACL SETUSER all|default -select", "ACL SETUSER all|default -hello -multi", "ACL SETUSER all|default -client", "ACL SETUSER all|default resetkeys ~l*", "ACL SETUSER all|default resetchannels &ch1", "ACL SETUSER all|default -@blocking", "ACL SETUSER all|default -publish -spublish -ping", "ACL SETUSER all|default -exec -discard", "ACL SETUSER all|default -reset -watch", "ACL SETUSER sel clearselectors",
 	"CONFIG SET maxmemory 1", "SET s1 changed", "RPUSH l1 a b", "XADD st1 9-1 f v", "FLUSHALL",
 }
 
-var weights = func() (sum int) {
-	for _, p := range phrases {
+var totalWeight = func() (sum int) {
+	for _, p := range templateGroups {
 		sum += p.weight
 	}
 	return sum

@@ -6,85 +6,85 @@ import (
 	"strings"
 )
 
-// Random makes up a talk; the same seed gives the same.
-func Random(seed uint64) Talk {
-	g := &maker{r: rand.New(rand.NewPCG(seed, 1))}
+// RandomScenario makes up a talk; the same seed gives the same.
+func RandomScenario(seed uint64) Scenario {
+	g := &generator{r: rand.New(rand.NewPCG(seed, 1))}
 	clients := []string{"a", "b", "c"}[:1+g.r.IntN(3)]
 	for range 1 + g.r.IntN(12) {
-		who := g.of(clients...)
+		name := g.pick(clients...)
 		switch {
 		case g.oneIn(25):
-			g.talk = append(g.talk, Turn{Who: who, What: leaves})
+			g.scenario = append(g.scenario, Step{Client: name, Event: eventLeave})
 			continue
 		case g.oneIn(60):
-			g.talk = append(g.talk, Turn{What: g.of(failover, alarm)})
+			g.scenario = append(g.scenario, Step{Event: g.pick(eventFailover, eventAbortedFailover)})
 			continue
 		case g.oneIn(30):
-			g.talk = append(g.talk, Turn{Who: admin, Says: []Command{g.command(g.of(changes...))}})
+			g.scenario = append(g.scenario, Step{Client: admin, Commands: []Command{g.expandCommand(g.pick(adminCommands...))}})
 			continue
 		}
-		g.turn = Turn{Who: who}
+		g.step = Step{Client: name}
 		if g.oneIn(40) {
-			g.turn.What = g.of(failover, alarm)
+			g.step.Event = g.pick(eventFailover, eventAbortedFailover)
 		}
 		if g.oneIn(3) {
-			g.turn.Cuts = 1 + g.r.Uint64N(1000)
+			g.step.SplitSeed = 1 + g.r.Uint64N(1000)
 		}
 		for range 1 + g.r.IntN(6) {
-			g.some()
+			g.addRandomTemplate()
 		}
 		if g.oneIn(40) {
-			g.say(g.command(g.of(lastWords...)))
+			g.addCommand(g.expandCommand(g.pick(closingCommands...)))
 		}
-		g.talk = append(g.talk, g.turn)
+		g.scenario = append(g.scenario, g.step)
 	}
-	return g.talk
+	return g.scenario
 }
 
-// maker makes up one talk.
-type maker struct {
-	r    *rand.Rand
-	talk Talk
-	turn Turn // that is being made
+// generator makes up one talk.
+type generator struct {
+	r        *rand.Rand
+	scenario Scenario
+	step     Step // that is being made
 }
 
-func (g *maker) oneIn(n int) bool        { return g.r.IntN(n) == 0 }
-func (g *maker) of(all ...string) string { return all[g.r.IntN(len(all))] }
-func (g *maker) say(c Command)           { g.turn.Says = append(g.turn.Says, c) }
+func (g *generator) oneIn(n int) bool          { return g.r.IntN(n) == 0 }
+func (g *generator) pick(all ...string) string { return all[g.r.IntN(len(all))] }
+func (g *generator) addCommand(c Command)      { g.step.Commands = append(g.step.Commands, c) }
 
-// some adds a line of the phrase book, as it stands there or with a mistake.
-func (g *maker) some() {
-	at := g.r.IntN(weights)
-	for _, p := range phrases {
+// addRandomTemplate adds a line of the phrase book, as it stands there or with a mistake.
+func (g *generator) addRandomTemplate() {
+	at := g.r.IntN(totalWeight)
+	for _, p := range templateGroups {
 		if at -= p.weight; at < 0 {
-			line := g.of(p.lines...)
+			line := g.pick(p.templates...)
 			for c := range strings.SplitSeq(line, " ; ") {
-				g.say(g.mistaken(g.command(c)))
+				g.addCommand(g.maybeMutate(g.expandCommand(c)))
 			}
 			return
 		}
 	}
 }
 
-// command makes words of a phrase: a|b|c is one of them, $name one of its kind, and
+// expandCommand makes words of a phrase: a|b|c is one of them, $name one of its kind, and
 // a word in ” is empty.
-func (g *maker) command(phrase string) Command {
-	if s, ok := strings.CutPrefix(phrase, "raw "); ok {
-		return raw(unescaped.Replace(s))
+func (g *generator) expandCommand(template string) Command {
+	if s, ok := strings.CutPrefix(template, "raw "); ok {
+		return rawCommand(unescaper.Replace(s))
 	}
 	var c Command
-	for w := range strings.FieldsSeq(phrase) {
-		c = append(c, g.word(w))
+	for w := range strings.FieldsSeq(template) {
+		c = append(c, g.expandWord(w))
 	}
 	return c
 }
 
-var unescaped = strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00")
+var unescaper = strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00")
 
-func (g *maker) word(w string) string {
-	w = g.of(strings.Split(w, "|")...)
-	if all, ok := kinds[w]; ok {
-		return g.word(g.of(all...))
+func (g *generator) expandWord(w string) string {
+	w = g.pick(strings.Split(w, "|")...)
+	if all, ok := placeholders[w]; ok {
+		return g.expandWord(g.pick(all...))
 	}
 	switch w {
 	case "''":
@@ -94,57 +94,57 @@ func (g *maker) word(w string) string {
 	case "$long":
 		return strings.Repeat(filler, 41+g.r.IntN(4000))
 	}
-	return unescaped.Replace(strings.ReplaceAll(w, "~", " "))
+	return unescaper.Replace(strings.ReplaceAll(w, "~", " "))
 }
 
-// mistaken makes a mistake in one command of twenty.
-func (g *maker) mistaken(c Command) Command {
-	if !g.oneIn(20) || strings.HasPrefix(c[0], rawMark) {
+// maybeMutate makes a mistake in one command of twenty.
+func (g *generator) maybeMutate(c Command) Command {
+	if !g.oneIn(20) || strings.HasPrefix(c[0], rawPrefix) {
 		return c
 	}
 	switch g.r.IntN(6) {
 	case 0:
 		return c[:max(1, len(c)-1)]
 	case 1:
-		return append(c, g.word("$value"))
+		return append(c, g.expandWord("$value"))
 	case 2:
-		c[g.r.IntN(len(c))] = g.word("$value")
+		c[g.r.IntN(len(c))] = g.expandWord("$value")
 	case 3:
 		c[0] = strings.ToLower(c[0])
 	case 4:
 		if len(c) > 1 {
-			c[1] = g.word("nonsense|''|$int")
+			c[1] = g.expandWord("nonsense|''|$int")
 		}
 	case 5:
-		if plain := strings.Join(c, " "); len(plain) < 1000 && !strings.ContainsAny(plain, `"'`) && bare.MatchString(strings.ReplaceAll(plain, " ", "")) {
-			return raw(plain + g.of("\r\n", "\n")) // as one who types it
+		if plain := strings.Join(c, " "); len(plain) < 1000 && !strings.ContainsAny(plain, `"'`) && unquotedWord.MatchString(strings.ReplaceAll(plain, " ", "")) {
+			return rawCommand(plain + g.pick("\r\n", "\n")) // as one who types it
 		}
 	}
 	return c
 }
 
-// loggingIn is the talk of clients of whom most log in first, to servers of which nobody
+// withLogins is the talk of clients of whom most log in first, to servers of which nobody
 // changes whom they let in. What has a client's id in it is left out: nobody knows that of
 // a stranger.
-func (t Talk) loggingIn() (all Talk) {
-	known := map[string]bool{}
-	for i, turn := range t {
+func (t Scenario) withLogins() (all Scenario) {
+	connected := map[string]bool{}
+	for i, step := range t {
 		switch {
-		case turn.Who == admin && access.MatchString(turn.String()), byID.MatchString(turn.String()):
+		case step.Client == admin && accessControlCommand.MatchString(step.String()), usesClientIDs.MatchString(step.String()):
 			continue
-		case turn.What == leaves:
-			delete(known, turn.Who)
-		case turn.Who != "" && turn.Who != admin && !known[turn.Who]:
-			known[turn.Who] = true
-			if first := logins[i%len(logins)]; first != nil {
-				turn.Says = append([]Command{first}, turn.Says...)
+		case step.Event == eventLeave:
+			delete(connected, step.Client)
+		case step.Client != "" && step.Client != admin && !connected[step.Client]:
+			connected[step.Client] = true
+			if login := logins[i%len(logins)]; login != nil {
+				step.Commands = append([]Command{login}, step.Commands...)
 			}
 		}
-		all = append(all, turn)
+		all = append(all, step)
 	}
 	return all
 }
 
-var access = regexp.MustCompile("ACL|requirepass|USER")
+var accessControlCommand = regexp.MustCompile("ACL|requirepass|USER")
 
 var logins = []Command{{"AUTH", "pw"}, {"AUTH", "default", "pw"}, {"HELLO", "3", "AUTH", "default", "pw"}, {"HELLO", "2", "AUTH", "default", "pw", "SETNAME", "me"}, nil}

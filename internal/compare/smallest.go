@@ -6,48 +6,48 @@ import (
 	"time"
 )
 
-// shrinking bounds the search for the smallest talk.
-const shrinking = 30 * time.Second
+// minimizeTimeout bounds the search for the smallest talk.
+const minimizeTimeout = 30 * time.Second
 
-// smallest leaves out of a talk what its difference does not need.
-func (w *world) smallest(ctx context.Context, talk Talk, what string) Difference {
-	d := Difference{Talk: talk, What: what}
-	end := time.Now().Add(shrinking)
+// minimize leaves out of a talk what its difference does not need.
+func (w *testEnv) minimize(ctx context.Context, scenario Scenario, diff string) Difference {
+	d := Difference{Scenario: scenario, Description: diff}
+	deadline := time.Now().Add(minimizeTimeout)
 	for smaller := true; smaller; {
 		smaller = false
-		for t := range lesser(d.Talk) {
-			if ctx.Err() != nil || time.Now().After(end) {
+		for t := range smallerScenarios(d.Scenario) {
+			if ctx.Err() != nil || time.Now().After(deadline) {
 				break
 			}
-			if what, err := w.compare(t, hasty); err == nil && what != "" {
-				d.Talk, d.What, smaller = t, what, true
+			if diff, err := w.compare(t, searchTimeout); err == nil && diff != "" {
+				d.Scenario, d.Description, smaller = t, diff, true
 				break
 			}
 		}
 	}
 	for range 5 {
-		if what, err := w.compare(d.Talk, patient); err == nil && what != "" {
-			d.What = what
+		if diff, err := w.compare(d.Scenario, confirmTimeout); err == nil && diff != "" {
+			d.Description = diff
 			return d
 		}
 	}
-	d.Once = true
+	d.Unreproduced = true
 	return d
 }
 
-// lesser yields talks that are smaller than t: first without half of it, last
+// smallerScenarios yields talks that are smaller than t: first without half of it, last
 // without one word.
-func lesser(t Talk) func(yield func(Talk) bool) {
-	return func(yield func(Talk) bool) {
-		for part := (len(t) + 1) / 2; part > 0; part /= 2 {
-			for i := 0; i+part <= len(t) && len(t) > part; i += part {
-				if !yield(slices.Delete(slices.Clone(t), i, i+part)) {
+func smallerScenarios(t Scenario) func(yield func(Scenario) bool) {
+	return func(yield func(Scenario) bool) {
+		for chunk := (len(t) + 1) / 2; chunk > 0; chunk /= 2 {
+			for i := 0; i+chunk <= len(t) && len(t) > chunk; i += chunk {
+				if !yield(slices.Delete(slices.Clone(t), i, i+chunk)) {
 					return
 				}
 			}
 		}
-		for i, turn := range t {
-			for smaller := range lesserTurn(turn) {
+		for i, step := range t {
+			for smaller := range smallerSteps(step) {
 				c := slices.Clone(t)
 				c[i] = smaller
 				if !yield(c) {
@@ -58,27 +58,27 @@ func lesser(t Talk) func(yield func(Talk) bool) {
 	}
 }
 
-func lesserTurn(t Turn) func(yield func(Turn) bool) {
-	return func(yield func(Turn) bool) {
-		if t.Cuts != 0 {
-			whole := t
-			if whole.Cuts = 0; !yield(whole) {
+func smallerSteps(t Step) func(yield func(Step) bool) {
+	return func(yield func(Step) bool) {
+		if t.SplitSeed != 0 {
+			unsplit := t
+			if unsplit.SplitSeed = 0; !yield(unsplit) {
 				return
 			}
 		}
-		for part := (len(t.Says) + 1) / 2; part > 0; part /= 2 {
-			for i := 0; i+part <= len(t.Says) && len(t.Says) > part; i += part {
-				less := t
-				if less.Says = slices.Delete(slices.Clone(t.Says), i, i+part); !yield(less) {
+		for chunk := (len(t.Commands) + 1) / 2; chunk > 0; chunk /= 2 {
+			for i := 0; i+chunk <= len(t.Commands) && len(t.Commands) > chunk; i += chunk {
+				smaller := t
+				if smaller.Commands = slices.Delete(slices.Clone(t.Commands), i, i+chunk); !yield(smaller) {
 					return
 				}
 			}
 		}
-		for i, c := range t.Says {
+		for i, c := range t.Commands {
 			for j := len(c) - 1; j > 0; j-- {
-				less := t
-				less.Says = slices.Clone(t.Says)
-				if less.Says[i] = slices.Delete(slices.Clone(c), j, j+1); !yield(less) {
+				smaller := t
+				smaller.Commands = slices.Clone(t.Commands)
+				if smaller.Commands[i] = slices.Delete(slices.Clone(c), j, j+1); !yield(smaller) {
 					return
 				}
 			}

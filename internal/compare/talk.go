@@ -12,7 +12,7 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// Talk is what some clients say, in this order. As text it is a line a turn:
+// Scenario is what some clients say, in this order. As text it is a line a turn:
 //
 //	a: SET k "a b" | GET k      a client says two commands in one go
 //	a/7: MULTI | EXEC           its bytes are cut into writes, by this seed
@@ -23,185 +23,185 @@ import (
 //	failover                    another node becomes master behind holdfast
 //	failover, a: GET k          and a client says something while nobody is
 //	alarm, a: GET k             the same, but the failover is called off
-type Talk []Turn
+type Scenario []Step
 
-// Turn is one client's, or an event. The next turn begins when everything that
+// Step is one client's, or an event. The next turn begins when everything that
 // comes of this one has come.
-type Turn struct {
-	Who  string // a client's name, "admin", or "" for an event in which nobody speaks
-	What string // "" (it says something), "leaves", "failover" or "alarm"
-	Cuts uint64 // a seed; 0: one write
-	Says []Command
+type Step struct {
+	Client    string // a client's name, "admin", or "" for an event in which nobody speaks
+	Event     string // "" (it says something), "leaves", "failover" or "alarm"
+	SplitSeed uint64 // a seed; 0: one write
+	Commands  []Command
 }
 
-// Command is the words of one. A single word that begins with rawMark stands for
+// Command is the words of one. A single word that begins with rawPrefix stands for
 // bytes as they are.
 type Command []string
 
 const (
-	rawMark = "\x00raw:"
+	rawPrefix = "\x00raw:"
 	// filler is what a long word consists of.
-	filler = "x"
-	admin  = "admin"
-	idOf   = "#" // before a client's name
+	filler         = "x"
+	admin          = "admin"
+	clientIDPrefix = "#" // before a client's name
 )
 
-func raw(bytes string) Command { return Command{rawMark + bytes} }
+func rawCommand(bytes string) Command { return Command{rawPrefix + bytes} }
 
-// bytes is how the command travels.
-func (c Command) bytes() string {
-	if s, ok := strings.CutPrefix(c[0], rawMark); ok {
+// encode is how the command travels.
+func (c Command) encode() string {
+	if s, ok := strings.CutPrefix(c[0], rawPrefix); ok {
 		return s
 	}
 	return respclient.Request(c...)
 }
 
-// naming replaces the names of clients by their ids. One who is not known has none.
-func (t Turn) naming(ids map[string]string) Turn {
+// withClientIDs replaces the names of clients by their ids. One who is not known has none.
+func (t Step) withClientIDs(ids map[string]string) Step {
 	if ids == nil {
 		return t
 	}
-	says := make([]Command, len(t.Says))
-	for i, c := range t.Says {
-		says[i] = slices.Clone(c)
+	commands := make([]Command, len(t.Commands))
+	for i, c := range t.Commands {
+		commands[i] = slices.Clone(c)
 		for j, w := range c {
-			if who, ok := strings.CutPrefix(w, idOf); ok {
-				says[i][j] = cmp.Or(ids[who], "0")
+			if name, ok := strings.CutPrefix(w, clientIDPrefix); ok {
+				commands[i][j] = cmp.Or(ids[name], "0")
 			}
 		}
 	}
-	t.Says = says
+	t.Commands = commands
 	return t
 }
 
 // writes are the turn's bytes, cut.
-func (t Turn) writes() []string {
+func (t Step) writes() []string {
 	var all strings.Builder
-	for _, c := range t.Says {
-		all.WriteString(c.bytes())
+	for _, c := range t.Commands {
+		all.WriteString(c.encode())
 	}
 	rest := all.String()
-	if t.Cuts == 0 {
+	if t.SplitSeed == 0 {
 		return []string{rest}
 	}
-	r := rand.New(rand.NewPCG(t.Cuts, 0))
-	most := 1 + r.IntN(1+min(len(rest), 400))
+	r := rand.New(rand.NewPCG(t.SplitSeed, 0))
+	maxChunk := 1 + r.IntN(1+min(len(rest), 400))
 	if len(rest) > 10_000 {
-		most = 1 + r.IntN(100<<10)
+		maxChunk = 1 + r.IntN(100<<10)
 	}
 	var pieces []string
 	for len(rest) > 0 {
-		n := min(len(rest), 1+r.IntN(most))
+		n := min(len(rest), 1+r.IntN(maxChunk))
 		pieces, rest = append(pieces, rest[:n]), rest[n:]
 	}
 	return pieces
 }
 
-func (t Talk) String() string {
+func (t Scenario) String() string {
 	var b strings.Builder
-	for _, turn := range t {
-		fmt.Fprintln(&b, turn)
+	for _, step := range t {
+		fmt.Fprintln(&b, step)
 	}
 	return b.String()
 }
 
-func (t Turn) String() string {
+func (t Step) String() string {
 	switch {
-	case t.What == leaves:
-		return t.Who + " " + leaves
-	case t.What != "" && t.Who == "":
-		return t.What
+	case t.Event == eventLeave:
+		return t.Client + " " + eventLeave
+	case t.Event != "" && t.Client == "":
+		return t.Event
 	}
-	who := t.Who
-	if t.What != "" {
-		who = t.What + meanwhile + who
+	name := t.Client
+	if t.Event != "" {
+		name = t.Event + eventSeparator + name
 	}
-	if t.Cuts != 0 {
-		who += "/" + strconv.FormatUint(t.Cuts, 10)
+	if t.SplitSeed != 0 {
+		name += "/" + strconv.FormatUint(t.SplitSeed, 10)
 	}
-	all := make([]string, len(t.Says))
-	for i, c := range t.Says {
+	all := make([]string, len(t.Commands))
+	for i, c := range t.Commands {
 		all[i] = c.String()
 	}
-	return who + ": " + strings.Join(all, " | ")
+	return name + ": " + strings.Join(all, " | ")
 }
 
 func (c Command) String() string {
-	if s, ok := strings.CutPrefix(c[0], rawMark); ok {
+	if s, ok := strings.CutPrefix(c[0], rawPrefix); ok {
 		return "!" + strconv.Quote(s)
 	}
 	words := make([]string, len(c))
 	for i, w := range c {
-		words[i] = quoted(w)
+		words[i] = quoteWord(w)
 	}
 	return strings.Join(words, " ")
 }
 
-var bare = regexp.MustCompile(`^[^\s"!@|\x00-\x20\x7f-\xff][^\s"|\x00-\x20\x7f-\xff]*$`)
+var unquotedWord = regexp.MustCompile(`^[^\s"!@|\x00-\x20\x7f-\xff][^\s"|\x00-\x20\x7f-\xff]*$`)
 
-func quoted(w string) string {
+func quoteWord(w string) string {
 	switch {
 	case len(w) > 40 && strings.Trim(w, filler) == "":
 		return "@" + strconv.Itoa(len(w))
-	case bare.MatchString(w):
+	case unquotedWord.MatchString(w):
 		return w
 	}
 	return strconv.Quote(w)
 }
 
-// ParseTalk reads what String has written. Empty lines and those that begin with
+// ParseScenario reads what String has written. Empty lines and those that begin with
 // # are skipped.
-func ParseTalk(text string) (Talk, error) {
-	var t Talk
+func ParseScenario(text string) (Scenario, error) {
+	var t Scenario
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		turn, err := parseTurn(line)
+		step, err := parseStep(line)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
-		t = append(t, turn)
+		t = append(t, step)
 	}
 	return t, nil
 }
 
-func parseTurn(line string) (t Turn, err error) {
-	head, said, says := strings.Cut(line, ": ")
-	if !says {
-		who, what, two := strings.Cut(line, " ")
-		if !two {
-			who, what = "", line
+func parseStep(line string) (t Step, err error) {
+	head, text, hasCommands := strings.Cut(line, ": ")
+	if !hasCommands {
+		name, event, hasClient := strings.Cut(line, " ")
+		if !hasClient {
+			name, event = "", line
 		}
-		if what != failover && what != alarm && what != leaves {
+		if event != eventFailover && event != eventAbortedFailover && event != eventLeave {
 			return t, fmt.Errorf("%q is no turn", line)
 		}
-		return Turn{Who: who, What: what}, nil
+		return Step{Client: name, Event: event}, nil
 	}
-	if what, who, during := strings.Cut(head, meanwhile); during {
-		t.What, head = what, who
+	if event, name, hasEvent := strings.Cut(head, eventSeparator); hasEvent {
+		t.Event, head = event, name
 	}
-	who, cuts, cut := strings.Cut(head, "/")
-	if t.Who = who; cut {
-		if t.Cuts, err = strconv.ParseUint(cuts, 10, 64); err != nil {
+	name, seed, hasSeed := strings.Cut(head, "/")
+	if t.Client = name; hasSeed {
+		if t.SplitSeed, err = strconv.ParseUint(seed, 10, 64); err != nil {
 			return t, err
 		}
 	}
 	var c Command
-	for said = strings.TrimSpace(said); said != ""; said = strings.TrimSpace(said) {
+	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
 		var word string
-		if word, said, err = parseWord(said); err != nil {
+		if word, text, err = parseWord(text); err != nil {
 			return t, err
 		}
-		if word == separator {
-			t.Says, c = append(t.Says, c), nil
+		if word == commandSeparator {
+			t.Commands, c = append(t.Commands, c), nil
 			continue
 		}
 		c = append(c, word)
 	}
-	t.Says = append(t.Says, c)
-	for _, c := range t.Says {
+	t.Commands = append(t.Commands, c)
+	for _, c := range t.Commands {
 		if len(c) == 0 {
 			return t, fmt.Errorf("%q has a command without a word", line)
 		}
@@ -210,31 +210,31 @@ func parseTurn(line string) (t Turn, err error) {
 }
 
 const (
-	leaves    = "leaves"
-	failover  = "failover"
-	alarm     = "alarm"
-	meanwhile = ", "
-	separator = "\x00|"
+	eventLeave           = "leaves"
+	eventFailover        = "failover"
+	eventAbortedFailover = "alarm"
+	eventSeparator       = ", "
+	commandSeparator     = "\x00|"
 )
 
 // parseWord takes the first word off said.
-func parseWord(said string) (word, rest string, err error) {
-	mark := ""
-	if said[0] == '!' {
-		mark, said = rawMark, said[1:]
+func parseWord(text string) (word, rest string, err error) {
+	prefix := ""
+	if text[0] == '!' {
+		prefix, text = rawPrefix, text[1:]
 	}
-	if strings.HasPrefix(said, `"`) {
-		q, err := strconv.QuotedPrefix(said)
+	if strings.HasPrefix(text, `"`) {
+		q, err := strconv.QuotedPrefix(text)
 		if err != nil {
-			return "", "", fmt.Errorf("%w: %s", err, said)
+			return "", "", fmt.Errorf("%w: %s", err, text)
 		}
 		word, err = strconv.Unquote(q)
-		return mark + word, said[len(q):], err
+		return prefix + word, text[len(q):], err
 	}
-	word, rest, _ = strings.Cut(said, " ")
+	word, rest, _ = strings.Cut(text, " ")
 	switch {
 	case word == "|":
-		return separator, rest, nil
+		return commandSeparator, rest, nil
 	case word != "" && word[0] == '@':
 		n, err := strconv.Atoi(word[1:])
 		if err != nil || n < 0 || n > 1<<30 {
@@ -242,5 +242,5 @@ func parseWord(said string) (word, rest string, err error) {
 		}
 		return strings.Repeat(filler, n), rest, nil
 	}
-	return mark + word, rest, nil
+	return prefix + word, rest, nil
 }

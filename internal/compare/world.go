@@ -15,55 +15,55 @@ import (
 
 const masterName = "mymaster"
 
-// world are the two sides, of which one has holdfast in front of it.
-type world struct {
-	direct, through *side
+// testEnv are the two sides, of which one has holdfast in front of it.
+type testEnv struct {
+	direct, proxied *side
 	sentinel        *redistest.ScriptedSentinel
 	tracker         *sentinel.Tracker
 	epoch           uint64
-	stop            []func() // in the opposite order
+	cleanups        []func() // in the opposite order
 }
 
-func (w *world) end() {
-	for _, s := range []*side{w.direct, w.through} {
+func (w *testEnv) close() {
+	for _, s := range []*side{w.direct, w.proxied} {
 		if s != nil {
 			for _, c := range s.clients {
 				c.nc.Close()
 			}
 		}
 	}
-	for _, stop := range slices.Backward(w.stop) {
+	for _, stop := range slices.Backward(w.cleanups) {
 		stop()
 	}
 }
 
-func newWorld(ctx context.Context, cfg Config) (w *world, err error) {
-	w = &world{epoch: 1}
+func newTestEnv(ctx context.Context, cfg Config) (w *testEnv, err error) {
+	w = &testEnv{epoch: 1}
 	defer func() {
 		if err != nil {
-			w.end()
+			w.close()
 		}
 	}()
-	for _, s := range []**side{&w.direct, &w.through} {
+	for _, s := range []**side{&w.direct, &w.proxied} {
 		nodes, err := startServers(ctx, cfg)
 		if err != nil {
 			return w, err
 		}
-		w.stop = append(w.stop, nodes.stop)
-		*s = &side{servers: nodes}
+		w.cleanups = append(w.cleanups, nodes.stop)
+		*s = &side{serverPair: nodes}
 	}
 	if w.sentinel, err = redistest.ListenSentinel(); err != nil {
 		return w, err
 	}
-	w.stop = append(w.stop, w.sentinel.Close)
+	w.cleanups = append(w.cleanups, w.sentinel.Close)
 	w.sentinel.Change(func(st *redistest.SentinelState) {
-		st.Masters[masterName] = &redistest.MasterState{Addr: w.through.addr(), Epoch: w.epoch, Quorum: 1, Fields: map[string]string{}}
+		st.Masters[masterName] = &redistest.MasterState{Addr: w.proxied.masterAddr(), Epoch: w.epoch, Quorum: 1, Fields: map[string]string{}}
 	})
-	return w, w.start(ctx, cfg)
+	return w, w.startHoldfast(ctx, cfg)
 }
 
-// start starts holdfast in this process, where a panic or a race tells the most.
-func (w *world) start(ctx context.Context, cfg Config) error {
+// startHoldfast starts holdfast in this process, where a panic or a race tells the most.
+func (w *testEnv) startHoldfast(ctx context.Context, cfg Config) error {
 	full, err := config.Parse(fmt.Appendf(nil, `
 sentinel: {addresses: [%q]}
 listeners: [{address: "127.0.0.1:0", master: %s, mode: %s, password: %q}]
@@ -78,7 +78,7 @@ drain: {timeout: 1s}
 	if err != nil {
 		return err
 	}
-	w.stop = append(w.stop, h.Stop)
-	w.tracker, w.through.front = h.Group.Tracker(masterName), h.Addr(0)
+	w.cleanups = append(w.cleanups, h.Stop)
+	w.tracker, w.proxied.proxyAddr = h.Group.Tracker(masterName), h.Addr(0)
 	return nil
 }

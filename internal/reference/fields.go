@@ -12,23 +12,23 @@ import (
 	"holdfast/health"
 )
 
-// fields writes a row for each field of the status.
-func fields(out *bytes.Buffer, source source) {
+// writeStatusFields writes a row for each field of the status.
+func writeStatusFields(out *bytes.Buffer, source source) {
 	out.WriteString("\n## Fields of `/status`\n\nTimes are RFC 3339, durations are in seconds. Fields with a `?` are omitted if they have no value.\n\n| field | type | meaning |\n|---|---|---|\n")
-	t := table{out, source.comments(), map[reflect.Type]string{}}
+	t := fieldTable{out, source.fieldComments(), map[reflect.Type]string{}}
 	t.write("", reflect.TypeFor[health.Status]())
 }
 
-// table is the one of the fields.
-type table struct {
+// fieldTable is the one of the fields.
+type fieldTable struct {
 	*bytes.Buffer
 	comments map[string]string
 	written  map[reflect.Type]string // where the fields of a type stand already
 }
 
-func (t table) write(prefix string, of reflect.Type) {
-	for i := range of.NumField() {
-		f := of.Field(i)
+func (t fieldTable) write(prefix string, structType reflect.Type) {
+	for i := range structType.NumField() {
+		f := structType.Field(i)
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if f.Anonymous && name == "" {
 			t.write(prefix, f.Type)
@@ -47,27 +47,27 @@ func (t table) write(prefix string, of reflect.Type) {
 		}
 		nested := inner.Kind() == reflect.Struct && strings.HasPrefix(inner.PkgPath(), "holdfast/")
 		if !nested {
-			kind = kindOf(inner)
+			kind = jsonType(inner)
 		}
-		shown := name
+		displayName := name
 		if options != "" {
-			shown += "?"
+			displayName += "?"
 		}
-		meaning := cell(t.comments[path.Base(of.PkgPath())+"."+of.Name()+"."+f.Name])
-		before := t.written[inner]
-		if before != "" {
-			kind = "as `" + before + "`"
+		meaning := tableCell(t.comments[path.Base(structType.PkgPath())+"."+structType.Name()+"."+f.Name])
+		firstPath := t.written[inner]
+		if firstPath != "" {
+			kind = "as `" + firstPath + "`"
 		}
-		fmt.Fprintf(t, "| `%s` | %s | %s |\n", shown, kind, meaning)
-		if nested && before == "" {
+		fmt.Fprintf(t, "| `%s` | %s | %s |\n", displayName, kind, meaning)
+		if nested && firstPath == "" {
 			t.written[inner] = name
 			t.write(name+".", inner)
 		}
 	}
 }
 
-// kindOf is what JSON has for a type.
-func kindOf(t reflect.Type) string {
+// jsonType is what JSON has for a type.
+func jsonType(t reflect.Type) string {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
 		return "time"
@@ -85,8 +85,8 @@ func kindOf(t reflect.Type) string {
 	return "number"
 }
 
-// comments are those of all fields, by package, type and name.
-func (s source) comments() map[string]string {
+// fieldComments are those of all fields, by package, type and name.
+func (s source) fieldComments() map[string]string {
 	all := map[string]string{}
 	for dir, files := range s {
 		for _, file := range files {

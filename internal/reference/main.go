@@ -11,7 +11,7 @@ import (
 	"os"
 )
 
-const page = "docs/reference.md"
+const outputPath = "docs/reference.md"
 
 const preface = `# Reference
 
@@ -19,9 +19,9 @@ All metrics, events of the log and fields of ` + "`/status`" + `. This page is m
 `
 
 func main() {
-	text, err := reference(".")
+	text, err := generate(".")
 	if err == nil {
-		err = os.WriteFile(page, text, 0o644)
+		err = os.WriteFile(outputPath, text, 0o644)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "reference:", err)
@@ -29,18 +29,18 @@ func main() {
 	}
 }
 
-// reference is the page, from the source below root.
-func reference(root string) ([]byte, error) {
-	source, err := read(root)
+// generate is the page, from the source below root.
+func generate(root string) ([]byte, error) {
+	source, err := parseSource(root)
 	if err != nil {
 		return nil, err
 	}
 	var out bytes.Buffer
 	out.WriteString(preface)
-	if err := metrics(&out, root, source); err != nil {
+	if err := writeMetrics(&out, root, source); err != nil {
 		return nil, err
 	}
-	events(&out, source)
-	fields(&out, source)
+	writeEvents(&out, source)
+	writeStatusFields(&out, source)
 	return out.Bytes(), nil
 }

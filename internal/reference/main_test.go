@@ -7,11 +7,11 @@ import (
 )
 
 func TestReferenceIsUpToDate(t *testing.T) {
-	want, err := reference("../..")
+	want, err := generate("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := os.ReadFile("../../" + page); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%s is not what the code says (%v): run make reference", page, err)
+	if got, err := os.ReadFile("../../" + outputPath); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%s is not what the code says (%v): run make reference", outputPath, err)
 	}
 }

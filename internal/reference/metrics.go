@@ -11,38 +11,38 @@ import (
 	"strings"
 )
 
-// metrics writes a row for each metric in the answer that the tests of health compare with.
+// writeMetrics writes a row for each metric in the answer that the tests of health compare with.
 // One that the source names and the answer does not have is an error.
-func metrics(out *bytes.Buffer, root string, source source) error {
-	answer, err := os.ReadFile(filepath.Join(root, "health/testdata/metrics.txt"))
+func writeMetrics(out *bytes.Buffer, root string, source source) error {
+	golden, err := os.ReadFile(filepath.Join(root, "health/testdata/metrics.txt"))
 	if err != nil {
 		return err
 	}
 	for _, name := range metricNames(source) {
-		if !bytes.Contains(answer, []byte("# HELP "+name+" ")) {
+		if !bytes.Contains(golden, []byte("# HELP "+name+" ")) {
 			return fmt.Errorf("%s is not in health/testdata/metrics.txt: have the snapshot of its tests show it", name)
 		}
 	}
 	out.WriteString("\n## Metrics\n\nBeside those of Go and of the process.\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n")
-	for _, metric := range strings.Split(string(answer), "# HELP ")[1:] {
+	for _, metric := range strings.Split(string(golden), "# HELP ")[1:] {
 		lines := strings.Split(strings.TrimSpace(metric), "\n")
 		name, help, _ := strings.Cut(lines[0], " ")
-		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", name, lines[1][strings.LastIndex(lines[1], " ")+1:], labels(lines[2:]), cell(help))
+		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", name, lines[1][strings.LastIndex(lines[1], " ")+1:], labelSets(lines[2:]), tableCell(help))
 	}
 	return nil
 }
 
-var label = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
+var labelPair = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 
-// labels are the sets of labels that a metric comes with.
-func labels(series []string) string {
+// labelSets are the sets of labels that a metric comes with.
+func labelSets(series []string) string {
 	var sets []string
 	for _, line := range series {
 		var names []string
-		for _, l := range label.FindAllStringSubmatch(line, -1) {
+		for _, l := range labelPair.FindAllStringSubmatch(line, -1) {
 			names = append(names, l[1])
 		}
-		sets = append(sets, code(names))
+		sets = append(sets, codeList(names))
 	}
 	return strings.Join(unique(sets), "; or ")
 }
@@ -52,8 +52,8 @@ func metricNames(source source) (names []string) {
 	for _, file := range source["health"] {
 		ast.Inspect(file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) > 2 {
-				if _, method := called(call); slices.Contains([]string{"gauge", "counter", "reasons", "summary"}, method) && literal(call.Args[0]) != "" {
-					names = append(names, "holdfast_"+literal(call.Args[0]))
+				if _, method := methodCall(call); slices.Contains([]string{"gauge", "counter", "reasons", "summary"}, method) && stringLiteral(call.Args[0]) != "" {
+					names = append(names, "holdfast_"+stringLiteral(call.Args[0]))
 				}
 			}
 			return true

@@ -17,7 +17,7 @@ var packages = []string{"cmd/holdfast", "config", "doctor", "health", "node", "p
 // source has the files of each package.
 type source map[string][]*ast.File
 
-func read(root string) (source, error) {
+func parseSource(root string) (source, error) {
 	s := source{}
 	for _, dir := range packages {
 		entries, err := os.ReadDir(filepath.Join(root, dir))
@@ -38,16 +38,16 @@ func read(root string) (source, error) {
 	return s, nil
 }
 
-// called is a method's name and what it is called on, if call is of a method.
-func called(call *ast.CallExpr) (on ast.Expr, name string) {
+// methodCall is a method's name and what it is called on, if call is of a method.
+func methodCall(call *ast.CallExpr) (receiver ast.Expr, name string) {
 	if selector, ok := call.Fun.(*ast.SelectorExpr); ok {
 		return selector.X, selector.Sel.Name
 	}
 	return nil, ""
 }
 
-// literal is a string as it stands in the source, or "".
-func literal(e ast.Expr) string {
+// stringLiteral is a string as it stands in the source, or "".
+func stringLiteral(e ast.Expr) string {
 	if basic, ok := e.(*ast.BasicLit); ok && basic.Kind == token.STRING {
 		text, _ := strconv.Unquote(basic.Value)
 		return text
@@ -55,13 +55,13 @@ func literal(e ast.Expr) string {
 	return ""
 }
 
-// cell is a text that stands in a column of a table.
-func cell(text string) string {
+// tableCell is a text that stands in a column of a table.
+func tableCell(text string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(text), " "), "|", `\|`)
 }
 
-// code is a list of names.
-func code(names []string) string {
+// codeList is a list of names.
+func codeList(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
@@ -69,11 +69,11 @@ func code(names []string) string {
 }
 
 // unique is a list without what stands in it twice.
-func unique(names []string) (once []string) {
+func unique(names []string) (result []string) {
 	for _, name := range names {
-		if !slices.Contains(once, name) {
-			once = append(once, name)
+		if !slices.Contains(result, name) {
+			result = append(result, name)
 		}
 	}
-	return once
+	return result
 }

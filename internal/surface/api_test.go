@@ -243,8 +243,8 @@ func TestAPIChanges(t *testing.T) {
 		{[]string{"M(int)", "M(int); N()"}, "go p.I type p.I (interface{M func(int)})"},
 		{[]string{"C = 1", "C = 2"}, "go p.C const untyped int = 1"},
 	} {
-		today, a := listing(strings.NewReplacer(c.edits...).Replace(before))
-		broken := slices.DeleteFunc(release.sorted(), func(line string) bool { return today[a.resolve(line)] })
+		current, a := listing(strings.NewReplacer(c.edits...).Replace(before))
+		broken := slices.DeleteFunc(release.sorted(), func(line string) bool { return current[a.resolve(line)] })
 		if c.broken == "" && len(broken) > 0 || c.broken != "" && !slices.Contains(broken, c.broken) {
 			t.Errorf("%q breaks %q, want %q", c.edits, broken, c.broken)
 		}

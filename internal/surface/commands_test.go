@@ -19,14 +19,14 @@ import (
 	"holdfast/internal/rig"
 )
 
-// program is a built holdfast.
-type program struct {
-	path   string
-	unused string // an address on which nothing listens
+// binary is a built holdfast.
+type binary struct {
+	path       string
+	unusedAddr string // an address on which nothing listens
 }
 
 // run returns the exit code and the standard output of a command.
-func (p program) run(t *testing.T, args ...string) (code int, stdout string) {
+func (p binary) run(t *testing.T, args ...string) (code int, stdout string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	defer cancel()
@@ -35,7 +35,7 @@ func (p program) run(t *testing.T, args ...string) (code int, stdout string) {
 	// otherwise sleep for a second when it exits.
 	cmd.Env = []string{"GORACE=atexit_sleep_ms=0"}
 	if !slices.Contains(args, "-c") {
-		cmd.Env = append(cmd.Env, "HOLDFAST_HEALTH="+p.unused)
+		cmd.Env = append(cmd.Env, "HOLDFAST_HEALTH="+p.unusedAddr)
 	}
 	out, err := cmd.Output()
 	if exit := new(exec.ExitError); err != nil && (!errors.As(err, &exit) || !exit.Exited()) {
@@ -46,7 +46,7 @@ func (p program) run(t *testing.T, args ...string) (code int, stdout string) {
 
 // listCommands lists the subcommands and their flags. Something exists if the program accepts it
 // before -h. Candidates come from the help and, since it may omit deprecated ones, from known.
-func listCommands(t *testing.T, f facts, src *source, p program, known map[string][]string) {
+func listCommands(t *testing.T, f facts, src *source, p binary, known map[string][]string) {
 	_, help := p.run(t, "help")
 	names := slices.AppendSeq(regexp.MustCompile(`[a-z][a-z-]+`).FindAllString(help, -1), maps.Keys(known))
 	slices.Sort(names)
@@ -65,30 +65,30 @@ func listCommands(t *testing.T, f facts, src *source, p program, known map[strin
 				continue
 			}
 			// Commands may declare the same name differently; the usage text tells which is whose.
-			own := slices.DeleteFunc(slices.Clone(declarations), func(d declaration) bool { return !strings.Contains(letters(help), letters(d.usage)) })
-			if len(own) == 0 {
-				own = declarations
+			matching := slices.DeleteFunc(slices.Clone(declarations), func(d flagDecl) bool { return !strings.Contains(normalizeUsage(help), normalizeUsage(d.usage)) })
+			if len(matching) == 0 {
+				matching = declarations
 			}
-			for _, d := range own {
+			for _, d := range matching {
 				f.add("flag %s -%s %s default %q", name, flag, d.kind, d.value)
 			}
 		}
 	}
 }
 
-func letters(text string) string {
+func normalizeUsage(text string) string {
 	return strings.ToLower(strings.Join(strings.Fields(strings.ReplaceAll(text, "`", "")), ""))
 }
 
-type declaration struct{ kind, value, usage string }
+type flagDecl struct{ kind, value, usage string }
 
-var declares = regexp.MustCompile(`^(Bool|Duration|Float64|Int|Int64|String|Uint|Uint64)(Var)?$`)
+var flagFuncName = regexp.MustCompile(`^(Bool|Duration|Float64|Int|Int64|String|Uint|Uint64)(Var)?$`)
 
 // declaredFlags returns the calls of package flag that declare a flag, by its name.
-func declaredFlags(src *source) map[string][]declaration {
-	flags := map[string][]declaration{}
+func declaredFlags(src *source) map[string][]flagDecl {
+	flags := map[string][]flagDecl{}
 	src.eachCall(func(callee types.Object, args []ast.Expr) {
-		m := declares.FindStringSubmatch(callee.Name())
+		m := flagFuncName.FindStringSubmatch(callee.Name())
 		if callee.Pkg().Path() != "flag" || m == nil || len(args) < 3 {
 			return
 		}
@@ -98,7 +98,7 @@ func declaredFlags(src *source) map[string][]declaration {
 		if !ok || value == nil {
 			return
 		}
-		d := declaration{kind: strings.ToLower(m[1]), value: fmt.Sprint(constant.Val(value))}
+		d := flagDecl{kind: strings.ToLower(m[1]), value: fmt.Sprint(constant.Val(value))}
 		if d.kind == "duration" {
 			n, _ := strconv.ParseInt(d.value, 10, 64) // a constant of type time.Duration
 			d.value = time.Duration(n).String()

@@ -8,23 +8,23 @@ import (
 	"testing"
 )
 
-// exceptionsOf is the only release whose lines can be excepted.
-const exceptionsOf = "18176ed"
+// exceptionsRelease is the only release whose lines can be excepted.
+const exceptionsRelease = "18176ed"
 
 // compare returns what is wrong with today's facts. resolve puts a line of a release into today's
 // terms. exceptions is the content of exceptions.txt.
-func compare(today facts, releases map[string][]string, exceptions string, resolve func(string) string) (problems []string) {
+func compare(current facts, releases map[string][]string, exceptions string, resolve func(string) string) (problems []string) {
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	excepted := facts{}
 	for group := range strings.SplitSeq(exceptions, "\n\n") {
-		for _, line := range lines(group) {
+		for _, line := range contentLines(group) {
 			excepted[line] = true
 			switch {
 			case !strings.HasPrefix(strings.TrimSpace(group), "#"):
 				problem("the exception has no reason: %s", line)
-			case !slices.Contains(releases[exceptionsOf], line):
-				problem("the exception is not a line of %s: %s", exceptionsOf, line)
-			case today[resolve(line)]:
+			case !slices.Contains(releases[exceptionsRelease], line):
+				problem("the exception is not a line of %s: %s", exceptionsRelease, line)
+			case current[resolve(line)]:
 				problem("the exception is no longer needed: %s", line)
 			}
 		}
@@ -33,12 +33,12 @@ func compare(today facts, releases map[string][]string, exceptions string, resol
 	broken := map[string][]string{} // the releases that have the line
 	for _, release := range slices.Sorted(maps.Keys(releases)) {
 		for _, line := range releases[release] {
-			if !today[resolve(line)] && (release != exceptionsOf || !excepted[line]) {
+			if !current[resolve(line)] && (release != exceptionsRelease || !excepted[line]) {
 				broken[line] = append(broken[line], release)
 			}
 		}
 	}
-	all := today.sorted()
+	all := current.sorted()
 	for _, line := range slices.Sorted(maps.Keys(broken)) {
 		in := broken[line]
 		if i := slices.IndexFunc(all, func(now string) bool {
@@ -57,9 +57,9 @@ func subject(line string) string {
 	if words := strings.Fields(line); words[0] == "go" {
 		return words[1] + " " + words[2][:min(4, len(words[2]))] // func, type, field, ...
 	}
-	for _, before := range []string{" default ", " type ", ": "} {
-		if head, _, ok := strings.Cut(line, before); ok {
-			return head + before
+	for _, separator := range []string{" default ", " type ", ": "} {
+		if head, _, ok := strings.Cut(line, separator); ok {
+			return head + separator
 		}
 	}
 	if strings.HasPrefix(line, "json ") {
@@ -68,35 +68,35 @@ func subject(line string) string {
 	return line
 }
 
-// lines returns the lines of a file that are neither empty nor comments.
-func lines(text string) []string {
+// contentLines returns the lines of a file that are neither empty nor comments.
+func contentLines(text string) []string {
 	return slices.DeleteFunc(strings.Split(text, "\n"), func(line string) bool { return line == "" || line[0] == '#' })
 }
 
 func TestCompare(t *testing.T) {
 	const (
-		kept    = "route GET /"
-		old     = "key a default 1s"
-		current = "key a default 2s"
-		excuse  = "# Conflicts.\n" + old + "\n"
+		unchanged = "route GET /"
+		old       = "key a default 1s"
+		newer     = "key a default 2s"
+		exception = "# Conflicts.\n" + old + "\n"
 	)
-	releases := map[string][]string{"18176ed": {kept, old}, "8f31a87": {kept, current}}
+	releases := map[string][]string{"18176ed": {unchanged, old}, "8f31a87": {unchanged, newer}}
 	for _, c := range []struct {
 		name       string
-		today      facts
+		current    facts
 		exceptions string
 		want       string
 	}{
-		{"addition", facts{kept: true, current: true, "route GET /new": true}, excuse, ""},
-		{"removal", facts{current: true}, excuse, "missing, was in 18176ed, 8f31a87: " + kept},
-		{"change", facts{kept: true, "key a default 3s": true}, excuse, "changed, was in 8f31a87: " + current + "\n\tnow: key a default 3s"},
-		{"exception for both releases", facts{current: true}, excuse + kept, "missing, was in 8f31a87: " + kept},
-		{"exception for the later release", facts{kept: true}, excuse + current,
-			"the exception is not a line of 18176ed: " + current + "; missing, was in 8f31a87: " + current},
-		{"needless exception", facts{kept: true, old: true, current: true}, excuse, "the exception is no longer needed: " + old},
-		{"exception without a reason", facts{kept: true, current: true}, "# Header.\n\n" + old, "the exception has no reason: " + old},
+		{"addition", facts{unchanged: true, newer: true, "route GET /new": true}, exception, ""},
+		{"removal", facts{newer: true}, exception, "missing, was in 18176ed, 8f31a87: " + unchanged},
+		{"change", facts{unchanged: true, "key a default 3s": true}, exception, "changed, was in 8f31a87: " + newer + "\n\tnow: key a default 3s"},
+		{"exception for both releases", facts{newer: true}, exception + unchanged, "missing, was in 8f31a87: " + unchanged},
+		{"exception for the later release", facts{unchanged: true}, exception + newer,
+			"the exception is not a line of 18176ed: " + newer + "; missing, was in 8f31a87: " + newer},
+		{"needless exception", facts{unchanged: true, old: true, newer: true}, exception, "the exception is no longer needed: " + old},
+		{"exception without a reason", facts{unchanged: true, newer: true}, "# Header.\n\n" + old, "the exception has no reason: " + old},
 	} {
-		problems := compare(c.today, releases, c.exceptions, func(line string) string { return line })
+		problems := compare(c.current, releases, c.exceptions, func(line string) string { return line })
 		if got := strings.Join(problems, "; "); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}

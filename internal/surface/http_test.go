@@ -115,8 +115,8 @@ var variableLabels = []string{
 }
 
 var (
-	sample = regexp.MustCompile(`^\w+`)
-	label  = regexp.MustCompile(`(\w+)="((?:[^"\\]|\\.)*)"`)
+	metricName = regexp.MustCompile(`^\w+`)
+	labelPair  = regexp.MustCompile(`(\w+)="((?:[^"\\]|\\.)*)"`)
 )
 
 func listMetrics(f facts, page string) {
@@ -124,7 +124,7 @@ func listMetrics(f facts, page string) {
 		if declared, ok := strings.CutPrefix(line, "# TYPE holdfast_"); ok {
 			f.add("metric holdfast_%s", strings.Replace(strings.TrimSpace(declared), " ", " type ", 1))
 		}
-		name := sample.FindString(line)
+		name := metricName.FindString(line)
 		if name == "" {
 			continue
 		}
@@ -132,7 +132,7 @@ func listMetrics(f facts, page string) {
 			f.add("metric %s_*", prefix) // which ones there are depends on Go and the Prometheus client
 			continue
 		}
-		for _, m := range label.FindAllStringSubmatch(line, -1) {
+		for _, m := range labelPair.FindAllStringSubmatch(line, -1) {
 			f.add("metric %s label %s", name, m[1])
 			if m[2] != "x" && !slices.Contains(variableLabels, m[1]) {
 				f.add("metric %s value %s", name, m[0])

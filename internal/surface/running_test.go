@@ -19,8 +19,8 @@ func freeAddress(t *testing.T) (address string) {
 	return address
 }
 
-// configuration takes sentinel.timeout, which also limits how long doctor waits for a master.
-func configuration(t *testing.T, sentinel, timeout string) string {
+// minimalConfig takes sentinel.timeout, which also limits how long doctor waits for a master.
+func minimalConfig(t *testing.T, sentinel, timeout string) string {
 	return fmt.Sprintf("sentinel: {addresses: [%q], timeout: %s}\nlisteners: [{address: %q, master: mymaster}]\n", sentinel, timeout, freeAddress(t))
 }
 
@@ -34,7 +34,7 @@ func awaitHTTP(t *testing.T, p *rig.Process, address string) {
 
 // listExits runs commands in a situation, with the extra arguments that produce it. It leaves out
 // commands that this tree does not have.
-func listExits(t *testing.T, f facts, p program, situation string, extra []string, commands ...string) {
+func listExits(t *testing.T, f facts, p binary, situation string, extra []string, commands ...string) {
 	t.Helper()
 	for _, command := range commands {
 		if args := strings.Fields(command); f["command "+args[0]] {
@@ -46,7 +46,7 @@ func listExits(t *testing.T, f facts, p program, situation string, extra []strin
 }
 
 // listOffline lists the exit codes that need no server.
-func listOffline(t *testing.T, f facts, p program) {
+func listOffline(t *testing.T, f facts, p binary) {
 	for _, args := range []string{"", "help", "-h", "--help", "nonsense"} {
 		code, _ := p.run(t, strings.Fields(args)...)
 		f.add("exit %s: %d", strings.TrimSpace("holdfast "+args), code)
@@ -62,29 +62,29 @@ func listOffline(t *testing.T, f facts, p program) {
 		must(t, os.WriteFile(path, []byte(content), 0o600))
 		return path
 	}
-	valid := file(configuration(t, p.unused, "100ms"))
+	valid := file(minimalConfig(t, p.unusedAddr, "100ms"))
 	listExits(t, f, p, "valid file", []string{"-c", valid}, "check", "check -print")
 	listExits(t, f, p, "invalid file", []string{"-c", file("nonsense: 1")}, "check", "run", "doctor", "status")
 	listExits(t, f, p, "missing file", []string{"-c", valid + ".missing"}, "check", "run")
 	if code, _ := p.run(t, "check", valid); code == 0 {
 		f.add("command check FILE")
 	}
-	listExits(t, f, p, "nothing listens", []string{"-a", p.unused},
+	listExits(t, f, p, "nothing listens", []string{"-a", p.unusedAddr},
 		"status", "ready", "health", "clients", "slowlog", "reload", "yield", "switchover mymaster")
 }
 
 // listUnready lists the exit codes for a holdfast that reaches no Sentinel.
-func listUnready(t *testing.T, f facts, p program) {
-	h := rig.New(t, rig.Options{Program: p.path, Config: configuration(t, p.unused, "100ms")})
+func listUnready(t *testing.T, f facts, p binary) {
+	h := rig.New(t, rig.Options{Program: p.path, Config: minimalConfig(t, p.unusedAddr, "100ms")})
 	awaitHTTP(t, h.Process, h.Health)
 	listExits(t, f, p, "no Sentinel", []string{"-c", h.File}, "status", "ready", "health", "doctor -json", "switchover mymaster")
 	listSignal(t, f, h, "INT", syscall.SIGINT)
 }
 
 // listServing lists what a holdfast shows while it serves a master with one replica and one Sentinel.
-func listServing(t *testing.T, f facts, src *source, p program) {
+func listServing(t *testing.T, f facts, src *source, p binary) {
 	cluster := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: rig.Timeout})
-	h := rig.New(t, rig.Options{Program: p.path, Config: configuration(t, cluster.Sentinels[0].Addr, "10s")})
+	h := rig.New(t, rig.Options{Program: p.path, Config: minimalConfig(t, cluster.Sentinels[0].Addr, "10s")})
 	must(t, h.AwaitReady(t.Context()))
 	listHTTP(t, f, src, h.Health)
 	listParameters(t, f, h.Health)
@@ -110,8 +110,8 @@ func listSignal(t *testing.T, f facts, h *rig.Holdfast, name string, signal sysc
 	f.add("exit run (%s): %s", name, outcome)
 }
 
-// listFilled lists what the health server shows when every field of its snapshots is set.
-func listFilled(t *testing.T, f facts, src *source, p program, probe string) {
+// listPopulatedSnapshots lists what the health server shows when every field of its snapshots is set.
+func listPopulatedSnapshots(t *testing.T, f facts, src *source, p binary, probe string) {
 	address := freeAddress(t)
 	server, err := rig.StartProcess(nil, exec.Command(probe, "serve", address))
 	must(t, err)

@@ -22,14 +22,14 @@ func main() {
 	var mode, file string
 	flag.DurationVar(&cfg.Duration, "duration", 10*time.Minute, "how long to look for differences")
 	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().Unix()), "of the first talk; the next has the next")
-	flag.IntVar(&cfg.Talks, "talks", 0, "end after so many; 0: none")
-	flag.IntVar(&cfg.Keep, "keep", 10, "end after so many differences")
+	flag.IntVar(&cfg.MaxScenarios, "talks", 0, "end after so many; 0: none")
+	flag.IntVar(&cfg.MaxDifferences, "keep", 10, "end after so many differences")
 	flag.StringVar(&cfg.Server, "server", "", "the redis-server or valkey-server to run; \"\": that of PATH")
 	flag.StringVar(&mode, "mode", "shared", "holdfast's listener mode: shared or dedicated")
 	flag.IntVar(&cfg.Loops, "loops", 1, "of holdfast")
 	flag.BoolVar(&cfg.Password, "password", false, "have the listener and the servers want one")
 	flag.Func("except", "pass over differences whose text matches this regular expression", func(s string) (err error) {
-		cfg.Except, err = regexp.Compile(s)
+		cfg.Ignore, err = regexp.Compile(s)
 		return err
 	})
 	flag.StringVar(&file, "talk", "", "compare the talk in this file (-: the input), and nothing else")
@@ -45,40 +45,40 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if file != "" {
-		repeat(ctx, cfg, file)
+		runScenarioFile(ctx, cfg, file)
 		return
 	}
 	rep, err := compare.Run(ctx, cfg)
 	if err != nil {
-		fail(err)
+		fatal(err)
 	}
 	fmt.Printf("%d talks, %d turns, %d commands: %d differences, and %d that did not come again\n",
-		rep.Talks, rep.Turns, rep.Commands, len(rep.Differences), rep.Once)
+		rep.Scenarios, rep.Steps, rep.Commands, len(rep.Differences), rep.Unreproduced)
 	if len(rep.Differences) > 0 {
 		os.Exit(1)
 	}
 }
 
-func fail(err error) {
+func fatal(err error) {
 	fmt.Fprintln(os.Stderr, "compare:", err)
 	os.Exit(1)
 }
 
-func repeat(ctx context.Context, cfg compare.Config, file string) {
+func runScenarioFile(ctx context.Context, cfg compare.Config, file string) {
 	if file == "-" {
 		file = "/dev/stdin"
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
-		fail(err)
+		fatal(err)
 	}
-	talk, err := compare.ParseTalk(string(text))
+	talk, err := compare.ParseScenario(string(text))
 	if err != nil {
-		fail(err)
+		fatal(err)
 	}
-	d, err := compare.Repeat(ctx, cfg, talk)
+	d, err := compare.RunScenario(ctx, cfg, talk)
 	if err != nil {
-		fail(err)
+		fatal(err)
 	}
 	if d != nil {
 		fmt.Println(d)

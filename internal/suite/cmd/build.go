@@ -24,41 +24,41 @@ type pkg struct {
 // builder builds the program and the test binaries into dir.
 type builder struct{ dir string }
 
-func (b *builder) program() string { return filepath.Join(b.dir, "holdfast") }
+func (b *builder) holdfastBinary() string { return filepath.Join(b.dir, "holdfast") }
 
-func (b *builder) binary(p pkg, race bool) string {
+func (b *builder) testBinary(p pkg, race bool) string {
 	return filepath.Join(b.dir, fmt.Sprintf("race=%t", race), p.ImportPath, filepath.Base(p.ImportPath)+".test")
 }
 
-func (b *builder) job(p pkg, test string, v variant) job {
-	return job{pkg: p, test: test, variant: v, binary: b.binary(p, v.race), program: b.program()}
+func (b *builder) newJob(p pkg, test string, v variant) job {
+	return job{pkg: p, test: test, variant: v, testBinary: b.testBinary(p, v.race), holdfastBinary: b.holdfastBinary()}
 }
 
-// tests are the top-level tests of a package.
-type tests struct {
+// packageTests are the top-level tests of a package.
+type packageTests struct {
 	pkg   pkg
 	names []string
 }
 
-// tests builds the test binaries that a plan needs, and lists their tests.
-func (b *builder) tests(ctx context.Context, patterns []string, of plan) ([]tests, error) {
-	packages, err := list(ctx, patterns)
+// buildAndList builds the test binaries that a plan needs, and lists their tests.
+func (b *builder) buildAndList(ctx context.Context, patterns []string, testPlan plan) ([]packageTests, error) {
+	packages, err := listPackages(ctx, patterns)
 	if err != nil {
 		return nil, err
 	}
 	for _, race := range []bool{false, true} {
-		if err := b.build(ctx, of.needing(race, packages), race); err != nil {
+		if err := b.build(ctx, testPlan.packagesToBuild(race, packages), race); err != nil {
 			return nil, err
 		}
 	}
-	all := make([]tests, len(packages))
+	all := make([]packageTests, len(packages))
 	err = inParallel(len(packages), func(i int) error {
-		names, err := output(b.job(packages[i], "", of.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
-		all[i] = tests{packages[i], strings.Fields(string(names))}
+		names, err := output(b.newJob(packages[i], "", testPlan.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
+		all[i] = packageTests{packages[i], strings.Fields(string(names))}
 		return err
 	})
 	// The largest package comes last: its many short tests keep the cores busy to the end.
-	slices.SortStableFunc(all, func(a, b tests) int { return len(a.names) - len(b.names) })
+	slices.SortStableFunc(all, func(a, b packageTests) int { return len(a.names) - len(b.names) })
 	return all, err
 }
 
@@ -75,13 +75,13 @@ func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {
 		return err
 	}
 	return inParallel(len(packages), func(i int) error {
-		_, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.binary(packages[i], race), packages[i].ImportPath)
+		_, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.testBinary(packages[i], race), packages[i].ImportPath)
 		return err
 	})
 }
 
-// list returns the packages that have tests.
-func list(ctx context.Context, patterns []string) (packages []pkg, err error) {
+// listPackages returns the packages that have tests.
+func listPackages(ctx context.Context, patterns []string) (packages []pkg, err error) {
 	args := append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}, patterns...)
 	out, err := output(exec.CommandContext(ctx, "go", args...))
 	if err != nil {

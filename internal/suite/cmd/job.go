@@ -17,11 +17,11 @@ import (
 
 // job is one run of one top-level test.
 type job struct {
-	pkg     pkg
-	test    string
-	variant variant
-	binary  string // the package's test binary
-	program string // holdfast itself
+	pkg            pkg
+	test           string
+	variant        variant
+	testBinary     string // the package's test binary
+	holdfastBinary string // holdfast itself
 }
 
 func (j job) String() string {
@@ -29,11 +29,11 @@ func (j job) String() string {
 }
 
 func (j job) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, j.binary, args...)
+	cmd := exec.CommandContext(ctx, j.testBinary, args...)
 	cmd.Dir = j.pkg.Dir
 	cmd.Env = slices.Concat(cmd.Environ(), []string{
 		"CI=true", // a missing program is a failure
-		"HOLDFAST_TEST_PROGRAM=" + j.program,
+		"HOLDFAST_TEST_PROGRAM=" + j.holdfastBinary,
 		"GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE"), // the default adds a second to every process
 	}, j.variant.env)
 	// A session of its own lets us end the test's children with it, and gives it a fair share of the CPU.
@@ -68,9 +68,9 @@ func (j job) run(ctx context.Context, timeout time.Duration, env ...string) resu
 	cmd := j.command(ctx, "-test.run=^"+j.test+"$", "-test.v=test2json", "-test.paniconexit0",
 		"-test.parallel=4", "-test.timeout="+timeout.String())
 	cmd.Env = append(cmd.Env, env...)
-	began := time.Now()
+	start := time.Now()
 	out, err := cmd.CombinedOutput()
-	r := result{job: j, outcome: failed, output: string(out), elapsed: time.Since(began)}
+	r := result{job: j, outcome: failed, output: string(out), elapsed: time.Since(start)}
 	if state := cmd.ProcessState; state != nil {
 		r.cpu = state.UserTime() + state.SystemTime()
 	}
@@ -79,9 +79,9 @@ func (j job) run(ctx context.Context, timeout time.Duration, env ...string) resu
 		r.output += "the test left a process running\n"
 	case err != nil:
 		r.output += err.Error() + "\n"
-	case r.ended(passed):
+	case r.hasOutcomeLine(passed):
 		r.outcome = passed
-	case r.ended(skipped):
+	case r.hasOutcomeLine(skipped):
 		r.outcome = skipped
 	default:
 		r.output += "the test did not run\n"
@@ -89,18 +89,18 @@ func (j job) run(ctx context.Context, timeout time.Duration, env ...string) resu
 	return r
 }
 
-func (r result) ended(o outcome) bool {
+func (r result) hasOutcomeLine(o outcome) bool {
 	return strings.Contains(r.output, fmt.Sprintf("%s--- %s: %s (", marker, o, r.test))
 }
 
-// has reports whether the test or one of its subtests set an attribute.
-func (r result) has(key, value string) bool {
+// hasAttr reports whether the test or one of its subtests set an attribute.
+func (r result) hasAttr(key, value string) bool {
 	return regexp.MustCompile(marker + `=== ATTR  \S+ ` + key + " " + value + "\n").MatchString(r.output)
 }
 
-// uses reports whether another value of the setting calls for another run.
-func (r result) uses(s suite.Setting) bool {
-	return r.has(suite.AttrUses, string(s)) && !r.has(suite.AttrNoRepeat, string(s))
+// usesSetting reports whether another value of the setting calls for another run.
+func (r result) usesSetting(s suite.Setting) bool {
+	return r.hasAttr(suite.AttrUses, string(s)) && !r.hasAttr(suite.AttrNoRepeat, string(s))
 }
 
 // crashed reports a data race or a panic, which a second run must not hide.

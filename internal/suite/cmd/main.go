@@ -65,30 +65,30 @@ func run(ctx context.Context, o options, out io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 
-	p := basic
+	p := basicPlan
 	if o.full {
-		if p, err = full(); err != nil {
+		if p, err = fullPlan(); err != nil {
 			return err
 		}
 	}
 	fmt.Fprintln(out, "building the tests")
 	b := &builder{dir: dir}
-	if _, err := goBuild(ctx, false, "build", "-o", b.program(), "holdfast/cmd/holdfast"); err != nil {
+	if _, err := goBuild(ctx, false, "build", "-o", b.holdfastBinary(), "holdfast/cmd/holdfast"); err != nil {
 		return err
 	}
-	all, err := b.tests(ctx, o.packages, p)
+	all, err := b.buildAndList(ctx, o.packages, p)
 	if err != nil {
 		return err
 	}
 	return p.run(ctx, b, all, o, out)
 }
 
-func (p plan) run(ctx context.Context, b *builder, all []tests, o options, out io.Writer) error {
+func (p plan) run(ctx context.Context, b *builder, all []packageTests, o options, out io.Writer) error {
 	var jobs []job
-	for _, of := range all {
-		for _, name := range of.names {
+	for _, pt := range all {
+		for _, name := range pt.names {
 			if o.run.MatchString(name) {
-				jobs = append(jobs, b.job(of.pkg, name, p.first))
+				jobs = append(jobs, b.newJob(pt.pkg, name, p.first))
 			}
 		}
 	}
@@ -97,17 +97,17 @@ func (p plan) run(ctx context.Context, b *builder, all []tests, o options, out i
 	}
 	fmt.Fprintf(out, "running %d tests\n", len(jobs))
 
-	rep := &report{out: out, verbose: o.verbose, began: time.Now()}
+	rep := &report{out: out, verbose: o.verbose, startedAt: time.Now()}
 	runShared := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=1") }
 	runAlone := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=") }
 	var alone []job
 	done := func(r result) []job {
-		if r.outcome == skipped && r.has(suite.AttrAlone, "true") {
+		if r.outcome == skipped && r.hasAttr(suite.AttrAlone, "true") {
 			alone = append(alone, r.job)
 			return nil
 		}
 		rep.add(r)
-		return p.repeatsOf(r, b)
+		return p.repeatJobs(r, b)
 	}
 	schedule(ctx, jobs, o.parallel, runShared, done)
 	schedule(ctx, alone, 1, runAlone, done)

@@ -14,20 +14,20 @@ func TestOutcomes(t *testing.T) {
 	repeating := plan{suite: suite.FullSuite, first: variant{name: "first"}, maxReruns: 1,
 		repeats: []variant{{name: "other", setting: suite.Mode, packages: []string{sample}, env: []string{"SAMPLE_MODE=other"}}}}
 	b := &builder{dir: t.TempDir()}
-	all, err := b.tests(t.Context(), []string{sample}, repeating)
+	all, err := b.buildAndList(t.Context(), []string{sample}, repeating)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		plan  plan
-		run   string
-		green bool
-		says  []string
+		plan       plan
+		run        string
+		wantOK     bool
+		wantOutput []string
 	}{
-		"pass and skip":       {basic, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
-		"failures":            {basic, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
-		"basic has no rerun":  {basic, "FailsOnce", false, []string{"0 passed, 1 failed"}},
-		"no match":            {basic, "Nothing", false, nil},
+		"pass and skip":       {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
+		"failures":            {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
+		"basic has no rerun":  {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
+		"no match":            {basicPlan, "Nothing", false, nil},
 		"rerun is reported":   {repeating, "FailsOnce|FullOnly", true, []string{"FLAKY", "2 passed, 0 failed, 0 skipped"}},
 		"timing runs alone":   {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
 		"too many to rerun":   {repeating, "FailsOnce|Fails$", false, []string{"0 passed, 2 failed"}},
@@ -38,10 +38,10 @@ func TestOutcomes(t *testing.T) {
 			t.Setenv("SAMPLE_DIR", t.TempDir())
 			var out strings.Builder
 			o := options{run: regexp.MustCompile(c.run), parallel: 2, timeout: time.Minute}
-			if err := c.plan.run(t.Context(), b, all, o, &out); (err == nil) != c.green {
+			if err := c.plan.run(t.Context(), b, all, o, &out); (err == nil) != c.wantOK {
 				t.Errorf("the result is %v:\n%s", err, &out)
 			}
-			for _, text := range c.says {
+			for _, text := range c.wantOutput {
 				if !strings.Contains(out.String(), text) {
 					t.Errorf("%q is missing:\n%s", text, &out)
 				}

@@ -26,15 +26,15 @@ type plan struct {
 	maxReruns int // up to so many failed tests run once more, alone
 }
 
-var basic = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
+var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
 
-func full() (plan, error) {
-	own, err := redistest.Find("")
+func fullPlan() (plan, error) {
+	defaultServer, err := redistest.Find("")
 	if err != nil {
 		return plan{}, err
 	}
 	// Tests that loop over all servers have done so in the first run.
-	oneServer := "HOLDFAST_TEST_SERVER=" + own
+	oneServer := "HOLDFAST_TEST_SERVER=" + defaultServer
 	proxy := []string{"holdfast/proxy"}
 	repeats := []variant{
 		{name: "dedicated", race: true, setting: suite.Mode, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_MODE=dedicated"}},
@@ -51,23 +51,23 @@ func full() (plan, error) {
 	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
 }
 
-// needing returns the packages that run with, or without, the race detector.
-func (p plan) needing(race bool, all []pkg) []pkg {
-	return slices.DeleteFunc(slices.Clone(all), func(one pkg) bool {
+// packagesToBuild returns the packages that run with, or without, the race detector.
+func (p plan) packagesToBuild(race bool, all []pkg) []pkg {
+	return slices.DeleteFunc(slices.Clone(all), func(candidate pkg) bool {
 		return p.first.race != race && !slices.ContainsFunc(p.repeats, func(v variant) bool {
-			return v.race == race && slices.Contains(v.packages, one.ImportPath)
+			return v.race == race && slices.Contains(v.packages, candidate.ImportPath)
 		})
 	})
 }
 
-// repeatsOf returns the further runs that a first run calls for.
-func (p plan) repeatsOf(r result, b *builder) (jobs []job) {
+// repeatJobs returns the further runs that a first run calls for.
+func (p plan) repeatJobs(r result, b *builder) (jobs []job) {
 	if r.variant.name != p.first.name {
 		return nil
 	}
 	for _, v := range p.repeats {
-		if slices.Contains(v.packages, r.pkg.ImportPath) && r.uses(v.setting) {
-			jobs = append(jobs, b.job(r.pkg, r.test, v))
+		if slices.Contains(v.packages, r.pkg.ImportPath) && r.usesSetting(v.setting) {
+			jobs = append(jobs, b.newJob(r.pkg, r.test, v))
 		}
 	}
 	return jobs

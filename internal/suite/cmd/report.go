@@ -13,9 +13,9 @@ import (
 
 // report prints failures as they come, and the totals at the end.
 type report struct {
-	out     io.Writer
-	verbose bool
-	began   time.Time
+	out       io.Writer
+	verbose   bool
+	startedAt time.Time
 
 	counts   map[string]map[outcome]int // by package and variant
 	failures []result
@@ -25,25 +25,25 @@ type report struct {
 }
 
 var (
-	bookkeeping = regexp.MustCompile(`(?m)^` + marker + `=== .*\n`)
-	notTested   = regexp.MustCompile(`SKIPPED, not tested.*`)
+	statusLines   = regexp.MustCompile(`(?m)^` + marker + `=== .*\n`)
+	notTestedLine = regexp.MustCompile(`SKIPPED, not tested.*`)
 )
 
 func (p *report) add(r result) {
-	p.count(r.job)[r.outcome]++
+	p.countsFor(r.job)[r.outcome]++
 	p.print(r)
 	if r.outcome == failed {
 		p.failures = append(p.failures, r)
 	}
-	if why := notTested.FindString(r.output); why != "" {
-		p.untested = append(p.untested, fmt.Sprintf("%v: %s", r.job, why))
+	if reason := notTestedLine.FindString(r.output); reason != "" {
+		p.untested = append(p.untested, fmt.Sprintf("%v: %s", r.job, reason))
 	}
 	if p.finished++; p.finished%200 == 0 && !p.verbose {
 		fmt.Fprintf(p.out, "%d done\n", p.finished)
 	}
 }
 
-func (p *report) count(j job) map[outcome]int {
+func (p *report) countsFor(j job) map[outcome]int {
 	key := fmt.Sprintf("%s [%s]", j.pkg.ImportPath, j.variant.name)
 	if p.counts == nil {
 		p.counts = map[string]map[outcome]int{}
@@ -59,13 +59,13 @@ func (p *report) print(r result) {
 		fmt.Fprintf(p.out, "%s %v %.2fs, CPU %.2fs\n", r.outcome, r.job, r.elapsed.Seconds(), r.cpu.Seconds())
 	}
 	if r.outcome == failed {
-		fmt.Fprintln(p.out, strings.ReplaceAll(bookkeeping.ReplaceAllString(r.output, ""), marker, ""))
+		fmt.Fprintln(p.out, strings.ReplaceAll(statusLines.ReplaceAllString(r.output, ""), marker, ""))
 	}
 }
 
 // rerunnable returns the failed jobs if they are few and none crashed.
-func (p *report) rerunnable(most int) (jobs []job) {
-	if len(p.failures) > most || slices.ContainsFunc(p.failures, result.crashed) {
+func (p *report) rerunnable(limit int) (jobs []job) {
+	if len(p.failures) > limit || slices.ContainsFunc(p.failures, result.crashed) {
 		return nil
 	}
 	for _, r := range p.failures {
@@ -81,18 +81,18 @@ func (p *report) addRerun(r result) {
 	}
 	p.failures = slices.DeleteFunc(p.failures, func(f result) bool { return f.job.String() == r.job.String() })
 	p.flaky = append(p.flaky, r.job)
-	p.count(r.job)[failed]--
-	p.count(r.job)[passed]++
+	p.countsFor(r.job)[failed]--
+	p.countsFor(r.job)[passed]++
 }
 
 func (p *report) finish() error {
 	total := map[outcome]int{}
 	for _, key := range slices.Sorted(maps.Keys(p.counts)) {
-		c, verdict := p.counts[key], "ok"
+		c, status := p.counts[key], "ok"
 		if c[failed] > 0 {
-			verdict = "FAIL"
+			status = "FAIL"
 		}
-		fmt.Fprintf(p.out, "%-4s %-44s %4d run, %d skipped\n", verdict, key, c[passed]+c[failed], c[skipped])
+		fmt.Fprintf(p.out, "%-4s %-44s %4d run, %d skipped\n", status, key, c[passed]+c[failed], c[skipped])
 		for o, n := range c {
 			total[o] += n
 		}
@@ -107,7 +107,7 @@ func (p *report) finish() error {
 	for _, r := range p.failures {
 		fmt.Fprintf(p.out, "FAIL %v\n", r.job)
 	}
-	fmt.Fprintf(p.out, "the tests took %v\n%d passed, %d failed, %d skipped\n", time.Since(p.began).Round(time.Second), total[passed], total[failed], total[skipped])
+	fmt.Fprintf(p.out, "the tests took %v\n%d passed, %d failed, %d skipped\n", time.Since(p.startedAt).Round(time.Second), total[passed], total[failed], total[skipped])
 	if total[failed] > 0 {
 		return errors.New("tests failed")
 	}

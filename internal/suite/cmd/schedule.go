@@ -15,7 +15,7 @@ const maxParallel = 32
 // schedule runs the jobs in order, and those that done returns after them. Two jobs for each
 // core always run. Further ones, up to most, start only while a core is idle: tests that wait
 // overlap, and tests that compute do not starve them.
-func schedule(ctx context.Context, queue []job, most int, run func(job) result, done func(result) []job) {
+func schedule(ctx context.Context, queue []job, limit int, run func(job) result, done func(result) []job) {
 	results := make(chan result)
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -24,7 +24,7 @@ func schedule(ctx context.Context, queue []job, most int, run func(job) result, 
 		if ctx.Err() != nil {
 			queue = nil
 		}
-		for len(queue) > 0 && running < most && (idle || running < 2*runtime.GOMAXPROCS(0)) {
+		for len(queue) > 0 && running < limit && (idle || running < 2*runtime.GOMAXPROCS(0)) {
 			j := queue[0]
 			queue, running, idle = queue[1:], running+1, false
 			go func() { results <- run(j) }()
@@ -39,13 +39,13 @@ func schedule(ctx context.Context, queue []job, most int, run func(job) result, 
 				queue = append(queue, done(r)...)
 			}
 		case <-tick.C:
-			idle = runnable() <= runtime.NumCPU() // this process counts, too
+			idle = runnableThreads() <= runtime.NumCPU() // this process counts, too
 		}
 	}
 }
 
-// runnable is the number of threads that want a core now, or 0 where the system does not say.
-func runnable() int {
+// runnableThreads is the number of threads that want a core now, or 0 where the system does not say.
+func runnableThreads() int {
 	text, _ := os.ReadFile("/proc/loadavg")
 	fields := strings.Fields(string(text))
 	if len(fields) < 4 {

@@ -35,7 +35,7 @@ var prerequisites = []settings{
 	{"listeners[].acknowledge": "all"},
 }
 
-var word = regexp.MustCompile(`^[a-z][a-z_-]*$`)
+var wordPattern = regexp.MustCompile(`^[a-z][a-z_-]*$`)
 
 func listKeys(candidates []string) {
 	cfg, err := parse(required)
@@ -43,18 +43,18 @@ func listKeys(candidates []string) {
 		log.Fatalf("the minimal configuration is refused: %v", err)
 	}
 	for key, v := range flatten(cfg) {
-		for _, form := range forms(v.Type()) {
+		for _, form := range valueForms(v.Type()) {
 			fmt.Println("key", key, "takes", form)
 		}
 		if required[key] != nil {
 			continue
 		}
-		fmt.Println("key", key, "default", text(v))
-		if v.Kind() == reflect.Bool || !word.MatchString(text(v)) || accepts(key, "nonsense") {
+		fmt.Println("key", key, "default", yamlText(v))
+		if v.Kind() == reflect.Bool || !wordPattern.MatchString(yamlText(v)) || accepts(key, "nonsense") {
 			continue
 		}
 		for _, w := range candidates {
-			if word.MatchString(w) && accepts(key, w) {
+			if wordPattern.MatchString(w) && accepts(key, w) {
 				fmt.Println("key", key, "takes the word", w)
 			}
 		}
@@ -75,7 +75,7 @@ func parse(layers ...settings) (*config.Config, error) {
 	root := map[string]any{}
 	for _, layer := range layers {
 		for key, value := range layer {
-			put(root, key, value)
+			setPath(root, key, value)
 		}
 	}
 	data, err := yaml.Marshal(root)
@@ -85,7 +85,7 @@ func parse(layers ...settings) (*config.Config, error) {
 	return config.Parse(data, nil)
 }
 
-func put(section map[string]any, key string, value any) {
+func setPath(section map[string]any, key string, value any) {
 	first, rest, nested := strings.Cut(key, ".")
 	if !nested {
 		section[key] = value
@@ -93,18 +93,18 @@ func put(section map[string]any, key string, value any) {
 	}
 	name, isList := strings.CutSuffix(first, "[]")
 	var inner map[string]any
-	switch have := section[name].(type) {
+	switch existing := section[name].(type) {
 	case map[string]any:
-		inner = have
+		inner = existing
 	case []map[string]any:
-		inner = have[0]
+		inner = existing[0]
 	default:
 		inner = map[string]any{}
 		if section[name] = inner; isList {
 			section[name] = []map[string]any{inner}
 		}
 	}
-	put(inner, rest, value)
+	setPath(inner, rest, value)
 }
 
 // flatten returns the values of a configuration by key path.
@@ -150,8 +150,8 @@ var samples = map[string]string{
 	"int": "2", "duration": "5s", "size": "5MiB", "ip": "192.0.2.1", "ip:port": "192.0.2.1:1", "network": "192.0.2.0/24",
 }
 
-// forms returns the kinds of values that a key of this type takes.
-func forms(t reflect.Type) (all []string) {
+// valueForms returns the kinds of values that a key of this type takes.
+func valueForms(t reflect.Type) (all []string) {
 	switch u := unmarshaler(t); {
 	case u != nil && t.Kind() != reflect.String:
 		for form, sample := range samples {
@@ -161,7 +161,7 @@ func forms(t reflect.Type) (all []string) {
 		}
 	case t.Kind() == reflect.Slice || t.Kind() == reflect.Map:
 		container := map[reflect.Kind]string{reflect.Slice: "list of ", reflect.Map: "map of "}[t.Kind()]
-		for _, form := range forms(t.Elem()) {
+		for _, form := range valueForms(t.Elem()) {
 			all = append(all, container+form)
 		}
 	default:
@@ -170,8 +170,8 @@ func forms(t reflect.Type) (all []string) {
 	return all
 }
 
-// text returns a value as YAML.
-func text(v reflect.Value) string {
+// yamlText returns a value as YAML.
+func yamlText(v reflect.Value) string {
 	data, err := yaml.Marshal(v.Interface())
 	if err != nil {
 		log.Fatal(err)

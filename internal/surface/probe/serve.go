@@ -15,12 +15,12 @@ import (
 // serve shows the metrics and fields that a real process has only after a failover, with TLS or
 // with a virtual address.
 func serve(address string) {
-	var below health.Below
-	fill(reflect.ValueOf(&below).Elem())
-	health.New(address, health.Build{}, below, zerolog.New(os.Stderr)).Run(context.Background())
+	var sources health.Below
+	fill(reflect.ValueOf(&sources).Elem())
+	health.New(address, health.Build{}, sources, zerolog.New(os.Stderr)).Run(context.Background())
 }
 
-var leftEmpty = map[string]bool{
+var skippedFields = map[string]bool{
 	"Deputies": true, // one with the master's name would replace the master in the status
 	"Troubles": true, // their kinds have to be real; the other values cause enough troubles
 }
@@ -39,28 +39,28 @@ func fill(v reflect.Value) {
 	switch t := v.Type(); {
 	case t.Kind() == reflect.Struct:
 		for field, value := range v.Fields() {
-			if !leftEmpty[field.Name] && (field.IsExported() || field.Anonymous && field.Type.Kind() == reflect.Struct) {
+			if !skippedFields[field.Name] && (field.IsExported() || field.Anonymous && field.Type.Kind() == reflect.Struct) {
 				fill(value)
 			}
 		}
 	case t.Kind() == reflect.Func:
 		v.Set(reflect.MakeFunc(t, func([]reflect.Value) (results []reflect.Value) {
 			for out := range t.Outs() {
-				results = append(results, filled(out))
+				results = append(results, newFilled(out))
 			}
 			return results
 		}))
 	case t.Kind() == reflect.Pointer:
-		v.Set(filled(t.Elem()).Addr())
+		v.Set(newFilled(t.Elem()).Addr())
 	case t.Kind() == reflect.Slice:
-		v.Set(reflect.Append(v, filled(t.Elem())))
+		v.Set(reflect.Append(v, newFilled(t.Elem())))
 	case t.Kind() == reflect.Array:
 		for i := range v.Len() {
 			fill(v.Index(i))
 		}
 	case t.Kind() == reflect.Map:
 		v.Set(reflect.MakeMap(t))
-		v.SetMapIndex(filled(t.Key()), filled(t.Elem()))
+		v.SetMapIndex(newFilled(t.Key()), newFilled(t.Elem()))
 	case t.Kind() == reflect.String:
 		v.SetString("x")
 	case t.Kind() == reflect.Bool:
@@ -74,7 +74,7 @@ func fill(v reflect.Value) {
 	}
 }
 
-func filled(t reflect.Type) reflect.Value {
+func newFilled(t reflect.Type) reflect.Value {
 	v := reflect.New(t).Elem()
 	fill(v)
 	return v

@@ -24,12 +24,12 @@ func listVariables(candidates []string) {
 			continue
 		}
 		for _, base := range [][]string{minimal, withLogins} {
-			before, err := load(base...)
+			before, err := loadFromEnv(base...)
 			if err != nil {
 				log.Fatalf("the environment %s is refused: %v", base, err)
 			}
 			for _, value := range []string{"192.0.2.1:2", "true", "promoted", "debug", file} {
-				after, _ := load(append(base, name+"="+value)...) // most values do not suit the variable
+				after, _ := loadFromEnv(append(base, name+"="+value)...) // most values do not suit the variable
 				for key, v := range after {
 					if !reflect.DeepEqual(v.Interface(), before[key].Interface()) {
 						fmt.Println("env", name, "sets", key)
@@ -38,12 +38,12 @@ func listVariables(candidates []string) {
 			}
 		}
 	}
-	defaults, _ := load(minimal...) // accepted above
-	fmt.Println("env HOLDFAST_LISTEN default", text(defaults["listeners[].address"]))
+	defaults, _ := loadFromEnv(minimal...) // accepted above
+	fmt.Println("env HOLDFAST_LISTEN default", yamlText(defaults["listeners[].address"]))
 }
 
-// load reads the configuration from this environment alone.
-func load(environment ...string) (map[string]reflect.Value, error) {
+// loadFromEnv reads the configuration from this environment alone.
+func loadFromEnv(environment ...string) (map[string]reflect.Value, error) {
 	os.Clearenv()
 	for _, entry := range environment {
 		name, value, _ := strings.Cut(entry, "=")
