@@ -118,8 +118,8 @@ func (d *loader) checkListeners() (bound []endpoint) {
 // checkReplicaSelection checks that all replica listeners of a master have the same selection
 // criteria, because one replica serves them all.
 func (d *loader) checkReplicaSelection(i int, l *Listener) {
-	first := slices.IndexFunc(d.Listeners, func(o Listener) bool { return o.Role == ByReplicas && o.Master == l.Master })
-	if o := d.Listeners[max(first, 0)]; l.Role == ByReplicas && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
+	first := slices.IndexFunc(d.Listeners, func(o Listener) bool { return o.Role == RoleReplica && o.Master == l.Master })
+	if o := d.Listeners[max(first, 0)]; l.Role == RoleReplica && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
 		d.errorf(listenerKey(i, "role"), "one replica serves the clients of this listener and of listeners[%d]: both need the same max_lag, prefer and skip_priority_0", first)
 	}
 }
@@ -133,14 +133,14 @@ func (d *loader) checkListener(i int, l *Listener) {
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
 		d.errorf(master, "%q cannot be a name at a Sentinel: there is a space in it", l.Master)
 	}
-	checkOneOf(d, listenerKey(i, "role"), l.Role, ByTheMaster, ByReplicas)
+	checkOneOf(d, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
 	checkOneOf(d, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
 	checkOneOf(d, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
 	checkOneOf(d, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)
 	if l.Reads == FromReplicas && l.Mode != Shared {
 		d.errorf(listenerKey(i, "reads"), "replicas need mode shared, in which clients travel together")
 	}
-	if l.Role == ByReplicas && (l.Acknowledge != ByMaster || l.MaxUnreplicated != 0) {
+	if l.Role == RoleReplica && (l.Acknowledge != AckMaster || l.MaxUnreplicated != 0) {
 		d.errorf(listenerKey(i, "role"), "replica takes no writes, which acknowledge and max_unreplicated are about")
 	}
 	d.checkLogin(listenerKey(i, "redis."), l.Redis)
@@ -178,7 +178,7 @@ func (d *loader) checkTunnel(i int, l *Listener) {
 	reject("password_file", l.PasswordFile != "")
 	reject("trust", l.Trust)
 	reject("tls", l.TLS.On())
-	reject("acknowledge", l.Acknowledge != ByMaster)
+	reject("acknowledge", l.Acknowledge != AckMaster)
 	reject("max_unreplicated", l.MaxUnreplicated != 0)
 }
 

@@ -64,8 +64,8 @@ type Role string
 // With RoleMaster the master serves the clients, except for reads that Listener.Reads sends to
 // replicas. With RoleReplica only replicas serve them.
 const (
-	ByTheMaster Role = "master"
-	ByReplicas  Role = "replica"
+	RoleMaster  Role = "master"
+	RoleReplica Role = "replica"
 )
 
 // Mode is how a listener's clients share upstreams.
@@ -111,27 +111,27 @@ type Listener struct {
 
 	MaxWait *Duration `yaml:"max_wait,omitempty"` // overrides hold.max_wait unless nil; see HoldFor
 
-	Reads       Reads       `yaml:"reads"`       // where read-only commands go
-	Consistency Consistency `yaml:"consistency"` // guarantee for reads from replicas
-	MaxLag      Lag         `yaml:"max_lag"`     // replicas that lag more are not used for reads
-	Prefer      []Place     `yaml:"prefer"`      // matching replicas are preferred for reads
+	Reads       Reads            `yaml:"reads"`       // where read-only commands go
+	Consistency Consistency      `yaml:"consistency"` // guarantee for reads from replicas
+	MaxLag      Lag              `yaml:"max_lag"`     // replicas that lag more are not used for reads
+	Prefer      []AddressPattern `yaml:"prefer"`      // matching replicas are preferred for reads
 
 	SkipPriority0 bool `yaml:"skip_priority_0"` // do not read from replicas that can never be promoted
 
-	Acknowledge        Replicas `yaml:"acknowledge"`         // replicas that must confirm a write before the client gets the reply
-	AcknowledgeTimeout Duration `yaml:"acknowledge_timeout"` // how long to wait for that confirmation
-	AcknowledgeWithout Without  `yaml:"acknowledge_without"` // how to handle writes while the master has too few replicas
-	MaxUnreplicated    Duration `yaml:"max_unreplicated"`    // reject writes once a write has been unreplicated for longer; 0 disables this
+	Acknowledge        Replicas       `yaml:"acknowledge"`         // replicas that must confirm a write before the client gets the reply
+	AcknowledgeTimeout Duration       `yaml:"acknowledge_timeout"` // how long to wait for that confirmation
+	AcknowledgeWithout ShortagePolicy `yaml:"acknowledge_without"` // how to handle writes while the master has too few replicas
+	MaxUnreplicated    Duration       `yaml:"max_unreplicated"`    // reject writes once a write has been unreplicated for longer; 0 disables this
 }
 
 // ShortagePolicy selects how writes are handled while the master has fewer replicas than must
 // acknowledge them.
-type Without string
+type ShortagePolicy string
 
 // The replica shortage policies.
 const (
-	Refuse   Without = "refuse"   // reject writes
-	Continue Without = "continue" // the master's reply is sufficient
+	Refuse   ShortagePolicy = "refuse"   // reject writes
+	Continue ShortagePolicy = "continue" // the master's reply is sufficient
 )
 
 // Hold limits how long commands wait for a master, and how much memory they use.
@@ -238,7 +238,7 @@ func Default() Config {
 
 // DefaultListener returns a Listener with all default values.
 func DefaultListener() Listener {
-	return Listener{Role: ByTheMaster, Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}
+	return Listener{Role: RoleMaster, Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}
 }
 
 // LoginFor returns the Redis login for l: the listener's own if it has one, otherwise the top-level
@@ -273,7 +273,7 @@ func (c *Config) Masters() map[string]Login {
 
 // LogsInForClients reports whether at least one listener of master authenticates its clients to
 // Redis with holdfast's own login.
-func (c *Config) Lends(master string) bool {
+func (c *Config) LogsInForClients(master string) bool {
 	return slices.ContainsFunc(c.Listeners, func(l Listener) bool { return l.Master == master && (l.Trust || l.Password != "") })
 }
 

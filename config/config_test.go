@@ -206,7 +206,7 @@ log: {level: debug, format: console, slow_commands: 2s}
 			TLS:   ClientTLS{Enabled: true, CAFile: pem, CertFile: pem, KeyFile: pem, ServerName: "redis.internal"},
 		},
 		Listeners: []Listener{
-			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []Place{mustParsePattern("10.1.0.0/16"), mustParsePattern("[::1]:6379"), mustParsePattern("10.0.0.7")}, SkipPriority0: true, Acknowledge: ByAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, MaxUnreplicated: 3 * second},
+			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []AddressPattern{mustParsePattern("10.1.0.0/16"), mustParsePattern("[::1]:6379"), mustParsePattern("10.0.0.7")}, SkipPriority0: true, Acknowledge: AckAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, MaxUnreplicated: 3 * second},
 			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Tunnel, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse},
 			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, Redis: Login{Password: "true"}, Password: "x", TLS: ServerTLS{CertFile: pem, KeyFile: pem, ClientCAFile: pem}},
 		},

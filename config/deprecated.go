@@ -26,3 +26,45 @@ func (t ServerTLS) ClientCAs() (*x509.CertPool, error) {
 func (t ServerTLS) Version() string {
 	return (&Keys{certFile: t.CertFile, keyFile: t.KeyFile}).version()
 }
+
+// Deprecated: use [RoleMaster].
+const ByTheMaster = RoleMaster
+
+// Deprecated: use [RoleReplica].
+const ByReplicas = RoleReplica
+
+// Deprecated: use [ShortagePolicy].
+type Without = ShortagePolicy
+
+// Deprecated: use [Config.LogsInForClients].
+func (c *Config) Lends(master string) bool { return c.LogsInForClients(master) }
+
+// Deprecated: use [Handover.ClientTLSConfig].
+func (h Handover) To(peer string) *tls.Config { return h.ClientTLSConfig(peer) }
+
+// Deprecated: use [Handover.ServerTLSConfig].
+func (h Handover) From() *tls.Config { return h.ServerTLSConfig() }
+
+// Deprecated: use [KeyMaterial].
+type Held = KeyMaterial
+
+// Deprecated: use [Keys.Current].
+func (k *Keys) Now() *KeyMaterial { return k.Current() }
+
+// Deprecated: use [CurrentLogin].
+func Renewed(l Login) Login { return CurrentLogin(l) }
+
+// Deprecated: use [RereadPassword].
+func Reread(l Login) bool { return RereadPassword(l) }
+
+// Deprecated: use [AddressPattern].
+type Place = AddressPattern
+
+// Deprecated: use [AddressPattern.Matches].
+func (p AddressPattern) Holds(address string) bool { return p.Matches(address) }
+
+// Deprecated: use [AckMaster].
+const ByMaster = AckMaster
+
+// Deprecated: use [AckAll].
+const ByAll = AckAll

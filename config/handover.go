@@ -15,8 +15,8 @@ func (h Handover) On() bool { return h.Address != "" }
 func (h Handover) Keys() *Keys { return h.keys }
 
 // ClientTLSConfig returns the TLS configuration for dialing the peer at host:port.
-func (h Handover) To(peer string) *tls.Config {
-	material := h.keys.Now()
+func (h Handover) ClientTLSConfig(peer string) *tls.Config {
+	material := h.keys.Current()
 	host, _, _ := net.SplitHostPort(peer)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: host, RootCAs: material.Authorities,
@@ -28,8 +28,8 @@ var errNotPeer = errors.New("the certificate is for no host in handover.peers")
 
 // ServerTLSConfig returns the TLS configuration for accepting peers. A certificate from the right
 // CA is not enough: it must also be valid for a host in Peers.
-func (h Handover) From() *tls.Config {
-	material := h.keys.Now()
+func (h Handover) ServerTLSConfig() *tls.Config {
+	material := h.keys.Current()
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientCAs: material.Authorities, ClientAuth: tls.RequireAndVerifyClientCert,
 		Certificates: []tls.Certificate{*material.Certificate},

@@ -19,11 +19,11 @@ import (
 // safe for concurrent use, and Current never blocks on disk I/O.
 type Keys struct {
 	certFile, keyFile, caFile string // PEM files; empty if not configured
-	current                   atomic.Pointer[Held]
+	current                   atomic.Pointer[KeyMaterial]
 }
 
 // KeyMaterial is an immutable snapshot of the certificate and CAs in use.
-type Held struct {
+type KeyMaterial struct {
 	Certificate *tls.Certificate // nil if not configured
 	Authorities *x509.CertPool   // nil means none, or the system roots
 	Fault       string           // why the current files are unusable; empty if they are usable
@@ -32,7 +32,7 @@ type Held struct {
 }
 
 // Expires returns the expiry time of the certificate, or the zero time if there is no certificate.
-func (m *Held) Expires() time.Time {
+func (m *KeyMaterial) Expires() time.Time {
 	if m.Certificate == nil {
 		return time.Time{}
 	}
@@ -43,7 +43,7 @@ func (m *Held) Expires() time.Time {
 // the others report a clear error.
 func newKeys(certFile, keyFile, caFile string) (*Keys, error) {
 	k := &Keys{certFile: certFile, keyFile: keyFile, caFile: caFile}
-	k.current.Store(&Held{version: "unread"})
+	k.current.Store(&KeyMaterial{version: "unread"})
 	m := k.read()
 	if m.Fault != "" {
 		return nil, errors.New(m.Fault)
@@ -54,7 +54,7 @@ func newKeys(certFile, keyFile, caFile string) (*Keys, error) {
 
 // Current returns the key material in use. If the files are unusable, for example because only one
 // of them has been replaced so far, the previous material stays in use.
-func (k *Keys) Now() *Held { return k.current.Load() }
+func (k *Keys) Current() *KeyMaterial { return k.current.Load() }
 
 // How often the TLS files are polled, and how long a read may take before it is reported as
 // stalled.
@@ -67,12 +67,12 @@ const (
 // blocked in it, and Follow does not wait for that goroutine.
 func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 	log = log.With().Str("file", cmp.Or(k.certFile, k.caFile)).Logger()
-	if expires := k.Now().Expires(); !expires.IsZero() && time.Now().After(expires) {
+	if expires := k.Current().Expires(); !expires.IsZero() && time.Now().After(expires) {
 		log.Warn().Time("expired", expires).Msg("the TLS certificate has expired")
 	}
 	tick := time.NewTicker(keysPollInterval)
 	defer tick.Stop()
-	results := make(chan *Held, 1)
+	results := make(chan *KeyMaterial, 1)
 	var startedAt time.Time // start of the read in progress; zero if there is none
 	for {
 		select {
@@ -86,14 +86,14 @@ func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 				startedAt = now
 				go func() { results <- k.read() }()
 			} else if now.Sub(startedAt) > fileReadTimeout {
-				k.publish(k.Now().withError("the files do not answer"), log)
+				k.publish(k.Current().withError("the files do not answer"), log)
 			}
 		}
 	}
 }
 
 // publish makes m the current key material and logs any change.
-func (k *Keys) publish(m *Held, log zerolog.Logger) {
+func (k *Keys) publish(m *KeyMaterial, log zerolog.Logger) {
 	before := k.current.Swap(m)
 	switch {
 	case m.Fault != "" && m.Fault != before.Fault:
@@ -104,17 +104,17 @@ func (k *Keys) publish(m *Held, log zerolog.Logger) {
 }
 
 // withError returns a copy of m, without a version, whose Fault is reason.
-func (m *Held) withError(reason string) *Held {
-	return &Held{Certificate: m.Certificate, Authorities: m.Authorities, Fault: reason}
+func (m *KeyMaterial) withError(reason string) *KeyMaterial {
+	return &KeyMaterial{Certificate: m.Certificate, Authorities: m.Authorities, Fault: reason}
 }
 
 // read returns the key material to use, reloading the files if they have changed.
-func (k *Keys) read() *Held {
-	before, version := k.Now(), k.version()
+func (k *Keys) read() *KeyMaterial {
+	before, version := k.Current(), k.version()
 	if version == before.version {
 		return before
 	}
-	m := &Held{version: version}
+	m := &KeyMaterial{version: version}
 	var err error
 	if k.certFile != "" {
 		m.Certificate, err = readKeyPair(k.certFile, k.keyFile)

@@ -75,7 +75,7 @@ func (f keysFixture) eventually(what string, cond func() bool) {
 	}
 }
 
-func (f keysFixture) keysError() string { return f.tls.Keys().Now().Fault }
+func (f keysFixture) keysError() string { return f.tls.Keys().Current().Fault }
 
 // A partial renewal is reported, and the previous certificate stays in use.
 func TestClientCertificateIsReloaded(t *testing.T) {
@@ -101,7 +101,7 @@ func TestClientCertificateIsReloaded(t *testing.T) {
 	if err := f.IssueUntil("own", expires); err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the complete renewal", func() bool { return f.keysError() == "" && f.tls.Keys().Now().Expires().Equal(expires) })
+	f.eventually("the complete renewal", func() bool { return f.keysError() == "" && f.tls.Keys().Current().Expires().Equal(expires) })
 }
 
 func TestCAFileIsReloaded(t *testing.T) {
@@ -173,7 +173,7 @@ func TestExpiredCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	keys, err := config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}.Keys()
-	if err != nil || keys.Now().Certificate == nil {
+	if err != nil || keys.Current().Certificate == nil {
 		t.Fatal(err)
 	}
 	canceled, cancel := context.WithCancel(t.Context())

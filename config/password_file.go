@@ -45,7 +45,7 @@ func sharedPasswordFile(l Login) *passwordFile {
 }
 
 // CurrentLogin returns l with the last valid password from its password file. It does no I/O.
-func Renewed(l Login) Login {
+func CurrentLogin(l Login) Login {
 	if f, ok := passwordFiles.Load(l.PasswordFile); ok {
 		l.Password = f.(*passwordFile).state.Load().current
 	}
@@ -55,7 +55,7 @@ func Renewed(l Login) Login {
 // PreviousLogin returns l with the password that its file had before the last change, for servers
 // that do not have the new password yet. The result has no PasswordFile, so it has no previous
 // login itself.
-func Previous(l Login) (previous Login, ok bool) {
+func PreviousLogin(l Login) (previous Login, ok bool) {
 	if f, found := passwordFiles.Load(l.PasswordFile); found {
 		previous = Login{Username: l.Username, Password: f.(*passwordFile).state.Load().previous}
 	}
@@ -64,7 +64,7 @@ func Previous(l Login) (previous Login, ok bool) {
 
 // RereadPassword reads the login's password file again, after a server has rejected the password.
 // It reports whether the password changed. It may block for up to a second.
-func Reread(l Login) bool {
+func RereadPassword(l Login) bool {
 	if l.PasswordFile == "" {
 		return false
 	}

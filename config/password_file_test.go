@@ -31,8 +31,8 @@ func TestPasswordFileIsReloadedWithinTwoSeconds(t *testing.T) {
 		}{{"two", "two", "one"}, {"", "two", "one"}, {"a\nb", "two", "one"}, {"six", "six", "two"}, {"one", "one", "six"}} {
 			write(step.content)
 			time.Sleep(1050 * time.Millisecond)
-			current := Renewed(login)
-			if previous, _ := Previous(current); current.Password != step.current || previous.Password != step.previous {
+			current := CurrentLogin(login)
+			if previous, _ := PreviousLogin(current); current.Password != step.current || previous.Password != step.previous {
 				t.Errorf("after writing %q: current = %q, previous = %q", step.content, string(current.Password), string(previous.Password))
 			}
 		}

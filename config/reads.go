@@ -58,13 +58,13 @@ func (l *Lag) UnmarshalText(text []byte) error {
 }
 
 // AddressPattern matches nodes by IP address and port, by IP address alone, or by network.
-type Place struct {
+type AddressPattern struct {
 	net  netip.Prefix
 	port uint16 // 0 matches any port
 }
 
 // String returns the form used in the configuration.
-func (p Place) String() string {
+func (p AddressPattern) String() string {
 	switch {
 	case p.port != 0:
 		return netip.AddrPortFrom(p.net.Addr(), p.port).String()
@@ -75,28 +75,28 @@ func (p Place) String() string {
 }
 
 // MarshalText implements encoding.TextMarshaler using String.
-func (p Place) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
+func (p AddressPattern) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
 // UnmarshalText parses the forms 10.0.0.2, 10.0.0.2:6379 and 10.0.0.0/24.
-func (p *Place) UnmarshalText(text []byte) error {
+func (p *AddressPattern) UnmarshalText(text []byte) error {
 	if addrPort, err := netip.ParseAddrPort(string(text)); err == nil && addrPort.Port() != 0 {
-		*p = Place{netip.PrefixFrom(addrPort.Addr().Unmap(), addrPort.Addr().Unmap().BitLen()), addrPort.Port()}
+		*p = AddressPattern{netip.PrefixFrom(addrPort.Addr().Unmap(), addrPort.Addr().Unmap().BitLen()), addrPort.Port()}
 		return nil
 	}
 	if addr, err := netip.ParseAddr(string(text)); err == nil && addr.Zone() == "" {
-		*p = Place{net: netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())}
+		*p = AddressPattern{net: netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen())}
 		return nil
 	}
 	net, err := netip.ParsePrefix(string(text))
 	if err != nil {
 		return fmt.Errorf("%q is neither an IP address, with a port or without, nor a network like 10.0.0.0/24", text)
 	}
-	*p = Place{net: net.Masked()}
+	*p = AddressPattern{net: net.Masked()}
 	return nil
 }
 
 // Matches reports whether address, given as ip:port, matches the pattern.
-func (p Place) Holds(address string) bool {
+func (p AddressPattern) Matches(address string) bool {
 	addrPort, err := netip.ParseAddrPort(address)
 	return err == nil && p.net.Contains(addrPort.Addr().Unmap()) && (p.port == 0 || p.port == addrPort.Port())
 }

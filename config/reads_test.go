@@ -2,7 +2,7 @@ package config
 
 import "testing"
 
-func mustParsePattern(text string) (p Place) {
+func mustParsePattern(text string) (p AddressPattern) {
 	if err := p.UnmarshalText([]byte(text)); err != nil {
 		panic(err)
 	}
@@ -23,7 +23,7 @@ func TestAddressPatternMatches(t *testing.T) {
 		{"fd00::/8", "[fd00::1]:6379", true},
 		{"10.1.0.0/16", "redis-1:6379", false},
 	} {
-		if mustParsePattern(c.pattern).Holds(c.address) != c.want {
+		if mustParsePattern(c.pattern).Matches(c.address) != c.want {
 			t.Errorf("address %s, pattern %s: want Matches = %v", c.address, c.pattern, c.want)
 		}
 	}

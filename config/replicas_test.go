@@ -3,7 +3,7 @@ package config
 import "testing"
 
 func TestReplicas(t *testing.T) {
-	for text, want := range map[string]Replicas{"master": ByMaster, "all": ByAll, "1": 1, "100": 100} {
+	for text, want := range map[string]Replicas{"master": AckMaster, "all": AckAll, "1": 1, "100": 100} {
 		var r Replicas
 		if err := r.UnmarshalText([]byte(text)); err != nil || r != want || r.String() != text {
 			t.Errorf("%s: %d, %v", text, r, err)

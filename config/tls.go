@@ -65,7 +65,7 @@ func (t ClientTLS) For(addr string) *tls.Config {
 		return nil
 	}
 	c := t.conf.Clone()
-	c.RootCAs = t.conf.keys.Now().Authorities
+	c.RootCAs = t.conf.keys.Current().Authorities
 	if c.ServerName = t.ServerName; c.ServerName != "" {
 		return c
 	}
@@ -174,7 +174,7 @@ func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 		DynamicRecordSizingDisabled: true,
 	}}
 	if t.CertFile != "" {
-		t.conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return keys.Now().Certificate, nil }
+		t.conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return keys.Current().Certificate, nil }
 	}
 }
 

@@ -54,16 +54,16 @@ type Replicas int
 // With AckMaster the master's reply is sufficient. With AckAll, all replicas of the master must
 // acknowledge, and there must be at least one.
 const (
-	ByMaster Replicas = 0
-	ByAll    Replicas = -1
+	AckMaster Replicas = 0
+	AckAll    Replicas = -1
 )
 
 // String returns the form used in the configuration.
 func (r Replicas) String() string {
 	switch r {
-	case ByMaster:
+	case AckMaster:
 		return "master"
-	case ByAll:
+	case AckAll:
 		return "all"
 	}
 	return strconv.Itoa(int(r))
@@ -76,10 +76,10 @@ func (r Replicas) MarshalText() ([]byte, error) { return []byte(r.String()), nil
 func (r *Replicas) UnmarshalText(text []byte) error {
 	switch string(text) {
 	case "master":
-		*r = ByMaster
+		*r = AckMaster
 		return nil
 	case "all":
-		*r = ByAll
+		*r = AckAll
 		return nil
 	}
 	n, err := strconv.Atoi(string(text))

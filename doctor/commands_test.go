@@ -20,7 +20,7 @@ func shellArgs(t *testing.T, troubles []Trouble, id ID) string {
 	t.Helper()
 	i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == id })
 	if i < 0 {
-		t.Fatalf("no %s trouble in:\n%s", id, Write(troubles))
+		t.Fatalf("no %s trouble in:\n%s", id, Format(troubles))
 	}
 	sh := exec.CommandContext(t.Context(), "sh", "-c", "alias redis-cli='printf \"<%s>\"'\n"+troubles[i].Command)
 	sh.Dir = t.TempDir()

@@ -74,7 +74,7 @@ func (d *deployment) waitForTroubles(wants ...string) {
 			return
 		}
 	}
-	d.Errorf("want troubles %q, got:\n%s", wants, Write(troubles))
+	d.Errorf("want troubles %q, got:\n%s", wants, Format(troubles))
 }
 
 // A healthy deployment has no troubles.
@@ -82,11 +82,11 @@ func TestHealthyDeployment(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other", Args: []string{"--appendonly", "yes"}})
 	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) > 0 {
-		t.Error(Write(troubles))
+		t.Error(Format(troubles))
 	}
 	d.cfg.Redis.Login = config.Login{} // clients authenticate themselves
 	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) != 1 || troubles[0].ID != "master-unproven" {
-		t.Error(Write(troubles))
+		t.Error(Format(troubles))
 	}
 }
 

@@ -119,7 +119,7 @@ func TestAlerts(t *testing.T) {
 // checkWithPromtool validates the rules and checks that each alert fires when its trouble appears,
 // and not before.
 func checkWithPromtool(t *testing.T, path string) {
-	redistest.Need(t, "promtool")
+	redistest.RequirePrograms(t, "promtool")
 	path, err := filepath.Abs(path)
 	if err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	for _, listener := range cfg.Listeners {
 		isUnbound := func(t Trouble) bool { return t.ID == "listener-unbound" && t.About == listener.Address }
 		if !slices.ContainsFunc(l.troubles, isUnbound) { // if the address is in use, its owner may be the Redis node itself
-			group.Occupy(listener.Address)
+			group.AddListenAddress(listener.Address)
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -46,8 +46,8 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 		<-done
 	}()
 	waitForDiscovery(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+settleTime)
-	poller := NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
-	poller.Make(ctx)
+	poller := NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
+	poller.Poll(ctx)
 	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Listeners: cfg.Listeners}
 	s.Proxy = idleProxyStats(cfg, s.Sentinel)
 	for _, listener := range cfg.Listeners {
@@ -74,14 +74,14 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 		l := proxy.ListenerStats{Address: listener.Address, Master: listener.Master, Bound: true, Acknowledge: listener.Acknowledge, AcknowledgeWithout: listener.AcknowledgeWithout}
 		if listener.TLS.On() {
 			if keys, err := listener.TLS.Keys(); err == nil { // the files were readable a moment ago
-				l.TLS = &proxy.TLS{Expires: keys.Now().Expires()}
+				l.TLS = &proxy.TLS{Expires: keys.Current().Expires()}
 			}
 		}
 		st.Listeners = append(st.Listeners, l)
 	}
 	for _, m := range stats.Masters {
 		t := proxy.MasterStats{Name: m.View.Name, MaxWait: cfg.Hold.Wait(m.DownAfter).Seconds()}
-		if m.View.Serving() && !m.View.Proven && cfg.Lends(t.Name) {
+		if m.View.Serving() && !m.View.Proven && cfg.LogsInForClients(t.Name) {
 			t.Barred, t.Trouble = true, m.LastProbe
 		}
 		st.Masters = append(st.Masters, t)
@@ -134,7 +134,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 		}
 		ln, err := net.Listen("tcp", address)
 		if err != nil {
-			l.add("listener-unbound", master, address, "cannot listen on %s %s: %v; choose another address, or end the program that uses it", key, address, node.Bare(err)).
+			l.add("listener-unbound", master, address, "cannot listen on %s %s: %v; choose another address, or end the program that uses it", key, address, node.StripAddrs(err)).
 				withCommand("ss -ltnp")
 			return
 		}
@@ -144,7 +144,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 		checkBindable("listeners[].address", listener.Master, listener.Address)
 	}
 	checkBindable("health.address", "", cfg.Health.Address)
-	if reason := Files(cfg.Limits); reason != "" {
+	if reason := CheckFileLimit(cfg.Limits); reason != "" {
 		l.add("files-few", "", "", "%s", reason)
 	}
 	if err := vip.Check(cfg.VIP); err != nil {
@@ -161,8 +161,8 @@ func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, s
 		if !s.Connected {
 			continue
 		}
-		err := sentinels.Visit(ctx, s.Address, cfg.Sentinel.Login, time.Duration(cfg.Sentinel.Timeout), func(c *node.Conn) error {
-			_, err := c.Ask("SENTINEL", "CKQUORUM", master)
+		err := sentinels.WithConn(ctx, s.Address, cfg.Sentinel.Login, time.Duration(cfg.Sentinel.Timeout), func(c *node.Conn) error {
+			_, err := c.Do("SENTINEL", "CKQUORUM", master)
 			return err
 		})
 		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
@@ -174,9 +174,9 @@ func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, s
 
 // checkNodeACL checks that the user with which Sentinels log in to n may promote and demote it. It
 // needs ACL DRYRUN, from Redis 7.
-func (p *Rounds) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
-	_ = p.servers.Visit(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
-		reply, err := c.Ask("CLIENT", "LIST")
+func (p *NodePoller) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
+	_ = p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
+		reply, err := c.Do("CLIENT", "LIST")
 		if err != nil {
 			return err
 		}
@@ -188,7 +188,7 @@ func (p *Rounds) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 			}
 			user, _, _ = strings.Cut(user, " ")
 			for _, command := range [][]string{{"SLAVEOF", "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}, {"MULTI"}, {"EXEC"}} {
-				reply, err := c.Ask(append([]string{"ACL", "DRYRUN", user}, command...)...)
+				reply, err := c.Do(append([]string{"ACL", "DRYRUN", user}, command...)...)
 				if err != nil {
 					return err
 				}
@@ -204,7 +204,7 @@ func (p *Rounds) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 }
 
 // Format formats troubles for a terminal, each followed by its suggested command, if any.
-func Write(troubles []Trouble) string {
+func Format(troubles []Trouble) string {
 	if len(troubles) == 0 {
 		return "no trouble was found\n"
 	}

@@ -14,7 +14,7 @@ const fileOverhead = 1000
 // CheckFileLimit returns a warning if the open-file limit is too low for the maximum number of
 // clients, or "" otherwise. Each client needs one descriptor, plus one for a dedicated upstream.
 // Only the hard limit matters, because Go raises the soft limit at startup.
-func Files(l config.Limits) (warning string) {
+func CheckFileLimit(l config.Limits) (warning string) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return fmt.Sprintf("the limit of open files cannot be read: %v", err)

@@ -8,7 +8,7 @@ import (
 )
 
 // History records when each trouble began and logs troubles. It is safe for concurrent use.
-type Chart struct {
+type History struct {
 	mu       sync.Mutex
 	troubles map[troubleKey]*troubleState
 	counters map[string]*counterState
@@ -26,7 +26,7 @@ const recentWindow = 5 * time.Minute
 
 // RecentIncrease returns how much the named counter has grown since it last stayed constant for
 // five minutes. The first value seen is the baseline.
-func (h *Chart) Lately(now time.Time, name string, total uint64) uint64 {
+func (h *History) RecentIncrease(now time.Time, name string, total uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	counter := h.counters[name]
@@ -66,7 +66,7 @@ const (
 )
 
 // SetSince fills in the start time of each trouble that has none, and returns troubles.
-func (h *Chart) Date(now time.Time, troubles []Trouble) []Trouble {
+func (h *History) SetSince(now time.Time, troubles []Trouble) []Trouble {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.troubles == nil {
@@ -87,7 +87,7 @@ func (h *Chart) Date(now time.Time, troubles []Trouble) []Trouble {
 }
 
 // Log logs new, persistent and resolved troubles.
-func (h *Chart) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
+func (h *History) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, t := range troubles {

@@ -13,7 +13,7 @@ import (
 // gap does not resolve it.
 func TestHistoryLogsTroubles(t *testing.T) {
 	var out bytes.Buffer
-	var h Chart
+	var h History
 	log, start := zerolog.New(&out), time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	observeAt := func(seconds int, present bool) []Trouble {
 		now := start.Add(time.Duration(seconds) * time.Second)
@@ -21,7 +21,7 @@ func TestHistoryLogsTroubles(t *testing.T) {
 		if present {
 			troubles = []Trouble{{ID: "replica-down", Severity: Warning, About: "a:1", Text: "a:1 is down"}}
 		}
-		troubles = h.Date(now, troubles)
+		troubles = h.SetSince(now, troubles)
 		h.Log(now, troubles, log)
 		return troubles
 	}
@@ -46,13 +46,13 @@ func TestHistoryLogsTroubles(t *testing.T) {
 
 // Neither a counter's initial value nor an old increase counts as recent.
 func TestRecentIncrease(t *testing.T) {
-	var h Chart
+	var h History
 	began := time.Now()
 	for _, step := range []struct {
 		elapsed     time.Duration
 		total, want uint64
 	}{{0, 7, 0}, {time.Second, 9, 2}, {time.Minute, 9, 2}, {4 * time.Minute, 10, 3}, {8 * time.Minute, 10, 3}, {10 * time.Minute, 10, 0}, {11 * time.Minute, 12, 2}} {
-		if got := h.Lately(began.Add(step.elapsed), "x", step.total); got != step.want {
+		if got := h.RecentIncrease(began.Add(step.elapsed), "x", step.total); got != step.want {
 			t.Errorf("after %v: increase = %d, want %d", step.elapsed, got, step.want)
 		}
 	}

@@ -104,7 +104,7 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 	case traffic.Trouble != "":
 		l.add("clients-unattached", traffic.Name, m.View.Master, "master %s: some clients cannot be attached: %s", traffic.Name, traffic.Trouble)
 	}
-	if reason, n := traffic.ForGood(); n > maxPinnedClients && 10*n > traffic.Clients {
+	if reason, n := traffic.PermanentPins(); n > maxPinnedClients && 10*n > traffic.Clients {
 		l.add("clients-pinned", traffic.Name, "", "master %s: %d of %d clients keep their own connection to the master for good, because of %q", traffic.Name, n, traffic.Clients, reason).
 			withCommand("holdfast clients")
 	}
@@ -118,7 +118,7 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
 
 // ReplicaProblem returns a short reason why r could not take over as master, or "" if it could.
-func Apart(r sentinel.Replica) string {
+func ReplicaProblem(r sentinel.Replica) string {
 	switch {
 	case isDown(r):
 		return "does not answer the Sentinels"
@@ -159,7 +159,7 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 		if r.Priority != 0 {
 			promotable++
 		}
-		if Apart(r) == "" && r.Priority != 0 && r.Refused == "" {
+		if ReplicaProblem(r) == "" && r.Priority != 0 && r.Refused == "" {
 			ready++
 		}
 		s.checkReplica(l, m, r)
@@ -179,7 +179,7 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 		l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible: give one of them another priority", name, m.View.Master).
 			withCommand("%s CONFIG SET replica-priority 100", redisCLI(replicas[0].Address))
 	case ready == 0:
-		l.add("promotion-impossible", name, "", "master %s: none of its %d replicas could take over from %s now (%s)", name, len(replicas), m.View.Master, cmp.Or(replicas[0].Refused, Apart(replicas[0])))
+		l.add("promotion-impossible", name, "", "master %s: none of its %d replicas could take over from %s now (%s)", name, len(replicas), m.View.Master, cmp.Or(replicas[0].Refused, ReplicaProblem(replicas[0])))
 	}
 	if m.View.Serving() {
 		s.checkAcknowledge(l, m)
@@ -212,7 +212,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 		n, refuses := int(listener.Acknowledge), listener.AcknowledgeWithout == config.Refuse
 		required := max(n, 1) // "all" requires at least one
 		switch {
-		case listener.Master != name || listener.Acknowledge == config.ByMaster:
+		case listener.Master != name || listener.Acknowledge == config.AckMaster:
 		case linked < required:
 			consequence := "only the master has them"
 			if refuses {
@@ -255,7 +255,7 @@ func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
 
 // checkReplica reports the troubles of one replica.
 func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentinel.Replica) {
-	name, reason := m.View.Name, Apart(r)
+	name, reason := m.View.Name, ReplicaProblem(r)
 	switch currentAddr := currentAddress(m, r); {
 	case currentAddr != "":
 		l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node now has the address %s: after a failover to it they would make it a replica of itself; have them forget the old address", r.Address, name, currentAddr).

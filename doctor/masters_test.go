@@ -43,11 +43,11 @@ func TestAcknowledgeTroubles(t *testing.T) {
 		priorities  []int
 		want        ID
 	}{
-		{config.ByMaster, nil, ""},
-		{config.ByMaster, []int{1, 2}, ""},
-		{config.ByAll, nil, "acknowledge-short"},
-		{config.ByAll, []int{1}, "writes-stop"},
-		{config.ByAll, []int{1, 2}, ""},
+		{config.AckMaster, nil, ""},
+		{config.AckMaster, []int{1, 2}, ""},
+		{config.AckAll, nil, "acknowledge-short"},
+		{config.AckAll, []int{1}, "writes-stop"},
+		{config.AckAll, []int{1, 2}, ""},
 		{1, nil, "acknowledge-short"},
 		{1, []int{1}, "writes-stop"},
 		{1, []int{100, 100}, ""},
@@ -122,7 +122,7 @@ func TestReplicaUnreachableFromSentinels(t *testing.T) {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool {
 			return t.ID == "replica-down" && t.About == addr && strings.Contains(t.Text, want)
 		}) {
-			t.Errorf("%s: no trouble contains %q:\n%s", addr, want, Write(troubles))
+			t.Errorf("%s: no trouble contains %q:\n%s", addr, want, Format(troubles))
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 		"replica-lagging": "replica c:1 of mymaster has acknowledged nothing for several seconds: the replica hangs, or the network between it and the master is down",
 	} {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.ID == id && t.Text == want }) {
-			t.Errorf("no %s trouble with text %q:\n%s", id, want, Write(troubles))
+			t.Errorf("no %s trouble with text %q:\n%s", id, want, Format(troubles))
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestUnannouncedReplicas(t *testing.T) {
 		listed, attached int
 		want             string
 	}{
-		{config.ByAll, 1, 2, "no trouble"},
+		{config.AckAll, 1, 2, "no trouble"},
 		{2, 1, 2, "no trouble"},
 		{3, 1, 2, "and 2 follow"},
 		{1, 1, 2, "[acknowledge-unequal]"},
@@ -164,7 +164,7 @@ func TestUnannouncedReplicas(t *testing.T) {
 		if c.listed > 0 {
 			checkRoleSwap(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
 		}
-		if got := Write(l.troubles); len(l.troubles) > 1 || !strings.Contains(got, c.want) {
+		if got := Format(l.troubles); len(l.troubles) > 1 || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

@@ -47,7 +47,7 @@ var promotionCommands = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 var polledSettings = append([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings...)
 
 // NodePoller polls all Redis nodes, one at a time. It is safe for concurrent use.
-type Rounds struct {
+type NodePoller struct {
 	servers         node.Servers
 	logins          map[string]config.Login
 	timeout         time.Duration   // per node
@@ -64,8 +64,8 @@ const maxPolledReplicas = 20
 
 // NewNodePoller creates a poller for the given masters and their replicas. It does not connect
 // until Run or Poll is called.
-func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Rounds {
-	p := &Rounds{
+func NewNodePoller(masters func() []sentinel.MasterStats, cfg *config.Config) *NodePoller {
+	p := &NodePoller{
 		servers: node.Servers{TLS: cfg.Redis.TLS, Key: "redis.tls", Dial: new(net.Dialer).DialContext},
 		logins:  cfg.Masters(), timeout: time.Duration(cfg.Sentinel.Timeout), masters: masters,
 	}
@@ -79,16 +79,16 @@ func NewRounds(masters func() []sentinel.MasterStats, cfg *config.Config) *Round
 
 // UseDialerOf makes p connect to nodes the way group does, which knows the names that they
 // announce. It must be called before Run.
-func (p *Rounds) Through(group *sentinel.Group) *Rounds {
+func (p *NodePoller) UseDialerOf(group *sentinel.Group) *NodePoller {
 	p.servers = group.Nodes()
 	return p
 }
 
 // Nodes returns the results of the last poll.
-func (p *Rounds) Nodes() []Node { return *p.last.Load() }
+func (p *NodePoller) Nodes() []Node { return *p.last.Load() }
 
 // Run polls periodically until ctx is done.
-func (p *Rounds) Run(ctx context.Context) {
+func (p *NodePoller) Run(ctx context.Context) {
 	delay := time.Second // short until the first masters are known
 	for {
 		select {
@@ -96,14 +96,14 @@ func (p *Rounds) Run(ctx context.Context) {
 			return
 		case <-time.After(delay):
 		}
-		if p.Make(ctx); len(p.Nodes()) > 0 {
+		if p.Poll(ctx); len(p.Nodes()) > 0 {
 			delay = pollInterval
 		}
 	}
 }
 
 // Poll polls every node once.
-func (p *Rounds) Make(ctx context.Context) {
+func (p *NodePoller) Poll(ctx context.Context) {
 	var nodes []Node
 	for _, m := range p.masters() {
 		v := m.View
@@ -134,12 +134,12 @@ type polledNode struct {
 }
 
 // pollNode queries one node. If checkWrites is set, it also tries a write that changes nothing.
-func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bool) polledNode {
+func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrites bool) polledNode {
 	n := polledNode{Node: Node{Address: addr, Master: name}}
 	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...)}
-	err := p.servers.Visit(ctx, addr, p.logins[name], p.timeout, func(c *node.Conn) error {
+	err := p.servers.WithConn(ctx, addr, p.logins[name], p.timeout, func(c *node.Conn) error {
 		n.ViaLoopback = isLoopbackConn(c)
-		replies, err := c.AskAll(append(commands, configGetCommands(polledSettings)...)...)
+		replies, err := c.Pipeline(append(commands, configGetCommands(polledSettings)...)...)
 		if err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func (p *Rounds) pollNode(ctx context.Context, name, addr string, checkWrites bo
 			}
 		}
 		if checkWrites {
-			_, err = c.Ask("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error
+			_, err = c.Do("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error
 			n.NoWrites = writeRefusal(err)
 		}
 		return nil
@@ -228,7 +228,7 @@ func parseCredentials(aclRules []string) map[string]string {
 
 // compareLogins checks that the nodes in group accept each other's masterauth and have the master's
 // users, so that they can swap roles. The master is group[0].
-func (p *Rounds) compareLogins(ctx context.Context, group []polledNode) {
+func (p *NodePoller) compareLogins(ctx context.Context, group []polledNode) {
 	type attempt struct {
 		addr  string
 		login config.Login
@@ -267,12 +267,12 @@ func configGetCommands(settings []string) (commands [][]string) {
 
 // masterauthError logs in to a node as a replica would. It returns why the login was rejected, or
 // "".
-func (p *Rounds) masterauthError(ctx context.Context, addr string, login config.Login) string {
-	err := p.servers.Visit(ctx, addr, login, p.timeout, func(c *node.Conn) error {
+func (p *NodePoller) masterauthError(ctx context.Context, addr string, login config.Login) string {
+	err := p.servers.WithConn(ctx, addr, login, p.timeout, func(c *node.Conn) error {
 		if login.Username != "" || login.Password == "" {
 			return nil
 		}
-		_, err := c.Ask("AUTH", string(login.Password)) // unlike HELLO, AUTH fails if the node has no password
+		_, err := c.Do("AUTH", string(login.Password)) // unlike HELLO, AUTH fails if the node has no password
 		return err
 	})
 	switch {

@@ -58,7 +58,7 @@ func authenticatesClients(listener config.Listener) bool {
 func (s Snapshot) servingNodes(listener config.Listener) (nodes []Node) {
 	for _, m := range s.Sentinel.Masters {
 		for _, n := range s.Nodes {
-			if m.View.Name == listener.Master && n.Master == listener.Master && (n.Address == m.View.Master) != (listener.Role == config.ByReplicas) {
+			if m.View.Name == listener.Master && n.Master == listener.Master && (n.Address == m.View.Master) != (listener.Role == config.RoleReplica) {
 				nodes = append(nodes, n)
 			}
 		}
@@ -102,9 +102,9 @@ func defaultUserIsOpen(aclRules []string) bool {
 
 // tryWithoutLogin checks whether a node serves unauthenticated clients, for use when its ACL LIST
 // cannot be read. RESET drops any login that the node derived from holdfast's TLS certificate.
-func (p *Rounds) tryWithoutLogin(ctx context.Context, addr string) (open, local bool) {
-	_ = p.servers.Visit(ctx, addr, config.Login{}, p.timeout, func(c *node.Conn) error {
-		replies, err := c.AskAll([]string{"RESET"}, []string{"PING"}, []string{"EXISTS", "holdfast"})
+func (p *NodePoller) tryWithoutLogin(ctx context.Context, addr string) (open, local bool) {
+	_ = p.servers.WithConn(ctx, addr, config.Login{}, p.timeout, func(c *node.Conn) error {
+		replies, err := c.Pipeline([]string{"RESET"}, []string{"PING"}, []string{"EXISTS", "holdfast"})
 		open = err == nil && (replies[1].Err() == nil || replies[2].Err() == nil)
 		local = isLoopbackConn(c)
 		return err

@@ -22,20 +22,20 @@ type instance struct {
 	*deployment
 	group   *sentinel.Group
 	proxy   *proxy.Proxy
-	poller  *Rounds
-	history Chart
+	poller  *NodePoller
+	history History
 }
 
 // startHoldfast starts an instance, waits until it is ready, and stops it when the test ends.
 func (d *deployment) startHoldfast() *instance {
 	d.Helper()
-	h, err := rig.Serve(d.Context(), d.cfg, zerolog.Nop(), nil)
+	h, err := rig.StartInProcess(d.Context(), d.cfg, zerolog.Nop(), nil)
 	if err != nil {
 		d.Fatal(err)
 	}
 	d.Cleanup(h.Stop)
 	r := &instance{deployment: d, group: h.Group, proxy: h.Proxy}
-	r.poller = NewRounds(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
+	r.poller = NewNodePoller(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
 	r.waitUntil(func(troubles []Trouble) bool {
 		return !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.Unready })
 	}, "readiness")
@@ -45,9 +45,9 @@ func (d *deployment) startHoldfast() *instance {
 // troubles returns the current troubles, evaluated as if the clock were offset ahead.
 func (r *instance) troubles(offset time.Duration) []Trouble {
 	now, proxyStats := time.Now(), r.proxy.Stats()
-	return r.history.Date(now, Snapshot{
+	return r.history.SetSince(now, Snapshot{
 		Now: now.Add(offset), Sentinel: r.group.Stats(), Proxy: proxyStats, Nodes: r.poller.Nodes(),
-		TurnedAway: r.history.Lately(now, "turned away", proxyStats.TurnedAway),
+		TurnedAway: r.history.RecentIncrease(now, "turned away", proxyStats.TurnedAway),
 	}.Troubles())
 }
 
@@ -60,7 +60,7 @@ func (r *instance) waitUntil(cond func([]Trouble) bool, what string) {
 			return
 		}
 	}
-	r.Fatalf("timed out waiting for %s; troubles:\n%s", what, Write(troubles))
+	r.Fatalf("timed out waiting for %s; troubles:\n%s", what, Format(troubles))
 }
 
 // waitForTrouble waits for a trouble with the given ID whose text contains substr.
@@ -94,7 +94,7 @@ func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 	}
 	late := r.troubles(time.Minute)
 	if !slices.ContainsFunc(late, func(t Trouble) bool { return t.ID == "master-stuck" }) {
-		t.Errorf("no master-stuck trouble after a minute:\n%s", Write(late))
+		t.Errorf("no master-stuck trouble after a minute:\n%s", Format(late))
 	}
 }
 
@@ -126,7 +126,7 @@ func TestServerFailuresWhileServing(t *testing.T) {
 	r.do(r.Nodes[:1], "SET", "key", "value")
 	r.waitUntil(func([]Trouble) bool { return r.group.Stats().Masters[0].Keys == 1 }, "the master's key count")
 	r.Nodes[0].Kill()
-	if err := r.Nodes[0].Restart(t.Context(), redistest.Empty); err != nil {
+	if err := r.Nodes[0].Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	r.waitForTrouble("data-lost", "came back")
@@ -160,7 +160,7 @@ func TestNoReplicaServes(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 1})
 	replicaListener := d.cfg.Listeners[0]
-	replicaListener.Address, replicaListener.Role = "127.0.0.1:0", config.ByReplicas
+	replicaListener.Address, replicaListener.Role = "127.0.0.1:0", config.RoleReplica
 	d.cfg.Listeners[0].Acknowledge = 1
 	d.cfg.Listeners = append(d.cfg.Listeners, replicaListener)
 	d.do(d.Nodes[1:2], "CONFIG", "SET", "replica-priority", "1")
@@ -186,7 +186,7 @@ func TestUnexpectedReplyIsReported(t *testing.T) {
 	if got := <-r.connect(r.proxy.Stats().Listeners[0].Address)("WATCH key"); got != "+OK\r\n" {
 		t.Fatal(got)
 	}
-	relay.Say("+a reply to nobody\r\n")
+	relay.Inject("+a reply to nobody\r\n")
 	r.waitForTrouble("reply-unexpected", "no client was waiting for")
 }
 
@@ -202,7 +202,7 @@ func TestOldMasterDiverged(t *testing.T) {
 		v := r.group.Stats().Masters[0].View
 		return v.Serving() && v.Master != old.Addr
 	}, "a new master")
-	if err := old.Restart(t.Context(), redistest.Empty); err != nil {
+	if err := old.Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	r.waitForTrouble("old-master-diverged", old.Addr)

@@ -40,7 +40,7 @@ func (c *Counts) Add(d time.Duration) {
 }
 
 // Merge adds the counts of o to c.
-func (c *Counts) Join(o Counts) {
+func (c *Counts) Merge(o Counts) {
 	for i, n := range o.Each {
 		c.Each[i] += n
 	}
@@ -60,7 +60,7 @@ func (c Counts) Since(earlier Counts) Counts {
 
 // Quantile estimates the q-quantile; q is 0.99 for the 99th percentile. Like Prometheus, it assumes
 // a uniform distribution within a bucket. It returns 0 if c is empty.
-func (c Counts) Within(q float64) time.Duration {
+func (c Counts) Quantile(q float64) time.Duration {
 	rank, before := q*float64(c.Count), 0.0
 	for i, n := range c.Each[:len(Edges)] {
 		if n > 0 && before+float64(n) >= rank {

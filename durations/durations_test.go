@@ -8,7 +8,7 @@ import (
 
 func TestQuantile(t *testing.T) {
 	var h Histogram
-	if got := h.Counts().Within(0.5); got != 0 {
+	if got := h.Counts().Quantile(0.5); got != 0 {
 		t.Errorf("median of an empty histogram = %v, want 0", got)
 	}
 	for range 98 {
@@ -18,7 +18,7 @@ func TestQuantile(t *testing.T) {
 	h.Add(time.Hour)
 	c := h.Counts()
 	for q, want := range map[float64]time.Duration{0.01: 50 * time.Microsecond, 0.5: 150 * time.Microsecond, 0.99: 200 * time.Microsecond, 1: time.Minute} {
-		if got := c.Within(q); got.Round(time.Microsecond) != want {
+		if got := c.Quantile(q); got.Round(time.Microsecond) != want {
 			t.Errorf("Quantile(%v) = %v, want %v", q, got, want)
 		}
 	}
@@ -36,7 +36,7 @@ func TestSince(t *testing.T) {
 	if got := all.Since(earlier); got != one {
 		t.Errorf("Since = %+v, want %+v", got, one)
 	}
-	if earlier.Join(one); earlier != all {
+	if earlier.Merge(one); earlier != all {
 		t.Errorf("after Merge: %+v, want %+v", earlier, all)
 	}
 }

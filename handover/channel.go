@@ -19,19 +19,19 @@ type Channel struct {
 const maxChannelBytes = 1 << 30
 
 // NewChannel returns a channel on conn. Closing the channel closes conn.
-func Over(conn *tls.Conn) *Channel {
+func NewChannel(conn *tls.Conn) *Channel {
 	return &Channel{conn: conn, decoder: json.NewDecoder(io.LimitReader(conn, maxChannelBytes)), encoder: json.NewEncoder(conn)}
 }
 
 // SetTimeout sets one deadline, d from now, for the TLS handshake and all further messages.
-func (c *Channel) Within(d time.Duration) { c.conn.SetDeadline(time.Now().Add(d)) }
+func (c *Channel) SetTimeout(d time.Duration) { c.conn.SetDeadline(time.Now().Add(d)) }
 
 // Send sends a message. If it fails, the other node has not received the complete message and
 // ignores it.
-func (c *Channel) Say(v any) error { return c.encoder.Encode(v) }
+func (c *Channel) Send(v any) error { return c.encoder.Encode(v) }
 
 // Receive waits for a message and decodes it into v.
-func (c *Channel) Hear(v any) error { return c.decoder.Decode(v) }
+func (c *Channel) Receive(v any) error { return c.decoder.Decode(v) }
 
 // Close closes the channel.
 func (c *Channel) Close() error { return c.conn.Close() }

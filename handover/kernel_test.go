@@ -51,8 +51,8 @@ func TestMigratedSocketKeepsTimestampUnit(t *testing.T) {
 			s.Clock |= 1
 			unix.Close(tc.serverFD)
 			tc.owner = 1
-			tc.must(tc.net.Nodes[1].Inside(func() (err error) {
-				tc.serverFD, err = s.Make()
+			tc.must(tc.net.Nodes[1].InNamespace(func() (err error) {
+				tc.serverFD, err = s.Restore()
 				return err
 			}))
 			if got := tc.usesMicroseconds(); got != micro {
@@ -80,7 +80,7 @@ func TestMultipathClientCanMigrate(t *testing.T) {
 	accept := func(listen func(address string) (net.Listener, error), multipath bool) (fd int, used bool) {
 		t.Helper()
 		var server net.Conn
-		if err := host.Inside(func() error {
+		if err := host.InNamespace(func() error {
 			ln, err := listen(net.JoinHostPort(host.Addr.String(), "0"))
 			if err != nil {
 				return err

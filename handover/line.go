@@ -77,7 +77,7 @@ func Open(f *os.File) (*Line, error) {
 func (l *Line) Close() error { return l.conn.Close() }
 
 // SetTimeout sets one deadline, d from now, for all further messages. Zero removes the deadline.
-func (l *Line) Within(d time.Duration) {
+func (l *Line) SetTimeout(d time.Duration) {
 	var deadline time.Time
 	if d > 0 {
 		deadline = time.Now().Add(d)

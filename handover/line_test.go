@@ -22,8 +22,8 @@ func newLinePair(t *testing.T) (a, b *Line) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.Close() })
-	a.Within(20 * time.Second)
-	b.Within(20 * time.Second)
+	a.SetTimeout(20 * time.Second)
+	b.SetTimeout(20 * time.Second)
 	return a, b
 }
 

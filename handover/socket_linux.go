@@ -65,7 +65,7 @@ func Thaw(fd int) error {
 
 // Restore creates the connection in the frozen state. The address must not be added to this machine
 // until all its connections exist, because the kernel resets a connection that it does not know.
-func (s *Socket) Make() (fd int, err error) {
+func (s *Socket) Restore() (fd int, err error) {
 	if err := s.validate(); err != nil {
 		return -1, err
 	}

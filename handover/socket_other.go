@@ -16,4 +16,4 @@ func Freeze(int) (Socket, error) { return Socket{}, errUnsupported }
 func Thaw(int) error { return errUnsupported }
 
 // Restore always fails.
-func (*Socket) Make() (int, error) { return -1, errUnsupported }
+func (*Socket) Restore() (int, error) { return -1, errUnsupported }

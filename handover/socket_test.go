@@ -36,7 +36,7 @@ func newTestConn(t *testing.T, addr string, sysctls ...string) *testConn {
 	tc := &testConn{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
 	for _, h := range append(tc.net.Nodes, tc.net.Client) {
 		for _, o := range sysctls {
-			tc.must(h.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/"+o[:len(o)-2], []byte(o[len(o)-1:]), 0o644) }))
+			tc.must(h.InNamespace(func() error { return os.WriteFile("/proc/sys/net/ipv4/"+o[:len(o)-2], []byte(o[len(o)-1:]), 0o644) }))
 		}
 	}
 	tc.changeAddr("add")
@@ -75,9 +75,9 @@ func (tc *testConn) changeAddr(op string) {
 	if tc.addr.Is6() && op == "add" {
 		command += " nodad"
 	}
-	tc.must(tc.net.Nodes[tc.owner].IP(command))
+	tc.must(tc.net.Nodes[tc.owner].RunIP(command))
 	if op == "add" {
-		tc.must(tc.net.Client.IP(fmt.Sprintf("neigh flush %v dev eth0", tc.addr)))
+		tc.must(tc.net.Client.RunIP(fmt.Sprintf("neigh flush %v dev eth0", tc.addr)))
 	}
 }
 
@@ -95,8 +95,8 @@ func (tc *testConn) migrate(rollBack bool) (unsent []byte) {
 	}
 	unix.Close(tc.serverFD)
 	tc.owner = 1 - tc.owner
-	tc.must(tc.net.Nodes[tc.owner].Inside(func() (err error) {
-		tc.serverFD, err = s.Make()
+	tc.must(tc.net.Nodes[tc.owner].InNamespace(func() (err error) {
+		tc.serverFD, err = s.Restore()
 		return err
 	}))
 	tc.changeAddr("add")
@@ -243,8 +243,8 @@ func TestLateACKCausesNoRetransmit(t *testing.T) {
 	time.Sleep(100 * time.Millisecond) // acknowledgements are delayed by 40 ms
 	unix.Close(tc.serverFD)
 	tc.owner = 1
-	tc.must(tc.net.Nodes[1].Inside(func() (err error) {
-		tc.serverFD, err = s.Make()
+	tc.must(tc.net.Nodes[1].InNamespace(func() (err error) {
+		tc.serverFD, err = s.Restore()
 		return err
 	}))
 	tc.changeAddr("add")
@@ -267,8 +267,8 @@ func TestClosingFrozenConnectionSendsNothing(t *testing.T) {
 	tc.must(err)
 	unix.Close(tc.serverFD)
 	tc.retryWhileAddrInUse(func() error {
-		return tc.net.Nodes[0].Inside(func() (err error) {
-			tc.serverFD, err = s.Make()
+		return tc.net.Nodes[0].InNamespace(func() (err error) {
+			tc.serverFD, err = s.Restore()
 			return err
 		})
 	})
@@ -307,7 +307,7 @@ func TestFreezeRejectsHalfClosedConnection(t *testing.T) {
 func TestRestoreRejectsInvalidAddresses(t *testing.T) {
 	a := netip.MustParseAddrPort
 	for _, s := range []Socket{{}, {Local: a("10.0.0.1:1")}, {Local: a("10.0.0.1:1"), Peer: a("[::1]:1")}, {Local: a("[::ffff:10.0.0.1]:1"), Peer: a("[::1]:1")}} {
-		if fd, err := s.Make(); err == nil {
+		if fd, err := s.Restore(); err == nil {
 			unix.Close(fd)
 			t.Errorf("Restore of %+v succeeded, want an error", s)
 		}

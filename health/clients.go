@@ -53,7 +53,7 @@ func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
 }
 
 // WriteSlow writes the slow log as a table for a terminal.
-func WriteSlow(w io.Writer, entries []proxy.Slow) error {
+func WriteSlow(w io.Writer, entries []proxy.SlowCommand) error {
 	return writeTable(w, "at\ttook\tcommand\tbytes\tnode\tclient\taddress\tname\tlibrary\tuser\tlistener", func(printf func(string, ...any)) {
 		for _, s := range entries {
 			printf("%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\t%s", s.At.Format("2006-01-02 15:04:05.000"), formatSeconds(s.Took), s.Command, s.Bytes, s.Node,

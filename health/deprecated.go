@@ -3,6 +3,9 @@
 package health
 
 import (
+	"context"
+	"os"
+
 	"holdfast/doctor"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -73,3 +76,39 @@ func withDeprecatedFit(f, prev vip.Fitness) vip.Fitness {
 	f.Fit = f.Standing == vip.Able && !f.Proved.IsZero() || f.Waits && prev.Fit
 	return f
 }
+
+// Deprecated: use [Status.Summary].
+func (st *Status) Verdict() string { return st.Summary() }
+
+// Deprecated: use [Sources].
+type Below = Sources
+
+// Deprecated: use [Server.ListenerFile].
+func (s *Server) Listening() *os.File { return s.ListenerFile() }
+
+// Deprecated: use [Plot].
+type Line = Plot
+
+// Deprecated: use [Status.CSSClass].
+func (st *Status) Mood() string { return st.CSSClass() }
+
+// Deprecated: use [Master.CSSClass].
+func (m Master) Mood() string { return m.CSSClass() }
+
+// Deprecated: use [ClientGroup].
+type Kind = ClientGroup
+
+// Deprecated: use [Master.ClientGroups].
+func (m Master) Kinds() []ClientGroup { return m.ClientGroups() }
+
+// Deprecated: use [BarSegment].
+type Part = BarSegment
+
+// Deprecated: use [Server.LogTroubles].
+func (s *Server) Attend(ctx context.Context) { s.LogTroubles(ctx) }
+
+// Deprecated: use [SentinelCounts].
+type Sight = SentinelCounts
+
+// Deprecated: use [Failover.Timeline].
+func (f Failover) Story() string { return f.Timeline() }

@@ -65,8 +65,8 @@ func healthyFixture() *fixture {
 			Traffic: proxy.Traffic{Connections: 40, Commands: 1000, Reads: 700, Writes: 250, Blocking: 20, BytesIn: 50000, BytesOut: 90000}}},
 		Masters: []proxy.MasterStats{{
 			Name:    "mymaster",
-			Reads:   []proxy.Reads{{Address: old, Answered: 7654321, TooOld: 12}},
-			Carried: []proxy.Carried{{Number: 3, At: began.Add(time.Millisecond), From: old, To: node, Unserved: 1.1, Took: 1.2, Held: 30, Resent: 4, Uncertain: 1}},
+			Reads:   []proxy.ReplicaReadStats{{Address: old, Answered: 7654321, TooOld: 12}},
+			Carried: []proxy.FailoverReport{{Number: 3, At: began.Add(time.Millisecond), From: old, To: node, Unserved: 1.1, Took: 1.2, Held: 30, Resent: 4, Uncertain: 1}},
 			Counters: proxy.Counters{
 				Accepted: 12345678, Answered: 12345670, Refused: map[string]uint64{"uncertain": 1, "expired": 0}, Failed: map[string]uint64{"WRONGTYPE": 3}, Cut: 2, InFlight: 5,
 				Pins:   map[string]uint64{"transaction": 2, "watch": 0},
@@ -98,7 +98,7 @@ func healthyFixture() *fixture {
 }
 
 func (f *fixture) server() *Server {
-	return New("127.0.0.1:0", Build{Version: "v1.2.3", Commit: "0123abc", Go: "go1.26"}, Below{
+	return New("127.0.0.1:0", Build{Version: "v1.2.3", Commit: "0123abc", Go: "go1.26"}, Sources{
 		Alive:    func(context.Context) error { return nil },
 		Sentinel: func() sentinel.Stats { return f.sentinel },
 		Proxy:    func() proxy.Stats { return f.proxy },

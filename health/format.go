@@ -74,7 +74,7 @@ func orDash(s string) string {
 }
 
 // Summary describes the status in a few words.
-func (st *Status) Verdict() string {
+func (st *Status) Summary() string {
 	switch {
 	case st.Proxy.Draining:
 		return "draining"

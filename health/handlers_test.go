@@ -147,8 +147,8 @@ func TestStatus(t *testing.T) {
 		t.Errorf("Sentinels: %+v", st.Sentinels)
 	}
 	f := m.Failovers[0]
-	if want := "fenced 0ms, selected 78ms, promoted 132ms, switched 1.1s, served 1.1s"; f.Story() != want {
-		t.Errorf("timeline = %q, want %q", f.Story(), want)
+	if want := "fenced 0ms, selected 78ms, promoted 132ms, switched 1.1s, served 1.1s"; f.Timeline() != want {
+		t.Errorf("timeline = %q, want %q", f.Timeline(), want)
 	}
 	if f.Clients == nil || f.Clients.Held != 30 {
 		t.Errorf("failover client stats = %+v, want 30 held", f.Clients)
@@ -269,10 +269,12 @@ func TestClientsAndSlowlog(t *testing.T) {
 	s.sources.Clients = func() []proxy.ClientStats {
 		return []proxy.ClientStats{{ID: 7, Address: "10.0.0.9:4000", Name: "shop\x1b[2J", State: "waiting", Waits: 1.5, Command: "SET", Commands: 12345}}
 	}
-	s.sources.Slow = func() []proxy.Slow { return []proxy.Slow{{Command: "KEYS", Took: 1.2, Client: 7, Name: "shop"}} }
+	s.sources.Slow = func() []proxy.SlowCommand {
+		return []proxy.SlowCommand{{Command: "KEYS", Took: 1.2, Client: 7, Name: "shop"}}
+	}
 	s.sources.Kill = func(id uint64) bool { return id == 7 }
 	var clients []proxy.ClientStats
-	var slow []proxy.Slow
+	var slow []proxy.SlowCommand
 	for path, content := range map[string]any{"/clients": &clients, "/slowlog": &slow} {
 		code, body := doRequest(t, s, http.MethodGet, path)
 		if err := json.Unmarshal([]byte(body), content); code != http.StatusOK || err != nil {

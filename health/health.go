@@ -43,7 +43,7 @@ type Build struct {
 
 // Sources connects the server to the snapshots and actions of the lower packages. All functions
 // must be safe for concurrent use.
-type Below struct {
+type Sources struct {
 	Sentinel func() sentinel.Stats
 	Proxy    func() proxy.Stats
 	Routers  func() []vip.Stats
@@ -60,7 +60,7 @@ type Below struct {
 	// LostLines returns the number of log lines dropped since startup. It may be nil.
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats
-	Slow      func() []proxy.Slow
+	Slow      func() []proxy.SlowCommand
 	// Kill closes the client with the given ID and reports whether it existed.
 	Kill func(id uint64) bool
 	// Switchover runs a planned failover. It returns when the failover has finished and all
@@ -85,28 +85,28 @@ type Moves struct {
 	Longest float64 `json:"longest_seconds"` // longest time that clients waited during a migration
 }
 
-func (b Below) nodes() []doctor.Node {
+func (b Sources) nodes() []doctor.Node {
 	if b.Nodes == nil {
 		return nil
 	}
 	return b.Nodes()
 }
 
-func (b Below) lostLines() uint64 {
+func (b Sources) lostLines() uint64 {
 	if b.LostLines == nil {
 		return 0
 	}
 	return b.LostLines()
 }
 
-func (b Below) reload() Reload {
+func (b Sources) reload() Reload {
 	if b.Reload == nil {
 		return Reload{}
 	}
 	return b.Reload()
 }
 
-func (b Below) moves() (m Moves) {
+func (b Sources) moves() (m Moves) {
 	if b.Moves != nil {
 		m = b.Moves()
 	}
@@ -117,11 +117,11 @@ func (b Below) moves() (m Moves) {
 type Server struct {
 	address        string
 	build          Build
-	sources        Below
+	sources        Sources
 	log            zerolog.Logger
 	routes         http.Handler
 	limiter        connLimiter
-	troubleHistory doctor.Chart
+	troubleHistory doctor.History
 	history        history
 
 	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
@@ -131,7 +131,7 @@ type Server struct {
 }
 
 // New creates a server for address. It does not listen until Run is called.
-func New(address string, build Build, sources Below, log zerolog.Logger) *Server {
+func New(address string, build Build, sources Sources, log zerolog.Logger) *Server {
 	s := &Server{address: address, build: build, sources: sources, log: log, limiter: connLimiter{conns: make(map[net.Conn]*trackedConn)}}
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", throttledHandler(s.healthz))
@@ -201,7 +201,7 @@ func (s *Server) Inherit(f *os.File) {
 
 // ListenerFile returns a duplicate of the listening socket, or nil if there is none. The caller
 // must close it.
-func (s *Server) Listening() *os.File { return handover.Copy(s.listener.Load()) }
+func (s *Server) ListenerFile() *os.File { return handover.Copy(s.listener.Load()) }
 
 // listenAndServe serves until ctx is done or the listener fails.
 func (s *Server) listenAndServe(ctx context.Context) error {

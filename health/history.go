@@ -39,9 +39,9 @@ func (s sample) sub(earlier sample) sample {
 	for i, t := range s.latencies {
 		t = latencyCounts{t.total.Since(earlier.latencies[i].total), t.node.Since(earlier.latencies[i].node)}
 		d.latencies = append(d.latencies, t)
-		total.Join(t.total)
+		total.Merge(t.total)
 	}
-	d.p99 = total.Within(0.99)
+	d.p99 = total.Quantile(0.99)
 	return d
 }
 
@@ -106,18 +106,18 @@ func (h *history) latency(master int) Latency {
 	var total latencyCounts
 	for _, s := range h.samples {
 		if s.latencies != nil {
-			total.total.Join(s.latencies[master].total)
-			total.node.Join(s.latencies[master].node)
+			total.total.Merge(s.latencies[master].total)
+			total.node.Merge(s.latencies[master].node)
 		}
 	}
 	return Latency{
-		Commands: total.total.Count, Half: total.total.Within(0.5).Seconds(), Most: total.total.Within(0.99).Seconds(),
-		NodeHalf: total.node.Within(0.5).Seconds(), NodeMost: total.node.Within(0.99).Seconds(),
+		Commands: total.total.Count, Half: total.total.Quantile(0.5).Seconds(), Most: total.total.Quantile(0.99).Seconds(),
+		NodeHalf: total.node.Quantile(0.5).Seconds(), NodeMost: total.node.Quantile(0.99).Seconds(),
 	}
 }
 
 // Plot is one graph on the status page.
-type Line struct {
+type Plot struct {
 	Title     string
 	Now, Most string
 	Points    string // SVG polyline points, maxSamples wide and plotHeight high
@@ -126,14 +126,14 @@ type Line struct {
 const plotHeight = 40
 
 // plots returns the graphs for the status page.
-func (h *history) plots() []Line {
+func (h *history) plots() []Plot {
 	h.mu.Lock()
 	samples := slices.Clone(h.samples)
 	h.mu.Unlock()
 	if len(samples) < 2 {
 		return nil
 	}
-	return []Line{
+	return []Plot{
 		newPlot("commands a second", samples, func(s sample) uint64 { return s.answered }, formatCount),
 		newPlot("latency, p99", samples, func(s sample) uint64 { return uint64(s.p99) }, func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }),
 		newPlot("bytes a second", samples, func(s sample) uint64 { return s.bytes }, formatBytes),
@@ -141,7 +141,7 @@ func (h *history) plots() []Line {
 	}
 }
 
-func newPlot(title string, samples []sample, value func(sample) uint64, format func(uint64) string) Line {
+func newPlot(title string, samples []sample, value func(sample) uint64, format func(uint64) string) Plot {
 	peak := uint64(0)
 	for _, s := range samples {
 		peak = max(peak, value(s))
@@ -151,5 +151,5 @@ func newPlot(title string, samples []sample, value func(sample) uint64, format f
 		height := float64(value(s)) / float64(max(peak, 1)) * (plotHeight - 2)
 		fmt.Fprintf(&points, "%d,%.1f ", maxSamples-len(samples)+i, plotHeight-1-height)
 	}
-	return Line{Title: title, Now: format(value(samples[len(samples)-1])), Most: format(peak), Points: strings.TrimSpace(points.String())}
+	return Plot{Title: title, Now: format(value(samples[len(samples)-1])), Most: format(peak), Points: strings.TrimSpace(points.String())}
 }

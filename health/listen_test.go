@@ -62,9 +62,9 @@ func TestInheritedSocketCanBeHandedOverBeforeRun(t *testing.T) {
 	first, log := startServer(t, "127.0.0.1:0")
 	log.waitFor(t, "serving probes, metrics and status")
 	second := healthyFixture().server()
-	second.Inherit(first.Listening())
+	second.Inherit(first.ListenerFile())
 	for range 2 {
-		f := second.Listening()
+		f := second.ListenerFile()
 		if f == nil {
 			t.Fatal("the second server has no socket to hand over")
 		}
@@ -272,7 +272,7 @@ func TestAcceptedProbeIsServedDuringShutdown(t *testing.T) {
 	checkHealthz(t, s, log) // accepted after c, so c has been accepted too
 	graceDeadline := time.Now().Add(firstRequestGrace)
 	cancel()
-	for f := s.Listening(); f != nil; f = s.Listening() {
+	for f := s.ListenerFile(); f != nil; f = s.ListenerFile() {
 		f.Close()
 	}
 	fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n")

@@ -34,7 +34,7 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 // pageData is the input of pageTemplate.
 type pageData struct {
 	*Status
-	Plots  []Line
+	Plots  []Plot
 	Script template.JS
 }
 
@@ -54,7 +54,7 @@ func (s *Server) page() response {
 }
 
 // CSSClass returns the class of the page's headline: "good", "odd" (a warning) or "bad".
-func (st *Status) Mood() string {
+func (st *Status) CSSClass() string {
 	switch {
 	case len(st.NotReady) > 0:
 		return "bad"
@@ -65,7 +65,7 @@ func (st *Status) Mood() string {
 }
 
 // CSSClass returns the class for the master's state: "good" or "bad".
-func (m Master) Mood() string {
+func (m Master) CSSClass() string {
 	if m.isServing() {
 		return "good"
 	}
@@ -73,29 +73,29 @@ func (m Master) Mood() string {
 }
 
 // ClientGroup counts either the clients on shared connections or those pinned for one reason.
-type Kind struct {
+type ClientGroup struct {
 	Why     string
 	Clients int
 }
 
 // ClientGroups returns the master's client groups, largest first.
-func (m Master) Kinds() []Kind {
+func (m Master) ClientGroups() []ClientGroup {
 	pinned := 0
-	var groups []Kind
+	var groups []ClientGroup
 	for reason, n := range m.Traffic.Pinned {
 		if pinned += n; n > 0 {
-			groups = append(groups, Kind{"alone: " + reason, n})
+			groups = append(groups, ClientGroup{"alone: " + reason, n})
 		}
 	}
 	if shared := m.Traffic.Clients - pinned; shared > 0 {
-		groups = append(groups, Kind{"with others", shared})
+		groups = append(groups, ClientGroup{"with others", shared})
 	}
-	slices.SortFunc(groups, func(a, b Kind) int { return cmp.Or(b.Clients-a.Clients, cmp.Compare(a.Why, b.Why)) })
+	slices.SortFunc(groups, func(a, b ClientGroup) int { return cmp.Or(b.Clients-a.Clients, cmp.Compare(a.Why, b.Why)) })
 	return groups
 }
 
 // BarSegment is one step in the bar chart of a failover.
-type Part struct {
+type BarSegment struct {
 	What  string // the step that starts the segment
 	Width float64
 	Took  float64 // seconds
@@ -103,14 +103,14 @@ type Part struct {
 
 // Bar returns the segments of the failover's bar chart. Widths are percentages of longest, which is
 // in seconds.
-func (f Failover) Bar(longest float64) (segments []Part) {
+func (f Failover) Bar(longest float64) (segments []BarSegment) {
 	for i, step := range f.Steps {
 		end := f.Held
 		if i+1 < len(f.Steps) {
 			end = f.Steps[i+1].After
 		}
 		if took := end - step.After; took > 0 && longest > 0 {
-			segments = append(segments, Part{What: step.What, Width: 100 * took / longest, Took: took})
+			segments = append(segments, BarSegment{What: step.What, Width: 100 * took / longest, Took: took})
 		}
 	}
 	return segments

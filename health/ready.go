@@ -16,11 +16,11 @@ func (s *Server) snapshot() doctor.Snapshot {
 	now, proxyStats := time.Now(), s.sources.Proxy()
 	unreplicated := make(map[string]uint64)
 	for _, m := range proxyStats.Masters {
-		unreplicated[m.Name] = s.troubleHistory.Lately(now, "unreplicated "+m.Name, m.Refused["unreplicated"])
+		unreplicated[m.Name] = s.troubleHistory.RecentIncrease(now, "unreplicated "+m.Name, m.Refused["unreplicated"])
 	}
 	return doctor.Snapshot{
 		Now: now, Sentinel: s.sources.Sentinel(), Proxy: proxyStats, Routers: s.sources.Routers(), Nodes: s.sources.nodes(),
-		TurnedAway: s.troubleHistory.Lately(now, "turned away", proxyStats.TurnedAway), LostLines: s.troubleHistory.Lately(now, "lines", s.sources.lostLines()),
+		TurnedAway: s.troubleHistory.RecentIncrease(now, "turned away", proxyStats.TurnedAway), LostLines: s.troubleHistory.RecentIncrease(now, "lines", s.sources.lostLines()),
 		ReloadFault: s.sources.reload().Fault, Unreplicated: unreplicated, Listeners: s.sources.Listeners,
 	}
 }
@@ -29,12 +29,12 @@ func (s *Server) snapshot() doctor.Snapshot {
 const troubleCheckInterval = time.Second
 
 // LogTroubles logs troubles and records when each began, until ctx is done.
-func (s *Server) Attend(ctx context.Context) {
+func (s *Server) LogTroubles(ctx context.Context) {
 	ticker := time.NewTicker(troubleCheckInterval)
 	defer ticker.Stop()
 	for {
 		snap := s.snapshot()
-		s.troubleHistory.Log(snap.Now, s.troubleHistory.Date(snap.Now, snap.Troubles()), s.log)
+		s.troubleHistory.Log(snap.Now, s.troubleHistory.SetSince(snap.Now, snap.Troubles()), s.log)
 		select {
 		case <-ctx.Done():
 			return

@@ -53,7 +53,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestScrapePassesPromtool(t *testing.T) {
-	redistest.Need(t, "promtool")
+	redistest.RequirePrograms(t, "promtool")
 	_, body := healthyFixture().get(t, "/metrics")
 	check := exec.CommandContext(t.Context(), "promtool", "check", "metrics")
 	check.Stdin = strings.NewReader(body)
@@ -186,7 +186,7 @@ func TestTerminalOutputIsSanitized(t *testing.T) {
 // control sequences.
 func TestEveryStringFieldIsSanitized(t *testing.T) {
 	var st Status
-	clients, slow := make([]proxy.ClientStats, 1), make([]proxy.Slow, 1)
+	clients, slow := make([]proxy.ClientStats, 1), make([]proxy.SlowCommand, 1)
 	for _, target := range []any{&st, &clients, &slow} {
 		fillFields(reflect.ValueOf(target).Elem(), "ERR \x1b]0;OWNED\x07\x1b[2J\u009b8m\x7f")
 	}

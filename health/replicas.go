@@ -15,7 +15,7 @@ func truncateReplicas(replicas []sentinel.Replica) []sentinel.Replica {
 }
 
 // replicaState describes the state of a replica.
-func replicaState(r sentinel.Replica) string { return cmp.Or(doctor.Apart(r), "linked") }
+func replicaState(r sentinel.Replica) string { return cmp.Or(doctor.ReplicaProblem(r), "linked") }
 
 // formatLag formats a replica's replication lag.
 func formatLag(r sentinel.Replica) string {

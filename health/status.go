@@ -55,7 +55,7 @@ type Master struct {
 	Since     time.Time          `json:"since"`                // when the state last changed or, if the master is not served, when the outage began
 	LastProbe string             `json:"last_probe,omitempty"` // result of the last role probe
 	LastProof time.Time          `json:"last_proof,omitzero"`  // when the node last replied role:master
-	Sentinels Sight              `json:"sentinels"`
+	Sentinels SentinelCounts     `json:"sentinels"`
 	Attached  int                `json:"attached_replicas"` // number of connected replicas, as reported by the master
 	Replicas  []sentinel.Replica `json:"replicas"`          // the first 100 replicas, sorted by address
 	Restarts  uint64             `json:"restarts"`          // restarts of the master without a failover
@@ -67,7 +67,7 @@ type Master struct {
 }
 
 // SentinelCounts counts the Sentinels of a master.
-type Sight struct {
+type SentinelCounts struct {
 	Known  int `json:"known"`  // Sentinels that monitor the master
 	Answer int `json:"answer"` // known Sentinels that respond
 	Needed int `json:"needed"` // Sentinels needed to elect a failover leader
@@ -75,16 +75,16 @@ type Sight struct {
 
 // Failover is one period without a served master. Steps are in chronological order.
 type Failover struct {
-	Number  uint64         `json:"number"` // sequence number since the process started
-	From    string         `json:"from"`
-	To      string         `json:"to"` // new master; equal to from if the old master came back
-	Epoch   uint64         `json:"epoch"`
-	Why     string         `json:"why"`
-	Began   time.Time      `json:"began"`
-	Held    float64        `json:"held"` // seconds without a served master
-	Steps   []Step         `json:"steps"`
-	Lost    int64          `json:"lost_bytes,omitempty"` // lower bound on the bytes written by the old master that the new one lacks
-	Clients *proxy.Carried `json:"clients,omitempty"`    // effect of the failover on clients, once it is known
+	Number  uint64                `json:"number"` // sequence number since the process started
+	From    string                `json:"from"`
+	To      string                `json:"to"` // new master; equal to from if the old master came back
+	Epoch   uint64                `json:"epoch"`
+	Why     string                `json:"why"`
+	Began   time.Time             `json:"began"`
+	Held    float64               `json:"held"` // seconds without a served master
+	Steps   []Step                `json:"steps"`
+	Lost    int64                 `json:"lost_bytes,omitempty"` // lower bound on the bytes written by the old master that the new one lacks
+	Clients *proxy.FailoverReport `json:"clients,omitempty"`    // effect of the failover on clients, once it is known
 }
 
 // Step is one event in a failover.
@@ -114,7 +114,7 @@ func (s *Server) status() *Status {
 		st.Sentinels[i].Masters = nonNil(snap.Masters)
 	}
 	st.Proxy.Bounds = nonNil(st.Proxy.Bounds)
-	st.Troubles = nonNil(s.troubleHistory.Date(now, snap.Troubles()))
+	st.Troubles = nonNil(s.troubleHistory.SetSince(now, snap.Troubles()))
 	st.NotReady = nonNil(st.notReadyReasons(""))
 	st.Ready = st.servesAnyMaster()
 	return st
@@ -152,7 +152,7 @@ func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 		m.Since = s.Unserved
 	}
 	m.LastProbe, m.LastProof = s.LastProbe, s.LastProof
-	m.Sentinels = Sight{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
+	m.Sentinels = SentinelCounts{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
 	m.Attached, m.Restarts, m.Losses = s.AttachedReplicas, s.Reboots, s.Losses
 	m.Replicas = nonNil(truncateReplicas(s.Replicas))
 	for _, f := range s.Failovers {
@@ -161,7 +161,7 @@ func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 	return m
 }
 
-func failoverStatus(f sentinel.Failover, clientStats []proxy.Carried) Failover {
+func failoverStatus(f sentinel.Failover, clientStats []proxy.FailoverReport) Failover {
 	out := Failover{
 		Number: f.Number, From: f.From, To: f.To, Epoch: f.Epoch, Why: f.Why, Began: f.Began,
 		Held: f.Held().Seconds(), Steps: failoverSteps(f), Lost: f.Lost,
@@ -190,7 +190,7 @@ func (m Master) isServing() bool { return m.State == sentinel.Serving.String() }
 func (f Failover) Moved() bool { return f.From != f.To }
 
 // Timeline formats the steps on one line: "fenced 0ms, selected 78ms, served 1.1s".
-func (f Failover) Story() string {
+func (f Failover) Timeline() string {
 	parts := make([]string, len(f.Steps))
 	for i, s := range f.Steps {
 		parts[i] = s.What + " " + formatSeconds(s.After)

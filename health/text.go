@@ -19,7 +19,7 @@ func (st *Status) WriteText(w io.Writer) error {
 		sanitizeArgs(args, legible.Line)
 		fmt.Fprintf(out, format+"\n", args...)
 	}
-	printf("holdfast %s on %s, up %s: %s", st.Version, orDash(st.Host), formatSeconds(st.Uptime), st.Verdict())
+	printf("holdfast %s on %s, up %s: %s", st.Version, orDash(st.Host), formatSeconds(st.Uptime), st.Summary())
 	if !st.isLegacy() {
 		printf("%s", st.Process())
 	}
@@ -90,7 +90,7 @@ func (m Master) writeFailovers(printf func(string, ...any)) {
 	for i := len(m.Failovers) - 1; i >= 0; i-- {
 		f := m.Failovers[i]
 		printf("  %s  %s, not served for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), formatSeconds(f.Held), f.Why)
-		printf("    %s", f.Story())
+		printf("    %s", f.Timeline())
 		if loss := f.Loss(); loss != "" {
 			printf("    %s", loss)
 		}

@@ -14,14 +14,14 @@ import (
 )
 
 // MaxLineBytes is the length in bytes at which Line truncates its input.
-const Most = 1 << 10
+const MaxLineBytes = 1 << 10
 
 // Line returns text as a single line that is safe to print on a terminal. Unprintable characters
 // become spaces, and text longer than MaxLineBytes is truncated.
 func Line(text string) string {
 	const ellipsis = " ..."
-	if len(text) > Most {
-		text = text[:Most-len(ellipsis)] + ellipsis
+	if len(text) > MaxLineBytes {
+		text = text[:MaxLineBytes-len(ellipsis)] + ellipsis
 	}
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

@@ -22,8 +22,8 @@ func TestLine(t *testing.T) {
 		}
 	}
 	for cut := range 5 {
-		long := Line(strings.Repeat("x", cut) + strings.Repeat("€", Most))
-		if len(long) > Most+2 || !utf8.ValidString(long) || !strings.HasSuffix(long, " ...") {
+		long := Line(strings.Repeat("x", cut) + strings.Repeat("€", MaxLineBytes))
+		if len(long) > MaxLineBytes+2 || !utf8.ValidString(long) || !strings.HasSuffix(long, " ...") {
 			t.Errorf("got %d bytes ending in %q, want valid UTF-8 truncated with an ellipsis", len(long), long[len(long)-10:])
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // Minimum time between two logged events of one kind, depending on whether their text is the same
 // or has changed.
 const (
-	Same  = time.Minute
-	Other = 5 * time.Second
+	SameTextInterval = time.Minute
+	NewTextInterval  = 5 * time.Second
 )
 
 // maxKinds limits the number of event kinds that a Limit tracks.
@@ -36,9 +36,9 @@ type event struct {
 func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerolog.Event {
 	last := l.last[kind]
 	if last != nil {
-		interval := Other
+		interval := NewTextInterval
 		if last.text == text {
-			interval = Same
+			interval = SameTextInterval
 		}
 		if now.Sub(last.loggedAt) < interval {
 			last.suppressed++
@@ -56,4 +56,4 @@ func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerol
 }
 
 // Reset forgets a kind, so that its next event is logged immediately.
-func (l *Limit) Over(kind string) { delete(l.last, kind) }
+func (l *Limit) Reset(kind string) { delete(l.last, kind) }

@@ -27,10 +27,10 @@ func TestLimit(t *testing.T) {
 	step(0, "a", `{"level":"warn","message":"a"}`)
 	step(time.Second, "a", "")
 	step(time.Second, "b", "")
-	step(Other, "b", `{"level":"warn","not_logged":2,"message":"b"}`)
-	step(Same-1, "b", "")
+	step(NewTextInterval, "b", `{"level":"warn","not_logged":2,"message":"b"}`)
+	step(SameTextInterval-1, "b", "")
 	step(1, "b", `{"level":"warn","not_logged":1,"message":"b"}`)
-	l.Over("kind")
+	l.Reset("kind")
 	step(0, "b", `{"level":"warn","message":"b"}`)
 	for i := range 10 * maxKinds {
 		l.Event(now, fmt.Sprint(i), "", log.Warn())

@@ -23,7 +23,7 @@ type Servers struct {
 
 	// OnUnreachable, if set, is called when a dial to addr fails, and repeatedly while it gets no
 	// response. It must not block.
-	Unreached func(addr string)
+	OnUnreachable func(addr string)
 }
 
 // The kernel retransmits a lost SYN only after a second (RFC 6298, section 2). A single attempt
@@ -75,12 +75,12 @@ func (s Servers) dialStaggered(ctx context.Context, addr string) (net.Conn, erro
 		select {
 		case res := <-results:
 			if errors.Is(res.err, syscall.ECONNRESET) { // accepted and closed before the socket was used
-				res.err = s.Unheard(res.err)
+				res.err = s.ExplainNoReply(res.err)
 			}
 			if res.err != nil {
 				s.notifyUnreachable(addr)
 			}
-			return res.conn, Bare(res.err)
+			return res.conn, StripAddrs(res.err)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-ticker.C:
@@ -90,8 +90,8 @@ func (s Servers) dialStaggered(ctx context.Context, addr string) (net.Conn, erro
 }
 
 func (s Servers) notifyUnreachable(addr string) {
-	if s.Unreached != nil {
-		s.Unreached(addr)
+	if s.OnUnreachable != nil {
+		s.OnUnreachable(addr)
 	}
 }
 

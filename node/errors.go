@@ -28,23 +28,23 @@ func (e *noReplyError) Unwrap() error { return e.err }
 // ExplainNoReply wraps an error from a failed TLS handshake, or from a connection that closed
 // before the first reply, with its likely cause. Both sides must agree on whether to use TLS, and
 // neither reports a mismatch. The same problem always produces the same text.
-func (s Servers) Unheard(err error) error {
-	e := &noReplyError{err: err, text: Bare(err).Error(), usesTLS: s.TLS.Enabled}
+func (s Servers) ExplainNoReply(err error) error {
+	e := &noReplyError{err: err, text: StripAddrs(err).Error(), usesTLS: s.TLS.Enabled}
 	var headerErr tls.RecordHeaderError
 	var invalid x509.CertificateInvalidError
 	switch {
-	case !s.TLS.Enabled && Gone(err):
+	case !s.TLS.Enabled && IsConnClosed(err):
 		e.text = "the connection was closed before any reply"
 		e.hint = fmt.Sprintf(" (does the server require TLS? %s)", s.Key)
 	case !s.TLS.Enabled:
 		return err
-	case Gone(err):
+	case IsConnClosed(err):
 		// A TLS server cannot send an error reply before the handshake, so one with too many
 		// clients just closes the connection. An alert about a rejected certificate may also be
 		// lost if data was sent in the meantime.
 		e.text = "the connection was closed during the handshake"
 		e.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? %s)", s.Key)
-	case Silent(err), errors.As(err, &headerErr):
+	case IsUnreachable(err), errors.As(err, &headerErr):
 		e.hint = fmt.Sprintf(" (does the server use TLS? %s)", s.Key)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && invalid.Cert != nil:
 		e.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's own message includes the current time
@@ -67,7 +67,7 @@ func Hint(err error) string {
 
 // WithoutHint returns err without its hint. Use it for a server that is known to work with
 // holdfast's settings.
-func Unhinted(err error) error {
+func WithoutHint(err error) error {
 	var e *noReplyError
 	if !errors.As(err, &e) {
 		return err
@@ -78,14 +78,14 @@ func Unhinted(err error) error {
 }
 
 // IsTLSFailure reports whether the server was reached but the TLS handshake failed.
-func Unagreed(err error) bool {
+func IsTLSFailure(err error) bool {
 	var e *noReplyError
 	return errors.As(err, &e) && e.usesTLS
 }
 
 // StripAddrs removes the addresses that package net adds to an error. They include the local port,
 // which would make each occurrence of the error differ.
-func Bare(err error) error {
+func StripAddrs(err error) error {
 	var e *noReplyError
 	if errors.As(err, &e) {
 		return e
@@ -99,7 +99,7 @@ func Bare(err error) error {
 
 // IsUnreachable reports whether err is a timeout or a routing error. In both cases the server may
 // still be running.
-func Silent(err error) bool {
+func IsUnreachable(err error) bool {
 	var timeout net.Error
 	return errors.As(err, &timeout) && timeout.Timeout() ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) ||
@@ -111,7 +111,7 @@ func Silent(err error) bool {
 var unreachableErrnos = []syscall.Errno{syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.ENETDOWN, syscall.EHOSTDOWN, syscall.EINVAL, syscall.EACCES, syscall.EPERM}
 
 // IsConnClosed reports whether err means that the server refused or closed the connection.
-func Gone(err error) bool {
+func IsConnClosed(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
 		errors.Is(err, syscall.ECONNABORTED) || errors.Is(err, syscall.EPIPE) ||
 		errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)

@@ -15,11 +15,11 @@ import (
 func TestStripAddrs(t *testing.T) {
 	cause := errors.New("reset")
 	read := &net.OpError{Op: "read", Net: "tcp", Source: &net.TCPAddr{Port: 50123}, Err: cause}
-	if got := Bare(fmt.Errorf("wrapped: %w", read)); got != cause {
+	if got := StripAddrs(fmt.Errorf("wrapped: %w", read)); got != cause {
 		t.Errorf("StripAddrs = %v, want the bare cause", got)
 	}
 	alert := &net.OpError{Op: "remote error", Err: tls.AlertError(42)}
-	if got := Bare(alert).Error(); !strings.HasPrefix(got, "remote error: tls:") {
+	if got := StripAddrs(alert).Error(); !strings.HasPrefix(got, "remote error: tls:") {
 		t.Error(got)
 	}
 }
@@ -27,16 +27,16 @@ func TestStripAddrs(t *testing.T) {
 // Errors are classified by what they imply about the server.
 func TestErrorKinds(t *testing.T) {
 	for _, errno := range unreachableErrnos {
-		if err := (&net.OpError{Op: "dial", Err: errno}); !Silent(err) || Gone(err) {
+		if err := (&net.OpError{Op: "dial", Err: errno}); !IsUnreachable(err) || IsConnClosed(err) {
 			t.Errorf("%v: want unreachable only", err)
 		}
 	}
 	for _, err := range []error{io.EOF, &net.OpError{Op: "read", Err: syscall.ECONNRESET}} {
-		if !Gone(err) || Silent(err) || Refused(err) {
+		if !IsConnClosed(err) || IsUnreachable(err) || Refused(err) {
 			t.Errorf("%v: want closed only", err)
 		}
 	}
-	if err := errors.New("x"); Gone(err) || Silent(err) || Refused(err) {
+	if err := errors.New("x"); IsConnClosed(err) || IsUnreachable(err) || Refused(err) {
 		t.Errorf("%v: want no classification", err)
 	}
 }

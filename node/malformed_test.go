@@ -46,12 +46,12 @@ func TestMalformedRepliesAreRejected(t *testing.T) {
 				n := redistest.NewScriptedNode(t)
 				n.Handle("MULTI", redistest.OK)
 				n.Handle(command, redistest.Raw(tc.reply))
-				err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{}, testTimeout, func(c *Conn) error {
+				err := plaintextServers().WithConn(t.Context(), n.Addr(), config.Login{}, testTimeout, func(c *Conn) error {
 					if command == "EXEC" {
 						_, err := c.Transact([]string{"PING"})
 						return err
 					}
-					_, err := c.Ask(command)
+					_, err := c.Do(command)
 					return err
 				})
 				if err == nil || !strings.Contains(err.Error(), tc.wantErr) {
@@ -76,13 +76,13 @@ func TestOversizedTLSHandshakeIsRejected(t *testing.T) {
 		io.WriteString(server, record+hello)
 		io.Copy(io.Discard, server)
 	}()
-	clientTLS, err := ca.Trusting()
+	clientTLS, err := ca.ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := Servers{TLS: clientTLS, Key: "redis.tls", Dial: func(context.Context, string, string) (net.Conn, error) { return client, nil }}
 	_, err = s.Connect(t.Context(), "127.0.0.1:1", config.Login{}, testTimeout)
-	if !Unagreed(err) || !strings.Contains(err.Error(), "16777215") {
+	if !IsTLSFailure(err) || !strings.Contains(err.Error(), "16777215") {
 		t.Error(err)
 	}
 }
@@ -114,8 +114,8 @@ func FuzzReplies(f *testing.F) {
 	f.Fuzz(func(t *testing.T, reply []byte, chunkSize int) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		whole, _ := plaintextServers().Talk(t.Context(), &replayConn{data: reply, chunkSize: len(reply)}, "")
-		split, _ := plaintextServers().Talk(t.Context(), &replayConn{data: reply, chunkSize: max(chunkSize, 1)}, "")
+		whole, _ := plaintextServers().NewConn(t.Context(), &replayConn{data: reply, chunkSize: len(reply)}, "")
+		split, _ := plaintextServers().NewConn(t.Context(), &replayConn{data: reply, chunkSize: max(chunkSize, 1)}, "")
 		for {
 			wholeReply, err := whole.Next()
 			splitReply, err2 := split.Next()

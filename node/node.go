@@ -54,7 +54,7 @@ func (s Servers) Connect(ctx context.Context, addr string, login config.Login, t
 	if err != nil {
 		return nil, err
 	}
-	c, err := s.Talk(dialCtx, raw, addr)
+	c, err := s.NewConn(dialCtx, raw, addr)
 	if err != nil {
 		_ = raw.Close()
 		return nil, err
@@ -71,15 +71,15 @@ func (s Servers) Connect(ctx context.Context, addr string, login config.Login, t
 // LoginAsHoldfast is Login for holdfast's internal connections, which it names "holdfast-own". If
 // the password is rejected, the password file is reread for the next connection.
 func (c *Conn) LoginAsHoldfast(login config.Login) error {
-	err := c.Login(config.Renewed(login), false, "SETNAME", "holdfast-own")
+	err := c.Login(config.CurrentLogin(login), false, "SETNAME", "holdfast-own")
 	if err != nil && LoginRefused(err) {
-		config.Reread(login)
+		config.RereadPassword(login)
 	}
 	return err
 }
 
 // WithConn connects to the server at addr, calls fn and closes the connection, all within timeout.
-func (s Servers) Visit(ctx context.Context, addr string, login config.Login, timeout time.Duration, fn func(*Conn) error) error {
+func (s Servers) WithConn(ctx context.Context, addr string, login config.Login, timeout time.Duration, fn func(*Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c, err := s.Connect(ctx, addr, login, timeout)
@@ -92,12 +92,12 @@ func (s Servers) Visit(ctx context.Context, addr string, login config.Login, tim
 
 // NewConn wraps an existing connection to the server at addr. The caller sets its deadlines and
 // closes it. ctx applies only to the TLS handshake, if any.
-func (s Servers) Talk(ctx context.Context, conn net.Conn, addr string) (*Conn, error) {
+func (s Servers) NewConn(ctx context.Context, conn net.Conn, addr string) (*Conn, error) {
 	c := &Conn{Conn: conn, servers: s, ctx: context.Background()}
 	if conf := s.TLS.For(addr); conf != nil {
 		tlsConn := tls.Client(conn, conf)
 		if err := tlsConn.HandshakeContext(ctx); err != nil {
-			return nil, s.Unheard(err)
+			return nil, s.ExplainNoReply(err)
 		}
 		c.Conn = tlsConn
 	}
@@ -117,7 +117,7 @@ func (c *Conn) Close() {
 // No other command may be in flight: since 7.2, Redis does not reply to a failed AUTH while other
 // replies are pending.
 func (c *Conn) Login(l config.Login, resp3 bool, options ...string) (err error) {
-	if previous, ok := config.Previous(l); ok { // a password file may be updated before the servers are
+	if previous, ok := config.PreviousLogin(l); ok { // a password file may be updated before the servers are
 		defer func() {
 			if Refused(err) && LoginRefused(err) {
 				err = c.Login(previous, resp3, options...)
@@ -139,9 +139,9 @@ func (c *Conn) LoginAs(user string, password config.Secret, resp3 bool, options 
 	switch {
 	case supported && err != errNoAuth:
 	case user == "default" && password != "":
-		_, err = c.Ask("AUTH", string(password))
+		_, err = c.Do("AUTH", string(password))
 	default:
-		_, err = c.Ask("AUTH", user, string(password))
+		_, err = c.Do("AUTH", user, string(password))
 	}
 	return err
 }
@@ -157,7 +157,7 @@ func (c *Conn) hello(resp3 bool, options ...string) (supported bool, err error) 
 	if resp3 {
 		hello[1] = "3"
 	}
-	c.Greeting, err = c.Ask(append(hello, options...)...)
+	c.Greeting, err = c.Do(append(hello, options...)...)
 	if refusal, refused := err.(Refusal); refused && strings.HasPrefix(string(refusal), "ERR unknown command") {
 		return false, nil
 	}
@@ -165,8 +165,8 @@ func (c *Conn) hello(resp3 bool, options ...string) (supported bool, err error) 
 }
 
 // Do sends one command and returns its reply. An error reply is returned as a Refusal.
-func (c *Conn) Ask(args ...string) (Reply, error) {
-	replies, err := c.AskAll(args)
+func (c *Conn) Do(args ...string) (Reply, error) {
+	replies, err := c.Pipeline(args)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (c *Conn) Ask(args ...string) (Reply, error) {
 }
 
 // Pipeline sends commands in one batch and returns all their replies, including error replies.
-func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
+func (c *Conn) Pipeline(commands ...[]string) ([]Reply, error) {
 	c.setTimeout(c.timeout)
 	if err := c.Send(commands...); err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (c *Conn) AskAll(commands ...[]string) ([]Reply, error) {
 // is the first Refusal.
 func (c *Conn) Transact(commands ...[]string) ([]Reply, error) {
 	all := append(append([][]string{{"MULTI"}}, commands...), []string{"EXEC"})
-	replies, err := c.AskAll(all...)
+	replies, err := c.Pipeline(all...)
 	if err != nil {
 		return nil, err
 	}
@@ -279,7 +279,7 @@ func (c *Conn) Next() (Reply, error) {
 }
 
 // Buffered returns the data that has been received but not yet consumed.
-func (c *Conn) Rest() []byte { return c.in }
+func (c *Conn) Buffered() []byte { return c.in }
 
 // wrapError turns a read or write error into one that explains why the connection failed.
 func (c *Conn) wrapError(err error) error {
@@ -288,8 +288,8 @@ func (c *Conn) wrapError(err error) error {
 		return nil
 	case c.ctx.Err() != nil:
 		return c.ctx.Err() // the context closed the connection
-	case c.receivedData || Silent(err):
-		return Bare(err)
+	case c.receivedData || IsUnreachable(err):
+		return StripAddrs(err)
 	}
-	return c.servers.Unheard(err)
+	return c.servers.ExplainNoReply(err)
 }

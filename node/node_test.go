@@ -14,11 +14,11 @@ import (
 // a transaction failed.
 func TestConnWithRealServer(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Password: "secret"})
-	err := plaintextServers().Visit(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
+	err := plaintextServers().WithConn(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if role := c.Greeting.Role(); role != "master" {
 			t.Errorf("role = %s, want master", role)
 		}
-		if name, err := c.Ask("CLIENT", "GETNAME"); string(name) != "$12\r\nholdfast-own\r\n" {
+		if name, err := c.Do("CLIENT", "GETNAME"); string(name) != "$12\r\nholdfast-own\r\n" {
 			t.Errorf("CLIENT GETNAME = %q, %v; want holdfast-own", name, err)
 		}
 		replies, err := c.Transact([]string{"SET", "k", "v"}, []string{"MGET", "k"})
@@ -32,7 +32,7 @@ func TestConnWithRealServer(t *testing.T) {
 			t.Errorf("transaction with an invalid command = %v, want a Refusal", err)
 		}
 		info := make(map[string]string)
-		reply, err := c.Ask("INFO", "replication")
+		reply, err := c.Do("INFO", "replication")
 		if err = errors.Join(err, reply.Info(info)); info["role"] != "master" {
 			t.Errorf("INFO = %q, want role master", info)
 		}
@@ -52,12 +52,12 @@ func TestConnWithRealServer(t *testing.T) {
 func TestLoginWithoutHello(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
-	n.Require("", "secret")
-	err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
+	n.RequireAuth("", "secret")
+	err := plaintextServers().WithConn(t.Context(), n.Addr(), config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if c.Greeting.Role() != "" {
 			t.Errorf("Greeting = %q, want none", c.Greeting)
 		}
-		_, err := c.Ask("PING")
+		_, err := c.Do("PING")
 		return err
 	})
 	if err != nil {
@@ -75,7 +75,7 @@ func TestAwaitResumesAfterTimeout(t *testing.T) {
 		<-more
 		c.WriteRaw([]byte("llo\r\n"))
 	})
-	err := plaintextServers().Visit(t.Context(), n.Addr(), config.Login{}, testTimeout, func(c *Conn) error {
+	err := plaintextServers().WithConn(t.Context(), n.Addr(), config.Login{}, testTimeout, func(c *Conn) error {
 		if err := c.Send([]string{"PING"}); err != nil {
 			return err
 		}

@@ -60,13 +60,13 @@ func (acks *ackTracker) requestInFlight() bool { return acks.request.view != nil
 // replyNeedsAck reports whether the reply to the first entry, which begins with reply, must wait for
 // replicas. If so, it records what the reply means to the client. large: more of the reply follows.
 func (s *session) replyNeedsAck(reply []byte, large bool) bool {
-	if s.listener.cfg.Acknowledge == config.ByMaster || s.out.replyMode != replyModeOn || !s.isReplicatedWrite(reply) {
+	if s.listener.cfg.Acknowledge == config.AckMaster || s.out.replyMode != replyModeOn || !s.isReplicatedWrite(reply) {
 		return false
 	}
 	m, e, cmd := s.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
-	customErrors := m.allowsCustomErrors(e, cmd) || e.kind == command.Exec && !s.state.Holds(func(cmd []byte) bool { return !m.route(cmd).Worded })
-	s.out.replyEffect = command.YieldOf(cmd, reply, customErrors, large)
-	return s.out.replyEffect != command.Nothing
+	customErrors := m.allowsCustomErrors(e, cmd) || e.kind == command.Exec && !s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).Worded })
+	s.out.replyEffect = command.ClassifyWriteReply(cmd, reply, customErrors, large)
+	return s.out.replyEffect != command.ResultEmpty
 }
 
 // isReplicatedWrite reports whether replicas get something from the first entry, whose reply begins with reply.
@@ -74,7 +74,7 @@ func (s *session) isReplicatedWrite(reply []byte) bool {
 	e, cmd := s.pending.currentEntry(), s.pending.currentCommand()
 	switch e.kind {
 	case command.Exec: // null: a watched key has changed
-		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.Holds(s.backend.master.isNotReplicated)
+		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.AllQueued(s.backend.master.isNotReplicated)
 	case command.Plain, command.Script: // in a transaction it is only queued
 		return !s.state.InMulti() && (len(cmd) == 0 || !s.backend.master.isNotReplicated(cmd))
 	}
@@ -95,7 +95,7 @@ func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []b
 	if !needsAck || len(replacement) == 0 || replacement[0] == '-' {
 		return l.send(s, replacement)
 	}
-	if s.state.Running() { // more of the reply follows
+	if s.state.ExecInProgress() { // more of the reply follows
 		l.bufferUnconfirmed(s, nil)
 		return l.send(s, replacement)
 	}

@@ -63,7 +63,7 @@ func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
 		return err
 	}
 	info := map[string]string{}
-	reply, err := h.Ask("INFO", "server")
+	reply, err := h.Do("INFO", "server")
 	if err == nil {
 		_ = reply.Info(info) // without a run id nothing is proven to differ
 	} else if !node.Refused(err) {

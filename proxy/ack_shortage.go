@@ -67,13 +67,13 @@ func (r *replicationState) unreplicatedFor(now time.Time) time.Duration {
 
 // guardsWrites reports whether a listener refuses writes when replicas do not follow.
 func guardsWrites(cfg config.Listener) bool {
-	return cfg.MaxUnreplicated > 0 || cfg.Acknowledge != config.ByMaster && cfg.AcknowledgeWithout == config.Refuse
+	return cfg.MaxUnreplicated > 0 || cfg.Acknowledge != config.AckMaster && cfg.AcknowledgeWithout == config.Refuse
 }
 
 // requiredReplicas returns how many replicas must confirm the writes of this listener's clients. A replica
 // that no Sentinel lists confirms like any other, so all of them are as many as the master says.
 func (lis *listener) requiredReplicas(v *sentinel.View) int {
-	if lis.cfg.Acknowledge == config.ByAll {
+	if lis.cfg.Acknowledge == config.AckAll {
 		return max(1, countLinkedReplicas(v), v.Attached())
 	}
 	return max(1, int(lis.cfg.Acknowledge))
@@ -110,7 +110,7 @@ func (l *replyHandler) mayWrite(s *session) bool {
 	switch {
 	case !s.backend.view.Serving():
 		return true // the write waits, and is judged when a master serves
-	case s.listener.cfg.Acknowledge != config.ByMaster && s.listener.cfg.AcknowledgeWithout == config.Refuse && l.hasReplicaShortage(s):
+	case s.listener.cfg.Acknowledge != config.AckMaster && s.listener.cfg.AcknowledgeWithout == config.Refuse && l.hasReplicaShortage(s):
 		return false
 	case limit == 0:
 		return true

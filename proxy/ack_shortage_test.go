@@ -20,7 +20,7 @@ func (c *client) becomes(prefix string, args ...string) {
 
 // TestWritesWithoutReplicas are refused, or go on, as the listener says; reads go on.
 func TestWritesWithoutReplicas(t *testing.T) {
-	for _, without := range []config.Without{config.Refuse, config.Continue} {
+	for _, without := range []config.ShortagePolicy{config.Refuse, config.Continue} {
 		t.Run(string(without), func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1})
 			_, port, _ := net.SplitHostPort(c.Nodes[0].Addr)
@@ -143,7 +143,7 @@ func TestWhatCannotBeAskedIsAskedAgain(t *testing.T) {
 	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Minute) })
 	a.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
 	w.dial().want(integer(1), "INCR", "k")
-	eventually(t, "a second question", func() bool { return a.Count("WAIT") > 1 })
+	eventually(t, "a second question", func() bool { return a.CountCommands("WAIT") > 1 })
 }
 
 // TestReplicaThatConfirmsFollows, though it came too late for the list of replicas.
@@ -181,7 +181,7 @@ func unanswered(t *testing.T) (w *world, a, b *redistest.ScriptedNode, c *client
 		cfg.Listeners[0].MaxUnreplicated, cfg.Sentinel.Timeout = config.Duration(50*time.Millisecond), config.Duration(2*patience)
 	})
 	a.Handle("PUBLISH", redistest.Raw(integer(0)))
-	a.Handle("WAIT", redistest.InTurn(redistest.Hang, redistest.Raw(integer(1))))
+	a.Handle("WAIT", redistest.Sequence(redistest.Hang, redistest.Raw(integer(1))))
 	c = w.dial()
 	c.want(ok, "SET", "k", "v")
 	w.await(a, "WAIT")
@@ -202,7 +202,7 @@ func TestMasterThatReturnsOwesNothing(t *testing.T) {
 // TestQuestionDoesNotProlongADrain, not even while its connection is made.
 func TestQuestionDoesNotProlongADrain(t *testing.T) {
 	w, a, _, _ := unanswered(t)
-	a.Silence(true)
+	a.SetSilent(true)
 	w.onLoop(w.p.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
 	eventually(t, "a new connection to be begun", func() bool { return w.preparing() == 1 })
 	w.ends(w.drain())

@@ -21,7 +21,7 @@ func acknowledged(by config.Replicas, within time.Duration) func(*config.Config)
 // TestAcknowledgedMeansReplicated: nothing is said of a write that the replica does not
 // have, nor of what comes behind it; and of reads at once.
 func TestAcknowledgedMeansReplicated(t *testing.T) {
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 1})
 			w := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
@@ -71,7 +71,7 @@ func TestWhatReplicasDoNotGetIsAnsweredAtOnce(t *testing.T) {
 // TestUnconfirmedWriteIsSaidToBe, and nothing else changes for its client.
 func TestUnconfirmedWriteIsSaidToBe(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	w := newWorld(t, c.Nodes[0].Addr, acknowledged(config.ByAll, 300*time.Millisecond))
+	w := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, 300*time.Millisecond))
 	a := w.dial()
 	a.want(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
@@ -113,7 +113,7 @@ func TestConfirmedByWhoIsNotPromoted(t *testing.T) {
 // that may be promoted.
 func TestAllAreMoreThanTheSentinelsList(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	w := newWorld(t, c.Nodes[0].Addr, acknowledged(config.ByAll, patience))
+	w := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, patience))
 	w.follow(c.Nodes[0], c.Nodes[1])
 	eventually(t, "the other to follow", func() bool { return w.tracker.View().Attached() == 2 })
 	must(t, c.Nodes[1].Freeze())
@@ -134,9 +134,9 @@ func TestMasterThatWasRestarted(t *testing.T) {
 	c.cmd("INCR", "n")
 	_, err := a.AwaitCommand(w.ctx, "WAIT")
 	must(t, err)
-	a.Change(func(st *redistest.NodeState) { st.RunID = strings.Repeat("1", 40) })
+	a.Update(func(st *redistest.NodeState) { st.RunID = strings.Repeat("1", 40) })
 	a.Handle("WAIT", redistest.Raw(":1\r\n"))
-	a.Cut()
+	a.CloseConns()
 	c.expectPrefix("-UNCERTAIN executed, but the master was lost")
 	c.want(integer(1), "INCR", "n")
 }
@@ -170,7 +170,7 @@ func TestWhoCannotBeAskedIsNotAskedAllTheTime(t *testing.T) {
 		w.dial().cmd("INCR", "n")
 	}
 	c.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 500ms")
-	if n := a.Count("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
+	if n := a.CountCommands("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
 		t.Errorf("asked %d times", n)
 	}
 }
@@ -247,7 +247,7 @@ func TestQuestionThatFailsIsAskedOnANewConnection(t *testing.T) {
 	confirms := redistest.Raw(integer(1))
 	for name, fails := range map[string]redistest.Handler{
 		"no answer":   redistest.Hang,
-		"closed":      func(c *redistest.Conn, _ []string) { c.Cut() },
+		"closed":      func(c *redistest.Conn, _ []string) { c.Close() },
 		"two answers": redistest.Raw(integer(1) + integer(1)),
 		"nonsense":    redistest.Raw("nonsense\r\n"),
 		"endless":     redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*maxBufferedReply)),
@@ -255,11 +255,11 @@ func TestQuestionThatFailsIsAskedOnANewConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w, a, _ := twoNodes(t, acknowledged(1, patience))
 			a.Handle("PUBLISH", redistest.Raw(integer(0)))
-			a.Handle("WAIT", redistest.InTurn(confirms, fails, confirms))
+			a.Handle("WAIT", redistest.Sequence(confirms, fails, confirms))
 			c := w.dial()
 			c.want(ok, "SET", "k", "1")
 			c.want(ok, "SET", "k", "2")
-			if n := a.Count("WAIT"); n < 3 {
+			if n := a.CountCommands("WAIT"); n < 3 {
 				t.Errorf("acknowledged after %d questions", n)
 			}
 		})

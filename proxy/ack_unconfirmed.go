@@ -27,7 +27,7 @@ type unconfirmedWrite struct {
 	requestSeq  uint64         // the first question that covers it
 	replicas    int            // how many replicas must confirm it
 	repliedAt   time.Time
-	effect      command.Yield
+	effect      command.WriteResult
 }
 
 // unconfirmedWriteSize counts as unread for each write, because it is many times the size of a usual reply.
@@ -130,11 +130,11 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expire
 	switch {
 	case !masterLost && now.Before(deadline):
 		return false, nil
-	case w.effect == command.Taken:
+	case w.effect == command.ResultTaken:
 		return true, nil // if the next master still has the elements, they are delivered twice
 	case masterLost:
 		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
-	case w.effect == command.Mixed:
+	case w.effect == command.ResultMixed:
 		// The reply may acknowledge a write, so it waits until it is known whether the master has crashed.
 		failoverTimeout := config.Hold{MaxWait: config.Auto}.Wait(acks.backend.master.tracker.DownAfter())
 		if expired = now.Sub(deadline) >= failoverTimeout || v.Serving() && !acks.lastReplyAt.Before(deadline); !expired || v.Serving() {

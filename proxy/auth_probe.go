@@ -45,7 +45,7 @@ const authResultTTL = time.Second
 
 // isAnonymous reports whether the session's connection has no login.
 func (s *session) isAnonymous() bool {
-	return s.listener.upstreamLogin().Password == "" && !s.listener.cfg.Trust && s.state.Who() == nil
+	return s.listener.upstreamLogin().Password == "" && !s.listener.cfg.Trust && s.state.Identity() == nil
 }
 
 // needsAuthProbe reports whether it is unknown if the node admits the session.
@@ -154,7 +154,7 @@ func (l *holdManager) resumeAfterAuthProbe(s *session, loginRequired bool) {
 	s.setLoginRequired(loginRequired)
 	switch {
 	case s.phase != phaseWaiting:
-	case s.pending != nil || s.state.Listens():
+	case s.pending != nil || s.state.ReceivesPushes():
 		l.tryAttach(s)
 	default:
 		s.setPhase(phaseIdle)

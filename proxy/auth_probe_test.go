@@ -72,7 +72,7 @@ func withNewcomer(t *testing.T) (w *world, a *redistest.ScriptedNode) {
 // TestNewcomersCostNoDial but the first, and those of one moment one question.
 func TestNewcomersCostNoDial(t *testing.T) {
 	w, a := withNewcomer(t)
-	opened, asked := w.counters().UpstreamsOpened, a.Count("RESET")
+	opened, asked := w.counters().UpstreamsOpened, a.CountCommands("RESET")
 	var all []*client
 	entered, leave := make(chan struct{}), make(chan struct{})
 	w.p.loops[0].post(func(*loop) { close(entered); <-leave })
@@ -90,7 +90,7 @@ func TestNewcomersCostNoDial(t *testing.T) {
 	if n := w.counters().UpstreamsOpened - opened; n > 0 {
 		t.Errorf("%d connections were made for them", n)
 	}
-	if n := a.Count("RESET") - asked; n > 5 {
+	if n := a.CountCommands("RESET") - asked; n > 5 {
 		t.Errorf("%d questions were asked for them", n)
 	}
 }
@@ -114,7 +114,7 @@ func TestNodeWithoutReset(t *testing.T) {
 	if n := w.counters().UpstreamsOpened; n > 8 {
 		t.Errorf("%d connections were made for 20 clients", n)
 	}
-	if n := a.Count("RESET"); n > 1 {
+	if n := a.CountCommands("RESET"); n > 1 {
 		t.Errorf("asked %d times", n)
 	}
 }

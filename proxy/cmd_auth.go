@@ -106,7 +106,7 @@ func (u *upstream) handleMissingReply(e *pendingEntry, frame []byte) bool {
 	switch e.kind {
 	case command.Auth, command.Hello:
 		s.pending.dropLast() // the PING
-		e.kind, e.arg = command.Answer, uint16(replyWrongPass)
+		e.kind, e.arg = command.LocalReply, uint16(replyWrongPass)
 	case command.Monitor:
 		s.pending.dropLast()
 		s.completeCommand()
@@ -133,7 +133,7 @@ func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
 
 // checkPassword reports whether these are the listener's user name and its current password.
 func (lis *listener) checkPassword(user, pass []byte) bool {
-	current := config.Renewed(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
+	current := config.CurrentLogin(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
 	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(current)) == 1
 }
 

@@ -47,7 +47,7 @@ func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) 
 func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
 	out, changed := bytes.Clone(frame[:end]), false
-	for cmd, result := range u.session.state.Results(frame) {
+	for cmd, result := range u.session.state.ExecResults(frame) {
 		var rewritten []byte
 		switch k := command.KindOf(resp.Name(cmd)); {
 		case (k == command.Subscribe || k == command.Unsubscribe) && u.session.state.Confirmations(cmd) > 1:

@@ -151,7 +151,7 @@ func TestAnothersClientsAreNobodysHere(t *testing.T) {
 		more.Master = "other"
 		cfg.Listeners = append(cfg.Listeners, more)
 	})
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters["other"] = &redistest.MasterState{Addr: two.Addr, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
 	c, d := w.dial(), dialTo(t, w.p.Stats().Listeners[1].Address)

@@ -70,7 +70,7 @@ func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok 
 			l.replies.replySynthetic(s, replyClientReplyInMulti)
 			return true, true
 		}
-		l.requests.enqueue(s, command.Replies, cmdClientReplyOn)
+		l.requests.enqueue(s, command.ClientReply, cmdClientReplyOn)
 		s.pending.last().arg = uint16(mode)
 		return true, true
 	}
@@ -97,7 +97,7 @@ func (l *requestHandler) handleEmptyRequest(s *session) bool {
 		s.consumeReplyMode()
 		return true
 	}
-	if s.pending.last().kind == command.Replies {
+	if s.pending.last().kind == command.ClientReply {
 		s.in.stall()
 		return false
 	}

@@ -133,7 +133,7 @@ func (l *localHandler) ensureTracking(s *session, frame []byte) bool {
 	if s.stallIfPending() {
 		return false
 	}
-	cmd := s.state.TellOptIn()
+	cmd := s.state.TakeOptIn()
 	if s.state.InMulti() {
 		l.replies.leaveUpstream(s) // on the next upstream, the transaction is queued again behind it
 		return false

@@ -181,7 +181,7 @@ var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []by
 // sendMovingPush tells a client to reconnect, if that helps the client.
 func (l *localHandler) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
-	case endpoint == command.EndpointUnasked || s.state.Listens() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
+	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
 		return
 	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
 		return

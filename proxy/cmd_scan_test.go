@@ -209,7 +209,7 @@ func TestScanAcrossARestartOfTheMaster(t *testing.T) {
 	w.do(one, "SAVE")
 	was := w.tracker.View().RunID
 	one.Kill()
-	must(t, one.Restart(w.ctx, redistest.Keep))
+	must(t, one.Restart(w.ctx, redistest.KeepData))
 	defer one.Kill() // before the search for leaked goroutines
 	eventually(t, "the new process to be served", func() bool { v := w.tracker.View(); return v.Serving() && v.RunID != was })
 	sc.finish(w.dial())

@@ -95,7 +95,7 @@ func (p *pendingQueue) hasWrite(m *master) bool {
 	return slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool {
 		cmd := p.log[at : at+int(e.size)]
 		at += len(cmd)
-		return e.kind != command.Answer && m.route(cmd).Writes
+		return e.kind != command.LocalReply && m.route(cmd).Writes
 	})
 }
 

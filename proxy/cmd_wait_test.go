@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 // TestWaitIsAboutWhatItsClientWrote, on whatever connection that was: as long as the
 // only replica is frozen nobody has it.
 func TestWaitIsAboutWhatItsClientWrote(t *testing.T) {
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			w, _, replica := replicated(t, server)
 			stays := w.dial()
@@ -74,7 +74,7 @@ func TestWaitIsAboutWhatItsClientWrote(t *testing.T) {
 // holdfast's.
 func TestWaitaofIsAboutWhatItsClientWrote(t *testing.T) {
 	const none, both = "*2\r\n:0\r\n:0\r\n", "*2\r\n:1\r\n:1\r\n"
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			w, _, replica := replicated(t, server, "--appendonly", "yes")
 			c, d := w.dial(), w.dial()
@@ -100,7 +100,7 @@ func TestWaitaofIsAboutWhatItsClientWrote(t *testing.T) {
 // and for once, since from then on the writes of his name are made where the WAIT will be.
 func TestWaitOfAUserWhoMayNotPublish(t *testing.T) {
 	onlyShared(t)
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			w, node, replica := replicated(t, server)
 			w.do(node, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "resetchannels")
@@ -131,7 +131,7 @@ func TestWaitOfAUserWhoMayNotPublish(t *testing.T) {
 // TestAScriptIsAWriteHoweverItIsCalled: the WAIT after it travels on another connection.
 func TestAScriptIsAWriteHoweverItIsCalled(t *testing.T) {
 	onlyShared(t)
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			w, _, replica := replicated(t, server)
 			c, other := w.dial(), w.dial()

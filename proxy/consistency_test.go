@@ -120,7 +120,7 @@ func (w *world) witnessed(n, writes int, whilst func()) (read, back int) {
 // what another has. That these witnesses would notice shows a listener that promises nothing.
 func TestReadsNeverGoBackInTime(t *testing.T) {
 	enough, _ := strconv.ParseUint(os.Getenv("HOLDFAST_TEST_READS"), 10, 64) // so many at replicas, if set
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		for _, promise := range []config.Consistency{config.BySession, config.Eventual} {
 			t.Run(server+"/"+string(promise), func(t *testing.T) {
 				c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
@@ -129,7 +129,7 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 				read, back := w.witnessed(20, 2, func() {
 					for i, done := 0, uint64(0); i < 3 || done < enough; i++ {
 						time.Sleep(200 * time.Millisecond)
-						relays[0].Delay(time.Duration(rand.IntN(10)) * time.Millisecond)
+						relays[0].SetDelay(time.Duration(rand.IntN(10)) * time.Millisecond)
 						jump(t, c.Nodes[1], c.Nodes[2], relays[0].Addr())
 						done, _ = w.readAt()
 					}
@@ -159,7 +159,7 @@ func TestWitnessesNoticeALiar(t *testing.T) {
 	must(t, err)
 	t.Cleanup(liar.Close)
 	offset := regexp.MustCompile(`slave_repl_offset:\d+`)
-	liar.Alter(func(said []byte) {
+	liar.SetRewrite(func(said []byte) {
 		for _, at := range offset.FindAllIndex(said, -1) {
 			number := said[at[0]+len("slave_repl_offset:") : at[1]]
 			copy(number, strings.Repeat("9", len(number)))
@@ -169,7 +169,7 @@ func TestWitnessesNoticeALiar(t *testing.T) {
 	w := newWorld(t, c.Nodes[0].Addr, fromReplicas)
 	w.do(c.Nodes[1], "CONFIG", "SET", "replica-announce-port", port)
 	lagging(t, c, 10*time.Millisecond)
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: liar.Addr(), ID: c.Nodes[1].Name}}
 	})
 	eventually(t, "the replica to be known", func() bool { return countLinkedReplicas(w.tracker.View()) == 1 })

@@ -57,11 +57,11 @@ func (p *Proxy) Alive(ctx context.Context) error {
 // it finds data, it is answered at once.
 const blockedThreshold = 10 * time.Millisecond
 
-// Rest waits, under a View that does not serve, until every command sent to this master is
+// WaitIdle waits, under a View that does not serve, until every command sent to this master is
 // answered. Blocking commands that wait with nothing behind them do not count. If ctx ends
 // first, the error says how many clients still have answers due. Rest is safe for concurrent
 // use.
-func (p *Proxy) Rest(ctx context.Context, name string) error {
+func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for last := 0; ; {
@@ -118,10 +118,10 @@ func (s *session) hasCommandInFlight(now time.Time) bool {
 	return !blocked
 }
 
-// Leave closes the clients that are connected to one of these local addresses, because the
+// CloseClientsAt closes the clients that are connected to one of these local addresses, because the
 // addresses are about to be removed: a client that only listens would never notice. It returns
 // how many, after a round of every loop. Leave is safe for concurrent use.
-func (p *Proxy) Leave(addrs []netip.Addr) (closed int) {
+func (p *Proxy) CloseClientsAt(addrs []netip.Addr) (closed int) {
 	p.runOnAllLoops(func(l *loop) { closed += l.closeClientsAt(addrs) })
 	return closed
 }
@@ -184,9 +184,9 @@ func (l *loop) unblockClients() {
 	}
 	batches := map[unblockTarget]*unblockBatch{}
 	for _, s := range blocked {
-		target := unblockTarget{s.upstream.view, config.Renewed(s.listener.redisLogin)}
+		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.redisLogin)}
 		if target.login.Password == "" {
-			target.login = s.listener.newReplayPlan(s.state.Who(), nil).login
+			target.login = s.listener.newReplayPlan(s.state.Identity(), nil).login
 		}
 		if batches[target] == nil {
 			batches[target] = &unblockBatch{}
@@ -231,7 +231,7 @@ func (p *Proxy) sendUnblock(target unblockTarget, commands [][]string) ([]node.R
 		return nil, err
 	}
 	defer conn.Close()
-	replies, err := conn.AskAll(commands...)
+	replies, err := conn.Pipeline(commands...)
 	if err != nil {
 		return nil, err
 	}

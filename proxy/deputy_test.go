@@ -16,7 +16,7 @@ import (
 func newDeputy(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *world {
 	t.Helper()
 	w := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
-		cfg.Listeners[0].Role = config.ByReplicas
+		cfg.Listeners[0].Role = config.RoleReplica
 	}}, changes...)...)
 	w.follow(c.Nodes[0], c.Nodes[1:]...)
 	w.deputy(c, func(n *redistest.Node) bool { return n != c.Nodes[0] })
@@ -26,7 +26,7 @@ func newDeputy(t testing.TB, c *redistest.Cluster, changes ...func(*config.Confi
 // deputy waits until a node serves that is as wanted.
 func (w *world) deputy(c *redistest.Cluster, wanted func(*redistest.Node) bool) (who *redistest.Node) {
 	w.t.Helper()
-	d := w.group.Deputy(w.cfg.Listeners[0])
+	d := w.group.ReplicaSelector(w.cfg.Listeners[0])
 	eventually(w.t, "a replica to serve", func() bool {
 		v := d.View()
 		for _, n := range c.Nodes {
@@ -41,7 +41,7 @@ func (w *world) deputy(c *redistest.Cluster, wanted func(*redistest.Node) bool) 
 
 // TestReplicasAlone: clients are served as by a replica itself, and the master has nothing to do with them.
 func TestReplicasAlone(t *testing.T) {
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
 			w := newDeputy(t, c)
@@ -124,7 +124,7 @@ func TestReplicaThatServesGoes(t *testing.T) {
 	second.Kill()
 	reading.cmd("GET", "k")
 	reading.expectPrefix(`-MASTERDOWN no replica for "mymaster/replicas" after waiting `)
-	must(t, first.Restart(t.Context(), redistest.Keep))
+	must(t, first.Restart(t.Context(), redistest.KeepData))
 	defer first.Kill()
 	eventually(t, "a replica to serve", func() bool { return reading.ask("GET", "k") == bulk("v") })
 }
@@ -161,7 +161,7 @@ func TestReplicasShareWhatIsRead(t *testing.T) {
 			w := newDeputy(t, c, func(cfg *config.Config) {
 				l := &cfg.Listeners[0]
 				if l.Mode, l.Consistency = config.Shared, config.Eventual; prefer != "" {
-					l.Prefer = make([]config.Place, 1)
+					l.Prefer = make([]config.AddressPattern, 1)
 					must(t, l.Prefer[0].UnmarshalText([]byte(prefer)))
 				}
 			})

@@ -64,8 +64,8 @@ func (lis *listener) replayPlans(state *command.State) (primary, fallback replay
 	if state == nil {
 		return lis.newReplayPlan(nil, nil), replayPlan{}
 	}
-	primary = lis.newReplayPlan(state.Who(), state.Replay())
-	if firstIdentity, steps := state.Retrace(); steps != nil {
+	primary = lis.newReplayPlan(state.Identity(), state.Replay())
+	if firstIdentity, steps := state.ReplayByLogin(); steps != nil {
 		return lis.newReplayPlan(firstIdentity, steps), primary
 	}
 	return primary, replayPlan{}
@@ -138,7 +138,7 @@ func (l *holdManager) runDial(req dialRequest) {
 		req.replayPlan, res = req.fallback, dialResult{fd: -1}
 		res.err = l.proxy.connect(&req, &res)
 	}
-	if unreached := l.proxy.nodes.Unreached; unreached != nil && req.ctx.Err() == nil && (node.Gone(res.err) || node.Silent(res.err)) {
+	if unreached := l.proxy.nodes.OnUnreachable; unreached != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
 		unreached(req.view.Master) // its name may have another address by now
 	}
 	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
@@ -209,7 +209,7 @@ func (l *holdManager) onDialError(req dialRequest, err error) {
 		l.onFDExhausted(req)
 		return
 	}
-	reason := node.Bare(err).Error()
+	reason := node.StripAddrs(err).Error()
 	req.backend.lastDialError = reason
 	req.backend.master.setTrouble(l.log, req.view, reason, req.servesAnyClient() && !errors.Is(err, errTransient))
 	if errors.Is(err, errNodeFull) {

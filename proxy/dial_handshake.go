@@ -37,7 +37,7 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 	d := net.Dialer{Timeout: p.nodeTimeout, KeepAlive: 30 * time.Second}
 	c, err := d.DialContext(req.ctx, "tcp", req.view.Master)
 	if errors.Is(err, syscall.ECONNRESET) && !req.tunnel { // accepted and closed before the socket was used
-		return p.classifySilentClose(req, p.nodes.Unheard(err))
+		return p.classifySilentClose(req, p.nodes.ExplainNoReply(err))
 	}
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 	if !req.tunnel {
 		err := p.runHandshake(req, c, res)
 		if req.view.Proven && req.replica == nil { // the tracker has talked to the master with the same settings
-			err = node.Unhinted(err)
+			err = node.WithoutHint(err)
 		}
 		if err != nil {
 			return err
@@ -72,7 +72,7 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 // runHandshake runs the handshake with the node over c.
 func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) error {
 	t := &tlsConn{transport: tlsTransport{Conn: c}}
-	conn, err := p.nodes.Talk(context.Background(), &t.transport, req.view.Master)
+	conn, err := p.nodes.NewConn(context.Background(), &t.transport, req.view.Master)
 	switch {
 	case err != nil && t.transport.handshakeBytes == 0:
 		return p.classifySilentClose(req, err)
@@ -96,7 +96,7 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 	if err := h.replay(req.steps); err != nil {
 		return err
 	}
-	if res.messages = append(h.messages, h.Rest()...); req.session == nil && len(res.messages) > 0 {
+	if res.messages = append(h.messages, h.Buffered()...); req.session == nil && len(res.messages) > 0 {
 		return errors.New("sent more replies than there were commands") // the rest would be taken for the reply to a client's command
 	}
 	if t.conn, _ = conn.Conn.(*tls.Conn); t.conn == nil {
@@ -177,7 +177,7 @@ func (h *handshake) login(req *dialRequest, res *dialResult) error {
 
 // acceptsRole reports whether nodes with this role serve the clients.
 func (m *master) acceptsRole(role string) bool {
-	return (role == "master") == (m.role == config.ByTheMaster)
+	return (role == "master") == (m.role == config.RoleMaster)
 }
 
 // checkRole returns an error if a node with this role is not the one that is wanted. While no master
@@ -191,7 +191,7 @@ func (req *dialRequest) checkRole(role string) error {
 
 // queryRole asks servers without HELLO for their role.
 func (h *handshake) queryRole(req *dialRequest, res *dialResult) error {
-	reply, err := h.Ask("ROLE")
+	reply, err := h.Do("ROLE")
 	if node.Refused(err) {
 		res.roleVerified = req.view.Proven
 		return nil

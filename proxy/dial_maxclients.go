@@ -19,7 +19,7 @@ var errNodeFull = errors.New("the node has reached its maxclients")
 // cannot give the reason before the handshake. It is taken for full if it has accepted others
 // under this View, and so does speak TLS.
 func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
-	if p.nodes.TLS.Enabled && node.Gone(err) && req.backend.master.serverInfo.hasResponded(req.view) {
+	if p.nodes.TLS.Enabled && node.IsConnClosed(err) && req.backend.master.serverInfo.hasResponded(req.view) {
 		return errNodeProbablyFull
 	}
 	return err
@@ -59,7 +59,7 @@ func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	var victim *session
 	cost := func(s *session) int {
 		switch {
-		case s.state.Listens():
+		case s.state.ReceivesPushes():
 			return 2
 		case s.pending != nil:
 			return 1
@@ -74,7 +74,7 @@ func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	switch {
 	case victim == nil:
 		return false
-	case victim.state.Listens():
+	case victim.state.ReceivesPushes():
 		l.closeSession(victim, closeMaxClients)
 	default:
 		l.replies.leaveUpstream(victim)

@@ -27,29 +27,29 @@ type serverInfoLoader struct {
 	commands []byte // the node's answer to COMMAND
 }
 
-// Introduction is what a node has said of itself. A successor need not ask the same process
+// ServerInfo is what a node has said of itself. A successor need not ask the same process
 // again: its first clients would wait for that, each for a connection of its own.
-type Introduction struct {
+type ServerInfo struct {
 	RunID    string `json:"RunID"`
 	Commands []byte `json:"Commands"` // the answer to COMMAND
 	MaxBulk  int64  `json:"MaxBulk"`
 }
 
-// Introductions returns those that are done, by master.
-func (p *Proxy) Introductions() map[string]Introduction {
-	all := map[string]Introduction{}
+// ServerInfos returns those that are done, by master.
+func (p *Proxy) ServerInfos() map[string]ServerInfo {
+	all := map[string]ServerInfo{}
 	for _, m := range p.masters {
 		m.serverInfo.mu.Lock()
 		if m.serverInfo.done {
-			all[m.name] = Introduction{m.serverInfo.view.RunID, m.serverInfo.commands, m.maxBulk.Load()}
+			all[m.name] = ServerInfo{m.serverInfo.view.RunID, m.serverInfo.commands, m.maxBulk.Load()}
 		}
 		m.serverInfo.mu.Unlock()
 	}
 	return all
 }
 
-// Recall takes over the introductions of a predecessor. It must be called before Run.
-func (p *Proxy) Recall(all map[string]Introduction) {
+// InheritServerInfos takes over the introductions of a predecessor. It must be called before Run.
+func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
 	for _, m := range p.masters {
 		if info, ok := all[m.name]; ok {
 			m.serverInfo.view, m.serverInfo.done, m.serverInfo.commands = &sentinel.View{RunID: info.RunID}, true, info.Commands

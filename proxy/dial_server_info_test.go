@@ -25,16 +25,16 @@ func TestEachUserIsIntroducedOnce(t *testing.T) {
 	a.Handle("HELLO", func(c *redistest.Conn, args []string) {
 		seen(func() {
 			if len(args) > 3 {
-				users[c.Number()] = args[3]
+				users[c.ID()] = args[3]
 			}
 		})
-		c.WriteRaw([]byte(array(bulk("server"), bulk("redis"), bulk("role"), bulk("master"), bulk("id"), integer(c.Number()))))
+		c.WriteRaw([]byte(array(bulk("server"), bulk("redis"), bulk("role"), bulk("master"), bulk("id"), integer(c.ID()))))
 	})
 	a.Handle("AUTH", redistest.OK)
 	a.Handle("COMMAND", func(c *redistest.Conn, _ []string) {
 		user := ""
 		seen(func() {
-			user = users[c.Number()]
+			user = users[c.ID()]
 			asked = append(asked, user)
 		})
 		if user != "admin" {

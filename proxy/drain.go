@@ -69,7 +69,7 @@ func (p *Proxy) forEachSession(fn func(*loop, *session)) {
 
 // updateDrainState leaves an awaited session to the second step if it has come to rest.
 func (s *session) updateDrainState() {
-	if s.closure.drain == drainAwaited && s.isIdle() && s.out.size() == 0 && !s.state.Listens() {
+	if s.closure.drain == drainAwaited && s.isIdle() && s.out.size() == 0 && !s.state.ReceivesPushes() {
 		s.closure.drain = drainLater
 	}
 }

@@ -95,7 +95,7 @@ func TestNothingIsWrittenToTheOldMasterAfterTheViewMoved(t *testing.T) {
 			t.Errorf("the old master received %q", line)
 		}
 	}
-	if got := a.Conns(); got > 2 { // the tracker's
+	if got := a.ConnCount(); got > 2 { // the tracker's
 		t.Errorf("the old master still has %d connections", got)
 	}
 }
@@ -116,7 +116,7 @@ func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
 					tunnelled(cfg)
 				}
 			})
-			others := a.Conns()
+			others := a.ConnCount()
 			c := w.dial()
 			c.want(ok, "SET", "k", "1")
 			entered, moved, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -140,7 +140,7 @@ func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
 			} else {
 				c.expect(ok)
 			}
-			eventually(t, "the old master to have read it all", func() bool { return a.Conns() <= others })
+			eventually(t, "the old master to have read it all", func() bool { return a.ConnCount() <= others })
 			if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
 				t.Errorf("the old master received %q", got)
 			}
@@ -179,7 +179,7 @@ func TestUnansweredReadIsSentAgain(t *testing.T) {
 
 func TestHalfDeliveredReplyCutsTheClient(t *testing.T) {
 	w, a, b := twoNodes(t)
-	a.Handle("GET", redistest.Half("$200000\r\n"+strings.Repeat("x", 150000)))
+	a.Handle("GET", redistest.PartialReply("$200000\r\n"+strings.Repeat("x", 150000)))
 	c, other := w.dial(), w.dial()
 	other.want(ok, "SET", "k", "1")
 	c.cmd("GET", "k")
@@ -208,7 +208,7 @@ func TestHalfDeliveredReplyCutsTheClient(t *testing.T) {
 
 func TestSmallHalfReplyIsNotDelivered(t *testing.T) {
 	w, a, b := twoNodes(t)
-	a.Handle("GET", redistest.Half("$2000\r\n"+strings.Repeat("x", 1500)))
+	a.Handle("GET", redistest.PartialReply("$2000\r\n"+strings.Repeat("x", 1500)))
 	c := w.dial()
 	c.cmd("GET", "k")
 	w.await(a, "GET")

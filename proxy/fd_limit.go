@@ -201,7 +201,7 @@ func (l *holdManager) reserveFD(req dialRequest) bool {
 	switch s := req.session; {
 	case req.control != nil, req.pool != nil && !req.pool.hasUsableUpstream(), s != nil && !s.listener.shared:
 		fits = p.fds.numOpen() <= b.total
-	case s == nil || !longLivedPins[s.pin.reason] || s.state.Listens() || req.priority != nil:
+	case s == nil || !longLivedPins[s.pin.reason] || s.state.ReceivesPushes() || req.priority != nil:
 		fits = p.fds.numCommitted() <= b.shortLived
 	default:
 		fits = p.fds.numCommitted() <= b.longLived

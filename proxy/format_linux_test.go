@@ -16,8 +16,8 @@ import (
 )
 
 func TestFormatIsExplicit(t *testing.T) {
-	upgrade.CheckTags(t, sessionSnapshot{})
-	upgrade.CheckNumbers(t, replyNone, flagLarge, txUnchanged, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
+	upgrade.CheckJSONTags(t, sessionSnapshot{})
+	upgrade.CheckConstValues(t, replyNone, flagLarge, txUnchanged, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
 }
 
 func TestFormatOfClients(t *testing.T) {
@@ -221,7 +221,7 @@ func clientSamples(l *loop) map[string]clientSample {
 	}
 	for name, v := range map[string]replyMode{"on": replyModeOn, "skip": replyModeSkip, "off": replyModeOff} {
 		add("replies/"+name, func(s *session) { s.out.replyMode = v })
-		add("replies-due/"+name, func(s *session) { push(s, pendingEntry{kind: command.Replies, arg: uint16(v)}, get) })
+		add("replies-due/"+name, func(s *session) { push(s, pendingEntry{kind: command.ClientReply, arg: uint16(v)}, get) })
 	}
 	for name, v := range map[string]unblockState{"unasked": unblockNone, "asked": unblockRequested, "refused": unblockRefused} {
 		addOwn("unblock-"+name, func(u *upstream) { u.unblock = v })
@@ -244,8 +244,8 @@ func clientSamples(l *loop) map[string]clientSample {
 		"watch": command.Watch, "unwatch": command.Unwatch, "subscribe": command.Subscribe,
 		"unsubscribe": command.Unsubscribe, "monitor": command.Monitor, "reset": command.Reset, "quit": command.Quit,
 		"readonly": command.Readonly, "readwrite": command.Readwrite, "web": command.Web, "replica": command.Replica,
-		"wait": command.Wait, "script": command.Script, "null-exec": command.NullExec, "prove": command.Prove,
-		"replies": command.Replies, "own": command.Own, "poison": command.Poison, "answer": command.Answer,
+		"wait": command.Wait, "script": command.Script, "null-exec": command.NullExec, "prove": command.VerifyRole,
+		"replies": command.ClientReply, "own": command.Internal, "poison": command.Poison, "answer": command.LocalReply,
 	} {
 		add("kind/"+name, func(s *session) { push(s, pendingEntry{kind: v}, get) })
 	}
@@ -264,7 +264,7 @@ func clientSamples(l *loop) map[string]clientSample {
 	} {
 		add("answer/"+name, func(s *session) {
 			push(s, pendingEntry{}, get)
-			push(s, pendingEntry{kind: command.Answer, arg: uint16(v)}, nil)
+			push(s, pendingEntry{kind: command.LocalReply, arg: uint16(v)}, nil)
 		})
 	}
 	return all

@@ -95,7 +95,7 @@ func TestFenceBehindAFullSocket(t *testing.T) {
 	gate.open()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := w.p.Rest(ctx, masterName); err != nil {
+	if err := w.p.WaitIdle(ctx, masterName); err != nil {
 		t.Error(err)
 	}
 	w.move(b.Addr())

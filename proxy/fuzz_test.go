@@ -29,7 +29,7 @@ func (tp *tape) next(c *redistest.Conn, _ []string) {
 	tp.mu.Lock()
 	defer tp.mu.Unlock()
 	if len(tp.left) == 0 {
-		c.Cut()
+		c.Close()
 		return
 	}
 	n := 1 + tp.cuts.IntN(len(tp.left))

@@ -36,9 +36,9 @@ func (s *session) isQuiescing(now time.Time) bool {
 	return !s.closure.quiesceStartedAt.IsZero() && s.in.partial != partialStreamed && s.in.partial != partialDiscarded && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
 }
 
-// Listening returns a copy of each listening socket, by its configured address. The caller must
+// ListenerFiles returns a copy of each listening socket, by its configured address. The caller must
 // close them.
-func (p *Proxy) Listening() map[string]*os.File {
+func (p *Proxy) ListenerFiles() map[string]*os.File {
 	all := map[string]*os.File{}
 	for _, lis := range p.listeners {
 		if f := handover.Copy(lis.socket.Load()); f != nil {
@@ -99,15 +99,15 @@ func (p *Proxy) Ready(ctx context.Context) {
 	}
 }
 
-// Shut stops accepting clients and closes none.
-func (p *Proxy) Shut() { p.cancelAccept() }
+// StopAccepting stops accepting clients and closes none.
+func (p *Proxy) StopAccepting() { p.cancelAccept() }
 
 // HandOver gives clients to a successor, each as soon as nothing of it is in flight, until none
 // is left that can move or ctx ends. take reports for each client whether the successor has it; if
 // not, the client continues here, as do clients that can never move. It returns nil if the
 // successor takes none any more. The TLS connection of a client stays here, and its content is
 // relayed.
-func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (result Passage) {
+func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (result HandoverResult) {
 	if p.acceptCtx.Err() != nil {
 		p.acceptors.Wait() // so that clients accepted at the last moment are counted
 	}
@@ -125,7 +125,7 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 				if (accepted == nil || !accepted[i]) && p.readopt(c, accepted != nil) == nil {
 					continue
 				}
-				result.Add(Passage{1, time.Since(c.lastServedAt)})
+				result.Add(HandoverResult{1, time.Since(c.lastServedAt)})
 				for _, fd := range c.Files {
 					closeFD(fd)
 				}
@@ -145,14 +145,14 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 	return result
 }
 
-// Passage is what a handover meant to the clients that moved.
-type Passage struct {
+// HandoverResult is what a handover meant to the clients that moved.
+type HandoverResult struct {
 	Clients int
 	Longest time.Duration // the longest time that one of them was not served
 }
 
 // Add counts more clients.
-func (p *Passage) Add(other Passage) {
+func (p *HandoverResult) Add(other HandoverResult) {
 	p.Clients += other.Clients
 	p.Longest = max(p.Longest, other.Longest)
 }
@@ -178,8 +178,8 @@ func (p *Proxy) Scripts() map[string][]string {
 	return all
 }
 
-// Learn adds a predecessor's scripts.
-func (p *Proxy) Learn(scripts map[string][]string) {
+// InheritScripts adds a predecessor's scripts.
+func (p *Proxy) InheritScripts(scripts map[string][]string) {
 	for _, m := range p.masters {
 		for _, body := range scripts[m.name] {
 			m.scripts.add([]byte(body))

@@ -14,19 +14,19 @@ import (
 // Clients move to another node together with the address that they are connected to. Their
 // connections to the master stay behind; the other node creates new ones, as after a failover.
 
-// Form is the version of Client.Form. Both nodes must have the same.
-const Form = snapshotVersion
+// SnapshotVersion is the version of Client.Form. Both nodes must have the same.
+const SnapshotVersion = snapshotVersion
 
 var (
 	errClientLimit = errors.New("limits.max_clients or the limit of open files is reached")
 	errShadowLost  = errors.New("it would miss messages, because its stand-in was lost or is in the middle of a large one")
 )
 
-// Gather takes up to most clients that are connected to one of these addresses off the loops,
+// DetachClientsAt takes up to most clients that are connected to one of these addresses off the loops,
 // each as soon as nothing of it is in flight, until none is left that another node could
 // continue, none has become ready for a while, or ctx ends. They wait until they continue there or, by Adopt, here. Other clients
 // are served meanwhile. Of those that only listen, the ones with a stand-in can move.
-func (p *Proxy) Gather(ctx context.Context, addrs []netip.Addr, limit int, shadows []uint64) (detached []Client) {
+func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit int, shadows []uint64) (detached []Client) {
 	shadowed := make(map[uint64]bool, len(shadows))
 	for _, id := range shadows {
 		shadowed[id] = true
@@ -115,14 +115,14 @@ func (s *session) canDropUpstream() bool {
 	return u == nil || u.shared != nil || len(u.in) == 0 && !u.readPending && (s.pending == nil || s.pending.nothingSent())
 }
 
-// Room returns how many more clients may connect.
-func (p *Proxy) Room() int {
+// FreeClientSlots returns how many more clients may connect.
+func (p *Proxy) FreeClientSlots() int {
 	return int(max(0, min(p.maxClients-p.clients.Load(), p.fds.freeClientSlots())))
 }
 
-// Serves returns, by port, the masters of the listeners on an address whose clients can move
+// MastersByPort returns, by port, the masters of the listeners on an address whose clients can move
 // between nodes.
-func (p *Proxy) Serves(addr netip.Addr) map[uint16]string {
+func (p *Proxy) MastersByPort(addr netip.Addr) map[uint16]string {
 	masters := map[uint16]string{}
 	for _, lis := range p.listeners {
 		if port, ok := lis.portFor(addr); ok {
@@ -157,7 +157,7 @@ func (p *Proxy) listenerAt(to netip.AddrPort, master string) *listener {
 // Receive checks whether a client of another node, connected to this address, can continue
 // here. It continues when goOn is called, once, with its socket and with the bytes that the
 // socket has not sent yet. If goOn returns an error, the socket still belongs to the caller.
-func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *StandIns) (resume func(fd int, unsent []byte) error, err error) {
+func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *ShadowSubscribers) (resume func(fd int, unsent []byte) error, err error) {
 	snap, state, pending, err := decodeSnapshot(snapshot)
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *StandIns) (
 			return errShadowLost
 		}
 		err := errClientLimit
-		if p.Room() > 0 {
+		if p.FreeClientSlots() > 0 {
 			setClientSocketOptions(fd)
 			if p.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession(append([]int{fd}, upstreamFDs...), snap, lis, state, pending) }) {
 				return nil

@@ -20,7 +20,7 @@ var loopback = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 // beside is another node's proxy, which serves the same address.
 func (w *world) beside(changes ...func(*config.Config)) *world {
 	w.t.Helper()
-	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.Listening()}
+	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.ListenerFiles()}
 	cfg := *w.cfg
 	cfg.Listeners = slices.Clone(cfg.Listeners)
 	for _, change := range changes {
@@ -35,17 +35,17 @@ func (w *world) beside(changes ...func(*config.Config)) *world {
 // leave has the clients of the address go on at another node, as far as they can.
 func (w *world) leave(next *world) (went int) {
 	w.t.Helper()
-	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
+	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
 	defer standIns.Close()
 	return w.leaveTo(next, standIns, func() {})
 }
 
 // leaveTo is leave once next has subscribed for them. meanwhile runs while they are nowhere.
-func (w *world) leaveTo(next *world, standIns *StandIns, meanwhile func()) (went int) {
+func (w *world) leaveTo(next *world, standIns *ShadowSubscribers, meanwhile func()) (went int) {
 	w.t.Helper()
 	ctx, stop := context.WithTimeout(w.ctx, time.Second)
 	defer stop()
-	all := w.p.Gather(ctx, loopback, next.p.Room(), standIns.Ready())
+	all := w.p.DetachClientsAt(ctx, loopback, next.p.FreeClientSlots(), standIns.Ready())
 	meanwhile()
 	to := netip.MustParseAddrPort(w.p.Stats().Listeners[0].Address)
 	for _, c := range all {
@@ -224,7 +224,7 @@ func TestMessageArrivesOnTheWay(t *testing.T) {
 	c.cmd("SUBSCRIBE", "ch")
 	c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	next := w.beside()
-	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
+	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
 	defer standIns.Close()
 	w.do(node, "PUBLISH", "ch", large)
 	c.expect(message(large))
@@ -253,13 +253,13 @@ func TestMessageWithoutEnd(t *testing.T) {
 	piece := []byte(strings.Repeat("x", maxBufferedReply))
 	a.Handle("SUBSCRIBE", func(on *redistest.Conn, _ []string) {
 		on.WriteRaw([]byte(array(bulk("subscribe"), bulk("ch"), integer(1)) + "*3\r\n" + bulk("message") + bulk("ch") + "$100000000000\r\n"))
-		for on.Number() != first.Conn && on.Flush() == nil {
+		for on.ID() != first.ConnID && on.Flush() == nil {
 			on.WriteRaw(piece)
 		}
 	})
 	w.cfg.Limits.ClientBuffer, w.cfg.Hold.MaxBytes = 64<<10, 64<<10
 	next := w.beside()
-	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
+	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
 	defer standIns.Close()
 	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
 	for id, i := range standIns.byID {
@@ -274,13 +274,13 @@ func TestSubscriberWithoutAStandIn(t *testing.T) {
 	withoutTLS(t)
 	w, _, _, _ := subscriber(t)
 	next := w.beside()
-	standIns := next.p.StandIn(w.ctx, w.p.Subscribers(loopback))
+	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
 	defer standIns.Close()
-	all := w.p.Gather(w.ctx, loopback, 1, standIns.Ready())
+	all := w.p.DetachClientsAt(w.ctx, loopback, 1, standIns.Ready())
 	if len(all) != 1 {
 		t.Fatalf("%d clients go", len(all))
 	}
-	goOn, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(w.addr), &StandIns{}) // the stand-in was lost on the way
+	goOn, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(w.addr), &ShadowSubscribers{}) // the stand-in was lost on the way
 	must(t, err)
 	if err := goOn(all[0].Files[0], nil); err != errShadowLost {
 		t.Errorf("it goes on: %v", err)
@@ -297,7 +297,7 @@ func TestMessageFromBeforeTheOtherNodeSubscribed(t *testing.T) {
 	w, a, c, first := subscriber(t)
 	late := array(bulk("message"), bulk("ch"), bulk("late"))
 	a.Handle("PING", func(on *redistest.Conn, _ []string) {
-		if on.Number() == first.Conn {
+		if on.ID() == first.ConnID {
 			on.WriteRaw([]byte(late + array(bulk("pong"), bulk(""))))
 			return
 		}
@@ -382,7 +382,7 @@ func TestLargeCommandIsAnsweredFirst(t *testing.T) {
 	w.await(a, "SET")
 	ctx, stop := context.WithTimeout(w.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range w.p.Gather(ctx, loopback, 10, nil) {
+	for _, c := range w.p.DetachClientsAt(ctx, loopback, 10, nil) {
 		t.Errorf("it goes: %s", c.Form)
 	}
 	close(say)
@@ -402,7 +402,7 @@ func TestWhoWouldMissSomethingStays(t *testing.T) {
 	w.blocked(node, 2)
 	ctx, stop := context.WithTimeout(w.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range w.p.Gather(ctx, loopback, 10, nil) {
+	for _, c := range w.p.DetachClientsAt(ctx, loopback, 10, nil) {
 		t.Errorf("a client went: %s", c.Form)
 	}
 	other := w.dial()
@@ -454,7 +454,7 @@ func TestNobodyNoticesThatItWasNotToBe(t *testing.T) {
 		before := rounds.Load()
 		eventually(t, "all to be in the middle of everything", func() bool { return rounds.Load() > before+100 })
 		ctx, cancel := context.WithTimeout(w.ctx, 20*time.Millisecond)
-		for _, c := range w.p.Gather(ctx, loopback, 1000, nil) {
+		for _, c := range w.p.DetachClientsAt(ctx, loopback, 1000, nil) {
 			if err := w.p.Adopt(c); err != nil {
 				t.Error(err)
 			}

@@ -169,9 +169,9 @@ func (r *relay) write(fd int, b []byte) (rest []byte) {
 	return nil
 }
 
-// HangUp ends the relayed clients as if each had closed its side: earlier commands are still
+// CloseRelays ends the relayed clients as if each had closed its side: earlier commands are still
 // answered.
-func (p *Proxy) HangUp() {
+func (p *Proxy) CloseRelays() {
 	p.runOnAllLoops(func(l *loop) {
 		for fd := range l.slots {
 			if r := l.slots[fd].relay; r != nil && !r.clientEOF {

@@ -18,14 +18,17 @@ func TestRelayedClients(t *testing.T) {
 				t.Errorf("clients by the process that has their TLS: %v", via)
 			}
 		},
-		"quits":                      func(w *world, c *client) { c.want(ok, "QUIT"); c.expectEnd() },
-		"closes its side":            func(w *world, c *client) { c.cmd("GET", "k"); c.nc.CloseWrite(); c.expect(bulk("v")); c.expectEnd() },
-		"is gone":                    func(w *world, c *client) { c.cmd("BLPOP", "q", "0"); c.nc.Close() },
-		"resets":                     func(w *world, c *client) { c.reset() },
-		"sends a lot":                func(w *world, c *client) { c.want(ok, "SET", "k", large); c.want(integer(len(large)), "STRLEN", "k") },
-		"reads late":                 func(w *world, c *client) { readsLate(c, large) },
-		"leaves a lot":               func(w *world, c *client) { c.want(ok, "SET", "k", large); c.cmd("GET", "k"); c.reset() },
-		"is on an address that goes": func(w *world, c *client) { w.p.Leave([]netip.Addr{netip.MustParseAddr("127.0.0.1")}); c.expectEnd() },
+		"quits":           func(w *world, c *client) { c.want(ok, "QUIT"); c.expectEnd() },
+		"closes its side": func(w *world, c *client) { c.cmd("GET", "k"); c.nc.CloseWrite(); c.expect(bulk("v")); c.expectEnd() },
+		"is gone":         func(w *world, c *client) { c.cmd("BLPOP", "q", "0"); c.nc.Close() },
+		"resets":          func(w *world, c *client) { c.reset() },
+		"sends a lot":     func(w *world, c *client) { c.want(ok, "SET", "k", large); c.want(integer(len(large)), "STRLEN", "k") },
+		"reads late":      func(w *world, c *client) { readsLate(c, large) },
+		"leaves a lot":    func(w *world, c *client) { c.want(ok, "SET", "k", large); c.cmd("GET", "k"); c.reset() },
+		"is on an address that goes": func(w *world, c *client) {
+			w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+			c.expectEnd()
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			first := newWorld(t, realRedis(t).Addr, overTLS)
@@ -61,7 +64,7 @@ func TestRelayEndsPolitely(t *testing.T) {
 	w := first.succeed()
 	busy.send(line("SET k v") + line("GET k"))
 	busy.expect(ok)
-	first.p.HangUp()
+	first.p.CloseRelays()
 	busy.expect(bulk("v"))
 	busy.expectEnd()
 	idle.expectEnd()

@@ -20,7 +20,7 @@ import (
 func (s *session) receivesMessages() bool { return s.state.Subscribed() || s.state.Monitors() }
 
 // Subscribers returns the forms of the clients that are connected to one of these addresses and
-// can move once another node stands in for them (StandIn). They are served meanwhile.
+// can move once another node stands in for them (StartShadowSubscribers). They are served meanwhile.
 func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 	p.runOnAllLoops(func(l *loop) {
 		for s := range l.allSessions() {
@@ -58,8 +58,8 @@ func (s *session) shadowSnapshot() ([]byte, error) {
 	return json.Marshal(snap)
 }
 
-// StandIns receive messages for clients that are about to come from another node.
-type StandIns struct {
+// ShadowSubscribers receive messages for clients that are about to come from another node.
+type ShadowSubscribers struct {
 	proxy    *Proxy
 	byID     map[uint64]shadowSubscriber // by the client's id
 	deadline time.Time                   // when no client waits any longer for its stand-in; zero: none has come
@@ -70,10 +70,10 @@ type shadowSubscriber struct {
 	sessionFD int // belongs to its session
 }
 
-// StandIn subscribes for clients of another node, and returns when all subscriptions are made, or
+// StartShadowSubscribers subscribes for clients of another node, and returns when all subscriptions are made, or
 // ctx ends.
-func (p *Proxy) StandIn(ctx context.Context, snapshots [][]byte) *StandIns {
-	ss := &StandIns{proxy: p, byID: map[uint64]shadowSubscriber{}}
+func (p *Proxy) StartShadowSubscribers(ctx context.Context, snapshots [][]byte) *ShadowSubscribers {
+	ss := &ShadowSubscribers{proxy: p, byID: map[uint64]shadowSubscriber{}}
 	for _, snapshot := range snapshots {
 		_ = ss.add(snapshot) // a client without a stand-in does not come
 	}
@@ -83,7 +83,7 @@ func (p *Proxy) StandIn(ctx context.Context, snapshots [][]byte) *StandIns {
 	return ss
 }
 
-func (ss *StandIns) add(snapshot []byte) error {
+func (ss *ShadowSubscribers) add(snapshot []byte) error {
 	snap, state, _, err := decodeSnapshot(snapshot)
 	if err != nil || snap.RelayedBy == nil {
 		return errors.Join(err, errNoListener)
@@ -92,7 +92,7 @@ func (ss *StandIns) add(snapshot []byte) error {
 	switch {
 	case lis == nil:
 		return errNoListener
-	case ss.proxy.Room() == 0:
+	case ss.proxy.FreeClientSlots() == 0:
 		return errClientLimit
 	}
 	clientFD, sessionFD, err := socketPair()
@@ -118,7 +118,7 @@ func (shadow shadowSubscriber) findSession(l *loop, id uint64) *session {
 }
 
 // Ready returns the clients for which subscriptions are made.
-func (ss *StandIns) Ready() (ids []uint64) {
+func (ss *ShadowSubscribers) Ready() (ids []uint64) {
 	ss.proxy.runOnAllLoops(func(l *loop) {
 		for id, shadow := range ss.byID {
 			if ss.proxy.loopForClient(id) == l && shadow.findSession(l, id) != nil {
@@ -130,7 +130,7 @@ func (ss *StandIns) Ready() (ids []uint64) {
 }
 
 // Close ends those whose clients have not come.
-func (ss *StandIns) Close() {
+func (ss *ShadowSubscribers) Close() {
 	for _, shadow := range ss.byID {
 		closeFD(shadow.clientFD) // the session ends like any whose client has gone
 	}
@@ -138,7 +138,7 @@ func (ss *StandIns) Close() {
 
 // takeOver gives the client what its stand-in has: its state, the messages and the connection to
 // the master, whose descriptor is returned.
-func (ss *StandIns) takeOver(snap *sessionSnapshot) (state *command.State, upstreamFDs []int) {
+func (ss *ShadowSubscribers) takeOver(snap *sessionSnapshot) (state *command.State, upstreamFDs []int) {
 	shadow, ok := ss.byID[snap.ID]
 	if !ok {
 		return nil, nil
@@ -165,7 +165,7 @@ const partialMessageTimeout = 400 * time.Millisecond
 // detach takes a stand-in off its loop and returns what it has heard. The Client is empty if the
 // stand-in has ended, or is still in the middle of a message at the end of partialMessageTimeout, or of one that is
 // too large to be kept for a client.
-func (ss *StandIns) detach(shadow shadowSubscriber, id uint64) (c Client, messages []byte) {
+func (ss *ShadowSubscribers) detach(shadow shadowSubscriber, id uint64) (c Client, messages []byte) {
 	if ss.deadline.IsZero() {
 		ss.deadline = time.Now().Add(partialMessageTimeout)
 	}

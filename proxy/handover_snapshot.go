@@ -143,7 +143,7 @@ func (s *session) isQuiescent() bool {
 	case s.upstream.shared != nil:
 		return s.pending == nil
 	}
-	return s.upstream.isQuiescent() && !s.state.Running()
+	return s.upstream.isQuiescent() && !s.state.ExecInProgress()
 }
 
 // isQuiescent is the same for a session's own upstream.
@@ -158,7 +158,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.clientRefs.redirectID,
 		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy,
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
-		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Who() == nil,
+		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.attempts, s.pin.remaining, s.pin.remainingReason
 	if !s.wait.since.IsZero() {
@@ -213,7 +213,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 
 // usesProxyLogin reports whether the session's connection has holdfast's login. That may differ between
 // two processes, so no other client gets a connection that has come along.
-func (s *session) usesProxyLogin() bool { return s.state.Who() == nil && !s.isAnonymous() }
+func (s *session) usesProxyLogin() bool { return s.state.Identity() == nil && !s.isAnonymous() }
 
 // writeLocation returns it for a session that has the upstream up now.
 func (st *sendState) writeLocation(current *upstream) writeLocation {
@@ -397,7 +397,7 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	if snap.WriteLocation >= wroteOnOther {
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: snap.WriteTarget.toView(s.backend.view)}, snap.WriteLocation == wroteOnBoth
 	}
-	if s.phase == phaseIdle && (s.pending != nil || s.state.Listens()) {
+	if s.phase == phaseIdle && (s.pending != nil || s.state.ReceivesPushes()) {
 		l.hold.requestUpstream(s)
 	}
 	if l.replies.sendSyntheticReplies(s) {

@@ -61,7 +61,7 @@ func TestSuccessorKnowsThatAWriteWentToAFormerMaster(t *testing.T) {
 func TestWriteThatArrivesDuringAFenceIsConfirmed(t *testing.T) {
 	withoutTLS(t)
 	node := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-	w := newWorld(t, node.Addr, acknowledged(config.ByAll, patience), longFence)
+	w := newWorld(t, node.Addr, acknowledged(config.AckAll, patience), longFence)
 	c := w.dial()
 	defer c.close()
 	c.cmd("BLPOP", "q", "0")
@@ -180,7 +180,7 @@ func TestQueuedKillTravels(t *testing.T) {
 func TestUpstreamThatCannotBeWatchedIsLost(t *testing.T) {
 	withoutTLS(t)
 	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	a.Handle("INCR", redistest.InTurn(redistest.Hang, redistest.Raw(integer(2))))
+	a.Handle("INCR", redistest.Sequence(redistest.Hang, redistest.Raw(integer(2))))
 	c := w.dial()
 	defer c.close()
 	c.cmd("INCR", "k")

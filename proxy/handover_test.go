@@ -16,7 +16,7 @@ import (
 func (w *world) succeed(changes ...func(*config.Config)) *world {
 	w.t.Helper()
 	next := w.beside(changes...)
-	w.p.Shut()
+	w.p.StopAccepting()
 	w.p.HandOver(w.ctx, next.take)
 	if !secured && w.p.Stats().Relays == 0 { // with nobody left it ends, and takes its spare connections along
 		w.conserved()
@@ -145,7 +145,7 @@ func TestClientsGoOnWithASuccessor(t *testing.T) {
 // handOverAll is succeed for a client that cannot go before it has gone on.
 func (w *world) handOverAll(one, other *client, after func(c, other *client)) {
 	next := w.beside()
-	w.p.Shut()
+	w.p.StopAccepting()
 	var over sync.WaitGroup
 	over.Go(func() { w.p.HandOver(w.ctx, next.take) })
 	after(one, other)

@@ -215,7 +215,7 @@ func (l *holdManager) waitTimeout(s *session) time.Duration {
 // attachOrIdle continues to look for an upstream, unless the command that needed it has
 // expired.
 func (l *holdManager) attachOrIdle(s *session) {
-	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.Listens() {
+	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.ReceivesPushes() {
 		l.tryAttach(s)
 		return
 	}
@@ -256,15 +256,15 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 	if p := s.pending; p != nil {
 		for i := p.head; i < len(p.entries); i++ {
 			switch e := &p.entries[i]; e.kind {
-			case command.Answer:
+			case command.LocalReply:
 			case command.Poison:
 				s.recordAborted(e.kind, false)
-				e.kind = command.Answer
-			case command.Prove, command.Own:
+				e.kind = command.LocalReply
+			case command.VerifyRole, command.Internal:
 				p.sentOff = len(p.log)
 			default:
 				s.recordAborted(e.kind, e.arg != 0)
-				e.kind, e.arg = command.Answer, uint16(reply)
+				e.kind, e.arg = command.LocalReply, uint16(reply)
 			}
 		}
 	}

@@ -103,7 +103,7 @@ func (l *holdManager) dialShared(s *session) {
 		return
 	}
 	req := dialRequest{pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
-	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForMany(k.db, s.membership.targetKey == nil))
+	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, s.membership.targetKey == nil))
 	pool.dialing = true
 	l.enqueueDial(req)
 }
@@ -251,7 +251,7 @@ func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
 	if s.isAnonymous() && !s.listener.tunnel {
 		s.setLoginRequired(res.loginRequired)
 	}
-	if s.state.Forgets() && !l.replies.send(s, []byte(pushInvalidateAll)) {
+	if s.state.TakeInvalidation() && !l.replies.send(s, []byte(pushInvalidateAll)) {
 		return
 	}
 	if len(res.messages) > 0 {

@@ -37,7 +37,7 @@ func (pr *priorityReconnect) add() {
 
 // hasReconnectPriority reports whether the session belongs to the vanguard.
 func (s *session) hasReconnectPriority() bool {
-	if s.state.Listens() {
+	if s.state.ReceivesPushes() {
 		return true
 	}
 	p := s.pending

@@ -59,7 +59,7 @@ func TestAccountOfAFailoverIsTakenAtItsEnd(t *testing.T) {
 	unsure.cmd("SET", "k", "x")
 	w.await(a, "SET k x")
 	l := w.p.loops[0]
-	carried := func() []Carried { return w.p.Stats().Masters[0].Carried }
+	carried := func() []FailoverReport { return w.p.Stats().Masters[0].Carried }
 	entered, done := make(chan struct{}), make(chan struct{})
 	l.post(func(l *loop) {
 		close(entered)

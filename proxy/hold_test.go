@@ -73,7 +73,7 @@ func TestPreparationAtAHungMasterIsAbandoned(t *testing.T) {
 		cfg.Failover.FenceTimeout = config.Duration(10 * patience)
 		cfg.Listeners[0].Mode = config.Dedicated
 	})
-	a.Silence(true)
+	a.SetSilent(true)
 	var clients []*client
 	for range maxConcurrentDials + 10 {
 		c := w.dial()

@@ -84,9 +84,9 @@ func do(c *redistest.Conn, act byte) {
 	case len(acts):
 		c.WriteRaw([]byte("-ERR Protocol error: invalid bulk length\r\n"))
 		_ = c.Flush()
-		c.Cut()
+		c.Close()
 	case len(acts) + 1:
-		c.Cut()
+		c.Close()
 	case len(acts) + 2:
 		c.Reset()
 	case len(acts) + 3:
@@ -167,7 +167,7 @@ func newHostileWorld(t testing.TB) *hostileWorld {
 			n.Handle(name, redistest.OK)
 		}
 		n.Handle("CLIENT SETNAME", redistest.OK)
-		n.Overhear(w.overhear)
+		n.OnRead(w.overhear)
 		nodes = append(nodes, n)
 	}
 	w.world = newWorld(t, nodes[0].Addr(), func(cfg *config.Config) {

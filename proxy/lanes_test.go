@@ -104,7 +104,7 @@ func TestTurnEndsWhenOthersWait(t *testing.T) {
 	scripts := w.shut(a, "EVAL", redistest.OK)
 	a.Handle("GET", redistest.Hang)
 	all := w.together(maxScriptUpstreams, func(int) string { return line("EVAL x 0") })
-	eventually(t, "all turns to be taken", func() bool { return a.Count("EVAL") == maxScriptUpstreams })
+	eventually(t, "all turns to be taken", func() bool { return a.CountCommands("EVAL") == maxScriptUpstreams })
 	late := w.dial()
 	late.cmd("EVAL", "x", "0")
 	eventually(t, "a client that waits for its turn", func() (waits bool) {
@@ -120,5 +120,5 @@ func TestTurnEndsWhenOthersWait(t *testing.T) {
 	scripts.open()
 	late.expect(ok)
 	a.Handle("GET", redistest.OK)
-	a.Cut()
+	a.CloseConns()
 }

@@ -26,7 +26,7 @@ func TestClientsOfAnAddressThatGoesAreEnded(t *testing.T) {
 	goes.want(pong, "PING")
 	listens.cmd("SUBSCRIBE", "ch")
 	listens.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	w.p.Leave([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
+	w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
 	goes.expectEnd()
 	listens.expectEnd()
 	stays.want(pong, "PING")
@@ -67,7 +67,7 @@ func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
 		return bytes
 	}
 	eventually(t, "the node takes no more", func() bool { return stuck() > 0 })
-	w.p.Leave([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+	w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if n := stuck(); n > 0 {
 		t.Errorf("%d bytes are still to be sent", n)
 	}

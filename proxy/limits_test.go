@@ -109,7 +109,7 @@ func TestHeldBytesAreThoseOfTheLargest(t *testing.T) {
 		large = append(large, ask(60_000))
 	}
 	w.fence()
-	a.Cut()
+	a.CloseConns()
 	eventually(t, "some to be refused", func() bool { return w.counters().Refused["hold_bytes"] == 2 })
 	b.Handle("GET", redistest.Raw(bulk("v")))
 	w.move(b.Addr())
@@ -135,7 +135,7 @@ func TestHoldOfNothingIsNoBoundForAConnection(t *testing.T) {
 	c := w.dial()
 	c.want(pong, "PING")
 	gate := make(chan struct{})
-	a.Handle("HELLO", redistest.InTurn(func(c *redistest.Conn, args []string) {
+	a.Handle("HELLO", redistest.Sequence(func(c *redistest.Conn, args []string) {
 		select {
 		case <-gate:
 		case <-c.Done():
@@ -234,7 +234,7 @@ func TestRESP3FramesPassAsTheyAre(t *testing.T) {
 	for i, f := range frames {
 		handlers[i] = redistest.Raw(pushed + f + pushed)
 	}
-	a.Handle("BLPOP", redistest.InTurn(handlers...))
+	a.Handle("BLPOP", redistest.Sequence(handlers...))
 	c := w.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3")
 	c.send(strings.Repeat(line("BLPOP l 0"), len(frames)))
@@ -267,9 +267,9 @@ func TestLoopsShareTheClients(t *testing.T) {
 // TestWithoutAMasterClientsWait: from the start on there has been none.
 func TestWithoutAMasterClientsWait(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
-	node.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	node.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	scripted := redistest.NewScriptedSentinel(t)
-	scripted.Change(func(st *redistest.SentinelState) {
+	scripted.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: node.Addr(), Epoch: 1, Quorum: 1}
 	})
 	w := watch(t, []string{scripted.Addr()}, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
@@ -278,7 +278,7 @@ func TestWithoutAMasterClientsWait(t *testing.T) {
 	if !strings.HasPrefix(got, "-MASTERDOWN no master for \"mymaster\" after waiting ") {
 		t.Errorf("%q", got)
 	}
-	node.Change(func(st *redistest.NodeState) { st.Role = "master" })
+	node.Update(func(st *redistest.NodeState) { st.Role = "master" })
 	w.believe("serving", (*sentinel.View).Serving)
 	c.want(ok, "SET", "k", "v")
 }

@@ -51,7 +51,7 @@ func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *
 // replicas cannot ask a master how far its clients have seen the data, so there they must accept
 // data of any age.
 func readsReplicas(cfg config.Listener) bool {
-	if cfg.Role == config.ByReplicas {
+	if cfg.Role == config.RoleReplica {
 		return cfg.Mode == config.Shared && cfg.Consistency == config.Eventual
 	}
 	return cfg.Reads == config.FromReplicas
@@ -70,7 +70,7 @@ func isVirtual(address string, instances []config.VIP) bool {
 // none.
 func (lis *listener) upstreamLogin() config.Login {
 	if lis.cfg.Trust || lis.cfg.Password != "" {
-		return config.Renewed(lis.redisLogin)
+		return config.CurrentLogin(lis.redisLogin)
 	}
 	return config.Login{}
 }

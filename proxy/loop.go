@@ -142,7 +142,7 @@ func newLoop(p *Proxy) (*loop, error) {
 	}
 	for _, lis := range p.listeners {
 		l.traffic = append(l.traffic, &trafficCounters{})
-		if lis.cfg.Acknowledge != config.ByMaster || lis.cfg.MaxUnreplicated > 0 {
+		if lis.cfg.Acknowledge != config.AckMaster || lis.cfg.MaxUnreplicated > 0 {
 			backend := l.backends[lis.master.index]
 			backend.ackTrackers = append(backend.ackTrackers, &ackTracker{listener: lis, backend: backend, replicationState: replicationState{view: backend.view, linkedReplicas: -1}})
 		}

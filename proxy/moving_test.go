@@ -57,7 +57,7 @@ func TestGoRedisMovesByItself(t *testing.T) {
 	if w.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
 		t.Skip("this server does not take the name of a library")
 	}
-	next := &world{t: t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.Listening()}
+	next := &world{t: t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.ListenerFiles()}
 	next.run(w.cfg)
 	next.serving(w.master())
 	options := &redis.Options{Addr: w.addr, TLSConfig: spoken(), MaxRetries: -1, PoolSize: 8}

@@ -47,7 +47,7 @@ func TestAnswerOfAnOvertakenMasterIsNoAcknowledgement(t *testing.T) {
 				cfg.Failover.Release = release
 				cfg.Failover.FenceTimeout = config.Duration(patience)
 			})
-			b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+			b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("LPUSH", redistest.Raw(queued))
 			say, exec, large := slow(a, "INCR", integer(1)), slow(a, "EXEC", array(ok)), slow(a, "LPOP", bulk(strings.Repeat("x", 2*maxBufferedReply)))
 			var clients []*client
@@ -81,7 +81,7 @@ func TestAnswerOfAnOvertakenMasterIsNoAcknowledgement(t *testing.T) {
 			tx.expectPrefix("-UNCERTAIN the master answered")
 			big.expectPrefix("-UNCERTAIN the master answered")
 			big.expect(pong)
-			b.Change(func(st *redistest.NodeState) { st.Role = "master" })
+			b.Update(func(st *redistest.NodeState) { st.Role = "master" })
 			w.move(b.Addr())
 			for _, c := range clients {
 				c.want(ok, "SET", "k", "4")
@@ -93,7 +93,7 @@ func TestAnswerOfAnOvertakenMasterIsNoAcknowledgement(t *testing.T) {
 // TestOvertakenTransactionThatReads has acknowledged nothing.
 func TestOvertakenTransactionThatReads(t *testing.T) {
 	w, a, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	say := slow(a, "EXEC", array(bulk("v")))
 	c := w.dial()
 	c.send(lines("MULTI", "GET k", "EXEC"))
@@ -107,7 +107,7 @@ func TestOvertakenTransactionThatReads(t *testing.T) {
 // TestWaitInVainIsNoWrite: who has taken nothing from an overtaken master has lost nothing.
 func TestWaitInVainIsNoWrite(t *testing.T) {
 	a, b := redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
-	b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("COMMAND", redistest.Raw(array(array(bulk("blpop"), integer(-3), array("+write\r\n", "+blocking\r\n"), integer(1), integer(1), integer(1)))))
 	say := slow(a, "BLPOP", "*-1\r\n")
 	w := newWorld(t, a.Addr(), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
@@ -123,7 +123,7 @@ func TestWaitInVainIsNoWrite(t *testing.T) {
 // masterAndReplica are two nodes, of which the master queues every LPUSH.
 func masterAndReplica(t *testing.T) (w *world, a, b *redistest.ScriptedNode) {
 	w, a, b = twoNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("LPUSH", redistest.Raw(queued))
 	return w, a, b
 }
@@ -187,7 +187,7 @@ func TestOvertakenTransactionThatSubscribes(t *testing.T) {
 	w.overtake(b.Addr())
 	close(exec)
 	c.expectPrefix("-UNCERTAIN the master answered")
-	b.Change(func(st *redistest.NodeState) { st.Role = "master" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "master" })
 	w.move(b.Addr())
 	c.want(array(bulk("pong"), bulk("")), "PING")
 }
@@ -212,10 +212,10 @@ func TestOvertakenTransactionWithALargeReply(t *testing.T) {
 	})
 	close(ends)
 	c.expectPrefix("-UNCERTAIN the master answered")
-	b.Change(func(st *redistest.NodeState) { st.Role = "master" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "master" })
 	w.move(b.Addr())
 	c.want(ok, "SET", "k", "v")
-	if n := b.Count("MULTI"); n > 0 {
+	if n := b.CountCommands("MULTI"); n > 0 {
 		t.Error("the transaction was begun again")
 	}
 }

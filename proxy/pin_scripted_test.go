@@ -31,8 +31,8 @@ func (w *world) travelsApart(c *client, why command.Pin) {
 func (w *world) secondAlone(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
 	w.t.Helper()
 	second, on := make(chan int, 1), make(chan struct{})
-	n.Handle(args[0], redistest.InTurn(first, func(c *redistest.Conn, _ []string) {
-		second <- c.Number()
+	n.Handle(args[0], redistest.Sequence(first, func(c *redistest.Conn, _ []string) {
+		second <- c.ID()
 		select {
 		case <-on:
 			c.WriteString("OK")
@@ -62,7 +62,7 @@ func connsOf(n *redistest.ScriptedNode, name string) map[int]bool {
 	conns := map[int]bool{}
 	for _, cmd := range n.Commands() {
 		if cmd.Args[0] == name {
-			conns[cmd.Conn] = true
+			conns[cmd.ConnID] = true
 		}
 	}
 	return conns
@@ -73,7 +73,7 @@ func connsOf(n *redistest.ScriptedNode, name string) map[int]bool {
 func TestPinRetry(t *testing.T) {
 	onlyShared(t)
 	w, a, _ := twoNodes(t)
-	c := w.secondAlone(a, redistest.Cut, "GET", "k")
+	c := w.secondAlone(a, redistest.Disconnect, "GET", "k")
 	w.travelsApart(c, command.PinRetry)
 	if st := w.counters(); st.UpstreamsLost != 1 || st.Resent != 1 {
 		t.Errorf("%d upstreams were lost and %d commands sent again", st.UpstreamsLost, st.Resent)

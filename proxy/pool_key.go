@@ -21,7 +21,7 @@ func sessionKey(s *session) poolKey {
 	}
 	login := s.listener.upstreamLogin()
 	k := poolKey{user: login.Username, pass: string(login.Password), certLogin: s.listener.usesCertLogin(), proto: 2, db: s.state.DB()}
-	if identity := s.state.Who(); identity != nil {
+	if identity := s.state.Identity(); identity != nil {
 		k.user, k.pass, k.isClientLogin, k.certLogin = identity.User, identity.Pass, true, false
 	}
 	if s.state.RESP3() {

@@ -95,7 +95,7 @@ func (l *placement) enqueueInternal(s *session, cmd []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
-	s.pending.push(pendingEntry{kind: command.Own}, cmd)
+	s.pending.push(pendingEntry{kind: command.Internal}, cmd)
 }
 
 // releaseAsSpare keeps an upstream that a session no longer needs.

@@ -93,12 +93,12 @@ type master struct {
 
 	mu           sync.Mutex // guards what follows
 	trouble      attachTrouble
-	failovers    []Carried // the last ten, oldest first
+	failovers    []FailoverReport // the last ten, oldest first
 	replicaReads map[string]*replicaReadCounters
 }
 
 // route returns what is known about a command.
-func (m *master) route(cmd []byte) command.Route { return m.commandTable.Load().Of(cmd) }
+func (m *master) route(cmd []byte) command.Route { return m.commandTable.Load().Lookup(cmd) }
 
 // isRead reports whether a command only reads.
 func (m *master) isRead(cmd []byte) bool { return m.route(cmd).Reads }
@@ -128,8 +128,8 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	byName := map[string]*master{}
 	for _, lc := range cfg.Listeners {
 		var tracker viewSource = group.Tracker(lc.Master)
-		if lc.Role == config.ByReplicas {
-			tracker = group.Deputy(lc)
+		if lc.Role == config.RoleReplica {
+			tracker = group.ReplicaSelector(lc)
 		}
 		m := byName[tracker.Name()]
 		if m == nil {
@@ -138,7 +138,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 			p.masters = append(p.masters, m)
 		}
 		lis := newListener(p, lc, cfg.LoginFor(lc), m)
-		lis.index, lis.registerAddress = len(p.listeners), group.Occupy
+		lis.index, lis.registerAddress = len(p.listeners), group.AddListenAddress
 		lis.virtual = isVirtual(lc.Address, cfg.VIP)
 		var err error
 		if lis.tls, err = newTLSAcceptor(lc.TLS, p.tlsLimits); err != nil {

@@ -125,7 +125,7 @@ func TestReadAtFrozenReplicaExpires(t *testing.T) {
 			must(t, w.c.Nodes[1].Freeze())
 			a.cmd("GET", "k")
 			eventually(t, "the read to be sent", func() bool { return w.p.Clients()[0].State == "active" })
-			w.sentinel.Change(func(st *redistest.SentinelState) { st.Masters[masterName].Replicas[0].Flags = "s_down,slave" })
+			w.sentinel.Update(func(st *redistest.SentinelState) { st.Masters[masterName].Replicas[0].Flags = "s_down,slave" })
 			a.expectPrefix("-MASTERDOWN no replica ")
 		})
 	}

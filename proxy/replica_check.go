@@ -13,12 +13,12 @@ import (
 // checkReplica returns an error if the order is for a replica that must not be read from. talk is
 // nil if holdfast cannot ask on the connection itself: it is a tunnel, or has no login yet.
 func (req *dialRequest) checkReplica(conn *node.Conn) error {
-	if req.replica == nil && req.backend.master.role != config.ByReplicas {
+	if req.replica == nil && req.backend.master.role != config.RoleReplica {
 		return nil
 	}
 	var info map[string]string
 	if conn != nil {
-		replies, err := conn.AskAll([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
+		replies, err := conn.Pipeline([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
 		if err != nil {
 			return err
 		}
@@ -35,11 +35,11 @@ func (req *dialRequest) checkReplica(conn *node.Conn) error {
 // isUncheckedReplica reports whether u leads to a replica that nobody could check, because neither holdfast
 // nor the client had a login. After the client's login it is replaced by one that is checked.
 func (u *upstream) isUncheckedReplica() bool {
-	return !u.roleVerified && u.backend.master.role == config.ByReplicas
+	return !u.roleVerified && u.backend.master.role == config.RoleReplica
 }
 
 // awaitsReplica reports whether a client awaits replies from a replica. One that no longer serves
 // may never answer, so the commands then wait for the next one, within hold.max_wait.
 func (s *session) awaitsReplica() bool {
-	return s.backend.master.role == config.ByReplicas && s.pending != nil && !s.midReply()
+	return s.backend.master.role == config.RoleReplica && s.pending != nil && !s.midReply()
 }

@@ -11,13 +11,13 @@ import (
 
 // replicaListeners are the listeners whose clients replicas answer.
 var replicaListeners = map[string]func(*config.Listener){
-	"shared":    func(l *config.Listener) { l.Role, l.Mode = config.ByReplicas, config.Shared },
-	"dedicated": func(l *config.Listener) { l.Role, l.Mode = config.ByReplicas, config.Dedicated },
+	"shared":    func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Shared },
+	"dedicated": func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Dedicated },
 	"spread": func(l *config.Listener) {
-		l.Role, l.Mode, l.Consistency = config.ByReplicas, config.Shared, config.Eventual
+		l.Role, l.Mode, l.Consistency = config.RoleReplica, config.Shared, config.Eventual
 	},
 	"tunnel": func(l *config.Listener) {
-		l.Role, l.Mode, l.TLS = config.ByReplicas, config.Tunnel, config.ServerTLS{}
+		l.Role, l.Mode, l.TLS = config.RoleReplica, config.Tunnel, config.ServerTLS{}
 	},
 	"session": func(l *config.Listener) { l.Reads, l.Mode = config.FromReplicas, config.Shared },
 	"eventual": func(l *config.Listener) {
@@ -43,7 +43,7 @@ func newReplicaWorld(t *testing.T, kind string, o redistest.Options, changes ...
 		eventually(t, "the replica to have the key", func() bool { return w.do(n, "EXISTS", "k") == int64(1) })
 	}
 	w.follow(c.Nodes[0], c.Nodes[1:]...)
-	if w.cfg.Listeners[0].Role == config.ByReplicas {
+	if w.cfg.Listeners[0].Role == config.RoleReplica {
 		w.deputy(c, func(*redistest.Node) bool { return true })
 	}
 	return w
@@ -120,7 +120,7 @@ func restartEmpty(t *testing.T, kinds ...string) {
 			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
 			a := w.answeredByReplica()
 			w.refuseCopies()
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.Empty))
+			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
 			defer w.c.Nodes[1].Kill()
 			w.readOn(a)
 			if kind == "shared" || kind == "eventual" {
@@ -150,7 +150,7 @@ func TestEmptyReplicaIsFoundWithEitherLogin(t *testing.T) {
 				return n > 0 || name == "client"
 			})
 			w.refuseCopies()
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.Empty))
+			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
 			defer w.c.Nodes[1].Kill()
 			for end := time.Now().Add(3 * maxBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 				b := w.dial()
@@ -172,7 +172,7 @@ func TestReplicaOfAnotherMasterAnswersNobody(t *testing.T) {
 			a := w.answeredByReplica()
 			follow(t, w.c.Nodes[1], other.Addr)
 			if kind != "eventual" {
-				eventually(t, "no replica to serve", func() bool { return !w.group.Deputy(w.cfg.Listeners[0]).View().Serving() })
+				eventually(t, "no replica to serve", func() bool { return !w.group.ReplicaSelector(w.cfg.Listeners[0]).View().Serving() })
 			}
 			w.readOn(a)
 		})
@@ -211,7 +211,7 @@ func TestLoadingReplicaIsReplaced(t *testing.T) {
 			loading := w.deputy(w.c, func(*redistest.Node) bool { return true })
 			w.beginCopy(loading)
 			a.want(bulk("v"), "GET", "k")
-			if v := w.group.Deputy(w.cfg.Listeners[0]).View(); v.Master == loading.Addr {
+			if v := w.group.ReplicaSelector(w.cfg.Listeners[0]).View(); v.Master == loading.Addr {
 				t.Errorf("the loading replica serves: %+v", v)
 			}
 		})
@@ -227,7 +227,7 @@ func TestStaleReplicaKeepsServing(t *testing.T) {
 			w.c.Nodes[0].Kill()
 			eventually(t, "the master to be missed", func() bool { return !w.tracker.View().Serving() })
 			a.want(bulk("v"), "GET", "k")
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.Keep))
+			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.KeepData))
 			defer w.c.Nodes[1].Kill()
 			eventually(t, "the replica to answer", func() bool { return w.get(a) == bulk("v") })
 		})

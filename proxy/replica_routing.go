@@ -139,9 +139,9 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 			return readBatch{}, 0
 		}
 		cmd := buf[at : at+k]
-		r := table.Swift(resp.Name(cmd))
+		r := table.FastPathRoute(resp.Name(cmd))
 		if r == nil {
-			route := table.Of(cmd)
+			route := table.Lookup(cmd)
 			r = &route
 		}
 		isFcall := r.Turns && !r.Roams && s.backend.fcalls.mayUseReplica(cmd, l.now)
@@ -213,13 +213,13 @@ func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 		r.eligible = false
 	}
 	for _, replica := range backend.view.Replicas() {
-		if !replica.Fit(&k.listener.cfg) || replica.Address == backend.view.Master && backend.master.role == config.ByTheMaster {
+		if !replica.Fit(&k.listener.cfg) || replica.Address == backend.view.Master && backend.master.role == config.RoleMaster {
 			continue
 		}
 		r := pool.findConn(replica.Address)
 		if r == nil {
 			r = &replicaConn{addr: replica.Address, allowStale: k.listener.cfg.Consistency == config.Eventual, counters: backend.master.replicaReadCounters(replica.Address)}
-			r.preferred = slices.ContainsFunc(k.listener.cfg.Prefer, func(p config.Place) bool { return p.Holds(replica.Address) })
+			r.preferred = slices.ContainsFunc(k.listener.cfg.Prefer, func(p config.AddressPattern) bool { return p.Matches(replica.Address) })
 			pool.conns = append(pool.conns, r)
 		}
 		r.eligible = true
@@ -264,7 +264,7 @@ func (l *replicaRouter) queryMasterOffset(s *session) {
 		return
 	}
 	for _, e := range p.entries[p.head:] {
-		if e.kind != command.Select && e.kind != command.Own { // others write, read, or let the master tell what others write
+		if e.kind != command.Select && e.kind != command.Internal { // others write, read, or let the master tell what others write
 			s.readPos.replPosition = unknownPosition
 		}
 	}
@@ -344,7 +344,7 @@ func (l *replicaRouter) retryHeld(s *session) {
 func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
 	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
-	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForMany(k.db, true))
+	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, true))
 	r.dialing = true
 	l.hold.enqueueDial(req)
 }
@@ -365,7 +365,7 @@ func (l *replicaRouter) onDialed(req dialRequest, res dialResult) {
 	}
 	if res.err != nil {
 		r.nextDialAt = l.now.Add(maxBackoff)
-		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.Bare(res.err).Error()).
+		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(res.err).Error()).
 			Msg("cannot read from a replica")
 		return
 	}

@@ -31,7 +31,7 @@ func newReading(t testing.TB, c *redistest.Cluster, changes ...func(*config.Conf
 // follow has the Sentinel name a master's replicas.
 func (w *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
 	w.t.Helper()
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		m.Replicas = nil
 		for _, n := range replicas {
@@ -96,7 +96,7 @@ func TestReadsAfterAMessage(t *testing.T) {
 	eventually(t, "a replica to answer", func() bool { a.want(bulk("0"), "GET", "k"); n, _ := w.readAt(); return n > 0 })
 	a.cmd("SUBSCRIBE", "ch")
 	a.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	link.Delay(time.Second)
+	link.SetDelay(time.Second)
 	b.want(ok, "SET", "k", "1")
 	b.want(integer(1), "PUBLISH", "ch", "k has changed")
 	a.expect(array(bulk("message"), bulk("ch"), bulk("k has changed")))
@@ -258,7 +258,7 @@ func TestReplicaThatLaggedOnceIsReadFromAgain(t *testing.T) {
 func TestReplicasThatAreNeverPromoted(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	w := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].SkipPriority0 = true })
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas[0].Fields = map[string]string{"slave-priority": "0"}
 	})
 	eventually(t, "its priority to be known", func() bool {
@@ -278,7 +278,7 @@ func TestReplicasThatAreNeverPromoted(t *testing.T) {
 // TestFunctionsThatOnlyReadGoToReplicas, and all others to the master, even if a replica would
 // execute them, and if what only read before has been replaced.
 func TestFunctionsThatOnlyReadGoToReplicas(t *testing.T) {
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 1})
 			w := newReading(t, c)

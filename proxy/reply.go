@@ -27,7 +27,7 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 		}
 		return false
 	case streamNone:
-		if s.state.Running() && (u.scanner.Type() != '>' || !isMessage(frame)) {
+		if s.state.ExecInProgress() && (u.scanner.Type() != '>' || !isMessage(frame)) {
 			return s.processExtraExecReply(frame)
 		}
 		if isPush, deliver := u.handlePush(frame); isPush {
@@ -44,7 +44,7 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 		return l.handleEarlyReply(u, typ, frame)
 	}
 	e := p.currentEntry()
-	if s.auth.access == accessNeedsLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Own {
+	if s.auth.access == accessNeedsLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Internal {
 		s.setLoginRequired(false) // the password has been removed, or the client has logged in
 	}
 	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // as long as the transaction that an EXEC ends is known
@@ -95,7 +95,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 	if u.handleMissingReply(e, frame) {
 		return false
 	}
-	if e.kind == command.Own {
+	if e.kind == command.Internal {
 		l.processInternalReply(u, e, typ, frame)
 		return false
 	}
@@ -114,7 +114,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 	}
 	rewritten, stale := l.local.rewriteReply(u, e, frame), u.isStaleWriteReply(s, frame)
 	switch e.kind {
-	case command.Replies:
+	case command.ClientReply:
 		if typ != '-' {
 			return u.applyReplyMode(replyMode(e.arg))
 		}
@@ -122,15 +122,15 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 		u.applyNullExec(e, typ)
 		return false
 	case command.Poison:
-		e.kind = command.Answer
+		e.kind = command.LocalReply
 		return false
-	case command.Prove:
+	case command.VerifyRole:
 		u.applyRoleCheck(typ, frame)
 		return false
 	case command.Subscribe, command.Unsubscribe:
 		p.confirmationsLeft = 0 // these were handled before; this is an error
 	case command.Exec:
-		if u.applyExec(typ, frame); s.state.Running() {
+		if u.applyExec(typ, frame); s.state.ExecInProgress() {
 			return u.beginExtraExecReplies(e)
 		}
 	case command.Auth, command.Hello, command.Reset:
@@ -143,7 +143,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 		}
 	}
 	if e.kind != command.Client {
-		s.state.UseUp()
+		s.state.ConsumeCaching()
 	}
 	if stale || e.flags&flagWaitBarrier != 0 && typ != '-' {
 		p.currentEntry().markStale(p.currentCommand())
@@ -174,7 +174,7 @@ func (u *upstream) applySuccess(e *pendingEntry) {
 func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
 	s, flags := u.session, e.flags
 	if e.arg != 0 && typ == '-' {
-		s.ensureState().Lose()
+		s.ensureState().MarkUnknown()
 		u.setState(upstreamRejected)
 	}
 	if flags&flagOrderCheck != 0 {
@@ -198,7 +198,7 @@ func (u *upstream) applyExec(typ byte, frame []byte) {
 	if s.state == nil || !aborted && (typ == '-' || !s.state.InMulti()) {
 		return
 	}
-	if reason := s.state.Lasts(); !aborted && reason != command.PinNone {
+	if reason := s.state.PinAfterExec(); !aborted && reason != command.PinNone {
 		s.pinPermanently(reason)
 	}
 	s.state.Execute(frame, s.backend.master.scripts.observe)
@@ -220,9 +220,9 @@ func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
 func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 	e := s.pending.currentEntry()
 	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
-	s.state.Ran(frame, s.backend.master.scripts.observe)
+	s.state.ApplyResult(frame, s.backend.master.scripts.observe)
 	switch {
-	case s.state.Running():
+	case s.state.ExecInProgress():
 	case e.arg != 0:
 		e.markStale(nil)
 	default:
@@ -243,7 +243,7 @@ func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	m, e, cmd := u.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
 	switch {
 	case e.kind == command.Exec:
-		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.Holds(m.isRead)
+		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.AllQueued(m.isRead)
 	case e.kind == command.Multi || e.kind.Resendable(cmd):
 		return false
 	case frame[0] == '-' && !m.allowsCustomErrors(e, cmd):
@@ -271,7 +271,7 @@ func (e *pendingEntry) markStale(cmd []byte) {
 	if e.kind == command.Wait {
 		reply = zeroWaitReply(cmd)
 	}
-	e.kind, e.arg = command.Answer, uint16(reply)
+	e.kind, e.arg = command.LocalReply, uint16(reply)
 }
 
 // applyStateChange applies an accepted command to the state of the connection.
@@ -287,7 +287,7 @@ func (u *upstream) applyStateChange(k command.Kind) {
 		if len(cmd) > 0 {
 			state.Accept(k, cmd)
 		} else {
-			state.AcceptUnseen(k)
+			state.AcceptOversized(k)
 		}
 		if k == command.Client && !s.hasPlainState() {
 			s.setPin(command.PinClient)
@@ -357,7 +357,7 @@ func (u *upstream) rejectRole(reason string) {
 // applyNullExec handles the answer to the DISCARD that was sent in place of an EXEC.
 func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
 	s := u.session
-	e.kind, e.arg = command.Answer, uint16(replyNullExec)
+	e.kind, e.arg = command.LocalReply, uint16(replyNullExec)
 	if typ == '-' {
 		e.arg = uint16(replyExecWithoutMulti) // the WATCH stays lost
 		return

@@ -128,6 +128,6 @@ func (l *replyHandler) sendRoleCheck(s *session) {
 	}
 	s.in.stall()
 	s.pending = l.buffers.getPending()
-	s.pending.push(pendingEntry{kind: command.Prove, flags: flagBlocksPipeline}, command.Encode("HELLO", proto))
+	s.pending.push(pendingEntry{kind: command.VerifyRole, flags: flagBlocksPipeline}, command.Encode("HELLO", proto))
 	l.upstreams.flush(s)
 }

@@ -16,18 +16,18 @@ import (
 // needsNoInspection reports whether the reply to a command needs no inspection.
 func (m *master) needsNoInspection(cmd []byte) bool {
 	r := m.route(cmd)
-	return !r.Scans && !r.TellsRole
+	return !r.UsesCursor && !r.ReportsRole
 }
 
 // isRepeatable reports whether a command may run again on another node.
 func (m *master) isRepeatable(cmd []byte) bool {
 	r := m.route(cmd)
-	return r.Reads || r.TellsRole
+	return r.Reads || r.ReportsRole
 }
 
 // needsInspection reports whether the reply to the first entry needs inspection.
 func (s *session) needsInspection(e *pendingEntry) bool {
-	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.Holds(s.backend.master.needsNoInspection)
+	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.AllQueued(s.backend.master.needsNoInspection)
 }
 
 // markForInspection finds the entries that need inspection among those of another process.
@@ -44,7 +44,7 @@ func (p *pendingQueue) markForInspection(m *master) {
 // although the client's listener is a master's.
 func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 	switch name := resp.Name(cmd); {
-	case m.role != config.ByTheMaster:
+	case m.role != config.RoleMaster:
 	case command.Is(name, "info"):
 		return bytes.Contains(reply, []byte("\r\nrole:slave\r\n"))
 	case command.Is(name, "role"):
@@ -62,7 +62,7 @@ func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
 	if e.kind != command.Exec {
 		return m.replyReportsReplica(s.pending.currentCommand(), frame)
 	}
-	for cmd, result := range s.state.Results(frame) {
+	for cmd, result := range s.state.ExecResults(frame) {
 		if m.replyReportsReplica(cmd, result) {
 			return true
 		}
@@ -74,8 +74,8 @@ func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
 // possible, the client is closed when it leaves the upstream.
 func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 	s := u.session
-	if s.wait.attempts >= maxRefusals || !s.state.Holds(u.backend.master.isRepeatable) {
-		s.ensureState().Lose()
+	if s.wait.attempts >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
+		s.ensureState().MarkUnknown()
 	}
 	if !u.roleVerified && s.pending.currentEntry().kind == command.Hello {
 		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with its login, the next handshake can ask for the role
@@ -97,8 +97,8 @@ func (u *upstream) inspectLargeReply(part []byte) bool {
 		return !m.replyReportsReplica(s.pending.currentCommand(), part)
 	}
 	valid := true
-	s.state.Holds(func(cmd []byte) bool {
-		valid = !m.replyReportsReplica(cmd, part) && (!m.route(cmd).Scans || m.cursors.recordUninspected(parseScan(cmd), serverTag(u.view)))
+	s.state.AllQueued(func(cmd []byte) bool {
+		valid = !m.replyReportsReplica(cmd, part) && (!m.route(cmd).UsesCursor || m.cursors.recordUninspected(parseScan(cmd), serverTag(u.view)))
 		return valid
 	})
 	if !valid {
@@ -110,7 +110,7 @@ func (u *upstream) inspectLargeReply(part []byte) bool {
 
 // rewriteLargeReplyHead is rewriteCursor for the reply to the first entry, whatever its command.
 func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
-	if p := u.session.pending; p.currentEntry().inspect && u.backend.master.route(p.currentCommand()).Scans {
+	if p := u.session.pending; p.currentEntry().inspect && u.backend.master.route(p.currentCommand()).UsesCursor {
 		return u.rewriteCursor(p.currentCommand(), part)
 	}
 	return nil, 0
@@ -119,7 +119,7 @@ func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
 // rewriteScanReply returns the reply to a plain command with the cursor that the client gets; nil if the
 // reply needs no change.
 func (u *upstream) rewriteScanReply(cmd, reply []byte) []byte {
-	if !u.backend.master.route(cmd).Scans {
+	if !u.backend.master.route(cmd).UsesCursor {
 		return nil
 	}
 	if head, n := u.rewriteCursor(cmd, reply); n > 0 {

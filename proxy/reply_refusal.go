@@ -84,7 +84,7 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 		return true
 	}
 	refusal := classifyRefusal(frame)
-	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.ByReplicas || backend.master.allowsCustomErrors(e, s.pending.currentCommand()) {
+	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.RoleReplica || backend.master.allowsCustomErrors(e, s.pending.currentCommand()) {
 		return false
 	}
 	if refusal == refusalNoReplicas && backend.master.tracker.View().Serving() {
@@ -119,7 +119,7 @@ func (u *upstream) processReplyAfterRefusal(frame []byte) {
 	p, m := u.session.pending, u.backend.master
 	e, cmd := p.currentEntry(), p.currentCommand()
 	failed := len(frame) > 0 && frame[0] == '-'
-	retry := e.kind == command.Own || e.kind == command.Prove || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.isRepeatable(cmd) ||
+	retry := e.kind == command.Internal || e.kind == command.VerifyRole || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.isRepeatable(cmd) ||
 		failed && (!m.allowsCustomErrors(e, cmd) || p.inTransaction(u.session.state.InMulti())) ||
 		bytes.HasPrefix(frame, []byte("+QUEUED"))
 	retry = retry && (len(cmd) > 0 || e.flags&flagLarge != 0) // otherwise no bytes are left to be sent
@@ -129,7 +129,7 @@ func (u *upstream) processReplyAfterRefusal(frame []byte) {
 	case e.kind == command.Exec:
 		e.flags &^= flagRetry // the transaction ran: resettle settles all of it
 	default:
-		e.kind, e.arg = command.Answer, uint16(replyUncertain)
+		e.kind, e.arg = command.LocalReply, uint16(replyUncertain)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestRefusedWriteIsSentAgain(t *testing.T) {
 			w, a, b := twoNodes(t)
 			c := w.dial()
 			c.want(ok, "SET", "k", "1")
-			a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+			a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("SET", redistest.Error(refusal))
 			c.cmd("SET", "k", "2")
 			c.cmd("SET", "k", "3")
@@ -46,7 +46,7 @@ func TestAnsweredByAReplicaAfterItsRefusal(t *testing.T) {
 	w, a, b := twoNodes(t)
 	c := w.dial()
 	c.want(ok, "SET", "k", "1")
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(lines("SET k 2", "INCR n", "GET k", "ECHO x", "SET k 3"))
 	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	w.move(b.Addr())
@@ -107,7 +107,7 @@ func TestModuleThatSpeaksLikeAReplica(t *testing.T) {
 	const text = "READONLY You can't write against a read only replica."
 	a.Handle("M.DO", redistest.Error(text))
 	w.dial().want("-"+text+"\r\n", "M.DO", "it")
-	if n := a.Count("M.DO"); n != 1 {
+	if n := a.CountCommands("M.DO"); n != 1 {
 		t.Errorf("it was sent %d times", n)
 	}
 }
@@ -240,13 +240,13 @@ func TestReplyThatNobodyAskedFor(t *testing.T) {
 // on a direct connection, and nobody else.
 func TestMasterThatKeepsDroppingConnections(t *testing.T) {
 	w, a, _ := twoNodes(t)
-	a.Handle("GET", redistest.Cut)
+	a.Handle("GET", redistest.Disconnect)
 	c, other := w.dial(), w.dial()
 	other.want(pong, "PING")
 	c.send(lines("GET k", "PING"))
 	c.expectEnd()
 	other.want(pong, "PING")
-	if n := a.Count("GET"); n > 2 {
+	if n := a.CountCommands("GET"); n > 2 {
 		t.Errorf("it was sent %d times", n)
 	}
 }
@@ -255,7 +255,7 @@ func TestNodeThatIsNoMasterGetsNothing(t *testing.T) {
 	w, _, b := twoNodes(t)
 	c := w.dial()
 	c.want(ok, "SET", "k", "1")
-	b.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	w.name(b.Addr())
 	w.believe("naming it without serving", func(v *sentinel.View) bool { return v.Master == b.Addr() && !v.Serving() })
 	c.send(line("SET k 2"))
@@ -263,7 +263,7 @@ func TestNodeThatIsNoMasterGetsNothing(t *testing.T) {
 	if got := heard(b); len(got) > 0 {
 		t.Errorf("a replica received %q", got)
 	}
-	b.Change(func(st *redistest.NodeState) { st.Role = "master" })
+	b.Update(func(st *redistest.NodeState) { st.Role = "master" })
 	c.expect(ok)
 }
 
@@ -272,12 +272,12 @@ func TestRoleIsProvedOnceTheClientHasLoggedIn(t *testing.T) {
 		t.Run(login, func(t *testing.T) {
 			a, b := redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
 			for _, n := range []*redistest.ScriptedNode{a, b} {
-				n.Require("", "secret")
+				n.RequireAuth("", "secret")
 			}
 			w := newWorld(t, a.Addr())
 			w.nodes = append(w.nodes, a, b)
 			w.believe("serving without a proof", func(v *sentinel.View) bool { return v.Serving() && !v.Proven })
-			a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+			a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			c := w.dial()
 			c.send(line(login) + line("SET k 1"))
 			eventually(t, "the denial", func() bool { return w.counters().RoleDenied > 0 })

@@ -117,7 +117,7 @@ func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
 	if s.state.InMulti() && s.upstream != nil {
 		// Redis aborts a transaction if it refuses one of its commands. The node does not know
 		// about this refusal, so the next connection is told.
-		s.state.Shed(command.Replica)
+		s.state.RecordRejected(command.Replica)
 		s.upstream.setState(upstreamDraining)
 	}
 	if s.pending == nil {
@@ -125,5 +125,5 @@ func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
 		l.sendLocalReply(s, string(r.encode(s, l.now)))
 		return
 	}
-	s.pending.push(pendingEntry{kind: command.Answer, arg: uint16(r)}, nil)
+	s.pending.push(pendingEntry{kind: command.LocalReply, arg: uint16(r)}, nil)
 }

@@ -84,7 +84,7 @@ func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []by
 	if s.in.scanner.Inline() {
 		return false
 	}
-	r := t.Swift(resp.Name(frame))
+	r := t.FastPathRoute(resp.Name(frame))
 	if r == nil || r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
 		return false
 	}
@@ -263,7 +263,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 		return false // SCRIPT DEBUG must be the only command in flight, and holdfast's own would be another
 	case k == command.Plain:
 		l.enqueue(s, k, frame)
-		s.pending.last().inspect = r.Scans || r.TellsRole
+		s.pending.last().inspect = r.UsesCursor || r.ReportsRole
 	case !l.handleSpecial(s, k, frame):
 		return false
 	}
@@ -341,8 +341,8 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 		if frame, blocksPipeline = l.local.resolveClientIDs(s, frame); frame == nil {
 			return false
 		}
-		if s.backend.master.role == config.ByReplicas {
-			frame = command.Unredirected(frame)
+		if s.backend.master.role == config.RoleReplica {
+			frame = command.WithoutRedirect(frame)
 		}
 	}
 	l.enqueueSpecial(s, k, frame, blocksPipeline)
@@ -355,7 +355,7 @@ func (l *requestHandler) enqueueSpecial(s *session, k command.Kind, frame []byte
 	if l.enqueue(s, k, frame); blocksPipeline {
 		s.pending.last().flags |= flagBlocksPipeline
 	}
-	if s.state.Listens() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
+	if s.state.ReceivesPushes() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
 		l.placement.enqueueInternal(s, cmdPing) // see unanswered
 	}
 	if k == command.Client && s.sharedState() != nil {

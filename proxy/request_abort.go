@@ -57,14 +57,14 @@ func (in *clientInput) abortContinues(serving bool) bool {
 // may change the connection in a way that its kind does not tell.
 func (s *session) recordAborted(k command.Kind, mayChangeState bool) {
 	_, queued := s.state.Queued()
-	stateful := mayChangeState || k.Governs() || k == command.Exec && queued
+	stateful := mayChangeState || k.AffectsLaterCommands() || k == command.Exec && queued
 	if k == command.Select && s.in.abort.reply == replyBusy {
 		stateful = false // Redis itself has refused it, and SCRIPT KILL may follow
 	}
 	if s.state.InMulti() && s.upstream != nil {
 		s.upstream.setState(upstreamDraining) // the transaction stays open there
 	}
-	s.state.Shed(k)
+	s.state.RecordRejected(k)
 	s.in.abort.record(k, stateful, s.out.replyMode == replyModeOn)
 }
 

@@ -10,7 +10,7 @@ import (
 func (w *world) rest(within time.Duration) error {
 	ctx, cancel := context.WithTimeout(w.ctx, within)
 	defer cancel()
-	return w.p.Rest(ctx, masterName)
+	return w.p.WaitIdle(ctx, masterName)
 }
 
 // TestRest: what waits for an answer is under way; what only waits for somebody
@@ -23,7 +23,7 @@ func TestRest(t *testing.T) {
 	if err := w.rest(patience); err != nil {
 		t.Errorf("with nobody busy: %v", err)
 	}
-	if err := w.p.Rest(w.ctx, "another"); err != nil {
+	if err := w.p.WaitIdle(w.ctx, "another"); err != nil {
 		t.Errorf("of a master that is none: %v", err)
 	}
 	a.send(line("BLPOP queue 0"))

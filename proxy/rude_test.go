@@ -24,11 +24,11 @@ func everyListener(cfg *config.Config) {
 		func(l *config.Listener) { l.Acknowledge = 1 },
 		func(l *config.Listener) { l.Acknowledge, l.Mode = 2, config.Dedicated },
 		func(l *config.Listener) { l.Acknowledge, l.AcknowledgeWithout = 2, config.Continue },
-		func(l *config.Listener) { l.Acknowledge, l.Reads = config.ByAll, config.FromReplicas },
+		func(l *config.Listener) { l.Acknowledge, l.Reads = config.AckAll, config.FromReplicas },
 		func(l *config.Listener) { l.MaxUnreplicated = soon },
 		func(l *config.Listener) { l.Reads, l.Consistency = config.FromReplicas, config.Eventual },
-		func(l *config.Listener) { l.Role = config.ByReplicas },
-		func(l *config.Listener) { l.Role, l.Consistency = config.ByReplicas, config.Eventual },
+		func(l *config.Listener) { l.Role = config.RoleReplica },
+		func(l *config.Listener) { l.Role, l.Consistency = config.RoleReplica, config.Eventual },
 	} {
 		l := cfg.Listeners[0]
 		l.Reads, l.AcknowledgeTimeout = config.DefaultListener().Reads, soon

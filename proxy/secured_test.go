@@ -62,7 +62,7 @@ func towards(t testing.TB) config.ClientTLS { return trusting(t, certificates())
 // trusting is how to speak to servers of an authority.
 func trusting(t testing.TB, a *pki.Authority) config.ClientTLS {
 	t.Helper()
-	to, err := a.Trusting()
+	to, err := a.ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}

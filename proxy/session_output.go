@@ -14,7 +14,7 @@ type clientOutput struct {
 	buf                 []byte              // what the client's socket did not take; with TLS, records
 	unconfirmed         *unconfirmedReplies // withheld until replicas have confirmed a write; nil: nothing
 	needsAck            bool                // the reply that was just settled must be withheld
-	replyEffect         command.Yield       // and what it means to the client
+	replyEffect         command.WriteResult // and what it means to the client
 	replyMode           replyMode           // which replies the client wants (CLIENT REPLY)
 	writeClosed         bool                // the client receives nothing more; what it has sent is still executed
 	failoverNotified    bool                // the client was told that a failover has begun, and not yet that it is over

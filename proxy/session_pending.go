@@ -84,15 +84,15 @@ func (p *pendingQueue) blocksPipeline() bool {
 		return false
 	}
 	i := len(p.entries) - 1
-	for i >= p.head && p.entries[i].kind == command.Own {
+	for i >= p.head && p.entries[i].kind == command.Internal {
 		i--
 	}
-	return i >= p.head && p.entries[i].kind != command.Answer && p.entries[i].flags&flagBlocksPipeline != 0
+	return i >= p.head && p.entries[i].kind != command.LocalReply && p.entries[i].flags&flagBlocksPipeline != 0
 }
 
 // hasOnlyInternal reports whether only holdfast's own commands are outstanding.
 func (p *pendingQueue) hasOnlyInternal() bool {
-	return p != nil && !slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool { return e.kind != command.Own })
+	return p != nil && !slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool { return e.kind != command.Internal })
 }
 
 // unsent returns what is to be written to the upstream.
@@ -195,7 +195,7 @@ func (p *pendingQueue) firstClientCommand() []byte {
 	off := p.currentOff
 	for _, e := range p.entries[p.current:] {
 		switch {
-		case e.kind == command.Own || e.kind == command.Prove:
+		case e.kind == command.Internal || e.kind == command.VerifyRole:
 			off += int(e.size)
 		case e.flags&flagLarge != 0:
 			return nil
@@ -220,14 +220,14 @@ func (p *pendingQueue) pop() {
 
 // headIsSynthetic reports whether the first entry is an answer of holdfast's own that can be given now.
 func (p *pendingQueue) headIsSynthetic() bool {
-	return p.head < len(p.entries) && p.head == p.current && p.entries[p.head].kind == command.Answer
+	return p.head < len(p.entries) && p.head == p.current && p.entries[p.head].kind == command.LocalReply
 }
 
 // numClientCommands returns how many commands of the client are not settled.
 func (p *pendingQueue) numClientCommands() int {
 	n := 0
 	for _, e := range p.entries[p.head:] {
-		if e.kind != command.Prove && e.kind != command.Own {
+		if e.kind != command.VerifyRole && e.kind != command.Internal {
 			n++
 		}
 	}
@@ -248,7 +248,7 @@ func (p *pendingQueue) markForRetry() {
 			p.tx = txClosed
 		}
 		p.currentOff += int(e.size)
-		if p.current++; p.current == len(p.entries) || p.entries[p.current].kind != command.Answer {
+		if p.current++; p.current == len(p.entries) || p.entries[p.current].kind != command.LocalReply {
 			return
 		}
 	}
@@ -279,7 +279,7 @@ func (p *pendingQueue) markSent(n int) { p.sentOff += n }
 func (p *pendingQueue) markSentShared(n int) (started int) {
 	p.sentOff += n
 	for ; p.firstUnsent < len(p.entries) && p.firstUnsentOff < p.sentOff; p.firstUnsent++ {
-		if p.entries[p.firstUnsent].kind != command.Answer {
+		if p.entries[p.firstUnsent].kind != command.LocalReply {
 			started++
 		}
 		p.firstUnsentOff += int(p.entries[p.firstUnsent].size)
@@ -329,7 +329,7 @@ func (p *pendingQueue) markUnsent(n int) {
 		return
 	}
 	for _, e := range p.entries[p.head:] {
-		if e.flags&flagLarge != 0 || e.size == 0 && e.kind != command.Answer {
+		if e.flags&flagLarge != 0 || e.size == 0 && e.kind != command.LocalReply {
 			return
 		}
 	}

@@ -71,7 +71,7 @@ func TestPendingSetAsideLeavesTheOrderAsItIs(t *testing.T) {
 
 func TestPendingSetAsidePassesOverAnswersOfOurs(t *testing.T) {
 	p := pend("one")
-	p.push(pendingEntry{kind: command.Answer}, nil)
+	p.push(pendingEntry{kind: command.LocalReply}, nil)
 	p.push(pendingEntry{kind: command.Plain}, []byte("two"))
 	p.markSent(p.logSize())
 	p.markForRetry()
@@ -142,8 +142,8 @@ func TestPendingDropsAPartOfACommand(t *testing.T) {
 
 func TestPendingDueCountsNothingOfOurs(t *testing.T) {
 	p := pend("one", "two")
-	p.push(pendingEntry{kind: command.Prove}, []byte("hello"))
-	p.push(pendingEntry{kind: command.Answer}, nil)
+	p.push(pendingEntry{kind: command.VerifyRole}, []byte("hello"))
+	p.push(pendingEntry{kind: command.LocalReply}, nil)
 	if p.numClientCommands() != 3 {
 		t.Fatalf("%d commands of the client's are due, not 3", p.numClientCommands())
 	}
@@ -206,7 +206,7 @@ func (n *naive) forget() {
 
 func (n *naive) due() (due int) {
 	for _, e := range n.q {
-		if e.kind != command.Prove {
+		if e.kind != command.VerifyRole {
 			due++
 		}
 	}
@@ -229,17 +229,17 @@ func TestPendingDoesWhatTheNaiveOneDoes(t *testing.T) {
 }
 
 // replied says whether a reply of the server's can belong to such a command.
-func replied(k command.Kind) bool { return k != command.Answer }
+func replied(k command.Kind) bool { return k != command.LocalReply }
 
 func pendingStep(r *rand.Rand, p *pendingQueue, n *naive, step int) string {
 	last := len(n.q) - 1
 	large := last >= 0 && n.q[last].flag&flagLarge != 0
 	switch op := r.IntN(12); {
 	case op < 4:
-		kinds := []command.Kind{command.Plain, command.Plain, command.Plain, command.Select, command.Answer, command.Prove}
+		kinds := []command.Kind{command.Plain, command.Plain, command.Plain, command.Select, command.LocalReply, command.VerifyRole}
 		e := pendingEntry{kind: kinds[r.IntN(len(kinds))]}
 		cmd := bytes.Repeat([]byte{'a' + byte(step%26)}, 1+r.IntN(40))
-		if e.kind == command.Answer {
+		if e.kind == command.LocalReply {
 			cmd = nil
 		}
 		if e.kind == command.Plain && r.IntN(6) == 0 {
@@ -295,7 +295,7 @@ func pendingDiff(p *pendingQueue, n *naive) string {
 		return fmt.Sprintf("%d due, not %d", p.numClientCommands(), n.due())
 	case (p.currentEntry() == nil) != (n.pair == len(n.q)):
 		return fmt.Sprintf("waiting %v with %d of %d set aside", p.currentEntry(), n.pair, len(n.q))
-	case p.headIsSynthetic() != (len(n.q) > 0 && n.pair == 0 && n.q[0].kind == command.Answer):
+	case p.headIsSynthetic() != (len(n.q) > 0 && n.pair == 0 && n.q[0].kind == command.LocalReply):
 		return fmt.Sprintf("ours %v", p.headIsSynthetic())
 	case p.currentEntry() == nil:
 		return ""

@@ -52,7 +52,7 @@ func TestPinnedNow(t *testing.T) {
 		clients = append(clients, c)
 	}
 	now(map[string]int{"client": 2, "transaction": 1, "watch": 1})
-	if why, n := w.counters().ForGood(); why != "client" || n != 2 {
+	if why, n := w.counters().PermanentPins(); why != "client" || n != 2 {
 		t.Errorf("%d for good by %q", n, why)
 	}
 	clients[0].want(ok, "CLIENT", "NO-EVICT", "off")

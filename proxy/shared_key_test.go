@@ -99,7 +99,7 @@ func TestRedisDecidesOfEachDatabase(t *testing.T) {
 		c.expect(ok)
 		c.want(ok, "SET", "k", fmt.Sprint(i))
 	}
-	if got := a.Count("SELECT"); got != len(all)+1 {
+	if got := a.CountCommands("SELECT"); got != len(all)+1 {
 		t.Errorf("%d SELECTs of %d clients", got, len(all))
 	}
 	if st, pins := w.p.Stats(), w.pins(); st.Upstreams > 3 || len(pins) > 0 {

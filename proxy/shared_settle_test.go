@@ -59,8 +59,8 @@ func TestEachClientIsSettledByItsOwnRule(t *testing.T) {
 			all := w.together(24, says)
 			eventually(t, "all to be under way", func() bool { return w.counters().Accepted >= 1+6*(1+1+3+4) && !w.unsent() })
 			if end == "cut" {
-				a.Handle("GET", redistest.Cut)
-				a.Cut()
+				a.Handle("GET", redistest.Disconnect)
+				a.CloseConns()
 			}
 			w.move(b.Addr())
 			first.expect(bulk("value of first"))
@@ -235,7 +235,7 @@ func TestManyBehindARefusal(t *testing.T) {
 		c.send([...]string{lines(fmt.Sprintf("SET k%d %d", i, i)), lines(fmt.Sprint("GET k", i-1)), lines(fmt.Sprint("INCR n", i)), lines("PING", fmt.Sprintf("SET k%d %d", i, i), "ECHO x")}[i%4])
 	}
 	eventually(t, "all to be under way", func() bool { return w.counters().Accepted >= 1+30+14 && !w.unsent() })
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	slow.open()
 	first.expect(bulk("slow"))
 	w.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
@@ -274,7 +274,7 @@ func TestNonsenseOnASharedUpstream(t *testing.T) {
 	for _, nonsense := range []string{"HTTP/1.1 400 Bad Request\r\n\r\n", "$5\r\nabcdefgh\r\n", "*2\r\n$1\r\na\r\nxyz\r\n"} {
 		t.Run(strings.TrimSpace(nonsense[:3]), func(t *testing.T) {
 			w, a, _ := twoNodes(t)
-			slow := w.shut(a, "GET", redistest.InTurn(redistest.Raw(nonsense), redistest.Raw("$2\r\nok\r\n")))
+			slow := w.shut(a, "GET", redistest.Sequence(redistest.Raw(nonsense), redistest.Raw("$2\r\nok\r\n")))
 			first := w.dial()
 			first.send(line("GET first"))
 			w.await(a, "GET")
@@ -302,7 +302,7 @@ func TestPushOnASharedUpstream(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			w, a, _ := twoNodes(t)
 			pushed := push(bulk("invalidate"), array(bulk(strings.Repeat("p", size))))
-			a.Handle("GET", redistest.InTurn(redistest.Raw(pushed+bulk("v")), redistest.Raw(bulk("v"))))
+			a.Handle("GET", redistest.Sequence(redistest.Raw(pushed+bulk("v")), redistest.Raw(bulk("v"))))
 			c, d := w.dial(), w.dial()
 			c.wantPrefix("%7\r\n", "HELLO", "3")
 			d.wantPrefix("%7\r\n", "HELLO", "3")
@@ -322,7 +322,7 @@ func TestPushOnASharedUpstream(t *testing.T) {
 func TestStrayRepliesBeforeOrBehind(t *testing.T) {
 	onlyShared(t)
 	w, a, _ := twoNodes(t)
-	a.Handle("GET", redistest.InTurn(redistest.Raw(bulk("mine")+bulk("nobody's")), redistest.Raw(bulk("again"))))
+	a.Handle("GET", redistest.Sequence(redistest.Raw(bulk("mine")+bulk("nobody's")), redistest.Raw(bulk("again"))))
 	c := w.dial()
 	d := w.dial()
 	d.want(pong, "PING")

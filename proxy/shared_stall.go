@@ -216,7 +216,7 @@ func (p *pendingQueue) canResendAll(m *master) bool {
 		cmd := p.log[at : at+int(e.size)]
 		at += len(cmd)
 		switch {
-		case e.kind == command.Answer, e.kind == command.Own, e.kind.Resendable(cmd):
+		case e.kind == command.LocalReply, e.kind == command.Internal, e.kind.Resendable(cmd):
 			return false
 		}
 		route := m.route(cmd)

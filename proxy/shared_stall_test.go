@@ -38,7 +38,7 @@ func TestNobodyWaitsBehindAStranger(t *testing.T) {
 	for i := range 12 {
 		c := w.dial()
 		c.send(line("GET k"))
-		eventually(t, "the command to arrive", func() bool { return a.Count("GET") == i+1 })
+		eventually(t, "the command to arrive", func() bool { return a.CountCommands("GET") == i+1 })
 		waiting = append(waiting, c)
 		w.stalledAre(i + 1)
 		quick.want(ok, "SET", "k", fmt.Sprint(i))
@@ -97,7 +97,7 @@ func TestWhoStandsBehindAStrangersCommandGoesOn(t *testing.T) {
 	slow.open()
 	culprit.expect(bulk("slow"), bulk("mine"))
 	writer.expect(bulk("1"), ok, bulk("2"))
-	if n := a.Count("SET"); n != 1 {
+	if n := a.CountCommands("SET"); n != 1 {
 		t.Errorf("SET was sent %d times", n)
 	}
 	for i, c := range all {

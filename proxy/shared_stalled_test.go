@@ -138,7 +138,7 @@ func (w *world) eachOnce(n *redistest.ScriptedNode, all []*client, value string)
 			w.t.Errorf("k%d is %q and %d bytes long", i, cropped(got), len(got))
 		}
 	}
-	if got := n.Count("SET"); got != len(all) {
+	if got := n.CountCommands("SET"); got != len(all) {
 		w.t.Errorf("the node received %d commands, not %d", got, len(all))
 	}
 }

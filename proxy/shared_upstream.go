@@ -299,7 +299,7 @@ func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 // reply that is not settled swiftly changes that.
 func (u *upstream) canUseFastPath(s *session) bool {
 	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
-		s.listener.cfg.Acknowledge == config.ByMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.hasRetries()
+		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.hasRetries()
 }
 
 // completeFastPath settles the reply to a plain command with nothing of ours behind it.
@@ -316,7 +316,7 @@ func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
 	if p.current >= len(p.entries) {
 		return false
 	}
-	if e := &p.entries[p.current]; e.kind != command.Plain || e.inspect || p.headOff+int(e.size) > p.sentOff || p.current+1 < len(p.entries) && p.entries[p.current+1].kind == command.Answer {
+	if e := &p.entries[p.current]; e.kind != command.Plain || e.inspect || p.headOff+int(e.size) > p.sentOff || p.current+1 < len(p.entries) && p.entries[p.current+1].kind == command.LocalReply {
 		return false
 	}
 	p.pop()

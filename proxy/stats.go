@@ -186,9 +186,9 @@ type ListenerStats struct {
 	TLS     *TLS   `json:"tls,omitempty"`   // missing without TLS
 	Traffic
 
-	MaxWait            float64         `json:"max_wait"`            // seconds that a command of its clients waits at most
-	Acknowledge        config.Replicas `json:"acknowledge"`         // who must have a write before its client gets the reply
-	AcknowledgeWithout config.Without  `json:"acknowledge_without"` // what becomes of writes while the master has too few replicas
+	MaxWait            float64               `json:"max_wait"`            // seconds that a command of its clients waits at most
+	Acknowledge        config.Replicas       `json:"acknowledge"`         // who must have a write before its client gets the reply
+	AcknowledgeWithout config.ShortagePolicy `json:"acknowledge_without"` // what becomes of writes while the master has too few replicas
 }
 
 // TLS describes a listener's certificate and its failed handshakes.
@@ -201,14 +201,14 @@ type TLS struct {
 
 // MasterStats is what the data path knows about a master, in addition to its View.
 type MasterStats struct {
-	Name    string    `json:"name"`
-	Clients int       `json:"clients"`           // connected
-	Waiting int       `json:"waiting"`           // clients that wait for a connection to the master
-	Trouble string    `json:"trouble,omitempty"` // why the last attempt to connect clients failed
-	Barred  bool      `json:"barred"`            // for that reason no new client is served
-	MaxWait float64   `json:"max_wait"`          // seconds that a command waits at most, unless its listener has its own max_wait
-	Carried []Carried `json:"carried"`           // the last ten failovers, oldest first
-	Reads   []Reads   `json:"reads"`             // from replicas (listeners[].reads), by address
+	Name    string             `json:"name"`
+	Clients int                `json:"clients"`           // connected
+	Waiting int                `json:"waiting"`           // clients that wait for a connection to the master
+	Trouble string             `json:"trouble,omitempty"` // why the last attempt to connect clients failed
+	Barred  bool               `json:"barred"`            // for that reason no new client is served
+	MaxWait float64            `json:"max_wait"`          // seconds that a command waits at most, unless its listener has its own max_wait
+	Carried []FailoverReport   `json:"carried"`           // the last ten failovers, oldest first
+	Reads   []ReplicaReadStats `json:"reads"`             // from replicas (listeners[].reads), by address
 	Counters
 }
 
@@ -286,8 +286,8 @@ func (p *Proxy) counters(m *master) Counters {
 	for _, l := range p.loops {
 		c.addFrom(&l.backends[m.index].counters)
 		if latency := l.backends[m.index].publishedLatency.Load(); latency != nil {
-			c.Whole.Join(latency.total)
-			c.Node.Join(latency.node)
+			c.Whole.Merge(latency.total)
+			c.Node.Merge(latency.node)
 		}
 	}
 	completed := c.Answered + c.Cut + c.HandedOver
@@ -325,7 +325,7 @@ func (c *Counters) addFrom(from *backendCounters) {
 	c.Resent += from.get(statResent)
 	c.BytesIn += from.get(statBytesIn)
 	c.BytesOut += from.get(statBytesOut)
-	c.Held.Join(from.holdDurations.Counts())
+	c.Held.Merge(from.holdDurations.Counts())
 	c.UpstreamsOpened += from.get(statUpstreamsOpened)
 	c.UpstreamsLost += from.get(statUpstreamsLost)
 	c.AttachFailed += from.get(statAttachFailed)
@@ -334,10 +334,10 @@ func (c *Counters) addFrom(from *backendCounters) {
 	c.Unexpected += from.get(statUnexpectedReplies)
 }
 
-// ForGood returns how many clients keep their own upstream for good, and the most frequent
+// PermanentPins returns how many clients keep their own upstream for good, and the most frequent
 // reason: they have changed their connection with CLIENT, or used commands of the server that
 // holdfast does not know.
-func (c Counters) ForGood() (reason string, n int) {
+func (c Counters) PermanentPins() (reason string, n int) {
 	for _, p := range []command.Pin{command.PinClient, command.PinUnknown} {
 		if count := c.Pinned[p.String()]; count > n {
 			reason, n = p.String(), count
@@ -346,21 +346,21 @@ func (c Counters) ForGood() (reason string, n int) {
 	return reason, n
 }
 
-// Reads counts what clients have read from one replica.
-type Reads struct {
+// ReplicaReadStats counts what clients have read from one replica.
+type ReplicaReadStats struct {
 	Address  string `json:"address"`
 	Answered uint64 `json:"answered"`
 	TooOld   uint64 `json:"too_old"` // discarded, and asked of the master
 }
 
 // replicaReadStats returns the counts sorted by address.
-func (m *master) replicaReadStats() []Reads {
+func (m *master) replicaReadStats() []ReplicaReadStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := []Reads{}
+	all := []ReplicaReadStats{}
 	for _, addr := range slices.Sorted(maps.Keys(m.replicaReads)) {
 		c := m.replicaReads[addr]
-		all = append(all, Reads{Address: addr, Answered: c.answered.Load(), TooOld: c.tooOld.Load()})
+		all = append(all, ReplicaReadStats{Address: addr, Answered: c.answered.Load(), TooOld: c.tooOld.Load()})
 	}
 	return all
 }

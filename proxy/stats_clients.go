@@ -134,7 +134,7 @@ func clientStateName(s *session) string {
 		return "active"
 	case s.state.InMulti():
 		return "transaction"
-	case s.state.Listens():
+	case s.state.ReceivesPushes():
 		return "listening"
 	}
 	return "idle"
@@ -146,7 +146,7 @@ func commandDisplayName(t *command.Table, cmd []byte) string {
 	if len(cmd) == 0 {
 		return ""
 	}
-	if name := resp.Name(cmd); t.Knows(name) {
+	if name := resp.Name(cmd); t.IsCommandName(name) {
 		return strings.ToUpper(string(name))
 	}
 	return "(unknown)"

@@ -79,8 +79,8 @@ func TestSlow(t *testing.T) {
 			c.want("$-1\r\n", "GET", "k")
 			c.want(":1\r\n", "RPUSH", "queue", "job")
 			worker.read()
-			var slow []Slow
-			for _, s := range w.p.Slow() {
+			var slow []SlowCommand
+			for _, s := range w.p.SlowCommands() {
 				if s.Command == "GET" || s.Command == "BLPOP" {
 					slow = append(slow, s)
 				}
@@ -98,7 +98,7 @@ func TestSlowScript(t *testing.T) {
 	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(time.Millisecond) })
 	c := w.dial()
 	c.want(integer(1), "EVAL", "local n = 0 while n < 3000000 do n = n + 1 end return 1", "0")
-	if slow := w.p.Slow(); len(slow) != 1 || slow[0].Command != "EVAL" {
+	if slow := w.p.SlowCommands(); len(slow) != 1 || slow[0].Command != "EVAL" {
 		t.Errorf("%+v", slow)
 	}
 }
@@ -107,9 +107,9 @@ func TestSlowScript(t *testing.T) {
 func TestSlowlogIsBounded(t *testing.T) {
 	p := &Proxy{}
 	for i := range 3 * maxSlowLogEntries {
-		p.slowLog.add(Slow{Client: uint64(i)})
+		p.slowLog.add(SlowCommand{Client: uint64(i)})
 	}
-	if all := p.Slow(); len(all) != maxSlowLogEntries || all[0].Client != 3*maxSlowLogEntries-1 || all[maxSlowLogEntries-1].Client != 2*maxSlowLogEntries {
+	if all := p.SlowCommands(); len(all) != maxSlowLogEntries || all[0].Client != 3*maxSlowLogEntries-1 || all[maxSlowLogEntries-1].Client != 2*maxSlowLogEntries {
 		t.Errorf("%d, from %d", len(all), all[0].Client)
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// Carried is what one failover meant to the clients, from the end of the serving View to the
+// FailoverReport is what one failover meant to the clients, from the end of the serving View to the
 // moment when no client waited any more.
-type Carried struct {
+type FailoverReport struct {
 	Number    uint64    `json:"number"` // of the failover
 	At        time.Time `json:"at"`     // when the old master was no longer served
 	From      string    `json:"from"`
@@ -38,7 +38,7 @@ const (
 // anything else shows. No View is missed for good: the newest is loaded before its successor is
 // awaited.
 func (p *Proxy) watchViews(ctx context.Context, m *master) {
-	var report *Carried
+	var report *FailoverReport
 	var baseline, olderSample, newerSample Counters
 	var lastServing *sentinel.View // that served
 	ticker := time.NewTicker(time.Second)
@@ -47,7 +47,7 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 		v := m.tracker.View()
 		if report == nil && lastServing != nil && (!v.Serving() || v.Master != lastServing.Master) {
 			baseline = olderSample
-			report = &Carried{Number: v.Failover, At: v.Since, From: lastServing.Master, Reason: v.Reason}
+			report = &FailoverReport{Number: v.Failover, At: v.Since, From: lastServing.Master, Reason: v.Reason}
 			m.inFailover.Store(true)
 		}
 		priority := &priorityReconnect{startedAt: time.Now()}
@@ -101,7 +101,7 @@ func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.Vie
 }
 
 // recordFailover completes the account of a failover, keeps it and logs it.
-func (m *master) recordFailover(log zerolog.Logger, report *Carried, baseline, after Counters) {
+func (m *master) recordFailover(log zerolog.Logger, report *FailoverReport, baseline, after Counters) {
 	report.Took = time.Since(report.At).Seconds()
 	report.Held = after.Held.Count - baseline.Held.Count
 	report.Resent = after.Resent - baseline.Resent
@@ -121,7 +121,7 @@ func (m *master) recordFailover(log zerolog.Logger, report *Carried, baseline, a
 }
 
 // troubleAndFailovers returns the present trouble and the last failovers.
-func (m *master) troubleAndFailovers() (trouble string, allAffected bool, reports []Carried) {
+func (m *master) troubleAndFailovers() (trouble string, allAffected bool, reports []FailoverReport) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	trouble, allAffected = m.trouble.current(m.tracker.View())

@@ -10,8 +10,8 @@ import (
 // answered after a pause. That is checked once per read, not per command, and while replies
 // come in time nothing is recorded.
 
-// Slow is a command that took long.
-type Slow struct {
+// SlowCommand is a command that took long.
+type SlowCommand struct {
 	At       time.Time `json:"at"`      // when the reply came
 	Took     float64   `json:"took"`    // seconds since the command was forwarded, or since the previous reply
 	Command  string    `json:"command"` // without its arguments
@@ -29,14 +29,14 @@ type Slow struct {
 type slowLog struct {
 	threshold time.Duration // log.slow; 0: off
 
-	mu      sync.Mutex // guards what follows
-	entries []Slow     // the oldest first
+	mu      sync.Mutex    // guards what follows
+	entries []SlowCommand // the oldest first
 }
 
 // maxSlowLogEntries is how many are kept.
 const maxSlowLogEntries = 128
 
-func (sl *slowLog) add(s Slow) {
+func (sl *slowLog) add(s SlowCommand) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if len(sl.entries) == maxSlowLogEntries {
@@ -45,11 +45,11 @@ func (sl *slowLog) add(s Slow) {
 	sl.entries = append(sl.entries, s)
 }
 
-// Slow returns the last slow commands, the latest first. It is safe for concurrent use.
-func (p *Proxy) Slow() []Slow {
+// SlowCommands returns the last slow commands, the latest first. It is safe for concurrent use.
+func (p *Proxy) SlowCommands() []SlowCommand {
 	p.slowLog.mu.Lock()
 	defer p.slowLog.mu.Unlock()
-	all := append([]Slow{}, p.slowLog.entries...)
+	all := append([]SlowCommand{}, p.slowLog.entries...)
 	slices.Reverse(all)
 	return all
 }
@@ -70,7 +70,7 @@ func (l *upstreamIO) checkSlowReply(u *upstream) {
 // recordSlowCommand records the command that is being answered, unless it was a blocking one.
 func (l *upstreamIO) recordSlowCommand(u *upstream, s *session, took time.Duration) {
 	p := s.pending
-	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.Listens() {
+	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.ReceivesPushes() {
 		return
 	}
 	cmd := p.firstClientCommand()
@@ -78,7 +78,7 @@ func (l *upstreamIO) recordSlowCommand(u *upstream, s *session, took time.Durati
 		return
 	}
 	c := clientStats(s, l.now)
-	l.proxy.slowLog.add(Slow{
+	l.proxy.slowLog.add(SlowCommand{
 		At: l.now, Took: took.Seconds(), Command: c.Command, Bytes: len(cmd), Node: u.view.Master,
 		Client: c.ID, Address: c.Address, Name: c.Name, Library: c.Library, User: c.User, Listener: c.Listener,
 	})

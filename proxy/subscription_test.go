@@ -36,7 +36,7 @@ func TestSubscriptionBehindARefusedWrite(t *testing.T) {
 	b.Handle("SUBSCRIBE", redistest.Raw(subscribed+message("new")))
 	c := w.dial()
 	c.want(ok, "SET", "k", "1")
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(lines("SET k 2", "SUBSCRIBE ch"))
 	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	w.move(b.Addr())

@@ -25,7 +25,7 @@ type tlsAcceptor struct {
 
 	mu       sync.Mutex // guards what follows
 	cfg      *tls.Config
-	certs    *config.Held // the files that cfg was made from
+	certs    *config.KeyMaterial // the files that cfg was made from
 	failures TLS
 	logLimit loglimit.Limit
 }
@@ -61,7 +61,7 @@ func newTLSAcceptor(files config.ServerTLS, limits *tlsLimits) (*tlsAcceptor, er
 // config returns the configuration for the present certificate files. New files get a new
 // configuration, so that no session made with the old ones is resumed.
 func (a *tlsAcceptor) config() *tls.Config {
-	certs := a.keys.Now()
+	certs := a.keys.Current()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.cfg != nil && certs.Certificate == a.certs.Certificate && certs.Authorities == a.certs.Authorities {
@@ -180,7 +180,7 @@ func (a *tlsAcceptor) stats() *TLS {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	st, certs := a.failures, a.keys.Now()
+	st, certs := a.failures, a.keys.Current()
 	st.Expires, st.Fault = certs.Expires(), certs.Fault
 	return &st
 }

@@ -25,7 +25,7 @@ func clientCertificate(t config.ClientTLS) *tls.Certificate {
 	if t.Keys() == nil {
 		return nil
 	}
-	return t.Keys().Now().Certificate
+	return t.Keys().Current().Certificate
 }
 
 // usesCertLogin reports whether clients without a login are the user of holdfast's certificate.
@@ -34,7 +34,7 @@ func (lis *listener) usesCertLogin() bool { return lis.cfg.Trust && lis.redisLog
 // helloAsDefault is Login without a password, on a connection that must be the default user's,
 // or not logged in if that user requires a password.
 func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
-	_, err := h.Ask("RESET")
+	_, err := h.Do("RESET")
 	if err != nil && !node.Refused(err) || isErrorReply(err, "ERR max number of clients") || isErrorReply(err, "DENIED") {
 		return err // after these two the node closes the connection
 	}
@@ -49,7 +49,7 @@ func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
 // error unless the connection is known to have nothing from the certificate.
 func (h *handshake) switchToDefaultUser(resp3 bool) error {
 	if h.Greeting == nil { // no HELLO has told whether the connection is logged in
-		if _, err := h.Ask("PING"); isErrorReply(err, "NOAUTH") {
+		if _, err := h.Do("PING"); isErrorReply(err, "NOAUTH") {
 			return nil
 		} else if err != nil && !node.Refused(err) {
 			return err
@@ -63,7 +63,7 @@ func (h *handshake) switchToDefaultUser(resp3 bool) error {
 	case isErrorReply(err, "ERR wrong number of arguments"):
 		return nil // before Redis 6 there are no users
 	case isErrorReply(err, "ERR unknown command") && h.certificate.Leaf.Subject.CommonName != "default":
-		reply, err := h.Ask("ACL", "WHOAMI")
+		reply, err := h.Do("ACL", "WHOAMI")
 		if err != nil && !node.Refused(err) {
 			return err
 		}

@@ -343,7 +343,7 @@ func TestRecordsInPieces(t *testing.T) {
 // TestOpenSSL is another implementation; it changes its keys and asks for ours to
 // be changed, in the middle of everything.
 func TestOpenSSL(t *testing.T) {
-	redistest.Need(t, "openssl")
+	redistest.RequirePrograms(t, "openssl")
 	w := newWorld(t, realRedis(t).Addr, overTLS)
 	for _, version := range []string{"-tls1_2", "-tls1_3"} {
 		t.Run(version, func(t *testing.T) {

@@ -26,16 +26,16 @@ func transactional(n *redistest.ScriptedNode) {
 		}
 	}
 	n.Handle("MULTI", locked(func(c *redistest.Conn, args []string) {
-		open[c.Number()] = 1
+		open[c.ID()] = 1
 		say(ok)(c, args)
 	}))
 	queue := func(otherwise redistest.Handler) redistest.Handler {
 		return locked(func(c *redistest.Conn, args []string) {
-			if open[c.Number()] == 0 {
+			if open[c.ID()] == 0 {
 				otherwise(c, args)
 				return
 			}
-			open[c.Number()]++
+			open[c.ID()]++
 			say(queued)(c, args)
 		})
 	}
@@ -44,12 +44,12 @@ func transactional(n *redistest.ScriptedNode) {
 	n.Handle("INCR", queue(say(":1\r\n")))
 	n.Handle("WAIT", queue(say(":1\r\n")))
 	n.Handle("HOLDFAST.QUEUE.NOT.KEPT", locked(func(c *redistest.Conn, args []string) {
-		open[c.Number()] = -1 << 20
+		open[c.ID()] = -1 << 20
 		say("-ERR unknown command\r\n")(c, args)
 	}))
 	n.Handle("EXEC", locked(func(c *redistest.Conn, args []string) {
-		queued := open[c.Number()]
-		delete(open, c.Number())
+		queued := open[c.ID()]
+		delete(open, c.ID())
 		switch {
 		case queued == 0:
 			say("-ERR EXEC without MULTI\r\n")(c, args)
@@ -60,11 +60,11 @@ func transactional(n *redistest.ScriptedNode) {
 		}
 	}))
 	n.Handle("DISCARD", locked(func(c *redistest.Conn, args []string) {
-		if open[c.Number()] == 0 {
+		if open[c.ID()] == 0 {
 			say("-ERR DISCARD without MULTI\r\n")(c, args)
 			return
 		}
-		delete(open, c.Number())
+		delete(open, c.ID())
 		say(ok)(c, args)
 	}))
 }
@@ -225,7 +225,7 @@ func TestWatchedExecThatWasRefusedAnswersNull(t *testing.T) {
 	c := w.dial()
 	c.want(ok, "WATCH", "k")
 	c.want(ok, "MULTI")
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 1", "EXEC", "INCR n"))
@@ -243,7 +243,7 @@ func TestWatchedExecThatWasRefusedAnswersNull(t *testing.T) {
 // refuses poisons the transaction there; on the new master all of it runs.
 func TestRefusedTransactionIsSentAgainWhole(t *testing.T) {
 	w, a, b := twoTransactionalNodes(t)
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c := w.dial()
@@ -262,7 +262,7 @@ func TestTransactionBehindARefusal(t *testing.T) {
 	w, a, b := twoTransactionalNodes(t)
 	c := w.dial()
 	c.want(pong, "PING")
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k"))
@@ -282,7 +282,7 @@ func TestExecRefusedByAReplicaIsSentAgain(t *testing.T) {
 	c := w.dial()
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of: READONLY You can't write against a read only replica."))
 	c.cmd("EXEC")
 	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
@@ -449,7 +449,7 @@ func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	w, a, b := twoTransactionalNodes(t)
 	c := w.dial()
 	c.want(ok, "MULTI")
-	a.Change(func(st *redistest.NodeState) { st.Role = "slave" })
+	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // the second is unknown to both

@@ -414,7 +414,7 @@ func (k *talk) with(t *testing.T, addr string) (string, error) {
 // failed login while others are on their way: Redis since 7.2 and Valkey before 9.
 // There a pipeline through holdfast, which has logins travel alone, is told more.
 var hidesFailedLogins = sync.OnceValue(func() bool {
-	path, _ := redistest.Find("")
+	path, _ := redistest.FindServer("")
 	version, _ := exec.Command(path, "--version").Output()
 	return regexp.MustCompile(` v=(7\.[2-9]|8)\.`).Match(version)
 })

@@ -83,7 +83,7 @@ func TestWhatAClientCanCauseIsToldSeldom(t *testing.T) {
 		l.rateLimited(logKeyStrayReply, log.Error()).Str("reply", describeReply([]byte("$6\r\nsecret\r\n"))).Msg("stray")
 		l.rateLimited(logKeyReplayFailed, log.Warn()).Msg("lost")
 	}
-	l.now = l.now.Add(loglimit.Same)
+	l.now = l.now.Add(loglimit.SameTextInterval)
 	l.rateLimited(logKeyStrayReply, log.Error()).Msg("stray")
 	if got := out.String(); strings.Count(got, "stray") != 2 || strings.Count(got, "lost") != 1 || !strings.Contains(got, `"not_logged":9`) || strings.Contains(got, "secret") {
 		t.Error(got)
@@ -107,7 +107,7 @@ func TestTroubleWithTLSIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	plain := redistest.NewScriptedNode(t)
-	plain.Handle("HELLO", redistest.Cut)
+	plain.Handle("HELLO", redistest.Disconnect)
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{expired}})
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestTroubleWithTLSIsNamed(t *testing.T) {
 			if err == nil {
 				t.Fatal("attached")
 			}
-			return node.Bare(err).Error() + "."
+			return node.StripAddrs(err).Error() + "."
 		}
 		first := attempt()
 		if _, port, _ := net.SplitHostPort(c.addr); !strings.Contains(first, c.want) || strings.Contains(first, port) || strings.Contains(first, "current time") {

@@ -27,9 +27,9 @@ func TestUnknownCommandKeepsItsConnection(t *testing.T) {
 			var fields sync.Map // by connection
 			a.Handle("HIMPORT", func(c *redistest.Conn, args []string) {
 				if args[1] == "PREPARE" {
-					fields.Store(c.Number(), args[3])
+					fields.Store(c.ID(), args[3])
 					c.WriteString("OK")
-				} else if field, prepared := fields.Load(c.Number()); prepared {
+				} else if field, prepared := fields.Load(c.ID()); prepared {
 					c.WriteBulkString(field.(string))
 				} else {
 					c.WriteError("ERR no such fieldset")

@@ -63,7 +63,7 @@ func (l *replyHandler) recoverAndDetach(s *session) {
 		l.closeAfterFlush(s, closeNone)
 		return
 	}
-	if s.pending != nil || s.in.mayHaveMore || len(s.in.buf) > 0 || s.state.Listens() {
+	if s.pending != nil || s.in.mayHaveMore || len(s.in.buf) > 0 || s.state.ReceivesPushes() {
 		l.hold.requestUpstream(s)
 	}
 }
@@ -105,7 +105,7 @@ func (l *replyHandler) recoverSession(s *session) closeReason {
 	case s.midReply():
 		return closePartialReply
 	}
-	s.state.Leave()
+	s.state.MarkDisconnected()
 	old := s.pending
 	if old == nil || old.empty() {
 		l.releasePending(s)
@@ -137,7 +137,7 @@ func (l *replyHandler) rebuildPending(s *session) {
 		cmd := old.log[at : at+int(e.size)]
 		at += int(e.size)
 		if e.kind == command.Wait && !hasWrite && states[i] == txOutside && isValidWait(cmd) {
-			rebuilt.push(pendingEntry{kind: command.Answer, arg: uint16(zeroWaitReply(cmd))}, nil)
+			rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(zeroWaitReply(cmd))}, nil)
 			continue
 		}
 		if watchLost && e.kind == command.Exec && states[i] != txExecuting && len(resp.Args(nil, cmd)) == 1 {
@@ -145,11 +145,11 @@ func (l *replyHandler) rebuildPending(s *session) {
 		}
 		watchLost = watchLost && !clearsWatch(e.kind, states[i])
 		l.recoverCommand(s, rebuilt, e, cmd, at <= old.sentOff && e.flags&flagIncomplete == 0, states[i])
-		hasWrite = hasWrite || !rebuilt.empty() && rebuilt.last().kind != command.Answer && s.backend.master.route(cmd).Writes
+		hasWrite = hasWrite || !rebuilt.empty() && rebuilt.last().kind != command.LocalReply && s.backend.master.route(cmd).Writes
 	}
 	if s.state.InMulti() && states[0] == txExecuting {
 		if _, stateful := s.state.Queued(); stateful {
-			s.state.Lose() // the client may go on as if its SELECT had been executed
+			s.state.MarkUnknown() // the client may go on as if its SELECT had been executed
 		}
 		s.state.End()
 	}
@@ -212,7 +212,7 @@ func (p *pendingQueue) txStates(inMulti bool) []txStatus {
 // markReadOnlyTxRetryable changes the state of transactions that may have run, but only read and are kept: they
 // may run again.
 func (s *session) markReadOnlyTxRetryable(states []txStatus) {
-	start, readOnly := 0, s.state.Holds(s.backend.master.isRead)
+	start, readOnly := 0, s.state.AllQueued(s.backend.master.isRead)
 	at := s.pending.headOff
 	for i, e := range s.pending.entries[s.pending.head:] {
 		cmd := s.pending.log[at : at+int(e.size)]
@@ -246,25 +246,25 @@ func (l *replyHandler) recoverCommand(s *session, to *pendingQueue, e pendingEnt
 			to.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
 			return
 		}
-		to.push(pendingEntry{kind: command.Answer, arg: uint16(reply)}, nil)
+		to.push(pendingEntry{kind: command.LocalReply, arg: uint16(reply)}, nil)
 	}
 	resend := func(cmd []byte) {
 		s.backend.counters.add(statResent, 1)
 		to.push(e, cmd)
 	}
 	switch {
-	case e.kind == command.Answer:
+	case e.kind == command.LocalReply:
 		e.arg = arg
 		to.push(e, nil) // the command that it answers is never sent again
 	case e.kind == command.Poison:
 		e.arg = arg
 		to.push(e, cmd)
-	case e.kind == command.Own:
-	case e.kind == command.Prove:
+	case e.kind == command.Internal:
+	case e.kind == command.VerifyRole:
 	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
 		replyWith(replyUncertain) // the ids in it mean other clients to the next node
-	case e.kind.Governs() && (e.flags&flagLarge != 0 || state == txExecuting):
-		s.ensureState().Lose() // the client may go on as if it had been executed
+	case e.kind.AffectsLaterCommands() && (e.flags&flagLarge != 0 || state == txExecuting):
+		s.ensureState().MarkUnknown() // the client may go on as if it had been executed
 		replyWith(replyUncertain)
 	case e.flags&flagLarge != 0 && (!sent || refused):
 		replyWith(replyTooLarge)
@@ -282,14 +282,14 @@ func (l *replyHandler) recoverCommand(s *session, to *pendingQueue, e pendingEnt
 	case s.wait.attempts > maxResendAttempts:
 		// This command may be what breaks the connections; those behind it are sent again.
 		s.wait.attempts = 0
-		if replyWith(replyUncertain); e.kind.Governs() || e.kind == command.Multi || e.kind == command.Discard {
-			s.ensureState().Lose() // they would mean something else without it
+		if replyWith(replyUncertain); e.kind.AffectsLaterCommands() || e.kind == command.Multi || e.kind == command.Discard {
+			s.ensureState().MarkUnknown() // they would mean something else without it
 		}
 	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // outside of a transaction, as states go
 		resend(cmd)
 	default:
 		reissued, route := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)), s.backend.master.route(cmd)
-		safeToResend := route.Reads || route.TellsRole || route.Writes && s.backend.master.role == config.ByReplicas // a replica only refuses it
+		safeToResend := route.Reads || route.ReportsRole || route.Writes && s.backend.master.role == config.RoleReplica // a replica only refuses it
 		switch {
 		case reissued != nil && !s.in.peerClosed && (safeToResend || l.proxy.reissueBlocking):
 			resend(reissued)

@@ -52,7 +52,7 @@ type world struct {
 func newWorld(t testing.TB, master string, changes ...func(*config.Config)) *world {
 	t.Helper()
 	scripted := redistest.NewScriptedSentinel(t)
-	scripted.Change(func(st *redistest.SentinelState) {
+	scripted.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: master, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
 	w := watch(t, []string{scripted.Addr()}, changes...)
@@ -135,7 +135,7 @@ func (w *world) run(cfg *config.Config) {
 		watch.Wait()
 		w.ended()
 		for _, n := range w.nodes {
-			n.Cut()
+			n.CloseConns()
 		}
 		if w.inherits == nil { // its predecessors still end, and the first looks for all
 			w.nothingLeft(before, descriptors)
@@ -254,7 +254,7 @@ func (w *world) move(to string) {
 func (w *world) name(to string) {
 	w.epoch++
 	w.setStage("")
-	w.sentinel.Switch(masterName, to, w.epoch)
+	w.sentinel.SwitchMaster(masterName, to, w.epoch)
 }
 
 // fence lets the Sentinel lead a failover that is about to promote somebody.
@@ -281,7 +281,7 @@ func (w *world) abort() {
 }
 
 func (w *world) setStage(stage string) {
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
 		m.Flags = "master"
@@ -294,7 +294,7 @@ func (w *world) setStage(stage string) {
 
 // master is whom the Sentinel names.
 func (w *world) master() (addr string) {
-	w.sentinel.Change(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
+	w.sentinel.Update(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
 	return addr
 }
 

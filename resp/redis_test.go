@@ -25,7 +25,7 @@ func forEachServer(t *testing.T, o redistest.Options, test func(*testing.T, test
 	if testing.Short() {
 		t.Skip("starts servers")
 	}
-	for _, o.Server = range redistest.Servers(t) {
+	for _, o.Server = range redistest.AvailableServers(t) {
 		t.Run(o.Server, func(t *testing.T) {
 			s := testServer{addr: redistest.New(t, o).Nodes[0].Addr}
 			_, crlf := s.countReplies(t, []byte("*1\r\n$4\r\nPINGxx"))

@@ -145,7 +145,7 @@ func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error
 		return nil, err
 	}
 	err = p.withConn(ctx, d.oldMaster, func(c *node.Conn) error {
-		reply, err := c.Ask("INFO", "server")
+		reply, err := c.Do("INFO", "server")
 		if err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func TestDemotionCausesNoSecondFailover(t *testing.T) {
 	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	awaitDemotion(ctx, t, old)
 	eventually(t, "the new master replies to the Sentinel", func() bool {
-		reply, err := c.Sentinels[0].Do(ctx, "SENTINEL", "MASTER", c.Name())
+		reply, err := c.Sentinels[0].Do(ctx, "SENTINEL", "MASTER", c.MasterName())
 		info := replyFields(reply)
 		return err == nil && info["flags"] == "master" && info["last-ping-sent"] == "0"
 	})
@@ -112,17 +112,17 @@ func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
 		f.awaitServing(replica.Addr)
 		s := c.Sentinels[0]
 		eventually(f.T, "the failover has finished", func() bool {
-			reply, err := s.Do(ctx, "SENTINEL", "MASTER", c.Name())
+			reply, err := s.Do(ctx, "SENTINEL", "MASTER", c.MasterName())
 			return err == nil && net.JoinHostPort(replyFields(reply)["ip"], replyFields(reply)["port"]) == replica.Addr
 		})
 		writeKeys(ctx, f.T, replica)
 		host, port, _ := net.SplitHostPort(old.Addr)
 		for _, step := range []func() error{
 			func() error { old.Kill(); return os.WriteFile(info["config_file"], original, 0o600) }, // undo the demotion's CONFIG REWRITE
-			func() error { return old.Restart(ctx, redistest.Empty) },
-			func() error { _, err := s.Do(ctx, "SENTINEL", "REMOVE", c.Name()); return err },
-			func() error { _, err := s.Do(ctx, "SENTINEL", "MONITOR", c.Name(), host, port, 1); return err },
-			func() error { return s.Restart(ctx, redistest.Empty) }, // restarts with a new id and the master named in its file
+			func() error { return old.Restart(ctx, redistest.WipeData) },
+			func() error { _, err := s.Do(ctx, "SENTINEL", "REMOVE", c.MasterName()); return err },
+			func() error { _, err := s.Do(ctx, "SENTINEL", "MONITOR", c.MasterName(), host, port, 1); return err },
+			func() error { return s.Restart(ctx, redistest.WipeData) }, // restarts with a new id and the master named in its file
 		} {
 			if err := step(); err != nil {
 				f.Fatal(err)
@@ -139,7 +139,7 @@ func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 	withAndWithoutDemotion(t, func(ctx context.Context, _ *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool) {
 		old.Kill()
 		f.awaitServing(replica.Addr)
-		if err := old.Restart(ctx, redistest.Empty); err != nil {
+		if err := old.Restart(ctx, redistest.WipeData); err != nil {
 			f.Fatal(err)
 		}
 		writeKeys(ctx, f.T, old)
@@ -162,11 +162,11 @@ func TestDemoteOutcomes(t *testing.T) {
 		wantErr     bool
 	}{
 		{"replica", func(n *redistest.ScriptedNode) {
-			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
+			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 		}, false, false},
-		{"connection refused", func(n *redistest.ScriptedNode) { n.Refuse() }, false, true},
-		{"hangs", func(n *redistest.ScriptedNode) { n.Silence(true) }, false, true},
-		{"requires a login", func(n *redistest.ScriptedNode) { n.Require("", "secret") }, false, true},
+		{"connection refused", func(n *redistest.ScriptedNode) { n.RefuseConns() }, false, true},
+		{"hangs", func(n *redistest.ScriptedNode) { n.SetSilent(true) }, false, true},
+		{"requires a login", func(n *redistest.ScriptedNode) { n.RequireAuth("", "secret") }, false, true},
 		{"REPLICAOF forbidden", func(n *redistest.ScriptedNode) {
 			n.Handle("REPLICAOF", redistest.Error("NOPERM this user has no permissions to run the 'replicaof' command"))
 		}, false, true},
@@ -174,7 +174,7 @@ func TestDemoteOutcomes(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
 			replica := redistest.NewScriptedNode(t)
-			n.Change(func(st *redistest.NodeState) { st.RunID = "r1" })
+			n.Update(func(st *redistest.NodeState) { st.RunID = "r1" })
 			c.set(n)
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
 			out := p.demote(t.Context(), demotion{oldMaster: n.Addr(), newMaster: replica.Addr(), announcedMaster: "10.0.0.9:6379", runID: "r1"})

@@ -59,7 +59,7 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 // startWithoutConfigFile starts a master that is configured only by arguments, and returns its
 // address.
 func startWithoutConfigFile(t *testing.T, args []string) string {
-	server, err := redistest.Find("")
+	server, err := redistest.FindServer("")
 	if err != nil {
 		t.Fatal(err)
 	}

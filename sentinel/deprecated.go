@@ -10,15 +10,15 @@ import (
 
 // Bare removes the addresses that package net repeats around an error.
 //
-// Deprecated: use [node.Bare].
-func Bare(err error) error { return node.Bare(err) }
+// Deprecated: use [node.StripAddrs].
+func Bare(err error) error { return node.StripAddrs(err) }
 
 // Unheard explains why a TLS handshake failed, or why a connection ended before the first reply.
 // key is the name of t in the configuration.
 //
-// Deprecated: use [node.Servers.Unheard].
+// Deprecated: use [node.Servers.ExplainNoReply].
 func Unheard(t config.ClientTLS, key string, err error) error {
-	return node.Servers{TLS: t, Key: key}.Unheard(err)
+	return node.Servers{TLS: t, Key: key}.ExplainNoReply(err)
 }
 
 func (s *SentinelStats) fillDeprecated() { s.Errors, s.Says = s.ErrorCount, s.Masters }
@@ -48,3 +48,12 @@ func (s *SentinelStats) UnmarshalJSON(data []byte) error {
 	s.fillDeprecated()
 	return err
 }
+
+// Deprecated: use [Group.ReplicaSelector].
+func (g *Group) Deputy(l config.Listener) *ReplicaSelector { return g.ReplicaSelector(l) }
+
+// Deprecated: use [Group.AddListenAddress].
+func (g *Group) Occupy(address string) { g.AddListenAddress(address) }
+
+// Deprecated: use [ReplicaSelector].
+type Deputy = ReplicaSelector

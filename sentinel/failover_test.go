@@ -249,7 +249,7 @@ func TestMasterCrash(t *testing.T) {
 		t.Errorf("%+v", doubt)
 	}
 	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
-	if err := old.Restart(ctx, redistest.Empty); err != nil {
+	if err := old.Restart(ctx, redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	awaitDemotion(ctx, t, old)
@@ -282,7 +282,7 @@ func TestMasterCrash(t *testing.T) {
 // right after its promotion.
 func isOnlyCandidate(ctx context.Context, c *redistest.Cluster, candidate *redistest.Node) bool {
 	for _, s := range c.Sentinels {
-		reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.Name())
+		reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.MasterName())
 		list, ok := reply.([]any)
 		if err != nil || !ok {
 			return false
@@ -344,7 +344,7 @@ func TestSentinelsKilled(t *testing.T) {
 	if v := f.tracker.View(); v != before {
 		t.Errorf("%+v", v)
 	}
-	if err := master.Restart(ctx, redistest.Empty); err != nil {
+	if err := master.Restart(ctx, redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	again := f.await("serving the new process", func(v *View) bool { return v.Serving() && v.RunID != before.RunID })
@@ -355,7 +355,7 @@ func TestSentinelsKilled(t *testing.T) {
 		t.Errorf("Reboots = %d, Losses = %d, Moves = %d, want 1, 1, 0", m.Reboots, m.Losses, m.Moves)
 	}
 	for _, s := range c.Sentinels {
-		if err := s.Restart(ctx, redistest.Keep); err != nil {
+		if err := s.Restart(ctx, redistest.KeepData); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -25,8 +25,8 @@ type Group struct {
 	resolver  *addrResolver
 	names     []string
 	trackers  map[string]*Tracker
-	selectors map[string]*Deputy      // by master name, for listeners with role: replica
-	tlsKeys   map[string]*config.Keys // holdfast's certificates for Sentinels and nodes, by configuration section
+	selectors map[string]*ReplicaSelector // by master name, for listeners with role: replica
+	tlsKeys   map[string]*config.Keys     // holdfast's certificates for Sentinels and nodes, by configuration section
 
 	peerUpdates    chan peerUpdate
 	reviewRequests chan struct{}              // a Sentinel failed to reply, or the addresses of a name changed
@@ -50,12 +50,12 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 	onDialFailure := func(addr string) { resolver.refresh(addr) }
 	g := &Group{
 		conf: s, log: log,
-		sentinels:      node.Servers{TLS: s.TLS.WithAliases(resolver.aliases), Key: "sentinel.tls", Dial: dial, Find: find, Unreached: onDialFailure},
-		nodes:          node.Servers{TLS: nodes.WithAliases(resolver.aliases), Key: "redis.tls", Dial: dial, Unreached: onDialFailure},
+		sentinels:      node.Servers{TLS: s.TLS.WithAliases(resolver.aliases), Key: "sentinel.tls", Dial: dial, Find: find, OnUnreachable: onDialFailure},
+		nodes:          node.Servers{TLS: nodes.WithAliases(resolver.aliases), Key: "redis.tls", Dial: dial, OnUnreachable: onDialFailure},
 		resolver:       resolver,
 		names:          slices.Sorted(maps.Keys(masters)),
 		trackers:       make(map[string]*Tracker),
-		selectors:      make(map[string]*Deputy),
+		selectors:      make(map[string]*ReplicaSelector),
 		tlsKeys:        make(map[string]*config.Keys),
 		peerUpdates:    make(chan peerUpdate),
 		reviewRequests: make(chan struct{}, 1),
@@ -112,7 +112,7 @@ func (g *Group) Tracker(name string) *Tracker { return g.trackers[name] }
 // ReplicaSelector returns the ReplicaSelector for the listener's master, creating it on first use.
 // If several listeners share a master, the first one determines which replicas are eligible. It
 // must be called before Run.
-func (g *Group) Deputy(l config.Listener) *Deputy {
+func (g *Group) ReplicaSelector(l config.Listener) *ReplicaSelector {
 	d := g.selectors[l.Master]
 	if d == nil {
 		d = newReplicaSelector(g.trackers[l.Master], l, g.log)
@@ -123,7 +123,7 @@ func (g *Group) Deputy(l config.Listener) *Deputy {
 
 // AddListenAddress records an address that this process listens on. The address is never dialled,
 // even if a Sentinel announces it as a node.
-func (g *Group) Occupy(address string) { g.resolver.addListenAddr(address) }
+func (g *Group) AddListenAddress(address string) { g.resolver.addListenAddr(address) }
 
 // pollNow requests a poll of every Sentinel. It does not block.
 func (g *Group) pollNow() {
@@ -201,7 +201,7 @@ func (g *Group) Stats() Stats {
 		s.Deputies = append(s.Deputies, g.selectors[name].View())
 	}
 	for _, key := range slices.Sorted(maps.Keys(g.tlsKeys)) {
-		loaded := g.tlsKeys[key].Now()
+		loaded := g.tlsKeys[key].Current()
 		s.Certificates = append(s.Certificates, Certificate{Key: key, Expires: loaded.Expires(), Fault: loaded.Fault})
 	}
 	return s

@@ -137,7 +137,7 @@ func withHost(host, addr string) string {
 // is applied to each matching peer or replica.
 func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
 	for _, sentinel := range s.sentinels {
-		sentinel.Change(func(st *redistest.SentinelState) {
+		sentinel.Update(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
 			if withHost(host, m.Addr) == withHost(host, addr) {
 				m.Addr = withHost(host, addr)
@@ -186,7 +186,7 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 					f.awaitSubscribed(count)
 				}
 				if how == "new id" {
-					moving.Change(func(st *redistest.SentinelState) { st.ID = "new" })
+					moving.Update(func(st *redistest.SentinelState) { st.ID = "new" })
 					s.announceAs(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
 				}
 				n.moveHost("pod.test", "127.0.0.3")
@@ -231,7 +231,7 @@ func TestMovedNodeIsFoundByItsName(t *testing.T) {
 			eventually(t, "the Sentinel is polled again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
 			n.moveHost("replica.test", "127.0.0.6")
 			for _, sentinel := range s.sentinels {
-				sentinel.Switch("mymaster", withHost("replica.test", replica), 2)
+				sentinel.SwitchMaster("mymaster", withHost("replica.test", replica), 2)
 			}
 			f.await("at the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
 		})
@@ -302,7 +302,7 @@ func TestSentinelCountsOnce(t *testing.T) {
 					sentinel.Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
 				}
 				if c.silent {
-					sentinel.Silence(true)
+					sentinel.SetSilent(true)
 					answer--
 				}
 			}
@@ -319,7 +319,7 @@ func TestSentinelCountsOnce(t *testing.T) {
 				return
 			}
 			f.await("fenced", func(v *View) bool { return v.State == Fenced })
-			s.sentinels[1].Silence(false) // two of three are a quorum
+			s.sentinels[1].SetSilent(false) // two of three are a quorum
 			if c.announced == "gone.test" {
 				n.moveHost("gone.test", "127.0.0.1")
 			}
@@ -359,12 +359,12 @@ func TestCertificateNames(t *testing.T) {
 			}
 			s, n := newMockCluster(t, 1), newMockNetwork()
 			master := startTLSProxy(t, ca, s.master.Addr())
-			s.sentinels[0].Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = withHost(c.announced, master) })
+			s.sentinels[0].Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = withHost(c.announced, master) })
 			if c.otherCA {
 				ca, err = pki.New(t.TempDir(), "ca")
 				must(err)
 			}
-			nodes, err := ca.Trusting()
+			nodes, err := ca.ClientTLS()
 			must(err)
 			nodes.ServerName = c.serverName
 			n.moveHost("localhost", "127.0.0.1")

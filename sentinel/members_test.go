@@ -33,7 +33,7 @@ func TestSentinelsBehindLoadBalancer(t *testing.T) {
 		rounds = 2
 	}
 	for i := range rounds {
-		s.sentinels[i%3].Cut()
+		s.sentinels[i%3].CloseConns()
 		for _, sentinel := range s.sentinels {
 			eventually(t, "every Sentinel has a subscriber", func() bool { return sentinel.Publish("+slave", "") > 0 })
 		}

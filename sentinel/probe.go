@@ -34,7 +34,7 @@ type prober struct {
 
 // withConn connects to a node and calls do, all within the timeout.
 func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {
-	return p.nodes.Visit(ctx, addr, p.login, p.timeout, do)
+	return p.nodes.WithConn(ctx, addr, p.login, p.timeout, do)
 }
 
 // probe queries the role of a node on a new connection, using HELLO with the login and then INFO.
@@ -42,7 +42,7 @@ func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) e
 func (p prober) probe(ctx context.Context, addr string) probeResult {
 	out := probeResult{addr: addr, startedAt: time.Now(), keys: -1}
 	err := p.queryRole(ctx, &out)
-	if node.Gone(err) && node.Hint(err) != "" {
+	if node.IsConnClosed(err) && node.Hint(err) != "" {
 		err = p.queryRole(ctx, &out) // retry to distinguish a TLS misconfiguration from a node that was just killed
 	}
 	switch {
@@ -59,11 +59,11 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 			out.loginRefused = true
 			out.status, out.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
 		}
-	case node.Silent(err) || ctx.Err() != nil:
+	case node.IsUnreachable(err) || ctx.Err() != nil:
 		out.status, out.reason = statusTimeout, fmt.Sprintf("%s does not answer within %v%s", addr, p.timeout, node.Hint(err))
-	case node.Unagreed(err):
+	case node.IsTLSFailure(err):
 		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but cannot be asked: %v", addr, err)
-	case node.Gone(err):
+	case node.IsConnClosed(err):
 		out.status, out.reason = statusConnFailed, fmt.Sprintf("%s does not answer: %v", addr, err)
 	default:
 		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s cannot be asked: %v", addr, err)
@@ -75,7 +75,7 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 // queryRole connects to the node and fills in out.
 func (p prober) queryRole(ctx context.Context, out *probeResult) error {
 	return p.withConn(ctx, out.addr, func(c *node.Conn) error {
-		replies, err := c.AskAll( // requesting several sections in one command needs Redis 7
+		replies, err := c.Pipeline( // requesting several sections in one command needs Redis 7
 			[]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "keyspace"})
 		if err != nil {
 			return err

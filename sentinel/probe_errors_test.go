@@ -16,7 +16,7 @@ import (
 // clientTLS returns a client TLS configuration that trusts a.
 func clientTLS(t *testing.T, a *pki.Authority) config.ClientTLS {
 	t.Helper()
-	to, err := a.Trusting()
+	to, err := a.ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestSentinelWithoutTLS(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	s.TLS.Enabled = true
-	if text := describeError(s.Unheard(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? sentinel.tls)" {
+	if text := describeError(s.ExplainNoReply(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? sentinel.tls)" {
 		t.Error(text)
 	}
 }

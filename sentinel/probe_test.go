@@ -33,10 +33,10 @@ func TestProbe(t *testing.T) {
 	}{
 		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, statusMaster, "says role:master"},
 		{"replica", config.Login{}, func(n *redistest.ScriptedNode) {
-			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
+			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 		}, statusReplica, "says role:slave and follows 10.0.0.1:6379"},
 		{"replica with INFO forbidden", config.Login{}, func(n *redistest.ScriptedNode) {
-			n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
+			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 			n.Handle("INFO", redistest.Error("NOPERM this user has no permissions to run the 'info' command"))
 		}, statusReplica, "says role:replica"},
 		{"role changes during the probe", config.Login{}, func(n *redistest.ScriptedNode) {
@@ -46,20 +46,20 @@ func TestProbe(t *testing.T) {
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 		}, statusMaster, "says role:master"},
 		{"version without HELLO, with a login", login, func(n *redistest.ScriptedNode) {
-			n.Require("holdfast", "secret")
+			n.RequireAuth("holdfast", "secret")
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 		}, statusMaster, "says role:master"},
-		{"login", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "secret") }, statusMaster, "says role:master"},
+		{"login", login, func(n *redistest.ScriptedNode) { n.RequireAuth("holdfast", "secret") }, statusMaster, "says role:master"},
 		{"loading", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:master\r\nloading:1\r\n"))
 		}, statusLoading, "is loading"},
-		{"login required", config.Login{}, func(n *redistest.ScriptedNode) { n.Require("", "secret") }, statusAuthRequired, "requires a login"},
-		{"wrong password", login, func(n *redistest.ScriptedNode) { n.Require("holdfast", "another") }, statusAuthRequired, "WRONGPASS"},
+		{"login required", config.Login{}, func(n *redistest.ScriptedNode) { n.RequireAuth("", "secret") }, statusAuthRequired, "requires a login"},
+		{"wrong password", login, func(n *redistest.ScriptedNode) { n.RequireAuth("holdfast", "another") }, statusAuthRequired, "WRONGPASS"},
 		{"too many clients", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) {
 				c.WriteError("ERR max number of clients reached")
 				_ = c.Flush()
-				c.Cut()
+				c.Close()
 			})
 		}, statusRoleUnknown, "max number of clients"},
 		{"protected", config.Login{}, func(n *redistest.ScriptedNode) {
@@ -70,19 +70,19 @@ func TestProbe(t *testing.T) {
 		{"garbage", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Raw("HTTP/1.1 400 Bad Request\r\n\r\n"))
 		}, statusRoleUnknown, "cannot be asked"},
-		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.Silence(true) }, statusTimeout, "does not answer"},
+		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.SetSilent(true) }, statusTimeout, "does not answer"},
 		{"half an answer", config.Login{}, func(n *redistest.ScriptedNode) {
-			n.Handle("INFO", redistest.Half("$400\r\n# Server\r\nrole:mas"))
+			n.Handle("INFO", redistest.PartialReply("$400\r\n# Server\r\nrole:mas"))
 		}, statusTimeout, "does not answer"},
-		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.Refuse() }, statusConnFailed, "connection refused"},
-		{"connection closed", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Cut) }, statusConnFailed, "does not answer"},
+		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.RefuseConns() }, statusConnFailed, "connection refused"},
+		{"connection closed", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Disconnect) }, statusConnFailed, "does not answer"},
 		{"reset", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) { c.Reset() })
 		}, statusConnFailed, "does not answer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
-			n.Change(func(st *redistest.NodeState) {
+			n.Update(func(st *redistest.NodeState) {
 				st.RunID, st.Offset, st.Replicas = "abc", 42, []string{"10.0.0.2:6379", "10.0.0.3:6379"}
 			})
 			c.set(n)
@@ -97,7 +97,7 @@ func TestProbe(t *testing.T) {
 				t.Errorf("probe = %+v, want run id abc, offset 42 and 2 replicas", p)
 			}
 			if c.name != "half an answer" { // that handler hangs without reading
-				eventually(t, "the connection is closed", func() bool { return n.Conns() == 0 })
+				eventually(t, "the connection is closed", func() bool { return n.ConnCount() == 0 })
 			}
 		})
 	}

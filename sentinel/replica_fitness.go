@@ -62,7 +62,7 @@ func (t *Tracker) HadStream(id, prevID uint64) bool {
 }
 
 // HadStream calls [Tracker.HadStream] on the master's Tracker.
-func (s *Deputy) HadStream(id, prevID uint64) bool { return s.tracker.HadStream(id, prevID) }
+func (s *ReplicaSelector) HadStream(id, prevID uint64) bool { return s.tracker.HadStream(id, prevID) }
 
 // dataset describes a node's data according to its INFO. The zero value means that the node did not
 // report it.
@@ -122,7 +122,7 @@ func (t *Tracker) checkProbedDataset(p probeResult) error {
 
 // CheckReplica is like [Tracker.CheckReplica]. If info shows that the selected replica is unfit,
 // the replica is replaced, even if holdfast's own login cannot see the problem.
-func (s *Deputy) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
+func (s *ReplicaSelector) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
 	v := s.View()
 	if addr != v.Master {
 		return s.tracker.CheckReplica(ctx, addr, info)
@@ -141,7 +141,7 @@ func (s *Deputy) CheckReplica(ctx context.Context, addr string, info map[string]
 }
 
 // checkByProbe checks a replica with a probe that concurrent new connections share.
-func (s *Deputy) checkByProbe(ctx context.Context, addr string) error {
+func (s *ReplicaSelector) checkByProbe(ctx context.Context, addr string) error {
 	connectedAt := time.Now()
 	select {
 	case <-ctx.Done():
@@ -161,7 +161,7 @@ func (s *Deputy) checkByProbe(ctx context.Context, addr string) error {
 
 // checkFitness returns an error if a probed replica must not serve. Where the probe lacks
 // information, it uses the Sentinels' latest report.
-func (d *Deputy) checkFitness(r *Replica, p probeResult, master *View) error {
+func (d *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) error {
 	if p.status != statusReplica && p.status != statusAuthRequired {
 		return errors.New(p.reason)
 	}

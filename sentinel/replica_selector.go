@@ -15,7 +15,7 @@ import (
 // ReplicaSelector chooses the replica that serves the clients of listeners with role: replica. Its
 // Views describe that replica the way a Tracker's Views describe the master, so both use the same
 // data path.
-type Deputy struct {
+type ReplicaSelector struct {
 	name     string          // the master's name plus "/replicas"
 	listener config.Listener // determines which replicas are eligible and which are preferred
 	tracker  *Tracker
@@ -39,8 +39,8 @@ type Deputy struct {
 
 // Choice is the selected replica and the preferences that were used to select it.
 type Choice struct {
-	Replica string         `json:"Replica"`
-	Prefer  []config.Place `json:"Prefer"`
+	Replica string                  `json:"Replica"`
+	Prefer  []config.AddressPattern `json:"Prefer"`
 }
 
 // Choices returns the Choice of each ReplicaSelector, by master name.
@@ -80,9 +80,9 @@ const (
 // replaces it. Every failover breaks all links briefly, which is no reason to move clients.
 const relinkTimeout = 5 * time.Second
 
-func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger) *Deputy {
+func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger) *ReplicaSelector {
 	name := tracker.name + "/replicas" // cannot collide with a master name
-	s := &Deputy{name: name, listener: l, tracker: tracker, log: log.With().Str("master", name).Logger(), doubts: make(chan doubtReport, 1),
+	s := &ReplicaSelector{name: name, listener: l, tracker: tracker, log: log.With().Str("master", name).Logger(), doubts: make(chan doubtReport, 1),
 		noAlert: &Alert{superseded: make(chan struct{})}, avoidUntil: map[string]time.Time{},
 		probeErrors: map[string]string{}, rejections: make(chan doubtReport, 1), lastCheck: make(chan probeResult, 1)}
 	s.lastCheck <- probeResult{}
@@ -93,32 +93,32 @@ func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger)
 }
 
 // Name returns the name that replaces the master's name in logs, metrics and the status.
-func (s *Deputy) Name() string { return s.name }
+func (s *ReplicaSelector) Name() string { return s.name }
 
 // View returns the current View. Its Master is the address of the replica.
-func (s *Deputy) View() *View { return s.current.Load() }
+func (s *ReplicaSelector) View() *View { return s.current.Load() }
 
 // Reason returns the reason for the current View.
-func (s *Deputy) Reason() string { return s.View().Reason }
+func (s *ReplicaSelector) Reason() string { return s.View().Reason }
 
 // DownAfter returns how long the Sentinels take to notice that the master is down.
-func (s *Deputy) DownAfter() time.Duration { return s.tracker.DownAfter() }
+func (s *ReplicaSelector) DownAfter() time.Duration { return s.tracker.DownAfter() }
 
 // CatchUp does nothing, because no Sentinel event makes it wrong to read from a replica.
-func (s *Deputy) CatchUp() {}
+func (s *ReplicaSelector) CatchUp() {}
 
 // Alert returns an Alert that is never on, because another replica takes over immediately.
-func (s *Deputy) Alert() *Alert { return s.noAlert }
+func (s *ReplicaSelector) Alert() *Alert { return s.noAlert }
 
 // Affirmed reports whether v is current and a probe that started after the given time has verified
 // its replica.
-func (s *Deputy) Affirmed(v *View, after time.Time) bool {
+func (s *ReplicaSelector) Affirmed(v *View, after time.Time) bool {
 	a := s.verified.Load()
 	return s.View() == v && a.seq == v.Seq && a.startedAt.After(after)
 }
 
 // Doubt reports evidence against v. The replica is then probed, and replaced if the probe fails.
-func (s *Deputy) Doubt(v *View, reason string) {
+func (s *ReplicaSelector) Doubt(v *View, reason string) {
 	if s.View() != v {
 		return
 	}
@@ -129,7 +129,7 @@ func (s *Deputy) Doubt(v *View, reason string) {
 }
 
 // run selects replicas until ctx is done and the current probe has returned.
-func (s *Deputy) run(ctx context.Context) {
+func (s *ReplicaSelector) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -159,7 +159,7 @@ func (s *Deputy) run(ctx context.Context) {
 }
 
 // selectReplica publishes the best replica whose probe shows that it has the master's data.
-func (s *Deputy) selectReplica(ctx context.Context, master *View, doubtReason string) {
+func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubtReason string) {
 	stats := s.tracker.snapshot.Load()
 	if master.State == Verifying && stats.LastProbe == "" && !s.View().Serving() {
 		return // wait until the first probe of the master provides its replication id
@@ -197,13 +197,13 @@ func (s *Deputy) selectReplica(ctx context.Context, master *View, doubtReason st
 }
 
 // avoid excludes a replica from selection for avoidDuration.
-func (s *Deputy) avoid(addr, reason string) {
+func (s *ReplicaSelector) avoid(addr, reason string) {
 	s.avoidUntil[addr], s.probeErrors[addr] = time.Now().Add(avoidDuration), reason
 }
 
 // noReplicaReason explains why no replica is selected. It uses the error of the first eligible
 // replica that failed a probe.
-func (s *Deputy) noReplicaReason(all []Replica) string {
+func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 	for _, r := range all {
 		if reason := s.probeErrors[r.Address]; reason != "" && !r.isExcluded(&s.listener) {
 			return reason
@@ -215,7 +215,7 @@ func (s *Deputy) noReplicaReason(all []Replica) string {
 // isProbeDue reports whether the current replica should be probed again. A full resynchronization
 // replaces its data without closing its connections, and starts with a lost link, so an unlinked
 // replica is probed more often.
-func (s *Deputy) isProbeDue(r *Replica, now time.Time) bool {
+func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
 	if s.unlinked || !r.LinkUp {
 		return now.Sub(s.probedAt) >= selectInterval
 	}
@@ -244,14 +244,14 @@ func keepsView(v *View, p probeResult, fit bool, master *View) bool {
 // bestReplica returns the replica that should serve, or nil if none can. The current replica keeps
 // its place unless it is down or excluded. It also loses to a linked replica if its own link has
 // been down for long or it is waiting for a full resynchronization.
-func (s *Deputy) bestReplica(all []Replica, masterServed, doubtReason bool, now time.Time) (best *Replica) {
+func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubtReason bool, now time.Time) (best *Replica) {
 	current := cmp.Or(s.View().Master, s.inherited)
 	inGracePeriod := !doubtReason && (!masterServed || now.Sub(s.linkedAt) < relinkTimeout)
 	rank := func(r *Replica) (n int) {
 		if r.LinkUp || !masterServed { // without a link, replica-serve-stale-data decides whether it replies
 			n += 4
 		}
-		if slices.ContainsFunc(s.listener.Prefer, func(p config.Place) bool { return p.Holds(r.Address) }) {
+		if slices.ContainsFunc(s.listener.Prefer, func(p config.AddressPattern) bool { return p.Matches(r.Address) }) {
 			n += 2
 		}
 		if r.Address == current {
@@ -277,7 +277,7 @@ func (s *Deputy) bestReplica(all []Replica, masterServed, doubtReason bool, now 
 // publish publishes v if it differs from the current View. A change of the replica's master counts
 // as a difference: Sentinel then closes all connections to the replica, and those closes are not
 // aimed at any particular client.
-func (s *Deputy) publish(v View, replicas []Replica) {
+func (s *ReplicaSelector) publish(v View, replicas []Replica) {
 	old := s.View()
 	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.replicaOf == v.replicaOf &&
 		(v.Serving() || old.Reason == v.Reason) {

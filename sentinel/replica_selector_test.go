@@ -16,7 +16,7 @@ const nodeC = "10.0.0.3:6379"
 
 // The current replica stays selected unless another one is clearly better.
 func TestBestReplica(t *testing.T) {
-	var nearby config.Place
+	var nearby config.AddressPattern
 	if err := nearby.UnmarshalText([]byte(nodeC)); err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestBestReplica(t *testing.T) {
 		{"only replica is down", nodeB, 0, true, false, []Replica{r(nodeB, down)}, ""},
 		{"no replicas", nodeB, 0, true, false, nil, ""},
 	} {
-		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.Place{nearby}, SkipPriority0: true}, zerolog.Nop())
+		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.AddressPattern{nearby}, SkipPriority0: true}, zerolog.Nop())
 		s.publish(View{State: Serving, Master: c.current}, nil)
 		s.linkedAt = now.Add(-c.linked)
 		got := ""
@@ -123,7 +123,7 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 // A successful probe of the next replica must not verify the previous one. The proxy would conclude
 // that the previous replica closed a connection on purpose.
 func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
-	var s *Deputy
+	var s *ReplicaSelector
 	probe := func(_ context.Context, addr string) probeResult {
 		if addr == s.View().Master {
 			return probeResult{status: statusConnFailed}

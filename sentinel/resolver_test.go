@@ -126,7 +126,7 @@ func TestSlowResolver(t *testing.T) {
 			if took := time.Since(start); took > maxWait {
 				t.Errorf("resolveMaster(%s) took too long: %v", host, took)
 			}
-			if node.Silent(err) {
+			if node.IsUnreachable(err) {
 				t.Errorf("DNS error %v is classified as a node timeout", err)
 			}
 		}

@@ -85,7 +85,7 @@ func (p prober) queryInfo(ctx context.Context, addr string, names ...string) map
 	}
 	info := make(map[string]string)
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		replies, err := c.AskAll(commands...)
+		replies, err := c.Pipeline(commands...)
 		for i := 0; err == nil && i < len(replies); i++ {
 			err = replies[i].Info(info)
 		}

@@ -46,7 +46,7 @@ import (
 //	T history                   print the failovers so far
 func TestScenarios(t *testing.T) {
 	suite.BasicOnly(t)
-	transcript.Play(t, func(t *testing.T, script string) string { return newScenario(t).play(script) })
+	transcript.Run(t, func(t *testing.T, script string) string { return newScenario(t).play(script) })
 }
 
 const latency = time.Millisecond

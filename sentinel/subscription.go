@@ -81,18 +81,18 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 	if err != nil {
 		return err
 	}
-	if _, err := c.Ask("PSUBSCRIBE", "*"); err != nil {
+	if _, err := c.Do("PSUBSCRIBE", "*"); err != nil {
 		return err
 	}
 	if err := w.checkSameSentinel(id); err != nil {
 		return err
 	}
-	logLimit.Over("events")
+	logLimit.Reset("events")
 	w.dispatchEvent(ctx, id, eventSubscribed, "")
 	for {
 		message, err := c.Await(pingInterval)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			message, err = c.Ask("PING") // an event that arrives before the pong also shows that the connection is alive
+			message, err = c.Do("PING") // an event that arrives before the pong also shows that the connection is alive
 		}
 		if err == nil {
 			err = w.checkSameSentinel(id)

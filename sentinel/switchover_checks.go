@@ -23,7 +23,7 @@ type replicationState struct {
 func (p prober) queryReplication(ctx context.Context, addr string) (replicationState, error) {
 	info := make(map[string]string)
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		replies, err := c.AskAll([]string{"INFO", "server"}, []string{"INFO", "replication"})
+		replies, err := c.Pipeline([]string{"INFO", "server"}, []string{"INFO", "replication"})
 		for i := 0; i < len(replies) && err == nil; i++ {
 			err = replies[i].Info(info)
 		}
@@ -43,8 +43,8 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 
 // sendToSentinel sends one command to a Sentinel on a new connection.
 func (g *Group) sendToSentinel(ctx context.Context, addr string, args ...string) error {
-	return g.sentinels.Visit(ctx, addr, g.conf.Login, queryTimeout, func(c *node.Conn) error {
-		_, err := c.Ask(args...)
+	return g.sentinels.WithConn(ctx, addr, g.conf.Login, queryTimeout, func(c *node.Conn) error {
+		_, err := c.Do(args...)
 		return err
 	})
 }

@@ -102,7 +102,7 @@ func (s *switchover) priorityAtSentinel() int {
 
 func (s *switchover) setTargetPriority(ctx context.Context, value string) error {
 	return s.withConn(ctx, s.target, func(c *node.Conn) error {
-		_, err := c.Ask("CONFIG", "SET", prioritySetting, value)
+		_, err := c.Do("CONFIG", "SET", prioritySetting, value)
 		return err
 	})
 }

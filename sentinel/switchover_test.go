@@ -15,8 +15,8 @@ import (
 // addReplica gives the master a replica, for which all Sentinels report the given fields.
 func (s *mockCluster) addReplica(t *testing.T, fields map[string]string) (addr string) {
 	n := redistest.NewScriptedNode(t)
-	n.Change(func(st *redistest.NodeState) { st.Role, st.Master = "slave", s.master.Addr() })
-	s.master.Change(func(st *redistest.NodeState) { st.Replicas = []string{n.Addr()} })
+	n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", s.master.Addr() })
+	s.master.Update(func(st *redistest.NodeState) { st.Replicas = []string{n.Addr()} })
 	for _, one := range s.sentinels {
 		listReplica(one, n.Addr(), fields)
 	}
@@ -24,7 +24,7 @@ func (s *mockCluster) addReplica(t *testing.T, fields map[string]string) (addr s
 }
 
 func listReplica(s *redistest.ScriptedSentinel, addr string, fields map[string]string) {
-	s.Change(func(st *redistest.SentinelState) {
+	s.Update(func(st *redistest.SentinelState) {
 		st.Masters["mymaster"].Replicas = []redistest.PeerState{{Addr: addr, Fields: fields}}
 	})
 }
@@ -60,13 +60,13 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 				state.Replicas = []redistest.PeerState{{Addr: replica, Fields: map[string]string{"role-reported": "master"}}}
 			case "the same": // TILT leaves the foreign Sentinel as the only one able to run a failover
 				for _, one := range st.sentinels {
-					one.Change(func(st *redistest.SentinelState) { st.Tilt = true })
+					one.Update(func(st *redistest.SentinelState) { st.Tilt = true })
 				}
 			}
 			foreign := redistest.NewScriptedSentinel(t)
 			st.sentinels = append(st.sentinels, foreign)
 			s := newTestSwitchover(t, st, st.master.Addr())
-			foreign.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"] = state })
+			foreign.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"] = state })
 			eventually(t, "the Sentinel is reported as foreign", func() bool {
 				stats := s.g.Stats()
 				for _, one := range stats.Sentinels {
@@ -125,7 +125,7 @@ func startRealNodes(t *testing.T) (st *mockCluster, master, replica *redistest.N
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: testTimeout})
 	c.Sentinels[0].Kill()
 	st = newMockCluster(t, 1)
-	st.sentinels[0].Change(func(st *redistest.SentinelState) {
+	st.sentinels[0].Update(func(st *redistest.SentinelState) {
 		st.Masters["mymaster"] = &redistest.MasterState{Addr: c.Nodes[0].Addr, Epoch: 1, Quorum: 1}
 	})
 	return st, c.Nodes[0], c.Nodes[1]
@@ -229,7 +229,7 @@ func TestSwitchoverDoesNotDemoteBelowItsOffset(t *testing.T) {
 	if err := s.awaitOffsets(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	st.sentinels[0].Switch("mymaster", replica.Addr, 2)
+	st.sentinels[0].SwitchMaster("mymaster", replica.Addr, 2)
 	eventually(t, "the replica is served", func() bool { return s.agreedMaster() == replica.Addr })
 	output := ""
 	s.Say = func(line string) { output += line }

@@ -82,7 +82,7 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 
 func (s *switchover) configGet(ctx context.Context, addr, name string) (value string, err error) {
 	err = s.withConn(ctx, addr, func(c *node.Conn) error {
-		reply, err := c.Ask("CONFIG", "GET", name)
+		reply, err := c.Do("CONFIG", "GET", name)
 		if err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (s *switchover) reportNotRestored(addr, name, value string) {
 // file.
 func (s *switchover) rewriteConfig(ctx context.Context, addr string) {
 	err := s.p.withConn(ctx, addr, func(c *node.Conn) error {
-		_, err := c.Ask("CONFIG", "REWRITE")
+		_, err := c.Do("CONFIG", "REWRITE")
 		return err
 	})
 	if err != nil && !strings.Contains(err.Error(), "without a config file") {

@@ -183,7 +183,7 @@ func (w *watcher) pollInterval() time.Duration {
 // may reach a different Sentinel each time. If the Sentinel predates 6.2 or an ACL forbids the
 // command, its address is used as the id; idErr is then the ACL error, if any.
 func (w *watcher) queryID(c *node.Conn) (id string, idErr, err error) {
-	reply, err := c.Ask("SENTINEL", "MYID")
+	reply, err := c.Do("SENTINEL", "MYID")
 	if node.Refused(err) && (strings.HasPrefix(err.Error(), "ERR ") || strings.HasPrefix(err.Error(), "NOPERM")) {
 		return w.addr, aclError(err), nil
 	}
@@ -263,7 +263,7 @@ func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollR
 	for _, name := range w.group.names {
 		commands = append(commands, masterCommands(name)...)
 	}
-	replies, err := c.AskAll(commands...)
+	replies, err := c.Pipeline(commands...)
 	if err != nil {
 		return nil, err
 	}
@@ -302,13 +302,13 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 			next.err = err.Error()
 			w.logProblem(logLimit, q.name, err)
 		} else {
-			logLimit.Over(q.name)
+			logLimit.Reset(q.name)
 		}
 		peers = append(peers, r.peers...)
 		next.masters = append(next.masters, publicReport(q.name, r))
 		w.group.trackers[q.name].sendReport(ctx, r)
 	}
-	if logLimit.Over("lost"); !last.connected {
+	if logLimit.Reset("lost"); !last.connected {
 		next.since = next.repliedAt
 		w.log.Info().Str("id", a.id).Msg("Sentinel connected")
 	}
@@ -405,7 +405,7 @@ func describeError(err error) string {
 		return "its ACL forbids this: " + text
 	case strings.HasPrefix(text, "ERR unknown command") && strings.Contains(text, "SENTINEL"):
 		return "this is a Redis node, not a Sentinel: compare the port"
-	case node.Silent(err):
+	case node.IsUnreachable(err):
 		return "no answer in time" + node.Hint(err)
 	}
 	return text

@@ -29,7 +29,7 @@ type mockCluster struct {
 
 func newMockCluster(t *testing.T, n int) *mockCluster {
 	s := &mockCluster{master: redistest.NewScriptedNode(t)}
-	s.master.Change(func(st *redistest.NodeState) { st.RunID = "abc" })
+	s.master.Update(func(st *redistest.NodeState) { st.RunID = "abc" })
 	for range n {
 		s.sentinels = append(s.sentinels, redistest.NewScriptedSentinel(t))
 	}
@@ -40,7 +40,7 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 				peers = append(peers, redistest.PeerState{Addr: other.Addr(), ID: fmt.Sprintf("id%d", j)})
 			}
 		}
-		sentinel.Change(func(st *redistest.SentinelState) {
+		sentinel.Update(func(st *redistest.SentinelState) {
 			st.ID = fmt.Sprintf("id%d", i)
 			st.Masters["mymaster"] = &redistest.MasterState{Addr: s.master.Addr(), Epoch: 1, Quorum: 2, Sentinels: peers}
 		})
@@ -97,12 +97,12 @@ func TestDiscovery(t *testing.T) {
 	}
 	moved := redistest.NewScriptedSentinel(t)
 	s.sentinels[2].Close()
-	moved.Change(func(st *redistest.SentinelState) {
+	moved.Update(func(st *redistest.SentinelState) {
 		st.ID = "id2"
 		st.Masters["mymaster"] = &redistest.MasterState{Addr: s.master.Addr(), Epoch: 1, Quorum: 2}
 	})
 	for _, sentinel := range s.sentinels[:2] {
-		sentinel.Change(func(st *redistest.SentinelState) {
+		sentinel.Update(func(st *redistest.SentinelState) {
 			peers := st.Masters["mymaster"].Sentinels
 			peers[len(peers)-1].Addr = moved.Addr()
 		})
@@ -137,14 +137,14 @@ func TestSentinelErrorMessages(t *testing.T) {
 		want   string
 		polls  bool // polls still succeed
 	}{
-		{"refused", func(s *redistest.ScriptedSentinel) { s.Refuse() }, config.Login{}, "connection refused", false},
-		{"silent", func(s *redistest.ScriptedSentinel) { s.Silence(true) }, config.Login{}, "no answer in time", false},
+		{"refused", func(s *redistest.ScriptedSentinel) { s.RefuseConns() }, config.Login{}, "connection refused", false},
+		{"silent", func(s *redistest.ScriptedSentinel) { s.SetSilent(true) }, config.Login{}, "no answer in time", false},
 		{"hanging", func(s *redistest.ScriptedSentinel) { s.Handle("SENTINEL REPLICAS", redistest.Hang) }, config.Login{}, "no answer in time", false},
 		{"half a reply", func(s *redistest.ScriptedSentinel) {
-			s.Handle("SENTINEL MASTER", redistest.Half("*40\r\n$4\r\nname\r\n$8\r\nmym"))
+			s.Handle("SENTINEL MASTER", redistest.PartialReply("*40\r\n$4\r\nname\r\n$8\r\nmym"))
 		}, config.Login{}, "no answer in time", false},
-		{"wrong password", func(s *redistest.ScriptedSentinel) { s.Require("", "another") }, config.Login{Password: "secret"}, "the Sentinel refuses the login", false},
-		{"no password", func(s *redistest.ScriptedSentinel) { s.Require("", "another") }, config.Login{}, "the Sentinel requires a login", false},
+		{"wrong password", func(s *redistest.ScriptedSentinel) { s.RequireAuth("", "another") }, config.Login{Password: "secret"}, "the Sentinel refuses the login", false},
+		{"no password", func(s *redistest.ScriptedSentinel) { s.RequireAuth("", "another") }, config.Login{}, "the Sentinel requires a login", false},
 		{"no permission", func(s *redistest.ScriptedSentinel) {
 			s.Handle("SENTINEL MASTER", redistest.Error("NOPERM this user has no permissions to run the 'sentinel|master' command"))
 		}, config.Login{}, "its ACL forbids this", false},
@@ -157,10 +157,10 @@ func TestSentinelErrorMessages(t *testing.T) {
 			}
 		}, config.Login{}, "a Redis node, not a Sentinel", false},
 		{"unknown name", func(s *redistest.ScriptedSentinel) {
-			s.Change(func(st *redistest.SentinelState) { clear(st.Masters) })
+			s.Update(func(st *redistest.SentinelState) { clear(st.Masters) })
 		}, config.Login{}, `the Sentinel has no master named "mymaster"`, true},
 		{"unresolvable", func(s *redistest.ScriptedSentinel) {
-			s.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = "db.invalid:6379" })
+			s.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = "db.invalid:6379" })
 		}, config.Login{}, "resolving db.invalid", true},
 		{"garbage", func(s *redistest.ScriptedSentinel) { s.Handle("HELLO", redistest.Raw("HTTP/1.1 400\r\n\r\n")) }, config.Login{}, "HTTP/1.1", false},
 		{"malformed reply", func(s *redistest.ScriptedSentinel) {
@@ -213,7 +213,7 @@ func TestSentinelWithOversizedReply(t *testing.T) {
 func TestHangingDNSLookups(t *testing.T) {
 	s := newMockCluster(t, 1)
 	host, port, _ := net.SplitHostPort(s.master.Addr())
-	s.sentinels[0].Change(func(st *redistest.SentinelState) {
+	s.sentinels[0].Update(func(st *redistest.SentinelState) {
 		m := st.Masters["mymaster"]
 		m.Addr = "master.example:" + port
 		m.Replicas = []redistest.PeerState{{Addr: "mute.example:1"}, {Addr: "silent.example:1"}}
@@ -243,8 +243,8 @@ func TestHangingDNSLookups(t *testing.T) {
 	eventually(t, "the reason mentions the pending lookup", func() bool {
 		return strings.Contains(f.group.Tracker("mymaster").Reason(), "resolving master.example: no answer yet")
 	})
-	polls := s.sentinels[0].Count("SENTINEL MASTER")
-	eventually(t, "the Sentinel is polled again", func() bool { return s.sentinels[0].Count("SENTINEL MASTER") > polls+1 })
+	polls := s.sentinels[0].CountCommands("SENTINEL MASTER")
+	eventually(t, "the Sentinel is polled again", func() bool { return s.sentinels[0].CountCommands("SENTINEL MASTER") > polls+1 })
 	close(answer)
 	eventually(t, "the master is served", func() bool { return view().Serving() && view().Master == s.master.Addr() })
 }
@@ -298,18 +298,18 @@ func TestSubscriptionRenewed(t *testing.T) {
 	f.awaitSubscribed(1)
 	renewed := func(what string, inject func()) {
 		t.Helper()
-		before := sentinel.Count("PSUBSCRIBE")
+		before := sentinel.CountCommands("PSUBSCRIBE")
 		inject()
-		eventually(t, "subscribed again after "+what, func() bool { return sentinel.Count("PSUBSCRIBE") > before })
+		eventually(t, "subscribed again after "+what, func() bool { return sentinel.CountCommands("PSUBSCRIBE") > before })
 		sentinel.Handle("PING", func(c *redistest.Conn, _ []string) { c.WriteStrings("pong", "") })
 		f.awaitSubscribed(1)
 	}
-	pings := sentinel.Count("PING")
-	eventually(t, "the Sentinel is pinged", func() bool { return sentinel.Count("PING") > pings })
+	pings := sentinel.CountCommands("PING")
+	eventually(t, "the Sentinel is pinged", func() bool { return sentinel.CountCommands("PING") > pings })
 	renewed("an unanswered ping", func() { sentinel.Handle("PING", func(*redistest.Conn, []string) {}) })
 	renewed("a malformed message", func() { sentinel.Handle("PING", redistest.Raw("*0\r\n")) })
-	renewed("half a message", func() { sentinel.Handle("PING", redistest.Half("*4\r\n$8\r\npmess")) })
-	renewed("a closed connection", sentinel.Cut)
+	renewed("half a message", func() { sentinel.Handle("PING", redistest.PartialReply("*4\r\n$8\r\npmess")) })
+	renewed("a closed connection", sentinel.CloseConns)
 	if f.tracker.View().Master != s.master.Addr() {
 		t.Errorf("%+v", f.tracker.View())
 	}
@@ -332,8 +332,8 @@ func TestMasterChangesDuringPoll(t *testing.T) {
 	for range 20 { // old address, new epoch, new address
 		replies = append(replies, pair(s.master.Addr()), pair(other.Addr()))
 	}
-	sentinel.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.InTurn(append(replies, pair(other.Addr()))...))
-	sentinel.Change(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
+	sentinel.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.Sequence(append(replies, pair(other.Addr()))...))
+	sentinel.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
 	f.awaitServing(other.Addr())
 	for _, v := range f.viewsFrom(0) {
 		if v.Master == s.master.Addr() && v.Epoch != 1 {
@@ -352,7 +352,7 @@ func TestEventTriggersPollOfAllSentinels(t *testing.T) {
 	f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
 	for _, sentinel := range s.sentinels[:2] {
-		sentinel.Change(func(st *redistest.SentinelState) {
+		sentinel.Update(func(st *redistest.SentinelState) {
 			st.Masters["mymaster"].Addr, st.Masters["mymaster"].Epoch = other.Addr(), 2
 		})
 	}
@@ -369,14 +369,14 @@ func TestFollowsMasterSwitch(t *testing.T) {
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	before := f.awaitServing(s.master.Addr())
 	f.awaitSubscribed(3)
-	s.sentinels[0].Change(func(st *redistest.SentinelState) {
+	s.sentinels[0].Update(func(st *redistest.SentinelState) {
 		m := st.Masters["mymaster"]
-		m.Addr, m.Listed, m.Epoch = other.Addr(), s.master.Addr(), 2
+		m.Addr, m.ListedAddr, m.Epoch = other.Addr(), s.master.Addr(), 2
 		m.Flags, m.Fields = "master,failover_in_progress", map[string]string{"failover-state": "reconf_slaves"}
 	})
 	after := f.awaitServing(other.Addr())
-	s.sentinels[1].Switch("mymaster", other.Addr(), 2)
-	s.sentinels[2].Switch("mymaster", other.Addr(), 2)
+	s.sentinels[1].SwitchMaster("mymaster", other.Addr(), 2)
+	s.sentinels[2].SwitchMaster("mymaster", other.Addr(), 2)
 	eventually(t, "all Sentinels report the new master", func() bool {
 		return !slices.ContainsFunc(f.group.Stats().Sentinels, func(s SentinelStats) bool { return s.Masters[0].Epoch != 2 })
 	})
@@ -398,12 +398,12 @@ func TestRunStopsOnCancel(t *testing.T) {
 		g.Run(ctx)
 	}()
 	eventually(t, "the master is served", func() bool { return g.Tracker("mymaster").View().Serving() })
-	s.sentinels[0].Silence(true)
+	s.sentinels[0].SetSilent(true)
 	s.sentinels[1].Handle("SENTINEL MASTER", redistest.Hang)
 	s.master.Handle("HELLO", redistest.Hang)
-	polls, probes := s.sentinels[1].Count("SENTINEL MASTER"), s.master.Count("HELLO")
+	polls, probes := s.sentinels[1].CountCommands("SENTINEL MASTER"), s.master.CountCommands("HELLO")
 	eventually(t, "a poll and a probe hang", func() bool {
-		return s.sentinels[1].Count("SENTINEL MASTER") > polls && s.master.Count("HELLO") > probes
+		return s.sentinels[1].CountCommands("SENTINEL MASTER") > polls && s.master.CountCommands("HELLO") > probes
 	})
 	cancel()
 	select {
@@ -423,7 +423,7 @@ func TestRunStopsOnCancel(t *testing.T) {
 func TestAddressMap(t *testing.T) {
 	s := newMockCluster(t, 2)
 	for i, sentinel := range s.sentinels {
-		sentinel.Change(func(st *redistest.SentinelState) {
+		sentinel.Update(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
 			m.Addr = "192.0.2.1:6379"
 			m.Sentinels = []redistest.PeerState{{Addr: fmt.Sprintf("192.0.2.%d:26379", 10+1-i), ID: fmt.Sprintf("id%d", 1-i)}}

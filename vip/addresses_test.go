@@ -27,7 +27,7 @@ func TestAddressMismatchRaisesAlarmWithoutTakeover(t *testing.T) {
 			if w.ipv6 = c.ipv6; c.ipv6 {
 				extra = netip.MustParseAddr("fd00:78::101")
 			}
-			owners := l.Watch(t, w.address())
+			owners := l.WatchOwners(t, w.address())
 			var nodes []*testNode
 			for i, h := range l.Nodes {
 				v := w.vipConfig(l, 200-100*i)
@@ -41,7 +41,7 @@ func TestAddressMismatchRaisesAlarmWithoutTakeover(t *testing.T) {
 			if s.Transitions[Master] > 0 || sum(s.Rejected) > 0 || s.Alarms["address_list"] == 0 {
 				t.Fatalf("backup stats = %+v, want an address_list alarm, no rejections and no takeover", s)
 			}
-			nodes[1].Await(t, c.wantLog)
+			nodes[1].AwaitOutput(t, c.wantLog)
 			nodes[0].Stop(t)
 			owners.Await(t, "n2")
 		})

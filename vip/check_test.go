@@ -33,8 +33,8 @@ func TestCheck(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
 			v := fastMulticast.vipConfig(l, 100)
-			owners := l.Watch(t, virtualAddr4)
-			if err := l.Nodes[0].IP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
+			owners := l.WatchOwners(t, virtualAddr4)
+			if err := l.Nodes[0].RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 				t.Fatal(err)
 			}
 			owners.Await(t, "n1")
@@ -42,10 +42,10 @@ func TestCheck(t *testing.T) {
 			n := spawnNode(t, l.Nodes[0], nodeOptions{CheckOnly: true, procAttr: &syscall.SysProcAttr{
 				Credential: &syscall.Credential{Uid: 65534, Gid: 65534}, AmbientCaps: c.caps,
 			}}, v)
-			n.Await(t, "checked: ")
-			n.Await(t, c.wantLog)
-			n.Quiet(t, c.unwantedLog)
-			if current := owners.Now(); len(current) != 1 {
+			n.AwaitOutput(t, "checked: ")
+			n.AwaitOutput(t, c.wantLog)
+			n.ExpectNoOutput(t, c.unwantedLog)
+			if current := owners.Current(); len(current) != 1 {
 				t.Errorf("address owners = %v, want exactly one", current)
 			}
 		})

@@ -9,3 +9,26 @@ func (f Fitness) withStanding() Fitness {
 	}
 	return f
 }
+
+// Deprecated: use [ExecIfNotifyHelper].
+func Launched() { ExecIfNotifyHelper() }
+
+// Deprecated: use [Routers.FitnessRequests].
+func (rs *Routers) Asked() <-chan struct{} { return rs.FitnessRequests() }
+
+// Deprecated: use [Routers.Pause].
+func (rs *Routers) Cede() (owned []string) { return rs.Pause() }
+
+// Deprecated: use [Routers.EnableYieldRequests].
+func (rs *Routers) Courteous() <-chan string { return rs.EnableYieldRequests() }
+
+// Deprecated: use [Routers.Yield].
+func (rs *Routers) Depart(name string, opts YieldOptions) (wasMaster bool) {
+	return rs.Yield(name, opts)
+}
+
+// Deprecated: use [Routers.TakeOver].
+func (rs *Routers) Assume(name, reason string) (isMaster bool) { return rs.TakeOver(name, reason) }
+
+// Deprecated: use [YieldOptions].
+type Parting = YieldOptions

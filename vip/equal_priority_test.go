@@ -43,14 +43,14 @@ func TestEqualPriorityGreaterAddressWins(t *testing.T) {
 		for _, impls := range routerPairs {
 			t.Run(fmt.Sprintf("%v/%v", w, impls), func(t *testing.T) {
 				s := startEnvWithPriorities(t, w, equalPriorities, impls...)
-				s.Split(t)
+				s.IsolateNodes(t)
 				s.owners.Await(t, "n1", "n2")
 				joined := time.Now()
-				s.Join(t)
+				s.ReconnectNodes(t)
 				s.awaitOwner(t, "n2")
 				s.checkNewConns(t, "n2")
 				wait(time.Second) // an outage may still begin
-				if o := s.probe.Outage(joined); o > time.Second {
+				if o := s.probe.LongestOutage(joined); o > time.Second {
 					t.Errorf("outage = %v, want at most 1s", o)
 				}
 			})

@@ -33,10 +33,10 @@ func startEnvWithPriorities(t *testing.T, w variant, priorities []int, impls ...
 	t.Helper()
 	t.Parallel()
 	env := &testEnv{LAN: lan.New(t, len(impls)), variant: w}
-	env.owners, env.probe = env.Watch(t, w.address()), env.LAN.Probe(t, w.address())
+	env.owners, env.probe = env.WatchOwners(t, w.address()), env.LAN.StartProbe(t, w.address())
 	for i, m := range impls {
 		if m == implKeepalived {
-			redistest.Need(t, "keepalived")
+			redistest.RequirePrograms(t, "keepalived")
 			env.Nodes[i].Serve(t)
 		}
 		p, n := m.start(t, env.LAN, env.Nodes[i], w, priorities[i])
@@ -57,8 +57,8 @@ func (env *testEnv) awaitOwner(t *testing.T, node string) {
 // checkOverlap checks that two nodes had the address together for at most maxOverlap.
 func (env *testEnv) checkOverlap(t *testing.T, since time.Time, maxOverlap time.Duration) {
 	t.Helper()
-	overlap, gap := env.owners.Two(since), env.owners.None(since)
-	t.Logf("two owners for %v, none for %v, outage %v", overlap, gap, env.probe.Outage(since))
+	overlap, gap := env.owners.OverlapTime(since), env.owners.UnownedTime(since)
+	t.Logf("two owners for %v, none for %v, outage %v", overlap, gap, env.probe.LongestOutage(since))
 	if overlap > maxOverlap {
 		t.Errorf("two nodes had the address for %v, want at most %v", overlap, maxOverlap)
 	}
@@ -67,7 +67,7 @@ func (env *testEnv) checkOverlap(t *testing.T, since time.Time, maxOverlap time.
 // checkNewConns checks that all new connections reach the node.
 func (env *testEnv) checkNewConns(t *testing.T, node string) {
 	t.Helper()
-	if got := env.Fresh(t, env.variant.address(), 20); got[node] != 20 {
+	if got := env.ProbeUncached(t, env.variant.address(), 20); got[node] != 20 {
 		t.Errorf("20 new connections reached %v, want all on %s", got, node)
 	}
 }
@@ -95,7 +95,7 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			env.awaitOwner(t, "n2")
 			env.checkOverlap(t, start, 0)
 			env.checkNewConns(t, "n2")
-			if o := env.probe.Outage(start); o > env.variant.masterDownInterval(150)+time.Second {
+			if o := env.probe.LongestOutage(start); o > env.variant.masterDownInterval(150)+time.Second {
 				t.Errorf("outage = %v, want at most Master_Down_Interval + 1s", o)
 			}
 		})
@@ -115,7 +115,7 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			}
 			env.awaitOwner(t, "n1")
 			env.checkOverlap(t, thawed, 200*time.Millisecond)
-			if o := env.probe.Outage(thawed); o > time.Second {
+			if o := env.probe.LongestOutage(thawed); o > time.Second {
 				t.Errorf("outage after thawing = %v, want at most 1s", o)
 			}
 			env.checkNewConns(t, "n1")
@@ -147,7 +147,7 @@ func TestMasterStall(t *testing.T) {
 		wait(800 * time.Millisecond)
 		env.procs[0].Thaw()
 		wait(3 * time.Second) // the address must not move during this time
-		if n, gap := env.owners.Moves(start), env.owners.None(start); n > 0 || gap > 0 {
+		if n, gap := env.owners.Moves(start), env.owners.UnownedTime(start); n > 0 || gap > 0 {
 			t.Errorf("address moved %d times and had no owner for %v, want neither", n, gap)
 		}
 		if st := env.nodes[0].stats(t); st.State != Master || st.Lease.Slept > 0 || st.Lease.LatenessMax == 0 && st.Sent < 3 {
@@ -173,7 +173,7 @@ func TestMasterStall(t *testing.T) {
 		thawed := time.Now()
 		env.awaitOwner(t, "n1")
 		env.checkOverlap(t, start, 2*time.Second)
-		if o := env.probe.Outage(thawed); o > time.Second {
+		if o := env.probe.LongestOutage(thawed); o > time.Second {
 			t.Errorf("outage after thawing = %v, want at most 1s", o)
 		}
 	})
@@ -188,7 +188,7 @@ func TestLinkDownReleasesAddress(t *testing.T) {
 		disconnect, reconnect func(*lan.Host, testing.TB)
 	}{
 		{"port", (*lan.Host).Unplug, (*lan.Host).Plug},
-		{"interface", (*lan.Host).Down, (*lan.Host).Up},
+		{"interface", (*lan.Host).LinkDown, (*lan.Host).LinkUp},
 	} {
 		for _, backup := range []routerImpl{implHoldfast, implKeepalived} {
 			t.Run(f.name+"/"+string(backup), func(t *testing.T) {
@@ -202,7 +202,7 @@ func TestLinkDownReleasesAddress(t *testing.T) {
 				f.reconnect(env.Nodes[0], t)
 				env.awaitOwner(t, "n1")
 				env.checkOverlap(t, restoredAt, 200*time.Millisecond)
-				if o := env.probe.Outage(restoredAt); o > time.Second {
+				if o := env.probe.LongestOutage(restoredAt); o > time.Second {
 					t.Errorf("outage after the link came back = %v, want at most 1s", o)
 				}
 			})
@@ -235,7 +235,7 @@ func TestPartitionHeals(t *testing.T) {
 					resolved := time.Since(healed)
 					env.probe.Await(t, "n1")
 					wait(time.Second) // an outage may still begin
-					o := env.probe.Outage(healed)
+					o := env.probe.LongestOutage(healed)
 					t.Logf("one owner after %v, outage %v", resolved, o)
 					if o > time.Second {
 						t.Errorf("outage after the partition healed = %v, want at most 1s", o)
@@ -250,13 +250,13 @@ func TestPartitionHeals(t *testing.T) {
 // steps down, and the clients follow.
 func TestSplitBrainResolves(t *testing.T) {
 	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	env.Split(t)
+	env.IsolateNodes(t)
 	env.owners.Await(t, "n1", "n2")
-	env.Join(t)
+	env.ReconnectNodes(t)
 	joined := time.Now()
 	env.awaitOwner(t, "n1")
 	wait(time.Second) // an outage may still begin
-	if o := env.probe.Outage(joined); o > time.Second {
+	if o := env.probe.LongestOutage(joined); o > time.Second {
 		t.Errorf("outage = %v, want at most 1s", o)
 	}
 }
@@ -292,7 +292,7 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 		t.Run(fmt.Sprintf("preempt-%v", preempt), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 2)
-			owners, probe := l.Watch(t, virtualAddr4), l.Probe(t, virtualAddr4)
+			owners, probe := l.WatchOwners(t, virtualAddr4), l.StartProbe(t, virtualAddr4)
 			var nodes []*testNode
 			for i, h := range l.Nodes {
 				v := slowMulticast.vipConfig(l, 200-100*i)
@@ -301,15 +301,15 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 			}
 			env := &testEnv{LAN: l, variant: slowMulticast, owners: owners, probe: probe, nodes: nodes}
 			env.awaitOwner(t, "n1")
-			conn := l.Hold(t, virtualAddr4)
+			conn := l.DialIdle(t, virtualAddr4)
 			start := time.Now()
 			nodes[0].sendCommand(t, "unfit the master is not verified")
 			env.awaitOwner(t, "n2")
 			env.checkOverlap(t, start, 0)
-			if o := probe.Outage(start); o > time.Second {
+			if o := probe.LongestOutage(start); o > time.Second {
 				t.Errorf("outage = %v, want at most 1s", o)
 			}
-			conn.Ended(t)
+			conn.AwaitClose(t)
 			nodes[0].awaitStats(t, "Fault state with the reason", func(st Stats) bool { return st.State == Fault && st.Why == "the master is not verified" })
 			nodes[1].sendCommand(t, "unfit neither here")
 			owners.Await(t)
@@ -325,7 +325,7 @@ func TestPreferLocalMaster(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	l := lan.New(t, 2)
-	owners := l.Watch(t, virtualAddr4)
+	owners := l.WatchOwners(t, virtualAddr4)
 	var nodes []*testNode
 	for i, h := range l.Nodes {
 		v := fastMulticast.vipConfig(l, 110-10*i)
@@ -352,7 +352,7 @@ func TestPreferLocalMaster(t *testing.T) {
 func TestNoPreempt(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
-	owners := l.Watch(t, virtualAddr4)
+	owners := l.WatchOwners(t, virtualAddr4)
 	low, high := mediumMulticast.vipConfig(l, 100), mediumMulticast.vipConfig(l, 200)
 	high.Preempt = false
 	startNode(t, l.Nodes[1], nodeOptions{}, low)

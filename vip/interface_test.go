@@ -18,10 +18,10 @@ import (
 func TestLeftoverAddressIsRemoved(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
-	if err := l.Nodes[0].IP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
+	if err := l.Nodes[0].RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 		t.Fatal(err)
 	}
-	owners := l.Watch(t, virtualAddr4)
+	owners := l.WatchOwners(t, virtualAddr4)
 	owners.Await(t, "n1")
 	n := startNode(t, l.Nodes[0], nodeOptions{Unfit: true}, fastMulticast.vipConfig(l, 100))
 	owners.Await(t)
@@ -40,20 +40,20 @@ func TestOwnAddressIsNotTouched(t *testing.T) {
 			nodeAddr := l.Nodes[0].Addr
 			if dhcpPrefix != "" {
 				nodeAddr = netip.MustParsePrefix(dhcpPrefix).Addr()
-				if err := l.Nodes[0].IP("addr add " + dhcpPrefix + " dev eth0 valid_lft 3600 preferred_lft 3600"); err != nil {
+				if err := l.Nodes[0].RunIP("addr add " + dhcpPrefix + " dev eth0 valid_lft 3600 preferred_lft 3600"); err != nil {
 					t.Fatal(err)
 				}
 			}
 			v := fastMulticast.vipConfig(l, 255)
 			v.Addresses = []netip.Addr{nodeAddr}
-			owners := l.Watch(t, nodeAddr)
+			owners := l.WatchOwners(t, nodeAddr)
 			owners.Await(t, "n1")
 			n := spawnNode(t, l.Nodes[0], nodeOptions{}, v)
 			n.awaitStats(t, "Fault state", func(s Stats) bool {
 				return s.State == Fault && strings.Contains(s.Why, "if it is this node's own address, remove it from vip.addresses")
 			})
 			n.Stop(t)
-			if current := owners.Now(); len(current) != 1 {
+			if current := owners.Current(); len(current) != 1 {
 				t.Errorf("address owners = %v, want the node to keep its own address", current)
 			}
 		})
@@ -88,15 +88,15 @@ func TestManualAddressChangesAreReverted(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	capture := s.Client.Capture(t, "arp")
 	before := s.nodes[0].stats(t)
-	if err := s.Nodes[0].IP("addr del 10.78.0.100/32 dev eth0"); err != nil {
+	if err := s.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[0].awaitStats(t, "the node to step down and become master again", func(st Stats) bool {
 		return st.Transitions[Backup] > before.Transitions[Backup] && st.State == Master
 	})
 	s.awaitOwner(t, "n1")
-	capture.Await(t, "10.78.0.100")
-	if err := s.Nodes[1].IP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
+	capture.AwaitOutput(t, "10.78.0.100")
+	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
@@ -107,13 +107,13 @@ func TestManualAddressChangesAreReverted(t *testing.T) {
 // reported and left alone, and the node stays out of the election.
 func TestForeignAddressCausesFault(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	if err := s.Nodes[1].IP("addr add 10.78.0.100/24 dev eth0"); err != nil {
+	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[1].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "10.78.0.100 is on eth0 already, as 10.78.0.100/24, and not by holdfast")
 	})
-	if err := s.Nodes[1].IP("addr del 10.78.0.100/24 dev eth0"); err != nil {
+	if err := s.Nodes[1].RunIP("addr del 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[1].awaitStats(t, "Backup state", func(st Stats) bool { return st.State == Backup })
@@ -125,14 +125,14 @@ func TestForeignAddressCausesFault(t *testing.T) {
 func TestLosingListedPeerAddressCausesFault(t *testing.T) {
 	s := startEnv(t, fastUnicast, implHoldfast, implHoldfast)
 	nodeAddr := s.Nodes[0].Addr.String()
-	if err := s.Nodes[0].IP("addr add 10.79.0.1/24 dev eth0", "addr del "+nodeAddr+"/24 dev eth0"); err != nil {
+	if err := s.Nodes[0].RunIP("addr add 10.79.0.1/24 dev eth0", "addr del "+nodeAddr+"/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, nodeAddr+", which is this node's among the peers, is no longer on eth0")
 	})
 	s.awaitOwner(t, "n2")
-	if err := s.Nodes[0].IP("addr add " + nodeAddr + "/24 dev eth0"); err != nil {
+	if err := s.Nodes[0].RunIP("addr add " + nodeAddr + "/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
 	s.awaitOwner(t, "n1")
@@ -141,7 +141,7 @@ func TestLosingListedPeerAddressCausesFault(t *testing.T) {
 // An interface that is deleted and recreated is used again, although it has a new index.
 func TestRecreatedInterfaceIsUsed(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	s.Nodes[0].Replug(t)
+	s.Nodes[0].RecreateInterface(t)
 	s.nodes[0].awaitStats(t, "the node to become master again", func(st Stats) bool { return st.State == Master && st.Transitions[Master] > 1 })
 	s.awaitOwner(t, "n1")
 }
@@ -154,17 +154,17 @@ func TestResyncAfterLostNetlinkEvents(t *testing.T) {
 	for range 1500 {
 		changes = append(changes, "addr add 10.79.0.1/32 dev lo", "addr del 10.79.0.1/32 dev lo")
 	}
-	err := s.Nodes[0].IP(changes...)
+	err := s.Nodes[0].RunIP(changes...)
 	s.procs[0].Thaw()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].Await(t, "the kernel reports again")
+	s.procs[0].AwaitOutput(t, "the kernel reports again")
 	s.awaitOwner(t, "n1")
-	if err := s.Nodes[0].IP("addr del 10.78.0.100/32 dev eth0"); err != nil {
+	if err := s.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].Await(t, "is gone from eth0")
+	s.procs[0].AwaitOutput(t, "is gone from eth0")
 	s.awaitOwner(t, "n1")
 }
 
@@ -172,7 +172,7 @@ func TestResyncAfterLostNetlinkEvents(t *testing.T) {
 func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
-	owners := l.Watch(t, virtualAddr4)
+	owners := l.WatchOwners(t, virtualAddr4)
 	n := startNode(t, l.Nodes[0], nodeOptions{HangOnClose: true}, fastMulticast.vipConfig(l, 100))
 	for round := range uint64(3) {
 		owners.Await(t, "n1")
@@ -181,8 +181,8 @@ func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 		n.awaitStats(t, "the timeout to be counted", func(s Stats) bool { return s.Failures["leave"] == round+1 })
 		n.sendCommand(t, "fit")
 	}
-	n.Await(t, "closeClients call: 1")
-	n.Quiet(t, "closeClients call: 2")
+	n.AwaitOutput(t, "closeClients call: 1")
+	n.ExpectNoOutput(t, "closeClients call: 2")
 	n.Signal(syscall.SIGTERM)
 }
 
@@ -190,7 +190,7 @@ func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 // it instead of the master. This is reported, and the address is left there.
 func TestAddressOnAnotherInterface(t *testing.T) {
 	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	if err := s.Nodes[1].IP("addr add 10.78.0.100/32 dev lo"); err != nil {
+	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/32 dev lo"); err != nil {
 		t.Fatal(err)
 	}
 	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
@@ -208,11 +208,11 @@ func TestAddressConflictRaisesAlarm(t *testing.T) {
 			l := lan.New(t, 2)
 			n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 100))
 			n.awaitStats(t, "Master state", func(s Stats) bool { return s.State == Master })
-			if err := l.Nodes[1].IP("addr add " + w.address().String() + "/24 dev eth0 nodad"); err != nil {
+			if err := l.Nodes[1].RunIP("addr add " + w.address().String() + "/24 dev eth0 nodad"); err != nil {
 				t.Fatal(err)
 			}
 			n.awaitStats(t, "stray_address alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })
-			n.Await(t, "and takes clients away")
+			n.AwaitOutput(t, "and takes clients away")
 		})
 	}
 }

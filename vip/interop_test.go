@@ -31,8 +31,8 @@ func TestInterop(t *testing.T) {
 
 func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	l := lan.New(t, 2)
-	redistest.Need(t, "keepalived", "tcpdump")
-	owners, probe := l.Watch(t, w.address()), l.Probe(t, w.address())
+	redistest.RequirePrograms(t, "keepalived", "tcpdump")
+	owners, probe := l.WatchOwners(t, w.address()), l.StartProbe(t, w.address())
 	capture := l.Nodes[1].Capture(t, "ip proto 112 or ip6 proto 112")
 	serve := func(h *lan.Host, m routerImpl) {
 		if m == implKeepalived {
@@ -47,18 +47,18 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	first, _ := high.start(t, l, l.Nodes[0], w, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	preemptOutage := probe.Outage(start)
+	preemptOutage := probe.LongestOutage(start)
 
-	var conn *lan.Held
+	var conn *lan.IdleConn
 	if high == implHoldfast {
-		conn = l.Hold(t, w.address())
+		conn = l.DialIdle(t, w.address())
 	}
 	stopped := time.Now()
 	first.Stop(t)
 	owners.Await(t, "n2")
 	probe.Await(t, "n2")
-	outage := probe.Outage(stopped)
-	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.Two(start))
+	outage := probe.LongestOutage(stopped)
+	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.OverlapTime(start))
 	// After the master resigns, a backup waits only for Skew_Time. Even with the allowance, the
 	// limit is below Master_Down_Interval.
 	if skew := w.masterDownInterval(100) - 3*w.interval; outage > skew+max(w.interval, 250*time.Millisecond) {
@@ -68,7 +68,7 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 		t.Errorf("outage on preemption = %v, want at most 1s", preemptOutage)
 	}
 	if conn != nil {
-		if at := conn.Ended(t); at.Sub(stopped) > time.Second {
+		if at := conn.AwaitClose(t); at.Sub(stopped) > time.Second {
 			t.Errorf("open connection was closed %v after the stop, want at most 1s", at.Sub(stopped))
 		}
 	}
@@ -76,7 +76,7 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	_, highNode := high.start(t, l, l.Nodes[0], w, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	if overlap := owners.Two(start); overlap > 200*time.Millisecond {
+	if overlap := owners.OverlapTime(start); overlap > 200*time.Millisecond {
 		t.Errorf("two nodes had the address for %v, want at most 200ms", overlap)
 	}
 	for _, n := range []*testNode{highNode, lowNode} {
@@ -88,9 +88,9 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 		}
 	}
 	for _, bad := range []string{"bad vrrp cksum", "bad cksum", "truncated"} {
-		capture.Quiet(t, bad)
+		capture.ExpectNoOutput(t, bad)
 	}
-	capture.Await(t, "vrid 51, prio 150")
+	capture.AwaitOutput(t, "vrid 51, prio 150")
 }
 
 // When keepalived reloads with a different priority, the node whose priority is now higher becomes
@@ -108,12 +108,12 @@ func TestKeepalivedPriorityReload(t *testing.T) {
 				owner    string
 			}{{250, "n2"}, {50, "n1"}, {250, "n2"}} {
 				reloaded := time.Now()
-				s.Nodes[1].Reload(t, s.procs[1], w.keepalivedConfig(s.LAN, s.Nodes[1], step.priority))
+				s.Nodes[1].ReloadKeepalived(t, s.procs[1], w.keepalivedConfig(s.LAN, s.Nodes[1], step.priority))
 				s.awaitOwner(t, step.owner)
 				s.checkNewConns(t, step.owner)
 				wait(time.Second) // an outage may still begin
 				s.checkOverlap(t, reloaded, 200*time.Millisecond)
-				if o := s.probe.Outage(reloaded); o > time.Second {
+				if o := s.probe.LongestOutage(reloaded); o > time.Second {
 					t.Errorf("outage = %v, want at most 1s", o)
 				}
 			}

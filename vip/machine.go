@@ -304,7 +304,7 @@ func (m *machine) onInherit(now time.Time) []action {
 // opts.Ending closes their connections first. If they migrate, the last advert has the normal
 // priority, so that other backups wait until that node has the addresses. If it never takes them,
 // the election decides.
-func (m *machine) onYield(now time.Time, opts Parting) []action {
+func (m *machine) onYield(now time.Time, opts YieldOptions) []action {
 	m.setTime(now)
 	if m.state == Master {
 		lastPriority := m.priority()

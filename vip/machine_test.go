@@ -235,7 +235,7 @@ func TestLateAdvertFromPreviousMasterIsIgnored(t *testing.T) {
 func TestPreemptionAfterYield(t *testing.T) {
 	s := newScenario(t)
 	s.vip.Priority = 200
-	for _, opts := range []Parting{{Modest: true}, {Modest: true, Ending: true}, {}} {
+	for _, opts := range []YieldOptions{{Modest: true}, {Modest: true, Ending: true}, {}} {
 		m, now := newMachine(s.vip, letterAddr("B"), s.now), s.now
 		m.onFitness(now, Fitness{Standing: Able, Proved: now})
 		now = m.nextDeadline()

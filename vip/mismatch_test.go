@@ -21,20 +21,20 @@ func TestConfigMismatchIsReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		variant variant
-		change  func(*config.VIP, *lan.Keepalived)
+		change  func(*config.VIP, *lan.KeepalivedConfig)
 		reason  rejectReason // "" if only the other router rejects adverts
 	}{
-		"version":  {fastMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Version, k.Advert = 2, time.Second }, badVersion},
-		"password": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) { k.Password = "another" }, badPassword},
-		"interval": {slowMulticast, func(v *config.VIP, _ *lan.Keepalived) { v.AdvertInterval = config.Duration(2 * time.Second) }, badInterval},
-		"addresses": {slowMulticast, func(_ *config.VIP, k *lan.Keepalived) {
+		"version":  {fastMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) { k.Version, k.AdvertInterval = 2, time.Second }, badVersion},
+		"password": {slowMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) { k.Password = "another" }, badPassword},
+		"interval": {slowMulticast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.AdvertInterval = config.Duration(2 * time.Second) }, badInterval},
+		"addresses": {slowMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) {
 			k.Addresses = append(k.Addresses, netip.MustParseAddr("10.78.0.101"))
 		}, badAddresses},
-		"destination": {fastUnicast, func(v *config.VIP, _ *lan.Keepalived) { v.Peers = nil }, badDestination},
-		"source": {fastUnicast, func(v *config.VIP, _ *lan.Keepalived) {
+		"destination": {fastUnicast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.Peers = nil }, badDestination},
+		"source": {fastUnicast, func(v *config.VIP, _ *lan.KeepalivedConfig) {
 			v.Peers = []netip.Addr{netip.MustParseAddr("10.78.0.99")}
 		}, badSource},
-		"checksum": {fastMulticast, func(v *config.VIP, _ *lan.Keepalived) { v.Checksum = config.Plain }, ""},
+		"checksum": {fastMulticast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.Checksum = config.Plain }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -42,21 +42,21 @@ func TestConfigMismatchIsReported(t *testing.T) {
 				skipIfShort(t)
 			}
 			l := lan.New(t, 2)
-			redistest.Need(t, "keepalived")
+			redistest.RequirePrograms(t, "keepalived")
 			v, k := c.variant.vipConfig(l, 200), c.variant.keepalivedConfig(l, l.Nodes[1], 100)
 			c.change(&v, &k)
 			n := startNode(t, l.Nodes[0], nodeOptions{}, v)
-			owners := l.Watch(t, virtualAddr4)
+			owners := l.WatchOwners(t, virtualAddr4)
 			owners.Await(t, "n1")
-			l.Nodes[1].Keepalived(t, k)
+			l.Nodes[1].StartKeepalived(t, k)
 			owners.Await(t, "n1", "n2")
 			if c.reason == "" {
 				n.awaitStats(t, "two_owners alarm", func(s Stats) bool { return s.Alarms[alarmTwoOwners] > 0 })
-				n.Await(t, "or rejects them")
+				n.AwaitOutput(t, "or rejects them")
 				return
 			}
 			n.awaitStats(t, "a rejected advert", func(s Stats) bool { return s.Rejected[string(c.reason)] > 0 })
-			n.Await(t, fmt.Sprintf(`"reason":"%s"`, c.reason))
+			n.AwaitOutput(t, fmt.Sprintf(`"reason":"%s"`, c.reason))
 		})
 	}
 }
@@ -67,7 +67,7 @@ func TestAdvertFloodDoesNotMoveAddress(t *testing.T) {
 	s := startEnv(t, mediumMulticast, implHoldfast, implHoldfast)
 	start := time.Now()
 	const packets = 20000
-	if err := s.Client.Inside(func() error { return sendFlood(packets) }); err != nil {
+	if err := s.Client.InNamespace(func() error { return sendFlood(packets) }); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range s.nodes {
@@ -107,7 +107,7 @@ func TestTwoInstances(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	second := netip.MustParseAddr("10.78.0.101")
-	firstOwners, secondOwners := l.Watch(t, virtualAddr4), l.Watch(t, second)
+	firstOwners, secondOwners := l.WatchOwners(t, virtualAddr4), l.WatchOwners(t, second)
 	var nodes []*testNode
 	for i, h := range l.Nodes {
 		a, b := fastMulticast.vipConfig(l, 200-100*i), fastMulticast.vipConfig(l, 100+100*i)
@@ -141,14 +141,14 @@ func TestCapabilities(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
-			owners := l.Watch(t, virtualAddr4)
+			owners := l.WatchOwners(t, virtualAddr4)
 			n := spawnNode(t, l.Nodes[0], nodeOptions{procAttr: &syscall.SysProcAttr{
 				Credential: &syscall.Credential{Uid: 65534, Gid: 65534}, AmbientCaps: c.caps,
 			}}, fastMulticast.vipConfig(l, 100))
 			for _, text := range c.wantLogs {
-				n.Await(t, text)
+				n.AwaitOutput(t, text)
 			}
-			n.Quiet(t, c.unwantedLog)
+			n.ExpectNoOutput(t, c.unwantedLog)
 			if len(c.caps) == 2 {
 				owners.Await(t, "n1")
 				n.Stop(t)
@@ -166,7 +166,7 @@ func TestMissingInterfaceAppearsLater(t *testing.T) {
 	v.Interface = "eth7"
 	n := spawnNode(t, l.Nodes[0], nodeOptions{}, v)
 	n.awaitStats(t, "Fault state", func(s Stats) bool { return s.State == Fault && s.Why == "interface eth7 does not exist" })
-	if err := l.Nodes[0].IP("link set eth0 down", "link set eth0 name eth7", "link set eth7 up"); err != nil {
+	if err := l.Nodes[0].RunIP("link set eth0 down", "link set eth0 name eth7", "link set eth7 up"); err != nil {
 		t.Fatal(err)
 	}
 	n.awaitStats(t, "Master state", func(s Stats) bool { return s.State == Master })
@@ -182,11 +182,11 @@ func TestNotifyCommands(t *testing.T) {
 	v.NotifyFault = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE $HOLDFAST_VIP_WHY"}
 	v.NotifyStop = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE"}
 	n := startNode(t, l.Nodes[0], nodeOptions{}, v)
-	n.Await(t, `"said":"notified: BACKUP"`)
-	n.Await(t, "exit status 3")
-	n.Await(t, `"said":"notified: MASTER redis 100 eth0 51 10.78.0.100"`)
+	n.AwaitOutput(t, `"said":"notified: BACKUP"`)
+	n.AwaitOutput(t, "exit status 3")
+	n.AwaitOutput(t, `"said":"notified: MASTER redis 100 eth0 51 10.78.0.100"`)
 	n.sendCommand(t, "unfit on the way out")
-	n.Await(t, `"said":"notified: FAULT on the way out"`)
+	n.AwaitOutput(t, `"said":"notified: FAULT on the way out"`)
 	n.Stop(t)
-	n.Await(t, `"said":"notified: STOP"`)
+	n.AwaitOutput(t, `"said":"notified: STOP"`)
 }

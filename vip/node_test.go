@@ -45,7 +45,7 @@ type nodeOptions struct {
 const nodeOptionsEnv = "HOLDFAST_TEST_NODE"
 
 func TestMain(m *testing.M) {
-	Launched()
+	ExecIfNotifyHelper()
 	if text := os.Getenv(nodeOptionsEnv); text != "" {
 		os.Exit(nodeMain(text))
 	}
@@ -77,7 +77,7 @@ func nodeMain(text string) int {
 		return reportError(err)
 	}
 	server := lan.Serve(listener, o.Name)
-	closeClients := server.End
+	closeClients := server.ResetConns
 	if o.HangOnClose {
 		var calls atomic.Int32
 		closeClients = func([]netip.Addr) {
@@ -102,7 +102,7 @@ func nodeMain(text string) int {
 			reportError(err)
 			return before
 		}
-		next.Inherit(before.Cede())
+		next.Inherit(before.Pause())
 		successors.Go(func() { next.Run(ctx) })
 		setFitness(next, Fitness{Standing: Able})
 		return next
@@ -142,7 +142,7 @@ func serveCommands(rs *Routers, in io.Reader, reload func(*Routers) *Routers) {
 		case "reload":
 			rs = reload(rs)
 		case "pause":
-			rs.Cede()
+			rs.Pause()
 			rs.Resume()
 		case "unfit":
 			setFitness(rs, Fitness{Why: rest})
@@ -164,7 +164,7 @@ type testNode struct {
 func startNode(tb testing.TB, h *lan.Host, o nodeOptions, vips ...config.VIP) *testNode {
 	tb.Helper()
 	n := spawnNode(tb, h, o, vips...)
-	n.Await(tb, "sending and receiving adverts")
+	n.AwaitOutput(tb, "sending and receiving adverts")
 	return n
 }
 
@@ -202,7 +202,7 @@ func (n *testNode) stats(tb testing.TB) Stats {
 	tb.Helper()
 	n.statsRequests++
 	n.sendCommand(tb, fmt.Sprintf("stats %d", n.statsRequests))
-	line := n.Await(tb, fmt.Sprintf("stats %d [", n.statsRequests))
+	line := n.AwaitOutput(tb, fmt.Sprintf("stats %d [", n.statsRequests))
 	var all []Stats
 	if err := json.NewDecoder(strings.NewReader(line[strings.Index(line, "["):])).Decode(&all); err != nil {
 		tb.Fatal(err)

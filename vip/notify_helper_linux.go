@@ -23,7 +23,7 @@ const helperNameWithCaps = helperName + "-capable"
 
 // ExecIfNotifyHelper execs the notify command if this process was started as a notify helper, and
 // returns otherwise. A program that runs routers must call it before anything else.
-func Launched() {
+func ExecIfNotifyHelper() {
 	if len(os.Args) < 2 || os.Args[0] != helperName && os.Args[0] != helperNameWithCaps {
 		return
 	}

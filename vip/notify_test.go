@@ -110,7 +110,7 @@ func TestNotifierSlowExecDoesNotBlock(t *testing.T) {
 	signal.Notify(opened, syscall.SIGIO)
 	defer signal.Stop(opened)
 	if _, err := unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
-		redistest.Missing(t, "file leases are not available: "+err.Error())
+		redistest.SkipOrFail(t, "file leases are not available: "+err.Error())
 	}
 	log := &bytes.Buffer{}
 	n := newNotifier(config.VIP{NotifyMaster: config.Command{path}}, zerolog.New(log))

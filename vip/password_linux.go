@@ -4,7 +4,7 @@ import "holdfast/config"
 
 // reloadPassword applies a changed password file to sent and received adverts.
 func (r *router) reloadPassword() {
-	password := config.Renewed(config.Login{Password: r.vip.Password, PasswordFile: r.vip.PasswordFile}).Password
+	password := config.CurrentLogin(config.Login{Password: r.vip.Password, PasswordFile: r.vip.PasswordFile}).Password
 	if password == r.filePassword {
 		return
 	}

@@ -37,7 +37,7 @@ func TestPasswordFileIsReloaded(t *testing.T) {
 	backup.awaitStats(t, "the backup to accept the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
 
 	write(0, "more than 8 bytes")
-	owner.Await(t, "longer than 8 bytes")
+	owner.AwaitOutput(t, "longer than 8 bytes")
 	before = backup.stats(t)
 	after := backup.awaitStats(t, "more adverts", func(s Stats) bool { return s.Received > before.Received+1 })
 	if sum(after.Rejected) != sum(before.Rejected) {

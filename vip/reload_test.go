@@ -17,7 +17,7 @@ func TestReloadKeepsMasterState(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	w := mediumMulticast
-	owners := l.Watch(t, virtualAddr4)
+	owners := l.WatchOwners(t, virtualAddr4)
 	n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 200))
 	owners.Await(t, "n1")
 	other := startNode(t, l.Nodes[1], nodeOptions{}, w.vipConfig(l, 100))

@@ -25,7 +25,7 @@ type Routers struct {
 
 // FitnessRequests returns a channel that receives when the master on another node cannot serve. The
 // caller should then check every Redis master immediately and call SetFitness.
-func (rs *Routers) Asked() <-chan struct{} { return rs.fitnessRequests }
+func (rs *Routers) FitnessRequests() <-chan struct{} { return rs.fitnessRequests }
 
 // New prepares the configured instances. Their interfaces may still be missing or down. If a
 // capability is missing, the error explains how to grant it. The errors of all instances are
@@ -77,7 +77,7 @@ func (rs *Routers) Run(ctx context.Context) {
 // addresses stay on the interface, and other nodes are not notified. It returns the names of the
 // instances for which this node is master. The caller must then promptly call Resume or cancel
 // Run's context, which in this state releases nothing. Run must be running.
-func (rs *Routers) Cede() (owned []string) {
+func (rs *Routers) Pause() (owned []string) {
 	for _, r := range rs.routers {
 		isMaster := make(chan bool)
 		r.pauses <- isMaster
@@ -99,7 +99,7 @@ func (rs *Routers) Resume() {
 // preempt it. The returned channel receives the name of each instance whose master the caller
 // should ask. Once that master has yielded, the caller must call TakeOver. EnableYieldRequests must
 // be called before Run.
-func (rs *Routers) Courteous() <-chan string {
+func (rs *Routers) EnableYieldRequests() <-chan string {
 	for _, r := range rs.routers {
 		r.machine.requestsYield = true
 	}
@@ -108,7 +108,7 @@ func (rs *Routers) Courteous() <-chan string {
 
 // Yield makes this node give up the addresses of an instance to another node immediately. It
 // reports whether this node was master.
-func (rs *Routers) Depart(name string, opts Parting) (wasMaster bool) {
+func (rs *Routers) Yield(name string, opts YieldOptions) (wasMaster bool) {
 	rs.callRouter(name, func(r *router) {
 		wasMaster = r.machine.state == Master
 		r.apply(r.machine.onYield(time.Now(), opts))
@@ -118,7 +118,7 @@ func (rs *Routers) Depart(name string, opts Parting) (wasMaster bool) {
 
 // TakeOver makes this node master of an instance immediately, after the previous master has yielded
 // to it. It reports whether this node is master now.
-func (rs *Routers) Assume(name, reason string) (isMaster bool) {
+func (rs *Routers) TakeOver(name, reason string) (isMaster bool) {
 	rs.callRouter(name, func(r *router) {
 		r.apply(r.machine.onTakeOver(time.Now(), reason))
 		isMaster = r.machine.state == Master

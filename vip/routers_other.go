@@ -24,7 +24,7 @@ func New(instances []config.VIP, _ func([]netip.Addr), _ zerolog.Logger) (*Route
 }
 
 // ExecIfNotifyHelper does nothing.
-func Launched() {}
+func ExecIfNotifyHelper() {}
 
 // Check returns the error of New.
 func Check(instances []config.VIP) error {
@@ -36,19 +36,19 @@ func Check(instances []config.VIP) error {
 func (*Routers) Run(ctx context.Context) { <-ctx.Done() }
 
 // Pause returns no instances.
-func (*Routers) Cede() []string { return nil }
+func (*Routers) Pause() []string { return nil }
 
 // Resume does nothing.
 func (*Routers) Resume() {}
 
 // EnableYieldRequests returns a channel that never receives.
-func (*Routers) Courteous() <-chan string { return nil }
+func (*Routers) EnableYieldRequests() <-chan string { return nil }
 
 // Yield reports that this node was not master.
-func (*Routers) Depart(string, Parting) bool { return false }
+func (*Routers) Yield(string, YieldOptions) bool { return false }
 
 // TakeOver reports that this node is not master.
-func (*Routers) Assume(string, string) bool { return false }
+func (*Routers) TakeOver(string, string) bool { return false }
 
 // Inherit does nothing.
 func (*Routers) Inherit([]string) {}
@@ -57,7 +57,7 @@ func (*Routers) Inherit([]string) {}
 func (*Routers) SetFitness(string, Fitness) {}
 
 // FitnessRequests returns a channel that never receives.
-func (*Routers) Asked() <-chan struct{} { return nil }
+func (*Routers) FitnessRequests() <-chan struct{} { return nil }
 
 // Stats returns an empty list.
 func (*Routers) Stats() []Stats { return []Stats{} }

@@ -36,7 +36,7 @@ import (
 //	T stopped until U [hears C 200]   the process is frozen; its first input afterwards
 //	                                  is a tick, or the one given
 func TestScenarios(t *testing.T) {
-	transcript.Play(t, func(t *testing.T, script string) string { return newScenario(t).run(script) })
+	transcript.Run(t, func(t *testing.T, script string) string { return newScenario(t).run(script) })
 }
 
 // scenario drives one machine and records its actions.

@@ -6,7 +6,7 @@ import (
 )
 
 // YieldOptions controls how a master yields the addresses to another node.
-type Parting struct {
+type YieldOptions struct {
 	Ending bool // close the client connections first; otherwise they migrate to the other node
 	Modest bool // do not preempt until this node has been master again
 }

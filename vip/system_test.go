@@ -25,7 +25,7 @@ import (
 func newTestLink(t *testing.T, h *lan.Host, addresses ...netip.Addr) *link {
 	t.Helper()
 	var l *link
-	err := h.Inside(func() (err error) {
+	err := h.InNamespace(func() (err error) {
 		l, err = newLink(lan.Interface, addresses)
 		return err
 	})
@@ -46,7 +46,7 @@ func TestLeaseExpires(t *testing.T) {
 		t.Run(addr.String(), func(t *testing.T) {
 			t.Parallel()
 			net := lan.New(t, 1)
-			owners := net.Watch(t, addr)
+			owners := net.WatchOwners(t, addr)
 			l := newLease(newTestLink(t, net.Nodes[0], addr), 100*time.Millisecond)
 			if err := l.refresh(); err == nil {
 				t.Error("refresh before acquire succeeded, want an error")
@@ -124,32 +124,32 @@ func TestLinkReportsOnlyExternalChanges(t *testing.T) {
 	if l.recordRemoved(virtualAddr4) {
 		t.Error("removal of an absent address was reported")
 	}
-	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
+	must(n.RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
 	if !l.recordAdded(virtualAddr4) || l.recordAdded(virtualAddr4) {
 		t.Error("want an external addition to be reported exactly once")
 	}
-	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
+	must(n.RunIP("addr del 10.78.0.100/32 dev eth0"))
 	if !l.recordRemoved(virtualAddr4) || l.recordRemoved(virtualAddr4) {
 		t.Error("want an external removal to be reported exactly once")
 	}
-	must(n.IP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
+	must(n.RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 60 preferred_lft 0"))
 	if lost, added := l.resync(); len(lost) != 0 || len(added) != 1 {
 		t.Errorf("resync = removed %v, added %v; want one added", lost, added)
 	}
-	must(n.IP("addr del 10.78.0.100/32 dev eth0"))
+	must(n.RunIP("addr del 10.78.0.100/32 dev eth0"))
 	if lost, added := l.resync(); len(lost) != 1 || len(added) != 0 {
 		t.Errorf("resync = removed %v, added %v; want one removed", lost, added)
 	}
 	for _, foreign := range []string{"10.78.0.100/24", "10.78.0.100/32"} {
-		must(n.IP("addr add " + foreign + " dev eth0"))
+		must(n.RunIP("addr add " + foreign + " dev eth0"))
 		removed, err := l.removeAddrs()
 		must(err)
 		if problem := l.check(); len(removed) != 0 || !strings.Contains(problem, "10.78.0.100 is on eth0 already, as "+foreign) {
 			t.Errorf("removed %v, problem %q; want the foreign address reported and left alone", removed, problem)
 		}
-		must(n.IP("addr del " + foreign + " dev eth0"))
+		must(n.RunIP("addr del " + foreign + " dev eth0"))
 	}
-	must(n.IP("link del eth0"))
+	must(n.RunIP("link del eth0"))
 	if problem := l.check(); problem != "interface eth0 does not exist" {
 		t.Errorf("check = %q, want a missing interface", problem)
 	}
@@ -207,15 +207,15 @@ func TestAnnouncements(t *testing.T) {
 	capture := l.Client.Capture(t, "arp or icmp6")
 	for _, v := range []config.VIP{fastMulticast.vipConfig(l, 100), fastMulticast6.vipConfig(l, 100)} {
 		link := newTestLink(t, l.Nodes[0], v.Addresses...)
-		err := l.Nodes[0].Inside(link.announce)
+		err := l.Nodes[0].InNamespace(link.announce)
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	capture.Await(t, "Request who-has 10.78.0.100 tell 10.78.0.100")
-	capture.Await(t, "Reply 10.78.0.100 is-at")
-	capture.Await(t, "[icmp6 sum ok] ICMP6, neighbor advertisement, length 32, tgt is fd00:78::100, Flags [override]")
-	capture.Await(t, "neighbor advertisement, length 32, tgt is fe80::100, Flags [override]")
+	capture.AwaitOutput(t, "Request who-has 10.78.0.100 tell 10.78.0.100")
+	capture.AwaitOutput(t, "Reply 10.78.0.100 is-at")
+	capture.AwaitOutput(t, "[icmp6 sum ok] ICMP6, neighbor advertisement, length 32, tgt is fd00:78::100, Flags [override]")
+	capture.AwaitOutput(t, "neighbor advertisement, length 32, tgt is fe80::100, Flags [override]")
 }
 
 // Announcing works on a new interface that reuses an earlier name with a different index.
@@ -225,12 +225,12 @@ func TestAnnouncementsOnRecreatedInterface(t *testing.T) {
 	host, addresses := l.Nodes[0], fastMulticast6.vipConfig(l, 100).Addresses
 	announce := func() {
 		t.Helper()
-		if err := host.Inside(newTestLink(t, host, addresses...).announce); err != nil {
+		if err := host.InNamespace(newTestLink(t, host, addresses...).announce); err != nil {
 			t.Fatal(err)
 		}
 	}
 	announce()
-	err := host.IP("link set eth0 down", "link set eth0 name before",
+	err := host.RunIP("link set eth0 down", "link set eth0 name before",
 		"link add eth0 type veth peer name other", "link set eth0 addrgenmode none",
 		"link set other up", "link set eth0 up", "addr add fe80::5/64 dev eth0 nodad")
 	if err != nil {
@@ -256,7 +256,7 @@ func TestSendNeverBlocks(t *testing.T) {
 				t.Fatal(err)
 			}
 			var s *socket
-			err = l.Nodes[0].Inside(func() (err error) {
+			err = l.Nodes[0].InNamespace(func() (err error) {
 				s, err = openSocket(v, link.index, nodeAddrs)
 				return err
 			})
@@ -293,7 +293,7 @@ func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 				link := newTestLink(t, h, v.Addresses...)
 				nodeAddrs, err := link.nodeAddrs(familyOf(v.Addresses[0]))
 				if err == nil {
-					err = h.Inside(func() error {
+					err = h.InNamespace(func() error {
 						s, err := openSocket(v, link.index, nodeAddrs)
 						sockets = append(sockets, s)
 						return err

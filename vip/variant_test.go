@@ -98,8 +98,8 @@ func (vr variant) vipConfig(l *lan.LAN, priority int) config.VIP {
 }
 
 // keepalivedConfig returns the equivalent keepalived configuration.
-func (vr variant) keepalivedConfig(l *lan.LAN, h *lan.Host, priority int) lan.Keepalived {
-	k := lan.Keepalived{RouterID: 51, Priority: priority, Advert: vr.interval, Version: vr.version, Addresses: vr.addresses()}
+func (vr variant) keepalivedConfig(l *lan.LAN, h *lan.Host, priority int) lan.KeepalivedConfig {
+	k := lan.KeepalivedConfig{RouterID: 51, Priority: priority, AdvertInterval: vr.interval, Version: vr.version, Addresses: vr.addresses()}
 	if vr.version == 2 {
 		k.Password = "secret"
 	}
@@ -129,7 +129,7 @@ const (
 func (impl routerImpl) start(t *testing.T, l *lan.LAN, h *lan.Host, vr variant, priority int) (p *lan.Process, n *testNode) {
 	t.Helper()
 	if impl == implKeepalived {
-		return h.Keepalived(t, vr.keepalivedConfig(l, h, priority)), nil
+		return h.StartKeepalived(t, vr.keepalivedConfig(l, h, priority)), nil
 	}
 	n = startNode(t, h, nodeOptions{}, vr.vipConfig(l, priority))
 	return n.Process, n

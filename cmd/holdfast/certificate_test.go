@@ -28,9 +28,9 @@ type certEnv struct {
 // certificate.
 func certLoginOptions(t *testing.T, args ...string) redistest.Options {
 	t.Helper()
-	if _, err := redistest.Find("valkey-9"); err != nil {
+	if _, err := redistest.FindServer("valkey-9"); err != nil {
 		suite.FullOnly(t, "needs Valkey 9")
-		redistest.Missing(t, err.Error())
+		redistest.SkipOrFail(t, err.Error())
 	}
 	return redistest.Options{Server: "valkey-9", Args: append([]string{"--tls-auth-clients-user", "CN"}, args...)}
 }
@@ -139,7 +139,7 @@ func (h *certEnv) failOver() {
 
 func (h *certEnv) reload() {
 	h.t.Helper()
-	if out, err := h.Command(h.t.Context(), "reload"); err != nil {
+	if out, err := h.RunCommand(h.t.Context(), "reload"); err != nil {
 		h.t.Fatalf("%v: %s", err, out)
 	}
 }

@@ -40,7 +40,7 @@ func outputFields(t *testing.T, name string, args ...string) []string {
 func TestCompletion(t *testing.T) {
 	for shell, complete := range shellCompleters {
 		t.Run(shell, func(t *testing.T) {
-			redistest.Need(t, shell)
+			redistest.RequirePrograms(t, shell)
 			code, text, _ := runCLI(t, "completion", shell)
 			script := writeTempFile(t, text)
 			wantCompletions := func(line string, want []string) {
@@ -73,7 +73,7 @@ func TestCompletion(t *testing.T) {
 		})
 	}
 	t.Run("zsh", func(t *testing.T) {
-		redistest.Need(t, "zsh")
+		redistest.RequirePrograms(t, "zsh")
 		_, text, _ := runCLI(t, "completion", "zsh")
 		outputFields(t, "zsh", "-n", writeTempFile(t, text))
 	})
@@ -84,7 +84,7 @@ func TestCompletion(t *testing.T) {
 
 // TestManPage checks that the man page is valid and lists every flag.
 func TestManPage(t *testing.T) {
-	redistest.Need(t, "mandoc")
+	redistest.RequirePrograms(t, "mandoc")
 	_, text, _ := runCLI(t, "man")
 	page := filepath.Join(t.TempDir(), "holdfast.1")
 	if err := os.WriteFile(page, []byte(text), 0o600); err != nil {

@@ -63,7 +63,7 @@ func checkCommand(flags *flag.FlagSet) action {
 		for _, warning := range cfg.Warnings() {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)
 		}
-		if warning := doctor.Files(cfg.Limits); warning != "" {
+		if warning := doctor.CheckFileLimit(cfg.Limits); warning != "" {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
 		if err := vip.Check(cfg.VIP); err != nil {

@@ -27,7 +27,7 @@ func TestDemotionIsSaved(t *testing.T) {
 				t.Fatal(err)
 			}
 			if by == "fence-writers" {
-				if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers"); err != nil {
+				if out, err := h.RunCommand(t.Context(), "switchover", c.MasterName(), "--fence-writers"); err != nil {
 					t.Fatalf("%v:\n%s", err, out)
 				}
 			} else if err := c.Failover(t.Context()); err != nil {
@@ -38,7 +38,7 @@ func TestDemotionIsSaved(t *testing.T) {
 			if conf, err := os.ReadFile(serverConfigFile(t, old)); err != nil || !strings.Contains(string(conf), "replicaof "+strings.Replace(c.Nodes[1].Addr, ":", " ", 1)) {
 				t.Errorf("want a replicaof line; error %v, configuration file:\n%s", err, conf)
 			}
-			if err := old.Restart(t.Context(), redistest.Keep); err != nil {
+			if err := old.Restart(t.Context(), redistest.KeepData); err != nil {
 				t.Fatal(err)
 			}
 			if role, err := old.Role(t.Context()); role != "slave" {

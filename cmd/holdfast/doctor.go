@@ -39,7 +39,7 @@ func doctorCommand(flags *flag.FlagSet) action {
 			}
 			_, _ = out.out.Write(legible.JSON(append(body, '\n')))
 		} else {
-			fmt.Fprint(out.out, doctor.Write(troubles))
+			fmt.Fprint(out.out, doctor.Format(troubles))
 		}
 		code := exitOK
 		for _, t := range troubles {

@@ -25,7 +25,7 @@ func TestEmptyReplicaIsNotReady(t *testing.T) {
 		}
 	}
 	setSyncDelay(1000)
-	if err := c.Nodes[1].Restart(t.Context(), redistest.Empty); err != nil {
+	if err := c.Nodes[1].Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	p.awaitReadyz(t, http.StatusServiceUnavailable, "has no copy of the master's data")

@@ -26,8 +26,8 @@ listeners:
 health: {address: %q}
 `, addr, health)
 	file := writeTempFile(t, text)
-	h := startReady(t, rig.Options{File: file, Health: health, Env: []string{
-		"TEST_SENTINEL=" + c.SentinelAddrs()[0], "TEST_MASTER=" + c.Name(), "TEST_REDIS=of-redis", "TEST_CLIENTS=of-clients",
+	h := startReady(t, rig.Options{ConfigFile: file, HealthAddr: health, Env: []string{
+		"TEST_SENTINEL=" + c.SentinelAddrs()[0], "TEST_MASTER=" + c.MasterName(), "TEST_REDIS=of-redis", "TEST_CLIENTS=of-clients",
 	}})
 	checkLogins := func() {
 		t.Helper()
@@ -65,7 +65,7 @@ health: {address: %q}
 func TestListenerPasswordWithoutValue(t *testing.T) {
 	const text = "sentinel: {addresses: [127.0.0.1:1]}\nlisteners:\n  - address: 127.0.0.1:0\n    master: m\n    password:"
 	check := func(text string) (string, error) {
-		out, err := exec.CommandContext(t.Context(), rig.Program(t), "check", writeTempFile(t, text)).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), rig.Binary(t), "check", writeTempFile(t, text)).CombinedOutput()
 		return string(out), err
 	}
 	if out, err := check(text + " #Xy7\n"); err == nil || !strings.Contains(out, "quotes") || strings.Contains(out, "Xy7") {

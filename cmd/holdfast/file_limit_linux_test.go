@@ -48,7 +48,7 @@ func startWithFileLimit(t *testing.T, files int, kinds ...string) *fileLimitEnv 
 			setting = "role: replica"
 		}
 		h.addrs[kind] = freeAddr(t)
-		text += fmt.Sprintf("  - {address: %q, master: %s, %s}\n", h.addrs[kind], h.cluster.Name(), setting)
+		text += fmt.Sprintf("  - {address: %q, master: %s, %s}\n", h.addrs[kind], h.cluster.MasterName(), setting)
 	}
 	h.Holdfast = rig.New(t, rig.Options{Config: text, Prepare: func(cmd *exec.Cmd) {
 		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files)}, cmd.Args...)
@@ -304,7 +304,7 @@ func TestFileLimitDuringReload(t *testing.T) {
 				c.Close()
 			}
 			clients = clients[10:]
-			out, err := h.Command(t.Context(), "reload")
+			out, err := h.RunCommand(t.Context(), "reload")
 			h.must(err)
 			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients have come along")) {
 				t.Errorf("want all %d clients handed over, got: %s", len(clients), out)

@@ -28,12 +28,12 @@ import (
 )
 
 func TestFormatIsExplicit(t *testing.T) {
-	upgrade.CheckNumbers(t, msgSocket)
+	upgrade.CheckConstValues(t, msgSocket)
 	for _, f := range jsonFrameSamples(t) {
-		upgrade.CheckTags(t, f.value)
+		upgrade.CheckJSONTags(t, f.value)
 	}
 	for _, message := range nodeSamples() {
-		upgrade.CheckTags(t, message)
+		upgrade.CheckJSONTags(t, message)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestFormatOfNodeMessages(t *testing.T) {
 		c, peer := connectNodes(t)
 		written := make(chan error, 1)
 		go func() { _, err := peer.Write(golden); written <- err }()
-		checkDecoded(t, want, c.Hear)
+		checkDecoded(t, want, c.Receive)
 		noError(t, <-written)
 	})
 }
@@ -165,7 +165,7 @@ func formatConstants() map[string]string {
 		"signal/drain":       unix.SignalName(sigDrain),
 		"signal/end":         unix.SignalName(sigExit),
 		"version/nodes":      fmt.Sprint(peerProtocolVersion),
-		"version/clients":    fmt.Sprint(proxy.Form),
+		"version/clients":    fmt.Sprint(proxy.SnapshotVersion),
 	}
 }
 
@@ -194,7 +194,7 @@ type jsonFrame struct {
 }
 
 func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
-	prefer := make([]config.Place, 3)
+	prefer := make([]config.AddressPattern, 3)
 	for i, text := range []string{"192.0.2.2", "192.0.2.3:6379", "198.51.100.0/24"} {
 		noError(t, prefer[i].UnmarshalText([]byte(text)))
 	}
@@ -202,7 +202,7 @@ func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
 	return map[string]jsonFrame{
 		"scripts":  {msgScripts, map[string][]string{"cache": {"return 1", "return 2"}, "queue": nil}},
 		"replicas": {msgMasterStates, map[string]sentinel.Choice{"cache": {Replica: "192.0.2.2:6379", Prefer: prefer}}},
-		"introductions": {msgServerInfos, map[string]proxy.Introduction{
+		"introductions": {msgServerInfos, map[string]proxy.ServerInfo{
 			"cache": {RunID: "run-1", Commands: []byte("*0\r\n"), MaxBulk: 512 << 20},
 		}},
 		"account": {msgSummary, health.Reload{TookOver: at(1), Clients: 2, Longest: 0.25, Stayed: 3, Began: at(4), Failed: at(5), Fault: "why"}},
@@ -220,7 +220,7 @@ func nodeSamples() map[string]any {
 	w := &full.Window
 	w.UpdatedBy, w.Send, w.Largest, w.Receive, w.Told = 21, 22, 23, 24, 25
 	return map[string]any{
-		"greeting": peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.Form, Addresses: addresses,
+		"greeting": peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.SnapshotVersion, Addresses: addresses,
 			MastersByPort: map[uint16]string{6379: "cache"}, Subscribers: [][]byte{[]byte(`{"Form":1}`)}},
 		"greeting/versions": peerRequest{ProtocolVersion: 2, SnapshotVersion: 3},
 		"greeting/wants":    peerRequest{Addresses: addresses, Preempt: true},
@@ -256,7 +256,7 @@ func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
 	a, b := net.Pipe()
 	t.Cleanup(func() { a.Close(); b.Close() })
 	noError(t, a.SetDeadline(time.Now().Add(time.Minute)))
-	return handover.Over(tls.Client(a, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"})),
+	return handover.NewChannel(tls.Client(a, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"})),
 		tls.Server(b, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
 }
 
@@ -264,7 +264,7 @@ func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
 func bytesSentToNode(t *testing.T, message any) []byte {
 	c, peer := connectNodes(t)
 	sendErr := make(chan error, 1)
-	go func() { sendErr <- errors.Join(c.Say(message), c.Close()) }()
+	go func() { sendErr <- errors.Join(c.Send(message), c.Close()) }()
 	b, err := io.ReadAll(peer)
 	noError(t, errors.Join(err, <-sendErr))
 	return b

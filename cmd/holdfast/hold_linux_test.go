@@ -66,7 +66,7 @@ func TestListenerHasItsOwnMaxWait(t *testing.T) {
 	noError(t, long.Send("INCR", "long"))
 	noError(t, short.Send("INCR", "short"))
 	wantFrame(t, short, "-MASTERDOWN ")
-	noError(t, master.Restart(t.Context(), redistest.Keep))
+	noError(t, master.Restart(t.Context(), redistest.KeepData))
 	wantFrame(t, long, ":1")
 	noError(t, short.Send("EXISTS", "short"))
 	wantFrame(t, short, ":0")
@@ -82,7 +82,7 @@ func TestRepeatedWritesAreReported(t *testing.T) {
 	retry := respclient.Request("EVAL", "return redis.call('INCR', 'n')", "0")
 	noError(t, clients[0].SendRaw(retry+respclient.Request("PING")+retry))
 	awaitMaster(t, h, "a waiting client", func(m health.Master) bool { return m.Traffic.Waiting == 1 })
-	noError(t, master.Restart(t.Context(), redistest.Keep))
+	noError(t, master.Restart(t.Context(), redistest.KeepData))
 	wantFrame(t, clients[0], ":1")
 	noError(t, h.Await(t.Context(), func() error {
 		if !regexp.MustCompile(`"warn".*identical writes.*docs/compatibility.md#timeouts`).MatchString(h.Log()) {
@@ -100,10 +100,10 @@ func TestWaitContinuesAcrossAReload(t *testing.T) {
 	for _, c := range clients {
 		noError(t, c.Send("GET", "k"))
 	}
-	text, err := os.ReadFile(h.File)
+	text, err := os.ReadFile(h.ConfigFile)
 	noError(t, err)
-	noError(t, os.WriteFile(h.File, []byte(strings.Replace(string(text), "max_wait: 1m", "max_wait: 1s", 1)), 0o600))
-	_, err = h.Command(t.Context(), "reload")
+	noError(t, os.WriteFile(h.ConfigFile, []byte(strings.Replace(string(text), "max_wait: 1m", "max_wait: 1s", 1)), 0o600))
+	_, err = h.RunCommand(t.Context(), "reload")
 	noError(t, err)
 	for _, c := range clients {
 		reply := wantFrame(t, c, "-MASTERDOWN ")
@@ -138,10 +138,10 @@ func TestScanContinuesAcrossAReload(t *testing.T) {
 	before, after := map[string]int{}, map[string]int{}
 	stale := scan("0", 5, before)
 	r.do("SAVE")
-	r.crash(redistest.Keep)
+	r.crash(redistest.KeepData)
 	awaitMaster(t, r.Holdfast, "the restart", func(m health.Master) bool { return m.State == "serving" && m.Restarts == 1 })
 	fresh := scan("0", 5, after)
-	_, err := r.Command(t.Context(), "reload")
+	_, err := r.RunCommand(t.Context(), "reload")
 	noError(t, err)
 	scan(stale, 100, before)
 	scan(fresh, 100, after)

@@ -99,7 +99,7 @@ func serverConfigFile(t *testing.T, n *redistest.Node) string {
 
 // doctorOutput returns the output of holdfast doctor for a configuration file.
 func doctorOutput(t *testing.T, file string) string {
-	out, _ := exec.CommandContext(t.Context(), rig.Program(t), "doctor", "-c", file).CombinedOutput() // doctor exits non-zero if it finds troubles
+	out, _ := exec.CommandContext(t.Context(), rig.Binary(t), "doctor", "-c", file).CombinedOutput() // doctor exits non-zero if it finds troubles
 	return string(out)
 }
 
@@ -127,7 +127,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			if err != nil {
 				t.Fatal(err)
 			}
-			h, err := rig.Serve(t.Context(), cfg, zerolog.New(zerolog.NewTestWriter(t)).Level(zerolog.InfoLevel), nil)
+			h, err := rig.StartInProcess(t.Context(), cfg, zerolog.New(zerolog.NewTestWriter(t)).Level(zerolog.InfoLevel), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -146,7 +146,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			}
 			if err == nil {
 				host.Store(3)
-				err = leader.Restart(t.Context(), redistest.Keep)
+				err = leader.Restart(t.Context(), redistest.KeepData)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -168,7 +168,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 			defer stop()
 			wg.Go(func() {
 				for rig.Sleep(ctx, 2*time.Millisecond) == nil {
-					if reply, err := client.Do("INCR", "n"); err != nil || reply.Failed() {
+					if reply, err := client.Do("INCR", "n"); err != nil || reply.IsError() {
 						t.Errorf("INCR: %v, %v", reply, err)
 						return
 					}
@@ -176,11 +176,11 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 				}
 			})
 			pollUntil(t, "the failover begins", func() bool {
-				_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", c.Name())
+				_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", c.MasterName())
 				return err == nil
 			})
 			pollUntil(t, "the replica is served", func() bool {
-				v := h.Group.Tracker(c.Name()).View()
+				v := h.Group.Tracker(c.MasterName()).View()
 				return v.Serving() && v.Master == c.Nodes[1].Addr
 			})
 			stop()
@@ -217,18 +217,18 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	mustDo(t, newMaster, "REPLICAOF", "localhost", portPart(old.Addr))
 	pollUntil(t, "the replica has a name", func() bool { return strings.Contains(mustDo(t, old, "INFO", "replication"), "ip=localhost") })
 	for _, s := range c.Sentinels {
-		mustDo(t, s, "SENTINEL", "REMOVE", c.Name())
+		mustDo(t, s, "SENTINEL", "REMOVE", c.MasterName())
 	}
 	for _, s := range c.Sentinels {
 		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes")
 		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "announce-hostnames", "yes")
 		mustDo(t, s, "SENTINEL", "CONFIG", "SET", "announce-ip", "localhost")
-		mustDo(t, s, "SENTINEL", "MONITOR", c.Name(), "localhost", portPart(old.Addr), 2)
+		mustDo(t, s, "SENTINEL", "MONITOR", c.MasterName(), "localhost", portPart(old.Addr), 2)
 	}
 	for _, s := range c.Sentinels {
 		pollUntil(t, "the Sentinels know all servers by name", func() bool {
-			return strings.Contains(mustDo(t, s, "SENTINEL", "SENTINELS", c.Name()), "ip localhost") &&
-				strings.Contains(mustDo(t, s, "SENTINEL", "REPLICAS", c.Name()), "master-link-status ok")
+			return strings.Contains(mustDo(t, s, "SENTINEL", "SENTINELS", c.MasterName()), "ip localhost") &&
+				strings.Contains(mustDo(t, s, "SENTINEL", "REPLICAS", c.MasterName()), "master-link-status ok")
 		})
 	}
 
@@ -257,15 +257,15 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	dial(3).expect(t, "EXISTS k", ":1")
 	reader := dial(2)
 	pollUntil(t, "the replica answers a read", func() bool {
-		if reply, err := reader.Do("STRLEN", "k"); err != nil || reply.Number() != 1 { // an inline command would go to the master
+		if reply, err := reader.Do("STRLEN", "k"); err != nil || reply.Int() != 1 { // an inline command would go to the master
 			t.Fatalf("STRLEN: %v, %v", reply, err)
 		}
 		return strings.Contains(mustDo(t, newMaster, "INFO", "commandstats"), "cmdstat_strlen")
 	})
-	if out := doctorOutput(t, h.File); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // this trouble shows that doctor reached the master
+	if out := doctorOutput(t, h.ConfigFile); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // this trouble shows that doctor reached the master
 		t.Errorf("unexpected doctor output:\n%s", out)
 	}
-	if out, err := h.Command(t.Context(), "switchover", c.Name(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
+	if out, err := h.RunCommand(t.Context(), "switchover", c.MasterName(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	dial(1).expect(t, "DEL k", ":1")
@@ -287,7 +287,7 @@ func TestStoppedSentinelsCountOnce(t *testing.T) {
 	if err := h.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	out := doctorOutput(t, h.File)
+	out := doctorOutput(t, h.ConfigFile)
 	if !strings.Contains(out, "1 of 3 Sentinels answer, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
 		t.Errorf("unexpected doctor output:\n%s", out)
 	}

@@ -17,7 +17,7 @@ import (
 // TestInstall checks that the files are installed under DESTDIR and refer only to PREFIX, and that
 // the installed binary works.
 func TestInstall(t *testing.T) {
-	redistest.Need(t, "make")
+	redistest.RequirePrograms(t, "make")
 	suite.NoRepeat(t, suite.Server)
 	if testing.Short() {
 		t.Skip("builds holdfast")
@@ -48,8 +48,8 @@ func TestInstall(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := rig.New(t, rig.Options{
-		Program: filepath.Join(root, "bin/holdfast"),
-		Config:  fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: %s}]", cluster.SentinelAddrs()[0], addr, cluster.Name()),
+		Binary:  filepath.Join(root, "bin/holdfast"),
+		Config:  fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: %s}]", cluster.SentinelAddrs()[0], addr, cluster.MasterName()),
 		Prepare: func(cmd *exec.Cmd) { cmd.Dir = staging },
 	})
 	if err := h.AwaitReady(t.Context()); err != nil {

@@ -65,7 +65,7 @@ func (env *restartEnv) writeAndReplicate() {
 }
 
 // crash kills the master and starts it again.
-func (env *restartEnv) crash(data redistest.Data) {
+func (env *restartEnv) crash(data redistest.RestartMode) {
 	env.t.Helper()
 	env.master.Kill()
 	noError(env.t, env.master.Restart(env.t.Context(), data))
@@ -135,11 +135,11 @@ func (env *restartEnv) awaitStatus(ready bool, troubles ...doctor.ID) (s health.
 // reload sets failover.lineage and reloads.
 func (env *restartEnv) reload(lineage string) {
 	env.t.Helper()
-	text, err := os.ReadFile(env.File)
+	text, err := os.ReadFile(env.ConfigFile)
 	noError(env.t, err)
 	change := strings.NewReplacer("lineage: warn", "lineage: "+lineage, "lineage: require", "lineage: "+lineage)
-	noError(env.t, os.WriteFile(env.File, []byte(change.Replace(string(text))), 0o600))
-	_, err = env.Command(env.t.Context(), "reload")
+	noError(env.t, os.WriteFile(env.ConfigFile, []byte(change.Replace(string(text))), 0o600))
+	_, err = env.RunCommand(env.t.Context(), "reload")
 	noError(env.t, err)
 }
 
@@ -155,7 +155,7 @@ func TestMasterWithOlderDataIsRefused(t *testing.T) {
 			noError(t, env.Freeze())
 			env.do("SAVE")
 			env.writeAndReplicate()
-			env.crash(redistest.Keep)
+			env.crash(redistest.KeepData)
 			if copied {
 				env.writeAndReplicate()
 				env.writeAndReplicate() // the first may match the lost value
@@ -170,7 +170,7 @@ func TestMasterWithOlderDataIsRefused(t *testing.T) {
 // probe.
 func TestNoCommandReachesARestartedMasterBeforeItsProbe(t *testing.T) {
 	env := newRestartEnv(t, "require")
-	env.crash(redistest.Empty)
+	env.crash(redistest.WipeData)
 	env.wantRefused()
 }
 
@@ -178,14 +178,14 @@ func TestRestartWithoutLossIsServed(t *testing.T) {
 	t.Run("shutdown", func(t *testing.T) {
 		env := newRestartEnv(t, "require")
 		env.writeAndReplicate()
-		noError(t, env.master.Restart(t.Context(), redistest.Keep))
+		noError(t, env.master.Restart(t.Context(), redistest.KeepData))
 		env.awaitStatus(true)
 		env.wantServed()
 	})
 	t.Run("appendonly", func(t *testing.T) {
 		env := newRestartEnv(t, "require", "--appendonly", "yes")
 		env.writeAndReplicate()
-		env.crash(redistest.Keep)
+		env.crash(redistest.KeepData)
 		env.awaitStatus(true)
 		env.wantServed()
 	})
@@ -193,7 +193,7 @@ func TestRestartWithoutLossIsServed(t *testing.T) {
 
 func TestLineageSurvivesReloads(t *testing.T) {
 	env := newRestartEnv(t, "require")
-	env.crash(redistest.Empty)
+	env.crash(redistest.WipeData)
 	env.awaitStatus(false, "data-lost", "lineage-broken")
 	start := time.Now()
 	env.reload("require")
@@ -217,14 +217,14 @@ func TestMasterThatIsDownDuringAReloadIsChecked(t *testing.T) {
 	env.master.Kill()
 	noError(t, env.AwaitLog(t.Context(), "master doubt"))
 	reloaded := make(chan error, 1)
-	go func() { _, err := env.Command(t.Context(), "reload"); reloaded <- err }()
+	go func() { _, err := env.RunCommand(t.Context(), "reload"); reloaded <- err }()
 	noError(t, env.Await(t.Context(), func() error {
 		if strings.Count(env.Log(), "master verifying") < 2 {
 			return errors.New("the successor has not started verifying the master")
 		}
 		return nil
 	}))
-	noError(t, env.master.Restart(t.Context(), redistest.Empty))
+	noError(t, env.master.Restart(t.Context(), redistest.WipeData))
 	noError(t, <-reloaded)
 	env.wantRefused()
 }

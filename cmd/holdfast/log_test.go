@@ -98,10 +98,10 @@ func TestLogEscapesControlCharacters(t *testing.T) {
 }
 
 func TestOpenFileLimitWarning(t *testing.T) {
-	if w := doctor.Files(config.Limits{MaxClients: 1 << 40}); !strings.Contains(w, "LimitNOFILE") {
+	if w := doctor.CheckFileLimit(config.Limits{MaxClients: 1 << 40}); !strings.Contains(w, "LimitNOFILE") {
 		t.Errorf("huge max_clients: warning = %q, want a hint about LimitNOFILE", w)
 	}
-	if w := doctor.Files(config.Limits{MaxClients: 1}); w != "" {
+	if w := doctor.CheckFileLimit(config.Limits{MaxClients: 1}); w != "" {
 		t.Errorf("one client: warning = %q, want none", w)
 	}
 }

@@ -27,7 +27,7 @@ const exitCodesHelp = `0 fine, 1 failed at run time or "no", 2 wrong usage or co
 (doctor).`
 
 func main() {
-	vip.Launched()
+	vip.ExecIfNotifyHelper()
 	os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 }
 

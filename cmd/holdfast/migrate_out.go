@@ -27,7 +27,7 @@ func (m *migrator) migrateAll(ctx context.Context) {
 		if r.State != vip.Master {
 			continue
 		}
-		if _, err := m.migrate(ctx, r, vip.Parting{}); err != nil {
+		if _, err := m.migrate(ctx, r, vip.YieldOptions{}); err != nil {
 			m.log.Warn().Str("vip", r.Name).Str("reason", err.Error()).Msg("clients cannot move to another node")
 		}
 	}
@@ -47,7 +47,7 @@ func (m *migrator) yield(ctx context.Context, name string, report func(string)) 
 		if m.cfg.On() {
 			move = m.migrate
 		}
-		summary, err := move(ctx, r, vip.Parting{Modest: true})
+		summary, err := move(ctx, r, vip.YieldOptions{Modest: true})
 		if err != nil {
 			errs = errors.Join(errs, fmt.Errorf("vip %s: %w", r.Name, err))
 			continue
@@ -62,10 +62,10 @@ func (m *migrator) yield(ctx context.Context, name string, report func(string)) 
 
 // releaseAddresses releases the addresses without migrating clients, as on shutdown, and waits to
 // see whether another node takes them.
-func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
+func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
 	start := time.Now()
 	opts.Ending = true
-	m.routers.Depart(r.Name, opts)
+	m.routers.Yield(r.Name, opts)
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
@@ -98,7 +98,7 @@ var errClientsNotTaken = errors.New("the other node has not taken the clients")
 // migrate moves the addresses of a VRRP instance to another node, migrates their clients, and
 // returns a summary. After an error they normally stay on this node. The exceptions are a target
 // that stops replying after the commit, and addresses that cannot be taken back in time.
-func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (summary string, err error) {
+func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
 	m.migrationMu.Lock()
 	defer m.migrationMu.Unlock()
 	target, err := m.chooseTarget(ctx, r)
@@ -109,17 +109,17 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (
 	start := time.Now()
 	quiesceCtx, stop := context.WithTimeout(ctx, quiesceTimeout)
 	defer stop()
-	quiesced := m.proxy.Gather(quiesceCtx, r.Addresses, target.Capacity, target.Subscribed)
-	closed := m.proxy.Leave(r.Addresses) // close the clients that cannot migrate while the address can still send packets
-	if !m.routers.Depart(r.Name, opts) {
+	quiesced := m.proxy.DetachClientsAt(quiesceCtx, r.Addresses, target.Capacity, target.Subscribed)
+	closed := m.proxy.CloseClientsAt(r.Addresses) // close the clients that cannot migrate while the address can still send packets
+	if !m.routers.Yield(r.Name, opts) {
 		m.resumeLocally(quiesced)
 		return "", errors.New("the addresses have left already")
 	}
 	releasedAt := time.Now()
-	target.Within(m.maxUnownedTime(r.Name))
+	target.SetTimeout(m.maxUnownedTime(r.Name))
 	frozen, clients := freezeClients(quiesced)
 	if err = target.transferClients(clients); errors.Is(err, errClientsNotTaken) {
-		if m.beforeElection(r.Name, releasedAt) && m.routers.Assume(r.Name, "takes the addresses back: "+err.Error()) {
+		if m.beforeElection(r.Name, releasedAt) && m.routers.TakeOver(r.Name, "takes the addresses back: "+err.Error()) {
 			for _, c := range frozen {
 				handover.Thaw(c.Files[0])
 			}
@@ -134,7 +134,7 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (
 	}
 	elapsed := time.Since(start)
 	closeClients(frozen)
-	closed += m.proxy.Leave(r.Addresses) + len(quiesced) - target.Clients // including clients that connected at the last moment
+	closed += m.proxy.CloseClientsAt(r.Addresses) + len(quiesced) - target.Clients // including clients that connected at the last moment
 	m.updateStats(func(moves *health.Moves) {
 		moves.Gone, moves.Ended, moves.Longest = moves.Gone+uint64(target.Clients), moves.Ended+uint64(closed), max(moves.Longest, elapsed.Seconds())
 	})
@@ -149,7 +149,7 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.Parting) (
 
 // chooseTarget returns the peer with the highest VRRP priority among those that can take clients.
 func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTarget, error) {
-	req := peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.Form, Addresses: r.Addresses, MastersByPort: m.proxy.Serves(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
+	req := peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.SnapshotVersion, Addresses: r.Addresses, MastersByPort: m.proxy.MastersByPort(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
 	peers := m.otherPeers()
 	targets, errs := make([]*migrationTarget, len(peers)), make([]error, len(peers))
 	var wg sync.WaitGroup
@@ -192,13 +192,13 @@ func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest
 	if err != nil {
 		return nil, err
 	}
-	target := &migrationTarget{Channel: handover.Over(tls.Client(conn, m.cfg.To(peer))), peer: peer}
-	target.Within(peerRequestTimeout)
-	if err = target.Say(req); err == nil {
+	target := &migrationTarget{Channel: handover.NewChannel(tls.Client(conn, m.cfg.ClientTLSConfig(peer))), peer: peer}
+	target.SetTimeout(peerRequestTimeout)
+	if err = target.Send(req); err == nil {
 		if len(req.Subscribers) > 0 {
-			target.Within(peerRequestTimeout + subscribeTimeout)
+			target.SetTimeout(peerRequestTimeout + subscribeTimeout)
 		}
-		err = target.Hear(&target.peerReply)
+		err = target.Receive(&target.peerReply)
 	}
 	if err == nil && target.Error != "" {
 		err = errors.New(target.Error)
@@ -214,22 +214,22 @@ func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest
 // errClientsNotTaken they still belong to this node. After any other error the target may have
 // resumed them, so they must not be resumed here.
 func (t *migrationTarget) transferClients(clients []migratingClient) error {
-	err := t.Say(clients)
+	err := t.Send(clients)
 	var prepared, committed peerReply
 	if err == nil {
-		err = t.Hear(&prepared)
+		err = t.Receive(&prepared)
 	}
 	if err == nil && prepared.Error != "" {
 		err = errors.New(prepared.Error)
 	}
 	if err == nil {
-		err = t.Say(true)
+		err = t.Send(true)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errClientsNotTaken, err)
 	}
-	t.Within(finalReplyTimeout)
-	if err := t.Hear(&committed); err != nil {
+	t.SetTimeout(finalReplyTimeout)
+	if err := t.Receive(&committed); err != nil {
 		return err
 	}
 	if committed.Error != "" {

@@ -205,11 +205,11 @@ func (m *migrator) warnRateLimited(err error, msg string) {
 
 // handlePeer handles one incoming connection.
 func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
-	c := handover.Over(tls.Server(conn, m.cfg.From()))
+	c := handover.NewChannel(tls.Server(conn, m.cfg.ServerTLSConfig()))
 	defer c.Close()
-	c.Within(peerRequestTimeout)
+	c.SetTimeout(peerRequestTimeout)
 	var req peerRequest
-	err := c.Hear(&req)
+	err := c.Receive(&req)
 	if m.unauthenticated.remove(conn); err != nil {
 		m.warnRateLimited(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "a message that is not from another node, or cannot be understood (logged once a minute)")
 		return
@@ -219,22 +219,22 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 		return
 	}
 	if !m.migrationMu.TryLock() {
-		c.Say(peerReply{Error: "is in the middle of another move"})
+		c.Send(peerReply{Error: "is in the middle of another move"})
 		return
 	}
 	defer m.migrationMu.Unlock()
 	name, reply := m.evaluateRequest(req)
 	if reply.Error != "" {
-		c.Say(reply)
+		c.Send(reply)
 		return
 	}
 	subscribeCtx, stop := context.WithTimeout(ctx, subscribeTimeout)
 	defer stop()
-	shadows := m.proxy.StandIn(subscribeCtx, req.Subscribers)
+	shadows := m.proxy.StartShadowSubscribers(subscribeCtx, req.Subscribers)
 	defer shadows.Close()
 	reply.Subscribed = shadows.Ready()
-	c.Within(peerRequestTimeout)
-	if c.Say(reply) != nil {
+	c.SetTimeout(peerRequestTimeout)
+	if c.Send(reply) != nil {
 		return
 	}
 	if err := m.receiveClients(c, name, conn.RemoteAddr().String(), shadows); err != nil {
@@ -248,11 +248,11 @@ func (m *migrator) handlePreemptRequest(ctx context.Context, c *handover.Channel
 	routers := m.routers.Stats()
 	i := slices.IndexFunc(routers, func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) && r.State == vip.Master })
 	if i < 0 {
-		c.Say(peerReply{Error: "does not own the addresses"})
+		c.Send(peerReply{Error: "does not own the addresses"})
 		return
 	}
-	c.Say(peerReply{})
-	if _, err := m.migrate(ctx, routers[i], vip.Parting{}); err != nil {
+	c.Send(peerReply{})
+	if _, err := m.migrate(ctx, routers[i], vip.YieldOptions{}); err != nil {
 		m.log.Warn().Str("vip", routers[i].Name).Str("from", from).Str("reason", err.Error()).Msg("clients cannot move to the node of higher priority")
 	}
 }
@@ -280,8 +280,8 @@ func (m *migrator) sendPreemptRequests(ctx context.Context) {
 func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerReply) {
 	i := slices.IndexFunc(m.routers.Stats(), func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) })
 	switch {
-	case req.ProtocolVersion != peerProtocolVersion || req.SnapshotVersion != proxy.Form:
-		return "", peerReply{Error: fmt.Sprintf("speaks version %d.%d, and not %d.%d", peerProtocolVersion, proxy.Form, req.ProtocolVersion, req.SnapshotVersion)}
+	case req.ProtocolVersion != peerProtocolVersion || req.SnapshotVersion != proxy.SnapshotVersion:
+		return "", peerReply{Error: fmt.Sprintf("speaks version %d.%d, and not %d.%d", peerProtocolVersion, proxy.SnapshotVersion, req.ProtocolVersion, req.SnapshotVersion)}
 	case i < 0:
 		return "", peerReply{Error: fmt.Sprintf("has no vip with the addresses %v", req.Addresses)}
 	}
@@ -289,18 +289,18 @@ func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerRepl
 	if r.State != vip.Backup || r.Standing < vip.Lesser {
 		return "", peerReply{Error: fmt.Sprintf("could not own the addresses: it is %s, %s", r.State, r.Why)}
 	}
-	if masters := m.proxy.Serves(r.Addresses[0]); !maps.Equal(masters, req.MastersByPort) {
+	if masters := m.proxy.MastersByPort(r.Addresses[0]); !maps.Equal(masters, req.MastersByPort) {
 		return "", peerReply{Error: fmt.Sprintf("serves other masters on these addresses: %v, and not %v", masters, req.MastersByPort)}
 	}
-	return r.Name, peerReply{Priority: r.Priority.Effective, Capacity: m.proxy.Room()}
+	return r.Name, peerReply{Priority: r.Priority.Effective, Capacity: m.proxy.FreeClientSlots()}
 }
 
 // receiveClients receives the clients of the current owner, takes over its addresses and resumes
 // the clients.
-func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadows *proxy.StandIns) error {
-	c.Within(peerRequestTimeout + quiesceTimeout + unownedTimeCap)
+func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadows *proxy.ShadowSubscribers) error {
+	c.SetTimeout(peerRequestTimeout + quiesceTimeout + unownedTimeCap)
 	var clients []migratingClient
-	if err := c.Hear(&clients); errors.Is(err, io.EOF) {
+	if err := c.Receive(&clients); errors.Is(err, io.EOF) {
 		return nil // the owner has chosen another peer
 	} else if err != nil {
 		return err
@@ -312,33 +312,33 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 		}
 	}()
 	if err != nil {
-		c.Say(peerReply{Error: err.Error()})
+		c.Send(peerReply{Error: err.Error()})
 		return err
 	}
 	preparedAt, committed := time.Now(), false
-	if err := c.Say(peerReply{}); err != nil {
+	if err := c.Send(peerReply{}); err != nil {
 		return err
 	}
-	if err := c.Hear(&committed); err != nil || !committed {
+	if err := c.Receive(&committed); err != nil || !committed {
 		return fmt.Errorf("the other node keeps them: %w", cmp.Or(err, errClientsNotTaken))
 	}
-	if !m.beforeElection(name, preparedAt) || !m.routers.Assume(name, from+" has left it the addresses, with their clients") {
-		c.Say(peerReply{Error: "cannot own the addresses"})
+	if !m.beforeElection(name, preparedAt) || !m.routers.TakeOver(name, from+" has left it the addresses, with their clients") {
+		c.Send(peerReply{Error: "cannot own the addresses"})
 		return errors.New("this node cannot own the addresses")
 	}
-	c.Within(finalReplyTimeout)
+	c.SetTimeout(finalReplyTimeout)
 	resumed := m.resumeClients(clients, fds, shadows)
 	fds = nil
 	m.updateStats(func(moves *health.Moves) { moves.Come += uint64(resumed) })
 	m.log.Info().Str("vip", name).Str("from", from).Int("clients", resumed).Msg("clients have come from another node, with their address")
-	return c.Say(peerReply{Clients: resumed})
+	return c.Send(peerReply{Clients: resumed})
 }
 
 // restoreSockets recreates the TCP connection of each client. On error it also returns the
 // descriptors created so far.
 func restoreSockets(clients []migratingClient) (fds []int, err error) {
 	for i := range clients {
-		fd, err := clients[i].Socket.Make()
+		fd, err := clients[i].Socket.Restore()
 		if err != nil {
 			return fds, err
 		}
@@ -349,7 +349,7 @@ func restoreSockets(clients []migratingClient) (fds []int, err error) {
 
 // resumeClients resumes the clients once this node owns their address. It resets the connection of
 // any client that cannot be resumed.
-func (m *migrator) resumeClients(clients []migratingClient, fds []int, shadows *proxy.StandIns) (resumed int) {
+func (m *migrator) resumeClients(clients []migratingClient, fds []int, shadows *proxy.ShadowSubscribers) (resumed int) {
 	for i, fd := range fds {
 		s := &clients[i].Socket
 		err := handover.Thaw(fd)

@@ -16,10 +16,10 @@ func TestOpenListenerIsReported(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, redistest.Options{Namespaces: true})
 	h := rig.New(t, rig.Options{Host: c.Endpoint(),
-		Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: '0.0.0.0:6379', master: %s}]", c.SentinelAddrs()[0], c.Name())})
+		Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: '0.0.0.0:6379', master: %s}]", c.SentinelAddrs()[0], c.MasterName())})
 	const want = "0.0.0.0:6379 is reachable from the network on all addresses, IPv4 and IPv6, and nobody has to log in"
 	if err := h.Await(t.Context(), func() error {
-		out, err := h.Command(t.Context(), "status") // fails unless holdfast is ready
+		out, err := h.RunCommand(t.Context(), "status") // fails unless holdfast is ready
 		if err == nil && !strings.Contains(out, want) {
 			err = fmt.Errorf("the status is:\n%s", out)
 		}
@@ -27,7 +27,7 @@ func TestOpenListenerIsReported(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	doctor, err := rig.StartProcess(c.Endpoint(), exec.Command(rig.Program(t), "doctor", "-c", h.File))
+	doctor, err := rig.StartProcess(c.Endpoint(), exec.Command(rig.Binary(t), "doctor", "-c", h.ConfigFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func (p *process) startLoad(t *testing.T, clients int) {
 // -pictures DIR to save screenshots.
 func TestPageInABrowser(t *testing.T) {
 	suite.NoRepeat(t, suite.Server)
-	redistest.Need(t, "chromium")
+	redistest.RequirePrograms(t, "chromium")
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -66,7 +66,7 @@ func TestPageInABrowser(t *testing.T) {
 	b.screenshot("during")
 
 	for _, s := range c.Sentinels[1:] {
-		if err := s.Restart(t.Context(), redistest.Keep); err != nil {
+		if err := s.Restart(t.Context(), redistest.KeepData); err != nil {
 			t.Fatal(err)
 		}
 	}

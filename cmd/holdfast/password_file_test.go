@@ -70,9 +70,9 @@ func TestListenerPasswordFileIsReread(t *testing.T) {
 			s, p := newMountedSecret(t, "first-one"), &process{address: freeAddr(t)}
 			o := rig.Options{Config: fmt.Sprintf("sentinel: {addresses: [%q]}\n", c.SentinelAddrs()[0])}
 			if mode == "environment" {
-				o.Env = []string{"HOLDFAST_MASTER=" + c.Name(), "HOLDFAST_LISTEN=" + p.address, "HOLDFAST_LISTEN_PASSWORD_FILE=" + s.file}
+				o.Env = []string{"HOLDFAST_MASTER=" + c.MasterName(), "HOLDFAST_LISTEN=" + p.address, "HOLDFAST_LISTEN_PASSWORD_FILE=" + s.file}
 			} else {
-				o.Config += fmt.Sprintf("listeners: [{address: %q, master: %s, mode: %s, password_file: %q}]\n", p.address, c.Name(), mode, s.file)
+				o.Config += fmt.Sprintf("listeners: [{address: %q, master: %s, mode: %s, password_file: %q}]\n", p.address, c.MasterName(), mode, s.file)
 			}
 			h := startReady(t, o)
 			old := p.dial(t)
@@ -143,7 +143,7 @@ listeners:
   - {address: %[5]q, master: %[3]s, trust: true}
   - {address: %[6]q, master: %[3]s, trust: true, redis: {username: app, password_file: %[4]q}}
   - {address: %[7]q, master: %[3]s, trust: true, redis: {username: app, password_file: %[4]q}, mode: dedicated}
-`, c.SentinelAddrs()[0], sentinel.file, c.Name(), app.file, listeners[0].address, listeners[1].address, listeners[2].address)})
+`, c.SentinelAddrs()[0], sentinel.file, c.MasterName(), app.file, listeners[0].address, listeners[1].address, listeners[2].address)})
 	var old []*client
 	for _, p := range listeners {
 		old = append(old, p.dial(t))

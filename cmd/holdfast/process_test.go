@@ -65,7 +65,7 @@ func newProcessAt(t *testing.T, c *redistest.Cluster, address, health, extraConf
 listeners: [{address: "%s", master: %s}]
 health: {address: "%s"}
 limits: {max_clients: 100}
-`, strings.Join(c.SentinelAddrs(), `", "`), address, c.Name(), health)+extraConfig)}
+`, strings.Join(c.SentinelAddrs(), `", "`), address, c.MasterName(), health)+extraConfig)}
 }
 
 // start runs this test binary as holdfast, so that the race detector covers it. prepare may be nil.
@@ -76,7 +76,7 @@ func (p *process) start(t *testing.T, prepare func(*exec.Cmd)) {
 			t.Logf("log of holdfast:\n%s", p.log)
 		}
 	})
-	p.Holdfast = rig.New(t, rig.Options{Program: os.Args[0], Env: []string{runMainEnvVar + "=1"}, File: p.file, Health: p.health, Log: p.log, Prepare: prepare})
+	p.Holdfast = rig.New(t, rig.Options{Binary: os.Args[0], Env: []string{runMainEnvVar + "=1"}, ConfigFile: p.file, HealthAddr: p.health, Log: p.log, Prepare: prepare})
 }
 
 func (p *process) signal(t *testing.T, s syscall.Signal) {

@@ -109,8 +109,8 @@ func (p prometheus) checkDashboard() {
 // A real Prometheus has data for the whole dashboard, and its alerts fire when the deployment
 // breaks.
 func TestPrometheus(t *testing.T) {
-	redistest.NeedRoot(t) // for CAP_NET_ADMIN
-	redistest.Need(t, "prometheus")
+	redistest.RequireRoot(t) // for CAP_NET_ADMIN
+	redistest.RequirePrograms(t, "prometheus")
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

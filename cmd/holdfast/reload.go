@@ -131,7 +131,7 @@ func (s *reloadStatus) recordSuccess(summary []byte) {
 // startResult is the result of starting a successor. If err is nil, the successor is serving.
 type startResult struct {
 	successor  *successor
-	handedOver proxy.Passage // statistics of the first batch of clients
+	handedOver proxy.HandoverResult // statistics of the first batch of clients
 	err        error
 }
 
@@ -164,7 +164,7 @@ func (r *reloader) recordStartResult(result startResult) bool {
 	r.cancelStart = nil
 	if r.replaced = result.err == nil; r.replaced {
 		r.log.Info().Int("pid", result.successor.process.Pid).Msg("a successor serves and takes over the clients")
-		r.proxy.Shut()
+		r.proxy.StopAccepting()
 	} else {
 		sdNotify("READY=1") // the successor would have sent this
 		reason := result.err.Error()
@@ -225,13 +225,13 @@ func (srv server) spawnSuccessor() (*successor, error) {
 // startSuccessor starts a successor and returns once it is serving and has survived the first batch
 // of clients. After an error, including the cancellation of ctx, the successor has been killed and
 // this process keeps serving.
-func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.Passage, err error) {
+func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.HandoverResult, err error) {
 	s, err = srv.spawnSuccessor()
 	if err != nil {
 		return nil, handedOver, fmt.Errorf("the successor cannot be started: %w", err)
 	}
 	stopCancelHook := context.AfterFunc(ctx, func() { s.conn.Close() })
-	s.conn.Within(startTimeout)
+	s.conn.SetTimeout(startTimeout)
 	err = s.sendState(srv)
 	if err == nil {
 		err = s.expect(msgReady, srv.unverifiedMasters())
@@ -243,8 +243,8 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	ceded := err == nil
 	if ceded {
 		srv.migrator.migrationMu.Lock()
-		s.conn.Within(replyTimeout)
-		owned := srv.routers.Cede()
+		s.conn.SetTimeout(replyTimeout)
+		owned := srv.routers.Pause()
 		err = s.conn.Send(handover.Frame{Kind: msgTakeOver, Payload: formatRouters(owned)})
 		if err == nil {
 			err = s.expect(msgServing, nil)
@@ -278,7 +278,7 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 // handOverFirstBatch hands one batch of clients to the successor as a trial, and then sends
 // commitAll. If the successor crashes or hangs on this batch, the reload fails and the other
 // clients are unaffected.
-func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (handedOver proxy.Passage, err error) {
+func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (handedOver proxy.HandoverResult, err error) {
 	batchCtx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	handedOver = p.HandOver(batchCtx, func(clients []proxy.Client) []bool {
@@ -294,7 +294,7 @@ func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (han
 	if s.err != nil {
 		return handedOver, s.err
 	}
-	s.conn.Within(replyTimeout)
+	s.conn.SetTimeout(replyTimeout)
 	return handedOver, s.conn.Send(handover.Frame{Kind: msgCommit, Payload: []byte(commitAll)})
 }
 
@@ -310,8 +310,8 @@ func (s *successor) kill() {
 
 // sendState sends the listening sockets and the state that a successor needs before it can serve.
 func (s *successor) sendState(srv server) error {
-	sockets := srv.proxy.Listening()
-	if f := srv.health.Listening(); f != nil {
+	sockets := srv.proxy.ListenerFiles()
+	if f := srv.health.ListenerFile(); f != nil {
 		sockets[healthSocketPrefix+srv.cfg.Health.Address] = f
 	}
 	var err error
@@ -321,7 +321,7 @@ func (s *successor) sendState(srv server) error {
 		}
 		f.Close()
 	}
-	return cmp.Or(err, s.sendJSON(msgMasterStates, masterStates(srv.group, srv.proxy)), s.sendJSON(msgServerInfos, srv.proxy.Introductions()), s.sendJSON(msgScripts, srv.proxy.Scripts()))
+	return cmp.Or(err, s.sendJSON(msgMasterStates, masterStates(srv.group, srv.proxy)), s.sendJSON(msgServerInfos, srv.proxy.ServerInfos()), s.sendJSON(msgScripts, srv.proxy.Scripts()))
 }
 
 // sendJSON sends a message with a JSON payload.
@@ -350,7 +350,7 @@ func (srv server) unverifiedMasters() map[string]string {
 	for _, m := range st.Masters {
 		if !m.View.Serving() {
 			names[m.View.Name] = cmp.Or(m.Reason, m.View.Reason)
-		} else if m.LoginRefused || !m.View.Proven && srv.cfg.Lends(m.View.Name) {
+		} else if m.LoginRefused || !m.View.Proven && srv.cfg.LogsInForClients(m.View.Name) {
 			names[m.View.Name] = m.LastProbe
 		}
 	}
@@ -391,7 +391,7 @@ func (s *successor) expect(kind byte, allowed map[string]string) error {
 // and the clients have stayed with this process. After an error the result is nil and no more
 // clients are transferred.
 func (s *successor) transferClients(clients []proxy.Client) []bool {
-	s.conn.Within(replyTimeout)
+	s.conn.SetTimeout(replyTimeout)
 	accepted, err := s.offerClients(clients)
 	if err == nil {
 		err = s.conn.Send(handover.Frame{Kind: msgCommit})
@@ -425,7 +425,7 @@ func (s *successor) offerClients(clients []proxy.Client) (accepted []bool, err e
 // handOverClients hands each client to the successor as soon as possible, until none is left or
 // handover.linger expires. Meanwhile this process serves the clients that cannot be handed over,
 // and relays TLS connections.
-func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver proxy.Passage) {
+func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver proxy.HandoverResult) {
 	monitorInformed := time.After(pollInterval) // time for the first process to learn that SIGHUP now goes to the successor
 	defer func() { <-monitorInformed; close(r.handoverDone) }()
 	defer s.conn.Close()
@@ -442,7 +442,7 @@ func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver
 			again = batch.Clients > 0 && passCtx.Err() != nil
 			cancelPass()
 		}
-		srv.proxy.Leave(srv.missingVIPs())
+		srv.proxy.CloseClientsAt(srv.missingVIPs())
 		remaining := srv.proxy.Stats()
 		if !reported {
 			reported = true
@@ -464,7 +464,7 @@ func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver
 		}
 	}
 	if ctx.Err() == nil {
-		srv.proxy.HangUp()
+		srv.proxy.CloseRelays()
 	}
 }
 
@@ -480,10 +480,10 @@ func (srv server) adoptionFinished() bool {
 }
 
 // reportSummary logs the handover statistics and sends them to the successor.
-func (r *reloader) reportSummary(s *successor, handedOver proxy.Passage, remaining proxy.Stats) {
+func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
 	r.log.Info().Int("clients", handedOver.Clients).Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
 		Str("at_most", r.cfg.Handover.Linger.String()).Msg("clients have gone to the successor")
-	s.conn.Within(replyTimeout)
+	s.conn.SetTimeout(replyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection
 }
 

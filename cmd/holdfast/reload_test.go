@@ -101,11 +101,11 @@ func TestSIGHUPHandsOverClients(t *testing.T) {
 	}
 	inTx.expect(t, "EXEC", "*1")
 	plain.expect(t, "PUBLISH news hello", ":1")
-	if got, err := subscriber.Next(); !got.Is("message", "news", "hello") {
+	if got, err := subscriber.Next(); !got.HasPrefix("message", "news", "hello") {
 		t.Errorf("the subscriber got %s, %v", got, err)
 	}
 	plain.expect(t, "RPUSH queue x", ":1")
-	if got, err := blocked.Next(); !got.Is("queue", "x") {
+	if got, err := blocked.Next(); !got.HasPrefix("queue", "x") {
 		t.Errorf("the blocked client got %s, %v", got, err)
 	}
 	p.awaitReadyz(t, http.StatusOK, "ready")
@@ -139,7 +139,7 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.awaitStatus(t, "the first replica is available again", func(health.Status) bool {
-		known, err := c.Sentinels[0].Do(t.Context(), "SENTINEL", "REPLICAS", c.Name())
+		known, err := c.Sentinels[0].Do(t.Context(), "SENTINEL", "REPLICAS", c.MasterName())
 		return err == nil && !strings.Contains(fmt.Sprint(known), "s_down")
 	})
 	inTx := p.dial(t)

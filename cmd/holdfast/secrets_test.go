@@ -25,7 +25,7 @@ type scriptedEnv struct {
 // startScriptedEnv starts holdfast. sentinel and listener are extra YAML keys for those sections.
 func startScriptedEnv(t *testing.T, s *redistest.ScriptedSentinel, master, sentinel, listener, extraConfig string) *scriptedEnv {
 	t.Helper()
-	s.Change(func(st *redistest.SentinelState) {
+	s.Update(func(st *redistest.SentinelState) {
 		st.Masters["m"] = &redistest.MasterState{Addr: master, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
 	env := &scriptedEnv{t: t, addr: freeAddr(t), sentinel: s}
@@ -64,7 +64,7 @@ func (env *scriptedEnv) wantNoPasswordShown(replies ...string) {
 			env.t.Fatal(err)
 		}
 	}
-	shown["doctor"], _ = env.Command(ctx, "doctor") // doctor exits non-zero if it finds troubles
+	shown["doctor"], _ = env.RunCommand(ctx, "doctor") // doctor exits non-zero if it finds troubles
 	shown["the log"] = env.Log()
 	for where, text := range shown {
 		if at := strings.Index(strings.ToLower(text), passwordMarker); at >= 0 {
@@ -129,7 +129,7 @@ func TestReplayedLoginsAreNotShown(t *testing.T) {
 	first := dialChecked(t, env.addr).want("OK", "AUTH", "app", passwordMarker)
 	// This login is replayed as a command, after the SELECT.
 	later := dialChecked(t, env.addr).want("OK", "SELECT", "1").want("OK", "AUTH", "app", passwordMarker)
-	env.sentinel.Switch("m", next.Addr, 2)
+	env.sentinel.SwitchMaster("m", next.Addr, 2)
 	if err := env.Await(t.Context(), func() error {
 		if strings.Contains(dialChecked(t, env.addr).replyTo("AUTH", "x"), "unknown command") {
 			return nil

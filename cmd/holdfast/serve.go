@@ -74,7 +74,7 @@ func serve(ctx context.Context, file string, out streams) int {
 	memory := newMemoryLimit(bounds, os.DirFS("/"), os.Getenv("GOMEMLIMIT"))
 	memory.apply()
 	logLimits(log, bounds, memory)
-	routers, err := vip.New(cfg.VIP, func(removed []netip.Addr) { p.Leave(removed) }, log)
+	routers, err := vip.New(cfg.VIP, func(removed []netip.Addr) { p.CloseClientsAt(removed) }, log)
 	if err != nil {
 		for problem := range strings.SplitSeq(err.Error(), "\n") {
 			log.Error().Msg("cannot own virtual addresses: " + problem)
@@ -84,15 +84,15 @@ func serve(ctx context.Context, file string, out streams) int {
 	}
 	mig := &migrator{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
 	if cfg.Handover.On() {
-		mig.preemptRequests = routers.Courteous()
+		mig.preemptRequests = routers.EnableYieldRequests()
 	}
 	lastReload := &reloadStatus{}
-	nodeChecks := doctor.NewRounds(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).Through(group)
-	healthServer := health.New(cfg.Health.Address, b, health.Below{
+	nodeChecks := doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
+	healthServer := health.New(cfg.Health.Address, b, health.Sources{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: newSwitchoverFunc(group, p),
 		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners,
 		Yield: mig.yield, Moves: mig.stats,
-		Clients: p.Clients, Slow: p.Slow, Kill: p.Kill,
+		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
 		Occupant: func(ctx context.Context) int { return runningHoldfastPID(ctx, cfg) },
 	}, log)
 	if prev == nil {
@@ -103,7 +103,7 @@ func serve(ctx context.Context, file string, out streams) int {
 		prev.reportFailure(fmt.Errorf("cannot listen: %w", err))
 		return exitFailure
 	}
-	fitness := health.NewFitness(cfg.VIP, fitnessGracePeriod(cfg), group, p.Stats, p.Alive, routers.Asked(), routers.SetFitness)
+	fitness := health.NewFitness(cfg.VIP, fitnessGracePeriod(cfg), group, p.Stats, p.Alive, routers.FitnessRequests(), routers.SetFitness)
 	srv := server{
 		cfg: cfg, log: log, group: group, proxy: p, routers: routers, migrator: mig,
 		fitness: fitness, health: healthServer, nodeChecks: nodeChecks, memory: memory,
@@ -143,7 +143,7 @@ type server struct {
 	migrator   *migrator
 	fitness    *health.Fitness
 	health     *health.Server
-	nodeChecks *doctor.Rounds
+	nodeChecks *doctor.NodePoller
 	memory     memoryLimit
 	log        zerolog.Logger
 
@@ -251,7 +251,7 @@ func (lc *lifecycle) start(backgroundCtx context.Context) error {
 			}
 		})
 	}
-	startService(lc.health.Attend)
+	startService(lc.health.LogTroubles)
 	startService(lc.notifySupervisor)
 	if lc.cfg.Health.Address != "" {
 		startService(lc.health.Run)

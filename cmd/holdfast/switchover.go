@@ -22,7 +22,7 @@ import (
 // flight in p.
 func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Context, sentinel.Switchover) error {
 	return func(ctx context.Context, o sentinel.Switchover) error {
-		o.Drain = func(ctx context.Context) error { return p.Rest(ctx, o.Master) }
+		o.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, o.Master) }
 		return group.Switchover(ctx, o)
 	}
 }

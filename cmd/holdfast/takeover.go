@@ -25,7 +25,7 @@ type predecessor struct {
 	conn        *handover.Line
 	sockets     map[string]*os.File
 	masters     map[string]masterState
-	serverInfos map[string]proxy.Introduction
+	serverInfos map[string]proxy.ServerInfo
 	scripts     map[string][]string
 }
 
@@ -67,7 +67,7 @@ func receiveInheritedState() (*predecessor, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn.Within(replyTimeout)
+	conn.SetTimeout(replyTimeout)
 	prev := &predecessor{conn: conn, sockets: map[string]*os.File{}}
 	for {
 		f, err := conn.Receive()
@@ -110,8 +110,8 @@ func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, 
 	healthServer.Inherit(prev.sockets[healthSocketPrefix+healthAddr])
 	delete(prev.sockets, healthSocketPrefix+healthAddr)
 	p.Inherit(prev.sockets)
-	p.Learn(prev.scripts)
-	p.Recall(prev.serverInfos)
+	p.InheritScripts(prev.scripts)
+	p.InheritServerInfos(prev.serverInfos)
 	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
 	for name, m := range prev.masters {
 		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
@@ -131,7 +131,7 @@ func (srv server) awaitTakeover(ctx context.Context) error {
 		time.Sleep(10 * time.Millisecond)
 	}
 	conn := srv.predecessor.conn
-	conn.Within(replyTimeout)
+	conn.SetTimeout(replyTimeout)
 	if err := conn.Send(handover.Frame{Kind: msgReady, Payload: formatUnverified(srv.unverifiedMasters())}); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	conn.Within(0)
+	conn.SetTimeout(0)
 	srv.proxy.Ready(ctx)
 	start, incoming := time.Now(), incomingClients{adoptionMu: srv.adoptionMu}
 	err := conn.Send(handover.Frame{Kind: msgServing})

@@ -84,7 +84,7 @@ func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, erro
 
 // setUp prepares the environment for the fault and starts the endpoint in it. Env.tearDown undoes
 // both.
-func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, endpoint *Front, err error) {
+func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, endpoint *RunningEndpoint, err error) {
 	env = newEnv(c)
 	if cfg.Fault.setUp != nil {
 		err = cfg.Fault.setUp(ctx, env)
@@ -127,7 +127,7 @@ func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
 }
 
 // execute runs the workload and the fault, then evaluates the clients' histories.
-func (cfg Config) execute(ctx context.Context, env *Env, endpoint *Front, a *runState) (*Report, error) {
+func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, a *runState) (*Report, error) {
 	load := newWorkload(a, cfg.Clients)
 	observer := observeRoles(ctx, env.Nodes, a.elapsed)
 	load.start()

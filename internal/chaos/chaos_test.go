@@ -130,7 +130,7 @@ func testLostSessionState(t *testing.T, c *redistest.Cluster) {
 
 // testRefusedConnections closes the endpoint's listener during the run.
 func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
-	closing := func(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
+	closing := func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 		inner, err := faultyProxy(forwardAll)(ctx, s, log)
 		if err != nil {
 			return nil, err
@@ -144,7 +144,7 @@ func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
 			defer close(done)
 			relayFirstN(l, inner.Addr, 2*DefaultClients)
 		}()
-		return &Front{Addr: l.Addr().String(), Stop: func() { l.Close(); <-done; inner.Stop() }}, nil
+		return &RunningEndpoint{Addr: l.Addr().String(), Stop: func() { l.Close(); <-done; inner.Stop() }}, nil
 	}
 	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: closing,
 		Duration: 500 * time.Millisecond})

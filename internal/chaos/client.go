@@ -142,7 +142,7 @@ func (c *client) receive(start time.Duration) (reply, bool) {
 		return reply{}, false
 	}
 	c.maxLatency = max(c.maxLatency, c.elapsed()-start)
-	if r.Failed() {
+	if r.IsError() {
 		c.recordError(r.Text)
 	}
 	return r, true
@@ -175,9 +175,9 @@ func (c *client) query(isExpected func(reply) bool, args ...string) (reply, bool
 // classifyReply returns the outcome of a command, given its reply.
 func (c *client) classifyReply(r reply, isExpected func(reply) bool, command string) outcome {
 	switch {
-	case r.Failed() && hasErrorCode(r.Text, codeUncertain):
+	case r.IsError() && hasErrorCode(r.Text, codeUncertain):
 		return unknown
-	case r.Failed():
+	case r.IsError():
 		return rejected
 	case !isExpected(r):
 		c.recordWrongReply(r, command)

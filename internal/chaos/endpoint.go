@@ -18,10 +18,10 @@ import (
 
 // Endpoint starts a proxy in front of the cluster, on the host s.Endpoint(). The proxy's output
 // goes to log. If log is nil, RunningEndpoint.Process captures it.
-type Endpoint func(ctx context.Context, s *Env, log io.Writer) (*Front, error)
+type Endpoint func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error)
 
 // RunningEndpoint is an endpoint that has been started.
-type Front struct {
+type RunningEndpoint struct {
 	Addr    string       // address that clients connect to
 	Stop    func()       // stops the endpoint and waits for it to exit
 	Process *rig.Process // nil if the endpoint is not a separate process
@@ -32,11 +32,11 @@ type Front struct {
 }
 
 // Start starts the endpoint and waits until it replies to PING.
-func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*Front, error) {
+func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer) (*RunningEndpoint, error) {
 	return e.start(ctx, newEnv(c), log)
 }
 
-func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
+func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 	endpoint, err := e(ctx, s, log)
 	if err != nil {
 		return nil, fmt.Errorf("start the endpoint: %w", err)
@@ -70,16 +70,16 @@ func ping(ctx context.Context, from *redistest.Host, addr string) error {
 
 // Direct is an Endpoint without a proxy: clients connect to the initial master, even after a
 // failover.
-func Direct(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
+func Direct(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
 	master, err := s.Master(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &Front{Addr: master.Addr, Stop: func() {}}, nil
+	return &RunningEndpoint{Addr: master.Addr, Stop: func() {}}, nil
 }
 
 // startProcess writes conf to a temporary file and runs binary with that file as its last argument.
-func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*Front, error) {
+func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary string, args ...string) (*RunningEndpoint, error) {
 	path, err := exec.LookPath(binary)
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func startProcess(host *redistest.Host, addr, conf string, log io.Writer, binary
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	return &Front{Addr: addr, Process: p, Stop: func() {
+	return &RunningEndpoint{Addr: addr, Process: p, Stop: func() {
 		p.Kill()
 		_ = os.RemoveAll(dir) // best effort: it is in the system's temporary directory
 	}}, nil

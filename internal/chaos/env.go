@@ -45,8 +45,8 @@ const foreignEpoch = 700
 // name and a higher epoch. That Sentinel is initially down. Its address is in the endpoint's
 // configuration, like that of a retired Sentinel that was never removed.
 func setUpForeignCluster(ctx context.Context, s *Env) (err error) {
-	s.foreign, err = redistest.Start(ctx, redistest.Options{Sentinels: 1, MasterName: s.Name(), SentinelConf: []string{
-		fmt.Sprintf("sentinel config-epoch %s %d", s.Name(), foreignEpoch),
+	s.foreign, err = redistest.Start(ctx, redistest.Options{Sentinels: 1, MasterName: s.MasterName(), SentinelConf: []string{
+		fmt.Sprintf("sentinel config-epoch %s %d", s.MasterName(), foreignEpoch),
 		fmt.Sprintf("sentinel current-epoch %d", foreignEpoch),
 	}})
 	if err != nil {

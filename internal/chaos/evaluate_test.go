@@ -102,10 +102,10 @@ func TestLossesAreClassifiedByFenceTime(t *testing.T) {
 // is recorded.
 func TestRecordFenceUsesFirstAfterFault(t *testing.T) {
 	start := time.Now()
-	endpoint := &Front{Status: func(context.Context) (*health.Status, error) {
+	endpoint := &RunningEndpoint{Status: func(context.Context) (*health.Status, error) {
 		st := &health.Status{Masters: []health.Master{{}}}
 		for _, s := range []time.Duration{1, 3, 4} {
-			st.Masters[0].Failovers = append(st.Masters[0].Failovers, health.Failover{Clients: &proxy.Carried{At: start.Add(s * second)}}, health.Failover{})
+			st.Masters[0].Failovers = append(st.Masters[0].Failovers, health.Failover{Clients: &proxy.FailoverReport{At: start.Add(s * second)}}, health.Failover{})
 		}
 		return st, nil
 	}}

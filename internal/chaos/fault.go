@@ -165,7 +165,7 @@ func injectEmptyRestart(ctx context.Context, s *injector) error {
 	}
 	if err == nil {
 		s.recordEvent("restarted %s without data", old.Name)
-		err = old.Restart(ctx, redistest.Empty)
+		err = old.Restart(ctx, redistest.WipeData)
 	}
 	return err
 }
@@ -259,7 +259,7 @@ func (s *injector) killAndRestartSentinels(ctx context.Context, sentinels []*red
 	err := rig.Sleep(ctx, 6*time.Second)
 	for _, n := range sentinels {
 		if err == nil {
-			err = n.Restart(ctx, redistest.Keep)
+			err = n.Restart(ctx, redistest.KeepData)
 		}
 	}
 	s.recordEvent("restarted the Sentinels")

@@ -25,7 +25,7 @@ func injectLeaderCrash(ctx context.Context, s *injector) error {
 	if _, err := leader.Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {
 		return err
 	}
-	if _, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.Name()); err != nil {
+	if _, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.MasterName()); err != nil {
 		return err
 	}
 	s.recordEvent("requested a failover from %s, which will crash after the promotion", leader.Name)
@@ -47,7 +47,7 @@ const sentinelPollWait = 5 * time.Second
 // knows, then runs a planned failover.
 func injectForeignSentinel(ctx context.Context, s *injector) error {
 	foreignSentinel := s.foreign.Sentinels[0]
-	if err := foreignSentinel.Restart(ctx, redistest.Keep); err != nil {
+	if err := foreignSentinel.Restart(ctx, redistest.KeepData); err != nil {
 		return err
 	}
 	s.recordEvent("another application's Sentinel reports master %s with epoch %d", s.foreign.Nodes[0].Addr, foreignEpoch)
@@ -61,7 +61,7 @@ func injectForeignSentinel(ctx context.Context, s *injector) error {
 // requestFailover asks leader for a planned failover, retrying until it accepts.
 func (s *injector) requestFailover(ctx context.Context, leader *redistest.Node) error {
 	err := retry(ctx, func() error {
-		_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.Name())
+		_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.MasterName())
 		return err
 	})
 	s.recordEvent("asked %s to lead a failover", leader.Name)

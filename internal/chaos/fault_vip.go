@@ -30,8 +30,8 @@ const vipConf = `vip: [{name: chaos, interface: eth0, addresses: [%s], router_id
 // startVIPGroup starts holdfast on every endpoint host except the clients'. It starts them in
 // sequence, so the first one owns the address. Status and Switchover of the result go to that
 // instance.
-func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
-	var all []*Front
+func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
+	var all []*RunningEndpoint
 	stop := func() {
 		for _, f := range all {
 			f.Stop()
@@ -56,7 +56,7 @@ func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writ
 }
 
 // awaitVIPState waits until holdfast is ready and its VRRP router is in the given state.
-func (f *Front) awaitVIPState(ctx context.Context, state vip.State) error {
+func (f *RunningEndpoint) awaitVIPState(ctx context.Context, state vip.State) error {
 	return retry(ctx, func() error {
 		st, err := f.Status(ctx)
 		if err == nil && (!st.Ready || len(st.Routers) != 1 || st.Routers[0].State != state) {

@@ -52,7 +52,7 @@ type faultyConn struct {
 func faultyProxy(behavior proxyBehavior) Endpoint { return faultyProxyDroppingSubs(behavior, 0) }
 
 func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration) Endpoint {
-	return func(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
+	return func(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
 		master, err := s.Master(ctx)
 		if err != nil {
 			return nil, err
@@ -76,7 +76,7 @@ func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration
 				wg.Go(func() { serveFaulty(ctx, conn, behavior) })
 			}
 		})
-		return &Front{Addr: l.Addr().String(), Stop: func() { cancel(); l.Close(); wg.Wait() }}, nil
+		return &RunningEndpoint{Addr: l.Addr().String(), Stop: func() { cancel(); l.Close(); wg.Wait() }}, nil
 	}
 }
 

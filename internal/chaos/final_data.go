@@ -32,7 +32,7 @@ func (d *finalData) close() { d.conn.Close() }
 
 func (d *finalData) do(args ...string) (reply, error) {
 	r, err := d.conn.Do(args...)
-	if err == nil && r.Failed() {
+	if err == nil && r.IsError() {
 		err = fmt.Errorf("%s", r.Text)
 	}
 	if err != nil {

@@ -22,7 +22,7 @@ defaults
 
 // HAProxy runs haproxy in its simplest configuration for Redis. It checks every node
 // for role:master twice a second, and closes the sessions of a node that fails the check.
-func HAProxy(_ context.Context, s *Env, log io.Writer) (*Front, error) {
+func HAProxy(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 	var addr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ backend redis
 // HAProxyMajority runs haproxy so that a node gets traffic only while it reports
 // role:master and a majority of the Sentinels names it. Otherwise its sessions are closed.
 // Both conditions are checked five times a second.
-func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*Front, error) {
+func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 	var addr, votesAddr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr, &votesAddr); err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*Front, error) {
   option tcp-check
   tcp-check send "SENTINEL get-master-addr-by-name %s\r\n"
   tcp-check expect string %s
-`, i, s.Name(), port)
+`, i, s.MasterName(), port)
 		for _, sentinel := range s.Sentinels {
 			fmt.Fprintf(&backends, "  server %s %s %s\n", sentinel.Name, sentinel.Addr, check)
 		}

@@ -20,7 +20,7 @@ func Holdfast(binary, release, mode string) Endpoint {
 		mode = ", mode: " + mode
 	}
 	h := holdfastLauncher{binary, release, mode}
-	return func(ctx context.Context, s *Env, log io.Writer) (*Front, error) {
+	return func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 		if s.virtualAddr != "" {
 			return h.startVIPGroup(ctx, s, log)
 		}
@@ -32,7 +32,7 @@ func Holdfast(binary, release, mode string) Endpoint {
 type holdfastLauncher struct{ binary, release, mode string }
 
 // start starts one instance on host.
-func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*Front, error) {
+func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*RunningEndpoint, error) {
 	var addr string
 	if err := rig.FreeAddrs(host, &addr); err != nil {
 		return nil, err
@@ -41,19 +41,19 @@ func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*F
 	if s.virtualAddr != "" {
 		addr, listen, shared = s.virtualAddr+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, s.virtualAddr)
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(s.endpointSentinels, `", "`), s.sentinelAuth, listen, s.Name(), h.mode, h.release)
-	p, err := rig.Start(rig.Options{Program: h.binary, Config: conf + shared, Host: host, Log: log})
+	conf := fmt.Sprintf(holdfastConf, strings.Join(s.endpointSentinels, `", "`), s.sentinelAuth, listen, s.MasterName(), h.mode, h.release)
+	p, err := rig.Start(rig.Options{Binary: h.binary, Config: conf + shared, Host: host, Log: log})
 	if err != nil {
 		return nil, err
 	}
-	return &Front{
+	return &RunningEndpoint{
 		Addr: addr, Stop: p.Close, Process: p.Process,
 		Status: func(ctx context.Context) (*health.Status, error) {
 			st := new(health.Status)
 			return st, p.Status(ctx, st)
 		},
 		Switchover: func(ctx context.Context) error {
-			_, err := p.Command(ctx, "switchover", s.Name())
+			_, err := p.RunCommand(ctx, "switchover", s.MasterName())
 			return err
 		},
 	}, nil

@@ -24,7 +24,7 @@ func TestHoldfastSurvivesShortFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs a cluster for half a minute in each mode")
 	}
-	binary := rig.Program(t)
+	binary := rig.Binary(t)
 	for _, mode := range []string{"dedicated", "shared"} {
 		for _, tt := range []struct {
 			fault, release string
@@ -66,7 +66,7 @@ func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 		t.Skip("needs a cluster for several seconds")
 	}
 	c := redistest.New(t, faultByName(t, "starved").ClusterOptions())
-	endpoint, err := Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, logFile(t))
+	endpoint, err := Holdfast(rig.Binary(t), "confirmed", "").Start(t.Context(), c, logFile(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func testKey(i int) string { return fmt.Sprint("key:", i) }
 
 func TestStartFailsWhenProcessExits(t *testing.T) {
 	var none redistest.Cluster
-	var e Endpoint = func(_ context.Context, s *Env, log io.Writer) (*Front, error) {
+	var e Endpoint = func(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
 		return startProcess(s.Endpoint(), "127.0.0.1:1", "", log, "false")
 	}
 	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has ended") {

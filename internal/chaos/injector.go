@@ -14,7 +14,7 @@ import (
 // injector applies a fault to an Env and records each step. The goroutine of the run owns it.
 type injector struct {
 	*Env
-	endpoint      *Front
+	endpoint      *RunningEndpoint
 	elapsed       func() time.Duration
 	events        []Event
 	healedAt      time.Duration // when the new master became reachable again; 0 if it always was

@@ -13,7 +13,7 @@ import (
 
 // Naive is a typical simple TCP proxy. It polls the first Sentinel for the master, connects clients
 // to that node, and closes them when the master changes.
-func Naive(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
+func Naive(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
 	var addr string
 	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
 		return nil, err
@@ -26,7 +26,7 @@ func Naive(ctx context.Context, s *Env, _ io.Writer) (*Front, error) {
 	n := &naiveProxy{cluster: s.Cluster, conns: make(map[net.Conn]bool)}
 	n.wg.Go(func() { n.pollMaster(ctx) })
 	n.wg.Go(func() { n.accept(ctx, l) })
-	return &Front{Addr: addr, Stop: func() {
+	return &RunningEndpoint{Addr: addr, Stop: func() {
 		cancel()
 		l.Close()
 		n.wg.Wait()
@@ -48,7 +48,7 @@ func (n *naiveProxy) pollMaster(ctx context.Context) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if r, err := n.cluster.Sentinels[0].Do(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", n.cluster.Name()); err == nil {
+		if r, err := n.cluster.Sentinels[0].Do(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", n.cluster.MasterName()); err == nil {
 			if pair, ok := r.([]any); ok && len(pair) == 2 {
 				n.setMaster(net.JoinHostPort(pair[0].(string), pair[1].(string)))
 			}

@@ -143,7 +143,7 @@ const fenceSlack = time.Millisecond
 
 // recordFence queries the endpoint for the first time after the start of the fault at which it
 // stopped writing to its master.
-func (t *timeline) recordFence(ctx context.Context, endpoint *Front, start time.Time) error {
+func (t *timeline) recordFence(ctx context.Context, endpoint *RunningEndpoint, start time.Time) error {
 	if endpoint.Status == nil {
 		return nil
 	}

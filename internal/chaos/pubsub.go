@@ -64,10 +64,10 @@ func (s *subscriber) subscribe() bool {
 		s.recordConnError(err)
 		return false
 	}
-	if r.Failed() {
+	if r.IsError() {
 		s.recordError(r.Text)
 	}
-	return s.classifyReply(r, func(r reply) bool { return r.Is(verb, target) }, verb) == acked
+	return s.classifyReply(r, func(r reply) bool { return r.HasPrefix(verb, target) }, verb) == acked
 }
 
 func isMap(r reply) bool { return r.Kind == '%' }
@@ -88,7 +88,7 @@ func (s *subscriber) run() {
 
 // poll reads one message if it arrives within subscriberPollTimeout.
 func (s *subscriber) poll() {
-	readable, err := s.conn.Await(subscriberPollTimeout)
+	readable, err := s.conn.AwaitData(subscriberPollTimeout)
 	if err != nil {
 		s.recordConnError(err)
 	} else if readable {
@@ -104,16 +104,16 @@ func (s *subscriber) readMessage() (pong bool) {
 		s.recordConnError(err)
 		return false
 	}
-	if r.Is("pong") || r.Text == "PONG" {
+	if r.HasPrefix("pong") || r.Text == "PONG" {
 		return true
 	}
 	payload := 2
 	if s.pattern {
 		payload = 3
 	}
-	if (r.Is("message", s.topic) || r.Is("pmessage", s.topic+"*", s.topic)) && len(r.Elems) == payload+1 {
+	if (r.HasPrefix("message", s.topic) || r.HasPrefix("pmessage", s.topic+"*", s.topic)) && len(r.Elems) == payload+1 {
 		s.recordCorrectReply()
-		s.received = append(s.received, delivery{int(r.Elems[payload].Number()), s.elapsed()})
+		s.received = append(s.received, delivery{int(r.Elems[payload].Int()), s.elapsed()})
 		return false
 	}
 	s.recordWrongReply(r, "(subscribed)")

@@ -61,10 +61,10 @@ func (w *queueConsumer) pop() {
 		w.recordConnError(err)
 		return
 	}
-	if r.Failed() {
+	if r.IsError() {
 		w.recordError(r.Text)
 	}
-	popped := func(r reply) bool { return r.Null || r.Is(w.key) && len(r.Elems) == 2 }
+	popped := func(r reply) bool { return r.Null || r.HasPrefix(w.key) && len(r.Elems) == 2 }
 	if w.classifyReply(r, popped, "BLPOP") == acked && !r.Null {
 		w.pops = append(w.pops, popRecord{w.key, r.Elems[1].Text, start, w.elapsed()})
 	}

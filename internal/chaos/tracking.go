@@ -64,10 +64,10 @@ func (k *cacheReader) enableTracking() bool {
 
 // invalidate handles a push message with the invalidated keys. Null means all keys.
 func (k *cacheReader) invalidate(r reply) {
-	if !r.Is("invalidate") || len(r.Elems) != 2 {
+	if !r.HasPrefix("invalidate") || len(r.Elems) != 2 {
 		return
 	}
-	if names := r.Elems[1]; names.Null || names.Is(k.key) {
+	if names := r.Elems[1]; names.Null || names.HasPrefix(k.key) {
 		k.cached, k.staleSince = 0, 0
 	}
 }
@@ -97,10 +97,10 @@ func (k *cacheReader) fetch() {
 	r, ok := k.query(isBulk, "GET", k.key)
 	switch {
 	case !ok:
-	case !r.Null && r.Number() < 1:
+	case !r.Null && r.Int() < 1:
 		k.recordWrongReply(r, "GET "+k.key)
 	default:
-		k.cached, k.staleSince = max(r.Number(), 0), 0
+		k.cached, k.staleSince = max(r.Int(), 0), 0
 	}
 }
 

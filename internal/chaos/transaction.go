@@ -71,7 +71,7 @@ func (c *client) transact(isExpected func(reply) bool, commands [][]string) outc
 		switch {
 		case !ok:
 			return rejected
-		case r.Failed():
+		case r.IsError():
 			c.do("DISCARD")
 			return rejected
 		case !isQueued(r):
@@ -87,7 +87,7 @@ func (c *client) transact(isExpected func(reply) bool, commands [][]string) outc
 	if !ok {
 		return unknown
 	}
-	if r.Failed() && hasErrorCode(r.Text, "ERR") {
+	if r.IsError() && hasErrorCode(r.Text, "ERR") {
 		c.stateLost["MULTI"]++ // ERR EXEC without MULTI
 		c.disconnect()
 		return rejected
@@ -125,14 +125,14 @@ func (i *incrementer) step() {
 		return
 	}
 	r, ok := i.query(isBulk, "GET", i.counter.key)
-	if !ok || !r.Null && r.Number() < 0 {
+	if !ok || !r.Null && r.Int() < 0 {
 		if ok {
 			i.recordWrongReply(r, "GET "+i.counter.key)
 		}
 		return
 	}
 	i.tries++
-	value := strconv.FormatInt(max(r.Number(), 0)+1, 10)
+	value := strconv.FormatInt(max(r.Int(), 0)+1, 10)
 	id := value + "." + strconv.Itoa(i.tries) // a value can be retried, but IDs must be unique
 	start := i.elapsed()
 	aborted := false

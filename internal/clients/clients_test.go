@@ -105,9 +105,13 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 		t.Skip("builds programs, and waits for two failovers")
 	}
 	writer := buildGo(t)
-	for name, failover := range map[string]func(context.Context, *redistest.Cluster, *chaos.Front) error{
-		"SENTINEL FAILOVER":   func(ctx context.Context, c *redistest.Cluster, _ *chaos.Front) error { return c.Failover(ctx) },
-		"holdfast switchover": func(ctx context.Context, _ *redistest.Cluster, f *chaos.Front) error { return f.Switchover(ctx) },
+	for name, failover := range map[string]func(context.Context, *redistest.Cluster, *chaos.RunningEndpoint) error{
+		"SENTINEL FAILOVER": func(ctx context.Context, c *redistest.Cluster, _ *chaos.RunningEndpoint) error {
+			return c.Failover(ctx)
+		},
+		"holdfast switchover": func(ctx context.Context, _ *redistest.Cluster, f *chaos.RunningEndpoint) error {
+			return f.Switchover(ctx)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
@@ -136,7 +140,7 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 const testTimeout = 30 * time.Second
 
 // awaitAllShared insists that the clients of f, twenty or more, travel together.
-func awaitAllShared(t *testing.T, f *chaos.Front) {
+func awaitAllShared(t *testing.T, f *chaos.RunningEndpoint) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
 		st := status(t, f)
@@ -148,7 +152,7 @@ func awaitAllShared(t *testing.T, f *chaos.Front) {
 }
 
 // servingMaster is the master that f serves, "" while it serves none.
-func servingMaster(t *testing.T, f *chaos.Front) string {
+func servingMaster(t *testing.T, f *chaos.RunningEndpoint) string {
 	t.Helper()
 	if m := status(t, f).Masters[0]; m.State == "serving" {
 		return m.Address
@@ -156,7 +160,7 @@ func servingMaster(t *testing.T, f *chaos.Front) string {
 	return ""
 }
 
-func status(t *testing.T, f *chaos.Front) *health.Status {
+func status(t *testing.T, f *chaos.RunningEndpoint) *health.Status {
 	t.Helper()
 	st, err := f.Status(t.Context())
 	if err != nil {
@@ -178,9 +182,9 @@ func eventually(t *testing.T, cond func() (bool, string)) {
 	}
 }
 
-func startHoldfast(t *testing.T, c *redistest.Cluster) *chaos.Front {
+func startHoldfast(t *testing.T, c *redistest.Cluster) *chaos.RunningEndpoint {
 	t.Helper()
-	f, err := chaos.Holdfast(rig.Program(t), "confirmed", "").Start(t.Context(), c, io.Discard)
+	f, err := chaos.Holdfast(rig.Binary(t), "confirmed", "").Start(t.Context(), c, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +236,7 @@ func startClient(t *testing.T, addr, command string) *clientProcess {
 		t.Fatal(err)
 	}
 	if err := cmd.Start(); err != nil {
-		redistest.Missing(t, err.Error())
+		redistest.SkipOrFail(t, err.Error())
 	}
 	t.Cleanup(func() {
 		in.Close()
@@ -252,7 +256,7 @@ func (p *clientProcess) readLine() string {
 	defer stop.Stop()
 	line, err := p.out.ReadString('\n')
 	if err != nil {
-		redistest.Missing(p.t, fmt.Sprintf("%v ends without a word: is its library installed (make deps)? %v", p.cmd.Args, err))
+		redistest.SkipOrFail(p.t, fmt.Sprintf("%v ends without a word: is its library installed (make deps)? %v", p.cmd.Args, err))
 	}
 	return strings.TrimSpace(line)
 }
@@ -271,7 +275,7 @@ func build(t *testing.T, argv ...string) string {
 		argv[i] = strings.ReplaceAll(argv[i], "{}", file)
 	}
 	if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {
-		redistest.Missing(t, fmt.Sprintf("%v: %v\n%s", argv, err, out))
+		redistest.SkipOrFail(t, fmt.Sprintf("%v: %v\n%s", argv, err, out))
 	}
 	return file
 }

@@ -16,7 +16,7 @@ import (
 // TestSidekiqRunsEveryJobThroughASwitchover with acknowledge: 1. The old master is the new one's only
 // replica, and follows it seconds later; until then nobody confirms the pops.
 func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
-	redistest.Need(t, "sidekiq")
+	redistest.RequirePrograms(t, "sidekiq")
 	const jobs = 200
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	var addr string
@@ -57,7 +57,7 @@ func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
 		}
 	}
 	await(10)
-	if _, err := h.Command(t.Context(), "switchover", "mymaster"); err != nil {
+	if _, err := h.RunCommand(t.Context(), "switchover", "mymaster"); err != nil {
 		t.Fatal(err)
 	}
 	if done() == jobs {

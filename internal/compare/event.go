@@ -84,10 +84,10 @@ func (w *testEnv) promote() error {
 	s.master = 1 - s.master
 	w.epoch++
 	w.setFailoverState("")
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: old.Addr, ID: "0"}}
 	})
-	w.sentinel.Switch(masterName, next.Addr, w.epoch)
+	w.sentinel.SwitchMaster(masterName, next.Addr, w.epoch)
 	return nil
 }
 
@@ -102,7 +102,7 @@ func (w *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) boo
 }
 
 func (w *testEnv) setFailoverState(state string) {
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
 		m.Flags = "master"

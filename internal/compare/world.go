@@ -56,7 +56,7 @@ func newTestEnv(ctx context.Context, cfg Config) (w *testEnv, err error) {
 		return w, err
 	}
 	w.cleanups = append(w.cleanups, w.sentinel.Close)
-	w.sentinel.Change(func(st *redistest.SentinelState) {
+	w.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: w.proxied.masterAddr(), Epoch: w.epoch, Quorum: 1, Fields: map[string]string{}}
 	})
 	return w, w.startHoldfast(ctx, cfg)
@@ -74,7 +74,7 @@ drain: {timeout: 1s}
 	if err != nil {
 		return err
 	}
-	h, err := rig.Serve(ctx, full, zerolog.New(zerolog.SyncWriter(cfg.Log)), nil)
+	h, err := rig.StartInProcess(ctx, full, zerolog.New(zerolog.SyncWriter(cfg.Log)), nil)
 	if err != nil {
 		return err
 	}

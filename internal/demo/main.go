@@ -103,7 +103,7 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 // demo is the state shared by all scenarios.
 type demo struct {
 	cluster       *redistest.Cluster
-	endpoint      *chaos.Front
+	endpoint      *chaos.RunningEndpoint
 	workload      *workload
 	out           io.Writer
 	scenarioStart time.Time // start of the most recent scenario
@@ -223,5 +223,5 @@ func (s *demo) lastFailoverSummary(ctx context.Context) (string, error) {
 		return "", err
 	}
 	failovers := st.Masters[0].Failovers
-	return failovers[len(failovers)-1].Story(), nil
+	return failovers[len(failovers)-1].Timeline(), nil
 }

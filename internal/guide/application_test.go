@@ -116,7 +116,7 @@ func (c *connection) close() {
 // do sends a command. It returns an error reply as an error.
 func (c *connection) do(command ...string) (reply string, err error) {
 	r, err := c.Do(command...)
-	if c.broken = err != nil; r.Failed() {
+	if c.broken = err != nil; r.IsError() {
 		err = fmt.Errorf("%s: %s", command[0], r)
 	}
 	return r.String(), err

@@ -55,7 +55,7 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 	}
 	t.Parallel()
 	env := &testEnv{T: t, lan: lan.New(t, 3), vip: defaultVIP}
-	redistest.Need(t, "redis-server")
+	redistest.RequirePrograms(t, "redis-server")
 	dir, err := os.MkdirTemp("", "guide")
 	env.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
@@ -63,11 +63,11 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 	// Copy it in a separate process: a concurrent fork of this one could keep the file open for
 	// writing.
 	env.binary = filepath.Join(dir, "holdfast")
-	env.must(exec.Command("install", "-m", "755", rig.Program(t), env.binary).Run())
+	env.must(exec.Command("install", "-m", "755", rig.Binary(t), env.binary).Run())
 	for _, h := range env.lan.Nodes {
 		env.machines = append(env.machines, newMachine(env, h, filepath.Join(dir, h.Name), example, extraConfig))
 	}
-	env.owners = env.lan.Watch(t, defaultVIP)
+	env.owners = env.lan.WatchOwners(t, defaultVIP)
 	dataMachines := env.machines[:dataNodes]
 	for _, m := range dataMachines {
 		m.startRedis()
@@ -154,7 +154,7 @@ func (env *testEnv) checkAddressMoves(since time.Time, want int) {
 	if n := env.owners.Moves(since); n != want {
 		env.Errorf("the address moved %d times, want %d", n, want)
 	}
-	if overlap := env.owners.Two(since); overlap > time.Second {
+	if overlap := env.owners.OverlapTime(since); overlap > time.Second {
 		env.Errorf("two machines owned the address for %v", overlap)
 	}
 }

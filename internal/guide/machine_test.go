@@ -75,13 +75,13 @@ func (m *machine) path(name string) string {
 func (m *machine) startRedis() {
 	m.env.Helper()
 	m.redis = m.Start(m.env, exec.Command("redis-server", m.path("redis.conf")))
-	m.redis.Await(m.env, "Ready to accept connections")
+	m.redis.AwaitOutput(m.env, "Ready to accept connections")
 }
 
 func (m *machine) startSentinel() {
 	m.env.Helper()
 	m.sentinel = m.Start(m.env, exec.Command("redis-server", m.path("sentinel.conf"), "--sentinel"))
-	m.sentinel.Await(m.env, "Sentinel ID is")
+	m.sentinel.AwaitOutput(m.env, "Sentinel ID is")
 }
 
 // capabilities are those that the systemd unit may grant.
@@ -112,7 +112,7 @@ func (m *machine) startHoldfast() {
 		cmd.SysProcAttr.AmbientCaps = append(cmd.SysProcAttr.AmbientCaps, capabilities[name])
 	}
 	m.holdfast = m.Start(m.env, cmd)
-	m.holdfast.Await(m.env, "sending and receiving adverts")
+	m.holdfast.AwaitOutput(m.env, "sending and receiving adverts")
 }
 
 // kill simulates a crash of the process and sets *p to nil.
@@ -243,7 +243,7 @@ func (m *machine) awaitTrouble(id doctor.ID, want string) {
 // The unit must score at most 3.0 in systemd-analyze security (0 is fully restricted, 10
 // unrestricted), both with and without the drop-in for virtual addresses.
 func TestSystemdUnitIsHardened(t *testing.T) {
-	redistest.Need(t, "systemd-analyze")
+	redistest.RequirePrograms(t, "systemd-analyze")
 	root := t.TempDir()
 	units := filepath.Join(root, "etc/systemd/system")
 	if err := os.CopyFS(units, os.DirFS(examplesDir)); err != nil {
@@ -282,7 +282,7 @@ func TestExampleConfigsAreValid(t *testing.T) {
 		dir := t.TempDir() + "/"
 		installExample(env, example, dir+"holdfast.yaml", "/etc/holdfast/", dir)
 		env.must(os.WriteFile(dir+"redis-password", []byte(password), 0o600))
-		out, err := exec.Command(rig.Program(t), "check", "-c", dir+"holdfast.yaml").CombinedOutput()
+		out, err := exec.Command(rig.Binary(t), "check", "-c", dir+"holdfast.yaml").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "is fine") {
 			t.Errorf("%s: %v: %s", example, err, out)
 		}

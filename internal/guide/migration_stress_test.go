@@ -25,7 +25,7 @@ func migrationRounds() int {
 func (env *testEnv) switchToIPv6(owners ...*machine) {
 	env.Helper()
 	env.vip = netip.MustParseAddr("fd00:78::100")
-	env.owners = env.lan.Watch(env.T, env.vip)
+	env.owners = env.lan.WatchOwners(env.T, env.vip)
 	for _, m := range owners {
 		m.holdfast.Stop(env.T)
 		m.reconfigure("0.0.0.0:6379", "[::]:6379", "[10.78.0.100]", `["fd00:78::100"]`, "[10.78.0.11, 10.78.0.12]", `["fd00:78::11", "fd00:78::12"]`,
@@ -53,7 +53,7 @@ func TestMigrationRoundTrips(t *testing.T) {
 			}
 			for _, forwarding := range []string{"0", "1"} {
 				for _, m := range []*machine{n1, n2} {
-					env.must(m.Inside(func() error {
+					env.must(m.InNamespace(func() error {
 						return os.WriteFile(map[string]string{"IPv4": "/proc/sys/net/ipv4/ip_forward", "IPv6": "/proc/sys/net/ipv6/conf/all/forwarding"}[family], []byte(forwarding), 0o644)
 					}))
 				}
@@ -67,7 +67,7 @@ func TestMigrationRoundTrips(t *testing.T) {
 						}
 					}
 					t.Logf("forwarding %s, %d clients, %d round trips: highest latency %v", forwarding, size, rounds, longest)
-					if overlap := env.owners.Two(start); overlap > time.Second {
+					if overlap := env.owners.OverlapTime(start); overlap > time.Second {
 						t.Errorf("two machines owned the address for %v", overlap)
 					}
 					load.close()

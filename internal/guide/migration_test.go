@@ -182,7 +182,7 @@ func (load *workload) close() {
 func TestClientsMigrateWithAddress(t *testing.T) {
 	env, n1, n2 := deployWithMigration(t)
 	// Migration must also work if the node forwards packets like a router.
-	env.must(n1.Inside(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
+	env.must(n1.InNamespace(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) }))
 	load := env.startWorkload(200)
 	subscriber, blocked := env.dial(), env.dial()
 	subscriber.expect(env, `*["subscribe" "news" :1]`, "SUBSCRIBE", "news")
@@ -209,7 +209,7 @@ func TestClientsMigrateWithAddress(t *testing.T) {
 			env.Errorf("got %s, %v, want %s", got, err, want)
 		}
 	}
-	t.Logf("the address had no owner for %v", env.owners.None(start))
+	t.Logf("the address had no owner for %v", env.owners.UnownedTime(start))
 	st, err := n2.status()
 	if env.must(err); st.Moves.Come != 606 || st.Moves.Gone != 606 || st.Moves.Ended != 0 {
 		t.Errorf("Moves = %+v, want 606 clients in, 606 out and none closed", st.Moves)
@@ -248,7 +248,7 @@ func (m *machine) yield(wantOutput string) {
 
 // runYield runs holdfast yield on the machine and returns its output.
 func (m *machine) runYield() (output string, err error) {
-	err = m.Inside(func() error {
+	err = m.InNamespace(func() error {
 		out, err := exec.Command(m.env.binary, "yield", "redis").CombinedOutput()
 		output = string(out)
 		return err
@@ -323,11 +323,11 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	} {
 		load.awaitProgress()
 		n2.startFakePeer(failure.messages...)
-		n1.Start(t, exec.Command(env.binary, "yield")).Await(t, "the request was not completed")
+		n1.Start(t, exec.Command(env.binary, "yield")).AwaitOutput(t, "the request was not completed")
 		t.Logf("%s: highest latency %v", failure.name, load.awaitProgress())
 	}
 	env.owners.Await(t, "n1")
-	if overlap := env.owners.Two(start); overlap > 0 {
+	if overlap := env.owners.OverlapTime(start); overlap > 0 {
 		t.Errorf("two nodes owned the address for %v", overlap)
 	}
 
@@ -361,7 +361,7 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	start := time.Now()
 	cert, err := tls.LoadX509KeyPair(n2.certDir+"/node.pem", n2.certDir+"/node.key")
 	env.must(err)
-	greeting := fmt.Sprintf(`{"Speech": 1, "Form": %d, "Addresses": ["10.78.0.100"], "Serves": {"6379": "mymaster"}}`, proxy.Form)
+	greeting := fmt.Sprintf(`{"Speech": 1, "Form": %d, "Addresses": ["10.78.0.100"], "Serves": {"6379": "mymaster"}}`, proxy.SnapshotVersion)
 	for message, want := range map[string]string{
 		`{}`:                           "speaks version",
 		greeting + ` [{}]`:             "there is no connection",

@@ -40,7 +40,7 @@ func TestMasterMachineDies(t *testing.T) {
 	env.awaitMaster(master)
 	env.app.awaitProgress()
 	env.checkAddressMoves(bootedAt, 0)
-	if overlap := env.owners.Two(start); overlap > time.Second {
+	if overlap := env.owners.OverlapTime(start); overlap > time.Second {
 		t.Errorf("two nodes owned the address for %v", overlap)
 	}
 	env.checkNoWritesLost(master)
@@ -79,7 +79,7 @@ func TestMinorityReleasesAddress(t *testing.T) {
 	env.await("n1 is ready", n1.checkReady)
 	env.app.awaitProgress()
 	env.owners.Await(t, master.Name)
-	if overlap := env.owners.Two(healedAt); overlap > 200*time.Millisecond {
+	if overlap := env.owners.OverlapTime(healedAt); overlap > 200*time.Millisecond {
 		t.Errorf("two nodes owned the address for %v after the partition healed", overlap)
 	}
 	env.checkNoWritesLost(master)

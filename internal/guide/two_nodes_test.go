@@ -79,7 +79,7 @@ func TestDeadUpstreamsAreDetected(t *testing.T) {
 	defer dedicated.Close()
 	env.must(dedicated.Do(t.Context(), "WATCH", "elsewhere").Err())
 	env.must(c.Set(t.Context(), "elsewhere", "1", 0).Err())
-	env.must(n2.IP("addr del "+n2.Addr.String()+"/24 dev "+lan.Interface, "addr add 10.78.0.77/24 dev "+lan.Interface))
+	env.must(n2.RunIP("addr del "+n2.Addr.String()+"/24 dev "+lan.Interface, "addr add 10.78.0.77/24 dev "+lan.Interface))
 	start := time.Now()
 	for _, client := range []redis.Cmdable{c, dedicated} {
 		if err := client.Set(t.Context(), "elsewhere", "2", 0).Err(); err == nil || !strings.HasPrefix(err.Error(), "UNCERTAIN ") {
@@ -119,7 +119,7 @@ func TestRedisDiesProxyLives(t *testing.T) {
 func TestPlannedSwitchoverAndShutdown(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start, connections := time.Now(), env.app.connectionCount()
-	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).Await(t, "clients: ")
+	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).AwaitOutput(t, "clients: ")
 	env.awaitMaster(n2)
 	env.app.awaitProgress()
 	t.Logf("application outage during the switchover: %v", env.app.longestOutage(start))
@@ -147,12 +147,12 @@ func TestPlannedSwitchoverAndShutdown(t *testing.T) {
 // and takes the address.
 func TestOwnerCutOffFromMaster(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
-	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).Await(t, "clients: ")
+	n1.Start(t, exec.Command(env.binary, "switchover", "mymaster")).AwaitOutput(t, "clients: ")
 	env.awaitMaster(n2)
 	env.app.awaitProgress()
 
 	blockedAt := time.Now()
-	env.must(n1.IP("rule add to " + n2.Addr.String() + " ipproto tcp dport 6380 blackhole"))
+	env.must(n1.RunIP("rule add to " + n2.Addr.String() + " ipproto tcp dport 6380 blackhole"))
 	env.owners.Await(t, "n2")
 	env.app.awaitProgress()
 	t.Logf("application outage: %v", env.app.longestOutage(blockedAt))
@@ -227,22 +227,22 @@ func TestOwnerReloadKeepsAddressAndClients(t *testing.T) {
 // Each problem with the virtual address is reported as a trouble by the affected node.
 func TestVirtualAddressTroubles(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
-	env.must(n2.IP("addr add 10.78.0.100/32 dev lo"))
+	env.must(n2.RunIP("addr add 10.78.0.100/32 dev lo"))
 	n2.awaitTrouble("vip-alarm", "stray_address")
-	env.must(n2.IP("addr del 10.78.0.100/32 dev lo"))
-	n2.Down(t)
+	env.must(n2.RunIP("addr del 10.78.0.100/32 dev lo"))
+	n2.LinkDown(t)
 	n2.awaitTrouble("vip-fault", "eth0")
-	n2.Up(t)
+	n2.LinkUp(t)
 
 	// The witness runs a forgotten keepalived.
 	witness := env.machines[2]
-	witness.Keepalived(t, lan.Keepalived{
-		RouterID: 51, Priority: 50, Advert: time.Second, Version: 2, Source: witness.Addr,
+	witness.StartKeepalived(t, lan.KeepalivedConfig{
+		RouterID: 51, Priority: 50, AdvertInterval: time.Second, Version: 2, Source: witness.Addr,
 		Peers: []netip.Addr{n1.Addr, n2.Addr}, Addresses: []netip.Addr{defaultVIP},
 	})
 	n1.awaitTrouble("vip-rejected", "since the start")
 
-	env.must(n1.IP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // like a firewall
+	env.must(n1.RunIP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // like a firewall
 	n1.awaitTrouble("vip-failure", "send")
 	kill(&n1.redis)
 	kill(&n2.redis)

@@ -13,8 +13,8 @@ import (
 // output of the returned process.
 func (h *Host) Capture(tb testing.TB, filter string) *Process {
 	tb.Helper()
-	redistest.Need(tb, "tcpdump")
+	redistest.RequirePrograms(tb, "tcpdump")
 	p := h.Start(tb, exec.Command("tcpdump", "-i", Interface, "-n", "-vvv", "-l", "--immediate-mode", filter))
-	p.Await(tb, "listening on")
+	p.AwaitOutput(tb, "listening on")
 	return p
 }

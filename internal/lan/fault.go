@@ -10,25 +10,25 @@ import (
 // Unplug takes the host's switch port down, so that the host loses its carrier.
 func (h *Host) Unplug(tb testing.TB) {
 	tb.Helper()
-	must(tb, h.switchHost.IP("link set "+h.switchPort+" down"))
+	must(tb, h.switchHost.RunIP("link set "+h.switchPort+" down"))
 }
 
 // Plug undoes Unplug.
 func (h *Host) Plug(tb testing.TB) {
 	tb.Helper()
-	must(tb, h.switchHost.IP("link set "+h.switchPort+" up"))
+	must(tb, h.switchHost.RunIP("link set "+h.switchPort+" up"))
 }
 
 // LinkDown takes the interface down from inside the host.
-func (h *Host) Down(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interface+" down")) }
+func (h *Host) LinkDown(tb testing.TB) { tb.Helper(); must(tb, h.RunIP("link set "+Interface+" down")) }
 
 // LinkUp undoes LinkDown. It does not restore IPv6 addresses.
-func (h *Host) Up(tb testing.TB) { tb.Helper(); must(tb, h.IP("link set "+Interface+" up")) }
+func (h *Host) LinkUp(tb testing.TB) { tb.Helper(); must(tb, h.RunIP("link set "+Interface+" up")) }
 
 // RecreateInterface deletes the host's interface and creates a new one with the same name.
-func (h *Host) Replug(tb testing.TB) {
+func (h *Host) RecreateInterface(tb testing.TB) {
 	tb.Helper()
-	must(tb, h.switchHost.IP("link del "+h.switchPort))
+	must(tb, h.switchHost.RunIP("link del "+h.switchPort))
 	must(tb, h.createInterface())
 }
 
@@ -40,7 +40,7 @@ func (h *Host) Partition(tb testing.TB) { tb.Helper(); h.setPort(tb, "state", "d
 func (h *Host) Heal(tb testing.TB) { tb.Helper(); h.setPort(tb, "state", "forwarding") }
 
 // IsolateNodes blocks traffic between the nodes. The client still reaches all of them.
-func (l *LAN) Split(tb testing.TB) {
+func (l *LAN) IsolateNodes(tb testing.TB) {
 	tb.Helper()
 	for _, h := range l.Nodes {
 		h.setPort(tb, "isolated", "on")
@@ -48,7 +48,7 @@ func (l *LAN) Split(tb testing.TB) {
 }
 
 // ReconnectNodes undoes IsolateNodes.
-func (l *LAN) Join(tb testing.TB) {
+func (l *LAN) ReconnectNodes(tb testing.TB) {
 	tb.Helper()
 	for _, h := range l.Nodes {
 		h.setPort(tb, "isolated", "off")

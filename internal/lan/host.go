@@ -34,7 +34,7 @@ func newHost(name string) (*Host, error) {
 }
 
 // RunIP runs ip(8) commands inside the host and stops at the first failure.
-func (h *Host) IP(commands ...string) error {
+func (h *Host) RunIP(commands ...string) error {
 	cmd := exec.Command("ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n"))
 	return h.run(cmd)
@@ -42,14 +42,14 @@ func (h *Host) IP(commands ...string) error {
 
 // setSysctl sets a kernel parameter of the host's namespace, such as net/ipv6/conf/all/accept_dad.
 func (h *Host) setSysctl(name, value string) error {
-	return h.Inside(func() error { return os.WriteFile("/proc/sys/"+name, []byte(value), 0o644) })
+	return h.InNamespace(func() error { return os.WriteFile("/proc/sys/"+name, []byte(value), 0o644) })
 }
 
 // run runs cmd inside the host and waits for it to exit.
 func (h *Host) run(cmd *exec.Cmd) error {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err := h.Inside(cmd.Start)
+	err := h.InNamespace(cmd.Start)
 	if err == nil {
 		err = cmd.Wait()
 	}

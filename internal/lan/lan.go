@@ -30,13 +30,13 @@ type LAN struct {
 // redistest.SkipOrFail.
 func New(tb testing.TB, nodes int) *LAN {
 	tb.Helper()
-	redistest.NeedRoot(tb)
-	redistest.Need(tb, "ip", "bridge")
+	redistest.RequireRoot(tb)
+	redistest.RequirePrograms(tb, "ip", "bridge")
 	l := &LAN{}
 	tb.Cleanup(l.close)
 	err := l.build(nodes)
 	if errors.Is(err, errNamespaces) {
-		redistest.Missing(tb, err.Error())
+		redistest.SkipOrFail(tb, err.Error())
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -52,7 +52,7 @@ func (l *LAN) build(nodes int) (err error) {
 	}
 	// Disable snooping so that the switch floods multicast, as most switches do until they see a
 	// host join the group.
-	if err := l.switchHost.IP("link add lan type bridge stp_state 0 mcast_snooping 0", "link set lan up"); err != nil {
+	if err := l.switchHost.RunIP("link add lan type bridge stp_state 0 mcast_snooping 0", "link set lan up"); err != nil {
 		return fmt.Errorf("%w: %w", errNamespaces, err)
 	}
 	for i := 1; i <= nodes; i++ {
@@ -81,7 +81,7 @@ func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 			return h, err
 		}
 	}
-	if err := h.IP("link set lo up"); err != nil {
+	if err := h.RunIP("link set lo up"); err != nil {
 		return h, err
 	}
 	return h, h.createInterface()
@@ -89,13 +89,13 @@ func (l *LAN) addHost(name string, hostNum int) (*Host, error) {
 
 // createInterface creates the host's interface and assigns its addresses.
 func (h *Host) createInterface() error {
-	err := h.switchHost.IP(
+	err := h.switchHost.RunIP(
 		fmt.Sprintf("link add %s type veth peer name %s netns /proc/%d/fd/%d", h.switchPort, Interface, os.Getpid(), h.Namespace().Fd()),
 		fmt.Sprintf("link set %s master lan up", h.switchPort))
 	if err != nil {
 		return err
 	}
-	err = h.IP("link set "+Interface+" up",
+	err = h.RunIP("link set "+Interface+" up",
 		fmt.Sprintf("addr add %s/24 dev %s", h.Addr, Interface),
 		fmt.Sprintf("addr add %s/64 dev %s nodad", h.Addr6, Interface))
 	if err != nil {

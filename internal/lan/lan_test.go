@@ -15,35 +15,35 @@ import (
 func TestKeepalivedFailoverIsObserved(t *testing.T) {
 	l := New(t, 2)
 	vip := netip.MustParseAddr("10.78.0.100")
-	owners, probe := l.Watch(t, vip), l.Probe(t, vip)
+	owners, probe := l.WatchOwners(t, vip), l.StartProbe(t, vip)
 	capture := l.Client.Capture(t, "vrrp or arp")
-	k := Keepalived{RouterID: 51, Priority: 150, Advert: 100 * time.Millisecond, Version: 3, Addresses: []netip.Addr{vip}}
-	first := l.Nodes[0].Keepalived(t, k)
+	k := KeepalivedConfig{RouterID: 51, Priority: 150, AdvertInterval: 100 * time.Millisecond, Version: 3, Addresses: []netip.Addr{vip}}
+	first := l.Nodes[0].StartKeepalived(t, k)
 	k.Priority = 100
-	l.Nodes[1].Keepalived(t, k)
+	l.Nodes[1].StartKeepalived(t, k)
 	for _, n := range l.Nodes {
 		n.Serve(t)
 	}
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	capture.Await(t, "VRRPv3, Advertisement, vrid 51, prio 150")
+	capture.AwaitOutput(t, "VRRPv3, Advertisement, vrid 51, prio 150")
 
 	start := time.Now()
 	first.Stop(t)
 	owners.Await(t, "n2")
 	probe.Await(t, "n2")
-	if unowned := owners.None(start); unowned == 0 || unowned > 5*time.Second {
+	if unowned := owners.UnownedTime(start); unowned == 0 || unowned > 5*time.Second {
 		t.Errorf("the address had no owner for %v, want more than 0 and at most 5s", unowned)
 	}
-	if overlap := owners.Two(start); overlap != 0 {
+	if overlap := owners.OverlapTime(start); overlap != 0 {
 		t.Errorf("the address had two owners for %v", overlap)
 	}
 	if n := owners.Moves(start); n != 1 {
 		t.Errorf("the address moved %d times, want 1", n)
 	}
-	capture.Await(t, "Request who-has 10.78.0.100")
-	t.Logf("outage %v, no owner for %v", probe.Outage(start), owners.None(start))
-	if replies := l.Fresh(t, vip, 5); replies["n2"] != 5 {
+	capture.AwaitOutput(t, "Request who-has 10.78.0.100")
+	t.Logf("outage %v, no owner for %v", probe.LongestOutage(start), owners.UnownedTime(start))
+	if replies := l.ProbeUncached(t, vip, 5); replies["n2"] != 5 {
 		t.Errorf("replies without a neighbour cache = %v, want 5 from n2", replies)
 	}
 }
@@ -53,7 +53,7 @@ func TestLinkFaults(t *testing.T) {
 	l := New(t, 2)
 	n := l.Nodes[0]
 	n.Serve(t)
-	probe := l.Probe(t, n.Addr)
+	probe := l.StartProbe(t, n.Addr)
 	probe.Await(t, "n1")
 	for _, f := range []struct {
 		name           string
@@ -62,12 +62,12 @@ func TestLinkFaults(t *testing.T) {
 	}{
 		{"partition", n.Partition, n.Heal, true, true},
 		{"unplug", n.Unplug, n.Plug, true, false},
-		{"down", n.Down, n.Up, false, false},
+		{"down", n.LinkDown, n.LinkUp, false, false},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			f.inject(t)
 			n.awaitFlags(t, f.up, f.carrier)
-			if replies := l.Fresh(t, n.Addr, 1); replies["n1"] != 0 {
+			if replies := l.ProbeUncached(t, n.Addr, 1); replies["n1"] != 0 {
 				t.Errorf("host is reachable despite the fault: %v", replies)
 			}
 			f.repair(t)
@@ -85,7 +85,7 @@ func (h *Host) awaitFlags(t *testing.T, up, carrier bool) {
 	deadline := time.After(10 * time.Second)
 	for {
 		var flags net.Flags
-		must(t, h.Inside(func() error {
+		must(t, h.InNamespace(func() error {
 			ifi, err := net.InterfaceByName(Interface)
 			if err == nil {
 				flags = ifi.Flags
@@ -117,17 +117,17 @@ func TestIsolateNodes(t *testing.T) {
 		}
 		return err == nil
 	}
-	probe := l.Probe(t, n1.Addr)
+	probe := l.StartProbe(t, n1.Addr)
 	probe.Await(t, "n1")
 	if !reachable() {
 		t.Fatal("nodes cannot reach each other before IsolateNodes")
 	}
-	l.Split(t)
+	l.IsolateNodes(t)
 	if reachable() {
 		t.Error("isolated nodes can reach each other")
 	}
 	probe.Await(t, "n1")
-	l.Join(t)
+	l.ReconnectNodes(t)
 	if !reachable() {
 		t.Error("nodes cannot reach each other after ReconnectNodes")
 	}
@@ -137,13 +137,13 @@ func TestIsolateNodes(t *testing.T) {
 func TestIdleConnReportsClose(t *testing.T) {
 	l := New(t, 1)
 	server := l.Nodes[0].Serve(t)
-	idle := l.Hold(t, l.Nodes[0].Addr)
-	server.End([]netip.Addr{l.Nodes[0].Addr6})
+	idle := l.DialIdle(t, l.Nodes[0].Addr)
+	server.ResetConns([]netip.Addr{l.Nodes[0].Addr6})
 	select {
 	case <-idle.closed:
 		t.Error("ResetConns for another address closed the connection")
 	default:
 	}
-	server.End([]netip.Addr{l.Nodes[0].Addr})
-	idle.Ended(t)
+	server.ResetConns([]netip.Addr{l.Nodes[0].Addr})
+	idle.AwaitClose(t)
 }

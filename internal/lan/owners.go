@@ -37,7 +37,7 @@ type addrEvent struct {
 const netlinkBufferSize = 16 << 20
 
 // WatchOwners tracks an address on all nodes until the test ends.
-func (l *LAN) Watch(tb testing.TB, addr netip.Addr) *Owners {
+func (l *LAN) WatchOwners(tb testing.TB, addr netip.Addr) *Owners {
 	tb.Helper()
 	o := &Owners{addr: addr, changed: make(chan struct{})}
 	done := make(chan struct{})
@@ -125,7 +125,7 @@ func (o *Owners) currentLocked() (nodes []string) {
 }
 
 // Current returns the sorted names of the nodes that have the address.
-func (o *Owners) Now() []string {
+func (o *Owners) Current() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.currentLocked()
@@ -151,12 +151,12 @@ func (o *Owners) Await(tb testing.TB, nodes ...string) {
 }
 
 // OverlapTime returns how long two or more nodes have had the address since the given time.
-func (o *Owners) Two(since time.Time) time.Duration {
+func (o *Owners) OverlapTime(since time.Time) time.Duration {
 	return o.totalTime(since, func(owners int) bool { return owners > 1 })
 }
 
 // UnownedTime returns how long no node has had the address since the given time.
-func (o *Owners) None(since time.Time) time.Duration {
+func (o *Owners) UnownedTime(since time.Time) time.Duration {
 	return o.totalTime(since, func(owners int) bool { return owners == 0 })
 }
 

@@ -40,7 +40,7 @@ type probeReply struct {
 }
 
 // StartProbe probes addr from the client host until the test ends.
-func (l *LAN) Probe(tb testing.TB, addr netip.Addr) *Probe {
+func (l *LAN) StartProbe(tb testing.TB, addr netip.Addr) *Probe {
 	tb.Helper()
 	p := &Probe{target: netip.AddrPortFrom(addr, Port), changed: make(chan struct{})}
 	ctx, stop := context.WithCancel(context.Background())
@@ -71,7 +71,7 @@ func (p *Probe) run(ctx context.Context, client *Host, done chan<- struct{}) {
 		case <-tick.C:
 			sentAt := time.Now()
 			var conn *os.File
-			err := client.Inside(func() (err error) {
+			err := client.InNamespace(func() (err error) {
 				conn, err = dialNonblocking(p.target)
 				return err
 			})
@@ -166,7 +166,7 @@ func (p *Probe) Await(tb testing.TB, node string) {
 }
 
 // LongestOutage returns the longest interval without a reply since the given time.
-func (p *Probe) Outage(since time.Time) (longest time.Duration) {
+func (p *Probe) LongestOutage(since time.Time) (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := since
@@ -199,14 +199,14 @@ func (p *Probe) history() string {
 
 // ProbeUncached sends n requests, removing addr from the client's neighbour cache before each. It
 // returns the number of replies from each node; the key "" counts unanswered requests.
-func (l *LAN) Fresh(tb testing.TB, addr netip.Addr, n int) map[string]int {
+func (l *LAN) ProbeUncached(tb testing.TB, addr netip.Addr, n int) map[string]int {
 	tb.Helper()
 	replies := make(map[string]int)
 	for range n {
 		// There may be no entry to remove.
 		_ = l.Client.run(exec.Command("ip", "neigh", "flush", "to", addr.String(), "dev", Interface))
 		var conn *os.File
-		err := l.Client.Inside(func() (err error) {
+		err := l.Client.InNamespace(func() (err error) {
 			conn, err = dialNonblocking(netip.AddrPortFrom(addr, Port))
 			return err
 		})
@@ -221,13 +221,13 @@ func (l *LAN) Fresh(tb testing.TB, addr netip.Addr, n int) map[string]int {
 }
 
 // IdleConn is a client connection that stays idle after one request and records when it is closed.
-type Held struct {
+type IdleConn struct {
 	closed   chan struct{}
 	closedAt time.Time // valid once closed is closed
 }
 
 // DialIdle opens an IdleConn from the client host to addr.
-func (l *LAN) Hold(tb testing.TB, addr netip.Addr) *Held {
+func (l *LAN) DialIdle(tb testing.TB, addr netip.Addr) *IdleConn {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -238,14 +238,14 @@ func (l *LAN) Hold(tb testing.TB, addr netip.Addr) *Held {
 	reader := bufio.NewReader(conn)
 	_, err = reader.ReadString('\n')
 	must(tb, err)
-	idle := &Held{closed: make(chan struct{})}
+	idle := &IdleConn{closed: make(chan struct{})}
 	go idle.watchClose(reader)
 	tb.Cleanup(func() { conn.Close(); <-idle.closed })
 	return idle
 }
 
 // watchClose blocks until the connection is closed, and records the time.
-func (c *Held) watchClose(reader *bufio.Reader) {
+func (c *IdleConn) watchClose(reader *bufio.Reader) {
 	defer close(c.closed)
 	_, _ = reader.ReadString('\n')
 	c.closedAt = time.Now()
@@ -253,7 +253,7 @@ func (c *Held) watchClose(reader *bufio.Reader) {
 
 // AwaitClose waits up to 10 s for the server to close the connection, and returns when that
 // happened.
-func (c *Held) Ended(tb testing.TB) time.Time {
+func (c *IdleConn) AwaitClose(tb testing.TB) time.Time {
 	tb.Helper()
 	select {
 	case <-c.closed:

@@ -89,7 +89,7 @@ func descendants(parent int) (pids []int) {
 }
 
 // AwaitOutput waits until the process has printed a line that contains text, and returns that line.
-func (p *Process) Await(tb testing.TB, text string) string {
+func (p *Process) AwaitOutput(tb testing.TB, text string) string {
 	tb.Helper()
 	deadline := time.After(20 * time.Second)
 	for {
@@ -114,7 +114,7 @@ func (p *Process) Await(tb testing.TB, text string) string {
 func (p *Process) Output() string { return p.out.tail(6000) }
 
 // ExpectNoOutput fails the test if the process has printed a line that contains text.
-func (p *Process) Quiet(tb testing.TB, text string) {
+func (p *Process) ExpectNoOutput(tb testing.TB, text string) {
 	tb.Helper()
 	if line, _ := p.out.findLine(text); line != "" {
 		tb.Errorf("unexpected output from %s: %s", p.argv[0], line)

@@ -74,7 +74,7 @@ func (s *Server) serveConn(conn net.Conn) {
 }
 
 // ResetConns resets the connections whose local address is in addrs.
-func (s *Server) End(addrs []netip.Addr) {
+func (s *Server) ResetConns(addrs []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for conn := range s.conns {

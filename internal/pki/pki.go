@@ -75,7 +75,7 @@ func (a *Authority) Pool() *x509.CertPool {
 
 // ClientTLS returns a holdfast TLS configuration that trusts this authority, which must be named
 // "ca".
-func (a *Authority) Trusting() (config.ClientTLS, error) {
+func (a *Authority) ClientTLS() (config.ClientTLS, error) {
 	cfg, err := config.Parse(fmt.Appendf(nil, `
 sentinel: {addresses: [127.0.0.1:1]}
 listeners: [{address: 127.0.0.1:0, master: m}]

@@ -210,7 +210,7 @@ func (c *Cluster) Logs(lines int) string {
 }
 
 // MasterName returns the name under which the Sentinels monitor the master.
-func (c *Cluster) Name() string { return c.opts.MasterName }
+func (c *Cluster) MasterName() string { return c.opts.MasterName }
 
 // NodeAt returns the data node or Sentinel with this address, or nil.
 func (c *Cluster) NodeAt(addr string) *Node {

@@ -40,7 +40,7 @@ func TestClusterStartsAndCleansUp(t *testing.T) {
 	start := time.Now()
 	c, err := Start(ctx, Options{Replicas: 2, Sentinels: 3})
 	if errors.Is(err, errNoServer) {
-		Missing(t, err.Error())
+		SkipOrFail(t, err.Error())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestClusterStartsAndCleansUp(t *testing.T) {
 		t.Errorf("SentinelAddrs() = %v, want the addresses of the 3 Sentinels", got)
 	}
 	for _, s := range c.Sentinels {
-		if reply, err := s.Do(ctx, "SENTINEL", "CKQUORUM", c.Name()); err != nil || !strings.HasPrefix(fmt.Sprint(reply), "OK 3 ") {
+		if reply, err := s.Do(ctx, "SENTINEL", "CKQUORUM", c.MasterName()); err != nil || !strings.HasPrefix(fmt.Sprint(reply), "OK 3 ") {
 			t.Errorf("CKQUORUM at %s: %v, %v", s, reply, err)
 		}
 		if strings.Contains(s.Log(), "+sdown") {
@@ -150,9 +150,9 @@ func TestMasterWithoutSentinels(t *testing.T) {
 
 // The server binary is a script that reports "Address already in use" on its first run.
 func TestPortCollisionIsRetried(t *testing.T) {
-	serverPath, err := Find("")
+	serverPath, err := FindServer("")
 	if err != nil {
-		Missing(t, err.Error())
+		SkipOrFail(t, err.Error())
 	}
 	dir := t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\n[ -e %[1]s/once ] && exec %[2]s \"$@\"\ntouch %[1]s/once\n"+
@@ -176,8 +176,8 @@ func TestStartReportsErrors(t *testing.T) {
 	if _, err := Start(ctx, Options{Server: "no-such-server"}); !errors.Is(err, exec.ErrNotFound) {
 		t.Errorf("Start with a missing binary: %v, want exec.ErrNotFound", err)
 	}
-	if _, err := Find(""); err != nil {
-		Missing(t, err.Error())
+	if _, err := FindServer(""); err != nil {
+		SkipOrFail(t, err.Error())
 	}
 	_, err := Start(ctx, Options{Args: []string{"--no-such-option", "1"}})
 	if err == nil || !strings.Contains(err.Error(), "no-such-option") {
@@ -207,8 +207,8 @@ func TestMain(m *testing.M) {
 }
 
 func TestNodesDieWithParentProcess(t *testing.T) {
-	if _, err := Find(""); err != nil {
-		Missing(t, err.Error())
+	if _, err := FindServer(""); err != nil {
+		SkipOrFail(t, err.Error())
 	}
 	ctx := timeoutContext(t, 30*time.Second)
 	child := exec.Command(os.Args[0])

@@ -52,7 +52,7 @@ func authAndSend(conn net.Conn, password string, args []any) (any, error) {
 		c.Queue("AUTH", password)
 	}
 	r, err := c.Do(stringArgs(args)...)
-	if password != "" && err == nil && !r.Failed() {
+	if password != "" && err == nil && !r.IsError() {
 		r, err = c.Receive()
 	}
 	if err != nil {
@@ -76,7 +76,7 @@ func goValue(r respclient.Reply) (any, error) {
 	switch {
 	case r.Null:
 		return nil, nil
-	case r.Failed():
+	case r.IsError():
 		return nil, ReplyError(r.Text)
 	case r.Kind == ':':
 		return strconv.ParseInt(r.Text, 10, 64)

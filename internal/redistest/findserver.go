@@ -22,7 +22,7 @@ const ServerUsage = "the `server` to run: redis-8, valkey-8 or valkey-9 (fetched
 // FindServer returns the path of a server binary. name is a path, a binary in PATH or a server that
 // "make deps" has fetched: redis-8, valkey-8 or valkey-9. An empty name selects
 // $HOLDFAST_TEST_SERVER if it is set, and otherwise the installed server.
-func Find(name string) (path string, err error) {
+func FindServer(name string) (path string, err error) {
 	if name == "" {
 		name = cmp.Or(os.Getenv("HOLDFAST_TEST_SERVER"), installedServer())
 	}
@@ -61,7 +61,7 @@ func fetchedServersDir() string {
 // fetched, for use in Options.Server and as subtest names. If $HOLDFAST_TEST_SERVER is set, it
 // returns only that server. With -short or in "make test", it returns only the first. If there is
 // none, it calls SkipOrFail.
-func Servers(tb testing.TB) []string {
+func AvailableServers(tb testing.TB) []string {
 	tb.Helper()
 	if selected := os.Getenv("HOLDFAST_TEST_SERVER"); selected != "" {
 		return []string{selected}
@@ -75,7 +75,7 @@ func Servers(tb testing.TB) []string {
 		names = append(names, e.Name())
 	}
 	if len(names) == 0 {
-		Missing(tb, errNoServer.Error())
+		SkipOrFail(tb, errNoServer.Error())
 	}
 	if testing.Short() || suite.Basic() {
 		return names[:1]

@@ -8,7 +8,7 @@ import (
 
 // Every available server must work as master, replica and Sentinel.
 func TestEveryAvailableServerFailsOver(t *testing.T) {
-	for _, server := range Servers(t) {
+	for _, server := range AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
 			ctx := timeoutContext(t, failoverTestTimeout)
@@ -25,21 +25,21 @@ func TestEveryAvailableServerFailsOver(t *testing.T) {
 
 func TestFindServerByNameAndPath(t *testing.T) {
 	t.Setenv("HOLDFAST_TEST_SERVER", "")
-	for _, name := range Servers(t) {
-		path, err := Find(name)
+	for _, name := range AvailableServers(t) {
+		path, err := FindServer(name)
 		if err != nil || !filepath.IsAbs(path) {
 			t.Errorf("FindServer(%s) = %q, %v, want an absolute path", name, path, err)
 		}
-		if again, err := Find(path); err != nil || again != path {
+		if again, err := FindServer(path); err != nil || again != path {
 			t.Errorf("FindServer(%s) = %q, %v, want the same path", path, again, err)
 		}
 		t.Setenv("HOLDFAST_TEST_SERVER", name)
-		if chosen, err := Find(""); err != nil || chosen != path || !slices.Equal(Servers(t), []string{name}) {
+		if chosen, err := FindServer(""); err != nil || chosen != path || !slices.Equal(AvailableServers(t), []string{name}) {
 			t.Errorf("with HOLDFAST_TEST_SERVER=%s, the default server is %q, %v; want only that server", name, chosen, err)
 		}
 		t.Setenv("HOLDFAST_TEST_SERVER", "")
 	}
-	if _, err := Find("valkey-0"); err == nil {
+	if _, err := FindServer("valkey-0"); err == nil {
 		t.Error("FindServer succeeded for a server that does not exist")
 	}
 }

@@ -56,7 +56,7 @@ func saveNamespace() (restore func() error, err error) {
 
 // InNamespace runs f on a thread inside the namespace. Sockets and processes that f creates stay in
 // the namespace. Goroutines that f starts do not run in it.
-func (h *Host) Inside(f func() error) error {
+func (h *Host) InNamespace(f func() error) error {
 	if h == nil {
 		return f()
 	}
@@ -89,7 +89,7 @@ func (h *Host) String() string {
 // DialContext dials from inside the host. addr must contain a literal IP address. The method can be
 // used as a go-redis Dialer.
 func (h *Host) DialContext(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	err = h.Inside(func() error {
+	err = h.InNamespace(func() error {
 		var d net.Dialer
 		conn, err = d.DialContext(ctx, network, addr)
 		return err
@@ -99,7 +99,7 @@ func (h *Host) DialContext(ctx context.Context, network, addr string) (conn net.
 
 // Listen listens inside the host.
 func (h *Host) Listen(network, addr string) (l net.Listener, err error) {
-	err = h.Inside(func() error {
+	err = h.InNamespace(func() error {
 		l, err = net.Listen(network, addr)
 		return err
 	})

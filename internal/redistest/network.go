@@ -42,7 +42,7 @@ func (w *network) build(nodes, endpoints []string) (err error) {
 	if w.router, err = NewHost("router"); err != nil {
 		return err
 	}
-	if err := w.router.Inside(enableForwarding); err != nil {
+	if err := w.router.InNamespace(enableForwarding); err != nil {
 		return err
 	}
 	for i, name := range nodes {

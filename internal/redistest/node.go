@@ -21,15 +21,15 @@ const stopTimeout = 5 * time.Second
 var errPortTaken = errors.New("port is in use")
 
 // RestartMode selects whether Restart keeps a node's data.
-type Data int
+type RestartMode int
 
 const (
 	// KeepData keeps the node's files. After Stop they contain all data; after Kill, only what was
 	// persisted. Persistence is off unless Options.Args enables it.
-	Keep Data = iota
+	KeepData RestartMode = iota
 	// WipeData removes a data node's data but keeps its configuration, and thus its role. A
 	// Sentinel restarts with a new id at epoch 0, and knows only the master's address.
-	Empty
+	WipeData
 )
 
 // Node is a Redis or Sentinel process with a fixed address. Its methods are safe for concurrent
@@ -168,10 +168,10 @@ func (n *Node) stop() {
 
 // Restart starts the process again on the same address and waits until it answers. If it is still
 // running, it is first stopped (KeepData) or killed (WipeData).
-func (n *Node) Restart(ctx context.Context, mode Data) error {
+func (n *Node) Restart(ctx context.Context, mode RestartMode) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if mode == Keep {
+	if mode == KeepData {
 		n.stop()
 	} else {
 		n.proc.Kill()

@@ -25,7 +25,7 @@ func TestRestartKeepsOrWipesData(t *testing.T) {
 		mustDo(t, n, "SET", "k", "v")
 		pid := n.Pid()
 		stop()
-		if err := n.Restart(ctx, Keep); err != nil {
+		if err := n.Restart(ctx, KeepData); err != nil {
 			t.Fatal(err)
 		}
 		if got := mustDo(t, n, "GET", "k"); got != "v" {
@@ -35,7 +35,7 @@ func TestRestartKeepsOrWipesData(t *testing.T) {
 			t.Errorf("old process %d is still running", pid)
 		}
 	}
-	if err := n.Restart(ctx, Empty); err != nil {
+	if err := n.Restart(ctx, WipeData); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, n, "DBSIZE"); got != int64(0) {
@@ -59,7 +59,7 @@ func TestKilledNodeRefusesConnections(t *testing.T) {
 	}
 	n.Kill()
 	n.Stop()
-	if err := n.Restart(ctx, Keep); err != nil || !n.Alive() {
+	if err := n.Restart(ctx, KeepData); err != nil || !n.Alive() {
 		t.Errorf("restart: %v", err)
 	}
 }
@@ -77,14 +77,14 @@ func TestRestartOnTakenPort(t *testing.T) {
 	defer other.Close()
 	other.Handle("PING", OK)
 	other.Handle("INFO", Raw("$14\r\nprocess_id:1\r\n\r\n"))
-	if err := n.Restart(ctx, Keep); !errors.Is(err, errPortTaken) {
+	if err := n.Restart(ctx, KeepData); !errors.Is(err, errPortTaken) {
 		t.Errorf("Restart on a taken port: %v, want errPortTaken", err)
 	}
 	if n.Alive() {
 		t.Error("Alive() = true after a failed Restart")
 	}
 	other.Close()
-	if err := n.Restart(ctx, Keep); err != nil {
+	if err := n.Restart(ctx, KeepData); err != nil {
 		t.Error(err)
 	}
 }
@@ -127,7 +127,7 @@ func TestWipedSentinelKnowsOnlyMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := c.Sentinels[0]
-	epoch := func() string { return fieldMap(mustDo(t, s, "SENTINEL", "MASTER", c.Name()))["config-epoch"] }
+	epoch := func() string { return fieldMap(mustDo(t, s, "SENTINEL", "MASTER", c.MasterName()))["config-epoch"] }
 	id := mustDo(t, s, "SENTINEL", "MYID")
 	// GET-MASTER-ADDR-BY-NAME reports the new master early, but the configuration file changes only
 	// when the failover has ended.
@@ -140,19 +140,19 @@ func TestWipedSentinelKnowsOnlyMaster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Restart(ctx, Keep); err != nil {
+	if err := s.Restart(ctx, KeepData); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, s, "SENTINEL", "MYID"); got != id || epoch() == "0" {
 		t.Errorf("restarted Sentinel has id %v (want %v), epoch %s (want non-zero)", got, id, epoch())
 	}
-	if err := s.Restart(ctx, Empty); err != nil {
+	if err := s.Restart(ctx, WipeData); err != nil {
 		t.Fatal(err)
 	}
 	if got := mustDo(t, s, "SENTINEL", "MYID"); got == id || epoch() != "0" {
 		t.Errorf("wiped Sentinel has id %v (want other than %v), epoch %s (want 0)", got, id, epoch())
 	}
-	if addr, err := s.masterAddr(ctx, c.Name()); err != nil || addr != master.Addr {
+	if addr, err := s.masterAddr(ctx, c.MasterName()); err != nil || addr != master.Addr {
 		t.Errorf("wiped Sentinel reports master %s, %v, want %s", addr, err, master)
 	}
 }

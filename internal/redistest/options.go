@@ -43,6 +43,6 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	o.Endpoints = max(o.Endpoints, 1)
 	var err error
-	o.Server, err = Find(o.Server)
+	o.Server, err = FindServer(o.Server)
 	return o, err
 }

@@ -81,7 +81,7 @@ func TestMinorityPartition(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if addr, err := c.Sentinels[0].masterAddr(ctx, c.Name()); err != nil || addr != c.Nodes[0].Addr {
+	if addr, err := c.Sentinels[0].masterAddr(ctx, c.MasterName()); err != nil || addr != c.Nodes[0].Addr {
 		t.Errorf("partitioned Sentinel reports master %s, %v, want the old master", addr, err)
 	}
 	if err := pingFrom(ctx, c.Endpoint(), c.Nodes[0]); err != nil {

@@ -42,7 +42,7 @@ func (p *Process) launch(h *Host, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer close(p.done)
-	err := h.Inside(p.cmd.Start)
+	err := h.InNamespace(p.cmd.Start)
 	started <- err
 	if err == nil {
 		p.err = p.cmd.Wait()

@@ -28,7 +28,7 @@ func NewRelay(target string, delay time.Duration) (*Relay, error) {
 		return nil, err
 	}
 	r := &Relay{ln: ln, target: target, conns: map[net.Conn]bool{}}
-	r.Delay(delay)
+	r.SetDelay(delay)
 	r.wg.Go(r.acceptLoop)
 	return r, nil
 }
@@ -37,13 +37,13 @@ func NewRelay(target string, delay time.Duration) (*Relay, error) {
 func (r *Relay) Addr() string { return r.ln.Addr().String() }
 
 // SetDelay sets the delay for data that arrives from now on.
-func (r *Relay) Delay(d time.Duration) { r.delay.Store(int64(d)) }
+func (r *Relay) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
 
 // SetRewrite sets a function that modifies the server's data in place before it is forwarded.
-func (r *Relay) Alter(rewrite func(data []byte)) { r.rewrite.Store(&rewrite) }
+func (r *Relay) SetRewrite(rewrite func(data []byte)) { r.rewrite.Store(&rewrite) }
 
 // Inject sends all clients a reply that did not come from the server.
-func (r *Relay) Say(reply string) {
+func (r *Relay) Inject(reply string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for c, isClient := range r.conns {

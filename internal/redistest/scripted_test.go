@@ -17,7 +17,7 @@ func TestScriptedNodeWithGoRedis(t *testing.T) {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
 			ctx := timeoutContext(t, 20*time.Second)
 			n := NewScriptedNode(t)
-			n.Require("", "secret")
+			n.RequireAuth("", "secret")
 			anonymous := redis.NewClient(&redis.Options{Addr: n.Addr(), Protocol: proto, MaxRetries: -1})
 			defer anonymous.Close()
 			if err := anonymous.Get(ctx, "k").Err(); err == nil || !strings.HasPrefix(err.Error(), "NOAUTH") {
@@ -43,7 +43,7 @@ func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *re
 	if got, err := r.Get(ctx, "k").Result(); err != nil || got != "v" || n.Data()["k"] != "v" {
 		t.Errorf("GET %q, %v", got, err)
 	}
-	n.Change(func(st *NodeState) { st.Replicas, st.Offset = []string{"127.0.0.1:7"}, 42 })
+	n.Update(func(st *NodeState) { st.Replicas, st.Offset = []string{"127.0.0.1:7"}, 42 })
 	if got, err := r.Do(ctx, "ROLE").Result(); err != nil || fmt.Sprint(got) != "[master 42 [[127.0.0.1 7 42]]]" {
 		t.Errorf("ROLE %v, %v", got, err)
 	}
@@ -63,7 +63,7 @@ func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *re
 	if got, err := r.Command(ctx).Result(); err != nil || !got["get"].ReadOnly || got["set"].ReadOnly {
 		t.Errorf("COMMAND %v, %v", got, err)
 	}
-	if n.Count("CLIENT SETNAME") == 0 && n.Count("HELLO") == 0 || n.Count("SELECT 1") == 0 {
+	if n.CountCommands("CLIENT SETNAME") == 0 && n.CountCommands("HELLO") == 0 || n.CountCommands("SELECT 1") == 0 {
 		t.Errorf("go-redis did not set the client name and database: %v", n.Commands())
 	}
 }
@@ -71,9 +71,9 @@ func checkNodeCommands(ctx context.Context, t *testing.T, n *ScriptedNode, r *re
 // sentinelInFailover returns a scripted Sentinel that is leading a failover.
 func sentinelInFailover(t *testing.T) *ScriptedSentinel {
 	s := NewScriptedSentinel(t)
-	s.Change(func(st *SentinelState) {
+	s.Update(func(st *SentinelState) {
 		st.Masters["mymaster"] = &MasterState{
-			Addr: "127.0.0.1:2", Listed: "127.0.0.1:1", Epoch: 7, Quorum: 2, RunID: newRunID(),
+			Addr: "127.0.0.1:2", ListedAddr: "127.0.0.1:1", Epoch: 7, Quorum: 2, RunID: newRunID(),
 			Flags:     "master,failover_in_progress",
 			Fields:    map[string]string{"failover-state": "reconf_slaves"},
 			Replicas:  []PeerState{{Addr: "127.0.0.1:2", ID: newRunID(), Flags: "slave,promoted", Fields: map[string]string{"role-reported": "master"}}},
@@ -88,7 +88,7 @@ func TestScriptedSentinelWithGoRedis(t *testing.T) {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
 			ctx := timeoutContext(t, 20*time.Second)
 			s := sentinelInFailover(t)
-			s.Require("watcher", "secret")
+			s.RequireAuth("watcher", "secret")
 			if proto == 2 {
 				s.Handle("HELLO", nil)
 			}
@@ -143,7 +143,7 @@ func checkSwitchMasterEvent(ctx context.Context, t *testing.T, s *ScriptedSentin
 	if err := s.AwaitSubscriber(ctx, "*"); err != nil {
 		t.Fatal(err)
 	}
-	s.Switch("mymaster", "127.0.0.1:9", 8)
+	s.SwitchMaster("mymaster", "127.0.0.1:9", 8)
 	msg, err := events.ReceiveMessage(ctx)
 	if err != nil || msg.Channel != "+switch-master" || msg.Payload != "mymaster 127.0.0.1 1 127.0.0.1 9" {
 		t.Errorf("event %v, %v", msg, err)
@@ -159,7 +159,7 @@ func TestScriptedRepliesMatchRealServers(t *testing.T) {
 	ctx := timeoutContext(t, 30*time.Second)
 	c := New(t, Options{Replicas: 1, Sentinels: 2})
 	s, n := sentinelInFailover(t), NewScriptedNode(t)
-	s.Change(func(st *SentinelState) { st.Masters["mymaster"].Fields = nil })
+	s.Update(func(st *SentinelState) { st.Masters["mymaster"].Fields = nil })
 	scripted := &Node{Name: "scripted Sentinel", Addr: s.Addr()}
 	for _, subcommand := range []string{"MASTER", "REPLICAS", "SENTINELS"} {
 		real, fake := mustDo(t, c.Sentinels[0], "SENTINEL", subcommand, "mymaster"), mustDo(t, scripted, "SENTINEL", subcommand, "mymaster")
@@ -170,7 +170,7 @@ func TestScriptedRepliesMatchRealServers(t *testing.T) {
 			t.Errorf("SENTINEL %s has fields\n%v\nwant\n%v", subcommand, got, want)
 		}
 	}
-	n.Change(func(st *NodeState) { st.Replicas = []string{"127.0.0.1:1"} })
+	n.Update(func(st *NodeState) { st.Replicas = []string{"127.0.0.1:1"} })
 	master := &Node{Name: "scripted master", Addr: n.Addr()}
 	for _, args := range [][]any{{"ROLE"}, {"AUTH", "x"}, {"AUTH", "x", "y"}, {"HELLO", 9}, {"GET"}, {"NONSENSE", "a", "b c"}} {
 		real, err := c.Nodes[0].Do(ctx, args...)

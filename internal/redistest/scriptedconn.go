@@ -76,7 +76,7 @@ func (c *Conn) serve() {
 }
 
 func (c *Conn) unregister() {
-	c.Cut()
+	c.Close()
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 	delete(c.server.conns, c)
@@ -84,7 +84,7 @@ func (c *Conn) unregister() {
 }
 
 // ID returns the connection's number, as in Command. The first connection is 1.
-func (c *Conn) Number() int { return c.id }
+func (c *Conn) ID() int { return c.id }
 
 // Proto returns the protocol version selected by HELLO: 2 or 3.
 func (c *Conn) Proto() int { return c.proto }
@@ -93,7 +93,7 @@ func (c *Conn) Proto() int { return c.proto }
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
 // Close closes the connection and discards unflushed writes.
-func (c *Conn) Cut() {
+func (c *Conn) Close() {
 	c.closeOnce.Do(func() {
 		close(c.done)
 		c.socket.Close()
@@ -105,7 +105,7 @@ func (c *Conn) Reset() {
 	if tcp, ok := c.socket.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // on failure this is a normal close
 	}
-	c.Cut()
+	c.Close()
 }
 
 // WriteStrings writes an array of bulk strings.
@@ -152,7 +152,7 @@ func noReply(*Conn, []string) {}
 func Hang(c *Conn, _ []string) { <-c.Done() }
 
 // Disconnect is a Handler that closes the connection without replying.
-func Cut(c *Conn, _ []string) { c.Cut() }
+func Disconnect(c *Conn, _ []string) { c.Close() }
 
 // OK is a Handler that replies +OK.
 func OK(c *Conn, _ []string) { c.WriteString("OK") }
@@ -163,7 +163,7 @@ func Raw(bytes string) Handler {
 }
 
 // PartialReply returns a Handler that sends bytes, the start of a reply, and then hangs.
-func Half(bytes string) Handler {
+func PartialReply(bytes string) Handler {
 	return func(c *Conn, args []string) {
 		c.WriteRaw([]byte(bytes))
 		_ = c.Flush() // the client may have disconnected
@@ -179,7 +179,7 @@ func Error(text string) Handler {
 
 // Sequence returns a Handler that uses the next of handlers for each command. The last one handles
 // all remaining commands.
-func InTurn(handlers ...Handler) Handler {
+func Sequence(handlers ...Handler) Handler {
 	var mu sync.Mutex
 	next := 0
 	return func(c *Conn, args []string) {

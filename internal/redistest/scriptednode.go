@@ -55,7 +55,7 @@ func NewScriptedNode(tb testing.TB) *ScriptedNode {
 }
 
 // Update calls f to modify the state. The change applies from the next command on.
-func (n *ScriptedNode) Change(f func(*NodeState)) {
+func (n *ScriptedNode) Update(f func(*NodeState)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f(&n.state)
@@ -134,7 +134,7 @@ func (n *ScriptedNode) handleReplicaOf(c *Conn, args []string) {
 		c.WriteError("ERR wrong number of arguments for 'replicaof' command")
 		return
 	}
-	n.Change(func(st *NodeState) {
+	n.Update(func(st *NodeState) {
 		if strings.EqualFold(args[1]+args[2], "noone") {
 			st.Role, st.Master = "master", ""
 			return

@@ -24,15 +24,15 @@ type SentinelState struct {
 // address for GET-MASTER-ADDR-BY-NAME, while SENTINEL MASTER, MASTERS and INFO show the old address
 // with the new epoch. To simulate this, set ListedAddr to the old address.
 type MasterState struct {
-	Addr      string // host:port, for GET-MASTER-ADDR-BY-NAME
-	Listed    string // host:port, for SENTINEL MASTER, MASTERS and INFO; "": same as Addr
-	Epoch     uint64 // config-epoch
-	Quorum    int
-	RunID     string
-	Flags     string            // "": master
-	Fields    map[string]string // extra or overridden fields, such as "failover-state"
-	Replicas  []PeerState
-	Sentinels []PeerState // the other Sentinels
+	Addr       string // host:port, for GET-MASTER-ADDR-BY-NAME
+	ListedAddr string // host:port, for SENTINEL MASTER, MASTERS and INFO; "": same as Addr
+	Epoch      uint64 // config-epoch
+	Quorum     int
+	RunID      string
+	Flags      string            // "": master
+	Fields     map[string]string // extra or overridden fields, such as "failover-state"
+	Replicas   []PeerState
+	Sentinels  []PeerState // the other Sentinels
 }
 
 // PeerState is a replica or another Sentinel as a Sentinel reports it.
@@ -95,7 +95,7 @@ func newScriptedSentinel(server *ScriptedServer) *ScriptedSentinel {
 }
 
 // Update calls f to modify the state. The change applies from the next command on.
-func (s *ScriptedSentinel) Change(f func(*SentinelState)) {
+func (s *ScriptedSentinel) Update(f func(*SentinelState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(&s.state)
@@ -103,12 +103,12 @@ func (s *ScriptedSentinel) Change(f func(*SentinelState)) {
 
 // SwitchMaster sets the address and epoch of the named master and then publishes +switch-master,
 // like a Sentinel that learns of a failover.
-func (s *ScriptedSentinel) Switch(name, to string, epoch uint64) {
+func (s *ScriptedSentinel) SwitchMaster(name, to string, epoch uint64) {
 	var from string
-	s.Change(func(st *SentinelState) {
+	s.Update(func(st *SentinelState) {
 		m := st.Masters[name]
 		from = m.listedAddr()
-		m.Addr, m.Listed, m.Epoch = to, "", epoch
+		m.Addr, m.ListedAddr, m.Epoch = to, "", epoch
 	})
 	s.Publish("+switch-master", strings.Join([]string{name, spaceSeparated(from), spaceSeparated(to)}, " "))
 }
@@ -212,8 +212,8 @@ func handleCkquorum(c *Conn, _ string, m *MasterState) {
 func hasFlag(flags, flag string) bool { return slices.Contains(strings.Split(flags, ","), flag) }
 
 func (m *MasterState) listedAddr() string {
-	if m.Listed != "" {
-		return m.Listed
+	if m.ListedAddr != "" {
+		return m.ListedAddr
 	}
 	return m.Addr
 }

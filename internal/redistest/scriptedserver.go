@@ -21,8 +21,8 @@ type Handler func(c *Conn, args []string)
 
 // Command is a command that a ScriptedServer has received.
 type Command struct {
-	Conn int // see Conn.ID
-	Args []string
+	ConnID int // see Conn.ID
+	Args   []string
 }
 
 // ScriptedServer is a RESP server whose behaviour a test controls. The handler of each command can
@@ -129,7 +129,7 @@ func (s *ScriptedServer) acceptLoop(l net.Listener) {
 
 // RefuseConns closes the listener, so that the kernel refuses new connections. Existing connections
 // stay open.
-func (s *ScriptedServer) Refuse() {
+func (s *ScriptedServer) RefuseConns() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.listener != nil {
@@ -139,18 +139,18 @@ func (s *ScriptedServer) Refuse() {
 }
 
 // CloseConns closes all client connections.
-func (s *ScriptedServer) Cut() {
+func (s *ScriptedServer) CloseConns() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
-		c.Cut()
+		c.Close()
 	}
 }
 
 // SetSilent turns silent mode on or off. A silent server accepts connections and records commands
 // but does not reply, so it looks like a frozen process. Those commands are not answered later
 // either.
-func (s *ScriptedServer) Silence(on bool) {
+func (s *ScriptedServer) SetSilent(on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.silent = on
@@ -159,7 +159,7 @@ func (s *ScriptedServer) Silence(on bool) {
 // RequireAuth makes connections authenticate with AUTH or HELLO before any other command. An empty
 // password disables the check, and an empty username means "default". Connections that are already
 // authenticated stay so.
-func (s *ScriptedServer) Require(username, password string) {
+func (s *ScriptedServer) RequireAuth(username, password string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.username, s.password = username, password
@@ -170,8 +170,8 @@ func (s *ScriptedServer) Close() {
 	s.mu.Lock()
 	s.closed = true // AcceptConns does nothing from now on
 	s.mu.Unlock()
-	s.Refuse()
-	s.Cut()
+	s.RefuseConns()
+	s.CloseConns()
 	s.wg.Wait()
 }
 
@@ -190,7 +190,7 @@ func (s *ScriptedServer) Handle(name string, h Handler) {
 
 // OnRead sets a hook that sees all bytes as they arrive, even those of incomplete commands. It runs
 // on the connection's goroutine and may write replies, like a Handler.
-func (s *ScriptedServer) Overhear(f func(c *Conn, b []byte)) {
+func (s *ScriptedServer) OnRead(f func(c *Conn, b []byte)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.onRead = f
@@ -206,7 +206,7 @@ func (s *ScriptedServer) readHook() func(*Conn, []byte) {
 func (s *ScriptedServer) dispatch(c *Conn, args []string) Handler {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.commands = append(s.commands, Command{Conn: c.id, Args: args})
+	s.commands = append(s.commands, Command{ConnID: c.id, Args: args})
 	s.notifyChanged()
 	name := strings.ToUpper(args[0])
 	switch {
@@ -246,7 +246,7 @@ func (s *ScriptedServer) Commands() []Command {
 
 // CountCommands returns the number of received commands that start with name, which may have
 // several words.
-func (s *ScriptedServer) Count(name string) (n int) {
+func (s *ScriptedServer) CountCommands(name string) (n int) {
 	for _, cmd := range s.Commands() {
 		if cmd.matches(name) {
 			n++
@@ -277,7 +277,7 @@ func (s *ScriptedServer) AwaitCommand(ctx context.Context, name string) (cmd Com
 }
 
 // ConnCount returns the number of open connections.
-func (s *ScriptedServer) Conns() int {
+func (s *ScriptedServer) ConnCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.conns)

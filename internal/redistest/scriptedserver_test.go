@@ -66,14 +66,14 @@ func TestScriptedServerHandlers(t *testing.T) {
 	s.Handle("ping", OK)
 	s.Handle("CONFIG GET", Raw("*0\r\n"))
 	s.Handle("CONFIG", Error("ERR no"))
-	s.Handle("LATER", InTurn(Raw(":1\r\n"), Raw(":2\r\n")))
+	s.Handle("LATER", Sequence(Raw(":1\r\n"), Raw(":2\r\n")))
 	p.send("PING\r\nconfig get x\r\nCONFIG SET x y\r\nLATER\r\nLATER\r\nLATER\r\n")
 	p.expect("+OK\r\n*0\r\n-ERR no\r\n:1\r\n:2\r\n:2\r\n")
 	s.Handle("", OK)
 	s.Handle("CONFIG", nil)
 	p.send("CONFIG SET x y\r\n")
 	p.expect("+OK\r\n")
-	if n := s.Count("config set"); n != 2 {
+	if n := s.CountCommands("config set"); n != 2 {
 		t.Errorf("count of CONFIG SET = %d, want 2", n)
 	}
 }
@@ -81,9 +81,9 @@ func TestScriptedServerHandlers(t *testing.T) {
 func TestScriptedServerFaults(t *testing.T) {
 	ctx := timeoutContext(t, 20*time.Second)
 	s := NewScriptedServer(t)
-	s.Handle("HALF", Half("$10\r\nabc"))
+	s.Handle("HALF", PartialReply("$10\r\nabc"))
 	s.Handle("HANG", Hang)
-	s.Handle("CUT", Cut)
+	s.Handle("CUT", Disconnect)
 	s.Handle("RESET", func(c *Conn, _ []string) { c.Reset() })
 	s.Handle("PING", OK)
 
@@ -108,16 +108,16 @@ func TestScriptedServerFaults(t *testing.T) {
 		t.Errorf("read from a reset connection: %v, want ECONNRESET", err)
 	}
 
-	s.Silence(true)
+	s.SetSilent(true)
 	silent := dial(t, s.Addr())
 	silent.send("PING\r\n")
-	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.Conn != 1 {
+	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.ConnID != 1 {
 		t.Errorf("first PING = %v, %v, want it on connection 1", cmd, err)
 	}
-	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.Conn != 5 {
+	if cmd, err := s.AwaitCommand(ctx, "PING"); err != nil || cmd.ConnID != 5 {
 		t.Errorf("second PING = %v, %v, want it on connection 5", cmd, err)
 	}
-	s.Silence(false)
+	s.SetSilent(false)
 	silent.send("PING\r\n")
 	silent.expect("+OK\r\n")
 	silent.expectSilence()
@@ -131,7 +131,7 @@ func TestScriptedServerRefusesAndAcceptsConns(t *testing.T) {
 	if err := s.AwaitConnCount(ctx, 1); err != nil {
 		t.Fatal(err)
 	}
-	s.Refuse()
+	s.RefuseConns()
 	if _, err := net.Dial("tcp", s.Addr()); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial while refusing: %v, want ECONNREFUSED", err)
 	}
@@ -144,7 +144,7 @@ func TestScriptedServerRefusesAndAcceptsConns(t *testing.T) {
 	if err := s.AwaitConnCount(ctx, 2); err != nil {
 		t.Fatal(err)
 	}
-	s.Cut()
+	s.CloseConns()
 	if err := s.AwaitConnCount(ctx, 0); err != nil {
 		t.Fatal(err)
 	}

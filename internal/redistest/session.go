@@ -16,7 +16,7 @@ var sessionHandlers = map[string]Handler{
 	"COMMAND": (*Conn).handleCommand,
 	"ECHO":    func(c *Conn, args []string) { c.WriteBulkString(args[len(args)-1]) },
 	"PING":    (*Conn).handlePing,
-	"QUIT":    func(c *Conn, args []string) { OK(c, args); _ = c.Flush(); c.Cut() },
+	"QUIT":    func(c *Conn, args []string) { OK(c, args); _ = c.Flush(); c.Close() },
 }
 
 // addSessionHandlers installs sessionHandlers and HELLO. modeAndRole supplies those two fields of

@@ -18,7 +18,7 @@ import (
 func New(tb testing.TB, o Options) *Cluster {
 	tb.Helper()
 	if o.Namespaces {
-		NeedRoot(tb)
+		RequireRoot(tb)
 	}
 	if o.Server == "" {
 		suite.Uses(tb, suite.Server)
@@ -26,7 +26,7 @@ func New(tb testing.TB, o Options) *Cluster {
 	suite.Uses(tb, suite.TLS)
 	c, err := Start(tb.Context(), o)
 	if errors.Is(err, errNoServer) || errors.Is(err, errNamespaces) {
-		Missing(tb, err.Error())
+		SkipOrFail(tb, err.Error())
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -42,7 +42,7 @@ func New(tb testing.TB, o Options) *Cluster {
 
 // RequireRoot skips the test unless it runs in the full suite and as root. Tests that create
 // namespaces call it.
-func NeedRoot(tb testing.TB) {
+func RequireRoot(tb testing.TB) {
 	tb.Helper()
 	suite.FullOnly(tb, "needs root")
 	if os.Geteuid() != 0 {
@@ -52,19 +52,19 @@ func NeedRoot(tb testing.TB) {
 
 // RequirePrograms skips the test unless it runs in the full suite, and calls SkipOrFail if one of
 // the programs is not in PATH.
-func Need(tb testing.TB, programs ...string) {
+func RequirePrograms(tb testing.TB, programs ...string) {
 	tb.Helper()
 	suite.FullOnly(tb, "needs "+strings.Join(programs, ", "))
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
-			Missing(tb, err.Error())
+			SkipOrFail(tb, err.Error())
 		}
 	}
 }
 
 // SkipOrFail skips a test that lacks a prerequisite. With CI=true it fails the test instead,
 // because a skip would go unnoticed there.
-func Missing(tb testing.TB, reason string) {
+func SkipOrFail(tb testing.TB, reason string) {
 	tb.Helper()
 	if os.Getenv("CI") == "true" {
 		tb.Fatal("cannot run:", reason)

@@ -59,10 +59,10 @@ func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 			if name, ok := chainRoot(receiver).(*ast.Ident); ok {
 				e.addFromAssignments(f, name.Name)
 			}
-		case method == "say" && len(call.Args) > 2 && stringLiteral(call.Args[1]) != "": // the notes of sentinel's machine
+		case method == "queueLog" && len(call.Args) > 2 && stringLiteral(call.Args[1]) != "": // the notes of sentinel's machine
 			e.message = messageTemplate(call.Args[2])
-			e.levels = []string{map[string]string{"loud": "warn", "quiet": "info"}[fmt.Sprint(call.Args[0])]}
-		case method == "raise" && len(call.Args) == 2: // the alarms of vip's machine
+			e.levels = []string{map[string]string{"levelWarn": "warn", "levelInfo": "info"}[fmt.Sprint(call.Args[0])]}
+		case method == "raiseAlarm" && len(call.Args) == 2: // the alarms of vip's machine
 			e.message, e.levels = messageTemplate(call.Args[1]), []string{"error"}
 		}
 		if strings.Trim(e.message, "… ") != "" {

@@ -100,7 +100,7 @@ func (c *Conn) Do(args ...string) (Reply, error) {
 }
 
 // AwaitData reports whether there is data to read within d. It changes the read deadline.
-func (c *Conn) Await(d time.Duration) (bool, error) {
+func (c *Conn) AwaitData(d time.Duration) (bool, error) {
 	if len(c.in) > 0 {
 		return true, nil
 	}

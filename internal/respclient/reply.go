@@ -50,10 +50,10 @@ func decode(rest *string) Reply {
 }
 
 // IsError reports whether r is an error reply.
-func (r Reply) Failed() bool { return r.Kind == '-' || r.Kind == '!' }
+func (r Reply) IsError() bool { return r.Kind == '-' || r.Kind == '!' }
 
 // Int returns the value of an integer or a numeric string, and -1 for any other reply.
-func (r Reply) Number() int64 {
+func (r Reply) Int() int64 {
 	n, err := strconv.ParseInt(r.Text, 10, 64)
 	if err != nil {
 		return -1
@@ -62,7 +62,7 @@ func (r Reply) Number() int64 {
 }
 
 // HasPrefix reports whether r is an aggregate whose first elements have these texts.
-func (r Reply) Is(texts ...string) bool {
+func (r Reply) HasPrefix(texts ...string) bool {
 	if len(r.Elems) < len(texts) {
 		return false
 	}

@@ -92,10 +92,10 @@ func TestPipeline(t *testing.T) {
 	c.OnPush = func(r Reply) { pushed = r }
 	io.WriteString(server, Push(Bulk("message"))+":7\r\n-ERR no\r\nrest")
 	c.Queue("INCR", "k")
-	if r, err := c.Do("GET", ""); r.Number() != 7 || !pushed.Is("message") {
+	if r, err := c.Do("GET", ""); r.Int() != 7 || !pushed.HasPrefix("message") {
 		t.Errorf("Do = %s after push %s, %v; want :7 after a message", r, pushed, err)
 	}
-	if r, err := c.Receive(); !r.Failed() {
+	if r, err := c.Receive(); !r.IsError() {
 		t.Errorf("Receive = %s, %v; want an error reply", r, err)
 	}
 	if err := errors.Join(c.SendRaw("PING\r\n"), c.CloseWrite()); err != nil {
@@ -112,11 +112,11 @@ func TestPipeline(t *testing.T) {
 
 func TestTimeoutAndReset(t *testing.T) {
 	c, server := connPair(t)
-	if readable, err := c.Await(time.Millisecond); readable || err != nil {
+	if readable, err := c.AwaitData(time.Millisecond); readable || err != nil {
 		t.Errorf("AwaitData = %v, %v; want false, nil", readable, err)
 	}
 	io.WriteString(server, "+O")
-	if readable, err := c.Await(time.Minute); !readable {
+	if readable, err := c.AwaitData(time.Minute); !readable {
 		t.Error(err)
 	}
 	c.Timeout = time.Millisecond

@@ -24,7 +24,7 @@ type InProcess struct {
 
 // StartInProcess returns when all masters are served and all listeners are bound. sockets are the
 // listening sockets of a predecessor, or nil. ctx applies only to the startup.
-func Serve(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets map[string]*os.File) (*InProcess, error) {
+func StartInProcess(ctx context.Context, cfg *config.Config, log zerolog.Logger, sockets map[string]*os.File) (*InProcess, error) {
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
 	p, err := proxy.New(cfg, group, log)
 	if err != nil {

@@ -28,10 +28,10 @@ const Timeout = time.Minute
 
 // BinaryEnv is the environment variable that names a holdfast binary to test instead of building
 // one.
-const ProgramEnv = "HOLDFAST_TEST_PROGRAM"
+const BinaryEnv = "HOLDFAST_TEST_PROGRAM"
 
 // Binary returns the path of the holdfast binary, which is built at most once per process.
-func Program(tb testing.TB) string {
+func Binary(tb testing.TB) string {
 	tb.Helper()
 	path, err := buildOnce()
 	if err != nil {
@@ -41,7 +41,7 @@ func Program(tb testing.TB) string {
 }
 
 var buildOnce = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv(ProgramEnv); path != "" {
+	if path := os.Getenv(BinaryEnv); path != "" {
 		return filepath.Abs(path)
 	}
 	self, err := os.Executable()
@@ -72,32 +72,32 @@ func FreeAddrs(host *redistest.Host, addrs ...*string) error {
 
 // Options describe how to run the holdfast binary.
 type Options struct {
-	Program string          // path of the binary; New defaults to the function Binary
-	Config  string          // YAML
-	File    string          // an existing configuration file, instead of Config; requires HealthAddr
-	Health  string          // the configured health.address; if empty, a free one is added to Config
-	Env     []string        // added to the environment of this process
-	Host    *redistest.Host // network namespace; nil: that of this process
-	Log     io.Writer       // receives the output; nil: captured for the method Log
-	Prepare func(*exec.Cmd) // if set, changes the command before it is started
+	Binary     string          // path of the binary; New defaults to the function Binary
+	Config     string          // YAML
+	ConfigFile string          // an existing configuration file, instead of Config; requires HealthAddr
+	HealthAddr string          // the configured health.address; if empty, a free one is added to Config
+	Env        []string        // added to the environment of this process
+	Host       *redistest.Host // network namespace; nil: that of this process
+	Log        io.Writer       // receives the output; nil: captured for the method Log
+	Prepare    func(*exec.Cmd) // if set, changes the command before it is started
 }
 
 // Holdfast is a running holdfast. The embedded Process is the first process, which keeps running
 // until all its successors have exited.
 type Holdfast struct {
 	*Process
-	File    string // read again at each reload
-	Health  string // health.address
-	opts    Options
-	tempDir string
+	ConfigFile string // read again at each reload
+	HealthAddr string // health.address
+	opts       Options
+	tempDir    string
 }
 
 // New starts holdfast for a test and does not wait for it. It is killed when the test
 // ends, and a failed test prints its log.
 func New(tb testing.TB, o Options) *Holdfast {
 	tb.Helper()
-	if o.Program == "" {
-		o.Program = Program(tb)
+	if o.Binary == "" {
+		o.Binary = Binary(tb)
 	}
 	h, err := Start(o)
 	if err != nil {
@@ -113,22 +113,22 @@ func New(tb testing.TB, o Options) *Holdfast {
 
 // Start starts holdfast and does not wait for it. The caller must call Close.
 func Start(o Options) (*Holdfast, error) {
-	if o.Health == "" {
-		if err := FreeAddrs(o.Host, &o.Health); err != nil {
+	if o.HealthAddr == "" {
+		if err := FreeAddrs(o.Host, &o.HealthAddr); err != nil {
 			return nil, err
 		}
-		o.Config += fmt.Sprintf("\nhealth: {address: %q}\n", o.Health)
+		o.Config += fmt.Sprintf("\nhealth: {address: %q}\n", o.HealthAddr)
 	}
-	h := &Holdfast{File: o.File, Health: o.Health, opts: o}
+	h := &Holdfast{ConfigFile: o.ConfigFile, HealthAddr: o.HealthAddr, opts: o}
 	var err error
-	if o.File == "" {
+	if o.ConfigFile == "" {
 		if h.tempDir, err = os.MkdirTemp("", "holdfast-rig-"); err != nil {
 			return nil, err
 		}
-		h.File = filepath.Join(h.tempDir, "holdfast.yaml")
-		err = os.WriteFile(h.File, []byte(o.Config), 0o600)
+		h.ConfigFile = filepath.Join(h.tempDir, "holdfast.yaml")
+		err = os.WriteFile(h.ConfigFile, []byte(o.Config), 0o600)
 	}
-	cmd := h.command("run", "-c", h.File)
+	cmd := h.command("run", "-c", h.ConfigFile)
 	cmd.Stdout, cmd.Stderr = o.Log, o.Log
 	if o.Prepare != nil {
 		o.Prepare(cmd)
@@ -143,15 +143,15 @@ func Start(o Options) (*Holdfast, error) {
 }
 
 func (h *Holdfast) command(args ...string) *exec.Cmd {
-	cmd := exec.Command(h.opts.Program, args...)
+	cmd := exec.Command(h.opts.Binary, args...)
 	cmd.Env = append(os.Environ(), h.opts.Env...)
 	return cmd
 }
 
 // RunCommand runs a subcommand such as reload or switchover against h, and returns its output. The
 // error wraps an *exec.ExitError if the exit code is not 0.
-func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) {
-	p, err := StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.Health)...))
+func (h *Holdfast) RunCommand(ctx context.Context, args ...string) (string, error) {
+	p, err := StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.HealthAddr)...))
 	if err != nil {
 		return "", err
 	}
@@ -165,7 +165,7 @@ func (h *Holdfast) Command(ctx context.Context, args ...string) (string, error) 
 
 // Get requests a path from the health server.
 func (h *Holdfast) Get(ctx context.Context, path string) (code int, body string, err error) {
-	return Get(ctx, h.opts.Host, "http://"+h.Health+path)
+	return Get(ctx, h.opts.Host, "http://"+h.HealthAddr+path)
 }
 
 // Get requests a URL from the network of host, on a new connection.
@@ -211,7 +211,7 @@ func (h *Holdfast) Successors() (pids []int) {
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-		if pid != h.Pid() && strings.Contains(string(text), "\x00run\x00-c\x00"+h.File+"\x00") {
+		if pid != h.Pid() && strings.Contains(string(text), "\x00run\x00-c\x00"+h.ConfigFile+"\x00") {
 			pids = append(pids, pid)
 		}
 	}

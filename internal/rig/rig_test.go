@@ -22,7 +22,7 @@ func setup(t *testing.T) (conf, addr string) {
 	if err := FreeAddrs(nil, &addr); err != nil {
 		t.Fatal(err)
 	}
-	return fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: %s}]", c.SentinelAddrs()[0], addr, c.Name()), addr
+	return fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: %q, master: %s}]", c.SentinelAddrs()[0], addr, c.MasterName()), addr
 }
 
 func ping(addr string) error {
@@ -43,7 +43,7 @@ func TestBinaryReloadsAndStops(t *testing.T) {
 	if err := h.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	_, err := h.Command(t.Context(), "reload")
+	_, err := h.RunCommand(t.Context(), "reload")
 	var status struct{ PID int }
 	if err := errors.Join(err, h.AwaitLog(t.Context(), "took over"), ping(addr), h.Status(t.Context(), &status)); err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestBinaryReloadsAndStops(t *testing.T) {
 	if err := h.Stop(); err != nil || len(h.Successors()) > 0 {
 		t.Errorf("after Stop, processes %v are still running; error: %v", h.Successors(), err)
 	}
-	if _, err := h.Command(t.Context(), "ready"); err == nil {
+	if _, err := h.RunCommand(t.Context(), "ready"); err == nil {
 		t.Error("holdfast ready succeeded after Stop")
 	}
 }
@@ -75,7 +75,7 @@ func TestInProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h, err := Serve(t.Context(), cfg, zerolog.Nop(), nil)
+	h, err := StartInProcess(t.Context(), cfg, zerolog.Nop(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -145,10 +145,10 @@ func (k *conn) consumePush(f string) bool {
 		return false
 	}
 	switch r := respclient.Decode(f); {
-	case len(r.Elems) == 3 && r.Is("message"):
+	case len(r.Elems) == 3 && r.HasPrefix("message"):
 		k.messages = append(k.messages, r.Elems[1].Text+" "+r.Elems[2].Text)
 		return true
-	case len(r.Elems) == 2 && r.Is("invalidate"):
+	case len(r.Elems) == 2 && r.HasPrefix("invalidate"):
 		k.invalidatedAll = k.invalidatedAll || r.Elems[1].Kind == '_'
 		for _, key := range r.Elems[1].Elems {
 			k.invalidated[key.Text] = true

@@ -136,13 +136,13 @@ func (c Crashes) startProxy(ctx context.Context, cluster *redistest.Cluster) (*r
 	var text strings.Builder
 	fmt.Fprintf(&text, "sentinel: {addresses: [%s]}\ndrain: {timeout: 0s}\nlisteners:\n", strings.Join(cluster.SentinelAddrs(), ", "))
 	for _, setting := range ackSettings {
-		fmt.Fprintf(&text, "  - {address: \"127.0.0.1:0\", master: %s, acknowledge: %s}\n", cluster.Name(), setting)
+		fmt.Fprintf(&text, "  - {address: \"127.0.0.1:0\", master: %s, acknowledge: %s}\n", cluster.MasterName(), setting)
 	}
 	cfg, err := config.Parse([]byte(text.String()), nil)
 	if err != nil {
 		return nil, err
 	}
-	return rig.Serve(ctx, cfg, zerolog.Nop(), nil)
+	return rig.StartInProcess(ctx, cfg, zerolog.Nop(), nil)
 }
 
 // replicate makes n a replica of addr and waits until the link is up.

@@ -15,7 +15,7 @@ func TestBackToBackFailoversLoseNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs two clusters for several seconds")
 	}
-	binary := rig.Program(t)
+	binary := rig.Binary(t)
 	f := Failovers{Count: 3, Releases: []string{"promoted", "confirmed"}, MinInterval: time.Second, MaxInterval: 2 * time.Second, Out: t.Output(),
 		Endpoint: func(release string) chaos.Endpoint { return chaos.Holdfast(binary, release, "") }}
 	if !f.Run(t.Context()) {

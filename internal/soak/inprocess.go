@@ -48,7 +48,7 @@ func configYAML(c *redistest.Cluster, cfg Config, ca *pki.Authority, plainAddr, 
 	if cfg.TLS {
 		upstreamTLS = fmt.Sprintf("tls: {enabled: true, ca_file: %s}", ca.File("ca.pem"))
 	}
-	target := fmt.Sprintf("master: %s, mode: %s, reads: %s", c.Name(), cfg.Mode, cfg.Reads)
+	target := fmt.Sprintf("master: %s, mode: %s, reads: %s", c.MasterName(), cfg.Mode, cfg.Reads)
 	return fmt.Appendf(nil, `
 sentinel: {addresses: [%s], %s}
 redis: {%s}
@@ -77,7 +77,7 @@ func startInProcessProxy(ctx context.Context, c *redistest.Cluster, cfg Config, 
 
 // start starts an instance that takes over the given sockets, or binds its own if there are none.
 func (f *inProcessProxy) start(ctx context.Context, sockets map[string]*os.File) (*proxyInstance, error) {
-	p, err := rig.Serve(ctx, f.cfg, f.log, sockets)
+	p, err := rig.StartInProcess(ctx, f.cfg, f.log, sockets)
 	return &proxyInstance{p, make(chan struct{})}, err
 }
 
@@ -92,13 +92,13 @@ func (f *inProcessProxy) stop() {
 // TLS connections.
 func (f *inProcessProxy) reload(ctx context.Context) error {
 	old := f.current.Load()
-	next, err := f.start(ctx, old.Listening())
+	next, err := f.start(ctx, old.ListenerFiles())
 	if err != nil {
 		return err
 	}
 	next.Ready(ctx)
 	f.current.Store(next)
-	old.Shut()
+	old.StopAccepting()
 	f.predecessors.Go(func() {
 		f.handOverUntil(old, next, func() bool { return old.Stats().Clients == 0 })
 		<-old.handoverDone

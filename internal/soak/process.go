@@ -73,7 +73,7 @@ func startProxyProcess(ctx context.Context, c *redistest.Cluster, cfg Config, ca
 	if err != nil {
 		return nil, err
 	}
-	p.Holdfast, err = rig.Start(rig.Options{Program: p.path, Config: string(configYAML(c, cfg, ca, p.addr, p.tlsAddr)), Log: log})
+	p.Holdfast, err = rig.Start(rig.Options{Binary: p.path, Config: string(configYAML(c, cfg, ca, p.addr, p.tlsAddr)), Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (p *proxyProcess) reload(ctx context.Context) error {
 	if err := p.installNextVersion(); err != nil {
 		return err
 	}
-	_, err := p.Command(ctx, "reload")
+	_, err := p.RunCommand(ctx, "reload")
 	return err
 }
 

@@ -50,7 +50,7 @@ func TestSoakBinaryWithReloads(t *testing.T) {
 		t.Skip("takes several seconds")
 	}
 	var out bytes.Buffer
-	rep, err := RunBinary(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, ReloadInterval: 200 * time.Millisecond, Out: &out}, rig.Program(t))
+	rep, err := RunBinary(t.Context(), Config{Duration: 8 * time.Second, MinCommands: 1000, MinReloads: 3, Clients: 40, Seed: 7, ReloadInterval: 200 * time.Millisecond, Out: &out}, rig.Binary(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,23 +75,23 @@ func listOffline(t *testing.T, f facts, p binary) {
 
 // listUnready lists the exit codes for a holdfast that reaches no Sentinel.
 func listUnready(t *testing.T, f facts, p binary) {
-	h := rig.New(t, rig.Options{Program: p.path, Config: minimalConfig(t, p.unusedAddr, "100ms")})
-	awaitHTTP(t, h.Process, h.Health)
-	listExits(t, f, p, "no Sentinel", []string{"-c", h.File}, "status", "ready", "health", "doctor -json", "switchover mymaster")
+	h := rig.New(t, rig.Options{Binary: p.path, Config: minimalConfig(t, p.unusedAddr, "100ms")})
+	awaitHTTP(t, h.Process, h.HealthAddr)
+	listExits(t, f, p, "no Sentinel", []string{"-c", h.ConfigFile}, "status", "ready", "health", "doctor -json", "switchover mymaster")
 	listSignal(t, f, h, "INT", syscall.SIGINT)
 }
 
 // listServing lists what a holdfast shows while it serves a master with one replica and one Sentinel.
 func listServing(t *testing.T, f facts, src *source, p binary) {
 	cluster := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: rig.Timeout})
-	h := rig.New(t, rig.Options{Program: p.path, Config: minimalConfig(t, cluster.Sentinels[0].Addr, "10s")})
+	h := rig.New(t, rig.Options{Binary: p.path, Config: minimalConfig(t, cluster.Sentinels[0].Addr, "10s")})
 	must(t, h.AwaitReady(t.Context()))
-	listHTTP(t, f, src, h.Health)
-	listParameters(t, f, h.Health)
-	listExits(t, f, p, "serving", []string{"-c", h.File}, "status", "ready", "health", "clients", "slowlog", "doctor -json",
+	listHTTP(t, f, src, h.HealthAddr)
+	listParameters(t, f, h.HealthAddr)
+	listExits(t, f, p, "serving", []string{"-c", h.ConfigFile}, "status", "ready", "health", "clients", "slowlog", "doctor -json",
 		"clients -kill 999", "yield nonsense", "switchover nonsense", "reload")
-	must(t, os.WriteFile(h.File, []byte("nonsense: 1"), 0o600))
-	listExits(t, f, p, "file has become invalid", []string{"-a", h.Health}, "reload")
+	must(t, os.WriteFile(h.ConfigFile, []byte("nonsense: 1"), 0o600))
+	listExits(t, f, p, "file has become invalid", []string{"-a", h.HealthAddr}, "reload")
 	listSignal(t, f, h, "TERM", syscall.SIGTERM)
 }
 

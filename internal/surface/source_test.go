@@ -36,7 +36,7 @@ type source struct {
 // goCommand uses the flags that the program was built with, so that its packages are cached.
 func goCommand(t *testing.T, dir, verb string, args ...string) []byte {
 	t.Helper()
-	trimpath := fmt.Sprint("-trimpath=", os.Getenv(rig.ProgramEnv) != "")
+	trimpath := fmt.Sprint("-trimpath=", os.Getenv(rig.BinaryEnv) != "")
 	cmd := exec.Command("go", append([]string{verb, trimpath, "-buildvcs=false"}, args...)...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	return output(t, cmd)

@@ -33,7 +33,7 @@ func TestReleasesKeepWorking(t *testing.T) {
 	var current facts
 	var api *api
 	// In a subtest, so that a difference does not print the logs of all servers.
-	if !t.Run("list", func(t *testing.T) { current, api = listSurface(t, root, rig.Program(t), releases) }) || current == nil {
+	if !t.Run("list", func(t *testing.T) { current, api = listSurface(t, root, rig.Binary(t), releases) }) || current == nil {
 		t.SkipNow() // a failure of the subtest remains one
 	}
 	for _, problem := range compare(current, releases, string(exceptions), api.resolve) {

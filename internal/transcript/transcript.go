@@ -14,7 +14,7 @@ var update = flag.Bool("update", false, "rewrite the transcripts in testdata wit
 
 // Run calls replay for each file in testdata/*.txt, as a subtest, and expects it to return the
 // file's text unchanged. With -update, Run rewrites the file instead.
-func Play(t *testing.T, replay func(t *testing.T, transcript string) string) {
+func Run(t *testing.T, replay func(t *testing.T, transcript string) string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no transcripts in testdata:", err)

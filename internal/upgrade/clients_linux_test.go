@@ -237,7 +237,7 @@ func (d *deployment) startInterruptedPipeline(c client) (check func()) {
 	d.block(c, "INCR u", "GET u")
 	return func() {
 		d.unblock(c)
-		if r := c.next(); !r.Failed() || !strings.Contains(r.Text, "UNCERTAIN the connection to the master was lost") {
+		if r := c.next(); !r.IsError() || !strings.Contains(r.Text, "UNCERTAIN the connection to the master was lost") {
 			d.t.Fatalf("%s: INCR = %v, want UNCERTAIN", c.name, r)
 		}
 		c.expect("null")

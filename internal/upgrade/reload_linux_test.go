@@ -111,9 +111,9 @@ func buildBinaries(t *testing.T) (tree, release binary) {
 	if testing.Short() {
 		t.Skip("builds an earlier release")
 	}
-	redistest.Need(t, "git", "tar", "flock")
+	redistest.RequirePrograms(t, "git", "tar", "flock")
 	if exec.Command("git", "cat-file", "-e", upgrade.Release+"^{commit}").Run() != nil {
-		redistest.Missing(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
+		redistest.SkipOrFail(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
 	}
 	dir := t.TempDir()
 	run := func(workDir string, args ...string) {
@@ -128,7 +128,7 @@ func buildBinaries(t *testing.T) (tree, release binary) {
 	run(dir, "tar", "-xf", archive)
 	// The lock lets a test in another process wait for the build cache.
 	run(".", "flock", "upgrade.go", "go", "build", "-C", dir, "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
-	return binary{path: rig.Program(t)}, binary{path: path, isRelease: true}
+	return binary{path: rig.Binary(t)}, binary{path: path, isRelease: true}
 }
 
 // deployment is Redis, Sentinel and a holdfast whose binary can be replaced.
@@ -155,14 +155,14 @@ func deploy(t *testing.T, first binary, o redistest.Options) *deployment {
 	must(t, d.ca.Issue("server"))
 	must(t, rig.FreeAddrs(nil, &d.sharedAddr, &d.dedicatedAddr, &d.tlsAddr))
 	must(t, os.Symlink(first.path, d.symlink))
-	d.holdfast = rig.New(t, rig.Options{Program: d.symlink, Config: fmt.Sprintf(`
+	d.holdfast = rig.New(t, rig.Options{Binary: d.symlink, Config: fmt.Sprintf(`
 sentinel: {addresses: [%[1]q]}
 hold: {max_wait: 10m}
 listeners:
   - {address: %[3]q, master: %[2]s}
   - {address: %[4]q, master: %[2]s, mode: dedicated}
   - {address: %[5]q, master: %[2]s, tls: {cert_file: %[6]q, key_file: %[7]q}}
-`, d.cluster.SentinelAddrs()[0], d.cluster.Name(), d.sharedAddr, d.dedicatedAddr, d.tlsAddr, d.ca.File("server.pem"), d.ca.File("server.key"))})
+`, d.cluster.SentinelAddrs()[0], d.cluster.MasterName(), d.sharedAddr, d.dedicatedAddr, d.tlsAddr, d.ca.File("server.pem"), d.ca.File("server.key"))})
 	must(t, d.holdfast.AwaitReady(t.Context()))
 	d.checkRunning(d.status(), first)
 	return d
@@ -175,7 +175,7 @@ func (d *deployment) reload(to binary) health.Status {
 	before := d.status()
 	must(d.t, os.Remove(d.symlink))
 	must(d.t, os.Symlink(to.path, d.symlink))
-	_, err := d.holdfast.Command(d.t.Context(), "reload")
+	_, err := d.holdfast.RunCommand(d.t.Context(), "reload")
 	must(d.t, err)
 	s := d.awaitStatus(func(s health.Status) error {
 		if s.PID == before.PID || s.Proxy.Clients != d.clientCount {
@@ -268,7 +268,7 @@ func (d *deployment) startLoad() (stop func()) {
 				}
 				for range depth {
 					n++
-					if r, err := c.Next(); err != nil || r.Number() != n {
+					if r, err := c.Next(); err != nil || r.Int() != n {
 						d.t.Errorf("%s: INCR = %v (%v), want %d", c.name, r, err, n)
 						return
 					}

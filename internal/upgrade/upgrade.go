@@ -88,7 +88,7 @@ func containsJSON(got, want any) bool {
 
 // CheckJSONTags checks that each exported field of these values, at any depth, has an explicit JSON
 // key.
-func CheckTags(t *testing.T, values ...any) {
+func CheckJSONTags(t *testing.T, values ...any) {
 	t.Helper()
 	seen := map[reflect.Type]bool{}
 	var check func(reflect.Type)
@@ -121,7 +121,7 @@ func CheckTags(t *testing.T, values ...any) {
 
 // CheckConstValues checks the const blocks of the calling package that declare a constant of the
 // type of one of these values. Each constant in them must be a literal, and no two may be equal.
-func CheckNumbers(t *testing.T, values ...any) {
+func CheckConstValues(t *testing.T, values ...any) {
 	t.Helper()
 	blocks := constBlocks(t)
 	for _, v := range values {

@@ -11,7 +11,7 @@ import (
 // Reissue returns the blocking command cmd with its timeout reduced by waited. It returns nil for
 // any other command.
 func (t *Table) Reissue(cmd []byte, waited time.Duration) []byte {
-	if !t.Of(cmd).Blocks {
+	if !t.Lookup(cmd).Blocks {
 		return nil
 	}
 	return withRemainingTimeout(cmd, waited)

@@ -83,7 +83,7 @@ func mergeCapa(before []byte, args [][]byte) []byte {
 // WithoutRedirect replaces the redirect capability in a CLIENT CAPA with a word that Valkey
 // ignores. With that capability, a Valkey replica would answer reads with -REDIRECT. Other commands
 // are returned unchanged.
-func Unredirected(cmd []byte) []byte {
+func WithoutRedirect(cmd []byte) []byte {
 	args := resp.Args(nil, cmd)
 	if len(args) < 3 || !Is(args[1], "capa") {
 		return cmd
@@ -119,7 +119,7 @@ func (v *State) NeedsOptIn(cmd []byte) bool {
 
 // TakeOptIn returns the deferred CLIENT TRACKING on OPTIN for the caller to send, and records it as
 // accepted.
-func (v *State) TellOptIn() []byte {
+func (v *State) TakeOptIn() []byte {
 	cmd := v.deferredOptIn
 	v.applyTracking(resp.Args(nil, cmd))
 	v.cacheEmpty = v.multi != nil
@@ -135,7 +135,7 @@ func (v *State) Tracks() bool { return v != nil && v.settings[settingTracking] !
 // TakeInvalidation reports whether the client's whole cache must be invalidated on a new
 // connection, because the node does not know which keys the client has read. It clears the
 // exemption for a client that has only just opted in.
-func (v *State) Forgets() bool {
+func (v *State) TakeInvalidation() bool {
 	if v == nil {
 		return false
 	}

@@ -12,7 +12,7 @@ import (
 func ExampleTable_Lookup() {
 	table := command.ParseTable([]byte("*1\r\n*7\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n*2\r\n+@read\r\n+@string\r\n"))
 	for _, words := range [][]string{{"GET", "k"}, {"SUBSCRIBE", "news"}, {"NEWCOMMAND"}} {
-		route := table.Of(command.Encode(words...))
+		route := table.Lookup(command.Encode(words...))
 		fmt.Printf("%s: pin=%q reads=%v\n", words[0], route.Pin, route.Reads)
 	}
 	// Output:

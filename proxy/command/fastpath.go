@@ -10,7 +10,7 @@ import (
 
 // FastPathRoute returns the Route for an all-uppercase or all-lowercase command name, or nil if the
 // name is not in the fast path index. The caller must not modify the Route.
-func (t *Table) Swift(name []byte) *Route {
+func (t *Table) FastPathRoute(name []byte) *Route {
 	a, b := packName(name)
 	for i := homeSlot(a, b); ; i = (i + 1) % slotCount {
 		switch s := &t.fastPath.slots[i]; {

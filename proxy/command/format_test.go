@@ -21,7 +21,7 @@ func TestFormatOfState(t *testing.T) {
 }
 
 func TestFormatIsExplicit(t *testing.T) {
-	upgrade.CheckNumbers(t, Plain, PinNone, EndpointUnasked)
+	upgrade.CheckConstValues(t, Plain, PinNone, EndpointUnasked)
 }
 
 // stateSamples sets one field or constant per sample, so that swapping any two is detected.

@@ -25,7 +25,7 @@ func array(all ...string) string {
 // forEachServer runs test for each available server, with its parsed Table and the raw flags of
 // each command by name.
 func forEachServer(t *testing.T, test func(t *testing.T, table *Table, flags map[string][]string)) {
-	for _, server := range redistest.Servers(t) {
+	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			reply := fetchCommandReply(t, redistest.New(t, redistest.Options{Server: server}).Nodes[0].Addr)
 			flags := map[string][]string{}

@@ -32,12 +32,12 @@ const (
 
 	// Kinds of commands that the proxy generates.
 
-	NullExec Kind = 21 // a DISCARD that replaces an EXEC whose WATCH was lost
-	Prove    Kind = 22 // a HELLO that queries the node's role after the client has logged in
-	Replies  Kind = 23 // a CLIENT REPLY that has no effect on the node
-	Own      Kind = 24 // any other command from the proxy; its reply is not sent to the client
-	Poison   Kind = 25 // makes EXEC abort; replaces a queued command that the proxy answered
-	Answer   Kind = 26 // never sent: a reply from the proxy, queued behind earlier replies
+	NullExec    Kind = 21 // a DISCARD that replaces an EXEC whose WATCH was lost
+	VerifyRole  Kind = 22 // a HELLO that queries the node's role after the client has logged in
+	ClientReply Kind = 23 // a CLIENT REPLY that has no effect on the node
+	Internal    Kind = 24 // any other command from the proxy; its reply is not sent to the client
+	Poison      Kind = 25 // makes EXEC abort; replaces a queued command that the proxy answered
+	LocalReply  Kind = 26 // never sent: a reply from the proxy, queued behind earlier replies
 )
 
 // KindOf returns the kind of the named command, ignoring case.
@@ -50,7 +50,7 @@ func KindOf(name []byte) Kind {
 // retained until its reply arrives.
 func (k Kind) Stateful() bool {
 	switch k {
-	case Plain, Script, Wait, Replica, Answer, Quit:
+	case Plain, Script, Wait, Replica, LocalReply, Quit:
 		return false
 	}
 	return true
@@ -59,9 +59,9 @@ func (k Kind) Stateful() bool {
 // AffectsLaterCommands reports whether skipping this command would change the meaning of later
 // commands or what the client receives. MULTI, EXEC and DISCARD are excluded, because they only
 // affect the commands of their transaction.
-func (k Kind) Governs() bool {
+func (k Kind) AffectsLaterCommands() bool {
 	switch k {
-	case Auth, Hello, Select, Reset, Watch, Unwatch, Client, Replies, Subscribe, Unsubscribe, Monitor, Readonly, Readwrite:
+	case Auth, Hello, Select, Reset, Watch, Unwatch, Client, ClientReply, Subscribe, Unsubscribe, Monitor, Readonly, Readwrite:
 		return true
 	}
 	return false
@@ -79,7 +79,7 @@ func (k Kind) Resendable(cmd []byte) bool {
 		var argBuf [4][]byte
 		args := resp.Args(argBuf[:0], cmd)
 		return len(args) > 1 && !Is(args[1], "kill") && !Is(args[1], "unblock") && !Is(args[1], "pause") && !Is(args[1], "unpause")
-	case Auth, Hello, Select, Watch, Unwatch, Subscribe, Unsubscribe, Monitor, Reset, Readonly, Readwrite, Discard, NullExec, Replies:
+	case Auth, Hello, Select, Watch, Unwatch, Subscribe, Unsubscribe, Monitor, Reset, Readonly, Readwrite, Discard, NullExec, ClientReply:
 		return true
 	}
 	return false

@@ -7,7 +7,7 @@ import (
 
 // IsCommandName reports whether name is listed by the server or is a built-in Redis or Valkey
 // command, ignoring case. The table may be nil.
-func (t *Table) Knows(name []byte) bool {
+func (t *Table) IsCommandName(name []byte) bool {
 	var buf [maxNameLen]byte
 	lower := string(appendLower(buf[:0], name))
 	return t != nil && t.MayHave(lower) || slices.Contains(builtinNames, lower)

@@ -35,7 +35,7 @@ func (v *State) Replay() []Step {
 // it, because an earlier user may have had permissions that the current one lacks. The connection
 // must start with the login first, which is nil for no login. If steps is nil, only one login is
 // involved and Replay is sufficient.
-func (v *State) Retrace() (first *Identity, steps []Step) {
+func (v *State) ReplayByLogin() (first *Identity, steps []Step) {
 	if v == nil || v.login == nil {
 		return nil, nil
 	}

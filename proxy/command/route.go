@@ -27,8 +27,8 @@ type Route struct {
 	Blocks bool // it may block waiting for data
 	Worded bool // it can return custom errors, as scripts do, and may have written data before an error
 
-	Scans     bool // it takes and returns a cursor, which is only valid on one server
-	TellsRole bool // its reply may show whether the server is a master
+	UsesCursor  bool // it takes and returns a cursor, which is only valid on one server
+	ReportsRole bool // its reply may show whether the server is a master
 
 	needsArgs bool // the route also depends on the arguments
 }
@@ -40,7 +40,7 @@ func (r Route) Local() bool { return r.Reads || !r.Pauses && !r.Worded && r.Pin 
 // builtinRoutes contains what is known about commands independently of the server.
 var builtinRoutes = map[string]Route{
 	"auth":         {Kind: Auth, Pin: PinLogin},
-	"hello":        {Kind: Hello, Pin: PinLogin, TellsRole: true},
+	"hello":        {Kind: Hello, Pin: PinLogin, ReportsRole: true},
 	"select":       {Kind: Select, Pin: PinLogin},
 	"reset":        {Kind: Reset, Pin: PinLogin},
 	"client":       {Kind: Client, Pin: PinClient, needsArgs: true},
@@ -90,12 +90,12 @@ var builtinRoutes = map[string]Route{
 	"psync":    {Kind: Replica},
 	"replconf": {Kind: Replica},
 
-	"info":  {TellsRole: true},
-	"role":  {TellsRole: true},
-	"scan":  {Scans: true},
-	"hscan": {Scans: true},
-	"sscan": {Scans: true},
-	"zscan": {Scans: true},
+	"info":  {ReportsRole: true},
+	"role":  {ReportsRole: true},
+	"scan":  {UsesCursor: true},
+	"hscan": {UsesCursor: true},
+	"sscan": {UsesCursor: true},
+	"zscan": {UsesCursor: true},
 
 	"ping":       {Reads: true},
 	"echo":       {Reads: true},
@@ -136,7 +136,7 @@ func (t *Table) lookupName(name []byte) Route {
 
 // Lookup returns the Route of a command. For an incomplete command it uses the part that has
 // arrived. A nil table represents a server that does not list its commands.
-func (t *Table) Of(cmd []byte) Route {
+func (t *Table) Lookup(cmd []byte) Route {
 	r := t.lookupName(resp.Name(cmd))
 	if !r.needsArgs {
 		return r

@@ -38,7 +38,7 @@ func testRoutes(t *testing.T, table *Table) {
 		if table == nil && (words[0] == 'X' || words == "EVALSHA x 0") {
 			want = Route{Pin: PinUnknown} // still gets a dedicated connection
 		}
-		r := table.Of([]byte(request(words)))
+		r := table.Lookup([]byte(request(words)))
 		if r.Pin != want.Pin || r.Lasts != want.Lasts || r.Turns != want.Turns || r.Kills != want.Kills {
 			t.Errorf("%s: route = %+v, want %+v", words, r, want)
 		}
@@ -49,7 +49,7 @@ func TestReplicaEligibleCommands(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "EVAL_RO x 0": true,
 			"SCAN 0": false, "hscan k 0": false, "TOUCH k": false, "GETEX k": false, "SORT k": false} {
-			if r := table.Of([]byte(request(words))); r.Roams != want {
+			if r := table.Lookup([]byte(request(words))); r.Roams != want {
 				t.Errorf("%s: Roams = %v, want the opposite", words, r.Roams)
 			}
 		}
@@ -62,7 +62,7 @@ func TestReplicatedCommandsAreNotLocal(t *testing.T) {
 		for words, want := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,
 			"PUBLISH ch x": true, "NOSUCHCOMMAND": true, "MODULE.NEW k": true,
 			"GET k": false, "PING": false, "INFO": false, "CONFIG GET port": false, "ROLE": false, "ACL WHOAMI": false, "EVAL_RO x 0": false} {
-			if r := table.Of([]byte(request(words))); r.Local() == want {
+			if r := table.Lookup([]byte(request(words))); r.Local() == want {
 				t.Errorf("%s: wrong result of Local for route %+v", words, r)
 			}
 		}
@@ -74,7 +74,7 @@ func TestLookupDoesNotAllocate(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for _, words := range []string{"GET k", "EVAL x 0", "XREAD STREAMS s $", "OBJECT ENCODING k", "BLPOP k 0", "MULTI", "CLIENT SETNAME me", "NOSUCHCOMMAND x"} {
 			cmd := []byte(request(words))
-			if n := testing.AllocsPerRun(100, func() { table.Of(cmd) }); n > 0 {
+			if n := testing.AllocsPerRun(100, func() { table.Lookup(cmd) }); n > 0 {
 				t.Errorf("%s: %v allocations, want 0", words, n)
 			}
 		}

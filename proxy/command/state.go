@@ -74,7 +74,7 @@ func (v *State) Version() uint32 {
 }
 
 // Identity returns the client's own login, or nil if it has none.
-func (v *State) Who() *Identity {
+func (v *State) Identity() *Identity {
 	if v == nil {
 		return nil
 	}
@@ -97,20 +97,20 @@ func (v *State) Monitors() bool { return v != nil && v.monitor }
 
 // ReceivesPushes reports whether the client may receive data without sending a command (messages,
 // MONITOR output or invalidations), and so needs an upstream at all times.
-func (v *State) Listens() bool { return v.Subscribed() || v.Monitors() || v.Tracks() }
+func (v *State) ReceivesPushes() bool { return v.Subscribed() || v.Monitors() || v.Tracks() }
 
 // Known reports whether the proxy knows the complete state. If not, the state cannot be restored on
 // another connection.
 func (v *State) Known() bool { return v == nil || !v.unknown }
 
 // MarkUnknown records that the state may have changed without an acknowledgement from the server.
-func (v *State) Lose() { v.unknown = true }
+func (v *State) MarkUnknown() { v.unknown = true }
 
 // Plain reports whether the state consists only of a user, a database, a protocol version and a
 // name. READONLY and CLIENT CAPA are ignored: they only matter on replicas, where WithoutRedirect
 // compensates for them.
 func (v *State) Plain() bool {
-	return v == nil || !v.unknown && v.multi == nil && !v.watching && !v.watchLost && !v.Listens() &&
+	return v == nil || !v.unknown && v.multi == nil && !v.watching && !v.watchLost && !v.ReceivesPushes() &&
 		v.settings[settingNoEvict] == nil && v.settings[settingNoTouch] == nil
 }
 
@@ -142,8 +142,8 @@ func (v *State) Reset() *State {
 
 // ForSharedConn returns the state for a connection to database db that can be shared by clients
 // with the same login. selected reports whether this client selected the database itself.
-func (v *State) ForMany(db int, selected bool) *State {
-	shared := &State{db: db, login: v.Who()}
+func (v *State) ForSharedConn(db int, selected bool) *State {
+	shared := &State{db: db, login: v.Identity()}
 	if shared.setBy[setBySelect] = shared.login; selected && v != nil {
 		shared.setBy[setBySelect] = v.setBy[setBySelect]
 	}
@@ -181,7 +181,7 @@ func (v *State) Accept(k Kind, cmd []byte) {
 }
 
 // AcceptOversized records that the server has accepted a command that was too large to retain.
-func (v *State) AcceptUnseen(k Kind) {
+func (v *State) AcceptOversized(k Kind) {
 	v.changes++
 	if k == Watch {
 		v.watching = true
@@ -223,7 +223,7 @@ func (v *State) acceptHello(args [][]byte) {
 func (v *State) WatchLost() bool { return v != nil && v.watchLost }
 
 // MarkDisconnected records that the upstream is closed, which loses any active WATCH.
-func (v *State) Leave() {
+func (v *State) MarkDisconnected() {
 	if v != nil && v.watching {
 		v.watching, v.watchLost = false, true
 	}

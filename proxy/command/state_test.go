@@ -169,7 +169,7 @@ func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 		v.Confirm([]byte(kind), []byte("x"))
 		v.Confirm([]byte(kind), []byte("x"))
 	}
-	if !v.Subscribed() || !v.Listens() || len(v.subs[familyChannel]) != 1 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
+	if !v.Subscribed() || !v.ReceivesPushes() || len(v.subs[familyChannel]) != 1 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
 		t.Fatalf("%v", v.subs)
 	}
 	v.Confirm([]byte("unsubscribe"), []byte("x"))
@@ -179,7 +179,7 @@ func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 	}
 	v.Confirm([]byte("sunsubscribe"), []byte("x"))
 	v.Confirm([]byte("punsubscribe"), []byte("x"))
-	if v.Subscribed() || v.Listens() {
+	if v.Subscribed() || v.ReceivesPushes() {
 		t.Fatalf("%v", v.subs)
 	}
 	v.Confirm(nil, nil) // an empty confirmation must not panic
@@ -255,14 +255,14 @@ func TestRejectedCommandAbortsOrEndsTransaction(t *testing.T) {
 		v := &State{}
 		v.Begin()
 		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
-		v.Shed(k)
+		v.RecordRejected(k)
 		if got := strings.Join(replayLines(v), ";"); got != want {
 			t.Errorf("kind %d: replay = %q, want %q", k, got, want)
 		}
 	}
-	(*State)(nil).Shed(Plain)
+	(*State)(nil).RecordRejected(Plain)
 	v := &State{}
-	if v.Shed(Plain); v.multi != nil {
+	if v.RecordRejected(Plain); v.multi != nil {
 		t.Error("RecordRejected started a transaction")
 	}
 }

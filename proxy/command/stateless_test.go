@@ -12,7 +12,7 @@ func TestKnownServersHaveNoUnknownCommands(t *testing.T) {
 	pinning := []string{"asking", "debug", "script|debug", "client|import-source"}
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		for name := range flags {
-			if table.Of(Encode(strings.Split(name, "|")...)).Lasts && !slices.Contains(pinning, name) {
+			if table.Lookup(Encode(strings.Split(name, "|")...)).Lasts && !slices.Contains(pinning, name) {
 				t.Errorf("%s permanently pins its client to a dedicated connection", name)
 			}
 		}

@@ -45,7 +45,7 @@ func ParseTable(reply []byte) *Table {
 		t.add(row, false)
 	}
 	for name, r := range t.routes {
-		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.Scans && !r.TellsRole && !r.needsArgs {
+		if r.Kind == Plain && r.Pin == PinNone && !r.Turns && !r.UsesCursor && !r.ReportsRole && !r.needsArgs {
 			t.fastPath.add(name, r)
 		}
 	}

@@ -22,7 +22,7 @@ func TestReadOnlyCommands(t *testing.T) {
 	}
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		for words, read := range wanted {
-			if got := table.Of([]byte(request(words))).Reads; got != read {
+			if got := table.Lookup([]byte(request(words))).Reads; got != read {
 				t.Errorf("%q: Reads = %v, want the opposite (flags %v)", words, got, flags[strings.ToLower(strings.Fields(words + " -")[0])])
 			}
 		}
@@ -34,7 +34,7 @@ func TestRoutesMatchServerFlags(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
 		reads := 0
 		for name, cmdFlags := range flags {
-			r := table.Of(Encode(append(strings.Split(name, "|"), "x")...))
+			r := table.Lookup(Encode(append(strings.Split(name, "|"), "x")...))
 			writes := slices.Contains(cmdFlags, "write") || slices.Contains(cmdFlags, "may_replicate")
 			if r.Reads && (writes || slices.Contains(cmdFlags, "admin") || !slices.Contains(cmdFlags, "readonly") && !builtinRoutes[name].Reads) {
 				t.Errorf("%s: Reads = true, but flags are %v", name, cmdFlags)
@@ -62,19 +62,19 @@ func TestFastPathRouteMatchesLookup(t *testing.T) {
 		found := 0
 		for name := range flags {
 			cmd := Encode(append(strings.Split(strings.ToUpper(name), "|"), "x")...)
-			r := table.Swift(resp.Name(cmd))
+			r := table.FastPathRoute(resp.Name(cmd))
 			if r == nil {
 				continue
 			}
-			if found++; *r != table.Of(cmd) || r.Kind != Plain || r.Pin != PinNone || r.Turns {
-				t.Errorf("%s: FastPathRoute = %+v, Lookup = %+v", name, *r, table.Of(cmd))
+			if found++; *r != table.Lookup(cmd) || r.Kind != Plain || r.Pin != PinNone || r.Turns {
+				t.Errorf("%s: FastPathRoute = %+v, Lookup = %+v", name, *r, table.Lookup(cmd))
 			}
 		}
 		if found < 150 {
 			t.Errorf("only %d commands are in the fast path index, want at least 150", found)
 		}
 		for _, name := range []string{"", "nosuchcommand", "g", "gett", "GE\x14", "multi", "eval", "xread", "client", "object", "blpop", "debug", "flushall", "zrangebyscorexxxxx"} {
-			if table.Swift([]byte(name)) != nil {
+			if table.FastPathRoute([]byte(name)) != nil {
 				t.Errorf("FastPathRoute(%q) returned a route, want nil", name)
 			}
 		}
@@ -89,7 +89,7 @@ func TestTableOfAnOldServer(t *testing.T) {
 		array(bulk("xgroup"), integer(-2), array("+write\r\n"), integer(2), integer(2), integer(1)),
 	)))
 	for words, read := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "XGROUP CREATE s": false} {
-		if got := table.Of([]byte(request(words))).Reads; got != read {
+		if got := table.Lookup([]byte(request(words))).Reads; got != read {
 			t.Errorf("%q: Reads = %v, want the opposite", words, got)
 		}
 	}
@@ -98,11 +98,11 @@ func TestTableOfAnOldServer(t *testing.T) {
 // There is no table if the user is not allowed to run COMMAND.
 func TestNoTableTreatsCommandsAsWrites(t *testing.T) {
 	var none *Table
-	if none.Of([]byte(request("GET k"))).Reads || none.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
+	if none.Lookup([]byte(request("GET k"))).Reads || none.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
 		t.Error("a nil table treats GET as read-only or BLPOP as reissuable")
 	}
 	for _, reply := range []string{"", "-NOPERM\r\n", "*0\r\n", "*1\r\n*0\r\n", "*1\r\n$3\r\nget\r\n", array(array(bulk("get"))), "_\r\n"} {
-		if ParseTable([]byte(reply)).Of([]byte(request("GET k"))).Reads {
+		if ParseTable([]byte(reply)).Lookup([]byte(request("GET k"))).Reads {
 			t.Errorf("COMMAND reply %q: GET has Reads = true, want false", reply)
 		}
 	}

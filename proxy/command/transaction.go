@@ -30,7 +30,7 @@ func (v *State) Transient() bool { return v != nil && (v.multi != nil || v.cachi
 
 // ConsumeCaching records that a command was answered, which ends a pending CLIENT CACHING. Inside a
 // transaction, only EXEC ends it.
-func (v *State) UseUp() {
+func (v *State) ConsumeCaching() {
 	if v != nil && v.multi == nil {
 		v.caching = nil
 	}
@@ -84,7 +84,7 @@ func (v *State) Aborts() bool { return v.InMulti() && v.multi.aborts }
 
 // RecordRejected records that the proxy answered a command with an error instead of forwarding it.
 // An EXEC or DISCARD ends the open transaction; any other command makes it abort.
-func (v *State) Shed(k Kind) {
+func (v *State) RecordRejected(k Kind) {
 	switch {
 	case !v.InMulti():
 	case k == Exec || k == NullExec || k == Discard:
@@ -106,7 +106,7 @@ func (v *State) Queued() (cmds []byte, stateful bool) {
 
 // AllQueued reports whether the open transaction is fully retained, has not started executing, and
 // match returns true for each of its commands. It returns true if no transaction is open.
-func (v *State) Holds(match func(cmd []byte) bool) bool {
+func (v *State) AllQueued(match func(cmd []byte) bool) bool {
 	if !v.InMulti() {
 		return true
 	}
@@ -127,7 +127,7 @@ func (v *State) Holds(match func(cmd []byte) bool) bool {
 // ExecResults yields each element of an EXEC reply with its command. The command is empty for an
 // interleaved message, and if the commands were not retained. The pairing is wrong after a
 // subscription to several channels, which has one result per channel.
-func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
+func (v *State) ExecResults(frame []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(cmd, result []byte) bool) {
 		if !v.InMulti() {
 			return
@@ -136,7 +136,7 @@ func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
 		queue := v.multi.queue
 		for result := range resp.Elements(frame) {
 			n := 0
-			if !v.Among(result) {
+			if !v.IsInterleavedMessage(result) {
 				n, _, _ = req.Scan(queue)
 			}
 			if !yield(queue[:n], result) {
@@ -149,7 +149,7 @@ func (v *State) Results(frame []byte) iter.Seq2[[]byte, []byte] {
 
 // PinAfterExec returns the reason why the connection stays pinned after the transaction, or
 // PinNone.
-func (v *State) Lasts() Pin {
+func (v *State) PinAfterExec() Pin {
 	if !v.InMulti() {
 		return PinNone
 	}
@@ -177,30 +177,30 @@ func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
 		return
 	}
 	if t.executing { // a large result arrived after the announced ones, and more may follow
-		v.Lose()
+		v.MarkUnknown()
 	}
 	t.executing = true
 	for result := range resp.Elements(frame) {
-		if !v.Running() {
-			v.Lose() // there are more results than commands
+		if !v.ExecInProgress() {
+			v.MarkUnknown() // there are more results than commands
 			return
 		}
-		v.Ran(result, onScript)
+		v.ApplyResult(result, onScript)
 	}
-	for len(frame) == 0 && v.Running() {
-		v.Ran(nil, onScript)
+	for len(frame) == 0 && v.ExecInProgress() {
+		v.ApplyResult(nil, onScript)
 	}
 }
 
 // ExecInProgress reports whether more results of EXEC are expected. The reply header announces one
 // element per command, but a subscription to n channels has n results, and messages may arrive
 // between results.
-func (v *State) Running() bool { return v.InMulti() && v.multi.executing }
+func (v *State) ExecInProgress() bool { return v.InMulti() && v.multi.executing }
 
 // IsInterleavedMessage reports whether an element of an EXEC reply is a Pub/Sub message instead of
 // a result. RESP2 cannot deliver messages any other way, and Redis 7.0 puts messages there that a
 // transaction publishes to its own client.
-func (v *State) Among(result []byte) bool {
+func (v *State) IsInterleavedMessage(result []byte) bool {
 	if len(result) == 0 || result[0] != '>' && (result[0] != '*' || v.RESP3() || !v.Subscribed()) {
 		return false
 	}
@@ -213,7 +213,7 @@ func (v *State) Among(result []byte) bool {
 func (v *State) countMessages(frame []byte) (n int) {
 	if v.Subscribed() {
 		for result := range resp.Elements(frame) {
-			if v.Among(result) {
+			if v.IsInterleavedMessage(result) {
 				n++
 			}
 		}
@@ -222,8 +222,8 @@ func (v *State) countMessages(frame []byte) (n int) {
 }
 
 // ApplyResult applies the next result of a queued command. result is nil if it was not retained.
-func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
-	if v.Among(result) {
+func (v *State) ApplyResult(result []byte, onScript func(cmd, result []byte)) {
+	if v.IsInterleavedMessage(result) {
 		return
 	}
 	t := v.multi
@@ -243,7 +243,7 @@ func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	case k.Subscription() && len(result) == 0:
 		args := resp.Args(nil, cmd)
 		if len(args) != 2 { // it may have had several results, so more may still follow
-			v.Lose()
+			v.MarkUnknown()
 		}
 		for _, channel := range args[1:] {
 			v.Confirm([]byte(Lower(args[0])), channel)

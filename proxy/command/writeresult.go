@@ -7,18 +7,18 @@ import (
 )
 
 // WriteResult classifies the reply to a write by what it carries for the client.
-type Yield uint8
+type WriteResult uint8
 
 const (
 	// ResultAck only confirms that the write was executed.
-	ResultAck Yield = iota
+	ResultAck WriteResult = iota
 	// ResultEmpty means that there was no element to remove or claim.
-	Nothing
+	ResultEmpty
 	// ResultTaken contains elements that the command removed or claimed, and confirms no other
 	// write.
-	Taken
+	ResultTaken
 	// ResultMixed may contain the only copy of some data, and may also confirm a write.
-	Mixed
+	ResultMixed
 )
 
 var (
@@ -31,19 +31,19 @@ var (
 // ClassifyWriteReply classifies the reply to a write. cmd is empty if it was not retained.
 // customReply means that cmd is or contains a script or module command, which can reply with
 // anything. truncated means that reply is only the start of a large reply.
-func YieldOf(cmd, reply []byte, customReply, truncated bool) Yield {
+func ClassifyWriteReply(cmd, reply []byte, customReply, truncated bool) WriteResult {
 	var buf [maxNameLen]byte
 	name := appendLower(buf[:0], resp.Name(cmd))
 	hasData := truncated || hasBulkString(reply)
 	switch {
 	case consumingCommands[string(name)] && hasData:
-		return Taken
+		return ResultTaken
 	case consumingCommands[string(name)]:
-		return Nothing
+		return ResultEmpty
 	case stringAckCommands[string(name)]:
 		return ResultAck
 	case hasData, customReply && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
-		return Mixed
+		return ResultMixed
 	}
 	return ResultAck
 }

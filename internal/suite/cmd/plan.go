@@ -29,7 +29,7 @@ type plan struct {
 var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
 
 func fullPlan() (plan, error) {
-	defaultServer, err := redistest.Find("")
+	defaultServer, err := redistest.FindServer("")
 	if err != nil {
 		return plan{}, err
 	}
@@ -41,7 +41,7 @@ func fullPlan() (plan, error) {
 		{name: "tls", setting: suite.TLS, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_TLS=1"}},
 	}
 	for _, server := range []string{"redis-8", "valkey-9"} {
-		if _, err := redistest.Find(server); err != nil {
+		if _, err := redistest.FindServer(server); err != nil {
 			return plan{}, err
 		}
 		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},

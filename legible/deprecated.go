@@ -1,0 +1,4 @@
+package legible
+
+// Deprecated: use [MaxLineBytes].
+const Most = MaxLineBytes
