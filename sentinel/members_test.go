@@ -86,7 +86,7 @@ func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
 	}
 }
 
-// The ACL rules that docs/failover.md lists for a Sentinel user are sufficient, and each is
+// The ACL rules that docs/sentinels.md lists for a Sentinel user are sufficient, and each is
 // necessary.
 func TestDocumentedSentinelACL(t *testing.T) {
 	skipIfShort(t)
@@ -116,16 +116,16 @@ func TestDocumentedSentinelACL(t *testing.T) {
 	}
 }
 
-// documentedACL returns the ACL rules from the sentinel.conf line in docs/failover.md.
+// documentedACL returns the ACL rules from the sentinel.conf line in docs/sentinels.md.
 func documentedACL(t *testing.T) []string {
-	page, err := os.ReadFile("../docs/failover.md")
+	page, err := os.ReadFile("../docs/sentinels.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, line, found := strings.Cut(string(page), "\nuser holdfast on >PASSWORD ")
 	line, _, _ = strings.Cut(line, "\n")
 	if !found {
-		t.Fatal("the ACL line is missing from docs/failover.md")
+		t.Fatal("the ACL line is missing from docs/sentinels.md")
 	}
 	return strings.Fields(line)
 }
