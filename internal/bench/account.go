@@ -12,11 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cpuTime is the CPU time that a process has used so far, from its CPU clock
-// (clock_getcpuclockid(3)): the scheduler's own nanoseconds, summed over all
-// threads, those that have ended too, and running ones up to this moment.
-// /proc/PID/stat counts the same in ticks of 10 ms, and /proc/PID/task/*/schedstat
-// loses ended threads and is behind by up to a tick for a running one.
+// cpuTime returns the CPU time that a process has used so far. It reads the process's CPU clock
+// (clock_getcpuclockid(3)), which has nanosecond resolution, includes exited threads and is up to
+// date for running ones. /proc/PID/stat only counts 10 ms ticks, and /proc/PID/task/*/schedstat
+// omits exited threads and lags by up to a tick for running ones.
 func cpuTime(pid int) (time.Duration, error) {
 	const cpuClockSched = 2 // CPUCLOCK_SCHED in the kernel's posix-timers.h
 	var ts unix.Timespec
@@ -26,9 +25,9 @@ func cpuTime(pid int) (time.Duration, error) {
 	return time.Duration(ts.Nano()), nil
 }
 
-// busyTime reads /proc/stat: the time that all cores together have been busy,
-// for whomever. Time that the hypervisor stole counts as busy: it was not ours
-// either. Its unit is the tick, 10 ms.
+// busyTime returns the total busy time of all cores from /proc/stat, with a resolution of 10 ms.
+// Time stolen by the hypervisor counts as busy, because it was not available to the benchmark
+// either.
 func busyTime() (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -37,8 +36,8 @@ func busyTime() (time.Duration, error) {
 	return parseBusyTime(text)
 }
 
-// parseBusyTime adds up user, nice, system, irq, softirq and steal of the first
-// line of /proc/stat; guest time is contained in user (proc_stat(5)).
+// parseBusyTime sums the user, nice, system, irq, softirq and steal columns of the first line of
+// /proc/stat. Guest time is already included in user (proc_stat(5)).
 func parseBusyTime(text []byte) (time.Duration, error) {
 	const tick = 10 * time.Millisecond // USER_HZ is 100 on every Linux that Go runs on
 	line, _, _ := bytes.Cut(text, []byte("\n"))
@@ -57,14 +56,14 @@ func parseBusyTime(text []byte) (time.Duration, error) {
 	return time.Duration(ticks) * tick, nil
 }
 
-// cpuMeter reads the clocks of everybody who takes part in a run.
+// cpuMeter reads the CPU clocks of all processes involved in a run.
 type cpuMeter struct {
-	proxyPID  int   // pid of the process under test; 0: the generator talks to Redis itself
-	redisPID  int   // pid of the Redis behind it
-	otherPIDs []int // pids of our further processes, idle while this one is measured
+	proxyPID  int   // process under test; 0 if the generator connects directly to Redis
+	redisPID  int   // the Redis master
+	otherPIDs []int // other processes that the benchmark started
 }
 
-// cpuSample is the state of all clocks at one moment.
+// cpuSample is a snapshot of all CPU clocks.
 type cpuSample struct {
 	at                      time.Time
 	proxy, redis, generator time.Duration
@@ -94,11 +93,11 @@ func (m *cpuMeter) read() (cpuSample, error) {
 	return r, err
 }
 
-// cpuUsage is what was used between two readings.
+// cpuUsage is the difference between two samples.
 type cpuUsage struct {
 	wall                    time.Duration
 	proxy, redis, generator time.Duration
-	foreignCores            float64 // cores used by processes that are not ours
+	foreignCores            float64 // cores used by processes outside the benchmark
 }
 
 func (r cpuSample) since(start cpuSample) cpuUsage {
@@ -115,20 +114,21 @@ func (r cpuSample) since(start cpuSample) cpuUsage {
 	return u
 }
 
-// footprint is what a process holds.
+// footprint is the memory and file descriptor usage of a process.
 type footprint struct {
-	rss, anon int64 // KiB; anon leaves out mapped files such as the program itself
+	rss, anon int64 // KiB; anon excludes mapped files such as the binary
 	fds       int   // open descriptors
 }
 
-// approxEqual says that nothing moved but a few pages.
+// approxEqual reports whether f and g have the same number of descriptors and differ by at most a
+// few pages of anonymous memory.
 func (f footprint) approxEqual(g footprint) bool {
 	const slack = 64 // KiB
 	return f.fds == g.fds && max(f.anon-g.anon, g.anon-f.anon) <= slack
 }
 
-// readFootprint walks the page tables of a process (smaps_rollup), because the
-// counters of /proc/PID/status are approximate on a machine with many cores.
+// readFootprint returns the footprint of a process. It uses smaps_rollup, which walks the page
+// tables, because the counters in /proc/PID/status are approximate on machines with many cores.
 func readFootprint(pid int) (footprint, error) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	text, err := os.ReadFile(dir + "/smaps_rollup")
@@ -149,7 +149,7 @@ func readFootprint(pid int) (footprint, error) {
 	return f, err
 }
 
-// parseSmapsRollup takes Rss and Anonymous from smaps_rollup (proc_pid_smaps(5)).
+// parseSmapsRollup extracts Rss and Anonymous from smaps_rollup (proc_pid_smaps(5)).
 func parseSmapsRollup(text []byte) (footprint, error) {
 	var f footprint
 	found := 0
@@ -175,7 +175,7 @@ func parseSmapsRollup(text []byte) (footprint, error) {
 		found++
 	}
 	if found != 2 {
-		return f, fmt.Errorf("smaps_rollup has no Rss or no Anonymous")
+		return f, fmt.Errorf("smaps_rollup: missing Rss or Anonymous")
 	}
 	return f, nil
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// selfCPUTime reads this process' CPU clock in the ordinary way.
+// selfCPUTime reads this process's CPU clock through CLOCK_PROCESS_CPUTIME_ID.
 func selfCPUTime(t *testing.T) time.Duration {
 	t.Helper()
 	var ts unix.Timespec
@@ -27,14 +27,14 @@ func TestCPUTimeIsTheProcessClock(t *testing.T) {
 		got, err := cpuTime(os.Getpid())
 		after := selfCPUTime(t)
 		if err != nil || got < before || got > after {
-			t.Fatalf("cpuTime = %v, %v; the process' own clock went from %v to %v", got, err, before, after)
+			t.Fatalf("cpuTime = %v, %v; want between %v and %v", got, err, before, after)
 		}
 	}
 }
 
 func TestCPUTimeOfAnotherProcess(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; echo done; read x")
-	if _, err := cmd.StdinPipe(); err != nil { // it reads until it is killed
+	if _, err := cmd.StdinPipe(); err != nil { // blocks the final read until the process is killed
 		t.Fatal(err)
 	}
 	out, err := cmd.StdoutPipe()
@@ -50,10 +50,10 @@ func TestCPUTimeOfAnotherProcess(t *testing.T) {
 	cmd.Process.Kill()
 	cmd.Wait()
 	if err != nil || clockErr != nil || used < time.Millisecond || used > time.Minute {
-		t.Errorf("a loop of 20 000 turns used %v (%v, %v)", used, err, clockErr)
+		t.Errorf("cpuTime after 20000 iterations = %v, want 1ms to 1m (errors: %v, %v)", used, err, clockErr)
 	}
 	if used, err := cpuTime(pid); err == nil {
-		t.Errorf("a process that has ended has used %v, want an error", used)
+		t.Errorf("cpuTime of an exited process = %v, want an error", used)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestForeignCoresExcludeBenchmarkProcesses(t *testing.T) {
 	if u.foreignCores != 0.5 {
 		t.Errorf("foreign = %v cores, want 0.5", u.foreignCores)
 	}
-	end.busy = start.busy // ticks are coarse: ours may seem to be more than all
+	end.busy = start.busy // ticks are coarse, so our usage can exceed the total
 	if u := end.since(start); u.foreignCores != 0 {
 		t.Errorf("foreign = %v cores, want 0", u.foreignCores)
 	}
@@ -108,7 +108,7 @@ func TestCPUMeterReadsAllProcesses(t *testing.T) {
 		t.Errorf("without a proxy: %+v, %v", r, err)
 	}
 	if _, err := (&cpuMeter{redisPID: 1 << 22}).read(); err == nil {
-		t.Error("a process that does not exist was read")
+		t.Error("read succeeded for a nonexistent process")
 	}
 }
 
@@ -118,7 +118,7 @@ func TestParseSmapsRollup(t *testing.T) {
 		t.Errorf("parseRollup = %+v, %v", f, err)
 	}
 	if _, err := parseSmapsRollup([]byte("Rss: 1 kB\n")); err == nil {
-		t.Error("no Anonymous was accepted")
+		t.Error("input without Anonymous was accepted")
 	}
 }
 
@@ -145,15 +145,15 @@ func TestFootprintCountsDescriptorsAndMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := after.fds - before.fds; got != files {
-		t.Errorf("%d more descriptors were counted, want %d", got, files)
+		t.Errorf("descriptor count grew by %d, want %d", got, files)
 	}
 	if got := after.anon - before.anon; got < size>>10/2 || got > size>>10*2 {
 		t.Errorf("memory grew by %d KiB, want about %d", got, size>>10)
 	}
 	if before.approxEqual(after) {
-		t.Error("that is near")
+		t.Error("approxEqual = true for different footprints")
 	}
 	if !before.approxEqual(before) {
-		t.Error("a footprint is not near itself")
+		t.Error("approxEqual = false for identical footprints")
 	}
 }

@@ -8,38 +8,38 @@ import (
 	"strings"
 )
 
-// class is one kind of load. Endpoints are compared within a class only.
+// class describes a workload. Endpoints are only compared within a class.
 type class struct {
 	name          string
 	title         string
 	command       string  // GET, SET or mixed
-	valueSize     int     // bytes of a value
-	conns         int     // busy connections
-	pipeline      int     // commands per batch; the next batch leaves when all are answered
-	rate          float64 // commands per second of all connections together (open loop); 0: closed loop
-	idleConns     int     // connections that do one PING and then nothing
-	useGoRedis    bool    // conns are goroutines that share a client of go-redis, with as many connections as that likes
-	shortLived    bool    // a connection is closed with its first answer, and another takes its place
-	tls           bool    // clients speak TLS to the endpoint, which speaks to Redis in the clear
-	writePercent  int     // of a hundred commands, in a row
-	withReplicas  bool    // Redis has two, from which an endpoint may read
-	waitReplicas  int     // of the endpoint whose clients ask with WAIT for so many replicas, behind each batch
-	constantReply bool    // of the endpoint that knows no data: every GET is answered with the value of key 0
+	valueSize     int     // bytes
+	conns         int     // active connections
+	pipeline      int     // commands per batch; a batch is sent once the previous one is answered
+	rate          float64 // total commands per second (open loop); 0 means closed loop
+	idleConns     int     // connections that send one PING and then stay idle
+	useGoRedis    bool    // conns is the number of goroutines sharing one go-redis client and its pool
+	shortLived    bool    // each connection is closed and replaced after its first reply
+	tls           bool    // clients use TLS; the endpoint connects to Redis in plaintext
+	writePercent  int     // percentage of commands that are SETs, sent consecutively
+	withReplicas  bool    // Redis has two replicas that an endpoint may read from
+	waitReplicas  int     // set by the endpoint: clients send WAIT for this many replicas after each batch
+	constantReply bool    // set by the endpoint: every GET returns the value of key 0
 }
 
-// mixedCommands is a class' command when one in ten is a transaction and one in ten a
-// blocking command, which no connection shared by many can simply pass on.
+// mixedCommands is the class.command of a workload with 10% transactions and 10% blocking commands.
+// A proxy cannot simply forward either on a shared connection.
 const mixedCommands = "mixed"
 
 func getClass(name, title string, size, conns, pipeline int) class {
 	return class{name: name, title: title, command: "GET", valueSize: size, conns: conns, pipeline: pipeline}
 }
 
-// smallValueSize is the size, in bytes, of the classes that are about commands
-// rather than about bytes.
+// smallValueSize is the value size, in bytes, of the classes that measure per-command rather than
+// per-byte cost.
 const smallValueSize = 64
 
-// classes in the order in which they run.
+// classes lists all classes in the order in which they run.
 var classes = []class{
 	getClass("c1", "GET 64 B, 1 connection", smallValueSize, 1, 1),
 	getClass("c50", "GET 64 B, 50 connections", smallValueSize, 50, 1),
@@ -52,11 +52,11 @@ var classes = []class{
 	getClass("64k", "GET 64 KiB, 20 connections", 64<<10, 20, 1),
 	getClass("256k", "GET 256 KiB, 10 connections", 256<<10, 10, 1),
 	getClass("1m", "GET 1 MiB, 10 connections", 1<<20, 10, 1),
-	{name: "open", title: "GET 64 B, open loop, 10 000/s over 50 connections (Poisson, latency from the due time)",
+	{name: "open", title: "GET 64 B, open loop, 10 000/s over 50 connections (Poisson, latency from the scheduled send time)",
 		command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, rate: 10_000},
 	{name: "mix", title: "50 connections: 80 % GET 64 B, 10 % MULTI GET EXEC in one write (counted as one command), 10 % BLMOVE of a list that is never empty",
 		command: mixedCommands, valueSize: smallValueSize, conns: 50, pipeline: 1},
-	{name: "goredis", title: "a program with go-redis as it comes: GET 64 B from 50 goroutines", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, useGoRedis: true},
+	{name: "goredis", title: "go-redis with default options: GET 64 B from 50 goroutines", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, useGoRedis: true},
 	{name: "short", title: "connect, GET 64 B, close: 50 connections at a time", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, shortLived: true},
 	idleClass("idle5k", 5_000),
 	idleClass("idle15k", 15_000),
@@ -95,11 +95,12 @@ func withTLS(c class) class {
 }
 
 func idleClass(name string, idle int) class {
-	return class{name: name, title: fmt.Sprintf("%d idle connections, then 50 busy ones on top (GET 64 B)", idle),
+	return class{name: name, title: fmt.Sprintf("%d idle connections plus 50 active ones (GET 64 B)", idle),
 		command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, idleConns: idle}
 }
 
-// selectClasses picks those that a comma list names; an empty list picks all.
+// selectClasses returns the classes named in a comma-separated list, or all classes if the list is
+// empty.
 func selectClasses(list string) ([]class, error) {
 	if list == "" {
 		return classes, nil
@@ -108,7 +109,7 @@ func selectClasses(list string) ([]class, error) {
 	for name := range strings.SplitSeq(list, ",") {
 		i := slices.IndexFunc(classes, func(c class) bool { return c.name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("no class %q; there are %s", name, classNames())
+			return nil, fmt.Errorf("unknown class %q; valid classes: %s", name, classNames())
 		}
 		selected = append(selected, classes[i])
 	}

@@ -14,24 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// masterName is what our Sentinel calls our Redis.
+// masterName is the name under which the Sentinel monitors the testbed's Redis.
 const masterName = "bench"
 
-// endpoint is one way to the Redis of a rig.
+// endpoint is something that clients connect to: Redis itself, a proxy in front of it, or the floor
+// server.
 type endpoint struct {
 	name        string
-	binary      string   // found in PATH; empty: Redis itself
-	versionArgs []string // arguments that make it tell its version; none: it is ours
-	// setup writes what a proxy needs into dir and gives its arguments. It
-	// listens on i.port, for TLS on i.tlsPort, and shows itself on i.side.
+	binary      string   // looked up in PATH; empty for a direct connection to Redis
+	versionArgs []string // arguments that print the version; nil if there is none to report
+	// setup writes the proxy's configuration to dir and returns its arguments. The proxy listens on
+	// i.port and i.tlsPort, and serves metrics on i.metricsPort.
 	setup         func(r *testbed, i *instance, dir string) ([]string, error)
-	skipRules     []func(c class) string // each says why a class is not for it, or nothing
-	waitReplicas  int                    // see class.waits
-	constantReply bool                   // knows no data: see class.constant
-	isHoldfast    bool                   // tells its allocations
+	skipRules     []func(c class) string // each returns a reason to skip a class, or ""
+	waitReplicas  int                    // see class.waitReplicas
+	constantReply bool                   // see class.constantReply
+	isHoldfast    bool                   // reports its allocations in /metrics
 }
 
-// Endpoints that ratios refer to.
+// Names of the endpoints that ratios and targets refer to.
 const (
 	epDirect    = "direct"
 	epShared    = "holdfast-shared"
@@ -46,9 +47,8 @@ const (
 	epFloor     = "floor"
 )
 
-// allEndpoints holds every endpoint that can be compared, in the order of the
-// tables; binary is the path of holdfast, older that of one to compare it with (empty:
-// none), self that of this program.
+// allEndpoints returns every endpoint, in table column order. binary is the path of holdfast,
+// beforeBinary that of an optional second holdfast to compare with, and self that of this program.
 func allEndpoints(binary, beforeBinary, self string) []endpoint {
 	type skipRules = []func(class) string
 	all := []endpoint{
@@ -72,13 +72,13 @@ func allEndpoints(binary, beforeBinary, self string) []endpoint {
 	return all
 }
 
-// needsTwoFDsPerClient keeps a proxy with a connection to Redis for each client from
-// more clients than the limit of descriptors has room for.
+// needsTwoFDsPerClient is the skip rule for proxies that open one Redis connection per client. It
+// skips classes that would exceed the descriptor limit.
 func needsTwoFDsPerClient(c class) string {
 	var limit unix.Rlimit
 	need := 2*uint64(c.idleConns+c.conns) + 1000
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil && limit.Cur < need {
-		return fmt.Sprintf("it needs two descriptors for a client, %d in all, and the limit is %d", need, limit.Cur)
+		return fmt.Sprintf("needs two descriptors per client, %d in total, but the limit is %d", need, limit.Cur)
 	}
 	return ""
 }
@@ -86,55 +86,55 @@ func needsTwoFDsPerClient(c class) string {
 func dataCommandsOnly(c class) string {
 	switch {
 	case c.command == mixedCommands:
-		return "it has neither transactions nor blocking commands"
+		return "does not support transactions or blocking commands"
 	case c.useGoRedis:
-		return "it has no HELLO"
+		return "does not support HELLO"
 	}
 	return ""
 }
 
 func smallValuesOnly(c class) string {
 	if c.command == mixedCommands || c.useGoRedis || c.valueSize != smallValueSize || c.writePercent > 0 {
-		return "it answers one small constant"
+		return "only replies with one small constant value"
 	}
 	return ""
 }
 
 func needsReplicas(c class) string {
 	if !c.withReplicas {
-		return "there are no replicas to read from"
+		return "the class has no replicas to read from"
 	}
 	return ""
 }
 
 func readsOnly(c class) string {
 	if c.command == "SET" || c.writePercent > 0 {
-		return "replicas refuse writes"
+		return "replicas reject writes"
 	}
 	return ""
 }
 
 func replicatedWritesOnly(c class) string {
 	if !c.withReplicas || c.command != "SET" {
-		return "it is about writes that replicas confirm"
+		return "only applies to write-only classes with replicas"
 	}
 	return ""
 }
 
 func noTLS(c class) string {
 	if c.tls {
-		return "it speaks no TLS"
+		return "does not support TLS"
 	}
 	return ""
 }
 
-// selectEndpoints picks those that a comma list names. An empty list picks all
-// and leaves out, with a word to the user, those whose program is not there.
+// selectEndpoints returns the endpoints named in a comma-separated list. An empty list selects all
+// whose binary is installed; skipped has a message for each of the others.
 func selectEndpoints(all []endpoint, list string) (selected []endpoint, skipped []string, err error) {
 	named := strings.Split(list, ",")
 	for _, name := range named {
 		if list != "" && !slices.ContainsFunc(all, func(e endpoint) bool { return e.name == name }) {
-			return nil, nil, fmt.Errorf("no endpoint %q; there are %s", name, endpointNames(all))
+			return nil, nil, fmt.Errorf("unknown endpoint %q; valid endpoints: %s", name, endpointNames(all))
 		}
 	}
 	for _, e := range all {
@@ -146,7 +146,7 @@ func selectEndpoints(all []endpoint, list string) (selected []endpoint, skipped 
 				if list != "" {
 					return nil, nil, fmt.Errorf("%s: %w", e.name, err)
 				}
-				skipped = append(skipped, fmt.Sprintf("%s is left out: %v", e.name, err))
+				skipped = append(skipped, fmt.Sprintf("%s skipped: %v", e.name, err))
 				continue
 			}
 		}
@@ -166,8 +166,8 @@ func endpointNames(all []endpoint) string {
 func masterPorts(r *testbed) []int  { return []int{r.redisPort} }
 func replicaPorts(r *testbed) []int { return r.replicaPorts }
 
-// haproxySetup passes bytes on, each connection to the next server in turn; timeouts are
-// long, so that idle connections stay.
+// haproxySetup configures HAProxy as a round-robin TCP proxy. The timeouts are long so that idle
+// connections stay open.
 func haproxySetup(threads int, ports func(*testbed) []int) func(*testbed, *instance, string) ([]string, error) {
 	return func(r *testbed, i *instance, dir string) ([]string, error) {
 		var servers strings.Builder
@@ -197,8 +197,8 @@ backend redis
 	}
 }
 
-// twemproxySetup is twemproxy; it sends all clients' commands over one connection,
-// its default.
+// twemproxySetup configures twemproxy (nutcracker). By default it multiplexes all clients over one
+// connection.
 func twemproxySetup(r *testbed, i *instance, dir string) ([]string, error) {
 	path, err := writeFile(dir, "nutcracker.yml", `bench:
   listen: 127.0.0.1:%d
@@ -213,8 +213,8 @@ func twemproxySetup(r *testbed, i *instance, dir string) ([]string, error) {
 	return []string{"-c", path, "-a", "127.0.0.1", "-s", fmt.Sprint(i.metricsPort), "-p", filepath.Join(dir, "nutcracker.pid")}, err
 }
 
-// holdfastSetup asks the rig's Sentinel; nothing but the limit of clients differs
-// from its defaults.
+// holdfastSetup configures holdfast to use the testbed's Sentinel. Only the client limit differs
+// from the defaults.
 func holdfastSetup(mode string) func(*testbed, *instance, string) ([]string, error) {
 	return func(r *testbed, i *instance, dir string) ([]string, error) {
 		path, err := writeFile(dir, "holdfast.yaml", `sentinel:

@@ -15,12 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The calls of the measuring loop are raw: the scheduler is not told of them,
-// so it neither takes the loop's P away nor is asked to give one back. The
-// process has nothing else to run meanwhile, and wait is bounded.
+// The measuring loop uses raw system calls, which bypass the Go scheduler, so the loop never has to
+// release and reacquire its P. This is safe because the process has nothing else to run and
+// epollWait has a timeout.
 
-// read and write are recvfrom and sendto, which spare the way through the
-// kernel's file layer.
+// rawRead and rawWrite use recvfrom and sendto, which skip the kernel's file layer.
 
 func rawRead(fd int, p []byte) (int, unix.Errno) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd),
@@ -34,8 +33,8 @@ func rawWrite(fd int, p []byte) (int, unix.Errno) {
 	return int(n), errno
 }
 
-// epollWait is epoll_pwait2, the one whose timeout is in nanoseconds: an open loop
-// of 10 000 commands a second sleeps for less than a millisecond.
+// epollWait calls epoll_pwait2, which takes its timeout in nanoseconds. An open loop at 10 000
+// commands per second sleeps for less than a millisecond.
 func epollWait(epoll int, events []unix.EpollEvent, timeout time.Duration) (int, unix.Errno) {
 	ts := unix.NsecToTimespec(int64(max(timeout, 0)))
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT2, uintptr(epoll),
@@ -44,8 +43,7 @@ func epollWait(epoll int, events []unix.EpollEvent, timeout time.Duration) (int,
 	return int(n), errno
 }
 
-// dial connects to a port of this machine. The socket blocks, each call on it
-// for at most the timeout.
+// dial connects to a loopback port. The socket is blocking, and timeout applies to each call on it.
 func dial(port int, timeout time.Duration) (int, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -66,8 +64,8 @@ func dial(port int, timeout time.Duration) (int, error) {
 	return fd, nil
 }
 
-// connect goes on waiting when a signal interrupts it: Linux takes a second
-// connect on a blocking socket as the wish to wait for the first.
+// connect retries after EINTR. On Linux, a second connect on a blocking socket waits for the first
+// attempt.
 func connect(fd, port int) error {
 	for {
 		err := unix.Connect(fd, &unix.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}})
@@ -75,13 +73,13 @@ func connect(fd, port int) error {
 		case unix.EINTR:
 			continue
 		case unix.EINPROGRESS, unix.EALREADY:
-			return fmt.Errorf("no connection in time: %w", err)
+			return fmt.Errorf("connect timed out: %w", err)
 		}
 		return err
 	}
 }
 
-// blockingSocket is the descriptor of a blocking socket.
+// blockingSocket is an io.ReadWriter for the descriptor of a blocking socket.
 type blockingSocket int
 
 func (s blockingSocket) Write(p []byte) (int, error) {
@@ -115,33 +113,33 @@ func (s blockingSocket) Read(p []byte) (int, error) {
 	}
 }
 
-// expectReply reads exactly the wanted reply, and names the first bytes that differ.
+// expectReply reads exactly the bytes of want. On a mismatch, the error shows what was received.
 func expectReply(from io.Reader, want []byte) error {
 	buf := make([]byte, min(len(want), 64<<10))
 	for got := 0; got < len(want); {
 		n, err := from.Read(buf[:min(len(buf), len(want)-got)])
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return fmt.Errorf("no answer in time after %d of %d bytes", got, len(want))
+			return fmt.Errorf("timed out after %d of %d bytes", got, len(want))
 		case err == io.EOF:
 			return fmt.Errorf("closed after %d of %d bytes", got, len(want))
 		case err != nil:
 			return err
 		case !bytes.Equal(buf[:n], want[got:got+n]):
-			return fmt.Errorf("answered %s at byte %d, expected %s", excerpt(buf[:n]), got, excerpt(want[got:]))
+			return fmt.Errorf("unexpected reply %s at byte %d, want %s", excerpt(buf[:n]), got, excerpt(want[got:]))
 		}
 		got += n
 	}
 	return nil
 }
 
-// dialTarget is where somebody listens.
+// dialTarget is a loopback port to connect to.
 type dialTarget struct {
 	port int
-	tls  *tls.Config // how it is spoken there; nil: it is not
+	tls  *tls.Config // nil for plaintext
 }
 
-// roundTrip does one request on a connection of its own.
+// roundTrip sends one request on a new connection and checks the reply.
 func roundTrip(target dialTarget, timeout time.Duration, request, want []byte) error {
 	fd, err := dial(target.port, timeout)
 	if err != nil {
@@ -162,5 +160,5 @@ func roundTrip(target dialTarget, timeout time.Duration, request, want []byte) e
 	return expectReply(peer, want)
 }
 
-// excerpt shows the beginning of what a peer sent.
+// excerpt quotes the first 60 characters of p.
 func excerpt(p []byte) string { return fmt.Sprintf("%.60q", p) }

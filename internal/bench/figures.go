@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// figures of a run; NaN where one does not apply.
+// The functions below extract one metric from a run. They return NaN if the metric does not apply.
 
 func throughput(a runRecord) float64 {
 	if a.Seconds == 0 {
@@ -17,7 +17,7 @@ func throughput(a runRecord) float64 {
 	return a.PerSecond
 }
 
-// With no command answered there is neither a latency nor a cost of one.
+// Latency and per-command cost are undefined if no command was answered.
 
 func p50(a runRecord) float64          { return a.ifAnswered(a.P50) }
 func p99(a runRecord) float64          { return a.ifAnswered(a.P99) }
@@ -46,7 +46,7 @@ func allocations(a runRecord) float64 {
 	return *a.Allocs
 }
 
-// idleMetric is a figure of a proxy's idle connections.
+// idleMetric wraps a metric that only applies to a proxy with idle connections.
 func idleMetric(metric func(*idleRecord) float64) func(runRecord) float64 {
 	return func(a runRecord) float64 {
 		if a.Idle == nil || !a.Idle.Proxied {
@@ -61,7 +61,7 @@ var (
 	fdsPerIdle    = idleMetric(func(i *idleRecord) float64 { return i.FdsPerClient })
 )
 
-// sameRoundRun is the run of another endpoint in the same round of the same class.
+// sameRoundRun returns the run of another endpoint in the same class and round as a.
 func (r *report) sameRoundRun(a runRecord, endpoint string) (runRecord, bool) {
 	i := slices.IndexFunc(r.Runs, func(b runRecord) bool {
 		return b.Class == a.Class && b.Round == a.Round && b.Endpoint == endpoint
@@ -72,8 +72,8 @@ func (r *report) sameRoundRun(a runRecord, endpoint string) (runRecord, bool) {
 	return r.Runs[i], true
 }
 
-// ratioTo is the ratio to another endpoint in the same round: what disturbs the
-// machine for longer than a round disturbs both.
+// ratioTo returns metric as a ratio to another endpoint in the same round, so that noise lasting
+// longer than a round affects both sides equally.
 func (r *report) ratioTo(endpoint string, metric func(runRecord) float64) func(runRecord) float64 {
 	return func(a runRecord) float64 {
 		if b, ok := r.sameRoundRun(a, endpoint); ok && metric(b) > 0 {
@@ -83,8 +83,7 @@ func (r *report) ratioTo(endpoint string, metric func(runRecord) float64) func(r
 	}
 }
 
-// metricRow is one figure of a class' table, for all endpoints; bare ones are
-// figures, the others ratios to an endpoint for which of is one.
+// metricRow is a row of a class's table: either a metric or its ratio to one endpoint.
 type metricRow struct {
 	name   string
 	metric func(runRecord) float64
@@ -125,7 +124,7 @@ func (r *report) metricRows(c class) []metricRow {
 	}...)
 }
 
-// idleMetricRows stand before the others for classes with idle connections.
+// idleMetricRows returns the extra rows at the top of the table of a class with idle connections.
 func idleMetricRows() []metricRow {
 	return []metricRow{
 		{"idle connections", func(a runRecord) float64 { return float64(a.Idle.Connections) }},
@@ -138,12 +137,12 @@ func idleMetricRows() []metricRow {
 	}
 }
 
-// generatorSaturatedCores is the load, in cores, from which on a single-threaded
-// generator may be what limits a run.
+// generatorSaturatedCores is the CPU usage, in cores, at which the single-threaded generator may be
+// the bottleneck.
 const generatorSaturatedCores = 0.9
 
-// classTable shows the medians over the rounds of a class, and the errors summed;
-// every endpoint that takes the class has a column.
+// classTable returns a table of the median of each metric over all rounds, and the total errors. It
+// has a column for each endpoint that supports the class.
 func (r *report) classTable(c class, endpoints []endpoint) table {
 	t := table{title: c.name + ": " + c.title, header: []string{""}}
 	rows := r.metricRows(c)
@@ -153,7 +152,7 @@ func (r *report) classTable(c class, endpoints []endpoint) table {
 	t.rows = append(t.rows, []string{"errors"})
 	for _, e := range endpoints {
 		if !e.supports(c) {
-			t.notes = append(t.notes, fmt.Sprintf("%s is left out: %s", e.name, e.skipReason(c)))
+			t.notes = append(t.notes, fmt.Sprintf("%s skipped: %s", e.name, e.skipReason(c)))
 			continue
 		}
 		runs := r.runsFor(c.name, e.name)
@@ -170,14 +169,14 @@ func (r *report) classTable(c class, endpoints []endpoint) table {
 			t.notes = append(t.notes, fmt.Sprintf("%s, round %d: %s", e.name, first.Round, first.FirstError))
 		}
 		if load := median(metricValues(runs, func(a runRecord) float64 { return a.GeneratorCores })); load >= generatorSaturatedCores {
-			t.notes = append(t.notes, fmt.Sprintf("%s: the generator used %.2f cores and may be the limit of its throughput", e.name, load))
+			t.notes = append(t.notes, fmt.Sprintf("%s: the generator used %.2f cores and may be the bottleneck", e.name, load))
 		}
 	}
 	t.rows = slices.DeleteFunc(t.rows, isEmptyRow)
 	return t
 }
 
-// isEmptyRow reports whether a row applies to no endpoint.
+// isEmptyRow reports whether no endpoint has a value in the row.
 func isEmptyRow(row []string) bool {
 	return !slices.ContainsFunc(row[1:], func(cell string) bool { return cell != noValue })
 }
@@ -200,7 +199,7 @@ func metricValues(runs []runRecord, metric func(runRecord) float64) []float64 {
 	return v
 }
 
-// sumErrors adds up the errors of runs and gives the first run that has any.
+// sumErrors returns the total number of errors and the first run that had one.
 func sumErrors(runs []runRecord) (n int64, first runRecord) {
 	for _, a := range runs {
 		if n == 0 && a.Errors > 0 {

@@ -14,32 +14,34 @@ import (
 	"holdfast/resp"
 )
 
-// floorServer is the least that a loop of holdfast's kind can cost: it does for a
-// client what such a loop does, with the same system calls, scanner and way to
-// wait, but answers every GET with one constant and has no Redis behind it.
-// What holdfast uses beyond it is the price of being a proxy. It is a process
-// of its own, so that its CPU clock is; one goroutine owns all of it.
+// floorServer implements the "floor" endpoint: a baseline server that shows the minimum cost of an
+// event loop like holdfast's. It uses the same system calls, request scanner and wait strategy, but
+// has no Redis behind it and replies to every GET with a constant. Whatever holdfast uses beyond
+// that is the cost of proxying.
+//
+// It runs in a separate process so that it has its own CPU clock. A single goroutine owns all its
+// state.
 type floorServer struct {
 	epoll     int
-	epollConn syscall.RawConn // of the epoll descriptor, which Go's netpoller watches
+	epollConn syscall.RawConn // the epoll descriptor, registered with Go's netpoller
 	pollFunc  func(uintptr) bool
 	events    []unix.EpollEvent
 	numReady  int
 	listener  int
-	clients   []floorClient // by descriptor
+	clients   []floorClient // indexed by descriptor
 	buf, out  []byte
-	getReply  []byte // answers a GET
+	getReply  []byte
 }
 
-// floorClient is what a client's socket does not hold for us.
+// floorClient holds the buffered data of one client.
 type floorClient struct {
-	partial []byte // a request that has not come whole
-	unsent  []byte // of replies
+	partial []byte // incomplete request
+	unsent  []byte // replies not yet written
 }
 
-// serveFloor runs a floor on a port of the loopback until it fails; it is ended
-// by a signal. The loop's goroutine must not be the main one, which is locked to
-// its thread: parking would then be a change of threads each time.
+// serveFloor runs a floorServer on a loopback port until it fails or the process is killed. The
+// loop must not run on the main goroutine, which is locked to its thread: every park would then
+// cause a thread switch.
 func serveFloor(port string) error {
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -61,7 +63,7 @@ func newFloorServer(port int) (*floorServer, error) {
 	if f.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("epoll_create1: %w", err)
 	}
-	// os.NewFile gives only a non-blocking descriptor to the netpoller.
+	// os.NewFile only registers non-blocking descriptors with the netpoller.
 	if err := unix.SetNonblock(f.epoll, true); err != nil {
 		return nil, err
 	}
@@ -87,7 +89,7 @@ func newFloorServer(port int) (*floorServer, error) {
 	return f, f.register(f.listener)
 }
 
-// register is edge-triggered and lasts: there is no epoll_ctl while clients ask.
+// register adds fd to epoll once, edge-triggered, so serving requests needs no epoll_ctl calls.
 func (f *floorServer) register(fd int) error {
 	const events = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET
 	return unix.EpollCtl(f.epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: events, Fd: int32(fd)})
@@ -101,7 +103,7 @@ func (f *floorServer) poll() {
 	f.numReady = n
 }
 
-// run looks first, and parks in the netpoller when nothing is ready.
+// run polls without blocking, and parks in the netpoller if nothing is ready.
 func (f *floorServer) run(errc chan<- error) {
 	for {
 		if f.poll(); f.numReady == 0 {
@@ -139,8 +141,8 @@ func (f *floorServer) accept() {
 	}
 }
 
-// serve reads until the socket is empty, which a short read tells, or until the
-// client does not take its replies; the event of its room then goes on here.
+// serve handles requests until a short read shows that the socket is empty, or until the client
+// stops accepting replies. In that case the next EPOLLOUT event resumes it.
 func (f *floorServer) serve(fd int) {
 	c := &f.clients[fd]
 	if len(c.unsent) > 0 && !c.send(fd, c.unsent) {
@@ -170,8 +172,8 @@ func (f *floorServer) serve(fd int) {
 	}
 }
 
-// send reports whether the client has taken all of p; it keeps what is left, and
-// closes the socket of one that is gone.
+// send reports whether all of p was written. It buffers the remainder, and closes the socket on a
+// write error.
 func (c *floorClient) send(fd int, p []byte) bool {
 	n, errno := rawWrite(fd, p)
 	switch errno {
@@ -186,8 +188,8 @@ func (c *floorClient) send(fd int, p []byte) bool {
 	return len(p) == 0
 }
 
-// handleRequests puts the replies to all whole requests of p into f.out and returns
-// what is left; ok is false when that cannot be a request for us.
+// handleRequests stores the replies to all complete requests in p in f.out, and returns the
+// remaining bytes. ok is false if a request is malformed or larger than the read buffer.
 func (f *floorServer) handleRequests(p []byte) (rest []byte, ok bool) {
 	f.out = f.out[:0]
 	for len(p) > 0 {

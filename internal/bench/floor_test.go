@@ -13,7 +13,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestMain lets the test binary be the floor, as the program is.
+// TestMain lets the test binary run as the floor server, like the bench binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == "-floor" {
 		fmt.Fprintln(os.Stderr, serveFloor(os.Args[2]))
@@ -22,8 +22,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// newTestFloor is one that does not run; its listener and epoll are closed by
-// the test's end.
+// newTestFloor returns a floorServer whose loop is not running. Its listener is closed when the
+// test ends.
 func newTestFloor(t *testing.T) *floorServer {
 	t.Helper()
 	port, err := redistest.FreePort()
@@ -46,18 +46,18 @@ func TestFloorRepliesOnlyToCompleteRequests(t *testing.T) {
 	for split := range stream {
 		rest, ok := f.handleRequests(stream[:split])
 		if !ok {
-			t.Fatalf("cut at %d: refused", split)
+			t.Fatalf("split at %d: request rejected", split)
 		}
 		got := string(f.out)
 		if rest, ok = f.handleRequests(append(bytes.Clone(rest), stream[split:]...)); !ok || len(rest) != 0 {
-			t.Fatalf("cut at %d: %q is left, %v", split, rest, ok)
+			t.Fatalf("split at %d: rest = %q, ok = %v; want empty, true", split, rest, ok)
 		}
 		if got += string(f.out); got != want {
-			t.Fatalf("cut at %d: %q, want %q", split, got, want)
+			t.Fatalf("split at %d: replies = %q, want %q", split, got, want)
 		}
 	}
 	if _, ok := f.handleRequests([]byte("*1\r\n+\r\n")); ok {
-		t.Error("what is no request was accepted")
+		t.Error("a malformed request was accepted")
 	}
 }
 
@@ -72,7 +72,7 @@ func TestFloorBuffersUnsentReplies(t *testing.T) {
 	sent := bytes.Repeat([]byte("0123456789"), 100_000)
 	drained := c.send(pair[0], sent)
 	if drained || len(c.unsent) == 0 {
-		t.Fatalf("a socket took %d bytes", len(sent))
+		t.Fatalf("the socket accepted all %d bytes, want a partial write", len(sent))
 	}
 	var got []byte
 	buf := make([]byte, 64<<10)
@@ -87,7 +87,7 @@ func TestFloorBuffersUnsentReplies(t *testing.T) {
 		}
 	}
 	if !drained || !bytes.Equal(got, sent) {
-		t.Error("what came is not what was sent")
+		t.Error("received data differs from sent data")
 	}
 }
 

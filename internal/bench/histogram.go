@@ -7,31 +7,31 @@ import (
 	"time"
 )
 
-// A bucket is a 128th of the power of two it lies in, so a quantile is off by
-// less than 0.8 %; what takes longer than about 68 s counts as 68 s.
+// Each power of two is divided into 128 buckets, so the error of a quantile is below 0.8%.
+// Latencies are capped at about 68 s.
 const (
 	subBucketBits = 7
 	maxValueBits  = 36
 	numBuckets    = (maxValueBits-subBucketBits-1)<<subBucketBits + 2<<subBucketBits
 )
 
-// histogram counts latencies in fixed buckets. It never allocates, so that
-// counting costs the load generator a few nanoseconds. The zero value is empty.
+// histogram counts latencies in fixed buckets. It never allocates, so recording a value takes only
+// a few nanoseconds. The zero value is an empty histogram.
 type histogram struct {
 	counts [numBuckets]uint64
 	total  uint64
 	max    int64 // exact
 }
 
-// bucketIndex gives the bucket of a latency in nanoseconds: values under 256 have
-// a bucket each, then every power of two has 128.
+// bucketIndex returns the bucket for a latency in nanoseconds. Values below 256 have one bucket
+// each; above that, each power of two has 128.
 func bucketIndex(ns int64) int {
 	v := uint64(min(max(ns, 0), 1<<maxValueBits-1))
 	shift := max(bits.Len64(v)-subBucketBits-1, 0)
 	return shift<<subBucketBits + int(v>>shift)
 }
 
-// bucketMidpoint is the value that stands for a bucket.
+// bucketMidpoint returns the value that represents a bucket.
 func bucketMidpoint(bucket int) int64 {
 	if bucket < 2<<subBucketBits {
 		return int64(bucket)
@@ -47,8 +47,7 @@ func (h *histogram) add(ns int64) {
 	h.max = max(h.max, ns)
 }
 
-// quantile is the latency that the share q (0 to 1) of all stays at or under;
-// 0 when nothing was counted.
+// quantile returns the q-quantile (0 to 1) of the latencies, or 0 if the histogram is empty.
 func (h *histogram) quantile(q float64) time.Duration {
 	if h.total == 0 {
 		return 0

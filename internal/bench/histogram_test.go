@@ -14,26 +14,26 @@ func TestBucketsAreOrderedAndContiguous(t *testing.T) {
 	for _, ns := range []int64{0, 1, 127, 128, 255, 256, 257, 258, 511, 512, 1023, 1024, 1 << 20, 1<<36 - 1} {
 		b := bucketIndex(ns)
 		if b < last || b >= numBuckets {
-			t.Errorf("bucketOf(%d) = %d after %d, of %d", ns, b, last, numBuckets)
+			t.Errorf("bucketIndex(%d) = %d, want at least %d and less than %d", ns, b, last, numBuckets)
 		}
 		last = b
 	}
 	if last != numBuckets-1 {
-		t.Errorf("the greatest value is in bucket %d of %d", last, numBuckets)
+		t.Errorf("the largest value is in bucket %d, want the last of %d", last, numBuckets)
 	}
 	for b := range numBuckets {
 		if got := bucketIndex(bucketMidpoint(b)); got != b {
-			t.Fatalf("the middle %d of bucket %d is in bucket %d", bucketMidpoint(b), b, got)
+			t.Fatalf("midpoint %d of bucket %d maps to bucket %d", bucketMidpoint(b), b, got)
 		}
 	}
 }
 
 func TestBucketsOfValuesOutOfRange(t *testing.T) {
 	if got := bucketIndex(-5); got != 0 {
-		t.Errorf("bucketOf(-5) = %d", got)
+		t.Errorf("bucketIndex(-5) = %d, want 0", got)
 	}
 	if got := bucketIndex(math.MaxInt64); got != numBuckets-1 {
-		t.Errorf("bucketOf(MaxInt64) = %d", got)
+		t.Errorf("bucketIndex(MaxInt64) = %d, want the last bucket", got)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestQuantilesAgreeWithSortedValues(t *testing.T) {
 		want := float64(values[int(q*float64(len(values)-1))])
 		got := float64(h.quantile(q))
 		if math.Abs(got-want) > 0.01*want+1 {
-			t.Errorf("quantile(%v) = %v, the sorted values say %v", q, got, want)
+			t.Errorf("quantile(%v) = %v, want about %v", q, got, want)
 		}
 	}
 	if h.max != values[len(values)-1] {
@@ -61,12 +61,12 @@ func TestQuantilesAgreeWithSortedValues(t *testing.T) {
 func TestQuantileOfFewValues(t *testing.T) {
 	var h histogram
 	if got := h.quantile(0.5); got != 0 {
-		t.Errorf("quantile of nothing = %v", got)
+		t.Errorf("quantile of an empty histogram = %v, want 0", got)
 	}
 	h.add(1000)
 	for _, q := range []float64{0, 0.5, 1} {
 		if got := h.quantile(q); got < 992 || got > 1000 {
-			t.Errorf("quantile(%v) of 1000 alone = %d", q, got)
+			t.Errorf("quantile(%v) = %d, want about 1000", q, got)
 		}
 	}
 }

@@ -10,22 +10,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// footprints is what the proxy and the Redis behind it hold at one moment.
+// footprints is a snapshot of the footprints of the proxy and Redis.
 type footprints struct{ proxy, redis footprint }
 
-// idleCost is what idle connections cost, and the 50 busy clients beside them.
+// idleCost is the result of a class with idle connections.
 type idleCost struct {
-	opened        int        // idle connections; fewer than wanted when the endpoint refused
-	before, after footprints // the idle connections
-	loaded        footprints // after the busy clients have run beside them
-	idleUsage     cpuUsage   // while nobody asked for anything
+	opened        int        // idle connections; fewer than requested if the endpoint refused some
+	before, after footprints // before and after opening the idle connections
+	loaded        footprints // after the active clients have also run
+	idleUsage     cpuUsage   // while all connections were idle
 	busyResult    loadResult
 }
 
-// measureIdle starts an endpoint of its own, because one that has carried load
-// has free memory that would hide what idle clients take. It is warmed by the
-// busy clients first, so that what load alone costs is in the first figure. An
-// endpoint that does not take all idle connections has that as its outcome.
+// measureIdle measures the cost of idle connections. It starts a new instance, because one that has
+// served other classes has free memory that would hide that cost. The active clients run first, so
+// that the baseline includes the memory they need. If the endpoint refuses idle connections, that
+// is recorded as an error in the result.
 func (r *testbed) measureIdle(ctx context.Context, e endpoint, c class, window time.Duration) (idleCost, error) {
 	var cost idleCost
 	i, err := r.startEndpoint(ctx, e)
@@ -59,9 +59,9 @@ func (r *testbed) measureIdle(ctx context.Context, e endpoint, c class, window t
 	return cost, err
 }
 
-// measureBusy runs the class' busy connections once. A holdfast's allocations
-// are counted from when all clients are under way, but around the window, not in
-// it: to be asked costs the proxy time.
+// measureBusy runs the class's active connections once. For holdfast it also counts allocations,
+// starting after the warm-up. The metrics are read outside the measurement window, because serving
+// them costs the proxy CPU time.
 func (r *testbed) measureBusy(ctx context.Context, i *instance, c class, window time.Duration) (loadResult, error) {
 	g, err := newWorkload(i.dialTarget(c), i.adaptClass(c))
 	if err != nil {
@@ -87,8 +87,8 @@ func (r *testbed) measureBusy(ctx context.Context, i *instance, c class, window 
 	return o, err
 }
 
-// openIdle opens n connections, in steps that no backlog refuses, and has each
-// do one PING. On an error it returns those that were answered.
+// openIdle opens n connections and sends one PING on each. It works in batches small enough for any
+// listen backlog. On error it also returns the connections that got a reply.
 func openIdle(ctx context.Context, port, n int) ([]int, error) {
 	const batchSize = 100
 	fds := make([]int, 0, n)
@@ -105,7 +105,7 @@ func openIdle(ctx context.Context, port, n int) ([]int, error) {
 	return fds, nil
 }
 
-// openIdleBatch sends all n PINGs before it reads the first answer.
+// openIdleBatch opens n connections and sends all PINGs before reading the first reply.
 func openIdleBatch(port, n int) ([]int, error) {
 	ping, pong := encode("PING"), []byte("+PONG\r\n")
 	var fds []int
@@ -135,9 +135,9 @@ func closeAll(fds []int) {
 	}
 }
 
-// awaitStableFootprints returns the footing once neither the proxy's memory nor anybody's
-// descriptors have moved for half a second, or after 5 s as it then is:
-// connections are closed and garbage is collected behind a client's back.
+// awaitStableFootprints returns the footprints once the proxy's memory and both descriptor counts
+// have been stable for half a second, or after 5 s at most. Closing connections and garbage
+// collection happen asynchronously.
 func (r *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footprints, error) {
 	last, err := r.readFootprints(i)
 	for stablePolls, polls := 0, 0; err == nil && stablePolls < 5 && polls < 50; polls++ {
@@ -158,8 +158,7 @@ func (r *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footp
 	return last, err
 }
 
-// measureIdleCPU is what everybody uses within a second in which no client asks for
-// anything.
+// measureIdleCPU returns the CPU usage during one second without requests.
 func (r *testbed) measureIdleCPU(ctx context.Context, i *instance) (cpuUsage, error) {
 	m := r.meterFor(i)
 	before, err := m.read()

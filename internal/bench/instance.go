@@ -15,17 +15,17 @@ import (
 	launch "holdfast/internal/rig"
 )
 
-// instance is a running endpoint; of direct there is no process but Redis.
+// instance is a running endpoint.
 type instance struct {
 	endpoint
 	port        int
-	tlsPort     int         // where it speaks TLS, if it does
-	clientTLS   *tls.Config // for that port
-	metricsPort int         // where it tells its metrics, if it does
-	proc        *process    // nil: direct
+	tlsPort     int         // if the endpoint supports TLS
+	clientTLS   *tls.Config // for connecting to tlsPort
+	metricsPort int         // if the endpoint serves metrics
+	proc        *process    // nil for a direct connection to Redis
 }
 
-// dialTarget is where a class' clients come in.
+// dialTarget returns where the clients of a class connect.
 func (i *instance) dialTarget(c class) dialTarget {
 	if c.tls {
 		return dialTarget{i.tlsPort, i.clientTLS}
@@ -33,8 +33,8 @@ func (i *instance) dialTarget(c class) dialTarget {
 	return dialTarget{port: i.port}
 }
 
-// startEndpoint runs an endpoint of its own and returns when it answers PING. The
-// caller stops it with rig.stop.
+// startEndpoint starts a new instance of e and waits until it replies to PING. The caller must stop
+// it with stopEndpoint.
 func (r *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, error) {
 	i := &instance{endpoint: e, port: r.redisPort, tlsPort: r.redisTLSPort, clientTLS: r.certs.client}
 	if e.binary == "" {
@@ -64,7 +64,7 @@ func (r *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, err
 	return i, nil
 }
 
-// ping asks at every door that there is.
+// ping sends PING to the plaintext port and, if supported, to the TLS port.
 func (i *instance) ping() error {
 	for _, c := range []class{{}, {tls: true}} {
 		if c.tls && !i.supports(c) {
@@ -77,10 +77,10 @@ func (i *instance) ping() error {
 	return nil
 }
 
-// supports reports whether a class is for this endpoint.
+// supports reports whether the endpoint can run a class.
 func (e endpoint) supports(c class) bool { return e.skipReason(c) == "" }
 
-// skipReason is why a class is not for this endpoint, all that there is to say.
+// skipReason returns all reasons why the endpoint cannot run a class, or "" if it can.
 func (e endpoint) skipReason(c class) string {
 	var reasons []string
 	for _, lacks := range e.skipRules {
@@ -91,15 +91,14 @@ func (e endpoint) skipReason(c class) string {
 	return strings.Join(reasons, "; ")
 }
 
-// adaptClass is the class as this endpoint answers it.
+// adaptClass returns c with the endpoint-specific fields set.
 func (e endpoint) adaptClass(c class) class {
 	c.constantReply, c.waitReplicas = e.constantReply, e.waitReplicas
 	return c
 }
 
-// verifyReplies asks an endpoint for one value of every size and one of every kind of
-// command in full, byte for byte, because the generator compares large replies
-// only at their ends.
+// verifyReplies checks complete replies, byte for byte, for every value size and kind of command.
+// The generator only compares the head and tail of large replies.
 func (i *instance) verifyReplies(selected []class) error {
 	for _, c := range selected {
 		if !i.supports(c) {
@@ -115,12 +114,12 @@ func (i *instance) verifyReplies(selected []class) error {
 	return nil
 }
 
-// mallocsTolerance is how many objects mallocs may be off by: the runtime counts small
-// ones by the page that they fill, and being asked costs a few thousand.
+// mallocsTolerance is the possible error of mallocs, in objects. The runtime counts small objects a
+// page at a time, and serving the metrics allocates a few thousand.
 const mallocsTolerance = 10_000
 
-// mallocs is how many objects a holdfast has allocated on its heap so far, by
-// its own metrics.
+// mallocs returns the number of heap objects that holdfast has allocated so far, according to its
+// metrics.
 func (i *instance) mallocs() (float64, error) {
 	_, metrics, err := launch.Get(context.Background(), nil, fmt.Sprintf("http://127.0.0.1:%d/metrics", i.metricsPort))
 	if err != nil {
@@ -131,5 +130,5 @@ func (i *instance) mallocs() (float64, error) {
 			return strconv.ParseFloat(text, 64)
 		}
 	}
-	return 0, fmt.Errorf("%s tells no allocations", i.name)
+	return 0, fmt.Errorf("%s has no allocation metric", i.name)
 }

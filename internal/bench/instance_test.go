@@ -26,7 +26,7 @@ func TestMallocsFailsWithoutMetric(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	i := &instance{endpoint: endpoint{name: "mute"}, metricsPort: portOf(t, server.URL)}
-	if _, err := i.mallocs(); err == nil || err.Error() != "mute tells no allocations" {
+	if _, err := i.mallocs(); err == nil || err.Error() != "mute has no allocation metric" {
 		t.Errorf("error %v", err)
 	}
 }

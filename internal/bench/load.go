@@ -12,69 +12,68 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Bounds of a run.
+// Timeouts and limits of a run.
 const (
-	connTimeout         = 5 * time.Second // to connect
-	drainTimeout        = 5 * time.Second // for the answers that are out when the window ends
-	maxOpenLoopInFlight = 1024            // unanswered commands of one connection in an open loop
-	readBufferSize      = 256 << 10       // what one read takes at most
+	connTimeout         = 5 * time.Second // for connecting and for blocking I/O
+	drainTimeout        = 5 * time.Second // for replies outstanding at the end of the window
+	maxOpenLoopInFlight = 1024            // unanswered commands per connection
+	readBufferSize      = 256 << 10       // bytes per read
 )
 
-// conn is one connection of the generator; fd is -1 once it has failed.
+// conn is a connection of the generator. fd is -1 once it has failed.
 type conn struct {
 	fd         int
-	tls        *tlsConn    // nil: in the clear
-	nextStep   int         // step of the next request
-	replyPos   replyCursor // where its replies are
-	startTimes []int64     // ring of the moments that unanswered commands count from
-	head       uint32      // of the oldest in asked
-	tail       uint32      // behind the newest
-	unsent     []byte      // what the socket has not taken
+	tls        *tlsConn    // nil for plaintext
+	nextStep   int         // script step of the next request
+	replyPos   replyCursor // position in the reply stream
+	startTimes []int64     // ring buffer with the start time of each unanswered command
+	head       uint32      // index of the oldest entry in startTimes
+	tail       uint32      // index after the newest entry
+	unsent     []byte      // request bytes not yet written
 }
 
 func (c *conn) inFlight() int { return int(c.tail - c.head) }
 
-// generator is a single-threaded load generator: one epoll instance, one read
-// buffer, no allocation while it measures but those of crypto/tls. One goroutine
-// owns it.
+// generator is a single-threaded load generator with one epoll instance and one read buffer. Apart
+// from crypto/tls, it does not allocate while measuring. It is not safe for concurrent use.
 type generator struct {
 	script       *script
 	pipeline     int
-	meanInterval float64 // mean nanoseconds between two commands of an open loop; 0: closed loop
-	shortLived   bool    // each batch has a connection of its own, to at
+	meanInterval float64 // nanoseconds between commands in an open loop; 0 means closed loop
+	shortLived   bool    // each batch uses a new connection
 	target       dialTarget
 
 	epoll      int
 	events     []unix.EpollEvent
 	buf        []byte
-	tlsBuf     []byte // what is received in TLS
+	tlsBuf     []byte // read buffer for TLS records
 	conns      []conn
 	liveConns  int
 	startedAt  time.Time
 	random     *rand.Rand
-	nextSendAt int64 // when the next command of an open loop has to leave
-	nextConn   int   // which connection takes it
-	stopped    bool  // ask nothing more
+	nextSendAt int64 // open loop: when the next command is scheduled
+	nextConn   int   // open loop: the connection that sends it
+	stopped    bool  // send no more requests
 
 	latency    histogram
 	answered   int64
 	errors     int64
-	firstError string // the first error
+	firstError string
 }
 
-// loadResult is what one run measured.
+// loadResult is the result of one run.
 type loadResult struct {
-	commands      int64 // answered rightly within the window
-	totalCommands int64 // those, and those of measure before and after it
-	errors        int64 // wrong replies, lost connections, commands never answered
+	commands      int64 // correct replies within the window
+	totalCommands int64 // correct replies during all of measure, including settling and draining
+	errors        int64 // wrong replies, lost connections and unanswered commands
 	firstError    string
 	usage         cpuUsage
-	mallocs       float64 // of a holdfast, for all that were served; beyond mallocsTolerance
+	mallocs       float64 // holdfast's allocations for totalCommands, minus mallocsTolerance
 
 	p50, p99, p999, max time.Duration
 }
 
-// newGenerator opens all connections of a class. The caller closes the generator.
+// newGenerator opens all connections of a class. The caller must close the generator.
 func newGenerator(target dialTarget, c class) (*generator, error) {
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
@@ -113,7 +112,7 @@ func newGenerator(target dialTarget, c class) (*generator, error) {
 	return g, nil
 }
 
-// connect connects; the first reply is that to the next request.
+// connect opens the connection at index and resets its reply cursor.
 func (g *generator) connect(index int) (err error) {
 	c := &g.conns[index]
 	c.replyPos = replyCursor{step: c.nextStep}
@@ -147,17 +146,17 @@ func (g *generator) close() {
 	unix.Close(g.epoll)
 }
 
-// now is the generator's clock in nanoseconds.
+// now returns the nanoseconds since the generator was created.
 func (g *generator) now() int64 { return int64(time.Since(g.startedAt)) }
 
-// warmUp sets everything going and loads the endpoint for a while.
+// warmUp starts the load and runs it for d.
 func (g *generator) warmUp(ctx context.Context, d time.Duration) error {
 	g.startLoad()
 	return g.runFor(ctx, d)
 }
 
-// measure goes on for settle, then for window, and returns what happened in the
-// window. Faults count from the very first command to the last answer.
+// measure keeps the load running for settleTime and then for window, and returns the results for
+// the window. Errors are counted over the generator's whole lifetime.
 func (g *generator) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error) {
 	var o loadResult
 	served := g.answered
@@ -186,7 +185,8 @@ func (g *generator) measure(ctx context.Context, m *cpuMeter, settleTime, window
 	return o, nil
 }
 
-// startLoad starts every connection of a closed loop, or the clock of an open one.
+// startLoad sends the first batch on every connection (closed loop) or starts the schedule (open
+// loop).
 func (g *generator) startLoad() {
 	g.nextSendAt = g.now()
 	if g.meanInterval > 0 {
@@ -197,7 +197,7 @@ func (g *generator) startLoad() {
 	}
 }
 
-// runFor runs rounds for a while. It ends early when no connection is left.
+// runFor runs the event loop for d, or until all connections have failed.
 func (g *generator) runFor(ctx context.Context, d time.Duration) error {
 	deadline := g.now() + int64(d)
 	for g.liveConns > 0 {
@@ -220,8 +220,8 @@ func (g *generator) runFor(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// drain waits for the answers that are still out, so that a run that ends does
-// not weigh on the next, and counts those that never come.
+// drain waits for outstanding replies so that they do not affect the next run. Replies that never
+// arrive count as errors.
 func (g *generator) drain(ctx context.Context) {
 	g.stopped = true
 	for deadline := g.now() + int64(drainTimeout); g.now() < deadline && ctx.Err() == nil; {
@@ -238,12 +238,12 @@ func (g *generator) drain(ctx context.Context) {
 	}
 	for i := range g.conns {
 		if g.conns[i].inFlight() > 0 {
-			g.failConn(i, fmt.Sprintf("no answer within %v", drainTimeout))
+			g.failConn(i, fmt.Sprintf("no reply within %v", drainTimeout))
 		}
 	}
 }
 
-// pollOnce waits for ready connections, at most for 100 ms, and serves each once.
+// pollOnce waits up to timeout, but at most 100 ms, and serves each ready connection once.
 func (g *generator) pollOnce(timeout time.Duration) error {
 	n, errno := epollWait(g.epoll, g.events, min(timeout, 100*time.Millisecond))
 	if errno == unix.EINTR {
@@ -264,14 +264,14 @@ func (g *generator) pollOnce(timeout time.Duration) error {
 	return nil
 }
 
-// sendScheduled sends what an open loop owes: arrivals are a Poisson process over all
-// connections in turn, and a command counts from when it was due, so neither a
-// slow endpoint nor a late generator hides waiting.
+// sendScheduled sends the open-loop commands that are due. Arrivals are a Poisson process,
+// distributed round-robin over the connections. Latency is measured from the scheduled time, so
+// neither a slow endpoint nor a late generator can hide a delay.
 func (g *generator) sendScheduled(now int64) {
 	for g.nextSendAt <= now {
 		if c := &g.conns[g.nextConn]; c.fd >= 0 {
 			if c.inFlight() == len(c.startTimes) || len(c.unsent) > 0 {
-				g.failConn(g.nextConn, fmt.Sprintf("takes no more, with %d commands unanswered", c.inFlight()))
+				g.failConn(g.nextConn, fmt.Sprintf("connection is backed up with %d commands unanswered", c.inFlight()))
 			} else {
 				g.sendBatch(g.nextConn, 1, g.nextSendAt)
 			}
@@ -283,7 +283,7 @@ func (g *generator) sendScheduled(now int64) {
 	}
 }
 
-// sendBatch sends a batch of n requests, which count from a moment.
+// sendBatch sends n requests whose latency is measured from the given time.
 func (g *generator) sendBatch(index, n int, from int64) {
 	c := &g.conns[index]
 	mask := uint32(len(c.startTimes) - 1)
@@ -299,7 +299,8 @@ func (g *generator) sendBatch(index, n int, from int64) {
 	g.flush(index, false)
 }
 
-// flush writes what the socket takes. waiting: epoll watches for room already.
+// flush writes as much as the socket accepts. watchingWrite says whether EPOLLOUT is already
+// registered.
 func (g *generator) flush(index int, watchingWrite bool) {
 	c := &g.conns[index]
 	if c.fd < 0 {
@@ -326,8 +327,8 @@ func (g *generator) flush(index int, watchingWrite bool) {
 	}
 }
 
-// receive reads once, counts the replies, and in a closed loop asks anew when
-// the batch is complete.
+// receive reads once and counts the replies. In a closed loop it sends the next batch when the
+// current one is complete.
 func (g *generator) receive(index int) {
 	c := &g.conns[index]
 	if c.fd < 0 {
@@ -349,7 +350,7 @@ func (g *generator) receive(index int) {
 	}
 	g.answered += int64(done)
 	if !ok {
-		g.failConn(index, "wrong reply, in "+excerpt(g.buf[:n]))
+		g.failConn(index, "wrong reply: "+excerpt(g.buf[:n]))
 		return
 	}
 	if c.inFlight() > 0 || g.meanInterval > 0 || g.stopped {
@@ -362,11 +363,11 @@ func (g *generator) receive(index int) {
 			return
 		}
 	}
-	g.sendBatch(index, g.pipeline, now) // so the latency of a short one has its connecting in it
+	g.sendBatch(index, g.pipeline, now) // for short-lived connections, the latency includes connecting
 }
 
-// readPlaintext reads once and puts what came into g.buf, in the clear; why is what failed.
-// It may be nothing: half a record of TLS has no content yet.
+// readPlaintext reads once into g.buf, decrypting if necessary. A non-empty reason describes a
+// failure. n can be 0 without a failure, for example after a partial TLS record.
 func (g *generator) readPlaintext(c *conn) (n int, reason string) {
 	dst := g.buf
 	if c.tls != nil {
@@ -395,8 +396,8 @@ func (g *generator) readPlaintext(c *conn) (n int, reason string) {
 
 const closedByEndpoint = "closed by the endpoint"
 
-// failConn gives a connection up: behind a wrong reply nothing can be believed.
-// Each command it still owes an answer to is an error, and at least one.
+// failConn closes a connection, since nothing after a wrong reply can be trusted. Each unanswered
+// command counts as an error, with a minimum of one.
 func (g *generator) failConn(index int, reason string) {
 	c := &g.conns[index]
 	g.errors += int64(max(c.inFlight(), 1))

@@ -19,8 +19,8 @@ import (
 	"holdfast/internal/suite"
 )
 
-// startFakeServer serves the test's connections: it reads a class' requests, which are all
-// of one length, and lets a function write what comes back.
+// startFakeServer starts a server that reads the requests of a class, which all have the same
+// length, and calls reply for each.
 func startFakeServer(t *testing.T, c class, reply func(w io.Writer, request []byte) error) dialTarget {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -37,7 +37,7 @@ func startFakeServer(t *testing.T, c class, reply func(w io.Writer, request []by
 	return target
 }
 
-// acceptLoop ends with the listener.
+// acceptLoop runs until the listener is closed.
 func acceptLoop(l net.Listener, requestLen int, reply func(w io.Writer, request []byte) error) {
 	for {
 		conn, err := l.Accept()
@@ -48,7 +48,7 @@ func acceptLoop(l net.Listener, requestLen int, reply func(w io.Writer, request 
 	}
 }
 
-// serveConn ends when the client closes or reply fails.
+// serveConn runs until the client disconnects or reply fails.
 func serveConn(conn net.Conn, requestLen int, reply func(w io.Writer, request []byte) error) {
 	defer conn.Close()
 	in, out := bufio.NewReader(conn), bufio.NewWriter(conn)
@@ -67,7 +67,7 @@ func serveConn(conn net.Conn, requestLen int, reply func(w io.Writer, request []
 	}
 }
 
-// correctReplies answers every GET as Redis would.
+// correctReplies returns a handler that replies as Redis would.
 func correctReplies(c class) func(io.Writer, []byte) error {
 	known := map[string][]byte{}
 	for key := range keyCount(c.valueSize) {
@@ -96,8 +96,8 @@ func measureFakeServer(t *testing.T, c class, reply func(io.Writer, []byte) erro
 	})
 }
 
-// measureUntilProgress measures in ever longer windows, at first in that of the length given, until one is long
-// enough for a command on a machine that is busy with other things.
+// measureUntilProgress doubles the window until a run sees a reply or an error. On a busy machine
+// the initial window can be too short for either.
 func measureUntilProgress(t *testing.T, window time.Duration, measure func(time.Duration) (loadResult, error)) loadResult {
 	t.Helper()
 	for ; ; window *= 2 {
@@ -115,14 +115,14 @@ func TestGeneratorCountsCorrectReplies(t *testing.T) {
 	for _, c := range []class{
 		getClass("", "", 64, 1, 1), getClass("", "", 64, 20, 16), getClass("", "", 64<<10, 5, 1), getClass("", "", 1<<20, 2, 3),
 		{command: "SET", valueSize: 64, conns: 3, pipeline: 1},
-		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4}, // more than a socket takes at once
+		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4}, // larger than the socket buffer
 		{command: "GET", valueSize: 64, conns: 7, pipeline: 1, rate: 2000},
 		{command: "GET", valueSize: 64, conns: 20, pipeline: 16, tls: true}, {command: "GET", valueSize: 1 << 20, conns: 2, pipeline: 3, tls: true},
 		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4, tls: true}, {command: "GET", valueSize: 64, conns: 7, pipeline: 1, rate: 2000, tls: true},
 	} {
 		o := measureFakeServer(t, c, correctReplies(c))
 		if o.errors != 0 || o.commands == 0 || o.totalCommands < o.commands {
-			t.Errorf("%+v: %d commands of %d served, %d errors: %s", c, o.commands, o.totalCommands, o.errors, o.firstError)
+			t.Errorf("%+v: %d commands in the window, %d in total, %d errors: %s", c, o.commands, o.totalCommands, o.errors, o.firstError)
 		}
 		if o.p50 <= 0 || o.p99 < o.p50 || o.max < o.p99 || o.usage.wall < 50*time.Millisecond {
 			t.Errorf("%+v: p50 %v, p99 %v, max %v in %v", c, o.p50, o.p99, o.max, o.usage.wall)
@@ -149,7 +149,7 @@ func TestGeneratorReportsErrors(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, TLS %v", c.name, load.tls), func(t *testing.T) {
 				o := measureFakeServer(t, load, c.reply)
 				if o.commands != 0 || o.errors < 4 || !strings.Contains(o.firstError, c.want) {
-					t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.firstError)
+					t.Errorf("%d commands, %d errors, first error %q", o.commands, o.errors, o.firstError)
 				}
 			})
 		}
@@ -158,11 +158,11 @@ func TestGeneratorReportsErrors(t *testing.T) {
 
 func TestGeneratorCountsUnansweredCommands(t *testing.T) {
 	if testing.Short() {
-		t.Skip("waits for the answers' time limit")
+		t.Skip("waits for drainTimeout")
 	}
 	o := measureFakeServer(t, getClass("", "", 64, 3, 2), func(io.Writer, []byte) error { return nil })
-	if o.commands != 0 || o.errors != 6 || !strings.Contains(o.firstError, "no answer within") {
-		t.Errorf("%d commands, %d errors, fault %q", o.commands, o.errors, o.firstError)
+	if o.commands != 0 || o.errors != 6 || !strings.Contains(o.firstError, "no reply within") {
+		t.Errorf("%d commands, %d errors, first error %q", o.commands, o.errors, o.firstError)
 	}
 }
 
@@ -176,10 +176,10 @@ func TestGeneratorStopsOnContextCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := g.warmUp(ctx, time.Hour); err != context.Canceled {
-		t.Errorf("warm: %v", err)
+		t.Errorf("warmUp = %v, want context.Canceled", err)
 	}
 	if _, err := g.measure(ctx, &cpuMeter{redisPID: os.Getpid()}, time.Hour, time.Hour); err != context.Canceled {
-		t.Errorf("measure: %v", err)
+		t.Errorf("measure = %v, want context.Canceled", err)
 	}
 }
 
@@ -207,14 +207,14 @@ func TestOpenIdleReportsRefusedConnections(t *testing.T) {
 	}
 }
 
-// TestInstalledEndpoints starts the real things, as far as they are installed.
+// TestInstalledEndpoints runs against a real Redis and every proxy that is installed.
 func TestInstalledEndpoints(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		if os.Getenv("CI") == "true" {
-			t.Fatal(err) // what CI skips nobody tests
+			t.Fatal(err) // CI must not skip this test
 		}
 		t.Skip(err)
 	}
@@ -248,7 +248,7 @@ func TestInstalledEndpoints(t *testing.T) {
 		})
 	}
 	if i := len(r.running); i != 2 {
-		t.Errorf("%d processes run, want Redis and Sentinel", i)
+		t.Errorf("%d processes are running, want only Redis and Sentinel", i)
 	}
 }
 
@@ -270,7 +270,7 @@ func testEndpoint(t *testing.T, r *testbed, e endpoint, selected []class) {
 			t.Errorf("%s, %+v: %+v", e.name, c, o)
 		}
 		if throughRedis := !e.constantReply; throughRedis && o.usage.redis <= 0 {
-			t.Errorf("%s: Redis did nothing", e.name)
+			t.Errorf("%s: Redis used no CPU time", e.name)
 		}
 	}
 	idle := idleClass("", 200)

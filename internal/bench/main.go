@@ -1,24 +1,21 @@
 //go:build linux
 
-// Command bench compares holdfast with other ways to one Redis: directly,
-// through HAProxy and through twemproxy; and with a floor, the least that a loop
-// of its kind can cost. It starts a throwaway Redis, a Sentinel and all proxies
-// on the loopback, loads them in turn, prints one table per class of load as it
-// finishes, and at the end what the project wants of itself beside what it reached.
+// Command bench compares holdfast with a direct connection to Redis, HAProxy, twemproxy and a
+// baseline server called "floor" (see floorServer). It starts a temporary Redis, a Sentinel and all
+// proxies on the loopback interface and loads each in turn. It prints one table per workload class,
+// and finally compares the results with the project's performance targets.
 //
-// What makes the figures believable:
-//   - All endpoints stand before the same Redis and are measured in turn within
-//     every round; a ratio is taken within a round and the tables show medians.
-//   - CPU time is the kernel's own count of nanoseconds (cpuTime), read at both
-//     ends of the window in which the commands are counted.
-//   - The load generator is this process: a single thread on epoll that does
-//     nothing else in the window. What it costs, and how much of its core it
-//     used, stands beside what the others cost; where it was near full, a note
-//     says so.
-//   - Every reply is checked against the one that had to come; a run with
-//     errors is shown as such, counts for no target and makes the exit code 1.
-//   - Foreign load, of processes that are not ours, is shown for every figure,
-//     and a target of throughput or latency counts only while there is little.
+// Method:
+//   - All proxies use the same Redis and are measured in turn within each round. Ratios are
+//     computed within a round, and the tables show medians.
+//   - CPU time comes from the kernel's per-process clocks (see cpuTime), read at both ends of the
+//     window in which commands are counted.
+//   - The load generator is this process: one epoll thread that does nothing else during the
+//     window. Its CPU usage is reported too, with a note if it was close to saturating its core.
+//   - Every reply is checked against the expected one. A run with errors is reported, is ignored
+//     for targets, and sets the exit code to 1.
+//   - Foreign load, the CPU usage of processes outside the benchmark, is always reported.
+//     Throughput and latency targets only use runs in which it was low.
 package main
 
 import (
@@ -39,7 +36,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The load generator keeps one thread.
+// The load generator stays on one thread.
 func init() { runtime.LockOSThread() }
 
 func main() {
@@ -63,33 +60,33 @@ func main() {
 	}
 }
 
-// options is the command line.
+// options holds the parsed command line.
 type options struct {
-	server    string // redis-server
+	server    string // redis-server binary
 	window    time.Duration
 	rounds    int
 	classes   []class
 	endpoints []endpoint
-	skipped   []string // endpoints that are left out, and why
+	skipped   []string // a message for each endpoint that is not installed
 	jsonPath  string
-	reload    bool   // measure what a reload costs, and nothing else
-	floorPort string // port; not empty: be that server
+	reload    bool   // only measure the cost of a reload
+	floorPort string // if set, run as the floor server on this port
 }
 
 func parseFlags(args []string) (options, error) {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
-	binary := f.String("holdfast", "bin/holdfast", "the holdfast `program`")
-	beforeBinary := f.String("before", "", "another holdfast `program`, to compare with in every class as the endpoint "+epBefore)
-	f.StringVar(&o.server, "redis", "redis-server", "the redis-server `program`; Sentinel is the same")
-	f.DurationVar(&o.window, "duration", time.Second, "how long to measure one endpoint in one round, after a quarter of it to warm up")
-	f.IntVar(&o.rounds, "rounds", 5, "how often all endpoints are measured; idle classes run once")
-	quick := f.Bool("quick", false, "1 round of 200 ms: shows that everything works, not how fast it is")
-	classList := f.String("classes", "", "comma `list`, of "+classNames())
-	endpointList := f.String("endpoints", "", "comma `list`, of "+endpointNames(allEndpoints("", "", "")))
-	f.BoolVar(&o.reload, "reload", false, "instead, what a reload costs 100, 1 000 and 10 000 clients")
-	f.StringVar(&o.jsonPath, "json", "", "write the figures of every run to this `file`, anew after each class")
-	f.StringVar(&o.floorPort, "floor", "", "measure nothing, answer a constant on this `port`: this is how the endpoint floor runs")
+	binary := f.String("holdfast", "bin/holdfast", "the holdfast `binary`")
+	beforeBinary := f.String("before", "", "a second holdfast `binary`, measured in every class as the endpoint "+epBefore)
+	f.StringVar(&o.server, "redis", "redis-server", "the redis-server `binary`, also used for Sentinel")
+	f.DurationVar(&o.window, "duration", time.Second, "measurement window per endpoint and round; warm-up takes another quarter of it")
+	f.IntVar(&o.rounds, "rounds", 5, "number of times each endpoint is measured; idle classes run once")
+	quick := f.Bool("quick", false, "run one round of 200 ms, as a smoke test")
+	classList := f.String("classes", "", "comma-separated `list` of workload classes: "+classNames())
+	endpointList := f.String("endpoints", "", "comma-separated `list` of endpoints: "+endpointNames(allEndpoints("", "", "")))
+	f.BoolVar(&o.reload, "reload", false, "measure only the cost of a reload, with 100, 1 000 and 10 000 clients")
+	f.StringVar(&o.jsonPath, "json", "", "write the results of all runs to this `file`, updated after each class")
+	f.StringVar(&o.floorPort, "floor", "", "run as the baseline server for the floor endpoint on this `port`, instead of measuring")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -100,7 +97,7 @@ func parseFlags(args []string) (options, error) {
 		o.window, o.rounds = 200*time.Millisecond, 1
 	}
 	if o.window < 10*time.Millisecond || o.rounds < 1 {
-		return o, errors.New("-duration is at least 10ms and -rounds at least 1")
+		return o, errors.New("-duration must be at least 10ms and -rounds at least 1")
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -113,8 +110,7 @@ func parseFlags(args []string) (options, error) {
 	return o, err
 }
 
-// estimatedDuration is about how long everything takes, opening and settling of
-// connections included.
+// estimatedDuration estimates the total run time, including opening connections and settling.
 func (o options) estimatedDuration() time.Duration {
 	var sum time.Duration
 	for _, c := range o.classes {
@@ -131,7 +127,7 @@ func (o options) estimatedDuration() time.Duration {
 	return sum
 }
 
-// runBench runs everything that was chosen and ends what it started.
+// runBench runs the selected benchmarks and stops every process that it started.
 func runBench(ctx context.Context, o options) error {
 	if o.floorPort != "" {
 		return serveFloor(o.floorPort)
@@ -174,15 +170,15 @@ func runBench(ctx context.Context, o options) error {
 		return err
 	}
 	if n := rep.errorCount(); n > 0 {
-		return fmt.Errorf("%d errors: the figures of those runs are not to be believed", n)
+		return fmt.Errorf("%d errors: the results of the affected runs are unreliable", n)
 	}
 	return nil
 }
 
-// tuneProcess raises the limit of descriptors, which our processes inherit: a
-// pass-through proxy needs two per client.
+// tuneProcess minimizes timer slack and raises the descriptor limit. Child processes inherit the
+// limit; a pass-through proxy needs two descriptors per client.
 func tuneProcess() error {
-	// An open loop sleeps for microseconds; by default the kernel adds up to 50.
+	// An open loop sleeps for microseconds, and the default timer slack adds up to 50 µs.
 	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("timer slack: %w", err)
 	}
@@ -192,7 +188,7 @@ func tuneProcess() error {
 		return fmt.Errorf("descriptor limit: %w", err)
 	}
 	raised := unix.Rlimit{Cur: wanted, Max: max(wanted, limit.Max)}
-	if unix.Setrlimit(unix.RLIMIT_NOFILE, &raised) == nil { // above the hard limit: for the privileged only
+	if unix.Setrlimit(unix.RLIMIT_NOFILE, &raised) == nil { // raising the hard limit needs privileges
 		return nil
 	}
 	limit.Cur = min(wanted, limit.Max)
@@ -202,8 +198,7 @@ func tuneProcess() error {
 	return nil
 }
 
-// startEndpoints runs all endpoints that a class is for side by side, and has each show
-// that it gives the right answers.
+// startEndpoints starts every endpoint that supports a selected class, and verifies its replies.
 func startEndpoints(ctx context.Context, r *testbed, o options) ([]*instance, error) {
 	var all []*instance
 	for _, e := range o.endpoints {
@@ -222,8 +217,8 @@ func startEndpoints(ctx context.Context, r *testbed, o options) ([]*instance, er
 	return all, nil
 }
 
-// measureClass runs all rounds of one class. Every round begins with another
-// endpoint, so that none always follows the same neighbour.
+// measureClass runs all rounds of a class. Each round starts with a different endpoint, to reduce
+// the effect of ordering.
 func (r *report) measureClass(ctx context.Context, bed *testbed, c class, rounds int, window time.Duration, instances []*instance) error {
 	if c.idleConns > 0 {
 		rounds = 1
@@ -273,7 +268,7 @@ func newReport(o options) *report {
 	return rep
 }
 
-// versionOf is the first line that a program says of itself.
+// versionOf runs a program and returns the first line of its output.
 func versionOf(program string, args ...string) string {
 	out, err := exec.Command(program, args...).CombinedOutput()
 	line, _, _ := strings.Cut(string(out), "\n")
@@ -283,12 +278,12 @@ func versionOf(program string, args ...string) string {
 	return line
 }
 
-// writeHeader says what the tables cannot.
+// writeHeader prints the environment, the settings and a legend for the tables.
 func (r *report) writeHeader(w io.Writer, o options) {
-	fmt.Fprintf(w, "%s, Linux %s, %d cores; rounds of %v s: %d, medians; ratios are taken within a round. About %v.\n",
+	fmt.Fprintf(w, "%s, Linux %s, %d cores; window %v s, %d rounds. Values are medians; ratios are computed within a round. Estimated run time: %v.\n",
 		r.When.Format(time.DateTime), r.Kernel, r.Cores, r.Window, r.Rounds, o.estimatedDuration().Round(time.Second))
-	fmt.Fprintf(w, "CPU time: the processes' CPU clocks, in the window of the measured commands.\n"+
-		"cores: used in that window; generator near 1: it is the limit; foreign: by processes that are not ours.\n")
+	fmt.Fprintf(w, "CPU time: from each process's CPU clock during the measurement window.\n"+
+		"cores: CPU usage in that window. A generator near 1 is the bottleneck. foreign: processes outside the benchmark.\n")
 	fmt.Fprintf(w, "redis: %s\n", r.Versions["redis"])
 	for _, e := range o.endpoints {
 		if v, ok := r.Versions[e.name]; ok {

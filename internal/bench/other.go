@@ -1,7 +1,7 @@
 //go:build !linux
 
-// Command bench compares ways to one Redis; it needs Linux (epoll, /proc and
-// the CPU clocks of other processes).
+// Command bench compares holdfast with other Redis proxies. It requires Linux, for epoll, /proc and
+// the CPU clocks of other processes.
 package main
 
 import (

@@ -13,14 +13,14 @@ import (
 	launch "holdfast/internal/rig"
 )
 
-// workload is what asks an endpoint.
+// workload sends requests to an endpoint and measures the results.
 type workload interface {
 	warmUp(ctx context.Context, d time.Duration) error
 	measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error)
 	close()
 }
 
-// newWorkload opens the connections of a class. The caller closes it.
+// newWorkload opens the connections of a class. The caller must close the workload.
 func newWorkload(target dialTarget, c class) (workload, error) {
 	if c.useGoRedis {
 		return newGoRedisWorkload(target, c), nil
@@ -28,20 +28,19 @@ func newWorkload(target dialTarget, c class) (workload, error) {
 	return newGenerator(target, c)
 }
 
-// goRedisWorkload is what applications are made of: goroutines that share one client of a
-// library, with every option as it comes. It checks each value in full, and its CPU
-// stands where the generator's does.
+// goRedisWorkload imitates a typical application: goroutines share one go-redis client with default
+// options. It checks every value in full. Its CPU time is reported as the generator's.
 type goRedisWorkload struct {
 	client  *redis.Client
 	class   class
 	stop    chan struct{}
 	workers sync.WaitGroup
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	latency    histogram
 	answered   int64
 	errors     int64
-	firstError string // the first error
+	firstError string
 }
 
 func newGoRedisWorkload(target dialTarget, c class) *goRedisWorkload {
@@ -55,7 +54,7 @@ func (p *goRedisWorkload) warmUp(ctx context.Context, d time.Duration) error {
 	return launch.Sleep(ctx, d)
 }
 
-// runWorker asks for one key after the other until the program ends.
+// runWorker reads one key after another until the workload is stopped.
 func (p *goRedisWorkload) runWorker(ctx context.Context, key int) {
 	for ; ; key++ {
 		select {
@@ -68,7 +67,7 @@ func (p *goRedisWorkload) runWorker(ctx context.Context, key int) {
 		value, err := p.client.Get(ctx, keyName(p.class.valueSize, k)).Result()
 		elapsed := time.Since(start)
 		if err == nil && value != string(valueOf(p.class.valueSize, k)) {
-			err = fmt.Errorf("wrong reply, in %.40q", value)
+			err = fmt.Errorf("wrong reply: %.40q", value)
 		}
 		p.record(elapsed, err)
 	}
@@ -88,7 +87,7 @@ func (p *goRedisWorkload) record(elapsed time.Duration, err error) {
 	}
 }
 
-// takeCounts returns what was answered since it was called last, with its latencies.
+// takeCounts returns and resets the latencies and the number of replies.
 func (p *goRedisWorkload) takeCounts() (histogram, int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -124,7 +123,7 @@ func (p *goRedisWorkload) measure(ctx context.Context, m *cpuMeter, settleTime, 
 	return o, nil
 }
 
-// stopWorkers waits for the answers that are still out.
+// stopWorkers stops the workers and waits for their outstanding replies.
 func (p *goRedisWorkload) stopWorkers() {
 	select {
 	case <-p.stop:

@@ -15,15 +15,15 @@ import (
 	"time"
 )
 
-// What a reload costs clients that are connected and ask now and then: holdfast's, which
-// takes them along; HAProxy's, which leaves them with the old process and its old
-// configuration; and a restart, after which they connect anew.
+// This file measures how a configuration change affects connected clients under light load. A
+// holdfast reload hands them over to the new process. A HAProxy reload leaves them on the old
+// process, with the old configuration. After a restart they have to reconnect.
 
-// reloadMethod is one way to a new configuration.
+// reloadMethod is a way to apply a new configuration.
 type reloadMethod struct {
 	name     string
-	endpoint string // the endpoint
-	// reload returns when the new process serves, and with holdfast has the clients.
+	endpoint string
+	// reload returns when the new process is serving and, for holdfast, has taken over the clients.
 	reload      func(ctx context.Context, r *testbed, i *instance, clients int) (newPID int, err error)
 	disconnects bool
 	tls         bool
@@ -36,24 +36,25 @@ var reloadMethods = []reloadMethod{
 	{name: "holdfast, restart", endpoint: epShared, reload: restart, disconnects: true},
 }
 
-// reloadResult is what one cost. tail is the 99.9th percentile of the commands' latency until half a
-// window after it, usual that of a window before.
+// reloadResult is the cost of one reload. p999 is the 99.9th percentile of latency from the start
+// of the reload until half a window after its end. p999Before covers the window before the reload.
 type reloadResult struct {
 	elapsed, maxLatency, p999, p999Before, cpu time.Duration
 	disconnected                               int
 }
 
-// reloadRate is how many commands all clients together send in a second.
+// reloadRate is the total number of commands per second from all clients.
 const reloadRate = 2000
 
-// maxTLSClients bounds the clients with TLS: their handshakes would take longer than all the rest.
+// maxTLSClients limits the number of TLS clients, whose handshakes would otherwise dominate the run
+// time.
 const maxTLSClients = 1000
 
-// measureReloads prints a table of all ways and numbers of clients.
+// measureReloads prints a table with a row for each reload method and client count.
 func measureReloads(ctx context.Context, r *testbed, o options, out io.Writer) error {
-	t := table{title: fmt.Sprintf("A new configuration, with clients that send %d commands a second together", reloadRate),
-		header: []string{"clients", "way", "time ms", "longest wait ms", "p99.9 ms", "p99.9 before", "CPU ms", "clients cut"},
-		notes:  []string{"CPU: of the old and the new process until it is over, less what the commands cost.", "After a restart the longest wait is that of the last client to be answered again."}}
+	t := table{title: fmt.Sprintf("Configuration change while clients send a total of %d commands per second", reloadRate),
+		header: []string{"clients", "method", "time ms", "longest wait ms", "p99.9 ms", "p99.9 before", "CPU ms", "disconnected"},
+		notes:  []string{"CPU: used by the old and the new process during the change, minus the normal cost of the commands.", "For a restart, the longest wait is the time until the last client gets a reply again."}}
 	for _, clients := range []int{100, 1000, 10_000} {
 		for _, method := range reloadMethods {
 			index := slices.IndexFunc(o.endpoints, func(e endpoint) bool { return e.name == method.endpoint })
@@ -84,7 +85,7 @@ func measureReloads(ctx context.Context, r *testbed, o options, out io.Writer) e
 	return t.write(out)
 }
 
-// measureReload measures one, on an endpoint of its own. The load goes on meanwhile.
+// measureReload measures one reload of a new instance under continuous load.
 func (r *testbed) measureReload(ctx context.Context, e endpoint, method reloadMethod, clients int, window time.Duration) (a reloadResult, err error) {
 	i, err := r.startEndpoint(ctx, e)
 	if err != nil {
@@ -127,7 +128,7 @@ func (r *testbed) measureReload(ctx context.Context, e endpoint, method reloadMe
 	newPID, err := method.reload(ctx, r, i, clients)
 	a.elapsed = time.Since(start)
 	if newPID > 0 {
-		defer syscall.Kill(newPID, syscall.SIGKILL) // it is no child, or one that the rig ends later
+		defer syscall.Kill(newPID, syscall.SIGKILL) // either not our child, or one that the testbed reaps later
 	}
 	if after, cpuErr := cpuTime(oldPID); cpuErr == nil {
 		a.cpu = after - before
@@ -152,7 +153,7 @@ func (r *testbed) measureReload(ctx context.Context, e endpoint, method reloadMe
 
 var successorPIDPattern = regexp.MustCompile(`"pid":(\d+),[^\n]*a successor serves`)
 
-// reloadHoldfast has holdfast start a successor, and waits until that has all clients.
+// reloadHoldfast sends SIGHUP and waits until the new process has taken over all clients.
 func reloadHoldfast(ctx context.Context, _ *testbed, i *instance, _ int) (newPID int, err error) {
 	if err := syscall.Kill(i.proc.Pid(), syscall.SIGHUP); err != nil {
 		return 0, err
@@ -164,7 +165,7 @@ func reloadHoldfast(ctx context.Context, _ *testbed, i *instance, _ int) (newPID
 	return newPID, err
 }
 
-// reloadHAProxy starts another HAProxy, which has the old one stop listening.
+// reloadHAProxy starts a second HAProxy, which tells the old one to stop listening.
 func reloadHAProxy(ctx context.Context, r *testbed, i *instance, _ int) (newPID int, err error) {
 	next, err := r.startProcess(append(i.proc.Args, "-sf", strconv.Itoa(i.proc.Pid())))
 	if err != nil {
@@ -173,8 +174,8 @@ func reloadHAProxy(ctx context.Context, r *testbed, i *instance, _ int) (newPID 
 	return next.Pid(), i.proc.AwaitLog(ctx, "stopped")
 }
 
-// restart ends the old process as a supervisor does, starts it again, and has all clients
-// come anew.
+// restart stops the old process as a supervisor would, starts a new one, and reconnects all
+// clients.
 func restart(ctx context.Context, r *testbed, i *instance, clients int) (newPID int, err error) {
 	if err := syscall.Kill(i.proc.Pid(), syscall.SIGTERM); err != nil {
 		return 0, err

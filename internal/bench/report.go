@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// runRecord is one endpoint under one class in one round, as it goes into the JSON
-// file. Times are microseconds, memory is KiB. A per-command figure of a run
-// without a single answer is 0 there.
+// runRecord is the result for one endpoint, class and round, as written to the JSON file. Latencies
+// and CPU times are in microseconds, memory is in KiB. Per-command values are 0 if no command was
+// answered.
 type runRecord struct {
 	Class          string      `json:"class"`
 	Endpoint       string      `json:"endpoint"`
@@ -35,7 +35,8 @@ type runRecord struct {
 	Idle           *idleRecord `json:"idle,omitempty"`
 }
 
-// idleRecord is what the idle connections of a run held; direct has no proxy.
+// idleRecord is the resource usage of a run's idle connections. The proxy fields are zero for a
+// direct connection.
 type idleRecord struct {
 	Connections  int     `json:"connections"`
 	Proxied      bool    `json:"proxied"`
@@ -44,8 +45,8 @@ type idleRecord struct {
 	RedisFds     float64 `json:"redis_fds_per_client"`
 	RSSBefore    int64   `json:"proxy_rss_before_kib"`
 	RSSAfter     int64   `json:"proxy_rss_after_kib"`
-	RSSLoaded    int64   `json:"proxy_rss_loaded_kib"` // after the busy clients beside them
-	IdleCores    float64 `json:"proxy_still_cores"`    // used while no client asked for anything
+	RSSLoaded    int64   `json:"proxy_rss_loaded_kib"` // after the active clients have also run
+	IdleCores    float64 `json:"proxy_still_cores"`    // while all connections were idle
 }
 
 func newRunRecord(c class, e endpoint, round int, o loadResult) runRecord {
@@ -90,7 +91,7 @@ func newIdleRecord(e endpoint, cost idleCost) *idleRecord {
 	return i
 }
 
-// report is everything that was measured.
+// report holds all results.
 type report struct {
 	When     time.Time         `json:"when"`
 	Kernel   string            `json:"kernel"`
@@ -109,7 +110,7 @@ func (r *report) save(path string) error {
 	return os.WriteFile(path, append(text, '\n'), 0o644)
 }
 
-// errorCount counts all runs' errors.
+// errorCount returns the total number of errors in all runs.
 func (r *report) errorCount() (n int64) {
 	for _, a := range r.Runs {
 		n += a.Errors

@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// oneSecondResult is a run of one second.
+// oneSecondResult returns the result of a run that lasted one second.
 func oneSecondResult(commands int64, proxy time.Duration) loadResult {
 	return loadResult{commands: commands, totalCommands: commands, mallocs: float64(commands) / 4, p50: 500 * time.Microsecond,
 		usage: cpuUsage{wall: time.Second, proxy: proxy, redis: 400 * time.Millisecond, generator: 250 * time.Millisecond}}
 }
 
-// tableCell is what stands in a class' table; of rows of one name the nth (from 0).
+// tableCell returns the endpoint's cell in the nth row (from 0) with the given name.
 func tableCell(t *testing.T, tab table, endpoint, name string, nth int) string {
 	t.Helper()
 	column := slices.Index(tab.header, endpoint)
@@ -43,7 +43,7 @@ func TestReportTakesRatiosWithinARound(t *testing.T) {
 	c := classes[1]
 	endpoints := []endpoint{{name: epDirect}, {name: epHAProxy1, binary: "x"}, {name: epShared, binary: "x", isHoldfast: true}}
 	var r report
-	// The machine is twice as slow in round 1, for all alike, and in round 2 holdfast has an error.
+	// In round 1 the machine is twice as slow for every endpoint. In round 2 holdfast has errors.
 	for round, slow := range []int64{1, 2, 1} {
 		used := time.Duration(slow) * time.Second / 2
 		r.Runs = append(r.Runs,
@@ -52,7 +52,7 @@ func TestReportTakesRatiosWithinARound(t *testing.T) {
 			newRunRecord(c, endpoints[2], round, oneSecondResult(80_000/slow, used)))
 	}
 	r.Runs[8].Errors, r.Runs[8].FirstError = 2, "closed"
-	unsupported := endpoint{name: "barred", skipRules: []func(class) string{
+	unsupported := endpoint{name: "unsupported", skipRules: []func(class) string{
 		func(class) string { return "no" }, func(class) string { return "" }, func(class) string { return "never" },
 	}}
 	tab := r.classTable(c, append(endpoints, endpoint{name: "absent"}, unsupported))
@@ -72,7 +72,7 @@ func TestReportTakesRatiosWithinARound(t *testing.T) {
 			t.Errorf("%s of %s = %q, want %q", want.row, want.endpoint, got, want.text)
 		}
 	}
-	if len(tab.header) != 4 || !slices.Equal(tab.notes, []string{epShared + ", round 2: closed", "barred is left out: no; never"}) || r.errorCount() != 2 {
+	if len(tab.header) != 4 || !slices.Equal(tab.notes, []string{epShared + ", round 2: closed", "unsupported skipped: no; never"}) || r.errorCount() != 2 {
 		t.Errorf("columns %q, notes %q, %d errors", tab.header, tab.notes, r.errorCount())
 	}
 }
@@ -102,7 +102,7 @@ func TestReportOfIdleConnections(t *testing.T) {
 		}
 	}
 	if got := tableCell(t, tab, epDirect, "proxy KiB/idle", 0); got != noValue {
-		t.Errorf("memory per client of no proxy = %q", got)
+		t.Errorf("memory per client without a proxy = %q, want no value", got)
 	}
 	path := filepath.Join(t.TempDir(), "raw.json")
 	if err := r.save(path); err != nil {
@@ -118,8 +118,8 @@ func TestReportOfIdleConnections(t *testing.T) {
 	}
 }
 
-// newTestReport has one run of each endpoint per element of its figures: commands per
-// second and cores of foreign load.
+// newTestReport builds a report with one run per endpoint and round. Each pair is commands per
+// second and foreign load in cores.
 func newTestReport(class string, figures map[string][][2]float64) *report {
 	r := &report{}
 	for name, rounds := range figures {
@@ -141,16 +141,16 @@ func TestEvaluateTarget(t *testing.T) {
 		reached, met      string
 	}{
 		{"met", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0}}, "0.90", "yes"},
-		{"the aim", rate, [][2]float64{{110, 0}}, [][2]float64{{100, 0}}, "1.10", "yes, and the aim"},
-		{"as printed", rate, [][2]float64{{79.6, 0}}, [][2]float64{{100, 0}}, "0.80", "yes"},
+		{"stretch goal", rate, [][2]float64{{110, 0}}, [][2]float64{{100, 0}}, "1.10", "yes, stretch goal too"},
+		{"rounded as printed", rate, [][2]float64{{79.6, 0}}, [][2]float64{{100, 0}}, "0.80", "yes"},
 		{"missed", rate, [][2]float64{{79, 0}}, [][2]float64{{100, 0}}, "0.79", "no"},
 		{"median", rate, [][2]float64{{10, 0}, {90, 0}, {95, 0}}, [][2]float64{{100, 0}, {100, 0}, {100, 0}}, "0.90 (0.10 to 0.95)", "yes"},
-		{"a loud round does not count", rate, [][2]float64{{10, 0.2}, {90, 0}}, [][2]float64{{100, 0}, {100, 0.19}}, "0.90", "yes"},
-		{"loud beside the other", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0.2}}, noValue, "not comparable"},
-		{"cost counts always", cost, [][2]float64{{50, 1}}, [][2]float64{{100, 1}}, "0.50", "yes"},
+		{"noisy round is ignored", rate, [][2]float64{{10, 0.2}, {90, 0}}, [][2]float64{{100, 0}, {100, 0.19}}, "0.90", "yes"},
+		{"noisy baseline", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0.2}}, noValue, "not comparable"},
+		{"CPU cost ignores noise", cost, [][2]float64{{50, 1}}, [][2]float64{{100, 1}}, "0.50", "yes"},
 		{"cost", cost, [][2]float64{{51, 0}}, [][2]float64{{100, 0}}, "0.51", "no"},
-		{"nothing there", cost, nil, [][2]float64{{100, 1}}, noValue, "not measured"},
-		{"nothing to compare with", cost, [][2]float64{{50, 1}}, nil, noValue, "not measured"},
+		{"no runs", cost, nil, [][2]float64{{100, 1}}, noValue, "not measured"},
+		{"no baseline runs", cost, [][2]float64{{50, 1}}, nil, noValue, "not measured"},
 	} {
 		r := newTestReport("c", map[string][][2]float64{"mine": c.subject, "its": c.baseline})
 		if reached, met := r.evaluate(c.g); reached != c.reached || met != c.met {
@@ -160,7 +160,7 @@ func TestEvaluateTarget(t *testing.T) {
 	r := newTestReport("c", map[string][][2]float64{"mine": {{50, 0}}, "its": {{100, 0}}})
 	r.Runs[0].Errors = 1
 	if _, met := r.evaluate(cost); met != "not measured" {
-		t.Errorf("a run with errors was believed: %q", met)
+		t.Errorf("result for a run with errors = %q, want not measured", met)
 	}
 }
 
@@ -176,12 +176,12 @@ func TestTargetsNameClassesAndEndpointsThatExist(t *testing.T) {
 			}
 		}
 		if roundToHundredths(g.limit) != g.limit || roundToHundredths(g.stretchGoal) != g.stretchGoal {
-			t.Errorf("%v: is not printed in full", g)
+			t.Errorf("%v: limit or stretch goal has more than two decimals", g)
 		}
 	}
 	tab := (&report{}).targetTable()
 	if len(tab.rows) != len(targets) || tab.rows[0][2] != "not measured" ||
-		tab.rows[0][0] != "holdfast-shared, c50: CPU per command <= 0.50 x haproxy-1t (aim 0.35)" {
+		tab.rows[0][0] != "holdfast-shared, c50: CPU per command <= 0.50 x haproxy-1t (stretch goal 0.35)" {
 		t.Errorf("%d rows, the first %q", len(tab.rows), tab.rows[0])
 	}
 }
@@ -195,23 +195,23 @@ func TestAllocationsAreNaNWithoutCommands(t *testing.T) {
 func TestSelectClassesAndEndpoints(t *testing.T) {
 	some, err := selectClasses("c50,idle15k")
 	if err != nil || len(some) != 2 || some[0].name != "c50" || some[1].idleConns != 15_000 {
-		t.Errorf("chooseClasses = %+v, %v", some, err)
+		t.Errorf("selectClasses = %+v, %v", some, err)
 	}
 	if all, err := selectClasses(""); err != nil || len(all) != len(classes) {
 		t.Errorf("%d classes by default, %v", len(all), err)
 	}
 	if _, err := selectClasses("c50,nothing"); err == nil || !strings.Contains(err.Error(), `"nothing"`) {
-		t.Errorf("a class that does not exist: %v", err)
+		t.Errorf("unknown class: err = %v", err)
 	}
 	table := allEndpoints("/nonexistent/holdfast", "", "/nonexistent/bench")
 	if _, _, err := selectEndpoints(table, "direct,holdfast-dedicated"); err == nil {
-		t.Error("a named endpoint without its program was accepted")
+		t.Error("an explicitly selected endpoint with a missing binary was accepted")
 	}
 	if _, _, err := selectEndpoints(table, "nothing"); err == nil {
-		t.Error("an endpoint that does not exist was accepted")
+		t.Error("an unknown endpoint was accepted")
 	}
 	selected, skipped, err := selectEndpoints(table, "")
 	if err != nil || len(selected) == 0 || selected[0].name != epDirect || !strings.Contains(strings.Join(skipped, "\n"), epDedicated) {
-		t.Errorf("chosen %v, left out %q, %v", endpointNames(selected), skipped, err)
+		t.Errorf("selected %v, skipped %q, err = %v", endpointNames(selected), skipped, err)
 	}
 }

@@ -20,19 +20,20 @@ import (
 
 type process = launch.Process
 
-// testbed is one Redis without persistence, one Sentinel that watches it, and the
-// endpoints in front of them. It knows every process that it started.
+// testbed is a Redis without persistence, a Sentinel that monitors it, and the endpoints in front
+// of them. It tracks every process that it starts.
 type testbed struct {
 	dir                     string // temporary, removed by close
 	redis                   *process
 	redisPort, sentinelPort int
-	redisTLSPort            int // 0: no class wants one
+	redisTLSPort            int // 0 if no class uses TLS
 	replicaPorts            []int
 	certs                   *certFiles
 	running                 []*process
 }
 
-// newTestbed returns when both answer and Redis holds the values of the classes.
+// newTestbed starts Redis and Sentinel, waits until both reply, and stores the data for the
+// selected classes.
 func newTestbed(ctx context.Context, server string, selected []class) (*testbed, error) {
 	dir, err := os.MkdirTemp("", "holdfast-bench-")
 	if err != nil {
@@ -60,7 +61,7 @@ func newTestbed(ctx context.Context, server string, selected []class) (*testbed,
 	return r, nil
 }
 
-// startRedis asks TLS of Redis only where it is wanted: not every build has it.
+// startRedis enables TLS only if a class needs it, because not every Redis build supports it.
 func (r *testbed) startRedis(ctx context.Context, server string, selected []class) error {
 	var err error
 	if r.redisPort, err = redistest.FreePort(); err != nil {
@@ -83,8 +84,8 @@ func (r *testbed) startRedis(ctx context.Context, server string, selected []clas
 	})
 }
 
-// startReplica returns when the replica follows: the Sentinel, which is started then, finds it
-// at its first look.
+// startReplica waits until the replica is in sync, so that the Sentinel, which starts afterwards,
+// discovers it immediately.
 func (r *testbed) startReplica(ctx context.Context, server string, i int) error {
 	port, err := redistest.FreePort()
 	if err != nil {
@@ -106,8 +107,8 @@ func (r *testbed) startReplica(ctx context.Context, server string, i int) error 
 	})
 }
 
-// startSentinel runs a Sentinel that is slow to call a saturated Redis down: no
-// failover is wanted here.
+// startSentinel uses a long down-after-milliseconds, so that a saturated Redis does not trigger a
+// failover.
 func (r *testbed) startSentinel(ctx context.Context, server string) error {
 	var err error
 	if r.sentinelPort, err = redistest.FreePort(); err != nil {
@@ -131,14 +132,14 @@ sentinel down-after-milliseconds %s 60000
 	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: r.sentinelPort}, time.Second, request, address) })
 }
 
-// seedData stores every value that a class asks for.
+// seedData stores every value that the selected classes read.
 func (r *testbed) seedData(selected []class) error {
 	fd, err := dial(r.redisPort, connTimeout)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	loaded := map[string]bool{} // by request
+	loaded := map[string]bool{} // keyed by request
 	for _, c := range selected {
 		for _, seed := range c.seedCommands() {
 			if loaded[string(seed[0])] {
@@ -164,7 +165,7 @@ func (r *testbed) startProcess(argv []string) (*process, error) {
 	return p, err
 }
 
-// stopEndpoint ends an endpoint; direct is ended with the rig.
+// stopEndpoint kills the instance's process, if it has one.
 func (r *testbed) stopEndpoint(i *instance) {
 	if i.proc == nil {
 		return
@@ -173,7 +174,7 @@ func (r *testbed) stopEndpoint(i *instance) {
 	r.running = slices.DeleteFunc(r.running, func(p *process) bool { return p == i.proc })
 }
 
-// close ends every process and removes the files.
+// close kills all processes and removes the temporary directory.
 func (r *testbed) close() {
 	for _, p := range slices.Backward(r.running) {
 		p.Kill()
@@ -181,8 +182,8 @@ func (r *testbed) close() {
 	os.RemoveAll(r.dir)
 }
 
-// meterFor reads the clocks of a run through i; everything else that runs in
-// the rig is ours too.
+// meterFor returns a meter for a run against i. The testbed's other processes do not count as
+// foreign load.
 func (r *testbed) meterFor(i *instance) *cpuMeter {
 	m := &cpuMeter{redisPID: r.redis.Pid()}
 	if i.proc != nil {

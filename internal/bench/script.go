@@ -11,41 +11,40 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// A reply is compared in full up to headLen bytes, which covers small values;
-// of a longer one the first headLen and the last tailLen bytes are compared
-// and the rest is only counted, or the comparison would cost what moving the
-// bytes costs.
+// Replies of up to headLen bytes, which includes small values, are compared in full. For longer
+// ones only the first headLen and last tailLen bytes are compared and the rest is counted, because
+// a full comparison would cost as much as the transfer.
 const (
 	headLen = 96
 	tailLen = 32
 )
 
-// script is what connections ask, step after step round and round, and what
-// must come back. It is read-only once made, so all connections share it.
+// script is a cyclic sequence of requests and their expected replies. It is immutable, so all
+// connections share it.
 type script struct {
 	steps    int
-	requests []byte // of step 0, 1, ... steps-1, 0, 1, ...: a batch is one piece of it
-	starts   []int  // where in requests each begins, and behind the last where that ends
+	requests []byte // steps 0, 1, ... steps-1, 0, 1, ..., so that any batch is a contiguous slice
+	starts   []int  // offset of each request, followed by the end offset of the last
 	replies  []expectedReply
 }
 
-// expectedReply is one known reply.
+// expectedReply is the size of a reply and the parts of it that are compared.
 type expectedReply struct {
 	head, tail []byte
 	size       int
 }
 
-// replyCursor is where a connection is in its stream of replies.
+// replyCursor is a connection's position in its reply stream.
 type replyCursor struct {
-	step int // whose reply comes next or has begun
-	off  int // bytes of it that have come
+	step int // step of the current or next reply
+	off  int // bytes of that reply received so far
 }
 
-// keyName and valueOf are the data set.
+// keyName and valueOf define the data set.
 func keyName(size, key int) string { return fmt.Sprintf("bench:%d:%03d", size, key) }
 
-// valueOf makes a value in which every eight bytes name the key and their own
-// place: a reply to somebody else's question, or one with a gap, is noticed.
+// valueOf returns a value in which every eight bytes encode the key and their own offset, so that a
+// misrouted reply or a gap is detected.
 func valueOf(size, key int) []byte {
 	const hex = "0123456789abcdef"
 	b := make([]byte, 0, size+8)
@@ -56,7 +55,7 @@ func valueOf(size, key int) []byte {
 	return b[:size]
 }
 
-// keyCount bounds the data set to a few MiB per size.
+// keyCount returns the number of keys for a value size, which keeps the data set small.
 func keyCount(size int) int {
 	if size <= 1<<10 {
 		return 256
@@ -64,8 +63,8 @@ func keyCount(size int) int {
 	return 16
 }
 
-// newScript asks for (GET) or stores (SET) one key after the other, in batches of
-// up to c.pipeline requests.
+// newScript returns a script that reads or writes each key in turn, in batches of up to c.pipeline
+// requests.
 func (c class) newScript() *script {
 	s := &script{steps: keyCount(c.valueSize)}
 	for i := range s.steps + c.pipeline {
@@ -73,7 +72,7 @@ func (c class) newScript() *script {
 		e := newExpectedReply(reply)
 		if c.waitReplicas > 0 && i%c.pipeline == c.pipeline-1 {
 			request = append(request, encode("WAIT", strconv.Itoa(c.waitReplicas), "0")...)
-			e.size += len(":2\r\n") // or 1, so this part is only counted
+			e.size += len(":2\r\n") // the reply may also be :1, so only its length is checked
 		}
 		s.starts = append(s.starts, len(s.requests))
 		s.requests = append(s.requests, request...)
@@ -85,7 +84,7 @@ func (c class) newScript() *script {
 	return s
 }
 
-// exchange is one request and the whole of its reply.
+// exchange returns the request for a key and its complete reply.
 func (c class) exchange(key int) (request, reply []byte) {
 	switch {
 	case c.command == "SET" || key*100 < c.writePercent*keyCount(c.valueSize):
@@ -110,7 +109,8 @@ func setExchange(size, key int) (request, reply []byte) {
 	return encode("SET", keyName(size, key), string(valueOf(size, key))), []byte("+OK\r\n")
 }
 
-// transactionExchange leaves in one write, as client libraries send one.
+// transactionExchange returns MULTI, GET and EXEC as one request, the way client libraries send
+// them.
 func transactionExchange(size, key int) (request, reply []byte) {
 	get, value := getExchange(size, key)
 	request = slices.Concat(encode("MULTI"), get, encode("EXEC"))
@@ -122,14 +122,13 @@ const (
 	listItem = "item"
 )
 
-// blockingExchange turns a list of one element round: a command that may block but,
-// since the list never becomes empty, has one answer for everybody.
+// blockingExchange rotates a list with one element. BLMOVE is a blocking command, but the list is
+// never empty, so the reply is always the same.
 func blockingExchange() (request, reply []byte) {
 	return encode("BLMOVE", listName, listName, "LEFT", "RIGHT", "1"), fmt.Appendf(nil, "$%d\r\n%s\r\n", len(listItem), listItem)
 }
 
-// seedCommands are the requests that bring in what a class asks for, each with its
-// reply.
+// seedCommands returns the request and reply pairs that store a class's data.
 func (c class) seedCommands() [][2][]byte {
 	var all [][2][]byte
 	for key := range keyCount(c.valueSize) {
@@ -153,17 +152,17 @@ func newExpectedReply(reply []byte) expectedReply {
 	}
 }
 
-// encode writes a command as clients send it.
+// encode returns the RESP encoding of a command.
 func encode(args ...string) []byte { return []byte(respclient.Request(args...)) }
 
-// batch is n requests (at most the pipeline of the class) beginning with step.
+// batch returns n requests starting at step. n must not exceed the class's pipeline depth.
 func (s *script) batch(step, n int) []byte {
 	return s.requests[s.starts[step]:s.starts[step+n]]
 }
 
-// match checks the next bytes of a connection that is owed that many replies.
-// It counts the replies that p completes; ok is false as soon as a byte is not
-// the one that had to come, or when a reply comes that nobody asked for.
+// match checks the next bytes received on a connection with inFlight unanswered commands, and
+// returns the number of replies that p completes. ok is false on an unexpected byte or an
+// unsolicited reply.
 func (s *script) match(c *replyCursor, p []byte, inFlight int) (done int, ok bool) {
 	for len(p) > 0 {
 		if done == inFlight {
@@ -187,8 +186,8 @@ func (s *script) match(c *replyCursor, p []byte, inFlight int) (done int, ok boo
 	return done, true
 }
 
-// matches compares the part of a reply that begins at off with what is known of
-// it; the part does not go beyond the reply's end.
+// matches compares part, which starts at offset off in the reply, with the expected head and tail.
+// part must not extend beyond the reply.
 func (e *expectedReply) matches(part []byte, off int) bool {
 	if off < len(e.head) {
 		known := e.head[off:]

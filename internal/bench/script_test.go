@@ -13,7 +13,7 @@ func newTestClass(command string, size, pipeline int) class {
 	return class{command: command, valueSize: size, pipeline: pipeline}
 }
 
-// replyStream steps from, from+1, ... as Redis sends them.
+// replyStream returns the replies to n steps starting at from, as Redis would send them.
 func replyStream(c class, from, n int) []byte {
 	var b []byte
 	for k := range n {
@@ -55,7 +55,7 @@ func TestValuesEncodeKeyAndOffset(t *testing.T) {
 	}
 	big := valueOf(1<<20, 5)
 	if bytes.Equal(big[:8], big[1<<19:1<<19+8]) {
-		t.Error("two places of a value are the same")
+		t.Error("two offsets in a value have the same content")
 	}
 }
 
@@ -73,12 +73,12 @@ func TestMatchAcrossEverySplit(t *testing.T) {
 			for part := range slices.Chunk(stream, step) {
 				done, ok := s.match(&at, part, 14-total)
 				if !ok {
-					t.Fatalf("%s of %d in steps of %d: refused after %d replies", c.command, c.size, step, total)
+					t.Fatalf("%s of %d bytes in chunks of %d: rejected after %d replies", c.command, c.size, step, total)
 				}
 				total += done
 			}
 			if total != 14 || at.off != 0 || at.step != 12 {
-				t.Fatalf("%s of %d in steps of %d: %d replies, then at %+v", c.command, c.size, step, total, at)
+				t.Fatalf("%s of %d bytes in chunks of %d: %d replies, cursor %+v", c.command, c.size, step, total, at)
 			}
 		}
 	}
@@ -102,20 +102,20 @@ func TestMatchRejectsCorruptHeadAndTail(t *testing.T) {
 					}
 				}
 				if rejected != compared {
-					t.Fatalf("size %d, byte %d of %d wrong, steps of %d: refused %v, want %v", size, i, len(correct), step, rejected, compared)
+					t.Fatalf("size %d, byte %d of %d corrupt, chunks of %d: rejected = %v, want %v", size, i, len(correct), step, rejected, compared)
 				}
 			}
 		}
 	}
 }
 
-// TestScriptAppendsWaitToEachBatch ask once behind each batch, and are told of one replica or more.
+// Each batch ends with one WAIT, whose reply may report one or two replicas.
 func TestScriptAppendsWaitToEachBatch(t *testing.T) {
 	c := newTestClass("SET", 64, 2)
 	c.waitReplicas = 1
 	s := c.newScript()
 	if batch := string(s.batch(0, 2)); strings.Count(batch, "WAIT") != 1 || !strings.HasSuffix(batch, "$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n") {
-		t.Errorf("a batch is %q", batch)
+		t.Errorf("batch = %q, want exactly one WAIT, at the end", batch)
 	}
 	for _, replies := range []string{"+OK\r\n+OK\r\n:1\r\n", "+OK\r\n+OK\r\n:2\r\n"} {
 		at := replyCursor{}
@@ -138,7 +138,7 @@ func TestMatchRejectsUnexpectedReplies(t *testing.T) {
 	}
 	at = replyCursor{}
 	if _, ok := s.match(&at, []byte("$"), 0); ok {
-		t.Error("a byte that nobody asked for was accepted")
+		t.Error("an unsolicited byte was accepted")
 	}
 	at = replyCursor{}
 	if _, ok := s.match(&at, replyStream(c, 1, 1), 1); ok {
@@ -176,7 +176,7 @@ func BenchmarkMatch(b *testing.B) {
 	for b.Loop() {
 		at := replyCursor{}
 		if _, ok := s.match(&at, stream, 16); !ok {
-			b.Fatal("refused")
+			b.Fatal("match rejected a correct reply")
 		}
 	}
 }

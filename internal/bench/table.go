@@ -11,12 +11,12 @@ import (
 	"unicode/utf8"
 )
 
-// table is printed as aligned Markdown: readable in a terminal, and it can go
-// into a document as it is.
+// table is printed as aligned Markdown, which is readable in a terminal and can be pasted into a
+// document.
 type table struct {
 	title  string
 	header []string
-	rows   [][]string // each as long as head
+	rows   [][]string // each has the same length as header
 	notes  []string
 }
 
@@ -52,7 +52,7 @@ func (t table) write(w io.Writer) error {
 	return err
 }
 
-// writeRow aligns the first cell to the left and the others, figures, to the right.
+// writeRow left-aligns the first cell and right-aligns the others.
 func writeRow(b *strings.Builder, cells []string, width []int) {
 	for i, cell := range cells {
 		pad := strings.Repeat(" ", width[i]-utf8.RuneCountInString(cell))
@@ -65,11 +65,10 @@ func writeRow(b *strings.Builder, cells []string, width []int) {
 	b.WriteString("\n")
 }
 
-// noValue stands where a figure does not apply or could not be had; it is
-// stored as NaN.
+// noValue is printed for NaN, which marks a metric that does not apply or was not measured.
 const noValue = "-"
 
-// formatNumber shows three digits of a number, more of a large whole one.
+// formatNumber formats v with two decimals below 10, one below 100, and none otherwise.
 func formatNumber(v float64) string {
 	switch a := math.Abs(v); {
 	case math.IsNaN(v) || math.IsInf(v, 0):
@@ -82,7 +81,7 @@ func formatNumber(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// median leaves out NaN; of nothing it is NaN.
+// median ignores NaN values. It returns NaN if there are no others.
 func median(values []float64) float64 {
 	v := slices.DeleteFunc(slices.Clone(values), math.IsNaN)
 	if len(v) == 0 {

@@ -37,7 +37,7 @@ func TestFormatNumber(t *testing.T) {
 		math.Inf(1): noValue, math.NaN(): noValue,
 	} {
 		if got := formatNumber(v); got != want {
-			t.Errorf("figure(%v) = %q, want %q", v, got, want)
+			t.Errorf("formatNumber(%v) = %q, want %q", v, got, want)
 		}
 	}
 }
@@ -53,6 +53,6 @@ func TestMedian(t *testing.T) {
 		}
 	}
 	if got := median([]float64{nan}); !math.IsNaN(got) {
-		t.Errorf("median of nothing = %v", got)
+		t.Errorf("median(NaN) = %v, want NaN", got)
 	}
 }

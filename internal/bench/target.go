@@ -7,28 +7,27 @@ import (
 	"math"
 )
 
-// maxForeignCores is the foreign load, in cores, under which a ratio of throughput or
-// latency counts. CPU per command is counted per process and counts always.
+// maxForeignCores is the foreign load at which a run no longer counts for throughput and latency
+// targets. CPU per command is measured per process, so it always counts.
 const maxForeignCores = 0.2
 
-// target is a figure that the project wants of itself: of is taken of an
-// endpoint's runs in a class, as a ratio to another endpoint's in the same
-// round or, without one, as it is.
+// target is a performance target: a limit on a metric for one endpoint and class. If baseline is
+// set, the limit applies to the ratio to that endpoint in the same round.
 type target struct {
 	name          string
 	class         string
 	endpoint      string
-	baseline      string // empty: no ratio
+	baseline      string // empty for an absolute limit
 	metric        func(runRecord) float64
-	atLeast       bool // the figure has to be the limit or more, else that or less
+	atLeast       bool // limit is a minimum rather than a maximum
 	limit         float64
-	stretchGoal   float64 // better than the limit; 0: there is none
-	loadSensitive bool    // depends on who else uses the machine
+	stretchGoal   float64 // stricter than limit; 0 if there is none
+	loadSensitive bool    // the metric is affected by other load on the machine
 }
 
 const cpuPerCommand = "CPU per command"
 
-// targets in the order of the table. 64-byte GET unless said.
+// targets lists the targets in table order.
 var targets = []target{
 	{name: cpuPerCommand, class: "c50", endpoint: epShared, baseline: epHAProxy1, metric: proxyCPU, limit: 0.50, stretchGoal: 0.35},
 	{name: cpuPerCommand, class: "c500", endpoint: epShared, baseline: epHAProxy1, metric: proxyCPU, limit: 0.50, stretchGoal: 0.35},
@@ -78,20 +77,20 @@ var targets = []target{
 	{name: "allocations per command", class: "p16", endpoint: epShared, metric: allocations, limit: 0},
 }
 
-// targetTable compares what was reached with what is wanted.
+// targetTable compares the results with the targets.
 func (r *report) targetTable() table {
-	t := table{title: "Targets", header: []string{"target", "figure reached", "met?"}}
+	t := table{title: "Targets", header: []string{"target", "result", "met?"}}
 	for _, g := range targets {
 		reached, met := r.evaluate(g)
 		t.rows = append(t.rows, []string{g.String(), reached, met})
 	}
 	t.notes = append(t.notes,
-		"A ratio is the median over the rounds, in brackets the lowest and the highest; it is compared as it is printed.",
-		fmt.Sprintf("not comparable: in no round were both runs under a foreign load of %.1f cores; throughput and latency then say nothing.", maxForeignCores))
+		"A result is the median over all rounds, with the range in parentheses. It is rounded to two decimals before the comparison.",
+		fmt.Sprintf("not comparable: no round had foreign load below %.1f cores in both runs, so throughput and latency are unreliable.", maxForeignCores))
 	return t
 }
 
-// String is the target in words: what, of which endpoint and class, and how much.
+// String describes the target's endpoint, class, metric and limit.
 func (g target) String() string {
 	text := fmt.Sprintf("%s, %s: %s", g.endpoint, g.class, g.name)
 	sign, unit := "<=", ""
@@ -103,12 +102,12 @@ func (g target) String() string {
 	}
 	text += fmt.Sprintf(" %s %s%s", sign, formatNumber(g.limit), unit)
 	if g.stretchGoal != 0 {
-		text += fmt.Sprintf(" (aim %s)", formatNumber(g.stretchGoal))
+		text += fmt.Sprintf(" (stretch goal %s)", formatNumber(g.stretchGoal))
 	}
 	return text
 }
 
-// evaluate is the figure that was reached, and whether that is enough.
+// evaluate returns the formatted result for a target and whether the target was met.
 func (r *report) evaluate(g target) (reached, met string) {
 	samples, noisy := r.validSamples(g)
 	if len(samples) == 0 && noisy {
@@ -130,7 +129,7 @@ func (r *report) evaluate(g target) (reached, met string) {
 	case !g.meets(v, g.limit):
 		return reached, "no"
 	case g.stretchGoal != 0 && g.meets(v, g.stretchGoal):
-		return reached, "yes, and the aim"
+		return reached, "yes, stretch goal too"
 	}
 	return reached, "yes"
 }
@@ -142,13 +141,13 @@ func (g target) meets(v, limit float64) bool {
 	return v <= limit
 }
 
-// roundToHundredths is to two decimals, as every limit is: a figure that is printed like
-// its limit has reached it.
+// roundToHundredths rounds to the precision of the limits, so that a result that prints the same as
+// its limit meets it.
 func roundToHundredths(v float64) float64 { return math.Round(v*100) / 100 }
 
-// validSamples is a target's figure in every round that counts: one without an
-// error and, if the figure depends on that, with the machine to itself. loud
-// says that there were rounds which failed in the latter only.
+// validSamples returns the target's metric for each round that had no errors and, if the target is
+// load-sensitive, little foreign load. noisy reports whether a round was excluded only because of
+// foreign load.
 func (r *report) validSamples(g target) (samples []float64, noisy bool) {
 	metric := g.metric
 	if g.baseline != "" {

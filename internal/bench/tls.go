@@ -14,20 +14,19 @@ import (
 	"holdfast/internal/pki"
 )
 
-// In the classes of TLS all endpoints prove themselves with one certificate and
-// work with one cipher: what is compared is who does it, not what is done. Of Go's
-// servers a client gets this cipher by naming it first, as Go's clients do where
-// the processor knows AES; the others are told.
+// In the TLS classes all endpoints use the same certificate and cipher, so that only the
+// implementations differ. A Go server picks this cipher if the client lists it first, which Go
+// clients do on CPUs with AES support. The other servers are configured to use it.
 const (
 	tlsVersion = tls.VersionTLS13
 	tlsCipher  = tls.TLS_AES_128_GCM_SHA256
 )
 
-// certFiles is the certificate of all endpoints.
+// certFiles is the certificate shared by all endpoints.
 type certFiles struct {
 	cert, key string      // PEM files
-	combined  string      // one file with the two, as HAProxy wants it
-	client    *tls.Config // trusts it, and nothing else
+	combined  string      // certificate and key in one file, as HAProxy requires
+	client    *tls.Config // trusts only this certificate's CA
 }
 
 func newCertFiles(dir string) (*certFiles, error) {
@@ -51,22 +50,21 @@ func newCertFiles(dir string) (*certFiles, error) {
 	return id, os.WriteFile(id.combined, slices.Concat(cert, key), 0o600)
 }
 
-// tlsConn is a TLS connection. crypto/tls works on the blocking socket until
-// detach, and from then on between two buffers in memory: the generator reads and
-// writes the descriptor itself, as it does in the clear. What makes that possible
-// is that a read of a tls.Conn that has timed out may be repeated.
+// tlsConn is a TLS client connection. Until detach, crypto/tls uses the blocking socket. After that
+// it uses two memory buffers, and the generator reads and writes the descriptor itself, as it does
+// for plaintext. This works because a tls.Conn read can be retried after a timeout.
 type tlsConn struct {
 	conn      *tls.Conn
 	transport tlsTransport
 }
 
-// tlsTransport is what a tls.Conn takes for its connection.
+// tlsTransport is the net.Conn underneath a tls.Conn.
 type tlsTransport struct {
-	net.Conn // nil: nothing is called but Read and Write
+	net.Conn // nil; only Read and Write are called
 	socket   blockingSocket
 	detached bool
-	in       []byte // was received, and conn has not taken it
-	out      []byte // conn made it
+	in       []byte // received records not yet consumed
+	out      []byte // records to send
 }
 
 func (w *tlsTransport) Read(p []byte) (int, error) {
@@ -89,8 +87,8 @@ func (w *tlsTransport) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// tlsHandshake begins TLS on a blocking socket, and holds that what was agreed on is
-// what is to be measured.
+// tlsHandshake runs the handshake on a blocking socket and checks the negotiated version and
+// cipher.
 func tlsHandshake(s blockingSocket, conf *tls.Config) (*tlsConn, error) {
 	t := &tlsConn{transport: tlsTransport{socket: s}}
 	t.conn = tls.Client(&t.transport, conf)
@@ -102,24 +100,24 @@ func tlsHandshake(s blockingSocket, conf *tls.Config) (*tlsConn, error) {
 
 func checkNegotiated(s tls.ConnectionState) error {
 	if s.Version != tlsVersion || s.CipherSuite != tlsCipher {
-		return fmt.Errorf("TLS: agreed on %s and %s, not on %s and %s", tls.VersionName(s.Version), tls.CipherSuiteName(s.CipherSuite),
+		return fmt.Errorf("TLS: negotiated %s and %s, want %s and %s", tls.VersionName(s.Version), tls.CipherSuiteName(s.CipherSuite),
 			tls.VersionName(tlsVersion), tls.CipherSuiteName(tlsCipher))
 	}
 	return nil
 }
 
-// detach leaves the socket to the caller.
+// detach makes the caller responsible for socket I/O.
 func (t *tlsConn) detach() { t.transport.detached = true }
 
-// encrypt makes records of p, valid until the next call.
+// encrypt returns p as TLS records. The result is valid until the next call.
 func (t *tlsConn) encrypt(p []byte) []byte {
 	t.transport.out = t.transport.out[:0]
-	t.conn.Write(p) // fails only once unseal has
+	t.conn.Write(p) // can only fail after decrypt has failed
 	return t.transport.out
 }
 
-// decrypt puts the content of received records into buf, and is io.EOF when the
-// peer has said that no more will come. The beginning of a record stays in conn.
+// decrypt writes the plaintext of the received records to buf. It returns io.EOF after the peer's
+// close_notify. A partial record stays buffered in conn.
 func (t *tlsConn) decrypt(received, buf []byte) (n int, err error) {
 	t.transport.in = received
 	for n < len(buf) {
@@ -135,6 +133,6 @@ func (t *tlsConn) decrypt(received, buf []byte) (n int, err error) {
 	return n, io.ErrShortBuffer // see tlsReadBufferSize
 }
 
-// tlsReadBufferSize is how much one read takes in TLS: less than there is room for its
-// content, by far more than the one record whose beginning conn may hold.
+// tlsReadBufferSize is the size of one read on a TLS connection. It leaves ample room in the
+// plaintext buffer for a partial record that conn has buffered.
 const tlsReadBufferSize = readBufferSize / 2

@@ -15,8 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newTLSListener makes a listener one that speaks TLS up to a version, and says how to
-// speak to it.
+// newTLSListener wraps l in TLS, up to maxVersion, and returns a matching client configuration.
 func newTLSListener(t *testing.T, l net.Listener, maxVersion uint16) (net.Listener, *tls.Config) {
 	t.Helper()
 	id, err := newCertFiles(t.TempDir())
@@ -38,8 +37,8 @@ func TestRoundTripOverTLS(t *testing.T) {
 		t.Error(err)
 	}
 	_, other := c.exchange(4)
-	if err := roundTrip(at, connTimeout, request, other); err == nil || !strings.Contains(err.Error(), "answered") {
-		t.Errorf("the reply to another key: %v", err)
+	if err := roundTrip(at, connTimeout, request, other); err == nil || !strings.Contains(err.Error(), "unexpected reply") {
+		t.Errorf("reply for another key: err = %v", err)
 	}
 }
 
@@ -47,12 +46,12 @@ func TestRoundTripOverTLSWithoutReply(t *testing.T) {
 	c := withTLS(getClass("", "", 64, 1, 1))
 	request, reply := c.exchange(0)
 	silent := startFakeServer(t, c, func(io.Writer, []byte) error { return nil })
-	if err := roundTrip(silent, 500*time.Millisecond, request, reply); err == nil || !strings.Contains(err.Error(), "no answer in time") {
-		t.Errorf("mute: %v", err)
+	if err := roundTrip(silent, 500*time.Millisecond, request, reply); err == nil || !strings.Contains(err.Error(), "timed out after") {
+		t.Errorf("silent server: err = %v", err)
 	}
 	closing := startFakeServer(t, c, func(io.Writer, []byte) error { return io.EOF })
 	if err := roundTrip(closing, connTimeout, request, reply); err == nil || !strings.Contains(err.Error(), "closed after 0 of") {
-		t.Errorf("gone: %v", err)
+		t.Errorf("closing server: err = %v", err)
 	}
 }
 
@@ -72,13 +71,13 @@ func TestHandshakeRejectsOtherVersionOrCipher(t *testing.T) {
 		t.Error(err)
 	}
 	err = checkNegotiated(tls.ConnectionState{Version: tls.VersionTLS13, CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256})
-	if want := "TLS: agreed on TLS 1.3 and TLS_CHACHA20_POLY1305_SHA256, not on TLS 1.3 and TLS_AES_128_GCM_SHA256"; fmt.Sprint(err) != want {
+	if want := "TLS: negotiated TLS 1.3 and TLS_CHACHA20_POLY1305_SHA256, want TLS 1.3 and TLS_AES_128_GCM_SHA256"; fmt.Sprint(err) != want {
 		t.Errorf("error %v, want %q", err, want)
 	}
 }
 
-// TestDecryptAcrossEverySplit has a server send several records and close, and
-// takes them in pieces that keep to no record's bounds.
+// The server sends several records and closes. The test decrypts them in chunks that do not align
+// with record boundaries.
 func TestDecryptAcrossEverySplit(t *testing.T) {
 	content := valueOf(40_000, 7)
 	for _, step := range []int{1, 7, 1000, 16_500, tlsReadBufferSize} {
@@ -97,13 +96,13 @@ func TestDecryptAcrossEverySplit(t *testing.T) {
 			got = append(got, buf[:n]...)
 		}
 		if !bytes.Equal(got, content) || err != io.EOF {
-			t.Errorf("steps of %d: %d bytes of %d, then %v", step, len(got), len(content), err)
+			t.Errorf("chunks of %d: got %d of %d bytes, err = %v", step, len(got), len(content), err)
 		}
 	}
 }
 
-// captureTLSReply is a connection that has asked once, and all bytes that came back until
-// it was closed.
+// captureTLSReply sends one request and returns the connection and all encrypted bytes received
+// until the server closed it.
 func captureTLSReply(t *testing.T, at dialTarget, c class) (*tlsConn, []byte) {
 	t.Helper()
 	fd, err := dial(at.port, connTimeout)

@@ -1,6 +1,6 @@
 <?php
-// Connects as many PHP programs do: with the defaults of phpredis. See
-// clients_test.go for what is expected of it.
+// Test client that uses phpredis with default options. See the
+// library type in clients_test.go for what it must do.
 $clients = [];
 for ($i = 0; $i < 20; $i++) {
     $client = new Redis();

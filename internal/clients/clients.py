@@ -1,5 +1,5 @@
-# Connects as many Python programs do: with the defaults of redis-py. See
-# clients_test.go for what is expected of it.
+# Test client that uses redis-py with default options. See the
+# library type in clients_test.go for what it must do.
 import sys
 
 import redis

@@ -1,5 +1,5 @@
-# Connects as many Ruby programs do: with the defaults of redis-rb. See
-# clients_test.go for what is expected of it.
+# Test client that uses redis-rb with default options. See the
+# library type in clients_test.go for what it must do.
 require "redis"
 
 clients = 20.times.map do |i|

@@ -23,12 +23,13 @@ import (
 	"holdfast/internal/suite"
 )
 
-// library is a client library and the program that connects twenty clients with it,
-// has each SET and GET, tells the version and stays until its input ends.
+// library is a client library and the command that runs its test program. The program connects
+// twenty clients, runs SET and GET on each, prints the library version, and keeps the connections
+// open until its standard input is closed.
 type library struct {
 	name            string
 	command         string
-	systemInstalled bool // it is the one that this machine has
+	systemInstalled bool // installed on the system, so its version can vary
 }
 
 var libraries = []library{
@@ -42,8 +43,8 @@ var libraries = []library{
 	{"hiredis", "{c} {host} {port}", true},
 }
 
-// recordedHandshakes are what libraries that are not run here say when they connect, by their
-// sources, one connection each.
+// recordedHandshakes lists the commands that other libraries send on a new connection, according to
+// their source code. These libraries are not run here.
 var recordedHandshakes = map[string]string{
 	"Jedis":   "CLIENT SETINFO LIB-NAME jedis, CLIENT SETINFO LIB-VER 7.0.0",
 	"Lettuce": "HELLO 3, CLIENT SETINFO lib-name Lettuce, CLIENT SETINFO lib-ver 7.0.0, CLIENT MAINT_NOTIFICATIONS on moving-endpoint-type internal-ip",
@@ -51,12 +52,12 @@ var recordedHandshakes = map[string]string{
 		"CONFIG GET slave-read-only, CONFIG GET databases, SENTINEL MASTERS, INFO replication, INFO server, CLUSTER NODES, ECHO x",
 }
 
-// maxSharedConns is how many connections the clients of one protocol may share: one, and
-// more only while a busy machine keeps the server from answering at once.
+// maxSharedConns is the number of upstreams that the clients of one protocol version may share. One
+// is normal; more are opened only when the server is slow to reply on a busy machine.
 const maxSharedConns = 4
 
-// TestLibrariesShareConnections: no library's first words cost its users what redis-cli
-// shares, and docs/compatibility.md names the versions for which that is known.
+// TestLibrariesShareConnections checks that no library's handshake keeps its clients off the shared
+// connections, and that docs/compatibility.md lists the versions tested.
 func TestLibrariesShareConnections(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds programs with many libraries")
@@ -97,8 +98,8 @@ func TestLibrariesShareConnections(t *testing.T) {
 	}
 }
 
-// TestGoRedisWaitsOutFailover with a timeout that is mostly shorter than one takes: it
-// was told in time, and waits as long as it has to.
+// TestGoRedisWaitsOutFailover uses a read timeout that is usually shorter than a failover. go-redis
+// is notified in time and extends the timeout.
 func TestGoRedisWaitsOutFailover(t *testing.T) {
 	suite.FullOnly(t, "builds a module with client libraries")
 	if testing.Short() {
@@ -117,29 +118,29 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
 			f := startHoldfast(t, c)
 			p := startClient(t, f.Addr, writer+" go-redis-writer {host} {port}")
-			p.readLine() // that it writes
+			p.readLine() // wait until it is writing
 			old := servingMaster(t, f)
 			if err := failover(t.Context(), c, f); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, func() (bool, string) {
 				now := servingMaster(t, f)
-				return now != old && now != "", "served is " + now
+				return now != old && now != "", "current master: " + now
 			})
 			p.in.Close()
 			slowest := p.readLine()
 			if _, err := time.ParseDuration(slowest); err != nil {
 				t.Error(slowest)
 			}
-			t.Log("its slowest command took", slowest)
+			t.Log("slowest command:", slowest)
 		})
 	}
 }
 
-// testTimeout bounds everything that a test waits for.
+// testTimeout limits every wait in these tests.
 const testTimeout = 30 * time.Second
 
-// awaitAllShared insists that the clients of f, twenty or more, travel together.
+// awaitAllShared waits until f has at least twenty clients, all on shared connections.
 func awaitAllShared(t *testing.T, f *chaos.RunningEndpoint) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
@@ -147,11 +148,11 @@ func awaitAllShared(t *testing.T, f *chaos.RunningEndpoint) {
 		pinned := st.Masters[0].Traffic.Pinned
 		maps.DeleteFunc(pinned, func(_ string, n int) bool { return n == 0 })
 		return st.Proxy.Clients >= 20 && st.Proxy.Shared <= maxSharedConns && len(pinned) == 0,
-			fmt.Sprintf("%d clients share %d connections, and others are pinned: %v", st.Proxy.Clients, st.Proxy.Shared, pinned)
+			fmt.Sprintf("%d clients, %d shared connections, pinned: %v", st.Proxy.Clients, st.Proxy.Shared, pinned)
 	})
 }
 
-// servingMaster is the master that f serves, "" while it serves none.
+// servingMaster returns the address of the master that f serves, or "" if there is none.
 func servingMaster(t *testing.T, f *chaos.RunningEndpoint) string {
 	t.Helper()
 	if m := status(t, f).Masters[0]; m.State == "serving" {
@@ -169,7 +170,8 @@ func status(t *testing.T, f *chaos.RunningEndpoint) *health.Status {
 	return st
 }
 
-// eventually looks until it holds; the text says how it stands.
+// eventually polls cond until it returns true. The string describes the current state for the
+// failure message.
 func eventually(t *testing.T, cond func() (bool, string)) {
 	t.Helper()
 	if err := rig.Poll(t.Context(), 5*time.Millisecond, func() error {
@@ -192,8 +194,8 @@ func startHoldfast(t *testing.T, c *redistest.Cluster) *chaos.RunningEndpoint {
 	return f
 }
 
-// sendCommands connects, says commands of simple words and waits for as many replies. The
-// connection stays until the test ends.
+// sendCommands connects, sends a comma-separated list of commands and reads one reply for each. The
+// connection stays open until the test ends.
 func sendCommands(t *testing.T, addr, commandList string) {
 	t.Helper()
 	c, err := respclient.Dial(addr, testTimeout)
@@ -207,12 +209,12 @@ func sendCommands(t *testing.T, addr, commandList string) {
 	}
 	for _, command := range commands {
 		if _, err := c.Frame(); err != nil {
-			t.Fatalf("%q is not answered: %v", command, err)
+			t.Fatalf("no reply to %q: %v", command, err)
 		}
 	}
 }
 
-// clientProcess is one that runs until its input ends.
+// clientProcess is a client program that runs until its standard input is closed.
 type clientProcess struct {
 	t   *testing.T
 	cmd *exec.Cmd
@@ -220,7 +222,7 @@ type clientProcess struct {
 	out *bufio.Reader
 }
 
-// startClient runs a program until the test's end.
+// startClient starts a client program and stops it when the test ends.
 func startClient(t *testing.T, addr, command string) *clientProcess {
 	t.Helper()
 	host, port, _ := net.SplitHostPort(addr)
@@ -256,18 +258,19 @@ func (p *clientProcess) readLine() string {
 	defer stop.Stop()
 	line, err := p.out.ReadString('\n')
 	if err != nil {
-		redistest.SkipOrFail(p.t, fmt.Sprintf("%v ends without a word: is its library installed (make deps)? %v", p.cmd.Args, err))
+		redistest.SkipOrFail(p.t, fmt.Sprintf("%v exited without output; is its library installed (make deps)? %v", p.cmd.Args, err))
 	}
 	return strings.TrimSpace(line)
 }
 
-// buildGo uses the flags of "make build": go-redis is slow to compile, and then comes from the cache.
-// The lock lets a test in another process wait for the cache, too.
+// buildGo builds the Go client program. go-redis is slow to compile, so it uses the flags of "make
+// build" to share the build cache. The lock makes tests in other processes wait for the cached
+// result.
 func buildGo(t *testing.T) string {
 	return build(t, "flock", "go/main.go", "env", "CGO_ENABLED=0", "go", "build", "-C", "go", "-trimpath", "-o", "{}", ".")
 }
 
-// build makes a program; {} is where it is to be.
+// build runs a build command, with {} replaced by the output path, and returns that path.
 func build(t *testing.T, argv ...string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "program")

@@ -1,4 +1,4 @@
-// Package clients holds programs that connect through holdfast as applications do:
-// with the defaults of the client libraries that people use. Its tests see to it that
-// no library's first words cost its users the shared connections.
+// Package clients contains programs that connect through holdfast using popular client libraries
+// with their default options. Its tests check that no library's handshake keeps its clients off the
+// shared connections.
 package clients

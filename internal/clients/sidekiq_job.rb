@@ -4,7 +4,7 @@ require "sidekiq"
 class Job
   include Sidekiq::Worker
 
-  # The record is a file, so that it does not depend on Redis.
+  # Completed jobs are recorded in a file, independently of Redis.
   def perform(number)
     sleep 0.2
     File.write(ENV.fetch("DONE_FILE"), "#{number}\n", mode: "a")

@@ -13,8 +13,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// TestSidekiqRunsEveryJobThroughASwitchover with acknowledge: 1. The old master is the new one's only
-// replica, and follows it seconds later; until then nobody confirms the pops.
+// This test uses acknowledge: 1. The old master is the new master's only replica and takes a few
+// seconds to resync. Until then no replica acknowledges Sidekiq's pops.
 func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
 	redistest.RequirePrograms(t, "sidekiq")
 	const jobs = 200

@@ -1,12 +1,11 @@
-// Package compare looks for what differs from a direct connection: it has clients
-// say the same at random to a server and, through holdfast, to another that is
-// equal, and compares all bytes that come back, the ends of connections, and what
-// has become of the servers.
+// Package compare is a differential tester for holdfast. It sends the same random commands to one
+// server directly and to an identical server through holdfast. It then compares the bytes received,
+// which connections were closed, and the state of the servers.
 //
-// Its invariants: a turn begins when everything that comes of the one before has
-// come, on both sides; so the order of events is the talk's. What is random by
-// nature is made equal in normal.go, and what docs/compatibility.md says to differ
-// is not said, or forgiven, in known.go: nowhere else.
+// A step starts only after the previous one has completed on both sides, so the scenario determines
+// the order of events. Nondeterministic output is normalized in normalize.go. Differences
+// documented in docs/compatibility.md are accepted in known_differences.go. No other file may hide
+// a difference.
 package compare
 
 import (
@@ -20,19 +19,19 @@ import (
 	"holdfast/config"
 )
 
-// Config says what to run.
+// Config configures a run.
 type Config struct {
 	Duration       time.Duration
-	Seed           uint64         // of the first talk; the next has the next
-	MaxScenarios   int            // at most; 0: as many as there is time for
-	Server         string         // the program; "": as redistest.Options has it
-	Mode           config.Mode    // of holdfast's listener; "": shared
-	Loops          int            // of holdfast; 0: 1
-	Password       bool           // the listener has one, as the servers have
-	MaxDifferences int            // differences that are looked for; 0: 1
-	Ignore         *regexp.Regexp // differences whose text it matches are passed over; nil: none
-	Out            io.Writer      // progress and differences
-	Log            io.Writer      // of holdfast
+	Seed           uint64         // seed of the first scenario; incremented for each one
+	MaxScenarios   int            // 0 means no limit other than Duration
+	Server         string         // server binary; "" uses the default of redistest.Options
+	Mode           config.Mode    // holdfast's listener mode; default shared
+	Loops          int            // holdfast's event loops; default 1
+	Password       bool           // the listener and the servers require a password
+	MaxDifferences int            // stop after this many; default 1
+	Ignore         *regexp.Regexp // if set, differences whose text matches are ignored
+	Out            io.Writer      // receives progress and differences
+	Log            io.Writer      // receives holdfast's log
 }
 
 func (cfg Config) withDefaults() Config {
@@ -56,30 +55,31 @@ func (cfg Config) withDefaults() Config {
 
 func (cfg Config) ignores(diff string) bool { return cfg.Ignore != nil && cfg.Ignore.MatchString(diff) }
 
-// Report is what came of a run.
+// Report is the result of a run.
 type Report struct {
 	Scenarios, Steps, Commands int
 	Differences                []Difference
-	Unreproduced               int // others, that did not come again: on a busy machine an answer may be late
+	Unreproduced               int // differences that did not recur, such as a late reply on a busy machine
 }
 
-// Difference is the smallest talk that was found to show one.
+// Difference is a difference between the two sides, with the smallest scenario found that shows it.
 type Difference struct {
 	Seed         uint64
 	Scenario     Scenario
 	Description  string
-	Unreproduced bool // it did not come again in five more tries, with more time for each answer
+	Unreproduced bool // did not recur in five more attempts with a longer timeout
 }
 
 func (d Difference) String() string {
 	note := ""
 	if d.Unreproduced {
-		note = " (once, and not again)"
+		note = " (not reproducible)"
 	}
 	return fmt.Sprintf("seed %d%s:\n%s=> %s\n", d.Seed, note, d.Scenario, d.Description)
 }
 
-// Run compares talks made up at random. An error means that it could not go on.
+// Run compares random scenarios. An error means that the run could not continue; differences are
+// returned in the Report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
 	w, err := newTestEnv(ctx, cfg)
@@ -104,7 +104,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		}
 		diff, err := w.compare(scenario, searchTimeout)
 		if err != nil {
-			return rep, fmt.Errorf("seed %d: %w, of\n%s", seed, err, scenario)
+			return rep, fmt.Errorf("seed %d: %w; scenario:\n%s", seed, err, scenario)
 		}
 		if diff != "" && !cfg.ignores(diff) {
 			d := w.minimize(ctx, scenario, diff)
@@ -122,14 +122,13 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		}
 		if time.Since(lastProgressAt) > 10*time.Second {
 			lastProgressAt = time.Now()
-			fmt.Fprintf(cfg.Out, "seed %d: %d talks, %d commands, %d differences\n", seed, rep.Scenarios, rep.Commands, len(rep.Differences))
+			fmt.Fprintf(cfg.Out, "seed %d: %d scenarios, %d commands, %d differences\n", seed, rep.Scenarios, rep.Commands, len(rep.Differences))
 		}
 	}
 	return rep, nil
 }
 
-// RunScenario compares one talk and returns the smallest difference in it; nil: there is
-// none.
+// RunScenario compares one scenario. It returns the minimized difference, or nil if there is none.
 func RunScenario(ctx context.Context, cfg Config, scenario Scenario) (*Difference, error) {
 	w, err := newTestEnv(ctx, cfg.withDefaults())
 	if err != nil {
@@ -144,14 +143,15 @@ func RunScenario(ctx context.Context, cfg Config, scenario Scenario) (*Differenc
 	return &d, nil
 }
 
-// How long holdfast may take for a turn beyond what the server takes: while a
-// difference is looked for, and before it is believed.
+// How much longer than the direct side holdfast may take for a step: while searching for a
+// difference, and while confirming one.
 const (
 	searchTimeout  = 500 * time.Millisecond
 	confirmTimeout = 5 * time.Second
 )
 
-// compare has a talk on both sides and says what differs, "" if nothing.
+// compare runs a scenario on both sides and describes the first difference. It returns "" if there
+// is none, or only a known one.
 func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, error) {
 	if !scenario.isComparable() {
 		return "", nil
@@ -170,7 +170,7 @@ func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, err
 			if isKnownDifference(scenario[:i+1], diff) {
 				return "", nil
 			}
-			return fmt.Sprintf("turn %d (%s): %s", i+1, truncate(t.String()), diff), nil
+			return fmt.Sprintf("step %d (%s): %s", i+1, truncate(t.String()), diff), nil
 		}
 	}
 	w.direct.beginStep()
@@ -187,14 +187,14 @@ func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, err
 		return "", err
 	}
 	if diff := diffOutcomes(want, got); diff != "" {
-		if diff = "after the end: " + diff; !isKnownDifference(scenario, diff) {
+		if diff = "after disconnecting: " + diff; !isKnownDifference(scenario, diff) {
 			return diff, nil
 		}
 	}
 	return "", nil
 }
 
-// runStep has a turn on both sides.
+// runStep runs a step on both sides.
 func (w *testEnv) runStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
 	w.direct.beginStep()
 	w.proxied.beginStep()

@@ -11,10 +11,10 @@ import (
 	"holdfast/internal/suite"
 )
 
-//go:embed testdata/kept.txt
+//go:embed testdata/regressions.txt
 var regressions string
 
-// TestRegressionScenarios has each talk that once showed a difference again.
+// TestRegressionScenarios replays scenarios that have exposed a difference.
 func TestRegressionScenarios(t *testing.T) {
 	w, err := newTestEnv(t.Context(), Config{}.withDefaults())
 	if err != nil {
@@ -39,11 +39,11 @@ func TestRegressionScenarios(t *testing.T) {
 	}
 }
 
-// TestRandomScenarios is the short form of make compare.
+// TestRandomScenarios is a short version of "make compare".
 func TestRandomScenarios(t *testing.T) {
 	suite.FullOnly(t, "is a long load test")
 	if testing.Short() {
-		t.Skip("takes some seconds")
+		t.Skip("takes several seconds")
 	}
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
@@ -59,7 +59,6 @@ func TestRandomScenarios(t *testing.T) {
 	}
 }
 
-// A talk is the same after it was written down.
 func TestScenarioTextRoundTrip(t *testing.T) {
 	for seed := range uint64(300) {
 		scenario := RandomScenario(seed)
@@ -82,7 +81,7 @@ func sameWrites(a, b Scenario) bool {
 	return len(a) == len(b)
 }
 
-// CLIENT REPLY excuses a difference only inside its own client's transaction.
+// CLIENT REPLY is a known difference only inside a transaction of the same client.
 func TestClientReplyIsKnownOnlyInATransaction(t *testing.T) {
 	for text, want := range map[string]bool{
 		"a: MULTI | CLIENT REPLY ON | EXEC":         true,
@@ -97,8 +96,8 @@ func TestClientReplyIsKnownOnlyInATransaction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := isKnownDifference(scenario, "a is told\n  directly 1\n  holdfast 2"); got != want {
-			t.Errorf("%q: known is %v", text, got)
+		if got := isKnownDifference(scenario, "a received\n  directly 1\n  holdfast 2"); got != want {
+			t.Errorf("%q: isKnownDifference = %v", text, got)
 		}
 	}
 }

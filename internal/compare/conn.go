@@ -14,15 +14,15 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// conn is a connection that is read and written without waiting, so that what has
-// arrived by now is known for certain.
+// conn is a connection with non-blocking reads and writes, so that the caller knows exactly what
+// has arrived so far.
 type conn struct {
 	nc         net.Conn
 	fd         int
 	in         []byte
 	framer     respclient.Framer
-	frames     []string // whole frames, since they were last taken
-	peerClosed bool     // by the other side
+	frames     []string // complete frames not yet consumed
+	peerClosed bool
 }
 
 func dial(addr string) (*conn, error) {
@@ -38,7 +38,7 @@ func dial(addr string) (*conn, error) {
 	return c, err
 }
 
-// Read does not wait.
+// Read never blocks.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := unix.Read(c.fd, p)
 	if n == 0 && err == nil {
@@ -47,7 +47,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return max(n, 0), err
 }
 
-// drain takes in what has arrived, and says whether that was anything.
+// drain reads all available data. It reports whether it read anything or saw the connection close.
 func (c *conn) drain() (progressed bool) {
 	for !c.peerClosed {
 		switch err := respclient.Fill(c, &c.in); {
@@ -57,7 +57,7 @@ func (c *conn) drain() (progressed bool) {
 		case errors.Is(err, syscall.EAGAIN):
 			c.splitFrames()
 			return progressed
-		default: // its end, or a reset
+		default: // EOF or reset
 			c.peerClosed, progressed = true, true
 		}
 	}
@@ -65,7 +65,7 @@ func (c *conn) drain() (progressed bool) {
 	return progressed
 }
 
-// splitFrames takes whole frames off what came. What is no RESP stays in one piece.
+// splitFrames moves complete frames from c.in to c.frames. Invalid RESP stays in c.in.
 func (c *conn) splitFrames() {
 	for {
 		frame, done, err := c.framer.Cut(&c.in)
@@ -76,8 +76,8 @@ func (c *conn) splitFrames() {
 	}
 }
 
-// received is all that came since it was last forgotten; an unfinished frame is part of
-// it only once the connection has ended.
+// received returns the frames received since the last clearReceived. It includes an incomplete
+// frame only if the peer has closed the connection.
 func (c *conn) received() []string {
 	if c.peerClosed && len(c.in) > 0 {
 		return append(slices.Clone(c.frames), string(c.in))
@@ -91,11 +91,11 @@ func (c *conn) clearReceived() {
 	}
 }
 
-// errTimeout: a server does not take, or not answer, what it is sent.
-var errTimeout = errors.New("it takes too long")
+// errTimeout means that a server did not read or reply in time.
+var errTimeout = errors.New("timed out")
 
-// write sends it all and reads meanwhile, for a server that is not read stops
-// reading. What the other side does not want any more is no error.
+// write sends all of p. It also reads while waiting, because a server whose replies are not read
+// stops reading. It is not an error if the peer has closed the connection.
 func (c *conn) write(p string, timeout time.Duration) error {
 	for deadline := time.Now().Add(timeout); len(p) > 0 && !c.peerClosed; {
 		n, err := unix.Write(c.fd, []byte(p[:min(len(p), 1<<20)]))
@@ -105,18 +105,18 @@ func (c *conn) write(p string, timeout time.Duration) error {
 		case errors.Is(err, syscall.EINTR):
 		case errors.Is(err, syscall.EAGAIN):
 			if time.Now().After(deadline) {
-				return fmt.Errorf("%w to take %d bytes more", errTimeout, len(p))
+				return fmt.Errorf("%w with %d bytes left to write", errTimeout, len(p))
 			}
 			pollConns([]*conn{c}, unix.POLLIN|unix.POLLOUT, 10*time.Millisecond)
 			c.drain()
 		default:
-			return nil // the end is read, with what was said before it
+			return nil // a later read returns the remaining replies and the close
 		}
 	}
 	return nil
 }
 
-// pollConns waits until something happens to one of them.
+// pollConns waits for events on any of conns, or for the timeout.
 func pollConns(conns []*conn, events int16, timeout time.Duration) {
 	var fds []unix.PollFd
 	for _, c := range conns {
@@ -124,20 +124,20 @@ func pollConns(conns []*conn, events int16, timeout time.Duration) {
 			fds = append(fds, unix.PollFd{Fd: int32(c.fd), Events: events})
 		}
 	}
-	_, _ = unix.Poll(fds, int(timeout.Milliseconds())) // an interrupted wait is a short one
+	_, _ = unix.Poll(fds, int(timeout.Milliseconds())) // EINTR only shortens the wait
 }
 
-// roundTrip says something and returns the frames of its answers.
+// roundTrip sends commands and waits for numReplies frames.
 func (c *conn) roundTrip(numReplies int, commands ...Command) ([]string, error) {
 	if err := c.write(Step{Commands: commands}.writes()[0], serverTimeout); err != nil {
 		return nil, err
 	}
 	for deadline := time.Now().Add(serverTimeout); len(c.frames) < numReplies; {
 		if c.peerClosed {
-			return nil, errors.New("the server has ended the connection")
+			return nil, errors.New("the server closed the connection")
 		}
 		if time.Now().After(deadline) {
-			return nil, fmt.Errorf("%w to answer %v", errTimeout, commands)
+			return nil, fmt.Errorf("%w waiting for the reply to %v", errTimeout, commands)
 		}
 		pollConns([]*conn{c}, unix.POLLIN, 10*time.Millisecond)
 		c.drain()

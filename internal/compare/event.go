@@ -10,16 +10,17 @@ import (
 	"holdfast/sentinel"
 )
 
-// applyAdminCommands has somebody tell all servers something.
+// applyAdminCommands runs commands on all servers and marks them as needing a reset.
 func (s *side) applyAdminCommands(commands []Command) error {
 	s.reconfigured = true
 	return s.doAll(commands...)
 }
 
-// runFailoverStep has a failover begin, a client say something meanwhile, if the turn has it do
-// so, and the failover end: with the replica behind holdfast as master, or called off.
-// Directly there is none: but as after one, watched keys count as changed, and clients
-// have to forget what they keep.
+// runFailoverStep starts a failover, sends the step's commands (if any) while it is in progress,
+// and then completes or aborts it.
+//
+// The direct side has no failover. For a completed one it imitates the visible effects: watched
+// keys count as modified, and client-side caches are invalidated.
 func (w *testEnv) runFailoverStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
 	s, clientStep := w.proxied, Step{Client: t.Client, SplitSeed: t.SplitSeed, Commands: t.Commands}
 	if _, err := s.client(t.Client); err != nil {
@@ -52,7 +53,8 @@ func (w *testEnv) runFailoverStep(t Step, timeout time.Duration) (want, got *out
 	return want, got, err
 }
 
-// beginFailover has the Sentinel lead a failover that is about to promote somebody.
+// beginFailover makes the Sentinel announce that it leads a failover, and waits until holdfast has
+// fenced the master.
 func (w *testEnv) beginFailover() error {
 	if err := w.proxied.awaitSync(); err != nil {
 		return err
@@ -66,8 +68,7 @@ func (w *testEnv) beginFailover() error {
 	return w.awaitView(serverTimeout, func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
-// promote makes the replica behind holdfast the master, as a Sentinel does that was
-// asked to.
+// promote makes the replica on the proxied side the master, as SENTINEL FAILOVER would.
 func (w *testEnv) promote() error {
 	s := w.proxied
 	old, next := s.cluster.Nodes[s.master], s.cluster.Nodes[1-s.master]
@@ -91,11 +92,11 @@ func (w *testEnv) promote() error {
 	return nil
 }
 
-// awaitView waits until holdfast sees the master so.
+// awaitView waits until holdfast's View satisfies cond.
 func (w *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) bool) error {
 	for deadline := time.Now().Add(timeout * 4); !cond(w.tracker.View()); pollConns(nil, 0, time.Millisecond) {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("holdfast does not follow a failover: %s", w.tracker.View().Reason)
+			return fmt.Errorf("holdfast did not follow the failover: %s", w.tracker.View().Reason)
 		}
 	}
 	return nil
@@ -115,7 +116,7 @@ func (w *testEnv) setFailoverState(state string) {
 
 func hostSpacePort(addr string) string { return strings.Replace(addr, ":", " ", 1) }
 
-// touchAllKeys changes every key that a talk may know, and leaves it as it was.
+// touchAllKeys marks every key that a scenario can use as modified, without changing its value.
 var touchAllKeys = func() (all []Command) {
 	touch := Command{"EVAL", `for _, k in ipairs(KEYS) do
 		local left = redis.call('PTTL', k)
@@ -130,6 +131,6 @@ var touchAllKeys = func() (all []Command) {
 	for _, db := range []string{"1", "9", "15", "0"} {
 		all = append(all, Command{"SELECT", db}, touch)
 	}
-	// Whoever keeps anything is told to forget all when a database is emptied.
+	// FLUSHDB, even of an unused database, invalidates all client-side caches.
 	return append(all, Command{"SELECT", "7"}, Command{"FLUSHDB"}, Command{"SELECT", "0"})
 }()

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// What differs from one connection or one process to the next, whoever answers,
-// and what stands in its place. All of it is here.
+// volatileFields lists values that differ between connections or processes even without a proxy,
+// and their replacements.
 var volatileFields = []struct {
-	substring   string // else there is no need to look for it
+	substring   string // cheap check before running the pattern
 	pattern     *regexp.Regexp
 	replacement string
 }{
@@ -17,18 +17,18 @@ var volatileFields = []struct {
 	{"\r\ntracking-redir-broken", regexp.MustCompile(`(tracking-redir-broken\r\n):\d+`), "$1:0"},
 }
 
-// incomparable is what gives another answer with each process or each time; and much that
-// is sent behind a command that waits for good, for holdfast sees the end of such a
-// client late.
+// incomparable matches scenarios that cannot be compared: those with a command whose reply varies
+// between processes or calls, and those that send a lot of data after a command that blocks
+// forever, because holdfast notices late when such a client disconnects.
 var incomparable = regexp.MustCompile(`(?im)( |^)(command( list| info| docs)?|client (list|info)|randomkey)( \||$)|lolwut|((BL|BZ|BR)\S+ .* 0|BLOCK 0 .*)( \||$)(?s:.*)@\d{5,}`)
 
-// isComparable reports whether a talk can be compared.
+// isComparable reports whether both sides should give the same result for the scenario.
 func (t Scenario) isComparable() bool { return !incomparable.MatchString(t.String()) }
 
-// clientIDReply are replies that consist of a client's id, or end with one.
+// clientIDReply matches an integer in a position where a reply can have a client ID.
 var clientIDReply = regexp.MustCompile(`(^|\r\n(?:redirect|id)\r\n):(\d+)\r\n`)
 
-// normalize takes out of frames what is random by nature; ids are known clients'.
+// normalize removes nondeterministic content from frames. ids maps client names to their IDs.
 func normalize(frames []string, ids map[string]string) []string {
 	var normalized, invalidations []string
 	for _, f := range frames {
@@ -40,7 +40,7 @@ func normalize(frames []string, ids map[string]string) []string {
 			if m := clientIDReply.FindStringSubmatchIndex(f); m != nil && f[m[4]:m[5]] == id {
 				f = f[:m[4]] + clientIDPrefix + name + f[m[5]:]
 			}
-			if f[0] == '*' && len(id) > 2 && len(f) < 1000 { // EXEC's; else it may be any number
+			if f[0] == '*' && len(id) > 2 && len(f) < 1000 { // an EXEC reply; elsewhere the number may not be an ID
 				f = strings.ReplaceAll(f, "\r\n:"+id+"\r\n", "\r\n:"+clientIDPrefix+name+"\r\n")
 			}
 			if f[0] == '-' {
@@ -65,11 +65,12 @@ func normalize(frames []string, ids map[string]string) []string {
 	return append(normalized, summarizeInvalidations(invalidations)...)
 }
 
-// invalidationPrefix begins a push, and a message to one who speaks RESP2.
+// invalidationPrefix matches the start of an invalidation, as a push or as a pub/sub message.
 var invalidationPrefix = regexp.MustCompile(`^(>2\r\n\$10\r\ninvalidate|[*>]3\r\n\$7\r\nmessage\r\n\$20\r\n__redis__:invalidate)\r\n`)
 
-// summarizeInvalidations is all that a client has to forget, at the end of what it hears: a
-// server says BCAST's at the end of a round, which is as long as what has arrived.
+// summarizeInvalidations merges all invalidations into one sorted entry, which goes after the other
+// frames. The server sends BCAST invalidations at the end of an event loop iteration, so their
+// grouping and position depend on how the input arrived.
 func summarizeInvalidations(words []string) []string {
 	flushAll := slices.ContainsFunc(words, func(w string) bool { return w == "_" || w == "$-1" || w == "*-1" })
 	words = slices.DeleteFunc(words, func(w string) bool { return w == "" || w[0] == '*' || w[0] == '$' })
@@ -85,9 +86,8 @@ func summarizeInvalidations(words []string) []string {
 
 var unsubscribeReply = regexp.MustCompile(`^[*>]3\r\n\$\d+\r\n[ps]?unsubscribe\r\n`)
 
-// sortUnsubscribes sorts the channels that a connection leaves: the order in which a server
-// leaves all is that of a hash table. How many are left after each stays in its
-// place.
+// sortUnsubscribes sorts unsubscribe confirmations by channel, because the server sends them in
+// hash table order. The counts of remaining subscriptions keep their positions.
 func sortUnsubscribes(frames []string) {
 	if len(frames) < 2 {
 		return

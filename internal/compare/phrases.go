@@ -2,7 +2,7 @@ package compare
 
 import "strings"
 
-// placeholders are what stands for a word of the phrase book.
+// placeholders lists the possible values of each placeholder in a template.
 var placeholders = map[string][]string{
 	"$str":     {"s1", "s2", "s3"},
 	"$list":    {"l1", "l2"},
@@ -22,14 +22,14 @@ var placeholders = map[string][]string{
 	"$short":   {"0.001", "0.01"},
 }
 
-// templateGroup is a kind of thing to say, and how often it is said.
+// templateGroup is a group of related command templates, with its relative frequency.
 type templateGroup struct {
 	weight    int
 	templates []string
 }
 
-// templateGroups is what clients say. Commands of one line are said together, if not
-// necessarily in one write.
+// templateGroups holds the commands that clients send. Commands in one template are sent in the
+// same step, though not necessarily in one write.
 var templateGroups = []templateGroup{
 	{30, []string{ // reads and writes of all types
 		"SET $str $value", "SET $str $value EX 100", "SET $str $value NX|XX GET", "GET $str", "GET $key", "GETDEL $str", "APPEND $str $value", "STRLEN $key",
@@ -46,7 +46,7 @@ var templateGroups = []templateGroup{
 		"DEL $key", "UNLINK $key $key", "EXISTS $key $key", "TYPE $key", "EXPIRE $key 100", "EXPIRE $key x", "PERSIST $key", "TTL nothing", "RENAME $str $str", "COPY $str $str", "DBSIZE", "TOUCH $key", "OBJECT ENCODING $key",
 		"SORT $list ALPHA", "SORT_RO $list", "MOVE $key 1", "SWAPDB 0 1", "FLUSHDB", "DUMP nothing", "SCAN 0 COUNT 1000 MATCH nope", "RANDOMKEY nothing",
 	}},
-	{3, []string{ // that is wrong
+	{3, []string{ // invalid commands
 		"NOSUCHCOMMAND x y", "nonsense", "$value", "GET", "SET s1 v NONSENSE", "CLIENT NOSUCHSUB", "CLIENT", "EXEC with arguments", "LPUSH h1 x", "OBJECT NOSUCH x", "XGROUP NOSUCH a b", "CONFIG", "FUNCTION NOSUCH", "NOSUCH $long",
 	}},
 	{12, []string{ // transactions
@@ -57,7 +57,7 @@ var templateGroups = []templateGroup{
 		"MULTI ; CLIENT SETNAME $name ; CLIENT GETNAME ; EXEC", "MULTI ; SUBSCRIBE $channel ; PING ; EXEC", "MULTI ; AUTH all pw ; ACL WHOAMI ; EXEC", "MULTI ; HELLO 2|3 ; CLIENT TRACKING on ; GET s1 ; EXEC", "MULTI ; EVAL return~1 0 ; SCRIPT FLUSH ; EXEC", "MULTI ; WAIT 0 0 ; EXEC",
 	}},
 	{5, []string{"SELECT $db", "SELECT $db ; GET s1", "SELECT 0"}},
-	{7, []string{ // who one is
+	{7, []string{ // authentication and protocol version
 		"AUTH pw", "AUTH $user pw", "AUTH all pw", "AUTH some pw|other", "AUTH $user wrong", "ACL WHOAMI", "AUTH",
 		"HELLO", "HELLO 2|3", "HELLO 2|3", "HELLO $int", "HELLO 3 AUTH $user pw", "HELLO 2|3 AUTH all pw SETNAME $name", "HELLO 3 SETNAME $name", "HELLO 3 AUTH $user wrong SETNAME x", "HELLO 3 NONSENSE", "RESET",
 		"HELLO 03", "HELLO +3", "HELLO 3~", "HELLO 4", "HELLO 3 SETNAME", "HELLO 3 AUTH all", "HELLO 3 SETNAME me SETNAME you", "HELLO 2|3 SETNAME $name AUTH all pw", "HELLO 2|3 AUTH all pw AUTH reader pw", "HELLO 3 auth all pw setname me extra", "AUTH all pw more", "AUTH ''", "AUTH '' ''",
@@ -69,7 +69,7 @@ var templateGroups = []templateGroup{
 		"SUBSCRIBE ch1 ch1 ch2", "SUBSCRIBE ''", "PSUBSCRIBE a* ch* a*", "SSUBSCRIBE shard other", "SUNSUBSCRIBE shard nothing", "PUNSUBSCRIBE ch* nothing", "UNSUBSCRIBE nothing nothing", "PUBSUB CHANNELS ch1", "PUBSUB SHARDNUMSUB shard", "PUBSUB NOSUCH", "SUBSCRIBE ch1 ; RESET ; GET s1", "SUBSCRIBE ch1 ; QUIT",
 		"SUBSCRIBE ch1 ; PSUBSCRIBE ch* ; PUBLISH ch1 x ; UNSUBSCRIBE ; PUNSUBSCRIBE ; GET s1", "SUBSCRIBE ch1 ; MULTI ; EXEC", "SUBSCRIBE ch1 ; HELLO 3 ; GET s1", "SUBSCRIBE ch1 ; AUTH all pw", "SSUBSCRIBE shard ; SUNSUBSCRIBE ; GET s1",
 	}},
-	{10, []string{ // what a connection is
+	{10, []string{ // connection state
 		"CLIENT SETNAME $name", "CLIENT GETNAME", "CLIENT SETINFO lib-name|lib-ver|nonsense $name", "CLIENT NO-EVICT on|off|maybe", "CLIENT NO-TOUCH on|off|maybe",
 		"CLIENT TRACKING on|off", "CLIENT TRACKING on OPTIN|OPTOUT|NOLOOP|BCAST", "CLIENT TRACKING on BCAST PREFIX s", "CLIENT TRACKING on BCAST PREFIX l PREFIX h", "CLIENT CACHING yes|no|maybe", "CLIENT CACHING yes|no ; GET $str",
 		"CLIENT TRACKINGINFO", "CLIENT GETREDIR", "CLIENT REPLY ON|OFF|SKIP|nonsense", "CLIENT REPLY SKIP ; SET s1 v", "CLIENT REPLY OFF ; SET s1 v ; CLIENT REPLY ON", "READONLY", "READWRITE", "ASKING", "ECHO $value", "COMMAND INFO get nothing",
@@ -80,7 +80,7 @@ var templateGroups = []templateGroup{
 		"CLIENT TRACKING on BCAST OPTIN", "CLIENT TRACKING on OPTIN ; CLIENT CACHING yes ; MULTI ; GET s1 ; EXEC", "CLIENT TRACKING on NOLOOP ; GET s1 ; SET s1 x", "CLIENT TRACKING maybe", "CLIENT KILL TYPE nosuch", "CLIENT KILL USER nobody", "CLIENT KILL 1.2.3.4:5", "CLIENT KILL", "CLIENT KILL ID x", "CLIENT LIST TYPE nosuch", "CLIENT LIST ID",
 		"CLIENT PAUSE x", "CLIENT PAUSE 1 MAYBE", "CLIENT HELP extra", "CLIENT CAPA", "CLIENT CAPA redirect", "CLIENT IMPORT-SOURCE on",
 	}},
-	{3, []string{ // whom one means by an id
+	{3, []string{ // commands that take a client ID
 		"CLIENT UNBLOCK $client", "CLIENT UNBLOCK $client ERROR|TIMEOUT|NONSENSE", "CLIENT KILL ID $client", "CLIENT TRACKING on REDIRECT $client", "CLIENT TRACKING on REDIRECT $client BCAST", "CLIENT KILL ID $client SKIPME yes|no", "CLIENT ID",
 		"CLIENT KILL SKIPME yes|no ID $client", "CLIENT KILL ID $client ID $client", "CLIENT KILL ID $client $client", "CLIENT KILL ID $client TYPE normal|pubsub", "CLIENT KILL USER default|all ID $client SKIPME no",
 		"CLIENT PAUSE 5 ALL|WRITE", "CLIENT UNPAUSE",
@@ -94,17 +94,17 @@ var templateGroups = []templateGroup{
 		"EVAL redis.call('INCR','n')return~redis.error_reply('READONLY~You~can~not') 0", "EVAL redis.call('INCR','n')return~redis.error_reply('LOADING~x') 0", "EVAL redis.call('INCR','n')return~redis.error_reply('NOAUTH~x') 0", "EVAL redis.call('INCR','n')return~redis.error_reply('ERR~Protocol~error:~mine') 0", "EVAL return~{ok='QUEUED'} 0", "EVAL return~{ok='RESET'} 0", "GET n",
 		"EVALSHA_RO e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", "SCRIPT LOAD nonsense", "SCRIPT EXISTS", "SCRIPT FLUSH SYNC|ASYNC|MAYBE", "FUNCTION LIST", "FUNCTION FLUSH", "FUNCTION LOAD nonsense", "FCALL nosuch 0", "FCALL f x",
 	}},
-	{5, []string{ // commands that may wait
+	{5, []string{ // blocking commands
 		"BLPOP|BRPOP nothing $short", "BLPOP $list $short", "BLPOP nothing $list $short", "BLMOVE l1 l2 LEFT RIGHT $short", "BZPOPMIN $zset $short", "BLMPOP $short 2 l1 l2 LEFT", "BRPOPLPUSH l1 l2 $short", "XREAD BLOCK 5 STREAMS $stream $",
 		"XREADGROUP BLOCK 5 GROUP g c STREAMS $stream >", "BLPOP $list 0", "BLMOVE l1 l2 LEFT RIGHT 0", "XREAD BLOCK 0 STREAMS $stream $", "BLPOP l1 x", "BLPOP l1 -1", "WAIT 1 400", "BZPOPMAX $zset 0",
 		"XREADGROUP GROUP g c NOACK BLOCK 5 STREAMS $stream >", "XREADGROUP COUNT 1 BLOCK 5 GROUP block streams STREAMS $stream >", "XREAD COUNT 1 BLOCK 5 STREAMS st1 st2 $ 0", "XREAD block 5 STREAMS $stream $ extra", "XREAD BLOCK x STREAMS $stream $", "XREAD BLOCK 5", "XREADGROUP BLOCK 0 NOACK GROUP g c STREAMS $stream >", "XREAD STREAMS block 0",
 		"BLMPOP $short 1 l1 RIGHT COUNT 5", "BLMPOP 0 2 l1 l2 RIGHT", "BZMPOP $short 2 z1 z2 MIN COUNT 2", "BZMPOP 0 1 z1 MAX", "BRPOPLPUSH l1 l2 0", "BLMOVE l1 l1 LEFT LEFT $short", "BLPOP $str 0", "BLPOP l1 l2 l1 $short", "WAIT 0 10", "WAIT 1", "WAITAOF 0 0 10", "WAITAOF 1 0 10", "SET s1 v ; WAIT 1 400", "SET s1 v ; WAIT 0 0 ; GET s1",
 	}},
-	{3, []string{ // what is large
+	{3, []string{ // large requests and replies
 		"SET big $big", "GET big", "SET big $big ; GET big", "ECHO $big", "EVAL local~t={}for~i=1,20000~do~t[i]=i~end~return~t 0", "RPUSH big $big $big ; LRANGE big 0 -1", "SET s1 $long",
 		"MULTI ; SET big $big ; GET big ; EXEC", "CLIENT REPLY SKIP ; SET big $big ; PING", "CLIENT REPLY SKIP ; GET big ; PING", "CLIENT SETNAME $big", "SUBSCRIBE $long", "PUBLISH ch1 $big", "EVAL $big 0", "WATCH $big ; MULTI ; PING ; EXEC", "AUTH $big", "SELECT $big", "$big x", "CLIENT $big", "HELLO 3 SETNAME $big",
 	}},
-	{8, []string{ // commands of the same shape as those above, said otherwise
+	{8, []string{ // less common commands and option orders
 		"SORT $list ALPHA STORE l2", "SORT $list BY nosort GET # GET s* LIMIT 0 2 STORE l1", "sort $list desc alpha", "GEORADIUS geo 13 38 500 km STORE z1", "GEORADIUS geo 13 38 500 km WITHDIST ASC COUNT 1", "GEORADIUS_RO geo 13 38 500 km ASC",
 		"GEORADIUSBYMEMBER geo p 10 km STOREDIST z2", "GEOSEARCH geo FROMLONLAT 13 38 BYBOX 400 400 km ASC", "GEOSEARCHSTORE z1 geo FROMMEMBER p BYRADIUS 5 km", "OBJECT FREQ $key", "BITOP NOT|AND s1 s2", "BITFIELD_RO $str GET u8 0", "BITPOS $str 1", "PFMERGE hll hll2",
 		"ZDIFFSTORE z2 2 z1 z2", "ZINTERSTORE|ZUNIONSTORE z2 2 z1 z2 WEIGHTS 1 2 AGGREGATE MAX", "XCLAIM $stream g c2 0 0-1 JUSTID", "XAUTOCLAIM $stream g c2 0 0 JUSTID", "XGROUP DESTROY $stream g", "XGROUP CREATECONSUMER $stream g c", "XPENDING $stream g", "XSETID $stream 9-9",
@@ -116,7 +116,7 @@ var templateGroups = []templateGroup{
 		"xread count 1 BLOCK 5 streams $stream $", "xreadgroup block 5 COUNT 1 noack group g c streams $stream >", "XREADGROUP GROUP g BLOCK BLOCK 5 STREAMS $stream >", "XREADGROUP GROUP BLOCK 0 STREAMS $stream >", "XREAD BLOCK 5 BLOCK 6 STREAMS $stream $", "XREAD BLOCK 0 BLOCK 5 STREAMS $stream $", "XREAD BLOCK -1 STREAMS $stream $", "XREAD BLOCK 5 STREAMS $stream 0", "XREAD BLOCK 5 STREAMS $stream +",
 		"bzmpop $short 1 $zset max count 1", "BLMPOP $short 1 $list LEFT COUNT 0", "BLMPOP x 1 l1 LEFT", "BLPOP l1 0x0", "BLPOP l1 0.0", "BLPOP l1 inf", "wait 0 1", "WAIT -1 0", "WAIT 0 -1", "WAIT 1 x",
 	}},
-	{4, []string{ // states in odd places
+	{4, []string{ // state changes in unusual contexts
 		"MULTI ; SELECT 1 ; GET s1 ; SELECT 0 ; EXEC ; GET s1", "MULTI ; SELECT 1 ; DISCARD ; GET s1", "MULTI ; SELECT x ; EXEC ; GET s1", "MULTI ; SELECT 1 ; EXEC ; MULTI ; GET s1 ; EXEC", "MULTI ; SSUBSCRIBE shard ; PSUBSCRIBE c* ; EXEC ; PING", "MULTI ; CLIENT TRACKING on ; EXEC ; GET s1", "MULTI ; CLIENT TRACKING on BCAST PREFIX s ; CLIENT TRACKING on BCAST PREFIX l ; EXEC ; CLIENT TRACKINGINFO",
 		"MULTI ; CLIENT CACHING yes ; EXEC", "CLIENT TRACKING on OPTIN ; MULTI ; CLIENT CACHING yes ; GET s1 ; EXEC ; GET s2", "CLIENT TRACKING on OPTOUT ; CLIENT CACHING no ; GET s1", "HELLO 3 ; CLIENT TRACKING on ; HELLO 2 ; GET s1", "HELLO 3 ; CLIENT TRACKING on ; RESET ; GET s1", "CLIENT NO-TOUCH on ; RESET ; CLIENT NO-TOUCH off", "CLIENT NO-EVICT on ; RESET",
 		"HELLO 3 ; SUBSCRIBE ch1 ; SELECT 1 ; GET s1 ; MULTI ; PUBLISH ch1 x ; EXEC", "HELLO 3 ; SUBSCRIBE ch1 ; HELLO 2 ; GET s1", "HELLO 3 ; SUBSCRIBE ch1 ; SET s1 v ; RESET ; PING", "HELLO 3 SETNAME me ; CLIENT GETNAME ; RESET ; CLIENT GETNAME", "HELLO 3 ; BLPOP nothing $short ; HELLO 2 ; BLPOP nothing $short", "WATCH s1 ; HELLO 3 ; MULTI ; GET s1 ; EXEC",
@@ -124,28 +124,28 @@ var templateGroups = []templateGroup{
 		"AUTH sel pw ; SET s1 v ; GET l1 ; LRANGE l1 0 -1 ; HGETALL h1 ; HSET h1 a b", "AUTH sel pw ; MULTI ; SET s1 v ; LRANGE l1 0 -1 ; SET l1 v ; EXEC", "AUTH sel pw ; WATCH h1 ; WATCH l9 ; UNWATCH", "AUTH sel pw ; SORT l1 BY s* ALPHA", "AUTH sel pw ; SUBSCRIBE ch1 ; PSUBSCRIBE ch*", "HELLO 3 AUTH sel pw ; CLIENT TRACKING on ; GET s1",
 		"READONLY ; GET s1 ; READWRITE", "ASKING ; GET s1", "MULTI ; READONLY ; EXEC ; GET s1", "MULTI ; SCRIPT LOAD return~2 ; EVALSHA 7f923f79fe76194c868d7e1d0820de36700eb649 0 ; EXEC", "MULTI ; FLUSHDB ; EXEC", "MULTI ; WAITAOF 0 0 0 ; EXEC", "MULTI ; XREAD BLOCK 0 STREAMS st1 $ ; EXEC", "MULTI ; BZMPOP 0 1 z1 MIN ; EXEC",
 	}},
-	{1, []string{ // more than one client may have under way among others
+	{1, []string{ // pipelines longer than one client may have in flight on a shared connection
 		"raw " + strings.Repeat(`*2\r\n$3\r\nGET\r\n$2\r\ns1\r\n`, 300), "raw " + strings.Repeat(`*3\r\n$6\r\nINCRBY\r\n$2\r\nn9\r\n$7\r\n1000000\r\n`, 700), "raw " + strings.Repeat(`GET s1\n`, 300), "raw " + strings.Repeat(`*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n*3\r\n$6\r\nINCRBY\r\n$2\r\nn9\r\n$7\r\n1000000\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n`, 60),
 		"raw " + strings.Repeat(`*1\r\n$5\r\nMULTI\r\n*3\r\n$6\r\nINCRBY\r\n$2\r\nn9\r\n$7\r\n1000000\r\n*1\r\n$4\r\nEXEC\r\n`, 90),
 	}},
-	{3, []string{ // as one who types
+	{3, []string{ // inline commands
 		`raw sUbScRiBe ch1\r\n`, `raw HELLO 3 SETNAME x\r\nGET nothing\r\n`, `raw XREAD BLOCK 5 STREAMS st1 $\r\n`, `raw EVAL "return 1" 0\r\n`, `raw AUTH all pw\r\nACL WHOAMI\r\n`, `raw CLIENT TRACKING on\nGET s1\n`, `raw WATCH s1\nMULTI\nEXEC\n`, `raw *1\r\n$0\r\n\r\n`, `raw WAIT 0 0\n`, `raw XADD st1 9-9 f 'a b'\n`, `raw RESET\nPING\n`,
 		`raw PING\r\n`, `raw \r\n`, `raw *0\r\n`, `raw *-1\r\n`, `raw SET "s1" 'a b'\r\n`, `raw GET s1\n`, `raw ECHO "\x41\n"\r\n`, `raw   PING  hi \r\n`, `raw nonsense\r\n`, `raw MULTI\r\nSET s1 v\r\nEXEC\r\n`,
 		`raw SELECT 1\r\nGET s1\r\n`, `raw client reply skip\r\nPING\r\nPING\r\n`, `raw *1\r\n$4\r\nPING\r\nGET s1\r\n`, `raw BLPOP l1 0.01\n`, `raw HELLO 3\nGET nothing\n`, `raw \r\n\r\n*0\r\nPING\r\n`, `raw "" x\r\n`, `raw GET\x20s1\r\n`, `raw EXEC\r\n`,
 	}},
-	{2, []string{ // replies of all kinds
+	{2, []string{ // all reply types
 		"DEBUG PROTOCOL string|integer|double|null|array|set|map|attrib|verbatim|true|false|bignum", "HELLO 3 ; DEBUG PROTOCOL attrib|push|map|set|bignum|verbatim ; PING", "DEBUG SLEEP 0.002 ; GET s1", "DEBUG NOSUCH",
 		"OBJECT HELP", "CLUSTER INFO", "MEMORY NOSUCH", "ACL NOSUCH", "ACL GETUSER nobody", "ACL DRYRUN reader GET s1", "LATENCY NOSUCH", "MODULE LIST", "SLOWLOG NOSUCH", "COMMAND GETKEYS SET k v", "SAVE extra", "HEXPIRE h1 100 FIELDS 1 f1", "HGETDEL h1 FIELDS 1 f1",
 	}},
 }
 
-// closingCommands end a connection. They end a turn, too: what a client sends when the
-// server has closed may cost it the server's last words.
+// closingCommands make the server close the connection. They always come last in a step, because
+// writing to a closed connection can discard the server's final reply.
 var closingCommands = []string{
 	`raw *1\r\n!3\r\n`, `raw *2\r\n$3\r\nGET\r\n:5\r\n`, `raw *9999999999\r\n`, `raw *1\r\n$-5\r\n`, `raw *1\r\n$999999999999\r\n`, `raw *x\r\n`, `raw SET "a\r\n`, "QUIT",
 }
 
-// adminCommands are what an operator tells the servers meanwhile.
+// adminCommands are commands that an operator runs directly on the servers during a scenario.
 var adminCommands = []string{
 	"CONFIG SET requirepass pw", "ACL SETUSER default off", "ACL SETUSER all off", "ACL SETUSER all -@write", "ACL SETUSER all >other <pw", "ACL SETUSER some +select +client", "ACL SETUSER reader -select", "ACL DELUSER all|some",
 	"CONFIG SET proto-max-bulk-len 1mb", "CONFIG SET notify-keyspace-events KEA", "SCRIPT FLUSH", "CLIENT KILL USER all|some|reader", "PUBLISH ch1 news",

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// RandomScenario makes up a talk; the same seed gives the same.
+// RandomScenario generates a scenario. The result depends only on the seed.
 func RandomScenario(seed uint64) Scenario {
 	g := &generator{r: rand.New(rand.NewPCG(seed, 1))}
 	clients := []string{"a", "b", "c"}[:1+g.r.IntN(3)]
@@ -41,18 +41,18 @@ func RandomScenario(seed uint64) Scenario {
 	return g.scenario
 }
 
-// generator makes up one talk.
+// generator builds one random scenario.
 type generator struct {
 	r        *rand.Rand
 	scenario Scenario
-	step     Step // that is being made
+	step     Step // the step being built
 }
 
 func (g *generator) oneIn(n int) bool          { return g.r.IntN(n) == 0 }
 func (g *generator) pick(all ...string) string { return all[g.r.IntN(len(all))] }
 func (g *generator) addCommand(c Command)      { g.step.Commands = append(g.step.Commands, c) }
 
-// addRandomTemplate adds a line of the phrase book, as it stands there or with a mistake.
+// addRandomTemplate adds the commands of a random template, occasionally mutated.
 func (g *generator) addRandomTemplate() {
 	at := g.r.IntN(totalWeight)
 	for _, p := range templateGroups {
@@ -66,8 +66,8 @@ func (g *generator) addRandomTemplate() {
 	}
 }
 
-// expandCommand makes words of a phrase: a|b|c is one of them, $name one of its kind, and
-// a word in ” is empty.
+// expandCommand turns a template into a command. a|b|c picks one alternative, $name picks a value
+// from placeholders, and two single quotes stand for an empty argument.
 func (g *generator) expandCommand(template string) Command {
 	if s, ok := strings.CutPrefix(template, "raw "); ok {
 		return rawCommand(unescaper.Replace(s))
@@ -97,7 +97,7 @@ func (g *generator) expandWord(w string) string {
 	return unescaper.Replace(strings.ReplaceAll(w, "~", " "))
 }
 
-// maybeMutate makes a mistake in one command of twenty.
+// maybeMutate randomly alters one command in twenty.
 func (g *generator) maybeMutate(c Command) Command {
 	if !g.oneIn(20) || strings.HasPrefix(c[0], rawPrefix) {
 		return c
@@ -117,15 +117,15 @@ func (g *generator) maybeMutate(c Command) Command {
 		}
 	case 5:
 		if plain := strings.Join(c, " "); len(plain) < 1000 && !strings.ContainsAny(plain, `"'`) && unquotedWord.MatchString(strings.ReplaceAll(plain, " ", "")) {
-			return rawCommand(plain + g.pick("\r\n", "\n")) // as one who types it
+			return rawCommand(plain + g.pick("\r\n", "\n")) // as an inline command
 		}
 	}
 	return c
 }
 
-// withLogins is the talk of clients of whom most log in first, to servers of which nobody
-// changes whom they let in. What has a client's id in it is left out: nobody knows that of
-// a stranger.
+// withLogins adapts a scenario to a listener with a password: most clients log in first. It drops
+// admin steps that change access control, and steps that use client IDs, because the ID of an
+// unauthenticated client cannot be queried.
 func (t Scenario) withLogins() (all Scenario) {
 	connected := map[string]bool{}
 	for i, step := range t {

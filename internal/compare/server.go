@@ -16,15 +16,15 @@ const (
 	adminPassword = "operator"
 )
 
-// serverPair are a master and its replica, which somebody with all rights speaks to.
+// serverPair is a master and its replica, with an admin connection to each.
 type serverPair struct {
 	cluster *redistest.Cluster
 	users   []Command
-	admins  []*conn // by node
-	master  int     // of them
+	admins  []*conn // indexed by node
+	master  int     // index of the current master
 }
 
-// password is that of the default user, as which holdfast then lets clients in.
+// password returns the password of the default user, which is also the listener's.
 func (cfg Config) password() string {
 	if cfg.Password {
 		return "pw"
@@ -32,12 +32,12 @@ func (cfg Config) password() string {
 	return ""
 }
 
-// defaultUserOnly are the users behind a listener with a password, which knows no others.
+// defaultUserOnly replaces aclUsers for a listener with a password, which supports no other users.
 var defaultUserOnly = []Command{
 	{"ACL", "SETUSER", "default", "reset", "on", ">pw", "~*", "&*", "+@all"},
 }
 
-// aclUsers are known to all servers.
+// aclUsers creates the same users on every server.
 var aclUsers = []Command{
 	{"ACL", "SETUSER", "all", "reset", "on", ">pw", "~*", "&*", "+@all"},
 	{"ACL", "SETUSER", "some", "reset", "on", ">pw", ">other", "~s*", "~l*", "&ch*", "+@all", "-select", "-client", "-@scripting"},
@@ -84,12 +84,12 @@ func (s *serverPair) stop() {
 
 func (s *serverPair) masterAddr() string { return s.cluster.Nodes[s.master].Addr }
 
-// doMaster asks the master.
+// doMaster runs commands on the master.
 func (s *serverPair) doMaster(commands ...Command) ([]string, error) {
 	return s.admins[s.master].roundTrip(len(commands), commands...)
 }
 
-// doAll tells all nodes, as one does with what is not replicated.
+// doAll runs commands on every node. It is for commands that are not replicated.
 func (s *serverPair) doAll(commands ...Command) error {
 	for _, a := range s.admins {
 		if _, err := a.roundTrip(len(commands), commands...); err != nil {
@@ -99,7 +99,8 @@ func (s *serverPair) doAll(commands ...Command) error {
 	return nil
 }
 
-// reset makes the servers as new.
+// reset removes all data, scripts and functions. If changed is set, it also restores the users and
+// the configuration.
 func (s *serverPair) reset(changed bool) error {
 	if changed {
 		if err := s.doAll(append(slices.Clip(s.users), Command{"CONFIG", "SET", "proto-max-bulk-len", "512mb", "notify-keyspace-events", "", "maxmemory", "0"})...); err != nil {
@@ -111,17 +112,17 @@ func (s *serverPair) reset(changed bool) error {
 	}
 	all, err := s.doMaster(Command{"FLUSHALL"}, Command{"FUNCTION", "FLUSH"})
 	if err == nil && strings.Join(all, "") != "+OK\r\n+OK\r\n" {
-		err = fmt.Errorf("%s is not as new: %q", s.masterAddr(), all)
+		err = fmt.Errorf("resetting %s failed: %q", s.masterAddr(), all)
 	}
 	return err
 }
 
 var blockedClientsField = regexp.MustCompile(`blocked_clients:\d+`)
 
-// emptyState is the state of a server without data and clients.
+// emptyState is the state of a server with no data, blocked clients or subscribers.
 const emptyState = "data +0000000000000000000000000000000000000000, blocked_clients:0, channels  *0, patterns :0"
 
-// state is what the master has become: its data, who waits, who listens to what.
+// state summarizes the master's data digest, blocked clients and subscriptions.
 func (s *serverPair) state() (string, error) {
 	all, err := s.doMaster(Command{"DEBUG", "DIGEST"}, Command{"INFO", "clients"}, Command{"PUBSUB", "CHANNELS"}, Command{"PUBSUB", "NUMPAT"})
 	if err != nil {
@@ -133,7 +134,7 @@ func (s *serverPair) state() (string, error) {
 		blockedClientsField.FindString(all[1]), strings.Join(channels, " "), strings.TrimSpace(all[3])), nil
 }
 
-// awaitSync waits until the replica has all that the master has.
+// awaitSync waits until the replica has caught up with the master.
 func (s *serverPair) awaitSync() error {
 	for deadline := time.Now().Add(serverTimeout); ; pollConns(nil, 0, time.Millisecond) {
 		var offsets [2]string
@@ -150,7 +151,7 @@ func (s *serverPair) awaitSync() error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("the replica of %s does not come into sync: %v", s.masterAddr(), offsets)
+			return fmt.Errorf("the replica of %s did not catch up: %v", s.masterAddr(), offsets)
 		}
 	}
 }

@@ -13,32 +13,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serverTimeout bounds the wait for what a real server does.
+// serverTimeout limits every wait for a real server.
 const serverTimeout = 10 * time.Second
 
-// side is one of the two that are told the same: servers, and the way to them.
+// side is one half of the comparison: a server pair and the clients connected to it, directly or
+// through holdfast.
 type side struct {
 	*serverPair
-	proxyAddr      string // where clients connect; "": the master itself
+	proxyAddr      string // "" if clients connect directly to the master
 	clients        map[string]*conn
-	ids            map[string]string // of clients, where a talk names them
-	blockedClients string            // who is blocked
-	reconfigured   bool              // the servers are not as they were at first
+	ids            map[string]string // client IDs by name; nil unless the scenario uses IDs
+	blockedClients string            // last result of listBlockedClients
+	reconfigured   bool              // an admin step has changed the servers
 }
 
-// outcome is what came of a turn.
+// outcome is the result of a step on one side.
 type outcome struct {
-	received map[string]*clientOutput // by client
-	state    string                   // of the master
+	received map[string]*clientOutput // by client name
+	state    string                   // see serverPair.state
 }
 
-// clientOutput is what one client has received.
+// clientOutput is what one client received.
 type clientOutput struct {
 	frames []string
 	closed bool
 }
 
-// beginScenario makes the servers as new, and everybody a stranger.
+// beginScenario disconnects all clients and resets the servers.
 func (s *side) beginScenario(scenario Scenario) error {
 	for _, c := range s.clients {
 		c.nc.Close()
@@ -57,23 +58,23 @@ func (s *side) beginScenario(scenario Scenario) error {
 	return s.awaitEmptyState()
 }
 
-// flushScripts has holdfast forget them, too: it brings those that clients know to
-// the next master.
+// flushScripts sends SCRIPT FLUSH as a client, so that holdfast also forgets the scripts that it
+// would load on a new master.
 func (s *side) flushScripts() error {
 	c, err := dial(cmp.Or(s.proxyAddr, s.masterAddr()))
 	if err != nil {
 		return err
 	}
 	defer c.nc.Close()
-	_, err = c.roundTrip(2, Command{"AUTH", "pw"}, Command{"SCRIPT", "FLUSH"}) // whoever wants no password is told one all the same
+	_, err = c.roundTrip(2, Command{"AUTH", "pw"}, Command{"SCRIPT", "FLUSH"}) // AUTH fails harmlessly if no password is required
 	return err
 }
 
-// usesClientIDs is a talk in which clients' ids matter.
+// usesClientIDs matches scenarios that refer to client IDs.
 var usesClientIDs = regexp.MustCompile(`(?i) #|client id`)
 
-// awaitEmptyState waits until nobody is left of an earlier talk; whoever does not go by
-// himself is made to.
+// awaitEmptyState waits until the clients of the previous scenario are gone, and kills any that
+// linger.
 func (s *side) awaitEmptyState() error {
 	for start := time.Now(); ; pollConns(nil, 0, time.Millisecond) {
 		state, err := s.state()
@@ -82,7 +83,7 @@ func (s *side) awaitEmptyState() error {
 		}
 		switch waited := time.Since(start); {
 		case waited > serverTimeout:
-			return fmt.Errorf("%w to see clients of an earlier talk go: %s", errTimeout, state)
+			return fmt.Errorf("%w waiting for the previous scenario's clients to disconnect: %s", errTimeout, state)
 		case waited > searchTimeout:
 			if err := s.doAll(Command{"CLIENT", "KILL", "TYPE", "normal"}, Command{"CLIENT", "KILL", "TYPE", "pubsub"}); err != nil {
 				return err
@@ -91,7 +92,7 @@ func (s *side) awaitEmptyState() error {
 	}
 }
 
-// send has a client say its turn, or go.
+// send makes the step's client send its commands or disconnect.
 func (s *side) send(t Step) error {
 	if t.Client == "" || t.Client == admin {
 		return nil
@@ -115,7 +116,7 @@ func (s *side) send(t Step) error {
 	return nil
 }
 
-// client is the connection of a client, which is made if there is none.
+// client returns the named client's connection, connecting first if necessary.
 func (s *side) client(name string) (c *conn, err error) {
 	if c = s.clients[name]; name == "" || c != nil && !c.peerClosed {
 		return c, nil
@@ -127,7 +128,7 @@ func (s *side) client(name string) (c *conn, err error) {
 	return c, s.recordClientID(name, c)
 }
 
-// recordClientID learns a client's id, if the talk names any.
+// recordClientID queries a client's ID if the scenario uses IDs.
 func (s *side) recordClientID(name string, c *conn) error {
 	if s.ids == nil {
 		return nil
@@ -146,9 +147,9 @@ func (s *side) drain() (progressed bool) {
 	return progressed
 }
 
-// awaitProcessed waits until the server has done all that it was told. It reads 16 KB of
-// each connection in a round and answers at the end of it, so that nothing new in
-// more rounds than the bytes need is the end.
+// awaitProcessed waits until the server has processed all input. In each event loop iteration the
+// server reads 16 KB per connection and then replies. It is therefore done once it has sent nothing
+// for more iterations than the input needs.
 func (s *side) awaitProcessed(sent int) error {
 	for quietRounds := -sent / (16 << 10); quietRounds < 2; quietRounds++ {
 		if _, err := s.doMaster(Command{"PING"}); err != nil {
@@ -161,7 +162,7 @@ func (s *side) awaitProcessed(sent int) error {
 	return nil
 }
 
-// outcome is what the clients have received in this turn.
+// outcome returns what the clients have received in this step.
 func (s *side) outcome(state string) *outcome {
 	o := &outcome{received: map[string]*clientOutput{}, state: state}
 	for name, c := range s.clients {
@@ -170,14 +171,14 @@ func (s *side) outcome(state string) *outcome {
 	return o
 }
 
-// beginStep begins another turn.
+// beginStep discards the output of the previous step.
 func (s *side) beginStep() {
 	for _, c := range s.clients {
 		c.clearReceived()
 	}
 }
 
-// runDirect has the server itself do a turn.
+// runDirect runs a step on the direct side and waits for it to complete.
 func (s *side) runDirect(t Step) (*outcome, error) {
 	if err := s.send(t); err != nil {
 		return nil, err
@@ -186,7 +187,7 @@ func (s *side) runDirect(t Step) (*outcome, error) {
 	for _, c := range t.Commands {
 		sent += len(c.encode())
 	}
-	blockedBefore := s.blockedClients // for good
+	blockedBefore := s.blockedClients // these clients block indefinitely
 	for since := time.Now(); ; s.pollClients() {
 		waited := time.Since(since)
 		if err := s.awaitProcessed(sent); err != nil {
@@ -198,7 +199,7 @@ func (s *side) runDirect(t Step) (*outcome, error) {
 		}
 		blocked, err := s.listBlockedClients(state)
 		if err == nil {
-			_, err = s.doMaster(Command{"PING"}) // who has just ceased to wait has been told so when this is answered
+			_, err = s.doMaster(Command{"PING"}) // once PING returns, any client that was just unblocked has been sent its reply
 		}
 		switch sent = 0; {
 		case err != nil:
@@ -211,8 +212,8 @@ func (s *side) runDirect(t Step) (*outcome, error) {
 	}
 }
 
-// shortBlockLimit is longer than a command waits that does not wait for good, and waitBlockLimit longer than
-// a WAIT.
+// A command that is still blocked after shortBlockLimit is assumed to block indefinitely. For WAIT
+// the limit is waitBlockLimit.
 const (
 	shortBlockLimit = 40 * time.Millisecond
 	waitBlockLimit  = time.Second
@@ -220,7 +221,7 @@ const (
 
 var blockedClientLine = regexp.MustCompile(`(?m)^id=(\d+) .* flags=\w*b\w* .* cmd=(\w+)`)
 
-// listBlockedClients lists those who are blocked, and by what.
+// listBlockedClients returns the ID and command of each blocked client.
 func (s *side) listBlockedClients(state string) (string, error) {
 	if strings.Contains(state, "blocked_clients:0") {
 		return "", nil
@@ -236,8 +237,8 @@ func (s *side) listBlockedClients(state string) (string, error) {
 	return strings.Join(clients, ", "), nil
 }
 
-// awaitOutcome waits until it has come to the outcome that is wanted, or the patience with
-// it is over.
+// awaitOutcome waits until the outcome equals want or the timeout expires, and returns the last
+// outcome.
 func (s *side) awaitOutcome(want *outcome, timeout time.Duration) (*outcome, error) {
 	for deadline := time.Now().Add(timeout); ; s.pollClients() {
 		s.drain()
@@ -252,12 +253,12 @@ func (s *side) awaitOutcome(want *outcome, timeout time.Duration) (*outcome, err
 	}
 }
 
-// pollClients waits until a client hears something, but not for long.
+// pollClients waits briefly for data on any client connection.
 func (s *side) pollClients() {
 	pollConns(slices.Collect(maps.Values(s.clients)), unix.POLLIN, time.Millisecond)
 }
 
-// halfCloseClients ends all connections from the clients' side.
+// halfCloseClients shuts down the write side of all client connections.
 func (s *side) halfCloseClients() error {
 	for _, c := range s.clients {
 		if err := unix.Shutdown(c.fd, unix.SHUT_WR); err != nil && !errors.Is(err, unix.ENOTCONN) {
@@ -267,8 +268,8 @@ func (s *side) halfCloseClients() error {
 	return nil
 }
 
-// awaitClosed waits until the server has ended all connections, too, and returns what it
-// still said, and what is left.
+// awaitClosed waits until the server has closed all connections, and returns the remaining output
+// and the final state.
 func (s *side) awaitClosed() (*outcome, error) {
 	for deadline := time.Now().Add(serverTimeout); time.Now().Before(deadline); s.pollClients() {
 		s.drain()
@@ -277,10 +278,11 @@ func (s *side) awaitClosed() (*outcome, error) {
 			return s.outcome(state), err
 		}
 	}
-	return nil, fmt.Errorf("%w to end connections whose clients have gone", errTimeout)
+	return nil, fmt.Errorf("%w waiting for the server to close half-closed connections", errTimeout)
 }
 
-// diffOutcomes says in what two outcomes differ, "" if in nothing.
+// diffOutcomes describes the first difference between two outcomes, or returns "" if they are
+// equal. The patterns in knownDifferences depend on this wording.
 func diffOutcomes(direct, proxied *outcome) string {
 	for _, name := range slices.Sorted(maps.Keys(direct.received)) {
 		d, h := direct.received[name], proxied.received[name]
@@ -294,30 +296,31 @@ func diffOutcomes(direct, proxied *outcome) string {
 					from++
 				}
 				from = max(0, from-100)
-				return fmt.Sprintf("%s is told\n  directly %s\n  holdfast %s", name, truncate(d[from:]), truncate(h[from:]))
+				return fmt.Sprintf("%s received\n  directly %s\n  holdfast %s", name, truncate(d[from:]), truncate(h[from:]))
 			}
 		}
 		if d.closed != h.closed {
-			return fmt.Sprintf("%s's connection has ended: directly %v, through holdfast %v", name, d.closed, h.closed)
+			return fmt.Sprintf("%s's connection is closed: directly %v, through holdfast %v", name, d.closed, h.closed)
 		}
 	}
 	if direct.state != proxied.state {
-		return fmt.Sprintf("the server has\n  directly %s\n  holdfast %s", direct.state, proxied.state)
+		return fmt.Sprintf("server state differs\n  directly %s\n  holdfast %s", direct.state, proxied.state)
 	}
 	return ""
 }
 
-// formatFrames are the frames from the first that differs, and how many came before.
+// formatFrames formats the frames from the given index on, preceded by the number of frames
+// skipped.
 func formatFrames(h *clientOutput, from int) string {
 	var b strings.Builder
 	if from > 0 {
-		fmt.Fprintf(&b, "(%d that are the same) ", from)
+		fmt.Fprintf(&b, "(%d identical frames) ", from)
 	}
 	for _, f := range h.frames[min(from, len(h.frames)):] {
 		fmt.Fprintf(&b, "%q ", f)
 	}
 	if h.closed {
-		b.WriteString("and the end")
+		b.WriteString("<closed>")
 	}
 	return b.String()
 }

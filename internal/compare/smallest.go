@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// minimizeTimeout bounds the search for the smallest talk.
+// minimizeTimeout limits the time spent minimizing a scenario.
 const minimizeTimeout = 30 * time.Second
 
-// minimize leaves out of a talk what its difference does not need.
+// minimize removes the parts of a scenario that are not needed to show a difference, and then
+// checks that the difference is reproducible.
 func (w *testEnv) minimize(ctx context.Context, scenario Scenario, diff string) Difference {
 	d := Difference{Scenario: scenario, Description: diff}
 	deadline := time.Now().Add(minimizeTimeout)
@@ -35,8 +36,8 @@ func (w *testEnv) minimize(ctx context.Context, scenario Scenario, diff string) 
 	return d
 }
 
-// smallerScenarios yields talks that are smaller than t: first without half of it, last
-// without one word.
+// smallerScenarios yields reductions of t, from dropping half of its steps down to dropping a
+// single argument.
 func smallerScenarios(t Scenario) func(yield func(Scenario) bool) {
 	return func(yield func(Scenario) bool) {
 		for chunk := (len(t) + 1) / 2; chunk > 0; chunk /= 2 {

@@ -12,43 +12,43 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// Scenario is what some clients say, in this order. As text it is a line a turn:
+// Scenario is a sequence of steps. Its text form has one step per line:
 //
-//	a: SET k "a b" | GET k      a client says two commands in one go
-//	a/7: MULTI | EXEC           its bytes are cut into writes, by this seed
-//	b: ECHO @50000 | !"PING\r"  a word of so many bytes; bytes as they are
-//	b: CLIENT KILL ID #a        a client's id
-//	b leaves                    it closes its connection; the next turn opens another
-//	admin: CONFIG SET ...       somebody tells the servers themselves
-//	failover                    another node becomes master behind holdfast
-//	failover, a: GET k          and a client says something while nobody is
-//	alarm, a: GET k             the same, but the failover is called off
+//	a: SET k "a b" | GET k      client a pipelines two commands
+//	a/7: MULTI | EXEC           the bytes are split into several writes, using seed 7
+//	b: ECHO @50000 | !"PING\r"  an argument of 50000 bytes; raw bytes
+//	b: CLIENT KILL ID #a        #a is the ID of client a
+//	b leaves                    b disconnects; its next step reconnects
+//	admin: CONFIG SET ...       the command runs directly on the servers
+//	failover                    the replica behind holdfast becomes master
+//	failover, a: GET k          a sends a command during the failover
+//	alarm, a: GET k             the same, but the failover is aborted
 type Scenario []Step
 
-// Step is one client's, or an event. The next turn begins when everything that
-// comes of this one has come.
+// Step is one client's commands, an event, or both. The next step starts when this one has
+// completed.
 type Step struct {
-	Client    string // a client's name, "admin", or "" for an event in which nobody speaks
-	Event     string // "" (it says something), "leaves", "failover" or "alarm"
-	SplitSeed uint64 // a seed; 0: one write
+	Client    string // a client name, "admin", or "" for an event without commands
+	Event     string // "" (only commands), "leaves", "failover" or "alarm"
+	SplitSeed uint64 // seed for splitting the bytes into writes; 0 means one write
 	Commands  []Command
 }
 
-// Command is the words of one. A single word that begins with rawPrefix stands for
-// bytes as they are.
+// Command is a command name and its arguments. A single element that starts with rawPrefix is sent
+// verbatim, without the prefix.
 type Command []string
 
 const (
 	rawPrefix = "\x00raw:"
-	// filler is what a long word consists of.
+	// filler is repeated to build long arguments.
 	filler         = "x"
 	admin          = "admin"
-	clientIDPrefix = "#" // before a client's name
+	clientIDPrefix = "#" // followed by a client name
 )
 
 func rawCommand(bytes string) Command { return Command{rawPrefix + bytes} }
 
-// encode is how the command travels.
+// encode returns the command's bytes on the wire.
 func (c Command) encode() string {
 	if s, ok := strings.CutPrefix(c[0], rawPrefix); ok {
 		return s
@@ -56,7 +56,7 @@ func (c Command) encode() string {
 	return respclient.Request(c...)
 }
 
-// withClientIDs replaces the names of clients by their ids. One who is not known has none.
+// withClientIDs replaces references such as #a with client IDs. An unknown client gets ID 0.
 func (t Step) withClientIDs(ids map[string]string) Step {
 	if ids == nil {
 		return t
@@ -74,7 +74,7 @@ func (t Step) withClientIDs(ids map[string]string) Step {
 	return t
 }
 
-// writes are the turn's bytes, cut.
+// writes returns the step's bytes, split according to SplitSeed.
 func (t Step) writes() []string {
 	var all strings.Builder
 	for _, c := range t.Commands {
@@ -149,8 +149,8 @@ func quoteWord(w string) string {
 	return strconv.Quote(w)
 }
 
-// ParseScenario reads what String has written. Empty lines and those that begin with
-// # are skipped.
+// ParseScenario parses the text form of a scenario. It skips empty lines and lines that start with
+// #.
 func ParseScenario(text string) (Scenario, error) {
 	var t Scenario
 	for i, line := range strings.Split(text, "\n") {
@@ -175,7 +175,7 @@ func parseStep(line string) (t Step, err error) {
 			name, event = "", line
 		}
 		if event != eventFailover && event != eventAbortedFailover && event != eventLeave {
-			return t, fmt.Errorf("%q is no turn", line)
+			return t, fmt.Errorf("invalid step %q", line)
 		}
 		return Step{Client: name, Event: event}, nil
 	}
@@ -203,7 +203,7 @@ func parseStep(line string) (t Step, err error) {
 	t.Commands = append(t.Commands, c)
 	for _, c := range t.Commands {
 		if len(c) == 0 {
-			return t, fmt.Errorf("%q has a command without a word", line)
+			return t, fmt.Errorf("empty command in %q", line)
 		}
 	}
 	return t, nil
@@ -217,7 +217,7 @@ const (
 	commandSeparator     = "\x00|"
 )
 
-// parseWord takes the first word off said.
+// parseWord splits the first word off text.
 func parseWord(text string) (word, rest string, err error) {
 	prefix := ""
 	if text[0] == '!' {
@@ -238,7 +238,7 @@ func parseWord(text string) (word, rest string, err error) {
 	case word != "" && word[0] == '@':
 		n, err := strconv.Atoi(word[1:])
 		if err != nil || n < 0 || n > 1<<30 {
-			return "", "", fmt.Errorf("%s is no length", word)
+			return "", "", fmt.Errorf("invalid length %s", word)
 		}
 		return strings.Repeat(filler, n), rest, nil
 	}

@@ -15,13 +15,13 @@ import (
 
 const masterName = "mymaster"
 
-// testEnv are the two sides, of which one has holdfast in front of it.
+// testEnv holds the two sides of the comparison, and the scripted Sentinel for the proxied one.
 type testEnv struct {
 	direct, proxied *side
 	sentinel        *redistest.ScriptedSentinel
 	tracker         *sentinel.Tracker
 	epoch           uint64
-	cleanups        []func() // in the opposite order
+	cleanups        []func() // run in reverse order
 }
 
 func (w *testEnv) close() {
@@ -62,7 +62,7 @@ func newTestEnv(ctx context.Context, cfg Config) (w *testEnv, err error) {
 	return w, w.startHoldfast(ctx, cfg)
 }
 
-// startHoldfast starts holdfast in this process, where a panic or a race tells the most.
+// startHoldfast runs holdfast in this process, where panics and data races are easiest to diagnose.
 func (w *testEnv) startHoldfast(ctx context.Context, cfg Config) error {
 	full, err := config.Parse(fmt.Appendf(nil, `
 sentinel: {addresses: [%q]}

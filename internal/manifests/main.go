@@ -1,6 +1,6 @@
-// Command manifests checks Kubernetes manifests, which it reads, against the types of the API, and compose
-// files, which are named, against the schema of the Compose specification. It is a module of its own,
-// so that holdfast depends on nothing of it.
+// Command manifests validates the Kubernetes manifests on standard input against the API types, and
+// the Compose files named as arguments against the Compose schema. It is a separate module, so that
+// holdfast does not inherit its dependencies.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	strict "sigs.k8s.io/yaml"
 )
 
-// kinds are those that the manifests may have.
+// kinds maps each supported API version and kind to a constructor for its type.
 var kinds = map[string]func() any{
 	"apps/v1 Deployment":                      func() any { return new(apps.Deployment) },
 	"v1 ConfigMap":                            func() any { return new(core.ConfigMap) },
@@ -30,9 +30,9 @@ var kinds = map[string]func() any{
 }
 
 func main() {
-	err := manifests(os.Stdin)
+	err := checkManifests(os.Stdin)
 	for _, name := range os.Args[1:] {
-		err = errors.Join(err, compose(name))
+		err = errors.Join(err, checkCompose(name))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -40,7 +40,7 @@ func main() {
 	}
 }
 
-func compose(name string) error {
+func checkCompose(name string) error {
 	file, err := os.ReadFile(name)
 	if err != nil {
 		return err
@@ -52,15 +52,15 @@ func compose(name string) error {
 	if err := schema.Validate(content); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	fmt.Println(name, "fits its schema")
+	fmt.Println(name, "is valid")
 	return nil
 }
 
-// manifests checks a stream of them: no field may be unknown, or of another type.
-func manifests(from io.Reader) error {
-	for all := yaml.NewDecoder(from); ; {
+// checkManifests validates a YAML stream of manifests. It rejects unknown fields and wrong types.
+func checkManifests(r io.Reader) error {
+	for dec := yaml.NewDecoder(r); ; {
 		var content map[string]any
-		if err := all.Decode(&content); errors.Is(err, io.EOF) {
+		if err := dec.Decode(&content); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return err
@@ -70,13 +70,13 @@ func manifests(from io.Reader) error {
 		if err != nil {
 			return err
 		}
-		make := kinds[kind]
-		if make == nil {
-			return fmt.Errorf("there is no kind %s", kind)
+		newObject := kinds[kind]
+		if newObject == nil {
+			return fmt.Errorf("unsupported kind %s", kind)
 		}
-		if err := strict.UnmarshalStrict(text, make()); err != nil {
+		if err := strict.UnmarshalStrict(text, newObject()); err != nil {
 			return fmt.Errorf("%s: %w", kind, err)
 		}
-		fmt.Println(kind, "fits its type")
+		fmt.Println(kind, "is valid")
 	}
 }

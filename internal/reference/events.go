@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// logEvent is a line of the log: what never changes of its message, and its keys.
+// logEvent describes a log line by the constant part of its message, its levels and its keys.
 type logEvent struct {
 	pkg     string
 	levels  []string
@@ -19,7 +19,7 @@ type logEvent struct {
 	keys    []string
 }
 
-// writeEvents writes a row for each event.
+// writeEvents writes the table of log events.
 func writeEvents(out *bytes.Buffer, source source) {
 	var all []logEvent
 	for _, dir := range packages {
@@ -34,16 +34,16 @@ func writeEvents(out *bytes.Buffer, source source) {
 	slices.SortStableFunc(all, func(a, b logEvent) int {
 		return cmp.Or(cmp.Compare(a.pkg, b.pkg), cmp.Compare(strings.ToLower(a.message), strings.ToLower(b.message)))
 	})
-	out.WriteString("\n## Events of the log\n\nEach event is a line with `level`, `time`, `message` and the keys below. An ellipsis stands for variable text. ")
-	out.WriteString("Events of `sentinel` also have `master` or `sentinel`, those of `vip` have `vip`, `interface` and `router_id`. ")
-	out.WriteString("`not_logged` is how many similar events were omitted since the last one. ")
-	out.WriteString("`why` is deprecated and has the same value as `reason`.\n\n| from | level | message | keys |\n|---|---|---|---|\n")
+	out.WriteString("\n## Log events\n\nEach event is one log line with `level`, `time`, `message` and the keys listed below. An ellipsis marks variable text. ")
+	out.WriteString("Events from `sentinel` also have a `master` or `sentinel` key. Events from `vip` also have `vip`, `interface` and `router_id`. ")
+	out.WriteString("`not_logged` is the number of similar events suppressed since the last one was logged. ")
+	out.WriteString("`why` is deprecated and has the same value as `reason`.\n\n| package | level | message | keys |\n|---|---|---|---|\n")
 	for _, e := range all {
 		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", e.pkg, strings.Join(e.levels, ", "), tableCell(e.message), codeList(e.keys))
 	}
 }
 
-// findEvents are the events that a function logs, or has its caller log.
+// findEvents returns the events that a function logs, or passes to its caller to log.
 func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 	ast.Inspect(f.Body, func(n ast.Node) bool {
 		call, ok := n.(*ast.CallExpr)
@@ -59,10 +59,10 @@ func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 			if name, ok := chainRoot(receiver).(*ast.Ident); ok {
 				e.addFromAssignments(f, name.Name)
 			}
-		case method == "queueLog" && len(call.Args) > 2 && stringLiteral(call.Args[1]) != "": // the notes of sentinel's machine
+		case method == "queueLog" && len(call.Args) > 2 && stringLiteral(call.Args[1]) != "": // logged by sentinel's state machine
 			e.message = messageTemplate(call.Args[2])
 			e.levels = []string{map[string]string{"levelWarn": "warn", "levelInfo": "info"}[fmt.Sprint(call.Args[0])]}
-		case method == "raiseAlarm" && len(call.Args) == 2: // the alarms of vip's machine
+		case method == "raiseAlarm" && len(call.Args) == 2: // logged by vip's state machine
 			e.message, e.levels = messageTemplate(call.Args[1]), []string{"error"}
 		}
 		if strings.Trim(e.message, "… ") != "" {
@@ -74,7 +74,7 @@ func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 	return all
 }
 
-// addFromChain notes the level and the keys of log.Warn().Str("key", value) and the like.
+// addFromChain records the level and keys of a call chain such as log.Warn().Str("key", value).
 func (e *logEvent) addFromChain(x ast.Expr) {
 	var keys []string
 	ast.Inspect(x, func(n ast.Node) bool {
@@ -96,7 +96,8 @@ func (e *logEvent) addFromChain(x ast.Expr) {
 	e.keys = append(e.keys, keys...)
 }
 
-// isLogger reports whether x is a log, by its name; errors have a method Error, too.
+// isLogger reports whether x is named log. This distinguishes a logger's Error method from an
+// error's.
 func isLogger(x ast.Expr) bool {
 	if selector, ok := x.(*ast.SelectorExpr); ok {
 		x = selector.Sel
@@ -104,7 +105,8 @@ func isLogger(x ast.Expr) bool {
 	return fmt.Sprint(x) == "log"
 }
 
-// addFromAssignments notes what was given to the variable that an event was built in.
+// addFromAssignments records the levels and keys from all assignments to the variable that holds
+// the event.
 func (e *logEvent) addFromAssignments(f *ast.FuncDecl, variable string) {
 	ast.Inspect(f.Body, func(n ast.Node) bool {
 		if a, ok := n.(*ast.AssignStmt); ok && len(a.Lhs) == 1 && len(a.Rhs) == 1 && fmt.Sprint(a.Lhs[0]) == variable {
@@ -114,7 +116,7 @@ func (e *logEvent) addFromAssignments(f *ast.FuncDecl, variable string) {
 	})
 }
 
-// chainRoot is what a chain of calls begins with.
+// chainRoot returns the expression at the start of a call chain.
 func chainRoot(x ast.Expr) ast.Expr {
 	for {
 		call, ok := x.(*ast.CallExpr)
@@ -127,7 +129,8 @@ func chainRoot(x ast.Expr) ast.Expr {
 	}
 }
 
-// messageTemplate is what is always the same of a text.
+// messageTemplate returns the constant text of a string expression, with an ellipsis for each
+// variable part.
 func messageTemplate(x ast.Expr) string {
 	switch x := x.(type) {
 	case *ast.BasicLit:

@@ -12,18 +12,18 @@ import (
 	"holdfast/health"
 )
 
-// writeStatusFields writes a row for each field of the status.
+// writeStatusFields writes the table of /status fields.
 func writeStatusFields(out *bytes.Buffer, source source) {
-	out.WriteString("\n## Fields of `/status`\n\nTimes are RFC 3339, durations are in seconds. Fields with a `?` are omitted if they have no value.\n\n| field | type | meaning |\n|---|---|---|\n")
+	out.WriteString("\n## Status fields\n\nThese are the fields of the JSON response of `/status`. Times are in RFC 3339 format and durations are in seconds. Fields marked `?` are omitted when empty.\n\n| field | type | meaning |\n|---|---|---|\n")
 	t := fieldTable{out, source.fieldComments(), map[reflect.Type]string{}}
 	t.write("", reflect.TypeFor[health.Status]())
 }
 
-// fieldTable is the one of the fields.
+// fieldTable writes a table row for each JSON field of a struct, recursively.
 type fieldTable struct {
 	*bytes.Buffer
 	comments map[string]string
-	written  map[reflect.Type]string // where the fields of a type stand already
+	written  map[reflect.Type]string // the path under which each type's fields were already listed
 }
 
 func (t fieldTable) write(prefix string, structType reflect.Type) {
@@ -56,7 +56,7 @@ func (t fieldTable) write(prefix string, structType reflect.Type) {
 		meaning := tableCell(t.comments[path.Base(structType.PkgPath())+"."+structType.Name()+"."+f.Name])
 		firstPath := t.written[inner]
 		if firstPath != "" {
-			kind = "as `" + firstPath + "`"
+			kind = "same as `" + firstPath + "`"
 		}
 		fmt.Fprintf(t, "| `%s` | %s | %s |\n", displayName, kind, meaning)
 		if nested && firstPath == "" {
@@ -66,7 +66,7 @@ func (t fieldTable) write(prefix string, structType reflect.Type) {
 	}
 }
 
-// jsonType is what JSON has for a type.
+// jsonType describes how a type appears in JSON.
 func jsonType(t reflect.Type) string {
 	switch {
 	case t == reflect.TypeFor[time.Time]():
@@ -80,12 +80,12 @@ func jsonType(t reflect.Type) string {
 	case reflect.String:
 		return "string"
 	case reflect.Map:
-		return "numbers by name"
+		return "map of numbers"
 	}
 	return "number"
 }
 
-// fieldComments are those of all fields, by package, type and name.
+// fieldComments returns the comments of all struct fields, keyed by "package.Type.Field".
 func (s source) fieldComments() map[string]string {
 	all := map[string]string{}
 	for dir, files := range s {

@@ -1,8 +1,8 @@
-// Command reference writes docs/reference.md: every metric, every event of the log and
-// every field of /status, as the code has them. It is run at the top of the repository.
+// Command reference generates docs/reference.md, which lists every metric, log event and /status
+// field. Run it from the repository root.
 //
-// Metrics are those of the answer that the tests of health hold to be right, events are
-// found in the source, and the fields are those of the type that is sent.
+// Metrics come from the golden file of package health's tests, log events from the source code, and
+// status fields from the type health.Status.
 package main
 
 import (
@@ -15,7 +15,7 @@ const outputPath = "docs/reference.md"
 
 const preface = `# Reference
 
-All metrics, events of the log and fields of ` + "`/status`" + `. This page is made from the code by ` + "`make reference`" + `.
+This page lists all metrics, log events and ` + "`/status`" + ` fields. It is generated from the code by ` + "`make reference`" + `.
 `
 
 func main() {
@@ -29,7 +29,7 @@ func main() {
 	}
 }
 
-// generate is the page, from the source below root.
+// generate returns the page for the source tree at root.
 func generate(root string) ([]byte, error) {
 	source, err := parseSource(root)
 	if err != nil {

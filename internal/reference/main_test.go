@@ -12,6 +12,6 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile("../../" + outputPath); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%s is not what the code says (%v): run make reference", outputPath, err)
+		t.Errorf("%s is out of date (read error: %v); run make reference", outputPath, err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// writeMetrics writes a row for each metric in the answer that the tests of health compare with.
-// One that the source names and the answer does not have is an error.
+// writeMetrics writes a row for each metric in package health's golden file. It fails if a metric
+// in the source is missing from that file.
 func writeMetrics(out *bytes.Buffer, root string, source source) error {
 	golden, err := os.ReadFile(filepath.Join(root, "health/testdata/metrics.txt"))
 	if err != nil {
@@ -20,10 +20,10 @@ func writeMetrics(out *bytes.Buffer, root string, source source) error {
 	}
 	for _, name := range metricNames(source) {
 		if !bytes.Contains(golden, []byte("# HELP "+name+" ")) {
-			return fmt.Errorf("%s is not in health/testdata/metrics.txt: have the snapshot of its tests show it", name)
+			return fmt.Errorf("%s is missing from health/testdata/metrics.txt; extend the test snapshot to include it", name)
 		}
 	}
-	out.WriteString("\n## Metrics\n\nBeside those of Go and of the process.\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	out.WriteString("\n## Metrics\n\nholdfast also exports the standard Go runtime and process metrics.\n\n| metric | type | labels | meaning |\n|---|---|---|---|\n")
 	for _, metric := range strings.Split(string(golden), "# HELP ")[1:] {
 		lines := strings.Split(strings.TrimSpace(metric), "\n")
 		name, help, _ := strings.Cut(lines[0], " ")
@@ -34,7 +34,7 @@ func writeMetrics(out *bytes.Buffer, root string, source source) error {
 
 var labelPair = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 
-// labelSets are the sets of labels that a metric comes with.
+// labelSets formats the distinct sets of label names in a metric's series.
 func labelSets(series []string) string {
 	var sets []string
 	for _, line := range series {
@@ -47,7 +47,7 @@ func labelSets(series []string) string {
 	return strings.Join(unique(sets), "; or ")
 }
 
-// metricNames are the names that health gives to what it tells.
+// metricNames returns the metric names that appear in the source of package health.
 func metricNames(source source) (names []string) {
 	for _, file := range source["health"] {
 		ast.Inspect(file, func(n ast.Node) bool {

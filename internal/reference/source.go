@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// packages are those of the program that count, log or tell.
+// packages lists the packages that define metrics, log events or status fields.
 var packages = []string{"cmd/holdfast", "config", "doctor", "health", "node", "proxy", "sentinel", "vip"}
 
-// source has the files of each package.
+// source maps a package directory to its parsed files.
 type source map[string][]*ast.File
 
 func parseSource(root string) (source, error) {
@@ -38,7 +38,7 @@ func parseSource(root string) (source, error) {
 	return s, nil
 }
 
-// methodCall is a method's name and what it is called on, if call is of a method.
+// methodCall returns the receiver and name of a method call, or zero values for other calls.
 func methodCall(call *ast.CallExpr) (receiver ast.Expr, name string) {
 	if selector, ok := call.Fun.(*ast.SelectorExpr); ok {
 		return selector.X, selector.Sel.Name
@@ -46,7 +46,7 @@ func methodCall(call *ast.CallExpr) (receiver ast.Expr, name string) {
 	return nil, ""
 }
 
-// stringLiteral is a string as it stands in the source, or "".
+// stringLiteral returns the value of a string literal, or "" if e is not one.
 func stringLiteral(e ast.Expr) string {
 	if basic, ok := e.(*ast.BasicLit); ok && basic.Kind == token.STRING {
 		text, _ := strconv.Unquote(basic.Value)
@@ -55,12 +55,12 @@ func stringLiteral(e ast.Expr) string {
 	return ""
 }
 
-// tableCell is a text that stands in a column of a table.
+// tableCell formats text for a Markdown table cell.
 func tableCell(text string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(text), " "), "|", `\|`)
 }
 
-// codeList is a list of names.
+// codeList formats names as a comma-separated list of Markdown code spans.
 func codeList(names []string) string {
 	if len(names) == 0 {
 		return ""
@@ -68,7 +68,7 @@ func codeList(names []string) string {
 	return "`" + strings.Join(names, "`, `") + "`"
 }
 
-// unique is a list without what stands in it twice.
+// unique removes duplicates and preserves the order.
 func unique(names []string) (result []string) {
 	for _, name := range names {
 		if !slices.Contains(result, name) {

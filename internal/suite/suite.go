@@ -7,22 +7,22 @@ import (
 	"testing"
 )
 
-// Variables that the runner sets.
+// Environment variables that the runner sets.
 const (
 	Env       = "HOLDFAST_TEST_SUITE"  // BasicSuite or FullSuite
-	SharedEnv = "HOLDFAST_TEST_SHARED" // not empty while other tests run
+	SharedEnv = "HOLDFAST_TEST_SHARED" // set while other tests run concurrently
 )
 
-// The suites.
+// Values of Env.
 const (
-	BasicSuite = "basic" // "make test", which has only Go and Redis, and no root
+	BasicSuite = "basic" // "make test": needs only Go and Redis, and no root
 	FullSuite  = "full"
 )
 
 // Basic reports whether this is a run of "make test".
 func Basic() bool { return os.Getenv(Env) == BasicSuite }
 
-// FullOnly leaves the test to "make test-full". The reason completes "it ...".
+// FullOnly skips the test in "make test". The reason must complete the sentence "it ...".
 func FullOnly(tb testing.TB, reason string) {
 	tb.Helper()
 	if Basic() {
@@ -30,8 +30,8 @@ func FullOnly(tb testing.TB, reason string) {
 	}
 }
 
-// BasicOnly is for a test that computes for long in one goroutine: the race detector would only
-// slow it down.
+// BasicOnly skips the test in "make test-full". It is for long single-goroutine computations, which
+// the race detector would only slow down.
 func BasicOnly(tb testing.TB) {
 	tb.Helper()
 	if os.Getenv(Env) == FullSuite {
@@ -39,8 +39,9 @@ func BasicOnly(tb testing.TB) {
 	}
 }
 
-// Timing is for a top-level test whose outcome depends on a short real timer of the product. It
-// runs in "make test-full", alone. The reason completes "it ...".
+// Timing marks a top-level test whose result depends on a short real-time timer in holdfast. Such a
+// test runs only in "make test-full", with no other test running. The reason must complete the
+// sentence "it ...".
 func Timing(tb testing.TB, reason string) {
 	tb.Helper()
 	FullOnly(tb, reason)
@@ -53,7 +54,7 @@ func Timing(tb testing.TB, reason string) {
 // Setting is something that "make test-full" varies between runs.
 type Setting string
 
-// The settings, and the variables that choose them.
+// The settings, with the environment variable that selects each.
 const (
 	Server Setting = "server" // HOLDFAST_TEST_SERVER
 	Mode   Setting = "mode"   // HOLDFAST_TEST_MODE

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// api describes exported Go names. Each type is written under one name, however many it has.
+// api describes the exported Go names. A type with aliases is always written under one name.
 type api struct {
 	exported []types.Object
 	names    map[*types.TypeName]string // the name under which a defined type is written
@@ -36,7 +36,7 @@ func newAPI(public []*types.Package) *api {
 	for _, obj := range a.exported {
 		if t, ok := obj.(*types.TypeName); ok && t.IsAlias() {
 			aliases = append(aliases, t)
-			// A private or internal type is known by its first public alias.
+			// An unexported or internal type is named after its first public alias.
 			if n, ok := types.Unalias(t.Type()).(*types.Named); ok && n.Obj().Pkg() != nil && inModule(n.Obj().Pkg().Path()) && a.names[n.Obj()] == "" {
 				a.names[n.Obj()] = qualified(t)
 			}
@@ -57,8 +57,8 @@ func qualified(obj types.Object) string {
 
 var typeName = regexp.MustCompile(`[\w/]+\.\w+`)
 
-// resolve rewrites the types in a line of a release that have become aliases since. The name that
-// the line is about stays, and so does a constant's value.
+// resolve rewrites a line of a release's listing, replacing types that have since become aliases
+// with their targets. It does not change the declared name or a constant's value.
 func (a *api) resolve(line string) string {
 	words := strings.SplitN(line, " ", 3)
 	if words[0] != "go" || len(words) < 3 {

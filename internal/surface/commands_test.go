@@ -19,7 +19,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-// binary is a built holdfast.
+// binary is a built holdfast executable.
 type binary struct {
 	path       string
 	unusedAddr string // an address on which nothing listens
@@ -44,8 +44,9 @@ func (p binary) run(t *testing.T, args ...string) (code int, stdout string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// listCommands lists the subcommands and their flags. Something exists if the program accepts it
-// before -h. Candidates come from the help and, since it may omit deprecated ones, from known.
+// listCommands lists the subcommands and their flags. One exists if holdfast accepts it when
+// followed by -h. Candidates come from the help text and from known, because the help may omit
+// deprecated ones.
 func listCommands(t *testing.T, f facts, src *source, p binary, known map[string][]string) {
 	_, help := p.run(t, "help")
 	names := slices.AppendSeq(regexp.MustCompile(`[a-z][a-z-]+`).FindAllString(help, -1), maps.Keys(known))
@@ -64,7 +65,8 @@ func listCommands(t *testing.T, f facts, src *source, p binary, known map[string
 			if code, _ := p.run(t, name, "-"+flag+"="+declarations[0].value, "-h"); code != 0 {
 				continue
 			}
-			// Commands may declare the same name differently; the usage text tells which is whose.
+			// Commands may declare the same flag name differently. The usage text identifies this
+			// command's declaration.
 			matching := slices.DeleteFunc(slices.Clone(declarations), func(d flagDecl) bool { return !strings.Contains(normalizeUsage(help), normalizeUsage(d.usage)) })
 			if len(matching) == 0 {
 				matching = declarations
@@ -84,7 +86,7 @@ type flagDecl struct{ kind, value, usage string }
 
 var flagFuncName = regexp.MustCompile(`^(Bool|Duration|Float64|Int|Int64|String|Uint|Uint64)(Var)?$`)
 
-// declaredFlags returns the calls of package flag that declare a flag, by its name.
+// declaredFlags returns all flag declarations in the source, by flag name.
 func declaredFlags(src *source) map[string][]flagDecl {
 	flags := map[string][]flagDecl{}
 	src.eachCall(func(callee types.Object, args []ast.Expr) {

@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// exceptionsRelease is the only release whose lines can be excepted.
+// exceptionsRelease is the only release whose lines may appear in exceptions.txt.
 const exceptionsRelease = "18176ed"
 
-// compare returns what is wrong with today's facts. resolve puts a line of a release into today's
-// terms. exceptions is the content of exceptions.txt.
+// compare returns the incompatibilities between the current facts and the releases. resolve
+// translates a release's line to current type names. exceptions is the content of exceptions.txt.
 func compare(current facts, releases map[string][]string, exceptions string, resolve func(string) string) (problems []string) {
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	excepted := facts{}
@@ -52,7 +52,8 @@ func compare(current facts, releases map[string][]string, exceptions string, res
 	return problems
 }
 
-// subject returns a line without the part that can change. It only serves to show the new value.
+// subject returns a line without its value. It is only used to show the new value of a changed
+// line.
 func subject(line string) string {
 	if words := strings.Fields(line); words[0] == "go" {
 		return words[1] + " " + words[2][:min(4, len(words[2]))] // func, type, field, ...

@@ -16,7 +16,8 @@ func listConfig(t *testing.T, f facts, src *source, probe string) {
 		f.add("%s", strings.TrimSpace(line))
 	}
 
-	// The others come from the source: their effect shows only with systemd or as root.
+	// The remaining variables are found in the source, because they only have an effect under
+	// systemd or as root.
 	src.eachCall(func(callee types.Object, args []ast.Expr) {
 		if name := strings.ToLower(callee.Name()); len(args) == 1 && (name == "getenv" || name == "lookupenv") {
 			if variable, ok := src.stringValue(args[0]); ok && len(f.withPrefix("env "+variable+" sets ")) == 0 {

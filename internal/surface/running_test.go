@@ -19,7 +19,8 @@ func freeAddress(t *testing.T) (address string) {
 	return address
 }
 
-// minimalConfig takes sentinel.timeout, which also limits how long doctor waits for a master.
+// minimalConfig returns a configuration with one Sentinel and one listener. timeout is
+// sentinel.timeout, which also limits how long doctor waits for a master.
 func minimalConfig(t *testing.T, sentinel, timeout string) string {
 	return fmt.Sprintf("sentinel: {addresses: [%q], timeout: %s}\nlisteners: [{address: %q, master: mymaster}]\n", sentinel, timeout, freeAddress(t))
 }
@@ -32,8 +33,8 @@ func awaitHTTP(t *testing.T, p *rig.Process, address string) {
 	}))
 }
 
-// listExits runs commands in a situation, with the extra arguments that produce it. It leaves out
-// commands that this tree does not have.
+// listExits lists the exit codes of commands in a named situation, which the extra arguments set
+// up. It skips commands that the tree does not have.
 func listExits(t *testing.T, f facts, p binary, situation string, extra []string, commands ...string) {
 	t.Helper()
 	for _, command := range commands {
@@ -110,7 +111,7 @@ func listSignal(t *testing.T, f facts, h *rig.Holdfast, name string, signal sysc
 	f.add("exit run (%s): %s", name, outcome)
 }
 
-// listPopulatedSnapshots lists what the health server shows when every field of its snapshots is set.
+// listPopulatedSnapshots lists the health server's output when every field of its snapshots is set.
 func listPopulatedSnapshots(t *testing.T, f facts, src *source, p binary, probe string) {
 	address := freeAddress(t)
 	server, err := rig.StartProcess(nil, exec.Command(probe, "serve", address))

@@ -28,12 +28,12 @@ const module = "holdfast"
 // source is the type-checked code of one tree, without its tests and tools.
 type source struct {
 	public    []*types.Package           // the packages that other modules can import
-	info      *types.Info                // of the packages that the program consists of
-	constants map[string]map[string]bool // the string constants of each of these
+	info      *types.Info                // for all packages linked into holdfast
+	constants map[string]map[string]bool // string constants, by import path
 	deps      map[string][]string        // by import path
 }
 
-// goCommand uses the flags that the program was built with, so that its packages are cached.
+// goCommand runs go with the flags that holdfast was built with, to reuse the build cache.
 func goCommand(t *testing.T, dir, verb string, args ...string) []byte {
 	t.Helper()
 	trimpath := fmt.Sprint("-trimpath=", os.Getenv(rig.BinaryEnv) != "")
@@ -112,8 +112,8 @@ func loadSource(t *testing.T, dir string) *source {
 	return s
 }
 
-// dependOn makes "go test" discard its cached result when a file in dir changes. It does not see
-// what child processes read.
+// dependOn makes "go test" discard its cached result when a file in dir changes. The test cache
+// does not track files that child processes read.
 func dependOn(t *testing.T, dir string) {
 	_, err := os.ReadDir(dir)
 	must(t, err)
@@ -150,8 +150,8 @@ func (s *source) stringValue(e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// candidates returns the first group of pattern in each string constant of a package and its
-// dependencies. Callers try them out to see which ones mean something.
+// candidates returns the first submatch of pattern in each string constant of a package and its
+// dependencies. Callers test each candidate to see whether holdfast recognizes it.
 func (s *source) candidates(pkg, pattern string) []string {
 	re, found := regexp.MustCompile(pattern), map[string]bool{}
 	for _, path := range append([]string{module + "/" + pkg}, s.deps[module+"/"+pkg]...) {

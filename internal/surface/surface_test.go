@@ -32,9 +32,9 @@ func TestReleasesKeepWorking(t *testing.T) {
 	must(t, err)
 	var current facts
 	var api *api
-	// In a subtest, so that a difference does not print the logs of all servers.
+	// Use a subtest, so that an incompatibility does not print the logs of all servers.
 	if !t.Run("list", func(t *testing.T) { current, api = listSurface(t, root, rig.Binary(t), releases) }) || current == nil {
-		t.SkipNow() // a failure of the subtest remains one
+		t.SkipNow() // the test still fails if the subtest failed
 	}
 	for _, problem := range compare(current, releases, string(exceptions), api.resolve) {
 		t.Error(problem)
@@ -59,7 +59,8 @@ func readReleases(t *testing.T) map[string][]string {
 	return releases
 }
 
-// listSurface returns the surface of the tree in dir, from which the program at path was built.
+// listSurface returns the surface of the tree in dir. path is the holdfast binary built from that
+// tree.
 func listSurface(t *testing.T, dir, path string, releases map[string][]string) (facts, *api) {
 	f, src := facts{}, loadSource(t, dir)
 	api := newAPI(src.public)
@@ -90,7 +91,8 @@ func listSurface(t *testing.T, dir, path string, releases map[string][]string) (
 	return f, api
 }
 
-// recordRelease lists the code of a commit. Only the probe comes from this tree.
+// recordRelease writes the listing for a commit to testdata. Only the probe comes from the current
+// tree.
 func recordRelease(t *testing.T, commit string) {
 	dir := t.TempDir()
 	untar := exec.Command("tar", "-x", "-C", dir)

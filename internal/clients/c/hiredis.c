@@ -1,5 +1,5 @@
-/* Connects as many C programs do: with hiredis. See clients_test.go for what is
- * expected of it. */
+/* Test client that uses hiredis. See the library type in clients_test.go for
+ * what it must do. */
 #include <hiredis/hiredis.h>
 #include <stdio.h>
 #include <stdlib.h>

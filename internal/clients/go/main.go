@@ -1,5 +1,5 @@
-// Command go connects as many Go programs do: with the defaults of a library. See
-// clients_test.go for what is expected of it.
+// Command go is a test client that uses go-redis or rueidis with default options. See the
+// library type in clients_test.go for what it must do.
 package main
 
 import (
@@ -15,17 +15,17 @@ import (
 )
 
 func main() {
-	run := map[string]func(ctx context.Context, addr string) error{"go-redis": goRedis, "rueidis": rueidisClients, "go-redis-writer": writer}[os.Args[1]]
+	run := map[string]func(ctx context.Context, addr string) error{"go-redis": runGoRedis, "rueidis": runRueidis, "go-redis-writer": runWriter}[os.Args[1]]
 	if err := run(context.Background(), os.Args[2]+":"+os.Args[3]); err != nil {
 		fmt.Println(err)
 		os.Exit(1)
 	}
 }
 
-const clients = 20
+const numClients = 20
 
-func goRedis(ctx context.Context, addr string) error {
-	for i := range clients {
+func runGoRedis(ctx context.Context, addr string) error {
+	for i := range numClients {
 		c := redis.NewClient(&redis.Options{Addr: addr})
 		key := fmt.Sprint("go-redis-", i)
 		if err := c.Set(ctx, key, key, 0).Err(); err != nil {
@@ -35,11 +35,11 @@ func goRedis(ctx context.Context, addr string) error {
 			return fmt.Errorf("GET %s: %q, %w", key, got, err)
 		}
 	}
-	return stay("github.com/redis/go-redis/v9")
+	return printVersionAndWait("github.com/redis/go-redis/v9")
 }
 
-func rueidisClients(ctx context.Context, addr string) error {
-	for i := range clients {
+func runRueidis(ctx context.Context, addr string) error {
+	for i := range numClients {
 		c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}})
 		if err != nil {
 			return err
@@ -52,11 +52,11 @@ func rueidisClients(ctx context.Context, addr string) error {
 			return fmt.Errorf("GET %s: %q, %w", key, got, err)
 		}
 	}
-	return stay("github.com/redis/rueidis")
+	return printVersionAndWait("github.com/redis/rueidis")
 }
 
-// stay tells the version and keeps the connections until it is asked to end.
-func stay(module string) error {
+// printVersionAndWait prints the module's version and waits until standard input is closed.
+func printVersionAndWait(module string) error {
 	info, _ := debug.ReadBuildInfo()
 	for _, m := range info.Deps {
 		if m.Path == module {
@@ -67,27 +67,27 @@ func stay(module string) error {
 	return err
 }
 
-// writer writes, one command after the other, with a timeout that is far shorter than
-// a failover, until it is asked to end.
-func writer(ctx context.Context, addr string) error {
+// runWriter sends writes one at a time, with a read timeout much shorter than a failover.
+// When standard input is closed, it prints the highest latency and returns.
+func runWriter(ctx context.Context, addr string) error {
 	c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: 400 * time.Millisecond, MaxRetries: -1, PoolSize: 4})
-	ended := make(chan error, 1)
+	stdinClosed := make(chan error, 1)
 	go func() {
 		_, err := io.Copy(io.Discard, os.Stdin)
-		ended <- err
+		stdinClosed <- err
 	}()
 	slowest := time.Duration(0)
 	for n := 1; ; n++ {
-		began := time.Now()
+		start := time.Now()
 		if err := c.Incr(ctx, "writes").Err(); err != nil {
-			return fmt.Errorf("command %d, after %v: %w", n, time.Since(began), err)
+			return fmt.Errorf("command %d, after %v: %w", n, time.Since(start), err)
 		}
-		slowest = max(slowest, time.Since(began))
+		slowest = max(slowest, time.Since(start))
 		if n == 100 {
 			fmt.Println("writing")
 		}
 		select {
-		case err := <-ended:
+		case err := <-stdinClosed:
 			fmt.Println(slowest)
 			return err
 		default:

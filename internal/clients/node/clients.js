@@ -1,5 +1,5 @@
-// Connects as many Node.js programs do: with the defaults of a library. See
-// clients_test.go for what is expected of it.
+// Test client that uses node-redis or ioredis with default options. See the
+// library type in clients_test.go for what it must do.
 import { createRequire } from "node:module";
 
 const require = createRequire(import.meta.url);

@@ -1,6 +1,6 @@
-// Command compare has clients say the same at random to a Redis and through
-// holdfast, and shows what differs in the answers. It exits with 1 if anything
-// does, and with 2 for wrong usage.
+// Command compare sends the same random commands to Redis directly and through holdfast, and prints
+// the differences between the replies. It exits with 1 if there are any, and with 2 on a usage
+// error.
 package main
 
 import (
@@ -21,19 +21,19 @@ func main() {
 	cfg := compare.Config{Out: os.Stdout}
 	var mode, file string
 	flag.DurationVar(&cfg.Duration, "duration", 10*time.Minute, "how long to look for differences")
-	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().Unix()), "of the first talk; the next has the next")
-	flag.IntVar(&cfg.MaxScenarios, "talks", 0, "end after so many; 0: none")
-	flag.IntVar(&cfg.MaxDifferences, "keep", 10, "end after so many differences")
-	flag.StringVar(&cfg.Server, "server", "", "the redis-server or valkey-server to run; \"\": that of PATH")
+	flag.Uint64Var(&cfg.Seed, "seed", uint64(time.Now().Unix()), "seed of the first scenario; incremented for each one")
+	flag.IntVar(&cfg.MaxScenarios, "talks", 0, "stop after this many scenarios; 0 means no limit")
+	flag.IntVar(&cfg.MaxDifferences, "keep", 10, "stop after this many differences")
+	flag.StringVar(&cfg.Server, "server", "", "redis-server or valkey-server binary; looked up in PATH by default")
 	flag.StringVar(&mode, "mode", "shared", "holdfast's listener mode: shared or dedicated")
-	flag.IntVar(&cfg.Loops, "loops", 1, "of holdfast")
-	flag.BoolVar(&cfg.Password, "password", false, "have the listener and the servers want one")
-	flag.Func("except", "pass over differences whose text matches this regular expression", func(s string) (err error) {
+	flag.IntVar(&cfg.Loops, "loops", 1, "number of holdfast event loops")
+	flag.BoolVar(&cfg.Password, "password", false, "require a password on the listener and the servers")
+	flag.Func("except", "ignore differences whose text matches this regular expression", func(s string) (err error) {
 		cfg.Ignore, err = regexp.Compile(s)
 		return err
 	})
-	flag.StringVar(&file, "talk", "", "compare the talk in this file (-: the input), and nothing else")
-	log := flag.Bool("log", false, "show what holdfast logs, too")
+	flag.StringVar(&file, "talk", "", "run only the scenario in this file (- for standard input)")
+	log := flag.Bool("log", false, "also print holdfast's log")
 	flag.Parse()
 	if *log {
 		cfg.Log = os.Stderr
@@ -52,7 +52,7 @@ func main() {
 	if err != nil {
 		fatal(err)
 	}
-	fmt.Printf("%d talks, %d turns, %d commands: %d differences, and %d that did not come again\n",
+	fmt.Printf("%d scenarios, %d steps, %d commands: %d differences, plus %d that were not reproducible\n",
 		rep.Scenarios, rep.Steps, rep.Commands, len(rep.Differences), rep.Unreproduced)
 	if len(rep.Differences) > 0 {
 		os.Exit(1)

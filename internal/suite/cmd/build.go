@@ -21,7 +21,7 @@ type pkg struct {
 	TestGoFiles, XTestGoFiles []string
 }
 
-// builder builds the program and the test binaries into dir.
+// builder builds holdfast and the test binaries into dir.
 type builder struct{ dir string }
 
 func (b *builder) holdfastBinary() string { return filepath.Join(b.dir, "holdfast") }
@@ -34,13 +34,13 @@ func (b *builder) newJob(p pkg, test string, v variant) job {
 	return job{pkg: p, test: test, variant: v, testBinary: b.testBinary(p, v.race), holdfastBinary: b.holdfastBinary()}
 }
 
-// packageTests are the top-level tests of a package.
+// packageTests lists the top-level tests of a package.
 type packageTests struct {
 	pkg   pkg
 	names []string
 }
 
-// buildAndList builds the test binaries that a plan needs, and lists their tests.
+// buildAndList builds the test binaries that a plan needs and lists their tests.
 func (b *builder) buildAndList(ctx context.Context, patterns []string, testPlan plan) ([]packageTests, error) {
 	packages, err := listPackages(ctx, patterns)
 	if err != nil {
@@ -121,7 +121,7 @@ func output(cmd *exec.Cmd) ([]byte, error) {
 	return out, nil
 }
 
-// inParallel calls f for 0 to n-1, one call for each core at a time.
+// inParallel calls f for 0 to n-1, with at most GOMAXPROCS calls at a time.
 func inParallel(n int, f func(i int) error) error {
 	errs := make([]error, n)
 	slots := make(chan struct{}, runtime.GOMAXPROCS(0))

@@ -20,8 +20,8 @@ type job struct {
 	pkg            pkg
 	test           string
 	variant        variant
-	testBinary     string // the package's test binary
-	holdfastBinary string // holdfast itself
+	testBinary     string
+	holdfastBinary string
 }
 
 func (j job) String() string {
@@ -32,11 +32,12 @@ func (j job) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, j.testBinary, args...)
 	cmd.Dir = j.pkg.Dir
 	cmd.Env = slices.Concat(cmd.Environ(), []string{
-		"CI=true", // a missing program is a failure
+		"CI=true", // fail instead of skipping if a required program is missing
 		"HOLDFAST_TEST_PROGRAM=" + j.holdfastBinary,
 		"GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE"), // the default adds a second to every process
 	}, j.variant.env)
-	// A session of its own lets us end the test's children with it, and gives it a fair share of the CPU.
+	// A separate session lets us kill the test together with its children, and gives it a fair
+	// share of the CPU.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 10 * time.Second
@@ -58,11 +59,11 @@ type result struct {
 	elapsed, cpu time.Duration
 }
 
-// marker precedes the lines of the testing package itself under -test.v=test2json.
+// marker prefixes the testing package's own output lines under -test.v=test2json.
 const marker = "\x16"
 
 func (j job) run(ctx context.Context, timeout time.Duration, env ...string) result {
-	// The test's own timeout comes first, because it prints the stacks.
+	// Let the test's own timeout fire first, because it prints the stacks.
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute)
 	defer cancel()
 	cmd := j.command(ctx, "-test.run=^"+j.test+"$", "-test.v=test2json", "-test.paniconexit0",
@@ -98,7 +99,7 @@ func (r result) hasAttr(key, value string) bool {
 	return regexp.MustCompile(marker + `=== ATTR  \S+ ` + key + " " + value + "\n").MatchString(r.output)
 }
 
-// usesSetting reports whether another value of the setting calls for another run.
+// usesSetting reports whether the test should be repeated with other values of the setting.
 func (r result) usesSetting(s suite.Setting) bool {
 	return r.hasAttr(suite.AttrUses, string(s)) && !r.hasAttr(suite.AttrNoRepeat, string(s))
 }

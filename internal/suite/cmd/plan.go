@@ -13,17 +13,17 @@ type variant struct {
 	race bool
 	env  []string
 
-	// A repeat runs those tests of its packages that used the setting in their first run.
+	// A repeat variant runs the tests in packages that used setting in their first run.
 	setting  suite.Setting
 	packages []string
 }
 
-// plan is a suite: every test runs in the first variant, and some in others.
+// plan describes a suite. Every test runs in the first variant, and some are repeated in others.
 type plan struct {
 	suite     string
 	first     variant
 	repeats   []variant
-	maxReruns int // up to so many failed tests run once more, alone
+	maxReruns int // if at most this many tests fail, each is rerun once, alone
 }
 
 var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
@@ -47,11 +47,11 @@ func fullPlan() (plan, error) {
 		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},
 			packages: []string{"holdfast/proxy", "holdfast/sentinel", "holdfast/cmd/holdfast"}})
 	}
-	// Reruns are for the timing tests and those of VRRP, which a stalled machine can fail.
+	// Reruns are for the timing and VRRP tests, which can fail if the machine stalls.
 	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
 }
 
-// packagesToBuild returns the packages that run with, or without, the race detector.
+// packagesToBuild returns the packages that need a test binary with the given race setting.
 func (p plan) packagesToBuild(race bool, all []pkg) []pkg {
 	return slices.DeleteFunc(slices.Clone(all), func(candidate pkg) bool {
 		return p.first.race != race && !slices.ContainsFunc(p.repeats, func(v variant) bool {
@@ -60,7 +60,7 @@ func (p plan) packagesToBuild(race bool, all []pkg) []pkg {
 	})
 }
 
-// repeatJobs returns the further runs that a first run calls for.
+// repeatJobs returns the additional runs that the result of a first run requires.
 func (p plan) repeatJobs(r result, b *builder) (jobs []job) {
 	if r.variant.name != p.first.name {
 		return nil

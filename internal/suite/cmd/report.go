@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// report prints failures as they come, and the totals at the end.
+// report prints failures as they occur, and the totals at the end.
 type report struct {
 	out       io.Writer
 	verbose   bool
@@ -20,7 +20,7 @@ type report struct {
 	counts   map[string]map[outcome]int // by package and variant
 	failures []result
 	flaky    []job    // failed, then passed alone
-	untested []string // skipped for want of root or a program
+	untested []string // skipped because root or a program was missing
 	finished int
 }
 
@@ -63,7 +63,7 @@ func (p *report) print(r result) {
 	}
 }
 
-// rerunnable returns the failed jobs if they are few and none crashed.
+// rerunnable returns the failed jobs, unless there are more than limit or one of them crashed.
 func (p *report) rerunnable(limit int) (jobs []job) {
 	if len(p.failures) > limit || slices.ContainsFunc(p.failures, result.crashed) {
 		return nil

@@ -12,9 +12,9 @@ import (
 // maxParallel stays well below the number of port blocks in redistest: each test process takes one.
 const maxParallel = 32
 
-// schedule runs the jobs in order, and those that done returns after them. Two jobs for each
-// core always run. Further ones, up to most, start only while a core is idle: tests that wait
-// overlap, and tests that compute do not starve them.
+// schedule runs the queued jobs in order, followed by any that done returns. It always runs two
+// jobs per core. Additional jobs, up to limit, start only while a core is idle, so that tests that
+// mostly wait can overlap without being starved by CPU-bound ones.
 func schedule(ctx context.Context, queue []job, limit int, run func(job) result, done func(result) []job) {
 	results := make(chan result)
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -39,12 +39,12 @@ func schedule(ctx context.Context, queue []job, limit int, run func(job) result,
 				queue = append(queue, done(r)...)
 			}
 		case <-tick.C:
-			idle = runnableThreads() <= runtime.NumCPU() // this process counts, too
+			idle = runnableThreads() <= runtime.NumCPU() // the count includes this process
 		}
 	}
 }
 
-// runnableThreads is the number of threads that want a core now, or 0 where the system does not say.
+// runnableThreads returns the number of currently runnable threads, or 0 if it is unavailable.
 func runnableThreads() int {
 	text, _ := os.ReadFile("/proc/loadavg")
 	fields := strings.Fields(string(text))

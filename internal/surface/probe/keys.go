@@ -13,7 +13,7 @@ import (
 	"holdfast/config"
 )
 
-// settings are values by key path, such as "listeners[].mode". A list has one entry.
+// settings maps key paths, such as "listeners[].mode", to values. Every list has one entry.
 type settings map[string]any
 
 // required are the keys without a default.
@@ -27,7 +27,7 @@ var required = settings{
 	"vip[].router_id":     1,
 }
 
-// prerequisites are settings without which some words of other keys are refused.
+// prerequisites are settings that some values of other keys require.
 var prerequisites = []settings{
 	{},
 	{"vip[].version": 3},
@@ -40,7 +40,7 @@ var wordPattern = regexp.MustCompile(`^[a-z][a-z_-]*$`)
 func listKeys(candidates []string) {
 	cfg, err := parse(required)
 	if err != nil {
-		log.Fatalf("the minimal configuration is refused: %v", err)
+		log.Fatalf("the minimal configuration was rejected: %v", err)
 	}
 	for key, v := range flatten(cfg) {
 		for _, form := range valueForms(v.Type()) {
@@ -145,7 +145,7 @@ func unmarshaler(t reflect.Type) encoding.TextUnmarshaler {
 	return u
 }
 
-// samples tell the types with a text form apart by what they accept, since their names may change.
+// samples identify text-encoded types by the input that they accept, since type names may change.
 var samples = map[string]string{
 	"int": "2", "duration": "5s", "size": "5MiB", "ip": "192.0.2.1", "ip:port": "192.0.2.1:1", "network": "192.0.2.0/24",
 }

@@ -12,8 +12,8 @@ import (
 	"holdfast/health"
 )
 
-// serve shows the metrics and fields that a real process has only after a failover, with TLS or
-// with a virtual address.
+// serve runs the health server on populated snapshots. This exposes the metrics and fields that a
+// real process has only after a failover, with TLS or with a virtual address.
 func serve(address string) {
 	//lint:ignore SA1019 This program is also compiled against releases that have only the old name.
 	var sources health.Below
@@ -22,8 +22,8 @@ func serve(address string) {
 }
 
 var skippedFields = map[string]bool{
-	"Deputies": true, // one with the master's name would replace the master in the status
-	"Troubles": true, // their kinds have to be real; the other values cause enough troubles
+	"Deputies": true, // an entry with the master's name would replace the master in the status
+	"Troubles": true, // their kinds must be valid; the other values already produce enough troubles
 }
 
 // fill sets everything exported in v to a value that is not zero. All strings are "x", so that

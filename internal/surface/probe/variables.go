@@ -17,7 +17,7 @@ func listVariables(candidates []string) {
 		log.Fatal(err)
 	}
 	minimal := []string{"HOLDFAST_SENTINELS=192.0.2.1:1", "HOLDFAST_MASTER=m"}
-	// User names and HOLDFAST_TRUST are refused without a password.
+	// User names and HOLDFAST_TRUST are rejected without a password.
 	withLogins := append([]string{"HOLDFAST_SENTINEL_PASSWORD=p", "HOLDFAST_REDIS_PASSWORD=p"}, minimal...)
 	for _, name := range candidates {
 		if !strings.HasPrefix(name, "HOLDFAST_") {
@@ -26,10 +26,10 @@ func listVariables(candidates []string) {
 		for _, base := range [][]string{minimal, withLogins} {
 			before, err := loadFromEnv(base...)
 			if err != nil {
-				log.Fatalf("the environment %s is refused: %v", base, err)
+				log.Fatalf("the environment %s was rejected: %v", base, err)
 			}
 			for _, value := range []string{"192.0.2.1:2", "true", "promoted", "debug", file} {
-				after, _ := loadFromEnv(append(base, name+"="+value)...) // most values do not suit the variable
+				after, _ := loadFromEnv(append(base, name+"="+value)...) // most values are invalid for a given variable
 				for key, v := range after {
 					if !reflect.DeepEqual(v.Interface(), before[key].Interface()) {
 						fmt.Println("env", name, "sets", key)
@@ -42,7 +42,7 @@ func listVariables(candidates []string) {
 	fmt.Println("env HOLDFAST_LISTEN default", yamlText(defaults["listeners[].address"]))
 }
 
-// loadFromEnv reads the configuration from this environment alone.
+// loadFromEnv loads the configuration from the given environment only.
 func loadFromEnv(environment ...string) (map[string]reflect.Value, error) {
 	os.Clearenv()
 	for _, entry := range environment {
