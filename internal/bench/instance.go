@@ -83,8 +83,8 @@ func (e endpoint) supports(c class) bool { return e.skipReason(c) == "" }
 // skipReason returns all reasons why the endpoint cannot run a class, or "" if it can.
 func (e endpoint) skipReason(c class) string {
 	var reasons []string
-	for _, lacks := range e.skipRules {
-		if reason := lacks(c); reason != "" {
+	for _, rule := range e.skipRules {
+		if reason := rule(c); reason != "" {
 			reasons = append(reasons, reason)
 		}
 	}

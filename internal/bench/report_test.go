@@ -120,9 +120,9 @@ func TestReportOfIdleConnections(t *testing.T) {
 
 // newTestReport builds a report with one run per endpoint and round. Each pair is commands per
 // second and foreign load in cores.
-func newTestReport(class string, figures map[string][][2]float64) *report {
+func newTestReport(class string, results map[string][][2]float64) *report {
 	r := &report{}
-	for name, rounds := range figures {
+	for name, rounds := range results {
 		for round, f := range rounds {
 			r.Runs = append(r.Runs, runRecord{Class: class, Endpoint: name, Round: round, Seconds: 1, Commands: 1,
 				PerSecond: f[0], ForeignCores: f[1], ProxyCPU: f[0]})
@@ -193,9 +193,9 @@ func TestAllocationsAreNaNWithoutCommands(t *testing.T) {
 }
 
 func TestSelectClassesAndEndpoints(t *testing.T) {
-	some, err := selectClasses("c50,idle15k")
-	if err != nil || len(some) != 2 || some[0].name != "c50" || some[1].idleConns != 15_000 {
-		t.Errorf("selectClasses = %+v, %v", some, err)
+	subset, err := selectClasses("c50,idle15k")
+	if err != nil || len(subset) != 2 || subset[0].name != "c50" || subset[1].idleConns != 15_000 {
+		t.Errorf("selectClasses = %+v, %v", subset, err)
 	}
 	if all, err := selectClasses(""); err != nil || len(all) != len(classes) {
 		t.Errorf("%d classes by default, %v", len(all), err)

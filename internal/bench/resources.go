@@ -107,9 +107,9 @@ func (r cpuSample) since(start cpuSample) cpuUsage {
 		redis:     r.redis - start.redis,
 		generator: r.generator - start.generator,
 	}
-	ours := u.proxy + u.redis + u.generator + r.others - start.others
+	benchmarkCPU := u.proxy + u.redis + u.generator + r.others - start.others
 	if u.wall > 0 {
-		u.foreignCores = max(float64(r.busy-start.busy-ours)/float64(u.wall), 0)
+		u.foreignCores = max(float64(r.busy-start.busy-benchmarkCPU)/float64(u.wall), 0)
 	}
 	return u
 }

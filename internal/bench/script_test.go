@@ -131,9 +131,9 @@ func TestScriptAppendsWaitToEachBatch(t *testing.T) {
 func TestMatchRejectsUnexpectedReplies(t *testing.T) {
 	c := newTestClass("GET", 64, 1)
 	s := c.newScript()
-	two := replyStream(c, 0, 2)
+	twoReplies := replyStream(c, 0, 2)
 	at := replyCursor{}
-	if done, ok := s.match(&at, two, 1); ok || done != 1 {
+	if done, ok := s.match(&at, twoReplies, 1); ok || done != 1 {
 		t.Errorf("a second reply to one request: %d, %v", done, ok)
 	}
 	at = replyCursor{}

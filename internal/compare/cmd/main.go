@@ -72,11 +72,11 @@ func runScenarioFile(ctx context.Context, cfg compare.Config, file string) {
 	if err != nil {
 		fatal(err)
 	}
-	talk, err := compare.ParseScenario(string(text))
+	scenario, err := compare.ParseScenario(string(text))
 	if err != nil {
 		fatal(err)
 	}
-	d, err := compare.RunScenario(ctx, cfg, talk)
+	d, err := compare.RunScenario(ctx, cfg, scenario)
 	if err != nil {
 		fatal(err)
 	}
