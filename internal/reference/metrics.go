@@ -52,7 +52,7 @@ func metricNames(source source) (names []string) {
 	for _, file := range source["health"] {
 		ast.Inspect(file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) > 2 {
-				if _, method := methodCall(call); slices.Contains([]string{"gauge", "counter", "reasons", "summary"}, method) && stringLiteral(call.Args[0]) != "" {
+				if _, method := methodCall(call); slices.Contains([]string{"gauge", "counter", "counterVec", "summary"}, method) && stringLiteral(call.Args[0]) != "" {
 					names = append(names, "holdfast_"+stringLiteral(call.Args[0]))
 				}
 			}
