@@ -133,6 +133,9 @@ func (o options) selectedFaults() ([]chaos.Fault, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("%w: unknown fault %q; choose from %s", errUsage, name, strings.Join(faultNames(), ", "))
 		}
+		if chaos.Faults[i].HoldfastOnly && o.endpoint != "holdfast" {
+			return nil, fmt.Errorf("%w: fault %q needs -endpoint holdfast", errUsage, name)
+		}
 		faults = append(faults, chaos.Faults[i])
 	}
 	return faults, nil

@@ -17,6 +17,7 @@ func TestSelectedFaults(t *testing.T) {
 		{"all", "haproxy", len(chaos.Faults) - 5},
 		{"f1", "holdfast", 1},
 		{"f5n,f2,f2", "holdfast", 3},
+		{"starved", "haproxy-majority", 0},
 		{"", "holdfast", 0},
 		{"f1,nope", "holdfast", 0},
 	} {
