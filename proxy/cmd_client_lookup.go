@@ -37,8 +37,8 @@ func (lookup *clientLookup) referencedClient(args [][]byte) uint64 {
 	}
 	for _, a := range args[2:] {
 		nodeID, err := strconv.ParseUint(string(a), 10, 64)
-		for id, known := range lookup.results() {
-			if err == nil && nodeID == known && nodeID != 0 {
+		for id, foundNodeID := range lookup.results() {
+			if err == nil && nodeID == foundNodeID && nodeID != 0 {
 				return id
 			}
 		}

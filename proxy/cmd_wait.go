@@ -91,10 +91,10 @@ func (l *localHandler) onWaitBarrierRefused(s *session, refusal []byte) {
 
 // hasWrite reports whether any of the commands that will be sent writes.
 func (p *pendingQueue) hasWrite(m *master) bool {
-	at := p.headOff
+	off := p.headOff
 	return slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool {
-		cmd := p.log[at : at+int(e.size)]
-		at += len(cmd)
+		cmd := p.log[off : off+int(e.size)]
+		off += len(cmd)
 		return e.kind != command.LocalReply && m.route(cmd).Writes
 	})
 }

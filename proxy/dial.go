@@ -138,8 +138,8 @@ func (l *holdManager) runDial(req dialRequest) {
 		req.replayPlan, res = req.fallback, dialResult{fd: -1}
 		res.err = l.proxy.connect(&req, &res)
 	}
-	if unreached := l.proxy.nodes.OnUnreachable; unreached != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
-		unreached(req.view.Master) // its name may have another address by now
+	if onUnreachable := l.proxy.nodes.OnUnreachable; onUnreachable != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
+		onUnreachable(req.view.Master) // its name may have another address by now
 	}
 	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
 		closeFD(res.fd)

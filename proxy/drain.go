@@ -42,7 +42,7 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 
 // awaitStragglers waits until none is left, and reports whether that was before the deadline.
 func (p *Proxy) awaitStragglers(deadline time.Time) bool {
-	for pause := time.Millisecond; ; pause = min(2*pause, tickInterval) {
+	for delay := time.Millisecond; ; delay = min(2*delay, tickInterval) {
 		remaining := false
 		p.forEachSession(func(l *loop, s *session) {
 			s.updateDrainState()
@@ -54,7 +54,7 @@ func (p *Proxy) awaitStragglers(deadline time.Time) bool {
 		if !remaining || !time.Now().Before(deadline) {
 			return !remaining
 		}
-		time.Sleep(pause)
+		time.Sleep(delay)
 	}
 }
 

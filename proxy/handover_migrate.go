@@ -93,20 +93,20 @@ func (l *loop) cancelQuiescing() {
 
 // cannotMigrate reports whether no other node can continue a session: it has state that only this
 // process or this connection to the master has, or waits for what comes after this moment.
-func (s *session) cannotMigrate(shadowState time.Time) bool {
+func (s *session) cannotMigrate(now time.Time) bool {
 	u := s.upstream
-	if s.isBlocked(shadowState) && (u.id == 0 || u.unblock == unblockRefused) {
+	if s.isBlocked(now) && (u.id == 0 || u.unblock == unblockRefused) {
 		return true
 	}
 	isLatestID := func(arg []byte) bool { return string(arg) == "$" } // XREAD BLOCK 0 STREAMS key $
 	return s.tls != nil || s.relayedBy != nil || s.listener.tunnel || !s.state.Known() || s.pin.unknownState || s.clientRefs.redirectID != 0 ||
-		u != nil && u.shared == nil && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(shadowState) && slices.ContainsFunc(resp.Args(nil, s.pending.currentCommand()), isLatestID)
+		u != nil && u.shared == nil && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.currentCommand()), isLatestID)
 }
 
 // isBlocked reports whether the master keeps the client waiting in a blocking command. It must let
 // go of the client before that can move, so that no element is lost; see unblockClients.
-func (s *session) isBlocked(shadowState time.Time) bool {
-	return s.isOnlyBlocking() && shadowState.Sub(s.lastSend.at) > blockedThreshold
+func (s *session) isBlocked(now time.Time) bool {
+	return s.isOnlyBlocking() && now.Sub(s.lastSend.at) > blockedThreshold
 }
 
 // canDropUpstream reports whether nothing is lost if the session's own connection to the master is.

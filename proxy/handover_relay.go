@@ -52,21 +52,21 @@ type relayedClientCounts struct {
 	byPID map[int]int
 }
 
-func (v *relayedClientCounts) add(s *session, n int) {
+func (counts *relayedClientCounts) add(s *session, n int) {
 	if s.relayedBy == nil {
 		return
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.byPID[s.relayedBy.Process] += n; v.byPID[s.relayedBy.Process] == 0 {
-		delete(v.byPID, s.relayedBy.Process)
+	counts.mu.Lock()
+	defer counts.mu.Unlock()
+	if counts.byPID[s.relayedBy.Process] += n; counts.byPID[s.relayedBy.Process] == 0 {
+		delete(counts.byPID, s.relayedBy.Process)
 	}
 }
 
-func (v *relayedClientCounts) snapshot() map[int]int {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return maps.Clone(v.byPID)
+func (counts *relayedClientCounts) snapshot() map[int]int {
+	counts.mu.Lock()
+	defer counts.mu.Unlock()
+	return maps.Clone(counts.byPID)
 }
 
 // startRelay takes over the TLS connection of a session that has moved.

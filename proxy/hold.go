@@ -401,13 +401,13 @@ func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 }
 
 // sameProcess reports whether two Views provably name the same process.
-func sameProcess(reply, b *sentinel.View) bool {
-	return reply == b || reply.Master == b.Master && reply.RunID == b.RunID && reply.RunID != ""
+func sameProcess(a, b *sentinel.View) bool {
+	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
 }
 
 // otherProcess reports whether two Views provably name different processes.
-func otherProcess(reply, b *sentinel.View) bool {
-	return reply.Master != b.Master || reply.RunID != b.RunID && reply.RunID != "" && b.RunID != ""
+func otherProcess(a, b *sentinel.View) bool {
+	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
 }
 
 // applyViewToShared applies a new View to shared upstreams, before their sessions learn of it.

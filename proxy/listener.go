@@ -85,7 +85,7 @@ const maxBindRetryInterval = 100 * time.Millisecond
 func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 	defer lis.tls.wait()
 	defer lis.proxy.acceptors.Done()
-	pause := 5 * time.Millisecond
+	delay := 5 * time.Millisecond
 	for ctx.Err() == nil {
 		ln, err := lis.listen(ctx)
 		if err == nil {
@@ -103,8 +103,8 @@ func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 			Msg("cannot listen; choose another listeners[].address or free this one (trying again)")
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
-			pause = min(2*pause, maxBindRetryInterval)
+		case <-time.After(delay):
+			delay = min(2*delay, maxBindRetryInterval)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 	lis.proxy.log.Info().Str("address", addr).Str("master", lis.master.name).Str("mode", string(lis.cfg.Mode)).Msg("listening")
 	stop := context.AfterFunc(ctx, func() { f.Close() })
 	defer stop()
-	pause := time.Duration(0)
+	delay := time.Duration(0)
 	for {
 		var fd int
 		var acceptErr error
@@ -153,16 +153,16 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 		case err != nil:
 			return err
 		case acceptErr == nil:
-			pause = 0
+			delay = 0
 			lis.admit(handshakeCtx, fd)
 		case errors.Is(acceptErr, syscall.ECONNABORTED) || errors.Is(acceptErr, syscall.EINTR):
 		default:
 			// Out of descriptors or memory: back off as net/http does.
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
 			lis.logLimit.Event(time.Now(), "accept", acceptErr.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", acceptErr.Error()).Str("why", acceptErr.Error()).Msg("cannot accept")
 			select {
 			case <-ctx.Done():
-			case <-time.After(pause):
+			case <-time.After(delay):
 			}
 		}
 	}
