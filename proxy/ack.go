@@ -11,54 +11,58 @@ import (
 	"holdfast/sentinel"
 )
 
-// A listener may promise that acknowledged writes are replicated (listeners[].acknowledge). The
-// reply to a write, and everything after it for the same client, is then withheld until enough
-// replicas have confirmed an offset that covers the write. A separate connection asks for this,
-// with a PUBLISH that has no subscribers and a WAIT. One question covers all clients of the listener
-// that wait by then (group commit), and the connections that carry data are never delayed.
+// A listener can guarantee that acknowledged writes are replicated (listeners[].acknowledge). The
+// reply to a write, and all later output for the same client, is then buffered until enough
+// replicas have confirmed an offset that covers the write. The confirmation comes from an ack
+// request on a separate control connection: a PUBLISH that has no subscribers, followed by a WAIT.
+// One request covers all of the listener's clients that are waiting when it is sent (group commit),
+// and the connections that carry client commands are never blocked.
 
 const (
-	// ackWaitTimeout bounds one question. A write that it does not confirm is covered by the next.
+	// ackWaitTimeout is the timeout of the WAIT in an ack request. The next request covers any
+	// write that is still unconfirmed.
 	ackWaitTimeout = 100 * time.Millisecond
-	// ackChannel is a shard channel, so that subscribers to all patterns do not receive it.
+	// ackChannel is the channel that ack requests publish to. It is a shard channel, so pattern
+	// subscribers do not receive the messages.
 	ackChannel = "holdfast:wait"
 )
 
-// ackTracker is the state of one loop's questions about the replicas of a listener's master. Each
-// listener has its own, so that no client waits for more replicas than its listener wants.
+// ackTracker tracks the ack requests of one listener in one loop. Each listener has its own, so
+// that no client waits for more replicas than its listener requires.
 type ackTracker struct {
 	listener      *listener
 	backend       *backend
-	sessions      []*session   // sessions with withheld replies
-	requestSeq    uint64       // number of questions so far
-	request       ackRequest   // the last one, until it is answered
-	control       *controlConn // nil: not connected
-	needsPoll     bool         // there is something to ask although no reply is withheld
-	lastRequestAt time.Time    // when the last question was asked
-	retryAt       time.Time    // no question before this time, because the last one has failed
-	lastReplyAt   time.Time    // when the master last answered a question, even with an error
+	sessions      []*session   // sessions with unconfirmed replies
+	requestSeq    uint64       // number of requests started so far
+	request       ackRequest   // the request in flight; zero if there is none
+	control       *controlConn // nil if not connected
+	needsPoll     bool         // a request is needed even if no session has unconfirmed replies
+	lastRequestAt time.Time    // when the last request was started
+	retryAt       time.Time    // earliest time for the next request after a failed one
+	lastReplyAt   time.Time    // when the master last replied to a request, even with an error
 
 	replicationState
 }
 
-// ackTracker returns the state for the session's listener, which has one if it waits for replicas or
-// bounds what they lack.
+// ackTracker returns the tracker of the session's listener. The listener must have one, that is, it
+// must wait for replicas or set max_unreplicated.
 func (s *session) ackTracker() *ackTracker {
 	trackers := s.backend.ackTrackers
 	return trackers[slices.IndexFunc(trackers, func(acks *ackTracker) bool { return acks.listener == s.listener })]
 }
 
-// ackRequest is a question: whether so many replicas have all that a master has written.
+// ackRequest asks the master of a View whether the given number of replicas have received all of
+// its writes.
 type ackRequest struct {
 	view     *sentinel.View
 	replicas int
 }
 
-// requestInFlight reports whether the last question is not answered yet.
 func (acks *ackTracker) requestInFlight() bool { return acks.request.view != nil }
 
-// replyNeedsAck reports whether the reply to the first entry, which begins with reply, must wait for
-// replicas. If so, it records what the reply means to the client. large: more of the reply follows.
+// replyNeedsAck reports whether the reply to the current command must wait for replicas, and
+// records the reply's effect in s.out.replyEffect. If large is true, reply is only the beginning of
+// the reply.
 func (s *session) replyNeedsAck(reply []byte, large bool) bool {
 	if s.listener.cfg.Acknowledge == config.AckMaster || s.out.replyMode != replyModeOn || !s.isReplicatedWrite(reply) {
 		return false
@@ -69,20 +73,21 @@ func (s *session) replyNeedsAck(reply []byte, large bool) bool {
 	return s.out.replyEffect != command.ResultEmpty
 }
 
-// isReplicatedWrite reports whether replicas get something from the first entry, whose reply begins with reply.
+// isReplicatedWrite reports whether the current command sends anything to the replicas. reply is
+// its reply, or the beginning of it.
 func (s *session) isReplicatedWrite(reply []byte) bool {
 	e, cmd := s.pending.currentEntry(), s.pending.currentCommand()
 	switch e.kind {
-	case command.Exec: // null: a watched key has changed
+	case command.Exec: // a null reply means that a watched key changed
 		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.AllQueued(s.backend.master.isNotReplicated)
-	case command.Plain, command.Script: // in a transaction it is only queued
+	case command.Plain, command.Script: // inside a transaction the command is only queued
 		return !s.state.InMulti() && (len(cmd) == 0 || !s.backend.master.isNotReplicated(cmd))
 	}
 	return false
 }
 
-// sendSeparately handles a reply that cannot be sent together with those before it, because it is
-// replaced or withheld. It returns false if the session is closed.
+// sendSeparately handles a reply that cannot be sent together with the preceding ones (before),
+// because it is replaced or must await acknowledgement. It returns false if the session is closed.
 func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []byte, deliver bool) bool {
 	replacement, needsAck := u.replacement, s.out.needsAck
 	u.replacement, s.out.needsAck = nil, false
@@ -95,7 +100,7 @@ func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []b
 	if !needsAck || len(replacement) == 0 || replacement[0] == '-' {
 		return l.send(s, replacement)
 	}
-	if s.state.ExecInProgress() { // more of the reply follows
+	if s.state.ExecInProgress() { // the reply to EXEC is not complete yet
 		l.bufferUnconfirmed(s, nil)
 		return l.send(s, replacement)
 	}
@@ -103,7 +108,7 @@ func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []b
 	return s.phase != phaseClosed
 }
 
-// countLinkedReplicas returns how many replicas follow the master.
+// countLinkedReplicas returns the number of replicas whose link to the master is up.
 func countLinkedReplicas(v *sentinel.View) (n int) {
 	for _, r := range v.Replicas() {
 		if r.LinkUp {
@@ -113,8 +118,8 @@ func countLinkedReplicas(v *sentinel.View) (n int) {
 	return n
 }
 
-// sendAckRequests sends the next questions. It runs at the end of a round, so that one question
-// covers everything answered in the round.
+// sendAckRequests sends the ack requests that are due. It runs at the end of a round, so that one
+// request covers all writes answered in that round.
 func (l *replyHandler) sendAckRequests() {
 	for _, backend := range l.backends {
 		for _, acks := range backend.ackTrackers {
@@ -130,13 +135,13 @@ func (l *replyHandler) sendAckRequests() {
 	}
 }
 
-// shouldPoll reports whether there is something to ask although no reply is withheld. That is so during a
-// fence, too: the failover may be called off.
+// shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
+// Polling continues while the master is fenced, because the failover may be aborted.
 func (acks *ackTracker) shouldPoll(now time.Time) bool {
 	return acks.needsPoll && !acks.backend.view.Overtakes(acks.view, now)
 }
 
-// startRequest opens the next question, and reports whether there is one now.
+// startRequest sets up the next ack request if one is due, and reports whether it did.
 func (acks *ackTracker) startRequest(now time.Time) bool {
 	switch {
 	case acks.requestInFlight() || now.Before(acks.retryAt):
@@ -157,8 +162,8 @@ func (acks *ackTracker) startRequest(now time.Time) bool {
 	return true
 }
 
-// onAckResult gives clients the replies that enough replicas have confirmed. If another node may
-// have been promoted by now, they prove nothing: that node may lack the write.
+// onAckResult releases the replies that enough replicas have confirmed. The result is ignored if
+// another node may have been promoted in the meantime, because that node may lack the writes.
 func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error) {
 	backend, v := acks.backend, acks.request.view
 	acks.applyResult(v, result.linked, err == nil && result.acked >= acks.request.replicas, err, l.now)
@@ -179,8 +184,8 @@ func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error
 	})
 }
 
-// onView applies a new View. Nobody will confirm what a former master has written, and what it
-// was asked is not waited for.
+// onView applies a new View. If a different process is now master, the old master's writes can
+// never be confirmed, so the request in flight is cancelled.
 func (l *replyHandler) onView(backend *backend) {
 	for _, acks := range backend.ackTrackers {
 		if acks.retryAt = (time.Time{}); !backend.view.Serving() {
@@ -194,7 +199,7 @@ func (l *replyHandler) onView(backend *backend) {
 	l.expireAcks(backend)
 }
 
-// cancelAckRequest gives up the open question, if there is one, and its connection.
+// cancelAckRequest abandons the request in flight, if any, and closes the control connection.
 func (l *replyHandler) cancelAckRequest(acks *ackTracker) {
 	l.closeControlConn(acks)
 	acks.request = ackRequest{}

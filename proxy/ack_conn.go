@@ -13,15 +13,15 @@ import (
 	"holdfast/sentinel"
 )
 
-// controlConn is the connection on which a master is asked about its replicas (see confirm.go). The loop
-// reads and writes it itself: with a goroutine for each question, a write cost up to twice the CPU.
+// controlConn is the connection that carries ack requests to a master (see ack.go). The loop reads
+// and writes it directly, because a goroutine per request takes up to twice the CPU per write.
 type controlConn struct {
 	tracker    *ackTracker
 	view       *sentinel.View
-	upstream   *upstream          // nil: it is being prepared
-	cancel     context.CancelFunc // ends the preparation
-	sentAt     time.Time          // when the last question was written
-	hasReplied bool               // it has brought an answer
+	upstream   *upstream          // nil while dialing
+	cancel     context.CancelFunc // cancels the dial
+	sentAt     time.Time          // when the last request was written
+	hasReplied bool               // at least one request succeeded on this connection
 }
 
 var (
@@ -29,8 +29,9 @@ var (
 	errControlConnBroken = errors.New("has closed the connection, or sent something else than the answer")
 )
 
-// sendAckRequest sends the open question, or orders a connection for it. It carries no command of a client, so it
-// does not pass submit: writes from before a fence are still confirmed.
+// sendAckRequest sends the current ack request, or dials a control connection for it. The request
+// contains no client command, so it bypasses submit. This lets writes from before a fence still be
+// confirmed.
 func (l *replyHandler) sendAckRequest(acks *ackTracker) {
 	cc := acks.control
 	if cc == nil || !sameProcess(cc.view, acks.request.view) {
@@ -56,8 +57,9 @@ func (l *replyHandler) sendAckRequest(acks *ackTracker) {
 
 var ackWaitTimeoutArg = strconv.FormatInt(ackWaitTimeout.Milliseconds(), 10)
 
-// loginAndCheckRunID is the handshake of a sideline. A process that was restarted may have lost what the one
-// before had written; if holdfast's user may not ask for the run id, the View is believed.
+// loginAndCheckRunID is the handshake of a control connection. It checks the run id because a
+// restarted server may have lost earlier writes. If holdfast's user is not allowed to read the run
+// id, the View is trusted.
 func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
 	if err := h.LoginAsHoldfast(req.login); err != nil {
 		return err
@@ -65,7 +67,7 @@ func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
 	info := map[string]string{}
 	reply, err := h.Do("INFO", "server")
 	if err == nil {
-		_ = reply.Info(info) // without a run id nothing is proven to differ
+		_ = reply.Info(info) // a missing run id does not count as a restart
 	} else if !node.Refused(err) {
 		return err
 	}
@@ -75,10 +77,10 @@ func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
 	return nil
 }
 
-// onControlConnDialed takes over a prepared connection, and asks on it.
+// onControlConnDialed registers a new control connection and sends the current request on it.
 func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
 	acks := cc.tracker
-	if cc != acks.control { // another master serves by now
+	if cc != acks.control { // the dial was cancelled because the master changed
 		if res.err == nil {
 			closeFD(res.fd)
 		}
@@ -96,7 +98,7 @@ func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
 	l.sendAckRequest(acks)
 }
 
-// onControlConnEvent handles an event of the connection.
+// onControlConnEvent reads the replies to an ack request.
 func (l *replyHandler) onControlConnEvent(cc *controlConn, ev uint32) {
 	acks, u := cc.tracker, cc.upstream
 	n, full, errno := l.readFrom(u.fd, u.tls, l.buf)
@@ -117,13 +119,14 @@ func (l *replyHandler) onControlConnEvent(cc *controlConn, ev uint32) {
 	}
 }
 
-// ackResult is the answer to a question.
+// ackResult is the result of an ack request.
 type ackResult struct {
-	acked  int // replicas that have everything that the master had written when it was asked
-	linked int // replicas that follow it
+	acked  int // replicas that have all writes made before the request
+	linked int // replicas connected to the master
 }
 
-// parseAckResult reads the replies to PUBLISH, ROLE and WAIT. done is false if they are incomplete.
+// parseAckResult parses the replies to PUBLISH, ROLE and WAIT. done is false if they are
+// incomplete.
 func parseAckResult(in []byte) (result ackResult, done bool, err error) {
 	var replies [3]node.Reply
 	for i := range replies {
@@ -140,10 +143,10 @@ func parseAckResult(in []byte) (result ackResult, done bool, err error) {
 		return result, false, errControlConnBroken
 	}
 	acked, _ := resp.Int(replies[2])
-	return ackResult{int(acked), max(int(acked), countRoleReplicas(replies[1]))}, true, nil // one may have connected in between
+	return ackResult{int(acked), max(int(acked), countRoleReplicas(replies[1]))}, true, nil // a replica may have connected between ROLE and WAIT
 }
 
-// countRoleReplicas returns how many replicas a master names in its reply to ROLE.
+// countRoleReplicas returns the number of replicas in a master's reply to ROLE.
 func countRoleReplicas(role node.Reply) int {
 	fields, err := role.List()
 	if err != nil || len(fields) < 3 {
@@ -153,8 +156,8 @@ func countRoleReplicas(role node.Reply) int {
 	return len(replicas)
 }
 
-// onControlConnError ends the connection. If that has worked before, the open question is asked on a new
-// one: the master may have closed it because it was idle.
+// onControlConnError closes the control connection. If the connection worked before, the master may
+// have closed it for being idle, so the request in flight is retried on a new one.
 func (l *replyHandler) onControlConnError(acks *ackTracker, cause error) {
 	reconnect := acks.control.hasReplied
 	switch l.closeControlConn(acks); {
@@ -166,7 +169,7 @@ func (l *replyHandler) onControlConnError(acks *ackTracker, cause error) {
 	}
 }
 
-// closeControlConn gives up the sideline, if there is one.
+// closeControlConn closes the control connection or cancels its dial, if there is one.
 func (l *replyHandler) closeControlConn(acks *ackTracker) {
 	if acks.control == nil {
 		return
@@ -177,7 +180,7 @@ func (l *replyHandler) closeControlConn(acks *ackTracker) {
 	acks.control = nil
 }
 
-// expireAcks gives up questions and writes that have waited for too long. It runs with each beat.
+// expireAcks times out ack requests and unconfirmed writes. It runs on every tick.
 func (l *replyHandler) expireAcks(backend *backend) {
 	for _, acks := range backend.ackTrackers {
 		if acks.requestInFlight() && acks.control.upstream != nil && l.now.Sub(acks.control.sentAt) > ackWaitTimeout+l.proxy.nodeTimeout {

@@ -8,22 +8,22 @@ import (
 	"holdfast/sentinel"
 )
 
-// A listener may define what happens to writes while the master has too few replicas to confirm
-// them (acknowledge_without), and for how long a write may exist on the master only
-// (max_unreplicated). Both use the answers to the questions in confirm.go. One is sent per beat
-// while such a listener writes or refuses writes.
+// A listener can define what happens to writes while the master has too few replicas to confirm
+// them (acknowledge_without), and how long a write may exist only on the master (max_unreplicated).
+// Both options rely on the results of ack requests (see ack.go). One request is sent per tick while
+// such a listener forwards or refuses writes.
 
-// replicationState is what is known about the replication of a master's writes.
+// replicationState tracks how far a master's writes are replicated.
 type replicationState struct {
-	view           *sentinel.View // the last one that served, if any has
-	linkedReplicas int            // number of replicas that follow it; -1: unknown
-	lastDropAt     time.Time      // when that number last fell
+	view           *sentinel.View // the most recent serving View, if there has been one
+	linkedReplicas int            // number of connected replicas; -1 if unknown
+	lastDropAt     time.Time      // when linkedReplicas last decreased
 
-	oldestUncoveredAt time.Time // the oldest write that no question covers yet; zero: none
-	oldestCoveredAt   time.Time // the oldest write that the current question covers
+	oldestUncoveredAt time.Time // time of the oldest write that no ack request covers yet; zero if none
+	oldestCoveredAt   time.Time // time of the oldest write that the request in flight covers
 }
 
-// setView applies a View that serves. It resets the state if that names another process.
+// setView applies a serving View. It resets the state if the master is a different process.
 func (r *replicationState) setView(v *sentinel.View) {
 	if otherProcess(r.view, v) {
 		*r = replicationState{linkedReplicas: -1}
@@ -31,13 +31,13 @@ func (r *replicationState) setView(v *sentinel.View) {
 	r.view = v
 }
 
-// coverWrites records that the next question covers all writes so far.
+// coverWrites marks all writes so far as covered by the request that is about to be sent.
 func (r *replicationState) coverWrites() {
 	r.oldestCoveredAt, r.oldestUncoveredAt = r.oldestUncoveredAt, time.Time{}
 }
 
-// recordResult records how many replicas follow the master, and whether enough of them have confirmed
-// what the question covered.
+// recordResult records the number of connected replicas, and whether enough of them confirmed the
+// writes that the request covered.
 func (r *replicationState) recordResult(linked int, confirmed bool, now time.Time) {
 	if linked < r.linkedReplicas || r.linkedReplicas < 0 {
 		r.lastDropAt = now
@@ -49,12 +49,13 @@ func (r *replicationState) recordResult(linked int, confirmed bool, now time.Tim
 	r.oldestCoveredAt = time.Time{}
 }
 
-// hasFewerThan reports whether fewer than n replicas have followed the master for at least this long.
+// hasFewerThan reports whether the master has had fewer than n connected replicas for at least
+// minDuration.
 func (r *replicationState) hasFewerThan(n int, minDuration time.Duration, now time.Time) bool {
 	return r.linkedReplicas >= 0 && r.linkedReplicas < n && now.Sub(r.lastDropAt) >= minDuration
 }
 
-// unreplicatedFor returns for how long the oldest unconfirmed write has existed on the master only.
+// unreplicatedFor returns how long the oldest unconfirmed write has existed only on the master.
 func (r *replicationState) unreplicatedFor(now time.Time) time.Duration {
 	switch {
 	case !r.oldestCoveredAt.IsZero():
@@ -65,13 +66,13 @@ func (r *replicationState) unreplicatedFor(now time.Time) time.Duration {
 	return 0
 }
 
-// guardsWrites reports whether a listener refuses writes when replicas do not follow.
+// guardsWrites reports whether a listener refuses writes when replicas are missing or lagging.
 func guardsWrites(cfg config.Listener) bool {
 	return cfg.MaxUnreplicated > 0 || cfg.Acknowledge != config.AckMaster && cfg.AcknowledgeWithout == config.Refuse
 }
 
-// requiredReplicas returns how many replicas must confirm the writes of this listener's clients. A replica
-// that no Sentinel lists confirms like any other, so all of them are as many as the master says.
+// requiredReplicas returns how many replicas must confirm a write on this listener. Replicas that
+// no Sentinel lists also count in WAIT, so "all" takes the master's own replica count into account.
 func (lis *listener) requiredReplicas(v *sentinel.View) int {
 	if lis.cfg.Acknowledge == config.AckAll {
 		return max(1, countLinkedReplicas(v), v.Attached())
@@ -79,8 +80,8 @@ func (lis *listener) requiredReplicas(v *sentinel.View) int {
 	return max(1, int(lis.cfg.Acknowledge))
 }
 
-// hasReplicaShortage reports whether the master has had too few replicas for a client's listener for
-// longer than a client would wait for them.
+// hasReplicaShortage reports whether the master has had fewer replicas than the session's listener
+// requires for at least acknowledge_timeout.
 func (l *replyHandler) hasReplicaShortage(s *session) bool {
 	acks := s.ackTracker()
 	if !acks.hasFewerThan(s.listener.requiredReplicas(acks.view), time.Duration(s.listener.cfg.AcknowledgeTimeout), l.now) {
@@ -90,8 +91,9 @@ func (l *replyHandler) hasReplicaShortage(s *session) bool {
 	return true
 }
 
-// applyResult applies the answer to a question. Another follows until the replicas have confirmed, so
-// that the next write, which may come much later, is not refused for a problem that is over.
+// applyResult applies the result of an ack request. Polling continues until the replicas confirm.
+// Otherwise the next write, which may come much later, could be refused because of a problem that
+// no longer exists.
 func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool, err error, now time.Time) {
 	if otherProcess(acks.view, v) {
 		return
@@ -104,12 +106,12 @@ func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool
 	}
 }
 
-// mayWrite reports whether a client of a guarding listener may write now.
+// mayWrite reports whether a session may write now. It applies to listeners with guardsWrites set.
 func (l *replyHandler) mayWrite(s *session) bool {
 	limit := time.Duration(s.listener.cfg.MaxUnreplicated)
 	switch {
 	case !s.backend.view.Serving():
-		return true // the write waits, and is judged when a master serves
+		return true // the write is held, and checked again when a master is serving
 	case s.listener.cfg.Acknowledge != config.AckMaster && s.listener.cfg.AcknowledgeWithout == config.Refuse && l.hasReplicaShortage(s):
 		return false
 	case limit == 0:
@@ -118,14 +120,15 @@ func (l *replyHandler) mayWrite(s *session) bool {
 	return s.ackTracker().unreplicatedFor(l.now) <= limit
 }
 
-// recordWrite records a write that the master has answered. A question that was asked earlier may not cover it.
+// recordWrite records a write that the master has answered. A request already in flight may not
+// cover it.
 func (acks *ackTracker) recordWrite(now time.Time) {
 	if acks.needsPoll = true; acks.oldestUncoveredAt.IsZero() {
 		acks.oldestUncoveredAt = now
 	}
 }
 
-// noReplicasError returns the reply to a refused write, with the reason.
+// noReplicasError returns the error reply to a refused write, including the reason.
 func (lis *listener) noReplicasError(r *replicationState, v *sentinel.View, now time.Time) []byte {
 	if age := r.unreplicatedFor(now); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
 		return fmt.Appendf(nil, "-NOREPLICAS what was written %v ago is not replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))

@@ -11,29 +11,30 @@ import (
 	"holdfast/sentinel"
 )
 
-// unconfirmedReplies is what a client does not get yet: the reply to its oldest write that replicas have not
-// confirmed (see confirm.go), and everything after that reply.
+// unconfirmedReplies buffers the output that a client must not receive yet: the reply to its oldest
+// unconfirmed write (see ack.go) and everything after it.
 type unconfirmedReplies struct {
 	buf      []byte
-	writes   []unconfirmedWrite // divide text, oldest first; never empty
-	resliced bool               // their beginnings are gone, so that they may occupy more memory than their capacities say
+	writes   []unconfirmedWrite // the writes that buf is divided into, oldest first; never empty
+	resliced bool               // buf and writes were advanced, so they may retain more memory than cap reports
 }
 
-// unconfirmedWrite is a write whose reply waits for replicas.
+// unconfirmedWrite is a write whose reply awaits acknowledgement by replicas.
 type unconfirmedWrite struct {
-	replyLen    int            // length of its own reply; 0: that reply is forwarded while it arrives
-	trailingLen int            // length of what follows that reply, up to the next write's
-	view        *sentinel.View // the View under which it was answered
-	requestSeq  uint64         // the first question that covers it
-	replicas    int            // how many replicas must confirm it
+	replyLen    int            // length of the reply; 0 if it is streamed, and so counted in trailingLen
+	trailingLen int            // length of the output between this reply and that of the next write
+	view        *sentinel.View // the View under which the master replied
+	requestSeq  uint64         // number of the first ack request that covers the write
+	replicas    int            // number of replicas that must confirm the write
 	repliedAt   time.Time
 	effect      command.WriteResult
 }
 
-// unconfirmedWriteSize counts as unread for each write, because it is many times the size of a usual reply.
+// unconfirmedWriteSize is counted as buffered output for each write, because it is many times the
+// size of a typical reply.
 const unconfirmedWriteSize = int(unsafe.Sizeof(unconfirmedWrite{}))
 
-// size returns how many bytes are kept. h may be nil.
+// size returns the number of bytes retained. q may be nil.
 func (q *unconfirmedReplies) size() int {
 	if q == nil {
 		return 0
@@ -43,15 +44,15 @@ func (q *unconfirmedReplies) size() int {
 
 func (q *unconfirmedReplies) newest() *unconfirmedWrite { return &q.writes[len(q.writes)-1] }
 
-// extend adds bytes behind the reply to the newest write.
+// extend appends output that follows the reply to the newest write.
 func (q *unconfirmedReplies) extend(p []byte) {
 	q.buf = append(q.buf, p...)
 	q.newest().trailingLen += len(p)
 }
 
-// bufferUnconfirmed keeps the reply to a write back, unless too few replicas could confirm it and the
-// listener is configured to continue. An empty reply stands for one that is forwarded while it
-// arrives.
+// bufferUnconfirmed buffers the reply to a write until replicas confirm it. If there are too few
+// replicas and acknowledge_without is "continue", it sends the reply immediately. An empty reply is
+// a placeholder for a streamed one.
 func (l *replyHandler) bufferUnconfirmed(s *session, reply []byte) {
 	if s.listener.cfg.AcknowledgeWithout == config.Continue && l.hasReplicaShortage(s) {
 		s.backend.counters.add(statUnconfirmed, 1)
@@ -70,15 +71,16 @@ func (l *replyHandler) bufferUnconfirmed(s *session, reply []byte) {
 	l.hold.scheduleScan()
 }
 
-// releaseConfirmed gives each client everything before its first write that still waits.
+// releaseConfirmed sends each client its output up to the first write that is neither confirmed nor
+// timed out.
 func (l *replyHandler) releaseConfirmed(acks *ackTracker, confirmed func(*unconfirmedWrite) bool) {
 	acks.sessions = slices.DeleteFunc(acks.sessions, func(s *session) bool {
 		return s.phase == phaseClosed || l.releaseSessionReplies(s, confirmed)
 	})
 }
 
-// releaseSessionReplies is releaseConfirmed for one client, with one system call however long its pipeline is. It reports
-// whether nothing is withheld any more.
+// releaseSessionReplies is releaseConfirmed for one session. It makes one system call regardless of
+// the length of the pipeline, and reports whether no unconfirmed replies remain.
 func (l *replyHandler) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrite) bool) (allReleased bool) {
 	q := s.out.unconfirmed
 	var out []byte
@@ -95,7 +97,7 @@ func (l *replyHandler) releaseSessionReplies(s *session, confirmed func(*unconfi
 			if errReply != nil {
 				reply = errReply
 			}
-			if truncated = errReply != nil && w.replyLen == 0; truncated { // where that reply ends is unknown
+			if truncated = errReply != nil && w.replyLen == 0; truncated { // a streamed reply cannot be replaced: its end is unknown
 				break
 			}
 		}
@@ -121,9 +123,9 @@ func (l *replyHandler) releaseSessionReplies(s *session, confirmed func(*unconfi
 	return allReleased || truncated
 }
 
-// checkTimeout reports whether an unconfirmed write has waited long enough, and returns the error that
-// replaces its reply. That is nil if the client gets the reply all the same, because an error would
-// lose the data in it.
+// checkTimeout reports whether to stop waiting for the write's confirmation, and returns the error
+// that replaces its reply. errReply is nil if the client should get the original reply anyway,
+// because an error would lose the data in it.
 func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expired bool, errReply []byte) {
 	v, limit := acks.backend.view, time.Duration(acks.listener.cfg.AcknowledgeTimeout)
 	masterLost, deadline := v.Serving() && otherProcess(v, w.view), w.repliedAt.Add(limit)
@@ -131,11 +133,12 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expire
 	case !masterLost && now.Before(deadline):
 		return false, nil
 	case w.effect == command.ResultTaken:
-		return true, nil // if the next master still has the elements, they are delivered twice
+		return true, nil // if the next master still has the removed elements, they are delivered twice
 	case masterLost:
 		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
 	case w.effect == command.ResultMixed:
-		// The reply may acknowledge a write, so it waits until it is known whether the master has crashed.
+		// The client may treat this reply as an acknowledgement, so wait until it is known whether
+		// the master has crashed.
 		failoverTimeout := config.Hold{MaxWait: config.Auto}.Wait(acks.backend.master.tracker.DownAfter())
 		if expired = now.Sub(deadline) >= failoverTimeout || v.Serving() && !acks.lastReplyAt.Before(deadline); !expired || v.Serving() {
 			return expired, nil

@@ -8,39 +8,39 @@ import (
 	"holdfast/proxy/command"
 )
 
-// Redis decides whether a client may send commands without a login, and it decides when the
-// client connects. Existing connections prove nothing, because requirepass may have been set
-// since. So clients that connect wait until the node has been asked once more. One question
-// covers all clients of a round. Nothing is read from them before, so that Redis' limits for
-// unauthenticated clients apply from the first byte.
+// Redis decides at connect time whether a client may send commands without a login. Existing
+// upstreams cannot answer that question, because requirepass may have been set after they
+// connected. New clients therefore wait until an auth probe has checked the node again. One probe
+// covers all clients of a round. Nothing is read from them until it completes, so that Redis'
+// limits for unauthenticated clients apply from the first byte.
 
-// accessState is what the node says about a client that has not logged in.
+// accessState records whether the node accepts a client that has not logged in.
 type accessState uint8
 
 // The numbers are part of the handover format.
 const (
 	accessUnknown    accessState = 0
-	accessOpen       accessState = 1 // admitted, and stays so, as on a direct connection
+	accessOpen       accessState = 1 // accepted without a login, permanently, as on a direct connection
 	accessNeedsLogin accessState = 2 // must log in first
 )
 
-// authProbe asks a master, for one loop, whether it admits clients without a login.
+// authProbe checks whether a master accepts clients without a login. Each loop has one per master.
 type authProbe struct {
-	sharedPool            // the sessions that wait for the answer, as they would for an upstream
-	covered    []*session // those that the current question covers
-	upstream   *upstream  // the spare connection on which the question was sent; nil: none
+	sharedPool            // queues the sessions that wait for a result, like sessions waiting for an upstream
+	covered    []*session // the sessions that the probe in flight covers
+	upstream   *upstream  // the spare on which the probe was sent; nil if none
 	sentAt     time.Time
 
-	resetUnsupported bool      // the node does not know RESET, so only a new connection can tell
-	resultAt         time.Time // when such a connection last told
-	loginRequired    bool      // its result: a login is required
+	resetUnsupported bool      // the node does not support RESET, so each probe needs a new connection
+	resultAt         time.Time // when the last probe completed
+	loginRequired    bool      // result of the last probe
 }
 
-// cmdAuthProbe makes Redis decide as if the connection were new.
+// cmdAuthProbe makes Redis treat the connection as new, then tests whether it requires a login.
 var cmdAuthProbe = append(command.Encode("RESET"), command.Encode("PING")...)
 
-// authResultTTL is how long the result of one new connection holds for other clients. Without it,
-// holdfast would connect to a server without RESET for each client.
+// authResultTTL is how long a probe result is reused if the node does not support RESET. Without
+// it, holdfast would open a connection to such a node for every client.
 const authResultTTL = time.Second
 
 // isAnonymous reports whether the session's connection has no login.
@@ -48,13 +48,14 @@ func (s *session) isAnonymous() bool {
 	return s.listener.upstreamLogin().Password == "" && !s.listener.cfg.Trust && s.state.Identity() == nil
 }
 
-// needsAuthProbe reports whether it is unknown if the node admits the session.
+// needsAuthProbe reports whether it is still unknown if the node accepts the session without a
+// login.
 func (s *session) needsAuthProbe() bool {
 	return s.auth.access == accessUnknown && s.listener.shared && s.isAnonymous()
 }
 
-// ensureAuthProbed reports whether it is known if the node admits the session. If not, the session waits
-// and the node is asked.
+// ensureAuthProbed returns true if the session needs no auth probe, or a recent result applies to
+// it. Otherwise it queues the session for a probe and returns false.
 func (l *holdManager) ensureAuthProbed(s *session) bool {
 	probe := &s.backend.authProbe
 	switch {
@@ -69,13 +70,13 @@ func (l *holdManager) ensureAuthProbed(s *session) bool {
 	return false
 }
 
-// sendAuthProbe sends the question for all sessions that wait, unless one is in flight.
+// sendAuthProbe sends one probe for all waiting sessions, unless a probe is already in flight.
 func (l *holdManager) sendAuthProbe(backend *backend) {
 	probe := &backend.authProbe
 	if probe.dialing || probe.upstream != nil || len(probe.covered)+len(probe.waiters) == 0 || backend.view != backend.master.tracker.View() || !backend.view.Serving() || l.now.Before(backend.nextDialAt) {
 		return
 	}
-	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // the last question may have been dropped
+	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // covered is not empty if the last probe was dropped
 	if u := backend.spares.findAnonymous(); u != nil && !probe.resetUnsupported {
 		backend.spares.remove(u)
 		if n, _ := l.upstreams.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
@@ -89,7 +90,7 @@ func (l *holdManager) sendAuthProbe(backend *backend) {
 	l.enqueueDial(dialRequest{pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
 }
 
-// findAnonymous returns a spare without a login.
+// findAnonymous returns a spare that has no login, or nil.
 func (p *sparePool) findAnonymous() *upstream {
 	for _, u := range p.upstreams {
 		if u.key.user == "" && u.key.pass == "" && !u.key.certLogin && !u.irreplaceable {
@@ -99,7 +100,7 @@ func (p *sparePool) findAnonymous() *upstream {
 	return nil
 }
 
-// readAuthProbeReply reads the answer, which has two lines.
+// readAuthProbeReply reads the two single-line replies to cmdAuthProbe.
 func (l *holdManager) readAuthProbeReply(u *upstream) {
 	probe := &u.backend.authProbe
 	n, _, errno := l.readFrom(u.fd, u.tls, l.buf)
@@ -121,8 +122,8 @@ func (l *holdManager) readAuthProbeReply(u *upstream) {
 	l.completeAuthProbe(u, bytes.HasPrefix(pingReply, []byte("-NOAUTH")))
 }
 
-// completeAuthProbe applies the result of a connection to the waiting sessions, and keeps the connection
-// as a spare.
+// completeAuthProbe applies a probe's result to the sessions that it covers, and keeps the
+// connection as a spare.
 func (l *holdManager) completeAuthProbe(u *upstream, loginRequired bool) {
 	backend := u.backend
 	probe := &backend.authProbe
@@ -137,11 +138,11 @@ func (l *holdManager) completeAuthProbe(u *upstream, loginRequired bool) {
 			l.resumeAfterAuthProbe(s, probe.loginRequired)
 		}
 	}
-	l.sendAuthProbe(backend) // for the sessions that have come since
+	l.sendAuthProbe(backend) // for sessions that connected in the meantime
 }
 
-// setLoginRequired records whether the node requires a login. If so, Redis' limits for unauthenticated
-// clients apply.
+// setLoginRequired records whether the node requires a login. If it does, Redis' limits for
+// unauthenticated clients apply.
 func (s *session) setLoginRequired(loginRequired bool) {
 	if s.auth.access = accessOpen; loginRequired {
 		s.auth.access = accessNeedsLogin
@@ -149,7 +150,7 @@ func (s *session) setLoginRequired(loginRequired bool) {
 	s.in.scanner.Unauthenticated(loginRequired || !s.auth.authenticated)
 }
 
-// resumeAfterAuthProbe continues a session according to the node's answer.
+// resumeAfterAuthProbe applies the probe's result to a session and resumes it.
 func (l *holdManager) resumeAfterAuthProbe(s *session, loginRequired bool) {
 	s.setLoginRequired(loginRequired)
 	switch {
@@ -163,17 +164,18 @@ func (l *holdManager) resumeAfterAuthProbe(s *session, loginRequired bool) {
 	}
 }
 
-// requeue returns the sessions of an unanswered question to the waiting list.
+// requeue moves the sessions covered by an unanswered probe back to the wait queue.
 func (probe *authProbe) requeue() {
 	probe.waiters, probe.covered = append(probe.covered, probe.waiters...), nil
 }
 
-// checkAuthProbeStall looks whether only its connection keeps the question in flight from being answered. If the
-// node answers on new connections alone, all older ones were forgotten on the way to it.
+// checkAuthProbeStall retries a stalled probe if the node is responsive and only the probe's
+// connection is stuck. If the node responds only on new connections, the network has dropped all
+// older ones, so all spares are closed too.
 func (l *holdManager) checkAuthProbeStall(backend *backend) {
 	switch probe := &backend.authProbe; {
 	case probe.upstream == nil || l.now.Sub(probe.sentAt) < stallThreshold:
-	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // on another one
+	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // the node replied on another connection
 		l.abortAuthProbe(backend)
 	case backend.master.tracker.Affirmed(backend.view, probe.sentAt):
 		l.placement.pruneSpares(backend, true)
@@ -183,7 +185,7 @@ func (l *holdManager) checkAuthProbeStall(backend *backend) {
 	}
 }
 
-// abortAuthProbe gives up the question in flight.
+// abortAuthProbe closes the connection of the probe in flight and starts a new probe.
 func (l *holdManager) abortAuthProbe(backend *backend) {
 	if u := backend.authProbe.upstream; u != nil {
 		backend.authProbe.upstream = nil

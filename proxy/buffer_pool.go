@@ -1,7 +1,7 @@
 package proxy
 
-// bufferPool keeps buffers for reuse, so that an idle client has none and a busy one causes no
-// allocations. Each loop has one, so it needs no lock.
+// bufferPool recycles buffers, so that an idle client retains none and a busy client causes no
+// allocations. Each loop has its own pool, so no lock is needed.
 type bufferPool struct {
 	pending     []*pendingQueue
 	unconfirmed []*unconfirmedReplies
@@ -9,8 +9,8 @@ type bufferPool struct {
 }
 
 const (
-	maxPooledBuffers    = 512      // of each kind
-	maxPooledBufferSize = 32 << 10 // a larger log is left to the garbage collector
+	maxPooledBuffers    = 512      // per kind of buffer
+	maxPooledBufferSize = 32 << 10 // larger buffers are left to the garbage collector
 	smallBufferSize     = 4 << 10
 )
 
@@ -18,7 +18,7 @@ func (bp *bufferPool) getPending() *pendingQueue { return popOrNew(&bp.pending) 
 
 func (bp *bufferPool) getUnconfirmed() *unconfirmedReplies { return popOrNew(&bp.unconfirmed) }
 
-// popOrNew takes a value out of a list of unused ones, or returns a new one if the list is empty.
+// popOrNew pops a value from a free list, or allocates one if the list is empty.
 func popOrNew[T any](unused *[]*T) *T {
 	last := len(*unused) - 1
 	if last < 0 {
@@ -45,7 +45,7 @@ func (bp *bufferPool) putUnconfirmed(q *unconfirmedReplies) {
 	bp.unconfirmed = append(bp.unconfirmed, q)
 }
 
-// appendTo appends p to b, which may be nil.
+// appendTo appends p to b. If b is nil and p is small, it starts with a pooled buffer.
 func (bp *bufferPool) appendTo(b, p []byte) []byte {
 	if b == nil && len(p) <= smallBufferSize {
 		if n := len(bp.bytes); n > 0 {
@@ -58,7 +58,7 @@ func (bp *bufferPool) appendTo(b, p []byte) []byte {
 	return append(b, p...)
 }
 
-// put keeps a buffer for reuse. It returns nil, for the owner to store in its place.
+// put returns a buffer to the pool. It always returns nil, so callers can write b = bp.put(b).
 func (bp *bufferPool) put(b []byte) []byte {
 	if cap(b) == smallBufferSize && len(bp.bytes) < maxPooledBuffers {
 		bp.bytes = append(bp.bytes, b[:0])
@@ -66,7 +66,7 @@ func (bp *bufferPool) put(b []byte) []byte {
 	return nil
 }
 
-// shrink returns b, in a smaller buffer if it takes little of its own.
+// shrink returns b, copied to a smaller buffer if it uses little of its capacity.
 func (bp *bufferPool) shrink(b []byte) []byte {
 	switch {
 	case len(b) == 0:
@@ -77,8 +77,8 @@ func (bp *bufferPool) shrink(b []byte) []byte {
 	return b
 }
 
-// trimFront returns b without its first n bytes. Bounds count the length of such a buffer, so it is
-// replaced if more than a quarter of it would be unused.
+// trimFront returns b without its first n bytes. Memory limits count a buffer's length and not its
+// capacity, so a large buffer is reallocated if more than a quarter of it would be unused.
 func (bp *bufferPool) trimFront(b []byte, n int) []byte {
 	if remaining := len(b) - n; cap(b) > maxPooledBufferSize && remaining < cap(b)-cap(b)/4 {
 		return bp.appendTo(nil, b[n:])

@@ -11,8 +11,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// holdfast checks a listener's own password as Redis checks requirepass, with the same replies
-// and limits. A client that has not presented it needs no upstream.
+// holdfast checks a listener's password the way Redis checks requirepass, with the same replies and
+// limits. A client needs no upstream until it has authenticated.
 
 const (
 	textNoAuth     = "-NOAUTH Authentication required.\r\n"
@@ -21,12 +21,14 @@ const (
 	textHelloAuth  = "-NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time\r\n"
 )
 
-// cmdWrongPass makes the server reply as to a wrong login. (Since Redis 7.2 a failed AUTH in a
-// transaction has no reply at all, so that the next result would be taken for it.)
+// cmdWrongPass makes the server reply with a WRONGPASS error. A failing AUTH cannot be used for
+// this: since Redis 7.2 it produces no reply inside a transaction, so the next result would be
+// mistaken for it.
 var cmdWrongPass = command.Encode("EVAL", "return redis.error_reply('"+strings.Trim(textWrongPass, "-\r\n")+"')", "0")
 
-// handleUnauthenticated serves a client that has not presented the password: it may do what Redis
-// allows without authentication. None of its commands is ever pending.
+// handleUnauthenticated handles a command from a client that has not sent the listener's password.
+// It allows only what Redis allows without authentication. Such a client never has pending
+// commands.
 func (l *localHandler) handleUnauthenticated(s *session, k command.Kind, frame []byte) bool {
 	switch k {
 	case command.Auth, command.Hello:
@@ -40,8 +42,8 @@ func (l *localHandler) handleUnauthenticated(s *session, k command.Kind, frame [
 	return l.replyToAuth(s, textNoAuth)
 }
 
-// replyToAuth answers a command that is not forwarded, with nothing pending. It returns false if the
-// session is closed.
+// replyToAuth answers a command locally. The session must have no pending commands. It returns
+// false if the session is closed.
 func (l *localHandler) replyToAuth(s *session, text string) bool {
 	s.countAccepted(1)
 	if text[0] == '-' {
@@ -52,8 +54,8 @@ func (l *localHandler) replyToAuth(s *session, text string) bool {
 	return l.replies.sendLocalReply(s, text)
 }
 
-// handleAuth handles AUTH, and the AUTH option of HELLO. The rest of a HELLO is forwarded
-// without it.
+// handleAuth handles AUTH and the AUTH option of HELLO. A HELLO is forwarded with that option
+// removed.
 func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool {
 	if s.state.InMulti() {
 		l.requests.enqueue(s, k, s.listener.rewriteAuthInMulti(k, frame))
@@ -62,7 +64,7 @@ func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool
 	login, errReply := command.ParseLogin(k, frame)
 	switch {
 	case s.state.Subscribed() && !s.state.RESP3():
-		login.Rest = frame // the server refuses it in any case
+		login.Rest = frame // the server refuses the command anyway
 	case errReply != "":
 		return l.replyToAuth(s, errReply)
 	case login.Given && !s.authenticate(login.User, login.Pass):
@@ -94,10 +96,12 @@ func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool
 	return true
 }
 
-// handleMissingReply reports whether a reply belongs to the PING that holdfast sent after a command,
-// which then got no reply. Since Redis 7.2 a failed login gets none while other data is on its
-// way to the client, which is always possible if the client has subscriptions. No server
-// replies to the MONITOR of a client that monitors already.
+// handleMissingReply detects that a command got no reply: frame is then the reply to the PING that
+// holdfast sent after it. It reports whether this was the case.
+//
+// Since Redis 7.2 a failed login gets no reply while other output is pending for the client, which
+// can happen at any time if the client has subscriptions. And no server replies to MONITOR from a
+// client that is already monitoring.
 func (u *upstream) handleMissingReply(e *pendingEntry, frame []byte) bool {
 	s := u.session
 	if string(frame) != "+PONG\r\n" {
@@ -116,8 +120,8 @@ func (u *upstream) handleMissingReply(e *pendingEntry, frame []byte) bool {
 	return true
 }
 
-// rewriteAuthInMulti returns what a transaction gets in place of a login to holdfast: a command whose
-// result in EXEC is what the client would have been told.
+// rewriteAuthInMulti returns the command to queue in a transaction in place of a login to holdfast.
+// Its result in EXEC is the reply that the login would have produced.
 func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
 	login, errReply := command.ParseLogin(k, frame)
 	switch correct := lis.checkPassword(login.User, login.Pass); {
@@ -131,14 +135,14 @@ func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
 	return cmdWrongPass
 }
 
-// checkPassword reports whether these are the listener's user name and its current password.
+// checkPassword reports whether user is "default" and pass is the listener's current password.
 func (lis *listener) checkPassword(user, pass []byte) bool {
 	current := config.CurrentLogin(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
 	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(current)) == 1
 }
 
-// watchPasswordFiles follows the files of the listener's password and of its login at the nodes,
-// until ctx ends.
+// watchPasswordFiles watches the files that contain the listener's password and the password for
+// the nodes, until ctx is done.
 func (lis *listener) watchPasswordFiles(ctx context.Context, running *sync.WaitGroup) {
 	running.Go(func() { config.FollowPassword(ctx, lis.proxy.log, lis.cfg.Password, lis.cfg.PasswordFile) })
 	running.Go(func() {
@@ -146,7 +150,7 @@ func (lis *listener) watchPasswordFiles(ctx context.Context, running *sync.WaitG
 	})
 }
 
-// authenticate checks a login and records a correct one.
+// authenticate checks the credentials and marks the session as authenticated if they are correct.
 func (s *session) authenticate(user, pass []byte) bool {
 	ok := s.listener.checkPassword(user, pass)
 	if ok {
@@ -155,8 +159,8 @@ func (s *session) authenticate(user, pass []byte) bool {
 	return ok
 }
 
-// setAuthenticated records whether the client has presented the listener's password, if there is one.
-// Until then Redis' limits for unauthenticated clients apply.
+// setAuthenticated records whether the client has sent the listener's password, if one is set.
+// Until it has, Redis' limits for unauthenticated clients apply.
 func (s *session) setAuthenticated(authenticated bool) {
 	s.auth.authenticated, s.auth.passwordExempt = authenticated, false
 	s.in.scanner.Unauthenticated(!authenticated)

@@ -12,20 +12,22 @@ import (
 	"holdfast/resp"
 )
 
-// A client keeps one id for its life. The id of its connection to the node would not do: it may
-// be shared, soon belong to another client, and after a failover mean a stranger.
+// holdfast gives each client an id that lasts as long as its connection. The id of the upstream
+// would not work: the upstream may be shared or passed on to another client, and after a failover
+// the same id may identify an unrelated client.
 
 const minClientID = 1 << 52
 
-// firstClientID returns the first id of a process. It is higher than any id that a server reaches and
-// than those of earlier processes, and exact in libraries that read it as a float64.
+// firstClientID returns the first client id of this process. It is higher than any id that a server
+// reaches and than the ids of earlier processes, and is exact in libraries that parse it as a
+// float64.
 func firstClientID() uint64 { return minClientID + uint64(time.Now().UnixMicro()) }
 
-// loopForClient returns the loop of the client with this id.
+// loopForClient returns the loop that owns the client with this id.
 func (p *Proxy) loopForClient(id uint64) *loop { return p.loops[id%uint64(len(p.loops))] }
 
-// rewriteReply returns a reply with the node's ids and cursors replaced by those that clients know;
-// nil if the reply needs no change.
+// rewriteReply replaces the node's client ids and scan cursors in a reply with the values that
+// clients see. It returns nil if the reply needs no change.
 func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) []byte {
 	switch k := e.kind; {
 	case len(frame) == 0 || frame[0] == '-':
@@ -41,9 +43,9 @@ func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) 
 	return nil
 }
 
-// rewriteExecReply is rewriteReply for EXEC. A subscription to several channels has one result
-// for each, so that results and commands can no longer be matched; the reply then stays as it
-// is.
+// rewriteExecReply is rewriteReply for EXEC. A command that subscribes to several channels has one
+// result per channel, so results can no longer be matched to commands. In that case the reply is
+// left unchanged.
 func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
 	out, changed := bytes.Clone(frame[:end]), false
@@ -105,7 +107,7 @@ func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame 
 		}
 	case "kill":
 		if len(args) == 3 || slices.ContainsFunc(args[2:], func(a []byte) bool { return command.Is(a, "skipme") }) {
-			s.pin.pinTemporarily(command.PinClient) // the node may be about to close this very connection, and means the client
+			s.pin.pinTemporarily(command.PinClient) // the node may be about to close this upstream, and that is meant to disconnect the client
 		}
 		if isNumber && len(args) > 3 {
 			return fmt.Appendf(nil, ":%d\r\n", n+l.killByIDs(s, args))
@@ -114,8 +116,8 @@ func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame 
 	return nil
 }
 
-// replaceMapInt replaces the number under a key in a reply that is a map, and returns the
-// previous one. other is nil if there is none, or if it is negative.
+// replaceMapInt replaces the integer stored under key in a map reply with n, and returns the old
+// value. rewritten is nil if the key is missing or its value is negative.
 func replaceMapInt(frame []byte, key string, n uint64) (oldValue uint64, rewritten []byte) {
 	before, rest, found := bytes.Cut(frame, []byte("\r\n"+key+"\r\n:"))
 	digits, after, _ := bytes.Cut(rest, []byte("\r\n"))
@@ -137,8 +139,8 @@ func getNameReply(state *command.State) string {
 	return "$-1\r\n"
 }
 
-// rewriteClientList replaces the ids in a list of connections, as far as holdfast knows which client
-// they belong to: the session itself, and the clients that its command named.
+// rewriteClientList replaces the node's ids in a reply to CLIENT LIST or CLIENT INFO where the
+// client is known: for the session itself, and for the clients that its command named.
 func (l *localHandler) rewriteClientList(s *session, frame []byte) []byte {
 	text, ok := resp.String(frame)
 	if !ok {

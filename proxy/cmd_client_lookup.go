@@ -10,18 +10,18 @@ import (
 	"holdfast/resp"
 )
 
-// CLIENT KILL, UNBLOCK, LIST and TRACKING name other clients by id. These may belong to other
-// loops, so the session asks all loops and waits for their answers.
+// CLIENT KILL, UNBLOCK, LIST and TRACKING refer to other clients by id. Those clients may belong to
+// other loops, so the session queries all loops and waits for the results.
 
-// clientLookup is the search for the clients that a command names.
+// clientLookup is a search for the clients that a command refers to.
 type clientLookup struct {
-	ids          []uint64          // sorted; never changed, because the loops read it
-	nodeIDs      map[uint64]uint64 // by client id, the id of its own connection at the node; 0: it has no connection of its own. Clients that were not found are missing
-	pendingLoops int               // loops that have not answered
+	ids          []uint64          // sorted; immutable, because all loops read it
+	nodeIDs      map[uint64]uint64 // client id to the node's id of its exclusive upstream, or 0 if it has none; contains only clients that were found
+	pendingLoops int               // number of loops that have not reported yet
 	used         bool              // the command has been sent
 }
 
-// results returns the clients that were found.
+// results returns nodeIDs. lookup may be nil.
 func (lookup *clientLookup) results() map[uint64]uint64 {
 	if lookup == nil {
 		return nil
@@ -29,8 +29,8 @@ func (lookup *clientLookup) results() map[uint64]uint64 {
 	return lookup.nodeIDs
 }
 
-// referencedClient returns the client that a rewritten CLIENT command names by the id at the node; 0 if
-// there is none.
+// referencedClient returns the id of the client whose node id appears in a rewritten CLIENT
+// command, or 0 if there is none.
 func (lookup *clientLookup) referencedClient(args [][]byte) uint64 {
 	if len(args) < 3 || !slices.Contains([]string{"kill", "unblock", "list", "tracking"}, command.Lower(args[1])) {
 		return 0
@@ -46,8 +46,8 @@ func (lookup *clientLookup) referencedClient(args [][]byte) uint64 {
 	return 0
 }
 
-// parseClientIDs returns the ids of this process' clients that a CLIENT command names. apart:
-// each of them must get its own connection.
+// parseClientIDs returns the holdfast client ids in a CLIENT command. needsExclusive reports
+// whether each of those clients needs an exclusive upstream for the command to work.
 func parseClientIDs(args [][]byte) (ids []uint64, needsExclusive bool) {
 	if len(args) < 3 {
 		return nil, false
@@ -73,8 +73,9 @@ func parseClientIDs(args [][]byte) (ids []uint64, needsExclusive bool) {
 	return slices.Compact(ids), needsExclusive
 }
 
-// parseKillFilter reports whether a CLIENT KILL selects clients by one list of ids only, and whether it
-// may end its own client. Otherwise the node must decide, on connections of their own.
+// parseKillFilter reports whether a CLIENT KILL may close the calling client (includeSelf), and
+// whether its only filter is one list of ids (onlyIDs). The node must evaluate any other filter, so
+// the clients then need exclusive upstreams.
 func parseKillFilter(args [][]byte) (includeSelf, onlyIDs bool) {
 	rest := args[2:]
 	for ; len(rest) > 1; rest = rest[2:] {
@@ -82,7 +83,7 @@ func parseKillFilter(args [][]byte) (includeSelf, onlyIDs bool) {
 		case command.Is(rest[0], "skipme"):
 			includeSelf = command.Is(rest[1], "no")
 		case command.Is(rest[0], "id") && !onlyIDs:
-			for onlyIDs = true; len(rest) > 2 && isNumber(rest[2]); { // Valkey accepts several
+			for onlyIDs = true; len(rest) > 2 && isNumber(rest[2]); { // Valkey accepts several ids
 				rest = rest[1:]
 			}
 		default:
@@ -97,9 +98,10 @@ func isNumber(word []byte) bool {
 	return err == nil
 }
 
-// resolveClientIDs replaces the ids in a CLIENT command by those at the node. It returns nil if the
-// session must wait for them. A KILL by ids only is not changed: the node decides whether the
-// client may do that, and killByIDs does it. last: the command may kill its own client.
+// resolveClientIDs replaces the client ids in a CLIENT command with the node's ids. It returns nil
+// if the session must wait for the lookup. A KILL that filters only by id is left unchanged: the
+// node checks the permission, and killByIDs closes the clients. killsSelf reports whether the
+// command may close the calling client.
 func (l *localHandler) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf bool) {
 	args := resp.Args(nil, frame)
 	ids, needsExclusive := parseClientIDs(args)
@@ -128,10 +130,10 @@ func (l *localHandler) resolveClientIDs(s *session, frame []byte) (cmd []byte, k
 	return command.Encode(words...), killsSelf
 }
 
-// maxLookupRetries is how many beats a loop waits for the connections that it was asked to create.
+// maxLookupRetries is how many ticks a lookup waits for the clients to get exclusive upstreams.
 const maxLookupRetries = 100
 
-// startClientLookup asks all loops for the clients with these ids.
+// startClientLookup queries all loops for the clients with these ids.
 func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusive bool) {
 	lookup := &clientLookup{ids: ids, nodeIDs: map[uint64]uint64{}}
 	if s.state.InMulti() {
@@ -157,11 +159,11 @@ func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusiv
 	}
 }
 
-// findClients answers with the clients of a master that are in this loop. If apart is set, it
-// waits until each has its own connection, which the client then keeps.
+// findClients calls report with those of the given clients that belong to this loop and to master
+// m. If needsExclusive is set, it pins them and first waits until each has an exclusive upstream.
 func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool, retries int, report func(map[uint64]uint64)) {
 	found, missing := map[uint64]uint64{}, false
-	for s := range l.sessionsOf(l.backends[m.index]) { // clients of another master do not count
+	for s := range l.sessionsOf(l.backends[m.index]) { // clients of other masters are ignored
 		if _, named := slices.BinarySearch(ids, s.id); !named {
 			continue
 		}
@@ -185,12 +187,12 @@ func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool,
 	})
 }
 
-// killByIDs ends the clients that a CLIENT KILL names by their ids, and returns how many. The node
-// has accepted the command.
+// killByIDs closes the clients that a CLIENT KILL selects by id, and returns their number. It is
+// called after the node has accepted the command.
 func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
 	includeSelf, onlyIDs := parseKillFilter(args)
 	if !onlyIDs {
-		return 0 // the node has ended them
+		return 0 // the node has closed their connections
 	}
 	ids, _ := parseClientIDs(args)
 	for _, id := range ids {
@@ -208,7 +210,7 @@ func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
 	return killed
 }
 
-// killClient closes the client with this id and reports whether there was one.
+// killClient closes the client with this id and reports whether it was found.
 func (l *localHandler) killClient(id uint64) (found bool) {
 	for s := range l.allSessions() {
 		if s.id == id {

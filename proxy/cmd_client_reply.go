@@ -5,20 +5,21 @@ import (
 	"holdfast/resp"
 )
 
-// replyMode is which replies a client wants (CLIENT REPLY). The others are suppressed here, where
-// all answers pass in order, whoever gives them. The server is not told and answers every
-// command, so there is one account of what is answered. Messages and confirmations of
-// subscriptions always reach the client, as with Redis.
+// replyMode is a client's CLIENT REPLY setting. holdfast suppresses replies itself, at the point
+// where the server's replies and synthetic replies pass in order. The server never sees the setting
+// and replies to every command, so pending commands are tracked the same way in all modes. As in
+// Redis, messages and subscription confirmations always reach the client.
 type replyMode uint8
 
 // The numbers are part of the handover format.
 const (
 	replyModeOn   replyMode = 0
-	replyModeSkip replyMode = 1 // SKIP: not the answer to the next command
-	replyModeOff  replyMode = 2 // OFF
+	replyModeSkip replyMode = 1 // SKIP: suppress the reply to the next command
+	replyModeOff  replyMode = 2 // OFF: suppress all replies
 )
 
-// consumeReplyMode reports whether the client gets the answer that is due now. It ends a SKIP.
+// consumeReplyMode reports whether the current reply should be delivered to the client. It resets
+// SKIP to ON.
 func (s *session) consumeReplyMode() bool {
 	deliver := s.out.replyMode == replyModeOn
 	if !deliver {
@@ -30,27 +31,26 @@ func (s *session) consumeReplyMode() bool {
 	return deliver
 }
 
-// enableReplies ends an OFF, as RESET does before it is answered. A SKIP remains.
+// enableReplies resets OFF to ON, as RESET does before it replies. SKIP is not affected.
 func (out *clientOutput) enableReplies() {
 	if out.replyMode == replyModeOff {
 		out.replyMode = replyModeOn
 	}
 }
 
-// sendLocalReply sends a client an answer of holdfast's own that is due now. It returns false if the
-// session is closed.
+// sendLocalReply sends a reply that holdfast generated, unless CLIENT REPLY suppresses it. It must
+// be the next reply that the client expects. sendLocalReply returns false if the session is closed.
 func (l *replyHandler) sendLocalReply(s *session, text string) bool {
 	return !s.consumeReplyMode() || l.send(s, []byte(text))
 }
 
-// cmdClientReplyOn is sent to the server in place of any CLIENT REPLY: it changes nothing there, and the
-// reply tells whether this user has the right.
+// cmdClientReplyOn is sent to the server in place of any CLIENT REPLY. It has no effect there, and
+// its reply shows whether the user is allowed to run the command.
 var cmdClientReplyOn = command.Encode("CLIENT", "REPLY", "ON")
 
-// replyModeByOption maps the options of CLIENT REPLY.
 var replyModeByOption = map[string]replyMode{"on": replyModeOn, "skip": replyModeSkip, "off": replyModeOff}
 
-// handleClientReply handles CLIENT REPLY. done: this was one, and ok is the result of admit.
+// handleClientReply handles CLIENT REPLY. If handled is true, ok is the result for handleCommand.
 func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok bool) {
 	var argBuf [4][]byte
 	args := resp.Args(argBuf[:0], frame)
@@ -65,7 +65,7 @@ func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok 
 		case s.stallIfPending(): // a MULTI may be in flight
 			return true, false
 		case s.state.InMulti():
-			// The command would run in the middle of EXEC and cut the reply to EXEC there.
+			// The command would run in the middle of EXEC and truncate its reply.
 			s.countAccepted(1)
 			l.replies.replySynthetic(s, replyClientReplyInMulti)
 			return true, true
@@ -77,8 +77,8 @@ func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok 
 	return false, false
 }
 
-// applyReplyMode applies a CLIENT REPLY that the server has accepted. pass: the client gets the
-// reply.
+// applyReplyMode applies a CLIENT REPLY that the server has accepted, and reports whether the
+// client gets the reply.
 func (u *upstream) applyReplyMode(mode replyMode) (deliver bool) {
 	s := u.session
 	if s.out.replyMode == replyModeOff && mode == replyModeSkip {
@@ -90,8 +90,8 @@ func (u *upstream) applyReplyMode(mode replyMode) (deliver bool) {
 	return mode == replyModeOn
 }
 
-// handleEmptyRequest handles an empty request. Redis does not answer it, but it counts as the next
-// command for a SKIP. handleEmptyRequest returns false if the request must wait.
+// handleEmptyRequest handles an empty request. Redis does not reply to it, but it counts as the
+// next command for CLIENT REPLY SKIP. handleEmptyRequest returns false if the request must wait.
 func (l *requestHandler) handleEmptyRequest(s *session) bool {
 	if s.pending == nil {
 		s.consumeReplyMode()

@@ -7,12 +7,12 @@ import (
 	"holdfast/resp"
 )
 
-// localHandler answers commands that need no node, and rewrites commands that would mean something
-// else to the node than to the client.
+// localHandler answers commands that need no node, and rewrites commands that the node would
+// interpret differently than the client intends.
 type localHandler struct{ *loop }
 
-// tryHandle handles commands that may need no upstream. done: it has handled this one, or the
-// session must wait (ok is false).
+// tryHandle handles commands that may not need an upstream. If handled is true, the caller must not
+// process the command further, and ok is false if the session must wait.
 func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok bool) {
 	switch {
 	case k == command.Replica:
@@ -36,9 +36,9 @@ func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (hand
 	return false, false
 }
 
-// handleSelect moves a session that shares upstreams to those of the requested database. The
-// SELECT is sent there, where it changes nothing, so Redis decides each time whether the
-// database exists and whether this user may use it.
+// handleSelect moves a session on a shared upstream to the pool of the requested database. The
+// SELECT is sent there although it has no effect, so that Redis checks every time whether the
+// database exists and the user may select it.
 func (l *localHandler) handleSelect(s *session, frame []byte) (handled, ok bool) {
 	var argBuf [4][]byte
 	args := resp.Args(argBuf[:0], frame)
@@ -57,8 +57,8 @@ func (l *localHandler) handleSelect(s *session, frame []byte) (handled, ok bool)
 	return true, l.switchPool(s, target, command.Select, frame)
 }
 
-// handleScriptKill sends a command that may end a script by way of database 0: a busy server refuses
-// SELECT on a new connection.
+// handleScriptKill sends a command that may kill a script through the pool of database 0, because a
+// busy server refuses SELECT on a new connection.
 func (l *localHandler) handleScriptKill(s *session, frame []byte) bool {
 	if s.stallIfPending() {
 		return false
@@ -68,8 +68,8 @@ func (l *localHandler) handleScriptKill(s *session, frame []byte) bool {
 	return l.switchPool(s, target, command.Plain, frame)
 }
 
-// handleHello is handleSelect for a HELLO without a login. (A HELLO with a login never shares an
-// upstream: if it fails, Redis may not reply to it.)
+// handleHello is like handleSelect, for a HELLO without a login. A HELLO with a login is never sent
+// on a shared upstream, because Redis may not reply if it fails.
 func (l *localHandler) handleHello(s *session, login command.Login) (handled, ok bool) {
 	if s.stallIfPending() {
 		return true, false
@@ -81,19 +81,19 @@ func (l *localHandler) handleHello(s *session, login command.Login) (handled, ok
 	return true, l.switchPool(s, target, command.Hello, login.Rest)
 }
 
-// switchPool moves a session with nothing outstanding to the upstreams of another key, together
-// with the command that brings its own connection there. It returns false if the session is
-// closed.
+// switchPool moves a session that has no pending commands to the shared pool for target, and queues
+// cmd, the command that causes the switch. It returns false if the session is closed.
 func (l *localHandler) switchPool(s *session, target poolKey, k command.Kind, cmd []byte) bool {
 	l.replies.detach(s)
 	s.membership.targetKey, s.membership.lane = &target, laneDefault
 	l.requests.enqueue(s, k, cmd)
-	s.in.stall() // the reply decides which key the following commands are for
+	s.in.stall() // the reply determines the pool for the following commands
 	l.hold.requestUpstream(s)
 	return s.phase != phaseClosed
 }
 
-// finishPoolSwitch is called when the answer to that command leaves the session with nothing outstanding.
+// finishPoolSwitch completes a pool switch once its command is answered and nothing else is
+// pending.
 func (l *localHandler) finishPoolSwitch(s *session) {
 	s.membership.targetKey = nil
 	if sh := s.sharedState(); sh != nil && sh.pool.key != sharedPoolKey(s) {
@@ -101,8 +101,8 @@ func (l *localHandler) finishPoolSwitch(s *session) {
 	}
 }
 
-// refuseSelect answers a session's SELECT with the node's refusal of the SELECT with which
-// holdfast began a new connection.
+// refuseSelect answers a session's SELECT with the error that the node returned for the SELECT in
+// the handshake of a new upstream.
 func (l *localHandler) refuseSelect(s *session, reply string) {
 	s.setPhase(phaseIdle)
 	s.pending.pop()
@@ -112,20 +112,22 @@ func (l *localHandler) refuseSelect(s *session, reply string) {
 	}
 }
 
-// replyAsServer answers in Redis' place and words, with nothing pending. It returns false if the session
-// is closed.
+// replyAsServer answers a command locally and counts it as if the server had replied. The session
+// must have no pending commands. It returns false if the session is closed.
 func (l *localHandler) replyAsServer(s *session, text string) bool {
 	s.countAccepted(1)
 	s.backend.countAnswered(s, 1)
 	return l.replies.sendLocalReply(s, text)
 }
 
-// pushInvalidateAll is the push that says that all keys have changed. On a shared connection it comes
-// from a client that has opted in to tracking; none there has anything cached.
+// pushInvalidateAll is the push that invalidates all cached keys. On a shared upstream it results
+// from a client that enabled opt-in tracking. It is discarded, because no client there has cached
+// anything.
 const pushInvalidateAll = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
-// ensureTracking tells the node that the client is in tracking mode, before the first command for which
-// that matters. It returns false if the session must wait for a connection that was told.
+// ensureTracking sends the deferred CLIENT TRACKING to the node before the first command that
+// depends on it. It returns false if the session must wait, for earlier replies or for an upstream
+// with tracking enabled.
 func (l *localHandler) ensureTracking(s *session, frame []byte) bool {
 	if !s.state.NeedsOptIn(frame) {
 		return true
@@ -135,7 +137,7 @@ func (l *localHandler) ensureTracking(s *session, frame []byte) bool {
 	}
 	cmd := s.state.TakeOptIn()
 	if s.state.InMulti() {
-		l.replies.leaveUpstream(s) // on the next upstream, the transaction is queued again behind it
+		l.replies.leaveUpstream(s) // the next upstream enables tracking first and then queues the transaction again
 		return false
 	}
 	s.upstream.stateVersion, s.upstream.tainted = s.state.Version(), true

@@ -10,18 +10,18 @@ import (
 	"holdfast/proxy/command"
 )
 
-// Maintenance notifications: on each connection, most client libraries ask to be told about
-// planned maintenance and failovers, so that they can extend their timeouts. Redis does not
-// know them; holdfast answers.
+// Most client libraries request maintenance notifications on each connection, so that they can
+// extend their timeouts during planned maintenance and failovers. Redis does not support the
+// command, so holdfast implements it.
 
 const (
 	textNotifyProto = "-ERR maintenance notifications need RESP3 (HELLO 3)\r\n"
 	textNotifyUsage = "-ERR syntax error, expected CLIENT MAINT_NOTIFICATIONS ON|OFF [MOVING-ENDPOINT-TYPE none|internal-ip|internal-fqdn|external-ip|external-fqdn]\r\n"
 )
 
-// handleMaintNotifications answers CLIENT MAINT_NOTIFICATIONS, whatever the state of the connection: after
-// one error go-redis does not ask again, on any connection, until its process ends. In a
-// transaction Redis refuses it like any unknown command.
+// handleMaintNotifications answers CLIENT MAINT_NOTIFICATIONS whatever the state of the connection,
+// because after one error go-redis never sends it again, on any connection, until its process
+// exits. Inside a transaction it is forwarded, and Redis refuses it like any unknown command.
 func (l *localHandler) handleMaintNotifications(s *session, frame []byte) (handled, ok bool) {
 	endpoint, isNotify, valid := command.ParseNotify(frame)
 	if !isNotify {
@@ -46,21 +46,23 @@ func (l *localHandler) handleMaintNotifications(s *session, frame []byte) (handl
 	return true, l.replyAsServer(s, "+OK\r\n") && (l.notifyFailover(s) || s.phase != phaseClosed)
 }
 
-// Clients that have asked for maintenance notifications are told when a failover
-// begins and when commands go on, in the frames that Redis Software has for it.
+// Clients that requested maintenance notifications are notified when a failover begins and when
+// commands resume, with the push messages that Redis Software uses.
 
-// failoverNotice is what clients are told about one failover. It is immutable.
+// failoverNotice contains the notifications for one failover. It is immutable.
 type failoverNotice struct {
-	active             bool   // not yet over
-	shortWait          bool   // the wait is known to be short, see sentinel.Alert
-	beginPush, endPush []byte // the pushes
+	active             bool   // the failover is in progress
+	shortWait          bool   // the wait is known to be short; see sentinel.Alert
+	beginPush, endPush []byte // the encoded FAILING_OVER and FAILED_OVER pushes
 }
 
-// timeoutExtendingLibraries are libraries for which a notification never shortens a timeout. go-redis, node-redis
-// and redis-py replace theirs by 10 s, and an unknown library may do so, too.
+// timeoutExtendingLibraries lists the libraries in which a notification never shortens a timeout.
+// go-redis, node-redis and redis-py replace their timeouts with 10 s, and an unknown library may do
+// the same.
 var timeoutExtendingLibraries = [][]byte{[]byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
 
-// usesLibrary reports whether the client has named one of these libraries with CLIENT SETINFO.
+// usesLibrary reports whether the client identified itself as one of these libraries with CLIENT
+// SETINFO.
 func (s *session) usesLibrary(libraries [][]byte) bool {
 	library := s.state.Library()
 	return slices.ContainsFunc(libraries, func(prefix []byte) bool {
@@ -68,15 +70,15 @@ func (s *session) usesLibrary(libraries [][]byte) bool {
 	})
 }
 
-// appliesTo reports whether a client should use its timeouts for a failover now.
+// appliesTo reports whether the client should currently use its failover timeouts.
 func (notice *failoverNotice) appliesTo(s *session) bool {
 	return notice.active && (notice.shortWait || s.usesLibrary(timeoutExtendingLibraries))
 }
 
-// watchFailoverAlerts tells the loops of each failover of a master: when its first sign appears, before
-// anything waits, and when commands continue or the failover is called off.
+// watchFailoverAlerts notifies the loops of each failover of a master: at its first sign, before
+// any command is held, and again when commands resume or the failover is aborted.
 func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
-	for last := (&failoverNotice{endPush: p.newFailoverNotice(m).endPush}); ; { // a predecessor may have told a beginning
+	for last := (&failoverNotice{endPush: p.newFailoverNotice(m).endPush}); ; { // the old process may have sent FAILING_OVER
 		a, notice := m.tracker.Alert(), last
 		switch {
 		case a.On && !last.active, a.Short && !last.shortWait:
@@ -100,8 +102,9 @@ func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
 	}
 }
 
-// newFailoverNotice numbers the two events. Clients ignore a number that they have seen, so numbers
-// increase, even across restarts. The time is how long commands may wait, in seconds.
+// newFailoverNotice builds the two pushes for a new failover. Clients ignore event ids that they
+// have already seen, so ids always increase, even across restarts. FAILING_OVER also carries the
+// longest time that commands may be held, in seconds.
 func (p *Proxy) newFailoverNotice(m *master) *failoverNotice {
 	eventID := p.lastEventID.Add(2)
 	return &failoverNotice{
@@ -111,10 +114,11 @@ func (p *Proxy) newFailoverNotice(m *master) *failoverNotice {
 	}
 }
 
-// notifyBatchSize is how many clients a loop tells before it handles other work.
+// notifyBatchSize is how many clients a loop notifies before it handles other work.
 const notifyBatchSize = 256
 
-// broadcastFailover tells the clients from descriptor fd on what they do not know yet.
+// broadcastFailover calls notifyFailover for a master's clients, in batches, starting at descriptor
+// fd.
 func (l *localHandler) broadcastFailover(index int, notice *failoverNotice, fd int) {
 	backend := l.backends[index]
 	for notified := 0; fd < len(l.slots) && backend.failoverNotice == notice; fd++ {
@@ -128,9 +132,9 @@ func (l *localHandler) broadcastFailover(index int, notice *failoverNotice, fd i
 	}
 }
 
-// notifyFailover tells a client what it does not know yet about a failover, if it has asked for
-// notifications: the beginning once, and then the end once. In the middle of a reply, or while
-// the protocol may be changing, this is postponed until the reply ends.
+// notifyFailover sends the start or end of a failover to a client that requested notifications and
+// has not received it yet. In the middle of a reply, or while the protocol version may be changing,
+// the push is deferred until the reply is complete.
 func (l *localHandler) notifyFailover(s *session) (notified bool) {
 	notice := s.backend.failoverNotice
 	if s.out.notificationPending = false; notice == nil || s.closure.closing || s.state.Notified() == command.EndpointUnasked || notice.appliesTo(s) == s.out.failoverNotified {
@@ -145,40 +149,42 @@ func (l *localHandler) notifyFailover(s *session) (notified bool) {
 	return l.replies.send(s, notice.beginPush)
 }
 
-// notifyFailoverEnd tells a client the end of a failover whose beginning it was told, before it can no
-// longer receive or no longer wants notifications. It returns false if the session is closed.
+// notifyFailoverEnd sends FAILED_OVER to a client that has received FAILING_OVER. It is called
+// before a command that turns notifications off or makes them undeliverable. It returns false if
+// the session is closed.
 func (l *localHandler) notifyFailoverEnd(s *session) bool {
 	if !s.out.failoverNotified {
 		return true
 	}
-	s.out.failoverNotified, s.out.notificationPending = false, true // in case the command fails and the client still wants notifications
+	s.out.failoverNotified, s.out.notificationPending = false, true // notify again if the command fails and notifications stay on
 	return l.replies.send(s, s.backend.failoverNotice.endPush)
 }
 
-// Clients that have asked for maintenance notifications are told when this process ends, so
-// that they reconnect between two commands. Other clients may be sending a command just when
-// their connection ends.
+// Clients that requested maintenance notifications are notified when this process shuts down, so
+// that they reconnect between two commands. Other clients may be sending a command at the moment
+// their connection is closed.
 
 const (
-	// movingGracePeriod is how long they are said to have. Libraries reconnect after half of it; those
-	// that count in whole seconds, at once.
+	// movingGracePeriod is the time to reconnect that the MOVING push announces. Libraries
+	// reconnect after half of it, or immediately if they count in whole seconds.
 	movingGracePeriod = time.Second
-	// drainQuietPeriod is how long such a client must have sent nothing before its connection is
-	// closed.
+	// drainQuietPeriod is how long a notified client must have sent nothing before its connection
+	// is closed.
 	drainQuietPeriod = 100 * time.Millisecond
 )
 
-// movingPush names no new address: the present one will lead to another process, directly or
-// through a balancer.
+// movingPush returns a MOVING push without a new address. The current address will reach another
+// process, directly or through a load balancer.
 func (p *Proxy) movingPush() []byte {
 	return fmt.Appendf(nil, ">4\r\n$6\r\nMOVING\r\n:%d\r\n:%d\r\n_\r\n", p.lastEventID.Add(1), movingGracePeriod/time.Second)
 }
 
-// movingAwareLibraries are libraries that accept a MOVING without an address, whatever they have asked for.
-// node-redis does not: it would end its whole program.
+// movingAwareLibraries lists the libraries that accept a MOVING without an address, whichever
+// endpoint type they requested. node-redis does not: it would crash the application.
 var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
 
-// sendMovingPush tells a client to reconnect, if that helps the client.
+// sendMovingPush asks a client to reconnect, if it can safely act on the push and would benefit
+// from it.
 func (l *localHandler) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
 	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
@@ -188,15 +194,15 @@ func (l *localHandler) sendMovingPush(s *session, push []byte) {
 	case endpoint != command.EndpointNone && !s.usesLibrary(movingAwareLibraries):
 		return
 	case !s.backend.view.Serving() && !s.usesLibrary(timeoutExtendingLibraries):
-		return // go-redis would use its 10 s on the next connection, where commands wait, too
+		return // go-redis would apply its 10 s timeout to the next connection, where commands are held too
 	}
 	if l.replies.send(s, push) {
 		s.closure.movingSentAt = l.now
 	}
 }
 
-// mayBeReconnecting reports whether a client that was told to reconnect may be about to do so. sent is
-// when its last command was sent.
+// mayBeReconnecting reports whether a client that received MOVING may be about to reconnect. sentAt
+// is when its last command was sent.
 func (c *closeState) mayBeReconnecting(sentAt, now time.Time) bool {
 	last := c.movingSentAt
 	if sentAt.After(last) {

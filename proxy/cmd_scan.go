@@ -14,71 +14,74 @@ import (
 	"holdfast/sentinel"
 )
 
-// A cursor of SCAN, HSCAN, SSCAN or ZSCAN is only valid on the server process that returned it; on
-// another, the scan skips elements. Pools pass cursors between connections, so holdfast remembers the
-// server of each open cursor for all clients.
+// A cursor of SCAN, HSCAN, SSCAN or ZSCAN is valid only on the server process that returned it. On
+// another server, the scan skips elements. Connection pools pass cursors between connections, so
+// holdfast records the server of each open cursor in one table for all clients.
 //
-// Only the reply tells which server has executed a command, so cursors are judged there. The reply
-// to a stale cursor gets one that starts the scan again. That cannot be 0, which ends a scan, so it is
-// 0 with a mark of the server in its high bits. Servers ignore those bits (dictScan, hashtableScan).
-// The scan keeps marked cursors to its end, which any holdfast can judge without remembering them.
+// Only the reply shows which server executed a command, so cursors are checked when the reply
+// arrives. If the request's cursor was stale, the reply gets a cursor that restarts the scan. That
+// cannot be 0, which ends a scan, so it is 0 with a server tag in the high bits. Servers ignore
+// those bits (dictScan, hashtableScan). All later cursors of that scan carry the tag, so any
+// holdfast process can check them without a table entry.
 
 const (
-	// A mark takes bits 36 to 52: above any table's size, and exact in a float64.
+	// A server tag occupies bits 36 to 52, which is above any hash table's size and still exact in
+	// a float64.
 	serverTagShift = 36
 	serverTagLimit = 1 << 17
-	// maxCursors is how many open cursors are remembered for a master.
+	// maxCursors is the maximum number of open cursors recorded per master.
 	maxCursors = 1 << 14
 )
 
-// serverTag returns the mark of a View's server. It is never 0.
+// serverTag returns the tag of a View's server. It is never 0.
 func serverTag(v *sentinel.View) uint32 {
 	return uint32(checksum(cmp.Or(v.RunID, v.Master))%(serverTagLimit-1)) + 1
 }
 
-// checksum is the same in every process.
+// checksum returns a hash that is the same in every process.
 func checksum(text string) uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, text)
 	return h.Sum64()
 }
 
-// Cursors is what a process knows about the open scans of a master. The JSON keys are part of the
-// handover format.
+// Cursors records the open scans of a master. The JSON keys are part of the handover format.
 type Cursors struct {
-	First uint32                `json:"First"`          // the first server that was served; unknown cursors count as its own
-	Open  map[uint64]OpenCursor `json:"Open,omitempty"` // by scan.id
+	First uint32                `json:"First"`          // tag of the first server used; unknown cursors are attributed to it
+	Open  map[uint64]OpenCursor `json:"Open,omitempty"` // by a hash of the cursor, the command and its key
 }
 
-// OpenCursor is a cursor that clients have received and not used yet.
+// OpenCursor is a cursor that clients have received but not yet used.
 type OpenCursor struct {
 	Server uint32 `json:"Server"`
 	Scans  uint32 `json:"Scans"`
 }
 
-// cursorTable is Cursors for all loops.
+// cursorTable is a Cursors that all loops share.
 type cursorTable struct {
 	mu sync.Mutex
 	Cursors
 }
 
-// scanRequest is a request for the next page.
+// scanRequest is a parsed SCAN, HSCAN, SSCAN or ZSCAN command.
 type scanRequest struct {
 	target string // the command's name and key
 	cursor uint64
 }
 
-// wildcardCursor stands for the cursors of a key that holdfast has not seen, see cursors.unseen.
+// wildcardCursor is the table entry for all cursors of a target that holdfast forwarded without
+// seeing them; see recordUninspected.
 const wildcardCursor = 0
 
 func (sc scanRequest) cursorID(cursor uint64) uint64 {
 	return checksum(strconv.FormatUint(cursor, 10) + sc.target)
 }
 
-// serverTag returns the mark of the request's cursor; 0 if it has none.
+// serverTag returns the tag in the request's cursor, or 0 if it has none.
 func (sc scanRequest) serverTag() uint64 { return sc.cursor >> serverTagShift }
 
-// parseScan parses a command whose Route says Scans. A cursor that is no plain number counts as 0.
+// parseScan parses a command whose Route has Scans set. A cursor that is not a plain number is
+// treated as 0.
 func parseScan(cmd []byte) (sc scanRequest) {
 	args := resp.Args(nil, cmd)
 	cursorArg := 1
@@ -91,17 +94,17 @@ func parseScan(cmd []byte) (sc scanRequest) {
 	return sc
 }
 
-// setFirstServer records the first server.
+// setFirstServer sets First, unless it is already set.
 func (c *cursorTable) setFirstServer(v *sentinel.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.First = cmp.Or(c.First, serverTag(v))
 }
 
-// isValid reports whether the request's cursor belongs to the server. The caller holds mu.
+// isValid reports whether the request's cursor belongs to the server. The caller must hold c.mu.
 func (c *cursorTable) isValid(sc scanRequest, server uint32) bool {
 	switch {
-	case sc.cursor == 0 || sc.serverTag() >= serverTagLimit: // no server returns the latter
+	case sc.cursor == 0 || sc.serverTag() >= serverTagLimit: // no server returns a cursor this large
 		return true
 	case sc.serverTag() != 0:
 		return sc.serverTag() == uint64(server)
@@ -111,7 +114,8 @@ func (c *cursorTable) isValid(sc scanRequest, server uint32) bool {
 	return cmp.Or(c.Open[sc.cursorID(sc.cursor)].Server, c.First) == server
 }
 
-// put remembers a cursor. A full table forgets another one, which then counts as unknown.
+// put records a cursor. If the table is full, it evicts an arbitrary entry, whose cursor then
+// counts as unknown.
 func (c *cursorTable) put(id uint64, entry OpenCursor) {
 	if c.Open == nil {
 		c.Open = map[uint64]OpenCursor{}
@@ -125,13 +129,14 @@ func (c *cursorTable) put(id uint64, entry OpenCursor) {
 	c.Open[id] = entry
 }
 
-// translate returns the cursor for the client, if the server has answered sc with this one.
+// translate returns the cursor to send to the client, given that the server replied to sc with
+// cursor.
 func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	tag := uint64(server) << serverTagShift
 	if !c.isValid(sc, server) {
-		return tag // the entry stays: the client may not get this reply, and ask again
+		return tag // keep the entry: the client may miss this reply and retry
 	}
 	if id := sc.cursorID(sc.cursor); sc.cursor != 0 {
 		if entry := c.Open[id]; entry.Scans > 1 {
@@ -145,15 +150,15 @@ func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) ui
 	}
 	id := sc.cursorID(cursor)
 	entry, known := c.Open[id]
-	if sc.serverTag() == uint64(server) || known && entry.Server != server { // a stale scan has the same number
+	if sc.serverTag() == uint64(server) || known && entry.Server != server { // the scan is already tagged, or a stale scan has the same cursor
 		return tag | cursor
 	}
 	c.put(id, OpenCursor{server, entry.Scans + 1})
 	return cursor
 }
 
-// recordUninspected is next for a result that is forwarded without being examined. It reports whether the
-// request's cursor was valid.
+// recordUninspected is like translate, for a result that is forwarded without being inspected. It
+// reports whether the request's cursor was valid.
 func (c *cursorTable) recordUninspected(sc scanRequest, server uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,8 +169,9 @@ func (c *cursorTable) recordUninspected(sc scanRequest, server uint32) bool {
 	return true
 }
 
-// rewriteCursor judges the reply to a scan, of which the beginning is enough. If the client gets another
-// cursor, head replaces the first n bytes of the reply; otherwise n is 0.
+// rewriteCursor checks the cursor in the reply to a scan. It needs only the beginning of the reply.
+// If the client must get a different cursor, head replaces the first n bytes of the reply;
+// otherwise n is 0.
 func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
 	rest, isPage := bytes.CutPrefix(reply, []byte("*2\r\n$"))
 	_, rest, _ = bytes.Cut(rest, []byte("\r\n"))
@@ -182,7 +188,7 @@ func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
 	return fmt.Appendf(nil, "*2\r\n$%d\r\n%s\r\n", len(text), text), len(reply) - len(rest)
 }
 
-// Cursors returns the open scans of each master, for a successor.
+// Cursors returns the open scans of each master, for a handover to a new process.
 func (p *Proxy) Cursors() map[string]Cursors {
 	byMaster := map[string]Cursors{}
 	for _, m := range p.masters {
@@ -193,7 +199,7 @@ func (p *Proxy) Cursors() map[string]Cursors {
 	return byMaster
 }
 
-// InheritCursors continues the open scans of a predecessor. It must be called before Run.
+// InheritCursors takes over the open scans of the old process. It must be called before Run.
 func (p *Proxy) InheritCursors(byMaster map[string]Cursors) {
 	for _, m := range p.masters {
 		if c := byMaster[m.name]; c.First != 0 {

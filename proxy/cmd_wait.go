@@ -10,32 +10,34 @@ import (
 	"holdfast/sentinel"
 )
 
-// WAIT and WAITAOF ask how many replicas have the last write of their own connection. On
-// another connection Redis would truthfully answer that all do. So a session remembers where
-// its last write was sent.
+// WAIT and WAITAOF report how many replicas have the last write made on the same connection. On a
+// different connection, Redis would report that all of them do. A session therefore records the
+// upstream of its last write.
 
-// cmdWaitBarrier is sent before a WAIT that uses another connection than the last write. It makes WAIT
-// ask about the server's present offset, changes no data, and reaches no subscriber: PSUBSCRIBE
-// does not cover shard channels. Before Redis 7.2 any command has this effect.
+// cmdWaitBarrier is sent before a WAIT that uses a different upstream than the last write. It makes
+// WAIT cover the server's current offset. It changes no data and reaches no subscriber, because
+// PSUBSCRIBE does not match shard channels. Before Redis 7.2, any command works as a barrier.
 var cmdWaitBarrier = command.Encode("SPUBLISH", "holdfast:wait", "")
 
-// unreachableUpstream stands for the upstream of a write that no WAIT can ask about.
+// unreachableUpstream is a placeholder for the upstream of a write that no WAIT can cover.
 var unreachableUpstream = &upstream{view: &sentinel.View{}}
 
-// recordWrite records that the session now writes on another upstream.
+// recordWrite records that the session's writes now go to a different upstream, u.
 func (st *sendState) recordWrite(u *upstream) {
 	st.multipleUpstreams = st.writeUpstream != nil && sameProcess(st.writeUpstream.view, u.view)
 	st.writeUpstream = u
 }
 
-// handleWait makes sure that a WAIT asks about the right writes. done: it is queued.
+// handleWait ensures that a WAIT covers the session's writes. It reports whether it has queued the
+// WAIT itself.
 func (l *localHandler) handleWait(s *session, frame []byte) (handled bool) {
 	lastWrite := s.lastSend.writeUpstream
 	switch {
 	case lastWrite == nil: // the session has written nothing
 	case lastWrite == s.upstream && !s.lastSend.multipleUpstreams || s.state.InMulti() || !isValidWait(frame):
 	case !sameProcess(lastWrite.view, s.upstream.view):
-		// That master is gone. The new one decides whether this client may send WAIT at all.
+		// The master that took the write is gone. Forward the WAIT anyway, so that the new master
+		// checks the client's permission.
 		l.requests.enqueue(s, command.Wait, frame)
 		s.pending.last().flags |= flagWaitBarrier
 		return true
@@ -65,9 +67,10 @@ func isValidWait(frame []byte) bool {
 	})
 }
 
-// onWaitBarrierRefused handles a refused cover. Each WAIT behind it, which is already sent, is answered with 0
-// replicas. If the client can never publish, so is each further one until the client writes again, and
-// from now on the writes of its user are sent on connections of their own, where a WAIT covers them.
+// onWaitBarrierRefused handles an error reply to cmdWaitBarrier. Every WAIT already sent after the
+// barrier is answered with 0 replicas. If the client can never publish, so is every later WAIT
+// until the client writes again. In that case, all further writes of its user are sent on exclusive
+// upstreams, where WAIT needs no barrier.
 func (l *localHandler) onWaitBarrierRefused(s *session, refusal []byte) {
 	for i := s.pending.current; i < len(s.pending.entries); i++ {
 		if e := &s.pending.entries[i]; e.kind == command.Wait {
@@ -89,7 +92,7 @@ func (l *localHandler) onWaitBarrierRefused(s *session, refusal []byte) {
 	}
 }
 
-// hasWrite reports whether any of the commands that will be sent writes.
+// hasWrite reports whether any of the commands to be sent is a write.
 func (p *pendingQueue) hasWrite(m *master) bool {
 	off := p.headOff
 	return slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool {
@@ -99,7 +102,7 @@ func (p *pendingQueue) hasWrite(m *master) bool {
 	})
 }
 
-// zeroWaitReply returns the answer that no replica has the write.
+// zeroWaitReply returns the reply to WAIT or WAITAOF that reports zero replicas.
 func zeroWaitReply(cmd []byte) syntheticReply {
 	if command.Is(resp.Name(cmd), "waitaof") {
 		return replyWaitAOFZero

@@ -13,19 +13,19 @@ import (
 	"holdfast/sentinel"
 )
 
-// What the rest of the program asks of the loops: whether they are alive, to let a master come
-// to rest, and to end the clients of an address.
+// This file contains the requests that other packages make of the loops: checking liveness, waiting
+// until a master is idle, and closing the clients of an address.
 
-// runOnAllLoops runs do in each loop, after everything that was posted before, and returns when all
-// have run. It skips loops that have ended, which have no clients. A loop must not call it.
+// runOnAllLoops runs fn in each loop, after all previously posted tasks, and waits for it. It skips
+// stopped loops, which have no clients. It must not be called from a loop.
 func (p *Proxy) runOnAllLoops(fn func(*loop)) {
 	for _, l := range p.loops {
 		l.runSync(fn)
 	}
 }
 
-// runSync runs do in the loop and returns when it has run. It returns false, without running do, if
-// the loop has ended: in a drain, each loop ends with its last client.
+// runSync runs fn in the loop and waits for it. It returns false without running fn if the loop has
+// stopped. During a drain, each loop stops when its last client is gone.
 func (l *loop) runSync(fn func(*loop)) (ran bool) {
 	done := make(chan struct{})
 	if !l.post(func(l *loop) { fn(l); close(done) }) {
@@ -35,9 +35,9 @@ func (l *loop) runSync(fn func(*loop)) (ran bool) {
 	return true
 }
 
-// Alive returns nil once every loop has completed a round. If a loop has not when ctx ends, the
-// error names it. A loop that has drained and ended counts as alive. Alive is safe for
-// concurrent use.
+// Alive returns nil once every loop has completed a round. If ctx is done first, the error
+// identifies the loop that has not. A loop that has drained and stopped counts as alive. Alive is
+// safe for concurrent use.
 func (p *Proxy) Alive(ctx context.Context) error {
 	for i, l := range p.loops {
 		done := make(chan struct{})
@@ -53,21 +53,21 @@ func (p *Proxy) Alive(ctx context.Context) error {
 	return nil
 }
 
-// blockedThreshold is how long a blocking command must have been in flight to count as waiting. If
-// it finds data, it is answered at once.
+// blockedThreshold is how long a blocking command must be in flight to count as blocked. A command
+// that finds data is answered immediately.
 const blockedThreshold = 10 * time.Millisecond
 
-// WaitIdle waits, under a View that does not serve, until every command sent to this master is
-// answered. Blocking commands that wait with nothing behind them do not count. If ctx ends
-// first, the error says how many clients still have answers due. Rest is safe for concurrent
-// use.
+// WaitIdle waits until every command sent to the named master has been answered. Call it while the
+// master's View is not serving. A blocked command with no other commands behind it is ignored. If
+// ctx is done first, the error reports how many clients are still waiting for replies. WaitIdle is
+// safe for concurrent use.
 func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for last := 0; ; {
 		inFlight, err := p.countInFlight(ctx, name)
 		switch {
-		case err != nil && last > 0: // ctx ended during another count
+		case err != nil && last > 0: // ctx expired while counting; use the previous count
 			inFlight = last
 		case err != nil || inFlight == 0:
 			return err
@@ -81,12 +81,12 @@ func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
 	}
 }
 
-// countInFlight counts the sessions of this master that have something in flight.
+// countInFlight counts the sessions of the named master that have a command in flight.
 func (p *Proxy) countInFlight(ctx context.Context, name string) (inFlight int, err error) {
 	for i, l := range p.loops {
 		result := make(chan int, 1)
 		if !l.post(func(l *loop) { result <- l.countInFlight(name) }) {
-			continue // the loop has ended, and its sessions with it
+			continue // a stopped loop has no sessions
 		}
 		select {
 		case n := <-result:
@@ -107,8 +107,8 @@ func (l *loop) countInFlight(name string) (n int) {
 	return n
 }
 
-// hasCommandInFlight reports whether the node may still execute something for a client. Of a tunnel this
-// is unknown.
+// hasCommandInFlight reports whether the node may still execute a command for the session. For a
+// tunnel this is unknown, and the result is false.
 func (s *session) hasCommandInFlight(now time.Time) bool {
 	p := s.pending
 	if s.upstream == nil || p == nil || !p.currentFullySent() {
@@ -118,15 +118,17 @@ func (s *session) hasCommandInFlight(now time.Time) bool {
 	return !blocked
 }
 
-// CloseClientsAt closes the clients that are connected to one of these local addresses, because the
-// addresses are about to be removed: a client that only listens would never notice. It returns
-// how many, after a round of every loop. Leave is safe for concurrent use.
+// CloseClientsAt closes the clients connected to any of these local addresses. Call it before the
+// addresses are removed, which a client that only receives messages would never notice. It returns
+// the number of clients closed, after every loop has run a round. CloseClientsAt is safe for
+// concurrent use.
 func (p *Proxy) CloseClientsAt(addrs []netip.Addr) (closed int) {
 	p.runOnAllLoops(func(l *loop) { closed += l.closeClientsAt(addrs) })
 	return closed
 }
 
-// closeClientsAt is Leave for one loop. It also gives up connections on which writes are stuck.
+// closeClientsAt is CloseClientsAt for one loop. It also closes upstreams on which writes are
+// stuck.
 func (l *loop) closeClientsAt(addrs []netip.Addr) (closed int) {
 	for s := range l.allSessions() {
 		if slices.Contains(addrs, s.endpoints().Local.Addr()) {
@@ -142,17 +144,17 @@ func (l *loop) closeClientsAt(addrs []netip.Addr) (closed int) {
 	return closed
 }
 
-// When the process stops, or clients move to another node, those that wait in a blocking command
-// (such as BLPOP) must be let go. If holdfast just closed their connections, an element that Redis
-// gives away at that moment would be lost. So the master is asked to unblock them: then either an
-// element arrives, or none was taken.
+// When the process stops or clients migrate to another node, clients blocked in a command such as
+// BLPOP must be unblocked first. If holdfast simply closed their upstreams, an element that Redis
+// pops at that moment would be lost. After CLIENT UNBLOCK, either the element arrives or none was
+// popped.
 
 // textUnblocked is the reply to a command that was unblocked without a result (unblockClientOnError
 // in blocked.c).
 const textUnblocked = "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
 
-// unblockState is what is known of a request to let go of a client that is to move. While it is
-// unblockRequested, an answer that says so is not for the client.
+// unblockState is the state of the CLIENT UNBLOCK for a client that is about to migrate. While it
+// is unblockRequested, a textUnblocked reply is not forwarded to the client.
 type unblockState uint8
 
 // The numbers are part of the handover format.
@@ -162,23 +164,23 @@ const (
 	unblockRefused   unblockState = 2
 )
 
-// unblockTarget is the login with which a master is asked to unblock clients: holdfast's own, if it has
-// one, else the client's.
+// unblockTarget is a master and the login used to send it CLIENT UNBLOCK. That is holdfast's login
+// if it has one, and the client's otherwise.
 type unblockTarget struct {
 	view  *sentinel.View
 	login config.Login
 }
 
-// unblockBatch is what one asker asks for.
+// unblockBatch contains the CLIENT UNBLOCK commands for one unblockTarget.
 type unblockBatch struct {
 	upstreams []*upstream
 	commands  [][]string
 }
 
-// unblockClients asks masters to unblock the clients that the last beat has found. A command that was
-// just being sent is found by the next beat.
+// unblockClients sends CLIENT UNBLOCK for the sessions in l.toUnblock. If a blocking command was
+// still on its way to the node, the next tick finds its session again.
 func (l *loop) unblockClients() {
-	blocked := slices.DeleteFunc(l.toUnblock, func(s *session) bool { return s.upstream == nil }) // the same beat may have closed or detached them
+	blocked := slices.DeleteFunc(l.toUnblock, func(s *session) bool { return s.upstream == nil }) // the same tick may have closed or detached them
 	if l.toUnblock = nil; l.unblocking || len(blocked) == 0 {
 		return
 	}
@@ -223,8 +225,8 @@ func (l *loop) unblockClients() {
 	})
 }
 
-// sendUnblock sends these commands to a master and returns the replies, with an error if the first one
-// was refused.
+// sendUnblock sends the commands to a master and returns the replies. It also returns an error if
+// the first command was refused.
 func (p *Proxy) sendUnblock(target unblockTarget, commands [][]string) ([]node.Reply, error) {
 	conn, err := p.nodes.Connect(context.Background(), target.view.Master, target.login, p.nodeTimeout)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// maxConcurrentDials is how many upstreams one loop prepares at a time, so that a new master is not
-// flooded with connections after a failover.
+// maxConcurrentDials is how many upstreams one loop dials at a time. It keeps a new master from
+// being flooded with connections after a failover.
 const maxConcurrentDials = 64
 
 const (
@@ -20,46 +20,46 @@ const (
 	maxBackoff = 500 * time.Millisecond
 )
 
-// dialRequest is a snapshot for the goroutine that prepares an upstream, because the session itself
-// belongs to the loop.
+// dialRequest describes an upstream to open. It contains copies of what the dialing goroutine
+// needs, because only the loop may access the session.
 type dialRequest struct {
-	session *session // nil: a shared upstream is wanted, for t
+	session *session // nil unless the upstream is for one session; a shared upstream is for pool
 	pool    *sharedPool
-	replica *replicaConn // nil: the connection leads to the master
-	control *controlConn // nil: it is for commands of clients
+	replica *replicaConn // nil for a connection to the master
+	control *controlConn // nil for a connection that carries client commands
 	backend *backend
 	view    *sentinel.View
-	ctx     context.Context // ends with the View
+	ctx     context.Context // cancelled when the View is superseded
 	replayPlan
-	fallback     replayPlan // to be tried if the node refuses the first way; it has no steps if there is none
+	fallback     replayPlan // tried if the node refuses the first plan; has no steps if there is no fallback
 	proto        int
-	tunnel       bool               // for a tunnel: connect and send nothing
-	priority     *priorityReconnect // the vanguard that counts it; nil: none
-	stateVersion uint32             // version of the state that the steps replay
-	seq          uint32             // the session's wait.turn; if that has changed, the order is void
+	tunnel       bool               // only connect, without a handshake
+	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
+	stateVersion uint32             // version of the session state that the steps replay
+	seq          uint32             // the session's wait.dialSeq; the request is stale once that changes
 }
 
-// servesAnyClient reports whether such an upstream would do for any client.
+// servesAnyClient reports whether the requested upstream is not specific to one client.
 func (req *dialRequest) servesAnyClient() bool {
 	return req.pool != nil || req.session != nil && !req.session.listener.shared
 }
 
-// stillWanted reports whether the session still waits for this order.
+// stillWanted reports whether the session is still waiting for this dial.
 func (req *dialRequest) stillWanted() bool {
 	return req.session.phase == phaseDialing && req.seq == req.session.wait.dialSeq
 }
 
-// replayPlan describes how a new connection gets the state of a client.
+// replayPlan describes how to restore a client's state on a new connection.
 type replayPlan struct {
-	login          config.Login // empty: no login
-	isClientLogin  bool         // the login is the client's own
-	allowCertLogin bool         // the client may have what the node grants to holdfast's TLS certificate
+	login          config.Login // empty for no login
+	isClientLogin  bool         // login contains the client's credentials, not holdfast's
+	allowCertLogin bool         // the client may use the permissions that the node grants to holdfast's TLS certificate
 	steps          []command.Step
 }
 
-// replayPlans returns how a new connection gets the state of a client: in the order in which it came
-// about, and, should the client since have lost a right that it used then, with its present
-// login for everything.
+// replayPlans returns the plans for restoring a client's state on a new connection. The primary
+// plan runs each command under the login that originally sent it. The fallback runs all commands
+// under the current login, in case an earlier login has since lost a permission.
 func (lis *listener) replayPlans(state *command.State) (primary, fallback replayPlan) {
 	if state == nil {
 		return lis.newReplayPlan(nil, nil), replayPlan{}
@@ -71,7 +71,8 @@ func (lis *listener) replayPlans(state *command.State) (primary, fallback replay
 	return primary, replayPlan{}
 }
 
-// newReplayPlan begins with the client's own login, or with the listener's if the client has none.
+// newReplayPlan returns a plan that starts with the client's login, or with the listener's if the
+// client has none.
 func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.Step) replayPlan {
 	if identity == nil {
 		return replayPlan{login: lis.upstreamLogin(), allowCertLogin: lis.cfg.Trust, steps: steps}
@@ -79,18 +80,18 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 	return replayPlan{login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, isClientLogin: true, steps: steps}
 }
 
-// dialResult is what prepare returns.
+// dialResult is the result of runDial.
 type dialResult struct {
 	fd            int
-	id            uint64   // of the connection at the node; 0: unknown
-	tls           *tlsConn // nil: no TLS
+	id            uint64   // the node's id for the connection; 0 if unknown
+	tls           *tlsConn // nil without TLS
 	roleVerified  bool
-	loginRequired bool   // the node requires a login that was not made
-	messages      []byte // received after the replay: messages for the client
+	loginRequired bool   // the node requires a login, and the connection has none
+	messages      []byte // messages for the client that arrived during or after the replay
 	err           error
 }
 
-// enqueueDial queues an order. Connections that many clients share come first.
+// enqueueDial queues a dial. Connections that serve many clients are dialed first.
 func (l *holdManager) enqueueDial(req dialRequest) {
 	if req.session == nil {
 		l.sharedDials = append(l.sharedDials, req)
@@ -100,7 +101,7 @@ func (l *holdManager) enqueueDial(req dialRequest) {
 	l.startQueuedDials()
 }
 
-// startQueuedDials starts as many orders as may run at a time.
+// startQueuedDials starts queued dials, up to maxConcurrentDials.
 func (l *holdManager) startQueuedDials() {
 	for l.activeDials < maxConcurrentDials && len(l.sharedDials)+len(l.exclusiveDials) > 0 {
 		queue := &l.exclusiveDials
@@ -129,8 +130,8 @@ func (l *holdManager) startQueuedDials() {
 	}
 }
 
-// runDial makes one upstream ready, on a goroutine of its own, and hands it to the loop. The
-// time limits of the dial and of the handshake bound it.
+// runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
+// bounded by the dial and handshake timeouts.
 func (l *holdManager) runDial(req dialRequest) {
 	res := dialResult{fd: -1}
 	var replayErr *replayError
@@ -139,14 +140,14 @@ func (l *holdManager) runDial(req dialRequest) {
 		res.err = l.proxy.connect(&req, &res)
 	}
 	if onUnreachable := l.proxy.nodes.OnUnreachable; onUnreachable != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
-		onUnreachable(req.view.Master) // its name may have another address by now
+		onUnreachable(req.view.Master) // its host name may now resolve to a different address
 	}
 	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
 		closeFD(res.fd)
 	}
 }
 
-// onDialed passes on what prepare made.
+// onDialed dispatches the result of runDial.
 func (l *holdManager) onDialed(req dialRequest, res dialResult) {
 	l.activeDials--
 	switch {
@@ -166,15 +167,16 @@ func (l *holdManager) onDialed(req dialRequest, res dialResult) {
 	l.startQueuedDials()
 }
 
-// finishPriorityDial records that an order for a session is over.
+// finishPriorityDial records that a session's dial has finished, if it was part of a priority
+// reconnect.
 func (l *holdManager) finishPriorityDial(req dialRequest) {
 	if req.priority != nil {
 		l.priorityReconnectDone(req.priority, req.backend.master)
 	}
 }
 
-// onDialError makes the session wait again, or closes it if the reason is its own. The gate
-// keeps others from trying at once.
+// onDialError handles a failed dial. The session goes back to waiting, or is closed if the error is
+// specific to it. backend.nextDialAt keeps other sessions from retrying immediately.
 func (l *holdManager) onDialError(req dialRequest, err error) {
 	req.backend.counters.add(statAttachFailed, 1)
 	var replayErr *replayError
@@ -202,7 +204,7 @@ func (l *holdManager) onDialError(req dialRequest, err error) {
 		return
 	}
 	if req.pool != nil && len(req.pool.upstreams) > 0 {
-		req.pool.reuseThrottled(l.now) // an additional one, to a busy node
+		req.pool.reuseThrottled(l.now) // the node is busy and this was an extra upstream; use the existing ones
 		return
 	}
 	if err == errFDLimit {
@@ -222,8 +224,8 @@ func (l *holdManager) onDialError(req dialRequest, err error) {
 	l.scheduleScan()
 }
 
-// rejectWaitersAsBusy passes the node's answer that it runs a script on to the waiting sessions. They
-// would get it on a direct connection, too.
+// rejectWaitersAsBusy sends the node's BUSY error to the waiting sessions. They would get the same
+// error on a direct connection.
 func (l *holdManager) rejectWaitersAsBusy(req dialRequest) {
 	req.backend.nextDialAt = l.now.Add(minBackoff)
 	l.scheduleScan()
@@ -239,15 +241,15 @@ func (l *holdManager) rejectWaitersAsBusy(req dialRequest) {
 	}
 }
 
-// onReplayError closes the clients for which an upstream was prepared in vain. A client that
-// only asked for a database gets the node's answer instead.
+// onReplayError closes the clients whose login or state the node refused on a new upstream. A
+// client that only tried to select a database gets the node's error instead.
 func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
 	closeClient := func(s *session) {
 		switch {
 		case replayErr.step == "login" && l.placement.onLoginRevoked(s):
 			return
 		case replayErr.step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
-			l.resumeAfterAuthProbe(s, true) // it has no state that needs a login
+			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
 			return
 		}
 		l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
@@ -269,7 +271,7 @@ func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
 			closeClient(s)
 		case s.membership.targetKey != nil && s.pending.currentEntry().kind == command.Select:
 			l.local.refuseSelect(s, replayErr.reply)
-		default: // who it is now may not, and who it was then might: only its own connection can tell
+		default: // its current user may not select the database, but an earlier one might; only an exclusive upstream can replay that
 			s.membership.targetKey = nil
 			s.pinPermanently(command.PinLogin)
 			l.tryAttach(s)

@@ -18,25 +18,24 @@ import (
 	"holdfast/resp"
 )
 
-// replayError is a refusal that concerns only this client: the node does not accept its login
-// or its state.
+// replayError reports that the node refused a client's login or state. It affects only that client.
 type replayError struct {
 	step, reply string
 }
 
 func (e *replayError) Error() string { return e.step + " refused: " + e.reply }
 
-// roleError is returned for a node whose role is not the one that is wanted.
+// roleError reports that a node has the wrong role.
 type roleError struct{ role string }
 
 func (e *roleError) Error() string { return "says role:" + e.role }
 
-// connect connects to the View's master, logs in, checks the role and replays the client's state:
-// everything that must be true of an upstream before a client's command may travel on it.
+// connect dials the View's master, logs in, checks the role and replays the client's state. All of
+// this must succeed before the upstream may carry a client's command.
 func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 	d := net.Dialer{Timeout: p.nodeTimeout, KeepAlive: 30 * time.Second}
 	c, err := d.DialContext(req.ctx, "tcp", req.view.Master)
-	if errors.Is(err, syscall.ECONNRESET) && !req.tunnel { // accepted and closed before the socket was used
+	if errors.Is(err, syscall.ECONNRESET) && !req.tunnel { // the node accepted and closed the connection before it was used
 		return p.classifySilentClose(req, p.nodes.ExplainNoReply(err))
 	}
 	if err != nil {
@@ -46,12 +45,12 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 	if err := req.view.Verify(req.ctx, p.nodeTimeout+handshakeTimeout); err != nil {
 		return err
 	}
-	c.SetDeadline(time.Now().Add(p.nodeTimeout + handshakeTimeout)) // before the AfterFunc, which may set another
+	c.SetDeadline(time.Now().Add(p.nodeTimeout + handshakeTimeout)) // must precede the AfterFunc, which may override it
 	stop := context.AfterFunc(req.ctx, func() { c.SetDeadline(time.Now()) })
 	defer stop()
 	if !req.tunnel {
 		err := p.runHandshake(req, c, res)
-		if req.view.Proven && req.replica == nil { // the tracker has talked to the master with the same settings
+		if req.view.Proven && req.replica == nil { // the tracker reached the master with the same settings, so a hint about them would mislead
 			err = node.WithoutHint(err)
 		}
 		if err != nil {
@@ -69,7 +68,7 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 	return err
 }
 
-// runHandshake runs the handshake with the node over c.
+// runHandshake performs the handshake with the node over c.
 func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) error {
 	t := &tlsConn{transport: tlsTransport{Conn: c}}
 	conn, err := p.nodes.NewConn(context.Background(), &t.transport, req.view.Master)
@@ -97,7 +96,7 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 		return err
 	}
 	if res.messages = append(h.messages, h.Buffered()...); req.session == nil && len(res.messages) > 0 {
-		return errors.New("sent more replies than there were commands") // the rest would be taken for the reply to a client's command
+		return errors.New("sent more replies than there were commands") // the extra data would be mistaken for the reply to a client's command
 	}
 	if t.conn, _ = conn.Conn.(*tls.Conn); t.conn == nil {
 		return nil
@@ -110,12 +109,12 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 	return nil
 }
 
-// handshakeTimeout is how long a handshake may take in addition to the dial: replaying thousands
-// of subscriptions takes longer than a PING.
+// handshakeTimeout is the time allowed for a handshake in addition to nodeTimeout. Replaying
+// thousands of subscriptions takes longer than a PING.
 const handshakeTimeout = 2 * time.Second
 
-// dupConn takes the descriptor out of Go's hands: closing c afterwards removes its copy from
-// the runtime's poller and leaves this one open.
+// dupConn duplicates c's descriptor for use outside the Go runtime. Closing c afterwards removes
+// the original from the runtime's poller and leaves the duplicate open.
 func dupConn(c net.Conn) (fd int, err error) {
 	raw, err := c.(syscall.Conn).SyscallConn()
 	if err != nil {
@@ -128,20 +127,20 @@ func dupConn(c net.Conn) (fd int, err error) {
 	return fd, err
 }
 
-// handshake is the conversation on a connection that no loop owns yet.
+// handshake sets up a connection before a loop takes it over.
 type handshake struct {
 	*node.Conn
-	certificate *tls.Certificate // the one that holdfast presents; nil: none
-	messages    []byte           // messages for the client that arrived in between
+	certificate *tls.Certificate // holdfast's client certificate, or nil
+	messages    []byte           // messages for the client that arrived between replies
 }
 
-// login logs in and learns the role.
+// login logs in and checks the node's role.
 func (h *handshake) login(req *dialRequest, res *dialResult) error {
 	if req.control != nil {
 		return h.loginAndCheckRunID(req)
 	}
 	var options []string
-	if req.replica != nil { // others get a name with their first client (places.label)
+	if req.replica != nil { // other upstreams are named when they get their first client (placement.setLabel)
 		options = []string{"SETNAME", "holdfast"}
 	}
 	var err error
@@ -159,8 +158,8 @@ func (h *handshake) login(req *dialRequest, res *dialResult) error {
 	case anonymous && req.allowCertLogin && isErrorReply(err, "NOAUTH"):
 		return errCertLoginNotGranted
 	case anonymous && isErrorReply(err, "NOAUTH"):
-		// The client will log in itself. Until then the View's proof counts, or the node is
-		// asked for its role after the login.
+		// The client will log in itself. If the View has not verified the role, it is checked after
+		// that login.
 		res.roleVerified, res.loginRequired = req.view.Proven, true
 		return nil
 	case errors.As(err, &refusal):
@@ -175,13 +174,13 @@ func (h *handshake) login(req *dialRequest, res *dialResult) error {
 	return req.checkRole(h.Greeting.Role())
 }
 
-// acceptsRole reports whether nodes with this role serve the clients.
+// acceptsRole reports whether a node with this role may serve m's clients.
 func (m *master) acceptsRole(role string) bool {
 	return (role == "master") == (m.role == config.RoleMaster)
 }
 
-// checkRole returns an error if a node with this role is not the one that is wanted. While no master
-// serves, a replica that was promoted may still be read from.
+// checkRole returns an error if role is wrong for the requested connection. While no master is
+// serving, reads may still go to a replica that has been promoted.
 func (req *dialRequest) checkRole(role string) error {
 	if role == "" || req.replica == nil && req.backend.master.acceptsRole(role) || req.replica != nil && (role != "master" || !req.backend.master.tracker.View().Serving()) {
 		return nil
@@ -189,7 +188,7 @@ func (req *dialRequest) checkRole(role string) error {
 	return &roleError{role}
 }
 
-// queryRole asks servers without HELLO for their role.
+// queryRole checks the role of a server that does not support HELLO.
 func (h *handshake) queryRole(req *dialRequest, res *dialResult) error {
 	reply, err := h.Do("ROLE")
 	if node.Refused(err) {
@@ -204,8 +203,8 @@ func (h *handshake) queryRole(req *dialRequest, res *dialResult) error {
 	return req.checkRole(string(role))
 }
 
-// classifyLoginError distinguishes a refusal of the client's own login from a refusal of holdfast's,
-// and both from a node that is not ready.
+// classifyLoginError distinguishes between a refusal of the client's login, a refusal of holdfast's
+// login, and a node that is not ready.
 func classifyLoginError(req *dialRequest, reply string) error {
 	denied := strings.HasPrefix(reply, "-WRONGPASS") || strings.HasPrefix(reply, "-NOPERM")
 	switch {
@@ -219,7 +218,7 @@ func classifyLoginError(req *dialRequest, reply string) error {
 	return fmt.Errorf("login refused: %s", reply)
 }
 
-// replay gives the new connection the state of the client's previous one.
+// replay restores the client's state on the new connection.
 func (h *handshake) replay(steps []command.Step) error {
 	if at := slices.IndexFunc(steps, func(st command.Step) bool { return st.Alone }); at >= 0 && len(steps) > 1 {
 		for _, part := range [][]command.Step{steps[:at], steps[at : at+1], steps[at+1:]} {
@@ -271,19 +270,21 @@ func (h *handshake) replay(steps []command.Step) error {
 	return nil
 }
 
-// busyError is the answer of a node that runs a script and refuses everything else.
+// busyError is the BUSY reply of a node that is running a script and refuses other commands.
 type busyError struct{ reply string }
 
 func (e *busyError) Error() string { return "the node runs a script and replies " + e.reply }
 
 var (
-	// errTransient marks a refusal that will pass.
+	// errTransient marks a temporary refusal.
 	errTransient = errors.New("that will pass")
-	// errRequeueLater is the same for a command of the client's open transaction, which would abort it.
+	// errRequeueLater marks a temporary refusal of a command in the client's open transaction. The
+	// refusal would abort the transaction, so it is replayed again later.
 	errRequeueLater = errors.New("it will be queued again")
 )
 
-// isTransientError reports whether a refusal will pass, for instance while the node loads its data.
+// isTransientError reports whether an error reply is temporary, for example because the node is
+// loading its data.
 func isTransientError(reply []byte) bool {
 	for _, prefix := range []string{"-LOADING ", "-MASTERDOWN ", "-TRYAGAIN ", "-OOM "} {
 		if bytes.HasPrefix(reply, []byte(prefix)) {
@@ -293,8 +294,9 @@ func isTransientError(reply []byte) bool {
 	return false
 }
 
-// isMessage distinguishes a message from a confirmation, either of which may come while
-// subscriptions are made, and a line of MONITOR from a status.
+// isMessage reports whether reply is a pushed message or a line of MONITOR output, as opposed to a
+// subscription confirmation or a status reply. Messages can arrive while subscriptions are being
+// replayed.
 func isMessage(reply []byte) bool {
 	if reply[0] == '+' {
 		return '0' <= reply[1] && reply[1] <= '9'

@@ -8,16 +8,16 @@ import (
 	"holdfast/node"
 )
 
-// A node that has reached its maxclients refuses the shared connections, too, if clients with
-// their own connections take all places. The first shared connection of a key is worth more
-// than any of those.
+// If exclusive upstreams use up a node's maxclients, the node refuses shared upstreams too. The
+// first shared upstream of a pool is more valuable than any exclusive one, so holdfast frees a slot
+// for it.
 
-// errNodeFull is the refusal of such a node.
+// errNodeFull reports that a node refused a connection because of maxclients.
 var errNodeFull = errors.New("the node has reached its maxclients")
 
-// classifySilentClose interprets that a node closed a new connection without a word. With TLS, a full node
-// cannot give the reason before the handshake. It is taken for full if it has accepted others
-// under this View, and so does speak TLS.
+// classifySilentClose interprets a new connection that the node closed without sending anything.
+// With TLS, a full node cannot send its error before the handshake. The node is assumed to be full
+// if it has accepted other connections under this View, which shows that it does support TLS.
 func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
 	if p.nodes.TLS.Enabled && node.IsConnClosed(err) && req.backend.master.serverInfo.hasResponded(req.view) {
 		return errNodeProbablyFull
@@ -27,11 +27,11 @@ func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
 
 var errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps others: probably %w", errNodeFull)
 
-// slotReservationTime is how long a freed place is kept for a shared connection.
+// slotReservationTime is how long a freed slot is reserved for a shared upstream.
 const slotReservationTime = time.Second
 
-// onNodeFull handles the refusal of a full node: a session that wants its own connection tries
-// again later, and for a shared connection a place is freed.
+// onNodeFull handles errNodeFull. A session that needs an exclusive upstream retries later. For a
+// shared upstream, a slot is freed.
 func (l *holdManager) onNodeFull(req dialRequest) {
 	l.scheduleScan()
 	if req.session != nil {
@@ -48,9 +48,10 @@ func (l *holdManager) onNodeFull(req dialRequest) {
 	}
 }
 
-// freeNodeSlot frees one connection: first a spare, then that of a client that can get another
-// when it needs one, then that of a client that waits in a blocking command. A client that
-// listens is closed, because it would miss messages without noticing.
+// freeNodeSlot frees a connection slot on the node and reports whether it could. In order of
+// preference, it closes the spares, the upstream of an idle client, which can get a new one later,
+// or the upstream of a blocked client. As a last resort it closes a client that receives pushes,
+// which would otherwise miss messages without noticing.
 func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	if len(backend.spares.upstreams) > 0 {
 		l.placement.pruneSpares(backend, true)
@@ -68,7 +69,7 @@ func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	}
 	for s := range l.sessionsOf(backend) {
 		if s.listener.shared && s.upstream != nil && s.sharedState() == nil && (victim == nil || cost(s) <= cost(victim)) {
-			victim = s // among equals the highest descriptor, which is usually the newest client
+			victim = s // ties go to the highest descriptor, which is usually the newest client
 		}
 	}
 	switch {
@@ -82,7 +83,7 @@ func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	return true
 }
 
-// hasReservedSlot reports whether a freed place is kept for a shared connection.
+// hasReservedSlot reports whether a freed slot is currently reserved for a shared upstream.
 func (m *master) hasReservedSlot(now time.Time) bool {
 	return now.UnixNano() < m.slotReservedUntil.Load()
 }

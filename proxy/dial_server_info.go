@@ -13,29 +13,30 @@ import (
 	"holdfast/sentinel"
 )
 
-// serverInfoLoader is done once for each View, on the first connection whose user has the rights,
-// before any client's command is sent: the node lists its commands and its limit for arguments,
-// and gets the scripts that its predecessor had. Without it, every command is treated as a
-// write.
+// serverInfoLoader fetches the node's command table and argument size limit, and loads the cached
+// scripts into it. This happens once per View, on the first connection whose user has the
+// permissions, before any client command is sent. Without a command table, every command is treated
+// as a write.
 type serverInfoLoader struct {
-	mu          sync.Mutex // not held while waiting for the node
+	mu          sync.Mutex // not locked while waiting for the node
 	view        *sentinel.View
-	done        bool            // it is done
-	deniedUsers map[string]bool // users without the rights
-	attempt     chan struct{}   // closed when the current attempt ends; nil: there is none
+	done        bool            // loading succeeded for view
+	deniedUsers map[string]bool // users that lack the permissions
+	attempt     chan struct{}   // closed when the current attempt finishes; nil if there is none
 
-	commands []byte // the node's answer to COMMAND
+	commands []byte // the node's reply to COMMAND
 }
 
-// ServerInfo is what a node has said of itself. A successor need not ask the same process
-// again: its first clients would wait for that, each for a connection of its own.
+// ServerInfo is the information that a node reported about itself. It is passed to the new process
+// in a handover. Otherwise the first clients there would wait for it to be fetched again, each on
+// its own connection.
 type ServerInfo struct {
 	RunID    string `json:"RunID"`
-	Commands []byte `json:"Commands"` // the answer to COMMAND
+	Commands []byte `json:"Commands"` // the reply to COMMAND
 	MaxBulk  int64  `json:"MaxBulk"`
 }
 
-// ServerInfos returns those that are done, by master.
+// ServerInfos returns the ServerInfo of each master for which it has been loaded, by master name.
 func (p *Proxy) ServerInfos() map[string]ServerInfo {
 	all := map[string]ServerInfo{}
 	for _, m := range p.masters {
@@ -48,7 +49,7 @@ func (p *Proxy) ServerInfos() map[string]ServerInfo {
 	return all
 }
 
-// InheritServerInfos takes over the introductions of a predecessor. It must be called before Run.
+// InheritServerInfos takes over the ServerInfos of the old process. It must be called before Run.
 func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
 	for _, m := range p.masters {
 		if info, ok := all[m.name]; ok {
@@ -59,11 +60,12 @@ func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
 	}
 }
 
-// errServerInfoTimeout is returned for a connection that waited in vain for another one's attempt.
+// errServerInfoTimeout reports that a connection timed out waiting for another one to load the
+// server info.
 var errServerInfoTimeout = errors.New("the node has not listed its commands yet")
 
-// ensureServerInfo is called for each connection that is prepared. Connections wait for the attempt of
-// the first; afterwards they get their full time limit again.
+// ensureServerInfo is called during each handshake with a master. The first connection loads the
+// server info. The others wait for it, and then restart their timeout.
 func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.Duration) error {
 	user := req.login.Username
 	timer := time.NewTimer(timeout)
@@ -91,8 +93,8 @@ func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.D
 	}
 }
 
-// begin reports whether nothing is left to do for this user. If not, first is the attempt to
-// wait for; nil if the caller is the first.
+// begin reports whether there is nothing left to load for this user. Otherwise it returns the
+// attempt to wait for, or nil if the caller must load the server info and call finish.
 func (sl *serverInfoLoader) begin(v *sentinel.View, user string) (done bool, attempt chan struct{}) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
@@ -110,7 +112,7 @@ func (sl *serverInfoLoader) begin(v *sentinel.View, user string) (done bool, att
 	return false, nil
 }
 
-// hasResponded reports whether the node has answered under this View.
+// hasResponded reports whether the node has replied under this View.
 func (sl *serverInfoLoader) hasResponded(v *sentinel.View) bool {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
@@ -129,7 +131,8 @@ func (sl *serverInfoLoader) finish(user string, denied, answered bool) {
 	sl.done = sl.done || answered && !denied
 }
 
-// fetchServerInfo runs the introduction, and reports whether the user lacks a right for some of it.
+// fetchServerInfo queries the node and loads the scripts. denied reports whether the user lacks
+// permission for COMMAND or for loading scripts.
 func (m *master) fetchServerInfo(h *handshake) (denied bool, err error) {
 	scripts := m.scripts.loadStep()
 	request := append(command.Encode("COMMAND"), command.Encode("CONFIG", "GET", "proto-max-bulk-len")...)
@@ -165,11 +168,12 @@ func (m *master) fetchServerInfo(h *handshake) (denied bool, err error) {
 	return denied, nil
 }
 
-// parseMaxBulkLen returns the limit that a node gives; 0 if Redis would not accept such a limit.
+// parseMaxBulkLen parses the value of proto-max-bulk-len. It returns 0 for a value that Redis would
+// not accept.
 func parseMaxBulkLen(value []byte) int64 {
 	n, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil || n < 1<<20 {
 		return 0
 	}
-	return min(n, 1<<50) // far above real values, and far below where sums overflow
+	return min(n, 1<<50) // far above real values, and low enough that sums cannot overflow
 }

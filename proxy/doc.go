@@ -1,34 +1,52 @@
-// Package proxy moves bytes between clients and the proven master.
+// Package proxy forwards commands and replies between clients and the verified Redis master.
 //
-// Goroutines prepare connections; loops move bytes. Each loop owns its sessions
-// (clients) and its upstreams (connections to nodes), so there is no lock, no channel and
-// no allocation on the path. These invariants always hold:
+// The data path runs in event loops. Each loop owns its sessions (client connections) and its
+// upstreams (connections to nodes), so forwarding a command needs no lock, channel or
+// allocation. Separate goroutines dial upstreams and pass them to a loop when they are ready.
+// A [sentinel.View] tells the loops which node is the master.
 //
-//   - An upstream belongs to one View, and nothing is written to it after that View is
-//     superseded: links.submit, the only way to a master, checks the View before each write.
-//   - Replies leave in the order of requests, including those that holdfast makes up.
-//   - accepted = answered + refused + cut + in flight.
-//   - Only acknowledged state is replayed on a new connection.
-//   - A command is sent twice only if it was provably not executed, or only reads.
+// The package maintains these invariants:
+//
+//   - An upstream belongs to one View, and no client command is written to it once that View is
+//     superseded. All commands reach a master through upstreamIO.submit, which checks the View
+//     before each write.
+//   - Replies are sent in the order of the requests, including replies that holdfast generates.
+//   - Every accepted command is answered by a node, refused, cut (its client was closed), or
+//     still in flight. The counters satisfy accepted = answered + refused + cut + in flight.
+//   - Only connection state that a node has acknowledged is replayed on a new upstream.
+//   - A command is resent only if it is read-only or known not to have been executed.
 //
 // # Reading order
 //
-// Begin with session.go and upstream.go, which define what there is, and loop.go, which
-// runs the rounds. Then follow a command:
+// Start with the main types in session.go and upstream.go, and with the event loop in loop.go.
+// Then follow a command:
 //
-//	intake.go     bytes arrive from the client
-//	request.go    each command is accepted, answered here, or made to wait
-//	pin.go        the session shares an upstream, or gets its own
-//	pending.go    the log of what is accepted and not yet answered
-//	upstream.go   the command is written; replies are read (shared.go: for many sessions)
-//	reply.go      what a reply means for the command and for the state of the connection
-//	outlet.go     the reply is written to the client
-//	turn.go       what waited for the reply goes on
+//	session_input.go     the client's input is read
+//	request.go           requestHandler accepts, answers or delays each command
+//	session_pin.go       placement chooses a shared or an exclusive upstream
+//	session_pending.go   pendingQueue stores the command until it is answered
+//	upstream.go          upstreamIO writes the command and reads the reply
+//	shared_upstream.go   the same, for an upstream that several sessions share
+//	reply.go             replyHandler applies the reply to the queue and the connection state
+//	session_output.go    the reply is written to the client
+//	reply_completion.go  work that was waiting for the reply resumes
 //
-// A failover enters by hold.go (onView). settle.go decides what becomes of commands whose
-// connection is lost. attach.go gives each session the next one, which prepare.go and
-// handshake.go make ready.
+// A failover starts at holdManager.onView in hold.go. upstream_recovery.go resends or fails the
+// commands of a lost upstream. hold_attach.go attaches each session to a new upstream, which
+// dial.go and dial_handshake.go open.
 //
-// Every other file covers one special topic; docs/architecture.md lists them. Package
-// command knows what the commands mean.
+// Most other files are grouped by prefix:
+//
+//	ack*       replies that await acknowledgement by replicas
+//	cmd_*      commands that holdfast answers or rewrites
+//	dial*      opening upstreams
+//	handover*  moving clients to a new process or to another node
+//	hold*      sessions that wait for a master
+//	pool_*     shared pools and spare upstreams
+//	replica_*  reads from replicas
+//	shared_*   multiplexing sessions on one upstream
+//	stats*     statistics
+//	tls*       TLS
+//
+// See docs/architecture.md for the design, and package command for how commands are classified.
 package proxy

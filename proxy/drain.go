@@ -2,22 +2,22 @@ package proxy
 
 import "time"
 
-// A drain has two steps, so that the listeners close last. First it waits for the stragglers, the
-// clients that are in the middle of something when it begins, and serves all others as usual, new
-// ones too. Then it closes the listeners and ends everybody. Otherwise one open MULTI would keep all
-// applications out for drain.timeout.
+// A drain has two phases, so that the listeners close last. The first phase waits for the clients
+// that were busy when the drain began (the stragglers) and serves all others as usual, including
+// new ones. The second phase closes the listeners and then all clients. With a single phase, one
+// open MULTI would lock out all applications for drain.timeout.
 
-// drainState is the role of a session in the first step.
+// drainState is a session's state in the first phase of a drain.
 type drainState uint8
 
 const (
-	drainLater         drainState = iota // it is served until the second step
-	drainAwaited                         // it has not been at rest since the drain began, or it only listens
-	drainCloseWhenIdle                   // that has lasted for drainQuietPeriod; it ends as soon as it is at rest
+	drainLater         drainState = iota // served until the second phase
+	drainAwaited                         // has not been idle since the drain began, or receives pushes
+	drainCloseWhenIdle                   // was drainAwaited for drainQuietPeriod; closed as soon as it is idle
 )
 
-// drainBusyClients is the first step. Usually all clients come to rest within drainQuietPeriod, and notice nothing.
-// The others are let go ahead of the rest, and closed at the deadline.
+// drainBusyClients runs the first phase. Usually all clients become idle within drainQuietPeriod
+// and are unaffected. The others are closed as soon as they are idle, or at the deadline.
 func (p *Proxy) drainBusyClients(deadline time.Time) {
 	p.forEachSession(func(_ *loop, s *session) { s.closure.drain = drainAwaited })
 	if p.awaitStragglers(time.Now().Add(min(drainQuietPeriod, p.drainTimeout))) {
@@ -40,7 +40,8 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 	})
 }
 
-// awaitStragglers waits until none is left, and reports whether that was before the deadline.
+// awaitStragglers waits until no session delays the drain, and reports whether that happened before
+// the deadline.
 func (p *Proxy) awaitStragglers(deadline time.Time) bool {
 	for delay := time.Millisecond; ; delay = min(2*delay, tickInterval) {
 		remaining := false
@@ -58,7 +59,7 @@ func (p *Proxy) awaitStragglers(deadline time.Time) bool {
 	}
 }
 
-// forEachSession calls do for each session, in its loop, one loop after the other.
+// forEachSession calls fn for each session, in the session's loop, one loop at a time.
 func (p *Proxy) forEachSession(fn func(*loop, *session)) {
 	p.runOnAllLoops(func(l *loop) {
 		for s := range l.allSessions() {
@@ -67,25 +68,24 @@ func (p *Proxy) forEachSession(fn func(*loop, *session)) {
 	})
 }
 
-// updateDrainState leaves an awaited session to the second step if it has come to rest.
+// updateDrainState defers an awaited session to the second phase once it is idle.
 func (s *session) updateDrainState() {
 	if s.closure.drain == drainAwaited && s.isIdle() && s.out.size() == 0 && !s.state.ReceivesPushes() {
 		s.closure.drain = drainLater
 	}
 }
 
-// delaysDrain reports whether the first step waits for the session.
+// delaysDrain reports whether the first phase must wait for the session.
 func (s *session) delaysDrain() bool {
 	return s.closure.drain != drainLater && (s.out.size() > 0 || !s.isIdle() && !s.isOnlyBlocking())
 }
 
-// shouldCloseWhenIdle reports whether the session ends as soon as it is at rest.
+// shouldCloseWhenIdle reports whether the drain closes the session as soon as it is idle.
 func (l *loop) shouldCloseWhenIdle(s *session) bool {
 	return l.draining || s.closure.drain == drainCloseWhenIdle
 }
 
-// drain is the second step: it ends each session as soon as it is at rest, and the others at the
-// deadline.
+// drain starts the second phase. Each session is closed as soon as it is idle, or at the deadline.
 func (l *loop) drain(deadline time.Time, movingPush []byte) {
 	l.draining, l.drainDeadline = true, deadline
 	l.hold.scheduleScan()
@@ -96,9 +96,9 @@ func (l *loop) drain(deadline time.Time, movingPush []byte) {
 	l.unblockClients()
 }
 
-// closeIfIdle ends a client that is at rest. If the client only waits in a blocking command, the
-// node is asked to unblock it, so that an element that Redis has already given away still
-// arrives.
+// closeIfIdle closes an idle client and reports whether it did. If the client is only waiting in a
+// blocking command, it is queued for CLIENT UNBLOCK, so that an element that Redis has already
+// popped is still delivered.
 func (l *loop) closeIfIdle(s *session) (closed bool) {
 	switch {
 	case s.isIdle() && !s.closure.mayBeReconnecting(s.lastSend.at, l.now):
@@ -106,7 +106,7 @@ func (l *loop) closeIfIdle(s *session) (closed bool) {
 		return true
 	case s.isOnlyBlocking():
 		if s.upstream.setState(upstreamDraining); s.upstream.id == 0 {
-			s.upstream.closeWrite() // a server without HELLO
+			s.upstream.closeWrite() // a server without HELLO reports no id for CLIENT UNBLOCK
 		} else {
 			l.toUnblock = append(l.toUnblock, s)
 		}
@@ -121,14 +121,14 @@ func (s *session) isOnlyBlocking() bool {
 		s.backend.master.commandTable.Load().Reissue(p.currentCommand(), 0) != nil
 }
 
-// isIdle reports whether nothing is owed to the client: no answer, no rest of a command, no
-// EXEC. A subscriber is at rest.
+// isIdle reports whether the session has no pending reply, no partial command and no open
+// transaction. A subscriber counts as idle.
 func (s *session) isIdle() bool {
 	return !s.listener.tunnel && s.pending == nil && s.readPos.batch == nil && len(s.in.buf) == 0 && !s.in.mayHaveMore && s.wait.since.IsZero() &&
 		!s.closure.closing && !s.state.InMulti()
 }
 
-// closeAll closes all sessions and relays, at the deadline of the drain.
+// closeAll closes all sessions and relays. It is called at the drain deadline.
 func (l *loop) closeAll() {
 	for s := range l.allSessions() {
 		l.closeSession(s, closeDrainDeadline)

@@ -10,49 +10,49 @@ import (
 	"holdfast/proxy/command"
 )
 
-// The limit of open files is divided so that clients cannot take the descriptors that probes,
-// Sentinels, HTTP and shared connections need. Redis does the same by lowering its maxclients.
+// The open file limit is divided up so that clients cannot use the descriptors needed for probes,
+// Sentinels, HTTP and shared upstreams. Redis achieves the same by lowering its maxclients.
 
 const textMaxClients = "-ERR max number of clients reached\r\n"
 
-// errFDLimit is the result of an order for which no descriptor is left.
+// errFDLimit is the result of a dial for which no descriptor is available.
 var errFDLimit = errors.New("the limit of open files is reached")
 
 const (
-	// fdWaitTimeout is how long a connected client waits for a descriptor. While other clients return
-	// theirs, as in a burst of logins or transactions, it waits up to fdBusyWaitTimeout.
+	// fdWaitTimeout is how long a connected client waits for a descriptor. While other clients are
+	// releasing theirs, as in a burst of logins or transactions, it waits up to fdBusyWaitTimeout.
 	fdWaitTimeout     = time.Second
 	fdBusyWaitTimeout = 5 * time.Second
 	fdRetryInterval   = 100 * time.Millisecond
 )
 
-// fdAccounting counts the descriptors of the data path, and divides the limit.
+// fdAccounting counts the descriptors of the data path and divides up the open file limit.
 type fdAccounting struct {
 	proxy             *Proxy
-	reserve           int64 // for everything except HTTP and the data path
-	margin            int64 // for shared connections, and for those that a client needs briefly
-	hasSharedListener bool  // a listener has mode shared
+	reserve           int64 // descriptors reserved for everything except HTTP and the data path
+	margin            int64 // descriptors reserved for shared and short-lived upstreams
+	hasSharedListener bool  // at least one listener is in shared mode
 
-	dialing        atomic.Int64 // connections to nodes that no loop owns yet
-	attached       atomic.Int64 // clients of dedicated and tunnel listeners that have their connection
+	dialing        atomic.Int64 // upstreams being dialed, which no loop owns yet
+	attached       atomic.Int64 // clients of dedicated and tunnel listeners that have an upstream
 	sparesClosedAt atomic.Int64 // when spares were last closed, in Unix nanoseconds
-	lastReturnedAt atomic.Int64 // when a client last returned its own connection, in Unix nanoseconds
+	lastReturnedAt atomic.Int64 // when a client last released an exclusive upstream, in Unix nanoseconds
 }
 
-// init sizes the reserve for a configuration.
+// init computes the reserve and the margin for a configuration.
 func (f *fdAccounting) init(p *Proxy, cfg *config.Config, loops int) {
 	const (
-		processFDs  = 32 // stdio, the runtime, DNS, files being read, a reload, copies of sockets in a handshake
-		sentinelFDs = 2  // one connection polls, one listens
+		processFDs  = 32 // stdio, the runtime, DNS, files being read, a reload, sockets duplicated in a handshake
+		sentinelFDs = 2  // one connection for polling, one for events
 		masterFDs   = 8  // probes, doctor, a switchover, CLIENT UNBLOCK
-		listenerFDs = 4  // its socket, two copies, the client being accepted
+		listenerFDs = 4  // the socket, two duplicates, the client being accepted
 		loopFDs     = 2  // epoll and eventfd
 		routerFDs   = 8  // adverts, netlink, a notify command
-		handoverFDs = 20 // conversations with other nodes
+		handoverFDs = 20 // connections to other holdfast nodes
 	)
 	f.proxy = p
 	masters := len(p.masters)
-	sentinels := max(len(cfg.Sentinel.Addresses), 7) // others may be discovered
+	sentinels := max(len(cfg.Sentinel.Addresses), 7) // more may be discovered
 	f.reserve = int64(processFDs + sentinelFDs*sentinels + masterFDs*masters + listenerFDs*len(cfg.Listeners) + loopFDs*loops + routerFDs*len(cfg.VIP))
 	if cfg.Handover.On() {
 		f.reserve += handoverFDs
@@ -68,7 +68,7 @@ func HTTPFiles() int { return int(httpFDReserve(fdLimit())) }
 
 func httpFDReserve(limit int64) int64 { return min(max(limit/32, 24), 256) }
 
-// fdLimit returns the limit of open files. It is read each time, because prlimit can change it.
+// fdLimit returns the open file limit. It is not cached, because prlimit can change it.
 func fdLimit() int64 {
 	if limit := rlimitNoFile(); limit > 0 {
 		return min(limit, math.MaxInt32)
@@ -76,12 +76,13 @@ func fdLimit() int64 {
 	return math.MaxInt32
 }
 
-// fdBudget says up to how many descriptors of the data path each use is allowed, in rising order.
+// fdBudget contains, for each use, the number of data path descriptors up to which that use is
+// allowed. The fields are in ascending order.
 type fdBudget struct {
 	clients    int64 // new clients
-	longLived  int64 // own connections that a client may keep, such as those of subscribers
-	shortLived int64 // other own connections, those restored after a failover, and those that holdfast can do without
-	total      int64 // shared connections, and those of dedicated and tunnel listeners
+	longLived  int64 // exclusive upstreams that a client may keep for long, such as a subscriber's
+	shortLived int64 // other exclusive upstreams, those restored after a failover, and optional connections
+	total      int64 // shared upstreams, and upstreams of dedicated and tunnel listeners
 }
 
 func (f *fdAccounting) budgetFor(limit int64) (b fdBudget) {
@@ -94,7 +95,7 @@ func (f *fdAccounting) budgetFor(limit int64) (b fdBudget) {
 	return b
 }
 
-// budget returns the budget for the present limit.
+// budget returns the budget for the current limit.
 func (f *fdAccounting) budget() fdBudget { return f.budgetFor(fdLimit()) }
 
 // numOpen returns how many descriptors the data path has open.
@@ -102,7 +103,8 @@ func (f *fdAccounting) numOpen() int64 {
 	return f.proxy.clients.Load() + 2*f.proxy.relays.Load() + f.proxy.upstreams.Load() + f.dialing.Load()
 }
 
-// numCommitted adds those that are kept for clients of dedicated and tunnel listeners.
+// numCommitted returns numOpen plus the descriptors reserved for clients of dedicated and tunnel
+// listeners that have no upstream at the moment.
 func (f *fdAccounting) numCommitted() int64 {
 	return f.numOpen() + max(0, f.numUnsharedClients()-f.attached.Load())
 }
@@ -117,12 +119,14 @@ func (f *fdAccounting) numUnsharedClients() (n int64) {
 	return n
 }
 
-// longLivedPins are the reasons for which a client may keep its own connection for long.
+// longLivedPins marks the pin reasons for which a client may keep an exclusive upstream for a long
+// time.
 var longLivedPins = [command.PinCount]bool{command.PinWatch: true, command.PinBlocking: true, command.PinSubscribe: true,
 	command.PinClient: true, command.PinModule: true, command.PinUnknown: true}
 
-// numLongLived returns how many descriptors the connected clients need for long. It does not fall
-// during a failover, so new clients cannot take those that subscribers need afterwards.
+// numLongLived returns how many descriptors the connected clients need in the long term. It does
+// not drop during a failover, so new clients cannot take the descriptors that subscribers need
+// afterwards.
 func (f *fdAccounting) numLongLived() int64 {
 	n := f.proxy.clients.Load() + f.numUnsharedClients() + 2*f.proxy.relays.Load()
 	for _, l := range f.proxy.loops {
@@ -137,7 +141,7 @@ func (f *fdAccounting) numLongLived() int64 {
 	return n
 }
 
-// clientCapacity returns how many clients fit into so many descriptors.
+// clientCapacity returns how many clients the given number of descriptors can serve.
 func (f *fdAccounting) clientCapacity(descriptors int64) int64 {
 	if f.hasSharedListener {
 		return descriptors
@@ -145,13 +149,13 @@ func (f *fdAccounting) clientCapacity(descriptors int64) int64 {
 	return descriptors / 2
 }
 
-// freeClientSlots returns how many more clients the limit of open files allows.
+// freeClientSlots returns how many more clients the open file limit allows.
 func (f *fdAccounting) freeClientSlots() int64 {
 	return f.clientCapacity(f.budget().clients - f.numLongLived())
 }
 
-// clientBound returns the bound for clients: limits.max_clients, or what the limit of open files
-// leaves of it.
+// clientBound returns the Bound for clients: limits.max_clients, or the number that the open file
+// limit allows if that is lower.
 func (f *fdAccounting) clientBound() Bound {
 	b := Bound{Name: "clients", Key: "limits.max_clients", Used: f.proxy.clients.Load(), Limit: f.proxy.maxClients}
 	if limit := f.clientCapacity(f.budget().clients); limit < b.Limit {
@@ -160,29 +164,29 @@ func (f *fdAccounting) clientBound() Bound {
 	return b
 }
 
-// fdBound returns the bound for descriptors. The reserve counts as used.
+// fdBound returns the Bound for descriptors. The reserve counts as used.
 func (f *fdAccounting) fdBound() Bound {
 	limit := fdLimit()
 	return Bound{Name: "files", Key: "LimitNOFILE", Used: f.numCommitted() + limit - f.budgetFor(limit).longLived, Limit: rlimitNoFile()}
 }
 
-// CanInherit reports whether clients of a predecessor with so many descriptors fit beside the
-// present ones.
+// CanInherit reports whether there is room for clients of the old process that need the given
+// number of descriptors, in addition to the current clients.
 func (p *Proxy) CanInherit(descriptors int) bool {
 	limit := p.fds.budget().shortLived - int64(descriptors)
 	if p.fds.numCommitted() > limit/2 {
-		p.runOnAllLoops(func(*loop) {}) // so that the clients of earlier batches are counted
+		p.runOnAllLoops(func(*loop) {}) // wait until the clients of earlier batches are counted
 	}
 	return p.fds.numCommitted() <= limit
 }
 
-// canRelay reports whether another TLS client can move to a successor. Its relay takes a second
-// descriptor. going is the number of clients that are packed and still have theirs open.
+// canRelay reports whether another TLS client can be handed over. Its relay needs a second
+// descriptor. numDetached is the number of detached clients whose descriptors are still open.
 func (f *fdAccounting) canRelay(b fdBudget, numDetached int) bool {
 	return f.numCommitted()+2*int64(numDetached+1) <= b.longLived && f.numLongLived() < b.clients
 }
 
-// countAttached follows the phase of a client of a dedicated or tunnel listener.
+// countAttached updates f.attached when a client of a dedicated or tunnel listener changes phase.
 func (f *fdAccounting) countAttached(from, to phase) {
 	hasUpstream := func(p phase) bool { return p == phaseAttached || p == phaseRetryWait }
 	switch {
@@ -193,7 +197,8 @@ func (f *fdAccounting) countAttached(from, to phase) {
 	}
 }
 
-// reserveFD counts the descriptor for an order, or returns false if none is left for it.
+// reserveFD reserves a descriptor for a dial. It returns false if the budget for that use is
+// exhausted.
 func (l *holdManager) reserveFD(req dialRequest) bool {
 	p, b := l.proxy, l.proxy.fds.budget()
 	p.fds.dialing.Add(1)
@@ -213,7 +218,7 @@ func (l *holdManager) reserveFD(req dialRequest) bool {
 	return fits
 }
 
-// hasUsableUpstream reports whether the trunk has a connection that takes commands.
+// hasUsableUpstream reports whether the pool has an upstream that accepts commands.
 func (pool *sharedPool) hasUsableUpstream() bool {
 	for _, u := range pool.upstreams {
 		if u.usable() {
@@ -223,7 +228,7 @@ func (pool *sharedPool) hasUsableUpstream() bool {
 	return false
 }
 
-// closeSpares makes all loops close their unused connections, at most once per beat.
+// closeSpares makes all loops close their spares, at most once per tick.
 func (f *fdAccounting) closeSpares(now time.Time) {
 	if last := f.sparesClosedAt.Load(); now.Sub(time.Unix(0, last)).Abs() < tickInterval || !f.sparesClosedAt.CompareAndSwap(last, now.UnixNano()) {
 		return
@@ -240,8 +245,8 @@ func (f *fdAccounting) closeSpares(now time.Time) {
 	}
 }
 
-// onFDExhausted handles an order that got no descriptor. Its clients try again, except for one that
-// has waited too long: closing that one frees a descriptor for the others.
+// onFDExhausted handles a dial that got no descriptor. Its clients retry later. If any have waited
+// too long, one of them is closed, which frees a descriptor for the others.
 func (l *holdManager) onFDExhausted(req dialRequest) {
 	l.scheduleScan()
 	waiters := []*session{req.session}
@@ -269,7 +274,7 @@ func (l *holdManager) onFDExhausted(req dialRequest) {
 		s.wait.pool = nil
 		l.replies.sendLocalReply(s, textMaxClients)
 		l.cancelWaiting(s)
-		l.requests.discardInput(s) // unread data would reset the connection
+		l.requests.discardInput(s) // closing with unread data would reset the connection
 		l.closeAfterFlush(s, closeMaxClients)
 		l.replies.dropPending(s)
 	}

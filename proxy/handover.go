@@ -14,30 +14,30 @@ import (
 
 var (
 	errShuttingDown = errors.New("the process ends")
-	// errNoListener is returned for a client whose listener no longer exists or has another
+	// errNoListener is returned for a client whose listener no longer exists or serves a different
 	// master.
 	errNoListener            = errors.New("the listener no longer exists, or has another master")
 	errUnauthenticatedClient = errors.New("the client has given no password, and would get holdfast's login")
 )
 
 const (
-	// handoverBatchSize is how many clients of a loop are called at a time. They wait while they move; the
-	// others do not.
+	// handoverBatchSize is how many clients of a loop are quiesced at a time. Only these clients
+	// have to wait; the others are served as usual.
 	handoverBatchSize = 64
-	// quiesceTimeout is how long a called client is not read. If it is still busy after
-	// that, it continues and is called again later.
+	// quiesceTimeout is how long holdfast stops reading from a quiescing client. If the client is
+	// still busy after that, it resumes and is quiesced again later.
 	quiesceTimeout       = 200 * time.Millisecond
 	quiesceRetryInterval = 5 * quiesceTimeout
 )
 
-// isQuiescing reports whether the client is to move to a successor as soon as nothing of it is in
-// flight. Until then it is not read: what it sends is for the successor.
+// isQuiescing reports whether the session is waiting to be handed over as soon as it has nothing in
+// flight. Its socket is not read in the meantime, so new input is left for the new process.
 func (s *session) isQuiescing(now time.Time) bool {
 	return !s.closure.quiesceStartedAt.IsZero() && s.in.partial != partialStreamed && s.in.partial != partialDiscarded && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
 }
 
-// ListenerFiles returns a copy of each listening socket, by its configured address. The caller must
-// close them.
+// ListenerFiles returns a duplicate of each listening socket, by configured address. The caller
+// must close them.
 func (p *Proxy) ListenerFiles() map[string]*os.File {
 	all := map[string]*os.File{}
 	for _, lis := range p.listeners {
@@ -48,7 +48,7 @@ func (p *Proxy) ListenerFiles() map[string]*os.File {
 	return all
 }
 
-// Inherit makes listeners use these sockets instead of binding their addresses. It removes the
+// Inherit makes the listeners use these sockets instead of binding their addresses. It deletes the
 // sockets that it takes from the map. It must be called before Run.
 func (p *Proxy) Inherit(sockets map[string]*os.File) {
 	for _, lis := range p.listeners {
@@ -59,8 +59,9 @@ func (p *Proxy) Inherit(sockets map[string]*os.File) {
 	}
 }
 
-// Bind binds the addresses for which Inherit had no socket, so that a conflict shows before
-// Run. A port that a predecessor is about to release is left to Run.
+// Bind binds the addresses for which Inherit had no socket, so that conflicts are reported before
+// Run. It skips the ports in releasedAddrs, which the old process is about to release; Run binds
+// those.
 func (p *Proxy) Bind(ctx context.Context, releasedAddrs []string) error {
 	for _, lis := range p.listeners {
 		if lis.inherited != nil || slices.ContainsFunc(releasedAddrs, func(a string) bool { return portOf(a) == portOf(lis.cfg.Address) }) {
@@ -81,8 +82,8 @@ func (p *Proxy) Bind(ctx context.Context, releasedAddrs []string) error {
 
 func portOf(address string) string { return address[strings.LastIndexByte(address, ':')+1:] }
 
-// Ready waits until each loop knows the current View, or ctx ends. A client that is adopted
-// earlier would be treated as in a failover.
+// Ready waits until every loop has the current View, or ctx is done. A client adopted before that
+// would be treated as if a failover were in progress.
 func (p *Proxy) Ready(ctx context.Context) {
 	for _, l := range p.loops {
 		for current := false; !current && ctx.Err() == nil; {
@@ -99,17 +100,18 @@ func (p *Proxy) Ready(ctx context.Context) {
 	}
 }
 
-// StopAccepting stops accepting clients and closes none.
+// StopAccepting stops accepting new clients. Existing clients stay connected.
 func (p *Proxy) StopAccepting() { p.cancelAccept() }
 
-// HandOver gives clients to a successor, each as soon as nothing of it is in flight, until none
-// is left that can move or ctx ends. take reports for each client whether the successor has it; if
-// not, the client continues here, as do clients that can never move. It returns nil if the
-// successor takes none any more. The TLS connection of a client stays here, and its content is
-// relayed.
+// HandOver hands clients over to a new process, each as soon as it has nothing in flight. It
+// returns when no movable clients remain or ctx is done.
+//
+// send reports for each client whether the new process accepted it, or returns nil if that process
+// accepts no more clients. Refused clients, and those that can never be handed over, stay in this
+// process. A client's TLS connection also stays here, and its plaintext is relayed.
 func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (result HandoverResult) {
 	if p.acceptCtx.Err() != nil {
-		p.acceptors.Wait() // so that clients accepted at the last moment are counted
+		p.acceptors.Wait() // include clients accepted at the last moment
 	}
 	defer p.runOnAllLoops(func(l *loop) { l.cancelQuiescing() })
 	for ctx.Err() == nil {
@@ -145,19 +147,20 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 	return result
 }
 
-// HandoverResult is what a handover meant to the clients that moved.
+// HandoverResult summarizes the effect of a handover on the clients that were handed over.
 type HandoverResult struct {
 	Clients int
-	Longest time.Duration // the longest time that one of them was not served
+	Longest time.Duration // the longest time that any of them was not served
 }
 
-// Add counts more clients.
+// Add merges other into p.
 func (p *HandoverResult) Add(other HandoverResult) {
 	p.Clients += other.Clients
 	p.Longest = max(p.Longest, other.Longest)
 }
 
-// readopt continues a client that the successor did not take, or even refused (unwanted).
+// readopt resumes a detached client that the new process did not take. handoverRefused is true if
+// that process explicitly refused it.
 func (p *Proxy) readopt(c Client, handoverRefused bool) error {
 	resume, err := p.acceptSnapshot(c, handoverRefused)
 	if err != nil {
@@ -166,8 +169,8 @@ func (p *Proxy) readopt(c Client, handoverRefused bool) error {
 	return resume()
 }
 
-// Scripts returns the scripts that each master's clients have used, so that a successor can
-// load them into the next master.
+// Scripts returns the scripts that each master's clients have used, so that a new process can load
+// them into the next master.
 func (p *Proxy) Scripts() map[string][]string {
 	all := map[string][]string{}
 	for _, m := range p.masters {
@@ -178,7 +181,7 @@ func (p *Proxy) Scripts() map[string][]string {
 	return all
 }
 
-// InheritScripts adds a predecessor's scripts.
+// InheritScripts adds the scripts of the old process.
 func (p *Proxy) InheritScripts(scripts map[string][]string) {
 	for _, m := range p.masters {
 		for _, body := range scripts[m.name] {
@@ -187,8 +190,8 @@ func (p *Proxy) InheritScripts(scripts map[string][]string) {
 	}
 }
 
-// detachForHandover packs the sessions that can move, and calls others so that they become movable. It adds
-// to waiting the number of sessions that can move at all.
+// detachForHandover detaches one batch of quiescent sessions and starts quiescing others. It also
+// returns movable plus the number of sessions it found that can be handed over, now or later.
 func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 	quiescing, budget := 0, l.proxy.fds.budget()
 	for s := range l.allSessions() {
@@ -208,7 +211,7 @@ func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 		case elapsed <= quiesceTimeout:
 			quiescing++
 		case elapsed <= quiesceRetryInterval:
-			l.scheduleRead(s) // it was not read for a while
+			l.scheduleRead(s) // quiescing timed out; resume reading
 		case quiescing < handoverBatchSize:
 			s.closure.quiesceStartedAt = l.now
 			quiescing++

@@ -11,10 +11,10 @@ import (
 	"holdfast/resp"
 )
 
-// Clients move to another node together with the address that they are connected to. Their
-// connections to the master stay behind; the other node creates new ones, as after a failover.
+// Clients migrate to another node together with the virtual address that they are connected to.
+// Their upstreams do not migrate. The other node opens new ones, as after a failover.
 
-// SnapshotVersion is the version of Client.Form. Both nodes must have the same.
+// SnapshotVersion is the format version of Client.Form. Both nodes must use the same version.
 const SnapshotVersion = snapshotVersion
 
 var (
@@ -22,10 +22,13 @@ var (
 	errShadowLost  = errors.New("it would miss messages, because its stand-in was lost or is in the middle of a large one")
 )
 
-// DetachClientsAt takes up to most clients that are connected to one of these addresses off the loops,
-// each as soon as nothing of it is in flight, until none is left that another node could
-// continue, none has become ready for a while, or ctx ends. They wait until they continue there or, by Adopt, here. Other clients
-// are served meanwhile. Of those that only listen, the ones with a stand-in can move.
+// DetachClientsAt detaches up to limit clients that are connected to any of these addresses, each
+// as soon as it has nothing in flight. It returns when no migratable clients remain, when none has
+// become ready for a while, or when ctx is done.
+//
+// Detached clients wait until they are resumed on the other node, or here by Adopt. Other clients
+// are served in the meantime. A subscriber or monitor can migrate only if its id is in shadows, the
+// list of clients that have a shadow subscriber on the other node.
 func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit int, shadows []uint64) (detached []Client) {
 	shadowed := make(map[uint64]bool, len(shadows))
 	for _, id := range shadows {
@@ -54,7 +57,8 @@ func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit i
 	}
 }
 
-// detachForMigration packs the sessions that can move, and calls others so that they become movable.
+// detachForMigration detaches the sessions that can migrate now and starts quiescing others.
+// movable is the number of sessions that may become ready later.
 func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[uint64]bool) (detached []Client, movable int) {
 	for s := range l.allSessions() {
 		if len(detached) == limit {
@@ -81,7 +85,7 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 	return detached, movable
 }
 
-// cancelQuiescing continues the called sessions that stay.
+// cancelQuiescing resumes the quiescing sessions that were not detached.
 func (l *loop) cancelQuiescing() {
 	for s := range l.allSessions() {
 		if !s.closure.quiesceStartedAt.IsZero() {
@@ -91,8 +95,9 @@ func (l *loop) cancelQuiescing() {
 	}
 }
 
-// cannotMigrate reports whether no other node can continue a session: it has state that only this
-// process or this connection to the master has, or waits for what comes after this moment.
+// cannotMigrate reports whether no other node can resume the session, because it has state that
+// exists only in this process or on its upstream, or because it is blocked on entries added after
+// its command was sent.
 func (s *session) cannotMigrate(now time.Time) bool {
 	u := s.upstream
 	if s.isBlocked(now) && (u.id == 0 || u.unblock == unblockRefused) {
@@ -103,13 +108,14 @@ func (s *session) cannotMigrate(now time.Time) bool {
 		u != nil && u.shared == nil && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.currentCommand()), isLatestID)
 }
 
-// isBlocked reports whether the master keeps the client waiting in a blocking command. It must let
-// go of the client before that can move, so that no element is lost; see unblockClients.
+// isBlocked reports whether the client is blocked on the master in a command such as BLPOP. It must
+// be unblocked before it can migrate, so that no element is lost; see unblockClients.
 func (s *session) isBlocked(now time.Time) bool {
 	return s.isOnlyBlocking() && now.Sub(s.lastSend.at) > blockedThreshold
 }
 
-// canDropUpstream reports whether nothing is lost if the session's own connection to the master is.
+// canDropUpstream reports whether the session's exclusive upstream, if any, can be closed without
+// losing anything.
 func (s *session) canDropUpstream() bool {
 	u := s.upstream
 	return u == nil || u.shared != nil || len(u.in) == 0 && !u.readPending && (s.pending == nil || s.pending.nothingSent())
@@ -120,8 +126,8 @@ func (p *Proxy) FreeClientSlots() int {
 	return int(max(0, min(p.maxClients-p.clients.Load(), p.fds.freeClientSlots())))
 }
 
-// MastersByPort returns, by port, the masters of the listeners on an address whose clients can move
-// between nodes.
+// MastersByPort returns the master name of each listener on addr whose clients can migrate, by
+// port.
 func (p *Proxy) MastersByPort(addr netip.Addr) map[uint16]string {
 	masters := map[uint16]string{}
 	for _, lis := range p.listeners {
@@ -132,7 +138,8 @@ func (p *Proxy) MastersByPort(addr netip.Addr) map[uint16]string {
 	return masters
 }
 
-// portFor reports whether clients can reach the listener by this address, and on which port.
+// portFor returns the port on which clients reach the listener at addr. ok is false if they cannot
+// reach it there, or if it is a TLS or tunnel listener, whose clients cannot migrate.
 func (lis *listener) portFor(addr netip.Addr) (port uint16, ok bool) {
 	bound := lis.boundAddr.Load()
 	if lis.tls != nil || lis.tunnel || bound == nil {
@@ -143,8 +150,7 @@ func (lis *listener) portFor(addr netip.Addr) (port uint16, ok bool) {
 	return addrPort.Port(), err == nil && (wildcard || addrPort.Addr() == addr)
 }
 
-// listenerAt returns the listener that clients reach by this address; nil if there is none for that
-// master.
+// listenerAt returns the listener for the named master that clients reach at this address, or nil.
 func (p *Proxy) listenerAt(to netip.AddrPort, master string) *listener {
 	for _, lis := range p.listeners {
 		if port, ok := lis.portFor(to.Addr()); ok && port == to.Port() && lis.master.name == master {
@@ -154,9 +160,9 @@ func (p *Proxy) listenerAt(to netip.AddrPort, master string) *listener {
 	return nil
 }
 
-// Receive checks whether a client of another node, connected to this address, can continue
-// here. It continues when goOn is called, once, with its socket and with the bytes that the
-// socket has not sent yet. If goOn returns an error, the socket still belongs to the caller.
+// Receive checks whether a client that is migrating from another node, and is connected to the
+// address to, can be resumed here. To resume it, call resume once with its socket and the bytes
+// that the socket had not sent yet. If resume returns an error, the caller still owns the socket.
 func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *ShadowSubscribers) (resume func(fd int, unsent []byte) error, err error) {
 	snap, state, pending, err := decodeSnapshot(snapshot)
 	if err != nil {

@@ -10,31 +10,31 @@ import (
 	"syscall"
 )
 
-// A TLS connection belongs to the process that has its keys. When its client moves to a
-// successor, this process keeps the connection and relays its content over a pair of sockets.
-// The successor gets the other end and treats it like any client's socket. At the next handover
-// that end moves on and the relay stays, so there is never more than one relay on the way.
+// A TLS connection cannot leave the process that has its keys. When a TLS client is handed over,
+// the old process keeps the connection and relays the plaintext over a socket pair. The new process
+// gets the other end and treats it like any client socket. Later handovers pass that end on and
+// leave the relay where it is, so a client never has more than one relay.
 
-// relay is the TLS connection of a client that a successor serves. It belongs to its loop.
+// relay forwards between a TLS client and its session in a newer process. It is owned by one loop.
 type relay struct {
 	clientFD int // the client's socket
 	tls      *tlsConn
-	pairFD   int // this process' end of the pair
+	pairFD   int // this process' end of the socket pair
 
-	toSession []byte // from the client, not yet taken by the pair
-	toClient  []byte // records for the client, not yet taken by its socket
+	toSession []byte // plaintext from the client, not yet written to pairFD
+	toClient  []byte // TLS records, not yet written to clientFD
 
-	clientClosed, sessionClosed bool // that side has closed; earlier data may still be unread
+	clientClosed, sessionClosed bool // that side has closed, but may still have unread data
 
-	clientEOF   bool // nothing more comes from the client, and its session knows
-	writeClosed bool // the client receives nothing more
-	sessionEOF  bool // the session has ended
+	clientEOF   bool // the client's input has ended, and the session has been notified
+	writeClosed bool // the client can no longer receive data
+	sessionEOF  bool // the session's output has ended
 }
 
-// relayInfo describes the connection of a client whose TLS another process handles.
+// relayInfo describes a client connection whose TLS is handled by another process.
 type relayInfo struct {
-	Process int            `json:"Process"` // its pid
-	Local   netip.AddrPort `json:"Local"`   // the ends of the client's connection
+	Process int            `json:"Process"` // pid of that process
+	Local   netip.AddrPort `json:"Local"`   // local address of the client's connection
 	Peer    netip.AddrPort `json:"Peer"`
 }
 
@@ -69,7 +69,7 @@ func (counts *relayedClientCounts) snapshot() map[int]int {
 	return maps.Clone(counts.byPID)
 }
 
-// startRelay takes over the TLS connection of a session that has moved.
+// startRelay starts relaying for a TLS session that has been detached.
 func (l *loop) startRelay(r *relay) {
 	l.numRelays++
 	l.proxy.relays.Add(1)
@@ -81,7 +81,7 @@ func (l *loop) startRelay(r *relay) {
 	}
 }
 
-// closeRelay ends a relay, and with it the client's connection and that of its session.
+// closeRelay closes both the client's connection and the socket pair to its session.
 func (l *loop) closeRelay(r *relay) {
 	if len(r.toClient) == 0 {
 		r.tls.sendCloseNotify(r.clientFD)
@@ -92,7 +92,7 @@ func (l *loop) closeRelay(r *relay) {
 	l.proxy.relays.Add(-1)
 }
 
-// onRelayEvent forwards what has arrived, up to one buffer in each direction.
+// onRelayEvent forwards up to one buffer of data in each direction.
 func (l *loop) onRelayEvent(r *relay, fd int, ev uint32) {
 	if ev&evPeerClosed != 0 {
 		r.clientClosed, r.sessionClosed = r.clientClosed || fd == r.clientFD, r.sessionClosed || fd == r.pairFD
@@ -104,8 +104,8 @@ func (l *loop) onRelayEvent(r *relay, fd int, ev uint32) {
 	}
 }
 
-// relayFromClient forwards data from the client to its session. It reads no more until the session has
-// taken everything.
+// relayFromClient forwards data from the client to its session. It reads more only after all
+// earlier data has been written.
 func (l *loop) relayFromClient(r *relay) {
 	if r.toSession = r.write(r.pairFD, r.toSession); len(r.toSession) > 0 || r.clientEOF {
 		return
@@ -125,7 +125,8 @@ func (l *loop) relayFromClient(r *relay) {
 	}
 }
 
-// forwardEOF tells the session that its client sends no more. Earlier commands are still answered.
+// forwardEOF signals the end of the client's input to the session. Earlier commands are still
+// answered.
 func (r *relay) forwardEOF() {
 	r.clientEOF = true
 	shutdownWrite(r.pairFD)
@@ -150,8 +151,8 @@ func (l *loop) relayToClient(r *relay) {
 	}
 }
 
-// write writes b to one side and returns what that did not take. An event tells when to
-// continue. If the side is closed, the data is discarded.
+// write writes b to fd and returns the unwritten rest. The caller continues on the next event. If
+// that side is closed, the data is discarded.
 func (r *relay) write(fd int, b []byte) (rest []byte) {
 	for len(b) > 0 && !(fd == r.clientFD && r.writeClosed) {
 		n, errno := rawWrite(fd, b)
@@ -169,8 +170,8 @@ func (r *relay) write(fd int, b []byte) (rest []byte) {
 	return nil
 }
 
-// CloseRelays ends the relayed clients as if each had closed its side: earlier commands are still
-// answered.
+// CloseRelays disconnects the relayed clients as if each had closed its side of the connection.
+// Earlier commands are still answered.
 func (p *Proxy) CloseRelays() {
 	p.runOnAllLoops(func(l *loop) {
 		for fd := range l.slots {

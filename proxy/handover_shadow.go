@@ -11,16 +11,18 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A client that only listens must miss no message on its way to another node. So that node
-// subscribes first: a stand-in receives the messages there, in place of the client and with a
-// pair of sockets in place of its connection. When the client comes, it gets what the stand-in has
-// received, and its connection to the master. Messages that were published meanwhile come twice.
+// A subscriber must not miss messages while it migrates, so the target node subscribes first. A
+// shadow subscriber is a session that receives the messages there on the client's behalf, with a
+// socket pair in place of the client's connection. When the client arrives, it takes over the
+// shadow's buffered messages and its upstream. Messages published while both were subscribed are
+// delivered twice.
 
 // receivesMessages reports whether the client may receive messages without sending a command.
 func (s *session) receivesMessages() bool { return s.state.Subscribed() || s.state.Monitors() }
 
-// Subscribers returns the forms of the clients that are connected to one of these addresses and
-// can move once another node stands in for them (StartShadowSubscribers). They are served meanwhile.
+// Subscribers returns snapshots of the clients that are connected to any of these addresses and can
+// migrate once another node has a shadow subscriber for them (see StartShadowSubscribers). The
+// clients continue to be served.
 func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 	p.runOnAllLoops(func(l *loop) {
 		for s := range l.allSessions() {
@@ -34,11 +36,12 @@ func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 	return snapshots
 }
 
-// ensureCaughtUp reports whether the master was asked, on the client's own connection, for what it had
-// published before the stand-in subscribed; if not, it is asked. That comes before the answer to any
-// command. The client moves once it has the answer.
+// ensureCaughtUp makes sure that a subscriber receives all messages published before its shadow
+// subscribed. It sends a PING on the client's upstream, because those messages precede the reply to
+// any later command. It returns true if the PING was sent earlier or is not needed. The client
+// migrates once the reply has arrived.
 func (l *loop) ensureCaughtUp(s *session) bool {
-	if s.closure.catchUpSent || !s.receivesMessages() || s.upstream == nil || s.state.Transient() { // a command would change that state
+	if s.closure.catchUpSent || !s.receivesMessages() || s.upstream == nil || s.state.Transient() { // a PING would change transient state
 		return true
 	}
 	if s.pending == nil {
@@ -49,7 +52,8 @@ func (l *loop) ensureCaughtUp(s *session) bool {
 	return false
 }
 
-// shadowSnapshot returns the form of the session's stand-in.
+// shadowSnapshot returns the snapshot from which another node creates the session's shadow
+// subscriber.
 func (s *session) shadowSnapshot() ([]byte, error) {
 	endpoints := s.endpoints()
 	snap := sessionSnapshot{Version: snapshotVersion, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
@@ -58,24 +62,25 @@ func (s *session) shadowSnapshot() ([]byte, error) {
 	return json.Marshal(snap)
 }
 
-// ShadowSubscribers receive messages for clients that are about to come from another node.
+// ShadowSubscribers receives messages on behalf of clients that are about to migrate from another
+// node.
 type ShadowSubscribers struct {
 	proxy    *Proxy
-	byID     map[uint64]shadowSubscriber // by the client's id
-	deadline time.Time                   // when no client waits any longer for its stand-in; zero: none has come
+	byID     map[uint64]shadowSubscriber // by client id
+	deadline time.Time                   // when to stop waiting for partial messages; zero until the first client arrives
 }
 
 type shadowSubscriber struct {
-	clientFD  int // the client's end of its pair of sockets
-	sessionFD int // belongs to its session
+	clientFD  int // the end of the socket pair that acts as the client
+	sessionFD int // the other end, owned by the shadow's session
 }
 
-// StartShadowSubscribers subscribes for clients of another node, and returns when all subscriptions are made, or
-// ctx ends.
+// StartShadowSubscribers subscribes on behalf of another node's clients. It returns when all
+// subscriptions are established or ctx is done.
 func (p *Proxy) StartShadowSubscribers(ctx context.Context, snapshots [][]byte) *ShadowSubscribers {
 	ss := &ShadowSubscribers{proxy: p, byID: map[uint64]shadowSubscriber{}}
 	for _, snapshot := range snapshots {
-		_ = ss.add(snapshot) // a client without a stand-in does not come
+		_ = ss.add(snapshot) // a client without a shadow subscriber does not migrate
 	}
 	for len(ss.Ready()) < len(ss.byID) && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
@@ -109,7 +114,7 @@ func (ss *ShadowSubscribers) add(snapshot []byte) error {
 	return nil
 }
 
-// findSession returns the session of a stand-in if it is subscribed.
+// findSession returns the shadow's session if it is subscribed, or nil.
 func (shadow shadowSubscriber) findSession(l *loop, id uint64) *session {
 	if s := l.slots[shadow.sessionFD].session; s != nil && s.id == id && s.phase == phaseAttached {
 		return s
@@ -117,7 +122,7 @@ func (shadow shadowSubscriber) findSession(l *loop, id uint64) *session {
 	return nil
 }
 
-// Ready returns the clients for which subscriptions are made.
+// Ready returns the ids of the clients whose shadow subscribers are subscribed.
 func (ss *ShadowSubscribers) Ready() (ids []uint64) {
 	ss.proxy.runOnAllLoops(func(l *loop) {
 		for id, shadow := range ss.byID {
@@ -129,15 +134,16 @@ func (ss *ShadowSubscribers) Ready() (ids []uint64) {
 	return ids
 }
 
-// Close ends those whose clients have not come.
+// Close closes the shadow subscribers whose clients have not arrived.
 func (ss *ShadowSubscribers) Close() {
 	for _, shadow := range ss.byID {
-		closeFD(shadow.clientFD) // the session ends like any whose client has gone
+		closeFD(shadow.clientFD) // the session closes as if its client had disconnected
 	}
 }
 
-// takeOver gives the client what its stand-in has: its state, the messages and the connection to
-// the master, whose descriptor is returned.
+// takeOver transfers a shadow subscriber's messages and upstream to the client's snapshot. It
+// returns the shadow's state and the descriptor of its upstream, or nil if there is no usable
+// shadow.
 func (ss *ShadowSubscribers) takeOver(snap *sessionSnapshot) (state *command.State, upstreamFDs []int) {
 	shadow, ok := ss.byID[snap.ID]
 	if !ok {
@@ -158,13 +164,13 @@ func (ss *ShadowSubscribers) takeOver(snap *sessionSnapshot) (state *command.Sta
 	return state, c.Files[1:]
 }
 
-// partialMessageTimeout is how long clients wait, all together, for the rest of messages that are just
-// arriving.
+// partialMessageTimeout is how long all migrating clients wait, in total, for partly received
+// messages to complete.
 const partialMessageTimeout = 400 * time.Millisecond
 
-// detach takes a stand-in off its loop and returns what it has heard. The Client is empty if the
-// stand-in has ended, or is still in the middle of a message at the end of partialMessageTimeout, or of one that is
-// too large to be kept for a client.
+// detach detaches a shadow subscriber from its loop and returns it with the messages that it
+// received. The Client is empty if the shadow is closed, is still in the middle of a message after
+// partialMessageTimeout, or is receiving a message too large to buffer for a client.
 func (ss *ShadowSubscribers) detach(shadow shadowSubscriber, id uint64) (c Client, messages []byte) {
 	if ss.deadline.IsZero() {
 		ss.deadline = time.Now().Add(partialMessageTimeout)

@@ -10,29 +10,28 @@ import (
 	"holdfast/sentinel"
 )
 
-// A session is a value: the state of its client's connection, what was received and not
-// accepted, what was accepted and not answered, and what the client has not read yet. Together
-// with the descriptor of its socket, and that of its own upstream if it has one, it can
-// continue in another process without the client noticing.
+// A session can be serialized. Its snapshot contains the connection state, the unparsed input, the
+// pending commands and the unsent output. With the snapshot, the client's socket and the exclusive
+// upstream, if there is one, another process can resume the session without the client noticing.
 
-// Client is a session on its way to another process or node.
+// Client is a detached session that is being transferred to another process or node.
 type Client struct {
-	Files []int  // its socket and, if it has one, its own upstream
-	Form  []byte // everything else
+	Files []int  // descriptors of the client's socket and of its exclusive upstream, if any
+	Form  []byte // the encoded snapshot of the session
 
-	lastServedAt time.Time // when it was last served
+	lastServedAt time.Time
 }
 
-// snapshotVersion is the version of Client.Form. A process that does not know the version refuses the
-// client, so the keys and numbers of form 1 are fixed; see "The handover format" in
-// docs/architecture.md.
+// snapshotVersion is the format version of Client.Form. A process refuses a client whose version it
+// does not know, so the keys and numbers of version 1 must never change. See "The handover format"
+// in docs/architecture.md.
 const snapshotVersion = 1
 
-// sessionSnapshot is the content of Client.Form.
+// sessionSnapshot is the decoded form of Client.Form.
 type sessionSnapshot struct {
 	Version          int           `json:"Form"`
-	Listener         string        `json:"Listener"` // as configured
-	Master           string        `json:"Master"`   // by name
+	Listener         string        `json:"Listener"` // the configured address
+	Master           string        `json:"Master"`   // the master's name
 	ID               uint64        `json:"ID"`
 	Authenticated    bool          `json:"Authed,omitempty"`
 	Access           accessState   `json:"Access,omitempty"`
@@ -44,43 +43,44 @@ type sessionSnapshot struct {
 	UnknownState     bool          `json:"Unknown,omitempty"`
 	Pin              command.Pin   `json:"Pin"`
 	RedirectID       uint64        `json:"Redirect,omitempty"`
-	State            []byte        `json:"State,omitempty"` // empty: a fresh connection
-	In               []byte        `json:"In,omitempty"`    // received and not accepted
-	Out              []byte        `json:"Out,omitempty"`   // not yet taken by the client's socket
+	State            []byte        `json:"State,omitempty"` // empty for a connection in its initial state
+	In               []byte        `json:"In,omitempty"`    // input received but not yet accepted
+	Out              []byte        `json:"Out,omitempty"`   // output not yet written to the client
 	WriteLocation    writeLocation `json:"Wrote,omitempty"`
 
 	WriteTarget       *nodeProcess      `json:"WroteTo,omitempty"`
-	NodeIDs           map[uint64]uint64 `json:"Named,omitempty"`     // see inquiry.node
-	PasswordUnchecked bool              `json:"Unchecked,omitempty"` // it has given no password, and its listener neither had one nor trusted it
+	NodeIDs           map[uint64]uint64 `json:"Named,omitempty"`     // see clientLookup.nodeIDs
+	PasswordUnchecked bool              `json:"Unchecked,omitempty"` // the client sent no password, and its listener had neither a password nor trust
 
-	Log           []byte      `json:"Log,omitempty"`  // the commands that are accepted and not answered
-	SentBytes     int         `json:"Sent,omitempty"` // how many bytes of Log are written
-	Entries       [][4]uint32 `json:"Due,omitempty"`  // size, want, kind and flag of each entry
+	Log           []byte      `json:"Log,omitempty"`  // the pending commands
+	SentBytes     int         `json:"Sent,omitempty"` // number of bytes of Log already sent
+	Entries       [][4]uint32 `json:"Due,omitempty"`  // size, arg, kind and flags of each pendingEntry
 	Tx            txMarker    `json:"Tx,omitempty"`
-	SinceLastSend int64       `json:"Age,omitempty"` // nanoseconds since something was last written for it
+	SinceLastSend int64       `json:"Age,omitempty"` // nanoseconds since the last write to its upstream
 
-	// Release 8f31a87 ignores these, and starts them anew.
+	// Release 8f31a87 ignores these fields and resets their values.
 	Waited             int64       `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
 	Attempts           int         `json:"Tries,omitempty"`
 	PinRemaining       uint8       `json:"Run,omitempty"`
 	PinRemainingReason command.Pin `json:"RunWhy,omitempty"`
 
-	Stats [4]uint64 `json:"Record,omitzero"` // see record
+	Stats [4]uint64 `json:"Record,omitzero"` // see sessionStats
 
 	RelayedBy *relayInfo        `json:"Via,omitempty"`
 	Upstream  *upstreamSnapshot `json:"Own,omitempty"`
 
-	migrated bool // from another node, without a connection to the master
+	migrated bool // the client comes from another node and has no upstream
 }
 
-// nodeProcess is a master, as it was proven.
+// nodeProcess identifies a verified master process.
 type nodeProcess struct {
 	Node  string `json:"Node"`
 	RunID string `json:"RunID"`
 }
 
-// toView returns the present View if that serves this process, or else one that stands for it. Another
-// node may reach the same process by another address. nil stands for the present master.
+// toView returns current if it is serving this process, and otherwise a placeholder View for the
+// process. A matching run id is enough, because another node may reach the same process at a
+// different address. A nil p means the current master.
 func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
 	if p == nil {
 		return current
@@ -95,11 +95,11 @@ func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
 
 type upstreamSnapshot struct {
 	nodeProcess
-	ID           uint64       `json:"ID"` // the id of the connection at the node
+	ID           uint64       `json:"ID"` // the node's id for the connection
 	RoleVerified bool         `json:"Proven"`
 	Tainted      bool         `json:"Soiled"`
 	Unblock      unblockState `json:"LetGo,omitempty"`
-	In           []byte       `json:"In"` // the beginning of a reply
+	In           []byte       `json:"In"` // a partly received reply
 }
 
 // writeLocation is where a client's last write was sent, which matters for a later WAIT.
@@ -108,14 +108,14 @@ type writeLocation uint8
 // The numbers are part of the handover format.
 const (
 	wroteNowhere     writeLocation = 0
-	wroteOnExclusive writeLocation = 1 // on the session's own upstream
-	wroteOnOther     writeLocation = 2 // on another connection
+	wroteOnExclusive writeLocation = 1 // on the session's exclusive upstream
+	wroteOnOther     writeLocation = 2 // on another upstream
 	wroteOnBoth      writeLocation = 3
 )
 
-// cannotHandOver reports whether a session can only end in this process. The TLS state of a connection
-// to a node cannot be handed over, and a relay might still write to the node after its View is
-// superseded.
+// cannotHandOver reports whether a session must stay in this process until it closes. This includes
+// sessions whose exclusive upstream uses TLS: the TLS state cannot be handed over, and a relay
+// might write to the node after its View is superseded.
 func (s *session) cannotHandOver() bool {
 	if s.listener.tunnel || !s.state.Known() || s.closure.handoverRefused || s.in.abort.multi == multiWithCommands {
 		return true
@@ -124,16 +124,16 @@ func (s *session) cannotHandOver() bool {
 	return u != nil && u.shared == nil && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
 }
 
-// maxHandoverBacklog is the largest backlog that moves with its session. A session with more moves after
-// its hold.
+// maxHandoverBacklog is the largest backlog that is handed over with its session. A session with a
+// larger one is handed over after its hold ends.
 const maxHandoverBacklog = 1 << 20
 
-// isQuiescent reports whether a session can move now, because no part of it is in a state that only
-// this process can continue. If it is not read, it soon is.
+// isQuiescent reports whether the session can be detached now, because none of its work in progress
+// depends on this process. A session whose socket is not read soon becomes quiescent.
 func (s *session) isQuiescent() bool {
 	switch {
 	case s.phase == phaseClosed || s.closure.closing || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
-		return false // it ends here
+		return false // it is about to close
 	case s.pending.blocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.phase == phaseRetryWait || s.membership.targetKey != nil || s.out.unconfirmed != nil || s.in.abort.active() || s.pending.hasRetries():
 		return false
 	case s.in.partial == partialStreamed || s.in.partial == partialDiscarded || s.readPos.batch != nil || s.in.backlog.size > maxHandoverBacklog:
@@ -146,12 +146,13 @@ func (s *session) isQuiescent() bool {
 	return s.upstream.isQuiescent() && !s.state.ExecInProgress()
 }
 
-// isQuiescent is the same for a session's own upstream.
+// isQuiescent is like session.isQuiescent, for an exclusive upstream.
 func (u *upstream) isQuiescent() bool {
 	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.nodeClosed && !u.writeShutdown && !u.helloPending && !u.staleMaster
 }
 
-// detachSession removes a session that is whole from this loop. Its descriptors stay open.
+// detachSession removes a quiescent session from the loop and returns its snapshot. Its descriptors
+// stay open.
 func (l *loop) detachSession(s *session) (Client, error) {
 	snap := sessionSnapshot{
 		Version: snapshotVersion, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
@@ -211,11 +212,12 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	return c, nil
 }
 
-// usesProxyLogin reports whether the session's connection has holdfast's login. That may differ between
-// two processes, so no other client gets a connection that has come along.
+// usesProxyLogin reports whether the session's upstream is logged in as holdfast's user. That login
+// may differ between two processes, so such an upstream is not reused for other clients after a
+// handover.
 func (s *session) usesProxyLogin() bool { return s.state.Identity() == nil && !s.isAnonymous() }
 
-// writeLocation returns it for a session that has the upstream up now.
+// writeLocation returns where the last write was sent, relative to the session's current upstream.
 func (st *sendState) writeLocation(current *upstream) writeLocation {
 	switch {
 	case st.writeUpstream == nil:
@@ -241,8 +243,8 @@ func (p *pendingQueue) export() (log []byte, sent int, entries [][4]uint32, tx t
 	return p.log[p.headOff:], p.sentOff - p.headOff, entries, p.tx
 }
 
-// Adopt continues a client where another process has stopped. If it returns an error, the
-// client and the descriptors still belong to that process.
+// Adopt resumes a client that was detached by this or another process. If it returns an error, the
+// client and its descriptors still belong to that process.
 func (p *Proxy) Adopt(c Client) error {
 	resume, err := p.Accept(c)
 	if err != nil {
@@ -251,12 +253,12 @@ func (p *Proxy) Adopt(c Client) error {
 	return resume()
 }
 
-// Accept checks whether a client can continue here, without any effect. The client continues
-// when goOn is called, once. If goOn returns an error, the descriptors still belong to the
-// caller.
+// Accept checks, without side effects, whether a client can be resumed here. To resume it, call
+// resume once. If resume returns an error, the caller still owns the descriptors.
 func (p *Proxy) Accept(c Client) (resume func() error, err error) { return p.acceptSnapshot(c, false) }
 
-// acceptSnapshot is Accept, also for a client that a successor has refused (unwanted).
+// acceptSnapshot implements Accept. handoverRefused marks a client that a new process has refused,
+// so that it is not offered again.
 func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() error, err error) {
 	snap, state, pending, err := decodeSnapshot(c.Form)
 	switch {
@@ -279,7 +281,7 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 	}, nil
 }
 
-// checkListener returns why the client cannot continue on a listener, which may be nil.
+// checkListener returns an error if the client cannot be resumed on lis, which may be nil.
 func (snap *sessionSnapshot) checkListener(lis *listener) error {
 	switch {
 	case lis == nil:
@@ -329,7 +331,8 @@ func (snap *sessionSnapshot) decodePending() (*pendingQueue, error) {
 	return p, nil
 }
 
-// newSession returns the session of the client, for a listener that may be configured otherwise than its last.
+// newSession creates the client's session. lis may be configured differently from the client's
+// previous listener.
 func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *command.State) *session {
 	s := &session{
 		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: state,
@@ -355,14 +358,14 @@ func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *c
 	case !lis.shared:
 		s.pin.reason = command.PinMode
 	case snap.Pin == command.PinMode:
-		s.setPin(command.PinLogin) // until its next reply, if it has no other reason
+		s.setPin(command.PinLogin) // released after its next reply, unless another reason applies
 	default:
 		s.setPin(snap.Pin)
 	}
 	return s
 }
 
-// restoreSession continues a client in this loop.
+// restoreSession resumes a client from its snapshot in this loop.
 func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener, state *command.State, pending *pendingQueue) *session {
 	s := snap.newSession(l, files[0], lis, state)
 	l.numSessions++
@@ -408,8 +411,8 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	return s
 }
 
-// restoreUpstream gives a session its previous connection to the master. If that node is no longer
-// master, the commands in flight are settled as in a failover.
+// restoreUpstream attaches a session to the exclusive upstream that was transferred with it. If
+// that node is no longer the master, the commands in flight are recovered as in a failover.
 func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *pendingQueue) {
 	backend := s.backend
 	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), readPending: true}
@@ -421,12 +424,12 @@ func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pend
 	}
 	backend.counters.add(statUpstreamsOpened, 1)
 	l.proxy.upstreams.Add(1)
-	u.scanner.Scan(u.in) // the reply is incomplete
+	u.scanner.Scan(u.in) // restore the scanner's position in the partial reply
 	l.hold.attachTo(s, u)
 	s.pending, s.lastSend.writeUpstream = pending, u
 	switch v := backend.view; {
 	case !v.Serving():
-		u.setState(upstreamSuspended) // until this process has proven the node
+		u.setState(upstreamSuspended) // until this process has verified the node
 	case v != u.view:
 		u.setState(upstreamSuspended)
 		l.replies.onUpstreamLost(u, "")

@@ -8,21 +8,21 @@ import (
 	"holdfast/sentinel"
 )
 
-// Holding: the input of a session that needs an upstream and has none is not examined; it stays in
-// the socket, or in the session's backlog. While any session waits, a beat looks for those that
+// A session that needs an upstream and has none is held. Its input is not parsed; it stays in the
+// socket or in the session's backlog. While any session is held, every tick scans for sessions that
 // have waited too long.
 
-// holdManager makes sessions wait, and prepares upstreams for them.
+// holdManager holds sessions that have no upstream, and dials upstreams for them.
 type holdManager struct {
 	*loop
-	heldBytes      int           // kept for waiting sessions
-	scanScheduled  bool          // a session needs the next beat
-	sharedDials    []dialRequest // orders for shared upstreams; they come first
-	exclusiveDials []dialRequest // orders for sessions' own upstreams
-	activeDials    int           // goroutines of prepare that run
+	heldBytes      int           // bytes buffered for held sessions
+	scanScheduled  bool          // the next tick must scan the sessions
+	sharedDials    []dialRequest // queued dials that are not for one session; started first
+	exclusiveDials []dialRequest // queued dials for exclusive upstreams
+	activeDials    int           // number of running runDial goroutines
 }
 
-// requestUpstream gets a session an upstream, or makes it wait for one.
+// requestUpstream attaches a session to an upstream, or makes it wait for one.
 func (l *holdManager) requestUpstream(s *session) {
 	if s.phase != phaseIdle || s.closure.closing {
 		return
@@ -35,8 +35,8 @@ func (l *holdManager) requestUpstream(s *session) {
 	l.tryAttach(s)
 }
 
-// startWaiting starts the clock of a client that has something to send. Clients that only
-// listen have no time limit.
+// startWaiting starts the wait timer if the client has something to send. Clients that only receive
+// messages wait without a time limit.
 func (l *holdManager) startWaiting(s *session) {
 	if s.wait.since.IsZero() && (s.pending != nil || !s.in.abort.active() && (s.in.mayHaveMore || len(s.in.buf) > 0)) {
 		s.wait.since = l.now
@@ -51,7 +51,8 @@ func (l *holdManager) startWaiting(s *session) {
 	l.scheduleScan()
 }
 
-// resumeWait continues the wait of a session that has waited so long in another process.
+// resumeWait restarts the wait timer of a session, counting the time that it has already waited in
+// another process.
 func (l *holdManager) resumeWait(s *session, waited time.Duration) {
 	if waited <= 0 {
 		return
@@ -62,8 +63,8 @@ func (l *holdManager) resumeWait(s *session, waited time.Duration) {
 	}
 }
 
-// finishWaiting stops the clock. The wait counts as a hold if the View was not serving, rather than a
-// connection missing.
+// finishWaiting stops the wait timer. The wait is recorded as a hold if it was caused by a View
+// that was not serving, and not merely by a missing connection.
 func (l *holdManager) finishWaiting(s *session) {
 	if s.wait.since.IsZero() {
 		return
@@ -77,7 +78,7 @@ func (l *holdManager) finishWaiting(s *session) {
 	l.cancelWaiting(s)
 }
 
-// cancelWaiting stops the clock without counting.
+// cancelWaiting stops the wait timer without recording the wait.
 func (l *holdManager) cancelWaiting(s *session) {
 	if !s.wait.since.IsZero() {
 		l.heldBytes -= s.wait.heldBytes
@@ -86,20 +87,20 @@ func (l *holdManager) cancelWaiting(s *session) {
 	}
 }
 
-// backOff delays the next attempt of a session that was refused. Others are not delayed,
-// because a refusal may concern only this client.
+// backOff delays the next attempt of a session that the node refused. Other sessions are not
+// delayed, because the refusal may be specific to this client.
 func (l *holdManager) backOff(s *session) {
 	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
 	s.wait.attempts++
 }
 
-// scheduleScan schedules a beat that looks at waiting sessions.
+// scheduleScan schedules a tick that scans the waiting sessions.
 func (l *holdManager) scheduleScan() {
 	l.scanScheduled = true
 	l.scheduleTick(tickInterval)
 }
 
-// tick looks at all waiting sessions, and at what needs a look now and then.
+// tick runs the loop's periodic checks and, if a scan is scheduled, visits all waiting sessions.
 func (l *holdManager) tick() {
 	l.tickScheduled = false
 	if l.draining {
@@ -163,8 +164,8 @@ func (l *holdManager) tick() {
 	}
 }
 
-// dropDisconnected drops the waiting commands of a client that has closed its side. Replies to earlier ones are
-// still delivered, if the client can receive them.
+// dropDisconnected drops the held commands of a client that has closed its side of the connection.
+// Replies to earlier commands are still delivered if the client can receive them.
 func (l *holdManager) dropDisconnected(s *session) {
 	if s.out.writeClosed {
 		l.closeSession(s, closeClientGone)
@@ -173,18 +174,18 @@ func (l *holdManager) dropDisconnected(s *session) {
 	l.discardInputAndClose(s, closeClientGone)
 }
 
-// discardInputAndClose ends a session without executing anything more, after the replies that it already has.
+// discardInputAndClose closes a session after flushing the replies that it already has. None of its
+// remaining commands is executed.
 func (l *holdManager) discardInputAndClose(s *session, reason closeReason) {
 	l.cancelWaiting(s)
-	l.requests.discardInput(s) // a socket that is closed with unread data is reset, and sends no more
+	l.requests.discardInput(s) // closing a socket with unread data resets it and drops unsent output
 	l.closeAfterFlush(s, reason)
 	l.replies.dropPending(s)
 }
 
-// writeClosedExpired reports whether nothing more can be done for a client that no longer receives replies:
-// everything that it sent is written, or writing makes no progress. An upstream of its own is
-// kept a while longer, because Redis may not execute the remaining commands once it cannot
-// reply.
+// writeClosedExpired reports whether a client that can no longer receive replies should be closed:
+// all of its commands have been sent, or sending makes no progress. An exclusive upstream is kept
+// open a little longer, because Redis may skip the remaining commands once it cannot reply.
 func (l *holdManager) writeClosedExpired(s *session) bool {
 	timeout := l.waitTimeout(s)
 	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.unsent()) == 0) {
@@ -195,16 +196,17 @@ func (l *holdManager) writeClosedExpired(s *session) bool {
 	return l.now.Sub(s.lastSend.at) >= timeout
 }
 
-// maxWait returns how long a command may wait for this master.
+// maxWait returns how long a command may be held for this master.
 func (p *Proxy) maxWait(m *master) time.Duration { return p.hold.Wait(m.tracker.DownAfter()) }
 
-// maxWait returns how long a command of this listener's clients may wait for a master.
+// maxWait returns how long a command from this listener's clients may be held.
 func (lis *listener) maxWait() time.Duration {
 	return lis.proxy.listenerHolds[lis.index].Wait(lis.master.tracker.DownAfter())
 }
 
-// waitTimeout returns how long a command of the session may wait: max_wait for a master, but at least
-// sentinel.timeout for a connection to the present one, or for replies that are due before it.
+// waitTimeout returns how long a command of the session may wait. The limit is max_wait while there
+// is no master. It is at least sentinel.timeout while the command waits for a connection to a
+// serving master, or for the replies to earlier commands.
 func (l *holdManager) waitTimeout(s *session) time.Duration {
 	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.currentFullySent()) {
 		return s.listener.maxWait()
@@ -212,8 +214,8 @@ func (l *holdManager) waitTimeout(s *session) time.Duration {
 	return max(s.listener.maxWait(), l.proxy.nodeTimeout)
 }
 
-// attachOrIdle continues to look for an upstream, unless the command that needed it has
-// expired.
+// attachOrIdle retries attaching the session, or makes it idle if the command that needed an
+// upstream has expired.
 func (l *holdManager) attachOrIdle(s *session) {
 	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.ReceivesPushes() {
 		l.tryAttach(s)
@@ -223,8 +225,8 @@ func (l *holdManager) attachOrIdle(s *session) {
 	s.tryUnpin()
 }
 
-// isWaiting reports whether the session waits for an upstream, or for its present one to accept
-// writes again.
+// isWaiting reports whether the session is waiting for an upstream, or for its current upstream to
+// become writable again.
 func (s *session) isWaiting() bool {
 	switch s.phase {
 	case phaseWaiting, phaseDialing, phaseRetryWait:
@@ -235,18 +237,18 @@ func (s *session) isWaiting() bool {
 	return false
 }
 
-// rejectWaiting answers all waiting commands of a session with a. Commands that it sends later wait
-// anew, but see shedding.go.
+// rejectWaiting answers all held commands of a session with reply. Later commands start a new wait,
+// unless they belong to the same pipeline (see request_abort.go).
 func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 	if s.listener.tunnel {
 		l.closeSession(s, closeTunnelLost)
 		return
 	}
 	if s.phase == phaseAttached {
-		// Commands in flight are settled as if the connection were lost. One that is partly
-		// written is certainly not executed.
+		// Recover the commands in flight as if the connection were lost. A partly written command
+		// has certainly not been executed.
 		since := s.wait.since
-		l.cancelWaiting(s) // the wait is counted below
+		l.cancelWaiting(s) // the wait is recorded below
 		if l.replies.leaveUpstream(s); !s.isWaiting() {
 			return
 		}
@@ -277,7 +279,7 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 	l.requests.updatePipelineAbort(s)
 }
 
-// onView applies a new View of a master. first counts the sessions that are attached before all
+// onView applies a new View of a master. priority tracks the sessions that reconnect before all
 // others.
 func (l *holdManager) onView(index int, v *sentinel.View, priority *priorityReconnect) {
 	backend := l.backends[index]
@@ -286,7 +288,7 @@ func (l *holdManager) onView(index int, v *sentinel.View, priority *priorityReco
 		l.priorityReconnectDone(priority, backend.master)
 		return
 	}
-	backend.cancel() // cancels what is being prepared for the previous View
+	backend.cancel() // cancel the dials for the previous View
 	backend.ctx, backend.cancel = context.WithCancel(context.Background())
 	backend.view, backend.nextDialAt, backend.backoff, backend.lastDialError = v, time.Time{}, 0, ""
 	backend.priority = priority
@@ -301,7 +303,7 @@ func (l *holdManager) onView(index int, v *sentinel.View, priority *priorityReco
 	l.applyViewToSessions(backend, old, v, false)
 }
 
-// recordMaster records a change of the master that serves.
+// recordMaster records a change of the serving master.
 func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
 	if !v.Serving() || v.Master == backend.lastMaster {
 		return
@@ -313,12 +315,13 @@ func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
 	backend.lastMaster = v.Master
 }
 
-// masterChangedWithin reports whether another master has begun to serve in the last while.
+// masterChangedWithin reports whether the serving master changed less than window ago.
 func (backend *backend) masterChangedWithin(window time.Duration, now time.Time) bool {
 	return !backend.masterChangedAt.IsZero() && now.Sub(backend.masterChangedAt) < window
 }
 
-// applyViewToSessions applies the new View to the sessions of the vanguard (first), or to all others.
+// applyViewToSessions applies a new View to the sessions with reconnect priority if prioritized is
+// true, and to all other sessions otherwise.
 func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
 	for s := range l.sessionsOf(backend) {
 		if s.hasReconnectPriority() != prioritized {
@@ -326,16 +329,16 @@ func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.Vie
 		}
 		switch {
 		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.closure.protocolErr == nil:
-			l.dropDisconnected(s) // it left while its commands waited behind unanswered ones
+			l.dropDisconnected(s) // it disconnected while its commands were held behind unanswered ones
 		case s.upstream != nil && s.upstream.view != v:
 			l.handleStaleUpstream(s, s.upstream, v)
 		case s.sharedState() != nil:
 			l.finishWaiting(s)
 			l.scheduleRead(s) // the upstream is open again
 		case s.phase == phaseWaiting || s.phase == phaseDialing:
-			s.setPhase(phaseWaiting) // its order was for the previous View
+			s.setPhase(phaseWaiting) // its dial was for the previous View
 			if v.Master != old.Master {
-				s.wait.notBefore = time.Time{} // another node had refused it
+				s.wait.notBefore = time.Time{} // the backoff applied to the previous master
 			}
 			l.tryAttach(s)
 		case s.phase == phaseIdle && prioritized:
@@ -344,7 +347,7 @@ func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.Vie
 	}
 }
 
-// handleStaleUpstream handles an upstream whose View is no longer the current one.
+// handleStaleUpstream handles an upstream whose View has been superseded.
 func (l *holdManager) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 	switch {
 	case u.state == upstreamClosedByNode:
@@ -371,26 +374,26 @@ func (l *holdManager) handleStaleUpstream(s *session, u *upstream, v *sentinel.V
 	}
 }
 
-// hasInterruptedReply reports whether a client has a part of a reply whose node is not served. Only that node
-// can complete it, and perhaps never does.
+// hasInterruptedReply reports whether the client has received part of a reply from an upstream that
+// is now suspended. Only that node can complete the reply, and it may never do so.
 func (s *session) hasInterruptedReply() bool {
 	return s.midReply() && s.upstream.state == upstreamSuspended
 }
 
-// startWaitingIfSuspended starts the clock of a client that keeps its upstream although the View is over: if the same
-// process serves again, the connection continues.
+// startWaitingIfSuspended starts the wait timer of a session that keeps its upstream after the View
+// was superseded. The upstream is kept because it resumes if the same process serves again.
 func (l *holdManager) startWaitingIfSuspended(s *session) {
 	switch u := s.upstream; {
 	case u == nil || u.usable() || s.listener.tunnel:
 	case u.shared == nil && u.state == upstreamSuspended && !s.pending.currentFullySent():
 		l.startWaiting(s)
 	case s.hasUnsentInput() && !s.backend.view.Serving() && !s.midReply():
-		l.startWaiting(s) // behind replies that a frozen master may never send
+		l.startWaiting(s) // its input is held behind replies that a frozen master may never send
 	}
 }
 
-// resumeIfSameProcess continues under a new View that proves the same process, and reports whether it
-// does.
+// resumeIfSameProcess reopens the upstream under a new View if that View serves the same process,
+// and reports whether it did.
 func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
 		return false
@@ -400,18 +403,19 @@ func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 	return true
 }
 
-// sameProcess reports whether two Views provably name the same process.
+// sameProcess reports whether two Views are known to have the same master process.
 func sameProcess(a, b *sentinel.View) bool {
 	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
 }
 
-// otherProcess reports whether two Views provably name different processes.
+// otherProcess reports whether two Views are known to have different master processes. If a run id
+// is missing, both it and sameProcess can be false.
 func otherProcess(a, b *sentinel.View) bool {
 	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
 }
 
-// applyViewToShared applies a new View to shared upstreams, before their sessions learn of it.
-// Spares are closed.
+// applyViewToShared applies a new View to the shared upstreams and closes the spares. It runs
+// before the View is applied to the sessions.
 func (l *holdManager) applyViewToShared(backend *backend, v *sentinel.View) {
 	for _, pool := range backend.sharedPools {
 		for _, u := range pool.upstreams {

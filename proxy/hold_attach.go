@@ -6,11 +6,11 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A session that needs an upstream joins a shared one, takes a spare, or waits for a new one,
-// which is ordered here and made ready in prepare.go.
+// A session that needs an upstream joins a shared one, takes a spare, or waits for a new one. This
+// file requests new upstreams; dial.go opens them.
 
-// tryAttach attaches a waiting session, or orders an upstream for it, if the View serves, the gate is
-// open and the session is not about to move.
+// tryAttach attaches a waiting session, or dials an upstream for it. It does nothing if the View is
+// not serving or the session is quiescing, and does not dial during a backoff.
 func (l *holdManager) tryAttach(s *session) {
 	backend := s.backend
 	if s.phase != phaseWaiting || s.isQuiescing(l.now) || !l.mayAttach(s) || s.usesSharedPool() && (l.joinSharedPool(s) || !l.pinOrDialShared(s)) {
@@ -32,7 +32,7 @@ func (l *holdManager) tryAttach(s *session) {
 	}
 	req.stateVersion = s.state.Version()
 	if !backend.priority.isOver(l.now) {
-		req.priority = backend.priority // only sessions of the vanguard get here
+		req.priority = backend.priority // only sessions with reconnect priority get here
 		req.priority.add()
 	}
 	s.wait.dialSeq++
@@ -41,8 +41,8 @@ func (l *holdManager) tryAttach(s *session) {
 	l.enqueueDial(req)
 }
 
-// mayAttach reports whether a client may be attached now: the View serves, the client's own
-// delay is over, and the vanguard is attached.
+// mayAttach reports whether a session may be attached now: the View is serving, the session's
+// backoff has expired, no priority reconnect is ahead of it, and it needs no auth probe.
 func (l *holdManager) mayAttach(s *session) bool {
 	backend := s.backend
 	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || l.now.Before(s.wait.notBefore) {
@@ -51,7 +51,7 @@ func (l *holdManager) mayAttach(s *session) bool {
 	return (backend.priority.isOver(l.now) || s.hasReconnectPriority()) && l.ensureAuthProbed(s)
 }
 
-// joinSharedPool attaches a session to a shared upstream, if one has room.
+// joinSharedPool attaches a session to a shared upstream that has room, and reports whether it did.
 func (l *holdManager) joinSharedPool(s *session) bool {
 	pool := s.backend.sharedPools[sharedPoolKey(s)]
 	if pool == nil || s.backend.view != s.backend.master.tracker.View() {
@@ -61,7 +61,7 @@ func (l *holdManager) joinSharedPool(s *session) bool {
 	if u == nil || !l.attachTo(s, u) {
 		return false
 	}
-	l.placement.setLabel(s, sharedLabel) // after the commands that it brings
+	l.placement.setLabel(s, sharedLabel) // queued after the session's pending commands
 	l.upstreams.flush(s)
 	if s.in.mayHaveMore || len(s.in.buf) > 0 {
 		l.scheduleRead(s)
@@ -69,8 +69,8 @@ func (l *holdManager) joinSharedPool(s *session) bool {
 	return true
 }
 
-// pinOrDialShared reports whether a session that would share an upstream needs its own, because it
-// must log in first. If not, a shared upstream is ordered.
+// pinOrDialShared pins a session that must log in before it can use a shared upstream, and returns
+// true. Otherwise it dials a shared upstream and returns false.
 func (l *holdManager) pinOrDialShared(s *session) bool {
 	if s.auth.access == accessNeedsLogin && s.isAnonymous() {
 		s.setPin(command.PinLogin)
@@ -82,7 +82,8 @@ func (l *holdManager) pinOrDialShared(s *session) bool {
 	return false
 }
 
-// dialShared orders a shared upstream for a waiting session.
+// dialShared queues a session on its shared pool, and adds an upstream to the pool if there is room
+// for one.
 func (l *holdManager) dialShared(s *session) {
 	backend := s.backend
 	pool := backend.sharedPoolFor(sharedPoolKey(s))
@@ -108,13 +109,13 @@ func (l *holdManager) dialShared(s *session) {
 	l.enqueueDial(req)
 }
 
-// attachTo attaches a session to an upstream; every way to one ends here. If the state of the
-// session's connection is more than a key and names, the upstream must have been told all of
-// it. Otherwise attachTo does nothing and returns false.
+// attachTo attaches a session to an upstream. Every attachment goes through this function. If the
+// session has state beyond its pool key and client names, all of that state must have been replayed
+// on the upstream. Otherwise attachTo does nothing and returns false.
 func (l *holdManager) attachTo(s *session, u *upstream) bool {
 	switch {
 	case s.hasPlainState():
-		u.stateVersion = s.state.Version() // no state to be told
+		u.stateVersion = s.state.Version() // no state to replay
 	case u.shared != nil || u.stateVersion != s.state.Version():
 		return false
 	}
@@ -138,7 +139,7 @@ func (l *holdManager) attachTo(s *session, u *upstream) bool {
 	return true
 }
 
-// onSharedDialed takes over a prepared shared upstream, or one that answers for the door.
+// onSharedDialed handles the result of a dial for a shared pool or for the auth probe.
 func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
 	backend, pool, isAuthProbe := req.backend, req.pool, req.pool == &req.backend.authProbe.sharedPool
 	pool.dialing = false
@@ -168,7 +169,7 @@ func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
 	}
 }
 
-// addToSharedPool makes a connection available to all sessions of a key.
+// addToSharedPool makes an upstream available to all sessions of the pool.
 func (l *holdManager) addToSharedPool(pool *sharedPool, u *upstream) {
 	u.session, u.shared = nil, &sharedState{pool: pool}
 	pool.upstreams = append(pool.upstreams, u)
@@ -177,11 +178,11 @@ func (l *holdManager) addToSharedPool(pool *sharedPool, u *upstream) {
 		u.backend.usersWithoutTable[pool.key.user] = true
 	}
 	l.retryWaiters(pool)
-	l.upstreams.scheduleFlush(u) // to retire it if the waiting sessions have gone
+	l.upstreams.scheduleFlush(u) // retires it if the waiting sessions are gone
 }
 
-// retryWaiters lets the waiting sessions try again, in order. In the lane of scripts it stops
-// at the first that finds no upstream.
+// retryWaiters retries attaching the pool's waiting sessions, in order. In the script lane it stops
+// at the first session that gets no upstream.
 func (l *holdManager) retryWaiters(pool *sharedPool) {
 	waiters := pool.waiters
 	pool.waiters = nil
@@ -197,8 +198,8 @@ func (l *holdManager) retryWaiters(pool *sharedPool) {
 	}
 }
 
-// requireLoginOfWaiters handles sessions without a login that wait for an upstream, after the node has begun
-// to require one: they must log in first.
+// requireLoginOfWaiters handles anonymous sessions that are waiting for an upstream when the node
+// starts to require a login. They must log in first.
 func (l *holdManager) requireLoginOfWaiters(pool *sharedPool) {
 	waiters := pool.waiters
 	pool.waiters = nil
@@ -211,7 +212,8 @@ func (l *holdManager) requireLoginOfWaiters(pool *sharedPool) {
 	}
 }
 
-// onExclusiveDialed takes over a prepared connection for a session, if that still waits for it.
+// onExclusiveDialed handles the result of a dial for one session. The connection is closed if the
+// session no longer needs it.
 func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 	s := req.session
 	if !req.stillWanted() {
@@ -228,7 +230,7 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 		closeFD(res.fd)
 		l.tryAttach(s)
 	case req.backend.master.hasReservedSlot(l.now):
-		closeFD(res.fd) // a shared upstream gets the free place
+		closeFD(res.fd) // leave the slot to a shared upstream
 	case res.loginRequired && s.auth.access == accessOpen && l.placement.onLoginRevoked(s):
 		closeFD(res.fd)
 	default:
@@ -236,14 +238,14 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 	}
 }
 
-// attachExclusive attaches a session to the connection that was prepared for it.
+// attachExclusive attaches a session to the upstream that was dialed for it.
 func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
 	s := req.session
 	u := &upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
 	if !l.registerUpstream(req, u) {
 		return
 	}
-	if !l.attachTo(s, u) { // its state has changed since
+	if !l.attachTo(s, u) { // the session's state changed during the dial
 		l.upstreams.closeUpstream(u)
 		l.tryAttach(s)
 		return
@@ -268,7 +270,7 @@ func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
 	}
 }
 
-// registerUpstream takes over a prepared connection, and reports whether that worked.
+// registerUpstream adds a newly dialed upstream to the loop, and reports whether it succeeded.
 func (l *holdManager) registerUpstream(req dialRequest, u *upstream) bool {
 	if _, err := l.registerFD(u.fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(u.fd)
@@ -282,10 +284,10 @@ func (l *holdManager) registerUpstream(req dialRequest, u *upstream) bool {
 	return true
 }
 
-// tcpUserTimeout is how long a node may leave sent data unacknowledged.
+// tcpUserTimeout is how long data sent to a node may remain unacknowledged by TCP.
 const tcpUserTimeout = time.Minute
 
-// initUpstream counts a new connection to a node.
+// initUpstream configures and counts a new upstream.
 func (l *loop) initUpstream(u *upstream) {
 	setTCPUserTimeout(u.fd)
 	if u.tls != nil {

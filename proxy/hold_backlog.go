@@ -6,19 +6,20 @@ import (
 	"syscall"
 )
 
-// A client's close reaches holdfast only behind everything that the client has sent. So a client
-// that waits for a master is read on, into a backlog: otherwise a full socket would hide that it has
-// left, and its commands would run when the master is back. hold.max_bytes bounds all backlogs.
+// A client's FIN arrives only after all the data that it has sent. holdfast therefore keeps reading
+// a held client's input into a backlog. Otherwise a full socket buffer would hide the disconnect,
+// and the client's commands would run when the master is back. hold.max_bytes limits the total size
+// of all backlogs.
 
-// backlog is input that was read during a hold and not examined yet. It comes before what is still
-// in the socket.
+// backlog is input that was read during a hold and not parsed yet. It precedes the data still in
+// the socket.
 type backlog struct {
-	chunks        [][]byte // not one buffer, which would be copied for each batch of commands
+	chunks        [][]byte // a single buffer would have to be copied for each batch of commands
 	size          int
-	socketDrained bool // the socket has been empty since its last event
+	socketDrained bool // the socket was read until empty, and has had no event since
 }
 
-// backlogChunkSize is the size up to which small reads are joined.
+// backlogChunkSize is the size up to which small reads are merged into one chunk.
 const backlogChunkSize = 16 << 10
 
 func (b *backlog) write(p []byte) {
@@ -44,17 +45,17 @@ func (b *backlog) read(p []byte) (n int) {
 	return n
 }
 
-// unparsedChunks returns everything that was read from the client and not accepted, in parts.
+// unparsedChunks returns all input that was read from the client but not yet accepted.
 func (in *clientInput) unparsedChunks() [][]byte {
 	return append([][]byte{in.buf}, in.backlog.chunks...)
 }
 
-// hasUnsentInput reports whether holdfast has input of the client that no node has received.
+// hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
 	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.unsent()) > 0
 }
 
-// readClient is readFrom for a client: its backlog first, then its socket.
+// readClient is like readFrom, but reads the client's backlog before its socket.
 func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if s.in.backlog.size > 0 {
 		n = s.in.backlog.read(buf)
@@ -66,7 +67,8 @@ func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errn
 	return n, full, errno
 }
 
-// wantsBacklog reports whether a client that cannot be served now should be read into its backlog.
+// wantsBacklog reports whether the client cannot be served now and its input should be read into
+// its backlog.
 func (l *holdManager) wantsBacklog(s *session) bool {
 	if s.phase == phaseClosed || s.phase != phaseRetryWait && s.backend.view.Serving() {
 		return false
@@ -74,8 +76,9 @@ func (l *holdManager) wantsBacklog(s *session) bool {
 	return s.in.mayHaveMore && !s.in.backlog.socketDrained && !s.closure.closing && !s.in.abort.active() && s.readPos.batch == nil && !s.isQuiescing(l.now)
 }
 
-// fillBacklog reads one buffer of such a client. Above hold.max_bytes, the next beat makes room.
-// It overwrites loop.buf, so it must not be called while replies are handled.
+// fillBacklog reads one buffer into the backlog, if wantsBacklog is true. Above hold.max_bytes it
+// reads nothing, and the next tick frees space. It overwrites loop.buf, so it must not be called
+// while replies are being handled.
 func (l *holdManager) fillBacklog(s *session) {
 	if !l.wantsBacklog(s) {
 		return
@@ -84,7 +87,7 @@ func (l *holdManager) fillBacklog(s *session) {
 	if l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
-	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // the client's end is an event of its own
+	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // a disconnect is reported by a separate event
 	if s.in.backlog.socketDrained = n > 0 && !full || errno == syscall.EAGAIN; full {
 		l.scheduleRead(s)
 	}
@@ -96,14 +99,15 @@ func (l *holdManager) fillBacklog(s *session) {
 	}
 }
 
-// dropBacklog frees the backlog of a session that ends here.
+// dropBacklog frees the backlog of a session whose input is no longer needed.
 func (l *holdManager) dropBacklog(s *session) {
 	l.heldBytes -= s.in.backlog.size
 	s.in.backlog = backlog{}
 }
 
-// enforceHoldLimit refuses the commands of the sessions that hold most, until the total is within
-// hold.max_bytes. A refused backlog is freed over the next rounds, while its commands are answered.
+// enforceHoldLimit refuses the commands of the sessions with the most held bytes, until the total
+// is within hold.max_bytes. A refused backlog is freed over the next rounds, as its commands are
+// answered.
 func (l *holdManager) enforceHoldLimit() {
 	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.size }
 	var candidates []*session
@@ -126,7 +130,7 @@ func (l *holdManager) enforceHoldLimit() {
 		case !s.wait.since.IsZero():
 			l.rejectWaiting(s, replyHoldFull)
 		case !s.backend.view.Serving():
-			l.closeSession(s, closeSlowClient) // it does not read the replies that would let its backlog go
+			l.closeSession(s, closeSlowClient) // its backlog cannot shrink, because it does not read its replies
 		}
 	}
 }

@@ -7,17 +7,18 @@ import (
 	"holdfast/resp"
 )
 
-// Some libraries retry after a timeout on the same connection. holdfast cannot tell such a retry from
-// a pipeline, so it executes every copy, and warns.
+// Some libraries retry on the same connection after a timeout. holdfast cannot distinguish such a
+// retry from a pipeline, so it executes every copy and logs a warning.
 
 const (
-	// duplicateScanCommands is how many commands of a client are compared.
+	// duplicateScanCommands is the maximum number of commands compared per client.
 	duplicateScanCommands = 1024
-	// duplicateScanBytes is how much of a command is compared, besides its size.
+	// duplicateScanBytes is how many leading bytes of each command are compared, in addition to its
+	// size.
 	duplicateScanBytes = 4 << 10
 )
 
-// warnOfDuplicateWrites logs if a client that is released from a hold has sent the same write twice.
+// warnOfDuplicateWrites logs a warning if a client sent the same write twice while it was held.
 func (l *holdManager) warnOfDuplicateWrites(s *session) {
 	if !s.listener.tunnel && s.hasDuplicateWrite() {
 		l.rateLimited(logKeyDuplicateWrite, l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
@@ -25,7 +26,7 @@ func (l *holdManager) warnOfDuplicateWrites(s *session) {
 	}
 }
 
-// hasDuplicateWrite reports whether two of the client's waiting commands are the same write.
+// hasDuplicateWrite reports whether two of the client's held commands are the same write.
 func (s *session) hasDuplicateWrite() bool {
 	parts := s.in.unparsedChunks()
 	if s.pending != nil {

@@ -7,24 +7,24 @@ import (
 	"holdfast/proxy/command"
 )
 
-// priorityReconnect counts, for one View and all loops, the clients that are attached before all others:
-// those with subscriptions, and those whose blocking command is sent again. Otherwise they
-// would miss what other clients publish or write first.
+// priorityReconnect tracks the sessions that reconnect before all others under a new View:
+// subscribers, and clients whose blocking command is resent. Without this head start they would
+// miss what other clients publish or write first. All loops share one priorityReconnect per View.
 type priorityReconnect struct {
 	startedAt time.Time
-	total     atomic.Int32 // how many there were
-	remaining atomic.Int32 // sessions not attached yet, plus loops that have not sent theirs yet
+	total     atomic.Int32 // number of sessions added
+	remaining atomic.Int32 // sessions not yet attached, plus loops that have not added theirs yet
 }
 
-// How long the other clients wait for them at most, so that a slow node does not delay
-// everybody.
+// These constants limit how long other clients wait for a priority reconnect, so that a slow node
+// does not delay all of them.
 const (
 	priorityWaitBase       = 250 * time.Millisecond
 	priorityWaitPerSession = 4 * time.Millisecond
 	maxPriorityWait        = time.Second
 )
 
-// isOver reports whether the other clients may follow.
+// isOver reports whether the other clients may be attached.
 func (pr *priorityReconnect) isOver(now time.Time) bool {
 	return pr.remaining.Load() == 0 || now.Sub(pr.startedAt) >= min(priorityWaitBase+time.Duration(pr.total.Load())*priorityWaitPerSession, maxPriorityWait)
 }
@@ -35,7 +35,7 @@ func (pr *priorityReconnect) add() {
 	pr.remaining.Add(1)
 }
 
-// hasReconnectPriority reports whether the session belongs to the vanguard.
+// hasReconnectPriority reports whether the session takes part in a priority reconnect.
 func (s *session) hasReconnectPriority() bool {
 	if s.state.ReceivesPushes() {
 		return true
@@ -47,8 +47,8 @@ func (s *session) hasReconnectPriority() bool {
 	return s.backend.master.commandTable.Load().Reissue(p.log[p.headOff:p.headOff+int(p.entries[p.head].size)], 0) != nil
 }
 
-// priorityReconnectDone records that one session of the vanguard is attached or refused, or that a loop has
-// sent all of its own. The last one lets the other clients follow, in all loops.
+// priorityReconnectDone records that one prioritized session was attached or refused, or that one
+// loop has added all of its sessions. The last call resumes the other clients in all loops.
 func (l *holdManager) priorityReconnectDone(pr *priorityReconnect, m *master) {
 	if pr.remaining.Add(-1) != 0 {
 		return
@@ -62,7 +62,7 @@ func (l *holdManager) priorityReconnectDone(pr *priorityReconnect, m *master) {
 	}
 }
 
-// tryAttachAll continues all sessions that wait for an upstream.
+// tryAttachAll calls tryAttach for all of the backend's waiting sessions.
 func (l *holdManager) tryAttachAll(backend *backend) {
 	for s := range l.sessionsOf(backend) {
 		if s.phase == phaseWaiting {

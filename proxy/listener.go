@@ -16,7 +16,7 @@ import (
 	"holdfast/loglimit"
 )
 
-// listener is one address that applications connect to.
+// listener accepts clients on one address.
 type listener struct {
 	proxy           *Proxy
 	index           int
@@ -25,31 +25,31 @@ type listener struct {
 	master          *master
 	tunnel          bool
 	shared          bool
-	guardsWrites    bool         // it refuses writes when replicas do not follow, see guards
-	readsReplicas   bool         // it reads from replicas
-	virtual         bool         // its address is a virtual one, which may not be on this machine yet
-	tls             *tlsAcceptor // nil: no TLS
+	guardsWrites    bool         // refuses writes when replicas are missing or lagging
+	readsReplicas   bool         // sends read-only commands to replicas
+	virtual         bool         // the address is a virtual address, which may not be on this machine yet
+	tls             *tlsAcceptor // nil without TLS
 	clients         atomic.Int64
-	registerAddress func(address string) // tells the dialers that this address is holdfast's own, not a node's
+	registerAddress func(address string) // tells the dialers that the address belongs to holdfast and not to a node
 
-	unassigned      atomic.Int64 // clients that are accepted, and that no loop has yet
-	fdShortageSince time.Time    // since when new clients find no descriptor; belongs to serve
+	unassigned      atomic.Int64 // clients accepted but not yet owned by a loop
+	fdShortageSince time.Time    // since when no descriptor has been available for new clients; used only by serve
 
-	inherited *os.File // the socket of a predecessor, until listen takes it; nil: bind the address
+	inherited *os.File // socket from the old process or from Bind, until listen takes it; if nil, listen binds the address
 
-	socket    atomic.Pointer[net.TCPListener] // the listening socket, while it accepts
-	boundAddr atomic.Pointer[string]          // its address, while it accepts
-	listenErr atomic.Pointer[string]          // why it does not accept
-	logLimit  loglimit.Limit                  // limits the log messages of serve
+	socket    atomic.Pointer[net.TCPListener] // the listening socket; nil while not accepting
+	boundAddr atomic.Pointer[string]          // its address; nil while not accepting
+	listenErr atomic.Pointer[string]          // why the listener is not accepting
+	logLimit  loglimit.Limit                  // rate-limits the log messages of serve
 }
 
 func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *listener {
 	return &listener{proxy: p, cfg: cfg, redisLogin: redis, master: m, tunnel: cfg.Mode == config.Tunnel, shared: cfg.Mode == config.Shared, guardsWrites: guardsWrites(cfg), readsReplicas: readsReplicas(cfg)}
 }
 
-// readsReplicas reports whether commands that only read go to any of the replicas. A listener of
-// replicas cannot ask a master how far its clients have seen the data, so there they must accept
-// data of any age.
+// readsReplicas reports whether the listener spreads read-only commands over the replicas. A
+// listener with role replica has no master to query for the offset that its clients have seen, so
+// it does this only with eventual consistency.
 func readsReplicas(cfg config.Listener) bool {
 	if cfg.Role == config.RoleReplica {
 		return cfg.Mode == config.Shared && cfg.Consistency == config.Eventual
@@ -57,7 +57,7 @@ func readsReplicas(cfg config.Listener) bool {
 	return cfg.Reads == config.FromReplicas
 }
 
-// isVirtual reports whether a virtual router manages the address.
+// isVirtual reports whether one of the VRRP instances manages the address.
 func isVirtual(address string, instances []config.VIP) bool {
 	addrPort, err := netip.ParseAddrPort(address)
 	return err == nil && slices.ContainsFunc(instances, func(v config.VIP) bool {
@@ -65,9 +65,9 @@ func isVirtual(address string, instances []config.VIP) bool {
 	})
 }
 
-// upstreamLogin returns the user that upstreams of this listener log in as before their client does:
-// holdfast's own, if the listener trusts its clients or checks a password itself; otherwise
-// none.
+// upstreamLogin returns the login that this listener's upstreams use until their client logs in. It
+// is holdfast's login if the listener trusts its clients or has its own password, and empty
+// otherwise.
 func (lis *listener) upstreamLogin() config.Login {
 	if lis.cfg.Trust || lis.cfg.Password != "" {
 		return config.CurrentLogin(lis.redisLogin)
@@ -75,13 +75,13 @@ func (lis *listener) upstreamLogin() config.Login {
 	return config.Login{}
 }
 
-// maxBindRetryInterval is the longest pause between two attempts to bind an address. The first pauses are
-// shorter, because a predecessor may be about to release the port.
+// maxBindRetryInterval is the longest delay between attempts to bind an address. The first delays
+// are shorter, because the old process may be about to release the port.
 const maxBindRetryInterval = 100 * time.Millisecond
 
-// serve accepts clients until ctx ends. If the address cannot be bound, serve tries again:
-// another process may be about to release it. TLS handshakes that have begun continue until
-// lasting ends.
+// serve accepts clients until ctx is done. If the address cannot be bound it keeps retrying,
+// because another process may be about to release it. TLS handshakes in progress continue until
+// handshakeCtx is done.
 func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 	defer lis.tls.wait()
 	defer lis.proxy.acceptors.Done()
@@ -109,7 +109,7 @@ func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 	}
 }
 
-// listen uses the socket of a predecessor, or binds the address.
+// listen uses the inherited socket, or binds the address.
 func (lis *listener) listen(ctx context.Context) (*net.TCPListener, error) {
 	var lc net.ListenConfig
 	if lis.virtual {
@@ -120,10 +120,10 @@ func (lis *listener) listen(ctx context.Context) (*net.TCPListener, error) {
 	return handover.Listen(ctx, f, &lc, lis.cfg.Address)
 }
 
-// accept hands clients to the loops until ctx ends or the socket fails.
+// accept passes new clients to the loops until ctx is done or the socket fails.
 func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListener) error {
-	// A net.Listener would create a net.Conn, with an entry in the runtime's poller, where a
-	// loop needs only a descriptor.
+	// Accept on the raw descriptor. A net.Listener would create a net.Conn and register it with the
+	// runtime's poller, but a loop needs only the descriptor.
 	f, err := ln.File()
 	if err != nil {
 		return err
@@ -168,8 +168,8 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 	}
 }
 
-// admit hands a client to a loop, or rejects it in Redis' words (not if TLS is expected: the
-// client could not read them yet).
+// admit passes a new client to a loop, or rejects it with Redis' maxclients error. A TLS client is
+// rejected without the error, which it could not read before the handshake.
 func (lis *listener) admit(ctx context.Context, fd int) {
 	p := lis.proxy
 	p.accepted.Add(1)
@@ -191,8 +191,9 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 	lis.tls.startHandshake(ctx, lis, fd)
 }
 
-// exceededLimit returns the limit that leaves no room for a new client, or "". The client is already
-// counted. At a limit, a client whose TLS handshake is not finished gives way.
+// exceededLimit returns the name of the limit that a new client exceeds, or "". The count already
+// includes that client. At a limit, it first tries to evict a client whose TLS handshake is
+// incomplete.
 func (lis *listener) exceededLimit(clients int64) (limit string) {
 	p, b := lis.proxy, lis.proxy.fds.budget()
 	switch {
@@ -205,15 +206,16 @@ func (lis *listener) exceededLimit(clients int64) (limit string) {
 	default:
 		return "LimitNOFILE"
 	}
-	// Clients that have given way keep their descriptors until their goroutines run.
+	// Evicted clients keep their descriptors open until their goroutines run.
 	if p.fds.numOpen() <= b.shortLived && p.tlsLimits.inProgress.evictOne() {
 		return ""
 	}
 	return limit
 }
 
-// waitForFD reports whether the descriptors of a new client fit. If spare connections or logins
-// have taken them, it waits a moment; if the shortage lasts, later clients do not wait.
+// waitForFD reports whether there are enough descriptors for a new client. If spares or logins are
+// using them, it waits briefly. If the shortage persists, it fails without waiting for later
+// clients.
 func (lis *listener) waitForFD(b fdBudget) bool {
 	for lis.proxy.fds.numCommitted() > b.longLived {
 		now := time.Now()
@@ -232,12 +234,12 @@ func (lis *listener) waitForFD(b fdBudget) bool {
 // acceptedConn is a client that no loop owns yet.
 type acceptedConn struct {
 	fd        int
-	id        uint64   // set by hand
-	tls       *tlsConn // nil: no TLS
-	earlyData []byte   // already received
+	id        uint64   // set by assignToLoop
+	tls       *tlsConn // nil without TLS
+	earlyData []byte   // input already read during the TLS handshake
 }
 
-// assignToLoop gives a client an id and its loop.
+// assignToLoop gives a client an id and passes it to its loop.
 func (lis *listener) assignToLoop(conn acceptedConn) {
 	setClientSocketOptions(conn.fd)
 	p := lis.proxy
@@ -248,13 +250,13 @@ func (lis *listener) assignToLoop(conn acceptedConn) {
 	}
 }
 
-// reject closes the connection of a client that no loop has got.
+// reject closes the connection of a client that no loop owns.
 func (lis *listener) reject(fd int) {
 	lis.releaseClientSlot()
 	closeFD(fd)
 }
 
-// releaseClientSlot removes a client that no loop has got from the counts.
+// releaseClientSlot removes a client that no loop owns from the client counts.
 func (lis *listener) releaseClientSlot() {
 	lis.proxy.clients.Add(-1)
 	lis.unassigned.Add(-1)

@@ -15,67 +15,69 @@ import (
 )
 
 const (
-	readBufferSize  = 256 << 10 // one per loop; fits a second-level cache
-	writeBufferSize = 128 << 10 // one per loop, for what goes to a shared upstream
-	// maxBufferedCommand is the largest command that is kept to be sent whole. A larger one is
-	// forwarded while it arrives.
+	readBufferSize  = 256 << 10 // one buffer per loop; fits in an L2 cache
+	writeBufferSize = 128 << 10 // one buffer per loop, for writes to shared upstreams
+	// maxBufferedCommand is the size of the largest command that is buffered until it is complete.
+	// Larger commands are streamed.
 	maxBufferedCommand = 64 << 10
-	// maxBufferedReply is the largest part of a reply that is held back until the rest arrives, so
-	// that a lost upstream leaves no half reply with the client.
+	// maxBufferedReply is how much of an incomplete reply is buffered until the rest arrives, so
+	// that losing the upstream does not leave the client with a partial reply.
 	maxBufferedReply = 64 << 10
-	// tickInterval is how often a loop checks what waits. It checks only while something does.
+	// tickInterval is how often a loop checks timeouts. The timer runs only while something is
+	// waiting.
 	tickInterval = 20 * time.Millisecond
 )
 
-// loop owns its sessions and upstreams: only run's goroutine touches what is reachable from
-// here. Other goroutines post functions for it to run.
+// loop is an event loop. It owns its sessions and upstreams: only the goroutine that calls run may
+// access them. Other goroutines use post to run a function in the loop.
 //
-// The work is divided among the types below. Each has its own state that no other type touches.
+// The work is divided among the components in the first group of fields. Each has state that the
+// others do not modify.
 type loop struct {
-	requests  requestHandler // commands from clients
-	local     localHandler   // commands that holdfast answers or rewrites
-	placement placement      // which sessions share an upstream, which have their own, and why
-	hold      holdManager    // sessions that wait, and the preparation of upstreams
-	upstreams upstreamIO     // bytes to and from nodes
-	replicas  replicaRouter  // commands that replicas answer
-	replies   replyHandler   // what replies mean, and their way to the clients
+	requests  requestHandler // parses and accepts client commands
+	local     localHandler   // answers or rewrites commands locally
+	placement placement      // chooses a shared or an exclusive upstream for each session
+	hold      holdManager    // holds sessions and dials upstreams
+	upstreams upstreamIO     // reads from and writes to nodes
+	replicas  replicaRouter  // sends read-only commands to replicas
+	replies   replyHandler   // processes replies and writes them to clients
 
 	proxy    *Proxy
 	log      zerolog.Logger
 	poller   *poller
 	wakeFD   int      // an eventfd that wakes the loop
-	slots    []fdSlot // by file descriptor
+	slots    []fdSlot // indexed by file descriptor
 	buf      []byte
-	now      time.Time  // when this round began
+	now      time.Time  // when the current round began
 	backends []*backend // by master index
 
-	ready   []*session // sessions to be read in the next round without an event
+	ready   []*session // sessions to read in the next round, even without an event
 	buffers bufferPool
 
 	tlsBuf        []byte // buffer for TLS records; nil until needed
-	retainedBytes int    // bytes of incomplete commands and of connection states
-	outputBytes   int    // bytes of replies that are kept for clients
+	retainedBytes int    // bytes of incomplete commands and of connection state
+	outputBytes   int    // bytes of replies buffered for clients
 	logLimit      loglimit.Limit
 	numSessions   int
 	numRelays     int
 	draining      bool
-	drainDeadline time.Time   // of the drain
-	toUnblock     []*session  // sessions that only wait in a blocking command, and are to be let go
-	unblocking    bool        // masters are being asked to unblock some of them
-	timer         *time.Timer // wakes the loop for the next beat
+	drainDeadline time.Time   // when the drain closes all remaining sessions
+	toUnblock     []*session  // blocked sessions that need a CLIENT UNBLOCK
+	unblocking    bool        // a batch of CLIENT UNBLOCK commands is in flight
+	timer         *time.Timer // wakes the loop for the next tick
 	tickScheduled bool
-	nextTickAt    time.Time // when the next beat is, while armed
+	nextTickAt    time.Time // valid while tickScheduled is true
 
 	usage   memoryUsage
 	traffic []*trafficCounters // by listener index
 
-	mu      sync.Mutex // guards what follows, and that the bell is still ours
+	mu      sync.Mutex // guards the fields below, and keeps wakeFD from being signalled after it is closed
 	tasks   []func(*loop)
 	stopped bool
 }
 
-// fdSlot is the owner of a file descriptor: a session, an upstream or a relay. gen distinguishes
-// it from earlier owners of the same number.
+// fdSlot records the owner of a file descriptor: a session, an upstream or a relay. gen
+// distinguishes it from earlier owners of the same number.
 type fdSlot struct {
 	gen      uint32
 	session  *session
@@ -83,39 +85,39 @@ type fdSlot struct {
 	relay    *relay
 }
 
-// backend is what one loop knows about one master.
+// backend is one loop's state for one master.
 type backend struct {
 	master           *master
 	view             *sentinel.View
-	caughtUpAt       time.Time       // when the tracker last knew all that the Sentinels had said, see newest
-	ctx              context.Context // ends with the View
+	caughtUpAt       time.Time       // when the tracker had last processed all Sentinel events; see freshView
+	ctx              context.Context // cancelled when the View is superseded
 	cancel           context.CancelFunc
-	nextDialAt       time.Time          // no attempt to connect before this time
-	backoff          time.Duration      // grows with each failed attempt under this View
-	lastDialError    string             // why the last attempt failed
-	busyReply        string             // the node's reply when the attempt failed because of a running script
-	priority         *priorityReconnect // the sessions that are attached first under this View
-	failoverNotice   *failoverNotice    // the last failover announced to clients; nil: none yet
-	lastMaster       string             // the last master that served
-	masterChangedAt  time.Time          // when served last changed; zero: never
-	counters         backendCounters    // counts what became of this master's clients and commands
-	latency          latencyStats       // how long these commands took
+	nextDialAt       time.Time          // earliest time for the next dial
+	backoff          time.Duration      // grows with each failed dial under this View
+	lastDialError    string             // why the last dial failed
+	busyReply        string             // the node's BUSY reply, if a dial failed because of a running script
+	priority         *priorityReconnect // the sessions that reconnect first under this View
+	failoverNotice   *failoverNotice    // the last failover announced to clients, or nil
+	lastMaster       string             // address of the last serving master
+	masterChangedAt  time.Time          // when lastMaster last changed; zero if never
+	counters         backendCounters    // statistics of this master's clients and commands
+	latency          latencyStats       // command latencies
 	publishedLatency atomic.Pointer[latencyStats]
 
 	sharedPools        map[poolKey]*sharedPool         // the shared upstreams
 	replicaPools       map[replicaPoolKey]*replicaPool // the connections to replicas
 	fcalls             fcallCache
-	replID             uint64 // id of the serving master's replication stream; 0: unknown
+	replID             uint64 // replication id of the serving master; 0 if unknown
 	authProbe          authProbe
 	revokedLogins      map[poolKey]*revokedLogin // logins that the node no longer accepts
-	lastReplyAt        time.Time                 // when the node last answered on any of the trunks
-	silenceReportedFor time.Time                 // the value of heard when the node was last suspected of silence
+	lastReplyAt        time.Time                 // when the node last replied on any shared upstream
+	silenceReportedFor time.Time                 // the value of lastReplyAt when the node was last reported as silent
 
-	ackTrackers []*ackTracker // for the listeners that need it
+	ackTrackers []*ackTracker // one for each listener that waits for replicas or sets max_unreplicated
 
-	writesPaused      bool            // the node delays writes and answers other commands
-	pinWritesUsers    map[string]bool // users whose writes need a connection of their own, because their WAIT cannot cover others
-	usersWithoutTable map[string]bool // users to whom the node has not listed its commands
+	writesPaused      bool            // the node pauses writes but answers other commands
+	pinWritesUsers    map[string]bool // users whose writes need an exclusive upstream, because they may not send cmdWaitBarrier
+	usersWithoutTable map[string]bool // users for which the node did not return its command table
 	spares            sparePool
 }
 
@@ -152,8 +154,8 @@ func newLoop(p *Proxy) (*loop, error) {
 	return l, poller.addEventFD(wakeFD)
 }
 
-// post hands the loop a function to run. It is safe for concurrent use. It returns false if the
-// loop has ended; the function is then never called.
+// post queues a function to run in the loop. It is safe for concurrent use. If the loop has
+// stopped, it returns false and the function is never called.
 func (l *loop) post(task func(*loop)) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +168,7 @@ func (l *loop) post(task func(*loop)) bool {
 	return true
 }
 
-// wake makes the loop check what is due.
+// wake wakes the loop, so that it runs a tick if one is due.
 func (l *loop) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,7 +177,7 @@ func (l *loop) wake() {
 	}
 }
 
-// scheduleTick makes the loop check what is due within this time.
+// scheduleTick schedules a tick no later than d from now.
 func (l *loop) scheduleTick(d time.Duration) {
 	if at := l.now.Add(d); !l.tickScheduled || at.Before(l.nextTickAt) {
 		l.tickScheduled, l.nextTickAt = true, at
@@ -183,15 +185,14 @@ func (l *loop) scheduleTick(d time.Duration) {
 	}
 }
 
-// run moves bytes until the loop is drained. Each round handles, in this order: ready
-// descriptors and posted functions, sessions that were put off, what is due, and the writes
-// that have gathered.
+// run runs the loop until it has drained. Each round handles, in order: ready descriptors and
+// posted tasks, deferred reads, the tick if it is due, and the writes queued during the round.
 func (l *loop) run() {
 	defer l.shutdown()
 	for !l.draining || l.numSessions+l.numRelays > 0 || l.hold.activeDials > 0 {
 		l.handleEvents(l.poller.wait(len(l.ready) == 0 && len(l.upstreams.readQueue) == 0 && len(l.replicas.readQueue) == 0))
 		if len(l.upstreams.flushQueue)+len(l.replicas.flushQueue) > 0 {
-			l.handleEvents(l.poller.wait(false)) // commands that arrived meanwhile join the same write
+			l.handleEvents(l.poller.wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
 		if l.tickScheduled && !l.now.Before(l.nextTickAt) {
@@ -207,8 +208,8 @@ func (l *loop) run() {
 	}
 }
 
-// handleEvents handles events. Upstreams come before clients, so that an upstream does not look slow
-// because this loop was late to read it.
+// handleEvents dispatches events, upstreams first, so that an upstream does not appear slow merely
+// because the loop read it late.
 func (l *loop) handleEvents(events []event) {
 	l.now = time.Now()
 	for _, upstreamPass := range []bool{true, false} {
@@ -221,7 +222,8 @@ func (l *loop) handleEvents(events []event) {
 	}
 }
 
-// resumeDeferred continues what the previous round put off.
+// resumeDeferred performs the reads that were deferred by scheduleRead and the upstream read
+// queues.
 func (l *loop) resumeDeferred() {
 	if len(l.ready) > 0 {
 		batch := l.ready
@@ -239,7 +241,7 @@ func (l *loop) resumeDeferred() {
 	l.replicas.readQueued()
 }
 
-// dispatch passes an event on to the owner of its descriptor.
+// dispatch passes an event to the owner of its descriptor.
 func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 	if fd == l.wakeFD {
 		resetEventFD(l.wakeFD)
@@ -261,7 +263,7 @@ func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 	}
 }
 
-// runTasks runs what other goroutines have posted.
+// runTasks runs the posted tasks.
 func (l *loop) runTasks() {
 	l.mu.Lock()
 	tasks := l.tasks
@@ -272,19 +274,19 @@ func (l *loop) runTasks() {
 	}
 }
 
-// shutdown closes the connections to nodes after the last client has gone.
+// shutdown stops the loop and closes its upstreams, after the last client has gone.
 func (l *loop) shutdown() {
 	l.timer.Stop()
 	for _, backend := range l.backends {
 		backend.cancel()
 	}
-	l.publishStats() // Stats cannot ask an ended loop for its last figures
+	l.publishStats() // Stats cannot query a stopped loop
 	l.mu.Lock()
 	tasks := l.tasks
 	l.tasks, l.stopped = nil, true
 	l.mu.Unlock()
 	for _, task := range tasks {
-		task(l) // so that a descriptor that arrives late is closed by the function that would have adopted it
+		task(l) // a late task may carry a descriptor, which it must close
 	}
 	for fd := range l.slots {
 		if u := l.slots[fd].upstream; u != nil {
@@ -315,15 +317,14 @@ func (l *loop) closeAndUnregisterFD(fd int) {
 	closeFD(fd)
 }
 
-// unregisterFD gives up a descriptor that another process may already have. Closing it here would
-// then not remove it from the epoll instance.
+// unregisterFD removes a descriptor from the epoll instance without closing it. Closing would not
+// remove it if another process already has a duplicate.
 func (l *loop) unregisterFD(fd int) {
 	l.slots[fd] = fdSlot{gen: l.slots[fd].gen + 1}
 	l.poller.remove(fd)
 }
 
-// allSessions yields the sessions of this loop. A session that is added during the iteration may be
-// missing.
+// allSessions yields the loop's sessions. It may skip sessions that are added during the iteration.
 func (l *loop) allSessions() iter.Seq[*session] {
 	return func(yield func(*session) bool) {
 		for fd := range l.slots {
@@ -345,7 +346,7 @@ func (l *loop) sessionsOf(backend *backend) iter.Seq[*session] {
 	}
 }
 
-// maxSessionBy returns the session with the largest size.
+// maxSessionBy returns the session for which size is largest, or nil if there are no sessions.
 func (l *loop) maxSessionBy(size func(*session) int) (largest *session) {
 	for s := range l.allSessions() {
 		if largest == nil || size(s) > size(largest) {
