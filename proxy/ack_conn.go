@@ -25,8 +25,8 @@ type controlConn struct {
 }
 
 var (
-	errRestarted         = errors.New("was restarted")
-	errControlConnBroken = errors.New("has closed the connection, or sent something else than the answer")
+	errRestarted         = errors.New("the master was restarted")
+	errControlConnBroken = errors.New("the master closed the control connection or sent an unexpected reply")
 )
 
 // sendAckRequest sends the current ack request, or dials a control connection for it. The request

@@ -131,7 +131,7 @@ func (acks *ackTracker) recordWrite(now time.Time) {
 // noReplicasError returns the error reply to a refused write, including the reason.
 func (lis *listener) noReplicasError(r *replicationState, v *sentinel.View, now time.Time) []byte {
 	if age := r.unreplicatedFor(now); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
-		return fmt.Appendf(nil, "-NOREPLICAS what was written %v ago is not replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
+		return fmt.Appendf(nil, "-NOREPLICAS a write made %v ago has not been replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
 	}
-	return fmt.Appendf(nil, "-NOREPLICAS %d of %d replicas follow the master (acknowledge); the command was not executed\r\n", max(0, r.linkedReplicas), lis.requiredReplicas(v))
+	return fmt.Appendf(nil, "-NOREPLICAS not enough replicas are connected to the master: %d connected, %d required (acknowledge); the command was not executed\r\n", max(0, r.linkedReplicas), lis.requiredReplicas(v))
 }

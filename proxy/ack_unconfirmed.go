@@ -135,7 +135,7 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expire
 	case w.effect == command.ResultTaken:
 		return true, nil // if the next master still has the removed elements, they are delivered twice
 	case masterLost:
-		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before %d replicas confirmed it\r\n", w.replicas)
+		return true, fmt.Appendf(nil, "-UNCERTAIN executed, but the master was lost before enough replicas confirmed it (%d required)\r\n", w.replicas)
 	case w.effect == command.ResultMixed:
 		// The client may treat this reply as an acknowledgement, so wait until it is known whether
 		// the master has crashed.
@@ -144,5 +144,5 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expire
 			return expired, nil
 		}
 	}
-	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but %d replicas did not confirm it within %v\r\n", w.replicas, limit)
+	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but not enough replicas confirmed it within %v (%d required)\r\n", limit, w.replicas)
 }

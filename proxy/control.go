@@ -47,7 +47,7 @@ func (p *Proxy) Alive(ctx context.Context) error {
 		select {
 		case <-done:
 		case <-ctx.Done():
-			return fmt.Errorf("loop %d of %d does not answer", i+1, len(p.loops))
+			return fmt.Errorf("event loop %d of %d is not responding", i+1, len(p.loops))
 		}
 	}
 	return nil
@@ -76,7 +76,7 @@ func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%d clients still wait for answers", inFlight)
+			return fmt.Errorf("clients still waiting for replies: %d", inFlight)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (p *Proxy) countInFlight(ctx context.Context, name string) (inFlight int, e
 		case n := <-result:
 			inFlight += n
 		case <-ctx.Done():
-			return inFlight, fmt.Errorf("loop %d of %d does not answer", i+1, len(p.loops))
+			return inFlight, fmt.Errorf("event loop %d of %d is not responding", i+1, len(p.loops))
 		}
 	}
 	return inFlight, nil
@@ -138,7 +138,7 @@ func (l *loop) closeClientsAt(addrs []netip.Addr) (closed int) {
 	}
 	for fd := range l.slots {
 		if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
-			l.replies.onUpstreamLost(u, "the node accepts no data, and the clients whose writes wait there continue on another node")
+			l.replies.onUpstreamLost(u, "writes to the master are stuck, and the virtual address is moving to another holdfast node")
 		}
 	}
 	return closed

@@ -253,7 +253,7 @@ func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
 			return
 		}
 		l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
-			Msg("closed a client whose state cannot be carried over")
+			Msg("closed a client because the node refused its login or connection state on a new connection")
 		l.closeSession(s, closeLoginRefused)
 	}
 	if req.session != nil {

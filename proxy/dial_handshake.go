@@ -28,7 +28,7 @@ func (e *replayError) Error() string { return e.step + " refused: " + e.reply }
 // roleError reports that a node has the wrong role.
 type roleError struct{ role string }
 
-func (e *roleError) Error() string { return "says role:" + e.role }
+func (e *roleError) Error() string { return "reports role:" + e.role }
 
 // connect dials the View's master, logs in, checks the role and replays the client's state. All of
 // this must succeed before the upstream may carry a client's command.
@@ -96,7 +96,7 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 		return err
 	}
 	if res.messages = append(h.messages, h.Buffered()...); req.session == nil && len(res.messages) > 0 {
-		return errors.New("sent more replies than there were commands") // the extra data would be mistaken for the reply to a client's command
+		return errors.New("the node sent more replies than expected during the handshake") // the extra data would be mistaken for the reply to a client's command
 	}
 	if t.conn, _ = conn.Conn.(*tls.Conn); t.conn == nil {
 		return nil
@@ -273,14 +273,14 @@ func (h *handshake) replay(steps []command.Step) error {
 // busyError is the BUSY reply of a node that is running a script and refuses other commands.
 type busyError struct{ reply string }
 
-func (e *busyError) Error() string { return "the node runs a script and replies " + e.reply }
+func (e *busyError) Error() string { return "the node is busy running a script: " + e.reply }
 
 var (
 	// errTransient marks a temporary refusal.
-	errTransient = errors.New("that will pass")
+	errTransient = errors.New("temporary error")
 	// errRequeueLater marks a temporary refusal of a command in the client's open transaction. The
 	// refusal would abort the transaction, so it is replayed again later.
-	errRequeueLater = errors.New("it will be queued again")
+	errRequeueLater = errors.New("the transaction will be queued again")
 )
 
 // isTransientError reports whether an error reply is temporary, for example because the node is

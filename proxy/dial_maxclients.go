@@ -13,7 +13,7 @@ import (
 // for it.
 
 // errNodeFull reports that a node refused a connection because of maxclients.
-var errNodeFull = errors.New("the node has reached its maxclients")
+var errNodeFull = errors.New("the node has reached its maxclients limit")
 
 // classifySilentClose interprets a new connection that the node closed without sending anything.
 // With TLS, a full node cannot send its error before the handshake. The node is assumed to be full
@@ -25,7 +25,7 @@ func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
 	return err
 }
 
-var errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps others: probably %w", errNodeFull)
+var errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps existing ones open; probably %w", errNodeFull)
 
 // slotReservationTime is how long a freed slot is reserved for a shared upstream.
 const slotReservationTime = time.Second

@@ -62,7 +62,7 @@ func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
 
 // errServerInfoTimeout reports that a connection timed out waiting for another one to load the
 // server info.
-var errServerInfoTimeout = errors.New("the node has not listed its commands yet")
+var errServerInfoTimeout = errors.New("timed out waiting for the node's reply to COMMAND")
 
 // ensureServerInfo is called during each handshake with a master. The first connection loads the
 // server info. The others wait for it, and then restart their timeout.

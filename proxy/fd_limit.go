@@ -16,7 +16,7 @@ import (
 const textMaxClients = "-ERR max number of clients reached\r\n"
 
 // errFDLimit is the result of a dial for which no descriptor is available.
-var errFDLimit = errors.New("the limit of open files is reached")
+var errFDLimit = errors.New("the open file limit is reached")
 
 const (
 	// fdWaitTimeout is how long a connected client waits for a descriptor. While other clients are
@@ -270,7 +270,7 @@ func (l *holdManager) onFDExhausted(req dialRequest) {
 	if s := overdue; s != nil {
 		l.proxy.rejected.Add(1)
 		l.rateLimited(logKeyFDLimit, l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
-			Msg("closed a client that needs another connection to the master, because the limit of open files is reached; raise it (LimitNOFILE=, ulimit -Hn)")
+			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		s.wait.pool = nil
 		l.replies.sendLocalReply(s, textMaxClients)
 		l.cancelWaiting(s)
@@ -280,4 +280,4 @@ func (l *holdManager) onFDExhausted(req dialRequest) {
 	}
 }
 
-const logKeyFDLimit logKey = "no file"
+const logKeyFDLimit logKey = "fd limit"

@@ -13,11 +13,11 @@ import (
 )
 
 var (
-	errShuttingDown = errors.New("the process ends")
+	errShuttingDown = errors.New("the process is shutting down")
 	// errNoListener is returned for a client whose listener no longer exists or serves a different
 	// master.
-	errNoListener            = errors.New("the listener no longer exists, or has another master")
-	errUnauthenticatedClient = errors.New("the client has given no password, and would get holdfast's login")
+	errNoListener            = errors.New("the client's listener no longer exists or serves a different master")
+	errUnauthenticatedClient = errors.New("the client has not sent a password, and the new listener configuration would let it use holdfast's Redis login")
 )
 
 const (

@@ -18,8 +18,8 @@ import (
 const SnapshotVersion = snapshotVersion
 
 var (
-	errClientLimit = errors.New("limits.max_clients or the limit of open files is reached")
-	errShadowLost  = errors.New("it would miss messages, because its stand-in was lost or is in the middle of a large one")
+	errClientLimit = errors.New("limits.max_clients or the open file limit is reached")
+	errShadowLost  = errors.New("the client would miss messages: the subscription opened for it on this node was lost or is still receiving a large message")
 )
 
 // DetachClientsAt detaches up to limit clients that are connected to any of these addresses, each

@@ -265,7 +265,7 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 	case err != nil:
 		return nil, err
 	case len(c.Files) != 1 && snap.Upstream == nil || len(c.Files) != 2 && snap.Upstream != nil:
-		return nil, fmt.Errorf("a client cannot have %d descriptors", len(c.Files))
+		return nil, fmt.Errorf("invalid client snapshot: unexpected number of file descriptors (%d)", len(c.Files))
 	}
 	lis := p.findListener(snap.Listener, snap.Master)
 	if err := snap.checkListener(lis); err != nil {
@@ -300,7 +300,7 @@ func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.Stat
 	case err != nil:
 		return nil, nil, nil, err
 	case snap.Version != snapshotVersion:
-		return nil, nil, nil, fmt.Errorf("the form %d of a client is unknown", snap.Version)
+		return nil, nil, nil, fmt.Errorf("unsupported client snapshot version %d", snap.Version)
 	}
 	if snap.State != nil {
 		state = &command.State{}
@@ -326,7 +326,7 @@ func (snap *sessionSnapshot) decodePending() (*pendingQueue, error) {
 		p.confirmationsLeft, first.arg = int(snap.Entries[0][1]), 0
 	}
 	if size != len(snap.Log) || snap.SentBytes < 0 || snap.SentBytes > size {
-		return nil, fmt.Errorf("the commands of a client have %d bytes instead of %d, %d of them sent", len(snap.Log), size, snap.SentBytes)
+		return nil, fmt.Errorf("invalid client snapshot: pending commands have %d bytes, expected %d, with %d marked as sent", len(snap.Log), size, snap.SentBytes)
 	}
 	return p, nil
 }

@@ -100,7 +100,7 @@ func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 		reason := err.Error()
 		lis.listenErr.Store(&reason)
 		lis.logLimit.Event(time.Now(), "listen", reason, lis.proxy.log.Error()).Str("address", lis.cfg.Address).Str("reason", reason).Str("why", reason).
-			Msg("cannot listen; choose another listeners[].address or free this one (trying again)")
+			Msg("cannot listen; free the address or change listeners[].address (retrying)")
 		select {
 		case <-ctx.Done():
 		case <-time.After(delay):
@@ -159,7 +159,7 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 		default:
 			// Out of descriptors or memory: back off as net/http does.
 			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
-			lis.logLimit.Event(time.Now(), "accept", acceptErr.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", acceptErr.Error()).Str("why", acceptErr.Error()).Msg("cannot accept")
+			lis.logLimit.Event(time.Now(), "accept", acceptErr.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", acceptErr.Error()).Str("why", acceptErr.Error()).Msg("cannot accept client connections (retrying)")
 			select {
 			case <-ctx.Done():
 			case <-time.After(delay):
@@ -181,7 +181,7 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 		}
 		lis.reject(fd)
 		lis.logLimit.Event(time.Now(), "full", limit, p.log.Warn()).Str("address", lis.cfg.Address).Str("limit", limit).Int64("clients", p.clients.Load()).
-			Msg("refused a client, because a limit is reached")
+			Msg("refused a client because the client limit or the open file limit is reached")
 		return
 	}
 	if lis.tls == nil {
