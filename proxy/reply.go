@@ -452,6 +452,6 @@ func (s *session) expectsMessages() bool {
 }
 
 func firstLine(frame []byte) string {
-	isMonitorLine, _, _ := bytes.Cut(frame, []byte("\r\n"))
-	return string(isMonitorLine)
+	line, _, _ := bytes.Cut(frame, []byte("\r\n"))
+	return string(line)
 }

@@ -187,10 +187,10 @@ func (s *session) hasPlainState() bool {
 
 // recordIfBlocking records that the command just accepted may keep its client waiting, other than by waiting
 // for its turn.
-func (in *clientInput) recordIfBlocking(r *command.Route, commands uint64) {
+func (in *clientInput) recordIfBlocking(r *command.Route, seq uint64) {
 	switch r.Pin {
 	case command.PinBlocking, command.PinModule, command.PinUnknown, command.PinAdmin:
-		in.lastBlockingSeq = commands
+		in.lastBlockingSeq = seq
 	}
 }
 

@@ -130,17 +130,17 @@ type Bound struct {
 // memoryUsage is how many bytes a loop keeps for its clients. The loop updates it when asked, together
 // with site.told and traffic.told.
 type memoryUsage struct {
-	updatePending             atomic.Bool
-	waiting, unread, sessions atomic.Int64
+	updatePending                         atomic.Bool
+	heldBytes, outputBytes, retainedBytes atomic.Int64
 }
 
 // publishStats asks the loop to update its level; the next snapshot shows it.
 func (l *loop) publishStats() {
 	if l.usage.updatePending.CompareAndSwap(false, true) {
 		l.post(func(l *loop) {
-			l.usage.waiting.Store(int64(l.hold.heldBytes))
-			l.usage.unread.Store(int64(l.outputBytes))
-			l.usage.sessions.Store(int64(l.retainedBytes))
+			l.usage.heldBytes.Store(int64(l.hold.heldBytes))
+			l.usage.outputBytes.Store(int64(l.outputBytes))
+			l.usage.retainedBytes.Store(int64(l.retainedBytes))
 			for _, backend := range l.backends {
 				backend.publishedLatency.Store(new(backend.latency))
 			}
@@ -158,9 +158,9 @@ func (p *Proxy) bounds() []Bound {
 	unread := Bound{Name: "unread_bytes", Key: "hold.max_bytes"}
 	sessions := Bound{Name: "session_bytes", Key: "hold.max_bytes"}
 	for _, l := range p.loops {
-		waiting.Used, waiting.Limit = waiting.Used+l.usage.waiting.Load(), waiting.Limit+int64(p.maxHeldBytes)
-		unread.Used, unread.Limit = unread.Used+l.usage.unread.Load(), unread.Limit+int64(p.maxOutputBytes)
-		sessions.Used, sessions.Limit = sessions.Used+l.usage.sessions.Load(), sessions.Limit+int64(p.maxRetainedBytes())
+		waiting.Used, waiting.Limit = waiting.Used+l.usage.heldBytes.Load(), waiting.Limit+int64(p.maxHeldBytes)
+		unread.Used, unread.Limit = unread.Used+l.usage.outputBytes.Load(), unread.Limit+int64(p.maxOutputBytes)
+		sessions.Used, sessions.Limit = sessions.Used+l.usage.retainedBytes.Load(), sessions.Limit+int64(p.maxRetainedBytes())
 		l.publishStats()
 	}
 	return []Bound{p.fds.clientBound(), p.fds.fdBound(), waiting, unread, sessions}

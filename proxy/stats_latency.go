@@ -48,8 +48,8 @@ func (l *loop) markSent(s *session) {
 }
 
 // skipBlocking excludes the last of so many accepted commands, because it may block.
-func (w *stopwatch) skipBlocking(commands uint64) {
-	if last := uint32(commands); w.timedSeq == 0 || w.timedSeq == last {
+func (w *stopwatch) skipBlocking(numAccepted uint64) {
+	if last := uint32(numAccepted); w.timedSeq == 0 || w.timedSeq == last {
 		w.reset()
 		w.timedSeq = last
 	}
@@ -57,8 +57,8 @@ func (w *stopwatch) skipBlocking(commands uint64) {
 
 // resetIfNoCommand stops the stopwatch if it runs for a command that has not arrived after all, after
 // so many that were accepted.
-func (w *stopwatch) resetIfNoCommand(commands uint64) {
-	if w.timedSeq == uint32(commands)+1 {
+func (w *stopwatch) resetIfNoCommand(numAccepted uint64) {
+	if w.timedSeq == uint32(numAccepted)+1 {
 		w.reset()
 	}
 }

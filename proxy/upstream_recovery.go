@@ -233,7 +233,7 @@ func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 }
 
 // recoverCommand settles one command. sent: it was written completely.
-func (l *replyHandler) recoverCommand(s *session, to *pendingQueue, e pendingEntry, cmd []byte, sent bool, state txStatus) {
+func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, state txStatus) {
 	arg, refused := e.arg, e.flags&flagRetry != 0
 	if e.flags&flagLarge != 0 {
 		cmd = nil // the log holds only its end
@@ -243,22 +243,22 @@ func (l *replyHandler) recoverCommand(s *session, to *pendingQueue, e pendingEnt
 		if state == txQueued {
 			// Redis aborts a transaction if it refuses one of its commands. The next node must
 			// abort this one, too; holdfast's answer replaces what that node says.
-			to.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
+			rebuilt.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
 			return
 		}
-		to.push(pendingEntry{kind: command.LocalReply, arg: uint16(reply)}, nil)
+		rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(reply)}, nil)
 	}
 	resend := func(cmd []byte) {
 		s.backend.counters.add(statResent, 1)
-		to.push(e, cmd)
+		rebuilt.push(e, cmd)
 	}
 	switch {
 	case e.kind == command.LocalReply:
 		e.arg = arg
-		to.push(e, nil) // the command that it answers is never sent again
+		rebuilt.push(e, nil) // the command that it answers is never sent again
 	case e.kind == command.Poison:
 		e.arg = arg
-		to.push(e, cmd)
+		rebuilt.push(e, cmd)
 	case e.kind == command.Internal:
 	case e.kind == command.VerifyRole:
 	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
