@@ -4,12 +4,12 @@ import (
 	"holdfast/proxy/command"
 )
 
-// Besides replies, holdfast keeps two things for a client: an incomplete command, and the state
-// of its connection. For one client limits.replay_bytes bounds them (except subscriptions,
-// which Redis does not limit either). For all clients together hold.max_bytes does: above it,
-// the clients with the most are closed, as for unread replies.
+// Besides replies, holdfast retains two things for a client: an incomplete command and the state of
+// its connection. limits.replay_bytes limits them per client (except for subscriptions, which Redis
+// does not limit either), and hold.max_bytes limits the total. Above that total, the clients that
+// retain the most are closed, as with unread replies.
 
-// updateRetainedBytes updates how much is kept for a session.
+// updateRetainedBytes recomputes the memory retained for a session and updates the loop's total.
 func (l *loop) updateRetainedBytes(s *session) {
 	if s.phase == phaseClosed {
 		return
@@ -19,35 +19,37 @@ func (l *loop) updateRetainedBytes(s *session) {
 	s.in.retainedBytes = n
 }
 
-// maxRetainedBytes is the bound for all sessions of a loop. One client alone never exceeds it.
+// maxRetainedBytes returns the limit for all sessions of a loop. A single client cannot exceed it.
 func (p *Proxy) maxRetainedBytes() int { return max(p.maxHeldBytes, 4*p.replayBytes+2*readBufferSize) }
 
-// mostRetainedSession returns the session for which most is kept.
+// mostRetainedSession returns the session that retains the most memory.
 func (l *loop) mostRetainedSession() *session {
 	return l.maxSessionBy(func(s *session) int { return s.in.retainedBytes })
 }
 
-// Replies that a client's socket does not take, or that are withheld until replicas have
-// confirmed a write, are kept in session.out. holdfast keeps as little as possible without
-// delaying other clients, and less while much is kept for all together. Above the bound it
-// closes the clients with the most, as Redis does with client-output-buffer-limit.
+// Replies are buffered in session.out if the client's socket is full or if they await
+// acknowledgement from replicas. holdfast buffers as little as it can without delaying other
+// clients, and even less when the total is high. Above the limit it closes the clients with the
+// largest buffers, like client-output-buffer-limit in Redis.
 
-// outputBufferFactor times limits.client_buffer may be kept for a client that sends without reading,
-// until everything is answered and it can get its own upstream. It must be read on: a client
-// that sends a whole pipeline before it reads a reply would otherwise never finish.
+// outputBufferFactor is the multiple of limits.client_buffer that may be buffered for a client that
+// sends without reading, until all its commands are answered and it can get an exclusive upstream.
+// holdfast must keep reading from such a client: one that sends a whole pipeline before reading any
+// reply would otherwise never finish.
 const outputBufferFactor = 16
 
-// maxClientOutput is how much one client may leave unread while no other waits behind it. The bound
-// for all clients is at least as large, so a single such client is not closed.
+// maxClientOutput returns how many bytes one client may leave unread while no other client is
+// queued behind it. The limit for all clients is at least as large, so a single such client is not
+// closed.
 func (p *Proxy) maxClientOutput() int { return outputBufferFactor*p.clientBuffer + 2*readBufferSize }
 
-// isSlowClient reports whether a client does not keep up with its replies. Once half of the bound for
-// all clients is used, any unread reply counts.
+// isSlowClient reports whether a client reads its replies too slowly. Once half of the limit for
+// all clients is used, any unread reply makes a client slow.
 func (l *upstreamIO) isSlowClient(s *session) bool {
 	return len(s.out.buf) > l.proxy.clientBuffer || len(s.out.buf) > 0 && l.outputBytes > l.proxy.maxOutputBytes/2
 }
 
-// pinIfSlow records a client of a shared upstream that does not keep up.
+// pinIfSlow records a slow client of a shared upstream and pins its next commands.
 func (l *upstreamIO) pinIfSlow(u *upstream, s *session) {
 	if l.isSlowClient(s) {
 		u.shared.slowClient = s
@@ -55,10 +57,10 @@ func (l *upstreamIO) pinIfSlow(u *upstream, s *session) {
 	}
 }
 
-// shouldThrottle reports whether an upstream must not be read because its client does not keep up, so
-// that Redis sees the back pressure as on a direct connection. It is read if other clients wait
-// behind that one, or if the node has closed its side: then little is left to read, and a
-// client that only sends would not notice the end.
+// shouldThrottle reports whether to stop reading an upstream because its client is slow, so that
+// Redis sees the same back pressure as on a direct connection. Reading continues if other clients
+// are queued behind the slow one. It also continues if the node has closed its side: little is left
+// to read then, and a client that only sends would not notice the close.
 func (l *upstreamIO) shouldThrottle(u *upstream) bool {
 	switch {
 	case u.nodeClosed:
@@ -73,8 +75,8 @@ func (l *upstreamIO) shouldThrottle(u *upstream) bool {
 	return s != nil && u.shared.leaseFor == nil && !u.shared.replyOrder.hasOtherThan(s) && (!s.in.mayHaveMore || len(s.out.buf) > outputBufferFactor*l.proxy.clientBuffer)
 }
 
-// enforceMemoryLimits enforces the bounds for all clients. It is called between events, when no session is
-// being handled.
+// enforceMemoryLimits closes clients until the loop is within its limits. It is called between
+// events, when no session is being handled.
 func (l *upstreamIO) enforceMemoryLimits() {
 	for l.outputBytes > l.proxy.maxOutputBytes {
 		l.closeSession(l.mostBufferedSession(), closeSlowClient)
@@ -84,7 +86,7 @@ func (l *upstreamIO) enforceMemoryLimits() {
 	}
 }
 
-// mostBufferedSession returns the session with the most unread bytes.
+// mostBufferedSession returns the session with the most buffered output.
 func (l *upstreamIO) mostBufferedSession() *session {
 	return l.maxSessionBy(func(s *session) int { return s.out.size() })
 }

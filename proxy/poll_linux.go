@@ -8,9 +8,9 @@ import (
 	"unsafe"
 )
 
-// What a descriptor is watched for. Events are edge-triggered and registered once: the loop
-// reads until a short read, and remembers which sockets may hold more. So no epoll_ctl is
-// needed on the path.
+// epollEvents is the event mask of a socket. Events are edge-triggered and registered once: the
+// loop reads until it gets a short read and remembers which sockets may have more data. The hot
+// path therefore needs no epoll_ctl.
 const epollEvents = syscall.EPOLLIN | syscall.EPOLLOUT | syscall.EPOLLRDHUP | -syscall.EPOLLET
 
 const (
@@ -22,12 +22,11 @@ const (
 
 type event = syscall.EpollEvent
 
-// poller is one epoll instance, used by one loop only.
+// poller is the epoll instance of one loop.
 //
-// A loop with nothing to do parks in Go's netpoller (the epoll descriptor can
-// itself be polled) instead of blocking in epoll_wait: a thread that blocks in
-// a system call loses its P to the scheduler's monitor each time, which
-// measured 25 to 40 % of the CPU at low load.
+// An idle loop parks in Go's netpoller (an epoll descriptor can itself be polled) instead of
+// blocking in epoll_wait. Each time a thread blocks in a system call, the runtime's sysmon takes
+// its P away, which was measured at 25 to 40% of the CPU time under low load.
 type poller struct {
 	fd       int
 	file     *os.File
@@ -68,7 +67,7 @@ func (p *poller) poll() {
 	p.n = int(n)
 }
 
-// wait returns what is ready now. If park is set, it waits until something is. The events are
+// wait returns the events that are ready. If block is set, it waits for at least one. The result is
 // valid until the next call.
 func (p *poller) wait(block bool) []event {
 	p.poll()
@@ -78,14 +77,14 @@ func (p *poller) wait(block bool) []event {
 	return p.events[:p.n]
 }
 
-// add watches fd. Each event carries the generation, so that an event for a descriptor that was
-// closed and reused in the same round is not taken for one of its successor.
+// add registers fd. Each event carries the generation gen, so that if a descriptor is closed and
+// reused within one round, its old events are not attributed to the new connection.
 func (p *poller) add(fd int, gen uint32) error {
 	ev := event{Events: epollEvents & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
 	return syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_ADD, fd, &ev)
 }
 
-// rearm requests another event for a state that was already reported.
+// rearm makes epoll report the current state of fd again.
 func (p *poller) rearm(fd int, gen uint32) {
 	ev := event{Events: epollEvents & 0xffffffff, Fd: int32(fd), Pad: int32(gen)}
 	syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_MOD, fd, &ev)
@@ -93,8 +92,8 @@ func (p *poller) rearm(fd int, gen uint32) {
 
 func (p *poller) remove(fd int) { syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_DEL, fd, &event{}) }
 
-// addEventFD watches the eventfd of a bell. It is watched for reading only, because an eventfd is
-// always writable.
+// addEventFD registers the eventfd that wakes the loop. It is registered for reading only, because
+// an eventfd is always writable.
 func (p *poller) addEventFD(fd int) error {
 	ev := event{Events: (syscall.EPOLLIN | -syscall.EPOLLET) & 0xffffffff, Fd: int32(fd)}
 	return syscall.EpollCtl(p.fd, syscall.EPOLL_CTL_ADD, fd, &ev)
@@ -102,9 +101,9 @@ func (p *poller) addEventFD(fd int) error {
 
 func (p *poller) close() { p.file.Close() }
 
-// rawRead reads from a non-blocking socket. RawSyscall: the call cannot block,
-// so the scheduler need not know of it; recvfrom and sendto, because they skip
-// what read and write do for files.
+// rawRead reads from a non-blocking socket. The call cannot block, so RawSyscall can bypass the
+// scheduler. rawRead and rawWrite use recvfrom and sendto, which skip the file-related work of read
+// and write.
 func rawRead(fd int, b []byte) (int, syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall6(syscall.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), 0, 0, 0)
@@ -117,8 +116,7 @@ func rawRead(fd int, b []byte) (int, syscall.Errno) {
 	}
 }
 
-// rawWrite writes to a non-blocking socket; Go ignores SIGPIPE on sockets, the
-// error is EPIPE.
+// rawWrite writes to a non-blocking socket. A closed peer results in EPIPE, not SIGPIPE.
 func rawWrite(fd int, b []byte) (int, syscall.Errno) {
 	for {
 		n, _, errno := syscall.RawSyscall6(syscall.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), syscall.MSG_NOSIGNAL, 0, 0)
@@ -131,8 +129,8 @@ func rawWrite(fd int, b []byte) (int, syscall.Errno) {
 	}
 }
 
-// writable reports whether a socket has room for at least a third of its buffer. If not, an
-// event will follow when it has: tcp_poll records that somebody waits.
+// writable reports whether at least a third of a socket's send buffer is free. If not, epoll will
+// report when it is, because tcp_poll records that a writer is waiting.
 func writable(fd int) bool {
 	p := struct {
 		fd             int32
@@ -143,13 +141,14 @@ func writable(fd int) bool {
 	return n > 0 || errno != 0
 }
 
-// growSendBuffer makes a socket's buffer so large that a third of it holds several TLS records.
+// growSendBuffer enlarges a socket's send buffer so that several TLS records fit into a third of
+// it.
 func growSendBuffer(fd int) {
 	syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 256<<10)
 }
 
-// rawAccept accepts one connection, already non-blocking. Unlike syscall.Accept4 it does not
-// return the peer's address, for which that would allocate.
+// rawAccept accepts one connection in non-blocking mode. Unlike syscall.Accept4, it does not return
+// the peer's address, which would allocate.
 func rawAccept(fd int) (int, error) {
 	nfd, _, errno := syscall.RawSyscall6(syscall.SYS_ACCEPT4, uintptr(fd), 0, 0, syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0, 0)
 	if errno != 0 {
@@ -166,7 +165,7 @@ func dupCloexec(fd int) (int, error) {
 	return int(n), nil
 }
 
-// bell wakes a parked loop: an eventfd in its epoll instance.
+// newEventFD creates the eventfd that wakes a parked loop.
 func newEventFD() (int, error) {
 	fd, _, errno := syscall.Syscall(syscall.SYS_EVENTFD2, 0, syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if errno != 0 {
@@ -177,7 +176,8 @@ func newEventFD() (int, error) {
 
 var eventFDIncrement = [8]byte{1}
 
-// signalEventFD wakes the loop. An error means that the eventfd is full, and the loop wakes anyway.
+// signalEventFD wakes the loop. Errors are ignored: they mean that the counter is full, so the loop
+// wakes anyway.
 func signalEventFD(fd int) {
 	syscall.RawSyscall(syscall.SYS_WRITE, uintptr(fd), uintptr(unsafe.Pointer(&eventFDIncrement[0])), 8)
 }
@@ -195,8 +195,8 @@ func socketPair() (localFD, peerFD int, err error) {
 	return fds[0], fds[1], os.NewSyscallError("socketpair", err)
 }
 
-// unackedBytes returns how many of the bytes written to a connection the peer has not acknowledged
-// (tcp(7), SIOCOUTQ).
+// unackedBytes returns how many written bytes the peer's TCP stack has not acknowledged (tcp(7),
+// SIOCOUTQ).
 func unackedBytes(fd int) int {
 	var n int32
 	if _, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, uintptr(fd), syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); errno != 0 {
@@ -205,15 +205,15 @@ func unackedBytes(fd int) int {
 	return int(n)
 }
 
-// resetOnClose makes the system discard unacknowledged data when the connection is closed. Otherwise
-// it would go on sending for minutes: when the network recovers, the node would execute a write
-// that its client gave up long ago, and may have repeated.
+// resetOnClose makes the kernel discard unacknowledged data when the connection is closed.
+// Otherwise it would retransmit for minutes, and once the network recovered, the node would execute
+// a write that the client abandoned long ago and may have retried.
 func resetOnClose(fd int) {
 	syscall.SetsockoptLinger(fd, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1})
 }
 
-// enableFreeBind lets a socket be bound to an address that is not on this machine yet (ip(7),
-// IP_FREEBIND). That needs no capability.
+// enableFreeBind allows a socket to bind to an address that this machine does not have yet (ip(7),
+// IP_FREEBIND). It requires no capability.
 func enableFreeBind(network, _ string, c syscall.RawConn) (err error) {
 	level, option := syscall.SOL_IP, 15 // IP_FREEBIND
 	if network == "tcp6" {
@@ -231,7 +231,7 @@ func localAddress(fd int) netip.AddrPort {
 	return sockaddrToAddrPort(sa)
 }
 
-// peerAddress returns the address that a client is connected from.
+// peerAddress returns a client's remote address.
 func peerAddress(fd int) netip.AddrPort {
 	sa, _ := syscall.Getpeername(fd)
 	return sockaddrToAddrPort(sa)
@@ -247,27 +247,27 @@ func sockaddrToAddrPort(sa syscall.Sockaddr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// shutdownWrite tells the peer that nothing more will come.
+// shutdownWrite closes the write side of a socket.
 func shutdownWrite(fd int) { syscall.Shutdown(fd, syscall.SHUT_WR) }
 
-// setTCPUserTimeout ends a connection that no data gets through any more, for instance because a
-// firewall has forgotten it (tcp(7), TCP_USER_TIMEOUT). Without it TCP tries for a quarter of
-// an hour, while probes on other connections find the node healthy.
+// setTCPUserTimeout makes the kernel close a connection that no longer delivers data, for example
+// because a firewall has dropped its state (tcp(7), TCP_USER_TIMEOUT). Without it, TCP retransmits
+// for 15 minutes while probes on other connections find the node healthy.
 func setTCPUserTimeout(fd int) {
 	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, 18, int(tcpUserTimeout.Milliseconds()))
 }
 
-// tcpRetransmits returns how often in a row TCP has tried in vain to get data through (tcp(7), TCP_INFO). A node
-// that does not read its socket acknowledges that it was asked to.
+// tcpRetransmits returns the number of consecutive unacknowledged retransmissions and probes
+// (tcp(7), TCP_INFO). A node that merely does not read its socket still acknowledges window probes.
 func tcpRetransmits(fd int) int {
 	word, _ := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_INFO)
 	info := binary.NativeEndian.AppendUint32(nil, uint32(word))
-	return int(info[2]) + int(info[3]) // tcpi_retransmits, and tcpi_probes if there is no route
+	return int(info[2]) + int(info[3]) // tcpi_retransmits, plus tcpi_probes for when there is no route
 }
 
-// setClientSocketOptions sets a client's socket options. With Nagle's algorithm, a second reply would wait for
-// the client's delayed acknowledgement. Without keepalives, a client whose host is gone would
-// stay for ever.
+// setClientSocketOptions disables Nagle's algorithm, which would make a second reply wait for the
+// client's delayed ACK. It also enables keepalives, without which a client whose host has
+// disappeared would stay connected forever.
 func setClientSocketOptions(fd int) {
 	syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1)
 	syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_KEEPALIVE, 1)

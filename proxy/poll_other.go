@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// The data path needs epoll. These stubs let everything else be built and tested on other
-// systems; New returns errNotLinux before any of them is used.
+// The data path needs epoll. These stubs allow the rest of the program to be built and tested on
+// other systems. New returns errNotLinux before any of them is used.
 var errNotLinux = errors.New("holdfast's data path needs Linux (epoll)")
 
 const (

@@ -2,19 +2,19 @@ package proxy
 
 import "holdfast/proxy/command"
 
-// poolKey is what must be equal for a command to mean the same on two connections. Clients with the
-// same key share upstreams.
+// poolKey is the connection state that must match for a command to mean the same on two
+// connections. Clients with the same key share upstreams.
 type poolKey struct {
 	user, pass    string
-	isClientLogin bool // the login is the client's own, not holdfast's
-	certLogin     bool // the login is what the node grants to holdfast's TLS certificate
-	loginRequired bool // no login, although the node requires one
+	isClientLogin bool // the credentials are the client's, not holdfast's
+	certLogin     bool // the node logs the connection in by holdfast's TLS certificate
+	loginRequired bool // not logged in, although the node requires it
 	proto, db     int
-	lane          lane // of a trunk
+	lane          lane // only set in the key of a sharedPool
 }
 
-// sessionKey returns the key of the session's connection: what Redis has acknowledged, or what a
-// command in flight leads to.
+// sessionKey returns the key of the session's connection: the state that Redis has acknowledged, or
+// the state that a command in flight will produce.
 func sessionKey(s *session) poolKey {
 	if s.membership.targetKey != nil {
 		return *s.membership.targetKey
@@ -31,8 +31,8 @@ func sessionKey(s *session) poolKey {
 	return k
 }
 
-// keyAfterCommand returns the key that the session's connection will have if the server accepts a login
-// or a HELLO; for other commands, the present key.
+// keyAfterCommand returns the key that the session will have if the server accepts the given AUTH
+// or HELLO. For other commands it returns the current key.
 func (s *session) keyAfterCommand(k command.Kind, frame []byte) poolKey {
 	if k != command.Hello && k != command.Auth || s.listener.cfg.Password != "" {
 		return sessionKey(s)
@@ -44,8 +44,8 @@ func (s *session) keyAfterCommand(k command.Kind, frame []byte) poolKey {
 	return keyAfterLogin(s, login)
 }
 
-// keyAfterLogin returns the key that the session's connection will have once Redis has accepted a
-// login or a HELLO.
+// keyAfterLogin returns the key that the session will have once Redis has accepted an AUTH or
+// HELLO.
 func keyAfterLogin(s *session, login command.Login) poolKey {
 	k := sessionKey(s)
 	if login.Given && s.listener.cfg.Password == "" {
@@ -57,14 +57,14 @@ func keyAfterLogin(s *session, login command.Login) poolKey {
 	return k
 }
 
-// sharedPoolKey returns the key of the trunk that the session uses.
+// sharedPoolKey returns the key of the shared pool that the session uses.
 func sharedPoolKey(s *session) poolKey {
 	k := sessionKey(s)
 	k.lane = s.membership.lane
 	return k
 }
 
-// loginKey returns the part of a key that a login determines.
+// loginKey returns k with only the login-related fields set.
 func (k poolKey) loginKey() poolKey {
 	return poolKey{user: k.user, pass: k.pass, isClientLogin: k.isClientLogin, certLogin: k.certLogin, loginRequired: k.loginRequired}
 }

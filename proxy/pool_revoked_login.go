@@ -7,26 +7,26 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A password may be changed, a user disabled or requirepass set while clients are connected.
-// Redis lets these clients continue, but accepts no new connection with their login: the
-// existing connections are all there will ever be. So a client that needs its own connection is
-// not closed. It borrows a shared one, and the others wait until it is returned.
+// While clients are connected, a password may be changed, a user disabled, or requirepass set.
+// Redis keeps serving existing connections but refuses new ones with that login, so the existing
+// ones cannot be replaced. A client that needs an exclusive upstream is therefore not closed. It
+// leases a shared one, and the other clients wait until it is returned.
 
 // revokedLogin is a login that the node no longer accepts.
 type revokedLogin struct {
 	refusedAt time.Time // when a new connection was last refused
-	leased    int       // connections that are lent to sessions
-	waiter    *session  // the session that waits for a shared connection
+	leased    int       // number of connections leased to sessions
+	waiter    *session  // the session that is waiting to lease a shared upstream
 }
 
 // onLoginRevoked records that the node has refused the session's login on a new connection, and
-// looks for an existing connection on which it was accepted. It returns false if there is none
-// that the session could get.
+// looks for an existing connection with that login. It returns false if there is none that the
+// session could lease.
 func (l *placement) onLoginRevoked(s *session) bool {
 	if s.phase != phaseWaiting || !s.listener.shared {
 		return false
 	}
-	s.membership.targetKey = nil // its HELLO or SELECT is sent on that connection
+	s.membership.targetKey = nil // its HELLO or SELECT will be sent on the leased connection
 	k := sessionKey(s).loginKey()
 	revoked := s.backend.revokedLogins[k]
 	if revoked == nil {
@@ -37,8 +37,8 @@ func (l *placement) onLoginRevoked(s *session) bool {
 	return l.requestLease(s, revoked)
 }
 
-// leaseIfRevoked is onLoginRevoked for a session whose login was refused a moment ago, so that
-// another attempt is useless.
+// leaseIfRevoked is like onLoginRevoked for a session whose login was refused so recently that
+// dialing again is pointless.
 func (l *placement) leaseIfRevoked(s *session) bool {
 	if len(s.backend.revokedLogins) == 0 || !s.listener.shared {
 		return false
@@ -47,7 +47,8 @@ func (l *placement) leaseIfRevoked(s *session) bool {
 	return revoked != nil && l.now.Sub(revoked.refusedAt) < authResultTTL && l.requestLease(s, revoked)
 }
 
-// requestLease lends the session a connection of its login, now or as soon as one is free.
+// requestLease leases the session a connection with its login, now or as soon as one is free. It
+// returns false if that is impossible.
 func (l *placement) requestLease(s *session, revoked *revokedLogin) bool {
 	if !s.hasPlainState() {
 		return false
@@ -74,8 +75,7 @@ func (l *placement) requestLease(s *session, revoked *revokedLogin) bool {
 	return revoked.leased > 0
 }
 
-// findByLogin returns a spare on which the login of a key was accepted, preferably one with the
-// same key.
+// findByLogin returns a spare with the same login as k, preferably one whose whole key matches.
 func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
 	for _, u := range p.upstreams {
 		if u.key == k {
@@ -88,8 +88,8 @@ func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
 	return found
 }
 
-// lease gives a session a connection of its login. Before anything that the session sends, the
-// connection gets the session's state.
+// lease gives a session exclusive use of a connection with its login. The session's state is
+// replayed on the connection ahead of the session's own commands.
 func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
 	s.membership.targetKey = nil
 	if s.pin.reason == command.PinNone {
@@ -119,14 +119,14 @@ func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
 	l.scheduleRead(s)
 }
 
-// enqueueRequired is enqueueInternal for a command without which the connection is useless: if it is refused,
-// the connection is left.
+// enqueueRequired is like enqueueInternal for a command without which the connection is useless. If
+// the node refuses it, the session leaves the upstream.
 func (l *placement) enqueueRequired(s *session, cmd []byte) {
 	l.enqueueInternal(s, cmd)
 	s.pending.last().arg = argMustSucceed
 }
 
-// leaseWhenIdle lends a shared upstream once no session has anything outstanding on it.
+// leaseWhenIdle leases a shared upstream to the waiter once no session has pending commands on it.
 func (l *placement) leaseWhenIdle(u *upstream) {
 	sh := u.shared
 	revoked := sh.leaseFor
@@ -149,7 +149,7 @@ func (l *placement) leaseWhenIdle(u *upstream) {
 	}
 }
 
-// endLease records that a session no longer has the connection that it had borrowed.
+// endLease records that the upstream is no longer leased to a session.
 func (u *upstream) endLease() {
 	if u.revokedLogin != nil {
 		u.revokedLogin.leased--
@@ -157,7 +157,7 @@ func (u *upstream) endLease() {
 	}
 }
 
-// mustKeepSpare reports whether a spare cannot be replaced while sessions may still need it.
+// mustKeepSpare reports whether a spare is irreplaceable and a session may still need it.
 func (l *placement) mustKeepSpare(u *upstream) bool {
 	if !u.irreplaceable {
 		return false

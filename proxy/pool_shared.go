@@ -7,17 +7,19 @@ import (
 	"holdfast/proxy/command"
 )
 
-// lane separates commands of one key that may take long from the others.
+// A lane separates potentially slow commands from other commands with the same key. Each lane has
+// its own shared pool.
 type lane uint8
 
 const (
 	laneDefault lane = iota
-	// laneWrites is used while the node delays writes and answers other commands, after CLIENT
-	// PAUSE WRITE or FAILOVER.
+	// laneWrites carries writes while the node has paused them but answers other commands, as after
+	// CLIENT PAUSE WRITE or FAILOVER.
 	laneWrites
-	// laneScripts: while a script runs, Redis tells all other connections that it is busy, but
-	// delays what follows on the script's own connection. So one session at a time uses an
-	// upstream here, for as long as it has commands outstanding.
+	// laneScripts carries scripts. While a script runs, Redis replies BUSY on all other
+	// connections, but only delays the commands that follow on the script's own connection. An
+	// upstream in this lane is therefore used by one session at a time, for as long as that session
+	// has pending commands.
 	laneScripts
 )
 
@@ -32,28 +34,28 @@ func (backend *backend) laneFor(r command.Route) lane {
 	return laneDefault
 }
 
-// maxScriptUpstreams is how many sessions of one key may use the lane of scripts at a time in one loop.
-// Sessions whose scripts do not end are not counted.
+// maxScriptUpstreams is how many sessions may use laneScripts concurrently, per key and loop.
+// Sessions whose scripts have stalled do not count.
 const maxScriptUpstreams = 64
 
-// sharedPool is the shared upstreams of one key in one loop. Usually there is one; others are added
-// while one client's command blocks the first.
+// sharedPool contains the shared upstreams of one key in one loop. There is usually one upstream;
+// more are added while a client's command blocks the first.
 type sharedPool struct {
 	key       poolKey
-	upstreams []*upstream // oldest first; the first free one is used
-	waiters   []*session  // sessions that wait for the next upstream; entries whose wait.trunk is another one are void
+	upstreams []*upstream // oldest first; the first available one is used
+	waiters   []*session  // sessions waiting for an upstream; an entry is stale if its wait.pool is not this pool
 	dialing   bool
-	pinWrites bool // see site.closely
+	pinWrites bool // see backend.pinWritesUsers
 }
 
-// removePoolIfEmpty removes an empty trunk.
+// removePoolIfEmpty removes a pool that has no upstream and no dial in progress.
 func (backend *backend) removePoolIfEmpty(pool *sharedPool) {
 	if len(pool.upstreams) == 0 && !pool.dialing {
 		delete(backend.sharedPools, pool.key)
 	}
 }
 
-// sharedPoolFor returns the trunk of a key, and creates it if there is none.
+// sharedPoolFor returns the pool for a key, creating it if necessary.
 func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 	pool := backend.sharedPools[k]
 	if pool == nil {
@@ -63,7 +65,8 @@ func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 	return pool
 }
 
-// pick returns an upstream for a session with nothing outstanding; nil if it must wait for one.
+// pick returns an upstream for a session without pending commands, or nil if the session must wait
+// for one.
 func (pool *sharedPool) pick(now time.Time) *upstream {
 	for _, u := range pool.upstreams {
 		if u.usable() && u.shared.leaseFor == nil && !u.shared.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
@@ -80,8 +83,9 @@ func (pool *sharedPool) pick(now time.Time) *upstream {
 	return nil
 }
 
-// reuseThrottled opens upstreams to other sessions again that only stall because a client does not read, as no
-// other can be had. They are read on as soon as somebody waits behind that client, see shouldThrottle.
+// reuseThrottled makes upstreams available again that are only stalled by a slow client. It is for
+// when no other upstream can be opened. Reading resumes as soon as another session is queued behind
+// the slow client; see shouldThrottle.
 func (pool *sharedPool) reuseThrottled(now time.Time) {
 	for _, u := range pool.upstreams {
 		if u.throttled {
@@ -90,7 +94,7 @@ func (pool *sharedPool) reuseThrottled(now time.Time) {
 	}
 }
 
-// hasWaiter reports whether a session waits until the members of the upstream have left it.
+// hasWaiter reports whether a session is waiting for the upstream's members to leave it.
 func (sh *sharedState) hasWaiter() bool {
 	pool := sh.pool
 	return sh.leaseFor != nil || pool.key.lane == laneScripts && len(pool.waiters) > 0 && len(pool.upstreams) >= maxScriptUpstreams
@@ -110,7 +114,8 @@ func (pool *sharedPool) isFull(now time.Time, limit int) bool {
 	return active >= maxScriptUpstreams || len(pool.upstreams) >= limit
 }
 
-// sharedState returns the sharing of the session's upstream; nil if it has its own or none.
+// sharedState returns the shared state of the session's upstream, or nil if it has an exclusive
+// upstream or none.
 func (s *session) sharedState() *sharedState {
 	if s.upstream == nil {
 		return nil
@@ -121,7 +126,7 @@ func (s *session) sharedState() *sharedState {
 // usesSharedPool reports whether the session uses shared upstreams, now or when it next needs one.
 func (s *session) usesSharedPool() bool { return s.listener.shared && s.pin.reason == command.PinNone }
 
-// addWaiter adds a session to the waiting list.
+// addWaiter adds a session to the pool's waiters.
 func (pool *sharedPool) addWaiter(s *session) {
 	if s.wait.pool == pool {
 		return
@@ -133,7 +138,7 @@ func (pool *sharedPool) addWaiter(s *session) {
 	pool.waiters = append(pool.waiters, s)
 }
 
-// offerToWaiters gives an unused upstream to the next waiting session, and reports whether it is in use
+// offerToWaiters offers an unused upstream to the pool's waiters and reports whether it is in use
 // again.
 func (l *upstreamIO) offerToWaiters(u *upstream) bool {
 	pool := u.shared.pool
@@ -143,7 +148,7 @@ func (l *upstreamIO) offerToWaiters(u *upstream) bool {
 	return len(u.shared.members) > 0
 }
 
-// retire removes an upstream from its trunk, and keeps it as a spare or closes it.
+// retire removes an upstream from its shared pool, then keeps it as a spare or closes it.
 func (l *upstreamIO) retire(u *upstream) {
 	pool := u.shared.pool
 	pool.upstreams = slices.DeleteFunc(pool.upstreams, func(other *upstream) bool { return other == u })

@@ -7,11 +7,11 @@ import (
 	"holdfast/proxy/command"
 )
 
-// sparePool keeps unused connections whose state is only their key and a name, so that a session
-// that needs its own upstream does not have to wait for a new connection. There is one pool for
-// each master and loop. When a View is superseded, its spares are closed.
+// sparePool keeps idle connections whose only state is their key and label, so that a session that
+// needs an exclusive upstream does not have to wait for a dial. There is one per master and loop.
+// When a View is superseded, its spares are closed.
 type sparePool struct {
-	upstreams []*upstream // the most recently used last
+	upstreams []*upstream // least recently used first
 }
 
 const (
@@ -23,7 +23,7 @@ const (
 // sharedLabel is the label of a shared connection.
 var sharedLabel = command.Named("holdfast")
 
-// find returns a spare of the key, preferably with this label.
+// find returns a spare with key k, preferably one with the given label.
 func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
 	for _, u := range slices.Backward(p.upstreams) {
 		if u.key != k {
@@ -39,7 +39,8 @@ func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
 	return found
 }
 
-// takeSpare attaches a session with nothing outstanding to a spare of the key, if there is one.
+// takeSpare attaches a session without pending commands to a spare with key k, and reports whether
+// it did.
 func (l *placement) takeSpare(s *session, k poolKey) bool {
 	if s.backend.view != s.backend.master.tracker.View() || !s.backend.view.Serving() || !s.backend.priority.isOver(l.now) {
 		return false
@@ -54,7 +55,8 @@ func (l *placement) takeSpare(s *session, k poolKey) bool {
 	return true
 }
 
-// setLabel gives the session's upstream the wanted names, before anything that the session sends.
+// setLabel queues the commands that give the session's upstream the wanted label, ahead of anything
+// the session sends.
 func (l *placement) setLabel(s *session, want command.Label) {
 	for _, cmd := range want.From(s.upstream.label) {
 		l.enqueueInternal(s, cmd)
@@ -62,16 +64,17 @@ func (l *placement) setLabel(s *session, want command.Label) {
 	s.upstream.label = want
 }
 
-// restoreLabel restores the names of a shared connection behind a client's command that changes
-// them. Redis decides whether the client may and whether the name is valid; holdfast then
-// remembers the name for when the client has its own connection.
+// restoreLabel resets the label of a shared connection right after a client command that changes
+// it. The command is still sent so that Redis checks the permission and validates the name.
+// holdfast remembers the name for when the client gets an exclusive upstream.
 func (l *placement) restoreLabel(s *session, cmd []byte) {
 	if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
 		l.enqueueInternal(s, restoreCmd)
 	}
 }
 
-// restoreLabels is relabel for all commands that the session brings with it.
+// restoreLabels is like restoreLabel for all the commands that the session already has
+// pending.
 func (l *placement) restoreLabels(s *session) {
 	var restore [][]byte
 	at := s.pending.headOff
@@ -90,7 +93,7 @@ func (l *placement) restoreLabels(s *session) {
 	}
 }
 
-// enqueueInternal queues a command of holdfast's own. The client does not get the answer.
+// enqueueInternal queues an internal command, whose reply the client does not see.
 func (l *placement) enqueueInternal(s *session, cmd []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
@@ -98,15 +101,15 @@ func (l *placement) enqueueInternal(s *session, cmd []byte) {
 	s.pending.push(pendingEntry{kind: command.Internal}, cmd)
 }
 
-// releaseAsSpare keeps an upstream that a session no longer needs.
+// releaseAsSpare turns an upstream that a session no longer needs into a spare.
 func (l *placement) releaseAsSpare(u *upstream, s *session) {
 	u.session, u.key, u.label = nil, sessionKey(s), s.state.Label()
 	l.proxy.fds.lastReturnedAt.Store(l.now.UnixNano())
 	l.putSpare(u)
 }
 
-// putSpare adds an upstream to the spares, or closes it if there are enough or its View is
-// over.
+// putSpare adds an upstream to the spares, or closes it if the pool is full or its View has been
+// superseded.
 func (l *placement) putSpare(u *upstream) {
 	u.endLease()
 	p := &u.backend.spares
@@ -119,8 +122,8 @@ func (l *placement) putSpare(u *upstream) {
 	l.scheduleTick(spareIdleTimeout)
 }
 
-// onSpareEvent handles an event of a spare. Only the end of the connection, or an unexpected
-// message, can cause one, so the spare is closed.
+// onSpareEvent handles an event on a spare. Unless it carries an auth probe, a spare only becomes
+// readable if the node closes it or sends something unexpected, so it is closed.
 func (l *placement) onSpareEvent(u *upstream, ev uint32) {
 	switch {
 	case ev&evRead == 0:
@@ -136,7 +139,7 @@ func (p *sparePool) remove(u *upstream) {
 	p.upstreams = slices.DeleteFunc(p.upstreams, func(other *upstream) bool { return other == u })
 }
 
-// pruneSpares closes spares that were not used for a while; all of them if their View is over.
+// pruneSpares closes spares that have been idle for spareIdleTimeout, or every spare if all is set.
 func (l *placement) pruneSpares(backend *backend, all bool) {
 	kept := backend.spares.upstreams[:0]
 	for _, u := range backend.spares.upstreams {

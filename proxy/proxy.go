@@ -17,7 +17,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// Proxy is the data path: listeners, loops and what they share.
+// Proxy is the data path: the listeners, the event loops and their shared state.
 type Proxy struct {
 	log       zerolog.Logger
 	masters   []*master
@@ -30,37 +30,37 @@ type Proxy struct {
 	listenerHolds      []config.Hold // by listener index
 	reissueBlocking    bool          // failover.reissue_blocking
 	releaseOnPromotion bool          // failover.release is promoted
-	nodeTimeout        time.Duration // for one dial
+	nodeTimeout        time.Duration // sentinel.timeout; limits each dial
 	drainTimeout       time.Duration
 	maxHeldBytes       int // per loop
-	maxOutputBytes     int // per loop: replies kept for clients that do not read
+	maxOutputBytes     int // per loop: buffered replies that clients have not read
 	clientBuffer       int
 	replayBytes        int
 	maxClients         int64
 	slowLog            slowLog
 	fds                fdAccounting
 
-	lastClientID    atomic.Uint64 // id of the last client
-	lastEventID     atomic.Uint64 // number of the last event announced to clients
+	lastClientID    atomic.Uint64 // the most recently assigned client id
+	lastEventID     atomic.Uint64 // id of the last event announced to clients
 	draining        atomic.Bool
 	clients         atomic.Int64
 	relays          atomic.Int64
 	relayedClients  relayedClientCounts
 	upstreams       atomic.Int64
-	sharedUpstreams atomic.Int64 // upstreams that many sessions share; also counted in upstreams
+	sharedUpstreams atomic.Int64 // included in upstreams
 	accepted        atomic.Uint64
 	rejected        atomic.Uint64
 	running         sync.WaitGroup
 
 	acceptors    sync.WaitGroup  // counts goroutines that accept clients
-	acceptCtx    context.Context // ends when no more clients are accepted
+	acceptCtx    context.Context // canceled to stop accepting clients
 	cancelAccept context.CancelFunc
 
 	afterRound func(*loop) // called after each round; only tests set it, to check invariants
 }
 
-// viewSource says which node serves the clients of a master: its Tracker, or the Deputy of its
-// replicas.
+// viewSource publishes which node serves the clients of a master. It is the master's Tracker, or a
+// ReplicaSelector for listeners with role: replica.
 type viewSource interface {
 	Name() string
 	View() *sentinel.View
@@ -74,40 +74,40 @@ type viewSource interface {
 	Alert() *sentinel.Alert
 }
 
-// master is one master name, with what all loops share about it. The replicas of a master, for
-// listeners with role: replica, are another one.
+// master is the state that all loops share for one master name. Listeners with role: replica get a
+// separate master value, which stands for the selected replica.
 type master struct {
 	name         string
 	index        int
 	tracker      viewSource
-	role         config.Role // of the node
+	role         config.Role // the role that the node must have
 	commandTable atomic.Pointer[command.Table]
 	serverInfo   serverInfoLoader
 	scripts      scriptCache
 	cursors      cursorTable
 	maxBulk      atomic.Int64 // the node's proto-max-bulk-len in bytes; 0 if unknown
 	waiting      atomic.Int64
-	inFailover   atomic.Bool // from the end of a serving View until no client waits any more; set by follow
+	inFailover   atomic.Bool // set by watchViews from the end of a serving View until no client is waiting
 
-	slotReservedUntil atomic.Int64 // until then (Unix nanoseconds) the next place at a full node is kept for a shared upstream
+	slotReservedUntil atomic.Int64 // until this time (Unix nanoseconds), the next free slot on a node at maxclients is reserved for a shared upstream
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	trouble      attachTrouble
 	failovers    []FailoverReport // the last ten, oldest first
 	replicaReads map[string]*replicaReadCounters
 }
 
-// route returns what is known about a command.
+// route looks up a command in the command table.
 func (m *master) route(cmd []byte) command.Route { return m.commandTable.Load().Lookup(cmd) }
 
-// isRead reports whether a command only reads.
+// isRead reports whether a command is read-only.
 func (m *master) isRead(cmd []byte) bool { return m.route(cmd).Reads }
 
-// isNotReplicated reports whether replicas get nothing from a command.
+// isNotReplicated reports whether a command is never propagated to replicas.
 func (m *master) isNotReplicated(cmd []byte) bool { return m.route(cmd).Local() }
 
-// New creates the data path from a checked configuration. It opens no connection. It fails on
-// systems without epoll, and if a TLS file has disappeared since the check.
+// New creates the data path from a validated configuration. It opens no connections. It fails on
+// systems without epoll, or if a TLS file has disappeared since validation.
 func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy, error) {
 	p := &Proxy{
 		relayedClients:     relayedClientCounts{byPID: map[int]int{}},
@@ -162,8 +162,8 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	return p, nil
 }
 
-// loopCount returns the number of loops. A second loop makes batches smaller and costs
-// wake-ups, so there is one up to three cores, then one for every two cores, at most four.
+// loopCount returns the number of event loops. Additional loops make batches smaller and cost
+// wake-ups, so the default is one loop for up to three cores, then one per two cores, up to four.
 func loopCount(configured int) int {
 	if configured > 0 {
 		return configured
@@ -175,9 +175,9 @@ func loopCount(configured int) int {
 	return min(n/2, 4)
 }
 
-// Run serves until ctx ends, then drains: it waits up to drain.timeout for clients that are in the
-// middle of something, stops accepting, and ends each client as soon as the client is at rest, at most
-// a second after drain.timeout. It returns when everything that it started has ended.
+// Run serves until ctx is canceled, then drains. It waits up to drain.timeout for busy clients,
+// stops accepting, and closes each client as soon as it is idle, at the latest one second after
+// drain.timeout. It returns when all its goroutines have exited.
 func (p *Proxy) Run(ctx context.Context) {
 	watchCtx, stop := context.WithCancel(context.Background())
 	var helpers sync.WaitGroup
@@ -202,7 +202,7 @@ func (p *Proxy) Run(ctx context.Context) {
 	p.draining.Store(true)
 	p.log.Info().Int64("clients", p.clients.Load()).Str("within", p.drainTimeout.String()).Msg("draining")
 	deadline := time.Now().Add(p.drainTimeout)
-	if p.acceptCtx.Err() == nil { // otherwise a successor accepts
+	if p.acceptCtx.Err() == nil { // otherwise the new process is already accepting
 		p.drainBusyClients(deadline)
 	}
 	p.cancelAccept()
@@ -221,16 +221,16 @@ func (p *Proxy) Run(ctx context.Context) {
 
 // attachTrouble records why clients cannot be attached to a master.
 type attachTrouble struct {
-	reason           string         // empty: they can
-	view             *sentinel.View // the View that the trouble belongs to
-	allAffectedSince time.Time      // since when every new client is affected, not just some; zero: not every client is
+	reason           string         // empty if there is no trouble
+	view             *sentinel.View // the View under which it occurred
+	allAffectedSince time.Time      // since when every new client has been affected; zero if only some are
 
 	logLimit loglimit.Limit
-	logged   bool // the trouble was logged, but its end was not
+	logged   bool // the trouble has been logged, but not yet its recovery
 }
 
-// setTrouble records why an upstream could not be prepared, and logs a new reason at once, a
-// known one seldom.
+// setTrouble records why an upstream could not be opened. A new reason is logged immediately;
+// repeats are rate-limited.
 func (m *master) setTrouble(log zerolog.Logger, v *sentinel.View, reason string, allAffected bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -244,8 +244,8 @@ func (m *master) setTrouble(log zerolog.Logger, v *sentinel.View, reason string,
 	}
 }
 
-// clearTrouble records that an upstream could be prepared again. all: one that would do for any
-// client.
+// clearTrouble records that an upstream was opened successfully. allAffected is set if that
+// upstream could serve any client, which ends a trouble that affected them all.
 func (m *master) clearTrouble(log zerolog.Logger, node string, allAffected bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -259,9 +259,8 @@ func (m *master) clearTrouble(log zerolog.Logger, node string, allAffected bool)
 	}
 }
 
-// current returns the trouble with the master of this View, or "". Trouble with an earlier master
-// no longer counts. all reports whether it has kept every new client from being served for
-// longer than a moment.
+// current returns the trouble recorded under View v, or "". Trouble under an earlier View is
+// ignored. allAffected reports whether it has blocked every new client for more than a second.
 func (t attachTrouble) current(v *sentinel.View) (reason string, allAffected bool) {
 	if t.reason == "" || t.view != v {
 		return "", false
@@ -269,7 +268,8 @@ func (t attachTrouble) current(v *sentinel.View) (reason string, allAffected boo
 	return t.view.Master + ": " + t.reason, !t.allAffectedSince.IsZero() && time.Since(t.allAffectedSince) > time.Second
 }
 
-// logKey is a log event that a client or a node can trigger as often as it likes.
+// logKey identifies a log event that is rate-limited because a client or a node can trigger it at
+// will.
 type logKey string
 
 const (
@@ -282,10 +282,10 @@ const (
 	logKeyDuplicateWrite    logKey = "repeated write"
 )
 
-// rateLimited returns e if an event of this kind may be logged again; else nil.
+// rateLimited returns e if an event with this key may be logged now, and nil otherwise.
 func (l *loop) rateLimited(key logKey, e *zerolog.Event) *zerolog.Event {
 	return l.logLimit.Event(l.now, string(key), "", e)
 }
 
-// describeReply describes a reply for the log without showing the client's data.
+// describeReply describes a reply for the log without revealing client data.
 func describeReply(frame []byte) string { return fmt.Sprintf("%.1q of %d bytes", frame, len(frame)) }

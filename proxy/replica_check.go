@@ -7,11 +7,12 @@ import (
 	"holdfast/node"
 )
 
-// A replica may have been restarted without its data since it was last probed. So each new
-// connection to one is checked before it carries a command of a client.
+// A replica may have restarted without its data since it was last probed, so every new connection
+// to a replica is checked before it carries client commands.
 
-// checkReplica returns an error if the order is for a replica that must not be read from. talk is
-// nil if holdfast cannot ask on the connection itself: it is a tunnel, or has no login yet.
+// checkReplica returns an error if the dial request is for a replica that must not be read from.
+// conn is nil if holdfast cannot query the new connection itself, because it is a tunnel or is not
+// logged in yet.
 func (req *dialRequest) checkReplica(conn *node.Conn) error {
 	if req.replica == nil && req.backend.master.role != config.RoleReplica {
 		return nil
@@ -32,14 +33,16 @@ func (req *dialRequest) checkReplica(conn *node.Conn) error {
 	return nil
 }
 
-// isUncheckedReplica reports whether u leads to a replica that nobody could check, because neither holdfast
-// nor the client had a login. After the client's login it is replaced by one that is checked.
+// isUncheckedReplica reports whether u is connected to a replica that could not be checked because
+// neither holdfast nor the client had credentials. Once the client logs in, u is replaced with a
+// checked connection.
 func (u *upstream) isUncheckedReplica() bool {
 	return !u.roleVerified && u.backend.master.role == config.RoleReplica
 }
 
-// awaitsReplica reports whether a client awaits replies from a replica. One that no longer serves
-// may never answer, so the commands then wait for the next one, within hold.max_wait.
+// awaitsReplica reports whether a client is waiting for replies from a replica. A replica that no
+// longer serves may never reply, so the commands are then held for the next one, for up to
+// hold.max_wait.
 func (s *session) awaitsReplica() bool {
 	return s.backend.master.role == config.RoleReplica && s.pending != nil && !s.midReply()
 }

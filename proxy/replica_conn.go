@@ -9,47 +9,47 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A replica serves all clients of a key on one connection. Before and after each batch of
-// writes, holdfast asks the replica for its replication offset (cmdOffsetQuery). The first answer shows
-// whether the replies that follow are new enough for each client, the second how far the
-// clients have seen the data then. A reply that is too old is discarded, and the master is
-// asked. Clients that accept data of any age need only the first answer, which also shows
-// whether the replica has the master's data at all.
+// All clients with the same key share one connection to a replica. holdfast queries the replica's
+// replication offset (cmdOffsetQuery) before and after the commands that it writes in each round.
+// The first result shows whether the replies that follow are recent enough for each client; the
+// second becomes the clients' new read position. A reply that is too old is discarded, and the
+// command is sent to the master. Clients that accept stale data need only the first result, which
+// also shows whether the replica has the master's data at all.
 
 // replicaConn is a connection to a replica.
 type replicaConn struct {
 	addr         string
-	allowStale   bool      // clients accept data of any age
-	offsetDenied bool      // and their user may not ask for the offset
-	preferred    bool      // preferred by the listener
-	upstream     *upstream // nil: not connected
+	allowStale   bool      // its clients accept data of any age
+	offsetDenied bool      // allowStale is set, and the clients' user may not query the offset
+	preferred    bool      // matches the listener's prefer list
+	upstream     *upstream // nil if not connected
 	dialing      bool
 	eligible     bool      // the replica may be read from
-	connectedAt  time.Time // when the connection was made
-	nextDialAt   time.Time // no new attempt before this time
-	backoffUntil time.Time // no batch before this time, because the replica has refused one
-	retryBackend *backend  // whose clients have taken batches back and may try another replica; nil: none
+	connectedAt  time.Time // when the connection was established
+	nextDialAt   time.Time // no dial before this time
+	backoffUntil time.Time // no batch before this time, because the replica refused one
+	retryBackend *backend  // if not nil, this backend has clients whose requeued batches may try another replica
 
 	out            []byte       // to be written
-	inFlight       []*readBatch // what the next replies answer; nil: the question for the offset
-	head           int          // index in turns
-	answered       []*readBatch // answered batches whose clients wait for the offset that follows
-	streamMode     streamMode   // what happens to the rest of the current reply
-	throttled      bool         // not read, because its only client does not keep up
-	flushScheduled bool         // in reads.dirty
-	active         bool         // in reads.active
+	inFlight       []*readBatch // what the next replies belong to; a nil entry is an offset query
+	head           int          // index of the first unanswered entry in inFlight
+	answered       []*readBatch // answered batches whose clients wait for the next offset result
+	streamMode     streamMode   // how the rest of the current reply is handled
+	throttled      bool         // not being read, because its only client is slow
+	flushScheduled bool         // in replicaRouter.flushQueue
+	active         bool         // in replicaRouter.active
 
-	replInfo        replicationInfo // by the last answer to cmdOffsetQuery
-	replInfoAt      time.Time       // when that came
-	lacksMasterData bool            // it showed no data of this master
-	lag             time.Duration   // estimate of how long the replica lacks what the master has
-	lastProgressAt  time.Time       // when the last reply came, or the first batch after all were answered
+	replInfo        replicationInfo // from the last reply to cmdOffsetQuery
+	replInfoAt      time.Time       // when that reply arrived
+	lacksMasterData bool            // that reply showed no data from this master
+	lag             time.Duration   // estimated replication lag
+	lastProgressAt  time.Time       // when the last reply arrived, or the first batch was queued after an idle period
 	counters        *replicaReadCounters
 }
 
 func (r *replicaConn) isIdle() bool { return r.head == len(r.inFlight) }
 
-// load returns how much is in flight.
+// load returns the number of batches and offset queries in flight.
 func (r *replicaConn) load() int { return len(r.inFlight) - r.head }
 
 // streamingSession returns the session that has received only a part of a reply, or nil.
@@ -60,12 +60,12 @@ func (r *replicaConn) streamingSession() *session {
 	return r.inFlight[r.head].session
 }
 
-// hasQueuedBatches reports whether a batch stands behind the first.
+// hasQueuedBatches reports whether another batch is queued behind the first.
 func (r *replicaConn) hasQueuedBatches() bool {
 	return r.load() > 2 || r.load() == 2 && r.inFlight[r.head+1] != nil
 }
 
-// isBetterThan reports whether r is a better choice than o.
+// isBetterThan reports whether r is a better choice than other, which may be nil.
 func (r *replicaConn) isBetterThan(other *replicaConn) bool {
 	switch {
 	case other == nil || r.preferred != other.preferred:
@@ -81,8 +81,9 @@ func (r *replicaConn) isReady(now time.Time) bool {
 	return r.upstream != nil && r.eligible && !r.lacksMasterData && !now.Before(r.backoffUntil) && (r.isIdle() || now.Sub(r.lastProgressAt) <= stallThreshold)
 }
 
-// isLikelyCaughtUp reports whether the replica has, or by now may have, what the client has seen.
-// Without a master it is tried once, and again only when watch has found that it has caught up.
+// isLikelyCaughtUp reports whether the replica has reached the client's read position or may have
+// by now. While there is no master, a replica is tried once, and again only after pollOffset has
+// shown that it has caught up.
 func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
 	if v := s.backend.view; !v.Serving() {
 		return r.replInfo.covers(s.readPos.replPosition) && !r.replInfo.syncing || r.replInfoAt.Before(v.Since) || r.replInfoAt.Before(time.Unix(0, s.readPos.observedAt))
@@ -93,7 +94,7 @@ func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
 	return r.replInfo.covers(s.readPos.replPosition) || now.UnixNano()-s.readPos.observedAt >= int64(r.lag)
 }
 
-// queryOffset requests the replica's offset, unless that is already the last thing requested.
+// queryOffset queues an offset query, unless the last entry in flight already is one.
 func (r *replicaConn) queryOffset() {
 	if r.offsetDenied || !r.isIdle() && r.inFlight[len(r.inFlight)-1] == nil {
 		return
@@ -102,7 +103,7 @@ func (r *replicaConn) queryOffset() {
 	r.push(nil)
 }
 
-// push records what the next reply will answer.
+// push appends a batch, or nil for an offset query, to inFlight.
 func (r *replicaConn) push(b *readBatch) {
 	if len(r.inFlight) == cap(r.inFlight) && r.head > len(r.inFlight)/2 {
 		n := copy(r.inFlight, r.inFlight[r.head:])
@@ -112,7 +113,7 @@ func (r *replicaConn) push(b *readBatch) {
 	r.inFlight = append(r.inFlight, b)
 }
 
-// scheduleFlush schedules a write at the end of the round, which begins with the question for the offset.
+// scheduleFlush schedules a write at the end of the round. The write starts with an offset query.
 func (l *replicaRouter) scheduleFlush(r *replicaConn) {
 	if r.isIdle() {
 		r.lastProgressAt = l.now
@@ -129,7 +130,8 @@ func (l *replicaRouter) scheduleFlush(r *replicaConn) {
 	}
 }
 
-// pollOffset asks for the offset of a replica that gets no batches, to learn when it can answer again.
+// pollOffset queries the offset of a replica that is getting no batches, to detect when it becomes
+// usable again.
 func (l *replicaRouter) pollOffset(r *replicaConn) {
 	if r.upstream != nil && r.eligible && !r.offsetDenied && r.isIdle() && (r.lacksMasterData || !r.upstream.backend.view.Serving() && l.now.Sub(r.replInfoAt) >= replicaRefreshInterval/2) {
 		l.scheduleFlush(r)
@@ -149,7 +151,7 @@ func (l *replicaRouter) enqueueBatch(r *replicaConn, b *readBatch) {
 	l.unthrottle(r)
 }
 
-// flush writes what has gathered in this round.
+// flush writes what was queued in this round.
 func (l *replicaRouter) flush() {
 	for _, r := range l.flushQueue {
 		if r.flushScheduled = false; r.upstream != nil {
@@ -162,8 +164,8 @@ func (l *replicaRouter) flush() {
 	l.flushQueue = l.flushQueue[:0]
 }
 
-// write is links.submit for replicas. They only get commands that read, so the View need not be
-// checked.
+// write is the replica counterpart of upstreamIO.submit. Replicas only get read-only commands, so
+// the View need not be checked.
 func (l *replicaRouter) write(r *replicaConn) {
 	u, at := r.upstream, 0
 	for !u.writeBlocked && (at < len(r.out) || len(u.unsentRecord) > 0) {
@@ -178,7 +180,7 @@ func (l *replicaRouter) write(r *replicaConn) {
 	r.out = r.out[:copy(r.out, r.out[at:])]
 }
 
-// onEvent handles an event of a connection to a replica.
+// onEvent handles an event on a replica connection.
 func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
 	if ev&evWrite != 0 && r.upstream.writeBlocked {
 		r.upstream.writeBlocked = false
@@ -190,13 +192,13 @@ func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
 	}
 }
 
-// read reads replies, one buffer per round. While a client does not keep up with a large reply
-// and no other client waits, the replica is not read, so that it sees the back pressure.
+// read reads replies, one buffer per round. It stops while a large reply is being streamed to a
+// slow client and no other client is waiting, so that the replica sees the back pressure.
 func (l *replicaRouter) read(r *replicaConn) {
 	u := r.upstream
 	s := r.streamingSession()
 	if r.throttled = s != nil && !r.hasQueuedBatches() && l.upstreams.isSlowClient(s) && !u.nodeClosed; r.throttled {
-		l.resumeAnswered(r, r.replInfo.positionAfterRead()) // the offset that they wait for comes behind this reply
+		l.resumeAnswered(r, r.replInfo.positionAfterRead()) // the offset that they are waiting for is stuck behind this reply
 		return
 	}
 	start := copy(l.buf, u.in)
@@ -218,7 +220,7 @@ func (l *replicaRouter) read(r *replicaConn) {
 	}
 }
 
-// unthrottle continues a halted reader.
+// unthrottle resumes reading a throttled connection.
 func (l *replicaRouter) unthrottle(r *replicaConn) {
 	if r.throttled {
 		r.throttled = false
@@ -226,7 +228,8 @@ func (l *replicaRouter) unthrottle(r *replicaConn) {
 	}
 }
 
-// readQueued reads where the previous round stopped, and offers withdrawn batches to other replicas.
+// readQueued continues the reads left over from the previous round, and offers requeued batches to
+// other replicas.
 func (l *replicaRouter) readQueued() {
 	queue := l.readQueue
 	l.readQueue = nil
@@ -242,11 +245,11 @@ func (l *replicaRouter) readQueued() {
 	}
 }
 
-// handleReplies gives clients their replies. The first `at` bytes of buf have been scanned before.
-// Consecutive replies for one client are sent together.
+// handleReplies delivers replies to their clients. buf[:at] has already been scanned. Consecutive
+// replies for one client are sent together.
 func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 	u := r.upstream
-	runStart, pos := 0, 0 // buf[run:pos] belongs to the first batch and is not yet sent
+	runStart, pos := 0, 0 // buf[runStart:pos] belongs to the first batch and has not been sent yet
 	for at < len(buf) {
 		n, done, err := u.scanner.Scan(buf[at:])
 		at += n
@@ -295,7 +298,8 @@ func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 	l.handlePartialReply(r, buf, runStart, pos)
 }
 
-// handlePartialReply keeps the beginning of a reply, buf[pos:]. A large reply is forwarded while it arrives.
+// handlePartialReply sends buf[runStart:pos] and buffers buf[pos:], the start of an incomplete
+// reply. A large reply is streamed instead.
 func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart, pos int) {
 	rest := buf[pos:]
 	if r.isIdle() || r.inFlight[r.head] == nil {
@@ -325,7 +329,7 @@ func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart,
 	}
 }
 
-// pinIfSlow moves a client that does not keep up to its own connection for the rest.
+// pinIfSlow moves a slow client to an exclusive upstream for the rest of its batch.
 func (l *replicaRouter) pinIfSlow(b *readBatch) {
 	if b.session != nil && l.upstreams.isSlowClient(b.session) {
 		b.session.pin.pinTemporarily(command.PinLarge)
@@ -333,8 +337,8 @@ func (l *replicaRouter) pinIfSlow(b *readBatch) {
 	}
 }
 
-// acceptReply reports whether the client gets a reply. An error may be specific to the replica, and
-// data may be too old; in both cases the master is asked.
+// acceptReply reports whether a reply may be delivered to the client. An error may be specific to
+// the replica, and data may be too old; in both cases the command goes to the master instead.
 func (l *replicaRouter) acceptReply(r *replicaConn, b *readBatch, reply []byte) bool {
 	if b.session == nil || reply[0] == '-' || r.lacksMasterData {
 		return false
@@ -354,9 +358,10 @@ func (l *replicaRouter) acceptReply(r *replicaConn, b *readBatch, reply []byte) 
 	return false
 }
 
-// rejectBatch sends the batch to the master instead. If there is no master, another replica may
-// answer, unless this reply was an error that it might give, too. A replica that can answer nobody now is
-// left out for a while or, if it cannot be asked for its state, until the replicas are chosen anew.
+// rejectBatch sends the batch to the master instead. If there is no master, another replica may be
+// tried, unless the reply was an error that it might return too. A replica that currently cannot
+// serve any reads is skipped for a while or, if its state cannot be queried, until the pool is next
+// refreshed.
 func (l *replicaRouter) rejectBatch(b *readBatch, reply []byte) {
 	if b.session == nil {
 		return
@@ -372,14 +377,16 @@ func (l *replicaRouter) rejectBatch(b *readBatch, reply []byte) {
 	l.requeueBatch(b, failed || b.session.backend.view.Serving())
 }
 
-// raiseLag raises the estimated lag of the replica, which lacked what a client had seen so long ago.
+// raiseLag raises the estimated lag of a replica that has not reached a position that a client saw
+// age ago.
 func (r *replicaConn) raiseLag(age time.Duration) { r.lag = min(2*age, time.Second) }
 
-// decayLag lowers it with each lookAgain. Otherwise clients that read without a pause would never
-// try a replica again that has lagged for a moment.
+// decayLag lowers the estimated lag; it is called every replicaRefreshInterval. Otherwise clients
+// that read continuously would never retry a replica that lagged briefly.
 func (r *replicaConn) decayLag() { r.lag -= r.lag / 8 }
 
-// completeBatch completes a batch, except for how far its client has seen the data.
+// completeBatch finishes an answered batch. resumeAnswered updates the client's read position once
+// it is known.
 func (l *replicaRouter) completeBatch(r *replicaConn, b *readBatch) {
 	r.head++
 	if b.session != nil {
@@ -394,11 +401,12 @@ func (l *replicaRouter) completeBatch(r *replicaConn, b *readBatch) {
 	}
 }
 
-// onOffsetReply handles the answer to cmdOffsetQuery. It returns false if the connection is given up.
+// onOffsetReply handles the reply to cmdOffsetQuery. It returns false if it has closed the
+// connection.
 func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 	v, ok := parseReplicationInfo(reply)
 	if !ok && r.allowStale && (bytes.HasPrefix(reply, []byte("-NOPERM")) || bytes.HasPrefix(reply, []byte("-ERR unknown command"))) {
-		r.offsetDenied = true // the connection was checked with holdfast's own login
+		r.offsetDenied = true // the replica was checked with holdfast's own login when it was dialed
 		return true
 	}
 	if !ok {
@@ -416,7 +424,8 @@ func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 	return true
 }
 
-// resumeAnswered continues the clients whose batches are answered.
+// resumeAnswered sets the read position of the clients whose batches are answered, and resumes
+// them.
 func (l *replicaRouter) resumeAnswered(r *replicaConn, position replPosition) {
 	for _, b := range r.answered {
 		s := b.session
@@ -438,8 +447,8 @@ func (l *replicaRouter) recycle(b *readBatch) {
 	}
 }
 
-// requeueBatch takes the unanswered commands of a batch back, as if the client had just sent them.
-// master: they must go to the master.
+// requeueBatch returns the unanswered commands of a batch to the client's input, as if they had
+// just been received. If toMaster is set, they must go to the master.
 func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
 	s := b.session
 	if s == nil {
@@ -457,7 +466,7 @@ func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
 	switch {
 	case toMaster:
 		s.readPos = readPosition{replPosition: unknownPosition}
-	case b.answered > 0 && !b.replica.allowStale: // and what it got may be newer than what it had seen
+	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than its previous position
 		s.readPos = readPosition{replPosition: b.replica.replInfo.positionAfterRead(), observedAt: l.now.UnixNano()}
 	}
 	if l.updateRetainedBytes(s); s.phase != phaseClosed && !s.backend.view.Serving() {
@@ -466,8 +475,8 @@ func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
 	l.scheduleRead(s)
 }
 
-// holdRequeued holds the client of a withdrawn batch while no master serves. Its time runs from the
-// first attempt, so that further attempts do not extend hold.max_wait.
+// holdRequeued holds the client of a requeued batch while no master is serving. The wait is
+// measured from the first attempt, so that retries do not extend hold.max_wait.
 func (l *replicaRouter) holdRequeued(s *session, b *readBatch) {
 	if l.requests.deferRead(s); !s.wait.since.IsZero() && b.answered == 0 {
 		s.wait.since = b.startedAt
@@ -478,16 +487,16 @@ func (l *replicaRouter) holdRequeued(s *session, b *readBatch) {
 	}
 }
 
-// abandonBatch records that the client no longer waits for its batch.
+// abandonBatch records that the client is no longer waiting for its batch.
 func (l *replicaRouter) abandonBatch(s *session) {
 	if b := s.readPos.batch; b != nil {
 		b.session, s.readPos.batch = nil, nil
-		l.unthrottle(b.replica) // it may be what the replica waited for
+		l.unthrottle(b.replica) // it may have been throttled for this client
 	}
 }
 
-// onConnLost gives up a connection. Its clients' commands are sent elsewhere, except that a client
-// with a part of a reply is closed.
+// onConnLost closes a replica connection and requeues its clients' commands. A client that has
+// received part of a reply is closed.
 func (l *replicaRouter) onConnLost(r *replicaConn, reason string) {
 	u := r.upstream
 	l.log.Debug().Str("master", u.backend.master.name).Str("node", r.addr).Str("reason", reason).Msg("connection to a replica lost")
@@ -513,17 +522,18 @@ func (l *replicaRouter) onConnLost(r *replicaConn, reason string) {
 		return
 	}
 	for _, pool := range u.backend.replicaPools {
-		pool.refreshedAt = time.Time{} // Sentinel closes all connections of a node that gets another role or master
+		pool.refreshedAt = time.Time{} // Sentinel closes all connections of a node when it changes its role or master
 	}
 }
 
-// isOverdue reports whether a batch that may be slow has taken longer than its client may wait for a master.
+// isOverdue reports whether, with no master serving, a potentially slow batch has taken longer than
+// its client may be held.
 func (l *replicaRouter) isOverdue(b *readBatch) bool {
 	return b.session != nil && !b.session.backend.view.Serving() && l.now.Sub(b.startedAt) >= max(l.hold.waitTimeout(b.session), l.proxy.nodeTimeout)
 }
 
-// checkStalled moves clients away that have waited too long behind the command of another, and gives up
-// replicas that do not answer.
+// checkStalled requeues batches that have waited too long behind another client's command, and
+// closes connections to unresponsive replicas.
 func (l *replicaRouter) checkStalled() {
 	l.active = slices.DeleteFunc(l.active, func(r *replicaConn) bool {
 		elapsed := l.now.Sub(r.lastProgressAt)
@@ -536,7 +546,7 @@ func (l *replicaRouter) checkStalled() {
 			l.onConnLost(r, "does not answer")
 		default:
 			l.resumeAnswered(r, r.replInfo.positionAfterRead())
-			first := true // this batch may be what takes so long
+			first := true // the first batch may be the cause of the delay
 			for _, b := range r.inFlight[r.head:] {
 				if b != nil && (!first || (b.allFast || l.isOverdue(b)) && r.streamMode == streamNone) {
 					l.requeueBatch(b, false)

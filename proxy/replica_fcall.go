@@ -8,17 +8,19 @@ import (
 	"holdfast/resp"
 )
 
-// Only the server knows whether a function may write, and its library can be replaced at any
-// time. So a replica gets FCALL_RO in place of FCALL: whatever its role has become, it refuses a
-// function without the flag no-writes before it executes any of it. The master then gets the FCALL.
+// Only the server knows whether a function may write, and its library can be replaced at any time.
+// Replicas are therefore sent FCALL_RO instead of FCALL. Even a node that has since been promoted
+// refuses FCALL_RO, before executing anything, for a function without the no-writes flag. The FCALL
+// then goes to the master.
 
-// fcallCache remembers functions that replicas have refused, so that they are not asked each time.
+// fcallCache remembers the functions that replicas have refused, so that they are not tried on
+// every call.
 type fcallCache struct{ refusedAt map[string]time.Time }
 
 const (
-	fcallRetryInterval = 10 * time.Second // after a refusal
-	maxFcallEntries    = 1000             // are remembered
-	maxFunctionNameLen = 256              // bytes in the name of a function that a replica is asked for
+	fcallRetryInterval = 10 * time.Second // how long a refusal is remembered
+	maxFcallEntries    = 1000             // how many refusals are remembered
+	maxFunctionNameLen = 256              // in bytes; functions with longer names go to the master
 )
 
 // mayUseReplica reports whether cmd calls a function that a replica may execute.
@@ -27,7 +29,7 @@ func (c *fcallCache) mayUseReplica(cmd []byte, now time.Time) bool {
 	return command.Is(name, "fcall") && len(function) <= maxFunctionNameLen && now.Sub(c.refusedAt[string(function)]) >= fcallRetryInterval
 }
 
-// recordRefusal records that a replica has answered cmd with an error.
+// recordRefusal records that a replica has replied to cmd with an error.
 func (c *fcallCache) recordRefusal(cmd []byte, now time.Time) {
 	name, function := resp.FirstTwo(cmd)
 	if !command.Is(name, "fcall") {

@@ -7,41 +7,43 @@ import (
 	"holdfast/sentinel"
 )
 
-// How far a client has seen its master's data is a position in the replication stream: the id
-// of the stream and an offset. INFO replication returns both at once. Asked behind a client's
-// commands, it returns at least the position that they have seen or produced.
+// A client's read position is the newest point in the master's replication stream that it may have
+// seen: a replication ID and an offset. INFO replication returns both atomically. When sent after a
+// client's commands, it returns a position at or beyond everything that they read or wrote.
 
-// replPosition is such a position. The zero value means that the client has seen nothing.
+// replPosition is a position in a replication stream. The zero value means that the client has seen
+// nothing.
 type replPosition struct {
 	replID uint64
 	offset int64
 }
 
-// unknownPosition is the position of a client for which the master was not asked.
+// unknownPosition is the position of a client for which the master has not been queried.
 var unknownPosition = replPosition{offset: -1}
 
-// readPosition decides whether a replica may answer a client.
+// readPosition is the session state that decides whether a replica may serve a client.
 type readPosition struct {
 	replPosition
-	observedAt  int64      // when the position was known, in Unix nanoseconds
-	batch       *readBatch // on its way to a replica; nil: none
-	wantsOffset bool       // ask the master for the position, so that the next read can use a replica
+	observedAt  int64      // when the position was recorded, in Unix nanoseconds
+	batch       *readBatch // the batch in flight to a replica, or nil
+	wantsOffset bool       // query the master for the position, so that the next read can use a replica
 }
 
-// replicationInfo is the state of a node's data.
+// replicationInfo is a node's replication state, as reported by INFO replication.
 type replicationInfo struct {
 	replPosition        // what the node has applied
-	prevReplID   uint64 // the stream that the present one continues
-	switchOffset int64  // from this offset on
+	prevReplID   uint64 // the stream that the current one continues
+	switchOffset int64  // the offset at which the current stream took over from prevReplID
 	isMaster     bool
 	syncing      bool // the node is about to replace its data
-	linkDown     bool // the node is a replica without a link, whose data does not change
+	linkDown     bool // the node is a replica whose link is down, so its data does not change
 }
 
 // hasNoData reports whether the node is a replica that has no copy of any master's data.
 func (v *replicationInfo) hasNoData() bool { return v.linkDown && v.offset == sentinel.NoOffset }
 
-// positionAfterRead returns what a client has seen whose commands were answered after this version was told.
+// positionAfterRead returns the read position of a client whose commands were answered after v was
+// reported. It is only known if the node's data cannot have changed.
 func (v *replicationInfo) positionAfterRead() replPosition {
 	if v.linkDown {
 		return v.replPosition
@@ -49,19 +51,19 @@ func (v *replicationInfo) positionAfterRead() replPosition {
 	return unknownPosition
 }
 
-// Lines of the reply to INFO replication, in the order in which they are looked for.
+// Fields of INFO replication, in the order in which they are parsed.
 var (
 	infoRole           = []byte("\nrole:")
 	infoLinkStatus     = []byte("\nmaster_link_status:")
 	infoSyncInProgress = []byte("\nmaster_sync_in_progress:")
-	infoReplicaOffset  = []byte("\nslave_repl_offset:") // a replica's master_repl_offset is how far it has received
+	infoReplicaOffset  = []byte("\nslave_repl_offset:") // on a replica, master_repl_offset is what was received, not what was applied
 	infoReplID         = []byte("\nmaster_replid:")
 	infoReplID2        = []byte("\nmaster_replid2:")
 	infoMasterOffset   = []byte("\nmaster_repl_offset:")
 	infoSecondOffset   = []byte("\nsecond_repl_offset:")
 )
 
-// parseReplicationInfo reads that reply. ok reports whether it was one.
+// parseReplicationInfo parses a reply to INFO replication. ok is false if reply is anything else.
 func parseReplicationInfo(reply []byte) (v replicationInfo, ok bool) {
 	v.isMaster = string(nextInfoValue(&reply, infoRole)) == "master"
 	if !v.isMaster {
@@ -78,8 +80,8 @@ func parseReplicationInfo(reply []byte) (v replicationInfo, ok bool) {
 	return v, v.replID != 0
 }
 
-// nextInfoValue returns the value of a line and moves reply behind it. If there is no such line, the
-// value is empty.
+// nextInfoValue returns the value of an INFO field and advances reply past it. It returns nil if
+// the field is missing.
 func nextInfoValue(reply *[]byte, line []byte) []byte {
 	at := bytes.Index(*reply, line)
 	if at < 0 {
@@ -91,7 +93,8 @@ func nextInfoValue(reply *[]byte, line []byte) []byte {
 	return rest[:end]
 }
 
-// parseReplID returns the beginning of a replication id, which is random; 0 if id is none.
+// parseReplID returns the first 64 bits of a replication ID, which is random, or 0 if id is
+// invalid.
 func parseReplID(id []byte) uint64 {
 	n, _ := strconv.ParseUint(string(id[:min(len(id), 16)]), 16, 64)
 	return n
@@ -102,9 +105,9 @@ func parseOffset(text []byte) int64 {
 	return n
 }
 
-// covers reports whether a client at position s finds no older data here. A new master
-// continues the stream of the previous one. If a client has seen more than the new master
-// continued from, only the master can answer.
+// covers reports whether the node's data is at least as new as position s. A new master continues
+// the stream of the previous one. If a client has seen data beyond the switch offset, only the
+// master can serve it.
 func (v *replicationInfo) covers(s replPosition) bool {
 	switch {
 	case s == replPosition{}:

@@ -13,35 +13,35 @@ import (
 	"holdfast/sentinel"
 )
 
-// Commands that a client sends together and that only read go to a replica as one batch, if the
-// listener allows it (listeners[].reads) and nothing else of the client is in flight. The
-// session need not know what happens to the batch: the client gets the replies that arrive, and
-// the remaining commands are handled as if they had just been received.
+// Read-only commands that a client sends together go to a replica as one batch, if the listener
+// allows it (listeners[].reads) and the client has nothing else in flight. The session does not
+// track the batch's progress: replies are delivered as they arrive, and any commands left
+// unanswered are handled as if they had just been received.
 
-// replicaRouter lets replicas answer commands that only read.
+// replicaRouter sends read-only commands to replicas.
 type replicaRouter struct {
 	*loop
 	active      []*replicaConn // with batches in flight
 	flushQueue  []*replicaConn // to be written at the end of this round
-	readQueue   []*replicaConn // may hold more to read
+	readQueue   []*replicaConn // may have more to read
 	freeBatches []*readBatch   // finished, for reuse
 }
 
-// readBatch is the commands of one client on their way to a replica.
+// readBatch is a group of commands from one client that is in flight to a replica.
 type readBatch struct {
-	session       *session // nil: the client has gone, or the commands are sent elsewhere
+	session       *session // nil if the client has disconnected or the commands were requeued
 	replica       *replicaConn
 	cmds          []byte
 	count         int  // number of commands
-	answered      int  // how many of them are answered
-	knownCaughtUp bool // the replica was known to have what the client has seen
-	allFast       bool // the server's command table says that all of them are fast
+	answered      int  // number of commands answered so far
+	knownCaughtUp bool // the replica was known to have reached the client's read position
+	allFast       bool // the server's command table marks all the commands as fast
 
-	hasFcall  bool      // FCALL is among them
-	startedAt time.Time // when the client began to wait for them
+	hasFcall  bool      // at least one command is FCALL
+	startedAt time.Time // when the client started waiting for the replies
 }
 
-// unanswered returns the commands that are not answered.
+// unanswered returns the commands that have not been answered yet.
 func (b *readBatch) unanswered() []byte {
 	var req resp.Request
 	at := 0
@@ -52,27 +52,27 @@ func (b *readBatch) unanswered() []byte {
 	return b.cmds[at:]
 }
 
-// deliver sends replies to the client, if it still waits for them.
+// deliver sends replies to the client if it is still waiting for them.
 func (b *readBatch) deliver(l *replicaRouter, replies []byte) {
 	if b.session != nil {
 		l.replies.send(b.session, replies)
 	}
 }
 
-// replicaPool is the connections to replicas that the clients of one key share.
+// replicaPool contains the replica connections shared by the clients with one key.
 type replicaPool struct {
 	conns       []*replicaConn
-	refreshedAt time.Time // when the replicas were last chosen
+	refreshedAt time.Time // when the eligible replicas were last determined
 	lastUsedAt  time.Time
 }
 
-// replicaPoolKey is what must be equal for clients to share such connections.
+// replicaPoolKey is what must match for clients to share a replicaPool.
 type replicaPoolKey struct {
 	poolKey
-	listener *listener // which says from which replicas they may read
+	listener *listener // determines which replicas they may read from
 }
 
-// replicaRefreshInterval is how often the replicas are chosen anew.
+// replicaRefreshInterval is how often a pool redetermines its eligible replicas.
 const replicaRefreshInterval = 100 * time.Millisecond
 
 // replicaPoolIdleTimeout is how long unused connections are kept.
@@ -115,14 +115,15 @@ func (l *replicaRouter) tryRoute(s *session, buf []byte) bool {
 	return true
 }
 
-// canUseReplica reports whether the state of a client allows reading from replicas now.
+// canUseReplica reports whether the session's current state allows reading from a replica.
 func (l *replicaRouter) canUseReplica(s *session) bool {
 	return s.pending == nil && s.readPos.batch == nil && s.usesSharedPool() && s.auth.authenticated && !s.needsAuthProbe() && s.out.replyMode == replyModeOn &&
 		s.in.partial == partialBuffered && !s.in.abort.active() && s.membership.targetKey == nil && s.pin.remaining == 0 && s.hasPlainState()
 }
 
-// parseReadBatch returns the batch of the commands in buf, without their bytes, and where they end, if all
-// of them only read; else an empty one. An incomplete command at the end is ignored.
+// parseReadBatch returns a batch (without cmds) for the commands in buf, and the offset at which
+// they end. The batch is empty unless a replica can serve all of them. An incomplete command at the
+// end is ignored.
 func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch, end int) {
 	table := s.backend.master.commandTable.Load()
 	if table == nil {
@@ -156,8 +157,9 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 	return batch, end
 }
 
-// canServeWithoutMaster reports whether a client without a master may be read on, because a replica may answer.
-// Once a command had to wait for the master, everything behind it waits, too.
+// canServeWithoutMaster reports whether to keep reading from a client while there is no master,
+// because a replica may serve it. Once one command is held for the master, all later ones are held
+// too.
 func (l *replicaRouter) canServeWithoutMaster(s *session) bool {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
 		return false
@@ -165,9 +167,10 @@ func (l *replicaRouter) canServeWithoutMaster(s *session) bool {
 	return l.canUseReplica(s) && s.readPos.replPosition != unknownPosition && l.pickReplica(s) != nil
 }
 
-// pickReplica returns the connection for a client's next batch: to a replica that, as far as is
-// known, has what the client has seen. It prefers one that is written to in this round anyway,
-// then the one with the least in flight. nil: ask the master.
+// pickReplica returns the connection for a client's next batch, or nil if the batch must go to the
+// master. It only considers replicas that have probably reached the client's read position. Among
+// equally preferred ones, it picks one that is already being written to in this round, then the
+// least loaded.
 func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
 	backend := s.backend
 	if backend.view.Serving() && backend.replID == 0 && s.listener.cfg.Consistency == config.BySession {
@@ -191,8 +194,8 @@ func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
 	return best
 }
 
-// refreshPool connects to the replicas that may be read from. While no master serves, these are the
-// ones that followed it last.
+// refreshPool connects to the eligible replicas. While no master is serving, these are the replicas
+// of the last master.
 func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPoolKey) {
 	l.scheduleTick(replicaPoolIdleTimeout)
 	if s.backend.view.Serving() {
@@ -207,7 +210,7 @@ func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPool
 	}
 }
 
-// updateEligible finds the replicas that may be read from.
+// updateEligible determines which replicas may be read from.
 func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 	for _, r := range pool.conns {
 		r.eligible = false
@@ -226,7 +229,7 @@ func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 	}
 }
 
-// closeIdlePools closes connections that were not used for long.
+// closeIdlePools closes replica pools that have been unused for replicaPoolIdleTimeout.
 func (l *replicaRouter) closeIdlePools(backend *backend) {
 	for k, pool := range backend.replicaPools {
 		if l.now.Sub(pool.lastUsedAt) < replicaPoolIdleTimeout || !backend.view.Serving() || slices.ContainsFunc(pool.conns, func(r *replicaConn) bool { return r.dialing || !r.isIdle() }) {
@@ -252,8 +255,8 @@ func (pool *replicaPool) findConn(addr string) *replicaConn {
 	return nil
 }
 
-// queryMasterOffset asks the master for its offset, behind the commands just accepted, if the client would
-// have liked to read from a replica. A client that only writes causes no question.
+// queryMasterOffset queues an offset query to the master after the commands just accepted, if the
+// client has tried to read from a replica. A client that only writes causes no query.
 func (l *replicaRouter) queryMasterOffset(s *session) {
 	p := s.pending
 	if p == nil || p.empty() || p.last().flags&flagOffsetQuery != 0 {
@@ -264,7 +267,7 @@ func (l *replicaRouter) queryMasterOffset(s *session) {
 		return
 	}
 	for _, e := range p.entries[p.head:] {
-		if e.kind != command.Select && e.kind != command.Internal { // others write, read, or let the master tell what others write
+		if e.kind != command.Select && e.kind != command.Internal { // any other command may write, read, or subscribe to other clients' writes
 			s.readPos.replPosition = unknownPosition
 		}
 	}
@@ -275,10 +278,11 @@ func (l *replicaRouter) queryMasterOffset(s *session) {
 	}
 }
 
-// cmdOffsetQuery asks a node for its replication stream and offset.
+// cmdOffsetQuery queries a node's replication ID and offset.
 var cmdOffsetQuery = command.Encode("INFO", "replication")
 
-// onMasterOffset handles the answer. If more commands are pending, another answer will follow.
+// onMasterOffset handles the master's reply to cmdOffsetQuery. If more commands are pending, the
+// read position is left to a later query.
 func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
 	v, ok := parseReplicationInfo(reply)
 	if !ok {
@@ -293,14 +297,13 @@ func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
 	}
 }
 
-// logOffsetUnknown logs that a node does not tell its offset, so that replicas cannot be used.
+// logOffsetUnknown logs that replicas cannot be used because a node does not report its offset.
 func (l *replicaRouter) logOffsetUnknown(backend *backend, node string, reply []byte) {
 	l.rateLimited(logKeyOffsetUnknown, l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
 		Msg("reads go to the master, because a node does not tell its replication offset; the clients' user may need +info")
 }
 
-// onView applies a new View. If no master serves, replicas are tried for the commands that
-// wait.
+// onView applies a new View. If no master is serving, it tries to send held commands to replicas.
 func (l *replicaRouter) onView(backend *backend) {
 	if backend.view.Serving() {
 		backend.replID = parseReplID([]byte(backend.view.Stream))
@@ -312,7 +315,7 @@ func (l *replicaRouter) onView(backend *backend) {
 	l.retryAllHeld(backend)
 }
 
-// retryAllHeld calls retry for all clients, if no master serves.
+// retryAllHeld calls retryHeld for every client if no master is serving.
 func (l *replicaRouter) retryAllHeld(backend *backend) {
 	if backend.view.Serving() {
 		return
@@ -322,8 +325,7 @@ func (l *replicaRouter) retryAllHeld(backend *backend) {
 	}
 }
 
-// retryHeld lets a replica answer the commands of a client that waits for a master, if one can by
-// now.
+// retryHeld sends the commands of a held client to a replica, if one can serve them now.
 func (l *replicaRouter) retryHeld(s *session) {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.replPosition == unknownPosition || l.pickReplica(s) == nil {
 		return
@@ -340,7 +342,7 @@ func (l *replicaRouter) retryHeld(s *session) {
 	}
 }
 
-// dial orders a connection to a replica, with the state that the sessions of this key share.
+// dial requests a connection to a replica, with the state common to the sessions with key k.
 func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
 	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
@@ -349,7 +351,7 @@ func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
 	l.hold.enqueueDial(req)
 }
 
-// onDialed takes over a prepared connection.
+// onDialed handles the result of dialing a replica.
 func (l *replicaRouter) onDialed(req dialRequest, res dialResult) {
 	r := req.replica
 	r.dialing = false

@@ -9,9 +9,9 @@ import (
 	"holdfast/resp"
 )
 
-// processReply handles one complete reply (only its end, if it was forwarded while it arrived) and
-// reports whether the client gets it. It updates the pending commands and the state of the
-// connection, but neither sends nor closes: earlier replies may still be unsent.
+// processReply handles one complete reply, or the end of a streamed one, and reports whether to
+// deliver it to the client. It updates the pending queue and the connection state, but does not
+// send or close anything, because earlier replies may still be unsent.
 func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 	s := u.session
 	mode := u.streamMode
@@ -45,9 +45,9 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 	}
 	e := p.currentEntry()
 	if s.auth.access == accessNeedsLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Internal {
-		s.setLoginRequired(false) // the password has been removed, or the client has logged in
+		s.setLoginRequired(false) // the password was removed, or the client has logged in
 	}
-	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // as long as the transaction that an EXEC ends is known
+	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // must be decided before an EXEC clears the transaction state
 	if s.listener.cfg.MaxUnreplicated > 0 && s.isReplicatedWrite(frame) {
 		s.ackTracker().recordWrite(l.now)
 	}
@@ -57,10 +57,10 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 	return l.processSpecialReply(u, e, typ, frame)
 }
 
-// handleEarlyReply handles a reply to a command that the node has not received completely, or not at all.
-// A node may answer half a command to say that it will read no more, and then closes the
-// connection (Redis' protocol errors); the client gets that answer and is closed, too. Any
-// other such reply may belong to somebody else.
+// handleEarlyReply handles a reply to a command that the node has received only in part or not at
+// all. A node may reply to a partial command with an error and then close the connection, as Redis
+// does on protocol errors. The client gets that error and is closed too. Any other early reply may
+// belong to another client and is not delivered.
 func (l *replyHandler) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bool) {
 	s := u.session
 	u.setState(upstreamDead)
@@ -82,11 +82,12 @@ func (l *replyHandler) reportUnexpectedReply(u *upstream, frame []byte, action s
 		Msg("unexpected reply from the node; " + action)
 }
 
-// processSpecialReply is settled for replies that say something about the connection or the node.
+// processSpecialReply is the part of processReply for replies that affect the connection state or
+// reveal something about the node.
 func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame []byte) bool {
 	s, p := u.session, u.session.pending
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-ERR Protocol error")) {
-		u.tainted = true // Redis closes the connection now
+		u.tainted = true // Redis closes the connection after this error
 	}
 	if p.hasRetries() {
 		u.processReplyAfterRefusal(frame)
@@ -128,7 +129,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 		u.applyRoleCheck(typ, frame)
 		return false
 	case command.Subscribe, command.Unsubscribe:
-		p.confirmationsLeft = 0 // these were handled before; this is an error
+		p.confirmationsLeft = 0 // handlePush handles confirmations, so this reply is an error
 	case command.Exec:
 		if u.applyExec(typ, frame); s.state.ExecInProgress() {
 			return u.beginExtraExecReplies(e)
@@ -156,7 +157,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 	return rewritten == nil
 }
 
-// applySuccess records the effects of a command that was not refused.
+// applySuccess records the effects of a command that succeeded.
 func (u *upstream) applySuccess(e *pendingEntry) {
 	s := u.session
 	if e.kind.Stateful() {
@@ -170,7 +171,7 @@ func (u *upstream) applySuccess(e *pendingEntry) {
 	}
 }
 
-// processInternalReply handles the answer to a command of holdfast's own.
+// processInternalReply handles the reply to an internal command.
 func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
 	s, flags := u.session, e.flags
 	if e.arg != 0 && typ == '-' {
@@ -188,8 +189,8 @@ func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ by
 	}
 }
 
-// applyExec records what a transaction has changed about the connection. After an error other
-// than EXECABORT, for instance about arguments, the transaction is still open.
+// applyExec applies the effects of a transaction to the connection state. After an error other than
+// EXECABORT, such as a wrong number of arguments, the transaction is still open.
 func (u *upstream) applyExec(typ byte, frame []byte) {
 	s := u.session
 	_, stateful := s.state.Queued()
@@ -204,7 +205,8 @@ func (u *upstream) applyExec(typ byte, frame []byte) {
 	s.state.Execute(frame, s.backend.master.scripts.observe)
 }
 
-// beginExtraExecReplies handles the part of the reply to EXEC that was announced, if more elements follow.
+// beginExtraExecReplies handles an EXEC reply that will be followed by more elements than its
+// header announced, and reports whether to deliver it.
 func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
 	s := u.session
 	if u.staleMaster {
@@ -215,8 +217,8 @@ func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
 	return deliver
 }
 
-// processExtraExecReply handles an element of the reply to EXEC that follows the announced ones, see
-// command.State.Running. The client gets all of the reply or none of it.
+// processExtraExecReply handles an element of an EXEC reply beyond those that its header announced;
+// see command.State.ExecInProgress. The client gets either the whole reply or none of it.
 func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 	e := s.pending.currentEntry()
 	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
@@ -231,10 +233,10 @@ func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 	return deliver
 }
 
-// isStaleWriteReply reports whether the reply that is due to s, which begins with frame, acknowledges a
-// write that the next master may never see. The result of a read is true whoever is master, and
-// so is an error, unless a script wrote something before it failed. At the end of a reply that
-// was forwarded while it arrived, frame is nil: the client must get the rest, and the write was
+// isStaleWriteReply reports whether the next reply for s, which starts with frame, acknowledges a
+// write that the next master may never see. The result of a read is valid whichever node is master,
+// and so is an error, unless a script wrote something before it failed. At the end of a streamed
+// reply, frame is nil and the result is false: the client must get the rest, and the write was
 // executed before the reply began.
 func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	if !u.staleMaster || len(frame) == 0 || s.pending == nil || s.pending.currentEntry() == nil {
@@ -249,13 +251,13 @@ func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	case frame[0] == '-' && !m.allowsCustomErrors(e, cmd):
 		return false
 	case resp.IsNull(frame) && m.route(cmd).Blocks:
-		return false // a blocking command that timed out has taken nothing
+		return false // a blocking command that timed out has not consumed anything
 	}
 	return !m.route(cmd).Reads
 }
 
-// applyDiscardedReply handles the end of a large reply that was discarded because voids said so. The
-// node has executed the command all the same.
+// applyDiscardedReply handles the end of a large reply that was discarded, usually because of
+// isStaleWriteReply. The node has still executed the command.
 func (u *upstream) applyDiscardedReply(e *pendingEntry) {
 	if e.kind == command.Exec {
 		u.applyExec(u.scanner.Type(), nil)
@@ -265,7 +267,7 @@ func (u *upstream) applyDiscardedReply(e *pendingEntry) {
 	e.markStale(u.session.pending.currentCommand())
 }
 
-// markStale replaces the reply to cmd, which was not given, by an answer of holdfast's own.
+// markStale replaces the undelivered reply to cmd with a synthetic reply.
 func (e *pendingEntry) markStale(cmd []byte) {
 	reply := replyStaleMaster
 	if e.kind == command.Wait {
@@ -274,7 +276,7 @@ func (e *pendingEntry) markStale(cmd []byte) {
 	e.kind, e.arg = command.LocalReply, uint16(reply)
 }
 
-// applyStateChange applies an accepted command to the state of the connection.
+// applyStateChange applies a successful command to the connection state.
 func (u *upstream) applyStateChange(k command.Kind) {
 	s, state := u.session, u.session.ensureState()
 	switch k {
@@ -300,7 +302,7 @@ func (u *upstream) applyStateChange(k command.Kind) {
 func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 	s := u.session
 	if typ == '-' {
-		// Redis 7.0 may have logged the client in before it found an error in the rest.
+		// Redis 7.0 may have logged the client in before finding an error in later arguments.
 		u.tainted = true
 		if u.helloPending {
 			u.setState(upstreamDraining)
@@ -314,8 +316,8 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 		s.state = s.state.Reset()
 		s.out.enableReplies()
 		s.setAuthenticated(s.listener.cfg.Password == "")
-		// Redis has dropped holdfast's login, and decides anew whether it admits clients
-		// without one.
+		// Redis has dropped holdfast's login, so it is unknown again whether the node accepts this
+		// client without one.
 		s.auth.access = accessUnknown
 		u.setState(upstreamDraining)
 		return
@@ -335,7 +337,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 	}
 }
 
-// applyRoleCheck handles the answer to the HELLO that holdfast sends after the client's AUTH.
+// applyRoleCheck handles the reply to the HELLO that holdfast sends after the client's AUTH.
 func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 	u.roleVerified = true
 	u.session.pending.pop()
@@ -347,19 +349,19 @@ func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 	}
 }
 
-// rejectRole leaves a node that is no master, and tells the tracker.
+// rejectRole abandons an upstream whose node has the wrong role, and notifies the tracker.
 func (u *upstream) rejectRole(reason string) {
 	u.setState(upstreamRejected)
 	u.session.backend.master.tracker.Doubt(u.view, reason)
 	u.session.backend.counters.add(statRoleDenied, 1)
 }
 
-// applyNullExec handles the answer to the DISCARD that was sent in place of an EXEC.
+// applyNullExec handles the reply to a DISCARD that was sent in place of an EXEC.
 func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
 	s := u.session
 	e.kind, e.arg = command.LocalReply, uint16(replyNullExec)
 	if typ == '-' {
-		e.arg = uint16(replyExecWithoutMulti) // the WATCH stays lost
+		e.arg = uint16(replyExecWithoutMulti) // the WATCH remains lost
 		return
 	}
 	if s.state.Aborts() {
@@ -368,8 +370,8 @@ func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
 	s.state.End()
 }
 
-// completeCommand settles the first entry with a reply of the server, and reports whether the client
-// gets that reply.
+// completeCommand removes the first entry, which the server has answered, and reports whether to
+// deliver the reply to the client.
 func (s *session) completeCommand() (deliver bool) {
 	s.pending.pop()
 	s.wait.attempts = 0
@@ -377,9 +379,10 @@ func (s *session) completeCommand() (deliver bool) {
 	return s.consumeReplyMode()
 }
 
-// handlePush handles replies that answer no command: pushes, messages to a RESP2 subscriber, lines
-// of MONITOR. It also handles confirmations of subscriptions, of which one command can cause
-// many. given reports whether the client gets the reply.
+// handlePush handles replies that do not belong to a command: pushes, messages to a RESP2
+// subscriber, and MONITOR output. It also handles subscription confirmations, of which one command
+// can produce many. isPush reports whether frame is one of these, and deliver whether the client
+// gets it.
 func (u *upstream) handlePush(frame []byte) (isPush, deliver bool) {
 	s := u.session
 	switch typ := u.scanner.Type(); {
@@ -405,9 +408,9 @@ func (u *upstream) handlePush(frame []byte) (isPush, deliver bool) {
 	return isMessage, isMessage
 }
 
-// confirmSubscription records a confirmation; after the last one the command is answered. The client does
-// not get confirmations of a command that stands behind a refused one, because that command
-// will be sent again.
+// confirmSubscription records a subscription confirmation. The last one completes the command.
+// Confirmations for a command that follows a refused one are not delivered, because that command
+// will be resent.
 func (u *upstream) confirmSubscription(kind, channel []byte) (deliver bool) {
 	s := u.session
 	state := s.ensureState()
@@ -446,7 +449,7 @@ func (s *session) expectsMessages() bool {
 		return true
 	}
 	if s.pending == nil || s.pending.currentEntry() == nil {
-		return !s.state.Known() // a transaction that was too large to be kept may have subscribed
+		return !s.state.Known() // a transaction too large to be retained may have subscribed
 	}
 	return s.pending.currentEntry().kind.Subscription()
 }

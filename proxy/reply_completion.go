@@ -6,11 +6,11 @@ import (
 	"holdfast/proxy/command"
 )
 
-// What follows a reply: answers of holdfast's own that stand behind it, and whatever waited until
-// everything was answered.
+// This file handles what follows a reply: the synthetic replies queued behind it, and any work that
+// was waiting for all pending commands to be answered.
 
-// sendSyntheticReplies gives the client those answers of holdfast's own that are due, and continues a session
-// that waited until everything was answered. It returns false if the session is closed.
+// sendSyntheticReplies sends the synthetic replies at the head of the pending queue, and resumes
+// the session if the queue is then empty. It returns false if the session is closed.
 func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 	if s.midReply() || s.readPos.batch != nil {
 		return true
@@ -24,7 +24,7 @@ func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 		}
 		reply, numReplies := syntheticReply(p.entries[p.head].arg), 0
 		text := reply.encode(s, l.now)
-		for !p.empty() && p.headIsSynthetic() && syntheticReply(p.entries[p.head].arg) == reply { // after a failover that may be a million
+		for !p.empty() && p.headIsSynthetic() && syntheticReply(p.entries[p.head].arg) == reply { // there may be a million after a failover
 			s.backend.countRefused(s, reply.refuseReason())
 			if p.pop(); s.consumeReplyMode() {
 				numReplies++
@@ -36,16 +36,16 @@ func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 	}
 	l.releasePending(s)
 	if s.upstream != nil || s.phase == phaseIdle {
-		l.hold.finishWaiting(s) // holdfast has answered what waited
+		l.hold.finishWaiting(s) // the held commands got synthetic replies
 	}
 	return l.onAllAnswered(s)
 }
 
-// onAllAnswered is called when a session has nothing outstanding. It returns false if the session is
-// closed.
+// onAllAnswered is called when a session has no pending commands left. It returns false if the
+// session is closed.
 func (l *replyHandler) onAllAnswered(s *session) bool {
 	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
-		l.detach(s) // others wait for this upstream
+		l.detach(s) // other sessions may be waiting for this upstream
 		if s.in.mayHaveMore || len(s.in.buf) > 0 {
 			l.scheduleRead(s)
 		}
@@ -73,7 +73,7 @@ func (l *replyHandler) onAllAnswered(s *session) bool {
 	return true
 }
 
-// afterReplies completes a round of replies: it does what they led to.
+// afterReplies acts on the state changes caused by a buffer of replies on an exclusive upstream.
 func (l *replyHandler) afterReplies(u *upstream) {
 	s := u.session
 	if u.state == upstreamDead {
@@ -96,8 +96,8 @@ func (l *replyHandler) afterReplies(u *upstream) {
 	l.placement.returnToShared(s)
 }
 
-// retryRefused continues a session that has received everything due, with the commands that were not
-// executed: on another upstream, or on the same one if that is still usable.
+// retryRefused resends a session's unexecuted commands once all its expected replies have arrived.
+// It uses the same upstream if that is still usable, and another one otherwise.
 func (l *replyHandler) retryRefused(s *session) {
 	if !s.upstream.usable() {
 		l.leaveUpstream(s)
@@ -106,21 +106,21 @@ func (l *replyHandler) retryRefused(s *session) {
 	}
 }
 
-// isDrainedFor reports whether an upstream that can no longer be written to has delivered everything
-// due to a session, and need not be waited for.
+// isDrainedFor reports whether an upstream that can no longer be written to has delivered all
+// replies for a session, so that the session need not wait for it.
 func (u *upstream) isDrainedFor(s *session) bool {
 	p := s.pending
 	replyDue := p != nil && p.currentFullySent()
 	if u.shared != nil {
-		// The rest of a partly written command may still be written, if the same process serves
-		// again.
+		// The rest of a partially written command can still be written if the same server process
+		// serves again.
 		return !replyDue && (p == nil || len(p.partialRemainder()) == 0)
 	}
 	return !replyDue && u.state != upstreamSuspended && u.state != upstreamClosedByNode && u.streamMode == streamNone && len(u.in) == 0
 }
 
-// sendRoleCheck asks the node for its role, on a connection where that was not possible before the
-// client had logged in. Nothing else is sent until the node has answered.
+// sendRoleCheck queries the node's role on a connection where that was impossible until the client
+// logged in. Nothing else is sent until the node replies.
 func (l *replyHandler) sendRoleCheck(s *session) {
 	proto := "2"
 	if s.state.RESP3() {

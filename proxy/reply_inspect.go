@@ -9,11 +9,12 @@ import (
 	"holdfast/resp"
 )
 
-// Some replies are about the node that gives them, and are inspected before the client gets them: the
-// cursor of a scan (see cursors.go), and the role in INFO, ROLE and HELLO. Libraries stop writing to
-// an address that calls itself a replica, so on a master's listener such a reply counts as -READONLY.
+// Some replies are specific to the node that sends them and are inspected before delivery: scan
+// cursors (see cmd_scan.go) and the role in INFO, ROLE and HELLO. Client libraries stop writing to
+// an address that reports itself as a replica, so on a master's listener such a reply is treated
+// like -READONLY.
 
-// needsNoInspection reports whether the reply to a command needs no inspection.
+// needsNoInspection reports whether the reply to cmd can contain neither a cursor nor a role.
 func (m *master) needsNoInspection(cmd []byte) bool {
 	r := m.route(cmd)
 	return !r.UsesCursor && !r.ReportsRole
@@ -25,12 +26,12 @@ func (m *master) isRepeatable(cmd []byte) bool {
 	return r.Reads || r.ReportsRole
 }
 
-// needsInspection reports whether the reply to the first entry needs inspection.
+// needsInspection reports whether the reply to e, the current entry, must be inspected.
 func (s *session) needsInspection(e *pendingEntry) bool {
 	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.AllQueued(s.backend.master.needsNoInspection)
 }
 
-// markForInspection finds the entries that need inspection among those of another process.
+// markForInspection recomputes the inspect flag of entries handed over by another process.
 func (p *pendingQueue) markForInspection(m *master) {
 	at := p.headOff
 	for i := p.head; i < len(p.entries); i++ {
@@ -40,8 +41,8 @@ func (p *pendingQueue) markForInspection(m *master) {
 	}
 }
 
-// replyReportsReplica reports whether a reply to cmd, or its beginning, says that the node is a replica,
-// although the client's listener is a master's.
+// replyReportsReplica reports whether a reply to cmd, or its start, says that the node is a replica
+// although the listener expects a master.
 func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 	switch name := resp.Name(cmd); {
 	case m.role != config.RoleMaster:
@@ -56,7 +57,8 @@ func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 	return false
 }
 
-// replyContradictsRole is replyReportsReplica for the whole reply to the first entry, which may be an EXEC.
+// replyContradictsRole is like replyReportsReplica for the complete reply to the current entry,
+// which may be an EXEC.
 func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
 	s, m := u.session, u.backend.master
 	if e.kind != command.Exec {
@@ -70,15 +72,15 @@ func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
 	return false
 }
 
-// retryAfterRoleMismatch sets a command aside whose reply denies the role, to be sent again. If that is not
-// possible, the client is closed when it leaves the upstream.
+// retryAfterRoleMismatch marks the current command for retry because its reply reports the wrong
+// role. If it cannot be resent, the client is closed when it leaves the upstream.
 func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 	s := u.session
 	if s.wait.attempts >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
 		s.ensureState().MarkUnknown()
 	}
 	if !u.roleVerified && s.pending.currentEntry().kind == command.Hello {
-		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with its login, the next handshake can ask for the role
+		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with these credentials, the next handshake can check the role
 	}
 	u.setState(upstreamDraining)
 	u.backend.master.tracker.Doubt(u.view, "says role:slave")
@@ -87,8 +89,8 @@ func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 	s.pending.markForRetry()
 }
 
-// inspectLargeReply inspects a reply that is forwarded while it arrives, by its beginning. It reports
-// whether the client may get it. If not, a transaction closes its client, and INFO gets an error.
+// inspectLargeReply inspects the start of a reply that is about to be streamed, and reports whether
+// it may be delivered. If not, an EXEC closes its client, and an INFO gets an error.
 func (u *upstream) inspectLargeReply(part []byte) bool {
 	s, m := u.session, u.backend.master
 	if e := s.pending.currentEntry(); !s.needsInspection(e) {
@@ -108,7 +110,8 @@ func (u *upstream) inspectLargeReply(part []byte) bool {
 	return valid
 }
 
-// rewriteLargeReplyHead is rewriteCursor for the reply to the first entry, whatever its command.
+// rewriteLargeReplyHead calls rewriteCursor on the start of a streamed reply if the current command
+// returns a cursor.
 func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
 	if p := u.session.pending; p.currentEntry().inspect && u.backend.master.route(p.currentCommand()).UsesCursor {
 		return u.rewriteCursor(p.currentCommand(), part)
@@ -116,8 +119,8 @@ func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
 	return nil, 0
 }
 
-// rewriteScanReply returns the reply to a plain command with the cursor that the client gets; nil if the
-// reply needs no change.
+// rewriteScanReply returns the reply to a plain command with its cursor rewritten for the client,
+// or nil if the reply needs no change.
 func (u *upstream) rewriteScanReply(cmd, reply []byte) []byte {
 	if !u.backend.master.route(cmd).UsesCursor {
 		return nil

@@ -8,22 +8,22 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A command that a node refused before executing any part of it is sent again. Only the text of
-// the reply proves the refusal, so it must be exactly the server's own, and must answer a
-// command whose author cannot choose the text of an error.
+// A command is resent if the node refused it without executing any part of it. The error text is
+// the only evidence of that, so it must match the server's wording exactly, and the command must
+// not be one that can return custom errors.
 
 // nodeRefusal is why a node did not execute a command.
 type nodeRefusal uint8
 
 const (
 	refusalNone       nodeRefusal = iota
-	refusalNotMaster              // the node is no master, or not yet
+	refusalNotMaster              // the node is not a master, or not yet
 	refusalReadOnly               // the node is a replica and refuses writes
 	refusalNoReplicas             // the node has fewer replicas than min-replicas-to-write requires
 )
 
-// refusalByMessage are the replies of Redis 6 to 8 and of Valkey by a node that is no master
-// (rejectCommand in server.c; disconnectAllBlockedClients in blocked.c; execCommand of Redis
+// refusalByMessage lists the errors that Redis 6 to 8 and Valkey return when they are not a master
+// (rejectCommand in server.c, disconnectAllBlockedClients in blocked.c, and execCommand in Redis
 // 6.0).
 var refusalByMessage = map[string]nodeRefusal{
 	"READONLY You can't write against a read only replica.":                                          refusalReadOnly,
@@ -32,13 +32,13 @@ var refusalByMessage = map[string]nodeRefusal{
 	"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.": refusalReadOnly,
 }
 
-// classifyRefusal returns which refusal an error is, in the server's own words.
+// classifyRefusal returns the refusal whose exact text frame contains, or refusalNone.
 func classifyRefusal(frame []byte) nodeRefusal {
 	text, complete := bytes.CutSuffix(frame, []byte("\r\n"))
 	if !complete || len(text) == 0 || text[0] != '-' {
 		return refusalNone
 	}
-	// The refusal of an EXEC has a prefix of its own before the reason.
+	// A refused EXEC has an additional prefix before the reason.
 	text = bytes.TrimPrefix(text[1:], []byte("EXECABORT Transaction discarded because of: "))
 	if refusal := refusalByMessage[string(text)]; refusal != refusalNone {
 		return refusal
@@ -50,13 +50,13 @@ func classifyRefusal(frame []byte) nodeRefusal {
 	case bytes.HasPrefix(text, []byte("LOADING ")) && bytes.HasSuffix(text, []byte(" is loading the dataset in memory")):
 		return refusalNotMaster
 	case redirected && bytes.IndexByte(addr, ':') > 0 && bytes.IndexByte(addr, ' ') < 0:
-		return refusalReadOnly // or reads, to who wants to be sent to the master and has not said READONLY
+		return refusalReadOnly // also sent for reads, if the client has enabled redirects and not sent READONLY
 	}
 	return refusalNone
 }
 
-// allowsCustomErrors reports whether the author of the command can choose the text of an error that answers
-// it. If the command's bytes were not kept, it may be any command.
+// allowsCustomErrors reports whether a command can choose the text of its error reply. A command
+// whose bytes were dropped could be any command.
 func (m *master) allowsCustomErrors(e *pendingEntry, cmd []byte) bool {
 	if e.flags&flagLarge != 0 {
 		return e.flags&flagCustomErrors != 0
@@ -64,13 +64,13 @@ func (m *master) allowsCustomErrors(e *pendingEntry, cmd []byte) bool {
 	return m.route(cmd).Worded
 }
 
-// maxRefusals is how often in a row a client's command is sent again, although the node says
-// that it is no master, before the client gets the refusal. It takes about two seconds; a real
-// demotion has reached the View long before.
+// maxRefusals is how many times in a row a command is resent after the node says that it is not a
+// master, before the client gets that error. This takes about two seconds; a real demotion reaches
+// the View much sooner.
 const maxRefusals = 10
 
-// handleRefusal handles a refusal by the node: the command is set aside to be sent again. It returns
-// false if the reply is none, or must go to the client.
+// handleRefusal marks the current command for retry if the node has refused it. It returns false if
+// frame is not a refusal or must be delivered to the client.
 func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 	s, backend, e := u.session, u.backend, u.session.pending.currentEntry()
 	switch {
@@ -88,8 +88,8 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 		return false
 	}
 	if refusal == refusalNoReplicas && backend.master.tracker.View().Serving() {
-		// From an established master this is an ordinary answer. A new master may still be
-		// waiting for its replicas.
+		// From an established master this is an ordinary error. A new master may still be waiting
+		// for its replicas.
 		if !backend.masterChangedWithin(s.listener.maxWait(), l.now) || e.flags&flagLarge != 0 {
 			return false
 		}
@@ -107,14 +107,15 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 	backend.master.tracker.Doubt(u.view, "answered "+firstLine(frame))
 	l.hold.backOff(s)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
-		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not read on from a client that was blocked
+		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
 	}
 	s.pending.markForRetry()
 	return true
 }
 
-// processReplyAfterRefusal handles a reply to a command behind a refused one. The client cannot get it
-// before the answer to that one, so it only decides what becomes of its own command.
+// processReplyAfterRefusal handles the reply to a command that follows a refused one. The reply
+// cannot be delivered ahead of the refused command's, so it only determines whether its own command
+// is resent or fails.
 func (u *upstream) processReplyAfterRefusal(frame []byte) {
 	p, m := u.session.pending, u.backend.master
 	e, cmd := p.currentEntry(), p.currentCommand()
@@ -122,32 +123,32 @@ func (u *upstream) processReplyAfterRefusal(frame []byte) {
 	retry := e.kind == command.Internal || e.kind == command.VerifyRole || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.isRepeatable(cmd) ||
 		failed && (!m.allowsCustomErrors(e, cmd) || p.inTransaction(u.session.state.InMulti())) ||
 		bytes.HasPrefix(frame, []byte("+QUEUED"))
-	retry = retry && (len(cmd) > 0 || e.flags&flagLarge != 0) // otherwise no bytes are left to be sent
+	retry = retry && (len(cmd) > 0 || e.flags&flagLarge != 0) // otherwise its bytes were dropped and cannot be resent
 	p.markForRetry()
 	switch {
 	case retry:
 	case e.kind == command.Exec:
-		e.flags &^= flagRetry // the transaction ran: resettle settles all of it
+		e.flags &^= flagRetry // the transaction ran; rebuildPending handles it as a whole
 	default:
 		e.kind, e.arg = command.LocalReply, uint16(replyUncertain)
 	}
 }
 
-// noReplicasRetryDelay is how long a client waits before its command is sent again to a master that
-// refused it because of missing replicas.
+// noReplicasRetryDelay is how long to wait before resending a command that the master refused with
+// NOREPLICAS.
 const noReplicasRetryDelay = 50 * time.Millisecond
 
-// delayRetry makes a session wait and then send the refused commands again to the same master.
-// Everything else that it sent is answered.
+// delayRetry schedules the refused commands to be resent to the same master after a delay. The node
+// has replied to everything else that the session sent.
 func (l *replyHandler) delayRetry(s *session) {
 	for _, e := range s.pending.entries[s.pending.head:s.pending.current] {
 		if e.kind.Stateful() {
-			l.leaveUpstream(s) // the state of the connection may have changed in unknown ways
+			l.leaveUpstream(s) // the connection state may have changed in unknown ways
 			return
 		}
 	}
 	l.rebuildPending(s)
-	s.membership.queued = false // its entry among the writers is void
+	s.membership.queued = false // invalidates its writerEntry
 	if !l.sendSyntheticReplies(s) || s.pending == nil {
 		return
 	}
@@ -156,11 +157,11 @@ func (l *replyHandler) delayRetry(s *session) {
 	l.hold.startWaiting(s)
 }
 
-// resumeAfterRetryDelay sends them.
+// resumeAfterRetryDelay resends the commands scheduled by delayRetry.
 func (l *replyHandler) resumeAfterRetryDelay(s *session) {
 	s.setPhase(phaseAttached)
 	l.hold.cancelWaiting(s)
 	l.upstreams.flush(s)
-	l.hold.startWaitingIfSuspended(s) // the View may have ended meanwhile
+	l.hold.startWaitingIfSuspended(s) // the View may have been superseded in the meantime
 	l.scheduleRead(s)
 }

@@ -9,30 +9,30 @@ import (
 	"holdfast/proxy/command"
 )
 
-// syntheticReply is a reply that holdfast makes up. Errors begin with the prefixes that client
+// syntheticReply is a reply that holdfast generates itself. Errors start with prefixes that client
 // libraries recognise.
 type syntheticReply uint16
 
 // The numbers are part of the handover format.
 const (
 	replyNone               syntheticReply = 0
-	replyUncertain          syntheticReply = 1  // sent and never answered
+	replyUncertain          syntheticReply = 1  // sent, but never answered
 	replyStaleMaster        syntheticReply = 2  // answered by a master when another node may already have been promoted
 	replyHoldExpired        syntheticReply = 3  // waited longer than hold.max_wait
-	replyBusy               syntheticReply = 4  // the node runs a script; in the node's own words
-	replyHoldFull           syntheticReply = 5  // hold.max_bytes is exceeded, and this client held most
-	replyTooLarge           syntheticReply = 6  // interrupted while it was sent, and too large to be kept
+	replyBusy               syntheticReply = 4  // the node is running a script; repeats the node's BUSY error
+	replyHoldFull           syntheticReply = 5  // hold.max_bytes is exceeded, and this client had the most held bytes
+	replyTooLarge           syntheticReply = 6  // interrupted while being sent, and too large to be retained
 	replyReplicationDenied  syntheticReply = 7  // replication commands are refused
 	replyNullExec           syntheticReply = 8  // EXEC after a WATCH was lost
-	replyExecAbort          syntheticReply = 9  // EXEC after a WATCH was lost, when a command had been refused
+	replyExecAbort          syntheticReply = 9  // EXEC after a WATCH was lost and a queued command was refused
 	replyExecWithoutMulti   syntheticReply = 10 // EXEC after a WATCH was lost, without a MULTI
-	replyWaitZero           syntheticReply = 11 // WAIT about writes that were made elsewhere
-	replyWaitAOFZero        syntheticReply = 12 // WAITAOF about writes that were made elsewhere
-	replyWrongPass          syntheticReply = 13 // a login that the node refused without a reply
+	replyWaitZero           syntheticReply = 11 // WAIT for writes that were made elsewhere
+	replyWaitAOFZero        syntheticReply = 12 // WAITAOF for writes that were made elsewhere
+	replyWrongPass          syntheticReply = 13 // a login that the node refused without replying
 	replyClientReplyInMulti syntheticReply = 14 // CLIENT REPLY in a transaction
-	replyUnreplicated       syntheticReply = 15 // a write while too few replicas follow
+	replyUnreplicated       syntheticReply = 15 // a write while the master has too few replicas
 	replyStateTooLarge      syntheticReply = 16 // a command that would have to be replayed, but exceeds limits.replay_bytes
-	replyPipelineAborted    syntheticReply = 17 // the rest of a pipeline or transaction whose beginning has expired
+	replyPipelineAborted    syntheticReply = 17 // the rest of a pipeline or transaction whose start exceeded hold.max_wait
 )
 
 func (r syntheticReply) encode(s *session, now time.Time) []byte {
@@ -78,7 +78,8 @@ func (r syntheticReply) encode(s *session, now time.Time) []byte {
 	panic(fmt.Sprintf("proxy: no text for answer %d", r))
 }
 
-// holdExpiredError says why there is no master, and how long the command waited.
+// holdExpiredError returns an error that says why there is no master and how long the command was
+// held.
 func holdExpiredError(s *session, now time.Time) []byte {
 	missing, reason := string(s.backend.master.role), s.backend.master.tracker.Reason()
 	if v := s.backend.view; v.Serving() {
@@ -89,7 +90,7 @@ func holdExpiredError(s *session, now time.Time) []byte {
 		missing, s.backend.master.name, waited, legible.Line(reason))
 }
 
-// refuseReason returns the reason that the answer is counted under.
+// refuseReason returns the reason under which the reply is counted.
 func (r syntheticReply) refuseReason() refuseReason {
 	switch r {
 	case replyUncertain, replyStaleMaster:
@@ -112,11 +113,11 @@ func (r syntheticReply) refuseReason() refuseReason {
 	return refusedPolicy
 }
 
-// replySynthetic gives an answer of holdfast's own, now or when its turn comes.
+// replySynthetic sends a synthetic reply, or queues it behind the session's pending commands.
 func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
 	if s.state.InMulti() && s.upstream != nil {
 		// Redis aborts a transaction if it refuses one of its commands. The node does not know
-		// about this refusal, so the next connection is told.
+		// about this refusal, so it is replayed on a new connection.
 		s.state.RecordRejected(command.Replica)
 		s.upstream.setState(upstreamDraining)
 	}

@@ -8,21 +8,21 @@ import (
 	"holdfast/resp"
 )
 
-// requestHandler accepts what clients send.
+// requestHandler parses and accepts client commands.
 type requestHandler struct {
 	*loop
-	fastPathCount int // commands of the current session that acceptFastPath accepted and whose bytes commitFastPath has yet to keep
+	fastPathCount int // commands of the current session accepted by acceptFastPath whose bytes commitFastPath has not logged yet
 }
 
-// processInput handles what a client has sent. The first `at` bytes of buf have been scanned before.
-// What cannot be accepted yet is kept. Plain commands, which are nearly all, are accepted in
-// runs.
+// processInput handles data from a client. buf[:at] has already been scanned. Whatever cannot be
+// accepted yet is buffered. Plain commands, the vast majority, are accepted in runs on the fast
+// path.
 func (l *requestHandler) processInput(s *session, buf []byte, at int) {
 	if s.listener.readsReplicas && l.replicas.tryRoute(s, buf) {
 		return
 	}
 	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
-	runStart, pos := 0, 0 // buf[run:pos] is such a run, to be appended to the log
+	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that has not been appended to the log yet
 	table := l.fastPathTable(s)
 	for at < len(buf) {
 		if at == pos && table != nil && s.pending != nil && s.pending.len() >= maxSharedInFlight {
@@ -67,8 +67,8 @@ func (l *requestHandler) processInput(s *session, buf []byte, at int) {
 	l.forward(s)
 }
 
-// fastPathTable returns the command table if plain commands of the session only need to be forwarded;
-// else nil.
+// fastPathTable returns the command table if the session's plain commands can take the fast path,
+// and nil otherwise.
 func (l *requestHandler) fastPathTable(s *session) *command.Table {
 	u := s.upstream
 	if s.sharedState() == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
@@ -79,7 +79,8 @@ func (l *requestHandler) fastPathTable(s *session) *command.Table {
 	return s.backend.master.commandTable.Load()
 }
 
-// acceptFastPath accepts one plain command. commitFastPath keeps its bytes.
+// acceptFastPath accepts a plain command, or returns false if it needs the slow path.
+// commitFastPath logs its bytes later.
 func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
 	if s.in.scanner.Inline() {
 		return false
@@ -105,7 +106,7 @@ func (s *session) recordRouted(r *command.Route) {
 	s.traffic.countCommand(r)
 }
 
-// commitFastPath appends the bytes of swiftly accepted commands to the log.
+// commitFastPath appends the bytes of the commands accepted by acceptFastPath to the log.
 func (l *requestHandler) commitFastPath(s *session, cmds []byte) {
 	if l.fastPathCount > 0 {
 		s.pending.appendBytes(cmds)
@@ -114,7 +115,8 @@ func (l *requestHandler) commitFastPath(s *session, cmds []byte) {
 	}
 }
 
-// forward writes what was accepted. It leaves an upstream that no longer accepts writes.
+// forward flushes the accepted commands. If the upstream can no longer be written to and has no
+// replies left for the session, the session leaves it.
 func (l *requestHandler) forward(s *session) {
 	if s.listener.readsReplicas {
 		l.replicas.queryMasterOffset(s)
@@ -148,7 +150,7 @@ func (l *requestHandler) handleRequest(s *session, frame []byte) bool {
 	return l.handleCommand(s, frame)
 }
 
-// handlePartial keeps the beginning of a request, or begins to forward it if it is large.
+// handlePartial buffers an incomplete request, or starts streaming it if it is large.
 func (l *requestHandler) handlePartial(s *session, partial []byte) {
 	switch {
 	case len(partial) == 0 || s.in.partial == partialDiscarded:
@@ -169,9 +171,9 @@ func (l *requestHandler) handlePartial(s *session, partial []byte) {
 //lint:ignore ST1005 the text is Redis' own
 var errUnauthenticatedBulk = errors.New("Protocol error: unauthenticated bulk length")
 
-// handleLarge begins to forward a command that is too large to be kept, or makes it wait for an
-// upstream. A command that changes the state of the connection is kept up to
-// limits.replay_bytes, because holdfast must see all of it.
+// handleLarge starts streaming a command that is too large to buffer, or defers it until there is
+// an upstream. A command that changes the connection state is buffered up to limits.replay_bytes,
+// because holdfast must see all of it.
 func (l *requestHandler) handleLarge(s *session, partial []byte) {
 	r := s.backend.master.route(partial)
 	stateful := r.Kind.Stateful()
@@ -183,7 +185,7 @@ func (l *requestHandler) handleLarge(s *session, partial []byte) {
 		l.placement.pin(s, command.PinLarge, sessionKey(s))
 	}
 	if s.upstream != nil && s.backend.master.tracker.View() != s.upstream.view {
-		s.upstream.setState(upstreamSuspended) // the letter that says so is on its way
+		s.upstream.setState(upstreamSuspended) // the task that announces the new View has not run yet
 	}
 	unreplicated := r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s)
 	switch {
@@ -217,13 +219,13 @@ func (l *requestHandler) handleLarge(s *session, partial []byte) {
 	}
 }
 
-// bufferPartial keeps the beginning of a request.
+// bufferPartial buffers an incomplete request.
 func (l *requestHandler) bufferPartial(s *session, partial []byte) {
 	s.in.buf = l.buffers.appendTo(s.in.buf, partial)
 	s.in.scanned = len(s.in.buf)
 }
 
-// handleCommand accepts one command: it answers the command or queues it. It returns false if the
+// handleCommand accepts one command, and either replies to it or queues it. It returns false if the
 // command must wait.
 func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 	if s.in.stalled || s.pending == nil && s.midReply() {
@@ -244,7 +246,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 		return s.phase != phaseClosed
 	}
 	if r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
-		if s.stallIfPending() { // a MULTI may be among it
+		if s.stallIfPending() { // a MULTI may be pending
 			return false
 		}
 		s.countAccepted(1)
@@ -260,7 +262,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 	case !l.placement.ensureUpstream(s, r, frame):
 		return false
 	case r.Lasts && s.pending.hasOnlyInternal() && s.stallIfPending():
-		return false // SCRIPT DEBUG must be the only command in flight, and holdfast's own would be another
+		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too
 	case k == command.Plain:
 		l.enqueue(s, k, frame)
 		s.pending.last().inspect = r.UsesCursor || r.ReportsRole
@@ -277,7 +279,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 	return true
 }
 
-// handleSpecial is admit for commands that mean more than data.
+// handleSpecial is the part of handleCommand for commands whose kind is not command.Plain.
 func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 	blocksPipeline := false
 	switch k {
@@ -289,8 +291,8 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 		l.replies.replySynthetic(s, replyReplicationDenied)
 		return true
 	case command.Auth, command.Hello, command.Reset:
-		// Since 7.2 Redis does not reply to a failed AUTH while other replies are pending, so
-		// nothing else may be in flight with these.
+		// Since 7.2, Redis does not reply to a failed AUTH while other replies are pending, so
+		// these commands must be the only one in flight.
 		if s.stallIfPending() {
 			return false
 		}
@@ -301,34 +303,34 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 			return l.local.handleAuth(s, k, frame)
 		}
 		blocksPipeline = true
-	case command.Monitor: // Redis gives no answer to a second one
+	case command.Monitor: // Redis does not reply to a second MONITOR
 		if s.stallIfPending() {
 			return false
 		}
 		blocksPipeline = !s.state.InMulti()
 	case command.Subscribe, command.Unsubscribe:
-		// Behind a command that the node refuses, a subscription is not recorded, and its messages
-		// would be taken for replies.
+		// A subscription that follows a refused command is not recorded, so its messages would be
+		// mistaken for replies.
 		if p := s.pending; p != nil && !p.empty() && !p.last().kind.Subscription() && s.stallIfPending() {
 			return false
 		}
 	case command.Exec:
-		if s.state.WatchLost() && s.state.MayExecute(frame) { // otherwise the server must answer in its own words
-			if s.stallIfPending() { // a command in flight may end the WATCH
+		if s.state.WatchLost() && s.state.MayExecute(frame) { // otherwise the client must get the server's own error
+			if s.stallIfPending() { // a command in flight may clear the WATCH
 				return false
 			}
 			l.enqueue(s, command.NullExec, cmdDiscard)
 			return true
 		}
 	case command.Wait:
-		if (s.lastSend.writeUpstream != s.upstream || s.lastSend.multipleUpstreams) && s.stallIfPending() { // a MULTI may be in flight, and none of holdfast's commands may get into it
+		if (s.lastSend.writeUpstream != s.upstream || s.lastSend.multipleUpstreams) && s.stallIfPending() { // a MULTI may be in flight, and internal commands must stay out of it
 			return false
 		}
 		if l.local.handleWait(s, frame) {
 			return true
 		}
 	case command.Watch:
-		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // in a MULTI that would cost the WATCH
+		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // inside a MULTI, doing this would lose the WATCH
 			return false
 		}
 	case command.Client:
@@ -349,14 +351,15 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 	return true
 }
 
-// enqueueSpecial appends a command that handleSpecial has let through, with what holdfast has to say
-// behind it. alone: the next command waits until this one is answered.
+// enqueueSpecial queues a command that handleSpecial has accepted, followed by any internal
+// commands that it needs. If blocksPipeline is set, the next command waits until this one is
+// answered.
 func (l *requestHandler) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPipeline bool) {
 	if l.enqueue(s, k, frame); blocksPipeline {
 		s.pending.last().flags |= flagBlocksPipeline
 	}
 	if s.state.ReceivesPushes() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
-		l.placement.enqueueInternal(s, cmdPing) // see unanswered
+		l.placement.enqueueInternal(s, cmdPing) // see handleMissingReply
 	}
 	if k == command.Client && s.sharedState() != nil {
 		l.placement.restoreLabel(s, frame)
@@ -369,7 +372,8 @@ var (
 	cmdPing    = command.Encode("PING")
 )
 
-// handleQuit answers as Redis does and ends the session, after everything before it is answered.
+// handleQuit replies to QUIT as Redis does and closes the session, once all earlier commands are
+// answered.
 func (l *requestHandler) handleQuit(s *session) bool {
 	if s.stallIfPending() {
 		return false
@@ -383,8 +387,8 @@ func (l *requestHandler) handleQuit(s *session) bool {
 	return false
 }
 
-// rejectHTTP closes a client that speaks HTTP, as Redis does (securityWarningCommand): a web page
-// may be using a browser to send commands.
+// rejectHTTP closes a client that sends an HTTP request, as Redis does (securityWarningCommand): a
+// web page may be using a browser to send commands.
 func (l *requestHandler) rejectHTTP(s *session) bool {
 	if s.stallIfPending() {
 		return false
@@ -406,7 +410,7 @@ func (l *requestHandler) enqueue(s *session, k command.Kind, cmd []byte) {
 	s.pending.push(pendingEntry{kind: k}, cmd)
 }
 
-// ensureState returns the state of the session's connection and creates it when first needed.
+// ensureState returns the session's connection state, allocating it on first use.
 func (s *session) ensureState() *command.State {
 	if s.state == nil {
 		s.state = &command.State{}
@@ -414,14 +418,14 @@ func (s *session) ensureState() *command.State {
 	return s.state
 }
 
-// onProtocolError answers a malformed request in Redis' own words, after all earlier commands
-// are answered, and then ends the session, as Redis does.
+// onProtocolError handles a malformed request as Redis does: once all earlier commands are
+// answered, the client gets Redis' error text and is closed.
 func (l *requestHandler) onProtocolError(s *session, err error) {
 	s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
 	s.in.setEOF()
 	s.closure.protocolErr = err
 	if s.in.partial == partialStreamed {
-		// The node has received the beginning and must not receive more.
+		// The node has received the start of the command and must not receive the rest.
 		s.in.partial = partialDiscarded
 		s.pending.dropLast()
 		s.backend.countCut(s, 1)
@@ -434,11 +438,11 @@ func (l *requestHandler) onProtocolError(s *session, err error) {
 	case s.pending == nil || s.pending.empty():
 		l.replies.sendSyntheticReplies(s)
 	default:
-		l.scheduleRead(s) // see discard
+		l.scheduleRead(s) // see discardInput
 	}
 }
 
-// sendProtocolError gives that answer, when its turn has come.
+// sendProtocolError sends the error recorded by onProtocolError and closes the session.
 func (l *requestHandler) sendProtocolError(s *session) {
 	if s.closure.closing {
 		return

@@ -2,17 +2,18 @@ package proxy
 
 import "holdfast/proxy/command"
 
-// When the waiting commands of a client are refused (see rejectWaiting), a part of its pipeline may
-// not have been read yet. That part must not run without its beginning: outside of its transaction, or
-// in another database. Redis avoids this by accepting MULTI and SELECT even while it loads; holdfast
-// goes on refusing until the pipeline ends. If the connection then lacks a state that the client asked
-// for, holdfast closes it: libraries ignore the error of a SELECT, but repeat it when they reconnect.
+// When a client's held commands are refused (see rejectWaiting), part of its pipeline may still be
+// unread. That part must not run without the commands before it, because it could run outside its
+// transaction or in the wrong database. Redis avoids this by accepting MULTI and SELECT even while
+// loading; holdfast keeps refusing commands until the pipeline ends. If the connection then lacks
+// state that the client asked for, holdfast closes it, because libraries ignore a failed SELECT but
+// repeat it when they reconnect.
 
-// pipelineAbort is the refusal of everything that a client sends.
+// pipelineAbort is the state of a client whose pipeline is being refused.
 type pipelineAbort struct {
-	reply     syntheticReply // replyNone: commands are accepted as usual
-	stateLost bool           // a refused command would have changed the state of the connection
-	silent    bool           // and its client, which has switched replies off, cannot know
+	reply     syntheticReply // the error for each command; replyNone if no abort is active
+	stateLost bool           // a refused command would have changed the connection state
+	silent    bool           // the client cannot notice such a refusal, because it has turned replies off
 	multi     abortedMulti
 }
 
@@ -21,13 +22,13 @@ type abortedMulti uint8
 
 const (
 	multiNone         abortedMulti = iota
-	multiOnly                      // only MULTI: whether the client sends the rest of it is unknown
-	multiWithCommands              // commands behind it, too: EXEC or DISCARD will follow
+	multiOnly                      // only MULTI; the client may or may not send the rest
+	multiWithCommands              // MULTI and later commands; EXEC or DISCARD will follow
 )
 
 func (abort *pipelineAbort) active() bool { return abort.reply != replyNone }
 
-// record records a refused command.
+// record updates the abort for a refused command.
 func (abort *pipelineAbort) record(k command.Kind, stateful, repliesEnabled bool) {
 	switch {
 	case k == command.Exec || k == command.NullExec || k == command.Discard || k == command.Reset:
@@ -41,8 +42,8 @@ func (abort *pipelineAbort) record(k command.Kind, stateful, repliesEnabled bool
 	abort.silent = abort.silent || !repliesEnabled && (stateful || k == command.Multi)
 }
 
-// abortContinues reports whether the next command belongs to the pipeline that was refused. Commands that
-// depend on no other are only spared a second wait.
+// abortContinues reports whether the next command belongs to the refused pipeline. Commands that do
+// not depend on a refused one are only included to save them from being held a second time.
 func (in *clientInput) abortContinues(serving bool) bool {
 	switch abort := in.abort; {
 	case abort.multi == multiWithCommands:
@@ -53,16 +54,16 @@ func (in *clientInput) abortContinues(serving bool) bool {
 	return in.backlog.size > 0 || in.mayHaveMore && !serving
 }
 
-// recordAborted records that a command of this kind is refused, and does not reach the node. lasts: it
-// may change the connection in a way that its kind does not tell.
+// recordAborted records that a command of kind k is refused and will not reach the node.
+// mayChangeState is set if it could change the connection in a way that its kind does not show.
 func (s *session) recordAborted(k command.Kind, mayChangeState bool) {
 	_, queued := s.state.Queued()
 	stateful := mayChangeState || k.AffectsLaterCommands() || k == command.Exec && queued
 	if k == command.Select && s.in.abort.reply == replyBusy {
-		stateful = false // Redis itself has refused it, and SCRIPT KILL may follow
+		stateful = false // Redis itself refused it, and SCRIPT KILL may follow
 	}
 	if s.state.InMulti() && s.upstream != nil {
-		s.upstream.setState(upstreamDraining) // the transaction stays open there
+		s.upstream.setState(upstreamDraining) // the transaction remains open on that upstream
 	}
 	s.state.RecordRejected(k)
 	s.in.abort.record(k, stateful, s.out.replyMode == replyModeOn)
@@ -74,11 +75,12 @@ func (l *requestHandler) abortCommand(s *session, r command.Route) {
 	s.recordAborted(r.Kind, r.Lasts)
 	l.replies.replySynthetic(s, s.in.abort.reply)
 	if s.in.abort == (pipelineAbort{reply: replyPipelineAborted}) && s.in.backlog.size == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
-		s.in.abort = pipelineAbort{} // the next command depends on nothing that was refused
+		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
 }
 
-// updatePipelineAbort decides, once what was read is refused, whether that goes on.
+// updatePipelineAbort decides whether the abort continues, after all input read so far has been
+// refused.
 func (l *requestHandler) updatePipelineAbort(s *session) {
 	switch abort := &s.in.abort; {
 	case !abort.active() || s.closure.closing || s.phase == phaseClosed:
@@ -90,7 +92,7 @@ func (l *requestHandler) updatePipelineAbort(s *session) {
 			abort.reply = replyPipelineAborted
 		}
 	case abort.stateLost || abort.multi == multiOnly:
-		if l.hold.finishWaiting(s); !s.stallIfPending() { // otherwise after the errors that are still due
+		if l.hold.finishWaiting(s); !s.stallIfPending() { // otherwise close after the pending errors are sent
 			l.hold.discardInputAndClose(s, closeStateLost)
 		}
 	default:

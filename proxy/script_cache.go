@@ -9,10 +9,10 @@ import (
 	"holdfast/resp"
 )
 
-// scriptCache remembers the scripts that clients have sent to a master. Since Redis 7 replicas do
-// not have them, so a new master would answer NOSCRIPT to an EVALSHA that worked a moment ago.
-// They are loaded there before the first client is attached. All loops share it; only EVAL and
-// SCRIPT LOAD use it.
+// scriptCache remembers the scripts that clients have sent to a master. Since Redis 7, scripts are
+// not replicated, so a new master would reply NOSCRIPT to an EVALSHA that worked a moment earlier.
+// The cached scripts are loaded on it before the first client is attached. All loops share the
+// cache, but only EVAL and SCRIPT LOAD access it.
 type scriptCache struct {
 	mu    sync.Mutex
 	known map[string]struct{}
@@ -20,14 +20,14 @@ type scriptCache struct {
 	bytes int
 }
 
-// What is kept; the oldest goes first.
+// Limits of the cache. The oldest script is evicted first.
 const (
 	maxScripts     = 1000
 	maxScriptBytes = 4 << 20
 )
 
-// observe remembers the script in an EVAL or SCRIPT LOAD. SCRIPT FLUSH clears all. reply is the
-// server's; nil if it is known to be no error.
+// observe caches the script of an EVAL or SCRIPT LOAD, and clears the cache on SCRIPT FLUSH. reply
+// is the server's reply, or nil if it is known not to be an error.
 func (sc *scriptCache) observe(cmd, reply []byte) {
 	var argBuf [8][]byte
 	args := resp.Args(argBuf[:0], cmd)
@@ -52,8 +52,8 @@ func (sc *scriptCache) observe(cmd, reply []byte) {
 	}
 }
 
-// mayHaveRun reports whether an EVAL that was answered with an error may have been executed: then the
-// server has its script all the same.
+// mayHaveRun reports whether an EVAL that returned an error may have been executed, in which case
+// the server has cached its script.
 func mayHaveRun(args [][]byte, reply []byte) bool {
 	if len(args) < 3 || bytes.HasPrefix(reply, []byte("-NOPERM ")) || bytes.HasPrefix(reply, []byte("-NOAUTH ")) {
 		return false
@@ -62,7 +62,7 @@ func mayHaveRun(args [][]byte, reply []byte) bool {
 	return err == nil && keys >= 0 && keys <= len(args)-3
 }
 
-// has reports whether the master has the script in an EVAL, as far as is known.
+// has reports whether the master is known to have the script of an EVAL command.
 func (sc *scriptCache) has(cmd []byte) bool {
 	_, body := resp.FirstTwo(cmd)
 	sc.mu.Lock()
@@ -91,7 +91,7 @@ func (sc *scriptCache) add(body []byte) {
 	}
 }
 
-// loadStep returns the commands that load all scripts. Each is answered with a hash.
+// loadStep returns the commands that load all cached scripts. The reply to each is a hash.
 func (sc *scriptCache) loadStep() command.Step {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()

@@ -7,120 +7,120 @@ import (
 	"holdfast/proxy/command"
 )
 
-// session is one client. Only its loop touches it. An idle session takes no memory beyond this
-// struct.
+// session is a client connection and its state. Only its loop accesses it. An idle session needs no
+// memory beyond this struct.
 type session struct {
 	listener  *listener
 	backend   *backend
 	id        uint64 // the client's CLIENT ID
 	fd        int
-	tls       *tlsConn   // nil: no TLS
-	relayedBy *relayInfo // nil: fd is the client's own socket
+	tls       *tlsConn   // nil without TLS
+	relayedBy *relayInfo // nil if fd is the client's own socket
 
 	phase    phase
-	state    *command.State // what commands have made of its connection; nil: nothing yet
-	pending  *pendingQueue  // accepted and not yet answered; nil: nothing
+	state    *command.State // connection state set by commands; nil if there is none yet
+	pending  *pendingQueue  // accepted, unanswered commands; nil if there are none
 	upstream *upstream
 
-	in         clientInput  // what the client has sent
+	in         clientInput  // input that is not accepted yet
 	out        clientOutput // replies to the client
-	lastSend   sendState    // its last writes to a node
-	wait       waitState    // its wait for an upstream
-	membership membership   // its place on a shared upstream
-	pin        pinState     // why it has its own upstream
+	lastSend   sendState    // what was last written to a node
+	wait       waitState    // waiting for an upstream
+	membership membership   // membership of a shared upstream
+	pin        pinState     // why it has an exclusive upstream
 	auth       authState    // whether it may send commands
-	clientRefs clientRefs   // other clients that it has named by id
-	readPos    readPosition // how far it has seen the master's data
-	closure    closeState   // how it ends
-	stats      sessionStats // figures for the status
-	stopwatch  stopwatch    // times one of its commands
+	clientRefs clientRefs   // other clients that it has referred to by id
+	readPos    readPosition // consistency state for replica reads
+	closure    closeState   // closing, draining and handover
+	stats      sessionStats // statistics for the status page
+	stopwatch  stopwatch    // measures the latency of one command
 
-	traffic *trafficCounters // what its listener counts
+	traffic *trafficCounters // the counters of its listener
 }
 
-// sendState is what was last written to a node for a client, and where.
+// sendState records when and where a client's commands were last written.
 type sendState struct {
-	at                time.Time // when anything was last written for it; for a deaf client, also when it was last answered
-	writeUpstream     *upstream // the upstream of its last write command; nil: it has not written. That upstream may be closed or belong to another session now
-	multipleUpstreams bool      // earlier write commands went to the same process over another connection
+	at                time.Time // time of the last write to a node; for a write-closed client, also of the last reply
+	writeUpstream     *upstream // upstream of the last write command, or nil; it may since have been closed or given to another session
+	multipleUpstreams bool      // earlier write commands went to the same server process over another connection
 }
 
 // waitState describes a session's wait for an upstream.
 type waitState struct {
-	since     time.Time   // when its oldest waiting command began to wait; zero: none waits
+	since     time.Time   // when the oldest waiting command started to wait; zero if none is waiting
 	notBefore time.Time   // no new attempt before this time
-	dialSeq   uint32      // number of its current order for an upstream
-	attempts  int         // upstreams in a row on which it got only refusals
-	pool      *sharedPool // the trunk in whose waiting list it stands
-	heldBytes int         // bytes it contributes to holding.heldBytes
+	dialSeq   uint32      // sequence number of its current dial request
+	attempts  int         // consecutive upstreams on which it got only refusals
+	pool      *sharedPool // the shared pool that lists it as a waiter
+	heldBytes int         // its share of holdManager.heldBytes
 }
 
-// membership is a session's place on a shared upstream.
+// membership is a session's state as a member of a shared upstream.
 type membership struct {
-	lane      lane     // the lane in which its outstanding commands travel
-	targetKey *poolKey // the key that a SELECT or HELLO in flight leads to; nil: none is
-	index     int      // index in sharing.members
-	writerSeq uint32   // number of its valid entry in sharing.writers
-	queued    bool     // it has such an entry
-	parked    bool     // it is in sharing.parked
+	lane      lane     // the lane of its pending commands
+	targetKey *poolKey // the key that a SELECT or HELLO in flight will produce, or nil
+	index     int      // index in sharedState.members
+	writerSeq uint32   // sequence number of its valid entry in sharedState.writers
+	queued    bool     // it has a valid entry in sharedState.writers
+	parked    bool     // it is in sharedState.parked
 }
 
-// pinState is why a session has its own upstream, or is to get one.
+// pinState records why a session has, or is about to get, an exclusive upstream.
 type pinState struct {
 	reason          command.Pin
 	permanent       bool        // it never returns to a shared upstream
-	unknownState    bool        // because a command has done something to its upstream that no other can be given
-	remaining       uint8       // how many more commands need an own upstream
-	remainingReason command.Pin // and why
+	unknownState    bool        // a command has given its upstream state that cannot be replayed
+	remaining       uint8       // how many more commands need an exclusive upstream
+	remainingReason command.Pin // the reason for remaining
 }
 
-// authState is whether a client may send commands.
+// authState records whether a client may send commands.
 type authState struct {
-	access         accessState // whether the node admits it without a login
-	authenticated  bool        // it has presented the listener's password
-	passwordExempt bool        // it only counts as authed, because it was connected before the listener had a password
-	needsRoleCheck bool        // the node must state its role before anything else is sent
+	access         accessState // whether the node accepts it without a login
+	authenticated  bool        // it has sent the listener's password
+	passwordExempt bool        // it only counts as authenticated because it connected before the listener had a password
+	needsRoleCheck bool        // the node's role must be checked before anything else is sent
 }
 
-// clientRefs holds the ids of other clients that a client has used.
+// clientRefs records the ids by which a client has referred to other clients.
 type clientRefs struct {
-	lookup     *clientLookup // the search for the clients named by its last such command; nil: none
+	lookup     *clientLookup // lookup of the clients named in its last command with client ids, or nil
 	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 }
 
-// closeState is how a session ends, or continues in another process.
+// closeState tracks the closing of a session or its handover to another process.
 type closeState struct {
-	protocolErr      error // a protocol error: it ends the session once everything is answered
-	closing          bool  // the session closes once out is written
+	protocolErr      error // closes the session once all pending commands are answered
+	closing          bool  // close once the output is flushed
 	reason           closeReason
 	drain            drainState
-	movingSentAt     time.Time // when the client was told to reconnect, see leaves
-	quiesceStartedAt time.Time // when the session was called to move to a successor, see summoned
-	handoverRefused  bool      // the successor does not accept it
-	shadowVersion    uint32    // the version of its state that was told to another node, see Subscribers
-	catchUpSent      bool      // the master was asked for what came before that node subscribed, see ensureCaughtUp
+	movingSentAt     time.Time // when the client was told to reconnect; see mayBeReconnecting
+	quiesceStartedAt time.Time // when the session started quiescing for a handover; see isQuiescing
+	handoverRefused  bool      // the new process has refused the session
+	shadowVersion    uint32    // the state version sent to another holdfast node for its shadow subscriber; see Subscribers
+	catchUpSent      bool      // the master was asked for messages published before the shadow subscribed; see ensureCaughtUp
 }
 
-// phase is where a session stands with its upstream:
+// phase is the state of a session with respect to its upstream:
 //
-//	     something to send        its turn             it is ready
-//	idle ----------------> waiting -------> preparing -------------> attached <---> paused
-//	 ^                        ^                 |                      |      refused; sent
-//	 |                        +-----------------+                      |      again later
-//	 |                       failed, or View over                      |
-//	 +-----------------------------------------------------------------+
-//	            its upstream is left, and there is nothing to send
+//	     has a command          dial requested         connected
+//	idle --------------> waiting -------------> dialing --------> attached <---> retryWait
+//	 ^                      ^                      |                 |       refused; resent
+//	 |                      +----------------------+                 |       after a delay
+//	 |                 dial failed, or View superseded               |
+//	 +---------------------------------------------------------------+
+//	              left its upstream with nothing to send
 //
-// A session that shares upstreams is attached at once if one has room. It may be closed from
-// any phase.
+// A session that uses a shared pool is attached immediately if an upstream is available. A session
+// can be closed in any phase.
 type phase uint8
 
 const (
 	phaseIdle    phase = iota // has no upstream and needs none
-	phaseWaiting              // needs one: the View does not serve, or the gate is shut
-	phaseDialing              // one is being prepared for it, or its order is queued
+	phaseWaiting              // needs an upstream, but the View is not serving or dials are backing off
+	phaseDialing              // its dial is queued or in progress
 	phaseAttached
-	phaseRetryWait // attached; what was refused is sent again at notBefore
+	phaseRetryWait // attached; refused commands are resent at wait.notBefore
 	phaseClosed
 )
 
@@ -134,14 +134,14 @@ func (s *session) setPhase(p phase) {
 	}
 }
 
-// openSession begins a session with a client that has just connected.
+// openSession creates the session for a newly accepted client.
 func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: l.now.UnixNano()}}
 	if !lis.shared {
 		s.pin.reason = command.PinMode
 	}
 	if lis.cfg.Consistency == config.BySession {
-		s.readPos.replPosition = unknownPosition // other clients may have told it what they wrote
+		s.readPos.replPosition = unknownPosition // it may have learned of other clients' writes by other means
 	}
 	s.setAuthenticated(lis.cfg.Password == "")
 	if _, err := l.registerFD(conn.fd, s, nil); err != nil {
@@ -160,7 +160,7 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	case lis.tunnel:
 		l.hold.requestUpstream(s)
 	case s.auth.authenticated && s.backend.view.Serving() && len(s.backend.sharedPools) > 0:
-		l.hold.ensureAuthProbed(s) // admitted as of now, even if it sends its first command later
+		l.hold.ensureAuthProbed(s) // check access as of now, even if the first command comes later
 	}
 	if conn.tls != nil {
 		l.ensureTLSBuffer()
@@ -171,7 +171,7 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	}
 }
 
-// closeSession ends a session at once. Commands that it had accepted and not answered count as cut.
+// closeSession closes a session immediately. Its pending commands are counted as cut.
 func (l *loop) closeSession(s *session, reason closeReason) {
 	if s.phase == phaseClosed {
 		return
@@ -187,7 +187,8 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 	l.closeAndUnregisterFD(s.fd)
 }
 
-// unregisterSession removes a session from all books. Its descriptor belongs to the caller.
+// unregisterSession removes a session from the loop's lists and counters. The caller is responsible
+// for its descriptor.
 func (l *loop) unregisterSession(s *session) {
 	l.hold.cancelWaiting(s)
 	l.hold.dropBacklog(s)
@@ -203,7 +204,7 @@ func (l *loop) unregisterSession(s *session) {
 	l.proxy.relayedClients.add(s, -1)
 }
 
-// closeAfterFlush closes the session once everything it is owed is written.
+// closeAfterFlush closes the session once its buffered output has been written.
 func (l *loop) closeAfterFlush(s *session, reason closeReason) {
 	if s.closure.closing {
 		return
@@ -211,14 +212,14 @@ func (l *loop) closeAfterFlush(s *session, reason closeReason) {
 	if reason == closeNone && s.out.writeClosed {
 		reason = closeClientGone
 	}
-	l.replies.detach(s) // no reply may follow the last one
+	l.replies.detach(s) // no further reply may be delivered
 	s.closure.closing, s.closure.reason = true, reason
 	if len(s.out.buf) == 0 && s.out.unconfirmed == nil {
 		l.closeSession(s, reason)
 	}
 }
 
-// releasePending keeps the log of a session with nothing outstanding for reuse.
+// releasePending returns the session's pending queue to the buffer pool.
 func (l *loop) releasePending(s *session) {
 	if s.pending != nil {
 		l.buffers.putPending(s.pending)

@@ -7,43 +7,43 @@ import (
 	"holdfast/resp"
 )
 
-// clientInput is what has arrived from a client and is not accepted yet.
+// clientInput is the input from a client that has not been accepted yet.
 type clientInput struct {
 	buf             []byte
-	backlog         backlog      // follows buf
-	scanned         int          // how much of buf req has scanned
+	backlog         backlog      // input that follows buf
+	scanned         int          // how much of buf the scanner has consumed
 	scanner         resp.Request // finds the end of the current request
-	partial         partialMode  // what happens to the rest of a command that is being received
+	partial         partialMode  // how the rest of an incomplete command is handled
 	abort           pipelineAbort
-	retainedBytes   int    // bytes counted in loop.kept
-	lastBlockingSeq uint64 // the number of the last command that may keep the client waiting, see mayBeBlocked; 0: none
+	retainedBytes   int    // its share of loop.retainedBytes
+	lastBlockingSeq uint64 // sequence number of the last command that may block, or 0; see mayBeBlocked
 
-	mayHaveMore bool // its backlog or its socket may hold more
+	mayHaveMore bool // the backlog or the socket may have more input
 	scheduled   bool // in loop.ready
-	stalled     bool // the next command waits until everything is answered
-	peerClosed  bool // the client has closed its side; what it sent may not be read yet
-	eof         bool // everything that the client sent is read
+	stalled     bool // the next command waits until all pending ones are answered
+	peerClosed  bool // the client has closed its side; some input may still be unread
+	eof         bool // all input has been read
 }
 
-// setEOF records that no more will arrive.
+// setEOF records that no more input will arrive.
 func (in *clientInput) setEOF() { in.eof, in.mayHaveMore = true, false }
 
-// partialMode is what happens to the rest of a command whose beginning was received.
+// partialMode is how the rest of an incomplete command is handled.
 type partialMode uint8
 
 const (
-	partialBuffered  partialMode = iota // it is kept until the command is whole
-	partialDeferred                     // it is forwarded as soon as there is an upstream
-	partialStreamed                     // it is forwarded while it arrives: the command is the last of pend
-	partialDiscarded                    // it is discarded: the command is already answered
+	partialBuffered  partialMode = iota // buffered until the command is complete
+	partialDeferred                     // streamed as soon as there is an upstream
+	partialStreamed                     // forwarded as it arrives; the command is the last pending entry
+	partialDiscarded                    // discarded; the command has already been answered
 )
 
-// maxInFlight is how many commands one client may have in flight on its own upstream. Like
-// Redis, holdfast lets a client send a whole pipeline before it reads a reply, so this is far
-// above any intended use: a script may well put 200 000 GETs into one pipeline.
+// maxInFlight is how many commands a client may have in flight on an exclusive upstream. Like
+// Redis, holdfast lets a client send a whole pipeline before reading any reply, so the limit is far
+// above any intended use: a script may well pipeline 200,000 GETs.
 const maxInFlight = 1 << 20
 
-// onClientEvent handles an event of a client's socket.
+// onClientEvent handles an event on a client's socket.
 func (l *requestHandler) onClientEvent(s *session, ev uint32) {
 	if ev&evWrite != 0 && len(s.out.buf) > 0 {
 		if !l.replies.flushClient(s) {
@@ -56,9 +56,9 @@ func (l *requestHandler) onClientEvent(s *session, ev uint32) {
 	if ev&evHangup != 0 {
 		l.replies.markWriteClosed(s)
 	}
-	// The peer's end is one edge-triggered event: while the session is not read, nothing else
-	// will tell that its client has gone. Even after a reset the socket still holds what was
-	// received before.
+	// The peer's close is a single edge-triggered event, so it must be recorded: while the session
+	// is not being read, nothing else reveals that the client is gone. Even after a reset, the
+	// socket still contains the data received before it.
 	s.in.peerClosed = s.in.peerClosed || ev&evPeerClosed != 0
 	s.in.mayHaveMore, s.in.backlog.socketDrained = !s.in.eof, false
 	l.readOrDiscard(s)
@@ -97,14 +97,14 @@ func (l *requestHandler) canRead(s *session) bool {
 	}
 }
 
-// isHeld reports whether the session waits for a master that accepts its commands, not just for a
-// connection to it.
+// isHeld reports whether the session is waiting for a master that accepts its commands, not merely
+// for a connection to it.
 func (s *session) isHeld() bool {
 	awaitsResume := s.phase == phaseAttached && s.upstream.shared == nil && s.isWaiting() && !s.pending.currentFullySent()
 	return s.phase == phaseRetryWait || (s.phase == phaseWaiting || s.phase == phaseDialing || awaitsResume) && !s.backend.master.tracker.View().Serving()
 }
 
-// resume continues a session that was put off.
+// resume continues a session whose read was deferred.
 func (l *requestHandler) resume(s *session) {
 	if s.phase == phaseClosed {
 		return
@@ -122,7 +122,7 @@ func (l *requestHandler) resume(s *session) {
 			return
 		}
 		in, scanned := s.in.buf, s.in.scanned
-		s.in.buf, s.in.scanned = in[:0], 0 // what consume leaves moves to the front, without a new buffer
+		s.in.buf, s.in.scanned = in[:0], 0 // processInput moves the remainder to the front without allocating
 		l.processInput(s, in, scanned)
 		s.in.buf = l.buffers.shrink(s.in.buf)
 		l.updateRetainedBytes(s)
@@ -133,7 +133,7 @@ func (l *requestHandler) resume(s *session) {
 	l.readOrDiscard(s)
 }
 
-// readOrDiscard reads what the client has sent, if there is any use in that.
+// readOrDiscard reads any available input from the client, or discards it after a protocol error.
 func (l *requestHandler) readOrDiscard(s *session) {
 	switch {
 	case s.in.mayHaveMore:
@@ -144,8 +144,8 @@ func (l *requestHandler) readOrDiscard(s *session) {
 	l.updatePipelineAbort(s)
 }
 
-// read reads what the client has sent, one buffer per round, so that a client that never stops
-// sending does not keep others waiting.
+// read reads and handles a client's input, one buffer per round, so that a client that sends
+// continuously cannot starve others.
 func (l *requestHandler) read(s *session, untilEOF bool) {
 	for s.phase != phaseClosed {
 		if !l.canRead(s) {
@@ -155,7 +155,7 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 			return
 		}
 		if s.in.scanned < len(s.in.buf) {
-			l.scheduleRead(s) // handle earlier data first, and keep no more behind it
+			l.scheduleRead(s) // handle buffered input first instead of buffering more
 			return
 		}
 		start := min(len(s.in.buf), readBufferSize/2)
@@ -200,8 +200,9 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 	}
 }
 
-// extendPartial keeps another piece of a command with a long beginning, if the command is still not
-// whole. consume would copy and examine the beginning for each piece, however small.
+// extendPartial appends chunk to a long buffered command if the command is still incomplete
+// afterwards, and reports whether it did. processInput would copy and examine the buffered part
+// again for every chunk, however small.
 func (l *requestHandler) extendPartial(s *session, chunk []byte) bool {
 	limit := maxBufferedCommand
 	if len(s.in.buf) > limit {
@@ -220,9 +221,9 @@ func (l *requestHandler) extendPartial(s *session, chunk []byte) bool {
 	return true
 }
 
-// readAhead reads on behind a command that may block, and keeps up to limits.replay_bytes, so
-// that holdfast notices when the client leaves. Redis does the same, and gives no element to a
-// client that has gone.
+// readAhead buffers up to limits.replay_bytes of input behind a command that may block, in order to
+// notice when the client disconnects. Redis does the same, so that it does not pop an element for a
+// client that is gone.
 func (l *requestHandler) readAhead(s *session) {
 	if !s.in.stalled || s.in.eof || !s.mayBeBlocked() {
 		return
@@ -239,11 +240,11 @@ func (l *requestHandler) readAhead(s *session) {
 	l.updateRetainedBytes(s)
 }
 
-// discardInput reads what follows a malformed command while the session still waits for earlier
-// answers, so that holdfast notices when the client leaves: its end is behind all that it sent.
+// discardInput discards the input that follows a malformed command while earlier commands are still
+// pending. This is needed to notice a disconnect, which arrives after all of the client's data.
 func (l *requestHandler) discardInput(s *session) {
 	l.hold.dropBacklog(s)
-	for range 64 { // more than a socket holds; what arrives later is another event
+	for range 64 { // more than a socket can buffer; later data causes another event
 		n, _, errno := l.readFrom(s.fd, s.tls, l.buf)
 		if n == 0 {
 			s.in.peerClosed = s.in.peerClosed || errno != syscall.EAGAIN
@@ -253,7 +254,7 @@ func (l *requestHandler) discardInput(s *session) {
 	}
 }
 
-// readSize returns how much is read from a client at once.
+// readSize returns the maximum size of one read from a client.
 func (l *requestHandler) readSize(s *session) int {
 	switch {
 	case !s.listener.shared || s.pin.reason != command.PinNone:
@@ -264,10 +265,10 @@ func (l *requestHandler) readSize(s *session) int {
 	return sharedReadSize
 }
 
-// deferRead makes sure that a session that cannot be read now will be read later.
+// deferRead ensures that a session that cannot be read now is read later.
 func (l *requestHandler) deferRead(s *session) {
 	if s.readPos.batch != nil {
-		return // the answers continue it
+		return // it resumes when the batch is answered
 	}
 	switch s.phase {
 	case phaseIdle:
@@ -295,8 +296,8 @@ func (l *requestHandler) deferRead(s *session) {
 	}
 }
 
-// onClientEOF handles a client that has closed its side. As with Redis, what it sent is still
-// executed and answered, then the connection ends.
+// onClientEOF handles a client that has closed its side. As with Redis, the commands that it sent
+// are still executed and answered before the connection is closed.
 func (l *requestHandler) onClientEOF(s *session) {
 	s.in.setEOF()
 	if s.pending == nil && !s.listener.tunnel {
@@ -306,12 +307,12 @@ func (l *requestHandler) onClientEOF(s *session) {
 	s.propagateEOF()
 }
 
-// halfClosed reports whether the client has closed its writing side, and waits for its answers.
-// (After a malformed command nothing more is read either.)
+// halfClosed reports whether the client has closed its write side and is waiting for its replies.
+// in.eof alone does not show this, because a protocol error also sets it.
 func (s *session) halfClosed() bool { return s.in.eof && s.closure.protocolErr == nil }
 
-// propagateEOF closes the writing side of a client's own upstream once the client has gone and
-// everything accepted is written. Redis then gives up a blocking command.
+// propagateEOF closes the write side of an exclusive upstream once its client has closed and all
+// accepted commands are written. Redis then cancels any blocking command.
 func (s *session) propagateEOF() {
 	u, p := s.upstream, s.pending
 	switch {
@@ -319,16 +320,15 @@ func (s *session) propagateEOF() {
 	case s.halfClosed():
 		u.closeWrite()
 	case (s.in.stalled || s.closure.protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():
-		u.setState(upstreamDraining) // commands behind the blocking one need another upstream
+		u.setState(upstreamDraining) // commands after the blocking one need another upstream
 		u.closeWrite()
 	}
 }
 
-// stall makes the client's next command wait until everything is answered.
+// stall makes the client's next command wait until all pending ones are answered.
 func (in *clientInput) stall() { in.stalled = true }
 
-// stallIfPending reports whether anything is outstanding. If so, the client's next command waits until it
-// is answered.
+// stallIfPending stalls the session if it has pending commands, and reports whether it has.
 func (s *session) stallIfPending() bool {
 	if s.pending != nil {
 		s.in.stall()
@@ -336,7 +336,7 @@ func (s *session) stallIfPending() bool {
 	return s.pending != nil
 }
 
-// unstall continues a stalled session.
+// unstall resumes a stalled session.
 func (l *requestHandler) unstall(s *session) {
 	s.in.stalled = false
 	l.scheduleRead(s)

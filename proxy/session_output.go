@@ -6,25 +6,25 @@ import (
 	"holdfast/proxy/command"
 )
 
-// replyHandler decides what replies mean, and sends clients what they are due.
+// replyHandler processes replies and writes them to clients.
 type replyHandler struct{ *loop }
 
-// clientOutput is the way of replies to a client.
+// clientOutput is the state of the replies to a client.
 type clientOutput struct {
-	buf                 []byte              // what the client's socket did not take; with TLS, records
-	unconfirmed         *unconfirmedReplies // withheld until replicas have confirmed a write; nil: nothing
-	needsAck            bool                // the reply that was just settled must be withheld
-	replyEffect         command.WriteResult // and what it means to the client
+	buf                 []byte              // bytes that did not fit into the socket; encrypted if the client uses TLS
+	unconfirmed         *unconfirmedReplies // replies awaiting acknowledgement from replicas, or nil
+	needsAck            bool                // the reply just processed must await acknowledgement
+	replyEffect         command.WriteResult // what that reply tells the client about its write
 	replyMode           replyMode           // which replies the client wants (CLIENT REPLY)
-	writeClosed         bool                // the client receives nothing more; what it has sent is still executed
-	failoverNotified    bool                // the client was told that a failover has begun, and not yet that it is over
-	notificationPending bool                // the client must be told about a failover when its current reply ends
+	writeClosed         bool                // the client cannot receive anything; its commands are still executed
+	failoverNotified    bool                // the client was notified that a failover started, but not yet that it ended
+	notificationPending bool                // notify the client of a failover after the current reply
 }
 
-// size returns how many bytes are kept for the client, for any reason.
+// size returns the number of buffered bytes, including unconfirmed replies.
 func (out *clientOutput) size() int { return len(out.buf) + out.unconfirmed.size() }
 
-// midReply reports whether the client has received only a part of a reply or of a message.
+// midReply reports whether the client has received only part of a reply or message.
 func (s *session) midReply() bool {
 	u := s.upstream
 	return u != nil && u.session == s && (u.streamMode == streamReply || u.streamMode == streamPush)
@@ -48,7 +48,7 @@ func (l *replyHandler) send(s *session, p []byte) bool {
 	return true
 }
 
-// writeOrBuffer is send for bytes that are not withheld.
+// writeOrBuffer is like send for bytes that do not await acknowledgement.
 func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
 	if len(p) == 0 {
 		return
@@ -68,21 +68,21 @@ func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
 	}
 }
 
-// writeClient writes to the client's socket and returns how much of p is done with. If the client has
-// gone, that is all of p: its commands are still executed.
+// writeClient writes to the client's socket and returns how many bytes of p were consumed. If the
+// client is gone, all of p is discarded, because its commands are still executed.
 func (l *replyHandler) writeClient(s *session, p []byte) (n int) {
 	n, errno := rawWrite(s.fd, p)
 	if errno != 0 && errno != syscall.EAGAIN {
 		l.markWriteClosed(s)
-		shutdownWrite(s.fd) // so that the client sees an end, whatever the error was
+		shutdownWrite(s.fd) // make sure that the client sees EOF, whatever the error was
 		return len(p)
 	}
 	s.countBytesOut(n)
 	return n
 }
 
-// markWriteClosed records that the client receives nothing more. Its commands are still executed, unless
-// they make no progress: a beat checks that.
+// markWriteClosed records that the client cannot receive anything more. Its commands are still
+// executed as long as they make progress, which the periodic scan checks.
 func (l *replyHandler) markWriteClosed(s *session) {
 	if !s.out.writeClosed {
 		s.out.writeClosed, s.lastSend.at = true, l.now
@@ -90,8 +90,7 @@ func (l *replyHandler) markWriteClosed(s *session) {
 	}
 }
 
-// flushClient writes what the client's socket did not take before. It returns false if the
-// session is closed.
+// flushClient writes the client's buffered output. It returns false if the session is closed.
 func (l *replyHandler) flushClient(s *session) bool {
 	n := l.writeClient(s, s.out.buf)
 	l.outputBytes -= n

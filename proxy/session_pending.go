@@ -6,45 +6,45 @@ import (
 	"holdfast/proxy/command"
 )
 
-// pendingQueue holds what one session has accepted and not yet answered: the commands in order (q),
-// and their bytes in one log. The log is both the buffer that is written to the upstream and
-// the memory from which commands are sent again after a failover:
+// pendingQueue contains a session's accepted, unanswered commands: their entries in order, and
+// their bytes in one log. The log is both the write buffer for the upstream and the source from
+// which commands are resent after a failover:
 //
-//	answered | written | to be written
-//	        off       sent            len(log)
+//	answered | written | to be written |
+//	      headOff   sentOff         len(log)
 //
-// The entries of q follow each other in the log. An entry of size 0 has no bytes there.
+// The bytes of the entries are contiguous in the log. An entry of size 0 has no bytes there.
 type pendingQueue struct {
 	log        []byte
-	headOff    int // log[:off] is answered and may be dropped
-	sentOff    int // log[off:sent] has been written to the upstream
+	headOff    int // log[:headOff] is answered and may be dropped
+	sentOff    int // log[headOff:sentOff] has been written to the upstream
 	entries    []pendingEntry
 	head       int
-	current    int      // q[head:pair] was refused without being executed and will be sent again; the next reply belongs to q[pair]
-	currentOff int      // where q[pair] begins in the log
-	tx         txMarker // what q[head:pair] tells about a transaction
+	current    int      // the next reply belongs to entries[current]; entries[head:current] were refused unexecuted and will be resent
+	currentOff int      // offset of entries[current] in the log
+	tx         txMarker // whether entries[head:current] open or close a transaction
 
-	confirmationsLeft int // confirmations that q[pair], a subscription or its end, still awaits; 0: none has come
+	confirmationsLeft int // confirmations still expected for entries[current], a subscribe or unsubscribe; 0 before the first
 
-	firstUnsent    int // on a shared upstream: the first entry of which nothing is written
-	firstUnsentOff int // where that entry begins in the log
+	firstUnsent    int // on a shared upstream, the first entry with no bytes written
+	firstUnsentOff int // offset of that entry in the log
 }
 
 // pendingEntry is one accepted command.
 type pendingEntry struct {
-	size  uint32 // bytes in the log; 0 if they are no longer kept
-	arg   uint16 // depends on kind: which answer holdfast gives, also in place of the reply to an EXEC; for other commands, the pin that remains if they are accepted
+	size  uint32 // bytes in the log; 0 if they were dropped
+	arg   uint16 // depends on kind: a syntheticReply (which may also replace the reply to an EXEC), or the pin that becomes permanent if the command succeeds
 	kind  command.Kind
 	flags entryFlags
 
-	inspect bool // its reply is about the node, see inspect.go; the receiver of a session finds that again
+	inspect bool // the reply must be inspected (see reply_inspect.go); recomputed after a handover
 }
 
-// argMustSucceed is entry.want of an own command that must not fail, see enqueueRequired. The number is
-// part of the handover format.
+// argMustSucceed is the arg of an internal command that must not fail; see enqueueRequired. The
+// number is part of the handover format.
 const argMustSucceed = 1
 
-// txMarker is whether a transaction is open.
+// txMarker records whether a sequence of commands leaves a transaction open or closed.
 type txMarker uint8
 
 // The numbers are part of the handover format.
@@ -58,21 +58,21 @@ type entryFlags uint8
 
 // The numbers are part of the handover format.
 const (
-	flagLarge          entryFlags = 0x01 // forwarded while it arrives, never kept
+	flagLarge          entryFlags = 0x01 // streamed, and never retained
 	flagRetry          entryFlags = 0x02 // refused without being executed
-	flagIncomplete     entryFlags = 0x04 // not received to its end; only the last entry
-	flagCustomErrors   entryFlags = 0x08 // of a large command: its author can choose the text of an error
-	flagWaitBarrier    entryFlags = 0x10 // of an own command: the WAIT behind it relies on it; of a WAIT: that failed
-	flagBlocksPipeline entryFlags = 0x20 // nothing may be sent before it is answered
-	flagOrderCheck     entryFlags = 0x40 // of an own command: see links.verify
-	flagOffsetQuery    entryFlags = 0x80 // of an own command: it asks how far the client has seen the data
+	flagIncomplete     entryFlags = 0x04 // not fully received; only set on the last entry
+	flagCustomErrors   entryFlags = 0x08 // a large command that can return custom errors
+	flagWaitBarrier    entryFlags = 0x10 // on an internal command: the next WAIT relies on it; on a WAIT: that command failed
+	flagBlocksPipeline entryFlags = 0x20 // nothing may be sent until it is answered
+	flagOrderCheck     entryFlags = 0x40 // the internal command of sendOrderCheck
+	flagOffsetQuery    entryFlags = 0x80 // the internal command of queryMasterOffset
 )
 
 func (p *pendingQueue) empty() bool { return p.head == len(p.entries) }
 func (p *pendingQueue) len() int    { return len(p.entries) - p.head }
 
-// belowLowWater reports whether a client that was stopped at maxSharedInFlight may continue. It waits for
-// half of that, because continuing copies what the client has sent.
+// belowLowWater reports whether a client that was stopped at maxSharedInFlight may resume. The
+// threshold is half the limit, because resuming copies the client's buffered input.
 func (p *pendingQueue) belowLowWater() bool { return p == nil || p.len() <= maxSharedInFlight/2 }
 
 // last returns the command that was accepted last.
@@ -90,25 +90,25 @@ func (p *pendingQueue) blocksPipeline() bool {
 	return i >= p.head && p.entries[i].kind != command.LocalReply && p.entries[i].flags&flagBlocksPipeline != 0
 }
 
-// hasOnlyInternal reports whether only holdfast's own commands are outstanding.
+// hasOnlyInternal reports whether all pending commands are internal.
 func (p *pendingQueue) hasOnlyInternal() bool {
 	return p != nil && !slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool { return e.kind != command.Internal })
 }
 
-// unsent returns what is to be written to the upstream.
+// unsent returns the bytes that have yet to be written to the upstream.
 func (p *pendingQueue) unsent() []byte { return p.log[p.sentOff:] }
 
-// logSize returns how many bytes the log holds.
+// logSize returns the number of unanswered bytes in the log.
 func (p *pendingQueue) logSize() int { return len(p.log) - p.headOff }
 
-// push accepts one command with its bytes; nil for an answer that holdfast gives.
+// push appends an entry and its bytes. cmd is nil for a synthetic reply.
 func (p *pendingQueue) push(e pendingEntry, cmd []byte) {
 	e.size = uint32(len(cmd))
 	p.appendEntry(e)
 	p.appendBytes(cmd)
 }
 
-// appendAll appends the commands of o.
+// appendAll appends the pending commands of other.
 func (p *pendingQueue) appendAll(other *pendingQueue) {
 	off := other.headOff
 	for _, e := range other.entries[other.head:] {
@@ -117,8 +117,8 @@ func (p *pendingQueue) appendAll(other *pendingQueue) {
 	}
 }
 
-// appendEntry and keep together do what push does, for a run of commands: first their entries, then
-// their bytes in one piece.
+// appendEntry and appendBytes together do what push does, for a run of commands: first each entry,
+// then all their bytes at once.
 func (p *pendingQueue) appendEntry(e pendingEntry) {
 	if len(p.entries) == cap(p.entries) {
 		p.compactEntries()
@@ -134,8 +134,7 @@ func (p *pendingQueue) appendBytes(cmds []byte) {
 	p.log = append(p.log, cmds...)
 }
 
-// markStreamed marks the last command as one that is forwarded while it arrives. worded: see
-// master.wordy.
+// markStreamed marks the last command as streamed. For customErrors, see master.allowsCustomErrors.
 func (p *pendingQueue) markStreamed(customErrors bool) {
 	last := p.last()
 	if last.flags |= flagLarge | flagIncomplete; customErrors {
@@ -143,7 +142,7 @@ func (p *pendingQueue) markStreamed(customErrors bool) {
 	}
 }
 
-// extendLast appends more bytes of that command; end: the last ones.
+// extendLast appends more bytes to the streamed command. end is set if they complete it.
 func (p *pendingQueue) extendLast(more []byte, end bool) {
 	p.appendBytes(more)
 	last := p.last()
@@ -153,7 +152,7 @@ func (p *pendingQueue) extendLast(more []byte, end bool) {
 	}
 }
 
-// compactLog and compactEntries drop what is answered if that avoids a larger buffer.
+// compactLog and compactEntries drop answered commands if that avoids growing the slice.
 func (p *pendingQueue) compactLog(n int) {
 	if p.headOff > len(p.log)/2 && len(p.log)+n > cap(p.log) {
 		p.log = p.log[:copy(p.log, p.log[p.headOff:])]
@@ -173,7 +172,7 @@ func (p *pendingQueue) compactEntries() {
 	}
 }
 
-// currentEntry returns the entry that the next reply belongs to; nil if none is due.
+// currentEntry returns the entry that the next reply belongs to, or nil if no reply is expected.
 func (p *pendingQueue) currentEntry() *pendingEntry {
 	if p.current < len(p.entries) {
 		return &p.entries[p.current]
@@ -181,16 +180,16 @@ func (p *pendingQueue) currentEntry() *pendingEntry {
 	return nil
 }
 
-// currentCommand returns the bytes of the entry that the next reply belongs to, or none if they were
-// not kept. They are valid until p changes.
+// currentCommand returns the bytes of the current entry, which are empty if they were not retained.
+// They are valid until p changes.
 func (p *pendingQueue) currentCommand() []byte {
 	if p.entries[p.current].flags&flagLarge != 0 {
-		return nil // the log holds only its end
+		return nil // the log contains only its end
 	}
 	return p.log[p.currentOff : p.currentOff+int(p.entries[p.current].size)]
 }
 
-// firstClientCommand returns the same of the first command that is the client's own.
+// firstClientCommand is like currentCommand but skips internal commands.
 func (p *pendingQueue) firstClientCommand() []byte {
 	off := p.currentOff
 	for _, e := range p.entries[p.current:] {
@@ -206,7 +205,8 @@ func (p *pendingQueue) firstClientCommand() []byte {
 	return nil
 }
 
-// pop removes the first entry, which is settled. Nothing may be set aside (pair == head).
+// pop removes the first entry, which is complete. No entry may be marked for retry (current must
+// equal head).
 func (p *pendingQueue) pop() {
 	p.headOff += int(p.entries[p.head].size)
 	p.head++
@@ -218,12 +218,12 @@ func (p *pendingQueue) pop() {
 	}
 }
 
-// headIsSynthetic reports whether the first entry is an answer of holdfast's own that can be given now.
+// headIsSynthetic reports whether the first entry is a synthetic reply that can be sent now.
 func (p *pendingQueue) headIsSynthetic() bool {
 	return p.head < len(p.entries) && p.head == p.current && p.entries[p.head].kind == command.LocalReply
 }
 
-// numClientCommands returns how many commands of the client are not settled.
+// numClientCommands returns the number of pending commands, excluding internal ones.
 func (p *pendingQueue) numClientCommands() int {
 	n := 0
 	for _, e := range p.entries[p.head:] {
@@ -234,8 +234,8 @@ func (p *pendingQueue) numClientCommands() int {
 	return n
 }
 
-// markForRetry keeps the current entry, to be sent again, and pairs the next reply with the next
-// entry.
+// markForRetry marks the current entry to be resent and advances to the next entry that expects a
+// reply.
 func (p *pendingQueue) markForRetry() {
 	p.entries[p.current].flags |= flagRetry
 	p.confirmationsLeft = 0
@@ -254,11 +254,11 @@ func (p *pendingQueue) markForRetry() {
 	}
 }
 
-// hasRetries reports whether anything is set aside.
+// hasRetries reports whether any entry is marked for retry.
 func (p *pendingQueue) hasRetries() bool { return p != nil && p.current > p.head }
 
-// inTransaction reports whether the next reply belongs to a transaction. open: one was open
-// before the first entry.
+// inTransaction reports whether the next reply belongs to a transaction. inMulti is whether one was
+// open before the first entry.
 func (p *pendingQueue) inTransaction(inMulti bool) bool {
 	return p.tx == txOpen || p.tx == txUnchanged && inMulti || p.entries[p.current].kind == command.Multi
 }
@@ -275,7 +275,7 @@ func (p *pendingQueue) dropLast() {
 func (p *pendingQueue) markSent(n int) { p.sentOff += n }
 
 // markSentShared records that n more bytes were written to a shared upstream, and returns how many
-// commands begin in them.
+// commands start within them.
 func (p *pendingQueue) markSentShared(n int) (started int) {
 	p.sentOff += n
 	for ; p.firstUnsent < len(p.entries) && p.firstUnsentOff < p.sentOff; p.firstUnsent++ {
@@ -287,11 +287,11 @@ func (p *pendingQueue) markSentShared(n int) (started int) {
 	return started
 }
 
-// awaitsSharedReply reports whether anything was written to a shared upstream, even in part, and is not
-// answered.
+// awaitsSharedReply reports whether an unanswered command has been written, even partially, to a
+// shared upstream.
 func (p *pendingQueue) awaitsSharedReply() bool { return p != nil && p.current < p.firstUnsent }
 
-// partialRemainder returns the unwritten end of a command that is partly written.
+// partialRemainder returns the unwritten rest of a partially written command.
 func (p *pendingQueue) partialRemainder() []byte {
 	if p.firstUnsentOff <= p.sentOff {
 		return nil
@@ -299,8 +299,8 @@ func (p *pendingQueue) partialRemainder() []byte {
 	return p.log[p.sentOff:p.firstUnsentOff]
 }
 
-// currentFullySent reports whether the command that the next reply belongs to is completely written.
-// Only then can a reply arrive.
+// currentFullySent reports whether the current command has been written completely. Only then can
+// its reply arrive.
 func (p *pendingQueue) currentFullySent() bool {
 	if p == nil || p.current >= len(p.entries) || p.entries[p.current].flags&flagIncomplete != 0 {
 		return false
@@ -308,22 +308,21 @@ func (p *pendingQueue) currentFullySent() bool {
 	return p.currentOff+int(p.entries[p.current].size) <= p.sentOff
 }
 
-// nothingSent reports whether nothing was written to the upstream that is not answered. What is written
-// of a large command leaves no trace in the log.
+// nothingSent reports whether no unanswered bytes have been written to the upstream. Large commands
+// need a separate check, because their written bytes are dropped from the log.
 func (p *pendingQueue) nothingSent() bool {
 	e := p.currentEntry()
 	return p.sentOff == p.headOff && (e == nil || e.flags&flagLarge == 0 && !p.currentFullySent())
 }
 
-// bytesSentAfterCurrent returns how many bytes were written behind the command that the next reply belongs
-// to.
+// bytesSentAfterCurrent returns how many bytes were written after the current command.
 func (p *pendingQueue) bytesSentAfterCurrent() int {
 	return p.sentOff - p.currentOff - int(p.entries[p.current].size)
 }
 
-// markUnsent records that the last n written bytes did not arrive: the commands that they are
-// part of count as unsent again. If the bytes of some commands were not kept, it is unknown
-// which these are, and all count as sent.
+// markUnsent records that the last n written bytes never arrived, so the commands that they belong
+// to count as unsent again. If the bytes of any command were dropped, those commands cannot be
+// identified, and all remain marked as sent.
 func (p *pendingQueue) markUnsent(n int) {
 	if n > p.sentOff-p.headOff || p.hasRetries() {
 		return
@@ -336,8 +335,8 @@ func (p *pendingQueue) markUnsent(n int) {
 	p.sentOff -= n
 }
 
-// dropStreamedBytes drops the written bytes of a last command that is forwarded while it arrives. They
-// will never be sent again.
+// dropStreamedBytes drops the written bytes of the last command, which is being streamed. They will
+// never be resent.
 func (p *pendingQueue) dropStreamedBytes() {
 	last := p.last()
 	start := len(p.log) - int(last.size)
@@ -350,8 +349,8 @@ func (p *pendingQueue) dropStreamedBytes() {
 	last.size = uint32(n)
 }
 
-// dropSentBytes drops the bytes of ordinary commands that are written, because the log has reached its
-// limit. Such commands can still be answered, but not sent again.
+// dropSentBytes drops the bytes of ordinary commands that have been written, because the log has
+// reached its limit. Those commands can still be answered, but not resent.
 func (p *pendingQueue) dropSentBytes() {
 	out := p.log[:0]
 	sent := 0
@@ -380,7 +379,7 @@ func (p *pendingQueue) dropSentBytes() {
 	}
 }
 
-// rewind makes everything unsent again, for a new upstream.
+// rewind marks all commands as unsent, for a new upstream.
 func (p *pendingQueue) rewind() {
 	p.sentOff, p.firstUnsentOff, p.currentOff = p.headOff, p.headOff, p.headOff
 	p.current, p.firstUnsent, p.tx, p.confirmationsLeft = p.head, p.head, txUnchanged, 0

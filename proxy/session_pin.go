@@ -2,26 +2,26 @@ package proxy
 
 import "holdfast/proxy/command"
 
-// A session of a shared listener uses a shared upstream as long as its connection is nothing
-// but a user, a database and a protocol. Commands after which Redis remembers more, and
-// commands that would delay other clients, need an upstream of the session's own: the session
-// is pinned. It returns when everything is answered and its connection is plain again. Every
-// pin is counted by its reason, so that a shared listener cannot stop sharing unnoticed.
+// A session of a shared listener uses shared upstreams as long as its connection state is only a
+// user, a database and a protocol. Commands that create more state in Redis, or that would delay
+// other clients, pin the session to an exclusive upstream. It returns to sharing when all its
+// commands are answered and its state is plain again. Pins are counted by reason, so that operators
+// can see when a shared listener stops sharing.
 
-// placement gives each session an upstream on which its next command may travel.
+// placement chooses a shared or an exclusive upstream for a session's next command.
 type placement struct{ *loop }
 
-// temporaryPinCommands is how many commands use the session's own upstream after one that did not suit a
-// shared one.
+// temporaryPinCommands is how many commands use an exclusive upstream after one that was unsuitable
+// for a shared upstream.
 const temporaryPinCommands = 64
 
-// pinTemporarily gives the session its own upstream for the next commands.
+// pinTemporarily makes the next temporaryPinCommands commands use an exclusive upstream.
 func (p *pinState) pinTemporarily(reason command.Pin) {
 	p.remaining, p.remainingReason = temporaryPinCommands, reason
 }
 
-// pinReason returns why a command needs the session's own upstream now; command.PinNone if it does
-// not.
+// pinReason returns why a command needs an exclusive upstream, or command.PinNone. It counts the
+// command against a temporary pin.
 func (s *session) pinReason(r command.Route) command.Pin {
 	if s.pin.remaining > 0 {
 		s.pin.remaining--
@@ -38,8 +38,8 @@ func (s *session) pinReason(r command.Route) command.Pin {
 	return r.Pin
 }
 
-// ensureUpstream gives the session the upstream that this command needs. It returns false if the
-// session must wait for it.
+// ensureUpstream gives the session the kind of upstream that a command needs. It returns false if
+// the session must wait for it.
 func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bool {
 	if s.listener.shared {
 		if r.Writes && s.backend.pinWritesUsers != nil && s.backend.pinWritesUsers[sessionKey(s).user] {
@@ -59,9 +59,9 @@ func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bo
 	return s.phase == phaseAttached && s.upstream.usable()
 }
 
-// switchLane moves a session with nothing outstanding to the lane that a command needs, and
-// away from a blocked upstream. It returns false if the session must wait for its answers
-// first. Other commands may follow a script of the same client.
+// switchLane moves a session without pending commands to the target lane, and away from a blocked
+// upstream. It returns false if the session must first wait for its replies. Other commands may
+// follow a client's script in the same lane.
 func (l *placement) switchLane(s *session, target lane) bool {
 	switch {
 	case s.pending == nil:
@@ -76,9 +76,9 @@ func (l *placement) switchLane(s *session, target lane) bool {
 	return true
 }
 
-// pinPermanently gives a session its own upstream for good: until RESET, or for life if Redis does not
-// document that RESET clears the state. It has sent a command whose effect on the connection
-// holdfast cannot know.
+// pinPermanently pins a session that has sent a command whose effect on the connection holdfast
+// cannot know. The pin lasts until RESET, or for the life of the session if Redis does not document
+// that RESET clears the state.
 func (s *session) pinPermanently(reason command.Pin) {
 	s.pin.permanent = true
 	if reason != command.PinLogin && reason != command.PinAdmin { // DEBUG changes the server, not the connection
@@ -87,14 +87,14 @@ func (s *session) pinPermanently(reason command.Pin) {
 	s.setPin(reason)
 }
 
-// hasUnknownState reports whether an unexpected reply may still be the client's, because holdfast
-// does not know the state of the connection. (The debugger for scripts ends with two replies.)
+// hasUnknownState reports whether an unexpected reply may still belong to the client, because
+// holdfast does not know the connection state. For example, the Lua debugger ends with two replies.
 func (u *upstream) hasUnknownState() bool {
 	s := u.session
 	return (s.pending == nil || s.pending.empty()) && (s.pin.permanent || !s.state.Known())
 }
 
-// pinForClientCommand gives a session its own upstream for good: at once, or with its next command.
+// pinForClientCommand pins a session permanently, either immediately or with its next command.
 func (l *placement) pinForClientCommand(s *session) {
 	s.pin.permanent = true
 	switch s.pin.pinTemporarily(command.PinClient); {
@@ -103,12 +103,12 @@ func (l *placement) pinForClientCommand(s *session) {
 		l.pin(s, command.PinClient, sessionKey(s))
 		l.upstreams.flush(s)
 	default:
-		l.hold.requestUpstream(s) // it lost its own in a failover
+		l.hold.requestUpstream(s) // it lost its exclusive upstream in a failover
 	}
 }
 
-// setPin records why a session has its own upstream from now on; command.PinNone: it shares
-// one. All changes are made here, so that the counts are right.
+// setPin sets the reason why a session has an exclusive upstream; command.PinNone means that it
+// shares one. All changes go through setPin to keep the counters correct.
 func (s *session) setPin(reason command.Pin) {
 	if s.pin.reason == reason || s.pin.reason == command.PinMode {
 		return
@@ -121,13 +121,12 @@ func (s *session) setPin(reason command.Pin) {
 	s.pin.reason = reason
 }
 
-// pinOnSuccess records that the session keeps its own upstream if the command that it has just sent
-// is accepted.
+// pinOnSuccess makes the session's pin permanent if the last queued command succeeds.
 func (p *pendingQueue) pinOnSuccess(reason command.Pin) { p.last().arg = uint16(reason) }
 
-// pin moves a session with nothing outstanding to its own upstream. It returns false if the
-// session must wait, for its answers or for the upstream. A spare that has the key which a
-// login or a HELLO leads to does as well, so that the first command of a client library needs
+// pin moves a session without pending commands to an exclusive upstream. It returns false if the
+// session must wait for its replies or for the upstream. A spare that already has target, the key
+// that an AUTH or HELLO will produce, is also suitable, so a client library's first command needs
 // no new connection.
 func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
 	if s.stallIfPending() {
@@ -135,7 +134,7 @@ func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
 	}
 	previous := s.upstream
 	if l.replies.detach(s); previous != nil {
-		l.upstreams.flushOrRetire(previous) // if unused, it becomes a spare, which is taken below
+		l.upstreams.flushOrRetire(previous) // if now unused, it becomes a spare and is taken below
 	}
 	s.setPin(reason)
 	k := sessionKey(s)
@@ -150,7 +149,8 @@ func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
 	return false
 }
 
-// returnToShared returns a session's own upstream to the spares when the session no longer needs it.
+// returnToShared unpins a session that no longer needs its exclusive upstream, and releases that
+// upstream.
 func (l *placement) returnToShared(s *session) {
 	u := s.upstream
 	if u == nil || u.shared != nil || s.pin.reason == command.PinNone || s.pin.reason == command.PinMode || s.pin.permanent || s.pending != nil || !s.hasPlainState() ||
@@ -171,22 +171,21 @@ func (l *placement) returnToShared(s *session) {
 	}
 }
 
-// tryUnpin lets a session without an upstream share one again, if it has no reason left for its
-// own.
+// tryUnpin unpins a session without an upstream if it no longer needs an exclusive one.
 func (s *session) tryUnpin() {
 	if s.listener.shared && !s.pin.permanent && s.hasPlainState() {
 		s.setPin(command.PinNone)
 	}
 }
 
-// hasPlainState reports whether the state of the connection is nothing but a user, a database, a
-// protocol and a name.
+// hasPlainState reports whether the connection state is only a user, a database, a protocol and a
+// name.
 func (s *session) hasPlainState() bool {
 	return !s.auth.needsRoleCheck && !s.pending.blocksPipeline() && s.state.Plain()
 }
 
-// recordIfBlocking records that the command just accepted may keep its client waiting, other than by waiting
-// for its turn.
+// recordIfBlocking records seq, the number of the command just accepted, if that command may block,
+// as opposed to merely waiting behind other commands.
 func (in *clientInput) recordIfBlocking(r *command.Route, seq uint64) {
 	switch r.Pin {
 	case command.PinBlocking, command.PinModule, command.PinUnknown, command.PinAdmin:
@@ -194,7 +193,7 @@ func (in *clientInput) recordIfBlocking(r *command.Route, seq uint64) {
 	}
 }
 
-// mayBeBlocked reports whether such a command is not answered yet.
+// mayBeBlocked reports whether a command that may block is still unanswered.
 func (s *session) mayBeBlocked() bool {
 	unanswered := uint32(s.stats.commands) - s.stopwatch.answered
 	return s.in.lastBlockingSeq+uint64(unanswered) > s.stats.commands

@@ -5,9 +5,9 @@ import (
 	"holdfast/resp"
 )
 
-// replyOrder records whose the next replies of a shared upstream are, in the order in which the
-// commands were written. Consecutive commands of one session form a run. If the session has
-// left, that is noticed when its reply comes.
+// replyOrder records which sessions the next replies on a shared upstream belong to, in the order
+// in which the commands were written. Consecutive commands of one session form a run. A session
+// that has left is only noticed when its reply arrives.
 type replyOrder struct {
 	runs []replyRun
 	head int
@@ -20,7 +20,7 @@ type replyRun struct {
 
 func (o *replyOrder) empty() bool { return o.head == len(o.runs) }
 
-// add records that n commands of s have begun to be written.
+// add records that count commands of s have been written, at least partially.
 func (o *replyOrder) add(s *session, count int) {
 	if count == 0 {
 		return
@@ -37,7 +37,7 @@ func (o *replyOrder) add(s *session, count int) {
 	o.runs = append(o.runs, replyRun{s, count})
 }
 
-// next returns the session that the next reply belongs to; nil if no reply is due.
+// next returns the session that the next reply belongs to, or nil if no reply is expected.
 func (o *replyOrder) next() *session {
 	if o.empty() {
 		return nil
@@ -45,7 +45,7 @@ func (o *replyOrder) next() *session {
 	return o.runs[o.head].session
 }
 
-// pop records that the next reply has come.
+// pop records that the next reply has arrived.
 func (o *replyOrder) pop() {
 	r := &o.runs[o.head]
 	if r.count--; r.count > 0 {
@@ -57,11 +57,11 @@ func (o *replyOrder) pop() {
 	}
 }
 
-// discardSession owns replies that no session waits for any more.
+// discardSession is the placeholder owner of replies that no session is waiting for.
 var discardSession = &session{phase: phaseClosed}
 
-// discardDetached gives the replies due to sessions that have left u to nobody, so that these sessions
-// may come back.
+// discardDetached reassigns the replies of sessions that have left u to discardSession, so that
+// those sessions can safely attach to u again.
 func (o *replyOrder) discardDetached(u *upstream) {
 	for i := o.head; i < len(o.runs); i++ {
 		if o.runs[i].session.upstream != u {
@@ -80,18 +80,18 @@ func (o *replyOrder) hasOtherThan(s *session) bool {
 	return false
 }
 
-// On a shared connection, a reply belongs to the session whose turn it is. If a server answered
-// a command twice, or not at all, every client would get another client's reply until no reply
-// is due for a moment. On a connection without such moments, holdfast asks the server for the
-// connection's id once per beat. If the id arrives in another turn than expected, the
-// connection is ended.
+// On a shared connection, replies are matched to sessions only by their order. If a server answered
+// a command twice or not at all, every client would get another client's reply until the connection
+// was briefly idle. On a connection that is never idle, holdfast therefore queries the connection's
+// id once per tick. If the id arrives at an unexpected position, the connection is closed.
 
-// cmdOrderCheck is allowed for every user. The reply contains the connection's id.
+// cmdOrderCheck is allowed for every user. Its reply contains the connection's id.
 var cmdOrderCheck = command.Encode("HELLO")
 
-// sendOrderCheck asks for the id on a shared upstream that is answering. It does so once per beat only:
-// the client in whose turn the question stands has something outstanding until the answer comes,
-// and does not get past another client's slow command as easily.
+// sendOrderCheck queries the connection's id on a shared upstream that is making progress. It runs
+// only once per tick because it has a cost: the session that carries the query has a pending
+// command until the reply arrives, which makes it harder to reroute around another client's slow
+// command.
 func (l *upstreamIO) sendOrderCheck(u *upstream) {
 	sh, s := u.shared, u.shared.replyOrder.next()
 	if s == nil || !sh.repliedSinceCheck || sh.orderCheckOwner != nil || u.id == 0 || s.upstream != u || !u.usable() || s.pending.hasRetries() {
@@ -103,7 +103,7 @@ func (l *upstreamIO) sendOrderCheck(u *upstream) {
 	l.flush(s)
 }
 
-// isExpectedReply reports whether a reply, or its beginning, can be the one that s waits for.
+// isExpectedReply reports whether a reply, or its start, can be the one that s is waiting for.
 func (u *upstream) isExpectedReply(s *session, frame []byte) bool {
 	if !s.pending.currentFullySent() {
 		return false
@@ -116,8 +116,8 @@ func (u *upstream) isExpectedReply(s *session, frame []byte) bool {
 	return isOrderCheck == (parseHelloID(frame) == u.id) || isOrderCheck && frame[0] == '-'
 }
 
-// parseHelloID returns the id in a reply to HELLO; 0 if frame is not one. (A string that looks like
-// one is data.)
+// parseHelloID returns the id in a reply to HELLO, or 0 if frame is not such a reply. A string
+// whose content resembles one is just data.
 func parseHelloID(frame []byte) uint64 {
 	const server, id = "$6\r\nserver\r\n", "$2\r\nid\r\n"
 	n, key := 0, []byte(nil)
@@ -133,7 +133,7 @@ func parseHelloID(frame []byte) uint64 {
 	return 0
 }
 
-// finishOrderCheck records that the id has arrived in the turn of s, or that s has left.
+// finishOrderCheck records that the order check carried by s has been answered, or that s has left.
 func (sh *sharedState) finishOrderCheck(s *session) {
 	if sh.orderCheckOwner == s {
 		sh.orderCheckOwner = nil

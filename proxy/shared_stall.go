@@ -8,45 +8,48 @@ import (
 	"holdfast/proxy/command"
 )
 
-// Redis answers in order on each connection. If the first reply on a shared upstream is overdue
-// although the node answers on others, a command blocks only this connection. Other clients
-// should not wait for it: new commands use another upstream, and clients whose commands can
-// safely be sent again move there.
+// Redis replies in order on each connection. If the next reply on a shared upstream is overdue
+// while the node replies on others, a command is blocking only this connection. Other clients
+// should not wait for it, so new commands use another upstream, and clients whose commands are safe
+// to resend are moved there.
 
-// stallThreshold is how long the command of one client may delay another client. Only tests change
-// it, if they need a connection to stay blocked.
+// stallThreshold is how long one client's command may delay another client. Only tests change it,
+// when they need a connection to stay blocked.
 var stallThreshold = 50 * time.Millisecond
 
 const (
-	// pausedWriteTimeout is how long writers share blocked connections when all writes seem to be
-	// delayed, before they try another one.
+	// pausedWriteTimeout is how long writers keep sharing blocked connections, while all writes
+	// appear to be paused, before they try a new one.
 	pausedWriteTimeout = time.Second
-	// maxPausedUpstreams is how many connections must each be blocked by a write for that.
+	// maxPausedUpstreams is how many connections must be blocked by writes before all writes are
+	// assumed to be paused.
 	maxPausedUpstreams = 4
 )
 
-// isStalled reports whether the first reply is overdue.
+// isStalled reports whether the next reply is overdue.
 func (sh *sharedState) isStalled(now time.Time) bool { return sh.isOverdue(now, stallThreshold) }
 
 func (sh *sharedState) isOverdue(now time.Time, threshold time.Duration) bool {
 	return !sh.replyOrder.empty() && now.Sub(sh.lastProgressAt) > threshold
 }
 
-// isStuck reports whether data on a shared upstream does not reach the node. A client that
-// reconnects through another holdfast may repeat its write there and continue; the first write
+// isStuck reports whether data written to a shared upstream is not reaching the node. A client that
+// reconnects through another holdfast may retry its write there and continue. The original write
 // must not arrive after that, when the network recovers.
 func (u *upstream) isStuck(now time.Time) bool {
 	return u.shared != nil && u.shared.isStalled(now) && unackedBytes(u.fd) > 0
 }
 
-// maxTCPRetransmits is how often TCP sends data again, within three seconds, before a connection may be given
-// up. setTCPUserTimeout gives up any connection, but later.
+// maxTCPRetransmits is the number of TCP retransmissions, which take up to three seconds, after
+// which a connection may be considered blackholed. setTCPUserTimeout applies to every connection,
+// but takes longer.
 const maxTCPRetransmits = 4
 
 const reasonBlackholed = "no data gets through, while the node answers on new connections"
 
-// isBlackholed reports whether data gets through to the node on new connections, and not on this one, which
-// has been silent since then: a firewall was restarted, or this machine has another address now.
+// isBlackholed reports whether this connection, silent since the given time, delivers no data
+// although new connections reach the node. This happens when a firewall restarts or this machine's
+// address changes.
 func (u *upstream) isBlackholed(since time.Time) bool {
 	return tcpRetransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.Affirmed(u.view, since.Add(time.Second))
 }
@@ -54,9 +57,9 @@ func (u *upstream) isBlackholed(since time.Time) bool {
 // isIdle reports whether no session uses the upstream.
 func (sh *sharedState) isIdle() bool { return len(sh.members) == 0 && sh.replyOrder.empty() }
 
-// shouldAvoid reports whether a session with nothing outstanding should choose another upstream: a
-// command blocks this one, or this one was only added because the first was blocked, and the
-// first is free again.
+// shouldAvoid reports whether a session without pending commands should choose another upstream.
+// That is the case if this one is stalled, or if it was only added because the pool's first
+// upstream was stalled and that one has recovered.
 func (u *upstream) shouldAvoid(now time.Time) bool {
 	sh := u.shared
 	switch first := sh.pool.upstreams[0]; sh.pool.key.lane {
@@ -65,15 +68,15 @@ func (u *upstream) shouldAvoid(now time.Time) bool {
 	case laneWrites:
 		return sh.isStalled(now)
 	}
-	return false // each session has an upstream to itself
+	return false // in laneScripts, each session has an upstream to itself
 }
 
-// recordProgress records a reply.
+// recordProgress records that a reply has arrived on a shared upstream.
 func (l *upstreamIO) recordProgress(u *upstream) {
 	u.shared.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
 }
 
-// watchShared adds a shared upstream to the watched ones while replies are due.
+// watchShared adds a shared upstream to the watch list if it expects replies.
 func (l *upstreamIO) watchShared(u *upstream) {
 	if !u.watched && !u.shared.replyOrder.empty() {
 		u.watched = true
@@ -82,10 +85,10 @@ func (l *upstreamIO) watchShared(u *upstream) {
 	}
 }
 
-// deliveryTimeout is how long it may take until a node has received what was written.
+// deliveryTimeout is how long written data may take to reach a node.
 const deliveryTimeout = time.Second
 
-// watchExclusive adds a session's own upstream, on which something was written.
+// watchExclusive adds an exclusive upstream to the watch list after a write.
 func (l *upstreamIO) watchExclusive(u *upstream) {
 	if !u.watched {
 		u.watched = true
@@ -94,15 +97,15 @@ func (l *upstreamIO) watchExclusive(u *upstream) {
 	}
 }
 
-// checkExclusive gives up a session's own upstream if it was forgotten on the way. Its node may take any time
-// to answer, but not to receive a command.
+// checkExclusive closes an exclusive upstream if it is blackholed. A node may take arbitrarily long
+// to reply to a command, but not to receive it.
 func (l *upstreamIO) checkExclusive(u *upstream) {
 	if l.slots[u.fd].upstream != u || u.session == nil || u.session.pending == nil {
 		return
 	}
 	since := u.session.lastSend.at
 	if cutoff := l.now.Add(-2 * deliveryTimeout); cutoff.Before(since) {
-		since = cutoff // its client goes on sending
+		since = cutoff // the client keeps sending
 	}
 	switch {
 	case l.now.Sub(u.lastReadAt) < deliveryTimeout:
@@ -117,7 +120,7 @@ func (l *upstreamIO) checkExclusive(u *upstream) {
 	}
 }
 
-// checkWatched handles those that are blocked.
+// checkWatched checks the upstreams on the watch list and handles those that have stalled.
 func (l *upstreamIO) checkWatched() {
 	for _, backend := range l.backends {
 		backend.writesPaused = false
@@ -134,7 +137,7 @@ func (l *upstreamIO) checkWatched() {
 		case !u.shared.isStalled(l.now):
 			l.sendOrderCheck(u)
 		case u.isBlackholed(u.shared.lastProgressAt):
-			l.placement.pruneSpares(u.backend, true) // these are as old
+			l.placement.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
 			l.replies.onUpstreamLost(u, reasonBlackholed)
 		default:
 			l.scheduleTick(tickInterval)
@@ -144,17 +147,19 @@ func (l *upstreamIO) checkWatched() {
 	}
 }
 
-// silenceThreshold is how long a node may answer on no connection before it is probed.
+// silenceThreshold is how long a node may be silent on all connections before it is probed.
 const silenceThreshold = 100 * time.Millisecond
 
-// probeIfOverdue has a node probed at once if it owes a reply and answers on no connection.
+// probeIfOverdue requests an immediate probe if a reply is overdue and the node is silent on all
+// connections.
 func (l *upstreamIO) probeIfOverdue(u *upstream) {
 	if u.shared.isOverdue(l.now, silenceThreshold) {
 		l.probeIfSilent(u)
 	}
 }
 
-// probeIfSilent asks the tracker once to probe a node that has answered on no connection lately.
+// probeIfSilent asks the tracker to probe a node that has not replied on any connection recently.
+// It asks once per period of silence.
 func (l *upstreamIO) probeIfSilent(u *upstream) {
 	backend := u.backend
 	if l.now.Sub(backend.lastReplyAt) < silenceThreshold || backend.silenceReportedFor.Equal(backend.lastReplyAt) {
@@ -164,9 +169,9 @@ func (l *upstreamIO) probeIfSilent(u *upstream) {
 	backend.master.tracker.Doubt(u.view, fmt.Sprintf("answers nobody for %v", silenceThreshold))
 }
 
-// rerouteStalled moves sessions to another upstream if they wait behind the command of another session
-// and their own commands may be sent again. As long as it is unknown whether only this
-// connection is blocked or the whole node is busy, a single session moves ahead to find out.
+// rerouteStalled moves sessions to another upstream if they are waiting behind another session's
+// command and their own commands are safe to resend. While it is unknown whether only this
+// connection is blocked or the whole node is busy, a single session is moved to find out.
 func (l *upstreamIO) rerouteStalled(u *upstream) {
 	sh := u.shared
 	first := sh.replyOrder.next()
@@ -193,7 +198,7 @@ func (l *upstreamIO) rerouteStalled(u *upstream) {
 	sh.replyOrder.discardDetached(u)
 }
 
-// activeSessions returns the sessions with commands in flight or to be written.
+// activeSessions returns the sessions with commands in flight or waiting to be written.
 func (sh *sharedState) activeSessions(u *upstream) (sessions []*session) {
 	for _, run := range sh.replyOrder.runs[sh.replyOrder.head:] {
 		sessions = append(sessions, run.session)
@@ -206,7 +211,7 @@ func (sh *sharedState) activeSessions(u *upstream) (sessions []*session) {
 	return sessions
 }
 
-// canResendAll reports whether everything that a session has outstanding may be sent again.
+// canResendAll reports whether all of a session's pending commands are safe to resend.
 func (p *pendingQueue) canResendAll(m *master) bool {
 	if p == nil || len(p.partialRemainder()) > 0 {
 		return false

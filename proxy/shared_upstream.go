@@ -8,29 +8,30 @@ import (
 	"holdfast/proxy/command"
 )
 
-// sharedState is what an upstream has in addition if many sessions share it. Each session keeps its
-// own commands, as on an upstream of its own; sharing only knows whose turn it is, to write and
-// to be answered. While a reply is handled, upstream.s is the session that it belongs to.
+// sharedState is the additional state of an upstream that many sessions share. Each session keeps
+// its own pending commands, as on an exclusive upstream; sharedState only tracks the order of
+// writes and replies. While a reply is being handled, upstream.session is the session that it
+// belongs to.
 type sharedState struct {
 	pool           *sharedPool
-	members        []*session    // the attached sessions; seat.no is the index
-	leaseFor       *revokedLogin // the login for which this upstream is to be lent to one session
-	replyOrder     replyOrder    // whose replies are due
-	writers        []writerEntry // sessions with something to write, in turn
-	orphanedBytes  []byte        // the unwritten end of a command whose session has left
-	parked         []*session    // not read until the socket takes more
-	lastProgressAt time.Time     // when the last reply came, or when the first command was written after all were answered
-	slowClient     *session      // a session that does not read its replies
-	flushScheduled bool          // in links.dirty
-	reroutedOneAt  time.Time     // the value of progress when one session was last moved ahead, see letGo
-	reroutedAllAt  time.Time     // the value of progress when all movable sessions were last moved away
+	members        []*session    // the attached sessions, indexed by membership.index
+	leaseFor       *revokedLogin // if not nil, the upstream is to be leased to this login's waiter
+	replyOrder     replyOrder    // the sessions that expect replies
+	writers        []writerEntry // sessions with unsent commands, in order
+	orphanedBytes  []byte        // the unwritten rest of a command whose session has left
+	parked         []*session    // not read until the socket is writable again
+	lastProgressAt time.Time     // when the last reply arrived, or the first command was written after an idle period
+	slowClient     *session      // a session that is not reading its replies
+	flushScheduled bool          // in upstreamIO.flushQueue
+	reroutedOneAt  time.Time     // lastProgressAt when a single session was last rerouted; see rerouteStalled
+	reroutedAllAt  time.Time     // lastProgressAt when all eligible sessions were last rerouted
 
-	repliedSinceCheck bool     // a reply has come since the node was last asked for its id
-	orderCheckOwner   *session // in whose turn the node is being asked for its id; nil: it is not
+	repliedSinceCheck bool     // a reply has arrived since the last order check was sent
+	orderCheckOwner   *session // the session that carries the order check in flight, or nil
 }
 
-// writerEntry is an entry in the list of writers. It is void once its session has left, or has a
-// later entry.
+// writerEntry is an entry in sharedState.writers. It becomes invalid when its session leaves or
+// gets a newer entry.
 type writerEntry struct {
 	session *session
 	seq     uint32
@@ -42,17 +43,17 @@ func (p writerEntry) valid(u *upstream) bool {
 
 const (
 	// maxSharedInFlight is how many commands one client may have in flight on a shared upstream.
-	// Redis answers them in order, 64 KiB in one turn of its own loop
-	// (NET_MAX_WRITES_PER_EVENT), so the replies to one client can delay those of all clients
-	// behind it.
+	// Redis replies in order and writes 64 KiB per iteration of its event loop
+	// (NET_MAX_WRITES_PER_EVENT), so one client's replies can delay all clients behind it.
 	maxSharedInFlight = 256
-	// sharedReadSize is how much is read from such a client at once. It also bounds what is kept
-	// until the client may have more in flight. A value of 64 KiB fits.
+	// sharedReadSize is the maximum size of one read from a client on a shared upstream. It also
+	// limits the input buffered while the client is at maxSharedInFlight. It is large enough for a
+	// 64 KiB value.
 	sharedReadSize = 68 << 10
 )
 
-// scheduleFlush schedules an upstream for the end of the round. All that has gathered by then is written
-// at once, so that the node receives batches.
+// scheduleFlush schedules an upstream to be flushed at the end of the round. Everything queued by
+// then is written together, so that the node receives batches.
 func (l *upstreamIO) scheduleFlush(u *upstream) {
 	if !u.shared.flushScheduled {
 		u.shared.flushScheduled = true
@@ -60,7 +61,7 @@ func (l *upstreamIO) scheduleFlush(u *upstream) {
 	}
 }
 
-// enqueueWriter records that a session has something to write.
+// enqueueWriter records that a session has unsent commands.
 func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
 	if s.membership.queued || s.pending == nil || len(s.pending.unsent()) == 0 {
 		return
@@ -71,7 +72,7 @@ func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
 	l.scheduleFlush(u)
 }
 
-// flushScheduled tends the upstreams that were scheduled in this round.
+// flushScheduled calls flushOrRetire for the upstreams scheduled in this round.
 func (l *upstreamIO) flushScheduled() {
 	for len(l.flushQueue) > 0 {
 		u := l.flushQueue[len(l.flushQueue)-1]
@@ -80,7 +81,8 @@ func (l *upstreamIO) flushScheduled() {
 	}
 }
 
-// flushOrRetire writes what has gathered, and retires an upstream that no session needs any more.
+// flushOrRetire writes the queued commands, and retires the upstream if no session needs it any
+// more.
 func (l *upstreamIO) flushOrRetire(u *upstream) {
 	sh := u.shared
 	if sh == nil {
@@ -102,20 +104,20 @@ func (l *upstreamIO) flushOrRetire(u *upstream) {
 	}
 }
 
-// holdPartialWriter starts the waiting time of a client whose command was only partly written when the View
-// ended, if nothing is due to the client before that command. It gets an answer only if the
-// same process serves again.
+// holdPartialWriter starts the hold timer of a client whose command was only partially written when
+// the View was superseded, unless it expects earlier replies. The node can only answer that command
+// if the same server process serves again.
 func (l *upstreamIO) holdPartialWriter(u *upstream) {
 	if u.usable() || len(u.shared.writers) == 0 {
 		return
 	}
-	w := u.shared.writers[0] // only the first can be partly written
+	w := u.shared.writers[0] // only the first can be partially written
 	if w.valid(u) && len(w.session.pending.partialRemainder()) > 0 && !w.session.pending.currentFullySent() {
 		l.hold.startWaiting(w.session)
 	}
 }
 
-// forEachMember calls do, which may remove members, for each session of a shared upstream.
+// forEachMember calls fn for each session of a shared upstream. fn may remove members.
 func (u *upstream) forEachMember(fn func(*session)) {
 	for _, s := range slices.Clone(u.shared.members) {
 		if s.upstream == u {
@@ -124,7 +126,7 @@ func (u *upstream) forEachMember(fn func(*session)) {
 	}
 }
 
-// addMember adds a session to the members; rise removes it.
+// addMember adds a session to the members.
 func (sh *sharedState) addMember(s *session) {
 	s.membership.index = len(sh.members)
 	sh.members = append(sh.members, s)
@@ -138,8 +140,8 @@ func (sh *sharedState) removeMember(s *session) {
 	sh.members = sh.members[:last]
 }
 
-// flushShared is flush for a shared upstream: it gathers what the writers have and writes it.
-// Unwritten bytes stay with their session, so that it is always known what was sent.
+// flushShared writes the unsent commands of all writers in batches. Unwritten bytes stay with their
+// session, so that it is always known what was sent.
 func (l *upstreamIO) flushShared(u *upstream) {
 	sh := u.shared
 	for !u.writeBlocked && u.usable() && (len(sh.writers) > 0 || len(sh.orphanedBytes) > 0 || len(u.unsentRecord) > 0) {
@@ -154,7 +156,7 @@ func (l *upstreamIO) flushShared(u *upstream) {
 	}
 }
 
-// buildWriteBatch collects what to write next, as much as fits into the buffer or into one TLS record.
+// buildWriteBatch copies unsent bytes into the write buffer until it, or one TLS record, is full.
 func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
 	capacity := cap(l.out)
 	if u.tls != nil {
@@ -174,7 +176,7 @@ func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
 	return out
 }
 
-// accountWritten attributes n written bytes to the writers whose commands they are.
+// accountWritten attributes n written bytes to the sessions that they came from.
 func (l *upstreamIO) accountWritten(u *upstream, n int) {
 	sh := u.shared
 	if sh.replyOrder.empty() {
@@ -202,17 +204,17 @@ func (l *upstreamIO) accountWritten(u *upstream, n int) {
 		done++
 	}
 	if u.throttled {
-		l.scheduleUpstreamRead(u) // it was throttled for one client, and others may now be behind that one
+		l.scheduleUpstreamRead(u) // other clients may now be queued behind the slow one
 	}
 	remaining := copy(sh.writers, sh.writers[done:])
 	clear(sh.writers[remaining:])
 	sh.writers = sh.writers[:remaining]
 }
 
-// detachShared removes a session from a shared upstream. A partly written command must still be
-// completed, or the node would take the next command for its end.
+// detachShared removes a session from a shared upstream. A partially written command must still be
+// completed, or the node would read the next command as the rest of it.
 func (l *upstreamIO) detachShared(s *session, u *upstream) {
-	s.membership.queued, s.membership.parked = false, false // its entries there are void now
+	s.membership.queued, s.membership.parked = false, false // invalidates its entries in writers and parked
 	u.shared.finishOrderCheck(s)
 	if s.pending != nil {
 		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.partialRemainder()...)
@@ -221,13 +223,13 @@ func (l *upstreamIO) detachShared(s *session, u *upstream) {
 		}
 	}
 	if u.throttled {
-		l.scheduleUpstreamRead(u) // perhaps for this client
+		l.scheduleUpstreamRead(u) // it may have been throttled for this client
 	}
 	u.shared.removeMember(s)
 	l.scheduleFlush(u)
 }
 
-// unpark continues the sessions that were not read while the socket took no more.
+// unpark resumes the sessions that were not read while the socket was full.
 func (l *upstreamIO) unpark(u *upstream) {
 	l.scheduleFlush(u)
 	for i, s := range u.shared.parked {
@@ -237,13 +239,13 @@ func (l *upstreamIO) unpark(u *upstream) {
 	u.shared.parked = u.shared.parked[:0]
 }
 
-// handleSharedReplies is replies for a shared upstream. Each reply goes to the session whose turn it
-// is; consecutive replies for one session are sent together.
+// handleSharedReplies is handleReplies for a shared upstream. Each reply goes to the next session
+// in replyOrder. Consecutive replies for one session are sent together.
 func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 	sh := u.shared
 	runStart, pos := 0, 0
 	var recipient *session
-	fastPath := false // as canUseFastPath says
+	fastPath := false // the result of canUseFastPath for recipient
 	for at < len(buf) {
 		n, done, err := u.scanner.Scan(buf[at:])
 		at += n
@@ -275,7 +277,7 @@ func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 			pos = at
 			continue
 		}
-		if s.upstream != u { // it has left
+		if s.upstream != u { // the session has left
 			u.streamMode, runStart, pos = streamNone, at, at
 			continue
 		}
@@ -295,21 +297,22 @@ func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 	l.handleSharedPartialReply(u, buf[pos:])
 }
 
-// canUseFastPath reports whether s gets replies to plain commands as they come. Only a
-// reply that is not settled swiftly changes that.
+// canUseFastPath reports whether replies to plain commands can be passed straight to s. Only a
+// reply that takes the slow path can change the result.
 func (u *upstream) canUseFastPath(s *session) bool {
 	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
 		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.hasRetries()
 }
 
-// completeFastPath settles the reply to a plain command with nothing of ours behind it.
+// completeFastPath completes a plain command that is not followed by a synthetic reply. It returns
+// false if the reply needs the slow path.
 func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
 	switch u.scanner.Type() {
 	case '$', '+', ':':
 	case '-':
 		return false
 	default:
-		if u.shared.orderCheckOwner != nil { // it may be the answer
+		if u.shared.orderCheckOwner != nil { // this may be the reply to the order check
 			return false
 		}
 	}
@@ -324,7 +327,7 @@ func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
 	return true
 }
 
-// countFastPath counts what completeFastPath has settled for s.
+// countFastPath counts the commands of s that completeFastPath has completed.
 func (l *upstreamIO) countFastPath(u *upstream, s *session) {
 	if l.fastPathCount > 0 {
 		s.wait.attempts = 0
@@ -334,7 +337,7 @@ func (l *upstreamIO) countFastPath(u *upstream, s *session) {
 	}
 }
 
-// deliver sends a session its replies and continues what waited for them.
+// deliver sends replies to a session and resumes whatever was waiting for them.
 func (l *upstreamIO) deliver(u *upstream, s *session, p []byte) {
 	l.countFastPath(u, s)
 	if s == nil || s.upstream != u || !l.replies.send(s, p) || !l.replies.sendSyntheticReplies(s) || s.upstream != u {
@@ -353,8 +356,8 @@ func (l *upstreamIO) deliver(u *upstream, s *session, p []byte) {
 	}
 }
 
-// handleSharedPartialReply keeps the beginning of a reply. A large reply is forwarded while it arrives, and
-// the next commands of its client get an upstream of their own.
+// handleSharedPartialReply buffers the start of an incomplete reply. A large reply is streamed
+// instead, and its client's next commands use an exclusive upstream.
 func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
 	if !u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil {
 		l.scheduleFlush(u)
@@ -383,21 +386,21 @@ func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
 	}
 }
 
-// onStrayReply ends an upstream that sent a reply without a command: from then on it is unknown whose
-// replies come.
+// onStrayReply closes an upstream that has sent an unexpected reply, because later replies can no
+// longer be matched to sessions.
 func (l *upstreamIO) onStrayReply(u *upstream, frame []byte) {
 	l.replies.reportUnexpectedReply(u, frame, "the shared connection is ended")
 	l.replies.onUpstreamLost(u, "sent a reply that nobody waits for")
 }
 
-// onSharedLost settles what all members had in flight. known: the end of the upstream was
-// expected.
+// onSharedLost recovers the pending commands of all members. expected is set if the upstream was
+// already unusable.
 func (l *upstreamIO) onSharedLost(u *upstream, expected bool) {
 	first := u.shared.replyOrder.next()
 	u.forEachMember(func(s *session) {
 		if !expected && s.pending.awaitsSharedReply() {
 			if l.hold.backOff(s); s == first || s.wait.attempts > 1 {
-				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what breaks the connection
+				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what broke the connection
 			}
 		}
 		l.replies.leaveUpstream(s)

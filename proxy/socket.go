@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// readFrom reads data from a peer, decrypted if it uses TLS. full: there may be more, and no
-// event will announce that. n is 0 and errno is 0 at the peer's end.
+// readFrom reads from a peer, decrypting if it uses TLS. full reports that more data may be
+// available for which no event will arrive. At EOF, both n and errno are 0.
 func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if t == nil {
 		n, errno = rawRead(fd, buf)
@@ -34,11 +34,11 @@ func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno
 	return 0, false, 0
 }
 
-// writeTo writes to an upstream that is not full, and returns how many bytes of b are done
-// with. With TLS that is one record at most, and the record is made only if the socket will
-// take it whole: of a partial record, nobody could tell what the node will execute. If the
-// socket takes only a part after all, because the kernel lacks memory, the record counts as
-// sent, and its rest is written first next time.
+// writeTo writes to an upstream that is not write-blocked, and returns how many bytes of b were
+// consumed. With TLS it writes at most one record, and only creates it if the socket has room for
+// all of it, because with a partial record it would be unknown what the node will execute. If the
+// socket still accepts only part of it, because the kernel is short of memory, the record counts as
+// sent and the rest is written first on the next call.
 func (l *loop) writeTo(u *upstream, b []byte) (n int, full bool, errno syscall.Errno) {
 	if u.tls == nil {
 		if len(b) > 0 {

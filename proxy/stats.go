@@ -13,7 +13,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// counterID is what a loop counts, besides refused commands and closed connections.
+// counterID identifies a per-backend counter. Refused commands and closed connections are counted
+// separately, by reason.
 type counterID int
 
 const (
@@ -28,13 +29,13 @@ const (
 	statAttachFailed
 	statRoleDenied
 	statUnexpectedReplies
-	statHandedOver // accepted here, answered by a successor
-	statTakenOver  // accepted by a predecessor
+	statHandedOver // accepted here, answered by the new process
+	statTakenOver  // accepted by the old process
 	statUnconfirmed
 	numCounters
 )
 
-// refuseReason is why holdfast answered a command with an error of its own.
+// refuseReason is why holdfast replied to a command with its own error.
 type refuseReason int
 
 const (
@@ -56,25 +57,25 @@ func (r refuseReason) String() string {
 	return [...]string{"uncertain", "expired", "hold_bytes", "busy", "too_large", "policy", "moved", "auth", "protocol", "unreplicated"}[r]
 }
 
-// closeReason is why holdfast or the client ended a connection.
+// closeReason is why a client connection was closed.
 type closeReason int
 
 const (
-	closeNone           closeReason = iota // a regular end: QUIT, or the client closed with nothing due
-	closeClientGone                        // the client went away with commands unanswered
-	closeSlowClient                        // it did not read, and too much was kept for it
-	closePartialReply                      // it had received a part of a reply that cannot be completed
-	closeStateLost                         // the state of its connection cannot be restored
-	closeLoginRefused                      // the new master refuses its login
-	closeStrayReply                        // a reply came that no command had asked for
+	closeNone           closeReason = iota // a normal close: QUIT, or the client closed with nothing pending
+	closeClientGone                        // the client disconnected with commands pending
+	closeSlowClient                        // the client exceeded a memory limit, usually by not reading
+	closePartialReply                      // the client had received part of a reply that cannot be completed
+	closeStateLost                         // the connection state cannot be restored
+	closeLoginRefused                      // the new master refuses the client's login
+	closeStrayReply                        // the node sent a reply that belongs to no command
 	closeTunnelLost                        // a tunnel cannot continue on another connection
-	closeDrained                           // holdfast is stopping, and the client was at rest
-	closeDrainDeadline                     // holdfast is stopping, and the client was not at rest in time
-	closeHTTPRequest                       // it spoke HTTP
-	closeAddressRemoved                    // the address that it was connected to has left this machine
-	closeMaxClients                        // the master accepts no more clients, and others share a connection
-	closeKilled                            // another client or an operator closed it
-	closeByServer                          // a healthy master closed its connection
+	closeDrained                           // holdfast is draining, and the client was idle
+	closeDrainDeadline                     // holdfast is draining, and the client did not become idle in time
+	closeHTTPRequest                       // the client sent an HTTP request
+	closeAddressRemoved                    // the address that the client was connected to has moved off this machine
+	closeMaxClients                        // the master has reached maxclients, and the slot is needed for a shared upstream
+	closeKilled                            // killed by another client or an operator
+	closeByServer                          // a healthy master closed the client's upstream
 	numCloseReasons
 )
 
@@ -90,8 +91,8 @@ type backendCounters struct {
 	errorReplies  [len(errorCodes)]atomic.Uint64
 	closed        [numCloseReasons]atomic.Uint64
 	pins          [command.PinCount]atomic.Uint64
-	pinned        [command.PinCount]atomic.Int64 // the present number; command.PinNone and command.PinMode are not counted
-	holdDurations durations.Histogram            // waits for a master
+	pinned        [command.PinCount]atomic.Int64 // current number; the entries for command.PinNone and command.PinMode are unused
+	holdDurations durations.Histogram            // how long clients waited for a master
 }
 
 func (c *backendCounters) add(s counterID, n int)       { c.values[s].Add(uint64(n)) }
@@ -106,35 +107,35 @@ type Stats struct {
 	Masters   []MasterStats
 }
 
-// Totals are figures about all listeners and masters together.
+// Totals are the statistics across all listeners and masters.
 type Totals struct {
 	Draining    bool        `json:"draining"`
-	Clients     int         `json:"clients"`               // connected
-	Via         map[int]int `json:"clients_via,omitempty"` // how many of these have their TLS in an older process, by its pid
-	Relays      int         `json:"relays,omitempty"`      // TLS connections whose clients a successor serves
+	Clients     int         `json:"clients"`               // connected clients
+	Via         map[int]int `json:"clients_via,omitempty"` // clients whose TLS connection is relayed by an older process, by the pid of that process
+	Relays      int         `json:"relays,omitempty"`      // TLS connections that this process relays to a newer one
 	Upstreams   int         `json:"upstreams"`             // connections to masters
-	Shared      int         `json:"shared_upstreams"`      // how many of these carry the commands of many clients
-	Connections uint64      `json:"connections"`           // accepted since the start
-	TurnedAway  uint64      `json:"turned_away"`           // closed at once, because limits.max_clients or the limit of open files was reached
+	Shared      int         `json:"shared_upstreams"`      // connections to masters that are shared by many clients
+	Connections uint64      `json:"connections"`           // client connections accepted since the start
+	TurnedAway  uint64      `json:"turned_away"`           // client connections rejected because limits.max_clients or the open file limit was reached
 	Bounds      []Bound     `json:"bounds"`
 }
 
-// Bound is a limit and how much of it is used.
+// Bound is a resource limit and its current usage.
 type Bound struct {
-	Name  string `json:"name"` // clients, files, or bytes kept: waiting, unread, sessions
-	Key   string `json:"key"`  // the setting that contains the limit
+	Name  string `json:"name"` // the resource: clients, files, waiting_bytes, unread_bytes or session_bytes
+	Key   string `json:"key"`  // the setting that controls the limit
 	Used  int64  `json:"used"`
 	Limit int64  `json:"limit"`
 }
 
-// memoryUsage is how many bytes a loop keeps for its clients. The loop updates it when asked, together
-// with site.told and traffic.told.
+// memoryUsage is the published copy of a loop's memory counters. The loop updates it on request,
+// together with backend.publishedLatency and trafficCounters.published.
 type memoryUsage struct {
 	updatePending                         atomic.Bool
 	heldBytes, outputBytes, retainedBytes atomic.Int64
 }
 
-// publishStats asks the loop to update its level; the next snapshot shows it.
+// publishStats asks the loop to publish its statistics. They appear in the next snapshot.
 func (l *loop) publishStats() {
 	if l.usage.updatePending.CompareAndSwap(false, true) {
 		l.post(func(l *loop) {
@@ -152,7 +153,7 @@ func (l *loop) publishStats() {
 	}
 }
 
-// bounds returns the limits for all clients together.
+// bounds returns the process-wide limits and their usage.
 func (p *Proxy) bounds() []Bound {
 	waiting := Bound{Name: "waiting_bytes", Key: "hold.max_bytes"}
 	unread := Bound{Name: "unread_bytes", Key: "hold.max_bytes"}
@@ -166,7 +167,7 @@ func (p *Proxy) bounds() []Bound {
 	return []Bound{p.fds.clientBound(), p.fds.fdBound(), waiting, unread, sessions}
 }
 
-// rlimitNoFile returns how many files may be open; 0 if that is unknown.
+// rlimitNoFile returns the open file limit, or 0 if it is unknown.
 func rlimitNoFile() int64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
@@ -177,18 +178,18 @@ func rlimitNoFile() int64 {
 
 // ListenerStats describes one listener.
 type ListenerStats struct {
-	Address string `json:"address"` // as bound; if it is not, as configured
+	Address string `json:"address"` // the bound address, or the configured one while it is not bound
 	Master  string `json:"master"`
 	Mode    string `json:"mode"`
 	Clients int    `json:"clients"`
 	Bound   bool   `json:"bound"`
-	Error   string `json:"error,omitempty"` // why it does not accept
-	TLS     *TLS   `json:"tls,omitempty"`   // missing without TLS
+	Error   string `json:"error,omitempty"` // why the listener is not accepting clients
+	TLS     *TLS   `json:"tls,omitempty"`   // absent without TLS
 	Traffic
 
-	MaxWait            float64               `json:"max_wait"`            // seconds that a command of its clients waits at most
-	Acknowledge        config.Replicas       `json:"acknowledge"`         // who must have a write before its client gets the reply
-	AcknowledgeWithout config.ShortagePolicy `json:"acknowledge_without"` // what becomes of writes while the master has too few replicas
+	MaxWait            float64               `json:"max_wait"`            // maximum time in seconds that a command from its clients is held
+	Acknowledge        config.Replicas       `json:"acknowledge"`         // which nodes must have a write before the client gets the reply
+	AcknowledgeWithout config.ShortagePolicy `json:"acknowledge_without"` // how writes are handled while the master has too few replicas
 }
 
 // TLS describes a listener's certificate and its failed handshakes.
@@ -199,48 +200,48 @@ type TLS struct {
 	Fault   string    `json:"certificate_fault,omitempty"` // why a renewed certificate cannot be used
 }
 
-// MasterStats is what the data path knows about a master, in addition to its View.
+// MasterStats is the data path's state and statistics for one master, in addition to its View.
 type MasterStats struct {
 	Name    string             `json:"name"`
-	Clients int                `json:"clients"`           // connected
-	Waiting int                `json:"waiting"`           // clients that wait for a connection to the master
-	Trouble string             `json:"trouble,omitempty"` // why the last attempt to connect clients failed
-	Barred  bool               `json:"barred"`            // for that reason no new client is served
-	MaxWait float64            `json:"max_wait"`          // seconds that a command waits at most, unless its listener has its own max_wait
+	Clients int                `json:"clients"`           // connected clients
+	Waiting int                `json:"waiting"`           // clients waiting for a connection to the master
+	Trouble string             `json:"trouble,omitempty"` // why the last attempt to connect to the master for a client failed
+	Barred  bool               `json:"barred"`            // the error in trouble prevents all new clients from being served
+	MaxWait float64            `json:"max_wait"`          // maximum time in seconds that a command is held, unless its listener sets its own max_wait
 	Carried []FailoverReport   `json:"carried"`           // the last ten failovers, oldest first
-	Reads   []ReplicaReadStats `json:"reads"`             // from replicas (listeners[].reads), by address
+	Reads   []ReplicaReadStats `json:"reads"`             // reads from replicas (listeners[].reads), by replica address
 	Counters
 }
 
-// Counters count from the start of the process. Commands keep Accepted + TakenOver =
-// Answered + the sum of Refused + Cut + HandedOver + InFlight.
+// Counters are totals since the process started. The command counters satisfy Accepted + TakenOver
+// = Answered + sum(Refused) + Cut + HandedOver + InFlight.
 type Counters struct {
 	Accepted uint64            `json:"commands_accepted"`
 	Answered uint64            `json:"commands_answered"`
-	Refused  map[string]uint64 `json:"commands_refused"` // answered by holdfast with an error, by reason
-	Failed   map[string]uint64 `json:"commands_failed"`  // answered by the master with an error, by its first word
-	Cut      uint64            `json:"commands_cut"`     // their client was gone before the reply
+	Refused  map[string]uint64 `json:"commands_refused"` // commands that holdfast answered with its own error, by reason
+	Failed   map[string]uint64 `json:"commands_failed"`  // commands that the master answered with an error, by error prefix
+	Cut      uint64            `json:"commands_cut"`     // commands whose client connection closed before the reply
 	InFlight uint64            `json:"commands_in_flight"`
 
-	TakenOver  uint64 `json:"commands_taken_over"`  // accepted by the previous process
-	HandedOver uint64 `json:"commands_handed_over"` // to be answered by the next process
+	TakenOver  uint64 `json:"commands_taken_over"`  // commands accepted by the previous process and handed over to this one
+	HandedOver uint64 `json:"commands_handed_over"` // commands handed over to the next process, which answers them
 
 	Resent uint64 `json:"commands_resent"`
 
 	BytesIn         uint64            `json:"bytes_in"`
 	BytesOut        uint64            `json:"bytes_out"`
-	Whole           durations.Counts  `json:"took"`            // timed commands, from their arrival until the reply was sent to the client
-	Node            durations.Counts  `json:"took_at_node"`    // the same, from when they were sent to the master or a replica
-	Held            durations.Counts  `json:"held"`            // waits for a connection to the master that have ended
-	Closed          map[string]uint64 `json:"closed"`          // client connections, by reason
-	Pins            map[string]uint64 `json:"session_pins"`    // times that a client got its own connection to the master, by reason
-	Pinned          map[string]int    `json:"sessions_pinned"` // clients that have one now, by reason
+	Whole           durations.Counts  `json:"took"`            // latency of sampled commands, from their arrival until the reply was sent to the client
+	Node            durations.Counts  `json:"took_at_node"`    // latency of the same commands, from when they were sent to the master or a replica
+	Held            durations.Counts  `json:"held"`            // durations of completed waits for a connection to the master
+	Closed          map[string]uint64 `json:"closed"`          // closed client connections, by reason
+	Pins            map[string]uint64 `json:"session_pins"`    // times that a client was given its own connection to the master, by reason
+	Pinned          map[string]int    `json:"sessions_pinned"` // clients that currently have their own connection to the master, by reason
 	UpstreamsOpened uint64            `json:"upstreams_opened"`
 	UpstreamsLost   uint64            `json:"upstreams_lost"`
 	AttachFailed    uint64            `json:"attach_failed"`
-	RoleDenied      uint64            `json:"role_denied"`      // connections on which the node said that it is no master
-	Unconfirmed     uint64            `json:"unconfirmed"`      // writes that were executed, but not confirmed by enough replicas in time
-	Unexpected      uint64            `json:"unexpected_reply"` // replies that belong to no command; must stay 0
+	RoleDenied      uint64            `json:"role_denied"`      // connections on which the node reported that it is not a master
+	Unconfirmed     uint64            `json:"unconfirmed"`      // writes that were executed but not acknowledged by enough replicas in time
+	Unexpected      uint64            `json:"unexpected_reply"` // replies that belong to no command; should always be 0
 
 	// Deprecated: use Held.Count, in JSON held.count.
 	Holds uint64 `json:"holds"`
@@ -280,7 +281,7 @@ func (p *Proxy) Stats() Stats {
 	return st
 }
 
-// counters returns the sums of what the loops counted for one master.
+// counters returns the sum of all loops' counters for one master.
 func (p *Proxy) counters(m *master) Counters {
 	c := Counters{Refused: map[string]uint64{}, Failed: map[string]uint64{}, Closed: map[string]uint64{}, Pins: map[string]uint64{}, Pinned: map[string]int{}}
 	for _, l := range p.loops {
@@ -302,8 +303,8 @@ func (p *Proxy) counters(m *master) Counters {
 }
 
 func (c *Counters) addFrom(from *backendCounters) {
-	// Settled commands are read before accepted ones, so that a snapshot never shows more
-	// answers than commands.
+	// Read completed commands before accepted ones, so that a snapshot never shows more replies
+	// than commands.
 	c.Answered += from.get(statAnswered)
 	c.Cut += from.get(statCommandsCut)
 	c.HandedOver += from.get(statHandedOver)
@@ -334,8 +335,8 @@ func (c *Counters) addFrom(from *backendCounters) {
 	c.Unexpected += from.get(statUnexpectedReplies)
 }
 
-// PermanentPins returns how many clients keep their own upstream for good, and the most frequent
-// reason: they have changed their connection with CLIENT, or used commands of the server that
+// PermanentPins returns the most common reason for permanent pins and the number of clients pinned
+// for it. Such clients have either changed their connection with CLIENT or used commands that
 // holdfast does not know.
 func (c Counters) PermanentPins() (reason string, n int) {
 	for _, p := range []command.Pin{command.PinClient, command.PinUnknown} {
@@ -346,11 +347,11 @@ func (c Counters) PermanentPins() (reason string, n int) {
 	return reason, n
 }
 
-// ReplicaReadStats counts what clients have read from one replica.
+// ReplicaReadStats counts the reads from one replica.
 type ReplicaReadStats struct {
 	Address  string `json:"address"`
 	Answered uint64 `json:"answered"`
-	TooOld   uint64 `json:"too_old"` // discarded, and asked of the master
+	TooOld   uint64 `json:"too_old"` // reads whose reply was too old for the client and that were resent to the master
 }
 
 // replicaReadStats returns the counts sorted by address.
@@ -365,13 +366,13 @@ func (m *master) replicaReadStats() []ReplicaReadStats {
 	return all
 }
 
-// replicaReadCounters is what loops write for Reads.
+// replicaReadCounters are the live counters behind ReplicaReadStats.
 type replicaReadCounters struct {
 	answered atomic.Uint64
-	tooOld   atomic.Uint64 // answers that were too old for their client
+	tooOld   atomic.Uint64 // replies that were too old for their client
 }
 
-// replicaReadCounters returns the counts of a replica, which the loops share.
+// replicaReadCounters returns a replica's counters, which all loops share.
 func (m *master) replicaReadCounters(addr string) *replicaReadCounters {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,35 +10,35 @@ import (
 	"holdfast/resp"
 )
 
-// sessionStats holds figures about a client that influence nothing.
+// sessionStats contains the statistics of one client.
 type sessionStats struct {
-	connectedAt       int64 // when it connected, in Unix nanoseconds
+	connectedAt       int64 // in Unix nanoseconds
 	commands          uint64
-	bytesIn, bytesOut uint64 // bytes
+	bytesIn, bytesOut uint64
 }
 
-// countBytesIn counts bytes from the client.
+// countBytesIn counts bytes read from the client.
 func (s *session) countBytesIn(n int) {
 	s.stats.bytesIn += uint64(n)
 	s.traffic.BytesIn += uint64(n)
 	s.backend.counters.add(statBytesIn, n)
 }
 
-// countBytesOut counts bytes that the client's socket has taken.
+// countBytesOut counts bytes written to the client's socket.
 func (s *session) countBytesOut(n int) {
 	s.stats.bytesOut += uint64(n)
 	s.traffic.BytesOut += uint64(n)
 	s.backend.counters.add(statBytesOut, n)
 }
 
-// countAccepted counts commands.
+// countAccepted counts accepted commands.
 func (s *session) countAccepted(n int) {
 	s.stats.commands += uint64(n)
 	s.traffic.Commands += uint64(n)
 	s.backend.counters.add(statAccepted, n)
 }
 
-// countAnswered counts commands of s that were answered, other than with an error of holdfast.
+// countAnswered counts commands of s that got a reply other than an error from holdfast.
 func (backend *backend) countAnswered(s *session, n int) {
 	s.stopwatch.answered += uint32(n)
 	backend.counters.add(statAnswered, n)
@@ -56,20 +56,20 @@ func (backend *backend) countCut(s *session, n int) {
 	backend.counters.add(statCommandsCut, n)
 }
 
-// ClientStats is one client as it stands.
+// ClientStats is a snapshot of one client.
 type ClientStats struct {
 	ID       uint64    `json:"id"`                // the client's CLIENT ID
-	Address  string    `json:"address"`           // where it connects from
+	Address  string    `json:"address"`           // the client's remote address
 	Name     string    `json:"name,omitempty"`    // set by CLIENT SETNAME
 	Library  string    `json:"library,omitempty"` // set by CLIENT SETINFO
-	User     string    `json:"user,omitempty"`    // at the master; missing without a login
-	Listener string    `json:"listener"`          // as configured
+	User     string    `json:"user,omitempty"`    // the Redis user; absent without a login
+	Listener string    `json:"listener"`          // the listener's configured address
 	Master   string    `json:"master"`
-	State    string    `json:"state"`             // idle; active: a reply is due; transaction; listening; waiting: for a master or a connection to it
-	Pin      string    `json:"pin,omitempty"`     // why it has its own connection to the master; missing if it shares one
-	Since    time.Time `json:"since"`             // when it connected
-	Idle     float64   `json:"idle"`              // seconds since its last command was forwarded
-	Waits    float64   `json:"waits,omitempty"`   // seconds that a command has waited for a master
+	State    string    `json:"state"`             // idle, active (awaiting a reply), transaction, listening (receives pushed messages), or waiting (for a master or a connection to it)
+	Pin      string    `json:"pin,omitempty"`     // why the client has its own connection to the master; absent if it shares one
+	Since    time.Time `json:"since"`             // when the client connected
+	Idle     float64   `json:"idle"`              // seconds since the client's last command was forwarded
+	Waits    float64   `json:"waits,omitempty"`   // seconds that the client has been waiting for a master
 	Command  string    `json:"command,omitempty"` // the oldest command in flight, without arguments
 	Commands uint64    `json:"commands"`
 	BytesIn  uint64    `json:"bytes_in"`
@@ -79,7 +79,7 @@ type ClientStats struct {
 // clientListBatchSize is how many descriptors a loop examines before it handles other work.
 const clientListBatchSize = 256
 
-// Clients returns all clients, the oldest first. It is safe for concurrent use.
+// Clients returns all clients, oldest first. It is safe for concurrent use.
 func (p *Proxy) Clients() []ClientStats {
 	all := []ClientStats{}
 	for _, l := range p.loops {
@@ -101,7 +101,7 @@ func (p *Proxy) Clients() []ClientStats {
 	return all
 }
 
-// clientStats describes one client.
+// clientStats returns a snapshot of one client.
 func clientStats(s *session, now time.Time) ClientStats {
 	since := time.Unix(0, s.stats.connectedAt)
 	c := ClientStats{
@@ -140,7 +140,7 @@ func clientStateName(s *session) string {
 	return "idle"
 }
 
-// commandDisplayName returns the name of a command as it is shown. An unknown name is not shown, because it
+// commandDisplayName returns a command's name for display. Unknown names are hidden, because they
 // may be or contain a password.
 func commandDisplayName(t *command.Table, cmd []byte) string {
 	if len(cmd) == 0 {

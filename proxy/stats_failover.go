@@ -10,37 +10,38 @@ import (
 	"holdfast/sentinel"
 )
 
-// FailoverReport is what one failover meant to the clients, from the end of the serving View to the
-// moment when no client waited any more.
+// FailoverReport describes the effect of one failover on clients, from the end of the serving View
+// until no client was waiting.
 type FailoverReport struct {
-	Number    uint64    `json:"number"` // of the failover
-	At        time.Time `json:"at"`     // when the old master was no longer served
+	Number    uint64    `json:"number"` // sequence number of the failover
+	At        time.Time `json:"at"`     // when holdfast stopped using the old master
 	From      string    `json:"from"`
 	To        string    `json:"to"`
-	Reason    string    `json:"reason"`    // why
-	Unserved  float64   `json:"unserved"`  // seconds without a served master
-	Took      float64   `json:"took"`      // seconds until the last client continued
-	Held      uint64    `json:"held"`      // clients that had something to send and waited
-	Resent    uint64    `json:"resent"`    // commands that were sent again
+	Reason    string    `json:"reason"`    // why holdfast stopped using the old master
+	Unserved  float64   `json:"unserved"`  // seconds without a usable master
+	Took      float64   `json:"took"`      // seconds until the last client resumed
+	Held      uint64    `json:"held"`      // clients that were held with commands to send
+	Resent    uint64    `json:"resent"`    // commands that were resent
 	Uncertain uint64    `json:"uncertain"` // commands with an unknown outcome
-	Expired   uint64    `json:"expired"`   // commands that waited too long
+	Expired   uint64    `json:"expired"`   // commands that exceeded max_wait
 	Cut       uint64    `json:"cut"`       // clients that had to be closed
 }
 
 const (
 	maxFailoverReports = 10
-	// failoverReportTimeout is how long after a switch clients still count towards it.
+	// failoverReportTimeout is how long after a new master starts serving its FailoverReport waits
+	// for clients to resume.
 	failoverReportTimeout = 5 * time.Second
 )
 
-// watchViews posts each new View to the loops and keeps the account of failovers. Counting starts a
-// second or two before the failover was noticed, because clients lose their upstreams before
-// anything else shows. No View is missed for good: the newest is loaded before its successor is
-// awaited.
+// watchViews posts each new View to the loops and builds the FailoverReports. A report's baseline
+// is sampled one to two seconds before the failover was noticed, because the first sign is often
+// that clients lose their upstreams. Intermediate Views may be skipped, but never the latest,
+// because each iteration loads the current View and then waits for that one to be superseded.
 func (p *Proxy) watchViews(ctx context.Context, m *master) {
 	var report *FailoverReport
 	var baseline, olderSample, newerSample Counters
-	var lastServing *sentinel.View // that served
+	var lastServing *sentinel.View
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
@@ -77,8 +78,9 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 	}
 }
 
-// waitUntilResumed waits until all loops have applied the View and no client waits for this master any
-// more. It returns false if the View ends first.
+// waitUntilResumed waits until all loops have applied the View and no client is waiting for this
+// master, or until failoverReportTimeout. It returns false if the View is superseded or ctx is
+// canceled first.
 func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.View) bool {
 	for range 2 { // the second round reads what clients sent before the first
 		p.runOnAllLoops(func(*loop) {})
@@ -100,7 +102,7 @@ func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.Vie
 	return true
 }
 
-// recordFailover completes the account of a failover, keeps it and logs it.
+// recordFailover completes a FailoverReport, stores it and logs it.
 func (m *master) recordFailover(log zerolog.Logger, report *FailoverReport, baseline, after Counters) {
 	report.Took = time.Since(report.At).Seconds()
 	report.Held = after.Held.Count - baseline.Held.Count
@@ -120,7 +122,7 @@ func (m *master) recordFailover(log zerolog.Logger, report *FailoverReport, base
 		Uint64("uncertain", report.Uncertain).Uint64("expired", report.Expired).Uint64("cut", report.Cut).Msg("clients carried over")
 }
 
-// troubleAndFailovers returns the present trouble and the last failovers.
+// troubleAndFailovers returns the current trouble and the recent failovers.
 func (m *master) troubleAndFailovers() (trouble string, allAffected bool, reports []FailoverReport) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -6,18 +6,18 @@ import (
 	"holdfast/durations"
 )
 
-// The latency of commands is measured with the time that each round of a loop reads anyway, and
-// one command at a time for each client: the last one of what the client sent together. So every
-// waiting client counts, and there is no work for each command.
+// Command latency is measured with the timestamp that each loop round takes anyway. Only one
+// command per client is timed at once: the last of those that it sent together. Every waiting
+// client is therefore sampled, at no cost per command.
 
-// stopwatch times one command of a client. It is small because idle clients have one, too: it
-// counts commands and microseconds (since epoch) in 32 bits, which overflow without harm, as no
+// stopwatch times one command of a client. Idle clients have one too, so it is kept small: command
+// counts and microseconds (since processStart) are 32 bits wide. Overflow is harmless, because no
 // timed command takes an hour.
 type stopwatch struct {
-	answered  uint32 // how many commands of the client have been answered, including errors of holdfast
-	timedSeq  uint32 // the number of the timed command, counted from 1; 0: none
-	startedAt uint32 // when it arrived, or the client began to wait for a master; 0: it is not to be timed
-	sentAt    uint32 // when it was first written to the current node; 0: not yet
+	answered  uint32 // number of answered commands, including errors from holdfast
+	timedSeq  uint32 // sequence number of the timed command, starting at 1; 0 if there is none
+	startedAt uint32 // when the command arrived or the client started waiting for a master; 0 to skip it
+	sentAt    uint32 // when it was first written to the current node; 0 until then
 }
 
 // latencyStats is the latency of the timed commands, in total and at the nodes.
@@ -25,11 +25,11 @@ type latencyStats struct{ total, node durations.Counts }
 
 var processStart = time.Now()
 
-// nowMicros returns the time of the round.
+// nowMicros returns the time of the current round in microseconds since processStart.
 func (l *loop) nowMicros() uint32 { return uint32(l.now.Sub(processStart).Microseconds()) }
 
-// startStopwatch starts the stopwatch unless it runs: for the last accepted command, or if everything is
-// answered, for the next one.
+// startStopwatch starts the stopwatch unless it is running. It times the last accepted command or,
+// if nothing is pending, the next one.
 func (l *loop) startStopwatch(s *session) {
 	if s.stopwatch.timedSeq != 0 {
 		return
@@ -40,14 +40,14 @@ func (l *loop) startStopwatch(s *session) {
 	}
 }
 
-// markSent notes that commands of the session are being written to a node.
+// markSent records that the session's commands are being written to a node.
 func (l *loop) markSent(s *session) {
 	if s.lastSend.at = l.now; s.stopwatch.timedSeq != 0 && s.stopwatch.sentAt == 0 {
 		s.stopwatch.sentAt = l.nowMicros()
 	}
 }
 
-// skipBlocking excludes the last of so many accepted commands, because it may block.
+// skipBlocking excludes the last accepted command from timing, because it may block.
 func (w *stopwatch) skipBlocking(numAccepted uint64) {
 	if last := uint32(numAccepted); w.timedSeq == 0 || w.timedSeq == last {
 		w.reset()
@@ -55,8 +55,7 @@ func (w *stopwatch) skipBlocking(numAccepted uint64) {
 	}
 }
 
-// resetIfNoCommand stops the stopwatch if it runs for a command that has not arrived after all, after
-// so many that were accepted.
+// resetIfNoCommand resets the stopwatch if it was started for a next command that did not arrive.
 func (w *stopwatch) resetIfNoCommand(numAccepted uint64) {
 	if w.timedSeq == uint32(numAccepted)+1 {
 		w.reset()

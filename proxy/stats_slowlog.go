@@ -6,34 +6,33 @@ import (
 	"time"
 )
 
-// Redis answers in order on each connection, so a delay is caused by the first command that is
-// answered after a pause. That is checked once per read, not per command, and while replies
-// come in time nothing is recorded.
+// Redis replies in order on each connection, so a delay is attributed to the first command that is
+// answered after it. This is checked once per read, not per command, and nothing is recorded while
+// replies arrive on time.
 
-// SlowCommand is a command that took long.
+// SlowCommand is an entry in the slow log.
 type SlowCommand struct {
-	At       time.Time `json:"at"`      // when the reply came
+	At       time.Time `json:"at"`      // when the reply arrived
 	Took     float64   `json:"took"`    // seconds since the command was forwarded, or since the previous reply
-	Command  string    `json:"command"` // without its arguments
-	Bytes    int       `json:"bytes"`   // size of the command; 0 if it was too large to be kept
-	Node     string    `json:"node"`    // the master that answered
-	Client   uint64    `json:"client"`  // id of the client
-	Address  string    `json:"address"` // where the client connects from
+	Command  string    `json:"command"` // the command name, without arguments
+	Bytes    int       `json:"bytes"`   // size of the command; 0 if it was too large to be retained
+	Node     string    `json:"node"`    // the master that replied
+	Client   uint64    `json:"client"`  // the client's id
+	Address  string    `json:"address"` // the client's remote address
 	Name     string    `json:"name,omitempty"`
 	Library  string    `json:"library,omitempty"`
 	User     string    `json:"user,omitempty"`
 	Listener string    `json:"listener"`
 }
 
-// slowLog keeps the last slow commands.
+// slowLog keeps the most recent slow commands.
 type slowLog struct {
-	threshold time.Duration // log.slow; 0: off
+	threshold time.Duration // log.slow; 0 disables the log
 
-	mu      sync.Mutex    // guards what follows
-	entries []SlowCommand // the oldest first
+	mu      sync.Mutex    // guards entries
+	entries []SlowCommand // oldest first
 }
 
-// maxSlowLogEntries is how many are kept.
 const maxSlowLogEntries = 128
 
 func (sl *slowLog) add(s SlowCommand) {
@@ -45,7 +44,7 @@ func (sl *slowLog) add(s SlowCommand) {
 	sl.entries = append(sl.entries, s)
 }
 
-// SlowCommands returns the last slow commands, the latest first. It is safe for concurrent use.
+// SlowCommands returns the most recent slow commands, newest first. It is safe for concurrent use.
 func (p *Proxy) SlowCommands() []SlowCommand {
 	p.slowLog.mu.Lock()
 	defer p.slowLog.mu.Unlock()
@@ -54,7 +53,7 @@ func (p *Proxy) SlowCommands() []SlowCommand {
 	return all
 }
 
-// checkSlowReply is called when a reply begins to arrive.
+// checkSlowReply records a slow command if the reply that is starting to arrive took too long.
 func (l *upstreamIO) checkSlowReply(u *upstream) {
 	s, since := u.session, u.lastReadAt
 	if u.shared != nil {
@@ -67,7 +66,7 @@ func (l *upstreamIO) checkSlowReply(u *upstream) {
 	}
 }
 
-// recordSlowCommand records the command that is being answered, unless it was a blocking one.
+// recordSlowCommand logs the command that is being answered, unless it is a blocking command.
 func (l *upstreamIO) recordSlowCommand(u *upstream, s *session, took time.Duration) {
 	p := s.pending
 	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.ReceivesPushes() {

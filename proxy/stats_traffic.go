@@ -6,25 +6,25 @@ import (
 	"holdfast/proxy/command"
 )
 
-// Traffic is what came through a listener since the start of the process.
+// Traffic counts a listener's traffic since the process started.
 type Traffic struct {
 	Connections uint64 `json:"connections"`       // client connections
-	Commands    uint64 `json:"commands"`          // accepted, of all kinds
-	Reads       uint64 `json:"commands_read"`     // of these, the ones that only read
-	Writes      uint64 `json:"commands_write"`    // that may write
-	Blocking    uint64 `json:"commands_blocking"` // that may wait for data
+	Commands    uint64 `json:"commands"`          // accepted commands of all kinds
+	Reads       uint64 `json:"commands_read"`     // read-only commands
+	Writes      uint64 `json:"commands_write"`    // commands that may write
+	Blocking    uint64 `json:"commands_blocking"` // commands that may block waiting for data
 	BytesIn     uint64 `json:"bytes_in"`
 	BytesOut    uint64 `json:"bytes_out"`
 }
 
-// trafficCounters is what one loop counts for one listener. Only the loop touches the counters, so that
-// counting costs next to nothing; others read the copy.
+// trafficCounters are one loop's counters for one listener. Only the loop accesses them, which
+// makes counting almost free; other goroutines read the published copy.
 type trafficCounters struct {
 	Traffic
 	published atomic.Pointer[Traffic]
 }
 
-// countCommand counts an accepted command by what it does.
+// countCommand counts an accepted command by category.
 func (t *Traffic) countCommand(r *command.Route) {
 	switch {
 	case r.Blocks && r.Pin == command.PinBlocking:

@@ -9,39 +9,38 @@ import (
 	"time"
 )
 
-// tlsConn is a TLS connection that belongs to a loop. crypto/tls works between two buffers in
-// memory and never sees the socket, which the loop reads and writes like any other. So TLS
-// needs no system call, goroutine or wake-up of its own. This relies on two facts: a read of a
-// tls.Conn that has timed out may be repeated (see its SetReadDeadline), and writes to a buffer
-// cannot fail.
+// tlsConn is a TLS connection owned by a loop. crypto/tls operates on two in-memory buffers and
+// never sees the socket, which the loop reads and writes like any other. TLS therefore needs no
+// additional system calls, goroutines or wake-ups. This relies on two facts: a tls.Conn read that
+// has timed out can be retried (see its SetReadDeadline), and writes to a buffer cannot fail.
 type tlsConn struct {
 	conn      *tls.Conn
 	transport tlsTransport
 	readState tlsReadState
 }
 
-// tlsReadState is how the data of a peer ended.
+// tlsReadState is whether and how the peer's data stream has ended.
 type tlsReadState uint8
 
 const (
-	tlsOpen    tlsReadState = iota // it has not, as far as is known
-	tlsClosed                      // with a TLS alert, or with the end of the connection
-	tlsCorrupt                     // with an invalid record
+	tlsOpen    tlsReadState = iota // not ended, as far as is known
+	tlsClosed                      // ended by a TLS alert or EOF
+	tlsCorrupt                     // ended by an invalid record
 )
 
-// tlsTransport is the connection that a tls.Conn uses: the socket during the handshake, for which a
-// goroutine waits, and two buffers afterwards.
+// tlsTransport is the net.Conn underneath a tls.Conn. During the handshake, which runs in its own
+// goroutine, it uses the socket. Afterwards it uses two buffers.
 type tlsTransport struct {
-	net.Conn                // nil once a loop has it
-	in              []byte  // received, and not yet taken by conn
-	out             []byte  // records from conn that are not written yet
-	cpuTicket       *ticket // permission to calculate, see tlsAcceptor.turn
-	handshakeTicket *ticket // a client whose handshake is not finished; nil: a node, or a client that is served
+	net.Conn                // nil once a loop owns the socket
+	in              []byte  // ciphertext that the tls.Conn has not read yet
+	out             []byte  // records from the tls.Conn that are not written to the socket yet
+	cpuTicket       *ticket // permission to use a CPU; see tlsAcceptor.acquireCPU
+	handshakeTicket *ticket // set during a client's handshake; nil afterwards, and for nodes
 	handshakeBytes  int     // bytes received during the handshake
 }
 
-// maxHandshakeBytes bounds what a client may send in a handshake, in bytes. A chain of certificates
-// takes some 10 KB; crypto/tls itself would accept 64 KB, and 256 KB of certificates.
+// maxHandshakeBytes limits how much a client may send during the handshake. A certificate chain
+// takes about 10 KB; crypto/tls itself would accept 64 KB, plus 256 KB of certificates.
 const maxHandshakeBytes = 32 << 10
 
 func (w *tlsTransport) Read(b []byte) (int, error) {
@@ -77,13 +76,13 @@ func (w *tlsTransport) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// maxTLSBuffered bounds what a tls.Conn holds between two reads: the beginning of a record, and what
-// it received with the handshake, of which no message is longer than 64 KiB.
+// maxTLSBuffered is the most that a tls.Conn can buffer between two reads: a partial record, plus
+// data received during the handshake, whose messages are at most 64 KiB.
 const maxTLSBuffered = 96 << 10
 
-// detach takes the socket away when the handshake is finished: from now on a loop owns its
-// descriptor. It returns data that arrived together with the end of the handshake, because no
-// event will announce that.
+// detach disconnects the tls.Conn from the socket after the handshake, so that a loop can own the
+// descriptor. It returns any data that arrived with the end of the handshake, because no event will
+// announce it.
 func (t *tlsConn) detach() (earlyData []byte, err error) {
 	t.transport.Conn = nil
 	chunk := make([]byte, 4<<10)
@@ -103,7 +102,7 @@ func (t *tlsConn) detach() (earlyData []byte, err error) {
 	}
 }
 
-// ensureTLSBuffer allocates the buffer for records.
+// ensureTLSBuffer allocates the loop's buffer for TLS records on first use.
 func (l *loop) ensureTLSBuffer() {
 	if l.tlsBuf == nil {
 		l.tlsBuf = make([]byte, tlsBufferSize)
@@ -113,10 +112,11 @@ func (l *loop) ensureTLSBuffer() {
 // tlsBufferSize is the size of the buffer for TLS records; one per loop.
 const tlsBufferSize = 128 << 10
 
-// maxTLSControlBytes bounds what TLS itself may have to send to a peer that gets nothing else.
+// maxTLSControlBytes limits the TLS control messages that may accumulate for a peer while no
+// application data is sent to it.
 const maxTLSControlBytes = 4 << 10
 
-// decrypt decrypts what was received.
+// decrypt decrypts ciphertext into buf and returns the number of plaintext bytes.
 func (t *tlsConn) decrypt(ciphertext, buf []byte) (n int) {
 	t.transport.in = ciphertext
 	defer func() { t.transport.in = nil }()
@@ -134,14 +134,14 @@ func (t *tlsConn) decrypt(ciphertext, buf []byte) (n int) {
 			return n
 		}
 	}
-	t.readState = tlsCorrupt // more than can have been received, see maxTLSBuffered
+	t.readState = tlsCorrupt // more plaintext than can have been received; see maxTLSBuffered
 	return n
 }
 
 // encrypt returns p as TLS records. They are valid until the next call.
 func (l *loop) encrypt(t *tlsConn, p []byte) []byte {
-	// The answer to a key update by the peer may still be due (RFC 8446, section 4.6.3: before
-	// the next application data).
+	// A response to the peer's key update may still be unsent. It must precede the next application
+	// data (RFC 8446, section 4.6.3).
 	t.transport.out = append(l.tlsBuf[:0], t.transport.out...)
 	t.conn.Write(p) // fails only after CloseWrite
 	p = t.transport.out
@@ -152,11 +152,11 @@ func (l *loop) encrypt(t *tlsConn, p []byte) []byte {
 	return p
 }
 
-// maxTLSRecordSize is the maximum content of a record (RFC 8446, section 5.1).
+// maxTLSRecordSize is the maximum plaintext size of a record (RFC 8446, section 5.1).
 const maxTLSRecordSize = 16 << 10
 
-// sendCloseNotify tells a peer that nothing more will come, so that the peer can distinguish this from
-// a broken connection.
+// sendCloseNotify sends the close_notify alert, so that the peer can distinguish a normal close
+// from a broken connection.
 func (t *tlsConn) sendCloseNotify(fd int) {
 	t.conn.CloseWrite()
 	if len(t.transport.out) > 0 { // only the first call sends the alert

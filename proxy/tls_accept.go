@@ -14,26 +14,26 @@ import (
 	"holdfast/loglimit"
 )
 
-// tlsAcceptor runs the TLS handshakes of one listener. Each has its own goroutine, because it
-// waits for its client and calculates for a millisecond, and a loop may do neither.
-// limits.max_clients and the limit of open files bound their number.
+// tlsAcceptor runs the TLS handshakes of one listener. Each handshake has its own goroutine,
+// because it waits for the client and uses a millisecond of CPU, and a loop may do neither. Their
+// number is limited by limits.max_clients and the open file limit.
 type tlsAcceptor struct {
 	keys       *config.Keys
 	limits     *tlsLimits
 	handshakes sync.WaitGroup
 	timeout    time.Duration // for one handshake
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	cfg      *tls.Config
-	certs    *config.KeyMaterial // the files that cfg was made from
+	certs    *config.KeyMaterial // the key material that cfg was built from
 	failures TLS
 	logLimit loglimit.Limit
 }
 
-// tlsLimits limits the handshakes of all listeners together, because they cost memory and CPU
-// before anything is known about the client.
+// tlsLimits limits handshakes across all listeners, because they cost memory and CPU before the
+// client is authenticated.
 type tlsLimits struct {
-	inProgress *handshakeLimiter // each handshake may need some 60 KB
+	inProgress *handshakeLimiter // each handshake may need about 60 KB
 	cpu        *handshakeLimiter
 }
 
@@ -45,8 +45,8 @@ func newTLSLimits() *tlsLimits {
 // tlsHandshakeTimeout is how long a handshake may take.
 const tlsHandshakeTimeout = 10 * time.Second
 
-// newTLSAcceptor fails if the listener's files cannot be used. It returns nil for a listener
-// without TLS.
+// newTLSAcceptor returns nil for a listener without TLS, and an error if the listener's TLS files
+// cannot be used.
 func newTLSAcceptor(files config.ServerTLS, limits *tlsLimits) (*tlsAcceptor, error) {
 	if !files.On() {
 		return nil, nil
@@ -58,8 +58,8 @@ func newTLSAcceptor(files config.ServerTLS, limits *tlsLimits) (*tlsAcceptor, er
 	return &tlsAcceptor{keys: keys, limits: limits, timeout: tlsHandshakeTimeout}, nil
 }
 
-// config returns the configuration for the present certificate files. New files get a new
-// configuration, so that no session made with the old ones is resumed.
+// config returns the configuration for the current certificate files. New files get a new
+// configuration, so that TLS sessions established with the old ones cannot be resumed.
 func (a *tlsAcceptor) config() *tls.Config {
 	certs := a.keys.Current()
 	a.mu.Lock()
@@ -72,7 +72,7 @@ func (a *tlsAcceptor) config() *tls.Config {
 		MinVersion:         tls.VersionTLS12,
 		GetConfigForClient: a.acquireCPU,
 		Certificates:       []tls.Certificate{*certs.Certificate},
-		// Full-size records from the start, so that a reply arrives in one piece.
+		// Use full-size records from the start, so that a reply arrives in one piece.
 		DynamicRecordSizingDisabled: true,
 	}
 	if certs.Authorities != nil {
@@ -81,9 +81,9 @@ func (a *tlsAcceptor) config() *tls.Config {
 	return a.cfg
 }
 
-// acquireCPU is called with a client's greeting, and waits until few other handshakes calculate.
-// Otherwise, if ten thousand clients came at once, the loops would wait behind all of them for
-// a CPU, and so would the clients that are served.
+// acquireCPU is called with the ClientHello, and waits until few enough other handshakes are using
+// a CPU. Otherwise, if ten thousand clients connected at once, the loops, and with them all
+// established clients, would queue for a CPU behind those handshakes.
 func (a *tlsAcceptor) acquireCPU(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	w := hello.Conn.(*tlsTransport)
 	w.handshakeTicket.setIdle(false)
@@ -95,8 +95,8 @@ func (a *tlsAcceptor) acquireCPU(hello *tls.ClientHelloInfo) (*tls.Config, error
 	return nil, nil
 }
 
-// releaseCPU ends the turn when the server's part of the handshake is written, or the handshake
-// has ended. What follows costs little and may have to wait for the client.
+// releaseCPU releases the CPU ticket when the server writes its part of the handshake or the
+// handshake ends. The remaining steps are cheap and may have to wait for the client.
 func (w *tlsTransport) releaseCPU() {
 	if w.cpuTicket != nil {
 		w.cpuTicket.release()
@@ -105,8 +105,8 @@ func (w *tlsTransport) releaseCPU() {
 	}
 }
 
-// startHandshake starts the handshake with a client and gives the client to a loop. It is bounded by
-// tlsHandshakeTimeout and ctx.
+// startHandshake runs a client's handshake in a new goroutine and then assigns the client to a
+// loop. The handshake is limited by tlsHandshakeTimeout and ctx.
 func (a *tlsAcceptor) startHandshake(ctx context.Context, lis *listener, fd int) {
 	a.handshakes.Go(func() {
 		conn, peer, err := a.handshake(ctx, fd)
@@ -121,8 +121,8 @@ func (a *tlsAcceptor) startHandshake(ctx context.Context, lis *listener, fd int)
 	})
 }
 
-// handshake owns fd: it returns another descriptor for the same connection, or closes both. from is
-// the client's address, if known.
+// handshake takes ownership of fd. It returns a new descriptor for the same connection, or closes
+// the connection on error. peer is the client's address, if known.
 func (a *tlsAcceptor) handshake(ctx context.Context, fd int) (conn acceptedConn, peer string, err error) {
 	f := os.NewFile(uintptr(fd), "client")
 	nc, err := net.FileConn(f)
@@ -159,12 +159,12 @@ func (a *tlsAcceptor) handshake(ctx context.Context, fd int) (conn acceptedConn,
 	}
 	conn.tls = t
 	conn.fd, err = dupConn(nc)
-	nc.Close() // now, because leave may wait for a lock, and only one descriptor is counted
+	nc.Close() // close now: releasing the ticket may wait for a lock, and only one descriptor is budgeted
 	return conn, peer, err
 }
 
-// recordFailure counts a failed handshake. It logs the reason seldom, because any host that reaches the
-// port can cause failures.
+// recordFailure counts a failed handshake. Logging is rate-limited, because any host that can reach
+// the port can cause failures.
 func (a *tlsAcceptor) recordFailure(lis *listener, peer string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -9,9 +9,10 @@ import (
 	"holdfast/node"
 )
 
-// With tls-auth-clients-user, a node logs a connection in as the user that its certificate names.
-// The certificate is holdfast's, so only the clients of a listener with trust may have that
-// login. A password replaces it; on any other connection it is dropped before a client gets there.
+// With tls-auth-clients-user, a node logs a connection in as the user named in its client
+// certificate. That certificate is holdfast's, so only clients of a listener with trust may use
+// this login. A password login replaces it. On any other connection, it is dropped before a client
+// is attached.
 
 var (
 	errCertLoginNotGranted = errors.New("the node requires a login and grants none to holdfast's certificate, on which a listener with trust relies " +
@@ -20,7 +21,7 @@ var (
 		"(allow RESET, or turn tls-auth-clients-user off)")
 )
 
-// clientCertificate returns the certificate that holdfast presents; nil if there is none.
+// clientCertificate returns the certificate that holdfast presents to nodes, or nil.
 func clientCertificate(t config.ClientTLS) *tls.Certificate {
 	if t.Keys() == nil {
 		return nil
@@ -28,15 +29,15 @@ func clientCertificate(t config.ClientTLS) *tls.Certificate {
 	return t.Keys().Current().Certificate
 }
 
-// usesCertLogin reports whether clients without a login are the user of holdfast's certificate.
+// usesCertLogin reports whether clients without a login act as the user of holdfast's certificate.
 func (lis *listener) usesCertLogin() bool { return lis.cfg.Trust && lis.redisLogin.Password == "" }
 
-// helloAsDefault is Login without a password, on a connection that must be the default user's,
-// or not logged in if that user requires a password.
+// helloAsDefault is like Login without a password, but ensures that the connection ends up as the
+// default user, or not logged in if that user requires a password.
 func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
 	_, err := h.Do("RESET")
 	if err != nil && !node.Refused(err) || isErrorReply(err, "ERR max number of clients") || isErrorReply(err, "DENIED") {
-		return err // after these two the node closes the connection
+		return err // the node closes the connection after these two errors
 	}
 	reset := err == nil
 	if err := h.Login(config.Login{}, resp3, options...); err != nil || reset {
@@ -45,23 +46,23 @@ func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
 	return h.switchToDefaultUser(resp3)
 }
 
-// switchToDefaultUser stands in for RESET, which came with Redis 6.2 and can be renamed. It returns an
-// error unless the connection is known to have nothing from the certificate.
+// switchToDefaultUser is the fallback for RESET, which requires Redis 6.2 and can be renamed. It
+// returns an error unless the connection is known not to have the certificate's login.
 func (h *handshake) switchToDefaultUser(resp3 bool) error {
-	if h.Greeting == nil { // no HELLO has told whether the connection is logged in
+	if h.Greeting == nil { // there is no HELLO reply that shows whether the connection is logged in
 		if _, err := h.Do("PING"); isErrorReply(err, "NOAUTH") {
 			return nil
 		} else if err != nil && !node.Refused(err) {
 			return err
 		}
 	}
-	// An empty password is accepted only if the default user is open to everybody.
+	// An empty password is only accepted if the default user needs none.
 	err := h.LoginAs("default", "", resp3)
 	switch {
 	case !node.Refused(err):
 		return err
 	case isErrorReply(err, "ERR wrong number of arguments"):
-		return nil // before Redis 6 there are no users
+		return nil // there are no users before Redis 6
 	case isErrorReply(err, "ERR unknown command") && h.certificate.Leaf.Subject.CommonName != "default":
 		reply, err := h.Do("ACL", "WHOAMI")
 		if err != nil && !node.Refused(err) {

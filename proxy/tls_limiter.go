@@ -9,35 +9,37 @@ import (
 	"time"
 )
 
-// handshakeLimiter limits how many callers are inside at a time. If more come, the sources take turns, and
-// within a source the newest caller is next, because the oldest may have given up.
+// handshakeLimiter limits the number of concurrent handshakes. Waiting clients are admitted
+// round-robin by source. Within a source the newest goes first, because the oldest may have given
+// up.
 type handshakeLimiter struct {
 	maxActive, maxPerSource int
-	// idleTimeout is how long a caller inside may keep holdfast waiting while others want its
-	// place; 0: without limit.
+	// idleTimeout is how long an admitted client may be idle before it is evicted in favor of a
+	// waiting one. Zero means no limit.
 	idleTimeout time.Duration
 
-	mu         sync.Mutex                    // guards what follows
-	sources    map[netip.Prefix]*sourceQueue // with callers inside or waiting
-	queue      []*sourceQueue                // sources with waiting callers; the first is next
+	mu         sync.Mutex                    // guards the fields below
+	sources    map[netip.Prefix]*sourceQueue // sources with active or waiting tickets
+	queue      []*sourceQueue                // sources with waiting tickets; the first is next
 	active     int
 	admitTimer *time.Timer // calls admit
 }
 
-// sourceQueue is a host, or an IPv6 network, because one host can have all addresses of a network.
+// sourceQueue contains the tickets of one source: an IPv4 address or an IPv6 /64, because a single
+// host can use every address in such a network.
 type sourceQueue struct {
 	prefix  netip.Prefix
-	active  []*ticket // the oldest first
-	waiting []*ticket // the newest last; it is next
+	active  []*ticket // oldest first
+	waiting []*ticket // oldest first; the last is admitted next
 }
 
-// ticket is one client in a lobby.
+// ticket represents one client in a handshakeLimiter.
 type ticket struct {
 	limiter   *handshakeLimiter
 	source    *sourceQueue
-	admitted  chan struct{}           // closed when the caller is admitted
-	cancel    context.CancelCauseFunc // sends the caller away
-	idleSince time.Time               // since when it keeps holdfast waiting; zero: it does not
+	admitted  chan struct{}           // closed when the client is admitted
+	cancel    context.CancelCauseFunc // evicts the client
+	idleSince time.Time               // since when holdfast has been waiting for the client; zero if it is not
 }
 
 // sourceSampleSize is how many sources are examined to find a large one.
@@ -56,16 +58,16 @@ func newHandshakeLimiter(maxActive, maxPerSource int, idleTimeout time.Duration)
 	return l
 }
 
-// sourcePrefix returns the source of an address.
+// sourcePrefix returns the source that an address belongs to.
 func sourcePrefix(addr string) netip.Prefix {
-	addrPort, _ := netip.ParseAddrPort(addr) // a client that has already gone has no address
+	addrPort, _ := netip.ParseAddrPort(addr) // a client that has already disconnected has no address
 	ip := addrPort.Addr().Unmap()
 	p, _ := ip.Prefix(min(ip.BitLen(), 64))
 	return p
 }
 
-// acquire waits until a caller from this source is admitted, or ctx ends. The lobby may call end
-// to send the caller away. A caller that was admitted must call leave.
+// acquire waits until a client from the given source is admitted or ctx is canceled. The limiter
+// may call cancel to evict the client. The caller must release the returned ticket.
 func (l *handshakeLimiter) acquire(ctx context.Context, prefix netip.Prefix, cancel context.CancelCauseFunc) (*ticket, error) {
 	t := &ticket{limiter: l, admitted: make(chan struct{}), cancel: cancel}
 	l.mu.Lock()
@@ -87,7 +89,7 @@ func (l *handshakeLimiter) acquire(ctx context.Context, prefix netip.Prefix, can
 	}
 }
 
-// release makes room for another caller.
+// release removes the ticket and admits the next waiting client.
 func (t *ticket) release() {
 	l, s := t.limiter, t.source
 	l.mu.Lock()
@@ -104,7 +106,7 @@ func (t *ticket) release() {
 	l.admit()
 }
 
-// removeWaiter removes a waiting caller.
+// removeWaiter removes the i-th waiting ticket of s.
 func (l *handshakeLimiter) removeWaiter(s *sourceQueue, i int) {
 	if s.waiting = slices.Delete(s.waiting, i, i+1); len(s.waiting) == 0 {
 		i = slices.Index(l.queue, s)
@@ -112,7 +114,7 @@ func (l *handshakeLimiter) removeWaiter(s *sourceQueue, i int) {
 	}
 }
 
-// setIdle records whether holdfast is waiting for the caller from now on.
+// setIdle records whether holdfast is now waiting for the client.
 func (t *ticket) setIdle(idle bool) {
 	t.limiter.mu.Lock()
 	defer t.limiter.mu.Unlock()
@@ -121,8 +123,8 @@ func (t *ticket) setIdle(idle bool) {
 	}
 }
 
-// admit lets callers in while there is room, one from each source in turn. If there is none, a
-// caller that keeps holdfast waiting has to leave.
+// admit admits waiting clients while there is room, round-robin by source. If there is no room, it
+// evicts a client that has been idle for idleTimeout.
 func (l *handshakeLimiter) admit() {
 	now := time.Now()
 	for i := 0; i < len(l.queue) && l.active < l.maxActive; {
@@ -157,7 +159,7 @@ func (l *handshakeLimiter) admit() {
 	}
 }
 
-// largestSource returns the source with the most, among a sample.
+// largestSource returns the source with the greatest size among a random sample.
 func (l *handshakeLimiter) largestSource(size func(*sourceQueue) int) (largest *sourceQueue) {
 	sampled := 0
 	for _, s := range l.sources { // in random order
@@ -171,7 +173,8 @@ func (l *handshakeLimiter) largestSource(size func(*sourceQueue) int) (largest *
 	return largest
 }
 
-// evictIdle sends the oldest caller away that has kept holdfast waiting for long.
+// evictIdle evicts the oldest active client that has been idle for at least minIdle, and reports
+// whether there was one.
 func (s *sourceQueue) evictIdle(now time.Time, minIdle time.Duration) bool {
 	for _, t := range s.active {
 		if !t.idleSince.IsZero() && now.Sub(t.idleSince) >= minIdle {
@@ -183,8 +186,8 @@ func (s *sourceQueue) evictIdle(now time.Time, minIdle time.Duration) bool {
 	return false
 }
 
-// evictOne makes room for a new client by sending away the oldest unfinished caller of the
-// largest source. It returns false if there is none.
+// evictOne makes room for a new client by evicting the oldest waiting client of the largest source,
+// or else its oldest idle one. It returns false if there is none.
 func (l *handshakeLimiter) evictOne() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

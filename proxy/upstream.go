@@ -9,114 +9,114 @@ import (
 	"holdfast/sentinel"
 )
 
-// upstreamIO moves bytes to nodes and from them. For shared upstreams it keeps lists of what to do
-// next.
+// upstreamIO reads from and writes to nodes. It also keeps the work queues for shared upstreams.
 type upstreamIO struct {
 	*loop
-	readQueue  []*upstream // may hold more to read
+	readQueue  []*upstream // may have more to read
 	flushQueue []*upstream // to be written, or retired, at the end of this round
-	watched    []*upstream // answers are due from them, or were
+	watched    []*upstream // checked for stalls, because they expect replies or recently did
 
 	out           []byte // buffer for one write
-	fastPathCount int    // answers to the session that is receiving replies, not yet counted
+	fastPathCount int    // commands of the current recipient that completeFastPath has completed and countFastPath has not counted yet
 }
 
-// upstream is a connection to a node, created under one View. It belongs to one session, is
-// shared by many (share), is a spare that nobody uses, or leads to a replica (reader). It is
-// never pointed at another node: once its View is superseded nothing more is written, and it
-// only delivers the answers that are in flight. (If the next View proves the same process, the
-// upstream continues under that View, see resumeIfSameProcess.)
+// upstream is a connection to a node, created under one View. It is exclusive to one session,
+// shared by many, an unused spare, or a replica or control connection. It never changes nodes: once
+// its View is superseded, nothing more is written, and it only delivers the replies in flight. If
+// the next View verifies the same server process, the upstream continues under that View; see
+// resumeIfSameProcess.
 type upstream struct {
 	session      *session     // its session; if shared, the session whose reply is being handled
-	shared       *sharedState // nil: one session's own
-	replica      *replicaConn // nil: it leads to the master
-	control      *controlConn // nil: it carries commands of clients
+	shared       *sharedState // nil unless shared
+	replica      *replicaConn // nil unless it belongs to a replicaPool
+	control      *controlConn // nil unless it is a control connection
 	backend      *backend
 	fd           int
-	tls          *tlsConn // nil: no TLS
+	tls          *tlsConn // nil without TLS
 	view         *sentinel.View
-	id           uint64     // of the connection at the node; 0: unknown
+	id           uint64     // the connection's CLIENT ID on the node; 0 if unknown
 	scanner      resp.Reply // finds the end of the current reply
-	in           []byte     // the beginning of a reply, scanned and held back until the rest arrives
+	in           []byte     // the scanned start of a reply, buffered until the rest arrives
 	replacement  []byte     // sent to the client in place of the current reply
-	unsentRecord []byte     // the rest of a TLS record that the socket took in part
-	streamMode   streamMode // what happens to the rest of the current reply
+	unsentRecord []byte     // the unwritten rest of a partially written TLS record
+	streamMode   streamMode // how the rest of the current reply is handled
 
 	state      upstreamState
-	closedAt   time.Time     // when the node closed it, see upstreamClosedByNode
+	closedAt   time.Time     // when the node closed it; see upstreamClosedByNode
 	lastReadAt time.Time     // when the node last sent anything
 	writeErr   syscall.Errno // why it can no longer be written to
 
-	writeBlocked  bool // the socket did not take everything
-	throttled     bool // not read to the end, because its client does not keep up
+	writeBlocked  bool // the socket's send buffer is full
+	throttled     bool // reading has stopped because the client is slow
 	readPending   bool // there may be unread bytes
-	writeShutdown bool // holdfast has closed its writing side
+	writeShutdown bool // holdfast has closed its write side
 	nodeClosed    bool // the node has closed its side
 	staleMaster   bool // another node may have been promoted before the bytes being handled arrived
-	tainted       bool // not to be reused for another session: its state may be unknown, or the node remembers that it was tracked
-	helloPending  bool // a HELLO is in flight that gives it its session's protocol
-	roleVerified  bool // the role was proven, by the View's probe or on this connection
-	watched       bool // in links.watched
+	tainted       bool // must not be reused by another session: its state may be unknown, or the node remembers that it used tracking
+	helloPending  bool // a HELLO that switches it to its session's protocol is in flight
+	roleVerified  bool // the role was verified, by the View's probe or on this connection
+	watched       bool // in upstreamIO.watched
 
-	unblock unblockState // whether the node was asked to let go of its client
+	unblock unblockState // whether CLIENT UNBLOCK was requested for it
 
-	revokedLogin  *revokedLogin // the login whose connection this is, while it is lent to a session
+	revokedLogin  *revokedLogin // set while it is leased to a session
 	irreplaceable bool          // the node no longer accepts its login, so it cannot be replaced
 
-	stateVersion uint32 // version of its session's state that the node has acknowledged; not if shared
+	stateVersion uint32 // version of its session's state that the node has acknowledged; unused if shared
 
-	key       poolKey // set on spares, like the following
+	key       poolKey // this field and the following ones are set on spares
 	label     command.Label
 	idleSince time.Time
 }
 
-// upstreamState is how close a connection to a node is to its end. It moves to the right, sometimes
-// by several steps, and back only if the next View proves the same process:
+// upstreamState is how close an upstream is to being closed. It only advances, possibly skipping
+// steps, except that a suspended upstream reopens if the next View verifies the same server
+// process:
 //
-//	open <---> suspended ---> finished ---> denied ---> closed ---> gone
+//	open <--> suspended --> draining --> rejected --> closedByNode --> dead
 type upstreamState uint8
 
 const (
 	upstreamOpen         upstreamState = iota
-	upstreamSuspended                  // its View is over; nothing is written unless the same process is proven again
-	upstreamDraining                   // nothing more is written; it is left once everything due has arrived
-	upstreamRejected                   // the node is no master, or refused a command that the connection needs; it is left at once
-	upstreamClosedByNode               // the node has closed it; whether because of this client is not known yet
-	upstreamDead                       // what still arrives is discarded
+	upstreamSuspended                  // its View is superseded; nothing is written unless the same process is verified again
+	upstreamDraining                   // nothing more is written; sessions leave once their replies have arrived
+	upstreamRejected                   // the node is not a master, or refused a required command; sessions leave immediately
+	upstreamClosedByNode               // the node closed it; whether that was aimed at this client is not known yet
+	upstreamDead                       // any further data is discarded
 )
 
-// setState moves the condition, if that is allowed.
+// setState changes the state if the transition is allowed.
 func (u *upstream) setState(state upstreamState) {
 	if state > u.state || state == upstreamOpen && u.state == upstreamSuspended {
 		u.state = state
 	}
 }
 
-// streamMode is what happens to a reply that is too large to be held back.
+// streamMode is how a reply that is too large to buffer is handled.
 type streamMode uint8
 
 const (
 	streamNone       streamMode = iota
-	streamReply                 // forwarded; it answers the next due command
-	streamPush                  // forwarded; it is a message
-	streamSuppressed            // not forwarded, because its client has switched replies off
-	streamDiscard               // discarded; the command will be sent again
+	streamReply                 // forwarded as the reply to the current command
+	streamPush                  // forwarded as a push or message
+	streamSuppressed            // not forwarded, because the client has turned replies off
+	streamDiscard               // discarded; the command is resent or gets a synthetic reply
 )
 
 // usable reports whether commands may be written.
 func (u *upstream) usable() bool { return u.state == upstreamOpen }
 
-// isSpare reports whether nobody uses the connection.
+// isSpare reports whether no session is using the connection.
 func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
 
-// maxViewAge is how old the knowledge of what Sentinels say may be when holdfast writes to a
-// master or believes its answers. From a leader's election to the promotion it takes 100 ms and
-// more.
+// maxViewAge is how out of date the View may be, relative to what the Sentinels have sent, when
+// holdfast writes to a master or trusts its replies. At least 100 ms pass between a leader's
+// election and the promotion.
 const maxViewAge = 5 * time.Millisecond
 
 // freshView returns the current View, after making sure that the tracker has processed what the
-// Sentinels have sent, even if this process was short of CPU. Writers may pass the time of the
-// round as now: it can only be too early, and answers are judged by the clock.
+// Sentinels have sent, even if this process was starved of CPU. Writers may pass the round's
+// timestamp as now. It can only be too early, and replies are checked against the real clock.
 func (backend *backend) freshView(now time.Time) *sentinel.View {
 	if now.Sub(backend.caughtUpAt) > maxViewAge {
 		backend.master.tracker.CatchUp()
@@ -125,8 +125,8 @@ func (backend *backend) freshView(now time.Time) *sentinel.View {
 	return backend.master.tracker.View()
 }
 
-// submit writes to a master and returns how many bytes of b it took. It is the only way by
-// which a command reaches one, so the View is checked here: nothing is written under a
+// submit writes to a master and returns how many bytes of b were consumed. Every command reaches a
+// master through submit, so this is where the View is checked: nothing is written under a
 // superseded View. ok is false if nothing more can be written.
 func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
 	if u.backend.freshView(l.now) != u.view {
@@ -142,7 +142,7 @@ func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
 	return n, true
 }
 
-// flush writes what a session has accepted.
+// flush writes a session's unsent commands, or queues them if its upstream is shared.
 func (l *upstreamIO) flush(s *session) {
 	if s.listener.tunnel {
 		l.flushTunnel(s)
@@ -177,7 +177,7 @@ func (l *upstreamIO) flush(s *session) {
 	s.propagateEOF()
 }
 
-// onUpstreamEvent handles an event of a connection to a node.
+// onUpstreamEvent handles an event on a connection to a node.
 func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
 	switch {
 	case u.replica != nil:
@@ -206,9 +206,8 @@ func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
 	}
 }
 
-// readUpstream reads replies, at most one buffer per round. While the client does not keep up,
-// its upstream is not read, so that Redis sees the same back pressure as on a direct
-// connection.
+// readUpstream reads replies, at most one buffer per round. It does not read while the client is
+// slow, so that Redis sees the same back pressure as on a direct connection.
 func (l *upstreamIO) readUpstream(u *upstream) {
 	for l.slots[u.fd].upstream == u && u.state < upstreamClosedByNode && !u.isSpare() {
 		if l.shouldThrottle(u) {
@@ -233,7 +232,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		}
 		u.lastReadAt = l.now
 		if u.in = u.in[:0]; u.shared == nil {
-			u.in = l.buffers.put(u.in) // an own upstream seldom needs the buffer again; a shared one does
+			u.in = l.buffers.put(u.in) // an exclusive upstream rarely needs the buffer again; a shared one does
 		}
 		if !full && !u.nodeClosed {
 			u.readPending, u.throttled = false, false
@@ -244,7 +243,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		case u.shared != nil:
 			l.handleSharedReplies(u, l.buf[:start+n], start)
 		case u.session.listener.tunnel && u.staleMaster:
-			l.closeAfterFlush(u.session, closeTunnelLost) // an acknowledgement cannot be told from the result of a read
+			l.closeAfterFlush(u.session, closeTunnelLost) // in a tunnel, a write's acknowledgement is indistinguishable from a read's result
 		case u.session.listener.tunnel:
 			l.replies.send(u.session, l.buf[:n])
 		default:
@@ -260,8 +259,8 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 	}
 }
 
-// onWriteError ends an upstream that can no longer be written to, after reading what the node has
-// already sent: that may explain why.
+// onWriteError schedules a final read of an upstream that can no longer be written to, after which
+// it is closed. What the node has already sent may explain the error.
 func (l *upstreamIO) onWriteError(u *upstream, errno syscall.Errno) {
 	u.writeErr, u.writeBlocked, u.nodeClosed = errno, true, true
 	l.scheduleUpstreamRead(u)
@@ -277,7 +276,7 @@ func (l *upstreamIO) scheduleUpstreamRead(u *upstream) {
 	}
 }
 
-// readQueued reads the shared upstreams that the previous round put off.
+// readQueued reads the shared upstreams that were deferred in the previous round.
 func (l *upstreamIO) readQueued() {
 	queue := l.readQueue
 	l.readQueue = nil
@@ -289,9 +288,10 @@ func (l *upstreamIO) readQueued() {
 	}
 }
 
-// closeUpstream closes an upstream. The system reserves the port of a connection that it has closed
-// in the ordinary way for a minute. 500 clients a second that need their own would use up all
-// ports, so if everything is answered, the connection is reset.
+// closeUpstream closes an upstream. After a normal close, the local port stays in TIME_WAIT for a
+// minute, so 500 clients per second with exclusive upstreams would exhaust all ports. The
+// connection is therefore reset if all commands are answered. It is also reset if data is
+// unacknowledged; see resetOnClose.
 func (l *upstreamIO) closeUpstream(u *upstream) {
 	u.endLease()
 	u.in, u.unsentRecord, u.tls = l.buffers.put(u.in), nil, nil
@@ -302,11 +302,11 @@ func (l *upstreamIO) closeUpstream(u *upstream) {
 	l.proxy.upstreams.Add(-1)
 }
 
-// handleReplies pairs the received replies with the commands that are due. The first `at` bytes of
-// buf have been scanned before. Replies that need no change go to the client straight from buf.
+// handleReplies matches the replies on an exclusive upstream to the pending commands. buf[:at] has
+// already been scanned. Replies that need no change are sent to the client directly from buf.
 func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
 	s := u.session
-	runStart, pos := 0, 0 // buf[run:pos] is for the client and not yet sent; the current reply begins at pos
+	runStart, pos := 0, 0 // buf[runStart:pos] has not been sent to the client yet; the current reply starts at pos
 	for at < len(buf) && u.state != upstreamDead {
 		n, done, err := u.scanner.Scan(buf[at:])
 		at += n
@@ -330,9 +330,10 @@ func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
 	}
 }
 
-// handleReply settles the reply buf[pos:at], which is due to s, and sends it if it cannot wait
-// for the following ones. Earlier replies to s, buf[run:pos], are not yet sent. It returns
-// where the unsent ones begin now; ok is false if s no longer uses the upstream.
+// handleReply processes the reply buf[pos:at], which belongs to s, and sends it immediately if it
+// cannot be batched with later ones. buf[runStart:pos] contains earlier replies to s that have not
+// been sent yet. It returns the new start of the unsent replies. ok is false if s no longer uses
+// the upstream.
 func (l *upstreamIO) handleReply(u *upstream, s *session, buf []byte, runStart, pos, at int) (unsent int, ok bool) {
 	large := u.streamMode != streamNone
 	deliver := l.replies.processReply(u, buf[pos:at])
@@ -354,8 +355,9 @@ func (l *upstreamIO) handleReply(u *upstream, s *session, buf []byte, runStart, 
 	return runStart, s.upstream == u
 }
 
-// handlePartialReply handles the end of a buffer: buf[run:pos] is for the client and not yet sent, buf[pos:]
-// is the beginning of a reply. It returns false if the session is closed.
+// handlePartialReply handles the end of a buffer: buf[runStart:pos] has not been sent to the client
+// yet, and buf[pos:] is the start of an incomplete reply. It returns false if the session is
+// closed.
 func (l *upstreamIO) handlePartialReply(u *upstream, buf []byte, runStart, pos int) bool {
 	partial := buf[pos:]
 	if len(partial) > maxBufferedReply && u.streamMode == streamNone {
@@ -373,7 +375,7 @@ func (l *upstreamIO) handlePartialReply(u *upstream, buf []byte, runStart, pos i
 	return l.replies.send(u.session, buf[runStart:pos])
 }
 
-// chooseStreamMode decides what happens to a reply that is too large to be held back.
+// chooseStreamMode decides how to handle a reply that is too large to buffer.
 func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	if u.state == upstreamSuspended {
 		l.hold.scheduleScan() // the node may never send the rest
@@ -384,7 +386,7 @@ func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	case isPush, u.hasUnknownState():
 		return streamPush
 	case !p.hasRetries() && (p == nil || !p.currentFullySent()):
-		l.replies.handleEarlyReply(u, '$', partial) // too long for an error
+		l.replies.handleEarlyReply(u, '$', partial) // too long to be an error
 		return streamDiscard
 	case p.hasRetries() || u.isStaleWriteReply(u.session, partial) || !u.inspectLargeReply(partial):
 		return streamDiscard
@@ -395,7 +397,8 @@ func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	return streamReply
 }
 
-// startStreamedReply prepares the client for a large reply, and returns what it still gets of its beginning.
+// startStreamedReply prepares to stream a large reply. It sends the rewritten head, if any, and
+// returns the part of partial that remains to be sent.
 func (l *upstreamIO) startStreamedReply(u *upstream, partial []byte) []byte {
 	if u.session.replyNeedsAck(partial, true) {
 		l.replies.bufferUnconfirmed(u.session, nil)
@@ -405,7 +408,7 @@ func (l *upstreamIO) startStreamedReply(u *upstream, partial []byte) []byte {
 	return partial[n:]
 }
 
-// closeWrite closes the writing side. The node then gives up a blocking command that waits.
+// closeWrite closes the write side, which makes the node cancel any blocking command.
 func (u *upstream) closeWrite() {
 	u.writeShutdown = true
 	if u.tls != nil && len(u.unsentRecord) == 0 {
@@ -414,12 +417,11 @@ func (u *upstream) closeWrite() {
 	shutdownWrite(u.fd)
 }
 
-// A tunnel forwards bytes without understanding them, for TLS from client to server and for
-// protocols other than RESP. So nothing can be held, replayed or sent again: a tunnel ends with
-// its View.
+// A tunnel forwards bytes without parsing them, for end-to-end TLS and for protocols other than
+// RESP. Nothing can be held, replayed or resent, so a tunnel is closed when its View is superseded.
 
-// forwardTunnel forwards a client's bytes. The log of pending is the buffer for what the upstream's
-// socket did not take; while it holds anything, the client is not read.
+// forwardTunnel forwards a client's bytes. The pending queue's log buffers whatever does not fit
+// into the upstream's socket. The client is not read until the log is empty again.
 func (l *upstreamIO) forwardTunnel(s *session, b []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()

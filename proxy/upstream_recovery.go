@@ -10,7 +10,7 @@ import (
 	"holdfast/resp"
 )
 
-// onUpstreamLost ends an upstream whose connection is lost, and settles the commands in flight.
+// onUpstreamLost handles the loss of an upstream and recovers the commands in flight.
 func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 	expected := !u.usable()
 	if u.setState(upstreamDead); !expected {
@@ -35,16 +35,17 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 	}
 }
 
-// leaveUpstream detaches a session from its upstream. carry settles what it has sent and has no answer
-// to; the rest waits for the next upstream.
+// leaveUpstream detaches a session from its upstream. recoverSession handles the commands that were
+// sent but not answered; the rest wait for the next upstream.
 func (l *replyHandler) leaveUpstream(s *session) {
 	if s.sharedState() != nil && s.pending.awaitsSharedReply() {
-		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a command, would belong to nobody
+		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a partial command, would have no owner
 	}
 	l.recoverAndDetach(s)
 }
 
-// recoverAndDetach is leave for a caller that lets the upstream know which replies belong to nobody.
+// recoverAndDetach is like leaveUpstream, but the caller must arrange for the session's outstanding
+// replies to be discarded.
 func (l *replyHandler) recoverAndDetach(s *session) {
 	if reason := l.recoverSession(s); reason != closeNone {
 		l.closeSession(s, reason)
@@ -68,7 +69,7 @@ func (l *replyHandler) recoverAndDetach(s *session) {
 	}
 }
 
-// detach removes a session from its upstream, if it has one, and closes an upstream of its own.
+// detach removes a session from its upstream, if it has one. An exclusive upstream is closed.
 func (l *replyHandler) detach(s *session) {
 	if s.phase == phaseClosed {
 		return
@@ -91,13 +92,13 @@ func (l *replyHandler) dropPending(s *session) {
 	}
 }
 
-// maxResendAttempts is how many connections in a row may break over the same command before it is no
-// longer sent again.
+// maxResendAttempts is how many consecutive connections may fail on the same command before it is
+// no longer resent.
 const maxResendAttempts = 3
 
-// recoverSession decides what becomes of each command that was accepted and not answered, now that the
-// session leaves its upstream: it is sent again, or an error of holdfast's own answers it when
-// its turn comes. The returned reason is not closeNone if the client itself must be closed.
+// recoverSession decides the fate of each pending command of a session that is leaving its
+// upstream: it is either resent or answered, in order, with a synthetic error. A result other than
+// closeNone means that the client must be closed.
 func (l *replyHandler) recoverSession(s *session) closeReason {
 	switch {
 	case !s.state.Known() || s.pin.unknownState:
@@ -117,8 +118,8 @@ func (l *replyHandler) recoverSession(s *session) closeReason {
 	return closeNone
 }
 
-// rebuildPending rebuilds the queue from the commands to be sent again and from answers of holdfast's
-// own.
+// rebuildPending replaces the pending queue with one that contains the commands to resend and
+// synthetic replies for the rest.
 func (l *replyHandler) rebuildPending(s *session) {
 	old := s.pending
 	states := old.txStates(s.state.InMulti())
@@ -128,11 +129,11 @@ func (l *replyHandler) rebuildPending(s *session) {
 	watchLost := s.state.WatchLost()
 	if slices.Contains(states, txExecuting) {
 		s.wait.attempts = 0
-		s.state.Unwatch() // EXEC ends a WATCH, whatever its result
+		s.state.Unwatch() // EXEC clears a WATCH, whatever its result
 	}
 	rebuilt := l.buffers.getPending()
 	at := old.headOff
-	hasWrite := false // a write goes to the next upstream
+	hasWrite := false // a write has been queued for the next upstream
 	for i, e := range old.entries[old.head:] {
 		cmd := old.log[at : at+int(e.size)]
 		at += int(e.size)
@@ -149,7 +150,7 @@ func (l *replyHandler) rebuildPending(s *session) {
 	}
 	if s.state.InMulti() && states[0] == txExecuting {
 		if _, stateful := s.state.Queued(); stateful {
-			s.state.MarkUnknown() // the client may go on as if its SELECT had been executed
+			s.state.MarkUnknown() // the client may continue as if, say, its SELECT had been executed
 		}
 		s.state.End()
 	}
@@ -166,12 +167,12 @@ func (l *replyHandler) rebuildPending(s *session) {
 type txStatus uint8
 
 const (
-	txOutside   txStatus = iota // not part of one
-	txQueued                    // part of one whose EXEC was not sent: it has not run
-	txExecuting                 // part of one whose EXEC was sent: it may have run, and more than read
+	txOutside   txStatus = iota // not part of a transaction
+	txQueued                    // part of a transaction whose EXEC was not sent, so it has not run
+	txExecuting                 // part of a transaction whose EXEC was sent, so it may have run and written
 )
 
-// clearsWatch reports whether no key is watched any more after this command.
+// clearsWatch reports whether a command unwatches all keys.
 func clearsWatch(k command.Kind, state txStatus) bool {
 	switch k {
 	case command.Exec, command.NullExec, command.Discard, command.Reset:
@@ -180,8 +181,8 @@ func clearsWatch(k command.Kind, state txStatus) bool {
 	return k == command.Unwatch && state == txOutside
 }
 
-// txStates returns the state of each pending command. open: a MULTI was in force before the
-// first.
+// txStates returns the txStatus of each pending command. inMulti is whether a transaction was open
+// before the first.
 func (p *pendingQueue) txStates(inMulti bool) []txStatus {
 	states := make([]txStatus, p.len())
 	start, end := 0, p.headOff
@@ -209,8 +210,8 @@ func (p *pendingQueue) txStates(inMulti bool) []txStatus {
 	return states
 }
 
-// markReadOnlyTxRetryable changes the state of transactions that may have run, but only read and are kept: they
-// may run again.
+// markReadOnlyTxRetryable changes txExecuting to txQueued for transactions that are read-only and
+// fully retained, because they are safe to run again.
 func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 	start, readOnly := 0, s.state.AllQueued(s.backend.master.isRead)
 	at := s.pending.headOff
@@ -232,17 +233,18 @@ func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 	}
 }
 
-// recoverCommand settles one command. sent: it was written completely.
+// recoverCommand appends a command to be resent, or a synthetic reply for it, to rebuilt. sent is
+// whether the command was written completely.
 func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, state txStatus) {
 	arg, refused := e.arg, e.flags&flagRetry != 0
 	if e.flags&flagLarge != 0 {
-		cmd = nil // the log holds only its end
+		cmd = nil // the log contains only its end
 	}
 	e.flags &^= flagRetry
 	replyWith := func(reply syntheticReply) {
 		if state == txQueued {
-			// Redis aborts a transaction if it refuses one of its commands. The next node must
-			// abort this one, too; holdfast's answer replaces what that node says.
+			// Redis aborts a transaction if it refuses one of its commands, so the next node must
+			// be made to abort this one. The synthetic reply replaces that node's error.
 			rebuilt.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
 			return
 		}
@@ -255,16 +257,16 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	switch {
 	case e.kind == command.LocalReply:
 		e.arg = arg
-		rebuilt.push(e, nil) // the command that it answers is never sent again
+		rebuilt.push(e, nil) // the command that it replies to is never resent
 	case e.kind == command.Poison:
 		e.arg = arg
 		rebuilt.push(e, cmd)
 	case e.kind == command.Internal:
 	case e.kind == command.VerifyRole:
 	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
-		replyWith(replyUncertain) // the ids in it mean other clients to the next node
+		replyWith(replyUncertain) // its client ids would refer to different clients on the next node
 	case e.kind.AffectsLaterCommands() && (e.flags&flagLarge != 0 || state == txExecuting):
-		s.ensureState().MarkUnknown() // the client may go on as if it had been executed
+		s.ensureState().MarkUnknown() // the client may continue as if it had been executed
 		replyWith(replyUncertain)
 	case e.flags&flagLarge != 0 && (!sent || refused):
 		replyWith(replyTooLarge)
@@ -272,7 +274,7 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 		replyWith(replyUncertain)
 	case refused:
 		if reissued := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)); reissued != nil {
-			cmd = reissued // it was waiting when the node lost its role
+			cmd = reissued // it was blocked when the node lost its role
 		}
 		resend(cmd)
 	case !sent:
@@ -280,16 +282,16 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	case len(cmd) == 0:
 		replyWith(replyUncertain)
 	case s.wait.attempts > maxResendAttempts:
-		// This command may be what breaks the connections; those behind it are sent again.
+		// This command may be what breaks the connections. Later commands are still resent.
 		s.wait.attempts = 0
 		if replyWith(replyUncertain); e.kind.AffectsLaterCommands() || e.kind == command.Multi || e.kind == command.Discard {
-			s.ensureState().MarkUnknown() // they would mean something else without it
+			s.ensureState().MarkUnknown() // later commands would have a different meaning without it
 		}
-	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // outside of a transaction, as states go
+	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // not txExecuting, so this EXEC is safe to resend
 		resend(cmd)
 	default:
 		reissued, route := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)), s.backend.master.route(cmd)
-		safeToResend := route.Reads || route.ReportsRole || route.Writes && s.backend.master.role == config.RoleReplica // a replica only refuses it
+		safeToResend := route.Reads || route.ReportsRole || route.Writes && s.backend.master.role == config.RoleReplica // a replica just refuses writes
 		switch {
 		case reissued != nil && !s.in.peerClosed && (safeToResend || l.proxy.reissueBlocking):
 			resend(reissued)
@@ -301,26 +303,26 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	}
 }
 
-// If a node closes a client's own connection, either the node is failing, or it means this
-// client: an administrator has killed it, or it has exceeded a limit or a timeout. The tracker
-// probes the master. If that is the same process and still master, the client is closed, as on
-// a direct connection.
+// If a node closes an exclusive upstream, either the node is failing or the close is aimed at this
+// client: an administrator killed it, or it exceeded a limit or a timeout. The tracker probes the
+// master to find out. If it is the same process and still a master, the client is closed, as it
+// would be on a direct connection.
 
 const reasonClosedByNode = "connection closed by the server"
 
-// promotionGracePeriod is how long after a promotion a closed connection may be part of the failover: in a
-// coordinated one (Valkey 9) the leading Sentinel closes all connections of the new master when it notices
-// the promotion, up to a second later. With release: confirmed no client is there before.
+// promotionGracePeriod is how long after a promotion a closed connection may still be part of the
+// failover. In a coordinated failover (Valkey 9), the leading Sentinel closes all connections of
+// the new master when it notices the promotion, up to a second later. With release: confirmed, no
+// client is connected before then.
 const promotionGracePeriod = 3 * time.Second
 
-// onUpstreamClosed handles the end of a connection, by the node or with an error.
+// onUpstreamClosed handles EOF or an error on an upstream.
 func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	reason := reasonClosedByNode
 	if errno != 0 {
 		reason = errno.Error()
 	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
-		// With its end the node acknowledges everything that it has received. The rest did not
-		// arrive.
+		// The node's FIN acknowledges everything that it received, so the rest never arrived.
 		u.session.pending.markUnsent(unackedBytes(u.fd))
 	}
 	byNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
@@ -333,8 +335,8 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	l.closeOrReconnect(u)
 }
 
-// closeOrReconnect closes the client of a connection that its node has closed, or continues the client
-// on another connection. It is called with each beat until the decision is clear.
+// closeOrReconnect handles a client whose upstream the node has closed: it either closes the client
+// or moves it to a new upstream. It is called on every tick until the outcome is known.
 func (l *replyHandler) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
 	switch {
@@ -343,9 +345,9 @@ func (l *replyHandler) closeOrReconnect(u *upstream) {
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)
 		l.hold.scheduleScan()
-	default: // the master has changed or does not answer
+	default: // the master has changed or is not responding
 		if l.hold.backOff(s); tracker.View() != u.view {
-			s.wait.notBefore = time.Time{} // under a new View there is nothing to wait for
+			s.wait.notBefore = time.Time{} // no backoff is needed under a new View
 		}
 		l.onUpstreamLost(u, reasonClosedByNode)
 	}
