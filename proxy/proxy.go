@@ -240,7 +240,7 @@ func (m *master) setTrouble(log zerolog.Logger, v *sentinel.View, reason string,
 	}
 	if e := t.logLimit.Event(time.Now(), v.Master, reason, log.Warn()); e != nil {
 		t.logged = true
-		e.Str("master", m.name).Str("node", v.Master).Str("reason", reason).Str("why", reason).Msg("cannot attach clients to the master; the clients wait")
+		e.Str("master", m.name).Str("node", v.Master).Str("reason", reason).Str("why", reason).Msg("cannot connect to the master; clients are waiting")
 	}
 }
 
@@ -255,7 +255,7 @@ func (m *master) clearTrouble(log zerolog.Logger, node string, allAffected bool)
 	}
 	if t.reason = ""; t.logged {
 		t.logged = false
-		log.Info().Str("master", m.name).Str("node", node).Msg("clients are attached to the master again")
+		log.Info().Str("master", m.name).Str("node", node).Msg("connections to the master succeed again")
 	}
 }
 
@@ -274,12 +274,12 @@ type logKey string
 
 const (
 	logKeyHTTPRequest       logKey = "HTTP"
-	logKeyReplayFailed      logKey = "not carried"
+	logKeyReplayFailed      logKey = "replay failed"
 	logKeyStrayReply        logKey = "stray reply"
-	logKeyAckFailed         logKey = "not confirmed"
-	logKeyOffsetUnknown     logKey = "not surveyed"
-	logKeyReplicaDialFailed logKey = "not read"
-	logKeyDuplicateWrite    logKey = "repeated write"
+	logKeyAckFailed         logKey = "ack failed"
+	logKeyOffsetUnknown     logKey = "offset unknown"
+	logKeyReplicaDialFailed logKey = "replica dial failed"
+	logKeyDuplicateWrite    logKey = "duplicate write"
 )
 
 // rateLimited returns e if an event with this key may be logged now, and nil otherwise.

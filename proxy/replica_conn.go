@@ -256,15 +256,15 @@ func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 		switch {
 		case err != nil:
 			l.handlePartialReply(r, buf[:pos], runStart, pos)
-			l.onConnLost(r, "reply is not RESP: "+err.Error())
+			l.onConnLost(r, "invalid RESP reply: "+err.Error())
 			return
 		case !done:
 			l.handlePartialReply(r, buf, runStart, pos)
 			return
 		case r.isIdle() || u.scanner.Type() == '>':
 			l.handlePartialReply(r, buf[:pos], runStart, pos)
-			l.replies.reportUnexpectedReply(u, buf[pos:at], "the connection to the replica is ended")
-			l.onConnLost(r, "sent a reply that nobody waits for")
+			l.replies.reportUnexpectedReply(u, buf[pos:at], "closing the connection to the replica")
+			l.onConnLost(r, "sent a reply that matches no command")
 			return
 		}
 		b, frame := r.inFlight[r.head], buf[pos:at]
@@ -411,14 +411,14 @@ func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 	}
 	if !ok {
 		l.logOffsetUnknown(r.upstream.backend, r.addr, reply)
-		l.onConnLost(r, "does not say how far it is")
+		l.onConnLost(r, "does not report its replication offset")
 		return false
 	}
 	r.replInfo, r.replInfoAt = v, l.now
 	r.lacksMasterData = v.hasNoData() || !r.upstream.backend.master.tracker.HadStream(v.replID, v.prevReplID)
 	l.resumeAnswered(r, v.replPosition)
 	if v.isMaster && r.upstream.backend.view.Serving() {
-		l.onConnLost(r, "says role:master")
+		l.onConnLost(r, "reports role:master")
 		return false
 	}
 	return true
@@ -543,7 +543,7 @@ func (l *replicaRouter) checkStalled() {
 			return true
 		case elapsed <= stallThreshold || r.throttled:
 		case elapsed > l.proxy.nodeTimeout && unackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
-			l.onConnLost(r, "does not answer")
+			l.onConnLost(r, "is not responding")
 		default:
 			l.resumeAnswered(r, r.replInfo.positionAfterRead())
 			first := true // the first batch may be the cause of the delay

@@ -300,7 +300,7 @@ func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
 // logOffsetUnknown logs that replicas cannot be used because a node does not report its offset.
 func (l *replicaRouter) logOffsetUnknown(backend *backend, node string, reply []byte) {
 	l.rateLimited(logKeyOffsetUnknown, l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
-		Msg("reads go to the master, because a node does not tell its replication offset; the clients' user may need +info")
+		Msg("sending reads to the master because a node does not report its replication offset; the clients' ACL user may need +info")
 }
 
 // onView applies a new View. If no master is serving, it tries to send held commands to replicas.

@@ -65,7 +65,7 @@ func (l *replyHandler) handleEarlyReply(u *upstream, typ byte, frame []byte) (de
 	s := u.session
 	u.setState(upstreamDead)
 	if typ != '-' || s.pending == nil || s.pending.currentEntry() == nil {
-		l.reportUnexpectedReply(u, frame, "the client is cut")
+		l.reportUnexpectedReply(u, frame, "closing the client connection")
 		s.closure.reason = closeStrayReply
 		return false
 	}
@@ -332,7 +332,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 	default:
 		u.roleVerified = true
 		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
-			u.rejectRole("says role:" + role)
+			u.rejectRole("reports role:" + role)
 		}
 	}
 }
@@ -344,7 +344,7 @@ func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 	if typ != '-' {
 		u.id, _ = replaceMapInt(frame, "id", 0)
 		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
-			u.rejectRole("says role:" + role)
+			u.rejectRole("reports role:" + role)
 		}
 	}
 }

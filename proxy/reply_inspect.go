@@ -83,7 +83,7 @@ func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with these credentials, the next handshake can check the role
 	}
 	u.setState(upstreamDraining)
-	u.backend.master.tracker.Doubt(u.view, "says role:slave")
+	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
 	u.backend.counters.add(statRoleDenied, 1)
 	l.hold.backOff(s)
 	s.pending.markForRetry()

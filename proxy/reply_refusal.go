@@ -104,7 +104,7 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 		return false
 	}
 	u.setState(upstreamDraining)
-	backend.master.tracker.Doubt(u.view, "answered "+firstLine(frame))
+	backend.master.tracker.Doubt(u.view, "replied "+firstLine(frame))
 	l.hold.backOff(s)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
 		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not process further input from a client that was blocked

@@ -40,19 +40,19 @@ func (r syntheticReply) encode(s *session, now time.Time) []byte {
 	case replyUncertain:
 		return fmt.Appendf(nil, "-UNCERTAIN the connection to the %s was lost after this command was sent; it may or may not have been applied\r\n", s.backend.master.role)
 	case replyStaleMaster:
-		return []byte("-UNCERTAIN the master answered this command when its successor may already have been promoted; what it did may be lost\r\n")
+		return []byte("-UNCERTAIN the master answered this command when a new master may already have been promoted; its effects may be lost\r\n")
 	case replyHoldExpired:
 		return holdExpiredError(s, now)
 	case replyPipelineAborted:
-		return []byte("-MASTERDOWN the beginning of this pipeline or transaction waited longer than hold.max_wait; the command was not executed\r\n")
+		return []byte("-MASTERDOWN an earlier command of this pipeline or transaction waited longer than hold.max_wait; the command was not executed\r\n")
 	case replyHoldFull:
-		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q, and the waiting commands exceed hold.max_bytes; this client had the most; the command was not executed\r\n", s.backend.master.role, s.backend.master.name)
+		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q, and the waiting commands exceed hold.max_bytes; this client had the most data waiting; the command was not executed\r\n", s.backend.master.role, s.backend.master.name)
 	case replyBusy:
 		return []byte(s.backend.busyReply + "\r\n")
 	case replyTooLarge:
-		return fmt.Appendf(nil, "-MASTERDOWN the %s was lost while this command was being sent; it was not executed and is too large to be kept\r\n", s.backend.master.role)
+		return fmt.Appendf(nil, "-MASTERDOWN the %s was lost while this command was being sent; it was not executed and is too large to be resent\r\n", s.backend.master.role)
 	case replyReplicationDenied:
-		return []byte("-ERR replication commands are not passed on by holdfast; connect to the master itself\r\n")
+		return []byte("-ERR replication commands are not forwarded by holdfast; connect to the master directly\r\n")
 	case replyNullExec:
 		if s.state.RESP3() {
 			return []byte("_\r\n")
@@ -63,7 +63,7 @@ func (r syntheticReply) encode(s *session, now time.Time) []byte {
 	case replyClientReplyInMulti:
 		return []byte("-ERR Command 'client|reply' not allowed inside a transaction\r\n")
 	case replyStateTooLarge:
-		return []byte("-ERR this command changes the connection and is too large to be carried through a failover (limits.replay_bytes)\r\n")
+		return []byte("-ERR this command changes the connection state and is too large to be replayed after a failover (limits.replay_bytes)\r\n")
 	case replyUnreplicated:
 		return s.listener.noReplicasError(&s.ackTracker().replicationState, s.backend.view, now)
 	case replyExecAbort:
@@ -75,7 +75,7 @@ func (r syntheticReply) encode(s *session, now time.Time) []byte {
 	case replyWaitAOFZero:
 		return []byte("*2\r\n:0\r\n:0\r\n")
 	}
-	panic(fmt.Sprintf("proxy: no text for answer %d", r))
+	panic(fmt.Sprintf("proxy: no text for synthetic reply %d", r))
 }
 
 // holdExpiredError returns an error that says why there is no master and how long the command was
@@ -83,7 +83,7 @@ func (r syntheticReply) encode(s *session, now time.Time) []byte {
 func holdExpiredError(s *session, now time.Time) []byte {
 	missing, reason := string(s.backend.master.role), s.backend.master.tracker.Reason()
 	if v := s.backend.view; v.Serving() {
-		missing, reason = "connection to the "+missing, cmp.Or(s.backend.lastDialError, v.Master+" has not accepted one in time")
+		missing, reason = "connection to the "+missing, cmp.Or(s.backend.lastDialError, v.Master+" did not accept a connection in time")
 	}
 	waited := now.Sub(s.wait.since).Round(time.Millisecond)
 	return fmt.Appendf(nil, "-MASTERDOWN no %s for %q after waiting %s: %s; the command was not executed\r\n",

@@ -394,7 +394,7 @@ func (l *requestHandler) rejectHTTP(s *session) bool {
 		return false
 	}
 	l.rateLimited(logKeyHTTPRequest, l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
-		Msg("closed a client that sent POST or Host:; somebody may be trying to send commands through a browser or a server")
+		Msg("closed a client that sent POST or Host:; this may be a cross-protocol attack through a browser or a web server")
 	s.countAccepted(1)
 	s.backend.countRefused(s, refusedProtocol)
 	l.closeAfterFlush(s, closeHTTPRequest)

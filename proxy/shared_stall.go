@@ -45,7 +45,7 @@ func (u *upstream) isStuck(now time.Time) bool {
 // but takes longer.
 const maxTCPRetransmits = 4
 
-const reasonBlackholed = "no data gets through, while the node answers on new connections"
+const reasonBlackholed = "the connection delivers no data, although the node responds on new connections"
 
 // isBlackholed reports whether this connection, silent since the given time, delivers no data
 // although new connections reach the node. This happens when a firewall restarts or this machine's
@@ -166,7 +166,7 @@ func (l *upstreamIO) probeIfSilent(u *upstream) {
 		return
 	}
 	backend.silenceReportedFor = backend.lastReplyAt
-	backend.master.tracker.Doubt(u.view, fmt.Sprintf("answers nobody for %v", silenceThreshold))
+	backend.master.tracker.Doubt(u.view, fmt.Sprintf("no reply on any connection for %v", silenceThreshold))
 }
 
 // rerouteStalled moves sessions to another upstream if they are waiting behind another session's

@@ -251,7 +251,7 @@ func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 		at += n
 		if err != nil {
 			l.deliver(u, recipient, buf[runStart:pos])
-			l.replies.onUpstreamLost(u, "reply is not RESP: "+err.Error())
+			l.replies.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
 			return
 		}
 		if !done {
@@ -389,8 +389,8 @@ func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
 // onStrayReply closes an upstream that has sent an unexpected reply, because later replies can no
 // longer be matched to sessions.
 func (l *upstreamIO) onStrayReply(u *upstream, frame []byte) {
-	l.replies.reportUnexpectedReply(u, frame, "the shared connection is ended")
-	l.replies.onUpstreamLost(u, "sent a reply that nobody waits for")
+	l.replies.reportUnexpectedReply(u, frame, "closing the shared connection")
+	l.replies.onUpstreamLost(u, "sent a reply that matches no command")
 }
 
 // onSharedLost recovers the pending commands of all members. expected is set if the upstream was

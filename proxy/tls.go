@@ -47,7 +47,7 @@ func (w *tlsTransport) Read(b []byte) (int, error) {
 	if w.Conn != nil {
 		n, err := w.Conn.Read(b)
 		if w.handshakeBytes += n; w.handshakeTicket != nil && w.handshakeBytes > maxHandshakeBytes {
-			return 0, errors.New("the client's part of the handshake is too long")
+			return 0, errors.New("the client sent too much data during the handshake")
 		}
 		return n, err
 	}

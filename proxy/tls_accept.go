@@ -89,7 +89,7 @@ func (a *tlsAcceptor) acquireCPU(hello *tls.ClientHelloInfo) (*tls.Config, error
 	w.handshakeTicket.setIdle(false)
 	cpuTicket, err := a.limits.cpu.acquire(hello.Context(), w.handshakeTicket.source.prefix, func(error) {})
 	if err != nil {
-		return nil, fmt.Errorf("only %d handshakes at a time are calculated, and this one had to wait too long: %w", a.limits.cpu.maxActive, err)
+		return nil, fmt.Errorf("the handshake waited too long for a CPU (handshakes are computed %d at a time): %w", a.limits.cpu.maxActive, err)
 	}
 	w.cpuTicket = cpuTicket
 	return nil, nil

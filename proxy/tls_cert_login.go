@@ -15,9 +15,9 @@ import (
 // is attached.
 
 var (
-	errCertLoginNotGranted = errors.New("the node requires a login and grants none to holdfast's certificate, on which a listener with trust relies " +
+	errCertLoginNotGranted = errors.New("the node requires a login but does not log holdfast in by its certificate, which a listener with trust needs " +
 		"(check tls-auth-clients-user, or set redis.password)")
-	errCertLoginNotDropped = errors.New("the node may have logged in holdfast's certificate, and refuses the RESET that keeps clients from inheriting that login " +
+	errCertLoginNotDropped = errors.New("the node may have logged holdfast in by its certificate, and refuses the RESET that prevents clients from inheriting that login " +
 		"(allow RESET, or turn tls-auth-clients-user off)")
 )
 

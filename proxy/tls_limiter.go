@@ -45,7 +45,7 @@ type ticket struct {
 // sourceSampleSize is how many sources are examined to find a large one.
 const sourceSampleSize = 256
 
-var errEvicted = errors.New("the client kept holdfast waiting while others waited for its place")
+var errEvicted = errors.New("the unfinished handshake was aborted to make room for other clients")
 
 func newHandshakeLimiter(maxActive, maxPerSource int, idleTimeout time.Duration) *handshakeLimiter {
 	l := &handshakeLimiter{maxActive: maxActive, maxPerSource: maxPerSource, idleTimeout: idleTimeout, sources: make(map[netip.Prefix]*sourceQueue)}

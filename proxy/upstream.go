@@ -312,7 +312,7 @@ func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
 		at += n
 		if err != nil {
 			if l.replies.send(s, buf[runStart:pos]) {
-				l.replies.onUpstreamLost(u, "reply is not RESP: "+err.Error())
+				l.replies.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
 			}
 			return
 		}

@@ -15,7 +15,7 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 	expected := !u.usable()
 	if u.setState(upstreamDead); !expected {
 		u.backend.master.tracker.Doubt(u.view, reason)
-		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.shared != nil).Str("reason", reason).Str("why", reason).Msg("upstream lost")
+		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.shared != nil).Str("reason", reason).Str("why", reason).Msg("connection to the node lost")
 	}
 	u.backend.counters.add(statUpstreamsLost, 1)
 	if u.shared != nil {
