@@ -12,12 +12,12 @@ import (
 // TestUnconfirmedReplyWithDataIsDelivered: an error in its place would lose the only copy.
 func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	w := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 200*time.Millisecond))
+	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 200*time.Millisecond))
 	large := strings.Repeat("x", 300<<10)
 	cases := []struct {
-		before string
-		send   []string
-		want   string // the last reply; empty: -UNCERTAIN
+		setup string
+		send  []string
+		want  string // the last reply; empty: -UNCERTAIN
 	}{
 		{"RPUSH a 1", []string{"BLPOP", "a", "1"}, array(bulk("a"), bulk("1"))},
 		{"RPUSH b 1", []string{"rpop", "b"}, bulk("1")},
@@ -45,9 +45,9 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	direct.want(ok, "XGROUP", "CREATE", "stream", "g", "0", "MKSTREAM")
 	clients := make([]*client, len(cases))
 	for i, tc := range cases {
-		direct.send(line(tc.before))
+		direct.send(line(tc.setup))
 		direct.read()
-		clients[i] = w.dial()
+		clients[i] = env.dial()
 	}
 	must(t, c.Nodes[1].Freeze())
 	for i, tc := range cases {
@@ -63,37 +63,37 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 			t.Errorf("%s is answered %q", cropped(strings.Join(tc.send, " ")), cropped(got))
 		}
 	}
-	if n := w.counters().Unconfirmed; n != uint64(len(cases)) {
+	if n := env.counters().Unconfirmed; n != uint64(len(cases)) {
 		t.Errorf("%d of %d are counted as unconfirmed", n, len(cases))
 	}
 	must(t, c.Nodes[1].Thaw())
 }
 
-func TestPopThatTookNothingIsAnsweredAtOnce(t *testing.T) {
-	_, c, a, _ := frozenReplica(t)
+func TestEmptyPopNeedsNoAck(t *testing.T) {
+	_, c, a, _ := newEnvWithFrozenReplica(t)
 	a.send(lines("BLPOP q 0.01", "LPOP q", "ZPOPMIN z"))
 	a.expect("*-1\r\n", "$-1\r\n", "*0\r\n")
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestUnconfirmedRepliesOfACrashedMaster: a popped element is delivered, but a script's result is no
+// TestUnconfirmedRepliesAfterMasterCrash: a popped element is delivered, but a script's result is no
 // acknowledgement, however long the failover takes.
-func TestUnconfirmedRepliesOfACrashedMaster(t *testing.T) {
+func TestUnconfirmedRepliesAfterMasterCrash(t *testing.T) {
 	c, next := redistest.New(t, redistest.Options{Replicas: 1}), realRedis(t)
 	old := c.Nodes[0]
-	w := newWorld(t, old.Addr, acknowledged(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(patience) })
-	pop, script, receipt := w.dial(), w.dial(), w.dial()
-	w.do(old, "RPUSH", "q", "job")
+	env := newWorld(t, old.Addr, acknowledged(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(patience) })
+	pop, script, setter := env.dial(), env.dial(), env.dial()
+	env.do(old, "RPUSH", "q", "job")
 	must(t, c.Nodes[1].Freeze())
 	pop.cmd("LPOP", "q")
 	script.cmd("EVAL", "return redis.call('INCR', 'n')", "0")
-	receipt.cmd("SET", "k", "v")
-	eventually(t, "the replies to be withheld", func() bool { return w.counters().Answered == 3 })
+	setter.cmd("SET", "k", "v")
+	eventually(t, "the replies to be withheld", func() bool { return env.counters().Answered == 3 })
 	old.Kill()
-	receipt.expectPrefix("-UNCERTAIN executed")
+	setter.expectPrefix("-UNCERTAIN executed")
 	pop.expect(bulk("job"))
 	script.silent(200 * time.Millisecond)
-	w.move(next.Addr)
+	env.move(next.Addr)
 	script.expectPrefix("-UNCERTAIN executed, but the master was lost")
 	must(t, c.Nodes[1].Thaw())
 }

@@ -18,87 +18,87 @@ var (
 )
 
 // told is the number of the event that comes next.
-func (c *client) told(of *regexp.Regexp) int {
+func (c *client) told(pattern *regexp.Regexp) int {
 	c.t.Helper()
 	frame := c.read()
-	m := of.FindStringSubmatch(frame)
+	m := pattern.FindStringSubmatch(frame)
 	if m == nil {
-		c.t.Fatalf("received %q, and not %v", cropped(frame), of)
+		c.t.Fatalf("received %q, and not %v", cropped(frame), pattern)
 	}
-	no, err := strconv.Atoi(m[1])
-	if err != nil || no >= 1<<53 {
+	id, err := strconv.Atoi(m[1])
+	if err != nil || id >= 1<<53 {
 		c.t.Fatalf("event number %s: %v", m[1], err)
 	}
-	return no
+	return id
 }
 
 // notified is a client that has asked for notifications.
-func (w *world) notified() *client {
-	w.t.Helper()
-	c := w.dial()
+func (env *world) notified() *client {
+	env.t.Helper()
+	c := env.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3")
-	c.want(ok, strings.Fields(notify)...)
+	c.want(ok, strings.Fields(enableNotifications)...)
 	return c
 }
 
 // tryFailover is the first sign of a planned failover; nothing is held yet.
-func (w *world) tryFailover() {
-	w.t.Helper()
-	host, port, _ := strings.Cut(w.master(), ":")
-	w.sentinel.Publish("+new-epoch", strconv.Itoa(int(w.epoch+1)))
-	w.sentinel.Publish("+try-failover", "master "+masterName+" "+host+" "+port)
-	eventually(w.t, "an alert", func() bool { return w.tracker.Alert().On })
+func (env *world) tryFailover() {
+	env.t.Helper()
+	host, port, _ := strings.Cut(env.master(), ":")
+	env.sentinel.Publish("+new-epoch", strconv.Itoa(int(env.epoch+1)))
+	env.sentinel.Publish("+try-failover", "master "+masterName+" "+host+" "+port)
+	eventually(env.t, "an alert", func() bool { return env.tracker.Alert().On })
 }
 
-// TestClientsAreToldOfAFailover: of its beginning before anything waits, and of its end
+// TestClientsAreNotifiedOfFailover: of its beginning before anything waits, and of its end
 // when commands go on; all by the same numbers, which grow.
-func TestClientsAreToldOfAFailover(t *testing.T) {
+func TestClientsAreNotifiedOfFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	clients := []*client{w.notified(), w.notified(), w.notified(), w.notified()}
+	env := newWorld(t, one.Addr)
+	clients := []*client{env.notified(), env.notified(), env.notified(), env.notified()}
 	clients[1].want(ok, "MULTI")
 	clients[2].want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	clients[3].send(line("CLIENT REPLY OFF"))
-	silent := w.dial()
-	silent.wantPrefix("%7\r\n", "HELLO", "3")
-	last := 0
+	unsubscribed := env.dial()
+	unsubscribed.wantPrefix("%7\r\n", "HELLO", "3")
+	lastID := 0
 	for _, to := range []string{two.Addr, one.Addr} {
-		w.tryFailover()
-		var began int
+		env.tryFailover()
+		var beginID int
 		for _, c := range clients {
-			no := c.told(failingOver)
-			if no <= last || began != 0 && no != began {
-				t.Errorf("event %d, after %d; others were told %d", no, last, began)
+			id := c.told(failingOver)
+			if id <= lastID || beginID != 0 && id != beginID {
+				t.Errorf("event %d, after %d; others were told %d", id, lastID, beginID)
 			}
-			began = no
+			beginID = id
 		}
-		if !w.tracker.View().Serving() {
+		if !env.tracker.View().Serving() {
 			t.Error("commands were held before clients were told")
 		}
-		w.fence()
+		env.fence()
 		clients[0].send(line("SET k v"))
-		w.move(to)
+		env.move(to)
 		for _, c := range clients {
-			if last = c.told(failedOver); last != began+1 {
-				t.Errorf("its end is %d, and not %d", last, began+1)
+			if lastID = c.told(failedOver); lastID != beginID+1 {
+				t.Errorf("its end is %d, and not %d", lastID, beginID+1)
 			}
 		}
 		clients[0].expect(ok)
 	}
 	clients[1].want(queued, "GET", "k")
 	clients[1].want(array(bulk("v")), "EXEC")
-	silent.want(bulk("v"), "GET", "k")
+	unsubscribed.want(bulk("v"), "GET", "k")
 }
 
-// TestAFailoverThatIsCalledOffEnds, too.
-func TestAFailoverThatIsCalledOffEnds(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.notified()
-	w.fence()
-	began := c.told(failingOver)
-	w.abort()
-	if ended := c.told(failedOver); ended <= began {
-		t.Errorf("event %d after %d", ended, began)
+// TestAbortedFailoverSendsFailedOver, too.
+func TestAbortedFailoverSendsFailedOver(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.notified()
+	env.fence()
+	beginID := c.told(failingOver)
+	env.abort()
+	if endID := c.told(failedOver); endID <= beginID {
+		t.Errorf("event %d after %d", endID, beginID)
 	}
 	// What a Sentinel has said before that may come late, and have it begin and end once more.
 	c.cmd("PING")
@@ -109,35 +109,35 @@ func TestAFailoverThatIsCalledOffEnds(t *testing.T) {
 	}
 }
 
-// TestLostConnectionsAreNoFailover: thousands of clients are not to be woken for one.
-func TestLostConnectionsAreNoFailover(t *testing.T) {
+// TestLostConnectionsSendNoNotification: thousands of clients are not to be woken for one.
+func TestLostConnectionsSendNoNotification(t *testing.T) {
 	onlyShared(t) // else their clients end with them
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c, d := w.notified(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.notified(), env.dial()
 	for range 3 {
 		d.want(pong, "PING")
-		w.do(node, "CLIENT", "KILL", "TYPE", "normal")
+		env.do(node, "CLIENT", "KILL", "TYPE", "normal")
 	}
-	eventually(t, "the evidence to be looked at", func() bool { return w.counters().UpstreamsLost > 0 })
-	w.tryFailover()
+	eventually(t, "the evidence to be looked at", func() bool { return env.counters().UpstreamsLost > 0 })
+	env.tryFailover()
 	first := c.told(failingOver)
-	if f := w.p.lastEventID.Load(); int(f) != first+1 {
+	if f := env.p.lastEventID.Load(); int(f) != first+1 {
 		t.Errorf("there was an event between %d and %d", first, f)
 	}
 }
 
-// TestAMasterThatStumbles is one event, however often it does.
-func TestAMasterThatStumbles(t *testing.T) {
+// TestFlappingMasterIsOneFailoverEvent is one event, however often it does.
+func TestFlappingMasterIsOneFailoverEvent(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.notifiedAs("Lettuce")
+	env := newWorld(t, node.Addr)
+	c := env.notifiedAs("Lettuce")
 	for range 2 {
-		w.do(node, "REPLICAOF", "127.0.0.1", "1")
+		env.do(node, "REPLICAOF", "127.0.0.1", "1")
 		c.send(line("SET k v"))
-		w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-		w.do(node, "REPLICAOF", "NO", "ONE")
-		w.serving(node.Addr)
+		env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+		env.do(node, "REPLICAOF", "NO", "ONE")
+		env.serving(node.Addr)
 	}
 	c.told(failingOver)
 	for frame := c.read(); !failedOver.MatchString(frame); frame = c.read() {
@@ -147,72 +147,72 @@ func TestAMasterThatStumbles(t *testing.T) {
 	}
 }
 
-// TestWhoAsksDuringAFailoverIsTold at once, and whoever asks no more, or goes back to
+// TestTogglingNotificationsDuringFailover at once, and whoever asks no more, or goes back to
 // RESP2, is told its end before.
-func TestWhoAsksDuringAFailoverIsTold(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	w.tryFailover()
-	for _, end := range []string{"HELLO 2", "RESET", "CLIENT MAINT_NOTIFICATIONS OFF"} {
-		c := w.notified()
-		began := c.told(failingOver)
-		c.want(ok, strings.Fields(notify)...)
+func TestTogglingNotificationsDuringFailover(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	env.tryFailover()
+	for _, disable := range []string{"HELLO 2", "RESET", "CLIENT MAINT_NOTIFICATIONS OFF"} {
+		c := env.notified()
+		beginID := c.told(failingOver)
+		c.want(ok, strings.Fields(enableNotifications)...)
 		c.wantPrefix("%7\r\n", "HELLO", "3")
-		c.send(line(end))
-		if ended := c.told(failedOver); ended != began+1 {
-			t.Errorf("%s: event %d after %d", end, ended, began)
+		c.send(line(disable))
+		if endID := c.told(failedOver); endID != beginID+1 {
+			t.Errorf("%s: event %d after %d", disable, endID, beginID)
 		}
 		c.read()
 		c.want(pong, "PING")
 	}
-	c := w.notified()
-	began := c.told(failingOver)
+	c := env.notified()
+	beginID := c.told(failingOver)
 	c.send(lines("HELLO 2 AUTH default", "PING"))
 	c.told(failedOver)
 	c.expectPrefix("-ERR ")
-	if again := c.told(failingOver); again != began {
-		t.Errorf("event %d, not %d", again, began)
+	if repeatedID := c.told(failingOver); repeatedID != beginID {
+		t.Errorf("event %d, not %d", repeatedID, beginID)
 	}
 	c.expect(pong)
 }
 
-// TestPushesStandBetweenReplies, never in one that is passed on in parts.
-func TestPushesStandBetweenReplies(t *testing.T) {
+// TestNotificationsDoNotSplitReplies, never in one that is passed on in parts.
+func TestNotificationsDoNotSplitReplies(t *testing.T) {
 	long(t)
 	value := strings.Repeat("v", 24<<20) // more than sockets hold
-	for name, ask := range map[string]func(w *world, c *client) (whole string){
-		"a value": func(w *world, c *client) string {
+	for name, trigger := range map[string]func(env *world, c *client) (fullFrame string){
+		"a value": func(env *world, c *client) string {
 			c.send(line("GET big"))
 			return bulk(value)
 		},
-		"a value in the middle": func(w *world, c *client) string {
+		"a value in the middle": func(env *world, c *client) string {
 			c.send(lines("GET nothing", "GET big", "GET big"))
 			c.expect("_\r\n")
 			return bulk(value)
 		},
-		"a message": func(w *world, c *client) string {
+		"a message": func(env *world, c *client) string {
 			c.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-			w.dial().want(integer(1), "PUBLISH", "ch", value)
+			env.dial().want(integer(1), "PUBLISH", "ch", value)
 			return push(bulk("message"), bulk("ch"), bulk(value))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr)
-			w.dial().want(ok, "SET", "big", value)
-			c := w.notified()
-			whole := ask(w, c)
-			eventually(t, "a part of it to be given", func() (in bool) {
-				w.onLoop(w.p.loops[0], func(l *loop) {
+			env := newWorld(t, realRedis(t).Addr)
+			env.dial().want(ok, "SET", "big", value)
+			c := env.notified()
+			fullFrame := trigger(env, c)
+			eventually(t, "a part of it to be given", func() (midReply bool) {
+				env.onLoop(env.p.loops[0], func(l *loop) {
 					for _, slot := range l.slots {
-						in = in || slot.session != nil && slot.session.midReply()
+						midReply = midReply || slot.session != nil && slot.session.midReply()
 					}
 				})
-				return in
+				return midReply
 			})
-			w.tryFailover()
-			w.onLoop(w.p.loops[0], func(*loop) {}) // it has tried to tell
-			c.expect(whole)
+			env.tryFailover()
+			env.onLoop(env.p.loops[0], func(*loop) {}) // it has tried to tell
+			c.expect(fullFrame)
 			for frame := c.read(); !failingOver.MatchString(frame); frame = c.read() {
-				if frame != whole {
+				if frame != fullFrame {
 					t.Fatalf("received %q", cropped(frame))
 				}
 			}
@@ -220,119 +220,119 @@ func TestPushesStandBetweenReplies(t *testing.T) {
 	}
 }
 
-// inAMessage is a subscriber that has been given a part of a message, all of which is
+// dialSubscriberMidMessage is a subscriber that has been given a part of a message, all of which is
 // returned.
-func (w *world) inAMessage() (c *client, whole string) {
-	w.t.Helper()
+func (env *world) dialSubscriberMidMessage() (c *client, fullFrame string) {
+	env.t.Helper()
 	value := strings.Repeat("v", 24<<20) // more than sockets hold
-	c = w.dial()
+	c = env.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3")
 	c.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	w.dial().want(integer(1), "PUBLISH", "ch", value)
-	eventually(w.t, "a part of it to be given", func() (in bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) {
+	env.dial().want(integer(1), "PUBLISH", "ch", value)
+	eventually(env.t, "a part of it to be given", func() (midReply bool) {
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				in = in || slot.session != nil && slot.session.midReply()
+				midReply = midReply || slot.session != nil && slot.session.midReply()
 			}
 		})
-		return in
+		return midReply
 	})
 	return c, push(bulk("message"), bulk("ch"), bulk(value))
 }
 
-// TestNothingIsSaidInTheMiddleOfAMessage, whatever holdfast itself has to answer.
-func TestNothingIsSaidInTheMiddleOfAMessage(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c, whole := w.inAMessage()
-	c.send(lines("SYNC", notify, "PING", "QUIT"))
-	c.expect(whole)
+// TestLocalRepliesDoNotSplitMessages, whatever holdfast itself has to answer.
+func TestLocalRepliesDoNotSplitMessages(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c, fullFrame := env.dialSubscriberMidMessage()
+	c.send(lines("SYNC", enableNotifications, "PING", "QUIT"))
+	c.expect(fullFrame)
 	c.expectPrefix("-ERR replication commands are not passed on")
 	c.expect(ok, pong, ok)
 	c.expectEnd()
 }
 
-// TestHalfAMessageEndsItsClient, when its other half cannot come: what came next would
+// TestTruncatedMessageClosesClient, when its other half cannot come: what came next would
 // be taken for it.
-func TestHalfAMessageEndsItsClient(t *testing.T) {
+func TestTruncatedMessageClosesClient(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c, whole := w.inAMessage()
-	w.move(two.Addr)
+	env := newWorld(t, one.Addr)
+	c, fullFrame := env.dialSubscriberMidMessage()
+	env.move(two.Addr)
 	for c.fill() == nil {
 	}
-	if len(c.in) >= len(whole) || !strings.HasPrefix(whole, string(c.in)) {
-		t.Errorf("%d bytes of %d, or others", len(c.in), len(whole))
+	if len(c.in) >= len(fullFrame) || !strings.HasPrefix(fullFrame, string(c.in)) {
+		t.Errorf("%d bytes of %d, or others", len(c.in), len(fullFrame))
 	}
-	if st := w.counters(); st.Closed["half_reply"] != 1 {
+	if st := env.counters(); st.Closed["half_reply"] != 1 {
 		t.Errorf("%+v", st.Closed)
 	}
 }
 
-// TestAThousandClientsAreTold, some at a time.
-func TestAThousandClientsAreTold(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
+// TestManyClientsAreNotifiedInBatches, some at a time.
+func TestManyClientsAreNotifiedInBatches(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
 	clients := make([]*client, 4*notifyBatchSize-1)
 	for i := range clients {
-		clients[i] = w.notified()
+		clients[i] = env.notified()
 	}
-	w.fence()
+	env.fence()
 	for _, c := range clients {
 		c.told(failingOver)
 	}
-	w.abort()
+	env.abort()
 	for _, c := range clients {
 		c.told(failedOver)
 	}
 }
 
-// TestGoRedisWaitsForAFailoverItWasToldOf, several times as long as its own timeout.
-func TestGoRedisWaitsForAFailoverItWasToldOf(t *testing.T) {
+// TestGoRedisExtendsTimeoutWhenNotified, several times as long as its own timeout.
+func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
+	env := newWorld(t, one.Addr)
 	const timeout = 300 * time.Millisecond
-	r := redis.NewClient(&redis.Options{Addr: w.addr, TLSConfig: spoken(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
+	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
 	t.Cleanup(func() { r.Close() })
-	set := func() error { return r.Set(w.ctx, "k", "v", 0).Err() }
+	set := func() error { return r.Set(env.ctx, "k", "v", 0).Err() }
 	if err := set(); err != nil {
 		t.Fatal(err)
 	}
-	w.tryFailover()
-	eventually(t, "it to be told", func() (told bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { told = l.only().out.failoverNotified })
-		return told
+	env.tryFailover()
+	eventually(t, "it to be told", func() (notified bool) {
+		env.onLoop(env.p.loops[0], func(l *loop) { notified = l.only().out.failoverNotified })
+		return notified
 	})
 	if err := set(); err != nil { // and hears of it before anything waits
 		t.Fatal(err)
 	}
-	w.fence()
+	env.fence()
 	answered := make(chan error, 1)
 	go func() { answered <- set() }()
-	eventually(t, "it to be kept waiting", func() (long bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) {
+	eventually(t, "it to be kept waiting", func() (waitedLongEnough bool) {
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			s := l.only()
-			long = s == nil || !s.wait.since.IsZero() && time.Since(s.wait.since) > 3*timeout
+			waitedLongEnough = s == nil || !s.wait.since.IsZero() && time.Since(s.wait.since) > 3*timeout
 		})
-		return long
+		return waitedLongEnough
 	})
-	w.move(two.Addr)
+	env.move(two.Addr)
 	if err := <-answered; err != nil {
 		t.Error(err)
 	}
 }
 
-// TestEventsAreNumberedFromTheClock, so that a process goes on where the one before
+// TestEventIDsIncreaseAcrossRestarts, so that a process goes on where the one before
 // has ended.
-func TestEventsAreNumberedFromTheClock(t *testing.T) {
+func TestEventIDsIncreaseAcrossRestarts(t *testing.T) {
 	node := realRedis(t)
-	last := 0
+	lastID := 0
 	for range 2 {
-		w := newWorld(t, node.Addr)
-		c := w.notified()
-		w.tryFailover()
-		no := c.told(failingOver)
-		if no <= last {
-			t.Errorf("event %d after %d", no, last)
+		env := newWorld(t, node.Addr)
+		c := env.notified()
+		env.tryFailover()
+		id := c.told(failingOver)
+		if id <= lastID {
+			t.Errorf("event %d after %d", id, lastID)
 		}
-		last = no
+		lastID = id
 	}
 }

@@ -9,25 +9,25 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestNewcomersAreJudgedNow: since the last client came, the node has been given a
+// TestNewClientsSeeCurrentAuthSettings: since the last client came, the node has been given a
 // password, or has it no more. Who was let in stays in; everybody is told what a direct
 // connection is told.
-func TestNewcomersAreJudgedNow(t *testing.T) {
+func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	said := []string{"GET k", "SET k mine", "SELECT 1", "CLIENT SETNAME me", "CLIENT ID", "HELLO 3", "MULTI", "SUBSCRIBE ch", "BLPOP l 0.01",
+	env := newWorld(t, node.Addr)
+	commands := []string{"GET k", "SET k mine", "SELECT 1", "CLIENT SETNAME me", "CLIENT ID", "HELLO 3", "MULTI", "SUBSCRIBE ch", "BLPOP l 0.01",
 		"EVALSHA x 0", "WATCH k", "CONFIG GET port", "NONSENSE", "PING"}
-	before := w.dial()
-	before.want(ok, "SET", "k", "v")
-	silent := w.dial()
-	eventually(t, "who has said nothing yet to be let in", func() (in bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) {
+	existing := env.dial()
+	existing.want(ok, "SET", "k", "v")
+	idle := env.dial()
+	eventually(t, "who has said nothing yet to be let in", func() (admitted bool) {
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				in = in || slot.session != nil && slot.session.upstream == nil && slot.session.auth.access == accessOpen
+				admitted = admitted || slot.session != nil && slot.session.upstream == nil && slot.session.auth.access == accessOpen
 			}
 		})
-		return in
+		return admitted
 	})
 	admin := dialTo(t, node.Addr)
 	for _, lock := range []struct{ on, off string }{
@@ -36,82 +36,82 @@ func TestNewcomersAreJudgedNow(t *testing.T) {
 		{"ACL SETUSER default resetpass >pw", "ACL SETUSER default nopass"},
 	} {
 		admin.want(ok, strings.Split(lock.on, " ")...)
-		for _, words := range said {
-			direct, c := dialTo(t, node.Addr), w.dial()
-			want := direct.ask(strings.Fields(words)...)
+		for _, cmd := range commands {
+			direct, c := dialTo(t, node.Addr), env.dial()
+			want := direct.ask(strings.Fields(cmd)...)
 			if !strings.HasPrefix(want, "-") {
-				t.Fatalf("%s: directly answered %q", words, want)
+				t.Fatalf("%s: directly answered %q", cmd, want)
 			}
-			c.want(want, strings.Fields(words)...)
-			c.want(want, strings.Fields(words)...)
-			before.want(bulk("v"), "GET", "k")
+			c.want(want, strings.Fields(cmd)...)
+			c.want(want, strings.Fields(cmd)...)
+			existing.want(bulk("v"), "GET", "k")
 			direct.close()
 			c.close()
 		}
-		silent.want(bulk("v"), "GET", "k")
-		inside := w.dial()
-		inside.wantPrefix("-NOAUTH ", "PING")
+		idle.want(bulk("v"), "GET", "k")
+		unauthenticated := env.dial()
+		unauthenticated.wantPrefix("-NOAUTH ", "PING")
 		admin.want(ok, strings.Split(lock.off, " ")...)
-		w.dial().want(bulk("v"), "GET", "k")
-		inside.want(bulk("v"), "GET", "k")
-		before.want(ok, "SET", "k", "v")
+		env.dial().want(bulk("v"), "GET", "k")
+		unauthenticated.want(bulk("v"), "GET", "k")
+		existing.want(ok, "SET", "k", "v")
 	}
-	w.unmixed()
+	env.unmixed()
 }
 
-// withNewcomer returns a world whose node has k, and was asked by RESET about a newcomer.
-func withNewcomer(t *testing.T) (w *world, a *redistest.ScriptedNode) {
+// newEnvAfterAuthProbe returns a world whose node has k, and was asked by RESET about a newcomer.
+func newEnvAfterAuthProbe(t *testing.T) (env *world, a *redistest.ScriptedNode) {
 	onlyShared(t)
-	w, a, _ = twoNodes(t)
+	env, a, _ = twoNodes(t)
 	a.Handle("RESET", redistest.Raw("+RESET\r\n"))
-	w.dial().want(ok, "SET", "k", "v")
-	w.dial().want(bulk("v"), "GET", "k")
-	return w, a
+	env.dial().want(ok, "SET", "k", "v")
+	env.dial().want(bulk("v"), "GET", "k")
+	return env, a
 }
 
-// TestNewcomersCostNoDial but the first, and those of one moment one question.
-func TestNewcomersCostNoDial(t *testing.T) {
-	w, a := withNewcomer(t)
-	opened, asked := w.counters().UpstreamsOpened, a.CountCommands("RESET")
-	var all []*client
-	entered, leave := make(chan struct{}), make(chan struct{})
-	w.p.loops[0].post(func(*loop) { close(entered); <-leave })
+// TestAuthProbeReusesItsConnection but the first, and those of one moment one question.
+func TestAuthProbeReusesItsConnection(t *testing.T) {
+	env, a := newEnvAfterAuthProbe(t)
+	opened, probes := env.counters().UpstreamsOpened, a.CountCommands("RESET")
+	var clients []*client
+	entered, resume := make(chan struct{}), make(chan struct{})
+	env.p.loops[0].post(func(*loop) { close(entered); <-resume })
 	<-entered
 	for range 50 {
-		c := w.dial()
+		c := env.dial()
 		c.cmd("GET", "k")
-		all = append(all, c)
+		clients = append(clients, c)
 	}
-	eventually(t, "all to be accepted", func() bool { return w.p.Stats().Clients >= 50 })
-	close(leave)
-	for _, c := range all {
+	eventually(t, "all to be accepted", func() bool { return env.p.Stats().Clients >= 50 })
+	close(resume)
+	for _, c := range clients {
 		c.expect(bulk("v"))
 	}
-	if n := w.counters().UpstreamsOpened - opened; n > 0 {
+	if n := env.counters().UpstreamsOpened - opened; n > 0 {
 		t.Errorf("%d connections were made for them", n)
 	}
-	if n := a.CountCommands("RESET") - asked; n > 5 {
+	if n := a.CountCommands("RESET") - probes; n > 5 {
 		t.Errorf("%d questions were asked for them", n)
 	}
 }
 
-// TestNewcomersAfterConnectionsWereForgotten by a firewall, or because this machine has another
+// TestAuthProbeRecoversFromBlackholedConnection by a firewall, or because this machine has another
 // address now: the node answers on new ones only.
-func TestNewcomersAfterConnectionsWereForgotten(t *testing.T) {
-	w, a := withNewcomer(t)
+func TestAuthProbeRecoversFromBlackholedConnection(t *testing.T) {
+	env, a := newEnvAfterAuthProbe(t)
 	a.Handle("RESET", redistest.Hang)
-	w.dial().want(bulk("v"), "GET", "k")
+	env.dial().want(bulk("v"), "GET", "k")
 }
 
-// TestNodeWithoutReset is asked on a new connection, one a second.
-func TestNodeWithoutReset(t *testing.T) {
+// TestAuthProbeOnNodeWithoutReset is asked on a new connection, one a second.
+func TestAuthProbeOnNodeWithoutReset(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
+	env, a, _ := twoNodes(t)
 	a.Handle("RESET", redistest.Error("ERR unknown command 'RESET'"))
 	for range 20 {
-		w.dial().want("$-1\r\n", "GET", "k")
+		env.dial().want("$-1\r\n", "GET", "k")
 	}
-	if n := w.counters().UpstreamsOpened; n > 8 {
+	if n := env.counters().UpstreamsOpened; n > 8 {
 		t.Errorf("%d connections were made for 20 clients", n)
 	}
 	if n := a.CountCommands("RESET"); n > 1 {
@@ -119,12 +119,12 @@ func TestNodeWithoutReset(t *testing.T) {
 	}
 }
 
-// TestStrangersHaveTheLimitsOfRedis from their first byte on, if Redis wants a login
+// TestUnauthenticatedClientsHaveRedisLimits from their first byte on, if Redis wants a login
 // that they have not made; and who has made it has them no more.
-func TestStrangersHaveTheLimitsOfRedis(t *testing.T) {
+func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 	node := lockedRedis(t, "secret")
-	w := newWorld(t, node.Addr)
-	for name, say := range map[string]string{
+	env := newWorld(t, node.Addr)
+	for name, input := range map[string]string{
 		"a long argument":             "*2\r\n$5\r\nWATCH\r\n$1040000\r\n" + strings.Repeat("x", 1000),
 		"many arguments":              "*100\r\n$5\r\nWATCH\r\n",
 		"a large command":             "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", 100000),
@@ -139,20 +139,20 @@ func TestStrangersHaveTheLimitsOfRedis(t *testing.T) {
 		if os.Getenv("HOLDFAST_TEST_SERVER") == "valkey-9" && strings.HasSuffix(name, "RESET") {
 			continue // it reads what comes in one packet by the limits of before
 		}
-		direct, c := dialTo(t, node.Addr), w.dial()
+		direct, c := dialTo(t, node.Addr), env.dial()
 		for _, c := range []*client{direct, c} {
-			_, _ = c.nc.Write([]byte(say)) // it may be ended in the middle
+			_, _ = c.nc.Write([]byte(input)) // it may be ended in the middle
 		}
 		for {
 			want, err := direct.next()
-			got, errHere := c.next()
+			got, proxyErr := c.next()
 			if strings.HasPrefix(want, "%7") {
 				want, got = want[:2], got[:min(2, len(got))] // it names the connection
 			}
-			if got != want || (err == nil) != (errHere == nil) {
-				t.Errorf("%s: answered %q %v, directly %q %v", name, cropped(got), errHere, cropped(want), err)
+			if got != want || (err == nil) != (proxyErr == nil) {
+				t.Errorf("%s: answered %q %v, directly %q %v", name, cropped(got), proxyErr, cropped(want), err)
 			}
-			if err != nil || errHere != nil {
+			if err != nil || proxyErr != nil {
 				break
 			}
 		}
@@ -161,17 +161,17 @@ func TestStrangersHaveTheLimitsOfRedis(t *testing.T) {
 	}
 }
 
-// TestNewcomerWhoseQuestionIsDropped, because the View changes while it waits for its turn.
-func TestNewcomerWhoseQuestionIsDropped(t *testing.T) {
+// TestViewChangeWhileAuthProbeIsQueued, because the View changes while it waits for its turn.
+func TestViewChangeWhileAuthProbeIsQueued(t *testing.T) {
 	onlyShared(t)
-	w, _, b := twoNodes(t)
-	w.onLoop(w.p.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
-	c := w.dial()
+	env, _, b := twoNodes(t)
+	env.onLoop(env.p.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
+	c := env.dial()
 	c.cmd("SET", "k", "v")
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
-	w.move(b.Addr())
-	w.applied()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	env.move(b.Addr())
+	env.applied()
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		l.hold.activeDials -= maxConcurrentDials
 		l.hold.startQueuedDials()
 	})

@@ -11,8 +11,8 @@ import (
 // real server. The sockets are most of the time; the allocations are the loop's.
 func BenchmarkRound(b *testing.B) {
 	node := realRedis(b)
-	w := newWorld(b, node.Addr)
-	c := w.dial()
+	env := newWorld(b, node.Addr)
+	c := env.dial()
 	c.want(ok, "SET", "key", strings.Repeat("v", 64))
 	for _, batch := range []int{1, 16, 100} {
 		b.Run(fmt.Sprint("commands=", batch), func(b *testing.B) {

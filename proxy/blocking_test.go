@@ -14,46 +14,46 @@ import (
 )
 
 // blocked waits until a server holds so many blocked clients.
-func (w *world) blocked(n *redistest.Node, clients int) {
-	w.t.Helper()
-	eventually(w.t, fmt.Sprintf("%d blocked clients", clients), func() bool {
-		info, err := n.Info(w.ctx, "clients")
+func (env *world) blocked(n *redistest.Node, clients int) {
+	env.t.Helper()
+	eventually(env.t, fmt.Sprintf("%d blocked clients", clients), func() bool {
+		info, err := n.Info(env.ctx, "clients")
 		return err == nil && info["blocked_clients"] == fmt.Sprint(clients)
 	})
 }
 
-// TestNothingIsPoppedForADeadClient: a client that goes away takes its blocking
+// TestNothingIsPoppedForDisconnectedClient: a client that goes away takes its blocking
 // command with it.
-func TestNothingIsPoppedForADeadClient(t *testing.T) {
+func TestNothingIsPoppedForDisconnectedClient(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	for name, end := range map[string]func(*client){"closed": (*client).close, "reset": (*client).reset, "half closed": (*client).shutWrite} {
-		for _, words := range []string{line("BLPOP queue 0"), lines("PING", "BLPOP queue 0"),
+	env := newWorld(t, node.Addr)
+	for name, disconnect := range map[string]func(*client){"closed": (*client).close, "reset": (*client).reset, "half closed": (*client).shutWrite} {
+		for _, input := range []string{line("BLPOP queue 0"), lines("PING", "BLPOP queue 0"),
 			lines("BLPOP queue 0", "HELLO") + string(command.Encode("ECHO", strings.Repeat("x", 1<<20))),
 			line("BLPOP queue 0") + "*1\r\n!" + strings.Repeat("x", 1<<20)} {
-			c := w.dial()
-			c.send(words)
-			w.blocked(node, 1)
-			end(c)
-			w.blocked(node, 0)
-			w.do(node, "RPUSH", "queue", "x")
-			if got := w.do(node, "LLEN", "queue"); got != int64(1) {
+			c := env.dial()
+			c.send(input)
+			env.blocked(node, 1)
+			disconnect(c)
+			env.blocked(node, 0)
+			env.do(node, "RPUSH", "queue", "x")
+			if got := env.do(node, "LLEN", "queue"); got != int64(1) {
 				t.Errorf("%s: the queue has %v elements", name, got)
 			}
-			w.do(node, "DEL", "queue")
+			env.do(node, "DEL", "queue")
 		}
 	}
-	eventually(t, "all to be let go", func() bool { return w.p.Stats().Clients == 0 })
+	eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestBlockedClientsDoNotHoldOthersUp, nor themselves: what stands behind the
+// TestBlockedClientDoesNotDelayOthers, nor themselves: what stands behind the
 // blocking command is answered after it.
-func TestBlockedClientsDoNotHoldOthersUp(t *testing.T) {
+func TestBlockedClientDoesNotDelayOthers(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.dial(), env.dial()
 	c.send(lines("BLPOP queue 0", "PING"))
-	w.blocked(node, 1)
+	env.blocked(node, 1)
 	d.want(integer(1), "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")), pong)
 	c.want("*-1\r\n", "BLPOP", "queue", "0.01")
@@ -64,30 +64,30 @@ func TestBlockedClientsDoNotHoldOthersUp(t *testing.T) {
 // TestBlockingCommandIsIssuedAgain: with the time that is left, on the new master.
 func TestBlockingCommandIsIssuedAgain(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
+	env := newWorld(t, one.Addr)
 	commands := []string{"BLPOP queue 100", "BRPOP queue 100", "BLMOVE queue other LEFT RIGHT 100", "BRPOPLPUSH queue other 0",
 		"BLMPOP 100 1 queue LEFT", "BZPOPMIN zset 100", "XREAD BLOCK 100000 STREAMS stream 0", "XREAD COUNT 1 BLOCK 0 STREAMS stream 0"}
 	var clients []*client
-	for _, words := range commands {
-		c := w.dial()
-		c.send(line(words))
+	for _, cmd := range commands {
+		c := env.dial()
+		c.send(line(cmd))
 		clients = append(clients, c)
 	}
-	w.blocked(one, len(clients))
-	w.move(two.Addr)
-	w.blocked(two, len(clients))
-	w.blocked(one, 0)
+	env.blocked(one, len(clients))
+	env.move(two.Addr)
+	env.blocked(two, len(clients))
+	env.blocked(one, 0)
 	for range 5 {
-		w.do(two, "RPUSH", "queue", "x")
+		env.do(two, "RPUSH", "queue", "x")
 	}
-	w.do(two, "ZADD", "zset", "1", "x")
-	w.do(two, "XADD", "stream", "1-1", "f", "v")
+	env.do(two, "ZADD", "zset", "1", "x")
+	env.do(two, "XADD", "stream", "1-1", "f", "v")
 	for i, c := range clients {
 		if got := c.read(); !strings.Contains(got, "x\r\n") && !strings.Contains(got, "1-1") {
 			t.Errorf("%s: %q", commands[i], got)
 		}
 	}
-	if st := w.counters(); st.Resent != uint64(len(clients)) || st.Refused["uncertain"] != 0 {
+	if st := env.counters(); st.Resent != uint64(len(clients)) || st.Refused["uncertain"] != 0 {
 		t.Errorf("%+v", st)
 	}
 }
@@ -96,38 +96,38 @@ func TestBlockingCommandIsIssuedAgain(t *testing.T) {
 // -UNBLOCKED, which says that nothing was popped.
 func TestDemotedMasterUnblocksAndTheCommandIsSentAgain(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.blocked(one, 1)
+	env.blocked(one, 1)
 	host, port, _ := strings.Cut(two.Addr, ":")
-	w.do(one, "REPLICAOF", host, port)
-	w.blocked(one, 0)
-	w.move(two.Addr)
-	w.blocked(two, 1)
-	w.do(two, "RPUSH", "queue", "x")
+	env.do(one, "REPLICAOF", host, port)
+	env.blocked(one, 0)
+	env.move(two.Addr)
+	env.blocked(two, 1)
+	env.do(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
-// TestUnblockedByAClientIsNoRefusal: CLIENT UNBLOCK ... ERROR is meant for the
+// TestClientUnblockErrorIsForwarded: CLIENT UNBLOCK ... ERROR is meant for the
 // client.
-func TestUnblockedByAClientIsNoRefusal(t *testing.T) {
+func TestClientUnblockErrorIsForwarded(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.dial(), env.dial()
 	id := strings.Trim(c.ask("CLIENT", "ID"), ":\r\n")
 	c.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
+	env.blocked(node, 1)
 	d.want(integer(1), "CLIENT", "UNBLOCK", id, "ERROR")
 	c.expect("-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n")
 	c.want(pong, "PING")
 }
 
-// TestReissueKeepsNoMoreThanTheTimeLeft looks at the words themselves.
-func TestReissueKeepsNoMoreThanTheTimeLeft(t *testing.T) {
+// TestReissuedCommandUsesRemainingTimeout looks at the words themselves.
+func TestReissuedCommandUsesRemainingTimeout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		flags, words string
-		at           int
+		timeoutArg   int
 		unit         time.Duration
 	}{
 		"BLPOP": {array("+write\r\n", "+blocking\r\n"), "BLPOP queue 1000", 2, time.Second},
@@ -140,35 +140,35 @@ func TestReissueKeepsNoMoreThanTheTimeLeft(t *testing.T) {
 			}
 			a.Handle(name, redistest.Hang)
 			b.Handle(name, redistest.Raw("*-1\r\n"))
-			w := newWorld(t, a.Addr())
-			w.nodes = append(w.nodes, a, b)
-			c := w.dial()
-			begun := time.Now()
+			env := newWorld(t, a.Addr())
+			env.nodes = append(env.nodes, a, b)
+			c := env.dial()
+			start := time.Now()
 			c.send(line(tc.words))
-			w.await(a, name)
-			w.move(b.Addr())
+			env.await(a, name)
+			env.move(b.Addr())
 			c.expect("*-1\r\n")
-			passed := time.Since(begun)
+			elapsed := time.Since(start)
 			words := strings.Fields(heard(b)[0])
-			left, err := strconv.ParseFloat(words[tc.at], 64)
-			if waited := 1000*time.Second - time.Duration(left*float64(tc.unit)); err != nil || waited <= 0 || waited > passed+time.Millisecond {
-				t.Errorf("issued again as %q after %v", words, passed)
+			remaining, err := strconv.ParseFloat(words[tc.timeoutArg], 64)
+			if waited := 1000*time.Second - time.Duration(remaining*float64(tc.unit)); err != nil || waited <= 0 || waited > elapsed+time.Millisecond {
+				t.Errorf("issued again as %q after %v", words, elapsed)
 			}
 		})
 	}
 }
 
-// TestWaitAfterAMove: WAIT speaks of the writes of its connection. On a new one
+// TestWaitAfterMasterChange: WAIT speaks of the writes of its connection. On a new one
 // Redis would say that all replicas have them, whatever became of them.
-func TestWaitAfterAMove(t *testing.T) {
-	w, a, b := twoNodes(t)
+func TestWaitAfterMasterChange(t *testing.T) {
+	env, a, b := twoNodes(t)
 	for _, n := range []*redistest.ScriptedNode{a, b} {
 		n.Handle("WAIT", redistest.Raw(":7\r\n"))
 	}
-	c, d := w.dial(), w.dial()
+	c, d := env.dial(), env.dial()
 	c.want(ok, "SET", "k", "1")
 	c.want(integer(7), "WAIT", "1", "0")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want("$-1\r\n", "GET", "k")
 	c.want(integer(0), "WAIT", "1", "0")
 	b.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
@@ -178,78 +178,78 @@ func TestWaitAfterAMove(t *testing.T) {
 	c.want(integer(7), "WAIT", "1", "0")
 	d.want(integer(7), "WAIT", "1", "0") // has never been anywhere else
 	a.Handle("WAIT", redistest.Hang)
-	w.move(a.Addr())
+	env.move(a.Addr())
 	c.want(ok, "SET", "k", "3")
 	c.send(line("WAIT 1 0"))
-	w.await(a, "WAIT")
-	w.move(b.Addr())
+	env.await(a, "WAIT")
+	env.move(b.Addr())
 	c.expect(integer(0))
 	b.Handle("WAIT", redistest.Hang)
 	before := b.CountCommands("WAIT")
 	c.send(line("WAIT 0 -1"))
 	eventually(t, "it to arrive", func() bool { return b.CountCommands("WAIT") > before })
 	a.Handle("WAIT", redistest.Raw("-ERR timeout is negative\r\n"))
-	w.move(a.Addr())
+	env.move(a.Addr())
 	c.expect("-ERR timeout is negative\r\n")
 }
 
-// TestBlockingClientHeldAndGone: while it waits for a master its client leaves.
-func TestBlockingClientHeldAndGone(t *testing.T) {
+// TestHeldBlockingCommandIsDroppedOnDisconnect: while it waits for a master its client leaves.
+func TestHeldBlockingCommandIsDroppedOnDisconnect(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	c := w.dial()
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	c := env.dial()
 	c.want(pong, "PING")
-	w.fence()
+	env.fence()
 	c.send(line("BLPOP queue 0"))
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	c.close()
-	eventually(t, "it to be let go", func() bool { return w.p.Stats().Clients == 0 })
-	w.move(two.Addr)
-	w.dial().want(integer(1), "RPUSH", "queue", "x")
-	if got := w.do(two, "LLEN", "queue"); !slices.Contains([]any{int64(1)}, got) {
+	eventually(t, "it to be let go", func() bool { return env.p.Stats().Clients == 0 })
+	env.move(two.Addr)
+	env.dial().want(integer(1), "RPUSH", "queue", "x")
+	if got := env.do(two, "LLEN", "queue"); !slices.Contains([]any{int64(1)}, got) {
 		t.Errorf("the queue has %v elements", got)
 	}
 }
 
-// TestBlockingCommandIsNotIssuedAgain where the operator does not want it, but for one
+// TestReissueBlockingDisabled where the operator does not want it, but for one
 // that only reads.
-func TestBlockingCommandIsNotIssuedAgain(t *testing.T) {
+func TestReissueBlockingDisabled(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.ReissueBlocking = false })
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.ReissueBlocking = false })
 	commands := []string{"BLPOP queue 100", "BLMOVE queue other LEFT RIGHT 0", "BZPOPMIN zset 100", "XREADGROUP GROUP g c BLOCK 0 STREAMS stream >", "XREAD BLOCK 0 STREAMS stream $"}
-	w.do(one, "XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
+	env.do(one, "XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
 	var clients []*client
-	for _, words := range commands {
-		c := w.dial()
-		c.send(line(words))
+	for _, cmd := range commands {
+		c := env.dial()
+		c.send(line(cmd))
 		clients = append(clients, c)
 	}
-	w.blocked(one, len(clients))
-	w.move(two.Addr)
+	env.blocked(one, len(clients))
+	env.move(two.Addr)
 	reader := len(clients) - 1
 	for i, c := range clients[:reader] {
 		if got := c.read(); !strings.HasPrefix(got, "-UNCERTAIN ") {
 			t.Errorf("%s: %q", commands[i], got)
 		}
 	}
-	w.blocked(two, 1)
-	w.do(two, "XADD", "stream", "1-1", "f", "v")
+	env.blocked(two, 1)
+	env.do(two, "XADD", "stream", "1-1", "f", "v")
 	if got := clients[reader].read(); !strings.Contains(got, "1-1") {
 		t.Errorf("%q", got)
 	}
 }
 
-// TestWhatClientDoesToOthersIsNotSentAgain: it may have been done.
-func TestWhatClientDoesToOthersIsNotSentAgain(t *testing.T) {
-	for what, about := range map[string]string{"CLIENT PAUSE": " 0", "CLIENT KILL": " ID 999", "CLIENT UNBLOCK": " 999", "CLIENT UNPAUSE": ""} {
-		t.Run(what, func(t *testing.T) {
-			w, a, b := twoNodes(t)
-			c := w.dial()
+// TestClientAdminCommandsAreNotResent: it may have been done.
+func TestClientAdminCommandsAreNotResent(t *testing.T) {
+	for cmd, args := range map[string]string{"CLIENT PAUSE": " 0", "CLIENT KILL": " ID 999", "CLIENT UNBLOCK": " 999", "CLIENT UNPAUSE": ""} {
+		t.Run(cmd, func(t *testing.T) {
+			env, a, b := twoNodes(t)
+			c := env.dial()
 			c.want(pong, "PING")
-			a.Handle(what, redistest.Hang)
-			c.send(line(what + about))
-			w.await(a, what)
-			w.move(b.Addr())
+			a.Handle(cmd, redistest.Hang)
+			c.send(line(cmd + args))
+			env.await(a, cmd)
+			env.move(b.Addr())
 			c.expectPrefix("-UNCERTAIN ")
 			if got := heard(b); len(got) > 0 {
 				t.Errorf("the new master received %q", got)

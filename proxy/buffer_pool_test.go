@@ -7,7 +7,7 @@ import (
 
 // A client that has read most of a large reply must not keep its whole buffer: only the rest
 // counts towards hold.max_bytes.
-func TestRestOfABufferIsFitted(t *testing.T) {
+func TestTrimFrontShrinksBuffer(t *testing.T) {
 	var sp bufferPool
 	want := bytes.Repeat([]byte("0123456"), 1<<17)
 	for b := bytes.Clone(want); len(b) > 50_000; {

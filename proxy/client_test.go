@@ -21,10 +21,10 @@ type client struct {
 }
 
 // dial connects to the proxy.
-func (w *world) dial() *client {
-	w.t.Helper()
-	c := dialTo(w.t, w.addr)
-	w.clients = append(w.clients, c)
+func (env *world) dial() *client {
+	env.t.Helper()
+	c := dialTo(env.t, env.addr)
+	env.clients = append(env.clients, c)
 	return c
 }
 
@@ -162,8 +162,8 @@ func (c *client) close() { c.nc.Close() }
 func line(words string) string { return respclient.Request(strings.Fields(words)...) }
 
 // lines are commands of simple words, one after the other.
-func lines(all ...string) (out string) {
-	for _, words := range all {
+func lines(commands ...string) (out string) {
+	for _, words := range commands {
 		out += line(words)
 	}
 	return out

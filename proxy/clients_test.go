@@ -31,30 +31,30 @@ func TestGoRedis(t *testing.T) {
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
 			one, two := realRedis(t), realRedis(t)
-			w := newWorld(t, one.Addr)
-			r := redis.NewClient(&redis.Options{Addr: w.addr, TLSConfig: spoken(), Protocol: proto, DB: 2, ClientName: "app", MaxRetries: -1})
+			env := newWorld(t, one.Addr)
+			r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), Protocol: proto, DB: 2, ClientName: "app", MaxRetries: -1})
 			t.Cleanup(func() { r.Close() })
-			useGoRedis(w, r)
-			sub := r.Subscribe(w.ctx, "ch")
+			runGoRedisWorkload(env, r)
+			sub := r.Subscribe(env.ctx, "ch")
 			t.Cleanup(func() { sub.Close() })
-			if _, err := sub.Receive(w.ctx); err != nil {
+			if _, err := sub.Receive(env.ctx); err != nil {
 				t.Fatal(err)
 			}
-			w.move(two.Addr)
-			useGoRedis(w, r)
-			eventually(t, "the subscription", func() bool { return r.Publish(w.ctx, "ch", "hello").Val() == 1 })
-			if m, err := sub.ReceiveMessage(w.ctx); err != nil || m.Payload != "hello" {
+			env.move(two.Addr)
+			runGoRedisWorkload(env, r)
+			eventually(t, "the subscription", func() bool { return r.Publish(env.ctx, "ch", "hello").Val() == 1 })
+			if m, err := sub.ReceiveMessage(env.ctx); err != nil || m.Payload != "hello" {
 				t.Errorf("received %v, %v", m, err)
 			}
-			if got := w.do(two, "DBSIZE"); got != int64(0) {
+			if got := env.do(two, "DBSIZE"); got != int64(0) {
 				t.Errorf("database 0 has %v keys", got)
 			}
 		})
 	}
 }
 
-func useGoRedis(w *world, r *redis.Client) {
-	t, ctx := w.t, w.ctx
+func runGoRedisWorkload(env *world, r *redis.Client) {
+	t, ctx := env.t, env.ctx
 	t.Helper()
 	var wg sync.WaitGroup
 	for i := range 8 {
@@ -106,16 +106,16 @@ func useGoRedis(w *world, r *redis.Client) {
 	}
 }
 
-// TestGoRedisSeesAWatchThatWasLost as the optimistic failure that it is written
+// TestGoRedisReportsLostWatchAsTxFailed as the optimistic failure that it is written
 // to retry.
-func TestGoRedisSeesAWatchThatWasLost(t *testing.T) {
+func TestGoRedisReportsLostWatchAsTxFailed(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	r := redis.NewClient(&redis.Options{Addr: w.addr, TLSConfig: spoken(), MaxRetries: -1})
+	env := newWorld(t, one.Addr)
+	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), MaxRetries: -1})
 	t.Cleanup(func() { r.Close() })
-	err := r.Watch(w.ctx, func(tx *redis.Tx) error {
-		w.move(two.Addr)
-		_, err := tx.TxPipelined(w.ctx, func(p redis.Pipeliner) error { return p.Set(w.ctx, "k", 1, 0).Err() })
+	err := r.Watch(env.ctx, func(tx *redis.Tx) error {
+		env.move(two.Addr)
+		_, err := tx.TxPipelined(env.ctx, func(p redis.Pipeliner) error { return p.Set(env.ctx, "k", 1, 0).Err() })
 		return err
 	}, "k")
 	if !errors.Is(err, redis.TxFailedErr) {
@@ -123,8 +123,8 @@ func TestGoRedisSeesAWatchThatWasLost(t *testing.T) {
 	}
 }
 
-// tool runs a program of Redis' own to its end.
-func tool(t *testing.T, stdin, name string, args ...string) string {
+// runRedisTool runs a program of Redis' own to its end.
+func runRedisTool(t *testing.T, stdin, name string, args ...string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
@@ -144,42 +144,42 @@ func tool(t *testing.T, stdin, name string, args ...string) string {
 	return string(out)
 }
 
-func (w *world) port() string {
-	_, port, _ := strings.Cut(w.addr, ":")
+func (env *world) port() string {
+	_, port, _ := strings.Cut(env.addr, ":")
 	return port
 }
 
 func TestRedisCLI(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, withPassword)
+	env := newWorld(t, realRedis(t).Addr, withPassword)
 	for _, version := range []string{"-2", "-3"} {
-		got := tool(t, "SET k v\nGET k\nLRANGE nothing 0 -1\nHGETALL nothing\nMULTI\nINCR n\nEXEC\nDEL n\n", "redis-cli", version, "-p", w.port(), "-a", "secret", "--no-auth-warning")
+		got := runRedisTool(t, "SET k v\nGET k\nLRANGE nothing 0 -1\nHGETALL nothing\nMULTI\nINCR n\nEXEC\nDEL n\n", "redis-cli", version, "-p", env.port(), "-a", "secret", "--no-auth-warning")
 		if !strings.Contains(got, "OK\nv\n\n\nOK\nQUEUED\n1\n1\n") {
 			t.Errorf("redis-cli %s: %q", version, got)
 		}
 	}
-	var mass strings.Builder
+	var massInsert strings.Builder
 	for i := range 20000 {
-		mass.Write(command.Encode("SET", fmt.Sprint("key:", i), fmt.Sprint(i)))
+		massInsert.Write(command.Encode("SET", fmt.Sprint("key:", i), fmt.Sprint(i)))
 	}
-	if got := tool(t, mass.String(), "redis-cli", "-p", w.port(), "-a", "secret", "--no-auth-warning", "--pipe"); !strings.Contains(got, "errors: 0, replies: 20000") {
+	if got := runRedisTool(t, massInsert.String(), "redis-cli", "-p", env.port(), "-a", "secret", "--no-auth-warning", "--pipe"); !strings.Contains(got, "errors: 0, replies: 20000") {
 		t.Errorf("redis-cli --pipe: %q", got)
 	}
-	if got := tool(t, "", "redis-cli", "-p", w.port(), "-a", "secret", "--no-auth-warning", "--scan", "--pattern", "key:1999*"); strings.Count(got, "\n") != 11 {
+	if got := runRedisTool(t, "", "redis-cli", "-p", env.port(), "-a", "secret", "--no-auth-warning", "--scan", "--pattern", "key:1999*"); strings.Count(got, "\n") != 11 {
 		t.Errorf("redis-cli --scan: %q", got)
 	}
 }
 
 func TestRedisBenchmark(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	n := "20000"
 	if testing.Short() {
 		n = "2000"
 	}
-	got := tool(t, "", "redis-benchmark", "-p", w.port(), "-n", n, "-c", "50", "-P", "16", "-q", "-t", "set,get,incr,lpush,lrange_100,mset,zadd")
+	got := runRedisTool(t, "", "redis-benchmark", "-p", env.port(), "-n", n, "-c", "50", "-P", "16", "-q", "-t", "set,get,incr,lpush,lrange_100,mset,zadd")
 	if rates := regexp.MustCompile(`requests per second`).FindAllString(got, -1); len(rates) != 8 || strings.Contains(got, "rror") {
 		t.Errorf("redis-benchmark: %q", got)
 	}
-	if st := w.counters(); st.Accepted != st.Answered {
+	if st := env.counters(); st.Accepted != st.Answered {
 		t.Errorf("%+v", st)
 	}
 }

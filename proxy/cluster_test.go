@@ -14,93 +14,93 @@ import (
 )
 
 // realCluster is a proxy in front of three real nodes and three real Sentinels.
-func realCluster(t *testing.T, release config.Release, changes ...func(*config.Config)) (w *world, c *redistest.Cluster) {
+func realCluster(t *testing.T, release config.Release, overrides ...func(*config.Config)) (env *world, c *redistest.Cluster) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("a real failover takes some seconds")
 	}
 	// After a tied election the Sentinels wait twice the failover timeout, which must fit into patience.
 	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, FailoverTimeout: patience / 4})
-	w = watch(t, c.SentinelAddrs(), func(cfg *config.Config) {
+	env = watch(t, c.SentinelAddrs(), func(cfg *config.Config) {
 		cfg.Failover.Release = release
 		cfg.Sentinel.PollInterval = config.Duration(time.Second)
-		for _, change := range changes {
-			change(cfg)
+		for _, override := range overrides {
+			override(cfg)
 		}
 	})
-	w.serving(c.Nodes[0].Addr)
-	return w, c
+	env.serving(c.Nodes[0].Addr)
+	return env, c
 }
 
-// writer pushes elements, one at a time, and keeps the account of what it was
+// listWriter pushes elements, one at a time, and keeps the account of what it was
 // told.
-type writer struct {
-	c       *client
-	key     string
-	told    []string // acknowledged elements
-	unknown []string // answered UNCERTAIN
-	failed  []string // other answers
-	stop    chan struct{}
-	ended   chan struct{} // after that the others may be read
+type listWriter struct {
+	c         *client
+	key       string
+	acked     []string // acknowledged elements
+	uncertain []string // answered UNCERTAIN
+	failed    []string // other answers
+	stop      chan struct{}
+	done      chan struct{} // after that the others may be read
 }
 
-// newWriter begins to write to a list of its own.
-func (w *world) newWriter(i int) *writer {
-	k := &writer{c: w.dial(), key: fmt.Sprint("writer-", i), stop: make(chan struct{}), ended: make(chan struct{})}
-	go k.write()
-	return k
+// startListWriter begins to write to a list of its own.
+func (env *world) startListWriter(i int) *listWriter {
+	lw := &listWriter{c: env.dial(), key: fmt.Sprint("writer-", i), stop: make(chan struct{}), done: make(chan struct{})}
+	go lw.run()
+	return lw
 }
 
-// write ends when it is told to stop, or with its connection.
-func (k *writer) write() {
-	defer close(k.ended)
+// run ends when it is told to stop, or with its connection.
+func (lw *listWriter) run() {
+	defer close(lw.done)
 	for n := 0; ; n++ {
 		select {
-		case <-k.stop:
+		case <-lw.stop:
 			return
 		default:
 		}
 		element := fmt.Sprint(n)
-		if _, err := k.c.nc.Write(command.Encode("RPUSH", k.key, element)); err != nil {
-			k.failed = append(k.failed, err.Error())
+		if _, err := lw.c.nc.Write(command.Encode("RPUSH", lw.key, element)); err != nil {
+			lw.failed = append(lw.failed, err.Error())
 			return
 		}
-		switch reply, err := k.c.next(); {
+		switch reply, err := lw.c.next(); {
 		case err != nil:
-			k.failed = append(k.failed, err.Error())
+			lw.failed = append(lw.failed, err.Error())
 			return
 		case reply[0] == ':':
-			k.told = append(k.told, element)
+			lw.acked = append(lw.acked, element)
 		case strings.HasPrefix(reply, "-UNCERTAIN "):
-			k.unknown = append(k.unknown, element)
+			lw.uncertain = append(lw.uncertain, element)
 		default:
-			k.failed = append(k.failed, reply)
+			lw.failed = append(lw.failed, reply)
 		}
 	}
 }
 
-// judge compares the account with what the master has, after the writer ended.
-func (k *writer) judge(w *world, master *redistest.Node) (lost int) {
-	close(k.stop)
-	<-k.ended
-	var kept []string
-	for _, e := range w.do(master, "LRANGE", k.key, "0", "-1").([]any) {
-		kept = append(kept, fmt.Sprint(e))
+// stopAndVerify compares the account with what the master has, after the writer ended.
+func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost int) {
+	close(lw.stop)
+	<-lw.done
+	var stored []string
+	for _, e := range env.do(master, "LRANGE", lw.key, "0", "-1").([]any) {
+		stored = append(stored, fmt.Sprint(e))
 	}
-	if len(k.failed) > 0 {
-		w.t.Errorf("%s was told %q", k.key, k.failed[:min(3, len(k.failed))])
+	if len(lw.failed) > 0 {
+		env.t.Errorf("%s was told %q", lw.key, lw.failed[:min(3, len(lw.failed))])
 	}
 	seen := map[string]bool{}
-	for _, e := range kept {
+	for _, e := range stored {
 		if seen[e] {
-			w.t.Errorf("%s: %s was applied twice", k.key, e)
+			env.t.Errorf("%s: %s was applied twice", lw.key, e)
 		}
 		seen[e] = true
-		if !slices.Contains(k.told, e) && !slices.Contains(k.unknown, e) {
-			w.t.Errorf("%s: %s was applied and answered with neither OK nor UNCERTAIN", k.key, e)
+		if !slices.Contains(lw.acked, e) && !slices.Contains(lw.uncertain, e) {
+			env.t.Errorf("%s: %s was applied and answered with neither OK nor UNCERTAIN", lw.key, e)
 		}
 	}
-	for _, e := range k.told {
+	for _, e := range lw.acked {
 		if !seen[e] {
 			lost++
 		}
@@ -113,110 +113,110 @@ func (k *writer) judge(w *world, master *redistest.Node) (lost int) {
 func TestPlannedFailoverLosesNothing(t *testing.T) {
 	for _, release := range []config.Release{config.Confirmed, config.Promoted} {
 		t.Run(string(release), func(t *testing.T) {
-			w, c := realCluster(t, release)
+			env, c := realCluster(t, release)
 			old := c.Nodes[0].Addr
-			var writers []*writer
+			var writers []*listWriter
 			for i := range 4 {
-				writers = append(writers, w.newWriter(i))
+				writers = append(writers, env.startListWriter(i))
 			}
-			blocked, watching := w.dial(), w.dial()
+			blocked, subscriber := env.dial(), env.dial()
 			blocked.send(line("BLPOP queue 0"))
-			watching.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-			progress(w, writers, 20)
-			if err := c.Failover(w.ctx); err != nil {
+			subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+			waitForWrites(env, writers, 20)
+			if err := c.Failover(env.ctx); err != nil {
 				t.Fatal(err)
 			}
-			w.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
-			progress(w, writers, 20)
-			master, err := c.AwaitMaster(w.ctx, func(n *redistest.Node) bool { return n.Addr != old })
+			env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
+			waitForWrites(env, writers, 20)
+			master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n.Addr != old })
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, k := range writers {
-				if lost := k.judge(w, master); lost > 0 || len(k.unknown) > 0 {
-					t.Errorf("%s: of %d acknowledged writes %d are lost; %d are uncertain", k.key, len(k.told), lost, len(k.unknown))
+			for _, lw := range writers {
+				if lost := lw.stopAndVerify(env, master); lost > 0 || len(lw.uncertain) > 0 {
+					t.Errorf("%s: of %d acknowledged writes %d are lost; %d are uncertain", lw.key, len(lw.acked), lost, len(lw.uncertain))
 				}
 			}
-			w.dial().want(integer(1), "RPUSH", "queue", "x")
+			env.dial().want(integer(1), "RPUSH", "queue", "x")
 			blocked.expect(array(bulk("queue"), bulk("x")))
-			w.dial().want(integer(1), "PUBLISH", "ch", "hello")
-			watching.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
-			st := w.p.Stats()
-			if carried := st.Masters[0].Carried; len(carried) != 1 || carried[0].From != old || carried[0].To != master.Addr || carried[0].Cut != 0 {
-				t.Errorf("%+v", carried)
+			env.dial().want(integer(1), "PUBLISH", "ch", "hello")
+			subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
+			st := env.p.Stats()
+			if reports := st.Masters[0].Carried; len(reports) != 1 || reports[0].From != old || reports[0].To != master.Addr || reports[0].Cut != 0 {
+				t.Errorf("%+v", reports)
 			}
 		})
 	}
 }
 
-// TestKilledMaster: nobody is disconnected, nothing is applied twice, and what
+// TestClientsSurviveMasterCrash: nobody is disconnected, nothing is applied twice, and what
 // was under way is answered with the truth.
-func TestKilledMaster(t *testing.T) {
-	w, c := realCluster(t, config.Confirmed)
+func TestClientsSurviveMasterCrash(t *testing.T) {
+	env, c := realCluster(t, config.Confirmed)
 	old := c.Nodes[0]
-	var writers []*writer
+	var writers []*listWriter
 	for i := range 4 {
-		writers = append(writers, w.newWriter(i))
+		writers = append(writers, env.startListWriter(i))
 	}
-	progress(w, writers, 20)
+	waitForWrites(env, writers, 20)
 	old.Kill()
-	w.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
-	progress(w, writers, 20)
-	master, err := c.AwaitMaster(w.ctx, func(n *redistest.Node) bool { return n != old })
+	env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	waitForWrites(env, writers, 20)
+	master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n != old })
 	if err != nil {
 		t.Fatal(err)
 	}
-	lost, unknown := 0, 0
-	for _, k := range writers {
-		lost += k.judge(w, master)
-		unknown += len(k.unknown)
+	lost, uncertain := 0, 0
+	for _, lw := range writers {
+		lost += lw.stopAndVerify(env, master)
+		uncertain += len(lw.uncertain)
 	}
-	if unknown > len(writers) {
-		t.Errorf("%d writes are uncertain: more than were under way", unknown)
+	if uncertain > len(writers) {
+		t.Errorf("%d writes are uncertain: more than were under way", uncertain)
 	}
-	t.Logf("%d acknowledged writes were lost to asynchronous replication, %d are uncertain", lost, unknown)
+	t.Logf("%d acknowledged writes were lost to asynchronous replication, %d are uncertain", lost, uncertain)
 }
 
-// TestFrozenMasterThatComesBackGetsNothing: it wakes up as a master that knows of
+// TestThawedOldMasterReceivesNoWrites: it wakes up as a master that knows of
 // nothing, and goes on saying so.
-func TestFrozenMasterThatComesBackGetsNothing(t *testing.T) {
-	w, c := realCluster(t, config.Confirmed)
+func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
+	env, c := realCluster(t, config.Confirmed)
 	old := c.Nodes[0]
-	k := w.newWriter(0)
-	progress(w, []*writer{k}, 20)
+	lw := env.startListWriter(0)
+	waitForWrites(env, []*listWriter{lw}, 20)
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	w.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	progress(w, []*writer{k}, 200)
-	master, err := c.AwaitMaster(w.ctx, func(n *redistest.Node) bool { return n != old })
+	waitForWrites(env, []*listWriter{lw}, 200)
+	master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n != old })
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.judge(w, master)
-	if len(k.unknown) > 1 {
-		t.Errorf("%d writes are uncertain: more than were under way", len(k.unknown))
+	lw.stopAndVerify(env, master)
+	if len(lw.uncertain) > 1 {
+		t.Errorf("%d writes are uncertain: more than were under way", len(lw.uncertain))
 	}
-	if info, err := old.Info(w.ctx, "clients"); err != nil || info["blocked_clients"] != "0" {
+	if info, err := old.Info(env.ctx, "clients"); err != nil || info["blocked_clients"] != "0" {
 		t.Errorf("the old master: %v, %v", info, err)
 	}
 }
 
-// progress waits until the proxy has answered so many more commands of each.
-func progress(w *world, writers []*writer, each int) {
-	w.t.Helper()
-	from := w.counters().Answered
-	eventually(w.t, "writes to go on", func() bool {
-		for _, k := range writers {
+// waitForWrites waits until the proxy has answered so many more commands of each.
+func waitForWrites(env *world, writers []*listWriter, perWriter int) {
+	env.t.Helper()
+	from := env.counters().Answered
+	eventually(env.t, "writes to go on", func() bool {
+		for _, lw := range writers {
 			select {
-			case <-k.ended:
-				w.t.Fatalf("%s has ended: %q", k.key, k.failed)
+			case <-lw.done:
+				env.t.Fatalf("%s has ended: %q", lw.key, lw.failed)
 			default:
 			}
 		}
-		return w.counters().Answered >= from+uint64(each*len(writers))
+		return env.counters().Answered >= from+uint64(perWriter*len(writers))
 	})
 }

@@ -20,45 +20,45 @@ func withPassword(cfg *config.Config) { cfg.Listeners[0].Password = "secret" }
 // TestListenerPasswordIsLikeRequirepass: a listener with a password, and a Redis
 // with the same one, say the same to a client, byte for byte.
 func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
-	direct, behind := lockedRedis(t, "secret"), realRedis(t)
-	w := newWorld(t, behind.Addr, withPassword)
-	in := line("AUTH secret")
-	for name, say := range map[string]string{
+	direct, proxied := lockedRedis(t, "secret"), realRedis(t)
+	env := newWorld(t, proxied.Addr, withPassword)
+	login := line("AUTH secret")
+	for name, input := range map[string]string{
 		"nothing presented":     lines("GET k", "PING", "MULTI", "SUBSCRIBE ch", "COMMAND", "CLIENT SETNAME x"),
 		"a wrong password":      lines("AUTH wrong", "AUTH default wrong", "AUTH somebody secret", "GET k", "AUTH secret", "SET k v", "GET k"),
-		"the right one":         in + lines("PING", "AUTH secret", "AUTH wrong", "PING"),
+		"the right one":         login + lines("PING", "AUTH secret", "AUTH wrong", "PING"),
 		"by name":               lines("AUTH default secret", "PING"),
 		"usage":                 lines("AUTH", "AUTH a b c", "PING"),
 		"HELLO":                 lines("HELLO", "HELLO 3", "HELLO 2", "HELLO 3 AUTH default wrong", "HELLO 3 AUTH default secret", "GET nothing", "HELLO 2"),
 		"HELLO, a version":      lines("HELLO 4", "HELLO x", "HELLO 4 AUTH default secret", "PING"),
 		"HELLO, more":           lines("HELLO 3 AUTH default secret SETNAME me", "CLIENT GETNAME", "HELLO 3 NONSENSE"),
 		"HELLO, a syntax error": lines("HELLO 3 NONSENSE", "HELLO 3 AUTH default", "HELLO 3 SETNAME", "PING"),
-		"RESET":                 lines("RESET") + in + lines("SELECT 3", "SET k three", "RESET", "GET k", "AUTH secret", "GET k"),
+		"RESET":                 lines("RESET") + login + lines("SELECT 3", "SET k three", "RESET", "GET k", "AUTH secret", "GET k"),
 		"QUIT":                  "",
 		"inline":                "AUTH secret\r\nPING\r\n\r\n",
 		"many arguments":        lines("MGET 1 2 3 4 5 6 7 8 9 10"),
 		"a long argument":       string(command.Encode("ECHO", strings.Repeat("x", 20000))),
 		"within the limits":     lines("MGET 1 2 3 4 5 6 7 8 9") + string(command.Encode("ECHO", strings.Repeat("x", 16384))),
-		"without limits then":   in + lines("MGET 1 2 3 4 5 6 7 8 9 10") + string(command.Encode("ECHO", strings.Repeat("x", 100000))),
-		"a subscriber":          in + lines("SUBSCRIBE ch", "AUTH secret", "AUTH", "HELLO 3", "HELLO x", "UNSUBSCRIBE", "AUTH secret", "GET k"),
-		"a pipeline":            lines("GET k") + in + lines("SET k v", "GET k", "HELLO 3", "GET k"),
+		"without limits then":   login + lines("MGET 1 2 3 4 5 6 7 8 9 10") + string(command.Encode("ECHO", strings.Repeat("x", 100000))),
+		"a subscriber":          login + lines("SUBSCRIBE ch", "AUTH secret", "AUTH", "HELLO 3", "HELLO x", "UNSUBSCRIBE", "AUTH secret", "GET k"),
+		"a pipeline":            lines("GET k") + login + lines("SET k v", "GET k", "HELLO 3", "GET k"),
 	} {
-		for _, n := range []*redistest.Node{direct, behind} {
-			w.do(n, "FLUSHALL")
+		for _, n := range []*redistest.Node{direct, proxied} {
+			env.do(n, "FLUSHALL")
 		}
 		k := newTalk(0)
-		k.said = [][]byte{[]byte(say), command.Encode("QUIT")}
+		k.said = [][]byte{[]byte(input), command.Encode("QUIT")}
 		want, err := k.with(t, direct.Addr)
 		want = strings.ReplaceAll(want, "the HELLO AUTH", "the HELLO <proto> AUTH") // since 7.2
 		if err != nil && !strings.Contains(want, "Protocol error") {                // of which the rest may be lost with a reset
 			t.Fatalf("%s: the server itself: %v", name, err)
 		}
-		got, err := k.with(t, w.addr)
+		got, err := k.with(t, env.addr)
 		if got != want || err != nil && !strings.Contains(want, "Protocol error") {
 			t.Errorf("%s:\ndirect %q\n proxy %q %v", name, cropped(want), cropped(got), err)
 		}
 	}
-	for _, addr := range []string{direct.Addr, w.addr} {
+	for _, addr := range []string{direct.Addr, env.addr} {
 		c := dialTo(t, addr)
 		c.want(ok, "AUTH", "secret")
 		c.want("+RESET\r\n", "RESET") // Valkey 9 has read what comes with it by the limits of before
@@ -67,17 +67,17 @@ func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
 	}
 }
 
-// TestStrangersCostNoUpstream: who has not presented the password reaches no node.
-func TestStrangersCostNoUpstream(t *testing.T) {
-	w, a, _ := twoNodes(t, withPassword)
+// TestUnauthenticatedClientsOpenNoUpstream: who has not presented the password reaches no node.
+func TestUnauthenticatedClientsOpenNoUpstream(t *testing.T) {
+	env, a, _ := twoNodes(t, withPassword)
 	before := len(a.Commands())
 	for range 10 {
-		c := w.dial()
+		c := env.dial()
 		c.ask("AUTH", "wrong")
 		c.ask("HELLO", "3")
 		c.ask("SET", "k", "v")
 	}
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		if got := l.books().upstreams; got != 0 {
 			t.Errorf("%d upstreams for strangers", got)
 		}
@@ -87,17 +87,17 @@ func TestStrangersCostNoUpstream(t *testing.T) {
 			t.Errorf("the node received %q", line)
 		}
 	}
-	if st := w.counters(); st.Refused["auth"] != 30 {
+	if st := env.counters(); st.Refused["auth"] != 30 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestListenerPasswordWithALoginOfItsOwn: clients show holdfast's password, and
+// TestListenerPasswordDiffersFromRedisPassword: clients show holdfast's password, and
 // holdfast shows its own to a server that has another.
-func TestListenerPasswordWithALoginOfItsOwn(t *testing.T) {
+func TestListenerPasswordDiffersFromRedisPassword(t *testing.T) {
 	node := lockedRedis(t, "theirs")
-	w := newWorld(t, node.Addr, withPassword, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
-	c := w.dial()
+	env := newWorld(t, node.Addr, withPassword, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+	c := env.dial()
 	c.wantPrefix("-NOAUTH ", "SET", "k", "v")
 	c.want(ok, "AUTH", "secret")
 	c.want(ok, "SET", "k", "v")
@@ -109,10 +109,10 @@ func TestListenerPasswordWithALoginOfItsOwn(t *testing.T) {
 
 func TestTrustedClientsNeedNoPassword(t *testing.T) {
 	node := lockedRedis(t, "theirs")
-	w := newWorld(t, node.Addr, func(cfg *config.Config) {
+	env := newWorld(t, node.Addr, func(cfg *config.Config) {
 		cfg.Redis.Password, cfg.Listeners[0].Trust = "theirs", true
 	})
-	c := w.dial()
+	c := env.dial()
 	c.want(ok, "SET", "k", "v")
 	c.want("+RESET\r\n", "RESET")
 	c.want(bulk("v"), "GET", "k")
@@ -122,10 +122,10 @@ func TestTrustedClientsNeedNoPassword(t *testing.T) {
 
 // TestClientsAuthenticateThemselves: holdfast has no login, or does not lend it.
 func TestClientsAuthenticateThemselves(t *testing.T) {
-	for _, ownLogin := range []config.Secret{"", "theirs"} {
+	for _, proxyPassword := range []config.Secret{"", "theirs"} {
 		node := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~a:* +@all")...)
-		w := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Redis.Password = ownLogin })
-		c := w.dial()
+		env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Redis.Password = proxyPassword })
+		c := env.dial()
 		c.want("-NOAUTH Authentication required.\r\n", "GET", "k")
 		c.wantPrefix("-WRONGPASS ", "AUTH", "wrong")
 		c.wantPrefix("-WRONGPASS ", "AUTH", "alice", "wrong")
@@ -151,19 +151,19 @@ func TestClientsAuthenticateThemselves(t *testing.T) {
 func TestLoginIsCarried(t *testing.T) {
 	one := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~* +@all --user bob on >his ~* +@all")...)
 	two := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~* +@all")...)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
-	alice, bob, nobody, admin := w.dial(), w.dial(), w.dial(), w.dial()
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+	alice, bob, anonymous, admin := env.dial(), env.dial(), env.dial(), env.dial()
 	alice.want(ok, "AUTH", "alice", "hers")
 	bob.wantPrefix("%7\r\n", "HELLO", "3", "AUTH", "bob", "his")
 	admin.want(ok, "AUTH", "theirs")
-	nobody.wantPrefix("-NOAUTH ", "PING")
-	w.move(two.Addr)
+	anonymous.wantPrefix("-NOAUTH ", "PING")
+	env.move(two.Addr)
 	alice.want(bulk("alice"), "ACL", "WHOAMI")
 	admin.want(bulk("default"), "ACL", "WHOAMI")
-	nobody.wantPrefix("-NOAUTH ", "PING")
+	anonymous.wantPrefix("-NOAUTH ", "PING")
 	bob.cmd("PING")
 	bob.expectEnd()
-	if st := w.counters(); st.Closed["login"] != 1 {
+	if st := env.counters(); st.Closed["login"] != 1 {
 		t.Errorf("%+v", st)
 	}
 }
@@ -173,17 +173,17 @@ func TestLoginIsCarried(t *testing.T) {
 func TestWhatWasDoneAsSomebodyElseIsKept(t *testing.T) {
 	acl := strings.Fields("--user bob on >pw ~* &* +@all -select -subscribe -client|tracking")
 	one, two := lockedRedis(t, "", acl...), lockedRedis(t, "", acl...)
-	w := newWorld(t, one.Addr)
-	c, listener := w.dial(), w.dial()
+	env := newWorld(t, one.Addr)
+	c, subscriber := env.dial(), env.dial()
 	c.want(ok, "SELECT", "9")
 	c.want(ok, "CLIENT", "SETNAME", "me")
 	c.want(ok, "AUTH", "bob", "pw")
-	listener.wantPrefix("%7", "HELLO", "3")
-	listener.want(ok, "SELECT", "5")
-	listener.want(ok, "CLIENT", "TRACKING", "on", "BCAST")
-	listener.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	listener.want(ok, "AUTH", "bob", "pw")
-	inside := func() {
+	subscriber.wantPrefix("%7", "HELLO", "3")
+	subscriber.want(ok, "SELECT", "5")
+	subscriber.want(ok, "CLIENT", "TRACKING", "on", "BCAST")
+	subscriber.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	subscriber.want(ok, "AUTH", "bob", "pw")
+	checkState := func() {
 		t.Helper()
 		c.send(lines("MULTI", "CLIENT INFO", "EXEC"))
 		c.expect(ok, queued)
@@ -192,30 +192,30 @@ func TestWhatWasDoneAsSomebodyElseIsKept(t *testing.T) {
 		}
 		c.wantPrefix("-NOPERM ", "SELECT", "9")
 	}
-	inside()
-	w.move(two.Addr)
-	inside()
-	listener.expect(forgetAll)
-	w.do(two, "PUBLISH", "ch", "x")
-	listener.expect(push(bulk("message"), bulk("ch"), bulk("x")))
-	if info := listener.ask("CLIENT", "INFO"); !strings.Contains(info, " db=5 ") || !strings.Contains(info, " user=bob ") {
+	checkState()
+	env.move(two.Addr)
+	checkState()
+	subscriber.expect(forgetAll)
+	env.do(two, "PUBLISH", "ch", "x")
+	subscriber.expect(push(bulk("message"), bulk("ch"), bulk("x")))
+	if info := subscriber.ask("CLIENT", "INFO"); !strings.Contains(info, " db=5 ") || !strings.Contains(info, " user=bob ") {
 		t.Errorf("%q", info)
 	}
-	w.do(one, "ACL", "SETUSER", "bob", "+@all")
-	w.do(one, "CONFIG", "SET", "requirepass", "secret") // nobody may select there without a login
-	w.move(one.Addr)
+	env.do(one, "ACL", "SETUSER", "bob", "+@all")
+	env.do(one, "CONFIG", "SET", "requirepass", "secret") // nobody may select there without a login
+	env.move(one.Addr)
 	c.want("$-1\r\n", "GET", "k")
 	if info := c.ask("CLIENT", "INFO"); !strings.Contains(info, " db=9 ") || !strings.Contains(info, " user=bob ") {
 		t.Errorf("%q", info)
 	}
 }
 
-// TestLoginRefusedWithoutAWord: newer servers say nothing to a wrong login while they
+// TestSilentlyRefusedLoginReturnsWrongPass: newer servers say nothing to a wrong login while they
 // have messages for the client. It is not to wait for ever.
-func TestLoginRefusedWithoutAWord(t *testing.T) {
-	w, a, _ := twoNodes(t)
+func TestSilentlyRefusedLoginReturnsWrongPass(t *testing.T) {
+	env, a, _ := twoNodes(t)
 	a.Handle("AUTH", func(*redistest.Conn, []string) {})
-	c := w.dial()
+	c := env.dial()
 	c.wantPrefix("%", "HELLO", "3")
 	c.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	c.send(lines("AUTH default wrong", "ECHO x"))

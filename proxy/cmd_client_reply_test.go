@@ -10,9 +10,9 @@ import (
 	"holdfast/proxy/command"
 )
 
-// hushed are commands that change what CLIENT REPLY silences, are answered by more
+// clientReplyCommands are commands that change what CLIENT REPLY silences, are answered by more
 // than one hand, or not at all.
-var hushed = []string{
+var clientReplyCommands = []string{
 	line("GET k"), line("SET k v"), line("INCR n"), line("ECHO x"), line("PING"), "PING\r\n", "\r\n", "*0\r\n", "*-1\r\n",
 	line("NOSUCHCOMMAND"), line("GET"), line("EVAL return{1,2} 0"), line("BLPOP nothing 0.01"), line("WAIT 0 1"), line("WAIT"),
 	line("SUBSCRIBE a b"), line("SUBSCRIBE"), line("PSUBSCRIBE p*"), line("UNSUBSCRIBE a"), line("SSUBSCRIBE"),
@@ -25,8 +25,8 @@ var hushed = []string{
 	string(command.Encode("SET", "large", strings.Repeat("x", 100_000))), lines("EVAL return(string.rep('x',100000)) 0"),
 }
 
-// hushes are what is said around them.
-var hushes = []struct{ before, after string }{
+// clientReplyContexts are what is said around them.
+var clientReplyContexts = []struct{ before, after string }{
 	{lines("CLIENT REPLY SKIP"), ""},
 	{lines("CLIENT REPLY SKIP", "CLIENT REPLY SKIP"), ""},
 	{lines("CLIENT REPLY SKIP", "CLIENT REPLY ON"), ""},
@@ -42,11 +42,11 @@ var hushes = []struct{ before, after string }{
 	{lines("HELLO 3", "CLIENT REPLY OFF"), lines("CLIENT REPLY ON")},
 }
 
-// TestClientReplyIsAsOnADirectConnection: whoever answers, the server or holdfast,
+// TestClientReplyMatchesDirectConnection: whoever answers, the server or holdfast,
 // what comes is what the server would have sent, byte for byte.
-func TestClientReplyIsAsOnADirectConnection(t *testing.T) {
+func TestClientReplyMatchesDirectConnection(t *testing.T) {
 	suite.NoRepeat(t, suite.Mode) // it tries both modes itself
-	for name, change := range map[string]func(*config.Config){
+	for name, override := range map[string]func(*config.Config){
 		"shared":    func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared },
 		"dedicated": func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated },
 		"password":  withPassword,
@@ -55,34 +55,34 @@ func TestClientReplyIsAsOnADirectConnection(t *testing.T) {
 			if (testing.Short() || suite.Basic()) && name != "shared" {
 				t.Skip("says 700 times the same")
 			}
-			direct, behind, in := realRedis(t), realRedis(t), ""
+			direct, proxied, login := realRedis(t), realRedis(t), ""
 			if name == "password" {
-				direct, in = lockedRedis(t, "secret"), line("AUTH secret")
+				direct, login = lockedRedis(t, "secret"), line("AUTH secret")
 			}
-			w := newWorld(t, behind.Addr, change)
-			ends := lastWord(t, direct.Addr, in+lines("CLIENT REPLY SKIP")+"\r\n") != lastWord(t, direct.Addr, in+lines("CLIENT REPLY SKIP"))
-			mute := !strings.Contains(lastWord(t, direct.Addr, in+lines("PING", "AUTH default wrong")), "-WRONGPASS")
-			for _, h := range hushes {
-				for _, cmd := range hushed {
-					if !ends && len(cmd) < 6 {
+			env := newWorld(t, proxied.Addr, override)
+			emptyRequestEndsSkip := collectReplies(t, direct.Addr, login+lines("CLIENT REPLY SKIP")+"\r\n") != collectReplies(t, direct.Addr, login+lines("CLIENT REPLY SKIP"))
+			dropsWrongPass := !strings.Contains(collectReplies(t, direct.Addr, login+lines("PING", "AUTH default wrong")), "-WRONGPASS")
+			for _, surround := range clientReplyContexts {
+				for _, cmd := range clientReplyCommands {
+					if !emptyRequestEndsSkip && len(cmd) < 6 {
 						continue // to Redis 8 a request of no words is nothing, to the others it is the next command
 					}
-					if mute && strings.Contains(cmd, "wrong") {
+					if dropsWrongPass && strings.Contains(cmd, "wrong") {
 						continue // newer servers leave a failed login without a reply while others are due
 					}
-					if strings.Contains(cmd, "SUBSCRIBE") && strings.Contains(h.before, "MULTI") && strings.Contains(h.before, "OFF") {
+					if strings.Contains(cmd, "SUBSCRIBE") && strings.Contains(surround.before, "MULTI") && strings.Contains(surround.before, "OFF") {
 						continue // EXEC's answer is switched off as one, and Redis still sends the confirmations in it
 					}
 					if strings.Contains(cmd, "string.rep") && name == "password" {
 						continue // to a client that has gone back to be a stranger Redis sends no more than a little
 					}
-					said := in + h.before + cmd + h.after
-					for _, n := range []*redistest.Node{direct, behind} {
-						w.do(n, "FLUSHALL")
+					input := login + surround.before + cmd + surround.after
+					for _, n := range []*redistest.Node{direct, proxied} {
+						env.do(n, "FLUSHALL")
 					}
-					want, got := lastWord(t, direct.Addr, said), lastWord(t, w.addr, said)
+					want, got := collectReplies(t, direct.Addr, input), collectReplies(t, env.addr, input)
 					if want != got {
-						t.Errorf("%s\n  direct %q\n   proxy %q", cropped(strings.ReplaceAll(said, "\r\n", " ")), cropped(want), cropped(got))
+						t.Errorf("%s\n  direct %q\n   proxy %q", cropped(strings.ReplaceAll(input, "\r\n", " ")), cropped(want), cropped(got))
 					}
 				}
 			}
@@ -90,29 +90,29 @@ func TestClientReplyIsAsOnADirectConnection(t *testing.T) {
 	}
 }
 
-// lastWord is all that is answered up to an end that every connection has.
-func lastWord(t *testing.T, addr, said string) string {
+// collectReplies is all that is answered up to an end that every connection has.
+func collectReplies(t *testing.T, addr, input string) string {
 	t.Helper()
 	c := dialTo(t, addr)
 	defer c.close()
-	c.send(said + lines("ECHO one", "ECHO two", "RESET", "QUIT"))
+	c.send(input + lines("ECHO one", "ECHO two", "RESET", "QUIT"))
 	for c.fill() == nil && !strings.HasSuffix(string(c.in), "+RESET\r\n+OK\r\n") {
 	}
 	return ids.ReplaceAllString(string(c.in), "")
 }
 
-// TestClientReplyThroughAFailover: what a client has switched off stays so, and what
+// TestClientReplyModeSurvivesFailover: what a client has switched off stays so, and what
 // was changed meanwhile is known.
-func TestClientReplyThroughAFailover(t *testing.T) {
+func TestClientReplyModeSurvivesFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, one.Addr)
+	c, d := env.dial(), env.dial()
 	c.send(lines("SELECT 3", "CLIENT REPLY OFF", "SELECT 5", "SET k 1"))
 	c.expect(ok)
 	d.send(lines("SET k 0", "CLIENT REPLY SKIP"))
 	d.expect(ok)
-	eventually(t, "all to be done", func() bool { return w.counters().Answered == 6 })
-	w.move(two.Addr)
+	eventually(t, "all to be done", func() bool { return env.counters().Answered == 6 })
+	env.move(two.Addr)
 	c.send(lines("SET k 2", "SELECT 99", "CLIENT REPLY ON", "GET k", "SELECT 0", "EXISTS k"))
 	c.expect(ok, bulk("2"), ok, integer(0))
 	d.send(lines("SET k 3", "GET k"))

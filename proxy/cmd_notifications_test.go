@@ -8,99 +8,99 @@ import (
 	"holdfast/proxy/command"
 )
 
-const notify = "CLIENT MAINT_NOTIFICATIONS ON"
+const enableNotifications = "CLIENT MAINT_NOTIFICATIONS ON"
 
-// TestNotificationsPinNobody: most client libraries ask for them with each
+// TestNotificationsDoNotPin: most client libraries ask for them with each
 // connection that they make.
-func TestNotificationsPinNobody(t *testing.T) {
+func TestNotificationsDoNotPin(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
+	env := newWorld(t, realRedis(t).Addr)
 	for i := range 20 {
-		c := w.dial()
+		c := env.dial()
 		c.wantPrefix("%7\r\n", "HELLO", "3")
-		c.send(lines(notify+" moving-endpoint-type internal-ip", "CLIENT SETINFO LIB-NAME x", "SET k v", "GET k"))
+		c.send(lines(enableNotifications+" moving-endpoint-type internal-ip", "CLIENT SETINFO LIB-NAME x", "SET k v", "GET k"))
 		c.expect(ok)
 		c.read() // Redis 7.0 does not know SETINFO
 		c.expect(ok, bulk("v"))
 		if i == 0 {
 			continue
 		}
-		if st := w.p.Stats(); st.Shared > 2 || st.Upstreams > 4 {
+		if st := env.p.Stats(); st.Shared > 2 || st.Upstreams > 4 {
 			t.Fatalf("%d upstreams, %d of them shared, for %d clients", st.Upstreams, st.Shared, i+1)
 		}
 	}
 }
 
-// TestNotificationsAreAnsweredTheSameAlways: after one error go-redis asks no more,
+// TestMaintNotificationsIsAcceptedInEveryState: after one error go-redis asks no more,
 // on no connection, until its process ends.
-func TestNotificationsAreAnsweredTheSameAlways(t *testing.T) {
+func TestMaintNotificationsIsAcceptedInEveryState(t *testing.T) {
 	node := realRedis(t)
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
-			w := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
-			for _, before := range []string{"PING", "WATCH k", "SUBSCRIBE ch", "CLIENT NO-EVICT ON", "SELECT 3", "CLIENT TRACKING ON"} {
-				c := w.dial()
+			env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+			for _, setup := range []string{"PING", "WATCH k", "SUBSCRIBE ch", "CLIENT NO-EVICT ON", "SELECT 3", "CLIENT TRACKING ON"} {
+				c := env.dial()
 				c.wantPrefix("%7\r\n", "HELLO", "3")
-				c.send(line(before))
+				c.send(line(setup))
 				c.read()
-				for _, say := range []string{notify, "client maint_notifications off", "CLIENT MAINT_NOTIFICATIONS on MOVING-ENDPOINT-TYPE none",
-					notify + " moving-endpoint-type external-fqdn"} {
-					c.send(line(say))
+				for _, cmd := range []string{enableNotifications, "client maint_notifications off", "CLIENT MAINT_NOTIFICATIONS on MOVING-ENDPOINT-TYPE none",
+					enableNotifications + " moving-endpoint-type external-fqdn"} {
+					c.send(line(cmd))
 					c.expect(ok)
 				}
 			}
-			c := w.dial()
-			c.send(lines("HELLO 3", "CLIENT REPLY OFF", notify, "CLIENT REPLY ON", "CLIENT REPLY SKIP", notify, "PING"))
+			c := env.dial()
+			c.send(lines("HELLO 3", "CLIENT REPLY OFF", enableNotifications, "CLIENT REPLY ON", "CLIENT REPLY SKIP", enableNotifications, "PING"))
 			c.expectPrefix("%7\r\n")
 			c.expect(ok, pong)
 		})
 	}
 }
 
-func TestNotificationsThatCannotBeHad(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
-	refused := func(say string) {
+func TestInvalidMaintNotificationsIsRefused(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
+	expectRefused := func(cmd string) {
 		t.Helper()
-		c.send(line(say))
+		c.send(line(cmd))
 		c.expectPrefix("-ERR ")
 	}
-	refused(notify) // nobody can be pushed to in RESP2
+	expectRefused(enableNotifications) // nobody can be pushed to in RESP2
 	c.wantPrefix("%7\r\n", "HELLO", "3")
-	c.send(line(notify))
+	c.send(line(enableNotifications))
 	c.expect(ok)
-	for _, say := range []string{"CLIENT MAINT_NOTIFICATIONS", "CLIENT MAINT_NOTIFICATIONS perhaps", notify + " moving-endpoint-type",
-		notify + " moving-endpoint-type elsewhere", notify + " moving-endpoint-type none more", "CLIENT MAINT_NOTIFICATIONS OFF now"} {
-		refused(say)
+	for _, cmd := range []string{"CLIENT MAINT_NOTIFICATIONS", "CLIENT MAINT_NOTIFICATIONS perhaps", enableNotifications + " moving-endpoint-type",
+		enableNotifications + " moving-endpoint-type elsewhere", enableNotifications + " moving-endpoint-type none more", "CLIENT MAINT_NOTIFICATIONS OFF now"} {
+		expectRefused(cmd)
 	}
-	c.send(lines("MULTI", notify, "EXEC"))
+	c.send(lines("MULTI", enableNotifications, "EXEC"))
 	c.expect(ok)
 	c.expectPrefix("-ERR ")
 	c.expectPrefix("-EXECABORT ")
 }
 
-// TestNotificationsEndWithTheProtocol that they need.
-func TestNotificationsEndWithTheProtocol(t *testing.T) {
-	for asked, want := range map[string]command.Endpoint{notify: command.EndpointAny, notify + " moving-endpoint-type external-ip": command.EndpointExternalIP} {
-		for end, left := range map[string]command.Endpoint{"HELLO 2": command.EndpointUnasked, "RESET": command.EndpointUnasked, "HELLO 3": want, "CLIENT MAINT_NOTIFICATIONS OFF": command.EndpointUnasked} {
-			t.Run(fmt.Sprint(asked, ", ", end), func(t *testing.T) {
-				w := newWorld(t, realRedis(t).Addr)
-				c := w.dial()
+// TestLeavingRESP3DisablesNotifications that they need.
+func TestLeavingRESP3DisablesNotifications(t *testing.T) {
+	for enable, want := range map[string]command.Endpoint{enableNotifications: command.EndpointAny, enableNotifications + " moving-endpoint-type external-ip": command.EndpointExternalIP} {
+		for next, wantAfter := range map[string]command.Endpoint{"HELLO 2": command.EndpointUnasked, "RESET": command.EndpointUnasked, "HELLO 3": want, "CLIENT MAINT_NOTIFICATIONS OFF": command.EndpointUnasked} {
+			t.Run(fmt.Sprint(enable, ", ", next), func(t *testing.T) {
+				env := newWorld(t, realRedis(t).Addr)
+				c := env.dial()
 				c.wantPrefix("%7\r\n", "HELLO", "3")
-				c.send(line(asked))
+				c.send(line(enable))
 				c.expect(ok)
-				is := func(want command.Endpoint) {
+				expectEndpoint := func(want command.Endpoint) {
 					t.Helper()
-					w.onLoop(w.p.loops[0], func(l *loop) {
+					env.onLoop(env.p.loops[0], func(l *loop) {
 						if got := l.only().state.Notified(); got != want {
 							t.Errorf("%d, not %d", got, want)
 						}
 					})
 				}
-				is(want)
-				c.send(line(end))
+				expectEndpoint(want)
+				c.send(line(next))
 				c.read()
-				is(left)
+				expectEndpoint(wantAfter)
 			})
 		}
 	}

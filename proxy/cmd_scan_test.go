@@ -11,10 +11,10 @@ import (
 	"holdfast/resp"
 )
 
-const scanned = 2000
+const numScanElements = 2000
 
-// scanKinds are the commands before their cursor, by the prefix of their elements.
-var scanKinds = map[string]string{"key": "SCAN", "field": "HSCAN h", "member": "SSCAN s", "scored": "ZSCAN z"}
+// scanCommandByPrefix are the commands before their cursor, by the prefix of their elements.
+var scanCommandByPrefix = map[string]string{"key": "SCAN", "field": "HSCAN h", "member": "SSCAN s", "scored": "ZSCAN z"}
 
 // fillForScans gives a server elements whose names have pad more bytes.
 func fillForScans(t *testing.T, n *redistest.Node, pad int) {
@@ -22,12 +22,12 @@ func fillForScans(t *testing.T, n *redistest.Node, pad int) {
 		local name = i .. ARGV[2]
 		redis.call('SET', 'key' .. name, 1) redis.call('HSET', 'h', 'field' .. name, 1)
 		redis.call('SADD', 's', 'member' .. name) redis.call('ZADD', 'z', 1, 'scored' .. name)
-	end`, 0, scanned, strings.Repeat("x", pad))
+	end`, 0, numScanElements, strings.Repeat("x", pad))
 	must(t, err)
 }
 
-// scanner is an application in the middle of a scan.
-type scanner struct {
+// scanIterator is an application in the middle of a scan.
+type scanIterator struct {
 	t       *testing.T
 	prefix  string
 	count   int
@@ -36,31 +36,31 @@ type scanner struct {
 	seen    map[string]int
 }
 
-func newScanner(t *testing.T, prefix string, count int) *scanner {
-	return &scanner{t: t, prefix: prefix, count: count, cursor: "0", seen: map[string]int{}}
+func newScanIterator(t *testing.T, prefix string, count int) *scanIterator {
+	return &scanIterator{t: t, prefix: prefix, count: count, cursor: "0", seen: map[string]int{}}
 }
 
-func (sc *scanner) request() string {
-	return line(fmt.Sprint(scanKinds[sc.prefix], " ", sc.cursor, " COUNT ", sc.count))
+func (sc *scanIterator) request() string {
+	return line(fmt.Sprint(scanCommandByPrefix[sc.prefix], " ", sc.cursor, " COUNT ", sc.count))
 }
 
-// page asks for the next page, and reports whether more follow.
-func (sc *scanner) page(c *client) bool {
+// nextPage asks for the next page, and reports whether more follow.
+func (sc *scanIterator) nextPage(c *client) bool {
 	if !sc.inMulti {
 		c.send(sc.request())
-		return sc.take(c.read())
+		return sc.recordPage(c.read())
 	}
 	c.send(line("MULTI") + sc.request() + line("EXEC"))
 	c.expect(ok, queued)
-	return sc.take(strings.TrimPrefix(c.read(), "*1\r\n"))
+	return sc.recordPage(strings.TrimPrefix(c.read(), "*1\r\n"))
 }
 
-func (sc *scanner) take(reply string) bool {
+func (sc *scanIterator) recordPage(reply string) bool {
 	if !strings.HasPrefix(reply, "*2\r\n") {
 		sc.t.Fatalf("a scan is answered %q", cropped(reply))
 	}
 	for part := range resp.Elements([]byte(reply)) {
-		if cursor, is := resp.String(part); is {
+		if cursor, isString := resp.String(part); isString {
 			sc.cursor = string(cursor)
 		}
 		for element := range resp.Elements(part) {
@@ -72,31 +72,31 @@ func (sc *scanner) take(reply string) bool {
 	return sc.cursor != "0"
 }
 
-func (sc *scanner) toTheMiddle(c *client) *scanner {
-	for sc.page(c) && len(sc.seen) < scanned/2 {
+func (sc *scanIterator) scanHalf(c *client) *scanIterator {
+	for sc.nextPage(c) && len(sc.seen) < numScanElements/2 {
 	}
 	return sc
 }
 
-// finish scans to the end, on the connections in turn, and returns how many elements came twice.
-func (sc *scanner) finish(pool ...*client) (twice int) {
+// scanToEnd scans to the end, on the connections in turn, and returns how many elements came twice.
+func (sc *scanIterator) scanToEnd(pool ...*client) (duplicates int) {
 	sc.t.Helper()
-	for i := 0; sc.page(pool[i%len(pool)]); i++ {
-		if i > 4*scanned {
+	for i := 0; sc.nextPage(pool[i%len(pool)]); i++ {
+		if i > 4*numScanElements {
 			sc.t.Fatal("the scan does not end")
 		}
 	}
-	if len(sc.seen) != scanned {
-		sc.t.Errorf("%s returns %d of %d elements", scanKinds[sc.prefix], len(sc.seen), scanned)
+	if len(sc.seen) != numScanElements {
+		sc.t.Errorf("%s returns %d of %d elements", scanCommandByPrefix[sc.prefix], len(sc.seen), numScanElements)
 	}
 	for _, n := range sc.seen {
-		twice += n - 1
+		duplicates += n - 1
 	}
-	return twice
+	return duplicates
 }
 
-// twoFilledServers have the same elements, each in its own order.
-func twoFilledServers(t *testing.T, pad int) (w *world, one, two *redistest.Node) {
+// newScanEnv have the same elements, each in its own order.
+func newScanEnv(t *testing.T, pad int) (env *world, one, two *redistest.Node) {
 	one, two = realRedis(t), realRedis(t)
 	fillForScans(t, one, pad)
 	fillForScans(t, two, pad)
@@ -104,140 +104,140 @@ func twoFilledServers(t *testing.T, pad int) (w *world, one, two *redistest.Node
 }
 
 func TestScanAcrossAFailoverReturnsEveryElement(t *testing.T) {
-	w, _, two := twoFilledServers(t, 0)
-	first := w.dial()
-	var scans []*scanner
-	for prefix := range scanKinds {
-		inMulti := newScanner(t, prefix, 70)
+	env, _, two := newScanEnv(t, 0)
+	first := env.dial()
+	var scans []*scanIterator
+	for prefix := range scanCommandByPrefix {
+		inMulti := newScanIterator(t, prefix, 70)
 		inMulti.inMulti = true
-		scans = append(scans, newScanner(t, prefix, 100).toTheMiddle(first), inMulti.toTheMiddle(first))
+		scans = append(scans, newScanIterator(t, prefix, 100).scanHalf(first), inMulti.scanHalf(first))
 	}
 	first.close()
-	w.move(two.Addr)
-	resp3 := w.dial()
+	env.move(two.Addr)
+	resp3 := env.dial()
 	resp3.wantPrefix("%", "HELLO", "3")
 	for _, sc := range scans {
-		sc.finish(w.dial(), resp3)
+		sc.scanToEnd(env.dial(), resp3)
 	}
-	for prefix := range scanKinds {
-		if twice := newScanner(t, prefix, 100).finish(w.dial(), resp3); twice > 0 {
-			t.Errorf("a scan that began after the failover returns %d elements twice", twice)
+	for prefix := range scanCommandByPrefix {
+		if duplicates := newScanIterator(t, prefix, 100).scanToEnd(env.dial(), resp3); duplicates > 0 {
+			t.Errorf("a scan that began after the failover returns %d elements twice", duplicates)
 		}
 	}
 }
 
-// TestScanThatIsSentAgain to the next master, because the first did not answer.
-func TestScanThatIsSentAgain(t *testing.T) {
-	w, one, two := twoFilledServers(t, 0)
-	c := w.dial()
-	sc := newScanner(t, "key", 100).toTheMiddle(c)
-	before := w.counters().Accepted
+// TestScanResentToNewMaster to the next master, because the first did not answer.
+func TestScanResentToNewMaster(t *testing.T) {
+	env, one, two := newScanEnv(t, 0)
+	c := env.dial()
+	sc := newScanIterator(t, "key", 100).scanHalf(c)
+	before := env.counters().Accepted
 	must(t, one.Freeze())
 	c.send(sc.request())
-	eventually(t, "the command to be sent", func() bool { return w.counters().Accepted > before })
-	w.move(two.Addr)
-	sc.take(c.read())
-	sc.finish(c)
+	eventually(t, "the command to be sent", func() bool { return env.counters().Accepted > before })
+	env.move(two.Addr)
+	sc.recordPage(c.read())
+	sc.scanToEnd(c)
 }
 
 // TestScanWithLargePages, which are forwarded while they arrive. In a transaction, a stale cursor
 // closes the client.
 func TestScanWithLargePages(t *testing.T) {
-	w, _, two := twoFilledServers(t, 1000)
-	c := w.dial()
-	sc, inMulti := newScanner(t, "member", 400).toTheMiddle(c), newScanner(t, "key", 400)
+	env, _, two := newScanEnv(t, 1000)
+	c := env.dial()
+	sc, inMulti := newScanIterator(t, "member", 400).scanHalf(c), newScanIterator(t, "key", 400)
 	inMulti.inMulti = true
-	inMulti.toTheMiddle(c)
-	w.move(two.Addr)
-	sc.finish(w.dial(), w.dial(), w.dial(), c)
+	inMulti.scanHalf(c)
+	env.move(two.Addr)
+	sc.scanToEnd(env.dial(), env.dial(), env.dial(), c)
 
 	c.send(line("MULTI") + inMulti.request() + line("EXEC"))
 	c.expect(ok, queued)
 	c.expectEnd()
 	inMulti.cursor, inMulti.seen = "0", map[string]int{}
-	inMulti.finish(w.dial())
+	inMulti.scanToEnd(env.dial())
 }
 
 // TestScansWithTheSameCursor: the new master returns a number that a scan of the old one still has.
 func TestScansWithTheSameCursor(t *testing.T) {
-	w, _, two := twoFilledServers(t, 0)
-	c := w.dial()
-	var old []*scanner
+	env, _, two := newScanEnv(t, 0)
+	c := env.dial()
+	var old []*scanIterator
 	for pages := range 40 {
-		sc := newScanner(t, "member", 10)
+		sc := newScanIterator(t, "member", 10)
 		for range pages + 1 {
-			sc.page(c)
+			sc.nextPage(c)
 		}
 		old = append(old, sc)
 	}
-	w.move(two.Addr)
+	env.move(two.Addr)
 	for pages := range 40 { // abandoned, so that their cursors stay open
-		for sc := newScanner(t, "member", 10); pages >= 0; pages-- {
-			sc.page(c)
+		for sc := newScanIterator(t, "member", 10); pages >= 0; pages-- {
+			sc.nextPage(c)
 		}
 	}
-	if twice := newScanner(t, "member", 10).finish(c); twice > 0 {
-		t.Errorf("a new scan returns %d elements twice", twice)
+	if duplicates := newScanIterator(t, "member", 10).scanToEnd(c); duplicates > 0 {
+		t.Errorf("a new scan returns %d elements twice", duplicates)
 	}
 	for _, sc := range old {
 		sc.count = 500
-		sc.finish(c)
+		sc.scanToEnd(c)
 	}
 }
 
 // TestScanThroughTwoProxies, of which each has seen only some of the cursors.
 func TestScanThroughTwoProxies(t *testing.T) {
-	w, _, two := twoFilledServers(t, 0)
-	other := watch(t, w.cfg.Sentinel.Addresses)
+	env, _, two := newScanEnv(t, 0)
+	other := watch(t, env.cfg.Sentinel.Addresses)
 	other.inherits = map[string]*os.File{} // the first looks for the leaks of both
-	other.serving(w.master())
-	here, there := w.dial(), other.dial()
-	if twice := newScanner(t, "key", 100).finish(here, there); twice > 0 {
-		t.Errorf("without a failover, %d elements come twice", twice)
+	other.serving(env.master())
+	viaFirst, viaSecond := env.dial(), other.dial()
+	if duplicates := newScanIterator(t, "key", 100).scanToEnd(viaFirst, viaSecond); duplicates > 0 {
+		t.Errorf("without a failover, %d elements come twice", duplicates)
 	}
-	sc := newScanner(t, "key", 100).toTheMiddle(here)
-	w.move(two.Addr)
+	sc := newScanIterator(t, "key", 100).scanHalf(viaFirst)
+	env.move(two.Addr)
 	other.serving(two.Addr)
-	sc.finish(there, here)
-	newScanner(t, "key", 100).finish(here, there)
+	sc.scanToEnd(viaSecond, viaFirst)
+	newScanIterator(t, "key", 100).scanToEnd(viaFirst, viaSecond)
 }
 
 func TestScanAcrossARestartOfTheMaster(t *testing.T) {
-	w, one, _ := twoFilledServers(t, 0)
-	c := w.dial()
-	sc := newScanner(t, "key", 100).toTheMiddle(c)
-	w.do(one, "SAVE")
-	was := w.tracker.View().RunID
+	env, one, _ := newScanEnv(t, 0)
+	c := env.dial()
+	sc := newScanIterator(t, "key", 100).scanHalf(c)
+	env.do(one, "SAVE")
+	oldRunID := env.tracker.View().RunID
 	one.Kill()
-	must(t, one.Restart(w.ctx, redistest.KeepData))
+	must(t, one.Restart(env.ctx, redistest.KeepData))
 	defer one.Kill() // before the search for leaked goroutines
-	eventually(t, "the new process to be served", func() bool { v := w.tracker.View(); return v.Serving() && v.RunID != was })
-	sc.finish(w.dial())
+	eventually(t, "the new process to be served", func() bool { v := env.tracker.View(); return v.Serving() && v.RunID != oldRunID })
+	sc.scanToEnd(env.dial())
 }
 
 func TestScanAcrossAChangeOfReplica(t *testing.T) {
 	cluster := redistest.New(t, redistest.Options{Replicas: 2})
 	fillForScans(t, cluster.Nodes[0], 0)
 	for _, n := range cluster.Nodes[1:] {
-		eventually(t, "the replica to have the elements", func() bool { n, _ := n.Do(t.Context(), "ZCARD", "z"); return n == int64(scanned) })
+		eventually(t, "the replica to have the elements", func() bool { n, _ := n.Do(t.Context(), "ZCARD", "z"); return n == int64(numScanElements) })
 	}
-	w := newDeputy(t, cluster, func(cfg *config.Config) { cfg.Listeners[0].Consistency = config.Eventual })
-	sc := newScanner(t, "key", 100).toTheMiddle(w.dial())
-	first := w.deputy(cluster, func(*redistest.Node) bool { return true })
+	env := newDeputy(t, cluster, func(cfg *config.Config) { cfg.Listeners[0].Consistency = config.Eventual })
+	sc := newScanIterator(t, "key", 100).scanHalf(env.dial())
+	first := env.deputy(cluster, func(*redistest.Node) bool { return true })
 	first.Kill()
-	w.deputy(cluster, func(n *redistest.Node) bool { return n != first })
-	sc.finish(w.dial())
+	env.deputy(cluster, func(n *redistest.Node) bool { return n != first })
+	sc.scanToEnd(env.dial())
 }
 
-// TestCursorsAreTheServers while it stays the same.
-func TestCursorsAreTheServers(t *testing.T) {
-	w, one, _ := twoFilledServers(t, 0)
-	c, direct := w.dial(), dialTo(t, one.Addr)
-	for sc, more := newScanner(t, "key", 100), true; more; {
+// TestCursorsAreUnchangedWithoutFailover while it stays the same.
+func TestCursorsAreUnchangedWithoutFailover(t *testing.T) {
+	env, one, _ := newScanEnv(t, 0)
+	c, direct := env.dial(), dialTo(t, one.Addr)
+	for sc, more := newScanIterator(t, "key", 100), true; more; {
 		direct.send(sc.request())
 		c.send(sc.request())
 		want := direct.read()
 		c.expect(want)
-		more = sc.take(want)
+		more = sc.recordPage(want)
 	}
 }

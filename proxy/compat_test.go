@@ -18,18 +18,18 @@ func realRedis(t testing.TB, args ...string) *redistest.Node {
 }
 
 // do asks a node itself, not through the proxy.
-func (w *world) do(n *redistest.Node, args ...any) any {
-	w.t.Helper()
-	reply, err := n.Do(w.ctx, args...)
+func (env *world) do(n *redistest.Node, args ...any) any {
+	env.t.Helper()
+	reply, err := n.Do(env.ctx, args...)
 	if err != nil {
-		w.t.Fatalf("%v: %v", args, err)
+		env.t.Fatalf("%v: %v", args, err)
 	}
 	return reply
 }
 
-func TestPipelineOfAThousand(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+func TestLongPipeline(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	var out strings.Builder
 	for range 1000 {
 		out.Write(command.Encode("INCR", "n"))
@@ -41,8 +41,8 @@ func TestPipelineOfAThousand(t *testing.T) {
 }
 
 func TestInlineCommands(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.send("PING\r\nPING\n\r\n  SET \"a key\" 'it\\'s' \r\nGET \"a key\"\r\n*0\r\nnonsense\r\n")
 	c.expect(pong, pong, ok, bulk("it's"))
 	c.expectPrefix("-ERR unknown command 'nonsense'")
@@ -51,8 +51,8 @@ func TestInlineCommands(t *testing.T) {
 	c.expectEnd()
 }
 
-func TestProtocolErrorsAreRedisOwn(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
+func TestProtocolErrorsMatchRedis(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
 	for request, want := range map[string]string{
 		"*x\r\n":                         "-ERR Protocol error: invalid multibulk length\r\n",
 		"*2147483648\r\n":                "-ERR Protocol error: invalid multibulk length\r\n",
@@ -62,21 +62,21 @@ func TestProtocolErrorsAreRedisOwn(t *testing.T) {
 		"SET k \"v\r\n":                  "-ERR Protocol error: unbalanced quotes in request\r\n",
 		"*" + strings.Repeat("1", 70000): "-ERR Protocol error: too big mbulk count string\r\n",
 	} {
-		c := w.dial()
+		c := env.dial()
 		c.send("PING\r\n" + request)
 		c.expect(pong, want)
 		c.expectEnd()
 	}
-	if st := w.counters(); st.Refused["protocol"] != st.Accepted-st.Answered {
+	if st := env.counters(); st.Refused["protocol"] != st.Accepted-st.Answered {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestLongestArgumentIsTheNodes, whether it allows less than others or more.
-func TestLongestArgumentIsTheNodes(t *testing.T) {
+// TestMaxBulkLenComesFromNode, whether it allows less than others or more.
+func TestMaxBulkLenComesFromNode(t *testing.T) {
 	for limit, refused := range map[string]bool{"1mb": true, "2gb": false} {
-		w := newWorld(t, realRedis(t, "--proto-max-bulk-len", limit).Addr)
-		c := w.dial()
+		env := newWorld(t, realRedis(t, "--proto-max-bulk-len", limit).Addr)
+		c := env.dial()
 		c.want(pong, "PING")
 		c.send("*2\r\n$4\r\nECHO\r\n$600000000\r\n")
 		if refused {
@@ -92,27 +92,27 @@ func TestLongestArgumentIsTheNodes(t *testing.T) {
 // passed on already when its rest turns out to be none.
 func TestProtocolErrorInsideALargeCommand(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	c.want(pong, "PING")
 	c.send(line("GET nothing") + "*3\r\n$3\r\nSET\r\n$100000\r\n" + strings.Repeat("k", 100000) + "\r\n!nonsense\r\n")
 	c.expect("$-1\r\n", "-ERR Protocol error: expected '$', got '!'\r\n")
 	c.expectEnd()
 	eventually(t, "the session and its upstream to be gone", func() bool {
-		st := w.p.Stats()
-		return st.Clients == 0 && st.Upstreams == st.Shared+w.spares()
+		st := env.p.Stats()
+		return st.Clients == 0 && st.Upstreams == st.Shared+env.spares()
 	})
-	c = w.dial()
+	c = env.dial()
 	c.send(lines("MULTI", "GET k", "EXEC")) // takes a spare
 	c.expect(ok, queued, array("$-1\r\n"))
 }
 
 func TestHalfClosedClientIsAnswered(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	for name, prelude := range map[string]string{"a fresh connection": "", "one in use": line("PING")} {
 		for range 20 {
-			c := w.dial()
+			c := env.dial()
 			if prelude != "" {
 				c.send(prelude)
 				c.expect(pong)
@@ -127,7 +127,7 @@ func TestHalfClosedClientIsAnswered(t *testing.T) {
 			c.expectEnd()
 		}
 	}
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("SET k v", "HELLO 3", "GET nothing", "AUTH x", "PING"))
 	c.shutWrite()
 	c.expect(ok)
@@ -136,25 +136,25 @@ func TestHalfClosedClientIsAnswered(t *testing.T) {
 	c.expectPrefix("-ERR AUTH ")
 	c.expect(pong)
 	c.expectEnd()
-	c = w.dial()
+	c = env.dial()
 	c.send(strings.Repeat(line("INCR n"), 5000))
 	c.shutWrite()
 	for i := range 5000 {
 		c.expect(integer(i + 1))
 	}
 	c.expectEnd()
-	eventually(t, "all to have ended", func() bool { return w.p.Stats().Clients == 0 })
+	eventually(t, "all to have ended", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestEndBehindWhatWaits: a client's end is seen in the round in which the upstream
+// TestWaitingCommandIsSentDespiteHalfClose: a client's end is seen in the round in which the upstream
 // comes that its command waits for. The command is older.
-func TestEndBehindWhatWaits(t *testing.T) {
+func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
-	eventually(t, "the client", func() bool { return w.p.Stats().Listeners[0].Clients == 1 })
-	ready, sent, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	go w.onLoop(w.p.loops[0], func(l *loop) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
+	eventually(t, "the client", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
+	ready, sent, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	go env.onLoop(env.p.loops[0], func(l *loop) {
 		close(ready)
 		<-sent
 		s := l.only()
@@ -166,12 +166,12 @@ func TestEndBehindWhatWaits(t *testing.T) {
 			return err == nil
 		})
 		l.requests.onClientEvent(s, evRead&^evHangup)
-		close(ended)
+		close(done)
 	})
 	<-ready
 	c.send(line("SET k v"))
 	close(sent)
-	<-ended
+	<-done
 	c.expect(ok)
 	c.expectEnd()
 }
@@ -187,8 +187,8 @@ func (l *loop) only() *session {
 }
 
 func TestMonitor(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c, d := env.dial(), env.dial()
 	c.want(ok, "MONITOR")
 	d.want(ok, "SET", "k", "+1")
 	for !strings.Contains(c.expectPrefix("+1"), `"SET" "k" "+1"`) { // what holdfast says is seen too
@@ -204,27 +204,27 @@ func TestMonitor(t *testing.T) {
 	d.want(ok, "SET", "k", "v")
 	c.want(bulk("v"), "GET", "k")
 	c.send(lines("MONITOR", "MONITOR", "ECHO 1", "QUIT")) // Redis gives no answer to the second one
-	var said []string
-	for len(said) < 3 {
+	var replies []string
+	for len(replies) < 3 {
 		if frame := c.read(); frame[0] != '+' || frame == ok {
-			said = append(said, frame)
+			replies = append(replies, frame)
 		}
 	}
-	if !slices.Equal(said, []string{ok, bulk("1"), ok}) {
-		t.Errorf("%q", said)
+	if !slices.Equal(replies, []string{ok, bulk("1"), ok}) {
+		t.Errorf("%q", replies)
 	}
 	c.expectEnd()
 }
 
 func TestReplicationIsRefused(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	for _, args := range [][]string{{"SYNC"}, {"psync", "?", "-1"}, {"REPLCONF", "ACK", "1"}} {
 		c.cmd(args...)
 		c.expectPrefix("-ERR replication commands are not passed on")
 	}
 	c.want(pong, "PING")
-	if st := w.counters(); st.Refused["policy"] != 3 {
+	if st := env.counters(); st.Refused["policy"] != 3 {
 		t.Errorf("%+v", st)
 	}
 }
@@ -232,8 +232,8 @@ func TestReplicationIsRefused(t *testing.T) {
 // TestReplySkipInAPipeline: the silenced commands stand between others that are
 // answered in the same buffer.
 func TestReplySkipInAPipeline(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	for i := range 200 {
 		c.send(lines("SET k v", "CLIENT REPLY SKIP", "INCR n", "GET k", "CLIENT REPLY OFF", "INCR n", "INCR n", "CLIENT REPLY ON", "GET n", "HELLO 2"))
 		c.expect(ok, bulk("v"), ok, bulk(fmt.Sprint(3*(i+1))))
@@ -244,8 +244,8 @@ func TestReplySkipInAPipeline(t *testing.T) {
 }
 
 func TestLargeCommandUnderReplyOff(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.send(line("CLIENT REPLY OFF"))
 	c.cmd("SET", "k", strings.Repeat("x", 300000))
 	c.send(line("CLIENT REPLY ON"))
@@ -257,9 +257,9 @@ func TestLargeCommandUnderReplyOff(t *testing.T) {
 	c.expectPrefix("%7\r\n")
 }
 
-func TestReplyOffAndWhatIsAnsweredAllTheSame(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	for name, say := range map[string]struct {
+func TestReplyOffExceptions(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	for name, tc := range map[string]struct {
 		send string
 		want []string
 	}{
@@ -270,10 +270,10 @@ func TestReplyOffAndWhatIsAnsweredAllTheSame(t *testing.T) {
 			"-EXECABORT Transaction discarded because of previous errors.\r\n", pong}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := w.dial()
+			c := env.dial()
 			c.t = t
-			c.send(say.send)
-			c.expect(say.want...)
+			c.send(tc.send)
+			c.expect(tc.want...)
 			c.send(line("QUIT"))
 			c.nc.CloseWrite()
 			for c.fill() == nil {
@@ -283,13 +283,13 @@ func TestReplyOffAndWhatIsAnsweredAllTheSame(t *testing.T) {
 			}
 		})
 	}
-	w.conserved()
+	env.conserved()
 }
 
 // TestLoginInsideMulti: Redis queues it, as any other command.
 func TestLoginInsideMulti(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.send(lines("MULTI", "HELLO 3", "AUTH default x", "EXEC", "PING"))
 	c.expect(ok, queued, queued)
 	c.expectPrefix("*2\r\n%7\r\n")
@@ -298,8 +298,8 @@ func TestLoginInsideMulti(t *testing.T) {
 }
 
 func TestSubscribeInsideMulti(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c, d := env.dial(), env.dial()
 	c.send(lines("MULTI", "SUBSCRIBE ch", "EXEC"))
 	c.expect(ok, queued, array(array(bulk("subscribe"), bulk("ch"), integer(1))))
 	d.want(integer(1), "PUBLISH", "ch", "hello")
@@ -309,8 +309,8 @@ func TestSubscribeInsideMulti(t *testing.T) {
 func TestUnsubscribeFromAll(t *testing.T) {
 	for _, proto := range []string{"2", "3"} {
 		t.Run("RESP"+proto, func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr)
-			c := w.dial()
+			env := newWorld(t, realRedis(t).Addr)
+			c := env.dial()
 			c.ask("HELLO", proto)
 			c.send(lines("SUBSCRIBE a b c", "PSUBSCRIBE x* y*", "SSUBSCRIBE s", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE", "PING"))
 			for range 6 + 6 + 1 {
@@ -318,7 +318,7 @@ func TestUnsubscribeFromAll(t *testing.T) {
 			}
 			c.expect(pong)
 			c.want(ok, "SET", "k", "v")
-			w.conserved()
+			env.conserved()
 		})
 	}
 }

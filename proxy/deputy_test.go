@@ -13,43 +13,43 @@ import (
 
 // newDeputy starts a proxy whose clients are served by replicas alone, and waits until one of
 // them is.
-func newDeputy(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *world {
+func newDeputy(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Config)) *world {
 	t.Helper()
-	w := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
+	env := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
 		cfg.Listeners[0].Role = config.RoleReplica
-	}}, changes...)...)
-	w.follow(c.Nodes[0], c.Nodes[1:]...)
-	w.deputy(c, func(n *redistest.Node) bool { return n != c.Nodes[0] })
-	return w
+	}}, overrides...)...)
+	env.follow(c.Nodes[0], c.Nodes[1:]...)
+	env.deputy(c, func(n *redistest.Node) bool { return n != c.Nodes[0] })
+	return env
 }
 
 // deputy waits until a node serves that is as wanted.
-func (w *world) deputy(c *redistest.Cluster, wanted func(*redistest.Node) bool) (who *redistest.Node) {
-	w.t.Helper()
-	d := w.group.ReplicaSelector(w.cfg.Listeners[0])
-	eventually(w.t, "a replica to serve", func() bool {
-		v := d.View()
+func (env *world) deputy(c *redistest.Cluster, match func(*redistest.Node) bool) (node *redistest.Node) {
+	env.t.Helper()
+	selector := env.group.ReplicaSelector(env.cfg.Listeners[0])
+	eventually(env.t, "a replica to serve", func() bool {
+		v := selector.View()
 		for _, n := range c.Nodes {
-			if v.Serving() && n.Addr == v.Master && wanted(n) {
-				who = n
+			if v.Serving() && n.Addr == v.Master && match(n) {
+				node = n
 			}
 		}
-		return who != nil
+		return node != nil
 	})
-	return who
+	return node
 }
 
-// TestReplicasAlone: clients are served as by a replica itself, and the master has nothing to do with them.
-func TestReplicasAlone(t *testing.T) {
+// TestReplicaRoleUsesOnlyReplicas: clients are served as by a replica itself, and the master has nothing to do with them.
+func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
-			w := newDeputy(t, c)
+			env := newDeputy(t, c)
 			master := c.Nodes[0]
 			for i := range 500 {
-				w.do(master, "SET", "k"+strconv.Itoa(i), "v")
+				env.do(master, "SET", "k"+strconv.Itoa(i), "v")
 			}
-			a := w.dial()
+			a := env.dial()
 			eventually(t, "the replica to have it", func() bool { return a.ask("GET", "k499") == bulk("v") })
 			if info := a.ask("INFO", "replication"); !strings.Contains(info, "role:slave") {
 				t.Errorf("answered by %q", info)
@@ -58,7 +58,7 @@ func TestReplicasAlone(t *testing.T) {
 			const readonly = "-READONLY You can't write against a read only replica.\r\n"
 			a.send(lines("SET k v", "GET k0", "MULTI", "SET k v", "EXEC", "GET k1"))
 			a.expect(readonly, bulk("v"), ok, readonly, "-EXECABORT Transaction discarded because of previous errors.\r\n", bulk("v"))
-			if st := w.counters(); st.Resent != 0 || st.RoleDenied != 0 {
+			if st := env.counters(); st.Resent != 0 || st.RoleDenied != 0 {
 				t.Errorf("%+v", st)
 			}
 
@@ -87,103 +87,103 @@ func TestReplicasAlone(t *testing.T) {
 			}
 
 			a.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-			w.do(master, "PUBLISH", "ch", "hello")
+			env.do(master, "PUBLISH", "ch", "hello")
 			a.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 		})
 	}
 }
 
-// TestReplicaThatServesGoes: its clients go on at another one, and are told the truth when there is none.
-func TestReplicaThatServesGoes(t *testing.T) {
+// TestReplicaRoleSurvivesReplicaCrash: its clients go on at another one, and are told the truth when there is none.
+func TestReplicaRoleSurvivesReplicaCrash(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	w := newDeputy(t, c, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(500 * time.Millisecond) })
-	w.do(c.Nodes[0], "SET", "k", "v")
-	reading, listening := w.dial(), w.dial()
-	eventually(t, "the replica to have it", func() bool { return reading.ask("GET", "k") == bulk("v") })
-	listening.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	env := newDeputy(t, c, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(500 * time.Millisecond) })
+	env.do(c.Nodes[0], "SET", "k", "v")
+	readClient, subscriber := env.dial(), env.dial()
+	eventually(t, "the replica to have it", func() bool { return readClient.ask("GET", "k") == bulk("v") })
+	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 
-	first := w.deputy(c, func(*redistest.Node) bool { return true })
-	writing := w.dial()
-	writing.wantPrefix("-READONLY ", "SET", "k", "w")
-	whole := w.dial()
-	whole.want(ok, "MULTI")
-	whole.want(queued, "GET", "k")
+	first := env.deputy(c, func(*redistest.Node) bool { return true })
+	writeClient := env.dial()
+	writeClient.wantPrefix("-READONLY ", "SET", "k", "w")
+	txClient := env.dial()
+	txClient.want(ok, "MULTI")
+	txClient.want(queued, "GET", "k")
 	must(t, first.Freeze())
-	whole.send(lines("EXEC", "MULTI", "GET k", "EXEC"))
-	writing.cmd("SET", "k", "w")
-	w.onLoop(w.p.loops[0], func(*loop) {}) // it is written
+	txClient.send(lines("EXEC", "MULTI", "GET k", "EXEC"))
+	writeClient.cmd("SET", "k", "w")
+	env.onLoop(env.p.loops[0], func(*loop) {}) // it is written
 	first.Kill()
-	reading.want(bulk("v"), "GET", "k")
-	writing.expectPrefix("-READONLY ")
-	whole.expect(array(bulk("v")), ok, queued, array(bulk("v")))
-	second := w.deputy(c, func(n *redistest.Node) bool { return n != first })
-	eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(w.do(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
-	w.do(c.Nodes[0], "PUBLISH", "ch", "hello")
-	listening.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
+	readClient.want(bulk("v"), "GET", "k")
+	writeClient.expectPrefix("-READONLY ")
+	txClient.expect(array(bulk("v")), ok, queued, array(bulk("v")))
+	second := env.deputy(c, func(n *redistest.Node) bool { return n != first })
+	eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(env.do(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+	env.do(c.Nodes[0], "PUBLISH", "ch", "hello")
+	subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 
 	second.Kill()
-	reading.cmd("GET", "k")
-	reading.expectPrefix(`-MASTERDOWN no replica for "mymaster/replicas" after waiting `)
+	readClient.cmd("GET", "k")
+	readClient.expectPrefix(`-MASTERDOWN no replica for "mymaster/replicas" after waiting `)
 	must(t, first.Restart(t.Context(), redistest.KeepData))
 	defer first.Kill()
-	eventually(t, "a replica to serve", func() bool { return reading.ask("GET", "k") == bulk("v") })
+	eventually(t, "a replica to serve", func() bool { return readClient.ask("GET", "k") == bulk("v") })
 }
 
-// TestReplicaThatIsPromotedServesNoMore: its clients go to another one, and write nowhere.
-func TestReplicaThatIsPromotedServesNoMore(t *testing.T) {
+// TestReplicaRoleLeavesPromotedReplica: its clients go to another one, and write nowhere.
+func TestReplicaRoleLeavesPromotedReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	w := newDeputy(t, c)
-	a := w.dial()
+	env := newDeputy(t, c)
+	a := env.dial()
 	a.want("$-1\r\n", "GET", "k")
-	heir := w.deputy(c, func(*redistest.Node) bool { return true })
-	_, err := heir.Do(t.Context(), "REPLICAOF", "NO", "ONE")
+	promoted := env.deputy(c, func(*redistest.Node) bool { return true })
+	_, err := promoted.Do(t.Context(), "REPLICAOF", "NO", "ONE")
 	must(t, err)
 	var other *redistest.Node
 	for _, n := range c.Nodes[1:] {
-		if n != heir {
+		if n != promoted {
 			other = n
 		}
 	}
-	follow(t, other, heir.Addr)
-	w.move(heir.Addr)
-	w.follow(heir, other)
-	w.deputy(c, func(n *redistest.Node) bool { return n == other })
+	follow(t, other, promoted.Addr)
+	env.move(promoted.Addr)
+	env.follow(promoted, other)
+	env.deputy(c, func(n *redistest.Node) bool { return n == other })
 	a.wantPrefix("-READONLY ", "SET", "k", "v")
 	a.want("$-1\r\n", "GET", "k")
 }
 
-// TestReplicasShareWhatIsRead by clients who do not mind how old it is, and those nearby come first.
-func TestReplicasShareWhatIsRead(t *testing.T) {
+// TestReplicaRoleBalancesEventualReads by clients who do not mind how old it is, and those nearby come first.
+func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	near := c.Nodes[2].Addr
-	for _, prefer := range []string{"", near} {
+	preferred := c.Nodes[2].Addr
+	for _, prefer := range []string{"", preferred} {
 		t.Run(prefer, func(t *testing.T) {
-			w := newDeputy(t, c, func(cfg *config.Config) {
+			env := newDeputy(t, c, func(cfg *config.Config) {
 				l := &cfg.Listeners[0]
 				if l.Mode, l.Consistency = config.Shared, config.Eventual; prefer != "" {
 					l.Prefer = make([]config.AddressPattern, 1)
 					must(t, l.Prefer[0].UnmarshalText([]byte(prefer)))
 				}
 			})
-			a, b := w.dial(), w.dial()
-			by := func() map[string]uint64 {
-				all := map[string]uint64{}
-				for _, r := range w.p.Stats().Masters[0].Reads {
-					all[r.Address] = r.Answered
+			a, b := env.dial(), env.dial()
+			readsByReplica := func() map[string]uint64 {
+				counts := map[string]uint64{}
+				for _, r := range env.p.Stats().Masters[0].Reads {
+					counts[r.Address] = r.Answered
 				}
-				return all
+				return counts
 			}
 			eventually(t, "those to answer that should", func() bool {
 				a.cmd("GET", "k")
 				b.want("$-1\r\n", "GET", "k")
 				a.expect("$-1\r\n")
-				return by()[near] > 0 && (prefer != "" || by()[c.Nodes[1].Addr] > 0)
+				return readsByReplica()[preferred] > 0 && (prefer != "" || readsByReplica()[c.Nodes[1].Addr] > 0)
 			})
-			if before := by()[c.Nodes[1].Addr]; prefer != "" {
+			if before := readsByReplica()[c.Nodes[1].Addr]; prefer != "" {
 				for range 100 {
 					a.want("$-1\r\n", "GET", "k")
 				}
-				if n := by()[c.Nodes[1].Addr]; n-before > 10 { // it helps out when a busy machine keeps the other waiting
+				if n := readsByReplica()[c.Nodes[1].Addr]; n-before > 10 { // it helps out when a busy machine keeps the other waiting
 					t.Errorf("another has answered %d times", n-before)
 				}
 			}
@@ -191,32 +191,32 @@ func TestReplicasShareWhatIsRead(t *testing.T) {
 	}
 }
 
-// TestReplicaThatFollowsAnother: after a failover a Sentinel has it follow the new master and closes all
+// TestReplicaRoleSurvivesReplicaReconfiguration: after a failover a Sentinel has it follow the new master and closes all
 // connections to it. Its clients keep theirs.
-func TestReplicaThatFollowsAnother(t *testing.T) {
+func TestReplicaRoleSurvivesReplicaReconfiguration(t *testing.T) {
 	for _, kind := range []string{"normal", "pubsub"} {
 		t.Run(kind, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 2})
-			w := newDeputy(t, c, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-			a := w.dial()
+			env := newDeputy(t, c, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+			a := env.dial()
 			a.want("$-1\r\n", "GET", "k")
 			if kind == "pubsub" {
 				a.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 			}
-			here := w.deputy(c, func(*redistest.Node) bool { return true })
-			heir := c.Nodes[1]
-			if heir == here {
-				heir = c.Nodes[2]
+			serving := env.deputy(c, func(*redistest.Node) bool { return true })
+			promoted := c.Nodes[1]
+			if promoted == serving {
+				promoted = c.Nodes[2]
 			}
-			w.do(heir, "REPLICAOF", "NO", "ONE")
-			follow(t, here, heir.Addr)
-			w.do(here, "CLIENT", "KILL", "TYPE", kind)
+			env.do(promoted, "REPLICAOF", "NO", "ONE")
+			follow(t, serving, promoted.Addr)
+			env.do(serving, "CLIENT", "KILL", "TYPE", kind)
 			if kind == "normal" {
 				a.want("$-1\r\n", "GET", "k")
 				return
 			}
-			eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(w.do(here, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
-			w.do(heir, "PUBLISH", "ch", "hello")
+			eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(env.do(serving, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+			env.do(promoted, "PUBLISH", "ch", "hello")
 			a.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 		})
 	}

@@ -6,30 +6,30 @@ import (
 	"testing"
 )
 
-// TestASharedConnectionComesFirst: a node lets in no more clients, and all its places
+// TestSharedUpstreamHasPriorityAtMaxClients: a node lets in no more clients, and all its places
 // are taken by those that need one each. Whoever shares is served nevertheless, and why
 // others are not is said.
-func TestASharedConnectionComesFirst(t *testing.T) {
+func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
 	long(t)
 	onlyShared(t)
 	node := realRedis(t, "--maxclients", "20")
-	w := newWorld(t, node.Addr)
-	for name, take := range map[string]string{"idle": "WATCH k", "listening": "SUBSCRIBE ch", "waiting": "BLPOP nothing 0"} {
+	env := newWorld(t, node.Addr)
+	for name, pinCommand := range map[string]string{"idle": "WATCH k", "listening": "SUBSCRIBE ch", "waiting": "BLPOP nothing 0"} {
 		t.Run(name, func(t *testing.T) {
-			greedy := w.dialMany(30)
-			for _, c := range greedy {
-				c.send(line(take))
+			pinned := env.dialMany(30)
+			for _, c := range pinned {
+				c.send(line(pinCommand))
 			}
-			eventually(t, "the node to be full", func() bool { return strings.Contains(w.p.Stats().Masters[0].Trouble, "maxclients") })
-			for i, c := range w.dialMany(50) {
+			eventually(t, "the node to be full", func() bool { return strings.Contains(env.p.Stats().Masters[0].Trouble, "maxclients") })
+			for i, c := range env.dialMany(50) {
 				c.want(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i))
 				c.close()
 			}
-			for _, c := range greedy {
+			for _, c := range pinned {
 				c.close()
 			}
-			eventually(t, "all to be let go", func() bool { return w.p.Stats().Clients == 0 })
-			c := w.dial()
+			eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
+			c := env.dial()
 			c.want(ok, "MULTI")
 			c.want(array(), "EXEC")
 			c.close()
@@ -37,20 +37,20 @@ func TestASharedConnectionComesFirst(t *testing.T) {
 	}
 }
 
-// TestWhoDoesNotReadKeepsNobodyOut, even if the connection that it shares is the last one.
-func TestWhoDoesNotReadKeepsNobodyOut(t *testing.T) {
+// TestSlowClientDoesNotBlockLastUpstream, even if the connection that it shares is the last one.
+func TestSlowClientDoesNotBlockLastUpstream(t *testing.T) {
 	onlyShared(t)
 	for _, setting := range []string{"maxclients", "requirepass"} {
 		t.Run(setting, func(t *testing.T) {
 			node := realRedis(t)
-			w := newWorld(t, node.Addr)
-			deaf, other := w.dial(), w.dial()
-			deaf.want(integer(1<<20+1), "SETRANGE", "k", fmt.Sprint(1<<20), "x")
+			env := newWorld(t, node.Addr)
+			slow, other := env.dial(), env.dial()
+			slow.want(integer(1<<20+1), "SETRANGE", "k", fmt.Sprint(1<<20), "x")
 			other.want(pong, "PING")
-			w.do(node, "CONFIG", "SET", setting, "1")
-			deaf.send(strings.Repeat(line("GET k"), 40))
+			env.do(node, "CONFIG", "SET", setting, "1")
+			slow.send(strings.Repeat(line("GET k"), 40))
 			eventually(t, "the shared connection to stall", func() (stalled bool) {
-				w.p.forEachSession(func(l *loop, s *session) {
+				env.p.forEachSession(func(l *loop, s *session) {
 					l.placement.pruneSpares(s.backend, true)
 					stalled = stalled || s.sharedState() != nil && s.upstream.throttled && s.sharedState().isStalled(l.now)
 				})

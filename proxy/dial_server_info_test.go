@@ -9,21 +9,21 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestEachUserIsIntroducedOnce: who may not ask the node for its commands does not try
+// TestServerInfoIsRequestedOncePerUser: who may not ask the node for its commands does not try
 // again, and the first who may has done it for all.
-func TestEachUserIsIntroducedOnce(t *testing.T) {
+func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
+	env, a, _ := twoNodes(t)
 	var mu sync.Mutex
-	var asked []string        // by whom
+	var requestedBy []string  // by whom
 	users := map[int]string{} // by connection
-	seen := func(do func()) {
+	withLock := func(do func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		do()
 	}
 	a.Handle("HELLO", func(c *redistest.Conn, args []string) {
-		seen(func() {
+		withLock(func() {
 			if len(args) > 3 {
 				users[c.ID()] = args[3]
 			}
@@ -33,9 +33,9 @@ func TestEachUserIsIntroducedOnce(t *testing.T) {
 	a.Handle("AUTH", redistest.OK)
 	a.Handle("COMMAND", func(c *redistest.Conn, _ []string) {
 		user := ""
-		seen(func() {
+		withLock(func() {
 			user = users[c.ID()]
-			asked = append(asked, user)
+			requestedBy = append(requestedBy, user)
 		})
 		if user != "admin" {
 			c.WriteError("NOPERM no")
@@ -45,43 +45,43 @@ func TestEachUserIsIntroducedOnce(t *testing.T) {
 	})
 	for range 3 {
 		for _, user := range []string{"weak", "frail", "admin", "late"} {
-			c := w.dial()
+			c := env.dial()
 			c.want(ok, "AUTH", user, "pw")
 			c.want("$-1\r\n", "GET", "k")
 			c.close()
 		}
 	}
-	seen(func() {
-		if got := strings.TrimSpace(strings.Join(asked, " ")); got != "weak frail admin" {
+	withLock(func() {
+		if got := strings.TrimSpace(strings.Join(requestedBy, " ")); got != "weak frail admin" {
 			t.Errorf("asked as %q", got)
 		}
 	})
 }
 
-// TestNobodyHoldsAnIntroductionUp: while one is tried others wait for it, and go on when
+// TestServerInfoLoaderSerializesAttempts: while one is tried others wait for it, and go on when
 // it has come to nothing.
-func TestNobodyHoldsAnIntroductionUp(t *testing.T) {
-	in := &serverInfoLoader{}
+func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
+	loader := &serverInfoLoader{}
 	one, two := &sentinel.View{Seq: 1}, &sentinel.View{Seq: 2}
-	begin := func(v *sentinel.View, user string, wantOver bool, wantWait bool) chan struct{} {
+	begin := func(v *sentinel.View, user string, wantDone bool, wantWait bool) chan struct{} {
 		t.Helper()
-		over, wait := in.begin(v, user)
-		if over != wantOver || (wait != nil) != wantWait {
-			t.Fatalf("%s: over %v, waits %v", user, over, wait != nil)
+		done, wait := loader.begin(v, user)
+		if done != wantDone || (wait != nil) != wantWait {
+			t.Fatalf("%s: over %v, waits %v", user, done, wait != nil)
 		}
 		return wait
 	}
 	begin(one, "first", false, false)
 	wait := begin(one, "second", false, true)
-	in.finish("first", true, true)
+	loader.finish("first", true, true)
 	<-wait
 	begin(one, "first", true, false)
 	begin(one, "second", false, false)
-	in.finish("second", false, false) // its connection was lost
+	loader.finish("second", false, false) // its connection was lost
 	begin(one, "second", false, false)
-	in.finish("second", false, true)
+	loader.finish("second", false, true)
 	begin(one, "third", true, false)
 	begin(two, "first", false, false)
-	in.finish("first", false, true)
+	loader.finish("first", false, true)
 	begin(one, "late", true, false)
 }

@@ -12,48 +12,48 @@ import (
 )
 
 // drain begins the end; the channel is closed when Run has returned.
-func (w *world) drain() <-chan struct{} {
-	w.t.Helper()
+func (env *world) drain() <-chan struct{} {
+	env.t.Helper()
 	done := make(chan struct{})
 	go func() {
-		w.stop()
+		env.stop()
 		close(done)
 	}()
-	eventually(w.t, "the drain to let clients go", func() bool {
-		clients, dismissed := 0, false
-		w.p.forEachSession(func(l *loop, s *session) { clients, dismissed = clients+1, dismissed || l.shouldCloseWhenIdle(s) })
-		return w.p.Stats().Draining && (dismissed || clients == 0)
+	eventually(env.t, "the drain to let clients go", func() bool {
+		clients, closing := 0, false
+		env.p.forEachSession(func(l *loop, s *session) { clients, closing = clients+1, closing || l.shouldCloseWhenIdle(s) })
+		return env.p.Stats().Draining && (closing || clients == 0)
 	})
 	return done
 }
 
-func (w *world) ends(done <-chan struct{}) {
-	w.t.Helper()
+func (env *world) ends(done <-chan struct{}) {
+	env.t.Helper()
 	select {
 	case <-done:
 	case <-time.After(patience):
-		w.t.Fatal("the drain does not end")
+		env.t.Fatal("the drain does not end")
 	}
 }
 
 func longDrain(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(10 * patience) }
 
-func TestDrainEndsWhoIsAtRest(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, longDrain)
-	idle, fresh, subscriber, watching := w.dial(), w.dial(), w.dial(), w.dial()
+func TestDrainClosesIdleClients(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, longDrain)
+	idle, fresh, subscriber, watching := env.dial(), env.dial(), env.dial(), env.dial()
 	idle.want(pong, "PING")
 	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	watching.want(ok, "WATCH", "k")
-	done := w.drain()
+	done := env.drain()
 	for _, c := range []*client{idle, fresh, subscriber, watching} {
 		c.expectEnd()
 	}
-	w.ends(done)
-	if nc, err := net.Dial("tcp", w.addr); err == nil {
+	env.ends(done)
+	if nc, err := net.Dial("tcp", env.addr); err == nil {
 		nc.Close()
 		t.Error("new clients are still accepted")
 	}
-	if st := w.counters(); st.Closed["drain"] != 4 || st.Cut != 0 {
+	if st := env.counters(); st.Closed["drain"] != 4 || st.Cut != 0 {
 		t.Errorf("%+v", st)
 	}
 }
@@ -62,17 +62,17 @@ func TestDrainEndsWhoIsAtRest(t *testing.T) {
 // without waiting for it.
 func TestDrainClosesTheListenerLast(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, longDrain)
-	straggler, idle, blocked, subscriber := w.dial(), w.dial(), w.dial(), w.dial()
+	env := newWorld(t, node.Addr, longDrain)
+	straggler, idle, blocked, subscriber := env.dial(), env.dial(), env.dial(), env.dial()
 	straggler.want(ok, "MULTI")
 	idle.want(pong, "PING")
 	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	blocked.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
-	done := w.drain()
+	env.blocked(node, 1)
+	done := env.drain()
 	blocked.expectEnd()
 	subscriber.expectEnd()
-	late := w.dial()
+	late := env.dial()
 	late.want(integer(1), "INCR", "n")
 	idle.want(integer(2), "INCR", "n")
 	late.want(ok, "MULTI")
@@ -81,26 +81,26 @@ func TestDrainClosesTheListenerLast(t *testing.T) {
 	idle.expectEnd()
 	late.want(array(), "EXEC")
 	late.expectEnd()
-	w.ends(done)
+	env.ends(done)
 }
 
 func TestDrainLetsACommandComplete(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, longDrain)
-	blocked, half := w.dial(), w.dial()
+	env := newWorld(t, node.Addr, longDrain)
+	blocked, partial := env.dial(), env.dial()
 	blocked.send(lines("BLPOP queue 0"))
-	w.blocked(node, 1)
-	half.want(pong, "PING")
-	half.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe")
-	eventually(t, "half a command", func() bool { in, _ := w.held(); return in > 0 })
-	done := w.drain()
-	half.send("llo\r\n")
-	half.expect(bulk("hello"))
-	half.expectEnd()
+	env.blocked(node, 1)
+	partial.want(pong, "PING")
+	partial.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe")
+	eventually(t, "half a command", func() bool { in, _ := env.held(); return in > 0 })
+	done := env.drain()
+	partial.send("llo\r\n")
+	partial.expect(bulk("hello"))
+	partial.expectEnd()
 	blocked.expectEnd() // it only waits, and may do so for ever
-	w.ends(done)
-	w.do(node, "RPUSH", "queue", "x")
-	if got := w.do(node, "LLEN", "queue"); got != int64(1) {
+	env.ends(done)
+	env.do(node, "RPUSH", "queue", "x")
+	if got := env.do(node, "LLEN", "queue"); got != int64(1) {
 		t.Errorf("the queue has %v elements, not 1: one was taken for a client that had gone", got)
 	}
 }
@@ -109,128 +109,128 @@ func TestDrainLetsACommandComplete(t *testing.T) {
 func TestDrainLosesNoElement(t *testing.T) {
 	const clients = 50
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, longDrain)
+	env := newWorld(t, node.Addr, longDrain)
 	waiting := make([]*client, clients)
 	for i := range waiting {
-		waiting[i] = w.dial()
+		waiting[i] = env.dial()
 		waiting[i].send(line("BLPOP q" + strconv.Itoa(i) + " 0"))
 	}
-	w.blocked(node, clients)
+	env.blocked(node, clients)
 	direct, pushes := dialTo(t, node.Addr), ""
 	for i := range clients {
 		pushes += line("RPUSH q" + strconv.Itoa(i) + " x")
 	}
 	must(t, node.Freeze())
 	direct.send(pushes) // which the node sees together with the end of the clients
-	done := w.drain()
+	done := env.drain()
 	must(t, node.Thaw())
 	for range clients {
 		direct.expect(integer(1))
 	}
-	w.ends(done)
-	given := 0
+	env.ends(done)
+	delivered := 0
 	for i, c := range waiting {
 		queue := "q" + strconv.Itoa(i)
 		reply, _ := c.next()
-		if has := reply == array(bulk(queue), bulk("x")); has == (w.do(node, "LLEN", queue) == int64(1)) {
-			t.Errorf("%s: its client has heard %q, and has it: %v", queue, reply, has)
-		} else if has {
-			given++
+		if received := reply == array(bulk(queue), bulk("x")); received == (env.do(node, "LLEN", queue) == int64(1)) {
+			t.Errorf("%s: its client has heard %q, and has it: %v", queue, reply, received)
+		} else if received {
+			delivered++
 		}
 	}
-	t.Logf("%d elements were given", given)
+	t.Logf("%d elements were given", delivered)
 }
 
 func TestDrainWaitsForATransaction(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, longDrain)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, realRedis(t).Addr, longDrain)
+	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
 		c.send(lines("MULTI", "INCR n"))
 		c.expect(ok, queued)
 	}
-	done := w.drain()
+	done := env.drain()
 	c.want(queued, "INCR", "n")
 	c.want(array(integer(1), integer(2)), "EXEC")
 	c.expectEnd()
 	d.want(ok, "DISCARD")
 	d.expectEnd()
-	w.ends(done)
+	env.ends(done)
 }
 
-// TestDrainGivesWhatIsOwed: the replies of a client that reads slowly are still
+// TestDrainDeliversBufferedReplies: the replies of a client that reads slowly are still
 // delivered.
-func TestDrainGivesWhatIsOwed(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, longDrain)
-	c := w.dial()
+func TestDrainDeliversBufferedReplies(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, longDrain)
+	c := env.dial()
 	big := strings.Repeat("v", 3<<20)
 	c.want(ok, "SET", "k", big)
 	c.send(strings.Repeat(line("GET k"), 5))
-	eventually(t, "the replies to stand", func() bool { _, out := w.held(); return out > 1<<20 })
-	done := w.drain()
+	eventually(t, "the replies to stand", func() bool { _, out := env.held(); return out > 1<<20 })
+	done := env.drain()
 	for range 5 {
 		c.expect(bulk(big))
 	}
 	c.expectEnd()
-	w.ends(done)
+	env.ends(done)
 }
 
 func TestDrainEndsAtItsDeadline(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(100 * time.Millisecond) })
-	c, d, e := w.dial(), w.dial(), w.dial()
+	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(100 * time.Millisecond) })
+	c, d, e := env.dial(), env.dial(), env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
+	env.blocked(node, 1)
 	d.want(ok, "MULTI")
 	e.want(pong, "PING")
 	e.send("*1\r\n$4\r\nPI")
-	done := w.drain()
+	done := env.drain()
 	for _, c := range []*client{c, d} {
 		c.expectEnd()
 	}
-	w.ends(done)
-	if st := w.counters(); st.Closed["drain_deadline"] < 2 || st.Cut != 1 {
+	env.ends(done)
+	if st := env.counters(); st.Closed["drain_deadline"] < 2 || st.Cut != 1 {
 		t.Errorf("%+v", st)
 	}
-	w.blocked(node, 0)
+	env.blocked(node, 0)
 }
 
 // TestDrainWithoutAMaster: who waits for one is not waited for beyond the
 // deadline, and is answered if it comes.
 func TestDrainWithoutAMaster(t *testing.T) {
-	w, _, b := twoNodes(t, longDrain, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	c, idle := w.dial(), w.dial()
+	env, _, b := twoNodes(t, longDrain, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	c, idle := env.dial(), env.dial()
 	c.want(pong, "PING")
 	idle.want(pong, "PING")
-	w.fence()
+	env.fence()
 	c.send(line("SET k 1"))
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
-	done := w.drain()
-	w.move(b.Addr())
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	done := env.drain()
+	env.move(b.Addr())
 	c.expect(ok)
 	idle.expectEnd()
 	c.expectEnd()
-	w.ends(done)
+	env.ends(done)
 }
 
-// TestDrainWithATimeoutOfNothing cuts everybody at once.
-func TestDrainWithATimeoutOfNothing(t *testing.T) {
-	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Drain.Timeout = 0 })
+// TestDrainWithZeroTimeout cuts everybody at once.
+func TestDrainWithZeroTimeout(t *testing.T) {
+	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Drain.Timeout = 0 })
 	a.Handle("GET", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.send(line("GET k"))
-	w.await(a, "GET")
-	w.ends(w.drain())
+	env.await(a, "GET")
+	env.ends(env.drain())
 	c.expectEnd()
 }
 
-// TestDrainOfAClientThatWasJustKilled: one beat finds that it only waits, and that the node has closed it.
-func TestDrainOfAClientThatWasJustKilled(t *testing.T) {
+// TestDrainRacesWithCloseByNode: one beat finds that it only waits, and that the node has closed it.
+func TestDrainRacesWithCloseByNode(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
-	w.p.forEachSession(func(l *loop, s *session) {
+	env.blocked(node, 1)
+	env.p.forEachSession(func(l *loop, s *session) {
 		l.closeIfIdle(s)
 		l.closeSession(s, closeByServer)
 		l.unblockClients()

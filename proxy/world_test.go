@@ -49,27 +49,27 @@ type world struct {
 
 // newWorld starts it in front of master and waits until that is served. At the
 // test's end the books of the proxy must balance and nothing of it may be left.
-func newWorld(t testing.TB, master string, changes ...func(*config.Config)) *world {
+func newWorld(t testing.TB, master string, overrides ...func(*config.Config)) *world {
 	t.Helper()
 	scripted := redistest.NewScriptedSentinel(t)
 	scripted.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: master, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
-	w := watch(t, []string{scripted.Addr()}, changes...)
-	w.sentinel, w.epoch = scripted, 1
-	w.serving(master)
-	if err := scripted.AwaitSubscriber(w.ctx, "*"); err != nil { // else the first event may come too early
+	env := watch(t, []string{scripted.Addr()}, overrides...)
+	env.sentinel, env.epoch = scripted, 1
+	env.serving(master)
+	if err := scripted.AwaitSubscriber(env.ctx, "*"); err != nil { // else the first event may come too early
 		t.Fatal(err)
 	}
-	return w
+	return env
 }
 
 // watch starts a proxy that follows these Sentinels.
-func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *world {
+func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) *world {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 15*patience)
 	t.Cleanup(cancel)
-	w := &world{t: t, ctx: ctx}
+	env := &world{t: t, ctx: ctx}
 	cfg := config.Default()
 	cfg.Sentinel.Addresses = sentinels
 	cfg.Sentinel.PollInterval = config.Duration(100 * time.Millisecond)
@@ -83,8 +83,8 @@ func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *w
 		cfg.Redis.TLS, cfg.Sentinel.TLS = towards(t), towards(t)
 	}
 	cfg.Listeners = []config.Listener{lc}
-	for _, change := range changes {
-		change(&cfg)
+	for _, override := range overrides {
+		override(&cfg)
 	}
 	for i := range cfg.Listeners {
 		if l := &cfg.Listeners[i]; l.Mode == "" {
@@ -92,56 +92,56 @@ func watch(t testing.TB, sentinels []string, changes ...func(*config.Config)) *w
 			suite.Uses(t, suite.Mode)
 		}
 	}
-	w.run(&cfg)
-	return w
+	env.run(&cfg)
+	return env
 }
 
 // run starts the Sentinel group and the proxy, and has both ended and checked at
 // the test's end.
-func (w *world) run(cfg *config.Config) {
-	t := w.t
+func (env *world) run(cfg *config.Config) {
+	t := env.t
 	t.Helper()
-	before, descriptors := goleak.IgnoreCurrent(), openDescriptors(t)
+	ignoreExisting, descriptors := goleak.IgnoreCurrent(), openDescriptors(t)
 	log := zerolog.Nop()
-	if _, fuzz := t.(*testing.F); testing.Verbose() && !fuzz {
+	if _, isFuzz := t.(*testing.F); testing.Verbose() && !isFuzz {
 		log = zerolog.New(zerolog.NewTestWriter(t)).Level(zerolog.DebugLevel)
 	}
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
-	w.group, w.tracker = group, group.Tracker(masterName)
+	env.group, env.tracker = group, group.Tracker(masterName)
 	p, err := New(cfg, group, log)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.p, w.cfg = p, cfg
-	p.Inherit(w.inherits)
-	if _, measured := t.(*testing.B); !measured {
-		p.afterRound = w.stateIsThere
+	env.p, env.cfg = p, cfg
+	p.Inherit(env.inherits)
+	if _, isBenchmark := t.(*testing.B); !isBenchmark {
+		p.afterRound = env.stateIsThere
 	}
-	watching, endWatching := context.WithCancel(context.Background())
-	serving, endServing := context.WithCancel(context.Background())
-	var watch, serve sync.WaitGroup
-	watch.Go(func() { group.Run(watching) })
-	serve.Go(func() { p.Run(serving) })
-	w.stop = func() {
-		endServing()
-		serve.Wait()
+	groupCtx, stopGroup := context.WithCancel(context.Background())
+	proxyCtx, stopProxy := context.WithCancel(context.Background())
+	var groupWG, proxyWG sync.WaitGroup
+	groupWG.Go(func() { group.Run(groupCtx) })
+	proxyWG.Go(func() { p.Run(proxyCtx) })
+	env.stop = func() {
+		stopProxy()
+		proxyWG.Wait()
 	}
 	t.Cleanup(func() {
-		for _, c := range w.clients {
+		for _, c := range env.clients {
 			c.nc.Close()
 		}
-		w.stop()
-		endWatching()
-		watch.Wait()
-		w.ended()
-		for _, n := range w.nodes {
+		env.stop()
+		stopGroup()
+		groupWG.Wait()
+		env.checkStateAfterShutdown()
+		for _, n := range env.nodes {
 			n.CloseConns()
 		}
-		if w.inherits == nil { // its predecessors still end, and the first looks for all
-			w.nothingLeft(before, descriptors)
+		if env.inherits == nil { // its predecessors still end, and the first looks for all
+			env.checkNoLeaks(ignoreExisting, descriptors)
 		}
 	})
-	t.Cleanup(w.conserved) // is called first; if it fails for good the above is still done
+	t.Cleanup(env.conserved) // is called first; if it fails for good the above is still done
 	eventually(t, "the listeners to be bound", func() bool {
 		for i, st := range p.Stats().Listeners {
 			switch {
@@ -152,19 +152,19 @@ func (w *world) run(cfg *config.Config) {
 				t.Cleanup(func() { fronts.Delete(st.Address) })
 			}
 		}
-		w.addr = p.Stats().Listeners[0].Address
+		env.addr = p.Stats().Listeners[0].Address
 		return true
 	})
 }
 
 // eventually looks until it holds; a test that waits for something has no other
 // way than an event's own channel or this.
-func eventually(t testing.TB, what string, holds func() bool) {
+func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); !holds(); <-tick.C {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(patience); !cond(); <-tick.C {
+		if time.Now().After(deadline) {
 			t.Fatalf("waited %v in vain for %s", patience, what)
 		}
 	}
@@ -192,115 +192,115 @@ func openDescriptors(t testing.TB) map[string]string {
 	return open
 }
 
-// nothingLeft fails if the proxy has left a goroutine or a descriptor behind. The
+// checkNoLeaks fails if the proxy has left a goroutine or a descriptor behind. The
 // scripted servers learn from their sockets that it has gone; on a busy machine
 // that takes longer than the half second in which goleak gives up.
-func (w *world) nothingLeft(before goleak.Option, descriptors map[string]string) {
-	t := w.t
+func (env *world) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[string]string) {
+	t := env.t
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); ; <-tick.C {
-		goroutines := goleak.Find(before)
-		var more []string
+	for deadline := time.Now().Add(patience); ; <-tick.C {
+		goroutines := goleak.Find(ignoreExisting)
+		var leaked []string
 		for fd, target := range openDescriptors(t) {
 			if descriptors[fd] == "" {
-				more = append(more, fd+" "+target)
+				leaked = append(leaked, fd+" "+target)
 			}
 		}
-		if goroutines == nil && len(more) == 0 {
+		if goroutines == nil && len(leaked) == 0 {
 			return
 		}
-		if time.Now().After(end) {
-			t.Errorf("%d descriptors are left: %q; goroutines: %v", len(more), more, goroutines)
+		if time.Now().After(deadline) {
+			t.Errorf("%d descriptors are left: %q; goroutines: %v", len(leaked), leaked, goroutines)
 			return
 		}
 	}
 }
 
 // believe waits for a View that is as wanted.
-func (w *world) believe(what string, is func(*sentinel.View) bool) *sentinel.View {
-	w.t.Helper()
-	for end := time.After(patience); ; {
-		v := w.tracker.View()
-		if is(v) {
+func (env *world) believe(what string, match func(*sentinel.View) bool) *sentinel.View {
+	env.t.Helper()
+	for deadline := time.After(patience); ; {
+		v := env.tracker.View()
+		if match(v) {
 			return v
 		}
 		select {
 		case <-v.Superseded():
-		case <-end:
-			w.t.Fatalf("the View did not become %s: it is %+v", what, v)
+		case <-deadline:
+			env.t.Fatalf("the View did not become %s: it is %+v", what, v)
 		}
 	}
 }
 
 // serving waits until addr is served.
-func (w *world) serving(addr string) {
-	w.t.Helper()
-	v := w.believe("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
+func (env *world) serving(addr string) {
+	env.t.Helper()
+	v := env.believe("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
 	if sparesAbout {
-		w.leaveSpares(v)
+		env.leaveSpares(v)
 	}
 }
 
 // move makes another node the master, as a Sentinel does that follows a
 // failover, and waits until holdfast serves it.
-func (w *world) move(to string) {
-	w.t.Helper()
-	w.name(to)
-	w.serving(to)
+func (env *world) move(to string) {
+	env.t.Helper()
+	env.name(to)
+	env.serving(to)
 }
 
 // name has the Sentinel name another master under the next epoch.
-func (w *world) name(to string) {
-	w.epoch++
-	w.setStage("")
-	w.sentinel.SwitchMaster(masterName, to, w.epoch)
+func (env *world) name(to string) {
+	env.epoch++
+	env.setStage("")
+	env.sentinel.SwitchMaster(masterName, to, env.epoch)
 }
 
 // fence lets the Sentinel lead a failover that is about to promote somebody.
-func (w *world) fence() {
-	w.t.Helper()
-	w.setStage("select_slave")
-	host, port, _ := strings.Cut(w.master(), ":")
-	about := "master " + masterName + " " + host + " " + port
-	w.sentinel.Publish("+new-epoch", fmt.Sprint(w.epoch+1))
-	w.sentinel.Publish("+try-failover", about)
-	w.sentinel.Publish("+elected-leader", about)
-	w.sentinel.Publish("+failover-state-select-slave", about)
-	w.believe("fenced", func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
+func (env *world) fence() {
+	env.t.Helper()
+	env.setStage("select_slave")
+	host, port, _ := strings.Cut(env.master(), ":")
+	payload := "master " + masterName + " " + host + " " + port
+	env.sentinel.Publish("+new-epoch", fmt.Sprint(env.epoch+1))
+	env.sentinel.Publish("+try-failover", payload)
+	env.sentinel.Publish("+elected-leader", payload)
+	env.sentinel.Publish("+failover-state-select-slave", payload)
+	env.believe("fenced", func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
 // abort ends that failover without a promotion.
-func (w *world) abort() {
-	w.t.Helper()
-	master := w.master()
-	w.setStage("")
+func (env *world) abort() {
+	env.t.Helper()
+	master := env.master()
+	env.setStage("")
 	host, port, _ := strings.Cut(master, ":")
-	w.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+host+" "+port)
-	w.serving(master)
+	env.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+host+" "+port)
+	env.serving(master)
 }
 
-func (w *world) setStage(stage string) {
-	w.sentinel.Update(func(st *redistest.SentinelState) {
+func (env *world) setStage(state string) {
+	env.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
 		m.Flags = "master"
-		if stage != "" {
-			m.Fields["failover-state"] = stage
+		if state != "" {
+			m.Fields["failover-state"] = state
 			m.Flags = "master,failover_in_progress"
 		}
 	})
 }
 
 // master is whom the Sentinel names.
-func (w *world) master() (addr string) {
-	w.sentinel.Update(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
+func (env *world) master() (addr string) {
+	env.sentinel.Update(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
 	return addr
 }
 
 // onLoop runs f on the loop's goroutine and waits for it.
-func (w *world) onLoop(l *loop, f func(*loop)) {
-	w.t.Helper()
+func (env *world) onLoop(l *loop, f func(*loop)) {
+	env.t.Helper()
 	done := make(chan struct{})
 	if !l.post(func(l *loop) { f(l); close(done) }) {
 		return
@@ -308,31 +308,31 @@ func (w *world) onLoop(l *loop, f func(*loop)) {
 	select {
 	case <-done:
 	case <-time.After(patience):
-		w.t.Fatal("a loop does not read its mail")
+		env.t.Fatal("a loop does not read its mail")
 	}
 }
 
 // settled returns when the loops have finished what they are at: a client may have its reply before that
 // is counted.
-func (w *world) settled() {
-	w.t.Helper()
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(*loop) {})
+func (env *world) settled() {
+	env.t.Helper()
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(*loop) {})
 	}
 }
 
 // counters are those of the only master.
-func (w *world) counters() Counters {
-	w.t.Helper()
-	w.settled()
-	return w.p.Stats().Masters[0].Counters
+func (env *world) counters() Counters {
+	env.t.Helper()
+	env.settled()
+	return env.p.Stats().Masters[0].Counters
 }
 
 // applied waits until the first loop has the tracker's View.
-func (w *world) applied() {
-	w.t.Helper()
-	eventually(w.t, "the loop to have the View", func() (has bool) {
-		w.onLoop(w.p.loops[0], func(l *loop) { has = l.backends[0].view == w.tracker.View() })
-		return has
+func (env *world) applied() {
+	env.t.Helper()
+	eventually(env.t, "the loop to have the View", func() (applied bool) {
+		env.onLoop(env.p.loops[0], func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
+		return applied
 	})
 }
