@@ -10,15 +10,16 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// retryUntilPrefix sends a command until the reply begins so.
+// retryUntilPrefix repeats a command until its reply starts with prefix.
 func (c *client) retryUntilPrefix(prefix string, args ...string) {
 	c.t.Helper()
-	eventually(c.t, strings.Join(args, " ")+" to be answered "+prefix, func() bool {
+	eventually(c.t, strings.Join(args, " ")+" to get a reply starting with "+prefix, func() bool {
 		return strings.HasPrefix(c.ask(args...), prefix)
 	})
 }
 
-// TestWritesWithoutReplicas are refused, or go on, as the listener says; reads go on.
+// TestWritesWithoutReplicas checks that, with too few replicas, writes are refused or executed
+// according to the listener's policy. Reads are always served.
 func TestWritesWithoutReplicas(t *testing.T) {
 	for _, policy := range []config.ShortagePolicy{config.Refuse, config.Continue} {
 		t.Run(string(policy), func(t *testing.T) {
@@ -50,23 +51,23 @@ func TestWritesWithoutReplicas(t *testing.T) {
 			a.expectPrefix("-NOREPLICAS")
 			a.want(bulk(before.(string)), "GET", "k")
 			if got := env.counters().Refused["unreplicated"] - n; got != 3 {
-				t.Errorf("%d are counted as refused", got)
+				t.Errorf("refused commands = %d, want 3", got)
 			}
 			trackerState := func() (c ackTracker) {
 				env.onLoop(env.p.loops[0], func(l *loop) { c = *l.backends[0].ackTrackers[0] })
 				return c
 			}
 			startSeq := trackerState().requestSeq
-			eventually(t, "replicas to be asked about while nobody writes", func() bool { return trackerState().requestSeq > startSeq+2 })
+			eventually(t, "polling for replicas to continue without writes", func() bool { return trackerState().requestSeq > startSeq+2 })
 			env.do(c.Nodes[1], "REPLICAOF", "127.0.0.1", port)
-			eventually(t, "the replica to be noticed", func() bool { return trackerState().linkedReplicas == 1 })
-			a.retryUntilPrefix(ok, "SET", "k", "9") // it may still be loading
+			eventually(t, "the replica to be counted as linked", func() bool { return trackerState().linkedReplicas == 1 })
+			a.retryUntilPrefix(ok, "SET", "k", "9") // The replica may still be loading.
 		})
 	}
 }
 
-// TestMaxUnreplicatedRefusesWrites: writes are refused while an older one is on no replica,
-// and only then.
+// TestMaxUnreplicatedRefusesWrites checks that writes are refused while an older write has reached
+// no replica, and only then.
 func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
@@ -85,8 +86,8 @@ func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
 	}
 }
 
-// TestRequiredReplicasArePerListener: that a write on one waits for more replicas than there are concerns no
-// other.
+// TestRequiredReplicasArePerListener checks that a write that waits for more replicas than are
+// available does not affect other listeners.
 func TestRequiredReplicasArePerListener(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	c := redistest.New(t, redistest.Options{Replicas: 2})
@@ -106,7 +107,8 @@ func TestRequiredReplicasArePerListener(t *testing.T) {
 	b.expect(ok)
 }
 
-// TestTransactionCountsAsWriteAtExec, however long ago its commands were queued.
+// TestTransactionCountsAsWriteAtExec checks that a transaction counts as a write from EXEC on, no
+// matter when its commands were queued.
 func TestTransactionCountsAsWriteAtExec(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
@@ -115,17 +117,18 @@ func TestTransactionCountsAsWriteAtExec(t *testing.T) {
 	a := env.dial()
 	a.want(ok, "MULTI")
 	a.want(queued, "SET", "k", "1")
-	eventually(t, "what was written before to be replicated", env.allReplicated)
+	eventually(t, "earlier writes to be replicated", env.allReplicated)
 	must(t, c.Nodes[1].Freeze())
 	a.want(array(ok), "EXEC")
 	if env.allReplicated() {
-		t.Error("what it has written counts as replicated")
+		t.Error("the transaction counts as replicated although the replica is frozen")
 	}
 	must(t, c.Nodes[1].Thaw())
-	eventually(t, "it to be replicated", env.allReplicated)
+	eventually(t, "the transaction to be replicated", env.allReplicated)
 }
 
-// TestWritesCountAsUnreplicatedIfWaitFails: then the bound holds all the more.
+// TestWritesCountAsUnreplicatedIfWaitFails checks that the limit on unreplicated writes still
+// applies when the master does not accept WAIT.
 func TestWritesCountAsUnreplicatedIfWaitFails(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--rename-command", "WAIT", "HIDDEN"}})
 	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
@@ -138,28 +141,31 @@ func TestWritesCountAsUnreplicatedIfWaitFails(t *testing.T) {
 	}
 }
 
-// TestFailedAckRequestIsRetriedWhileIdle though nobody writes meanwhile, so that the next write is not refused for nothing.
+// TestFailedAckRequestIsRetriedWhileIdle checks that a failed ack request is retried without
+// further writes, so that the next write is not refused needlessly.
 func TestFailedAckRequestIsRetriedWhileIdle(t *testing.T) {
 	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Minute) })
 	a.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
 	env.dial().want(integer(1), "INCR", "k")
-	eventually(t, "a second question", func() bool { return a.CountCommands("WAIT") > 1 })
+	eventually(t, "a second ack request", func() bool { return a.CountCommands("WAIT") > 1 })
 }
 
-// TestConfirmingReplicaCountsAsLinked, though it came too late for the list of replicas.
+// TestConfirmingReplicaCountsAsLinked covers a replica that confirms a write but connected too late
+// to appear in the ROLE reply.
 func TestConfirmingReplicaCountsAsLinked(t *testing.T) {
 	reply := []byte(integer(0) + array(bulk("master"), integer(7), array()) + integer(1))
 	if result, done, err := parseAckResult(reply); result != (ackResult{acked: 1, linked: 1}) || !done || err != nil {
-		t.Errorf("%+v, done %v: %v", result, done, err)
+		t.Errorf("parseAckResult = %+v, %v, %v; want 1 acked, 1 linked, done", result, done, err)
 	}
 	for n := range reply {
 		if _, done, err := parseAckResult(reply[:n]); done || err != nil {
-			t.Errorf("%q: done %v: %v", reply[:n], done, err)
+			t.Errorf("parseAckResult(%q): done = %v, err = %v; want false, nil", reply[:n], done, err)
 		}
 	}
 }
 
-// TestBlockingWriteIsTrackedFromItsReply: a question from before it was executed says nothing about it.
+// TestBlockingWriteIsTrackedFromItsReply checks that an ack request sent before a write was
+// executed does not confirm that write.
 func TestBlockingWriteIsTrackedFromItsReply(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
@@ -175,7 +181,8 @@ func TestBlockingWriteIsTrackedFromItsReply(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// newEnvWithHungAckRequest returns a world whose master a has a write, and does not answer the first question about it.
+// newEnvWithHungAckRequest returns a test environment whose master a has executed a write and does
+// not answer the first ack request for it.
 func newEnvWithHungAckRequest(t *testing.T) (env *world, a, b *redistest.ScriptedNode, c *client) {
 	env, a, b = twoNodes(t, func(cfg *config.Config) {
 		cfg.Listeners[0].MaxUnreplicated, cfg.Sentinel.Timeout = config.Duration(50*time.Millisecond), config.Duration(2*patience)
@@ -188,7 +195,8 @@ func newEnvWithHungAckRequest(t *testing.T) (env *world, a, b *redistest.Scripte
 	return env, a, b, c
 }
 
-// TestUnreplicatedWritesAreForgottenAfterFailover from the time before another one served.
+// TestUnreplicatedWritesAreForgottenAfterFailover checks that a node that becomes master again is
+// not restricted by unreplicated writes from its previous term.
 func TestUnreplicatedWritesAreForgottenAfterFailover(t *testing.T) {
 	env, a, b, c := newEnvWithHungAckRequest(t)
 	c.silent(100 * time.Millisecond)
@@ -199,16 +207,18 @@ func TestUnreplicatedWritesAreForgottenAfterFailover(t *testing.T) {
 	c.want(ok, "SET", "k", "v")
 }
 
-// TestAckRequestDoesNotDelayDrain, not even while its connection is made.
+// TestAckRequestDoesNotDelayDrain checks that a drain finishes even while the control connection is
+// being dialed.
 func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 	env, a, _, _ := newEnvWithHungAckRequest(t)
 	a.SetSilent(true)
 	env.onLoop(env.p.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
-	eventually(t, "a new connection to be begun", func() bool { return env.preparing() == 1 })
+	eventually(t, "a new dial to start", func() bool { return env.preparing() == 1 })
 	env.ends(env.drain())
 }
 
-// TestWriteAnsweredDuringFenceIsTracked counts when the failover is called off, unless a replica has it.
+// TestWriteAnsweredDuringFenceIsTracked checks that such a write counts as unreplicated after the
+// failover is aborted, unless a replica has confirmed it.
 func TestWriteAnsweredDuringFenceIsTracked(t *testing.T) {
 	for frozen, want := range map[bool]string{true: "-NOREPLICAS", false: ok} {
 		c := redistest.New(t, redistest.Options{Replicas: 1})
@@ -225,7 +235,7 @@ func TestWriteAnsweredDuringFenceIsTracked(t *testing.T) {
 		a.expect(array(bulk("q"), bulk("x")))
 		a.cmd("SET", "k", "v")
 		a.silent(100 * time.Millisecond)
-		eventually(t, "a replica that runs to confirm it", func() bool { return frozen || env.allReplicated() })
+		eventually(t, "the running replica to confirm the write", func() bool { return frozen || env.allReplicated() })
 		env.abort()
 		a.expectPrefix(want)
 		must(t, c.Nodes[1].Thaw())

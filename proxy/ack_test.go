@@ -11,15 +11,16 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// acknowledged has clients hear of a write when so many replicas have it.
+// withAcknowledge makes the first listener reply to a write only after the given number of replicas
+// have confirmed it.
 func acknowledged(replicas config.Replicas, timeout time.Duration) func(*config.Config) {
 	return func(cfg *config.Config) {
 		cfg.Listeners[0].Acknowledge, cfg.Listeners[0].AcknowledgeTimeout = replicas, config.Duration(timeout)
 	}
 }
 
-// TestAcknowledgedMeansReplicated: nothing is said of a write that the replica does not
-// have, nor of what comes behind it; and of reads at once.
+// TestAcknowledgedMeansReplicated checks that the reply to a write, and all replies after it, wait
+// until the replica has the write. Other reads are answered immediately.
 func TestAcknowledgedMeansReplicated(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
@@ -41,8 +42,8 @@ func TestAcknowledgedMeansReplicated(t *testing.T) {
 	}
 }
 
-// newEnvWithFrozenReplica returns a client that waits for its writes to be confirmed by a replica, which has frozen
-// since it has k, a large value.
+// newEnvWithFrozenReplica returns a client whose writes must be confirmed by a replica. The replica
+// is frozen after it has received the key k with the value large.
 func newEnvWithFrozenReplica(t *testing.T) (env *world, c *redistest.Cluster, a *client, large string) {
 	t.Helper()
 	c = redistest.New(t, redistest.Options{Replicas: 1})
@@ -53,7 +54,8 @@ func newEnvWithFrozenReplica(t *testing.T) (env *world, c *redistest.Cluster, a 
 	return env, c, a, large
 }
 
-// TestUnreplicatedCommandsNeedNoAck, also in a transaction, and one that was not executed.
+// TestUnreplicatedCommandsNeedNoAck checks that commands that replicate nothing are answered
+// immediately. This includes read-only and aborted transactions.
 func TestUnreplicatedCommandsNeedNoAck(t *testing.T) {
 	env, c, a, large := newEnvWithFrozenReplica(t)
 	a.wantPrefix("$", "INFO", "server")
@@ -68,7 +70,8 @@ func TestUnreplicatedCommandsNeedNoAck(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestUnconfirmedWriteReturnsUncertain, and nothing else changes for its client.
+// TestUnconfirmedWriteReturnsUncertain checks that a write that is not confirmed in time gets an
+// error, and that its client can continue normally.
 func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, 300*time.Millisecond))
@@ -81,22 +84,23 @@ func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 	a.want(integer(2), "INCR", "k")
 	if n := env.counters().Unconfirmed; n != 1 {
-		t.Errorf("%d are counted", n)
+		t.Errorf("Unconfirmed = %d, want 1", n)
 	}
 }
 
-// TestAckIsIgnoredAfterAnotherReplicaIsSelected: that a replica has a write says nothing once another one may be
-// promoted, which may lack it. And what nobody will confirm delays no write to the new master.
+// TestAckIsIgnoredAfterAnotherReplicaIsSelected checks that a replica's confirmation does not count
+// once another replica, which may lack the write, can be promoted. The unconfirmed write must not
+// delay writes to the new master.
 func TestAckIsIgnoredAfterAnotherReplicaIsSelected(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	old, next, other := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	env := newWorld(t, old.Addr, acknowledged(1, patience), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
 	a, b := env.dial(), env.dial()
 	a.want(ok, "SET", "k", "0")
-	env.do(next, "REPLICAOF", "NO", "ONE") // it gets nothing more
+	env.do(next, "REPLICAOF", "NO", "ONE") // It receives no further writes.
 	must(t, other.Freeze())
 	a.cmd("SET", "k", "1")
-	eventually(t, "its reply to be withheld", func() (unconfirmed bool) {
+	eventually(t, "the reply to await acknowledgement", func() (unconfirmed bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) { unconfirmed = len(l.backends[0].ackTrackers[0].sessions) > 0 })
 		return unconfirmed
 	})
@@ -109,13 +113,13 @@ func TestAckIsIgnoredAfterAnotherReplicaIsSelected(t *testing.T) {
 	b.want(ok, "SET", "k", "2")
 }
 
-// TestAckAllIncludesReplicasUnknownToSentinels: a replica that they do not list does not confirm in place of one
-// that may be promoted.
+// TestAckAllIncludesReplicasUnknownToSentinels checks that a replica that the Sentinels do not list
+// cannot confirm a write in place of one that may be promoted.
 func TestAckAllIncludesReplicasUnknownToSentinels(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, patience))
 	env.follow(c.Nodes[0], c.Nodes[1])
-	eventually(t, "the other to follow", func() bool { return env.tracker.View().Attached() == 2 })
+	eventually(t, "both replicas to be attached", func() bool { return env.tracker.View().Attached() == 2 })
 	must(t, c.Nodes[1].Freeze())
 	a := env.dial()
 	a.cmd("SET", "k", "1")
@@ -125,7 +129,8 @@ func TestAckAllIncludesReplicasUnknownToSentinels(t *testing.T) {
 	a.expect(ok)
 }
 
-// TestRestartedMasterCannotConfirmEarlierWrites says nothing about what it had written before.
+// TestRestartedMasterCannotConfirmEarlierWrites checks that WAIT on a restarted master does not
+// confirm writes from before the restart.
 func TestRestartedMasterCannotConfirmEarlierWrites(t *testing.T) {
 	env, a, _ := twoNodes(t, acknowledged(1, patience))
 	a.Handle("PUBLISH", redistest.Raw(":0\r\n"))
@@ -141,7 +146,8 @@ func TestRestartedMasterCannotConfirmEarlierWrites(t *testing.T) {
 	c.want(integer(1), "INCR", "n")
 }
 
-// TestAckRequestsWorkWithMinimalACL are few. Without INFO, a master that stays in service is still believed.
+// TestAckRequestsWorkWithMinimalACL checks that ack requests need only a few permissions. Without
+// INFO, confirmations are still trusted if the same master keeps serving.
 func TestAckRequestsWorkWithMinimalACL(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	_, err := c.Nodes[0].Do(t.Context(), "ACL", "SETUSER", "own", "on", ">p", "resetchannels", "-@all", "+spublish", "+role", "+wait", "&holdfast:wait")
@@ -158,7 +164,8 @@ func TestAckRequestsWorkWithMinimalACL(t *testing.T) {
 	a.expect(ok)
 }
 
-// TestFailingAckRequestsAreRateLimited, though clients wait for the answer.
+// TestFailingAckRequestsAreRateLimited checks that failing ack requests back off even while clients
+// wait for the result.
 func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	env, a, _ := twoNodes(t, acknowledged(1, limit))
@@ -171,11 +178,12 @@ func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 	}
 	c.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 500ms")
 	if n := a.CountCommands("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
-		t.Errorf("asked %d times", n)
+		t.Errorf("%d ack requests were sent, want at most one per ackWaitTimeout", n)
 	}
 }
 
-// TestClientsShareAckRequests: one question is for everybody who waits by then.
+// TestClientsShareAckRequests checks that one ack request covers all clients that are waiting when
+// it is sent.
 func TestClientsShareAckRequests(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
@@ -194,23 +202,25 @@ func TestClientsShareAckRequests(t *testing.T) {
 	requests := uint64(0)
 	env.onLoop(env.p.loops[0], func(l *loop) { requests = l.backends[0].ackTrackers[0].requestSeq })
 	if requests == 0 || requests > 2500 {
-		t.Errorf("%d questions for 2500 pairs of writes", requests)
+		t.Errorf("%d ack requests for 2500 pairs of writes, want 1 to 2500", requests)
 	}
-	t.Logf("%d questions for 5000 writes", requests)
+	t.Logf("%d ack requests for 5000 writes", requests)
 }
 
-// TestLargeWriteReplyAwaitsAck, too, though it is passed on as it comes.
+// TestLargeWriteReplyAwaitsAck covers a reply so large that it would normally be streamed to the
+// client.
 func TestLargeWriteReplyAwaitsAck(t *testing.T) {
 	env, c, a, large := newEnvWithFrozenReplica(t)
 	a.cmd("GETDEL", "k")
-	eventually(t, "it to be executed", func() bool { return env.do(c.Nodes[0], "EXISTS", "k") == int64(0) })
+	eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "EXISTS", "k") == int64(0) })
 	a.silent(200 * time.Millisecond)
 	must(t, c.Nodes[1].Thaw())
 	a.expect(bulk(large))
 	a.want(pong, "PING")
 }
 
-// TestTransactionWithSubscribeAwaitsAck: the reply to its EXEC has more elements than it announces.
+// TestTransactionWithSubscribeAwaitsAck covers an EXEC reply that has more elements than its header
+// announces.
 func TestTransactionWithSubscribeAwaitsAck(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
@@ -220,7 +230,7 @@ func TestTransactionWithSubscribeAwaitsAck(t *testing.T) {
 	a.want(queued, "SUBSCRIBE", "a", "b", "c")
 	must(t, c.Nodes[1].Freeze())
 	a.cmd("EXEC")
-	eventually(t, "it to be executed", func() bool { return env.do(c.Nodes[0], "GET", "n") == "1" })
+	eventually(t, "the transaction to be executed", func() bool { return env.do(c.Nodes[0], "GET", "n") == "1" })
 	a.silent(200 * time.Millisecond)
 	must(t, c.Nodes[1].Thaw())
 	subscribed := func(channel string, n int) string { return array(bulk("subscribe"), bulk(channel), integer(n)) }
@@ -228,7 +238,8 @@ func TestTransactionWithSubscribeAwaitsAck(t *testing.T) {
 	a.want(array(bulk("pong"), bulk("")), "PING")
 }
 
-// TestUnconfirmedRepliesAreBounded, as those are that a client does not read.
+// TestUnconfirmedRepliesAreBounded checks that unconfirmed replies have the same size limit as
+// replies that a client does not read.
 func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), func(cfg *config.Config) {
@@ -238,19 +249,20 @@ func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 	a.want(ok, "SET", "k", strings.Repeat("x", 1<<20))
 	must(t, c.Nodes[1].Freeze())
 	a.send(line("INCR n") + strings.Repeat(line("GET k"), 10))
-	eventually(t, "the client to be cut", func() bool { return env.counters().Closed["slow"] == 1 })
+	eventually(t, "the client to be disconnected", func() bool { return env.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestFailedAckRequestIsRetriedOnNewConnection, and no stray reply is taken for its answer.
+// TestFailedAckRequestIsRetriedOnNewConnection also checks that a stray reply is not mistaken for
+// the result.
 func TestFailedAckRequestIsRetriedOnNewConnection(t *testing.T) {
 	confirmHandler := redistest.Raw(integer(1))
 	for name, failHandler := range map[string]redistest.Handler{
-		"no answer":   redistest.Hang,
-		"closed":      func(c *redistest.Conn, _ []string) { c.Close() },
-		"two answers": redistest.Raw(integer(1) + integer(1)),
-		"nonsense":    redistest.Raw("nonsense\r\n"),
-		"endless":     redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*maxBufferedReply)),
+		"no reply":        redistest.Hang,
+		"closed":          func(c *redistest.Conn, _ []string) { c.Close() },
+		"two replies":     redistest.Raw(integer(1) + integer(1)),
+		"malformed reply": redistest.Raw("nonsense\r\n"),
+		"oversized reply": redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*maxBufferedReply)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			env, a, _ := twoNodes(t, acknowledged(1, patience))
@@ -260,20 +272,22 @@ func TestFailedAckRequestIsRetriedOnNewConnection(t *testing.T) {
 			c.want(ok, "SET", "k", "1")
 			c.want(ok, "SET", "k", "2")
 			if n := a.CountCommands("WAIT"); n < 3 {
-				t.Errorf("acknowledged after %d questions", n)
+				t.Errorf("acknowledged after %d WAIT commands, want at least 3", n)
 			}
 		})
 	}
 }
 
-// TestAckTimeoutAppliesWhileRequestIsInFlight: a master that does not answer it prolongs nothing.
+// TestAckTimeoutAppliesWhileRequestIsInFlight checks that a master that does not answer an ack
+// request cannot extend the timeout.
 func TestAckTimeoutAppliesWhileRequestIsInFlight(t *testing.T) {
 	env, a, _ := twoNodes(t, acknowledged(1, 50*time.Millisecond), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(time.Minute) })
 	a.Handle("PUBLISH", redistest.Hang)
 	env.dial().wantPrefix("-UNCERTAIN executed", "SET", "k", "1")
 }
 
-// TestShutdownClosesBusyControlConn: its connection is closed, as the test's end checks.
+// TestShutdownClosesBusyControlConn stops the proxy while an ack request is in flight. The leak
+// check at the end of the test verifies that the connection was closed.
 func TestShutdownClosesBusyControlConn(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
@@ -287,18 +301,18 @@ func TestShutdownClosesBusyControlConn(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// silent fails if anything comes within that time.
+// expectNoReply fails the test if the client receives anything within d.
 func (c *client) silent(d time.Duration) {
 	c.t.Helper()
 	c.nc.SetReadDeadline(time.Now().Add(d))
 	buf := make([]byte, 100)
 	if n, _ := c.nc.Read(buf); n > 0 || len(c.in) > 0 {
-		c.t.Errorf("%q comes too early", cropped(string(c.in)+string(buf[:n])))
+		c.t.Errorf("received %q, want no reply yet", cropped(string(c.in)+string(buf[:n])))
 	}
 }
 
-// TestClientDisconnectsBeforeLargeWriteReply: nothing of that reply is kept, and nothing is to be
-// written when replicas have confirmed it.
+// TestClientDisconnectsBeforeLargeWriteReply checks that the reply to a disconnected client is not
+// retained, and that nothing is written once replicas have confirmed the write.
 func TestClientDisconnectsBeforeLargeWriteReply(t *testing.T) {
 	env, c, other, large := newEnvWithFrozenReplica(t)
 	must(t, c.Nodes[1].Thaw())
@@ -312,7 +326,8 @@ func TestClientDisconnectsBeforeLargeWriteReply(t *testing.T) {
 	other.want(bulk(large), "GETEX", "k", "EX", "1000")
 }
 
-// TestManySmallUnconfirmedRepliesAreBounded: what is noted about each counts, too.
+// TestManySmallUnconfirmedRepliesAreBounded checks that the bookkeeping for each reply counts
+// towards the limit.
 func TestManySmallUnconfirmedRepliesAreBounded(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, time.Minute), func(cfg *config.Config) {
@@ -321,14 +336,15 @@ func TestManySmallUnconfirmedRepliesAreBounded(t *testing.T) {
 	a := env.dial()
 	a.want(ok, "SET", "k", "v")
 	must(t, c.Nodes[1].Freeze())
-	a.nc.Write([]byte(strings.Repeat(line("SET k v"), env.p.maxOutputBytes/len(ok)/5))) // fails if the client is cut before the end
-	eventually(t, "the client to be cut", func() bool { return env.counters().Closed["slow"] == 1 })
+	a.nc.Write([]byte(strings.Repeat(line("SET k v"), env.p.maxOutputBytes/len(ok)/5))) // This fails if the client is disconnected first.
+	eventually(t, "the client to be disconnected", func() bool { return env.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
 
 var unconfirmedValue = strings.Repeat("x", 1<<20)
 
-// newEnvWithUnconfirmedReply returns a client whose write is executed, and waits for the frozen replica.
+// newEnvWithUnconfirmedReply returns a client whose write was executed and whose reply waits for
+// the frozen replica.
 func newEnvWithUnconfirmedReply(t *testing.T) (env *world, replica *redistest.Node, a *client) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env = newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), longDrain, longFence)
@@ -336,21 +352,22 @@ func newEnvWithUnconfirmedReply(t *testing.T) (env *world, replica *redistest.No
 	a.want(ok, "SET", "k", unconfirmedValue)
 	must(t, c.Nodes[1].Freeze())
 	a.cmd("GETDEL", "k")
-	eventually(t, "the reply to be withheld", func() (unconfirmed bool) {
+	eventually(t, "the reply to await acknowledgement", func() (unconfirmed bool) {
 		env.p.forEachSession(func(_ *loop, s *session) { unconfirmed = s.out.unconfirmed != nil && s.pending == nil })
 		return unconfirmed
 	})
 	return env, c.Nodes[1], a
 }
 
-// TestHalfCloseDuringAFenceLosesNoReply: only commands that wait are dropped.
+// TestHalfCloseDuringAFenceLosesNoReply checks that only held commands are dropped, not unconfirmed
+// replies.
 func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
 	env, replica, a := newEnvWithUnconfirmedReply(t)
 	env.fence()
 	env.applied()
 	a.cmd("SET", "k", "2")
 	a.shutWrite()
-	eventually(t, "its end to be noticed", func() bool {
+	eventually(t, "the proxy to detect the half-close", func() bool {
 		open := false
 		env.p.forEachSession(func(_ *loop, s *session) { open = !s.in.peerClosed })
 		return !open
@@ -361,7 +378,8 @@ func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
 	a.expectEnd()
 }
 
-// TestDrainAcceptsClientsWhileReplyIsUnconfirmed: the listener closes after it.
+// TestDrainAcceptsClientsWhileReplyIsUnconfirmed checks that the listener stays open until the
+// reply is delivered.
 func TestDrainAcceptsClientsWhileReplyIsUnconfirmed(t *testing.T) {
 	env, replica, a := newEnvWithUnconfirmedReply(t)
 	done := env.drain()

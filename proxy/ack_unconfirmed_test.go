@@ -9,7 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestUnconfirmedReplyWithDataIsDelivered: an error in its place would lose the only copy.
+// TestUnconfirmedReplyWithDataIsDelivered checks that such a reply is not replaced by an error,
+// which would lose the only copy of the data.
 func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 200*time.Millisecond))
@@ -17,7 +18,7 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	cases := []struct {
 		setup string
 		send  []string
-		want  string // the last reply; empty: -UNCERTAIN
+		want  string // the last reply; empty means -UNCERTAIN
 	}{
 		{"RPUSH a 1", []string{"BLPOP", "a", "1"}, array(bulk("a"), bulk("1"))},
 		{"RPUSH b 1", []string{"rpop", "b"}, bulk("1")},
@@ -60,11 +61,11 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	}
 	for i, tc := range cases {
 		if got := clients[i].read(); got != tc.want && (tc.want != "" || !strings.HasPrefix(got, "-UNCERTAIN executed")) {
-			t.Errorf("%s is answered %q", cropped(strings.Join(tc.send, " ")), cropped(got))
+			t.Errorf("%s: unexpected reply %q", cropped(strings.Join(tc.send, " ")), cropped(got))
 		}
 	}
 	if n := env.counters().Unconfirmed; n != uint64(len(cases)) {
-		t.Errorf("%d of %d are counted as unconfirmed", n, len(cases))
+		t.Errorf("Unconfirmed = %d, want %d", n, len(cases))
 	}
 	must(t, c.Nodes[1].Thaw())
 }
@@ -76,8 +77,9 @@ func TestEmptyPopNeedsNoAck(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestUnconfirmedRepliesAfterMasterCrash: a popped element is delivered, but a script's result is no
-// acknowledgement, however long the failover takes.
+// TestUnconfirmedRepliesAfterMasterCrash checks that a popped element is delivered. A script's
+// result is not delivered, however long the failover takes, because it would look like an
+// acknowledgement.
 func TestUnconfirmedRepliesAfterMasterCrash(t *testing.T) {
 	c, next := redistest.New(t, redistest.Options{Replicas: 1}), realRedis(t)
 	old := c.Nodes[0]
@@ -88,7 +90,7 @@ func TestUnconfirmedRepliesAfterMasterCrash(t *testing.T) {
 	pop.cmd("LPOP", "q")
 	script.cmd("EVAL", "return redis.call('INCR', 'n')", "0")
 	setter.cmd("SET", "k", "v")
-	eventually(t, "the replies to be withheld", func() bool { return env.counters().Answered == 3 })
+	eventually(t, "the replies to await acknowledgement", func() bool { return env.counters().Answered == 3 })
 	old.Kill()
 	setter.expectPrefix("-UNCERTAIN executed")
 	pop.expect(bulk("job"))

@@ -17,22 +17,22 @@ var (
 	failedOver  = regexp.MustCompile(`^>3\r\n\$11\r\nFAILED_OVER\r\n:(\d+)\r\n\$5\r\n\["1"\]\r\n$`)
 )
 
-// told is the number of the event that comes next.
+// expectNotification reads the next frame, which must match pattern, and returns its event ID.
 func (c *client) told(pattern *regexp.Regexp) int {
 	c.t.Helper()
 	frame := c.read()
 	m := pattern.FindStringSubmatch(frame)
 	if m == nil {
-		c.t.Fatalf("received %q, and not %v", cropped(frame), pattern)
+		c.t.Fatalf("received %q, want a match for %v", cropped(frame), pattern)
 	}
 	id, err := strconv.Atoi(m[1])
 	if err != nil || id >= 1<<53 {
-		c.t.Fatalf("event number %s: %v", m[1], err)
+		c.t.Fatalf("invalid event ID %s: %v", m[1], err)
 	}
 	return id
 }
 
-// notified is a client that has asked for notifications.
+// dialWithNotifications returns a RESP3 client that has enabled maintenance notifications.
 func (env *world) notified() *client {
 	env.t.Helper()
 	c := env.dial()
@@ -41,17 +41,18 @@ func (env *world) notified() *client {
 	return c
 }
 
-// tryFailover is the first sign of a planned failover; nothing is held yet.
+// publishTryFailover publishes the first Sentinel events of a planned failover. No commands are
+// held yet.
 func (env *world) tryFailover() {
 	env.t.Helper()
 	host, port, _ := strings.Cut(env.master(), ":")
 	env.sentinel.Publish("+new-epoch", strconv.Itoa(int(env.epoch+1)))
 	env.sentinel.Publish("+try-failover", "master "+masterName+" "+host+" "+port)
-	eventually(env.t, "an alert", func() bool { return env.tracker.Alert().On })
+	eventually(env.t, "the failover alert", func() bool { return env.tracker.Alert().On })
 }
 
-// TestClientsAreNotifiedOfFailover: of its beginning before anything waits, and of its end
-// when commands go on; all by the same numbers, which grow.
+// TestClientsAreNotifiedOfFailover checks that FAILING_OVER is sent before any command is held, and
+// FAILED_OVER when commands resume. All clients get the same event IDs, which increase.
 func TestClientsAreNotifiedOfFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -68,19 +69,19 @@ func TestClientsAreNotifiedOfFailover(t *testing.T) {
 		for _, c := range clients {
 			id := c.told(failingOver)
 			if id <= lastID || beginID != 0 && id != beginID {
-				t.Errorf("event %d, after %d; others were told %d", id, lastID, beginID)
+				t.Errorf("event ID = %d, want greater than %d and equal to the other clients' %d", id, lastID, beginID)
 			}
 			beginID = id
 		}
 		if !env.tracker.View().Serving() {
-			t.Error("commands were held before clients were told")
+			t.Error("commands were held before clients were notified")
 		}
 		env.fence()
 		clients[0].send(line("SET k v"))
 		env.move(to)
 		for _, c := range clients {
 			if lastID = c.told(failedOver); lastID != beginID+1 {
-				t.Errorf("its end is %d, and not %d", lastID, beginID+1)
+				t.Errorf("FAILED_OVER event ID = %d, want %d", lastID, beginID+1)
 			}
 		}
 		clients[0].expect(ok)
@@ -90,7 +91,6 @@ func TestClientsAreNotifiedOfFailover(t *testing.T) {
 	unsubscribed.want(bulk("v"), "GET", "k")
 }
 
-// TestAbortedFailoverSendsFailedOver, too.
 func TestAbortedFailoverSendsFailedOver(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.notified()
@@ -98,20 +98,21 @@ func TestAbortedFailoverSendsFailedOver(t *testing.T) {
 	beginID := c.told(failingOver)
 	env.abort()
 	if endID := c.told(failedOver); endID <= beginID {
-		t.Errorf("event %d after %d", endID, beginID)
+		t.Errorf("FAILED_OVER event ID = %d, want greater than %d", endID, beginID)
 	}
-	// What a Sentinel has said before that may come late, and have it begin and end once more.
+	// Earlier Sentinel messages may arrive late and cause another pair of notifications.
 	c.cmd("PING")
 	for reply := c.read(); reply != pong; reply = c.read() {
 		if !failingOver.MatchString(reply) && !failedOver.MatchString(reply) {
-			t.Fatalf("PING: answered %q", reply)
+			t.Fatalf("PING: unexpected reply %q", reply)
 		}
 	}
 }
 
-// TestLostConnectionsSendNoNotification: thousands of clients are not to be woken for one.
+// TestLostConnectionsSendNoNotification checks that a lost upstream connection does not wake
+// thousands of clients.
 func TestLostConnectionsSendNoNotification(t *testing.T) {
-	onlyShared(t) // else their clients end with them
+	onlyShared(t) // In dedicated mode, clients are closed with their upstream.
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
 	c, d := env.notified(), env.dial()
@@ -119,15 +120,16 @@ func TestLostConnectionsSendNoNotification(t *testing.T) {
 		d.want(pong, "PING")
 		env.do(node, "CLIENT", "KILL", "TYPE", "normal")
 	}
-	eventually(t, "the evidence to be looked at", func() bool { return env.counters().UpstreamsLost > 0 })
+	eventually(t, "the lost connections to be counted", func() bool { return env.counters().UpstreamsLost > 0 })
 	env.tryFailover()
 	first := c.told(failingOver)
 	if f := env.p.lastEventID.Load(); int(f) != first+1 {
-		t.Errorf("there was an event between %d and %d", first, f)
+		t.Errorf("first event ID = %d, last reserved = %d; want no other event", first, f)
 	}
 }
 
-// TestFlappingMasterIsOneFailoverEvent is one event, however often it does.
+// TestFlappingMasterIsOneFailoverEvent checks that a master that repeatedly loses and regains its
+// role causes only one pair of notifications.
 func TestFlappingMasterIsOneFailoverEvent(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -135,20 +137,21 @@ func TestFlappingMasterIsOneFailoverEvent(t *testing.T) {
 	for range 2 {
 		env.do(node, "REPLICAOF", "127.0.0.1", "1")
 		c.send(line("SET k v"))
-		env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+		env.believe("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 		env.do(node, "REPLICAOF", "NO", "ONE")
 		env.serving(node.Addr)
 	}
 	c.told(failingOver)
 	for frame := c.read(); !failedOver.MatchString(frame); frame = c.read() {
 		if frame != ok {
-			t.Fatalf("received %q", frame)
+			t.Fatalf("received %q, want +OK or FAILED_OVER", frame)
 		}
 	}
 }
 
-// TestTogglingNotificationsDuringFailover at once, and whoever asks no more, or goes back to
-// RESP2, is told its end before.
+// TestTogglingNotificationsDuringFailover checks that a client that enables notifications during a
+// failover gets FAILING_OVER immediately. A client that disables them or returns to RESP2 gets
+// FAILED_OVER first.
 func TestTogglingNotificationsDuringFailover(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	env.tryFailover()
@@ -159,7 +162,7 @@ func TestTogglingNotificationsDuringFailover(t *testing.T) {
 		c.wantPrefix("%7\r\n", "HELLO", "3")
 		c.send(line(disable))
 		if endID := c.told(failedOver); endID != beginID+1 {
-			t.Errorf("%s: event %d after %d", disable, endID, beginID)
+			t.Errorf("%s: FAILED_OVER event ID = %d, want the one after %d", disable, endID, beginID)
 		}
 		c.read()
 		c.want(pong, "PING")
@@ -170,26 +173,27 @@ func TestTogglingNotificationsDuringFailover(t *testing.T) {
 	c.told(failedOver)
 	c.expectPrefix("-ERR ")
 	if repeatedID := c.told(failingOver); repeatedID != beginID {
-		t.Errorf("event %d, not %d", repeatedID, beginID)
+		t.Errorf("event ID = %d, want %d", repeatedID, beginID)
 	}
 	c.expect(pong)
 }
 
-// TestNotificationsDoNotSplitReplies, never in one that is passed on in parts.
+// TestNotificationsDoNotSplitReplies checks that a notification is never inserted into a streamed
+// reply.
 func TestNotificationsDoNotSplitReplies(t *testing.T) {
 	long(t)
-	value := strings.Repeat("v", 24<<20) // more than sockets hold
+	value := strings.Repeat("v", 24<<20) // more than the socket buffers can take
 	for name, trigger := range map[string]func(env *world, c *client) (fullFrame string){
-		"a value": func(env *world, c *client) string {
+		"large value": func(env *world, c *client) string {
 			c.send(line("GET big"))
 			return bulk(value)
 		},
-		"a value in the middle": func(env *world, c *client) string {
+		"large value in a pipeline": func(env *world, c *client) string {
 			c.send(lines("GET nothing", "GET big", "GET big"))
 			c.expect("_\r\n")
 			return bulk(value)
 		},
-		"a message": func(env *world, c *client) string {
+		"large message": func(env *world, c *client) string {
 			c.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 			env.dial().want(integer(1), "PUBLISH", "ch", value)
 			return push(bulk("message"), bulk("ch"), bulk(value))
@@ -200,7 +204,7 @@ func TestNotificationsDoNotSplitReplies(t *testing.T) {
 			env.dial().want(ok, "SET", "big", value)
 			c := env.notified()
 			fullFrame := trigger(env, c)
-			eventually(t, "a part of it to be given", func() (midReply bool) {
+			eventually(t, "part of the reply to be sent", func() (midReply bool) {
 				env.onLoop(env.p.loops[0], func(l *loop) {
 					for _, slot := range l.slots {
 						midReply = midReply || slot.session != nil && slot.session.midReply()
@@ -209,27 +213,27 @@ func TestNotificationsDoNotSplitReplies(t *testing.T) {
 				return midReply
 			})
 			env.tryFailover()
-			env.onLoop(env.p.loops[0], func(*loop) {}) // it has tried to tell
+			env.onLoop(env.p.loops[0], func(*loop) {}) // After this, the loop has tried to notify the client.
 			c.expect(fullFrame)
 			for frame := c.read(); !failingOver.MatchString(frame); frame = c.read() {
 				if frame != fullFrame {
-					t.Fatalf("received %q", cropped(frame))
+					t.Fatalf("received %q, want the large reply or FAILING_OVER", cropped(frame))
 				}
 			}
 		})
 	}
 }
 
-// dialSubscriberMidMessage is a subscriber that has been given a part of a message, all of which is
-// returned.
+// dialSubscriberMidMessage returns a subscriber that has been sent only part of a large message,
+// and the complete message.
 func (env *world) dialSubscriberMidMessage() (c *client, fullFrame string) {
 	env.t.Helper()
-	value := strings.Repeat("v", 24<<20) // more than sockets hold
+	value := strings.Repeat("v", 24<<20) // more than the socket buffers can take
 	c = env.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3")
 	c.want(push(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	env.dial().want(integer(1), "PUBLISH", "ch", value)
-	eventually(env.t, "a part of it to be given", func() (midReply bool) {
+	eventually(env.t, "part of the message to be sent", func() (midReply bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				midReply = midReply || slot.session != nil && slot.session.midReply()
@@ -240,7 +244,8 @@ func (env *world) dialSubscriberMidMessage() (c *client, fullFrame string) {
 	return c, push(bulk("message"), bulk("ch"), bulk(value))
 }
 
-// TestLocalRepliesDoNotSplitMessages, whatever holdfast itself has to answer.
+// TestLocalRepliesDoNotSplitMessages checks that replies generated by holdfast wait for the end of
+// a streamed message.
 func TestLocalRepliesDoNotSplitMessages(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c, fullFrame := env.dialSubscriberMidMessage()
@@ -251,8 +256,8 @@ func TestLocalRepliesDoNotSplitMessages(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestTruncatedMessageClosesClient, when its other half cannot come: what came next would
-// be taken for it.
+// TestTruncatedMessageClosesClient checks that a client is closed when the rest of a message can no
+// longer arrive. It would otherwise parse the next reply as part of that message.
 func TestTruncatedMessageClosesClient(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -261,14 +266,13 @@ func TestTruncatedMessageClosesClient(t *testing.T) {
 	for c.fill() == nil {
 	}
 	if len(c.in) >= len(fullFrame) || !strings.HasPrefix(fullFrame, string(c.in)) {
-		t.Errorf("%d bytes of %d, or others", len(c.in), len(fullFrame))
+		t.Errorf("received %d bytes, want a proper prefix of the %d-byte message", len(c.in), len(fullFrame))
 	}
 	if st := env.counters(); st.Closed["half_reply"] != 1 {
-		t.Errorf("%+v", st.Closed)
+		t.Errorf("Closed = %+v, want 1 half_reply", st.Closed)
 	}
 }
 
-// TestManyClientsAreNotifiedInBatches, some at a time.
 func TestManyClientsAreNotifiedInBatches(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	clients := make([]*client, 4*notifyBatchSize-1)
@@ -285,7 +289,8 @@ func TestManyClientsAreNotifiedInBatches(t *testing.T) {
 	}
 }
 
-// TestGoRedisExtendsTimeoutWhenNotified, several times as long as its own timeout.
+// TestGoRedisExtendsTimeoutWhenNotified checks that a notified go-redis client waits several times
+// longer than its read timeout.
 func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -297,17 +302,17 @@ func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.tryFailover()
-	eventually(t, "it to be told", func() (notified bool) {
+	eventually(t, "the client to be notified", func() (notified bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) { notified = l.only().out.failoverNotified })
 		return notified
 	})
-	if err := set(); err != nil { // and hears of it before anything waits
+	if err := set(); err != nil { // go-redis reads the notification before any command is held.
 		t.Fatal(err)
 	}
 	env.fence()
 	answered := make(chan error, 1)
 	go func() { answered <- set() }()
-	eventually(t, "it to be kept waiting", func() (waitedLongEnough bool) {
+	eventually(t, "the command to be held for three timeouts", func() (waitedLongEnough bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			s := l.only()
 			waitedLongEnough = s == nil || !s.wait.since.IsZero() && time.Since(s.wait.since) > 3*timeout
@@ -320,8 +325,8 @@ func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	}
 }
 
-// TestEventIDsIncreaseAcrossRestarts, so that a process goes on where the one before
-// has ended.
+// TestEventIDsIncreaseAcrossRestarts checks that event IDs are derived from the clock, so that a
+// new process continues after the IDs of the previous one.
 func TestEventIDsIncreaseAcrossRestarts(t *testing.T) {
 	node := realRedis(t)
 	lastID := 0
@@ -331,7 +336,7 @@ func TestEventIDsIncreaseAcrossRestarts(t *testing.T) {
 		env.tryFailover()
 		id := c.told(failingOver)
 		if id <= lastID {
-			t.Errorf("event %d after %d", id, lastID)
+			t.Errorf("event ID = %d, want greater than %d", id, lastID)
 		}
 		lastID = id
 	}

@@ -9,9 +9,9 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestNewClientsSeeCurrentAuthSettings: since the last client came, the node has been given a
-// password, or has it no more. Who was let in stays in; everybody is told what a direct
-// connection is told.
+// TestNewClientsSeeCurrentAuthSettings adds and removes a password on the node between clients.
+// Clients that were already admitted keep their access, and all clients get the same replies as on
+// a direct connection.
 func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
@@ -21,7 +21,7 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 	existing := env.dial()
 	existing.want(ok, "SET", "k", "v")
 	idle := env.dial()
-	eventually(t, "who has said nothing yet to be let in", func() (admitted bool) {
+	eventually(t, "the idle client to be admitted", func() (admitted bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				admitted = admitted || slot.session != nil && slot.session.upstream == nil && slot.session.auth.access == accessOpen
@@ -40,7 +40,7 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 			direct, c := dialTo(t, node.Addr), env.dial()
 			want := direct.ask(strings.Fields(cmd)...)
 			if !strings.HasPrefix(want, "-") {
-				t.Fatalf("%s: directly answered %q", cmd, want)
+				t.Fatalf("%s: direct reply = %q, want an error", cmd, want)
 			}
 			c.want(want, strings.Fields(cmd)...)
 			c.want(want, strings.Fields(cmd)...)
@@ -59,7 +59,8 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 	env.unmixed()
 }
 
-// newEnvAfterAuthProbe returns a world whose node has k, and was asked by RESET about a newcomer.
+// newEnvAfterAuthProbe returns a test environment whose node has the key k and has answered an auth
+// probe (RESET) for a new client.
 func newEnvAfterAuthProbe(t *testing.T) (env *world, a *redistest.ScriptedNode) {
 	onlyShared(t)
 	env, a, _ = twoNodes(t)
@@ -69,7 +70,8 @@ func newEnvAfterAuthProbe(t *testing.T) (env *world, a *redistest.ScriptedNode) 
 	return env, a
 }
 
-// TestAuthProbeReusesItsConnection but the first, and those of one moment one question.
+// TestAuthProbeReusesItsConnection checks that only the first new client causes a dial, and that
+// clients that connect together share a probe.
 func TestAuthProbeReusesItsConnection(t *testing.T) {
 	env, a := newEnvAfterAuthProbe(t)
 	opened, probes := env.counters().UpstreamsOpened, a.CountCommands("RESET")
@@ -82,28 +84,29 @@ func TestAuthProbeReusesItsConnection(t *testing.T) {
 		c.cmd("GET", "k")
 		clients = append(clients, c)
 	}
-	eventually(t, "all to be accepted", func() bool { return env.p.Stats().Clients >= 50 })
+	eventually(t, "all clients to be accepted", func() bool { return env.p.Stats().Clients >= 50 })
 	close(resume)
 	for _, c := range clients {
 		c.expect(bulk("v"))
 	}
 	if n := env.counters().UpstreamsOpened - opened; n > 0 {
-		t.Errorf("%d connections were made for them", n)
+		t.Errorf("%d upstreams were opened for the new clients, want 0", n)
 	}
 	if n := a.CountCommands("RESET") - probes; n > 5 {
-		t.Errorf("%d questions were asked for them", n)
+		t.Errorf("%d auth probes were sent, want at most 5", n)
 	}
 }
 
-// TestAuthProbeRecoversFromBlackholedConnection by a firewall, or because this machine has another
-// address now: the node answers on new ones only.
+// TestAuthProbeRecoversFromBlackholedConnection covers a node that answers only on new connections,
+// as when a firewall has dropped its state or this machine's address has changed.
 func TestAuthProbeRecoversFromBlackholedConnection(t *testing.T) {
 	env, a := newEnvAfterAuthProbe(t)
 	a.Handle("RESET", redistest.Hang)
 	env.dial().want(bulk("v"), "GET", "k")
 }
 
-// TestAuthProbeOnNodeWithoutReset is asked on a new connection, one a second.
+// TestAuthProbeOnNodeWithoutReset checks that such a node is probed with a new connection, at most
+// once a second.
 func TestAuthProbeOnNodeWithoutReset(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -112,45 +115,45 @@ func TestAuthProbeOnNodeWithoutReset(t *testing.T) {
 		env.dial().want("$-1\r\n", "GET", "k")
 	}
 	if n := env.counters().UpstreamsOpened; n > 8 {
-		t.Errorf("%d connections were made for 20 clients", n)
+		t.Errorf("%d upstreams were opened for 20 clients, want at most 8", n)
 	}
 	if n := a.CountCommands("RESET"); n > 1 {
-		t.Errorf("asked %d times", n)
+		t.Errorf("RESET was sent %d times, want at most once", n)
 	}
 }
 
-// TestUnauthenticatedClientsHaveRedisLimits from their first byte on, if Redis wants a login
-// that they have not made; and who has made it has them no more.
+// TestUnauthenticatedClientsHaveRedisLimits checks that, if Redis requires a login, its request
+// limits for unauthenticated clients apply from a client's first byte until it has logged in.
 func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 	node := lockedRedis(t, "secret")
 	env := newWorld(t, node.Addr)
 	for name, input := range map[string]string{
-		"a long argument":             "*2\r\n$5\r\nWATCH\r\n$1040000\r\n" + strings.Repeat("x", 1000),
-		"many arguments":              "*100\r\n$5\r\nWATCH\r\n",
-		"a large command":             "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", 100000),
-		"an absurd length":            "*2\r\n$5\r\nWATCH\r\n$100000000\r\n",
-		"behind another":              lines("PING", "GET k") + "*11\r\n",
-		"behind a refused login":      lines("AUTH wrong") + "*2\r\n$4\r\nAUTH\r\n$16385\r\n",
-		"behind a login and RESET":    lines("AUTH secret", "PING", "RESET", "PING") + "*11\r\n",
-		"as much as is allowed":       "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10) + lines("QUIT"),
-		"more, but logged in":         lines("AUTH secret") + string(command.Encode("MGET", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11")) + lines("QUIT"),
-		"in the command of the login": lines("HELLO 3 AUTH default secret") + string(command.Encode("DEL", strings.Repeat("x", 20000))) + lines("QUIT"),
+		"a long argument":                 "*2\r\n$5\r\nWATCH\r\n$1040000\r\n" + strings.Repeat("x", 1000),
+		"many arguments":                  "*100\r\n$5\r\nWATCH\r\n",
+		"a large command":                 "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", 100000),
+		"huge bulk length":                "*2\r\n$5\r\nWATCH\r\n$100000000\r\n",
+		"after other commands":            lines("PING", "GET k") + "*11\r\n",
+		"after a refused login":           lines("AUTH wrong") + "*2\r\n$4\r\nAUTH\r\n$16385\r\n",
+		"after a login and RESET":         lines("AUTH secret", "PING", "RESET", "PING") + "*11\r\n",
+		"at the limit":                    "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10) + lines("QUIT"),
+		"over the limit after AUTH":       lines("AUTH secret") + string(command.Encode("MGET", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11")) + lines("QUIT"),
+		"over the limit after HELLO AUTH": lines("HELLO 3 AUTH default secret") + string(command.Encode("DEL", strings.Repeat("x", 20000))) + lines("QUIT"),
 	} {
 		if os.Getenv("HOLDFAST_TEST_SERVER") == "valkey-9" && strings.HasSuffix(name, "RESET") {
-			continue // it reads what comes in one packet by the limits of before
+			continue // Valkey 9 parses a whole packet with the limits from before RESET.
 		}
 		direct, c := dialTo(t, node.Addr), env.dial()
 		for _, c := range []*client{direct, c} {
-			_, _ = c.nc.Write([]byte(input)) // it may be ended in the middle
+			_, _ = c.nc.Write([]byte(input)) // The connection may be closed during the write.
 		}
 		for {
 			want, err := direct.next()
 			got, proxyErr := c.next()
 			if strings.HasPrefix(want, "%7") {
-				want, got = want[:2], got[:min(2, len(got))] // it names the connection
+				want, got = want[:2], got[:min(2, len(got))] // The HELLO reply contains the connection's ID.
 			}
 			if got != want || (err == nil) != (proxyErr == nil) {
-				t.Errorf("%s: answered %q %v, directly %q %v", name, cropped(got), proxyErr, cropped(want), err)
+				t.Errorf("%s: proxy reply = %q, %v; direct reply = %q, %v", name, cropped(got), proxyErr, cropped(want), err)
 			}
 			if err != nil || proxyErr != nil {
 				break
@@ -161,14 +164,15 @@ func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 	}
 }
 
-// TestViewChangeWhileAuthProbeIsQueued, because the View changes while it waits for its turn.
+// TestViewChangeWhileAuthProbeIsQueued checks that a new client is served when a View change
+// cancels the queued dial for its auth probe.
 func TestViewChangeWhileAuthProbeIsQueued(t *testing.T) {
 	onlyShared(t)
 	env, _, b := twoNodes(t)
 	env.onLoop(env.p.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
 	c := env.dial()
 	c.cmd("SET", "k", "v")
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	env.move(b.Addr())
 	env.applied()
 	env.onLoop(env.p.loops[0], func(l *loop) {

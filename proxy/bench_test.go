@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// BenchmarkRound is a batch of one client, there and back through a loop and a
-// real server. The sockets are most of the time; the allocations are the loop's.
+// BenchmarkRound measures the round trip of one client's batch through a loop and a real server.
+// Socket I/O takes most of the time; any allocations are the loop's.
 func BenchmarkRound(b *testing.B) {
 	node := realRedis(b)
 	env := newWorld(b, node.Addr)

@@ -13,7 +13,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-// blocked waits until a server holds so many blocked clients.
+// waitForBlockedClients waits until n reports the given number of blocked clients.
 func (env *world) blocked(n *redistest.Node, clients int) {
 	env.t.Helper()
 	eventually(env.t, fmt.Sprintf("%d blocked clients", clients), func() bool {
@@ -22,8 +22,8 @@ func (env *world) blocked(n *redistest.Node, clients int) {
 	})
 }
 
-// TestNothingIsPoppedForDisconnectedClient: a client that goes away takes its blocking
-// command with it.
+// TestNothingIsPoppedForDisconnectedClient checks that a client's blocking command is canceled when
+// the client disconnects.
 func TestNothingIsPoppedForDisconnectedClient(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -38,16 +38,16 @@ func TestNothingIsPoppedForDisconnectedClient(t *testing.T) {
 			env.blocked(node, 0)
 			env.do(node, "RPUSH", "queue", "x")
 			if got := env.do(node, "LLEN", "queue"); got != int64(1) {
-				t.Errorf("%s: the queue has %v elements", name, got)
+				t.Errorf("%s: queue length = %v, want 1", name, got)
 			}
 			env.do(node, "DEL", "queue")
 		}
 	}
-	eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestBlockedClientDoesNotDelayOthers, nor themselves: what stands behind the
-// blocking command is answered after it.
+// TestBlockedClientDoesNotDelayOthers also checks that commands pipelined after the blocking
+// command are answered after it.
 func TestBlockedClientDoesNotDelayOthers(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -61,7 +61,8 @@ func TestBlockedClientDoesNotDelayOthers(t *testing.T) {
 	c.want("*-1\r\n", "XREAD", "BLOCK", "5", "STREAMS", "stream", "$")
 }
 
-// TestBlockingCommandIsIssuedAgain: with the time that is left, on the new master.
+// TestBlockingCommandIsReissued checks that blocking commands are resent to the new master with
+// their remaining timeout.
 func TestBlockingCommandIsIssuedAgain(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -84,16 +85,16 @@ func TestBlockingCommandIsIssuedAgain(t *testing.T) {
 	env.do(two, "XADD", "stream", "1-1", "f", "v")
 	for i, c := range clients {
 		if got := c.read(); !strings.Contains(got, "x\r\n") && !strings.Contains(got, "1-1") {
-			t.Errorf("%s: %q", commands[i], got)
+			t.Errorf("%s: reply = %q, want the added element", commands[i], got)
 		}
 	}
 	if st := env.counters(); st.Resent != uint64(len(clients)) || st.Refused["uncertain"] != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want every command resent and none uncertain", st)
 	}
 }
 
-// TestDemotedMasterUnblocksAndTheCommandIsSentAgain: a real demotion answers
-// -UNBLOCKED, which says that nothing was popped.
+// TestBlockingCommandIsReissuedAfterDemotion covers a real demotion. The node replies -UNBLOCKED,
+// which shows that nothing was popped.
 func TestDemotedMasterUnblocksAndTheCommandIsSentAgain(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -109,8 +110,8 @@ func TestDemotedMasterUnblocksAndTheCommandIsSentAgain(t *testing.T) {
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
-// TestClientUnblockErrorIsForwarded: CLIENT UNBLOCK ... ERROR is meant for the
-// client.
+// TestClientUnblockErrorIsForwarded checks that the error caused by CLIENT UNBLOCK ... ERROR
+// reaches the client and is not treated as a refusal by the node.
 func TestClientUnblockErrorIsForwarded(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -123,7 +124,7 @@ func TestClientUnblockErrorIsForwarded(t *testing.T) {
 	c.want(pong, "PING")
 }
 
-// TestReissuedCommandUsesRemainingTimeout looks at the words themselves.
+// TestReissuedCommandUsesRemainingTimeout checks the timeout argument that the new master receives.
 func TestReissuedCommandUsesRemainingTimeout(t *testing.T) {
 	for name, tc := range map[string]struct {
 		flags, words string
@@ -152,14 +153,15 @@ func TestReissuedCommandUsesRemainingTimeout(t *testing.T) {
 			words := strings.Fields(heard(b)[0])
 			remaining, err := strconv.ParseFloat(words[tc.timeoutArg], 64)
 			if waited := 1000*time.Second - time.Duration(remaining*float64(tc.unit)); err != nil || waited <= 0 || waited > elapsed+time.Millisecond {
-				t.Errorf("issued again as %q after %v", words, elapsed)
+				t.Errorf("reissued as %q after %v, want the timeout reduced by the time waited", words, elapsed)
 			}
 		})
 	}
 }
 
-// TestWaitAfterMasterChange: WAIT speaks of the writes of its connection. On a new one
-// Redis would say that all replicas have them, whatever became of them.
+// TestWaitAfterMasterChange checks that WAIT returns 0 for writes made on a previous master. WAIT
+// covers only the writes of its own connection, so on a new connection Redis would report all
+// replicas even if the writes were lost.
 func TestWaitAfterMasterChange(t *testing.T) {
 	env, a, b := twoNodes(t)
 	for _, n := range []*redistest.ScriptedNode{a, b} {
@@ -176,7 +178,7 @@ func TestWaitAfterMasterChange(t *testing.T) {
 	b.Handle("WAIT", redistest.Raw(":7\r\n"))
 	c.want(ok, "SET", "k", "2")
 	c.want(integer(7), "WAIT", "1", "0")
-	d.want(integer(7), "WAIT", "1", "0") // has never been anywhere else
+	d.want(integer(7), "WAIT", "1", "0") // d has never used another master.
 	a.Handle("WAIT", redistest.Hang)
 	env.move(a.Addr())
 	c.want(ok, "SET", "k", "3")
@@ -187,13 +189,14 @@ func TestWaitAfterMasterChange(t *testing.T) {
 	b.Handle("WAIT", redistest.Hang)
 	before := b.CountCommands("WAIT")
 	c.send(line("WAIT 0 -1"))
-	eventually(t, "it to arrive", func() bool { return b.CountCommands("WAIT") > before })
+	eventually(t, "WAIT to reach the node", func() bool { return b.CountCommands("WAIT") > before })
 	a.Handle("WAIT", redistest.Raw("-ERR timeout is negative\r\n"))
 	env.move(a.Addr())
 	c.expect("-ERR timeout is negative\r\n")
 }
 
-// TestHeldBlockingCommandIsDroppedOnDisconnect: while it waits for a master its client leaves.
+// TestHeldBlockingCommandIsDroppedOnDisconnect covers a client that disconnects while its blocking
+// command waits for a master.
 func TestHeldBlockingCommandIsDroppedOnDisconnect(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
@@ -201,18 +204,18 @@ func TestHeldBlockingCommandIsDroppedOnDisconnect(t *testing.T) {
 	c.want(pong, "PING")
 	env.fence()
 	c.send(line("BLPOP queue 0"))
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	c.close()
-	eventually(t, "it to be let go", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 0 })
 	env.move(two.Addr)
 	env.dial().want(integer(1), "RPUSH", "queue", "x")
 	if got := env.do(two, "LLEN", "queue"); !slices.Contains([]any{int64(1)}, got) {
-		t.Errorf("the queue has %v elements", got)
+		t.Errorf("queue length = %v, want 1", got)
 	}
 }
 
-// TestReissueBlockingDisabled where the operator does not want it, but for one
-// that only reads.
+// TestReissueBlockingDisabled checks that, with reissuing turned off, only read-only blocking
+// commands are resent.
 func TestReissueBlockingDisabled(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.ReissueBlocking = false })
@@ -229,17 +232,18 @@ func TestReissueBlockingDisabled(t *testing.T) {
 	reader := len(clients) - 1
 	for i, c := range clients[:reader] {
 		if got := c.read(); !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Errorf("%s: %q", commands[i], got)
+			t.Errorf("%s: reply = %q, want -UNCERTAIN", commands[i], got)
 		}
 	}
 	env.blocked(two, 1)
 	env.do(two, "XADD", "stream", "1-1", "f", "v")
 	if got := clients[reader].read(); !strings.Contains(got, "1-1") {
-		t.Errorf("%q", got)
+		t.Errorf("XREAD reply = %q, want entry 1-1", got)
 	}
 }
 
-// TestClientAdminCommandsAreNotResent: it may have been done.
+// TestClientAdminCommandsAreNotResent covers CLIENT subcommands that affect other clients. The old
+// master may have executed them.
 func TestClientAdminCommandsAreNotResent(t *testing.T) {
 	for cmd, args := range map[string]string{"CLIENT PAUSE": " 0", "CLIENT KILL": " ID 999", "CLIENT UNBLOCK": " 999", "CLIENT UNPAUSE": ""} {
 		t.Run(cmd, func(t *testing.T) {
@@ -252,7 +256,7 @@ func TestClientAdminCommandsAreNotResent(t *testing.T) {
 			env.move(b.Addr())
 			c.expectPrefix("-UNCERTAIN ")
 			if got := heard(b); len(got) > 0 {
-				t.Errorf("the new master received %q", got)
+				t.Errorf("the new master received %q, want nothing", got)
 			}
 		})
 	}

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A client that has read most of a large reply must not keep its whole buffer: only the rest
-// counts towards hold.max_bytes.
+// TestTrimFrontShrinksBuffer checks that a client that has read most of a large reply does not
+// retain the whole buffer. Only the unread part counts towards hold.max_bytes.
 func TestTrimFrontShrinksBuffer(t *testing.T) {
 	var sp bufferPool
 	want := bytes.Repeat([]byte("0123456"), 1<<17)

@@ -12,12 +12,11 @@ import (
 	"holdfast/internal/respclient"
 )
 
-// client is a raw connection: what it sends is sent as it is, and what it
-// reads are complete frames.
+// client is a raw test connection. It sends bytes unchanged and reads complete RESP frames.
 type client struct {
 	t  testing.TB
 	nc *conn
-	in []byte // received, not yet read
+	in []byte // received, but not yet returned by read
 }
 
 // dial connects to the proxy.
@@ -28,13 +27,13 @@ func (env *world) dial() *client {
 	return c
 }
 
-// dialTo connects to anything.
+// dialTo connects to addr, which may be a proxy or a node.
 func dialTo(t testing.TB, addr string) *client {
 	t.Helper()
 	return &client{t: t, nc: connect(t, addr)}
 }
 
-// rawTo connects to anything and speaks no TLS to it.
+// dialPlaintext connects to addr without TLS.
 func rawTo(t testing.TB, addr string) *client {
 	t.Helper()
 	nc, err := net.Dial("tcp", addr)
@@ -45,10 +44,10 @@ func rawTo(t testing.TB, addr string) *client {
 	return &client{t: t, nc: &conn{nc, nc.(*net.TCPConn)}}
 }
 
-// send sends bytes as they are.
+// send writes raw unchanged.
 func (c *client) send(raw string) {
 	c.t.Helper()
-	for len(raw) > 0 { // the deadline is for progress, whatever the size
+	for len(raw) > 0 { // Each chunk has its own deadline, so any size can be sent.
 		c.nc.SetWriteDeadline(time.Now().Add(patience))
 		n, err := io.WriteString(c.nc, raw[:min(len(raw), 8<<20)])
 		if err != nil {
@@ -58,43 +57,43 @@ func (c *client) send(raw string) {
 	}
 }
 
-// cmd sends one command.
+// sendCommand sends one command without reading its reply.
 func (c *client) cmd(args ...string) {
 	c.t.Helper()
 	c.send(respclient.Request(args...))
 }
 
-// ask sends one command and returns the frame that comes next.
+// do sends one command and returns the next frame.
 func (c *client) ask(args ...string) string {
 	c.t.Helper()
 	c.cmd(args...)
 	return c.read()
 }
 
-// want sends one command and insists on its reply.
+// doExpect sends one command and fails the test unless it gets the given reply.
 func (c *client) want(reply string, args ...string) {
 	c.t.Helper()
 	if got := c.ask(args...); got != reply {
-		c.t.Fatalf("%s: answered %q, not %q", strings.Join(args, " "), cropped(got), cropped(reply))
+		c.t.Fatalf("%s: reply = %q, want %q", strings.Join(args, " "), cropped(got), cropped(reply))
 	}
 }
 
-// expect insists on the frames that come next.
+// expect fails the test unless the next frames are the given ones.
 func (c *client) expect(frames ...string) {
 	c.t.Helper()
 	for _, f := range frames {
 		if got := c.read(); got != f {
-			c.t.Fatalf("received %q, not %q", cropped(got), cropped(f))
+			c.t.Fatalf("received %q, want %q", cropped(got), cropped(f))
 		}
 	}
 }
 
-// expectPrefix insists on how the next frame begins, and returns it.
+// expectPrefix returns the next frame and fails the test unless it starts with prefix.
 func (c *client) expectPrefix(prefix string) string {
 	c.t.Helper()
 	got := c.read()
 	if !strings.HasPrefix(got, prefix) {
-		c.t.Fatalf("received %q, not %q...", cropped(got), prefix)
+		c.t.Fatalf("received %q, want prefix %q", cropped(got), prefix)
 	}
 	return got
 }
@@ -126,7 +125,7 @@ func (c *client) Read(p []byte) (int, error) {
 	return c.nc.Read(p)
 }
 
-// expectEnd insists that the connection ends with nothing more said.
+// expectClosed fails the test unless the peer closes the connection without sending more data.
 func (c *client) expectEnd() {
 	c.t.Helper()
 	err := c.fill()
@@ -134,14 +133,14 @@ func (c *client) expectEnd() {
 		err = c.fill()
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		c.t.Fatal("the connection is not ended")
+		c.t.Fatal("the connection is still open, want it closed")
 	}
 	if len(c.in) > 0 {
-		c.t.Fatalf("received %q before the end", cropped(string(c.in)))
+		c.t.Fatalf("received %q before the connection closed, want nothing", cropped(string(c.in)))
 	}
 }
 
-// shutWrite says that nothing more will be sent.
+// closeWrite half-closes the connection.
 func (c *client) shutWrite() {
 	c.t.Helper()
 	if err := c.nc.CloseWrite(); err != nil {
@@ -149,19 +148,18 @@ func (c *client) shutWrite() {
 	}
 }
 
-// reset ends the connection like a host that has lost its state.
+// reset closes the connection with a TCP reset, like a host that has lost its state.
 func (c *client) reset() {
 	c.nc.SetLinger(0)
 	c.nc.Close()
 }
 
-// close ends the connection.
 func (c *client) close() { c.nc.Close() }
 
-// line is a command of simple words, as a request.
+// encodeCommand encodes space-separated words as a RESP request.
 func line(words string) string { return respclient.Request(strings.Fields(words)...) }
 
-// lines are commands of simple words, one after the other.
+// encodePipeline encodes each command with encodeCommand and concatenates the results.
 func lines(commands ...string) (out string) {
 	for _, words := range commands {
 		out += line(words)
@@ -169,7 +167,7 @@ func lines(commands ...string) (out string) {
 	return out
 }
 
-// Frames as Redis writes them.
+// These functions encode RESP frames as Redis does.
 
 var integer, bulk, array, push = respclient.Integer, respclient.Bulk, respclient.Array, respclient.Push
 
@@ -179,13 +177,12 @@ const (
 	queued = "+QUEUED\r\n"
 )
 
-// wantPrefix sends one command and insists on how its reply begins.
+// doExpectPrefix sends one command and fails the test unless its reply starts with prefix.
 func (c *client) wantPrefix(prefix string, args ...string) {
 	c.t.Helper()
 	c.cmd(args...)
 	c.expectPrefix(prefix)
 }
 
-// shutWriteIfOpen is shutWrite for a connection that the other side may have
-// ended.
+// closeWriteIfOpen is like closeWrite, for a connection that the peer may have closed.
 func (c *client) shutWriteIfOpen() { _ = c.nc.CloseWrite() }

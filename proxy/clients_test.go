@@ -17,7 +17,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// spoken is how the suite's clients speak.
+// defaultClientTLS returns the TLS configuration for test clients, or nil if the suite runs without
+// TLS.
 func spoken() *tls.Config {
 	if secured {
 		return clientTLS()
@@ -47,7 +48,7 @@ func TestGoRedis(t *testing.T) {
 				t.Errorf("received %v, %v", m, err)
 			}
 			if got := env.do(two, "DBSIZE"); got != int64(0) {
-				t.Errorf("database 0 has %v keys", got)
+				t.Errorf("database 0 has %v keys, want 0", got)
 			}
 		})
 	}
@@ -106,8 +107,8 @@ func runGoRedisWorkload(env *world, r *redis.Client) {
 	}
 }
 
-// TestGoRedisReportsLostWatchAsTxFailed as the optimistic failure that it is written
-// to retry.
+// TestGoRedisReportsLostWatchAsTxFailed checks that a WATCH lost in a failover looks like a failed
+// optimistic transaction, which applications already retry.
 func TestGoRedisReportsLostWatchAsTxFailed(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -119,11 +120,11 @@ func TestGoRedisReportsLostWatchAsTxFailed(t *testing.T) {
 		return err
 	}, "k")
 	if !errors.Is(err, redis.TxFailedErr) {
-		t.Errorf("Watch: %v", err)
+		t.Errorf("Watch error = %v, want redis.TxFailedErr", err)
 	}
 }
 
-// runRedisTool runs a program of Redis' own to its end.
+// runRedisTool runs a Redis command-line tool and returns its output.
 func runRedisTool(t *testing.T, stdin, name string, args ...string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -180,6 +181,6 @@ func TestRedisBenchmark(t *testing.T) {
 		t.Errorf("redis-benchmark: %q", got)
 	}
 	if st := env.counters(); st.Accepted != st.Answered {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want Accepted == Answered", st)
 	}
 }

@@ -13,13 +13,14 @@ import (
 	"holdfast/sentinel"
 )
 
-// realCluster is a proxy in front of three real nodes and three real Sentinels.
+// newClusterEnv starts a proxy in front of three real nodes and three real Sentinels.
 func realCluster(t *testing.T, release config.Release, overrides ...func(*config.Config)) (env *world, c *redistest.Cluster) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("a real failover takes some seconds")
+		t.Skip("a real failover takes several seconds")
 	}
-	// After a tied election the Sentinels wait twice the failover timeout, which must fit into patience.
+	// After a tied election the Sentinels wait twice the failover timeout, which must fit into
+	// testTimeout.
 	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, FailoverTimeout: patience / 4})
 	env = watch(t, c.SentinelAddrs(), func(cfg *config.Config) {
 		cfg.Failover.Release = release
@@ -32,26 +33,25 @@ func realCluster(t *testing.T, release config.Release, overrides ...func(*config
 	return env, c
 }
 
-// listWriter pushes elements, one at a time, and keeps the account of what it was
-// told.
+// listWriter pushes elements to a list, one at a time, and records the replies.
 type listWriter struct {
 	c         *client
 	key       string
 	acked     []string // acknowledged elements
-	uncertain []string // answered UNCERTAIN
-	failed    []string // other answers
+	uncertain []string // elements answered with -UNCERTAIN
+	failed    []string // other replies and errors
 	stop      chan struct{}
-	done      chan struct{} // after that the others may be read
+	done      chan struct{} // closed when the fields above are safe to read
 }
 
-// startListWriter begins to write to a list of its own.
+// startListWriter starts a writer with its own client and list.
 func (env *world) startListWriter(i int) *listWriter {
 	lw := &listWriter{c: env.dial(), key: fmt.Sprint("writer-", i), stop: make(chan struct{}), done: make(chan struct{})}
 	go lw.run()
 	return lw
 }
 
-// run ends when it is told to stop, or with its connection.
+// run writes until stop is closed or the connection fails.
 func (lw *listWriter) run() {
 	defer close(lw.done)
 	for n := 0; ; n++ {
@@ -79,7 +79,8 @@ func (lw *listWriter) run() {
 	}
 }
 
-// stopAndVerify compares the account with what the master has, after the writer ended.
+// stopAndVerify stops the writer and compares its records with the list on master. It returns the
+// number of acknowledged elements that are missing.
 func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost int) {
 	close(lw.stop)
 	<-lw.done
@@ -88,7 +89,7 @@ func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost in
 		stored = append(stored, fmt.Sprint(e))
 	}
 	if len(lw.failed) > 0 {
-		env.t.Errorf("%s was told %q", lw.key, lw.failed[:min(3, len(lw.failed))])
+		env.t.Errorf("%s got unexpected replies or errors: %q", lw.key, lw.failed[:min(3, len(lw.failed))])
 	}
 	seen := map[string]bool{}
 	for _, e := range stored {
@@ -108,8 +109,8 @@ func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost in
 	return lost
 }
 
-// TestPlannedFailoverLosesNothing: real Sentinels promote another node while
-// clients write; nobody is disconnected, and every acknowledged write is kept.
+// TestPlannedFailoverLosesNothing has real Sentinels promote another node while clients write. No
+// client may be disconnected, and no acknowledged write may be lost.
 func TestPlannedFailoverLosesNothing(t *testing.T) {
 	for _, release := range []config.Release{config.Confirmed, config.Promoted} {
 		t.Run(string(release), func(t *testing.T) {
@@ -126,7 +127,7 @@ func TestPlannedFailoverLosesNothing(t *testing.T) {
 			if err := c.Failover(env.ctx); err != nil {
 				t.Fatal(err)
 			}
-			env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
+			env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
 			waitForWrites(env, writers, 20)
 			master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n.Addr != old })
 			if err != nil {
@@ -143,14 +144,14 @@ func TestPlannedFailoverLosesNothing(t *testing.T) {
 			subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 			st := env.p.Stats()
 			if reports := st.Masters[0].Carried; len(reports) != 1 || reports[0].From != old || reports[0].To != master.Addr || reports[0].Cut != 0 {
-				t.Errorf("%+v", reports)
+				t.Errorf("failover reports = %+v, want one from the old to the new master with nothing cut", reports)
 			}
 		})
 	}
 }
 
-// TestClientsSurviveMasterCrash: nobody is disconnected, nothing is applied twice, and what
-// was under way is answered with the truth.
+// TestClientsSurviveMasterCrash checks that no client is disconnected, no write is applied twice,
+// and in-flight writes are either acknowledged or reported as uncertain.
 func TestClientsSurviveMasterCrash(t *testing.T) {
 	env, c := realCluster(t, config.Confirmed)
 	old := c.Nodes[0]
@@ -160,7 +161,7 @@ func TestClientsSurviveMasterCrash(t *testing.T) {
 	}
 	waitForWrites(env, writers, 20)
 	old.Kill()
-	env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
 	waitForWrites(env, writers, 20)
 	master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n != old })
 	if err != nil {
@@ -172,13 +173,13 @@ func TestClientsSurviveMasterCrash(t *testing.T) {
 		uncertain += len(lw.uncertain)
 	}
 	if uncertain > len(writers) {
-		t.Errorf("%d writes are uncertain: more than were under way", uncertain)
+		t.Errorf("%d writes are uncertain, more than were in flight", uncertain)
 	}
 	t.Logf("%d acknowledged writes were lost to asynchronous replication, %d are uncertain", lost, uncertain)
 }
 
-// TestThawedOldMasterReceivesNoWrites: it wakes up as a master that knows of
-// nothing, and goes on saying so.
+// TestThawedOldMasterReceivesNoWrites covers an old master that resumes unaware of the failover and
+// still reports role:master.
 func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
 	env, c := realCluster(t, config.Confirmed)
 	old := c.Nodes[0]
@@ -187,7 +188,7 @@ func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	env.believe("serving another", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Thaw(); err != nil {
 		t.Fatal(err)
 	}
@@ -198,22 +199,22 @@ func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
 	}
 	lw.stopAndVerify(env, master)
 	if len(lw.uncertain) > 1 {
-		t.Errorf("%d writes are uncertain: more than were under way", len(lw.uncertain))
+		t.Errorf("%d writes are uncertain, more than were in flight", len(lw.uncertain))
 	}
 	if info, err := old.Info(env.ctx, "clients"); err != nil || info["blocked_clients"] != "0" {
-		t.Errorf("the old master: %v, %v", info, err)
+		t.Errorf("INFO clients on the old master = %v, %v; want no blocked clients", info, err)
 	}
 }
 
-// waitForWrites waits until the proxy has answered so many more commands of each.
+// waitForWrites waits until the proxy has answered perWriter more commands per writer, on average.
 func waitForWrites(env *world, writers []*listWriter, perWriter int) {
 	env.t.Helper()
 	from := env.counters().Answered
-	eventually(env.t, "writes to go on", func() bool {
+	eventually(env.t, "writes to make progress", func() bool {
 		for _, lw := range writers {
 			select {
 			case <-lw.done:
-				env.t.Fatalf("%s has ended: %q", lw.key, lw.failed)
+				env.t.Fatalf("%s stopped: %q", lw.key, lw.failed)
 			default:
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-// lockedRedis is one real server that wants a password.
+// startRedisWithPassword starts one real server that requires a password.
 func lockedRedis(t *testing.T, password string, args ...string) *redistest.Node {
 	t.Helper()
 	return redistest.New(t, redistest.Options{Password: password, Args: args}).Nodes[0]
@@ -17,31 +17,31 @@ func lockedRedis(t *testing.T, password string, args ...string) *redistest.Node 
 
 func withPassword(cfg *config.Config) { cfg.Listeners[0].Password = "secret" }
 
-// TestListenerPasswordIsLikeRequirepass: a listener with a password, and a Redis
-// with the same one, say the same to a client, byte for byte.
+// TestListenerPasswordIsLikeRequirepass checks that a listener with a password gives the same
+// replies, byte for byte, as a Redis server with that password.
 func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
 	direct, proxied := lockedRedis(t, "secret"), realRedis(t)
 	env := newWorld(t, proxied.Addr, withPassword)
 	login := line("AUTH secret")
 	for name, input := range map[string]string{
-		"nothing presented":     lines("GET k", "PING", "MULTI", "SUBSCRIBE ch", "COMMAND", "CLIENT SETNAME x"),
-		"a wrong password":      lines("AUTH wrong", "AUTH default wrong", "AUTH somebody secret", "GET k", "AUTH secret", "SET k v", "GET k"),
-		"the right one":         login + lines("PING", "AUTH secret", "AUTH wrong", "PING"),
-		"by name":               lines("AUTH default secret", "PING"),
-		"usage":                 lines("AUTH", "AUTH a b c", "PING"),
-		"HELLO":                 lines("HELLO", "HELLO 3", "HELLO 2", "HELLO 3 AUTH default wrong", "HELLO 3 AUTH default secret", "GET nothing", "HELLO 2"),
-		"HELLO, a version":      lines("HELLO 4", "HELLO x", "HELLO 4 AUTH default secret", "PING"),
-		"HELLO, more":           lines("HELLO 3 AUTH default secret SETNAME me", "CLIENT GETNAME", "HELLO 3 NONSENSE"),
-		"HELLO, a syntax error": lines("HELLO 3 NONSENSE", "HELLO 3 AUTH default", "HELLO 3 SETNAME", "PING"),
-		"RESET":                 lines("RESET") + login + lines("SELECT 3", "SET k three", "RESET", "GET k", "AUTH secret", "GET k"),
-		"QUIT":                  "",
-		"inline":                "AUTH secret\r\nPING\r\n\r\n",
-		"many arguments":        lines("MGET 1 2 3 4 5 6 7 8 9 10"),
-		"a long argument":       string(command.Encode("ECHO", strings.Repeat("x", 20000))),
-		"within the limits":     lines("MGET 1 2 3 4 5 6 7 8 9") + string(command.Encode("ECHO", strings.Repeat("x", 16384))),
-		"without limits then":   login + lines("MGET 1 2 3 4 5 6 7 8 9 10") + string(command.Encode("ECHO", strings.Repeat("x", 100000))),
-		"a subscriber":          login + lines("SUBSCRIBE ch", "AUTH secret", "AUTH", "HELLO 3", "HELLO x", "UNSUBSCRIBE", "AUTH secret", "GET k"),
-		"a pipeline":            lines("GET k") + login + lines("SET k v", "GET k", "HELLO 3", "GET k"),
+		"no login":                  lines("GET k", "PING", "MULTI", "SUBSCRIBE ch", "COMMAND", "CLIENT SETNAME x"),
+		"a wrong password":          lines("AUTH wrong", "AUTH default wrong", "AUTH somebody secret", "GET k", "AUTH secret", "SET k v", "GET k"),
+		"the right password":        login + lines("PING", "AUTH secret", "AUTH wrong", "PING"),
+		"with a user name":          lines("AUTH default secret", "PING"),
+		"wrong number of arguments": lines("AUTH", "AUTH a b c", "PING"),
+		"HELLO":                     lines("HELLO", "HELLO 3", "HELLO 2", "HELLO 3 AUTH default wrong", "HELLO 3 AUTH default secret", "GET nothing", "HELLO 2"),
+		"HELLO with a bad version":  lines("HELLO 4", "HELLO x", "HELLO 4 AUTH default secret", "PING"),
+		"HELLO with more options":   lines("HELLO 3 AUTH default secret SETNAME me", "CLIENT GETNAME", "HELLO 3 NONSENSE"),
+		"HELLO with a syntax error": lines("HELLO 3 NONSENSE", "HELLO 3 AUTH default", "HELLO 3 SETNAME", "PING"),
+		"RESET":                     lines("RESET") + login + lines("SELECT 3", "SET k three", "RESET", "GET k", "AUTH secret", "GET k"),
+		"QUIT":                      "",
+		"inline":                    "AUTH secret\r\nPING\r\n\r\n",
+		"many arguments":            lines("MGET 1 2 3 4 5 6 7 8 9 10"),
+		"a long argument":           string(command.Encode("ECHO", strings.Repeat("x", 20000))),
+		"within the limits":         lines("MGET 1 2 3 4 5 6 7 8 9") + string(command.Encode("ECHO", strings.Repeat("x", 16384))),
+		"no limits after login":     login + lines("MGET 1 2 3 4 5 6 7 8 9 10") + string(command.Encode("ECHO", strings.Repeat("x", 100000))),
+		"a subscriber":              login + lines("SUBSCRIBE ch", "AUTH secret", "AUTH", "HELLO 3", "HELLO x", "UNSUBSCRIBE", "AUTH secret", "GET k"),
+		"a pipeline":                lines("GET k") + login + lines("SET k v", "GET k", "HELLO 3", "GET k"),
 	} {
 		for _, n := range []*redistest.Node{direct, proxied} {
 			env.do(n, "FLUSHALL")
@@ -49,9 +49,9 @@ func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
 		k := newTalk(0)
 		k.said = [][]byte{[]byte(input), command.Encode("QUIT")}
 		want, err := k.with(t, direct.Addr)
-		want = strings.ReplaceAll(want, "the HELLO AUTH", "the HELLO <proto> AUTH") // since 7.2
-		if err != nil && !strings.Contains(want, "Protocol error") {                // of which the rest may be lost with a reset
-			t.Fatalf("%s: the server itself: %v", name, err)
+		want = strings.ReplaceAll(want, "the HELLO AUTH", "the HELLO <proto> AUTH") // the wording since Redis 7.2
+		if err != nil && !strings.Contains(want, "Protocol error") {                // After a protocol error, a TCP reset may discard the remaining replies.
+			t.Fatalf("%s: direct connection: %v", name, err)
 		}
 		got, err := k.with(t, env.addr)
 		if got != want || err != nil && !strings.Contains(want, "Protocol error") {
@@ -61,13 +61,14 @@ func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
 	for _, addr := range []string{direct.Addr, env.addr} {
 		c := dialTo(t, addr)
 		c.want(ok, "AUTH", "secret")
-		c.want("+RESET\r\n", "RESET") // Valkey 9 has read what comes with it by the limits of before
+		c.want("+RESET\r\n", "RESET") // Sent alone: Valkey 9 would parse the rest of the packet with the old limits.
 		c.cmd("MGET", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")
 		c.expectPrefix("-ERR Protocol error: unauthenticated multibulk length")
 	}
 }
 
-// TestUnauthenticatedClientsOpenNoUpstream: who has not presented the password reaches no node.
+// TestUnauthenticatedClientsOpenNoUpstream checks that a client that has not sent the listener's
+// password reaches no node.
 func TestUnauthenticatedClientsOpenNoUpstream(t *testing.T) {
 	env, a, _ := twoNodes(t, withPassword)
 	before := len(a.Commands())
@@ -79,21 +80,21 @@ func TestUnauthenticatedClientsOpenNoUpstream(t *testing.T) {
 	}
 	env.onLoop(env.p.loops[0], func(l *loop) {
 		if got := l.books().upstreams; got != 0 {
-			t.Errorf("%d upstreams for strangers", got)
+			t.Errorf("%d upstreams for unauthenticated clients, want 0", got)
 		}
 	})
 	for _, cmd := range a.Commands()[before:] {
 		if line := strings.Join(cmd.Args, " "); line != "PING" && !strings.HasPrefix(line, "INFO") && !strings.HasPrefix(line, "HELLO") && !strings.HasPrefix(line, "CLIENT") {
-			t.Errorf("the node received %q", line)
+			t.Errorf("the node unexpectedly received %q", line)
 		}
 	}
 	if st := env.counters(); st.Refused["auth"] != 30 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 30 commands refused for auth", st)
 	}
 }
 
-// TestListenerPasswordDiffersFromRedisPassword: clients show holdfast's password, and
-// holdfast shows its own to a server that has another.
+// TestListenerPasswordDiffersFromRedisPassword checks that clients log in with the listener's
+// password, while holdfast logs in to the server with a different one.
 func TestListenerPasswordDiffersFromRedisPassword(t *testing.T) {
 	node := lockedRedis(t, "theirs")
 	env := newWorld(t, node.Addr, withPassword, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
@@ -120,7 +121,8 @@ func TestTrustedClientsNeedNoPassword(t *testing.T) {
 	c.wantPrefix("-WRONGPASS ", "AUTH", "wrong")
 }
 
-// TestClientsAuthenticateThemselves: holdfast has no login, or does not lend it.
+// TestClientsAuthenticateThemselves covers a proxy that has no credentials, or does not use them
+// for clients.
 func TestClientsAuthenticateThemselves(t *testing.T) {
 	for _, proxyPassword := range []config.Secret{"", "theirs"} {
 		node := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~a:* +@all")...)
@@ -146,8 +148,8 @@ func TestClientsAuthenticateThemselves(t *testing.T) {
 	}
 }
 
-// TestLoginIsCarried: the next node is told who the client is; ACLs are not
-// replicated, and who is unknown there cannot be kept.
+// TestLoginIsReplayedAfterFailover checks that each client's login is repeated on the new master.
+// ACLs are not replicated, so a client whose user does not exist there is closed.
 func TestLoginIsCarried(t *testing.T) {
 	one := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~* +@all --user bob on >his ~* +@all")...)
 	two := lockedRedis(t, "theirs", strings.Fields("--user alice on >hers ~* +@all")...)
@@ -164,12 +166,12 @@ func TestLoginIsCarried(t *testing.T) {
 	bob.cmd("PING")
 	bob.expectEnd()
 	if st := env.counters(); st.Closed["login"] != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 1 client closed for login", st)
 	}
 }
 
-// TestWhatWasDoneAsSomebodyElseIsKept though its client may not do it as who it is now, and
-// though who it was may not any more.
+// TestStateSetUnderPreviousUserIsRestored checks that connection state survives a failover even if
+// neither the client's current user nor its previous user is still allowed to set it.
 func TestWhatWasDoneAsSomebodyElseIsKept(t *testing.T) {
 	acl := strings.Fields("--user bob on >pw ~* &* +@all -select -subscribe -client|tracking")
 	one, two := lockedRedis(t, "", acl...), lockedRedis(t, "", acl...)
@@ -188,7 +190,7 @@ func TestWhatWasDoneAsSomebodyElseIsKept(t *testing.T) {
 		c.send(lines("MULTI", "CLIENT INFO", "EXEC"))
 		c.expect(ok, queued)
 		if info := c.read(); !strings.Contains(info, " db=9 ") || !strings.Contains(info, " user=bob ") || !strings.Contains(info, " name=me ") {
-			t.Errorf("%q", info)
+			t.Errorf("CLIENT INFO = %q, want db=9, user=bob and name=me", info)
 		}
 		c.wantPrefix("-NOPERM ", "SELECT", "9")
 	}
@@ -199,19 +201,19 @@ func TestWhatWasDoneAsSomebodyElseIsKept(t *testing.T) {
 	env.do(two, "PUBLISH", "ch", "x")
 	subscriber.expect(push(bulk("message"), bulk("ch"), bulk("x")))
 	if info := subscriber.ask("CLIENT", "INFO"); !strings.Contains(info, " db=5 ") || !strings.Contains(info, " user=bob ") {
-		t.Errorf("%q", info)
+		t.Errorf("CLIENT INFO = %q, want db=5 and user=bob", info)
 	}
 	env.do(one, "ACL", "SETUSER", "bob", "+@all")
-	env.do(one, "CONFIG", "SET", "requirepass", "secret") // nobody may select there without a login
+	env.do(one, "CONFIG", "SET", "requirepass", "secret") // SELECT now requires a login there.
 	env.move(one.Addr)
 	c.want("$-1\r\n", "GET", "k")
 	if info := c.ask("CLIENT", "INFO"); !strings.Contains(info, " db=9 ") || !strings.Contains(info, " user=bob ") {
-		t.Errorf("%q", info)
+		t.Errorf("CLIENT INFO = %q, want db=9 and user=bob", info)
 	}
 }
 
-// TestSilentlyRefusedLoginReturnsWrongPass: newer servers say nothing to a wrong login while they
-// have messages for the client. It is not to wait for ever.
+// TestSilentlyRefusedLoginReturnsWrongPass covers newer servers, which do not reply to a failed
+// login while they have pending messages for the client. The client must not wait forever.
 func TestSilentlyRefusedLoginReturnsWrongPass(t *testing.T) {
 	env, a, _ := twoNodes(t)
 	a.Handle("AUTH", func(*redistest.Conn, []string) {})

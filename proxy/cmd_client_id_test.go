@@ -9,7 +9,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// idIn is the id in a reply to HELLO or CLIENT ID.
+// clientIDFromReply returns the client ID in a reply to HELLO or CLIENT ID.
 func idIn(t testing.TB, reply string) string {
 	t.Helper()
 	if _, rest, found := strings.Cut(reply, "\r\nid\r\n"); found {
@@ -17,13 +17,13 @@ func idIn(t testing.TB, reply string) string {
 	}
 	id, _, _ := strings.Cut(strings.TrimPrefix(reply, ":"), "\r\n")
 	if n, err := strconv.ParseUint(id, 10, 64); err != nil || n < 1<<52 || n >= 1<<53 {
-		t.Fatalf("an id that a server may have given, or that is no exact float64: %q", reply)
+		t.Fatalf("client ID in %q is outside [2^52, 2^53): it may be a server's ID or not exact as a float64", reply)
 	}
 	return id
 }
 
-// TestClientIDIsStable for its life, whatever connection it has to the node and
-// whoever tells it.
+// TestClientIDIsStable checks that a client keeps one ID for its lifetime, whichever upstream it
+// uses and whichever command reports it.
 func TestClientIDIsStable(t *testing.T) {
 	for _, hello := range []string{"HELLO 2", "HELLO 3"} {
 		one, two := realRedis(t), realRedis(t)
@@ -33,13 +33,13 @@ func TestClientIDIsStable(t *testing.T) {
 			c := env.dial()
 			id := idIn(t, c.ask("CLIENT", "ID"))
 			if ids[id] {
-				t.Fatalf("%s is two clients'", id)
+				t.Fatalf("two clients have the ID %s", id)
 			}
 			ids[id] = true
 			expectSameID := func(words ...string) {
 				t.Helper()
 				if got := idIn(t, c.ask(words...)); got != id {
-					t.Errorf("%v: %s, and %s before", words, got, id)
+					t.Errorf("%v: ID = %s, want %s", words, got, id)
 				}
 			}
 			expectSameID(strings.Fields(hello)...)
@@ -68,12 +68,12 @@ func TestClientIDDoesNotPin(t *testing.T) {
 	for range 20 {
 		idIn(t, env.dial().ask("CLIENT", "ID"))
 	}
-	if pins := env.pins(); len(pins) != 0 || env.p.Stats().Upstreams > 2 { // the one that they share, and who asks whether they may
-		t.Errorf("%d upstreams, pins %v", env.p.Stats().Upstreams, pins)
+	if pins := env.pins(); len(pins) != 0 || env.p.Stats().Upstreams > 2 { // the shared upstream and the auth probe's
+		t.Errorf("%d upstreams, pins %v; want at most 2 and no pins", env.p.Stats().Upstreams, pins)
 	}
 }
 
-// forEachLoopCount has a test with clients that are in the same loop, and in others.
+// forEachLoopCount runs test with all clients on one loop, and with clients on different loops.
 func forEachLoopCount(t *testing.T, test func(t *testing.T, override func(*config.Config))) {
 	for _, withLoops := range []int{1, 3} {
 		t.Run(strconv.Itoa(withLoops)+" loops", func(t *testing.T) {
@@ -100,13 +100,13 @@ func TestClientKillByID(t *testing.T) {
 		c.expectEnd()
 		env.dial().want("$-1\r\n", "GET", "k")
 		if st := env.counters(); st.Closed["killed"] != 3 {
-			t.Errorf("%+v", st)
+			t.Errorf("counters = %+v, want 3 clients killed", st)
 		}
 	})
 }
 
-// TestClientKillFilterMatchesCaller by filters that fit themselves, too: what the node closes then is
-// not to be somebody else's connection by that time.
+// TestClientKillFilterMatchesCaller checks that a client can kill itself with a filter. The
+// upstream that the node then closes must not have been given to another client.
 func TestClientKillFilterMatchesCaller(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	for _, filter := range []string{"TYPE normal SKIPME no", "SKIPME no USER default"} {
@@ -118,7 +118,8 @@ func TestClientKillFilterMatchesCaller(t *testing.T) {
 	}
 }
 
-// TestClientKillInTransaction, each that it names, and last the one that says so.
+// TestClientKillInTransaction checks that every client named in the transaction is closed, the
+// caller last.
 func TestClientKillInTransaction(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c, d, e := env.dial(), env.dial(), env.dial()
@@ -130,7 +131,7 @@ func TestClientKillInTransaction(t *testing.T) {
 	}
 }
 
-// TestClientKillRespectsACL: what is done here is the node's to allow.
+// TestClientKillRespectsACL checks that the node's ACL decides whether holdfast closes a client.
 func TestClientKillRespectsACL(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -142,8 +143,8 @@ func TestClientKillRespectsACL(t *testing.T) {
 	d.want(pong, "PING")
 }
 
-// TestClientIDsAreScopedToMaster: a client of one master has no say over those of
-// another, nor a name for them.
+// TestClientIDsAreScopedToMaster checks that a client of one master can neither kill nor refer to
+// clients of another master.
 func TestClientIDsAreScopedToMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) {
@@ -182,7 +183,8 @@ func TestClientUnblockByID(t *testing.T) {
 	})
 }
 
-// TestInvalidationsReachRedirectTarget, whether it listens already or not yet.
+// TestInvalidationsReachRedirectTarget covers a target that subscribes before tracking is enabled,
+// and one that subscribes afterwards.
 func TestInvalidationsReachRedirectTarget(t *testing.T) {
 	forEachLoopCount(t, func(t *testing.T, withLoops func(*config.Config)) {
 		for _, subscribeFirst := range []bool{true, false} {
@@ -212,7 +214,8 @@ func TestInvalidationsReachRedirectTarget(t *testing.T) {
 	})
 }
 
-// TestRedirectTargetStaysPinned, though it had that for another reason.
+// TestRedirectTargetStaysPinned checks that the target keeps its upstream even if it was first
+// pinned for another reason.
 func TestRedirectTargetStaysPinned(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)

@@ -10,8 +10,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// clientReplyCommands are commands that change what CLIENT REPLY silences, are answered by more
-// than one hand, or not at all.
+// clientReplyCommands are run under each of clientReplyContexts. They include commands that affect
+// CLIENT REPLY, that the server or holdfast may answer, and that get no reply.
 var clientReplyCommands = []string{
 	line("GET k"), line("SET k v"), line("INCR n"), line("ECHO x"), line("PING"), "PING\r\n", "\r\n", "*0\r\n", "*-1\r\n",
 	line("NOSUCHCOMMAND"), line("GET"), line("EVAL return{1,2} 0"), line("BLPOP nothing 0.01"), line("WAIT 0 1"), line("WAIT"),
@@ -25,7 +25,7 @@ var clientReplyCommands = []string{
 	string(command.Encode("SET", "large", strings.Repeat("x", 100_000))), lines("EVAL return(string.rep('x',100000)) 0"),
 }
 
-// clientReplyContexts are what is said around them.
+// clientReplyContexts are the commands sent before and after each of clientReplyCommands.
 var clientReplyContexts = []struct{ before, after string }{
 	{lines("CLIENT REPLY SKIP"), ""},
 	{lines("CLIENT REPLY SKIP", "CLIENT REPLY SKIP"), ""},
@@ -42,10 +42,10 @@ var clientReplyContexts = []struct{ before, after string }{
 	{lines("HELLO 3", "CLIENT REPLY OFF"), lines("CLIENT REPLY ON")},
 }
 
-// TestClientReplyMatchesDirectConnection: whoever answers, the server or holdfast,
-// what comes is what the server would have sent, byte for byte.
+// TestClientReplyMatchesDirectConnection checks that the client receives exactly the bytes that the
+// server would send, whether the server or holdfast generates the reply.
 func TestClientReplyMatchesDirectConnection(t *testing.T) {
-	suite.NoRepeat(t, suite.Mode) // it tries both modes itself
+	suite.NoRepeat(t, suite.Mode) // The test covers both modes itself.
 	for name, override := range map[string]func(*config.Config){
 		"shared":    func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared },
 		"dedicated": func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated },
@@ -53,7 +53,7 @@ func TestClientReplyMatchesDirectConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if (testing.Short() || suite.Basic()) && name != "shared" {
-				t.Skip("says 700 times the same")
+				t.Skip("repeats about 700 cases that the shared mode covers")
 			}
 			direct, proxied, login := realRedis(t), realRedis(t), ""
 			if name == "password" {
@@ -65,16 +65,16 @@ func TestClientReplyMatchesDirectConnection(t *testing.T) {
 			for _, surround := range clientReplyContexts {
 				for _, cmd := range clientReplyCommands {
 					if !emptyRequestEndsSkip && len(cmd) < 6 {
-						continue // to Redis 8 a request of no words is nothing, to the others it is the next command
+						continue // Redis 8 ignores an empty request; other servers count it as the skipped command.
 					}
 					if dropsWrongPass && strings.Contains(cmd, "wrong") {
-						continue // newer servers leave a failed login without a reply while others are due
+						continue // Newer servers do not reply to a failed login while other replies are pending.
 					}
 					if strings.Contains(cmd, "SUBSCRIBE") && strings.Contains(surround.before, "MULTI") && strings.Contains(surround.before, "OFF") {
-						continue // EXEC's answer is switched off as one, and Redis still sends the confirmations in it
+						continue // The whole EXEC reply is suppressed, but Redis still sends the subscription confirmations in it.
 					}
 					if strings.Contains(cmd, "string.rep") && name == "password" {
-						continue // to a client that has gone back to be a stranger Redis sends no more than a little
+						continue // Redis limits its output to a client that is no longer authenticated.
 					}
 					input := login + surround.before + cmd + surround.after
 					for _, n := range []*redistest.Node{direct, proxied} {
@@ -90,7 +90,8 @@ func TestClientReplyMatchesDirectConnection(t *testing.T) {
 	}
 }
 
-// collectReplies is all that is answered up to an end that every connection has.
+// collectReplies sends input, followed by a fixed closing sequence, and returns all replies with
+// the client IDs removed.
 func collectReplies(t *testing.T, addr, input string) string {
 	t.Helper()
 	c := dialTo(t, addr)
@@ -101,8 +102,8 @@ func collectReplies(t *testing.T, addr, input string) string {
 	return ids.ReplaceAllString(string(c.in), "")
 }
 
-// TestClientReplyModeSurvivesFailover: what a client has switched off stays so, and what
-// was changed meanwhile is known.
+// TestClientReplyModeSurvivesFailover checks that replies stay off after a failover, and that state
+// changed while they were off is restored.
 func TestClientReplyModeSurvivesFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -111,7 +112,7 @@ func TestClientReplyModeSurvivesFailover(t *testing.T) {
 	c.expect(ok)
 	d.send(lines("SET k 0", "CLIENT REPLY SKIP"))
 	d.expect(ok)
-	eventually(t, "all to be done", func() bool { return env.counters().Answered == 6 })
+	eventually(t, "all commands to complete", func() bool { return env.counters().Answered == 6 })
 	env.move(two.Addr)
 	c.send(lines("SET k 2", "SELECT 99", "CLIENT REPLY ON", "GET k", "SELECT 0", "EXISTS k"))
 	c.expect(ok, bulk("2"), ok, integer(0))

@@ -10,8 +10,8 @@ import (
 
 const enableNotifications = "CLIENT MAINT_NOTIFICATIONS ON"
 
-// TestNotificationsDoNotPin: most client libraries ask for them with each
-// connection that they make.
+// TestNotificationsDoNotPin matters because most client libraries enable notifications on every
+// connection.
 func TestNotificationsDoNotPin(t *testing.T) {
 	onlyShared(t)
 	env := newWorld(t, realRedis(t).Addr)
@@ -31,8 +31,8 @@ func TestNotificationsDoNotPin(t *testing.T) {
 	}
 }
 
-// TestMaintNotificationsIsAcceptedInEveryState: after one error go-redis asks no more,
-// on no connection, until its process ends.
+// TestMaintNotificationsIsAcceptedInEveryState matters because, after one error, go-redis stops
+// enabling notifications on all connections until its process exits.
 func TestMaintNotificationsIsAcceptedInEveryState(t *testing.T) {
 	node := realRedis(t)
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
@@ -65,7 +65,7 @@ func TestInvalidMaintNotificationsIsRefused(t *testing.T) {
 		c.send(line(cmd))
 		c.expectPrefix("-ERR ")
 	}
-	expectRefused(enableNotifications) // nobody can be pushed to in RESP2
+	expectRefused(enableNotifications) // RESP2 has no pushes.
 	c.wantPrefix("%7\r\n", "HELLO", "3")
 	c.send(line(enableNotifications))
 	c.expect(ok)
@@ -79,7 +79,6 @@ func TestInvalidMaintNotificationsIsRefused(t *testing.T) {
 	c.expectPrefix("-EXECABORT ")
 }
 
-// TestLeavingRESP3DisablesNotifications that they need.
 func TestLeavingRESP3DisablesNotifications(t *testing.T) {
 	for enable, want := range map[string]command.Endpoint{enableNotifications: command.EndpointAny, enableNotifications + " moving-endpoint-type external-ip": command.EndpointExternalIP} {
 		for next, wantAfter := range map[string]command.Endpoint{"HELLO 2": command.EndpointUnasked, "RESET": command.EndpointUnasked, "HELLO 3": want, "CLIENT MAINT_NOTIFICATIONS OFF": command.EndpointUnasked} {
@@ -93,7 +92,7 @@ func TestLeavingRESP3DisablesNotifications(t *testing.T) {
 					t.Helper()
 					env.onLoop(env.p.loops[0], func(l *loop) {
 						if got := l.only().state.Notified(); got != want {
-							t.Errorf("%d, not %d", got, want)
+							t.Errorf("endpoint type = %d, want %d", got, want)
 						}
 					})
 				}

@@ -13,10 +13,11 @@ import (
 
 const numScanElements = 2000
 
-// scanCommandByPrefix are the commands before their cursor, by the prefix of their elements.
+// scanCommandByPrefix maps the name prefix of a collection's elements to the command that scans it,
+// without the cursor.
 var scanCommandByPrefix = map[string]string{"key": "SCAN", "field": "HSCAN h", "member": "SSCAN s", "scored": "ZSCAN z"}
 
-// fillForScans gives a server elements whose names have pad more bytes.
+// fillForScans fills n with elements to scan. Their names are padded with pad bytes.
 func fillForScans(t *testing.T, n *redistest.Node, pad int) {
 	_, err := n.Do(t.Context(), "EVAL", `for i = 1, tonumber(ARGV[1]) do
 		local name = i .. ARGV[2]
@@ -26,7 +27,7 @@ func fillForScans(t *testing.T, n *redistest.Node, pad int) {
 	must(t, err)
 }
 
-// scanIterator is an application in the middle of a scan.
+// scanIterator is the client-side state of a scan in progress.
 type scanIterator struct {
 	t       *testing.T
 	prefix  string
@@ -44,7 +45,7 @@ func (sc *scanIterator) request() string {
 	return line(fmt.Sprint(scanCommandByPrefix[sc.prefix], " ", sc.cursor, " COUNT ", sc.count))
 }
 
-// nextPage asks for the next page, and reports whether more follow.
+// nextPage requests the next page and reports whether more follow.
 func (sc *scanIterator) nextPage(c *client) bool {
 	if !sc.inMulti {
 		c.send(sc.request())
@@ -57,7 +58,7 @@ func (sc *scanIterator) nextPage(c *client) bool {
 
 func (sc *scanIterator) recordPage(reply string) bool {
 	if !strings.HasPrefix(reply, "*2\r\n") {
-		sc.t.Fatalf("a scan is answered %q", cropped(reply))
+		sc.t.Fatalf("unexpected scan reply %q", cropped(reply))
 	}
 	for part := range resp.Elements([]byte(reply)) {
 		if cursor, isString := resp.String(part); isString {
@@ -78,16 +79,17 @@ func (sc *scanIterator) scanHalf(c *client) *scanIterator {
 	return sc
 }
 
-// scanToEnd scans to the end, on the connections in turn, and returns how many elements came twice.
+// scanToEnd completes the scan, using the clients in turn, and returns the number of duplicate
+// elements.
 func (sc *scanIterator) scanToEnd(pool ...*client) (duplicates int) {
 	sc.t.Helper()
 	for i := 0; sc.nextPage(pool[i%len(pool)]); i++ {
 		if i > 4*numScanElements {
-			sc.t.Fatal("the scan does not end")
+			sc.t.Fatal("the scan does not terminate")
 		}
 	}
 	if len(sc.seen) != numScanElements {
-		sc.t.Errorf("%s returns %d of %d elements", scanCommandByPrefix[sc.prefix], len(sc.seen), numScanElements)
+		sc.t.Errorf("%s returned %d elements, want %d", scanCommandByPrefix[sc.prefix], len(sc.seen), numScanElements)
 	}
 	for _, n := range sc.seen {
 		duplicates += n - 1
@@ -95,7 +97,7 @@ func (sc *scanIterator) scanToEnd(pool ...*client) (duplicates int) {
 	return duplicates
 }
 
-// newScanEnv have the same elements, each in its own order.
+// newScanEnv starts a proxy and two servers that have the same elements in different scan orders.
 func newScanEnv(t *testing.T, pad int) (env *world, one, two *redistest.Node) {
 	one, two = realRedis(t), realRedis(t)
 	fillForScans(t, one, pad)
@@ -121,12 +123,12 @@ func TestScanAcrossAFailoverReturnsEveryElement(t *testing.T) {
 	}
 	for prefix := range scanCommandByPrefix {
 		if duplicates := newScanIterator(t, prefix, 100).scanToEnd(env.dial(), resp3); duplicates > 0 {
-			t.Errorf("a scan that began after the failover returns %d elements twice", duplicates)
+			t.Errorf("a scan started after the failover returned %d duplicates, want 0", duplicates)
 		}
 	}
 }
 
-// TestScanResentToNewMaster to the next master, because the first did not answer.
+// TestScanResentToNewMaster covers a scan command that the old master never answered.
 func TestScanResentToNewMaster(t *testing.T) {
 	env, one, two := newScanEnv(t, 0)
 	c := env.dial()
@@ -140,8 +142,8 @@ func TestScanResentToNewMaster(t *testing.T) {
 	sc.scanToEnd(c)
 }
 
-// TestScanWithLargePages, which are forwarded while they arrive. In a transaction, a stale cursor
-// closes the client.
+// TestScanWithLargePages covers pages that are streamed to the client. In a transaction, a stale
+// cursor closes the client.
 func TestScanWithLargePages(t *testing.T) {
 	env, _, two := newScanEnv(t, 1000)
 	c := env.dial()
@@ -158,7 +160,8 @@ func TestScanWithLargePages(t *testing.T) {
 	inMulti.scanToEnd(env.dial())
 }
 
-// TestScansWithTheSameCursor: the new master returns a number that a scan of the old one still has.
+// TestScansWithTheSameCursor covers a new master that returns a cursor that a scan of the old
+// master still uses.
 func TestScansWithTheSameCursor(t *testing.T) {
 	env, _, two := newScanEnv(t, 0)
 	c := env.dial()
@@ -171,13 +174,13 @@ func TestScansWithTheSameCursor(t *testing.T) {
 		old = append(old, sc)
 	}
 	env.move(two.Addr)
-	for pages := range 40 { // abandoned, so that their cursors stay open
+	for pages := range 40 { // These scans are abandoned, so their cursors stay open.
 		for sc := newScanIterator(t, "member", 10); pages >= 0; pages-- {
 			sc.nextPage(c)
 		}
 	}
 	if duplicates := newScanIterator(t, "member", 10).scanToEnd(c); duplicates > 0 {
-		t.Errorf("a new scan returns %d elements twice", duplicates)
+		t.Errorf("a new scan returned %d duplicates, want 0", duplicates)
 	}
 	for _, sc := range old {
 		sc.count = 500
@@ -185,15 +188,16 @@ func TestScansWithTheSameCursor(t *testing.T) {
 	}
 }
 
-// TestScanThroughTwoProxies, of which each has seen only some of the cursors.
+// TestScanThroughTwoProxies alternates between two proxies, so that each sees only some of the
+// cursors.
 func TestScanThroughTwoProxies(t *testing.T) {
 	env, _, two := newScanEnv(t, 0)
 	other := watch(t, env.cfg.Sentinel.Addresses)
-	other.inherits = map[string]*os.File{} // the first looks for the leaks of both
+	other.inherits = map[string]*os.File{} // The first environment checks both for leaks.
 	other.serving(env.master())
 	viaFirst, viaSecond := env.dial(), other.dial()
 	if duplicates := newScanIterator(t, "key", 100).scanToEnd(viaFirst, viaSecond); duplicates > 0 {
-		t.Errorf("without a failover, %d elements come twice", duplicates)
+		t.Errorf("a scan without a failover returned %d duplicates, want 0", duplicates)
 	}
 	sc := newScanIterator(t, "key", 100).scanHalf(viaFirst)
 	env.move(two.Addr)
@@ -210,8 +214,8 @@ func TestScanAcrossARestartOfTheMaster(t *testing.T) {
 	oldRunID := env.tracker.View().RunID
 	one.Kill()
 	must(t, one.Restart(env.ctx, redistest.KeepData))
-	defer one.Kill() // before the search for leaked goroutines
-	eventually(t, "the new process to be served", func() bool { v := env.tracker.View(); return v.Serving() && v.RunID != oldRunID })
+	defer one.Kill() // must run before the goroutine leak check
+	eventually(t, "the restarted master to serve", func() bool { v := env.tracker.View(); return v.Serving() && v.RunID != oldRunID })
 	sc.scanToEnd(env.dial())
 }
 
@@ -229,7 +233,8 @@ func TestScanAcrossAChangeOfReplica(t *testing.T) {
 	sc.scanToEnd(env.dial())
 }
 
-// TestCursorsAreUnchangedWithoutFailover while it stays the same.
+// TestCursorsAreUnchangedWithoutFailover checks that clients get the server's own cursors as long
+// as the server does not change.
 func TestCursorsAreUnchangedWithoutFailover(t *testing.T) {
 	env, one, _ := newScanEnv(t, 0)
 	c, direct := env.dial(), dialTo(t, one.Addr)

@@ -11,13 +11,13 @@ import (
 	"holdfast/proxy/command"
 )
 
-// realRedis is one real server without Sentinels.
+// startRedis starts one real server without Sentinels.
 func realRedis(t testing.TB, args ...string) *redistest.Node {
 	t.Helper()
 	return redistest.New(t, redistest.Options{Args: args}).Nodes[0]
 }
 
-// do asks a node itself, not through the proxy.
+// doOnNode runs a command directly on n, bypassing the proxy.
 func (env *world) do(n *redistest.Node, args ...any) any {
 	env.t.Helper()
 	reply, err := n.Do(env.ctx, args...)
@@ -68,11 +68,12 @@ func TestProtocolErrorsMatchRedis(t *testing.T) {
 		c.expectEnd()
 	}
 	if st := env.counters(); st.Refused["protocol"] != st.Accepted-st.Answered {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want every unanswered command refused for protocol", st)
 	}
 }
 
-// TestMaxBulkLenComesFromNode, whether it allows less than others or more.
+// TestMaxBulkLenComesFromNode checks that the node's proto-max-bulk-len applies, whether it is
+// below or above the default.
 func TestMaxBulkLenComesFromNode(t *testing.T) {
 	for limit, refused := range map[string]bool{"1mb": true, "2gb": false} {
 		env := newWorld(t, realRedis(t, "--proto-max-bulk-len", limit).Addr)
@@ -82,14 +83,14 @@ func TestMaxBulkLenComesFromNode(t *testing.T) {
 		if refused {
 			c.expect("-ERR Protocol error: invalid bulk length\r\n")
 		} else {
-			c.shutWrite() // nothing is wrong with it so far
+			c.shutWrite() // The request is valid so far.
 		}
 		c.expectEnd()
 	}
 }
 
-// TestProtocolErrorInsideALargeCommand: the beginning of the command has been
-// passed on already when its rest turns out to be none.
+// TestProtocolErrorInsideALargeCommand covers a command whose start was already forwarded when the
+// rest turns out to be malformed.
 func TestProtocolErrorInsideALargeCommand(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -98,19 +99,19 @@ func TestProtocolErrorInsideALargeCommand(t *testing.T) {
 	c.send(line("GET nothing") + "*3\r\n$3\r\nSET\r\n$100000\r\n" + strings.Repeat("k", 100000) + "\r\n!nonsense\r\n")
 	c.expect("$-1\r\n", "-ERR Protocol error: expected '$', got '!'\r\n")
 	c.expectEnd()
-	eventually(t, "the session and its upstream to be gone", func() bool {
+	eventually(t, "the session and its upstream to be closed", func() bool {
 		st := env.p.Stats()
 		return st.Clients == 0 && st.Upstreams == st.Shared+env.spares()
 	})
 	c = env.dial()
-	c.send(lines("MULTI", "GET k", "EXEC")) // takes a spare
+	c.send(lines("MULTI", "GET k", "EXEC")) // This uses a spare upstream.
 	c.expect(ok, queued, array("$-1\r\n"))
 }
 
 func TestHalfClosedClientIsAnswered(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
-	for name, prelude := range map[string]string{"a fresh connection": "", "one in use": line("PING")} {
+	for name, prelude := range map[string]string{"a fresh connection": "", "a used connection": line("PING")} {
 		for range 20 {
 			c := env.dial()
 			if prelude != "" {
@@ -143,25 +144,25 @@ func TestHalfClosedClientIsAnswered(t *testing.T) {
 		c.expect(integer(i + 1))
 	}
 	c.expectEnd()
-	eventually(t, "all to have ended", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestWaitingCommandIsSentDespiteHalfClose: a client's end is seen in the round in which the upstream
-// comes that its command waits for. The command is older.
+// TestWaitingCommandIsSentDespiteHalfClose covers a half-close that is detected in the same round
+// in which the client gets its upstream. The command arrived first, so it must be executed.
 func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
 	onlyShared(t)
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
-	eventually(t, "the client", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
+	eventually(t, "the client to be accepted", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
 	ready, sent, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go env.onLoop(env.p.loops[0], func(l *loop) {
 		close(ready)
 		<-sent
 		s := l.only()
 		l.requests.onClientEvent(s, evRead&^evPeerClosed)
-		eventually(t, "the upstream", func() bool { l.runTasks(); l.resumeDeferred(); return s.phase == phaseAttached })
+		eventually(t, "the upstream to be attached", func() bool { l.runTasks(); l.resumeDeferred(); return s.phase == phaseAttached })
 		c.shutWrite()
-		eventually(t, "the client's end", func() bool {
+		eventually(t, "the client's half-close", func() bool {
 			_, _, err := syscall.Recvfrom(s.fd, make([]byte, 1), syscall.MSG_PEEK)
 			return err == nil
 		})
@@ -176,7 +177,7 @@ func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
 	c.expectEnd()
 }
 
-// only is the only session there is.
+// onlySession returns the session of a loop that has at most one, or nil.
 func (l *loop) only() *session {
 	for _, slot := range l.slots {
 		if slot.session != nil {
@@ -191,19 +192,19 @@ func TestMonitor(t *testing.T) {
 	c, d := env.dial(), env.dial()
 	c.want(ok, "MONITOR")
 	d.want(ok, "SET", "k", "+1")
-	for !strings.Contains(c.expectPrefix("+1"), `"SET" "k" "+1"`) { // what holdfast says is seen too
+	for !strings.Contains(c.expectPrefix("+1"), `"SET" "k" "+1"`) { // holdfast's internal commands are reported too.
 	}
-	c.cmd("PING") // its own commands are seen, before or after their replies
+	c.cmd("PING") // The client's own commands are reported before or after their replies.
 	both := []string{c.read(), c.read()}
 	if slices.Sort(both); !strings.Contains(both[0], `"PING"`) || both[1] != pong {
-		t.Errorf("%q", both)
+		t.Errorf("received %q, want the monitor line for PING and PONG", both)
 	}
 	c.cmd("RESET")
 	for c.read() != "+RESET\r\n" {
 	}
 	d.want(ok, "SET", "k", "v")
 	c.want(bulk("v"), "GET", "k")
-	c.send(lines("MONITOR", "MONITOR", "ECHO 1", "QUIT")) // Redis gives no answer to the second one
+	c.send(lines("MONITOR", "MONITOR", "ECHO 1", "QUIT")) // Redis does not reply to the second MONITOR.
 	var replies []string
 	for len(replies) < 3 {
 		if frame := c.read(); frame[0] != '+' || frame == ok {
@@ -211,7 +212,7 @@ func TestMonitor(t *testing.T) {
 		}
 	}
 	if !slices.Equal(replies, []string{ok, bulk("1"), ok}) {
-		t.Errorf("%q", replies)
+		t.Errorf("replies = %q, want OK, 1, OK", replies)
 	}
 	c.expectEnd()
 }
@@ -225,12 +226,11 @@ func TestReplicationIsRefused(t *testing.T) {
 	}
 	c.want(pong, "PING")
 	if st := env.counters(); st.Refused["policy"] != 3 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 3 commands refused for policy", st)
 	}
 }
 
-// TestReplySkipInAPipeline: the silenced commands stand between others that are
-// answered in the same buffer.
+// TestReplySkipInAPipeline mixes suppressed and answered commands in one buffer.
 func TestReplySkipInAPipeline(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -279,14 +279,14 @@ func TestReplyOffExceptions(t *testing.T) {
 			for c.fill() == nil {
 			}
 			if rest := string(c.in); rest != ok && rest != "" {
-				t.Errorf("and then %q", rest)
+				t.Errorf("received %q after QUIT, want OK or nothing", rest)
 			}
 		})
 	}
 	env.conserved()
 }
 
-// TestLoginInsideMulti: Redis queues it, as any other command.
+// TestLoginInsideMulti checks that a login is queued like any other command, as in Redis.
 func TestLoginInsideMulti(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()

@@ -5,32 +5,32 @@ import (
 	"testing"
 )
 
-// loopAccounting are what one loop has counted, and what it really has in flight.
+// loopAccounting compares a loop's counters with the state that it actually has.
 type loopAccounting struct {
 	accepted, answered, refused, dropped, unexpected uint64
 	takenOver, handedOver                            uint64
-	inFlight                                         int // by the queues of its sessions
-	inFlightByStats                                  int // the same, by what each client's record says
-	sessions, upstreams, waiting                     int // by its descriptors
-	unread                                           int // bytes kept for clients, by their buffers
+	inFlight                                         int // according to the sessions' pending queues
+	inFlightByStats                                  int // according to the per-client statistics
+	sessions, upstreams, waiting                     int // according to the loop's descriptor table
+	unread                                           int // according to the clients' output buffers
 }
 
 func (b loopAccounting) balance() error {
 	if b.accepted+b.takenOver != b.answered+b.refused+b.dropped+b.handedOver+uint64(b.inFlight) {
-		return fmt.Errorf("accepted %d + taken over %d is not answered %d + refused %d + cut %d + handed over %d + in flight %d",
+		return fmt.Errorf("accepted %d + taken over %d != answered %d + refused %d + dropped %d + handed over %d + in flight %d",
 			b.accepted, b.takenOver, b.answered, b.refused, b.dropped, b.handedOver, b.inFlight)
 	}
 	if b.inFlightByStats != b.inFlight {
-		return fmt.Errorf("%d commands are in flight, and by the records of clients %d", b.inFlight, b.inFlightByStats)
+		return fmt.Errorf("%d commands are in flight, but the per-client statistics report %d", b.inFlight, b.inFlightByStats)
 	}
 	if b.unexpected != 0 {
-		return fmt.Errorf("%d replies that nobody had asked for", b.unexpected)
+		return fmt.Errorf("%d unexpected replies", b.unexpected)
 	}
 	return nil
 }
 
-// books are taken on the loop's goroutine, between two events: they balance at
-// any time, not only at rest.
+// accounting must be called on the loop's goroutine, between events. The result must balance at any
+// time, not only when the loop is idle.
 func (l *loop) books() (b loopAccounting) {
 	for _, backend := range l.backends {
 		c := &backend.counters
@@ -65,8 +65,8 @@ func (l *loop) books() (b loopAccounting) {
 	return b
 }
 
-// conserved fails if some command is in no book: accepted = answered + refused +
-// cut + in flight, where the last is counted in the queues themselves.
+// checkAccounting fails the test if a command is unaccounted for: accepted = answered + refused +
+// dropped + in flight. Commands in flight are counted in the queues themselves.
 func (env *world) conserved() {
 	env.t.Helper()
 	sessions, waiting := 0, 0
@@ -77,10 +77,10 @@ func (env *world) conserved() {
 				env.t.Errorf("loop %d: %v", i, err)
 			}
 			if b.sessions != l.numSessions {
-				env.t.Errorf("loop %d counts %d sessions and has %d", i, l.numSessions, b.sessions)
+				env.t.Errorf("loop %d: numSessions = %d, want %d", i, l.numSessions, b.sessions)
 			}
 			if b.unread != l.outputBytes {
-				env.t.Errorf("loop %d counts %d unread bytes and has %d", i, l.outputBytes, b.unread)
+				env.t.Errorf("loop %d: outputBytes = %d, want %d", i, l.outputBytes, b.unread)
 			}
 			sessions += b.sessions
 			waiting += b.waiting
@@ -88,42 +88,42 @@ func (env *world) conserved() {
 	}
 }
 
-// checkStateAfterShutdown fails if something is still open or in flight after the drain.
+// checkStateAfterShutdown fails the test if anything is still open or in flight after the drain.
 func (env *world) checkStateAfterShutdown() {
 	st := env.p.Stats()
 	if st.Clients != 0 || st.Upstreams != 0 {
-		env.t.Errorf("after the end there are %d clients and %d upstreams", st.Clients, st.Upstreams)
+		env.t.Errorf("after shutdown: %d clients and %d upstreams, want 0", st.Clients, st.Upstreams)
 	}
 	for _, m := range st.Masters {
 		if m.InFlight != 0 || m.Waiting != 0 {
-			env.t.Errorf("after the end %d commands are in flight and %d clients wait", m.InFlight, m.Waiting)
+			env.t.Errorf("after shutdown: %d commands in flight and %d waiting clients, want 0", m.InFlight, m.Waiting)
 		}
 		for reason, n := range m.Pinned {
 			if n != 0 {
-				env.t.Errorf("after the end %d clients are pinned by %q", n, reason)
+				env.t.Errorf("after shutdown: %d clients pinned for %q, want 0", n, reason)
 			}
 		}
 	}
 	for i, l := range env.p.loops {
 		if err := l.books().balance(); err != nil {
-			env.t.Errorf("after the end, loop %d: %v", i, err)
+			env.t.Errorf("after shutdown: loop %d: %v", i, err)
 		}
 		if l.hold.activeDials != 0 {
-			env.t.Errorf("after the end, loop %d still prepares %d upstreams", i, l.hold.activeDials)
+			env.t.Errorf("after shutdown: loop %d: activeDials = %d, want 0", i, l.hold.activeDials)
 		}
 		if l.hold.heldBytes != 0 {
-			env.t.Errorf("after the end, loop %d still counts %d held bytes", i, l.hold.heldBytes)
+			env.t.Errorf("after shutdown: loop %d: heldBytes = %d, want 0", i, l.hold.heldBytes)
 		}
 		if f := &env.p.fds; f.dialing.Load() != 0 || f.attached.Load() != 0 || env.p.fds.numUnsharedClients() != 0 {
-			env.t.Errorf("after the end, descriptors are counted: %d preparing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), env.p.fds.numUnsharedClients())
+			env.t.Errorf("after shutdown: descriptors still counted: %d dialing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), env.p.fds.numUnsharedClients())
 		}
 		if l.outputBytes != 0 || l.retainedBytes != 0 {
-			env.t.Errorf("after the end, loop %d still counts %d unread bytes and %d that are kept", i, l.outputBytes, l.retainedBytes)
+			env.t.Errorf("after shutdown: loop %d: outputBytes = %d, retainedBytes = %d, want 0", i, l.outputBytes, l.retainedBytes)
 		}
 	}
 }
 
-// TestAccountingDetectsImbalance: a check that always passes is none.
+// TestAccountingDetectsImbalance checks that checkBalance can fail.
 func TestAccountingDetectsImbalance(t *testing.T) {
 	for _, b := range []loopAccounting{
 		{accepted: 1},
@@ -134,7 +134,7 @@ func TestAccountingDetectsImbalance(t *testing.T) {
 		{inFlightByStats: 1},
 	} {
 		if b.balance() == nil {
-			t.Errorf("%+v balances", b)
+			t.Errorf("%+v balances, want an error", b)
 		}
 	}
 	b := loopAccounting{accepted: 10, answered: 5, refused: 2, dropped: 1, inFlight: 2, inFlightByStats: 2}

@@ -17,18 +17,20 @@ import (
 	"holdfast/sentinel"
 )
 
-// monotonicClient is a client that knows what it has seen of counters, which only grow.
+// monotonicClient reads and increments counters, and detects reads that return less than it has
+// already seen.
 type monotonicClient struct {
 	c        *client
 	seen     map[string]int
 	numReads int
-	numStale int // so often it has found less than it had seen
+	numStale int // reads that returned less than an earlier reply
 }
 
-// counters are those that all witnesses read and write.
+// numCounterKeys is the number of counters that all monotonicClients share.
 const numCounterKeys = 8
 
-// runPipeline sends some commands together, in so many of a hundred cases also writes, and judges the replies.
+// runPipeline sends a random pipeline and checks the replies. writePercent percent of the pipelines
+// may contain writes.
 func (mc *monotonicClient) runPipeline(rng *rand.Rand, writePercent int) error {
 	var out strings.Builder
 	var keys []string
@@ -51,7 +53,7 @@ func (mc *monotonicClient) runPipeline(rng *rand.Rand, writePercent int) error {
 		}
 		n, invalid := parseCounterReply(reply)
 		if invalid {
-			return fmt.Errorf("answered %q", reply)
+			return fmt.Errorf("unexpected reply %q", reply)
 		}
 		if mc.numReads++; n < mc.seen[key] {
 			mc.numStale++
@@ -61,7 +63,7 @@ func (mc *monotonicClient) runPipeline(rng *rand.Rand, writePercent int) error {
 	return nil
 }
 
-// parseCounterReply is the number in a reply, 0 in a null.
+// parseCounterReply returns the number in a reply, or 0 for a null reply.
 func parseCounterReply(reply string) (n int, invalid bool) {
 	parts := strings.Split(strings.TrimSuffix(reply, "\r\n"), "\r\n")
 	text := parts[len(parts)-1]
@@ -72,7 +74,7 @@ func parseCounterReply(reply string) (n int, invalid bool) {
 	return n, err != nil
 }
 
-// lagging has all replicas follow their master by way of relays.
+// delayReplication makes each replica replicate through a relay with the corresponding delay.
 func lagging(t *testing.T, c *redistest.Cluster, delays ...time.Duration) (relays []*redistest.Relay) {
 	t.Helper()
 	for i, d := range delays {
@@ -85,8 +87,8 @@ func lagging(t *testing.T, c *redistest.Cluster, delays ...time.Duration) (relay
 	return relays
 }
 
-// runMonotonicClients has witnesses go on for a while and returns what they have read and how often they went
-// back in time.
+// runMonotonicClients runs n monotonicClients until during returns. It returns the number of
+// replies and how many of them were stale.
 func (env *world) runMonotonicClients(n, writePercent int, during func()) (reads, stale int) {
 	env.t.Helper()
 	var wg sync.WaitGroup
@@ -99,7 +101,7 @@ func (env *world) runMonotonicClients(n, writePercent int, during func()) (reads
 			rng := rand.New(rand.NewPCG(uint64(i), 1))
 			for !stop.Load() {
 				if err := mc.runPipeline(rng, writePercent); err != nil {
-					env.t.Errorf("a client: %v", err)
+					env.t.Errorf("client: %v", err)
 					return
 				}
 				time.Sleep(time.Duration(rng.IntN(4)) * time.Millisecond)
@@ -116,10 +118,11 @@ func (env *world) runMonotonicClients(n, writePercent int, during func()) (reads
 	return reads, stale
 }
 
-// TestReadsNeverGoBackInTime, though replicas lag, each by another time, and one jumps back to
-// what another has. That these witnesses would notice shows a listener that promises nothing.
+// TestReadsNeverGoBackInTime uses replicas with different lags, one of which repeatedly
+// resynchronizes from the other. The run with eventual consistency shows that the clients do detect
+// stale reads.
 func TestReadsNeverGoBackInTime(t *testing.T) {
-	minReplicaReads, _ := strconv.ParseUint(os.Getenv("HOLDFAST_TEST_READS"), 10, 64) // so many at replicas, if set
+	minReplicaReads, _ := strconv.ParseUint(os.Getenv("HOLDFAST_TEST_READS"), 10, 64) // optional minimum number of replica reads
 	for _, server := range redistest.AvailableServers(t) {
 		for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 			t.Run(server+"/"+string(consistency), func(t *testing.T) {
@@ -135,24 +138,25 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 					}
 				})
 				n, tooOld := env.readAt()
-				t.Logf("%d reads, %d at replicas, %d too old, %d back in time", reads, n, tooOld, stale)
+				t.Logf("%d reads, %d from replicas, %d rejected as too old, %d stale", reads, n, tooOld, stale)
 				switch {
 				case consistency == config.BySession && stale > 0:
-					t.Errorf("%d of %d answers were older than what their client had seen", stale, reads)
+					t.Errorf("%d of %d replies were older than what their client had seen", stale, reads)
 				case consistency == config.Eventual && stale == 0:
-					t.Error("nobody has noticed how far replicas lag")
+					t.Error("no stale read was detected although the replicas lag")
 				case n < uint64(reads)/10:
-					t.Errorf("replicas have answered %d of %d", n, reads)
+					t.Errorf("replicas answered %d of %d reads, want at least 10%%", n, reads)
 				}
 			})
 		}
 	}
 }
 
-// TestMonotonicClientsDetectFalseReplicaOffset: a replica that lags and says that it does not makes clients go back in time.
+// TestMonotonicClientsDetectFalseReplicaOffset checks that the test clients see stale reads when a
+// lagging replica reports a false offset.
 func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
 	if secured {
-		t.Skip("nobody can change what is said over TLS")
+		t.Skip("the relay cannot rewrite TLS traffic")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	forger, err := redistest.NewRelay(c.Nodes[1].Addr, 0)
@@ -174,15 +178,15 @@ func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
 	})
 	eventually(t, "the replica to be known", func() bool { return countLinkedReplicas(env.tracker.View()) == 1 })
 	_, stale := env.runMonotonicClients(20, 20, func() {
-		eventually(t, "it to have answered often", func() bool { n, _ := env.readAt(); return n > 10_000 })
+		eventually(t, "the replica to answer 10000 reads", func() bool { n, _ := env.readAt(); return n > 10_000 })
 	})
 	if stale == 0 {
-		t.Error("nobody has noticed")
+		t.Error("no stale read was detected")
 	}
 }
 
-// resyncFromReplica has a replica follow another one for a moment, which is behind it, and then its master
-// again: it takes over older data, twice.
+// resyncFromReplica makes n briefly replicate from other, which lags behind it, and then from
+// masterAddr again. Each step can give n older data.
 func resyncFromReplica(t *testing.T, n, other *redistest.Node, masterAddr string) {
 	t.Helper()
 	follow(t, n, other.Addr)
@@ -194,14 +198,14 @@ func follow(t *testing.T, n *redistest.Node, addr string) {
 	host, port, _ := strings.Cut(addr, ":")
 	_, err := n.Do(t.Context(), "REPLICAOF", host, port)
 	must(t, err)
-	eventually(t, "the replica to follow "+addr, func() bool {
+	eventually(t, "the node to replicate from "+addr, func() bool {
 		info, err := n.Info(t.Context(), "replication")
 		return err == nil && info["master_link_status"] == "up"
 	})
 }
 
-// TestReplicaReadsContinueAfterMasterCrash: while there is no master, who only reads goes on, and finds
-// nothing older than before.
+// TestReplicaReadsContinueAfterMasterCrash checks that read-only clients are served while there is
+// no master, and never see older data.
 func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
 	env, c := realCluster(t, config.Confirmed, fromReplicas)
 	hasReplicated := func(n *redistest.Node) func() bool {
@@ -210,12 +214,12 @@ func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
 		}
 	}
 	env.dial().want(ok, "SET", "k", "7")
-	eventually(t, "a replica to follow", hasReplicated(c.Nodes[1]))
-	eventually(t, "the other to follow", hasReplicated(c.Nodes[2]))
+	eventually(t, "the first replica to have the key", hasReplicated(c.Nodes[1]))
+	eventually(t, "the second replica to have the key", hasReplicated(c.Nodes[2]))
 	var wg sync.WaitGroup
 	var stop atomic.Bool
 	var longest, readsWithoutMaster, longestSleep atomic.Int64
-	wg.Go(func() { // how late the machine itself lets somebody go on
+	wg.Go(func() { // Measure the machine's own scheduling delay.
 		for last := time.Now(); !stop.Load(); last = time.Now() {
 			time.Sleep(time.Millisecond)
 			longestSleep.Store(max(longestSleep.Load(), int64(time.Since(last))))
@@ -235,12 +239,12 @@ func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
 	}
 	c.Nodes[0].Kill()
 	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
-	env.believe("with another", func(v *sentinel.View) bool { return v.Serving() && v.Master != c.Nodes[0].Addr })
+	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != c.Nodes[0].Addr })
 	env.dial().want(ok, "SET", "k", "7")
 	stop.Store(true)
 	wg.Wait()
-	t.Logf("%d reads without a master; the longest took %v, a sleep of 1ms up to %v", readsWithoutMaster.Load(), time.Duration(longest.Load()), time.Duration(longestSleep.Load()))
+	t.Logf("%d reads without a master; the longest took %v, and a 1ms sleep took up to %v", readsWithoutMaster.Load(), time.Duration(longest.Load()), time.Duration(longestSleep.Load()))
 	if readsWithoutMaster.Load() < 100 {
-		t.Errorf("only %d reads were answered while there was no master", readsWithoutMaster.Load())
+		t.Errorf("%d reads were answered without a master, want at least 100", readsWithoutMaster.Load())
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestOpenCursorsAreBounded, and one that is forgotten is still not used on another server.
+// TestOpenCursorsAreBounded also checks that an evicted cursor is still not used on another server.
 func TestOpenCursorsAreBounded(t *testing.T) {
 	const first, second = 1, 2
 	c := cursorTable{Cursors: Cursors{First: first}}
@@ -13,19 +13,19 @@ func TestOpenCursorsAreBounded(t *testing.T) {
 		c.translate(scanRequest{target: strconv.Itoa(i)}, first, 7)
 	}
 	if len(c.Open) != maxCursors {
-		t.Fatalf("%d cursors are remembered, want %d", len(c.Open), maxCursors)
+		t.Fatalf("%d open cursors, want %d", len(c.Open), maxCursors)
 	}
 	for i := range 3 * maxCursors {
 		if got := c.translate(scanRequest{strconv.Itoa(i), 7}, second, 9); got != second<<serverTagShift {
-			t.Fatalf("a stale scan continues at %d", got)
+			t.Fatalf("cursor of a stale scan = %d, want a restart tagged with the new server", got)
 		}
 	}
 	for i := range 3 * maxCursors {
 		if got := c.translate(scanRequest{strconv.Itoa(i), 7}, first, 0); got != 0 {
-			t.Fatalf("a scan on its own server continues at %d", got)
+			t.Fatalf("cursor of a finished scan on its original server = %d, want 0", got)
 		}
 	}
 	if len(c.Open) != 0 {
-		t.Errorf("%d cursors are remembered after all scans have ended", len(c.Open))
+		t.Errorf("%d open cursors after all scans have finished, want 0", len(c.Open))
 	}
 }

@@ -21,7 +21,7 @@ func TestDeprecatedCounters(t *testing.T) {
 	if c.Holds != 2 || c.HeldSeconds != 1.5 {
 		t.Errorf("%d holds of %v s, want 2 of 1.5 s", c.Holds, c.HeldSeconds)
 	}
-	for _, reason := range []string{ // all of release 18176ed
+	for _, reason := range []string{ // all pin reasons of release 18176ed
 		"login", "transaction", "watch", "blocking", "subscribe", "client", "admin",
 		"allow_busy", "module", "unknown_command", "inline", "large", "retry", "refused",
 	} {

@@ -11,8 +11,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// newDeputy starts a proxy whose clients are served by replicas alone, and waits until one of
-// them is.
+// newReplicaRoleEnv starts a proxy whose listener has role: replica, and waits until a replica
+// serves it.
 func newDeputy(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Config)) *world {
 	t.Helper()
 	env := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
@@ -23,7 +23,8 @@ func newDeputy(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Con
 	return env
 }
 
-// deputy waits until a node serves that is as wanted.
+// waitForServingReplica waits until the first listener is served by a node for which match is true,
+// and returns that node.
 func (env *world) deputy(c *redistest.Cluster, match func(*redistest.Node) bool) (node *redistest.Node) {
 	env.t.Helper()
 	selector := env.group.ReplicaSelector(env.cfg.Listeners[0])
@@ -39,7 +40,8 @@ func (env *world) deputy(c *redistest.Cluster, match func(*redistest.Node) bool)
 	return node
 }
 
-// TestReplicaRoleUsesOnlyReplicas: clients are served as by a replica itself, and the master has nothing to do with them.
+// TestReplicaRoleUsesOnlyReplicas checks that clients get the same replies as from a replica
+// directly, and never reach the master.
 func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
@@ -50,20 +52,20 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 				env.do(master, "SET", "k"+strconv.Itoa(i), "v")
 			}
 			a := env.dial()
-			eventually(t, "the replica to have it", func() bool { return a.ask("GET", "k499") == bulk("v") })
+			eventually(t, "the replica to have the keys", func() bool { return a.ask("GET", "k499") == bulk("v") })
 			if info := a.ask("INFO", "replication"); !strings.Contains(info, "role:slave") {
-				t.Errorf("answered by %q", info)
+				t.Errorf("INFO replication = %q, want role:slave", info)
 			}
 
 			const readonly = "-READONLY You can't write against a read only replica.\r\n"
 			a.send(lines("SET k v", "GET k0", "MULTI", "SET k v", "EXEC", "GET k1"))
 			a.expect(readonly, bulk("v"), ok, readonly, "-EXECABORT Transaction discarded because of previous errors.\r\n", bulk("v"))
 			if st := env.counters(); st.Resent != 0 || st.RoleDenied != 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("counters = %+v, want Resent and RoleDenied to be 0", st)
 			}
 
 			if strings.HasPrefix(server, "valkey") {
-				a.want(ok, "CLIENT", "CAPA", "redirect") // wants to be sent to the master
+				a.want(ok, "CLIENT", "CAPA", "redirect") // This asks for redirects to the master.
 			}
 			a.want(bulk("v"), "GET", "k0")
 			a.want(readonly, "SET", "k", "v")
@@ -83,7 +85,7 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 				}
 			}
 			if len(seen) != 500 {
-				t.Errorf("SCAN has found %d of 500 keys", len(seen))
+				t.Errorf("SCAN returned %d keys, want 500", len(seen))
 			}
 
 			a.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
@@ -93,13 +95,14 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 	}
 }
 
-// TestReplicaRoleSurvivesReplicaCrash: its clients go on at another one, and are told the truth when there is none.
+// TestReplicaRoleSurvivesReplicaCrash checks that clients continue on another replica, and get an
+// error when none is left.
 func TestReplicaRoleSurvivesReplicaCrash(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newDeputy(t, c, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(500 * time.Millisecond) })
 	env.do(c.Nodes[0], "SET", "k", "v")
 	readClient, subscriber := env.dial(), env.dial()
-	eventually(t, "the replica to have it", func() bool { return readClient.ask("GET", "k") == bulk("v") })
+	eventually(t, "the replica to have the key", func() bool { return readClient.ask("GET", "k") == bulk("v") })
 	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 
 	first := env.deputy(c, func(*redistest.Node) bool { return true })
@@ -111,13 +114,13 @@ func TestReplicaRoleSurvivesReplicaCrash(t *testing.T) {
 	must(t, first.Freeze())
 	txClient.send(lines("EXEC", "MULTI", "GET k", "EXEC"))
 	writeClient.cmd("SET", "k", "w")
-	env.onLoop(env.p.loops[0], func(*loop) {}) // it is written
+	env.onLoop(env.p.loops[0], func(*loop) {}) // After this, the commands have been written.
 	first.Kill()
 	readClient.want(bulk("v"), "GET", "k")
 	writeClient.expectPrefix("-READONLY ")
 	txClient.expect(array(bulk("v")), ok, queued, array(bulk("v")))
 	second := env.deputy(c, func(n *redistest.Node) bool { return n != first })
-	eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(env.do(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+	eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.do(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
 	env.do(c.Nodes[0], "PUBLISH", "ch", "hello")
 	subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 
@@ -129,7 +132,8 @@ func TestReplicaRoleSurvivesReplicaCrash(t *testing.T) {
 	eventually(t, "a replica to serve", func() bool { return readClient.ask("GET", "k") == bulk("v") })
 }
 
-// TestReplicaRoleLeavesPromotedReplica: its clients go to another one, and write nowhere.
+// TestReplicaRoleLeavesPromotedReplica checks that the clients of a promoted replica move to
+// another one and still cannot write.
 func TestReplicaRoleLeavesPromotedReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newDeputy(t, c)
@@ -152,7 +156,8 @@ func TestReplicaRoleLeavesPromotedReplica(t *testing.T) {
 	a.want("$-1\r\n", "GET", "k")
 }
 
-// TestReplicaRoleBalancesEventualReads by clients who do not mind how old it is, and those nearby come first.
+// TestReplicaRoleBalancesEventualReads checks that reads with eventual consistency are spread over
+// the replicas, and that preferred replicas are used first.
 func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	preferred := c.Nodes[2].Addr
@@ -173,7 +178,7 @@ func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 				}
 				return counts
 			}
-			eventually(t, "those to answer that should", func() bool {
+			eventually(t, "the expected replicas to answer", func() bool {
 				a.cmd("GET", "k")
 				b.want("$-1\r\n", "GET", "k")
 				a.expect("$-1\r\n")
@@ -183,16 +188,17 @@ func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 				for range 100 {
 					a.want("$-1\r\n", "GET", "k")
 				}
-				if n := readsByReplica()[c.Nodes[1].Addr]; n-before > 10 { // it helps out when a busy machine keeps the other waiting
-					t.Errorf("another has answered %d times", n-before)
+				if n := readsByReplica()[c.Nodes[1].Addr]; n-before > 10 { // It takes a few reads when a busy machine delays the preferred replica.
+					t.Errorf("the other replica answered %d reads, want at most 10", n-before)
 				}
 			}
 		})
 	}
 }
 
-// TestReplicaRoleSurvivesReplicaReconfiguration: after a failover a Sentinel has it follow the new master and closes all
-// connections to it. Its clients keep theirs.
+// TestReplicaRoleSurvivesReplicaReconfiguration imitates a Sentinel after a failover: it points the
+// replica at the new master and closes all connections to it. The proxy's clients must stay
+// connected.
 func TestReplicaRoleSurvivesReplicaReconfiguration(t *testing.T) {
 	for _, kind := range []string{"normal", "pubsub"} {
 		t.Run(kind, func(t *testing.T) {
@@ -215,7 +221,7 @@ func TestReplicaRoleSurvivesReplicaReconfiguration(t *testing.T) {
 				a.want("$-1\r\n", "GET", "k")
 				return
 			}
-			eventually(t, "the subscriber to be there again", func() bool { return fmt.Sprint(env.do(serving, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+			eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.do(serving, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
 			env.do(promoted, "PUBLISH", "ch", "hello")
 			a.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 		})

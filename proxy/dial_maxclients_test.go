@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// TestSharedUpstreamHasPriorityAtMaxClients: a node lets in no more clients, and all its places
-// are taken by those that need one each. Whoever shares is served nevertheless, and why
-// others are not is said.
+// TestSharedUpstreamHasPriorityAtMaxClients fills a node up to maxclients with pinned clients.
+// Clients that can share an upstream must still be served, and the proxy must report why the others
+// are not.
 func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
 	long(t)
 	onlyShared(t)
 	node := realRedis(t, "--maxclients", "20")
 	env := newWorld(t, node.Addr)
-	for name, pinCommand := range map[string]string{"idle": "WATCH k", "listening": "SUBSCRIBE ch", "waiting": "BLPOP nothing 0"} {
+	for name, pinCommand := range map[string]string{"idle": "WATCH k", "subscribed": "SUBSCRIBE ch", "blocked": "BLPOP nothing 0"} {
 		t.Run(name, func(t *testing.T) {
 			pinned := env.dialMany(30)
 			for _, c := range pinned {
@@ -28,7 +28,7 @@ func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
 			for _, c := range pinned {
 				c.close()
 			}
-			eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
+			eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 			c := env.dial()
 			c.want(ok, "MULTI")
 			c.want(array(), "EXEC")
@@ -37,7 +37,8 @@ func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
 	}
 }
 
-// TestSlowClientDoesNotBlockLastUpstream, even if the connection that it shares is the last one.
+// TestSlowClientDoesNotBlockLastUpstream checks that a client that does not read cannot block
+// others, even if no further upstream can be opened.
 func TestSlowClientDoesNotBlockLastUpstream(t *testing.T) {
 	onlyShared(t)
 	for _, setting := range []string{"maxclients", "requirepass"} {

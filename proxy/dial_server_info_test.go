@@ -9,14 +9,14 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestServerInfoIsRequestedOncePerUser: who may not ask the node for its commands does not try
-// again, and the first who may has done it for all.
+// TestServerInfoIsRequestedOncePerUser checks that a user who is denied COMMAND does not try again,
+// and that the first successful result is used for all users.
 func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
 	var mu sync.Mutex
-	var requestedBy []string  // by whom
-	users := map[int]string{} // by connection
+	var requestedBy []string  // the users that sent COMMAND
+	users := map[int]string{} // by connection ID
 	withLock := func(do func()) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -53,13 +53,13 @@ func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
 	}
 	withLock(func() {
 		if got := strings.TrimSpace(strings.Join(requestedBy, " ")); got != "weak frail admin" {
-			t.Errorf("asked as %q", got)
+			t.Errorf("COMMAND was sent by %q, want each user up to admin once", got)
 		}
 	})
 }
 
-// TestServerInfoLoaderSerializesAttempts: while one is tried others wait for it, and go on when
-// it has come to nothing.
+// TestServerInfoLoaderSerializesAttempts checks that other users wait during an attempt, and
+// continue if it fails.
 func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
 	loader := &serverInfoLoader{}
 	one, two := &sentinel.View{Seq: 1}, &sentinel.View{Seq: 2}
@@ -67,7 +67,7 @@ func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
 		t.Helper()
 		done, wait := loader.begin(v, user)
 		if done != wantDone || (wait != nil) != wantWait {
-			t.Fatalf("%s: over %v, waits %v", user, done, wait != nil)
+			t.Fatalf("begin(%s): unexpected done = %v, wait = %v", user, done, wait != nil)
 		}
 		return wait
 	}
@@ -77,7 +77,7 @@ func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
 	<-wait
 	begin(one, "first", true, false)
 	begin(one, "second", false, false)
-	loader.finish("second", false, false) // its connection was lost
+	loader.finish("second", false, false) // The connection was lost.
 	begin(one, "second", false, false)
 	loader.finish("second", false, true)
 	begin(one, "third", true, false)

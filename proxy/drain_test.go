@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// drain begins the end; the channel is closed when Run has returned.
+// startDrain starts the proxy's shutdown. The returned channel is closed when Run has returned.
 func (env *world) drain() <-chan struct{} {
 	env.t.Helper()
 	done := make(chan struct{})
@@ -19,7 +19,7 @@ func (env *world) drain() <-chan struct{} {
 		env.stop()
 		close(done)
 	}()
-	eventually(env.t, "the drain to let clients go", func() bool {
+	eventually(env.t, "the drain to start closing clients", func() bool {
 		clients, closing := 0, false
 		env.p.forEachSession(func(l *loop, s *session) { clients, closing = clients+1, closing || l.shouldCloseWhenIdle(s) })
 		return env.p.Stats().Draining && (closing || clients == 0)
@@ -32,7 +32,7 @@ func (env *world) ends(done <-chan struct{}) {
 	select {
 	case <-done:
 	case <-time.After(patience):
-		env.t.Fatal("the drain does not end")
+		env.t.Fatal("the drain did not finish")
 	}
 }
 
@@ -54,12 +54,12 @@ func TestDrainClosesIdleClients(t *testing.T) {
 		t.Error("new clients are still accepted")
 	}
 	if st := env.counters(); st.Closed["drain"] != 4 || st.Cut != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 4 clients closed by the drain and no command dropped", st)
 	}
 }
 
-// TestDrainClosesTheListenerLast: one open transaction keeps nobody out. Who only waits is let go
-// without waiting for it.
+// TestDrainClosesTheListenerLast checks that new clients are accepted while a transaction is still
+// open. Blocked and subscribed clients are closed without waiting for it.
 func TestDrainClosesTheListenerLast(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, longDrain)
@@ -92,20 +92,21 @@ func TestDrainLetsACommandComplete(t *testing.T) {
 	env.blocked(node, 1)
 	partial.want(pong, "PING")
 	partial.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe")
-	eventually(t, "half a command", func() bool { in, _ := env.held(); return in > 0 })
+	eventually(t, "the partial command to be buffered", func() bool { in, _ := env.held(); return in > 0 })
 	done := env.drain()
 	partial.send("llo\r\n")
 	partial.expect(bulk("hello"))
 	partial.expectEnd()
-	blocked.expectEnd() // it only waits, and may do so for ever
+	blocked.expectEnd() // It is only blocked, and might stay so forever.
 	env.ends(done)
 	env.do(node, "RPUSH", "queue", "x")
 	if got := env.do(node, "LLEN", "queue"); got != int64(1) {
-		t.Errorf("the queue has %v elements, not 1: one was taken for a client that had gone", got)
+		t.Errorf("queue length = %v, want 1: an element was popped for a closed client", got)
 	}
 }
 
-// TestDrainLosesNoElement that is pushed at this moment: it is in the list, or its client has it.
+// TestDrainLosesNoElement checks that an element pushed during the drain is either in the list or
+// delivered to its client.
 func TestDrainLosesNoElement(t *testing.T) {
 	const clients = 50
 	node := realRedis(t)
@@ -121,7 +122,7 @@ func TestDrainLosesNoElement(t *testing.T) {
 		pushes += line("RPUSH q" + strconv.Itoa(i) + " x")
 	}
 	must(t, node.Freeze())
-	direct.send(pushes) // which the node sees together with the end of the clients
+	direct.send(pushes) // The node sees the pushes at the same time as the drain.
 	done := env.drain()
 	must(t, node.Thaw())
 	for range clients {
@@ -133,12 +134,12 @@ func TestDrainLosesNoElement(t *testing.T) {
 		queue := "q" + strconv.Itoa(i)
 		reply, _ := c.next()
 		if received := reply == array(bulk(queue), bulk("x")); received == (env.do(node, "LLEN", queue) == int64(1)) {
-			t.Errorf("%s: its client has heard %q, and has it: %v", queue, reply, received)
+			t.Errorf("%s: reply = %q, received = %v; want the element either delivered or in the list", queue, reply, received)
 		} else if received {
 			delivered++
 		}
 	}
-	t.Logf("%d elements were given", delivered)
+	t.Logf("%d elements were delivered", delivered)
 }
 
 func TestDrainWaitsForATransaction(t *testing.T) {
@@ -157,15 +158,14 @@ func TestDrainWaitsForATransaction(t *testing.T) {
 	env.ends(done)
 }
 
-// TestDrainDeliversBufferedReplies: the replies of a client that reads slowly are still
-// delivered.
+// TestDrainDeliversBufferedReplies checks that a slow client still gets all its replies.
 func TestDrainDeliversBufferedReplies(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, longDrain)
 	c := env.dial()
 	big := strings.Repeat("v", 3<<20)
 	c.want(ok, "SET", "k", big)
 	c.send(strings.Repeat(line("GET k"), 5))
-	eventually(t, "the replies to stand", func() bool { _, out := env.held(); return out > 1<<20 })
+	eventually(t, "the replies to be buffered", func() bool { _, out := env.held(); return out > 1<<20 })
 	done := env.drain()
 	for range 5 {
 		c.expect(bulk(big))
@@ -189,13 +189,13 @@ func TestDrainEndsAtItsDeadline(t *testing.T) {
 	}
 	env.ends(done)
 	if st := env.counters(); st.Closed["drain_deadline"] < 2 || st.Cut != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want at least 2 clients closed at the deadline and 1 command dropped", st)
 	}
 	env.blocked(node, 0)
 }
 
-// TestDrainWithoutAMaster: who waits for one is not waited for beyond the
-// deadline, and is answered if it comes.
+// TestDrainWithoutAMaster checks that a held client is answered if a master appears before the
+// drain deadline.
 func TestDrainWithoutAMaster(t *testing.T) {
 	env, _, b := twoNodes(t, longDrain, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
 	c, idle := env.dial(), env.dial()
@@ -203,7 +203,7 @@ func TestDrainWithoutAMaster(t *testing.T) {
 	idle.want(pong, "PING")
 	env.fence()
 	c.send(line("SET k 1"))
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	done := env.drain()
 	env.move(b.Addr())
 	c.expect(ok)
@@ -212,7 +212,7 @@ func TestDrainWithoutAMaster(t *testing.T) {
 	env.ends(done)
 }
 
-// TestDrainWithZeroTimeout cuts everybody at once.
+// TestDrainWithZeroTimeout checks that all clients are closed immediately.
 func TestDrainWithZeroTimeout(t *testing.T) {
 	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Drain.Timeout = 0 })
 	a.Handle("GET", redistest.Hang)
@@ -223,7 +223,8 @@ func TestDrainWithZeroTimeout(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestDrainRacesWithCloseByNode: one beat finds that it only waits, and that the node has closed it.
+// TestDrainRacesWithCloseByNode covers a tick in which the drain decides to unblock a client and
+// the node closes that client's connection.
 func TestDrainRacesWithCloseByNode(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)

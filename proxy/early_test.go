@@ -7,17 +7,17 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestErrorReplyBeforeCommandIsComplete: Redis says what is wrong with a command as
-// soon as it has read its header, and ends the connection. So does holdfast, which
-// is passing that command on; others notice nothing.
+// TestErrorReplyBeforeCommandIsComplete covers a command that Redis rejects, closing the
+// connection, as soon as it has read the header. holdfast, which is streaming that command, must do
+// the same without affecting other clients.
 func TestErrorReplyBeforeCommandIsComplete(t *testing.T) {
 	protected, limited := lockedRedis(t, "secret"), realRedis(t, "--proto-max-bulk-len", "1mb")
 	for name, tc := range map[string]struct {
 		server *redistest.Node
 		reply  string
 	}{
-		"before the login": {protected, "-ERR Protocol error: unauthenticated bulk length\r\n"},
-		"a server's limit": {limited, "-ERR Protocol error: invalid bulk length\r\n"},
+		"before the login":        {protected, "-ERR Protocol error: unauthenticated bulk length\r\n"},
+		"over the server's limit": {limited, "-ERR Protocol error: invalid bulk length\r\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newWorld(t, tc.server.Addr)
@@ -25,14 +25,14 @@ func TestErrorReplyBeforeCommandIsComplete(t *testing.T) {
 			other.ask("PING")
 			for _, sent := range []int{100_000, 70_000, 300_000} {
 				c := env.dial()
-				_, _ = c.nc.Write([]byte("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", sent))) // it may be ended in the middle
+				_, _ = c.nc.Write([]byte("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", sent))) // The connection may be closed during the write.
 				c.expect(tc.reply)
-				for range 10 { // it may be in the middle of it
+				for range 10 { // The client may still be sending the command.
 					if _, err := c.nc.Write(make([]byte, 100_000)); err != nil {
 						break
 					}
 				}
-				eventually(t, "its end", func() bool { return env.p.Stats().Clients == 1 })
+				eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 1 })
 			}
 			other.ask("PING")
 		})

@@ -19,36 +19,36 @@ import (
 	"holdfast/sentinel"
 )
 
-// patience bounds everything that a test waits for. It is no measure: what is
-// waited for normally happens at once.
+// testTimeout limits every wait in a test. It is not a performance target: the awaited event
+// normally happens immediately.
 const patience = 20 * time.Second
 
-// mode is the mode of the listeners of all tests that do not choose one. The
-// suite runs them once more with HOLDFAST_TEST_MODE=dedicated.
+// defaultListenerMode is the listener mode of tests that do not choose one. The suite runs them
+// again with HOLDFAST_TEST_MODE=dedicated.
 var mode = config.Mode(cmp.Or(os.Getenv("HOLDFAST_TEST_MODE"), "shared"))
 
 const masterName = "mymaster"
 
-// world is a proxy that one scripted Sentinel tells who is master, or the real
-// ones of a cluster. The nodes are the test's own, real or scripted.
+// testEnv is a running proxy that learns its master from one scripted Sentinel, or from the real
+// Sentinels of a cluster. The test provides the nodes, real or scripted.
 type world struct {
 	t        testing.TB
 	ctx      context.Context
-	sentinel *redistest.ScriptedSentinel // nil in front of a real cluster
+	sentinel *redistest.ScriptedSentinel // nil with a real cluster
 	group    *sentinel.Group
 	tracker  *sentinel.Tracker
 	p        *Proxy
-	addr     string // of the first listener
+	addr     string // address of the first listener
 	epoch    uint64
 	cfg      *config.Config
 	inherits map[string]*os.File // listening sockets of a predecessor
-	stop     func()              // begins the drain; Run has returned when it has
+	stop     func()              // starts the drain and waits for Run to return
 	clients  []*client
-	nodes    []*redistest.ScriptedNode // cut at the end, because they may hang
+	nodes    []*redistest.ScriptedNode // disconnected at cleanup, because their handlers may hang
 }
 
-// newWorld starts it in front of master and waits until that is served. At the
-// test's end the books of the proxy must balance and nothing of it may be left.
+// newTestEnv starts a proxy in front of master and waits until it is serving. At the end of the
+// test, the proxy's accounting must balance and nothing may have leaked.
 func newWorld(t testing.TB, master string, overrides ...func(*config.Config)) *world {
 	t.Helper()
 	scripted := redistest.NewScriptedSentinel(t)
@@ -58,13 +58,13 @@ func newWorld(t testing.TB, master string, overrides ...func(*config.Config)) *w
 	env := watch(t, []string{scripted.Addr()}, overrides...)
 	env.sentinel, env.epoch = scripted, 1
 	env.serving(master)
-	if err := scripted.AwaitSubscriber(env.ctx, "*"); err != nil { // else the first event may come too early
+	if err := scripted.AwaitSubscriber(env.ctx, "*"); err != nil { // Otherwise the proxy could miss the first event.
 		t.Fatal(err)
 	}
 	return env
 }
 
-// watch starts a proxy that follows these Sentinels.
+// newTestEnvWithSentinels starts a proxy that follows the given Sentinels.
 func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) *world {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 15*patience)
@@ -96,8 +96,8 @@ func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) 
 	return env
 }
 
-// run starts the Sentinel group and the proxy, and has both ended and checked at
-// the test's end.
+// start starts the Sentinel group and the proxy. Both are stopped and checked at the end of the
+// test.
 func (env *world) run(cfg *config.Config) {
 	t := env.t
 	t.Helper()
@@ -137,11 +137,11 @@ func (env *world) run(cfg *config.Config) {
 		for _, n := range env.nodes {
 			n.CloseConns()
 		}
-		if env.inherits == nil { // its predecessors still end, and the first looks for all
+		if env.inherits == nil { // With predecessors still running, the first environment checks all for leaks.
 			env.checkNoLeaks(ignoreExisting, descriptors)
 		}
 	})
-	t.Cleanup(env.conserved) // is called first; if it fails for good the above is still done
+	t.Cleanup(env.conserved) // This runs first; the cleanup above runs even if it fails fatally.
 	eventually(t, "the listeners to be bound", func() bool {
 		for i, st := range p.Stats().Listeners {
 			switch {
@@ -157,23 +157,24 @@ func (env *world) run(cfg *config.Config) {
 	})
 }
 
-// eventually looks until it holds; a test that waits for something has no other
-// way than an event's own channel or this.
+// eventually polls cond until it is true, and fails the test after testTimeout. Tests must wait
+// either this way or on an event's own channel.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(patience); !cond(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v in vain for %s", patience, what)
+			t.Fatalf("timed out after %v waiting for %s", patience, what)
 		}
 	}
 }
 
-// long is for a test that takes seconds on any machine, because holdfast waits so long.
+// skipIfShort skips, in short mode, a test that takes seconds on any machine because of holdfast's
+// own timeouts.
 func long(t *testing.T) {
 	if testing.Short() {
-		t.Skip("waits for seconds")
+		t.Skip("takes several seconds")
 	}
 }
 
@@ -192,9 +193,9 @@ func openDescriptors(t testing.TB) map[string]string {
 	return open
 }
 
-// checkNoLeaks fails if the proxy has left a goroutine or a descriptor behind. The
-// scripted servers learn from their sockets that it has gone; on a busy machine
-// that takes longer than the half second in which goleak gives up.
+// checkNoLeaks fails the test if the proxy has leaked a goroutine or a descriptor. It retries
+// because the scripted servers must first notice that their connections are closed, which on a busy
+// machine takes longer than the half second that goleak waits.
 func (env *world) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[string]string) {
 	t := env.t
 	tick := time.NewTicker(2 * time.Millisecond)
@@ -211,13 +212,13 @@ func (env *world) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[str
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Errorf("%d descriptors are left: %q; goroutines: %v", len(leaked), leaked, goroutines)
+			t.Errorf("%d leaked descriptors: %q; leaked goroutines: %v", len(leaked), leaked, goroutines)
 			return
 		}
 	}
 }
 
-// believe waits for a View that is as wanted.
+// waitForView waits for a View for which match is true, and returns it.
 func (env *world) believe(what string, match func(*sentinel.View) bool) *sentinel.View {
 	env.t.Helper()
 	for deadline := time.After(patience); ; {
@@ -228,12 +229,12 @@ func (env *world) believe(what string, match func(*sentinel.View) bool) *sentine
 		select {
 		case <-v.Superseded():
 		case <-deadline:
-			env.t.Fatalf("the View did not become %s: it is %+v", what, v)
+			env.t.Fatalf("timed out waiting for the View to be %s; last View: %+v", what, v)
 		}
 	}
 }
 
-// serving waits until addr is served.
+// waitUntilServing waits until the View is serving with addr as the master.
 func (env *world) serving(addr string) {
 	env.t.Helper()
 	v := env.believe("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
@@ -242,22 +243,23 @@ func (env *world) serving(addr string) {
 	}
 }
 
-// move makes another node the master, as a Sentinel does that follows a
-// failover, and waits until holdfast serves it.
+// switchMaster has the Sentinel announce a new master, as after a failover led by another Sentinel,
+// and waits until holdfast serves it.
 func (env *world) move(to string) {
 	env.t.Helper()
 	env.name(to)
 	env.serving(to)
 }
 
-// name has the Sentinel name another master under the next epoch.
+// announceMaster has the Sentinel announce a new master under the next epoch.
 func (env *world) name(to string) {
 	env.epoch++
 	env.setStage("")
 	env.sentinel.SwitchMaster(masterName, to, env.epoch)
 }
 
-// fence lets the Sentinel lead a failover that is about to promote somebody.
+// fenceMaster has the Sentinel lead a failover up to the selection of a replica, and waits until
+// the View is fenced.
 func (env *world) fence() {
 	env.t.Helper()
 	env.setStage("select_slave")
@@ -270,7 +272,7 @@ func (env *world) fence() {
 	env.believe("fenced", func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
-// abort ends that failover without a promotion.
+// abortFailover ends the failover started by fenceMaster without a promotion.
 func (env *world) abort() {
 	env.t.Helper()
 	master := env.master()
@@ -292,13 +294,13 @@ func (env *world) setStage(state string) {
 	})
 }
 
-// master is whom the Sentinel names.
+// masterAddr returns the master's address according to the Sentinel.
 func (env *world) master() (addr string) {
 	env.sentinel.Update(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
 	return addr
 }
 
-// onLoop runs f on the loop's goroutine and waits for it.
+// runOnLoop runs f on the loop's goroutine and waits for it.
 func (env *world) onLoop(l *loop, f func(*loop)) {
 	env.t.Helper()
 	done := make(chan struct{})
@@ -308,12 +310,12 @@ func (env *world) onLoop(l *loop, f func(*loop)) {
 	select {
 	case <-done:
 	case <-time.After(patience):
-		env.t.Fatal("a loop does not read its mail")
+		env.t.Fatal("the loop did not run the posted task")
 	}
 }
 
-// settled returns when the loops have finished what they are at: a client may have its reply before that
-// is counted.
+// syncLoops waits until every loop has finished its current work. A client may receive a reply
+// before the loop has counted it.
 func (env *world) settled() {
 	env.t.Helper()
 	for _, l := range env.p.loops {
@@ -321,17 +323,17 @@ func (env *world) settled() {
 	}
 }
 
-// counters are those of the only master.
+// counters returns the counters of the first master.
 func (env *world) counters() Counters {
 	env.t.Helper()
 	env.settled()
 	return env.p.Stats().Masters[0].Counters
 }
 
-// applied waits until the first loop has the tracker's View.
+// waitForViewApplied waits until the first loop has the tracker's current View.
 func (env *world) applied() {
 	env.t.Helper()
-	eventually(env.t, "the loop to have the View", func() (applied bool) {
+	eventually(env.t, "the loop to apply the View", func() (applied bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
 		return applied
 	})
