@@ -12,7 +12,7 @@ import (
 
 // twoNodes are two scripted nodes; the world begins on the first.
 
-func twoNodes(t *testing.T, changes ...func(*config.Config)) (w *world, a, b *redistest.ScriptedNode) {
+func twoNodes(t *testing.T, changes ...func(*config.Config)) (env *world, a, b *redistest.ScriptedNode) {
 	t.Helper()
 	a, b = redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
 	for _, n := range []*redistest.ScriptedNode{a, b} {
@@ -22,9 +22,9 @@ func twoNodes(t *testing.T, changes ...func(*config.Config)) (w *world, a, b *re
 		n.Handle("UNWATCH", redistest.OK)
 		n.Handle("DISCARD", redistest.OK)
 	}
-	w = newWorld(t, a.Addr(), changes...)
-	w.nodes = append(w.nodes, a, b)
-	return w, a, b
+	env = newWorld(t, a.Addr(), changes...)
+	env.nodes = append(env.nodes, a, b)
+	return env, a, b
 }
 
 // heard lists the commands of clients that a node has received, without those
@@ -32,50 +32,50 @@ func twoNodes(t *testing.T, changes ...func(*config.Config)) (w *world, a, b *re
 // that holdfast itself sends.
 
 func heard(n *redistest.ScriptedNode) (list []string) {
-	own := []string{"RESET", "HELLO", "INFO", "COMMAND", "ROLE", "CLIENT SETINFO", "CLIENT SETNAME HOLDFAST", "CONFIG GET PROTO-MAX-BULK-LEN", "PING"}
+	internal := []string{"RESET", "HELLO", "INFO", "COMMAND", "ROLE", "CLIENT SETINFO", "CLIENT SETNAME HOLDFAST", "CONFIG GET PROTO-MAX-BULK-LEN", "PING"}
 	for _, cmd := range n.Commands() {
 		line := strings.Join(cmd.Args, " ")
-		if line != "CLIENT SETNAME " && !slices.ContainsFunc(own, func(o string) bool { return strings.HasPrefix(strings.ToUpper(line), o) }) {
+		if line != "CLIENT SETNAME " && !slices.ContainsFunc(internal, func(o string) bool { return strings.HasPrefix(strings.ToUpper(line), o) }) {
 			list = append(list, line)
 		}
 	}
 	return list
 }
 
-func (w *world) await(n *redistest.ScriptedNode, name string) {
-	w.t.Helper()
-	if _, err := n.AwaitCommand(w.ctx, name); err != nil {
-		w.t.Fatal(err)
+func (env *world) await(n *redistest.ScriptedNode, name string) {
+	env.t.Helper()
+	if _, err := n.AwaitCommand(env.ctx, name); err != nil {
+		env.t.Fatal(err)
 	}
 }
 
-func TestIdleClientNoticesNothing(t *testing.T) {
-	w, _, b := twoNodes(t)
-	c := w.dial()
+func TestIdleClientSurvivesFailover(t *testing.T) {
+	env, _, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want(ok, "SET", "k", "2")
 	if got := b.Data()["k"]; got != "2" {
 		t.Errorf("the new master has k=%q", got)
 	}
-	if st := w.counters(); st.Closed["done"]+st.Closed["client"] > 0 || st.Accepted != 2 {
+	if st := env.counters(); st.Closed["done"]+st.Closed["client"] > 0 || st.Accepted != 2 {
 		t.Errorf("%+v", st)
 	}
 }
 
-func TestNothingIsWrittenToTheOldMasterAfterTheViewMoved(t *testing.T) {
-	w, a, b := twoNodes(t)
+func TestNoWritesToOldMasterAfterViewChange(t *testing.T) {
+	env, a, b := twoNodes(t)
 	var clients []*client
 	for i := range 20 {
-		c := w.dial()
+		c := env.dial()
 		c.want(ok, "SET", "before", fmt.Sprint(i))
 		clients = append(clients, c)
 	}
-	w.name(b.Addr())
+	env.name(b.Addr())
 	for i, c := range clients {
 		c.cmd("SET", "during", fmt.Sprint(i))
 	}
-	w.serving(b.Addr())
+	env.serving(b.Addr())
 	for i, c := range clients {
 		c.cmd("SET", "after", fmt.Sprint(i))
 		if got := c.read(); got != ok && !strings.HasPrefix(got, "-UNCERTAIN ") {
@@ -83,14 +83,14 @@ func TestNothingIsWrittenToTheOldMasterAfterTheViewMoved(t *testing.T) {
 		}
 		c.expect(ok)
 	}
-	seen := heard(a)
+	before := heard(a)
 	for i, c := range clients {
 		c.want(ok, "SET", "later", fmt.Sprint(i))
 	}
-	if got := heard(a); len(got) != len(seen) {
-		t.Errorf("after the View had moved the old master received %q", got[len(seen):])
+	if got := heard(a); len(got) != len(before) {
+		t.Errorf("after the View had moved the old master received %q", got[len(before):])
 	}
-	for _, line := range seen {
+	for _, line := range before {
 		if strings.HasPrefix(line, "SET after") {
 			t.Errorf("the old master received %q", line)
 		}
@@ -106,23 +106,23 @@ func TestNothingIsWrittenToTheOldMasterAfterTheViewMoved(t *testing.T) {
 
 // client is told so, and the command is not executed again.
 
-// TestNothingIsWrittenBetweenAViewAndItsLetter: a loop learns of a View by mail,
+// TestNoWritesToOldMasterBeforeLoopAppliesView: a loop learns of a View by mail,
 // and may read a client before that. It must not write what it reads.
-func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
+func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated, config.Tunnel} {
 		t.Run(string(mode), func(t *testing.T) {
-			w, a, b := twoNodes(t, func(cfg *config.Config) {
+			env, a, b := twoNodes(t, func(cfg *config.Config) {
 				if cfg.Listeners[0].Mode = mode; mode == config.Tunnel {
 					tunnelled(cfg)
 				}
 			})
-			others := a.ConnCount()
-			c := w.dial()
+			baseConns := a.ConnCount()
+			c := env.dial()
 			c.want(ok, "SET", "k", "1")
-			entered, moved, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
-			w.p.loops[0].post(func(l *loop) {
-				close(entered)
-				<-moved
+			loopBlocked, viewChanged, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+			env.p.loops[0].post(func(l *loop) {
+				close(loopBlocked)
+				<-viewChanged
 				for _, slot := range l.slots {
 					if slot.session != nil {
 						l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
@@ -130,17 +130,17 @@ func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
 				}
 				close(done)
 			})
-			<-entered
+			<-loopBlocked
 			c.send(line("SET k 2"))
-			w.move(b.Addr())
-			close(moved)
+			env.move(b.Addr())
+			close(viewChanged)
 			<-done
 			if mode == config.Tunnel {
 				c.expectEnd()
 			} else {
 				c.expect(ok)
 			}
-			eventually(t, "the old master to have read it all", func() bool { return a.ConnCount() <= others })
+			eventually(t, "the old master to have read it all", func() bool { return a.ConnCount() <= baseConns })
 			if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
 				t.Errorf("the old master received %q", got)
 			}
@@ -149,13 +149,13 @@ func TestNothingIsWrittenBetweenAViewAndItsLetter(t *testing.T) {
 }
 
 func TestUnansweredWriteIsUncertain(t *testing.T) {
-	w, a, b := twoNodes(t)
+	env, a, b := twoNodes(t)
 	a.Handle("SET", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.cmd("SET", "k", "1")
 	c.cmd("GET", "k")
-	w.await(a, "SET")
-	w.move(b.Addr())
+	env.await(a, "SET")
+	env.move(b.Addr())
 	c.expectPrefix("-UNCERTAIN ")
 	c.expect("$-1\r\n")
 	if got := heard(b); !slices.Equal(got, []string{"GET k"}) {
@@ -164,62 +164,62 @@ func TestUnansweredWriteIsUncertain(t *testing.T) {
 }
 
 func TestUnansweredReadIsSentAgain(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c := w.dial()
+	env, a, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "old")
 	a.Handle("GET", redistest.Hang)
 	c.cmd("GET", "k")
-	w.await(a, "GET")
-	w.move(b.Addr())
+	env.await(a, "GET")
+	env.move(b.Addr())
 	c.expect("$-1\r\n")
-	if st := w.counters(); st.Resent != 1 {
+	if st := env.counters(); st.Resent != 1 {
 		t.Errorf("%d commands were sent again, not one", st.Resent)
 	}
 }
 
-func TestHalfDeliveredReplyCutsTheClient(t *testing.T) {
-	w, a, b := twoNodes(t)
+func TestPartlyDeliveredReplyClosesClient(t *testing.T) {
+	env, a, b := twoNodes(t)
 	a.Handle("GET", redistest.PartialReply("$200000\r\n"+strings.Repeat("x", 150000)))
-	c, other := w.dial(), w.dial()
+	c, other := env.dial(), env.dial()
 	other.want(ok, "SET", "k", "1")
 	c.cmd("GET", "k")
-	w.await(a, "GET")
+	env.await(a, "GET")
 	eventually(t, "the half reply", func() bool {
 		if err := c.fill(); err != nil {
 			t.Fatal(err)
 		}
 		return len(c.in) > 140000
 	})
-	w.move(b.Addr())
+	env.move(b.Addr())
 	for c.fill() == nil {
 	}
 	if len(c.in) > 150100 {
 		t.Errorf("%d bytes came", len(c.in))
 	}
 	other.want("$-1\r\n", "GET", "k")
-	if st := w.counters(); st.Closed["half_reply"] != 1 || st.Cut != 1 {
+	if st := env.counters(); st.Closed["half_reply"] != 1 || st.Cut != 1 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestSmallHalfReplyIsNotDelivered: what is small is held back until it is
+// TestSmallPartialReplyIsNotDelivered: what is small is held back until it is
 
 // whole, so its loss costs nobody a connection.
 
-func TestSmallHalfReplyIsNotDelivered(t *testing.T) {
-	w, a, b := twoNodes(t)
+func TestSmallPartialReplyIsNotDelivered(t *testing.T) {
+	env, a, b := twoNodes(t)
 	a.Handle("GET", redistest.PartialReply("$2000\r\n"+strings.Repeat("x", 1500)))
-	c := w.dial()
+	c := env.dial()
 	c.cmd("GET", "k")
-	w.await(a, "GET")
-	w.move(b.Addr())
+	env.await(a, "GET")
+	env.move(b.Addr())
 	c.expect("$-1\r\n")
 }
 
 func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
-	w, a, b := twoNodes(t)
+	env, a, b := twoNodes(t)
 	a.Handle("SET", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.want(pong, "PING")
 	c.cmd("GET", "1")
 	c.expect("$-1\r\n")
@@ -228,8 +228,8 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 		line("SET 4 x") + // unknown
 		line("ECHO five") + // sent again
 		line("SYNC")) // refused by holdfast
-	w.await(a, "SET")
-	w.move(b.Addr())
+	env.await(a, "SET")
+	env.move(b.Addr())
 	c.expectPrefix("-UNCERTAIN ")
 	c.expect("$-1\r\n")
 	c.expectPrefix("-UNCERTAIN ")
@@ -241,7 +241,7 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 	}
 }
 
-// TestPreparationAtAHungMasterIsAbandoned: whoever was being attached to a master
+// TestDialsToHungMasterAreAbandoned: whoever was being attached to a master
 
 // that answers nothing goes to the new one as soon as there is one, and not when
 
@@ -263,9 +263,9 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 
 // TestLargeCommandUnansweredIsUncertain: all of it has left.
 
-// TestLargeCommandIsHeldWhole: it came while there was no master.
+// TestLargeCommandIsHeldIntact: it came while there was no master.
 
-// TestTheTailOfALargeCommandIsNeverSent: with others behind it in the same write
+// TestTailOfLargeCommandIsNotResent: with others behind it in the same write
 
 // a large command may leave its last bytes in the log. They are no command, even
 
@@ -292,17 +292,17 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 // TestFailoverAfterFailover: the next one begins before the one before is over.
 
 func TestFailoverAfterFailover(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c := w.dial()
+	env, a, b := twoNodes(t)
+	c := env.dial()
 	for i := range 20 {
 		to := b
 		if i%2 == 1 {
 			to = a
 		}
 		c.send(lines(fmt.Sprintf("SET k %d", i), "GET k"))
-		w.name(to.Addr())
+		env.name(to.Addr())
 		c.send(lines(fmt.Sprintf("SET l %d", i)))
-		w.serving(to.Addr())
+		env.serving(to.Addr())
 		c.send(line("PING"))
 		if got := c.read(); got != ok && !strings.HasPrefix(got, "-UNCERTAIN ") {
 			t.Fatalf("SET k: %q", got)

@@ -25,17 +25,17 @@ func sentFields(s *session) []any {
 	}
 }
 
-// blockingFields are the fields that keep a session from moving, each with a function that sets
+// handoverBlockingFields are the fields that keep a session from moving, each with a function that sets
 // such a value. The receiver derives their other values again.
-func blockingFields(s *session) map[any]func() {
-	shed := func() { s.in.abort.reply = replyHoldExpired }
+func handoverBlockingFields(s *session) map[any]func() {
+	abortPipeline := func() { s.in.abort.reply = replyHoldExpired }
 	return map[any]func(){
 		&s.tls:                     func() { s.tls = &tlsConn{} }, // to another node; in a reload it stays and is relayed
 		&s.phase:                   func() { s.phase = phaseRetryWait },
 		&s.in.partial:              func() { s.in.partial = partialStreamed },
-		&s.in.abort.reply:          shed,
-		&s.in.abort.stateLost:      shed, // only set together with it
-		&s.in.abort.silent:         shed, // likewise
+		&s.in.abort.reply:          abortPipeline,
+		&s.in.abort.stateLost:      abortPipeline, // only set together with it
+		&s.in.abort.silent:         abortPipeline, // likewise
 		&s.in.abort.multi:          func() { s.in.abort.multi = multiWithCommands },
 		&s.in.backlog.size:         func() { s.in.backlog.size = maxHandoverBacklog + 1 },
 		&s.in.peerClosed:           func() { s.in.peerClosed = true },
@@ -72,9 +72,9 @@ func droppedFields(s *session) []any {
 	}
 }
 
-// fieldNames returns the name of each field of s by a pointer to it. Structs of this package are
+// sessionFieldNames returns the name of each field of s by a pointer to it. Structs of this package are
 // replaced by their fields.
-func fieldNames(s *session) map[any]string {
+func sessionFieldNames(s *session) map[any]string {
 	names := map[any]string{}
 	top := reflect.ValueOf(s).Elem()
 	var walk func(name string, v reflect.Value)
@@ -97,10 +97,10 @@ func TestFormatClassifiesEachSessionField(t *testing.T) {
 	for _, field := range slices.Concat(sentFields(s), droppedFields(s)) {
 		listed[field]++
 	}
-	for field := range blockingFields(s) {
+	for field := range handoverBlockingFields(s) {
 		listed[field]++
 	}
-	names := fieldNames(s)
+	names := sessionFieldNames(s)
 	for field, name := range names {
 		if listed[field] != 1 {
 			t.Errorf("%s is listed %d times; it must be in one of sentFields, blockingFields and droppedFields", name, listed[field])
@@ -113,17 +113,17 @@ func TestFormatClassifiesEachSessionField(t *testing.T) {
 	}
 }
 
-func TestFormatBlockingFieldsKeepASession(t *testing.T) {
+func TestFormatBlockingFieldsPreventHandover(t *testing.T) {
 	s := &session{}
-	names := fieldNames(s)
-	moves := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(time.Now()) }
-	for field, set := range blockingFields(s) {
+	names := sessionFieldNames(s)
+	canMove := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(time.Now()) }
+	for field, set := range handoverBlockingFields(s) {
 		*s = session{listener: &listener{}}
-		if !moves() {
+		if !canMove() {
 			t.Fatal("a new session cannot move")
 		}
 		set()
-		if moves() {
+		if canMove() {
 			t.Errorf("a session moves although %s is set", names[field])
 		}
 	}

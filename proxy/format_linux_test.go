@@ -21,21 +21,21 @@ func TestFormatIsExplicit(t *testing.T) {
 }
 
 func TestFormatOfClients(t *testing.T) {
-	l := formatLoop(t)
+	l := newFormatLoop(t)
 	upgrade.Golden(t, "clients.txt", clientSamples(l), func(t *testing.T, c clientSample, golden []byte) {
 		upgrade.CheckJSON(t, c.encode(t, l), golden)
 
-		form, state, pend, err := decodeSnapshot(golden)
+		snapshot, state, pending, err := decodeSnapshot(golden)
 		must(t, err)
-		on := l.proxy.findListener(form.Listener, form.Master)
-		if c.standIn { // its listener is found by Via
-			on = l.proxy.listeners[c.listener]
+		lis := l.proxy.findListener(snapshot.Listener, snapshot.Master)
+		if c.shadow { // its listener is found by Via
+			lis = l.proxy.listeners[c.listener]
 		}
-		must(t, form.checkListener(on))
-		want := c.session(t, l)
-		got := form.newSession(l, want.fd, on, state)
-		got.pending = pend
-		same := func(what string, got, want any) {
+		must(t, snapshot.checkListener(lis))
+		want := c.newSession(t, l)
+		got := snapshot.newSession(l, want.fd, lis, state)
+		got.pending = pending
+		checkEqual := func(what string, got, want any) {
 			t.Helper()
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("%s is decoded as %+v, want %+v", what, got, want)
@@ -47,13 +47,13 @@ func TestFormatOfClients(t *testing.T) {
 		if u := want.lastSend.writeUpstream; u != nil {
 			wroteTo = &nodeProcess{Node: u.view.Master, RunID: u.view.RunID}
 		}
-		var own *upstreamSnapshot
+		var exclusive *upstreamSnapshot
 		if u := want.upstream; u != nil {
-			own = &upstreamSnapshot{nodeProcess: nodeProcess{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: u.unblock, In: u.in}
+			exclusive = &upstreamSnapshot{nodeProcess: nodeProcess{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: u.unblock, In: u.in}
 		}
-		same("the last write", form.WriteLocation, c.wrote)
-		same("the node of the last write", form.WriteTarget, wroteTo)
-		same("the upstream", form.Upstream, own)
+		checkEqual("the last write", snapshot.WriteLocation, c.wantWriteLocation)
+		checkEqual("the node of the last write", snapshot.WriteTarget, wroteTo)
+		checkEqual("the upstream", snapshot.Upstream, exclusive)
 		want.upstream, want.lastSend.writeUpstream, want.lastSend.multipleUpstreams = nil, nil, false
 
 		// A State counts its changes anew in each process.
@@ -64,9 +64,9 @@ func TestFormatOfClients(t *testing.T) {
 				want.state = got.state
 			}
 		}
-		names, wanted := fieldNames(got), sentFields(want)
+		names, wantFields := sessionFieldNames(got), sentFields(want)
 		for i, field := range sentFields(got) {
-			same(names[field], field, wanted[i])
+			checkEqual(names[field], field, wantFields[i])
 		}
 	})
 }
@@ -92,8 +92,8 @@ listeners:
   - {address: "[::1]:7004", master: cache, trust: true, role: replica}
 `
 
-// formatLoop returns a loop that does not run. Nothing is bound or dialed.
-func formatLoop(t *testing.T) *loop {
+// newFormatLoop returns a loop that does not run. Nothing is bound or dialed.
+func newFormatLoop(t *testing.T) *loop {
 	t.Helper()
 	cfg, err := config.Parse([]byte(formatConfig), nil)
 	must(t, err)
@@ -108,22 +108,22 @@ func formatLoop(t *testing.T) *loop {
 
 // clientSample is a session, as its differences from a new one.
 type clientSample struct {
-	listener int
-	set      func(*session)
-	wrote    writeLocation // what the receiver learns about its last write
-	standIn  bool          // the form is the one for a stand-in
+	listener          int
+	setup             func(*session)
+	wantWriteLocation writeLocation // what the receiver learns about its last write
+	shadow            bool          // the form is the one for a stand-in
 }
 
-func (c clientSample) session(t *testing.T, l *loop) *session {
+func (c clientSample) newSession(t *testing.T, l *loop) *session {
 	t.Helper()
 	fd, peer, err := socketPair()
 	must(t, err)
 	t.Cleanup(func() { closeFD(fd); closeFD(peer) })
-	on := l.proxy.listeners[c.listener]
-	s := &session{listener: on, backend: l.backends[on.master.index], id: 1<<60 + 1, fd: fd, lastSend: sendState{at: l.now}}
-	s.auth.authenticated = on.cfg.Password == ""
-	if c.set != nil {
-		c.set(s)
+	lis := l.proxy.listeners[c.listener]
+	s := &session{listener: lis, backend: l.backends[lis.master.index], id: 1<<60 + 1, fd: fd, lastSend: sendState{at: l.now}}
+	s.auth.authenticated = lis.cfg.Password == ""
+	if c.setup != nil {
+		c.setup(s)
 	}
 	if u := s.upstream; u != nil {
 		u.fd = peer
@@ -133,11 +133,11 @@ func (c clientSample) session(t *testing.T, l *loop) *session {
 
 func (c clientSample) encode(t *testing.T, l *loop) []byte {
 	t.Helper()
-	s := c.session(t, l)
-	if c.standIn {
-		form, err := s.shadowSnapshot()
+	s := c.newSession(t, l)
+	if c.shadow {
+		snapshot, err := s.shadowSnapshot()
 		must(t, err)
-		return form
+		return snapshot
 	}
 	_, err := l.registerFD(s.fd, s, nil)
 	must(t, err)
@@ -145,9 +145,9 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 		_, err = l.registerFD(u.fd, nil, u)
 		must(t, err)
 	}
-	packed, err := l.detachSession(s)
+	detached, err := l.detachSession(s)
 	must(t, err)
-	return packed.Form
+	return detached.Form
 }
 
 // clientSamples sets one field or number at a time, so that no two can change places unnoticed.
@@ -159,30 +159,30 @@ func clientSamples(l *loop) map[string]clientSample {
 		}
 		s.pending.push(e, cmd)
 	}
-	conn := func() *upstream {
+	newUpstream := func() *upstream {
 		return &upstream{id: 77, view: &sentinel.View{Master: "192.0.2.1:6379", RunID: "run-1"}}
 	}
-	ends := &relayInfo{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
+	relay := &relayInfo{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
 	all := map[string]clientSample{
 		"new":               {},
 		"unchecked":         {listener: formatOpen},
 		"password/missing":  {listener: formatPassword},
-		"password/given":    {listener: formatPassword, set: func(s *session) { s.auth.authenticated = true }},
+		"password/given":    {listener: formatPassword, setup: func(s *session) { s.auth.authenticated = true }},
 		"listener/replicas": {listener: formatReplicas},
-		"pin/mode":          {listener: formatDedicated, set: func(s *session) { s.pin.reason = command.PinMode }},
-		"wrote/own":         {listener: formatOpen, wrote: wroteOnExclusive, set: func(s *session) { s.upstream = conn(); s.lastSend.writeUpstream = s.upstream }},
-		"wrote/other":       {listener: formatOpen, wrote: wroteOnOther, set: func(s *session) { s.lastSend.writeUpstream = conn() }},
-		"wrote/both": {listener: formatOpen, wrote: wroteOnBoth, set: func(s *session) {
-			s.upstream = conn()
+		"pin/mode":          {listener: formatDedicated, setup: func(s *session) { s.pin.reason = command.PinMode }},
+		"wrote/own":         {listener: formatOpen, wantWriteLocation: wroteOnExclusive, setup: func(s *session) { s.upstream = newUpstream(); s.lastSend.writeUpstream = s.upstream }},
+		"wrote/other":       {listener: formatOpen, wantWriteLocation: wroteOnOther, setup: func(s *session) { s.lastSend.writeUpstream = newUpstream() }},
+		"wrote/both": {listener: formatOpen, wantWriteLocation: wroteOnBoth, setup: func(s *session) {
+			s.upstream = newUpstream()
 			s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = s.upstream, true
 		}},
-		"stand-in": {standIn: true, set: func(s *session) {
+		"stand-in": {shadow: true, setup: func(s *session) {
 			s.ensureState().Confirm([]byte("subscribe"), []byte("news"))
-			s.relayedBy, s.auth.access, s.out.replyMode = ends, accessOpen, replyModeOff
+			s.relayedBy, s.auth.access, s.out.replyMode = relay, accessOpen, replyModeOff
 			s.pin.reason, s.pin.permanent = command.PinSubscribe, true
 		}},
 	}
-	add := func(name string, set func(*session)) { all[name] = clientSample{set: set} }
+	add := func(name string, set func(*session)) { all[name] = clientSample{setup: set} }
 	add("braced", func(s *session) { s.out.failoverNotified = true })
 	add("stalled", func(s *session) { s.in.stalled = true })
 	add("lasting", func(s *session) { s.in.lastBlockingSeq = 12 })
@@ -199,13 +199,13 @@ func clientSamples(l *loop) map[string]clientSample {
 	add("record", func(s *session) {
 		s.stats = sessionStats{connectedAt: 1_700_000_000_123_456_789, commands: 2, bytesIn: 3, bytesOut: 4}
 	})
-	add("via", func(s *session) { s.relayedBy = ends })
-	addOwn := func(name string, set func(*upstream)) {
-		all["own/"+name] = clientSample{listener: formatOpen, set: func(s *session) { s.upstream = conn(); set(s.upstream) }}
+	add("via", func(s *session) { s.relayedBy = relay })
+	addExclusive := func(name string, set func(*upstream)) {
+		all["own/"+name] = clientSample{listener: formatOpen, setup: func(s *session) { s.upstream = newUpstream(); set(s.upstream) }}
 	}
-	addOwn("proven", func(u *upstream) { u.roleVerified = true })
-	addOwn("soiled", func(u *upstream) { u.tainted = true })
-	addOwn("input", func(u *upstream) { u.in = []byte("$5\r\nhe") })
+	addExclusive("proven", func(u *upstream) { u.roleVerified = true })
+	addExclusive("soiled", func(u *upstream) { u.tainted = true })
+	addExclusive("input", func(u *upstream) { u.in = []byte("$5\r\nhe") })
 	add("partly-sent", func(s *session) {
 		push(s, pendingEntry{}, get)
 		push(s, pendingEntry{}, get)
@@ -224,7 +224,7 @@ func clientSamples(l *loop) map[string]clientSample {
 		add("replies-due/"+name, func(s *session) { push(s, pendingEntry{kind: command.ClientReply, arg: uint16(v)}, get) })
 	}
 	for name, v := range map[string]unblockState{"unasked": unblockNone, "asked": unblockRequested, "refused": unblockRefused} {
-		addOwn("unblock-"+name, func(u *upstream) { u.unblock = v })
+		addExclusive("unblock-"+name, func(u *upstream) { u.unblock = v })
 	}
 	for name, v := range map[string]txMarker{"unsaid": txUnchanged, "open": txOpen, "over": txClosed} {
 		add("tx/"+name, func(s *session) { push(s, pendingEntry{}, get); s.pending.tx = v })

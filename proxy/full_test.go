@@ -16,36 +16,36 @@ import (
 // What stands behind a socket that is full, above all when TLS has been made of it:
 // it is written once, in its order and to its end, or known not to have been.
 
-// solo runs f with the only upstream that is a session's own.
-func (w *world) solo(f func(u *upstream, s *session)) {
-	w.t.Helper()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+// withExclusiveUpstream runs f with the only upstream that is a session's own.
+func (env *world) withExclusiveUpstream(f func(u *upstream, s *session)) {
+	env.t.Helper()
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		if s := l.only(); s != nil && s.upstream != nil && s.upstream.shared == nil {
 			f(s.upstream, s)
 		}
 	})
 }
 
-// TestEndBehindAFullSocket: a client has closed its side, and what it sent is
+// TestHalfCloseWaitsForFullUpstreamSocket: a client has closed its side, and what it sent is
 // executed to the last before its node is told of that.
-func TestEndBehindAFullSocket(t *testing.T) {
-	w, a, _ := twoNodes(t)
-	gate := w.shut(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
-	c := w.dial()
+func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
+	env, a, _ := twoNodes(t)
+	gate := env.shut(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
+	c := env.dial()
 	c.cmd("BLPOP", "x", "0")
-	w.await(a, "BLPOP")
-	w.solo(func(u *upstream, _ *session) {
+	env.await(a, "BLPOP")
+	env.withExclusiveUpstream(func(u *upstream, _ *session) {
 		syscall.SetsockoptInt(u.fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 4096)
 	})
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
 	c.send(set + set + line("QUIT"))
 	eventually(t, "the socket to be full", func() (full bool) {
-		w.solo(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
+		env.withExclusiveUpstream(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
 		return full
 	})
 	c.shutWrite()
 	eventually(t, "the end to be seen", func() (seen bool) {
-		w.solo(func(_ *upstream, s *session) { seen = s.in.peerClosed })
+		env.withExclusiveUpstream(func(_ *upstream, s *session) { seen = s.in.peerClosed })
 		return seen
 	})
 	gate.open()
@@ -53,80 +53,80 @@ func TestEndBehindAFullSocket(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestWriteThatFailsInItsMiddle: what left before is not sent again.
-func TestWriteThatFailsInItsMiddle(t *testing.T) {
+// TestPartlyFailedWriteIsNotResent: what left before is not sent again.
+func TestPartlyFailedWriteIsNotResent(t *testing.T) {
 	a := redistest.NewScriptedNode(t)
-	var ran atomic.Int64
+	var calls atomic.Int64
 	a.Handle("INCR", func(c *redistest.Conn, _ []string) {
-		if n := ran.Add(1); n > 1 {
+		if n := calls.Add(1); n > 1 {
 			c.WriteInt(int(n))
 			return
 		}
 		c.Reset()
 	})
-	w := newWorld(t, a.Addr())
-	w.nodes = append(w.nodes, a)
+	env := newWorld(t, a.Addr())
+	env.nodes = append(env.nodes, a)
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
 	for range 60 {
-		ran.Store(0)
-		c := w.dial()
+		calls.Store(0)
+		c := env.dial()
 		c.want(pong, "PING")
-		entered, sent := make(chan struct{}), make(chan struct{})
-		w.p.loops[0].post(func(*loop) { close(entered); <-sent })
-		<-entered
+		loopBlocked, sent := make(chan struct{}), make(chan struct{})
+		env.p.loops[0].post(func(*loop) { close(loopBlocked); <-sent })
+		<-loopBlocked
 		c.send(line("INCR n") + set + set) // it is found all at once
 		close(sent)
-		if got, _ := c.next(); ran.Load() > 1 && !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Fatalf("INCR was executed %d times, and answered %q", ran.Load(), got)
+		if got, _ := c.next(); calls.Load() > 1 && !strings.HasPrefix(got, "-UNCERTAIN ") {
+			t.Fatalf("INCR was executed %d times, and answered %q", calls.Load(), got)
 		}
 		c.close()
 	}
 }
 
-// TestFenceBehindAFullSocket: what was not written is not under way, and is
+// TestUnwrittenCommandsGoToNextMaster: what was not written is not under way, and is
 // executed by the next master.
-func TestFenceBehindAFullSocket(t *testing.T) {
+func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
 	onlyShared(t)
-	w, a, b := twoNodes(t, longFence)
+	env, a, b := twoNodes(t, longFence)
 	b.Handle("SET", redistest.OK)
-	gate := w.shut(a, "SET", redistest.OK)
-	all, _ := w.crowd()
-	w.fence()
+	gate := env.shut(a, "SET", redistest.OK)
+	all, _ := env.crowd()
+	env.fence()
 	gate.open()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := w.p.WaitIdle(ctx, masterName); err != nil {
+	if err := env.p.WaitIdle(ctx, masterName); err != nil {
 		t.Error(err)
 	}
-	w.move(b.Addr())
+	env.move(b.Addr())
 	for _, c := range all {
 		c.expect(ok)
 	}
 }
 
-// TestIdleClientAsksForNothing, in the clear or not: not for a master, not for an
+// TestIdleClientNeedsNoUpstream, in the clear or not: not for a master, not for an
 // upstream, and not for the time to finish.
-func TestIdleClientAsksForNothing(t *testing.T) {
+func TestIdleClientNeedsNoUpstream(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
-		w, _, _ := twoNodes(t, longFence, overTLS, longDrain, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
-		before := w.p.Stats().Upstreams
-		w.dial()
-		eventually(t, "the client", func() bool { return w.p.Stats().Listeners[0].Clients == 1 })
-		w.onLoop(w.p.loops[0], func(*loop) {})
-		if n := w.p.Stats().Upstreams; n != before {
+		env, _, _ := twoNodes(t, longFence, overTLS, longDrain, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+		before := env.p.Stats().Upstreams
+		env.dial()
+		eventually(t, "the client", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
+		env.onLoop(env.p.loops[0], func(*loop) {})
+		if n := env.p.Stats().Upstreams; n != before {
 			t.Errorf("%s: %d upstreams for a client that has said nothing", mode, n-before)
 		}
-		w.fence()
-		w.dial()
-		eventually(t, "another", func() bool { return w.p.Stats().Listeners[0].Clients == 2 })
-		w.onLoop(w.p.loops[0], func(*loop) {})
-		if n := w.p.Stats().Masters[0].Waiting; n != 0 {
+		env.fence()
+		env.dial()
+		eventually(t, "another", func() bool { return env.p.Stats().Listeners[0].Clients == 2 })
+		env.onLoop(env.p.loops[0], func(*loop) {})
+		if n := env.p.Stats().Masters[0].Waiting; n != 0 {
 			t.Errorf("%s: %d clients wait that have said nothing", mode, n)
 		}
-		begun := time.Now()
-		w.stop()
-		if st := w.counters(); st.Closed["drain"] != 2 {
-			t.Errorf("%s: after %v: %v", mode, time.Since(begun), st.Closed)
+		start := time.Now()
+		env.stop()
+		if st := env.counters(); st.Closed["drain"] != 2 {
+			t.Errorf("%s: after %v: %v", mode, time.Since(start), st.Closed)
 		}
 	}
 }

@@ -11,44 +11,44 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// tape is what a fuzzed node answers: one piece to each command.
-type tape struct {
-	mu   sync.Mutex
-	left []byte
-	cuts *rand.Rand
+// fuzzReplies is what a fuzzed node answers: one piece to each command.
+type fuzzReplies struct {
+	mu        sync.Mutex
+	remaining []byte
+	rng       *rand.Rand
 }
 
-func (tp *tape) load(answers []byte, seed uint64) {
-	tp.mu.Lock()
-	defer tp.mu.Unlock()
-	tp.left, tp.cuts = answers, rand.New(rand.NewPCG(seed, 3))
+func (r *fuzzReplies) load(replies []byte, seed uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remaining, r.rng = replies, rand.New(rand.NewPCG(seed, 3))
 }
 
-// next is a few bytes more; at the end of the tape the connection is cut.
-func (tp *tape) next(c *redistest.Conn, _ []string) {
-	tp.mu.Lock()
-	defer tp.mu.Unlock()
-	if len(tp.left) == 0 {
+// writeChunk is a few bytes more; at the end of the tape the connection is cut.
+func (r *fuzzReplies) writeChunk(c *redistest.Conn, _ []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.remaining) == 0 {
 		c.Close()
 		return
 	}
-	n := 1 + tp.cuts.IntN(len(tp.left))
-	c.WriteRaw(tp.left[:n])
-	tp.left = tp.left[n:]
+	n := 1 + r.rng.IntN(len(r.remaining))
+	c.WriteRaw(r.remaining[:n])
+	r.remaining = r.remaining[n:]
 }
 
-// fuzzedNode proves its role as it should and answers everything else from the
+// newFuzzedNode proves its role as it should and answers everything else from the
 // tape.
-func fuzzedNode(f *testing.F, tp *tape) *redistest.ScriptedNode {
+func newFuzzedNode(f *testing.F, r *fuzzReplies) *redistest.ScriptedNode {
 	n := redistest.NewScriptedNode(f)
 	for _, name := range []string{"", "GET", "SET", "ECHO", "SELECT", "QUIT", "SUBSCRIBE", "PSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE"} {
-		n.Handle(name, tp.next)
+		n.Handle(name, r.writeChunk)
 	}
 	return n
 }
 
-// conversations are what the fuzzer begins with.
-var conversations = []struct{ client, server string }{
+// fuzzLoopSeeds are what the fuzzer begins with.
+var fuzzLoopSeeds = []struct{ client, server string }{
 	{lines("SET k v", "GET k"), ok + bulk("v")},
 	{"GET k\r\nnonsense", "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n$-1\r\n"},
 	{lines("MULTI", "SET k v", "WATCH k", "EXEC", "DISCARD"), ok + queued + queued + array(ok, ok) + "-ERR\r\n"},
@@ -67,47 +67,47 @@ var conversations = []struct{ client, server string }{
 // FuzzLoop lets a client and a server say anything at all. Nothing may panic, no
 // command may get lost from the books, and the session ends with its client.
 func FuzzLoop(f *testing.F) {
-	for _, seed := range conversations {
+	for _, seed := range fuzzLoopSeeds {
 		f.Add([]byte(seed.client), []byte(seed.server), uint64(1))
 	}
-	tp := &tape{}
-	nodes := []*redistest.ScriptedNode{fuzzedNode(f, tp), fuzzedNode(f, tp)}
-	w := newWorld(f, nodes[0].Addr(), func(cfg *config.Config) {
+	r := &fuzzReplies{}
+	nodes := []*redistest.ScriptedNode{newFuzzedNode(f, r), newFuzzedNode(f, r)}
+	env := newWorld(f, nodes[0].Addr(), func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
 		cfg.Limits.ReplayBytes = 1 << 10
 	})
-	w.nodes = append(w.nodes, nodes...)
-	f.Fuzz(func(t *testing.T, said, answers []byte, seed uint64) {
-		tp.load(answers, seed)
-		cuts := rand.New(rand.NewPCG(seed, 4))
-		c := dialTo(t, w.addr)
+	env.nodes = append(env.nodes, nodes...)
+	f.Fuzz(func(t *testing.T, input, replies []byte, seed uint64) {
+		r.load(replies, seed)
+		rng := rand.New(rand.NewPCG(seed, 4))
+		c := dialTo(t, env.addr)
 		c.nc.SetDeadline(time.Now().Add(patience))
-		here := *w
-		here.t = t
-		for len(said) > 0 {
-			n := 1 + cuts.IntN(len(said))
-			if _, err := c.nc.Write(said[:n]); err != nil {
+		local := *env
+		local.t = t
+		for len(input) > 0 {
+			n := 1 + rng.IntN(len(input))
+			if _, err := c.nc.Write(input[:n]); err != nil {
 				break // refused for good, as a protocol error is
 			}
-			said = said[n:]
-			switch cuts.IntN(32) { // and now and then a failover
+			input = input[n:]
+			switch rng.IntN(32) { // and now and then a failover
 			case 0:
-				here.move(nodes[cuts.IntN(2)].Addr())
+				local.move(nodes[rng.IntN(2)].Addr())
 			case 1:
-				here.fence()
-				here.abort()
+				local.fence()
+				local.abort()
 			}
 		}
-		w.epoch = here.epoch
+		env.epoch = local.epoch
 		c.shutWriteIfOpen()
 		c.nc.SetReadDeadline(time.Now().Add(time.Duration(seed%20) * time.Millisecond))
 		io.Copy(io.Discard, c.nc)
 		c.reset()
-		here.settledBooks(0)
+		local.checkAndResetCounters(0)
 	})
 }
 
-func (c *backendCounters) clear() {
+func (c *backendCounters) resetForTest() {
 	for i := range c.values {
 		c.values[i].Store(0)
 	}

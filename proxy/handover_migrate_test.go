@@ -15,50 +15,50 @@ import (
 	"holdfast/internal/redistest"
 )
 
-var loopback = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
+var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
-// beside is another node's proxy, which serves the same address.
-func (w *world) beside(changes ...func(*config.Config)) *world {
-	w.t.Helper()
-	next := &world{t: w.t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.ListenerFiles()}
-	cfg := *w.cfg
+// startPeerProxy is another node's proxy, which serves the same address.
+func (env *world) startPeerProxy(changes ...func(*config.Config)) *world {
+	env.t.Helper()
+	next := &world{t: env.t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
+	cfg := *env.cfg
 	cfg.Listeners = slices.Clone(cfg.Listeners)
 	for _, change := range changes {
 		change(&cfg)
 	}
 	next.run(&cfg)
-	next.serving(w.tracker.View().Master)
-	next.p.Ready(w.ctx)
+	next.serving(env.tracker.View().Master)
+	next.p.Ready(env.ctx)
 	return next
 }
 
-// leave has the clients of the address go on at another node, as far as they can.
-func (w *world) leave(next *world) (went int) {
-	w.t.Helper()
-	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
-	defer standIns.Close()
-	return w.leaveTo(next, standIns, func() {})
+// migrateClients has the clients of the address go on at another node, as far as they can.
+func (env *world) migrateClients(next *world) (migrated int) {
+	env.t.Helper()
+	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	defer shadows.Close()
+	return env.migrateWithShadows(next, shadows, func() {})
 }
 
-// leaveTo is leave once next has subscribed for them. meanwhile runs while they are nowhere.
-func (w *world) leaveTo(next *world, standIns *ShadowSubscribers, meanwhile func()) (went int) {
-	w.t.Helper()
-	ctx, stop := context.WithTimeout(w.ctx, time.Second)
+// migrateWithShadows is leave once next has subscribed for them. meanwhile runs while they are nowhere.
+func (env *world) migrateWithShadows(next *world, shadows *ShadowSubscribers, hook func()) (migrated int) {
+	env.t.Helper()
+	ctx, stop := context.WithTimeout(env.ctx, time.Second)
 	defer stop()
-	all := w.p.DetachClientsAt(ctx, loopback, next.p.FreeClientSlots(), standIns.Ready())
-	meanwhile()
-	to := netip.MustParseAddrPort(w.p.Stats().Listeners[0].Address)
+	all := env.p.DetachClientsAt(ctx, loopbackAddrs, next.p.FreeClientSlots(), shadows.Ready())
+	hook()
+	to := netip.MustParseAddrPort(env.p.Stats().Listeners[0].Address)
 	for _, c := range all {
 		fd, err := dupCloexec(c.Files[0])
 		if err != nil {
-			w.t.Fatal(err)
+			env.t.Fatal(err)
 		}
-		goOn, err := next.p.Receive(c.Form, to, standIns)
+		resume, err := next.p.Receive(c.Form, to, shadows)
 		if err == nil {
-			err = goOn(fd, nil)
+			err = resume(fd, nil)
 		}
 		if err != nil {
-			w.t.Errorf("a client cannot go on: %v", err)
+			env.t.Errorf("a client cannot go on: %v", err)
 		}
 		for _, fd := range c.Files {
 			closeFD(fd)
@@ -67,9 +67,9 @@ func (w *world) leaveTo(next *world, standIns *ShadowSubscribers, meanwhile func
 	return len(all)
 }
 
-// TestClientsGoOnAtAnotherNode, by way of a new connection to the master.
-func TestClientsGoOnAtAnotherNode(t *testing.T) {
-	withoutTLS(t)
+// TestMigrationKeepsClientState, by way of a new connection to the master.
+func TestMigrationKeepsClientState(t *testing.T) {
+	skipIfTLS(t)
 	for name, c := range map[string]struct {
 		before func(c *client)
 		after  func(c, other *client)
@@ -119,40 +119,40 @@ func TestClientsGoOnAtAnotherNode(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr)
-			one, other := w.dial(), w.dial()
+			env := newWorld(t, realRedis(t).Addr)
+			one, other := env.dial(), env.dial()
 			other.want(pong, "PING")
 			c.before(one)
-			if went := w.leave(w.beside()); went != 2 {
-				t.Errorf("%d clients went", went)
+			if migrated := env.migrateClients(env.startPeerProxy()); migrated != 2 {
+				t.Errorf("%d clients went", migrated)
 			}
 			c.after(one, other)
 		})
 	}
 }
 
-// TestNoMessageIsMissedOnTheWay, though some may come twice.
-func TestNoMessageIsMissedOnTheWay(t *testing.T) {
-	withoutTLS(t)
-	w := newWorld(t, realRedis(t).Addr)
-	publisher := dialTo(t, w.master())
+// TestMigrationLosesNoMessages, though some may come twice.
+func TestMigrationLosesNoMessages(t *testing.T) {
+	skipIfTLS(t)
+	env := newWorld(t, realRedis(t).Addr)
+	publisher := dialTo(t, env.master())
 	subscribers := make([]*client, 20)
 	for i := range subscribers {
-		subscribers[i] = w.dial()
+		subscribers[i] = env.dial()
 		subscribers[i].cmd("SUBSCRIBE", "ch")
 		subscribers[i].expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	}
 	var stop atomic.Bool
 	var last atomic.Int64
-	var busy sync.WaitGroup
-	busy.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		for !stop.Load() {
 			publisher.ask("PUBLISH", "ch", fmt.Sprint(last.Add(1)))
 		}
 		publisher.ask("PUBLISH", "ch", "end")
 	})
 	for _, c := range subscribers {
-		busy.Go(func() {
+		wg.Go(func() {
 			for next := 1; ; {
 				var n int
 				switch got := c.read(); {
@@ -172,31 +172,31 @@ func TestNoMessageIsMissedOnTheWay(t *testing.T) {
 	for range 5 {
 		before := last.Load()
 		eventually(t, "more messages", func() bool { return last.Load() > before+100 })
-		next := w.beside()
-		if went := w.leave(next); went != len(subscribers) {
-			t.Errorf("%d clients went", went)
+		next := env.startPeerProxy()
+		if migrated := env.migrateClients(next); migrated != len(subscribers) {
+			t.Errorf("%d clients went", migrated)
 		}
-		w = next
+		env = next
 	}
 	stop.Store(true)
-	busy.Wait()
+	wg.Wait()
 }
 
-// TestManyAreAnsweredLate: as long as clients still get their answers, the others are waited for.
-func TestManyAreAnsweredLate(t *testing.T) {
-	withoutTLS(t)
-	w, a, _ := twoNodes(t)
-	a.Handle("INCR", func(on *redistest.Conn, _ []string) {
+// TestMigrationWaitsWhileRepliesArrive: as long as clients still get their answers, the others are waited for.
+func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
+	skipIfTLS(t)
+	env, a, _ := twoNodes(t)
+	a.Handle("INCR", func(conn *redistest.Conn, _ []string) {
 		time.Sleep(quiesceTimeout / 10)
-		on.WriteRaw([]byte(integer(1)))
+		conn.WriteRaw([]byte(integer(1)))
 	})
-	const busy = 20
-	var over atomic.Bool
-	var all sync.WaitGroup
-	for range busy {
-		c := w.dial()
-		all.Go(func() {
-			for !over.Load() {
+	const numClients = 20
+	var stopped atomic.Bool
+	var wg sync.WaitGroup
+	for range numClients {
+		c := env.dial()
+		wg.Go(func() {
+			for !stopped.Load() {
 				if got := c.ask("INCR", "n"); got != integer(1) {
 					t.Errorf("got %q", got)
 					return
@@ -204,85 +204,85 @@ func TestManyAreAnsweredLate(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all to be there", func() bool { return w.p.Stats().Clients == busy })
-	if went := w.leave(w.beside()); went != busy {
-		t.Errorf("%d clients went", went)
+	eventually(t, "all to be there", func() bool { return env.p.Stats().Clients == numClients })
+	if migrated := env.migrateClients(env.startPeerProxy()); migrated != numClients {
+		t.Errorf("%d clients went", migrated)
 	}
-	over.Store(true)
-	all.Wait()
+	stopped.Store(true)
+	wg.Wait()
 }
 
-// TestMessageArrivesOnTheWay: one that is too large to be held back is just arriving at the other node
+// TestMigrationDuringLargeMessage: one that is too large to be held back is just arriving at the other node
 // when its client comes.
-func TestMessageArrivesOnTheWay(t *testing.T) {
-	withoutTLS(t)
+func TestMigrationDuringLargeMessage(t *testing.T) {
+	skipIfTLS(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	message := func(text string) string { return array(bulk("message"), bulk("ch"), bulk(text)) }
 	large := strings.Repeat("x", 2<<20)
-	c := w.dial()
+	c := env.dial()
 	c.cmd("SUBSCRIBE", "ch")
 	c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	next := w.beside()
-	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
-	defer standIns.Close()
-	w.do(node, "PUBLISH", "ch", large)
+	next := env.startPeerProxy()
+	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	defer shadows.Close()
+	env.do(node, "PUBLISH", "ch", large)
 	c.expect(message(large))
 	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
-	if went := w.leaveTo(next, standIns, func() { w.do(node, "PUBLISH", "ch", "last") }); went != 1 {
-		t.Errorf("%d clients went", went)
+	if migrated := env.migrateWithShadows(next, shadows, func() { env.do(node, "PUBLISH", "ch", "last") }); migrated != 1 {
+		t.Errorf("%d clients went", migrated)
 	}
 	c.expect(message(large), message("last"))
 }
 
-// subscriber returns a world with a client that has subscribed to ch, and that command at its node.
-func subscriber(t *testing.T) (w *world, a *redistest.ScriptedNode, c *client, first redistest.Command) {
-	w, a, _ = twoNodes(t)
-	c = w.dial()
+// newSubscriberEnv returns a world with a client that has subscribed to ch, and that command at its node.
+func newSubscriberEnv(t *testing.T) (env *world, a *redistest.ScriptedNode, c *client, subscribeCmd redistest.Command) {
+	env, a, _ = twoNodes(t)
+	c = env.dial()
 	c.cmd("SUBSCRIBE", "ch")
 	c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	first, err := a.AwaitCommand(w.ctx, "SUBSCRIBE")
+	subscribeCmd, err := a.AwaitCommand(env.ctx, "SUBSCRIBE")
 	must(t, err)
-	return w, a, c, first
+	return env, a, c, subscribeCmd
 }
 
-// TestMessageWithoutEnd: no more of it is kept than a client may leave unread.
-func TestMessageWithoutEnd(t *testing.T) {
-	withoutTLS(t)
-	w, a, _, first := subscriber(t)
-	piece := []byte(strings.Repeat("x", maxBufferedReply))
-	a.Handle("SUBSCRIBE", func(on *redistest.Conn, _ []string) {
-		on.WriteRaw([]byte(array(bulk("subscribe"), bulk("ch"), integer(1)) + "*3\r\n" + bulk("message") + bulk("ch") + "$100000000000\r\n"))
-		for on.ID() != first.ConnID && on.Flush() == nil {
-			on.WriteRaw(piece)
+// TestShadowSubscriberBufferIsBounded: no more of it is kept than a client may leave unread.
+func TestShadowSubscriberBufferIsBounded(t *testing.T) {
+	skipIfTLS(t)
+	env, a, _, subscribeCmd := newSubscriberEnv(t)
+	chunk := []byte(strings.Repeat("x", maxBufferedReply))
+	a.Handle("SUBSCRIBE", func(conn *redistest.Conn, _ []string) {
+		conn.WriteRaw([]byte(array(bulk("subscribe"), bulk("ch"), integer(1)) + "*3\r\n" + bulk("message") + bulk("ch") + "$100000000000\r\n"))
+		for conn.ID() != subscribeCmd.ConnID && conn.Flush() == nil {
+			conn.WriteRaw(chunk)
 		}
 	})
-	w.cfg.Limits.ClientBuffer, w.cfg.Hold.MaxBytes = 64<<10, 64<<10
-	next := w.beside()
-	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
-	defer standIns.Close()
+	env.cfg.Limits.ClientBuffer, env.cfg.Hold.MaxBytes = 64<<10, 64<<10
+	next := env.startPeerProxy()
+	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	defer shadows.Close()
 	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
-	for id, i := range standIns.byID {
-		if c, heard := standIns.detach(i, id); c.Form != nil || len(heard) == 0 || len(heard) > next.p.maxOutputBytes+maxBufferedReply {
-			t.Errorf("%q, and %d bytes", c.Form, len(heard))
+	for id, i := range shadows.byID {
+		if c, buffered := shadows.detach(i, id); c.Form != nil || len(buffered) == 0 || len(buffered) > next.p.maxOutputBytes+maxBufferedReply {
+			t.Errorf("%q, and %d bytes", c.Form, len(buffered))
 		}
 	}
 }
 
-// TestSubscriberWithoutAStandIn does not go on at the other node, because it would miss messages.
-func TestSubscriberWithoutAStandIn(t *testing.T) {
-	withoutTLS(t)
-	w, _, _, _ := subscriber(t)
-	next := w.beside()
-	standIns := next.p.StartShadowSubscribers(w.ctx, w.p.Subscribers(loopback))
-	defer standIns.Close()
-	all := w.p.DetachClientsAt(w.ctx, loopback, 1, standIns.Ready())
+// TestMigrationFailsWithoutShadowSubscriber does not go on at the other node, because it would miss messages.
+func TestMigrationFailsWithoutShadowSubscriber(t *testing.T) {
+	skipIfTLS(t)
+	env, _, _, _ := newSubscriberEnv(t)
+	next := env.startPeerProxy()
+	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	defer shadows.Close()
+	all := env.p.DetachClientsAt(env.ctx, loopbackAddrs, 1, shadows.Ready())
 	if len(all) != 1 {
 		t.Fatalf("%d clients go", len(all))
 	}
-	goOn, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(w.addr), &ShadowSubscribers{}) // the stand-in was lost on the way
+	resume, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(env.addr), &ShadowSubscribers{}) // the stand-in was lost on the way
 	must(t, err)
-	if err := goOn(all[0].Files[0], nil); err != errShadowLost {
+	if err := resume(all[0].Files[0], nil); err != errShadowLost {
 		t.Errorf("it goes on: %v", err)
 	}
 	for _, fd := range all[0].Files {
@@ -290,39 +290,39 @@ func TestSubscriberWithoutAStandIn(t *testing.T) {
 	}
 }
 
-// TestMessageFromBeforeTheOtherNodeSubscribed: it may arrive only after the other node has subscribed, if
+// TestMigrationDeliversDelayedMessage: it may arrive only after the other node has subscribed, if
 // the server is short of CPU.
-func TestMessageFromBeforeTheOtherNodeSubscribed(t *testing.T) {
-	withoutTLS(t)
-	w, a, c, first := subscriber(t)
+func TestMigrationDeliversDelayedMessage(t *testing.T) {
+	skipIfTLS(t)
+	env, a, c, subscribeCmd := newSubscriberEnv(t)
 	late := array(bulk("message"), bulk("ch"), bulk("late"))
-	a.Handle("PING", func(on *redistest.Conn, _ []string) {
-		if on.ID() == first.ConnID {
-			on.WriteRaw([]byte(late + array(bulk("pong"), bulk(""))))
+	a.Handle("PING", func(conn *redistest.Conn, _ []string) {
+		if conn.ID() == subscribeCmd.ConnID {
+			conn.WriteRaw([]byte(late + array(bulk("pong"), bulk(""))))
 			return
 		}
-		on.WriteRaw([]byte(pong))
+		conn.WriteRaw([]byte(pong))
 	})
-	if went := w.leave(w.beside()); went != 1 {
-		t.Errorf("%d clients went", went)
+	if migrated := env.migrateClients(env.startPeerProxy()); migrated != 1 {
+		t.Errorf("%d clients went", migrated)
 	}
 	c.expect(late)
 }
 
-// TestNoElementIsLostOnTheWay, nor comes twice: clients that wait for one go on waiting at another node.
-func TestNoElementIsLostOnTheWay(t *testing.T) {
-	withoutTLS(t)
+// TestMigrationLosesNoListElements, nor comes twice: clients that wait for one go on waiting at another node.
+func TestMigrationLosesNoListElements(t *testing.T) {
+	skipIfTLS(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	takers := make([]*client, 20)
-	taken := make([]atomic.Int64, len(takers))
-	var busy sync.WaitGroup
-	for i := range takers {
-		takers[i] = w.dial()
+	env := newWorld(t, node.Addr)
+	consumers := make([]*client, 20)
+	popped := make([]atomic.Int64, len(consumers))
+	var wg sync.WaitGroup
+	for i := range consumers {
+		consumers[i] = env.dial()
 		queue := fmt.Sprint("q", i)
-		busy.Go(func() {
+		wg.Go(func() {
 			for n := int64(1); ; n++ {
-				got := takers[i].ask("BLPOP", queue, "0")
+				got := consumers[i].ask("BLPOP", queue, "0")
 				if got == array(bulk(queue), bulk("end")) {
 					return
 				}
@@ -330,103 +330,103 @@ func TestNoElementIsLostOnTheWay(t *testing.T) {
 					t.Errorf("%s: got %q, and not %d", queue, got, n)
 					return
 				}
-				taken[i].Store(n)
+				popped[i].Store(n)
 			}
 		})
 	}
-	given := 0
-	give := func() {
-		given++
-		for i := range takers {
-			w.do(node, "RPUSH", fmt.Sprint("q", i), given)
+	pushed := 0
+	pushToAll := func() {
+		pushed++
+		for i := range consumers {
+			env.do(node, "RPUSH", fmt.Sprint("q", i), pushed)
 		}
 	}
 	for range 5 {
-		w.blocked(node, len(takers))
-		next := w.beside()
-		var moving sync.WaitGroup
-		moving.Go(func() {
-			if went := w.leave(next); went != len(takers) {
-				t.Errorf("%d clients went", went)
+		env.blocked(node, len(consumers))
+		next := env.startPeerProxy()
+		var migration sync.WaitGroup
+		migration.Go(func() {
+			if migrated := env.migrateClients(next); migrated != len(consumers) {
+				t.Errorf("%d clients went", migrated)
 			}
 		})
 		for range 3 {
-			give()
+			pushToAll()
 		}
-		moving.Wait()
-		w = next
+		migration.Wait()
+		env = next
 	}
 	eventually(t, "all to have everything", func() bool {
-		for i := range taken {
-			if taken[i].Load() != int64(given) {
+		for i := range popped {
+			if popped[i].Load() != int64(pushed) {
 				return false
 			}
 		}
 		return true
 	})
-	for i := range takers {
-		w.do(node, "RPUSH", fmt.Sprint("q", i), "end")
+	for i := range consumers {
+		env.do(node, "RPUSH", fmt.Sprint("q", i), "end")
 	}
-	busy.Wait()
+	wg.Wait()
 }
 
-// TestLargeCommandIsAnsweredFirst: its bytes are not kept, but it is under way.
-func TestLargeCommandIsAnsweredFirst(t *testing.T) {
+// TestUnansweredLargeCommandPreventsMigration: its bytes are not kept, but it is under way.
+func TestUnansweredLargeCommandPreventsMigration(t *testing.T) {
 	if secured {
 		t.Skip("clients with TLS are not gathered")
 	}
-	w, a, _ := twoNodes(t)
-	say := slow(a, "SET", ok)
-	c := w.dial()
+	env, a, _ := twoNodes(t)
+	release := replyOnSignal(a, "SET", ok)
+	c := env.dial()
 	c.cmd("SET", "k", strings.Repeat("x", 2*maxBufferedCommand))
-	w.await(a, "SET")
-	ctx, stop := context.WithTimeout(w.ctx, 50*time.Millisecond)
+	env.await(a, "SET")
+	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range w.p.DetachClientsAt(ctx, loopback, 10, nil) {
+	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
 		t.Errorf("it goes: %s", c.Form)
 	}
-	close(say)
+	close(release)
 	c.expect(ok)
 }
 
-// TestWhoWouldMissSomethingStays, and is served on.
-func TestWhoWouldMissSomethingStays(t *testing.T) {
+// TestClientsThatWouldLoseDataAreNotMigrated, and is served on.
+func TestClientsThatWouldLoseDataAreNotMigrated(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	w.do(node, "ACL", "SETUSER", "default", "-client|unblock")
-	subscriber, reader, taker := w.dial(), w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	env.do(node, "ACL", "SETUSER", "default", "-client|unblock")
+	subscriber, reader, consumer := env.dial(), env.dial(), env.dial()
 	subscriber.cmd("SUBSCRIBE", "ch") // and nobody stands in for it
 	subscriber.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	reader.cmd("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
-	taker.cmd("BLPOP", "q", "0")
-	w.blocked(node, 2)
-	ctx, stop := context.WithTimeout(w.ctx, 50*time.Millisecond)
+	consumer.cmd("BLPOP", "q", "0")
+	env.blocked(node, 2)
+	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range w.p.DetachClientsAt(ctx, loopback, 10, nil) {
+	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
 		t.Errorf("a client went: %s", c.Form)
 	}
-	other := w.dial()
+	other := env.dial()
 	other.want(integer(1), "PUBLISH", "ch", "hello")
 	subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 	other.ask("XADD", "s", "1-1", "f", "v")
 	reader.expect(array(array(bulk("s"), array(array(bulk("1-1"), array(bulk("f"), bulk("v")))))))
 	other.want(integer(1), "RPUSH", "q", "v")
-	taker.expect(array(bulk("q"), bulk("v")))
+	consumer.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestNobodyNoticesThatItWasNotToBe: clients that never pause are gathered again and again, and go on here.
-func TestNobodyNoticesThatItWasNotToBe(t *testing.T) {
+// TestAbortedMigrationIsTransparent: clients that never pause are gathered again and again, and go on here.
+func TestAbortedMigrationIsTransparent(t *testing.T) {
 	if secured {
 		t.Skip("clients with TLS are not gathered")
 	}
-	w := newWorld(t, realRedis(t).Addr)
+	env := newWorld(t, realRedis(t).Addr)
 	var stop atomic.Bool
 	var rounds atomic.Int64
-	var busy sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range 20 {
-		c, taker := w.dial(), w.dial()
+		c, consumer := env.dial(), env.dial()
 		queue := fmt.Sprint("q", i)
-		busy.Go(func() {
+		wg.Go(func() {
 			for n := 1; ; n++ {
 				last := stop.Load()
 				c.want(integer(n), "INCR", fmt.Sprint("n", i))
@@ -437,9 +437,9 @@ func TestNobodyNoticesThatItWasNotToBe(t *testing.T) {
 				}
 			}
 		})
-		busy.Go(func() {
+		wg.Go(func() {
 			for n := 1; ; n++ {
-				got := taker.ask("BLPOP", queue, "0")
+				got := consumer.ask("BLPOP", queue, "0")
 				if got == array(bulk(queue), bulk("end")) {
 					return
 				}
@@ -453,14 +453,14 @@ func TestNobodyNoticesThatItWasNotToBe(t *testing.T) {
 	for range 10 {
 		before := rounds.Load()
 		eventually(t, "all to be in the middle of everything", func() bool { return rounds.Load() > before+100 })
-		ctx, cancel := context.WithTimeout(w.ctx, 20*time.Millisecond)
-		for _, c := range w.p.DetachClientsAt(ctx, loopback, 1000, nil) {
-			if err := w.p.Adopt(c); err != nil {
+		ctx, cancel := context.WithTimeout(env.ctx, 20*time.Millisecond)
+		for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 1000, nil) {
+			if err := env.p.Adopt(c); err != nil {
 				t.Error(err)
 			}
 		}
 		cancel()
 	}
 	stop.Store(true)
-	busy.Wait()
+	wg.Wait()
 }

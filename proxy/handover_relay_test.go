@@ -11,22 +11,22 @@ import (
 // in between: they may leave, be ended, say much, read late.
 func TestRelayedClients(t *testing.T) {
 	large := strings.Repeat("x", 8<<20)
-	for name, goesOn := range map[string]func(w *world, c *client){
-		"stays": func(w *world, c *client) {
+	for name, run := range map[string]func(env *world, c *client){
+		"stays": func(env *world, c *client) {
 			c.want(bulk("v"), "GET", "k")
-			if via := w.p.Stats().Via; via[os.Getpid()] != 1 || len(via) != 1 {
-				t.Errorf("clients by the process that has their TLS: %v", via)
+			if relayed := env.p.Stats().Via; relayed[os.Getpid()] != 1 || len(relayed) != 1 {
+				t.Errorf("clients by the process that has their TLS: %v", relayed)
 			}
 		},
-		"quits":           func(w *world, c *client) { c.want(ok, "QUIT"); c.expectEnd() },
-		"closes its side": func(w *world, c *client) { c.cmd("GET", "k"); c.nc.CloseWrite(); c.expect(bulk("v")); c.expectEnd() },
-		"is gone":         func(w *world, c *client) { c.cmd("BLPOP", "q", "0"); c.nc.Close() },
-		"resets":          func(w *world, c *client) { c.reset() },
-		"sends a lot":     func(w *world, c *client) { c.want(ok, "SET", "k", large); c.want(integer(len(large)), "STRLEN", "k") },
-		"reads late":      func(w *world, c *client) { readsLate(c, large) },
-		"leaves a lot":    func(w *world, c *client) { c.want(ok, "SET", "k", large); c.cmd("GET", "k"); c.reset() },
-		"is on an address that goes": func(w *world, c *client) {
-			w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+		"quits":           func(env *world, c *client) { c.want(ok, "QUIT"); c.expectEnd() },
+		"closes its side": func(env *world, c *client) { c.cmd("GET", "k"); c.nc.CloseWrite(); c.expect(bulk("v")); c.expectEnd() },
+		"is gone":         func(env *world, c *client) { c.cmd("BLPOP", "q", "0"); c.nc.Close() },
+		"resets":          func(env *world, c *client) { c.reset() },
+		"sends a lot":     func(env *world, c *client) { c.want(ok, "SET", "k", large); c.want(integer(len(large)), "STRLEN", "k") },
+		"reads late":      func(env *world, c *client) { pipelineLargeReplies(c, large) },
+		"leaves a lot":    func(env *world, c *client) { c.want(ok, "SET", "k", large); c.cmd("GET", "k"); c.reset() },
+		"is on an address that goes": func(env *world, c *client) {
+			env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
 			c.expectEnd()
 		},
 	} {
@@ -34,39 +34,39 @@ func TestRelayedClients(t *testing.T) {
 			first := newWorld(t, realRedis(t).Addr, overTLS)
 			c := first.dial()
 			c.want(ok, "SET", "k", "v")
-			w := first.succeed().succeed()
+			env := first.succeed().succeed()
 			if n := first.p.Stats().Relays; n != 1 && !secured {
 				t.Fatalf("%d clients are relayed", n)
 			}
-			goesOn(w, c)
+			run(env, c)
 			if name != "stays" && name != "sends a lot" && name != "reads late" {
 				eventually(t, "everybody to have gone", func() bool {
-					return w.p.Stats().Clients == 0 && len(w.p.Stats().Via) == 0 && first.p.Stats().Relays == 0
+					return env.p.Stats().Clients == 0 && len(env.p.Stats().Via) == 0 && first.p.Stats().Relays == 0
 				})
 			}
 		})
 	}
 }
 
-// readsLate asks for more than any buffer holds before it reads.
-func readsLate(c *client, large string) {
+// pipelineLargeReplies asks for more than any buffer holds before it reads.
+func pipelineLargeReplies(c *client, large string) {
 	c.want(ok, "SET", "k", large)
 	c.send(strings.Repeat(line("GET k"), 3) + line("PING"))
 	c.expect(bulk(large), bulk(large), bulk(large), pong)
 }
 
-// TestRelayEndsPolitely: when a process has relayed for long enough, what a client has sent is
+// TestRelayClosesGracefully: when a process has relayed for long enough, what a client has sent is
 // answered before its connection ends.
-func TestRelayEndsPolitely(t *testing.T) {
+func TestRelayClosesGracefully(t *testing.T) {
 	first := newWorld(t, realRedis(t).Addr, overTLS)
 	idle, busy := first.dial(), first.dial()
 	idle.want(pong, "PING")
-	w := first.succeed()
+	env := first.succeed()
 	busy.send(line("SET k v") + line("GET k"))
 	busy.expect(ok)
 	first.p.CloseRelays()
 	busy.expect(bulk("v"))
 	busy.expectEnd()
 	idle.expectEnd()
-	eventually(t, "everybody to have gone", func() bool { return w.p.Stats().Clients == 0 && first.p.Stats().Relays == 0 })
+	eventually(t, "everybody to have gone", func() bool { return env.p.Stats().Clients == 0 && first.p.Stats().Relays == 0 })
 }

@@ -10,20 +10,20 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// succeedAfter is succeed. meanwhile runs while the only client is nowhere.
-func (w *world) succeedAfter(meanwhile func(next *world, c Client)) {
-	next := w.beside()
-	w.p.HandOver(w.ctx, func(all []Client) []bool {
-		meanwhile(next, all[0])
+// reloadWithHook is succeed. meanwhile runs while the only client is nowhere.
+func (env *world) reloadWithHook(hook func(next *world, c Client)) {
+	next := env.startPeerProxy()
+	env.p.HandOver(env.ctx, func(all []Client) []bool {
+		hook(next, all[0])
 		next.applied()
 		return next.take(all)
 	})
 }
 
-// offer is succeed for a successor that may refuse the only client.
-func (w *world) offer(change func(*config.Config)) {
-	next := w.beside(change)
-	w.p.HandOver(w.ctx, func(all []Client) []bool {
+// offerClient is succeed for a successor that may refuse the only client.
+func (env *world) offerClient(change func(*config.Config)) {
+	next := env.startPeerProxy(change)
+	env.p.HandOver(env.ctx, func(all []Client) []bool {
 		if _, err := next.p.Accept(all[0]); err != nil {
 			return []bool{false}
 		}
@@ -31,107 +31,107 @@ func (w *world) offer(change func(*config.Config)) {
 	})
 }
 
-func withoutTLS(t *testing.T) {
+func skipIfTLS(t *testing.T) {
 	if secured {
 		t.Skip("a connection with TLS stays with its process")
 	}
 }
 
-// TestSuccessorKnowsThatAWriteWentToAFormerMaster: no replica of the present one need have it.
-func TestSuccessorKnowsThatAWriteWentToAFormerMaster(t *testing.T) {
-	withoutTLS(t)
-	for name, travel := range map[string]func(w *world, master string){
-		"reload":     func(w *world, master string) { w.move(master); w.succeed() },
-		"move":       func(w *world, master string) { w.move(master); w.leave(w.beside()) },
-		"on the way": func(w *world, master string) { w.succeedAfter(func(next *world, _ Client) { next.move(master) }) },
+// TestHandoverRemembersWriteToFormerMaster: no replica of the present one need have it.
+func TestHandoverRemembersWriteToFormerMaster(t *testing.T) {
+	skipIfTLS(t)
+	for name, transfer := range map[string]func(env *world, master string){
+		"reload":     func(env *world, master string) { env.move(master); env.succeed() },
+		"move":       func(env *world, master string) { env.move(master); env.migrateClients(env.startPeerProxy()) },
+		"on the way": func(env *world, master string) { env.reloadWithHook(func(next *world, _ Client) { next.move(master) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-			w := newWorld(t, realRedis(t).Addr)
-			c := w.dial()
+			env := newWorld(t, realRedis(t).Addr)
+			c := env.dial()
 			defer c.close()
 			c.want(ok, "SET", "k", "v")
-			travel(w, next.Addr)
+			transfer(env, next.Addr)
 			c.want(integer(0), "WAIT", "1", "0")
 		})
 	}
 }
 
-// TestWriteThatArrivesDuringAFenceIsConfirmed by all replicas.
-func TestWriteThatArrivesDuringAFenceIsConfirmed(t *testing.T) {
-	withoutTLS(t)
+// TestHandoverConfirmsWriteDuringFence by all replicas.
+func TestHandoverConfirmsWriteDuringFence(t *testing.T) {
+	skipIfTLS(t)
 	node := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-	w := newWorld(t, node.Addr, acknowledged(config.AckAll, patience), longFence)
-	c := w.dial()
+	env := newWorld(t, node.Addr, acknowledged(config.AckAll, patience), longFence)
+	c := env.dial()
 	defer c.close()
 	c.cmd("BLPOP", "q", "0")
-	w.blocked(node, 1)
-	w.succeedAfter(func(next *world, _ Client) { next.fence() })
-	w.do(node, "RPUSH", "q", "v")
+	env.blocked(node, 1)
+	env.reloadWithHook(func(next *world, _ Client) { next.fence() })
+	env.do(node, "RPUSH", "q", "v")
 	c.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestNewPasswordLetsNoStrangerIn, who was connected before the listener had one.
-func TestNewPasswordLetsNoStrangerIn(t *testing.T) {
-	w := newWorld(t, lockedRedis(t, "theirs").Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
-	c := w.dial()
+// TestAddedPasswordDoesNotAuthenticateClient, who was connected before the listener had one.
+func TestAddedPasswordDoesNotAuthenticateClient(t *testing.T) {
+	env := newWorld(t, lockedRedis(t, "theirs").Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+	c := env.dial()
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "SET", "k", "v")
-	w.offer(withPassword)
+	env.offerClient(withPassword)
 	c.wantPrefix("-NOAUTH", "SET", "k", "v")
 	c.want(ok, "AUTH", "theirs")
 }
 
-// TestTwoReloadsLetNoStrangerIn either: the listener gets its password first, and holdfast its login then.
-func TestTwoReloadsLetNoStrangerIn(t *testing.T) {
-	withoutTLS(t)
-	w := newWorld(t, realRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
-	c := w.dial()
+// TestTwoReloadsDoNotGrantProxyLogin either: the listener gets its password first, and holdfast its login then.
+func TestTwoReloadsDoNotGrantProxyLogin(t *testing.T) {
+	skipIfTLS(t)
+	env := newWorld(t, realRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
+	c := env.dial()
 	defer c.close()
 	c.want(pong, "PING")
-	w.succeed(withPassword).offer(func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "pw" })
+	env.succeed(withPassword).offerClient(func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "pw" })
 	c.want(bulk("default"), "ACL", "WHOAMI")
 }
 
-// TestRemovedPasswordLetsNoStrangerIn, for whom a connection with holdfast's login stood ready.
-func TestRemovedPasswordLetsNoStrangerIn(t *testing.T) {
-	w := newWorld(t, lockedRedis(t, "theirs").Addr, withPassword, func(cfg *config.Config) {
+// TestRemovedPasswordDoesNotGrantProxyLogin, for whom a connection with holdfast's login stood ready.
+func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
+	env := newWorld(t, lockedRedis(t, "theirs").Addr, withPassword, func(cfg *config.Config) {
 		cfg.Redis.Password, cfg.Listeners[0].Mode = "theirs", config.Dedicated
 	})
-	c := w.dial()
+	c := env.dial()
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "PING")
 	eventually(t, "a connection for it, as if it had left many replies unread", func() (has bool) {
-		w.p.forEachSession(func(l *loop, s *session) {
+		env.p.forEachSession(func(l *loop, s *session) {
 			l.hold.requestUpstream(s)
 			has = s.upstream != nil
 		})
 		return has
 	})
-	w.offer(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
+	env.offerClient(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
 	c.wantPrefix("-NOAUTH", "SET", "k", "v")
 }
 
-func TestRemovedPasswordIsNotAskedFor(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, withPassword)
-	c := w.dial()
+func TestRemovedPasswordIsNoLongerRequired(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, withPassword)
+	c := env.dial()
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "PING")
-	w.succeed(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
+	env.succeed(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
 	c.want(pong, "PING")
 }
 
-// TestFormerLoginIsLentToNobodyElse, though a connection with it has come along.
-func TestFormerLoginIsLentToNobodyElse(t *testing.T) {
-	withoutTLS(t)
+// TestUpstreamWithFormerLoginIsNotReused, though a connection with it has come along.
+func TestUpstreamWithFormerLoginIsNotReused(t *testing.T) {
+	skipIfTLS(t)
 	node := realRedis(t, strings.Fields("--user old on nopass ~* +@all --user new on nopass ~* +@all")...)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) {
+	env := newWorld(t, node.Addr, func(cfg *config.Config) {
 		cfg.Redis.Username, cfg.Redis.Password, cfg.Listeners[0].Trust = "old", "pw", true
 	})
-	c := w.dial()
+	c := env.dial()
 	defer c.close()
 	c.want(ok, "MULTI")
-	next := w.succeed(func(cfg *config.Config) { cfg.Redis.Username = "new" })
+	next := env.succeed(func(cfg *config.Config) { cfg.Redis.Username = "new" })
 	c.want(array(), "EXEC")
 	other := next.dial()
 	other.send(lines("MULTI", "ACL WHOAMI", "EXEC"))
@@ -139,12 +139,12 @@ func TestFormerLoginIsLentToNobodyElse(t *testing.T) {
 }
 
 func TestDedicatedClientSharesAfterAReload(t *testing.T) {
-	withoutTLS(t)
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	c := w.dial()
+	skipIfTLS(t)
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	c := env.dial()
 	defer c.close()
 	c.want(pong, "PING")
-	next := w.succeed(func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
+	next := env.succeed(func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
 	c.want(pong, "PING")
 	c.want(pong, "PING")
 	if n := next.p.Stats().Shared; n != 1 {
@@ -152,40 +152,40 @@ func TestDedicatedClientSharesAfterAReload(t *testing.T) {
 	}
 }
 
-// TestSuccessorEndsAFailoverThatItHasNotSeen: each beginning that a client is told has an end.
-func TestSuccessorEndsAFailoverThatItHasNotSeen(t *testing.T) {
-	withoutTLS(t)
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.notified()
+// TestSuccessorSendsFailoverEndNotification: each beginning that a client is told has an end.
+func TestSuccessorSendsFailoverEndNotification(t *testing.T) {
+	skipIfTLS(t)
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.notified()
 	defer c.close()
-	w.tryFailover()
+	env.tryFailover()
 	c.told(failingOver)
-	w.succeed()
+	env.succeed()
 	c.told(failedOver)
 }
 
-func TestQueuedKillTravels(t *testing.T) {
-	withoutTLS(t)
-	w := newWorld(t, realRedis(t).Addr)
-	c, victim := w.dial(), w.dial()
+func TestQueuedClientKillSurvivesHandover(t *testing.T) {
+	skipIfTLS(t)
+	env := newWorld(t, realRedis(t).Addr)
+	c, victim := env.dial(), env.dial()
 	defer c.close()
 	c.want(ok, "MULTI")
 	c.want(queued, "CLIENT", "KILL", "ID", idIn(t, victim.ask("CLIENT", "ID")))
-	w.succeed()
+	env.succeed()
 	c.want(array(integer(1)), "EXEC")
 	victim.expectEnd()
 }
 
-// TestUpstreamThatCannotBeWatchedIsLost: a write that was sent on it is not sent again.
-func TestUpstreamThatCannotBeWatchedIsLost(t *testing.T) {
-	withoutTLS(t)
-	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+// TestUnpollableUpstreamIsTreatedAsLost: a write that was sent on it is not sent again.
+func TestUnpollableUpstreamIsTreatedAsLost(t *testing.T) {
+	skipIfTLS(t)
+	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	a.Handle("INCR", redistest.Sequence(redistest.Hang, redistest.Raw(integer(2))))
-	c := w.dial()
+	c := env.dial()
 	defer c.close()
 	c.cmd("INCR", "k")
-	w.await(a, "INCR")
-	w.succeedAfter(func(_ *world, c Client) {
+	env.await(a, "INCR")
+	env.reloadWithHook(func(_ *world, c Client) {
 		file, err := syscall.Open(os.DevNull, syscall.O_CLOEXEC, 0) // epoll takes no files
 		must(t, err)
 		closeFD(c.Files[1])

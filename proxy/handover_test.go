@@ -13,44 +13,44 @@ import (
 )
 
 // succeed has another proxy go on in the place of this one, as another process would.
-func (w *world) succeed(changes ...func(*config.Config)) *world {
-	w.t.Helper()
-	next := w.beside(changes...)
-	w.p.StopAccepting()
-	w.p.HandOver(w.ctx, next.take)
-	if !secured && w.p.Stats().Relays == 0 { // with nobody left it ends, and takes its spare connections along
-		w.conserved()
-		w.stop()
+func (env *world) succeed(changes ...func(*config.Config)) *world {
+	env.t.Helper()
+	next := env.startPeerProxy(changes...)
+	env.p.StopAccepting()
+	env.p.HandOver(env.ctx, next.take)
+	if !secured && env.p.Stats().Relays == 0 { // with nobody left it ends, and takes its spare connections along
+		env.conserved()
+		env.stop()
 	}
 	return next
 }
 
 // take adopts clients of a proxy that closes its own copies of their descriptors.
-func (w *world) take(all []Client) (taken []bool) {
+func (env *world) take(all []Client) (adopted []bool) {
 	for _, c := range all {
-		theirs := c
-		theirs.Files = nil
+		clone := c
+		clone.Files = nil
 		for _, fd := range c.Files {
 			copied, err := dupCloexec(fd)
 			if err != nil {
-				w.t.Error(err)
+				env.t.Error(err)
 			}
-			theirs.Files = append(theirs.Files, copied)
+			clone.Files = append(clone.Files, copied)
 		}
-		err := w.p.Adopt(theirs)
+		err := env.p.Adopt(clone)
 		if err != nil {
-			w.t.Errorf("a client was not taken: %v", err)
-			for _, fd := range theirs.Files {
+			env.t.Errorf("a client was not taken: %v", err)
+			for _, fd := range clone.Files {
 				syscall.Close(fd)
 			}
 		}
-		taken = append(taken, err == nil)
+		adopted = append(adopted, err == nil)
 	}
-	return taken
+	return adopted
 }
 
-// TestClientsGoOnWithASuccessor, in the middle of whatever they do.
-func TestClientsGoOnWithASuccessor(t *testing.T) {
+// TestHandoverKeepsClientState, in the middle of whatever they do.
+func TestHandoverKeepsClientState(t *testing.T) {
 	large := strings.Repeat("x", 3<<20)
 	message := array(bulk("message"), bulk("ch"), bulk("hello"))
 	for name, c := range map[string]struct {
@@ -118,53 +118,53 @@ func TestClientsGoOnWithASuccessor(t *testing.T) {
 			c.want(bulk(idIn(c.t, c.ask("CLIENT", "ID"))), "GET", "id")
 		}},
 	} {
-		for how, listener := range map[string]func(*config.Config){"": func(*config.Config) {}, " over TLS": overTLS} {
-			t.Run(name+how, func(t *testing.T) {
-				w := newWorld(t, realRedis(t).Addr, listener)
-				one, other := w.dial(), w.dial()
+		for suffix, option := range map[string]func(*config.Config){"": func(*config.Config) {}, " over TLS": overTLS} {
+			t.Run(name+suffix, func(t *testing.T) {
+				env := newWorld(t, realRedis(t).Addr, option)
+				one, other := env.dial(), env.dial()
 				other.want(pong, "PING")
 				c.before(one)
 				if name == "half a large command" || name == "unread replies" {
-					w.handOverAll(one, other, c.after)
+					env.reloadConcurrently(one, other, c.after)
 					return
 				}
 				for range 3 {
-					next := w.succeed()
-					if n := w.p.Stats().Clients; n != 0 && !secured {
+					next := env.succeed()
+					if n := env.p.Stats().Clients; n != 0 && !secured {
 						t.Errorf("%d clients were left behind", n)
 					}
-					w = next
+					env = next
 				}
 				c.after(one, other)
-				w.dial().want(pong, "PING")
+				env.dial().want(pong, "PING")
 			})
 		}
 	}
 }
 
-// handOverAll is succeed for a client that cannot go before it has gone on.
-func (w *world) handOverAll(one, other *client, after func(c, other *client)) {
-	next := w.beside()
-	w.p.StopAccepting()
-	var over sync.WaitGroup
-	over.Go(func() { w.p.HandOver(w.ctx, next.take) })
+// reloadConcurrently is succeed for a client that cannot go before it has gone on.
+func (env *world) reloadConcurrently(one, other *client, after func(c, other *client)) {
+	next := env.startPeerProxy()
+	env.p.StopAccepting()
+	var wg sync.WaitGroup
+	wg.Go(func() { env.p.HandOver(env.ctx, next.take) })
 	after(one, other)
-	over.Wait()
+	wg.Wait()
 	one.want(pong, "PING")
 }
 
-// TestNothingIsLostOnTheWay: clients that never pause go from one to the next, and none
+// TestHandoverLosesNoCommands: clients that never pause go from one to the next, and none
 // of their commands is missing, comes twice or is refused.
-func TestNothingIsLostOnTheWay(t *testing.T) {
+func TestHandoverLosesNoCommands(t *testing.T) {
 	for _, m := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(m), func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = m })
+			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = m })
 			var stop atomic.Bool
 			var rounds atomic.Int64
-			var busy sync.WaitGroup
+			var wg sync.WaitGroup
 			for i := range 40 {
-				c := w.dial()
-				busy.Go(func() {
+				c := env.dial()
+				wg.Go(func() {
 					for n := 1; !stop.Load(); n += 3 {
 						key := fmt.Sprint("n", i)
 						c.send(lines("INCR "+key, "INCR "+key, "INCR "+key))
@@ -176,43 +176,43 @@ func TestNothingIsLostOnTheWay(t *testing.T) {
 			for range 5 {
 				before := rounds.Load()
 				eventually(t, "all to be in the middle of everything", func() bool { return rounds.Load() > before+200 })
-				next := w.succeed()
-				if n := w.p.Stats().Clients; n != 0 && !secured {
+				next := env.succeed()
+				if n := env.p.Stats().Clients; n != 0 && !secured {
 					t.Errorf("%d clients were left behind", n)
 				}
-				w = next
+				env = next
 			}
 			stop.Store(true)
-			busy.Wait()
+			wg.Wait()
 		})
 	}
 }
 
-// TestConfirmationsThatAreStillDueTravel with the command that they belong to.
-func TestConfirmationsThatAreStillDueTravel(t *testing.T) {
+// TestSnapshotKeepsPendingSubscribeConfirmations with the command that they belong to.
+func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
 	p := &pendingQueue{}
-	for _, say := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
-		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(say)[0]))}, []byte(line(say)))
+	for _, request := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
+		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(request)[0]))}, []byte(line(request)))
 	}
 	p.confirmationsLeft = 2
-	var there sessionSnapshot
-	there.Log, there.SentBytes, there.Entries, there.Tx = p.export()
-	if got, err := there.decodePending(); err != nil || got.confirmationsLeft != 2 || got.entries[0].arg != 0 {
+	var snapshot sessionSnapshot
+	snapshot.Log, snapshot.SentBytes, snapshot.Entries, snapshot.Tx = p.export()
+	if got, err := snapshot.decodePending(); err != nil || got.confirmationsLeft != 2 || got.entries[0].arg != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
 
-// TestUnknownFormIsRefused: the client stays where it is, with its session.
-func TestUnknownFormIsRefused(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+// TestUnknownSnapshotVersionIsRefused: the client stays where it is, with its session.
+func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.want(ok, "CLIENT", "SETNAME", "me")
 	var refusal atomic.Value
 	eventually(t, "the client to be offered", func() bool {
-		w.p.HandOver(w.ctx, func(all []Client) []bool {
+		env.p.HandOver(env.ctx, func(all []Client) []bool {
 			for _, one := range all {
 				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], snapshotVersion+1)
-				_, err := w.p.Accept(one)
+				_, err := env.p.Accept(one)
 				refusal.Store(fmt.Sprint(err))
 			}
 			return make([]bool, len(all))

@@ -8,8 +8,8 @@ import (
 	"holdfast/config"
 )
 
-// withoutID is a reply to HELLO without what tells clients apart.
-func withoutID(t *testing.T, reply string) string {
+// maskHelloID is a reply to HELLO without what tells clients apart.
+func maskHelloID(t *testing.T, reply string) string {
 	t.Helper()
 	before, rest, found := strings.Cut(reply, "\r\nid\r\n:")
 	_, after, _ := strings.Cut(rest, "\r\n")
@@ -19,23 +19,23 @@ func withoutID(t *testing.T, reply string) string {
 	return before + "\r\nid\r\n:?\r\n" + after
 }
 
-// TestGreetingsAreTheNodesOwn, whoever gives them.
-func TestGreetingsAreTheNodesOwn(t *testing.T) {
+// TestHelloRepliesMatchNode, whoever gives them.
+func TestHelloRepliesMatchNode(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	for range 3 {
-		c, direct := w.dial(), dialTo(t, node.Addr)
-		for _, say := range []string{"HELLO", "HELLO 3", "HELLO 3 SETNAME me", "HELLO", "HELLO 2", "hello 3 setname you"} {
-			c.send(line(say))
-			direct.send(line(say))
-			if got, want := withoutID(t, c.read()), withoutID(t, direct.read()); got != want {
-				t.Errorf("%s: %q, and %q directly", say, got, want)
+		c, direct := env.dial(), dialTo(t, node.Addr)
+		for _, request := range []string{"HELLO", "HELLO 3", "HELLO 3 SETNAME me", "HELLO", "HELLO 2", "hello 3 setname you"} {
+			c.send(line(request))
+			direct.send(line(request))
+			if got, want := maskHelloID(t, c.read()), maskHelloID(t, direct.read()); got != want {
+				t.Errorf("%s: %q, and %q directly", request, got, want)
 			}
 		}
 		c.want(bulk("you"), "CLIENT", "GETNAME")
-		for _, say := range []string{"HELLO 4", "HELLO x", "HELLO 3 SETNAME", "HELLO 3 AUTH a"} {
-			c.send(line(say))
-			direct.send(line(say))
+		for _, request := range []string{"HELLO 4", "HELLO x", "HELLO 3 SETNAME", "HELLO 3 AUTH a"} {
+			c.send(line(request))
+			direct.send(line(request))
 			c.expect(direct.read())
 		}
 		c.cmd("HELLO", "3", "SETNAME", "not allowed")
@@ -45,9 +45,9 @@ func TestGreetingsAreTheNodesOwn(t *testing.T) {
 	}
 }
 
-// TestGreetingsCostNothing once one client was let in: neither a connection to the node
+// TestHelloAndAuthReuseUpstreams once one client was let in: neither a connection to the node
 // nor a word on one. With logins of their own clients use one after the other.
-func TestGreetingsCostNothing(t *testing.T) {
+func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 	onlyShared(t)
 	for name, tt := range map[string]struct {
 		password, hello string
@@ -63,56 +63,56 @@ func TestGreetingsCostNothing(t *testing.T) {
 			if tt.password != "" {
 				node = lockedRedis(t, tt.password)
 			}
-			w := newWorld(t, node.Addr, tt.change)
+			env := newWorld(t, node.Addr, tt.change)
 			for i := range 20 {
-				c := w.dial()
+				c := env.dial()
 				c.send(lines(tt.hello, "CLIENT SETINFO LIB-NAME x", fmt.Sprint("SET k ", i), "GET k"))
 				c.read()
 				c.read()
 				c.expect(ok, bulk(fmt.Sprint(i)))
 			}
-			if st := w.p.Stats(); st.Upstreams > 2 {
-				t.Errorf("%d upstreams; pins %v", st.Upstreams, w.pins())
+			if st := env.p.Stats(); st.Upstreams > 2 {
+				t.Errorf("%d upstreams; pins %v", st.Upstreams, env.pins())
 			}
 		})
 	}
 }
 
-// TestARevokedPasswordIsRefused though there are connections that it has opened.
-func TestARevokedPasswordIsRefused(t *testing.T) {
+// TestRevokedPasswordIsRefused though there are connections that it has opened.
+func TestRevokedPasswordIsRefused(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	w.do(node, "ACL", "SETUSER", "bob", "on", ">old", "~*", "+@all")
+	env := newWorld(t, node.Addr)
+	env.do(node, "ACL", "SETUSER", "bob", "on", ">old", "~*", "+@all")
 	for _, hello := range []string{"HELLO 3 AUTH bob old", "AUTH bob old"} {
-		c := w.dial()
+		c := env.dial()
 		c.send(line(hello))
 		c.read()
 		c.wantPrefix("$", "ACL", "WHOAMI")
 	}
-	w.do(node, "ACL", "SETUSER", "bob", "<old", ">new")
+	env.do(node, "ACL", "SETUSER", "bob", "<old", ">new")
 	for _, hello := range []string{"HELLO 3 AUTH bob old", "AUTH bob old"} {
-		c := w.dial()
+		c := env.dial()
 		c.send(lines(hello, "ACL WHOAMI"))
 		c.expectPrefix("-WRONGPASS ")
 		c.expect(bulk("default"))
 	}
 }
 
-// TestOptingInIsFree until something is cached: rueidis does it on all connections.
-func TestOptingInIsFree(t *testing.T) {
+// TestTrackingOptInDoesNotPin until something is cached: rueidis does it on all connections.
+func TestTrackingOptInDoesNotPin(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	const say = "CLIENT TRACKING ON OPTIN"
+	env := newWorld(t, node.Addr)
+	const trackingOn = "CLIENT TRACKING ON OPTIN"
 	for range 5 {
-		c := w.dial()
-		c.send(lines("HELLO 3", say, "SET k v", "GET k"))
+		c := env.dial()
+		c.send(lines("HELLO 3", trackingOn, "SET k v", "GET k"))
 		c.expectPrefix("%7\r\n")
 		c.expect(ok, ok, bulk("v"))
 	}
-	if pins := w.pins(); pins["client"] != 0 {
+	if pins := env.pins(); pins["client"] != 0 {
 		t.Errorf("pins %v", pins)
 	}
-	for name, ask := range map[string]func(c *client){
+	for name, readCached := range map[string]func(c *client){
 		"plainly": func(c *client) {
 			c.send(lines("CLIENT CACHING YES", "GET k"))
 			c.expect(ok, bulk("v"))
@@ -133,14 +133,14 @@ func TestOptingInIsFree(t *testing.T) {
 			}
 		},
 	} {
-		c := w.dial()
+		c := env.dial()
 		c.wantPrefix("%7\r\n", "HELLO", "3")
-		c.want(ok, strings.Fields(say)...)
-		w.do(node, "DEL", "other")
+		c.want(ok, strings.Fields(trackingOn)...)
+		env.do(node, "DEL", "other")
 		c.want("_\r\n", "GET", "other")
-		ask(c)
-		w.do(node, "SET", "other", "x") // was read before caching, and nobody hears of it
-		w.do(node, "SET", "k", "v")
+		readCached(c)
+		env.do(node, "SET", "other", "x") // was read before caching, and nobody hears of it
+		env.do(node, "SET", "k", "v")
 		if got := c.read(); got != push(bulk("invalidate"), array(bulk("k"))) {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -149,40 +149,40 @@ func TestOptingInIsFree(t *testing.T) {
 	}
 }
 
-// TestAFlushIsNoStrayReply: a server tells every connection in tracking mode that all keys
+// TestFlushInvalidationIsNotAStrayReply: a server tells every connection in tracking mode that all keys
 // have gone, also one that many clients share.
-func TestAFlushIsNoStrayReply(t *testing.T) {
+func TestFlushInvalidationIsNotAStrayReply(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3")
 	c.want(ok, "SET", "k", "v")
 	c.want(ok, "CLIENT", "TRACKING", "ON", "OPTIN")
 	for range 3 {
 		c.want(ok, "SET", "k", "v")
-		w.do(node, "FLUSHALL")
+		env.do(node, "FLUSHALL")
 		if mode == config.Dedicated {
 			c.expect(push(bulk("invalidate"), "_\r\n"))
 		}
 		c.want("_\r\n", "GET", "k")
 	}
-	if st := w.counters(); st.Unexpected != 0 || st.UpstreamsLost != 0 {
+	if st := env.counters(); st.Unexpected != 0 || st.UpstreamsLost != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestLoginsSideBySide: connections that others have logged in on are used for logins, and
+// TestConcurrentLoginsKeepUsersSeparate: connections that others have logged in on are used for logins, and
 // nobody is ever anybody else.
-func TestLoginsSideBySide(t *testing.T) {
+func TestConcurrentLoginsKeepUsersSeparate(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	for _, user := range []string{"ann", "bob"} {
-		w.do(node, "ACL", "SETUSER", user, "on", ">"+user, "~*", "+@all")
+		env.do(node, "ACL", "SETUSER", user, "on", ">"+user, "~*", "+@all")
 	}
 	var clients []*client
 	var hellos []string
 	for i := range 300 {
-		c := w.dial()
+		c := env.dial()
 		hello := []string{"AUTH ann ann", "HELLO 3 AUTH bob bob", "AUTH ann bob", "HELLO 2 AUTH bob ann", "AUTH bob bob", "HELLO 3"}[i%6]
 		c.send(lines(hello, "ACL WHOAMI"))
 		clients, hellos = append(clients, c), append(hellos, hello)

@@ -12,26 +12,26 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestReadersOfAStreamMissNothing: who waits with $ is back on the new master before
+// TestStreamReadersReconnectBeforeWriters: who waits with $ is back on the new master before
 // anybody writes there, in whatever loop.
-func TestReadersOfAStreamMissNothing(t *testing.T) {
+func TestStreamReadersReconnectBeforeWriters(t *testing.T) {
 	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
-	w, c := realCluster(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env, c := realCluster(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	old := c.Nodes[0]
-	writer := w.dial()
+	writer := env.dial()
 	writer.want(pong, "PING")
 	var readers []*client
 	for range 150 {
-		r := w.dial()
+		r := env.dial()
 		r.send(line("XREAD BLOCK 15000 STREAMS s $"))
 		readers = append(readers, r)
 	}
-	w.blocked(old, len(readers))
-	failed := make(chan error, 1)
-	go func() { failed <- c.Failover(w.ctx) }()
-	w.believe("not serving", func(v *sentinel.View) bool { return !v.Serving() })
+	env.blocked(old, len(readers))
+	failoverErr := make(chan error, 1)
+	go func() { failoverErr <- c.Failover(env.ctx) }()
+	env.believe("not serving", func(v *sentinel.View) bool { return !v.Serving() })
 	id := writer.ask("XADD", "s", "*", "f", "v")
-	if err := <-failed; err != nil {
+	if err := <-failoverErr; err != nil {
 		t.Fatal(err)
 	}
 	missed := 0
@@ -45,81 +45,81 @@ func TestReadersOfAStreamMissNothing(t *testing.T) {
 	}
 }
 
-// TestAccountOfAFailoverIsTakenAtItsEnd: not before the loops have heard of it.
-func TestAccountOfAFailoverIsTakenAtItsEnd(t *testing.T) {
-	w, a, b := twoNodes(t)
+// TestFailoverReportWaitsForLoops: not before the loops have heard of it.
+func TestFailoverReportWaitsForLoops(t *testing.T) {
+	env, a, b := twoNodes(t)
 	var clients []*client
 	for i := range 20 {
-		c := w.dial()
+		c := env.dial()
 		c.want(ok, "SET", fmt.Sprint(i), "x")
 		clients = append(clients, c)
 	}
 	a.Handle("SET", redistest.Hang)
-	unsure := w.dial()
-	unsure.cmd("SET", "k", "x")
-	w.await(a, "SET k x")
-	l := w.p.loops[0]
-	carried := func() []FailoverReport { return w.p.Stats().Masters[0].Carried }
-	entered, done := make(chan struct{}), make(chan struct{})
+	uncertain := env.dial()
+	uncertain.cmd("SET", "k", "x")
+	env.await(a, "SET k x")
+	l := env.p.loops[0]
+	reports := func() []FailoverReport { return env.p.Stats().Masters[0].Carried }
+	loopBlocked, done := make(chan struct{}), make(chan struct{})
 	l.post(func(l *loop) {
-		close(entered)
+		close(loopBlocked)
 		<-done
 	})
-	<-entered
+	<-loopBlocked
 	for i, c := range clients {
 		c.cmd("GET", fmt.Sprint(i))
 	}
-	w.move(b.Addr())
+	env.move(b.Addr())
 	eventually(t, "the account, or a loop that is awaited", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.tasks) > 1 || len(carried()) > 0
+		return len(l.tasks) > 1 || len(reports()) > 0
 	})
 	close(done)
-	unsure.expectPrefix("-UNCERTAIN ")
+	uncertain.expectPrefix("-UNCERTAIN ")
 	for _, c := range clients {
 		c.expect("$-1\r\n")
 	}
-	eventually(t, "the account", func() bool { return len(carried()) > 0 })
-	if got := carried()[0]; got.From != a.Addr() || got.To != b.Addr() || got.Held != uint64(len(clients)) || got.Uncertain != 1 {
+	eventually(t, "the account", func() bool { return len(reports()) > 0 })
+	if got := reports()[0]; got.From != a.Addr() || got.To != b.Addr() || got.Held != uint64(len(clients)) || got.Uncertain != 1 {
 		t.Errorf("%+v", got)
 	}
 }
 
-// TestReadersMissNothingHoweverTheMasterIsLost: they are back first, too, when it was
+// TestStreamReadersReconnectFirstAfterMasterLoss: they are back first, too, when it was
 // their connections that ended first.
-func TestReadersMissNothingHoweverTheMasterIsLost(t *testing.T) {
+func TestStreamReadersReconnectFirstAfterMasterLoss(t *testing.T) {
 	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
-	many := 150
+	numReaders := 150
 	if secured { // as many handshakes may take longer than writers wait for them, on a busy machine
-		many = 20
+		numReaders = 20
 	}
-	for name, lose := range map[string]func(*world, *redistest.Node, string){
+	for name, loseMaster := range map[string]func(*world, *redistest.Node, string){
 		"named": func(*world, *redistest.Node, string) {},
-		"demoted": func(w *world, n *redistest.Node, to string) {
+		"demoted": func(env *world, n *redistest.Node, to string) {
 			host, port, _ := strings.Cut(to, ":")
-			w.do(n, "REPLICAOF", host, port)
-			w.blocked(n, 0)
+			env.do(n, "REPLICAOF", host, port)
+			env.blocked(n, 0)
 		},
-		"killed": func(w *world, n *redistest.Node, to string) { n.Kill() },
+		"killed": func(env *world, n *redistest.Node, to string) { n.Kill() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			one, two := realRedis(t), realRedis(t)
-			w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
-			writers := []*client{w.dial(), w.dial(), w.dial(), w.dial()}
+			env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+			writers := []*client{env.dial(), env.dial(), env.dial(), env.dial()}
 			for _, c := range writers {
 				c.want(pong, "PING")
 			}
 			var readers []*client
-			for range many {
-				r := w.dial()
+			for range numReaders {
+				r := env.dial()
 				r.send(line("XREAD BLOCK 5000 STREAMS s $"))
 				readers = append(readers, r)
 			}
-			w.blocked(one, len(readers))
-			lose(w, one, two.Addr)
-			w.name(two.Addr)
-			w.serving(two.Addr)
+			env.blocked(one, len(readers))
+			loseMaster(env, one, two.Addr)
+			env.name(two.Addr)
+			env.serving(two.Addr)
 			for _, c := range writers {
 				c.cmd("XADD", "s", "*", "f", "v")
 			}
@@ -140,19 +140,19 @@ func TestReadersMissNothingHoweverTheMasterIsLost(t *testing.T) {
 	}
 }
 
-// TestVanguardKeepsOthersForASecondAtMost: however many they are, and one for less.
-func TestVanguardKeepsOthersForASecondAtMost(t *testing.T) {
-	begun := time.Now()
-	for clients, most := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
-		v := priorityReconnect{startedAt: begun}
+// TestPriorityReconnectWaitIsBounded: however many they are, and one for less.
+func TestPriorityReconnectWaitIsBounded(t *testing.T) {
+	start := time.Now()
+	for clients, maxWait := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
+		v := priorityReconnect{startedAt: start}
 		for range clients {
 			v.add()
 		}
-		if v.isOver(begun.Add(most - 1)) {
-			t.Errorf("%d clients had less than %v", clients, most)
+		if v.isOver(start.Add(maxWait - 1)) {
+			t.Errorf("%d clients had less than %v", clients, maxWait)
 		}
-		if !v.isOver(begun.Add(most)) {
-			t.Errorf("%d clients keep the others for more than %v", clients, most)
+		if !v.isOver(start.Add(maxWait)) {
+			t.Errorf("%d clients keep the others for more than %v", clients, maxWait)
 		}
 	}
 }

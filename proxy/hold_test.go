@@ -13,14 +13,14 @@ import (
 )
 
 func TestCommandsAreHeldWhileFenced(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c := w.dial()
+	env, a, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
-	w.fence()
+	env.fence()
 	c.cmd("SET", "k", "2")
 	c.cmd("GET", "k")
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
-	w.move(b.Addr())
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	env.move(b.Addr())
 	c.expect(ok, bulk("2"))
 	if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
 		t.Errorf("the old master received %q", got)
@@ -28,10 +28,10 @@ func TestCommandsAreHeldWhileFenced(t *testing.T) {
 }
 
 func TestHoldExpires(t *testing.T) {
-	w, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
-	c := w.dial()
+	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
-	w.fence()
+	env.fence()
 	c.cmd("SET", "k", "2")
 	c.cmd("SET", "k", "3")
 	for range 2 {
@@ -42,7 +42,7 @@ func TestHoldExpires(t *testing.T) {
 			}
 		}
 	}
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want("$-1\r\n", "GET", "k")
 	if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
 		t.Errorf("the old master received %q", got)
@@ -52,23 +52,23 @@ func TestHoldExpires(t *testing.T) {
 	}
 }
 
-func TestClientGoneWhileHeldIsLetGo(t *testing.T) {
-	w, _, _ := twoNodes(t)
-	c, d := w.dial(), w.dial()
+func TestDisconnectedHeldClientIsClosed(t *testing.T) {
+	env, _, _ := twoNodes(t)
+	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
 		c.want(ok, "SET", "k", "1")
 	}
-	w.fence()
+	env.fence()
 	c.cmd("SET", "k", "2")
 	d.cmd("SET", "k", "2")
-	eventually(t, "clients that wait", func() bool { return w.p.Stats().Masters[0].Waiting == 2 })
+	eventually(t, "clients that wait", func() bool { return env.p.Stats().Masters[0].Waiting == 2 })
 	c.close()
 	d.reset()
-	eventually(t, "both to be let go", func() bool { return w.p.Stats().Clients == 0 })
+	eventually(t, "both to be let go", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-func TestPreparationAtAHungMasterIsAbandoned(t *testing.T) {
-	w, a, b := twoNodes(t, func(cfg *config.Config) {
+func TestDialsToHungMasterAreAbandoned(t *testing.T) {
+	env, a, b := twoNodes(t, func(cfg *config.Config) {
 		cfg.Sentinel.Timeout = config.Duration(10 * patience)
 		cfg.Failover.FenceTimeout = config.Duration(10 * patience)
 		cfg.Listeners[0].Mode = config.Dedicated
@@ -76,68 +76,68 @@ func TestPreparationAtAHungMasterIsAbandoned(t *testing.T) {
 	a.SetSilent(true)
 	var clients []*client
 	for range maxConcurrentDials + 10 {
-		c := w.dial()
+		c := env.dial()
 		c.send(line("SET k 1"))
 		clients = append(clients, c)
 	}
-	eventually(t, "all places to be taken", func() bool { return w.preparing() == maxConcurrentDials })
-	w.move(b.Addr())
+	eventually(t, "all places to be taken", func() bool { return env.preparing() == maxConcurrentDials })
+	env.move(b.Addr())
 	for _, c := range clients {
 		c.expect(ok)
 	}
-	eventually(t, "what was begun to have ended", func() bool { return w.preparing() == 0 })
+	eventually(t, "what was begun to have ended", func() bool { return env.preparing() == 0 })
 }
 
-func (w *world) preparing() (n int) {
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) { n += l.hold.activeDials })
+func (env *world) preparing() (n int) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) { n += l.hold.activeDials })
 	}
 	return n
 }
 
-// TestReplyThatNobodyCompletes: the master stops in the middle of a large one, and none is served
+// TestUnfinishedLargeReplyClosesClient: the master stops in the middle of a large one, and none is served
 // from then on.
-func TestReplyThatNobodyCompletes(t *testing.T) {
+func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 	for _, fencedFirst := range []bool{false, true} {
-		w, a, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
-		begins, _ := inTwo(a, "GET", bulk(strings.Repeat("x", 2*maxBufferedReply)))
-		c := w.dial()
+		env, a, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+		sendFirstPart, _ := replyInTwoParts(a, "GET", bulk(strings.Repeat("x", 2*maxBufferedReply)))
+		c := env.dial()
 		c.cmd("GET", "k")
-		w.await(a, "GET")
+		env.await(a, "GET")
 		if fencedFirst {
-			w.fence()
+			env.fence()
 		}
-		close(begins)
+		close(sendFirstPart)
 		for len(c.in) <= maxBufferedReply {
 			must(t, c.fill())
 		}
 		if !fencedFirst {
-			w.fence()
+			env.fence()
 		}
 		c.in = nil
 		c.expectEnd()
-		if n := w.counters().Closed["half_reply"]; n != 1 {
+		if n := env.counters().Closed["half_reply"]; n != 1 {
 			t.Errorf("%d clients were closed because of half a reply", n)
 		}
 	}
 }
 
 func TestLargeCommandInterrupted(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c := w.dial()
+	env, a, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	half := strings.Repeat("x", 1<<20)
 	c.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n", 2*len(half)) + half)
 	eventually(t, "a part to have left", func() bool {
-		some := false
-		w.onLoop(w.p.loops[0], func(l *loop) {
+		streaming := false
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
-				some = some || slot.session != nil && slot.session.in.partial == partialStreamed
+				streaming = streaming || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
-		return some
+		return streaming
 	})
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.send(half + "\r\n" + line("GET k"))
 	if got := c.expectPrefix("-MASTERDOWN "); !strings.Contains(got, "not executed") {
 		t.Errorf("%q", got)
@@ -149,41 +149,41 @@ func TestLargeCommandInterrupted(t *testing.T) {
 }
 
 func TestLargeCommandUnansweredIsUncertain(t *testing.T) {
-	w, a, b := twoNodes(t)
+	env, a, b := twoNodes(t)
 	a.Handle("SET", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.send(string(command.Encode("SET", "k", strings.Repeat("x", 300000))) + line("GET k"))
-	w.await(a, "SET")
-	w.move(b.Addr())
+	env.await(a, "SET")
+	env.move(b.Addr())
 	c.expectPrefix("-UNCERTAIN ")
 	c.expect("$-1\r\n")
 }
 
-func TestLargeCommandIsHeldWhole(t *testing.T) {
-	w, _, b := twoNodes(t)
-	c := w.dial()
+func TestLargeCommandIsHeldIntact(t *testing.T) {
+	env, _, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
-	w.fence()
-	w.applied()
+	env.fence()
+	env.applied()
 	value := strings.Repeat("x", 300000)
 	c.cmd("SET", "k", value)
 	c.cmd("GET", "k")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.expect(ok, bulk(value))
 }
 
-func TestTheTailOfALargeCommandIsNeverSent(t *testing.T) {
-	for _, open := range []bool{false, true} {
-		w, a, b := twoTransactionalNodes(t)
+func TestTailOfLargeCommandIsNotResent(t *testing.T) {
+	for _, inMulti := range []bool{false, true} {
+		env, a, b := twoTransactionalNodes(t)
 		a.Handle("SET", redistest.Hang)
-		c := w.dial()
-		if open {
+		c := env.dial()
+		if inMulti {
 			c.want(ok, "MULTI")
 		}
 		value := strings.Repeat("\r\nGET tail\r\n", 40000)
 		c.send(string(command.Encode("SET", "k", value)) + lines("GET a", "GET b"))
-		w.await(a, "SET")
-		w.move(b.Addr())
+		env.await(a, "SET")
+		env.move(b.Addr())
 		c.expectPrefix("-UNCERTAIN ")
 		for range 2 {
 			c.read()
@@ -197,19 +197,19 @@ func TestTheTailOfALargeCommandIsNeverSent(t *testing.T) {
 	}
 }
 
-// TestBeatIsNotLost: the timer rings for a beat while a round is under way that began
+// TestTickIsNotLost: the timer rings for a beat while a round is under way that began
 // before the beat was due, and the ring is heard together with that for a letter.
-func TestBeatIsNotLost(t *testing.T) {
-	w, _, _ := twoNodes(t, func(cfg *config.Config) {
+func TestTickIsNotLost(t *testing.T) {
+	env, _, _ := twoNodes(t, func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(10 * tickInterval)
 		cfg.Failover.FenceTimeout = config.Duration(2 * patience)
 	})
-	c := w.dial()
+	c := env.dial()
 	c.want(pong, "PING")
-	w.fence()
+	env.fence()
 	c.send(line("SET k 1"))
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		l.hold.scheduleScan()
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))

@@ -8,8 +8,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// await waits until something has come for the client, and does not read it.
-func (c *client) await() {
+// awaitReadable waits until something has come for the client, and does not read it.
+func (c *client) awaitReadable() {
 	c.t.Helper()
 	raw, err := c.nc.tcp.SyscallConn()
 	if err != nil {
@@ -24,14 +24,14 @@ func (c *client) await() {
 	}
 }
 
-// TestLastWordsAreExecuted: the end of a client does not overtake what it has sent
+// TestCommandsSentBeforeCloseAreExecuted: the end of a client does not overtake what it has sent
 // before, whether it has read its replies or not.
-func TestLastWordsAreExecuted(t *testing.T) {
+func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 	const clients = 30
 	for name, tc := range map[string]struct {
-		unread string
-		last   string
-		each   int64
+		unread         string
+		last           string
+		incrsPerClient int64
 	}{
 		"behind a reply that is not read":    {line("PING"), strings.Repeat(line("INCR n"), 20), 20},
 		"more than is under way at once":     {"", strings.Repeat(line("INCR n"), 1000), 1000},
@@ -41,19 +41,19 @@ func TestLastWordsAreExecuted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := realRedis(t)
-			w := newWorld(t, node.Addr)
+			env := newWorld(t, node.Addr)
 			for range clients {
-				if c := w.dial(); tc.unread != "" {
+				if c := env.dial(); tc.unread != "" {
 					c.send(tc.unread)
-					c.await()
+					c.awaitReadable()
 				}
 			}
-			for _, c := range w.clients {
+			for _, c := range env.clients {
 				c.send(tc.last)
 				c.close()
 			}
-			eventually(t, "all to be executed", func() bool { return w.do(node, "INCRBY", "n", "0") == clients*tc.each })
-			eventually(t, "all to be let go", func() bool { return w.p.Stats().Clients == 0 })
+			eventually(t, "all to be executed", func() bool { return env.do(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })
+			eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
 		})
 	}
 }

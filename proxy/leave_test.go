@@ -12,38 +12,38 @@ import (
 	"holdfast/config"
 )
 
-// TestClientsOfAnAddressThatGoesAreEnded, also those that only listen, and no others.
-func TestClientsOfAnAddressThatGoesAreEnded(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Address = "0.0.0.0:0" })
-	_, port, _ := net.SplitHostPort(w.addr)
-	at := func(host string) *client {
+// TestClientsOfRemovedAddressAreClosed, also those that only listen, and no others.
+func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Address = "0.0.0.0:0" })
+	_, port, _ := net.SplitHostPort(env.addr)
+	dialHost := func(host string) *client {
 		c := dialTo(t, net.JoinHostPort(host, port))
-		w.clients = append(w.clients, c)
+		env.clients = append(env.clients, c)
 		return c
 	}
-	stays, goes, listens := at("127.0.0.1"), at("127.0.0.2"), at("127.0.0.2")
-	stays.want(pong, "PING")
-	goes.want(pong, "PING")
-	listens.cmd("SUBSCRIBE", "ch")
-	listens.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
-	goes.expectEnd()
-	listens.expectEnd()
-	stays.want(pong, "PING")
-	if got := w.counters().Closed["address"]; got != 2 {
+	kept, removed, subscribed := dialHost("127.0.0.1"), dialHost("127.0.0.2"), dialHost("127.0.0.2")
+	kept.want(pong, "PING")
+	removed.want(pong, "PING")
+	subscribed.cmd("SUBSCRIBE", "ch")
+	subscribed.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
+	env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
+	removed.expectEnd()
+	subscribed.expectEnd()
+	kept.want(pong, "PING")
+	if got := env.counters().Closed["address"]; got != 2 {
 		t.Errorf("%d were ended for their address, not 2", got)
 	}
 }
 
-// TestWritesDoNotComeAfterTheirClientsHaveLeft: what has not got through to the node
+// TestAddressRemovalDiscardsStuckWrites: what has not got through to the node
 // when the address goes is not sent later, when the clients go on by way of another.
-func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
+func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 	onlyShared(t) // a connection of each client's own takes all that it sends here
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	var writers []*client
 	for range 64 {
-		c := w.dial()
+		c := env.dial()
 		c.want(pong, "PING")
 		writers = append(writers, c)
 	}
@@ -54,9 +54,9 @@ func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
 		c.cmd("SET", "k", strings.Repeat("x", 60<<10))
 	}
 	// stuck is how much waits to be sent to the node.
-	stuck := func() (bytes int) {
-		for _, l := range w.p.loops {
-			w.onLoop(l, func(l *loop) {
+	stuckBytes := func() (bytes int) {
+		for _, l := range env.p.loops {
+			env.onLoop(l, func(l *loop) {
 				for fd := range l.slots {
 					if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
 						bytes += unackedBytes(fd)
@@ -66,9 +66,9 @@ func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
 		}
 		return bytes
 	}
-	eventually(t, "the node takes no more", func() bool { return stuck() > 0 })
-	w.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
-	if n := stuck(); n > 0 {
+	eventually(t, "the node takes no more", func() bool { return stuckBytes() > 0 })
+	env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+	if n := stuckBytes(); n > 0 {
 		t.Errorf("%d bytes are still to be sent", n)
 	}
 	if err := node.Thaw(); err != nil {
@@ -76,8 +76,8 @@ func TestWritesDoNotComeAfterTheirClientsHaveLeft(t *testing.T) {
 	}
 }
 
-// TestForsaken: what the other side of a connection has not taken never comes.
-func TestForsaken(t *testing.T) {
+// TestResetOnCloseDiscardsUnsentData: what the other side of a connection has not taken never comes.
+func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -115,12 +115,12 @@ func TestForsaken(t *testing.T) {
 	}
 }
 
-// TestAnswersOfHoldfastComeInTheirTurn, between those of the node.
-func TestAnswersOfHoldfastComeInTheirTurn(t *testing.T) {
+// TestSyntheticRepliesKeepPipelineOrder, between those of the node.
+func TestSyntheticRepliesKeepPipelineOrder(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
-			c := w.dial()
+			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+			c := env.dial()
 			for range 20 {
 				c.send(lines("INCR n", "REPLCONF x y", "INCR n", "SYNC", "PSYNC a b", "INCR n", "DEL n"))
 				c.expect(integer(1))

@@ -11,9 +11,9 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestWhatIsKeptOfAllIsBounded: the beginnings of commands, open transactions and
+// TestTotalRetainedBytesAreBounded: the beginnings of commands, open transactions and
 // subscriptions. Those of whom most is kept are cut, others go on.
-func TestWhatIsKeptOfAllIsBounded(t *testing.T) {
+func TestTotalRetainedBytesAreBounded(t *testing.T) {
 	const size, clients = 200_000, 60
 	transaction, subscriptions := line("MULTI"), ""
 	for i := range size / 10_000 {
@@ -21,34 +21,34 @@ func TestWhatIsKeptOfAllIsBounded(t *testing.T) {
 		transaction += string(command.Encode("SET", "k", text))
 		subscriptions += string(command.Encode("SUBSCRIBE", fmt.Sprint(i, text)))
 	}
-	for name, said := range map[string]string{
+	for name, input := range map[string]string{
 		"beginnings of commands": fmt.Sprintf("*2\r\n$5\r\nWATCH\r\n$%d\r\n", size+1) + strings.Repeat("x", size),
 		"transactions":           transaction,
 		"subscriptions":          subscriptions,
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
 				cfg.Hold.MaxBytes, cfg.Limits.ReplayBytes = 64<<10, 256<<10
 			})
-			small := w.dial()
+			small := env.dial()
 			small.want(ok, "MULTI")
 			var all []*client
 			for range clients {
-				c := w.dial()
+				c := env.dial()
 				all = append(all, c)
 				c.nc.SetWriteDeadline(time.Now().Add(patience))
-				io.WriteString(c.nc, said) // fails if c is cut before it has said all
+				io.WriteString(c.nc, input) // fails if c is cut before it has said all
 			}
 			// What is kept moves: subscriptions that are sent count again when Redis has confirmed them.
 			eventually(t, "some to be cut, and no more than needed", func() (enough bool) {
-				w.onLoop(w.p.loops[0], func(l *loop) {
-					most := l.proxy.maxRetainedBytes()
-					if l.retainedBytes > most {
-						t.Errorf("%d bytes are kept, the bound is %d", l.retainedBytes, most)
+				env.onLoop(env.p.loops[0], func(l *loop) {
+					limit := l.proxy.maxRetainedBytes()
+					if l.retainedBytes > limit {
+						t.Errorf("%d bytes are kept, the bound is %d", l.retainedBytes, limit)
 					}
-					enough = l.retainedBytes >= most/2
+					enough = l.retainedBytes >= limit/2
 				})
-				return enough && w.counters().Closed["slow"] > 0
+				return enough && env.counters().Closed["slow"] > 0
 			})
 			small.want(queued, "PING")
 			for _, c := range all {
@@ -61,22 +61,22 @@ func TestWhatIsKeptOfAllIsBounded(t *testing.T) {
 // TestStateLargerThanWhatIsKept is Redis' alone, and works as long as its connection does.
 func TestStateLargerThanWhatIsKept(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 64 << 10 })
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 64 << 10 })
 	large := strings.Repeat("x", 400_000)
-	c, d, e := w.dial(), w.dial(), w.dial()
+	c, d, e := env.dial(), env.dial(), env.dial()
 	for _, c := range []*client{c, e} {
 		c.want(ok, "WATCH", large, "k")
 		c.want(ok, "MULTI")
 	}
 	e.want(queued, "GET", "k")
 	e.want(array("$-1\r\n"), "EXEC")
-	w.do(one, "SET", "k", "v")
+	env.do(one, "SET", "k", "v")
 	c.want(queued, "GET", "k")
 	c.want("*-1\r\n", "EXEC")
 	e.want(ok, "WATCH", large)
 	d.want(ok, "CLIENT", "SETNAME", large)
 	d.want(bulk(large), "CLIENT", "GETNAME")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	e.send(lines("MULTI", "PING", "EXEC"))
 	e.expect(ok, queued, "*-1\r\n")
 	c.want(pong, "PING")
@@ -84,24 +84,24 @@ func TestStateLargerThanWhatIsKept(t *testing.T) {
 	d.expectEnd()
 }
 
-// TestLongNamesAreLeftToRedis: they are its to keep, and to bound.
-func TestLongNamesAreLeftToRedis(t *testing.T) {
+// TestLongClientNameIsNotRetained: they are its to keep, and to bound.
+func TestLongClientNameIsNotRetained(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
+	env := newWorld(t, one.Addr)
 	name := strings.Repeat("n", 100_000)
-	c, short := w.dial(), w.dial()
+	c, short := env.dial(), env.dial()
 	c.want(ok, "CLIENT", "SETNAME", name)
 	short.want(ok, "CLIENT", "SETNAME", name[:5000])
 	c.want(bulk(name), "CLIENT", "GETNAME")
 	short.want(bulk(name[:5000]), "CLIENT", "GETNAME")
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			if s := slot.session; s != nil && len(s.state.Name()) > 16<<10 {
 				t.Error("it is kept here")
 			}
 		}
 	})
-	w.move(two.Addr)
+	env.move(two.Addr)
 	short.want(bulk(name[:5000]), "CLIENT", "GETNAME")
 	c.cmd("PING")
 	c.expectEnd()

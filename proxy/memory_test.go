@@ -17,9 +17,9 @@ import (
 
 // held is the most that any session of the loop keeps of what was sent and of
 // what is to be given, in bytes.
-func (w *world) held() (in, out int) {
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+func (env *world) held() (in, out int) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if s := slot.session; s != nil {
 					out = max(out, cap(s.out.buf))
@@ -34,32 +34,32 @@ func (w *world) held() (in, out int) {
 	return in, out
 }
 
-// TestHugeValuesAreNotKept sends a value in both directions and looks, on the
+// TestHugeValuesAreStreamed sends a value in both directions and looks, on the
 // way, at how much of it is kept.
-func TestHugeValuesAreNotKept(t *testing.T) {
+func TestHugeValuesAreStreamed(t *testing.T) {
 	size := 100 << 20
 	if testing.Short() {
 		size = 20 << 20
 	}
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	c.want(pong, "PING")
 	block := bytes.Repeat([]byte("0123456789abcdef"), 4<<10)
-	most := 0
-	look := func(at int) {
-		if at%(4<<20) == 0 {
-			in, out := w.held()
-			most = max(most, in, out)
+	peak := 0
+	sample := func(offset int) {
+		if offset%(4<<20) == 0 {
+			in, out := env.held()
+			peak = max(peak, in, out)
 		}
 	}
 	c.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n", size))
 	sum := sha256.New()
-	for at := 0; at < size; at += len(block) {
+	for offset := 0; offset < size; offset += len(block) {
 		block[0]++
 		sum.Write(block)
 		c.send(string(block))
-		look(at)
+		sample(offset)
 	}
 	c.send("\r\n")
 	c.expect(ok)
@@ -72,25 +72,25 @@ func TestHugeValuesAreNotKept(t *testing.T) {
 	if _, err := io.ReadFull(c.nc, head); err != nil {
 		t.Fatal(err)
 	}
-	for at := 0; at < size; at += len(block) {
+	for offset := 0; offset < size; offset += len(block) {
 		if _, err := io.ReadFull(c.nc, block); err != nil {
 			t.Fatal(err)
 		}
 		sum.Write(block)
-		look(at)
+		sample(offset)
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
 		t.Error("what came back is not what was sent")
 	}
-	c.expectPrefixOfRest("\r\n")
-	if most > 2<<20 {
-		t.Errorf("the session kept %d bytes of %d", most, size)
+	c.expectBytes("\r\n")
+	if peak > 2<<20 {
+		t.Errorf("the session kept %d bytes of %d", peak, size)
 	}
 	c.want(pong, "PING")
 }
 
-// expectPrefixOfRest reads bytes that are no frame of their own.
-func (c *client) expectPrefixOfRest(want string) {
+// expectBytes reads bytes that are no frame of their own.
+func (c *client) expectBytes(want string) {
 	c.t.Helper()
 	for len(c.in) < len(want) {
 		if err := c.fill(); err != nil {
@@ -103,19 +103,19 @@ func (c *client) expectPrefixOfRest(want string) {
 	c.in = c.in[len(want):]
 }
 
-// TestPipelineThatIsNotReadBeforeItIsSent: Redis itself takes all of it and
+// TestPipelineSentBeforeReadingDoesNotDeadlock: Redis itself takes all of it and
 // keeps the replies, so a client that does this must not get stuck here.
-func TestPipelineThatIsNotReadBeforeItIsSent(t *testing.T) {
+func TestPipelineSentBeforeReadingDoesNotDeadlock(t *testing.T) {
 	commands, value := 60000, strings.Repeat("v", 1000)
 	if testing.Short() {
 		commands = 20000
 	}
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	c.want(ok, "SET", "k", value)
 	c.send(strings.Repeat(line("GET k")+line("INCR n"), commands/2))
-	if in, out := w.held(); in > 8<<20 || out > 4<<20 {
+	if in, out := env.held(); in > 8<<20 || out > 4<<20 {
 		t.Errorf("while nothing is read, %d bytes are kept of what was sent and %d of what is to be given", in, out)
 	}
 	for i := range commands / 2 {
@@ -128,8 +128,8 @@ func TestPipelineThatIsNotReadBeforeItIsSent(t *testing.T) {
 // between others, and everything keeps its order.
 func TestLargeCommandsInAPipeline(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	var out bytes.Buffer
 	for i := range 20 {
 		out.Write(command.Encode("SET", fmt.Sprint("k", i), strings.Repeat(fmt.Sprint(i%10), 50000+i*20000)))
@@ -144,25 +144,25 @@ func TestLargeCommandsInAPipeline(t *testing.T) {
 	}
 }
 
-// TestSlowReaderKeepsLittleAndLosesNothing: a client that does not read is not
+// TestSlowReaderIsThrottledWithoutLoss: a client that does not read is not
 // read for; the pressure reaches the server.
-func TestSlowReaderKeepsLittleAndLosesNothing(t *testing.T) {
+func TestSlowReaderIsThrottledWithoutLoss(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.dial(), env.dial()
 	big := strings.Repeat("v", 5<<20)
 	d.want(ok, "SET", "k", big)
 	c.send(strings.Repeat(line("GET k"), 8))
 	eventually(t, "the replies to stand", func() bool {
-		_, out := w.held()
+		_, out := env.held()
 		return out > 1<<20
 	})
 	d.want(pong, "PING") // nobody else waits for it
-	most := 4 << 20
+	limit := 4 << 20
 	if mode == config.Shared {
-		most = 64 << 20 // while it waited behind
+		limit = 64 << 20 // while it waited behind
 	}
-	if _, out := w.held(); out > most {
+	if _, out := env.held(); out > limit {
 		t.Errorf("%d bytes are kept for a client that does not read", out)
 	}
 	for range 8 {
@@ -170,22 +170,22 @@ func TestSlowReaderKeepsLittleAndLosesNothing(t *testing.T) {
 	}
 	c.want(pong, "PING")
 	eventually(t, "the buffer to be given back", func() bool {
-		_, out := w.held()
+		_, out := env.held()
 		return out <= smallBufferSize
 	})
 }
 
-// TestSlowSubscriberIsCut: Redis gives up on a subscriber that does not read, and
+// TestSlowSubscriberIsClosed: Redis gives up on a subscriber that does not read, and
 // so does holdfast. To subscribe again in silence would hide what was lost.
-func TestSlowSubscriberIsCut(t *testing.T) {
+func TestSlowSubscriberIsClosed(t *testing.T) {
 	long(t)
 	node := realRedis(t, "--client-output-buffer-limit", "pubsub 2mb 1mb 1")
-	w := newWorld(t, node.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.dial(), env.dial()
 	c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	message := strings.Repeat("m", 10<<10) // Valkey 9 counts no larger ones
 	eventually(t, "Redis to give up", func() bool { return d.ask("PUBLISH", "ch", message) == integer(0) })
-	if _, out := w.held(); out > 4<<20 {
+	if _, out := env.held(); out > 4<<20 {
 		t.Errorf("%d bytes are kept for a subscriber that does not read", out)
 	}
 	received := 0
@@ -201,7 +201,7 @@ func TestSlowSubscriberIsCut(t *testing.T) {
 	}
 	d.want(integer(0), "PUBLISH", "ch", "unheard")
 	// It is the server's doing if all had just been read from it.
-	if st := w.counters(); st.Closed["slow"]+st.Closed["server"] != 1 {
+	if st := env.counters(); st.Closed["slow"]+st.Closed["server"] != 1 {
 		t.Errorf("%d messages were received, %+v", received, st)
 	}
 }
@@ -210,16 +210,16 @@ func TestSlowSubscriberIsCut(t *testing.T) {
 // master stands in their sockets.
 func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) {
+	env := newWorld(t, node.Addr, func(cfg *config.Config) {
 		cfg.Failover.FenceTimeout = config.Duration(patience)
 	})
 	var clients []*client
 	for range 4 {
-		c := w.dial()
+		c := env.dial()
 		c.want(pong, "PING")
 		clients = append(clients, c)
 	}
-	w.fence()
+	env.fence()
 	chunk := []byte(strings.Repeat(string(command.Encode("SET", "k", strings.Repeat("v", 1000))), 1000))
 	for _, c := range clients {
 		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
@@ -229,7 +229,7 @@ func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if in, out := w.held(); in > 2<<20 || out > 0 {
+	if in, out := env.held(); in > 2<<20 || out > 0 {
 		t.Errorf("a held client costs %d and %d bytes", in, out)
 	}
 	for _, c := range clients {
@@ -237,9 +237,9 @@ func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 	}
 }
 
-// TestSlowReaderIsCarried: that it does not read just now is no reason to cut a
+// TestSlowReaderSurvivesFailover: that it does not read just now is no reason to cut a
 // client when the master changes.
-func TestSlowReaderIsCarried(t *testing.T) {
+func TestSlowReaderSurvivesFailover(t *testing.T) {
 	const commands = 15000
 	one, two := realRedis(t), realRedis(t)
 	value := strings.Repeat("v", 1000)
@@ -248,40 +248,40 @@ func TestSlowReaderIsCarried(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.send(strings.Repeat(line("GET k"), commands))
 	eventually(t, "the replies to stand", func() bool {
-		_, out := w.held()
+		_, out := env.held()
 		return out > 1<<20
 	})
-	w.move(two.Addr)
+	env.move(two.Addr)
 	for i := range commands {
 		if got, err := c.next(); got != bulk(value) {
-			t.Fatalf("reply %d: %q, %v; closed: %v", i, cropped(got), err, w.counters().Closed)
+			t.Fatalf("reply %d: %q, %v; closed: %v", i, cropped(got), err, env.counters().Closed)
 		}
 	}
 	c.want(pong, "PING")
 }
 
-// TestNothingFollowsTheLastWord: after a protocol error, or QUIT, a client that
+// TestNoMessagesAfterFinalReply: after a protocol error, or QUIT, a client that
 // has yet to read what it is owed gets no more messages.
-func TestNothingFollowsTheLastWord(t *testing.T) {
-	for last, said := range map[string]string{
+func TestNoMessagesAfterFinalReply(t *testing.T) {
+	for finalReply, input := range map[string]string{
 		"-ERR Protocol error: invalid multibulk length\r\n": "*x\r\n",
 		ok: line("QUIT"),
 	} {
 		node := realRedis(t)
-		w := newWorld(t, node.Addr)
-		c, d := w.dial(), w.dial()
+		env := newWorld(t, node.Addr)
+		c, d := env.dial(), env.dial()
 		c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 		message := strings.Repeat("m", 50<<10)
-		owed := func() bool { _, out := w.held(); return out > smallBufferSize }
-		eventually(t, "messages to stand", func() bool { d.ask("PUBLISH", "ch", message); return owed() })
-		c.send(said)
+		hasUnreadOutput := func() bool { _, out := env.held(); return out > smallBufferSize }
+		eventually(t, "messages to stand", func() bool { d.ask("PUBLISH", "ch", message); return hasUnreadOutput() })
+		c.send(input)
 		eventually(t, "it to be read", func() bool {
 			closing := false
-			w.onLoop(w.p.loops[0], func(l *loop) {
+			env.onLoop(env.p.loops[0], func(l *loop) {
 				for _, slot := range l.slots {
 					closing = closing || slot.session != nil && slot.session.closure.closing
 				}
@@ -294,9 +294,9 @@ func TestNothingFollowsTheLastWord(t *testing.T) {
 		for {
 			frame, err := c.next()
 			if err != nil {
-				t.Fatalf("%q never came: %v", last, err)
+				t.Fatalf("%q never came: %v", finalReply, err)
 			}
-			if frame == last {
+			if frame == finalReply {
 				break
 			}
 			if frame != array(bulk("message"), bulk("ch"), bulk(message)) {
@@ -307,45 +307,45 @@ func TestNothingFollowsTheLastWord(t *testing.T) {
 	}
 }
 
-// TestPieceCostsNoMoreThanItself: however long a command has become, what arrives next costs
+// TestPartialCommandIsNotCopiedOnEachRead: however long a command has become, what arrives next costs
 // neither a copy of what was there nor another look at it. A client that sends single bytes would
 // keep all others waiting.
-func TestPieceCostsNoMoreThanItself(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	for name, begin := range map[string]string{
+func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	for name, prefix := range map[string]string{
 		"arguments": "*200000\r\n$6\r\nCLIENT\r\n$4\r\nKILL\r\n" + strings.Repeat("$1\r\n1\r\n", 140_000),
 		"an inline": "PING " + strings.Repeat("x", 60_000),
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := w.dial()
+			c := env.dial()
 			c.want(pong, "PING")
-			sent := w.clientOf(c).BytesIn
-			send := func(piece string) {
+			sent := env.clientOf(c).BytesIn
+			send := func(chunk string) {
 				t.Helper()
-				c.send(piece)
-				sent += uint64(len(piece))
-				eventually(t, "it to be read", func() bool { return w.clientOf(c).BytesIn == sent })
+				c.send(chunk)
+				sent += uint64(len(chunk))
+				eventually(t, "it to be read", func() bool { return env.clientOf(c).BytesIn == sent })
 			}
-			send(begin)
+			send(prefix)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			const pieces = 500
-			for range pieces {
+			const chunks = 500
+			for range chunks {
 				send("$")
 			}
 			runtime.ReadMemStats(&after)
-			if each := (after.TotalAlloc - before.TotalAlloc) / pieces; each > 20_000 {
-				t.Errorf("a byte costs %d bytes of memory", each)
+			if perByte := (after.TotalAlloc - before.TotalAlloc) / chunks; perByte > 20_000 {
+				t.Errorf("a byte costs %d bytes of memory", perByte)
 			}
 			c.close()
 		})
 	}
 }
 
-// TestCommandCostsNoCopyOfWhatStandsBehindIt, even if that must wait for its answer.
-func TestCommandCostsNoCopyOfWhatStandsBehindIt(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+// TestStalledPipelineIsNotCopiedPerCommand, even if that must wait for its answer.
+func TestStalledPipelineIsNotCopiedPerCommand(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.want(ok, "WATCH", "k")
 	reply := c.ask("HELLO")
 	const commands = 10_000
@@ -358,7 +358,7 @@ func TestCommandCostsNoCopyOfWhatStandsBehindIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / commands; each > 20_000 {
-		t.Errorf("a command costs %d bytes of memory", each)
+	if perCommand := (after.TotalAlloc - before.TotalAlloc) / commands; perCommand > 20_000 {
+		t.Errorf("a command costs %d bytes of memory", perCommand)
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-var moving = regexp.MustCompile(`^>4\r\n\$6\r\nMOVING\r\n:(\d+)\r\n:1\r\n_\r\n$`)
+var movingPush = regexp.MustCompile(`^>4\r\n\$6\r\nMOVING\r\n:(\d+)\r\n:1\r\n_\r\n$`)
 
-// TestClientsAreToldToMove when the process ends, if they have asked and their library takes it.
-func TestClientsAreToldToMove(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, longDrain)
-	asks := func(endpoint, library string) *client {
-		c := w.dial()
+// TestDrainSendsMovingPush when the process ends, if they have asked and their library takes it.
+func TestDrainSendsMovingPush(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, longDrain)
+	dialWithNotifications := func(endpoint, library string) *client {
+		c := env.dial()
 		c.wantPrefix("%7\r\n", "HELLO", "3")
 		c.want(ok, strings.Fields("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE "+endpoint)...)
 		if library != "" {
@@ -27,40 +27,40 @@ func TestClientsAreToldToMove(t *testing.T) {
 		}
 		return c
 	}
-	told := []*client{asks("none", ""), asks("none", "node-redis")}
-	if name := w.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x"); name == ok {
-		told = append(told, asks("internal-ip", "go-redis(,go1.26)"))
+	notified := []*client{dialWithNotifications("none", ""), dialWithNotifications("none", "node-redis")}
+	if reply := env.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x"); reply == ok {
+		notified = append(notified, dialWithNotifications("internal-ip", "go-redis(,go1.26)"))
 	}
-	untold := []*client{w.dial(), asks("internal-ip", "node-redis"), asks("external-fqdn", "")}
-	for _, c := range untold {
+	notNotified := []*client{env.dial(), dialWithNotifications("internal-ip", "node-redis"), dialWithNotifications("external-fqdn", "")}
+	for _, c := range notNotified {
 		c.want(pong, "PING")
 	}
-	done := w.drain()
-	last := 0
-	for _, c := range told {
-		no := c.told(moving)
-		if last != 0 && no != last {
-			t.Errorf("event %d, and %d to others", no, last)
+	done := env.drain()
+	lastID := 0
+	for _, c := range notified {
+		eventID := c.told(movingPush)
+		if lastID != 0 && eventID != lastID {
+			t.Errorf("event %d, and %d to others", eventID, lastID)
 		}
-		last = no
+		lastID = eventID
 	}
-	for _, c := range append(told, untold...) {
+	for _, c := range append(notified, notNotified...) {
 		c.expectEnd()
 	}
-	w.ends(done)
+	env.ends(done)
 }
 
-// TestGoRedisMovesByItself: none of its commands meets the end of a connection, though it never
+// TestGoRedisReconnectsOnMoving: none of its commands meets the end of a connection, though it never
 // pauses and tries nothing twice.
-func TestGoRedisMovesByItself(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, longDrain)
-	if w.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
+func TestGoRedisReconnectsOnMoving(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, longDrain)
+	if env.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
 		t.Skip("this server does not take the name of a library")
 	}
-	next := &world{t: t, ctx: w.ctx, sentinel: w.sentinel, epoch: w.epoch, inherits: w.p.ListenerFiles()}
-	next.run(w.cfg)
-	next.serving(w.master())
-	options := &redis.Options{Addr: w.addr, TLSConfig: spoken(), MaxRetries: -1, PoolSize: 8}
+	next := &world{t: t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
+	next.run(env.cfg)
+	next.serving(env.master())
+	options := &redis.Options{Addr: env.addr, TLSConfig: spoken(), MaxRetries: -1, PoolSize: 8}
 	dial := redis.NewDialer(options)
 	options.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
@@ -71,13 +71,13 @@ func TestGoRedisMovesByItself(t *testing.T) {
 	}
 	r := redis.NewClient(options)
 	t.Cleanup(func() { r.Close() })
-	var over atomic.Bool
-	var busy sync.WaitGroup
+	var stopped atomic.Bool
+	var wg sync.WaitGroup
 	var answered atomic.Int64
 	for range 8 {
-		busy.Go(func() {
-			for ; !over.Load(); answered.Add(1) {
-				if err := r.Incr(w.ctx, "n").Err(); err != nil {
+		wg.Go(func() {
+			for ; !stopped.Load(); answered.Add(1) {
+				if err := r.Incr(env.ctx, "n").Err(); err != nil {
 					t.Error(err)
 					return
 				}
@@ -85,19 +85,19 @@ func TestGoRedisMovesByItself(t *testing.T) {
 		})
 	}
 	eventually(t, "all to be busy", func() bool { return answered.Load() > 500 })
-	done := w.drain()
-	eventually(t, "all to have moved", func() bool { return w.p.Stats().Clients == 0 })
-	over.Store(true)
-	busy.Wait()
-	w.ends(done)
+	done := env.drain()
+	eventually(t, "all to have moved", func() bool { return env.p.Stats().Clients == 0 })
+	stopped.Store(true)
+	wg.Wait()
+	env.ends(done)
 }
 
-// TestWhoIsToldMaySayMore before the connection ends, but not for ever.
-func TestWhoIsToldMaySayMore(t *testing.T) {
-	told := time.Now()
+// TestGracePeriodAfterMoving before the connection ends, but not for ever.
+func TestGracePeriodAfterMoving(t *testing.T) {
+	notifiedAt := time.Now()
 	for _, c := range []struct {
-		since, said time.Duration
-		leaves      bool
+		elapsed, lastCommand time.Duration
+		want                 bool
 	}{
 		{0, -time.Hour, true},
 		{drainQuietPeriod / 2, -time.Hour, true},
@@ -105,12 +105,12 @@ func TestWhoIsToldMaySayMore(t *testing.T) {
 		{movingGracePeriod / 2, movingGracePeriod / 2, true},
 		{movingGracePeriod, movingGracePeriod, false},
 	} {
-		e := closeState{movingSentAt: told}
-		if got := e.mayBeReconnecting(told.Add(c.said), told.Add(c.since)); got != c.leaves {
-			t.Errorf("%v after it was told, and having spoken at %v: %v", c.since, c.said, got)
+		e := closeState{movingSentAt: notifiedAt}
+		if got := e.mayBeReconnecting(notifiedAt.Add(c.lastCommand), notifiedAt.Add(c.elapsed)); got != c.want {
+			t.Errorf("%v after it was told, and having spoken at %v: %v", c.elapsed, c.lastCommand, got)
 		}
 	}
-	if new(closeState).mayBeReconnecting(told, told) {
+	if new(closeState).mayBeReconnecting(notifiedAt, notifiedAt) {
 		t.Error("who was not told is waited for")
 	}
 }

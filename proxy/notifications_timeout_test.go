@@ -14,16 +14,16 @@ import (
 )
 
 // notifiedAs is a client of this library that has asked for notifications.
-func (w *world) notifiedAs(library string) *client {
-	w.t.Helper()
-	c := w.notified()
+func (env *world) notifiedAs(library string) *client {
+	env.t.Helper()
+	c := env.notified()
 	setinfo := []string{"CLIENT", "SETINFO", "LIB-NAME", library}
 	if c.ask(setinfo...) == ok {
 		return c
 	}
 	id := c.ask("CLIENT", "ID") // Redis 7.0 has no SETINFO
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if s := slot.session; s != nil && integer(int(s.id)) == id {
 					s.state.Accept(command.Client, command.Encode(setinfo...))
@@ -34,11 +34,11 @@ func (w *world) notifiedAs(library string) *client {
 	return c
 }
 
-// lose kills the master; no failover follows.
-func (w *world) lose(master *redistest.Node) {
-	w.t.Helper()
+// killMasterAndAwaitDoubt kills the master; no failover follows.
+func (env *world) killMasterAndAwaitDoubt(master *redistest.Node) {
+	env.t.Helper()
 	master.Kill()
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 }
 
 // expectAfterNotifications is expectPrefix after a promotion, whose short wait may be announced.
@@ -53,65 +53,65 @@ func (c *client) expectAfterNotifications(prefix string) {
 	}
 }
 
-func TestLongWaitIsNotAnnouncedToLibrariesThatReplaceTheirTimeout(t *testing.T) {
+func TestLongHoldNotifiesOnlyTimeoutExtendingLibraries(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	replacing := []*client{w.notified(), w.notifiedAs("go-redis(,go1.26)"), w.notifiedAs("node-redis"), w.notifiedAs("redis-py")}
-	extending := w.notifiedAs("Lettuce")
-	w.lose(one)
+	env := newWorld(t, one.Addr)
+	replacing := []*client{env.notified(), env.notifiedAs("go-redis(,go1.26)"), env.notifiedAs("node-redis"), env.notifiedAs("redis-py")}
+	extending := env.notifiedAs("Lettuce")
+	env.killMasterAndAwaitDoubt(one)
 	extending.told(failingOver)
 	for _, c := range replacing {
 		c.send(line("INCR n"))
 		c.silent(50 * time.Millisecond)
 	}
-	w.move(two.Addr)
+	env.move(two.Addr)
 	extending.told(failedOver)
 	for _, c := range replacing {
 		c.expectAfterNotifications(":")
 	}
 }
 
-func TestNotificationIsWithdrawnWhenTheWaitGetsLong(t *testing.T) {
+func TestNotificationIsWithdrawnOnLongHold(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.notified()
-	w.tryFailover()
+	env := newWorld(t, one.Addr)
+	c := env.notified()
+	env.tryFailover()
 	c.told(failingOver)
-	w.lose(one)
+	env.killMasterAndAwaitDoubt(one)
 	c.told(failedOver)
 	c.send(line("SET k v"))
 	c.silent(50 * time.Millisecond)
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.expectAfterNotifications(ok)
 }
 
 // After a MOVING, go-redis uses its relaxed timeout on the new connection.
-func TestGoRedisIsNotToldToMoveWithoutAMaster(t *testing.T) {
+func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, longDrain)
-	c := w.notifiedAs("go-redis(,go1.26)")
-	w.lose(node)
-	w.settled()
-	done := w.drain()
+	env := newWorld(t, node.Addr, longDrain)
+	c := env.notifiedAs("go-redis(,go1.26)")
+	env.killMasterAndAwaitDoubt(node)
+	env.settled()
+	done := env.drain()
 	c.expectEnd()
-	w.ends(done)
+	env.ends(done)
 }
 
 func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 	suite.FullOnly(t, "waits for longer than go-redis' relaxed timeout of 10 s")
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
+	env := newWorld(t, one.Addr)
 	answered := make(chan error, 2)
 	var clients []*redis.Client
 	for _, timeout := range []time.Duration{time.Minute, -1} {
-		r := redis.NewClient(&redis.Options{Addr: w.addr, TLSConfig: spoken(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
+		r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
 		t.Cleanup(func() { r.Close() })
-		if err := r.Ping(w.ctx).Err(); err != nil {
+		if err := r.Ping(env.ctx).Err(); err != nil {
 			t.Fatal(err)
 		}
 		clients = append(clients, r)
 	}
-	w.lose(one)
+	env.killMasterAndAwaitDoubt(one)
 	time.Sleep(5500 * time.Millisecond) // go-redis reads pushes before a command once a connection was idle for 5 s
 	for _, r := range clients {
 		go func() { answered <- r.Incr(t.Context(), "n").Err() }()
@@ -121,7 +121,7 @@ func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 		t.Fatalf("answered without a master: %v", err)
 	case <-time.After(11 * time.Second):
 	}
-	w.move(two.Addr)
+	env.move(two.Addr)
 	for range clients {
 		if err := <-answered; err != nil {
 			t.Error(err)

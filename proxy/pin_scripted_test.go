@@ -9,56 +9,56 @@ import (
 	"holdfast/proxy/command"
 )
 
-// travelsApart insists that the session of c has been pinned for nothing but why,
+// expectTemporaryPin insists that the session of c has been pinned for nothing but why,
 // and that it is back on a shared upstream once its run of commands is over.
-func (w *world) travelsApart(c *client, why command.Pin) {
-	w.t.Helper()
+func (env *world) expectTemporaryPin(c *client, reason command.Pin) {
+	env.t.Helper()
 	for range temporaryPinCommands {
 		c.want(pong, "PING")
 	}
-	pins := w.pins()
-	if len(pins) != 1 || pins[why.String()] == 0 {
-		w.t.Errorf("pins: %v, and not by %q alone", pins, why)
+	pins := env.pins()
+	if len(pins) != 1 || pins[reason.String()] == 0 {
+		env.t.Errorf("pins: %v, and not by %q alone", pins, reason)
 	}
 	c.want(pong, "PING")
-	if after := w.pins(); !maps.Equal(pins, after) || w.own() != 0 {
-		w.t.Errorf("pinned once more: %v, then %v; %d sessions have an upstream of their own", pins, after, w.own())
+	if after := env.pins(); !maps.Equal(pins, after) || env.own() != 0 {
+		env.t.Errorf("pinned once more: %v, then %v; %d sessions have an upstream of their own", pins, after, env.own())
 	}
 }
 
-// secondAlone has a node do something to a command, and answer it the second time
+// expectIsolatedRetry has a node do something to a command, and answer it the second time
 // it comes; that must be on an upstream that no stranger travels on.
-func (w *world) secondAlone(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
-	w.t.Helper()
-	second, on := make(chan int, 1), make(chan struct{})
+func (env *world) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
+	env.t.Helper()
+	retryConn, release := make(chan int, 1), make(chan struct{})
 	n.Handle(args[0], redistest.Sequence(first, func(c *redistest.Conn, _ []string) {
-		second <- c.ID()
+		retryConn <- c.ID()
 		select {
-		case <-on:
+		case <-release:
 			c.WriteString("OK")
 		case <-c.Done():
 		}
 	}))
-	c, stranger := w.dial(), w.dial()
-	stranger.want(pong, "PING")
+	c, other := env.dial(), env.dial()
+	other.want(pong, "PING")
 	c.cmd(args...)
-	var number int
+	var connID int
 	select {
-	case number = <-second:
-	case <-w.ctx.Done():
-		w.t.Fatalf("%s did not come a second time", args[0])
+	case connID = <-retryConn:
+	case <-env.ctx.Done():
+		env.t.Fatalf("%s did not come a second time", args[0])
 	}
-	stranger.want(bulk("x"), "ECHO", "x")
-	if echo := connsOf(n, "ECHO"); len(echo) != 1 || echo[number] {
-		w.t.Errorf("the second %s came on connection %d, and the stranger's command on %v", args[0], number, echo)
+	other.want(bulk("x"), "ECHO", "x")
+	if echo := connsThatReceived(n, "ECHO"); len(echo) != 1 || echo[connID] {
+		env.t.Errorf("the second %s came on connection %d, and the stranger's command on %v", args[0], connID, echo)
 	}
-	close(on)
+	close(release)
 	c.expect(ok)
 	return c
 }
 
-// connsOf are the connections on which a command came.
-func connsOf(n *redistest.ScriptedNode, name string) map[int]bool {
+// connsThatReceived are the connections on which a command came.
+func connsThatReceived(n *redistest.ScriptedNode, name string) map[int]bool {
 	conns := map[int]bool{}
 	for _, cmd := range n.Commands() {
 		if cmd.Args[0] == name {
@@ -72,10 +72,10 @@ func connsOf(n *redistest.ScriptedNode, name string) map[int]bool {
 // may be what ended it. The next one it is given is no stranger's.
 func TestPinRetry(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
-	c := w.secondAlone(a, redistest.Disconnect, "GET", "k")
-	w.travelsApart(c, command.PinRetry)
-	if st := w.counters(); st.UpstreamsLost != 1 || st.Resent != 1 {
+	env, a, _ := twoNodes(t)
+	c := env.expectIsolatedRetry(a, redistest.Disconnect, "GET", "k")
+	env.expectTemporaryPin(c, command.PinRetry)
+	if st := env.counters(); st.UpstreamsLost != 1 || st.Resent != 1 {
 		t.Errorf("%d upstreams were lost and %d commands sent again", st.UpstreamsLost, st.Resent)
 	}
 }
@@ -91,30 +91,30 @@ func TestPinModule(t *testing.T) {
 		array(bulk("bf.add"), integer(3), array("+write\r\n", "+module\r\n"), integer(1), integer(1), integer(1)),
 	)))
 	a.Handle("BF.ADD", redistest.Raw(integer(1)))
-	w := newWorld(t, a.Addr())
-	w.nodes = append(w.nodes, a)
-	c, stays := w.dial(), w.dial()
-	stays.want(pong, "PING")
+	env := newWorld(t, a.Addr())
+	env.nodes = append(env.nodes, a)
+	c, other := env.dial(), env.dial()
+	other.want(pong, "PING")
 	for i := range 3 {
 		c.want(integer(1), "BF.ADD", "k", "v")
 		c.want("$-1\r\n", "GET", "k")
-		if pins := w.pins(); len(pins) != 1 || pins["module"] != uint64(i+1) {
+		if pins := env.pins(); len(pins) != 1 || pins["module"] != uint64(i+1) {
 			t.Errorf("pins: %v", pins)
 		}
 	}
-	if apart, shared := connsOf(a, "BF.ADD"), connsOf(a, "GET"); len(apart) != 1 || len(shared) != 1 || maps.Equal(apart, shared) {
-		t.Errorf("the module's commands came on %v, others on %v", apart, shared)
+	if exclusive, shared := connsThatReceived(a, "BF.ADD"), connsThatReceived(a, "GET"); len(exclusive) != 1 || len(shared) != 1 || maps.Equal(exclusive, shared) {
+		t.Errorf("the module's commands came on %v, others on %v", exclusive, shared)
 	}
-	if n := w.own(); n != 0 {
+	if n := env.own(); n != 0 {
 		t.Errorf("%d sessions have an upstream of their own", n)
 	}
 }
 
-// TestWhatNobodyFollowsLasts: a command that the server's table does not name may
+// TestAcceptedUnknownCommandPinsPermanently: a command that the server's table does not name may
 // have made anything of its connection, once it is accepted; what was refused has
 // not. However long it is, no other session gets that
 // connection.
-func TestWhatNobodyFollowsLasts(t *testing.T) {
+func TestAcceptedUnknownCommandPinsPermanently(t *testing.T) {
 	onlyShared(t)
 	a := redistest.NewScriptedNode(t)
 	a.Handle("COMMAND", redistest.Raw(array(
@@ -124,13 +124,13 @@ func TestWhatNobodyFollowsLasts(t *testing.T) {
 	a.Handle("NEW", redistest.OK)
 	a.Handle("CLIENT", redistest.OK)
 	a.Handle("REFUSED", redistest.Error("ERR unknown command"))
-	w := newWorld(t, a.Addr())
-	w.nodes = append(w.nodes, a)
-	w.dial().want("$-1\r\n", "GET", "k")
+	env := newWorld(t, a.Addr())
+	env.nodes = append(env.nodes, a)
+	env.dial().want("$-1\r\n", "GET", "k")
 	large := strings.Repeat("x", 2*maxBufferedCommand)
-	for _, way := range []struct {
-		say, why string
-		replies  int
+	for _, tc := range []struct {
+		request, reason string
+		replies         int
 	}{
 		{lines("NEW x"), "unknown_command", 1},
 		{lines("NEW") + string(command.Encode("REFUSED", large)), "unknown_command", 2},
@@ -139,15 +139,15 @@ func TestWhatNobodyFollowsLasts(t *testing.T) {
 		{lines("REFUSED"), "", 1},
 		{string(command.Encode("REFUSED", large)), "", 1},
 	} {
-		before := w.own()
-		c := w.dial()
-		c.send(way.say + line("GET k"))
-		for range way.replies {
+		before := env.own()
+		c := env.dial()
+		c.send(tc.request + line("GET k"))
+		for range tc.replies {
 			c.read()
 		}
 		c.expect("$-1\r\n")
-		if stays := w.own() - before; stays != map[bool]int{true: 1}[way.why != ""] || way.why != "" && w.pins()[way.why] == 0 {
-			t.Errorf("%s: %d stay apart, pins %v", cropped(way.say), stays, w.pins())
+		if pinned := env.own() - before; pinned != map[bool]int{true: 1}[tc.reason != ""] || tc.reason != "" && env.pins()[tc.reason] == 0 {
+			t.Errorf("%s: %d stay apart, pins %v", cropped(tc.request), pinned, env.pins())
 		}
 	}
 }

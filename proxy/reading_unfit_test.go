@@ -9,37 +9,37 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestReplicaBeyondMaxLag is not read from until it has caught up, though its link is up and
+// TestReplicaOverMaxLagIsSkipped is not read from until it has caught up, though its link is up and
 // clients accept old data.
-func TestReplicaBeyondMaxLag(t *testing.T) {
+func TestReplicaOverMaxLagIsSkipped(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	w := newReading(t, c, func(cfg *config.Config) {
+	env := newReading(t, c, func(cfg *config.Config) {
 		cfg.Listeners[0].Consistency, cfg.Listeners[0].MaxLag = config.Eventual, config.Lag{Bytes: 1000}
 	})
-	a := w.dial()
-	byReplica := func() bool {
-		before, _ := w.readAt()
+	a := env.dial()
+	readsFromReplica := func() bool {
+		before, _ := env.readAt()
 		a.ask("EXISTS", "k")
-		n, _ := w.readAt()
+		n, _ := env.readAt()
 		return n > before
 	}
-	eventually(t, "the replica to answer", byReplica)
-	w.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // it applies nothing, and still acknowledges
-	w.do(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
+	eventually(t, "the replica to answer", readsFromReplica)
+	env.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // it applies nothing, and still acknowledges
+	env.do(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
 	eventually(t, "the master to answer", func() bool {
 		for range 10 {
 			if a.ask("EXISTS", "k") != integer(1) {
 				return false
 			}
 		}
-		return countLinkedReplicas(w.tracker.View()) == 1
+		return countLinkedReplicas(env.tracker.View()) == 1
 	})
-	w.do(c.Nodes[1], "CLIENT", "UNPAUSE")
-	eventually(t, "the replica to answer again", byReplica)
+	env.do(c.Nodes[1], "CLIENT", "UNPAUSE")
+	eventually(t, "the replica to answer again", readsFromReplica)
 }
 
-// TestReplicaThatLoads its data answers -LOADING, which no client gets.
-func TestReplicaThatLoads(t *testing.T) {
+// TestReplicaLoadingErrorIsHidden its data answers -LOADING, which no client gets.
+func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 	for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 		t.Run(string(consistency), func(t *testing.T) {
 			// With these, loading takes ten seconds, and the replica answers after each key.
@@ -49,12 +49,12 @@ func TestReplicaThatLoads(t *testing.T) {
 			var loading sync.WaitGroup
 			defer loading.Wait()
 			defer replica.Kill()
-			w := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
-			w.do(c.Nodes[0], "SET", "k", "v")
-			eventually(t, "the key to arrive", func() bool { return w.do(replica, "EXISTS", "k") == int64(1) })
-			w.do(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
-			w.do(replica, "SAVE")
-			a := w.reader("k", "v")
+			env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
+			env.do(c.Nodes[0], "SET", "k", "v")
+			eventually(t, "the key to arrive", func() bool { return env.do(replica, "EXISTS", "k") == int64(1) })
+			env.do(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
+			env.do(replica, "SAVE")
+			a := env.reader("k", "v")
 			loading.Go(func() { replica.Do(t.Context(), "DEBUG", "RELOAD", "NOSAVE") })
 			eventually(t, "the replica to refuse reads", func() bool {
 				a.want(bulk("v"), "GET", "k")
@@ -65,15 +65,15 @@ func TestReplicaThatLoads(t *testing.T) {
 	}
 }
 
-// TestWithdrawnBatchLeavesTheReadBufferAlone: it is withdrawn while the replies to other clients are
+// TestRequeueBatchPreservesReadBuffer: it is withdrawn while the replies to other clients are
 // still in that buffer.
-func TestWithdrawnBatchLeavesTheReadBufferAlone(t *testing.T) {
-	w, _, _ := twoNodes(t, longFence)
-	c := w.dial()
+func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
+	env, _, _ := twoNodes(t, longFence)
+	c := env.dial()
 	c.want(pong, "PING")
-	w.fence()
-	w.applied()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	env.fence()
+	env.applied()
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		c.cmd("GET", "k") // unread, because the loop is here
 		const replies = "$5\r\nother\r\n"
 		copy(l.buf, replies)
@@ -85,6 +85,6 @@ func TestWithdrawnBatchLeavesTheReadBufferAlone(t *testing.T) {
 			t.Errorf("the buffer holds %q", got)
 		}
 	})
-	w.abort()
+	env.abort()
 	c.expect("$-1\r\n", "$-1\r\n")
 }

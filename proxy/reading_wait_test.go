@@ -10,42 +10,42 @@ import (
 	"holdfast/internal/redistest"
 )
 
-func maxWaitOf(d time.Duration) func(*config.Config) {
+func withMaxWait(d time.Duration) func(*config.Config) {
 	return func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(d) }
 }
 
-// readerAhead returns a client that has seen a write which the only replica will not get.
-func (w replicaWorld) readerAhead() *client {
-	w.t.Helper()
-	a := w.answeredByReplica()
-	w.do(w.c.Nodes[1], "CONFIG", "SET", "masterauth", "wrong")
-	w.do(w.c.Nodes[0], "CLIENT", "KILL", "TYPE", "replica")
+// clientAheadOfReplica returns a client that has seen a write which the only replica will not get.
+func (env replicaWorld) clientAheadOfReplica() *client {
+	env.t.Helper()
+	a := env.answeredByReplica()
+	env.do(env.c.Nodes[1], "CONFIG", "SET", "masterauth", "wrong")
+	env.do(env.c.Nodes[0], "CLIENT", "KILL", "TYPE", "replica")
 	a.want(ok, "SET", "k", "new")
 	a.want(bulk("new"), "GET", "k")
 	return a
 }
 
-func (w replicaWorld) killMaster() {
-	w.t.Helper()
-	w.c.Nodes[0].Kill()
-	eventually(w.t, "the master to be missed", func() bool { return !w.tracker.View().Serving() })
-	w.applied()
+func (env replicaWorld) killMaster() {
+	env.t.Helper()
+	env.c.Nodes[0].Kill()
+	eventually(env.t, "the master to be missed", func() bool { return !env.tracker.View().Serving() })
+	env.applied()
 }
 
-// awaitCounted waits until the only client counts as waiting.
-func (w replicaWorld) awaitCounted() {
-	w.t.Helper()
-	eventually(w.t, "the client to be counted", func() bool {
-		all := w.p.Clients()
-		return w.p.Stats().Masters[0].Waiting == 1 && len(all) == 1 && all[0].State == "waiting" && all[0].Waits > 0
+// awaitClientWaiting waits until the only client counts as waiting.
+func (env replicaWorld) awaitClientWaiting() {
+	env.t.Helper()
+	eventually(env.t, "the client to be counted", func() bool {
+		all := env.p.Clients()
+		return env.p.Stats().Masters[0].Waiting == 1 && len(all) == 1 && all[0].State == "waiting" && all[0].Waits > 0
 	})
 }
 
-// getsAt returns how many GET commands a node has executed.
-func (w replicaWorld) getsAt(n *redistest.Node) int {
-	info, err := n.Info(w.ctx, "commandstats")
+// countGets returns how many GET commands a node has executed.
+func (env replicaWorld) countGets(n *redistest.Node) int {
+	info, err := n.Info(env.ctx, "commandstats")
 	if err != nil {
-		w.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 	calls, _, _ := strings.Cut(strings.TrimPrefix(info["cmdstat_get"], "calls="), ",")
 	count, _ := strconv.Atoi(calls)
@@ -57,18 +57,18 @@ func TestReadAheadOfReplicasExpires(t *testing.T) {
 	nobodyLeaves(t)
 	for _, maxWait := range []time.Duration{0, 1500 * time.Millisecond} {
 		t.Run(maxWait.String(), func(t *testing.T) {
-			w := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, maxWaitOf(maxWait))
-			a := w.readerAhead()
-			w.killMaster()
-			before := w.getsAt(w.c.Nodes[1])
+			env := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, withMaxWait(maxWait))
+			a := env.clientAheadOfReplica()
+			env.killMaster()
+			before := env.countGets(env.c.Nodes[1])
 			a.send(lines("GET k", "GET k", "GET k"))
 			if maxWait > 0 {
-				w.awaitCounted()
+				env.awaitClientWaiting()
 			}
 			for range 3 {
 				a.expectPrefix("-MASTERDOWN ")
 			}
-			if n := w.getsAt(w.c.Nodes[1]) - before; n > 6 {
+			if n := env.countGets(env.c.Nodes[1]) - before; n > 6 {
 				t.Errorf("the replica has executed %d reads for 3", n)
 			}
 		})
@@ -78,18 +78,18 @@ func TestReadAheadOfReplicasExpires(t *testing.T) {
 // TestReadAheadOfReplicasIsAnswered when the master serves again, or when the replica has caught up.
 func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
 	nobodyLeaves(t)
-	for _, by := range []string{"master", "replica"} {
-		t.Run(by, func(t *testing.T) {
-			w := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, maxWaitOf(time.Minute))
-			a := w.readerAhead()
-			w.fence()
-			w.applied()
+	for _, answeredBy := range []string{"master", "replica"} {
+		t.Run(answeredBy, func(t *testing.T) {
+			env := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, withMaxWait(time.Minute))
+			a := env.clientAheadOfReplica()
+			env.fence()
+			env.applied()
 			a.cmd("GET", "k")
-			w.awaitCounted()
-			if by == "master" {
-				w.abort()
+			env.awaitClientWaiting()
+			if answeredBy == "master" {
+				env.abort()
 			} else {
-				w.do(w.c.Nodes[1], "CONFIG", "SET", "masterauth", "")
+				env.do(env.c.Nodes[1], "CONFIG", "SET", "masterauth", "")
 			}
 			a.expect(bulk("new"))
 		})
@@ -98,19 +98,19 @@ func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
 
 // TestReadAtUnusableReplicaExpires while there is no master. Further attempts do not extend its time.
 func TestReadAtUnusableReplicaExpires(t *testing.T) {
-	for name, harm := range map[string]func(*testing.T, replicaWorld, *redistest.Node){
+	for name, breakReplica := range map[string]func(*testing.T, replicaWorld, *redistest.Node){
 		"frozen": func(t *testing.T, _ replicaWorld, n *redistest.Node) { must(t, n.Freeze()) },
-		"refusing": func(_ *testing.T, w replicaWorld, n *redistest.Node) {
-			w.do(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
+		"refusing": func(_ *testing.T, env replicaWorld, n *redistest.Node) {
+			env.do(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newReplicaWorld(t, "eventual", redistest.Options{Replicas: 1}, maxWaitOf(3*maxBackoff))
-			a := w.answeredByReplica()
-			w.killMaster()
-			harm(t, w, w.c.Nodes[1])
+			env := newReplicaWorld(t, "eventual", redistest.Options{Replicas: 1}, withMaxWait(3*maxBackoff))
+			a := env.answeredByReplica()
+			env.killMaster()
+			breakReplica(t, env, env.c.Nodes[1])
 			a.cmd("GET", "k")
-			w.awaitCounted()
+			env.awaitClientWaiting()
 			a.expectPrefix("-MASTERDOWN no master ")
 		})
 	}
@@ -120,12 +120,12 @@ func TestReadAtUnusableReplicaExpires(t *testing.T) {
 func TestReadAtFrozenReplicaExpires(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
-			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := w.answeredByReplica()
-			must(t, w.c.Nodes[1].Freeze())
+			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
+			a := env.answeredByReplica()
+			must(t, env.c.Nodes[1].Freeze())
 			a.cmd("GET", "k")
-			eventually(t, "the read to be sent", func() bool { return w.p.Clients()[0].State == "active" })
-			w.sentinel.Update(func(st *redistest.SentinelState) { st.Masters[masterName].Replicas[0].Flags = "s_down,slave" })
+			eventually(t, "the read to be sent", func() bool { return env.p.Clients()[0].State == "active" })
+			env.sentinel.Update(func(st *redistest.SentinelState) { st.Masters[masterName].Replicas[0].Flags = "s_down,slave" })
 			a.expectPrefix("-MASTERDOWN no replica ")
 		})
 	}
