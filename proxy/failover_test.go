@@ -10,8 +10,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// twoNodes are two scripted nodes; the world begins on the first.
-
+// newTwoNodeEnv starts two scripted nodes and a proxy. The first node is the master.
 func twoNodes(t *testing.T, changes ...func(*config.Config)) (env *world, a, b *redistest.ScriptedNode) {
 	t.Helper()
 	a, b = redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
@@ -27,10 +26,8 @@ func twoNodes(t *testing.T, changes ...func(*config.Config)) (env *world, a, b *
 	return env, a, b
 }
 
-// heard lists the commands of clients that a node has received, without those
-
-// that holdfast itself sends.
-
+// receivedCommands lists the client commands that n has received. It leaves out holdfast's internal
+// commands.
 func heard(n *redistest.ScriptedNode) (list []string) {
 	internal := []string{"RESET", "HELLO", "INFO", "COMMAND", "ROLE", "CLIENT SETINFO", "CLIENT SETNAME HOLDFAST", "CONFIG GET PROTO-MAX-BULK-LEN", "PING"}
 	for _, cmd := range n.Commands() {
@@ -59,7 +56,7 @@ func TestIdleClientSurvivesFailover(t *testing.T) {
 		t.Errorf("the new master has k=%q", got)
 	}
 	if st := env.counters(); st.Closed["done"]+st.Closed["client"] > 0 || st.Accepted != 2 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 2 accepted commands and no closed client", st)
 	}
 }
 
@@ -79,7 +76,7 @@ func TestNoWritesToOldMasterAfterViewChange(t *testing.T) {
 	for i, c := range clients {
 		c.cmd("SET", "after", fmt.Sprint(i))
 		if got := c.read(); got != ok && !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Errorf("SET during: %q", got)
+			t.Errorf("SET during the failover = %q, want OK or UNCERTAIN", got)
 		}
 		c.expect(ok)
 	}
@@ -88,26 +85,20 @@ func TestNoWritesToOldMasterAfterViewChange(t *testing.T) {
 		c.want(ok, "SET", "later", fmt.Sprint(i))
 	}
 	if got := heard(a); len(got) != len(before) {
-		t.Errorf("after the View had moved the old master received %q", got[len(before):])
+		t.Errorf("the old master received %q after the View changed", got[len(before):])
 	}
 	for _, line := range before {
 		if strings.HasPrefix(line, "SET after") {
 			t.Errorf("the old master received %q", line)
 		}
 	}
-	if got := a.ConnCount(); got > 2 { // the tracker's
+	if got := a.ConnCount(); got > 2 { // the tracker's connections remain
 		t.Errorf("the old master still has %d connections", got)
 	}
 }
 
-// TestAnsweredByAReplicaAfterItsRefusal: behind a refusal stands an answer that
-
-// says the command was executed, on a node whose data will be thrown away. Its
-
-// client is told so, and the command is not executed again.
-
-// TestNoWritesToOldMasterBeforeLoopAppliesView: a loop learns of a View by mail,
-// and may read a client before that. It must not write what it reads.
+// A loop learns of a new View through its task queue, and may read from a client before it runs
+// that task. It must not write those commands to the old master.
 func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated, config.Tunnel} {
 		t.Run(string(mode), func(t *testing.T) {
@@ -140,7 +131,7 @@ func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 			} else {
 				c.expect(ok)
 			}
-			eventually(t, "the old master to have read it all", func() bool { return a.ConnCount() <= baseConns })
+			eventually(t, "the old master to read all input and close the connection", func() bool { return a.ConnCount() <= baseConns })
 			if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
 				t.Errorf("the old master received %q", got)
 			}
@@ -173,7 +164,7 @@ func TestUnansweredReadIsSentAgain(t *testing.T) {
 	env.move(b.Addr())
 	c.expect("$-1\r\n")
 	if st := env.counters(); st.Resent != 1 {
-		t.Errorf("%d commands were sent again, not one", st.Resent)
+		t.Errorf("Resent = %d, want 1", st.Resent)
 	}
 }
 
@@ -184,7 +175,7 @@ func TestPartlyDeliveredReplyClosesClient(t *testing.T) {
 	other.want(ok, "SET", "k", "1")
 	c.cmd("GET", "k")
 	env.await(a, "GET")
-	eventually(t, "the half reply", func() bool {
+	eventually(t, "the first part of the reply", func() bool {
 		if err := c.fill(); err != nil {
 			t.Fatal(err)
 		}
@@ -194,18 +185,16 @@ func TestPartlyDeliveredReplyClosesClient(t *testing.T) {
 	for c.fill() == nil {
 	}
 	if len(c.in) > 150100 {
-		t.Errorf("%d bytes came", len(c.in))
+		t.Errorf("received %d bytes, more than the old master sent", len(c.in))
 	}
 	other.want("$-1\r\n", "GET", "k")
 	if st := env.counters(); st.Closed["half_reply"] != 1 || st.Cut != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want one client closed for half_reply and Cut = 1", st)
 	}
 }
 
-// TestSmallPartialReplyIsNotDelivered: what is small is held back until it is
-
-// whole, so its loss costs nobody a connection.
-
+// A small reply is buffered until it is complete, so losing the master in the middle of it does not
+// close the client.
 func TestSmallPartialReplyIsNotDelivered(t *testing.T) {
 	env, a, b := twoNodes(t)
 	a.Handle("GET", redistest.PartialReply("$2000\r\n"+strings.Repeat("x", 1500)))
@@ -223,10 +212,10 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 	c.want(pong, "PING")
 	c.cmd("GET", "1")
 	c.expect("$-1\r\n")
-	c.send(line("SET 2 x") + // unknown
-		line("GET 3") + // sent again
-		line("SET 4 x") + // unknown
-		line("ECHO five") + // sent again
+	c.send(line("SET 2 x") + // outcome unknown
+		line("GET 3") + // resent
+		line("SET 4 x") + // outcome unknown
+		line("ECHO five") + // resent
 		line("SYNC")) // refused by holdfast
 	env.await(a, "SET")
 	env.move(b.Addr())
@@ -241,56 +230,7 @@ func TestRepliesAreInOrderWhateverTheyAre(t *testing.T) {
 	}
 }
 
-// TestDialsToHungMasterAreAbandoned: whoever was being attached to a master
-
-// that answers nothing goes to the new one as soon as there is one, and not when
-
-// the old one has timed out.
-
-// TestLoadingNodeIsNotHammered: a master that loads its data says so for minutes.
-
-// Each client waits its own while before it tries again, and longer each time.
-
-// TestScriptThatSpeaksLikeAReplica: an error that only looks like a refusal is
-
-// given to its client in the end, and the connection is kept.
-
-// TestNoReplicasWhileFencedIsARefusal: some fence the old master like this.
-
-// TestLargeCommandInterrupted: too large to be kept, so it cannot be sent again;
-
-// only a part of it has left, so it was certainly not executed.
-
-// TestLargeCommandUnansweredIsUncertain: all of it has left.
-
-// TestLargeCommandIsHeldIntact: it came while there was no master.
-
-// TestTailOfLargeCommandIsNotResent: with others behind it in the same write
-
-// a large command may leave its last bytes in the log. They are no command, even
-
-// if they look like one.
-
-// TestServerThatSpeaksNonsense: what is no RESP ends the upstream, and what was
-
-// sent is settled by the rules.
-
-// TestReplyThatNobodyAskedFor cuts its client: from then on nobody knows which
-
-// answer belongs to which command.
-
-// TestMasterThatKeepsDroppingConnections: a command is not sent again for ever.
-
-// TestNodeThatIsNoMasterGetsNothing: the Sentinel names it, but it says itself
-
-// that it is a replica.
-
-// TestRoleIsProvedOnceTheClientHasLoggedIn: without a login of its own holdfast
-
-// serves on Sentinel's word, and asks on each client's connection.
-
-// TestFailoverAfterFailover: the next one begins before the one before is over.
-
+// Each failover starts before the commands from the previous one are answered.
 func TestFailoverAfterFailover(t *testing.T) {
 	env, a, b := twoNodes(t)
 	c := env.dial()
@@ -305,11 +245,11 @@ func TestFailoverAfterFailover(t *testing.T) {
 		env.serving(to.Addr())
 		c.send(line("PING"))
 		if got := c.read(); got != ok && !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Fatalf("SET k: %q", got)
+			t.Fatalf("SET k = %q, want OK or UNCERTAIN", got)
 		}
 		c.expectPrefix("$")
 		if got := c.read(); got != ok && !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Fatalf("SET l: %q", got)
+			t.Fatalf("SET l = %q, want OK or UNCERTAIN", got)
 		}
 		c.expect(pong)
 	}

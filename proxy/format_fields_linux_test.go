@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// The lists hold pointers to fields instead of names, so that they follow a rename.
+// The lists below contain pointers to fields instead of names, so that they survive a rename.
 
-// sentFields are the fields that the receiver of a session gets or finds again.
+// sentFields returns the fields that the receiving process gets from the snapshot or looks up
+// again.
 func sentFields(s *session) []any {
 	return []any{
 		&s.listener, &s.backend, &s.id, &s.fd, &s.relayedBy, &s.state, &s.pending, &s.upstream,
@@ -25,16 +26,17 @@ func sentFields(s *session) []any {
 	}
 }
 
-// handoverBlockingFields are the fields that keep a session from moving, each with a function that sets
-// such a value. The receiver derives their other values again.
+// handoverBlockingFields returns the fields that can prevent a handover or migration, each with a
+// function that sets a blocking value. The receiving process reconstructs their non-blocking
+// values.
 func handoverBlockingFields(s *session) map[any]func() {
 	abortPipeline := func() { s.in.abort.reply = replyHoldExpired }
 	return map[any]func(){
-		&s.tls:                     func() { s.tls = &tlsConn{} }, // to another node; in a reload it stays and is relayed
+		&s.tls:                     func() { s.tls = &tlsConn{} }, // prevents migration; in a reload the old process relays the connection
 		&s.phase:                   func() { s.phase = phaseRetryWait },
 		&s.in.partial:              func() { s.in.partial = partialStreamed },
 		&s.in.abort.reply:          abortPipeline,
-		&s.in.abort.stateLost:      abortPipeline, // only set together with it
+		&s.in.abort.stateLost:      abortPipeline, // only set together with abort.reply
 		&s.in.abort.silent:         abortPipeline, // likewise
 		&s.in.abort.multi:          func() { s.in.abort.multi = multiWithCommands },
 		&s.in.backlog.size:         func() { s.in.backlog.size = maxHandoverBacklog + 1 },
@@ -52,28 +54,28 @@ func handoverBlockingFields(s *session) map[any]func() {
 	}
 }
 
-// droppedFields are the fields that start anew in the receiver.
+// droppedFields returns the fields that are reset in the receiving process.
 func droppedFields(s *session) []any {
 	return []any{
 		// The receiver scans the input again.
 		&s.in.scanned, &s.in.scanner,
-		// Bookkeeping of the loop.
+		// Event loop bookkeeping.
 		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.in.scheduled, &s.traffic,
 		&s.wait.notBefore, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
 		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued, &s.membership.parked,
 		// Only set while a reply is handled, or while the session closes.
 		&s.out.needsAck, &s.out.replyEffect, &s.closure.reason,
-		// The drain and the move of this process.
+		// Drain and handover state of the old process.
 		&s.closure.drain, &s.closure.movingSentAt, &s.closure.quiesceStartedAt, &s.closure.shadowVersion, &s.closure.catchUpSent,
-		// The receiver asks the master before the next read from a replica.
+		// The receiver queries the master's offset before the next replica read.
 		&s.readPos.replID, &s.readPos.offset, &s.readPos.observedAt, &s.readPos.wantsOffset,
-		// One sample of the latency is lost.
+		// One latency sample is lost.
 		&s.stopwatch.answered, &s.stopwatch.timedSeq, &s.stopwatch.startedAt, &s.stopwatch.sentAt,
 	}
 }
 
-// sessionFieldNames returns the name of each field of s by a pointer to it. Structs of this package are
-// replaced by their fields.
+// sessionFieldNames maps a pointer to each field of s to the field's name. Nested structs of this
+// package are flattened.
 func sessionFieldNames(s *session) map[any]string {
 	names := map[any]string{}
 	top := reflect.ValueOf(s).Elem()
@@ -120,11 +122,11 @@ func TestFormatBlockingFieldsPreventHandover(t *testing.T) {
 	for field, set := range handoverBlockingFields(s) {
 		*s = session{listener: &listener{}}
 		if !canMove() {
-			t.Fatal("a new session cannot move")
+			t.Fatal("a new session cannot be handed over")
 		}
 		set()
 		if canMove() {
-			t.Errorf("a session moves although %s is set", names[field])
+			t.Errorf("a session can be handed over although %s is set", names[field])
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestFormatOfClients(t *testing.T) {
 		snapshot, state, pending, err := decodeSnapshot(golden)
 		must(t, err)
 		lis := l.proxy.findListener(snapshot.Listener, snapshot.Master)
-		if c.shadow { // its listener is found by Via
+		if c.shadow { // a shadow subscriber's listener is looked up by Via
 			lis = l.proxy.listeners[c.listener]
 		}
 		must(t, snapshot.checkListener(lis))
@@ -42,7 +42,7 @@ func TestFormatOfClients(t *testing.T) {
 			}
 		}
 
-		// These get their final form when the session is attached to a loop.
+		// These fields get their final values only when the session is attached to a loop.
 		var wroteTo *nodeProcess
 		if u := want.lastSend.writeUpstream; u != nil {
 			wroteTo = &nodeProcess{Node: u.view.Master, RunID: u.view.RunID}
@@ -51,12 +51,12 @@ func TestFormatOfClients(t *testing.T) {
 		if u := want.upstream; u != nil {
 			exclusive = &upstreamSnapshot{nodeProcess: nodeProcess{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: u.unblock, In: u.in}
 		}
-		checkEqual("the last write", snapshot.WriteLocation, c.wantWriteLocation)
-		checkEqual("the node of the last write", snapshot.WriteTarget, wroteTo)
-		checkEqual("the upstream", snapshot.Upstream, exclusive)
+		checkEqual("WriteLocation", snapshot.WriteLocation, c.wantWriteLocation)
+		checkEqual("WriteTarget", snapshot.WriteTarget, wroteTo)
+		checkEqual("Upstream", snapshot.Upstream, exclusive)
 		want.upstream, want.lastSend.writeUpstream, want.lastSend.multipleUpstreams = nil, nil, false
 
-		// A State counts its changes anew in each process.
+		// A State's version restarts in each process, so compare the encodings.
 		if want.state != nil && got.state != nil {
 			a, _ := got.state.AppendBinary(nil)
 			b, _ := want.state.AppendBinary(nil)
@@ -71,7 +71,7 @@ func TestFormatOfClients(t *testing.T) {
 	})
 }
 
-// The listeners of formatConfig, by index.
+// Indexes of the listeners in formatConfig.
 const (
 	formatTrusting = iota
 	formatOpen
@@ -92,7 +92,7 @@ listeners:
   - {address: "[::1]:7004", master: cache, trust: true, role: replica}
 `
 
-// newFormatLoop returns a loop that does not run. Nothing is bound or dialed.
+// newFormatLoop returns a loop that is not running. It binds and dials nothing.
 func newFormatLoop(t *testing.T) *loop {
 	t.Helper()
 	cfg, err := config.Parse([]byte(formatConfig), nil)
@@ -106,12 +106,12 @@ func newFormatLoop(t *testing.T) *loop {
 	return l
 }
 
-// clientSample is a session, as its differences from a new one.
+// clientSample describes a session by how it differs from a new one.
 type clientSample struct {
 	listener          int
 	setup             func(*session)
-	wantWriteLocation writeLocation // what the receiver learns about its last write
-	shadow            bool          // the form is the one for a stand-in
+	wantWriteLocation writeLocation // expected WriteLocation in the snapshot
+	shadow            bool          // encode the snapshot for a shadow subscriber
 }
 
 func (c clientSample) newSession(t *testing.T, l *loop) *session {
@@ -150,7 +150,8 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 	return detached.Form
 }
 
-// clientSamples sets one field or number at a time, so that no two can change places unnoticed.
+// clientSamples returns the samples by their names in the golden file. Each sets one field or
+// constant, so that swapping any two fails the test.
 func clientSamples(l *loop) map[string]clientSample {
 	get := []byte("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
 	push := func(s *session, e pendingEntry, cmd []byte) {

@@ -13,10 +13,12 @@ import (
 	"holdfast/proxy/command"
 )
 
-// What stands behind a socket that is full, above all when TLS has been made of it:
-// it is written once, in its order and to its end, or known not to have been.
+// These tests cover data that is queued for a full upstream socket, especially data that is already
+// encrypted. It must be written once, in order and completely, or be known not to have been
+// written.
 
-// withExclusiveUpstream runs f with the only upstream that is a session's own.
+// withExclusiveUpstream calls f on the loop with the only session and its upstream, if that
+// upstream is exclusive.
 func (env *world) withExclusiveUpstream(f func(u *upstream, s *session)) {
 	env.t.Helper()
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -26,8 +28,8 @@ func (env *world) withExclusiveUpstream(f func(u *upstream, s *session)) {
 	})
 }
 
-// TestHalfCloseWaitsForFullUpstreamSocket: a client has closed its side, and what it sent is
-// executed to the last before its node is told of that.
+// When a client half-closes, all its commands must reach the node before the upstream is
+// half-closed.
 func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 	env, a, _ := twoNodes(t)
 	gate := env.shut(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
@@ -44,7 +46,7 @@ func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 		return full
 	})
 	c.shutWrite()
-	eventually(t, "the end to be seen", func() (seen bool) {
+	eventually(t, "the half-close to be detected", func() (seen bool) {
 		env.withExclusiveUpstream(func(_ *upstream, s *session) { seen = s.in.peerClosed })
 		return seen
 	})
@@ -53,7 +55,7 @@ func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestPartlyFailedWriteIsNotResent: what left before is not sent again.
+// When a write to the node fails partway, the commands that were already sent are not resent.
 func TestPartlyFailedWriteIsNotResent(t *testing.T) {
 	a := redistest.NewScriptedNode(t)
 	var calls atomic.Int64
@@ -74,17 +76,17 @@ func TestPartlyFailedWriteIsNotResent(t *testing.T) {
 		loopBlocked, sent := make(chan struct{}), make(chan struct{})
 		env.p.loops[0].post(func(*loop) { close(loopBlocked); <-sent })
 		<-loopBlocked
-		c.send(line("INCR n") + set + set) // it is found all at once
+		c.send(line("INCR n") + set + set) // the loop reads all of it at once
 		close(sent)
 		if got, _ := c.next(); calls.Load() > 1 && !strings.HasPrefix(got, "-UNCERTAIN ") {
-			t.Fatalf("INCR was executed %d times, and answered %q", calls.Load(), got)
+			t.Fatalf("INCR was executed %d times; reply = %q", calls.Load(), got)
 		}
 		c.close()
 	}
 }
 
-// TestUnwrittenCommandsGoToNextMaster: what was not written is not under way, and is
-// executed by the next master.
+// Commands that a full socket has not accepted when the master is fenced do not count as in flight.
+// The next master executes them.
 func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
 	onlyShared(t)
 	env, a, b := twoNodes(t, longFence)
@@ -104,29 +106,29 @@ func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
 	}
 }
 
-// TestIdleClientNeedsNoUpstream, in the clear or not: not for a master, not for an
-// upstream, and not for the time to finish.
+// A client that has sent nothing, with or without TLS, gets no upstream, is not held and does not
+// delay the drain.
 func TestIdleClientNeedsNoUpstream(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		env, _, _ := twoNodes(t, longFence, overTLS, longDrain, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
 		before := env.p.Stats().Upstreams
 		env.dial()
-		eventually(t, "the client", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
+		eventually(t, "the first client to connect", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
 		env.onLoop(env.p.loops[0], func(*loop) {})
 		if n := env.p.Stats().Upstreams; n != before {
-			t.Errorf("%s: %d upstreams for a client that has said nothing", mode, n-before)
+			t.Errorf("%s: an idle client opened %d upstreams, want 0", mode, n-before)
 		}
 		env.fence()
 		env.dial()
-		eventually(t, "another", func() bool { return env.p.Stats().Listeners[0].Clients == 2 })
+		eventually(t, "the second client to connect", func() bool { return env.p.Stats().Listeners[0].Clients == 2 })
 		env.onLoop(env.p.loops[0], func(*loop) {})
 		if n := env.p.Stats().Masters[0].Waiting; n != 0 {
-			t.Errorf("%s: %d clients wait that have said nothing", mode, n)
+			t.Errorf("%s: %d idle clients are held, want 0", mode, n)
 		}
 		start := time.Now()
 		env.stop()
 		if st := env.counters(); st.Closed["drain"] != 2 {
-			t.Errorf("%s: after %v: %v", mode, time.Since(start), st.Closed)
+			t.Errorf("%s: drain took %v; Closed = %v, want drain: 2", mode, time.Since(start), st.Closed)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// fuzzReplies is what a fuzzed node answers: one piece to each command.
+// fuzzReplies contains the bytes that a fuzzed node sends, one random chunk for each command.
 type fuzzReplies struct {
 	mu        sync.Mutex
 	remaining []byte
@@ -24,7 +24,7 @@ func (r *fuzzReplies) load(replies []byte, seed uint64) {
 	r.remaining, r.rng = replies, rand.New(rand.NewPCG(seed, 3))
 }
 
-// writeChunk is a few bytes more; at the end of the tape the connection is cut.
+// writeChunk writes the next chunk, or closes the connection if no bytes remain.
 func (r *fuzzReplies) writeChunk(c *redistest.Conn, _ []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -37,8 +37,7 @@ func (r *fuzzReplies) writeChunk(c *redistest.Conn, _ []string) {
 	r.remaining = r.remaining[n:]
 }
 
-// newFuzzedNode proves its role as it should and answers everything else from the
-// tape.
+// newFuzzedNode returns a node that passes the role check and answers other commands from r.
 func newFuzzedNode(f *testing.F, r *fuzzReplies) *redistest.ScriptedNode {
 	n := redistest.NewScriptedNode(f)
 	for _, name := range []string{"", "GET", "SET", "ECHO", "SELECT", "QUIT", "SUBSCRIBE", "PSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE"} {
@@ -47,7 +46,7 @@ func newFuzzedNode(f *testing.F, r *fuzzReplies) *redistest.ScriptedNode {
 	return n
 }
 
-// fuzzLoopSeeds are what the fuzzer begins with.
+// fuzzLoopSeeds is the seed corpus of FuzzLoop.
 var fuzzLoopSeeds = []struct{ client, server string }{
 	{lines("SET k v", "GET k"), ok + bulk("v")},
 	{"GET k\r\nnonsense", "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n$-1\r\n"},
@@ -60,12 +59,12 @@ var fuzzLoopSeeds = []struct{ client, server string }{
 	{lines("MULTI", "SYNC", "EVAL x 0", "SCRIPT LOAD x", "QUIT"), "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"},
 	{lines("GET k"), "$100000\r\n" + string(make([]byte, 80000))},
 	{"*1\r\n!", "+"},
-	{"GET k\r\n\"", "+"}, // a protocol error behind a command that is not answered
+	{"GET k\r\n\"", "+"}, // a protocol error after an unanswered command
 	{lines("MULTI", "SET k v", "EXEC"), ok + queued + "nonsense\r\n"},
 }
 
-// FuzzLoop lets a client and a server say anything at all. Nothing may panic, no
-// command may get lost from the books, and the session ends with its client.
+// FuzzLoop sends arbitrary bytes from both the client and the server. The proxy must not panic, its
+// counters must account for every command, and the session must close when the client does.
 func FuzzLoop(f *testing.F) {
 	for _, seed := range fuzzLoopSeeds {
 		f.Add([]byte(seed.client), []byte(seed.server), uint64(1))
@@ -87,10 +86,10 @@ func FuzzLoop(f *testing.F) {
 		for len(input) > 0 {
 			n := 1 + rng.IntN(len(input))
 			if _, err := c.nc.Write(input[:n]); err != nil {
-				break // refused for good, as a protocol error is
+				break // the proxy closed the connection, as it does after a protocol error
 			}
 			input = input[n:]
-			switch rng.IntN(32) { // and now and then a failover
+			switch rng.IntN(32) { // occasionally run or abort a failover
 			case 0:
 				local.move(nodes[rng.IntN(2)].Addr())
 			case 1:

@@ -17,7 +17,8 @@ import (
 
 var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
-// startPeerProxy is another node's proxy, which serves the same address.
+// startPeerProxy starts a second proxy on the same listening sockets. It acts as the new process,
+// or as holdfast on another machine.
 func (env *world) startPeerProxy(changes ...func(*config.Config)) *world {
 	env.t.Helper()
 	next := &world{t: env.t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
@@ -32,7 +33,7 @@ func (env *world) startPeerProxy(changes ...func(*config.Config)) *world {
 	return next
 }
 
-// migrateClients has the clients of the address go on at another node, as far as they can.
+// migrateClients migrates as many clients as possible to next and returns their number.
 func (env *world) migrateClients(next *world) (migrated int) {
 	env.t.Helper()
 	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
@@ -40,7 +41,8 @@ func (env *world) migrateClients(next *world) (migrated int) {
 	return env.migrateWithShadows(next, shadows, func() {})
 }
 
-// migrateWithShadows is leave once next has subscribed for them. meanwhile runs while they are nowhere.
+// migrateWithShadows is like migrateClients, but uses shadow subscribers that next has already
+// started. It calls hook while the clients belong to neither proxy.
 func (env *world) migrateWithShadows(next *world, shadows *ShadowSubscribers, hook func()) (migrated int) {
 	env.t.Helper()
 	ctx, stop := context.WithTimeout(env.ctx, time.Second)
@@ -58,7 +60,7 @@ func (env *world) migrateWithShadows(next *world, shadows *ShadowSubscribers, ho
 			err = resume(fd, nil)
 		}
 		if err != nil {
-			env.t.Errorf("a client cannot go on: %v", err)
+			env.t.Errorf("resuming a migrated client: %v", err)
 		}
 		for _, fd := range c.Files {
 			closeFD(fd)
@@ -67,7 +69,7 @@ func (env *world) migrateWithShadows(next *world, shadows *ShadowSubscribers, ho
 	return len(all)
 }
 
-// TestMigrationKeepsClientState, by way of a new connection to the master.
+// A migrated client keeps its state, although it gets a new connection to the master.
 func TestMigrationKeepsClientState(t *testing.T) {
 	skipIfTLS(t)
 	for name, c := range map[string]struct {
@@ -95,7 +97,7 @@ func TestMigrationKeepsClientState(t *testing.T) {
 			c.want(ok, "CLIENT", "TRACKING", "on")
 			c.want("_\r\n", "GET", "k")
 		}, func(c, other *client) {
-			c.expect(">2\r\n" + bulk("invalidate") + "_\r\n") // whatever it has cached
+			c.expect(">2\r\n" + bulk("invalidate") + "_\r\n") // invalidates the client's whole cache
 			c.want("_\r\n", "GET", "k")
 			other.want(ok, "SET", "k", "v")
 			c.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
@@ -104,7 +106,7 @@ func TestMigrationKeepsClientState(t *testing.T) {
 			c.cmd("SUBSCRIBE", "a", "b")
 			c.expect(array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2)))
 		}, func(c, other *client) {
-			other.wantPrefix(":", "PUBLISH", "b", "hello") // the server may not have noticed yet that the connection of before is closed
+			other.wantPrefix(":", "PUBLISH", "b", "hello") // the count varies: the server may not have noticed yet that the old connection is closed
 			c.expect(array(bulk("message"), bulk("b"), bulk("hello")))
 			c.cmd("UNSUBSCRIBE", "a")
 			c.expect(array(bulk("unsubscribe"), bulk("a"), integer(1)))
@@ -124,14 +126,14 @@ func TestMigrationKeepsClientState(t *testing.T) {
 			other.want(pong, "PING")
 			c.before(one)
 			if migrated := env.migrateClients(env.startPeerProxy()); migrated != 2 {
-				t.Errorf("%d clients went", migrated)
+				t.Errorf("migrated %d clients, want 2", migrated)
 			}
 			c.after(one, other)
 		})
 	}
 }
 
-// TestMigrationLosesNoMessages, though some may come twice.
+// Subscribers miss no message during a migration, but may receive duplicates.
 func TestMigrationLosesNoMessages(t *testing.T) {
 	skipIfTLS(t)
 	env := newWorld(t, realRedis(t).Addr)
@@ -162,7 +164,7 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 					fmt.Sscan(strings.Split(got, "\r\n")[6], &n)
 				}
 				if n < 1 || n > next {
-					t.Errorf("%d comes instead of %d", n, next)
+					t.Errorf("received message %d, want %d", n, next)
 					return
 				}
 				next = max(next, n+1)
@@ -174,7 +176,7 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 		eventually(t, "more messages", func() bool { return last.Load() > before+100 })
 		next := env.startPeerProxy()
 		if migrated := env.migrateClients(next); migrated != len(subscribers) {
-			t.Errorf("%d clients went", migrated)
+			t.Errorf("migrated %d clients, want all subscribers", migrated)
 		}
 		env = next
 	}
@@ -182,7 +184,7 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 	wg.Wait()
 }
 
-// TestMigrationWaitsWhileRepliesArrive: as long as clients still get their answers, the others are waited for.
+// As long as some clients keep getting their replies, the migration waits for the others.
 func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 	skipIfTLS(t)
 	env, a, _ := twoNodes(t)
@@ -198,22 +200,22 @@ func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 		wg.Go(func() {
 			for !stopped.Load() {
 				if got := c.ask("INCR", "n"); got != integer(1) {
-					t.Errorf("got %q", got)
+					t.Errorf("INCR = %q, want 1", got)
 					return
 				}
 			}
 		})
 	}
-	eventually(t, "all to be there", func() bool { return env.p.Stats().Clients == numClients })
+	eventually(t, "all clients to connect", func() bool { return env.p.Stats().Clients == numClients })
 	if migrated := env.migrateClients(env.startPeerProxy()); migrated != numClients {
-		t.Errorf("%d clients went", migrated)
+		t.Errorf("migrated %d clients, want all", migrated)
 	}
 	stopped.Store(true)
 	wg.Wait()
 }
 
-// TestMigrationDuringLargeMessage: one that is too large to be held back is just arriving at the other node
-// when its client comes.
+// The client migrates while its shadow subscriber is in the middle of a message that is too large
+// to buffer.
 func TestMigrationDuringLargeMessage(t *testing.T) {
 	skipIfTLS(t)
 	node := realRedis(t)
@@ -228,14 +230,15 @@ func TestMigrationDuringLargeMessage(t *testing.T) {
 	defer shadows.Close()
 	env.do(node, "PUBLISH", "ch", large)
 	c.expect(message(large))
-	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
+	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.throttled() == 1 })
 	if migrated := env.migrateWithShadows(next, shadows, func() { env.do(node, "PUBLISH", "ch", "last") }); migrated != 1 {
-		t.Errorf("%d clients went", migrated)
+		t.Errorf("migrated %d clients, want 1", migrated)
 	}
 	c.expect(message(large), message("last"))
 }
 
-// newSubscriberEnv returns a world with a client that has subscribed to ch, and that command at its node.
+// newSubscriberEnv starts a proxy with one client that is subscribed to ch. It also returns the
+// SUBSCRIBE command as the master received it.
 func newSubscriberEnv(t *testing.T) (env *world, a *redistest.ScriptedNode, c *client, subscribeCmd redistest.Command) {
 	env, a, _ = twoNodes(t)
 	c = env.dial()
@@ -246,7 +249,7 @@ func newSubscriberEnv(t *testing.T) (env *world, a *redistest.ScriptedNode, c *c
 	return env, a, c, subscribeCmd
 }
 
-// TestShadowSubscriberBufferIsBounded: no more of it is kept than a client may leave unread.
+// A shadow subscriber buffers no more of an endless message than a client may leave unread.
 func TestShadowSubscriberBufferIsBounded(t *testing.T) {
 	skipIfTLS(t)
 	env, a, _, subscribeCmd := newSubscriberEnv(t)
@@ -261,15 +264,16 @@ func TestShadowSubscriberBufferIsBounded(t *testing.T) {
 	next := env.startPeerProxy()
 	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
 	defer shadows.Close()
-	eventually(t, "the message to arrive there", func() bool { return next.throttled() == 1 })
+	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.throttled() == 1 })
 	for id, i := range shadows.byID {
 		if c, buffered := shadows.detach(i, id); c.Form != nil || len(buffered) == 0 || len(buffered) > next.p.maxOutputBytes+maxBufferedReply {
-			t.Errorf("%q, and %d bytes", c.Form, len(buffered))
+			t.Errorf("detach returned snapshot %q and %d bytes, want no snapshot and a non-empty buffer within the limit", c.Form, len(buffered))
 		}
 	}
 }
 
-// TestMigrationFailsWithoutShadowSubscriber does not go on at the other node, because it would miss messages.
+// A subscriber whose shadow subscriber is lost must not resume on the other machine, because it
+// would miss messages.
 func TestMigrationFailsWithoutShadowSubscriber(t *testing.T) {
 	skipIfTLS(t)
 	env, _, _, _ := newSubscriberEnv(t)
@@ -278,20 +282,20 @@ func TestMigrationFailsWithoutShadowSubscriber(t *testing.T) {
 	defer shadows.Close()
 	all := env.p.DetachClientsAt(env.ctx, loopbackAddrs, 1, shadows.Ready())
 	if len(all) != 1 {
-		t.Fatalf("%d clients go", len(all))
+		t.Fatalf("detached %d clients, want 1", len(all))
 	}
-	resume, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(env.addr), &ShadowSubscribers{}) // the stand-in was lost on the way
+	resume, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(env.addr), &ShadowSubscribers{}) // the shadow subscriber was lost
 	must(t, err)
 	if err := resume(all[0].Files[0], nil); err != errShadowLost {
-		t.Errorf("it goes on: %v", err)
+		t.Errorf("resume() = %v, want errShadowLost", err)
 	}
 	for _, fd := range all[0].Files {
 		closeFD(fd)
 	}
 }
 
-// TestMigrationDeliversDelayedMessage: it may arrive only after the other node has subscribed, if
-// the server is short of CPU.
+// If the server is short of CPU, a message published before the shadow subscriber subscribed may
+// reach the old connection only afterwards. The client must still receive it.
 func TestMigrationDeliversDelayedMessage(t *testing.T) {
 	skipIfTLS(t)
 	env, a, c, subscribeCmd := newSubscriberEnv(t)
@@ -304,12 +308,12 @@ func TestMigrationDeliversDelayedMessage(t *testing.T) {
 		conn.WriteRaw([]byte(pong))
 	})
 	if migrated := env.migrateClients(env.startPeerProxy()); migrated != 1 {
-		t.Errorf("%d clients went", migrated)
+		t.Errorf("migrated %d clients, want 1", migrated)
 	}
 	c.expect(late)
 }
 
-// TestMigrationLosesNoListElements, nor comes twice: clients that wait for one go on waiting at another node.
+// Clients blocked in BLPOP stay blocked after a migration. No element is lost or delivered twice.
 func TestMigrationLosesNoListElements(t *testing.T) {
 	skipIfTLS(t)
 	node := realRedis(t)
@@ -327,7 +331,7 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 					return
 				}
 				if got != array(bulk(queue), bulk(fmt.Sprint(n))) {
-					t.Errorf("%s: got %q, and not %d", queue, got, n)
+					t.Errorf("%s: BLPOP = %q, want element %d", queue, got, n)
 					return
 				}
 				popped[i].Store(n)
@@ -347,7 +351,7 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 		var migration sync.WaitGroup
 		migration.Go(func() {
 			if migrated := env.migrateClients(next); migrated != len(consumers) {
-				t.Errorf("%d clients went", migrated)
+				t.Errorf("migrated %d clients, want all consumers", migrated)
 			}
 		})
 		for range 3 {
@@ -356,7 +360,7 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 		migration.Wait()
 		env = next
 	}
-	eventually(t, "all to have everything", func() bool {
+	eventually(t, "the consumers to pop all elements", func() bool {
 		for i := range popped {
 			if popped[i].Load() != int64(pushed) {
 				return false
@@ -370,10 +374,10 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 	wg.Wait()
 }
 
-// TestUnansweredLargeCommandPreventsMigration: its bytes are not kept, but it is under way.
+// A large command counts as in flight although its bytes are not retained.
 func TestUnansweredLargeCommandPreventsMigration(t *testing.T) {
 	if secured {
-		t.Skip("clients with TLS are not gathered")
+		t.Skip("TLS clients cannot migrate")
 	}
 	env, a, _ := twoNodes(t)
 	release := replyOnSignal(a, "SET", ok)
@@ -383,19 +387,19 @@ func TestUnansweredLargeCommandPreventsMigration(t *testing.T) {
 	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
 	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
-		t.Errorf("it goes: %s", c.Form)
+		t.Errorf("a client with an unanswered command was detached: %s", c.Form)
 	}
 	close(release)
 	c.expect(ok)
 }
 
-// TestClientsThatWouldLoseDataAreNotMigrated, and is served on.
+// Clients that would lose data in a migration stay on this proxy, which keeps serving them.
 func TestClientsThatWouldLoseDataAreNotMigrated(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
 	env.do(node, "ACL", "SETUSER", "default", "-client|unblock")
 	subscriber, reader, consumer := env.dial(), env.dial(), env.dial()
-	subscriber.cmd("SUBSCRIBE", "ch") // and nobody stands in for it
+	subscriber.cmd("SUBSCRIBE", "ch") // it has no shadow subscriber
 	subscriber.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	reader.cmd("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
 	consumer.cmd("BLPOP", "q", "0")
@@ -403,7 +407,7 @@ func TestClientsThatWouldLoseDataAreNotMigrated(t *testing.T) {
 	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
 	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
-		t.Errorf("a client went: %s", c.Form)
+		t.Errorf("a client was detached: %s", c.Form)
 	}
 	other := env.dial()
 	other.want(integer(1), "PUBLISH", "ch", "hello")
@@ -414,10 +418,11 @@ func TestClientsThatWouldLoseDataAreNotMigrated(t *testing.T) {
 	consumer.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestAbortedMigrationIsTransparent: clients that never pause are gathered again and again, and go on here.
+// Busy clients are repeatedly detached for migration and then adopted again by the same proxy. They
+// must not notice.
 func TestAbortedMigrationIsTransparent(t *testing.T) {
 	if secured {
-		t.Skip("clients with TLS are not gathered")
+		t.Skip("TLS clients cannot migrate")
 	}
 	env := newWorld(t, realRedis(t).Addr)
 	var stop atomic.Bool
@@ -444,7 +449,7 @@ func TestAbortedMigrationIsTransparent(t *testing.T) {
 					return
 				}
 				if got != array(bulk(queue), bulk(fmt.Sprint(n))) {
-					t.Errorf("%s: got %q, and not %d", queue, got, n)
+					t.Errorf("%s: BLPOP = %q, want element %d", queue, got, n)
 					return
 				}
 			}
@@ -452,7 +457,7 @@ func TestAbortedMigrationIsTransparent(t *testing.T) {
 	}
 	for range 10 {
 		before := rounds.Load()
-		eventually(t, "all to be in the middle of everything", func() bool { return rounds.Load() > before+100 })
+		eventually(t, "the clients to make progress", func() bool { return rounds.Load() > before+100 })
 		ctx, cancel := context.WithTimeout(env.ctx, 20*time.Millisecond)
 		for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 1000, nil) {
 			if err := env.p.Adopt(c); err != nil {

@@ -10,7 +10,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// reloadWithHook is succeed. meanwhile runs while the only client is nowhere.
+// reloadWithHook hands the only client over to a new proxy. It calls hook while the client belongs
+// to neither proxy.
 func (env *world) reloadWithHook(hook func(next *world, c Client)) {
 	next := env.startPeerProxy()
 	env.p.HandOver(env.ctx, func(all []Client) []bool {
@@ -20,7 +21,7 @@ func (env *world) reloadWithHook(hook func(next *world, c Client)) {
 	})
 }
 
-// offerClient is succeed for a successor that may refuse the only client.
+// offerClient offers the only client to a new proxy, which may refuse it.
 func (env *world) offerClient(change func(*config.Config)) {
 	next := env.startPeerProxy(change)
 	env.p.HandOver(env.ctx, func(all []Client) []bool {
@@ -33,17 +34,18 @@ func (env *world) offerClient(change func(*config.Config)) {
 
 func skipIfTLS(t *testing.T) {
 	if secured {
-		t.Skip("a connection with TLS stays with its process")
+		t.Skip("TLS connections stay in the old process")
 	}
 }
 
-// TestHandoverRemembersWriteToFormerMaster: no replica of the present one need have it.
+// WAIT must return 0 after a write to a former master, because the replicas of the current master
+// may not have that write.
 func TestHandoverRemembersWriteToFormerMaster(t *testing.T) {
 	skipIfTLS(t)
 	for name, transfer := range map[string]func(env *world, master string){
-		"reload":     func(env *world, master string) { env.move(master); env.succeed() },
-		"move":       func(env *world, master string) { env.move(master); env.migrateClients(env.startPeerProxy()) },
-		"on the way": func(env *world, master string) { env.reloadWithHook(func(next *world, _ Client) { next.move(master) }) },
+		"reload":                 func(env *world, master string) { env.move(master); env.succeed() },
+		"migration":              func(env *world, master string) { env.move(master); env.migrateClients(env.startPeerProxy()) },
+		"failover during reload": func(env *world, master string) { env.reloadWithHook(func(next *world, _ Client) { next.move(master) }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
@@ -57,7 +59,8 @@ func TestHandoverRemembersWriteToFormerMaster(t *testing.T) {
 	}
 }
 
-// TestHandoverConfirmsWriteDuringFence by all replicas.
+// The reply to a write arrives while the new process sees the master as fenced. It is delivered
+// once all replicas acknowledge the write.
 func TestHandoverConfirmsWriteDuringFence(t *testing.T) {
 	skipIfTLS(t)
 	node := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
@@ -71,7 +74,8 @@ func TestHandoverConfirmsWriteDuringFence(t *testing.T) {
 	c.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestAddedPasswordDoesNotAuthenticateClient, who was connected before the listener had one.
+// A client that connected before the listener had a password must not get holdfast's login when a
+// reload adds one.
 func TestAddedPasswordDoesNotAuthenticateClient(t *testing.T) {
 	env := newWorld(t, lockedRedis(t, "theirs").Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
 	c := env.dial()
@@ -82,7 +86,8 @@ func TestAddedPasswordDoesNotAuthenticateClient(t *testing.T) {
 	c.want(ok, "AUTH", "theirs")
 }
 
-// TestTwoReloadsDoNotGrantProxyLogin either: the listener gets its password first, and holdfast its login then.
+// The first reload adds a listener password, and the second gives holdfast its own login. A client
+// that connected before both must not get that login.
 func TestTwoReloadsDoNotGrantProxyLogin(t *testing.T) {
 	skipIfTLS(t)
 	env := newWorld(t, realRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
@@ -93,7 +98,8 @@ func TestTwoReloadsDoNotGrantProxyLogin(t *testing.T) {
 	c.want(bulk("default"), "ACL", "WHOAMI")
 }
 
-// TestRemovedPasswordDoesNotGrantProxyLogin, for whom a connection with holdfast's login stood ready.
+// A client that has not authenticated already has an upstream with holdfast's login. Removing the
+// listener's password must not let it use that upstream.
 func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
 	env := newWorld(t, lockedRedis(t, "theirs").Addr, withPassword, func(cfg *config.Config) {
 		cfg.Redis.Password, cfg.Listeners[0].Mode = "theirs", config.Dedicated
@@ -101,7 +107,7 @@ func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
 	c := env.dial()
 	defer c.close()
 	c.wantPrefix("-NOAUTH", "PING")
-	eventually(t, "a connection for it, as if it had left many replies unread", func() (has bool) {
+	eventually(t, "the client to get an upstream, as it would with many unread replies", func() (has bool) {
 		env.p.forEachSession(func(l *loop, s *session) {
 			l.hold.requestUpstream(s)
 			has = s.upstream != nil
@@ -121,7 +127,7 @@ func TestRemovedPasswordIsNoLongerRequired(t *testing.T) {
 	c.want(pong, "PING")
 }
 
-// TestUpstreamWithFormerLoginIsNotReused, though a connection with it has come along.
+// An upstream that is handed over with holdfast's former login must not be used for other clients.
 func TestUpstreamWithFormerLoginIsNotReused(t *testing.T) {
 	skipIfTLS(t)
 	node := realRedis(t, strings.Fields("--user old on nopass ~* +@all --user new on nopass ~* +@all")...)
@@ -148,11 +154,12 @@ func TestDedicatedClientSharesAfterAReload(t *testing.T) {
 	c.want(pong, "PING")
 	c.want(pong, "PING")
 	if n := next.p.Stats().Shared; n != 1 {
-		t.Errorf("%d connections are shared", n)
+		t.Errorf("Shared = %d, want 1", n)
 	}
 }
 
-// TestSuccessorSendsFailoverEndNotification: each beginning that a client is told has an end.
+// A client that was notified of a failover's start must be notified of its end, even if the new
+// process never saw the failover.
 func TestSuccessorSendsFailoverEndNotification(t *testing.T) {
 	skipIfTLS(t)
 	env := newWorld(t, realRedis(t).Addr)
@@ -176,7 +183,8 @@ func TestQueuedClientKillSurvivesHandover(t *testing.T) {
 	victim.expectEnd()
 }
 
-// TestUnpollableUpstreamIsTreatedAsLost: a write that was sent on it is not sent again.
+// If the new process cannot poll a handed-over upstream, a write that was sent on it is reported as
+// uncertain and is not resent.
 func TestUnpollableUpstreamIsTreatedAsLost(t *testing.T) {
 	skipIfTLS(t)
 	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
@@ -186,7 +194,7 @@ func TestUnpollableUpstreamIsTreatedAsLost(t *testing.T) {
 	c.cmd("INCR", "k")
 	env.await(a, "INCR")
 	env.reloadWithHook(func(_ *world, c Client) {
-		file, err := syscall.Open(os.DevNull, syscall.O_CLOEXEC, 0) // epoll takes no files
+		file, err := syscall.Open(os.DevNull, syscall.O_CLOEXEC, 0) // epoll rejects this file
 		must(t, err)
 		closeFD(c.Files[1])
 		c.Files[1] = file

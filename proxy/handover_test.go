@@ -12,20 +12,21 @@ import (
 	"holdfast/proxy/command"
 )
 
-// succeed has another proxy go on in the place of this one, as another process would.
+// reload starts a new proxy, hands the clients over to it as a reload would, and returns it.
 func (env *world) succeed(changes ...func(*config.Config)) *world {
 	env.t.Helper()
 	next := env.startPeerProxy(changes...)
 	env.p.StopAccepting()
 	env.p.HandOver(env.ctx, next.take)
-	if !secured && env.p.Stats().Relays == 0 { // with nobody left it ends, and takes its spare connections along
+	if !secured && env.p.Stats().Relays == 0 { // like the old process, exit when no client is left; this closes the spare upstreams
 		env.conserved()
 		env.stop()
 	}
 	return next
 }
 
-// take adopts clients of a proxy that closes its own copies of their descriptors.
+// adoptClients adopts the clients and reports which ones succeeded. It duplicates their
+// descriptors, because the old proxy closes its own.
 func (env *world) take(all []Client) (adopted []bool) {
 	for _, c := range all {
 		clone := c
@@ -39,7 +40,7 @@ func (env *world) take(all []Client) (adopted []bool) {
 		}
 		err := env.p.Adopt(clone)
 		if err != nil {
-			env.t.Errorf("a client was not taken: %v", err)
+			env.t.Errorf("Adopt: %v", err)
 			for _, fd := range clone.Files {
 				syscall.Close(fd)
 			}
@@ -49,7 +50,7 @@ func (env *world) take(all []Client) (adopted []bool) {
 	return adopted
 }
 
-// TestHandoverKeepsClientState, in the middle of whatever they do.
+// A client can be handed over in any state, even in the middle of a command.
 func TestHandoverKeepsClientState(t *testing.T) {
 	large := strings.Repeat("x", 3<<20)
 	message := array(bulk("message"), bulk("ch"), bulk("hello"))
@@ -69,7 +70,7 @@ func TestHandoverKeepsClientState(t *testing.T) {
 			c.send(lines("MULTI", "INCR n", "EXEC"))
 			c.expect(ok, queued, array(integer(1)))
 		}},
-		"watch that is lost": {func(c *client) { c.want(ok, "WATCH", "k") }, func(c, other *client) {
+		"watched key changed": {func(c *client) { c.want(ok, "WATCH", "k") }, func(c, other *client) {
 			other.want(ok, "SET", "k", "v")
 			c.send(lines("MULTI", "INCR n", "EXEC"))
 			c.expect(ok, queued, "*-1\r\n")
@@ -131,7 +132,7 @@ func TestHandoverKeepsClientState(t *testing.T) {
 				for range 3 {
 					next := env.succeed()
 					if n := env.p.Stats().Clients; n != 0 && !secured {
-						t.Errorf("%d clients were left behind", n)
+						t.Errorf("%d clients remain in the old proxy, want 0", n)
 					}
 					env = next
 				}
@@ -142,7 +143,8 @@ func TestHandoverKeepsClientState(t *testing.T) {
 	}
 }
 
-// reloadConcurrently is succeed for a client that cannot go before it has gone on.
+// reloadConcurrently runs the handover concurrently with after. It is for clients that cannot be
+// handed over until they finish sending or reading.
 func (env *world) reloadConcurrently(one, other *client, after func(c, other *client)) {
 	next := env.startPeerProxy()
 	env.p.StopAccepting()
@@ -153,8 +155,8 @@ func (env *world) reloadConcurrently(one, other *client, after func(c, other *cl
 	one.want(pong, "PING")
 }
 
-// TestHandoverLosesNoCommands: clients that never pause go from one to the next, and none
-// of their commands is missing, comes twice or is refused.
+// Busy clients are handed over several times. None of their commands may be lost, repeated or
+// refused.
 func TestHandoverLosesNoCommands(t *testing.T) {
 	for _, m := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(m), func(t *testing.T) {
@@ -175,10 +177,10 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 			}
 			for range 5 {
 				before := rounds.Load()
-				eventually(t, "all to be in the middle of everything", func() bool { return rounds.Load() > before+200 })
+				eventually(t, "the clients to make progress", func() bool { return rounds.Load() > before+200 })
 				next := env.succeed()
 				if n := env.p.Stats().Clients; n != 0 && !secured {
-					t.Errorf("%d clients were left behind", n)
+					t.Errorf("%d clients remain in the old proxy, want 0", n)
 				}
 				env = next
 			}
@@ -188,7 +190,8 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 	}
 }
 
-// TestSnapshotKeepsPendingSubscribeConfirmations with the command that they belong to.
+// The number of outstanding SUBSCRIBE confirmations is encoded with the command that they belong
+// to.
 func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
 	p := &pendingQueue{}
 	for _, request := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
@@ -198,11 +201,12 @@ func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
 	var snapshot sessionSnapshot
 	snapshot.Log, snapshot.SentBytes, snapshot.Entries, snapshot.Tx = p.export()
 	if got, err := snapshot.decodePending(); err != nil || got.confirmationsLeft != 2 || got.entries[0].arg != 0 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("decodePending() = %+v, %v; want 2 confirmations left and arg 0", got, err)
 	}
 }
 
-// TestUnknownSnapshotVersionIsRefused: the client stays where it is, with its session.
+// If the receiver does not know the snapshot version, the client stays in the old process and keeps
+// its state.
 func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -220,7 +224,7 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 		return refusal.Load() != nil
 	})
 	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", snapshotVersion+1) {
-		t.Errorf("the answer to it: %v", got)
+		t.Errorf("Accept error = %v, want an unknown snapshot version", got)
 	}
 	c.want(bulk("me"), "CLIENT", "GETNAME")
 }

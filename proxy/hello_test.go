@@ -8,18 +8,18 @@ import (
 	"holdfast/config"
 )
 
-// maskHelloID is a reply to HELLO without what tells clients apart.
+// maskHelloID replaces the client id in a HELLO reply with "?".
 func maskHelloID(t *testing.T, reply string) string {
 	t.Helper()
 	before, rest, found := strings.Cut(reply, "\r\nid\r\n:")
 	_, after, _ := strings.Cut(rest, "\r\n")
 	if !found {
-		t.Fatalf("no greeting: %q", reply)
+		t.Fatalf("not a HELLO reply: %q", reply)
 	}
 	return before + "\r\nid\r\n:?\r\n" + after
 }
 
-// TestHelloRepliesMatchNode, whoever gives them.
+// Replies to HELLO match those of a direct connection, whether holdfast or the node produces them.
 func TestHelloRepliesMatchNode(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -29,7 +29,7 @@ func TestHelloRepliesMatchNode(t *testing.T) {
 			c.send(line(request))
 			direct.send(line(request))
 			if got, want := maskHelloID(t, c.read()), maskHelloID(t, direct.read()); got != want {
-				t.Errorf("%s: %q, and %q directly", request, got, want)
+				t.Errorf("%s = %q, want %q as on a direct connection", request, got, want)
 			}
 		}
 		c.want(bulk("you"), "CLIENT", "GETNAME")
@@ -45,18 +45,18 @@ func TestHelloRepliesMatchNode(t *testing.T) {
 	}
 }
 
-// TestHelloAndAuthReuseUpstreams once one client was let in: neither a connection to the node
-// nor a word on one. With logins of their own clients use one after the other.
+// Once one client has logged in, later clients need no new upstream for HELLO or AUTH. Clients with
+// their own credentials log in one after another on the same upstream.
 func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 	onlyShared(t)
 	for name, tt := range map[string]struct {
 		password, hello string
 		change          func(*config.Config)
 	}{
-		"no password":             {"", "HELLO 3", func(*config.Config) {}},
-		"the listener's password": {"", "HELLO 3 AUTH default secret", withPassword},
-		"a password":              {"pw", "HELLO 3 AUTH default pw", func(*config.Config) {}},
-		"an old way to log in":    {"pw", "AUTH pw", func(*config.Config) {}},
+		"no password":               {"", "HELLO 3", func(*config.Config) {}},
+		"listener password":         {"", "HELLO 3 AUTH default secret", withPassword},
+		"Redis password with HELLO": {"pw", "HELLO 3 AUTH default pw", func(*config.Config) {}},
+		"Redis password with AUTH":  {"pw", "AUTH pw", func(*config.Config) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := realRedis(t)
@@ -72,13 +72,13 @@ func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 				c.expect(ok, bulk(fmt.Sprint(i)))
 			}
 			if st := env.p.Stats(); st.Upstreams > 2 {
-				t.Errorf("%d upstreams; pins %v", st.Upstreams, env.pins())
+				t.Errorf("Upstreams = %d, want at most 2; pins: %v", st.Upstreams, env.pins())
 			}
 		})
 	}
 }
 
-// TestRevokedPasswordIsRefused though there are connections that it has opened.
+// A revoked password is refused even while upstreams that logged in with it are still open.
 func TestRevokedPasswordIsRefused(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -98,7 +98,8 @@ func TestRevokedPasswordIsRefused(t *testing.T) {
 	}
 }
 
-// TestTrackingOptInDoesNotPin until something is cached: rueidis does it on all connections.
+// CLIENT TRACKING ON OPTIN does not pin a client until it caches something. rueidis sends it on
+// every connection.
 func TestTrackingOptInDoesNotPin(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -110,24 +111,24 @@ func TestTrackingOptInDoesNotPin(t *testing.T) {
 		c.expect(ok, ok, bulk("v"))
 	}
 	if pins := env.pins(); pins["client"] != 0 {
-		t.Errorf("pins %v", pins)
+		t.Errorf("pins = %v, want none for client", pins)
 	}
 	for name, readCached := range map[string]func(c *client){
-		"plainly": func(c *client) {
+		"without a transaction": func(c *client) {
 			c.send(lines("CLIENT CACHING YES", "GET k"))
 			c.expect(ok, bulk("v"))
 		},
-		"with a transaction": func(c *client) {
+		"before a transaction": func(c *client) {
 			c.send(lines("CLIENT CACHING YES", "MULTI", "GET k", "EXEC"))
 			c.expect(ok, ok, queued, array(bulk("v")))
 		},
 		"in a transaction": func(c *client) {
 			c.send(lines("MULTI", "CLIENT CACHING YES", "GET k", "EXEC"))
 			if frame := c.expectPrefix(""); frame != ok {
-				t.Errorf("MULTI: %q", frame)
+				t.Errorf("MULTI = %q, want OK", frame)
 			}
 			if frame := c.read(); frame != queued && frame != push(bulk("invalidate"), "_\r\n") {
-				t.Errorf("CACHING: %q", frame)
+				t.Errorf("CLIENT CACHING = %q, want QUEUED or an invalidation", frame)
 			}
 			for !strings.HasPrefix(c.read(), "*2") {
 			}
@@ -139,18 +140,18 @@ func TestTrackingOptInDoesNotPin(t *testing.T) {
 		env.do(node, "DEL", "other")
 		c.want("_\r\n", "GET", "other")
 		readCached(c)
-		env.do(node, "SET", "other", "x") // was read before caching, and nobody hears of it
+		env.do(node, "SET", "other", "x") // read before CLIENT CACHING, so no invalidation is sent
 		env.do(node, "SET", "k", "v")
 		if got := c.read(); got != push(bulk("invalidate"), array(bulk("k"))) {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: received %q, want an invalidation of k", name, got)
 		}
 		c.want(ok, "CLIENT", "TRACKING", "OFF")
 		c.want(bulk("v"), "GET", "k")
 	}
 }
 
-// TestFlushInvalidationIsNotAStrayReply: a server tells every connection in tracking mode that all keys
-// have gone, also one that many clients share.
+// After FLUSHALL, the server sends an invalidation to every connection with tracking enabled,
+// including a shared one.
 func TestFlushInvalidationIsNotAStrayReply(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -167,12 +168,12 @@ func TestFlushInvalidationIsNotAStrayReply(t *testing.T) {
 		c.want("_\r\n", "GET", "k")
 	}
 	if st := env.counters(); st.Unexpected != 0 || st.UpstreamsLost != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no unexpected reply and no lost upstream", st)
 	}
 }
 
-// TestConcurrentLoginsKeepUsersSeparate: connections that others have logged in on are used for logins, and
-// nobody is ever anybody else.
+// Logins reuse upstreams on which other clients have logged in. No client may end up as another
+// user.
 func TestConcurrentLoginsKeepUsersSeparate(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
@@ -187,7 +188,7 @@ func TestConcurrentLoginsKeepUsersSeparate(t *testing.T) {
 		c.send(lines(hello, "ACL WHOAMI"))
 		clients, hellos = append(clients, c), append(hellos, hello)
 		if i%40 == 0 {
-			c.close() // in the middle of it
+			c.close() // in the middle of the login
 		}
 	}
 	for i, c := range clients {
@@ -199,7 +200,7 @@ func TestConcurrentLoginsKeepUsersSeparate(t *testing.T) {
 			want = words[len(words)-1]
 		}
 		if refused := strings.HasPrefix(c.read(), "-WRONGPASS "); refused != (want == "default" && hellos[i] != "HELLO 3") {
-			t.Errorf("%s: refused %v", hellos[i], refused)
+			t.Errorf("%s: refused = %v, want the opposite", hellos[i], refused)
 		}
 		c.expect(bulk(want))
 	}

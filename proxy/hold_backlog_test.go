@@ -9,8 +9,8 @@ import (
 	"holdfast/config"
 )
 
-// sendAndClose writes as much of raw as the sockets take, and closes the connection, like a client
-// whose timeout is over.
+// sendAndClose writes as much of raw as the sockets accept and closes the connection, like a client
+// that has timed out.
 func (c *client) sendAndClose(raw string) {
 	for len(raw) > 0 {
 		c.nc.SetWriteDeadline(time.Now().Add(time.Second))
@@ -22,7 +22,8 @@ func (c *client) sendAndClose(raw string) {
 	c.close()
 }
 
-// TestHeldCommandsOfClosedClientAreDropped, also if its close stands behind a full socket.
+// Held commands are dropped when their client closes, even if it sent more than the socket buffers
+// can take.
 func TestHeldCommandsOfClosedClientAreDropped(t *testing.T) {
 	inputs := []string{
 		line("SET k " + strings.Repeat("x", 400<<10)),
@@ -33,7 +34,7 @@ func TestHeldCommandsOfClosedClientAreDropped(t *testing.T) {
 	for _, m := range []config.Mode{config.Shared, config.Dedicated, config.Tunnel} {
 		t.Run(string(m), func(t *testing.T) {
 			if m == config.Tunnel && secured {
-				t.Skip("a tunnel has no TLS of its own")
+				t.Skip("a tunnel does not terminate TLS")
 			}
 			node := realRedis(t)
 			env := newWorld(t, node.Addr, longFence, func(cfg *config.Config) { cfg.Listeners[0].Mode, cfg.Hold.MaxBytes = m, 4<<20 })
@@ -48,21 +49,21 @@ func TestHeldCommandsOfClosedClientAreDropped(t *testing.T) {
 				clients[i].sendAndClose(input)
 				env.dial().sendAndClose(input)
 			}
-			if m != config.Tunnel { // its connections stay until it is known whether the same master serves
+			if m != config.Tunnel { // tunnel connections stay open until it is known whether the master changes
 				eventually(t, "the clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 			} else {
-				eventually(t, "the clients to be read", func() bool { return env.allPeersClosed() })
+				eventually(t, "the proxy to detect the closed clients", func() bool { return env.allPeersClosed() })
 			}
 			env.abort()
 			eventually(t, "the clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 			if n := env.do(node, "DBSIZE"); n != int64(0) {
-				t.Errorf("the master has %v keys", n)
+				t.Errorf("DBSIZE = %v, want 0", n)
 			}
 		})
 	}
 }
 
-// allPeersClosed reports whether holdfast has noticed of all its clients that they have closed.
+// allPeersClosed reports whether the proxy has detected that every client closed its connection.
 func (env *world) allPeersClosed() bool {
 	all := true
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -73,7 +74,8 @@ func (env *world) allPeersClosed() bool {
 	return all
 }
 
-// TestHeldCommandAfterUnansweredOneIsDropped if its client leaves while the master is frozen.
+// The client closes while its first command is at a frozen master. Its second, held command must
+// not be executed.
 func TestHeldCommandAfterUnansweredOneIsDropped(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, longFence)
@@ -91,8 +93,8 @@ func TestHeldCommandAfterUnansweredOneIsDropped(t *testing.T) {
 	env.dial().want("$-1\r\n", "GET", "k")
 }
 
-// TestHeldCommandAfterUnansweredOneExpires: a library's retry must not wait for longer than max_wait
-// because its first attempt is at a frozen master.
+// A library's retry must not be held for longer than hold.max_wait just because the first attempt
+// is at a frozen master.
 func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
@@ -110,7 +112,7 @@ func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
 	c.want("$-1\r\n", "GET", "k")
 }
 
-// TestBacklogRunsInOrder, and is freed.
+// Commands in the backlog run in order, and the backlog is freed afterwards.
 func TestBacklogRunsInOrder(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, longFence)
 	c := env.dial()
@@ -119,7 +121,7 @@ func TestBacklogRunsInOrder(t *testing.T) {
 	env.applied()
 	const n = 20000
 	large := strings.Repeat("x", 8<<20)
-	c.send(strings.Repeat(line("INCR k"), n) + line("SET large "+large)) // more than the sockets take
+	c.send(strings.Repeat(line("INCR k"), n) + line("SET large "+large)) // more than the socket buffers can take
 	env.abort()
 	c.cmd("STRLEN", "large")
 	for i := range n {
@@ -133,7 +135,7 @@ func TestBacklogRunsInOrder(t *testing.T) {
 	})
 }
 
-// TestBacklogOverLimitIsRefused, and only that of the client with the most.
+// When hold.max_bytes is exceeded, only the client with the largest backlog is refused.
 func TestBacklogOverLimitIsRefused(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxBytes = 1 << 20 })
 	small, large := env.dial(), env.dial()
@@ -143,14 +145,14 @@ func TestBacklogOverLimitIsRefused(t *testing.T) {
 	small.cmd("SET", "small", strings.Repeat("x", 100<<10))
 	large.cmd("SET", "large", strings.Repeat("x", 8<<20))
 	if got := large.expectPrefix("-MASTERDOWN "); !strings.Contains(got, "hold.max_bytes") {
-		t.Errorf("%q does not name the bound", got)
+		t.Errorf("error %q does not name the limit", got)
 	}
 	env.abort()
 	small.expect(ok)
 	large.want(integer(1), "DBSIZE")
 }
 
-// TestRetryAfterHoldExpiryIsHeldAgain, however soon it follows the error.
+// A retry gets a new hold.max_wait, however soon it follows the error.
 func TestRetryAfterHoldExpiryIsHeldAgain(t *testing.T) {
 	env, _, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
 	c := env.dial()

@@ -12,10 +12,10 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestStreamReadersReconnectBeforeWriters: who waits with $ is back on the new master before
-// anybody writes there, in whatever loop.
+// Clients blocked in XREAD with the id $ must reach the new master before any writer does, on any
+// loop. Otherwise they miss entries.
 func TestStreamReadersReconnectBeforeWriters(t *testing.T) {
-	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
+	suite.Timing(t, "the readers must reconnect within the one second that writers wait for them")
 	env, c := realCluster(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	old := c.Nodes[0]
 	writer := env.dial()
@@ -45,7 +45,7 @@ func TestStreamReadersReconnectBeforeWriters(t *testing.T) {
 	}
 }
 
-// TestFailoverReportWaitsForLoops: not before the loops have heard of it.
+// The FailoverReport must not be recorded before the loops have applied the new View.
 func TestFailoverReportWaitsForLoops(t *testing.T) {
 	env, a, b := twoNodes(t)
 	var clients []*client
@@ -70,7 +70,7 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 		c.cmd("GET", fmt.Sprint(i))
 	}
 	env.move(b.Addr())
-	eventually(t, "the account, or a loop that is awaited", func() bool {
+	eventually(t, "the failover report, or its task to be queued on the loop", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return len(l.tasks) > 1 || len(reports()) > 0
@@ -80,22 +80,21 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 	for _, c := range clients {
 		c.expect("$-1\r\n")
 	}
-	eventually(t, "the account", func() bool { return len(reports()) > 0 })
+	eventually(t, "the failover report", func() bool { return len(reports()) > 0 })
 	if got := reports()[0]; got.From != a.Addr() || got.To != b.Addr() || got.Held != uint64(len(clients)) || got.Uncertain != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("report = %+v, want a failover from a to b with all clients held and one uncertain write", got)
 	}
 }
 
-// TestStreamReadersReconnectFirstAfterMasterLoss: they are back first, too, when it was
-// their connections that ended first.
+// Blocked readers also reconnect first if their upstreams close before the View changes.
 func TestStreamReadersReconnectFirstAfterMasterLoss(t *testing.T) {
-	suite.Timing(t, "needs the readers to reconnect within the second that writers wait for them")
+	suite.Timing(t, "the readers must reconnect within the one second that writers wait for them")
 	numReaders := 150
-	if secured { // as many handshakes may take longer than writers wait for them, on a busy machine
+	if secured { // on a busy machine, 150 TLS handshakes may take longer than writers wait
 		numReaders = 20
 	}
 	for name, loseMaster := range map[string]func(*world, *redistest.Node, string){
-		"named": func(*world, *redistest.Node, string) {},
+		"still running": func(*world, *redistest.Node, string) {},
 		"demoted": func(env *world, n *redistest.Node, to string) {
 			host, port, _ := strings.Cut(to, ":")
 			env.do(n, "REPLICAOF", host, port)
@@ -140,7 +139,8 @@ func TestStreamReadersReconnectFirstAfterMasterLoss(t *testing.T) {
 	}
 }
 
-// TestPriorityReconnectWaitIsBounded: however many they are, and one for less.
+// Other clients wait longer the more priority clients there are, but never more than
+// maxPriorityWait.
 func TestPriorityReconnectWaitIsBounded(t *testing.T) {
 	start := time.Now()
 	for clients, maxWait := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
@@ -149,10 +149,10 @@ func TestPriorityReconnectWaitIsBounded(t *testing.T) {
 			v.add()
 		}
 		if v.isOver(start.Add(maxWait - 1)) {
-			t.Errorf("%d clients had less than %v", clients, maxWait)
+			t.Errorf("the wait for %d priority clients is shorter than %v", clients, maxWait)
 		}
 		if !v.isOver(start.Add(maxWait)) {
-			t.Errorf("%d clients keep the others for more than %v", clients, maxWait)
+			t.Errorf("the wait for %d priority clients is longer than %v", clients, maxWait)
 		}
 	}
 }

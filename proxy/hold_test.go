@@ -19,7 +19,7 @@ func TestCommandsAreHeldWhileFenced(t *testing.T) {
 	env.fence()
 	c.cmd("SET", "k", "2")
 	c.cmd("GET", "k")
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	env.move(b.Addr())
 	c.expect(ok, bulk("2"))
 	if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
@@ -38,7 +38,7 @@ func TestHoldExpires(t *testing.T) {
 		got := c.expectPrefix("-MASTERDOWN ")
 		for _, part := range []string{masterName, "failover", "not executed", "after waiting "} {
 			if !strings.Contains(got, part) {
-				t.Errorf("%q does not tell %q", got, part)
+				t.Errorf("error %q does not contain %q", got, part)
 			}
 		}
 	}
@@ -61,12 +61,14 @@ func TestDisconnectedHeldClientIsClosed(t *testing.T) {
 	env.fence()
 	c.cmd("SET", "k", "2")
 	d.cmd("SET", "k", "2")
-	eventually(t, "clients that wait", func() bool { return env.p.Stats().Masters[0].Waiting == 2 })
+	eventually(t, "both clients to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 2 })
 	c.close()
 	d.reset()
-	eventually(t, "both to be let go", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "both clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 }
 
+// Clients that are connecting to a hung master switch to the new one as soon as it exists, without
+// waiting for their dials to time out.
 func TestDialsToHungMasterAreAbandoned(t *testing.T) {
 	env, a, b := twoNodes(t, func(cfg *config.Config) {
 		cfg.Sentinel.Timeout = config.Duration(10 * patience)
@@ -80,12 +82,12 @@ func TestDialsToHungMasterAreAbandoned(t *testing.T) {
 		c.send(line("SET k 1"))
 		clients = append(clients, c)
 	}
-	eventually(t, "all places to be taken", func() bool { return env.preparing() == maxConcurrentDials })
+	eventually(t, "the limit of concurrent dials to be reached", func() bool { return env.preparing() == maxConcurrentDials })
 	env.move(b.Addr())
 	for _, c := range clients {
 		c.expect(ok)
 	}
-	eventually(t, "what was begun to have ended", func() bool { return env.preparing() == 0 })
+	eventually(t, "all dials to finish", func() bool { return env.preparing() == 0 })
 }
 
 func (env *world) preparing() (n int) {
@@ -95,8 +97,7 @@ func (env *world) preparing() (n int) {
 	return n
 }
 
-// TestUnfinishedLargeReplyClosesClient: the master stops in the middle of a large one, and none is served
-// from then on.
+// The master stalls in the middle of a large reply, and no other master becomes available.
 func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 	for _, fencedFirst := range []bool{false, true} {
 		env, a, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
@@ -117,18 +118,20 @@ func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 		c.in = nil
 		c.expectEnd()
 		if n := env.counters().Closed["half_reply"]; n != 1 {
-			t.Errorf("%d clients were closed because of half a reply", n)
+			t.Errorf("Closed[half_reply] = %d, want 1", n)
 		}
 	}
 }
 
+// A large command is not retained, so it cannot be resent. Only part of it reached the old master,
+// so it was certainly not executed.
 func TestLargeCommandInterrupted(t *testing.T) {
 	env, a, b := twoNodes(t)
 	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	half := strings.Repeat("x", 1<<20)
 	c.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n", 2*len(half)) + half)
-	eventually(t, "a part to have left", func() bool {
+	eventually(t, "part of the command to be sent", func() bool {
 		streaming := false
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
@@ -140,7 +143,7 @@ func TestLargeCommandInterrupted(t *testing.T) {
 	env.move(b.Addr())
 	c.send(half + "\r\n" + line("GET k"))
 	if got := c.expectPrefix("-MASTERDOWN "); !strings.Contains(got, "not executed") {
-		t.Errorf("%q", got)
+		t.Errorf("error %q does not say that the command was not executed", got)
 	}
 	c.expect("$-1\r\n")
 	if a.Data()["k"] != "1" || len(heard(b)) != 1 {
@@ -148,6 +151,7 @@ func TestLargeCommandInterrupted(t *testing.T) {
 	}
 }
 
+// The whole command reached the old master, so it may have been executed.
 func TestLargeCommandUnansweredIsUncertain(t *testing.T) {
 	env, a, b := twoNodes(t)
 	a.Handle("SET", redistest.Hang)
@@ -159,6 +163,7 @@ func TestLargeCommandUnansweredIsUncertain(t *testing.T) {
 	c.expect("$-1\r\n")
 }
 
+// A large command that arrives while there is no master is held and later sent in full.
 func TestLargeCommandIsHeldIntact(t *testing.T) {
 	env, _, b := twoNodes(t)
 	c := env.dial()
@@ -172,6 +177,8 @@ func TestLargeCommandIsHeldIntact(t *testing.T) {
 	c.expect(ok, bulk(value))
 }
 
+// If other commands follow it in the same write, a large command may leave its last bytes in the
+// log. They are not a command, even if they look like one.
 func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 	for _, inMulti := range []bool{false, true} {
 		env, a, b := twoTransactionalNodes(t)
@@ -197,8 +204,8 @@ func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 	}
 }
 
-// TestTickIsNotLost: the timer rings for a beat while a round is under way that began
-// before the beat was due, and the ring is heard together with that for a letter.
+// The tick timer fires during a round that started before the tick was due, and its wakeup is
+// merged with the one for a task. The tick must still run.
 func TestTickIsNotLost(t *testing.T) {
 	env, _, _ := twoNodes(t, func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(10 * tickInterval)
@@ -208,12 +215,12 @@ func TestTickIsNotLost(t *testing.T) {
 	c.want(pong, "PING")
 	env.fence()
 	c.send(line("SET k 1"))
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	env.onLoop(env.p.loops[0], func(l *loop) {
 		l.hold.scheduleScan()
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))
-		l.wake() // as the timer does
+		l.wake() // simulate the timer
 		l.dispatch(l.wakeFD, 0, evRead)
 	})
 	c.expectPrefix("-MASTERDOWN ")

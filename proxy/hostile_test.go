@@ -14,8 +14,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// faultPlan is what a node does to one client, an act for each byte: to a command
-// that it has received or, from early on, to a part of one.
+// faultPlan is the sequence of actions that a node takes towards the fuzzed client, one byte each.
+// An action responds to a complete command or, if it has the earlyAction bit, to part of one.
 type faultPlan struct {
 	mu      sync.Mutex
 	actions []byte
@@ -23,7 +23,7 @@ type faultPlan struct {
 
 const (
 	earlyAction = 0x80
-	// fuzzMarker is in all that this client says.
+	// fuzzMarker identifies data from the fuzzed client.
 	fuzzMarker = "~"
 )
 
@@ -33,7 +33,8 @@ func (p *faultPlan) setActions(actions []byte) {
 	p.actions = actions
 }
 
-// nextAction is what is to be done now; without a plan, what a good node would.
+// nextAction returns the next action if it is meant for this kind of input: a partial or a complete
+// command. When the plan is empty, a complete command gets OK.
 func (p *faultPlan) nextAction(partial bool) (action byte, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,7 +48,7 @@ func (p *faultPlan) nextAction(partial bool) (action byte, ok bool) {
 	return action &^ earlyAction, true
 }
 
-// handleRead answers parts of commands.
+// handleRead performs the early actions when raw input from the fuzzed client arrives.
 func (p *faultPlan) handleRead(c *redistest.Conn, b []byte) {
 	if !bytes.Contains(b, []byte(fuzzMarker)) {
 		return
@@ -61,7 +62,7 @@ func (p *faultPlan) handleRead(c *redistest.Conn, b []byte) {
 	}
 }
 
-// handleCommand answers whole commands.
+// handleCommand performs the next action for a complete command.
 func (p *faultPlan) handleCommand(c *redistest.Conn, _ []string) {
 	if action, ok := p.nextAction(false); ok {
 		performAction(c, action)
@@ -97,7 +98,8 @@ func performAction(c *redistest.Conn, action byte) {
 	}
 }
 
-// buildFuzzInput is what the client says, two bytes a command: what, and how large.
+// buildFuzzInput returns the bytes that the client sends. Each pair of bytes in commands selects a
+// command and the size of its large argument.
 func buildFuzzInput(commands []byte) (input []byte) {
 	sizes := []int{1, 1, 100, 16_000, 65_400, 66_000, 70_000, 150_000, 600_000, 1_100_000}
 	for len(commands) >= 2 {
@@ -124,10 +126,10 @@ func buildFuzzInput(commands []byte) (input []byte) {
 	return input
 }
 
-// FuzzFaultyNode has a client say large and small commands of every kind, cut
-// anywhere, to a node that answers early, late, twice, half or not at all, and ends
-// connections in every way. Nothing may panic, no command may get lost from the
-// books, no other client may get any of it or wait for it, and nothing is left.
+// FuzzFaultyNode sends large and small commands of every kind, truncated anywhere, to a node that
+// replies early, late, twice, partially or not at all, and that closes or resets connections. The
+// proxy must not panic or leak, its counters must account for every command, and another client
+// must be neither delayed nor sent a wrong reply.
 func FuzzFaultyNode(f *testing.F) {
 	for _, tc := range faultyNodeSeeds {
 		f.Add(tc.commands, tc.actions, tc.truncate, tc.seed)
@@ -135,17 +137,17 @@ func FuzzFaultyNode(f *testing.F) {
 	env := newFaultyNodeEnv(f)
 	f.Fuzz(func(t *testing.T, commands, actions []byte, truncate uint32, seed uint64) {
 		if len(commands) > 60 || len(actions) > 60 {
-			t.Skip("nothing more comes of more")
+			t.Skip("longer inputs add no coverage")
 		}
 		env.runFuzzCase(t, commands, actions, truncate, seed)
 	})
 }
 
-// faultyNodeEnv is a proxy in front of two nodes that are hostile to one client.
+// faultyNodeEnv is a proxy in front of two nodes that misbehave towards one client.
 type faultyNodeEnv struct {
 	*world
 	faultPlan
-	bystander *client // has a database to itself, so that none of its connections has been another's
+	bystander *client // uses its own database, so that it never gets an upstream of the fuzzed client
 }
 
 func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
@@ -163,7 +165,7 @@ func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
 				c.WriteBulkString(args[1])
 			}
 		})
-		for _, name := range []string{"CONFIG", "SCRIPT"} { // each new master is asked and told, by whoever comes first
+		for _, name := range []string{"CONFIG", "SCRIPT"} { // the proxy sends these to each new master, on the first connection
 			n.Handle(name, redistest.OK)
 		}
 		n.Handle("CLIENT SETNAME", redistest.OK)
@@ -175,12 +177,12 @@ func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
 	})
 	env.nodes = append(env.nodes, nodes...)
 	env.bystander = env.dial()
-	for env.bystander.ask("SELECT", "9") != ok { // on a busy machine it may have waited for hold.max_wait
+	for env.bystander.ask("SELECT", "9") != ok { // on a busy machine, hold.max_wait may expire
 	}
 	return env
 }
 
-// runFuzzCase is one conversation, beside another client's.
+// runFuzzCase runs one fuzz input and checks that the bystander is unaffected.
 func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, truncate uint32, seed uint64) {
 	input := buildFuzzInput(commands)
 	local := *env.world
@@ -190,7 +192,7 @@ func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, tr
 	defer env.setActions(nil)
 	checkBystander := func(when string) {
 		if got := env.bystander.ask("ECHO", when); got != bulk(when) && !strings.HasPrefix(got, "-MASTERDOWN ") {
-			t.Errorf("another client received %q for its %s", cropped(got), when)
+			t.Errorf("the bystander received %q for ECHO %s", cropped(got), when)
 		}
 	}
 	c := dialTo(t, env.addr)
@@ -205,12 +207,12 @@ func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, tr
 	local.checkAndResetCounters(1)
 }
 
-// sendInRandomChunks sends it cut at random, now and then through a failover, and reads some of what
-// comes.
+// sendInRandomChunks sends input in chunks of random size. Between chunks it occasionally runs a
+// failover or reads some replies.
 func (env *world) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
 	for len(input) > 0 {
 		n := 1 + r.IntN(len(input))
-		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // it may not be read, because nothing is answered
+		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the proxy may stop reading while commands are unanswered
 		if _, err := c.nc.Write(input[:n]); err != nil {
 			return
 		}
@@ -228,14 +230,14 @@ func (env *world) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
 	}
 }
 
-// checkAndResetCounters insists that all sessions but one that stays have ended with their
-// clients and that nothing of them is left, and begins new books.
+// checkAndResetCounters waits until only the given number of sessions remain. It checks that the
+// counters balance and that the closed sessions leaked nothing, then resets the counters.
 func (env *world) checkAndResetCounters(remaining int) {
 	env.t.Helper()
-	eventually(env.t, "the sessions to end with their clients", func() bool { return env.p.Stats().Clients == remaining })
+	eventually(env.t, "the sessions of closed clients to close", func() bool { return env.p.Stats().Clients == remaining })
 	env.onLoop(env.p.loops[0], func(l *loop) {
 		b := l.books()
-		b.unexpected = 0 // the server says what nobody asked for
+		b.unexpected = 0 // the fuzzed server sends unsolicited replies
 		used := 0
 		for _, slot := range l.slots {
 			switch u := slot.upstream; {
@@ -247,9 +249,9 @@ func (env *world) checkAndResetCounters(remaining int) {
 			}
 		}
 		if err := b.balance(); err != nil || b.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
-			env.t.Errorf("%v, %d in flight, %d upstreams in use, %d bytes unread, %d held", err, b.inFlight, used, l.outputBytes, l.hold.heldBytes)
+			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, b.inFlight, used, l.outputBytes, l.hold.heldBytes)
 		}
-		l.backends[0].counters.resetForTest() // the next input is on its own
+		l.backends[0].counters.resetForTest() // check each input separately
 	})
 }
 

@@ -10,12 +10,11 @@ import (
 	"holdfast/proxy/command"
 )
 
-// endlessScript is a script that only SCRIPT KILL ends.
+// endlessScript runs until SCRIPT KILL stops it.
 var endlessScript = string(command.Encode("EVAL", "while true do end", "0"))
 
-// TestEndlessScriptDoesNotStallOtherClients: on a connection of his own everybody is told
-// that the server is busy, and can kill the script. So he is here, however soon after
-// it he speaks, and whatever he says.
+// On direct connections, other clients get -BUSY during a long script and can kill it. The same
+// must be true through holdfast, for any command and however soon it follows the script.
 func TestEndlessScriptDoesNotStallOtherClients(t *testing.T) {
 	node := realRedis(t, "--busy-reply-threshold", "50")
 	env := newWorld(t, node.Addr)
@@ -33,7 +32,7 @@ func TestEndlessScriptDoesNotStallOtherClients(t *testing.T) {
 			c.send(line(request))
 		}
 		for _, c := range others {
-			for !strings.HasPrefix(c.read(), "-BUSY ") { // it was there before the script
+			for !strings.HasPrefix(c.read(), "-BUSY ") { // the command ran before the script started
 				c.send(line(request))
 			}
 		}
@@ -43,8 +42,8 @@ func TestEndlessScriptDoesNotStallOtherClients(t *testing.T) {
 	}
 }
 
-// TestBusyErrorReachesClientsWaitingForUpstream: nobody can select a database on a new one
-// then. And who wants to end the script can.
+// While a script runs, SELECT fails on a new upstream. Clients that need one must get -BUSY, and
+// SCRIPT KILL must still work.
 func TestBusyErrorReachesClientsWaitingForUpstream(t *testing.T) {
 	node := realRedis(t, "--busy-reply-threshold", "50")
 	env := newWorld(t, node.Addr)
@@ -60,9 +59,9 @@ func TestBusyErrorReachesClientsWaitingForUpstream(t *testing.T) {
 	eventually(t, "a busy server", func() bool { return strings.HasPrefix(direct.ask("PING"), "-BUSY ") })
 	for i, request := range []string{"GET k", "EVAL return_1 0", "MULTI", "SUBSCRIBE ch", "FUNCTION LIST"} {
 		others[i].send(line(request))
-		// MULTI is allowed, if a connection stands ready for it.
+		// MULTI succeeds if a spare upstream is available.
 		if got := others[i].read(); mode == config.Shared && !strings.HasPrefix(got, "-BUSY ") && (request != "MULTI" || got != ok) {
-			t.Errorf("%s: %q", request, got)
+			t.Errorf("%s = %q, want -BUSY", request, got)
 		}
 	}
 	killer.want(ok, "SCRIPT", "KILL")
@@ -71,8 +70,8 @@ func TestBusyErrorReachesClientsWaitingForUpstream(t *testing.T) {
 	others[0].want("$-1\r\n", "GET", "k")
 }
 
-// TestScriptsShareFewUpstreams on few connections, however many clients run them, and pin
-// nobody. What one client sends is done in its order.
+// Scripts take turns on a few upstreams, however many clients run them, and pin no client. Each
+// client's commands run in order.
 func TestScriptsShareFewUpstreams(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
@@ -88,15 +87,16 @@ func TestScriptsShareFewUpstreams(t *testing.T) {
 		c.expectPrefix(":")
 	}
 	if got := env.do(node, "GET", "n"); got != fmt.Sprint(2*len(all)) {
-		t.Errorf("%v of %d scripts have run", got, 2*len(all))
+		t.Errorf("%v of %d scripts ran", got, 2*len(all))
 	}
 	if st := env.counters(); st.UpstreamsOpened > maxScriptUpstreams+1 || len(env.pins()) > 0 {
-		t.Errorf("%d upstreams were opened, pins %v", st.UpstreamsOpened, env.pins())
+		t.Errorf("opened %d upstreams, want at most maxScriptUpstreams+1; pins = %v, want none", st.UpstreamsOpened, env.pins())
 	}
-	eventually(t, "their connections to be let go", func() bool { return env.p.Stats().Shared <= 1 })
+	eventually(t, "the script upstreams to be released", func() bool { return env.p.Stats().Shared <= 1 })
 }
 
-// TestScriptUpstreamIsReleasedToWaitingClient, though its client always has another command under way.
+// A waiting client gets a script upstream even if its current user always has another command in
+// flight.
 func TestScriptUpstreamIsReleasedToWaitingClient(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -104,10 +104,10 @@ func TestScriptUpstreamIsReleasedToWaitingClient(t *testing.T) {
 	evalGate := env.shut(a, "EVAL", redistest.OK)
 	a.Handle("GET", redistest.Hang)
 	all := env.together(maxScriptUpstreams, func(int) string { return line("EVAL x 0") })
-	eventually(t, "all turns to be taken", func() bool { return a.CountCommands("EVAL") == maxScriptUpstreams })
+	eventually(t, "all script upstreams to be in use", func() bool { return a.CountCommands("EVAL") == maxScriptUpstreams })
 	late := env.dial()
 	late.cmd("EVAL", "x", "0")
-	eventually(t, "a client that waits for its turn", func() (waiting bool) {
+	eventually(t, "a client to wait for a script upstream", func() (waiting bool) {
 		env.p.forEachSession(func(_ *loop, s *session) {
 			waiting = waiting || s.phase == phaseWaiting && s.membership.lane == laneScripts
 		})

@@ -8,7 +8,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-// awaitReadable waits until something has come for the client, and does not read it.
+// awaitReadable waits until the client has data to read, without consuming it.
 func (c *client) awaitReadable() {
 	c.t.Helper()
 	raw, err := c.nc.tcp.SyscallConn()
@@ -24,8 +24,7 @@ func (c *client) awaitReadable() {
 	}
 }
 
-// TestCommandsSentBeforeCloseAreExecuted: the end of a client does not overtake what it has sent
-// before, whether it has read its replies or not.
+// Commands that a client sent before closing are executed, whether or not it has read its replies.
 func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 	const clients = 30
 	for name, tc := range map[string]struct {
@@ -33,11 +32,11 @@ func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 		last           string
 		incrsPerClient int64
 	}{
-		"behind a reply that is not read":    {line("PING"), strings.Repeat(line("INCR n"), 20), 20},
-		"more than is under way at once":     {"", strings.Repeat(line("INCR n"), 1000), 1000},
-		"behind a blocking command":          {"", lines("RPUSH q 1", "BLPOP q 1", "INCR n"), 1},
-		"behind what changes the connection": {line("PING"), lines("WATCH w", "HELLO 2", "MULTI", "INCR n", "EXEC", "INCR n"), 2},
-		"before half a large command":        {"", strings.Repeat(line("INCR n"), 600) + string(command.Encode("SET", "k", strings.Repeat("v", 300<<10)))[:200<<10], 600},
+		"after an unread reply":                       {line("PING"), strings.Repeat(line("INCR n"), 20), 20},
+		"more than the in-flight limit":               {"", strings.Repeat(line("INCR n"), 1000), 1000},
+		"after a blocking command":                    {"", lines("RPUSH q 1", "BLPOP q 1", "INCR n"), 1},
+		"after commands that change connection state": {line("PING"), lines("WATCH w", "HELLO 2", "MULTI", "INCR n", "EXEC", "INCR n"), 2},
+		"before a partial large command":              {"", strings.Repeat(line("INCR n"), 600) + string(command.Encode("SET", "k", strings.Repeat("v", 300<<10)))[:200<<10], 600},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := realRedis(t)
@@ -52,8 +51,8 @@ func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 				c.send(tc.last)
 				c.close()
 			}
-			eventually(t, "all to be executed", func() bool { return env.do(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })
-			eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == 0 })
+			eventually(t, "all commands to be executed", func() bool { return env.do(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })
+			eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 		})
 	}
 }

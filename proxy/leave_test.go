@@ -12,7 +12,7 @@ import (
 	"holdfast/config"
 )
 
-// TestClientsOfRemovedAddressAreClosed, also those that only listen, and no others.
+// CloseClientsAt closes the clients of the given address, including subscribers, and no others.
 func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Address = "0.0.0.0:0" })
 	_, port, _ := net.SplitHostPort(env.addr)
@@ -31,14 +31,14 @@ func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
 	subscribed.expectEnd()
 	kept.want(pong, "PING")
 	if got := env.counters().Closed["address"]; got != 2 {
-		t.Errorf("%d were ended for their address, not 2", got)
+		t.Errorf("Closed[address] = %d, want 2", got)
 	}
 }
 
-// TestAddressRemovalDiscardsStuckWrites: what has not got through to the node
-// when the address goes is not sent later, when the clients go on by way of another.
+// Writes that have not reached the node when the address is removed must not arrive later, after
+// their clients have continued through another holdfast.
 func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
-	onlyShared(t) // a connection of each client's own takes all that it sends here
+	onlyShared(t) // an exclusive upstream's socket would accept all that one client sends here
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
 	var writers []*client
@@ -53,7 +53,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 	for _, c := range writers {
 		c.cmd("SET", "k", strings.Repeat("x", 60<<10))
 	}
-	// stuck is how much waits to be sent to the node.
+	// stuckBytes returns the number of bytes that wait to be sent to the node.
 	stuckBytes := func() (bytes int) {
 		for _, l := range env.p.loops {
 			env.onLoop(l, func(l *loop) {
@@ -66,17 +66,17 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 		}
 		return bytes
 	}
-	eventually(t, "the node takes no more", func() bool { return stuckBytes() > 0 })
+	eventually(t, "the node to stop accepting data", func() bool { return stuckBytes() > 0 })
 	env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if n := stuckBytes(); n > 0 {
-		t.Errorf("%d bytes are still to be sent", n)
+		t.Errorf("%d bytes are still waiting to be sent, want 0", n)
 	}
 	if err := node.Thaw(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestResetOnCloseDiscardsUnsentData: what the other side of a connection has not taken never comes.
+// After resetOnClose, data that the peer has not yet received is never delivered.
 func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -111,11 +111,11 @@ func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 	resetOnClose(fd)
 	file.Close()
 	if got, err := io.Copy(io.Discard, in); !errors.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
-		t.Errorf("%d of %d bytes, %v", got, sent, err)
+		t.Errorf("received %d of %d bytes and error %v, want fewer bytes and ECONNRESET", got, sent, err)
 	}
 }
 
-// TestSyntheticRepliesKeepPipelineOrder, between those of the node.
+// Replies that holdfast generates keep their position among those of the node.
 func TestSyntheticRepliesKeepPipelineOrder(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {

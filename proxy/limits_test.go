@@ -17,15 +17,15 @@ func TestMaxClients(t *testing.T) {
 	a.want(pong, "PING")
 	b.want(pong, "PING")
 	c := rawTo(t, env.addr)
-	if !secured { // else it has not agreed on a key to be told with
+	if !secured { // with TLS the error cannot be sent, because there has been no handshake
 		c.expect("-ERR max number of clients reached\r\n")
 	}
 	c.expectEnd()
 	if st := env.p.Stats(); st.TurnedAway != 1 || st.Clients != 2 {
-		t.Errorf("%+v", st)
+		t.Errorf("stats = %+v, want 1 rejected and 2 connected clients", st)
 	}
 	a.close()
-	eventually(t, "a place", func() bool { return env.p.Stats().Clients == 1 })
+	eventually(t, "a free client slot", func() bool { return env.p.Stats().Clients == 1 })
 	env.dial().want(pong, "PING")
 }
 
@@ -37,7 +37,7 @@ func TestZeroMaxWaitRefusesImmediately(t *testing.T) {
 	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	env.fence()
-	eventually(t, "the loop to know", func() (applied bool) {
+	eventually(t, "the loop to apply the View", func() (applied bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) { applied = !l.backends[0].view.Serving() })
 		return applied
 	})
@@ -48,13 +48,13 @@ func TestZeroMaxWaitRefusesImmediately(t *testing.T) {
 	c.want(ok, "SET", "k", "3")
 }
 
-// TestHeldBytesAreBounded: what all that wait have sent may not be more than
-// hold.max_bytes; beyond it they are answered before their time.
+// The commands of all held clients together may not exceed hold.max_bytes. Above that limit,
+// clients are refused before hold.max_wait expires.
 func TestHeldBytesAreBounded(t *testing.T) {
 	env, a, b := twoNodes(t, func(cfg *config.Config) {
 		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*patience), 200<<10
 		cfg.Failover.FenceTimeout = config.Duration(patience)
-		cfg.Listeners[0].Mode = config.Dedicated // they are all to be refused at the same time
+		cfg.Listeners[0].Mode = config.Dedicated // so that the node refuses all of them at the same time
 	})
 	refuse := make(chan struct{})
 	a.Handle("SET", func(c *redistest.Conn, args []string) {
@@ -74,25 +74,25 @@ func TestHeldBytesAreBounded(t *testing.T) {
 	env.fence()
 	close(refuse)
 	refused := 0
-	eventually(t, "some to be answered before their time", func() bool { return env.counters().Refused["hold_bytes"] > 0 })
+	eventually(t, "some commands to be refused because of hold.max_bytes", func() bool { return env.counters().Refused["hold_bytes"] > 0 })
 	env.move(b.Addr())
 	for _, c := range clients {
 		if reply := c.read(); strings.HasPrefix(reply, "-MASTERDOWN ") {
 			refused++
 		} else if reply != ok {
-			t.Errorf("answered %q", reply)
+			t.Errorf("SET = %q, want OK or MASTERDOWN", reply)
 		}
 	}
 	if refused == 0 || refused == len(clients) {
-		t.Errorf("%d of %d were answered before their time", refused, len(clients))
+		t.Errorf("%d of %d clients were refused, want some but not all", refused, len(clients))
 	}
 }
 
-// TestHeldBytesLimitRefusesLargestFirst: who has little waiting goes on to wait.
+// When hold.max_bytes is exceeded, clients with few held bytes stay held.
 func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
 	env, a, b := twoNodes(t, longFence, func(cfg *config.Config) {
 		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*patience), 128<<10
-		cfg.Listeners[0].Mode = config.Dedicated // nobody hangs behind another
+		cfg.Listeners[0].Mode = config.Dedicated // so that no command waits behind another client's
 	})
 	a.Handle("GET", redistest.Hang)
 	var small, large []*client
@@ -110,7 +110,7 @@ func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
 	}
 	env.fence()
 	a.CloseConns()
-	eventually(t, "some to be refused", func() bool { return env.counters().Refused["hold_bytes"] == 2 })
+	eventually(t, "two commands to be refused", func() bool { return env.counters().Refused["hold_bytes"] == 2 })
 	b.Handle("GET", redistest.Raw(bulk("v")))
 	env.move(b.Addr())
 	for _, c := range small {
@@ -121,15 +121,16 @@ func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
 		if got := c.read(); strings.HasPrefix(got, "-MASTERDOWN ") && strings.Contains(got, "hold.max_bytes") {
 			refused++
 		} else if got != bulk("v") {
-			t.Errorf("%q", got)
+			t.Errorf("GET = %q, want the value or a hold.max_bytes error", got)
 		}
 	}
 	if refused != 2 {
-		t.Errorf("%d of %d large ones were refused", refused, len(large))
+		t.Errorf("%d of %d large commands were refused, want 2", refused, len(large))
 	}
 }
 
-// TestZeroMaxWaitDoesNotLimitDial to a master that is served and busy.
+// With hold.max_wait set to 0, a client still waits for a new upstream to a master that is serving
+// but slow.
 func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
 	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = 0 })
 	c := env.dial()
@@ -151,11 +152,11 @@ func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
 	c.expect(ok)
 }
 
-// TestInFlightLimitThrottlesClient: a client that sends more than the bound before it reads
-// is made to wait, and loses nothing.
+// A client that sends more than maxInFlight commands before it reads is throttled and loses no
+// reply.
 func TestInFlightLimitThrottlesClient(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes some seconds")
+		t.Skip("takes several seconds")
 	}
 	const commands = maxInFlight + 1<<18
 	env := newWorld(t, realRedis(t).Addr)
@@ -171,7 +172,7 @@ func TestInFlightLimitThrottlesClient(t *testing.T) {
 		}
 		sent <- nil
 	}()
-	eventually(t, "the bound", func() bool {
+	eventually(t, "the in-flight limit to be reached", func() bool {
 		n := 0
 		env.onLoop(env.p.loops[0], func(l *loop) { n = l.books().inFlight })
 		return n >= maxInFlight || len(sent) > 0
@@ -186,11 +187,12 @@ func TestInFlightLimitThrottlesClient(t *testing.T) {
 		got += n
 	}
 	if err := <-sent; err != nil || got != commands*len(pong) {
-		t.Errorf("%d bytes came back, %v", got, err)
+		t.Errorf("received %d bytes, want one PONG for each PING; send error: %v", got, err)
 	}
 }
 
-// TestListenerWaitsForItsAddress: it may be another's that is about to go.
+// A listener retries an address that is in use, because the process that has it may be about to
+// exit.
 func TestListenerWaitsForItsAddress(t *testing.T) {
 	occupant, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -203,13 +205,13 @@ func TestListenerWaitsForItsAddress(t *testing.T) {
 		second.Address = addr
 		cfg.Listeners = append(cfg.Listeners, second)
 	})
-	eventually(t, "the fault to be told", func() bool {
+	eventually(t, "the bind error to be reported", func() bool {
 		st := env.p.Stats().Listeners[1]
 		return !st.Bound && strings.Contains(st.Error, "address already in use") && st.Address == addr
 	})
 	env.dial().want(pong, "PING")
 	occupant.Close()
-	eventually(t, "the address", func() bool {
+	eventually(t, "the listener to bind", func() bool {
 		st := env.p.Stats().Listeners[1]
 		return st.Bound && st.Error == ""
 	})
@@ -217,11 +219,11 @@ func TestListenerWaitsForItsAddress(t *testing.T) {
 	env.clients = append(env.clients, c)
 	c.want(pong, "PING")
 	if st := env.p.Stats(); st.Listeners[1].Clients != 1 || st.Clients != 2 {
-		t.Errorf("%+v", st)
+		t.Errorf("stats = %+v, want 2 clients, one of them on the second listener", st)
 	}
 }
 
-// TestRESP3FramesPassUnchanged: all types, attributes, pushes between replies.
+// Covers all RESP3 types, attributes, and pushes between replies.
 func TestRESP3FramesPassUnchanged(t *testing.T) {
 	env, a, b := twoNodes(t)
 	frames := []string{
@@ -245,7 +247,7 @@ func TestRESP3FramesPassUnchanged(t *testing.T) {
 	c.want(ok, "SET", "k", "v")
 }
 
-// TestClientsAreSpreadEvenlyOverLoops: each client is one loop's own.
+// Each client belongs to one loop, and all loops get the same number.
 func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 4 })
 	for range 40 {
@@ -253,7 +255,7 @@ func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
 	}
 	upstreams := 10
 	if mode == config.Shared {
-		upstreams = 2 // one for all, and one to ask whether they are let in
+		upstreams = 2 // one shared upstream and one for the auth probe
 	}
 	for i, l := range env.p.loops {
 		env.onLoop(l, func(l *loop) {
@@ -264,7 +266,7 @@ func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
 	}
 }
 
-// TestClientsAreHeldBeforeFirstMaster: from the start on there has been none.
+// Clients are also held if there has been no master since startup.
 func TestClientsAreHeldBeforeFirstMaster(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	node.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -276,15 +278,15 @@ func TestClientsAreHeldBeforeFirstMaster(t *testing.T) {
 	c := env.dial()
 	got := c.ask("SET", "k", "v")
 	if !strings.HasPrefix(got, "-MASTERDOWN no master for \"mymaster\" after waiting ") {
-		t.Errorf("%q", got)
+		t.Errorf("SET = %q, want MASTERDOWN after the hold", got)
 	}
 	node.Update(func(st *redistest.NodeState) { st.Role = "master" })
 	env.believe("serving", (*sentinel.View).Serving)
 	c.want(ok, "SET", "k", "v")
 }
 
-// TestSharedInFlightLimitPerClient where strangers wait behind it, however much
-// it sends at once; the rest follows.
+// On a shared upstream, other clients wait behind a client's commands, so at most maxSharedInFlight
+// of them are in flight. The rest is sent later.
 func TestSharedInFlightLimitPerClient(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -293,9 +295,9 @@ func TestSharedInFlightLimitPerClient(t *testing.T) {
 	other.want(pong, "PING")
 	const numCommands = 3000
 	c.send(strings.Repeat(line("GET k"), numCommands))
-	eventually(t, "enough to be under way", func() bool { return env.counters().InFlight >= maxSharedInFlight })
+	eventually(t, "the in-flight limit to be reached", func() bool { return env.counters().InFlight >= maxSharedInFlight })
 	if n := env.counters().InFlight; n != maxSharedInFlight {
-		t.Errorf("%d commands are under way", n)
+		t.Errorf("InFlight = %d, want maxSharedInFlight", n)
 	}
 	other.cmd("PING")
 	gate.open()
@@ -305,8 +307,8 @@ func TestSharedInFlightLimitPerClient(t *testing.T) {
 	}
 }
 
-// TestInputBufferOfPipeliningClientIsBounded: a client goes on sending while its commands are
-// answered one by one; what is not under way yet stays in its socket.
+// A client keeps sending while its commands are answered one by one. Commands that cannot be sent
+// yet must stay in its socket.
 func TestInputBufferOfPipeliningClientIsBounded(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -319,17 +321,17 @@ func TestInputBufferOfPipeliningClientIsBounded(t *testing.T) {
 	answered := env.counters().Answered
 	for i := range uint64(60) {
 		next <- struct{}{}
-		eventually(t, "an answer", func() bool { return env.counters().Answered > answered+i })
+		eventually(t, "the next reply", func() bool { return env.counters().Answered > answered+i })
 		c.send(strings.Repeat(line("GET k"), 500))
 		env.onLoop(env.p.loops[0], func(*loop) {})
 		if in, _ := env.held(); in > 2*sharedReadSize {
-			t.Fatalf("%d bytes are kept", in)
+			t.Fatalf("%d bytes of input are buffered, want at most 2*sharedReadSize", in)
 		}
 	}
 }
 
-// TestHTTPRequestClosesClient as Redis ends it: a page that has a browser send a request here
-// is not to have what is in it executed.
+// Like Redis, holdfast closes a connection that sends HTTP. Otherwise a web page could make a
+// browser send commands in a request body.
 func TestHTTPRequestClosesClient(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -342,17 +344,17 @@ func TestHTTPRequestClosesClient(t *testing.T) {
 		c := env.dial()
 		c.send(line("ECHO before"))
 		c.expect(bulk("before"))
-		c.nc.Write([]byte(request)) // it may be ended in the middle of it
+		c.nc.Write([]byte(request)) // the proxy may close the connection during this write
 		for c.fill() == nil {
 		}
 		if strings.Contains(string(c.in), "+OK") {
-			t.Errorf("%q: answered %q", cropped(request), cropped(string(c.in)))
+			t.Errorf("request %q got the reply %q", cropped(request), cropped(string(c.in)))
 		}
 	}
 	if got := env.do(node, "GET", "evil"); got != nil {
 		t.Errorf("the body was executed: %v", got)
 	}
 	if n := env.counters().Closed["http"]; n != 3 {
-		t.Errorf("%d clients were ended for HTTP", n)
+		t.Errorf("Closed[http] = %d, want 3", n)
 	}
 }

@@ -7,8 +7,9 @@ import (
 	"holdfast/config"
 )
 
-// TestListenerOnAVirtualAddress: it is bound although the address is not there
-// (203.0.113.0/24 is for documentation and nobody's); a wrong one is still a fault.
+// A listener binds to a configured virtual address even if this machine does not have it. Binding
+// to any other missing address still fails. 203.0.113.0/24 is reserved for documentation, so no
+// machine has it.
 func TestListenerOnAVirtualAddress(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) {
@@ -17,7 +18,7 @@ func TestListenerOnAVirtualAddress(t *testing.T) {
 		cfg.Listeners = append(cfg.Listeners, virtual, unassigned)
 		cfg.VIP = []config.VIP{{Addresses: []netip.Addr{netip.MustParseAddr("203.0.113.1")}}}
 	})
-	eventually(t, "both to be tried", func() bool {
+	eventually(t, "the virtual address to bind and the other one to fail", func() bool {
 		st := env.p.Stats().Listeners
 		return st[1].Bound && st[2].Error != ""
 	})

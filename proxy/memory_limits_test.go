@@ -11,8 +11,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestTotalRetainedBytesAreBounded: the beginnings of commands, open transactions and
-// subscriptions. Those of whom most is kept are cut, others go on.
+// Partial commands, open transactions and subscriptions count towards one limit for all clients.
+// The clients that retain the most are closed, and the others continue.
 func TestTotalRetainedBytesAreBounded(t *testing.T) {
 	const size, clients = 200_000, 60
 	transaction, subscriptions := line("MULTI"), ""
@@ -22,9 +22,9 @@ func TestTotalRetainedBytesAreBounded(t *testing.T) {
 		subscriptions += string(command.Encode("SUBSCRIBE", fmt.Sprint(i, text)))
 	}
 	for name, input := range map[string]string{
-		"beginnings of commands": fmt.Sprintf("*2\r\n$5\r\nWATCH\r\n$%d\r\n", size+1) + strings.Repeat("x", size),
-		"transactions":           transaction,
-		"subscriptions":          subscriptions,
+		"partial commands": fmt.Sprintf("*2\r\n$5\r\nWATCH\r\n$%d\r\n", size+1) + strings.Repeat("x", size),
+		"transactions":     transaction,
+		"subscriptions":    subscriptions,
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
@@ -37,14 +37,15 @@ func TestTotalRetainedBytesAreBounded(t *testing.T) {
 				c := env.dial()
 				all = append(all, c)
 				c.nc.SetWriteDeadline(time.Now().Add(patience))
-				io.WriteString(c.nc, input) // fails if c is cut before it has said all
+				io.WriteString(c.nc, input) // fails if c is closed before it has sent everything
 			}
-			// What is kept moves: subscriptions that are sent count again when Redis has confirmed them.
-			eventually(t, "some to be cut, and no more than needed", func() (enough bool) {
+			// The total fluctuates: a subscription that was sent counts again once Redis confirms
+			// it.
+			eventually(t, "some clients to be closed, but no more than necessary", func() (enough bool) {
 				env.onLoop(env.p.loops[0], func(l *loop) {
 					limit := l.proxy.maxRetainedBytes()
 					if l.retainedBytes > limit {
-						t.Errorf("%d bytes are kept, the bound is %d", l.retainedBytes, limit)
+						t.Errorf("retainedBytes = %d, want at most %d", l.retainedBytes, limit)
 					}
 					enough = l.retainedBytes >= limit/2
 				})
@@ -58,7 +59,8 @@ func TestTotalRetainedBytesAreBounded(t *testing.T) {
 	}
 }
 
-// TestStateLargerThanWhatIsKept is Redis' alone, and works as long as its connection does.
+// Connection state above limits.replay_bytes exists only in Redis. It works as long as the upstream
+// stays open, but cannot be replayed after a failover.
 func TestStateLargerThanWhatIsKept(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 64 << 10 })
@@ -84,7 +86,7 @@ func TestStateLargerThanWhatIsKept(t *testing.T) {
 	d.expectEnd()
 }
 
-// TestLongClientNameIsNotRetained: they are its to keep, and to bound.
+// holdfast does not retain a very long client name. Storing and limiting it is left to Redis.
 func TestLongClientNameIsNotRetained(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -97,7 +99,7 @@ func TestLongClientNameIsNotRetained(t *testing.T) {
 	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			if s := slot.session; s != nil && len(s.state.Name()) > 16<<10 {
-				t.Error("it is kept here")
+				t.Error("the session retains the long name")
 			}
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// held is the most that any session of the loop keeps of what was sent and of
-// what is to be given, in bytes.
+// largestBuffers returns the capacities, in bytes, of the largest input buffer and the largest
+// output buffer of any session.
 func (env *world) held() (in, out int) {
 	for _, l := range env.p.loops {
 		env.onLoop(l, func(l *loop) {
@@ -34,8 +34,7 @@ func (env *world) held() (in, out int) {
 	return in, out
 }
 
-// TestHugeValuesAreStreamed sends a value in both directions and looks, on the
-// way, at how much of it is kept.
+// The test sends a huge value in both directions and samples the buffer sizes during the transfer.
 func TestHugeValuesAreStreamed(t *testing.T) {
 	size := 100 << 20
 	if testing.Short() {
@@ -80,16 +79,16 @@ func TestHugeValuesAreStreamed(t *testing.T) {
 		sample(offset)
 	}
 	if !bytes.Equal(sum.Sum(nil), want) {
-		t.Error("what came back is not what was sent")
+		t.Error("GET returned a different value than SET stored")
 	}
 	c.expectBytes("\r\n")
 	if peak > 2<<20 {
-		t.Errorf("the session kept %d bytes of %d", peak, size)
+		t.Errorf("the session buffered %d bytes of a %d-byte value", peak, size)
 	}
 	c.want(pong, "PING")
 }
 
-// expectBytes reads bytes that are no frame of their own.
+// expectBytes reads and checks bytes that are not a complete frame.
 func (c *client) expectBytes(want string) {
 	c.t.Helper()
 	for len(c.in) < len(want) {
@@ -98,13 +97,13 @@ func (c *client) expectBytes(want string) {
 		}
 	}
 	if got := string(c.in[:len(want)]); got != want {
-		c.t.Fatalf("received %q, not %q", got, want)
+		c.t.Fatalf("received %q, want %q", got, want)
 	}
 	c.in = c.in[len(want):]
 }
 
-// TestPipelineSentBeforeReadingDoesNotDeadlock: Redis itself takes all of it and
-// keeps the replies, so a client that does this must not get stuck here.
+// Redis accepts a whole pipeline and buffers the replies, so a client that sends everything before
+// it reads must not get stuck in holdfast either.
 func TestPipelineSentBeforeReadingDoesNotDeadlock(t *testing.T) {
 	commands, value := 60000, strings.Repeat("v", 1000)
 	if testing.Short() {
@@ -116,7 +115,7 @@ func TestPipelineSentBeforeReadingDoesNotDeadlock(t *testing.T) {
 	c.want(ok, "SET", "k", value)
 	c.send(strings.Repeat(line("GET k")+line("INCR n"), commands/2))
 	if in, out := env.held(); in > 8<<20 || out > 4<<20 {
-		t.Errorf("while nothing is read, %d bytes are kept of what was sent and %d of what is to be given", in, out)
+		t.Errorf("%d bytes of input and %d bytes of output are buffered while the client does not read", in, out)
 	}
 	for i := range commands / 2 {
 		c.expect(bulk(value), integer(i+1))
@@ -124,8 +123,7 @@ func TestPipelineSentBeforeReadingDoesNotDeadlock(t *testing.T) {
 	c.want(pong, "PING")
 }
 
-// TestLargeCommandsInAPipeline: those that are passed on by counting stand
-// between others, and everything keeps its order.
+// Large commands, which are streamed, keep their order among small ones.
 func TestLargeCommandsInAPipeline(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -144,8 +142,8 @@ func TestLargeCommandsInAPipeline(t *testing.T) {
 	}
 }
 
-// TestSlowReaderIsThrottledWithoutLoss: a client that does not read is not
-// read for; the pressure reaches the server.
+// When a client does not read, holdfast stops reading its replies, so the server sees the back
+// pressure.
 func TestSlowReaderIsThrottledWithoutLoss(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -153,40 +151,40 @@ func TestSlowReaderIsThrottledWithoutLoss(t *testing.T) {
 	big := strings.Repeat("v", 5<<20)
 	d.want(ok, "SET", "k", big)
 	c.send(strings.Repeat(line("GET k"), 8))
-	eventually(t, "the replies to stand", func() bool {
+	eventually(t, "replies to accumulate", func() bool {
 		_, out := env.held()
 		return out > 1<<20
 	})
-	d.want(pong, "PING") // nobody else waits for it
+	d.want(pong, "PING") // other clients are not delayed
 	limit := 4 << 20
 	if mode == config.Shared {
-		limit = 64 << 20 // while it waited behind
+		limit = 64 << 20 // replies were buffered while d waited behind them
 	}
 	if _, out := env.held(); out > limit {
-		t.Errorf("%d bytes are kept for a client that does not read", out)
+		t.Errorf("%d bytes are buffered for a client that does not read", out)
 	}
 	for range 8 {
 		c.expect(bulk(big))
 	}
 	c.want(pong, "PING")
-	eventually(t, "the buffer to be given back", func() bool {
+	eventually(t, "the buffer to be released", func() bool {
 		_, out := env.held()
 		return out <= smallBufferSize
 	})
 }
 
-// TestSlowSubscriberIsClosed: Redis gives up on a subscriber that does not read, and
-// so does holdfast. To subscribe again in silence would hide what was lost.
+// Redis disconnects a subscriber that does not read, and so does holdfast. Silently resubscribing
+// would hide the lost messages.
 func TestSlowSubscriberIsClosed(t *testing.T) {
 	long(t)
 	node := realRedis(t, "--client-output-buffer-limit", "pubsub 2mb 1mb 1")
 	env := newWorld(t, node.Addr)
 	c, d := env.dial(), env.dial()
 	c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	message := strings.Repeat("m", 10<<10) // Valkey 9 counts no larger ones
-	eventually(t, "Redis to give up", func() bool { return d.ask("PUBLISH", "ch", message) == integer(0) })
+	message := strings.Repeat("m", 10<<10) // Valkey 9 does not count larger messages towards the limit
+	eventually(t, "Redis to disconnect the subscriber", func() bool { return d.ask("PUBLISH", "ch", message) == integer(0) })
 	if _, out := env.held(); out > 4<<20 {
-		t.Errorf("%d bytes are kept for a subscriber that does not read", out)
+		t.Errorf("%d bytes are buffered for a subscriber that does not read", out)
 	}
 	received := 0
 	for {
@@ -200,14 +198,14 @@ func TestSlowSubscriberIsClosed(t *testing.T) {
 		received++
 	}
 	d.want(integer(0), "PUBLISH", "ch", "unheard")
-	// It is the server's doing if all had just been read from it.
+	// The close reason is "server" if holdfast had just read everything from the upstream.
 	if st := env.counters(); st.Closed["slow"]+st.Closed["server"] != 1 {
-		t.Errorf("%d messages were received, %+v", received, st)
+		t.Errorf("received %d messages; counters = %+v, want one client closed as slow or by the server", received, st)
 	}
 }
 
-// TestMemoryOfHeldClientsIsBounded: what many clients send while there is no
-// master stands in their sockets.
+// Clients that keep sending while there is no master must not grow their session buffers. The
+// excess stays in their sockets.
 func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) {
@@ -225,20 +223,19 @@ func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 		for {
 			if _, err := c.nc.Write(chunk); err != nil {
-				break // its socket takes no more
+				break // the socket is full
 			}
 		}
 	}
 	if in, out := env.held(); in > 2<<20 || out > 0 {
-		t.Errorf("a held client costs %d and %d bytes", in, out)
+		t.Errorf("a held client has buffers of %d bytes for input and %d bytes for output", in, out)
 	}
 	for _, c := range clients {
-		c.reset() // an ordinary end would stand behind what is not read
+		c.reset() // a normal close would be queued behind the unread data
 	}
 }
 
-// TestSlowReaderSurvivesFailover: that it does not read just now is no reason to cut a
-// client when the master changes.
+// A client that is not reading when the master changes must not be closed.
 func TestSlowReaderSurvivesFailover(t *testing.T) {
 	const commands = 15000
 	one, two := realRedis(t), realRedis(t)
@@ -251,7 +248,7 @@ func TestSlowReaderSurvivesFailover(t *testing.T) {
 	env := newWorld(t, one.Addr)
 	c := env.dial()
 	c.send(strings.Repeat(line("GET k"), commands))
-	eventually(t, "the replies to stand", func() bool {
+	eventually(t, "replies to accumulate", func() bool {
 		_, out := env.held()
 		return out > 1<<20
 	})
@@ -264,8 +261,8 @@ func TestSlowReaderSurvivesFailover(t *testing.T) {
 	c.want(pong, "PING")
 }
 
-// TestNoMessagesAfterFinalReply: after a protocol error, or QUIT, a client that
-// has yet to read what it is owed gets no more messages.
+// After QUIT or a protocol error, a subscriber gets no further messages, even while it still has
+// unread output.
 func TestNoMessagesAfterFinalReply(t *testing.T) {
 	for finalReply, input := range map[string]string{
 		"-ERR Protocol error: invalid multibulk length\r\n": "*x\r\n",
@@ -277,9 +274,9 @@ func TestNoMessagesAfterFinalReply(t *testing.T) {
 		c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 		message := strings.Repeat("m", 50<<10)
 		hasUnreadOutput := func() bool { _, out := env.held(); return out > smallBufferSize }
-		eventually(t, "messages to stand", func() bool { d.ask("PUBLISH", "ch", message); return hasUnreadOutput() })
+		eventually(t, "messages to accumulate", func() bool { d.ask("PUBLISH", "ch", message); return hasUnreadOutput() })
 		c.send(input)
-		eventually(t, "it to be read", func() bool {
+		eventually(t, "the session to start closing", func() bool {
 			closing := false
 			env.onLoop(env.p.loops[0], func(l *loop) {
 				for _, slot := range l.slots {
@@ -294,7 +291,7 @@ func TestNoMessagesAfterFinalReply(t *testing.T) {
 		for {
 			frame, err := c.next()
 			if err != nil {
-				t.Fatalf("%q never came: %v", finalReply, err)
+				t.Fatalf("never received %q: %v", finalReply, err)
 			}
 			if frame == finalReply {
 				break
@@ -307,14 +304,13 @@ func TestNoMessagesAfterFinalReply(t *testing.T) {
 	}
 }
 
-// TestPartialCommandIsNotCopiedOnEachRead: however long a command has become, what arrives next costs
-// neither a copy of what was there nor another look at it. A client that sends single bytes would
-// keep all others waiting.
+// However long a partial command is, new input must not cause the earlier part to be copied or
+// scanned again. Otherwise a client that sends single bytes would delay all others.
 func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	for name, prefix := range map[string]string{
-		"arguments": "*200000\r\n$6\r\nCLIENT\r\n$4\r\nKILL\r\n" + strings.Repeat("$1\r\n1\r\n", 140_000),
-		"an inline": "PING " + strings.Repeat("x", 60_000),
+		"many arguments": "*200000\r\n$6\r\nCLIENT\r\n$4\r\nKILL\r\n" + strings.Repeat("$1\r\n1\r\n", 140_000),
+		"inline command": "PING " + strings.Repeat("x", 60_000),
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := env.dial()
@@ -324,7 +320,7 @@ func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
 				t.Helper()
 				c.send(chunk)
 				sent += uint64(len(chunk))
-				eventually(t, "it to be read", func() bool { return env.clientOf(c).BytesIn == sent })
+				eventually(t, "the proxy to read the input", func() bool { return env.clientOf(c).BytesIn == sent })
 			}
 			send(prefix)
 			var before, after runtime.MemStats
@@ -335,14 +331,15 @@ func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
 			}
 			runtime.ReadMemStats(&after)
 			if perByte := (after.TotalAlloc - before.TotalAlloc) / chunks; perByte > 20_000 {
-				t.Errorf("a byte costs %d bytes of memory", perByte)
+				t.Errorf("each input byte allocates %d bytes", perByte)
 			}
 			c.close()
 		})
 	}
 }
 
-// TestStalledPipelineIsNotCopiedPerCommand, even if that must wait for its answer.
+// Handling a command must not copy the rest of the pipeline, even if the rest has to wait for its
+// reply.
 func TestStalledPipelineIsNotCopiedPerCommand(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -359,6 +356,6 @@ func TestStalledPipelineIsNotCopiedPerCommand(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if perCommand := (after.TotalAlloc - before.TotalAlloc) / commands; perCommand > 20_000 {
-		t.Errorf("a command costs %d bytes of memory", perCommand)
+		t.Errorf("each command allocates %d bytes", perCommand)
 	}
 }

@@ -15,7 +15,8 @@ import (
 
 var movingPush = regexp.MustCompile(`^>4\r\n\$6\r\nMOVING\r\n:(\d+)\r\n:1\r\n_\r\n$`)
 
-// TestDrainSendsMovingPush when the process ends, if they have asked and their library takes it.
+// During a drain, clients get a MOVING push if they enabled notifications and their library can
+// handle it.
 func TestDrainSendsMovingPush(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, longDrain)
 	dialWithNotifications := func(endpoint, library string) *client {
@@ -23,7 +24,7 @@ func TestDrainSendsMovingPush(t *testing.T) {
 		c.wantPrefix("%7\r\n", "HELLO", "3")
 		c.want(ok, strings.Fields("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE "+endpoint)...)
 		if library != "" {
-			c.wantPrefix("", "CLIENT", "SETINFO", "LIB-NAME", library) // an error from old servers
+			c.wantPrefix("", "CLIENT", "SETINFO", "LIB-NAME", library) // old servers reply with an error
 		}
 		return c
 	}
@@ -40,7 +41,7 @@ func TestDrainSendsMovingPush(t *testing.T) {
 	for _, c := range notified {
 		eventID := c.told(movingPush)
 		if lastID != 0 && eventID != lastID {
-			t.Errorf("event %d, and %d to others", eventID, lastID)
+			t.Errorf("event id = %d, but other clients got %d", eventID, lastID)
 		}
 		lastID = eventID
 	}
@@ -50,12 +51,12 @@ func TestDrainSendsMovingPush(t *testing.T) {
 	env.ends(done)
 }
 
-// TestGoRedisReconnectsOnMoving: none of its commands meets the end of a connection, though it never
-// pauses and tries nothing twice.
+// go-redis reconnects after MOVING. No command fails on a closed connection, although the client is
+// always busy and has retries disabled.
 func TestGoRedisReconnectsOnMoving(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, longDrain)
 	if env.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
-		t.Skip("this server does not take the name of a library")
+		t.Skip("this server does not support CLIENT SETINFO")
 	}
 	next := &world{t: t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
 	next.run(env.cfg)
@@ -65,7 +66,7 @@ func TestGoRedisReconnectsOnMoving(t *testing.T) {
 	options.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err == nil {
-			t.Cleanup(func() { conn.Close() }) // a pool that is closed while a connection moves forgets the old one
+			t.Cleanup(func() { conn.Close() }) // go-redis leaks the old connection if the pool is closed during a reconnect
 		}
 		return conn, err
 	}
@@ -84,15 +85,15 @@ func TestGoRedisReconnectsOnMoving(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all to be busy", func() bool { return answered.Load() > 500 })
+	eventually(t, "the clients to make progress", func() bool { return answered.Load() > 500 })
 	done := env.drain()
-	eventually(t, "all to have moved", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all connections to leave the old proxy", func() bool { return env.p.Stats().Clients == 0 })
 	stopped.Store(true)
 	wg.Wait()
 	env.ends(done)
 }
 
-// TestGracePeriodAfterMoving before the connection ends, but not for ever.
+// After MOVING, a client may send more commands before it is closed, but only for a limited time.
 func TestGracePeriodAfterMoving(t *testing.T) {
 	notifiedAt := time.Now()
 	for _, c := range []struct {
@@ -107,10 +108,10 @@ func TestGracePeriodAfterMoving(t *testing.T) {
 	} {
 		e := closeState{movingSentAt: notifiedAt}
 		if got := e.mayBeReconnecting(notifiedAt.Add(c.lastCommand), notifiedAt.Add(c.elapsed)); got != c.want {
-			t.Errorf("%v after it was told, and having spoken at %v: %v", c.elapsed, c.lastCommand, got)
+			t.Errorf("%v after MOVING, last command at %v: mayBeReconnecting = %v, want the opposite", c.elapsed, c.lastCommand, got)
 		}
 	}
 	if new(closeState).mayBeReconnecting(notifiedAt, notifiedAt) {
-		t.Error("who was not told is waited for")
+		t.Error("mayBeReconnecting = true for a client that got no MOVING")
 	}
 }

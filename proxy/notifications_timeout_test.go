@@ -13,7 +13,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// notifiedAs is a client of this library that has asked for notifications.
+// dialNotifiedAs connects a client that enables maintenance notifications and reports the given
+// library name.
 func (env *world) notifiedAs(library string) *client {
 	env.t.Helper()
 	c := env.notified()
@@ -34,14 +35,16 @@ func (env *world) notifiedAs(library string) *client {
 	return c
 }
 
-// killMasterAndAwaitDoubt kills the master; no failover follows.
+// killMasterAndAwaitDoubt kills the master and waits until the View is in doubt. No failover
+// follows.
 func (env *world) killMasterAndAwaitDoubt(master *redistest.Node) {
 	env.t.Helper()
 	master.Kill()
 	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 }
 
-// expectAfterNotifications is expectPrefix after a promotion, whose short wait may be announced.
+// expectAfterNotifications skips pushes and checks the prefix of the next reply. The short hold
+// during a promotion may cause notifications.
 func (c *client) expectAfterNotifications(prefix string) {
 	c.t.Helper()
 	reply := c.read()
@@ -49,7 +52,7 @@ func (c *client) expectAfterNotifications(prefix string) {
 		reply = c.read()
 	}
 	if !strings.HasPrefix(reply, prefix) {
-		c.t.Fatalf("received %q, not %q...", reply, prefix)
+		c.t.Fatalf("received %q, want prefix %q", reply, prefix)
 	}
 }
 
@@ -98,7 +101,7 @@ func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
 }
 
 func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
-	suite.FullOnly(t, "waits for longer than go-redis' relaxed timeout of 10 s")
+	suite.FullOnly(t, "waits longer than go-redis's relaxed timeout of 10 s")
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
 	answered := make(chan error, 2)
@@ -118,7 +121,7 @@ func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 	}
 	select {
 	case err := <-answered:
-		t.Fatalf("answered without a master: %v", err)
+		t.Fatalf("INCR returned without a master: %v", err)
 	case <-time.After(11 * time.Second):
 	}
 	env.move(two.Addr)

@@ -11,7 +11,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// replyOnSignal has a node answer a command only when it is told to.
+// replyOnSignal makes n delay its reply to the named command until release is closed.
 func replyOnSignal(n *redistest.ScriptedNode, name, reply string) (release chan struct{}) {
 	release = make(chan struct{})
 	n.Handle(name, func(c *redistest.Conn, _ []string) {
@@ -24,7 +24,8 @@ func replyOnSignal(n *redistest.ScriptedNode, name, reply string) (release chan 
 	return release
 }
 
-// overtake lets the Sentinel select another node, which may be promoted at once.
+// makeMasterStale makes the Sentinel select replica for promotion. From then on the master counts
+// as stale, because the replica may be promoted at any moment.
 func (env *world) overtake(replica string) {
 	env.t.Helper()
 	env.fence()
@@ -32,14 +33,14 @@ func (env *world) overtake(replica string) {
 	oldHost, oldPort, _ := strings.Cut(env.master(), ":")
 	env.setStage("send_slaveof_noone")
 	env.sentinel.Publish("+selected-slave", strings.Join([]string{"slave", replica, host, port, "@", masterName, oldHost, oldPort}, " "))
-	eventually(env.t, "the master to be overtaken", func() bool {
+	eventually(env.t, "the master to become stale", func() bool {
 		v := env.tracker.View()
 		return v.State == sentinel.Fenced && v.Overtakes(v, time.Now())
 	})
 }
 
-// TestWriteReplyFromStaleMasterIsUncertain: what the old master writes once
-// another node may have been promoted is lost, whatever it says.
+// Once another node may have been promoted, writes on the old master may be lost. Its replies to
+// them do not count as acknowledgements.
 func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 	for _, release := range []config.Release{config.Confirmed, config.Promoted} {
 		t.Run(string(release), func(t *testing.T) {
@@ -63,7 +64,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			tx.expect(ok, queued)
 			tx.send(lines("EXEC"))
 			env.await(a, "EXEC")
-			eventually(t, "all to be sent", func() bool { return env.counters().Accepted == 12 && env.allSent() })
+			eventually(t, "all commands to be sent", func() bool { return env.counters().Accepted == 12 && env.allSent() })
 			env.overtake(b.Addr())
 			close(release)
 			close(exec)
@@ -72,7 +73,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			c.expect("$-1\r\n")
 			c.expectPrefix("-UNCERTAIN the master answered")
 			c.expect(pong, "-ERR syntax error\r\n")
-			if mode == config.Shared { // else it stood behind nobody
+			if mode == config.Shared { // only on a shared upstream did d wait behind c
 				d.expectPrefix("-UNCERTAIN the master answered")
 			} else {
 				d.expect(ok)
@@ -90,7 +91,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 	}
 }
 
-// TestStaleMasterReadOnlyTransactionSucceeds has acknowledged nothing.
+// A read-only transaction acknowledges no write, so its reply is delivered.
 func TestStaleMasterReadOnlyTransactionSucceeds(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -104,7 +105,7 @@ func TestStaleMasterReadOnlyTransactionSucceeds(t *testing.T) {
 	c.expect(array(bulk("v")))
 }
 
-// TestStaleMasterBlockingTimeoutIsDelivered: who has taken nothing from an overtaken master has lost nothing.
+// A BLPOP that times out on a stale master has changed nothing, so its reply is delivered.
 func TestStaleMasterBlockingTimeoutIsDelivered(t *testing.T) {
 	a, b := redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -120,7 +121,8 @@ func TestStaleMasterBlockingTimeoutIsDelivered(t *testing.T) {
 	c.expect("*-1\r\n")
 }
 
-// newMasterReplicaEnv are two nodes, of which the master queues every LPUSH.
+// newMasterReplicaEnv starts a proxy with a scripted master and replica. The master answers every
+// LPUSH with QUEUED.
 func newMasterReplicaEnv(t *testing.T) (env *world, a, b *redistest.ScriptedNode) {
 	env, a, b = twoNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -128,8 +130,8 @@ func newMasterReplicaEnv(t *testing.T) (env *world, a, b *redistest.ScriptedNode
 	return env, a, b
 }
 
-// replyInTwoParts has a node answer a command in two parts, each when it is told to. The first is too
-// large to be held back.
+// replyInTwoParts makes n send its reply to the named command in two parts, each when its channel
+// is closed. The first part is too large for the proxy to buffer.
 func replyInTwoParts(n *redistest.ScriptedNode, name, reply string) (firstPart, rest chan struct{}) {
 	firstPart, rest = make(chan struct{}), make(chan struct{})
 	n.Handle(name, func(c *redistest.Conn, _ []string) {
@@ -149,8 +151,8 @@ func replyInTwoParts(n *redistest.ScriptedNode, name, reply string) (firstPart, 
 	return firstPart, rest
 }
 
-// TestReplyStartedBeforeMasterWasStaleCompletes: a client that has received the beginning of a
-// large reply gets the rest of it. The command was executed before that.
+// A client that has received the start of a large reply gets the rest of it. The command was
+// executed before the master became stale.
 func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
 	env, a, b := newMasterReplicaEnv(t)
 	value := bulk(strings.Repeat("x", 2*maxBufferedReply))
@@ -174,7 +176,7 @@ func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
 	tx.expect(array(value, value), pong)
 }
 
-// TestStaleMasterTransactionWithSubscribe: the reply to EXEC has more elements than it announces.
+// With SUBSCRIBE in a transaction, the reply to EXEC has more elements than its header says.
 func TestStaleMasterTransactionWithSubscribe(t *testing.T) {
 	env, a, b := newMasterReplicaEnv(t)
 	a.Handle("SUBSCRIBE", redistest.Raw(queued))
@@ -192,7 +194,7 @@ func TestStaleMasterTransactionWithSubscribe(t *testing.T) {
 	c.want(array(bulk("pong"), bulk("")), "PING")
 }
 
-// TestStaleMasterTransactionWithLargeReply: it is over, also if its reply was not kept.
+// The transaction counts as finished even if its large reply is discarded.
 func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
 	env, a, b := newMasterReplicaEnv(t)
 	firstPart, rest := replyInTwoParts(a, "EXEC", array(bulk(strings.Repeat("x", 2*maxBufferedReply))))
@@ -202,7 +204,7 @@ func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
 	env.await(a, "EXEC")
 	env.overtake(b.Addr())
 	close(firstPart)
-	eventually(t, "the reply to be dropped", func() (dropped bool) {
+	eventually(t, "the reply to be discarded", func() (dropped bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				dropped = dropped || slot.upstream != nil && slot.upstream.streamMode == streamDiscard
@@ -216,11 +218,11 @@ func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
 	env.move(b.Addr())
 	c.want(ok, "SET", "k", "v")
 	if n := b.CountCommands("MULTI"); n > 0 {
-		t.Error("the transaction was begun again")
+		t.Error("MULTI was replayed on the new master")
 	}
 }
 
-// allSent reports whether everything that was accepted has left.
+// allSent reports whether all accepted commands have been written to an upstream.
 func (env *world) allSent() (all bool) {
 	all = true
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -233,9 +235,9 @@ func (env *world) allSent() (all bool) {
 	return all
 }
 
-// TestPlannedFailoverOfBusyMasterLosesNoWrites: a script that takes longer than the
-// Sentinels need to promote a replica holds writes up, which the old master then
-// executes and answers, and which nobody keeps.
+// A script runs for longer than the Sentinels need to promote a replica, and delays other writes.
+// The old master then executes and answers those writes, but the new master never gets them. They
+// must not be acknowledged.
 func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
 	env, c := realCluster(t, config.Confirmed)
 	old := c.Nodes[0]
@@ -265,9 +267,9 @@ func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
 			key = "script"
 		}
 		if reply := k.read(); reply != ok && !strings.HasPrefix(reply, "-UNCERTAIN ") {
-			t.Errorf("%s was answered %q", key, reply)
+			t.Errorf("SET %s = %q, want OK or UNCERTAIN", key, reply)
 		} else if stored := env.do(master, "GET", key); reply == ok && stored != "after" {
-			t.Errorf("%s was acknowledged, and the new master has %v", key, stored)
+			t.Errorf("the write to %s was acknowledged, but the new master has %v", key, stored)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// expectTemporaryPin insists that the session of c has been pinned for nothing but why,
-// and that it is back on a shared upstream once its run of commands is over.
+// expectTemporaryPin checks that c was pinned for the given reason only, and that it returns to a
+// shared upstream after temporaryPinCommands commands.
 func (env *world) expectTemporaryPin(c *client, reason command.Pin) {
 	env.t.Helper()
 	for range temporaryPinCommands {
@@ -18,16 +18,16 @@ func (env *world) expectTemporaryPin(c *client, reason command.Pin) {
 	}
 	pins := env.pins()
 	if len(pins) != 1 || pins[reason.String()] == 0 {
-		env.t.Errorf("pins: %v, and not by %q alone", pins, reason)
+		env.t.Errorf("pins = %v, want only %q", pins, reason)
 	}
 	c.want(pong, "PING")
 	if after := env.pins(); !maps.Equal(pins, after) || env.own() != 0 {
-		env.t.Errorf("pinned once more: %v, then %v; %d sessions have an upstream of their own", pins, after, env.own())
+		env.t.Errorf("pins went from %v to %v and %d sessions have an exclusive upstream; want no change and none", pins, after, env.own())
 	}
 }
 
-// expectIsolatedRetry has a node do something to a command, and answer it the second time
-// it comes; that must be on an upstream that no stranger travels on.
+// expectIsolatedRetry sends a command that n handles with first, and answers with OK when it is
+// resent. It checks that the retry uses an upstream that no other client shares.
 func (env *world) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
 	env.t.Helper()
 	retryConn, release := make(chan int, 1), make(chan struct{})
@@ -46,18 +46,18 @@ func (env *world) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest
 	select {
 	case connID = <-retryConn:
 	case <-env.ctx.Done():
-		env.t.Fatalf("%s did not come a second time", args[0])
+		env.t.Fatalf("%s was not resent", args[0])
 	}
 	other.want(bulk("x"), "ECHO", "x")
 	if echo := connsThatReceived(n, "ECHO"); len(echo) != 1 || echo[connID] {
-		env.t.Errorf("the second %s came on connection %d, and the stranger's command on %v", args[0], connID, echo)
+		env.t.Errorf("%s was resent on connection %d, and the other client used %v; want different connections", args[0], connID, echo)
 	}
 	close(release)
 	c.expect(ok)
 	return c
 }
 
-// connsThatReceived are the connections on which a command came.
+// connsThatReceived returns the ids of the connections on which n received the named command.
 func connsThatReceived(n *redistest.ScriptedNode, name string) map[int]bool {
 	conns := map[int]bool{}
 	for _, cmd := range n.Commands() {
@@ -68,20 +68,20 @@ func connsThatReceived(n *redistest.ScriptedNode, name string) map[int]bool {
 	return conns
 }
 
-// TestPinRetry: the command that was to be answered next when an upstream was lost
-// may be what ended it. The next one it is given is no stranger's.
+// When an upstream is lost, the oldest unanswered command may have caused it. That command is
+// therefore resent on an exclusive upstream.
 func TestPinRetry(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
 	c := env.expectIsolatedRetry(a, redistest.Disconnect, "GET", "k")
 	env.expectTemporaryPin(c, command.PinRetry)
 	if st := env.counters(); st.UpstreamsLost != 1 || st.Resent != 1 {
-		t.Errorf("%d upstreams were lost and %d commands sent again", st.UpstreamsLost, st.Resent)
+		t.Errorf("UpstreamsLost = %d, Resent = %d; want 1 and 1", st.UpstreamsLost, st.Resent)
 	}
 }
 
-// TestPinModule: nobody knows what a module's command does to its connection. It
-// travels apart, and what comes behind it does not.
+// A module command may do anything to its connection, so it uses an exclusive upstream. Later
+// commands use the shared one again.
 func TestPinModule(t *testing.T) {
 	onlyShared(t)
 	a := redistest.NewScriptedNode(t)
@@ -99,21 +99,20 @@ func TestPinModule(t *testing.T) {
 		c.want(integer(1), "BF.ADD", "k", "v")
 		c.want("$-1\r\n", "GET", "k")
 		if pins := env.pins(); len(pins) != 1 || pins["module"] != uint64(i+1) {
-			t.Errorf("pins: %v", pins)
+			t.Errorf("pins = %v, want one module pin for each BF.ADD", pins)
 		}
 	}
 	if exclusive, shared := connsThatReceived(a, "BF.ADD"), connsThatReceived(a, "GET"); len(exclusive) != 1 || len(shared) != 1 || maps.Equal(exclusive, shared) {
-		t.Errorf("the module's commands came on %v, others on %v", exclusive, shared)
+		t.Errorf("BF.ADD used connections %v and GET used %v; want one each, and different ones", exclusive, shared)
 	}
 	if n := env.own(); n != 0 {
-		t.Errorf("%d sessions have an upstream of their own", n)
+		t.Errorf("%d sessions have an exclusive upstream, want 0", n)
 	}
 }
 
-// TestAcceptedUnknownCommandPinsPermanently: a command that the server's table does not name may
-// have made anything of its connection, once it is accepted; what was refused has
-// not. However long it is, no other session gets that
-// connection.
+// A command that is missing from the server's command table may have changed the connection in any
+// way if the server accepted it, but not if the server refused it. After an accepted one of any
+// size, no other session gets that upstream.
 func TestAcceptedUnknownCommandPinsPermanently(t *testing.T) {
 	onlyShared(t)
 	a := redistest.NewScriptedNode(t)
@@ -147,7 +146,7 @@ func TestAcceptedUnknownCommandPinsPermanently(t *testing.T) {
 		}
 		c.expect("$-1\r\n")
 		if pinned := env.own() - before; pinned != map[bool]int{true: 1}[tc.reason != ""] || tc.reason != "" && env.pins()[tc.reason] == 0 {
-			t.Errorf("%s: %d stay apart, pins %v", cropped(tc.request), pinned, env.pins())
+			t.Errorf("%s: %d sessions stay pinned; pins: %v", cropped(tc.request), pinned, env.pins())
 		}
 	}
 }

@@ -7,23 +7,24 @@ import (
 	"holdfast/config"
 )
 
-// loginRevocations are ways in which a login that was accepted is accepted no more. Who is
-// connected goes on, directly.
+// loginRevocations lists ways in which a valid login stops being accepted. In each case, Redis
+// keeps serving existing connections.
 var loginRevocations = map[string]struct{ login, revoke string }{
-	"the password has changed": {"AUTH u pw", "ACL SETUSER u <pw >pw2"},
-	"the user is off":          {"AUTH u pw", "ACL SETUSER u off"},
-	"default has a password":   {"", "CONFIG SET requirepass secret"},
-	"default is off":           {"", "ACL SETUSER default off"},
+	"password changed":             {"AUTH u pw", "ACL SETUSER u <pw >pw2"},
+	"user disabled":                {"AUTH u pw", "ACL SETUSER u off"},
+	"default user gets a password": {"", "CONFIG SET requirepass secret"},
+	"default user disabled":        {"", "ACL SETUSER default off"},
 }
 
-// TestRevokedLoginKeepsServingConnectedClients whatever it says, beside others of its user.
+// After its login is revoked, a connected client gets the same replies as on a direct connection,
+// alone or with other clients of the same user.
 func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 	commands := []string{"GET k", "MULTI", "SET k in", "GET k", "EXEC", "GET k", "WATCH k", "GET k", "UNWATCH", "SELECT 3", "SET k three", "MULTI", "GET k", "EXEC",
 		"SELECT 0", "GET k", "HELLO 3", "GET nothing", "MULTI", "GET nothing", "EXEC", "HELLO 2", "GET nothing", "CLIENT SETNAME me", "CLIENT GETNAME",
 		"CONFIG GET databases", "SELECT 99", "GET k"}
 	for name, revocation := range loginRevocations {
 		for _, numPeers := range []int{0, 2} {
-			t.Run(strings.Repeat("beside others ", min(numPeers, 1))+name, func(t *testing.T) {
+			t.Run(strings.Repeat("with other clients: ", min(numPeers, 1))+name, func(t *testing.T) {
 				node := realRedis(t)
 				admin := dialTo(t, node.Addr)
 				admin.want(ok, strings.Fields("ACL SETUSER u on >pw ~* &* +@all")...)
@@ -48,7 +49,7 @@ func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 						want, got = want[:3], got[:3]
 					}
 					if got != want {
-						t.Fatalf("%s: answered %q, directly %q", cmd, got, want)
+						t.Fatalf("%s = %q, want %q as on a direct connection", cmd, got, want)
 					}
 					if cmd == "EXEC" || cmd == "UNWATCH" || cmd == "SELECT 0" {
 						for _, d := range peers {

@@ -8,19 +8,21 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// largeValueSize is more than the sockets to a client hold.
+// largeValueSize is more than the socket buffers between the proxy and a client can take.
 const largeValueSize = 16 << 20
 
-// newLargeValueEnv returns a proxy whose only replica has the key large.
+// newLargeValueEnv starts a proxy whose only replica has a value of largeValueSize bytes under the
+// key "large".
 func newLargeValueEnv(t *testing.T, changes ...func(*config.Config)) *world {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c, changes...)
 	env.do(c.Nodes[0], "SETRANGE", "large", largeValueSize-1, "\x00")
-	eventually(t, "the replica to have it", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(largeValueSize) })
+	eventually(t, "the value to be replicated", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(largeValueSize) })
 	return env
 }
 
-// TestSlowReplicaReaderDoesNotDelayOthers, neither before nor behind that client in one round.
+// A client that does not read a large reply from a replica must not delay another client, whether
+// that one comes before or after it in the same round.
 func TestSlowReplicaReaderDoesNotDelayOthers(t *testing.T) {
 	for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 		t.Run(string(consistency), func(t *testing.T) {
@@ -51,7 +53,7 @@ func TestSlowReplicaReaderDoesNotDelayOthers(t *testing.T) {
 	}
 }
 
-// TestMovingPushDoesNotSplitReplicaReply by telling its client to move.
+// A drain must not insert its MOVING push into the middle of a replica's reply.
 func TestMovingPushDoesNotSplitReplicaReply(t *testing.T) {
 	env := newLargeValueEnv(t, longDrain)
 	c := env.dial()
@@ -59,7 +61,7 @@ func TestMovingPushDoesNotSplitReplicaReply(t *testing.T) {
 	c.want(ok, "CLIENT", "MAINT_NOTIFICATIONS", "ON", "MOVING-ENDPOINT-TYPE", "none")
 	eventually(t, "a replica to answer", func() bool { c.ask("GET", "k"); n, _ := env.readAt(); return n > 0 })
 	c.cmd("GETRANGE", "large", "0", "-1")
-	eventually(t, "the reply to stand", func() bool { _, out := env.held(); return out > 1<<20 })
+	eventually(t, "the reply to accumulate in the output buffer", func() bool { _, out := env.held(); return out > 1<<20 })
 	done := env.drain()
 	c.expect(bulk(strings.Repeat("\x00", largeValueSize)))
 	env.ends(done)

@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestReplicaOverMaxLagIsSkipped is not read from until it has caught up, though its link is up and
-// clients accept old data.
+// A replica that is more than max_lag behind gets no reads until it catches up, even if its link is
+// up and clients accept stale data.
 func TestReplicaOverMaxLagIsSkipped(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c, func(cfg *config.Config) {
@@ -24,7 +24,7 @@ func TestReplicaOverMaxLagIsSkipped(t *testing.T) {
 		return n > before
 	}
 	eventually(t, "the replica to answer", readsFromReplica)
-	env.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // it applies nothing, and still acknowledges
+	env.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // the replica applies no writes, but keeps sending acknowledgements
 	env.do(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
 	eventually(t, "the master to answer", func() bool {
 		for range 10 {
@@ -38,11 +38,12 @@ func TestReplicaOverMaxLagIsSkipped(t *testing.T) {
 	eventually(t, "the replica to answer again", readsFromReplica)
 }
 
-// TestReplicaLoadingErrorIsHidden its data answers -LOADING, which no client gets.
+// A replica that is loading its data replies with -LOADING. Clients must never see that error.
 func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 	for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 		t.Run(string(consistency), func(t *testing.T) {
-			// With these, loading takes ten seconds, and the replica answers after each key.
+			// With these options, loading takes ten seconds and the replica handles commands after
+			// each key.
 			c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--enable-debug-command", "yes",
 				"--rdbcompression", "no", "--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"}})
 			replica := c.Nodes[1]
@@ -51,7 +52,7 @@ func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 			defer replica.Kill()
 			env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
 			env.do(c.Nodes[0], "SET", "k", "v")
-			eventually(t, "the key to arrive", func() bool { return env.do(replica, "EXISTS", "k") == int64(1) })
+			eventually(t, "the key to be replicated", func() bool { return env.do(replica, "EXISTS", "k") == int64(1) })
 			env.do(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
 			env.do(replica, "SAVE")
 			a := env.reader("k", "v")
@@ -65,8 +66,7 @@ func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 	}
 }
 
-// TestRequeueBatchPreservesReadBuffer: it is withdrawn while the replies to other clients are
-// still in that buffer.
+// A batch can be requeued while the loop's read buffer still contains replies to other clients.
 func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
 	env, _, _ := twoNodes(t, longFence)
 	c := env.dial()
@@ -74,7 +74,7 @@ func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
 	env.fence()
 	env.applied()
 	env.onLoop(env.p.loops[0], func(l *loop) {
-		c.cmd("GET", "k") // unread, because the loop is here
+		c.cmd("GET", "k") // stays in the socket, because the loop is running this function
 		const replies = "$5\r\nother\r\n"
 		copy(l.buf, replies)
 		for s := range l.allSessions() {
@@ -82,7 +82,7 @@ func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
 			l.replicas.requeueBatch(&readBatch{session: s, replica: &replicaConn{retryBackend: s.backend}, cmds: []byte(line("GET j")), startedAt: l.now}, false)
 		}
 		if got := string(l.buf[:len(replies)]); got != replies {
-			t.Errorf("the buffer holds %q", got)
+			t.Errorf("read buffer = %q, want it unchanged", got)
 		}
 	})
 	env.abort()

@@ -14,7 +14,8 @@ func withMaxWait(d time.Duration) func(*config.Config) {
 	return func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(d) }
 }
 
-// clientAheadOfReplica returns a client that has seen a write which the only replica will not get.
+// clientAheadOfReplica breaks replication and returns a client that has seen a write that the only
+// replica lacks.
 func (env replicaWorld) clientAheadOfReplica() *client {
 	env.t.Helper()
 	a := env.answeredByReplica()
@@ -28,20 +29,20 @@ func (env replicaWorld) clientAheadOfReplica() *client {
 func (env replicaWorld) killMaster() {
 	env.t.Helper()
 	env.c.Nodes[0].Kill()
-	eventually(env.t, "the master to be missed", func() bool { return !env.tracker.View().Serving() })
+	eventually(env.t, "the View to stop serving", func() bool { return !env.tracker.View().Serving() })
 	env.applied()
 }
 
-// awaitClientWaiting waits until the only client counts as waiting.
+// awaitClientWaiting waits until the statistics report the only client as waiting.
 func (env replicaWorld) awaitClientWaiting() {
 	env.t.Helper()
-	eventually(env.t, "the client to be counted", func() bool {
+	eventually(env.t, "the client to be reported as waiting", func() bool {
 		all := env.p.Clients()
 		return env.p.Stats().Masters[0].Waiting == 1 && len(all) == 1 && all[0].State == "waiting" && all[0].Waits > 0
 	})
 }
 
-// countGets returns how many GET commands a node has executed.
+// countGets returns the number of GET commands that n has executed.
 func (env replicaWorld) countGets(n *redistest.Node) int {
 	info, err := n.Info(env.ctx, "commandstats")
 	if err != nil {
@@ -52,7 +53,8 @@ func (env replicaWorld) countGets(n *redistest.Node) int {
 	return count
 }
 
-// TestReadAheadOfReplicasExpires, and is not repeated at the replica meanwhile.
+// Without a master, a read by a client that is ahead of the replicas expires. It is not retried
+// continually on the replica in the meantime.
 func TestReadAheadOfReplicasExpires(t *testing.T) {
 	nobodyLeaves(t)
 	for _, maxWait := range []time.Duration{0, 1500 * time.Millisecond} {
@@ -69,13 +71,14 @@ func TestReadAheadOfReplicasExpires(t *testing.T) {
 				a.expectPrefix("-MASTERDOWN ")
 			}
 			if n := env.countGets(env.c.Nodes[1]) - before; n > 6 {
-				t.Errorf("the replica has executed %d reads for 3", n)
+				t.Errorf("the replica executed %d reads for 3 GETs, want at most 6", n)
 			}
 		})
 	}
 }
 
-// TestReadAheadOfReplicasIsAnswered when the master serves again, or when the replica has caught up.
+// A read by a client that is ahead of the replicas is answered when the master serves again or the
+// replica catches up.
 func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
 	nobodyLeaves(t)
 	for _, answeredBy := range []string{"master", "replica"} {
@@ -96,7 +99,7 @@ func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
 	}
 }
 
-// TestReadAtUnusableReplicaExpires while there is no master. Further attempts do not extend its time.
+// Without a master, a read on an unusable replica expires. Retries do not extend its deadline.
 func TestReadAtUnusableReplicaExpires(t *testing.T) {
 	for name, breakReplica := range map[string]func(*testing.T, replicaWorld, *redistest.Node){
 		"frozen": func(t *testing.T, _ replicaWorld, n *redistest.Node) { must(t, n.Freeze()) },
@@ -116,7 +119,8 @@ func TestReadAtUnusableReplicaExpires(t *testing.T) {
 	}
 }
 
-// TestReadAtFrozenReplicaExpires with role: replica, once the Sentinels consider it down.
+// With role: replica, a read on a frozen replica expires once the Sentinels consider the replica
+// down.
 func TestReadAtFrozenReplicaExpires(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
