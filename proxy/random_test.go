@@ -25,116 +25,116 @@ func TestRandomFailovers(t *testing.T) {
 		rounds = 25
 	}
 	nodes := []*redistest.Node{realRedis(t), realRedis(t)}
-	w := newWorld(t, nodes[0].Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env := newWorld(t, nodes[0].Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
-	speakers := make([]*speaker, 8)
-	for i := range speakers {
-		k := &speaker{w: w, c: w.dial(), r: rand.New(rand.NewPCG(uint64(i), 5)), name: fmt.Sprint("speaker-", i)}
-		speakers[i] = k
-		wg.Go(func() { k.speak(stop) })
+	clients := make([]*randomClient, 8)
+	for i := range clients {
+		rc := &randomClient{env: env, c: env.dial(), rng: rand.New(rand.NewPCG(uint64(i), 5)), name: fmt.Sprint("speaker-", i)}
+		clients[i] = rc
+		wg.Go(func() { rc.run(stop) })
 	}
 	r := rand.New(rand.NewPCG(7, 7))
 	master := 0
 	for range rounds {
-		progressAny(w, 1+r.IntN(300))
+		awaitReplies(env, 1+r.IntN(300))
 		old, next := nodes[master], nodes[1-master]
 		switch r.IntN(5) {
 		case 0:
-			w.fence()
-			w.abort()
+			env.fence()
+			env.abort()
 		case 1: // there and back, before anybody has arrived
-			w.name(next.Addr)
-			w.move(old.Addr)
+			env.name(next.Addr)
+			env.move(old.Addr)
 		case 2: // the old master refuses writes before the new one is known
-			w.do(old, "REPLICAOF", "127.0.0.1", "1")
-			w.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
-			w.move(next.Addr)
-			w.do(old, "REPLICAOF", "NO", "ONE")
+			env.do(old, "REPLICAOF", "127.0.0.1", "1")
+			env.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
+			env.move(next.Addr)
+			env.do(old, "REPLICAOF", "NO", "ONE")
 			master = 1 - master
 		case 3: // it drops its clients, and with them those that have a connection of their own
-			w.do(old, "CLIENT", "KILL", "TYPE", "normal")
+			env.do(old, "CLIENT", "KILL", "TYPE", "normal")
 		default:
-			w.move(next.Addr)
+			env.move(next.Addr)
 			master = 1 - master
 		}
-		if w.conserved(); t.Failed() {
+		if env.conserved(); t.Failed() {
 			break
 		}
 	}
-	progressAny(w, 100)
+	awaitReplies(env, 100)
 	close(stop)
 	wg.Wait()
-	for _, k := range speakers {
-		if k.wrong != "" {
-			t.Errorf("%s: %s", k.name, k.wrong)
+	for _, rc := range clients {
+		if rc.failure != "" {
+			t.Errorf("%s: %s", rc.name, rc.failure)
 		}
 	}
-	st := w.counters()
+	st := env.counters()
 	t.Logf("%d answered, %d resent, %v refused", st.Answered, st.Resent, st.Refused)
-	for why, n := range st.Closed {
-		if n > 0 && why != closeByServer.String() {
+	for reason, n := range st.Closed {
+		if n > 0 && reason != closeByServer.String() {
 			t.Errorf("clients were cut: %v", st.Closed)
 		}
 	}
 }
 
-func progressAny(w *world, n int) {
-	w.t.Helper()
-	from := w.counters().Answered
-	eventually(w.t, "answers", func() bool { return w.counters().Answered >= from+uint64(n) })
+func awaitReplies(env *world, n int) {
+	env.t.Helper()
+	from := env.counters().Answered
+	eventually(env.t, "answers", func() bool { return env.counters().Answered >= from+uint64(n) })
 }
 
-// speaker is a client that checks every answer.
-type speaker struct {
-	w     *world
-	c     *client
-	r     *rand.Rand
-	name  string
-	n     int
-	resp3 bool
-	wrong string
+// randomClient is a client that checks every answer.
+type randomClient struct {
+	env     *world
+	c       *client
+	rng     *rand.Rand
+	name    string
+	seq     int
+	resp3   bool
+	failure string
 }
 
-// expected is one command and what may be answered to it.
-type expected struct {
-	cmd string
-	is  func(reply string) bool
+// expectation is one command and what may be answered to it.
+type expectation struct {
+	cmd     string
+	matches func(reply string) bool
 }
 
-// speak ends when it is told to, or with the first answer that is wrong. When its
+// run ends when it is told to, or with the first answer that is wrong. When its
 // connection ends it begins another.
-func (k *speaker) speak(stop <-chan struct{}) {
-	for k.wrong == "" {
+func (rc *randomClient) run(stop <-chan struct{}) {
+	for rc.failure == "" {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		var batch []expected
-		for range 1 + k.r.IntN(6) {
-			batch = append(batch, k.say()...)
+		var batch []expectation
+		for range 1 + rc.rng.IntN(6) {
+			batch = append(batch, rc.nextCommands()...)
 		}
 		var out strings.Builder
 		for _, e := range batch {
 			out.WriteString(e.cmd)
 		}
-		_, _ = k.c.nc.Write([]byte(out.String())) // an end is read
+		_, _ = rc.c.nc.Write([]byte(out.String())) // an end is read
 		for i, e := range batch {
-			reply, err := k.c.next()
-			if ended := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET); ended {
-				k.c, k.resp3 = dialTo(k.w.t, k.w.addr), false
+			reply, err := rc.c.next()
+			if closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET); closed {
+				rc.c, rc.resp3 = dialTo(rc.env.t, rc.env.addr), false
 				break
 			}
-			if err != nil || !e.is(reply) {
-				k.wrong = fmt.Sprintf("%q was answered %q, %v, in %q", cropped(e.cmd), cropped(reply), err, cropped(commandsOf(batch[:i+1])))
+			if err != nil || !e.matches(reply) {
+				rc.failure = fmt.Sprintf("%q was answered %q, %v, in %q", cropped(e.cmd), cropped(reply), err, cropped(recentCommands(batch[:i+1])))
 				return
 			}
 		}
 	}
 }
 
-func commandsOf(batch []expected) (all string) {
+func recentCommands(batch []expectation) (all string) {
 	for _, e := range batch[max(0, len(batch)-8):] {
 		all += e.cmd
 	}
@@ -150,7 +150,7 @@ func exactly(want string) func(string) bool {
 	return func(reply string) bool { return reply == want }
 }
 
-func oneOf(prefixes ...string) func(string) bool {
+func hasAnyPrefix(prefixes ...string) func(string) bool {
 	return func(reply string) bool {
 		for _, p := range prefixes {
 			if strings.HasPrefix(reply, p) {
@@ -161,65 +161,65 @@ func oneOf(prefixes ...string) func(string) bool {
 	}
 }
 
-// say makes up a few commands that belong together. Reads and what concerns only
+// nextCommands makes up a few commands that belong together. Reads and what concerns only
 // the connection are always answered; writes may be uncertain.
-func (k *speaker) say() []expected {
-	k.n++
-	id := fmt.Sprint(k.name, "-", k.n)
-	echo := expected{line("ECHO " + id), exactly(bulk(id))}
-	switch k.r.IntN(11) {
+func (rc *randomClient) nextCommands() []expectation {
+	rc.seq++
+	id := fmt.Sprint(rc.name, "-", rc.seq)
+	echo := expectation{line("ECHO " + id), exactly(bulk(id))}
+	switch rc.rng.IntN(11) {
 	case 0:
-		return []expected{{line("SET " + k.name + " " + id), orUncertain(ok)}}
+		return []expectation{{line("SET " + rc.name + " " + id), orUncertain(ok)}}
 	case 1:
-		return []expected{{line("SELECT " + fmt.Sprint(k.r.IntN(4))), exactly(ok)}, echo}
+		return []expectation{{line("SELECT " + fmt.Sprint(rc.rng.IntN(4))), exactly(ok)}, echo}
 	case 2:
-		return []expected{{line("CLIENT SETNAME " + id), exactly(ok)}, {line("CLIENT GETNAME"), exactly(bulk(id))}}
+		return []expectation{{line("CLIENT SETNAME " + id), exactly(ok)}, {line("CLIENT GETNAME"), exactly(bulk(id))}}
 	case 3:
-		return k.transaction(id)
+		return rc.transaction(id)
 	case 4:
-		return []expected{{line("WATCH " + k.name), exactly(ok)}, {line("UNWATCH"), exactly(ok)}}
+		return []expectation{{line("WATCH " + rc.name), exactly(ok)}, {line("UNWATCH"), exactly(ok)}}
 	case 5:
-		k.resp3 = !k.resp3
-		if k.resp3 {
-			return []expected{{line("HELLO 3"), oneOf("%7\r\n")}}
+		rc.resp3 = !rc.resp3
+		if rc.resp3 {
+			return []expectation{{line("HELLO 3"), hasAnyPrefix("%7\r\n")}}
 		}
-		return []expected{{line("HELLO 2"), oneOf("*14\r\n")}}
+		return []expectation{{line("HELLO 2"), hasAnyPrefix("*14\r\n")}}
 	case 6:
 		large := strings.Repeat("x", 70000)
-		return []expected{{string(command.Encode("SET", "large", large)), oneOf(ok, "-UNCERTAIN ", "-MASTERDOWN ")}}
+		return []expectation{{string(command.Encode("SET", "large", large)), hasAnyPrefix(ok, "-UNCERTAIN ", "-MASTERDOWN ")}}
 	case 7:
-		return []expected{{line("BLPOP nothing 0.001"), oneOf("*-1\r\n", "_\r\n", "-UNCERTAIN ")}, echo}
+		return []expectation{{line("BLPOP nothing 0.001"), hasAnyPrefix("*-1\r\n", "_\r\n", "-UNCERTAIN ")}, echo}
 	case 8: // what only reads is never uncertain, but null if something was watched on another connection
-		all := []expected{{line("MULTI"), exactly(ok)}, {line("ECHO " + id), exactly(queued)}, {line("GET nothing"), exactly(queued)}, {line("EXEC"), oneOf("*2\r\n" + bulk(id))}}
-		if k.r.IntN(2) == 0 {
-			all[3].is = oneOf("*2\r\n"+bulk(id), "*-1\r\n", "_\r\n")
-			all = append([]expected{{line("WATCH never"), exactly(ok)}}, all...)
+		all := []expectation{{line("MULTI"), exactly(ok)}, {line("ECHO " + id), exactly(queued)}, {line("GET nothing"), exactly(queued)}, {line("EXEC"), hasAnyPrefix("*2\r\n" + bulk(id))}}
+		if rc.rng.IntN(2) == 0 {
+			all[3].matches = hasAnyPrefix("*2\r\n"+bulk(id), "*-1\r\n", "_\r\n")
+			all = append([]expectation{{line("WATCH never"), exactly(ok)}}, all...)
 		}
 		return append(all, echo)
 	default:
-		return []expected{echo, {line("GET nothing"), oneOf("$-1\r\n", "_\r\n")}}
+		return []expectation{echo, {line("GET nothing"), hasAnyPrefix("$-1\r\n", "_\r\n")}}
 	}
 }
 
 // transaction: when its EXEC was under way what is not answered yet is not known,
 // from there to the end. What is answered is of this transaction and of no other.
-func (k *speaker) transaction(id string) []expected {
+func (rc *randomClient) transaction(id string) []expectation {
 	one, two := id+"-one", id+"-two"
-	lost := false
-	orLost := func(want string) func(string) bool {
+	uncertain := false
+	wantUnlessUncertain := func(want string) func(string) bool {
 		return func(reply string) bool {
 			if strings.HasPrefix(reply, "-UNCERTAIN ") {
-				lost = true
+				uncertain = true
 				return true
 			}
-			return reply == want && !lost
+			return reply == want && !uncertain
 		}
 	}
-	return []expected{
-		{line("MULTI"), orLost(ok)},
-		{line("ECHO " + one), orLost(queued)},
-		{line("SET " + k.name + " " + id), orLost(queued)},
-		{line("ECHO " + two), orLost(queued)},
-		{line("EXEC"), orLost(array(bulk(one), ok, bulk(two)))},
+	return []expectation{
+		{line("MULTI"), wantUnlessUncertain(ok)},
+		{line("ECHO " + one), wantUnlessUncertain(queued)},
+		{line("SET " + rc.name + " " + id), wantUnlessUncertain(queued)},
+		{line("ECHO " + two), wantUnlessUncertain(queued)},
+		{line("EXEC"), wantUnlessUncertain(array(bulk(one), ok, bulk(two)))},
 	}
 }

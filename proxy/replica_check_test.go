@@ -34,169 +34,173 @@ type replicaWorld struct {
 func newReplicaWorld(t *testing.T, kind string, o redistest.Options, changes ...func(*config.Config)) replicaWorld {
 	t.Helper()
 	c := redistest.New(t, o)
-	w := replicaWorld{newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
+	env := replicaWorld{newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
 		replicaListeners[kind](&cfg.Listeners[0])
 		cfg.Hold.MaxWait = config.Duration(200 * time.Millisecond)
 	}}, changes...)...), c}
-	w.do(c.Nodes[0], "SET", "k", "v")
+	env.do(c.Nodes[0], "SET", "k", "v")
 	for _, n := range c.Nodes[1:] {
-		eventually(t, "the replica to have the key", func() bool { return w.do(n, "EXISTS", "k") == int64(1) })
+		eventually(t, "the replica to have the key", func() bool { return env.do(n, "EXISTS", "k") == int64(1) })
 	}
-	w.follow(c.Nodes[0], c.Nodes[1:]...)
-	if w.cfg.Listeners[0].Role == config.RoleReplica {
-		w.deputy(c, func(*redistest.Node) bool { return true })
+	env.follow(c.Nodes[0], c.Nodes[1:]...)
+	if env.cfg.Listeners[0].Role == config.RoleReplica {
+		env.deputy(c, func(*redistest.Node) bool { return true })
 	}
-	return w
+	return env
 }
 
 // connect returns a new client. A tunnel passes the nodes' TLS through.
-func (w replicaWorld) connect() *client {
-	if secured && w.cfg.Listeners[0].Mode == config.Tunnel {
-		w.t.Skip("the test's client does not speak TLS through a tunnel")
+func (env replicaWorld) connect() *client {
+	if secured && env.cfg.Listeners[0].Mode == config.Tunnel {
+		env.t.Skip("the test's client does not speak TLS through a tunnel")
 	}
-	return w.dial()
+	return env.dial()
 }
 
 // get returns the reply to GET k, or "" if the client is closed. Any reply but the value or
 // holdfast's -MASTERDOWN fails the test.
-func (w replicaWorld) get(a *client) string {
-	w.t.Helper()
+func (env replicaWorld) get(a *client) string {
+	env.t.Helper()
 	a.nc.Write([]byte(line("GET k"))) // a tunnel may be closed already
 	reply, err := a.next()
-	if err != nil && w.cfg.Listeners[0].Mode == config.Tunnel {
+	if err != nil && env.cfg.Listeners[0].Mode == config.Tunnel {
 		return ""
 	}
 	if reply != bulk("v") && !strings.HasPrefix(reply, "-MASTERDOWN no ") {
-		w.t.Fatalf("GET k is answered with %q, %v", reply, err)
+		env.t.Fatalf("GET k is answered with %q, %v", reply, err)
 	}
 	return reply
 }
 
 // answeredByReplica returns a client that a replica has answered.
-func (w replicaWorld) answeredByReplica() *client {
-	w.t.Helper()
-	a := w.connect()
-	before, _ := w.readAt()
-	eventually(w.t, "a replica to answer", func() bool {
-		reply := w.get(a)
+func (env replicaWorld) answeredByReplica() *client {
+	env.t.Helper()
+	a := env.connect()
+	before, _ := env.readAt()
+	eventually(env.t, "a replica to answer", func() bool {
+		reply := env.get(a)
 		if reply == "" {
-			a = w.connect()
+			a = env.connect()
 		}
-		n, _ := w.readAt()
-		return reply == bulk("v") && (n > before || !readsReplicas(w.cfg.Listeners[0]))
+		n, _ := env.readAt()
+		return reply == bulk("v") && (n > before || !readsReplicas(env.cfg.Listeners[0]))
 	})
 	return a
 }
 
-// readOn reads on an old and on new connections for longer than holdfast needs to reconnect.
-func (w replicaWorld) readOn(a *client) {
-	w.t.Helper()
-	for end := time.Now().Add(2 * maxBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		w.get(a)
-		b := w.connect()
-		w.get(b)
+// keepReading reads on an old and on new connections for longer than holdfast needs to reconnect.
+func (env replicaWorld) keepReading(a *client) {
+	env.t.Helper()
+	for deadline := time.Now().Add(2 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		env.get(a)
+		b := env.connect()
+		env.get(b)
 		b.close()
 	}
 }
 
-// refuseCopies makes replicas that need a full copy wait for it.
-func (w replicaWorld) refuseCopies() {
-	w.do(w.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
+// delayFullSync makes replicas that need a full copy wait for it.
+func (env replicaWorld) delayFullSync() {
+	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
 }
 
-func (w replicaWorld) allowCopies() {
-	w.do(w.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
+func (env replicaWorld) allowFullSync() {
+	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
 }
 
-// TestEmptyReplicaAnswersNobody from the moment of its restart, and serves again after its copy.
-func TestEmptyReplicaAnswersNobody(t *testing.T) { restartEmpty(t, "shared", "dedicated", "tunnel") }
+// TestEmptyReplicaServesNoReads from the moment of its restart, and serves again after its copy.
+func TestEmptyReplicaServesNoReads(t *testing.T) {
+	testEmptyReplicaRestart(t, "shared", "dedicated", "tunnel")
+}
 
-// TestEmptyReplicaAnswersNoBatch is the same for listeners that spread reads over replicas.
-func TestEmptyReplicaAnswersNoBatch(t *testing.T) { restartEmpty(t, "spread", "session", "eventual") }
+// TestEmptyReplicaServesNoRoutedReads is the same for listeners that spread reads over replicas.
+func TestEmptyReplicaServesNoRoutedReads(t *testing.T) {
+	testEmptyReplicaRestart(t, "spread", "session", "eventual")
+}
 
-func restartEmpty(t *testing.T, kinds ...string) {
+func testEmptyReplicaRestart(t *testing.T, kinds ...string) {
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
-			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := w.answeredByReplica()
-			w.refuseCopies()
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
-			defer w.c.Nodes[1].Kill()
-			w.readOn(a)
+			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
+			a := env.answeredByReplica()
+			env.delayFullSync()
+			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
+			defer env.c.Nodes[1].Kill()
+			env.keepReading(a)
 			if kind == "shared" || kind == "eventual" {
-				w.allowCopies()
-				w.answeredByReplica()
+				env.allowFullSync()
+				env.answeredByReplica()
 			}
 		})
 	}
 }
 
-// TestEmptyReplicaIsFoundWithEitherLogin: holdfast may have no login, or the client's user no +info.
-func TestEmptyReplicaIsFoundWithEitherLogin(t *testing.T) {
+// TestEmptyReplicaIsDetectedWithEitherLogin: holdfast may have no login, or the client's user no +info.
+func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 	for name, kind := range map[string]string{"client": "dedicated", "holdfast": "eventual"} {
 		t.Run(name, func(t *testing.T) {
 			o := redistest.Options{Replicas: 1, Password: "secret", Args: []string{"--user", "app", "on", ">pass", "~*", "+@all", "-info"}}
 			login := []string{"AUTH", "secret"}
-			w := newReplicaWorld(t, kind, o, func(cfg *config.Config) {
+			env := newReplicaWorld(t, kind, o, func(cfg *config.Config) {
 				if name == "holdfast" {
 					cfg.Redis.Password, login = "secret", []string{"AUTH", "app", "pass"}
 				}
 			})
-			a := w.dial()
+			a := env.dial()
 			a.want(ok, login...)
 			eventually(t, "a replica to answer", func() bool {
 				a.want(bulk("v"), "GET", "k")
-				n, _ := w.readAt()
+				n, _ := env.readAt()
 				return n > 0 || name == "client"
 			})
-			w.refuseCopies()
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
-			defer w.c.Nodes[1].Kill()
-			for end := time.Now().Add(3 * maxBackoff); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-				b := w.dial()
+			env.delayFullSync()
+			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
+			defer env.c.Nodes[1].Kill()
+			for deadline := time.Now().Add(3 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+				b := env.dial()
 				if b.ask(login...) == ok {
-					w.get(b)
+					env.get(b)
 				}
-				w.get(a)
+				env.get(a)
 			}
 		})
 	}
 }
 
-// TestReplicaOfAnotherMasterAnswersNobody, although its connections stay open.
-func TestReplicaOfAnotherMasterAnswersNobody(t *testing.T) {
+// TestReplicaOfAnotherMasterServesNoReads, although its connections stay open.
+func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 	for _, kind := range []string{"shared", "spread", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
 			other := realRedis(t)
-			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := w.answeredByReplica()
-			follow(t, w.c.Nodes[1], other.Addr)
+			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
+			a := env.answeredByReplica()
+			follow(t, env.c.Nodes[1], other.Addr)
 			if kind != "eventual" {
-				eventually(t, "no replica to serve", func() bool { return !w.group.ReplicaSelector(w.cfg.Listeners[0]).View().Serving() })
+				eventually(t, "no replica to serve", func() bool { return !env.group.ReplicaSelector(env.cfg.Listeners[0]).View().Serving() })
 			}
-			w.readOn(a)
+			env.keepReading(a)
 		})
 	}
 }
 
-// slowLoading makes a node take a millisecond for each key that it loads, and answer in between.
-var slowLoading = []string{"--enable-debug-command", "yes", "--rdbcompression", "no", "--key-load-delay", "1000",
+// slowLoadingArgs makes a node take a millisecond for each key that it loads, and answer in between.
+var slowLoadingArgs = []string{"--enable-debug-command", "yes", "--rdbcompression", "no", "--key-load-delay", "1000",
 	"--loading-process-events-interval-bytes", "1024"}
 
-// beginCopy returns when the replica loads a full copy, which takes half a minute.
-func (w replicaWorld) beginCopy(replica *redistest.Node) {
-	w.t.Helper()
-	w.do(w.c.Nodes[0], "DEBUG", "POPULATE", "30000", "ballast", "64")
-	host, port, _ := strings.Cut(w.c.Nodes[0].Addr, ":")
-	w.do(replica, "REPLICAOF", "NO", "ONE")
-	w.do(replica, "REPLICAOF", host, port)
-	eventually(w.t, "the replica to load", func() bool {
-		info, err := replica.Info(w.ctx, "persistence")
+// startFullSync returns when the replica loads a full copy, which takes half a minute.
+func (env replicaWorld) startFullSync(replica *redistest.Node) {
+	env.t.Helper()
+	env.do(env.c.Nodes[0], "DEBUG", "POPULATE", "30000", "ballast", "64")
+	host, port, _ := strings.Cut(env.c.Nodes[0].Addr, ":")
+	env.do(replica, "REPLICAOF", "NO", "ONE")
+	env.do(replica, "REPLICAOF", host, port)
+	eventually(env.t, "the replica to load", func() bool {
+		info, err := replica.Info(env.ctx, "persistence")
 		return err == nil && info["loading"] == "1"
 	})
-	began := time.Now()
-	eventually(w.t, "the master to report it as linked", func() bool {
-		return w.group.Stats().Masters[0].Affirmed.After(began) && countLinkedReplicas(w.tracker.View()) == len(w.c.Nodes)-1
+	startedAt := time.Now()
+	eventually(env.t, "the master to report it as linked", func() bool {
+		return env.group.Stats().Masters[0].Affirmed.After(startedAt) && countLinkedReplicas(env.tracker.View()) == len(env.c.Nodes)-1
 	})
 }
 
@@ -204,14 +208,14 @@ func (w replicaWorld) beginCopy(replica *redistest.Node) {
 func TestLoadingReplicaIsReplaced(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
-			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 2, Args: slowLoading}, func(cfg *config.Config) {
+			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 2, Args: slowLoadingArgs}, func(cfg *config.Config) {
 				cfg.Hold.MaxWait = config.Duration(patience)
 			})
-			a := w.answeredByReplica()
-			loading := w.deputy(w.c, func(*redistest.Node) bool { return true })
-			w.beginCopy(loading)
+			a := env.answeredByReplica()
+			loading := env.deputy(env.c, func(*redistest.Node) bool { return true })
+			env.startFullSync(loading)
 			a.want(bulk("v"), "GET", "k")
-			if v := w.group.ReplicaSelector(w.cfg.Listeners[0]).View(); v.Master == loading.Addr {
+			if v := env.group.ReplicaSelector(env.cfg.Listeners[0]).View(); v.Master == loading.Addr {
 				t.Errorf("the loading replica serves: %+v", v)
 			}
 		})
@@ -222,14 +226,14 @@ func TestLoadingReplicaIsReplaced(t *testing.T) {
 func TestStaleReplicaKeepsServing(t *testing.T) {
 	for _, kind := range []string{"shared", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
-			w := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := w.answeredByReplica()
-			w.c.Nodes[0].Kill()
-			eventually(t, "the master to be missed", func() bool { return !w.tracker.View().Serving() })
+			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
+			a := env.answeredByReplica()
+			env.c.Nodes[0].Kill()
+			eventually(t, "the master to be missed", func() bool { return !env.tracker.View().Serving() })
 			a.want(bulk("v"), "GET", "k")
-			must(t, w.c.Nodes[1].Restart(t.Context(), redistest.KeepData))
-			defer w.c.Nodes[1].Kill()
-			eventually(t, "the replica to answer", func() bool { return w.get(a) == bulk("v") })
+			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.KeepData))
+			defer env.c.Nodes[1].Kill()
+			eventually(t, "the replica to answer", func() bool { return env.get(a) == bulk("v") })
 		})
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestRefusedCallsTakeLittleMemory, although clients can make up functions with long names.
-func TestRefusedCallsTakeLittleMemory(t *testing.T) {
+// TestFcallCacheSizeIsBounded, although clients can make up functions with long names.
+func TestFcallCacheSizeIsBounded(t *testing.T) {
 	var c fcallCache
 	for n := range 5000 {
 		cmd := []byte(line("FCALL " + strings.Repeat("f", n) + "x 0"))

@@ -15,29 +15,29 @@ const (
 		"master_replid:b33707727c49d091250051843731f138db3f9817\r\nmaster_replid2:0000000000000000000000000000000000000000\r\nmaster_repl_offset:1042\r\nsecond_repl_offset:-1\r\n\r\n"
 )
 
-func TestReadVersion(t *testing.T) {
-	const now, then = 0xb33707727c49d091, 0x9337128edc60e614
+func TestParseReplicationInfo(t *testing.T) {
+	const replID, prevReplID = 0xb33707727c49d091, 0x9337128edc60e614
 	for reply, want := range map[string]replicationInfo{
-		infoMaster:  {replPosition: replPosition{now, 1042}, prevReplID: then, switchOffset: 951, isMaster: true},
-		infoReplica: {replPosition: replPosition{now, 1000}, switchOffset: -1},
+		infoMaster:  {replPosition: replPosition{replID, 1042}, prevReplID: prevReplID, switchOffset: 951, isMaster: true},
+		infoReplica: {replPosition: replPosition{replID, 1000}, switchOffset: -1},
 	} {
-		if v, ok := parseReplicationInfo([]byte(reply)); !ok || v != want {
-			t.Errorf("%+v %v, not %+v", v, ok, want)
+		if info, ok := parseReplicationInfo([]byte(reply)); !ok || info != want {
+			t.Errorf("%+v %v, not %+v", info, ok, want)
 		}
 	}
 	for _, reply := range []string{"-NOPERM no\r\n", "$0\r\n\r\n", "$13\r\n# Replication\r\n", "+OK\r\n"} {
-		if v, ok := parseReplicationInfo([]byte(reply)); ok {
-			t.Errorf("%q is %+v", reply, v)
+		if info, ok := parseReplicationInfo([]byte(reply)); ok {
+			t.Errorf("%q is %+v", reply, info)
 		}
 	}
 }
 
-// TestCovers: a replica may answer who has seen so much, or has not all of it. Stream 2 has
+// TestReplicationInfoCoversPosition: a replica may answer who has seen so much, or has not all of it. Stream 2 has
 // continued stream 1 from offset 951 on.
-func TestCovers(t *testing.T) {
+func TestReplicationInfoCoversPosition(t *testing.T) {
 	for name, c := range map[string]struct {
-		v    replicationInfo
-		s    replPosition
+		info replicationInfo
+		pos  replPosition
 		want bool
 	}{
 		"nothing seen":                       {replicationInfo{replPosition: replPosition{1, 0}}, replPosition{}, true},
@@ -50,31 +50,31 @@ func TestCovers(t *testing.T) {
 		"another stream":                     {replicationInfo{replPosition: replPosition{3, 1200}, switchOffset: -1}, replPosition{1, 10}, false},
 		"before the failover, and it behind": {replicationInfo{replPosition: replPosition{2, 940}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, false},
 	} {
-		if got := c.v.covers(c.s); got != c.want {
+		if got := c.info.covers(c.pos); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
 }
 
-// TestLearnsHowFarAReplicaLags: who is a bit too early is told so seldom.
-func TestLearnsHowFarAReplicaLags(t *testing.T) {
+// TestReplicaLagEstimate: who is a bit too early is told so seldom.
+func TestReplicaLagEstimate(t *testing.T) {
 	const lag = 5 * time.Millisecond
-	r, early := &replicaConn{}, 0
+	r, staleReplies := &replicaConn{}, 0
 	for age := time.Duration(0); age < time.Second; age += 100 * time.Microsecond {
 		if age%replicaRefreshInterval == 0 {
 			r.decayLag()
 		}
-		since := age % (10 * time.Millisecond)
-		if since < r.lag {
+		sinceWrite := age % (10 * time.Millisecond)
+		if sinceWrite < r.lag {
 			continue // the master is asked
 		}
-		if since < lag {
-			early++
-			r.raiseLag(since)
+		if sinceWrite < lag {
+			staleReplies++
+			r.raiseLag(sinceWrite)
 		}
 	}
-	if early > 300 || r.lag > 2*lag {
-		t.Errorf("%d answers were too old, and the lag is taken for %v", early, r.lag)
+	if staleReplies > 300 || r.lag > 2*lag {
+		t.Errorf("%d answers were too old, and the lag is taken for %v", staleReplies, r.lag)
 	}
-	t.Logf("%d too old, %v", early, r.lag)
+	t.Logf("%d too old, %v", staleReplies, r.lag)
 }

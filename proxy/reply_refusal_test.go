@@ -14,7 +14,7 @@ import (
 	"holdfast/sentinel"
 )
 
-func TestRefusedWriteIsSentAgain(t *testing.T) {
+func TestRefusedWriteIsResent(t *testing.T) {
 	for _, refusal := range []string{
 		"READONLY You can't write against a read only replica.",
 		"LOADING Redis is loading the dataset in memory",
@@ -22,34 +22,34 @@ func TestRefusedWriteIsSentAgain(t *testing.T) {
 		"REDIRECT 127.0.0.1:1",
 	} {
 		t.Run(strings.Fields(refusal)[0], func(t *testing.T) {
-			w, a, b := twoNodes(t)
-			c := w.dial()
+			env, a, b := twoNodes(t)
+			c := env.dial()
 			c.want(ok, "SET", "k", "1")
 			a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("SET", redistest.Error(refusal))
 			c.cmd("SET", "k", "2")
 			c.cmd("SET", "k", "3")
-			w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-			w.move(b.Addr())
+			env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+			env.move(b.Addr())
 			c.expect(ok, ok)
 			if got := heard(b); !slices.Equal(got, []string{"SET k 2", "SET k 3"}) {
 				t.Errorf("the new master received %q", got)
 			}
-			if st := w.counters(); st.Refused["uncertain"] != 0 {
+			if st := env.counters(); st.Refused["uncertain"] != 0 {
 				t.Errorf("%d commands that were certainly not executed are uncertain", st.Refused["uncertain"])
 			}
 		})
 	}
 }
 
-func TestAnsweredByAReplicaAfterItsRefusal(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c := w.dial()
+func TestRepliesAfterRefusalAreDiscarded(t *testing.T) {
+	env, a, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(lines("SET k 2", "INCR n", "GET k", "ECHO x", "SET k 3"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(ok)
 	c.expectPrefix("-UNCERTAIN ")
 	c.expect(bulk("2"), bulk("x"), ok)
@@ -58,11 +58,11 @@ func TestAnsweredByAReplicaAfterItsRefusal(t *testing.T) {
 	}
 }
 
-func TestLoadingNodeIsNotHammered(t *testing.T) {
+func TestLoadingNodeIsRetriedWithBackoff(t *testing.T) {
 	long(t)
-	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(400e6) })
+	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(400e6) })
 	a.Handle("SET", redistest.Error("LOADING Redis is loading the dataset in memory"))
-	c := w.dial()
+	c := env.dial()
 	c.send(line("SET k 1"))
 	reply := c.expectPrefix("-")
 	if !strings.HasPrefix(reply, "-LOADING ") && !strings.HasPrefix(reply, "-MASTERDOWN ") {
@@ -75,15 +75,15 @@ func TestLoadingNodeIsNotHammered(t *testing.T) {
 	c.want(ok, "SET", "k", "2")
 }
 
-// TestScriptThatSpeaksLikeAReplica: an error whose text a client can choose says
+// TestScriptErrorIsNotTreatedAsRefusal: an error whose text a client can choose says
 // nothing of the node, nor that nothing was written before it. It is given as it is.
-func TestScriptThatSpeaksLikeAReplica(t *testing.T) {
+func TestScriptErrorIsNotTreatedAsRefusal(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c := w.dial()
+	env := newWorld(t, node.Addr)
+	c := env.dial()
 	texts := append([]string{"READONLY says the script", "LOADING Redis is loading the dataset in memory", "REDIRECT 127.0.0.1:1",
 		"NOREPLICAS Not enough good replicas to write."}, slices.Sorted(maps.Keys(refusalByMessage))...)
-	w.do(node, "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function(keys, args) redis.call('incr', 'n') return redis.error_reply(args[1]) end)")
+	env.do(node, "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function(keys, args) redis.call('incr', 'n') return redis.error_reply(args[1]) end)")
 	for i, text := range texts {
 		body := "redis.call('incr', 'n') return redis.error_reply(ARGV[1])"
 		c.send(string(command.Encode("EVAL", body, "0", text)) + line("ECHO x"))
@@ -93,133 +93,133 @@ func TestScriptThatSpeaksLikeAReplica(t *testing.T) {
 		c.send(line("MULTI") + string(command.Encode("EVAL", body, "0", text)) + lines("INCR m", "EXEC"))
 		c.expect(ok, queued, queued, array("-"+text+"\r\n", integer(2*i+2)))
 	}
-	if n := w.do(node, "GET", "n"); n != fmt.Sprint(3*len(texts)) {
+	if n := env.do(node, "GET", "n"); n != fmt.Sprint(3*len(texts)) {
 		t.Errorf("%d scripts were executed %v times", 3*len(texts), n)
 	}
-	if st := w.counters(); st.Resent != 0 || st.UpstreamsLost != 0 {
+	if st := env.counters(); st.Resent != 0 || st.UpstreamsLost != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestModuleThatSpeaksLikeAReplica, and a command that nobody knows.
-func TestModuleThatSpeaksLikeAReplica(t *testing.T) {
-	w, a, _ := twoNodes(t)
+// TestModuleErrorIsNotTreatedAsRefusal, and a command that nobody knows.
+func TestModuleErrorIsNotTreatedAsRefusal(t *testing.T) {
+	env, a, _ := twoNodes(t)
 	const text = "READONLY You can't write against a read only replica."
 	a.Handle("M.DO", redistest.Error(text))
-	w.dial().want("-"+text+"\r\n", "M.DO", "it")
+	env.dial().want("-"+text+"\r\n", "M.DO", "it")
 	if n := a.CountCommands("M.DO"); n != 1 {
 		t.Errorf("it was sent %d times", n)
 	}
 }
 
-// TestNoReplicasAfterASwitchIsHeld: the replicas of a master that was just promoted
+// TestNoReplicasErrorAfterFailoverIsRetried: the replicas of a master that was just promoted
 // are still on their way to it.
-func TestNoReplicasAfterASwitchIsHeld(t *testing.T) {
-	w, a, b := twoNodes(t)
-	lacks := redistest.Error("NOREPLICAS Not enough good replicas to write.")
-	b.Handle("SET", lacks)
+func TestNoReplicasErrorAfterFailoverIsRetried(t *testing.T) {
+	env, a, b := twoNodes(t)
+	noReplicas := redistest.Error("NOREPLICAS Not enough good replicas to write.")
+	b.Handle("SET", noReplicas)
 	b.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of: NOREPLICAS Not enough good replicas to write."))
 	b.Handle("LPUSH", redistest.Raw(queued))
-	c, d, tx := w.dial(), w.dial(), w.dial()
+	c, d, tx := env.dial(), env.dial(), env.dial()
 	for _, c := range []*client{c, d, tx} {
 		c.want(ok, "SET", "k", "1")
 	}
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.send(lines("SET k 2", "GET k", "PING"))
 	tx.send(lines("MULTI", "LPUSH l x", "EXEC"))
-	w.await(b, "EXEC")
+	env.await(b, "EXEC")
 	for range 3 {
-		w.await(b, "SET") // again and again
+		env.await(b, "SET") // again and again
 	}
 	d.want("$-1\r\n", "GET", "k") // reads go on, on the same connection
-	if mode == config.Shared && w.p.Stats().Shared != 1 {
-		t.Errorf("%d shared upstreams", w.p.Stats().Shared)
+	if mode == config.Shared && env.p.Stats().Shared != 1 {
+		t.Errorf("%d shared upstreams", env.p.Stats().Shared)
 	}
 	b.Handle("SET", nil)
 	b.Handle("SET", redistest.OK)
 	b.Handle("EXEC", redistest.Raw(array(integer(1))))
 	c.expect(ok, "$-1\r\n", pong)
 	tx.expect(ok, queued, array(integer(1)))
-	if st := w.counters(); st.Refused["uncertain"]+st.Refused["expired"] != 0 {
+	if st := env.counters(); st.Refused["uncertain"]+st.Refused["expired"] != 0 {
 		t.Errorf("%+v", st)
 	}
-	w.move(a.Addr())
-	a.Handle("SET", lacks)
+	env.move(a.Addr())
+	a.Handle("SET", noReplicas)
 	c.cmd("SET", "k", "3")
-	w.await(a, "SET")
+	env.await(a, "SET")
 	a.Handle("SET", redistest.OK)
 	c.expect(ok)
 }
 
-// TestBehindWhatWasLetGo: a node that loses its role lets go of who waits, and reads no
+// TestPipelineAfterUnblockedCommandIsResent: a node that loses its role lets go of who waits, and reads no
 // more from him: what he had sent behind that is executed by the next one.
-func TestBehindWhatWasLetGo(t *testing.T) {
+func TestPipelineAfterUnblockedCommandIsResent(t *testing.T) {
 	old, next := realRedis(t), realRedis(t)
-	w := newWorld(t, old.Addr)
-	c := w.dial()
+	env := newWorld(t, old.Addr)
+	c := env.dial()
 	c.send(lines("BLPOP q 0", "SET k 1", "INCR n"))
-	eventually(t, "it to wait", func() bool { return strings.Contains(fmt.Sprint(w.do(old, "INFO", "clients")), "blocked_clients:1") })
+	eventually(t, "it to wait", func() bool { return strings.Contains(fmt.Sprint(env.do(old, "INFO", "clients")), "blocked_clients:1") })
 	host, port, _ := strings.Cut(next.Addr, ":")
-	w.do(old, "REPLICAOF", host, port)
-	w.move(next.Addr)
-	w.do(next, "RPUSH", "q", "x")
+	env.do(old, "REPLICAOF", host, port)
+	env.move(next.Addr)
+	env.do(next, "RPUSH", "q", "x")
 	c.expect(array(bulk("q"), bulk("x")), ok, integer(1))
 }
 
-// TestNoReplicasIsGivenOnceTheHoldIsOver: a master that goes on without replicas says
+// TestNoReplicasErrorIsForwardedAfterMaxWait: a master that goes on without replicas says
 // so itself.
-func TestNoReplicasIsGivenOnceTheHoldIsOver(t *testing.T) {
-	w, _, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * noReplicasRetryDelay) })
+func TestNoReplicasErrorIsForwardedAfterMaxWait(t *testing.T) {
+	env, _, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * noReplicasRetryDelay) })
 	b.Handle("SET", redistest.Error("NOREPLICAS Not enough good replicas to write."))
-	c := w.dial()
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want("-NOREPLICAS Not enough good replicas to write.\r\n", "SET", "k", "2")
 }
 
-func TestNoReplicasIsAnOrdinaryAnswer(t *testing.T) {
-	w := newWorld(t, realRedis(t, "--min-replicas-to-write", "1").Addr)
-	c := w.dial()
+func TestNoReplicasErrorIsForwardedWithoutFailover(t *testing.T) {
+	env := newWorld(t, realRedis(t, "--min-replicas-to-write", "1").Addr)
+	c := env.dial()
 	c.want("-NOREPLICAS Not enough good replicas to write.\r\n", "SET", "k", "v")
 	c.want("$-1\r\n", "GET", "k")
 }
 
-func TestNoReplicasWhileFencedIsARefusal(t *testing.T) {
-	w, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	say := make(chan struct{})
+func TestNoReplicasErrorWhileFencedIsRetried(t *testing.T) {
+	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	sendReply := make(chan struct{})
 	a.Handle("SET", func(c *redistest.Conn, args []string) {
 		select {
-		case <-say:
+		case <-sendReply:
 		case <-c.Done():
 		}
 		c.WriteError("NOREPLICAS Not enough good replicas to write.")
 	})
-	c := w.dial()
+	c := env.dial()
 	c.send(line("SET k 1"))
-	w.await(a, "SET")
-	w.fence()
-	close(say)
-	eventually(t, "the refusal", func() bool { return w.p.Stats().Upstreams == 0 })
-	w.move(b.Addr())
+	env.await(a, "SET")
+	env.fence()
+	close(sendReply)
+	eventually(t, "the refusal", func() bool { return env.p.Stats().Upstreams == 0 })
+	env.move(b.Addr())
 	c.expect(ok)
 }
 
-func TestServerThatSpeaksNonsense(t *testing.T) {
-	w, a, b := twoNodes(t)
+func TestMalformedReplyMakesWriteUncertain(t *testing.T) {
+	env, a, b := twoNodes(t)
 	a.Handle("SET", redistest.Raw("HTTP/1.1 400 Bad Request\r\n\r\n"))
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("SET k 1"))
 	c.expectPrefix("-UNCERTAIN ")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want(ok, "SET", "k", "2")
 }
 
-func TestReplyThatNobodyAskedFor(t *testing.T) {
+func TestUnsolicitedReplyIsNotForwarded(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
-			w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+			env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
 			a.Handle("SET", redistest.Raw(ok+ok))
-			c := w.dial()
+			c := env.dial()
 			c.send(lines("SET k 1"))
 			c.expect(ok)
 			if mode == config.Shared {
@@ -228,20 +228,20 @@ func TestReplyThatNobodyAskedFor(t *testing.T) {
 			} else {
 				c.expectEnd()
 			}
-			if st := w.counters(); st.Unexpected != 1 {
+			if st := env.counters(); st.Unexpected != 1 {
 				t.Errorf("%+v", st)
 			}
-			w.onLoop(w.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
+			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
 		})
 	}
 }
 
-// TestMasterThatKeepsDroppingConnections for a command ends its client in the end, as
+// TestRepeatedUpstreamDisconnectClosesClient for a command ends its client in the end, as
 // on a direct connection, and nobody else.
-func TestMasterThatKeepsDroppingConnections(t *testing.T) {
-	w, a, _ := twoNodes(t)
+func TestRepeatedUpstreamDisconnectClosesClient(t *testing.T) {
+	env, a, _ := twoNodes(t)
 	a.Handle("GET", redistest.Disconnect)
-	c, other := w.dial(), w.dial()
+	c, other := env.dial(), env.dial()
 	other.want(pong, "PING")
 	c.send(lines("GET k", "PING"))
 	c.expectEnd()
@@ -251,15 +251,15 @@ func TestMasterThatKeepsDroppingConnections(t *testing.T) {
 	}
 }
 
-func TestNodeThatIsNoMasterGetsNothing(t *testing.T) {
-	w, _, b := twoNodes(t)
-	c := w.dial()
+func TestNodeWithReplicaRoleGetsNoCommands(t *testing.T) {
+	env, _, b := twoNodes(t)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
-	w.name(b.Addr())
-	w.believe("naming it without serving", func(v *sentinel.View) bool { return v.Master == b.Addr() && !v.Serving() })
+	env.name(b.Addr())
+	env.believe("naming it without serving", func(v *sentinel.View) bool { return v.Master == b.Addr() && !v.Serving() })
 	c.send(line("SET k 2"))
-	eventually(t, "a client that waits", func() bool { return w.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	if got := heard(b); len(got) > 0 {
 		t.Errorf("a replica received %q", got)
 	}
@@ -267,21 +267,21 @@ func TestNodeThatIsNoMasterGetsNothing(t *testing.T) {
 	c.expect(ok)
 }
 
-func TestRoleIsProvedOnceTheClientHasLoggedIn(t *testing.T) {
+func TestRoleIsVerifiedAfterClientLogin(t *testing.T) {
 	for _, login := range []string{"AUTH secret", "HELLO 2 AUTH default secret"} {
 		t.Run(login, func(t *testing.T) {
 			a, b := redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
 			for _, n := range []*redistest.ScriptedNode{a, b} {
 				n.RequireAuth("", "secret")
 			}
-			w := newWorld(t, a.Addr())
-			w.nodes = append(w.nodes, a, b)
-			w.believe("serving without a proof", func(v *sentinel.View) bool { return v.Serving() && !v.Proven })
+			env := newWorld(t, a.Addr())
+			env.nodes = append(env.nodes, a, b)
+			env.believe("serving without a proof", func(v *sentinel.View) bool { return v.Serving() && !v.Proven })
 			a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
-			c := w.dial()
+			c := env.dial()
 			c.send(line(login) + line("SET k 1"))
-			eventually(t, "the denial", func() bool { return w.counters().RoleDenied > 0 })
-			w.name(b.Addr())
+			eventually(t, "the denial", func() bool { return env.counters().RoleDenied > 0 })
+			env.name(b.Addr())
 			if got := c.read(); got != ok && !strings.Contains(got, bulk("role")+bulk("master")) {
 				t.Errorf("the login is answered %q", got)
 			}
@@ -296,58 +296,58 @@ func TestRoleIsProvedOnceTheClientHasLoggedIn(t *testing.T) {
 	}
 }
 
-// TestSubscriptionBehindARefusal: it is confirmed once, after the answer to what stood
+// TestSubscribeAfterRefusalIsConfirmedOnce: it is confirmed once, after the answer to what stood
 // before it.
-func TestSubscriptionBehindARefusal(t *testing.T) {
+func TestSubscribeAfterRefusalIsConfirmedOnce(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	host, port, _ := strings.Cut(two.Addr, ":")
-	w.do(one, "REPLICAOF", host, port)
+	env.do(one, "REPLICAOF", host, port)
 	c.send(lines("SET k 2", "SUBSCRIBE a b", "PING"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(two.Addr)
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(two.Addr)
 	c.expect(ok, array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2)), array(bulk("pong"), bulk("")))
 }
 
-// TestReplayBytesBoundWhatIsKept: what is beyond is answered, and not sent again.
-func TestReplayBytesBoundWhatIsKept(t *testing.T) {
-	w, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 4 << 10 })
+// TestReplayBytesLimitsResentCommands: what is beyond is answered, and not sent again.
+func TestReplayBytesLimitsResentCommands(t *testing.T) {
+	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 4 << 10 })
 	a.Handle("GET", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.want(pong, "PING")
 	key := strings.Repeat("k", 2<<10)
 	for range 4 {
 		c.cmd("GET", key)
 	}
-	w.await(a, "GET")
-	eventually(t, "all to be sent", func() bool { return w.counters().Accepted == 5 && w.allSent() })
-	w.move(b.Addr())
-	forgotten := 0
+	env.await(a, "GET")
+	eventually(t, "all to be sent", func() bool { return env.counters().Accepted == 5 && env.allSent() })
+	env.move(b.Addr())
+	uncertain := 0
 	for range 4 {
 		if strings.HasPrefix(c.read(), "-UNCERTAIN ") {
-			forgotten++
+			uncertain++
 		}
 	}
-	if forgotten < 2 {
-		t.Errorf("%d of 4 commands of 2 KB were forgotten, and 4 KB may be kept", forgotten)
+	if uncertain < 2 {
+		t.Errorf("%d of 4 commands of 2 KB were forgotten, and 4 KB may be kept", uncertain)
 	}
 }
 
-// TestFailoverWhileAMasterLacksReplicas: a command that it has refused and will get again soon waits no
+// TestNoReplicasRetryExpiresDuringFailover: a command that it has refused and will get again soon waits no
 // longer for the next master than any other.
-func TestFailoverWhileAMasterLacksReplicas(t *testing.T) {
-	w, _, b := twoNodes(t, func(cfg *config.Config) {
+func TestNoReplicasRetryExpiresDuringFailover(t *testing.T) {
+	env, _, b := twoNodes(t, func(cfg *config.Config) {
 		cfg.Listeners[0].Mode = config.Dedicated
 		cfg.Hold.MaxWait, cfg.Failover.FenceTimeout = config.Duration(time.Second), config.Duration(2*patience)
 	})
-	c := w.dial()
+	c := env.dial()
 	c.want(pong, "PING")
 	b.Handle("SET", redistest.Error("NOREPLICAS Not enough good replicas to write."))
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.cmd("SET", "k", "v")
-	w.await(b, "SET")
-	w.fence()
+	env.await(b, "SET")
+	env.fence()
 	c.expectPrefix("-MASTERDOWN")
 }

@@ -6,36 +6,36 @@ import (
 	"time"
 )
 
-// rest waits for so long, which a test can afford not to see the end of.
-func (w *world) rest(within time.Duration) error {
-	ctx, cancel := context.WithTimeout(w.ctx, within)
+// waitIdle waits for so long, which a test can afford not to see the end of.
+func (env *world) waitIdle(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(env.ctx, timeout)
 	defer cancel()
-	return w.p.WaitIdle(ctx, masterName)
+	return env.p.WaitIdle(ctx, masterName)
 }
 
-// TestRest: what waits for an answer is under way; what only waits for somebody
+// TestWaitIdle: what waits for an answer is under way; what only waits for somebody
 // else to write is not, unless there is more behind it.
-func TestRest(t *testing.T) {
+func TestWaitIdle(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	a, b := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	a, b := env.dial(), env.dial()
 	a.want(pong, "PING")
-	if err := w.rest(patience); err != nil {
+	if err := env.waitIdle(patience); err != nil {
 		t.Errorf("with nobody busy: %v", err)
 	}
-	if err := w.p.WaitIdle(w.ctx, "another"); err != nil {
+	if err := env.p.WaitIdle(env.ctx, "another"); err != nil {
 		t.Errorf("of a master that is none: %v", err)
 	}
 	a.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
-	if err := w.rest(patience); err != nil {
+	env.blocked(node, 1)
+	if err := env.waitIdle(patience); err != nil {
 		t.Errorf("with a client that waits: %v", err)
 	}
 	a.send(line("PING"))
-	eventually(t, "the PING to be behind it", func() bool { return w.rest(20*time.Millisecond) != nil })
+	eventually(t, "the PING to be behind it", func() bool { return env.waitIdle(20*time.Millisecond) != nil })
 	b.want(integer(1), "RPUSH", "queue", "x")
 	a.expect(array(bulk("queue"), bulk("x")), pong)
-	if err := w.rest(patience); err != nil {
+	if err := env.waitIdle(patience); err != nil {
 		t.Errorf("with all answered: %v", err)
 	}
 }

@@ -17,59 +17,59 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// everyListener adds a listener for each way in which commands or replies may be treated.
-func everyListener(cfg *config.Config) {
-	const soon = config.Duration(50 * time.Millisecond)
+// withAllListenerKinds adds a listener for each way in which commands or replies may be treated.
+func withAllListenerKinds(cfg *config.Config) {
+	const shortTimeout = config.Duration(50 * time.Millisecond)
 	for _, change := range []func(*config.Listener){
 		func(l *config.Listener) { l.Acknowledge = 1 },
 		func(l *config.Listener) { l.Acknowledge, l.Mode = 2, config.Dedicated },
 		func(l *config.Listener) { l.Acknowledge, l.AcknowledgeWithout = 2, config.Continue },
 		func(l *config.Listener) { l.Acknowledge, l.Reads = config.AckAll, config.FromReplicas },
-		func(l *config.Listener) { l.MaxUnreplicated = soon },
+		func(l *config.Listener) { l.MaxUnreplicated = shortTimeout },
 		func(l *config.Listener) { l.Reads, l.Consistency = config.FromReplicas, config.Eventual },
 		func(l *config.Listener) { l.Role = config.RoleReplica },
 		func(l *config.Listener) { l.Role, l.Consistency = config.RoleReplica, config.Eventual },
 	} {
 		l := cfg.Listeners[0]
-		l.Reads, l.AcknowledgeTimeout = config.DefaultListener().Reads, soon
+		l.Reads, l.AcknowledgeTimeout = config.DefaultListener().Reads, shortTimeout
 		change(&l)
 		cfg.Listeners = append(cfg.Listeners, l)
 	}
 	for i := range cfg.Listeners { // a handover tells them apart by address
 		cfg.Listeners[i].Address = "127.0.0.1:" + strings.Repeat("0", i+1)
 	}
-	cfg.Hold.MaxWait, cfg.Hold.MaxBytes, cfg.Limits.ClientBuffer = 2*soon, 1<<20, 64<<10
+	cfg.Hold.MaxWait, cfg.Hold.MaxBytes, cfg.Limits.ClientBuffer = 2*shortTimeout, 1<<20, 64<<10
 }
 
 // Left out are replies that holdfast cannot count (docs/compatibility.md): to a blocking command behind
 // SKIP, and to an EXEC with more elements than it announces, or fewer (a failed login in it).
 var (
-	rudeReads = []string{"GET k", "GET large", "MGET k large k", "HGET k f", "EVAL_RO return(1) 0", "FCALL f 0"}
-	rudeWords = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
+	stressReads    = []string{"GET k", "GET large", "MGET k large k", "HGET k f", "EVAL_RO return(1) 0", "FCALL f 0"}
+	stressCommands = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
 		"MULTI", "EXEC", "EXEC", "DISCARD", "WATCH k", "BLPOP q 0.01", "RPUSH q x", "WAIT 1 1", "SUBSCRIBE a", "UNSUBSCRIBE", "DISCARD;PUBLISH a x",
 		"HELLO 3", "SELECT 1", "RESET", "CLIENT SETNAME n", "CLIENT TRACKING ON", "CLIENT MAINT_NOTIFICATIONS ON", "SET k",
 		"CLIENT REPLY SKIP;GETEX large PERSIST", "CLIENT REPLY OFF;INCR k;GET large;CLIENT REPLY ON", "HELLO 2", "AUTH default any",
 		"DISCARD;AUTH no body", "AUTH no body;DISCARD",
-		"CLIENT ID", "CLIENT KILL ID 1", "CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "XREAD BLOCK 5 STREAMS s $", "SELECT 99", "NONSENSE", "PING", "QUIT"}, rudeReads...)
+		"CLIENT ID", "CLIENT KILL ID 1", "CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "XREAD BLOCK 5 STREAMS s $", "SELECT 99", "NONSENSE", "PING", "QUIT"}, stressReads...)
 )
 
-// beRude sends random pipelines, and ends the connection in a random way.
-func beRude(t *testing.T, c *conn) {
+// runMisbehavingClient sends random pipelines, and ends the connection in a random way.
+func runMisbehavingClient(t *testing.T, c *conn) {
 	defer c.tcp.Close()
 	c.SetDeadline(time.Now().Add(patience))
-	var said []string
+	var sent []string
 	for range 1 + rand.N(6) {
-		from, raw := [][]string{rudeReads, rudeWords}[rand.N(2)], ""
+		choices, raw := [][]string{stressReads, stressCommands}[rand.N(2)], ""
 		for range 1 + rand.N(6) {
-			words := from[rand.N(len(from))]
-			said, raw = append(said, words[:min(len(words), 30)]), raw+lines(strings.Split(words, ";")...)
+			cmds := choices[rand.N(len(choices))]
+			sent, raw = append(sent, cmds[:min(len(cmds), 30)]), raw+lines(strings.Split(cmds, ";")...)
 		}
 		if rand.N(20) == 0 {
 			io.WriteString(c, raw[:rand.N(len(raw))])
 			return
 		}
 		io.WriteString(c, raw)
-		said = append(said, "")
+		sent = append(sent, "")
 		c.SetReadDeadline(time.Now().Add(rand.N(10 * time.Millisecond)))
 		io.CopyN(io.Discard, c, 1<<rand.N(22))
 	}
@@ -83,67 +83,67 @@ func beRude(t *testing.T, c *conn) {
 	c.tcp.CloseWrite()
 	c.SetReadDeadline(time.Now().Add(patience))
 	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("%v does not end a client that has said %q", c.RemoteAddr(), said)
+		t.Errorf("%v does not end a client that has said %q", c.RemoteAddr(), sent)
 	}
 }
 
-// TestRudeClientsOfEveryListener: clients do not read, and leave at any moment, while nodes freeze, close
+// TestMisbehavingClientsOnAllListeners: clients do not read, and leave at any moment, while nodes freeze, close
 // connections and change their roles, and while clients are handed over. Nothing may panic, every session
 // must end, and the books must balance all the time.
-func TestRudeClientsOfEveryListener(t *testing.T) {
+func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 	long(t)
-	lasts, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
+	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
 	must(t, err)
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	w := newReading(t, c, everyListener)
-	w.ctx = t.Context()
-	rude, end := context.WithTimeout(w.ctx, lasts)
+	env := newReading(t, c, withAllListenerKinds)
+	env.ctx = t.Context()
+	runCtx, cancel := context.WithTimeout(env.ctx, duration)
 	var clients sync.WaitGroup
 	defer clients.Wait()
-	defer end()
-	for i, on := range w.p.Stats().Listeners {
-		t.Logf("listener %d is %s", i, on.Address)
+	defer cancel()
+	for i, lis := range env.p.Stats().Listeners {
+		t.Logf("listener %d is %s", i, lis.Address)
 		for range 2 {
 			clients.Go(func() {
-				for rude.Err() == nil {
-					beRude(t, connect(t, on.Address))
+				for runCtx.Err() == nil {
+					runMisbehavingClient(t, connect(t, lis.Address))
 				}
 			})
 		}
 	}
-	for nodes := c.Nodes; rude.Err() == nil && !t.Failed(); w.conserved() {
-		nodes = w.disturb(t, nodes)
+	for nodes := c.Nodes; runCtx.Err() == nil && !t.Failed(); env.conserved() {
+		nodes = env.injectRandomFault(t, nodes)
 	}
-	end()
+	cancel()
 	clients.Wait()
-	eventually(t, "all sessions to end", func() bool { return w.p.Stats().Clients == 0 })
+	eventually(t, "all sessions to end", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// disturb causes a random fault, or none, for a moment. nodes and the result begin with the master.
-func (w *world) disturb(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
-	moment, end := context.WithTimeout(w.ctx, rand.N(200*time.Millisecond))
-	defer end()
+// injectRandomFault causes a random fault, or none, for a moment. nodes and the result begin with the master.
+func (env *world) injectRandomFault(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
+	faultCtx, cancel := context.WithTimeout(env.ctx, rand.N(200*time.Millisecond))
+	defer cancel()
 	switch n := nodes[rand.N(len(nodes))]; rand.N(9) {
 	case 0, 1:
 		must(t, n.Freeze())
 		defer n.Thaw()
 	case 2:
-		w.do(n, "CLIENT", "KILL", "TYPE", "normal")
+		env.do(n, "CLIENT", "KILL", "TYPE", "normal")
 	case 3:
-		w.p.HandOver(moment, w.take)
+		env.p.HandOver(faultCtx, env.take)
 	case 4:
-		w.fence()
-		defer w.abort()
+		env.fence()
+		defer env.abort()
 	case 5:
 		nodes = []*redistest.Node{nodes[1], nodes[2], nodes[0]}
 		host, port, _ := net.SplitHostPort(nodes[0].Addr)
-		w.do(nodes[0], "REPLICAOF", "NO", "ONE")
+		env.do(nodes[0], "REPLICAOF", "NO", "ONE")
 		for _, replica := range nodes[1:] {
-			w.do(replica, "REPLICAOF", host, port)
+			env.do(replica, "REPLICAOF", host, port)
 		}
-		w.move(nodes[0].Addr)
-		w.follow(nodes[0], nodes[1:]...)
+		env.move(nodes[0].Addr)
+		env.follow(nodes[0], nodes[1:]...)
 	}
-	<-moment.Done()
+	<-faultCtx.Done()
 	return nodes
 }

@@ -57,16 +57,16 @@ func clientTLS() *tls.Config {
 func overTLS(cfg *config.Config) { cfg.Listeners[0].TLS = serverTLS() }
 
 // towards is how the proxy speaks to nodes and Sentinels of a suite that is secured.
-func towards(t testing.TB) config.ClientTLS { return trusting(t, certificates()) }
+func towards(t testing.TB) config.ClientTLS { return upstreamTLSForCA(t, certificates()) }
 
-// trusting is how to speak to servers of an authority.
-func trusting(t testing.TB, a *pki.Authority) config.ClientTLS {
+// upstreamTLSForCA is how to speak to servers of an authority.
+func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
 	t.Helper()
-	to, err := a.ClientTLS()
+	cfg, err := a.ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return to
+	return cfg
 }
 
 // fronts are the addresses of proxies that speak TLS.

@@ -9,8 +9,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// pend makes a queue of plain commands, none of it written.
-func pend(commands ...string) *pendingQueue {
+// newPlainQueue makes a queue of plain commands, none of it written.
+func newPlainQueue(commands ...string) *pendingQueue {
 	p := &pendingQueue{}
 	for _, c := range commands {
 		p.push(pendingEntry{kind: command.Plain}, []byte(c))
@@ -18,8 +18,8 @@ func pend(commands ...string) *pendingQueue {
 	return p
 }
 
-func TestPendingKeepsTheBytesUntilTheyAreAnswered(t *testing.T) {
-	p := pend("one", "two", "three")
+func TestPendingRetainsBytesUntilReply(t *testing.T) {
+	p := newPlainQueue("one", "two", "three")
 	if got := string(p.unsent()); got != "onetwothree" {
 		t.Fatalf("to be written: %q", got)
 	}
@@ -46,8 +46,8 @@ func TestPendingKeepsTheBytesUntilTheyAreAnswered(t *testing.T) {
 	}
 }
 
-func TestPendingSetAsideLeavesTheOrderAsItIs(t *testing.T) {
-	p := pend("one", "two", "three")
+func TestPendingMarkForRetryKeepsOrder(t *testing.T) {
+	p := newPlainQueue("one", "two", "three")
 	p.markSent(11)
 	p.markForRetry()
 	p.markForRetry()
@@ -69,8 +69,8 @@ func TestPendingSetAsideLeavesTheOrderAsItIs(t *testing.T) {
 	}
 }
 
-func TestPendingSetAsidePassesOverAnswersOfOurs(t *testing.T) {
-	p := pend("one")
+func TestPendingMarkForRetrySkipsSyntheticReplies(t *testing.T) {
+	p := newPlainQueue("one")
 	p.push(pendingEntry{kind: command.LocalReply}, nil)
 	p.push(pendingEntry{kind: command.Plain}, []byte("two"))
 	p.markSent(p.logSize())
@@ -80,8 +80,8 @@ func TestPendingSetAsidePassesOverAnswersOfOurs(t *testing.T) {
 	}
 }
 
-func TestPendingPassesALargeCommandOn(t *testing.T) {
-	p := pend("one", "beginning")
+func TestPendingStreamsLargeCommand(t *testing.T) {
+	p := newPlainQueue("one", "beginning")
 	p.markStreamed(false)
 	p.dropStreamedBytes() // none of it is written yet
 	if string(p.unsent()) != "onebeginning" {
@@ -112,8 +112,8 @@ func TestPendingPassesALargeCommandOn(t *testing.T) {
 	}
 }
 
-func TestPendingForgetsOrdinaryCommandsOnly(t *testing.T) {
-	p := pend("plain1")
+func TestPendingDropSentBytesDropsOnlyPlainCommands(t *testing.T) {
+	p := newPlainQueue("plain1")
 	p.push(pendingEntry{kind: command.Select}, []byte("select"))
 	p.push(pendingEntry{kind: command.Plain, flags: flagRetry}, []byte("refused"))
 	p.push(pendingEntry{kind: command.Plain}, []byte("plain2"))
@@ -129,8 +129,8 @@ func TestPendingForgetsOrdinaryCommandsOnly(t *testing.T) {
 	}
 }
 
-func TestPendingDropsAPartOfACommand(t *testing.T) {
-	p := pend("one", "beginning")
+func TestPendingDropsPartialCommand(t *testing.T) {
+	p := newPlainQueue("one", "beginning")
 	p.markStreamed(false)
 	p.markSent(6)
 	p.dropStreamedBytes()
@@ -140,8 +140,8 @@ func TestPendingDropsAPartOfACommand(t *testing.T) {
 	}
 }
 
-func TestPendingDueCountsNothingOfOurs(t *testing.T) {
-	p := pend("one", "two")
+func TestPendingClientCountExcludesInternalCommands(t *testing.T) {
+	p := newPlainQueue("one", "two")
 	p.push(pendingEntry{kind: command.VerifyRole}, []byte("hello"))
 	p.push(pendingEntry{kind: command.LocalReply}, nil)
 	if p.numClientCommands() != 3 {
@@ -149,91 +149,91 @@ func TestPendingDueCountsNothingOfOurs(t *testing.T) {
 	}
 }
 
-// naive does what pending does, with a slice for each command.
-type naive struct {
-	q    []naiveEntry
-	sent int // of what is kept, from the first byte on
-	pair int
+// queueModel does what pending does, with a slice for each command.
+type queueModel struct {
+	entries []queueModelEntry
+	sent    int // of what is kept, from the first byte on
+	current int
 }
 
-type naiveEntry struct {
-	cmd  []byte
-	kind command.Kind
-	flag entryFlags
+type queueModelEntry struct {
+	cmd   []byte
+	kind  command.Kind
+	flags entryFlags
 }
 
-func (n *naive) log() (all []byte) {
-	for _, e := range n.q {
+func (n *queueModel) log() (all []byte) {
+	for _, e := range n.entries {
 		all = append(all, e.cmd...)
 	}
 	return all
 }
 
-// before is where entry i begins in log.
-func (n *naive) before(i int) (at int) {
-	for _, e := range n.q[:i] {
-		at += len(e.cmd)
+// offsetOf is where entry i begins in log.
+func (n *queueModel) offsetOf(i int) (offset int) {
+	for _, e := range n.entries[:i] {
+		offset += len(e.cmd)
 	}
-	return at
+	return offset
 }
 
-func (n *naive) pop() {
-	n.sent = max(0, n.sent-len(n.q[0].cmd))
-	n.q = n.q[1:]
-	n.pair = 0
+func (n *queueModel) pop() {
+	n.sent = max(0, n.sent-len(n.entries[0].cmd))
+	n.entries = n.entries[1:]
+	n.current = 0
 }
 
-func (n *naive) release() {
-	last := len(n.q) - 1
-	begin := n.before(last)
+func (n *queueModel) dropStreamedBytes() {
+	last := len(n.entries) - 1
+	begin := n.offsetOf(last)
 	if n.sent <= begin {
 		return
 	}
-	n.q[last].cmd = n.q[last].cmd[n.sent-begin:]
+	n.entries[last].cmd = n.entries[last].cmd[n.sent-begin:]
 	n.sent = begin
 }
 
-func (n *naive) forget() {
-	for i := range n.q {
-		e := &n.q[i]
-		begin := n.before(i)
-		if begin+len(e.cmd) <= n.sent && !e.kind.Stateful() && e.flag&flagRetry == 0 {
+func (n *queueModel) dropSentBytes() {
+	for i := range n.entries {
+		e := &n.entries[i]
+		begin := n.offsetOf(i)
+		if begin+len(e.cmd) <= n.sent && !e.kind.Stateful() && e.flags&flagRetry == 0 {
 			n.sent -= len(e.cmd)
 			e.cmd = nil
 		}
 	}
 }
 
-func (n *naive) due() (due int) {
-	for _, e := range n.q {
+func (n *queueModel) numClientCommands() (count int) {
+	for _, e := range n.entries {
 		if e.kind != command.VerifyRole {
-			due++
+			count++
 		}
 	}
-	return due
+	return count
 }
 
-// TestPendingDoesWhatTheNaiveOneDoes drives both with the same random steps.
-func TestPendingDoesWhatTheNaiveOneDoes(t *testing.T) {
+// TestPendingMatchesModel drives both with the same random steps.
+func TestPendingMatchesModel(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		p, n := &pendingQueue{}, &naive{}
+		p, n := &pendingQueue{}, &queueModel{}
 		var trace []string
 		for step := range 400 {
-			trace = append(trace, pendingStep(r, p, n, step))
-			if diff := pendingDiff(p, n); diff != "" {
+			trace = append(trace, applyRandomQueueOp(r, p, n, step))
+			if diff := diffQueueAndModel(p, n); diff != "" {
 				t.Fatalf("seed %d, step %d: %s\nafter %v", seed, step, diff, trace[max(0, len(trace)-30):])
 			}
 		}
 	}
 }
 
-// replied says whether a reply of the server's can belong to such a command.
-func replied(k command.Kind) bool { return k != command.LocalReply }
+// expectsServerReply says whether a reply of the server's can belong to such a command.
+func expectsServerReply(k command.Kind) bool { return k != command.LocalReply }
 
-func pendingStep(r *rand.Rand, p *pendingQueue, n *naive, step int) string {
-	last := len(n.q) - 1
-	large := last >= 0 && n.q[last].flag&flagLarge != 0
+func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) string {
+	last := len(n.entries) - 1
+	large := last >= 0 && n.entries[last].flags&flagLarge != 0
 	switch op := r.IntN(12); {
 	case op < 4:
 		kinds := []command.Kind{command.Plain, command.Plain, command.Plain, command.Select, command.LocalReply, command.VerifyRole}
@@ -246,32 +246,32 @@ func pendingStep(r *rand.Rand, p *pendingQueue, n *naive, step int) string {
 			e.flags = flagLarge
 		}
 		p.push(e, cmd)
-		n.q = append(n.q, naiveEntry{cmd: bytes.Clone(cmd), kind: e.kind, flag: e.flags})
+		n.entries = append(n.entries, queueModelEntry{cmd: bytes.Clone(cmd), kind: e.kind, flags: e.flags})
 		return fmt.Sprintf("push(%d,%d bytes)", e.kind, len(cmd))
 	case op == 4 && large:
 		more := bytes.Repeat([]byte{'A' + byte(step%26)}, r.IntN(60))
 		p.extendLast(more, true)
-		n.q[last].cmd = append(n.q[last].cmd, more...)
+		n.entries[last].cmd = append(n.entries[last].cmd, more...)
 		return fmt.Sprintf("grow(%d)", len(more))
 	case op == 5 && large:
 		p.dropStreamedBytes()
-		n.release()
+		n.dropStreamedBytes()
 		return "release"
-	case op == 6 && n.pair < len(n.q) && replied(n.q[n.pair].kind):
+	case op == 6 && n.current < len(n.entries) && expectsServerReply(n.entries[n.current].kind):
 		p.markForRetry()
-		n.q[n.pair].flag |= flagRetry
-		for n.pair++; n.pair < len(n.q) && !replied(n.q[n.pair].kind); n.pair++ {
+		n.entries[n.current].flags |= flagRetry
+		for n.current++; n.current < len(n.entries) && !expectsServerReply(n.entries[n.current].kind); n.current++ {
 		}
 		return "setAside"
 	case op == 7 && r.IntN(4) == 0:
 		p.dropSentBytes()
-		n.forget()
+		n.dropSentBytes()
 		return "forget"
 	case op == 8 && r.IntN(8) == 0:
 		p.rewind()
-		n.sent, n.pair = 0, 0
+		n.sent, n.current = 0, 0
 		return "rewind"
-	case op > 8 && len(n.q) > 0 && n.pair == 0:
+	case op > 8 && len(n.entries) > 0 && n.current == 0:
 		p.pop()
 		n.pop()
 		return "pop"
@@ -282,44 +282,44 @@ func pendingStep(r *rand.Rand, p *pendingQueue, n *naive, step int) string {
 	return fmt.Sprintf("written(%d)", k)
 }
 
-func pendingDiff(p *pendingQueue, n *naive) string {
+func diffQueueAndModel(p *pendingQueue, n *queueModel) string {
 	log := n.log()
 	switch {
-	case p.len() != len(n.q) || p.empty() != (len(n.q) == 0):
-		return fmt.Sprintf("%d entries, not %d", p.len(), len(n.q))
+	case p.len() != len(n.entries) || p.empty() != (len(n.entries) == 0):
+		return fmt.Sprintf("%d entries, not %d", p.len(), len(n.entries))
 	case p.logSize() != len(log):
 		return fmt.Sprintf("%d bytes kept, not %d", p.logSize(), len(log))
 	case !bytes.Equal(p.unsent(), log[n.sent:]):
 		return fmt.Sprintf("to be written %q, not %q", p.unsent(), log[n.sent:])
-	case p.numClientCommands() != n.due():
-		return fmt.Sprintf("%d due, not %d", p.numClientCommands(), n.due())
-	case (p.currentEntry() == nil) != (n.pair == len(n.q)):
-		return fmt.Sprintf("waiting %v with %d of %d set aside", p.currentEntry(), n.pair, len(n.q))
-	case p.headIsSynthetic() != (len(n.q) > 0 && n.pair == 0 && n.q[0].kind == command.LocalReply):
+	case p.numClientCommands() != n.numClientCommands():
+		return fmt.Sprintf("%d due, not %d", p.numClientCommands(), n.numClientCommands())
+	case (p.currentEntry() == nil) != (n.current == len(n.entries)):
+		return fmt.Sprintf("waiting %v with %d of %d set aside", p.currentEntry(), n.current, len(n.entries))
+	case p.headIsSynthetic() != (len(n.entries) > 0 && n.current == 0 && n.entries[0].kind == command.LocalReply):
 		return fmt.Sprintf("ours %v", p.headIsSynthetic())
 	case p.currentEntry() == nil:
 		return ""
 	}
-	e := n.q[n.pair]
-	whole := n.before(n.pair)+len(e.cmd) <= n.sent
-	if e.flag&flagLarge != 0 {
+	e := n.entries[n.current]
+	fullySent := n.offsetOf(n.current)+len(e.cmd) <= n.sent
+	if e.flags&flagLarge != 0 {
 		e.cmd = nil
 	}
 	switch {
 	case !bytes.Equal(p.currentCommand(), e.cmd):
 		return fmt.Sprintf("the reply belongs to %q, not %q", p.currentCommand(), e.cmd)
-	case p.currentEntry().kind != e.kind || p.currentEntry().flags != e.flag:
-		return fmt.Sprintf("the reply belongs to kind %d flags %b, not %d %b", p.currentEntry().kind, p.currentEntry().flags, e.kind, e.flag)
-	case p.currentFullySent() != whole:
-		return fmt.Sprintf("sent whole %v, not %v", p.currentFullySent(), whole)
+	case p.currentEntry().kind != e.kind || p.currentEntry().flags != e.flags:
+		return fmt.Sprintf("the reply belongs to kind %d flags %b, not %d %b", p.currentEntry().kind, p.currentEntry().flags, e.kind, e.flags)
+	case p.currentFullySent() != fullySent:
+		return fmt.Sprintf("sent whole %v, not %v", p.currentFullySent(), fullySent)
 	}
 	return ""
 }
 
-// TestPendingSettlesADeepQueueInOnePass: to look at all that is pending for each reply
+// TestPendingRetriesDeepQueueInLinearTime: to look at all that is pending for each reply
 // behind a refusal would keep a loop, and with it all its clients, for minutes.
-func TestPendingSettlesADeepQueueInOnePass(t *testing.T) {
-	p := pend("MULTI")
+func TestPendingRetriesDeepQueueInLinearTime(t *testing.T) {
+	p := newPlainQueue("MULTI")
 	for range maxInFlight {
 		p.push(pendingEntry{kind: command.Plain}, []byte("A\r\n"))
 	}

@@ -12,16 +12,16 @@ import (
 )
 
 // pins are the reasons that were counted, and how often.
-func (w *world) pins() map[string]uint64 {
-	pins := w.counters().Pins
+func (env *world) pins() map[string]uint64 {
+	pins := env.counters().Pins
 	maps.DeleteFunc(pins, func(_ string, n uint64) bool { return n == 0 })
 	return pins
 }
 
 // own is how many sessions have, or wait for, an upstream of their own.
-func (w *world) own() (n int) {
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+func (env *world) own() (n int) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.session != nil && slot.session.pin.reason != command.PinNone {
 					n++
@@ -32,45 +32,45 @@ func (w *world) own() (n int) {
 	return n
 }
 
-// TestPinnedNow: the counts say how many sessions have an upstream of their own, and why.
-func TestPinnedNow(t *testing.T) {
+// TestPinnedGauge: the counts say how many sessions have an upstream of their own, and why.
+func TestPinnedGauge(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	now := func(want map[string]int) {
+	env := newWorld(t, realRedis(t).Addr)
+	awaitPinned := func(want map[string]int) {
 		t.Helper()
 		eventually(t, fmt.Sprint(want), func() bool {
-			got := w.counters().Pinned
+			got := env.counters().Pinned
 			maps.DeleteFunc(got, func(_ string, n int) bool { return n == 0 })
 			return maps.Equal(got, want)
 		})
 	}
 	var clients []*client
-	for _, say := range []string{"CLIENT NO-EVICT on", "CLIENT NO-EVICT on", "MULTI", "WATCH k", "GET k"} {
-		c := w.dial()
-		c.send(line(say))
+	for _, cmd := range []string{"CLIENT NO-EVICT on", "CLIENT NO-EVICT on", "MULTI", "WATCH k", "GET k"} {
+		c := env.dial()
+		c.send(line(cmd))
 		c.read()
 		clients = append(clients, c)
 	}
-	now(map[string]int{"client": 2, "transaction": 1, "watch": 1})
-	if why, n := w.counters().PermanentPins(); why != "client" || n != 2 {
-		t.Errorf("%d for good by %q", n, why)
+	awaitPinned(map[string]int{"client": 2, "transaction": 1, "watch": 1})
+	if reason, n := env.counters().PermanentPins(); reason != "client" || n != 2 {
+		t.Errorf("%d for good by %q", n, reason)
 	}
 	clients[0].want(ok, "CLIENT", "NO-EVICT", "off")
 	clients[2].want(ok, "DISCARD")
 	clients[3].close()
-	now(map[string]int{"client": 1})
+	awaitPinned(map[string]int{"client": 1})
 }
 
-// travels is a way of a session through its upstreams.
-type travels struct {
-	say     string // requests, each with one reply
-	replies int
-	why     string // the reason it is counted under, "" for none
-	stays   bool   // it does not go back
+// pinCase is a way of a session through its upstreams.
+type pinCase struct {
+	requests    string // requests, each with one reply
+	replies     int
+	reason      string // the reason it is counted under, "" for none
+	staysPinned bool   // it does not go back
 }
 
-// everyPin is each command that is not shared, and some that are.
-var everyPin = map[string]travels{
+// pinCases is each command that is not shared, and some that are.
+var pinCases = map[string]pinCase{
 	"data":                       {lines("SET k v", "GET k", "INCR n", "DEL k", "KEYS x", "SCAN 0", "SORT l"), 7, "", false},
 	"scripts":                    {string(command.Encode("EVAL", "return 1", "0")) + string(command.Encode("SCRIPT", "LOAD", "return 2")) + lines("SCRIPT EXISTS x"), 3, "", false},
 	"messages":                   {lines("PUBLISH ch x", "PUBSUB CHANNELS", "SPUBLISH ch x"), 3, "", false},
@@ -132,40 +132,40 @@ var everyPin = map[string]travels{
 	"a name in the old protocol": {lines("client Setname x", "CLIENT getname"), 2, "", false},
 }
 
-// TestEveryPin: what is not shared is counted by its reason, once, and the
+// TestPinReasons: what is not shared is counted by its reason, once, and the
 // session goes back when the reason is gone.
-func TestEveryPin(t *testing.T) {
+func TestPinReasons(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t, "--enable-debug-command", "yes")
-	for name, way := range everyPin {
+	for name, tc := range pinCases {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, node.Addr)
-			w.do(node, "FLUSHALL")
-			w.dial().want(pong, "PING") // there is a shared upstream, and the server's table
-			c := w.dial()
-			c.send(way.say)
-			for range way.replies {
+			env := newWorld(t, node.Addr)
+			env.do(node, "FLUSHALL")
+			env.dial().want(pong, "PING") // there is a shared upstream, and the server's table
+			c := env.dial()
+			c.send(tc.requests)
+			for range tc.replies {
 				c.read()
 			}
-			got := w.pins()
-			for why, n := range got {
-				if way.why == "client" && why == "login" {
+			got := env.pins()
+			for reason, n := range got {
+				if tc.reason == "client" && reason == "login" {
 					continue // of HELLO and RESET, on the way
 				}
-				if (way.why == "watch" || way.why == "admin") && why == "transaction" {
+				if (tc.reason == "watch" || tc.reason == "admin") && reason == "transaction" {
 					continue
 				}
-				if why != way.why || n > 2 {
-					t.Errorf("pins: %v, and not one by %q", got, way.why)
+				if reason != tc.reason || n > 2 {
+					t.Errorf("pins: %v, and not one by %q", got, tc.reason)
 				}
 			}
-			if got[way.why] == 0 && way.why != "" {
-				t.Errorf("pins: %v, and not one by %q", got, way.why)
+			if got[tc.reason] == 0 && tc.reason != "" {
+				t.Errorf("pins: %v, and not one by %q", got, tc.reason)
 			}
-			if own := w.own(); own != map[bool]int{true: 1}[way.stays] {
-				t.Errorf("%d sessions have an upstream of their own", own)
+			if pinned := env.own(); pinned != map[bool]int{true: 1}[tc.staysPinned] {
+				t.Errorf("%d sessions have an upstream of their own", pinned)
 			}
-			if st := w.p.Stats(); st.Shared < 1 || st.Upstreams > 4 {
+			if st := env.p.Stats(); st.Shared < 1 || st.Upstreams > 4 {
 				t.Errorf("%d upstreams, %d of them shared", st.Upstreams, st.Shared)
 			}
 		})
@@ -176,89 +176,89 @@ func TestEveryPin(t *testing.T) {
 // them shared, on a server that knows all of it as on one that does not.
 func TestClientLibrariesAreNotPinned(t *testing.T) {
 	onlyShared(t)
-	for _, greeting := range []string{
+	for _, setup := range []string{
 		lines("HELLO 3", "CLIENT SETNAME app", "CLIENT SETINFO lib-name go-redis", "CLIENT SETINFO lib-ver 9.7.0", "SELECT 2"),
 		lines("CLIENT SETINFO LIB-NAME redis-py", "CLIENT SETINFO LIB-VER 5.0.1", "SELECT 1", "PING"),
 		lines("HELLO 2", "CLIENT SETNAME x", "COMMAND DOCS", "PING"),
 	} {
-		w := newWorld(t, realRedis(t).Addr)
+		env := newWorld(t, realRedis(t).Addr)
 		for range 10 {
-			c := w.dial()
-			c.send(greeting + line("ECHO end"))
+			c := env.dial()
+			c.send(setup + line("ECHO end"))
 			for c.read() != bulk("end") {
 			}
 		}
-		if own := w.own(); own != 0 {
-			t.Errorf("%q: %d of 10 clients have an upstream of their own, pins %v", greeting, own, w.pins())
+		if pinned := env.own(); pinned != 0 {
+			t.Errorf("%q: %d of 10 clients have an upstream of their own, pins %v", setup, pinned, env.pins())
 		}
-		if st := w.p.Stats(); st.Shared > 3 {
-			t.Errorf("%q: %d shared upstreams for clients of one kind", greeting, st.Shared)
+		if st := env.p.Stats(); st.Shared > 3 {
+			t.Errorf("%q: %d shared upstreams for clients of one kind", setup, st.Shared)
 		}
 	}
 }
 
 // spares is how many connections nobody uses.
-func (w *world) spares() (n int) {
-	w.t.Helper()
-	w.onLoop(w.p.loops[0], func(l *loop) { n = len(l.backends[0].spares.upstreams) })
+func (env *world) spares() (n int) {
+	env.t.Helper()
+	env.onLoop(env.p.loops[0], func(l *loop) { n = len(l.backends[0].spares.upstreams) })
 	return n
 }
 
-// TestSpareIsUsedAgain: pinning costs no dial while a spare connection is there,
+// TestSpareIsReused: pinning costs no dial while a spare connection is there,
 // and one that was not used for a while is closed.
-func TestSpareIsUsedAgain(t *testing.T) {
+func TestSpareIsReused(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	stays, c := w.dial(), w.dial()
-	stays.want(pong, "PING")
+	env := newWorld(t, realRedis(t).Addr)
+	bystander, c := env.dial(), env.dial()
+	bystander.want(pong, "PING")
 	for range 50 {
 		c.send(lines("MULTI", "INCR n", "EXEC"))
 		c.expect(ok, queued)
 		c.read()
 	}
-	if st := w.counters(); st.UpstreamsOpened != 2 || st.Pins["transaction"] != 50 || w.spares() != 1 {
-		t.Errorf("%d upstreams opened for %v, %d are spare", st.UpstreamsOpened, st.Pins, w.spares())
+	if st := env.counters(); st.UpstreamsOpened != 2 || st.Pins["transaction"] != 50 || env.spares() != 1 {
+		t.Errorf("%d upstreams opened for %v, %d are spare", st.UpstreamsOpened, st.Pins, env.spares())
 	}
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, u := range l.backends[0].spares.upstreams {
 			u.idleSince = l.now.Add(-2 * spareIdleTimeout)
 		}
 		l.scheduleTick(0)
 	})
-	eventually(t, "the spare to be closed", func() bool { return w.p.Stats().Upstreams == 1 })
+	eventually(t, "the spare to be closed", func() bool { return env.p.Stats().Upstreams == 1 })
 	c.send(lines("MULTI", "INCR n", "EXEC"))
 	c.expect(ok, queued, array(integer(51)))
 }
 
-// TestSpareThatTheServerEnds is not given to anybody, and is no reason to doubt
+// TestSpareClosedByServerIsDiscarded is not given to anybody, and is no reason to doubt
 // the master.
-// TestHelloCostsNoDial: a client library's first word changes the protocol, and the
+// TestHelloReusesSpares: a client library's first word changes the protocol, and the
 // spares that the clients before have left speak the new one.
-func TestHelloCostsNoDial(t *testing.T) {
+func TestHelloReusesSpares(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	greet := func(c *client, name string) {
+	env := newWorld(t, realRedis(t).Addr)
+	sendHello := func(c *client, name string) {
 		t.Helper()
 		c.wantPrefix("%7\r\n", "HELLO", "3", "SETNAME", name)
 		c.want("_\r\n", "GET", "nothing")
 		c.want(bulk(name), "CLIENT", "GETNAME")
 	}
-	w.dial().want("$-1\r\n", "GET", "nothing")
-	greet(w.dial(), "first")
-	greet(w.dial(), "second")
-	opened := w.counters().UpstreamsOpened
+	env.dial().want("$-1\r\n", "GET", "nothing")
+	sendHello(env.dial(), "first")
+	sendHello(env.dial(), "second")
+	opened := env.counters().UpstreamsOpened
 	for i := range 20 {
-		c := w.dial()
+		c := env.dial()
 		if i%2 == 0 {
 			c.want("$-1\r\n", "GET", "nothing")
 		}
-		greet(c, fmt.Sprint("client-", i))
+		sendHello(c, fmt.Sprint("client-", i))
 	}
-	if got := w.counters().UpstreamsOpened; got != opened {
+	if got := env.counters().UpstreamsOpened; got != opened {
 		t.Errorf("%d upstreams were opened for them", got-opened)
 	}
 	// Refused, it has changed nothing, whatever the spare was.
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("HELLO 3 AUTH nobody wrong", "GET nothing", "HELLO 3 SETNAME", "GET nothing"))
 	c.expectPrefix("-WRONGPASS ")
 	c.expect("$-1\r\n")
@@ -267,57 +267,57 @@ func TestHelloCostsNoDial(t *testing.T) {
 	c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 }
 
-func TestSpareThatTheServerEnds(t *testing.T) {
+func TestSpareClosedByServerIsDiscarded(t *testing.T) {
 	onlyShared(t)
-	w, _, _ := twoNodes(t)
-	stays, c := w.dial(), w.dial()
-	stays.want(ok, "SET", "k", "v")
+	env, _, _ := twoNodes(t)
+	bystander, c := env.dial(), env.dial()
+	bystander.want(ok, "SET", "k", "v")
 	c.want(ok, "MULTI")
 	c.want(ok, "DISCARD")
-	eventually(t, "a spare", func() bool { return w.spares() == 1 })
-	before := w.tracker.View()
-	w.onLoop(w.p.loops[0], func(l *loop) { shutdownWrite(l.backends[0].spares.upstreams[0].fd) })
-	eventually(t, "the spare to be gone", func() bool { return w.spares() == 0 })
-	if v := w.tracker.View(); v != before {
+	eventually(t, "a spare", func() bool { return env.spares() == 1 })
+	before := env.tracker.View()
+	env.onLoop(env.p.loops[0], func(l *loop) { shutdownWrite(l.backends[0].spares.upstreams[0].fd) })
+	eventually(t, "the spare to be gone", func() bool { return env.spares() == 0 })
+	if v := env.tracker.View(); v != before {
 		t.Errorf("a spare that ended makes the View %+v", v)
 	}
 	c.want(ok, "MULTI")
 	c.want(ok, "DISCARD")
 }
 
-// TestFormerlySharedSpareThatTheServerEnds: it is nobody's, whoever was dealt with
+// TestFormerlySharedSpareClosedByServerAffectsNoClient: it is nobody's, whoever was dealt with
 // last on it.
-func TestFormerlySharedSpareThatTheServerEnds(t *testing.T) {
+func TestFormerlySharedSpareClosedByServerAffectsNoClient(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	c, stays := w.dial(), w.dial()
-	stays.want(pong, "PING")
+	env := newWorld(t, realRedis(t).Addr)
+	c, bystander := env.dial(), env.dial()
+	bystander.want(pong, "PING")
 	c.want(ok, "SELECT", "3")
 	c.want("-ERR wrong number of arguments for 'get' command\r\n", "GET")
 	c.want(ok, "SELECT", "0") // and the shared upstream of database 3 is nobody's
-	eventually(t, "a spare", func() bool { return w.p.Stats().Shared == 1 && w.spares() > 0 })
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	eventually(t, "a spare", func() bool { return env.p.Stats().Shared == 1 && env.spares() > 0 })
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, u := range l.backends[0].spares.upstreams {
 			shutdownWrite(u.fd)
 		}
 	})
-	eventually(t, "the spares to be gone", func() bool { return w.spares() == 0 })
+	eventually(t, "the spares to be gone", func() bool { return env.spares() == 0 })
 	c.want(ok, "SELECT", "3")
 	c.want(integer(1), "RPUSH", "queue", "x")
-	if st := w.counters(); st.Resent != 0 || st.UpstreamsLost != 0 {
+	if st := env.counters(); st.Resent != 0 || st.UpstreamsLost != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestDressOfASpare: a spare has the name of the session that uses it, and none
+// TestSpareTakesClientName: a spare has the name of the session that uses it, and none
 // of those that used it before.
-func TestDressOfASpare(t *testing.T) {
+func TestSpareTakesClientName(t *testing.T) {
 	onlyShared(t)
-	w := newWorld(t, realRedis(t).Addr)
-	named, nameless, other := w.dial(), w.dial(), w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	named, nameless, other := env.dial(), env.dial(), env.dial()
 	named.want(ok, "CLIENT", "SETNAME", "me")
 	other.want(ok, "CLIENT", "SETNAME", "other")
-	inside := func(c *client, want string) {
+	checkName := func(c *client, want string) {
 		t.Helper()
 		c.send(lines("WATCH k", "CLIENT INFO", "UNWATCH"))
 		c.expect(ok)
@@ -327,11 +327,11 @@ func TestDressOfASpare(t *testing.T) {
 		c.expect(ok)
 	}
 	for range 3 {
-		inside(named, "me")
-		inside(nameless, "")
-		inside(other, "other")
+		checkName(named, "me")
+		checkName(nameless, "")
+		checkName(other, "other")
 	}
-	if st := w.counters(); st.UpstreamsOpened > 3 {
+	if st := env.counters(); st.UpstreamsOpened > 3 {
 		t.Errorf("%d upstreams opened", st.UpstreamsOpened)
 	}
 }
@@ -343,113 +343,113 @@ func TestSparesAreBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("many clients")
 	}
-	w := newWorld(t, realRedis(t).Addr)
-	var all []*client
+	env := newWorld(t, realRedis(t).Addr)
+	var clients []*client
 	for i := range maxSpares + 20 {
-		c := w.dial()
+		c := env.dial()
 		c.want(ok, "WATCH", fmt.Sprint("k", i))
-		all = append(all, c)
+		clients = append(clients, c)
 	}
-	for _, c := range all {
+	for _, c := range clients {
 		c.want(ok, "UNWATCH")
 	}
-	if st := w.p.Stats(); st.Upstreams > maxSpares+1 {
+	if st := env.p.Stats(); st.Upstreams > maxSpares+1 {
 		t.Errorf("%d upstreams are kept", st.Upstreams)
 	}
 }
 
-// TestModeDedicatedPinsNobody: there is nothing to be pinned off.
-func TestModeDedicatedPinsNobody(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	c := w.dial()
+// TestDedicatedModeCountsNoPins: there is nothing to be pinned off.
+func TestDedicatedModeCountsNoPins(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	c := env.dial()
 	c.send(lines("MULTI", "INCR n", "EXEC", "WATCH k", "BLPOP nothing 0.01", "HELLO 2"))
 	for range 6 {
 		c.read()
 	}
-	if pins := w.pins(); len(pins) > 0 {
+	if pins := env.pins(); len(pins) > 0 {
 		t.Errorf("pins: %v", pins)
 	}
-	if st := w.p.Stats(); st.Shared != 0 || st.Upstreams != 1 {
+	if st := env.p.Stats(); st.Shared != 0 || st.Upstreams != 1 {
 		t.Errorf("%d upstreams, %d shared", st.Upstreams, st.Shared)
 	}
 }
 
-// TestWithoutATableSessionsStayApart: nothing is known of any command of a server
+// TestSessionsArePinnedWithoutCommandTable: nothing is known of any command of a server
 // that does not tell.
-func TestWithoutATableSessionsStayApart(t *testing.T) {
+func TestSessionsArePinnedWithoutCommandTable(t *testing.T) {
 	onlyShared(t)
 	a := redistest.NewScriptedNode(t)
 	a.Handle("COMMAND", redistest.Error("NOPERM this user has no permissions to run the 'command' command"))
-	w := newWorld(t, a.Addr())
-	w.nodes = append(w.nodes, a)
-	c := w.dial()
+	env := newWorld(t, a.Addr())
+	env.nodes = append(env.nodes, a)
+	c := env.dial()
 	c.want(ok, "SET", "k", "v")
 	c.want(bulk("v"), "GET", "k")
-	if pins := w.pins(); pins["unknown_command"] == 0 {
+	if pins := env.pins(); pins["unknown_command"] == 0 {
 		t.Errorf("pins: %v", pins)
 	}
 }
 
-// TestPinThatWaitedTooLong: what a session was to have an upstream of its own for
+// TestExpiredPinLeavesUpstreamAsSpare: what a session was to have an upstream of its own for
 // has been refused. The upstream is there for others when it comes.
-func TestPinThatWaitedTooLong(t *testing.T) {
+func TestExpiredPinLeavesUpstreamAsSpare(t *testing.T) {
 	long(t)
 	onlyShared(t)
-	w, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
-	stays, neighbour, c := w.dial(), w.dial(), w.dial()
-	stays.want(ok, "SET", "k", "v")
+	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
+	bystander, neighbour, c := env.dial(), env.dial(), env.dial()
+	bystander.want(ok, "SET", "k", "v")
 	neighbour.want(ok, "SELECT", "3")
 	neighbour.want("$-1\r\n", "GET", "nothing")
 	c.want(ok, "SELECT", "3") // is what is replayed
-	noSpares := func() { w.onLoop(w.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) }) }
-	noSpares()
-	slow := w.shut(a, "SELECT", redistest.OK)
+	closeSpares := func() { env.onLoop(env.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) }) }
+	closeSpares()
+	gate := env.shut(a, "SELECT", redistest.OK)
 	c.wantPrefix("-MASTERDOWN ", "FLUSHDB")
-	slow.open()
-	eventually(t, "a spare", func() bool { return w.spares() == 1 })
-	if n := w.own(); n != 0 {
+	gate.open()
+	eventually(t, "a spare", func() bool { return env.spares() == 1 })
+	if n := env.own(); n != 0 {
 		t.Errorf("%d sessions have an upstream of their own", n)
 	}
-	opened := w.counters().UpstreamsOpened
+	opened := env.counters().UpstreamsOpened
 	c.want(ok, "MULTI")
 	c.want(ok, "DISCARD")
-	if got := w.counters().UpstreamsOpened; got != opened {
+	if got := env.counters().UpstreamsOpened; got != opened {
 		t.Errorf("%d upstreams were opened for what the spare could do", got-opened)
 	}
 
-	noSpares()
+	closeSpares()
 	a.Handle("SELECT", redistest.Error("LOADING Redis is loading the dataset in memory"))
 	c.wantPrefix("-MASTERDOWN ", "FLUSHDB")
-	eventually(t, "nobody to wait for an upstream of his own", func() bool { return w.own() == 0 })
+	eventually(t, "nobody to wait for an upstream of his own", func() bool { return env.own() == 0 })
 	a.Handle("SELECT", redistest.OK)
-	w.serving(a.Addr())
+	env.serving(a.Addr())
 	c.want(bulk("v"), "GET", "k")
-	if n := w.spares(); n != 0 {
+	if n := env.spares(); n != 0 {
 		t.Errorf("%d upstreams were opened for nobody", n)
 	}
 }
 
-// TestWhatIsNotKnownIsNotLeftOut: a client that has chosen a database by a command with another
+// TestFailoverClosesClientWithUnknownState: a client that has chosen a database by a command with another
 // name must not write into another database after a failover.
-func TestWhatIsNotKnownIsNotLeftOut(t *testing.T) {
+func TestFailoverClosesClientWithUnknownState(t *testing.T) {
 	one, two := realRedis(t, "--rename-command", "SELECT", "PICK"), realRedis(t, "--rename-command", "SELECT", "PICK")
-	w := newWorld(t, one.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, one.Addr)
+	c, d := env.dial(), env.dial()
 	c.want(ok, "PICK", "1")
 	c.want(ok, "SET", "k", "v")
 	d.wantPrefix("-ERR unknown command", "SELECT", "1")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.expectEnd()
 	d.want("$-1\r\n", "GET", "k")
 }
 
-// TestModuleThatWasLoadedLater: the server had listed its commands before.
-func TestModuleThatWasLoadedLater(t *testing.T) {
+// TestModuleCommandClientSurvivesFailover: the server had listed its commands before.
+func TestModuleCommandClientSurvivesFailover(t *testing.T) {
 	one, two := realRedis(t, "--rename-command", "GET", "json.get"), realRedis(t, "--rename-command", "GET", "json.get")
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want("$-1\r\n", "JSON.GET", "k")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.want("$-1\r\n", "JSON.GET", "k")
 }
 
@@ -457,18 +457,18 @@ func TestModuleThatWasLoadedLater(t *testing.T) {
 func TestUnlistedCommandsShareNoConnection(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", "-command")
-	w := newWorld(t, node.Addr)
-	a, b := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	a, b := env.dial(), env.dial()
 	for n := range 50 {
 		b.want(integer(n+1), "INCR", "n")
 	}
-	if n := w.counters().UpstreamsOpened; n > 10 {
+	if n := env.counters().UpstreamsOpened; n > 10 {
 		t.Errorf("%d connections were made", n)
 	}
 	a.want(ok, "CLIENT", "SETNAME", "a")
 	b.cmd("BLPOP", "q", "0")
-	w.blocked(node, 1)
-	w.p.forEachSession(func(_ *loop, s *session) {
+	env.blocked(node, 1)
+	env.p.forEachSession(func(_ *loop, s *session) {
 		if s.mayBeBlocked() && s.sharedState() != nil {
 			t.Error("BLPOP waits on a shared connection")
 		}

@@ -11,21 +11,21 @@ import (
 	"holdfast/config"
 )
 
-// TestSessionIsFoundAgain: name, library, database, protocol and the other
+// TestSessionStateIsRestored: name, library, database, protocol and the other
 // settings of a connection, on two real servers.
-func TestSessionIsFoundAgain(t *testing.T) {
+func TestSessionStateIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.wantPrefix("%7\r\n", "HELLO", "3", "SETNAME", "me")
 	c.want(ok, "SELECT", "5")
 	c.want(ok, "CLIENT", "NO-EVICT", "on")
 	c.want(ok, "CLIENT", "TRACKING", "on", "BCAST", "PREFIX", "p:")
-	d := w.dial()
+	d := env.dial()
 	d.want(ok, "CLIENT", "SETNAME", "other")
 	d.want(ok, "SELECT", "3")
 	d.want(ok, "SELECT", "0")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.expect(push(bulk("invalidate"), "_\r\n"))
 	info := c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name=me ", " db=5 ", " resp=3", " flags=tBe "} {
@@ -39,16 +39,16 @@ func TestSessionIsFoundAgain(t *testing.T) {
 	d.want("$-1\r\n", "GET", "k") // another database
 	d.want(ok, "SET", "p:1", "v")
 	c.expect(push(bulk("invalidate"), array(bulk("p:1"))))
-	if got := w.do(two, "DBSIZE"); got != int64(1) {
+	if got := env.do(two, "DBSIZE"); got != int64(1) {
 		t.Errorf("database 0 has %v keys", got)
 	}
 }
 
-// TestAcknowledgedStateOnly: what Redis has refused is not replayed.
-func TestAcknowledgedStateOnly(t *testing.T) {
+// TestOnlyAcceptedStateIsRestored: what Redis has refused is not replayed.
+func TestOnlyAcceptedStateIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(ok, "CLIENT", "SETNAME", "good")
 	c.wantPrefix("-ERR ", "CLIENT", "SETNAME", "not good")
 	c.want(ok, "SELECT", "2")
@@ -57,7 +57,7 @@ func TestAcknowledgedStateOnly(t *testing.T) {
 	c.send(lines("MULTI", "SELECT 4", "DISCARD", "MULTI", "SELECT 6", "SELECT 77", "EXEC"))
 	c.expect(ok, queued, ok, ok, queued, queued)
 	c.expectPrefix("*2\r\n+OK\r\n-ERR ")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	info := c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name=good ", " db=6 ", " resp=2"} {
 		if !strings.Contains(info, part) {
@@ -65,7 +65,7 @@ func TestAcknowledgedStateOnly(t *testing.T) {
 		}
 	}
 	c.want("+RESET\r\n", "RESET")
-	w.move(one.Addr)
+	env.move(one.Addr)
 	info = c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name= ", " db=0 "} {
 		if !strings.Contains(info, part) {
@@ -74,15 +74,15 @@ func TestAcknowledgedStateOnly(t *testing.T) {
 	}
 }
 
-// TestThousandsOfSubscriptionsAreFoundAgain: and the client sees nothing of it
+// TestThousandsOfSubscriptionsAreRestored: and the client sees nothing of it
 // but the messages.
-func TestThousandsOfSubscriptionsAreFoundAgain(t *testing.T) {
+func TestThousandsOfSubscriptionsAreRestored(t *testing.T) {
 	const channels = 3000
 	for _, proto := range []string{"2", "3"} {
 		t.Run("RESP"+proto, func(t *testing.T) {
 			one, two := realRedis(t), realRedis(t)
-			w := newWorld(t, one.Addr)
-			c := w.dial()
+			env := newWorld(t, one.Addr)
+			c := env.dial()
 			c.ask("HELLO", proto)
 			names := []string{"SUBSCRIBE"}
 			for i := range channels {
@@ -96,15 +96,15 @@ func TestThousandsOfSubscriptionsAreFoundAgain(t *testing.T) {
 			}
 			c.cmd("UNSUBSCRIBE", "channel-1")
 			c.read()
-			w.move(two.Addr)
+			env.move(two.Addr)
 			eventually(t, "all subscriptions", func() bool {
-				return fmt.Sprint(w.do(two, "PUBSUB", "NUMSUB", "channel-0", "channel-1", "channel-2999")) == "[channel-0 1 channel-1 0 channel-2999 1]" &&
-					w.do(two, "PUBSUB", "NUMPAT") == int64(1) && fmt.Sprint(w.do(two, "PUBSUB", "SHARDCHANNELS")) == "[shard]"
+				return fmt.Sprint(env.do(two, "PUBSUB", "NUMSUB", "channel-0", "channel-1", "channel-2999")) == "[channel-0 1 channel-1 0 channel-2999 1]" &&
+					env.do(two, "PUBSUB", "NUMPAT") == int64(1) && fmt.Sprint(env.do(two, "PUBSUB", "SHARDCHANNELS")) == "[shard]"
 			})
 			for _, to := range []string{"channel-0", "channel-1500", "channel-2999", "pattern:x"} {
-				w.do(two, "PUBLISH", to, "hello")
+				env.do(two, "PUBLISH", to, "hello")
 			}
-			w.do(two, "SPUBLISH", "shard", "hello")
+			env.do(two, "SPUBLISH", "shard", "hello")
 			frame := array
 			if proto == "3" {
 				frame = push
@@ -120,94 +120,94 @@ func TestThousandsOfSubscriptionsAreFoundAgain(t *testing.T) {
 	}
 }
 
-// TestMessagesGoOnUntilThereIsAnotherMaster: a fence stops writing, not the
+// TestMessagesAreDeliveredWhileFenced: a fence stops writing, not the
 // messages of the old master's last moments.
-func TestMessagesGoOnUntilThereIsAnotherMaster(t *testing.T) {
+func TestMessagesAreDeliveredWhileFenced(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	w.fence()
-	w.do(one, "PUBLISH", "ch", "last")
+	env.fence()
+	env.do(one, "PUBLISH", "ch", "last")
 	c.expect(array(bulk("message"), bulk("ch"), bulk("last")))
-	w.move(two.Addr)
-	eventually(t, "the subscription", func() bool { return w.do(two, "PUBLISH", "ch", "first") == int64(1) })
+	env.move(two.Addr)
+	eventually(t, "the subscription", func() bool { return env.do(two, "PUBLISH", "ch", "first") == int64(1) })
 	c.expect(array(bulk("message"), bulk("ch"), bulk("first")))
 }
 
-func TestMonitorIsFoundAgain(t *testing.T) {
+func TestMonitorIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(ok, "MONITOR")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	eventually(t, "the monitor", func() bool {
-		info, err := two.Info(w.ctx, "commandstats")
+		info, err := two.Info(env.ctx, "commandstats")
 		return err == nil && info["cmdstat_monitor"] != ""
 	})
-	w.do(two, "SET", "k", "v")
+	env.do(two, "SET", "k", "v")
 	for !strings.Contains(c.expectPrefix("+1"), `"SET" "k" "v"`) {
 	}
 }
 
-func TestReplyOffIsFoundAgain(t *testing.T) {
+func TestReplyOffIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.send(lines("SET k 0", "CLIENT REPLY OFF", "SET k 1"))
 	c.expect(ok)
-	eventually(t, "the write", func() bool { return w.do(one, "GET", "k") == "1" })
-	w.move(two.Addr)
+	eventually(t, "the write", func() bool { return env.do(one, "GET", "k") == "1" })
+	env.move(two.Addr)
 	c.send(lines("SET k 2", "CLIENT REPLY ON", "GET k"))
 	c.expect(ok, bulk("2"))
 }
 
-// TestScriptsAreKnownToTheNewMaster: since Redis 7 the script cache is not
+// TestScriptsAreLoadedOnNewMaster: since Redis 7 the script cache is not
 // replicated.
-func TestScriptsAreKnownToTheNewMaster(t *testing.T) {
+func TestScriptsAreLoadedOnNewMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(integer(42), "EVAL", "return 42", "0")
 	sha := strings.Split(c.ask("SCRIPT", "LOAD", "return 43"), "\r\n")[1]
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.want(integer(43), "EVALSHA", sha, "0")
 	c.want(integer(42), "EVALSHA", "1fa00e76656cc152ad327c13fe365858fd7be306", "0")
 }
 
-// TestRedirectedTrackingCannotBeCarried: its target is an id that means nothing
+// TestFailoverClosesClientWithRedirectedTracking: its target is an id that means nothing
 // on another node.
-func TestRedirectedTrackingCannotBeCarried(t *testing.T) {
+func TestFailoverClosesClientWithRedirectedTracking(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, one.Addr)
+	c, d := env.dial(), env.dial()
 	id := strings.Trim(d.ask("CLIENT", "ID"), ":\r\n")
 	d.want(array(bulk("subscribe"), bulk("__redis__:invalidate"), integer(1)), "SUBSCRIBE", "__redis__:invalidate")
 	c.want(ok, "CLIENT", "TRACKING", "on", "REDIRECT", id)
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.expectEnd()
-	if st := w.counters(); st.Closed["state"] != 1 {
+	if st := env.counters(); st.Closed["state"] != 1 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestManyClientsAreCarried: more than are prepared at a time.
-func TestManyClientsAreCarried(t *testing.T) {
+// TestManyClientsSurviveFailover: more than are prepared at a time.
+func TestManyClientsSurviveFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	for _, loops := range []int{1, 3} {
 		t.Run(fmt.Sprint(loops, " loops"), func(t *testing.T) {
-			w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = loops })
+			env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = loops })
 			var clients []*client
 			for i := range 3 * maxConcurrentDials {
-				c := w.dial()
+				c := env.dial()
 				c.want(ok, "CLIENT", "SETNAME", fmt.Sprintf("client-%d", i))
 				clients = append(clients, c)
 			}
-			w.fence()
+			env.fence()
 			for _, c := range clients {
 				c.send(lines("INCR n", "CLIENT GETNAME"))
 			}
-			w.move(two.Addr)
+			env.move(two.Addr)
 			var seen []string
 			for i, c := range clients {
 				seen = append(seen, c.expectPrefix(":"))
@@ -217,28 +217,28 @@ func TestManyClientsAreCarried(t *testing.T) {
 			if n := len(slices.Compact(seen)); n != len(clients) {
 				t.Errorf("%d clients counted to %d", len(clients), n)
 			}
-			w.do(two, "DEL", "n")
-			if st := w.counters(); st.Closed["client"]+st.Closed["login"]+st.Closed["state"] != 0 {
+			env.do(two, "DEL", "n")
+			if st := env.counters(); st.Closed["client"]+st.Closed["login"]+st.Closed["state"] != 0 {
 				t.Errorf("%+v", st)
 			}
 		})
 	}
 }
 
-// TestDebuggerOfScripts: a session of it is begun by a command that nothing may be
+// TestScriptDebugger: a session of it is begun by a command that nothing may be
 // outstanding before, and ends with a reply to nothing.
-func TestDebuggerOfScripts(t *testing.T) {
+func TestScriptDebugger(t *testing.T) {
 	if secured {
 		t.Skip("over TLS Redis ends who asks for it")
 	}
-	w := newWorld(t, realRedis(t).Addr)
-	first := w.dial() // whose connection another name is left on
+	env := newWorld(t, realRedis(t).Addr)
+	first := env.dial() // whose connection another name is left on
 	first.want(ok, "CLIENT", "SETNAME", "somebody")
 	first.want(ok, "MULTI")
 	first.want(array(), "EXEC")
-	for _, way := range []string{"YES", "SYNC"} {
-		c := w.dial()
-		c.want(ok, "SCRIPT", "DEBUG", way)
+	for _, debugMode := range []string{"YES", "SYNC"} {
+		c := env.dial()
+		c.want(ok, "SCRIPT", "DEBUG", debugMode)
 		c.cmd("EVAL", "return 7", "0")
 		c.expectPrefix("*2\r\n+* Stopped at 1")
 		c.want(array("+<endsession>\r\n"), "continue")
@@ -247,44 +247,44 @@ func TestDebuggerOfScripts(t *testing.T) {
 	}
 }
 
-// TestLastOfManyConfirmationsEndsTheCommand. If the next one were taken for the reply to the next
+// TestUnsubscribeCompletesWithLastConfirmation. If the next one were taken for the reply to the next
 // command, other clients would get that connection while its own reply is still due.
-func TestLastOfManyConfirmationsEndsTheCommand(t *testing.T) {
+func TestUnsubscribeCompletesWithLastConfirmation(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	c, other := w.dial(), w.dial()
-	const many = 1 << 16
-	c.cmd(append([]string{"UNSUBSCRIBE"}, slices.Repeat([]string{"a"}, many)...)...)
+	env := newWorld(t, node.Addr)
+	c, other := env.dial(), env.dial()
+	const numChannels = 1 << 16
+	c.cmd(append([]string{"UNSUBSCRIBE"}, slices.Repeat([]string{"a"}, numChannels)...)...)
 	c.cmd("BLPOP", "q", "0")
-	for range many {
+	for range numChannels {
 		c.expect(array(bulk("unsubscribe"), bulk("a"), integer(0)))
 	}
 	other.want(pong, "PING")
-	w.do(node, "RPUSH", "q", "v")
+	env.do(node, "RPUSH", "q", "v")
 	c.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestNoPortsRest: clients may come and go as often as they like, and say RESET, which ends their
+// TestClosedUpstreamsAvoidTimeWait: clients may come and go as often as they like, and say RESET, which ends their
 // connection to the node. The system must not reserve the ports of these for a minute.
-func TestNoPortsRest(t *testing.T) {
+func TestClosedUpstreamsAvoidTimeWait(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	before := resting(t, node.Addr) // of another node that had this port
-	const each = 50
-	for range each {
-		c := w.dial()
+	env := newWorld(t, node.Addr)
+	before := countTimeWait(t, node.Addr) // of another node that had this port
+	const numClients = 50
+	for range numClients {
+		c := env.dial()
 		c.want("+RESET\r\n", "RESET")
 		c.want(ok, "WATCH", "k")
 		c.nc.Close()
 	}
-	eventually(t, "all to be gone", func() bool { return w.p.Stats().Clients == 0 })
-	if n := resting(t, node.Addr) - before; n > each/2 {
+	eventually(t, "all to be gone", func() bool { return env.p.Stats().Clients == 0 })
+	if n := countTimeWait(t, node.Addr) - before; n > numClients/2 {
 		t.Errorf("%d ports rest", n)
 	}
 }
 
-// resting is how many connections to an address are in TIME_WAIT.
-func resting(t *testing.T, addr string) int {
+// countTimeWait is how many connections to an address are in TIME_WAIT.
+func countTimeWait(t *testing.T, addr string) int {
 	t.Helper()
 	table, err := os.ReadFile("/proc/net/tcp")
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestClientThatSendsAllBeforeItReads: Redis takes in a pipeline of any length
+// TestHugePipelineDoesNotDeadlock: Redis takes in a pipeline of any length
 // and keeps the replies; a client that relies on it must not wait for ever.
-func TestClientThatSendsAllBeforeItReads(t *testing.T) {
+func TestHugePipelineDoesNotDeadlock(t *testing.T) {
 	long(t)
 	if secured {
 		t.Skip("Redis 7 itself ends a TLS connection that is not read for long: SSL_write, bad length")
@@ -18,10 +18,10 @@ func TestClientThatSendsAllBeforeItReads(t *testing.T) {
 	for _, size := range []int{100, 20000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			node := realRedis(t)
-			w := newWorld(t, node.Addr)
+			env := newWorld(t, node.Addr)
 			value := strings.Repeat("v", size)
-			w.dial().want(ok, "SET", "k", value)
-			c, d := w.dial(), w.dial()
+			env.dial().want(ok, "SET", "k", value)
+			c, d := env.dial(), env.dial()
 			n := 30 << 20 / size
 			filler := strings.Repeat("f", max(10, 60<<20/n))
 			get := string(command.Encode("GET", "k")) + string(command.Encode("ECHO", filler))

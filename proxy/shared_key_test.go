@@ -11,11 +11,11 @@ import (
 
 // unmixed fails if a session travels on a shared upstream that is not of its
 // user, database and protocol, and counts the trunks.
-func (w *world) unmixed() (trunks int) {
-	w.t.Helper()
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
-			trunks += len(l.backends[0].sharedPools)
+func (env *world) unmixed() (numPools int) {
+	env.t.Helper()
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
+			numPools += len(l.backends[0].sharedPools)
 			members := map[*upstream]int{}
 			for _, slot := range l.slots {
 				s := slot.session
@@ -24,40 +24,40 @@ func (w *world) unmixed() (trunks int) {
 				}
 				members[s.upstream]++
 				if k := sharedPoolKey(s); s.upstream.shared.pool.key != k {
-					w.t.Errorf("a session of %+v travels with those of %+v", k, s.upstream.shared.pool.key)
+					env.t.Errorf("a session of %+v travels with those of %+v", k, s.upstream.shared.pool.key)
 				}
 			}
 			for k, t := range l.backends[0].sharedPools {
 				if t.key != k {
-					w.t.Errorf("the trunk of %+v is under %+v, with %d upstreams", t.key, k, len(t.upstreams))
+					env.t.Errorf("the trunk of %+v is under %+v, with %d upstreams", t.key, k, len(t.upstreams))
 				}
 				for _, u := range t.upstreams {
 					if len(u.shared.members) != members[u] {
-						w.t.Errorf("an upstream counts %d members and has %d", len(u.shared.members), members[u])
+						env.t.Errorf("an upstream counts %d members and has %d", len(u.shared.members), members[u])
 					}
 				}
 			}
 		})
 	}
-	return trunks
+	return numPools
 }
 
-// TestKeysAreNotMixed: clients of different users, databases and protocols, each
+// TestPoolKeysAreNotMixed: clients of different users, databases and protocols, each
 // with its own answers.
-func TestKeysAreNotMixed(t *testing.T) {
+func TestPoolKeysAreNotMixed(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
 	for i := range 3 {
-		w := fmt.Sprint("user", i)
-		if _, err := node.Do(t.Context(), "ACL", "SETUSER", w, "on", ">secret", "~"+w+":*", "+@all"); err != nil {
+		user := fmt.Sprint("user", i)
+		if _, err := node.Do(t.Context(), "ACL", "SETUSER", user, "on", ">secret", "~"+user+":*", "+@all"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w := newWorld(t, node.Addr)
-	var all sync.WaitGroup
+	env := newWorld(t, node.Addr)
+	var wg sync.WaitGroup
 	for i := range 36 {
-		c := w.dial()
-		all.Go(func() {
+		c := env.dial()
+		wg.Go(func() {
 			user, db, proto := fmt.Sprint("user", i%3), fmt.Sprint(i/3%4), i/12%2+2
 			c.send(lines("AUTH "+user+" secret", "SELECT "+db, fmt.Sprint("HELLO ", proto)))
 			c.expect(ok, ok)
@@ -74,90 +74,90 @@ func TestKeysAreNotMixed(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
-	if n := w.unmixed(); n != 24 {
+	wg.Wait()
+	if n := env.unmixed(); n != 24 {
 		t.Errorf("%d keys for 3 users, 4 databases and 2 protocols", n)
 	}
-	if st := w.p.Stats(); st.Shared > 24+8 {
+	if st := env.p.Stats(); st.Shared > 24+8 {
 		t.Errorf("%d shared upstreams", st.Shared)
 	}
 }
 
-// TestRedisDecidesOfEachDatabase, each time; nobody is pinned for it, and those who ask
+// TestEverySelectReachesRedis, each time; nobody is pinned for it, and those who ask
 // for a new one together make one connection.
-func TestRedisDecidesOfEachDatabase(t *testing.T) {
+func TestEverySelectReachesRedis(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
-	var all []*client
+	env, a, _ := twoNodes(t)
+	var clients []*client
 	for range 20 {
-		c := w.dial()
+		c := env.dial()
 		c.want(pong, "PING")
 		c.cmd("SELECT", "7")
-		all = append(all, c)
+		clients = append(clients, c)
 	}
-	for i, c := range all {
+	for i, c := range clients {
 		c.expect(ok)
 		c.want(ok, "SET", "k", fmt.Sprint(i))
 	}
-	if got := a.CountCommands("SELECT"); got != len(all)+1 {
-		t.Errorf("%d SELECTs of %d clients", got, len(all))
+	if got := a.CountCommands("SELECT"); got != len(clients)+1 {
+		t.Errorf("%d SELECTs of %d clients", got, len(clients))
 	}
-	if st, pins := w.p.Stats(), w.pins(); st.Upstreams > 3 || len(pins) > 0 {
+	if st, pins := env.p.Stats(), env.pins(); st.Upstreams > 3 || len(pins) > 0 {
 		t.Errorf("%d upstreams, pins: %v", st.Upstreams, pins)
 	}
 	a.Handle("SELECT", redistest.Error("ERR DB index is out of range"))
 	for _, db := range []string{"8", "0"} { // the one begins a connection, the other finds one
-		c := w.dial()
+		c := env.dial()
 		c.send(lines("SELECT "+db, "GET k", "SELECT "+db, "GET k"))
 		c.expect("-ERR DB index is out of range\r\n", bulk("19"), "-ERR DB index is out of range\r\n", bulk("19"))
 	}
-	w.unmixed()
+	env.unmixed()
 }
 
-// TestSelectUnderWay when the master changes, or does not come, takes nobody to the
+// TestSelectInFlightDuringFailover when the master changes, or does not come, takes nobody to the
 // wrong database.
-func TestSelectUnderWay(t *testing.T) {
-	w, a, b := twoNodes(t)
-	c, other := w.dial(), w.dial()
+func TestSelectInFlightDuringFailover(t *testing.T) {
+	env, a, b := twoNodes(t)
+	c, other := env.dial(), env.dial()
 	c.want(pong, "PING")
 	other.want(ok, "SELECT", "5")
 	a.Handle("SELECT", redistest.Hang)
 	c.send(lines("SELECT 5", "ECHO x"))
-	w.await(a, "SELECT")
-	w.await(a, "SELECT")
-	w.move(b.Addr())
+	env.await(a, "SELECT")
+	env.await(a, "SELECT")
+	env.move(b.Addr())
 	c.expect(ok, bulk("x"))
-	w.unmixed()
+	env.unmixed()
 	b.Handle("SELECT", redistest.Error("NOPERM no"))
 	c.wantPrefix("-NOPERM ", "SELECT", "0")
 	c.want(pong, "PING")
-	w.unmixed()
+	env.unmixed()
 }
 
 // TestSelectInAPipelineKeepsTheOrder: each command runs on the database of its
 // place, whichever upstream that takes.
 func TestSelectInAPipelineKeepsTheOrder(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
+	env := newWorld(t, realRedis(t).Addr)
 	for round := range 3 {
-		c := w.dial()
-		var say, want []string
+		c := env.dial()
+		var cmds, want []string
 		for i := range 60 {
 			db := i % 4
-			say = append(say, fmt.Sprint("SELECT ", db), fmt.Sprintf("SET k%d %d-%d", db, round, i), fmt.Sprint("GET k", db), fmt.Sprint("EXISTS k", (db+1)%4))
+			cmds = append(cmds, fmt.Sprint("SELECT ", db), fmt.Sprintf("SET k%d %d-%d", db, round, i), fmt.Sprint("GET k", db), fmt.Sprint("EXISTS k", (db+1)%4))
 			want = append(want, ok, ok, bulk(fmt.Sprintf("%d-%d", round, i)), integer(0))
 		}
-		c.send(lines(say...))
+		c.send(lines(cmds...))
 		c.expect(want...)
 	}
 }
 
-// TestProtocolsOfOneClient: what is asked before HELLO is answered in the
+// TestHelloSwitchesProtocolMidPipeline: what is asked before HELLO is answered in the
 // protocol of before, what is asked behind it in the new one.
-func TestProtocolsOfOneClient(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	others := []*client{w.dial(), w.dial()}
+func TestHelloSwitchesProtocolMidPipeline(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	others := []*client{env.dial(), env.dial()}
 	others[1].wantPrefix("%7", "HELLO", "3")
-	c := w.dial()
+	c := env.dial()
 	for range 10 {
 		c.send(lines("GET none", "HELLO 3", "GET none", "HELLO 2", "GET none"))
 		c.expect("$-1\r\n")
@@ -170,10 +170,10 @@ func TestProtocolsOfOneClient(t *testing.T) {
 	}
 }
 
-// TestServerThatWantsALogin: with a login of holdfast's own or without one, who
+// TestUpstreamsAreSharedPerLogin: with a login of holdfast's own or without one, who
 // has not logged in gets nothing, and who has shares with those of the same
 // login only.
-func TestServerThatWantsALogin(t *testing.T) {
+func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
 	if _, err := node.Do(t.Context(), "ACL", "SETUSER", "alice", "on", ">pw", "~*", "&*", "+@all"); err != nil {
@@ -184,125 +184,125 @@ func TestServerThatWantsALogin(t *testing.T) {
 		"with one":                   func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, node.Addr, change)
-			var strangers, defaults, alices []*client
+			env := newWorld(t, node.Addr, change)
+			var unauthenticated, defaults, alices []*client
 			for range 5 {
-				strangers, defaults, alices = append(strangers, w.dial()), append(defaults, w.dial()), append(alices, w.dial())
+				unauthenticated, defaults, alices = append(unauthenticated, env.dial()), append(defaults, env.dial()), append(alices, env.dial())
 			}
 			for range 3 {
-				for i := range strangers {
-					strangers[i].want("-NOAUTH Authentication required.\r\n", "GET", "k")
+				for i := range unauthenticated {
+					unauthenticated[i].want("-NOAUTH Authentication required.\r\n", "GET", "k")
 					defaults[i].want(ok, "AUTH", "secret")
 					defaults[i].want(bulk("default"), "ACL", "WHOAMI")
 					alices[i].want(ok, "AUTH", "alice", "pw")
 					alices[i].want(bulk("alice"), "ACL", "WHOAMI")
-					strangers[i].wantPrefix("-WRONGPASS ", "AUTH", "alice", "secret")
+					unauthenticated[i].wantPrefix("-WRONGPASS ", "AUTH", "alice", "secret")
 					alices[i].wantPrefix("-WRONGPASS ", "AUTH", "wrong")
 					alices[i].want(bulk("alice"), "ACL", "WHOAMI")
 				}
 			}
-			w.unmixed()
-			if st := w.p.Stats(); st.Shared > 4 {
+			env.unmixed()
+			if st := env.p.Stats(); st.Shared > 4 {
 				t.Errorf("%d shared upstreams for two logins", st.Shared)
 			}
 			alices[0].want("+RESET\r\n", "RESET")
 			alices[0].want("-NOAUTH Authentication required.\r\n", "GET", "k")
 			alices[1].want(bulk("alice"), "ACL", "WHOAMI")
-			strangers[0].want("-NOAUTH Authentication required.\r\n", "GET", "k")
+			unauthenticated[0].want("-NOAUTH Authentication required.\r\n", "GET", "k")
 		})
 	}
 }
 
-// TestTwoListenersOfOneMaster: those who are let in as holdfast's login do not
+// TestListenersOfOneMasterDoNotShareLogins: those who are let in as holdfast's login do not
 // lend it to those who are not.
-func TestTwoListenersOfOneMaster(t *testing.T) {
+func TestListenersOfOneMasterDoNotShareLogins(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
-	w := newWorld(t, node.Addr, func(cfg *config.Config) {
+	env := newWorld(t, node.Addr, func(cfg *config.Config) {
 		cfg.Redis.Password = "secret"
-		trusted, own := cfg.Listeners[0], cfg.Listeners[0]
-		trusted.Trust, own.Password = true, "front"
-		cfg.Listeners = append(cfg.Listeners, trusted, own)
+		trusted, withOwnPassword := cfg.Listeners[0], cfg.Listeners[0]
+		trusted.Trust, withOwnPassword.Password = true, "front"
+		cfg.Listeners = append(cfg.Listeners, trusted, withOwnPassword)
 	})
 	addr := make([]string, 3)
 	eventually(t, "all listeners", func() bool {
-		all := true
-		for i, l := range w.p.Stats().Listeners {
-			addr[i], all = l.Address, all && l.Bound
+		allBound := true
+		for i, l := range env.p.Stats().Listeners {
+			addr[i], allBound = l.Address, allBound && l.Bound
 		}
-		return all
+		return allBound
 	})
-	plain, trusted, own := dialTo(t, addr[0]), dialTo(t, addr[1]), dialTo(t, addr[2])
-	w.clients = append(w.clients, plain, trusted, own)
+	plain, trusted, withOwnPassword := dialTo(t, addr[0]), dialTo(t, addr[1]), dialTo(t, addr[2])
+	env.clients = append(env.clients, plain, trusted, withOwnPassword)
 	for range 3 {
 		trusted.want(ok, "SET", "k", "v")
 		plain.want("-NOAUTH Authentication required.\r\n", "GET", "k")
-		own.want("-NOAUTH Authentication required.\r\n", "GET", "k")
+		withOwnPassword.want("-NOAUTH Authentication required.\r\n", "GET", "k")
 	}
-	own.wantPrefix("-WRONGPASS ", "AUTH", "secret")
-	own.want(ok, "AUTH", "front")
-	own.want(bulk("v"), "GET", "k")
+	withOwnPassword.wantPrefix("-WRONGPASS ", "AUTH", "secret")
+	withOwnPassword.want(ok, "AUTH", "front")
+	withOwnPassword.want(bulk("v"), "GET", "k")
 	plain.wantPrefix("-WRONGPASS ", "AUTH", "front")
 	plain.want(ok, "AUTH", "secret")
 	plain.want(bulk("v"), "GET", "k")
-	w.unmixed()
+	env.unmixed()
 }
 
-// TestLimitsOfStrangersDoNotReachOthers: an unauthenticated connection is ended
+// TestUnauthenticatedLimitsDoNotAffectOthers: an unauthenticated connection is ended
 // by Redis when it says too much; nobody else must be on it.
-func TestLimitsOfStrangersDoNotReachOthers(t *testing.T) {
+func TestUnauthenticatedLimitsDoNotAffectOthers(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
-	w := newWorld(t, node.Addr)
-	in, reset := w.dial(), w.dial()
-	in.want(ok, "AUTH", "secret")
-	in.want(pong, "PING")
+	env := newWorld(t, node.Addr)
+	loggedIn, reset := env.dial(), env.dial()
+	loggedIn.want(ok, "AUTH", "secret")
+	loggedIn.want(pong, "PING")
 	reset.want(ok, "AUTH", "secret")
 	reset.want("+RESET\r\n", "RESET")
-	var polite []*client
+	var bystanders []*client
 	for range 5 {
-		c := w.dial()
+		c := env.dial()
 		c.want("-NOAUTH Authentication required.\r\n", "GET", "k")
-		polite = append(polite, c)
+		bystanders = append(bystanders, c)
 	}
-	rude := w.dial()
-	rude.send(lines("MGET 1 2 3 4 5 6 7 8 9 10 11 12"))
-	rude.read()
-	for _, c := range append(polite, reset) {
+	offender := env.dial()
+	offender.send(lines("MGET 1 2 3 4 5 6 7 8 9 10 11 12"))
+	offender.read()
+	for _, c := range append(bystanders, reset) {
 		c.want("-NOAUTH Authentication required.\r\n", "GET", "k")
 	}
-	in.want(pong, "PING")
-	if st := w.counters(); st.Refused["uncertain"] > 0 || st.Closed["client"] > 0 {
+	loggedIn.want(pong, "PING")
+	if st := env.counters(); st.Refused["uncertain"] > 0 || st.Closed["client"] > 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestWaitingClientThatVanishesLeavesNothing: the upstream that was prepared for
+// TestDisconnectWhileDialingLeaksNoUpstream: the upstream that was prepared for
 // it is kept no longer than any other that nobody uses.
-func TestWaitingClientThatVanishesLeavesNothing(t *testing.T) {
+func TestDisconnectWhileDialingLeaksNoUpstream(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
-	w.dial().want(ok, "SET", "k", "v")
-	c := w.dial()
+	env, a, _ := twoNodes(t)
+	env.dial().want(ok, "SET", "k", "v")
+	c := env.dial()
 	c.want(ok, "SELECT", "5")
-	w.onLoop(w.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
-	greet := w.shut(a, "SELECT", redistest.OK)
-	w.await(a, "SELECT") // the one before
+	env.onLoop(env.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
+	gate := env.shut(a, "SELECT", redistest.OK)
+	env.await(a, "SELECT") // the one before
 	c.send(line("GET k"))
-	w.await(a, "SELECT")
+	env.await(a, "SELECT")
 	c.reset()
-	eventually(t, "it to be gone", func() bool { return w.p.Stats().Clients == 1 })
-	greet.open()
+	eventually(t, "it to be gone", func() bool { return env.p.Stats().Clients == 1 })
+	gate.open()
 	eventually(t, "nothing to be left of it", func() bool {
 		idle := 0
-		w.upstreamsOf(func(u *upstream) {
+		env.forEachSharedUpstream(func(u *upstream) {
 			if len(u.shared.members) == 0 {
 				idle++
 			}
 		})
-		return idle == 0 && w.preparing() == 0
+		return idle == 0 && env.preparing() == 0
 	})
-	if n := w.unmixed(); n != 1 {
+	if n := env.unmixed(); n != 1 {
 		t.Errorf("%d keys for one client", n)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// virtual are commands of which holdfast answers some itself.
-var virtual = []string{
+// localCommandPipelines are commands of which holdfast answers some itself.
+var localCommandPipelines = []string{
 	lines("CLIENT GETNAME", "CLIENT SETNAME me", "CLIENT GETNAME"),
 	lines("CLIENT SETNAME me", "CLIENT SETNAME you", "client getname", "CLIENT getName"),
 	string(command.Encode("CLIENT", "SETNAME", "")) + lines("CLIENT GETNAME"),
@@ -40,46 +40,46 @@ var virtual = []string{
 	lines("HELLO 3", "SELECT 1", "HELLO 2", "SET k v", "HELLO 3", "GET k", "GET nothing"),
 }
 
-// TestAnswersOfOursAreThoseOfRedis: to the byte.
-func TestAnswersOfOursAreThoseOfRedis(t *testing.T) {
-	direct, behind := realRedis(t), realRedis(t)
-	w := newWorld(t, behind.Addr)
+// TestSyntheticRepliesMatchRedis: to the byte.
+func TestSyntheticRepliesMatchRedis(t *testing.T) {
+	direct, proxied := realRedis(t), realRedis(t)
+	env := newWorld(t, proxied.Addr)
 	for _, db := range []string{"0", "1", "2", "3"} { // shared upstreams are there
-		c := w.dial()
+		c := env.dial()
 		c.want(ok, "SELECT", db)
 		c.want(pong, "PING")
 	}
-	for _, say := range virtual {
-		for _, n := range []*redistest.Node{direct, behind} {
-			w.do(n, "FLUSHALL")
+	for _, pipeline := range localCommandPipelines {
+		for _, n := range []*redistest.Node{direct, proxied} {
+			env.do(n, "FLUSHALL")
 		}
-		k := newTalk(0)
-		k.said = [][]byte{[]byte(say), command.Encode("QUIT")}
-		want, err := k.with(t, direct.Addr)
+		seq := newTalk(0)
+		seq.said = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
+		want, err := seq.with(t, direct.Addr)
 		if err != nil {
-			t.Fatalf("%q: the server itself: %v", say, err)
+			t.Fatalf("%q: the server itself: %v", pipeline, err)
 		}
-		got, err := k.with(t, w.addr)
+		got, err := seq.with(t, env.addr)
 		if got != want || err != nil {
-			t.Errorf("%q:\ndirect %q\n proxy %q %v", say, cropped(want), cropped(got), err)
+			t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, cropped(want), cropped(got), err)
 		}
 	}
 }
 
-// TestAnswersOfOursToStrangers: a server that wants a login answers nothing else
+// TestSyntheticRepliesMatchRedisBeforeLogin: a server that wants a login answers nothing else
 // before, whoever speaks for it.
-func TestAnswersOfOursToStrangers(t *testing.T) {
-	direct, behind := lockedRedis(t, "secret"), lockedRedis(t, "secret")
+func TestSyntheticRepliesMatchRedisBeforeLogin(t *testing.T) {
+	direct, proxied := lockedRedis(t, "secret"), lockedRedis(t, "secret")
 	for name, change := range map[string]func(*config.Config){
 		"without a login of its own": func(*config.Config) {},
 		"with one":                   func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, behind.Addr, change)
-			in := w.dial()
-			in.want(ok, "AUTH", "secret")
-			in.want(pong, "PING")
-			for _, say := range []string{
+			env := newWorld(t, proxied.Addr, change)
+			loggedIn := env.dial()
+			loggedIn.want(ok, "AUTH", "secret")
+			loggedIn.want(pong, "PING")
+			for _, pipeline := range []string{
 				lines("CLIENT SETNAME me", "CLIENT GETNAME", "SELECT 0", "SELECT 1", "PING", "GET k"),
 				lines("AUTH secret", "CLIENT GETNAME", "CLIENT SETNAME me", "SELECT 1", "CLIENT GETNAME", "PING"),
 				lines("CLIENT SETNAME me", "AUTH secret", "CLIENT GETNAME", "SELECT 1", "SELECT 0", "GET k"),
@@ -88,15 +88,15 @@ func TestAnswersOfOursToStrangers(t *testing.T) {
 				lines("AUTH wrong", "AUTH secret", "AUTH wrong", "PING"),
 				"CLIENT SETNAME me\r\nPING\r\n" + lines("AUTH secret", "PING"),
 			} {
-				k := newTalk(0)
-				k.said = [][]byte{[]byte(say), command.Encode("QUIT")}
-				want, err := k.with(t, direct.Addr)
+				seq := newTalk(0)
+				seq.said = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
+				want, err := seq.with(t, direct.Addr)
 				if err != nil {
-					t.Fatalf("%q: the server itself: %v", say, err)
+					t.Fatalf("%q: the server itself: %v", pipeline, err)
 				}
-				got, err := k.with(t, w.addr)
+				got, err := seq.with(t, env.addr)
 				if got != want || err != nil {
-					t.Errorf("%q:\ndirect %q\n proxy %q %v", say, cropped(want), cropped(got), err)
+					t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, cropped(want), cropped(got), err)
 				}
 			}
 		})
@@ -107,14 +107,14 @@ func TestAnswersOfOursToStrangers(t *testing.T) {
 // keeps it through a failover.
 func TestNameIsAppliedWhenPinned(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c, other := w.dial(), w.dial()
+	env := newWorld(t, one.Addr)
+	c, other := env.dial(), env.dial()
 	other.want(ok, "CLIENT", "SETNAME", "other")
 	c.want(ok, "CLIENT", "SETNAME", "me")
-	if onShared := w.own() == 0; mode == config.Shared && !onShared {
+	if onShared := env.own() == 0; mode == config.Shared && !onShared {
 		t.Error("a name alone has pinned its client")
 	}
-	inside := func(c *client, name string) {
+	checkName := func(c *client, name string) {
 		t.Helper()
 		c.send(lines("MULTI", "CLIENT INFO", "EXEC"))
 		c.expect(ok, queued)
@@ -122,31 +122,31 @@ func TestNameIsAppliedWhenPinned(t *testing.T) {
 			t.Errorf("%q is not called %q", got, name)
 		}
 	}
-	inside(c, "me")
-	inside(other, "other")
-	w.move(two.Addr)
-	inside(c, "me")
-	inside(other, "other")
+	checkName(c, "me")
+	checkName(other, "other")
+	env.move(two.Addr)
+	checkName(c, "me")
+	checkName(other, "other")
 	c.want(bulk("me"), "CLIENT", "GETNAME")
 	c.want("+RESET\r\n", "RESET")
-	inside(c, "")
+	checkName(c, "")
 	c.want("$-1\r\n", "CLIENT", "GETNAME")
 }
 
-// TestOnlyRedisSaysWhoMay: what a user may not do, or no longer, is refused though
+// TestACLAppliesToLocallyHandledCommands: what a user may not do, or no longer, is refused though
 // others of that user have done it.
-func TestOnlyRedisSaysWhoMay(t *testing.T) {
+func TestACLAppliesToLocallyHandledCommands(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "", strings.Fields("--user u on >pw ~* +@all")...)
-	w := newWorld(t, node.Addr)
-	c, d := w.dial(), w.dial()
+	env := newWorld(t, node.Addr)
+	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
 		c.want(ok, "AUTH", "u", "pw")
 		c.want(ok, "CLIENT", "SETNAME", "me")
 		c.want(ok, "SELECT", "3")
 	}
 	d.want(ok, "SELECT", "0")
-	w.do(node, "ACL", "SETUSER", "u", "-client", "-select")
+	env.do(node, "ACL", "SETUSER", "u", "-client", "-select")
 	d.wantPrefix("-NOPERM ", "CLIENT", "SETNAME", "you")
 	d.wantPrefix("-NOPERM ", "CLIENT", "GETNAME")
 	d.wantPrefix("-NOPERM ", "CLIENT", "ID")
@@ -155,59 +155,59 @@ func TestOnlyRedisSaysWhoMay(t *testing.T) {
 	d.want(ok, "SET", "k", "in 0")
 	c.want("$-1\r\n", "GET", "k")
 	d.want(bulk("in 0"), "GET", "k")
-	if own := w.own(); own != 0 {
-		t.Errorf("%d sessions are pinned by %v", own, w.pins())
+	if pinned := env.own(); pinned != 0 {
+		t.Errorf("%d sessions are pinned by %v", pinned, env.pins())
 	}
-	w.unmixed()
+	env.unmixed()
 }
 
-// TestSharedConnectionsAreCalledHoldfast, whoever uses them, and those that are the
+// TestSharedConnectionsAreNamedHoldfast, whoever uses them, and those that are the
 // client's own like the client.
-func TestSharedConnectionsAreCalledHoldfast(t *testing.T) {
+func TestSharedConnectionsAreNamedHoldfast(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	for _, name := range []string{"one", "two"} {
-		c := w.dial()
+		c := env.dial()
 		c.want(ok, "CLIENT", "SETNAME", name)
 		c.want(pong, "PING")
 		c.want(ok, "SELECT", "1")
-		if w.connection(node, "holdfast") == "" || w.connection(node, name) != "" {
-			t.Errorf("connections are called %v", w.do(node, "CLIENT", "LIST"))
+		if env.clientListLine(node, "holdfast") == "" || env.clientListLine(node, name) != "" {
+			t.Errorf("connections are called %v", env.do(node, "CLIENT", "LIST"))
 		}
 		c.want(ok, "WATCH", "k")
-		if w.connection(node, name) == "" {
-			t.Errorf("none is called %s of %v", name, w.do(node, "CLIENT", "LIST"))
+		if env.clientListLine(node, name) == "" {
+			t.Errorf("none is called %s of %v", name, env.do(node, "CLIENT", "LIST"))
 		}
 		c.want(ok, "UNWATCH")
 	}
 }
 
-// TestNamesOfAServerThatKnowsMore: since 7.2 the library's name is kept too.
-func TestNamesOfAServerThatKnowsMore(t *testing.T) {
+// TestClientSetInfoIsAppliedWhenPinned: since 7.2 the library's name is kept too.
+func TestClientSetInfoIsAppliedWhenPinned(t *testing.T) {
 	onlyShared(t)
-	w, a, _ := twoNodes(t)
+	env, a, _ := twoNodes(t)
 	table := func(c *redistest.Conn, _ []string) {
 		c.WriteRaw([]byte("*3\r\n" + commandRow("get", "+readonly") + commandRow("set", "+write") +
 			"*10\r\n" + bulk("client") + ":-2\r\n*0\r\n:0\r\n:0\r\n:0\r\n*0\r\n*0\r\n*0\r\n*2\r\n" + commandRow("client|setinfo", "+noscript") + commandRow("client|setname", "+noscript")))
 	}
 	a.Handle("COMMAND", table)
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("CLIENT SETNAME me", "CLIENT SETINFO lib-name lib", "CLIENT SETINFO LIB-VER 1.0"))
 	c.expect(ok, ok, ok)
-	if own := w.own(); own != 0 {
-		t.Errorf("%d sessions are pinned by %v", own, w.pins())
+	if pinned := env.own(); pinned != 0 {
+		t.Errorf("%d sessions are pinned by %v", pinned, env.pins())
 	}
 	c.want(ok, "MULTI")
-	var said []string
+	var received []string
 	for _, cmd := range a.Commands() {
 		if cmd.Args[0] == "CLIENT" && len(cmd.Args) > 2 {
-			said = append(said, strings.Join(cmd.Args[1:], " "))
+			received = append(received, strings.Join(cmd.Args[1:], " "))
 		}
 	}
 	for _, want := range []string{"SETNAME me", "SETINFO lib-name lib", "SETINFO LIB-VER 1.0"} {
-		if n := strings.Count(strings.Join(said, "\n"), want); n != 2 {
-			t.Errorf("the node was told %q %d times, not when it was said and on the client's own connection: %q", want, n, said)
+		if n := strings.Count(strings.Join(received, "\n"), want); n != 2 {
+			t.Errorf("the node was told %q %d times, not when it was said and on the client's own connection: %q", want, n, received)
 		}
 	}
 }

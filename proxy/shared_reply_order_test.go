@@ -5,37 +5,37 @@ import (
 	"testing"
 )
 
-// TestOwnersAreServedInTheOrderOfTheirCommands drives owners beside a plain list.
-func TestOwnersAreServedInTheOrderOfTheirCommands(t *testing.T) {
+// TestReplyOrderIsFIFO drives owners beside a plain list.
+func TestReplyOrderIsFIFO(t *testing.T) {
 	sessions := []*session{{}, {}, {}, {}}
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var o replyOrder
-		var plain []*session
+		var model []*session
 		for range 2000 {
 			if s, n := sessions[r.IntN(len(sessions))], r.IntN(4); r.IntN(2) == 0 {
 				o.add(s, n)
 				for range n {
-					plain = append(plain, s)
+					model = append(model, s)
 				}
-			} else if len(plain) > 0 {
+			} else if len(model) > 0 {
 				o.pop()
-				plain = plain[1:]
+				model = model[1:]
 			}
 			var next *session
-			if len(plain) > 0 {
-				next = plain[0]
+			if len(model) > 0 {
+				next = model[0]
 			}
-			if o.next() != next || o.empty() != (len(plain) == 0) {
-				t.Fatalf("seed %d: the next reply is %p's, not %p's; %d are due", seed, o.next(), next, len(plain))
+			if o.next() != next || o.empty() != (len(model) == 0) {
+				t.Fatalf("seed %d: the next reply is %p's, not %p's; %d are due", seed, o.next(), next, len(model))
 			}
 		}
 	}
 }
 
-// TestOwnersWithoutEndKeepNoMoreThanIsDue: what was served is forgotten while
+// TestReplyOrderMemoryIsBounded: what was served is forgotten while
 // there is always something due.
-func TestOwnersWithoutEndKeepNoMoreThanIsDue(t *testing.T) {
+func TestReplyOrderMemoryIsBounded(t *testing.T) {
 	a, b := &session{}, &session{}
 	var o replyOrder
 	o.add(a, 1)
@@ -55,14 +55,14 @@ func TestOwnersWithoutEndKeepNoMoreThanIsDue(t *testing.T) {
 	}
 }
 
-func TestOwnersTellWhetherSomebodyElseWaits(t *testing.T) {
-	a, b, gone := &session{}, &session{}, &session{phase: phaseClosed}
+func TestReplyOrderHasOtherThan(t *testing.T) {
+	a, b, closed := &session{}, &session{}, &session{phase: phaseClosed}
 	var o replyOrder
 	if o.hasOtherThan(a) {
 		t.Error("nobody waits, and yet somebody else does")
 	}
 	o.add(a, 3)
-	o.add(gone, 1)
+	o.add(closed, 1)
 	if o.hasOtherThan(a) || !o.hasOtherThan(b) {
 		t.Errorf("only a waits: other than a %v, other than b %v", o.hasOtherThan(a), o.hasOtherThan(b))
 	}
@@ -79,9 +79,9 @@ func TestOwnersTellWhetherSomebodyElseWaits(t *testing.T) {
 	}
 }
 
-// TestWhoLeavesIsParkedNowhere: else it would not be parked at the next upstream
+// TestDetachSharedClearsParkedFlag: else it would not be parked at the next upstream
 // that is full, and never be read again.
-func TestWhoLeavesIsParkedNowhere(t *testing.T) {
+func TestDetachSharedClearsParkedFlag(t *testing.T) {
 	u := &upstream{shared: &sharedState{}}
 	s := &session{upstream: u, membership: membership{queued: true, parked: true}}
 	u.shared.addMember(s)

@@ -22,68 +22,68 @@ func onlyShared(t *testing.T) {
 // longFence keeps a fence from ending while a test looks at it.
 func longFence(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(10 * patience) }
 
-// gate keeps a scripted node from answering, and from reading on, until it is
+// commandGate keeps a scripted node from answering, and from reading on, until it is
 // opened.
-type gate struct {
-	node *redistest.ScriptedNode
-	name string
-	once sync.Once
-	way  chan struct{}
+type commandGate struct {
+	node   *redistest.ScriptedNode
+	name   string
+	once   sync.Once
+	opened chan struct{}
 }
 
 // shut puts a gate before a command; behind it the command is answered by then.
-func (w *world) shut(n *redistest.ScriptedNode, name string, then redistest.Handler) *gate {
-	g := &gate{node: n, name: name, way: make(chan struct{})}
+func (env *world) shut(n *redistest.ScriptedNode, name string, handler redistest.Handler) *commandGate {
+	g := &commandGate{node: n, name: name, opened: make(chan struct{})}
 	n.Handle(name, func(c *redistest.Conn, args []string) {
 		select {
-		case <-g.way:
-			then(c, args)
+		case <-g.opened:
+			handler(c, args)
 		case <-c.Done():
 		}
 	})
-	w.t.Cleanup(g.open)
+	env.t.Cleanup(g.open)
 	return g
 }
 
-func (g *gate) open() { g.once.Do(func() { close(g.way) }) }
+func (g *commandGate) open() { g.once.Do(func() { close(g.opened) }) }
 
-// upstreamsOf looks at the shared upstreams of all keys of the first loop.
-func (w *world) upstreamsOf(look func(u *upstream)) {
-	w.t.Helper()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+// forEachSharedUpstream looks at the shared upstreams of all keys of the first loop.
+func (env *world) forEachSharedUpstream(visit func(u *upstream)) {
+	env.t.Helper()
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, t := range l.backends[0].sharedPools {
 			for _, u := range t.upstreams {
-				look(u)
+				visit(u)
 			}
 		}
 	})
 }
 
-// someFull tells whether the socket of a shared upstream takes no more.
-func (w *world) someFull() (full bool) {
-	w.upstreamsOf(func(u *upstream) { full = full || u.writeBlocked })
+// anySharedWriteBlocked tells whether the socket of a shared upstream takes no more.
+func (env *world) anySharedWriteBlocked() (full bool) {
+	env.forEachSharedUpstream(func(u *upstream) { full = full || u.writeBlocked })
 	return full
 }
 
-// heldUp has a client wait for an answer on the shared upstream, and whoever comes
+// dialStalledClient has a client wait for an answer on the shared upstream, and whoever comes
 // behind it wait there, too.
-func (w *world) heldUp(node *redistest.ScriptedNode, name string) *client {
-	w.t.Helper()
-	c := w.dial()
+func (env *world) dialStalledClient(node *redistest.ScriptedNode, name string) *client {
+	env.t.Helper()
+	c := env.dial()
 	c.cmd(name, "slow")
-	w.await(node, name)
+	env.await(node, name)
 	return c
 }
 
-// TestSilenceIsLookedInto: a node that answers nobody is asked for its role at once, and
+// TestSilentNodeIsProbedOnce: a node that answers nobody is asked for its role at once, and
 // once; one that keeps only this client waiting is not.
-func TestSilenceIsLookedInto(t *testing.T) {
+func TestSilentNodeIsProbedOnce(t *testing.T) {
 	onlyShared(t)
 	n := redistest.NewScriptedNode(t)
-	w := newWorld(t, n.Addr())
-	g := w.shut(n, "GET", redistest.Raw("$-1\r\n"))
-	c := w.heldUp(n, "GET")
-	doubts := func() uint64 { return w.group.Stats().Masters[0].Doubts }
+	env := newWorld(t, n.Addr())
+	g := env.shut(n, "GET", redistest.Raw("$-1\r\n"))
+	c := env.dialStalledClient(n, "GET")
+	doubts := func() uint64 { return env.group.Stats().Masters[0].Doubts }
 	eventually(t, "the node to be asked", func() bool { return doubts() > 0 })
 	g.open()
 	c.expect("$-1\r\n")
@@ -94,77 +94,77 @@ func TestSilenceIsLookedInto(t *testing.T) {
 
 // nobodyLeaves has shared upstreams never be left because they are held up.
 func nobodyLeaves(t *testing.T) {
-	was := stallThreshold
+	saved := stallThreshold
 	stallThreshold = time.Hour
-	t.Cleanup(func() { stallThreshold = was })
+	t.Cleanup(func() { stallThreshold = saved })
 }
 
 // crowd are clients that send one SET each until the socket of the upstream that
 // they share is full; the last ones' commands are written in part, or not at all.
-func (w *world) crowd() (all []*client, value string) {
-	w.t.Helper()
+func (env *world) crowd() (clients []*client, value string) {
+	env.t.Helper()
 	value = strings.Repeat("v", 60000)
-	for full := false; !full; full = w.someFull() {
-		if len(all) > 2000 {
-			w.t.Fatal("the socket does not fill")
+	for full := false; !full; full = env.anySharedWriteBlocked() {
+		if len(clients) > 2000 {
+			env.t.Fatal("the socket does not fill")
 		}
 		for range 20 {
-			c := w.dial()
-			c.cmd("SET", fmt.Sprint("k", len(all)), fmt.Sprint(len(all), value))
-			all = append(all, c)
+			c := env.dial()
+			c.cmd("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
+			clients = append(clients, c)
 		}
 	}
 	for range 5 {
-		c := w.dial()
-		c.cmd("SET", fmt.Sprint("k", len(all)), fmt.Sprint(len(all), value))
-		all = append(all, c)
+		c := env.dial()
+		c.cmd("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
+		clients = append(clients, c)
 	}
-	eventually(w.t, "all commands to be accepted", func() bool { return w.counters().Accepted >= uint64(len(all)) })
-	return all, value
+	eventually(env.t, "all commands to be accepted", func() bool { return env.counters().Accepted >= uint64(len(clients)) })
+	return clients, value
 }
 
-// eachOnce insists that every client of a crowd is answered, and that the node
+// checkEachSetRanOnce insists that every client of a crowd is answered, and that the node
 // has received each command once and as it was sent.
-func (w *world) eachOnce(n *redistest.ScriptedNode, all []*client, value string) {
-	w.t.Helper()
-	for i, c := range all {
+func (env *world) checkEachSetRanOnce(n *redistest.ScriptedNode, clients []*client, value string) {
+	env.t.Helper()
+	for i, c := range clients {
 		if got := c.read(); got != ok {
-			w.t.Fatalf("client %d of %d: %q", i, len(all), cropped(got))
+			env.t.Fatalf("client %d of %d: %q", i, len(clients), cropped(got))
 		}
 	}
 	data := n.Data()
-	for i := range all {
+	for i := range clients {
 		if got := data[fmt.Sprint("k", i)]; got != fmt.Sprint(i, value) {
-			w.t.Errorf("k%d is %q and %d bytes long", i, cropped(got), len(got))
+			env.t.Errorf("k%d is %q and %d bytes long", i, cropped(got), len(got))
 		}
 	}
-	if got := n.CountCommands("SET"); got != len(all) {
-		w.t.Errorf("the node received %d commands, not %d", got, len(all))
+	if got := n.CountCommands("SET"); got != len(clients) {
+		env.t.Errorf("the node received %d commands, not %d", got, len(clients))
 	}
 }
 
-// TestAFullUpstreamThatServesAgain: commands that were written in part, or wait
+// TestFullUpstreamResumesAfterAbortedFailover: commands that were written in part, or wait
 // to be written, when the View ends, and the same process serves again.
-func TestAFullUpstreamThatServesAgain(t *testing.T) {
+func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
-	w, a, _ := twoNodes(t, longFence)
-	w.nodes = append(w.nodes, a)
-	slow := w.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := w.heldUp(a, "GET")
-	all, value := w.crowd()
-	w.fence()
-	w.abort()
-	eventually(t, "everybody to be attached again", func() bool { return w.p.Stats().Masters[0].Waiting == 0 })
-	slow.open()
+	env, a, _ := twoNodes(t, longFence)
+	env.nodes = append(env.nodes, a)
+	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	waiting := env.dialStalledClient(a, "GET")
+	clients, value := env.crowd()
+	env.fence()
+	env.abort()
+	eventually(t, "everybody to be attached again", func() bool { return env.p.Stats().Masters[0].Waiting == 0 })
+	gate.open()
 	waiting.expect(bulk("slow"))
-	w.eachOnce(a, all, value)
+	env.checkEachSetRanOnce(a, clients, value)
 }
 
-// halves is how many clients have a command of which a part has been written.
-func (w *world) halves() (n int) {
-	w.t.Helper()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+// numPartlySent is how many clients have a command of which a part has been written.
+func (env *world) numPartlySent() (n int) {
+	env.t.Helper()
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			if s := slot.session; s != nil && s.pending != nil && len(s.pending.partialRemainder()) > 0 {
 				n++
@@ -174,22 +174,22 @@ func (w *world) halves() (n int) {
 	return n
 }
 
-// TestHalfACommandWaitsNoLongerThanOthers: of a command a part is written when the
+// TestPartlySentCommandExpires: of a command a part is written when the
 // View ends, and no other comes. It is not executed, whatever comes then: answers
 // from the old master to what was written whole, or the old one again, or another.
-func TestHalfACommandWaitsNoLongerThanOthers(t *testing.T) {
+func TestPartlySentCommandExpires(t *testing.T) {
 	long(t)
 	onlyShared(t)
 	nobodyLeaves(t)
-	for _, end := range []string{"answered", "aborted", "promoted"} {
-		t.Run(end, func(t *testing.T) {
-			w, a, b := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
-			slow := w.shut(a, "GET", redistest.Raw(bulk("slow")))
+	for _, outcome := range []string{"answered", "aborted", "promoted"} {
+		t.Run(outcome, func(t *testing.T) {
+			env, a, b := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
+			gate := env.shut(a, "GET", redistest.Raw(bulk("slow")))
 			b.Handle("GET", redistest.Raw(bulk("slow")))
-			waiting := w.heldUp(a, "GET")
-			all, _ := w.crowd()
-			w.fence()
-			n := w.halves()
+			waiting := env.dialStalledClient(a, "GET")
+			clients, _ := env.crowd()
+			env.fence()
+			n := env.numPartlySent()
 			if n == 0 && secured {
 				t.Skip("the socket was full between two commands, as it may be after a record")
 			}
@@ -197,31 +197,31 @@ func TestHalfACommandWaitsNoLongerThanOthers(t *testing.T) {
 				t.Fatalf("%d commands are written in part", n)
 			}
 			eventually(t, "all that are not written whole to be answered", func() bool {
-				return w.halves() == 0 && w.p.Stats().Masters[0].Waiting == 0
+				return env.numPartlySent() == 0 && env.p.Stats().Masters[0].Waiting == 0
 			})
-			switch end {
+			switch outcome {
 			case "aborted":
-				w.abort()
+				env.abort()
 			case "promoted":
-				w.move(b.Addr())
+				env.move(b.Addr())
 			}
-			slow.open()
+			gate.open()
 			waiting.expect(bulk("slow"))
 			refused := map[string]bool{}
-			for i, c := range all {
+			for i, c := range clients {
 				switch got := c.read(); {
 				case strings.HasPrefix(got, "-MASTERDOWN "):
 					refused[fmt.Sprint("k", i)] = true
-				case got == ok, end != "answered" && strings.HasPrefix(got, "-UNCERTAIN "):
+				case got == ok, outcome != "answered" && strings.HasPrefix(got, "-UNCERTAIN "):
 				default:
 					t.Errorf("client %d: %q", i, cropped(got))
 				}
 			}
-			if end == "answered" {
-				eventually(t, "its connection to end", func() bool { return w.p.Stats().Upstreams == 0 })
-				w.abort()
+			if outcome == "answered" {
+				eventually(t, "its connection to end", func() bool { return env.p.Stats().Upstreams == 0 })
+				env.abort()
 			}
-			for _, c := range all {
+			for _, c := range clients {
 				c.want(pong, "PING")
 			}
 			for key := range a.Data() {
@@ -233,83 +233,83 @@ func TestHalfACommandWaitsNoLongerThanOthers(t *testing.T) {
 	}
 }
 
-// TestAFullUpstreamIsWrittenOnceItIsRead is the same without a change of View.
-func TestAFullUpstreamIsWrittenOnceItIsRead(t *testing.T) {
+// TestFullUpstreamResumesWhenNodeReads is the same without a change of View.
+func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
-	w, a, _ := twoNodes(t)
-	slow := w.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := w.heldUp(a, "GET")
-	all, value := w.crowd()
-	slow.open()
+	env, a, _ := twoNodes(t)
+	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	waiting := env.dialStalledClient(a, "GET")
+	clients, value := env.crowd()
+	gate.open()
 	waiting.expect(bulk("slow"))
-	w.eachOnce(a, all, value)
+	env.checkEachSetRanOnce(a, clients, value)
 }
 
-// TestClientsThatVanishFromAFullUpstream: what they sent is executed, as if they had
+// TestFullUpstreamSendsCommandsOfDisconnectedClients: what they sent is executed, as if they had
 // stayed.
-func TestClientsThatVanishFromAFullUpstream(t *testing.T) {
+func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
-	w, a, _ := twoNodes(t)
-	slow := w.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := w.heldUp(a, "GET")
-	all, value := w.crowd()
-	var kept []*client
-	for i, c := range all {
-		if i%3 == 0 || i > len(all)-30 && i%2 == 0 {
+	env, a, _ := twoNodes(t)
+	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	waiting := env.dialStalledClient(a, "GET")
+	clients, value := env.crowd()
+	var remaining []*client
+	for i, c := range clients {
+		if i%3 == 0 || i > len(clients)-30 && i%2 == 0 {
 			c.reset()
 		} else {
-			kept = append(kept, c)
+			remaining = append(remaining, c)
 		}
 	}
 	eventually(t, "their ends to be seen", func() bool {
-		gone := 0
-		w.onLoop(w.p.loops[0], func(l *loop) {
+		closed := 0
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.session != nil && slot.session.out.writeClosed {
-					gone++
+					closed++
 				}
 			}
 		})
-		return gone == len(all)-len(kept)
+		return closed == len(clients)-len(remaining)
 	})
-	slow.open()
+	gate.open()
 	waiting.expect(bulk("slow"))
-	for i, c := range kept {
+	for i, c := range remaining {
 		if got := c.read(); got != ok {
-			t.Fatalf("client %d of %d: %q", i, len(kept), cropped(got))
+			t.Fatalf("client %d of %d: %q", i, len(remaining), cropped(got))
 		}
 	}
-	eventually(t, "all to be let go", func() bool { return w.p.Stats().Clients == len(kept)+1 })
-	eventually(t, "the keys of all to be set", func() bool { return len(a.Data()) == len(all) })
+	eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == len(remaining)+1 })
+	eventually(t, "the keys of all to be set", func() bool { return len(a.Data()) == len(clients) })
 	for key, got := range a.Data() {
 		if got != strings.TrimPrefix(key, "k")+value {
 			t.Errorf("%s is %q and %d bytes long", key, cropped(got), len(got))
 		}
 	}
-	if st := w.counters(); st.Unexpected != 0 {
+	if st := env.counters(); st.Unexpected != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestAClientThatWaitedForItsAnswersGoesOnAtAFullUpstream: it had to be answered
+// TestStalledPipelineResumesOnFullUpstream: it had to be answered
 // before its next command, and when it is the socket takes no more.
-func TestAClientThatWaitedForItsAnswersGoesOnAtAFullUpstream(t *testing.T) {
+func TestStalledPipelineResumesOnFullUpstream(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
-	w, a, _ := twoNodes(t)
-	answer, more := w.shut(a, "ECHO", redistest.Raw(bulk("mine"))), w.shut(a, "SET", redistest.OK)
-	c := w.dial()
+	env, a, _ := twoNodes(t)
+	echoGate, setGate := env.shut(a, "ECHO", redistest.Raw(bulk("mine"))), env.shut(a, "SET", redistest.OK)
+	c := env.dial()
 	c.send(lines("ECHO mine", "CLIENT GETNAME", "PING"))
-	w.await(a, "ECHO")
-	all, _ := w.crowd()
-	answer.open()
+	env.await(a, "ECHO")
+	clients, _ := env.crowd()
+	echoGate.open()
 	c.expect(bulk("mine"))
-	w.await(a, "SET") // and reads no further, so that the socket remains full
-	more.open()
+	env.await(a, "SET") // and reads no further, so that the socket remains full
+	setGate.open()
 	c.expect("$-1\r\n", pong)
-	for _, d := range all {
+	for _, d := range clients {
 		d.read()
 	}
 }

@@ -17,9 +17,9 @@ import (
 // of other clients leave them, whenever a master begins to serve.
 var sparesAbout bool
 
-// TestAmongSpares runs the tests of state, of connections that are lost and of
+// TestWithSeededSpares runs the tests of state, of connections that are lost and of
 // failovers once more while there are spares that a session could take.
-func TestAmongSpares(t *testing.T) {
+func TestWithSeededSpares(t *testing.T) {
 	suite.FullOnly(t, "repeats other tests")
 	if testing.Short() {
 		t.Skip("runs a tenth of all tests once more")
@@ -31,24 +31,24 @@ func TestAmongSpares(t *testing.T) {
 	sparesAbout = true
 	defer func() { sparesAbout = false }()
 	for name, test := range map[string]func(*testing.T){
-		"SessionIsFoundAgain":                  TestSessionIsFoundAgain,
-		"AcknowledgedStateOnly":                TestAcknowledgedStateOnly,
-		"ThousandsOfSubscriptions":             TestThousandsOfSubscriptionsAreFoundAgain,
-		"MessagesGoOn":                         TestMessagesGoOnUntilThereIsAnotherMaster,
-		"Monitor":                              TestMonitorIsFoundAgain,
-		"ReplyOff":                             TestReplyOffIsFoundAgain,
-		"Scripts":                              TestScriptsAreKnownToTheNewMaster,
-		"RedirectedTracking":                   TestRedirectedTrackingCannotBeCarried,
+		"SessionIsFoundAgain":                  TestSessionStateIsRestored,
+		"AcknowledgedStateOnly":                TestOnlyAcceptedStateIsRestored,
+		"ThousandsOfSubscriptions":             TestThousandsOfSubscriptionsAreRestored,
+		"MessagesGoOn":                         TestMessagesAreDeliveredWhileFenced,
+		"Monitor":                              TestMonitorIsRestored,
+		"ReplyOff":                             TestReplyOffIsRestored,
+		"Scripts":                              TestScriptsAreLoadedOnNewMaster,
+		"RedirectedTracking":                   TestFailoverClosesClientWithRedirectedTracking,
 		"Login":                                TestLoginIsCarried,
-		"OpenTransaction":                      TestOpenTransactionIsCarried,
-		"MultiInFlight":                        TestMultiInFlightIsCarried,
+		"OpenTransaction":                      TestOpenTransactionIsReplayed,
+		"MultiInFlight":                        TestMultiInFlightIsResent,
 		"ExecInFlight":                         TestExecInFlightIsUncertain,
-		"WatchLost":                            TestWatchLostWithItsConnectionMakesExecNull,
-		"Unwatch":                              TestUnwatchForgetsALostWatch,
-		"RefusedTransaction":                   TestRefusedTransactionIsSentAgainWhole,
-		"ExecRefusedByAReplica":                TestExecRefusedByAReplicaIsSentAgain,
-		"ExpiredCommandPoisonsItsTransaction":  TestExpiredCommandPoisonsItsTransaction,
-		"QueueTooLargeToKeep":                  TestQueueTooLargeToKeepAbortsAfterAFailover,
+		"WatchLost":                            TestLostWatchMakesExecNull,
+		"Unwatch":                              TestUnwatchClearsLostWatch,
+		"RefusedTransaction":                   TestRefusedTransactionIsResentInFull,
+		"ExecRefusedByAReplica":                TestExecRefusedByReplicaIsResent,
+		"ExpiredCommandPoisonsItsTransaction":  TestExpiredCommandAbortsTransaction,
+		"QueueTooLargeToKeep":                  TestOversizedTransactionAbortsAfterFailover,
 		"UnansweredWrite":                      TestUnansweredWriteIsUncertain,
 		"UnansweredRead":                       TestUnansweredReadIsSentAgain,
 		"RepliesAreInOrder":                    TestRepliesAreInOrderWhateverTheyAre,
@@ -56,33 +56,33 @@ func TestAmongSpares(t *testing.T) {
 		"RandomFailovers":                      TestRandomFailovers,
 		"BlockingCommandIsIssuedAgain":         TestBlockingCommandIsIssuedAgain,
 		"DemotedMasterUnblocks":                TestDemotedMasterUnblocksAndTheCommandIsSentAgain,
-		"EachClientIsSettledByItsOwnRule":      TestEachClientIsSettledByItsOwnRule,
-		"MasterThatKeepsDroppingConnections":   TestMasterThatKeepsDroppingConnections,
-		"RoleIsProvedOnceTheClientHasLoggedIn": TestRoleIsProvedOnceTheClientHasLoggedIn,
-		"TrackedPrefixes":                      TestTrackedPrefixesAddUp,
-		"Caching":                              TestCachingIsOfTheNextCommand,
+		"EachClientIsSettledByItsOwnRule":      TestSharedClientsAreRecoveredIndependently,
+		"MasterThatKeepsDroppingConnections":   TestRepeatedUpstreamDisconnectClosesClient,
+		"RoleIsProvedOnceTheClientHasLoggedIn": TestRoleIsVerifiedAfterClientLogin,
+		"TrackedPrefixes":                      TestTrackingPrefixesAccumulate,
+		"Caching":                              TestClientCachingAppliesToNextCommand,
 		"DoneAsSomebodyElse":                   TestWhatWasDoneAsSomebodyElseIsKept,
 		"StateLargerThanKept":                  TestStateLargerThanWhatIsKept,
-		"StateOfEachKind":                      TestStateOfEachKindIsKeptOrItsClientEnds,
+		"StateOfEachKind":                      TestLostUpstreamRestoresStateOrClosesClient,
 	} {
 		t.Run(name, test)
 	}
 }
 
-// sparesLeft is how many spares there are of each key.
-const sparesLeft = 4
+// sparesPerKey is how many spares there are of each key.
+const sparesPerKey = 4
 
 // leaveSpares sees to it that there are spares for clients that have said nothing yet,
 // and for each of those that are there.
-func (w *world) leaveSpares(v *sentinel.View) {
-	w.t.Helper()
-	for i, l := range w.p.loops {
+func (env *world) leaveSpares(v *sentinel.View) {
+	env.t.Helper()
+	for i, l := range env.p.loops {
 		keys := map[poolKey]bool{}
-		for _, on := range w.p.listeners {
-			login := on.upstreamLogin()
+		for _, lis := range env.p.listeners {
+			login := lis.upstreamLogin()
 			keys[poolKey{user: login.Username, pass: string(login.Password), proto: 2}] = true
 		}
-		w.onLoop(l, func(l *loop) {
+		env.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.session != nil {
 					keys[sessionKey(slot.session)] = true
@@ -90,27 +90,27 @@ func (w *world) leaveSpares(v *sentinel.View) {
 			}
 		})
 		for k := range keys {
-			for range sparesLeft {
-				w.leaveSpare(w.p.loops[i], k, v)
+			for range sparesPerKey {
+				env.addSpare(env.p.loops[i], k, v)
 			}
 		}
 	}
 }
 
-func (w *world) leaveSpare(l *loop, k poolKey, v *sentinel.View) {
-	o := dialRequest{backend: l.backends[0], view: v, ctx: w.ctx, proto: k.proto,
+func (env *world) addSpare(l *loop, k poolKey, v *sentinel.View) {
+	o := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
 		replayPlan: replayPlan{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, isClientLogin: k.isClientLogin}}
 	if k.db != 0 {
 		o.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
 	var res dialResult
-	if err := w.p.connect(&o, &res); err != nil || res.loginRequired {
+	if err := env.p.connect(&o, &res); err != nil || res.loginRequired {
 		if err == nil {
 			closeFD(res.fd)
 		}
 		return // the master has gone, or wants a login
 	}
-	w.onLoop(l, func(l *loop) {
+	env.onLoop(l, func(l *loop) {
 		if u := (&upstream{backend: o.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(o, u) {
 			l.placement.putSpare(u)
 		}
@@ -119,26 +119,26 @@ func (w *world) leaveSpare(l *loop, k poolKey, v *sentinel.View) {
 
 // stateIsThere fails if a session is on an upstream that was not told what its
 // connection has become, or if its numbers of commands do not say how many are due.
-func (w *world) stateIsThere(l *loop) {
+func (env *world) stateIsThere(l *loop) {
 	for s := range l.allSessions() {
-		if due := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && due != 0 || s.pending != nil && due != uint32(s.pending.numClientCommands())) {
-			w.t.Errorf("%d of %d commands are due, and not these: %+v", due, s.stats.commands, s.pending)
+		if outstanding := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && outstanding != 0 || s.pending != nil && outstanding != uint32(s.pending.numClientCommands())) {
+			env.t.Errorf("%d of %d commands are due, and not these: %+v", outstanding, s.stats.commands, s.pending)
 		}
 		if s.upstream == nil || !s.upstream.usable() || s.hasPlainState() {
 			continue
 		}
 		if s.upstream.shared != nil || s.upstream.stateVersion != s.state.Version() {
-			w.t.Errorf("a session is on an upstream without its state: %+v", s.state)
+			env.t.Errorf("a session is on an upstream without its state: %+v", s.state)
 		}
 	}
 }
 
-// TestStateOfEachKindIsKeptOrItsClientEnds: when the node closes the connection of a
+// TestLostUpstreamRestoresStateOrClosesClient: when the node closes the connection of a
 // session, the next one has the same state, or the client is told by the end of its own.
-func TestStateOfEachKindIsKeptOrItsClientEnds(t *testing.T) {
+func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	for mark, become := range map[string][]string{
+	env := newWorld(t, node.Addr)
+	for pattern, setup := range map[string][]string{
 		" sub=1 ":      {"SUBSCRIBE news"},
 		" psub=1 ":     {"PSUBSCRIBE n*"},
 		" multi=[12] ": {"MULTI", "SET a 1"},
@@ -146,32 +146,32 @@ func TestStateOfEachKindIsKeptOrItsClientEnds(t *testing.T) {
 		" flags=O ":    {"MONITOR"},
 		" flags=e ":    {"CLIENT NO-EVICT on"},
 	} {
-		c := w.dial()
-		for _, words := range append([]string{"CLIENT SETNAME victim"}, become...) {
-			c.ask(strings.Fields(words)...)
+		c := env.dial()
+		for _, cmd := range append([]string{"CLIENT SETNAME victim"}, setup...) {
+			c.ask(strings.Fields(cmd)...)
 		}
-		before := w.connection(node, "victim")
-		if !marked(before, mark) {
-			t.Fatalf("%q has no %q", before, mark)
+		before := env.clientListLine(node, "victim")
+		if !matchesPattern(before, pattern) {
+			t.Fatalf("%q has no %q", before, pattern)
 		}
 		id, _, _ := strings.Cut(strings.TrimPrefix(before, "id="), " ")
-		w.do(node, "CLIENT", "KILL", "ID", id)
+		env.do(node, "CLIENT", "KILL", "ID", id)
 		c.send(line("PING")) // who has said nothing since needs no connection
-		eventually(t, "a connection with"+mark+"or the client's end", func() bool {
-			now := w.connection(node, "victim")
-			return marked(now, mark) && now != before || w.p.Stats().Clients == 0
+		eventually(t, "a connection with"+pattern+"or the client's end", func() bool {
+			current := env.clientListLine(node, "victim")
+			return matchesPattern(current, pattern) && current != before || env.p.Stats().Clients == 0
 		})
 		c.close()
-		eventually(t, "the client to be gone", func() bool { return w.p.Stats().Clients == 0 && w.connection(node, "victim") == "" })
+		eventually(t, "the client to be gone", func() bool { return env.p.Stats().Clients == 0 && env.clientListLine(node, "victim") == "" })
 	}
 }
 
-func marked(line, mark string) bool { return regexp.MustCompile(mark).MatchString(line) }
+func matchesPattern(line, pattern string) bool { return regexp.MustCompile(pattern).MatchString(line) }
 
-// connection is the line of the node's CLIENT LIST that has this name; "": none has.
-func (w *world) connection(node *redistest.Node, name string) string {
-	w.t.Helper()
-	for line := range strings.Lines(w.do(node, "CLIENT", "LIST").(string)) {
+// clientListLine is the line of the node's CLIENT LIST that has this name; "": none has.
+func (env *world) clientListLine(node *redistest.Node, name string) string {
+	env.t.Helper()
+	for line := range strings.Lines(env.do(node, "CLIENT", "LIST").(string)) {
 		if strings.Contains(line, " name="+name+" ") {
 			return line
 		}

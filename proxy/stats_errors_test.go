@@ -4,16 +4,16 @@ import "testing"
 
 // TestErrorsAreCountedByCode, but for those that the client did not get.
 func TestErrorsAreCountedByCode(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.want(ok, "SET", "k", "text")
 	for _, cmd := range [][]string{{"LPUSH", "k", "1"}, {"INCR", "k"}, {"INCR", "k"}, {"EVALSHA", "0123456789012345678901234567890123456789", "0"}, {"EVAL", "return redis.error_reply('ODD it is')", "0"}} {
 		c.cmd(cmd...)
 		c.expectPrefix("-")
 	}
-	got := w.counters().Failed
+	got := env.counters().Failed
 	for code, want := range map[string]uint64{"WRONGTYPE": 1, "ERR": 2, "NOSCRIPT": 1, "other": 1, "OOM": 0} {
-		if n, told := got[code]; n != want || !told {
+		if n, reported := got[code]; n != want || !reported {
 			t.Errorf("%d times %s, want %d", n, code, want)
 		}
 	}

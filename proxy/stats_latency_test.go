@@ -7,8 +7,8 @@ import (
 	"holdfast/durations"
 )
 
-// atLeast is how many took longer than that.
-func atLeast(c durations.Counts, d time.Duration) (n uint64) {
+// countSlowerThan is how many took longer than that.
+func countSlowerThan(c durations.Counts, d time.Duration) (n uint64) {
 	for i, edge := range durations.Edges {
 		if edge > d {
 			n += c.Each[i]
@@ -17,42 +17,42 @@ func atLeast(c durations.Counts, d time.Duration) (n uint64) {
 	return n + c.Each[len(durations.Edges)]
 }
 
-// TestClientsAreTimed: each command that a client waits for, with the time for which it is held,
+// TestLatencySeparatesHoldFromNodeTime: each command that a client waits for, with the time for which it is held,
 // of which the node is not to blame.
-func TestClientsAreTimed(t *testing.T) {
+func TestLatencySeparatesHoldFromNodeTime(t *testing.T) {
 	const wait = 200 * time.Millisecond // an edge
-	w, _, b := twoNodes(t)
-	c := w.dial()
+	env, _, b := twoNodes(t)
+	c := env.dial()
 	for range 10 {
 		c.want(ok, "SET", "k", "1")
 	}
-	eventually(t, "as many to be told of", func() bool { n := w.counters(); return n.Whole.Count >= 10 && n.Node.Count >= 10 })
-	before, held := w.times(), w.counters().Held
-	w.fence()
+	eventually(t, "as many to be told of", func() bool { n := env.counters(); return n.Whole.Count >= 10 && n.Node.Count >= 10 })
+	before, held := env.latencies(), env.counters().Held
+	env.fence()
 	c.send(line("SET k 2") + line("GET k") + line("GET k"))
-	eventually(t, "it to have waited", func() bool { return time.Since(w.waitingSince()) > wait })
-	w.move(b.Addr())
+	eventually(t, "it to have waited", func() bool { return time.Since(env.waitingSince()) > wait })
+	env.move(b.Addr())
 	c.expect(ok, bulk("2"), bulk("2"))
-	now := w.times()
-	whole, node := now.total.Since(before.total), now.node.Since(before.node)
-	held = w.counters().Held.Since(held)
-	if atLeast(whole, wait) != 1 || whole.Count > 2 || atLeast(held, wait) != 1 { // it may then wait again, for a connection of its own
-		t.Errorf("commands took %+v, held %+v", whole, held)
+	after := env.latencies()
+	total, node := after.total.Since(before.total), after.node.Since(before.node)
+	held = env.counters().Held.Since(held)
+	if countSlowerThan(total, wait) != 1 || total.Count > 2 || countSlowerThan(held, wait) != 1 { // it may then wait again, for a connection of its own
+		t.Errorf("commands took %+v, held %+v", total, held)
 	}
-	if node.Count != whole.Count || node.Seconds >= whole.Seconds-wait.Seconds()/2 {
-		t.Errorf("of %v s, %v s are the node's", whole.Seconds, node.Seconds)
+	if node.Count != total.Count || node.Seconds >= total.Seconds-wait.Seconds()/2 {
+		t.Errorf("of %v s, %v s are the node's", total.Seconds, node.Seconds)
 	}
 }
 
-func (w *world) times() (all latencyStats) {
-	w.onLoop(w.p.loops[0], func(l *loop) { all = l.backends[0].latency })
-	return all
+func (env *world) latencies() (stats latencyStats) {
+	env.onLoop(env.p.loops[0], func(l *loop) { stats = l.backends[0].latency })
+	return stats
 }
 
 // waitingSince is since when a client waits for a master; the time of asking: none does.
-func (w *world) waitingSince() (since time.Time) {
+func (env *world) waitingSince() (since time.Time) {
 	since = time.Now()
-	w.onLoop(w.p.loops[0], func(l *loop) {
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for s := range l.allSessions() {
 			if !s.wait.since.IsZero() {
 				since = s.wait.since
@@ -62,22 +62,22 @@ func (w *world) waitingSince() (since time.Time) {
 	return since
 }
 
-// TestWhoIsNotTimed: neither a command that is meant to wait, nor one whose answer nobody hears.
-func TestWhoIsNotTimed(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c, other := w.dial(), w.dial()
+// TestLatencyExcludesBlockingAndSilentCommands: neither a command that is meant to wait, nor one whose answer nobody hears.
+func TestLatencyExcludesBlockingAndSilentCommands(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c, other := env.dial(), env.dial()
 	c.cmd("BLPOP", "list", "0")
-	eventually(t, "it to wait", func() bool { return w.counters().InFlight == 1 })
+	eventually(t, "it to wait", func() bool { return env.counters().InFlight == 1 })
 	other.want(":1\r\n", "RPUSH", "list", "a")
 	c.expect("*2\r\n" + bulk("list") + bulk("a"))
-	if n := w.times().total.Count; n != 1 {
+	if n := env.latencies().total.Count; n != 1 {
 		t.Errorf("%d were timed, and RPUSH is one", n)
 	}
 	c.cmd("CLIENT", "REPLY", "OFF")
 	c.cmd("SET", "k", "1")
 	c.want(ok, "CLIENT", "REPLY", "ON")
 	c.want(bulk("1"), "GET", "k")
-	if n := w.times().total.Count; n != 3 {
+	if n := env.latencies().total.Count; n != 3 {
 		t.Errorf("%d were timed; two more have an answer that is heard", n)
 	}
 }

@@ -2,10 +2,10 @@ package proxy
 
 import "testing"
 
-// TestTrafficOfAListener: what came is counted by what it does, on each way to a node.
-func TestTrafficOfAListener(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	c := w.dial()
+// TestListenerTrafficCounters: what came is counted by what it does, on each way to a node.
+func TestListenerTrafficCounters(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	c := env.dial()
 	c.want(ok, "SET", "k", "v")
 	c.want(bulk("v"), "GET", "k")
 	c.want(":1\r\n", "RPUSH", "list", "x")
@@ -15,7 +15,7 @@ func TestTrafficOfAListener(t *testing.T) {
 	c.want(array(bulk("v")), "EXEC")
 	want := Traffic{Connections: 1, Commands: 7, Reads: 2, Writes: 2, Blocking: 1}
 	eventually(t, "all to be counted", func() bool {
-		got := w.p.Stats().Listeners[0].Traffic
+		got := env.p.Stats().Listeners[0].Traffic
 		in, out := got.BytesIn, got.BytesOut
 		got.BytesIn, got.BytesOut = 0, 0
 		return got == want && in > 0 && out > 0

@@ -6,18 +6,18 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestNobodyStandsBehindAStreamReadThatWaits, in whatever way it is written.
-func TestNobodyStandsBehindAStreamReadThatWaits(t *testing.T) {
+// TestBlockingStreamReadIsPinned, in whatever way it is written.
+func TestBlockingStreamReadIsPinned(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
+	env := newWorld(t, node.Addr)
 	for _, group := range [][]any{{"s", "g"}, {"s", "block"}, {"s", "streams"}, {"block", "g"}} {
-		w.do(node, "XGROUP", "CREATE", group[0], group[1], "$", "MKSTREAM")
+		env.do(node, "XGROUP", "CREATE", group[0], group[1], "$", "MKSTREAM")
 	}
 	reads := map[string]bool{
 		string(command.Encode("XREAD", "BLOCK\x00", "0", "STREAMS", "s", "$")): true, // as C reads words
 	}
-	for words, waits := range map[string]bool{
+	for cmd, blocks := range map[string]bool{
 		"XREAD STREAMS s $":                                      false,
 		"XREAD COUNT 1 STREAMS block 0":                          false,
 		"xread count 1 bLoCk 0 streams s $":                      true,
@@ -28,28 +28,28 @@ func TestNobodyStandsBehindAStreamReadThatWaits(t *testing.T) {
 		"XREADGROUP NOACK BLOCK 0 GROUP g c STREAMS s >":         true,
 		"XREADGROUP COUNT 1 NOACK GROUP g c BLOCK 0 STREAMS s >": true,
 	} {
-		reads[line(words)] = waits
+		reads[line(cmd)] = blocks
 	}
-	stranger := w.dial()
-	stranger.want(pong, "PING")
-	for frame, waits := range reads {
-		c := w.dial()
+	other := env.dial()
+	other.want(pong, "PING")
+	for frame, blocks := range reads {
+		c := env.dial()
 		c.want(pong, "PING")
 		c.send(frame)
-		if !waits {
+		if !blocks {
 			c.read()
-			if own := w.own(); own != 0 {
+			if pinned := env.own(); pinned != 0 {
 				t.Errorf("%q has an upstream of its own", frame)
 			}
 			continue
 		}
-		w.blocked(node, 1)
-		if own := w.own(); own != 1 {
+		env.blocked(node, 1)
+		if pinned := env.own(); pinned != 1 {
 			t.Fatalf("%q waits on a shared upstream", frame)
 		}
-		stranger.want(pong, "PING")
+		other.want(pong, "PING")
 		c.close()
-		w.blocked(node, 0)
-		eventually(t, "it to be let go", func() bool { return w.own() == 0 })
+		env.blocked(node, 0)
+		eventually(t, "it to be let go", func() bool { return env.own() == 0 })
 	}
 }

@@ -9,16 +9,16 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestLargeReplyToATransactionThatSubscribes has more elements than it announces, too.
-func TestLargeReplyToATransactionThatSubscribes(t *testing.T) {
-	w, large := newWorld(t, realRedis(t).Addr), strings.Repeat("x", 1<<20)
-	w.dial().want(ok, "SET", "k", large)
+// TestLargeExecReplyWithSubscribe has more elements than it announces, too.
+func TestLargeExecReplyWithSubscribe(t *testing.T) {
+	env, large := newWorld(t, realRedis(t).Addr), strings.Repeat("x", 1<<20)
+	env.dial().want(ok, "SET", "k", large)
 	a, b := array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2))
 	for queue, replies := range map[string][]string{
 		lines("GET k", "SUBSCRIBE a b", "ECHO e"):   {array(bulk(large), a, b), bulk("e")},
 		lines("SUBSCRIBE a b b", "GET k", "ECHO e"): {array(a, b, b), bulk(large), bulk("e")},
 	} {
-		c := w.dial()
+		c := env.dial()
 		c.send(line("MULTI") + queue + line("EXEC"))
 		c.expect(ok, queued, queued, queued)
 		c.expect(replies...)
@@ -26,19 +26,19 @@ func TestLargeReplyToATransactionThatSubscribes(t *testing.T) {
 	}
 }
 
-// TestSubscriptionBehindARefusedWrite: the old master's messages neither end the client, nor reach it
+// TestSubscribeAfterRefusedWriteDropsOldMessages: the old master's messages neither end the client, nor reach it
 // before the reply to the write.
-func TestSubscriptionBehindARefusedWrite(t *testing.T) {
-	w, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+func TestSubscribeAfterRefusedWriteDropsOldMessages(t *testing.T) {
+	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	subscribed := array(bulk("subscribe"), bulk("ch"), integer(1))
 	message := func(text string) string { return array(bulk("message"), bulk("ch"), bulk(text)) }
 	a.Handle("SUBSCRIBE", redistest.Raw(subscribed+message("old")))
 	b.Handle("SUBSCRIBE", redistest.Raw(subscribed+message("new")))
-	c := w.dial()
+	c := env.dial()
 	c.want(ok, "SET", "k", "1")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(lines("SET k 2", "SUBSCRIBE ch"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(ok, subscribed, message("new"))
 }

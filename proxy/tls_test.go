@@ -24,10 +24,10 @@ import (
 	"holdfast/proxy/command"
 )
 
-// handshake is one that may fail; of the connection nothing is left then.
-func (w *world) handshake(cfg *tls.Config) error {
-	w.t.Helper()
-	c := rawTo(w.t, w.addr)
+// pingOverTLS is one that may fail; of the connection nothing is left then.
+func (env *world) pingOverTLS(cfg *tls.Config) error {
+	env.t.Helper()
+	c := rawTo(env.t, env.addr)
 	s := tls.Client(c.tcp(), cfg)
 	s.SetDeadline(time.Now().Add(patience))
 	defer c.close()
@@ -41,51 +41,51 @@ func (w *world) handshake(cfg *tls.Config) error {
 
 func (c *client) tcp() *net.TCPConn { return c.nc.tcp }
 
-func (w *world) failures() uint64 { return w.p.Stats().Listeners[0].TLS.Failed }
+func (env *world) failedHandshakes() uint64 { return env.p.Stats().Listeners[0].TLS.Failed }
 
-// TestHandshakesThatFail harm nobody else, are counted and leave nothing behind.
-func TestHandshakesThatFail(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	c := w.dial()
+// TestFailedHandshakesAreCounted harm nobody else, are counted and leave nothing behind.
+func TestFailedHandshakesAreCounted(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	c := env.dial()
 	c.want(pong, "PING")
-	if err := w.handshake(&tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}); err == nil {
+	if err := env.pingOverTLS(&tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}); err == nil {
 		t.Error("a client that does not trust the certificate goes on")
 	}
-	if err := w.handshake(&tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1", MaxVersion: tls.VersionTLS11}); err == nil {
+	if err := env.pingOverTLS(&tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1", MaxVersion: tls.VersionTLS11}); err == nil {
 		t.Error("TLS 1.1 is spoken")
 	}
-	plain := rawTo(t, w.addr)
+	plain := rawTo(t, env.addr)
 	plain.cmd("PING")
 	for plain.fill() == nil { // an alert
 	}
-	gone := rawTo(t, w.addr)
-	gone.send("\x16\x03\x01")
-	gone.reset()
-	eventually(t, "all to be counted", func() bool { return w.failures() == 4 })
-	eventually(t, "all to have gone", func() bool { return w.p.Stats().Clients == 1 })
+	aborted := rawTo(t, env.addr)
+	aborted.send("\x16\x03\x01")
+	aborted.reset()
+	eventually(t, "all to be counted", func() bool { return env.failedHandshakes() == 4 })
+	eventually(t, "all to have gone", func() bool { return env.p.Stats().Clients == 1 })
 	c.want(pong, "PING")
-	if last := w.p.Stats().Listeners[0].TLS.Last; last == "" {
+	if last := env.p.Stats().Listeners[0].TLS.Last; last == "" {
 		t.Error("no reason is told")
 	}
 }
 
-// TestSilentHandshakeIsBounded: a client that says nothing, or only half, is let
+// TestStalledHandshakeIsClosed: a client that says nothing, or only half, is let
 // go of in time, and does not hold up a drain either.
-func TestSilentHandshakeIsBounded(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	silent := rawTo(t, w.addr)
-	eventually(t, "the handshake to have begun", func() bool { return w.p.Stats().Clients == 1 })
-	w.stop()
+func TestStalledHandshakeIsClosed(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	silent := rawTo(t, env.addr)
+	eventually(t, "the handshake to have begun", func() bool { return env.p.Stats().Clients == 1 })
+	env.stop()
 	silent.expectEnd()
-	if n := w.failures(); n != 0 {
+	if n := env.failedHandshakes(); n != 0 {
 		t.Errorf("%d failures are counted in a drain", n)
 	}
 
-	k, err := newTLSAcceptor(serverTLS(), newTLSLimits())
+	acceptor, err := newTLSAcceptor(serverTLS(), newTLSLimits())
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.timeout = 50 * time.Millisecond
+	acceptor.timeout = 50 * time.Millisecond
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestSilentHandshakeIsBounded(t *testing.T) {
 	if nc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	_, from, err := k.handshake(t.Context(), fd)
+	_, from, err := acceptor.handshake(t.Context(), fd)
 	if from != half.nc.LocalAddr().String() {
 		t.Errorf("the client is %q", from)
 	}
@@ -113,20 +113,20 @@ func TestSilentHandshakeIsBounded(t *testing.T) {
 
 // TestClientCertificates are demanded where the listener has authorities for them.
 func TestClientCertificates(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
+	env := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS.ClientCAFile = certificates().File("ca.pem")
 	})
-	if err := w.handshake(clientTLS()); err == nil {
+	if err := env.pingOverTLS(clientTLS()); err == nil {
 		t.Error("a client without a certificate is let in")
 	}
-	stranger, err := pki.New(t.TempDir(), "stranger")
+	otherCA, err := pki.New(t.TempDir(), "stranger")
 	if err == nil {
-		err = stranger.Issue("client")
+		err = otherCA.Issue("client")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, a := range []*pki.Authority{stranger, certificates()} {
+	for _, a := range []*pki.Authority{otherCA, certificates()} {
 		pair, err := tls.LoadX509KeyPair(a.File("client.pem"), a.File("client.key"))
 		if err != nil {
 			t.Fatal(err)
@@ -134,8 +134,8 @@ func TestClientCertificates(t *testing.T) {
 		cfg := clientTLS()
 		// It is shown whatever authorities the server names.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
-		if err := w.handshake(cfg); (err == nil) != (a == certificates()) {
-			t.Errorf("signed by a stranger: %v; refused: %v", a == stranger, err)
+		if err := env.pingOverTLS(cfg); (err == nil) != (a == certificates()) {
+			t.Errorf("signed by a stranger: %v; refused: %v", a == otherCA, err)
 		}
 	}
 }
@@ -150,31 +150,31 @@ func TestCertificateIsRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
 	})
-	trusting := &tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}
-	shown := func() string {
+	tlsCfg := &tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}
+	servedSerial := func() string {
 		t.Helper()
-		s, err := tls.Dial("tcp", w.addr, trusting)
+		s, err := tls.Dial("tcp", env.addr, tlsCfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.Close()
 		return s.ConnectionState().PeerCertificates[0].SerialNumber.String()
 	}
-	first := shown()
+	first := servedSerial()
 	if err := a.Issue("server"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the new certificate", func() bool { return shown() != first })
-	second := shown()
+	eventually(t, "the new certificate", func() bool { return servedSerial() != first })
+	second := servedSerial()
 	if err := os.WriteFile(a.File("server.key"), []byte("half a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	fault := func() string { return w.p.Stats().Listeners[0].TLS.Fault }
-	eventually(t, "the status to say so, with no client about", func() bool { return fault() != "" })
-	if shown() != second {
+	certError := func() string { return env.p.Stats().Listeners[0].TLS.Fault }
+	eventually(t, "the status to say so, with no client about", func() bool { return certError() != "" })
+	if servedSerial() != second {
 		t.Error("the certificate before is not in force any more")
 	}
 	expires := time.Now().Add(time.Hour).Truncate(time.Second)
@@ -182,13 +182,13 @@ func TestCertificateIsRenewed(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the status to be content", func() bool {
-		return fault() == "" && w.p.Stats().Listeners[0].TLS.Expires.Equal(expires)
+		return certError() == "" && env.p.Stats().Listeners[0].TLS.Expires.Equal(expires)
 	})
 }
 
-// TestFilesThatDoNotAnswer cost nobody anything: neither clients, nor those who ask
+// TestHangingCertificateFileBlocksNothing cost nobody anything: neither clients, nor those who ask
 // how things are, nor the end.
-func TestFilesThatDoNotAnswer(t *testing.T) {
+func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
 		err = a.Issue("server")
@@ -196,7 +196,7 @@ func TestFilesThatDoNotAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
 	})
 	file := a.File("server.pem")
@@ -213,37 +213,37 @@ func TestFilesThatDoNotAnswer(t *testing.T) {
 		return err == nil
 	})
 	defer other.Close()
-	if err := w.handshake(&tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}); err != nil {
+	if err := env.pingOverTLS(&tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}); err != nil {
 		t.Errorf("a client: %v", err)
 	}
-	if n := w.p.Stats().Listeners[0].TLS.Failed; n != 0 {
+	if n := env.p.Stats().Listeners[0].TLS.Failed; n != 0 {
 		t.Errorf("%d handshakes have failed", n)
 	}
-	w.stop()
+	env.stop()
 }
 
-// TestCommandBehindTheHandshake arrives in one piece with its end; no event will
+// TestCommandSentWithEndOfHandshake arrives in one piece with its end; no event will
 // tell of it.
-func TestCommandBehindTheHandshake(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
+func TestCommandSentWithEndOfHandshake(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		c := rawTo(t, w.addr)
-		late := &together{Conn: c.tcp()}
+		c := rawTo(t, env.addr)
+		coalescer := &coalescingConn{Conn: c.tcp()}
 		cfg := clientTLS()
 		cfg.MinVersion, cfg.MaxVersion = version, version
-		s := tls.Client(late, cfg)
+		s := tls.Client(coalescer, cfg)
 		s.SetDeadline(time.Now().Add(patience))
 		if version == tls.VersionTLS13 { // its client has the last word
-			late.hold = 2
+			coalescer.bufferFrom = 2
 		}
 		if err := s.Handshake(); err != nil {
 			t.Fatal(err)
 		}
-		if version == tls.VersionTLS13 && late.held.Len() == 0 {
+		if version == tls.VersionTLS13 && coalescer.buf.Len() == 0 {
 			t.Fatal("nothing was held back")
 		}
 		s.Write(command.Encode("ECHO", strings.Repeat("x", 20000)))
-		late.release()
+		coalescer.flush()
 		got := make([]byte, len(bulk(strings.Repeat("x", 20000))))
 		if _, err := io.ReadFull(s, got); err != nil {
 			t.Fatalf("%x: %v", version, err)
@@ -252,39 +252,39 @@ func TestCommandBehindTheHandshake(t *testing.T) {
 	}
 }
 
-// together keeps writes back from the hold-th on, until release.
-type together struct {
+// coalescingConn keeps writes back from the hold-th on, until release.
+type coalescingConn struct {
 	net.Conn
-	hold, writes int
-	held         bytes.Buffer
+	bufferFrom, writes int
+	buf                bytes.Buffer
 }
 
-func (c *together) Write(b []byte) (int, error) {
-	if c.writes++; c.hold > 0 && c.writes >= c.hold {
-		return c.held.Write(b)
+func (c *coalescingConn) Write(b []byte) (int, error) {
+	if c.writes++; c.bufferFrom > 0 && c.writes >= c.bufferFrom {
+		return c.buf.Write(b)
 	}
 	return c.Conn.Write(b)
 }
 
-func (c *together) release() {
-	c.hold = 0
-	c.Conn.Write(c.held.Bytes())
+func (c *coalescingConn) flush() {
+	c.bufferFrom = 0
+	c.Conn.Write(c.buf.Bytes())
 }
 
-// TestEndOfTLS: a client can tell an end from a cut, and what is no record ends
+// TestTLSCloseAndInvalidRecord: a client can tell an end from a cut, and what is no record ends
 // only its own connection.
-func TestEndOfTLS(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	polite, other := w.dial(), w.dial()
+func TestTLSCloseAndInvalidRecord(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	quitter, other := env.dial(), env.dial()
 	other.want(pong, "PING")
-	polite.want(ok, "QUIT")
-	if n, err := polite.nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
+	quitter.want(ok, "QUIT")
+	if n, err := quitter.nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		t.Errorf("after QUIT: %d bytes, %v", n, err)
 	}
-	forger := w.dial()
+	forger := env.dial()
 	forger.want(pong, "PING")
-	rogue := append([]byte{23, 3, 3, 0, 40}, make([]byte, 40)...)
-	if _, err := forger.tcp().Write(rogue); err != nil {
+	badRecord := append([]byte{23, 3, 3, 0, 40}, make([]byte, 40)...)
+	if _, err := forger.tcp().Write(badRecord); err != nil {
 		t.Fatal(err)
 	}
 	_, err := forger.nc.Read(make([]byte, 1))
@@ -293,13 +293,13 @@ func TestEndOfTLS(t *testing.T) {
 		t.Errorf("after a forged record: %v", err)
 	}
 	other.want(pong, "PING")
-	eventually(t, "it to have gone", func() bool { return w.p.Stats().Clients == 1 })
+	eventually(t, "it to have gone", func() bool { return env.p.Stats().Clients == 1 })
 }
 
-// TestClientThatEndsItsSideOfTLSIsAnswered what it had asked for, though its socket stays open.
-func TestClientThatEndsItsSideOfTLSIsAnswered(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	c := w.dial()
+// TestClientGetsRepliesAfterCloseNotify what it had asked for, though its socket stays open.
+func TestClientGetsRepliesAfterCloseNotify(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	c := env.dial()
 	c.send(lines("SET k v", "GET k"))
 	if err := c.nc.Conn.(*tls.Conn).CloseWrite(); err != nil {
 		t.Fatal(err)
@@ -308,21 +308,21 @@ func TestClientThatEndsItsSideOfTLSIsAnswered(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestRecordsInPieces: a record may come byte by byte, and many in one piece.
-func TestRecordsInPieces(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	c := rawTo(t, w.addr)
-	wires := &together{Conn: c.tcp()}
-	s := tls.Client(wires, clientTLS())
+// TestFragmentedAndCoalescedTLSRecords: a record may come byte by byte, and many in one piece.
+func TestFragmentedAndCoalescedTLSRecords(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	c := rawTo(t, env.addr)
+	coalescer := &coalescingConn{Conn: c.tcp()}
+	s := tls.Client(coalescer, clientTLS())
 	s.SetDeadline(time.Now().Add(patience))
 	if err := s.Handshake(); err != nil {
 		t.Fatal(err)
 	}
-	wires.hold, wires.writes = 1, 0
+	coalescer.bufferFrom, coalescer.writes = 1, 0
 	for i := range 50 { // many records, of one command each
 		s.Write(command.Encode("ECHO", fmt.Sprint(i)))
 	}
-	all := bytes.Clone(wires.held.Bytes())
+	all := bytes.Clone(coalescer.buf.Bytes())
 	for len(all) > 0 {
 		n := 1
 		if len(all) < 1500 {
@@ -344,18 +344,18 @@ func TestRecordsInPieces(t *testing.T) {
 // be changed, in the middle of everything.
 func TestOpenSSL(t *testing.T) {
 	redistest.RequirePrograms(t, "openssl")
-	w := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newWorld(t, realRedis(t).Addr, overTLS)
 	for _, version := range []string{"-tls1_2", "-tls1_3"} {
 		t.Run(version, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			cmd := exec.CommandContext(ctx, "openssl", "s_client", version, "-connect", w.addr, "-CAfile", certificates().File("ca.pem"), "-verify_return_error")
+			cmd := exec.CommandContext(ctx, "openssl", "s_client", version, "-connect", env.addr, "-CAfile", certificates().File("ca.pem"), "-verify_return_error")
 			in, err := cmd.StdinPipe()
 			if err != nil {
 				t.Fatal(err)
 			}
-			pipe, both := io.Pipe() // what is sent comes on one output, what it says itself on the other
-			cmd.Stdout, cmd.Stderr = both, both
+			pipe, pipeWriter := io.Pipe() // what is sent comes on one output, what it says itself on the other
+			cmd.Stdout, cmd.Stderr = pipeWriter, pipeWriter
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
@@ -365,91 +365,91 @@ func TestOpenSSL(t *testing.T) {
 				if err := cmd.Wait(); err != nil {
 					t.Error(err)
 				}
-				both.Close()
+				pipeWriter.Close()
 			}()
-			out := &told{r: pipe}
-			say := func(what, want string) {
+			out := &outputScanner{r: pipe}
+			exchange := func(input, want string) {
 				t.Helper()
-				io.WriteString(in, what)
-				if err := out.until(want); err != nil {
-					t.Fatalf("%q: %v; told %q", what, err, out.all)
+				io.WriteString(in, input)
+				if err := out.readUntil(want); err != nil {
+					t.Fatalf("%q: %v; told %q", input, err, out.output)
 				}
 			}
-			say("ECHO one\n", "$3\r\none\r\n")
+			exchange("ECHO one\n", "$3\r\none\r\n")
 			if version == "-tls1_3" {
-				say("K\n", "KEYUPDATE")
-				say("ECHO two\n", "$3\r\ntwo\r\n")
-				say("k\n", "KEYUPDATE")
+				exchange("K\n", "KEYUPDATE")
+				exchange("ECHO two\n", "$3\r\ntwo\r\n")
+				exchange("k\n", "KEYUPDATE")
 			}
-			say("ECHO three\n", "$5\r\nthree\r\n")
-			say("quit\n", "+OK\r\n")
+			exchange("ECHO three\n", "$5\r\nthree\r\n")
+			exchange("quit\n", "+OK\r\n")
 		})
 	}
 }
 
-// told reads until something was said.
-type told struct {
-	r   io.Reader
-	all []byte
+// outputScanner reads until something was said.
+type outputScanner struct {
+	r      io.Reader
+	output []byte
 }
 
-func (o *told) until(want string) error {
-	from := len(o.all)
-	room := make([]byte, 4096)
-	for !bytes.Contains(o.all[from:], []byte(want)) {
-		n, err := o.r.Read(room)
-		if o.all = append(o.all, room[:n]...); err != nil {
+func (o *outputScanner) readUntil(want string) error {
+	from := len(o.output)
+	buf := make([]byte, 4096)
+	for !bytes.Contains(o.output[from:], []byte(want)) {
+		n, err := o.r.Read(buf)
+		if o.output = append(o.output, buf[:n]...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// TestManyHandshakesAtOnce take their turns, and silent ones take none.
-func TestManyHandshakesAtOnce(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr, overTLS)
-	k := w.p.tlsLimits.cpu
-	for range k.maxActive + 2 { // greeted, they say nothing more
-		c := rawTo(t, w.addr)
-		go tls.Client(&mute{Conn: c.tcp()}, clientTLS()).Handshake()
+// TestConcurrentHandshakesAreLimited take their turns, and silent ones take none.
+func TestConcurrentHandshakesAreLimited(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr, overTLS)
+	limiter := env.p.tlsLimits.cpu
+	for range limiter.maxActive + 2 { // greeted, they say nothing more
+		c := rawTo(t, env.addr)
+		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 100 {
-		all.Go(func() {
-			if err := w.handshake(clientTLS()); err != nil {
+		wg.Go(func() {
+			if err := env.pingOverTLS(clientTLS()); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	all.Wait()
-	var taken []*ticket
-	for range k.maxActive { // all turns are taken, and so given back before: a client waits until its time is over
-		c, err := k.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
+	wg.Wait()
+	var tickets []*ticket
+	for range limiter.maxActive { // all turns are taken, and so given back before: a client waits until its time is over
+		c, err := limiter.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		taken = append(taken, c)
+		tickets = append(tickets, c)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	c := rawTo(t, w.addr)
+	c := rawTo(t, env.addr)
 	if err := tls.Client(c.tcp(), clientTLS()).HandshakeContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("without a turn: %v", err)
 	}
-	for _, c := range taken {
+	for _, c := range tickets {
 		c.release()
 	}
-	w.dial().want(pong, "PING")
+	env.dial().want(pong, "PING")
 }
 
-// mute writes but once.
-type mute struct {
+// firstWriteOnlyConn writes but once.
+type firstWriteOnlyConn struct {
 	net.Conn
-	said atomic.Bool
+	written atomic.Bool
 }
 
-func (c *mute) Write(b []byte) (int, error) {
-	if c.said.Swap(true) {
+func (c *firstWriteOnlyConn) Write(b []byte) (int, error) {
+	if c.written.Swap(true) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)

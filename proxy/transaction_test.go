@@ -13,11 +13,11 @@ import (
 	"holdfast/sentinel"
 )
 
-// transactional lets a scripted node queue what comes after MULTI, as Redis does.
-func transactional(n *redistest.ScriptedNode) {
-	say := redistest.Raw
+// emulateTransactions lets a scripted node queue what comes after MULTI, as Redis does.
+func emulateTransactions(n *redistest.ScriptedNode) {
+	replyWith := redistest.Raw
 	var mu sync.Mutex
-	open := map[int]int{} // by connection: 1 and one more for each command queued
+	txLen := map[int]int{} // by connection: 1 and one more for each command queued
 	locked := func(h redistest.Handler) redistest.Handler {
 		return func(c *redistest.Conn, args []string) {
 			mu.Lock()
@@ -26,62 +26,62 @@ func transactional(n *redistest.ScriptedNode) {
 		}
 	}
 	n.Handle("MULTI", locked(func(c *redistest.Conn, args []string) {
-		open[c.ID()] = 1
-		say(ok)(c, args)
+		txLen[c.ID()] = 1
+		replyWith(ok)(c, args)
 	}))
-	queue := func(otherwise redistest.Handler) redistest.Handler {
+	queue := func(outsideTx redistest.Handler) redistest.Handler {
 		return locked(func(c *redistest.Conn, args []string) {
-			if open[c.ID()] == 0 {
-				otherwise(c, args)
+			if txLen[c.ID()] == 0 {
+				outsideTx(c, args)
 				return
 			}
-			open[c.ID()]++
-			say(queued)(c, args)
+			txLen[c.ID()]++
+			replyWith(queued)(c, args)
 		})
 	}
-	n.Handle("SET", queue(say(ok)))
-	n.Handle("GET", queue(say("$-1\r\n")))
-	n.Handle("INCR", queue(say(":1\r\n")))
-	n.Handle("WAIT", queue(say(":1\r\n")))
+	n.Handle("SET", queue(replyWith(ok)))
+	n.Handle("GET", queue(replyWith("$-1\r\n")))
+	n.Handle("INCR", queue(replyWith(":1\r\n")))
+	n.Handle("WAIT", queue(replyWith(":1\r\n")))
 	n.Handle("HOLDFAST.QUEUE.NOT.KEPT", locked(func(c *redistest.Conn, args []string) {
-		open[c.ID()] = -1 << 20
-		say("-ERR unknown command\r\n")(c, args)
+		txLen[c.ID()] = -1 << 20
+		replyWith("-ERR unknown command\r\n")(c, args)
 	}))
 	n.Handle("EXEC", locked(func(c *redistest.Conn, args []string) {
-		queued := open[c.ID()]
-		delete(open, c.ID())
+		queued := txLen[c.ID()]
+		delete(txLen, c.ID())
 		switch {
 		case queued == 0:
-			say("-ERR EXEC without MULTI\r\n")(c, args)
+			replyWith("-ERR EXEC without MULTI\r\n")(c, args)
 		case queued < 0:
-			say("-EXECABORT Transaction discarded because of previous errors.\r\n")(c, args)
+			replyWith("-EXECABORT Transaction discarded because of previous errors.\r\n")(c, args)
 		default:
-			say(array(slices.Repeat([]string{ok}, queued-1)...))(c, args)
+			replyWith(array(slices.Repeat([]string{ok}, queued-1)...))(c, args)
 		}
 	}))
 	n.Handle("DISCARD", locked(func(c *redistest.Conn, args []string) {
-		if open[c.ID()] == 0 {
-			say("-ERR DISCARD without MULTI\r\n")(c, args)
+		if txLen[c.ID()] == 0 {
+			replyWith("-ERR DISCARD without MULTI\r\n")(c, args)
 			return
 		}
-		delete(open, c.ID())
-		say(ok)(c, args)
+		delete(txLen, c.ID())
+		replyWith(ok)(c, args)
 	}))
 }
 
-func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (w *world, a, b *redistest.ScriptedNode) {
-	w, a, b = twoNodes(t, changes...)
-	transactional(a)
-	transactional(b)
-	return w, a, b
+func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (env *world, a, b *redistest.ScriptedNode) {
+	env, a, b = twoNodes(t, changes...)
+	emulateTransactions(a)
+	emulateTransactions(b)
+	return env, a, b
 }
 
-func TestOpenTransactionIsCarried(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+func TestOpenTransactionIsReplayed(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.send(lines("SET k 2", "EXEC"))
 	c.expect(queued, array(ok, ok))
 	if got := heard(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC"}) {
@@ -93,19 +93,19 @@ func TestOpenTransactionIsCarried(t *testing.T) {
 	c.want(ok, "SET", "k", "3") // outside of any transaction
 }
 
-// TestMultiInFlightIsCarried: as long as EXEC has not left nothing has run, so
+// TestMultiInFlightIsResent: as long as EXEC has not left nothing has run, so
 // all of it is sent again, in its transaction.
-func TestMultiInFlightIsCarried(t *testing.T) {
-	for _, hangs := range []string{"MULTI", "SET"} {
-		t.Run(hangs, func(t *testing.T) {
-			w, a, b := twoTransactionalNodes(t)
-			a.Handle(hangs, redistest.Hang)
-			c := w.dial()
+func TestMultiInFlightIsResent(t *testing.T) {
+	for _, hangingCmd := range []string{"MULTI", "SET"} {
+		t.Run(hangingCmd, func(t *testing.T) {
+			env, a, b := twoTransactionalNodes(t)
+			a.Handle(hangingCmd, redistest.Hang)
+			c := env.dial()
 			c.send(lines("MULTI", "SET k 1"))
-			w.await(a, hangs)
-			w.fence()
+			env.await(a, hangingCmd)
+			env.fence()
 			c.send(lines("SET k 2", "EXEC", "GET k"))
-			w.move(b.Addr())
+			env.move(b.Addr())
 			c.expect(ok, queued, queued, array(ok, ok), "$-1\r\n")
 			if got := heard(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC", "GET k"}) {
 				t.Errorf("the new master received %q", got)
@@ -120,9 +120,9 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 		"in one with": "",
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, a, b := twoTransactionalNodes(t)
+			env, a, b := twoTransactionalNodes(t)
 			a.Handle("EXEC", redistest.Hang)
-			c := w.dial()
+			c := env.dial()
 			if first != "" {
 				c.send(first)
 				c.expect(ok, queued)
@@ -131,8 +131,8 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 				c.send(lines("MULTI", "SET k 1", "EXEC", "SET k 2"))
 				c.expect(ok, queued)
 			}
-			w.await(a, "EXEC")
-			w.move(b.Addr())
+			env.await(a, "EXEC")
+			env.move(b.Addr())
 			c.expectPrefix("-UNCERTAIN ") // EXEC
 			c.expectPrefix("-UNCERTAIN ") // SET k 2
 			c.want(ok, "SET", "k", "3")   // not queued: the transaction is over
@@ -143,17 +143,17 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 	}
 }
 
-// TestTransactionThatReadsIsSentAgain, and nothing of it is UNCERTAIN, whatever stands beside it.
-func TestTransactionThatReadsIsSentAgain(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
+// TestReadOnlyTransactionIsResent, and nothing of it is UNCERTAIN, whatever stands beside it.
+func TestReadOnlyTransactionIsResent(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
 	a.Handle("EXEC", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.want(ok, "MULTI")
 	c.want(queued, "GET", "k")
 	c.send(lines("GET l", "EXEC", "MULTI", "SET k 1", "EXEC", "MULTI", "GET m", "EXEC", "GET n"))
 	c.expect(queued)
-	w.await(a, "EXEC")
-	w.move(b.Addr())
+	env.await(a, "EXEC")
+	env.move(b.Addr())
 	c.expect(array(ok, ok))
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
@@ -165,12 +165,12 @@ func TestTransactionThatReadsIsSentAgain(t *testing.T) {
 }
 
 func TestWholeTransactionInFlightIsUncertain(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
+	env, a, b := twoTransactionalNodes(t)
 	a.Handle("MULTI", redistest.Hang)
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1", "EXEC"))
-	w.await(a, "MULTI")
-	w.move(b.Addr())
+	env.await(a, "MULTI")
+	env.move(b.Addr())
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
 	}
@@ -180,15 +180,15 @@ func TestWholeTransactionInFlightIsUncertain(t *testing.T) {
 	}
 }
 
-func TestWatchLostWithItsConnectionMakesExecNull(t *testing.T) {
+func TestLostWatchMakesExecNull(t *testing.T) {
 	for _, proto := range []string{"2", "3"} {
 		t.Run("RESP"+proto, func(t *testing.T) {
-			w, _, b := twoTransactionalNodes(t)
+			env, _, b := twoTransactionalNodes(t)
 			null := map[string]string{"2": "*-1\r\n", "3": "_\r\n"}[proto]
-			c := w.dial()
+			c := env.dial()
 			c.ask("HELLO", proto)
 			c.want(ok, "WATCH", "k")
-			w.move(b.Addr())
+			env.move(b.Addr())
 			c.send(lines("MULTI", "SET k 1", "EXEC"))
 			c.expect(ok, queued, null)
 			c.send(lines("MULTI", "SET k 2", "EXEC"))
@@ -202,13 +202,13 @@ func TestWatchLostWithItsConnectionMakesExecNull(t *testing.T) {
 	}
 }
 
-func TestUnwatchForgetsALostWatch(t *testing.T) {
+func TestUnwatchClearsLostWatch(t *testing.T) {
 	for _, end := range []string{"UNWATCH", "MULTI DISCARD"} {
 		t.Run(end, func(t *testing.T) {
-			w, _, b := twoTransactionalNodes(t)
-			c := w.dial()
+			env, _, b := twoTransactionalNodes(t)
+			c := env.dial()
 			c.want(ok, "WATCH", "k")
-			w.move(b.Addr())
+			env.move(b.Addr())
 			for _, name := range strings.Fields(end) {
 				c.want(ok, name)
 			}
@@ -218,19 +218,19 @@ func TestUnwatchForgetsALostWatch(t *testing.T) {
 	}
 }
 
-// TestWatchedExecThatWasRefusedAnswersNull: EXEC was on its way already when the
+// TestRefusedExecWithWatchReturnsNull: EXEC was on its way already when the
 // connection, and with it the WATCH, was lost.
-func TestWatchedExecThatWasRefusedAnswersNull(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.want(ok, "WATCH", "k")
 	c.want(ok, "MULTI")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 1", "EXEC", "INCR n"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(queued, "*-1\r\n", integer(1))
 	for _, line := range heard(b) {
 		if line == "EXEC" {
@@ -239,35 +239,35 @@ func TestWatchedExecThatWasRefusedAnswersNull(t *testing.T) {
 	}
 }
 
-// TestRefusedTransactionIsSentAgainWhole: a queued command that a replica
+// TestRefusedTransactionIsResentInFull: a queued command that a replica
 // refuses poisons the transaction there; on the new master all of it runs.
-func TestRefusedTransactionIsSentAgainWhole(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
+func TestRefusedTransactionIsResentInFull(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
-	c := w.dial()
+	c := env.dial()
 	c.send(lines("MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(ok, queued, queued, queued, array(ok, ok, ok), "$-1\r\n")
 	if got := heard(b); !slices.Equal(got, []string{"MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
 
-// TestTransactionBehindARefusal: it was begun on the replica already, and begins
+// TestTransactionAfterRefusalIsResent: it was begun on the replica already, and begins
 // again on the new master, whole.
-func TestTransactionBehindARefusal(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+func TestTransactionAfterRefusalIsResent(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.want(pong, "PING")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k"))
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(ok, ok, queued, queued, array(ok, ok), ok, ok, queued)
 	c.want(array(ok), "EXEC")
 	if got := heard(b); !slices.Equal(got, []string{"SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k", "EXEC"}) {
@@ -275,42 +275,42 @@ func TestTransactionBehindARefusal(t *testing.T) {
 	}
 }
 
-// TestExecRefusedByAReplicaIsSentAgain: the whole transaction had been queued
+// TestExecRefusedByReplicaIsResent: the whole transaction had been queued
 // when the node lost its role; EXEC itself names the reason then.
-func TestExecRefusedByAReplicaIsSentAgain(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+func TestExecRefusedByReplicaIsResent(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of: READONLY You can't write against a read only replica."))
 	c.cmd("EXEC")
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(array(ok))
 }
 
-// TestExpiredCommandPoisonsItsTransaction: a command of the transaction was
+// TestExpiredCommandAbortsTransaction: a command of the transaction was
 // answered with an error, so the rest must not run without it.
-func TestExpiredCommandPoisonsItsTransaction(t *testing.T) {
-	w, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
-	c := w.dial()
+func TestExpiredCommandAbortsTransaction(t *testing.T) {
+	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
-	w.fence()
+	env.fence()
 	c.cmd("SET", "k", "2")
 	c.expectPrefix("-MASTERDOWN ")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.cmd("EXEC")
 	c.expectPrefix("-EXECABORT ")
 	c.want(ok, "SET", "k", "3")
 }
 
-// TestRefusedCommandPoisonsItsTransaction: the node knows nothing of the command
+// TestRefusedCommandAbortsTransaction: the node knows nothing of the command
 // that holdfast has refused.
-func TestRefusedCommandPoisonsItsTransaction(t *testing.T) {
-	w, _, _ := twoTransactionalNodes(t)
-	c := w.dial()
+func TestRefusedCommandAbortsTransaction(t *testing.T) {
+	env, _, _ := twoTransactionalNodes(t)
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1", "SYNC", "SET k 2", "EXEC", "GET k"))
 	c.expect(ok, queued)
 	c.expectPrefix("-ERR replication commands")
@@ -319,22 +319,22 @@ func TestRefusedCommandPoisonsItsTransaction(t *testing.T) {
 	c.expect("$-1\r\n")
 }
 
-func TestInterruptedCommandPoisonsItsTransaction(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+func TestInterruptedCommandAbortsTransaction(t *testing.T) {
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
 	c.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n" + strings.Repeat("x", 100000))
 	eventually(t, "the command to be on its way", func() bool {
 		streamed := false
-		w.onLoop(w.p.loops[0], func(l *loop) {
+		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				streamed = streamed || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
 		return streamed
 	})
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.send(strings.Repeat("x", 100000) + "\r\n")
 	c.expectPrefix("-MASTERDOWN ")
 	c.cmd("EXEC")
@@ -344,27 +344,27 @@ func TestInterruptedCommandPoisonsItsTransaction(t *testing.T) {
 	}
 }
 
-// TestQueueTooLargeToKeepAbortsAfterAFailover: what is not kept cannot be
+// TestOversizedTransactionAbortsAfterFailover: what is not kept cannot be
 // replayed, and a part of a transaction is never run.
-func TestQueueTooLargeToKeepAbortsAfterAFailover(t *testing.T) {
-	w, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
-	c := w.dial()
+func TestOversizedTransactionAbortsAfterFailover(t *testing.T) {
+	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
+	c := env.dial()
 	c.want(ok, "MULTI")
 	for range 30 {
 		c.want(queued, "SET", "k", strings.Repeat("x", 100))
 	}
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.cmd("EXEC")
 	c.expectPrefix("-EXECABORT ")
 	c.want(ok, "SET", "k", "3")
 }
 
-// TestSelectInATransactionTooLargeToKeep: it ran, so it must be known, or the
+// TestSelectInOversizedTransactionIsNotLost: it ran, so it must be known, or the
 // client cannot be carried.
-func TestSelectInATransactionTooLargeToKeep(t *testing.T) {
+func TestSelectInOversizedTransactionIsNotLost(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
-	c := w.dial()
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
+	c := env.dial()
 	c.want(ok, "MULTI")
 	c.want(queued, "SELECT", "3")
 	for range 30 {
@@ -372,7 +372,7 @@ func TestSelectInATransactionTooLargeToKeep(t *testing.T) {
 	}
 	c.cmd("EXEC")
 	c.expectPrefix("*31\r\n")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.send(line("CLIENT INFO"))
 	if reply, err := c.next(); err == nil && !strings.Contains(reply, " db=3 ") {
 		t.Errorf("%q", reply)
@@ -418,13 +418,13 @@ func TestTransactionStates(t *testing.T) {
 // TestWatchEndsWithAnUncertainExec: whatever became of it, EXEC ends the WATCH,
 // and the next transaction has nothing to do with it.
 func TestWatchEndsWithAnUncertainExec(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.want(ok, "WATCH", "k")
 	a.Handle("MULTI", redistest.Hang)
 	c.send(lines("MULTI", "SET k 1", "EXEC"))
-	w.await(a, "MULTI")
-	w.move(b.Addr())
+	env.await(a, "MULTI")
+	env.move(b.Addr())
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
 	}
@@ -434,10 +434,10 @@ func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 
 // TestExecWithoutMultiKeepsTheLostWatch: it is an error that changes nothing.
 func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
-	w, _, b := twoTransactionalNodes(t)
-	c := w.dial()
+	env, _, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.want(ok, "WATCH", "k")
-	w.move(b.Addr())
+	env.move(b.Addr())
 	c.want("-ERR EXEC without MULTI\r\n", "EXEC")
 	c.send(lines("MULTI", "SET k 1", "EXEC"))
 	c.expect(ok, queued, "*-1\r\n")
@@ -446,45 +446,45 @@ func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 // TestErrorInARefusedTransactionAbortsIt: beside the refusal there was a mistake
 // of the client's own, and nothing of such a transaction runs anywhere.
 func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
-	w, a, b := twoTransactionalNodes(t)
-	c := w.dial()
+	env, a, b := twoTransactionalNodes(t)
+	c := env.dial()
 	c.want(ok, "MULTI")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(lines("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // the second is unknown to both
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(b.Addr())
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(b.Addr())
 	c.expect(queued)
 	c.expectPrefix("-")
 	c.expectPrefix("-EXECABORT ")
 	c.expect("$-1\r\n")
 }
 
-// TestMoreResultsThanCommands: what a node says of a transaction need not be so.
-func TestMoreResultsThanCommands(t *testing.T) {
+// TestExecReplyWithExtraResults: what a node says of a transaction need not be so.
+func TestExecReplyWithExtraResults(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	node.Handle("MULTI", redistest.OK)
 	node.Handle("CLIENT", redistest.Raw(queued))
 	node.Handle("EXEC", redistest.Raw(array(ok, ok, ok)))
-	w := newWorld(t, node.Addr())
-	c := w.dial()
+	env := newWorld(t, node.Addr())
+	c := env.dial()
 	c.send(lines("MULTI", "CLIENT NO-EVICT on", "EXEC"))
 	c.expect(ok, queued, array(ok, ok, ok))
-	w.dial().want(pong, "PING")
+	env.dial().want(pong, "PING")
 }
 
 // TestTransactionWaitsForAReadyMaster: what a node refuses for the moment was refused to nobody before, and
 // aborts no transaction that is queued again there.
 func TestTransactionWaitsForAReadyMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t, "--min-replicas-to-write", "1")
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.want(ok, "MULTI")
 	c.want(queued, "SET", "k", "v")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.cmd("EXEC")
 	c.silent(200 * time.Millisecond)
-	w.do(two, "CONFIG", "SET", "min-replicas-to-write", "0")
+	env.do(two, "CONFIG", "SET", "min-replicas-to-write", "0")
 	c.expect(array(ok))
 }

@@ -18,9 +18,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestTroubleIsToldSeldom: the first of it, and once that it is over, however often
+// TestAttachTroubleLogIsRateLimited: the first of it, and once that it is over, however often
 // it comes and goes; and nothing of a master that was left.
-func TestTroubleIsToldSeldom(t *testing.T) {
+func TestAttachTroubleLogIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
@@ -28,15 +28,15 @@ func TestTroubleIsToldSeldom(t *testing.T) {
 	for range 3 {
 		m.setTrouble(log, v, "WRONGPASS", false)
 		m.setTrouble(log, v, "WRONGPASS", false)
-		if now, _ := m.trouble.current(v); now != "a: WRONGPASS" {
-			t.Errorf("%q", now)
+		if reason, _ := m.trouble.current(v); reason != "a: WRONGPASS" {
+			t.Errorf("%q", reason)
 		}
-		if now, _ := m.trouble.current(&sentinel.View{Master: "b"}); now != "" {
-			t.Errorf("%q of another master", now)
+		if reason, _ := m.trouble.current(&sentinel.View{Master: "b"}); reason != "" {
+			t.Errorf("%q of another master", reason)
 		}
 		m.clearTrouble(log, "a", true)
-		if now, _ := m.trouble.current(v); now != "" {
-			t.Errorf("%q though it is over", now)
+		if reason, _ := m.trouble.current(v); reason != "" {
+			t.Errorf("%q though it is over", reason)
 		}
 	}
 	if strings.Count(out.String(), "cannot attach") != 1 || strings.Count(out.String(), "attached to the master again") != 1 {
@@ -50,32 +50,32 @@ func TestTroubleIsToldSeldom(t *testing.T) {
 	}
 }
 
-// TestTroubleOfEverybody is told of once it has lasted, and not of those who want more
+// TestAttachTroubleAffectingAllClients is told of once it has lasted, and not of those who want more
 // than others.
-func TestTroubleOfEverybody(t *testing.T) {
+func TestAttachTroubleAffectingAllClients(t *testing.T) {
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
-	all := func() bool { _, all := m.trouble.current(v); return all }
+	allAffected := func() bool { _, allAffected := m.trouble.current(v); return allAffected }
 	m.setTrouble(zerolog.Nop(), v, "it is full", false)
-	if all() {
+	if allAffected() {
 		t.Error("it is about some")
 	}
 	m.setTrouble(zerolog.Nop(), v, "it is full", true)
-	if all() {
+	if allAffected() {
 		t.Error("it has only begun")
 	}
 	m.trouble.allAffectedSince = time.Now().Add(-time.Minute)
 	m.clearTrouble(zerolog.Nop(), "a", false)
 	m.setTrouble(zerolog.Nop(), v, "it is full", true)
-	if !all() {
+	if !allAffected() {
 		t.Error("one who got a connection of his own serves nobody else")
 	}
-	if m.clearTrouble(zerolog.Nop(), "a", true); all() {
+	if m.clearTrouble(zerolog.Nop(), "a", true); allAffected() {
 		t.Error("it is over")
 	}
 }
 
-// TestWhatAClientCanCauseIsToldSeldom, with how often it was, and without its data.
-func TestWhatAClientCanCauseIsToldSeldom(t *testing.T) {
+// TestClientTriggeredLogsAreRateLimited, with how often it was, and without its data.
+func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
 	l := &loop{now: time.Now()}
@@ -90,8 +90,8 @@ func TestWhatAClientCanCauseIsToldSeldom(t *testing.T) {
 	}
 }
 
-// TestTroubleWithTLSIsNamed, in words that are the same each time.
-func TestTroubleWithTLSIsNamed(t *testing.T) {
+// TestTLSDialErrorsAreDescriptiveAndStable, in words that are the same each time.
+func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 	if secured {
 		t.Skip("it is spoken everywhere")
 	}
@@ -120,18 +120,18 @@ func TestTroubleWithTLSIsNamed(t *testing.T) {
 		}
 	}()
 	for _, c := range []struct {
-		addr   string
-		nodes  config.ClientTLS
-		proven bool
-		want   string
+		addr     string
+		nodes    config.ClientTLS
+		verified bool
+		want     string
 	}{
 		{plain.Addr(), config.ClientTLS{}, false, "does the server require TLS? redis.tls"},
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // it has talked to the tracker
-		{ln.Addr().String(), trusting(t, old), false, "is valid from"},
+		{ln.Addr().String(), upstreamTLSForCA(t, old), false, "is valid from"},
 	} {
 		p := &Proxy{nodeTimeout: patience, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
 		attempt := func() string {
-			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.proven}}
+			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
 			err := p.connect(o, &dialResult{fd: -1})
 			if err == nil {
 				t.Fatal("attached")

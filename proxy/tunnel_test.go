@@ -18,10 +18,10 @@ func tunnelled(cfg *config.Config) {
 	cfg.Listeners[0].Mode, cfg.Listeners[0].TLS = config.Tunnel, config.ServerTLS{}
 }
 
-func TestTunnelCarriesRedis(t *testing.T) {
+func TestTunnelForwardsRESP(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, tunnelled)
-	c := w.dial()
+	env := newWorld(t, node.Addr, tunnelled)
+	c := env.dial()
 	c.want(pong, "PING")
 	c.want(ok, "SET", "k", "v")
 	c.send("GET k\r\n*x\r\n")
@@ -29,16 +29,16 @@ func TestTunnelCarriesRedis(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestTunnelCarriesAnything: bytes that are no RESP, both ways at once, more than
+// TestTunnelForwardsArbitraryBytes: bytes that are no RESP, both ways at once, more than
 // any buffer holds.
-func TestTunnelCarriesAnything(t *testing.T) {
+func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	size := 8 << 20
 	blob := make([]byte, size)
 	rand.Read(blob)
 	node.Handle("TAKE", func(c *redistest.Conn, args []string) { c.WriteRaw([]byte(args[1])) })
-	w := newWorld(t, node.Addr(), tunnelled)
-	c := w.dial()
+	env := newWorld(t, node.Addr(), tunnelled)
+	c := env.dial()
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("TAKE", string(blob))) })
 	got := make([]byte, size)
@@ -50,72 +50,72 @@ func TestTunnelCarriesAnything(t *testing.T) {
 	if !bytes.Equal(got, blob) {
 		t.Error("the bytes are not the same")
 	}
-	if in, out := w.held(); in > 2<<20 || out > 2<<20 {
+	if in, out := env.held(); in > 2<<20 || out > 2<<20 {
 		t.Errorf("a tunnel keeps %d and %d bytes", in, out)
 	}
 }
 
-func TestTunnelPassesOnTheEnds(t *testing.T) {
+func TestTunnelPropagatesClose(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, tunnelled)
-	c := w.dial()
+	env := newWorld(t, node.Addr, tunnelled)
+	c := env.dial()
 	c.send(lines("SET k v", "GET k"))
 	c.shutWrite()
 	c.expect(ok, bulk("v"))
 	c.expectEnd()
-	d := w.dial()
+	d := env.dial()
 	d.want(pong, "PING")
-	w.do(node, "CLIENT", "KILL", "TYPE", "normal")
+	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
 	d.expectEnd()
-	e := w.dial()
+	e := env.dial()
 	e.send(line("BLPOP queue 0"))
-	w.blocked(node, 1)
+	env.blocked(node, 1)
 	e.close()
-	w.blocked(node, 0)
-	eventually(t, "all to have ended", func() bool { return w.p.Stats().Clients == 0 })
+	env.blocked(node, 0)
+	eventually(t, "all to have ended", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestTunnelEndsWithItsMaster: bytes cannot be carried over.
-func TestTunnelEndsWithItsMaster(t *testing.T) {
+// TestTunnelClosesOnFailover: bytes cannot be carried over.
+func TestTunnelClosesOnFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, tunnelled)
-	c := w.dial()
+	env := newWorld(t, one.Addr, tunnelled)
+	c := env.dial()
 	c.want(pong, "PING")
-	w.move(two.Addr)
+	env.move(two.Addr)
 	c.expectEnd()
-	d := w.dial()
+	d := env.dial()
 	d.want(ok, "SET", "k", "v")
-	if got := w.do(one, "DBSIZE"); got != int64(0) {
+	if got := env.do(one, "DBSIZE"); got != int64(0) {
 		t.Errorf("the old master has %v keys", got)
 	}
 }
 
-// TestTunnelAcrossAnAbortedFailover: the same master goes on, and so do its
+// TestTunnelSurvivesAbortedFailover: the same master goes on, and so do its
 // tunnels; nothing was written in between.
-func TestTunnelAcrossAnAbortedFailover(t *testing.T) {
-	w, a, _ := twoNodes(t, tunnelled, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	hold := make(chan struct{})
+func TestTunnelSurvivesAbortedFailover(t *testing.T) {
+	env, a, _ := twoNodes(t, tunnelled, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	unblock := make(chan struct{})
 	a.Handle("SLOW", func(c *redistest.Conn, args []string) {
 		select {
-		case <-hold:
+		case <-unblock:
 		case <-c.Done():
 		}
 		c.WriteString("OK")
 	})
-	c := w.dial()
+	c := env.dial()
 	c.want(pong, "PING")
 	c.send(line("SLOW"))
-	w.await(a, "SLOW")
+	env.await(a, "SLOW")
 	// More than the sockets take while the node reads nothing.
 	big := strings.Repeat("v", 24<<20)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("SET", "k", big)) })
-	eventually(t, "the socket to be full", func() bool { return w.full() })
-	w.fence()
-	close(hold)
+	eventually(t, "the socket to be full", func() bool { return env.anyUpstreamWriteBlocked() })
+	env.fence()
+	close(unblock)
 	c.expect(ok)
-	eventually(t, "the socket to have room", func() bool { return !w.full() })
-	w.abort()
+	eventually(t, "the socket to have room", func() bool { return !env.anyUpstreamWriteBlocked() })
+	env.abort()
 	wg.Wait()
 	c.expect(ok)
 	if got := a.Data()["k"]; got != big {
@@ -123,9 +123,9 @@ func TestTunnelAcrossAnAbortedFailover(t *testing.T) {
 	}
 }
 
-// full tells whether some upstream's socket took not all there was.
-func (w *world) full() (full bool) {
-	w.onLoop(w.p.loops[0], func(l *loop) {
+// anyUpstreamWriteBlocked tells whether some upstream's socket took not all there was.
+func (env *world) anyUpstreamWriteBlocked() (full bool) {
+	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			full = full || slot.upstream != nil && slot.upstream.writeBlocked
 		}
@@ -136,15 +136,15 @@ func (w *world) full() (full bool) {
 // TestTunnelWaitsForAMaster: a client that comes while there is none is
 // connected when there is, or let go after hold.max_wait.
 func TestTunnelWaitsForAMaster(t *testing.T) {
-	w, _, b := twoNodes(t, tunnelled, func(cfg *config.Config) {
+	env, _, b := twoNodes(t, tunnelled, func(cfg *config.Config) {
 		cfg.Failover.FenceTimeout = config.Duration(patience)
 		cfg.Hold.MaxWait = config.Duration(patience)
 	})
-	w.fence()
-	c := w.knock()
+	env.fence()
+	c := env.dialPlaintext()
 	c.send(line("PING"))
-	eventually(t, "a client", func() bool { return w.p.Stats().Clients == 1 })
-	w.move(b.Addr())
+	eventually(t, "a client", func() bool { return env.p.Stats().Clients == 1 })
+	env.move(b.Addr())
 	if secured { // what it has sent is no handshake
 		c.expectEnd()
 		return
@@ -152,23 +152,23 @@ func TestTunnelWaitsForAMaster(t *testing.T) {
 	c.expect(pong)
 }
 
-// knock connects and speaks no TLS: nobody is there yet who would answer it.
-func (w *world) knock() *client {
-	c := rawTo(w.t, w.addr)
-	w.clients = append(w.clients, c)
+// dialPlaintext connects and speaks no TLS: nobody is there yet who would answer it.
+func (env *world) dialPlaintext() *client {
+	c := rawTo(env.t, env.addr)
+	env.clients = append(env.clients, c)
 	return c
 }
 
-func TestTunnelWaitsNotForEver(t *testing.T) {
-	w, _, _ := twoNodes(t, tunnelled, func(cfg *config.Config) {
+func TestTunnelClosesAfterMaxWait(t *testing.T) {
+	env, _, _ := twoNodes(t, tunnelled, func(cfg *config.Config) {
 		cfg.Failover.FenceTimeout = config.Duration(patience)
 		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
 	})
-	w.fence()
-	c := w.knock()
+	env.fence()
+	c := env.dialPlaintext()
 	c.send(line("PING"))
 	c.expectEnd()
-	if st := w.counters(); st.Closed["tunnel"] != 1 {
+	if st := env.counters(); st.Closed["tunnel"] != 1 {
 		t.Errorf("%+v", st)
 	}
 }

@@ -10,20 +10,20 @@ import (
 // TestUnknownCommandKeepsItsConnection: no released server that the tests have knows HIMPORT, whose
 // PREPARE leaves field names on the connection. So a scripted one stands in, with the flags of Redis 8.10.
 func TestUnknownCommandKeepsItsConnection(t *testing.T) {
-	words := func(all ...string) (list []string) {
+	simpleStrings := func(all ...string) (list []string) {
 		for _, word := range all {
 			list = append(list, "+"+word+"\r\n")
 		}
 		return list
 	}
 	row := func(name string, flags []string, subcommands ...string) string {
-		return array(bulk(name), integer(-2), array(flags...), integer(0), integer(0), integer(0), array(words("@hash", "@slow")...), array(), array(), array(subcommands...))
+		return array(bulk(name), integer(-2), array(flags...), integer(0), integer(0), integer(0), array(simpleStrings("@hash", "@slow")...), array(), array(), array(subcommands...))
 	}
 	for _, flag := range []string{"denyoom", "module", "allow_busy", "admin"} {
 		t.Run(flag, func(t *testing.T) {
 			a := redistest.NewScriptedNode(t)
 			a.Handle("COMMAND", redistest.Raw(array(row("ping", nil),
-				row("himport", nil, row("himport|prepare", words(flag)), row("himport|set", words("write", "denyoom"))))))
+				row("himport", nil, row("himport|prepare", simpleStrings(flag)), row("himport|set", simpleStrings("write", "denyoom"))))))
 			var fields sync.Map // by connection
 			a.Handle("HIMPORT", func(c *redistest.Conn, args []string) {
 				if args[1] == "PREPARE" {
@@ -35,9 +35,9 @@ func TestUnknownCommandKeepsItsConnection(t *testing.T) {
 					c.WriteError("ERR no such fieldset")
 				}
 			})
-			w := newWorld(t, a.Addr())
-			w.nodes = append(w.nodes, a)
-			one, two, three := w.dial(), w.dial(), w.dial()
+			env := newWorld(t, a.Addr())
+			env.nodes = append(env.nodes, a)
+			one, two, three := env.dial(), env.dial(), env.dial()
 			one.want(ok, "HIMPORT", "PREPARE", "f", "name")
 			two.want(ok, "HIMPORT", "PREPARE", "f", "price")
 			for range 2 * temporaryPinCommands {

@@ -9,21 +9,21 @@ import (
 	"holdfast/config"
 )
 
-// unread is what the loops keep for clients that do not read, in sum.
-func (w *world) unread() (n int) {
-	w.t.Helper()
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) { n += l.books().unread })
+// totalUnreadBytes is what the loops keep for clients that do not read, in sum.
+func (env *world) totalUnreadBytes() (n int) {
+	env.t.Helper()
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) { n += l.books().unread })
 	}
 	return n
 }
 
-// unreadOf is what is kept for one client. What is kept for others may become less at
+// unreadBytesFor is what is kept for one client. What is kept for others may become less at
 // any time, as their sockets take some of it.
-func (w *world) unreadOf(c *client) (n int) {
-	w.t.Helper()
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+func (env *world) unreadBytesFor(c *client) (n int) {
+	env.t.Helper()
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
 				if peerAddress(s.fd).String() == c.nc.LocalAddr().String() {
 					n = s.out.size()
@@ -34,8 +34,8 @@ func (w *world) unreadOf(c *client) (n int) {
 	return n
 }
 
-// readAll reads n replies that are all the same, and tells whether all came.
-func (c *client) readAll(n int, frame string) bool {
+// readIdenticalReplies reads n replies that are all the same, and tells whether all came.
+func (c *client) readIdenticalReplies(n int, frame string) bool {
 	c.t.Helper()
 	for i := range n {
 		got, err := c.next()
@@ -49,89 +49,89 @@ func (c *client) readAll(n int, frame string) bool {
 	return true
 }
 
-// TestWhatManyDoNotReadIsBounded in sum, whether strangers wait behind them or
+// TestTotalUnreadOutputIsBounded in sum, whether strangers wait behind them or
 // not; who is not cut for it loses nothing.
-func TestWhatManyDoNotReadIsBounded(t *testing.T) {
-	for _, between := range []bool{false, true} {
-		t.Run(fmt.Sprint("strangers between=", between), func(t *testing.T) {
-			const bound = 8704 << 10 // more than any one of them asks for
-			w := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
-				cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 512<<10, bound
+func TestTotalUnreadOutputIsBounded(t *testing.T) {
+	for _, interleave := range []bool{false, true} {
+		t.Run(fmt.Sprint("strangers between=", interleave), func(t *testing.T) {
+			const maxBytes = 8704 << 10 // more than any one of them asks for
+			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+				cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 512<<10, maxBytes
 			})
 			value := strings.Repeat("v", 60000) // small enough to be shared for ever
-			quick := w.dial()
+			quick := env.dial()
 			quick.want(ok, "SET", "k", value)
-			const asked, many = 120, 24
-			var all []*client
-			for range many {
-				cut := w.counters().Closed["slow"]
-				c := w.dial()
-				c.send(strings.Repeat(line("GET k"), asked))
-				all = append(all, c)
+			const numRequests, numClients = 120, 24
+			var clients []*client
+			for range numClients {
+				closed := env.counters().Closed["slow"]
+				c := env.dial()
+				c.send(strings.Repeat(line("GET k"), numRequests))
+				clients = append(clients, c)
 				eventually(t, "its socket to be full", func() bool {
-					if between {
+					if interleave {
 						quick.want(pong, "PING")
 					}
-					return w.unreadOf(c) > 0 || w.counters().Closed["slow"] > cut
+					return env.unreadBytesFor(c) > 0 || env.counters().Closed["slow"] > closed
 				})
 			}
 			quick.want(pong, "PING")
-			if n := w.unread(); n > bound {
+			if n := env.totalUnreadBytes(); n > maxBytes {
 				t.Errorf("%d bytes are kept", n)
 			}
-			cut := 0
-			for _, c := range all {
-				if !c.readAll(asked, bulk(value)) {
-					cut++
+			closed := 0
+			for _, c := range clients {
+				if !c.readIdenticalReplies(numRequests, bulk(value)) {
+					closed++
 					continue
 				}
 				c.want(pong, "PING")
 			}
-			if got := w.counters().Closed["slow"]; got != uint64(cut) || cut == many {
-				t.Errorf("%d of %d were cut, and %d counted", cut, many, got)
+			if got := env.counters().Closed["slow"]; got != uint64(closed) || closed == numClients {
+				t.Errorf("%d of %d were cut, and %d counted", closed, numClients, got)
 			}
 		})
 	}
 }
 
-// TestNobodyIsReadForBeforeSomebodyIsCut: the pressure reaches Redis, where that
+// TestSlowClientsAreThrottledInsteadOfClosed: the pressure reaches Redis, where that
 // keeps nobody else waiting, and in the end everybody has what he asked for.
-func TestNobodyIsReadForBeforeSomebodyIsCut(t *testing.T) {
+func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) {
+	env := newWorld(t, node.Addr, func(cfg *config.Config) {
 		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 1<<20, 64<<10 // in sum it is what one may have
 		cfg.Listeners[0].Mode = config.Dedicated
 	})
 	value := strings.Repeat("v", 5<<20)
-	quick := w.dial()
+	quick := env.dial()
 	quick.want(ok, "SET", "k", value)
-	const asked, many = 3, 20
+	const numRequests, numClients = 3, 20
 	var slow []*client
-	for range many {
-		c := w.dial()
-		c.send(strings.Repeat(line("GET k"), asked))
+	for range numClients {
+		c := env.dial()
+		c.send(strings.Repeat(line("GET k"), numRequests))
 		slow = append(slow, c)
 	}
-	eventually(t, "all to be held back", func() bool { return w.throttled() == many })
+	eventually(t, "all to be held back", func() bool { return env.throttled() == numClients })
 	quick.want(pong, "PING")
 	for _, c := range slow {
-		if !c.readAll(asked, bulk(value)) {
-			t.Fatalf("cut: %v", w.counters().Closed)
+		if !c.readIdenticalReplies(numRequests, bulk(value)) {
+			t.Fatalf("cut: %v", env.counters().Closed)
 		}
 	}
 }
 
-// TestClosedWhileTheMasterWaitedForIt: a shared connection is not read while nobody else waits
+// TestClosingSlowClientUnthrottlesSharedUpstream: a shared connection is not read while nobody else waits
 // behind a client that does not keep up, and is read again when holdfast closes that client.
-func TestClosedWhileTheMasterWaitedForIt(t *testing.T) {
+func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	w.do(node, "SETRANGE", "large", 8<<20, "x")
-	w.dial().cmd("GET", "large")
+	env := newWorld(t, node.Addr)
+	env.do(node, "SETRANGE", "large", 8<<20, "x")
+	env.dial().cmd("GET", "large")
 	eventually(t, "the connection not to be read", func() (throttled bool) {
-		w.upstreamsOf(func(u *upstream) {
-			if l := w.p.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
+		env.forEachSharedUpstream(func(u *upstream) {
+			if l := env.p.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
 				throttled = true
 				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.upstreams.readQueue, u) {
 					t.Error("it waits for nobody")
@@ -142,15 +142,15 @@ func TestClosedWhileTheMasterWaitedForIt(t *testing.T) {
 	})
 	eventually(t, "the reply to be discarded", func() bool {
 		idle := true
-		w.upstreamsOf(func(u *upstream) { idle = idle && u.shared.isIdle() })
+		env.forEachSharedUpstream(func(u *upstream) { idle = idle && u.shared.isIdle() })
 		return idle
 	})
 }
 
 // throttled is how many upstreams are not read, because their clients do not read.
-func (w *world) throttled() (n int) {
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+func (env *world) throttled() (n int) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.upstream != nil && slot.upstream.throttled {
 					n++

@@ -11,124 +11,124 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestClientWhoseConnectionTheServerEnds is ended, too, if the master is well: an
+// TestClientIsClosedWhenServerKillsUpstream is ended, too, if the master is well: an
 // administrator must be able to get rid of one, and what it waited for is not taken in
 // its name.
-func TestClientWhoseConnectionTheServerEnds(t *testing.T) {
+func TestClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr)
-	other := w.dial()
+	env := newWorld(t, node.Addr)
+	other := env.dial()
 	other.want(pong, "PING")
 	var clients []*client
-	for _, said := range []string{line("BLMOVE src dst LEFT RIGHT 0"), line("BLPOP src 0"), line("BLPOP src 0") + "*1\r\n!\r\n"} {
-		c := w.dial()
-		c.send(said)
+	for _, request := range []string{line("BLMOVE src dst LEFT RIGHT 0"), line("BLPOP src 0"), line("BLPOP src 0") + "*1\r\n!\r\n"} {
+		c := env.dial()
+		c.send(request)
 		clients = append(clients, c)
 	}
-	w.blocked(node, 3)
-	tx, sub := w.dial(), w.dial()
+	env.blocked(node, 3)
+	tx, sub := env.dial(), env.dial()
 	tx.want(ok, "MULTI")
 	tx.want(queued, "SET", "k", "v")
 	sub.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	w.do(node, "CLIENT", "KILL", "TYPE", "normal")
-	w.do(node, "CLIENT", "KILL", "TYPE", "pubsub")
+	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
+	env.do(node, "CLIENT", "KILL", "TYPE", "pubsub")
 	for _, c := range append(clients, tx, sub) {
 		c.expectEnd()
 	}
-	w.do(node, "RPUSH", "src", "a")
-	if got := w.do(node, "LLEN", "src"); got != int64(1) {
+	env.do(node, "RPUSH", "src", "a")
+	if got := env.do(node, "LLEN", "src"); got != int64(1) {
 		t.Errorf("%v elements are left of one", got)
 	}
 	if mode == "shared" {
 		other.want("$-1\r\n", "GET", "k")
 	}
-	if st := w.counters(); st.Closed["server"] < 4 {
+	if st := env.counters(); st.Closed["server"] < 4 {
 		t.Errorf("%v", st.Closed)
 	}
 }
 
-// TestClientThatOnlySendsLearnsOfItsEnd, though nothing is read for it any more.
-func TestClientThatOnlySendsLearnsOfItsEnd(t *testing.T) {
+// TestThrottledClientIsClosedWhenServerKillsUpstream, though nothing is read for it any more.
+func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 	node := realRedis(t)
-	w := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	w.dial().want(ok, "SET", "k", strings.Repeat("v", 1<<20))
-	c := w.dial()
+	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	env.dial().want(ok, "SET", "k", strings.Repeat("v", 1<<20))
+	c := env.dial()
 	c.send(strings.Repeat(line("GET k"), 16))
 	c.nc.SetWriteDeadline(time.Time{})
-	ended := make(chan error)
+	writeErr := make(chan error)
 	go func() {
 		for {
 			if _, err := c.nc.Write(command.Encode("SET", "other", strings.Repeat("v", 1<<20))); err != nil {
-				ended <- err
+				writeErr <- err
 				return
 			}
 		}
 	}()
-	eventually(t, "the client to be held back", func() bool { return w.throttled() == 1 })
-	w.do(node, "CLIENT", "KILL", "TYPE", "normal")
+	eventually(t, "the client to be held back", func() bool { return env.throttled() == 1 })
+	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
 	select {
-	case <-ended:
+	case <-writeErr:
 	case <-time.After(patience):
 		t.Error("it was left to send for ever")
 		c.nc.Close()
-		<-ended
+		<-writeErr
 	}
 }
 
-// TestClientWhoseConnectionEndsWithItsMaster is kept: that is a failover.
-func TestClientWhoseConnectionEndsWithItsMaster(t *testing.T) {
+// TestClientSurvivesUpstreamLostWithMaster is kept: that is a failover.
+func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.blocked(one, 1)
+	env.blocked(one, 1)
 	one.Kill()
-	w.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	w.move(two.Addr)
-	w.blocked(two, 1)
-	w.do(two, "RPUSH", "queue", "x")
+	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.move(two.Addr)
+	env.blocked(two, 1)
+	env.do(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
-// TestClientWhoseConnectionASentinelEnds is kept: the leader of a coordinated failover closes all
+// TestClientSurvivesUpstreamKilledBySentinel is kept: the leader of a coordinated failover closes all
 // connections of the new master when it notices the promotion. Some clients may be there by then.
-func TestClientWhoseConnectionASentinelEnds(t *testing.T) {
+func TestClientSurvivesUpstreamKilledBySentinel(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.Release = config.Promoted })
-	c, tx := w.dial(), w.dial()
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.Release = config.Promoted })
+	c, tx := env.dial(), env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.blocked(one, 1)
+	env.blocked(one, 1)
 	tx.want(ok, "MULTI")
 	tx.want(queued, "SET", "k", "v")
-	w.move(two.Addr)
-	w.blocked(two, 1)
-	w.do(two, "CLIENT", "KILL", "TYPE", "normal")
-	w.blocked(two, 1)
+	env.move(two.Addr)
+	env.blocked(two, 1)
+	env.do(two, "CLIENT", "KILL", "TYPE", "normal")
+	env.blocked(two, 1)
 	tx.want(array(ok), "EXEC")
-	w.do(two, "RPUSH", "queue", "x")
+	env.do(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
 // TestClientIsKilledRightAfterAFailover: that a failover was just now keeps nobody in.
 func TestClientIsKilledRightAfterAFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr)
-	c := w.dial()
+	env := newWorld(t, one.Addr)
+	c := env.dial()
 	c.send(line("BLPOP queue 0"))
-	w.move(two.Addr)
-	w.blocked(two, 1)
-	w.do(two, "CLIENT", "KILL", "TYPE", "normal")
+	env.move(two.Addr)
+	env.blocked(two, 1)
+	env.do(two, "CLIENT", "KILL", "TYPE", "normal")
 	c.expectEnd()
 }
 
-// TestOutputLimitEndsItsClient, at the latest with the second reply in a row, and no
+// TestServerOutputLimitClosesOnlyOffendingClient, at the latest with the second reply in a row, and no
 // other: on a connection of its own it would be ended with the first.
-func TestOutputLimitEndsItsClient(t *testing.T) {
+func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
 	node := realRedis(t, "--client-output-buffer-limit", "normal 200kb 0 0")
-	w := newWorld(t, node.Addr)
-	w.do(node, "SET", "large", strings.Repeat("x", 3<<20))
-	greedy := w.dial()
-	others := []*client{w.dial(), w.dial(), w.dial()}
+	env := newWorld(t, node.Addr)
+	env.do(node, "SET", "large", strings.Repeat("x", 3<<20))
+	greedy := env.dial()
+	others := []*client{env.dial(), env.dial(), env.dial()}
 	for _, c := range others {
 		c.want(ok, "SET", "k", "v")
 	}
@@ -138,21 +138,21 @@ func TestOutputLimitEndsItsClient(t *testing.T) {
 	for _, c := range others {
 		c.want(ok, "SET", "k", "v")
 	}
-	if st := w.counters(); st.UpstreamsLost > 1 || st.Refused["uncertain"] != 0 {
+	if st := env.counters(); st.UpstreamsLost > 1 || st.Refused["uncertain"] != 0 {
 		t.Errorf("%d upstreams were lost, %v", st.UpstreamsLost, st.Refused)
 	}
 }
 
-// TestWhatIsWrittenToADeadMasterWasNotExecuted: a loop may find a client's command
+// TestCommandsWrittenToDeadMasterAreResent: a loop may find a client's command
 // before it finds the end of the master's connection. The client had nothing under way
 // when that died, and is told nothing else.
-func TestWhatIsWrittenToADeadMasterWasNotExecuted(t *testing.T) {
+func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
-	w := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	c := w.dial()
+	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	c := env.dial()
 	c.want(integer(1), "INCR", "n")
 	entered, dead := make(chan struct{}), make(chan struct{})
-	w.p.loops[0].post(func(l *loop) {
+	env.p.loops[0].post(func(l *loop) {
 		close(entered)
 		<-dead
 		for _, slot := range l.slots {
@@ -165,7 +165,7 @@ func TestWhatIsWrittenToADeadMasterWasNotExecuted(t *testing.T) {
 	one.Kill()
 	c.send(lines("INCR n", "APPEND k v"))
 	close(dead)
-	w.move(two.Addr)
+	env.move(two.Addr)
 	if secured { // nobody can say how much of a record was taken, unless the connection refuses it
 		for range 2 {
 			if got := c.read(); got != integer(1) && !strings.HasPrefix(got, "-UNCERTAIN ") {
@@ -177,15 +177,15 @@ func TestWhatIsWrittenToADeadMasterWasNotExecuted(t *testing.T) {
 	c.expect(integer(1), integer(1))
 }
 
-// TestNoConnectionToANodeIsSilentForLong: nothing on the way need say that it has
+// TestUpstreamsSetTCPUserTimeout: nothing on the way need say that it has
 // forgotten one.
-func TestNoConnectionToANodeIsSilentForLong(t *testing.T) {
-	w := newWorld(t, realRedis(t).Addr)
-	w.dial().want(pong, "PING")
-	w.dial().want(ok, "MULTI")
+func TestUpstreamsSetTCPUserTimeout(t *testing.T) {
+	env := newWorld(t, realRedis(t).Addr)
+	env.dial().want(pong, "PING")
+	env.dial().want(ok, "MULTI")
 	found := 0
-	for _, l := range w.p.loops {
-		w.onLoop(l, func(l *loop) {
+	for _, l := range env.p.loops {
+		env.onLoop(l, func(l *loop) {
 			for fd, slot := range l.slots {
 				if slot.upstream == nil {
 					continue
