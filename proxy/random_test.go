@@ -16,9 +16,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestRandomFailovers moves the master to and fro while clients say all kinds of
-// things. Whatever happens, each command has one answer, in its place, and it is
-// one that the contract allows.
+// TestRandomFailovers switches the master back and forth while clients send random commands. Every
+// command must get exactly one reply, in order, and the reply must be one that holdfast's
+// guarantees allow.
 func TestRandomFailovers(t *testing.T) {
 	rounds := 120
 	if testing.Short() || sparesAbout {
@@ -30,7 +30,7 @@ func TestRandomFailovers(t *testing.T) {
 	var wg sync.WaitGroup
 	clients := make([]*randomClient, 8)
 	for i := range clients {
-		rc := &randomClient{env: env, c: env.dial(), rng: rand.New(rand.NewPCG(uint64(i), 5)), name: fmt.Sprint("speaker-", i)}
+		rc := &randomClient{env: env, c: env.dial(), rng: rand.New(rand.NewPCG(uint64(i), 5)), name: fmt.Sprint("client-", i)}
 		clients[i] = rc
 		wg.Go(func() { rc.run(stop) })
 	}
@@ -43,7 +43,7 @@ func TestRandomFailovers(t *testing.T) {
 		case 0:
 			env.fence()
 			env.abort()
-		case 1: // there and back, before anybody has arrived
+		case 1: // switch away and back before any client has reconnected
 			env.name(next.Addr)
 			env.move(old.Addr)
 		case 2: // the old master refuses writes before the new one is known
@@ -52,7 +52,7 @@ func TestRandomFailovers(t *testing.T) {
 			env.move(next.Addr)
 			env.do(old, "REPLICAOF", "NO", "ONE")
 			master = 1 - master
-		case 3: // it drops its clients, and with them those that have a connection of their own
+		case 3: // the master kills its connections, which closes clients with an exclusive upstream
 			env.do(old, "CLIENT", "KILL", "TYPE", "normal")
 		default:
 			env.move(next.Addr)
@@ -74,7 +74,7 @@ func TestRandomFailovers(t *testing.T) {
 	t.Logf("%d answered, %d resent, %v refused", st.Answered, st.Resent, st.Refused)
 	for reason, n := range st.Closed {
 		if n > 0 && reason != closeByServer.String() {
-			t.Errorf("clients were cut: %v", st.Closed)
+			t.Errorf("clients were closed for a reason other than the server: %v", st.Closed)
 		}
 	}
 }
@@ -82,10 +82,10 @@ func TestRandomFailovers(t *testing.T) {
 func awaitReplies(env *world, n int) {
 	env.t.Helper()
 	from := env.counters().Answered
-	eventually(env.t, "answers", func() bool { return env.counters().Answered >= from+uint64(n) })
+	eventually(env.t, "more replies", func() bool { return env.counters().Answered >= from+uint64(n) })
 }
 
-// randomClient is a client that checks every answer.
+// randomClient sends random commands and checks every reply.
 type randomClient struct {
 	env     *world
 	c       *client
@@ -96,14 +96,14 @@ type randomClient struct {
 	failure string
 }
 
-// expectation is one command and what may be answered to it.
+// expectation is a command and a predicate for its valid replies.
 type expectation struct {
 	cmd     string
 	matches func(reply string) bool
 }
 
-// run ends when it is told to, or with the first answer that is wrong. When its
-// connection ends it begins another.
+// run sends commands until stop is closed or a reply is wrong. It reconnects when its connection is
+// closed.
 func (rc *randomClient) run(stop <-chan struct{}) {
 	for rc.failure == "" {
 		select {
@@ -119,7 +119,7 @@ func (rc *randomClient) run(stop <-chan struct{}) {
 		for _, e := range batch {
 			out.WriteString(e.cmd)
 		}
-		_, _ = rc.c.nc.Write([]byte(out.String())) // an end is read
+		_, _ = rc.c.nc.Write([]byte(out.String())) // the next read detects a closed connection
 		for i, e := range batch {
 			reply, err := rc.c.next()
 			if closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET); closed {
@@ -127,7 +127,7 @@ func (rc *randomClient) run(stop <-chan struct{}) {
 				break
 			}
 			if err != nil || !e.matches(reply) {
-				rc.failure = fmt.Sprintf("%q was answered %q, %v, in %q", cropped(e.cmd), cropped(reply), err, cropped(recentCommands(batch[:i+1])))
+				rc.failure = fmt.Sprintf("reply to %q = %q, %v; pipeline: %q", cropped(e.cmd), cropped(reply), err, cropped(recentCommands(batch[:i+1])))
 				return
 			}
 		}
@@ -141,7 +141,7 @@ func recentCommands(batch []expectation) (all string) {
 	return all
 }
 
-// exactly this, or nothing is known.
+// orUncertain matches want or an -UNCERTAIN error.
 func orUncertain(want string) func(string) bool {
 	return func(reply string) bool { return reply == want || strings.HasPrefix(reply, "-UNCERTAIN ") }
 }
@@ -161,8 +161,8 @@ func hasAnyPrefix(prefixes ...string) func(string) bool {
 	}
 }
 
-// nextCommands makes up a few commands that belong together. Reads and what concerns only
-// the connection are always answered; writes may be uncertain.
+// nextCommands generates a few related commands. Reads and commands that affect only the connection
+// always succeed; writes may be uncertain.
 func (rc *randomClient) nextCommands() []expectation {
 	rc.seq++
 	id := fmt.Sprint(rc.name, "-", rc.seq)
@@ -189,7 +189,7 @@ func (rc *randomClient) nextCommands() []expectation {
 		return []expectation{{string(command.Encode("SET", "large", large)), hasAnyPrefix(ok, "-UNCERTAIN ", "-MASTERDOWN ")}}
 	case 7:
 		return []expectation{{line("BLPOP nothing 0.001"), hasAnyPrefix("*-1\r\n", "_\r\n", "-UNCERTAIN ")}, echo}
-	case 8: // what only reads is never uncertain, but null if something was watched on another connection
+	case 8: // a read-only transaction is never uncertain, but returns null if its WATCH was on a lost connection
 		all := []expectation{{line("MULTI"), exactly(ok)}, {line("ECHO " + id), exactly(queued)}, {line("GET nothing"), exactly(queued)}, {line("EXEC"), hasAnyPrefix("*2\r\n" + bulk(id))}}
 		if rc.rng.IntN(2) == 0 {
 			all[3].matches = hasAnyPrefix("*2\r\n"+bulk(id), "*-1\r\n", "_\r\n")
@@ -201,8 +201,8 @@ func (rc *randomClient) nextCommands() []expectation {
 	}
 }
 
-// transaction: when its EXEC was under way what is not answered yet is not known,
-// from there to the end. What is answered is of this transaction and of no other.
+// transaction generates a transaction that writes. If EXEC was in flight during a failover, all
+// remaining replies are -UNCERTAIN. Every other reply must belong to this transaction.
 func (rc *randomClient) transaction(id string) []expectation {
 	one, two := id+"-one", id+"-two"
 	uncertain := false

@@ -9,7 +9,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// replicaListeners are the listeners whose clients replicas answer.
+// replicaListeners configures each kind of listener that sends reads to replicas.
 var replicaListeners = map[string]func(*config.Listener){
 	"shared":    func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Shared },
 	"dedicated": func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Dedicated },
@@ -25,7 +25,7 @@ var replicaListeners = map[string]func(*config.Listener){
 	},
 }
 
-// replicaWorld is a proxy in front of a cluster in which every node has the key k.
+// replicaEnv is a proxy in front of a cluster in which every node has the key k.
 type replicaWorld struct {
 	*world
 	c *redistest.Cluster
@@ -67,12 +67,12 @@ func (env replicaWorld) get(a *client) string {
 		return ""
 	}
 	if reply != bulk("v") && !strings.HasPrefix(reply, "-MASTERDOWN no ") {
-		env.t.Fatalf("GET k is answered with %q, %v", reply, err)
+		env.t.Fatalf("GET k = %q, %v; want the value or -MASTERDOWN", reply, err)
 	}
 	return reply
 }
 
-// answeredByReplica returns a client that a replica has answered.
+// dialReplicaReader returns a client that has received a reply from a replica.
 func (env replicaWorld) answeredByReplica() *client {
 	env.t.Helper()
 	a := env.connect()
@@ -88,7 +88,7 @@ func (env replicaWorld) answeredByReplica() *client {
 	return a
 }
 
-// keepReading reads on an old and on new connections for longer than holdfast needs to reconnect.
+// keepReading reads on a and on new connections for longer than holdfast needs to reconnect.
 func (env replicaWorld) keepReading(a *client) {
 	env.t.Helper()
 	for deadline := time.Now().Add(2 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
@@ -99,7 +99,7 @@ func (env replicaWorld) keepReading(a *client) {
 	}
 }
 
-// delayFullSync makes replicas that need a full copy wait for it.
+// delayFullSync makes the master postpone full synchronizations.
 func (env replicaWorld) delayFullSync() {
 	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
 }
@@ -108,12 +108,14 @@ func (env replicaWorld) allowFullSync() {
 	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
 }
 
-// TestEmptyReplicaServesNoReads from the moment of its restart, and serves again after its copy.
+// TestEmptyReplicaServesNoReads checks that a replica that restarts without data serves no reads
+// until it has synchronized.
 func TestEmptyReplicaServesNoReads(t *testing.T) {
 	testEmptyReplicaRestart(t, "shared", "dedicated", "tunnel")
 }
 
-// TestEmptyReplicaServesNoRoutedReads is the same for listeners that spread reads over replicas.
+// TestEmptyReplicaServesNoRoutedReads is TestEmptyReplicaServesNoReads for listeners that spread
+// reads over replicas.
 func TestEmptyReplicaServesNoRoutedReads(t *testing.T) {
 	testEmptyReplicaRestart(t, "spread", "session", "eventual")
 }
@@ -135,7 +137,8 @@ func testEmptyReplicaRestart(t *testing.T, kinds ...string) {
 	}
 }
 
-// TestEmptyReplicaIsDetectedWithEitherLogin: holdfast may have no login, or the client's user no +info.
+// TestEmptyReplicaIsDetectedWithEitherLogin covers two setups: holdfast has no login, or the
+// client's user may not run INFO.
 func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 	for name, kind := range map[string]string{"client": "dedicated", "holdfast": "eventual"} {
 		t.Run(name, func(t *testing.T) {
@@ -167,7 +170,8 @@ func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 	}
 }
 
-// TestReplicaOfAnotherMasterServesNoReads, although its connections stay open.
+// TestReplicaOfAnotherMasterServesNoReads checks that a replica that starts to follow another
+// master is no longer used, although its connections stay open.
 func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 	for _, kind := range []string{"shared", "spread", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
@@ -183,11 +187,13 @@ func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 	}
 }
 
-// slowLoadingArgs makes a node take a millisecond for each key that it loads, and answer in between.
+// slowLoadingArgs makes a node take a millisecond to load each key, and reply to clients while it
+// loads.
 var slowLoadingArgs = []string{"--enable-debug-command", "yes", "--rdbcompression", "no", "--key-load-delay", "1000",
 	"--loading-process-events-interval-bytes", "1024"}
 
-// startFullSync returns when the replica loads a full copy, which takes half a minute.
+// startFullSync starts a full synchronization that takes half a minute, and returns once the
+// replica is loading.
 func (env replicaWorld) startFullSync(replica *redistest.Node) {
 	env.t.Helper()
 	env.do(env.c.Nodes[0], "DEBUG", "POPULATE", "30000", "ballast", "64")
@@ -199,12 +205,12 @@ func (env replicaWorld) startFullSync(replica *redistest.Node) {
 		return err == nil && info["loading"] == "1"
 	})
 	startedAt := time.Now()
-	eventually(env.t, "the master to report it as linked", func() bool {
+	eventually(env.t, "the master to report the replica as connected", func() bool {
 		return env.group.Stats().Masters[0].Affirmed.After(startedAt) && countLinkedReplicas(env.tracker.View()) == len(env.c.Nodes)-1
 	})
 }
 
-// TestLoadingReplicaIsReplaced by the one that is not loading.
+// TestLoadingReplicaIsReplaced checks that clients move from a loading replica to another one.
 func TestLoadingReplicaIsReplaced(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
@@ -216,20 +222,21 @@ func TestLoadingReplicaIsReplaced(t *testing.T) {
 			env.startFullSync(loading)
 			a.want(bulk("v"), "GET", "k")
 			if v := env.group.ReplicaSelector(env.cfg.Listeners[0]).View(); v.Master == loading.Addr {
-				t.Errorf("the loading replica serves: %+v", v)
+				t.Errorf("the loading replica is still selected: %+v", v)
 			}
 		})
 	}
 }
 
-// TestStaleReplicaKeepsServing without its master, also after a restart from its own RDB file.
+// TestStaleReplicaKeepsServing checks that a replica serves reads without its master, even after a
+// restart from its own RDB file.
 func TestStaleReplicaKeepsServing(t *testing.T) {
 	for _, kind := range []string{"shared", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
 			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
 			a := env.answeredByReplica()
 			env.c.Nodes[0].Kill()
-			eventually(t, "the master to be missed", func() bool { return !env.tracker.View().Serving() })
+			eventually(t, "the View to stop serving", func() bool { return !env.tracker.View().Serving() })
 			a.want(bulk("v"), "GET", "k")
 			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.KeepData))
 			defer env.c.Nodes[1].Kill()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestFcallCacheSizeIsBounded, although clients can make up functions with long names.
+// TestFcallCacheSizeIsBounded checks that clients cannot grow the cache by calling many functions
+// with long names.
 func TestFcallCacheSizeIsBounded(t *testing.T) {
 	var c fcallCache
 	for n := range 5000 {
@@ -20,6 +21,6 @@ func TestFcallCacheSizeIsBounded(t *testing.T) {
 		size += len(name)
 	}
 	if size == 0 || size > 256_000 {
-		t.Errorf("the names take %d bytes", size)
+		t.Errorf("cached names use %d bytes, want 1 to 256000", size)
 	}
 }

@@ -22,41 +22,42 @@ func TestParseReplicationInfo(t *testing.T) {
 		infoReplica: {replPosition: replPosition{replID, 1000}, switchOffset: -1},
 	} {
 		if info, ok := parseReplicationInfo([]byte(reply)); !ok || info != want {
-			t.Errorf("%+v %v, not %+v", info, ok, want)
+			t.Errorf("parseReplicationInfo = %+v, %v; want %+v", info, ok, want)
 		}
 	}
 	for _, reply := range []string{"-NOPERM no\r\n", "$0\r\n\r\n", "$13\r\n# Replication\r\n", "+OK\r\n"} {
 		if info, ok := parseReplicationInfo([]byte(reply)); ok {
-			t.Errorf("%q is %+v", reply, info)
+			t.Errorf("parseReplicationInfo(%q) = %+v, want failure", reply, info)
 		}
 	}
 }
 
-// TestReplicationInfoCoversPosition: a replica may answer who has seen so much, or has not all of it. Stream 2 has
-// continued stream 1 from offset 951 on.
+// TestReplicationInfoCoversPosition checks whether a replica has all the data that a client has
+// already seen. Replication stream 2 continues stream 1 from offset 951.
 func TestReplicationInfoCoversPosition(t *testing.T) {
 	for name, c := range map[string]struct {
 		info replicationInfo
 		pos  replPosition
 		want bool
 	}{
-		"nothing seen":                       {replicationInfo{replPosition: replPosition{1, 0}}, replPosition{}, true},
-		"not known":                          {replicationInfo{replPosition: replPosition{1, 1000}}, unknownPosition, false},
-		"the same":                           {replicationInfo{replPosition: replPosition{1, 900}}, replPosition{1, 900}, true},
-		"behind":                             {replicationInfo{replPosition: replPosition{1, 899}}, replPosition{1, 900}, false},
-		"before the failover":                {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, true},
-		"lost in the failover":               {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 951}, false},
-		"since the failover, and it is not":  {replicationInfo{replPosition: replPosition{1, 980}}, replPosition{2, 960}, false},
-		"another stream":                     {replicationInfo{replPosition: replPosition{3, 1200}, switchOffset: -1}, replPosition{1, 10}, false},
-		"before the failover, and it behind": {replicationInfo{replPosition: replPosition{2, 940}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, false},
+		"nothing seen":                    {replicationInfo{replPosition: replPosition{1, 0}}, replPosition{}, true},
+		"unknown position":                {replicationInfo{replPosition: replPosition{1, 1000}}, unknownPosition, false},
+		"same offset":                     {replicationInfo{replPosition: replPosition{1, 900}}, replPosition{1, 900}, true},
+		"replica behind":                  {replicationInfo{replPosition: replPosition{1, 899}}, replPosition{1, 900}, false},
+		"position before failover":        {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, true},
+		"position lost in failover":       {replicationInfo{replPosition: replPosition{2, 1200}, prevReplID: 1, switchOffset: 951}, replPosition{1, 951}, false},
+		"replica missed the failover":     {replicationInfo{replPosition: replPosition{1, 980}}, replPosition{2, 960}, false},
+		"unrelated stream":                {replicationInfo{replPosition: replPosition{3, 1200}, switchOffset: -1}, replPosition{1, 10}, false},
+		"before failover, replica behind": {replicationInfo{replPosition: replPosition{2, 940}, prevReplID: 1, switchOffset: 951}, replPosition{1, 950}, false},
 	} {
 		if got := c.info.covers(c.pos); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: covers = %v, want the opposite", name, got)
 		}
 	}
 }
 
-// TestReplicaLagEstimate: who is a bit too early is told so seldom.
+// TestReplicaLagEstimate checks that the lag estimate stays close to the real lag, so that few
+// reads reach the replica too early.
 func TestReplicaLagEstimate(t *testing.T) {
 	const lag = 5 * time.Millisecond
 	r, staleReplies := &replicaConn{}, 0
@@ -66,7 +67,7 @@ func TestReplicaLagEstimate(t *testing.T) {
 		}
 		sinceWrite := age % (10 * time.Millisecond)
 		if sinceWrite < r.lag {
-			continue // the master is asked
+			continue // the read goes to the master
 		}
 		if sinceWrite < lag {
 			staleReplies++
@@ -74,7 +75,7 @@ func TestReplicaLagEstimate(t *testing.T) {
 		}
 	}
 	if staleReplies > 300 || r.lag > 2*lag {
-		t.Errorf("%d answers were too old, and the lag is taken for %v", staleReplies, r.lag)
+		t.Errorf("%d stale replies, estimated lag %v; want at most 300 and twice the real lag", staleReplies, r.lag)
 	}
-	t.Logf("%d too old, %v", staleReplies, r.lag)
+	t.Logf("%d stale replies, estimated lag %v", staleReplies, r.lag)
 }

@@ -13,14 +13,14 @@ import (
 	"holdfast/sentinel"
 )
 
-// fromReplicas has clients read from replicas.
+// withReplicaReads makes the first listener send reads to replicas.
 func fromReplicas(cfg *config.Config) {
 	l := &cfg.Listeners[0]
 	l.Mode, l.Reads = config.Shared, config.FromReplicas
 }
 
-// newReading starts a proxy in front of a master and its replicas, which a scripted Sentinel
-// names, and waits until they may be read from.
+// newReplicaReadsEnv starts a proxy in front of the master and replicas of c, with a scripted
+// Sentinel, and waits until the replicas are usable.
 func newReading(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *world {
 	t.Helper()
 	env := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){fromReplicas}, changes...)...)
@@ -28,7 +28,8 @@ func newReading(t testing.TB, c *redistest.Cluster, changes ...func(*config.Conf
 	return env
 }
 
-// follow has the Sentinel name a master's replicas.
+// announceReplicas makes the Sentinel report the given replicas, and waits until the View includes
+// them.
 func (env *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
 	env.t.Helper()
 	env.sentinel.Update(func(st *redistest.SentinelState) {
@@ -41,7 +42,8 @@ func (env *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
 	eventually(env.t, "the replicas to be known", func() bool { return countLinkedReplicas(env.tracker.View()) == len(replicas) })
 }
 
-// readAt is how many commands replicas have answered.
+// replicaReadCounts returns how many commands replicas have answered, and how many of their replies
+// were too old to use.
 func (env *world) readAt() (n, tooOld uint64) {
 	env.settled()
 	m := env.p.masters[0]
@@ -54,7 +56,7 @@ func (env *world) readAt() (n, tooOld uint64) {
 	return n, tooOld
 }
 
-// reader is a client that has written a key and is answered by replicas by now.
+// writeAndAwaitReplicaRead returns a new client that has set key and then read it from a replica.
 func (env *world) reader(key, value string) *client {
 	env.t.Helper()
 	a := env.dial()
@@ -68,7 +70,7 @@ func (env *world) reader(key, value string) *client {
 	return a
 }
 
-// TestReadsGoToReplicas, and the master has nothing to do with them.
+// TestReadsGoToReplicas checks that replicas answer all reads of a client that does not write.
 func TestReadsGoToReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c)
@@ -79,14 +81,14 @@ func TestReadsGoToReplicas(t *testing.T) {
 		a.expect(bulk("v"), integer(1), "$-1\r\n")
 	}
 	n, tooOld := env.readAt()
-	t.Logf("%d of 300, %d too old", n-before, tooOld)
+	t.Logf("replicas answered %d of 300 reads; %d replies were too old", n-before, tooOld)
 	if n-before != 300 {
-		t.Errorf("replicas have answered %d of 300 reads; %d were too old", n-before, tooOld)
+		t.Errorf("replicas answered %d of 300 reads, want all; %d replies were too old", n-before, tooOld)
 	}
 }
 
-// TestReadAfterPubSubMessageIsNotStale are of data that are as new: what a client hears while it is subscribed may be
-// about a write that no replica has yet.
+// TestReadAfterPubSubMessageIsNotStale checks that a read sees data at least as new as the last
+// message. A message may announce a write that no replica has yet.
 func TestReadAfterPubSubMessageIsNotStale(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
@@ -105,8 +107,8 @@ func TestReadAfterPubSubMessageIsNotStale(t *testing.T) {
 	a.want(bulk("1"), "GET", "k")
 }
 
-// TestReplicaReadsContinueWithoutMaster, of clients that want nothing else; what writes waits, and all
-// that is behind it.
+// TestReplicaReadsContinueWithoutMaster checks that clients that only read are served while there
+// is no master. A write is held, and so is everything pipelined after it.
 func TestReplicaReadsContinueWithoutMaster(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c)
@@ -140,8 +142,8 @@ func TestReplicaReadsContinueWithoutMaster(t *testing.T) {
 	env.reader("c", "4")
 }
 
-// TestReadsMoveToRemainingReplica while there is no master: one replica hangs with reads in
-// flight, and the other one is promoted and closes its connections, as Sentinel has it do.
+// TestReadsMoveToRemainingReplica runs without a master. One replica hangs with reads in flight.
+// The other is promoted and closes its connections, as Sentinel makes it do.
 func TestReadsMoveToRemainingReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c)
@@ -161,7 +163,7 @@ func TestReadsMoveToRemainingReplica(t *testing.T) {
 	c.Nodes[0].Kill()
 	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
 	for _, n := range c.Nodes[1:] {
-		eventually(t, "the replica to notice", func() bool {
+		eventually(t, "the replica's link to go down", func() bool {
 			info, err := n.Info(t.Context(), "replication")
 			return err == nil && info["master_link_status"] == "down"
 		})
@@ -177,13 +179,14 @@ func TestReadsMoveToRemainingReplica(t *testing.T) {
 	must(t, err)
 	readOnAllClients()
 	if v := env.tracker.View(); v.Serving() {
-		t.Errorf("there is a master: %+v", v)
+		t.Errorf("View = %+v, want no serving master", v)
 	}
 }
 
-// TestReadsAvoidReplicaThatRefusesStaleData now: without a master, who reads finds the other one.
+// TestReadsAvoidReplicaThatRefusesStaleData checks that, without a master, reads go to the replica
+// that still serves stale data.
 func TestReadsAvoidReplicaThatRefusesStaleData(t *testing.T) {
-	nobodyLeaves(t) // who does asks the master next
+	nobodyLeaves(t) // a rerouted read would go to the master
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c)
 	a := env.reader("k", "v")
@@ -204,7 +207,7 @@ func TestReadsAvoidReplicaThatRefusesStaleData(t *testing.T) {
 	a.expect(bulk("v"))
 }
 
-// TestReadsSurviveReplicaFailures: one dies, one is frozen, and clients go on reading.
+// TestReadsSurviveReplicaFailures kills one replica and freezes the other while clients read.
 func TestReadsSurviveReplicaFailures(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c)
@@ -230,7 +233,8 @@ func TestReadsSurviveReplicaFailures(t *testing.T) {
 	must(t, c.Nodes[2].Thaw())
 }
 
-// TestReadsReturnToReplicaAfterLag, by clients that read all the time while others write.
+// TestReadsReturnToReplicaAfterLag checks that a replica is used again after a lag spike, even if
+// clients read and write without a pause.
 func TestReadsReturnToReplicaAfterLag(t *testing.T) {
 	long(t)
 	c := redistest.New(t, redistest.Options{Replicas: 1})
@@ -254,14 +258,15 @@ func TestReadsReturnToReplicaAfterLag(t *testing.T) {
 	})
 }
 
-// TestSkipPriorityZeroReplicas are not read from, if the listener says so.
+// TestSkipPriorityZeroReplicas checks that a listener can exclude replicas with priority 0 from
+// reads.
 func TestSkipPriorityZeroReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].SkipPriority0 = true })
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas[0].Fields = map[string]string{"slave-priority": "0"}
 	})
-	eventually(t, "its priority to be known", func() bool {
+	eventually(t, "the View to show priority 0", func() bool {
 		return slices.ContainsFunc(env.tracker.View().Replicas(), func(r sentinel.Replica) bool { return r.Priority == 0 })
 	})
 	a := env.reader("k", "v")
@@ -270,13 +275,14 @@ func TestSkipPriorityZeroReplicas(t *testing.T) {
 	}
 	for _, r := range env.p.Stats().Masters[0].Reads {
 		if r.Address != c.Nodes[2].Addr {
-			t.Errorf("%s has answered %d", r.Address, r.Answered)
+			t.Errorf("replica %s answered %d reads, want none", r.Address, r.Answered)
 		}
 	}
 }
 
-// TestReadOnlyFunctionsGoToReplicas, and all others to the master, even if a replica would
-// execute them, and if what only read before has been replaced.
+// TestReadOnlyFunctionsGoToReplicas checks that FCALL goes to a replica only for a no-writes
+// function. Other functions go to the master, even if the replica is writable or the function was
+// read-only before it was replaced.
 func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
@@ -298,7 +304,7 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 				a.expect(bulk("1"), bulk("1"), bulk("1"), bulk("1"))
 			}
 			if n, _ := env.readAt(); n-before < 300 {
-				t.Errorf("the replica has answered %d of 400", n-before)
+				t.Errorf("the replica answered %d of 400 commands, want at least 300", n-before)
 			}
 			a.send(lines("GET k", "FCALL incr 1 k", "GET k"))
 			a.expect(bulk("1"), integer(2), bulk("2"))
@@ -308,59 +314,59 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 			a.want(integer(4), "FCALL", "get", "1", "k")
 			a.wantPrefix("-", "FCALL_RO", "incr", "1", "k")
 			for _, n := range c.Nodes {
-				eventually(t, "both nodes to have the same", func() bool { return env.do(n, "GET", "k") == "4" })
+				eventually(t, "both nodes to have the final value", func() bool { return env.do(n, "GET", "k") == "4" })
 			}
 		})
 	}
 }
 
-// TestSlowReplicaReadDoesNotDelayOthers of a stranger's at a replica, and the one who has asked for it
-// gets it from there.
+// TestSlowReplicaReadDoesNotDelayOthers checks that a slow read on a replica delays no other
+// client, and that its sender still gets the reply.
 func TestSlowReplicaReadDoesNotDelayOthers(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
 	a, b := env.reader("a", "1"), env.reader("b", "1")
 	script := "local t = redis.call('time') repeat local u = redis.call('time') until (u[1]-t[1])*1000000+u[2]-t[2] > 1500000 return 7"
 	a.cmd("EVAL_RO", script, "0")
-	env.onLoop(env.p.loops[0], func(*loop) {}) // it is written
+	env.onLoop(env.p.loops[0], func(*loop) {}) // wait until the command is sent
 	b.want(bulk("1"), "GET", "b")
-	a.silent(10 * time.Millisecond) // the other's reply came first
+	a.silent(10 * time.Millisecond) // b got its reply first
 	a.expect(integer(7))
 }
 
-// TestLargeReadsFromReplicas are passed on as they come.
+// TestLargeReadsFromReplicas checks that large replies from a replica are streamed to the client.
 func TestLargeReadsFromReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
 	large := strings.Repeat("x", 400<<10)
 	env.dial().want(ok, "SET", "large", large)
-	eventually(t, "the replica to have it", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(len(large)) })
+	eventually(t, "the replica to have the large value", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(len(large)) })
 	a := env.reader("k", "v")
 	for range 20 {
 		a.send(lines("GET k", "GET large", "GET k", "GET large"))
 		a.expect(bulk("v"), bulk(large), bulk("v"), bulk(large))
 	}
 	if n, _ := env.readAt(); n < 20 {
-		t.Errorf("the replica has answered %d", n)
+		t.Errorf("the replica answered %d reads, want at least 20", n)
 	}
 }
 
-// TestClosingSlowClientUnthrottlesReplica: a replica is not read while its only client does not keep up,
-// and is read again when holdfast closes that client.
+// TestClosingSlowClientUnthrottlesReplica checks that a replica connection that is throttled for
+// its only client is read again when holdfast closes that client.
 func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
 	const large = 8 << 20
 	env.do(c.Nodes[0], "SETRANGE", "large", large-1, "x")
-	eventually(t, "the replica to have it", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(large) })
+	eventually(t, "the replica to have the large value", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(large) })
 	env.reader("k", "v").cmd("GETRANGE", "large", "0", "-1")
-	eventually(t, "the replica to be halted", func() (throttled bool) {
+	eventually(t, "the replica connection to be throttled", func() (throttled bool) {
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, r := range l.replicas.active {
 				if r.throttled {
 					throttled = true
 					if l.closeSession(r.inFlight[r.head].session, closeKilled); r.throttled {
-						t.Error("the replica waits for nobody")
+						t.Error("the replica connection is still throttled after its client was closed")
 					}
 				}
 			}
@@ -370,8 +376,9 @@ func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 	env.reader("k", "w")
 }
 
-// TestPartlyAnsweredBatchResetsReadPosition: who has had the first of two answers from a replica that fails then may
-// have seen newer data there than the other replicas have.
+// TestPartlyAnsweredBatchResetsReadPosition covers a replica that fails after the first of two
+// replies. The client may have seen newer data than the other replicas have, so its position
+// becomes unknown.
 func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
@@ -382,7 +389,7 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(lines("GET k", "GET k")), count: 2, answered: 1}
 				s.readPos = readPosition{replPosition: replPosition{1, 900}, batch: b}
 				if l.replicas.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
-					t.Errorf("it has seen %+v", s.readPos.replPosition)
+					t.Errorf("read position = %+v, want unknown", s.readPos.replPosition)
 				}
 			}
 		})
@@ -390,7 +397,8 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 	a.expect(bulk("v"))
 }
 
-// TestReplicaReadsRequireInfoPermission: a user who may not ask how far nodes are reads from the master.
+// TestReplicaReadsRequireInfoPermission checks that a user who may not run INFO, which reports
+// replication offsets, reads from the master.
 func TestReplicaReadsRequireInfoPermission(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
@@ -404,12 +412,12 @@ func TestReplicaReadsRequireInfoPermission(t *testing.T) {
 		a.want(bulk("v"), "GET", "k")
 	}
 	if n, _ := env.readAt(); n != 0 {
-		t.Errorf("the replica has answered %d", n)
+		t.Errorf("the replica answered %d reads, want 0", n)
 	}
 }
 
-// TestEvalROScriptIsLoadedOnMaster: EVALSHA works after an EVAL_RO, which replicas may answer
-// from then on.
+// TestEvalROScriptIsLoadedOnMaster checks that EVALSHA works after an EVAL_RO, and that replicas
+// answer later EVAL_RO calls of that script.
 func TestEvalROScriptIsLoadedOnMaster(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReading(t, c)
@@ -422,6 +430,6 @@ func TestEvalROScriptIsLoadedOnMaster(t *testing.T) {
 		a.want(bulk("v"), "EVAL_RO", script, "1", "k")
 	}
 	if n, _ := env.readAt(); n-before < 50 {
-		t.Errorf("the replica has answered %d of 100", n-before)
+		t.Errorf("the replica answered %d of 100 calls, want at least 50", n-before)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestDemotedMasterRoleIsNotForwarded: a library that reads it refuses all writes by itself.
+// TestDemotedMasterRoleIsNotForwarded checks that clients never see the replica role of a demoted
+// master. A client library that sees it refuses all writes.
 func TestDemotedMasterRoleIsNotForwarded(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Sentinel.PollInterval = config.Duration(time.Minute) })
@@ -24,25 +25,25 @@ func TestDemotedMasterRoleIsNotForwarded(t *testing.T) {
 		host, port, _ := strings.Cut(two.Addr, ":")
 		env.do(one, "REPLICAOF", host, port)
 		c.send(lines(pipeline...))
-		eventually(t, "the master to be doubted", func() bool { return !env.tracker.View().Serving() })
+		eventually(t, "the master to be in doubt", func() bool { return !env.tracker.View().Serving() })
 		env.move(two.Addr)
 		var all string
 		for range pipeline {
 			if reply := c.read(); reply[0] == '-' {
-				t.Errorf("%q is answered %q", pipeline, reply)
+				t.Errorf("pipeline %q: unexpected error %q", pipeline, reply)
 			} else {
 				all += reply
 			}
 		}
 		if strings.Contains(all, "role:slave") || strings.Contains(all, bulk("slave")) || strings.Contains(all, bulk("replica")) || !strings.Contains(all, "master") {
-			t.Errorf("%q is answered %q", pipeline, all)
+			t.Errorf("pipeline %q: replies = %q, want role master", pipeline, all)
 		}
 		env.do(one, "REPLICAOF", "NO", "ONE")
 		one, two = two, one
 	}
 }
 
-// TestValueResemblingRoleIsForwarded is data.
+// TestValueResemblingRoleIsForwarded checks that a stored value is not mistaken for an INFO reply.
 func TestValueResemblingRoleIsForwarded(t *testing.T) {
 	c := newWorld(t, realRedis(t).Addr).dial()
 	const value = "# Replication\r\nrole:slave\r\n"

@@ -36,7 +36,7 @@ func TestRefusedWriteIsResent(t *testing.T) {
 				t.Errorf("the new master received %q", got)
 			}
 			if st := env.counters(); st.Refused["uncertain"] != 0 {
-				t.Errorf("%d commands that were certainly not executed are uncertain", st.Refused["uncertain"])
+				t.Errorf("%d commands were reported as uncertain, want 0: none was executed", st.Refused["uncertain"])
 			}
 		})
 	}
@@ -66,17 +66,18 @@ func TestLoadingNodeIsRetriedWithBackoff(t *testing.T) {
 	c.send(line("SET k 1"))
 	reply := c.expectPrefix("-")
 	if !strings.HasPrefix(reply, "-LOADING ") && !strings.HasPrefix(reply, "-MASTERDOWN ") {
-		t.Errorf("given up with %q", reply)
+		t.Errorf("reply = %q, want -LOADING or -MASTERDOWN", reply)
 	}
 	if n := len(heard(a)); n > 12 {
-		t.Errorf("the command was tried %d times in less than half a second", n)
+		t.Errorf("the command was sent %d times in 400ms, want at most 12", n)
 	}
 	a.Handle("SET", redistest.OK)
 	c.want(ok, "SET", "k", "2")
 }
 
-// TestScriptErrorIsNotTreatedAsRefusal: an error whose text a client can choose says
-// nothing of the node, nor that nothing was written before it. It is given as it is.
+// TestScriptErrorIsNotTreatedAsRefusal checks that script errors are forwarded unchanged. A script
+// can choose its error text, so the text proves neither the node's role nor that nothing was
+// written.
 func TestScriptErrorIsNotTreatedAsRefusal(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -97,23 +98,24 @@ func TestScriptErrorIsNotTreatedAsRefusal(t *testing.T) {
 		t.Errorf("%d scripts were executed %v times", 3*len(texts), n)
 	}
 	if st := env.counters(); st.Resent != 0 || st.UpstreamsLost != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no resent commands or lost upstreams", st)
 	}
 }
 
-// TestModuleErrorIsNotTreatedAsRefusal, and a command that nobody knows.
+// TestModuleErrorIsNotTreatedAsRefusal checks the same for a module command that is not in the
+// command table.
 func TestModuleErrorIsNotTreatedAsRefusal(t *testing.T) {
 	env, a, _ := twoNodes(t)
 	const text = "READONLY You can't write against a read only replica."
 	a.Handle("M.DO", redistest.Error(text))
 	env.dial().want("-"+text+"\r\n", "M.DO", "it")
 	if n := a.CountCommands("M.DO"); n != 1 {
-		t.Errorf("it was sent %d times", n)
+		t.Errorf("M.DO was sent %d times, want 1", n)
 	}
 }
 
-// TestNoReplicasErrorAfterFailoverIsRetried: the replicas of a master that was just promoted
-// are still on their way to it.
+// TestNoReplicasErrorAfterFailoverIsRetried checks that -NOREPLICAS from a newly promoted master is
+// retried, because its replicas are still connecting.
 func TestNoReplicasErrorAfterFailoverIsRetried(t *testing.T) {
 	env, a, b := twoNodes(t)
 	noReplicas := redistest.Error("NOREPLICAS Not enough good replicas to write.")
@@ -129,11 +131,11 @@ func TestNoReplicasErrorAfterFailoverIsRetried(t *testing.T) {
 	tx.send(lines("MULTI", "LPUSH l x", "EXEC"))
 	env.await(b, "EXEC")
 	for range 3 {
-		env.await(b, "SET") // again and again
+		env.await(b, "SET") // SET is retried repeatedly
 	}
-	d.want("$-1\r\n", "GET", "k") // reads go on, on the same connection
+	d.want("$-1\r\n", "GET", "k") // reads continue on the same connection
 	if mode == config.Shared && env.p.Stats().Shared != 1 {
-		t.Errorf("%d shared upstreams", env.p.Stats().Shared)
+		t.Errorf("%d shared upstreams, want 1", env.p.Stats().Shared)
 	}
 	b.Handle("SET", nil)
 	b.Handle("SET", redistest.OK)
@@ -141,7 +143,7 @@ func TestNoReplicasErrorAfterFailoverIsRetried(t *testing.T) {
 	c.expect(ok, "$-1\r\n", pong)
 	tx.expect(ok, queued, array(integer(1)))
 	if st := env.counters(); st.Refused["uncertain"]+st.Refused["expired"] != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no uncertain or expired commands", st)
 	}
 	env.move(a.Addr())
 	a.Handle("SET", noReplicas)
@@ -151,14 +153,15 @@ func TestNoReplicasErrorAfterFailoverIsRetried(t *testing.T) {
 	c.expect(ok)
 }
 
-// TestPipelineAfterUnblockedCommandIsResent: a node that loses its role lets go of who waits, and reads no
-// more from him: what he had sent behind that is executed by the next one.
+// TestPipelineAfterUnblockedCommandIsResent covers a demoted node, which unblocks a blocked client
+// and reads nothing more from it. The commands pipelined after the blocking one must run on the new
+// master.
 func TestPipelineAfterUnblockedCommandIsResent(t *testing.T) {
 	old, next := realRedis(t), realRedis(t)
 	env := newWorld(t, old.Addr)
 	c := env.dial()
 	c.send(lines("BLPOP q 0", "SET k 1", "INCR n"))
-	eventually(t, "it to wait", func() bool { return strings.Contains(fmt.Sprint(env.do(old, "INFO", "clients")), "blocked_clients:1") })
+	eventually(t, "the client to block", func() bool { return strings.Contains(fmt.Sprint(env.do(old, "INFO", "clients")), "blocked_clients:1") })
 	host, port, _ := strings.Cut(next.Addr, ":")
 	env.do(old, "REPLICAOF", host, port)
 	env.move(next.Addr)
@@ -166,8 +169,8 @@ func TestPipelineAfterUnblockedCommandIsResent(t *testing.T) {
 	c.expect(array(bulk("q"), bulk("x")), ok, integer(1))
 }
 
-// TestNoReplicasErrorIsForwardedAfterMaxWait: a master that goes on without replicas says
-// so itself.
+// TestNoReplicasErrorIsForwardedAfterMaxWait checks that the client gets the master's error if the
+// master still has no replicas after hold.max_wait.
 func TestNoReplicasErrorIsForwardedAfterMaxWait(t *testing.T) {
 	env, _, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * noReplicasRetryDelay) })
 	b.Handle("SET", redistest.Error("NOREPLICAS Not enough good replicas to write."))
@@ -199,7 +202,7 @@ func TestNoReplicasErrorWhileFencedIsRetried(t *testing.T) {
 	env.await(a, "SET")
 	env.fence()
 	close(sendReply)
-	eventually(t, "the refusal", func() bool { return env.p.Stats().Upstreams == 0 })
+	eventually(t, "the upstream to close after the refusal", func() bool { return env.p.Stats().Upstreams == 0 })
 	env.move(b.Addr())
 	c.expect(ok)
 }
@@ -223,21 +226,23 @@ func TestUnsolicitedReplyIsNotForwarded(t *testing.T) {
 			c.send(lines("SET k 1"))
 			c.expect(ok)
 			if mode == config.Shared {
-				// Nobody knows whose it is; what is certain is that it is not this one's.
+				// The extra reply belongs to no known command. It must not be taken as the reply to
+				// this one.
 				c.want("$-1\r\n", "GET", "k2")
 			} else {
 				c.expectEnd()
 			}
 			if st := env.counters(); st.Unexpected != 1 {
-				t.Errorf("%+v", st)
+				t.Errorf("counters = %+v, want 1 unexpected reply", st)
 			}
-			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
+			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
 		})
 	}
 }
 
-// TestRepeatedUpstreamDisconnectClosesClient for a command ends its client in the end, as
-// on a direct connection, and nobody else.
+// TestRepeatedUpstreamDisconnectClosesClient covers a master that drops the connection on every
+// attempt at a command. The sender is eventually closed, as on a direct connection, and other
+// clients are unaffected.
 func TestRepeatedUpstreamDisconnectClosesClient(t *testing.T) {
 	env, a, _ := twoNodes(t)
 	a.Handle("GET", redistest.Disconnect)
@@ -247,7 +252,7 @@ func TestRepeatedUpstreamDisconnectClosesClient(t *testing.T) {
 	c.expectEnd()
 	other.want(pong, "PING")
 	if n := a.CountCommands("GET"); n > 2 {
-		t.Errorf("it was sent %d times", n)
+		t.Errorf("GET was sent %d times, want at most 2", n)
 	}
 }
 
@@ -257,9 +262,9 @@ func TestNodeWithReplicaRoleGetsNoCommands(t *testing.T) {
 	c.want(ok, "SET", "k", "1")
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	env.name(b.Addr())
-	env.believe("naming it without serving", func(v *sentinel.View) bool { return v.Master == b.Addr() && !v.Serving() })
+	env.believe("non-serving with the new master", func(v *sentinel.View) bool { return v.Master == b.Addr() && !v.Serving() })
 	c.send(line("SET k 2"))
-	eventually(t, "a client that waits", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
 	if got := heard(b); len(got) > 0 {
 		t.Errorf("a replica received %q", got)
 	}
@@ -276,28 +281,28 @@ func TestRoleIsVerifiedAfterClientLogin(t *testing.T) {
 			}
 			env := newWorld(t, a.Addr())
 			env.nodes = append(env.nodes, a, b)
-			env.believe("serving without a proof", func(v *sentinel.View) bool { return v.Serving() && !v.Proven })
+			env.believe("serving with an unverified role", func(v *sentinel.View) bool { return v.Serving() && !v.Proven })
 			a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			c := env.dial()
 			c.send(line(login) + line("SET k 1"))
-			eventually(t, "the denial", func() bool { return env.counters().RoleDenied > 0 })
+			eventually(t, "the role check to fail", func() bool { return env.counters().RoleDenied > 0 })
 			env.name(b.Addr())
 			if got := c.read(); got != ok && !strings.Contains(got, bulk("role")+bulk("master")) {
-				t.Errorf("the login is answered %q", got)
+				t.Errorf("login reply = %q, want OK or role master", got)
 			}
 			c.expect(ok)
 			if got := heard(a); slices.Contains(got, "SET k 1") {
 				t.Errorf("a replica received %q", got)
 			}
 			if got := b.Data()["k"]; got != "1" {
-				t.Errorf("the master has k=%q", got)
+				t.Errorf("k = %q on the new master, want 1", got)
 			}
 		})
 	}
 }
 
-// TestSubscribeAfterRefusalIsConfirmedOnce: it is confirmed once, after the answer to what stood
-// before it.
+// TestSubscribeAfterRefusalIsConfirmedOnce checks that a SUBSCRIBE pipelined after a refused write
+// is confirmed once, after the reply to the write.
 func TestSubscribeAfterRefusalIsConfirmedOnce(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -311,7 +316,8 @@ func TestSubscribeAfterRefusalIsConfirmedOnce(t *testing.T) {
 	c.expect(ok, array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2)), array(bulk("pong"), bulk("")))
 }
 
-// TestReplayBytesLimitsResentCommands: what is beyond is answered, and not sent again.
+// TestReplayBytesLimitsResentCommands checks that commands beyond limits.replay_bytes get
+// -UNCERTAIN instead of being resent.
 func TestReplayBytesLimitsResentCommands(t *testing.T) {
 	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 4 << 10 })
 	a.Handle("GET", redistest.Hang)
@@ -322,7 +328,7 @@ func TestReplayBytesLimitsResentCommands(t *testing.T) {
 		c.cmd("GET", key)
 	}
 	env.await(a, "GET")
-	eventually(t, "all to be sent", func() bool { return env.counters().Accepted == 5 && env.allSent() })
+	eventually(t, "all commands to be sent", func() bool { return env.counters().Accepted == 5 && env.allSent() })
 	env.move(b.Addr())
 	uncertain := 0
 	for range 4 {
@@ -331,12 +337,12 @@ func TestReplayBytesLimitsResentCommands(t *testing.T) {
 		}
 	}
 	if uncertain < 2 {
-		t.Errorf("%d of 4 commands of 2 KB were forgotten, and 4 KB may be kept", uncertain)
+		t.Errorf("%d of 4 commands of 2 KB were uncertain, want at least 2 with a 4 KB limit", uncertain)
 	}
 }
 
-// TestNoReplicasRetryExpiresDuringFailover: a command that it has refused and will get again soon waits no
-// longer for the next master than any other.
+// TestNoReplicasRetryExpiresDuringFailover checks that hold.max_wait also applies to a command that
+// is waiting for a retry after -NOREPLICAS.
 func TestNoReplicasRetryExpiresDuringFailover(t *testing.T) {
 	env, _, b := twoNodes(t, func(cfg *config.Config) {
 		cfg.Listeners[0].Mode = config.Dedicated

@@ -9,7 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// newFencedClient returns a client whose commands soon expire, until the test calls the failover off.
+// newFencedClient returns a client of a fenced master. Its commands expire quickly until the test
+// aborts the failover.
 func newFencedClient(t *testing.T) (env *world, c *client) {
 	env = newWorld(t, realRedis(t).Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(300 * time.Millisecond) })
 	c = env.dial()
@@ -18,19 +19,20 @@ func newFencedClient(t *testing.T) (env *world, c *client) {
 	return env, c
 }
 
-// TestRestOfExpiredPipelineIsRefused, however late it arrives.
+// TestRestOfExpiredPipelineIsRefused checks that the rest of a pipeline is not executed after its
+// start has expired, however late the rest arrives.
 func TestRestOfExpiredPipelineIsRefused(t *testing.T) {
 	incr, large := line("INCR k"), line("SET k "+strings.Repeat("x", 2*maxBufferedCommand))
 	for name, pipeline := range map[string]struct{ first, rest string }{
-		"transaction":       {line("MULTI") + incr, incr + line("EXEC")},
-		"discarded":         {line("MULTI") + incr, incr + line("DISCARD")},
-		"after another":     {lines("MULTI", "EXEC", "MULTI") + incr, incr + line("EXEC")},
-		"half a command":    {line("MULTI") + incr[:5], incr[5:] + line("EXEC")},
-		"large command":     {line("MULTI") + large[:maxBufferedCommand+9], large[maxBufferedCommand+9:] + incr + line("EXEC")},
-		"longer than reads": {line("MULTI") + strings.Repeat(incr, 5000), line("EXEC")},
-		"reset":             {line("RESET") + incr[:5], incr[5:]},
-		"queued SELECT":     {lines("MULTI", "SELECT 3", "EXEC") + incr[:5], incr[5:]},
-		"database":          {line("SELECT 3") + incr[:5], incr[5:]},
+		"transaction":          {line("MULTI") + incr, incr + line("EXEC")},
+		"discarded":            {line("MULTI") + incr, incr + line("DISCARD")},
+		"second transaction":   {lines("MULTI", "EXEC", "MULTI") + incr, incr + line("EXEC")},
+		"half a command":       {line("MULTI") + incr[:5], incr[5:] + line("EXEC")},
+		"large command":        {line("MULTI") + large[:maxBufferedCommand+9], large[maxBufferedCommand+9:] + incr + line("EXEC")},
+		"several socket reads": {line("MULTI") + strings.Repeat(incr, 5000), line("EXEC")},
+		"reset":                {line("RESET") + incr[:5], incr[5:]},
+		"queued SELECT":        {lines("MULTI", "SELECT 3", "EXEC") + incr[:5], incr[5:]},
+		"database":             {line("SELECT 3") + incr[:5], incr[5:]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			env, c := newFencedClient(t)
@@ -50,8 +52,9 @@ func TestRestOfExpiredPipelineIsRefused(t *testing.T) {
 	}
 }
 
-// TestExpiredStatefulCommandClosesClient: libraries ignore the error of such a command, and would go on
-// in another database, outside of their transaction, or without their subscription.
+// TestExpiredStatefulCommandClosesClient checks that a client is closed when a command that changes
+// its connection state expires. Client libraries ignore such errors, and would continue in the
+// wrong database, outside their transaction or without their subscription.
 func TestExpiredStatefulCommandClosesClient(t *testing.T) {
 	env, other := newFencedClient(t)
 	env.abort()
@@ -80,13 +83,14 @@ func TestExpiredStatefulCommandClosesClient(t *testing.T) {
 	for cmd, c := range clients {
 		_, _ = c.nc.Write([]byte(line("INCR n"))) // it may be closed already
 		if got, err := c.next(); err == nil {
-			t.Errorf("after an expired %s, the next command is answered %q", cmd, got)
+			t.Errorf("after %s expired, the next command got %q; want a closed connection", cmd, got)
 		}
 	}
 	other.want(integer(1), "INCR", "n")
 }
 
-// TestClientIsClosedWhenItsSelectIsUncertain, because its EXEC was not answered.
+// TestClientIsClosedWhenItsSelectIsUncertain covers a SELECT in a transaction whose EXEC gets no
+// reply.
 func TestClientIsClosedWhenItsSelectIsUncertain(t *testing.T) {
 	for _, pipelined := range []bool{false, true} {
 		one, two := realRedis(t), realRedis(t)
@@ -107,7 +111,8 @@ func TestClientIsClosedWhenItsSelectIsUncertain(t *testing.T) {
 	}
 }
 
-// TestPipelineAbortEndsWithTransaction, also in the middle of a pipeline.
+// TestPipelineAbortEndsWithTransaction checks that commands after the EXEC of an expired
+// transaction run, even in the same pipeline.
 func TestPipelineAbortEndsWithTransaction(t *testing.T) {
 	env, c := newFencedClient(t)
 	c.send(lines("MULTI", "INCR k"))
@@ -120,7 +125,8 @@ func TestPipelineAbortEndsWithTransaction(t *testing.T) {
 	c.expect(ok, queued, array(integer(1)))
 }
 
-// TestExpiredSelectClosesClientWithRepliesOff: it would go on in the wrong database.
+// TestExpiredSelectClosesClientWithRepliesOff covers a client that cannot see the error and would
+// continue in the wrong database.
 func TestExpiredSelectClosesClientWithRepliesOff(t *testing.T) {
 	env, c := newFencedClient(t)
 	env.abort()
@@ -134,7 +140,7 @@ func TestExpiredSelectClosesClientWithRepliesOff(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestLongPipelineExpiresOnce, and not once for each buffer.
+// TestLongPipelineExpiresOnce checks that a long pipeline is held once, not once per read buffer.
 func TestLongPipelineExpiresOnce(t *testing.T) {
 	env, c := newFencedClient(t)
 	const n = 4000
@@ -143,13 +149,14 @@ func TestLongPipelineExpiresOnce(t *testing.T) {
 		c.expectPrefix("-MASTERDOWN ")
 	}
 	if held := env.counters().Held.Count; held != 1 {
-		t.Errorf("it was held %d times", held)
+		t.Errorf("the pipeline was held %d times, want 1", held)
 	}
 	env.abort()
 	c.want(integer(1), "INCR", "k")
 }
 
-// TestAbandonedMultiClosesClient because connections keep breaking.
+// TestAbandonedMultiClosesClient checks that when holdfast gives up on a MULTI because upstreams
+// keep failing, the commands after it do not run.
 func TestAbandonedMultiClosesClient(t *testing.T) {
 	env, a, _ := twoTransactionalNodes(t)
 	a.Handle("MULTI", func(c *redistest.Conn, _ []string) {

@@ -17,7 +17,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// withAllListenerKinds adds a listener for each way in which commands or replies may be treated.
+// withAllListenerKinds adds a listener for each way of handling commands and replies.
 func withAllListenerKinds(cfg *config.Config) {
 	const shortTimeout = config.Duration(50 * time.Millisecond)
 	for _, change := range []func(*config.Listener){
@@ -35,14 +35,15 @@ func withAllListenerKinds(cfg *config.Config) {
 		change(&l)
 		cfg.Listeners = append(cfg.Listeners, l)
 	}
-	for i := range cfg.Listeners { // a handover tells them apart by address
+	for i := range cfg.Listeners { // a handover identifies listeners by address, so spell each port 0 differently
 		cfg.Listeners[i].Address = "127.0.0.1:" + strings.Repeat("0", i+1)
 	}
 	cfg.Hold.MaxWait, cfg.Hold.MaxBytes, cfg.Limits.ClientBuffer = 2*shortTimeout, 1<<20, 64<<10
 }
 
-// Left out are replies that holdfast cannot count (docs/compatibility.md): to a blocking command behind
-// SKIP, and to an EXEC with more elements than it announces, or fewer (a failed login in it).
+// These lists omit cases whose replies holdfast cannot count (see docs/compatibility.md): a
+// blocking command after CLIENT REPLY SKIP, and an EXEC reply with more elements than it announces,
+// or fewer (a failed login in the transaction).
 var (
 	stressReads    = []string{"GET k", "GET large", "MGET k large k", "HGET k f", "EVAL_RO return(1) 0", "FCALL f 0"}
 	stressCommands = append([]string{"INCR k", "INCR k", "GETEX large PERSIST", "SET large " + strings.Repeat("x", 300<<10), "EVAL return(redis.call('GET','large')) 0",
@@ -53,7 +54,7 @@ var (
 		"CLIENT ID", "CLIENT KILL ID 1", "CLIENT TRACKING ON OPTIN;CLIENT CACHING yes", "XREAD BLOCK 5 STREAMS s $", "SELECT 99", "NONSENSE", "PING", "QUIT"}, stressReads...)
 )
 
-// runMisbehavingClient sends random pipelines, and ends the connection in a random way.
+// runMisbehavingClient sends random pipelines, then closes the connection in a random way.
 func runMisbehavingClient(t *testing.T, c *conn) {
 	defer c.tcp.Close()
 	c.SetDeadline(time.Now().Add(patience))
@@ -83,13 +84,13 @@ func runMisbehavingClient(t *testing.T, c *conn) {
 	c.tcp.CloseWrite()
 	c.SetReadDeadline(time.Now().Add(patience))
 	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("%v does not end a client that has said %q", c.RemoteAddr(), sent)
+		t.Errorf("%v did not close a client that sent %q", c.RemoteAddr(), sent)
 	}
 }
 
-// TestMisbehavingClientsOnAllListeners: clients do not read, and leave at any moment, while nodes freeze, close
-// connections and change their roles, and while clients are handed over. Nothing may panic, every session
-// must end, and the books must balance all the time.
+// TestMisbehavingClientsOnAllListeners runs clients that leave replies unread and disconnect at any
+// moment. Meanwhile nodes freeze, close connections and change roles, and clients are handed over.
+// Nothing may panic, every session must close, and the counters must stay consistent throughout.
 func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 	long(t)
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
@@ -116,10 +117,11 @@ func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 	}
 	cancel()
 	clients.Wait()
-	eventually(t, "all sessions to end", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all sessions to close", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// injectRandomFault causes a random fault, or none, for a moment. nodes and the result begin with the master.
+// injectRandomFault briefly injects a random fault, or none. The master is first in both nodes and
+// the result.
 func (env *world) injectRandomFault(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
 	faultCtx, cancel := context.WithTimeout(env.ctx, rand.N(200*time.Millisecond))
 	defer cancel()

@@ -13,12 +13,12 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// secured says whether TLS is spoken everywhere, but where a test chooses: by
-// clients, nodes and Sentinels. The suite runs all tests once more with
-// HOLDFAST_TEST_TLS=1.
+// tlsEverywhere reports whether clients, nodes and Sentinels use TLS unless a test chooses
+// otherwise. The suite runs all tests a second time with HOLDFAST_TEST_TLS=1.
 var secured = os.Getenv("HOLDFAST_TEST_TLS") != ""
 
-// certificates are those of all tests: "ca" has signed "server" and "client".
+// testCA returns the certificate authority shared by all tests. It has issued the certificates
+// "server" and "client".
 var certificates = sync.OnceValue(func() *pki.Authority {
 	dir, err := os.MkdirTemp("", "holdfast-pki-")
 	if err != nil {
@@ -53,13 +53,13 @@ func clientTLS() *tls.Config {
 	return &tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1"}
 }
 
-// overTLS has the listener speak it, whatever the suite runs with.
+// withListenerTLS enables TLS on the first listener, regardless of HOLDFAST_TEST_TLS.
 func overTLS(cfg *config.Config) { cfg.Listeners[0].TLS = serverTLS() }
 
-// towards is how the proxy speaks to nodes and Sentinels of a suite that is secured.
+// upstreamTLS returns the TLS settings for nodes and Sentinels when tlsEverywhere is set.
 func towards(t testing.TB) config.ClientTLS { return upstreamTLSForCA(t, certificates()) }
 
-// upstreamTLSForCA is how to speak to servers of an authority.
+// upstreamTLSForCA returns TLS settings that trust servers certified by a.
 func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
 	t.Helper()
 	cfg, err := a.ClientTLS()
@@ -69,16 +69,16 @@ func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
 	return cfg
 }
 
-// fronts are the addresses of proxies that speak TLS.
+// tlsListenerAddrs holds the addresses of the proxy listeners that use TLS.
 var fronts sync.Map
 
-// conn is a connection to anything; both of its ends can be closed apart.
+// conn is a TCP or TLS connection that supports half-close.
 type conn struct {
 	net.Conn
 	tcp *net.TCPConn
 }
 
-// connect speaks TLS where that is spoken.
+// connect dials addr, with TLS if that address uses it.
 func connect(t testing.TB, addr string) *conn {
 	t.Helper()
 	c := rawTo(t, addr).nc
@@ -94,7 +94,7 @@ func connect(t testing.TB, addr string) *conn {
 	return c
 }
 
-// CloseWrite says that nothing more will be sent.
+// CloseWrite closes the sending side of the connection.
 func (c *conn) CloseWrite() error {
 	if s, ok := c.Conn.(*tls.Conn); ok {
 		s.CloseWrite()
@@ -102,8 +102,8 @@ func (c *conn) CloseWrite() error {
 	return c.tcp.CloseWrite()
 }
 
-// SetLinger is that of the socket.
+// SetLinger sets SO_LINGER on the socket.
 func (c *conn) SetLinger(seconds int) { c.tcp.SetLinger(seconds) }
 
-// Close closes the socket, as a program does that ends: without a word.
+// Close closes the socket without a TLS close_notify, like a process that exits.
 func (c *conn) Close() error { return c.tcp.Close() }

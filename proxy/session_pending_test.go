@@ -9,7 +9,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-// newPlainQueue makes a queue of plain commands, none of it written.
+// newPlainQueue returns a queue of plain commands, all unsent.
 func newPlainQueue(commands ...string) *pendingQueue {
 	p := &pendingQueue{}
 	for _, c := range commands {
@@ -21,28 +21,28 @@ func newPlainQueue(commands ...string) *pendingQueue {
 func TestPendingRetainsBytesUntilReply(t *testing.T) {
 	p := newPlainQueue("one", "two", "three")
 	if got := string(p.unsent()); got != "onetwothree" {
-		t.Fatalf("to be written: %q", got)
+		t.Fatalf("unsent = %q, want all three commands", got)
 	}
 	p.markSent(5)
 	if !p.currentFullySent() || string(p.currentCommand()) != "one" {
-		t.Fatalf("the reply belongs to %q, sent whole %v", p.currentCommand(), p.currentFullySent())
+		t.Fatalf("current command = %q, fully sent = %v; want one, true", p.currentCommand(), p.currentFullySent())
 	}
 	p.pop()
 	if p.currentFullySent() {
-		t.Fatal("half a command counts as sent whole: a reply to it cannot come")
+		t.Fatal("a partly sent command counts as fully sent")
 	}
 	if got := string(p.unsent()); got != "othree" || p.len() != 2 || p.logSize() != len("twothree") {
-		t.Fatalf("after the first answer: %q, %d left, %d bytes kept", got, p.len(), p.logSize())
+		t.Fatalf("after the first reply: unsent = %q, %d entries, %d bytes retained", got, p.len(), p.logSize())
 	}
 	p.rewind()
 	if got := string(p.unsent()); got != "twothree" {
-		t.Fatalf("for another upstream: %q", got)
+		t.Fatalf("after rewind: unsent = %q, want twothree", got)
 	}
 	p.markSent(8)
 	p.pop()
 	p.pop()
 	if !p.empty() || p.logSize() != 0 || len(p.unsent()) != 0 || p.currentEntry() != nil {
-		t.Fatalf("all is answered, and %d entries and %d bytes are left", p.len(), p.logSize())
+		t.Fatalf("after all replies: %d entries and %d bytes remain, want none", p.len(), p.logSize())
 	}
 }
 
@@ -52,20 +52,20 @@ func TestPendingMarkForRetryKeepsOrder(t *testing.T) {
 	p.markForRetry()
 	p.markForRetry()
 	if string(p.currentCommand()) != "three" || p.len() != 3 {
-		t.Fatalf("the reply belongs to %q", p.currentCommand())
+		t.Fatalf("current command = %q, want three", p.currentCommand())
 	}
 	p.markForRetry()
 	if p.currentEntry() != nil || p.currentFullySent() {
-		t.Fatal("a reply belongs to a command that has been told its refusal")
+		t.Fatal("a command marked for retry is still current")
 	}
 	for i, e := range p.entries[p.head:] {
 		if e.flags&flagRetry == 0 {
-			t.Errorf("command %d does not know that it was refused", i)
+			t.Errorf("command %d is not marked for retry", i)
 		}
 	}
 	p.rewind()
 	if string(p.unsent()) != "onetwothree" || string(p.currentCommand()) != "one" {
-		t.Fatalf("again: %q, the first reply to %q", p.unsent(), p.currentCommand())
+		t.Fatalf("after rewind: unsent = %q, current command = %q", p.unsent(), p.currentCommand())
 	}
 }
 
@@ -76,39 +76,39 @@ func TestPendingMarkForRetrySkipsSyntheticReplies(t *testing.T) {
 	p.markSent(p.logSize())
 	p.markForRetry()
 	if string(p.currentCommand()) != "two" {
-		t.Fatalf("the next reply belongs to a command of kind %d, %q", p.currentEntry().kind, p.currentCommand())
+		t.Fatalf("current command has kind %d and bytes %q, want the plain command two", p.currentEntry().kind, p.currentCommand())
 	}
 }
 
 func TestPendingStreamsLargeCommand(t *testing.T) {
 	p := newPlainQueue("one", "beginning")
 	p.markStreamed(false)
-	p.dropStreamedBytes() // none of it is written yet
+	p.dropStreamedBytes() // nothing has been sent yet
 	if string(p.unsent()) != "onebeginning" {
-		t.Fatalf("to be written: %q", p.unsent())
+		t.Fatalf("unsent = %q, want onebeginning", p.unsent())
 	}
 	p.markSent(7)
 	p.dropStreamedBytes()
 	if string(p.unsent()) != "nning" || p.logSize() != len("onenning") {
-		t.Fatalf("to be written: %q, kept %d", p.unsent(), p.logSize())
+		t.Fatalf("unsent = %q, %d bytes retained; want nning, 8", p.unsent(), p.logSize())
 	}
 	p.markSent(5)
 	p.dropStreamedBytes()
 	p.extendLast([]byte("middle"), false)
 	if string(p.unsent()) != "middle" || p.logSize() != len("onemiddle") || p.len() != 2 {
-		t.Fatalf("to be written: %q, kept %d, %d commands", p.unsent(), p.logSize(), p.len())
+		t.Fatalf("unsent = %q, %d bytes retained, %d commands; want middle, 9, 2", p.unsent(), p.logSize(), p.len())
 	}
 	p.markSent(6)
 	p.dropStreamedBytes()
 	p.pop()
 	if p.currentFullySent() {
-		t.Fatal("it is taken for whole before its end has come")
+		t.Fatal("the large command counts as fully sent before its end arrived")
 	}
 	p.extendLast([]byte("end"), true)
 	p.markSent(3)
 	p.dropStreamedBytes()
 	if !p.currentFullySent() || len(p.currentCommand()) != 0 {
-		t.Fatalf("the large command is not sent whole, or was kept: %q", p.currentCommand())
+		t.Fatalf("the large command is not fully sent, or its bytes were retained: %q", p.currentCommand())
 	}
 }
 
@@ -121,11 +121,11 @@ func TestPendingDropSentBytesDropsOnlyPlainCommands(t *testing.T) {
 	p.markSent(6 + 6 + 7 + 6 + 2)
 	p.dropSentBytes()
 	if string(p.log[p.headOff:]) != "selectrefusedunsent" || string(p.unsent()) != "sent" {
-		t.Fatalf("kept %q, to be written %q", p.log[p.headOff:], p.unsent())
+		t.Fatalf("retained = %q, unsent = %q; want selectrefusedunsent, sent", p.log[p.headOff:], p.unsent())
 	}
 	p.pop()
 	if string(p.currentCommand()) != "select" {
-		t.Fatalf("the next reply belongs to %q", p.currentCommand())
+		t.Fatalf("current command = %q, want select", p.currentCommand())
 	}
 }
 
@@ -136,7 +136,7 @@ func TestPendingDropsPartialCommand(t *testing.T) {
 	p.dropStreamedBytes()
 	p.dropLast()
 	if p.len() != 1 || p.logSize() != 3 || len(p.unsent()) != 0 || !p.currentFullySent() {
-		t.Fatalf("%d commands, %d bytes kept, %q to be written", p.len(), p.logSize(), p.unsent())
+		t.Fatalf("%d commands, %d bytes retained, unsent = %q; want 1, 3 and nothing", p.len(), p.logSize(), p.unsent())
 	}
 }
 
@@ -145,14 +145,14 @@ func TestPendingClientCountExcludesInternalCommands(t *testing.T) {
 	p.push(pendingEntry{kind: command.VerifyRole}, []byte("hello"))
 	p.push(pendingEntry{kind: command.LocalReply}, nil)
 	if p.numClientCommands() != 3 {
-		t.Fatalf("%d commands of the client's are due, not 3", p.numClientCommands())
+		t.Fatalf("numClientCommands = %d, want 3", p.numClientCommands())
 	}
 }
 
-// queueModel does what pending does, with a slice for each command.
+// queueModel is a simple reference implementation of pendingQueue, with one slice per command.
 type queueModel struct {
 	entries []queueModelEntry
-	sent    int // of what is kept, from the first byte on
+	sent    int // bytes sent, counted from the first retained byte
 	current int
 }
 
@@ -169,7 +169,7 @@ func (n *queueModel) log() (all []byte) {
 	return all
 }
 
-// offsetOf is where entry i begins in log.
+// offsetOf returns the offset of entry i in the log.
 func (n *queueModel) offsetOf(i int) (offset int) {
 	for _, e := range n.entries[:i] {
 		offset += len(e.cmd)
@@ -213,7 +213,7 @@ func (n *queueModel) numClientCommands() (count int) {
 	return count
 }
 
-// TestPendingMatchesModel drives both with the same random steps.
+// TestPendingMatchesModel applies the same random operations to a pendingQueue and a queueModel.
 func TestPendingMatchesModel(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -228,7 +228,7 @@ func TestPendingMatchesModel(t *testing.T) {
 	}
 }
 
-// expectsServerReply says whether a reply of the server's can belong to such a command.
+// expectsServerReply reports whether the server replies to a command of kind k.
 func expectsServerReply(k command.Kind) bool { return k != command.LocalReply }
 
 func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) string {
@@ -252,21 +252,21 @@ func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) 
 		more := bytes.Repeat([]byte{'A' + byte(step%26)}, r.IntN(60))
 		p.extendLast(more, true)
 		n.entries[last].cmd = append(n.entries[last].cmd, more...)
-		return fmt.Sprintf("grow(%d)", len(more))
+		return fmt.Sprintf("extendLast(%d)", len(more))
 	case op == 5 && large:
 		p.dropStreamedBytes()
 		n.dropStreamedBytes()
-		return "release"
+		return "dropStreamedBytes"
 	case op == 6 && n.current < len(n.entries) && expectsServerReply(n.entries[n.current].kind):
 		p.markForRetry()
 		n.entries[n.current].flags |= flagRetry
 		for n.current++; n.current < len(n.entries) && !expectsServerReply(n.entries[n.current].kind); n.current++ {
 		}
-		return "setAside"
+		return "markForRetry"
 	case op == 7 && r.IntN(4) == 0:
 		p.dropSentBytes()
 		n.dropSentBytes()
-		return "forget"
+		return "dropSentBytes"
 	case op == 8 && r.IntN(8) == 0:
 		p.rewind()
 		n.sent, n.current = 0, 0
@@ -279,24 +279,24 @@ func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) 
 	k := r.IntN(len(n.log()) - n.sent + 1)
 	p.markSent(k)
 	n.sent += k
-	return fmt.Sprintf("written(%d)", k)
+	return fmt.Sprintf("markSent(%d)", k)
 }
 
 func diffQueueAndModel(p *pendingQueue, n *queueModel) string {
 	log := n.log()
 	switch {
 	case p.len() != len(n.entries) || p.empty() != (len(n.entries) == 0):
-		return fmt.Sprintf("%d entries, not %d", p.len(), len(n.entries))
+		return fmt.Sprintf("len = %d, want %d", p.len(), len(n.entries))
 	case p.logSize() != len(log):
-		return fmt.Sprintf("%d bytes kept, not %d", p.logSize(), len(log))
+		return fmt.Sprintf("logSize = %d, want %d", p.logSize(), len(log))
 	case !bytes.Equal(p.unsent(), log[n.sent:]):
-		return fmt.Sprintf("to be written %q, not %q", p.unsent(), log[n.sent:])
+		return fmt.Sprintf("unsent = %q, want %q", p.unsent(), log[n.sent:])
 	case p.numClientCommands() != n.numClientCommands():
-		return fmt.Sprintf("%d due, not %d", p.numClientCommands(), n.numClientCommands())
+		return fmt.Sprintf("numClientCommands = %d, want %d", p.numClientCommands(), n.numClientCommands())
 	case (p.currentEntry() == nil) != (n.current == len(n.entries)):
-		return fmt.Sprintf("waiting %v with %d of %d set aside", p.currentEntry(), n.current, len(n.entries))
+		return fmt.Sprintf("currentEntry = %v with %d of %d entries marked for retry", p.currentEntry(), n.current, len(n.entries))
 	case p.headIsSynthetic() != (len(n.entries) > 0 && n.current == 0 && n.entries[0].kind == command.LocalReply):
-		return fmt.Sprintf("ours %v", p.headIsSynthetic())
+		return fmt.Sprintf("headIsSynthetic = %v, want the opposite", p.headIsSynthetic())
 	case p.currentEntry() == nil:
 		return ""
 	}
@@ -307,17 +307,17 @@ func diffQueueAndModel(p *pendingQueue, n *queueModel) string {
 	}
 	switch {
 	case !bytes.Equal(p.currentCommand(), e.cmd):
-		return fmt.Sprintf("the reply belongs to %q, not %q", p.currentCommand(), e.cmd)
+		return fmt.Sprintf("currentCommand = %q, want %q", p.currentCommand(), e.cmd)
 	case p.currentEntry().kind != e.kind || p.currentEntry().flags != e.flags:
-		return fmt.Sprintf("the reply belongs to kind %d flags %b, not %d %b", p.currentEntry().kind, p.currentEntry().flags, e.kind, e.flags)
+		return fmt.Sprintf("current entry has kind %d, flags %b; want %d, %b", p.currentEntry().kind, p.currentEntry().flags, e.kind, e.flags)
 	case p.currentFullySent() != fullySent:
-		return fmt.Sprintf("sent whole %v, not %v", p.currentFullySent(), fullySent)
+		return fmt.Sprintf("currentFullySent = %v, want %v", p.currentFullySent(), fullySent)
 	}
 	return ""
 }
 
-// TestPendingRetriesDeepQueueInLinearTime: to look at all that is pending for each reply
-// behind a refusal would keep a loop, and with it all its clients, for minutes.
+// TestPendingRetriesDeepQueueInLinearTime guards against scanning the whole queue for each reply
+// after a refusal. That would block a loop, and all its clients, for minutes.
 func TestPendingRetriesDeepQueueInLinearTime(t *testing.T) {
 	p := newPlainQueue("MULTI")
 	for range maxInFlight {
@@ -326,7 +326,7 @@ func TestPendingRetriesDeepQueueInLinearTime(t *testing.T) {
 	p.markSent(p.logSize())
 	for p.currentEntry() != nil {
 		if !p.currentFullySent() || len(p.currentCommand()) == 0 || p.inTransaction(false) {
-			t.Fatalf("command %d: sent %v, %q", p.current, p.currentFullySent(), p.currentCommand())
+			t.Fatalf("command %d: fully sent = %v, bytes = %q", p.current, p.currentFullySent(), p.currentCommand())
 		}
 		p.markForRetry()
 	}

@@ -11,8 +11,8 @@ import (
 	"holdfast/config"
 )
 
-// TestSessionStateIsRestored: name, library, database, protocol and the other
-// settings of a connection, on two real servers.
+// TestSessionStateIsRestored checks that the name, database, protocol and other connection settings
+// survive a failover between real servers.
 func TestSessionStateIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -30,21 +30,21 @@ func TestSessionStateIsRestored(t *testing.T) {
 	info := c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name=me ", " db=5 ", " resp=3", " flags=tBe "} {
 		if !strings.Contains(info, part) {
-			t.Errorf("%q has no %q", info, part)
+			t.Errorf("CLIENT INFO = %q, want it to contain %q", info, part)
 		}
 	}
 	c.want(ok, "SET", "k", "v")
 	c.want("%1\r\n$1\r\na\r\n:1\r\n", "EVAL", "redis.setresp(3); return {map={a=1}}", "0")
 	d.want(bulk("other"), "CLIENT", "GETNAME")
-	d.want("$-1\r\n", "GET", "k") // another database
+	d.want("$-1\r\n", "GET", "k") // d uses another database
 	d.want(ok, "SET", "p:1", "v")
 	c.expect(push(bulk("invalidate"), array(bulk("p:1"))))
 	if got := env.do(two, "DBSIZE"); got != int64(1) {
-		t.Errorf("database 0 has %v keys", got)
+		t.Errorf("database 0 has %v keys, want 1", got)
 	}
 }
 
-// TestOnlyAcceptedStateIsRestored: what Redis has refused is not replayed.
+// TestOnlyAcceptedStateIsRestored checks that state changes that Redis refused are not replayed.
 func TestOnlyAcceptedStateIsRestored(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -61,7 +61,7 @@ func TestOnlyAcceptedStateIsRestored(t *testing.T) {
 	info := c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name=good ", " db=6 ", " resp=2"} {
 		if !strings.Contains(info, part) {
-			t.Errorf("%q has no %q", info, part)
+			t.Errorf("CLIENT INFO = %q, want it to contain %q", info, part)
 		}
 	}
 	c.want("+RESET\r\n", "RESET")
@@ -69,13 +69,13 @@ func TestOnlyAcceptedStateIsRestored(t *testing.T) {
 	info = c.ask("CLIENT", "INFO")
 	for _, part := range []string{" name= ", " db=0 "} {
 		if !strings.Contains(info, part) {
-			t.Errorf("after RESET %q has no %q", info, part)
+			t.Errorf("after RESET, CLIENT INFO = %q, want it to contain %q", info, part)
 		}
 	}
 }
 
-// TestThousandsOfSubscriptionsAreRestored: and the client sees nothing of it
-// but the messages.
+// TestThousandsOfSubscriptionsAreRestored also checks that the client sees only messages, and no
+// second confirmations.
 func TestThousandsOfSubscriptionsAreRestored(t *testing.T) {
 	const channels = 3000
 	for _, proto := range []string{"2", "3"} {
@@ -97,7 +97,7 @@ func TestThousandsOfSubscriptionsAreRestored(t *testing.T) {
 			c.cmd("UNSUBSCRIBE", "channel-1")
 			c.read()
 			env.move(two.Addr)
-			eventually(t, "all subscriptions", func() bool {
+			eventually(t, "all subscriptions to be restored", func() bool {
 				return fmt.Sprint(env.do(two, "PUBSUB", "NUMSUB", "channel-0", "channel-1", "channel-2999")) == "[channel-0 1 channel-1 0 channel-2999 1]" &&
 					env.do(two, "PUBSUB", "NUMPAT") == int64(1) && fmt.Sprint(env.do(two, "PUBSUB", "SHARDCHANNELS")) == "[shard]"
 			})
@@ -120,8 +120,8 @@ func TestThousandsOfSubscriptionsAreRestored(t *testing.T) {
 	}
 }
 
-// TestMessagesAreDeliveredWhileFenced: a fence stops writing, not the
-// messages of the old master's last moments.
+// TestMessagesAreDeliveredWhileFenced checks that a fence stops commands, but not messages from the
+// old master.
 func TestMessagesAreDeliveredWhileFenced(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -131,7 +131,7 @@ func TestMessagesAreDeliveredWhileFenced(t *testing.T) {
 	env.do(one, "PUBLISH", "ch", "last")
 	c.expect(array(bulk("message"), bulk("ch"), bulk("last")))
 	env.move(two.Addr)
-	eventually(t, "the subscription", func() bool { return env.do(two, "PUBLISH", "ch", "first") == int64(1) })
+	eventually(t, "the subscription to be restored", func() bool { return env.do(two, "PUBLISH", "ch", "first") == int64(1) })
 	c.expect(array(bulk("message"), bulk("ch"), bulk("first")))
 }
 
@@ -141,7 +141,7 @@ func TestMonitorIsRestored(t *testing.T) {
 	c := env.dial()
 	c.want(ok, "MONITOR")
 	env.move(two.Addr)
-	eventually(t, "the monitor", func() bool {
+	eventually(t, "MONITOR to be restored", func() bool {
 		info, err := two.Info(env.ctx, "commandstats")
 		return err == nil && info["cmdstat_monitor"] != ""
 	})
@@ -156,14 +156,14 @@ func TestReplyOffIsRestored(t *testing.T) {
 	c := env.dial()
 	c.send(lines("SET k 0", "CLIENT REPLY OFF", "SET k 1"))
 	c.expect(ok)
-	eventually(t, "the write", func() bool { return env.do(one, "GET", "k") == "1" })
+	eventually(t, "the write to be applied", func() bool { return env.do(one, "GET", "k") == "1" })
 	env.move(two.Addr)
 	c.send(lines("SET k 2", "CLIENT REPLY ON", "GET k"))
 	c.expect(ok, bulk("2"))
 }
 
-// TestScriptsAreLoadedOnNewMaster: since Redis 7 the script cache is not
-// replicated.
+// TestScriptsAreLoadedOnNewMaster checks that holdfast reloads scripts, because Redis 7 and later
+// do not replicate the script cache.
 func TestScriptsAreLoadedOnNewMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -175,8 +175,8 @@ func TestScriptsAreLoadedOnNewMaster(t *testing.T) {
 	c.want(integer(42), "EVALSHA", "1fa00e76656cc152ad327c13fe365858fd7be306", "0")
 }
 
-// TestFailoverClosesClientWithRedirectedTracking: its target is an id that means nothing
-// on another node.
+// TestFailoverClosesClientWithRedirectedTracking covers CLIENT TRACKING REDIRECT, whose target id
+// has no meaning on another node.
 func TestFailoverClosesClientWithRedirectedTracking(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -187,11 +187,11 @@ func TestFailoverClosesClientWithRedirectedTracking(t *testing.T) {
 	env.move(two.Addr)
 	c.expectEnd()
 	if st := env.counters(); st.Closed["state"] != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 1 client closed with reason state", st)
 	}
 }
 
-// TestManyClientsSurviveFailover: more than are prepared at a time.
+// TestManyClientsSurviveFailover uses more clients than maxConcurrentDials.
 func TestManyClientsSurviveFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	for _, loops := range []int{1, 3} {
@@ -215,24 +215,24 @@ func TestManyClientsSurviveFailover(t *testing.T) {
 			}
 			slices.Sort(seen)
 			if n := len(slices.Compact(seen)); n != len(clients) {
-				t.Errorf("%d clients counted to %d", len(clients), n)
+				t.Errorf("%d clients got %d distinct INCR results", len(clients), n)
 			}
 			env.do(two, "DEL", "n")
 			if st := env.counters(); st.Closed["client"]+st.Closed["login"]+st.Closed["state"] != 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("counters = %+v, want no closed clients", st)
 			}
 		})
 	}
 }
 
-// TestScriptDebugger: a session of it is begun by a command that nothing may be
-// outstanding before, and ends with a reply to nothing.
+// TestScriptDebugger runs a Lua debugging session. It starts with a command that requires no
+// replies to be outstanding, and ends with an unsolicited reply.
 func TestScriptDebugger(t *testing.T) {
 	if secured {
-		t.Skip("over TLS Redis ends who asks for it")
+		t.Skip("Redis closes a TLS client that starts the debugger")
 	}
 	env := newWorld(t, realRedis(t).Addr)
-	first := env.dial() // whose connection another name is left on
+	first := env.dial() // leaves a spare that has another client name
 	first.want(ok, "CLIENT", "SETNAME", "somebody")
 	first.want(ok, "MULTI")
 	first.want(array(), "EXEC")
@@ -247,8 +247,9 @@ func TestScriptDebugger(t *testing.T) {
 	}
 }
 
-// TestUnsubscribeCompletesWithLastConfirmation. If the next one were taken for the reply to the next
-// command, other clients would get that connection while its own reply is still due.
+// TestUnsubscribeCompletesWithLastConfirmation sends an UNSUBSCRIBE with 65536 channels. If a
+// confirmation were taken as the reply to the next command, other clients would get the upstream
+// while that reply is still outstanding.
 func TestUnsubscribeCompletesWithLastConfirmation(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -264,12 +265,13 @@ func TestUnsubscribeCompletesWithLastConfirmation(t *testing.T) {
 	c.expect(array(bulk("q"), bulk("v")))
 }
 
-// TestClosedUpstreamsAvoidTimeWait: clients may come and go as often as they like, and say RESET, which ends their
-// connection to the node. The system must not reserve the ports of these for a minute.
+// TestClosedUpstreamsAvoidTimeWait checks that clients can connect, send RESET, which closes their
+// upstream, and disconnect at any rate. The closed upstreams must not occupy local ports in
+// TIME_WAIT.
 func TestClosedUpstreamsAvoidTimeWait(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
-	before := countTimeWait(t, node.Addr) // of another node that had this port
+	before := countTimeWait(t, node.Addr) // left by an earlier node on this port
 	const numClients = 50
 	for range numClients {
 		c := env.dial()
@@ -277,13 +279,13 @@ func TestClosedUpstreamsAvoidTimeWait(t *testing.T) {
 		c.want(ok, "WATCH", "k")
 		c.nc.Close()
 	}
-	eventually(t, "all to be gone", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 	if n := countTimeWait(t, node.Addr) - before; n > numClients/2 {
-		t.Errorf("%d ports rest", n)
+		t.Errorf("%d connections are in TIME_WAIT", n)
 	}
 }
 
-// countTimeWait is how many connections to an address are in TIME_WAIT.
+// countTimeWait returns the number of connections to addr in TIME_WAIT.
 func countTimeWait(t *testing.T, addr string) int {
 	t.Helper()
 	table, err := os.ReadFile("/proc/net/tcp")

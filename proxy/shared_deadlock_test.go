@@ -8,12 +8,12 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestHugePipelineDoesNotDeadlock: Redis takes in a pipeline of any length
-// and keeps the replies; a client that relies on it must not wait for ever.
+// TestHugePipelineDoesNotDeadlock covers a client that sends everything before it reads. Redis
+// accepts a pipeline of any length and buffers the replies, so such a client must not hang.
 func TestHugePipelineDoesNotDeadlock(t *testing.T) {
 	long(t)
 	if secured {
-		t.Skip("Redis 7 itself ends a TLS connection that is not read for long: SSL_write, bad length")
+		t.Skip("Redis 7 closes a TLS connection that stays unread for long (SSL_write: bad length)")
 	}
 	for _, size := range []int{100, 20000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

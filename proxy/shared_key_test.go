@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// unmixed fails if a session travels on a shared upstream that is not of its
-// user, database and protocol, and counts the trunks.
+// checkSharedPools fails the test if a session uses a shared upstream of another user, database or
+// protocol. It returns the number of shared pools.
 func (env *world) unmixed() (numPools int) {
 	env.t.Helper()
 	for _, l := range env.p.loops {
@@ -24,16 +24,16 @@ func (env *world) unmixed() (numPools int) {
 				}
 				members[s.upstream]++
 				if k := sharedPoolKey(s); s.upstream.shared.pool.key != k {
-					env.t.Errorf("a session of %+v travels with those of %+v", k, s.upstream.shared.pool.key)
+					env.t.Errorf("a session with key %+v uses the pool with key %+v", k, s.upstream.shared.pool.key)
 				}
 			}
 			for k, t := range l.backends[0].sharedPools {
 				if t.key != k {
-					env.t.Errorf("the trunk of %+v is under %+v, with %d upstreams", t.key, k, len(t.upstreams))
+					env.t.Errorf("the pool with key %+v is stored under %+v and has %d upstreams", t.key, k, len(t.upstreams))
 				}
 				for _, u := range t.upstreams {
 					if len(u.shared.members) != members[u] {
-						env.t.Errorf("an upstream counts %d members and has %d", len(u.shared.members), members[u])
+						env.t.Errorf("an upstream lists %d members, but %d sessions use it", len(u.shared.members), members[u])
 					}
 				}
 			}
@@ -42,8 +42,8 @@ func (env *world) unmixed() (numPools int) {
 	return numPools
 }
 
-// TestPoolKeysAreNotMixed: clients of different users, databases and protocols, each
-// with its own answers.
+// TestPoolKeysAreNotMixed checks that clients with different users, databases and protocols each
+// get their own replies.
 func TestPoolKeysAreNotMixed(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
@@ -76,15 +76,15 @@ func TestPoolKeysAreNotMixed(t *testing.T) {
 	}
 	wg.Wait()
 	if n := env.unmixed(); n != 24 {
-		t.Errorf("%d keys for 3 users, 4 databases and 2 protocols", n)
+		t.Errorf("%d pools for 3 users, 4 databases and 2 protocols, want 24", n)
 	}
 	if st := env.p.Stats(); st.Shared > 24+8 {
-		t.Errorf("%d shared upstreams", st.Shared)
+		t.Errorf("%d shared upstreams, want at most 32", st.Shared)
 	}
 }
 
-// TestEverySelectReachesRedis, each time; nobody is pinned for it, and those who ask
-// for a new one together make one connection.
+// TestEverySelectReachesRedis checks that Redis validates every SELECT, that SELECT pins no
+// session, and that clients that select a new database at the same time share one dial.
 func TestEverySelectReachesRedis(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -100,13 +100,13 @@ func TestEverySelectReachesRedis(t *testing.T) {
 		c.want(ok, "SET", "k", fmt.Sprint(i))
 	}
 	if got := a.CountCommands("SELECT"); got != len(clients)+1 {
-		t.Errorf("%d SELECTs of %d clients", got, len(clients))
+		t.Errorf("the node received %d SELECTs for %d clients, want one each plus one for the dial", got, len(clients))
 	}
 	if st, pins := env.p.Stats(), env.pins(); st.Upstreams > 3 || len(pins) > 0 {
-		t.Errorf("%d upstreams, pins: %v", st.Upstreams, pins)
+		t.Errorf("%d upstreams, pins = %v; want at most 3 and no pins", st.Upstreams, pins)
 	}
 	a.Handle("SELECT", redistest.Error("ERR DB index is out of range"))
-	for _, db := range []string{"8", "0"} { // the one begins a connection, the other finds one
+	for _, db := range []string{"8", "0"} { // database 8 needs a new upstream; database 0 has one
 		c := env.dial()
 		c.send(lines("SELECT "+db, "GET k", "SELECT "+db, "GET k"))
 		c.expect("-ERR DB index is out of range\r\n", bulk("19"), "-ERR DB index is out of range\r\n", bulk("19"))
@@ -114,8 +114,8 @@ func TestEverySelectReachesRedis(t *testing.T) {
 	env.unmixed()
 }
 
-// TestSelectInFlightDuringFailover when the master changes, or does not come, takes nobody to the
-// wrong database.
+// TestSelectInFlightDuringFailover checks that no client ends up in the wrong database when a
+// SELECT is interrupted by a failover or refused.
 func TestSelectInFlightDuringFailover(t *testing.T) {
 	env, a, b := twoNodes(t)
 	c, other := env.dial(), env.dial()
@@ -134,8 +134,8 @@ func TestSelectInFlightDuringFailover(t *testing.T) {
 	env.unmixed()
 }
 
-// TestSelectInAPipelineKeepsTheOrder: each command runs on the database of its
-// place, whichever upstream that takes.
+// TestSelectInAPipelineKeepsTheOrder checks that each command runs in the database selected at its
+// position, whichever upstream that requires.
 func TestSelectInAPipelineKeepsTheOrder(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	for round := range 3 {
@@ -151,8 +151,8 @@ func TestSelectInAPipelineKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// TestHelloSwitchesProtocolMidPipeline: what is asked before HELLO is answered in the
-// protocol of before, what is asked behind it in the new one.
+// TestHelloSwitchesProtocolMidPipeline checks that commands before HELLO get replies in the old
+// protocol, and commands after it in the new one.
 func TestHelloSwitchesProtocolMidPipeline(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	others := []*client{env.dial(), env.dial()}
@@ -170,9 +170,9 @@ func TestHelloSwitchesProtocolMidPipeline(t *testing.T) {
 	}
 }
 
-// TestUpstreamsAreSharedPerLogin: with a login of holdfast's own or without one, who
-// has not logged in gets nothing, and who has shares with those of the same
-// login only.
+// TestUpstreamsAreSharedPerLogin checks that unauthenticated clients get no access and that
+// authenticated clients share upstreams only with the same login, whether or not holdfast has its
+// own login.
 func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
@@ -180,8 +180,8 @@ func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, change := range map[string]func(*config.Config){
-		"without a login of its own": func(*config.Config) {},
-		"with one":                   func(cfg *config.Config) { cfg.Redis.Password = "secret" },
+		"without a holdfast login": func(*config.Config) {},
+		"with a holdfast login":    func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newWorld(t, node.Addr, change)
@@ -203,7 +203,7 @@ func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 			}
 			env.unmixed()
 			if st := env.p.Stats(); st.Shared > 4 {
-				t.Errorf("%d shared upstreams for two logins", st.Shared)
+				t.Errorf("%d shared upstreams for two logins, want at most 4", st.Shared)
 			}
 			alices[0].want("+RESET\r\n", "RESET")
 			alices[0].want("-NOAUTH Authentication required.\r\n", "GET", "k")
@@ -213,8 +213,8 @@ func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 	}
 }
 
-// TestListenersOfOneMasterDoNotShareLogins: those who are let in as holdfast's login do not
-// lend it to those who are not.
+// TestListenersOfOneMasterDoNotShareLogins checks that holdfast's login, which clients of some
+// listeners use, is not available to other clients.
 func TestListenersOfOneMasterDoNotShareLogins(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
@@ -225,7 +225,7 @@ func TestListenersOfOneMasterDoNotShareLogins(t *testing.T) {
 		cfg.Listeners = append(cfg.Listeners, trusted, withOwnPassword)
 	})
 	addr := make([]string, 3)
-	eventually(t, "all listeners", func() bool {
+	eventually(t, "all listeners to be bound", func() bool {
 		allBound := true
 		for i, l := range env.p.Stats().Listeners {
 			addr[i], allBound = l.Address, allBound && l.Bound
@@ -248,8 +248,8 @@ func TestListenersOfOneMasterDoNotShareLogins(t *testing.T) {
 	env.unmixed()
 }
 
-// TestUnauthenticatedLimitsDoNotAffectOthers: an unauthenticated connection is ended
-// by Redis when it says too much; nobody else must be on it.
+// TestUnauthenticatedLimitsDoNotAffectOthers covers an unauthenticated client that sends a command
+// over Redis's size limit. Redis closes that connection, so no other client may be using it.
 func TestUnauthenticatedLimitsDoNotAffectOthers(t *testing.T) {
 	onlyShared(t)
 	node := lockedRedis(t, "secret")
@@ -273,12 +273,12 @@ func TestUnauthenticatedLimitsDoNotAffectOthers(t *testing.T) {
 	}
 	loggedIn.want(pong, "PING")
 	if st := env.counters(); st.Refused["uncertain"] > 0 || st.Closed["client"] > 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no uncertain commands or closed clients", st)
 	}
 }
 
-// TestDisconnectWhileDialingLeaksNoUpstream: the upstream that was prepared for
-// it is kept no longer than any other that nobody uses.
+// TestDisconnectWhileDialingLeaksNoUpstream checks that an upstream dialed for a client that has
+// disconnected is retained no longer than any other unused upstream.
 func TestDisconnectWhileDialingLeaksNoUpstream(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -287,13 +287,13 @@ func TestDisconnectWhileDialingLeaksNoUpstream(t *testing.T) {
 	c.want(ok, "SELECT", "5")
 	env.onLoop(env.p.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
 	gate := env.shut(a, "SELECT", redistest.OK)
-	env.await(a, "SELECT") // the one before
+	env.await(a, "SELECT") // the earlier SELECT
 	c.send(line("GET k"))
 	env.await(a, "SELECT")
 	c.reset()
-	eventually(t, "it to be gone", func() bool { return env.p.Stats().Clients == 1 })
+	eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 1 })
 	gate.open()
-	eventually(t, "nothing to be left of it", func() bool {
+	eventually(t, "the unused upstream to leave the pool", func() bool {
 		idle := 0
 		env.forEachSharedUpstream(func(u *upstream) {
 			if len(u.shared.members) == 0 {
@@ -303,6 +303,6 @@ func TestDisconnectWhileDialingLeaksNoUpstream(t *testing.T) {
 		return idle == 0 && env.preparing() == 0
 	})
 	if n := env.unmixed(); n != 1 {
-		t.Errorf("%d keys for one client", n)
+		t.Errorf("%d pools for one client, want 1", n)
 	}
 }

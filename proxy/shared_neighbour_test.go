@@ -9,8 +9,8 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestDisconnectDuringLargeReplyDoesNotAffectOthers in the middle of it: the rest of it is nobody's,
-// and what follows is everybody else's.
+// TestDisconnectDuringLargeReplyDoesNotAffectOthers disconnects a client in the middle of its
+// reply. The rest of that reply must be discarded, and later replies must reach their clients.
 func TestDisconnectDuringLargeReplyDoesNotAffectOthers(t *testing.T) {
 	nobodyLeaves(t)
 	for _, size := range []int{1000, maxBufferedReply - 10, maxBufferedReply + 10, 1 << 20, 5 << 20} {
@@ -35,21 +35,21 @@ func TestDisconnectDuringLargeReplyDoesNotAffectOthers(t *testing.T) {
 			c.send(lines("GET k", "ECHO mine"))
 			<-halfSent
 			others := env.together(10, func(i int) string { return lines(fmt.Sprint("ECHO ", i), fmt.Sprintf("SET k%d %d", i, i)) })
-			eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 22 && !env.hasUnsentCommands() })
+			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 22 && !env.hasUnsentCommands() })
 			c.reset()
-			eventually(t, "it to be gone", func() bool { return env.p.Stats().Clients == len(others) })
+			eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == len(others) })
 			close(sendRest)
 			for i, o := range others {
 				o.expect(bulk(fmt.Sprint(i)), ok)
 			}
 			if st := env.counters(); st.Unexpected > 0 || st.Refused["uncertain"] > 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("counters = %+v, want no unexpected replies or uncertain commands", st)
 			}
 		})
 	}
 }
 
-// TestLargeRepliesReachRightClient between small ones of others.
+// TestLargeRepliesReachRightClient interleaves large replies with other clients' small ones.
 func TestLargeRepliesReachRightClient(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -82,37 +82,37 @@ func TestLargeRepliesReachRightClient(t *testing.T) {
 	}
 }
 
-// TestSlowReaderDoesNotDelayOthers: who does not read what it has asked for keeps
-// nobody else waiting, and gets all of it when it reads.
+// TestSlowReaderDoesNotDelayOthers checks that a client that does not read delays no other client,
+// and gets all its replies once it reads.
 func TestSlowReaderDoesNotDelayOthers(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.ClientBuffer = 64 << 10 })
-	value := strings.Repeat("v", 60000) // small enough to be shared for ever
+	value := strings.Repeat("v", 60000) // small enough never to pin the client
 	env.dial().want(ok, "SET", "k", value)
 	slow, quick := env.dial(), env.dial()
 	quick.want(pong, "PING")
 	const numRequests = 300
 	slow.send(strings.Repeat(line("GET k"), numRequests))
-	eventually(t, "its socket to be full", func() bool { _, out := env.held(); return out > 64<<10 })
+	eventually(t, "the slow client's socket to fill", func() bool { _, out := env.held(); return out > 64<<10 })
 	for i := range 200 {
 		quick.want(integer(i+1), "INCR", "n")
 	}
-	for range 3 { // and those who come now
+	for range 3 { // new clients are served too
 		env.dial().want(pong, "PING")
 	}
 	for i := range numRequests {
 		if got := slow.read(); got != bulk(value) {
-			t.Fatalf("reply %d: %q", i, cropped(got))
+			t.Fatalf("reply %d = %q, want the stored value", i, cropped(got))
 		}
 	}
 	slow.want(pong, "PING")
 	if st := env.counters(); st.Closed["slow"] > 0 {
-		t.Errorf("%+v", st.Closed)
+		t.Errorf("closed clients = %+v, want none closed as slow", st.Closed)
 	}
 }
 
-// TestSlowReaderThrottlesItsUpstream: alone on its upstream, the pressure
-// reaches Redis.
+// TestSlowReaderThrottlesItsUpstream checks that back pressure reaches Redis when a slow client is
+// alone on its upstream.
 func TestSlowReaderThrottlesItsUpstream(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.ClientBuffer = 64 << 10 })
@@ -121,19 +121,19 @@ func TestSlowReaderThrottlesItsUpstream(t *testing.T) {
 	slow.want(ok, "SET", "k", value)
 	const numRequests = 1500
 	go slow.nc.Write([]byte(strings.Repeat(line("GET k"), numRequests)))
-	eventually(t, "its socket to be full", func() bool { _, out := env.held(); return out > 64<<10 })
+	eventually(t, "the slow client's socket to fill", func() bool { _, out := env.held(); return out > 64<<10 })
 	if _, out := env.held(); out > 16<<20 {
-		t.Errorf("%d bytes are kept for it", out)
+		t.Errorf("%d bytes are buffered for the slow client, want at most 16 MiB", out)
 	}
 	for i := range numRequests {
 		if got := slow.read(); got != bulk(value) {
-			t.Fatalf("reply %d: %q", i, cropped(got))
+			t.Fatalf("reply %d = %q, want the stored value", i, cropped(got))
 		}
 	}
 }
 
-// TestDrainOfSharedSessions: what is under way is answered, idle ones end, and
-// nothing of what they shared is left.
+// TestDrainOfSharedSessions checks that a drain answers commands in flight, closes idle clients and
+// leaves no upstream open.
 func TestDrainOfSharedSessions(t *testing.T) {
 	nobodyLeaves(t)
 	env, a, _ := twoNodes(t, longDrain)
@@ -141,7 +141,7 @@ func TestDrainOfSharedSessions(t *testing.T) {
 	idle.want(ok, "SET", "k", "v")
 	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 	clients := env.together(8, func(i int) string { return lines("GET k", fmt.Sprint("ECHO ", i)) })
-	eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 17 && !env.hasUnsentCommands() })
+	eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 17 && !env.hasUnsentCommands() })
 	done := env.drain()
 	gate.open()
 	idle.expectEnd()
@@ -151,11 +151,11 @@ func TestDrainOfSharedSessions(t *testing.T) {
 	}
 	env.ends(done)
 	if st := env.p.Stats(); st.Shared != 0 || st.Upstreams != 0 {
-		t.Errorf("%d upstreams, %d shared", st.Upstreams, st.Shared)
+		t.Errorf("%d upstreams, %d shared; want none", st.Upstreams, st.Shared)
 	}
 }
 
-// TestHalfClosedSharedClientGetsReplies, and nobody else notices.
+// TestHalfClosedSharedClientGetsReplies also checks that the half-close affects no other client.
 func TestHalfClosedSharedClientGetsReplies(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	bystander := env.dial()

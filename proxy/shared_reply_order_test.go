@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestReplyOrderIsFIFO drives owners beside a plain list.
+// TestReplyOrderIsFIFO compares replyOrder with a plain slice.
 func TestReplyOrderIsFIFO(t *testing.T) {
 	sessions := []*session{{}, {}, {}, {}}
 	for seed := range uint64(100) {
@@ -27,14 +27,14 @@ func TestReplyOrderIsFIFO(t *testing.T) {
 				next = model[0]
 			}
 			if o.next() != next || o.empty() != (len(model) == 0) {
-				t.Fatalf("seed %d: the next reply is %p's, not %p's; %d are due", seed, o.next(), next, len(model))
+				t.Fatalf("seed %d: next = %p, want %p; %d replies outstanding", seed, o.next(), next, len(model))
 			}
 		}
 	}
 }
 
-// TestReplyOrderMemoryIsBounded: what was served is forgotten while
-// there is always something due.
+// TestReplyOrderMemoryIsBounded checks that finished entries are released even if the queue never
+// becomes empty.
 func TestReplyOrderMemoryIsBounded(t *testing.T) {
 	a, b := &session{}, &session{}
 	var o replyOrder
@@ -46,11 +46,11 @@ func TestReplyOrderMemoryIsBounded(t *testing.T) {
 		o.pop()
 	}
 	if cap(o.runs) > 64 {
-		t.Errorf("for 1 reply that is due there is room for %d", cap(o.runs))
+		t.Errorf("capacity = %d with 1 reply outstanding, want at most 64", cap(o.runs))
 	}
 	for i, r := range o.runs[:cap(o.runs)][:o.head] {
 		if r.session != nil {
-			t.Errorf("run %d, which was served, keeps its session", i)
+			t.Errorf("finished run %d still references its session", i)
 		}
 	}
 }
@@ -59,34 +59,35 @@ func TestReplyOrderHasOtherThan(t *testing.T) {
 	a, b, closed := &session{}, &session{}, &session{phase: phaseClosed}
 	var o replyOrder
 	if o.hasOtherThan(a) {
-		t.Error("nobody waits, and yet somebody else does")
+		t.Error("hasOtherThan = true for an empty queue")
 	}
 	o.add(a, 3)
 	o.add(closed, 1)
 	if o.hasOtherThan(a) || !o.hasOtherThan(b) {
-		t.Errorf("only a waits: other than a %v, other than b %v", o.hasOtherThan(a), o.hasOtherThan(b))
+		t.Errorf("with only a waiting: hasOtherThan(a) = %v, hasOtherThan(b) = %v; want false, true", o.hasOtherThan(a), o.hasOtherThan(b))
 	}
 	o.add(b, 1)
 	if !o.hasOtherThan(a) {
-		t.Error("b waits behind a")
+		t.Error("hasOtherThan(a) = false, but b waits behind a")
 	}
 	o.add(a, 0)
 	for range 4 {
 		o.pop()
 	}
 	if o.hasOtherThan(b) || o.next() != b {
-		t.Error("only b waits")
+		t.Error("want b to be next and the only waiting session")
 	}
 }
 
-// TestDetachSharedClearsParkedFlag: else it would not be parked at the next upstream
-// that is full, and never be read again.
+// TestDetachSharedClearsParkedFlag checks that leaving an upstream clears the session's flags.
+// Otherwise the session would not be parked at the next full upstream, and would never be read
+// again.
 func TestDetachSharedClearsParkedFlag(t *testing.T) {
 	u := &upstream{shared: &sharedState{}}
 	s := &session{upstream: u, membership: membership{queued: true, parked: true}}
 	u.shared.addMember(s)
 	new(loop).upstreams.detachShared(s, u)
 	if s.membership.queued || s.membership.parked || len(u.shared.members) != 0 {
-		t.Errorf("queued %v, parked %v, %d members are left", s.membership.queued, s.membership.parked, len(u.shared.members))
+		t.Errorf("queued = %v, parked = %v, %d members; want false, false, 0", s.membership.queued, s.membership.parked, len(u.shared.members))
 	}
 }

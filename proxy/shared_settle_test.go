@@ -12,8 +12,7 @@ import (
 	"holdfast/sentinel"
 )
 
-// together has n clients whose first command waits for an answer on the same
-// shared upstream, with what each says behind it.
+// dialManyAndSend connects n clients and has client i send requestsFor(i).
 func (env *world) together(n int, requestsFor func(i int) string) (clients []*client) {
 	env.t.Helper()
 	clients = env.dialMany(n)
@@ -23,7 +22,7 @@ func (env *world) together(n int, requestsFor func(i int) string) (clients []*cl
 	return clients
 }
 
-// dialMany returns when all are accepted.
+// dialMany connects n clients and waits for the first loop to finish its current round.
 func (env *world) dialMany(n int) (clients []*client) {
 	env.t.Helper()
 	for range n {
@@ -33,12 +32,12 @@ func (env *world) dialMany(n int) (clients []*client) {
 	return clients
 }
 
-// TestSharedClientsAreRecoveredIndependently when the master changes under many that
-// have something under way: in order, with nothing of anybody else's.
+// TestSharedClientsAreRecoveredIndependently changes the master while many clients have commands in
+// flight. Each client must get its own replies in order: reads are resent and writes are uncertain.
 func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
-	for _, outcome := range []string{"moved", "cut"} {
+	for _, outcome := range []string{"moved", "disconnected"} {
 		t.Run(outcome, func(t *testing.T) {
 			env, a, b := twoNodes(t)
 			for _, n := range []*redistest.ScriptedNode{a, b} {
@@ -57,8 +56,8 @@ func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 				}[i%4]
 			}
 			clients := env.together(24, requestsFor)
-			eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 1+6*(1+1+3+4) && !env.hasUnsentCommands() })
-			if outcome == "cut" {
+			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 1+6*(1+1+3+4) && !env.hasUnsentCommands() })
+			if outcome == "disconnected" {
 				a.Handle("GET", redistest.Disconnect)
 				a.CloseConns()
 			}
@@ -92,7 +91,7 @@ func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 	}
 }
 
-// hasUnsentCommands tells whether something that was accepted has not been written.
+// hasUnsentCommands reports whether any accepted command has not been written to a node yet.
 func (env *world) hasUnsentCommands() (found bool) {
 	for _, l := range env.p.loops {
 		env.onLoop(l, func(l *loop) {
@@ -104,9 +103,9 @@ func (env *world) hasUnsentCommands() (found bool) {
 	return found
 }
 
-// TestSharedClientsResumeAfterFence: what is under way is answered by the old master, what
-// comes later waits; after an abort it goes to the same, after a switch to the
-// new one. Nobody's is sent twice.
+// TestSharedClientsResumeAfterFence checks that the old master answers commands in flight while
+// later commands are held. Held commands go to the same master after an abort, and to the new one
+// after a promotion. None is sent twice.
 func TestSharedClientsResumeAfterFence(t *testing.T) {
 	for _, outcome := range []string{"aborted", "promoted"} {
 		t.Run(outcome, func(t *testing.T) {
@@ -116,13 +115,13 @@ func TestSharedClientsResumeAfterFence(t *testing.T) {
 			first.send(line("GET first"))
 			env.await(a, "GET")
 			before := env.together(10, func(i int) string { return lines(fmt.Sprintf("SET b%d %d", i, i), fmt.Sprintf("SET c%d %d", i, i)) })
-			eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 21 && !env.hasUnsentCommands() })
+			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 21 && !env.hasUnsentCommands() })
 			env.fence()
 			for i, c := range before {
 				c.send(lines(fmt.Sprintf("SET d%d %d", i, i)))
 			}
 			later := env.together(10, func(i int) string { return lines(fmt.Sprintf("SET e%d %d", i, i)) })
-			eventually(t, "those who came later to wait", func() bool { return env.p.Stats().Masters[0].Waiting >= 10 })
+			eventually(t, "the later clients to be held", func() bool { return env.p.Stats().Masters[0].Waiting >= 10 })
 			gate.open()
 			first.expect(bulk("slow"))
 			for _, c := range before {
@@ -153,19 +152,18 @@ func TestSharedClientsResumeAfterFence(t *testing.T) {
 			}
 			slices.Sort(sets)
 			if len(sets) != 40 || len(slices.Compact(sets)) != 40 {
-				t.Errorf("%d commands were received, not 40 different ones: %q", len(sets), sets)
+				t.Errorf("the nodes received %d commands, want 40 distinct ones: %q", len(sets), sets)
 			}
 			for i := range 10 {
 				if got := to.Data()[fmt.Sprint("e", i)]; got != fmt.Sprint(i) {
-					t.Errorf("e%d is %q", i, got)
+					t.Errorf("e%d = %q, want its index", i, got)
 				}
 			}
 		})
 	}
 }
 
-// TestRepeatedFencesUnderLoad: fences that are aborted leave no command out and
-// none twice, whatever was in flight.
+// TestRepeatedFencesUnderLoad checks that aborted failovers neither lose nor duplicate commands.
 func TestRepeatedFencesUnderLoad(t *testing.T) {
 	rounds := 15
 	if testing.Short() {
@@ -191,12 +189,12 @@ func TestRepeatedFencesUnderLoad(t *testing.T) {
 		}
 	}
 	if st := env.counters(); st.Refused["uncertain"] > 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no uncertain commands", st)
 	}
 }
 
-// runCounterWorkload has a counter count, with values of all sizes in between; it ends when it
-// is told to, or with the first answer that does not fit.
+// runCounterWorkload increments key, and writes and reads values of varying size in between. It
+// runs until stop is closed or a reply is wrong, then sends the failure, or "", to results.
 func (env *world) runCounterWorkload(c *client, key string, stop <-chan struct{}, results chan<- string) {
 	failure := ""
 	defer func() { results <- failure }()
@@ -214,15 +212,16 @@ func (env *world) runCounterWorkload(c *client, key string, stop <-chan struct{}
 		}
 		for _, want := range []string{integer(n), ok, bulk(value), bulk(key)} {
 			if got, err := c.next(); got != want {
-				failure = fmt.Sprintf("%s: answered %q, not %q (%v)", key, cropped(got), cropped(want), err)
+				failure = fmt.Sprintf("%s: reply = %q, want %q (%v)", key, cropped(got), cropped(want), err)
 				return
 			}
 		}
 	}
 }
 
-// TestRefusalOnSharedUpstreamRecoversAllClients: the first that the demoted master refuses is followed by
-// those of strangers; each gets what it would have got alone.
+// TestRefusalOnSharedUpstreamRecoversAllClients pipelines other clients' commands after the first
+// one that a demoted master refuses. Each client must get the result it would get on its own
+// connection.
 func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -234,12 +233,12 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 	for i, c := range clients {
 		c.send([...]string{lines(fmt.Sprintf("SET k%d %d", i, i)), lines(fmt.Sprint("GET k", i-1)), lines(fmt.Sprint("INCR n", i)), lines("PING", fmt.Sprintf("SET k%d %d", i, i), "ECHO x")}[i%4])
 	}
-	eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 1+30+14 && !env.hasUnsentCommands() })
+	eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 1+30+14 && !env.hasUnsentCommands() })
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	gate.open()
 	first.expect(bulk("slow"))
 	env.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
-	eventually(t, "no answer to be due", func() bool {
+	eventually(t, "no reply to be outstanding", func() bool {
 		answered := true
 		env.forEachSharedUpstream(func(u *upstream) { answered = answered && u.shared.replyOrder.empty() })
 		return answered
@@ -250,10 +249,10 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 		case 0:
 			c.expect(ok)
 		case 1:
-			c.read() // its value, or none yet
-		case 2: // the scripted node, which is a replica now, may have run it
+			c.read() // the value, or null if it is not set yet
+		case 2: // the scripted node may have executed it despite being a replica
 			if got := c.read(); got != integer(1) && !strings.HasPrefix(got, "-UNCERTAIN ") {
-				t.Errorf("INCR: %q", got)
+				t.Errorf("INCR = %q, want 1 or -UNCERTAIN", got)
 			}
 		case 3:
 			c.expect(pong, ok)
@@ -263,12 +262,13 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 	}
 	for i := range clients {
 		if got := b.Data()[fmt.Sprint("k", i)]; (i%4 == 0 || i%4 == 3) && got != fmt.Sprint(i) {
-			t.Errorf("k%d is %q on the new master", i, got)
+			t.Errorf("k%d = %q on the new master, want its index", i, got)
 		}
 	}
 }
 
-// TestMalformedReplyClosesSharedUpstream ends it, and nobody is given any of it.
+// TestMalformedReplyClosesSharedUpstream also checks that no client receives any of the malformed
+// data.
 func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
 	nobodyLeaves(t)
 	for _, malformed := range []string{"HTTP/1.1 400 Bad Request\r\n\r\n", "$5\r\nabcdefgh\r\n", "*2\r\n$1\r\na\r\nxyz\r\n"} {
@@ -279,23 +279,24 @@ func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
 			first.send(line("GET first"))
 			env.await(a, "GET")
 			clients := env.together(12, func(i int) string { return lines([...]string{"ECHO e", "INCR n", "GET g"}[i%3]) })
-			eventually(t, "all to be under way", func() bool { return env.counters().Accepted >= 13 && !env.hasUnsentCommands() })
+			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 13 && !env.hasUnsentCommands() })
 			gate.open()
 			for i, c := range append([]*client{first}, clients...) {
 				got := c.read()
 				if valid := got == bulk("e") || got == integer(1) || got == bulk("ok") || strings.HasPrefix(got, "-UNCERTAIN "); !valid {
-					t.Errorf("client %d: %q", i, got)
+					t.Errorf("client %d: unexpected reply %q", i, got)
 				}
 			}
 			env.dial().want(pong, "PING")
 			if mode == config.Shared && env.counters().UpstreamsLost == 0 {
-				t.Error("the upstream was not ended")
+				t.Error("the upstream was not closed")
 			}
 		})
 	}
 }
 
-// TestPushOnSharedUpstreamIsNotForwarded: nobody there can have asked for it.
+// TestPushOnSharedUpstreamIsNotForwarded checks that a push counts as unexpected, because no client
+// on a shared upstream can have requested it.
 func TestPushOnSharedUpstreamIsNotForwarded(t *testing.T) {
 	onlyShared(t)
 	for _, size := range []int{10, 200000} {
@@ -308,17 +309,18 @@ func TestPushOnSharedUpstreamIsNotForwarded(t *testing.T) {
 			d.wantPrefix("%7\r\n", "HELLO", "3")
 			d.want(pong, "PING")
 			c.send(lines("GET k"))
-			c.expect(bulk("v")) // of another connection
+			c.expect(bulk("v")) // resent on another upstream
 			d.want(pong, "PING")
 			if st := env.counters(); st.Unexpected == 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("counters = %+v, want an unexpected reply", st)
 			}
-			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
+			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
 		})
 	}
 }
 
-// TestStrayReplyDoesNotReachNextClient: a reply too many is never the next one's.
+// TestStrayReplyDoesNotReachNextClient checks that an extra reply is not delivered as the reply to
+// a later command.
 func TestStrayReplyDoesNotReachNextClient(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -327,8 +329,8 @@ func TestStrayReplyDoesNotReachNextClient(t *testing.T) {
 	d := env.dial()
 	d.want(pong, "PING")
 	c.want(bulk("mine"), "GET", "k")
-	eventually(t, "the alarm", func() bool { return env.counters().Unexpected == 1 })
+	eventually(t, "the unexpected reply to be counted", func() bool { return env.counters().Unexpected == 1 })
 	d.want(bulk("d"), "ECHO", "d")
 	c.want(bulk("c"), "ECHO", "c")
-	env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // as the test meant
+	env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
 }

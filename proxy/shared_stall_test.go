@@ -12,10 +12,10 @@ import (
 	"holdfast/internal/suite"
 )
 
-// awaitStalledUpstreams waits until so many shared upstreams are held up.
+// awaitStalledUpstreams waits until exactly n shared upstreams are stalled.
 func (env *world) awaitStalledUpstreams(n int) {
 	env.t.Helper()
-	eventually(env.t, fmt.Sprint(n, " shared upstreams to be held up"), func() bool {
+	eventually(env.t, fmt.Sprint(n, " shared upstreams to be stalled"), func() bool {
 		stalled := 0
 		env.forEachSharedUpstream(func(u *upstream) {
 			if u.shared.isStalled(time.Now()) {
@@ -26,8 +26,8 @@ func (env *world) awaitStalledUpstreams(n int) {
 	})
 }
 
-// TestNewCommandsAvoidStalledUpstreams: however many commands hang, each on a shared
-// upstream, others go on over another one, and come back when the first has caught up.
+// TestNewCommandsAvoidStalledUpstreams checks that clients move to another shared upstream, however
+// many are stalled, and return once the first has caught up.
 func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -49,13 +49,13 @@ func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
 	for _, c := range waiting {
 		c.expect(bulk("slow"))
 	}
-	eventually(t, "all to be back on the first one", func() bool {
+	eventually(t, "all clients to return to the first upstream", func() bool {
 		for _, c := range append(waiting, quick) {
 			c.want(pong, "PING")
 		}
 		busy := 0
 		env.forEachSharedUpstream(func(u *upstream) {
-			if len(u.shared.members) > 1 { // those that said PING once and no more stay where they were
+			if len(u.shared.members) > 1 { // clients that sent a single PING stay where they were
 				busy++
 			}
 		})
@@ -63,8 +63,8 @@ func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
 	})
 }
 
-// TestStalledReadsAreRerouted, unless what he has sent writes: that
-// is not sent twice.
+// TestStalledReadsAreRerouted checks that commands stuck behind another client's command are resent
+// on another upstream. Writes are not, because they must not run twice.
 func TestStalledReadsAreRerouted(t *testing.T) {
 	onlyShared(t)
 	env, a, _ := twoNodes(t)
@@ -98,15 +98,15 @@ func TestStalledReadsAreRerouted(t *testing.T) {
 	culprit.expect(bulk("slow"), bulk("mine"))
 	writer.expect(bulk("1"), ok, bulk("2"))
 	if n := a.CountCommands("SET"); n != 1 {
-		t.Errorf("SET was sent %d times", n)
+		t.Errorf("SET was sent %d times, want 1", n)
 	}
 	for i, c := range clients {
-		c.want(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i)) // and what they had left comes to nobody
+		c.want(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i)) // replies on the abandoned upstream are discarded
 	}
 }
 
-// TestBusyNodeCausesFewResends: as long as it answers nobody, no more than one client
-// goes ahead.
+// TestBusyNodeCausesFewResends checks that while a node replies on no connection, only one client
+// is rerouted to probe it.
 func TestBusyNodeCausesFewResends(t *testing.T) {
 	suite.Timing(t, "needs the replies within 50 ms of each other")
 	onlyShared(t)
@@ -124,12 +124,13 @@ func TestBusyNodeCausesFewResends(t *testing.T) {
 		c.expect(bulk("x"))
 	}
 	if n := env.counters().Resent; n > 3 {
-		t.Errorf("%d commands were sent twice", n)
+		t.Errorf("%d commands were resent, want at most 3", n)
 	}
 }
 
-// TestReadsContinueWhileWritesArePaused: as they do on connections of their own, however
-// many clients write, or say what replicas get, too. These wait with each other.
+// TestReadsContinueWhileWritesArePaused checks that CLIENT PAUSE WRITE does not block reads, as on
+// direct connections, however many clients send writes or other replicated commands. The paused
+// commands share upstreams with each other.
 func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 	for _, cmd := range []string{"INCR n", "PFCOUNT h", "PUBLISH c m"} {
 		t.Run(cmd, func(t *testing.T) {
@@ -143,7 +144,7 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 				for _, r := range readers {
 					r.want(bulk("v"), "GET", "k")
 				}
-				eventually(t, "all answers that are to come to be overdue", func() bool {
+				eventually(t, "every upstream with outstanding replies to be stalled", func() bool {
 					overdue := true
 					env.forEachSharedUpstream(func(u *upstream) {
 						overdue = overdue && (u.shared.replyOrder.empty() || u.shared.isStalled(time.Now()))
@@ -152,21 +153,21 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 				})
 			}
 			if n := env.p.Stats().Upstreams; mode == config.Shared && n > len(writers)/2 {
-				t.Errorf("%d connections are in use", n)
+				t.Errorf("%d upstreams are open, want at most one per two writers", n)
 			}
 			env.do(node, "CLIENT", "UNPAUSE")
 			for _, c := range writers {
 				c.expectPrefix(":")
 			}
 			if got := env.do(node, "GET", "n"); cmd == "INCR n" && got != "30" {
-				t.Errorf("%v of 30 writes were made", got)
+				t.Errorf("%v of 30 writes were applied", got)
 			}
 		})
 	}
 }
 
-// TestLargePipelinesAreNotRerouted: the replies to each of them take long, and all of them
-// together much longer; to ask for anything again elsewhere would only add to that.
+// TestLargePipelinesAreNotRerouted covers many clients whose replies take long because of their
+// volume. Resending their commands elsewhere would only add load.
 func TestLargePipelinesAreNotRerouted(t *testing.T) {
 	suite.Timing(t, "needs a reply every 50 ms of real time")
 	onlyShared(t)
@@ -180,7 +181,7 @@ func TestLargePipelinesAreNotRerouted(t *testing.T) {
 		wg.Go(func() {
 			for range perClient {
 				if c.read() != bulk(value) {
-					t.Error("a wrong value")
+					t.Error("GET returned a wrong value")
 					return
 				}
 			}
@@ -188,6 +189,6 @@ func TestLargePipelinesAreNotRerouted(t *testing.T) {
 	}
 	wg.Wait()
 	if n := env.counters().Resent; n > uint64(len(clients)*perClient/2) {
-		t.Errorf("%d commands were sent twice", n)
+		t.Errorf("%d commands were resent, want at most half", n)
 	}
 }

@@ -11,19 +11,19 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// onlyShared skips a test of what only a shared upstream has.
+// skipUnlessShared skips a test that applies only to shared mode.
 func onlyShared(t *testing.T) {
 	t.Helper()
 	if mode != config.Shared {
-		t.Skip("a test of the shared mode")
+		t.Skip("applies only to shared mode")
 	}
 }
 
-// longFence keeps a fence from ending while a test looks at it.
+// withLongFence keeps a fence from timing out during a test.
 func longFence(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(10 * patience) }
 
-// commandGate keeps a scripted node from answering, and from reading on, until it is
-// opened.
+// commandGate blocks a scripted node's connection at one command until the gate is opened. The node
+// neither replies nor reads on that connection meanwhile.
 type commandGate struct {
 	node   *redistest.ScriptedNode
 	name   string
@@ -31,7 +31,8 @@ type commandGate struct {
 	opened chan struct{}
 }
 
-// shut puts a gate before a command; behind it the command is answered by then.
+// gateCommand makes n block on the named command. Once the gate is open, handler replies to the
+// command.
 func (env *world) shut(n *redistest.ScriptedNode, name string, handler redistest.Handler) *commandGate {
 	g := &commandGate{node: n, name: name, opened: make(chan struct{})}
 	n.Handle(name, func(c *redistest.Conn, args []string) {
@@ -47,7 +48,7 @@ func (env *world) shut(n *redistest.ScriptedNode, name string, handler redistest
 
 func (g *commandGate) open() { g.once.Do(func() { close(g.opened) }) }
 
-// forEachSharedUpstream looks at the shared upstreams of all keys of the first loop.
+// forEachSharedUpstream calls visit for every shared upstream of the first loop.
 func (env *world) forEachSharedUpstream(visit func(u *upstream)) {
 	env.t.Helper()
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -59,14 +60,14 @@ func (env *world) forEachSharedUpstream(visit func(u *upstream)) {
 	})
 }
 
-// anySharedWriteBlocked tells whether the socket of a shared upstream takes no more.
+// anySharedWriteBlocked reports whether the socket of any shared upstream is full.
 func (env *world) anySharedWriteBlocked() (full bool) {
 	env.forEachSharedUpstream(func(u *upstream) { full = full || u.writeBlocked })
 	return full
 }
 
-// dialStalledClient has a client wait for an answer on the shared upstream, and whoever comes
-// behind it wait there, too.
+// dialStalledClient returns a client that has sent the named command, which the caller has gated.
+// Later commands on the same shared upstream wait behind it.
 func (env *world) dialStalledClient(node *redistest.ScriptedNode, name string) *client {
 	env.t.Helper()
 	c := env.dial()
@@ -75,8 +76,8 @@ func (env *world) dialStalledClient(node *redistest.ScriptedNode, name string) *
 	return c
 }
 
-// TestSilentNodeIsProbedOnce: a node that answers nobody is asked for its role at once, and
-// once; one that keeps only this client waiting is not.
+// TestSilentNodeIsProbedOnce checks that a node that replies on no connection has its role probed
+// immediately, and only once.
 func TestSilentNodeIsProbedOnce(t *testing.T) {
 	onlyShared(t)
 	n := redistest.NewScriptedNode(t)
@@ -84,29 +85,29 @@ func TestSilentNodeIsProbedOnce(t *testing.T) {
 	g := env.shut(n, "GET", redistest.Raw("$-1\r\n"))
 	c := env.dialStalledClient(n, "GET")
 	doubts := func() uint64 { return env.group.Stats().Masters[0].Doubts }
-	eventually(t, "the node to be asked", func() bool { return doubts() > 0 })
+	eventually(t, "the node to be probed", func() bool { return doubts() > 0 })
 	g.open()
 	c.expect("$-1\r\n")
 	if n := doubts(); n != 1 {
-		t.Errorf("asked %d times", n)
+		t.Errorf("the node was probed %d times, want 1", n)
 	}
 }
 
-// nobodyLeaves has shared upstreams never be left because they are held up.
+// disableStallRerouting keeps clients on a shared upstream when it stalls.
 func nobodyLeaves(t *testing.T) {
 	saved := stallThreshold
 	stallThreshold = time.Hour
 	t.Cleanup(func() { stallThreshold = saved })
 }
 
-// crowd are clients that send one SET each until the socket of the upstream that
-// they share is full; the last ones' commands are written in part, or not at all.
+// fillSharedUpstream connects clients that send one SET each until the socket of their shared
+// upstream is full. The last commands are written only in part, or not at all.
 func (env *world) crowd() (clients []*client, value string) {
 	env.t.Helper()
 	value = strings.Repeat("v", 60000)
 	for full := false; !full; full = env.anySharedWriteBlocked() {
 		if len(clients) > 2000 {
-			env.t.Fatal("the socket does not fill")
+			env.t.Fatal("the upstream socket did not fill")
 		}
 		for range 20 {
 			c := env.dial()
@@ -123,28 +124,28 @@ func (env *world) crowd() (clients []*client, value string) {
 	return clients, value
 }
 
-// checkEachSetRanOnce insists that every client of a crowd is answered, and that the node
-// has received each command once and as it was sent.
+// checkEachSetRanOnce checks that every client from fillSharedUpstream gets OK, and that the node
+// received each command once and intact.
 func (env *world) checkEachSetRanOnce(n *redistest.ScriptedNode, clients []*client, value string) {
 	env.t.Helper()
 	for i, c := range clients {
 		if got := c.read(); got != ok {
-			env.t.Fatalf("client %d of %d: %q", i, len(clients), cropped(got))
+			env.t.Fatalf("client %d of %d: reply = %q, want OK", i, len(clients), cropped(got))
 		}
 	}
 	data := n.Data()
 	for i := range clients {
 		if got := data[fmt.Sprint("k", i)]; got != fmt.Sprint(i, value) {
-			env.t.Errorf("k%d is %q and %d bytes long", i, cropped(got), len(got))
+			env.t.Errorf("k%d has the wrong value %q (%d bytes)", i, cropped(got), len(got))
 		}
 	}
 	if got := n.CountCommands("SET"); got != len(clients) {
-		env.t.Errorf("the node received %d commands, not %d", got, len(clients))
+		env.t.Errorf("the node received %d commands, want %d", got, len(clients))
 	}
 }
 
-// TestFullUpstreamResumesAfterAbortedFailover: commands that were written in part, or wait
-// to be written, when the View ends, and the same process serves again.
+// TestFullUpstreamResumesAfterAbortedFailover checks that partly written and unwritten commands are
+// completed when the View is superseded and the same process serves again.
 func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -155,13 +156,13 @@ func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
 	clients, value := env.crowd()
 	env.fence()
 	env.abort()
-	eventually(t, "everybody to be attached again", func() bool { return env.p.Stats().Masters[0].Waiting == 0 })
+	eventually(t, "all clients to be attached again", func() bool { return env.p.Stats().Masters[0].Waiting == 0 })
 	gate.open()
 	waiting.expect(bulk("slow"))
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
-// numPartlySent is how many clients have a command of which a part has been written.
+// numPartlySent returns how many clients have a partly written command.
 func (env *world) numPartlySent() (n int) {
 	env.t.Helper()
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -174,9 +175,9 @@ func (env *world) numPartlySent() (n int) {
 	return n
 }
 
-// TestPartlySentCommandExpires: of a command a part is written when the
-// View ends, and no other comes. It is not executed, whatever comes then: answers
-// from the old master to what was written whole, or the old one again, or another.
+// TestPartlySentCommandExpires fences the master while a command is partly written, until
+// hold.max_wait passes. The command must never be executed, whatever happens next: the old master
+// answers the fully written commands, serves again, or is replaced.
 func TestPartlySentCommandExpires(t *testing.T) {
 	long(t)
 	onlyShared(t)
@@ -191,12 +192,12 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			env.fence()
 			n := env.numPartlySent()
 			if n == 0 && secured {
-				t.Skip("the socket was full between two commands, as it may be after a record")
+				t.Skip("the socket filled between two commands, which can happen at a TLS record boundary")
 			}
 			if n != 1 {
-				t.Fatalf("%d commands are written in part", n)
+				t.Fatalf("%d commands are partly written, want 1", n)
 			}
-			eventually(t, "all that are not written whole to be answered", func() bool {
+			eventually(t, "all commands that are not fully written to expire", func() bool {
 				return env.numPartlySent() == 0 && env.p.Stats().Masters[0].Waiting == 0
 			})
 			switch outcome {
@@ -214,11 +215,11 @@ func TestPartlySentCommandExpires(t *testing.T) {
 					refused[fmt.Sprint("k", i)] = true
 				case got == ok, outcome != "answered" && strings.HasPrefix(got, "-UNCERTAIN "):
 				default:
-					t.Errorf("client %d: %q", i, cropped(got))
+					t.Errorf("client %d: unexpected reply %q", i, cropped(got))
 				}
 			}
 			if outcome == "answered" {
-				eventually(t, "its connection to end", func() bool { return env.p.Stats().Upstreams == 0 })
+				eventually(t, "the upstream to close", func() bool { return env.p.Stats().Upstreams == 0 })
 				env.abort()
 			}
 			for _, c := range clients {
@@ -226,14 +227,15 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			}
 			for key := range a.Data() {
 				if refused[key] {
-					t.Errorf("%s is set, and its client was told that it is not", key)
+					t.Errorf("%s was set although its client got -MASTERDOWN", key)
 				}
 			}
 		})
 	}
 }
 
-// TestFullUpstreamResumesWhenNodeReads is the same without a change of View.
+// TestFullUpstreamResumesWhenNodeReads checks that a full upstream resumes writing without a change
+// of View.
 func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -246,8 +248,8 @@ func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
-// TestFullUpstreamSendsCommandsOfDisconnectedClients: what they sent is executed, as if they had
-// stayed.
+// TestFullUpstreamSendsCommandsOfDisconnectedClients checks that accepted commands are executed
+// even if their clients disconnect first.
 func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -263,7 +265,7 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 			remaining = append(remaining, c)
 		}
 	}
-	eventually(t, "their ends to be seen", func() bool {
+	eventually(t, "the disconnects to be detected", func() bool {
 		closed := 0
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
@@ -278,23 +280,23 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	waiting.expect(bulk("slow"))
 	for i, c := range remaining {
 		if got := c.read(); got != ok {
-			t.Fatalf("client %d of %d: %q", i, len(remaining), cropped(got))
+			t.Fatalf("client %d of %d: reply = %q, want OK", i, len(remaining), cropped(got))
 		}
 	}
-	eventually(t, "all to be let go", func() bool { return env.p.Stats().Clients == len(remaining)+1 })
-	eventually(t, "the keys of all to be set", func() bool { return len(a.Data()) == len(clients) })
+	eventually(t, "the disconnected sessions to close", func() bool { return env.p.Stats().Clients == len(remaining)+1 })
+	eventually(t, "all keys to be set", func() bool { return len(a.Data()) == len(clients) })
 	for key, got := range a.Data() {
 		if got != strings.TrimPrefix(key, "k")+value {
-			t.Errorf("%s is %q and %d bytes long", key, cropped(got), len(got))
+			t.Errorf("%s has the wrong value %q (%d bytes)", key, cropped(got), len(got))
 		}
 	}
 	if st := env.counters(); st.Unexpected != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no unexpected replies", st)
 	}
 }
 
-// TestStalledPipelineResumesOnFullUpstream: it had to be answered
-// before its next command, and when it is the socket takes no more.
+// TestStalledPipelineResumesOnFullUpstream covers a command that must wait for the client's earlier
+// replies. When they arrive, the upstream socket is full.
 func TestStalledPipelineResumesOnFullUpstream(t *testing.T) {
 	onlyShared(t)
 	nobodyLeaves(t)
@@ -306,7 +308,7 @@ func TestStalledPipelineResumesOnFullUpstream(t *testing.T) {
 	clients, _ := env.crowd()
 	echoGate.open()
 	c.expect(bulk("mine"))
-	env.await(a, "SET") // and reads no further, so that the socket remains full
+	env.await(a, "SET") // the node stops reading here, so the socket stays full
 	setGate.open()
 	c.expect("$-1\r\n", pong)
 	for _, d := range clients {

@@ -7,29 +7,30 @@ import (
 	"holdfast/proxy/command"
 )
 
-// awaitRepliesMarker stands where a client waits until everything is.
+// awaitRepliesMarker marks the point in a request string where the client waits for all replies so
+// far.
 const awaitRepliesMarker = "|"
 
-// TestTrackedConnectionIsNotReused: Redis keeps what a connection has read while
-// it was tracked, also when tracking is off again; who tracks on it next would be
-// told of the other's keys.
+// TestTrackedConnectionIsNotReused checks that an upstream that had tracking enabled goes to no
+// other client. Redis remembers the keys read on it even after tracking is turned off, so the next
+// tracking client would get their invalidations.
 func TestTrackedConnectionIsNotReused(t *testing.T) {
 	big := string(command.Encode("SET", "big", strings.Repeat("b", 1<<20)))
 	for name, requests := range map[string]string{
-		"plainly":                 lines("HELLO 3", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off"),
-		"in plain words":          lines("HELLO 3") + "CLIENT TRACKING on\r\n" + lines("GET secret", "CLIENT TRACKING off"),
-		"all in plain words":      lines("HELLO 3") + "CLIENT TRACKING on\r\nGET secret\r\nCLIENT TRACKING off\r\n",
-		"behind a large reply":    big + lines("HELLO 3", "GET big") + awaitRepliesMarker + lines("CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off"),
-		"in a transaction":        lines("HELLO 3", "MULTI", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off", "EXEC"),
-		"ended by RESET":          lines("HELLO 3") + "CLIENT TRACKING on\r\n" + lines("GET secret", "RESET", "HELLO 3"),
-		"while WATCH is in force": lines("HELLO 3", "WATCH w", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off", "UNWATCH"),
+		"RESP commands":         lines("HELLO 3", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off"),
+		"inline TRACKING":       lines("HELLO 3") + "CLIENT TRACKING on\r\n" + lines("GET secret", "CLIENT TRACKING off"),
+		"all inline":            lines("HELLO 3") + "CLIENT TRACKING on\r\nGET secret\r\nCLIENT TRACKING off\r\n",
+		"after a large reply":   big + lines("HELLO 3", "GET big") + awaitRepliesMarker + lines("CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off"),
+		"in a transaction":      lines("HELLO 3", "MULTI", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off", "EXEC"),
+		"ended by RESET":        lines("HELLO 3") + "CLIENT TRACKING on\r\n" + lines("GET secret", "RESET", "HELLO 3"),
+		"while WATCH is active": lines("HELLO 3", "WATCH w", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off", "UNWATCH"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newWorld(t, realRedis(t).Addr)
 			writer := env.dial()
 			writer.want(ok, "SET", "secret", "1")
 			var clients []*client
-			for range 4 { // before, so that they find the connection that is given back last
+			for range 4 { // connect first, so that these clients get the most recently released upstream
 				d := env.dial()
 				d.wantPrefix("%7", "HELLO", "3")
 				clients = append(clients, d)
@@ -53,14 +54,14 @@ func TestTrackedConnectionIsNotReused(t *testing.T) {
 	}
 }
 
-// TestPermanentPinIsNeverReleased whatever the command is written like, and whatever else the
-// session is pinned for.
+// TestPermanentPinIsNeverReleased checks that a permanent pin lasts however the command is encoded,
+// and whatever else pins the session.
 func TestPermanentPinIsNeverReleased(t *testing.T) {
 	onlyShared(t)
 	big := string(command.Encode("SET", "big", strings.Repeat("b", 1<<20))) + lines("GET big") + awaitRepliesMarker
 	for name, requests := range map[string]string{
-		"in plain words":       "CLIENT NO-EVICT on\r\n",
-		"behind a large reply": big + lines("CLIENT NO-EVICT on"),
+		"inline":              "CLIENT NO-EVICT on\r\n",
+		"after a large reply": big + lines("CLIENT NO-EVICT on"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newWorld(t, realRedis(t).Addr)
@@ -72,7 +73,7 @@ func TestPermanentPinIsNeverReleased(t *testing.T) {
 				}
 			}
 			if env.own() != 1 {
-				t.Errorf("it has gone back; pins %v", env.pins())
+				t.Errorf("the session was unpinned; pins = %v", env.pins())
 			}
 		})
 	}

@@ -13,67 +13,66 @@ import (
 	"holdfast/sentinel"
 )
 
-// sparesAbout has each world of a test keep spare connections, as the transactions
-// of other clients leave them, whenever a master begins to serve.
+// seedSpares makes every test environment add spare upstreams whenever a master starts serving,
+// like those left by other clients' transactions.
 var sparesAbout bool
 
-// TestWithSeededSpares runs the tests of state, of connections that are lost and of
-// failovers once more while there are spares that a session could take.
+// TestWithSeededSpares repeats the tests of session state, lost connections and failovers while
+// spares are available to the sessions.
 func TestWithSeededSpares(t *testing.T) {
 	suite.FullOnly(t, "repeats other tests")
 	if testing.Short() {
-		t.Skip("runs a tenth of all tests once more")
+		t.Skip("repeats about a tenth of all tests")
 	}
 	onlyShared(t)
-	// The tests themselves are repeated with each of these.
+	// The suite already repeats the individual tests for each server and with TLS.
 	suite.NoRepeat(t, suite.Server)
 	suite.NoRepeat(t, suite.TLS)
 	sparesAbout = true
 	defer func() { sparesAbout = false }()
 	for name, test := range map[string]func(*testing.T){
-		"SessionIsFoundAgain":                  TestSessionStateIsRestored,
-		"AcknowledgedStateOnly":                TestOnlyAcceptedStateIsRestored,
-		"ThousandsOfSubscriptions":             TestThousandsOfSubscriptionsAreRestored,
-		"MessagesGoOn":                         TestMessagesAreDeliveredWhileFenced,
-		"Monitor":                              TestMonitorIsRestored,
-		"ReplyOff":                             TestReplyOffIsRestored,
-		"Scripts":                              TestScriptsAreLoadedOnNewMaster,
-		"RedirectedTracking":                   TestFailoverClosesClientWithRedirectedTracking,
-		"Login":                                TestLoginIsCarried,
-		"OpenTransaction":                      TestOpenTransactionIsReplayed,
-		"MultiInFlight":                        TestMultiInFlightIsResent,
-		"ExecInFlight":                         TestExecInFlightIsUncertain,
-		"WatchLost":                            TestLostWatchMakesExecNull,
-		"Unwatch":                              TestUnwatchClearsLostWatch,
-		"RefusedTransaction":                   TestRefusedTransactionIsResentInFull,
-		"ExecRefusedByAReplica":                TestExecRefusedByReplicaIsResent,
-		"ExpiredCommandPoisonsItsTransaction":  TestExpiredCommandAbortsTransaction,
-		"QueueTooLargeToKeep":                  TestOversizedTransactionAbortsAfterFailover,
-		"UnansweredWrite":                      TestUnansweredWriteIsUncertain,
-		"UnansweredRead":                       TestUnansweredReadIsSentAgain,
-		"RepliesAreInOrder":                    TestRepliesAreInOrderWhateverTheyAre,
-		"FailoverAfterFailover":                TestFailoverAfterFailover,
-		"RandomFailovers":                      TestRandomFailovers,
-		"BlockingCommandIsIssuedAgain":         TestBlockingCommandIsIssuedAgain,
-		"DemotedMasterUnblocks":                TestDemotedMasterUnblocksAndTheCommandIsSentAgain,
-		"EachClientIsSettledByItsOwnRule":      TestSharedClientsAreRecoveredIndependently,
-		"MasterThatKeepsDroppingConnections":   TestRepeatedUpstreamDisconnectClosesClient,
-		"RoleIsProvedOnceTheClientHasLoggedIn": TestRoleIsVerifiedAfterClientLogin,
-		"TrackedPrefixes":                      TestTrackingPrefixesAccumulate,
-		"Caching":                              TestClientCachingAppliesToNextCommand,
-		"DoneAsSomebodyElse":                   TestWhatWasDoneAsSomebodyElseIsKept,
-		"StateLargerThanKept":                  TestStateLargerThanWhatIsKept,
-		"StateOfEachKind":                      TestLostUpstreamRestoresStateOrClosesClient,
+		"SessionState":                    TestSessionStateIsRestored,
+		"OnlyAcceptedState":               TestOnlyAcceptedStateIsRestored,
+		"ThousandsOfSubscriptions":        TestThousandsOfSubscriptionsAreRestored,
+		"MessagesWhileFenced":             TestMessagesAreDeliveredWhileFenced,
+		"Monitor":                         TestMonitorIsRestored,
+		"ReplyOff":                        TestReplyOffIsRestored,
+		"Scripts":                         TestScriptsAreLoadedOnNewMaster,
+		"RedirectedTracking":              TestFailoverClosesClientWithRedirectedTracking,
+		"Login":                           TestLoginIsCarried,
+		"OpenTransaction":                 TestOpenTransactionIsReplayed,
+		"MultiInFlight":                   TestMultiInFlightIsResent,
+		"ExecInFlight":                    TestExecInFlightIsUncertain,
+		"WatchLost":                       TestLostWatchMakesExecNull,
+		"Unwatch":                         TestUnwatchClearsLostWatch,
+		"RefusedTransaction":              TestRefusedTransactionIsResentInFull,
+		"ExecRefusedByAReplica":           TestExecRefusedByReplicaIsResent,
+		"ExpiredCommandAbortsTransaction": TestExpiredCommandAbortsTransaction,
+		"OversizedTransaction":            TestOversizedTransactionAbortsAfterFailover,
+		"UnansweredWrite":                 TestUnansweredWriteIsUncertain,
+		"UnansweredRead":                  TestUnansweredReadIsSentAgain,
+		"RepliesAreInOrder":               TestRepliesAreInOrderWhateverTheyAre,
+		"FailoverAfterFailover":           TestFailoverAfterFailover,
+		"RandomFailovers":                 TestRandomFailovers,
+		"BlockingCommandIsResent":         TestBlockingCommandIsIssuedAgain,
+		"DemotedMasterUnblocks":           TestDemotedMasterUnblocksAndTheCommandIsSentAgain,
+		"SharedClientsRecovery":           TestSharedClientsAreRecoveredIndependently,
+		"RepeatedUpstreamDisconnect":      TestRepeatedUpstreamDisconnectClosesClient,
+		"RoleIsVerifiedAfterLogin":        TestRoleIsVerifiedAfterClientLogin,
+		"TrackedPrefixes":                 TestTrackingPrefixesAccumulate,
+		"Caching":                         TestClientCachingAppliesToNextCommand,
+		"StateSetAsAnotherUser":           TestWhatWasDoneAsSomebodyElseIsKept,
+		"OversizedState":                  TestStateLargerThanWhatIsKept,
+		"LostUpstream":                    TestLostUpstreamRestoresStateOrClosesClient,
 	} {
 		t.Run(name, test)
 	}
 }
 
-// sparesPerKey is how many spares there are of each key.
+// sparesPerKey is the number of spares that addSpares adds for each pool key.
 const sparesPerKey = 4
 
-// leaveSpares sees to it that there are spares for clients that have said nothing yet,
-// and for each of those that are there.
+// addSpares adds spares for the pool keys of new clients and of all current sessions.
 func (env *world) leaveSpares(v *sentinel.View) {
 	env.t.Helper()
 	for i, l := range env.p.loops {
@@ -108,7 +107,7 @@ func (env *world) addSpare(l *loop, k poolKey, v *sentinel.View) {
 		if err == nil {
 			closeFD(res.fd)
 		}
-		return // the master has gone, or wants a login
+		return // the master is down or requires a login
 	}
 	env.onLoop(l, func(l *loop) {
 		if u := (&upstream{backend: o.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(o, u) {
@@ -117,24 +116,24 @@ func (env *world) addSpare(l *loop, k poolKey, v *sentinel.View) {
 	})
 }
 
-// stateIsThere fails if a session is on an upstream that was not told what its
-// connection has become, or if its numbers of commands do not say how many are due.
+// checkSessionInvariants fails the test if a session's upstream lacks its connection state, or if
+// its command counters disagree with its pending queue.
 func (env *world) stateIsThere(l *loop) {
 	for s := range l.allSessions() {
 		if outstanding := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && outstanding != 0 || s.pending != nil && outstanding != uint32(s.pending.numClientCommands())) {
-			env.t.Errorf("%d of %d commands are due, and not these: %+v", outstanding, s.stats.commands, s.pending)
+			env.t.Errorf("%d of %d commands are outstanding, but the pending queue is %+v", outstanding, s.stats.commands, s.pending)
 		}
 		if s.upstream == nil || !s.upstream.usable() || s.hasPlainState() {
 			continue
 		}
 		if s.upstream.shared != nil || s.upstream.stateVersion != s.state.Version() {
-			env.t.Errorf("a session is on an upstream without its state: %+v", s.state)
+			env.t.Errorf("a session's upstream lacks its state %+v", s.state)
 		}
 	}
 }
 
-// TestLostUpstreamRestoresStateOrClosesClient: when the node closes the connection of a
-// session, the next one has the same state, or the client is told by the end of its own.
+// TestLostUpstreamRestoresStateOrClosesClient kills the upstream of a session, for each kind of
+// state. Either the next upstream has the same state, or the client is closed.
 func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -152,23 +151,24 @@ func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {
 		}
 		before := env.clientListLine(node, "victim")
 		if !matchesPattern(before, pattern) {
-			t.Fatalf("%q has no %q", before, pattern)
+			t.Fatalf("CLIENT LIST entry %q does not match %q", before, pattern)
 		}
 		id, _, _ := strings.Cut(strings.TrimPrefix(before, "id="), " ")
 		env.do(node, "CLIENT", "KILL", "ID", id)
-		c.send(line("PING")) // who has said nothing since needs no connection
-		eventually(t, "a connection with"+pattern+"or the client's end", func() bool {
+		c.send(line("PING")) // an idle client would not reconnect
+		eventually(t, "a connection with"+pattern+"or the client to be closed", func() bool {
 			current := env.clientListLine(node, "victim")
 			return matchesPattern(current, pattern) && current != before || env.p.Stats().Clients == 0
 		})
 		c.close()
-		eventually(t, "the client to be gone", func() bool { return env.p.Stats().Clients == 0 && env.clientListLine(node, "victim") == "" })
+		eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 0 && env.clientListLine(node, "victim") == "" })
 	}
 }
 
 func matchesPattern(line, pattern string) bool { return regexp.MustCompile(pattern).MatchString(line) }
 
-// clientListLine is the line of the node's CLIENT LIST that has this name; "": none has.
+// clientListLine returns the line of the node's CLIENT LIST for the named connection, or "" if
+// there is none.
 func (env *world) clientListLine(node *redistest.Node, name string) string {
 	env.t.Helper()
 	for line := range strings.Lines(env.do(node, "CLIENT", "LIST").(string)) {

@@ -11,15 +11,16 @@ import (
 
 const forgetAll = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
-// TestTrackingPrefixesAccumulate, as Redis adds them up.
+// TestTrackingPrefixesAccumulate checks that prefixes from several CLIENT TRACKING calls are
+// combined on replay, as Redis combines them.
 func TestTrackingPrefixesAccumulate(t *testing.T) {
 	for name, tc := range map[string]struct {
 		tracking    []string
 		invalidated []string
 	}{
-		"several calls":       {[]string{"BCAST PREFIX a:", "BCAST PREFIX b: PREFIX c:"}, []string{"a:1", "b:1", "c:1"}},
-		"then all":            {[]string{"BCAST PREFIX a:", "BCAST"}, []string{"a:1", "b:1", "c:1", "d:1", "prefix1", "redirect1"}},
-		"called like options": {[]string{"BCAST PREFIX redirect", "BCAST PREFIX prefix"}, []string{"prefix1", "redirect1"}},
+		"several calls":         {[]string{"BCAST PREFIX a:", "BCAST PREFIX b: PREFIX c:"}, []string{"a:1", "b:1", "c:1"}},
+		"then without a prefix": {[]string{"BCAST PREFIX a:", "BCAST"}, []string{"a:1", "b:1", "c:1", "d:1", "prefix1", "redirect1"}},
+		"named like options":    {[]string{"BCAST PREFIX redirect", "BCAST PREFIX prefix"}, []string{"prefix1", "redirect1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			one, two := realRedis(t), realRedis(t)
@@ -42,15 +43,15 @@ func TestTrackingPrefixesAccumulate(t *testing.T) {
 	}
 }
 
-// TestClientCachingAppliesToNextCommand or transaction, also when the master changes in
-// between.
+// TestClientCachingAppliesToNextCommand checks that CLIENT CACHING applies to the next command or
+// transaction, even if a failover happens in between.
 func TestClientCachingAppliesToNextCommand(t *testing.T) {
 	for name, tc := range map[string]struct{ before, after string }{
-		"a command":                 {lines("CLIENT CACHING yes"), lines("GET k")},
-		"behind another of CLIENT":  {lines("CLIENT CACHING yes", "CLIENT GETNAME"), lines("GET k")},
-		"a transaction":             {lines("CLIENT CACHING yes"), lines("MULTI", "GET other", "GET k", "EXEC")},
-		"an open transaction":       {lines("CLIENT CACHING yes", "MULTI", "GET other"), lines("GET k", "EXEC")},
-		"none, it was used already": {lines("CLIENT CACHING yes", "GET other"), lines("GET k")},
+		"a command":                    {lines("CLIENT CACHING yes"), lines("GET k")},
+		"after another CLIENT command": {lines("CLIENT CACHING yes", "CLIENT GETNAME"), lines("GET k")},
+		"a transaction":                {lines("CLIENT CACHING yes"), lines("MULTI", "GET other", "GET k", "EXEC")},
+		"an open transaction":          {lines("CLIENT CACHING yes", "MULTI", "GET other"), lines("GET k", "EXEC")},
+		"none, already consumed":       {lines("CLIENT CACHING yes", "GET other"), lines("GET k")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			one, two := realRedis(t), realRedis(t)
@@ -70,7 +71,8 @@ func TestClientCachingAppliesToNextCommand(t *testing.T) {
 	}
 }
 
-// sendAndDiscardReplies says something and reads until all of it is answered.
+// sendAndDiscardReplies sends requests and reads one reply for each, skipping invalidateAllPush
+// frames.
 func (c *client) sendAndDiscardReplies(requests string) {
 	c.t.Helper()
 	c.send(requests)
@@ -81,7 +83,7 @@ func (c *client) sendAndDiscardReplies(requests string) {
 	}
 }
 
-// cachedScripts are the scripts that the next master would be told.
+// cachedScripts returns the scripts that would be loaded on the next master.
 func (env *world) cachedScripts() []string {
 	sc := &env.p.masters[0].scripts
 	sc.mu.Lock()
@@ -89,8 +91,8 @@ func (env *world) cachedScripts() []string {
 	return slices.Clone(sc.order)
 }
 
-// TestScriptCacheIgnoresRefusedCommands, and what was not allowed to forget them
-// does not.
+// TestScriptCacheIgnoresRefusedCommands checks that a refused script is not cached, and that a
+// refused SCRIPT FLUSH does not clear the cache.
 func TestScriptCacheIgnoresRefusedCommands(t *testing.T) {
 	one := lockedRedis(t, "", strings.Fields("--user weak on >pw ~* +@all -script|flush -eval")...)
 	two := realRedis(t)
@@ -104,7 +106,7 @@ func TestScriptCacheIgnoresRefusedCommands(t *testing.T) {
 	c.wantPrefix("-ERR ", "SCRIPT", "LOAD", "this is no script")
 	c.send(lines("MULTI", "SCRIPT FLUSH", "DISCARD", "MULTI") + string(command.Encode("EVAL", "return 2", "0")) + lines("EXEC"))
 	c.expect(ok, queued, ok, ok, queued, array(integer(2)))
-	// A script that fails is there nevertheless, and one that only reads is, too.
+	// Scripts that return an error and read-only scripts are cached too.
 	c.want("-ERR 3\r\n", "EVAL", "return {err='ERR 3'}", "0")
 	c.want(integer(4), "EVAL_RO", "return 4", "0")
 	c.wantPrefix("-ERR ", "EVAL", "return 'never run'", "1")
@@ -113,17 +115,17 @@ func TestScriptCacheIgnoresRefusedCommands(t *testing.T) {
 	env.move(two.Addr)
 	c.want(pong, "PING")
 	if got := fmt.Sprint(env.cachedScripts()); got != "[return 1 return 2 return {err='ERR 3'} return 4 return {err='ERR 5'}]" {
-		t.Errorf("remembered are %s", got)
+		t.Errorf("cached scripts = %s, want the five that the server accepted", got)
 	}
 	c.want(array(integer(1)), "SCRIPT", "EXISTS", sha)
 	c.want(ok, "SCRIPT", "FLUSH")
 	if got := env.cachedScripts(); len(got) > 0 {
-		t.Errorf("remembered are %q", got)
+		t.Errorf("cached scripts = %q after SCRIPT FLUSH, want none", got)
 	}
 }
 
-// TestSubscriptionsInATransaction: EXEC announces an element for each command, and
-// sends one for each channel.
+// TestSubscriptionsInATransaction covers EXEC replies that announce one element per command but
+// contain one per channel.
 func TestSubscriptionsInATransaction(t *testing.T) {
 	for _, hello := range []string{"HELLO 2", "HELLO 3"} {
 		for _, cmds := range [][]string{

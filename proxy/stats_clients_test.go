@@ -8,13 +8,13 @@ import (
 	"holdfast/config"
 )
 
-// clientOf is what is shown of the client on this connection.
+// clientStats returns the entry of Proxy.Clients for c.
 func (env *world) clientOf(c *client) ClientStats {
 	env.t.Helper()
 	all := env.p.Clients()
 	i := slices.IndexFunc(all, func(s ClientStats) bool { return s.Address == c.nc.LocalAddr().String() })
 	if i < 0 {
-		env.t.Fatalf("%v is not among %+v", c.nc.LocalAddr(), all)
+		env.t.Fatalf("client %v is not listed in %+v", c.nc.LocalAddr(), all)
 	}
 	return all[i]
 }
@@ -32,24 +32,25 @@ func TestListAndKillClients(t *testing.T) {
 	env.blocked(node, 1)
 	c := env.clientOf(idle)
 	if c.Name != "shop" || c.State != "idle" || c.Pin != "" || c.Commands != 2 || c.BytesIn == 0 || c.BytesOut == 0 || c.Master != "mymaster" {
-		t.Errorf("%+v", c)
+		t.Errorf("wrong stats for the idle client: %+v", c)
 	}
 	if c := env.clientOf(worker); c.State != "active" || c.Command != "BLPOP" || c.Pin != "blocking" || c.Commands != 1 {
-		t.Errorf("%+v", c)
+		t.Errorf("wrong stats for the blocked client: %+v", c)
 	}
 	if c := env.clientOf(subscriber); c.State != "listening" || c.Pin != "subscribe" {
-		t.Errorf("%+v", c)
+		t.Errorf("wrong stats for the subscriber: %+v", c)
 	}
 	if env.p.Kill(1) || !env.p.Kill(c.ID) {
-		t.Error("somebody else was ended, or nobody")
+		t.Error("Kill succeeded for an unknown id or failed for a known one")
 	}
 	idle.expectEnd()
 	if all := env.p.Clients(); len(all) != 2 {
-		t.Errorf("%+v", all)
+		t.Errorf("Clients = %+v, want 2 entries", all)
 	}
 }
 
-// TestClientStatsSurviveHandover: what was counted of a client goes along with it.
+// TestClientStatsSurviveHandover checks that a client's counters are handed over to the new
+// process.
 func TestClientStatsSurviveHandover(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -57,14 +58,14 @@ func TestClientStatsSurviveHandover(t *testing.T) {
 	before := env.clientOf(c)
 	after := env.succeed().clientOf(c)
 	if after.ID != before.ID || !after.Since.Equal(before.Since) || after.Commands != 1 || after.BytesIn != before.BytesIn {
-		t.Errorf("%+v, before %+v", after, before)
+		t.Errorf("stats after the handover = %+v, before = %+v", after, before)
 	}
 }
 
-// TestSlowLogRecordsSlowCommands: a command that takes long is noted with who sent it, whether it travels with
-// others or not; one that waits as it should is not.
+// TestSlowLogRecordsSlowCommands checks that a slow command is logged with its client, on both
+// shared and exclusive upstreams, and that a blocking command is not.
 func TestSlowLogRecordsSlowCommands(t *testing.T) {
-	for name, pinned := range map[string]bool{"shared": false, "own": true} {
+	for name, pinned := range map[string]bool{"shared": false, "exclusive": true} {
 		t.Run(name, func(t *testing.T) {
 			node := realRedis(t)
 			env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(50 * time.Millisecond) })
@@ -86,30 +87,30 @@ func TestSlowLogRecordsSlowCommands(t *testing.T) {
 				}
 			}
 			if len(slow) != 1 || slow[0].Command != "GET" || slow[0].Took < 0.05 || slow[0].Name != "shop" || slow[0].Address != c.nc.LocalAddr().String() {
-				t.Errorf("%+v", slow)
+				t.Errorf("slow commands = %+v, want only the GET of client shop", slow)
 			}
 		})
 	}
 }
 
-// TestSlowLogRecordsScript: a script has a connection that holdfast names just before it. Redis answers both at
-// once, and the script is what took long.
+// TestSlowLogRecordsScript covers the command with which holdfast names the connection just before
+// a script. Redis replies to both together, and the time must be attributed to the script.
 func TestSlowLogRecordsScript(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(time.Millisecond) })
 	c := env.dial()
 	c.want(integer(1), "EVAL", "local n = 0 while n < 3000000 do n = n + 1 end return 1", "0")
 	if slow := env.p.SlowCommands(); len(slow) != 1 || slow[0].Command != "EVAL" {
-		t.Errorf("%+v", slow)
+		t.Errorf("slow commands = %+v, want only EVAL", slow)
 	}
 }
 
-// TestSlowlogIsBounded: the last ones are kept.
+// TestSlowlogIsBounded checks that only the newest entries are retained.
 func TestSlowlogIsBounded(t *testing.T) {
 	p := &Proxy{}
 	for i := range 3 * maxSlowLogEntries {
 		p.slowLog.add(SlowCommand{Client: uint64(i)})
 	}
 	if all := p.SlowCommands(); len(all) != maxSlowLogEntries || all[0].Client != 3*maxSlowLogEntries-1 || all[maxSlowLogEntries-1].Client != 2*maxSlowLogEntries {
-		t.Errorf("%d, from %d", len(all), all[0].Client)
+		t.Errorf("%d entries, starting with client %d; want the newest maxSlowLogEntries", len(all), all[0].Client)
 	}
 }

@@ -2,7 +2,8 @@ package proxy
 
 import "testing"
 
-// TestErrorsAreCountedByCode, but for those that the client did not get.
+// TestErrorsAreCountedByCode checks that error replies delivered to the client are counted by their
+// code.
 func TestErrorsAreCountedByCode(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -14,7 +15,7 @@ func TestErrorsAreCountedByCode(t *testing.T) {
 	got := env.counters().Failed
 	for code, want := range map[string]uint64{"WRONGTYPE": 1, "ERR": 2, "NOSCRIPT": 1, "other": 1, "OOM": 0} {
 		if n, reported := got[code]; n != want || !reported {
-			t.Errorf("%d times %s, want %d", n, code, want)
+			t.Errorf("got %d errors with code %s, want %d", n, code, want)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"holdfast/durations"
 )
 
-// countSlowerThan is how many took longer than that.
+// countSlowerThan returns how many samples in c took longer than d.
 func countSlowerThan(c durations.Counts, d time.Duration) (n uint64) {
 	for i, edge := range durations.Edges {
 		if edge > d {
@@ -17,30 +17,30 @@ func countSlowerThan(c durations.Counts, d time.Duration) (n uint64) {
 	return n + c.Each[len(durations.Edges)]
 }
 
-// TestLatencySeparatesHoldFromNodeTime: each command that a client waits for, with the time for which it is held,
-// of which the node is not to blame.
+// TestLatencySeparatesHoldFromNodeTime checks that hold time counts toward a command's total
+// latency, but not toward the node's.
 func TestLatencySeparatesHoldFromNodeTime(t *testing.T) {
-	const wait = 200 * time.Millisecond // an edge
+	const wait = 200 * time.Millisecond // a bucket boundary
 	env, _, b := twoNodes(t)
 	c := env.dial()
 	for range 10 {
 		c.want(ok, "SET", "k", "1")
 	}
-	eventually(t, "as many to be told of", func() bool { n := env.counters(); return n.Whole.Count >= 10 && n.Node.Count >= 10 })
+	eventually(t, "10 commands to be timed", func() bool { n := env.counters(); return n.Whole.Count >= 10 && n.Node.Count >= 10 })
 	before, held := env.latencies(), env.counters().Held
 	env.fence()
 	c.send(line("SET k 2") + line("GET k") + line("GET k"))
-	eventually(t, "it to have waited", func() bool { return time.Since(env.waitingSince()) > wait })
+	eventually(t, "the client to be held long enough", func() bool { return time.Since(env.waitingSince()) > wait })
 	env.move(b.Addr())
 	c.expect(ok, bulk("2"), bulk("2"))
 	after := env.latencies()
 	total, node := after.total.Since(before.total), after.node.Since(before.node)
 	held = env.counters().Held.Since(held)
-	if countSlowerThan(total, wait) != 1 || total.Count > 2 || countSlowerThan(held, wait) != 1 { // it may then wait again, for a connection of its own
-		t.Errorf("commands took %+v, held %+v", total, held)
+	if countSlowerThan(total, wait) != 1 || total.Count > 2 || countSlowerThan(held, wait) != 1 { // the client may be held again, for an exclusive upstream
+		t.Errorf("total latency = %+v, hold time = %+v; want one slow sample in each", total, held)
 	}
 	if node.Count != total.Count || node.Seconds >= total.Seconds-wait.Seconds()/2 {
-		t.Errorf("of %v s, %v s are the node's", total.Seconds, node.Seconds)
+		t.Errorf("total latency is %v s and node latency %v s; want the hold time excluded from the latter", total.Seconds, node.Seconds)
 	}
 }
 
@@ -49,7 +49,7 @@ func (env *world) latencies() (stats latencyStats) {
 	return stats
 }
 
-// waitingSince is since when a client waits for a master; the time of asking: none does.
+// waitingSince returns when a held client began to wait, or the current time if none is held.
 func (env *world) waitingSince() (since time.Time) {
 	since = time.Now()
 	env.onLoop(env.p.loops[0], func(l *loop) {
@@ -62,22 +62,23 @@ func (env *world) waitingSince() (since time.Time) {
 	return since
 }
 
-// TestLatencyExcludesBlockingAndSilentCommands: neither a command that is meant to wait, nor one whose answer nobody hears.
+// TestLatencyExcludesBlockingAndSilentCommands checks that blocking commands and commands under
+// CLIENT REPLY OFF are not timed.
 func TestLatencyExcludesBlockingAndSilentCommands(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c, other := env.dial(), env.dial()
 	c.cmd("BLPOP", "list", "0")
-	eventually(t, "it to wait", func() bool { return env.counters().InFlight == 1 })
+	eventually(t, "BLPOP to be in flight", func() bool { return env.counters().InFlight == 1 })
 	other.want(":1\r\n", "RPUSH", "list", "a")
 	c.expect("*2\r\n" + bulk("list") + bulk("a"))
 	if n := env.latencies().total.Count; n != 1 {
-		t.Errorf("%d were timed, and RPUSH is one", n)
+		t.Errorf("%d commands were timed, want 1 (RPUSH)", n)
 	}
 	c.cmd("CLIENT", "REPLY", "OFF")
 	c.cmd("SET", "k", "1")
 	c.want(ok, "CLIENT", "REPLY", "ON")
 	c.want(bulk("1"), "GET", "k")
 	if n := env.latencies().total.Count; n != 3 {
-		t.Errorf("%d were timed; two more have an answer that is heard", n)
+		t.Errorf("%d commands were timed, want 3 (RPUSH, CLIENT REPLY ON and GET)", n)
 	}
 }

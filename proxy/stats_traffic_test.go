@@ -2,7 +2,8 @@ package proxy
 
 import "testing"
 
-// TestListenerTrafficCounters: what came is counted by what it does, on each way to a node.
+// TestListenerTrafficCounters checks that commands are counted by class, on both shared and
+// exclusive upstreams.
 func TestListenerTrafficCounters(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	c := env.dial()
@@ -14,7 +15,7 @@ func TestListenerTrafficCounters(t *testing.T) {
 	c.want("+QUEUED\r\n", "GET", "k")
 	c.want(array(bulk("v")), "EXEC")
 	want := Traffic{Connections: 1, Commands: 7, Reads: 2, Writes: 2, Blocking: 1}
-	eventually(t, "all to be counted", func() bool {
+	eventually(t, "all commands to be counted", func() bool {
 		got := env.p.Stats().Listeners[0].Traffic
 		in, out := got.BytesIn, got.BytesOut
 		got.BytesIn, got.BytesOut = 0, 0

@@ -6,7 +6,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestBlockingStreamReadIsPinned, in whatever way it is written.
+// TestBlockingStreamReadIsPinned checks that a stream read with BLOCK gets an exclusive upstream,
+// however its arguments are written.
 func TestBlockingStreamReadIsPinned(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
@@ -15,7 +16,7 @@ func TestBlockingStreamReadIsPinned(t *testing.T) {
 		env.do(node, "XGROUP", "CREATE", group[0], group[1], "$", "MKSTREAM")
 	}
 	reads := map[string]bool{
-		string(command.Encode("XREAD", "BLOCK\x00", "0", "STREAMS", "s", "$")): true, // as C reads words
+		string(command.Encode("XREAD", "BLOCK\x00", "0", "STREAMS", "s", "$")): true, // Redis compares options as C strings
 	}
 	for cmd, blocks := range map[string]bool{
 		"XREAD STREAMS s $":                                      false,
@@ -39,17 +40,17 @@ func TestBlockingStreamReadIsPinned(t *testing.T) {
 		if !blocks {
 			c.read()
 			if pinned := env.own(); pinned != 0 {
-				t.Errorf("%q has an upstream of its own", frame)
+				t.Errorf("%q was pinned although it does not block", frame)
 			}
 			continue
 		}
 		env.blocked(node, 1)
 		if pinned := env.own(); pinned != 1 {
-			t.Fatalf("%q waits on a shared upstream", frame)
+			t.Fatalf("%q blocks on a shared upstream", frame)
 		}
 		other.want(pong, "PING")
 		c.close()
 		env.blocked(node, 0)
-		eventually(t, "it to be let go", func() bool { return env.own() == 0 })
+		eventually(t, "the session to be closed", func() bool { return env.own() == 0 })
 	}
 }

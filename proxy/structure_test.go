@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// parseSourceFiles are those of this package, without its tests, by name.
+// parseSourceFiles parses the non-test files of this package and returns them by name.
 func parseSourceFiles(t *testing.T) map[string]*ast.File {
 	t.Helper()
 	names, err := filepath.Glob("*.go")
@@ -25,14 +25,14 @@ func parseSourceFiles(t *testing.T) map[string]*ast.File {
 	return files
 }
 
-// TestOnlySubmitWritesCommandsToNodes: submit looks at the View before each write, and
-// there is no other way, but for what replicas are asked, who get nothing but reads, and for
-// holdfast's own questions about them.
+// TestOnlySubmitWritesCommandsToNodes checks that commands reach nodes only through submit, which
+// checks the View before each write. The exceptions are replica connections, which carry only
+// reads, and holdfast's own ack requests.
 func TestOnlySubmitWritesCommandsToNodes(t *testing.T) {
 	writers := map[string][]string{
 		"writeTo":  {"sendAckRequest", "submit", "write"},
-		"rawWrite": {"admit", "sendCloseNotify", "write", "writeClient", "writeTo"}, // the end of TLS; clients
-		"Write":    {"encrypt"},                                                     // TLS in memory
+		"rawWrite": {"admit", "sendCloseNotify", "write", "writeClient", "writeTo"}, // close_notify and writes to clients
+		"Write":    {"encrypt"},                                                     // writes to an in-memory TLS buffer
 	}
 	callers := map[string][]string{}
 	for _, file := range parseSourceFiles(t) {
@@ -52,15 +52,15 @@ func TestOnlySubmitWritesCommandsToNodes(t *testing.T) {
 	for callee, want := range writers {
 		slices.Sort(callers[callee])
 		if got := slices.Compact(callers[callee]); !slices.Equal(got, want) {
-			t.Errorf("%s is called by %q, not by %q", callee, got, want)
+			t.Errorf("%s is called by %q, want %q", callee, got, want)
 		}
 	}
 }
 
-// TestFlagsAreSetInFewPlaces: what a client or a connection to a node is, is a condition, a
-// phase or a method where more than two files have a say.
+// TestFlagsAreSetInFewPlaces checks that no bool field of a session or upstream is assigned in more
+// than two files. State that more files change belongs in a phase, a state or a method.
 func TestFlagsAreSetInFewPlaces(t *testing.T) {
-	flags := map[string][]string{} // the files that set them
+	flags := map[string][]string{} // the files that assign each flag
 	files := parseSourceFiles(t)
 	for _, name := range []string{"session.go", "session_input.go", "session_output.go", "upstream.go"} {
 		ast.Inspect(files[name], func(n ast.Node) bool {
@@ -90,15 +90,16 @@ func TestFlagsAreSetInFewPlaces(t *testing.T) {
 	}
 	for flag, setIn := range flags {
 		if len(setIn) > 2 {
-			t.Errorf("%s is set in %q", flag, setIn)
+			t.Errorf("%s is set in %q, want at most two files", flag, setIn)
 		}
 	}
 	if len(flags) < 20 {
-		t.Errorf("only %d flags were found", len(flags))
+		t.Errorf("found only %d flags, want at least 20", len(flags))
 	}
 }
 
-// TestLoopComponentsModifyOnlyOwnFields: a method of another part, or of the loop, calls it.
+// TestLoopComponentsModifyOnlyOwnFields checks that the loop and its components call each other's
+// methods instead of assigning each other's fields.
 func TestLoopComponentsModifyOnlyOwnFields(t *testing.T) {
 	components := []string{"requests", "local", "placement", "hold", "upstreams", "replicas", "replies"}
 	for name, file := range parseSourceFiles(t) {
@@ -108,7 +109,7 @@ func TestLoopComponentsModifyOnlyOwnFields(t *testing.T) {
 				return
 			}
 			if owner, ok := field.X.(*ast.SelectorExpr); ok && slices.Contains(components, owner.Sel.Name) && field.Sel.Name != "loop" {
-				t.Errorf("%s sets %s.%s", name, owner.Sel.Name, field.Sel.Name)
+				t.Errorf("%s assigns %s.%s from outside the component", name, owner.Sel.Name, field.Sel.Name)
 			}
 		}
 		ast.Inspect(file, func(n ast.Node) bool {

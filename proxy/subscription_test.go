@@ -9,7 +9,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestLargeExecReplyWithSubscribe has more elements than it announces, too.
+// TestLargeExecReplyWithSubscribe covers a streamed EXEC reply that has more elements than it
+// announces.
 func TestLargeExecReplyWithSubscribe(t *testing.T) {
 	env, large := newWorld(t, realRedis(t).Addr), strings.Repeat("x", 1<<20)
 	env.dial().want(ok, "SET", "k", large)
@@ -26,8 +27,8 @@ func TestLargeExecReplyWithSubscribe(t *testing.T) {
 	}
 }
 
-// TestSubscribeAfterRefusedWriteDropsOldMessages: the old master's messages neither end the client, nor reach it
-// before the reply to the write.
+// TestSubscribeAfterRefusedWriteDropsOldMessages checks that messages from the old master neither
+// close the client nor reach it before the reply to the write.
 func TestSubscribeAfterRefusedWriteDropsOldMessages(t *testing.T) {
 	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	subscribed := array(bulk("subscribe"), bulk("ch"), integer(1))

@@ -12,11 +12,12 @@ import (
 	"holdfast/proxy/command"
 )
 
-// serviceTime is for how long a node is busy with a command: some others always wait behind it.
+// serviceTime is how long the node takes per command, so that other commands are always queued
+// behind it.
 const serviceTime = 200 * time.Microsecond
 
-// TestReplyDesyncIsDetected: a server answers a command twice, or not at all, while others
-// always wait for theirs. Nobody goes on getting what is another's.
+// TestReplyDesyncIsDetected covers a server that replies to a command twice, or not at all, while
+// other replies are always outstanding. Clients must not keep getting each other's replies.
 func TestReplyDesyncIsDetected(t *testing.T) {
 	onlyShared(t)
 	for name, times := range map[string]int{"twice": 2, "never": 0} {
@@ -30,9 +31,9 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 				} else {
 					c.WriteRaw([]byte(reply))
 				}
-				_ = c.Flush() // else all answers come at once, and then nobody waits
+				_ = c.Flush() // otherwise all replies arrive together and the queue empties
 			})
-			streak := make([]atomic.Int32, 6) // answers in a row, by client
+			streak := make([]atomic.Int32, 6) // consecutive correct replies per client
 			for i, c := range env.dialMany(len(streak)) {
 				go func() {
 					for n := 0; ; n++ {
@@ -56,20 +57,20 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 				}
 				return true
 			}
-			eventually(t, "right answers", allInSync)
+			eventually(t, "correct replies", allInSync)
 			injectFault.Store(true)
-			eventually(t, "it to be noticed", func() bool { return env.counters().Unexpected == 1 })
+			eventually(t, "the desync to be detected", func() bool { return env.counters().Unexpected == 1 })
 			for i := range streak {
 				streak[i].Store(0)
 			}
-			eventually(t, "right answers again", allInSync)
-			env.p.loops[0].backends[0].counters.add(statUnexpectedReplies, -1) // it was wanted
+			eventually(t, "correct replies again", allInSync)
+			env.p.loops[0].backends[0].counters.add(statUnexpectedReplies, -1) // expected here; cleanup would report it
 		})
 	}
 }
 
-// TestValueResemblingHelloReplyIsForwarded: a client can store what the master says when it is asked who it
-// is. Whoever reads that is given it, and nobody's connection is ended.
+// TestValueResemblingHelloReplyIsForwarded stores a value that looks like the reply to holdfast's
+// reply-order check. Reading it must return the value and close no upstream.
 func TestValueResemblingHelloReplyIsForwarded(t *testing.T) {
 	onlyShared(t)
 	env := newWorld(t, realRedis(t).Addr)
@@ -95,6 +96,6 @@ func TestValueResemblingHelloReplyIsForwarded(t *testing.T) {
 	}
 	wg.Wait()
 	if n := env.counters().UpstreamsLost; id == 0 || n > 0 {
-		t.Errorf("connection %d, %d lost", id, n)
+		t.Errorf("upstream id = %d, %d upstreams lost; want a non-zero id and none lost", id, n)
 	}
 }

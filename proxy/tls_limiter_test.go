@@ -14,18 +14,18 @@ import (
 	"holdfast/proxy/command"
 )
 
-// limiterFixture is all who came to a lobby, in a bubble with a clock of its own.
+// limiterFixture is a handshakeLimiter and its clients in a synctest bubble.
 type limiterFixture struct {
 	*testing.T
 	limiter  *handshakeLimiter
-	admitted chan *limiterClient // in the order in which they were let in
+	admitted chan *limiterClient // in order of admission
 }
 
-// limiterClient stays until it ends, or is ended.
+// limiterClient holds its ticket until it is canceled or evicted.
 type limiterClient struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	ticket atomic.Pointer[ticket] // nil until it is let in
+	ticket atomic.Pointer[ticket] // nil until admitted
 }
 
 func (v *limiterClient) evicted() bool { return context.Cause(v.ctx) == errEvicted }
@@ -36,12 +36,12 @@ func runLimiterTest(t *testing.T, f func(*limiterFixture)) {
 		f(c)
 		c.addActive(0)
 		if l := c.limiter; l.active != 0 || len(l.sources) != 0 || len(l.queue) != 0 {
-			t.Errorf("left are %d inside, %d sources, %d in the queue", l.active, len(l.sources), len(l.queue))
+			t.Errorf("limiter still has %d active tickets, %d sources and %d queued sources", l.active, len(l.sources), len(l.queue))
 		}
 	})
 }
 
-// arrive has n clients come from there, one after the other.
+// arrive starts n clients from source, one after the other.
 func (c *limiterFixture) arrive(n int, source string) (clients []*limiterClient) {
 	for range n {
 		v := new(limiterClient)
@@ -69,7 +69,7 @@ func cancelLimiterClients(clients ...*limiterClient) {
 	}
 }
 
-// addActive is how many more, or fewer, of no source are inside.
+// addActive adjusts the number of active handshakes by n, without a source.
 func (c *limiterFixture) addActive(n int) {
 	c.limiter.mu.Lock()
 	defer c.limiter.mu.Unlock()
@@ -77,59 +77,61 @@ func (c *limiterFixture) addActive(n int) {
 }
 
 func (c *limiterFixture) advanceClock(d time.Duration) {
-	<-time.After(d) // of the bubble's clock
+	<-time.After(d) // on the bubble's fake clock
 	synctest.Wait()
 }
 
-// TestLimiterEvictsOldestIdleClient: who keeps us waiting goes when others want its place, the
-// oldest first, and not before.
+// TestLimiterEvictsOldestIdleClient checks that idle clients are evicted oldest first, and only
+// when another client needs the slot.
 func TestLimiterEvictsOldestIdleClient(t *testing.T) {
 	runLimiterTest(t, func(c *limiterFixture) {
 		silent := c.arrive(10, "10.0.0.1")
-		silent[0].ticket.Load().setIdle(false) // for us
+		silent[0].ticket.Load().setIdle(false) // this client is waiting for holdfast
 		c.advanceClock(time.Minute)
 		other := c.arrive(1, "10.0.0.2")
 		if other[0].ticket.Load() == nil || slices.ContainsFunc(silent, (*limiterClient).evicted) {
-			t.Error("somebody has to go while there is room for all")
+			t.Error("a client was evicted or kept waiting although there is room")
 		}
 		late := c.arrive(1, "10.0.0.1")
 		if late[0].ticket.Load() == nil || silent[0].evicted() || !silent[1].evicted() || silent[2].evicted() {
-			t.Error("it is not the oldest of those who keep us waiting that has to go")
+			t.Error("want the oldest idle client, and only it, to be evicted")
 		}
 		cancelLimiterClients(slices.Concat(silent, other, late)...)
 	})
 }
 
-// TestLimiterDoesNotEvictBeforeIdleTimeout: a client's answer takes its time, and so a newcomer waits.
+// TestLimiterDoesNotEvictBeforeIdleTimeout checks that a new client waits while admitted clients
+// still have time to respond.
 func TestLimiterDoesNotEvictBeforeIdleTimeout(t *testing.T) {
 	runLimiterTest(t, func(c *limiterFixture) {
 		recent := c.arrive(10, "10.0.0.1")
 		late := c.arrive(1, "10.0.0.1")
 		if late[0].ticket.Load() != nil || recent[0].evicted() {
-			t.Error("a client has no time to answer")
+			t.Error("a client was evicted before the idle timeout")
 		}
 		c.advanceClock(2 * time.Second)
 		if late[0].ticket.Load() == nil || !recent[0].evicted() || recent[1].evicted() {
-			t.Error("one that keeps us waiting does not give way")
+			t.Error("want the oldest client, and only it, to be evicted after the idle timeout")
 		}
 		cancelLimiterClients(append(recent, late...)...)
 	})
 }
 
-// TestLimiterAdmitsSourcesRoundRobin, and of one source the last to come is the first.
+// TestLimiterAdmitsSourcesRoundRobin also checks that the newest client of each source is admitted
+// first.
 func TestLimiterAdmitsSourcesRoundRobin(t *testing.T) {
 	runLimiterTest(t, func(c *limiterFixture) {
 		c.addActive(100)
 		a, b := c.arrive(2, "2001:db8::1"), c.arrive(2, "10.0.0.2")
 		a = append(a, c.arrive(1, "2001:db8::2")...) // the same network
 		if len(c.admitted) != 0 {
-			t.Fatal("somebody is let in")
+			t.Fatal("a client was admitted although the limiter is full")
 		}
 		c.addActive(-1)
 		c.advanceClock(time.Second)
 		for i, want := range []*limiterClient{a[2], b[1], a[1], b[0], a[0]} {
 			if len(c.admitted) != 1 || <-c.admitted != want {
-				t.Fatalf("after %d, it is not the next one that is let in", i)
+				t.Fatalf("admission %d: wrong client or wrong number of clients", i)
 			}
 			cancelLimiterClients(want)
 		}
@@ -137,8 +139,8 @@ func TestLimiterAdmitsSourcesRoundRobin(t *testing.T) {
 	})
 }
 
-// TestClientHelloFloodDoesNotBlockOthers: whoever says half a greeting, or a whole one and no more, as
-// often as they like, keeps nobody else out, and not even limits.max_clients of them do.
+// TestClientHelloFloodDoesNotBlockOthers checks that connections that stall after a partial or
+// complete ClientHello lock out no other client, even if they outnumber limits.max_clients.
 func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
 	const maxClients = 100
 	env := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
@@ -166,17 +168,18 @@ func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
 	c.Write(command.Encode("PING"))
 	got := make([]byte, len(pong))
 	if _, err := c.Read(got); err != nil || string(got) != pong {
-		t.Errorf("in the clear: %q, %v", got, err)
+		t.Errorf("without TLS: %q, %v", got, err)
 	}
 }
 
-// TestOversizedClientHelloIsRejected is cut off, before it costs much.
+// TestOversizedClientHelloIsRejected checks that a huge ClientHello is rejected before all of it is
+// buffered.
 func TestOversizedClientHelloIsRejected(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	c := rawTo(t, env.addr)
-	c.send("\x16\x03\x01\x40\x00\x01\x00\xff\x00" + string(make([]byte, 16<<10-4))) // a greeting of 65280 bytes begins
+	c.send("\x16\x03\x01\x40\x00\x01\x00\xff\x00" + string(make([]byte, 16<<10-4))) // start of a 65280-byte ClientHello
 	for range 2 {
 		c.send("\x16\x03\x01\x40\x00" + string(make([]byte, 16<<10)))
 	}
-	eventually(t, "it to be refused", func() bool { return env.failedHandshakes() == 1 })
+	eventually(t, "the handshake to fail", func() bool { return env.failedHandshakes() == 1 })
 }

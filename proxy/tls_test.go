@@ -24,7 +24,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// pingOverTLS is one that may fail; of the connection nothing is left then.
+// pingOverTLS connects with cfg, sends PING and closes the connection. It returns any handshake or
+// I/O error.
 func (env *world) pingOverTLS(cfg *tls.Config) error {
 	env.t.Helper()
 	c := rawTo(env.t, env.addr)
@@ -34,7 +35,8 @@ func (env *world) pingOverTLS(cfg *tls.Config) error {
 	if _, err := s.Write(command.Encode("PING")); err != nil {
 		return err
 	}
-	// In TLS 1.3 a client has done its part before the server refuses it.
+	// In TLS 1.3 the client finishes its handshake before the server can reject it, so read a
+	// reply.
 	_, err := io.ReadFull(s, make([]byte, len(pong)))
 	return err
 }
@@ -43,34 +45,34 @@ func (c *client) tcp() *net.TCPConn { return c.nc.tcp }
 
 func (env *world) failedHandshakes() uint64 { return env.p.Stats().Listeners[0].TLS.Failed }
 
-// TestFailedHandshakesAreCounted harm nobody else, are counted and leave nothing behind.
+// TestFailedHandshakesAreCounted also checks that they affect no other client and leak nothing.
 func TestFailedHandshakesAreCounted(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	c := env.dial()
 	c.want(pong, "PING")
 	if err := env.pingOverTLS(&tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}); err == nil {
-		t.Error("a client that does not trust the certificate goes on")
+		t.Error("the handshake succeeded although the client does not trust the certificate")
 	}
 	if err := env.pingOverTLS(&tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1", MaxVersion: tls.VersionTLS11}); err == nil {
-		t.Error("TLS 1.1 is spoken")
+		t.Error("TLS 1.1 was accepted")
 	}
 	plain := rawTo(t, env.addr)
 	plain.cmd("PING")
-	for plain.fill() == nil { // an alert
+	for plain.fill() == nil { // skip the TLS alert
 	}
 	aborted := rawTo(t, env.addr)
 	aborted.send("\x16\x03\x01")
 	aborted.reset()
-	eventually(t, "all to be counted", func() bool { return env.failedHandshakes() == 4 })
-	eventually(t, "all to have gone", func() bool { return env.p.Stats().Clients == 1 })
+	eventually(t, "all failures to be counted", func() bool { return env.failedHandshakes() == 4 })
+	eventually(t, "the failed clients to be closed", func() bool { return env.p.Stats().Clients == 1 })
 	c.want(pong, "PING")
 	if last := env.p.Stats().Listeners[0].TLS.Last; last == "" {
-		t.Error("no reason is told")
+		t.Error("the last handshake error is not reported")
 	}
 }
 
-// TestStalledHandshakeIsClosed: a client that says nothing, or only half, is let
-// go of in time, and does not hold up a drain either.
+// TestStalledHandshakeIsClosed checks that a client that sends nothing, or half a handshake, times
+// out and does not delay a drain.
 func TestStalledHandshakeIsClosed(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	silent := rawTo(t, env.addr)
@@ -78,7 +80,7 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 	env.stop()
 	silent.expectEnd()
 	if n := env.failedHandshakes(); n != 0 {
-		t.Errorf("%d failures are counted in a drain", n)
+		t.Errorf("%d handshake failures were counted during the drain, want 0", n)
 	}
 
 	acceptor, err := newTLSAcceptor(serverTLS(), newTLSLimits())
@@ -103,21 +105,22 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 	}
 	_, from, err := acceptor.handshake(t.Context(), fd)
 	if from != half.nc.LocalAddr().String() {
-		t.Errorf("the client is %q", from)
+		t.Errorf("client address = %q, want that of the test connection", from)
 	}
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("half a handshake: %v", err)
+		t.Errorf("partial handshake: err = %v, want a timeout", err)
 	}
 	half.expectEnd()
 }
 
-// TestClientCertificates are demanded where the listener has authorities for them.
+// TestClientCertificates checks that a listener with a client CA requires a certificate issued by
+// it.
 func TestClientCertificates(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS.ClientCAFile = certificates().File("ca.pem")
 	})
 	if err := env.pingOverTLS(clientTLS()); err == nil {
-		t.Error("a client without a certificate is let in")
+		t.Error("a client without a certificate was accepted")
 	}
 	otherCA, err := pki.New(t.TempDir(), "stranger")
 	if err == nil {
@@ -132,15 +135,16 @@ func TestClientCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := clientTLS()
-		// It is shown whatever authorities the server names.
+		// Present the certificate regardless of the CAs that the server asks for.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 		if err := env.pingOverTLS(cfg); (err == nil) != (a == certificates()) {
-			t.Errorf("signed by a stranger: %v; refused: %v", a == otherCA, err)
+			t.Errorf("issued by another CA: %v; handshake error: %v", a == otherCA, err)
 		}
 	}
 }
 
-// TestCertificateIsRenewed without a restart; one that cannot be used is not taken.
+// TestCertificateIsRenewed checks that a new certificate is used without a restart, and that an
+// invalid one is ignored.
 func TestCertificateIsRenewed(t *testing.T) {
 	long(t)
 	a, err := pki.New(t.TempDir(), "ca")
@@ -173,21 +177,21 @@ func TestCertificateIsRenewed(t *testing.T) {
 		t.Fatal(err)
 	}
 	certError := func() string { return env.p.Stats().Listeners[0].TLS.Fault }
-	eventually(t, "the status to say so, with no client about", func() bool { return certError() != "" })
+	eventually(t, "the status to report the invalid key without a new handshake", func() bool { return certError() != "" })
 	if servedSerial() != second {
-		t.Error("the certificate before is not in force any more")
+		t.Error("the previous certificate is no longer served")
 	}
 	expires := time.Now().Add(time.Hour).Truncate(time.Second)
 	if err := a.IssueUntil("server", expires); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the status to be content", func() bool {
+	eventually(t, "the status to show the new certificate and no error", func() bool {
 		return certError() == "" && env.p.Stats().Listeners[0].TLS.Expires.Equal(expires)
 	})
 }
 
-// TestHangingCertificateFileBlocksNothing cost nobody anything: neither clients, nor those who ask
-// how things are, nor the end.
+// TestHangingCertificateFileBlocksNothing checks that a hanging read of the certificate file blocks
+// neither clients, nor Stats, nor shutdown.
 func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -201,12 +205,12 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	})
 	file := a.File("server.pem")
 	if err = os.Remove(file); err == nil {
-		err = syscall.Mkfifo(file, 0o600) // stands for a file server that is away
+		err = syscall.Mkfifo(file, 0o600) // simulates an unresponsive file server
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Whoever opens the other end does not wait once somebody reads.
+	// A non-blocking open for writing succeeds once holdfast has opened the FIFO for reading.
 	var other *os.File
 	eventually(t, "the file to be opened", func() bool {
 		other, err = os.OpenFile(file, os.O_WRONLY|syscall.O_NONBLOCK, 0)
@@ -214,16 +218,16 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	})
 	defer other.Close()
 	if err := env.pingOverTLS(&tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}); err != nil {
-		t.Errorf("a client: %v", err)
+		t.Errorf("handshake: %v", err)
 	}
 	if n := env.p.Stats().Listeners[0].TLS.Failed; n != 0 {
-		t.Errorf("%d handshakes have failed", n)
+		t.Errorf("%d handshakes failed, want 0", n)
 	}
 	env.stop()
 }
 
-// TestCommandSentWithEndOfHandshake arrives in one piece with its end; no event will
-// tell of it.
+// TestCommandSentWithEndOfHandshake sends a command in the same write as the last handshake
+// message, so no further epoll event announces it.
 func TestCommandSentWithEndOfHandshake(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -233,26 +237,26 @@ func TestCommandSentWithEndOfHandshake(t *testing.T) {
 		cfg.MinVersion, cfg.MaxVersion = version, version
 		s := tls.Client(coalescer, cfg)
 		s.SetDeadline(time.Now().Add(patience))
-		if version == tls.VersionTLS13 { // its client has the last word
+		if version == tls.VersionTLS13 { // in TLS 1.3 the client sends the last handshake message
 			coalescer.bufferFrom = 2
 		}
 		if err := s.Handshake(); err != nil {
 			t.Fatal(err)
 		}
 		if version == tls.VersionTLS13 && coalescer.buf.Len() == 0 {
-			t.Fatal("nothing was held back")
+			t.Fatal("the last handshake message was not buffered")
 		}
 		s.Write(command.Encode("ECHO", strings.Repeat("x", 20000)))
 		coalescer.flush()
 		got := make([]byte, len(bulk(strings.Repeat("x", 20000))))
 		if _, err := io.ReadFull(s, got); err != nil {
-			t.Fatalf("%x: %v", version, err)
+			t.Fatalf("TLS version %x: %v", version, err)
 		}
 		c.close()
 	}
 }
 
-// coalescingConn keeps writes back from the hold-th on, until release.
+// coalescingConn buffers writes, starting with write number bufferFrom, until flush is called.
 type coalescingConn struct {
 	net.Conn
 	bufferFrom, writes int
@@ -271,15 +275,15 @@ func (c *coalescingConn) flush() {
 	c.Conn.Write(c.buf.Bytes())
 }
 
-// TestTLSCloseAndInvalidRecord: a client can tell an end from a cut, and what is no record ends
-// only its own connection.
+// TestTLSCloseAndInvalidRecord checks that a client can tell a clean close from a truncation, and
+// that an invalid record closes only its own connection.
 func TestTLSCloseAndInvalidRecord(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	quitter, other := env.dial(), env.dial()
 	other.want(pong, "PING")
 	quitter.want(ok, "QUIT")
 	if n, err := quitter.nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
-		t.Errorf("after QUIT: %d bytes, %v", n, err)
+		t.Errorf("Read after QUIT = %d, %v; want 0, EOF", n, err)
 	}
 	forger := env.dial()
 	forger.want(pong, "PING")
@@ -290,13 +294,14 @@ func TestTLSCloseAndInvalidRecord(t *testing.T) {
 	_, err := forger.nc.Read(make([]byte, 1))
 	var alert *net.OpError
 	if !errors.As(err, &alert) || alert.Op != "remote error" {
-		t.Errorf("after a forged record: %v", err)
+		t.Errorf("after a forged record: err = %v, want a TLS alert", err)
 	}
 	other.want(pong, "PING")
-	eventually(t, "it to have gone", func() bool { return env.p.Stats().Clients == 1 })
+	eventually(t, "the forging client to be closed", func() bool { return env.p.Stats().Clients == 1 })
 }
 
-// TestClientGetsRepliesAfterCloseNotify what it had asked for, though its socket stays open.
+// TestClientGetsRepliesAfterCloseNotify covers a client that sends close_notify but leaves its
+// socket open.
 func TestClientGetsRepliesAfterCloseNotify(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	c := env.dial()
@@ -308,7 +313,8 @@ func TestClientGetsRepliesAfterCloseNotify(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestFragmentedAndCoalescedTLSRecords: a record may come byte by byte, and many in one piece.
+// TestFragmentedAndCoalescedTLSRecords sends some records byte by byte and many others in one
+// write.
 func TestFragmentedAndCoalescedTLSRecords(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	c := rawTo(t, env.addr)
@@ -335,13 +341,13 @@ func TestFragmentedAndCoalescedTLSRecords(t *testing.T) {
 		want := bulk(fmt.Sprint(i))
 		got := make([]byte, len(want))
 		if _, err := io.ReadFull(s, got); err != nil || string(got) != want {
-			t.Fatalf("%d: %q, %v", i, got, err)
+			t.Fatalf("reply %d: %q, %v", i, got, err)
 		}
 	}
 }
 
-// TestOpenSSL is another implementation; it changes its keys and asks for ours to
-// be changed, in the middle of everything.
+// TestOpenSSL tests against another TLS implementation, including key updates in both directions
+// during the session.
 func TestOpenSSL(t *testing.T) {
 	redistest.RequirePrograms(t, "openssl")
 	env := newWorld(t, realRedis(t).Addr, overTLS)
@@ -354,7 +360,7 @@ func TestOpenSSL(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			pipe, pipeWriter := io.Pipe() // what is sent comes on one output, what it says itself on the other
+			pipe, pipeWriter := io.Pipe() // s_client writes received data and its own messages to different outputs
 			cmd.Stdout, cmd.Stderr = pipeWriter, pipeWriter
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
@@ -372,7 +378,7 @@ func TestOpenSSL(t *testing.T) {
 				t.Helper()
 				io.WriteString(in, input)
 				if err := out.readUntil(want); err != nil {
-					t.Fatalf("%q: %v; told %q", input, err, out.output)
+					t.Fatalf("input %q: %v; output: %q", input, err, out.output)
 				}
 			}
 			exchange("ECHO one\n", "$3\r\none\r\n")
@@ -387,7 +393,7 @@ func TestOpenSSL(t *testing.T) {
 	}
 }
 
-// outputScanner reads until something was said.
+// outputScanner reads a program's output until an expected string appears.
 type outputScanner struct {
 	r      io.Reader
 	output []byte
@@ -405,11 +411,12 @@ func (o *outputScanner) readUntil(want string) error {
 	return nil
 }
 
-// TestConcurrentHandshakesAreLimited take their turns, and silent ones take none.
+// TestConcurrentHandshakesAreLimited checks that handshakes queue for CPU slots, and that stalled
+// handshakes occupy none.
 func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr, overTLS)
 	limiter := env.p.tlsLimits.cpu
-	for range limiter.maxActive + 2 { // greeted, they say nothing more
+	for range limiter.maxActive + 2 { // these send a ClientHello and nothing more
 		c := rawTo(t, env.addr)
 		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
 	}
@@ -423,7 +430,7 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	}
 	wg.Wait()
 	var tickets []*ticket
-	for range limiter.maxActive { // all turns are taken, and so given back before: a client waits until its time is over
+	for range limiter.maxActive { // taking every slot proves that all were released; the next client then times out
 		c, err := limiter.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
 		if err != nil {
 			t.Fatal(err)
@@ -434,7 +441,7 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	defer cancel()
 	c := rawTo(t, env.addr)
 	if err := tls.Client(c.tcp(), clientTLS()).HandshakeContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("without a turn: %v", err)
+		t.Errorf("with no free slot: err = %v, want a timeout", err)
 	}
 	for _, c := range tickets {
 		c.release()
@@ -442,7 +449,7 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	env.dial().want(pong, "PING")
 }
 
-// firstWriteOnlyConn writes but once.
+// firstWriteOnlyConn discards every write but the first.
 type firstWriteOnlyConn struct {
 	net.Conn
 	written atomic.Bool

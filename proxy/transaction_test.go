@@ -13,11 +13,11 @@ import (
 	"holdfast/sentinel"
 )
 
-// emulateTransactions lets a scripted node queue what comes after MULTI, as Redis does.
+// emulateTransactions makes a scripted node queue commands after MULTI, as Redis does.
 func emulateTransactions(n *redistest.ScriptedNode) {
 	replyWith := redistest.Raw
 	var mu sync.Mutex
-	txLen := map[int]int{} // by connection: 1 and one more for each command queued
+	txLen := map[int]int{} // by connection id: 1 for MULTI plus 1 per queued command
 	locked := func(h redistest.Handler) redistest.Handler {
 		return func(c *redistest.Conn, args []string) {
 			mu.Lock()
@@ -93,8 +93,8 @@ func TestOpenTransactionIsReplayed(t *testing.T) {
 	c.want(ok, "SET", "k", "3") // outside of any transaction
 }
 
-// TestMultiInFlightIsResent: as long as EXEC has not left nothing has run, so
-// all of it is sent again, in its transaction.
+// TestMultiInFlightIsResent checks that a transaction is resent in full if its EXEC was not sent,
+// because none of it can have run.
 func TestMultiInFlightIsResent(t *testing.T) {
 	for _, hangingCmd := range []string{"MULTI", "SET"} {
 		t.Run(hangingCmd, func(t *testing.T) {
@@ -116,8 +116,8 @@ func TestMultiInFlightIsResent(t *testing.T) {
 
 func TestExecInFlightIsUncertain(t *testing.T) {
 	for name, first := range map[string]string{
-		"alone":       lines("MULTI", "SET k 1"),
-		"in one with": "",
+		"separate":  lines("MULTI", "SET k 1"),
+		"pipelined": "",
 	} {
 		t.Run(name, func(t *testing.T) {
 			env, a, b := twoTransactionalNodes(t)
@@ -143,7 +143,8 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 	}
 }
 
-// TestReadOnlyTransactionIsResent, and nothing of it is UNCERTAIN, whatever stands beside it.
+// TestReadOnlyTransactionIsResent checks that a read-only transaction is never uncertain, even when
+// it is pipelined with one that writes.
 func TestReadOnlyTransactionIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	a.Handle("EXEC", redistest.Hang)
@@ -195,7 +196,7 @@ func TestLostWatchMakesExecNull(t *testing.T) {
 			c.expect(ok, queued, array(ok))
 			for _, line := range heard(b) {
 				if strings.HasPrefix(line, "WATCH") {
-					t.Error("a WATCH was replayed: what has changed meanwhile would go unnoticed")
+					t.Error("WATCH was replayed, which would hide changes made in the meantime")
 				}
 			}
 		})
@@ -218,7 +219,7 @@ func TestUnwatchClearsLostWatch(t *testing.T) {
 	}
 }
 
-// TestRefusedExecWithWatchReturnsNull: EXEC was on its way already when the
+// TestRefusedExecWithWatchReturnsNull covers an EXEC that was already in flight when the
 // connection, and with it the WATCH, was lost.
 func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
@@ -239,8 +240,8 @@ func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 	}
 }
 
-// TestRefusedTransactionIsResentInFull: a queued command that a replica
-// refuses poisons the transaction there; on the new master all of it runs.
+// TestRefusedTransactionIsResentInFull covers a replica that refuses a queued command and so aborts
+// the transaction. All of it must run on the new master.
 func TestRefusedTransactionIsResentInFull(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -256,8 +257,8 @@ func TestRefusedTransactionIsResentInFull(t *testing.T) {
 	}
 }
 
-// TestTransactionAfterRefusalIsResent: it was begun on the replica already, and begins
-// again on the new master, whole.
+// TestTransactionAfterRefusalIsResent checks that a transaction already started on the demoted node
+// starts again from MULTI on the new master.
 func TestTransactionAfterRefusalIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
@@ -275,8 +276,8 @@ func TestTransactionAfterRefusalIsResent(t *testing.T) {
 	}
 }
 
-// TestExecRefusedByReplicaIsResent: the whole transaction had been queued
-// when the node lost its role; EXEC itself names the reason then.
+// TestExecRefusedByReplicaIsResent covers a node that is demoted after it has queued the whole
+// transaction. The EXEC error then contains the reason.
 func TestExecRefusedByReplicaIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
@@ -290,8 +291,8 @@ func TestExecRefusedByReplicaIsResent(t *testing.T) {
 	c.expect(array(ok))
 }
 
-// TestExpiredCommandAbortsTransaction: a command of the transaction was
-// answered with an error, so the rest must not run without it.
+// TestExpiredCommandAbortsTransaction checks that the rest of a transaction does not run after one
+// of its commands has expired.
 func TestExpiredCommandAbortsTransaction(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
 	c := env.dial()
@@ -306,8 +307,8 @@ func TestExpiredCommandAbortsTransaction(t *testing.T) {
 	c.want(ok, "SET", "k", "3")
 }
 
-// TestRefusedCommandAbortsTransaction: the node knows nothing of the command
-// that holdfast has refused.
+// TestRefusedCommandAbortsTransaction covers a command that holdfast refuses, and that the node
+// therefore never sees.
 func TestRefusedCommandAbortsTransaction(t *testing.T) {
 	env, _, _ := twoTransactionalNodes(t)
 	c := env.dial()
@@ -325,7 +326,7 @@ func TestInterruptedCommandAbortsTransaction(t *testing.T) {
 	c.send(lines("MULTI", "SET k 1"))
 	c.expect(ok, queued)
 	c.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n" + strings.Repeat("x", 100000))
-	eventually(t, "the command to be on its way", func() bool {
+	eventually(t, "the command to be streaming", func() bool {
 		streamed := false
 		env.onLoop(env.p.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
@@ -344,8 +345,8 @@ func TestInterruptedCommandAbortsTransaction(t *testing.T) {
 	}
 }
 
-// TestOversizedTransactionAbortsAfterFailover: what is not kept cannot be
-// replayed, and a part of a transaction is never run.
+// TestOversizedTransactionAbortsAfterFailover covers a transaction over limits.replay_bytes. It
+// cannot be replayed in full, and must never run in part.
 func TestOversizedTransactionAbortsAfterFailover(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
 	c := env.dial()
@@ -359,8 +360,8 @@ func TestOversizedTransactionAbortsAfterFailover(t *testing.T) {
 	c.want(ok, "SET", "k", "3")
 }
 
-// TestSelectInOversizedTransactionIsNotLost: it ran, so it must be known, or the
-// client cannot be carried.
+// TestSelectInOversizedTransactionIsNotLost checks that after a failover the client is either in
+// the selected database or closed.
 func TestSelectInOversizedTransactionIsNotLost(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
@@ -375,15 +376,15 @@ func TestSelectInOversizedTransactionIsNotLost(t *testing.T) {
 	env.move(two.Addr)
 	c.send(line("CLIENT INFO"))
 	if reply, err := c.next(); err == nil && !strings.Contains(reply, " db=3 ") {
-		t.Errorf("%q", reply)
+		t.Errorf("CLIENT INFO = %q, want db=3 or a closed connection", reply)
 	}
 }
 
-// TestTransactionStates is the rule itself, without a network.
+// TestTransactionStates tests pendingQueue.txStates without a network.
 func TestTransactionStates(t *testing.T) {
 	const o, q, x = txOutside, txQueued, txExecuting
 	for _, tc := range []struct {
-		kinds string // a letter a command; upper case: has left
+		kinds string // one letter per command; upper case means sent
 		open  bool
 		want  []txStatus
 	}{
@@ -410,13 +411,13 @@ func TestTransactionStates(t *testing.T) {
 			}
 		}
 		if got := p.txStates(tc.open); !slices.Equal(got, tc.want) {
-			t.Errorf("%s, open %v: %v, not %v", tc.kinds, tc.open, got, tc.want)
+			t.Errorf("%s, open %v: txStates = %v, want %v", tc.kinds, tc.open, got, tc.want)
 		}
 	}
 }
 
-// TestWatchEndsWithAnUncertainExec: whatever became of it, EXEC ends the WATCH,
-// and the next transaction has nothing to do with it.
+// TestWatchEndsWithAnUncertainExec checks that EXEC ends the WATCH whatever its outcome, so the
+// next transaction is unaffected.
 func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
@@ -432,7 +433,8 @@ func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 	c.expect(ok, queued, array(ok))
 }
 
-// TestExecWithoutMultiKeepsTheLostWatch: it is an error that changes nothing.
+// TestExecWithoutMultiKeepsTheLostWatch checks that a failed EXEC outside a transaction does not
+// clear a lost WATCH.
 func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t)
 	c := env.dial()
@@ -443,8 +445,8 @@ func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 	c.expect(ok, queued, "*-1\r\n")
 }
 
-// TestErrorInARefusedTransactionAbortsIt: beside the refusal there was a mistake
-// of the client's own, and nothing of such a transaction runs anywhere.
+// TestErrorInARefusedTransactionAbortsIt covers a refused transaction that also contains an invalid
+// command. None of it may run on any node.
 func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
@@ -452,7 +454,7 @@ func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
-	c.send(lines("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // the second is unknown to both
+	c.send(lines("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // neither node knows the second command
 	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.move(b.Addr())
 	c.expect(queued)
@@ -461,7 +463,8 @@ func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	c.expect("$-1\r\n")
 }
 
-// TestExecReplyWithExtraResults: what a node says of a transaction need not be so.
+// TestExecReplyWithExtraResults checks that holdfast tolerates an EXEC reply with more results than
+// queued commands.
 func TestExecReplyWithExtraResults(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	node.Handle("MULTI", redistest.OK)
@@ -474,8 +477,8 @@ func TestExecReplyWithExtraResults(t *testing.T) {
 	env.dial().want(pong, "PING")
 }
 
-// TestTransactionWaitsForAReadyMaster: what a node refuses for the moment was refused to nobody before, and
-// aborts no transaction that is queued again there.
+// TestTransactionWaitsForAReadyMaster covers a new master that temporarily refuses writes. The
+// client has already seen QUEUED, so a refusal during the replay must not abort the transaction.
 func TestTransactionWaitsForAReadyMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t, "--min-replicas-to-write", "1")
 	env := newWorld(t, one.Addr)

@@ -21,8 +21,8 @@ import (
 	"holdfast/proxy/command"
 )
 
-// TestTransparency sends the same bytes straight to one Redis and through the
-// proxy to another, cut at random: the same bytes must come back.
+// TestTransparency sends the same bytes, split at random, directly to one Redis server and through
+// the proxy to another. The replies must be identical.
 func TestTransparency(t *testing.T) {
 	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/compare covers newer servers
 	pair := serverPair{t: t, direct: realRedis(t), proxied: realRedis(t)}
@@ -36,7 +36,7 @@ func TestTransparency(t *testing.T) {
 		seq := newTalk(uint64(seed))
 		if diff := pair.diffReplies(env.ctx, seq); diff != "" {
 			seq.said, diff = pair.shrink(env.ctx, seq.said, diff)
-			t.Fatalf("seed %d: %s\nof\n%s", seed, diff, seq)
+			t.Fatalf("seed %d: %s\nrequests:\n%s", seed, diff, seq)
 		}
 		env.conserved()
 		if t.Failed() {
@@ -44,18 +44,19 @@ func TestTransparency(t *testing.T) {
 		}
 	}
 	if st := env.counters(); st.InFlight != 0 || st.Refused["uncertain"] != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want no commands in flight or uncertain", st)
 	}
 }
 
-// serverPair are two servers with the same data, one of them behind the proxy.
+// serverPair is two servers with the same data, one of them behind the proxy.
 type serverPair struct {
 	t               *testing.T
 	direct, proxied *redistest.Node
 	env             *world
 }
 
-// diffReplies says where the answers differ, "" if they do not.
+// diffReplies runs seq against both servers and describes the first difference. It returns "" if
+// there is none.
 func (p *serverPair) diffReplies(ctx context.Context, seq *commandSeq) string {
 	for _, n := range []*redistest.Node{p.direct, p.proxied} {
 		if _, err := n.Do(ctx, "FLUSHALL"); err != nil {
@@ -64,7 +65,7 @@ func (p *serverPair) diffReplies(ctx context.Context, seq *commandSeq) string {
 	}
 	want, runErr := seq.with(p.t, p.direct.Addr)
 	if runErr != nil {
-		p.t.Fatalf("the server itself: %v after %q, of\n%s", runErr, cropped(want), seq)
+		p.t.Fatalf("direct connection: %v after %q; requests:\n%s", runErr, cropped(want), seq)
 	}
 	got, runErr := seq.with(p.t, p.env.addr)
 	runErr = errors.Join(runErr, p.awaitSessionsClosed())
@@ -76,21 +77,21 @@ func (p *serverPair) diffReplies(ctx context.Context, seq *commandSeq) string {
 	return fmt.Sprintf("\n  direct ...%q\n   proxy ...%q %v", cropped(want[at:]), cropped(got[at:]), runErr)
 }
 
-// awaitSessionsClosed waits for the session to end, which its client has, and ends it by
-// force if it does not: it would disturb the next talk.
+// awaitSessionsClosed waits for the session of the disconnected client to close. After a timeout it
+// closes the session by force, so that it cannot disturb the next run.
 func (p *serverPair) awaitSessionsClosed() (err error) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(commandSeqTimeout); p.env.p.Stats().Clients > 0; <-tick.C {
 		if time.Now().After(deadline) {
-			err = errors.New("its session does not end with its client")
+			err = errors.New("the session stayed open after its client disconnected")
 			p.env.onLoop(p.env.p.loops[0], (*loop).closeAll)
 		}
 	}
 	return err
 }
 
-// shrink leaves out what the difference does not need: large parts first.
+// shrink removes requests that are not needed to reproduce the difference, large chunks first.
 func (p *serverPair) shrink(ctx context.Context, requests [][]byte, diff string) ([][]byte, string) {
 	deadline := time.Now().Add(patience)
 	for chunk := len(requests) / 2; chunk > 0; chunk /= 2 {
@@ -117,11 +118,11 @@ func firstDifference(a, b string) int {
 	return -1
 }
 
-// commandSeq is what one client says from the beginning to QUIT.
+// commandSeq is everything that one client sends, up to QUIT.
 type commandSeq struct {
 	rng     *rand.Rand
 	said    [][]byte
-	inMulti bool // perhaps a transaction is
+	inMulti bool // a transaction may be open
 }
 
 func (seq *commandSeq) String() string {
@@ -132,7 +133,7 @@ func (seq *commandSeq) String() string {
 	return b.String()
 }
 
-// newTalk makes one up; the same seed gives the same.
+// newCommandSeq generates a random sequence that is determined by seed.
 func newTalk(seed uint64) *commandSeq {
 	seq := &commandSeq{rng: rand.New(rand.NewPCG(seed, 2))}
 	if seq.rng.IntN(2) == 0 {
@@ -141,7 +142,7 @@ func newTalk(seed uint64) *commandSeq {
 	for range 5 + seq.rng.IntN(40) {
 		seq.addRandom()
 	}
-	seq.addCommand("RESET") // under CLIENT REPLY OFF Redis ends no connection
+	seq.addCommand("RESET") // Redis does not close the connection under CLIENT REPLY OFF
 	if seq.rng.IntN(8) == 0 {
 		seq.addRaw(protocolErrors[seq.rng.IntN(len(protocolErrors))])
 	} else {
@@ -150,7 +151,7 @@ func newTalk(seed uint64) *commandSeq {
 	return seq
 }
 
-// protocolErrors end a connection, in Redis with these bytes as the last.
+// protocolErrors are malformed requests that make Redis close the connection.
 var protocolErrors = []string{
 	"*1\r\n!3\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "*9999999999\r\n", "*1\r\n$-5\r\n", "*1\r\n$999999999999\r\n", "*x\r\n", "SET \"a\r\n",
 }
@@ -224,7 +225,7 @@ func (seq *commandSeq) addData() {
 	}
 }
 
-// addInvalid is an error that changes nothing but what is queued.
+// addInvalid adds a command that fails and has no effect except on an open transaction.
 func (seq *commandSeq) addInvalid() {
 	switch seq.rng.IntN(9) {
 	case 0:
@@ -276,9 +277,9 @@ func (seq *commandSeq) addTransaction() {
 	}
 }
 
-// addPubSub always says what to leave, because the order in which Redis leaves
-// all is its own; and never stands inside a transaction, because Redis then
-// answers EXEC with more elements than it announces.
+// addPubSub adds Pub/Sub commands. It always names the channels to unsubscribe from, because Redis
+// unsubscribes from all in an unspecified order. It must not be called inside a transaction, where
+// the EXEC reply would have more elements than it announces.
 func (seq *commandSeq) addPubSub() {
 	switch seq.rng.IntN(9) {
 	case 0:
@@ -306,11 +307,11 @@ func (seq *commandSeq) addPubSub() {
 	}
 }
 
-// addSessionCommand are the commands that change the connection.
+// addSessionCommand adds a command that reads or changes connection state.
 func (seq *commandSeq) addSessionCommand() {
 	n := seq.rng.IntN(16)
 	if seq.inMulti && (n == 5 || n == 6 || n == 15) {
-		return // holdfast does not pass on CLIENT REPLY inside MULTI
+		return // holdfast does not forward CLIENT REPLY inside MULTI
 	}
 	switch n {
 	case 0:
@@ -388,14 +389,14 @@ func (seq *commandSeq) addLarge() {
 	}
 }
 
-// what differs from one connection to the next, whoever answers
+// helloIDPattern matches the client id in a HELLO reply, which differs between connections.
 var ids = regexp.MustCompile(`\$2\r\nid\r\n:\d+\r\n`)
 
-// commandSeqTimeout is how long an answer may take before a talk has stalled.
+// commandSeqTimeout is how long a commandSeq may take before it counts as stalled.
 const commandSeqTimeout = 5 * time.Second
 
-// with holds the talk with the server at addr and returns all it answers, until
-// it ends the connection.
+// runAgainst sends the sequence to addr and returns all replies until the server closes the
+// connection.
 func (seq *commandSeq) with(t *testing.T, addr string) (string, error) {
 	t.Helper()
 	nc := connect(t, addr)
@@ -412,16 +413,17 @@ func (seq *commandSeq) with(t *testing.T, addr string) (string, error) {
 	return replies, err
 }
 
-// hidesFailedLogins reports whether the servers of this run leave out the answer to a
-// failed login while others are on their way: Redis since 7.2 and Valkey before 9.
-// There a pipeline through holdfast, which has logins travel alone, is told more.
+// hidesFailedLogins reports whether the servers of this run omit the reply to a failed login while
+// other replies are pending, as Redis 7.2 and later and Valkey before 9 do. holdfast sends logins
+// on their own, so its clients do get that reply.
 var hidesFailedLogins = sync.OnceValue(func() bool {
 	path, _ := redistest.FindServer("")
 	version, _ := exec.Command(path, "--version").Output()
 	return regexp.MustCompile(` v=(7\.[2-9]|8)\.`).Match(version)
 })
 
-// sendInChunks sends it all, cut at random; it ends with the last byte or the connection.
+// sendInChunks writes the requests in chunks of random size, then sends the write error, or nil, to
+// sent.
 func (seq *commandSeq) sendInChunks(nc net.Conn, sent chan<- error) {
 	out := bytes.Join(seq.said, nil)
 	for len(out) > 0 {

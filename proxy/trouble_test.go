@@ -18,8 +18,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestAttachTroubleLogIsRateLimited: the first of it, and once that it is over, however often
-// it comes and goes; and nothing of a master that was left.
+// TestAttachTroubleLogIsRateLimited checks that a flapping attach error and its recovery are each
+// logged once, and that trouble with a previous master is not reported.
 func TestAttachTroubleLogIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
@@ -29,52 +29,53 @@ func TestAttachTroubleLogIsRateLimited(t *testing.T) {
 		m.setTrouble(log, v, "WRONGPASS", false)
 		m.setTrouble(log, v, "WRONGPASS", false)
 		if reason, _ := m.trouble.current(v); reason != "a: WRONGPASS" {
-			t.Errorf("%q", reason)
+			t.Errorf("current trouble = %q, want a: WRONGPASS", reason)
 		}
 		if reason, _ := m.trouble.current(&sentinel.View{Master: "b"}); reason != "" {
-			t.Errorf("%q of another master", reason)
+			t.Errorf("current trouble = %q for another master, want none", reason)
 		}
 		m.clearTrouble(log, "a", true)
 		if reason, _ := m.trouble.current(v); reason != "" {
-			t.Errorf("%q though it is over", reason)
+			t.Errorf("current trouble = %q after clearTrouble, want none", reason)
 		}
 	}
 	if strings.Count(out.String(), "cannot attach") != 1 || strings.Count(out.String(), "attached to the master again") != 1 {
 		t.Error(out.String())
 	}
-	m.trouble.logLimit = loglimit.Limit{} // as after a while
+	m.trouble.logLimit = loglimit.Limit{} // as if the rate limit interval had passed
 	m.setTrouble(log, v, "WRONGPASS", false)
 	m.setTrouble(log, &sentinel.View{Master: "b"}, "WRONGPASS", false)
 	if n := strings.Count(out.String(), "cannot attach"); n != 3 {
-		t.Errorf("told %d times, of another master and a while later too", n)
+		t.Errorf("logged %d times, want 3: initially, after the interval and for another master", n)
 	}
 }
 
-// TestAttachTroubleAffectingAllClients is told of once it has lasted, and not of those who want more
-// than others.
+// TestAttachTroubleAffectingAllClients checks that trouble counts as affecting all clients only
+// after it has lasted, and not if it affects only clients with special needs.
 func TestAttachTroubleAffectingAllClients(t *testing.T) {
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
 	allAffected := func() bool { _, allAffected := m.trouble.current(v); return allAffected }
 	m.setTrouble(zerolog.Nop(), v, "it is full", false)
 	if allAffected() {
-		t.Error("it is about some")
+		t.Error("allAffected = true for trouble that affects only some clients")
 	}
 	m.setTrouble(zerolog.Nop(), v, "it is full", true)
 	if allAffected() {
-		t.Error("it has only begun")
+		t.Error("allAffected = true for trouble that has just begun")
 	}
 	m.trouble.allAffectedSince = time.Now().Add(-time.Minute)
 	m.clearTrouble(zerolog.Nop(), "a", false)
 	m.setTrouble(zerolog.Nop(), v, "it is full", true)
 	if !allAffected() {
-		t.Error("one who got a connection of his own serves nobody else")
+		t.Error("allAffected = false after only an exclusive upstream was attached")
 	}
 	if m.clearTrouble(zerolog.Nop(), "a", true); allAffected() {
-		t.Error("it is over")
+		t.Error("allAffected = true after clearTrouble")
 	}
 }
 
-// TestClientTriggeredLogsAreRateLimited, with how often it was, and without its data.
+// TestClientTriggeredLogsAreRateLimited also checks that the log has the number of suppressed
+// messages and no client data.
 func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
@@ -90,10 +91,11 @@ func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 	}
 }
 
-// TestTLSDialErrorsAreDescriptiveAndStable, in words that are the same each time.
+// TestTLSDialErrorsAreDescriptiveAndStable checks that a TLS error names its cause, with the same
+// text on every attempt.
 func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 	if secured {
-		t.Skip("it is spoken everywhere")
+		t.Skip("needs a node without TLS")
 	}
 	old, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
@@ -126,7 +128,7 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		want     string
 	}{
 		{plain.Addr(), config.ClientTLS{}, false, "does the server require TLS? redis.tls"},
-		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // it has talked to the tracker
+		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
 		{ln.Addr().String(), upstreamTLSForCA(t, old), false, "is valid from"},
 	} {
 		p := &Proxy{nodeTimeout: patience, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
@@ -134,16 +136,16 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
 			err := p.connect(o, &dialResult{fd: -1})
 			if err == nil {
-				t.Fatal("attached")
+				t.Fatal("connect succeeded, want an error")
 			}
 			return node.StripAddrs(err).Error() + "."
 		}
 		first := attempt()
 		if _, port, _ := net.SplitHostPort(c.addr); !strings.Contains(first, c.want) || strings.Contains(first, port) || strings.Contains(first, "current time") {
-			t.Errorf("%q, want %q", first, c.want)
+			t.Errorf("error = %q, want %q without a port or the current time", first, c.want)
 		}
 		if again := attempt(); again != first {
-			t.Errorf("%q became %q", first, again)
+			t.Errorf("error changed from %q to %q", first, again)
 		}
 	}
 }

@@ -29,8 +29,8 @@ func TestTunnelForwardsRESP(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestTunnelForwardsArbitraryBytes: bytes that are no RESP, both ways at once, more than
-// any buffer holds.
+// TestTunnelForwardsArbitraryBytes sends non-RESP data in both directions at once, more than any
+// buffer can hold.
 func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	size := 8 << 20
@@ -48,10 +48,10 @@ func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	}
 	wg.Wait()
 	if !bytes.Equal(got, blob) {
-		t.Error("the bytes are not the same")
+		t.Error("the received bytes differ from those sent")
 	}
 	if in, out := env.held(); in > 2<<20 || out > 2<<20 {
-		t.Errorf("a tunnel keeps %d and %d bytes", in, out)
+		t.Errorf("the tunnel buffers %d bytes of input and %d of output, want at most 2 MiB each", in, out)
 	}
 }
 
@@ -72,10 +72,11 @@ func TestTunnelPropagatesClose(t *testing.T) {
 	env.blocked(node, 1)
 	e.close()
 	env.blocked(node, 0)
-	eventually(t, "all to have ended", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
 }
 
-// TestTunnelClosesOnFailover: bytes cannot be carried over.
+// TestTunnelClosesOnFailover checks that a tunnel is closed, because a raw byte stream cannot move
+// to another master.
 func TestTunnelClosesOnFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, tunnelled)
@@ -86,12 +87,12 @@ func TestTunnelClosesOnFailover(t *testing.T) {
 	d := env.dial()
 	d.want(ok, "SET", "k", "v")
 	if got := env.do(one, "DBSIZE"); got != int64(0) {
-		t.Errorf("the old master has %v keys", got)
+		t.Errorf("the old master has %v keys, want 0", got)
 	}
 }
 
-// TestTunnelSurvivesAbortedFailover: the same master goes on, and so do its
-// tunnels; nothing was written in between.
+// TestTunnelSurvivesAbortedFailover checks that a tunnel pauses during the fence and resumes when
+// the same master serves again.
 func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 	env, a, _ := twoNodes(t, tunnelled, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
 	unblock := make(chan struct{})
@@ -106,7 +107,7 @@ func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 	c.want(pong, "PING")
 	c.send(line("SLOW"))
 	env.await(a, "SLOW")
-	// More than the sockets take while the node reads nothing.
+	// More than the socket buffers can hold while the node is not reading.
 	big := strings.Repeat("v", 24<<20)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("SET", "k", big)) })
@@ -119,11 +120,11 @@ func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 	wg.Wait()
 	c.expect(ok)
 	if got := a.Data()["k"]; got != big {
-		t.Errorf("%d bytes arrived, not %d", len(got), len(big))
+		t.Errorf("%d bytes arrived, want %d", len(got), len(big))
 	}
 }
 
-// anyUpstreamWriteBlocked tells whether some upstream's socket took not all there was.
+// anyUpstreamWriteBlocked reports whether the socket of any upstream is full.
 func (env *world) anyUpstreamWriteBlocked() (full bool) {
 	env.onLoop(env.p.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
@@ -133,8 +134,8 @@ func (env *world) anyUpstreamWriteBlocked() (full bool) {
 	return full
 }
 
-// TestTunnelWaitsForAMaster: a client that comes while there is none is
-// connected when there is, or let go after hold.max_wait.
+// TestTunnelWaitsForAMaster checks that a client that connects while there is no master is
+// connected once there is one.
 func TestTunnelWaitsForAMaster(t *testing.T) {
 	env, _, b := twoNodes(t, tunnelled, func(cfg *config.Config) {
 		cfg.Failover.FenceTimeout = config.Duration(patience)
@@ -143,16 +144,16 @@ func TestTunnelWaitsForAMaster(t *testing.T) {
 	env.fence()
 	c := env.dialPlaintext()
 	c.send(line("PING"))
-	eventually(t, "a client", func() bool { return env.p.Stats().Clients == 1 })
+	eventually(t, "the client to be accepted", func() bool { return env.p.Stats().Clients == 1 })
 	env.move(b.Addr())
-	if secured { // what it has sent is no handshake
+	if secured { // the node expects a TLS handshake, not a plain PING
 		c.expectEnd()
 		return
 	}
 	c.expect(pong)
 }
 
-// dialPlaintext connects and speaks no TLS: nobody is there yet who would answer it.
+// dialPlaintext connects without TLS, because no node is available yet to answer a handshake.
 func (env *world) dialPlaintext() *client {
 	c := rawTo(env.t, env.addr)
 	env.clients = append(env.clients, c)
@@ -169,6 +170,6 @@ func TestTunnelClosesAfterMaxWait(t *testing.T) {
 	c.send(line("PING"))
 	c.expectEnd()
 	if st := env.counters(); st.Closed["tunnel"] != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("counters = %+v, want 1 client closed with reason tunnel", st)
 	}
 }

@@ -7,8 +7,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestUnknownCommandKeepsItsConnection: no released server that the tests have knows HIMPORT, whose
-// PREPARE leaves field names on the connection. So a scripted one stands in, with the flags of Redis 8.10.
+// TestUnknownCommandKeepsItsConnection uses HIMPORT, whose PREPARE stores field names on the
+// connection. No server available to the tests supports it, so a scripted node emulates it with the
+// flags of Redis 8.10.
 func TestUnknownCommandKeepsItsConnection(t *testing.T) {
 	simpleStrings := func(all ...string) (list []string) {
 		for _, word := range all {

@@ -9,7 +9,7 @@ import (
 	"holdfast/config"
 )
 
-// totalUnreadBytes is what the loops keep for clients that do not read, in sum.
+// totalUnreadBytes returns the output that all loops buffer for clients that do not read.
 func (env *world) totalUnreadBytes() (n int) {
 	env.t.Helper()
 	for _, l := range env.p.loops {
@@ -18,8 +18,8 @@ func (env *world) totalUnreadBytes() (n int) {
 	return n
 }
 
-// unreadBytesFor is what is kept for one client. What is kept for others may become less at
-// any time, as their sockets take some of it.
+// unreadBytesFor returns the output buffered for c. Unlike the total, it does not shrink when other
+// clients' sockets accept more data.
 func (env *world) unreadBytesFor(c *client) (n int) {
 	env.t.Helper()
 	for _, l := range env.p.loops {
@@ -34,7 +34,8 @@ func (env *world) unreadBytesFor(c *client) (n int) {
 	return n
 }
 
-// readIdenticalReplies reads n replies that are all the same, and tells whether all came.
+// readIdenticalReplies reads n replies that must equal frame, and reports whether all of them
+// arrived.
 func (c *client) readIdenticalReplies(n int, frame string) bool {
 	c.t.Helper()
 	for i := range n {
@@ -43,22 +44,22 @@ func (c *client) readIdenticalReplies(n int, frame string) bool {
 			return false
 		}
 		if got != frame {
-			c.t.Fatalf("reply %d: %q", i, cropped(got))
+			c.t.Fatalf("reply %d is wrong: %q", i, cropped(got))
 		}
 	}
 	return true
 }
 
-// TestTotalUnreadOutputIsBounded in sum, whether strangers wait behind them or
-// not; who is not cut for it loses nothing.
+// TestTotalUnreadOutputIsBounded checks the limit on all unread output, with and without other
+// clients waiting behind the slow ones. Clients that are not closed lose no replies.
 func TestTotalUnreadOutputIsBounded(t *testing.T) {
 	for _, interleave := range []bool{false, true} {
-		t.Run(fmt.Sprint("strangers between=", interleave), func(t *testing.T) {
-			const maxBytes = 8704 << 10 // more than any one of them asks for
+		t.Run(fmt.Sprint("interleave=", interleave), func(t *testing.T) {
+			const maxBytes = 8704 << 10 // more than any single client requests
 			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
 				cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 512<<10, maxBytes
 			})
-			value := strings.Repeat("v", 60000) // small enough to be shared for ever
+			value := strings.Repeat("v", 60000) // small enough never to pin the client
 			quick := env.dial()
 			quick.want(ok, "SET", "k", value)
 			const numRequests, numClients = 120, 24
@@ -68,7 +69,7 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 				c := env.dial()
 				c.send(strings.Repeat(line("GET k"), numRequests))
 				clients = append(clients, c)
-				eventually(t, "its socket to be full", func() bool {
+				eventually(t, "the slow client's socket to fill", func() bool {
 					if interleave {
 						quick.want(pong, "PING")
 					}
@@ -77,7 +78,7 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 			}
 			quick.want(pong, "PING")
 			if n := env.totalUnreadBytes(); n > maxBytes {
-				t.Errorf("%d bytes are kept", n)
+				t.Errorf("%d bytes are buffered, more than hold.max_bytes", n)
 			}
 			closed := 0
 			for _, c := range clients {
@@ -88,18 +89,18 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 				c.want(pong, "PING")
 			}
 			if got := env.counters().Closed["slow"]; got != uint64(closed) || closed == numClients {
-				t.Errorf("%d of %d were cut, and %d counted", closed, numClients, got)
+				t.Errorf("%d of %d clients were closed and %d counted; want equal counts and some survivors", closed, numClients, got)
 			}
 		})
 	}
 }
 
-// TestSlowClientsAreThrottledInsteadOfClosed: the pressure reaches Redis, where that
-// keeps nobody else waiting, and in the end everybody has what he asked for.
+// TestSlowClientsAreThrottledInsteadOfClosed checks that back pressure reaches Redis where that
+// delays no other client, and that every client eventually gets its replies.
 func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) {
-		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 1<<20, 64<<10 // in sum it is what one may have
+		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 1<<20, 64<<10 // the total limit is then that of one client
 		cfg.Listeners[0].Mode = config.Dedicated
 	})
 	value := strings.Repeat("v", 5<<20)
@@ -112,29 +113,29 @@ func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
 		c.send(strings.Repeat(line("GET k"), numRequests))
 		slow = append(slow, c)
 	}
-	eventually(t, "all to be held back", func() bool { return env.throttled() == numClients })
+	eventually(t, "all upstreams to be throttled", func() bool { return env.throttled() == numClients })
 	quick.want(pong, "PING")
 	for _, c := range slow {
 		if !c.readIdenticalReplies(numRequests, bulk(value)) {
-			t.Fatalf("cut: %v", env.counters().Closed)
+			t.Fatalf("a slow client was closed: %v", env.counters().Closed)
 		}
 	}
 }
 
-// TestClosingSlowClientUnthrottlesSharedUpstream: a shared connection is not read while nobody else waits
-// behind a client that does not keep up, and is read again when holdfast closes that client.
+// TestClosingSlowClientUnthrottlesSharedUpstream checks that a shared upstream that is throttled
+// for its only waiting client is read again when holdfast closes that client.
 func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
 	onlyShared(t)
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
 	env.do(node, "SETRANGE", "large", 8<<20, "x")
 	env.dial().cmd("GET", "large")
-	eventually(t, "the connection not to be read", func() (throttled bool) {
+	eventually(t, "the upstream to be throttled", func() (throttled bool) {
 		env.forEachSharedUpstream(func(u *upstream) {
 			if l := env.p.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
 				throttled = true
 				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.upstreams.readQueue, u) {
-					t.Error("it waits for nobody")
+					t.Error("the upstream is not read after its slow client was closed")
 				}
 			}
 		})
@@ -147,7 +148,7 @@ func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
 	})
 }
 
-// throttled is how many upstreams are not read, because their clients do not read.
+// numThrottled returns how many upstreams are not being read because of back pressure.
 func (env *world) throttled() (n int) {
 	for _, l := range env.p.loops {
 		env.onLoop(l, func(l *loop) {

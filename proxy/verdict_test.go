@@ -11,9 +11,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// TestClientIsClosedWhenServerKillsUpstream is ended, too, if the master is well: an
-// administrator must be able to get rid of one, and what it waited for is not taken in
-// its name.
+// TestClientIsClosedWhenServerKillsUpstream checks that killing an upstream on a healthy master
+// also closes its client. An administrator must be able to disconnect a client, and its blocking
+// command must not be resent and pop an element.
 func TestClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr)
@@ -37,17 +37,18 @@ func TestClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 	}
 	env.do(node, "RPUSH", "src", "a")
 	if got := env.do(node, "LLEN", "src"); got != int64(1) {
-		t.Errorf("%v elements are left of one", got)
+		t.Errorf("the list has %v elements, want 1", got)
 	}
 	if mode == "shared" {
 		other.want("$-1\r\n", "GET", "k")
 	}
 	if st := env.counters(); st.Closed["server"] < 4 {
-		t.Errorf("%v", st.Closed)
+		t.Errorf("closed clients = %v, want at least 4 with reason server", st.Closed)
 	}
 }
 
-// TestThrottledClientIsClosedWhenServerKillsUpstream, though nothing is read for it any more.
+// TestThrottledClientIsClosedWhenServerKillsUpstream checks that the close is detected although
+// holdfast has stopped reading the upstream.
 func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 	node := realRedis(t)
 	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
@@ -64,18 +65,19 @@ func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, "the client to be held back", func() bool { return env.throttled() == 1 })
+	eventually(t, "the upstream to be throttled", func() bool { return env.throttled() == 1 })
 	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
 	select {
 	case <-writeErr:
 	case <-time.After(patience):
-		t.Error("it was left to send for ever")
+		t.Error("the client was not closed")
 		c.nc.Close()
 		<-writeErr
 	}
 }
 
-// TestClientSurvivesUpstreamLostWithMaster is kept: that is a failover.
+// TestClientSurvivesUpstreamLostWithMaster checks that a client stays connected when its upstream
+// closes because the master died.
 func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -90,8 +92,9 @@ func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
-// TestClientSurvivesUpstreamKilledBySentinel is kept: the leader of a coordinated failover closes all
-// connections of the new master when it notices the promotion. Some clients may be there by then.
+// TestClientSurvivesUpstreamKilledBySentinel covers a coordinated failover. Its leader kills all
+// connections of the new master when it notices the promotion, and some clients may be attached
+// there by then.
 func TestClientSurvivesUpstreamKilledBySentinel(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.Release = config.Promoted })
@@ -109,7 +112,8 @@ func TestClientSurvivesUpstreamKilledBySentinel(t *testing.T) {
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
-// TestClientIsKilledRightAfterAFailover: that a failover was just now keeps nobody in.
+// TestClientIsKilledRightAfterAFailover checks that a recent failover does not protect a client
+// from CLIENT KILL.
 func TestClientIsKilledRightAfterAFailover(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr)
@@ -121,8 +125,9 @@ func TestClientIsKilledRightAfterAFailover(t *testing.T) {
 	c.expectEnd()
 }
 
-// TestServerOutputLimitClosesOnlyOffendingClient, at the latest with the second reply in a row, and no
-// other: on a connection of its own it would be ended with the first.
+// TestServerOutputLimitClosesOnlyOffendingClient checks that a client whose reply exceeds Redis's
+// output buffer limit is closed by the second such reply in a row at the latest, and that no other
+// client is. A direct connection would be closed by the first.
 func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
 	node := realRedis(t, "--client-output-buffer-limit", "normal 200kb 0 0")
 	env := newWorld(t, node.Addr)
@@ -139,13 +144,13 @@ func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
 		c.want(ok, "SET", "k", "v")
 	}
 	if st := env.counters(); st.UpstreamsLost > 1 || st.Refused["uncertain"] != 0 {
-		t.Errorf("%d upstreams were lost, %v", st.UpstreamsLost, st.Refused)
+		t.Errorf("%d upstreams were lost, refused = %v; want at most 1 and no uncertain commands", st.UpstreamsLost, st.Refused)
 	}
 }
 
-// TestCommandsWrittenToDeadMasterAreResent: a loop may find a client's command
-// before it finds the end of the master's connection. The client had nothing under way
-// when that died, and is told nothing else.
+// TestCommandsWrittenToDeadMasterAreResent covers a loop that reads a client's command before it
+// notices that the master's connection has closed. The command was not in flight when the master
+// died, so it must not be reported as uncertain.
 func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	one, two := realRedis(t), realRedis(t)
 	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
@@ -166,10 +171,10 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	c.send(lines("INCR n", "APPEND k v"))
 	close(dead)
 	env.move(two.Addr)
-	if secured { // nobody can say how much of a record was taken, unless the connection refuses it
+	if secured { // with TLS, how much of a record arrived is unknown unless the write fails
 		for range 2 {
 			if got := c.read(); got != integer(1) && !strings.HasPrefix(got, "-UNCERTAIN ") {
-				t.Errorf("received %q", got)
+				t.Errorf("reply = %q, want 1 or -UNCERTAIN", got)
 			}
 		}
 		return
@@ -177,8 +182,8 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	c.expect(integer(1), integer(1))
 }
 
-// TestUpstreamsSetTCPUserTimeout: nothing on the way need say that it has
-// forgotten one.
+// TestUpstreamsSetTCPUserTimeout checks that every upstream has TCP_USER_TIMEOUT, because a
+// middlebox may drop a connection silently.
 func TestUpstreamsSetTCPUserTimeout(t *testing.T) {
 	env := newWorld(t, realRedis(t).Addr)
 	env.dial().want(pong, "PING")
@@ -192,12 +197,12 @@ func TestUpstreamsSetTCPUserTimeout(t *testing.T) {
 				}
 				found++
 				if got, err := syscall.GetsockoptInt(fd, syscall.IPPROTO_TCP, 18); err != nil || got != int(tcpUserTimeout.Milliseconds()) {
-					t.Errorf("a connection may be silent for %d ms, %v", got, err)
+					t.Errorf("TCP_USER_TIMEOUT = %d ms, %v; want tcpUserTimeout", got, err)
 				}
 			}
 		})
 	}
 	if found == 0 {
-		t.Error("there is none")
+		t.Error("no upstream was found")
 	}
 }
