@@ -12,10 +12,10 @@ type loopAccounting struct {
 	inFlight                                         int // according to the sessions' pending queues
 	inFlightByStats                                  int // according to the per-client statistics
 	sessions, upstreams, waiting                     int // according to the loop's descriptor table
-	unread                                           int // according to the clients' output buffers
+	outputBytes                                      int // according to the clients' output buffers
 }
 
-func (b loopAccounting) balance() error {
+func (b loopAccounting) checkBalance() error {
 	if b.accepted+b.takenOver != b.answered+b.refused+b.dropped+b.handedOver+uint64(b.inFlight) {
 		return fmt.Errorf("accepted %d + taken over %d != answered %d + refused %d + dropped %d + handed over %d + in flight %d",
 			b.accepted, b.takenOver, b.answered, b.refused, b.dropped, b.handedOver, b.inFlight)
@@ -31,7 +31,7 @@ func (b loopAccounting) balance() error {
 
 // accounting must be called on the loop's goroutine, between events. The result must balance at any
 // time, not only when the loop is idle.
-func (l *loop) books() (b loopAccounting) {
+func (l *loop) accounting() (b loopAccounting) {
 	for _, backend := range l.backends {
 		c := &backend.counters
 		b.accepted += c.get(statAccepted)
@@ -53,7 +53,7 @@ func (l *loop) books() (b loopAccounting) {
 			continue
 		}
 		b.sessions++
-		b.unread += s.out.size()
+		b.outputBytes += s.out.size()
 		if !s.wait.since.IsZero() {
 			b.waiting++
 		}
@@ -67,20 +67,20 @@ func (l *loop) books() (b loopAccounting) {
 
 // checkAccounting fails the test if a command is unaccounted for: accepted = answered + refused +
 // dropped + in flight. Commands in flight are counted in the queues themselves.
-func (env *world) conserved() {
+func (env *testEnv) checkAccounting() {
 	env.t.Helper()
 	sessions, waiting := 0, 0
-	for i, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
-			b := l.books()
-			if err := b.balance(); err != nil {
+	for i, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
+			b := l.accounting()
+			if err := b.checkBalance(); err != nil {
 				env.t.Errorf("loop %d: %v", i, err)
 			}
 			if b.sessions != l.numSessions {
 				env.t.Errorf("loop %d: numSessions = %d, want %d", i, l.numSessions, b.sessions)
 			}
-			if b.unread != l.outputBytes {
-				env.t.Errorf("loop %d: outputBytes = %d, want %d", i, l.outputBytes, b.unread)
+			if b.outputBytes != l.outputBytes {
+				env.t.Errorf("loop %d: outputBytes = %d, want %d", i, l.outputBytes, b.outputBytes)
 			}
 			sessions += b.sessions
 			waiting += b.waiting
@@ -89,8 +89,8 @@ func (env *world) conserved() {
 }
 
 // checkStateAfterShutdown fails the test if anything is still open or in flight after the drain.
-func (env *world) checkStateAfterShutdown() {
-	st := env.p.Stats()
+func (env *testEnv) checkStateAfterShutdown() {
+	st := env.proxy.Stats()
 	if st.Clients != 0 || st.Upstreams != 0 {
 		env.t.Errorf("after shutdown: %d clients and %d upstreams, want 0", st.Clients, st.Upstreams)
 	}
@@ -104,8 +104,8 @@ func (env *world) checkStateAfterShutdown() {
 			}
 		}
 	}
-	for i, l := range env.p.loops {
-		if err := l.books().balance(); err != nil {
+	for i, l := range env.proxy.loops {
+		if err := l.accounting().checkBalance(); err != nil {
 			env.t.Errorf("after shutdown: loop %d: %v", i, err)
 		}
 		if l.hold.activeDials != 0 {
@@ -114,8 +114,8 @@ func (env *world) checkStateAfterShutdown() {
 		if l.hold.heldBytes != 0 {
 			env.t.Errorf("after shutdown: loop %d: heldBytes = %d, want 0", i, l.hold.heldBytes)
 		}
-		if f := &env.p.fds; f.dialing.Load() != 0 || f.attached.Load() != 0 || env.p.fds.numUnsharedClients() != 0 {
-			env.t.Errorf("after shutdown: descriptors still counted: %d dialing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), env.p.fds.numUnsharedClients())
+		if f := &env.proxy.fds; f.dialing.Load() != 0 || f.attached.Load() != 0 || env.proxy.fds.numUnsharedClients() != 0 {
+			env.t.Errorf("after shutdown: descriptors still counted: %d dialing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), env.proxy.fds.numUnsharedClients())
 		}
 		if l.outputBytes != 0 || l.retainedBytes != 0 {
 			env.t.Errorf("after shutdown: loop %d: outputBytes = %d, retainedBytes = %d, want 0", i, l.outputBytes, l.retainedBytes)
@@ -133,12 +133,12 @@ func TestAccountingDetectsImbalance(t *testing.T) {
 		{unexpected: 1},
 		{inFlightByStats: 1},
 	} {
-		if b.balance() == nil {
+		if b.checkBalance() == nil {
 			t.Errorf("%+v balances, want an error", b)
 		}
 	}
 	b := loopAccounting{accepted: 10, answered: 5, refused: 2, dropped: 1, inFlight: 2, inFlightByStats: 2}
-	if err := b.balance(); err != nil {
+	if err := b.checkBalance(); err != nil {
 		t.Error(err)
 	}
 }

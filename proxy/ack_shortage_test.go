@@ -14,7 +14,7 @@ import (
 func (c *client) retryUntilPrefix(prefix string, args ...string) {
 	c.t.Helper()
 	eventually(c.t, strings.Join(args, " ")+" to get a reply starting with "+prefix, func() bool {
-		return strings.HasPrefix(c.ask(args...), prefix)
+		return strings.HasPrefix(c.do(args...), prefix)
 	})
 }
 
@@ -25,41 +25,41 @@ func TestWritesWithoutReplicas(t *testing.T) {
 		t.Run(string(policy), func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1})
 			_, port, _ := net.SplitHostPort(c.Nodes[0].Addr)
-			env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 100*time.Millisecond), func(cfg *config.Config) {
+			env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, 100*time.Millisecond), func(cfg *config.Config) {
 				cfg.Listeners[0].AcknowledgeWithout = policy
 			})
 			a := env.dial()
-			a.want(ok, "SET", "k", "0")
-			env.do(c.Nodes[1], "REPLICAOF", "NO", "ONE")
+			a.doExpect(ok, "SET", "k", "0")
+			env.doOnNode(c.Nodes[1], "REPLICAOF", "NO", "ONE")
 			if policy == config.Continue {
 				a.retryUntilPrefix(ok, "SET", "k", "1")
-				a.want(ok, "SET", "k", "2")
-				a.want(bulk("2"), "GET", "k")
+				a.doExpect(ok, "SET", "k", "2")
+				a.doExpect(bulk("2"), "GET", "k")
 				return
 			}
 			a.retryUntilPrefix("-NOREPLICAS 0 of 1 replicas follow the master", "SET", "k", "1")
 			n := env.counters().Refused["unreplicated"]
-			before := env.do(c.Nodes[0], "GET", "k")
-			a.send(lines("SET k 7", "GET k", "MULTI", "SET k 8", "EXEC", "PING"))
+			before := env.doOnNode(c.Nodes[0], "GET", "k")
+			a.send(encodePipeline("SET k 7", "GET k", "MULTI", "SET k 8", "EXEC", "PING"))
 			a.expectPrefix("-NOREPLICAS")
 			a.expect(bulk(before.(string)), ok)
 			a.expectPrefix("-NOREPLICAS")
 			a.expectPrefix("-EXECABORT")
 			a.expect(pong)
 			large := strings.Repeat("x", 1<<20)
-			a.cmd("SET", "k", large)
+			a.sendCommand("SET", "k", large)
 			a.expectPrefix("-NOREPLICAS")
-			a.want(bulk(before.(string)), "GET", "k")
+			a.doExpect(bulk(before.(string)), "GET", "k")
 			if got := env.counters().Refused["unreplicated"] - n; got != 3 {
 				t.Errorf("refused commands = %d, want 3", got)
 			}
 			trackerState := func() (c ackTracker) {
-				env.onLoop(env.p.loops[0], func(l *loop) { c = *l.backends[0].ackTrackers[0] })
+				env.runOnLoop(env.proxy.loops[0], func(l *loop) { c = *l.backends[0].ackTrackers[0] })
 				return c
 			}
 			startSeq := trackerState().requestSeq
 			eventually(t, "polling for replicas to continue without writes", func() bool { return trackerState().requestSeq > startSeq+2 })
-			env.do(c.Nodes[1], "REPLICAOF", "127.0.0.1", port)
+			env.doOnNode(c.Nodes[1], "REPLICAOF", "127.0.0.1", port)
 			eventually(t, "the replica to be counted as linked", func() bool { return trackerState().linkedReplicas == 1 })
 			a.retryUntilPrefix(ok, "SET", "k", "9") // The replica may still be loading.
 		})
@@ -70,19 +70,19 @@ func TestWritesWithoutReplicas(t *testing.T) {
 // no replica, and only then.
 func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Second)
 	})
 	a, b := env.dial(), env.dial()
-	a.want(ok, "SET", "k", "0")
+	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
-	a.want(ok, "SET", "k", "1")
+	a.doExpect(ok, "SET", "k", "1")
 	b.retryUntilPrefix("-NOREPLICAS what was written ", "SET", "k", "2")
-	b.want(ok, "CLIENT", "SETNAME", "b")
+	b.doExpect(ok, "CLIENT", "SETNAME", "b")
 	must(t, c.Nodes[1].Thaw())
 	b.retryUntilPrefix(ok, "SET", "k", "3")
 	for range 100 {
-		a.want(ok, "SET", "k", "4")
+		a.doExpect(ok, "SET", "k", "4")
 	}
 }
 
@@ -91,17 +91,17 @@ func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
 func TestRequiredReplicasArePerListener(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
 		strict := cfg.Listeners[0]
-		strict.Acknowledge, strict.AcknowledgeTimeout = 2, config.Duration(patience)
+		strict.Acknowledge, strict.AcknowledgeTimeout = 2, config.Duration(testTimeout)
 		cfg.Listeners[0].MaxUnreplicated = config.Duration(limit)
 		cfg.Listeners = append(cfg.Listeners, strict)
 	})
-	a, b := env.dial(), dialTo(t, env.p.Stats().Listeners[1].Address)
+	a, b := env.dial(), dialTo(t, env.proxy.Stats().Listeners[1].Address)
 	must(t, c.Nodes[1].Freeze())
-	b.cmd("SET", "k", "0")
+	b.sendCommand("SET", "k", "0")
 	for end := time.Now().Add(2 * limit); time.Now().Before(end); {
-		a.want(ok, "SET", "l", "1")
+		a.doExpect(ok, "SET", "l", "1")
 	}
 	must(t, c.Nodes[1].Thaw())
 	b.expect(ok)
@@ -111,15 +111,15 @@ func TestRequiredReplicasArePerListener(t *testing.T) {
 // matter when its commands were queued.
 func TestTransactionCountsAsWriteAtExec(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].MaxUnreplicated = config.Duration(100 * time.Millisecond)
 	})
 	a := env.dial()
-	a.want(ok, "MULTI")
-	a.want(queued, "SET", "k", "1")
+	a.doExpect(ok, "MULTI")
+	a.doExpect(queued, "SET", "k", "1")
 	eventually(t, "earlier writes to be replicated", env.allReplicated)
 	must(t, c.Nodes[1].Freeze())
-	a.want(array(ok), "EXEC")
+	a.doExpect(array(ok), "EXEC")
 	if env.allReplicated() {
 		t.Error("the transaction counts as replicated although the replica is frozen")
 	}
@@ -131,22 +131,22 @@ func TestTransactionCountsAsWriteAtExec(t *testing.T) {
 // applies when the master does not accept WAIT.
 func TestWritesCountAsUnreplicatedIfWaitFails(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--rename-command", "WAIT", "HIDDEN"}})
-	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond)
 	})
 	a := env.dial()
 	a.retryUntilPrefix("-NOREPLICAS", "SET", "k", "1")
 	for end := time.Now().Add(2 * maxBackoff); time.Now().Before(end); {
-		a.wantPrefix("-NOREPLICAS", "SET", "k", "1")
+		a.doExpectPrefix("-NOREPLICAS", "SET", "k", "1")
 	}
 }
 
 // TestFailedAckRequestIsRetriedWhileIdle checks that a failed ack request is retried without
 // further writes, so that the next write is not refused needlessly.
 func TestFailedAckRequestIsRetriedWhileIdle(t *testing.T) {
-	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Minute) })
+	env, a, _ := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Minute) })
 	a.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
-	env.dial().want(integer(1), "INCR", "k")
+	env.dial().doExpect(integer(1), "INCR", "k")
 	eventually(t, "a second ack request", func() bool { return a.CountCommands("WAIT") > 1 })
 }
 
@@ -168,30 +168,30 @@ func TestConfirmingReplicaCountsAsLinked(t *testing.T) {
 // executed does not confirm that write.
 func TestBlockingWriteIsTrackedFromItsReply(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
+	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
 	a := env.dial()
-	a.cmd("BLPOP", "q", "0")
-	env.blocked(c.Nodes[0], 1)
-	a.silent(200 * time.Millisecond)
+	a.sendCommand("BLPOP", "q", "0")
+	env.waitForBlockedClients(c.Nodes[0], 1)
+	a.expectNoReply(200 * time.Millisecond)
 	must(t, c.Nodes[1].Freeze())
-	env.do(c.Nodes[0], "RPUSH", "q", "x")
+	env.doOnNode(c.Nodes[0], "RPUSH", "q", "x")
 	a.expect(array(bulk("q"), bulk("x")))
-	a.silent(100 * time.Millisecond)
-	a.wantPrefix("-NOREPLICAS what was written ", "SET", "k", "v")
+	a.expectNoReply(100 * time.Millisecond)
+	a.doExpectPrefix("-NOREPLICAS what was written ", "SET", "k", "v")
 	must(t, c.Nodes[1].Thaw())
 }
 
 // newEnvWithHungAckRequest returns a test environment whose master a has executed a write and does
 // not answer the first ack request for it.
-func newEnvWithHungAckRequest(t *testing.T) (env *world, a, b *redistest.ScriptedNode, c *client) {
-	env, a, b = twoNodes(t, func(cfg *config.Config) {
-		cfg.Listeners[0].MaxUnreplicated, cfg.Sentinel.Timeout = config.Duration(50*time.Millisecond), config.Duration(2*patience)
+func newEnvWithHungAckRequest(t *testing.T) (env *testEnv, a, b *redistest.ScriptedNode, c *client) {
+	env, a, b = newTwoNodeEnv(t, func(cfg *config.Config) {
+		cfg.Listeners[0].MaxUnreplicated, cfg.Sentinel.Timeout = config.Duration(50*time.Millisecond), config.Duration(2*testTimeout)
 	})
 	a.Handle("PUBLISH", redistest.Raw(integer(0)))
 	a.Handle("WAIT", redistest.Sequence(redistest.Hang, redistest.Raw(integer(1))))
 	c = env.dial()
-	c.want(ok, "SET", "k", "v")
-	env.await(a, "WAIT")
+	c.doExpect(ok, "SET", "k", "v")
+	env.awaitCommand(a, "WAIT")
 	return env, a, b, c
 }
 
@@ -199,12 +199,12 @@ func newEnvWithHungAckRequest(t *testing.T) (env *world, a, b *redistest.Scripte
 // not restricted by unreplicated writes from its previous term.
 func TestUnreplicatedWritesAreForgottenAfterFailover(t *testing.T) {
 	env, a, b, c := newEnvWithHungAckRequest(t)
-	c.silent(100 * time.Millisecond)
-	env.move(b.Addr())
-	env.applied()
-	env.move(a.Addr())
-	env.applied()
-	c.want(ok, "SET", "k", "v")
+	c.expectNoReply(100 * time.Millisecond)
+	env.switchMaster(b.Addr())
+	env.waitForViewApplied()
+	env.switchMaster(a.Addr())
+	env.waitForViewApplied()
+	c.doExpect(ok, "SET", "k", "v")
 }
 
 // TestAckRequestDoesNotDelayDrain checks that a drain finishes even while the control connection is
@@ -212,9 +212,9 @@ func TestUnreplicatedWritesAreForgottenAfterFailover(t *testing.T) {
 func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 	env, a, _, _ := newEnvWithHungAckRequest(t)
 	a.SetSilent(true)
-	env.onLoop(env.p.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
-	eventually(t, "a new dial to start", func() bool { return env.preparing() == 1 })
-	env.ends(env.drain())
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
+	eventually(t, "a new dial to start", func() bool { return env.activeDials() == 1 })
+	env.waitForDrain(env.startDrain())
 }
 
 // TestWriteAnsweredDuringFenceIsTracked checks that such a write counts as unreplicated after the
@@ -222,28 +222,28 @@ func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 func TestWriteAnsweredDuringFenceIsTracked(t *testing.T) {
 	for frozen, want := range map[bool]string{true: "-NOREPLICAS", false: ok} {
 		c := redistest.New(t, redistest.Options{Replicas: 1})
-		env := newWorld(t, c.Nodes[0].Addr, longFence, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
+		env := newTestEnv(t, c.Nodes[0].Addr, withLongFence, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
 		a := env.dial()
-		a.cmd("BLPOP", "q", "0")
-		env.blocked(c.Nodes[0], 1)
+		a.sendCommand("BLPOP", "q", "0")
+		env.waitForBlockedClients(c.Nodes[0], 1)
 		if frozen {
 			must(t, c.Nodes[1].Freeze())
 		}
-		env.fence()
-		env.applied()
-		env.do(c.Nodes[0], "RPUSH", "q", "x")
+		env.fenceMaster()
+		env.waitForViewApplied()
+		env.doOnNode(c.Nodes[0], "RPUSH", "q", "x")
 		a.expect(array(bulk("q"), bulk("x")))
-		a.cmd("SET", "k", "v")
-		a.silent(100 * time.Millisecond)
+		a.sendCommand("SET", "k", "v")
+		a.expectNoReply(100 * time.Millisecond)
 		eventually(t, "the running replica to confirm the write", func() bool { return frozen || env.allReplicated() })
-		env.abort()
+		env.abortFailover()
 		a.expectPrefix(want)
 		must(t, c.Nodes[1].Thaw())
 	}
 }
 
 // allReplicated reports whether replicas have confirmed all writes of the first listener.
-func (env *world) allReplicated() (replicated bool) {
-	env.onLoop(env.p.loops[0], func(l *loop) { replicated = l.backends[0].ackTrackers[0].unreplicatedFor(time.Now()) == 0 })
+func (env *testEnv) allReplicated() (replicated bool) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { replicated = l.backends[0].ackTrackers[0].unreplicatedFor(time.Now()) == 0 })
 	return replicated
 }

@@ -13,7 +13,7 @@ import (
 
 // withAcknowledge makes the first listener reply to a write only after the given number of replicas
 // have confirmed it.
-func acknowledged(replicas config.Replicas, timeout time.Duration) func(*config.Config) {
+func withAcknowledge(replicas config.Replicas, timeout time.Duration) func(*config.Config) {
 	return func(cfg *config.Config) {
 		cfg.Listeners[0].Acknowledge, cfg.Listeners[0].AcknowledgeTimeout = replicas, config.Duration(timeout)
 	}
@@ -25,16 +25,16 @@ func TestAcknowledgedMeansReplicated(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 1})
-			env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
+			env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout))
 			a, b := env.dial(), env.dial()
-			a.want(ok, "SET", "k", "0")
+			a.doExpect(ok, "SET", "k", "0")
 			must(t, c.Nodes[1].Freeze())
-			b.want(bulk("0"), "GET", "k")
-			a.send(lines("GET k", "SET k 1", "GET k", "MULTI", "INCR k", "EXEC", "SET k"))
+			b.doExpect(bulk("0"), "GET", "k")
+			a.send(encodePipeline("GET k", "SET k 1", "GET k", "MULTI", "INCR k", "EXEC", "SET k"))
 			a.expect(bulk("0"))
-			eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "GET", "k") == "2" })
-			a.silent(200 * time.Millisecond)
-			b.want(bulk("2"), "GET", "k")
+			eventually(t, "the write to be executed", func() bool { return env.doOnNode(c.Nodes[0], "GET", "k") == "2" })
+			a.expectNoReply(200 * time.Millisecond)
+			b.doExpect(bulk("2"), "GET", "k")
 			must(t, c.Nodes[1].Thaw())
 			a.expect(ok, bulk("1"), ok, queued, array(integer(2)))
 			a.expectPrefix("-ERR wrong number of arguments")
@@ -44,12 +44,12 @@ func TestAcknowledgedMeansReplicated(t *testing.T) {
 
 // newEnvWithFrozenReplica returns a client whose writes must be confirmed by a replica. The replica
 // is frozen after it has received the key k with the value large.
-func newEnvWithFrozenReplica(t *testing.T) (env *world, c *redistest.Cluster, a *client, large string) {
+func newEnvWithFrozenReplica(t *testing.T) (env *testEnv, c *redistest.Cluster, a *client, large string) {
 	t.Helper()
 	c = redistest.New(t, redistest.Options{Replicas: 1})
-	env = newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
+	env = newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout))
 	a, large = env.dial(), strings.Repeat("x", 1<<20)
-	a.want(ok, "SET", "k", large)
+	a.doExpect(ok, "SET", "k", large)
 	must(t, c.Nodes[1].Freeze())
 	return env, c, a, large
 }
@@ -58,15 +58,15 @@ func newEnvWithFrozenReplica(t *testing.T) (env *world, c *redistest.Cluster, a 
 // immediately. This includes read-only and aborted transactions.
 func TestUnreplicatedCommandsNeedNoAck(t *testing.T) {
 	env, c, a, large := newEnvWithFrozenReplica(t)
-	a.wantPrefix("$", "INFO", "server")
-	a.want(array(bulk("maxmemory"), bulk("0")), "CONFIG", "GET", "maxmemory")
-	a.send(lines("MULTI", "GET k", "PING", "EXEC"))
+	a.doExpectPrefix("$", "INFO", "server")
+	a.doExpect(array(bulk("maxmemory"), bulk("0")), "CONFIG", "GET", "maxmemory")
+	a.send(encodePipeline("MULTI", "GET k", "PING", "EXEC"))
 	a.expect(ok, queued, queued, array(bulk(large), pong))
-	a.want(ok, "WATCH", "k")
-	env.do(c.Nodes[0], "SET", "k", "v")
-	a.send(lines("MULTI", "SET k 1", "EXEC"))
+	a.doExpect(ok, "WATCH", "k")
+	env.doOnNode(c.Nodes[0], "SET", "k", "v")
+	a.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
 	a.expect(ok, queued, "*-1\r\n")
-	a.want(bulk("v"), "GET", "k")
+	a.doExpect(bulk("v"), "GET", "k")
 	must(t, c.Nodes[1].Thaw())
 }
 
@@ -74,15 +74,15 @@ func TestUnreplicatedCommandsNeedNoAck(t *testing.T) {
 // error, and that its client can continue normally.
 func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, 300*time.Millisecond))
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(config.AckAll, 300*time.Millisecond))
 	a := env.dial()
-	a.want(ok, "SET", "k", "0")
+	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
-	a.send(lines("INCR k", "GET k"))
+	a.send(encodePipeline("INCR k", "GET k"))
 	a.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 300ms")
 	a.expect(bulk("1"))
 	must(t, c.Nodes[1].Thaw())
-	a.want(integer(2), "INCR", "k")
+	a.doExpect(integer(2), "INCR", "k")
 	if n := env.counters().Unconfirmed; n != 1 {
 		t.Errorf("Unconfirmed = %d, want 1", n)
 	}
@@ -94,37 +94,37 @@ func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
 func TestAckIsIgnoredAfterAnotherReplicaIsSelected(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	old, next, other := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-	env := newWorld(t, old.Addr, acknowledged(1, patience), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	env := newTestEnv(t, old.Addr, withAcknowledge(1, testTimeout), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	a, b := env.dial(), env.dial()
-	a.want(ok, "SET", "k", "0")
-	env.do(next, "REPLICAOF", "NO", "ONE") // It receives no further writes.
+	a.doExpect(ok, "SET", "k", "0")
+	env.doOnNode(next, "REPLICAOF", "NO", "ONE") // It receives no further writes.
 	must(t, other.Freeze())
-	a.cmd("SET", "k", "1")
+	a.sendCommand("SET", "k", "1")
 	eventually(t, "the reply to await acknowledgement", func() (unconfirmed bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) { unconfirmed = len(l.backends[0].ackTrackers[0].sessions) > 0 })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { unconfirmed = len(l.backends[0].ackTrackers[0].sessions) > 0 })
 		return unconfirmed
 	})
-	env.overtake(next.Addr)
+	env.makeMasterStale(next.Addr)
 	must(t, other.Thaw())
-	a.silent(200 * time.Millisecond)
-	follow(t, other, next.Addr)
-	env.move(next.Addr)
+	a.expectNoReply(200 * time.Millisecond)
+	makeReplicaOf(t, other, next.Addr)
+	env.switchMaster(next.Addr)
 	a.expectPrefix("-UNCERTAIN executed, but the master was lost before 1 replicas confirmed it")
-	b.want(ok, "SET", "k", "2")
+	b.doExpect(ok, "SET", "k", "2")
 }
 
 // TestAckAllIncludesReplicasUnknownToSentinels checks that a replica that the Sentinels do not list
 // cannot confirm a write in place of one that may be promoted.
 func TestAckAllIncludesReplicasUnknownToSentinels(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(config.AckAll, patience))
-	env.follow(c.Nodes[0], c.Nodes[1])
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(config.AckAll, testTimeout))
+	env.announceReplicas(c.Nodes[0], c.Nodes[1])
 	eventually(t, "both replicas to be attached", func() bool { return env.tracker.View().Attached() == 2 })
 	must(t, c.Nodes[1].Freeze())
 	a := env.dial()
-	a.cmd("SET", "k", "1")
-	eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "GET", "k") == "1" })
-	a.silent(200 * time.Millisecond)
+	a.sendCommand("SET", "k", "1")
+	eventually(t, "the write to be executed", func() bool { return env.doOnNode(c.Nodes[0], "GET", "k") == "1" })
+	a.expectNoReply(200 * time.Millisecond)
 	must(t, c.Nodes[1].Thaw())
 	a.expect(ok)
 }
@@ -132,18 +132,18 @@ func TestAckAllIncludesReplicasUnknownToSentinels(t *testing.T) {
 // TestRestartedMasterCannotConfirmEarlierWrites checks that WAIT on a restarted master does not
 // confirm writes from before the restart.
 func TestRestartedMasterCannotConfirmEarlierWrites(t *testing.T) {
-	env, a, _ := twoNodes(t, acknowledged(1, patience))
+	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, testTimeout))
 	a.Handle("PUBLISH", redistest.Raw(":0\r\n"))
 	a.Handle("WAIT", redistest.Raw(":0\r\n"))
 	c := env.dial()
-	c.cmd("INCR", "n")
+	c.sendCommand("INCR", "n")
 	_, err := a.AwaitCommand(env.ctx, "WAIT")
 	must(t, err)
 	a.Update(func(st *redistest.NodeState) { st.RunID = strings.Repeat("1", 40) })
 	a.Handle("WAIT", redistest.Raw(":1\r\n"))
 	a.CloseConns()
 	c.expectPrefix("-UNCERTAIN executed, but the master was lost")
-	c.want(integer(1), "INCR", "n")
+	c.doExpect(integer(1), "INCR", "n")
 }
 
 // TestAckRequestsWorkWithMinimalACL checks that ack requests need only a few permissions. Without
@@ -152,14 +152,14 @@ func TestAckRequestsWorkWithMinimalACL(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	_, err := c.Nodes[0].Do(t.Context(), "ACL", "SETUSER", "own", "on", ">p", "resetchannels", "-@all", "+spublish", "+role", "+wait", "&holdfast:wait")
 	must(t, err)
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "p" })
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout), func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "p" })
 	a := env.dial()
-	a.want(ok, "SET", "k", "0")
+	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
-	a.cmd("SET", "k", "1")
-	eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "GET", "k") == "1" })
-	env.fence()
-	env.abort()
+	a.sendCommand("SET", "k", "1")
+	eventually(t, "the write to be executed", func() bool { return env.doOnNode(c.Nodes[0], "GET", "k") == "1" })
+	env.fenceMaster()
+	env.abortFailover()
 	must(t, c.Nodes[1].Thaw())
 	a.expect(ok)
 }
@@ -168,13 +168,13 @@ func TestAckRequestsWorkWithMinimalACL(t *testing.T) {
 // wait for the result.
 func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 	const limit = 500 * time.Millisecond
-	env, a, _ := twoNodes(t, acknowledged(1, limit))
+	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, limit))
 	a.Handle("PUBLISH", redistest.Raw("-NOPERM\r\n"))
 	c := env.dial()
-	c.cmd("INCR", "n")
+	c.sendCommand("INCR", "n")
 	for range 20 {
-		env.await(a, "INCR")
-		env.dial().cmd("INCR", "n")
+		env.awaitCommand(a, "INCR")
+		env.dial().sendCommand("INCR", "n")
 	}
 	c.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 500ms")
 	if n := a.CountCommands("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
@@ -186,21 +186,21 @@ func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 // it is sent.
 func TestClientsShareAckRequests(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout))
 	var wg sync.WaitGroup
 	for i := range 50 {
 		a := env.dial()
 		wg.Go(func() {
 			key := "n" + strconv.Itoa(i)
 			for n := 1; n <= 100; n += 2 {
-				a.send(lines("INCR "+key, "INCR "+key, "GET "+key))
+				a.send(encodePipeline("INCR "+key, "INCR "+key, "GET "+key))
 				a.expect(integer(n), integer(n+1), bulk(strconv.Itoa(n+1)))
 			}
 		})
 	}
 	wg.Wait()
 	requests := uint64(0)
-	env.onLoop(env.p.loops[0], func(l *loop) { requests = l.backends[0].ackTrackers[0].requestSeq })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { requests = l.backends[0].ackTrackers[0].requestSeq })
 	if requests == 0 || requests > 2500 {
 		t.Errorf("%d ack requests for 2500 pairs of writes, want 1 to 2500", requests)
 	}
@@ -211,44 +211,44 @@ func TestClientsShareAckRequests(t *testing.T) {
 // client.
 func TestLargeWriteReplyAwaitsAck(t *testing.T) {
 	env, c, a, large := newEnvWithFrozenReplica(t)
-	a.cmd("GETDEL", "k")
-	eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "EXISTS", "k") == int64(0) })
-	a.silent(200 * time.Millisecond)
+	a.sendCommand("GETDEL", "k")
+	eventually(t, "the write to be executed", func() bool { return env.doOnNode(c.Nodes[0], "EXISTS", "k") == int64(0) })
+	a.expectNoReply(200 * time.Millisecond)
 	must(t, c.Nodes[1].Thaw())
 	a.expect(bulk(large))
-	a.want(pong, "PING")
+	a.doExpect(pong, "PING")
 }
 
 // TestTransactionWithSubscribeAwaitsAck covers an EXEC reply that has more elements than its header
 // announces.
 func TestTransactionWithSubscribeAwaitsAck(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout))
 	a := env.dial()
-	a.want(ok, "MULTI")
-	a.want(queued, "INCR", "n")
-	a.want(queued, "SUBSCRIBE", "a", "b", "c")
+	a.doExpect(ok, "MULTI")
+	a.doExpect(queued, "INCR", "n")
+	a.doExpect(queued, "SUBSCRIBE", "a", "b", "c")
 	must(t, c.Nodes[1].Freeze())
-	a.cmd("EXEC")
-	eventually(t, "the transaction to be executed", func() bool { return env.do(c.Nodes[0], "GET", "n") == "1" })
-	a.silent(200 * time.Millisecond)
+	a.sendCommand("EXEC")
+	eventually(t, "the transaction to be executed", func() bool { return env.doOnNode(c.Nodes[0], "GET", "n") == "1" })
+	a.expectNoReply(200 * time.Millisecond)
 	must(t, c.Nodes[1].Thaw())
 	subscribed := func(channel string, n int) string { return array(bulk("subscribe"), bulk(channel), integer(n)) }
 	a.expect(array(integer(1), subscribed("a", 1)), subscribed("b", 2), subscribed("c", 3))
-	a.want(array(bulk("pong"), bulk("")), "PING")
+	a.doExpect(array(bulk("pong"), bulk("")), "PING")
 }
 
 // TestUnconfirmedRepliesAreBounded checks that unconfirmed replies have the same size limit as
 // replies that a client does not read.
 func TestUnconfirmedRepliesAreBounded(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout), func(cfg *config.Config) {
 		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 64<<10, 64<<10
 	})
 	a := env.dial()
-	a.want(ok, "SET", "k", strings.Repeat("x", 1<<20))
+	a.doExpect(ok, "SET", "k", strings.Repeat("x", 1<<20))
 	must(t, c.Nodes[1].Freeze())
-	a.send(line("INCR n") + strings.Repeat(line("GET k"), 10))
+	a.send(encodeCommand("INCR n") + strings.Repeat(encodeCommand("GET k"), 10))
 	eventually(t, "the client to be disconnected", func() bool { return env.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
@@ -265,12 +265,12 @@ func TestFailedAckRequestIsRetriedOnNewConnection(t *testing.T) {
 		"oversized reply": redistest.Raw("$100000000\r\n" + strings.Repeat("x", 2*maxBufferedReply)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			env, a, _ := twoNodes(t, acknowledged(1, patience))
+			env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, testTimeout))
 			a.Handle("PUBLISH", redistest.Raw(integer(0)))
 			a.Handle("WAIT", redistest.Sequence(confirmHandler, failHandler, confirmHandler))
 			c := env.dial()
-			c.want(ok, "SET", "k", "1")
-			c.want(ok, "SET", "k", "2")
+			c.doExpect(ok, "SET", "k", "1")
+			c.doExpect(ok, "SET", "k", "2")
 			if n := a.CountCommands("WAIT"); n < 3 {
 				t.Errorf("acknowledged after %d WAIT commands, want at least 3", n)
 			}
@@ -281,33 +281,33 @@ func TestFailedAckRequestIsRetriedOnNewConnection(t *testing.T) {
 // TestAckTimeoutAppliesWhileRequestIsInFlight checks that a master that does not answer an ack
 // request cannot extend the timeout.
 func TestAckTimeoutAppliesWhileRequestIsInFlight(t *testing.T) {
-	env, a, _ := twoNodes(t, acknowledged(1, 50*time.Millisecond), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(time.Minute) })
+	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, 50*time.Millisecond), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(time.Minute) })
 	a.Handle("PUBLISH", redistest.Hang)
-	env.dial().wantPrefix("-UNCERTAIN executed", "SET", "k", "1")
+	env.dial().doExpectPrefix("-UNCERTAIN executed", "SET", "k", "1")
 }
 
 // TestShutdownClosesBusyControlConn stops the proxy while an ack request is in flight. The leak
 // check at the end of the test verifies that the connection was closed.
 func TestShutdownClosesBusyControlConn(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience))
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout))
 	a := env.dial()
-	a.want(ok, "SET", "k", "0")
+	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
-	a.cmd("INCR", "k")
-	eventually(t, "the write to be executed", func() bool { return env.do(c.Nodes[0], "GET", "k") == "1" })
+	a.sendCommand("INCR", "k")
+	eventually(t, "the write to be executed", func() bool { return env.doOnNode(c.Nodes[0], "GET", "k") == "1" })
 	a.nc.Close()
 	env.stop()
 	must(t, c.Nodes[1].Thaw())
 }
 
 // expectNoReply fails the test if the client receives anything within d.
-func (c *client) silent(d time.Duration) {
+func (c *client) expectNoReply(d time.Duration) {
 	c.t.Helper()
 	c.nc.SetReadDeadline(time.Now().Add(d))
 	buf := make([]byte, 100)
-	if n, _ := c.nc.Read(buf); n > 0 || len(c.in) > 0 {
-		c.t.Errorf("received %q, want no reply yet", cropped(string(c.in)+string(buf[:n])))
+	if n, _ := c.nc.Read(buf); n > 0 || len(c.unreadInput) > 0 {
+		c.t.Errorf("received %q, want no reply yet", truncateForLog(string(c.unreadInput)+string(buf[:n])))
 	}
 }
 
@@ -318,25 +318,25 @@ func TestClientDisconnectsBeforeLargeWriteReply(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 	for i := range 5 {
 		a := env.dial()
-		a.want(pong, "PING")
-		a.send(strings.Repeat(line("GETEX k EX 1000"), 20) + line("BLPOP never 0"))
+		a.doExpect(pong, "PING")
+		a.send(strings.Repeat(encodeCommand("GETEX k EX 1000"), 20) + encodeCommand("BLPOP never 0"))
 		a.reset()
-		other.want(integer(i+1), "INCR", "n")
+		other.doExpect(integer(i+1), "INCR", "n")
 	}
-	other.want(bulk(large), "GETEX", "k", "EX", "1000")
+	other.doExpect(bulk(large), "GETEX", "k", "EX", "1000")
 }
 
 // TestManySmallUnconfirmedRepliesAreBounded checks that the bookkeeping for each reply counts
 // towards the limit.
 func TestManySmallUnconfirmedRepliesAreBounded(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, time.Minute), func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, time.Minute), func(cfg *config.Config) {
 		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 4<<10, 64<<10
 	})
 	a := env.dial()
-	a.want(ok, "SET", "k", "v")
+	a.doExpect(ok, "SET", "k", "v")
 	must(t, c.Nodes[1].Freeze())
-	a.nc.Write([]byte(strings.Repeat(line("SET k v"), env.p.maxOutputBytes/len(ok)/5))) // This fails if the client is disconnected first.
+	a.nc.Write([]byte(strings.Repeat(encodeCommand("SET k v"), env.proxy.maxOutputBytes/len(ok)/5))) // This fails if the client is disconnected first.
 	eventually(t, "the client to be disconnected", func() bool { return env.counters().Closed["slow"] == 1 })
 	must(t, c.Nodes[1].Thaw())
 }
@@ -345,15 +345,15 @@ var unconfirmedValue = strings.Repeat("x", 1<<20)
 
 // newEnvWithUnconfirmedReply returns a client whose write was executed and whose reply waits for
 // the frozen replica.
-func newEnvWithUnconfirmedReply(t *testing.T) (env *world, replica *redistest.Node, a *client) {
+func newEnvWithUnconfirmedReply(t *testing.T) (env *testEnv, replica *redistest.Node, a *client) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env = newWorld(t, c.Nodes[0].Addr, acknowledged(1, patience), longDrain, longFence)
+	env = newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, testTimeout), withLongDrainTimeout, withLongFence)
 	a = env.dial()
-	a.want(ok, "SET", "k", unconfirmedValue)
+	a.doExpect(ok, "SET", "k", unconfirmedValue)
 	must(t, c.Nodes[1].Freeze())
-	a.cmd("GETDEL", "k")
+	a.sendCommand("GETDEL", "k")
 	eventually(t, "the reply to await acknowledgement", func() (unconfirmed bool) {
-		env.p.forEachSession(func(_ *loop, s *session) { unconfirmed = s.out.unconfirmed != nil && s.pending == nil })
+		env.proxy.forEachSession(func(_ *loop, s *session) { unconfirmed = s.out.unconfirmed != nil && s.pending == nil })
 		return unconfirmed
 	})
 	return env, c.Nodes[1], a
@@ -363,28 +363,28 @@ func newEnvWithUnconfirmedReply(t *testing.T) (env *world, replica *redistest.No
 // replies.
 func TestHalfCloseDuringAFenceLosesNoReply(t *testing.T) {
 	env, replica, a := newEnvWithUnconfirmedReply(t)
-	env.fence()
-	env.applied()
-	a.cmd("SET", "k", "2")
-	a.shutWrite()
+	env.fenceMaster()
+	env.waitForViewApplied()
+	a.sendCommand("SET", "k", "2")
+	a.closeWrite()
 	eventually(t, "the proxy to detect the half-close", func() bool {
 		open := false
-		env.p.forEachSession(func(_ *loop, s *session) { open = !s.in.peerClosed })
+		env.proxy.forEachSession(func(_ *loop, s *session) { open = !s.in.peerClosed })
 		return !open
 	})
-	env.abort()
+	env.abortFailover()
 	must(t, replica.Thaw())
 	a.expect(bulk(unconfirmedValue))
-	a.expectEnd()
+	a.expectClosed()
 }
 
 // TestDrainAcceptsClientsWhileReplyIsUnconfirmed checks that the listener stays open until the
 // reply is delivered.
 func TestDrainAcceptsClientsWhileReplyIsUnconfirmed(t *testing.T) {
 	env, replica, a := newEnvWithUnconfirmedReply(t)
-	done := env.drain()
-	env.dial().want(pong, "PING")
+	done := env.startDrain()
+	env.dial().doExpect(pong, "PING")
 	must(t, replica.Thaw())
 	a.expect(bulk(unconfirmedValue))
-	env.ends(done)
+	env.waitForDrain(done)
 }

@@ -13,7 +13,7 @@ import (
 // which would lose the only copy of the data.
 func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newWorld(t, c.Nodes[0].Addr, acknowledged(1, 200*time.Millisecond))
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, 200*time.Millisecond))
 	large := strings.Repeat("x", 300<<10)
 	cases := []struct {
 		setup string
@@ -43,25 +43,25 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 		{"PING", []string{"MULTI", "INCR r", "SET s 1", "EXEC"}, ""},
 	}
 	direct := dialTo(t, c.Nodes[0].Addr)
-	direct.want(ok, "XGROUP", "CREATE", "stream", "g", "0", "MKSTREAM")
+	direct.doExpect(ok, "XGROUP", "CREATE", "stream", "g", "0", "MKSTREAM")
 	clients := make([]*client, len(cases))
 	for i, tc := range cases {
-		direct.send(line(tc.setup))
+		direct.send(encodeCommand(tc.setup))
 		direct.read()
 		clients[i] = env.dial()
 	}
 	must(t, c.Nodes[1].Freeze())
 	for i, tc := range cases {
 		if tc.send[0] != "MULTI" {
-			clients[i].cmd(tc.send...)
+			clients[i].sendCommand(tc.send...)
 			continue
 		}
-		clients[i].send(lines(tc.send...))
+		clients[i].send(encodePipeline(tc.send...))
 		clients[i].expect(ok, queued, queued)
 	}
 	for i, tc := range cases {
 		if got := clients[i].read(); got != tc.want && (tc.want != "" || !strings.HasPrefix(got, "-UNCERTAIN executed")) {
-			t.Errorf("%s: unexpected reply %q", cropped(strings.Join(tc.send, " ")), cropped(got))
+			t.Errorf("%s: unexpected reply %q", truncateForLog(strings.Join(tc.send, " ")), truncateForLog(got))
 		}
 	}
 	if n := env.counters().Unconfirmed; n != uint64(len(cases)) {
@@ -72,7 +72,7 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 
 func TestEmptyPopNeedsNoAck(t *testing.T) {
 	_, c, a, _ := newEnvWithFrozenReplica(t)
-	a.send(lines("BLPOP q 0.01", "LPOP q", "ZPOPMIN z"))
+	a.send(encodePipeline("BLPOP q 0.01", "LPOP q", "ZPOPMIN z"))
 	a.expect("*-1\r\n", "$-1\r\n", "*0\r\n")
 	must(t, c.Nodes[1].Thaw())
 }
@@ -81,21 +81,21 @@ func TestEmptyPopNeedsNoAck(t *testing.T) {
 // result is not delivered, however long the failover takes, because it would look like an
 // acknowledgement.
 func TestUnconfirmedRepliesAfterMasterCrash(t *testing.T) {
-	c, next := redistest.New(t, redistest.Options{Replicas: 1}), realRedis(t)
+	c, next := redistest.New(t, redistest.Options{Replicas: 1}), startRedis(t)
 	old := c.Nodes[0]
-	env := newWorld(t, old.Addr, acknowledged(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(patience) })
+	env := newTestEnv(t, old.Addr, withAcknowledge(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(testTimeout) })
 	pop, script, setter := env.dial(), env.dial(), env.dial()
-	env.do(old, "RPUSH", "q", "job")
+	env.doOnNode(old, "RPUSH", "q", "job")
 	must(t, c.Nodes[1].Freeze())
-	pop.cmd("LPOP", "q")
-	script.cmd("EVAL", "return redis.call('INCR', 'n')", "0")
-	setter.cmd("SET", "k", "v")
+	pop.sendCommand("LPOP", "q")
+	script.sendCommand("EVAL", "return redis.call('INCR', 'n')", "0")
+	setter.sendCommand("SET", "k", "v")
 	eventually(t, "the replies to await acknowledgement", func() bool { return env.counters().Answered == 3 })
 	old.Kill()
 	setter.expectPrefix("-UNCERTAIN executed")
 	pop.expect(bulk("job"))
-	script.silent(200 * time.Millisecond)
-	env.move(next.Addr)
+	script.expectNoReply(200 * time.Millisecond)
+	env.switchMaster(next.Addr)
 	script.expectPrefix("-UNCERTAIN executed, but the master was lost")
 	must(t, c.Nodes[1].Thaw())
 }

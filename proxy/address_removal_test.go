@@ -14,7 +14,7 @@ import (
 
 // CloseClientsAt closes the clients of the given address, including subscribers, and no others.
 func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Address = "0.0.0.0:0" })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Address = "0.0.0.0:0" })
 	_, port, _ := net.SplitHostPort(env.addr)
 	dialHost := func(host string) *client {
 		c := dialTo(t, net.JoinHostPort(host, port))
@@ -22,14 +22,14 @@ func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
 		return c
 	}
 	kept, removed, subscribed := dialHost("127.0.0.1"), dialHost("127.0.0.2"), dialHost("127.0.0.2")
-	kept.want(pong, "PING")
-	removed.want(pong, "PING")
-	subscribed.cmd("SUBSCRIBE", "ch")
+	kept.doExpect(pong, "PING")
+	removed.doExpect(pong, "PING")
+	subscribed.sendCommand("SUBSCRIBE", "ch")
 	subscribed.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
-	removed.expectEnd()
-	subscribed.expectEnd()
-	kept.want(pong, "PING")
+	env.proxy.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.2")})
+	removed.expectClosed()
+	subscribed.expectClosed()
+	kept.doExpect(pong, "PING")
 	if got := env.counters().Closed["address"]; got != 2 {
 		t.Errorf("Closed[address] = %d, want 2", got)
 	}
@@ -38,25 +38,25 @@ func TestClientsOfRemovedAddressAreClosed(t *testing.T) {
 // Writes that have not reached the node when the address is removed must not arrive later, after
 // their clients have continued through another holdfast.
 func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
-	onlyShared(t) // an exclusive upstream's socket would accept all that one client sends here
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t) // an exclusive upstream's socket would accept all that one client sends here
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	var writers []*client
 	for range 64 {
 		c := env.dial()
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 		writers = append(writers, c)
 	}
 	if err := node.Freeze(); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range writers {
-		c.cmd("SET", "k", strings.Repeat("x", 60<<10))
+		c.sendCommand("SET", "k", strings.Repeat("x", 60<<10))
 	}
 	// stuckBytes returns the number of bytes that wait to be sent to the node.
 	stuckBytes := func() (bytes int) {
-		for _, l := range env.p.loops {
-			env.onLoop(l, func(l *loop) {
+		for _, l := range env.proxy.loops {
+			env.runOnLoop(l, func(l *loop) {
 				for fd := range l.slots {
 					if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
 						bytes += unackedBytes(fd)
@@ -67,7 +67,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 		return bytes
 	}
 	eventually(t, "the node to stop accepting data", func() bool { return stuckBytes() > 0 })
-	env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+	env.proxy.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if n := stuckBytes(); n > 0 {
 		t.Errorf("%d bytes are still waiting to be sent, want 0", n)
 	}
@@ -119,10 +119,10 @@ func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 func TestSyntheticRepliesKeepPipelineOrder(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(mode), func(t *testing.T) {
-			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+			env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
 			c := env.dial()
 			for range 20 {
-				c.send(lines("INCR n", "REPLCONF x y", "INCR n", "SYNC", "PSYNC a b", "INCR n", "DEL n"))
+				c.send(encodePipeline("INCR n", "REPLCONF x y", "INCR n", "SYNC", "PSYNC a b", "INCR n", "DEL n"))
 				c.expect(integer(1))
 				c.expectPrefix("-ERR ")
 				c.expect(integer(2))

@@ -94,7 +94,7 @@ func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 // TestTLSDialErrorsAreDescriptiveAndStable checks that a TLS error names its cause, with the same
 // text on every attempt.
 func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
-	if secured {
+	if tlsEverywhere {
 		t.Skip("needs a node without TLS")
 	}
 	old, err := pki.New(t.TempDir(), "ca")
@@ -131,7 +131,7 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
 		{ln.Addr().String(), upstreamTLSForCA(t, old), false, "is valid from"},
 	} {
-		p := &Proxy{nodeTimeout: patience, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
+		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
 		attempt := func() string {
 			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
 			err := p.connect(o, &dialResult{fd: -1})

@@ -13,16 +13,16 @@ import (
 // Clients that were already admitted keep their access, and all clients get the same replies as on
 // a direct connection.
 func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
-	onlyShared(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	commands := []string{"GET k", "SET k mine", "SELECT 1", "CLIENT SETNAME me", "CLIENT ID", "HELLO 3", "MULTI", "SUBSCRIBE ch", "BLPOP l 0.01",
 		"EVALSHA x 0", "WATCH k", "CONFIG GET port", "NONSENSE", "PING"}
 	existing := env.dial()
-	existing.want(ok, "SET", "k", "v")
+	existing.doExpect(ok, "SET", "k", "v")
 	idle := env.dial()
 	eventually(t, "the idle client to be admitted", func() (admitted bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				admitted = admitted || slot.session != nil && slot.session.upstream == nil && slot.session.auth.access == accessOpen
 			}
@@ -35,38 +35,38 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 		{"ACL SETUSER default off", "ACL SETUSER default on"},
 		{"ACL SETUSER default resetpass >pw", "ACL SETUSER default nopass"},
 	} {
-		admin.want(ok, strings.Split(lock.on, " ")...)
+		admin.doExpect(ok, strings.Split(lock.on, " ")...)
 		for _, cmd := range commands {
 			direct, c := dialTo(t, node.Addr), env.dial()
-			want := direct.ask(strings.Fields(cmd)...)
+			want := direct.do(strings.Fields(cmd)...)
 			if !strings.HasPrefix(want, "-") {
 				t.Fatalf("%s: direct reply = %q, want an error", cmd, want)
 			}
-			c.want(want, strings.Fields(cmd)...)
-			c.want(want, strings.Fields(cmd)...)
-			existing.want(bulk("v"), "GET", "k")
+			c.doExpect(want, strings.Fields(cmd)...)
+			c.doExpect(want, strings.Fields(cmd)...)
+			existing.doExpect(bulk("v"), "GET", "k")
 			direct.close()
 			c.close()
 		}
-		idle.want(bulk("v"), "GET", "k")
+		idle.doExpect(bulk("v"), "GET", "k")
 		unauthenticated := env.dial()
-		unauthenticated.wantPrefix("-NOAUTH ", "PING")
-		admin.want(ok, strings.Split(lock.off, " ")...)
-		env.dial().want(bulk("v"), "GET", "k")
-		unauthenticated.want(bulk("v"), "GET", "k")
-		existing.want(ok, "SET", "k", "v")
+		unauthenticated.doExpectPrefix("-NOAUTH ", "PING")
+		admin.doExpect(ok, strings.Split(lock.off, " ")...)
+		env.dial().doExpect(bulk("v"), "GET", "k")
+		unauthenticated.doExpect(bulk("v"), "GET", "k")
+		existing.doExpect(ok, "SET", "k", "v")
 	}
-	env.unmixed()
+	env.checkSharedPools()
 }
 
 // newEnvAfterAuthProbe returns a test environment whose node has the key k and has answered an auth
 // probe (RESET) for a new client.
-func newEnvAfterAuthProbe(t *testing.T) (env *world, a *redistest.ScriptedNode) {
-	onlyShared(t)
-	env, a, _ = twoNodes(t)
+func newEnvAfterAuthProbe(t *testing.T) (env *testEnv, a *redistest.ScriptedNode) {
+	skipUnlessShared(t)
+	env, a, _ = newTwoNodeEnv(t)
 	a.Handle("RESET", redistest.Raw("+RESET\r\n"))
-	env.dial().want(ok, "SET", "k", "v")
-	env.dial().want(bulk("v"), "GET", "k")
+	env.dial().doExpect(ok, "SET", "k", "v")
+	env.dial().doExpect(bulk("v"), "GET", "k")
 	return env, a
 }
 
@@ -77,14 +77,14 @@ func TestAuthProbeReusesItsConnection(t *testing.T) {
 	opened, probes := env.counters().UpstreamsOpened, a.CountCommands("RESET")
 	var clients []*client
 	entered, resume := make(chan struct{}), make(chan struct{})
-	env.p.loops[0].post(func(*loop) { close(entered); <-resume })
+	env.proxy.loops[0].post(func(*loop) { close(entered); <-resume })
 	<-entered
 	for range 50 {
 		c := env.dial()
-		c.cmd("GET", "k")
+		c.sendCommand("GET", "k")
 		clients = append(clients, c)
 	}
-	eventually(t, "all clients to be accepted", func() bool { return env.p.Stats().Clients >= 50 })
+	eventually(t, "all clients to be accepted", func() bool { return env.proxy.Stats().Clients >= 50 })
 	close(resume)
 	for _, c := range clients {
 		c.expect(bulk("v"))
@@ -102,17 +102,17 @@ func TestAuthProbeReusesItsConnection(t *testing.T) {
 func TestAuthProbeRecoversFromBlackholedConnection(t *testing.T) {
 	env, a := newEnvAfterAuthProbe(t)
 	a.Handle("RESET", redistest.Hang)
-	env.dial().want(bulk("v"), "GET", "k")
+	env.dial().doExpect(bulk("v"), "GET", "k")
 }
 
 // TestAuthProbeOnNodeWithoutReset checks that such a node is probed with a new connection, at most
 // once a second.
 func TestAuthProbeOnNodeWithoutReset(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	a.Handle("RESET", redistest.Error("ERR unknown command 'RESET'"))
 	for range 20 {
-		env.dial().want("$-1\r\n", "GET", "k")
+		env.dial().doExpect("$-1\r\n", "GET", "k")
 	}
 	if n := env.counters().UpstreamsOpened; n > 8 {
 		t.Errorf("%d upstreams were opened for 20 clients, want at most 8", n)
@@ -125,19 +125,19 @@ func TestAuthProbeOnNodeWithoutReset(t *testing.T) {
 // TestUnauthenticatedClientsHaveRedisLimits checks that, if Redis requires a login, its request
 // limits for unauthenticated clients apply from a client's first byte until it has logged in.
 func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
-	node := lockedRedis(t, "secret")
-	env := newWorld(t, node.Addr)
+	node := startRedisWithPassword(t, "secret")
+	env := newTestEnv(t, node.Addr)
 	for name, input := range map[string]string{
 		"a long argument":                 "*2\r\n$5\r\nWATCH\r\n$1040000\r\n" + strings.Repeat("x", 1000),
 		"many arguments":                  "*100\r\n$5\r\nWATCH\r\n",
 		"a large command":                 "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", 100000),
 		"huge bulk length":                "*2\r\n$5\r\nWATCH\r\n$100000000\r\n",
-		"after other commands":            lines("PING", "GET k") + "*11\r\n",
-		"after a refused login":           lines("AUTH wrong") + "*2\r\n$4\r\nAUTH\r\n$16385\r\n",
-		"after a login and RESET":         lines("AUTH secret", "PING", "RESET", "PING") + "*11\r\n",
-		"at the limit":                    "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10) + lines("QUIT"),
-		"over the limit after AUTH":       lines("AUTH secret") + string(command.Encode("MGET", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11")) + lines("QUIT"),
-		"over the limit after HELLO AUTH": lines("HELLO 3 AUTH default secret") + string(command.Encode("DEL", strings.Repeat("x", 20000))) + lines("QUIT"),
+		"after other commands":            encodePipeline("PING", "GET k") + "*11\r\n",
+		"after a refused login":           encodePipeline("AUTH wrong") + "*2\r\n$4\r\nAUTH\r\n$16385\r\n",
+		"after a login and RESET":         encodePipeline("AUTH secret", "PING", "RESET", "PING") + "*11\r\n",
+		"at the limit":                    "*10\r\n" + strings.Repeat("$1\r\nx\r\n", 10) + encodePipeline("QUIT"),
+		"over the limit after AUTH":       encodePipeline("AUTH secret") + string(command.Encode("MGET", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11")) + encodePipeline("QUIT"),
+		"over the limit after HELLO AUTH": encodePipeline("HELLO 3 AUTH default secret") + string(command.Encode("DEL", strings.Repeat("x", 20000))) + encodePipeline("QUIT"),
 	} {
 		if os.Getenv("HOLDFAST_TEST_SERVER") == "valkey-9" && strings.HasSuffix(name, "RESET") {
 			continue // Valkey 9 parses a whole packet with the limits from before RESET.
@@ -147,13 +147,13 @@ func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 			_, _ = c.nc.Write([]byte(input)) // The connection may be closed during the write.
 		}
 		for {
-			want, err := direct.next()
-			got, proxyErr := c.next()
+			want, err := direct.tryRead()
+			got, proxyErr := c.tryRead()
 			if strings.HasPrefix(want, "%7") {
 				want, got = want[:2], got[:min(2, len(got))] // The HELLO reply contains the connection's ID.
 			}
 			if got != want || (err == nil) != (proxyErr == nil) {
-				t.Errorf("%s: proxy reply = %q, %v; direct reply = %q, %v", name, cropped(got), proxyErr, cropped(want), err)
+				t.Errorf("%s: proxy reply = %q, %v; direct reply = %q, %v", name, truncateForLog(got), proxyErr, truncateForLog(want), err)
 			}
 			if err != nil || proxyErr != nil {
 				break
@@ -167,15 +167,15 @@ func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 // TestViewChangeWhileAuthProbeIsQueued checks that a new client is served when a View change
 // cancels the queued dial for its auth probe.
 func TestViewChangeWhileAuthProbeIsQueued(t *testing.T) {
-	onlyShared(t)
-	env, _, b := twoNodes(t)
-	env.onLoop(env.p.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
+	skipUnlessShared(t)
+	env, _, b := newTwoNodeEnv(t)
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
 	c := env.dial()
-	c.cmd("SET", "k", "v")
-	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
-	env.move(b.Addr())
-	env.applied()
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	c.sendCommand("SET", "k", "v")
+	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
+	env.switchMaster(b.Addr())
+	env.waitForViewApplied()
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		l.hold.activeDials -= maxConcurrentDials
 		l.hold.startQueuedDials()
 	})

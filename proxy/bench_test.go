@@ -10,13 +10,13 @@ import (
 // BenchmarkRound measures the round trip of one client's batch through a loop and a real server.
 // Socket I/O takes most of the time; any allocations are the loop's.
 func BenchmarkRound(b *testing.B) {
-	node := realRedis(b)
-	env := newWorld(b, node.Addr)
+	node := startRedis(b)
+	env := newTestEnv(b, node.Addr)
 	c := env.dial()
-	c.want(ok, "SET", "key", strings.Repeat("v", 64))
+	c.doExpect(ok, "SET", "key", strings.Repeat("v", 64))
 	for _, batch := range []int{1, 16, 100} {
 		b.Run(fmt.Sprint("commands=", batch), func(b *testing.B) {
-			request := []byte(strings.Repeat(line("GET key"), batch))
+			request := []byte(strings.Repeat(encodeCommand("GET key"), batch))
 			reply := make([]byte, batch*len(bulk(strings.Repeat("v", 64))))
 			b.ReportAllocs()
 			for b.Loop() {

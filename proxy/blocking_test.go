@@ -14,7 +14,7 @@ import (
 )
 
 // waitForBlockedClients waits until n reports the given number of blocked clients.
-func (env *world) blocked(n *redistest.Node, clients int) {
+func (env *testEnv) waitForBlockedClients(n *redistest.Node, clients int) {
 	env.t.Helper()
 	eventually(env.t, fmt.Sprintf("%d blocked clients", clients), func() bool {
 		info, err := n.Info(env.ctx, "clients")
@@ -25,64 +25,64 @@ func (env *world) blocked(n *redistest.Node, clients int) {
 // TestNothingIsPoppedForDisconnectedClient checks that a client's blocking command is canceled when
 // the client disconnects.
 func TestNothingIsPoppedForDisconnectedClient(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	for name, disconnect := range map[string]func(*client){"closed": (*client).close, "reset": (*client).reset, "half closed": (*client).shutWrite} {
-		for _, input := range []string{line("BLPOP queue 0"), lines("PING", "BLPOP queue 0"),
-			lines("BLPOP queue 0", "HELLO") + string(command.Encode("ECHO", strings.Repeat("x", 1<<20))),
-			line("BLPOP queue 0") + "*1\r\n!" + strings.Repeat("x", 1<<20)} {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	for name, disconnect := range map[string]func(*client){"closed": (*client).close, "reset": (*client).reset, "half closed": (*client).closeWrite} {
+		for _, input := range []string{encodeCommand("BLPOP queue 0"), encodePipeline("PING", "BLPOP queue 0"),
+			encodePipeline("BLPOP queue 0", "HELLO") + string(command.Encode("ECHO", strings.Repeat("x", 1<<20))),
+			encodeCommand("BLPOP queue 0") + "*1\r\n!" + strings.Repeat("x", 1<<20)} {
 			c := env.dial()
 			c.send(input)
-			env.blocked(node, 1)
+			env.waitForBlockedClients(node, 1)
 			disconnect(c)
-			env.blocked(node, 0)
-			env.do(node, "RPUSH", "queue", "x")
-			if got := env.do(node, "LLEN", "queue"); got != int64(1) {
+			env.waitForBlockedClients(node, 0)
+			env.doOnNode(node, "RPUSH", "queue", "x")
+			if got := env.doOnNode(node, "LLEN", "queue"); got != int64(1) {
 				t.Errorf("%s: queue length = %v, want 1", name, got)
 			}
-			env.do(node, "DEL", "queue")
+			env.doOnNode(node, "DEL", "queue")
 		}
 	}
-	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
 // TestBlockedClientDoesNotDelayOthers also checks that commands pipelined after the blocking
 // command are answered after it.
 func TestBlockedClientDoesNotDelayOthers(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
-	c.send(lines("BLPOP queue 0", "PING"))
-	env.blocked(node, 1)
-	d.want(integer(1), "RPUSH", "queue", "x")
+	c.send(encodePipeline("BLPOP queue 0", "PING"))
+	env.waitForBlockedClients(node, 1)
+	d.doExpect(integer(1), "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")), pong)
-	c.want("*-1\r\n", "BLPOP", "queue", "0.01")
-	c.want("*-1\r\n", "BLMOVE", "queue", "other", "LEFT", "RIGHT", "0.01")
-	c.want("*-1\r\n", "XREAD", "BLOCK", "5", "STREAMS", "stream", "$")
+	c.doExpect("*-1\r\n", "BLPOP", "queue", "0.01")
+	c.doExpect("*-1\r\n", "BLMOVE", "queue", "other", "LEFT", "RIGHT", "0.01")
+	c.doExpect("*-1\r\n", "XREAD", "BLOCK", "5", "STREAMS", "stream", "$")
 }
 
 // TestBlockingCommandIsReissued checks that blocking commands are resent to the new master with
 // their remaining timeout.
-func TestBlockingCommandIsIssuedAgain(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+func TestBlockingCommandIsReissued(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	commands := []string{"BLPOP queue 100", "BRPOP queue 100", "BLMOVE queue other LEFT RIGHT 100", "BRPOPLPUSH queue other 0",
 		"BLMPOP 100 1 queue LEFT", "BZPOPMIN zset 100", "XREAD BLOCK 100000 STREAMS stream 0", "XREAD COUNT 1 BLOCK 0 STREAMS stream 0"}
 	var clients []*client
 	for _, cmd := range commands {
 		c := env.dial()
-		c.send(line(cmd))
+		c.send(encodeCommand(cmd))
 		clients = append(clients, c)
 	}
-	env.blocked(one, len(clients))
-	env.move(two.Addr)
-	env.blocked(two, len(clients))
-	env.blocked(one, 0)
+	env.waitForBlockedClients(one, len(clients))
+	env.switchMaster(two.Addr)
+	env.waitForBlockedClients(two, len(clients))
+	env.waitForBlockedClients(one, 0)
 	for range 5 {
-		env.do(two, "RPUSH", "queue", "x")
+		env.doOnNode(two, "RPUSH", "queue", "x")
 	}
-	env.do(two, "ZADD", "zset", "1", "x")
-	env.do(two, "XADD", "stream", "1-1", "f", "v")
+	env.doOnNode(two, "ZADD", "zset", "1", "x")
+	env.doOnNode(two, "XADD", "stream", "1-1", "f", "v")
 	for i, c := range clients {
 		if got := c.read(); !strings.Contains(got, "x\r\n") && !strings.Contains(got, "1-1") {
 			t.Errorf("%s: reply = %q, want the added element", commands[i], got)
@@ -95,33 +95,33 @@ func TestBlockingCommandIsIssuedAgain(t *testing.T) {
 
 // TestBlockingCommandIsReissuedAfterDemotion covers a real demotion. The node replies -UNBLOCKED,
 // which shows that nothing was popped.
-func TestDemotedMasterUnblocksAndTheCommandIsSentAgain(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+func TestBlockingCommandIsReissuedAfterDemotion(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	c := env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.blocked(one, 1)
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(one, 1)
 	host, port, _ := strings.Cut(two.Addr, ":")
-	env.do(one, "REPLICAOF", host, port)
-	env.blocked(one, 0)
-	env.move(two.Addr)
-	env.blocked(two, 1)
-	env.do(two, "RPUSH", "queue", "x")
+	env.doOnNode(one, "REPLICAOF", host, port)
+	env.waitForBlockedClients(one, 0)
+	env.switchMaster(two.Addr)
+	env.waitForBlockedClients(two, 1)
+	env.doOnNode(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
 // TestClientUnblockErrorIsForwarded checks that the error caused by CLIENT UNBLOCK ... ERROR
 // reaches the client and is not treated as a refusal by the node.
 func TestClientUnblockErrorIsForwarded(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
-	id := strings.Trim(c.ask("CLIENT", "ID"), ":\r\n")
-	c.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
-	d.want(integer(1), "CLIENT", "UNBLOCK", id, "ERROR")
+	id := strings.Trim(c.do("CLIENT", "ID"), ":\r\n")
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	d.doExpect(integer(1), "CLIENT", "UNBLOCK", id, "ERROR")
 	c.expect("-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n")
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 }
 
 // TestReissuedCommandUsesRemainingTimeout checks the timeout argument that the new master receives.
@@ -141,16 +141,16 @@ func TestReissuedCommandUsesRemainingTimeout(t *testing.T) {
 			}
 			a.Handle(name, redistest.Hang)
 			b.Handle(name, redistest.Raw("*-1\r\n"))
-			env := newWorld(t, a.Addr())
-			env.nodes = append(env.nodes, a, b)
+			env := newTestEnv(t, a.Addr())
+			env.scriptedNodes = append(env.scriptedNodes, a, b)
 			c := env.dial()
 			start := time.Now()
-			c.send(line(tc.words))
-			env.await(a, name)
-			env.move(b.Addr())
+			c.send(encodeCommand(tc.words))
+			env.awaitCommand(a, name)
+			env.switchMaster(b.Addr())
 			c.expect("*-1\r\n")
 			elapsed := time.Since(start)
-			words := strings.Fields(heard(b)[0])
+			words := strings.Fields(receivedCommands(b)[0])
 			remaining, err := strconv.ParseFloat(words[tc.timeoutArg], 64)
 			if waited := 1000*time.Second - time.Duration(remaining*float64(tc.unit)); err != nil || waited <= 0 || waited > elapsed+time.Millisecond {
 				t.Errorf("reissued as %q after %v, want the timeout reduced by the time waited", words, elapsed)
@@ -163,53 +163,53 @@ func TestReissuedCommandUsesRemainingTimeout(t *testing.T) {
 // covers only the writes of its own connection, so on a new connection Redis would report all
 // replicas even if the writes were lost.
 func TestWaitAfterMasterChange(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	for _, n := range []*redistest.ScriptedNode{a, b} {
 		n.Handle("WAIT", redistest.Raw(":7\r\n"))
 	}
 	c, d := env.dial(), env.dial()
-	c.want(ok, "SET", "k", "1")
-	c.want(integer(7), "WAIT", "1", "0")
-	env.move(b.Addr())
-	c.want("$-1\r\n", "GET", "k")
-	c.want(integer(0), "WAIT", "1", "0")
+	c.doExpect(ok, "SET", "k", "1")
+	c.doExpect(integer(7), "WAIT", "1", "0")
+	env.switchMaster(b.Addr())
+	c.doExpect("$-1\r\n", "GET", "k")
+	c.doExpect(integer(0), "WAIT", "1", "0")
 	b.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
-	c.want("-ERR not now\r\n", "WAIT", "1", "0")
+	c.doExpect("-ERR not now\r\n", "WAIT", "1", "0")
 	b.Handle("WAIT", redistest.Raw(":7\r\n"))
-	c.want(ok, "SET", "k", "2")
-	c.want(integer(7), "WAIT", "1", "0")
-	d.want(integer(7), "WAIT", "1", "0") // d has never used another master.
+	c.doExpect(ok, "SET", "k", "2")
+	c.doExpect(integer(7), "WAIT", "1", "0")
+	d.doExpect(integer(7), "WAIT", "1", "0") // d has never used another master.
 	a.Handle("WAIT", redistest.Hang)
-	env.move(a.Addr())
-	c.want(ok, "SET", "k", "3")
-	c.send(line("WAIT 1 0"))
-	env.await(a, "WAIT")
-	env.move(b.Addr())
+	env.switchMaster(a.Addr())
+	c.doExpect(ok, "SET", "k", "3")
+	c.send(encodeCommand("WAIT 1 0"))
+	env.awaitCommand(a, "WAIT")
+	env.switchMaster(b.Addr())
 	c.expect(integer(0))
 	b.Handle("WAIT", redistest.Hang)
 	before := b.CountCommands("WAIT")
-	c.send(line("WAIT 0 -1"))
+	c.send(encodeCommand("WAIT 0 -1"))
 	eventually(t, "WAIT to reach the node", func() bool { return b.CountCommands("WAIT") > before })
 	a.Handle("WAIT", redistest.Raw("-ERR timeout is negative\r\n"))
-	env.move(a.Addr())
+	env.switchMaster(a.Addr())
 	c.expect("-ERR timeout is negative\r\n")
 }
 
 // TestHeldBlockingCommandIsDroppedOnDisconnect covers a client that disconnects while its blocking
 // command waits for a master.
 func TestHeldBlockingCommandIsDroppedOnDisconnect(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	c := env.dial()
-	c.want(pong, "PING")
-	env.fence()
-	c.send(line("BLPOP queue 0"))
-	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
+	c.doExpect(pong, "PING")
+	env.fenceMaster()
+	c.send(encodeCommand("BLPOP queue 0"))
+	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
 	c.close()
-	eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 0 })
-	env.move(two.Addr)
-	env.dial().want(integer(1), "RPUSH", "queue", "x")
-	if got := env.do(two, "LLEN", "queue"); !slices.Contains([]any{int64(1)}, got) {
+	eventually(t, "the client to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
+	env.switchMaster(two.Addr)
+	env.dial().doExpect(integer(1), "RPUSH", "queue", "x")
+	if got := env.doOnNode(two, "LLEN", "queue"); !slices.Contains([]any{int64(1)}, got) {
 		t.Errorf("queue length = %v, want 1", got)
 	}
 }
@@ -217,26 +217,26 @@ func TestHeldBlockingCommandIsDroppedOnDisconnect(t *testing.T) {
 // TestReissueBlockingDisabled checks that, with reissuing turned off, only read-only blocking
 // commands are resent.
 func TestReissueBlockingDisabled(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.ReissueBlocking = false })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Failover.ReissueBlocking = false })
 	commands := []string{"BLPOP queue 100", "BLMOVE queue other LEFT RIGHT 0", "BZPOPMIN zset 100", "XREADGROUP GROUP g c BLOCK 0 STREAMS stream >", "XREAD BLOCK 0 STREAMS stream $"}
-	env.do(one, "XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
+	env.doOnNode(one, "XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
 	var clients []*client
 	for _, cmd := range commands {
 		c := env.dial()
-		c.send(line(cmd))
+		c.send(encodeCommand(cmd))
 		clients = append(clients, c)
 	}
-	env.blocked(one, len(clients))
-	env.move(two.Addr)
+	env.waitForBlockedClients(one, len(clients))
+	env.switchMaster(two.Addr)
 	reader := len(clients) - 1
 	for i, c := range clients[:reader] {
 		if got := c.read(); !strings.HasPrefix(got, "-UNCERTAIN ") {
 			t.Errorf("%s: reply = %q, want -UNCERTAIN", commands[i], got)
 		}
 	}
-	env.blocked(two, 1)
-	env.do(two, "XADD", "stream", "1-1", "f", "v")
+	env.waitForBlockedClients(two, 1)
+	env.doOnNode(two, "XADD", "stream", "1-1", "f", "v")
 	if got := clients[reader].read(); !strings.Contains(got, "1-1") {
 		t.Errorf("XREAD reply = %q, want entry 1-1", got)
 	}
@@ -247,15 +247,15 @@ func TestReissueBlockingDisabled(t *testing.T) {
 func TestClientAdminCommandsAreNotResent(t *testing.T) {
 	for cmd, args := range map[string]string{"CLIENT PAUSE": " 0", "CLIENT KILL": " ID 999", "CLIENT UNBLOCK": " 999", "CLIENT UNPAUSE": ""} {
 		t.Run(cmd, func(t *testing.T) {
-			env, a, b := twoNodes(t)
+			env, a, b := newTwoNodeEnv(t)
 			c := env.dial()
-			c.want(pong, "PING")
+			c.doExpect(pong, "PING")
 			a.Handle(cmd, redistest.Hang)
-			c.send(line(cmd + args))
-			env.await(a, cmd)
-			env.move(b.Addr())
+			c.send(encodeCommand(cmd + args))
+			env.awaitCommand(a, cmd)
+			env.switchMaster(b.Addr())
 			c.expectPrefix("-UNCERTAIN ")
-			if got := heard(b); len(got) > 0 {
+			if got := receivedCommands(b); len(got) > 0 {
 				t.Errorf("the new master received %q, want nothing", got)
 			}
 		})

@@ -32,15 +32,15 @@ func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 		last           string
 		incrsPerClient int64
 	}{
-		"after an unread reply":                       {line("PING"), strings.Repeat(line("INCR n"), 20), 20},
-		"more than the in-flight limit":               {"", strings.Repeat(line("INCR n"), 1000), 1000},
-		"after a blocking command":                    {"", lines("RPUSH q 1", "BLPOP q 1", "INCR n"), 1},
-		"after commands that change connection state": {line("PING"), lines("WATCH w", "HELLO 2", "MULTI", "INCR n", "EXEC", "INCR n"), 2},
-		"before a partial large command":              {"", strings.Repeat(line("INCR n"), 600) + string(command.Encode("SET", "k", strings.Repeat("v", 300<<10)))[:200<<10], 600},
+		"after an unread reply":                       {encodeCommand("PING"), strings.Repeat(encodeCommand("INCR n"), 20), 20},
+		"more than the in-flight limit":               {"", strings.Repeat(encodeCommand("INCR n"), 1000), 1000},
+		"after a blocking command":                    {"", encodePipeline("RPUSH q 1", "BLPOP q 1", "INCR n"), 1},
+		"after commands that change connection state": {encodeCommand("PING"), encodePipeline("WATCH w", "HELLO 2", "MULTI", "INCR n", "EXEC", "INCR n"), 2},
+		"before a partial large command":              {"", strings.Repeat(encodeCommand("INCR n"), 600) + string(command.Encode("SET", "k", strings.Repeat("v", 300<<10)))[:200<<10], 600},
 	} {
 		t.Run(name, func(t *testing.T) {
-			node := realRedis(t)
-			env := newWorld(t, node.Addr)
+			node := startRedis(t)
+			env := newTestEnv(t, node.Addr)
 			for range clients {
 				if c := env.dial(); tc.unread != "" {
 					c.send(tc.unread)
@@ -51,8 +51,8 @@ func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 				c.send(tc.last)
 				c.close()
 			}
-			eventually(t, "all commands to be executed", func() bool { return env.do(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })
-			eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+			eventually(t, "all commands to be executed", func() bool { return env.doOnNode(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })
+			eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 		})
 	}
 }

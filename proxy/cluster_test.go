@@ -14,22 +14,22 @@ import (
 )
 
 // newClusterEnv starts a proxy in front of three real nodes and three real Sentinels.
-func realCluster(t *testing.T, release config.Release, overrides ...func(*config.Config)) (env *world, c *redistest.Cluster) {
+func newClusterEnv(t *testing.T, release config.Release, overrides ...func(*config.Config)) (env *testEnv, c *redistest.Cluster) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("a real failover takes several seconds")
 	}
 	// After a tied election the Sentinels wait twice the failover timeout, which must fit into
 	// testTimeout.
-	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, FailoverTimeout: patience / 4})
-	env = watch(t, c.SentinelAddrs(), func(cfg *config.Config) {
+	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, FailoverTimeout: testTimeout / 4})
+	env = newTestEnvWithSentinels(t, c.SentinelAddrs(), func(cfg *config.Config) {
 		cfg.Failover.Release = release
 		cfg.Sentinel.PollInterval = config.Duration(time.Second)
 		for _, override := range overrides {
 			override(cfg)
 		}
 	})
-	env.serving(c.Nodes[0].Addr)
+	env.waitUntilServing(c.Nodes[0].Addr)
 	return env, c
 }
 
@@ -45,7 +45,7 @@ type listWriter struct {
 }
 
 // startListWriter starts a writer with its own client and list.
-func (env *world) startListWriter(i int) *listWriter {
+func (env *testEnv) startListWriter(i int) *listWriter {
 	lw := &listWriter{c: env.dial(), key: fmt.Sprint("writer-", i), stop: make(chan struct{}), done: make(chan struct{})}
 	go lw.run()
 	return lw
@@ -65,7 +65,7 @@ func (lw *listWriter) run() {
 			lw.failed = append(lw.failed, err.Error())
 			return
 		}
-		switch reply, err := lw.c.next(); {
+		switch reply, err := lw.c.tryRead(); {
 		case err != nil:
 			lw.failed = append(lw.failed, err.Error())
 			return
@@ -81,11 +81,11 @@ func (lw *listWriter) run() {
 
 // stopAndVerify stops the writer and compares its records with the list on master. It returns the
 // number of acknowledged elements that are missing.
-func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost int) {
+func (lw *listWriter) stopAndVerify(env *testEnv, master *redistest.Node) (lost int) {
 	close(lw.stop)
 	<-lw.done
 	var stored []string
-	for _, e := range env.do(master, "LRANGE", lw.key, "0", "-1").([]any) {
+	for _, e := range env.doOnNode(master, "LRANGE", lw.key, "0", "-1").([]any) {
 		stored = append(stored, fmt.Sprint(e))
 	}
 	if len(lw.failed) > 0 {
@@ -114,20 +114,20 @@ func (lw *listWriter) stopAndVerify(env *world, master *redistest.Node) (lost in
 func TestPlannedFailoverLosesNothing(t *testing.T) {
 	for _, release := range []config.Release{config.Confirmed, config.Promoted} {
 		t.Run(string(release), func(t *testing.T) {
-			env, c := realCluster(t, release)
+			env, c := newClusterEnv(t, release)
 			old := c.Nodes[0].Addr
 			var writers []*listWriter
 			for i := range 4 {
 				writers = append(writers, env.startListWriter(i))
 			}
 			blocked, subscriber := env.dial(), env.dial()
-			blocked.send(line("BLPOP queue 0"))
-			subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+			blocked.send(encodeCommand("BLPOP queue 0"))
+			subscriber.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 			waitForWrites(env, writers, 20)
 			if err := c.Failover(env.ctx); err != nil {
 				t.Fatal(err)
 			}
-			env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
+			env.waitForView("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old })
 			waitForWrites(env, writers, 20)
 			master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n.Addr != old })
 			if err != nil {
@@ -138,11 +138,11 @@ func TestPlannedFailoverLosesNothing(t *testing.T) {
 					t.Errorf("%s: of %d acknowledged writes %d are lost; %d are uncertain", lw.key, len(lw.acked), lost, len(lw.uncertain))
 				}
 			}
-			env.dial().want(integer(1), "RPUSH", "queue", "x")
+			env.dial().doExpect(integer(1), "RPUSH", "queue", "x")
 			blocked.expect(array(bulk("queue"), bulk("x")))
-			env.dial().want(integer(1), "PUBLISH", "ch", "hello")
+			env.dial().doExpect(integer(1), "PUBLISH", "ch", "hello")
 			subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
-			st := env.p.Stats()
+			st := env.proxy.Stats()
 			if reports := st.Masters[0].Carried; len(reports) != 1 || reports[0].From != old || reports[0].To != master.Addr || reports[0].Cut != 0 {
 				t.Errorf("failover reports = %+v, want one from the old to the new master with nothing cut", reports)
 			}
@@ -153,7 +153,7 @@ func TestPlannedFailoverLosesNothing(t *testing.T) {
 // TestClientsSurviveMasterCrash checks that no client is disconnected, no write is applied twice,
 // and in-flight writes are either acknowledged or reported as uncertain.
 func TestClientsSurviveMasterCrash(t *testing.T) {
-	env, c := realCluster(t, config.Confirmed)
+	env, c := newClusterEnv(t, config.Confirmed)
 	old := c.Nodes[0]
 	var writers []*listWriter
 	for i := range 4 {
@@ -161,7 +161,7 @@ func TestClientsSurviveMasterCrash(t *testing.T) {
 	}
 	waitForWrites(env, writers, 20)
 	old.Kill()
-	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	env.waitForView("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
 	waitForWrites(env, writers, 20)
 	master, err := c.AwaitMaster(env.ctx, func(n *redistest.Node) bool { return n != old })
 	if err != nil {
@@ -181,14 +181,14 @@ func TestClientsSurviveMasterCrash(t *testing.T) {
 // TestThawedOldMasterReceivesNoWrites covers an old master that resumes unaware of the failover and
 // still reports role:master.
 func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
-	env, c := realCluster(t, config.Confirmed)
+	env, c := newClusterEnv(t, config.Confirmed)
 	old := c.Nodes[0]
 	lw := env.startListWriter(0)
 	waitForWrites(env, []*listWriter{lw}, 20)
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
+	env.waitForView("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Thaw(); err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func TestThawedOldMasterReceivesNoWrites(t *testing.T) {
 }
 
 // waitForWrites waits until the proxy has answered perWriter more commands per writer, on average.
-func waitForWrites(env *world, writers []*listWriter, perWriter int) {
+func waitForWrites(env *testEnv, writers []*listWriter, perWriter int) {
 	env.t.Helper()
 	from := env.counters().Answered
 	eventually(env.t, "writes to make progress", func() bool {

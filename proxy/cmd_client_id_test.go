@@ -10,7 +10,7 @@ import (
 )
 
 // clientIDFromReply returns the client ID in a reply to HELLO or CLIENT ID.
-func idIn(t testing.TB, reply string) string {
+func clientIDFromReply(t testing.TB, reply string) string {
 	t.Helper()
 	if _, rest, found := strings.Cut(reply, "\r\nid\r\n"); found {
 		reply = rest
@@ -26,50 +26,50 @@ func idIn(t testing.TB, reply string) string {
 // uses and whichever command reports it.
 func TestClientIDIsStable(t *testing.T) {
 	for _, hello := range []string{"HELLO 2", "HELLO 3"} {
-		one, two := realRedis(t), realRedis(t)
-		env := newWorld(t, one.Addr)
+		one, two := startRedis(t), startRedis(t)
+		env := newTestEnv(t, one.Addr)
 		ids := map[string]bool{}
 		for range 3 {
 			c := env.dial()
-			id := idIn(t, c.ask("CLIENT", "ID"))
+			id := clientIDFromReply(t, c.do("CLIENT", "ID"))
 			if ids[id] {
 				t.Fatalf("two clients have the ID %s", id)
 			}
 			ids[id] = true
 			expectSameID := func(words ...string) {
 				t.Helper()
-				if got := idIn(t, c.ask(words...)); got != id {
+				if got := clientIDFromReply(t, c.do(words...)); got != id {
 					t.Errorf("%v: ID = %s, want %s", words, got, id)
 				}
 			}
 			expectSameID(strings.Fields(hello)...)
 			expectSameID("CLIENT", "ID")
-			c.send(lines("MULTI", "PING", "CLIENT ID", "CLIENT ID", "EXEC"))
+			c.send(encodePipeline("MULTI", "PING", "CLIENT ID", "CLIENT ID", "EXEC"))
 			c.expect(ok, queued, queued, queued, array(pong, ":"+id+"\r\n", ":"+id+"\r\n"))
-			c.want(ok, "WATCH", "k")
+			c.doExpect(ok, "WATCH", "k")
 			expectSameID("client", "id")
 			expectSameID("HELLO")
-			if info := c.ask("CLIENT", "INFO"); !strings.Contains(info, "id="+id+" addr=") {
+			if info := c.do("CLIENT", "INFO"); !strings.Contains(info, "id="+id+" addr=") {
 				t.Errorf("CLIENT INFO: %q", info)
 			}
-			env.move(map[string]string{one.Addr: two.Addr, two.Addr: one.Addr}[env.master()])
+			env.switchMaster(map[string]string{one.Addr: two.Addr, two.Addr: one.Addr}[env.masterAddr()])
 			expectSameID("CLIENT", "ID")
-			c.want("+RESET\r\n", "RESET")
+			c.doExpect("+RESET\r\n", "RESET")
 			expectSameID("CLIENT", "ID")
-			c.wantPrefix("-ERR ", "CLIENT", "LIST", "ID", "x")
+			c.doExpectPrefix("-ERR ", "CLIENT", "LIST", "ID", "x")
 		}
 	}
 }
 
 func TestClientIDDoesNotPin(t *testing.T) {
-	onlyShared(t)
-	env := newWorld(t, realRedis(t).Addr)
-	env.dial().want(pong, "PING")
+	skipUnlessShared(t)
+	env := newTestEnv(t, startRedis(t).Addr)
+	env.dial().doExpect(pong, "PING")
 	for range 20 {
-		idIn(t, env.dial().ask("CLIENT", "ID"))
+		clientIDFromReply(t, env.dial().do("CLIENT", "ID"))
 	}
-	if pins := env.pins(); len(pins) != 0 || env.p.Stats().Upstreams > 2 { // the shared upstream and the auth probe's
-		t.Errorf("%d upstreams, pins %v; want at most 2 and no pins", env.p.Stats().Upstreams, pins)
+	if pins := env.pinCounts(); len(pins) != 0 || env.proxy.Stats().Upstreams > 2 { // the shared upstream and the auth probe's
+		t.Errorf("%d upstreams, pins %v; want at most 2 and no pins", env.proxy.Stats().Upstreams, pins)
 	}
 }
 
@@ -84,21 +84,21 @@ func forEachLoopCount(t *testing.T, test func(t *testing.T, override func(*confi
 
 func TestClientKillByID(t *testing.T) {
 	forEachLoopCount(t, func(t *testing.T, withLoops func(*config.Config)) {
-		env := newWorld(t, realRedis(t).Addr, withLoops)
+		env := newTestEnv(t, startRedis(t).Addr, withLoops)
 		c, plain, busy := env.dial(), env.dial(), env.dial()
-		id, other, third := idIn(t, c.ask("CLIENT", "ID")), idIn(t, plain.ask("CLIENT", "ID")), idIn(t, busy.ask("CLIENT", "ID"))
-		busy.want(ok, "MULTI")
-		c.want(integer(1), "CLIENT", "KILL", "ID", other)
-		plain.expectEnd()
-		c.want(integer(1), "CLIENT", "KILL", "ID", third, "SKIPME", "yes")
-		busy.expectEnd()
-		c.want(integer(0), "CLIENT", "KILL", "ID", other)
-		c.want(integer(0), "CLIENT", "KILL", "ID", id)
-		c.want(integer(0), "CLIENT", "KILL", "ID", "999999999")
-		c.send(lines("CLIENT KILL ID "+id+" SKIPME no", "SET k v"))
+		id, other, third := clientIDFromReply(t, c.do("CLIENT", "ID")), clientIDFromReply(t, plain.do("CLIENT", "ID")), clientIDFromReply(t, busy.do("CLIENT", "ID"))
+		busy.doExpect(ok, "MULTI")
+		c.doExpect(integer(1), "CLIENT", "KILL", "ID", other)
+		plain.expectClosed()
+		c.doExpect(integer(1), "CLIENT", "KILL", "ID", third, "SKIPME", "yes")
+		busy.expectClosed()
+		c.doExpect(integer(0), "CLIENT", "KILL", "ID", other)
+		c.doExpect(integer(0), "CLIENT", "KILL", "ID", id)
+		c.doExpect(integer(0), "CLIENT", "KILL", "ID", "999999999")
+		c.send(encodePipeline("CLIENT KILL ID "+id+" SKIPME no", "SET k v"))
 		c.expect(integer(1))
-		c.expectEnd()
-		env.dial().want("$-1\r\n", "GET", "k")
+		c.expectClosed()
+		env.dial().doExpect("$-1\r\n", "GET", "k")
 		if st := env.counters(); st.Closed["killed"] != 3 {
 			t.Errorf("counters = %+v, want 3 clients killed", st)
 		}
@@ -108,46 +108,46 @@ func TestClientKillByID(t *testing.T) {
 // TestClientKillFilterMatchesCaller checks that a client can kill itself with a filter. The
 // upstream that the node then closes must not have been given to another client.
 func TestClientKillFilterMatchesCaller(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	for _, filter := range []string{"TYPE normal SKIPME no", "SKIPME no USER default"} {
 		c := env.dial()
-		c.want("$-1\r\n", "GET", "k")
-		c.cmd(strings.Fields("CLIENT KILL " + filter)...)
+		c.doExpect("$-1\r\n", "GET", "k")
+		c.sendCommand(strings.Fields("CLIENT KILL " + filter)...)
 		c.expectPrefix(":")
-		c.expectEnd()
+		c.expectClosed()
 	}
 }
 
 // TestClientKillInTransaction checks that every client named in the transaction is closed, the
 // caller last.
 func TestClientKillInTransaction(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c, d, e := env.dial(), env.dial(), env.dial()
-	id := func(c *client) string { return idIn(t, c.ask("CLIENT", "ID")) }
-	c.send(lines("MULTI", "CLIENT KILL ID "+id(d), "CLIENT KILL ID "+id(e), "CLIENT KILL ID "+id(c)+" SKIPME no", "EXEC", "PING"))
+	id := func(c *client) string { return clientIDFromReply(t, c.do("CLIENT", "ID")) }
+	c.send(encodePipeline("MULTI", "CLIENT KILL ID "+id(d), "CLIENT KILL ID "+id(e), "CLIENT KILL ID "+id(c)+" SKIPME no", "EXEC", "PING"))
 	c.expect(ok, queued, queued, queued, array(integer(1), integer(1), integer(1)))
 	for _, c := range []*client{c, d, e} {
-		c.expectEnd()
+		c.expectClosed()
 	}
 }
 
 // TestClientKillRespectsACL checks that the node's ACL decides whether holdfast closes a client.
 func TestClientKillRespectsACL(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	env.do(node, "ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all", "-client|kill")
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	env.doOnNode(node, "ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all", "-client|kill")
 	c, d := env.dial(), env.dial()
-	id := idIn(t, d.ask("CLIENT", "ID"))
-	c.want(ok, "AUTH", "bob", "pw")
-	c.wantPrefix("-NOPERM ", "CLIENT", "KILL", "ID", id)
-	d.want(pong, "PING")
+	id := clientIDFromReply(t, d.do("CLIENT", "ID"))
+	c.doExpect(ok, "AUTH", "bob", "pw")
+	c.doExpectPrefix("-NOPERM ", "CLIENT", "KILL", "ID", id)
+	d.doExpect(pong, "PING")
 }
 
 // TestClientIDsAreScopedToMaster checks that a client of one master can neither kill nor refer to
 // clients of another master.
 func TestClientIDsAreScopedToMaster(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) {
 		second := cfg.Listeners[0]
 		second.Master = "other"
 		cfg.Listeners = append(cfg.Listeners, second)
@@ -155,30 +155,30 @@ func TestClientIDsAreScopedToMaster(t *testing.T) {
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters["other"] = &redistest.MasterState{Addr: two.Addr, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
-	c, d := env.dial(), dialTo(t, env.p.Stats().Listeners[1].Address)
+	c, d := env.dial(), dialTo(t, env.proxy.Stats().Listeners[1].Address)
 	env.clients = append(env.clients, d)
-	id := idIn(t, d.ask("CLIENT", "ID"))
-	c.want(integer(0), "CLIENT", "KILL", "ID", id)
-	c.wantPrefix("-ERR The client ID you want redirect to does not exist", "CLIENT", "TRACKING", "on", "REDIRECT", id)
-	d.want(pong, "PING")
+	id := clientIDFromReply(t, d.do("CLIENT", "ID"))
+	c.doExpect(integer(0), "CLIENT", "KILL", "ID", id)
+	c.doExpectPrefix("-ERR The client ID you want redirect to does not exist", "CLIENT", "TRACKING", "on", "REDIRECT", id)
+	d.doExpect(pong, "PING")
 }
 
 func TestClientUnblockByID(t *testing.T) {
 	forEachLoopCount(t, func(t *testing.T, withLoops func(*config.Config)) {
-		node := lockedRedis(t, "pw")
-		env := newWorld(t, node.Addr, withLoops)
+		node := startRedisWithPassword(t, "pw")
+		env := newTestEnv(t, node.Addr, withLoops)
 		c, d := env.dial(), env.dial()
-		c.want(ok, "AUTH", "pw")
-		d.want(ok, "AUTH", "pw")
-		id := idIn(t, c.ask("CLIENT", "ID"))
-		d.want(integer(0), "CLIENT", "UNBLOCK", id)
-		c.send(line("BLPOP queue 0"))
-		env.blocked(node, 1)
-		d.want(integer(1), "CLIENT", "UNBLOCK", id)
+		c.doExpect(ok, "AUTH", "pw")
+		d.doExpect(ok, "AUTH", "pw")
+		id := clientIDFromReply(t, c.do("CLIENT", "ID"))
+		d.doExpect(integer(0), "CLIENT", "UNBLOCK", id)
+		c.send(encodeCommand("BLPOP queue 0"))
+		env.waitForBlockedClients(node, 1)
+		d.doExpect(integer(1), "CLIENT", "UNBLOCK", id)
 		c.expect("*-1\r\n")
-		c.send(line("BLPOP queue 0"))
-		env.blocked(node, 1)
-		d.want(integer(1), "CLIENT", "UNBLOCK", id, "ERROR")
+		c.send(encodeCommand("BLPOP queue 0"))
+		env.waitForBlockedClients(node, 1)
+		d.doExpect(integer(1), "CLIENT", "UNBLOCK", id, "ERROR")
 		c.expect("-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n")
 	})
 }
@@ -188,28 +188,28 @@ func TestClientUnblockByID(t *testing.T) {
 func TestInvalidationsReachRedirectTarget(t *testing.T) {
 	forEachLoopCount(t, func(t *testing.T, withLoops func(*config.Config)) {
 		for _, subscribeFirst := range []bool{true, false} {
-			node := realRedis(t)
-			env := newWorld(t, node.Addr, withLoops)
+			node := startRedis(t)
+			env := newTestEnv(t, node.Addr, withLoops)
 			c, d := env.dial(), env.dial()
-			id := idIn(t, d.ask("CLIENT", "ID"))
+			id := clientIDFromReply(t, d.do("CLIENT", "ID"))
 			subscribe := func() {
-				d.want(array(bulk("subscribe"), bulk("__redis__:invalidate"), integer(1)), "SUBSCRIBE", "__redis__:invalidate")
+				d.doExpect(array(bulk("subscribe"), bulk("__redis__:invalidate"), integer(1)), "SUBSCRIBE", "__redis__:invalidate")
 			}
 			if subscribeFirst {
 				subscribe()
 			}
-			c.want(ok, "CLIENT", "TRACKING", "on", "REDIRECT", id)
+			c.doExpect(ok, "CLIENT", "TRACKING", "on", "REDIRECT", id)
 			if !subscribeFirst {
 				subscribe()
 			}
-			c.want(integer(0)[:1]+id+"\r\n", "CLIENT", "GETREDIR")
-			if info := c.ask("CLIENT", "TRACKINGINFO"); !strings.Contains(info, id) {
+			c.doExpect(integer(0)[:1]+id+"\r\n", "CLIENT", "GETREDIR")
+			if info := c.do("CLIENT", "TRACKINGINFO"); !strings.Contains(info, id) {
 				t.Errorf("CLIENT TRACKINGINFO: %q", info)
 			}
-			c.want("$-1\r\n", "GET", "k")
-			env.do(node, "SET", "k", "v")
+			c.doExpect("$-1\r\n", "GET", "k")
+			env.doOnNode(node, "SET", "k", "v")
 			d.expect(array(bulk("message"), bulk("__redis__:invalidate"), array(bulk("k"))))
-			c.wantPrefix("-ERR The client ID you want redirect to does not exist", "CLIENT", "TRACKING", "on", "REDIRECT", "9007199254740991")
+			c.doExpectPrefix("-ERR The client ID you want redirect to does not exist", "CLIENT", "TRACKING", "on", "REDIRECT", "9007199254740991")
 		}
 	})
 }
@@ -217,14 +217,14 @@ func TestInvalidationsReachRedirectTarget(t *testing.T) {
 // TestRedirectTargetStaysPinned checks that the target keeps its upstream even if it was first
 // pinned for another reason.
 func TestRedirectTargetStaysPinned(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
-	d.ask("HELLO", "3")
-	d.want(ok, "WATCH", "x")
-	c.want(ok, "CLIENT", "TRACKING", "on", "REDIRECT", idIn(t, d.ask("CLIENT", "ID")))
-	c.want("$-1\r\n", "GET", "k")
-	d.want(ok, "UNWATCH")
-	env.do(node, "SET", "k", "v")
+	d.do("HELLO", "3")
+	d.doExpect(ok, "WATCH", "x")
+	c.doExpect(ok, "CLIENT", "TRACKING", "on", "REDIRECT", clientIDFromReply(t, d.do("CLIENT", "ID")))
+	c.doExpect("$-1\r\n", "GET", "k")
+	d.doExpect(ok, "UNWATCH")
+	env.doOnNode(node, "SET", "k", "v")
 	d.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
 }

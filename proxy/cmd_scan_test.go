@@ -42,7 +42,7 @@ func newScanIterator(t *testing.T, prefix string, count int) *scanIterator {
 }
 
 func (sc *scanIterator) request() string {
-	return line(fmt.Sprint(scanCommandByPrefix[sc.prefix], " ", sc.cursor, " COUNT ", sc.count))
+	return encodeCommand(fmt.Sprint(scanCommandByPrefix[sc.prefix], " ", sc.cursor, " COUNT ", sc.count))
 }
 
 // nextPage requests the next page and reports whether more follow.
@@ -51,14 +51,14 @@ func (sc *scanIterator) nextPage(c *client) bool {
 		c.send(sc.request())
 		return sc.recordPage(c.read())
 	}
-	c.send(line("MULTI") + sc.request() + line("EXEC"))
+	c.send(encodeCommand("MULTI") + sc.request() + encodeCommand("EXEC"))
 	c.expect(ok, queued)
 	return sc.recordPage(strings.TrimPrefix(c.read(), "*1\r\n"))
 }
 
 func (sc *scanIterator) recordPage(reply string) bool {
 	if !strings.HasPrefix(reply, "*2\r\n") {
-		sc.t.Fatalf("unexpected scan reply %q", cropped(reply))
+		sc.t.Fatalf("unexpected scan reply %q", truncateForLog(reply))
 	}
 	for part := range resp.Elements([]byte(reply)) {
 		if cursor, isString := resp.String(part); isString {
@@ -98,11 +98,11 @@ func (sc *scanIterator) scanToEnd(pool ...*client) (duplicates int) {
 }
 
 // newScanEnv starts a proxy and two servers that have the same elements in different scan orders.
-func newScanEnv(t *testing.T, pad int) (env *world, one, two *redistest.Node) {
-	one, two = realRedis(t), realRedis(t)
+func newScanEnv(t *testing.T, pad int) (env *testEnv, one, two *redistest.Node) {
+	one, two = startRedis(t), startRedis(t)
 	fillForScans(t, one, pad)
 	fillForScans(t, two, pad)
-	return newWorld(t, one.Addr, longFence), one, two
+	return newTestEnv(t, one.Addr, withLongFence), one, two
 }
 
 func TestScanAcrossAFailoverReturnsEveryElement(t *testing.T) {
@@ -115,9 +115,9 @@ func TestScanAcrossAFailoverReturnsEveryElement(t *testing.T) {
 		scans = append(scans, newScanIterator(t, prefix, 100).scanHalf(first), inMulti.scanHalf(first))
 	}
 	first.close()
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	resp3 := env.dial()
-	resp3.wantPrefix("%", "HELLO", "3")
+	resp3.doExpectPrefix("%", "HELLO", "3")
 	for _, sc := range scans {
 		sc.scanToEnd(env.dial(), resp3)
 	}
@@ -137,7 +137,7 @@ func TestScanResentToNewMaster(t *testing.T) {
 	must(t, one.Freeze())
 	c.send(sc.request())
 	eventually(t, "the command to be sent", func() bool { return env.counters().Accepted > before })
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	sc.recordPage(c.read())
 	sc.scanToEnd(c)
 }
@@ -150,12 +150,12 @@ func TestScanWithLargePages(t *testing.T) {
 	sc, inMulti := newScanIterator(t, "member", 400).scanHalf(c), newScanIterator(t, "key", 400)
 	inMulti.inMulti = true
 	inMulti.scanHalf(c)
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	sc.scanToEnd(env.dial(), env.dial(), env.dial(), c)
 
-	c.send(line("MULTI") + inMulti.request() + line("EXEC"))
+	c.send(encodeCommand("MULTI") + inMulti.request() + encodeCommand("EXEC"))
 	c.expect(ok, queued)
-	c.expectEnd()
+	c.expectClosed()
 	inMulti.cursor, inMulti.seen = "0", map[string]int{}
 	inMulti.scanToEnd(env.dial())
 }
@@ -173,7 +173,7 @@ func TestScansWithTheSameCursor(t *testing.T) {
 		}
 		old = append(old, sc)
 	}
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	for pages := range 40 { // These scans are abandoned, so their cursors stay open.
 		for sc := newScanIterator(t, "member", 10); pages >= 0; pages-- {
 			sc.nextPage(c)
@@ -192,16 +192,16 @@ func TestScansWithTheSameCursor(t *testing.T) {
 // cursors.
 func TestScanThroughTwoProxies(t *testing.T) {
 	env, _, two := newScanEnv(t, 0)
-	other := watch(t, env.cfg.Sentinel.Addresses)
-	other.inherits = map[string]*os.File{} // The first environment checks both for leaks.
-	other.serving(env.master())
+	other := newTestEnvWithSentinels(t, env.cfg.Sentinel.Addresses)
+	other.inheritedSockets = map[string]*os.File{} // The first environment checks both for leaks.
+	other.waitUntilServing(env.masterAddr())
 	viaFirst, viaSecond := env.dial(), other.dial()
 	if duplicates := newScanIterator(t, "key", 100).scanToEnd(viaFirst, viaSecond); duplicates > 0 {
 		t.Errorf("a scan without a failover returned %d duplicates, want 0", duplicates)
 	}
 	sc := newScanIterator(t, "key", 100).scanHalf(viaFirst)
-	env.move(two.Addr)
-	other.serving(two.Addr)
+	env.switchMaster(two.Addr)
+	other.waitUntilServing(two.Addr)
 	sc.scanToEnd(viaSecond, viaFirst)
 	newScanIterator(t, "key", 100).scanToEnd(viaFirst, viaSecond)
 }
@@ -210,7 +210,7 @@ func TestScanAcrossARestartOfTheMaster(t *testing.T) {
 	env, one, _ := newScanEnv(t, 0)
 	c := env.dial()
 	sc := newScanIterator(t, "key", 100).scanHalf(c)
-	env.do(one, "SAVE")
+	env.doOnNode(one, "SAVE")
 	oldRunID := env.tracker.View().RunID
 	one.Kill()
 	must(t, one.Restart(env.ctx, redistest.KeepData))
@@ -225,11 +225,11 @@ func TestScanAcrossAChangeOfReplica(t *testing.T) {
 	for _, n := range cluster.Nodes[1:] {
 		eventually(t, "the replica to have the elements", func() bool { n, _ := n.Do(t.Context(), "ZCARD", "z"); return n == int64(numScanElements) })
 	}
-	env := newDeputy(t, cluster, func(cfg *config.Config) { cfg.Listeners[0].Consistency = config.Eventual })
+	env := newReplicaRoleEnv(t, cluster, func(cfg *config.Config) { cfg.Listeners[0].Consistency = config.Eventual })
 	sc := newScanIterator(t, "key", 100).scanHalf(env.dial())
-	first := env.deputy(cluster, func(*redistest.Node) bool { return true })
+	first := env.waitForServingReplica(cluster, func(*redistest.Node) bool { return true })
 	first.Kill()
-	env.deputy(cluster, func(n *redistest.Node) bool { return n != first })
+	env.waitForServingReplica(cluster, func(n *redistest.Node) bool { return n != first })
 	sc.scanToEnd(env.dial())
 }
 

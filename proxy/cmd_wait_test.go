@@ -10,12 +10,12 @@ import (
 
 // newEnvWithReplica starts a proxy in front of a master with one replica, and waits until the
 // replica has caught up.
-func newEnvWithReplica(t *testing.T, server string, args ...string) (env *world, node, replica *redistest.Node) {
+func newEnvWithReplica(t *testing.T, server string, args ...string) (env *testEnv, node, replica *redistest.Node) {
 	t.Helper()
 	cluster := redistest.New(t, redistest.Options{Replicas: 1, Server: server, Args: args})
 	node, replica = cluster.Nodes[0], cluster.Nodes[1]
-	env = newWorld(t, node.Addr)
-	eventually(t, "the replica to be attached", func() bool { return env.do(node, "WAIT", "1", "100") == int64(1) })
+	env = newTestEnv(t, node.Addr)
+	eventually(t, "the replica to be attached", func() bool { return env.doOnNode(node, "WAIT", "1", "100") == int64(1) })
 	return env, node, replica
 }
 
@@ -33,7 +33,7 @@ func TestWaitCoversClientsWrites(t *testing.T) {
 		t.Run(server, func(t *testing.T) {
 			env, _, replica := newEnvWithReplica(t, server)
 			earlyClient := env.dial()
-			earlyClient.want(ok, "SET", "other", "1")
+			earlyClient.doExpect(ok, "SET", "other", "1")
 			must(t, replica.Freeze())
 			for name, commands := range map[string][]string{
 				"immediately":        {"SET k v"},
@@ -47,16 +47,16 @@ func TestWaitCoversClientsWrites(t *testing.T) {
 			} {
 				c := env.dial()
 				for _, words := range commands {
-					c.ask(strings.Fields(words)...)
+					c.do(strings.Fields(words)...)
 				}
 				for range 2 {
-					if got := c.ask("WAIT", "1", "60"); got != integer(0) {
+					if got := c.do("WAIT", "1", "60"); got != integer(0) {
 						t.Errorf("%s: WAIT = %q, want 0", name, got)
 					}
-					c.want(ok, "SET", "k", "w")
+					c.doExpect(ok, "SET", "k", "w")
 				}
 			}
-			concurrent := env.together(20, func(i int) string { return lines(fmt.Sprintf("SET k%d v", i), "WAIT 1 60") })
+			concurrent := env.dialManyAndSend(20, func(i int) string { return encodePipeline(fmt.Sprintf("SET k%d v", i), "WAIT 1 60") })
 			for i, c := range concurrent {
 				if c.expect(ok); c.read() != integer(0) {
 					t.Errorf("concurrent client %d: WAIT is not 0 although the replica is frozen", i)
@@ -64,8 +64,8 @@ func TestWaitCoversClientsWrites(t *testing.T) {
 			}
 			must(t, replica.Thaw())
 			for _, c := range append(concurrent, earlyClient, env.dial()) {
-				c.want(ok, "SET", "k", "v")
-				c.want(integer(1), "WAIT", "1", "0")
+				c.doExpect(ok, "SET", "k", "v")
+				c.doExpect(integer(1), "WAIT", "1", "0")
 			}
 		})
 	}
@@ -79,19 +79,19 @@ func TestWaitAOFCoversClientsWrites(t *testing.T) {
 		t.Run(server, func(t *testing.T) {
 			env, _, replica := newEnvWithReplica(t, server, "--appendonly", "yes")
 			c, d := env.dial(), env.dial()
-			if strings.HasPrefix(c.ask("WAITAOF", "0", "0", "1"), "-ERR unknown command") {
+			if strings.HasPrefix(c.do("WAITAOF", "0", "0", "1"), "-ERR unknown command") {
 				t.Skip("the server does not support WAITAOF")
 			}
-			d.want(ok, "SET", "k", "v")
-			d.want(both, "WAITAOF", "1", "1", "0")
+			d.doExpect(ok, "SET", "k", "v")
+			d.doExpect(both, "WAITAOF", "1", "1", "0")
 			must(t, replica.Freeze())
-			c.want(ok, "SET", "k", "v")
-			c.want("*2\r\n:1\r\n:0\r\n", "WAITAOF", "1", "1", "1500") // The master syncs its own AOF within a second.
+			c.doExpect(ok, "SET", "k", "v")
+			c.doExpect("*2\r\n:1\r\n:0\r\n", "WAITAOF", "1", "1", "1500") // The master syncs its own AOF within a second.
 			must(t, replica.Thaw())
-			c.want(both, "WAITAOF", "1", "1", "0")
+			c.doExpect(both, "WAITAOF", "1", "1", "0")
 			other := redistest.New(t, redistest.Options{Server: server, Args: []string{"--appendonly", "yes"}}).Nodes[0]
-			env.move(other.Addr)
-			c.want(none, "WAITAOF", "1", "0", "1")
+			env.switchMaster(other.Addr)
+			c.doExpect(none, "WAITAOF", "1", "0", "1")
 		})
 	}
 }
@@ -100,29 +100,29 @@ func TestWaitAOFCoversClientsWrites(t *testing.T) {
 // WAIT cover a write made on another upstream. WAIT must return 0 rather than claim success. That
 // happens only once, because the user's later writes use the same upstream as their WAIT.
 func TestWaitWithoutPublishPermission(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			env, node, replica := newEnvWithReplica(t, server)
-			env.do(node, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "resetchannels")
+			env.doOnNode(node, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "resetchannels")
 			first, other := env.dial(), env.dial()
 			for _, c := range []*client{first, other} {
-				c.want(ok, "AUTH", "app", "pw")
-				c.want(ok, "SET", "k", "v")
+				c.doExpect(ok, "AUTH", "app", "pw")
+				c.doExpect(ok, "SET", "k", "v")
 			}
-			first.want(integer(0), "WAIT", "1", "0")
-			other.want("$1\r\nv\r\n", "GET", "k")
+			first.doExpect(integer(0), "WAIT", "1", "0")
+			other.doExpect("$1\r\nv\r\n", "GET", "k")
 			all := append(env.dialMany(5), first)
 			for _, c := range all {
-				c.want(ok, "AUTH", "app", "pw")
-				c.want(ok, "SET", "k", "v")
-				c.want(integer(1), "WAIT", "1", "0")
+				c.doExpect(ok, "AUTH", "app", "pw")
+				c.doExpect(ok, "SET", "k", "v")
+				c.doExpect(integer(1), "WAIT", "1", "0")
 			}
 			must(t, replica.Freeze())
 			for _, c := range all {
-				c.want(ok, "SET", "k", "v")
-				c.want("$1\r\nv\r\n", "GET", "k")
-				c.want(integer(0), "WAIT", "1", "60")
+				c.doExpect(ok, "SET", "k", "v")
+				c.doExpect("$1\r\nv\r\n", "GET", "k")
+				c.doExpect(integer(0), "WAIT", "1", "60")
 			}
 			must(t, replica.Thaw())
 		})
@@ -132,22 +132,22 @@ func TestWaitWithoutPublishPermission(t *testing.T) {
 // TestWaitCoversScriptsAndFunctions checks that EVAL, EVALSHA and FCALL count as writes when the
 // following WAIT uses another upstream.
 func TestWaitCoversScriptsAndFunctions(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			env, _, replica := newEnvWithReplica(t, server)
 			c, other := env.dial(), env.dial()
-			sha := c.ask("SCRIPT", "LOAD", "return redis.call('incr','n')")[len("$40\r\n"):][:40]
-			c.want(bulk("lib"), "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('count', function(keys) return redis.call('incr', keys[1]) end)")
+			sha := c.do("SCRIPT", "LOAD", "return redis.call('incr','n')")[len("$40\r\n"):][:40]
+			c.doExpect(bulk("lib"), "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('count', function(keys) return redis.call('incr', keys[1]) end)")
 			must(t, replica.Freeze())
 			for n, script := range [][]string{{"EVAL", "return redis.call('incr','n')", "0"}, {"EVALSHA", sha, "0"}, {"FCALL", "count", "1", "n"}} {
 				c := env.dial()
-				c.want(integer(n+1), script...)
-				other.want(ok, "WATCH", "k") // This takes over the upstream that ran the script.
-				if got := c.ask("WAIT", "1", "60"); got != integer(0) {
+				c.doExpect(integer(n+1), script...)
+				other.doExpect(ok, "WATCH", "k") // This takes over the upstream that ran the script.
+				if got := c.do("WAIT", "1", "60"); got != integer(0) {
 					t.Errorf("WAIT = %q after %s, want 0", got, script[0])
 				}
-				other.want(ok, "UNWATCH")
+				other.doExpect(ok, "UNWATCH")
 			}
 		})
 	}
@@ -161,12 +161,12 @@ func TestWaitCoversLargeAndUnknownCommands(t *testing.T) {
 		"COMMAND is denied": {"v", "-command"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newWorld(t, realRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", tc.command).Addr)
+			env := newTestEnv(t, startRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", tc.command).Addr)
 			next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
 			c := env.dial()
-			c.want(ok, "SET", "k", tc.value)
-			env.move(next.Addr)
-			c.want(integer(0), "WAIT", "1", "0")
+			c.doExpect(ok, "SET", "k", tc.value)
+			env.switchMaster(next.Addr)
+			c.doExpect(integer(0), "WAIT", "1", "0")
 		})
 	}
 }
@@ -174,33 +174,33 @@ func TestWaitCoversLargeAndUnknownCommands(t *testing.T) {
 // TestRepeatedWaitReturnsZeroAfterRefusedBarrier checks that repeating WAIT does not make an
 // unverified write count as replicated.
 func TestRepeatedWaitReturnsZeroAfterRefusedBarrier(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	env, node, _ := newEnvWithReplica(t, "")
-	env.do(node, "ACL", "SETUSER", "default", "-spublish")
+	env.doOnNode(node, "ACL", "SETUSER", "default", "-spublish")
 	c := env.dial()
-	c.want(ok, "SET", "k", "v")
-	env.dial().want(pong, "PING") // This keeps the shared upstream in use.
-	c.send(lines("WAIT 1 0", "WAIT 1 0"))
+	c.doExpect(ok, "SET", "k", "v")
+	env.dial().doExpect(pong, "PING") // This keeps the shared upstream in use.
+	c.send(encodePipeline("WAIT 1 0", "WAIT 1 0"))
 	c.expect(integer(0), integer(0))
-	c.want(integer(0), "WAIT", "1", "0")
-	c.want(ok, "SET", "k", "v")
-	c.want(integer(1), "WAIT", "1", "0")
+	c.doExpect(integer(0), "WAIT", "1", "0")
+	c.doExpect(ok, "SET", "k", "v")
+	c.doExpect(integer(1), "WAIT", "1", "0")
 }
 
 // TestWaitInSubscribeModeDoesNotPinOthers checks that a WAIT barrier refused in subscribe mode is
 // not mistaken for a missing permission.
 func TestWaitInSubscribeModeDoesNotPinOthers(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	env, _, _ := newEnvWithReplica(t, "")
 	c, other := env.dial(), env.dial()
-	c.want(ok, "SET", "k", "v")
-	other.want(pong, "PING")
-	c.ask("SUBSCRIBE", "ch")
-	c.wantPrefix("-ERR Can't execute", "WAIT", "1", "0")
-	other.want(ok, "SET", "k", "v")
-	if pins := env.pins(); pins["blocking"] > 0 {
+	c.doExpect(ok, "SET", "k", "v")
+	other.doExpect(pong, "PING")
+	c.do("SUBSCRIBE", "ch")
+	c.doExpectPrefix("-ERR Can't execute", "WAIT", "1", "0")
+	other.doExpect(ok, "SET", "k", "v")
+	if pins := env.pinCounts(); pins["blocking"] > 0 {
 		t.Errorf("pins = %v, want none for blocking", pins)
 	}
-	c.ask("UNSUBSCRIBE")
-	c.want(integer(1), "WAIT", "1", "0")
+	c.do("UNSUBSCRIBE")
+	c.doExpect(integer(1), "WAIT", "1", "0")
 }

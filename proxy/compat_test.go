@@ -12,13 +12,13 @@ import (
 )
 
 // startRedis starts one real server without Sentinels.
-func realRedis(t testing.TB, args ...string) *redistest.Node {
+func startRedis(t testing.TB, args ...string) *redistest.Node {
 	t.Helper()
 	return redistest.New(t, redistest.Options{Args: args}).Nodes[0]
 }
 
 // doOnNode runs a command directly on n, bypassing the proxy.
-func (env *world) do(n *redistest.Node, args ...any) any {
+func (env *testEnv) doOnNode(n *redistest.Node, args ...any) any {
 	env.t.Helper()
 	reply, err := n.Do(env.ctx, args...)
 	if err != nil {
@@ -28,7 +28,7 @@ func (env *world) do(n *redistest.Node, args ...any) any {
 }
 
 func TestLongPipeline(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	var out strings.Builder
 	for range 1000 {
@@ -41,18 +41,18 @@ func TestLongPipeline(t *testing.T) {
 }
 
 func TestInlineCommands(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	c.send("PING\r\nPING\n\r\n  SET \"a key\" 'it\\'s' \r\nGET \"a key\"\r\n*0\r\nnonsense\r\n")
 	c.expect(pong, pong, ok, bulk("it's"))
 	c.expectPrefix("-ERR unknown command 'nonsense'")
 	c.send(strings.Repeat("x", 70<<10))
 	c.expect("-ERR Protocol error: too big inline request\r\n")
-	c.expectEnd()
+	c.expectClosed()
 }
 
 func TestProtocolErrorsMatchRedis(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	for request, want := range map[string]string{
 		"*x\r\n":                         "-ERR Protocol error: invalid multibulk length\r\n",
 		"*2147483648\r\n":                "-ERR Protocol error: invalid multibulk length\r\n",
@@ -65,7 +65,7 @@ func TestProtocolErrorsMatchRedis(t *testing.T) {
 		c := env.dial()
 		c.send("PING\r\n" + request)
 		c.expect(pong, want)
-		c.expectEnd()
+		c.expectClosed()
 	}
 	if st := env.counters(); st.Refused["protocol"] != st.Accepted-st.Answered {
 		t.Errorf("counters = %+v, want every unanswered command refused for protocol", st)
@@ -76,92 +76,92 @@ func TestProtocolErrorsMatchRedis(t *testing.T) {
 // below or above the default.
 func TestMaxBulkLenComesFromNode(t *testing.T) {
 	for limit, refused := range map[string]bool{"1mb": true, "2gb": false} {
-		env := newWorld(t, realRedis(t, "--proto-max-bulk-len", limit).Addr)
+		env := newTestEnv(t, startRedis(t, "--proto-max-bulk-len", limit).Addr)
 		c := env.dial()
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 		c.send("*2\r\n$4\r\nECHO\r\n$600000000\r\n")
 		if refused {
 			c.expect("-ERR Protocol error: invalid bulk length\r\n")
 		} else {
-			c.shutWrite() // The request is valid so far.
+			c.closeWrite() // The request is valid so far.
 		}
-		c.expectEnd()
+		c.expectClosed()
 	}
 }
 
 // TestProtocolErrorInsideALargeCommand covers a command whose start was already forwarded when the
 // rest turns out to be malformed.
 func TestProtocolErrorInsideALargeCommand(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	c.want(pong, "PING")
-	c.send(line("GET nothing") + "*3\r\n$3\r\nSET\r\n$100000\r\n" + strings.Repeat("k", 100000) + "\r\n!nonsense\r\n")
+	c.doExpect(pong, "PING")
+	c.send(encodeCommand("GET nothing") + "*3\r\n$3\r\nSET\r\n$100000\r\n" + strings.Repeat("k", 100000) + "\r\n!nonsense\r\n")
 	c.expect("$-1\r\n", "-ERR Protocol error: expected '$', got '!'\r\n")
-	c.expectEnd()
+	c.expectClosed()
 	eventually(t, "the session and its upstream to be closed", func() bool {
-		st := env.p.Stats()
-		return st.Clients == 0 && st.Upstreams == st.Shared+env.spares()
+		st := env.proxy.Stats()
+		return st.Clients == 0 && st.Upstreams == st.Shared+env.numSpares()
 	})
 	c = env.dial()
-	c.send(lines("MULTI", "GET k", "EXEC")) // This uses a spare upstream.
+	c.send(encodePipeline("MULTI", "GET k", "EXEC")) // This uses a spare upstream.
 	c.expect(ok, queued, array("$-1\r\n"))
 }
 
 func TestHalfClosedClientIsAnswered(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	for name, prelude := range map[string]string{"a fresh connection": "", "a used connection": line("PING")} {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	for name, prelude := range map[string]string{"a fresh connection": "", "a used connection": encodeCommand("PING")} {
 		for range 20 {
 			c := env.dial()
 			if prelude != "" {
 				c.send(prelude)
 				c.expect(pong)
 			}
-			c.send(lines("SET k v", "GET k"))
-			c.shutWrite()
+			c.send(encodePipeline("SET k v", "GET k"))
+			c.closeWrite()
 			for _, want := range []string{ok, bulk("v")} {
-				if got, err := c.next(); got != want {
+				if got, err := c.tryRead(); got != want {
 					t.Fatalf("%s: %q, %v", name, got, err)
 				}
 			}
-			c.expectEnd()
+			c.expectClosed()
 		}
 	}
 	c := env.dial()
-	c.send(lines("SET k v", "HELLO 3", "GET nothing", "AUTH x", "PING"))
-	c.shutWrite()
+	c.send(encodePipeline("SET k v", "HELLO 3", "GET nothing", "AUTH x", "PING"))
+	c.closeWrite()
 	c.expect(ok)
 	c.expectPrefix("%7\r\n")
 	c.expect("_\r\n")
 	c.expectPrefix("-ERR AUTH ")
 	c.expect(pong)
-	c.expectEnd()
+	c.expectClosed()
 	c = env.dial()
-	c.send(strings.Repeat(line("INCR n"), 5000))
-	c.shutWrite()
+	c.send(strings.Repeat(encodeCommand("INCR n"), 5000))
+	c.closeWrite()
 	for i := range 5000 {
 		c.expect(integer(i + 1))
 	}
-	c.expectEnd()
-	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+	c.expectClosed()
+	eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
 // TestWaitingCommandIsSentDespiteHalfClose covers a half-close that is detected in the same round
 // in which the client gets its upstream. The command arrived first, so it must be executed.
 func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
-	onlyShared(t)
-	env := newWorld(t, realRedis(t).Addr)
+	skipUnlessShared(t)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	eventually(t, "the client to be accepted", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
+	eventually(t, "the client to be accepted", func() bool { return env.proxy.Stats().Listeners[0].Clients == 1 })
 	ready, sent, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	go env.onLoop(env.p.loops[0], func(l *loop) {
+	go env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		close(ready)
 		<-sent
-		s := l.only()
+		s := l.onlySession()
 		l.requests.onClientEvent(s, evRead&^evPeerClosed)
 		eventually(t, "the upstream to be attached", func() bool { l.runTasks(); l.resumeDeferred(); return s.phase == phaseAttached })
-		c.shutWrite()
+		c.closeWrite()
 		eventually(t, "the client's half-close", func() bool {
 			_, _, err := syscall.Recvfrom(s.fd, make([]byte, 1), syscall.MSG_PEEK)
 			return err == nil
@@ -170,15 +170,15 @@ func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
 		close(done)
 	})
 	<-ready
-	c.send(line("SET k v"))
+	c.send(encodeCommand("SET k v"))
 	close(sent)
 	<-done
 	c.expect(ok)
-	c.expectEnd()
+	c.expectClosed()
 }
 
 // onlySession returns the session of a loop that has at most one, or nil.
-func (l *loop) only() *session {
+func (l *loop) onlySession() *session {
 	for _, slot := range l.slots {
 		if slot.session != nil {
 			return slot.session
@@ -188,23 +188,23 @@ func (l *loop) only() *session {
 }
 
 func TestMonitor(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c, d := env.dial(), env.dial()
-	c.want(ok, "MONITOR")
-	d.want(ok, "SET", "k", "+1")
+	c.doExpect(ok, "MONITOR")
+	d.doExpect(ok, "SET", "k", "+1")
 	for !strings.Contains(c.expectPrefix("+1"), `"SET" "k" "+1"`) { // holdfast's internal commands are reported too.
 	}
-	c.cmd("PING") // The client's own commands are reported before or after their replies.
+	c.sendCommand("PING") // The client's own commands are reported before or after their replies.
 	both := []string{c.read(), c.read()}
 	if slices.Sort(both); !strings.Contains(both[0], `"PING"`) || both[1] != pong {
 		t.Errorf("received %q, want the monitor line for PING and PONG", both)
 	}
-	c.cmd("RESET")
+	c.sendCommand("RESET")
 	for c.read() != "+RESET\r\n" {
 	}
-	d.want(ok, "SET", "k", "v")
-	c.want(bulk("v"), "GET", "k")
-	c.send(lines("MONITOR", "MONITOR", "ECHO 1", "QUIT")) // Redis does not reply to the second MONITOR.
+	d.doExpect(ok, "SET", "k", "v")
+	c.doExpect(bulk("v"), "GET", "k")
+	c.send(encodePipeline("MONITOR", "MONITOR", "ECHO 1", "QUIT")) // Redis does not reply to the second MONITOR.
 	var replies []string
 	for len(replies) < 3 {
 		if frame := c.read(); frame[0] != '+' || frame == ok {
@@ -214,17 +214,17 @@ func TestMonitor(t *testing.T) {
 	if !slices.Equal(replies, []string{ok, bulk("1"), ok}) {
 		t.Errorf("replies = %q, want OK, 1, OK", replies)
 	}
-	c.expectEnd()
+	c.expectClosed()
 }
 
 func TestReplicationIsRefused(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	for _, args := range [][]string{{"SYNC"}, {"psync", "?", "-1"}, {"REPLCONF", "ACK", "1"}} {
-		c.cmd(args...)
+		c.sendCommand(args...)
 		c.expectPrefix("-ERR replication commands are not passed on")
 	}
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	if st := env.counters(); st.Refused["policy"] != 3 {
 		t.Errorf("counters = %+v, want 3 commands refused for policy", st)
 	}
@@ -232,41 +232,41 @@ func TestReplicationIsRefused(t *testing.T) {
 
 // TestReplySkipInAPipeline mixes suppressed and answered commands in one buffer.
 func TestReplySkipInAPipeline(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	for i := range 200 {
-		c.send(lines("SET k v", "CLIENT REPLY SKIP", "INCR n", "GET k", "CLIENT REPLY OFF", "INCR n", "INCR n", "CLIENT REPLY ON", "GET n", "HELLO 2"))
+		c.send(encodePipeline("SET k v", "CLIENT REPLY SKIP", "INCR n", "GET k", "CLIENT REPLY OFF", "INCR n", "INCR n", "CLIENT REPLY ON", "GET n", "HELLO 2"))
 		c.expect(ok, bulk("v"), ok, bulk(fmt.Sprint(3*(i+1))))
 		c.expectPrefix("*14\r\n")
 	}
-	c.want(ok, "QUIT")
-	c.expectEnd()
+	c.doExpect(ok, "QUIT")
+	c.expectClosed()
 }
 
 func TestLargeCommandUnderReplyOff(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.send(line("CLIENT REPLY OFF"))
-	c.cmd("SET", "k", strings.Repeat("x", 300000))
-	c.send(line("CLIENT REPLY ON"))
+	c.send(encodeCommand("CLIENT REPLY OFF"))
+	c.sendCommand("SET", "k", strings.Repeat("x", 300000))
+	c.send(encodeCommand("CLIENT REPLY ON"))
 	c.expect(ok)
-	c.send(line("CLIENT REPLY SKIP"))
-	c.cmd("SET", "k2", strings.Repeat("y", 300000))
-	c.want(integer(300000), "STRLEN", "k2")
-	c.cmd("HELLO", "3")
+	c.send(encodeCommand("CLIENT REPLY SKIP"))
+	c.sendCommand("SET", "k2", strings.Repeat("y", 300000))
+	c.doExpect(integer(300000), "STRLEN", "k2")
+	c.sendCommand("HELLO", "3")
 	c.expectPrefix("%7\r\n")
 }
 
 func TestReplyOffExceptions(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	for name, tc := range map[string]struct {
 		send string
 		want []string
 	}{
-		"RESET":        {lines("CLIENT REPLY OFF", "RESET", "PING"), []string{"+RESET\r\n", pong}},
-		"SUBSCRIBE":    {lines("CLIENT REPLY OFF", "SUBSCRIBE ch"), []string{array(bulk("subscribe"), bulk("ch"), integer(1))}},
-		"a subscriber": {lines("SUBSCRIBE ch", "CLIENT REPLY OFF", "PING"), []string{array(bulk("subscribe"), bulk("ch"), integer(1)), "-ERR Can't execute 'client|reply': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context\r\n", array(bulk("pong"), bulk(""))}},
-		"in MULTI": {lines("MULTI", "CLIENT REPLY OFF", "EXEC", "PING"), []string{ok, "-ERR Command 'client|reply' not allowed inside a transaction\r\n",
+		"RESET":        {encodePipeline("CLIENT REPLY OFF", "RESET", "PING"), []string{"+RESET\r\n", pong}},
+		"SUBSCRIBE":    {encodePipeline("CLIENT REPLY OFF", "SUBSCRIBE ch"), []string{array(bulk("subscribe"), bulk("ch"), integer(1))}},
+		"a subscriber": {encodePipeline("SUBSCRIBE ch", "CLIENT REPLY OFF", "PING"), []string{array(bulk("subscribe"), bulk("ch"), integer(1)), "-ERR Can't execute 'client|reply': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context\r\n", array(bulk("pong"), bulk(""))}},
+		"in MULTI": {encodePipeline("MULTI", "CLIENT REPLY OFF", "EXEC", "PING"), []string{ok, "-ERR Command 'client|reply' not allowed inside a transaction\r\n",
 			"-EXECABORT Transaction discarded because of previous errors.\r\n", pong}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -274,51 +274,51 @@ func TestReplyOffExceptions(t *testing.T) {
 			c.t = t
 			c.send(tc.send)
 			c.expect(tc.want...)
-			c.send(line("QUIT"))
+			c.send(encodeCommand("QUIT"))
 			c.nc.CloseWrite()
-			for c.fill() == nil {
+			for c.fillBuffer() == nil {
 			}
-			if rest := string(c.in); rest != ok && rest != "" {
+			if rest := string(c.unreadInput); rest != ok && rest != "" {
 				t.Errorf("received %q after QUIT, want OK or nothing", rest)
 			}
 		})
 	}
-	env.conserved()
+	env.checkAccounting()
 }
 
 // TestLoginInsideMulti checks that a login is queued like any other command, as in Redis.
 func TestLoginInsideMulti(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.send(lines("MULTI", "HELLO 3", "AUTH default x", "EXEC", "PING"))
+	c.send(encodePipeline("MULTI", "HELLO 3", "AUTH default x", "EXEC", "PING"))
 	c.expect(ok, queued, queued)
 	c.expectPrefix("*2\r\n%7\r\n")
 	c.expect(pong)
-	c.want("_\r\n", "GET", "nothing")
+	c.doExpect("_\r\n", "GET", "nothing")
 }
 
 func TestSubscribeInsideMulti(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c, d := env.dial(), env.dial()
-	c.send(lines("MULTI", "SUBSCRIBE ch", "EXEC"))
+	c.send(encodePipeline("MULTI", "SUBSCRIBE ch", "EXEC"))
 	c.expect(ok, queued, array(array(bulk("subscribe"), bulk("ch"), integer(1))))
-	d.want(integer(1), "PUBLISH", "ch", "hello")
+	d.doExpect(integer(1), "PUBLISH", "ch", "hello")
 	c.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 }
 
 func TestUnsubscribeFromAll(t *testing.T) {
 	for _, proto := range []string{"2", "3"} {
 		t.Run("RESP"+proto, func(t *testing.T) {
-			env := newWorld(t, realRedis(t).Addr)
+			env := newTestEnv(t, startRedis(t).Addr)
 			c := env.dial()
-			c.ask("HELLO", proto)
-			c.send(lines("SUBSCRIBE a b c", "PSUBSCRIBE x* y*", "SSUBSCRIBE s", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE", "PING"))
+			c.do("HELLO", proto)
+			c.send(encodePipeline("SUBSCRIBE a b c", "PSUBSCRIBE x* y*", "SSUBSCRIBE s", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "UNSUBSCRIBE", "PING"))
 			for range 6 + 6 + 1 {
 				c.read()
 			}
 			c.expect(pong)
-			c.want(ok, "SET", "k", "v")
-			env.conserved()
+			c.doExpect(ok, "SET", "k", "v")
+			env.checkAccounting()
 		})
 	}
 }

@@ -12,8 +12,8 @@ import (
 // TestServerInfoIsRequestedOncePerUser checks that a user who is denied COMMAND does not try again,
 // and that the first successful result is used for all users.
 func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	var mu sync.Mutex
 	var requestedBy []string  // the users that sent COMMAND
 	users := map[int]string{} // by connection ID
@@ -46,8 +46,8 @@ func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
 	for range 3 {
 		for _, user := range []string{"weak", "frail", "admin", "late"} {
 			c := env.dial()
-			c.want(ok, "AUTH", user, "pw")
-			c.want("$-1\r\n", "GET", "k")
+			c.doExpect(ok, "AUTH", user, "pw")
+			c.doExpect("$-1\r\n", "GET", "k")
 			c.close()
 		}
 	}

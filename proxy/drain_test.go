@@ -12,7 +12,7 @@ import (
 )
 
 // startDrain starts the proxy's shutdown. The returned channel is closed when Run has returned.
-func (env *world) drain() <-chan struct{} {
+func (env *testEnv) startDrain() <-chan struct{} {
 	env.t.Helper()
 	done := make(chan struct{})
 	go func() {
@@ -21,34 +21,34 @@ func (env *world) drain() <-chan struct{} {
 	}()
 	eventually(env.t, "the drain to start closing clients", func() bool {
 		clients, closing := 0, false
-		env.p.forEachSession(func(l *loop, s *session) { clients, closing = clients+1, closing || l.shouldCloseWhenIdle(s) })
-		return env.p.Stats().Draining && (closing || clients == 0)
+		env.proxy.forEachSession(func(l *loop, s *session) { clients, closing = clients+1, closing || l.shouldCloseWhenIdle(s) })
+		return env.proxy.Stats().Draining && (closing || clients == 0)
 	})
 	return done
 }
 
-func (env *world) ends(done <-chan struct{}) {
+func (env *testEnv) waitForDrain(done <-chan struct{}) {
 	env.t.Helper()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		env.t.Fatal("the drain did not finish")
 	}
 }
 
-func longDrain(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(10 * patience) }
+func withLongDrainTimeout(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(10 * testTimeout) }
 
 func TestDrainClosesIdleClients(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longDrain)
+	env := newTestEnv(t, startRedis(t).Addr, withLongDrainTimeout)
 	idle, fresh, subscriber, watching := env.dial(), env.dial(), env.dial(), env.dial()
-	idle.want(pong, "PING")
-	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	watching.want(ok, "WATCH", "k")
-	done := env.drain()
+	idle.doExpect(pong, "PING")
+	subscriber.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	watching.doExpect(ok, "WATCH", "k")
+	done := env.startDrain()
 	for _, c := range []*client{idle, fresh, subscriber, watching} {
-		c.expectEnd()
+		c.expectClosed()
 	}
-	env.ends(done)
+	env.waitForDrain(done)
 	if nc, err := net.Dial("tcp", env.addr); err == nil {
 		nc.Close()
 		t.Error("new clients are still accepted")
@@ -61,46 +61,46 @@ func TestDrainClosesIdleClients(t *testing.T) {
 // TestDrainClosesTheListenerLast checks that new clients are accepted while a transaction is still
 // open. Blocked and subscribed clients are closed without waiting for it.
 func TestDrainClosesTheListenerLast(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, longDrain)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
 	straggler, idle, blocked, subscriber := env.dial(), env.dial(), env.dial(), env.dial()
-	straggler.want(ok, "MULTI")
-	idle.want(pong, "PING")
-	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	blocked.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
-	done := env.drain()
-	blocked.expectEnd()
-	subscriber.expectEnd()
+	straggler.doExpect(ok, "MULTI")
+	idle.doExpect(pong, "PING")
+	subscriber.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	blocked.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	done := env.startDrain()
+	blocked.expectClosed()
+	subscriber.expectClosed()
 	late := env.dial()
-	late.want(integer(1), "INCR", "n")
-	idle.want(integer(2), "INCR", "n")
-	late.want(ok, "MULTI")
-	straggler.want(array(), "EXEC")
-	straggler.expectEnd()
-	idle.expectEnd()
-	late.want(array(), "EXEC")
-	late.expectEnd()
-	env.ends(done)
+	late.doExpect(integer(1), "INCR", "n")
+	idle.doExpect(integer(2), "INCR", "n")
+	late.doExpect(ok, "MULTI")
+	straggler.doExpect(array(), "EXEC")
+	straggler.expectClosed()
+	idle.expectClosed()
+	late.doExpect(array(), "EXEC")
+	late.expectClosed()
+	env.waitForDrain(done)
 }
 
 func TestDrainLetsACommandComplete(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, longDrain)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
 	blocked, partial := env.dial(), env.dial()
-	blocked.send(lines("BLPOP queue 0"))
-	env.blocked(node, 1)
-	partial.want(pong, "PING")
+	blocked.send(encodePipeline("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	partial.doExpect(pong, "PING")
 	partial.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe")
-	eventually(t, "the partial command to be buffered", func() bool { in, _ := env.held(); return in > 0 })
-	done := env.drain()
+	eventually(t, "the partial command to be buffered", func() bool { in, _ := env.largestBuffers(); return in > 0 })
+	done := env.startDrain()
 	partial.send("llo\r\n")
 	partial.expect(bulk("hello"))
-	partial.expectEnd()
-	blocked.expectEnd() // It is only blocked, and might stay so forever.
-	env.ends(done)
-	env.do(node, "RPUSH", "queue", "x")
-	if got := env.do(node, "LLEN", "queue"); got != int64(1) {
+	partial.expectClosed()
+	blocked.expectClosed() // It is only blocked, and might stay so forever.
+	env.waitForDrain(done)
+	env.doOnNode(node, "RPUSH", "queue", "x")
+	if got := env.doOnNode(node, "LLEN", "queue"); got != int64(1) {
 		t.Errorf("queue length = %v, want 1: an element was popped for a closed client", got)
 	}
 }
@@ -109,31 +109,31 @@ func TestDrainLetsACommandComplete(t *testing.T) {
 // delivered to its client.
 func TestDrainLosesNoElement(t *testing.T) {
 	const clients = 50
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, longDrain)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
 	waiting := make([]*client, clients)
 	for i := range waiting {
 		waiting[i] = env.dial()
-		waiting[i].send(line("BLPOP q" + strconv.Itoa(i) + " 0"))
+		waiting[i].send(encodeCommand("BLPOP q" + strconv.Itoa(i) + " 0"))
 	}
-	env.blocked(node, clients)
+	env.waitForBlockedClients(node, clients)
 	direct, pushes := dialTo(t, node.Addr), ""
 	for i := range clients {
-		pushes += line("RPUSH q" + strconv.Itoa(i) + " x")
+		pushes += encodeCommand("RPUSH q" + strconv.Itoa(i) + " x")
 	}
 	must(t, node.Freeze())
 	direct.send(pushes) // The node sees the pushes at the same time as the drain.
-	done := env.drain()
+	done := env.startDrain()
 	must(t, node.Thaw())
 	for range clients {
 		direct.expect(integer(1))
 	}
-	env.ends(done)
+	env.waitForDrain(done)
 	delivered := 0
 	for i, c := range waiting {
 		queue := "q" + strconv.Itoa(i)
-		reply, _ := c.next()
-		if received := reply == array(bulk(queue), bulk("x")); received == (env.do(node, "LLEN", queue) == int64(1)) {
+		reply, _ := c.tryRead()
+		if received := reply == array(bulk(queue), bulk("x")); received == (env.doOnNode(node, "LLEN", queue) == int64(1)) {
 			t.Errorf("%s: reply = %q, received = %v; want the element either delivered or in the list", queue, reply, received)
 		} else if received {
 			delivered++
@@ -143,98 +143,98 @@ func TestDrainLosesNoElement(t *testing.T) {
 }
 
 func TestDrainWaitsForATransaction(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longDrain)
+	env := newTestEnv(t, startRedis(t).Addr, withLongDrainTimeout)
 	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
-		c.send(lines("MULTI", "INCR n"))
+		c.send(encodePipeline("MULTI", "INCR n"))
 		c.expect(ok, queued)
 	}
-	done := env.drain()
-	c.want(queued, "INCR", "n")
-	c.want(array(integer(1), integer(2)), "EXEC")
-	c.expectEnd()
-	d.want(ok, "DISCARD")
-	d.expectEnd()
-	env.ends(done)
+	done := env.startDrain()
+	c.doExpect(queued, "INCR", "n")
+	c.doExpect(array(integer(1), integer(2)), "EXEC")
+	c.expectClosed()
+	d.doExpect(ok, "DISCARD")
+	d.expectClosed()
+	env.waitForDrain(done)
 }
 
 // TestDrainDeliversBufferedReplies checks that a slow client still gets all its replies.
 func TestDrainDeliversBufferedReplies(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longDrain)
+	env := newTestEnv(t, startRedis(t).Addr, withLongDrainTimeout)
 	c := env.dial()
 	big := strings.Repeat("v", 3<<20)
-	c.want(ok, "SET", "k", big)
-	c.send(strings.Repeat(line("GET k"), 5))
-	eventually(t, "the replies to be buffered", func() bool { _, out := env.held(); return out > 1<<20 })
-	done := env.drain()
+	c.doExpect(ok, "SET", "k", big)
+	c.send(strings.Repeat(encodeCommand("GET k"), 5))
+	eventually(t, "the replies to be buffered", func() bool { _, out := env.largestBuffers(); return out > 1<<20 })
+	done := env.startDrain()
 	for range 5 {
 		c.expect(bulk(big))
 	}
-	c.expectEnd()
-	env.ends(done)
+	c.expectClosed()
+	env.waitForDrain(done)
 }
 
 func TestDrainEndsAtItsDeadline(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(100 * time.Millisecond) })
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(100 * time.Millisecond) })
 	c, d, e := env.dial(), env.dial(), env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
-	d.want(ok, "MULTI")
-	e.want(pong, "PING")
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	d.doExpect(ok, "MULTI")
+	e.doExpect(pong, "PING")
 	e.send("*1\r\n$4\r\nPI")
-	done := env.drain()
+	done := env.startDrain()
 	for _, c := range []*client{c, d} {
-		c.expectEnd()
+		c.expectClosed()
 	}
-	env.ends(done)
+	env.waitForDrain(done)
 	if st := env.counters(); st.Closed["drain_deadline"] < 2 || st.Cut != 1 {
 		t.Errorf("counters = %+v, want at least 2 clients closed at the deadline and 1 command dropped", st)
 	}
-	env.blocked(node, 0)
+	env.waitForBlockedClients(node, 0)
 }
 
 // TestDrainWithoutAMaster checks that a held client is answered if a master appears before the
 // drain deadline.
 func TestDrainWithoutAMaster(t *testing.T) {
-	env, _, b := twoNodes(t, longDrain, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	env, _, b := newTwoNodeEnv(t, withLongDrainTimeout, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	c, idle := env.dial(), env.dial()
-	c.want(pong, "PING")
-	idle.want(pong, "PING")
-	env.fence()
-	c.send(line("SET k 1"))
-	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
-	done := env.drain()
-	env.move(b.Addr())
+	c.doExpect(pong, "PING")
+	idle.doExpect(pong, "PING")
+	env.fenceMaster()
+	c.send(encodeCommand("SET k 1"))
+	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
+	done := env.startDrain()
+	env.switchMaster(b.Addr())
 	c.expect(ok)
-	idle.expectEnd()
-	c.expectEnd()
-	env.ends(done)
+	idle.expectClosed()
+	c.expectClosed()
+	env.waitForDrain(done)
 }
 
 // TestDrainWithZeroTimeout checks that all clients are closed immediately.
 func TestDrainWithZeroTimeout(t *testing.T) {
-	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Drain.Timeout = 0 })
+	env, a, _ := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Drain.Timeout = 0 })
 	a.Handle("GET", redistest.Hang)
 	c := env.dial()
-	c.send(line("GET k"))
-	env.await(a, "GET")
-	env.ends(env.drain())
-	c.expectEnd()
+	c.send(encodeCommand("GET k"))
+	env.awaitCommand(a, "GET")
+	env.waitForDrain(env.startDrain())
+	c.expectClosed()
 }
 
 // TestDrainRacesWithCloseByNode covers a tick in which the drain decides to unblock a client and
 // the node closes that client's connection.
 func TestDrainRacesWithCloseByNode(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
-	env.p.forEachSession(func(l *loop, s *session) {
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	env.proxy.forEachSession(func(l *loop, s *session) {
 		l.closeIfIdle(s)
 		l.closeSession(s, closeByServer)
 		l.unblockClients()
 	})
-	c.expectEnd()
+	c.expectClosed()
 }

@@ -14,13 +14,13 @@ import (
 
 // client is a raw test connection. It sends bytes unchanged and reads complete RESP frames.
 type client struct {
-	t  testing.TB
-	nc *conn
-	in []byte // received, but not yet returned by read
+	t           testing.TB
+	nc          *conn
+	unreadInput []byte // received, but not yet returned by read
 }
 
 // dial connects to the proxy.
-func (env *world) dial() *client {
+func (env *testEnv) dial() *client {
 	env.t.Helper()
 	c := dialTo(env.t, env.addr)
 	env.clients = append(env.clients, c)
@@ -34,7 +34,7 @@ func dialTo(t testing.TB, addr string) *client {
 }
 
 // dialPlaintext connects to addr without TLS.
-func rawTo(t testing.TB, addr string) *client {
+func dialPlaintext(t testing.TB, addr string) *client {
 	t.Helper()
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -48,7 +48,7 @@ func rawTo(t testing.TB, addr string) *client {
 func (c *client) send(raw string) {
 	c.t.Helper()
 	for len(raw) > 0 { // Each chunk has its own deadline, so any size can be sent.
-		c.nc.SetWriteDeadline(time.Now().Add(patience))
+		c.nc.SetWriteDeadline(time.Now().Add(testTimeout))
 		n, err := io.WriteString(c.nc, raw[:min(len(raw), 8<<20)])
 		if err != nil {
 			c.t.Fatalf("send: %v", err)
@@ -58,23 +58,23 @@ func (c *client) send(raw string) {
 }
 
 // sendCommand sends one command without reading its reply.
-func (c *client) cmd(args ...string) {
+func (c *client) sendCommand(args ...string) {
 	c.t.Helper()
 	c.send(respclient.Request(args...))
 }
 
 // do sends one command and returns the next frame.
-func (c *client) ask(args ...string) string {
+func (c *client) do(args ...string) string {
 	c.t.Helper()
-	c.cmd(args...)
+	c.sendCommand(args...)
 	return c.read()
 }
 
 // doExpect sends one command and fails the test unless it gets the given reply.
-func (c *client) want(reply string, args ...string) {
+func (c *client) doExpect(reply string, args ...string) {
 	c.t.Helper()
-	if got := c.ask(args...); got != reply {
-		c.t.Fatalf("%s: reply = %q, want %q", strings.Join(args, " "), cropped(got), cropped(reply))
+	if got := c.do(args...); got != reply {
+		c.t.Fatalf("%s: reply = %q, want %q", strings.Join(args, " "), truncateForLog(got), truncateForLog(reply))
 	}
 }
 
@@ -83,7 +83,7 @@ func (c *client) expect(frames ...string) {
 	c.t.Helper()
 	for _, f := range frames {
 		if got := c.read(); got != f {
-			c.t.Fatalf("received %q, want %q", cropped(got), cropped(f))
+			c.t.Fatalf("received %q, want %q", truncateForLog(got), truncateForLog(f))
 		}
 	}
 }
@@ -93,12 +93,12 @@ func (c *client) expectPrefix(prefix string) string {
 	c.t.Helper()
 	got := c.read()
 	if !strings.HasPrefix(got, prefix) {
-		c.t.Fatalf("received %q, want prefix %q", cropped(got), prefix)
+		c.t.Fatalf("received %q, want prefix %q", truncateForLog(got), prefix)
 	}
 	return got
 }
 
-func cropped(s string) string {
+func truncateForLog(s string) string {
 	if len(s) > 300 {
 		return s[:300] + "..."
 	}
@@ -108,40 +108,40 @@ func cropped(s string) string {
 // read returns the next complete frame.
 func (c *client) read() string {
 	c.t.Helper()
-	frame, err := c.next()
+	frame, err := c.tryRead()
 	if err != nil {
-		c.t.Fatalf("no reply: %v (received %q)", err, cropped(string(c.in)))
+		c.t.Fatalf("no reply: %v (received %q)", err, truncateForLog(string(c.unreadInput)))
 	}
 	return frame
 }
 
-func (c *client) next() (string, error) { return respclient.ReadFrame(c, &c.in) }
+func (c *client) tryRead() (string, error) { return respclient.ReadFrame(c, &c.unreadInput) }
 
-func (c *client) fill() error { return respclient.Fill(c, &c.in) }
+func (c *client) fillBuffer() error { return respclient.Fill(c, &c.unreadInput) }
 
 // Read gives each read its own deadline, so that a large reply may take longer.
 func (c *client) Read(p []byte) (int, error) {
-	c.nc.SetReadDeadline(time.Now().Add(patience))
+	c.nc.SetReadDeadline(time.Now().Add(testTimeout))
 	return c.nc.Read(p)
 }
 
 // expectClosed fails the test unless the peer closes the connection without sending more data.
-func (c *client) expectEnd() {
+func (c *client) expectClosed() {
 	c.t.Helper()
-	err := c.fill()
+	err := c.fillBuffer()
 	for err == nil {
-		err = c.fill()
+		err = c.fillBuffer()
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		c.t.Fatal("the connection is still open, want it closed")
 	}
-	if len(c.in) > 0 {
-		c.t.Fatalf("received %q before the connection closed, want nothing", cropped(string(c.in)))
+	if len(c.unreadInput) > 0 {
+		c.t.Fatalf("received %q before the connection closed, want nothing", truncateForLog(string(c.unreadInput)))
 	}
 }
 
 // closeWrite half-closes the connection.
-func (c *client) shutWrite() {
+func (c *client) closeWrite() {
 	c.t.Helper()
 	if err := c.nc.CloseWrite(); err != nil {
 		c.t.Fatal(err)
@@ -157,12 +157,12 @@ func (c *client) reset() {
 func (c *client) close() { c.nc.Close() }
 
 // encodeCommand encodes space-separated words as a RESP request.
-func line(words string) string { return respclient.Request(strings.Fields(words)...) }
+func encodeCommand(words string) string { return respclient.Request(strings.Fields(words)...) }
 
 // encodePipeline encodes each command with encodeCommand and concatenates the results.
-func lines(commands ...string) (out string) {
+func encodePipeline(commands ...string) (out string) {
 	for _, words := range commands {
-		out += line(words)
+		out += encodeCommand(words)
 	}
 	return out
 }
@@ -178,11 +178,11 @@ const (
 )
 
 // doExpectPrefix sends one command and fails the test unless its reply starts with prefix.
-func (c *client) wantPrefix(prefix string, args ...string) {
+func (c *client) doExpectPrefix(prefix string, args ...string) {
 	c.t.Helper()
-	c.cmd(args...)
+	c.sendCommand(args...)
 	c.expectPrefix(prefix)
 }
 
 // closeWriteIfOpen is like closeWrite, for a connection that the peer may have closed.
-func (c *client) shutWriteIfOpen() { _ = c.nc.CloseWrite() }
+func (c *client) closeWriteIfOpen() { _ = c.nc.CloseWrite() }

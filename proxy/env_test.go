@@ -21,43 +21,43 @@ import (
 
 // testTimeout limits every wait in a test. It is not a performance target: the awaited event
 // normally happens immediately.
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
 // defaultListenerMode is the listener mode of tests that do not choose one. The suite runs them
 // again with HOLDFAST_TEST_MODE=dedicated.
-var mode = config.Mode(cmp.Or(os.Getenv("HOLDFAST_TEST_MODE"), "shared"))
+var defaultListenerMode = config.Mode(cmp.Or(os.Getenv("HOLDFAST_TEST_MODE"), "shared"))
 
 const masterName = "mymaster"
 
 // testEnv is a running proxy that learns its master from one scripted Sentinel, or from the real
 // Sentinels of a cluster. The test provides the nodes, real or scripted.
-type world struct {
-	t        testing.TB
-	ctx      context.Context
-	sentinel *redistest.ScriptedSentinel // nil with a real cluster
-	group    *sentinel.Group
-	tracker  *sentinel.Tracker
-	p        *Proxy
-	addr     string // address of the first listener
-	epoch    uint64
-	cfg      *config.Config
-	inherits map[string]*os.File // listening sockets of a predecessor
-	stop     func()              // starts the drain and waits for Run to return
-	clients  []*client
-	nodes    []*redistest.ScriptedNode // disconnected at cleanup, because their handlers may hang
+type testEnv struct {
+	t                testing.TB
+	ctx              context.Context
+	sentinel         *redistest.ScriptedSentinel // nil with a real cluster
+	group            *sentinel.Group
+	tracker          *sentinel.Tracker
+	proxy            *Proxy
+	addr             string // address of the first listener
+	epoch            uint64
+	cfg              *config.Config
+	inheritedSockets map[string]*os.File // listening sockets of a predecessor
+	stop             func()              // starts the drain and waits for Run to return
+	clients          []*client
+	scriptedNodes    []*redistest.ScriptedNode // disconnected at cleanup, because their handlers may hang
 }
 
 // newTestEnv starts a proxy in front of master and waits until it is serving. At the end of the
 // test, the proxy's accounting must balance and nothing may have leaked.
-func newWorld(t testing.TB, master string, overrides ...func(*config.Config)) *world {
+func newTestEnv(t testing.TB, master string, overrides ...func(*config.Config)) *testEnv {
 	t.Helper()
 	scripted := redistest.NewScriptedSentinel(t)
 	scripted.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: master, Epoch: 1, Quorum: 1, Fields: map[string]string{}}
 	})
-	env := watch(t, []string{scripted.Addr()}, overrides...)
+	env := newTestEnvWithSentinels(t, []string{scripted.Addr()}, overrides...)
 	env.sentinel, env.epoch = scripted, 1
-	env.serving(master)
+	env.waitUntilServing(master)
 	if err := scripted.AwaitSubscriber(env.ctx, "*"); err != nil { // Otherwise the proxy could miss the first event.
 		t.Fatal(err)
 	}
@@ -65,11 +65,11 @@ func newWorld(t testing.TB, master string, overrides ...func(*config.Config)) *w
 }
 
 // newTestEnvWithSentinels starts a proxy that follows the given Sentinels.
-func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) *world {
+func newTestEnvWithSentinels(t testing.TB, sentinels []string, overrides ...func(*config.Config)) *testEnv {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 15*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*testTimeout)
 	t.Cleanup(cancel)
-	env := &world{t: t, ctx: ctx}
+	env := &testEnv{t: t, ctx: ctx}
 	cfg := config.Default()
 	cfg.Sentinel.Addresses = sentinels
 	cfg.Sentinel.PollInterval = config.Duration(100 * time.Millisecond)
@@ -78,9 +78,9 @@ func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) 
 	lc := config.DefaultListener()
 	lc.Address, lc.Master, lc.Mode = "127.0.0.1:0", masterName, ""
 	suite.Uses(t, suite.TLS)
-	if secured {
+	if tlsEverywhere {
 		lc.TLS = serverTLS()
-		cfg.Redis.TLS, cfg.Sentinel.TLS = towards(t), towards(t)
+		cfg.Redis.TLS, cfg.Sentinel.TLS = upstreamTLS(t), upstreamTLS(t)
 	}
 	cfg.Listeners = []config.Listener{lc}
 	for _, override := range overrides {
@@ -88,17 +88,17 @@ func watch(t testing.TB, sentinels []string, overrides ...func(*config.Config)) 
 	}
 	for i := range cfg.Listeners {
 		if l := &cfg.Listeners[i]; l.Mode == "" {
-			l.Mode = mode
+			l.Mode = defaultListenerMode
 			suite.Uses(t, suite.Mode)
 		}
 	}
-	env.run(&cfg)
+	env.start(&cfg)
 	return env
 }
 
 // start starts the Sentinel group and the proxy. Both are stopped and checked at the end of the
 // test.
-func (env *world) run(cfg *config.Config) {
+func (env *testEnv) start(cfg *config.Config) {
 	t := env.t
 	t.Helper()
 	ignoreExisting, descriptors := goleak.IgnoreCurrent(), openDescriptors(t)
@@ -112,10 +112,10 @@ func (env *world) run(cfg *config.Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env.p, env.cfg = p, cfg
-	p.Inherit(env.inherits)
+	env.proxy, env.cfg = p, cfg
+	p.Inherit(env.inheritedSockets)
 	if _, isBenchmark := t.(*testing.B); !isBenchmark {
-		p.afterRound = env.stateIsThere
+		p.afterRound = env.checkSessionInvariants
 	}
 	groupCtx, stopGroup := context.WithCancel(context.Background())
 	proxyCtx, stopProxy := context.WithCancel(context.Background())
@@ -134,22 +134,22 @@ func (env *world) run(cfg *config.Config) {
 		stopGroup()
 		groupWG.Wait()
 		env.checkStateAfterShutdown()
-		for _, n := range env.nodes {
+		for _, n := range env.scriptedNodes {
 			n.CloseConns()
 		}
-		if env.inherits == nil { // With predecessors still running, the first environment checks all for leaks.
+		if env.inheritedSockets == nil { // With predecessors still running, the first environment checks all for leaks.
 			env.checkNoLeaks(ignoreExisting, descriptors)
 		}
 	})
-	t.Cleanup(env.conserved) // This runs first; the cleanup above runs even if it fails fatally.
+	t.Cleanup(env.checkAccounting) // This runs first; the cleanup above runs even if it fails fatally.
 	eventually(t, "the listeners to be bound", func() bool {
 		for i, st := range p.Stats().Listeners {
 			switch {
 			case !st.Bound && st.Error == "":
 				return false
 			case st.Bound && cfg.Listeners[i].TLS.On():
-				fronts.Store(st.Address, true)
-				t.Cleanup(func() { fronts.Delete(st.Address) })
+				tlsListenerAddrs.Store(st.Address, true)
+				t.Cleanup(func() { tlsListenerAddrs.Delete(st.Address) })
 			}
 		}
 		env.addr = p.Stats().Listeners[0].Address
@@ -163,16 +163,16 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); !cond(); <-tick.C {
+	for deadline := time.Now().Add(testTimeout); !cond(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out after %v waiting for %s", patience, what)
+			t.Fatalf("timed out after %v waiting for %s", testTimeout, what)
 		}
 	}
 }
 
 // skipIfShort skips, in short mode, a test that takes seconds on any machine because of holdfast's
 // own timeouts.
-func long(t *testing.T) {
+func skipIfShort(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes several seconds")
 	}
@@ -196,11 +196,11 @@ func openDescriptors(t testing.TB) map[string]string {
 // checkNoLeaks fails the test if the proxy has leaked a goroutine or a descriptor. It retries
 // because the scripted servers must first notice that their connections are closed, which on a busy
 // machine takes longer than the half second that goleak waits.
-func (env *world) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[string]string) {
+func (env *testEnv) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[string]string) {
 	t := env.t
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); ; <-tick.C {
+	for deadline := time.Now().Add(testTimeout); ; <-tick.C {
 		goroutines := goleak.Find(ignoreExisting)
 		var leaked []string
 		for fd, target := range openDescriptors(t) {
@@ -219,9 +219,9 @@ func (env *world) checkNoLeaks(ignoreExisting goleak.Option, descriptors map[str
 }
 
 // waitForView waits for a View for which match is true, and returns it.
-func (env *world) believe(what string, match func(*sentinel.View) bool) *sentinel.View {
+func (env *testEnv) waitForView(what string, match func(*sentinel.View) bool) *sentinel.View {
 	env.t.Helper()
-	for deadline := time.After(patience); ; {
+	for deadline := time.After(testTimeout); ; {
 		v := env.tracker.View()
 		if match(v) {
 			return v
@@ -235,54 +235,54 @@ func (env *world) believe(what string, match func(*sentinel.View) bool) *sentine
 }
 
 // waitUntilServing waits until the View is serving with addr as the master.
-func (env *world) serving(addr string) {
+func (env *testEnv) waitUntilServing(addr string) {
 	env.t.Helper()
-	v := env.believe("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
-	if sparesAbout {
-		env.leaveSpares(v)
+	v := env.waitForView("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
+	if seedSpares {
+		env.addSpares(v)
 	}
 }
 
 // switchMaster has the Sentinel announce a new master, as after a failover led by another Sentinel,
 // and waits until holdfast serves it.
-func (env *world) move(to string) {
+func (env *testEnv) switchMaster(to string) {
 	env.t.Helper()
-	env.name(to)
-	env.serving(to)
+	env.announceMaster(to)
+	env.waitUntilServing(to)
 }
 
 // announceMaster has the Sentinel announce a new master under the next epoch.
-func (env *world) name(to string) {
+func (env *testEnv) announceMaster(to string) {
 	env.epoch++
-	env.setStage("")
+	env.setFailoverState("")
 	env.sentinel.SwitchMaster(masterName, to, env.epoch)
 }
 
 // fenceMaster has the Sentinel lead a failover up to the selection of a replica, and waits until
 // the View is fenced.
-func (env *world) fence() {
+func (env *testEnv) fenceMaster() {
 	env.t.Helper()
-	env.setStage("select_slave")
-	host, port, _ := strings.Cut(env.master(), ":")
+	env.setFailoverState("select_slave")
+	host, port, _ := strings.Cut(env.masterAddr(), ":")
 	payload := "master " + masterName + " " + host + " " + port
 	env.sentinel.Publish("+new-epoch", fmt.Sprint(env.epoch+1))
 	env.sentinel.Publish("+try-failover", payload)
 	env.sentinel.Publish("+elected-leader", payload)
 	env.sentinel.Publish("+failover-state-select-slave", payload)
-	env.believe("fenced", func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
+	env.waitForView("fenced", func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
 // abortFailover ends the failover started by fenceMaster without a promotion.
-func (env *world) abort() {
+func (env *testEnv) abortFailover() {
 	env.t.Helper()
-	master := env.master()
-	env.setStage("")
+	master := env.masterAddr()
+	env.setFailoverState("")
 	host, port, _ := strings.Cut(master, ":")
 	env.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+host+" "+port)
-	env.serving(master)
+	env.waitUntilServing(master)
 }
 
-func (env *world) setStage(state string) {
+func (env *testEnv) setFailoverState(state string) {
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
@@ -295,13 +295,13 @@ func (env *world) setStage(state string) {
 }
 
 // masterAddr returns the master's address according to the Sentinel.
-func (env *world) master() (addr string) {
+func (env *testEnv) masterAddr() (addr string) {
 	env.sentinel.Update(func(st *redistest.SentinelState) { addr = st.Masters[masterName].Addr })
 	return addr
 }
 
 // runOnLoop runs f on the loop's goroutine and waits for it.
-func (env *world) onLoop(l *loop, f func(*loop)) {
+func (env *testEnv) runOnLoop(l *loop, f func(*loop)) {
 	env.t.Helper()
 	done := make(chan struct{})
 	if !l.post(func(l *loop) { f(l); close(done) }) {
@@ -309,32 +309,32 @@ func (env *world) onLoop(l *loop, f func(*loop)) {
 	}
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		env.t.Fatal("the loop did not run the posted task")
 	}
 }
 
 // syncLoops waits until every loop has finished its current work. A client may receive a reply
 // before the loop has counted it.
-func (env *world) settled() {
+func (env *testEnv) syncLoops() {
 	env.t.Helper()
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(*loop) {})
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(*loop) {})
 	}
 }
 
 // counters returns the counters of the first master.
-func (env *world) counters() Counters {
+func (env *testEnv) counters() Counters {
 	env.t.Helper()
-	env.settled()
-	return env.p.Stats().Masters[0].Counters
+	env.syncLoops()
+	return env.proxy.Stats().Masters[0].Counters
 }
 
 // waitForViewApplied waits until the first loop has the tracker's current View.
-func (env *world) applied() {
+func (env *testEnv) waitForViewApplied() {
 	env.t.Helper()
 	eventually(env.t, "the loop to apply the View", func() (applied bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
 		return applied
 	})
 }

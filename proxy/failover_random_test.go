@@ -21,11 +21,11 @@ import (
 // guarantees allow.
 func TestRandomFailovers(t *testing.T) {
 	rounds := 120
-	if testing.Short() || sparesAbout {
+	if testing.Short() || seedSpares {
 		rounds = 25
 	}
-	nodes := []*redistest.Node{realRedis(t), realRedis(t)}
-	env := newWorld(t, nodes[0].Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	nodes := []*redistest.Node{startRedis(t), startRedis(t)}
+	env := newTestEnv(t, nodes[0].Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	clients := make([]*randomClient, 8)
@@ -41,24 +41,24 @@ func TestRandomFailovers(t *testing.T) {
 		old, next := nodes[master], nodes[1-master]
 		switch r.IntN(5) {
 		case 0:
-			env.fence()
-			env.abort()
+			env.fenceMaster()
+			env.abortFailover()
 		case 1: // switch away and back before any client has reconnected
-			env.name(next.Addr)
-			env.move(old.Addr)
+			env.announceMaster(next.Addr)
+			env.switchMaster(old.Addr)
 		case 2: // the old master refuses writes before the new one is known
-			env.do(old, "REPLICAOF", "127.0.0.1", "1")
-			env.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
-			env.move(next.Addr)
-			env.do(old, "REPLICAOF", "NO", "ONE")
+			env.doOnNode(old, "REPLICAOF", "127.0.0.1", "1")
+			env.waitForView("doubt", func(v *sentinel.View) bool { return !v.Serving() })
+			env.switchMaster(next.Addr)
+			env.doOnNode(old, "REPLICAOF", "NO", "ONE")
 			master = 1 - master
 		case 3: // the master kills its connections, which closes clients with an exclusive upstream
-			env.do(old, "CLIENT", "KILL", "TYPE", "normal")
+			env.doOnNode(old, "CLIENT", "KILL", "TYPE", "normal")
 		default:
-			env.move(next.Addr)
+			env.switchMaster(next.Addr)
 			master = 1 - master
 		}
-		if env.conserved(); t.Failed() {
+		if env.checkAccounting(); t.Failed() {
 			break
 		}
 	}
@@ -79,7 +79,7 @@ func TestRandomFailovers(t *testing.T) {
 	}
 }
 
-func awaitReplies(env *world, n int) {
+func awaitReplies(env *testEnv, n int) {
 	env.t.Helper()
 	from := env.counters().Answered
 	eventually(env.t, "more replies", func() bool { return env.counters().Answered >= from+uint64(n) })
@@ -87,7 +87,7 @@ func awaitReplies(env *world, n int) {
 
 // randomClient sends random commands and checks every reply.
 type randomClient struct {
-	env     *world
+	env     *testEnv
 	c       *client
 	rng     *rand.Rand
 	name    string
@@ -121,13 +121,13 @@ func (rc *randomClient) run(stop <-chan struct{}) {
 		}
 		_, _ = rc.c.nc.Write([]byte(out.String())) // the next read detects a closed connection
 		for i, e := range batch {
-			reply, err := rc.c.next()
+			reply, err := rc.c.tryRead()
 			if closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET); closed {
 				rc.c, rc.resp3 = dialTo(rc.env.t, rc.env.addr), false
 				break
 			}
 			if err != nil || !e.matches(reply) {
-				rc.failure = fmt.Sprintf("reply to %q = %q, %v; pipeline: %q", cropped(e.cmd), cropped(reply), err, cropped(recentCommands(batch[:i+1])))
+				rc.failure = fmt.Sprintf("reply to %q = %q, %v; pipeline: %q", truncateForLog(e.cmd), truncateForLog(reply), err, truncateForLog(recentCommands(batch[:i+1])))
 				return
 			}
 		}
@@ -166,38 +166,38 @@ func hasAnyPrefix(prefixes ...string) func(string) bool {
 func (rc *randomClient) nextCommands() []expectation {
 	rc.seq++
 	id := fmt.Sprint(rc.name, "-", rc.seq)
-	echo := expectation{line("ECHO " + id), exactly(bulk(id))}
+	echo := expectation{encodeCommand("ECHO " + id), exactly(bulk(id))}
 	switch rc.rng.IntN(11) {
 	case 0:
-		return []expectation{{line("SET " + rc.name + " " + id), orUncertain(ok)}}
+		return []expectation{{encodeCommand("SET " + rc.name + " " + id), orUncertain(ok)}}
 	case 1:
-		return []expectation{{line("SELECT " + fmt.Sprint(rc.rng.IntN(4))), exactly(ok)}, echo}
+		return []expectation{{encodeCommand("SELECT " + fmt.Sprint(rc.rng.IntN(4))), exactly(ok)}, echo}
 	case 2:
-		return []expectation{{line("CLIENT SETNAME " + id), exactly(ok)}, {line("CLIENT GETNAME"), exactly(bulk(id))}}
+		return []expectation{{encodeCommand("CLIENT SETNAME " + id), exactly(ok)}, {encodeCommand("CLIENT GETNAME"), exactly(bulk(id))}}
 	case 3:
 		return rc.transaction(id)
 	case 4:
-		return []expectation{{line("WATCH " + rc.name), exactly(ok)}, {line("UNWATCH"), exactly(ok)}}
+		return []expectation{{encodeCommand("WATCH " + rc.name), exactly(ok)}, {encodeCommand("UNWATCH"), exactly(ok)}}
 	case 5:
 		rc.resp3 = !rc.resp3
 		if rc.resp3 {
-			return []expectation{{line("HELLO 3"), hasAnyPrefix("%7\r\n")}}
+			return []expectation{{encodeCommand("HELLO 3"), hasAnyPrefix("%7\r\n")}}
 		}
-		return []expectation{{line("HELLO 2"), hasAnyPrefix("*14\r\n")}}
+		return []expectation{{encodeCommand("HELLO 2"), hasAnyPrefix("*14\r\n")}}
 	case 6:
 		large := strings.Repeat("x", 70000)
 		return []expectation{{string(command.Encode("SET", "large", large)), hasAnyPrefix(ok, "-UNCERTAIN ", "-MASTERDOWN ")}}
 	case 7:
-		return []expectation{{line("BLPOP nothing 0.001"), hasAnyPrefix("*-1\r\n", "_\r\n", "-UNCERTAIN ")}, echo}
+		return []expectation{{encodeCommand("BLPOP nothing 0.001"), hasAnyPrefix("*-1\r\n", "_\r\n", "-UNCERTAIN ")}, echo}
 	case 8: // a read-only transaction is never uncertain, but returns null if its WATCH was on a lost connection
-		all := []expectation{{line("MULTI"), exactly(ok)}, {line("ECHO " + id), exactly(queued)}, {line("GET nothing"), exactly(queued)}, {line("EXEC"), hasAnyPrefix("*2\r\n" + bulk(id))}}
+		all := []expectation{{encodeCommand("MULTI"), exactly(ok)}, {encodeCommand("ECHO " + id), exactly(queued)}, {encodeCommand("GET nothing"), exactly(queued)}, {encodeCommand("EXEC"), hasAnyPrefix("*2\r\n" + bulk(id))}}
 		if rc.rng.IntN(2) == 0 {
 			all[3].matches = hasAnyPrefix("*2\r\n"+bulk(id), "*-1\r\n", "_\r\n")
-			all = append([]expectation{{line("WATCH never"), exactly(ok)}}, all...)
+			all = append([]expectation{{encodeCommand("WATCH never"), exactly(ok)}}, all...)
 		}
 		return append(all, echo)
 	default:
-		return []expectation{echo, {line("GET nothing"), hasAnyPrefix("$-1\r\n", "_\r\n")}}
+		return []expectation{echo, {encodeCommand("GET nothing"), hasAnyPrefix("$-1\r\n", "_\r\n")}}
 	}
 }
 
@@ -216,10 +216,10 @@ func (rc *randomClient) transaction(id string) []expectation {
 		}
 	}
 	return []expectation{
-		{line("MULTI"), wantUnlessUncertain(ok)},
-		{line("ECHO " + one), wantUnlessUncertain(queued)},
-		{line("SET " + rc.name + " " + id), wantUnlessUncertain(queued)},
-		{line("ECHO " + two), wantUnlessUncertain(queued)},
-		{line("EXEC"), wantUnlessUncertain(array(bulk(one), ok, bulk(two)))},
+		{encodeCommand("MULTI"), wantUnlessUncertain(ok)},
+		{encodeCommand("ECHO " + one), wantUnlessUncertain(queued)},
+		{encodeCommand("SET " + rc.name + " " + id), wantUnlessUncertain(queued)},
+		{encodeCommand("ECHO " + two), wantUnlessUncertain(queued)},
+		{encodeCommand("EXEC"), wantUnlessUncertain(array(bulk(one), ok, bulk(two)))},
 	}
 }

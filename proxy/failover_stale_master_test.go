@@ -26,12 +26,12 @@ func replyOnSignal(n *redistest.ScriptedNode, name, reply string) (release chan 
 
 // makeMasterStale makes the Sentinel select replica for promotion. From then on the master counts
 // as stale, because the replica may be promoted at any moment.
-func (env *world) overtake(replica string) {
+func (env *testEnv) makeMasterStale(replica string) {
 	env.t.Helper()
-	env.fence()
+	env.fenceMaster()
 	host, port, _ := strings.Cut(replica, ":")
-	oldHost, oldPort, _ := strings.Cut(env.master(), ":")
-	env.setStage("send_slaveof_noone")
+	oldHost, oldPort, _ := strings.Cut(env.masterAddr(), ":")
+	env.setFailoverState("send_slaveof_noone")
 	env.sentinel.Publish("+selected-slave", strings.Join([]string{"slave", replica, host, port, "@", masterName, oldHost, oldPort}, " "))
 	eventually(env.t, "the master to become stale", func() bool {
 		v := env.tracker.View()
@@ -44,9 +44,9 @@ func (env *world) overtake(replica string) {
 func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 	for _, release := range []config.Release{config.Confirmed, config.Promoted} {
 		t.Run(string(release), func(t *testing.T) {
-			env, a, b := twoNodes(t, func(cfg *config.Config) {
+			env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) {
 				cfg.Failover.Release = release
-				cfg.Failover.FenceTimeout = config.Duration(patience)
+				cfg.Failover.FenceTimeout = config.Duration(testTimeout)
 			})
 			b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("LPUSH", redistest.Raw(queued))
@@ -56,16 +56,16 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 				clients = append(clients, env.dial())
 			}
 			c, d, tx, big := clients[0], clients[1], clients[2], clients[3]
-			c.send(lines("INCR n", "GET k", "SET k 1", "PING", "SET k"))
-			env.await(a, "INCR")
-			d.send(lines("SET l 3", "ECHO x"))
-			big.send(lines("LPOP list", "PING"))
-			tx.send(lines("MULTI", "LPUSH list x"))
+			c.send(encodePipeline("INCR n", "GET k", "SET k 1", "PING", "SET k"))
+			env.awaitCommand(a, "INCR")
+			d.send(encodePipeline("SET l 3", "ECHO x"))
+			big.send(encodePipeline("LPOP list", "PING"))
+			tx.send(encodePipeline("MULTI", "LPUSH list x"))
 			tx.expect(ok, queued)
-			tx.send(lines("EXEC"))
-			env.await(a, "EXEC")
+			tx.send(encodePipeline("EXEC"))
+			env.awaitCommand(a, "EXEC")
 			eventually(t, "all commands to be sent", func() bool { return env.counters().Accepted == 12 && env.allSent() })
-			env.overtake(b.Addr())
+			env.makeMasterStale(b.Addr())
 			close(release)
 			close(exec)
 			close(large)
@@ -73,7 +73,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			c.expect("$-1\r\n")
 			c.expectPrefix("-UNCERTAIN the master answered")
 			c.expect(pong, "-ERR syntax error\r\n")
-			if mode == config.Shared { // only on a shared upstream did d wait behind c
+			if defaultListenerMode == config.Shared { // only on a shared upstream did d wait behind c
 				d.expectPrefix("-UNCERTAIN the master answered")
 			} else {
 				d.expect(ok)
@@ -83,9 +83,9 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			big.expectPrefix("-UNCERTAIN the master answered")
 			big.expect(pong)
 			b.Update(func(st *redistest.NodeState) { st.Role = "master" })
-			env.move(b.Addr())
+			env.switchMaster(b.Addr())
 			for _, c := range clients {
-				c.want(ok, "SET", "k", "4")
+				c.doExpect(ok, "SET", "k", "4")
 			}
 		})
 	}
@@ -93,14 +93,14 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 
 // A read-only transaction acknowledges no write, so its reply is delivered.
 func TestStaleMasterReadOnlyTransactionSucceeds(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	env, a, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	release := replyOnSignal(a, "EXEC", array(bulk("v")))
 	c := env.dial()
-	c.send(lines("MULTI", "GET k", "EXEC"))
+	c.send(encodePipeline("MULTI", "GET k", "EXEC"))
 	c.expect(ok, queued)
-	env.await(a, "EXEC")
-	env.overtake(b.Addr())
+	env.awaitCommand(a, "EXEC")
+	env.makeMasterStale(b.Addr())
 	close(release)
 	c.expect(array(bulk("v")))
 }
@@ -111,20 +111,20 @@ func TestStaleMasterBlockingTimeoutIsDelivered(t *testing.T) {
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("COMMAND", redistest.Raw(array(array(bulk("blpop"), integer(-3), array("+write\r\n", "+blocking\r\n"), integer(1), integer(1), integer(1)))))
 	release := replyOnSignal(a, "BLPOP", "*-1\r\n")
-	env := newWorld(t, a.Addr(), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
-	env.nodes = append(env.nodes, a, b)
+	env := newTestEnv(t, a.Addr(), func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
+	env.scriptedNodes = append(env.scriptedNodes, a, b)
 	c := env.dial()
-	c.cmd("BLPOP", "queue", "1")
-	env.await(a, "BLPOP")
-	env.overtake(b.Addr())
+	c.sendCommand("BLPOP", "queue", "1")
+	env.awaitCommand(a, "BLPOP")
+	env.makeMasterStale(b.Addr())
 	close(release)
 	c.expect("*-1\r\n")
 }
 
 // newMasterReplicaEnv starts a proxy with a scripted master and replica. The master answers every
 // LPUSH with QUEUED.
-func newMasterReplicaEnv(t *testing.T) (env *world, a, b *redistest.ScriptedNode) {
-	env, a, b = twoNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+func newMasterReplicaEnv(t *testing.T) (env *testEnv, a, b *redistest.ScriptedNode) {
+	env, a, b = newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("LPUSH", redistest.Raw(queued))
 	return env, a, b
@@ -159,17 +159,17 @@ func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
 	popFirstPart, popRest := replyInTwoParts(a, "LPOP", value)
 	execFirstPart, execRest := replyInTwoParts(a, "EXEC", array(value, value))
 	c, tx := env.dial(), env.dial()
-	c.send(lines("LPOP list", "PING"))
-	tx.send(lines("MULTI", "LPUSH list x", "EXEC", "PING"))
+	c.send(encodePipeline("LPOP list", "PING"))
+	tx.send(encodePipeline("MULTI", "LPUSH list x", "EXEC", "PING"))
 	tx.expect(ok, queued)
 	close(popFirstPart)
 	close(execFirstPart)
 	for _, c := range []*client{c, tx} {
-		if err := c.fill(); err != nil {
+		if err := c.fillBuffer(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	env.overtake(b.Addr())
+	env.makeMasterStale(b.Addr())
 	close(popRest)
 	close(execRest)
 	c.expect(value, pong)
@@ -183,15 +183,15 @@ func TestStaleMasterTransactionWithSubscribe(t *testing.T) {
 	subscribed := func(channel string, n int) string { return array(bulk("subscribe"), bulk(channel), integer(n)) }
 	exec := replyOnSignal(a, "EXEC", array(subscribed("a", 1))+subscribed("b", 2)+subscribed("c", 3))
 	c := env.dial()
-	c.send(lines("MULTI", "SUBSCRIBE a b c", "EXEC"))
+	c.send(encodePipeline("MULTI", "SUBSCRIBE a b c", "EXEC"))
 	c.expect(ok, queued)
-	env.await(a, "EXEC")
-	env.overtake(b.Addr())
+	env.awaitCommand(a, "EXEC")
+	env.makeMasterStale(b.Addr())
 	close(exec)
 	c.expectPrefix("-UNCERTAIN the master answered")
 	b.Update(func(st *redistest.NodeState) { st.Role = "master" })
-	env.move(b.Addr())
-	c.want(array(bulk("pong"), bulk("")), "PING")
+	env.switchMaster(b.Addr())
+	c.doExpect(array(bulk("pong"), bulk("")), "PING")
 }
 
 // The transaction counts as finished even if its large reply is discarded.
@@ -199,13 +199,13 @@ func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
 	env, a, b := newMasterReplicaEnv(t)
 	firstPart, rest := replyInTwoParts(a, "EXEC", array(bulk(strings.Repeat("x", 2*maxBufferedReply))))
 	c := env.dial()
-	c.send(lines("MULTI", "LPUSH list x", "EXEC"))
+	c.send(encodePipeline("MULTI", "LPUSH list x", "EXEC"))
 	c.expect(ok, queued)
-	env.await(a, "EXEC")
-	env.overtake(b.Addr())
+	env.awaitCommand(a, "EXEC")
+	env.makeMasterStale(b.Addr())
 	close(firstPart)
 	eventually(t, "the reply to be discarded", func() (dropped bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				dropped = dropped || slot.upstream != nil && slot.upstream.streamMode == streamDiscard
 			}
@@ -215,17 +215,17 @@ func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
 	close(rest)
 	c.expectPrefix("-UNCERTAIN the master answered")
 	b.Update(func(st *redistest.NodeState) { st.Role = "master" })
-	env.move(b.Addr())
-	c.want(ok, "SET", "k", "v")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "SET", "k", "v")
 	if n := b.CountCommands("MULTI"); n > 0 {
 		t.Error("MULTI was replayed on the new master")
 	}
 }
 
 // allSent reports whether all accepted commands have been written to an upstream.
-func (env *world) allSent() (all bool) {
+func (env *testEnv) allSent() (all bool) {
 	all = true
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			if s := slot.session; s != nil && s.pending != nil && len(s.pending.unsent()) > 0 {
 				all = false
@@ -239,20 +239,20 @@ func (env *world) allSent() (all bool) {
 // The old master then executes and answers those writes, but the new master never gets them. They
 // must not be acknowledged.
 func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
-	env, c := realCluster(t, config.Confirmed)
+	env, c := newClusterEnv(t, config.Confirmed)
 	old := c.Nodes[0]
 	busy := env.dial()
 	var writers []*client
 	for i := range 5 {
 		writers = append(writers, env.dial())
-		writers[i].want(ok, "SET", fmt.Sprint("k", i), "before")
+		writers[i].doExpect(ok, "SET", fmt.Sprint("k", i), "before")
 	}
 	const script = "local t = redis.call('time') local e = t[1] * 1000000 + t[2] + 600000 " +
 		"repeat t = redis.call('time') until t[1] * 1000000 + t[2] > e return redis.call('set', 'script', 'after')"
-	busy.cmd("EVAL", script, "0")
+	busy.sendCommand("EVAL", script, "0")
 	eventually(t, "the script to be sent", env.allSent)
 	for i, k := range writers {
-		k.cmd("SET", fmt.Sprint("k", i), "after")
+		k.sendCommand("SET", fmt.Sprint("k", i), "after")
 	}
 	if err := c.Failover(env.ctx); err != nil {
 		t.Fatal(err)
@@ -268,7 +268,7 @@ func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
 		}
 		if reply := k.read(); reply != ok && !strings.HasPrefix(reply, "-UNCERTAIN ") {
 			t.Errorf("SET %s = %q, want OK or UNCERTAIN", key, reply)
-		} else if stored := env.do(master, "GET", key); reply == ok && stored != "after" {
+		} else if stored := env.doOnNode(master, "GET", key); reply == ok && stored != "after" {
 			t.Errorf("the write to %s was acknowledged, but the new master has %v", key, stored)
 		}
 	}

@@ -145,7 +145,7 @@ func FuzzFaultyNode(f *testing.F) {
 
 // faultyNodeEnv is a proxy in front of two nodes that misbehave towards one client.
 type faultyNodeEnv struct {
-	*world
+	*testEnv
 	faultPlan
 	bystander *client // uses its own database, so that it never gets an upstream of the fuzzed client
 }
@@ -172,12 +172,12 @@ func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
 		n.OnRead(env.handleRead)
 		nodes = append(nodes, n)
 	}
-	env.world = newWorld(t, nodes[0].Addr(), func(cfg *config.Config) {
+	env.testEnv = newTestEnv(t, nodes[0].Addr(), func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
 	})
-	env.nodes = append(env.nodes, nodes...)
+	env.scriptedNodes = append(env.scriptedNodes, nodes...)
 	env.bystander = env.dial()
-	for env.bystander.ask("SELECT", "9") != ok { // on a busy machine, hold.max_wait may expire
+	for env.bystander.do("SELECT", "9") != ok { // on a busy machine, hold.max_wait may expire
 	}
 	return env
 }
@@ -185,21 +185,21 @@ func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
 // runFuzzCase runs one fuzz input and checks that the bystander is unaffected.
 func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, truncate uint32, seed uint64) {
 	input := buildFuzzInput(commands)
-	local := *env.world
+	local := *env.testEnv
 	local.t = t
 	env.bystander.t = t
 	env.setActions(actions)
 	defer env.setActions(nil)
 	checkBystander := func(when string) {
-		if got := env.bystander.ask("ECHO", when); got != bulk(when) && !strings.HasPrefix(got, "-MASTERDOWN ") {
-			t.Errorf("the bystander received %q for ECHO %s", cropped(got), when)
+		if got := env.bystander.do("ECHO", when); got != bulk(when) && !strings.HasPrefix(got, "-MASTERDOWN ") {
+			t.Errorf("the bystander received %q for ECHO %s", truncateForLog(got), when)
 		}
 	}
 	c := dialTo(t, env.addr)
 	local.sendInRandomChunks(c, input[:len(input)-int(truncate)%(len(input)+1)], rand.New(rand.NewPCG(seed, 5)))
 	env.epoch = local.epoch
 	checkBystander("middle")
-	c.shutWriteIfOpen()
+	c.closeWriteIfOpen()
 	c.nc.SetReadDeadline(time.Now().Add(time.Duration(seed%8) * time.Millisecond))
 	io.Copy(io.Discard, c.nc)
 	c.reset()
@@ -209,7 +209,7 @@ func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, tr
 
 // sendInRandomChunks sends input in chunks of random size. Between chunks it occasionally runs a
 // failover or reads some replies.
-func (env *world) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
+func (env *testEnv) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
 	for len(input) > 0 {
 		n := 1 + r.IntN(len(input))
 		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond)) // the proxy may stop reading while commands are unanswered
@@ -219,10 +219,10 @@ func (env *world) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
 		input = input[n:]
 		switch r.IntN(24) {
 		case 0:
-			env.move(env.nodes[r.IntN(2)].Addr())
+			env.switchMaster(env.scriptedNodes[r.IntN(2)].Addr())
 		case 1:
-			env.fence()
-			env.abort()
+			env.fenceMaster()
+			env.abortFailover()
 		case 2, 3, 4:
 			c.nc.SetReadDeadline(time.Now().Add(time.Millisecond))
 			c.nc.Read(make([]byte, 1+r.IntN(100_000)))
@@ -232,11 +232,11 @@ func (env *world) sendInRandomChunks(c *client, input []byte, r *rand.Rand) {
 
 // checkAndResetCounters waits until only the given number of sessions remain. It checks that the
 // counters balance and that the closed sessions leaked nothing, then resets the counters.
-func (env *world) checkAndResetCounters(remaining int) {
+func (env *testEnv) checkAndResetCounters(remaining int) {
 	env.t.Helper()
-	eventually(env.t, "the sessions of closed clients to close", func() bool { return env.p.Stats().Clients == remaining })
-	env.onLoop(env.p.loops[0], func(l *loop) {
-		b := l.books()
+	eventually(env.t, "the sessions of closed clients to close", func() bool { return env.proxy.Stats().Clients == remaining })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		b := l.accounting()
 		b.unexpected = 0 // the fuzzed server sends unsolicited replies
 		used := 0
 		for _, slot := range l.slots {
@@ -248,7 +248,7 @@ func (env *world) checkAndResetCounters(remaining int) {
 				used++
 			}
 		}
-		if err := b.balance(); err != nil || b.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
+		if err := b.checkBalance(); err != nil || b.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
 			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, b.inFlight, used, l.outputBytes, l.hold.heldBytes)
 		}
 		l.backends[0].counters.resetForTest() // check each input separately

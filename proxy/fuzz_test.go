@@ -48,19 +48,19 @@ func newFuzzedNode(f *testing.F, r *fuzzReplies) *redistest.ScriptedNode {
 
 // fuzzLoopSeeds is the seed corpus of FuzzLoop.
 var fuzzLoopSeeds = []struct{ client, server string }{
-	{lines("SET k v", "GET k"), ok + bulk("v")},
+	{encodePipeline("SET k v", "GET k"), ok + bulk("v")},
 	{"GET k\r\nnonsense", "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n$-1\r\n"},
-	{lines("MULTI", "SET k v", "WATCH k", "EXEC", "DISCARD"), ok + queued + queued + array(ok, ok) + "-ERR\r\n"},
-	{lines("SUBSCRIBE a b", "PSUBSCRIBE x", "UNSUBSCRIBE", "GET k"), array(bulk("subscribe"), bulk("a"), integer(1)) + array(bulk("subscribe"), bulk("b"), integer(2))},
-	{lines("CLIENT REPLY SKIP", "SET k v", "CLIENT REPLY OFF", "GET k", "RESET", "CLIENT REPLY ON"), ok + "+RESET\r\n"},
-	{lines("HELLO 3", "AUTH a b", "GET k", "MONITOR"), "_\r\n" + ok + "+1.2 [0 x] \"PING\"\r\n|1\r\n+a\r\n:1\r\n>2\r\n+x\r\n+y\r\n"},
-	{lines("SET k v", "SET k v", "WAIT 1 0", "BLPOP q 0"), "-READONLY no\r\n-LOADING no\r\n"},
+	{encodePipeline("MULTI", "SET k v", "WATCH k", "EXEC", "DISCARD"), ok + queued + queued + array(ok, ok) + "-ERR\r\n"},
+	{encodePipeline("SUBSCRIBE a b", "PSUBSCRIBE x", "UNSUBSCRIBE", "GET k"), array(bulk("subscribe"), bulk("a"), integer(1)) + array(bulk("subscribe"), bulk("b"), integer(2))},
+	{encodePipeline("CLIENT REPLY SKIP", "SET k v", "CLIENT REPLY OFF", "GET k", "RESET", "CLIENT REPLY ON"), ok + "+RESET\r\n"},
+	{encodePipeline("HELLO 3", "AUTH a b", "GET k", "MONITOR"), "_\r\n" + ok + "+1.2 [0 x] \"PING\"\r\n|1\r\n+a\r\n:1\r\n>2\r\n+x\r\n+y\r\n"},
+	{encodePipeline("SET k v", "SET k v", "WAIT 1 0", "BLPOP q 0"), "-READONLY no\r\n-LOADING no\r\n"},
 	{"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n" + string(make([]byte, 70000)), ok},
-	{lines("MULTI", "SYNC", "EVAL x 0", "SCRIPT LOAD x", "QUIT"), "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"},
-	{lines("GET k"), "$100000\r\n" + string(make([]byte, 80000))},
+	{encodePipeline("MULTI", "SYNC", "EVAL x 0", "SCRIPT LOAD x", "QUIT"), "-UNBLOCKED force unblock from blocking operation, instance state changed\r\n"},
+	{encodePipeline("GET k"), "$100000\r\n" + string(make([]byte, 80000))},
 	{"*1\r\n!", "+"},
 	{"GET k\r\n\"", "+"}, // a protocol error after an unanswered command
-	{lines("MULTI", "SET k v", "EXEC"), ok + queued + "nonsense\r\n"},
+	{encodePipeline("MULTI", "SET k v", "EXEC"), ok + queued + "nonsense\r\n"},
 }
 
 // FuzzLoop sends arbitrary bytes from both the client and the server. The proxy must not panic, its
@@ -71,16 +71,16 @@ func FuzzLoop(f *testing.F) {
 	}
 	r := &fuzzReplies{}
 	nodes := []*redistest.ScriptedNode{newFuzzedNode(f, r), newFuzzedNode(f, r)}
-	env := newWorld(f, nodes[0].Addr(), func(cfg *config.Config) {
+	env := newTestEnv(f, nodes[0].Addr(), func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
 		cfg.Limits.ReplayBytes = 1 << 10
 	})
-	env.nodes = append(env.nodes, nodes...)
+	env.scriptedNodes = append(env.scriptedNodes, nodes...)
 	f.Fuzz(func(t *testing.T, input, replies []byte, seed uint64) {
 		r.load(replies, seed)
 		rng := rand.New(rand.NewPCG(seed, 4))
 		c := dialTo(t, env.addr)
-		c.nc.SetDeadline(time.Now().Add(patience))
+		c.nc.SetDeadline(time.Now().Add(testTimeout))
 		local := *env
 		local.t = t
 		for len(input) > 0 {
@@ -91,14 +91,14 @@ func FuzzLoop(f *testing.F) {
 			input = input[n:]
 			switch rng.IntN(32) { // occasionally run or abort a failover
 			case 0:
-				local.move(nodes[rng.IntN(2)].Addr())
+				local.switchMaster(nodes[rng.IntN(2)].Addr())
 			case 1:
-				local.fence()
-				local.abort()
+				local.fenceMaster()
+				local.abortFailover()
 			}
 		}
 		env.epoch = local.epoch
-		c.shutWriteIfOpen()
+		c.closeWriteIfOpen()
 		c.nc.SetReadDeadline(time.Now().Add(time.Duration(seed%20) * time.Millisecond))
 		io.Copy(io.Discard, c.nc)
 		c.reset()

@@ -19,43 +19,43 @@ var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
 // startPeerProxy starts a second proxy on the same listening sockets. It acts as the new process,
 // or as holdfast on another machine.
-func (env *world) startPeerProxy(changes ...func(*config.Config)) *world {
+func (env *testEnv) startPeerProxy(changes ...func(*config.Config)) *testEnv {
 	env.t.Helper()
-	next := &world{t: env.t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
+	next := &testEnv{t: env.t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inheritedSockets: env.proxy.ListenerFiles()}
 	cfg := *env.cfg
 	cfg.Listeners = slices.Clone(cfg.Listeners)
 	for _, change := range changes {
 		change(&cfg)
 	}
-	next.run(&cfg)
-	next.serving(env.tracker.View().Master)
-	next.p.Ready(env.ctx)
+	next.start(&cfg)
+	next.waitUntilServing(env.tracker.View().Master)
+	next.proxy.Ready(env.ctx)
 	return next
 }
 
 // migrateClients migrates as many clients as possible to next and returns their number.
-func (env *world) migrateClients(next *world) (migrated int) {
+func (env *testEnv) migrateClients(next *testEnv) (migrated int) {
 	env.t.Helper()
-	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	shadows := next.proxy.StartShadowSubscribers(env.ctx, env.proxy.Subscribers(loopbackAddrs))
 	defer shadows.Close()
 	return env.migrateWithShadows(next, shadows, func() {})
 }
 
 // migrateWithShadows is like migrateClients, but uses shadow subscribers that next has already
 // started. It calls hook while the clients belong to neither proxy.
-func (env *world) migrateWithShadows(next *world, shadows *ShadowSubscribers, hook func()) (migrated int) {
+func (env *testEnv) migrateWithShadows(next *testEnv, shadows *ShadowSubscribers, hook func()) (migrated int) {
 	env.t.Helper()
 	ctx, stop := context.WithTimeout(env.ctx, time.Second)
 	defer stop()
-	all := env.p.DetachClientsAt(ctx, loopbackAddrs, next.p.FreeClientSlots(), shadows.Ready())
+	all := env.proxy.DetachClientsAt(ctx, loopbackAddrs, next.proxy.FreeClientSlots(), shadows.Ready())
 	hook()
-	to := netip.MustParseAddrPort(env.p.Stats().Listeners[0].Address)
+	to := netip.MustParseAddrPort(env.proxy.Stats().Listeners[0].Address)
 	for _, c := range all {
 		fd, err := dupCloexec(c.Files[0])
 		if err != nil {
 			env.t.Fatal(err)
 		}
-		resume, err := next.p.Receive(c.Form, to, shadows)
+		resume, err := next.proxy.Receive(c.Form, to, shadows)
 		if err == nil {
 			err = resume(fd, nil)
 		}
@@ -76,16 +76,16 @@ func TestMigrationKeepsClientState(t *testing.T) {
 		before func(c *client)
 		after  func(c, other *client)
 	}{
-		"idle":   {func(c *client) {}, func(c, _ *client) { c.want(pong, "PING") }},
-		"select": {func(c *client) { c.want(ok, "SELECT", "3"); c.want(ok, "SET", "k", "v") }, func(c, other *client) { c.want(bulk("v"), "GET", "k"); other.want("$-1\r\n", "GET", "k") }},
-		"name":   {func(c *client) { c.want(ok, "CLIENT", "SETNAME", "me") }, func(c, _ *client) { c.want(bulk("me"), "CLIENT", "GETNAME") }},
-		"multi": {func(c *client) { c.want(ok, "MULTI"); c.want(queued, "INCR", "n") }, func(c, _ *client) {
-			c.want(queued, "INCR", "n")
-			c.want(array(integer(1), integer(2)), "EXEC")
-			c.want(bulk("2"), "GET", "n")
+		"idle":   {func(c *client) {}, func(c, _ *client) { c.doExpect(pong, "PING") }},
+		"select": {func(c *client) { c.doExpect(ok, "SELECT", "3"); c.doExpect(ok, "SET", "k", "v") }, func(c, other *client) { c.doExpect(bulk("v"), "GET", "k"); other.doExpect("$-1\r\n", "GET", "k") }},
+		"name":   {func(c *client) { c.doExpect(ok, "CLIENT", "SETNAME", "me") }, func(c, _ *client) { c.doExpect(bulk("me"), "CLIENT", "GETNAME") }},
+		"multi": {func(c *client) { c.doExpect(ok, "MULTI"); c.doExpect(queued, "INCR", "n") }, func(c, _ *client) {
+			c.doExpect(queued, "INCR", "n")
+			c.doExpect(array(integer(1), integer(2)), "EXEC")
+			c.doExpect(bulk("2"), "GET", "n")
 		}},
-		"watch": {func(c *client) { c.want(ok, "WATCH", "k") }, func(c, _ *client) {
-			c.send(lines("MULTI", "INCR n", "EXEC", "GET n"))
+		"watch": {func(c *client) { c.doExpect(ok, "WATCH", "k") }, func(c, _ *client) {
+			c.send(encodePipeline("MULTI", "INCR n", "EXEC", "GET n"))
 			c.expect(ok, queued, "*-1\r\n", "$-1\r\n")
 		}},
 		"half a command": {func(c *client) { c.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe") }, func(c, _ *client) {
@@ -93,37 +93,37 @@ func TestMigrationKeepsClientState(t *testing.T) {
 			c.expect(bulk("hello"))
 		}},
 		"tracking": {func(c *client) {
-			c.ask("HELLO", "3")
-			c.want(ok, "CLIENT", "TRACKING", "on")
-			c.want("_\r\n", "GET", "k")
+			c.do("HELLO", "3")
+			c.doExpect(ok, "CLIENT", "TRACKING", "on")
+			c.doExpect("_\r\n", "GET", "k")
 		}, func(c, other *client) {
 			c.expect(">2\r\n" + bulk("invalidate") + "_\r\n") // invalidates the client's whole cache
-			c.want("_\r\n", "GET", "k")
-			other.want(ok, "SET", "k", "v")
+			c.doExpect("_\r\n", "GET", "k")
+			other.doExpect(ok, "SET", "k", "v")
 			c.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
 		}},
 		"subscriber": {func(c *client) {
-			c.cmd("SUBSCRIBE", "a", "b")
+			c.sendCommand("SUBSCRIBE", "a", "b")
 			c.expect(array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2)))
 		}, func(c, other *client) {
-			other.wantPrefix(":", "PUBLISH", "b", "hello") // the count varies: the server may not have noticed yet that the old connection is closed
+			other.doExpectPrefix(":", "PUBLISH", "b", "hello") // the count varies: the server may not have noticed yet that the old connection is closed
 			c.expect(array(bulk("message"), bulk("b"), bulk("hello")))
-			c.cmd("UNSUBSCRIBE", "a")
+			c.sendCommand("UNSUBSCRIBE", "a")
 			c.expect(array(bulk("unsubscribe"), bulk("a"), integer(1)))
 		}},
-		"monitor": {func(c *client) { c.want(ok, "MONITOR") }, func(c, other *client) {
-			other.want(bulk("seen"), "ECHO", "seen")
+		"monitor": {func(c *client) { c.doExpect(ok, "MONITOR") }, func(c, other *client) {
+			other.doExpect(bulk("seen"), "ECHO", "seen")
 			for !strings.HasSuffix(c.read(), ` "ECHO" "seen"`+"\r\n") {
 			}
 		}},
-		"id": {func(c *client) { c.want(ok, "SET", "id", idIn(c.t, c.ask("CLIENT", "ID"))) }, func(c, _ *client) {
-			c.want(bulk(idIn(c.t, c.ask("CLIENT", "ID"))), "GET", "id")
+		"id": {func(c *client) { c.doExpect(ok, "SET", "id", clientIDFromReply(c.t, c.do("CLIENT", "ID"))) }, func(c, _ *client) {
+			c.doExpect(bulk(clientIDFromReply(c.t, c.do("CLIENT", "ID"))), "GET", "id")
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newWorld(t, realRedis(t).Addr)
+			env := newTestEnv(t, startRedis(t).Addr)
 			one, other := env.dial(), env.dial()
-			other.want(pong, "PING")
+			other.doExpect(pong, "PING")
 			c.before(one)
 			if migrated := env.migrateClients(env.startPeerProxy()); migrated != 2 {
 				t.Errorf("migrated %d clients, want 2", migrated)
@@ -136,12 +136,12 @@ func TestMigrationKeepsClientState(t *testing.T) {
 // Subscribers miss no message during a migration, but may receive duplicates.
 func TestMigrationLosesNoMessages(t *testing.T) {
 	skipIfTLS(t)
-	env := newWorld(t, realRedis(t).Addr)
-	publisher := dialTo(t, env.master())
+	env := newTestEnv(t, startRedis(t).Addr)
+	publisher := dialTo(t, env.masterAddr())
 	subscribers := make([]*client, 20)
 	for i := range subscribers {
 		subscribers[i] = env.dial()
-		subscribers[i].cmd("SUBSCRIBE", "ch")
+		subscribers[i].sendCommand("SUBSCRIBE", "ch")
 		subscribers[i].expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	}
 	var stop atomic.Bool
@@ -149,9 +149,9 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for !stop.Load() {
-			publisher.ask("PUBLISH", "ch", fmt.Sprint(last.Add(1)))
+			publisher.do("PUBLISH", "ch", fmt.Sprint(last.Add(1)))
 		}
-		publisher.ask("PUBLISH", "ch", "end")
+		publisher.do("PUBLISH", "ch", "end")
 	})
 	for _, c := range subscribers {
 		wg.Go(func() {
@@ -187,7 +187,7 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 // As long as some clients keep getting their replies, the migration waits for the others.
 func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 	skipIfTLS(t)
-	env, a, _ := twoNodes(t)
+	env, a, _ := newTwoNodeEnv(t)
 	a.Handle("INCR", func(conn *redistest.Conn, _ []string) {
 		time.Sleep(quiesceTimeout / 10)
 		conn.WriteRaw([]byte(integer(1)))
@@ -199,14 +199,14 @@ func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 		c := env.dial()
 		wg.Go(func() {
 			for !stopped.Load() {
-				if got := c.ask("INCR", "n"); got != integer(1) {
+				if got := c.do("INCR", "n"); got != integer(1) {
 					t.Errorf("INCR = %q, want 1", got)
 					return
 				}
 			}
 		})
 	}
-	eventually(t, "all clients to connect", func() bool { return env.p.Stats().Clients == numClients })
+	eventually(t, "all clients to connect", func() bool { return env.proxy.Stats().Clients == numClients })
 	if migrated := env.migrateClients(env.startPeerProxy()); migrated != numClients {
 		t.Errorf("migrated %d clients, want all", migrated)
 	}
@@ -218,20 +218,20 @@ func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 // to buffer.
 func TestMigrationDuringLargeMessage(t *testing.T) {
 	skipIfTLS(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	message := func(text string) string { return array(bulk("message"), bulk("ch"), bulk(text)) }
 	large := strings.Repeat("x", 2<<20)
 	c := env.dial()
-	c.cmd("SUBSCRIBE", "ch")
+	c.sendCommand("SUBSCRIBE", "ch")
 	c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	next := env.startPeerProxy()
-	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	shadows := next.proxy.StartShadowSubscribers(env.ctx, env.proxy.Subscribers(loopbackAddrs))
 	defer shadows.Close()
-	env.do(node, "PUBLISH", "ch", large)
+	env.doOnNode(node, "PUBLISH", "ch", large)
 	c.expect(message(large))
-	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.throttled() == 1 })
-	if migrated := env.migrateWithShadows(next, shadows, func() { env.do(node, "PUBLISH", "ch", "last") }); migrated != 1 {
+	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.numThrottled() == 1 })
+	if migrated := env.migrateWithShadows(next, shadows, func() { env.doOnNode(node, "PUBLISH", "ch", "last") }); migrated != 1 {
 		t.Errorf("migrated %d clients, want 1", migrated)
 	}
 	c.expect(message(large), message("last"))
@@ -239,10 +239,10 @@ func TestMigrationDuringLargeMessage(t *testing.T) {
 
 // newSubscriberEnv starts a proxy with one client that is subscribed to ch. It also returns the
 // SUBSCRIBE command as the master received it.
-func newSubscriberEnv(t *testing.T) (env *world, a *redistest.ScriptedNode, c *client, subscribeCmd redistest.Command) {
-	env, a, _ = twoNodes(t)
+func newSubscriberEnv(t *testing.T) (env *testEnv, a *redistest.ScriptedNode, c *client, subscribeCmd redistest.Command) {
+	env, a, _ = newTwoNodeEnv(t)
 	c = env.dial()
-	c.cmd("SUBSCRIBE", "ch")
+	c.sendCommand("SUBSCRIBE", "ch")
 	c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	subscribeCmd, err := a.AwaitCommand(env.ctx, "SUBSCRIBE")
 	must(t, err)
@@ -262,11 +262,11 @@ func TestShadowSubscriberBufferIsBounded(t *testing.T) {
 	})
 	env.cfg.Limits.ClientBuffer, env.cfg.Hold.MaxBytes = 64<<10, 64<<10
 	next := env.startPeerProxy()
-	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	shadows := next.proxy.StartShadowSubscribers(env.ctx, env.proxy.Subscribers(loopbackAddrs))
 	defer shadows.Close()
-	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.throttled() == 1 })
+	eventually(t, "the message to reach the shadow subscriber", func() bool { return next.numThrottled() == 1 })
 	for id, i := range shadows.byID {
-		if c, buffered := shadows.detach(i, id); c.Form != nil || len(buffered) == 0 || len(buffered) > next.p.maxOutputBytes+maxBufferedReply {
+		if c, buffered := shadows.detach(i, id); c.Form != nil || len(buffered) == 0 || len(buffered) > next.proxy.maxOutputBytes+maxBufferedReply {
 			t.Errorf("detach returned snapshot %q and %d bytes, want no snapshot and a non-empty buffer within the limit", c.Form, len(buffered))
 		}
 	}
@@ -278,13 +278,13 @@ func TestMigrationFailsWithoutShadowSubscriber(t *testing.T) {
 	skipIfTLS(t)
 	env, _, _, _ := newSubscriberEnv(t)
 	next := env.startPeerProxy()
-	shadows := next.p.StartShadowSubscribers(env.ctx, env.p.Subscribers(loopbackAddrs))
+	shadows := next.proxy.StartShadowSubscribers(env.ctx, env.proxy.Subscribers(loopbackAddrs))
 	defer shadows.Close()
-	all := env.p.DetachClientsAt(env.ctx, loopbackAddrs, 1, shadows.Ready())
+	all := env.proxy.DetachClientsAt(env.ctx, loopbackAddrs, 1, shadows.Ready())
 	if len(all) != 1 {
 		t.Fatalf("detached %d clients, want 1", len(all))
 	}
-	resume, err := next.p.Receive(all[0].Form, netip.MustParseAddrPort(env.addr), &ShadowSubscribers{}) // the shadow subscriber was lost
+	resume, err := next.proxy.Receive(all[0].Form, netip.MustParseAddrPort(env.addr), &ShadowSubscribers{}) // the shadow subscriber was lost
 	must(t, err)
 	if err := resume(all[0].Files[0], nil); err != errShadowLost {
 		t.Errorf("resume() = %v, want errShadowLost", err)
@@ -316,8 +316,8 @@ func TestMigrationDeliversDelayedMessage(t *testing.T) {
 // Clients blocked in BLPOP stay blocked after a migration. No element is lost or delivered twice.
 func TestMigrationLosesNoListElements(t *testing.T) {
 	skipIfTLS(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	consumers := make([]*client, 20)
 	popped := make([]atomic.Int64, len(consumers))
 	var wg sync.WaitGroup
@@ -326,7 +326,7 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 		queue := fmt.Sprint("q", i)
 		wg.Go(func() {
 			for n := int64(1); ; n++ {
-				got := consumers[i].ask("BLPOP", queue, "0")
+				got := consumers[i].do("BLPOP", queue, "0")
 				if got == array(bulk(queue), bulk("end")) {
 					return
 				}
@@ -342,11 +342,11 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 	pushToAll := func() {
 		pushed++
 		for i := range consumers {
-			env.do(node, "RPUSH", fmt.Sprint("q", i), pushed)
+			env.doOnNode(node, "RPUSH", fmt.Sprint("q", i), pushed)
 		}
 	}
 	for range 5 {
-		env.blocked(node, len(consumers))
+		env.waitForBlockedClients(node, len(consumers))
 		next := env.startPeerProxy()
 		var migration sync.WaitGroup
 		migration.Go(func() {
@@ -369,24 +369,24 @@ func TestMigrationLosesNoListElements(t *testing.T) {
 		return true
 	})
 	for i := range consumers {
-		env.do(node, "RPUSH", fmt.Sprint("q", i), "end")
+		env.doOnNode(node, "RPUSH", fmt.Sprint("q", i), "end")
 	}
 	wg.Wait()
 }
 
 // A large command counts as in flight although its bytes are not retained.
 func TestUnansweredLargeCommandPreventsMigration(t *testing.T) {
-	if secured {
+	if tlsEverywhere {
 		t.Skip("TLS clients cannot migrate")
 	}
-	env, a, _ := twoNodes(t)
+	env, a, _ := newTwoNodeEnv(t)
 	release := replyOnSignal(a, "SET", ok)
 	c := env.dial()
-	c.cmd("SET", "k", strings.Repeat("x", 2*maxBufferedCommand))
-	env.await(a, "SET")
+	c.sendCommand("SET", "k", strings.Repeat("x", 2*maxBufferedCommand))
+	env.awaitCommand(a, "SET")
 	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
+	for _, c := range env.proxy.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
 		t.Errorf("a client with an unanswered command was detached: %s", c.Form)
 	}
 	close(release)
@@ -395,36 +395,36 @@ func TestUnansweredLargeCommandPreventsMigration(t *testing.T) {
 
 // Clients that would lose data in a migration stay on this proxy, which keeps serving them.
 func TestClientsThatWouldLoseDataAreNotMigrated(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	env.do(node, "ACL", "SETUSER", "default", "-client|unblock")
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	env.doOnNode(node, "ACL", "SETUSER", "default", "-client|unblock")
 	subscriber, reader, consumer := env.dial(), env.dial(), env.dial()
-	subscriber.cmd("SUBSCRIBE", "ch") // it has no shadow subscriber
+	subscriber.sendCommand("SUBSCRIBE", "ch") // it has no shadow subscriber
 	subscriber.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	reader.cmd("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
-	consumer.cmd("BLPOP", "q", "0")
-	env.blocked(node, 2)
+	reader.sendCommand("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
+	consumer.sendCommand("BLPOP", "q", "0")
+	env.waitForBlockedClients(node, 2)
 	ctx, stop := context.WithTimeout(env.ctx, 50*time.Millisecond)
 	defer stop()
-	for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
+	for _, c := range env.proxy.DetachClientsAt(ctx, loopbackAddrs, 10, nil) {
 		t.Errorf("a client was detached: %s", c.Form)
 	}
 	other := env.dial()
-	other.want(integer(1), "PUBLISH", "ch", "hello")
+	other.doExpect(integer(1), "PUBLISH", "ch", "hello")
 	subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
-	other.ask("XADD", "s", "1-1", "f", "v")
+	other.do("XADD", "s", "1-1", "f", "v")
 	reader.expect(array(array(bulk("s"), array(array(bulk("1-1"), array(bulk("f"), bulk("v")))))))
-	other.want(integer(1), "RPUSH", "q", "v")
+	other.doExpect(integer(1), "RPUSH", "q", "v")
 	consumer.expect(array(bulk("q"), bulk("v")))
 }
 
 // Busy clients are repeatedly detached for migration and then adopted again by the same proxy. They
 // must not notice.
 func TestAbortedMigrationIsTransparent(t *testing.T) {
-	if secured {
+	if tlsEverywhere {
 		t.Skip("TLS clients cannot migrate")
 	}
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	var stop atomic.Bool
 	var rounds atomic.Int64
 	var wg sync.WaitGroup
@@ -434,17 +434,17 @@ func TestAbortedMigrationIsTransparent(t *testing.T) {
 		wg.Go(func() {
 			for n := 1; ; n++ {
 				last := stop.Load()
-				c.want(integer(n), "INCR", fmt.Sprint("n", i))
-				c.ask("RPUSH", queue, fmt.Sprint(n))
+				c.doExpect(integer(n), "INCR", fmt.Sprint("n", i))
+				c.do("RPUSH", queue, fmt.Sprint(n))
 				if rounds.Add(1); last {
-					c.ask("RPUSH", queue, "end")
+					c.do("RPUSH", queue, "end")
 					return
 				}
 			}
 		})
 		wg.Go(func() {
 			for n := 1; ; n++ {
-				got := consumer.ask("BLPOP", queue, "0")
+				got := consumer.do("BLPOP", queue, "0")
 				if got == array(bulk(queue), bulk("end")) {
 					return
 				}
@@ -459,8 +459,8 @@ func TestAbortedMigrationIsTransparent(t *testing.T) {
 		before := rounds.Load()
 		eventually(t, "the clients to make progress", func() bool { return rounds.Load() > before+100 })
 		ctx, cancel := context.WithTimeout(env.ctx, 20*time.Millisecond)
-		for _, c := range env.p.DetachClientsAt(ctx, loopbackAddrs, 1000, nil) {
-			if err := env.p.Adopt(c); err != nil {
+		for _, c := range env.proxy.DetachClientsAt(ctx, loopbackAddrs, 1000, nil) {
+			if err := env.proxy.Adopt(c); err != nil {
 				t.Error(err)
 			}
 		}

@@ -11,37 +11,45 @@ import (
 // be transparent: clients can disconnect, be closed, send large commands and read late.
 func TestRelayedClients(t *testing.T) {
 	large := strings.Repeat("x", 8<<20)
-	for name, run := range map[string]func(env *world, c *client){
-		"stays": func(env *world, c *client) {
-			c.want(bulk("v"), "GET", "k")
-			if relayed := env.p.Stats().Via; relayed[os.Getpid()] != 1 || len(relayed) != 1 {
+	for name, run := range map[string]func(env *testEnv, c *client){
+		"stays": func(env *testEnv, c *client) {
+			c.doExpect(bulk("v"), "GET", "k")
+			if relayed := env.proxy.Stats().Via; relayed[os.Getpid()] != 1 || len(relayed) != 1 {
 				t.Errorf("relayed clients by process = %v, want one for this process", relayed)
 			}
 		},
-		"quits":                            func(env *world, c *client) { c.want(ok, "QUIT"); c.expectEnd() },
-		"half-closes":                      func(env *world, c *client) { c.cmd("GET", "k"); c.nc.CloseWrite(); c.expect(bulk("v")); c.expectEnd() },
-		"disconnects":                      func(env *world, c *client) { c.cmd("BLPOP", "q", "0"); c.nc.Close() },
-		"resets":                           func(env *world, c *client) { c.reset() },
-		"sends a lot":                      func(env *world, c *client) { c.want(ok, "SET", "k", large); c.want(integer(len(large)), "STRLEN", "k") },
-		"reads late":                       func(env *world, c *client) { pipelineLargeReplies(c, large) },
-		"resets with a large unread reply": func(env *world, c *client) { c.want(ok, "SET", "k", large); c.cmd("GET", "k"); c.reset() },
-		"its address is removed": func(env *world, c *client) {
-			env.p.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
-			c.expectEnd()
+		"quits": func(env *testEnv, c *client) { c.doExpect(ok, "QUIT"); c.expectClosed() },
+		"half-closes": func(env *testEnv, c *client) {
+			c.sendCommand("GET", "k")
+			c.nc.CloseWrite()
+			c.expect(bulk("v"))
+			c.expectClosed()
+		},
+		"disconnects": func(env *testEnv, c *client) { c.sendCommand("BLPOP", "q", "0"); c.nc.Close() },
+		"resets":      func(env *testEnv, c *client) { c.reset() },
+		"sends a lot": func(env *testEnv, c *client) {
+			c.doExpect(ok, "SET", "k", large)
+			c.doExpect(integer(len(large)), "STRLEN", "k")
+		},
+		"reads late":                       func(env *testEnv, c *client) { pipelineLargeReplies(c, large) },
+		"resets with a large unread reply": func(env *testEnv, c *client) { c.doExpect(ok, "SET", "k", large); c.sendCommand("GET", "k"); c.reset() },
+		"its address is removed": func(env *testEnv, c *client) {
+			env.proxy.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+			c.expectClosed()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first := newWorld(t, realRedis(t).Addr, overTLS)
+			first := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 			c := first.dial()
-			c.want(ok, "SET", "k", "v")
-			env := first.succeed().succeed()
-			if n := first.p.Stats().Relays; n != 1 && !secured {
+			c.doExpect(ok, "SET", "k", "v")
+			env := first.reload().reload()
+			if n := first.proxy.Stats().Relays; n != 1 && !tlsEverywhere {
 				t.Fatalf("Relays = %d, want 1", n)
 			}
 			run(env, c)
 			if name != "stays" && name != "sends a lot" && name != "reads late" {
 				eventually(t, "all clients and relays to close", func() bool {
-					return env.p.Stats().Clients == 0 && len(env.p.Stats().Via) == 0 && first.p.Stats().Relays == 0
+					return env.proxy.Stats().Clients == 0 && len(env.proxy.Stats().Via) == 0 && first.proxy.Stats().Relays == 0
 				})
 			}
 		})
@@ -51,23 +59,23 @@ func TestRelayedClients(t *testing.T) {
 // pipelineLargeReplies requests more data than any buffer can take, and only then reads the
 // replies.
 func pipelineLargeReplies(c *client, large string) {
-	c.want(ok, "SET", "k", large)
-	c.send(strings.Repeat(line("GET k"), 3) + line("PING"))
+	c.doExpect(ok, "SET", "k", large)
+	c.send(strings.Repeat(encodeCommand("GET k"), 3) + encodeCommand("PING"))
 	c.expect(bulk(large), bulk(large), bulk(large), pong)
 }
 
 // When the old process closes its relays, commands that a client has already sent are answered
 // first.
 func TestRelayClosesGracefully(t *testing.T) {
-	first := newWorld(t, realRedis(t).Addr, overTLS)
+	first := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	idle, busy := first.dial(), first.dial()
-	idle.want(pong, "PING")
-	env := first.succeed()
-	busy.send(line("SET k v") + line("GET k"))
+	idle.doExpect(pong, "PING")
+	env := first.reload()
+	busy.send(encodeCommand("SET k v") + encodeCommand("GET k"))
 	busy.expect(ok)
-	first.p.CloseRelays()
+	first.proxy.CloseRelays()
 	busy.expect(bulk("v"))
-	busy.expectEnd()
-	idle.expectEnd()
-	eventually(t, "all clients and relays to close", func() bool { return env.p.Stats().Clients == 0 && first.p.Stats().Relays == 0 })
+	busy.expectClosed()
+	idle.expectClosed()
+	eventually(t, "all clients and relays to close", func() bool { return env.proxy.Stats().Clients == 0 && first.proxy.Stats().Relays == 0 })
 }

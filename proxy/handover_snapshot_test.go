@@ -12,28 +12,28 @@ import (
 
 // reloadWithHook hands the only client over to a new proxy. It calls hook while the client belongs
 // to neither proxy.
-func (env *world) reloadWithHook(hook func(next *world, c Client)) {
+func (env *testEnv) reloadWithHook(hook func(next *testEnv, c Client)) {
 	next := env.startPeerProxy()
-	env.p.HandOver(env.ctx, func(all []Client) []bool {
+	env.proxy.HandOver(env.ctx, func(all []Client) []bool {
 		hook(next, all[0])
-		next.applied()
-		return next.take(all)
+		next.waitForViewApplied()
+		return next.adoptClients(all)
 	})
 }
 
 // offerClient offers the only client to a new proxy, which may refuse it.
-func (env *world) offerClient(change func(*config.Config)) {
+func (env *testEnv) offerClient(change func(*config.Config)) {
 	next := env.startPeerProxy(change)
-	env.p.HandOver(env.ctx, func(all []Client) []bool {
-		if _, err := next.p.Accept(all[0]); err != nil {
+	env.proxy.HandOver(env.ctx, func(all []Client) []bool {
+		if _, err := next.proxy.Accept(all[0]); err != nil {
 			return []bool{false}
 		}
-		return next.take(all)
+		return next.adoptClients(all)
 	})
 }
 
 func skipIfTLS(t *testing.T) {
-	if secured {
+	if tlsEverywhere {
 		t.Skip("TLS connections stay in the old process")
 	}
 }
@@ -42,19 +42,21 @@ func skipIfTLS(t *testing.T) {
 // may not have that write.
 func TestHandoverRemembersWriteToFormerMaster(t *testing.T) {
 	skipIfTLS(t)
-	for name, transfer := range map[string]func(env *world, master string){
-		"reload":                 func(env *world, master string) { env.move(master); env.succeed() },
-		"migration":              func(env *world, master string) { env.move(master); env.migrateClients(env.startPeerProxy()) },
-		"failover during reload": func(env *world, master string) { env.reloadWithHook(func(next *world, _ Client) { next.move(master) }) },
+	for name, transfer := range map[string]func(env *testEnv, master string){
+		"reload":    func(env *testEnv, master string) { env.switchMaster(master); env.reload() },
+		"migration": func(env *testEnv, master string) { env.switchMaster(master); env.migrateClients(env.startPeerProxy()) },
+		"failover during reload": func(env *testEnv, master string) {
+			env.reloadWithHook(func(next *testEnv, _ Client) { next.switchMaster(master) })
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			next := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-			env := newWorld(t, realRedis(t).Addr)
+			env := newTestEnv(t, startRedis(t).Addr)
 			c := env.dial()
 			defer c.close()
-			c.want(ok, "SET", "k", "v")
+			c.doExpect(ok, "SET", "k", "v")
 			transfer(env, next.Addr)
-			c.want(integer(0), "WAIT", "1", "0")
+			c.doExpect(integer(0), "WAIT", "1", "0")
 		})
 	}
 }
@@ -64,96 +66,96 @@ func TestHandoverRemembersWriteToFormerMaster(t *testing.T) {
 func TestHandoverConfirmsWriteDuringFence(t *testing.T) {
 	skipIfTLS(t)
 	node := redistest.New(t, redistest.Options{Replicas: 1}).Nodes[0]
-	env := newWorld(t, node.Addr, acknowledged(config.AckAll, patience), longFence)
+	env := newTestEnv(t, node.Addr, withAcknowledge(config.AckAll, testTimeout), withLongFence)
 	c := env.dial()
 	defer c.close()
-	c.cmd("BLPOP", "q", "0")
-	env.blocked(node, 1)
-	env.reloadWithHook(func(next *world, _ Client) { next.fence() })
-	env.do(node, "RPUSH", "q", "v")
+	c.sendCommand("BLPOP", "q", "0")
+	env.waitForBlockedClients(node, 1)
+	env.reloadWithHook(func(next *testEnv, _ Client) { next.fenceMaster() })
+	env.doOnNode(node, "RPUSH", "q", "v")
 	c.expect(array(bulk("q"), bulk("v")))
 }
 
 // A client that connected before the listener had a password must not get holdfast's login when a
 // reload adds one.
 func TestAddedPasswordDoesNotAuthenticateClient(t *testing.T) {
-	env := newWorld(t, lockedRedis(t, "theirs").Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+	env := newTestEnv(t, startRedisWithPassword(t, "theirs").Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
 	c := env.dial()
 	defer c.close()
-	c.wantPrefix("-NOAUTH", "SET", "k", "v")
-	env.offerClient(withPassword)
-	c.wantPrefix("-NOAUTH", "SET", "k", "v")
-	c.want(ok, "AUTH", "theirs")
+	c.doExpectPrefix("-NOAUTH", "SET", "k", "v")
+	env.offerClient(withListenerPassword)
+	c.doExpectPrefix("-NOAUTH", "SET", "k", "v")
+	c.doExpect(ok, "AUTH", "theirs")
 }
 
 // The first reload adds a listener password, and the second gives holdfast its own login. A client
 // that connected before both must not get that login.
 func TestTwoReloadsDoNotGrantProxyLogin(t *testing.T) {
 	skipIfTLS(t)
-	env := newWorld(t, realRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
+	env := newTestEnv(t, startRedis(t, strings.Fields("--user own on nopass ~* +@all")...).Addr)
 	c := env.dial()
 	defer c.close()
-	c.want(pong, "PING")
-	env.succeed(withPassword).offerClient(func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "pw" })
-	c.want(bulk("default"), "ACL", "WHOAMI")
+	c.doExpect(pong, "PING")
+	env.reload(withListenerPassword).offerClient(func(cfg *config.Config) { cfg.Redis.Username, cfg.Redis.Password = "own", "pw" })
+	c.doExpect(bulk("default"), "ACL", "WHOAMI")
 }
 
 // A client that has not authenticated already has an upstream with holdfast's login. Removing the
 // listener's password must not let it use that upstream.
 func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
-	env := newWorld(t, lockedRedis(t, "theirs").Addr, withPassword, func(cfg *config.Config) {
+	env := newTestEnv(t, startRedisWithPassword(t, "theirs").Addr, withListenerPassword, func(cfg *config.Config) {
 		cfg.Redis.Password, cfg.Listeners[0].Mode = "theirs", config.Dedicated
 	})
 	c := env.dial()
 	defer c.close()
-	c.wantPrefix("-NOAUTH", "PING")
+	c.doExpectPrefix("-NOAUTH", "PING")
 	eventually(t, "the client to get an upstream, as it would with many unread replies", func() (has bool) {
-		env.p.forEachSession(func(l *loop, s *session) {
+		env.proxy.forEachSession(func(l *loop, s *session) {
 			l.hold.requestUpstream(s)
 			has = s.upstream != nil
 		})
 		return has
 	})
 	env.offerClient(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
-	c.wantPrefix("-NOAUTH", "SET", "k", "v")
+	c.doExpectPrefix("-NOAUTH", "SET", "k", "v")
 }
 
 func TestRemovedPasswordIsNoLongerRequired(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, withPassword)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerPassword)
 	c := env.dial()
 	defer c.close()
-	c.wantPrefix("-NOAUTH", "PING")
-	env.succeed(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
-	c.want(pong, "PING")
+	c.doExpectPrefix("-NOAUTH", "PING")
+	env.reload(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
+	c.doExpect(pong, "PING")
 }
 
 // An upstream that is handed over with holdfast's former login must not be used for other clients.
 func TestUpstreamWithFormerLoginIsNotReused(t *testing.T) {
 	skipIfTLS(t)
-	node := realRedis(t, strings.Fields("--user old on nopass ~* +@all --user new on nopass ~* +@all")...)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) {
+	node := startRedis(t, strings.Fields("--user old on nopass ~* +@all --user new on nopass ~* +@all")...)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) {
 		cfg.Redis.Username, cfg.Redis.Password, cfg.Listeners[0].Trust = "old", "pw", true
 	})
 	c := env.dial()
 	defer c.close()
-	c.want(ok, "MULTI")
-	next := env.succeed(func(cfg *config.Config) { cfg.Redis.Username = "new" })
-	c.want(array(), "EXEC")
+	c.doExpect(ok, "MULTI")
+	next := env.reload(func(cfg *config.Config) { cfg.Redis.Username = "new" })
+	c.doExpect(array(), "EXEC")
 	other := next.dial()
-	other.send(lines("MULTI", "ACL WHOAMI", "EXEC"))
+	other.send(encodePipeline("MULTI", "ACL WHOAMI", "EXEC"))
 	other.expect(ok, queued, array(bulk("new")))
 }
 
 func TestDedicatedClientSharesAfterAReload(t *testing.T) {
 	skipIfTLS(t)
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	c := env.dial()
 	defer c.close()
-	c.want(pong, "PING")
-	next := env.succeed(func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
-	c.want(pong, "PING")
-	c.want(pong, "PING")
-	if n := next.p.Stats().Shared; n != 1 {
+	c.doExpect(pong, "PING")
+	next := env.reload(func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
+	c.doExpect(pong, "PING")
+	c.doExpect(pong, "PING")
+	if n := next.proxy.Stats().Shared; n != 1 {
 		t.Errorf("Shared = %d, want 1", n)
 	}
 }
@@ -162,38 +164,38 @@ func TestDedicatedClientSharesAfterAReload(t *testing.T) {
 // process never saw the failover.
 func TestSuccessorSendsFailoverEndNotification(t *testing.T) {
 	skipIfTLS(t)
-	env := newWorld(t, realRedis(t).Addr)
-	c := env.notified()
+	env := newTestEnv(t, startRedis(t).Addr)
+	c := env.dialWithNotifications()
 	defer c.close()
-	env.tryFailover()
-	c.told(failingOver)
-	env.succeed()
-	c.told(failedOver)
+	env.publishTryFailover()
+	c.expectNotification(failingOverPush)
+	env.reload()
+	c.expectNotification(failedOverPush)
 }
 
 func TestQueuedClientKillSurvivesHandover(t *testing.T) {
 	skipIfTLS(t)
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c, victim := env.dial(), env.dial()
 	defer c.close()
-	c.want(ok, "MULTI")
-	c.want(queued, "CLIENT", "KILL", "ID", idIn(t, victim.ask("CLIENT", "ID")))
-	env.succeed()
-	c.want(array(integer(1)), "EXEC")
-	victim.expectEnd()
+	c.doExpect(ok, "MULTI")
+	c.doExpect(queued, "CLIENT", "KILL", "ID", clientIDFromReply(t, victim.do("CLIENT", "ID")))
+	env.reload()
+	c.doExpect(array(integer(1)), "EXEC")
+	victim.expectClosed()
 }
 
 // If the new process cannot poll a handed-over upstream, a write that was sent on it is reported as
 // uncertain and is not resent.
 func TestUnpollableUpstreamIsTreatedAsLost(t *testing.T) {
 	skipIfTLS(t)
-	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	env, a, _ := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	a.Handle("INCR", redistest.Sequence(redistest.Hang, redistest.Raw(integer(2))))
 	c := env.dial()
 	defer c.close()
-	c.cmd("INCR", "k")
-	env.await(a, "INCR")
-	env.reloadWithHook(func(_ *world, c Client) {
+	c.sendCommand("INCR", "k")
+	env.awaitCommand(a, "INCR")
+	env.reloadWithHook(func(_ *testEnv, c Client) {
 		file, err := syscall.Open(os.DevNull, syscall.O_CLOEXEC, 0) // epoll rejects this file
 		must(t, err)
 		closeFD(c.Files[1])

@@ -13,13 +13,13 @@ import (
 )
 
 // reload starts a new proxy, hands the clients over to it as a reload would, and returns it.
-func (env *world) succeed(changes ...func(*config.Config)) *world {
+func (env *testEnv) reload(changes ...func(*config.Config)) *testEnv {
 	env.t.Helper()
 	next := env.startPeerProxy(changes...)
-	env.p.StopAccepting()
-	env.p.HandOver(env.ctx, next.take)
-	if !secured && env.p.Stats().Relays == 0 { // like the old process, exit when no client is left; this closes the spare upstreams
-		env.conserved()
+	env.proxy.StopAccepting()
+	env.proxy.HandOver(env.ctx, next.adoptClients)
+	if !tlsEverywhere && env.proxy.Stats().Relays == 0 { // like the old process, exit when no client is left; this closes the spare upstreams
+		env.checkAccounting()
 		env.stop()
 	}
 	return next
@@ -27,7 +27,7 @@ func (env *world) succeed(changes ...func(*config.Config)) *world {
 
 // adoptClients adopts the clients and reports which ones succeeded. It duplicates their
 // descriptors, because the old proxy closes its own.
-func (env *world) take(all []Client) (adopted []bool) {
+func (env *testEnv) adoptClients(all []Client) (adopted []bool) {
 	for _, c := range all {
 		clone := c
 		clone.Files = nil
@@ -38,7 +38,7 @@ func (env *world) take(all []Client) (adopted []bool) {
 			}
 			clone.Files = append(clone.Files, copied)
 		}
-		err := env.p.Adopt(clone)
+		err := env.proxy.Adopt(clone)
 		if err != nil {
 			env.t.Errorf("Adopt: %v", err)
 			for _, fd := range clone.Files {
@@ -58,29 +58,32 @@ func TestHandoverKeepsClientState(t *testing.T) {
 		before func(c *client)
 		after  func(c, other *client)
 	}{
-		"idle":   {func(c *client) {}, func(c, _ *client) { c.want(pong, "PING") }},
-		"plain":  {func(c *client) { c.want(ok, "SET", "k", "v") }, func(c, _ *client) { c.want(bulk("v"), "GET", "k") }},
-		"select": {func(c *client) { c.want(ok, "SELECT", "3"); c.want(ok, "SET", "k", "v") }, func(c, other *client) { c.want(bulk("v"), "GET", "k"); other.want("$-1\r\n", "GET", "k") }},
-		"name":   {func(c *client) { c.want(ok, "CLIENT", "SETNAME", "me") }, func(c, _ *client) { c.want(bulk("me"), "CLIENT", "GETNAME") }},
-		"multi": {func(c *client) { c.want(ok, "MULTI"); c.want(queued, "INCR", "n") }, func(c, _ *client) {
-			c.want(queued, "INCR", "n")
-			c.want(array(integer(1), integer(2)), "EXEC")
+		"idle":   {func(c *client) {}, func(c, _ *client) { c.doExpect(pong, "PING") }},
+		"plain":  {func(c *client) { c.doExpect(ok, "SET", "k", "v") }, func(c, _ *client) { c.doExpect(bulk("v"), "GET", "k") }},
+		"select": {func(c *client) { c.doExpect(ok, "SELECT", "3"); c.doExpect(ok, "SET", "k", "v") }, func(c, other *client) { c.doExpect(bulk("v"), "GET", "k"); other.doExpect("$-1\r\n", "GET", "k") }},
+		"name":   {func(c *client) { c.doExpect(ok, "CLIENT", "SETNAME", "me") }, func(c, _ *client) { c.doExpect(bulk("me"), "CLIENT", "GETNAME") }},
+		"multi": {func(c *client) { c.doExpect(ok, "MULTI"); c.doExpect(queued, "INCR", "n") }, func(c, _ *client) {
+			c.doExpect(queued, "INCR", "n")
+			c.doExpect(array(integer(1), integer(2)), "EXEC")
 		}},
-		"watch": {func(c *client) { c.want(ok, "WATCH", "k") }, func(c, _ *client) {
-			c.send(lines("MULTI", "INCR n", "EXEC"))
+		"watch": {func(c *client) { c.doExpect(ok, "WATCH", "k") }, func(c, _ *client) {
+			c.send(encodePipeline("MULTI", "INCR n", "EXEC"))
 			c.expect(ok, queued, array(integer(1)))
 		}},
-		"watched key changed": {func(c *client) { c.want(ok, "WATCH", "k") }, func(c, other *client) {
-			other.want(ok, "SET", "k", "v")
-			c.send(lines("MULTI", "INCR n", "EXEC"))
+		"watched key changed": {func(c *client) { c.doExpect(ok, "WATCH", "k") }, func(c, other *client) {
+			other.doExpect(ok, "SET", "k", "v")
+			c.send(encodePipeline("MULTI", "INCR n", "EXEC"))
 			c.expect(ok, queued, "*-1\r\n")
 		}},
-		"blocked": {func(c *client) { c.send(lines("BLPOP q 0", "INCR n")) }, func(c, other *client) {
-			other.want(integer(1), "RPUSH", "q", "v")
+		"blocked": {func(c *client) { c.send(encodePipeline("BLPOP q 0", "INCR n")) }, func(c, other *client) {
+			other.doExpect(integer(1), "RPUSH", "q", "v")
 			c.expect(array(bulk("q"), bulk("v")), integer(1))
 		}},
-		"subscriber": {func(c *client) { c.cmd("SUBSCRIBE", "ch"); c.expect(array(bulk("subscribe"), bulk("ch"), integer(1))) }, func(c, other *client) {
-			other.want(integer(1), "PUBLISH", "ch", "hello")
+		"subscriber": {func(c *client) {
+			c.sendCommand("SUBSCRIBE", "ch")
+			c.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
+		}, func(c, other *client) {
+			other.doExpect(integer(1), "PUBLISH", "ch", "hello")
 			c.expect(message)
 		}},
 		"half a command": {func(c *client) { c.send("*2\r\n$4\r\nECHO\r\n$5\r\nhe") }, func(c, _ *client) {
@@ -90,54 +93,54 @@ func TestHandoverKeepsClientState(t *testing.T) {
 		"half a large command": {func(c *client) { c.send(string(command.Encode("SET", "k", large))[:2<<20]) }, func(c, _ *client) {
 			c.send(string(command.Encode("SET", "k", large))[2<<20:])
 			c.expect(ok)
-			c.want(integer(len(large)), "STRLEN", "k")
+			c.doExpect(integer(len(large)), "STRLEN", "k")
 		}},
-		"unread replies": {func(c *client) { c.want(ok, "SET", "k", large); c.send(strings.Repeat(line("GET k"), 4)) }, func(c, _ *client) {
+		"unread replies": {func(c *client) { c.doExpect(ok, "SET", "k", large); c.send(strings.Repeat(encodeCommand("GET k"), 4)) }, func(c, _ *client) {
 			for range 4 {
 				c.expect(bulk(large))
 			}
-			c.want(pong, "PING")
+			c.doExpect(pong, "PING")
 		}},
-		"no replies": {func(c *client) { c.send(lines("CLIENT REPLY OFF", "SET k v")) }, func(c, _ *client) {
-			c.send(lines("SET k w", "CLIENT REPLY ON", "GET k"))
+		"no replies": {func(c *client) { c.send(encodePipeline("CLIENT REPLY OFF", "SET k v")) }, func(c, _ *client) {
+			c.send(encodePipeline("SET k w", "CLIENT REPLY ON", "GET k"))
 			c.expect(ok, bulk("w"))
 		}},
-		"monitor": {func(c *client) { c.want(ok, "MONITOR") }, func(c, other *client) {
-			other.want(bulk("seen"), "ECHO", "seen")
+		"monitor": {func(c *client) { c.doExpect(ok, "MONITOR") }, func(c, other *client) {
+			other.doExpect(bulk("seen"), "ECHO", "seen")
 			for !strings.HasSuffix(c.read(), ` "ECHO" "seen"`+"\r\n") {
 			}
 		}},
 		"tracking": {func(c *client) {
-			c.ask("HELLO", "3")
-			c.want(ok, "CLIENT", "TRACKING", "on")
-			c.want("_\r\n", "GET", "k")
+			c.do("HELLO", "3")
+			c.doExpect(ok, "CLIENT", "TRACKING", "on")
+			c.doExpect("_\r\n", "GET", "k")
 		}, func(c, other *client) {
-			other.want(ok, "SET", "k", "v")
+			other.doExpect(ok, "SET", "k", "v")
 			c.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
 		}},
-		"id": {func(c *client) { c.want(ok, "SET", "id", idIn(c.t, c.ask("CLIENT", "ID"))) }, func(c, _ *client) {
-			c.want(bulk(idIn(c.t, c.ask("CLIENT", "ID"))), "GET", "id")
+		"id": {func(c *client) { c.doExpect(ok, "SET", "id", clientIDFromReply(c.t, c.do("CLIENT", "ID"))) }, func(c, _ *client) {
+			c.doExpect(bulk(clientIDFromReply(c.t, c.do("CLIENT", "ID"))), "GET", "id")
 		}},
 	} {
-		for suffix, option := range map[string]func(*config.Config){"": func(*config.Config) {}, " over TLS": overTLS} {
+		for suffix, option := range map[string]func(*config.Config){"": func(*config.Config) {}, " over TLS": withListenerTLS} {
 			t.Run(name+suffix, func(t *testing.T) {
-				env := newWorld(t, realRedis(t).Addr, option)
+				env := newTestEnv(t, startRedis(t).Addr, option)
 				one, other := env.dial(), env.dial()
-				other.want(pong, "PING")
+				other.doExpect(pong, "PING")
 				c.before(one)
 				if name == "half a large command" || name == "unread replies" {
 					env.reloadConcurrently(one, other, c.after)
 					return
 				}
 				for range 3 {
-					next := env.succeed()
-					if n := env.p.Stats().Clients; n != 0 && !secured {
+					next := env.reload()
+					if n := env.proxy.Stats().Clients; n != 0 && !tlsEverywhere {
 						t.Errorf("%d clients remain in the old proxy, want 0", n)
 					}
 					env = next
 				}
 				c.after(one, other)
-				env.dial().want(pong, "PING")
+				env.dial().doExpect(pong, "PING")
 			})
 		}
 	}
@@ -145,14 +148,14 @@ func TestHandoverKeepsClientState(t *testing.T) {
 
 // reloadConcurrently runs the handover concurrently with after. It is for clients that cannot be
 // handed over until they finish sending or reading.
-func (env *world) reloadConcurrently(one, other *client, after func(c, other *client)) {
+func (env *testEnv) reloadConcurrently(one, other *client, after func(c, other *client)) {
 	next := env.startPeerProxy()
-	env.p.StopAccepting()
+	env.proxy.StopAccepting()
 	var wg sync.WaitGroup
-	wg.Go(func() { env.p.HandOver(env.ctx, next.take) })
+	wg.Go(func() { env.proxy.HandOver(env.ctx, next.adoptClients) })
 	after(one, other)
 	wg.Wait()
-	one.want(pong, "PING")
+	one.doExpect(pong, "PING")
 }
 
 // Busy clients are handed over several times. None of their commands may be lost, repeated or
@@ -160,7 +163,7 @@ func (env *world) reloadConcurrently(one, other *client, after func(c, other *cl
 func TestHandoverLosesNoCommands(t *testing.T) {
 	for _, m := range []config.Mode{config.Shared, config.Dedicated} {
 		t.Run(string(m), func(t *testing.T) {
-			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = m })
+			env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = m })
 			var stop atomic.Bool
 			var rounds atomic.Int64
 			var wg sync.WaitGroup
@@ -169,7 +172,7 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 				wg.Go(func() {
 					for n := 1; !stop.Load(); n += 3 {
 						key := fmt.Sprint("n", i)
-						c.send(lines("INCR "+key, "INCR "+key, "INCR "+key))
+						c.send(encodePipeline("INCR "+key, "INCR "+key, "INCR "+key))
 						c.expect(integer(n), integer(n+1), integer(n+2))
 						rounds.Add(1)
 					}
@@ -178,8 +181,8 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 			for range 5 {
 				before := rounds.Load()
 				eventually(t, "the clients to make progress", func() bool { return rounds.Load() > before+200 })
-				next := env.succeed()
-				if n := env.p.Stats().Clients; n != 0 && !secured {
+				next := env.reload()
+				if n := env.proxy.Stats().Clients; n != 0 && !tlsEverywhere {
 					t.Errorf("%d clients remain in the old proxy, want 0", n)
 				}
 				env = next
@@ -195,7 +198,7 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
 	p := &pendingQueue{}
 	for _, request := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
-		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(request)[0]))}, []byte(line(request)))
+		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(request)[0]))}, []byte(encodeCommand(request)))
 	}
 	p.confirmationsLeft = 2
 	var snapshot sessionSnapshot
@@ -208,15 +211,15 @@ func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
 // If the receiver does not know the snapshot version, the client stays in the old process and keeps
 // its state.
 func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.want(ok, "CLIENT", "SETNAME", "me")
+	c.doExpect(ok, "CLIENT", "SETNAME", "me")
 	var refusal atomic.Value
 	eventually(t, "the client to be offered", func() bool {
-		env.p.HandOver(env.ctx, func(all []Client) []bool {
+		env.proxy.HandOver(env.ctx, func(all []Client) []bool {
 			for _, one := range all {
 				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], snapshotVersion+1)
-				_, err := env.p.Accept(one)
+				_, err := env.proxy.Accept(one)
 				refusal.Store(fmt.Sprint(err))
 			}
 			return make([]bool, len(all))
@@ -226,5 +229,5 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", snapshotVersion+1) {
 		t.Errorf("Accept error = %v, want an unknown snapshot version", got)
 	}
-	c.want(bulk("me"), "CLIENT", "GETNAME")
+	c.doExpect(bulk("me"), "CLIENT", "GETNAME")
 }

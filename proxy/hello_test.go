@@ -21,58 +21,58 @@ func maskHelloID(t *testing.T, reply string) string {
 
 // Replies to HELLO match those of a direct connection, whether holdfast or the node produces them.
 func TestHelloRepliesMatchNode(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	for range 3 {
 		c, direct := env.dial(), dialTo(t, node.Addr)
 		for _, request := range []string{"HELLO", "HELLO 3", "HELLO 3 SETNAME me", "HELLO", "HELLO 2", "hello 3 setname you"} {
-			c.send(line(request))
-			direct.send(line(request))
+			c.send(encodeCommand(request))
+			direct.send(encodeCommand(request))
 			if got, want := maskHelloID(t, c.read()), maskHelloID(t, direct.read()); got != want {
 				t.Errorf("%s = %q, want %q as on a direct connection", request, got, want)
 			}
 		}
-		c.want(bulk("you"), "CLIENT", "GETNAME")
+		c.doExpect(bulk("you"), "CLIENT", "GETNAME")
 		for _, request := range []string{"HELLO 4", "HELLO x", "HELLO 3 SETNAME", "HELLO 3 AUTH a"} {
-			c.send(line(request))
-			direct.send(line(request))
+			c.send(encodeCommand(request))
+			direct.send(encodeCommand(request))
 			c.expect(direct.read())
 		}
-		c.cmd("HELLO", "3", "SETNAME", "not allowed")
-		direct.cmd("HELLO", "3", "SETNAME", "not allowed")
+		c.sendCommand("HELLO", "3", "SETNAME", "not allowed")
+		direct.sendCommand("HELLO", "3", "SETNAME", "not allowed")
 		c.expect(direct.read())
-		c.want("_\r\n", "GET", "nothing")
+		c.doExpect("_\r\n", "GET", "nothing")
 	}
 }
 
 // Once one client has logged in, later clients need no new upstream for HELLO or AUTH. Clients with
 // their own credentials log in one after another on the same upstream.
 func TestHelloAndAuthReuseUpstreams(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	for name, tt := range map[string]struct {
 		password, hello string
 		change          func(*config.Config)
 	}{
 		"no password":               {"", "HELLO 3", func(*config.Config) {}},
-		"listener password":         {"", "HELLO 3 AUTH default secret", withPassword},
+		"listener password":         {"", "HELLO 3 AUTH default secret", withListenerPassword},
 		"Redis password with HELLO": {"pw", "HELLO 3 AUTH default pw", func(*config.Config) {}},
 		"Redis password with AUTH":  {"pw", "AUTH pw", func(*config.Config) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			node := realRedis(t)
+			node := startRedis(t)
 			if tt.password != "" {
-				node = lockedRedis(t, tt.password)
+				node = startRedisWithPassword(t, tt.password)
 			}
-			env := newWorld(t, node.Addr, tt.change)
+			env := newTestEnv(t, node.Addr, tt.change)
 			for i := range 20 {
 				c := env.dial()
-				c.send(lines(tt.hello, "CLIENT SETINFO LIB-NAME x", fmt.Sprint("SET k ", i), "GET k"))
+				c.send(encodePipeline(tt.hello, "CLIENT SETINFO LIB-NAME x", fmt.Sprint("SET k ", i), "GET k"))
 				c.read()
 				c.read()
 				c.expect(ok, bulk(fmt.Sprint(i)))
 			}
-			if st := env.p.Stats(); st.Upstreams > 2 {
-				t.Errorf("Upstreams = %d, want at most 2; pins: %v", st.Upstreams, env.pins())
+			if st := env.proxy.Stats(); st.Upstreams > 2 {
+				t.Errorf("Upstreams = %d, want at most 2; pins: %v", st.Upstreams, env.pinCounts())
 			}
 		})
 	}
@@ -80,19 +80,19 @@ func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 
 // A revoked password is refused even while upstreams that logged in with it are still open.
 func TestRevokedPasswordIsRefused(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	env.do(node, "ACL", "SETUSER", "bob", "on", ">old", "~*", "+@all")
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	env.doOnNode(node, "ACL", "SETUSER", "bob", "on", ">old", "~*", "+@all")
 	for _, hello := range []string{"HELLO 3 AUTH bob old", "AUTH bob old"} {
 		c := env.dial()
-		c.send(line(hello))
+		c.send(encodeCommand(hello))
 		c.read()
-		c.wantPrefix("$", "ACL", "WHOAMI")
+		c.doExpectPrefix("$", "ACL", "WHOAMI")
 	}
-	env.do(node, "ACL", "SETUSER", "bob", "<old", ">new")
+	env.doOnNode(node, "ACL", "SETUSER", "bob", "<old", ">new")
 	for _, hello := range []string{"HELLO 3 AUTH bob old", "AUTH bob old"} {
 		c := env.dial()
-		c.send(lines(hello, "ACL WHOAMI"))
+		c.send(encodePipeline(hello, "ACL WHOAMI"))
 		c.expectPrefix("-WRONGPASS ")
 		c.expect(bulk("default"))
 	}
@@ -101,29 +101,29 @@ func TestRevokedPasswordIsRefused(t *testing.T) {
 // CLIENT TRACKING ON OPTIN does not pin a client until it caches something. rueidis sends it on
 // every connection.
 func TestTrackingOptInDoesNotPin(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	const trackingOn = "CLIENT TRACKING ON OPTIN"
 	for range 5 {
 		c := env.dial()
-		c.send(lines("HELLO 3", trackingOn, "SET k v", "GET k"))
+		c.send(encodePipeline("HELLO 3", trackingOn, "SET k v", "GET k"))
 		c.expectPrefix("%7\r\n")
 		c.expect(ok, ok, bulk("v"))
 	}
-	if pins := env.pins(); pins["client"] != 0 {
+	if pins := env.pinCounts(); pins["client"] != 0 {
 		t.Errorf("pins = %v, want none for client", pins)
 	}
 	for name, readCached := range map[string]func(c *client){
 		"without a transaction": func(c *client) {
-			c.send(lines("CLIENT CACHING YES", "GET k"))
+			c.send(encodePipeline("CLIENT CACHING YES", "GET k"))
 			c.expect(ok, bulk("v"))
 		},
 		"before a transaction": func(c *client) {
-			c.send(lines("CLIENT CACHING YES", "MULTI", "GET k", "EXEC"))
+			c.send(encodePipeline("CLIENT CACHING YES", "MULTI", "GET k", "EXEC"))
 			c.expect(ok, ok, queued, array(bulk("v")))
 		},
 		"in a transaction": func(c *client) {
-			c.send(lines("MULTI", "CLIENT CACHING YES", "GET k", "EXEC"))
+			c.send(encodePipeline("MULTI", "CLIENT CACHING YES", "GET k", "EXEC"))
 			if frame := c.expectPrefix(""); frame != ok {
 				t.Errorf("MULTI = %q, want OK", frame)
 			}
@@ -135,37 +135,37 @@ func TestTrackingOptInDoesNotPin(t *testing.T) {
 		},
 	} {
 		c := env.dial()
-		c.wantPrefix("%7\r\n", "HELLO", "3")
-		c.want(ok, strings.Fields(trackingOn)...)
-		env.do(node, "DEL", "other")
-		c.want("_\r\n", "GET", "other")
+		c.doExpectPrefix("%7\r\n", "HELLO", "3")
+		c.doExpect(ok, strings.Fields(trackingOn)...)
+		env.doOnNode(node, "DEL", "other")
+		c.doExpect("_\r\n", "GET", "other")
 		readCached(c)
-		env.do(node, "SET", "other", "x") // read before CLIENT CACHING, so no invalidation is sent
-		env.do(node, "SET", "k", "v")
+		env.doOnNode(node, "SET", "other", "x") // read before CLIENT CACHING, so no invalidation is sent
+		env.doOnNode(node, "SET", "k", "v")
 		if got := c.read(); got != push(bulk("invalidate"), array(bulk("k"))) {
 			t.Errorf("%s: received %q, want an invalidation of k", name, got)
 		}
-		c.want(ok, "CLIENT", "TRACKING", "OFF")
-		c.want(bulk("v"), "GET", "k")
+		c.doExpect(ok, "CLIENT", "TRACKING", "OFF")
+		c.doExpect(bulk("v"), "GET", "k")
 	}
 }
 
 // After FLUSHALL, the server sends an invalidation to every connection with tracking enabled,
 // including a shared one.
 func TestFlushInvalidationIsNotAStrayReply(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	c.wantPrefix("%7\r\n", "HELLO", "3")
-	c.want(ok, "SET", "k", "v")
-	c.want(ok, "CLIENT", "TRACKING", "ON", "OPTIN")
+	c.doExpectPrefix("%7\r\n", "HELLO", "3")
+	c.doExpect(ok, "SET", "k", "v")
+	c.doExpect(ok, "CLIENT", "TRACKING", "ON", "OPTIN")
 	for range 3 {
-		c.want(ok, "SET", "k", "v")
-		env.do(node, "FLUSHALL")
-		if mode == config.Dedicated {
+		c.doExpect(ok, "SET", "k", "v")
+		env.doOnNode(node, "FLUSHALL")
+		if defaultListenerMode == config.Dedicated {
 			c.expect(push(bulk("invalidate"), "_\r\n"))
 		}
-		c.want("_\r\n", "GET", "k")
+		c.doExpect("_\r\n", "GET", "k")
 	}
 	if st := env.counters(); st.Unexpected != 0 || st.UpstreamsLost != 0 {
 		t.Errorf("counters = %+v, want no unexpected reply and no lost upstream", st)
@@ -175,17 +175,17 @@ func TestFlushInvalidationIsNotAStrayReply(t *testing.T) {
 // Logins reuse upstreams on which other clients have logged in. No client may end up as another
 // user.
 func TestConcurrentLoginsKeepUsersSeparate(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	for _, user := range []string{"ann", "bob"} {
-		env.do(node, "ACL", "SETUSER", user, "on", ">"+user, "~*", "+@all")
+		env.doOnNode(node, "ACL", "SETUSER", user, "on", ">"+user, "~*", "+@all")
 	}
 	var clients []*client
 	var hellos []string
 	for i := range 300 {
 		c := env.dial()
 		hello := []string{"AUTH ann ann", "HELLO 3 AUTH bob bob", "AUTH ann bob", "HELLO 2 AUTH bob ann", "AUTH bob bob", "HELLO 3"}[i%6]
-		c.send(lines(hello, "ACL WHOAMI"))
+		c.send(encodePipeline(hello, "ACL WHOAMI"))
 		clients, hellos = append(clients, c), append(hellos, hello)
 		if i%40 == 0 {
 			c.close() // in the middle of the login

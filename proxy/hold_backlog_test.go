@@ -26,37 +26,37 @@ func (c *client) sendAndClose(raw string) {
 // can take.
 func TestHeldCommandsOfClosedClientAreDropped(t *testing.T) {
 	inputs := []string{
-		line("SET k " + strings.Repeat("x", 400<<10)),
-		strings.Repeat(line("INCR k"), 40000),
-		line("MULTI") + strings.Repeat(line("INCR k"), 40000) + line("EXEC"),
-		line("SET k old") + line("SET large "+strings.Repeat("x", 12<<20)), // above hold.max_bytes
+		encodeCommand("SET k " + strings.Repeat("x", 400<<10)),
+		strings.Repeat(encodeCommand("INCR k"), 40000),
+		encodeCommand("MULTI") + strings.Repeat(encodeCommand("INCR k"), 40000) + encodeCommand("EXEC"),
+		encodeCommand("SET k old") + encodeCommand("SET large "+strings.Repeat("x", 12<<20)), // above hold.max_bytes
 	}
 	for _, m := range []config.Mode{config.Shared, config.Dedicated, config.Tunnel} {
 		t.Run(string(m), func(t *testing.T) {
-			if m == config.Tunnel && secured {
+			if m == config.Tunnel && tlsEverywhere {
 				t.Skip("a tunnel does not terminate TLS")
 			}
-			node := realRedis(t)
-			env := newWorld(t, node.Addr, longFence, func(cfg *config.Config) { cfg.Listeners[0].Mode, cfg.Hold.MaxBytes = m, 4<<20 })
+			node := startRedis(t)
+			env := newTestEnv(t, node.Addr, withLongFence, func(cfg *config.Config) { cfg.Listeners[0].Mode, cfg.Hold.MaxBytes = m, 4<<20 })
 			var clients []*client
 			for range inputs {
 				clients = append(clients, env.dial())
-				clients[len(clients)-1].want(pong, "PING")
+				clients[len(clients)-1].doExpect(pong, "PING")
 			}
-			env.fence()
-			env.applied()
+			env.fenceMaster()
+			env.waitForViewApplied()
 			for i, input := range inputs {
 				clients[i].sendAndClose(input)
 				env.dial().sendAndClose(input)
 			}
 			if m != config.Tunnel { // tunnel connections stay open until it is known whether the master changes
-				eventually(t, "the clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+				eventually(t, "the clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 			} else {
 				eventually(t, "the proxy to detect the closed clients", func() bool { return env.allPeersClosed() })
 			}
-			env.abort()
-			eventually(t, "the clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
-			if n := env.do(node, "DBSIZE"); n != int64(0) {
+			env.abortFailover()
+			eventually(t, "the clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
+			if n := env.doOnNode(node, "DBSIZE"); n != int64(0) {
 				t.Errorf("DBSIZE = %v, want 0", n)
 			}
 		})
@@ -64,9 +64,9 @@ func TestHeldCommandsOfClosedClientAreDropped(t *testing.T) {
 }
 
 // allPeersClosed reports whether the proxy has detected that every client closed its connection.
-func (env *world) allPeersClosed() bool {
+func (env *testEnv) allPeersClosed() bool {
 	all := true
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for s := range l.allSessions() {
 			all = all && s.in.peerClosed
 		}
@@ -77,58 +77,58 @@ func (env *world) allPeersClosed() bool {
 // The client closes while its first command is at a frozen master. Its second, held command must
 // not be executed.
 func TestHeldCommandAfterUnansweredOneIsDropped(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, longFence)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, withLongFence)
 	c := env.dial()
-	c.want(ok, "SET", "a", "0")
+	c.doExpect(ok, "SET", "a", "0")
 	must(t, one.Freeze())
-	c.cmd("SET", "a", "1")
+	c.sendCommand("SET", "a", "1")
 	eventually(t, "the command to be sent", func() bool { return env.counters().Accepted == 2 })
-	env.fence()
-	env.applied()
-	c.sendAndClose(line("SET k old"))
+	env.fenceMaster()
+	env.waitForViewApplied()
+	c.sendAndClose(encodeCommand("SET k old"))
 	eventually(t, "the close to be noticed", env.allPeersClosed)
-	env.move(two.Addr)
-	eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 0 })
-	env.dial().want("$-1\r\n", "GET", "k")
+	env.switchMaster(two.Addr)
+	eventually(t, "the client to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
+	env.dial().doExpect("$-1\r\n", "GET", "k")
 }
 
 // A library's retry must not be held for longer than hold.max_wait just because the first attempt
 // is at a frozen master.
 func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
 	c := env.dial()
-	c.want(ok, "SET", "a", "0")
+	c.doExpect(ok, "SET", "a", "0")
 	must(t, one.Freeze())
-	c.cmd("INCR", "k")
+	c.sendCommand("INCR", "k")
 	eventually(t, "the command to be sent", func() bool { return env.counters().Accepted == 2 })
-	env.fence()
-	env.applied()
-	c.cmd("INCR", "k")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	c.sendCommand("INCR", "k")
 	c.expectPrefix("-UNCERTAIN ")
 	c.expectPrefix("-MASTERDOWN ")
-	env.move(two.Addr)
-	c.want("$-1\r\n", "GET", "k")
+	env.switchMaster(two.Addr)
+	c.doExpect("$-1\r\n", "GET", "k")
 }
 
 // Commands in the backlog run in order, and the backlog is freed afterwards.
 func TestBacklogRunsInOrder(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longFence)
+	env := newTestEnv(t, startRedis(t).Addr, withLongFence)
 	c := env.dial()
-	c.want(pong, "PING")
-	env.fence()
-	env.applied()
+	c.doExpect(pong, "PING")
+	env.fenceMaster()
+	env.waitForViewApplied()
 	const n = 20000
 	large := strings.Repeat("x", 8<<20)
-	c.send(strings.Repeat(line("INCR k"), n) + line("SET large "+large)) // more than the socket buffers can take
-	env.abort()
-	c.cmd("STRLEN", "large")
+	c.send(strings.Repeat(encodeCommand("INCR k"), n) + encodeCommand("SET large "+large)) // more than the socket buffers can take
+	env.abortFailover()
+	c.sendCommand("STRLEN", "large")
 	for i := range n {
 		c.expect(integer(i + 1))
 	}
 	c.expect(ok, integer(len(large)))
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		if l.hold.heldBytes != 0 {
 			t.Errorf("%d bytes still count as held", l.hold.heldBytes)
 		}
@@ -137,29 +137,29 @@ func TestBacklogRunsInOrder(t *testing.T) {
 
 // When hold.max_bytes is exceeded, only the client with the largest backlog is refused.
 func TestBacklogOverLimitIsRefused(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longFence, func(cfg *config.Config) { cfg.Hold.MaxBytes = 1 << 20 })
+	env := newTestEnv(t, startRedis(t).Addr, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxBytes = 1 << 20 })
 	small, large := env.dial(), env.dial()
-	small.want(pong, "PING")
-	env.fence()
-	env.applied()
-	small.cmd("SET", "small", strings.Repeat("x", 100<<10))
-	large.cmd("SET", "large", strings.Repeat("x", 8<<20))
+	small.doExpect(pong, "PING")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	small.sendCommand("SET", "small", strings.Repeat("x", 100<<10))
+	large.sendCommand("SET", "large", strings.Repeat("x", 8<<20))
 	if got := large.expectPrefix("-MASTERDOWN "); !strings.Contains(got, "hold.max_bytes") {
 		t.Errorf("error %q does not name the limit", got)
 	}
-	env.abort()
+	env.abortFailover()
 	small.expect(ok)
-	large.want(integer(1), "DBSIZE")
+	large.doExpect(integer(1), "DBSIZE")
 }
 
 // A retry gets a new hold.max_wait, however soon it follows the error.
 func TestRetryAfterHoldExpiryIsHeldAgain(t *testing.T) {
-	env, _, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+	env, _, _ := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
 	c := env.dial()
-	c.want(pong, "PING")
-	env.fence()
-	env.applied()
+	c.doExpect(pong, "PING")
+	env.fenceMaster()
+	env.waitForViewApplied()
 	for range 10 {
-		c.wantPrefix("-MASTERDOWN no master", "SET", "k", "v")
+		c.doExpectPrefix("-MASTERDOWN no master", "SET", "k", "v")
 	}
 }

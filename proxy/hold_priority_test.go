@@ -16,21 +16,21 @@ import (
 // loop. Otherwise they miss entries.
 func TestStreamReadersReconnectBeforeWriters(t *testing.T) {
 	suite.Timing(t, "the readers must reconnect within the one second that writers wait for them")
-	env, c := realCluster(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env, c := newClusterEnv(t, config.Promoted, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	old := c.Nodes[0]
 	writer := env.dial()
-	writer.want(pong, "PING")
+	writer.doExpect(pong, "PING")
 	var readers []*client
 	for range 150 {
 		r := env.dial()
-		r.send(line("XREAD BLOCK 15000 STREAMS s $"))
+		r.send(encodeCommand("XREAD BLOCK 15000 STREAMS s $"))
 		readers = append(readers, r)
 	}
-	env.blocked(old, len(readers))
+	env.waitForBlockedClients(old, len(readers))
 	failoverErr := make(chan error, 1)
 	go func() { failoverErr <- c.Failover(env.ctx) }()
-	env.believe("not serving", func(v *sentinel.View) bool { return !v.Serving() })
-	id := writer.ask("XADD", "s", "*", "f", "v")
+	env.waitForView("not serving", func(v *sentinel.View) bool { return !v.Serving() })
+	id := writer.do("XADD", "s", "*", "f", "v")
 	if err := <-failoverErr; err != nil {
 		t.Fatal(err)
 	}
@@ -47,19 +47,19 @@ func TestStreamReadersReconnectBeforeWriters(t *testing.T) {
 
 // The FailoverReport must not be recorded before the loops have applied the new View.
 func TestFailoverReportWaitsForLoops(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	var clients []*client
 	for i := range 20 {
 		c := env.dial()
-		c.want(ok, "SET", fmt.Sprint(i), "x")
+		c.doExpect(ok, "SET", fmt.Sprint(i), "x")
 		clients = append(clients, c)
 	}
 	a.Handle("SET", redistest.Hang)
 	uncertain := env.dial()
-	uncertain.cmd("SET", "k", "x")
-	env.await(a, "SET k x")
-	l := env.p.loops[0]
-	reports := func() []FailoverReport { return env.p.Stats().Masters[0].Carried }
+	uncertain.sendCommand("SET", "k", "x")
+	env.awaitCommand(a, "SET k x")
+	l := env.proxy.loops[0]
+	reports := func() []FailoverReport { return env.proxy.Stats().Masters[0].Carried }
 	loopBlocked, done := make(chan struct{}), make(chan struct{})
 	l.post(func(l *loop) {
 		close(loopBlocked)
@@ -67,9 +67,9 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 	})
 	<-loopBlocked
 	for i, c := range clients {
-		c.cmd("GET", fmt.Sprint(i))
+		c.sendCommand("GET", fmt.Sprint(i))
 	}
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	eventually(t, "the failover report, or its task to be queued on the loop", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -90,37 +90,37 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 func TestStreamReadersReconnectFirstAfterMasterLoss(t *testing.T) {
 	suite.Timing(t, "the readers must reconnect within the one second that writers wait for them")
 	numReaders := 150
-	if secured { // on a busy machine, 150 TLS handshakes may take longer than writers wait
+	if tlsEverywhere { // on a busy machine, 150 TLS handshakes may take longer than writers wait
 		numReaders = 20
 	}
-	for name, loseMaster := range map[string]func(*world, *redistest.Node, string){
-		"still running": func(*world, *redistest.Node, string) {},
-		"demoted": func(env *world, n *redistest.Node, to string) {
+	for name, loseMaster := range map[string]func(*testEnv, *redistest.Node, string){
+		"still running": func(*testEnv, *redistest.Node, string) {},
+		"demoted": func(env *testEnv, n *redistest.Node, to string) {
 			host, port, _ := strings.Cut(to, ":")
-			env.do(n, "REPLICAOF", host, port)
-			env.blocked(n, 0)
+			env.doOnNode(n, "REPLICAOF", host, port)
+			env.waitForBlockedClients(n, 0)
 		},
-		"killed": func(env *world, n *redistest.Node, to string) { n.Kill() },
+		"killed": func(env *testEnv, n *redistest.Node, to string) { n.Kill() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			one, two := realRedis(t), realRedis(t)
-			env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+			one, two := startRedis(t), startRedis(t)
+			env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 			writers := []*client{env.dial(), env.dial(), env.dial(), env.dial()}
 			for _, c := range writers {
-				c.want(pong, "PING")
+				c.doExpect(pong, "PING")
 			}
 			var readers []*client
 			for range numReaders {
 				r := env.dial()
-				r.send(line("XREAD BLOCK 5000 STREAMS s $"))
+				r.send(encodeCommand("XREAD BLOCK 5000 STREAMS s $"))
 				readers = append(readers, r)
 			}
-			env.blocked(one, len(readers))
+			env.waitForBlockedClients(one, len(readers))
 			loseMaster(env, one, two.Addr)
-			env.name(two.Addr)
-			env.serving(two.Addr)
+			env.announceMaster(two.Addr)
+			env.waitUntilServing(two.Addr)
 			for _, c := range writers {
-				c.cmd("XADD", "s", "*", "f", "v")
+				c.sendCommand("XADD", "s", "*", "f", "v")
 			}
 			first := writers[0].read()
 			for _, c := range writers[1:] {

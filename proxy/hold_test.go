@@ -13,27 +13,27 @@ import (
 )
 
 func TestCommandsAreHeldWhileFenced(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	c := env.dial()
-	c.want(ok, "SET", "k", "1")
-	env.fence()
-	c.cmd("SET", "k", "2")
-	c.cmd("GET", "k")
-	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
-	env.move(b.Addr())
+	c.doExpect(ok, "SET", "k", "1")
+	env.fenceMaster()
+	c.sendCommand("SET", "k", "2")
+	c.sendCommand("GET", "k")
+	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
+	env.switchMaster(b.Addr())
 	c.expect(ok, bulk("2"))
-	if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
+	if got := receivedCommands(a); !slices.Equal(got, []string{"SET k 1"}) {
 		t.Errorf("the old master received %q", got)
 	}
 }
 
 func TestHoldExpires(t *testing.T) {
-	env, a, b := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
+	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
 	c := env.dial()
-	c.want(ok, "SET", "k", "1")
-	env.fence()
-	c.cmd("SET", "k", "2")
-	c.cmd("SET", "k", "3")
+	c.doExpect(ok, "SET", "k", "1")
+	env.fenceMaster()
+	c.sendCommand("SET", "k", "2")
+	c.sendCommand("SET", "k", "3")
 	for range 2 {
 		got := c.expectPrefix("-MASTERDOWN ")
 		for _, part := range []string{masterName, "failover", "not executed", "after waiting "} {
@@ -42,57 +42,57 @@ func TestHoldExpires(t *testing.T) {
 			}
 		}
 	}
-	env.move(b.Addr())
-	c.want("$-1\r\n", "GET", "k")
-	if got := heard(a); !slices.Equal(got, []string{"SET k 1"}) {
+	env.switchMaster(b.Addr())
+	c.doExpect("$-1\r\n", "GET", "k")
+	if got := receivedCommands(a); !slices.Equal(got, []string{"SET k 1"}) {
 		t.Errorf("the old master received %q", got)
 	}
-	if got := heard(b); !slices.Equal(got, []string{"GET k"}) {
+	if got := receivedCommands(b); !slices.Equal(got, []string{"GET k"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
 
 func TestDisconnectedHeldClientIsClosed(t *testing.T) {
-	env, _, _ := twoNodes(t)
+	env, _, _ := newTwoNodeEnv(t)
 	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
-		c.want(ok, "SET", "k", "1")
+		c.doExpect(ok, "SET", "k", "1")
 	}
-	env.fence()
-	c.cmd("SET", "k", "2")
-	d.cmd("SET", "k", "2")
-	eventually(t, "both clients to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 2 })
+	env.fenceMaster()
+	c.sendCommand("SET", "k", "2")
+	d.sendCommand("SET", "k", "2")
+	eventually(t, "both clients to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 2 })
 	c.close()
 	d.reset()
-	eventually(t, "both clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "both clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
 // Clients that are connecting to a hung master switch to the new one as soon as it exists, without
 // waiting for their dials to time out.
 func TestDialsToHungMasterAreAbandoned(t *testing.T) {
-	env, a, b := twoNodes(t, func(cfg *config.Config) {
-		cfg.Sentinel.Timeout = config.Duration(10 * patience)
-		cfg.Failover.FenceTimeout = config.Duration(10 * patience)
+	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) {
+		cfg.Sentinel.Timeout = config.Duration(10 * testTimeout)
+		cfg.Failover.FenceTimeout = config.Duration(10 * testTimeout)
 		cfg.Listeners[0].Mode = config.Dedicated
 	})
 	a.SetSilent(true)
 	var clients []*client
 	for range maxConcurrentDials + 10 {
 		c := env.dial()
-		c.send(line("SET k 1"))
+		c.send(encodeCommand("SET k 1"))
 		clients = append(clients, c)
 	}
-	eventually(t, "the limit of concurrent dials to be reached", func() bool { return env.preparing() == maxConcurrentDials })
-	env.move(b.Addr())
+	eventually(t, "the limit of concurrent dials to be reached", func() bool { return env.activeDials() == maxConcurrentDials })
+	env.switchMaster(b.Addr())
 	for _, c := range clients {
 		c.expect(ok)
 	}
-	eventually(t, "all dials to finish", func() bool { return env.preparing() == 0 })
+	eventually(t, "all dials to finish", func() bool { return env.activeDials() == 0 })
 }
 
-func (env *world) preparing() (n int) {
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) { n += l.hold.activeDials })
+func (env *testEnv) activeDials() (n int) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) { n += l.hold.activeDials })
 	}
 	return n
 }
@@ -100,23 +100,23 @@ func (env *world) preparing() (n int) {
 // The master stalls in the middle of a large reply, and no other master becomes available.
 func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 	for _, fencedFirst := range []bool{false, true} {
-		env, a, _ := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+		env, a, _ := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
 		sendFirstPart, _ := replyInTwoParts(a, "GET", bulk(strings.Repeat("x", 2*maxBufferedReply)))
 		c := env.dial()
-		c.cmd("GET", "k")
-		env.await(a, "GET")
+		c.sendCommand("GET", "k")
+		env.awaitCommand(a, "GET")
 		if fencedFirst {
-			env.fence()
+			env.fenceMaster()
 		}
 		close(sendFirstPart)
-		for len(c.in) <= maxBufferedReply {
-			must(t, c.fill())
+		for len(c.unreadInput) <= maxBufferedReply {
+			must(t, c.fillBuffer())
 		}
 		if !fencedFirst {
-			env.fence()
+			env.fenceMaster()
 		}
-		c.in = nil
-		c.expectEnd()
+		c.unreadInput = nil
+		c.expectClosed()
 		if n := env.counters().Closed["half_reply"]; n != 1 {
 			t.Errorf("Closed[half_reply] = %d, want 1", n)
 		}
@@ -126,54 +126,54 @@ func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 // A large command is not retained, so it cannot be resent. Only part of it reached the old master,
 // so it was certainly not executed.
 func TestLargeCommandInterrupted(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	c := env.dial()
-	c.want(ok, "SET", "k", "1")
+	c.doExpect(ok, "SET", "k", "1")
 	half := strings.Repeat("x", 1<<20)
 	c.send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n", 2*len(half)) + half)
 	eventually(t, "part of the command to be sent", func() bool {
 		streaming := false
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				streaming = streaming || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
 		return streaming
 	})
-	env.move(b.Addr())
-	c.send(half + "\r\n" + line("GET k"))
+	env.switchMaster(b.Addr())
+	c.send(half + "\r\n" + encodeCommand("GET k"))
 	if got := c.expectPrefix("-MASTERDOWN "); !strings.Contains(got, "not executed") {
 		t.Errorf("error %q does not say that the command was not executed", got)
 	}
 	c.expect("$-1\r\n")
-	if a.Data()["k"] != "1" || len(heard(b)) != 1 {
-		t.Errorf("the old master has %q, the new one received %q", a.Data()["k"], heard(b))
+	if a.Data()["k"] != "1" || len(receivedCommands(b)) != 1 {
+		t.Errorf("the old master has %q, the new one received %q", a.Data()["k"], receivedCommands(b))
 	}
 }
 
 // The whole command reached the old master, so it may have been executed.
 func TestLargeCommandUnansweredIsUncertain(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	a.Handle("SET", redistest.Hang)
 	c := env.dial()
-	c.send(string(command.Encode("SET", "k", strings.Repeat("x", 300000))) + line("GET k"))
-	env.await(a, "SET")
-	env.move(b.Addr())
+	c.send(string(command.Encode("SET", "k", strings.Repeat("x", 300000))) + encodeCommand("GET k"))
+	env.awaitCommand(a, "SET")
+	env.switchMaster(b.Addr())
 	c.expectPrefix("-UNCERTAIN ")
 	c.expect("$-1\r\n")
 }
 
 // A large command that arrives while there is no master is held and later sent in full.
 func TestLargeCommandIsHeldIntact(t *testing.T) {
-	env, _, b := twoNodes(t)
+	env, _, b := newTwoNodeEnv(t)
 	c := env.dial()
-	c.want(ok, "SET", "k", "1")
-	env.fence()
-	env.applied()
+	c.doExpect(ok, "SET", "k", "1")
+	env.fenceMaster()
+	env.waitForViewApplied()
 	value := strings.Repeat("x", 300000)
-	c.cmd("SET", "k", value)
-	c.cmd("GET", "k")
-	env.move(b.Addr())
+	c.sendCommand("SET", "k", value)
+	c.sendCommand("GET", "k")
+	env.switchMaster(b.Addr())
 	c.expect(ok, bulk(value))
 }
 
@@ -185,19 +185,19 @@ func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 		a.Handle("SET", redistest.Hang)
 		c := env.dial()
 		if inMulti {
-			c.want(ok, "MULTI")
+			c.doExpect(ok, "MULTI")
 		}
 		value := strings.Repeat("\r\nGET tail\r\n", 40000)
-		c.send(string(command.Encode("SET", "k", value)) + lines("GET a", "GET b"))
-		env.await(a, "SET")
-		env.move(b.Addr())
+		c.send(string(command.Encode("SET", "k", value)) + encodePipeline("GET a", "GET b"))
+		env.awaitCommand(a, "SET")
+		env.switchMaster(b.Addr())
 		c.expectPrefix("-UNCERTAIN ")
 		for range 2 {
 			c.read()
 		}
-		for _, line := range heard(b) {
+		for _, line := range receivedCommands(b) {
 			if strings.Contains(line, "tail") {
-				t.Fatalf("the new master received %q", cropped(line))
+				t.Fatalf("the new master received %q", truncateForLog(line))
 			}
 		}
 		c.close()
@@ -207,16 +207,16 @@ func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 // The tick timer fires during a round that started before the tick was due, and its wakeup is
 // merged with the one for a task. The tick must still run.
 func TestTickIsNotLost(t *testing.T) {
-	env, _, _ := twoNodes(t, func(cfg *config.Config) {
+	env, _, _ := newTwoNodeEnv(t, func(cfg *config.Config) {
 		cfg.Hold.MaxWait = config.Duration(10 * tickInterval)
-		cfg.Failover.FenceTimeout = config.Duration(2 * patience)
+		cfg.Failover.FenceTimeout = config.Duration(2 * testTimeout)
 	})
 	c := env.dial()
-	c.want(pong, "PING")
-	env.fence()
-	c.send(line("SET k 1"))
-	eventually(t, "the client to be held", func() bool { return env.p.Stats().Masters[0].Waiting == 1 })
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	c.doExpect(pong, "PING")
+	env.fenceMaster()
+	c.send(encodeCommand("SET k 1"))
+	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		l.hold.scheduleScan()
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))

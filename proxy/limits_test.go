@@ -12,48 +12,48 @@ import (
 )
 
 func TestMaxClients(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.MaxClients = 2 })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.MaxClients = 2 })
 	a, b := env.dial(), env.dial()
-	a.want(pong, "PING")
-	b.want(pong, "PING")
-	c := rawTo(t, env.addr)
-	if !secured { // with TLS the error cannot be sent, because there has been no handshake
+	a.doExpect(pong, "PING")
+	b.doExpect(pong, "PING")
+	c := dialPlaintext(t, env.addr)
+	if !tlsEverywhere { // with TLS the error cannot be sent, because there has been no handshake
 		c.expect("-ERR max number of clients reached\r\n")
 	}
-	c.expectEnd()
-	if st := env.p.Stats(); st.TurnedAway != 1 || st.Clients != 2 {
+	c.expectClosed()
+	if st := env.proxy.Stats(); st.TurnedAway != 1 || st.Clients != 2 {
 		t.Errorf("stats = %+v, want 1 rejected and 2 connected clients", st)
 	}
 	a.close()
-	eventually(t, "a free client slot", func() bool { return env.p.Stats().Clients == 1 })
-	env.dial().want(pong, "PING")
+	eventually(t, "a free client slot", func() bool { return env.proxy.Stats().Clients == 1 })
+	env.dial().doExpect(pong, "PING")
 }
 
 func TestZeroMaxWaitRefusesImmediately(t *testing.T) {
-	env, _, b := twoNodes(t, func(cfg *config.Config) {
+	env, _, b := newTwoNodeEnv(t, func(cfg *config.Config) {
 		cfg.Hold.MaxWait = 0
-		cfg.Failover.FenceTimeout = config.Duration(patience)
+		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
 	})
 	c := env.dial()
-	c.want(ok, "SET", "k", "1")
-	env.fence()
+	c.doExpect(ok, "SET", "k", "1")
+	env.fenceMaster()
 	eventually(t, "the loop to apply the View", func() (applied bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) { applied = !l.backends[0].view.Serving() })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { applied = !l.backends[0].view.Serving() })
 		return applied
 	})
 	for range 3 {
-		c.wantPrefix("-MASTERDOWN ", "SET", "k", "2")
+		c.doExpectPrefix("-MASTERDOWN ", "SET", "k", "2")
 	}
-	env.move(b.Addr())
-	c.want(ok, "SET", "k", "3")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "SET", "k", "3")
 }
 
 // The commands of all held clients together may not exceed hold.max_bytes. Above that limit,
 // clients are refused before hold.max_wait expires.
 func TestHeldBytesAreBounded(t *testing.T) {
-	env, a, b := twoNodes(t, func(cfg *config.Config) {
-		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*patience), 200<<10
-		cfg.Failover.FenceTimeout = config.Duration(patience)
+	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) {
+		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*testTimeout), 200<<10
+		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
 		cfg.Listeners[0].Mode = config.Dedicated // so that the node refuses all of them at the same time
 	})
 	refuse := make(chan struct{})
@@ -67,15 +67,15 @@ func TestHeldBytesAreBounded(t *testing.T) {
 	var clients []*client
 	for range 10 {
 		c := env.dial()
-		c.cmd("SET", "k", strings.Repeat("x", 50000))
-		env.await(a, "SET")
+		c.sendCommand("SET", "k", strings.Repeat("x", 50000))
+		env.awaitCommand(a, "SET")
 		clients = append(clients, c)
 	}
-	env.fence()
+	env.fenceMaster()
 	close(refuse)
 	refused := 0
 	eventually(t, "some commands to be refused because of hold.max_bytes", func() bool { return env.counters().Refused["hold_bytes"] > 0 })
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	for _, c := range clients {
 		if reply := c.read(); strings.HasPrefix(reply, "-MASTERDOWN ") {
 			refused++
@@ -90,16 +90,16 @@ func TestHeldBytesAreBounded(t *testing.T) {
 
 // When hold.max_bytes is exceeded, clients with few held bytes stay held.
 func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
-	env, a, b := twoNodes(t, longFence, func(cfg *config.Config) {
-		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*patience), 128<<10
+	env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) {
+		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(10*testTimeout), 128<<10
 		cfg.Listeners[0].Mode = config.Dedicated // so that no command waits behind another client's
 	})
 	a.Handle("GET", redistest.Hang)
 	var small, large []*client
 	sendGet := func(size int) *client {
 		c := env.dial()
-		c.cmd("GET", strings.Repeat("k", size))
-		env.await(a, "GET")
+		c.sendCommand("GET", strings.Repeat("k", size))
+		env.awaitCommand(a, "GET")
 		return c
 	}
 	for range 3 {
@@ -108,11 +108,11 @@ func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
 	for range 4 {
 		large = append(large, sendGet(60_000))
 	}
-	env.fence()
+	env.fenceMaster()
 	a.CloseConns()
 	eventually(t, "two commands to be refused", func() bool { return env.counters().Refused["hold_bytes"] == 2 })
 	b.Handle("GET", redistest.Raw(bulk("v")))
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	for _, c := range small {
 		c.expect(bulk("v"))
 	}
@@ -132,9 +132,9 @@ func TestHeldBytesLimitRefusesLargestFirst(t *testing.T) {
 // With hold.max_wait set to 0, a client still waits for a new upstream to a master that is serving
 // but slow.
 func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
-	env, a, _ := twoNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = 0 })
+	env, a, _ := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = 0 })
 	c := env.dial()
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	gate := make(chan struct{})
 	a.Handle("HELLO", redistest.Sequence(func(c *redistest.Conn, args []string) {
 		select {
@@ -143,10 +143,10 @@ func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
 		}
 		c.WriteRaw([]byte("%1\r\n$4\r\nrole\r\n$6\r\nmaster\r\n"))
 	}))
-	c.send(lines("MULTI"))
-	env.await(a, "HELLO")
+	c.send(encodePipeline("MULTI"))
+	env.awaitCommand(a, "HELLO")
 	for range 3 { // beats
-		env.onLoop(env.p.loops[0], func(l *loop) { l.hold.tick() })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.hold.tick() })
 	}
 	close(gate)
 	c.expect(ok)
@@ -159,7 +159,7 @@ func TestInFlightLimitThrottlesClient(t *testing.T) {
 		t.Skip("takes several seconds")
 	}
 	const commands = maxInFlight + 1<<18
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	sent := make(chan error, 1)
 	go func() {
@@ -174,12 +174,12 @@ func TestInFlightLimitThrottlesClient(t *testing.T) {
 	}()
 	eventually(t, "the in-flight limit to be reached", func() bool {
 		n := 0
-		env.onLoop(env.p.loops[0], func(l *loop) { n = l.books().inFlight })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { n = l.accounting().inFlight })
 		return n >= maxInFlight || len(sent) > 0
 	})
 	got := 0
 	for buf := make([]byte, 1<<20); got < commands*len(pong); {
-		c.nc.SetReadDeadline(time.Now().Add(patience))
+		c.nc.SetReadDeadline(time.Now().Add(testTimeout))
 		n, err := c.nc.Read(buf)
 		if err != nil {
 			t.Fatal(err)
@@ -200,32 +200,32 @@ func TestListenerWaitsForItsAddress(t *testing.T) {
 	}
 	defer occupant.Close()
 	addr := occupant.Addr().String()
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
 		second := cfg.Listeners[0]
 		second.Address = addr
 		cfg.Listeners = append(cfg.Listeners, second)
 	})
 	eventually(t, "the bind error to be reported", func() bool {
-		st := env.p.Stats().Listeners[1]
+		st := env.proxy.Stats().Listeners[1]
 		return !st.Bound && strings.Contains(st.Error, "address already in use") && st.Address == addr
 	})
-	env.dial().want(pong, "PING")
+	env.dial().doExpect(pong, "PING")
 	occupant.Close()
 	eventually(t, "the listener to bind", func() bool {
-		st := env.p.Stats().Listeners[1]
+		st := env.proxy.Stats().Listeners[1]
 		return st.Bound && st.Error == ""
 	})
 	c := dialTo(t, addr)
 	env.clients = append(env.clients, c)
-	c.want(pong, "PING")
-	if st := env.p.Stats(); st.Listeners[1].Clients != 1 || st.Clients != 2 {
+	c.doExpect(pong, "PING")
+	if st := env.proxy.Stats(); st.Listeners[1].Clients != 1 || st.Clients != 2 {
 		t.Errorf("stats = %+v, want 2 clients, one of them on the second listener", st)
 	}
 }
 
 // Covers all RESP3 types, attributes, and pushes between replies.
 func TestRESP3FramesPassUnchanged(t *testing.T) {
-	env, a, b := twoNodes(t)
+	env, a, b := newTwoNodeEnv(t)
 	frames := []string{
 		"(3492890328409238509324850943850943825024385\r\n", ",1.23\r\n", ",inf\r\n", "#t\r\n", "#f\r\n", "_\r\n", "!3\r\nERR\r\n",
 		"=7\r\ntxt:abc\r\n", "~2\r\n:1\r\n:2\r\n", "%1\r\n+k\r\n*1\r\n+v\r\n", "$0\r\n\r\n", "$-1\r\n", "*-1\r\n", "*0\r\n", "%0\r\n",
@@ -238,28 +238,28 @@ func TestRESP3FramesPassUnchanged(t *testing.T) {
 	}
 	a.Handle("BLPOP", redistest.Sequence(handlers...))
 	c := env.dial()
-	c.wantPrefix("%7\r\n", "HELLO", "3")
-	c.send(strings.Repeat(line("BLPOP l 0"), len(frames)))
+	c.doExpectPrefix("%7\r\n", "HELLO", "3")
+	c.send(strings.Repeat(encodeCommand("BLPOP l 0"), len(frames)))
 	for _, f := range frames {
 		c.expect(pushed, f, pushed)
 	}
-	env.move(b.Addr())
-	c.want(ok, "SET", "k", "v")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "SET", "k", "v")
 }
 
 // Each client belongs to one loop, and all loops get the same number.
 func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 4 })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 4 })
 	for range 40 {
-		env.dial().want(pong, "PING")
+		env.dial().doExpect(pong, "PING")
 	}
 	upstreams := 10
-	if mode == config.Shared {
+	if defaultListenerMode == config.Shared {
 		upstreams = 2 // one shared upstream and one for the auth probe
 	}
-	for i, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
-			if b := l.books(); b.sessions != 10 || b.upstreams != upstreams {
+	for i, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
+			if b := l.accounting(); b.sessions != 10 || b.upstreams != upstreams {
 				t.Errorf("loop %d has %d clients and %d upstreams", i, b.sessions, b.upstreams)
 			}
 		})
@@ -274,32 +274,32 @@ func TestClientsAreHeldBeforeFirstMaster(t *testing.T) {
 	scripted.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName] = &redistest.MasterState{Addr: node.Addr(), Epoch: 1, Quorum: 1}
 	})
-	env := watch(t, []string{scripted.Addr()}, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
+	env := newTestEnvWithSentinels(t, []string{scripted.Addr()}, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
 	c := env.dial()
-	got := c.ask("SET", "k", "v")
+	got := c.do("SET", "k", "v")
 	if !strings.HasPrefix(got, "-MASTERDOWN no master for \"mymaster\" after waiting ") {
 		t.Errorf("SET = %q, want MASTERDOWN after the hold", got)
 	}
 	node.Update(func(st *redistest.NodeState) { st.Role = "master" })
-	env.believe("serving", (*sentinel.View).Serving)
-	c.want(ok, "SET", "k", "v")
+	env.waitForView("serving", (*sentinel.View).Serving)
+	c.doExpect(ok, "SET", "k", "v")
 }
 
 // On a shared upstream, other clients wait behind a client's commands, so at most maxSharedInFlight
 // of them are in flight. The rest is sent later.
 func TestSharedInFlightLimitPerClient(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
-	gate := env.shut(a, "GET", redistest.Raw(bulk("v")))
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
+	gate := env.gateCommand(a, "GET", redistest.Raw(bulk("v")))
 	c, other := env.dial(), env.dial()
-	other.want(pong, "PING")
+	other.doExpect(pong, "PING")
 	const numCommands = 3000
-	c.send(strings.Repeat(line("GET k"), numCommands))
+	c.send(strings.Repeat(encodeCommand("GET k"), numCommands))
 	eventually(t, "the in-flight limit to be reached", func() bool { return env.counters().InFlight >= maxSharedInFlight })
 	if n := env.counters().InFlight; n != maxSharedInFlight {
 		t.Errorf("InFlight = %d, want maxSharedInFlight", n)
 	}
-	other.cmd("PING")
+	other.sendCommand("PING")
 	gate.open()
 	other.expect(pong)
 	for range numCommands {
@@ -310,21 +310,21 @@ func TestSharedInFlightLimitPerClient(t *testing.T) {
 // A client keeps sending while its commands are answered one by one. Commands that cannot be sent
 // yet must stay in its socket.
 func TestInputBufferOfPipeliningClientIsBounded(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	next := make(chan struct{})
 	t.Cleanup(func() { close(next) })
 	a.Handle("GET", func(c *redistest.Conn, _ []string) { <-next; c.WriteBulkString("v") })
 	c := env.dial()
-	c.send(strings.Repeat(line("GET k"), 2000))
-	env.await(a, "GET")
+	c.send(strings.Repeat(encodeCommand("GET k"), 2000))
+	env.awaitCommand(a, "GET")
 	answered := env.counters().Answered
 	for i := range uint64(60) {
 		next <- struct{}{}
 		eventually(t, "the next reply", func() bool { return env.counters().Answered > answered+i })
-		c.send(strings.Repeat(line("GET k"), 500))
-		env.onLoop(env.p.loops[0], func(*loop) {})
-		if in, _ := env.held(); in > 2*sharedReadSize {
+		c.send(strings.Repeat(encodeCommand("GET k"), 500))
+		env.runOnLoop(env.proxy.loops[0], func(*loop) {})
+		if in, _ := env.largestBuffers(); in > 2*sharedReadSize {
 			t.Fatalf("%d bytes of input are buffered, want at most 2*sharedReadSize", in)
 		}
 	}
@@ -333,25 +333,25 @@ func TestInputBufferOfPipeliningClientIsBounded(t *testing.T) {
 // Like Redis, holdfast closes a connection that sends HTTP. Otherwise a web page could make a
 // browser send commands in a request body.
 func TestHTTPRequestClosesClient(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	body := strings.Repeat("\n", 100_000) + "SET evil 1\r\n"
 	for _, request := range []string{
 		"POST / HTTP/1.1\r\nHost: localhost\r\n\r\n" + body,
 		"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n" + body,
-		line("pOsT /") + body,
+		encodeCommand("pOsT /") + body,
 	} {
 		c := env.dial()
-		c.send(line("ECHO before"))
+		c.send(encodeCommand("ECHO before"))
 		c.expect(bulk("before"))
 		c.nc.Write([]byte(request)) // the proxy may close the connection during this write
-		for c.fill() == nil {
+		for c.fillBuffer() == nil {
 		}
-		if strings.Contains(string(c.in), "+OK") {
-			t.Errorf("request %q got the reply %q", cropped(request), cropped(string(c.in)))
+		if strings.Contains(string(c.unreadInput), "+OK") {
+			t.Errorf("request %q got the reply %q", truncateForLog(request), truncateForLog(string(c.unreadInput)))
 		}
 	}
-	if got := env.do(node, "GET", "evil"); got != nil {
+	if got := env.doOnNode(node, "GET", "evil"); got != nil {
 		t.Errorf("the body was executed: %v", got)
 	}
 	if n := env.counters().Closed["http"]; n != 3 {

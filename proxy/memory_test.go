@@ -17,9 +17,9 @@ import (
 
 // largestBuffers returns the capacities, in bytes, of the largest input buffer and the largest
 // output buffer of any session.
-func (env *world) held() (in, out int) {
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+func (env *testEnv) largestBuffers() (in, out int) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if s := slot.session; s != nil {
 					out = max(out, cap(s.out.buf))
@@ -40,15 +40,15 @@ func TestHugeValuesAreStreamed(t *testing.T) {
 	if testing.Short() {
 		size = 20 << 20
 	}
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	block := bytes.Repeat([]byte("0123456789abcdef"), 4<<10)
 	peak := 0
 	sample := func(offset int) {
 		if offset%(4<<20) == 0 {
-			in, out := env.held()
+			in, out := env.largestBuffers()
 			peak = max(peak, in, out)
 		}
 	}
@@ -65,8 +65,8 @@ func TestHugeValuesAreStreamed(t *testing.T) {
 	want := sum.Sum(nil)
 
 	sum.Reset()
-	c.cmd("GET", "k")
-	c.nc.SetReadDeadline(time.Now().Add(patience))
+	c.sendCommand("GET", "k")
+	c.nc.SetReadDeadline(time.Now().Add(testTimeout))
 	head := make([]byte, len(fmt.Sprintf("$%d\r\n", size)))
 	if _, err := io.ReadFull(c.nc, head); err != nil {
 		t.Fatal(err)
@@ -85,21 +85,21 @@ func TestHugeValuesAreStreamed(t *testing.T) {
 	if peak > 2<<20 {
 		t.Errorf("the session buffered %d bytes of a %d-byte value", peak, size)
 	}
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 }
 
 // expectBytes reads and checks bytes that are not a complete frame.
 func (c *client) expectBytes(want string) {
 	c.t.Helper()
-	for len(c.in) < len(want) {
-		if err := c.fill(); err != nil {
+	for len(c.unreadInput) < len(want) {
+		if err := c.fillBuffer(); err != nil {
 			c.t.Fatal(err)
 		}
 	}
-	if got := string(c.in[:len(want)]); got != want {
+	if got := string(c.unreadInput[:len(want)]); got != want {
 		c.t.Fatalf("received %q, want %q", got, want)
 	}
-	c.in = c.in[len(want):]
+	c.unreadInput = c.unreadInput[len(want):]
 }
 
 // Redis accepts a whole pipeline and buffers the replies, so a client that sends everything before
@@ -109,66 +109,66 @@ func TestPipelineSentBeforeReadingDoesNotDeadlock(t *testing.T) {
 	if testing.Short() {
 		commands = 20000
 	}
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	c.want(ok, "SET", "k", value)
-	c.send(strings.Repeat(line("GET k")+line("INCR n"), commands/2))
-	if in, out := env.held(); in > 8<<20 || out > 4<<20 {
+	c.doExpect(ok, "SET", "k", value)
+	c.send(strings.Repeat(encodeCommand("GET k")+encodeCommand("INCR n"), commands/2))
+	if in, out := env.largestBuffers(); in > 8<<20 || out > 4<<20 {
 		t.Errorf("%d bytes of input and %d bytes of output are buffered while the client does not read", in, out)
 	}
 	for i := range commands / 2 {
 		c.expect(bulk(value), integer(i+1))
 	}
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 }
 
 // Large commands, which are streamed, keep their order among small ones.
 func TestLargeCommandsInAPipeline(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c := env.dial()
 	var out bytes.Buffer
 	for i := range 20 {
 		out.Write(command.Encode("SET", fmt.Sprint("k", i), strings.Repeat(fmt.Sprint(i%10), 50000+i*20000)))
-		out.WriteString(line("INCR n"))
+		out.WriteString(encodeCommand("INCR n"))
 	}
 	c.send(out.String())
 	for i := range 20 {
 		c.expect(ok, integer(i+1))
 	}
 	for i := range 20 {
-		c.want(bulk(strings.Repeat(fmt.Sprint(i%10), 50000+i*20000)), "GET", fmt.Sprint("k", i))
+		c.doExpect(bulk(strings.Repeat(fmt.Sprint(i%10), 50000+i*20000)), "GET", fmt.Sprint("k", i))
 	}
 }
 
 // When a client does not read, holdfast stops reading its replies, so the server sees the back
 // pressure.
 func TestSlowReaderIsThrottledWithoutLoss(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
 	big := strings.Repeat("v", 5<<20)
-	d.want(ok, "SET", "k", big)
-	c.send(strings.Repeat(line("GET k"), 8))
+	d.doExpect(ok, "SET", "k", big)
+	c.send(strings.Repeat(encodeCommand("GET k"), 8))
 	eventually(t, "replies to accumulate", func() bool {
-		_, out := env.held()
+		_, out := env.largestBuffers()
 		return out > 1<<20
 	})
-	d.want(pong, "PING") // other clients are not delayed
+	d.doExpect(pong, "PING") // other clients are not delayed
 	limit := 4 << 20
-	if mode == config.Shared {
+	if defaultListenerMode == config.Shared {
 		limit = 64 << 20 // replies were buffered while d waited behind them
 	}
-	if _, out := env.held(); out > limit {
+	if _, out := env.largestBuffers(); out > limit {
 		t.Errorf("%d bytes are buffered for a client that does not read", out)
 	}
 	for range 8 {
 		c.expect(bulk(big))
 	}
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	eventually(t, "the buffer to be released", func() bool {
-		_, out := env.held()
+		_, out := env.largestBuffers()
 		return out <= smallBufferSize
 	})
 }
@@ -176,28 +176,28 @@ func TestSlowReaderIsThrottledWithoutLoss(t *testing.T) {
 // Redis disconnects a subscriber that does not read, and so does holdfast. Silently resubscribing
 // would hide the lost messages.
 func TestSlowSubscriberIsClosed(t *testing.T) {
-	long(t)
-	node := realRedis(t, "--client-output-buffer-limit", "pubsub 2mb 1mb 1")
-	env := newWorld(t, node.Addr)
+	skipIfShort(t)
+	node := startRedis(t, "--client-output-buffer-limit", "pubsub 2mb 1mb 1")
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
-	c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	c.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 	message := strings.Repeat("m", 10<<10) // Valkey 9 does not count larger messages towards the limit
-	eventually(t, "Redis to disconnect the subscriber", func() bool { return d.ask("PUBLISH", "ch", message) == integer(0) })
-	if _, out := env.held(); out > 4<<20 {
+	eventually(t, "Redis to disconnect the subscriber", func() bool { return d.do("PUBLISH", "ch", message) == integer(0) })
+	if _, out := env.largestBuffers(); out > 4<<20 {
 		t.Errorf("%d bytes are buffered for a subscriber that does not read", out)
 	}
 	received := 0
 	for {
-		frame, err := c.next()
+		frame, err := c.tryRead()
 		if err != nil {
 			break
 		}
 		if frame != array(bulk("message"), bulk("ch"), bulk(message)) {
-			t.Fatalf("received %q", cropped(frame))
+			t.Fatalf("received %q", truncateForLog(frame))
 		}
 		received++
 	}
-	d.want(integer(0), "PUBLISH", "ch", "unheard")
+	d.doExpect(integer(0), "PUBLISH", "ch", "unheard")
 	// The close reason is "server" if holdfast had just read everything from the upstream.
 	if st := env.counters(); st.Closed["slow"]+st.Closed["server"] != 1 {
 		t.Errorf("received %d messages; counters = %+v, want one client closed as slow or by the server", received, st)
@@ -207,17 +207,17 @@ func TestSlowSubscriberIsClosed(t *testing.T) {
 // Clients that keep sending while there is no master must not grow their session buffers. The
 // excess stays in their sockets.
 func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) {
-		cfg.Failover.FenceTimeout = config.Duration(patience)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) {
+		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
 	})
 	var clients []*client
 	for range 4 {
 		c := env.dial()
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 		clients = append(clients, c)
 	}
-	env.fence()
+	env.fenceMaster()
 	chunk := []byte(strings.Repeat(string(command.Encode("SET", "k", strings.Repeat("v", 1000))), 1000))
 	for _, c := range clients {
 		c.nc.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
@@ -227,7 +227,7 @@ func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if in, out := env.held(); in > 2<<20 || out > 0 {
+	if in, out := env.largestBuffers(); in > 2<<20 || out > 0 {
 		t.Errorf("a held client has buffers of %d bytes for input and %d bytes for output", in, out)
 	}
 	for _, c := range clients {
@@ -238,27 +238,27 @@ func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 // A client that is not reading when the master changes must not be closed.
 func TestSlowReaderSurvivesFailover(t *testing.T) {
 	const commands = 15000
-	one, two := realRedis(t), realRedis(t)
+	one, two := startRedis(t), startRedis(t)
 	value := strings.Repeat("v", 1000)
 	for _, n := range []*redistest.Node{one, two} {
 		if _, err := n.Do(t.Context(), "SET", "k", value); err != nil {
 			t.Fatal(err)
 		}
 	}
-	env := newWorld(t, one.Addr)
+	env := newTestEnv(t, one.Addr)
 	c := env.dial()
-	c.send(strings.Repeat(line("GET k"), commands))
+	c.send(strings.Repeat(encodeCommand("GET k"), commands))
 	eventually(t, "replies to accumulate", func() bool {
-		_, out := env.held()
+		_, out := env.largestBuffers()
 		return out > 1<<20
 	})
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	for i := range commands {
-		if got, err := c.next(); got != bulk(value) {
-			t.Fatalf("reply %d: %q, %v; closed: %v", i, cropped(got), err, env.counters().Closed)
+		if got, err := c.tryRead(); got != bulk(value) {
+			t.Fatalf("reply %d: %q, %v; closed: %v", i, truncateForLog(got), err, env.counters().Closed)
 		}
 	}
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 }
 
 // After QUIT or a protocol error, a subscriber gets no further messages, even while it still has
@@ -266,19 +266,19 @@ func TestSlowReaderSurvivesFailover(t *testing.T) {
 func TestNoMessagesAfterFinalReply(t *testing.T) {
 	for finalReply, input := range map[string]string{
 		"-ERR Protocol error: invalid multibulk length\r\n": "*x\r\n",
-		ok: line("QUIT"),
+		ok: encodeCommand("QUIT"),
 	} {
-		node := realRedis(t)
-		env := newWorld(t, node.Addr)
+		node := startRedis(t)
+		env := newTestEnv(t, node.Addr)
 		c, d := env.dial(), env.dial()
-		c.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+		c.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 		message := strings.Repeat("m", 50<<10)
-		hasUnreadOutput := func() bool { _, out := env.held(); return out > smallBufferSize }
-		eventually(t, "messages to accumulate", func() bool { d.ask("PUBLISH", "ch", message); return hasUnreadOutput() })
+		hasUnreadOutput := func() bool { _, out := env.largestBuffers(); return out > smallBufferSize }
+		eventually(t, "messages to accumulate", func() bool { d.do("PUBLISH", "ch", message); return hasUnreadOutput() })
 		c.send(input)
 		eventually(t, "the session to start closing", func() bool {
 			closing := false
-			env.onLoop(env.p.loops[0], func(l *loop) {
+			env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 				for _, slot := range l.slots {
 					closing = closing || slot.session != nil && slot.session.closure.closing
 				}
@@ -286,10 +286,10 @@ func TestNoMessagesAfterFinalReply(t *testing.T) {
 			return closing
 		})
 		for range 5 {
-			d.ask("PUBLISH", "ch", message)
+			d.do("PUBLISH", "ch", message)
 		}
 		for {
-			frame, err := c.next()
+			frame, err := c.tryRead()
 			if err != nil {
 				t.Fatalf("never received %q: %v", finalReply, err)
 			}
@@ -297,30 +297,30 @@ func TestNoMessagesAfterFinalReply(t *testing.T) {
 				break
 			}
 			if frame != array(bulk("message"), bulk("ch"), bulk(message)) {
-				t.Fatalf("received %q", cropped(frame))
+				t.Fatalf("received %q", truncateForLog(frame))
 			}
 		}
-		c.expectEnd()
+		c.expectClosed()
 	}
 }
 
 // However long a partial command is, new input must not cause the earlier part to be copied or
 // scanned again. Otherwise a client that sends single bytes would delay all others.
 func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	for name, prefix := range map[string]string{
 		"many arguments": "*200000\r\n$6\r\nCLIENT\r\n$4\r\nKILL\r\n" + strings.Repeat("$1\r\n1\r\n", 140_000),
 		"inline command": "PING " + strings.Repeat("x", 60_000),
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := env.dial()
-			c.want(pong, "PING")
-			sent := env.clientOf(c).BytesIn
+			c.doExpect(pong, "PING")
+			sent := env.clientStats(c).BytesIn
 			send := func(chunk string) {
 				t.Helper()
 				c.send(chunk)
 				sent += uint64(len(chunk))
-				eventually(t, "the proxy to read the input", func() bool { return env.clientOf(c).BytesIn == sent })
+				eventually(t, "the proxy to read the input", func() bool { return env.clientStats(c).BytesIn == sent })
 			}
 			send(prefix)
 			var before, after runtime.MemStats
@@ -341,16 +341,16 @@ func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
 // Handling a command must not copy the rest of the pipeline, even if the rest has to wait for its
 // reply.
 func TestStalledPipelineIsNotCopiedPerCommand(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.want(ok, "WATCH", "k")
-	reply := c.ask("HELLO")
+	c.doExpect(ok, "WATCH", "k")
+	reply := c.do("HELLO")
 	const commands = 10_000
-	all := strings.Repeat(line("HELLO"), commands)
+	all := strings.Repeat(encodeCommand("HELLO"), commands)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	c.send(all)
-	c.nc.SetReadDeadline(time.Now().Add(patience))
+	c.nc.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := io.CopyN(io.Discard, c.nc, int64(commands*len(reply))); err != nil {
 		t.Fatal(err)
 	}

@@ -18,50 +18,50 @@ var movingPush = regexp.MustCompile(`^>4\r\n\$6\r\nMOVING\r\n:(\d+)\r\n:1\r\n_\r
 // During a drain, clients get a MOVING push if they enabled notifications and their library can
 // handle it.
 func TestDrainSendsMovingPush(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longDrain)
+	env := newTestEnv(t, startRedis(t).Addr, withLongDrainTimeout)
 	dialWithNotifications := func(endpoint, library string) *client {
 		c := env.dial()
-		c.wantPrefix("%7\r\n", "HELLO", "3")
-		c.want(ok, strings.Fields("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE "+endpoint)...)
+		c.doExpectPrefix("%7\r\n", "HELLO", "3")
+		c.doExpect(ok, strings.Fields("CLIENT MAINT_NOTIFICATIONS ON MOVING-ENDPOINT-TYPE "+endpoint)...)
 		if library != "" {
-			c.wantPrefix("", "CLIENT", "SETINFO", "LIB-NAME", library) // old servers reply with an error
+			c.doExpectPrefix("", "CLIENT", "SETINFO", "LIB-NAME", library) // old servers reply with an error
 		}
 		return c
 	}
 	notified := []*client{dialWithNotifications("none", ""), dialWithNotifications("none", "node-redis")}
-	if reply := env.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x"); reply == ok {
+	if reply := env.dial().do("CLIENT", "SETINFO", "LIB-NAME", "x"); reply == ok {
 		notified = append(notified, dialWithNotifications("internal-ip", "go-redis(,go1.26)"))
 	}
 	notNotified := []*client{env.dial(), dialWithNotifications("internal-ip", "node-redis"), dialWithNotifications("external-fqdn", "")}
 	for _, c := range notNotified {
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
-	done := env.drain()
+	done := env.startDrain()
 	lastID := 0
 	for _, c := range notified {
-		eventID := c.told(movingPush)
+		eventID := c.expectNotification(movingPush)
 		if lastID != 0 && eventID != lastID {
 			t.Errorf("event id = %d, but other clients got %d", eventID, lastID)
 		}
 		lastID = eventID
 	}
 	for _, c := range append(notified, notNotified...) {
-		c.expectEnd()
+		c.expectClosed()
 	}
-	env.ends(done)
+	env.waitForDrain(done)
 }
 
 // go-redis reconnects after MOVING. No command fails on a closed connection, although the client is
 // always busy and has retries disabled.
 func TestGoRedisReconnectsOnMoving(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, longDrain)
-	if env.dial().ask("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
+	env := newTestEnv(t, startRedis(t).Addr, withLongDrainTimeout)
+	if env.dial().do("CLIENT", "SETINFO", "LIB-NAME", "x") != ok {
 		t.Skip("this server does not support CLIENT SETINFO")
 	}
-	next := &world{t: t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inherits: env.p.ListenerFiles()}
-	next.run(env.cfg)
-	next.serving(env.master())
-	options := &redis.Options{Addr: env.addr, TLSConfig: spoken(), MaxRetries: -1, PoolSize: 8}
+	next := &testEnv{t: t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inheritedSockets: env.proxy.ListenerFiles()}
+	next.start(env.cfg)
+	next.waitUntilServing(env.masterAddr())
+	options := &redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), MaxRetries: -1, PoolSize: 8}
 	dial := redis.NewDialer(options)
 	options.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
@@ -86,11 +86,11 @@ func TestGoRedisReconnectsOnMoving(t *testing.T) {
 		})
 	}
 	eventually(t, "the clients to make progress", func() bool { return answered.Load() > 500 })
-	done := env.drain()
-	eventually(t, "all connections to leave the old proxy", func() bool { return env.p.Stats().Clients == 0 })
+	done := env.startDrain()
+	eventually(t, "all connections to leave the old proxy", func() bool { return env.proxy.Stats().Clients == 0 })
 	stopped.Store(true)
 	wg.Wait()
-	env.ends(done)
+	env.waitForDrain(done)
 }
 
 // After MOVING, a client may send more commands before it is closed, but only for a limited time.

@@ -15,16 +15,16 @@ import (
 
 // dialNotifiedAs connects a client that enables maintenance notifications and reports the given
 // library name.
-func (env *world) notifiedAs(library string) *client {
+func (env *testEnv) dialNotifiedAs(library string) *client {
 	env.t.Helper()
-	c := env.notified()
+	c := env.dialWithNotifications()
 	setinfo := []string{"CLIENT", "SETINFO", "LIB-NAME", library}
-	if c.ask(setinfo...) == ok {
+	if c.do(setinfo...) == ok {
 		return c
 	}
-	id := c.ask("CLIENT", "ID") // Redis 7.0 has no SETINFO
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+	id := c.do("CLIENT", "ID") // Redis 7.0 has no SETINFO
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if s := slot.session; s != nil && integer(int(s.id)) == id {
 					s.state.Accept(command.Client, command.Encode(setinfo...))
@@ -37,10 +37,10 @@ func (env *world) notifiedAs(library string) *client {
 
 // killMasterAndAwaitDoubt kills the master and waits until the View is in doubt. No failover
 // follows.
-func (env *world) killMasterAndAwaitDoubt(master *redistest.Node) {
+func (env *testEnv) killMasterAndAwaitDoubt(master *redistest.Node) {
 	env.t.Helper()
 	master.Kill()
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 }
 
 // expectAfterNotifications skips pushes and checks the prefix of the next reply. The short hold
@@ -57,57 +57,57 @@ func (c *client) expectAfterNotifications(prefix string) {
 }
 
 func TestLongHoldNotifiesOnlyTimeoutExtendingLibraries(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
-	replacing := []*client{env.notified(), env.notifiedAs("go-redis(,go1.26)"), env.notifiedAs("node-redis"), env.notifiedAs("redis-py")}
-	extending := env.notifiedAs("Lettuce")
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	replacing := []*client{env.dialWithNotifications(), env.dialNotifiedAs("go-redis(,go1.26)"), env.dialNotifiedAs("node-redis"), env.dialNotifiedAs("redis-py")}
+	extending := env.dialNotifiedAs("Lettuce")
 	env.killMasterAndAwaitDoubt(one)
-	extending.told(failingOver)
+	extending.expectNotification(failingOverPush)
 	for _, c := range replacing {
-		c.send(line("INCR n"))
-		c.silent(50 * time.Millisecond)
+		c.send(encodeCommand("INCR n"))
+		c.expectNoReply(50 * time.Millisecond)
 	}
-	env.move(two.Addr)
-	extending.told(failedOver)
+	env.switchMaster(two.Addr)
+	extending.expectNotification(failedOverPush)
 	for _, c := range replacing {
 		c.expectAfterNotifications(":")
 	}
 }
 
 func TestNotificationIsWithdrawnOnLongHold(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
-	c := env.notified()
-	env.tryFailover()
-	c.told(failingOver)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	c := env.dialWithNotifications()
+	env.publishTryFailover()
+	c.expectNotification(failingOverPush)
 	env.killMasterAndAwaitDoubt(one)
-	c.told(failedOver)
-	c.send(line("SET k v"))
-	c.silent(50 * time.Millisecond)
-	env.move(two.Addr)
+	c.expectNotification(failedOverPush)
+	c.send(encodeCommand("SET k v"))
+	c.expectNoReply(50 * time.Millisecond)
+	env.switchMaster(two.Addr)
 	c.expectAfterNotifications(ok)
 }
 
 // After a MOVING, go-redis uses its relaxed timeout on the new connection.
 func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, longDrain)
-	c := env.notifiedAs("go-redis(,go1.26)")
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
+	c := env.dialNotifiedAs("go-redis(,go1.26)")
 	env.killMasterAndAwaitDoubt(node)
-	env.settled()
-	done := env.drain()
-	c.expectEnd()
-	env.ends(done)
+	env.syncLoops()
+	done := env.startDrain()
+	c.expectClosed()
+	env.waitForDrain(done)
 }
 
 func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 	suite.FullOnly(t, "waits longer than go-redis's relaxed timeout of 10 s")
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	answered := make(chan error, 2)
 	var clients []*redis.Client
 	for _, timeout := range []time.Duration{time.Minute, -1} {
-		r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
+		r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
 		t.Cleanup(func() { r.Close() })
 		if err := r.Ping(env.ctx).Err(); err != nil {
 			t.Fatal(err)
@@ -124,7 +124,7 @@ func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 		t.Fatalf("INCR returned without a master: %v", err)
 	case <-time.After(11 * time.Second):
 	}
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	for range clients {
 		if err := <-answered; err != nil {
 			t.Error(err)

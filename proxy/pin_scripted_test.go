@@ -11,24 +11,24 @@ import (
 
 // expectTemporaryPin checks that c was pinned for the given reason only, and that it returns to a
 // shared upstream after temporaryPinCommands commands.
-func (env *world) expectTemporaryPin(c *client, reason command.Pin) {
+func (env *testEnv) expectTemporaryPin(c *client, reason command.Pin) {
 	env.t.Helper()
 	for range temporaryPinCommands {
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
-	pins := env.pins()
+	pins := env.pinCounts()
 	if len(pins) != 1 || pins[reason.String()] == 0 {
 		env.t.Errorf("pins = %v, want only %q", pins, reason)
 	}
-	c.want(pong, "PING")
-	if after := env.pins(); !maps.Equal(pins, after) || env.own() != 0 {
-		env.t.Errorf("pins went from %v to %v and %d sessions have an exclusive upstream; want no change and none", pins, after, env.own())
+	c.doExpect(pong, "PING")
+	if after := env.pinCounts(); !maps.Equal(pins, after) || env.numPinned() != 0 {
+		env.t.Errorf("pins went from %v to %v and %d sessions have an exclusive upstream; want no change and none", pins, after, env.numPinned())
 	}
 }
 
 // expectIsolatedRetry sends a command that n handles with first, and answers with OK when it is
 // resent. It checks that the retry uses an upstream that no other client shares.
-func (env *world) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
+func (env *testEnv) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
 	env.t.Helper()
 	retryConn, release := make(chan int, 1), make(chan struct{})
 	n.Handle(args[0], redistest.Sequence(first, func(c *redistest.Conn, _ []string) {
@@ -40,15 +40,15 @@ func (env *world) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest
 		}
 	}))
 	c, other := env.dial(), env.dial()
-	other.want(pong, "PING")
-	c.cmd(args...)
+	other.doExpect(pong, "PING")
+	c.sendCommand(args...)
 	var connID int
 	select {
 	case connID = <-retryConn:
 	case <-env.ctx.Done():
 		env.t.Fatalf("%s was not resent", args[0])
 	}
-	other.want(bulk("x"), "ECHO", "x")
+	other.doExpect(bulk("x"), "ECHO", "x")
 	if echo := connsThatReceived(n, "ECHO"); len(echo) != 1 || echo[connID] {
 		env.t.Errorf("%s was resent on connection %d, and the other client used %v; want different connections", args[0], connID, echo)
 	}
@@ -71,8 +71,8 @@ func connsThatReceived(n *redistest.ScriptedNode, name string) map[int]bool {
 // When an upstream is lost, the oldest unanswered command may have caused it. That command is
 // therefore resent on an exclusive upstream.
 func TestPinRetry(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	c := env.expectIsolatedRetry(a, redistest.Disconnect, "GET", "k")
 	env.expectTemporaryPin(c, command.PinRetry)
 	if st := env.counters(); st.UpstreamsLost != 1 || st.Resent != 1 {
@@ -83,7 +83,7 @@ func TestPinRetry(t *testing.T) {
 // A module command may do anything to its connection, so it uses an exclusive upstream. Later
 // commands use the shared one again.
 func TestPinModule(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	a := redistest.NewScriptedNode(t)
 	a.Handle("COMMAND", redistest.Raw(array(
 		array(bulk("get"), integer(2), array("+readonly\r\n"), integer(1), integer(1), integer(1)),
@@ -91,21 +91,21 @@ func TestPinModule(t *testing.T) {
 		array(bulk("bf.add"), integer(3), array("+write\r\n", "+module\r\n"), integer(1), integer(1), integer(1)),
 	)))
 	a.Handle("BF.ADD", redistest.Raw(integer(1)))
-	env := newWorld(t, a.Addr())
-	env.nodes = append(env.nodes, a)
+	env := newTestEnv(t, a.Addr())
+	env.scriptedNodes = append(env.scriptedNodes, a)
 	c, other := env.dial(), env.dial()
-	other.want(pong, "PING")
+	other.doExpect(pong, "PING")
 	for i := range 3 {
-		c.want(integer(1), "BF.ADD", "k", "v")
-		c.want("$-1\r\n", "GET", "k")
-		if pins := env.pins(); len(pins) != 1 || pins["module"] != uint64(i+1) {
+		c.doExpect(integer(1), "BF.ADD", "k", "v")
+		c.doExpect("$-1\r\n", "GET", "k")
+		if pins := env.pinCounts(); len(pins) != 1 || pins["module"] != uint64(i+1) {
 			t.Errorf("pins = %v, want one module pin for each BF.ADD", pins)
 		}
 	}
 	if exclusive, shared := connsThatReceived(a, "BF.ADD"), connsThatReceived(a, "GET"); len(exclusive) != 1 || len(shared) != 1 || maps.Equal(exclusive, shared) {
 		t.Errorf("BF.ADD used connections %v and GET used %v; want one each, and different ones", exclusive, shared)
 	}
-	if n := env.own(); n != 0 {
+	if n := env.numPinned(); n != 0 {
 		t.Errorf("%d sessions have an exclusive upstream, want 0", n)
 	}
 }
@@ -114,7 +114,7 @@ func TestPinModule(t *testing.T) {
 // way if the server accepted it, but not if the server refused it. After an accepted one of any
 // size, no other session gets that upstream.
 func TestAcceptedUnknownCommandPinsPermanently(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	a := redistest.NewScriptedNode(t)
 	a.Handle("COMMAND", redistest.Raw(array(
 		array(bulk("get"), integer(2), array("+readonly\r\n"), integer(1), integer(1), integer(1)),
@@ -123,30 +123,30 @@ func TestAcceptedUnknownCommandPinsPermanently(t *testing.T) {
 	a.Handle("NEW", redistest.OK)
 	a.Handle("CLIENT", redistest.OK)
 	a.Handle("REFUSED", redistest.Error("ERR unknown command"))
-	env := newWorld(t, a.Addr())
-	env.nodes = append(env.nodes, a)
-	env.dial().want("$-1\r\n", "GET", "k")
+	env := newTestEnv(t, a.Addr())
+	env.scriptedNodes = append(env.scriptedNodes, a)
+	env.dial().doExpect("$-1\r\n", "GET", "k")
 	large := strings.Repeat("x", 2*maxBufferedCommand)
 	for _, tc := range []struct {
 		request, reason string
 		replies         int
 	}{
-		{lines("NEW x"), "unknown_command", 1},
-		{lines("NEW") + string(command.Encode("REFUSED", large)), "unknown_command", 2},
+		{encodePipeline("NEW x"), "unknown_command", 1},
+		{encodePipeline("NEW") + string(command.Encode("REFUSED", large)), "unknown_command", 2},
 		{string(command.Encode("NEW", large)), "unknown_command", 1},
-		{lines("CLIENT SOMETHING-NEW on"), "client", 1},
-		{lines("REFUSED"), "", 1},
+		{encodePipeline("CLIENT SOMETHING-NEW on"), "client", 1},
+		{encodePipeline("REFUSED"), "", 1},
 		{string(command.Encode("REFUSED", large)), "", 1},
 	} {
-		before := env.own()
+		before := env.numPinned()
 		c := env.dial()
-		c.send(tc.request + line("GET k"))
+		c.send(tc.request + encodeCommand("GET k"))
 		for range tc.replies {
 			c.read()
 		}
 		c.expect("$-1\r\n")
-		if pinned := env.own() - before; pinned != map[bool]int{true: 1}[tc.reason != ""] || tc.reason != "" && env.pins()[tc.reason] == 0 {
-			t.Errorf("%s: %d sessions stay pinned; pins: %v", cropped(tc.request), pinned, env.pins())
+		if pinned := env.numPinned() - before; pinned != map[bool]int{true: 1}[tc.reason != ""] || tc.reason != "" && env.pinCounts()[tc.reason] == 0 {
+			t.Errorf("%s: %d sessions stay pinned; pins: %v", truncateForLog(tc.request), pinned, env.pinCounts())
 		}
 	}
 }

@@ -25,15 +25,15 @@ func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 	for name, revocation := range loginRevocations {
 		for _, numPeers := range []int{0, 2} {
 			t.Run(strings.Repeat("with other clients: ", min(numPeers, 1))+name, func(t *testing.T) {
-				node := realRedis(t)
+				node := startRedis(t)
 				admin := dialTo(t, node.Addr)
-				admin.want(ok, strings.Fields("ACL SETUSER u on >pw ~* &* +@all")...)
-				env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(patience) })
+				admin.doExpect(ok, strings.Fields("ACL SETUSER u on >pw ~* &* +@all")...)
+				env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(testTimeout) })
 				logIn := func(c *client) *client {
 					if revocation.login != "" {
-						c.want(ok, strings.Fields(revocation.login)...)
+						c.doExpect(ok, strings.Fields(revocation.login)...)
 					}
-					c.want(pong, "PING")
+					c.doExpect(pong, "PING")
 					return c
 				}
 				direct, c := logIn(dialTo(t, node.Addr)), logIn(env.dial())
@@ -41,10 +41,10 @@ func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 				for range numPeers {
 					peers = append(peers, logIn(env.dial()))
 				}
-				admin.want(ok, strings.Fields(revocation.revoke)...)
+				admin.doExpect(ok, strings.Fields(revocation.revoke)...)
 				for _, cmd := range commands {
-					want := direct.ask(strings.Fields(cmd)...)
-					got := c.ask(strings.Fields(cmd)...)
+					want := direct.do(strings.Fields(cmd)...)
+					got := c.do(strings.Fields(cmd)...)
 					if strings.HasPrefix(cmd, "HELLO") {
 						want, got = want[:3], got[:3]
 					}
@@ -53,7 +53,7 @@ func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 					}
 					if cmd == "EXEC" || cmd == "UNWATCH" || cmd == "SELECT 0" {
 						for _, d := range peers {
-							d.want(direct.ask("PING"), "PING")
+							d.doExpect(direct.do("PING"), "PING")
 						}
 					}
 				}

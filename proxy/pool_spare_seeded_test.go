@@ -15,7 +15,7 @@ import (
 
 // seedSpares makes every test environment add spare upstreams whenever a master starts serving,
 // like those left by other clients' transactions.
-var sparesAbout bool
+var seedSpares bool
 
 // TestWithSeededSpares repeats the tests of session state, lost connections and failovers while
 // spares are available to the sessions.
@@ -24,12 +24,12 @@ func TestWithSeededSpares(t *testing.T) {
 	if testing.Short() {
 		t.Skip("repeats about a tenth of all tests")
 	}
-	onlyShared(t)
+	skipUnlessShared(t)
 	// The suite already repeats the individual tests for each server and with TLS.
 	suite.NoRepeat(t, suite.Server)
 	suite.NoRepeat(t, suite.TLS)
-	sparesAbout = true
-	defer func() { sparesAbout = false }()
+	seedSpares = true
+	defer func() { seedSpares = false }()
 	for name, test := range map[string]func(*testing.T){
 		"SessionState":                    TestSessionStateIsRestored,
 		"OnlyAcceptedState":               TestOnlyAcceptedStateIsRestored,
@@ -39,7 +39,7 @@ func TestWithSeededSpares(t *testing.T) {
 		"ReplyOff":                        TestReplyOffIsRestored,
 		"Scripts":                         TestScriptsAreLoadedOnNewMaster,
 		"RedirectedTracking":              TestFailoverClosesClientWithRedirectedTracking,
-		"Login":                           TestLoginIsCarried,
+		"Login":                           TestLoginIsReplayedAfterFailover,
 		"OpenTransaction":                 TestOpenTransactionIsReplayed,
 		"MultiInFlight":                   TestMultiInFlightIsResent,
 		"ExecInFlight":                    TestExecInFlightIsUncertain,
@@ -50,19 +50,19 @@ func TestWithSeededSpares(t *testing.T) {
 		"ExpiredCommandAbortsTransaction": TestExpiredCommandAbortsTransaction,
 		"OversizedTransaction":            TestOversizedTransactionAbortsAfterFailover,
 		"UnansweredWrite":                 TestUnansweredWriteIsUncertain,
-		"UnansweredRead":                  TestUnansweredReadIsSentAgain,
-		"RepliesAreInOrder":               TestRepliesAreInOrderWhateverTheyAre,
-		"FailoverAfterFailover":           TestFailoverAfterFailover,
+		"UnansweredRead":                  TestUnansweredReadIsResent,
+		"RepliesAreInOrder":               TestMixedRepliesKeepOrderAcrossFailover,
+		"FailoverAfterFailover":           TestBackToBackFailovers,
 		"RandomFailovers":                 TestRandomFailovers,
-		"BlockingCommandIsResent":         TestBlockingCommandIsIssuedAgain,
-		"DemotedMasterUnblocks":           TestDemotedMasterUnblocksAndTheCommandIsSentAgain,
+		"BlockingCommandIsResent":         TestBlockingCommandIsReissued,
+		"DemotedMasterUnblocks":           TestBlockingCommandIsReissuedAfterDemotion,
 		"SharedClientsRecovery":           TestSharedClientsAreRecoveredIndependently,
 		"RepeatedUpstreamDisconnect":      TestRepeatedUpstreamDisconnectClosesClient,
 		"RoleIsVerifiedAfterLogin":        TestRoleIsVerifiedAfterClientLogin,
 		"TrackedPrefixes":                 TestTrackingPrefixesAccumulate,
 		"Caching":                         TestClientCachingAppliesToNextCommand,
-		"StateSetAsAnotherUser":           TestWhatWasDoneAsSomebodyElseIsKept,
-		"OversizedState":                  TestStateLargerThanWhatIsKept,
+		"StateSetAsAnotherUser":           TestStateSetUnderPreviousUserIsRestored,
+		"OversizedState":                  TestStateOverReplayLimit,
 		"LostUpstream":                    TestLostUpstreamRestoresStateOrClosesClient,
 	} {
 		t.Run(name, test)
@@ -73,15 +73,15 @@ func TestWithSeededSpares(t *testing.T) {
 const sparesPerKey = 4
 
 // addSpares adds spares for the pool keys of new clients and of all current sessions.
-func (env *world) leaveSpares(v *sentinel.View) {
+func (env *testEnv) addSpares(v *sentinel.View) {
 	env.t.Helper()
-	for i, l := range env.p.loops {
+	for i, l := range env.proxy.loops {
 		keys := map[poolKey]bool{}
-		for _, lis := range env.p.listeners {
+		for _, lis := range env.proxy.listeners {
 			login := lis.upstreamLogin()
 			keys[poolKey{user: login.Username, pass: string(login.Password), proto: 2}] = true
 		}
-		env.onLoop(l, func(l *loop) {
+		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.session != nil {
 					keys[sessionKey(slot.session)] = true
@@ -90,26 +90,26 @@ func (env *world) leaveSpares(v *sentinel.View) {
 		})
 		for k := range keys {
 			for range sparesPerKey {
-				env.addSpare(env.p.loops[i], k, v)
+				env.addSpare(env.proxy.loops[i], k, v)
 			}
 		}
 	}
 }
 
-func (env *world) addSpare(l *loop, k poolKey, v *sentinel.View) {
+func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 	o := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
 		replayPlan: replayPlan{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, isClientLogin: k.isClientLogin}}
 	if k.db != 0 {
 		o.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
 	var res dialResult
-	if err := env.p.connect(&o, &res); err != nil || res.loginRequired {
+	if err := env.proxy.connect(&o, &res); err != nil || res.loginRequired {
 		if err == nil {
 			closeFD(res.fd)
 		}
 		return // the master is down or requires a login
 	}
-	env.onLoop(l, func(l *loop) {
+	env.runOnLoop(l, func(l *loop) {
 		if u := (&upstream{backend: o.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(o, u) {
 			l.placement.putSpare(u)
 		}
@@ -118,7 +118,7 @@ func (env *world) addSpare(l *loop, k poolKey, v *sentinel.View) {
 
 // checkSessionInvariants fails the test if a session's upstream lacks its connection state, or if
 // its command counters disagree with its pending queue.
-func (env *world) stateIsThere(l *loop) {
+func (env *testEnv) checkSessionInvariants(l *loop) {
 	for s := range l.allSessions() {
 		if outstanding := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && outstanding != 0 || s.pending != nil && outstanding != uint32(s.pending.numClientCommands())) {
 			env.t.Errorf("%d of %d commands are outstanding, but the pending queue is %+v", outstanding, s.stats.commands, s.pending)
@@ -135,8 +135,8 @@ func (env *world) stateIsThere(l *loop) {
 // TestLostUpstreamRestoresStateOrClosesClient kills the upstream of a session, for each kind of
 // state. Either the next upstream has the same state, or the client is closed.
 func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	for pattern, setup := range map[string][]string{
 		" sub=1 ":      {"SUBSCRIBE news"},
 		" psub=1 ":     {"PSUBSCRIBE n*"},
@@ -147,21 +147,21 @@ func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {
 	} {
 		c := env.dial()
 		for _, cmd := range append([]string{"CLIENT SETNAME victim"}, setup...) {
-			c.ask(strings.Fields(cmd)...)
+			c.do(strings.Fields(cmd)...)
 		}
 		before := env.clientListLine(node, "victim")
 		if !matchesPattern(before, pattern) {
 			t.Fatalf("CLIENT LIST entry %q does not match %q", before, pattern)
 		}
 		id, _, _ := strings.Cut(strings.TrimPrefix(before, "id="), " ")
-		env.do(node, "CLIENT", "KILL", "ID", id)
-		c.send(line("PING")) // an idle client would not reconnect
+		env.doOnNode(node, "CLIENT", "KILL", "ID", id)
+		c.send(encodeCommand("PING")) // an idle client would not reconnect
 		eventually(t, "a connection with"+pattern+"or the client to be closed", func() bool {
 			current := env.clientListLine(node, "victim")
-			return matchesPattern(current, pattern) && current != before || env.p.Stats().Clients == 0
+			return matchesPattern(current, pattern) && current != before || env.proxy.Stats().Clients == 0
 		})
 		c.close()
-		eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 0 && env.clientListLine(node, "victim") == "" })
+		eventually(t, "the client to be closed", func() bool { return env.proxy.Stats().Clients == 0 && env.clientListLine(node, "victim") == "" })
 	}
 }
 
@@ -169,9 +169,9 @@ func matchesPattern(line, pattern string) bool { return regexp.MustCompile(patte
 
 // clientListLine returns the line of the node's CLIENT LIST for the named connection, or "" if
 // there is none.
-func (env *world) clientListLine(node *redistest.Node, name string) string {
+func (env *testEnv) clientListLine(node *redistest.Node, name string) string {
 	env.t.Helper()
-	for line := range strings.Lines(env.do(node, "CLIENT", "LIST").(string)) {
+	for line := range strings.Lines(env.doOnNode(node, "CLIENT", "LIST").(string)) {
 		if strings.Contains(line, " name="+name+" ") {
 			return line
 		}

@@ -19,8 +19,8 @@ import (
 
 // defaultClientTLS returns the TLS configuration for test clients, or nil if the suite runs without
 // TLS.
-func spoken() *tls.Config {
-	if secured {
+func defaultClientTLS() *tls.Config {
+	if tlsEverywhere {
 		return clientTLS()
 	}
 	return nil
@@ -31,9 +31,9 @@ func spoken() *tls.Config {
 func TestGoRedis(t *testing.T) {
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprint("RESP", proto), func(t *testing.T) {
-			one, two := realRedis(t), realRedis(t)
-			env := newWorld(t, one.Addr)
-			r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), Protocol: proto, DB: 2, ClientName: "app", MaxRetries: -1})
+			one, two := startRedis(t), startRedis(t)
+			env := newTestEnv(t, one.Addr)
+			r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), Protocol: proto, DB: 2, ClientName: "app", MaxRetries: -1})
 			t.Cleanup(func() { r.Close() })
 			runGoRedisWorkload(env, r)
 			sub := r.Subscribe(env.ctx, "ch")
@@ -41,20 +41,20 @@ func TestGoRedis(t *testing.T) {
 			if _, err := sub.Receive(env.ctx); err != nil {
 				t.Fatal(err)
 			}
-			env.move(two.Addr)
+			env.switchMaster(two.Addr)
 			runGoRedisWorkload(env, r)
 			eventually(t, "the subscription", func() bool { return r.Publish(env.ctx, "ch", "hello").Val() == 1 })
 			if m, err := sub.ReceiveMessage(env.ctx); err != nil || m.Payload != "hello" {
 				t.Errorf("received %v, %v", m, err)
 			}
-			if got := env.do(two, "DBSIZE"); got != int64(0) {
+			if got := env.doOnNode(two, "DBSIZE"); got != int64(0) {
 				t.Errorf("database 0 has %v keys, want 0", got)
 			}
 		})
 	}
 }
 
-func runGoRedisWorkload(env *world, r *redis.Client) {
+func runGoRedisWorkload(env *testEnv, r *redis.Client) {
 	t, ctx := env.t, env.ctx
 	t.Helper()
 	var wg sync.WaitGroup
@@ -110,12 +110,12 @@ func runGoRedisWorkload(env *world, r *redis.Client) {
 // TestGoRedisReportsLostWatchAsTxFailed checks that a WATCH lost in a failover looks like a failed
 // optimistic transaction, which applications already retry.
 func TestGoRedisReportsLostWatchAsTxFailed(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
-	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: spoken(), MaxRetries: -1})
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), MaxRetries: -1})
 	t.Cleanup(func() { r.Close() })
 	err := r.Watch(env.ctx, func(tx *redis.Tx) error {
-		env.move(two.Addr)
+		env.switchMaster(two.Addr)
 		_, err := tx.TxPipelined(env.ctx, func(p redis.Pipeliner) error { return p.Set(env.ctx, "k", 1, 0).Err() })
 		return err
 	}, "k")
@@ -131,10 +131,10 @@ func runRedisTool(t *testing.T, stdin, name string, args ...string) string {
 	if err != nil {
 		t.Skipf("SKIPPED, not tested: %v", err)
 	}
-	if secured {
-		args = append([]string{"--tls", "--cacert", certificates().File("ca.pem")}, args...)
+	if tlsEverywhere {
+		args = append([]string{"--tls", "--cacert", testCA().File("ca.pem")}, args...)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Stdin = strings.NewReader(stdin)
@@ -145,13 +145,13 @@ func runRedisTool(t *testing.T, stdin, name string, args ...string) string {
 	return string(out)
 }
 
-func (env *world) port() string {
+func (env *testEnv) port() string {
 	_, port, _ := strings.Cut(env.addr, ":")
 	return port
 }
 
 func TestRedisCLI(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, withPassword)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerPassword)
 	for _, version := range []string{"-2", "-3"} {
 		got := runRedisTool(t, "SET k v\nGET k\nLRANGE nothing 0 -1\nHGETALL nothing\nMULTI\nINCR n\nEXEC\nDEL n\n", "redis-cli", version, "-p", env.port(), "-a", "secret", "--no-auth-warning")
 		if !strings.Contains(got, "OK\nv\n\n\nOK\nQUEUED\n1\n1\n") {
@@ -171,7 +171,7 @@ func TestRedisCLI(t *testing.T) {
 }
 
 func TestRedisBenchmark(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	n := "20000"
 	if testing.Short() {
 		n = "2000"

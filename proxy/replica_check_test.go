@@ -26,32 +26,32 @@ var replicaListeners = map[string]func(*config.Listener){
 }
 
 // replicaEnv is a proxy in front of a cluster in which every node has the key k.
-type replicaWorld struct {
-	*world
-	c *redistest.Cluster
+type replicaEnv struct {
+	*testEnv
+	cluster *redistest.Cluster
 }
 
-func newReplicaWorld(t *testing.T, kind string, o redistest.Options, changes ...func(*config.Config)) replicaWorld {
+func newReplicaEnv(t *testing.T, kind string, o redistest.Options, changes ...func(*config.Config)) replicaEnv {
 	t.Helper()
 	c := redistest.New(t, o)
-	env := replicaWorld{newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
+	env := replicaEnv{newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
 		replicaListeners[kind](&cfg.Listeners[0])
 		cfg.Hold.MaxWait = config.Duration(200 * time.Millisecond)
 	}}, changes...)...), c}
-	env.do(c.Nodes[0], "SET", "k", "v")
+	env.doOnNode(c.Nodes[0], "SET", "k", "v")
 	for _, n := range c.Nodes[1:] {
-		eventually(t, "the replica to have the key", func() bool { return env.do(n, "EXISTS", "k") == int64(1) })
+		eventually(t, "the replica to have the key", func() bool { return env.doOnNode(n, "EXISTS", "k") == int64(1) })
 	}
-	env.follow(c.Nodes[0], c.Nodes[1:]...)
+	env.announceReplicas(c.Nodes[0], c.Nodes[1:]...)
 	if env.cfg.Listeners[0].Role == config.RoleReplica {
-		env.deputy(c, func(*redistest.Node) bool { return true })
+		env.waitForServingReplica(c, func(*redistest.Node) bool { return true })
 	}
 	return env
 }
 
 // connect returns a new client. A tunnel passes the nodes' TLS through.
-func (env replicaWorld) connect() *client {
-	if secured && env.cfg.Listeners[0].Mode == config.Tunnel {
+func (env replicaEnv) connect() *client {
+	if tlsEverywhere && env.cfg.Listeners[0].Mode == config.Tunnel {
 		env.t.Skip("the test's client does not speak TLS through a tunnel")
 	}
 	return env.dial()
@@ -59,10 +59,10 @@ func (env replicaWorld) connect() *client {
 
 // get returns the reply to GET k, or "" if the client is closed. Any reply but the value or
 // holdfast's -MASTERDOWN fails the test.
-func (env replicaWorld) get(a *client) string {
+func (env replicaEnv) get(a *client) string {
 	env.t.Helper()
-	a.nc.Write([]byte(line("GET k"))) // a tunnel may be closed already
-	reply, err := a.next()
+	a.nc.Write([]byte(encodeCommand("GET k"))) // a tunnel may be closed already
+	reply, err := a.tryRead()
 	if err != nil && env.cfg.Listeners[0].Mode == config.Tunnel {
 		return ""
 	}
@@ -73,23 +73,23 @@ func (env replicaWorld) get(a *client) string {
 }
 
 // dialReplicaReader returns a client that has received a reply from a replica.
-func (env replicaWorld) answeredByReplica() *client {
+func (env replicaEnv) dialReplicaReader() *client {
 	env.t.Helper()
 	a := env.connect()
-	before, _ := env.readAt()
+	before, _ := env.replicaReadCounts()
 	eventually(env.t, "a replica to answer", func() bool {
 		reply := env.get(a)
 		if reply == "" {
 			a = env.connect()
 		}
-		n, _ := env.readAt()
+		n, _ := env.replicaReadCounts()
 		return reply == bulk("v") && (n > before || !readsReplicas(env.cfg.Listeners[0]))
 	})
 	return a
 }
 
 // keepReading reads on a and on new connections for longer than holdfast needs to reconnect.
-func (env replicaWorld) keepReading(a *client) {
+func (env replicaEnv) keepReading(a *client) {
 	env.t.Helper()
 	for deadline := time.Now().Add(2 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		env.get(a)
@@ -100,12 +100,12 @@ func (env replicaWorld) keepReading(a *client) {
 }
 
 // delayFullSync makes the master postpone full synchronizations.
-func (env replicaWorld) delayFullSync() {
-	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
+func (env replicaEnv) delayFullSync() {
+	env.doOnNode(env.cluster.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
 }
 
-func (env replicaWorld) allowFullSync() {
-	env.do(env.c.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
+func (env replicaEnv) allowFullSync() {
+	env.doOnNode(env.cluster.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
 }
 
 // TestEmptyReplicaServesNoReads checks that a replica that restarts without data serves no reads
@@ -123,15 +123,15 @@ func TestEmptyReplicaServesNoRoutedReads(t *testing.T) {
 func testEmptyReplicaRestart(t *testing.T, kinds ...string) {
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
-			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := env.answeredByReplica()
+			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
+			a := env.dialReplicaReader()
 			env.delayFullSync()
-			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
-			defer env.c.Nodes[1].Kill()
+			must(t, env.cluster.Nodes[1].Restart(t.Context(), redistest.WipeData))
+			defer env.cluster.Nodes[1].Kill()
 			env.keepReading(a)
 			if kind == "shared" || kind == "eventual" {
 				env.allowFullSync()
-				env.answeredByReplica()
+				env.dialReplicaReader()
 			}
 		})
 	}
@@ -144,24 +144,24 @@ func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := redistest.Options{Replicas: 1, Password: "secret", Args: []string{"--user", "app", "on", ">pass", "~*", "+@all", "-info"}}
 			login := []string{"AUTH", "secret"}
-			env := newReplicaWorld(t, kind, o, func(cfg *config.Config) {
+			env := newReplicaEnv(t, kind, o, func(cfg *config.Config) {
 				if name == "holdfast" {
 					cfg.Redis.Password, login = "secret", []string{"AUTH", "app", "pass"}
 				}
 			})
 			a := env.dial()
-			a.want(ok, login...)
+			a.doExpect(ok, login...)
 			eventually(t, "a replica to answer", func() bool {
-				a.want(bulk("v"), "GET", "k")
-				n, _ := env.readAt()
+				a.doExpect(bulk("v"), "GET", "k")
+				n, _ := env.replicaReadCounts()
 				return n > 0 || name == "client"
 			})
 			env.delayFullSync()
-			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.WipeData))
-			defer env.c.Nodes[1].Kill()
+			must(t, env.cluster.Nodes[1].Restart(t.Context(), redistest.WipeData))
+			defer env.cluster.Nodes[1].Kill()
 			for deadline := time.Now().Add(3 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 				b := env.dial()
-				if b.ask(login...) == ok {
+				if b.do(login...) == ok {
 					env.get(b)
 				}
 				env.get(a)
@@ -175,10 +175,10 @@ func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 	for _, kind := range []string{"shared", "spread", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
-			other := realRedis(t)
-			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := env.answeredByReplica()
-			follow(t, env.c.Nodes[1], other.Addr)
+			other := startRedis(t)
+			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
+			a := env.dialReplicaReader()
+			makeReplicaOf(t, env.cluster.Nodes[1], other.Addr)
 			if kind != "eventual" {
 				eventually(t, "no replica to serve", func() bool { return !env.group.ReplicaSelector(env.cfg.Listeners[0]).View().Serving() })
 			}
@@ -194,19 +194,19 @@ var slowLoadingArgs = []string{"--enable-debug-command", "yes", "--rdbcompressio
 
 // startFullSync starts a full synchronization that takes half a minute, and returns once the
 // replica is loading.
-func (env replicaWorld) startFullSync(replica *redistest.Node) {
+func (env replicaEnv) startFullSync(replica *redistest.Node) {
 	env.t.Helper()
-	env.do(env.c.Nodes[0], "DEBUG", "POPULATE", "30000", "ballast", "64")
-	host, port, _ := strings.Cut(env.c.Nodes[0].Addr, ":")
-	env.do(replica, "REPLICAOF", "NO", "ONE")
-	env.do(replica, "REPLICAOF", host, port)
+	env.doOnNode(env.cluster.Nodes[0], "DEBUG", "POPULATE", "30000", "ballast", "64")
+	host, port, _ := strings.Cut(env.cluster.Nodes[0].Addr, ":")
+	env.doOnNode(replica, "REPLICAOF", "NO", "ONE")
+	env.doOnNode(replica, "REPLICAOF", host, port)
 	eventually(env.t, "the replica to load", func() bool {
 		info, err := replica.Info(env.ctx, "persistence")
 		return err == nil && info["loading"] == "1"
 	})
 	startedAt := time.Now()
 	eventually(env.t, "the master to report the replica as connected", func() bool {
-		return env.group.Stats().Masters[0].Affirmed.After(startedAt) && countLinkedReplicas(env.tracker.View()) == len(env.c.Nodes)-1
+		return env.group.Stats().Masters[0].Affirmed.After(startedAt) && countLinkedReplicas(env.tracker.View()) == len(env.cluster.Nodes)-1
 	})
 }
 
@@ -214,13 +214,13 @@ func (env replicaWorld) startFullSync(replica *redistest.Node) {
 func TestLoadingReplicaIsReplaced(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
-			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 2, Args: slowLoadingArgs}, func(cfg *config.Config) {
-				cfg.Hold.MaxWait = config.Duration(patience)
+			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 2, Args: slowLoadingArgs}, func(cfg *config.Config) {
+				cfg.Hold.MaxWait = config.Duration(testTimeout)
 			})
-			a := env.answeredByReplica()
-			loading := env.deputy(env.c, func(*redistest.Node) bool { return true })
+			a := env.dialReplicaReader()
+			loading := env.waitForServingReplica(env.cluster, func(*redistest.Node) bool { return true })
 			env.startFullSync(loading)
-			a.want(bulk("v"), "GET", "k")
+			a.doExpect(bulk("v"), "GET", "k")
 			if v := env.group.ReplicaSelector(env.cfg.Listeners[0]).View(); v.Master == loading.Addr {
 				t.Errorf("the loading replica is still selected: %+v", v)
 			}
@@ -233,13 +233,13 @@ func TestLoadingReplicaIsReplaced(t *testing.T) {
 func TestStaleReplicaKeepsServing(t *testing.T) {
 	for _, kind := range []string{"shared", "eventual"} {
 		t.Run(kind, func(t *testing.T) {
-			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := env.answeredByReplica()
-			env.c.Nodes[0].Kill()
+			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
+			a := env.dialReplicaReader()
+			env.cluster.Nodes[0].Kill()
 			eventually(t, "the View to stop serving", func() bool { return !env.tracker.View().Serving() })
-			a.want(bulk("v"), "GET", "k")
-			must(t, env.c.Nodes[1].Restart(t.Context(), redistest.KeepData))
-			defer env.c.Nodes[1].Kill()
+			a.doExpect(bulk("v"), "GET", "k")
+			must(t, env.cluster.Nodes[1].Restart(t.Context(), redistest.KeepData))
+			defer env.cluster.Nodes[1].Kill()
 			eventually(t, "the replica to answer", func() bool { return env.get(a) == bulk("v") })
 		})
 	}

@@ -11,7 +11,7 @@ import (
 func TestFcallCacheSizeIsBounded(t *testing.T) {
 	var c fcallCache
 	for n := range 5000 {
-		cmd := []byte(line("FCALL " + strings.Repeat("f", n) + "x 0"))
+		cmd := []byte(encodeCommand("FCALL " + strings.Repeat("f", n) + "x 0"))
 		if c.mayUseReplica(cmd, time.Now()) {
 			c.recordRefusal(cmd, time.Now())
 		}

@@ -13,28 +13,28 @@ import (
 // up and clients accept stale data.
 func TestReplicaOverMaxLagIsSkipped(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c, func(cfg *config.Config) {
+	env := newReplicaReadsEnv(t, c, func(cfg *config.Config) {
 		cfg.Listeners[0].Consistency, cfg.Listeners[0].MaxLag = config.Eventual, config.Lag{Bytes: 1000}
 	})
 	a := env.dial()
 	readsFromReplica := func() bool {
-		before, _ := env.readAt()
-		a.ask("EXISTS", "k")
-		n, _ := env.readAt()
+		before, _ := env.replicaReadCounts()
+		a.do("EXISTS", "k")
+		n, _ := env.replicaReadCounts()
 		return n > before
 	}
 	eventually(t, "the replica to answer", readsFromReplica)
-	env.do(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // the replica applies no writes, but keeps sending acknowledgements
-	env.do(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
+	env.doOnNode(c.Nodes[1], "CLIENT", "PAUSE", "600000", "WRITE") // the replica applies no writes, but keeps sending acknowledgements
+	env.doOnNode(c.Nodes[0], "SET", "k", strings.Repeat("x", 2000))
 	eventually(t, "the master to answer", func() bool {
 		for range 10 {
-			if a.ask("EXISTS", "k") != integer(1) {
+			if a.do("EXISTS", "k") != integer(1) {
 				return false
 			}
 		}
 		return countLinkedReplicas(env.tracker.View()) == 1
 	})
-	env.do(c.Nodes[1], "CLIENT", "UNPAUSE")
+	env.doOnNode(c.Nodes[1], "CLIENT", "UNPAUSE")
 	eventually(t, "the replica to answer again", readsFromReplica)
 }
 
@@ -50,15 +50,15 @@ func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 			var loading sync.WaitGroup
 			defer loading.Wait()
 			defer replica.Kill()
-			env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
-			env.do(c.Nodes[0], "SET", "k", "v")
-			eventually(t, "the key to be replicated", func() bool { return env.do(replica, "EXISTS", "k") == int64(1) })
-			env.do(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
-			env.do(replica, "SAVE")
-			a := env.reader("k", "v")
+			env := newReplicaReadsEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
+			env.doOnNode(c.Nodes[0], "SET", "k", "v")
+			eventually(t, "the key to be replicated", func() bool { return env.doOnNode(replica, "EXISTS", "k") == int64(1) })
+			env.doOnNode(replica, "DEBUG", "POPULATE", "10000", "ballast", "1024")
+			env.doOnNode(replica, "SAVE")
+			a := env.writeAndAwaitReplicaRead("k", "v")
 			loading.Go(func() { replica.Do(t.Context(), "DEBUG", "RELOAD", "NOSAVE") })
 			eventually(t, "the replica to refuse reads", func() bool {
-				a.want(bulk("v"), "GET", "k")
+				a.doExpect(bulk("v"), "GET", "k")
 				info, err := replica.Info(t.Context(), "commandstats")
 				return err == nil && !strings.Contains(info["cmdstat_get"], "rejected_calls=0,")
 			})
@@ -68,23 +68,23 @@ func TestReplicaLoadingErrorIsHidden(t *testing.T) {
 
 // A batch can be requeued while the loop's read buffer still contains replies to other clients.
 func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
-	env, _, _ := twoNodes(t, longFence)
+	env, _, _ := newTwoNodeEnv(t, withLongFence)
 	c := env.dial()
-	c.want(pong, "PING")
-	env.fence()
-	env.applied()
-	env.onLoop(env.p.loops[0], func(l *loop) {
-		c.cmd("GET", "k") // stays in the socket, because the loop is running this function
+	c.doExpect(pong, "PING")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		c.sendCommand("GET", "k") // stays in the socket, because the loop is running this function
 		const replies = "$5\r\nother\r\n"
 		copy(l.buf, replies)
 		for s := range l.allSessions() {
 			s.in.mayHaveMore, s.in.backlog.socketDrained = true, false
-			l.replicas.requeueBatch(&readBatch{session: s, replica: &replicaConn{retryBackend: s.backend}, cmds: []byte(line("GET j")), startedAt: l.now}, false)
+			l.replicas.requeueBatch(&readBatch{session: s, replica: &replicaConn{retryBackend: s.backend}, cmds: []byte(encodeCommand("GET j")), startedAt: l.now}, false)
 		}
 		if got := string(l.buf[:len(replies)]); got != replies {
 			t.Errorf("read buffer = %q, want it unchanged", got)
 		}
 	})
-	env.abort()
+	env.abortFailover()
 	c.expect("$-1\r\n", "$-1\r\n")
 }

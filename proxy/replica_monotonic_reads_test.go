@@ -38,16 +38,16 @@ func (mc *monotonicClient) runPipeline(rng *rand.Rand, writePercent int) error {
 	for range 1 + rng.IntN(32) {
 		key := "n" + strconv.Itoa(rng.IntN(numCounterKeys))
 		if keys = append(keys, key); writing && rng.IntN(4) == 0 {
-			out.WriteString(line("INCR " + key))
+			out.WriteString(encodeCommand("INCR " + key))
 		} else {
-			out.WriteString(line("GET " + key))
+			out.WriteString(encodeCommand("GET " + key))
 		}
 	}
 	if _, err := mc.c.nc.Write([]byte(out.String())); err != nil {
 		return err
 	}
 	for _, key := range keys {
-		reply, err := mc.c.next()
+		reply, err := mc.c.tryRead()
 		if err != nil {
 			return err
 		}
@@ -75,13 +75,13 @@ func parseCounterReply(reply string) (n int, invalid bool) {
 }
 
 // delayReplication makes each replica replicate through a relay with the corresponding delay.
-func lagging(t *testing.T, c *redistest.Cluster, delays ...time.Duration) (relays []*redistest.Relay) {
+func delayReplication(t *testing.T, c *redistest.Cluster, delays ...time.Duration) (relays []*redistest.Relay) {
 	t.Helper()
 	for i, d := range delays {
 		r, err := redistest.NewRelay(c.Nodes[0].Addr, d)
 		must(t, err)
 		t.Cleanup(r.Close)
-		follow(t, c.Nodes[1+i], r.Addr())
+		makeReplicaOf(t, c.Nodes[1+i], r.Addr())
 		relays = append(relays, r)
 	}
 	return relays
@@ -89,7 +89,7 @@ func lagging(t *testing.T, c *redistest.Cluster, delays ...time.Duration) (relay
 
 // runMonotonicClients runs n monotonicClients until during returns. It returns the number of
 // replies and how many of them were stale.
-func (env *world) runMonotonicClients(n, writePercent int, during func()) (reads, stale int) {
+func (env *testEnv) runMonotonicClients(n, writePercent int, during func()) (reads, stale int) {
 	env.t.Helper()
 	var wg sync.WaitGroup
 	var stop atomic.Bool
@@ -127,17 +127,17 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 		for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 			t.Run(server+"/"+string(consistency), func(t *testing.T) {
 				c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
-				env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
-				relays := lagging(t, c, time.Millisecond, 5*time.Millisecond)
+				env := newReplicaReadsEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
+				relays := delayReplication(t, c, time.Millisecond, 5*time.Millisecond)
 				reads, stale := env.runMonotonicClients(20, 2, func() {
 					for i, done := 0, uint64(0); i < 3 || done < minReplicaReads; i++ {
 						time.Sleep(200 * time.Millisecond)
 						relays[0].SetDelay(time.Duration(rand.IntN(10)) * time.Millisecond)
 						resyncFromReplica(t, c.Nodes[1], c.Nodes[2], relays[0].Addr())
-						done, _ = env.readAt()
+						done, _ = env.replicaReadCounts()
 					}
 				})
-				n, tooOld := env.readAt()
+				n, tooOld := env.replicaReadCounts()
 				t.Logf("%d reads, %d from replicas, %d rejected as too old, %d stale", reads, n, tooOld, stale)
 				switch {
 				case consistency == config.BySession && stale > 0:
@@ -155,7 +155,7 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 // TestMonotonicClientsDetectFalseReplicaOffset checks that the test clients see stale reads when a
 // lagging replica reports a false offset.
 func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
-	if secured {
+	if tlsEverywhere {
 		t.Skip("the relay cannot rewrite TLS traffic")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 1})
@@ -170,15 +170,15 @@ func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
 		}
 	})
 	_, port, _ := strings.Cut(forger.Addr(), ":")
-	env := newWorld(t, c.Nodes[0].Addr, fromReplicas)
-	env.do(c.Nodes[1], "CONFIG", "SET", "replica-announce-port", port)
-	lagging(t, c, 10*time.Millisecond)
+	env := newTestEnv(t, c.Nodes[0].Addr, withReplicaReads)
+	env.doOnNode(c.Nodes[1], "CONFIG", "SET", "replica-announce-port", port)
+	delayReplication(t, c, 10*time.Millisecond)
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: forger.Addr(), ID: c.Nodes[1].Name}}
 	})
 	eventually(t, "the replica to be known", func() bool { return countLinkedReplicas(env.tracker.View()) == 1 })
 	_, stale := env.runMonotonicClients(20, 20, func() {
-		eventually(t, "the replica to answer 10000 reads", func() bool { n, _ := env.readAt(); return n > 10_000 })
+		eventually(t, "the replica to answer 10000 reads", func() bool { n, _ := env.replicaReadCounts(); return n > 10_000 })
 	})
 	if stale == 0 {
 		t.Error("no stale read was detected")
@@ -189,11 +189,11 @@ func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
 // masterAddr again. Each step can give n older data.
 func resyncFromReplica(t *testing.T, n, other *redistest.Node, masterAddr string) {
 	t.Helper()
-	follow(t, n, other.Addr)
-	follow(t, n, masterAddr)
+	makeReplicaOf(t, n, other.Addr)
+	makeReplicaOf(t, n, masterAddr)
 }
 
-func follow(t *testing.T, n *redistest.Node, addr string) {
+func makeReplicaOf(t *testing.T, n *redistest.Node, addr string) {
 	t.Helper()
 	host, port, _ := strings.Cut(addr, ":")
 	_, err := n.Do(t.Context(), "REPLICAOF", host, port)
@@ -207,13 +207,13 @@ func follow(t *testing.T, n *redistest.Node, addr string) {
 // TestReplicaReadsContinueAfterMasterCrash checks that read-only clients are served while there is
 // no master, and never see older data.
 func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
-	env, c := realCluster(t, config.Confirmed, fromReplicas)
+	env, c := newClusterEnv(t, config.Confirmed, withReplicaReads)
 	hasReplicated := func(n *redistest.Node) func() bool {
 		return func() bool {
-			return countLinkedReplicas(env.tracker.View()) == len(c.Nodes)-1 && env.do(n, "GET", "k") == "7"
+			return countLinkedReplicas(env.tracker.View()) == len(c.Nodes)-1 && env.doOnNode(n, "GET", "k") == "7"
 		}
 	}
-	env.dial().want(ok, "SET", "k", "7")
+	env.dial().doExpect(ok, "SET", "k", "7")
 	eventually(t, "the first replica to have the key", hasReplicated(c.Nodes[1]))
 	eventually(t, "the second replica to have the key", hasReplicated(c.Nodes[2]))
 	var wg sync.WaitGroup
@@ -226,10 +226,10 @@ func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
 		}
 	})
 	for range 10 {
-		a := env.reader("k", "7")
+		a := env.writeAndAwaitReplicaRead("k", "7")
 		wg.Go(func() {
 			for last := time.Now(); !stop.Load(); last = time.Now() {
-				a.want(bulk("7"), "GET", "k")
+				a.doExpect(bulk("7"), "GET", "k")
 				if longest.Store(max(longest.Load(), int64(time.Since(last)))); !env.tracker.View().Serving() {
 					readsWithoutMaster.Add(1)
 				}
@@ -238,9 +238,9 @@ func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
 		})
 	}
 	c.Nodes[0].Kill()
-	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
-	env.believe("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != c.Nodes[0].Addr })
-	env.dial().want(ok, "SET", "k", "7")
+	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForView("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != c.Nodes[0].Addr })
+	env.dial().doExpect(ok, "SET", "k", "7")
 	stop.Store(true)
 	wg.Wait()
 	t.Logf("%d reads without a master; the longest took %v, and a 1ms sleep took up to %v", readsWithoutMaster.Load(), time.Duration(longest.Load()), time.Duration(longestSleep.Load()))

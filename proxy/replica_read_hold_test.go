@@ -16,34 +16,34 @@ func withMaxWait(d time.Duration) func(*config.Config) {
 
 // clientAheadOfReplica breaks replication and returns a client that has seen a write that the only
 // replica lacks.
-func (env replicaWorld) clientAheadOfReplica() *client {
+func (env replicaEnv) clientAheadOfReplica() *client {
 	env.t.Helper()
-	a := env.answeredByReplica()
-	env.do(env.c.Nodes[1], "CONFIG", "SET", "masterauth", "wrong")
-	env.do(env.c.Nodes[0], "CLIENT", "KILL", "TYPE", "replica")
-	a.want(ok, "SET", "k", "new")
-	a.want(bulk("new"), "GET", "k")
+	a := env.dialReplicaReader()
+	env.doOnNode(env.cluster.Nodes[1], "CONFIG", "SET", "masterauth", "wrong")
+	env.doOnNode(env.cluster.Nodes[0], "CLIENT", "KILL", "TYPE", "replica")
+	a.doExpect(ok, "SET", "k", "new")
+	a.doExpect(bulk("new"), "GET", "k")
 	return a
 }
 
-func (env replicaWorld) killMaster() {
+func (env replicaEnv) killMaster() {
 	env.t.Helper()
-	env.c.Nodes[0].Kill()
+	env.cluster.Nodes[0].Kill()
 	eventually(env.t, "the View to stop serving", func() bool { return !env.tracker.View().Serving() })
-	env.applied()
+	env.waitForViewApplied()
 }
 
 // awaitClientWaiting waits until the statistics report the only client as waiting.
-func (env replicaWorld) awaitClientWaiting() {
+func (env replicaEnv) awaitClientWaiting() {
 	env.t.Helper()
 	eventually(env.t, "the client to be reported as waiting", func() bool {
-		all := env.p.Clients()
-		return env.p.Stats().Masters[0].Waiting == 1 && len(all) == 1 && all[0].State == "waiting" && all[0].Waits > 0
+		all := env.proxy.Clients()
+		return env.proxy.Stats().Masters[0].Waiting == 1 && len(all) == 1 && all[0].State == "waiting" && all[0].Waits > 0
 	})
 }
 
 // countGets returns the number of GET commands that n has executed.
-func (env replicaWorld) countGets(n *redistest.Node) int {
+func (env replicaEnv) countGets(n *redistest.Node) int {
 	info, err := n.Info(env.ctx, "commandstats")
 	if err != nil {
 		env.t.Fatal(err)
@@ -56,21 +56,21 @@ func (env replicaWorld) countGets(n *redistest.Node) int {
 // Without a master, a read by a client that is ahead of the replicas expires. It is not retried
 // continually on the replica in the meantime.
 func TestReadAheadOfReplicasExpires(t *testing.T) {
-	nobodyLeaves(t)
+	disableStallRerouting(t)
 	for _, maxWait := range []time.Duration{0, 1500 * time.Millisecond} {
 		t.Run(maxWait.String(), func(t *testing.T) {
-			env := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, withMaxWait(maxWait))
+			env := newReplicaEnv(t, "session", redistest.Options{Replicas: 1}, withMaxWait(maxWait))
 			a := env.clientAheadOfReplica()
 			env.killMaster()
-			before := env.countGets(env.c.Nodes[1])
-			a.send(lines("GET k", "GET k", "GET k"))
+			before := env.countGets(env.cluster.Nodes[1])
+			a.send(encodePipeline("GET k", "GET k", "GET k"))
 			if maxWait > 0 {
 				env.awaitClientWaiting()
 			}
 			for range 3 {
 				a.expectPrefix("-MASTERDOWN ")
 			}
-			if n := env.countGets(env.c.Nodes[1]) - before; n > 6 {
+			if n := env.countGets(env.cluster.Nodes[1]) - before; n > 6 {
 				t.Errorf("the replica executed %d reads for 3 GETs, want at most 6", n)
 			}
 		})
@@ -80,19 +80,19 @@ func TestReadAheadOfReplicasExpires(t *testing.T) {
 // A read by a client that is ahead of the replicas is answered when the master serves again or the
 // replica catches up.
 func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
-	nobodyLeaves(t)
+	disableStallRerouting(t)
 	for _, answeredBy := range []string{"master", "replica"} {
 		t.Run(answeredBy, func(t *testing.T) {
-			env := newReplicaWorld(t, "session", redistest.Options{Replicas: 1}, withMaxWait(time.Minute))
+			env := newReplicaEnv(t, "session", redistest.Options{Replicas: 1}, withMaxWait(time.Minute))
 			a := env.clientAheadOfReplica()
-			env.fence()
-			env.applied()
-			a.cmd("GET", "k")
+			env.fenceMaster()
+			env.waitForViewApplied()
+			a.sendCommand("GET", "k")
 			env.awaitClientWaiting()
 			if answeredBy == "master" {
-				env.abort()
+				env.abortFailover()
 			} else {
-				env.do(env.c.Nodes[1], "CONFIG", "SET", "masterauth", "")
+				env.doOnNode(env.cluster.Nodes[1], "CONFIG", "SET", "masterauth", "")
 			}
 			a.expect(bulk("new"))
 		})
@@ -101,18 +101,18 @@ func TestReadAheadOfReplicasIsAnswered(t *testing.T) {
 
 // Without a master, a read on an unusable replica expires. Retries do not extend its deadline.
 func TestReadAtUnusableReplicaExpires(t *testing.T) {
-	for name, breakReplica := range map[string]func(*testing.T, replicaWorld, *redistest.Node){
-		"frozen": func(t *testing.T, _ replicaWorld, n *redistest.Node) { must(t, n.Freeze()) },
-		"refusing": func(_ *testing.T, env replicaWorld, n *redistest.Node) {
-			env.do(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
+	for name, breakReplica := range map[string]func(*testing.T, replicaEnv, *redistest.Node){
+		"frozen": func(t *testing.T, _ replicaEnv, n *redistest.Node) { must(t, n.Freeze()) },
+		"refusing": func(_ *testing.T, env replicaEnv, n *redistest.Node) {
+			env.doOnNode(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newReplicaWorld(t, "eventual", redistest.Options{Replicas: 1}, withMaxWait(3*maxBackoff))
-			a := env.answeredByReplica()
+			env := newReplicaEnv(t, "eventual", redistest.Options{Replicas: 1}, withMaxWait(3*maxBackoff))
+			a := env.dialReplicaReader()
 			env.killMaster()
-			breakReplica(t, env, env.c.Nodes[1])
-			a.cmd("GET", "k")
+			breakReplica(t, env, env.cluster.Nodes[1])
+			a.sendCommand("GET", "k")
 			env.awaitClientWaiting()
 			a.expectPrefix("-MASTERDOWN no master ")
 		})
@@ -124,11 +124,11 @@ func TestReadAtUnusableReplicaExpires(t *testing.T) {
 func TestReadAtFrozenReplicaExpires(t *testing.T) {
 	for _, kind := range []string{"shared", "dedicated"} {
 		t.Run(kind, func(t *testing.T) {
-			env := newReplicaWorld(t, kind, redistest.Options{Replicas: 1})
-			a := env.answeredByReplica()
-			must(t, env.c.Nodes[1].Freeze())
-			a.cmd("GET", "k")
-			eventually(t, "the read to be sent", func() bool { return env.p.Clients()[0].State == "active" })
+			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
+			a := env.dialReplicaReader()
+			must(t, env.cluster.Nodes[1].Freeze())
+			a.sendCommand("GET", "k")
+			eventually(t, "the read to be sent", func() bool { return env.proxy.Clients()[0].State == "active" })
 			env.sentinel.Update(func(st *redistest.SentinelState) { st.Masters[masterName].Replicas[0].Flags = "s_down,slave" })
 			a.expectPrefix("-MASTERDOWN no replica ")
 		})

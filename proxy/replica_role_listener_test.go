@@ -13,19 +13,19 @@ import (
 
 // newReplicaRoleEnv starts a proxy whose listener has role: replica, and waits until a replica
 // serves it.
-func newDeputy(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Config)) *world {
+func newReplicaRoleEnv(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Config)) *testEnv {
 	t.Helper()
-	env := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
+	env := newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
 		cfg.Listeners[0].Role = config.RoleReplica
 	}}, overrides...)...)
-	env.follow(c.Nodes[0], c.Nodes[1:]...)
-	env.deputy(c, func(n *redistest.Node) bool { return n != c.Nodes[0] })
+	env.announceReplicas(c.Nodes[0], c.Nodes[1:]...)
+	env.waitForServingReplica(c, func(n *redistest.Node) bool { return n != c.Nodes[0] })
 	return env
 }
 
 // waitForServingReplica waits until the first listener is served by a node for which match is true,
 // and returns that node.
-func (env *world) deputy(c *redistest.Cluster, match func(*redistest.Node) bool) (node *redistest.Node) {
+func (env *testEnv) waitForServingReplica(c *redistest.Cluster, match func(*redistest.Node) bool) (node *redistest.Node) {
 	env.t.Helper()
 	selector := env.group.ReplicaSelector(env.cfg.Listeners[0])
 	eventually(env.t, "a replica to serve", func() bool {
@@ -46,33 +46,33 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
-			env := newDeputy(t, c)
+			env := newReplicaRoleEnv(t, c)
 			master := c.Nodes[0]
 			for i := range 500 {
-				env.do(master, "SET", "k"+strconv.Itoa(i), "v")
+				env.doOnNode(master, "SET", "k"+strconv.Itoa(i), "v")
 			}
 			a := env.dial()
-			eventually(t, "the replica to have the keys", func() bool { return a.ask("GET", "k499") == bulk("v") })
-			if info := a.ask("INFO", "replication"); !strings.Contains(info, "role:slave") {
+			eventually(t, "the replica to have the keys", func() bool { return a.do("GET", "k499") == bulk("v") })
+			if info := a.do("INFO", "replication"); !strings.Contains(info, "role:slave") {
 				t.Errorf("INFO replication = %q, want role:slave", info)
 			}
 
 			const readonly = "-READONLY You can't write against a read only replica.\r\n"
-			a.send(lines("SET k v", "GET k0", "MULTI", "SET k v", "EXEC", "GET k1"))
+			a.send(encodePipeline("SET k v", "GET k0", "MULTI", "SET k v", "EXEC", "GET k1"))
 			a.expect(readonly, bulk("v"), ok, readonly, "-EXECABORT Transaction discarded because of previous errors.\r\n", bulk("v"))
 			if st := env.counters(); st.Resent != 0 || st.RoleDenied != 0 {
 				t.Errorf("counters = %+v, want Resent and RoleDenied to be 0", st)
 			}
 
 			if strings.HasPrefix(server, "valkey") {
-				a.want(ok, "CLIENT", "CAPA", "redirect") // This asks for redirects to the master.
+				a.doExpect(ok, "CLIENT", "CAPA", "redirect") // This asks for redirects to the master.
 			}
-			a.want(bulk("v"), "GET", "k0")
-			a.want(readonly, "SET", "k", "v")
+			a.doExpect(bulk("v"), "GET", "k0")
+			a.doExpect(readonly, "SET", "k", "v")
 
 			seen := map[string]bool{}
 			for cursor := "0"; ; {
-				reply := a.ask("SCAN", cursor, "COUNT", "50")
+				reply := a.do("SCAN", cursor, "COUNT", "50")
 				parts := strings.Split(reply, "\r\n")
 				cursor = parts[2]
 				for _, part := range parts[3:] {
@@ -88,8 +88,8 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 				t.Errorf("SCAN returned %d keys, want 500", len(seen))
 			}
 
-			a.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-			env.do(master, "PUBLISH", "ch", "hello")
+			a.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+			env.doOnNode(master, "PUBLISH", "ch", "hello")
 			a.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 		})
 	}
@@ -99,47 +99,47 @@ func TestReplicaRoleUsesOnlyReplicas(t *testing.T) {
 // error when none is left.
 func TestReplicaRoleSurvivesReplicaCrash(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newDeputy(t, c, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(500 * time.Millisecond) })
-	env.do(c.Nodes[0], "SET", "k", "v")
+	env := newReplicaRoleEnv(t, c, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(500 * time.Millisecond) })
+	env.doOnNode(c.Nodes[0], "SET", "k", "v")
 	readClient, subscriber := env.dial(), env.dial()
-	eventually(t, "the replica to have the key", func() bool { return readClient.ask("GET", "k") == bulk("v") })
-	subscriber.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	eventually(t, "the replica to have the key", func() bool { return readClient.do("GET", "k") == bulk("v") })
+	subscriber.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 
-	first := env.deputy(c, func(*redistest.Node) bool { return true })
+	first := env.waitForServingReplica(c, func(*redistest.Node) bool { return true })
 	writeClient := env.dial()
-	writeClient.wantPrefix("-READONLY ", "SET", "k", "w")
+	writeClient.doExpectPrefix("-READONLY ", "SET", "k", "w")
 	txClient := env.dial()
-	txClient.want(ok, "MULTI")
-	txClient.want(queued, "GET", "k")
+	txClient.doExpect(ok, "MULTI")
+	txClient.doExpect(queued, "GET", "k")
 	must(t, first.Freeze())
-	txClient.send(lines("EXEC", "MULTI", "GET k", "EXEC"))
-	writeClient.cmd("SET", "k", "w")
-	env.onLoop(env.p.loops[0], func(*loop) {}) // After this, the commands have been written.
+	txClient.send(encodePipeline("EXEC", "MULTI", "GET k", "EXEC"))
+	writeClient.sendCommand("SET", "k", "w")
+	env.runOnLoop(env.proxy.loops[0], func(*loop) {}) // After this, the commands have been written.
 	first.Kill()
-	readClient.want(bulk("v"), "GET", "k")
+	readClient.doExpect(bulk("v"), "GET", "k")
 	writeClient.expectPrefix("-READONLY ")
 	txClient.expect(array(bulk("v")), ok, queued, array(bulk("v")))
-	second := env.deputy(c, func(n *redistest.Node) bool { return n != first })
-	eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.do(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
-	env.do(c.Nodes[0], "PUBLISH", "ch", "hello")
+	second := env.waitForServingReplica(c, func(n *redistest.Node) bool { return n != first })
+	eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.doOnNode(second, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+	env.doOnNode(c.Nodes[0], "PUBLISH", "ch", "hello")
 	subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 
 	second.Kill()
-	readClient.cmd("GET", "k")
+	readClient.sendCommand("GET", "k")
 	readClient.expectPrefix(`-MASTERDOWN no replica for "mymaster/replicas" after waiting `)
 	must(t, first.Restart(t.Context(), redistest.KeepData))
 	defer first.Kill()
-	eventually(t, "a replica to serve", func() bool { return readClient.ask("GET", "k") == bulk("v") })
+	eventually(t, "a replica to serve", func() bool { return readClient.do("GET", "k") == bulk("v") })
 }
 
 // TestReplicaRoleLeavesPromotedReplica checks that the clients of a promoted replica move to
 // another one and still cannot write.
 func TestReplicaRoleLeavesPromotedReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newDeputy(t, c)
+	env := newReplicaRoleEnv(t, c)
 	a := env.dial()
-	a.want("$-1\r\n", "GET", "k")
-	promoted := env.deputy(c, func(*redistest.Node) bool { return true })
+	a.doExpect("$-1\r\n", "GET", "k")
+	promoted := env.waitForServingReplica(c, func(*redistest.Node) bool { return true })
 	_, err := promoted.Do(t.Context(), "REPLICAOF", "NO", "ONE")
 	must(t, err)
 	var other *redistest.Node
@@ -148,12 +148,12 @@ func TestReplicaRoleLeavesPromotedReplica(t *testing.T) {
 			other = n
 		}
 	}
-	follow(t, other, promoted.Addr)
-	env.move(promoted.Addr)
-	env.follow(promoted, other)
-	env.deputy(c, func(n *redistest.Node) bool { return n == other })
-	a.wantPrefix("-READONLY ", "SET", "k", "v")
-	a.want("$-1\r\n", "GET", "k")
+	makeReplicaOf(t, other, promoted.Addr)
+	env.switchMaster(promoted.Addr)
+	env.announceReplicas(promoted, other)
+	env.waitForServingReplica(c, func(n *redistest.Node) bool { return n == other })
+	a.doExpectPrefix("-READONLY ", "SET", "k", "v")
+	a.doExpect("$-1\r\n", "GET", "k")
 }
 
 // TestReplicaRoleBalancesEventualReads checks that reads with eventual consistency are spread over
@@ -163,7 +163,7 @@ func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 	preferred := c.Nodes[2].Addr
 	for _, prefer := range []string{"", preferred} {
 		t.Run(prefer, func(t *testing.T) {
-			env := newDeputy(t, c, func(cfg *config.Config) {
+			env := newReplicaRoleEnv(t, c, func(cfg *config.Config) {
 				l := &cfg.Listeners[0]
 				if l.Mode, l.Consistency = config.Shared, config.Eventual; prefer != "" {
 					l.Prefer = make([]config.AddressPattern, 1)
@@ -173,20 +173,20 @@ func TestReplicaRoleBalancesEventualReads(t *testing.T) {
 			a, b := env.dial(), env.dial()
 			readsByReplica := func() map[string]uint64 {
 				counts := map[string]uint64{}
-				for _, r := range env.p.Stats().Masters[0].Reads {
+				for _, r := range env.proxy.Stats().Masters[0].Reads {
 					counts[r.Address] = r.Answered
 				}
 				return counts
 			}
 			eventually(t, "the expected replicas to answer", func() bool {
-				a.cmd("GET", "k")
-				b.want("$-1\r\n", "GET", "k")
+				a.sendCommand("GET", "k")
+				b.doExpect("$-1\r\n", "GET", "k")
 				a.expect("$-1\r\n")
 				return readsByReplica()[preferred] > 0 && (prefer != "" || readsByReplica()[c.Nodes[1].Addr] > 0)
 			})
 			if before := readsByReplica()[c.Nodes[1].Addr]; prefer != "" {
 				for range 100 {
-					a.want("$-1\r\n", "GET", "k")
+					a.doExpect("$-1\r\n", "GET", "k")
 				}
 				if n := readsByReplica()[c.Nodes[1].Addr]; n-before > 10 { // It takes a few reads when a busy machine delays the preferred replica.
 					t.Errorf("the other replica answered %d reads, want at most 10", n-before)
@@ -203,26 +203,26 @@ func TestReplicaRoleSurvivesReplicaReconfiguration(t *testing.T) {
 	for _, kind := range []string{"normal", "pubsub"} {
 		t.Run(kind, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 2})
-			env := newDeputy(t, c, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+			env := newReplicaRoleEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 			a := env.dial()
-			a.want("$-1\r\n", "GET", "k")
+			a.doExpect("$-1\r\n", "GET", "k")
 			if kind == "pubsub" {
-				a.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+				a.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
 			}
-			serving := env.deputy(c, func(*redistest.Node) bool { return true })
+			serving := env.waitForServingReplica(c, func(*redistest.Node) bool { return true })
 			promoted := c.Nodes[1]
 			if promoted == serving {
 				promoted = c.Nodes[2]
 			}
-			env.do(promoted, "REPLICAOF", "NO", "ONE")
-			follow(t, serving, promoted.Addr)
-			env.do(serving, "CLIENT", "KILL", "TYPE", kind)
+			env.doOnNode(promoted, "REPLICAOF", "NO", "ONE")
+			makeReplicaOf(t, serving, promoted.Addr)
+			env.doOnNode(serving, "CLIENT", "KILL", "TYPE", kind)
 			if kind == "normal" {
-				a.want("$-1\r\n", "GET", "k")
+				a.doExpect("$-1\r\n", "GET", "k")
 				return
 			}
-			eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.do(serving, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
-			env.do(promoted, "PUBLISH", "ch", "hello")
+			eventually(t, "the subscription to be restored", func() bool { return fmt.Sprint(env.doOnNode(serving, "PUBSUB", "NUMSUB", "ch")) == "[ch 1]" })
+			env.doOnNode(promoted, "PUBLISH", "ch", "hello")
 			a.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 		})
 	}

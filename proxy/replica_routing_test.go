@@ -14,23 +14,23 @@ import (
 )
 
 // withReplicaReads makes the first listener send reads to replicas.
-func fromReplicas(cfg *config.Config) {
+func withReplicaReads(cfg *config.Config) {
 	l := &cfg.Listeners[0]
 	l.Mode, l.Reads = config.Shared, config.FromReplicas
 }
 
 // newReplicaReadsEnv starts a proxy in front of the master and replicas of c, with a scripted
 // Sentinel, and waits until the replicas are usable.
-func newReading(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *world {
+func newReplicaReadsEnv(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *testEnv {
 	t.Helper()
-	env := newWorld(t, c.Nodes[0].Addr, append([]func(*config.Config){fromReplicas}, changes...)...)
-	env.follow(c.Nodes[0], c.Nodes[1:]...)
+	env := newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){withReplicaReads}, changes...)...)
+	env.announceReplicas(c.Nodes[0], c.Nodes[1:]...)
 	return env
 }
 
 // announceReplicas makes the Sentinel report the given replicas, and waits until the View includes
 // them.
-func (env *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
+func (env *testEnv) announceReplicas(master *redistest.Node, replicas ...*redistest.Node) {
 	env.t.Helper()
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
@@ -44,9 +44,9 @@ func (env *world) follow(master *redistest.Node, replicas ...*redistest.Node) {
 
 // replicaReadCounts returns how many commands replicas have answered, and how many of their replies
 // were too old to use.
-func (env *world) readAt() (n, tooOld uint64) {
-	env.settled()
-	m := env.p.masters[0]
+func (env *testEnv) replicaReadCounts() (n, tooOld uint64) {
+	env.syncLoops()
+	m := env.proxy.masters[0]
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range m.replicaReads {
@@ -57,14 +57,14 @@ func (env *world) readAt() (n, tooOld uint64) {
 }
 
 // writeAndAwaitReplicaRead returns a new client that has set key and then read it from a replica.
-func (env *world) reader(key, value string) *client {
+func (env *testEnv) writeAndAwaitReplicaRead(key, value string) *client {
 	env.t.Helper()
 	a := env.dial()
-	a.want(ok, "SET", key, value)
-	before, _ := env.readAt()
+	a.doExpect(ok, "SET", key, value)
+	before, _ := env.replicaReadCounts()
 	eventually(env.t, "a replica to answer", func() bool {
-		a.want(bulk(value), "GET", key)
-		n, _ := env.readAt()
+		a.doExpect(bulk(value), "GET", key)
+		n, _ := env.replicaReadCounts()
 		return n > before
 	})
 	return a
@@ -73,14 +73,14 @@ func (env *world) reader(key, value string) *client {
 // TestReadsGoToReplicas checks that replicas answer all reads of a client that does not write.
 func TestReadsGoToReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c)
-	a := env.reader("k", "v")
-	before, _ := env.readAt()
+	env := newReplicaReadsEnv(t, c)
+	a := env.writeAndAwaitReplicaRead("k", "v")
+	before, _ := env.replicaReadCounts()
 	for range 100 {
-		a.send(lines("GET k", "EXISTS k", "GET none"))
+		a.send(encodePipeline("GET k", "EXISTS k", "GET none"))
 		a.expect(bulk("v"), integer(1), "$-1\r\n")
 	}
-	n, tooOld := env.readAt()
+	n, tooOld := env.replicaReadCounts()
 	t.Logf("replicas answered %d of 300 reads; %d replies were too old", n-before, tooOld)
 	if n-before != 300 {
 		t.Errorf("replicas answered %d of 300 reads, want all; %d replies were too old", n-before, tooOld)
@@ -91,77 +91,77 @@ func TestReadsGoToReplicas(t *testing.T) {
 // message. A message may announce a write that no replica has yet.
 func TestReadAfterPubSubMessageIsNotStale(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
-	link := lagging(t, c, 0)[0]
+	env := newReplicaReadsEnv(t, c)
+	link := delayReplication(t, c, 0)[0]
 	a, b := env.dial(), env.dial()
-	b.want(ok, "SET", "k", "0")
-	eventually(t, "a replica to answer", func() bool { a.want(bulk("0"), "GET", "k"); n, _ := env.readAt(); return n > 0 })
-	a.cmd("SUBSCRIBE", "ch")
+	b.doExpect(ok, "SET", "k", "0")
+	eventually(t, "a replica to answer", func() bool { a.doExpect(bulk("0"), "GET", "k"); n, _ := env.replicaReadCounts(); return n > 0 })
+	a.sendCommand("SUBSCRIBE", "ch")
 	a.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
 	link.SetDelay(time.Second)
-	b.want(ok, "SET", "k", "1")
-	b.want(integer(1), "PUBLISH", "ch", "k has changed")
+	b.doExpect(ok, "SET", "k", "1")
+	b.doExpect(integer(1), "PUBLISH", "ch", "k has changed")
 	a.expect(array(bulk("message"), bulk("ch"), bulk("k has changed")))
-	a.cmd("UNSUBSCRIBE", "ch")
+	a.sendCommand("UNSUBSCRIBE", "ch")
 	a.expect(array(bulk("unsubscribe"), bulk("ch"), integer(0)))
-	a.want(bulk("1"), "GET", "k")
+	a.doExpect(bulk("1"), "GET", "k")
 }
 
 // TestReplicaReadsContinueWithoutMaster checks that clients that only read are served while there
 // is no master. A write is held, and so is everything pipelined after it.
 func TestReplicaReadsContinueWithoutMaster(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c)
-	a, b := env.reader("a", "1"), env.reader("b", "1")
-	env.fence()
+	env := newReplicaReadsEnv(t, c)
+	a, b := env.writeAndAwaitReplicaRead("a", "1"), env.writeAndAwaitReplicaRead("b", "1")
+	env.fenceMaster()
 	for range 10 {
-		a.want(bulk("1"), "GET", "a")
+		a.doExpect(bulk("1"), "GET", "a")
 	}
-	b.send(lines("GET b", "INCR b", "GET b"))
-	b.silent(100 * time.Millisecond)
-	a.want(bulk("1"), "GET", "a")
-	env.abort()
+	b.send(encodePipeline("GET b", "INCR b", "GET b"))
+	b.expectNoReply(100 * time.Millisecond)
+	a.doExpect(bulk("1"), "GET", "a")
+	env.abortFailover()
 	b.expect(bulk("1"), integer(2), bulk("2"))
 
 	c.Nodes[0].Kill()
-	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
 	for range 10 {
-		a.want(bulk("1"), "GET", "a")
+		a.doExpect(bulk("1"), "GET", "a")
 	}
 	_, err := c.Nodes[1].Do(t.Context(), "REPLICAOF", "NO", "ONE")
 	must(t, err)
-	a.want(bulk("1"), "GET", "a")
-	follow(t, c.Nodes[2], c.Nodes[1].Addr)
-	a.want(bulk("1"), "GET", "a")
-	env.move(c.Nodes[1].Addr)
-	env.follow(c.Nodes[1], c.Nodes[2])
+	a.doExpect(bulk("1"), "GET", "a")
+	makeReplicaOf(t, c.Nodes[2], c.Nodes[1].Addr)
+	a.doExpect(bulk("1"), "GET", "a")
+	env.switchMaster(c.Nodes[1].Addr)
+	env.announceReplicas(c.Nodes[1], c.Nodes[2])
 	for _, k := range []*client{a, b} {
-		k.want(ok, "SET", "c", "3")
-		k.want(bulk("3"), "GET", "c")
+		k.doExpect(ok, "SET", "c", "3")
+		k.doExpect(bulk("3"), "GET", "c")
 	}
-	env.reader("c", "4")
+	env.writeAndAwaitReplicaRead("c", "4")
 }
 
 // TestReadsMoveToRemainingReplica runs without a master. One replica hangs with reads in flight.
 // The other is promoted and closes its connections, as Sentinel makes it do.
 func TestReadsMoveToRemainingReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c)
+	env := newReplicaReadsEnv(t, c)
 	var clients []*client
 	for range 20 {
-		clients = append(clients, env.reader("k", "v"))
+		clients = append(clients, env.writeAndAwaitReplicaRead("k", "v"))
 	}
 	readOnAllClients := func() {
 		t.Helper()
 		for _, a := range clients {
-			a.cmd("GET", "k")
+			a.sendCommand("GET", "k")
 		}
 		for _, a := range clients {
 			a.expect(bulk("v"))
 		}
 	}
 	c.Nodes[0].Kill()
-	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
 	for _, n := range c.Nodes[1:] {
 		eventually(t, "the replica's link to go down", func() bool {
 			info, err := n.Info(t.Context(), "replication")
@@ -186,34 +186,34 @@ func TestReadsMoveToRemainingReplica(t *testing.T) {
 // TestReadsAvoidReplicaThatRefusesStaleData checks that, without a master, reads go to the replica
 // that still serves stale data.
 func TestReadsAvoidReplicaThatRefusesStaleData(t *testing.T) {
-	nobodyLeaves(t) // a rerouted read would go to the master
+	disableStallRerouting(t) // a rerouted read would go to the master
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c)
-	a := env.reader("k", "v")
+	env := newReplicaReadsEnv(t, c)
+	a := env.writeAndAwaitReplicaRead("k", "v")
 	for _, n := range c.Nodes[1:] {
-		env.do(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
+		env.doOnNode(n, "CONFIG", "SET", "replica-serve-stale-data", "no")
 	}
 	c.Nodes[0].Kill()
-	env.believe("without a master", func(v *sentinel.View) bool { return !v.Serving() })
-	env.do(c.Nodes[2], "CONFIG", "SET", "replica-serve-stale-data", "yes")
+	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
+	env.doOnNode(c.Nodes[2], "CONFIG", "SET", "replica-serve-stale-data", "yes")
 	for range 10 {
-		a.want(bulk("v"), "GET", "k")
+		a.doExpect(bulk("v"), "GET", "k")
 	}
-	env.do(c.Nodes[2], "CONFIG", "SET", "replica-serve-stale-data", "no")
-	a.cmd("GET", "k")
-	a.silent(50 * time.Millisecond)
-	env.do(c.Nodes[1], "REPLICAOF", "NO", "ONE")
-	env.move(c.Nodes[1].Addr)
+	env.doOnNode(c.Nodes[2], "CONFIG", "SET", "replica-serve-stale-data", "no")
+	a.sendCommand("GET", "k")
+	a.expectNoReply(50 * time.Millisecond)
+	env.doOnNode(c.Nodes[1], "REPLICAOF", "NO", "ONE")
+	env.switchMaster(c.Nodes[1].Addr)
 	a.expect(bulk("v"))
 }
 
 // TestReadsSurviveReplicaFailures kills one replica and freezes the other while clients read.
 func TestReadsSurviveReplicaFailures(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c)
+	env := newReplicaReadsEnv(t, c)
 	var clients []*client
 	for range 10 {
-		clients = append(clients, env.reader("k", "v"))
+		clients = append(clients, env.writeAndAwaitReplicaRead("k", "v"))
 	}
 	for _, injectFault := range []func(){
 		c.Nodes[1].Kill,
@@ -223,11 +223,11 @@ func TestReadsSurviveReplicaFailures(t *testing.T) {
 			if i == len(clients)/2 {
 				injectFault()
 			}
-			a.send(lines("GET k", "GET k"))
+			a.send(encodePipeline("GET k", "GET k"))
 		}
 		for _, a := range clients {
 			a.expect(bulk("v"), bulk("v"))
-			a.want(bulk("v"), "GET", "k")
+			a.doExpect(bulk("v"), "GET", "k")
 		}
 	}
 	must(t, c.Nodes[2].Thaw())
@@ -236,24 +236,24 @@ func TestReadsSurviveReplicaFailures(t *testing.T) {
 // TestReadsReturnToReplicaAfterLag checks that a replica is used again after a lag spike, even if
 // clients read and write without a pause.
 func TestReadsReturnToReplicaAfterLag(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
-	a, b := env.reader("k", "v"), env.dial()
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env := newReplicaReadsEnv(t, c)
+	a, b := env.writeAndAwaitReplicaRead("k", "v"), env.dial()
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, pool := range l.backends[0].replicaPools {
 			for _, r := range pool.conns {
 				r.lag = time.Second
 			}
 		}
 	})
-	b.want(ok, "SET", "n", "0")
-	a.want(ok, "SET", "k", "v")
-	before, _ := env.readAt()
+	b.doExpect(ok, "SET", "n", "0")
+	a.doExpect(ok, "SET", "k", "v")
+	before, _ := env.replicaReadCounts()
 	eventually(t, "the replica to answer", func() bool {
-		b.wantPrefix(":", "INCR", "n")
-		a.want(bulk("v"), "GET", "k")
-		n, _ := env.readAt()
+		b.doExpectPrefix(":", "INCR", "n")
+		a.doExpect(bulk("v"), "GET", "k")
+		n, _ := env.replicaReadCounts()
 		return n > before
 	})
 }
@@ -262,18 +262,18 @@ func TestReadsReturnToReplicaAfterLag(t *testing.T) {
 // reads.
 func TestSkipPriorityZeroReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c, func(cfg *config.Config) { cfg.Listeners[0].SkipPriority0 = true })
+	env := newReplicaReadsEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].SkipPriority0 = true })
 	env.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas[0].Fields = map[string]string{"slave-priority": "0"}
 	})
 	eventually(t, "the View to show priority 0", func() bool {
 		return slices.ContainsFunc(env.tracker.View().Replicas(), func(r sentinel.Replica) bool { return r.Priority == 0 })
 	})
-	a := env.reader("k", "v")
+	a := env.writeAndAwaitReplicaRead("k", "v")
 	for range 100 {
-		a.want(bulk("v"), "GET", "k")
+		a.doExpect(bulk("v"), "GET", "k")
 	}
-	for _, r := range env.p.Stats().Masters[0].Reads {
+	for _, r := range env.proxy.Stats().Masters[0].Reads {
 		if r.Address != c.Nodes[2].Addr {
 			t.Errorf("replica %s answered %d reads, want none", r.Address, r.Answered)
 		}
@@ -287,34 +287,34 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Server: server, Replicas: 1})
-			env := newReading(t, c)
-			env.do(c.Nodes[1], "CONFIG", "SET", "replica-read-only", "no")
+			env := newReplicaReadsEnv(t, c)
+			env.doOnNode(c.Nodes[1], "CONFIG", "SET", "replica-read-only", "no")
 			loadLibrary := func(flags string) {
-				env.do(c.Nodes[0], "FUNCTION", "LOAD", "REPLACE", "#!lua name=lib\n"+
+				env.doOnNode(c.Nodes[0], "FUNCTION", "LOAD", "REPLACE", "#!lua name=lib\n"+
 					"redis.register_function('incr', function(keys) return redis.call('INCR', keys[1]) end)\n"+
 					"redis.register_function{function_name='get', callback=function(keys) "+
 					"if redis.call('GET', keys[1]) == '3' then return redis.call('INCR', keys[1]) end "+
 					"return redis.call('GET', keys[1]) end, flags={"+flags+"}}")
 			}
 			loadLibrary("'no-writes'")
-			a := env.reader("k", "1")
-			before, _ := env.readAt()
+			a := env.writeAndAwaitReplicaRead("k", "1")
+			before, _ := env.replicaReadCounts()
 			for range 100 {
-				a.send(lines("GET k", "FCALL get 1 k", "fcall get 1 k", "FCALL_RO get 1 k"))
+				a.send(encodePipeline("GET k", "FCALL get 1 k", "fcall get 1 k", "FCALL_RO get 1 k"))
 				a.expect(bulk("1"), bulk("1"), bulk("1"), bulk("1"))
 			}
-			if n, _ := env.readAt(); n-before < 300 {
+			if n, _ := env.replicaReadCounts(); n-before < 300 {
 				t.Errorf("the replica answered %d of 400 commands, want at least 300", n-before)
 			}
-			a.send(lines("GET k", "FCALL incr 1 k", "GET k"))
+			a.send(encodePipeline("GET k", "FCALL incr 1 k", "GET k"))
 			a.expect(bulk("1"), integer(2), bulk("2"))
-			a.want(integer(3), "FCALL", "incr", "1", "k")
+			a.doExpect(integer(3), "FCALL", "incr", "1", "k")
 			loadLibrary("")
-			a = env.reader("k", "3")
-			a.want(integer(4), "FCALL", "get", "1", "k")
-			a.wantPrefix("-", "FCALL_RO", "incr", "1", "k")
+			a = env.writeAndAwaitReplicaRead("k", "3")
+			a.doExpect(integer(4), "FCALL", "get", "1", "k")
+			a.doExpectPrefix("-", "FCALL_RO", "incr", "1", "k")
 			for _, n := range c.Nodes {
-				eventually(t, "both nodes to have the final value", func() bool { return env.do(n, "GET", "k") == "4" })
+				eventually(t, "both nodes to have the final value", func() bool { return env.doOnNode(n, "GET", "k") == "4" })
 			}
 		})
 	}
@@ -324,29 +324,29 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 // client, and that its sender still gets the reply.
 func TestSlowReplicaReadDoesNotDelayOthers(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
-	a, b := env.reader("a", "1"), env.reader("b", "1")
+	env := newReplicaReadsEnv(t, c)
+	a, b := env.writeAndAwaitReplicaRead("a", "1"), env.writeAndAwaitReplicaRead("b", "1")
 	script := "local t = redis.call('time') repeat local u = redis.call('time') until (u[1]-t[1])*1000000+u[2]-t[2] > 1500000 return 7"
-	a.cmd("EVAL_RO", script, "0")
-	env.onLoop(env.p.loops[0], func(*loop) {}) // wait until the command is sent
-	b.want(bulk("1"), "GET", "b")
-	a.silent(10 * time.Millisecond) // b got its reply first
+	a.sendCommand("EVAL_RO", script, "0")
+	env.runOnLoop(env.proxy.loops[0], func(*loop) {}) // wait until the command is sent
+	b.doExpect(bulk("1"), "GET", "b")
+	a.expectNoReply(10 * time.Millisecond) // b got its reply first
 	a.expect(integer(7))
 }
 
 // TestLargeReadsFromReplicas checks that large replies from a replica are streamed to the client.
 func TestLargeReadsFromReplicas(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
+	env := newReplicaReadsEnv(t, c)
 	large := strings.Repeat("x", 400<<10)
-	env.dial().want(ok, "SET", "large", large)
-	eventually(t, "the replica to have the large value", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(len(large)) })
-	a := env.reader("k", "v")
+	env.dial().doExpect(ok, "SET", "large", large)
+	eventually(t, "the replica to have the large value", func() bool { return env.doOnNode(c.Nodes[1], "STRLEN", "large") == int64(len(large)) })
+	a := env.writeAndAwaitReplicaRead("k", "v")
 	for range 20 {
-		a.send(lines("GET k", "GET large", "GET k", "GET large"))
+		a.send(encodePipeline("GET k", "GET large", "GET k", "GET large"))
 		a.expect(bulk("v"), bulk(large), bulk("v"), bulk(large))
 	}
-	if n, _ := env.readAt(); n < 20 {
+	if n, _ := env.replicaReadCounts(); n < 20 {
 		t.Errorf("the replica answered %d reads, want at least 20", n)
 	}
 }
@@ -355,13 +355,13 @@ func TestLargeReadsFromReplicas(t *testing.T) {
 // its only client is read again when holdfast closes that client.
 func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
+	env := newReplicaReadsEnv(t, c)
 	const large = 8 << 20
-	env.do(c.Nodes[0], "SETRANGE", "large", large-1, "x")
-	eventually(t, "the replica to have the large value", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(large) })
-	env.reader("k", "v").cmd("GETRANGE", "large", "0", "-1")
+	env.doOnNode(c.Nodes[0], "SETRANGE", "large", large-1, "x")
+	eventually(t, "the replica to have the large value", func() bool { return env.doOnNode(c.Nodes[1], "STRLEN", "large") == int64(large) })
+	env.writeAndAwaitReplicaRead("k", "v").sendCommand("GETRANGE", "large", "0", "-1")
 	eventually(t, "the replica connection to be throttled", func() (throttled bool) {
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, r := range l.replicas.active {
 				if r.throttled {
 					throttled = true
@@ -373,7 +373,7 @@ func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 		})
 		return throttled
 	})
-	env.reader("k", "w")
+	env.writeAndAwaitReplicaRead("k", "w")
 }
 
 // TestPartlyAnsweredBatchResetsReadPosition covers a replica that fails after the first of two
@@ -381,12 +381,12 @@ func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 // becomes unknown.
 func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
-	a := env.reader("k", "v")
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+	env := newReplicaReadsEnv(t, c)
+	a := env.writeAndAwaitReplicaRead("k", "v")
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
-				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(lines("GET k", "GET k")), count: 2, answered: 1}
+				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
 				s.readPos = readPosition{replPosition: replPosition{1, 900}, batch: b}
 				if l.replicas.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
 					t.Errorf("read position = %+v, want unknown", s.readPos.replPosition)
@@ -401,17 +401,17 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 // replication offsets, reads from the master.
 func TestReplicaReadsRequireInfoPermission(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
+	env := newReplicaReadsEnv(t, c)
 	for _, n := range c.Nodes {
-		env.do(n, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-info")
+		env.doOnNode(n, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-info")
 	}
 	a := env.dial()
-	a.want(ok, "AUTH", "app", "secret")
-	a.want(ok, "SET", "k", "v")
+	a.doExpect(ok, "AUTH", "app", "secret")
+	a.doExpect(ok, "SET", "k", "v")
 	for range 20 {
-		a.want(bulk("v"), "GET", "k")
+		a.doExpect(bulk("v"), "GET", "k")
 	}
-	if n, _ := env.readAt(); n != 0 {
+	if n, _ := env.replicaReadCounts(); n != 0 {
 		t.Errorf("the replica answered %d reads, want 0", n)
 	}
 }
@@ -420,16 +420,16 @@ func TestReplicaReadsRequireInfoPermission(t *testing.T) {
 // answer later EVAL_RO calls of that script.
 func TestEvalROScriptIsLoadedOnMaster(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c)
-	a := env.reader("k", "v")
+	env := newReplicaReadsEnv(t, c)
+	a := env.writeAndAwaitReplicaRead("k", "v")
 	script := "return redis.call('GET', KEYS[1])"
-	a.want(bulk("v"), "EVAL_RO", script, "1", "k")
-	a.want(bulk("v"), "EVALSHA", fmt.Sprintf("%x", sha1.Sum([]byte(script))), "1", "k")
-	before, _ := env.readAt()
+	a.doExpect(bulk("v"), "EVAL_RO", script, "1", "k")
+	a.doExpect(bulk("v"), "EVALSHA", fmt.Sprintf("%x", sha1.Sum([]byte(script))), "1", "k")
+	before, _ := env.replicaReadCounts()
 	for range 100 {
-		a.want(bulk("v"), "EVAL_RO", script, "1", "k")
+		a.doExpect(bulk("v"), "EVAL_RO", script, "1", "k")
 	}
-	if n, _ := env.readAt(); n-before < 50 {
+	if n, _ := env.replicaReadCounts(); n-before < 50 {
 		t.Errorf("the replica answered %d of 100 calls, want at least 50", n-before)
 	}
 }

@@ -13,11 +13,11 @@ const largeValueSize = 16 << 20
 
 // newLargeValueEnv starts a proxy whose only replica has a value of largeValueSize bytes under the
 // key "large".
-func newLargeValueEnv(t *testing.T, changes ...func(*config.Config)) *world {
+func newLargeValueEnv(t *testing.T, changes ...func(*config.Config)) *testEnv {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReading(t, c, changes...)
-	env.do(c.Nodes[0], "SETRANGE", "large", largeValueSize-1, "\x00")
-	eventually(t, "the value to be replicated", func() bool { return env.do(c.Nodes[1], "STRLEN", "large") == int64(largeValueSize) })
+	env := newReplicaReadsEnv(t, c, changes...)
+	env.doOnNode(c.Nodes[0], "SETRANGE", "large", largeValueSize-1, "\x00")
+	eventually(t, "the value to be replicated", func() bool { return env.doOnNode(c.Nodes[1], "STRLEN", "large") == int64(largeValueSize) })
 	return env
 }
 
@@ -27,26 +27,26 @@ func TestSlowReplicaReaderDoesNotDelayOthers(t *testing.T) {
 	for _, consistency := range []config.Consistency{config.BySession, config.Eventual} {
 		t.Run(string(consistency), func(t *testing.T) {
 			env := newLargeValueEnv(t, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
-			env.dial().want(ok, "SET", "k", "v")
+			env.dial().doExpect(ok, "SET", "k", "v")
 			for slow := range 2 {
 				both := []*client{env.dial(), env.dial()}
 				for _, c := range both {
 					eventually(t, "a replica to answer", func() bool {
-						before, _ := env.readAt()
-						reply := c.ask("GET", "k")
-						n, _ := env.readAt()
+						before, _ := env.replicaReadCounts()
+						reply := c.do("GET", "k")
+						n, _ := env.replicaReadCounts()
 						return n > before && reply == bulk("v")
 					})
 				}
 				keys := []string{"k", "k"}
 				keys[slow] = "large"
-				env.onLoop(env.p.loops[0], func(*loop) {
+				env.runOnLoop(env.proxy.loops[0], func(*loop) {
 					for i, c := range both {
-						c.cmd("GET", keys[i])
+						c.sendCommand("GET", keys[i])
 					}
 				})
 				both[1-slow].expect(bulk("v"))
-				both[1-slow].want(pong, "PING")
+				both[1-slow].doExpect(pong, "PING")
 				both[slow].reset()
 			}
 		})
@@ -55,14 +55,14 @@ func TestSlowReplicaReaderDoesNotDelayOthers(t *testing.T) {
 
 // A drain must not insert its MOVING push into the middle of a replica's reply.
 func TestMovingPushDoesNotSplitReplicaReply(t *testing.T) {
-	env := newLargeValueEnv(t, longDrain)
+	env := newLargeValueEnv(t, withLongDrainTimeout)
 	c := env.dial()
-	c.wantPrefix("%", "HELLO", "3")
-	c.want(ok, "CLIENT", "MAINT_NOTIFICATIONS", "ON", "MOVING-ENDPOINT-TYPE", "none")
-	eventually(t, "a replica to answer", func() bool { c.ask("GET", "k"); n, _ := env.readAt(); return n > 0 })
-	c.cmd("GETRANGE", "large", "0", "-1")
-	eventually(t, "the reply to accumulate in the output buffer", func() bool { _, out := env.held(); return out > 1<<20 })
-	done := env.drain()
+	c.doExpectPrefix("%", "HELLO", "3")
+	c.doExpect(ok, "CLIENT", "MAINT_NOTIFICATIONS", "ON", "MOVING-ENDPOINT-TYPE", "none")
+	eventually(t, "a replica to answer", func() bool { c.do("GET", "k"); n, _ := env.replicaReadCounts(); return n > 0 })
+	c.sendCommand("GETRANGE", "large", "0", "-1")
+	eventually(t, "the reply to accumulate in the output buffer", func() bool { _, out := env.largestBuffers(); return out > 1<<20 })
+	done := env.startDrain()
 	c.expect(bulk(strings.Repeat("\x00", largeValueSize)))
-	env.ends(done)
+	env.waitForDrain(done)
 }

@@ -12,21 +12,21 @@ import (
 // TestDemotedMasterRoleIsNotForwarded checks that clients never see the replica role of a demoted
 // master. A client library that sees it refuses all writes.
 func TestDemotedMasterRoleIsNotForwarded(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Sentinel.PollInterval = config.Duration(time.Minute) })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Sentinel.PollInterval = config.Duration(time.Minute) })
 	for _, pipeline := range [][]string{
 		{"INFO replication"}, {"info"}, {"ROLE"}, {"HELLO"}, {"HELLO 3"}, {"PING", "INFO replication", "ROLE", "GET k", "INFO"},
 		{"MULTI", "GET k", "ROLE", "EXEC"},
 	} {
 		c, warm := env.dial(), env.dial()
-		warm.wantPrefix("%", "HELLO", "3") // so that the connections exist before the demotion
-		c.send(lines("MULTI", "EXEC", "PING"))
+		warm.doExpectPrefix("%", "HELLO", "3") // so that the connections exist before the demotion
+		c.send(encodePipeline("MULTI", "EXEC", "PING"))
 		c.expect(ok, "*0\r\n", pong)
 		host, port, _ := strings.Cut(two.Addr, ":")
-		env.do(one, "REPLICAOF", host, port)
-		c.send(lines(pipeline...))
+		env.doOnNode(one, "REPLICAOF", host, port)
+		c.send(encodePipeline(pipeline...))
 		eventually(t, "the master to be in doubt", func() bool { return !env.tracker.View().Serving() })
-		env.move(two.Addr)
+		env.switchMaster(two.Addr)
 		var all string
 		for range pipeline {
 			if reply := c.read(); reply[0] == '-' {
@@ -38,22 +38,22 @@ func TestDemotedMasterRoleIsNotForwarded(t *testing.T) {
 		if strings.Contains(all, "role:slave") || strings.Contains(all, bulk("slave")) || strings.Contains(all, bulk("replica")) || !strings.Contains(all, "master") {
 			t.Errorf("pipeline %q: replies = %q, want role master", pipeline, all)
 		}
-		env.do(one, "REPLICAOF", "NO", "ONE")
+		env.doOnNode(one, "REPLICAOF", "NO", "ONE")
 		one, two = two, one
 	}
 }
 
 // TestValueResemblingRoleIsForwarded checks that a stored value is not mistaken for an INFO reply.
 func TestValueResemblingRoleIsForwarded(t *testing.T) {
-	c := newWorld(t, realRedis(t).Addr).dial()
+	c := newTestEnv(t, startRedis(t).Addr).dial()
 	const value = "# Replication\r\nrole:slave\r\n"
-	c.want(ok, "SET", "k", value)
-	c.send(lines("GET k", "MULTI", "GET k", "INFO keyspace", "EXEC"))
+	c.doExpect(ok, "SET", "k", value)
+	c.send(encodePipeline("GET k", "MULTI", "GET k", "INFO keyspace", "EXEC"))
 	c.expect(bulk(value), ok, queued, queued)
 	c.expectPrefix("*2\r\n" + bulk(value))
 }
 
 func TestReplicaListenerReportsReplicaRole(t *testing.T) {
-	c := newDeputy(t, redistest.New(t, redistest.Options{Replicas: 1})).dial()
-	c.wantPrefix("*5\r\n"+bulk("slave"), "ROLE")
+	c := newReplicaRoleEnv(t, redistest.New(t, redistest.Options{Replicas: 1})).dial()
+	c.doExpectPrefix("*5\r\n"+bulk("slave"), "ROLE")
 }

@@ -11,7 +11,7 @@ import (
 // connection, as soon as it has read the header. holdfast, which is streaming that command, must do
 // the same without affecting other clients.
 func TestErrorReplyBeforeCommandIsComplete(t *testing.T) {
-	protected, limited := lockedRedis(t, "secret"), realRedis(t, "--proto-max-bulk-len", "1mb")
+	protected, limited := startRedisWithPassword(t, "secret"), startRedis(t, "--proto-max-bulk-len", "1mb")
 	for name, tc := range map[string]struct {
 		server *redistest.Node
 		reply  string
@@ -20,9 +20,9 @@ func TestErrorReplyBeforeCommandIsComplete(t *testing.T) {
 		"over the server's limit": {limited, "-ERR Protocol error: invalid bulk length\r\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newWorld(t, tc.server.Addr)
+			env := newTestEnv(t, tc.server.Addr)
 			other := env.dial()
-			other.ask("PING")
+			other.do("PING")
 			for _, sent := range []int{100_000, 70_000, 300_000} {
 				c := env.dial()
 				_, _ = c.nc.Write([]byte("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5000000\r\n" + strings.Repeat("x", sent))) // The connection may be closed during the write.
@@ -32,9 +32,9 @@ func TestErrorReplyBeforeCommandIsComplete(t *testing.T) {
 						break
 					}
 				}
-				eventually(t, "the client to be closed", func() bool { return env.p.Stats().Clients == 1 })
+				eventually(t, "the client to be closed", func() bool { return env.proxy.Stats().Clients == 1 })
 			}
-			other.ask("PING")
+			other.do("PING")
 		})
 	}
 }

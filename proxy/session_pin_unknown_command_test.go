@@ -36,16 +36,16 @@ func TestUnknownCommandKeepsItsConnection(t *testing.T) {
 					c.WriteError("ERR no such fieldset")
 				}
 			})
-			env := newWorld(t, a.Addr())
-			env.nodes = append(env.nodes, a)
+			env := newTestEnv(t, a.Addr())
+			env.scriptedNodes = append(env.scriptedNodes, a)
 			one, two, three := env.dial(), env.dial(), env.dial()
-			one.want(ok, "HIMPORT", "PREPARE", "f", "name")
-			two.want(ok, "HIMPORT", "PREPARE", "f", "price")
+			one.doExpect(ok, "HIMPORT", "PREPARE", "f", "name")
+			two.doExpect(ok, "HIMPORT", "PREPARE", "f", "price")
 			for range 2 * temporaryPinCommands {
-				one.want(bulk("name"), "HIMPORT", "SET", "h", "f", "v")
-				two.want(bulk("price"), "HIMPORT", "SET", "h", "f", "v")
+				one.doExpect(bulk("name"), "HIMPORT", "SET", "h", "f", "v")
+				two.doExpect(bulk("price"), "HIMPORT", "SET", "h", "f", "v")
 			}
-			three.wantPrefix("-ERR no such fieldset", "HIMPORT", "SET", "h", "f", "v")
+			three.doExpectPrefix("-ERR no such fieldset", "HIMPORT", "SET", "h", "f", "v")
 		})
 	}
 }

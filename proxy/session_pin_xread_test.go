@@ -9,11 +9,11 @@ import (
 // TestBlockingStreamReadIsPinned checks that a stream read with BLOCK gets an exclusive upstream,
 // however its arguments are written.
 func TestBlockingStreamReadIsPinned(t *testing.T) {
-	onlyShared(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	for _, group := range [][]any{{"s", "g"}, {"s", "block"}, {"s", "streams"}, {"block", "g"}} {
-		env.do(node, "XGROUP", "CREATE", group[0], group[1], "$", "MKSTREAM")
+		env.doOnNode(node, "XGROUP", "CREATE", group[0], group[1], "$", "MKSTREAM")
 	}
 	reads := map[string]bool{
 		string(command.Encode("XREAD", "BLOCK\x00", "0", "STREAMS", "s", "$")): true, // Redis compares options as C strings
@@ -29,28 +29,28 @@ func TestBlockingStreamReadIsPinned(t *testing.T) {
 		"XREADGROUP NOACK BLOCK 0 GROUP g c STREAMS s >":         true,
 		"XREADGROUP COUNT 1 NOACK GROUP g c BLOCK 0 STREAMS s >": true,
 	} {
-		reads[line(cmd)] = blocks
+		reads[encodeCommand(cmd)] = blocks
 	}
 	other := env.dial()
-	other.want(pong, "PING")
+	other.doExpect(pong, "PING")
 	for frame, blocks := range reads {
 		c := env.dial()
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 		c.send(frame)
 		if !blocks {
 			c.read()
-			if pinned := env.own(); pinned != 0 {
+			if pinned := env.numPinned(); pinned != 0 {
 				t.Errorf("%q was pinned although it does not block", frame)
 			}
 			continue
 		}
-		env.blocked(node, 1)
-		if pinned := env.own(); pinned != 1 {
+		env.waitForBlockedClients(node, 1)
+		if pinned := env.numPinned(); pinned != 1 {
 			t.Fatalf("%q blocks on a shared upstream", frame)
 		}
-		other.want(pong, "PING")
+		other.doExpect(pong, "PING")
 		c.close()
-		env.blocked(node, 0)
-		eventually(t, "the session to be closed", func() bool { return env.own() == 0 })
+		env.waitForBlockedClients(node, 0)
+		eventually(t, "the session to be closed", func() bool { return env.numPinned() == 0 })
 	}
 }

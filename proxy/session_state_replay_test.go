@@ -9,7 +9,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-const forgetAll = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
+const invalidateAllPush = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
 // TestTrackingPrefixesAccumulate checks that prefixes from several CLIENT TRACKING calls are
 // combined on replay, as Redis combines them.
@@ -23,22 +23,22 @@ func TestTrackingPrefixesAccumulate(t *testing.T) {
 		"named like options":    {[]string{"BCAST PREFIX redirect", "BCAST PREFIX prefix"}, []string{"prefix1", "redirect1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			one, two := realRedis(t), realRedis(t)
-			env := newWorld(t, one.Addr)
+			one, two := startRedis(t), startRedis(t)
+			env := newTestEnv(t, one.Addr)
 			c := env.dial()
-			c.wantPrefix("%7", "HELLO", "3")
+			c.doExpectPrefix("%7", "HELLO", "3")
 			for _, options := range tc.tracking {
-				c.want(ok, strings.Fields("CLIENT TRACKING on "+options)...)
+				c.doExpect(ok, strings.Fields("CLIENT TRACKING on "+options)...)
 			}
-			env.move(two.Addr)
-			c.expect(forgetAll)
+			env.switchMaster(two.Addr)
+			c.expect(invalidateAllPush)
 			for _, k := range []string{"a:1", "b:1", "c:1", "d:1", "prefix1", "redirect1"} {
-				env.do(two, "SET", k, "v")
+				env.doOnNode(two, "SET", k, "v")
 				if slices.Contains(tc.invalidated, k) {
 					c.expect(push(bulk("invalidate"), array(bulk(k))))
 				}
 			}
-			c.want(pong, "PING")
+			c.doExpect(pong, "PING")
 		})
 	}
 }
@@ -47,23 +47,23 @@ func TestTrackingPrefixesAccumulate(t *testing.T) {
 // transaction, even if a failover happens in between.
 func TestClientCachingAppliesToNextCommand(t *testing.T) {
 	for name, tc := range map[string]struct{ before, after string }{
-		"a command":                    {lines("CLIENT CACHING yes"), lines("GET k")},
-		"after another CLIENT command": {lines("CLIENT CACHING yes", "CLIENT GETNAME"), lines("GET k")},
-		"a transaction":                {lines("CLIENT CACHING yes"), lines("MULTI", "GET other", "GET k", "EXEC")},
-		"an open transaction":          {lines("CLIENT CACHING yes", "MULTI", "GET other"), lines("GET k", "EXEC")},
-		"none, already consumed":       {lines("CLIENT CACHING yes", "GET other"), lines("GET k")},
+		"a command":                    {encodePipeline("CLIENT CACHING yes"), encodePipeline("GET k")},
+		"after another CLIENT command": {encodePipeline("CLIENT CACHING yes", "CLIENT GETNAME"), encodePipeline("GET k")},
+		"a transaction":                {encodePipeline("CLIENT CACHING yes"), encodePipeline("MULTI", "GET other", "GET k", "EXEC")},
+		"an open transaction":          {encodePipeline("CLIENT CACHING yes", "MULTI", "GET other"), encodePipeline("GET k", "EXEC")},
+		"none, already consumed":       {encodePipeline("CLIENT CACHING yes", "GET other"), encodePipeline("GET k")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			one, two := realRedis(t), realRedis(t)
-			env := newWorld(t, one.Addr)
+			one, two := startRedis(t), startRedis(t)
+			env := newTestEnv(t, one.Addr)
 			c := env.dial()
-			c.wantPrefix("%7", "HELLO", "3")
-			c.want(ok, "CLIENT", "TRACKING", "on", "OPTIN")
+			c.doExpectPrefix("%7", "HELLO", "3")
+			c.doExpect(ok, "CLIENT", "TRACKING", "on", "OPTIN")
 			c.sendAndDiscardReplies(tc.before)
-			env.move(two.Addr)
+			env.switchMaster(two.Addr)
 			c.sendAndDiscardReplies(tc.after)
-			env.do(two, "SET", "k", "v")
-			if c.cmd("ECHO", "end"); !strings.HasPrefix(name, "none") {
+			env.doOnNode(two, "SET", "k", "v")
+			if c.sendCommand("ECHO", "end"); !strings.HasPrefix(name, "none") {
 				c.expect(push(bulk("invalidate"), array(bulk("k"))))
 			}
 			c.expect(bulk("end"))
@@ -77,15 +77,15 @@ func (c *client) sendAndDiscardReplies(requests string) {
 	c.t.Helper()
 	c.send(requests)
 	for range strings.Count(requests, "*") {
-		if c.read() == forgetAll {
+		if c.read() == invalidateAllPush {
 			c.read()
 		}
 	}
 }
 
 // cachedScripts returns the scripts that would be loaded on the next master.
-func (env *world) cachedScripts() []string {
-	sc := &env.p.masters[0].scripts
+func (env *testEnv) cachedScripts() []string {
+	sc := &env.proxy.masters[0].scripts
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return slices.Clone(sc.order)
@@ -94,31 +94,31 @@ func (env *world) cachedScripts() []string {
 // TestScriptCacheIgnoresRefusedCommands checks that a refused script is not cached, and that a
 // refused SCRIPT FLUSH does not clear the cache.
 func TestScriptCacheIgnoresRefusedCommands(t *testing.T) {
-	one := lockedRedis(t, "", strings.Fields("--user weak on >pw ~* +@all -script|flush -eval")...)
-	two := realRedis(t)
-	env := newWorld(t, one.Addr)
+	one := startRedisWithPassword(t, "", strings.Fields("--user weak on >pw ~* +@all -script|flush -eval")...)
+	two := startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	c, restricted := env.dial(), env.dial()
-	load := func(c *client, body string) string { return strings.Split(c.ask("SCRIPT", "LOAD", body), "\r\n")[1] }
+	load := func(c *client, body string) string { return strings.Split(c.do("SCRIPT", "LOAD", body), "\r\n")[1] }
 	sha := load(c, "return 1")
-	restricted.want(ok, "AUTH", "weak", "pw")
-	restricted.wantPrefix("-NOPERM ", "SCRIPT", "FLUSH")
-	restricted.wantPrefix("-NOPERM ", "EVAL", "return 'refused'", "0")
-	c.wantPrefix("-ERR ", "SCRIPT", "LOAD", "this is no script")
-	c.send(lines("MULTI", "SCRIPT FLUSH", "DISCARD", "MULTI") + string(command.Encode("EVAL", "return 2", "0")) + lines("EXEC"))
+	restricted.doExpect(ok, "AUTH", "weak", "pw")
+	restricted.doExpectPrefix("-NOPERM ", "SCRIPT", "FLUSH")
+	restricted.doExpectPrefix("-NOPERM ", "EVAL", "return 'refused'", "0")
+	c.doExpectPrefix("-ERR ", "SCRIPT", "LOAD", "this is no script")
+	c.send(encodePipeline("MULTI", "SCRIPT FLUSH", "DISCARD", "MULTI") + string(command.Encode("EVAL", "return 2", "0")) + encodePipeline("EXEC"))
 	c.expect(ok, queued, ok, ok, queued, array(integer(2)))
 	// Scripts that return an error and read-only scripts are cached too.
-	c.want("-ERR 3\r\n", "EVAL", "return {err='ERR 3'}", "0")
-	c.want(integer(4), "EVAL_RO", "return 4", "0")
-	c.wantPrefix("-ERR ", "EVAL", "return 'never run'", "1")
-	c.send(line("MULTI") + string(command.Encode("EVAL_RO", "return {err='ERR 5'}", "0")) + line("EXEC"))
+	c.doExpect("-ERR 3\r\n", "EVAL", "return {err='ERR 3'}", "0")
+	c.doExpect(integer(4), "EVAL_RO", "return 4", "0")
+	c.doExpectPrefix("-ERR ", "EVAL", "return 'never run'", "1")
+	c.send(encodeCommand("MULTI") + string(command.Encode("EVAL_RO", "return {err='ERR 5'}", "0")) + encodeCommand("EXEC"))
 	c.expect(ok, queued, array("-ERR 5\r\n"))
-	env.move(two.Addr)
-	c.want(pong, "PING")
+	env.switchMaster(two.Addr)
+	c.doExpect(pong, "PING")
 	if got := fmt.Sprint(env.cachedScripts()); got != "[return 1 return 2 return {err='ERR 3'} return 4 return {err='ERR 5'}]" {
 		t.Errorf("cached scripts = %s, want the five that the server accepted", got)
 	}
-	c.want(array(integer(1)), "SCRIPT", "EXISTS", sha)
-	c.want(ok, "SCRIPT", "FLUSH")
+	c.doExpect(array(integer(1)), "SCRIPT", "EXISTS", sha)
+	c.doExpect(ok, "SCRIPT", "FLUSH")
 	if got := env.cachedScripts(); len(got) > 0 {
 		t.Errorf("cached scripts = %q after SCRIPT FLUSH, want none", got)
 	}
@@ -137,12 +137,12 @@ func TestSubscriptionsInATransaction(t *testing.T) {
 			{"SELECT 3", "SUBSCRIBE a b c", "UNSUBSCRIBE a b", "PING"},
 		} {
 			t.Run(hello+" "+strings.Join(cmds, " "), func(t *testing.T) {
-				one := realRedis(t)
-				env := newWorld(t, one.Addr)
+				one := startRedis(t)
+				env := newTestEnv(t, one.Addr)
 				direct, c := dialTo(t, one.Addr), env.dial()
 				for _, c := range []*client{direct, c} {
-					c.ask(strings.Fields(hello)...)
-					c.send(line("MULTI") + lines(cmds...) + lines("EXEC", "CLIENT SETNAME x", "PING end"))
+					c.do(strings.Fields(hello)...)
+					c.send(encodeCommand("MULTI") + encodePipeline(cmds...) + encodePipeline("EXEC", "CLIENT SETNAME x", "PING end"))
 				}
 				for last := false; !last; {
 					frame := direct.read()

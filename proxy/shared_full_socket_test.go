@@ -12,15 +12,15 @@ import (
 )
 
 // skipUnlessShared skips a test that applies only to shared mode.
-func onlyShared(t *testing.T) {
+func skipUnlessShared(t *testing.T) {
 	t.Helper()
-	if mode != config.Shared {
+	if defaultListenerMode != config.Shared {
 		t.Skip("applies only to shared mode")
 	}
 }
 
 // withLongFence keeps a fence from timing out during a test.
-func longFence(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(10 * patience) }
+func withLongFence(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(10 * testTimeout) }
 
 // commandGate blocks a scripted node's connection at one command until the gate is opened. The node
 // neither replies nor reads on that connection meanwhile.
@@ -33,7 +33,7 @@ type commandGate struct {
 
 // gateCommand makes n block on the named command. Once the gate is open, handler replies to the
 // command.
-func (env *world) shut(n *redistest.ScriptedNode, name string, handler redistest.Handler) *commandGate {
+func (env *testEnv) gateCommand(n *redistest.ScriptedNode, name string, handler redistest.Handler) *commandGate {
 	g := &commandGate{node: n, name: name, opened: make(chan struct{})}
 	n.Handle(name, func(c *redistest.Conn, args []string) {
 		select {
@@ -49,9 +49,9 @@ func (env *world) shut(n *redistest.ScriptedNode, name string, handler redistest
 func (g *commandGate) open() { g.once.Do(func() { close(g.opened) }) }
 
 // forEachSharedUpstream calls visit for every shared upstream of the first loop.
-func (env *world) forEachSharedUpstream(visit func(u *upstream)) {
+func (env *testEnv) forEachSharedUpstream(visit func(u *upstream)) {
 	env.t.Helper()
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, t := range l.backends[0].sharedPools {
 			for _, u := range t.upstreams {
 				visit(u)
@@ -61,28 +61,28 @@ func (env *world) forEachSharedUpstream(visit func(u *upstream)) {
 }
 
 // anySharedWriteBlocked reports whether the socket of any shared upstream is full.
-func (env *world) anySharedWriteBlocked() (full bool) {
+func (env *testEnv) anySharedWriteBlocked() (full bool) {
 	env.forEachSharedUpstream(func(u *upstream) { full = full || u.writeBlocked })
 	return full
 }
 
 // dialStalledClient returns a client that has sent the named command, which the caller has gated.
 // Later commands on the same shared upstream wait behind it.
-func (env *world) dialStalledClient(node *redistest.ScriptedNode, name string) *client {
+func (env *testEnv) dialStalledClient(node *redistest.ScriptedNode, name string) *client {
 	env.t.Helper()
 	c := env.dial()
-	c.cmd(name, "slow")
-	env.await(node, name)
+	c.sendCommand(name, "slow")
+	env.awaitCommand(node, name)
 	return c
 }
 
 // TestSilentNodeIsProbedOnce checks that a node that replies on no connection has its role probed
 // immediately, and only once.
 func TestSilentNodeIsProbedOnce(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	n := redistest.NewScriptedNode(t)
-	env := newWorld(t, n.Addr())
-	g := env.shut(n, "GET", redistest.Raw("$-1\r\n"))
+	env := newTestEnv(t, n.Addr())
+	g := env.gateCommand(n, "GET", redistest.Raw("$-1\r\n"))
 	c := env.dialStalledClient(n, "GET")
 	doubts := func() uint64 { return env.group.Stats().Masters[0].Doubts }
 	eventually(t, "the node to be probed", func() bool { return doubts() > 0 })
@@ -94,7 +94,7 @@ func TestSilentNodeIsProbedOnce(t *testing.T) {
 }
 
 // disableStallRerouting keeps clients on a shared upstream when it stalls.
-func nobodyLeaves(t *testing.T) {
+func disableStallRerouting(t *testing.T) {
 	saved := stallThreshold
 	stallThreshold = time.Hour
 	t.Cleanup(func() { stallThreshold = saved })
@@ -102,7 +102,7 @@ func nobodyLeaves(t *testing.T) {
 
 // fillSharedUpstream connects clients that send one SET each until the socket of their shared
 // upstream is full. The last commands are written only in part, or not at all.
-func (env *world) crowd() (clients []*client, value string) {
+func (env *testEnv) fillSharedUpstream() (clients []*client, value string) {
 	env.t.Helper()
 	value = strings.Repeat("v", 60000)
 	for full := false; !full; full = env.anySharedWriteBlocked() {
@@ -111,13 +111,13 @@ func (env *world) crowd() (clients []*client, value string) {
 		}
 		for range 20 {
 			c := env.dial()
-			c.cmd("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
+			c.sendCommand("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
 			clients = append(clients, c)
 		}
 	}
 	for range 5 {
 		c := env.dial()
-		c.cmd("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
+		c.sendCommand("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
 		clients = append(clients, c)
 	}
 	eventually(env.t, "all commands to be accepted", func() bool { return env.counters().Accepted >= uint64(len(clients)) })
@@ -126,17 +126,17 @@ func (env *world) crowd() (clients []*client, value string) {
 
 // checkEachSetRanOnce checks that every client from fillSharedUpstream gets OK, and that the node
 // received each command once and intact.
-func (env *world) checkEachSetRanOnce(n *redistest.ScriptedNode, clients []*client, value string) {
+func (env *testEnv) checkEachSetRanOnce(n *redistest.ScriptedNode, clients []*client, value string) {
 	env.t.Helper()
 	for i, c := range clients {
 		if got := c.read(); got != ok {
-			env.t.Fatalf("client %d of %d: reply = %q, want OK", i, len(clients), cropped(got))
+			env.t.Fatalf("client %d of %d: reply = %q, want OK", i, len(clients), truncateForLog(got))
 		}
 	}
 	data := n.Data()
 	for i := range clients {
 		if got := data[fmt.Sprint("k", i)]; got != fmt.Sprint(i, value) {
-			env.t.Errorf("k%d has the wrong value %q (%d bytes)", i, cropped(got), len(got))
+			env.t.Errorf("k%d has the wrong value %q (%d bytes)", i, truncateForLog(got), len(got))
 		}
 	}
 	if got := n.CountCommands("SET"); got != len(clients) {
@@ -147,25 +147,25 @@ func (env *world) checkEachSetRanOnce(n *redistest.ScriptedNode, clients []*clie
 // TestFullUpstreamResumesAfterAbortedFailover checks that partly written and unwritten commands are
 // completed when the View is superseded and the same process serves again.
 func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
-	env, a, _ := twoNodes(t, longFence)
-	env.nodes = append(env.nodes, a)
-	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t, withLongFence)
+	env.scriptedNodes = append(env.scriptedNodes, a)
+	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 	waiting := env.dialStalledClient(a, "GET")
-	clients, value := env.crowd()
-	env.fence()
-	env.abort()
-	eventually(t, "all clients to be attached again", func() bool { return env.p.Stats().Masters[0].Waiting == 0 })
+	clients, value := env.fillSharedUpstream()
+	env.fenceMaster()
+	env.abortFailover()
+	eventually(t, "all clients to be attached again", func() bool { return env.proxy.Stats().Masters[0].Waiting == 0 })
 	gate.open()
 	waiting.expect(bulk("slow"))
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
 // numPartlySent returns how many clients have a partly written command.
-func (env *world) numPartlySent() (n int) {
+func (env *testEnv) numPartlySent() (n int) {
 	env.t.Helper()
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			if s := slot.session; s != nil && s.pending != nil && len(s.pending.partialRemainder()) > 0 {
 				n++
@@ -179,32 +179,32 @@ func (env *world) numPartlySent() (n int) {
 // hold.max_wait passes. The command must never be executed, whatever happens next: the old master
 // answers the fully written commands, serves again, or is replaced.
 func TestPartlySentCommandExpires(t *testing.T) {
-	long(t)
-	onlyShared(t)
-	nobodyLeaves(t)
+	skipIfShort(t)
+	skipUnlessShared(t)
+	disableStallRerouting(t)
 	for _, outcome := range []string{"answered", "aborted", "promoted"} {
 		t.Run(outcome, func(t *testing.T) {
-			env, a, b := twoNodes(t, longFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
-			gate := env.shut(a, "GET", redistest.Raw(bulk("slow")))
+			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
+			gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
 			b.Handle("GET", redistest.Raw(bulk("slow")))
 			waiting := env.dialStalledClient(a, "GET")
-			clients, _ := env.crowd()
-			env.fence()
+			clients, _ := env.fillSharedUpstream()
+			env.fenceMaster()
 			n := env.numPartlySent()
-			if n == 0 && secured {
+			if n == 0 && tlsEverywhere {
 				t.Skip("the socket filled between two commands, which can happen at a TLS record boundary")
 			}
 			if n != 1 {
 				t.Fatalf("%d commands are partly written, want 1", n)
 			}
 			eventually(t, "all commands that are not fully written to expire", func() bool {
-				return env.numPartlySent() == 0 && env.p.Stats().Masters[0].Waiting == 0
+				return env.numPartlySent() == 0 && env.proxy.Stats().Masters[0].Waiting == 0
 			})
 			switch outcome {
 			case "aborted":
-				env.abort()
+				env.abortFailover()
 			case "promoted":
-				env.move(b.Addr())
+				env.switchMaster(b.Addr())
 			}
 			gate.open()
 			waiting.expect(bulk("slow"))
@@ -215,15 +215,15 @@ func TestPartlySentCommandExpires(t *testing.T) {
 					refused[fmt.Sprint("k", i)] = true
 				case got == ok, outcome != "answered" && strings.HasPrefix(got, "-UNCERTAIN "):
 				default:
-					t.Errorf("client %d: unexpected reply %q", i, cropped(got))
+					t.Errorf("client %d: unexpected reply %q", i, truncateForLog(got))
 				}
 			}
 			if outcome == "answered" {
-				eventually(t, "the upstream to close", func() bool { return env.p.Stats().Upstreams == 0 })
-				env.abort()
+				eventually(t, "the upstream to close", func() bool { return env.proxy.Stats().Upstreams == 0 })
+				env.abortFailover()
 			}
 			for _, c := range clients {
-				c.want(pong, "PING")
+				c.doExpect(pong, "PING")
 			}
 			for key := range a.Data() {
 				if refused[key] {
@@ -237,12 +237,12 @@ func TestPartlySentCommandExpires(t *testing.T) {
 // TestFullUpstreamResumesWhenNodeReads checks that a full upstream resumes writing without a change
 // of View.
 func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
-	env, a, _ := twoNodes(t)
-	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t)
+	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 	waiting := env.dialStalledClient(a, "GET")
-	clients, value := env.crowd()
+	clients, value := env.fillSharedUpstream()
 	gate.open()
 	waiting.expect(bulk("slow"))
 	env.checkEachSetRanOnce(a, clients, value)
@@ -251,12 +251,12 @@ func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
 // TestFullUpstreamSendsCommandsOfDisconnectedClients checks that accepted commands are executed
 // even if their clients disconnect first.
 func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
-	env, a, _ := twoNodes(t)
-	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t)
+	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 	waiting := env.dialStalledClient(a, "GET")
-	clients, value := env.crowd()
+	clients, value := env.fillSharedUpstream()
 	var remaining []*client
 	for i, c := range clients {
 		if i%3 == 0 || i > len(clients)-30 && i%2 == 0 {
@@ -267,7 +267,7 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	}
 	eventually(t, "the disconnects to be detected", func() bool {
 		closed := 0
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.session != nil && slot.session.out.writeClosed {
 					closed++
@@ -280,14 +280,14 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	waiting.expect(bulk("slow"))
 	for i, c := range remaining {
 		if got := c.read(); got != ok {
-			t.Fatalf("client %d of %d: reply = %q, want OK", i, len(remaining), cropped(got))
+			t.Fatalf("client %d of %d: reply = %q, want OK", i, len(remaining), truncateForLog(got))
 		}
 	}
-	eventually(t, "the disconnected sessions to close", func() bool { return env.p.Stats().Clients == len(remaining)+1 })
+	eventually(t, "the disconnected sessions to close", func() bool { return env.proxy.Stats().Clients == len(remaining)+1 })
 	eventually(t, "all keys to be set", func() bool { return len(a.Data()) == len(clients) })
 	for key, got := range a.Data() {
 		if got != strings.TrimPrefix(key, "k")+value {
-			t.Errorf("%s has the wrong value %q (%d bytes)", key, cropped(got), len(got))
+			t.Errorf("%s has the wrong value %q (%d bytes)", key, truncateForLog(got), len(got))
 		}
 	}
 	if st := env.counters(); st.Unexpected != 0 {
@@ -298,17 +298,17 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 // TestStalledPipelineResumesOnFullUpstream covers a command that must wait for the client's earlier
 // replies. When they arrive, the upstream socket is full.
 func TestStalledPipelineResumesOnFullUpstream(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
-	env, a, _ := twoNodes(t)
-	echoGate, setGate := env.shut(a, "ECHO", redistest.Raw(bulk("mine"))), env.shut(a, "SET", redistest.OK)
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t)
+	echoGate, setGate := env.gateCommand(a, "ECHO", redistest.Raw(bulk("mine"))), env.gateCommand(a, "SET", redistest.OK)
 	c := env.dial()
-	c.send(lines("ECHO mine", "CLIENT GETNAME", "PING"))
-	env.await(a, "ECHO")
-	clients, _ := env.crowd()
+	c.send(encodePipeline("ECHO mine", "CLIENT GETNAME", "PING"))
+	env.awaitCommand(a, "ECHO")
+	clients, _ := env.fillSharedUpstream()
 	echoGate.open()
 	c.expect(bulk("mine"))
-	env.await(a, "SET") // the node stops reading here, so the socket stays full
+	env.awaitCommand(a, "SET") // the node stops reading here, so the socket stays full
 	setGate.open()
 	c.expect("$-1\r\n", pong)
 	for _, d := range clients {

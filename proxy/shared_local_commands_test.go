@@ -12,57 +12,57 @@ import (
 
 // localCommandPipelines contain commands that holdfast answers or rewrites itself.
 var localCommandPipelines = []string{
-	lines("CLIENT GETNAME", "CLIENT SETNAME me", "CLIENT GETNAME"),
-	lines("CLIENT SETNAME me", "CLIENT SETNAME you", "client getname", "CLIENT getName"),
-	string(command.Encode("CLIENT", "SETNAME", "")) + lines("CLIENT GETNAME"),
-	lines("CLIENT SETNAME me") + string(command.Encode("CLIENT", "SETNAME", "")) + lines("CLIENT GETNAME"),
-	string(command.Encode("CLIENT", "SETNAME", "not allowed")) + lines("CLIENT GETNAME"),
-	string(command.Encode("CLIENT", "SETNAME", "new\nline")) + lines("CLIENT GETNAME"),
-	string(command.Encode("CLIENT", "SETNAME", "\x7f")) + lines("CLIENT GETNAME"),
-	string(command.Encode("CLIENT", "SETNAME", "ümlaut")) + lines("CLIENT GETNAME"),
-	string(command.Encode("CLIENT", "SETNAME", "!\"#~")) + lines("CLIENT GETNAME"),
-	lines("CLIENT SETNAME", "CLIENT SETNAME a b", "CLIENT GETNAME a", "CLIENT", "CLIENT NOSUCH", "CLIENT GETNAME"),
-	lines("CLIENT SETINFO lib-name x", "CLIENT SETINFO lib-ver 1", "CLIENT SETINFO nonsense x", "CLIENT SETINFO", "CLIENT SETINFO lib-name", "CLIENT GETNAME"),
+	encodePipeline("CLIENT GETNAME", "CLIENT SETNAME me", "CLIENT GETNAME"),
+	encodePipeline("CLIENT SETNAME me", "CLIENT SETNAME you", "client getname", "CLIENT getName"),
+	string(command.Encode("CLIENT", "SETNAME", "")) + encodePipeline("CLIENT GETNAME"),
+	encodePipeline("CLIENT SETNAME me") + string(command.Encode("CLIENT", "SETNAME", "")) + encodePipeline("CLIENT GETNAME"),
+	string(command.Encode("CLIENT", "SETNAME", "not allowed")) + encodePipeline("CLIENT GETNAME"),
+	string(command.Encode("CLIENT", "SETNAME", "new\nline")) + encodePipeline("CLIENT GETNAME"),
+	string(command.Encode("CLIENT", "SETNAME", "\x7f")) + encodePipeline("CLIENT GETNAME"),
+	string(command.Encode("CLIENT", "SETNAME", "ümlaut")) + encodePipeline("CLIENT GETNAME"),
+	string(command.Encode("CLIENT", "SETNAME", "!\"#~")) + encodePipeline("CLIENT GETNAME"),
+	encodePipeline("CLIENT SETNAME", "CLIENT SETNAME a b", "CLIENT GETNAME a", "CLIENT", "CLIENT NOSUCH", "CLIENT GETNAME"),
+	encodePipeline("CLIENT SETINFO lib-name x", "CLIENT SETINFO lib-ver 1", "CLIENT SETINFO nonsense x", "CLIENT SETINFO", "CLIENT SETINFO lib-name", "CLIENT GETNAME"),
 	string(command.Encode("CLIENT", "SETINFO", "lib-name", "not allowed")) + string(command.Encode("CLIENT", "SETINFO", "LIB-VER", "a b")),
-	lines("HELLO 3", "CLIENT GETNAME", "CLIENT SETNAME x", "CLIENT GETNAME", "HELLO 2", "CLIENT GETNAME", "RESET", "CLIENT GETNAME"),
-	lines("HELLO 3 SETNAME me", "CLIENT GETNAME", "RESET", "CLIENT GETNAME", "HELLO 3", "CLIENT GETNAME"),
-	lines("MULTI", "CLIENT SETNAME me", "CLIENT GETNAME", "EXEC", "CLIENT GETNAME"),
-	lines("MULTI", "CLIENT SETNAME me", "DISCARD", "CLIENT GETNAME"),
-	lines("CLIENT SETNAME me", "MULTI", "CLIENT GETNAME", "EXEC"),
-	lines("CLIENT SETNAME me", "WATCH k", "CLIENT GETNAME", "CLIENT SETNAME you", "UNWATCH", "CLIENT GETNAME"),
-	lines("SUBSCRIBE ch", "CLIENT GETNAME", "UNSUBSCRIBE ch", "CLIENT GETNAME"),
-	"CLIENT SETNAME me\r\nCLIENT GETNAME\r\n" + lines("CLIENT GETNAME"),
-	lines("SELECT 1", "SELECT 0", "SELECT 1", "SET k v", "SELECT 0", "GET k", "SELECT 1", "GET k"),
-	lines("SELECT", "SELECT 1 2", "SELECT x", "SELECT -1", "SELECT 99", "SELECT 16", "SELECT 15", "SELECT 99999999999999999999"),
-	lines("SELECT 2", "SET k two", "SELECT 3", "SET k three", "GET k", "SELECT 02", "GET k", "SELECT +3", "GET k"),
+	encodePipeline("HELLO 3", "CLIENT GETNAME", "CLIENT SETNAME x", "CLIENT GETNAME", "HELLO 2", "CLIENT GETNAME", "RESET", "CLIENT GETNAME"),
+	encodePipeline("HELLO 3 SETNAME me", "CLIENT GETNAME", "RESET", "CLIENT GETNAME", "HELLO 3", "CLIENT GETNAME"),
+	encodePipeline("MULTI", "CLIENT SETNAME me", "CLIENT GETNAME", "EXEC", "CLIENT GETNAME"),
+	encodePipeline("MULTI", "CLIENT SETNAME me", "DISCARD", "CLIENT GETNAME"),
+	encodePipeline("CLIENT SETNAME me", "MULTI", "CLIENT GETNAME", "EXEC"),
+	encodePipeline("CLIENT SETNAME me", "WATCH k", "CLIENT GETNAME", "CLIENT SETNAME you", "UNWATCH", "CLIENT GETNAME"),
+	encodePipeline("SUBSCRIBE ch", "CLIENT GETNAME", "UNSUBSCRIBE ch", "CLIENT GETNAME"),
+	"CLIENT SETNAME me\r\nCLIENT GETNAME\r\n" + encodePipeline("CLIENT GETNAME"),
+	encodePipeline("SELECT 1", "SELECT 0", "SELECT 1", "SET k v", "SELECT 0", "GET k", "SELECT 1", "GET k"),
+	encodePipeline("SELECT", "SELECT 1 2", "SELECT x", "SELECT -1", "SELECT 99", "SELECT 16", "SELECT 15", "SELECT 99999999999999999999"),
+	encodePipeline("SELECT 2", "SET k two", "SELECT 3", "SET k three", "GET k", "SELECT 02", "GET k", "SELECT +3", "GET k"),
 	string(command.Encode("SELECT", " 2")) + string(command.Encode("SELECT", "")) + string(command.Encode("SELECT", "2 ")),
-	lines("SELECT 1", "SET k v", "SELECT 0", "MULTI", "SELECT 1", "GET k", "EXEC", "GET k"),
-	lines("HELLO 3", "SELECT 1", "HELLO 2", "SET k v", "HELLO 3", "GET k", "GET nothing"),
+	encodePipeline("SELECT 1", "SET k v", "SELECT 0", "MULTI", "SELECT 1", "GET k", "EXEC", "GET k"),
+	encodePipeline("HELLO 3", "SELECT 1", "HELLO 2", "SET k v", "HELLO 3", "GET k", "GET nothing"),
 }
 
 // TestSyntheticRepliesMatchRedis checks that replies generated by holdfast match those of Redis
 // byte for byte.
 func TestSyntheticRepliesMatchRedis(t *testing.T) {
-	direct, proxied := realRedis(t), realRedis(t)
-	env := newWorld(t, proxied.Addr)
+	direct, proxied := startRedis(t), startRedis(t)
+	env := newTestEnv(t, proxied.Addr)
 	for _, db := range []string{"0", "1", "2", "3"} { // open the shared upstreams first
 		c := env.dial()
-		c.want(ok, "SELECT", db)
-		c.want(pong, "PING")
+		c.doExpect(ok, "SELECT", db)
+		c.doExpect(pong, "PING")
 	}
 	for _, pipeline := range localCommandPipelines {
 		for _, n := range []*redistest.Node{direct, proxied} {
-			env.do(n, "FLUSHALL")
+			env.doOnNode(n, "FLUSHALL")
 		}
-		seq := newTalk(0)
-		seq.said = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
-		want, err := seq.with(t, direct.Addr)
+		seq := newCommandSeq(0)
+		seq.requests = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
+		want, err := seq.runAgainst(t, direct.Addr)
 		if err != nil {
 			t.Fatalf("%q: direct connection: %v", pipeline, err)
 		}
-		got, err := seq.with(t, env.addr)
+		got, err := seq.runAgainst(t, env.addr)
 		if got != want || err != nil {
-			t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, cropped(want), cropped(got), err)
+			t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, truncateForLog(want), truncateForLog(got), err)
 		}
 	}
 }
@@ -70,34 +70,34 @@ func TestSyntheticRepliesMatchRedis(t *testing.T) {
 // TestSyntheticRepliesMatchRedisBeforeLogin checks that holdfast, like a server that requires a
 // password, serves no other command before the login.
 func TestSyntheticRepliesMatchRedisBeforeLogin(t *testing.T) {
-	direct, proxied := lockedRedis(t, "secret"), lockedRedis(t, "secret")
+	direct, proxied := startRedisWithPassword(t, "secret"), startRedisWithPassword(t, "secret")
 	for name, change := range map[string]func(*config.Config){
 		"without a holdfast login": func(*config.Config) {},
 		"with a holdfast login":    func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newWorld(t, proxied.Addr, change)
+			env := newTestEnv(t, proxied.Addr, change)
 			loggedIn := env.dial()
-			loggedIn.want(ok, "AUTH", "secret")
-			loggedIn.want(pong, "PING")
+			loggedIn.doExpect(ok, "AUTH", "secret")
+			loggedIn.doExpect(pong, "PING")
 			for _, pipeline := range []string{
-				lines("CLIENT SETNAME me", "CLIENT GETNAME", "SELECT 0", "SELECT 1", "PING", "GET k"),
-				lines("AUTH secret", "CLIENT GETNAME", "CLIENT SETNAME me", "SELECT 1", "CLIENT GETNAME", "PING"),
-				lines("CLIENT SETNAME me", "AUTH secret", "CLIENT GETNAME", "SELECT 1", "SELECT 0", "GET k"),
-				lines("AUTH secret", "PING", "RESET", "PING", "CLIENT GETNAME", "SELECT 0", "AUTH secret", "GET k"),
-				lines("HELLO 3", "HELLO 3 AUTH default secret", "CLIENT GETNAME", "HELLO 2", "CLIENT GETNAME", "GET k"),
-				lines("AUTH wrong", "AUTH secret", "AUTH wrong", "PING"),
-				"CLIENT SETNAME me\r\nPING\r\n" + lines("AUTH secret", "PING"),
+				encodePipeline("CLIENT SETNAME me", "CLIENT GETNAME", "SELECT 0", "SELECT 1", "PING", "GET k"),
+				encodePipeline("AUTH secret", "CLIENT GETNAME", "CLIENT SETNAME me", "SELECT 1", "CLIENT GETNAME", "PING"),
+				encodePipeline("CLIENT SETNAME me", "AUTH secret", "CLIENT GETNAME", "SELECT 1", "SELECT 0", "GET k"),
+				encodePipeline("AUTH secret", "PING", "RESET", "PING", "CLIENT GETNAME", "SELECT 0", "AUTH secret", "GET k"),
+				encodePipeline("HELLO 3", "HELLO 3 AUTH default secret", "CLIENT GETNAME", "HELLO 2", "CLIENT GETNAME", "GET k"),
+				encodePipeline("AUTH wrong", "AUTH secret", "AUTH wrong", "PING"),
+				"CLIENT SETNAME me\r\nPING\r\n" + encodePipeline("AUTH secret", "PING"),
 			} {
-				seq := newTalk(0)
-				seq.said = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
-				want, err := seq.with(t, direct.Addr)
+				seq := newCommandSeq(0)
+				seq.requests = [][]byte{[]byte(pipeline), command.Encode("QUIT")}
+				want, err := seq.runAgainst(t, direct.Addr)
 				if err != nil {
 					t.Fatalf("%q: direct connection: %v", pipeline, err)
 				}
-				got, err := seq.with(t, env.addr)
+				got, err := seq.runAgainst(t, env.addr)
 				if got != want || err != nil {
-					t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, cropped(want), cropped(got), err)
+					t.Errorf("%q:\ndirect %q\n proxy %q %v", pipeline, truncateForLog(want), truncateForLog(got), err)
 				}
 			}
 		})
@@ -107,17 +107,17 @@ func TestSyntheticRepliesMatchRedisBeforeLogin(t *testing.T) {
 // TestNameIsAppliedWhenPinned checks that an exclusive upstream has the client's name, also after a
 // failover.
 func TestNameIsAppliedWhenPinned(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	c, other := env.dial(), env.dial()
-	other.want(ok, "CLIENT", "SETNAME", "other")
-	c.want(ok, "CLIENT", "SETNAME", "me")
-	if onShared := env.own() == 0; mode == config.Shared && !onShared {
+	other.doExpect(ok, "CLIENT", "SETNAME", "other")
+	c.doExpect(ok, "CLIENT", "SETNAME", "me")
+	if onShared := env.numPinned() == 0; defaultListenerMode == config.Shared && !onShared {
 		t.Error("CLIENT SETNAME pinned the client")
 	}
 	checkName := func(c *client, name string) {
 		t.Helper()
-		c.send(lines("MULTI", "CLIENT INFO", "EXEC"))
+		c.send(encodePipeline("MULTI", "CLIENT INFO", "EXEC"))
 		c.expect(ok, queued)
 		if got := c.read(); !strings.Contains(got, " name="+name+" ") {
 			t.Errorf("CLIENT INFO = %q, want name %q", got, name)
@@ -125,82 +125,82 @@ func TestNameIsAppliedWhenPinned(t *testing.T) {
 	}
 	checkName(c, "me")
 	checkName(other, "other")
-	env.move(two.Addr)
+	env.switchMaster(two.Addr)
 	checkName(c, "me")
 	checkName(other, "other")
-	c.want(bulk("me"), "CLIENT", "GETNAME")
-	c.want("+RESET\r\n", "RESET")
+	c.doExpect(bulk("me"), "CLIENT", "GETNAME")
+	c.doExpect("+RESET\r\n", "RESET")
 	checkName(c, "")
-	c.want("$-1\r\n", "CLIENT", "GETNAME")
+	c.doExpect("$-1\r\n", "CLIENT", "GETNAME")
 }
 
 // TestACLAppliesToLocallyHandledCommands checks that a command is refused once the ACL forbids it,
 // even if other clients of the same user have run it.
 func TestACLAppliesToLocallyHandledCommands(t *testing.T) {
-	onlyShared(t)
-	node := lockedRedis(t, "", strings.Fields("--user u on >pw ~* +@all")...)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedisWithPassword(t, "", strings.Fields("--user u on >pw ~* +@all")...)
+	env := newTestEnv(t, node.Addr)
 	c, d := env.dial(), env.dial()
 	for _, c := range []*client{c, d} {
-		c.want(ok, "AUTH", "u", "pw")
-		c.want(ok, "CLIENT", "SETNAME", "me")
-		c.want(ok, "SELECT", "3")
+		c.doExpect(ok, "AUTH", "u", "pw")
+		c.doExpect(ok, "CLIENT", "SETNAME", "me")
+		c.doExpect(ok, "SELECT", "3")
 	}
-	d.want(ok, "SELECT", "0")
-	env.do(node, "ACL", "SETUSER", "u", "-client", "-select")
-	d.wantPrefix("-NOPERM ", "CLIENT", "SETNAME", "you")
-	d.wantPrefix("-NOPERM ", "CLIENT", "GETNAME")
-	d.wantPrefix("-NOPERM ", "CLIENT", "ID")
-	d.wantPrefix("-NOPERM ", "SELECT", "3")
-	d.wantPrefix("-NOPERM ", "SELECT", "4")
-	d.want(ok, "SET", "k", "in 0")
-	c.want("$-1\r\n", "GET", "k")
-	d.want(bulk("in 0"), "GET", "k")
-	if pinned := env.own(); pinned != 0 {
-		t.Errorf("%d sessions are pinned, want 0; pins = %v", pinned, env.pins())
+	d.doExpect(ok, "SELECT", "0")
+	env.doOnNode(node, "ACL", "SETUSER", "u", "-client", "-select")
+	d.doExpectPrefix("-NOPERM ", "CLIENT", "SETNAME", "you")
+	d.doExpectPrefix("-NOPERM ", "CLIENT", "GETNAME")
+	d.doExpectPrefix("-NOPERM ", "CLIENT", "ID")
+	d.doExpectPrefix("-NOPERM ", "SELECT", "3")
+	d.doExpectPrefix("-NOPERM ", "SELECT", "4")
+	d.doExpect(ok, "SET", "k", "in 0")
+	c.doExpect("$-1\r\n", "GET", "k")
+	d.doExpect(bulk("in 0"), "GET", "k")
+	if pinned := env.numPinned(); pinned != 0 {
+		t.Errorf("%d sessions are pinned, want 0; pins = %v", pinned, env.pinCounts())
 	}
-	env.unmixed()
+	env.checkSharedPools()
 }
 
 // TestSharedConnectionsAreNamedHoldfast checks that shared upstreams are named "holdfast" and
 // exclusive upstreams have the client's name.
 func TestSharedConnectionsAreNamedHoldfast(t *testing.T) {
-	onlyShared(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	for _, name := range []string{"one", "two"} {
 		c := env.dial()
-		c.want(ok, "CLIENT", "SETNAME", name)
-		c.want(pong, "PING")
-		c.want(ok, "SELECT", "1")
+		c.doExpect(ok, "CLIENT", "SETNAME", name)
+		c.doExpect(pong, "PING")
+		c.doExpect(ok, "SELECT", "1")
 		if env.clientListLine(node, "holdfast") == "" || env.clientListLine(node, name) != "" {
-			t.Errorf("want a connection named holdfast and none with the client's name; CLIENT LIST = %v", env.do(node, "CLIENT", "LIST"))
+			t.Errorf("want a connection named holdfast and none with the client's name; CLIENT LIST = %v", env.doOnNode(node, "CLIENT", "LIST"))
 		}
-		c.want(ok, "WATCH", "k")
+		c.doExpect(ok, "WATCH", "k")
 		if env.clientListLine(node, name) == "" {
-			t.Errorf("no connection is named %s; CLIENT LIST = %v", name, env.do(node, "CLIENT", "LIST"))
+			t.Errorf("no connection is named %s; CLIENT LIST = %v", name, env.doOnNode(node, "CLIENT", "LIST"))
 		}
-		c.want(ok, "UNWATCH")
+		c.doExpect(ok, "UNWATCH")
 	}
 }
 
 // TestClientSetInfoIsAppliedWhenPinned covers Redis 7.2 and later, which also store the library
 // name and version.
 func TestClientSetInfoIsAppliedWhenPinned(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	table := func(c *redistest.Conn, _ []string) {
 		c.WriteRaw([]byte("*3\r\n" + commandRow("get", "+readonly") + commandRow("set", "+write") +
 			"*10\r\n" + bulk("client") + ":-2\r\n*0\r\n:0\r\n:0\r\n:0\r\n*0\r\n*0\r\n*0\r\n*2\r\n" + commandRow("client|setinfo", "+noscript") + commandRow("client|setname", "+noscript")))
 	}
 	a.Handle("COMMAND", table)
 	c := env.dial()
-	c.send(lines("CLIENT SETNAME me", "CLIENT SETINFO lib-name lib", "CLIENT SETINFO LIB-VER 1.0"))
+	c.send(encodePipeline("CLIENT SETNAME me", "CLIENT SETINFO lib-name lib", "CLIENT SETINFO LIB-VER 1.0"))
 	c.expect(ok, ok, ok)
-	if pinned := env.own(); pinned != 0 {
-		t.Errorf("%d sessions are pinned, want 0; pins = %v", pinned, env.pins())
+	if pinned := env.numPinned(); pinned != 0 {
+		t.Errorf("%d sessions are pinned, want 0; pins = %v", pinned, env.pinCounts())
 	}
-	c.want(ok, "MULTI")
+	c.doExpect(ok, "MULTI")
 	var received []string
 	for _, cmd := range a.Commands() {
 		if cmd.Args[0] == "CLIENT" && len(cmd.Args) > 2 {

@@ -13,7 +13,7 @@ import (
 )
 
 // dialManyAndSend connects n clients and has client i send requestsFor(i).
-func (env *world) together(n int, requestsFor func(i int) string) (clients []*client) {
+func (env *testEnv) dialManyAndSend(n int, requestsFor func(i int) string) (clients []*client) {
 	env.t.Helper()
 	clients = env.dialMany(n)
 	for i, c := range clients {
@@ -23,45 +23,45 @@ func (env *world) together(n int, requestsFor func(i int) string) (clients []*cl
 }
 
 // dialMany connects n clients and waits for the first loop to finish its current round.
-func (env *world) dialMany(n int) (clients []*client) {
+func (env *testEnv) dialMany(n int) (clients []*client) {
 	env.t.Helper()
 	for range n {
 		clients = append(clients, env.dial())
 	}
-	env.onLoop(env.p.loops[0], func(*loop) {})
+	env.runOnLoop(env.proxy.loops[0], func(*loop) {})
 	return clients
 }
 
 // TestSharedClientsAreRecoveredIndependently changes the master while many clients have commands in
 // flight. Each client must get its own replies in order: reads are resent and writes are uncertain.
 func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
+	skipUnlessShared(t)
+	disableStallRerouting(t)
 	for _, outcome := range []string{"moved", "disconnected"} {
 		t.Run(outcome, func(t *testing.T) {
-			env, a, b := twoNodes(t)
+			env, a, b := newTwoNodeEnv(t)
 			for _, n := range []*redistest.ScriptedNode{a, b} {
 				n.Handle("GET", func(c *redistest.Conn, args []string) { c.WriteBulkString("value of " + args[1]) })
 			}
-			env.shut(a, "GET", redistest.OK)
+			env.gateCommand(a, "GET", redistest.OK)
 			first := env.dial()
-			first.send(line("GET first"))
-			env.await(a, "GET")
+			first.send(encodeCommand("GET first"))
+			env.awaitCommand(a, "GET")
 			requestsFor := func(i int) string {
 				return [...]string{
-					lines(fmt.Sprint("GET r", i)),
-					lines(fmt.Sprint("INCR w", i)),
-					lines(fmt.Sprint("GET r", i), fmt.Sprint("INCR w", i), fmt.Sprint("GET s", i)),
-					lines(fmt.Sprint("INCR w", i), fmt.Sprint("ECHO e", i), fmt.Sprint("INCR v", i), fmt.Sprint("GET s", i)),
+					encodePipeline(fmt.Sprint("GET r", i)),
+					encodePipeline(fmt.Sprint("INCR w", i)),
+					encodePipeline(fmt.Sprint("GET r", i), fmt.Sprint("INCR w", i), fmt.Sprint("GET s", i)),
+					encodePipeline(fmt.Sprint("INCR w", i), fmt.Sprint("ECHO e", i), fmt.Sprint("INCR v", i), fmt.Sprint("GET s", i)),
 				}[i%4]
 			}
-			clients := env.together(24, requestsFor)
+			clients := env.dialManyAndSend(24, requestsFor)
 			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 1+6*(1+1+3+4) && !env.hasUnsentCommands() })
 			if outcome == "disconnected" {
 				a.Handle("GET", redistest.Disconnect)
 				a.CloseConns()
 			}
-			env.move(b.Addr())
+			env.switchMaster(b.Addr())
 			first.expect(bulk("value of first"))
 			expectValue := func(c *client, name string, i int) { t.Helper(); c.expect(bulk(fmt.Sprintf("value of %s%d", name, i))) }
 			for i, c := range clients {
@@ -80,9 +80,9 @@ func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 					c.expectPrefix("-UNCERTAIN ")
 					expectValue(c, "s", i)
 				}
-				c.want(bulk("still here"), "ECHO", "still here")
+				c.doExpect(bulk("still here"), "ECHO", "still here")
 			}
-			for _, got := range heard(b) {
+			for _, got := range receivedCommands(b) {
 				if strings.HasPrefix(got, "INCR") {
 					t.Errorf("the new master received %q", got)
 				}
@@ -92,9 +92,9 @@ func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 }
 
 // hasUnsentCommands reports whether any accepted command has not been written to a node yet.
-func (env *world) hasUnsentCommands() (found bool) {
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+func (env *testEnv) hasUnsentCommands() (found bool) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				found = found || slot.session != nil && slot.session.pending != nil && len(slot.session.pending.unsent()) > 0
 			}
@@ -109,25 +109,27 @@ func (env *world) hasUnsentCommands() (found bool) {
 func TestSharedClientsResumeAfterFence(t *testing.T) {
 	for _, outcome := range []string{"aborted", "promoted"} {
 		t.Run(outcome, func(t *testing.T) {
-			env, a, b := twoNodes(t, longFence)
-			gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+			env, a, b := newTwoNodeEnv(t, withLongFence)
+			gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 			first := env.dial()
-			first.send(line("GET first"))
-			env.await(a, "GET")
-			before := env.together(10, func(i int) string { return lines(fmt.Sprintf("SET b%d %d", i, i), fmt.Sprintf("SET c%d %d", i, i)) })
+			first.send(encodeCommand("GET first"))
+			env.awaitCommand(a, "GET")
+			before := env.dialManyAndSend(10, func(i int) string {
+				return encodePipeline(fmt.Sprintf("SET b%d %d", i, i), fmt.Sprintf("SET c%d %d", i, i))
+			})
 			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 21 && !env.hasUnsentCommands() })
-			env.fence()
+			env.fenceMaster()
 			for i, c := range before {
-				c.send(lines(fmt.Sprintf("SET d%d %d", i, i)))
+				c.send(encodePipeline(fmt.Sprintf("SET d%d %d", i, i)))
 			}
-			later := env.together(10, func(i int) string { return lines(fmt.Sprintf("SET e%d %d", i, i)) })
-			eventually(t, "the later clients to be held", func() bool { return env.p.Stats().Masters[0].Waiting >= 10 })
+			later := env.dialManyAndSend(10, func(i int) string { return encodePipeline(fmt.Sprintf("SET e%d %d", i, i)) })
+			eventually(t, "the later clients to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting >= 10 })
 			gate.open()
 			first.expect(bulk("slow"))
 			for _, c := range before {
 				c.expect(ok, ok)
 			}
-			for _, got := range heard(a) {
+			for _, got := range receivedCommands(a) {
 				if strings.HasPrefix(got, "SET d") || strings.HasPrefix(got, "SET e") {
 					t.Errorf("while fenced the old master received %q", got)
 				}
@@ -135,16 +137,16 @@ func TestSharedClientsResumeAfterFence(t *testing.T) {
 			to := a
 			if outcome == "promoted" {
 				to = b
-				env.move(b.Addr())
+				env.switchMaster(b.Addr())
 			} else {
-				env.abort()
+				env.abortFailover()
 			}
 			for _, c := range append(before, later...) {
 				c.expect(ok)
 			}
 			var sets []string
 			for _, n := range []*redistest.ScriptedNode{a, b} {
-				for _, got := range heard(n) {
+				for _, got := range receivedCommands(n) {
 					if strings.HasPrefix(got, "SET ") {
 						sets = append(sets, got)
 					}
@@ -169,8 +171,8 @@ func TestRepeatedFencesUnderLoad(t *testing.T) {
 	if testing.Short() {
 		rounds = 3
 	}
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, longFence)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongFence)
 	const clients = 20
 	stop, results := make(chan struct{}), make(chan string, clients)
 	for i := range clients {
@@ -178,8 +180,8 @@ func TestRepeatedFencesUnderLoad(t *testing.T) {
 		go env.runCounterWorkload(c, fmt.Sprint("n", i), stop, results)
 	}
 	for range rounds {
-		env.fence()
-		env.abort()
+		env.fenceMaster()
+		env.abortFailover()
 		awaitReplies(env, 200)
 	}
 	close(stop)
@@ -195,7 +197,7 @@ func TestRepeatedFencesUnderLoad(t *testing.T) {
 
 // runCounterWorkload increments key, and writes and reads values of varying size in between. It
 // runs until stop is closed or a reply is wrong, then sends the failure, or "", to results.
-func (env *world) runCounterWorkload(c *client, key string, stop <-chan struct{}, results chan<- string) {
+func (env *testEnv) runCounterWorkload(c *client, key string, stop <-chan struct{}, results chan<- string) {
 	failure := ""
 	defer func() { results <- failure }()
 	for n := 1; failure == ""; n++ {
@@ -205,14 +207,14 @@ func (env *world) runCounterWorkload(c *client, key string, stop <-chan struct{}
 		default:
 		}
 		value := strings.Repeat(key, 1+n%7*3000)
-		pipeline := lines("INCR "+key) + string(command.Encode("SET", key+"v", value)) + lines("GET "+key+"v", "ECHO "+key)
+		pipeline := encodePipeline("INCR "+key) + string(command.Encode("SET", key+"v", value)) + encodePipeline("GET "+key+"v", "ECHO "+key)
 		if _, err := c.nc.Write([]byte(pipeline)); err != nil {
 			failure = err.Error()
 			return
 		}
 		for _, want := range []string{integer(n), ok, bulk(value), bulk(key)} {
-			if got, err := c.next(); got != want {
-				failure = fmt.Sprintf("%s: reply = %q, want %q (%v)", key, cropped(got), cropped(want), err)
+			if got, err := c.tryRead(); got != want {
+				failure = fmt.Sprintf("%s: reply = %q, want %q (%v)", key, truncateForLog(got), truncateForLog(want), err)
 				return
 			}
 		}
@@ -223,27 +225,27 @@ func (env *world) runCounterWorkload(c *client, key string, stop <-chan struct{}
 // one that a demoted master refuses. Each client must get the result it would get on its own
 // connection.
 func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
-	onlyShared(t)
-	nobodyLeaves(t)
-	env, a, b := twoNodes(t)
-	gate := env.shut(a, "ECHO", redistest.Raw("$4\r\nslow\r\n"))
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, b := newTwoNodeEnv(t)
+	gate := env.gateCommand(a, "ECHO", redistest.Raw("$4\r\nslow\r\n"))
 	first, clients := env.dial(), env.dialMany(30)
-	first.send(line("ECHO first"))
-	env.await(a, "ECHO")
+	first.send(encodeCommand("ECHO first"))
+	env.awaitCommand(a, "ECHO")
 	for i, c := range clients {
-		c.send([...]string{lines(fmt.Sprintf("SET k%d %d", i, i)), lines(fmt.Sprint("GET k", i-1)), lines(fmt.Sprint("INCR n", i)), lines("PING", fmt.Sprintf("SET k%d %d", i, i), "ECHO x")}[i%4])
+		c.send([...]string{encodePipeline(fmt.Sprintf("SET k%d %d", i, i)), encodePipeline(fmt.Sprint("GET k", i-1)), encodePipeline(fmt.Sprint("INCR n", i)), encodePipeline("PING", fmt.Sprintf("SET k%d %d", i, i), "ECHO x")}[i%4])
 	}
 	eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 1+30+14 && !env.hasUnsentCommands() })
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	gate.open()
 	first.expect(bulk("slow"))
-	env.believe("doubt", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForView("doubt", func(v *sentinel.View) bool { return !v.Serving() })
 	eventually(t, "no reply to be outstanding", func() bool {
 		answered := true
 		env.forEachSharedUpstream(func(u *upstream) { answered = answered && u.shared.replyOrder.empty() })
 		return answered
 	})
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	for i, c := range clients {
 		switch i % 4 {
 		case 0:
@@ -258,7 +260,7 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 			c.expect(pong, ok)
 			c.read()
 		}
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
 	for i := range clients {
 		if got := b.Data()[fmt.Sprint("k", i)]; (i%4 == 0 || i%4 == 3) && got != fmt.Sprint(i) {
@@ -270,15 +272,15 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 // TestMalformedReplyClosesSharedUpstream also checks that no client receives any of the malformed
 // data.
 func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
-	nobodyLeaves(t)
+	disableStallRerouting(t)
 	for _, malformed := range []string{"HTTP/1.1 400 Bad Request\r\n\r\n", "$5\r\nabcdefgh\r\n", "*2\r\n$1\r\na\r\nxyz\r\n"} {
 		t.Run(strings.TrimSpace(malformed[:3]), func(t *testing.T) {
-			env, a, _ := twoNodes(t)
-			gate := env.shut(a, "GET", redistest.Sequence(redistest.Raw(malformed), redistest.Raw("$2\r\nok\r\n")))
+			env, a, _ := newTwoNodeEnv(t)
+			gate := env.gateCommand(a, "GET", redistest.Sequence(redistest.Raw(malformed), redistest.Raw("$2\r\nok\r\n")))
 			first := env.dial()
-			first.send(line("GET first"))
-			env.await(a, "GET")
-			clients := env.together(12, func(i int) string { return lines([...]string{"ECHO e", "INCR n", "GET g"}[i%3]) })
+			first.send(encodeCommand("GET first"))
+			env.awaitCommand(a, "GET")
+			clients := env.dialManyAndSend(12, func(i int) string { return encodePipeline([...]string{"ECHO e", "INCR n", "GET g"}[i%3]) })
 			eventually(t, "all commands to be in flight", func() bool { return env.counters().Accepted >= 13 && !env.hasUnsentCommands() })
 			gate.open()
 			for i, c := range append([]*client{first}, clients...) {
@@ -287,8 +289,8 @@ func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
 					t.Errorf("client %d: unexpected reply %q", i, got)
 				}
 			}
-			env.dial().want(pong, "PING")
-			if mode == config.Shared && env.counters().UpstreamsLost == 0 {
+			env.dial().doExpect(pong, "PING")
+			if defaultListenerMode == config.Shared && env.counters().UpstreamsLost == 0 {
 				t.Error("the upstream was not closed")
 			}
 		})
@@ -298,23 +300,23 @@ func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
 // TestPushOnSharedUpstreamIsNotForwarded checks that a push counts as unexpected, because no client
 // on a shared upstream can have requested it.
 func TestPushOnSharedUpstreamIsNotForwarded(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	for _, size := range []int{10, 200000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			env, a, _ := twoNodes(t)
+			env, a, _ := newTwoNodeEnv(t)
 			pushed := push(bulk("invalidate"), array(bulk(strings.Repeat("p", size))))
 			a.Handle("GET", redistest.Sequence(redistest.Raw(pushed+bulk("v")), redistest.Raw(bulk("v"))))
 			c, d := env.dial(), env.dial()
-			c.wantPrefix("%7\r\n", "HELLO", "3")
-			d.wantPrefix("%7\r\n", "HELLO", "3")
-			d.want(pong, "PING")
-			c.send(lines("GET k"))
+			c.doExpectPrefix("%7\r\n", "HELLO", "3")
+			d.doExpectPrefix("%7\r\n", "HELLO", "3")
+			d.doExpect(pong, "PING")
+			c.send(encodePipeline("GET k"))
 			c.expect(bulk("v")) // resent on another upstream
-			d.want(pong, "PING")
+			d.doExpect(pong, "PING")
 			if st := env.counters(); st.Unexpected == 0 {
 				t.Errorf("counters = %+v, want an unexpected reply", st)
 			}
-			env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
+			env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
 		})
 	}
 }
@@ -322,15 +324,15 @@ func TestPushOnSharedUpstreamIsNotForwarded(t *testing.T) {
 // TestStrayReplyDoesNotReachNextClient checks that an extra reply is not delivered as the reply to
 // a later command.
 func TestStrayReplyDoesNotReachNextClient(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	a.Handle("GET", redistest.Sequence(redistest.Raw(bulk("mine")+bulk("nobody's")), redistest.Raw(bulk("again"))))
 	c := env.dial()
 	d := env.dial()
-	d.want(pong, "PING")
-	c.want(bulk("mine"), "GET", "k")
+	d.doExpect(pong, "PING")
+	c.doExpect(bulk("mine"), "GET", "k")
 	eventually(t, "the unexpected reply to be counted", func() bool { return env.counters().Unexpected == 1 })
-	d.want(bulk("d"), "ECHO", "d")
-	c.want(bulk("c"), "ECHO", "c")
-	env.onLoop(env.p.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
+	d.doExpect(bulk("d"), "ECHO", "d")
+	c.doExpect(bulk("c"), "ECHO", "c")
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
 }

@@ -19,10 +19,10 @@ const serviceTime = 200 * time.Microsecond
 // TestReplyDesyncIsDetected covers a server that replies to a command twice, or not at all, while
 // other replies are always outstanding. Clients must not keep getting each other's replies.
 func TestReplyDesyncIsDetected(t *testing.T) {
-	onlyShared(t)
+	skipUnlessShared(t)
 	for name, times := range map[string]int{"twice": 2, "never": 0} {
 		t.Run(name, func(t *testing.T) {
-			env, a, _ := twoNodes(t)
+			env, a, _ := newTwoNodeEnv(t)
 			var injectFault atomic.Bool
 			a.Handle("ECHO", func(c *redistest.Conn, args []string) {
 				time.Sleep(serviceTime)
@@ -39,7 +39,7 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 					for n := 0; ; n++ {
 						payload := fmt.Sprint(i, " ", n)
 						c.nc.Write(command.Encode("ECHO", payload))
-						reply, err := c.next()
+						reply, err := c.tryRead()
 						if err != nil {
 							return // the test has ended
 						}
@@ -64,7 +64,7 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 				streak[i].Store(0)
 			}
 			eventually(t, "correct replies again", allInSync)
-			env.p.loops[0].backends[0].counters.add(statUnexpectedReplies, -1) // expected here; cleanup would report it
+			env.proxy.loops[0].backends[0].counters.add(statUnexpectedReplies, -1) // expected here; cleanup would report it
 		})
 	}
 }
@@ -72,12 +72,12 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 // TestValueResemblingHelloReplyIsForwarded stores a value that looks like the reply to holdfast's
 // reply-order check. Reading it must return the value and close no upstream.
 func TestValueResemblingHelloReplyIsForwarded(t *testing.T) {
-	onlyShared(t)
-	env := newWorld(t, realRedis(t).Addr)
+	skipUnlessShared(t)
+	env := newTestEnv(t, startRedis(t).Addr)
 	readers := env.dialMany(6)
-	readers[0].want(ok, "SET", "k", "0")
+	readers[0].doExpect(ok, "SET", "k", "0")
 	var id uint64
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for s := range l.allSessions() {
 			if s.upstream != nil {
 				id = s.upstream.id
@@ -85,12 +85,12 @@ func TestValueResemblingHelloReplyIsForwarded(t *testing.T) {
 		}
 	})
 	fakeHello := fmt.Sprintf("$6\r\nserver\r\n$5\r\nredis\r\n$2\r\nid\r\n:%d\r\n", id)
-	readers[0].want(ok, "SET", "k", fakeHello)
+	readers[0].doExpect(ok, "SET", "k", fakeHello)
 	var wg sync.WaitGroup
 	for _, c := range readers {
 		wg.Go(func() {
 			for range 3000 {
-				c.want(bulk(fakeHello), "GET", "k")
+				c.doExpect(bulk(fakeHello), "GET", "k")
 			}
 		})
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // awaitStalledUpstreams waits until exactly n shared upstreams are stalled.
-func (env *world) awaitStalledUpstreams(n int) {
+func (env *testEnv) awaitStalledUpstreams(n int) {
 	env.t.Helper()
 	eventually(env.t, fmt.Sprint(n, " shared upstreams to be stalled"), func() bool {
 		stalled := 0
@@ -29,29 +29,29 @@ func (env *world) awaitStalledUpstreams(n int) {
 // TestNewCommandsAvoidStalledUpstreams checks that clients move to another shared upstream, however
 // many are stalled, and return once the first has caught up.
 func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	quick := env.dial()
-	quick.want(ok, "SET", "k", "v")
-	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	quick.doExpect(ok, "SET", "k", "v")
+	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
 	var waiting []*client
 	for i := range 12 {
 		c := env.dial()
-		c.send(line("GET k"))
+		c.send(encodeCommand("GET k"))
 		eventually(t, "the command to arrive", func() bool { return a.CountCommands("GET") == i+1 })
 		waiting = append(waiting, c)
 		env.awaitStalledUpstreams(i + 1)
-		quick.want(ok, "SET", "k", fmt.Sprint(i))
-		env.dial().want(pong, "PING")
+		quick.doExpect(ok, "SET", "k", fmt.Sprint(i))
+		env.dial().doExpect(pong, "PING")
 	}
-	env.unmixed()
+	env.checkSharedPools()
 	gate.open()
 	for _, c := range waiting {
 		c.expect(bulk("slow"))
 	}
 	eventually(t, "all clients to return to the first upstream", func() bool {
 		for _, c := range append(waiting, quick) {
-			c.want(pong, "PING")
+			c.doExpect(pong, "PING")
 		}
 		busy := 0
 		env.forEachSharedUpstream(func(u *upstream) {
@@ -66,34 +66,34 @@ func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
 // TestStalledReadsAreRerouted checks that commands stuck behind another client's command are resent
 // on another upstream. Writes are not, because they must not run twice.
 func TestStalledReadsAreRerouted(t *testing.T) {
-	onlyShared(t)
-	env, a, _ := twoNodes(t)
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
 	clients := env.dialMany(20)
 	for _, c := range clients {
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
 	writer, culprit := env.dial(), env.dial()
-	writer.want(pong, "PING")
-	gate := env.shut(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	culprit.send(lines("GET k", "ECHO mine"))
-	env.await(a, "GET")
-	writer.send(lines("ECHO 1", "SET k v", "ECHO 2"))
+	writer.doExpect(pong, "PING")
+	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
+	culprit.send(encodePipeline("GET k", "ECHO mine"))
+	env.awaitCommand(a, "GET")
+	writer.send(encodePipeline("ECHO 1", "SET k v", "ECHO 2"))
 	for i, c := range clients {
-		c.send(lines(fmt.Sprint("ECHO ", i), "PING"))
+		c.send(encodePipeline(fmt.Sprint("ECHO ", i), "PING"))
 	}
 	newcomers := env.dialMany(5)
 	for _, c := range newcomers {
-		c.send(lines("CLIENT SETNAME new", "CLIENT SETINFO lib-name x", "PING"))
+		c.send(encodePipeline("CLIENT SETNAME new", "CLIENT SETINFO lib-name x", "PING"))
 	}
 	for _, c := range newcomers {
 		c.expect(ok, ok, pong)
-		c.want(bulk("new"), "CLIENT", "GETNAME")
+		c.doExpect(bulk("new"), "CLIENT", "GETNAME")
 	}
 	for i, c := range clients {
 		c.expect(bulk(fmt.Sprint(i)), pong)
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
-	env.unmixed()
+	env.checkSharedPools()
 	gate.open()
 	culprit.expect(bulk("slow"), bulk("mine"))
 	writer.expect(bulk("1"), ok, bulk("2"))
@@ -101,7 +101,7 @@ func TestStalledReadsAreRerouted(t *testing.T) {
 		t.Errorf("SET was sent %d times, want 1", n)
 	}
 	for i, c := range clients {
-		c.want(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i)) // replies on the abandoned upstream are discarded
+		c.doExpect(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i)) // replies on the abandoned upstream are discarded
 	}
 }
 
@@ -109,16 +109,16 @@ func TestStalledReadsAreRerouted(t *testing.T) {
 // is rerouted to probe it.
 func TestBusyNodeCausesFewResends(t *testing.T) {
 	suite.Timing(t, "needs the replies within 50 ms of each other")
-	onlyShared(t)
-	node := realRedis(t, "--enable-debug-command", "yes")
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedis(t, "--enable-debug-command", "yes")
+	env := newTestEnv(t, node.Addr)
 	clients := env.dialMany(50)
 	for _, c := range clients {
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 	}
-	clients[0].cmd("DEBUG", "SLEEP", "0.5")
+	clients[0].sendCommand("DEBUG", "SLEEP", "0.5")
 	for _, c := range clients[1:] {
-		c.cmd("ECHO", "x")
+		c.sendCommand("ECHO", "x")
 	}
 	for _, c := range clients[1:] {
 		c.expect(bulk("x"))
@@ -134,15 +134,15 @@ func TestBusyNodeCausesFewResends(t *testing.T) {
 func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 	for _, cmd := range []string{"INCR n", "PFCOUNT h", "PUBLISH c m"} {
 		t.Run(cmd, func(t *testing.T) {
-			node := realRedis(t)
-			env := newWorld(t, node.Addr)
+			node := startRedis(t)
+			env := newTestEnv(t, node.Addr)
 			readers, writers := env.dialMany(5), env.dialMany(30)
-			readers[0].want(ok, "SET", "k", "v")
-			env.do(node, "CLIENT", "PAUSE", "60000", "WRITE")
+			readers[0].doExpect(ok, "SET", "k", "v")
+			env.doOnNode(node, "CLIENT", "PAUSE", "60000", "WRITE")
 			for _, c := range writers {
-				c.send(line(cmd))
+				c.send(encodeCommand(cmd))
 				for _, r := range readers {
-					r.want(bulk("v"), "GET", "k")
+					r.doExpect(bulk("v"), "GET", "k")
 				}
 				eventually(t, "every upstream with outstanding replies to be stalled", func() bool {
 					overdue := true
@@ -152,14 +152,14 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 					return overdue
 				})
 			}
-			if n := env.p.Stats().Upstreams; mode == config.Shared && n > len(writers)/2 {
+			if n := env.proxy.Stats().Upstreams; defaultListenerMode == config.Shared && n > len(writers)/2 {
 				t.Errorf("%d upstreams are open, want at most one per two writers", n)
 			}
-			env.do(node, "CLIENT", "UNPAUSE")
+			env.doOnNode(node, "CLIENT", "UNPAUSE")
 			for _, c := range writers {
 				c.expectPrefix(":")
 			}
-			if got := env.do(node, "GET", "n"); cmd == "INCR n" && got != "30" {
+			if got := env.doOnNode(node, "GET", "n"); cmd == "INCR n" && got != "30" {
 				t.Errorf("%v of 30 writes were applied", got)
 			}
 		})
@@ -170,12 +170,12 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 // volume. Resending their commands elsewhere would only add load.
 func TestLargePipelinesAreNotRerouted(t *testing.T) {
 	suite.Timing(t, "needs a reply every 50 ms of real time")
-	onlyShared(t)
-	env := newWorld(t, realRedis(t).Addr)
+	skipUnlessShared(t)
+	env := newTestEnv(t, startRedis(t).Addr)
 	value := strings.Repeat("v", 16<<10)
-	env.dial().want(ok, "SET", "k", value)
+	env.dial().doExpect(ok, "SET", "k", value)
 	const perClient = 100
-	clients := env.together(30, func(int) string { return strings.Repeat(line("GET k"), perClient) })
+	clients := env.dialManyAndSend(30, func(int) string { return strings.Repeat(encodeCommand("GET k"), perClient) })
 	var wg sync.WaitGroup
 	for _, c := range clients {
 		wg.Go(func() {

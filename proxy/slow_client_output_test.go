@@ -10,20 +10,20 @@ import (
 )
 
 // totalUnreadBytes returns the output that all loops buffer for clients that do not read.
-func (env *world) totalUnreadBytes() (n int) {
+func (env *testEnv) totalUnreadBytes() (n int) {
 	env.t.Helper()
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) { n += l.books().unread })
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) { n += l.accounting().outputBytes })
 	}
 	return n
 }
 
 // unreadBytesFor returns the output buffered for c. Unlike the total, it does not shrink when other
 // clients' sockets accept more data.
-func (env *world) unreadBytesFor(c *client) (n int) {
+func (env *testEnv) unreadBytesFor(c *client) (n int) {
 	env.t.Helper()
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
 				if peerAddress(s.fd).String() == c.nc.LocalAddr().String() {
 					n = s.out.size()
@@ -39,12 +39,12 @@ func (env *world) unreadBytesFor(c *client) (n int) {
 func (c *client) readIdenticalReplies(n int, frame string) bool {
 	c.t.Helper()
 	for i := range n {
-		got, err := c.next()
+		got, err := c.tryRead()
 		if err != nil {
 			return false
 		}
 		if got != frame {
-			c.t.Fatalf("reply %d is wrong: %q", i, cropped(got))
+			c.t.Fatalf("reply %d is wrong: %q", i, truncateForLog(got))
 		}
 	}
 	return true
@@ -56,27 +56,27 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 	for _, interleave := range []bool{false, true} {
 		t.Run(fmt.Sprint("interleave=", interleave), func(t *testing.T) {
 			const maxBytes = 8704 << 10 // more than any single client requests
-			env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+			env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
 				cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 512<<10, maxBytes
 			})
 			value := strings.Repeat("v", 60000) // small enough never to pin the client
 			quick := env.dial()
-			quick.want(ok, "SET", "k", value)
+			quick.doExpect(ok, "SET", "k", value)
 			const numRequests, numClients = 120, 24
 			var clients []*client
 			for range numClients {
 				closed := env.counters().Closed["slow"]
 				c := env.dial()
-				c.send(strings.Repeat(line("GET k"), numRequests))
+				c.send(strings.Repeat(encodeCommand("GET k"), numRequests))
 				clients = append(clients, c)
 				eventually(t, "the slow client's socket to fill", func() bool {
 					if interleave {
-						quick.want(pong, "PING")
+						quick.doExpect(pong, "PING")
 					}
 					return env.unreadBytesFor(c) > 0 || env.counters().Closed["slow"] > closed
 				})
 			}
-			quick.want(pong, "PING")
+			quick.doExpect(pong, "PING")
 			if n := env.totalUnreadBytes(); n > maxBytes {
 				t.Errorf("%d bytes are buffered, more than hold.max_bytes", n)
 			}
@@ -86,7 +86,7 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 					closed++
 					continue
 				}
-				c.want(pong, "PING")
+				c.doExpect(pong, "PING")
 			}
 			if got := env.counters().Closed["slow"]; got != uint64(closed) || closed == numClients {
 				t.Errorf("%d of %d clients were closed and %d counted; want equal counts and some survivors", closed, numClients, got)
@@ -98,23 +98,23 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 // TestSlowClientsAreThrottledInsteadOfClosed checks that back pressure reaches Redis where that
 // delays no other client, and that every client eventually gets its replies.
 func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) {
 		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 1<<20, 64<<10 // the total limit is then that of one client
 		cfg.Listeners[0].Mode = config.Dedicated
 	})
 	value := strings.Repeat("v", 5<<20)
 	quick := env.dial()
-	quick.want(ok, "SET", "k", value)
+	quick.doExpect(ok, "SET", "k", value)
 	const numRequests, numClients = 3, 20
 	var slow []*client
 	for range numClients {
 		c := env.dial()
-		c.send(strings.Repeat(line("GET k"), numRequests))
+		c.send(strings.Repeat(encodeCommand("GET k"), numRequests))
 		slow = append(slow, c)
 	}
-	eventually(t, "all upstreams to be throttled", func() bool { return env.throttled() == numClients })
-	quick.want(pong, "PING")
+	eventually(t, "all upstreams to be throttled", func() bool { return env.numThrottled() == numClients })
+	quick.doExpect(pong, "PING")
 	for _, c := range slow {
 		if !c.readIdenticalReplies(numRequests, bulk(value)) {
 			t.Fatalf("a slow client was closed: %v", env.counters().Closed)
@@ -125,14 +125,14 @@ func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
 // TestClosingSlowClientUnthrottlesSharedUpstream checks that a shared upstream that is throttled
 // for its only waiting client is read again when holdfast closes that client.
 func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
-	onlyShared(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
-	env.do(node, "SETRANGE", "large", 8<<20, "x")
-	env.dial().cmd("GET", "large")
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	env.doOnNode(node, "SETRANGE", "large", 8<<20, "x")
+	env.dial().sendCommand("GET", "large")
 	eventually(t, "the upstream to be throttled", func() (throttled bool) {
 		env.forEachSharedUpstream(func(u *upstream) {
-			if l := env.p.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
+			if l := env.proxy.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
 				throttled = true
 				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.upstreams.readQueue, u) {
 					t.Error("the upstream is not read after its slow client was closed")
@@ -149,9 +149,9 @@ func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
 }
 
 // numThrottled returns how many upstreams are not being read because of back pressure.
-func (env *world) throttled() (n int) {
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+func (env *testEnv) numThrottled() (n int) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
 				if slot.upstream != nil && slot.upstream.throttled {
 					n++

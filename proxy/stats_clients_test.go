@@ -9,9 +9,9 @@ import (
 )
 
 // clientStats returns the entry of Proxy.Clients for c.
-func (env *world) clientOf(c *client) ClientStats {
+func (env *testEnv) clientStats(c *client) ClientStats {
 	env.t.Helper()
-	all := env.p.Clients()
+	all := env.proxy.Clients()
 	i := slices.IndexFunc(all, func(s ClientStats) bool { return s.Address == c.nc.LocalAddr().String() })
 	if i < 0 {
 		env.t.Fatalf("client %v is not listed in %+v", c.nc.LocalAddr(), all)
@@ -20,31 +20,31 @@ func (env *world) clientOf(c *client) ClientStats {
 }
 
 func TestListAndKillClients(t *testing.T) {
-	onlyShared(t)
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	idle, worker, subscriber := env.dial(), env.dial(), env.dial()
-	idle.want(ok, "CLIENT", "SETNAME", "shop")
-	idle.want(ok, "SET", "k", "v")
-	subscriber.cmd("SUBSCRIBE", "news")
+	idle.doExpect(ok, "CLIENT", "SETNAME", "shop")
+	idle.doExpect(ok, "SET", "k", "v")
+	subscriber.sendCommand("SUBSCRIBE", "news")
 	subscriber.read()
-	worker.cmd("BLPOP", "queue", "0")
-	env.blocked(node, 1)
-	c := env.clientOf(idle)
+	worker.sendCommand("BLPOP", "queue", "0")
+	env.waitForBlockedClients(node, 1)
+	c := env.clientStats(idle)
 	if c.Name != "shop" || c.State != "idle" || c.Pin != "" || c.Commands != 2 || c.BytesIn == 0 || c.BytesOut == 0 || c.Master != "mymaster" {
 		t.Errorf("wrong stats for the idle client: %+v", c)
 	}
-	if c := env.clientOf(worker); c.State != "active" || c.Command != "BLPOP" || c.Pin != "blocking" || c.Commands != 1 {
+	if c := env.clientStats(worker); c.State != "active" || c.Command != "BLPOP" || c.Pin != "blocking" || c.Commands != 1 {
 		t.Errorf("wrong stats for the blocked client: %+v", c)
 	}
-	if c := env.clientOf(subscriber); c.State != "listening" || c.Pin != "subscribe" {
+	if c := env.clientStats(subscriber); c.State != "listening" || c.Pin != "subscribe" {
 		t.Errorf("wrong stats for the subscriber: %+v", c)
 	}
-	if env.p.Kill(1) || !env.p.Kill(c.ID) {
+	if env.proxy.Kill(1) || !env.proxy.Kill(c.ID) {
 		t.Error("Kill succeeded for an unknown id or failed for a known one")
 	}
-	idle.expectEnd()
-	if all := env.p.Clients(); len(all) != 2 {
+	idle.expectClosed()
+	if all := env.proxy.Clients(); len(all) != 2 {
 		t.Errorf("Clients = %+v, want 2 entries", all)
 	}
 }
@@ -52,11 +52,11 @@ func TestListAndKillClients(t *testing.T) {
 // TestClientStatsSurviveHandover checks that a client's counters are handed over to the new
 // process.
 func TestClientStatsSurviveHandover(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.want(ok, "SET", "k", "v")
-	before := env.clientOf(c)
-	after := env.succeed().clientOf(c)
+	c.doExpect(ok, "SET", "k", "v")
+	before := env.clientStats(c)
+	after := env.reload().clientStats(c)
 	if after.ID != before.ID || !after.Since.Equal(before.Since) || after.Commands != 1 || after.BytesIn != before.BytesIn {
 		t.Errorf("stats after the handover = %+v, before = %+v", after, before)
 	}
@@ -67,21 +67,21 @@ func TestClientStatsSurviveHandover(t *testing.T) {
 func TestSlowLogRecordsSlowCommands(t *testing.T) {
 	for name, pinned := range map[string]bool{"shared": false, "exclusive": true} {
 		t.Run(name, func(t *testing.T) {
-			node := realRedis(t)
-			env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(50 * time.Millisecond) })
+			node := startRedis(t)
+			env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(50 * time.Millisecond) })
 			c, worker := env.dial(), env.dial()
-			c.want(ok, "CLIENT", "SETNAME", "shop")
+			c.doExpect(ok, "CLIENT", "SETNAME", "shop")
 			if pinned {
-				c.want(ok, "WATCH", "k")
+				c.doExpect(ok, "WATCH", "k")
 			}
-			worker.cmd("BLPOP", "queue", "0")
-			env.blocked(node, 1)
-			env.do(node, "CLIENT", "PAUSE", "100", "ALL")
-			c.want("$-1\r\n", "GET", "k")
-			c.want(":1\r\n", "RPUSH", "queue", "job")
+			worker.sendCommand("BLPOP", "queue", "0")
+			env.waitForBlockedClients(node, 1)
+			env.doOnNode(node, "CLIENT", "PAUSE", "100", "ALL")
+			c.doExpect("$-1\r\n", "GET", "k")
+			c.doExpect(":1\r\n", "RPUSH", "queue", "job")
 			worker.read()
 			var slow []SlowCommand
-			for _, s := range env.p.SlowCommands() {
+			for _, s := range env.proxy.SlowCommands() {
 				if s.Command == "GET" || s.Command == "BLPOP" {
 					slow = append(slow, s)
 				}
@@ -96,10 +96,10 @@ func TestSlowLogRecordsSlowCommands(t *testing.T) {
 // TestSlowLogRecordsScript covers the command with which holdfast names the connection just before
 // a script. Redis replies to both together, and the time must be attributed to the script.
 func TestSlowLogRecordsScript(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(time.Millisecond) })
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(time.Millisecond) })
 	c := env.dial()
-	c.want(integer(1), "EVAL", "local n = 0 while n < 3000000 do n = n + 1 end return 1", "0")
-	if slow := env.p.SlowCommands(); len(slow) != 1 || slow[0].Command != "EVAL" {
+	c.doExpect(integer(1), "EVAL", "local n = 0 while n < 3000000 do n = n + 1 end return 1", "0")
+	if slow := env.proxy.SlowCommands(); len(slow) != 1 || slow[0].Command != "EVAL" {
 		t.Errorf("slow commands = %+v, want only EVAL", slow)
 	}
 }

@@ -5,11 +5,11 @@ import "testing"
 // TestErrorsAreCountedByCode checks that error replies delivered to the client are counted by their
 // code.
 func TestErrorsAreCountedByCode(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
-	c.want(ok, "SET", "k", "text")
+	c.doExpect(ok, "SET", "k", "text")
 	for _, cmd := range [][]string{{"LPUSH", "k", "1"}, {"INCR", "k"}, {"INCR", "k"}, {"EVALSHA", "0123456789012345678901234567890123456789", "0"}, {"EVAL", "return redis.error_reply('ODD it is')", "0"}} {
-		c.cmd(cmd...)
+		c.sendCommand(cmd...)
 		c.expectPrefix("-")
 	}
 	got := env.counters().Failed

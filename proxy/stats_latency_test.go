@@ -21,17 +21,17 @@ func countSlowerThan(c durations.Counts, d time.Duration) (n uint64) {
 // latency, but not toward the node's.
 func TestLatencySeparatesHoldFromNodeTime(t *testing.T) {
 	const wait = 200 * time.Millisecond // a bucket boundary
-	env, _, b := twoNodes(t)
+	env, _, b := newTwoNodeEnv(t)
 	c := env.dial()
 	for range 10 {
-		c.want(ok, "SET", "k", "1")
+		c.doExpect(ok, "SET", "k", "1")
 	}
 	eventually(t, "10 commands to be timed", func() bool { n := env.counters(); return n.Whole.Count >= 10 && n.Node.Count >= 10 })
 	before, held := env.latencies(), env.counters().Held
-	env.fence()
-	c.send(line("SET k 2") + line("GET k") + line("GET k"))
+	env.fenceMaster()
+	c.send(encodeCommand("SET k 2") + encodeCommand("GET k") + encodeCommand("GET k"))
 	eventually(t, "the client to be held long enough", func() bool { return time.Since(env.waitingSince()) > wait })
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	c.expect(ok, bulk("2"), bulk("2"))
 	after := env.latencies()
 	total, node := after.total.Since(before.total), after.node.Since(before.node)
@@ -44,15 +44,15 @@ func TestLatencySeparatesHoldFromNodeTime(t *testing.T) {
 	}
 }
 
-func (env *world) latencies() (stats latencyStats) {
-	env.onLoop(env.p.loops[0], func(l *loop) { stats = l.backends[0].latency })
+func (env *testEnv) latencies() (stats latencyStats) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { stats = l.backends[0].latency })
 	return stats
 }
 
 // waitingSince returns when a held client began to wait, or the current time if none is held.
-func (env *world) waitingSince() (since time.Time) {
+func (env *testEnv) waitingSince() (since time.Time) {
 	since = time.Now()
-	env.onLoop(env.p.loops[0], func(l *loop) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for s := range l.allSessions() {
 			if !s.wait.since.IsZero() {
 				since = s.wait.since
@@ -65,19 +65,19 @@ func (env *world) waitingSince() (since time.Time) {
 // TestLatencyExcludesBlockingAndSilentCommands checks that blocking commands and commands under
 // CLIENT REPLY OFF are not timed.
 func TestLatencyExcludesBlockingAndSilentCommands(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
+	env := newTestEnv(t, startRedis(t).Addr)
 	c, other := env.dial(), env.dial()
-	c.cmd("BLPOP", "list", "0")
+	c.sendCommand("BLPOP", "list", "0")
 	eventually(t, "BLPOP to be in flight", func() bool { return env.counters().InFlight == 1 })
-	other.want(":1\r\n", "RPUSH", "list", "a")
+	other.doExpect(":1\r\n", "RPUSH", "list", "a")
 	c.expect("*2\r\n" + bulk("list") + bulk("a"))
 	if n := env.latencies().total.Count; n != 1 {
 		t.Errorf("%d commands were timed, want 1 (RPUSH)", n)
 	}
-	c.cmd("CLIENT", "REPLY", "OFF")
-	c.cmd("SET", "k", "1")
-	c.want(ok, "CLIENT", "REPLY", "ON")
-	c.want(bulk("1"), "GET", "k")
+	c.sendCommand("CLIENT", "REPLY", "OFF")
+	c.sendCommand("SET", "k", "1")
+	c.doExpect(ok, "CLIENT", "REPLY", "ON")
+	c.doExpect(bulk("1"), "GET", "k")
 	if n := env.latencies().total.Count; n != 3 {
 		t.Errorf("%d commands were timed, want 3 (RPUSH, CLIENT REPLY ON and GET)", n)
 	}

@@ -57,13 +57,13 @@ var (
 // runMisbehavingClient sends random pipelines, then closes the connection in a random way.
 func runMisbehavingClient(t *testing.T, c *conn) {
 	defer c.tcp.Close()
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(testTimeout))
 	var sent []string
 	for range 1 + rand.N(6) {
 		choices, raw := [][]string{stressReads, stressCommands}[rand.N(2)], ""
 		for range 1 + rand.N(6) {
 			cmds := choices[rand.N(len(choices))]
-			sent, raw = append(sent, cmds[:min(len(cmds), 30)]), raw+lines(strings.Split(cmds, ";")...)
+			sent, raw = append(sent, cmds[:min(len(cmds), 30)]), raw+encodePipeline(strings.Split(cmds, ";")...)
 		}
 		if rand.N(20) == 0 {
 			io.WriteString(c, raw[:rand.N(len(raw))])
@@ -82,7 +82,7 @@ func runMisbehavingClient(t *testing.T, c *conn) {
 		io.WriteString(c, "*1\r\n!")
 	}
 	c.tcp.CloseWrite()
-	c.SetReadDeadline(time.Now().Add(patience))
+	c.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("%v did not close a client that sent %q", c.RemoteAddr(), sent)
 	}
@@ -92,17 +92,17 @@ func runMisbehavingClient(t *testing.T, c *conn) {
 // moment. Meanwhile nodes freeze, close connections and change roles, and clients are handed over.
 // Nothing may panic, every session must close, and the counters must stay consistent throughout.
 func TestMisbehavingClientsOnAllListeners(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
 	must(t, err)
 	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newReading(t, c, withAllListenerKinds)
+	env := newReplicaReadsEnv(t, c, withAllListenerKinds)
 	env.ctx = t.Context()
 	runCtx, cancel := context.WithTimeout(env.ctx, duration)
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer cancel()
-	for i, lis := range env.p.Stats().Listeners {
+	for i, lis := range env.proxy.Stats().Listeners {
 		t.Logf("listener %d is %s", i, lis.Address)
 		for range 2 {
 			clients.Go(func() {
@@ -112,17 +112,17 @@ func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 			})
 		}
 	}
-	for nodes := c.Nodes; runCtx.Err() == nil && !t.Failed(); env.conserved() {
+	for nodes := c.Nodes; runCtx.Err() == nil && !t.Failed(); env.checkAccounting() {
 		nodes = env.injectRandomFault(t, nodes)
 	}
 	cancel()
 	clients.Wait()
-	eventually(t, "all sessions to close", func() bool { return env.p.Stats().Clients == 0 })
+	eventually(t, "all sessions to close", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
 // injectRandomFault briefly injects a random fault, or none. The master is first in both nodes and
 // the result.
-func (env *world) injectRandomFault(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
+func (env *testEnv) injectRandomFault(t *testing.T, nodes []*redistest.Node) []*redistest.Node {
 	faultCtx, cancel := context.WithTimeout(env.ctx, rand.N(200*time.Millisecond))
 	defer cancel()
 	switch n := nodes[rand.N(len(nodes))]; rand.N(9) {
@@ -130,21 +130,21 @@ func (env *world) injectRandomFault(t *testing.T, nodes []*redistest.Node) []*re
 		must(t, n.Freeze())
 		defer n.Thaw()
 	case 2:
-		env.do(n, "CLIENT", "KILL", "TYPE", "normal")
+		env.doOnNode(n, "CLIENT", "KILL", "TYPE", "normal")
 	case 3:
-		env.p.HandOver(faultCtx, env.take)
+		env.proxy.HandOver(faultCtx, env.adoptClients)
 	case 4:
-		env.fence()
-		defer env.abort()
+		env.fenceMaster()
+		defer env.abortFailover()
 	case 5:
 		nodes = []*redistest.Node{nodes[1], nodes[2], nodes[0]}
 		host, port, _ := net.SplitHostPort(nodes[0].Addr)
-		env.do(nodes[0], "REPLICAOF", "NO", "ONE")
+		env.doOnNode(nodes[0], "REPLICAOF", "NO", "ONE")
 		for _, replica := range nodes[1:] {
-			env.do(replica, "REPLICAOF", host, port)
+			env.doOnNode(replica, "REPLICAOF", host, port)
 		}
-		env.move(nodes[0].Addr)
-		env.follow(nodes[0], nodes[1:]...)
+		env.switchMaster(nodes[0].Addr)
+		env.announceReplicas(nodes[0], nodes[1:]...)
 	}
 	<-faultCtx.Done()
 	return nodes

@@ -15,11 +15,11 @@ import (
 
 // tlsEverywhere reports whether clients, nodes and Sentinels use TLS unless a test chooses
 // otherwise. The suite runs all tests a second time with HOLDFAST_TEST_TLS=1.
-var secured = os.Getenv("HOLDFAST_TEST_TLS") != ""
+var tlsEverywhere = os.Getenv("HOLDFAST_TEST_TLS") != ""
 
 // testCA returns the certificate authority shared by all tests. It has issued the certificates
 // "server" and "client".
-var certificates = sync.OnceValue(func() *pki.Authority {
+var testCA = sync.OnceValue(func() *pki.Authority {
 	dir, err := os.MkdirTemp("", "holdfast-pki-")
 	if err != nil {
 		panic(err)
@@ -37,27 +37,27 @@ var certificates = sync.OnceValue(func() *pki.Authority {
 })
 
 func TestMain(m *testing.M) {
-	if a := certificates(); secured {
+	if a := testCA(); tlsEverywhere {
 		redistest.TLS = a
 	}
 	code := m.Run()
-	os.RemoveAll(certificates().File(""))
+	os.RemoveAll(testCA().File(""))
 	os.Exit(code)
 }
 
 func serverTLS() config.ServerTLS {
-	return config.ServerTLS{CertFile: certificates().File("server.pem"), KeyFile: certificates().File("server.key")}
+	return config.ServerTLS{CertFile: testCA().File("server.pem"), KeyFile: testCA().File("server.key")}
 }
 
 func clientTLS() *tls.Config {
-	return &tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1"}
+	return &tls.Config{RootCAs: testCA().Pool(), ServerName: "127.0.0.1"}
 }
 
 // withListenerTLS enables TLS on the first listener, regardless of HOLDFAST_TEST_TLS.
-func overTLS(cfg *config.Config) { cfg.Listeners[0].TLS = serverTLS() }
+func withListenerTLS(cfg *config.Config) { cfg.Listeners[0].TLS = serverTLS() }
 
 // upstreamTLS returns the TLS settings for nodes and Sentinels when tlsEverywhere is set.
-func towards(t testing.TB) config.ClientTLS { return upstreamTLSForCA(t, certificates()) }
+func upstreamTLS(t testing.TB) config.ClientTLS { return upstreamTLSForCA(t, testCA()) }
 
 // upstreamTLSForCA returns TLS settings that trust servers certified by a.
 func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
@@ -70,7 +70,7 @@ func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
 }
 
 // tlsListenerAddrs holds the addresses of the proxy listeners that use TLS.
-var fronts sync.Map
+var tlsListenerAddrs sync.Map
 
 // conn is a TCP or TLS connection that supports half-close.
 type conn struct {
@@ -81,10 +81,10 @@ type conn struct {
 // connect dials addr, with TLS if that address uses it.
 func connect(t testing.TB, addr string) *conn {
 	t.Helper()
-	c := rawTo(t, addr).nc
-	if _, ok := fronts.Load(addr); ok || secured {
+	c := dialPlaintext(t, addr).nc
+	if _, ok := tlsListenerAddrs.Load(addr); ok || tlsEverywhere {
 		s := tls.Client(c.tcp, clientTLS())
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := s.HandshakeContext(ctx); err != nil {
 			t.Fatalf("%s: %v", addr, err)

@@ -143,14 +143,14 @@ func TestLimiterAdmitsSourcesRoundRobin(t *testing.T) {
 // complete ClientHello lock out no other client, even if they outnumber limits.max_clients.
 func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
 	const maxClients = 100
-	env := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS, func(cfg *config.Config) {
 		plain := cfg.Listeners[0]
 		plain.TLS = config.ServerTLS{}
 		cfg.Listeners = append(cfg.Listeners, plain)
 		cfg.Limits.MaxClients = maxClients
 	})
 	for i := range 2 * maxClients {
-		c := rawTo(t, env.addr)
+		c := dialPlaintext(t, env.addr)
 		if i%2 == 0 {
 			c.send("\x16\x03\x01\x02\x00\x01")
 			continue
@@ -160,7 +160,7 @@ func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
 	if err := env.pingOverTLS(clientTLS()); err != nil {
 		t.Errorf("with TLS: %v", err)
 	}
-	c, err := net.Dial("tcp", env.p.Stats().Listeners[1].Address)
+	c, err := net.Dial("tcp", env.proxy.Stats().Listeners[1].Address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,8 +175,8 @@ func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
 // TestOversizedClientHelloIsRejected checks that a huge ClientHello is rejected before all of it is
 // buffered.
 func TestOversizedClientHelloIsRejected(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
-	c := rawTo(t, env.addr)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
+	c := dialPlaintext(t, env.addr)
 	c.send("\x16\x03\x01\x40\x00\x01\x00\xff\x00" + string(make([]byte, 16<<10-4))) // start of a 65280-byte ClientHello
 	for range 2 {
 		c.send("\x16\x03\x01\x40\x00" + string(make([]byte, 16<<10)))

@@ -26,11 +26,11 @@ import (
 
 // pingOverTLS connects with cfg, sends PING and closes the connection. It returns any handshake or
 // I/O error.
-func (env *world) pingOverTLS(cfg *tls.Config) error {
+func (env *testEnv) pingOverTLS(cfg *tls.Config) error {
 	env.t.Helper()
-	c := rawTo(env.t, env.addr)
+	c := dialPlaintext(env.t, env.addr)
 	s := tls.Client(c.tcp(), cfg)
-	s.SetDeadline(time.Now().Add(patience))
+	s.SetDeadline(time.Now().Add(testTimeout))
 	defer c.close()
 	if _, err := s.Write(command.Encode("PING")); err != nil {
 		return err
@@ -43,30 +43,30 @@ func (env *world) pingOverTLS(cfg *tls.Config) error {
 
 func (c *client) tcp() *net.TCPConn { return c.nc.tcp }
 
-func (env *world) failedHandshakes() uint64 { return env.p.Stats().Listeners[0].TLS.Failed }
+func (env *testEnv) failedHandshakes() uint64 { return env.proxy.Stats().Listeners[0].TLS.Failed }
 
 // TestFailedHandshakesAreCounted also checks that they affect no other client and leak nothing.
 func TestFailedHandshakesAreCounted(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	c := env.dial()
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	if err := env.pingOverTLS(&tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}); err == nil {
 		t.Error("the handshake succeeded although the client does not trust the certificate")
 	}
-	if err := env.pingOverTLS(&tls.Config{RootCAs: certificates().Pool(), ServerName: "127.0.0.1", MaxVersion: tls.VersionTLS11}); err == nil {
+	if err := env.pingOverTLS(&tls.Config{RootCAs: testCA().Pool(), ServerName: "127.0.0.1", MaxVersion: tls.VersionTLS11}); err == nil {
 		t.Error("TLS 1.1 was accepted")
 	}
-	plain := rawTo(t, env.addr)
-	plain.cmd("PING")
-	for plain.fill() == nil { // skip the TLS alert
+	plain := dialPlaintext(t, env.addr)
+	plain.sendCommand("PING")
+	for plain.fillBuffer() == nil { // skip the TLS alert
 	}
-	aborted := rawTo(t, env.addr)
+	aborted := dialPlaintext(t, env.addr)
 	aborted.send("\x16\x03\x01")
 	aborted.reset()
 	eventually(t, "all failures to be counted", func() bool { return env.failedHandshakes() == 4 })
-	eventually(t, "the failed clients to be closed", func() bool { return env.p.Stats().Clients == 1 })
-	c.want(pong, "PING")
-	if last := env.p.Stats().Listeners[0].TLS.Last; last == "" {
+	eventually(t, "the failed clients to be closed", func() bool { return env.proxy.Stats().Clients == 1 })
+	c.doExpect(pong, "PING")
+	if last := env.proxy.Stats().Listeners[0].TLS.Last; last == "" {
 		t.Error("the last handshake error is not reported")
 	}
 }
@@ -74,11 +74,11 @@ func TestFailedHandshakesAreCounted(t *testing.T) {
 // TestStalledHandshakeIsClosed checks that a client that sends nothing, or half a handshake, times
 // out and does not delay a drain.
 func TestStalledHandshakeIsClosed(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
-	silent := rawTo(t, env.addr)
-	eventually(t, "the handshake to have begun", func() bool { return env.p.Stats().Clients == 1 })
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
+	silent := dialPlaintext(t, env.addr)
+	eventually(t, "the handshake to have begun", func() bool { return env.proxy.Stats().Clients == 1 })
 	env.stop()
-	silent.expectEnd()
+	silent.expectClosed()
 	if n := env.failedHandshakes(); n != 0 {
 		t.Errorf("%d handshake failures were counted during the drain, want 0", n)
 	}
@@ -93,7 +93,7 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	half := rawTo(t, ln.Addr().String())
+	half := dialPlaintext(t, ln.Addr().String())
 	half.send("\x16\x03\x01\x02\x00\x01")
 	nc, err := ln.Accept()
 	if err != nil {
@@ -110,14 +110,14 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("partial handshake: err = %v, want a timeout", err)
 	}
-	half.expectEnd()
+	half.expectClosed()
 }
 
 // TestClientCertificates checks that a listener with a client CA requires a certificate issued by
 // it.
 func TestClientCertificates(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS, func(cfg *config.Config) {
-		cfg.Listeners[0].TLS.ClientCAFile = certificates().File("ca.pem")
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS, func(cfg *config.Config) {
+		cfg.Listeners[0].TLS.ClientCAFile = testCA().File("ca.pem")
 	})
 	if err := env.pingOverTLS(clientTLS()); err == nil {
 		t.Error("a client without a certificate was accepted")
@@ -129,7 +129,7 @@ func TestClientCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, a := range []*pki.Authority{otherCA, certificates()} {
+	for _, a := range []*pki.Authority{otherCA, testCA()} {
 		pair, err := tls.LoadX509KeyPair(a.File("client.pem"), a.File("client.key"))
 		if err != nil {
 			t.Fatal(err)
@@ -137,7 +137,7 @@ func TestClientCertificates(t *testing.T) {
 		cfg := clientTLS()
 		// Present the certificate regardless of the CAs that the server asks for.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
-		if err := env.pingOverTLS(cfg); (err == nil) != (a == certificates()) {
+		if err := env.pingOverTLS(cfg); (err == nil) != (a == testCA()) {
 			t.Errorf("issued by another CA: %v; handshake error: %v", a == otherCA, err)
 		}
 	}
@@ -146,7 +146,7 @@ func TestClientCertificates(t *testing.T) {
 // TestCertificateIsRenewed checks that a new certificate is used without a restart, and that an
 // invalid one is ignored.
 func TestCertificateIsRenewed(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	a, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
 		err = a.Issue("server")
@@ -154,7 +154,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
 	})
 	tlsCfg := &tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}
@@ -176,7 +176,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 	if err := os.WriteFile(a.File("server.key"), []byte("half a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	certError := func() string { return env.p.Stats().Listeners[0].TLS.Fault }
+	certError := func() string { return env.proxy.Stats().Listeners[0].TLS.Fault }
 	eventually(t, "the status to report the invalid key without a new handshake", func() bool { return certError() != "" })
 	if servedSerial() != second {
 		t.Error("the previous certificate is no longer served")
@@ -186,7 +186,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the status to show the new certificate and no error", func() bool {
-		return certError() == "" && env.p.Stats().Listeners[0].TLS.Expires.Equal(expires)
+		return certError() == "" && env.proxy.Stats().Listeners[0].TLS.Expires.Equal(expires)
 	})
 }
 
@@ -200,7 +200,7 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := newWorld(t, realRedis(t).Addr, func(cfg *config.Config) {
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
 	})
 	file := a.File("server.pem")
@@ -220,7 +220,7 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 	if err := env.pingOverTLS(&tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}); err != nil {
 		t.Errorf("handshake: %v", err)
 	}
-	if n := env.p.Stats().Listeners[0].TLS.Failed; n != 0 {
+	if n := env.proxy.Stats().Listeners[0].TLS.Failed; n != 0 {
 		t.Errorf("%d handshakes failed, want 0", n)
 	}
 	env.stop()
@@ -229,14 +229,14 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 // TestCommandSentWithEndOfHandshake sends a command in the same write as the last handshake
 // message, so no further epoll event announces it.
 func TestCommandSentWithEndOfHandshake(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		c := rawTo(t, env.addr)
+		c := dialPlaintext(t, env.addr)
 		coalescer := &coalescingConn{Conn: c.tcp()}
 		cfg := clientTLS()
 		cfg.MinVersion, cfg.MaxVersion = version, version
 		s := tls.Client(coalescer, cfg)
-		s.SetDeadline(time.Now().Add(patience))
+		s.SetDeadline(time.Now().Add(testTimeout))
 		if version == tls.VersionTLS13 { // in TLS 1.3 the client sends the last handshake message
 			coalescer.bufferFrom = 2
 		}
@@ -278,15 +278,15 @@ func (c *coalescingConn) flush() {
 // TestTLSCloseAndInvalidRecord checks that a client can tell a clean close from a truncation, and
 // that an invalid record closes only its own connection.
 func TestTLSCloseAndInvalidRecord(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	quitter, other := env.dial(), env.dial()
-	other.want(pong, "PING")
-	quitter.want(ok, "QUIT")
+	other.doExpect(pong, "PING")
+	quitter.doExpect(ok, "QUIT")
 	if n, err := quitter.nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		t.Errorf("Read after QUIT = %d, %v; want 0, EOF", n, err)
 	}
 	forger := env.dial()
-	forger.want(pong, "PING")
+	forger.doExpect(pong, "PING")
 	badRecord := append([]byte{23, 3, 3, 0, 40}, make([]byte, 40)...)
 	if _, err := forger.tcp().Write(badRecord); err != nil {
 		t.Fatal(err)
@@ -296,31 +296,31 @@ func TestTLSCloseAndInvalidRecord(t *testing.T) {
 	if !errors.As(err, &alert) || alert.Op != "remote error" {
 		t.Errorf("after a forged record: err = %v, want a TLS alert", err)
 	}
-	other.want(pong, "PING")
-	eventually(t, "the forging client to be closed", func() bool { return env.p.Stats().Clients == 1 })
+	other.doExpect(pong, "PING")
+	eventually(t, "the forging client to be closed", func() bool { return env.proxy.Stats().Clients == 1 })
 }
 
 // TestClientGetsRepliesAfterCloseNotify covers a client that sends close_notify but leaves its
 // socket open.
 func TestClientGetsRepliesAfterCloseNotify(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	c := env.dial()
-	c.send(lines("SET k v", "GET k"))
+	c.send(encodePipeline("SET k v", "GET k"))
 	if err := c.nc.Conn.(*tls.Conn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
 	c.expect(ok, bulk("v"))
-	c.expectEnd()
+	c.expectClosed()
 }
 
 // TestFragmentedAndCoalescedTLSRecords sends some records byte by byte and many others in one
 // write.
 func TestFragmentedAndCoalescedTLSRecords(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
-	c := rawTo(t, env.addr)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
+	c := dialPlaintext(t, env.addr)
 	coalescer := &coalescingConn{Conn: c.tcp()}
 	s := tls.Client(coalescer, clientTLS())
-	s.SetDeadline(time.Now().Add(patience))
+	s.SetDeadline(time.Now().Add(testTimeout))
 	if err := s.Handshake(); err != nil {
 		t.Fatal(err)
 	}
@@ -350,12 +350,12 @@ func TestFragmentedAndCoalescedTLSRecords(t *testing.T) {
 // during the session.
 func TestOpenSSL(t *testing.T) {
 	redistest.RequirePrograms(t, "openssl")
-	env := newWorld(t, realRedis(t).Addr, overTLS)
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	for _, version := range []string{"-tls1_2", "-tls1_3"} {
 		t.Run(version, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
-			cmd := exec.CommandContext(ctx, "openssl", "s_client", version, "-connect", env.addr, "-CAfile", certificates().File("ca.pem"), "-verify_return_error")
+			cmd := exec.CommandContext(ctx, "openssl", "s_client", version, "-connect", env.addr, "-CAfile", testCA().File("ca.pem"), "-verify_return_error")
 			in, err := cmd.StdinPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -414,10 +414,10 @@ func (o *outputScanner) readUntil(want string) error {
 // TestConcurrentHandshakesAreLimited checks that handshakes queue for CPU slots, and that stalled
 // handshakes occupy none.
 func TestConcurrentHandshakesAreLimited(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr, overTLS)
-	limiter := env.p.tlsLimits.cpu
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
+	limiter := env.proxy.tlsLimits.cpu
 	for range limiter.maxActive + 2 { // these send a ClientHello and nothing more
-		c := rawTo(t, env.addr)
+		c := dialPlaintext(t, env.addr)
 		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
 	}
 	var wg sync.WaitGroup
@@ -439,14 +439,14 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	c := rawTo(t, env.addr)
+	c := dialPlaintext(t, env.addr)
 	if err := tls.Client(c.tcp(), clientTLS()).HandshakeContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with no free slot: err = %v, want a timeout", err)
 	}
 	for _, c := range tickets {
 		c.release()
 	}
-	env.dial().want(pong, "PING")
+	env.dial().doExpect(pong, "PING")
 }
 
 // firstWriteOnlyConn discards every write but the first.

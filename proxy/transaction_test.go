@@ -69,8 +69,8 @@ func emulateTransactions(n *redistest.ScriptedNode) {
 	}))
 }
 
-func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (env *world, a, b *redistest.ScriptedNode) {
-	env, a, b = twoNodes(t, changes...)
+func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
+	env, a, b = newTwoNodeEnv(t, changes...)
 	emulateTransactions(a)
 	emulateTransactions(b)
 	return env, a, b
@@ -79,18 +79,18 @@ func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (env *
 func TestOpenTransactionIsReplayed(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1"))
+	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
-	env.move(b.Addr())
-	c.send(lines("SET k 2", "EXEC"))
+	env.switchMaster(b.Addr())
+	c.send(encodePipeline("SET k 2", "EXEC"))
 	c.expect(queued, array(ok, ok))
-	if got := heard(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC"}) {
+	if got := receivedCommands(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC"}) {
 		t.Errorf("the new master received %q", got)
 	}
-	if got := heard(a); !slices.Equal(got, []string{"MULTI", "SET k 1"}) {
+	if got := receivedCommands(a); !slices.Equal(got, []string{"MULTI", "SET k 1"}) {
 		t.Errorf("the old master received %q", got)
 	}
-	c.want(ok, "SET", "k", "3") // outside of any transaction
+	c.doExpect(ok, "SET", "k", "3") // outside of any transaction
 }
 
 // TestMultiInFlightIsResent checks that a transaction is resent in full if its EXEC was not sent,
@@ -101,13 +101,13 @@ func TestMultiInFlightIsResent(t *testing.T) {
 			env, a, b := twoTransactionalNodes(t)
 			a.Handle(hangingCmd, redistest.Hang)
 			c := env.dial()
-			c.send(lines("MULTI", "SET k 1"))
-			env.await(a, hangingCmd)
-			env.fence()
-			c.send(lines("SET k 2", "EXEC", "GET k"))
-			env.move(b.Addr())
+			c.send(encodePipeline("MULTI", "SET k 1"))
+			env.awaitCommand(a, hangingCmd)
+			env.fenceMaster()
+			c.send(encodePipeline("SET k 2", "EXEC", "GET k"))
+			env.switchMaster(b.Addr())
 			c.expect(ok, queued, queued, array(ok, ok), "$-1\r\n")
-			if got := heard(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC", "GET k"}) {
+			if got := receivedCommands(b); !slices.Equal(got, []string{"MULTI", "SET k 1", "SET k 2", "EXEC", "GET k"}) {
 				t.Errorf("the new master received %q", got)
 			}
 		})
@@ -116,7 +116,7 @@ func TestMultiInFlightIsResent(t *testing.T) {
 
 func TestExecInFlightIsUncertain(t *testing.T) {
 	for name, first := range map[string]string{
-		"separate":  lines("MULTI", "SET k 1"),
+		"separate":  encodePipeline("MULTI", "SET k 1"),
 		"pipelined": "",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -126,17 +126,17 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 			if first != "" {
 				c.send(first)
 				c.expect(ok, queued)
-				c.send(lines("EXEC", "SET k 2"))
+				c.send(encodePipeline("EXEC", "SET k 2"))
 			} else {
-				c.send(lines("MULTI", "SET k 1", "EXEC", "SET k 2"))
+				c.send(encodePipeline("MULTI", "SET k 1", "EXEC", "SET k 2"))
 				c.expect(ok, queued)
 			}
-			env.await(a, "EXEC")
-			env.move(b.Addr())
-			c.expectPrefix("-UNCERTAIN ") // EXEC
-			c.expectPrefix("-UNCERTAIN ") // SET k 2
-			c.want(ok, "SET", "k", "3")   // not queued: the transaction is over
-			if got := heard(b); !slices.Equal(got, []string{"SET k 3"}) {
+			env.awaitCommand(a, "EXEC")
+			env.switchMaster(b.Addr())
+			c.expectPrefix("-UNCERTAIN ")   // EXEC
+			c.expectPrefix("-UNCERTAIN ")   // SET k 2
+			c.doExpect(ok, "SET", "k", "3") // not queued: the transaction is over
+			if got := receivedCommands(b); !slices.Equal(got, []string{"SET k 3"}) {
 				t.Errorf("the new master received %q", got)
 			}
 		})
@@ -149,18 +149,18 @@ func TestReadOnlyTransactionIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	a.Handle("EXEC", redistest.Hang)
 	c := env.dial()
-	c.want(ok, "MULTI")
-	c.want(queued, "GET", "k")
-	c.send(lines("GET l", "EXEC", "MULTI", "SET k 1", "EXEC", "MULTI", "GET m", "EXEC", "GET n"))
+	c.doExpect(ok, "MULTI")
+	c.doExpect(queued, "GET", "k")
+	c.send(encodePipeline("GET l", "EXEC", "MULTI", "SET k 1", "EXEC", "MULTI", "GET m", "EXEC", "GET n"))
 	c.expect(queued)
-	env.await(a, "EXEC")
-	env.move(b.Addr())
+	env.awaitCommand(a, "EXEC")
+	env.switchMaster(b.Addr())
 	c.expect(array(ok, ok))
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
 	}
 	c.expect(ok, queued, array(ok), "$-1\r\n")
-	if got := heard(b); !slices.Equal(got, []string{"MULTI", "GET k", "GET l", "EXEC", "MULTI", "GET m", "EXEC", "GET n"}) {
+	if got := receivedCommands(b); !slices.Equal(got, []string{"MULTI", "GET k", "GET l", "EXEC", "MULTI", "GET m", "EXEC", "GET n"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
@@ -169,14 +169,14 @@ func TestWholeTransactionInFlightIsUncertain(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	a.Handle("MULTI", redistest.Hang)
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1", "EXEC"))
-	env.await(a, "MULTI")
-	env.move(b.Addr())
+	c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
+	env.awaitCommand(a, "MULTI")
+	env.switchMaster(b.Addr())
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
 	}
-	c.want(ok, "SET", "k", "3")
-	if got := heard(b); !slices.Equal(got, []string{"SET k 3"}) {
+	c.doExpect(ok, "SET", "k", "3")
+	if got := receivedCommands(b); !slices.Equal(got, []string{"SET k 3"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
@@ -187,14 +187,14 @@ func TestLostWatchMakesExecNull(t *testing.T) {
 			env, _, b := twoTransactionalNodes(t)
 			null := map[string]string{"2": "*-1\r\n", "3": "_\r\n"}[proto]
 			c := env.dial()
-			c.ask("HELLO", proto)
-			c.want(ok, "WATCH", "k")
-			env.move(b.Addr())
-			c.send(lines("MULTI", "SET k 1", "EXEC"))
+			c.do("HELLO", proto)
+			c.doExpect(ok, "WATCH", "k")
+			env.switchMaster(b.Addr())
+			c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
 			c.expect(ok, queued, null)
-			c.send(lines("MULTI", "SET k 2", "EXEC"))
+			c.send(encodePipeline("MULTI", "SET k 2", "EXEC"))
 			c.expect(ok, queued, array(ok))
-			for _, line := range heard(b) {
+			for _, line := range receivedCommands(b) {
 				if strings.HasPrefix(line, "WATCH") {
 					t.Error("WATCH was replayed, which would hide changes made in the meantime")
 				}
@@ -208,12 +208,12 @@ func TestUnwatchClearsLostWatch(t *testing.T) {
 		t.Run(end, func(t *testing.T) {
 			env, _, b := twoTransactionalNodes(t)
 			c := env.dial()
-			c.want(ok, "WATCH", "k")
-			env.move(b.Addr())
+			c.doExpect(ok, "WATCH", "k")
+			env.switchMaster(b.Addr())
 			for _, name := range strings.Fields(end) {
-				c.want(ok, name)
+				c.doExpect(ok, name)
 			}
-			c.send(lines("MULTI", "SET k 1", "EXEC"))
+			c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
 			c.expect(ok, queued, array(ok))
 		})
 	}
@@ -224,16 +224,16 @@ func TestUnwatchClearsLostWatch(t *testing.T) {
 func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.want(ok, "WATCH", "k")
-	c.want(ok, "MULTI")
+	c.doExpect(ok, "WATCH", "k")
+	c.doExpect(ok, "MULTI")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
-	c.send(lines("SET k 1", "EXEC", "INCR n"))
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(b.Addr())
+	c.send(encodePipeline("SET k 1", "EXEC", "INCR n"))
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(b.Addr())
 	c.expect(queued, "*-1\r\n", integer(1))
-	for _, line := range heard(b) {
+	for _, line := range receivedCommands(b) {
 		if line == "EXEC" {
 			t.Error("EXEC ran on the new master although its WATCH was lost")
 		}
@@ -248,11 +248,11 @@ func TestRefusedTransactionIsResentInFull(t *testing.T) {
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c := env.dial()
-	c.send(lines("MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"))
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(b.Addr())
+	c.send(encodePipeline("MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"))
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(b.Addr())
 	c.expect(ok, queued, queued, queued, array(ok, ok, ok), "$-1\r\n")
-	if got := heard(b); !slices.Equal(got, []string{"MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"}) {
+	if got := receivedCommands(b); !slices.Equal(got, []string{"MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
@@ -262,16 +262,16 @@ func TestRefusedTransactionIsResentInFull(t *testing.T) {
 func TestTransactionAfterRefusalIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.want(pong, "PING")
+	c.doExpect(pong, "PING")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
-	c.send(lines("SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k"))
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(b.Addr())
+	c.send(encodePipeline("SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k"))
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(b.Addr())
 	c.expect(ok, ok, queued, queued, array(ok, ok), ok, ok, queued)
-	c.want(array(ok), "EXEC")
-	if got := heard(b); !slices.Equal(got, []string{"SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k", "EXEC"}) {
+	c.doExpect(array(ok), "EXEC")
+	if got := receivedCommands(b); !slices.Equal(got, []string{"SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k", "EXEC"}) {
 		t.Errorf("the new master received %q", got)
 	}
 }
@@ -281,13 +281,13 @@ func TestTransactionAfterRefusalIsResent(t *testing.T) {
 func TestExecRefusedByReplicaIsResent(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1"))
+	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of: READONLY You can't write against a read only replica."))
-	c.cmd("EXEC")
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(b.Addr())
+	c.sendCommand("EXEC")
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(b.Addr())
 	c.expect(array(ok))
 }
 
@@ -296,15 +296,15 @@ func TestExecRefusedByReplicaIsResent(t *testing.T) {
 func TestExpiredCommandAbortsTransaction(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1"))
+	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
-	env.fence()
-	c.cmd("SET", "k", "2")
+	env.fenceMaster()
+	c.sendCommand("SET", "k", "2")
 	c.expectPrefix("-MASTERDOWN ")
-	env.move(b.Addr())
-	c.cmd("EXEC")
+	env.switchMaster(b.Addr())
+	c.sendCommand("EXEC")
 	c.expectPrefix("-EXECABORT ")
-	c.want(ok, "SET", "k", "3")
+	c.doExpect(ok, "SET", "k", "3")
 }
 
 // TestRefusedCommandAbortsTransaction covers a command that holdfast refuses, and that the node
@@ -312,7 +312,7 @@ func TestExpiredCommandAbortsTransaction(t *testing.T) {
 func TestRefusedCommandAbortsTransaction(t *testing.T) {
 	env, _, _ := twoTransactionalNodes(t)
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1", "SYNC", "SET k 2", "EXEC", "GET k"))
+	c.send(encodePipeline("MULTI", "SET k 1", "SYNC", "SET k 2", "EXEC", "GET k"))
 	c.expect(ok, queued)
 	c.expectPrefix("-ERR replication commands")
 	c.expect(queued)
@@ -323,24 +323,24 @@ func TestRefusedCommandAbortsTransaction(t *testing.T) {
 func TestInterruptedCommandAbortsTransaction(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.send(lines("MULTI", "SET k 1"))
+	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
 	c.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n" + strings.Repeat("x", 100000))
 	eventually(t, "the command to be streaming", func() bool {
 		streamed := false
-		env.onLoop(env.p.loops[0], func(l *loop) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			for _, slot := range l.slots {
 				streamed = streamed || slot.session != nil && slot.session.in.partial == partialStreamed
 			}
 		})
 		return streamed
 	})
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	c.send(strings.Repeat("x", 100000) + "\r\n")
 	c.expectPrefix("-MASTERDOWN ")
-	c.cmd("EXEC")
+	c.sendCommand("EXEC")
 	c.expectPrefix("-EXECABORT ")
-	if got := heard(a); slices.Contains(got, "EXEC") {
+	if got := receivedCommands(a); slices.Contains(got, "EXEC") {
 		t.Errorf("the old master received %q", got)
 	}
 }
@@ -350,32 +350,32 @@ func TestInterruptedCommandAbortsTransaction(t *testing.T) {
 func TestOversizedTransactionAbortsAfterFailover(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
 	c := env.dial()
-	c.want(ok, "MULTI")
+	c.doExpect(ok, "MULTI")
 	for range 30 {
-		c.want(queued, "SET", "k", strings.Repeat("x", 100))
+		c.doExpect(queued, "SET", "k", strings.Repeat("x", 100))
 	}
-	env.move(b.Addr())
-	c.cmd("EXEC")
+	env.switchMaster(b.Addr())
+	c.sendCommand("EXEC")
 	c.expectPrefix("-EXECABORT ")
-	c.want(ok, "SET", "k", "3")
+	c.doExpect(ok, "SET", "k", "3")
 }
 
 // TestSelectInOversizedTransactionIsNotLost checks that after a failover the client is either in
 // the selected database or closed.
 func TestSelectInOversizedTransactionIsNotLost(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
 	c := env.dial()
-	c.want(ok, "MULTI")
-	c.want(queued, "SELECT", "3")
+	c.doExpect(ok, "MULTI")
+	c.doExpect(queued, "SELECT", "3")
 	for range 30 {
-		c.want(queued, "SET", "k", strings.Repeat("x", 100))
+		c.doExpect(queued, "SET", "k", strings.Repeat("x", 100))
 	}
-	c.cmd("EXEC")
+	c.sendCommand("EXEC")
 	c.expectPrefix("*31\r\n")
-	env.move(two.Addr)
-	c.send(line("CLIENT INFO"))
-	if reply, err := c.next(); err == nil && !strings.Contains(reply, " db=3 ") {
+	env.switchMaster(two.Addr)
+	c.send(encodeCommand("CLIENT INFO"))
+	if reply, err := c.tryRead(); err == nil && !strings.Contains(reply, " db=3 ") {
 		t.Errorf("CLIENT INFO = %q, want db=3 or a closed connection", reply)
 	}
 }
@@ -421,15 +421,15 @@ func TestTransactionStates(t *testing.T) {
 func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.want(ok, "WATCH", "k")
+	c.doExpect(ok, "WATCH", "k")
 	a.Handle("MULTI", redistest.Hang)
-	c.send(lines("MULTI", "SET k 1", "EXEC"))
-	env.await(a, "MULTI")
-	env.move(b.Addr())
+	c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
+	env.awaitCommand(a, "MULTI")
+	env.switchMaster(b.Addr())
 	for range 3 {
 		c.expectPrefix("-UNCERTAIN ")
 	}
-	c.send(lines("MULTI", "SET k 2", "EXEC"))
+	c.send(encodePipeline("MULTI", "SET k 2", "EXEC"))
 	c.expect(ok, queued, array(ok))
 }
 
@@ -438,10 +438,10 @@ func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 	env, _, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.want(ok, "WATCH", "k")
-	env.move(b.Addr())
-	c.want("-ERR EXEC without MULTI\r\n", "EXEC")
-	c.send(lines("MULTI", "SET k 1", "EXEC"))
+	c.doExpect(ok, "WATCH", "k")
+	env.switchMaster(b.Addr())
+	c.doExpect("-ERR EXEC without MULTI\r\n", "EXEC")
+	c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
 	c.expect(ok, queued, "*-1\r\n")
 }
 
@@ -450,13 +450,13 @@ func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	env, a, b := twoTransactionalNodes(t)
 	c := env.dial()
-	c.want(ok, "MULTI")
+	c.doExpect(ok, "MULTI")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
-	c.send(lines("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // neither node knows the second command
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(b.Addr())
+	c.send(encodePipeline("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // neither node knows the second command
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(b.Addr())
 	c.expect(queued)
 	c.expectPrefix("-")
 	c.expectPrefix("-EXECABORT ")
@@ -470,24 +470,24 @@ func TestExecReplyWithExtraResults(t *testing.T) {
 	node.Handle("MULTI", redistest.OK)
 	node.Handle("CLIENT", redistest.Raw(queued))
 	node.Handle("EXEC", redistest.Raw(array(ok, ok, ok)))
-	env := newWorld(t, node.Addr())
+	env := newTestEnv(t, node.Addr())
 	c := env.dial()
-	c.send(lines("MULTI", "CLIENT NO-EVICT on", "EXEC"))
+	c.send(encodePipeline("MULTI", "CLIENT NO-EVICT on", "EXEC"))
 	c.expect(ok, queued, array(ok, ok, ok))
-	env.dial().want(pong, "PING")
+	env.dial().doExpect(pong, "PING")
 }
 
 // TestTransactionWaitsForAReadyMaster covers a new master that temporarily refuses writes. The
 // client has already seen QUEUED, so a refusal during the replay must not abort the transaction.
 func TestTransactionWaitsForAReadyMaster(t *testing.T) {
-	one, two := realRedis(t), realRedis(t, "--min-replicas-to-write", "1")
-	env := newWorld(t, one.Addr)
+	one, two := startRedis(t), startRedis(t, "--min-replicas-to-write", "1")
+	env := newTestEnv(t, one.Addr)
 	c := env.dial()
-	c.want(ok, "MULTI")
-	c.want(queued, "SET", "k", "v")
-	env.move(two.Addr)
-	c.cmd("EXEC")
-	c.silent(200 * time.Millisecond)
-	env.do(two, "CONFIG", "SET", "min-replicas-to-write", "0")
+	c.doExpect(ok, "MULTI")
+	c.doExpect(queued, "SET", "k", "v")
+	env.switchMaster(two.Addr)
+	c.sendCommand("EXEC")
+	c.expectNoReply(200 * time.Millisecond)
+	env.doOnNode(two, "CONFIG", "SET", "min-replicas-to-write", "0")
 	c.expect(array(ok))
 }

@@ -25,20 +25,20 @@ import (
 // the proxy to another. The replies must be identical.
 func TestTransparency(t *testing.T) {
 	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/compare covers newer servers
-	pair := serverPair{t: t, direct: realRedis(t), proxied: realRedis(t)}
-	env := newWorld(t, pair.proxied.Addr)
+	pair := serverPair{t: t, direct: startRedis(t), proxied: startRedis(t)}
+	env := newTestEnv(t, pair.proxied.Addr)
 	pair.env = env
 	rounds := 300
 	if testing.Short() {
 		rounds = 40
 	}
 	for seed := range rounds {
-		seq := newTalk(uint64(seed))
+		seq := newCommandSeq(uint64(seed))
 		if diff := pair.diffReplies(env.ctx, seq); diff != "" {
-			seq.said, diff = pair.shrink(env.ctx, seq.said, diff)
+			seq.requests, diff = pair.shrink(env.ctx, seq.requests, diff)
 			t.Fatalf("seed %d: %s\nrequests:\n%s", seed, diff, seq)
 		}
-		env.conserved()
+		env.checkAccounting()
 		if t.Failed() {
 			t.Fatalf("seed %d:\n%s", seed, seq)
 		}
@@ -52,7 +52,7 @@ func TestTransparency(t *testing.T) {
 type serverPair struct {
 	t               *testing.T
 	direct, proxied *redistest.Node
-	env             *world
+	env             *testEnv
 }
 
 // diffReplies runs seq against both servers and describes the first difference. It returns "" if
@@ -63,18 +63,18 @@ func (p *serverPair) diffReplies(ctx context.Context, seq *commandSeq) string {
 			p.t.Fatal(err)
 		}
 	}
-	want, runErr := seq.with(p.t, p.direct.Addr)
+	want, runErr := seq.runAgainst(p.t, p.direct.Addr)
 	if runErr != nil {
-		p.t.Fatalf("direct connection: %v after %q; requests:\n%s", runErr, cropped(want), seq)
+		p.t.Fatalf("direct connection: %v after %q; requests:\n%s", runErr, truncateForLog(want), seq)
 	}
-	got, runErr := seq.with(p.t, p.env.addr)
+	got, runErr := seq.runAgainst(p.t, p.env.addr)
 	runErr = errors.Join(runErr, p.awaitSessionsClosed())
 	at := firstDifference(want, got)
 	if at < 0 && runErr == nil {
 		return ""
 	}
 	at = max(0, at-80)
-	return fmt.Sprintf("\n  direct ...%q\n   proxy ...%q %v", cropped(want[at:]), cropped(got[at:]), runErr)
+	return fmt.Sprintf("\n  direct ...%q\n   proxy ...%q %v", truncateForLog(want[at:]), truncateForLog(got[at:]), runErr)
 }
 
 // awaitSessionsClosed waits for the session of the disconnected client to close. After a timeout it
@@ -82,10 +82,10 @@ func (p *serverPair) diffReplies(ctx context.Context, seq *commandSeq) string {
 func (p *serverPair) awaitSessionsClosed() (err error) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(commandSeqTimeout); p.env.p.Stats().Clients > 0; <-tick.C {
+	for deadline := time.Now().Add(commandSeqTimeout); p.env.proxy.Stats().Clients > 0; <-tick.C {
 		if time.Now().After(deadline) {
 			err = errors.New("the session stayed open after its client disconnected")
-			p.env.onLoop(p.env.p.loops[0], (*loop).closeAll)
+			p.env.runOnLoop(p.env.proxy.loops[0], (*loop).closeAll)
 		}
 	}
 	return err
@@ -93,12 +93,12 @@ func (p *serverPair) awaitSessionsClosed() (err error) {
 
 // shrink removes requests that are not needed to reproduce the difference, large chunks first.
 func (p *serverPair) shrink(ctx context.Context, requests [][]byte, diff string) ([][]byte, string) {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	for chunk := len(requests) / 2; chunk > 0; chunk /= 2 {
 		for i := len(requests) - 2 - chunk; i >= 0 && time.Now().Before(deadline); i-- {
-			candidate := &commandSeq{rng: rand.New(rand.NewPCG(1, 2)), said: slices.Delete(slices.Clone(requests), i, i+chunk)}
+			candidate := &commandSeq{rng: rand.New(rand.NewPCG(1, 2)), requests: slices.Delete(slices.Clone(requests), i, i+chunk)}
 			if d := p.diffReplies(ctx, candidate); d != "" {
-				requests, diff = candidate.said, d
+				requests, diff = candidate.requests, d
 				i -= chunk - 1
 			}
 		}
@@ -120,21 +120,21 @@ func firstDifference(a, b string) int {
 
 // commandSeq is everything that one client sends, up to QUIT.
 type commandSeq struct {
-	rng     *rand.Rand
-	said    [][]byte
-	inMulti bool // a transaction may be open
+	rng      *rand.Rand
+	requests [][]byte
+	inMulti  bool // a transaction may be open
 }
 
 func (seq *commandSeq) String() string {
 	var b strings.Builder
-	for _, s := range seq.said {
-		fmt.Fprintf(&b, "  %s\n", cropped(fmt.Sprintf("%q", s)))
+	for _, s := range seq.requests {
+		fmt.Fprintf(&b, "  %s\n", truncateForLog(fmt.Sprintf("%q", s)))
 	}
 	return b.String()
 }
 
 // newCommandSeq generates a random sequence that is determined by seed.
-func newTalk(seed uint64) *commandSeq {
+func newCommandSeq(seed uint64) *commandSeq {
 	seq := &commandSeq{rng: rand.New(rand.NewPCG(seed, 2))}
 	if seq.rng.IntN(2) == 0 {
 		seq.addCommand("HELLO", "3")
@@ -156,9 +156,9 @@ var protocolErrors = []string{
 	"*1\r\n!3\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "*9999999999\r\n", "*1\r\n$-5\r\n", "*1\r\n$999999999999\r\n", "*x\r\n", "SET \"a\r\n",
 }
 
-func (seq *commandSeq) addRaw(s string) { seq.said = append(seq.said, []byte(s)) }
+func (seq *commandSeq) addRaw(s string) { seq.requests = append(seq.requests, []byte(s)) }
 func (seq *commandSeq) addCommand(args ...string) {
-	seq.said = append(seq.said, command.Encode(args...))
+	seq.requests = append(seq.requests, command.Encode(args...))
 }
 func (seq *commandSeq) pick(choices ...string) string {
 	return choices[seq.rng.IntN(len(choices))]
@@ -390,14 +390,14 @@ func (seq *commandSeq) addLarge() {
 }
 
 // helloIDPattern matches the client id in a HELLO reply, which differs between connections.
-var ids = regexp.MustCompile(`\$2\r\nid\r\n:\d+\r\n`)
+var helloIDPattern = regexp.MustCompile(`\$2\r\nid\r\n:\d+\r\n`)
 
 // commandSeqTimeout is how long a commandSeq may take before it counts as stalled.
 const commandSeqTimeout = 5 * time.Second
 
 // runAgainst sends the sequence to addr and returns all replies until the server closes the
 // connection.
-func (seq *commandSeq) with(t *testing.T, addr string) (string, error) {
+func (seq *commandSeq) runAgainst(t *testing.T, addr string) (string, error) {
 	t.Helper()
 	nc := connect(t, addr)
 	sent := make(chan error, 1)
@@ -406,7 +406,7 @@ func (seq *commandSeq) with(t *testing.T, addr string) (string, error) {
 	all, err := io.ReadAll(nc)
 	nc.Close()
 	err = errors.Join(err, <-sent)
-	replies := ids.ReplaceAllString(string(all), "$$2\r\nid\r\n:0\r\n")
+	replies := helloIDPattern.ReplaceAllString(string(all), "$$2\r\nid\r\n:0\r\n")
 	if hidesFailedLogins() {
 		replies = strings.ReplaceAll(replies, textWrongPass, "")
 	}
@@ -425,7 +425,7 @@ var hidesFailedLogins = sync.OnceValue(func() bool {
 // sendInChunks writes the requests in chunks of random size, then sends the write error, or nil, to
 // sent.
 func (seq *commandSeq) sendInChunks(nc net.Conn, sent chan<- error) {
-	out := bytes.Join(seq.said, nil)
+	out := bytes.Join(seq.requests, nil)
 	for len(out) > 0 {
 		n := min(len(out), 1+seq.rng.IntN(400))
 		if len(out) > 10000 {

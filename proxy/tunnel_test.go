@@ -14,19 +14,19 @@ import (
 	"holdfast/proxy/command"
 )
 
-func tunnelled(cfg *config.Config) {
+func withTunnelMode(cfg *config.Config) {
 	cfg.Listeners[0].Mode, cfg.Listeners[0].TLS = config.Tunnel, config.ServerTLS{}
 }
 
 func TestTunnelForwardsRESP(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, tunnelled)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withTunnelMode)
 	c := env.dial()
-	c.want(pong, "PING")
-	c.want(ok, "SET", "k", "v")
+	c.doExpect(pong, "PING")
+	c.doExpect(ok, "SET", "k", "v")
 	c.send("GET k\r\n*x\r\n")
 	c.expect(bulk("v"), "-ERR Protocol error: invalid multibulk length\r\n")
-	c.expectEnd()
+	c.expectClosed()
 }
 
 // TestTunnelForwardsArbitraryBytes sends non-RESP data in both directions at once, more than any
@@ -37,12 +37,12 @@ func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	blob := make([]byte, size)
 	rand.Read(blob)
 	node.Handle("TAKE", func(c *redistest.Conn, args []string) { c.WriteRaw([]byte(args[1])) })
-	env := newWorld(t, node.Addr(), tunnelled)
+	env := newTestEnv(t, node.Addr(), withTunnelMode)
 	c := env.dial()
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("TAKE", string(blob))) })
 	got := make([]byte, size)
-	c.nc.SetReadDeadline(time.Now().Add(patience))
+	c.nc.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := io.ReadFull(c.nc, got); err != nil {
 		t.Fatal(err)
 	}
@@ -50,43 +50,43 @@ func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	if !bytes.Equal(got, blob) {
 		t.Error("the received bytes differ from those sent")
 	}
-	if in, out := env.held(); in > 2<<20 || out > 2<<20 {
+	if in, out := env.largestBuffers(); in > 2<<20 || out > 2<<20 {
 		t.Errorf("the tunnel buffers %d bytes of input and %d of output, want at most 2 MiB each", in, out)
 	}
 }
 
 func TestTunnelPropagatesClose(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, tunnelled)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withTunnelMode)
 	c := env.dial()
-	c.send(lines("SET k v", "GET k"))
-	c.shutWrite()
+	c.send(encodePipeline("SET k v", "GET k"))
+	c.closeWrite()
 	c.expect(ok, bulk("v"))
-	c.expectEnd()
+	c.expectClosed()
 	d := env.dial()
-	d.want(pong, "PING")
-	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
-	d.expectEnd()
+	d.doExpect(pong, "PING")
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "normal")
+	d.expectClosed()
 	e := env.dial()
-	e.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
+	e.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
 	e.close()
-	env.blocked(node, 0)
-	eventually(t, "all clients to be closed", func() bool { return env.p.Stats().Clients == 0 })
+	env.waitForBlockedClients(node, 0)
+	eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
 // TestTunnelClosesOnFailover checks that a tunnel is closed, because a raw byte stream cannot move
 // to another master.
 func TestTunnelClosesOnFailover(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, tunnelled)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, withTunnelMode)
 	c := env.dial()
-	c.want(pong, "PING")
-	env.move(two.Addr)
-	c.expectEnd()
+	c.doExpect(pong, "PING")
+	env.switchMaster(two.Addr)
+	c.expectClosed()
 	d := env.dial()
-	d.want(ok, "SET", "k", "v")
-	if got := env.do(one, "DBSIZE"); got != int64(0) {
+	d.doExpect(ok, "SET", "k", "v")
+	if got := env.doOnNode(one, "DBSIZE"); got != int64(0) {
 		t.Errorf("the old master has %v keys, want 0", got)
 	}
 }
@@ -94,7 +94,7 @@ func TestTunnelClosesOnFailover(t *testing.T) {
 // TestTunnelSurvivesAbortedFailover checks that a tunnel pauses during the fence and resumes when
 // the same master serves again.
 func TestTunnelSurvivesAbortedFailover(t *testing.T) {
-	env, a, _ := twoNodes(t, tunnelled, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(patience) })
+	env, a, _ := newTwoNodeEnv(t, withTunnelMode, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	unblock := make(chan struct{})
 	a.Handle("SLOW", func(c *redistest.Conn, args []string) {
 		select {
@@ -104,19 +104,19 @@ func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 		c.WriteString("OK")
 	})
 	c := env.dial()
-	c.want(pong, "PING")
-	c.send(line("SLOW"))
-	env.await(a, "SLOW")
+	c.doExpect(pong, "PING")
+	c.send(encodeCommand("SLOW"))
+	env.awaitCommand(a, "SLOW")
 	// More than the socket buffers can hold while the node is not reading.
 	big := strings.Repeat("v", 24<<20)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("SET", "k", big)) })
 	eventually(t, "the socket to be full", func() bool { return env.anyUpstreamWriteBlocked() })
-	env.fence()
+	env.fenceMaster()
 	close(unblock)
 	c.expect(ok)
 	eventually(t, "the socket to have room", func() bool { return !env.anyUpstreamWriteBlocked() })
-	env.abort()
+	env.abortFailover()
 	wg.Wait()
 	c.expect(ok)
 	if got := a.Data()["k"]; got != big {
@@ -125,8 +125,8 @@ func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 }
 
 // anyUpstreamWriteBlocked reports whether the socket of any upstream is full.
-func (env *world) anyUpstreamWriteBlocked() (full bool) {
-	env.onLoop(env.p.loops[0], func(l *loop) {
+func (env *testEnv) anyUpstreamWriteBlocked() (full bool) {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
 			full = full || slot.upstream != nil && slot.upstream.writeBlocked
 		}
@@ -137,38 +137,38 @@ func (env *world) anyUpstreamWriteBlocked() (full bool) {
 // TestTunnelWaitsForAMaster checks that a client that connects while there is no master is
 // connected once there is one.
 func TestTunnelWaitsForAMaster(t *testing.T) {
-	env, _, b := twoNodes(t, tunnelled, func(cfg *config.Config) {
-		cfg.Failover.FenceTimeout = config.Duration(patience)
-		cfg.Hold.MaxWait = config.Duration(patience)
+	env, _, b := newTwoNodeEnv(t, withTunnelMode, func(cfg *config.Config) {
+		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
+		cfg.Hold.MaxWait = config.Duration(testTimeout)
 	})
-	env.fence()
+	env.fenceMaster()
 	c := env.dialPlaintext()
-	c.send(line("PING"))
-	eventually(t, "the client to be accepted", func() bool { return env.p.Stats().Clients == 1 })
-	env.move(b.Addr())
-	if secured { // the node expects a TLS handshake, not a plain PING
-		c.expectEnd()
+	c.send(encodeCommand("PING"))
+	eventually(t, "the client to be accepted", func() bool { return env.proxy.Stats().Clients == 1 })
+	env.switchMaster(b.Addr())
+	if tlsEverywhere { // the node expects a TLS handshake, not a plain PING
+		c.expectClosed()
 		return
 	}
 	c.expect(pong)
 }
 
 // dialPlaintext connects without TLS, because no node is available yet to answer a handshake.
-func (env *world) dialPlaintext() *client {
-	c := rawTo(env.t, env.addr)
+func (env *testEnv) dialPlaintext() *client {
+	c := dialPlaintext(env.t, env.addr)
 	env.clients = append(env.clients, c)
 	return c
 }
 
 func TestTunnelClosesAfterMaxWait(t *testing.T) {
-	env, _, _ := twoNodes(t, tunnelled, func(cfg *config.Config) {
-		cfg.Failover.FenceTimeout = config.Duration(patience)
+	env, _, _ := newTwoNodeEnv(t, withTunnelMode, func(cfg *config.Config) {
+		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
 		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
 	})
-	env.fence()
+	env.fenceMaster()
 	c := env.dialPlaintext()
-	c.send(line("PING"))
-	c.expectEnd()
+	c.send(encodeCommand("PING"))
+	c.expectClosed()
 	if st := env.counters(); st.Closed["tunnel"] != 1 {
 		t.Errorf("counters = %+v, want 1 client closed with reason tunnel", st)
 	}

@@ -15,32 +15,32 @@ import (
 // also closes its client. An administrator must be able to disconnect a client, and its blocking
 // command must not be resent and pop an element.
 func TestClientIsClosedWhenServerKillsUpstream(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	other := env.dial()
-	other.want(pong, "PING")
+	other.doExpect(pong, "PING")
 	var clients []*client
-	for _, request := range []string{line("BLMOVE src dst LEFT RIGHT 0"), line("BLPOP src 0"), line("BLPOP src 0") + "*1\r\n!\r\n"} {
+	for _, request := range []string{encodeCommand("BLMOVE src dst LEFT RIGHT 0"), encodeCommand("BLPOP src 0"), encodeCommand("BLPOP src 0") + "*1\r\n!\r\n"} {
 		c := env.dial()
 		c.send(request)
 		clients = append(clients, c)
 	}
-	env.blocked(node, 3)
+	env.waitForBlockedClients(node, 3)
 	tx, sub := env.dial(), env.dial()
-	tx.want(ok, "MULTI")
-	tx.want(queued, "SET", "k", "v")
-	sub.want(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
-	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
-	env.do(node, "CLIENT", "KILL", "TYPE", "pubsub")
+	tx.doExpect(ok, "MULTI")
+	tx.doExpect(queued, "SET", "k", "v")
+	sub.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "normal")
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "pubsub")
 	for _, c := range append(clients, tx, sub) {
-		c.expectEnd()
+		c.expectClosed()
 	}
-	env.do(node, "RPUSH", "src", "a")
-	if got := env.do(node, "LLEN", "src"); got != int64(1) {
+	env.doOnNode(node, "RPUSH", "src", "a")
+	if got := env.doOnNode(node, "LLEN", "src"); got != int64(1) {
 		t.Errorf("the list has %v elements, want 1", got)
 	}
-	if mode == "shared" {
-		other.want("$-1\r\n", "GET", "k")
+	if defaultListenerMode == "shared" {
+		other.doExpect("$-1\r\n", "GET", "k")
 	}
 	if st := env.counters(); st.Closed["server"] < 4 {
 		t.Errorf("closed clients = %v, want at least 4 with reason server", st.Closed)
@@ -50,11 +50,11 @@ func TestClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 // TestThrottledClientIsClosedWhenServerKillsUpstream checks that the close is detected although
 // holdfast has stopped reading the upstream.
 func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
-	env.dial().want(ok, "SET", "k", strings.Repeat("v", 1<<20))
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	env.dial().doExpect(ok, "SET", "k", strings.Repeat("v", 1<<20))
 	c := env.dial()
-	c.send(strings.Repeat(line("GET k"), 16))
+	c.send(strings.Repeat(encodeCommand("GET k"), 16))
 	c.nc.SetWriteDeadline(time.Time{})
 	writeErr := make(chan error)
 	go func() {
@@ -65,11 +65,11 @@ func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, "the upstream to be throttled", func() bool { return env.throttled() == 1 })
-	env.do(node, "CLIENT", "KILL", "TYPE", "normal")
+	eventually(t, "the upstream to be throttled", func() bool { return env.numThrottled() == 1 })
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "normal")
 	select {
 	case <-writeErr:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("the client was not closed")
 		c.nc.Close()
 		<-writeErr
@@ -79,16 +79,16 @@ func TestThrottledClientIsClosedWhenServerKillsUpstream(t *testing.T) {
 // TestClientSurvivesUpstreamLostWithMaster checks that a client stays connected when its upstream
 // closes because the master died.
 func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	c := env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.blocked(one, 1)
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(one, 1)
 	one.Kill()
-	env.believe("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
-	env.move(two.Addr)
-	env.blocked(two, 1)
-	env.do(two, "RPUSH", "queue", "x")
+	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.switchMaster(two.Addr)
+	env.waitForBlockedClients(two, 1)
+	env.doOnNode(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
@@ -96,52 +96,52 @@ func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
 // connections of the new master when it notices the promotion, and some clients may be attached
 // there by then.
 func TestClientSurvivesUpstreamKilledBySentinel(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Failover.Release = config.Promoted })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Failover.Release = config.Promoted })
 	c, tx := env.dial(), env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.blocked(one, 1)
-	tx.want(ok, "MULTI")
-	tx.want(queued, "SET", "k", "v")
-	env.move(two.Addr)
-	env.blocked(two, 1)
-	env.do(two, "CLIENT", "KILL", "TYPE", "normal")
-	env.blocked(two, 1)
-	tx.want(array(ok), "EXEC")
-	env.do(two, "RPUSH", "queue", "x")
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(one, 1)
+	tx.doExpect(ok, "MULTI")
+	tx.doExpect(queued, "SET", "k", "v")
+	env.switchMaster(two.Addr)
+	env.waitForBlockedClients(two, 1)
+	env.doOnNode(two, "CLIENT", "KILL", "TYPE", "normal")
+	env.waitForBlockedClients(two, 1)
+	tx.doExpect(array(ok), "EXEC")
+	env.doOnNode(two, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 
 // TestClientIsKilledRightAfterAFailover checks that a recent failover does not protect a client
 // from CLIENT KILL.
 func TestClientIsKilledRightAfterAFailover(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr)
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
 	c := env.dial()
-	c.send(line("BLPOP queue 0"))
-	env.move(two.Addr)
-	env.blocked(two, 1)
-	env.do(two, "CLIENT", "KILL", "TYPE", "normal")
-	c.expectEnd()
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.switchMaster(two.Addr)
+	env.waitForBlockedClients(two, 1)
+	env.doOnNode(two, "CLIENT", "KILL", "TYPE", "normal")
+	c.expectClosed()
 }
 
 // TestServerOutputLimitClosesOnlyOffendingClient checks that a client whose reply exceeds Redis's
 // output buffer limit is closed by the second such reply in a row at the latest, and that no other
 // client is. A direct connection would be closed by the first.
 func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
-	node := realRedis(t, "--client-output-buffer-limit", "normal 200kb 0 0")
-	env := newWorld(t, node.Addr)
-	env.do(node, "SET", "large", strings.Repeat("x", 3<<20))
+	node := startRedis(t, "--client-output-buffer-limit", "normal 200kb 0 0")
+	env := newTestEnv(t, node.Addr)
+	env.doOnNode(node, "SET", "large", strings.Repeat("x", 3<<20))
 	greedy := env.dial()
 	others := []*client{env.dial(), env.dial(), env.dial()}
 	for _, c := range others {
-		c.want(ok, "SET", "k", "v")
+		c.doExpect(ok, "SET", "k", "v")
 	}
-	greedy.send(line("GET large"))
-	for greedy.fill() == nil {
+	greedy.send(encodeCommand("GET large"))
+	for greedy.fillBuffer() == nil {
 	}
 	for _, c := range others {
-		c.want(ok, "SET", "k", "v")
+		c.doExpect(ok, "SET", "k", "v")
 	}
 	if st := env.counters(); st.UpstreamsLost > 1 || st.Refused["uncertain"] != 0 {
 		t.Errorf("%d upstreams were lost, refused = %v; want at most 1 and no uncertain commands", st.UpstreamsLost, st.Refused)
@@ -152,12 +152,12 @@ func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
 // notices that the master's connection has closed. The command was not in flight when the master
 // died, so it must not be reported as uncertain.
 func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
-	one, two := realRedis(t), realRedis(t)
-	env := newWorld(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	c := env.dial()
-	c.want(integer(1), "INCR", "n")
+	c.doExpect(integer(1), "INCR", "n")
 	entered, dead := make(chan struct{}), make(chan struct{})
-	env.p.loops[0].post(func(l *loop) {
+	env.proxy.loops[0].post(func(l *loop) {
 		close(entered)
 		<-dead
 		for _, slot := range l.slots {
@@ -168,10 +168,10 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	})
 	<-entered
 	one.Kill()
-	c.send(lines("INCR n", "APPEND k v"))
+	c.send(encodePipeline("INCR n", "APPEND k v"))
 	close(dead)
-	env.move(two.Addr)
-	if secured { // with TLS, how much of a record arrived is unknown unless the write fails
+	env.switchMaster(two.Addr)
+	if tlsEverywhere { // with TLS, how much of a record arrived is unknown unless the write fails
 		for range 2 {
 			if got := c.read(); got != integer(1) && !strings.HasPrefix(got, "-UNCERTAIN ") {
 				t.Errorf("reply = %q, want 1 or -UNCERTAIN", got)
@@ -185,12 +185,12 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 // TestUpstreamsSetTCPUserTimeout checks that every upstream has TCP_USER_TIMEOUT, because a
 // middlebox may drop a connection silently.
 func TestUpstreamsSetTCPUserTimeout(t *testing.T) {
-	env := newWorld(t, realRedis(t).Addr)
-	env.dial().want(pong, "PING")
-	env.dial().want(ok, "MULTI")
+	env := newTestEnv(t, startRedis(t).Addr)
+	env.dial().doExpect(pong, "PING")
+	env.dial().doExpect(ok, "MULTI")
 	found := 0
-	for _, l := range env.p.loops {
-		env.onLoop(l, func(l *loop) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
 			for fd, slot := range l.slots {
 				if slot.upstream == nil {
 					continue

@@ -19,10 +19,10 @@ import (
 
 // withExclusiveUpstream calls f on the loop with the only session and its upstream, if that
 // upstream is exclusive.
-func (env *world) withExclusiveUpstream(f func(u *upstream, s *session)) {
+func (env *testEnv) withExclusiveUpstream(f func(u *upstream, s *session)) {
 	env.t.Helper()
-	env.onLoop(env.p.loops[0], func(l *loop) {
-		if s := l.only(); s != nil && s.upstream != nil && s.upstream.shared == nil {
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		if s := l.onlySession(); s != nil && s.upstream != nil && s.upstream.shared == nil {
 			f(s.upstream, s)
 		}
 	})
@@ -31,28 +31,28 @@ func (env *world) withExclusiveUpstream(f func(u *upstream, s *session)) {
 // When a client half-closes, all its commands must reach the node before the upstream is
 // half-closed.
 func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
-	env, a, _ := twoNodes(t)
-	gate := env.shut(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
+	env, a, _ := newTwoNodeEnv(t)
+	gate := env.gateCommand(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
 	c := env.dial()
-	c.cmd("BLPOP", "x", "0")
-	env.await(a, "BLPOP")
+	c.sendCommand("BLPOP", "x", "0")
+	env.awaitCommand(a, "BLPOP")
 	env.withExclusiveUpstream(func(u *upstream, _ *session) {
 		syscall.SetsockoptInt(u.fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 4096)
 	})
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
-	c.send(set + set + line("QUIT"))
+	c.send(set + set + encodeCommand("QUIT"))
 	eventually(t, "the socket to be full", func() (full bool) {
 		env.withExclusiveUpstream(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
 		return full
 	})
-	c.shutWrite()
+	c.closeWrite()
 	eventually(t, "the half-close to be detected", func() (seen bool) {
 		env.withExclusiveUpstream(func(_ *upstream, s *session) { seen = s.in.peerClosed })
 		return seen
 	})
 	gate.open()
 	c.expect("$-1\r\n", ok, ok, ok)
-	c.expectEnd()
+	c.expectClosed()
 }
 
 // When a write to the node fails partway, the commands that were already sent are not resent.
@@ -66,19 +66,19 @@ func TestPartlyFailedWriteIsNotResent(t *testing.T) {
 		}
 		c.Reset()
 	})
-	env := newWorld(t, a.Addr())
-	env.nodes = append(env.nodes, a)
+	env := newTestEnv(t, a.Addr())
+	env.scriptedNodes = append(env.scriptedNodes, a)
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
 	for range 60 {
 		calls.Store(0)
 		c := env.dial()
-		c.want(pong, "PING")
+		c.doExpect(pong, "PING")
 		loopBlocked, sent := make(chan struct{}), make(chan struct{})
-		env.p.loops[0].post(func(*loop) { close(loopBlocked); <-sent })
+		env.proxy.loops[0].post(func(*loop) { close(loopBlocked); <-sent })
 		<-loopBlocked
-		c.send(line("INCR n") + set + set) // the loop reads all of it at once
+		c.send(encodeCommand("INCR n") + set + set) // the loop reads all of it at once
 		close(sent)
-		if got, _ := c.next(); calls.Load() > 1 && !strings.HasPrefix(got, "-UNCERTAIN ") {
+		if got, _ := c.tryRead(); calls.Load() > 1 && !strings.HasPrefix(got, "-UNCERTAIN ") {
 			t.Fatalf("INCR was executed %d times; reply = %q", calls.Load(), got)
 		}
 		c.close()
@@ -88,19 +88,19 @@ func TestPartlyFailedWriteIsNotResent(t *testing.T) {
 // Commands that a full socket has not accepted when the master is fenced do not count as in flight.
 // The next master executes them.
 func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
-	onlyShared(t)
-	env, a, b := twoNodes(t, longFence)
+	skipUnlessShared(t)
+	env, a, b := newTwoNodeEnv(t, withLongFence)
 	b.Handle("SET", redistest.OK)
-	gate := env.shut(a, "SET", redistest.OK)
-	all, _ := env.crowd()
-	env.fence()
+	gate := env.gateCommand(a, "SET", redistest.OK)
+	all, _ := env.fillSharedUpstream()
+	env.fenceMaster()
 	gate.open()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	if err := env.p.WaitIdle(ctx, masterName); err != nil {
+	if err := env.proxy.WaitIdle(ctx, masterName); err != nil {
 		t.Error(err)
 	}
-	env.move(b.Addr())
+	env.switchMaster(b.Addr())
 	for _, c := range all {
 		c.expect(ok)
 	}
@@ -110,19 +110,19 @@ func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
 // delay the drain.
 func TestIdleClientNeedsNoUpstream(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
-		env, _, _ := twoNodes(t, longFence, overTLS, longDrain, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
-		before := env.p.Stats().Upstreams
+		env, _, _ := newTwoNodeEnv(t, withLongFence, withListenerTLS, withLongDrainTimeout, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+		before := env.proxy.Stats().Upstreams
 		env.dial()
-		eventually(t, "the first client to connect", func() bool { return env.p.Stats().Listeners[0].Clients == 1 })
-		env.onLoop(env.p.loops[0], func(*loop) {})
-		if n := env.p.Stats().Upstreams; n != before {
+		eventually(t, "the first client to connect", func() bool { return env.proxy.Stats().Listeners[0].Clients == 1 })
+		env.runOnLoop(env.proxy.loops[0], func(*loop) {})
+		if n := env.proxy.Stats().Upstreams; n != before {
 			t.Errorf("%s: an idle client opened %d upstreams, want 0", mode, n-before)
 		}
-		env.fence()
+		env.fenceMaster()
 		env.dial()
-		eventually(t, "the second client to connect", func() bool { return env.p.Stats().Listeners[0].Clients == 2 })
-		env.onLoop(env.p.loops[0], func(*loop) {})
-		if n := env.p.Stats().Masters[0].Waiting; n != 0 {
+		eventually(t, "the second client to connect", func() bool { return env.proxy.Stats().Listeners[0].Clients == 2 })
+		env.runOnLoop(env.proxy.loops[0], func(*loop) {})
+		if n := env.proxy.Stats().Masters[0].Waiting; n != 0 {
 			t.Errorf("%s: %d idle clients are held, want 0", mode, n)
 		}
 		start := time.Now()

@@ -7,35 +7,35 @@ import (
 )
 
 // waitIdle calls Proxy.WaitIdle with a timeout.
-func (env *world) waitIdle(timeout time.Duration) error {
+func (env *testEnv) waitIdle(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(env.ctx, timeout)
 	defer cancel()
-	return env.p.WaitIdle(ctx, masterName)
+	return env.proxy.WaitIdle(ctx, masterName)
 }
 
 // TestWaitIdle checks that a command that awaits its reply counts as in flight. A blocking command
 // does not, unless more commands are pipelined after it.
 func TestWaitIdle(t *testing.T) {
-	node := realRedis(t)
-	env := newWorld(t, node.Addr)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
 	a, b := env.dial(), env.dial()
-	a.want(pong, "PING")
-	if err := env.waitIdle(patience); err != nil {
+	a.doExpect(pong, "PING")
+	if err := env.waitIdle(testTimeout); err != nil {
 		t.Errorf("WaitIdle with idle clients: %v", err)
 	}
-	if err := env.p.WaitIdle(env.ctx, "another"); err != nil {
+	if err := env.proxy.WaitIdle(env.ctx, "another"); err != nil {
 		t.Errorf("WaitIdle for an unknown master: %v", err)
 	}
-	a.send(line("BLPOP queue 0"))
-	env.blocked(node, 1)
-	if err := env.waitIdle(patience); err != nil {
+	a.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	if err := env.waitIdle(testTimeout); err != nil {
 		t.Errorf("WaitIdle with a blocked client: %v", err)
 	}
-	a.send(line("PING"))
+	a.send(encodeCommand("PING"))
 	eventually(t, "the pipelined PING to count as in flight", func() bool { return env.waitIdle(20*time.Millisecond) != nil })
-	b.want(integer(1), "RPUSH", "queue", "x")
+	b.doExpect(integer(1), "RPUSH", "queue", "x")
 	a.expect(array(bulk("queue"), bulk("x")), pong)
-	if err := env.waitIdle(patience); err != nil {
+	if err := env.waitIdle(testTimeout); err != nil {
 		t.Errorf("WaitIdle after all replies: %v", err)
 	}
 }
