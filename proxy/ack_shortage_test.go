@@ -37,7 +37,7 @@ func TestWritesWithoutReplicas(t *testing.T) {
 				a.doExpect(bulk("2"), "GET", "k")
 				return
 			}
-			a.retryUntilPrefix("-NOREPLICAS 0 of 1 replicas follow the master", "SET", "k", "1")
+			a.retryUntilPrefix("-NOREPLICAS not enough replicas are connected to the master: 0 connected, 1 required", "SET", "k", "1")
 			n := env.counters().Refused["unreplicated"]
 			before := env.doOnNode(c.Nodes[0], "GET", "k")
 			a.send(encodePipeline("SET k 7", "GET k", "MULTI", "SET k 8", "EXEC", "PING"))
@@ -77,7 +77,7 @@ func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
 	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
 	a.doExpect(ok, "SET", "k", "1")
-	b.retryUntilPrefix("-NOREPLICAS what was written ", "SET", "k", "2")
+	b.retryUntilPrefix("-NOREPLICAS a write made ", "SET", "k", "2")
 	b.doExpect(ok, "CLIENT", "SETNAME", "b")
 	must(t, c.Nodes[1].Thaw())
 	b.retryUntilPrefix(ok, "SET", "k", "3")
@@ -177,7 +177,7 @@ func TestBlockingWriteIsTrackedFromItsReply(t *testing.T) {
 	env.doOnNode(c.Nodes[0], "RPUSH", "q", "x")
 	a.expect(array(bulk("q"), bulk("x")))
 	a.expectNoReply(100 * time.Millisecond)
-	a.doExpectPrefix("-NOREPLICAS what was written ", "SET", "k", "v")
+	a.doExpectPrefix("-NOREPLICAS a write made ", "SET", "k", "v")
 	must(t, c.Nodes[1].Thaw())
 }
 

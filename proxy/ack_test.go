@@ -79,7 +79,7 @@ func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
 	a.doExpect(ok, "SET", "k", "0")
 	must(t, c.Nodes[1].Freeze())
 	a.send(encodePipeline("INCR k", "GET k"))
-	a.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 300ms")
+	a.expectPrefix("-UNCERTAIN executed, but not enough replicas confirmed it within 300ms (1 required)")
 	a.expect(bulk("1"))
 	must(t, c.Nodes[1].Thaw())
 	a.doExpect(integer(2), "INCR", "k")
@@ -109,7 +109,7 @@ func TestAckIsIgnoredAfterAnotherReplicaIsSelected(t *testing.T) {
 	a.expectNoReply(200 * time.Millisecond)
 	makeReplicaOf(t, other, next.Addr)
 	env.switchMaster(next.Addr)
-	a.expectPrefix("-UNCERTAIN executed, but the master was lost before 1 replicas confirmed it")
+	a.expectPrefix("-UNCERTAIN executed, but the master was lost before enough replicas confirmed it (1 required)")
 	b.doExpect(ok, "SET", "k", "2")
 }
 
@@ -176,7 +176,7 @@ func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 		env.awaitCommand(a, "INCR")
 		env.dial().sendCommand("INCR", "n")
 	}
-	c.expectPrefix("-UNCERTAIN executed, but 1 replicas did not confirm it within 500ms")
+	c.expectPrefix("-UNCERTAIN executed, but not enough replicas confirmed it within 500ms (1 required)")
 	if n := a.CountCommands("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
 		t.Errorf("%d ack requests were sent, want at most one per ackWaitTimeout", n)
 	}

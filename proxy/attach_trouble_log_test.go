@@ -39,13 +39,13 @@ func TestAttachTroubleLogIsRateLimited(t *testing.T) {
 			t.Errorf("current trouble = %q after clearTrouble, want none", reason)
 		}
 	}
-	if strings.Count(out.String(), "cannot attach") != 1 || strings.Count(out.String(), "attached to the master again") != 1 {
+	if strings.Count(out.String(), "cannot connect to the master") != 1 || strings.Count(out.String(), "connections to the master succeed again") != 1 {
 		t.Error(out.String())
 	}
 	m.trouble.logLimit = loglimit.Limit{} // as if the rate limit interval had passed
 	m.setTrouble(log, v, "WRONGPASS", false)
 	m.setTrouble(log, &sentinel.View{Master: "b"}, "WRONGPASS", false)
-	if n := strings.Count(out.String(), "cannot attach"); n != 3 {
+	if n := strings.Count(out.String(), "cannot connect to the master"); n != 3 {
 		t.Errorf("logged %d times, want 3: initially, after the interval and for another master", n)
 	}
 }

@@ -251,7 +251,7 @@ func TestLocalRepliesDoNotSplitMessages(t *testing.T) {
 	c, fullFrame := env.dialSubscriberMidMessage()
 	c.send(encodePipeline("SYNC", enableNotifications, "PING", "QUIT"))
 	c.expect(fullFrame)
-	c.expectPrefix("-ERR replication commands are not passed on")
+	c.expectPrefix("-ERR replication commands are not forwarded")
 	c.expect(ok, pong, ok)
 	c.expectClosed()
 }

@@ -222,7 +222,7 @@ func TestReplicationIsRefused(t *testing.T) {
 	c := env.dial()
 	for _, args := range [][]string{{"SYNC"}, {"psync", "?", "-1"}, {"REPLCONF", "ACK", "1"}} {
 		c.sendCommand(args...)
-		c.expectPrefix("-ERR replication commands are not passed on")
+		c.expectPrefix("-ERR replication commands are not forwarded")
 	}
 	c.doExpect(pong, "PING")
 	if st := env.counters(); st.Refused["policy"] != 3 {

@@ -226,7 +226,7 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 		})
 		return refusal.Load() != nil
 	})
-	if got := refusal.Load(); got != fmt.Sprintf("the form %d of a client is unknown", snapshotVersion+1) {
+	if got := refusal.Load(); got != fmt.Sprintf("unsupported client snapshot version %d", snapshotVersion+1) {
 		t.Errorf("Accept error = %v, want an unknown snapshot version", got)
 	}
 	c.doExpect(bulk("me"), "CLIENT", "GETNAME")
