@@ -5,23 +5,18 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestArchitectureIsComplete checks that docs/architecture.md lists every file that starts a
-// goroutine, and every file of package proxy.
+// TestArchitectureIsComplete checks that docs/architecture.md lists exactly the files of package
+// proxy, and exactly the files that start goroutines.
 func TestArchitectureIsComplete(t *testing.T) {
-	text, err := os.ReadFile("../../docs/architecture.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	proxySection := string(text[strings.Index(string(text), "### The inside of `proxy`"):])
-	goroutineFiles := 0
-	err = filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
+	var proxyFiles, goroutineFiles []string
+	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		name := strings.TrimPrefix(filepath.ToSlash(path), "../../")
 		switch {
 		case err != nil:
@@ -31,33 +26,61 @@ func TestArchitectureIsComplete(t *testing.T) {
 		case filepath.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go"):
 			return nil
 		}
-		if file, ok := strings.CutPrefix(name, "proxy/"); ok && !strings.Contains(file, "/") {
-			if stem, _, _ := strings.Cut(strings.TrimSuffix(file, ".go"), "_"); stem != "poll" && !strings.Contains(proxySection, "`"+stem+"`") {
-				t.Errorf("%s is missing from the table of proxy files in docs/architecture.md", name)
-			}
+		if filepath.Dir(name) == "proxy" {
+			proxyFiles = append(proxyFiles, d.Name())
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
 		if err != nil {
 			return err
 		}
-		if hasGoStatement(file) {
-			if goroutineFiles++; !strings.Contains(string(text), "\n| `"+name+"` |") {
-				t.Errorf("%s starts a goroutine but is missing from the goroutine table in docs/architecture.md", name)
-			}
+		if startsGoroutine(file) {
+			goroutineFiles = append(goroutineFiles, name)
 		}
 		return nil
 	})
-	if err != nil || goroutineFiles < 10 {
-		t.Errorf("found %d files that start goroutines, want at least 10; error: %v", goroutineFiles, err)
+	if err != nil || len(goroutineFiles) < 10 {
+		t.Fatalf("found %d files that start goroutines, want at least 10; error: %v", len(goroutineFiles), err)
+	}
+
+	page := readRepoFile(t, "docs/architecture.md")
+	for _, table := range []struct {
+		heading string
+		pattern string // captures a listed file name
+		want    []string
+	}{
+		{"### Files", "`(\\w+\\.go)`", proxyFiles},
+		{"## Goroutines", "(?m)^\\| `([\\w/]+\\.go)` \\|", goroutineFiles},
+	} {
+		_, section, _ := strings.Cut(page, "\n"+table.heading+"\n")
+		section, _, _ = strings.Cut(section, "\n## ")
+		var listed []string
+		for _, match := range regexp.MustCompile(table.pattern).FindAllStringSubmatch(section, -1) {
+			listed = append(listed, match[1])
+			if !slices.Contains(table.want, match[1]) {
+				t.Errorf("docs/architecture.md has a stale entry for %s under %q", match[1], table.heading)
+			}
+		}
+		for _, name := range table.want {
+			if !slices.Contains(listed, name) {
+				t.Errorf("docs/architecture.md does not list %s under %q", name, table.heading)
+			}
+		}
 	}
 }
 
-// hasGoStatement reports whether file contains a go statement.
-func hasGoStatement(file *ast.File) (found bool) {
+// startsGoroutine reports whether file has a go statement, or calls a function named Go (as in
+// sync.WaitGroup) or AfterFunc.
+func startsGoroutine(file *ast.File) (found bool) {
 	ast.Inspect(file, func(n ast.Node) bool {
-		_, ok := n.(*ast.GoStmt)
-		found = found || ok
-		return true
+		switch n := n.(type) {
+		case *ast.GoStmt:
+			found = true
+		case *ast.CallExpr:
+			if fn, ok := n.Fun.(*ast.SelectorExpr); ok && (fn.Sel.Name == "Go" || fn.Sel.Name == "AfterFunc") {
+				found = true
+			}
+		}
+		return !found
 	})
 	return found
 }
