@@ -21,7 +21,7 @@ NFPM        := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 KUSTOMIZE   := sigs.k8s.io/kustomize/kustomize/v5@v5.6.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# For a user who is not root Debian leaves out these two, where haproxy and ip are.
+# haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
 export PATH := $(PATH):/usr/sbin:/sbin:$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
 
 .PHONY: build install test test-full check lint format vet cross staticcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
@@ -71,7 +71,7 @@ vet:
 	go vet ./...
 	go -C internal/clients/go vet .
 
-# The data path needs Linux; everything else is to build where people develop.
+# The data path needs Linux, but the tree must also build on developers' machines.
 cross:
 	GOARCH=arm64 go build ./...
 	GOOS=darwin GOARCH=arm64 go vet ./...
@@ -79,16 +79,16 @@ cross:
 staticcheck:
 	go run $(STATICCHECK) ./...
 
-# Compose file and Kubernetes manifests against their schemas. The first time it builds for minutes.
+# Checks the Compose file and the Kubernetes manifests against their schemas. The first build takes minutes.
 manifests:
 	go run $(KUSTOMIZE) build deploy/kubernetes | go -C internal/manifests run . $(CURDIR)/deploy/compose.yaml
 
-# Metrics, events of the log and fields of /status, from the code.
+# Generates docs/reference.md from the code.
 reference:
 	go test ./health -run Metrics -rewrite
 	go run ./internal/reference
 
-# A Sentinel is the same program, and Valkey does as well.
+# redis-server also runs as a Sentinel. An installed Valkey works too.
 redis:
 	@command -v valkey-server >/dev/null || internal/redistest/install.sh redis-server:redis-server
 
@@ -100,7 +100,7 @@ deps:
 		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
 		sidekiq:ruby-sidekiq
 	if ! internal/redistest/fetch.sh; then
-		echo "not all newer servers could be fetched; what runs here runs with those at hand"
+		echo "some newer servers could not be downloaded; tests will use only the available ones"
 		[ "$${CI:-}" != true ]
 	fi
 	if ! internal/redistest/unpack.sh prometheus promtool prometheus; then
@@ -114,38 +114,38 @@ deps:
 		[ "$${CI:-}" != true ]
 	fi
 
-# Under a minute: a failover from both sides, with figures. It needs Redis and nothing else. With a newer
-# server, as chaos and soak, after make deps: ARGS="-server valkey-9". The demo's Redis client takes long to
-# compile. That is done at the same time as holdfast, and not after it.
+# Shows a planned failover and a crash in a temporary cluster. Needs only Redis. After make deps,
+# ARGS="-server valkey-9" selects a newer server, also for chaos and soak. Both binaries are compiled
+# in one command, which is faster.
 demo: redis
 	@$(COMPILE) -o bin/ ./cmd/holdfast ./internal/demo
 	bin/demo $(ARGS)
 
-# About 15 minutes; ARGS="-classes c50,c500 -rounds 3" for less. See docs/performance.md.
+# Benchmarks, about 25 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
 bench: deps build
 	go run ./internal/bench -holdfast bin/holdfast -json bin/bench.json $(ARGS)
 
-# 17 minutes; all of it, ARGS="-runs 10 -release confirmed,promoted", takes two hours. See docs/failover.md.
+# Injects failures into real clusters, about 17 minutes. See docs/failover-tests.md.
 chaos: deps build
 	go run ./internal/chaos/cmd -holdfast bin/holdfast -results bin/chaos.jsonl $(ARGS)
 
-# 10 minutes; ARGS="-duration 1h -clients 200". Every client checks every reply
-# against what it alone can expect, while the master changes. ARGS=-failovers: 300
-# planned failovers with each failover.release, and no acknowledged write missing; 80
-# minutes. ARGS="-failovers=20 -release promoted" for less. ARGS=-reload: another
-# holdfast takes over each second. ARGS="-reads replicas": all that clients only
-# read comes from replicas. ARGS=-crashes: 50 masters killed or frozen while the replicas lag, with each
-# setting of acknowledge; 4 minutes.
+# Clients check every reply while the master changes, for 10 minutes. Values for ARGS:
+#   -duration 1h -clients 200   a longer run
+#   -failovers                  300 planned failovers with each failover.release (80 minutes)
+#   -failovers=20 -release promoted
+#   -reload                     a reload every second
+#   -reads replicas             reads go to replicas
+#   -crashes                    50 crashes with lagging replicas, for each acknowledge (4 minutes)
 soak: deps build
 	go run ./internal/soak/cmd $(ARGS)
 
-# 10 minutes; ARGS="-duration 1h -server valkey-9 -mode dedicated". The same is said
-# at random to a server and, through holdfast, to its equal: so must the answers be.
+# Sends the same random commands to one server directly and to another through holdfast, and compares
+# the replies, for 10 minutes. Example: ARGS="-duration 1h -server valkey-9 -mode dedicated".
 compare: deps
 	go run ./internal/compare/cmd $(ARGS)
 
-# Without minimizing, which ends the worker where coverage differs from run to run
-# (golang/go#52569), as it does between processes that talk.
+# Minimizing is off: it crashes the worker if coverage differs between runs (golang/go#52569), as it
+# does in tests with several processes.
 fuzz:
 	@grep -rlE '^func Fuzz' --include=*_test.go . | xargs -n1 dirname | sort -u | while read -r dir; do
 		for target in $$(grep -hoE '^func Fuzz\w+' $$dir/*_test.go | cut -c6-); do
@@ -156,9 +156,9 @@ fuzz:
 image:
 	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) -t holdfast:$(VERSION) -t holdfast:latest .
 
-# For each machine a .deb, and an archive of the same files, with checksums, in dist/. Its version
-# sorts as Debian does: v1.2.0-rc1 before v1.2.0, and that before the commits after it. Before there
-# is a version in the history the package has the date of the commit for one.
+# Builds a .deb and an archive of the same files for each architecture, with checksums, in dist/.
+# Versions sort as in Debian: v1.2.0-rc1, then v1.2.0, then later commits. Without a version tag,
+# the package version is the commit date.
 release: export SOURCE_DATE_EPOCH = $(shell git log -1 --format=%ct)
 release: export DEB_VERSION = $(if $(filter v%,$(VERSION)),$(shell sed -E 's/^v//; s/-([0-9]+)-g/+\1.g/; s/-/~/g' <<<'$(VERSION)'),0~$(shell git log -1 --format=%cd --date=format:%Y%m%d%H%M).$(COMMIT))
 release: export MAINTAINER ?= $(shell git log -1 --format='%cn <%ce>')
