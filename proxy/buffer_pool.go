@@ -19,13 +19,13 @@ func (bp *bufferPool) getPending() *pendingQueue { return popOrNew(&bp.pending) 
 func (bp *bufferPool) getUnconfirmed() *unconfirmedReplies { return popOrNew(&bp.unconfirmed) }
 
 // popOrNew pops a value from a free list, or allocates one if the list is empty.
-func popOrNew[T any](unused *[]*T) *T {
-	last := len(*unused) - 1
+func popOrNew[T any](freeList *[]*T) *T {
+	last := len(*freeList) - 1
 	if last < 0 {
 		return new(T)
 	}
-	v := (*unused)[last]
-	(*unused)[last], *unused = nil, (*unused)[:last]
+	v := (*freeList)[last]
+	(*freeList)[last], *freeList = nil, (*freeList)[:last]
 	return v
 }
 

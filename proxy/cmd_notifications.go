@@ -79,13 +79,13 @@ func (notice *failoverNotice) appliesTo(s *session) bool {
 // any command is held, and again when commands resume or the failover is aborted.
 func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
 	for last := (&failoverNotice{endPush: p.newFailoverNotice(m).endPush}); ; { // the old process may have sent FAILING_OVER
-		a, notice := m.tracker.Alert(), last
+		alert, notice := m.tracker.Alert(), last
 		switch {
-		case a.On && !last.active, a.Short && !last.shortWait:
+		case alert.On && !last.active, alert.Short && !last.shortWait:
 			notice = p.newFailoverNotice(m)
-			notice.shortWait = a.Short
-		case a.On != last.active, a.Short != last.shortWait:
-			notice = &failoverNotice{active: a.On, beginPush: last.beginPush, endPush: last.endPush}
+			notice.shortWait = alert.Short
+		case alert.On != last.active, alert.Short != last.shortWait:
+			notice = &failoverNotice{active: alert.On, beginPush: last.beginPush, endPush: last.endPush}
 		}
 		last = notice
 		for _, l := range p.loops {
@@ -95,7 +95,7 @@ func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
 			})
 		}
 		select {
-		case <-a.Superseded():
+		case <-alert.Superseded():
 		case <-ctx.Done():
 			return
 		}
@@ -119,11 +119,11 @@ const notifyBatchSize = 256
 
 // broadcastFailover calls notifyFailover for a master's clients, in batches, starting at descriptor
 // fd.
-func (l *localHandler) broadcastFailover(index int, notice *failoverNotice, fd int) {
-	backend := l.backends[index]
+func (l *localHandler) broadcastFailover(masterIndex int, notice *failoverNotice, fd int) {
+	backend := l.backends[masterIndex]
 	for notified := 0; fd < len(l.slots) && backend.failoverNotice == notice; fd++ {
 		if notified == notifyBatchSize {
-			l.post(func(l *loop) { l.local.broadcastFailover(index, notice, fd) })
+			l.post(func(l *loop) { l.local.broadcastFailover(masterIndex, notice, fd) })
 			return
 		}
 		if s := l.slots[fd].session; s != nil && s.backend == backend && l.notifyFailover(s) {

@@ -198,7 +198,7 @@ func (l *loop) unblockClients() {
 	}
 	l.unblocking = true
 	l.proxy.running.Go(func() {
-		var refused, answered []*upstream
+		var refused, notBlocked []*upstream
 		for target, batch := range batches {
 			replies, err := l.proxy.sendUnblock(target, batch.commands)
 			if err != nil {
@@ -206,13 +206,13 @@ func (l *loop) unblockClients() {
 			}
 			for i, reply := range replies {
 				if string(reply) == ":0\r\n" {
-					answered = append(answered, batch.upstreams[i])
+					notBlocked = append(notBlocked, batch.upstreams[i])
 				}
 			}
 		}
 		l.post(func(l *loop) {
 			l.unblocking = false
-			for _, u := range answered {
+			for _, u := range notBlocked {
 				u.unblock = unblockNone
 			}
 			for _, u := range refused {

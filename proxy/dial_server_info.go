@@ -120,7 +120,7 @@ func (sl *serverInfoLoader) hasResponded(v *sentinel.View) bool {
 }
 
 // finish records the result of an attempt.
-func (sl *serverInfoLoader) finish(user string, denied, answered bool) {
+func (sl *serverInfoLoader) finish(user string, denied, replied bool) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	close(sl.attempt)
@@ -128,7 +128,7 @@ func (sl *serverInfoLoader) finish(user string, denied, answered bool) {
 	if denied {
 		sl.deniedUsers[user] = true
 	}
-	sl.done = sl.done || answered && !denied
+	sl.done = sl.done || replied && !denied
 }
 
 // fetchServerInfo queries the node and loads the scripts. denied reports whether the user lacks

@@ -47,13 +47,13 @@ func (f *fdAccounting) init(p *Proxy, cfg *config.Config, loops int) {
 		masterFDs   = 8  // probes, doctor, a switchover, CLIENT UNBLOCK
 		listenerFDs = 4  // the socket, two duplicates, the client being accepted
 		loopFDs     = 2  // epoll and eventfd
-		routerFDs   = 8  // adverts, netlink, a notify command
+		vrrpFDs     = 8  // adverts, netlink, a notify command
 		handoverFDs = 20 // connections to other holdfast nodes
 	)
 	f.proxy = p
 	masters := len(p.masters)
 	sentinels := max(len(cfg.Sentinel.Addresses), 7) // more may be discovered
-	f.reserve = int64(processFDs + sentinelFDs*sentinels + masterFDs*masters + listenerFDs*len(cfg.Listeners) + loopFDs*loops + routerFDs*len(cfg.VIP))
+	f.reserve = int64(processFDs + sentinelFDs*sentinels + masterFDs*masters + listenerFDs*len(cfg.Listeners) + loopFDs*loops + vrrpFDs*len(cfg.VIP))
 	if cfg.Handover.On() {
 		f.reserve += handoverFDs
 	}

@@ -154,9 +154,9 @@ type HandoverResult struct {
 }
 
 // Add merges other into p.
-func (p *HandoverResult) Add(other HandoverResult) {
-	p.Clients += other.Clients
-	p.Longest = max(p.Longest, other.Longest)
+func (r *HandoverResult) Add(other HandoverResult) {
+	r.Clients += other.Clients
+	r.Longest = max(r.Longest, other.Longest)
 }
 
 // readopt resumes a detached client that the new process did not take. handoverRefused is true if

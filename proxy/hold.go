@@ -281,8 +281,8 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 
 // onView applies a new View of a master. priority tracks the sessions that reconnect before all
 // others.
-func (l *holdManager) onView(index int, v *sentinel.View, priority *priorityReconnect) {
-	backend := l.backends[index]
+func (l *holdManager) onView(masterIndex int, v *sentinel.View, priority *priorityReconnect) {
+	backend := l.backends[masterIndex]
 	old := backend.view
 	if v.Seq <= old.Seq {
 		l.priorityReconnectDone(priority, backend.master)
