@@ -15,7 +15,7 @@ import (
 // unconfirmed write (see ack.go) and everything after it.
 type unconfirmedReplies struct {
 	buf      []byte
-	writes   []unconfirmedWrite // the writes that buf is divided into, oldest first; never empty
+	writes   []unconfirmedWrite // the writes whose replies are in buf, oldest first; never empty
 	resliced bool               // buf and writes were advanced, so they may retain more memory than cap reports
 }
 
@@ -30,8 +30,8 @@ type unconfirmedWrite struct {
 	effect      command.WriteResult
 }
 
-// unconfirmedWriteSize is counted as buffered output for each write, because it is many times the
-// size of a typical reply.
+// unconfirmedWriteSize is the size of one write's bookkeeping. It counts toward the client's
+// buffered output, because it is many times larger than a typical reply.
 const unconfirmedWriteSize = int(unsafe.Sizeof(unconfirmedWrite{}))
 
 // size returns the number of bytes retained. q may be nil.

@@ -107,7 +107,7 @@ func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame 
 		}
 	case "kill":
 		if len(args) == 3 || slices.ContainsFunc(args[2:], func(a []byte) bool { return command.Is(a, "skipme") }) {
-			s.pin.pinTemporarily(command.PinClient) // the node may be about to close this upstream, and that is meant to disconnect the client
+			s.pin.pinTemporarily(command.PinClient) // the command may kill this very upstream, which must then disconnect the client
 		}
 		if isNumber && len(args) > 3 {
 			return fmt.Appendf(nil, ":%d\r\n", n+l.killByIDs(s, args))

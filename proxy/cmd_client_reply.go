@@ -5,10 +5,10 @@ import (
 	"holdfast/resp"
 )
 
-// replyMode is a client's CLIENT REPLY setting. holdfast suppresses replies itself, at the point
-// where the server's replies and synthetic replies pass in order. The server never sees the setting
-// and replies to every command, so pending commands are tracked the same way in all modes. As in
-// Redis, messages and subscription confirmations always reach the client.
+// replyMode is a client's CLIENT REPLY setting. holdfast suppresses replies itself, after it has
+// merged the server's replies and its own in request order. The server never sees the setting and
+// replies to every command, so pending commands are tracked the same way in all modes. As in Redis,
+// messages and subscription confirmations always reach the client.
 type replyMode uint8
 
 // The numbers are part of the handover format.

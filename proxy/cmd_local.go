@@ -120,9 +120,9 @@ func (l *localHandler) replyAsServer(s *session, text string) bool {
 	return l.replies.sendLocalReply(s, text)
 }
 
-// pushInvalidateAll is the push that invalidates all cached keys. On a shared upstream it results
-// from a client that enabled opt-in tracking. It is discarded, because no client there has cached
-// anything.
+// pushInvalidateAll is the push that invalidates all cached keys. holdfast sends it to a tracking
+// client that gets a new upstream. If a node sends it on a shared upstream (after a client enabled
+// opt-in tracking), it is discarded, because no client there has cached anything.
 const pushInvalidateAll = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
 // ensureTracking sends the deferred CLIENT TRACKING to the node before the first command that

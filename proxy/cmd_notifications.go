@@ -11,8 +11,8 @@ import (
 )
 
 // Most client libraries request maintenance notifications on each connection, so that they can
-// extend their timeouts during planned maintenance and failovers. Redis does not support the
-// command, so holdfast implements it.
+// extend their timeouts during planned maintenance and failovers. Redis does not support CLIENT
+// MAINT_NOTIFICATIONS, so holdfast implements it.
 
 const (
 	textNotifyProto = "-ERR maintenance notifications need RESP3 (HELLO 3)\r\n"
@@ -57,8 +57,8 @@ type failoverNotice struct {
 }
 
 // timeoutExtendingLibraries lists the libraries in which a notification never shortens a timeout.
-// go-redis, node-redis and redis-py replace their timeouts with 10 s, and an unknown library may do
-// the same.
+// go-redis, node-redis and redis-py replace their timeouts with 10 s, even longer ones, and an
+// unknown library may do the same.
 var timeoutExtendingLibraries = [][]byte{[]byte("lettuce"), []byte("ioredis"), []byte("jedis"), []byte("se.redis")}
 
 // usesLibrary reports whether the client identified itself as one of these libraries with CLIENT

@@ -53,8 +53,8 @@ type Cursors struct {
 
 // OpenCursor is a cursor that clients have received but not yet used.
 type OpenCursor struct {
-	Server uint32 `json:"Server"`
-	Scans  uint32 `json:"Scans"`
+	Server uint32 `json:"Server"` // tag of the server that returned it
+	Scans  uint32 `json:"Scans"`  // number of scans that are at this cursor
 }
 
 // cursorTable is a Cursors that all loops share.

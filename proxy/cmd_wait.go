@@ -68,9 +68,9 @@ func isValidWait(frame []byte) bool {
 }
 
 // onWaitBarrierRefused handles an error reply to cmdWaitBarrier. Every WAIT already sent after the
-// barrier is answered with 0 replicas. If the client can never publish, so is every later WAIT
-// until the client writes again. In that case, all further writes of its user are sent on exclusive
-// upstreams, where WAIT needs no barrier.
+// barrier is answered with 0 replicas. If the refusal is permanent (NOPERM or an unknown command),
+// later WAITs also report 0 until the client writes again, and all further writes of its user are
+// sent on exclusive upstreams, where WAIT needs no barrier.
 func (l *localHandler) onWaitBarrierRefused(s *session, refusal []byte) {
 	for i := s.pending.current; i < len(s.pending.entries); i++ {
 		if e := &s.pending.entries[i]; e.kind == command.Wait {

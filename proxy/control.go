@@ -144,10 +144,10 @@ func (l *loop) closeClientsAt(addrs []netip.Addr) (closed int) {
 	return closed
 }
 
-// When the process stops or clients migrate to another node, clients blocked in a command such as
-// BLPOP must be unblocked first. If holdfast simply closed their upstreams, an element that Redis
-// pops at that moment would be lost. After CLIENT UNBLOCK, either the element arrives or none was
-// popped.
+// When the process stops or clients migrate to another machine, clients blocked in a command such
+// as BLPOP must be unblocked first. If holdfast simply closed their upstreams, an element that
+// Redis pops at that moment would be lost. After CLIENT UNBLOCK, either the element arrives or none
+// was popped.
 
 // textUnblocked is the reply to a command that was unblocked without a result (unblockClientOnError
 // in blocked.c).
@@ -161,7 +161,7 @@ type unblockState uint8
 const (
 	unblockNone      unblockState = 0
 	unblockRequested unblockState = 1
-	unblockRefused   unblockState = 2
+	unblockRefused   unblockState = 2 // CLIENT UNBLOCK failed, so the client cannot migrate while it is blocked
 )
 
 // unblockTarget is a master and the login used to send it CLIENT UNBLOCK. That is holdfast's login

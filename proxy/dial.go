@@ -23,7 +23,7 @@ const (
 // dialRequest describes an upstream to open. It contains copies of what the dialing goroutine
 // needs, because only the loop may access the session.
 type dialRequest struct {
-	session *session // nil unless the upstream is for one session; a shared upstream is for pool
+	session *session // set for an exclusive upstream; pool is set for a shared one
 	pool    *sharedPool
 	replica *replicaConn // nil for a connection to the master
 	control *controlConn // nil for a connection that carries client commands
@@ -204,7 +204,7 @@ func (l *holdManager) onDialError(req dialRequest, err error) {
 		return
 	}
 	if req.pool != nil && len(req.pool.upstreams) > 0 {
-		req.pool.reuseThrottled(l.now) // the node is busy and this was an extra upstream; use the existing ones
+		req.pool.reuseThrottled(l.now) // this was an extra upstream; fall back to the pool's existing ones
 		return
 	}
 	if err == errFDLimit {
@@ -271,7 +271,7 @@ func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
 			closeClient(s)
 		case s.membership.targetKey != nil && s.pending.currentEntry().kind == command.Select:
 			l.local.refuseSelect(s, replayErr.reply)
-		default: // its current user may not select the database, but an earlier one might; only an exclusive upstream can replay that
+		default: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
 			s.membership.targetKey = nil
 			s.pinPermanently(command.PinLogin)
 			l.tryAttach(s)

@@ -40,7 +40,7 @@
 //	ack*       replies that await acknowledgement by replicas
 //	cmd_*      commands that holdfast answers or rewrites
 //	dial*      opening upstreams
-//	handover*  moving clients to a new process or to another node
+//	handover*  moving clients to a new process or to another machine
 //	hold*      sessions that wait for a master
 //	pool_*     shared pools and spare upstreams
 //	replica_*  reads from replicas

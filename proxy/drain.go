@@ -122,7 +122,7 @@ func (s *session) isOnlyBlocking() bool {
 }
 
 // isIdle reports whether the session has no pending reply, no partial command and no open
-// transaction. A subscriber counts as idle.
+// transaction. A subscriber counts as idle. This is independent of phaseIdle.
 func (s *session) isIdle() bool {
 	return !s.listener.tunnel && s.pending == nil && s.readPos.batch == nil && len(s.in.buf) == 0 && !s.in.mayHaveMore && s.wait.since.IsZero() &&
 		!s.closure.closing && !s.state.InMulti()

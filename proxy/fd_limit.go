@@ -76,8 +76,8 @@ func fdLimit() int64 {
 	return math.MaxInt32
 }
 
-// fdBudget contains, for each use, the number of data path descriptors up to which that use is
-// allowed. The fields are in ascending order.
+// fdBudget contains thresholds for the total number of data path descriptors. Each field is the
+// total above which one kind of connection is refused. The fields are in ascending order.
 type fdBudget struct {
 	clients    int64 // new clients
 	longLived  int64 // exclusive upstreams that a client may keep for long, such as a subscriber's

@@ -153,7 +153,7 @@ type HandoverResult struct {
 	Longest time.Duration // the longest time that any of them was not served
 }
 
-// Add merges other into p.
+// Add merges other into r.
 func (r *HandoverResult) Add(other HandoverResult) {
 	r.Clients += other.Clients
 	r.Longest = max(r.Longest, other.Longest)

@@ -11,10 +11,10 @@ import (
 	"holdfast/resp"
 )
 
-// Clients migrate to another node together with the virtual address that they are connected to.
-// Their upstreams do not migrate. The other node opens new ones, as after a failover.
+// Clients migrate to another machine together with the virtual address that they are connected to.
+// Their upstreams do not migrate. The target machine opens new ones, as after a failover.
 
-// SnapshotVersion is the format version of Client.Form. Both nodes must use the same version.
+// SnapshotVersion is the format version of Client.Form. Both machines must use the same version.
 const SnapshotVersion = snapshotVersion
 
 var (
@@ -26,9 +26,9 @@ var (
 // as soon as it has nothing in flight. It returns when no migratable clients remain, when none has
 // become ready for a while, or when ctx is done.
 //
-// Detached clients wait until they are resumed on the other node, or here by Adopt. Other clients
-// are served in the meantime. A subscriber or monitor can migrate only if its id is in shadows, the
-// list of clients that have a shadow subscriber on the other node.
+// Detached clients wait until they are resumed on the target machine, or here by Adopt. Other
+// clients are served in the meantime. A subscriber or monitor can migrate only if its id is in
+// shadows, the list of clients that have a shadow subscriber on the target machine.
 func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit int, shadows []uint64) (detached []Client) {
 	shadowed := make(map[uint64]bool, len(shadows))
 	for _, id := range shadows {
@@ -95,9 +95,9 @@ func (l *loop) cancelQuiescing() {
 	}
 }
 
-// cannotMigrate reports whether no other node can resume the session, because it has state that
-// exists only in this process or on its upstream, or because it is blocked on entries added after
-// its command was sent.
+// cannotMigrate reports whether the session cannot be resumed on another machine: it has state that
+// exists only in this process or on its upstream, it is blocked and cannot be unblocked, or it is
+// blocked in an XREAD with the id $, which would skip entries if it were resent.
 func (s *session) cannotMigrate(now time.Time) bool {
 	u := s.upstream
 	if s.isBlocked(now) && (u.id == 0 || u.unblock == unblockRefused) {
@@ -160,7 +160,7 @@ func (p *Proxy) listenerAt(to netip.AddrPort, master string) *listener {
 	return nil
 }
 
-// Receive checks whether a client that is migrating from another node, and is connected to the
+// Receive checks whether a client that is migrating from another machine, and is connected to the
 // address to, can be resumed here. To resume it, call resume once with its socket and the bytes
 // that the socket had not sent yet. If resume returns an error, the caller still owns the socket.
 func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *ShadowSubscribers) (resume func(fd int, unsent []byte) error, err error) {

@@ -31,7 +31,8 @@ type relay struct {
 	sessionEOF  bool // the session's output has ended
 }
 
-// relayInfo describes a client connection whose TLS is handled by another process.
+// relayInfo describes a client's TCP connection and the process that owns it. For a relayed TLS
+// client, that is an older process.
 type relayInfo struct {
 	Process int            `json:"Process"` // pid of that process
 	Local   netip.AddrPort `json:"Local"`   // local address of the client's connection

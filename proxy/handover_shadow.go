@@ -11,7 +11,7 @@ import (
 	"holdfast/proxy/command"
 )
 
-// A subscriber must not miss messages while it migrates, so the target node subscribes first. A
+// A subscriber must not miss messages while it migrates, so the target machine subscribes first. A
 // shadow subscriber is a session that receives the messages there on the client's behalf, with a
 // socket pair in place of the client's connection. When the client arrives, it takes over the
 // shadow's buffered messages and its upstream. Messages published while both were subscribed are
@@ -21,7 +21,7 @@ import (
 func (s *session) receivesMessages() bool { return s.state.Subscribed() || s.state.Monitors() }
 
 // Subscribers returns snapshots of the clients that are connected to any of these addresses and can
-// migrate once another node has a shadow subscriber for them (see StartShadowSubscribers). The
+// migrate once another machine has a shadow subscriber for them (see StartShadowSubscribers). The
 // clients continue to be served.
 func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 	p.runOnAllLoops(func(l *loop) {
@@ -52,8 +52,8 @@ func (l *loop) ensureCaughtUp(s *session) bool {
 	return false
 }
 
-// shadowSnapshot returns the snapshot from which another node creates the session's shadow
-// subscriber.
+// shadowSnapshot returns the snapshot from which another machine creates the session's shadow
+// subscriber. RelayedBy carries the client's addresses, from which that machine finds the listener.
 func (s *session) shadowSnapshot() ([]byte, error) {
 	endpoints := s.endpoints()
 	snap := sessionSnapshot{Version: snapshotVersion, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
@@ -63,7 +63,7 @@ func (s *session) shadowSnapshot() ([]byte, error) {
 }
 
 // ShadowSubscribers receives messages on behalf of clients that are about to migrate from another
-// node.
+// machine.
 type ShadowSubscribers struct {
 	proxy    *Proxy
 	byID     map[uint64]shadowSubscriber // by client id
@@ -75,7 +75,7 @@ type shadowSubscriber struct {
 	sessionFD int // the other end, owned by the shadow's session
 }
 
-// StartShadowSubscribers subscribes on behalf of another node's clients. It returns when all
+// StartShadowSubscribers subscribes on behalf of another machine's clients. It returns when all
 // subscriptions are established or ctx is done.
 func (p *Proxy) StartShadowSubscribers(ctx context.Context, snapshots [][]byte) *ShadowSubscribers {
 	ss := &ShadowSubscribers{proxy: p, byID: map[uint64]shadowSubscriber{}}

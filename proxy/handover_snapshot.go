@@ -14,7 +14,7 @@ import (
 // pending commands and the unsent output. With the snapshot, the client's socket and the exclusive
 // upstream, if there is one, another process can resume the session without the client noticing.
 
-// Client is a detached session that is being transferred to another process or node.
+// Client is a detached session that is being transferred to another process or machine.
 type Client struct {
 	Files []int  // descriptors of the client's socket and of its exclusive upstream, if any
 	Form  []byte // the encoded snapshot of the session
@@ -69,7 +69,7 @@ type sessionSnapshot struct {
 	RelayedBy *relayInfo        `json:"Via,omitempty"`
 	Upstream  *upstreamSnapshot `json:"Own,omitempty"`
 
-	migrated bool // the client comes from another node and has no upstream
+	migrated bool // the client comes from another machine and has no upstream
 }
 
 // nodeProcess identifies a verified master process.
@@ -78,8 +78,8 @@ type nodeProcess struct {
 	RunID string `json:"RunID"`
 }
 
-// toView returns current if it is serving this process, and otherwise a placeholder View for the
-// process. A matching run id is enough, because another node may reach the same process at a
+// toView returns current if it is serving and its master is p, and otherwise a placeholder View for
+// p. A matching run id is enough, because another machine may reach the same Redis process at a
 // different address. A nil p means the current master.
 func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
 	if p == nil {
@@ -110,7 +110,7 @@ const (
 	wroteNowhere     writeLocation = 0
 	wroteOnExclusive writeLocation = 1 // on the session's exclusive upstream
 	wroteOnOther     writeLocation = 2 // on another upstream
-	wroteOnBoth      writeLocation = 3
+	wroteOnBoth      writeLocation = 3 // on the exclusive upstream, after earlier writes on another
 )
 
 // cannotHandOver reports whether a session must stay in this process until it closes. This includes
@@ -281,7 +281,9 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 	}, nil
 }
 
-// checkListener returns an error if the client cannot be resumed on lis, which may be nil.
+// checkListener returns an error if the client cannot be resumed on lis, which may be nil. A change
+// to the listener's password setting must not let a client that has not authenticated use
+// holdfast's login.
 func (snap *sessionSnapshot) checkListener(lis *listener) error {
 	switch {
 	case lis == nil:

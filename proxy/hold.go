@@ -8,14 +8,16 @@ import (
 	"holdfast/sentinel"
 )
 
-// A session that needs an upstream and has none is held. Its input is not parsed; it stays in the
-// socket or in the session's backlog. While any session is held, every tick scans for sessions that
-// have waited too long.
+// A session that needs an upstream and has none waits. It is held if it waits for a master, and not
+// merely for a connection to one. Its input is not parsed; it stays in the socket or in the
+// session's backlog. While any session is waiting, every tick scans for sessions that have waited
+// too long.
 
-// holdManager holds sessions that have no upstream, and dials upstreams for them.
+// holdManager manages the sessions that wait for a master or an upstream, and dials upstreams for
+// them.
 type holdManager struct {
 	*loop
-	heldBytes      int           // bytes buffered for held sessions
+	heldBytes      int           // bytes buffered for waiting sessions; limited by hold.max_bytes
 	scanScheduled  bool          // the next tick must scan the sessions
 	sharedDials    []dialRequest // queued dials that are not for one session; started first
 	exclusiveDials []dialRequest // queued dials for exclusive upstreams
@@ -237,8 +239,8 @@ func (s *session) isWaiting() bool {
 	return false
 }
 
-// rejectWaiting answers all held commands of a session with reply. Later commands start a new wait,
-// unless they belong to the same pipeline (see request_abort.go).
+// rejectWaiting answers all waiting commands of a session with reply. Later commands start a new
+// wait, unless they belong to the same pipeline (see request_abort.go).
 func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 	if s.listener.tunnel {
 		l.closeSession(s, closeTunnelLost)

@@ -214,8 +214,8 @@ func (lis *listener) exceededLimit(clients int64) (limit string) {
 }
 
 // waitForFD reports whether there are enough descriptors for a new client. If spares or logins are
-// using them, it waits briefly. If the shortage persists, it fails without waiting for later
-// clients.
+// using them, it waits briefly. If the shortage persists, it returns false, and does so immediately
+// for later clients.
 func (lis *listener) waitForFD(b fdBudget) bool {
 	for lis.proxy.fds.numCommitted() > b.longLived {
 		now := time.Now()
