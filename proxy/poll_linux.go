@@ -136,8 +136,8 @@ func writable(fd int) bool {
 		fd             int32
 		events, revent int16
 	}{fd: int32(fd), events: 0x4} // POLLOUT
-	var now syscall.Timespec
-	n, _, errno := syscall.RawSyscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&now)), 0, 0, 0)
+	var zeroTimeout syscall.Timespec
+	n, _, errno := syscall.RawSyscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&zeroTimeout)), 0, 0, 0)
 	return n > 0 || errno != 0
 }
 

@@ -95,7 +95,7 @@ func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
 	if s.pin.reason == command.PinNone {
 		s.setPin(command.PinLogin)
 	}
-	k, queued := sessionKey(s), s.pending
+	k, pending := sessionKey(s), s.pending
 	l.hold.attachTo(s, u)
 	u.revokedLogin, u.irreplaceable = revoked, true
 	revoked.leased++
@@ -108,12 +108,12 @@ func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
 	}
 	s.stallIfPending()
 	l.setLabel(s, s.state.Label())
-	if queued != nil {
+	if pending != nil {
 		if s.pending == nil {
 			s.pending = l.buffers.getPending()
 		}
-		s.pending.appendAll(queued)
-		l.buffers.putPending(queued)
+		s.pending.appendAll(pending)
+		l.buffers.putPending(pending)
 	}
 	l.upstreams.flush(s)
 	l.scheduleRead(s)

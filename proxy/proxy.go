@@ -246,11 +246,11 @@ func (m *master) setTrouble(log zerolog.Logger, v *sentinel.View, reason string,
 
 // clearTrouble records that an upstream was opened successfully. allAffected is set if that
 // upstream could serve any client, which ends a trouble that affected them all.
-func (m *master) clearTrouble(log zerolog.Logger, node string, allAffected bool) {
+func (m *master) clearTrouble(log zerolog.Logger, node string, servesAnyClient bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := &m.trouble
-	if allAffected {
+	if servesAnyClient {
 		t.allAffectedSince = time.Time{}
 	}
 	if t.reason = ""; t.logged {

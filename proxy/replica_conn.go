@@ -366,15 +366,15 @@ func (l *replicaRouter) rejectBatch(b *readBatch, reply []byte) {
 	if b.session == nil {
 		return
 	}
-	failed := reply[0] == '-'
+	commandFailed := reply[0] == '-'
 	if classifyRefusal(reply) == refusalNotMaster {
-		failed, b.replica.backoffUntil = false, l.now.Add(maxBackoff)
+		commandFailed, b.replica.backoffUntil = false, l.now.Add(maxBackoff)
 		b.replica.eligible = b.replica.eligible && !b.replica.offsetDenied
 	}
-	if failed && b.hasFcall {
+	if commandFailed && b.hasFcall {
 		b.session.backend.fcalls.recordRefusal(b.unanswered(), l.now)
 	}
-	l.requeueBatch(b, failed || b.session.backend.view.Serving())
+	l.requeueBatch(b, commandFailed || b.session.backend.view.Serving())
 }
 
 // raiseLag raises the estimated lag of a replica that has not reached a position that a client saw
@@ -404,7 +404,7 @@ func (l *replicaRouter) completeBatch(r *replicaConn, b *readBatch) {
 // onOffsetReply handles the reply to cmdOffsetQuery. It returns false if it has closed the
 // connection.
 func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
-	v, ok := parseReplicationInfo(reply)
+	info, ok := parseReplicationInfo(reply)
 	if !ok && r.allowStale && (bytes.HasPrefix(reply, []byte("-NOPERM")) || bytes.HasPrefix(reply, []byte("-ERR unknown command"))) {
 		r.offsetDenied = true // the replica was checked with holdfast's own login when it was dialed
 		return true
@@ -414,10 +414,10 @@ func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 		l.onConnLost(r, "does not report its replication offset")
 		return false
 	}
-	r.replInfo, r.replInfoAt = v, l.now
-	r.lacksMasterData = v.hasNoData() || !r.upstream.backend.master.tracker.HadStream(v.replID, v.prevReplID)
-	l.resumeAnswered(r, v.replPosition)
-	if v.isMaster && r.upstream.backend.view.Serving() {
+	r.replInfo, r.replInfoAt = info, l.now
+	r.lacksMasterData = info.hasNoData() || !r.upstream.backend.master.tracker.HadStream(info.replID, info.prevReplID)
+	l.resumeAnswered(r, info.replPosition)
+	if info.isMaster && r.upstream.backend.view.Serving() {
 		l.onConnLost(r, "reports role:master")
 		return false
 	}

@@ -40,13 +40,15 @@ type replicationInfo struct {
 }
 
 // hasNoData reports whether the node is a replica that has no copy of any master's data.
-func (v *replicationInfo) hasNoData() bool { return v.linkDown && v.offset == sentinel.NoOffset }
+func (info *replicationInfo) hasNoData() bool {
+	return info.linkDown && info.offset == sentinel.NoOffset
+}
 
 // positionAfterRead returns the read position of a client whose commands were answered after v was
 // reported. It is only known if the node's data cannot have changed.
-func (v *replicationInfo) positionAfterRead() replPosition {
-	if v.linkDown {
-		return v.replPosition
+func (info *replicationInfo) positionAfterRead() replPosition {
+	if info.linkDown {
+		return info.replPosition
 	}
 	return unknownPosition
 }
@@ -64,30 +66,30 @@ var (
 )
 
 // parseReplicationInfo parses a reply to INFO replication. ok is false if reply is anything else.
-func parseReplicationInfo(reply []byte) (v replicationInfo, ok bool) {
-	v.isMaster = string(nextInfoValue(&reply, infoRole)) == "master"
-	if !v.isMaster {
-		v.linkDown = string(nextInfoValue(&reply, infoLinkStatus)) == "down"
-		v.syncing = string(nextInfoValue(&reply, infoSyncInProgress)) != "0"
-		v.offset = parseOffset(nextInfoValue(&reply, infoReplicaOffset))
+func parseReplicationInfo(reply []byte) (info replicationInfo, ok bool) {
+	info.isMaster = string(nextInfoValue(&reply, infoRole)) == "master"
+	if !info.isMaster {
+		info.linkDown = string(nextInfoValue(&reply, infoLinkStatus)) == "down"
+		info.syncing = string(nextInfoValue(&reply, infoSyncInProgress)) != "0"
+		info.offset = parseOffset(nextInfoValue(&reply, infoReplicaOffset))
 	}
-	v.replID = parseReplID(nextInfoValue(&reply, infoReplID))
-	v.prevReplID = parseReplID(nextInfoValue(&reply, infoReplID2))
-	if v.isMaster {
-		v.offset = parseOffset(nextInfoValue(&reply, infoMasterOffset))
+	info.replID = parseReplID(nextInfoValue(&reply, infoReplID))
+	info.prevReplID = parseReplID(nextInfoValue(&reply, infoReplID2))
+	if info.isMaster {
+		info.offset = parseOffset(nextInfoValue(&reply, infoMasterOffset))
 	}
-	v.switchOffset = parseOffset(nextInfoValue(&reply, infoSecondOffset))
-	return v, v.replID != 0
+	info.switchOffset = parseOffset(nextInfoValue(&reply, infoSecondOffset))
+	return info, info.replID != 0
 }
 
 // nextInfoValue returns the value of an INFO field and advances reply past it. It returns nil if
 // the field is missing.
-func nextInfoValue(reply *[]byte, line []byte) []byte {
-	at := bytes.Index(*reply, line)
+func nextInfoValue(reply *[]byte, field []byte) []byte {
+	at := bytes.Index(*reply, field)
 	if at < 0 {
 		return nil
 	}
-	rest := (*reply)[at+len(line):]
+	rest := (*reply)[at+len(field):]
 	end := max(bytes.IndexByte(rest, '\r'), 0)
 	*reply = rest[end:]
 	return rest[:end]
@@ -108,14 +110,14 @@ func parseOffset(text []byte) int64 {
 // covers reports whether the node's data is at least as new as position s. A new master continues
 // the stream of the previous one. If a client has seen data beyond the switch offset, only the
 // master can serve it.
-func (v *replicationInfo) covers(s replPosition) bool {
+func (info *replicationInfo) covers(pos replPosition) bool {
 	switch {
-	case s == replPosition{}:
+	case pos == replPosition{}:
 		return true
-	case s.offset < 0 || s.offset > v.offset:
+	case pos.offset < 0 || pos.offset > info.offset:
 		return false
-	case s.replID == v.replID:
+	case pos.replID == info.replID:
 		return true
 	}
-	return s.replID == v.prevReplID && s.offset < v.switchOffset
+	return pos.replID == info.prevReplID && pos.offset < info.switchOffset
 }

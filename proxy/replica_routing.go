@@ -132,14 +132,14 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 	batch.allFast = true
 	req := resp.Request{MaxBulk: s.backend.master.maxBulk.Load()}
 	for at := 0; at < len(buf) && batch.count < maxSharedInFlight; end = at {
-		k, done, err := req.Scan(buf[at:])
+		n, done, err := req.Scan(buf[at:])
 		if err == nil && !done {
 			break
 		}
 		if err != nil || req.Inline() || req.Empty() {
 			return readBatch{}, 0
 		}
-		cmd := buf[at : at+k]
+		cmd := buf[at : at+n]
 		r := table.FastPathRoute(resp.Name(cmd))
 		if r == nil {
 			route := table.Lookup(cmd)
@@ -151,7 +151,7 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 		}
 		batch.allFast = batch.allFast && r.Fast
 		batch.hasFcall = batch.hasFcall || isFcall
-		at += k
+		at += n
 		batch.count++
 	}
 	return batch, end
@@ -284,16 +284,16 @@ var cmdOffsetQuery = command.Encode("INFO", "replication")
 // onMasterOffset handles the master's reply to cmdOffsetQuery. If more commands are pending, the
 // read position is left to a later query.
 func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
-	v, ok := parseReplicationInfo(reply)
+	info, ok := parseReplicationInfo(reply)
 	if !ok {
 		l.logOffsetUnknown(u.backend, u.view.Master, reply)
 		return
 	}
 	if s.pending == nil || s.pending.empty() {
-		s.readPos.replPosition, s.readPos.observedAt = v.replPosition, l.now.UnixNano()
+		s.readPos.replPosition, s.readPos.observedAt = info.replPosition, l.now.UnixNano()
 	}
 	if u.usable() && u.view == u.backend.view {
-		u.backend.replID = v.replID
+		u.backend.replID = info.replID
 	}
 }
 

@@ -57,8 +57,8 @@ func (in *clientInput) abortContinues(serving bool) bool {
 // recordAborted records that a command of kind k is refused and will not reach the node.
 // mayChangeState is set if it could change the connection in a way that its kind does not show.
 func (s *session) recordAborted(k command.Kind, mayChangeState bool) {
-	_, queued := s.state.Queued()
-	stateful := mayChangeState || k.AffectsLaterCommands() || k == command.Exec && queued
+	_, txStateful := s.state.Queued()
+	stateful := mayChangeState || k.AffectsLaterCommands() || k == command.Exec && txStateful
 	if k == command.Select && s.in.abort.reply == replyBusy {
 		stateful = false // Redis itself refused it, and SCRIPT KILL may follow
 	}

@@ -58,8 +58,8 @@ func mayHaveRun(args [][]byte, reply []byte) bool {
 	if len(args) < 3 || bytes.HasPrefix(reply, []byte("-NOPERM ")) || bytes.HasPrefix(reply, []byte("-NOAUTH ")) {
 		return false
 	}
-	keys, err := strconv.Atoi(string(args[2]))
-	return err == nil && keys >= 0 && keys <= len(args)-3
+	numKeys, err := strconv.Atoi(string(args[2]))
+	return err == nil && numKeys >= 0 && numKeys <= len(args)-3
 }
 
 // has reports whether the master is known to have the script of an EVAL command.
@@ -95,9 +95,9 @@ func (sc *scriptCache) add(body []byte) {
 func (sc *scriptCache) loadStep() command.Step {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	st := command.Step{Soft: true, What: "SCRIPT LOAD", Replies: len(sc.order)}
+	step := command.Step{Soft: true, What: "SCRIPT LOAD", Replies: len(sc.order)}
 	for _, body := range sc.order {
-		st.Cmd = append(st.Cmd, command.Encode("SCRIPT", "LOAD", body)...)
+		step.Cmd = append(step.Cmd, command.Encode("SCRIPT", "LOAD", body)...)
 	}
-	return st
+	return step
 }

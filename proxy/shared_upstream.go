@@ -37,8 +37,8 @@ type writerEntry struct {
 	seq     uint32
 }
 
-func (p writerEntry) valid(u *upstream) bool {
-	return p.session.upstream == u && p.session.membership.queued && p.session.membership.writerSeq == p.seq
+func (w writerEntry) valid(u *upstream) bool {
+	return w.session.upstream == u && w.session.membership.queued && w.session.membership.writerSeq == w.seq
 }
 
 const (
@@ -162,8 +162,8 @@ func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
 	if u.tls != nil {
 		capacity = maxTLSRecordSize
 	}
-	rest := u.shared.orphanedBytes
-	out := append(l.out[:0], rest[:min(len(rest), capacity)]...)
+	orphaned := u.shared.orphanedBytes
+	out := append(l.out[:0], orphaned[:min(len(orphaned), capacity)]...)
 	for _, w := range u.shared.writers {
 		if len(out) == capacity {
 			break
@@ -182,16 +182,16 @@ func (l *upstreamIO) accountWritten(u *upstream, n int) {
 	if sh.replyOrder.empty() {
 		sh.lastProgressAt = l.now
 	}
-	k := min(n, len(sh.orphanedBytes))
-	if sh.orphanedBytes, n = sh.orphanedBytes[k:], n-k; len(sh.orphanedBytes) == 0 {
+	written := min(n, len(sh.orphanedBytes))
+	if sh.orphanedBytes, n = sh.orphanedBytes[written:], n-written; len(sh.orphanedBytes) == 0 {
 		sh.orphanedBytes = nil
 	}
-	done := 0
+	numDone := 0
 	for _, w := range sh.writers {
 		if s := w.session; w.valid(u) {
-			k := min(n, len(s.pending.unsent()))
-			sh.replyOrder.add(s, s.pending.markSentShared(k))
-			n -= k
+			written := min(n, len(s.pending.unsent()))
+			sh.replyOrder.add(s, s.pending.markSentShared(written))
+			n -= written
 			l.markSent(s)
 			if s.pending.logSize() > l.proxy.replayBytes {
 				s.pending.dropSentBytes()
@@ -201,12 +201,12 @@ func (l *upstreamIO) accountWritten(u *upstream, n int) {
 			}
 			s.membership.queued = false
 		}
-		done++
+		numDone++
 	}
 	if u.throttled {
 		l.scheduleUpstreamRead(u) // other clients may now be queued behind the slow one
 	}
-	remaining := copy(sh.writers, sh.writers[done:])
+	remaining := copy(sh.writers, sh.writers[numDone:])
 	clear(sh.writers[remaining:])
 	sh.writers = sh.writers[:remaining]
 }

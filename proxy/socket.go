@@ -53,12 +53,12 @@ func (l *loop) writeTo(u *upstream, b []byte) (n int, full bool, errno syscall.E
 		n = min(len(b), maxTLSRecordSize)
 		u.unsentRecord = l.encrypt(u.tls, b[:n])
 	}
-	k, errno := rawWrite(u.fd, u.unsentRecord)
+	written, errno := rawWrite(u.fd, u.unsentRecord)
 	if errno != 0 && errno != syscall.EAGAIN {
 		u.unsentRecord = nil
 		return 0, true, errno
 	}
-	if u.unsentRecord = u.unsentRecord[k:]; len(u.unsentRecord) == 0 {
+	if u.unsentRecord = u.unsentRecord[written:]; len(u.unsentRecord) == 0 {
 		u.unsentRecord = nil
 		return n, false, 0
 	}

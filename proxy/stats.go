@@ -95,10 +95,10 @@ type backendCounters struct {
 	holdDurations durations.Histogram            // how long clients waited for a master
 }
 
-func (c *backendCounters) add(s counterID, n int)       { c.values[s].Add(uint64(n)) }
+func (c *backendCounters) add(id counterID, n int)      { c.values[id].Add(uint64(n)) }
 func (c *backendCounters) addRefused(r refuseReason)    { c.refused[r].Add(1) }
 func (c *backendCounters) addClosed(reason closeReason) { c.closed[reason].Add(1) }
-func (c *backendCounters) get(s counterID) uint64       { return c.values[s].Load() }
+func (c *backendCounters) get(id counterID) uint64      { return c.values[id].Load() }
 
 // Stats is a snapshot for the status page and the metrics.
 type Stats struct {
@@ -295,8 +295,8 @@ func (p *Proxy) counters(m *master) Counters {
 	for _, n := range c.Refused {
 		completed += n
 	}
-	if all := c.Accepted + c.TakenOver; all > completed {
-		c.InFlight = all - completed
+	if received := c.Accepted + c.TakenOver; received > completed {
+		c.InFlight = received - completed
 	}
 	c.fillDeprecated()
 	return c
@@ -339,9 +339,9 @@ func (c *Counters) addFrom(from *backendCounters) {
 // for it. Such clients have either changed their connection with CLIENT or used commands that
 // holdfast does not know.
 func (c Counters) PermanentPins() (reason string, n int) {
-	for _, p := range []command.Pin{command.PinClient, command.PinUnknown} {
-		if count := c.Pinned[p.String()]; count > n {
-			reason, n = p.String(), count
+	for _, pin := range []command.Pin{command.PinClient, command.PinUnknown} {
+		if count := c.Pinned[pin.String()]; count > n {
+			reason, n = pin.String(), count
 		}
 	}
 	return reason, n

@@ -48,33 +48,33 @@ func (l *loop) markSent(s *session) {
 }
 
 // skipBlocking excludes the last accepted command from timing, because it may block.
-func (w *stopwatch) skipBlocking(numAccepted uint64) {
-	if last := uint32(numAccepted); w.timedSeq == 0 || w.timedSeq == last {
-		w.reset()
-		w.timedSeq = last
+func (sw *stopwatch) skipBlocking(numAccepted uint64) {
+	if last := uint32(numAccepted); sw.timedSeq == 0 || sw.timedSeq == last {
+		sw.reset()
+		sw.timedSeq = last
 	}
 }
 
 // resetIfNoCommand resets the stopwatch if it was started for a next command that did not arrive.
-func (w *stopwatch) resetIfNoCommand(numAccepted uint64) {
-	if w.timedSeq == uint32(numAccepted)+1 {
-		w.reset()
+func (sw *stopwatch) resetIfNoCommand(numAccepted uint64) {
+	if sw.timedSeq == uint32(numAccepted)+1 {
+		sw.reset()
 	}
 }
 
 // isDone reports whether the timed command has been answered.
-func (w *stopwatch) isDone() bool { return w.timedSeq != 0 && int32(w.answered-w.timedSeq) >= 0 }
+func (sw *stopwatch) isDone() bool { return sw.timedSeq != 0 && int32(sw.answered-sw.timedSeq) >= 0 }
 
-func (w *stopwatch) reset() { w.timedSeq, w.startedAt, w.sentAt = 0, 0, 0 }
+func (sw *stopwatch) reset() { sw.timedSeq, sw.startedAt, sw.sentAt = 0, 0, 0 }
 
 // stopStopwatch records the latency of the timed command, whose reply is being sent to the client.
 func (l *loop) stopStopwatch(s *session) {
-	w, now := s.stopwatch, l.nowMicros()
-	if s.stopwatch.reset(); w.startedAt == 0 {
+	sw, now := s.stopwatch, l.nowMicros()
+	if s.stopwatch.reset(); sw.startedAt == 0 {
 		return
 	}
-	s.backend.latency.total.Add(time.Duration(now-w.startedAt) * time.Microsecond)
-	if w.sentAt != 0 {
-		s.backend.latency.node.Add(time.Duration(now-w.sentAt) * time.Microsecond)
+	s.backend.latency.total.Add(time.Duration(now-sw.startedAt) * time.Microsecond)
+	if sw.sentAt != 0 {
+		s.backend.latency.node.Add(time.Duration(now-sw.sentAt) * time.Microsecond)
 	}
 }

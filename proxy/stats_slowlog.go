@@ -35,13 +35,13 @@ type slowLog struct {
 
 const maxSlowLogEntries = 128
 
-func (sl *slowLog) add(s SlowCommand) {
+func (sl *slowLog) add(entry SlowCommand) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if len(sl.entries) == maxSlowLogEntries {
 		sl.entries = append(sl.entries[:0], sl.entries[1:]...)
 	}
-	sl.entries = append(sl.entries, s)
+	sl.entries = append(sl.entries, entry)
 }
 
 // SlowCommands returns the most recent slow commands, newest first. It is safe for concurrent use.

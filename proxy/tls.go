@@ -43,35 +43,35 @@ type tlsTransport struct {
 // takes about 10 KB; crypto/tls itself would accept 64 KB, plus 256 KB of certificates.
 const maxHandshakeBytes = 32 << 10
 
-func (w *tlsTransport) Read(b []byte) (int, error) {
-	if w.Conn != nil {
-		n, err := w.Conn.Read(b)
-		if w.handshakeBytes += n; w.handshakeTicket != nil && w.handshakeBytes > maxHandshakeBytes {
+func (tr *tlsTransport) Read(b []byte) (int, error) {
+	if tr.Conn != nil {
+		n, err := tr.Conn.Read(b)
+		if tr.handshakeBytes += n; tr.handshakeTicket != nil && tr.handshakeBytes > maxHandshakeBytes {
 			return 0, errors.New("the client sent too much data during the handshake")
 		}
 		return n, err
 	}
-	if len(w.in) == 0 {
+	if len(tr.in) == 0 {
 		return 0, os.ErrDeadlineExceeded
 	}
-	n := copy(b, w.in)
-	w.in = w.in[n:]
+	n := copy(b, tr.in)
+	tr.in = tr.in[n:]
 	return n, nil
 }
 
-func (w *tlsTransport) Write(b []byte) (int, error) {
-	if w.Conn != nil {
-		w.releaseCPU()
-		return w.Conn.Write(b)
+func (tr *tlsTransport) Write(b []byte) (int, error) {
+	if tr.Conn != nil {
+		tr.releaseCPU()
+		return tr.Conn.Write(b)
 	}
-	w.out = append(w.out, b...)
+	tr.out = append(tr.out, b...)
 	return len(b), nil
 }
 
 // SetWriteDeadline is called by CloseWrite.
-func (w *tlsTransport) SetWriteDeadline(t time.Time) error {
-	if w.Conn != nil {
-		return w.Conn.SetWriteDeadline(t)
+func (tr *tlsTransport) SetWriteDeadline(t time.Time) error {
+	if tr.Conn != nil {
+		return tr.Conn.SetWriteDeadline(t)
 	}
 	return nil
 }

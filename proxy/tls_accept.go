@@ -85,23 +85,23 @@ func (a *tlsAcceptor) config() *tls.Config {
 // a CPU. Otherwise, if ten thousand clients connected at once, the loops, and with them all
 // established clients, would queue for a CPU behind those handshakes.
 func (a *tlsAcceptor) acquireCPU(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	w := hello.Conn.(*tlsTransport)
-	w.handshakeTicket.setIdle(false)
-	cpuTicket, err := a.limits.cpu.acquire(hello.Context(), w.handshakeTicket.source.prefix, func(error) {})
+	tr := hello.Conn.(*tlsTransport)
+	tr.handshakeTicket.setIdle(false)
+	cpuTicket, err := a.limits.cpu.acquire(hello.Context(), tr.handshakeTicket.source.prefix, func(error) {})
 	if err != nil {
 		return nil, fmt.Errorf("the handshake waited too long for a CPU (handshakes are computed %d at a time): %w", a.limits.cpu.maxActive, err)
 	}
-	w.cpuTicket = cpuTicket
+	tr.cpuTicket = cpuTicket
 	return nil, nil
 }
 
 // releaseCPU releases the CPU ticket when the server writes its part of the handshake or the
 // handshake ends. The remaining steps are cheap and may have to wait for the client.
-func (w *tlsTransport) releaseCPU() {
-	if w.cpuTicket != nil {
-		w.cpuTicket.release()
-		w.cpuTicket = nil
-		w.handshakeTicket.setIdle(true)
+func (tr *tlsTransport) releaseCPU() {
+	if tr.cpuTicket != nil {
+		tr.cpuTicket.release()
+		tr.cpuTicket = nil
+		tr.handshakeTicket.setIdle(true)
 	}
 }
 

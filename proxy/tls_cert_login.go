@@ -39,8 +39,8 @@ func (h *handshake) helloAsDefault(resp3 bool, options []string) error {
 	if err != nil && !node.Refused(err) || isErrorReply(err, "ERR max number of clients") || isErrorReply(err, "DENIED") {
 		return err // the node closes the connection after these two errors
 	}
-	reset := err == nil
-	if err := h.Login(config.Login{}, resp3, options...); err != nil || reset {
+	wasReset := err == nil
+	if err := h.Login(config.Login{}, resp3, options...); err != nil || wasReset {
 		return err
 	}
 	return h.switchToDefaultUser(resp3)

@@ -173,12 +173,12 @@ const (
 )
 
 // clearsWatch reports whether a command unwatches all keys.
-func clearsWatch(k command.Kind, state txStatus) bool {
+func clearsWatch(k command.Kind, tx txStatus) bool {
 	switch k {
 	case command.Exec, command.NullExec, command.Discard, command.Reset:
 		return true
 	}
-	return k == command.Unwatch && state == txOutside
+	return k == command.Unwatch && tx == txOutside
 }
 
 // txStates returns the txStatus of each pending command. inMulti is whether a transaction was open
@@ -235,14 +235,14 @@ func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 
 // recoverCommand appends a command to be resent, or a synthetic reply for it, to rebuilt. sent is
 // whether the command was written completely.
-func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, state txStatus) {
+func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, tx txStatus) {
 	arg, refused := e.arg, e.flags&flagRetry != 0
 	if e.flags&flagLarge != 0 {
 		cmd = nil // the log contains only its end
 	}
 	e.flags &^= flagRetry
 	replyWith := func(reply syntheticReply) {
-		if state == txQueued {
+		if tx == txQueued {
 			// Redis aborts a transaction if it refuses one of its commands, so the next node must
 			// be made to abort this one. The synthetic reply replaces that node's error.
 			rebuilt.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
@@ -265,12 +265,12 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	case e.kind == command.VerifyRole:
 	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
 		replyWith(replyUncertain) // its client ids would refer to different clients on the next node
-	case e.kind.AffectsLaterCommands() && (e.flags&flagLarge != 0 || state == txExecuting):
+	case e.kind.AffectsLaterCommands() && (e.flags&flagLarge != 0 || tx == txExecuting):
 		s.ensureState().MarkUnknown() // the client may continue as if it had been executed
 		replyWith(replyUncertain)
 	case e.flags&flagLarge != 0 && (!sent || refused):
 		replyWith(replyTooLarge)
-	case e.flags&flagLarge != 0 || state == txExecuting:
+	case e.flags&flagLarge != 0 || tx == txExecuting:
 		replyWith(replyUncertain)
 	case refused:
 		if reissued := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)); reissued != nil {
@@ -287,7 +287,7 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 		if replyWith(replyUncertain); e.kind.AffectsLaterCommands() || e.kind == command.Multi || e.kind == command.Discard {
 			s.ensureState().MarkUnknown() // later commands would have a different meaning without it
 		}
-	case state == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // not txExecuting, so this EXEC is safe to resend
+	case tx == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // not txExecuting, so this EXEC is safe to resend
 		resend(cmd)
 	default:
 		reissued, route := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)), s.backend.master.route(cmd)
@@ -325,8 +325,8 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 		// The node's FIN acknowledges everything that it received, so the rest never arrived.
 		u.session.pending.markUnsent(unackedBytes(u.fd))
 	}
-	byNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
-	if s := u.session; !byNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
+	closedByNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
+	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
 		l.onUpstreamLost(u, reason)
 		return
 	}
