@@ -8,9 +8,9 @@ import (
 )
 
 // While clients are connected, a password may be changed, a user disabled, or requirepass set.
-// Redis keeps serving existing connections but refuses new ones with that login, so the existing
-// ones cannot be replaced. A client that needs an exclusive upstream is therefore not closed. It
-// leases a shared one, and the other clients wait until it is returned.
+// Redis keeps serving existing connections but refuses new ones with that login. A client that then
+// needs an exclusive upstream cannot dial one. Instead of being closed, it leases a shared
+// upstream, and the other clients wait until it is returned.
 
 // revokedLogin is a login that the node no longer accepts.
 type revokedLogin struct {

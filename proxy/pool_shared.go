@@ -23,7 +23,8 @@ const (
 	laneScripts
 )
 
-// laneFor returns the lane of a command.
+// laneFor returns the lane of a command. Route.Turns marks commands that may run a script, and
+// Route.Pauses those that CLIENT PAUSE WRITE delays.
 func (backend *backend) laneFor(r command.Route) lane {
 	switch {
 	case r.Turns:
@@ -45,7 +46,7 @@ type sharedPool struct {
 	upstreams []*upstream // oldest first; the first available one is used
 	waiters   []*session  // sessions waiting for an upstream; an entry is stale if its wait.pool is not this pool
 	dialing   bool
-	pinWrites bool // see backend.pinWritesUsers
+	pinWrites bool // the key's user is in backend.pinWritesUsers
 }
 
 // removePoolIfEmpty removes a pool that has no upstream and no dial in progress.
@@ -83,9 +84,9 @@ func (pool *sharedPool) pick(now time.Time) *upstream {
 	return nil
 }
 
-// reuseThrottled makes upstreams available again that are only stalled by a slow client. It is for
-// when no other upstream can be opened. Reading resumes as soon as another session is queued behind
-// the slow client; see shouldThrottle.
+// reuseThrottled lets pick choose upstreams again that are stalled only because a client is slow.
+// It is called when no other upstream can be opened. Reading resumes as soon as another session is
+// queued behind the slow client; see shouldThrottle.
 func (pool *sharedPool) reuseThrottled(now time.Time) {
 	for _, u := range pool.upstreams {
 		if u.throttled {

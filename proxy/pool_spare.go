@@ -7,9 +7,9 @@ import (
 	"holdfast/proxy/command"
 )
 
-// sparePool keeps idle connections whose only state is their key and label, so that a session that
-// needs an exclusive upstream does not have to wait for a dial. There is one per master and loop.
-// When a View is superseded, its spares are closed.
+// sparePool keeps idle connections whose only state is their key and label (client name and
+// library), so that a session that needs an exclusive upstream does not have to wait for a dial.
+// There is one per master and loop. When a View is superseded, its spares are closed.
 type sparePool struct {
 	upstreams []*upstream // least recently used first
 }
@@ -20,7 +20,7 @@ const (
 	spareIdleTimeout = 10 * time.Second
 )
 
-// sharedLabel is the label of a shared connection.
+// sharedLabel is the label of every shared connection: the client name "holdfast".
 var sharedLabel = command.Named("holdfast")
 
 // find returns a spare with key k, preferably one with the given label.

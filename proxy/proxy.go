@@ -34,8 +34,8 @@ type Proxy struct {
 	drainTimeout       time.Duration
 	maxHeldBytes       int // per loop
 	maxOutputBytes     int // per loop: buffered replies that clients have not read
-	clientBuffer       int
-	replayBytes        int
+	clientBuffer       int // limits.client_buffer
+	replayBytes        int // limits.replay_bytes
 	maxClients         int64
 	slowLog            slowLog
 	fds                fdAccounting
@@ -44,7 +44,7 @@ type Proxy struct {
 	lastEventID     atomic.Uint64 // id of the last event announced to clients
 	draining        atomic.Bool
 	clients         atomic.Int64
-	relays          atomic.Int64
+	relays          atomic.Int64 // TLS connections that this process relays to a newer one
 	relayedClients  relayedClientCounts
 	upstreams       atomic.Int64
 	sharedUpstreams atomic.Int64 // included in upstreams
@@ -75,7 +75,7 @@ type viewSource interface {
 }
 
 // master is the state that all loops share for one master name. Listeners with role: replica get a
-// separate master value, which stands for the selected replica.
+// separate master value, in which "the master" is the selected replica.
 type master struct {
 	name         string
 	index        int
@@ -86,8 +86,8 @@ type master struct {
 	scripts      scriptCache
 	cursors      cursorTable
 	maxBulk      atomic.Int64 // the node's proto-max-bulk-len in bytes; 0 if unknown
-	waiting      atomic.Int64
-	inFailover   atomic.Bool // set by watchViews from the end of a serving View until no client is waiting
+	waiting      atomic.Int64 // clients waiting for an upstream
+	inFailover   atomic.Bool  // set by watchViews from the end of a serving View until no client is waiting
 
 	slotReservedUntil atomic.Int64 // until this time (Unix nanoseconds), the next free slot on a node at maxclients is reserved for a shared upstream
 
@@ -244,8 +244,8 @@ func (m *master) setTrouble(log zerolog.Logger, v *sentinel.View, reason string,
 	}
 }
 
-// clearTrouble records that an upstream was opened successfully. allAffected is set if that
-// upstream could serve any client, which ends a trouble that affected them all.
+// clearTrouble records that an upstream was opened successfully. If that upstream is not specific
+// to one client (servesAnyClient), it also ends any trouble that affected all clients.
 func (m *master) clearTrouble(log zerolog.Logger, node string, servesAnyClient bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

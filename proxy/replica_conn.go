@@ -28,7 +28,7 @@ type replicaConn struct {
 	connectedAt  time.Time // when the connection was established
 	nextDialAt   time.Time // no dial before this time
 	backoffUntil time.Time // no batch before this time, because the replica refused one
-	retryBackend *backend  // if not nil, this backend has clients whose requeued batches may try another replica
+	retryBackend *backend  // if not nil, readQueued offers this backend's requeued batches to other replicas
 
 	out            []byte       // to be written
 	inFlight       []*readBatch // what the next replies belong to; a nil entry is an offset query
@@ -41,7 +41,7 @@ type replicaConn struct {
 
 	replInfo        replicationInfo // from the last reply to cmdOffsetQuery
 	replInfoAt      time.Time       // when that reply arrived
-	lacksMasterData bool            // that reply showed no data from this master
+	lacksMasterData bool            // that reply showed that the replica does not have this master's data
 	lag             time.Duration   // estimated replication lag
 	lastProgressAt  time.Time       // when the last reply arrived, or the first batch was queued after an idle period
 	counters        *replicaReadCounters
@@ -329,7 +329,7 @@ func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart,
 	}
 }
 
-// pinIfSlow moves a slow client to an exclusive upstream for the rest of its batch.
+// pinIfSlow requeues the rest of a slow client's batch for an exclusive upstream to the master.
 func (l *replicaRouter) pinIfSlow(b *readBatch) {
 	if b.session != nil && l.upstreams.isSlowClient(b.session) {
 		b.session.pin.pinTemporarily(command.PinLarge)
@@ -377,8 +377,8 @@ func (l *replicaRouter) rejectBatch(b *readBatch, reply []byte) {
 	l.requeueBatch(b, commandFailed || b.session.backend.view.Serving())
 }
 
-// raiseLag raises the estimated lag of a replica that has not reached a position that a client saw
-// age ago.
+// raiseLag raises the estimated lag after the replica was found to be behind a client's read
+// position. age is how long ago the client reached that position.
 func (r *replicaConn) raiseLag(age time.Duration) { r.lag = min(2*age, time.Second) }
 
 // decayLag lowers the estimated lag; it is called every replicaRefreshInterval. Otherwise clients
@@ -466,7 +466,7 @@ func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
 	switch {
 	case toMaster:
 		s.readPos = readPosition{replPosition: unknownPosition}
-	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than its previous position
+	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than the client's previous position
 		s.readPos = readPosition{replPosition: b.replica.replInfo.positionAfterRead(), observedAt: l.now.UnixNano()}
 	}
 	if l.updateRetainedBytes(s); s.phase != phaseClosed && !s.backend.view.Serving() {

@@ -44,8 +44,8 @@ func (info *replicationInfo) hasNoData() bool {
 	return info.linkDown && info.offset == sentinel.NoOffset
 }
 
-// positionAfterRead returns the read position of a client whose commands were answered after v was
-// reported. It is only known if the node's data cannot have changed.
+// positionAfterRead returns the read position of a client whose commands were answered after info
+// was reported. It is only known if the node's data cannot have changed.
 func (info *replicationInfo) positionAfterRead() replPosition {
 	if info.linkDown {
 		return info.replPosition
@@ -107,9 +107,9 @@ func parseOffset(text []byte) int64 {
 	return n
 }
 
-// covers reports whether the node's data is at least as new as position s. A new master continues
-// the stream of the previous one. If a client has seen data beyond the switch offset, only the
-// master can serve it.
+// covers reports whether the node's data is at least as new as pos. A new master continues the
+// stream of the previous one. If a client has seen data of the old stream beyond switchOffset, only
+// the master can serve it.
 func (info *replicationInfo) covers(pos replPosition) bool {
 	switch {
 	case pos == replPosition{}:

@@ -145,6 +145,7 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 			route := table.Lookup(cmd)
 			r = &route
 		}
+		// Route.Turns marks scripts and functions; Route.Roams marks what a replica can serve.
 		isFcall := r.Turns && !r.Roams && s.backend.fcalls.mayUseReplica(cmd, l.now)
 		if !r.Roams && !isFcall || r.Pin != command.PinNone || r.Kind.Stateful() || r.Kind == command.Script && !s.backend.master.scripts.has(cmd) {
 			return readBatch{}, 0

@@ -206,7 +206,7 @@ func (u *upstream) applyExec(typ byte, frame []byte) {
 }
 
 // beginExtraExecReplies handles an EXEC reply that will be followed by more elements than its
-// header announced, and reports whether to deliver it.
+// header announced (see command.State.ExecInProgress), and reports whether to deliver it.
 func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
 	s := u.session
 	if u.staleMaster {

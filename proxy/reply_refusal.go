@@ -32,7 +32,7 @@ var refusalByMessage = map[string]nodeRefusal{
 	"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.": refusalReadOnly,
 }
 
-// classifyRefusal returns the refusal whose exact text frame contains, or refusalNone.
+// classifyRefusal returns the refusal that the error reply in frame stands for, or refusalNone.
 func classifyRefusal(frame []byte) nodeRefusal {
 	text, complete := bytes.CutSuffix(frame, []byte("\r\n"))
 	if !complete || len(text) == 0 || text[0] != '-' {

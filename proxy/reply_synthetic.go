@@ -26,8 +26,8 @@ const (
 	replyNullExec           syntheticReply = 8  // EXEC after a WATCH was lost
 	replyExecAbort          syntheticReply = 9  // EXEC after a WATCH was lost and a queued command was refused
 	replyExecWithoutMulti   syntheticReply = 10 // EXEC after a WATCH was lost, without a MULTI
-	replyWaitZero           syntheticReply = 11 // WAIT for writes that were made elsewhere
-	replyWaitAOFZero        syntheticReply = 12 // WAITAOF for writes that were made elsewhere
+	replyWaitZero           syntheticReply = 11 // WAIT for writes that cannot be confirmed on the current connection
+	replyWaitAOFZero        syntheticReply = 12 // the same for WAITAOF
 	replyWrongPass          syntheticReply = 13 // a login that the node refused without replying
 	replyClientReplyInMulti syntheticReply = 14 // CLIENT REPLY in a transaction
 	replyUnreplicated       syntheticReply = 15 // a write while the master has too few replicas
@@ -116,8 +116,8 @@ func (r syntheticReply) refuseReason() refuseReason {
 // replySynthetic sends a synthetic reply, or queues it behind the session's pending commands.
 func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
 	if s.state.InMulti() && s.upstream != nil {
-		// Redis aborts a transaction if it refuses one of its commands. The node does not know
-		// about this refusal, so it is replayed on a new connection.
+		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
+		// refused command, so the transaction is replayed, with the refusal, on a new connection.
 		s.state.RecordRejected(command.Replica)
 		s.upstream.setState(upstreamDraining)
 	}

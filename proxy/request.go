@@ -11,7 +11,7 @@ import (
 // requestHandler parses and accepts client commands.
 type requestHandler struct {
 	*loop
-	fastPathCount int // commands of the current session accepted by acceptFastPath whose bytes commitFastPath has not logged yet
+	fastPathCount int // commands accepted by acceptFastPath whose bytes commitFastPath has not appended to pendingQueue.log yet
 }
 
 // processInput handles data from a client. buf[:at] has already been scanned. Whatever cannot be
@@ -22,7 +22,7 @@ func (l *requestHandler) processInput(s *session, buf []byte, at int) {
 		return
 	}
 	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
-	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that has not been appended to the log yet
+	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in pendingQueue.log yet
 	table := l.fastPathTable(s)
 	for at < len(buf) {
 		if at == pos && table != nil && s.pending != nil && s.pending.len() >= maxSharedInFlight {
@@ -80,7 +80,7 @@ func (l *requestHandler) fastPathTable(s *session) *command.Table {
 }
 
 // acceptFastPath accepts a plain command, or returns false if it needs the slow path.
-// commitFastPath logs its bytes later.
+// commitFastPath stores its bytes later.
 func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
 	if s.in.scanner.Inline() {
 		return false
@@ -106,7 +106,8 @@ func (s *session) recordRouted(r *command.Route) {
 	s.traffic.countCommand(r)
 }
 
-// commitFastPath appends the bytes of the commands accepted by acceptFastPath to the log.
+// commitFastPath appends the bytes of the commands accepted by acceptFastPath to the session's
+// pending queue.
 func (l *requestHandler) commitFastPath(s *session, cmds []byte) {
 	if l.fastPathCount > 0 {
 		s.pending.appendBytes(cmds)
@@ -246,7 +247,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 		return s.phase != phaseClosed
 	}
 	if r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
-		if s.stallIfPending() { // a MULTI may be pending
+		if s.stallIfPending() { // a pending MULTI would make this command part of a transaction
 			return false
 		}
 		s.countAccepted(1)
@@ -330,7 +331,7 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 			return true
 		}
 	case command.Watch:
-		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // inside a MULTI, doing this would lose the WATCH
+		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // inside a MULTI, ensureTracking would switch upstreams and lose the WATCH
 			return false
 		}
 	case command.Client:

@@ -50,7 +50,7 @@ type waitState struct {
 	since     time.Time   // when the oldest waiting command started to wait; zero if none is waiting
 	notBefore time.Time   // no new attempt before this time
 	dialSeq   uint32      // sequence number of its current dial request
-	attempts  int         // consecutive upstreams on which it got only refusals
+	attempts  int         // consecutive attempts that ended in a refusal or a lost connection; see backOff
 	pool      *sharedPool // the shared pool that lists it as a waiter
 	heldBytes int         // its share of holdManager.heldBytes
 }
@@ -84,7 +84,7 @@ type authState struct {
 
 // clientRefs records the ids by which a client has referred to other clients.
 type clientRefs struct {
-	lookup     *clientLookup // lookup of the clients named in its last command with client ids, or nil
+	lookup     *clientLookup // resolves the client ids in the last command that had any, or nil
 	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 }
 
@@ -98,7 +98,7 @@ type closeState struct {
 	quiesceStartedAt time.Time // when the session started quiescing for a handover; see isQuiescing
 	handoverRefused  bool      // the new process has refused the session
 	shadowVersion    uint32    // the state version sent to another holdfast node for its shadow subscriber; see Subscribers
-	catchUpSent      bool      // the master was asked for messages published before the shadow subscribed; see ensureCaughtUp
+	catchUpSent      bool      // the PING of ensureCaughtUp was sent since the last shadow snapshot
 }
 
 // phase is the state of a session with respect to its upstream:

@@ -20,7 +20,7 @@ type clientInput struct {
 
 	mayHaveMore bool // the backlog or the socket may have more input
 	scheduled   bool // in loop.ready
-	stalled     bool // the next command waits until all pending ones are answered
+	stalled     bool // the next command waits until all pending ones are answered; unrelated to sharedState.isStalled
 	peerClosed  bool // the client has closed its side; some input may still be unread
 	eof         bool // all input has been read
 }

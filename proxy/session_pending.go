@@ -62,7 +62,7 @@ const (
 	flagRetry          entryFlags = 0x02 // refused without being executed
 	flagIncomplete     entryFlags = 0x04 // not fully received; only set on the last entry
 	flagCustomErrors   entryFlags = 0x08 // a large command that can return custom errors
-	flagWaitBarrier    entryFlags = 0x10 // on an internal command: the next WAIT relies on it; on a WAIT: that command failed
+	flagWaitBarrier    entryFlags = 0x10 // on an internal command: the next WAIT relies on it (see handleWait); on a WAIT: the writes cannot be confirmed
 	flagBlocksPipeline entryFlags = 0x20 // nothing may be sent until it is answered
 	flagOrderCheck     entryFlags = 0x40 // the internal command of sendOrderCheck
 	flagOffsetQuery    entryFlags = 0x80 // the internal command of queryMasterOffset

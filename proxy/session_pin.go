@@ -94,7 +94,8 @@ func (u *upstream) hasUnknownState() bool {
 	return (s.pending == nil || s.pending.empty()) && (s.pin.permanent || !s.state.Known())
 }
 
-// pinForClientCommand pins a session permanently, either immediately or with its next command.
+// pinForClientCommand pins a session permanently, with the reason command.PinClient. The session
+// moves immediately or, if it has pending commands, with its next command.
 func (l *placement) pinForClientCommand(s *session) {
 	s.pin.permanent = true
 	switch s.pin.pinTemporarily(command.PinClient); {
@@ -179,7 +180,7 @@ func (s *session) tryUnpin() {
 }
 
 // hasPlainState reports whether the connection state is only a user, a database, a protocol and a
-// name.
+// label.
 func (s *session) hasPlainState() bool {
 	return !s.auth.needsRoleCheck && !s.pending.blocksPipeline() && s.state.Plain()
 }

@@ -26,7 +26,7 @@ const (
 	maxPausedUpstreams = 4
 )
 
-// isStalled reports whether the next reply is overdue.
+// isStalled reports whether the next reply has taken longer than stallThreshold.
 func (sh *sharedState) isStalled(now time.Time) bool { return sh.isOverdue(now, stallThreshold) }
 
 func (sh *sharedState) isOverdue(now time.Time, threshold time.Duration) bool {

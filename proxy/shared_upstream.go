@@ -72,7 +72,7 @@ func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
 	l.scheduleFlush(u)
 }
 
-// flushScheduled calls flushOrRetire for the upstreams scheduled in this round.
+// flushQueued calls flushOrRetire for the upstreams scheduled in this round.
 func (l *upstreamIO) flushScheduled() {
 	for len(l.flushQueue) > 0 {
 		u := l.flushQueue[len(l.flushQueue)-1]

@@ -39,16 +39,16 @@ const (
 type refuseReason int
 
 const (
-	refusedUncertain refuseReason = iota
-	refusedExpired
-	refusedHoldBytes
-	refusedBusy
-	refusedTooLarge
-	refusedPolicy
-	refusedMoved
-	refusedAuth
-	refusedProtocol
-	refusedUnreplicated
+	refusedUncertain    refuseReason = iota // the command may or may not have been applied
+	refusedExpired                          // the command, or the start of its pipeline, exceeded hold.max_wait
+	refusedHoldBytes                        // hold.max_bytes was exceeded
+	refusedBusy                             // the node is running a script
+	refusedTooLarge                         // the command was interrupted and is too large to be resent
+	refusedPolicy                           // holdfast does not forward the command
+	refusedMoved                            // an EXEC or WAIT depends on a connection that the client no longer has
+	refusedAuth                             // the login is missing or wrong
+	refusedProtocol                         // the request is not valid RESP
+	refusedUnreplicated                     // the master has too few replicas for a write
 	numRefuseReasons
 )
 

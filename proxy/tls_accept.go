@@ -34,7 +34,7 @@ type tlsAcceptor struct {
 // client is authenticated.
 type tlsLimits struct {
 	inProgress *handshakeLimiter // each handshake may need about 60 KB
-	cpu        *handshakeLimiter
+	cpu        *handshakeLimiter // handshakes that are using a CPU; see acquireCPU
 }
 
 func newTLSLimits() *tlsLimits {

@@ -106,7 +106,8 @@ const (
 // usable reports whether commands may be written.
 func (u *upstream) usable() bool { return u.state == upstreamOpen }
 
-// isSpare reports whether no session is using the connection.
+// isSpare reports whether no session is using the connection. That is also true of replica and
+// control connections, which callers must rule out first.
 func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
 
 // maxViewAge is how out of date the View may be, relative to what the Sentinels have sent, when

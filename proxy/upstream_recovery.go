@@ -12,7 +12,7 @@ import (
 
 // onUpstreamLost handles the loss of an upstream and recovers the commands in flight.
 func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
-	expected := !u.usable()
+	expected := !u.usable() // it was already being abandoned, so its loss says nothing about the node
 	if u.setState(upstreamDead); !expected {
 		u.backend.master.tracker.Doubt(u.view, reason)
 		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.shared != nil).Str("reason", reason).Str("why", reason).Msg("connection to the node lost")
