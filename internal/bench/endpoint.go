@@ -163,15 +163,15 @@ func endpointNames(all []endpoint) string {
 	return strings.Join(names, ", ")
 }
 
-func masterPorts(r *testbed) []int  { return []int{r.redisPort} }
-func replicaPorts(r *testbed) []int { return r.replicaPorts }
+func masterPorts(bed *testbed) []int  { return []int{bed.redisPort} }
+func replicaPorts(bed *testbed) []int { return bed.replicaPorts }
 
 // haproxySetup configures HAProxy as a round-robin TCP proxy. The timeouts are long so that idle
 // connections stay open.
 func haproxySetup(threads int, ports func(*testbed) []int) func(*testbed, *instance, string) ([]string, error) {
-	return func(r *testbed, i *instance, dir string) ([]string, error) {
+	return func(bed *testbed, i *instance, dir string) ([]string, error) {
 		var servers strings.Builder
-		for n, port := range ports(r) {
+		for n, port := range ports(bed) {
 			fmt.Fprintf(&servers, "  server redis%d 127.0.0.1:%d\n", n, port)
 		}
 		path, err := writeFile(dir, "haproxy.cfg", `global
@@ -192,14 +192,14 @@ frontend redis
   default_backend redis
 backend redis
   balance roundrobin
-%s`, threads, tls.CipherSuiteName(tlsCipher), i.port, i.tlsPort, r.certs.combined, &servers)
+%s`, threads, tls.CipherSuiteName(tlsCipher), i.port, i.tlsPort, bed.certs.combined, &servers)
 		return []string{"-db", "-f", path}, err
 	}
 }
 
 // twemproxySetup configures twemproxy (nutcracker). By default it multiplexes all clients over one
 // connection.
-func twemproxySetup(r *testbed, i *instance, dir string) ([]string, error) {
+func twemproxySetup(bed *testbed, i *instance, dir string) ([]string, error) {
 	path, err := writeFile(dir, "nutcracker.yml", `bench:
   listen: 127.0.0.1:%d
   redis: true
@@ -209,14 +209,14 @@ func twemproxySetup(r *testbed, i *instance, dir string) ([]string, error) {
   preconnect: true
   servers:
    - 127.0.0.1:%d:1
-`, i.port, r.redisPort)
+`, i.port, bed.redisPort)
 	return []string{"-c", path, "-a", "127.0.0.1", "-s", fmt.Sprint(i.metricsPort), "-p", filepath.Join(dir, "nutcracker.pid")}, err
 }
 
 // holdfastSetup configures holdfast to use the testbed's Sentinel. Only the client limit differs
 // from the defaults.
 func holdfastSetup(mode string) func(*testbed, *instance, string) ([]string, error) {
-	return func(r *testbed, i *instance, dir string) ([]string, error) {
+	return func(bed *testbed, i *instance, dir string) ([]string, error) {
 		path, err := writeFile(dir, "holdfast.yaml", `sentinel:
   addresses: ["127.0.0.1:%d"]
 listeners:
@@ -226,8 +226,8 @@ limits:
   max_clients: 16000
 health:
   address: "127.0.0.1:%d"
-`, r.sentinelPort, i.port, masterName, mode,
-			i.tlsPort, masterName, mode, r.certs.cert, r.certs.key, i.metricsPort)
+`, bed.sentinelPort, i.port, masterName, mode,
+			i.tlsPort, masterName, mode, bed.certs.cert, bed.certs.key, i.metricsPort)
 		return []string{"run", "-c", path}, err
 	}
 }

@@ -158,31 +158,31 @@ func (g *generator) warmUp(ctx context.Context, d time.Duration) error {
 // measure keeps the load running for settleTime and then for window, and returns the results for
 // the window. Errors are counted over the generator's whole lifetime.
 func (g *generator) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error) {
-	var o loadResult
-	served := g.answered
+	var res loadResult
+	settleReplies := g.answered
 	if err := g.runFor(ctx, settleTime); err != nil {
-		return o, err
+		return res, err
 	}
 	before, err := m.read()
 	if err != nil {
-		return o, err
+		return res, err
 	}
-	served = g.answered - served
+	settleReplies = g.answered - settleReplies
 	g.latency, g.answered = histogram{}, 0
 	if err := g.runFor(ctx, window); err != nil {
-		return o, err
+		return res, err
 	}
 	after, err := m.read()
 	if err != nil {
-		return o, err
+		return res, err
 	}
-	o.usage, o.commands = after.since(before), g.answered
-	o.p50, o.p99 = g.latency.quantile(0.50), g.latency.quantile(0.99)
-	o.p999, o.max = g.latency.quantile(0.999), time.Duration(g.latency.max)
+	res.usage, res.commands = after.since(before), g.answered
+	res.p50, res.p99 = g.latency.quantile(0.50), g.latency.quantile(0.99)
+	res.p999, res.max = g.latency.quantile(0.999), time.Duration(g.latency.max)
 	g.drain(ctx)
-	o.totalCommands = served + g.answered
-	o.errors, o.firstError = g.errors, g.firstError
-	return o, nil
+	res.totalCommands = settleReplies + g.answered
+	res.errors, res.firstError = g.errors, g.firstError
+	return res, nil
 }
 
 // startLoad sends the first batch on every connection (closed loop) or starts the schedule (open

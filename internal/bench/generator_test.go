@@ -101,12 +101,12 @@ func measureFakeServer(t *testing.T, c class, reply func(io.Writer, []byte) erro
 func measureUntilProgress(t *testing.T, window time.Duration, measure func(time.Duration) (loadResult, error)) loadResult {
 	t.Helper()
 	for ; ; window *= 2 {
-		o, err := measure(window)
+		res, err := measure(window)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o.commands > 0 || o.errors > 0 || window > 10*time.Second {
-			return o
+		if res.commands > 0 || res.errors > 0 || window > 10*time.Second {
+			return res
 		}
 	}
 }
@@ -120,12 +120,12 @@ func TestGeneratorCountsCorrectReplies(t *testing.T) {
 		{command: "GET", valueSize: 64, conns: 20, pipeline: 16, tls: true}, {command: "GET", valueSize: 1 << 20, conns: 2, pipeline: 3, tls: true},
 		{command: "SET", valueSize: 1 << 20, conns: 2, pipeline: 4, tls: true}, {command: "GET", valueSize: 64, conns: 7, pipeline: 1, rate: 2000, tls: true},
 	} {
-		o := measureFakeServer(t, c, correctReplies(c))
-		if o.errors != 0 || o.commands == 0 || o.totalCommands < o.commands {
-			t.Errorf("%+v: %d commands in the window, %d in total, %d errors: %s", c, o.commands, o.totalCommands, o.errors, o.firstError)
+		res := measureFakeServer(t, c, correctReplies(c))
+		if res.errors != 0 || res.commands == 0 || res.totalCommands < res.commands {
+			t.Errorf("%+v: %d commands in the window, %d in total, %d errors: %s", c, res.commands, res.totalCommands, res.errors, res.firstError)
 		}
-		if o.p50 <= 0 || o.p99 < o.p50 || o.max < o.p99 || o.usage.wall < 50*time.Millisecond {
-			t.Errorf("%+v: p50 %v, p99 %v, max %v in %v", c, o.p50, o.p99, o.max, o.usage.wall)
+		if res.p50 <= 0 || res.p99 < res.p50 || res.max < res.p99 || res.usage.wall < 50*time.Millisecond {
+			t.Errorf("%+v: p50 %v, p99 %v, max %v in %v", c, res.p50, res.p99, res.max, res.usage.wall)
 		}
 	}
 }
@@ -147,9 +147,9 @@ func TestGeneratorReportsErrors(t *testing.T) {
 	} {
 		for _, load := range []class{getClass("", "", 64, 4, 2), withTLS(getClass("", "", 64, 4, 2))} {
 			t.Run(fmt.Sprintf("%s, TLS %v", c.name, load.tls), func(t *testing.T) {
-				o := measureFakeServer(t, load, c.reply)
-				if o.commands != 0 || o.errors < 4 || !strings.Contains(o.firstError, c.want) {
-					t.Errorf("%d commands, %d errors, first error %q", o.commands, o.errors, o.firstError)
+				res := measureFakeServer(t, load, c.reply)
+				if res.commands != 0 || res.errors < 4 || !strings.Contains(res.firstError, c.want) {
+					t.Errorf("%d commands, %d errors, first error %q", res.commands, res.errors, res.firstError)
 				}
 			})
 		}
@@ -160,9 +160,9 @@ func TestGeneratorCountsUnansweredCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for drainTimeout")
 	}
-	o := measureFakeServer(t, getClass("", "", 64, 3, 2), func(io.Writer, []byte) error { return nil })
-	if o.commands != 0 || o.errors != 6 || !strings.Contains(o.firstError, "no reply within") {
-		t.Errorf("%d commands, %d errors, first error %q", o.commands, o.errors, o.firstError)
+	res := measureFakeServer(t, getClass("", "", 64, 3, 2), func(io.Writer, []byte) error { return nil })
+	if res.commands != 0 || res.errors != 6 || !strings.Contains(res.firstError, "no reply within") {
+		t.Errorf("%d commands, %d errors, first error %q", res.commands, res.errors, res.firstError)
 	}
 }
 
@@ -224,11 +224,11 @@ func TestInstalledEndpoints(t *testing.T) {
 		withTLS(getClass("small", "", 64, 5, 1)), withTLS(getClass("big", "", 64<<10, 2, 1)),
 		{command: "GET", valueSize: 64, conns: 3, pipeline: 1, shortLived: true}, {command: "GET", valueSize: 64, conns: 3, pipeline: 1, useGoRedis: true},
 	}
-	r, err := newTestbed(t.Context(), "redis-server", selected)
+	bed, err := newTestbed(t.Context(), "redis-server", selected)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.close()
+	defer bed.close()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -244,20 +244,20 @@ func TestInstalledEndpoints(t *testing.T) {
 			if e.binary != "" && e.binary != self {
 				suite.FullOnly(t, "needs "+e.binary)
 			}
-			testEndpoint(t, r, e, selected)
+			testEndpoint(t, bed, e, selected)
 		})
 	}
-	if i := len(r.running); i != 2 {
+	if i := len(bed.running); i != 2 {
 		t.Errorf("%d processes are running, want only Redis and Sentinel", i)
 	}
 }
 
-func testEndpoint(t *testing.T, r *testbed, e endpoint, selected []class) {
-	i, err := r.startEndpoint(t.Context(), e)
+func testEndpoint(t *testing.T, bed *testbed, e endpoint, selected []class) {
+	i, err := bed.startEndpoint(t.Context(), e)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.stopEndpoint(i)
+	defer bed.stopEndpoint(i)
 	if err := i.verifyReplies(selected); err != nil {
 		t.Error(err)
 	}
@@ -265,11 +265,11 @@ func testEndpoint(t *testing.T, r *testbed, e endpoint, selected []class) {
 		if !e.supports(c) {
 			continue
 		}
-		o := measureUntilProgress(t, 20*time.Millisecond, func(window time.Duration) (loadResult, error) { return r.measureBusy(t.Context(), i, c, window) })
-		if o.errors > 0 || o.commands == 0 || i.proc != nil && o.usage.proxy <= 0 {
-			t.Errorf("%s, %+v: %+v", e.name, c, o)
+		res := measureUntilProgress(t, 20*time.Millisecond, func(window time.Duration) (loadResult, error) { return bed.measureBusy(t.Context(), i, c, window) })
+		if res.errors > 0 || res.commands == 0 || i.proc != nil && res.usage.proxy <= 0 {
+			t.Errorf("%s, %+v: %+v", e.name, c, res)
 		}
-		if throughRedis := !e.constantReply; throughRedis && o.usage.redis <= 0 {
+		if throughRedis := !e.constantReply; throughRedis && res.usage.redis <= 0 {
 			t.Errorf("%s: Redis used no CPU time", e.name)
 		}
 	}
@@ -277,7 +277,7 @@ func testEndpoint(t *testing.T, r *testbed, e endpoint, selected []class) {
 	if !e.supports(idle) {
 		return
 	}
-	cost, err := r.measureIdle(t.Context(), e, idle, 20*time.Millisecond)
+	cost, err := bed.measureIdle(t.Context(), e, idle, 20*time.Millisecond)
 	if err != nil || cost.opened != 200 || cost.busyResult.errors > 0 || cost.idleUsage.wall < time.Second {
 		t.Errorf("%s: %+v, %v", e.name, cost, err)
 	}

@@ -47,93 +47,93 @@ func newGoRedisWorkload(target dialTarget, c class) *goRedisWorkload {
 	return &goRedisWorkload{client: redis.NewClient(&redis.Options{Addr: fmt.Sprintf("127.0.0.1:%d", target.port)}), class: c, stop: make(chan struct{})}
 }
 
-func (p *goRedisWorkload) warmUp(ctx context.Context, d time.Duration) error {
-	for i := range p.class.conns {
-		p.workers.Go(func() { p.runWorker(ctx, i) })
+func (w *goRedisWorkload) warmUp(ctx context.Context, d time.Duration) error {
+	for i := range w.class.conns {
+		w.workers.Go(func() { w.runWorker(ctx, i) })
 	}
 	return launch.Sleep(ctx, d)
 }
 
 // runWorker reads one key after another until the workload is stopped.
-func (p *goRedisWorkload) runWorker(ctx context.Context, key int) {
+func (w *goRedisWorkload) runWorker(ctx context.Context, key int) {
 	for ; ; key++ {
 		select {
-		case <-p.stop:
+		case <-w.stop:
 			return
 		default:
 		}
-		k := key % keyCount(p.class.valueSize)
+		k := key % keyCount(w.class.valueSize)
 		start := time.Now()
-		value, err := p.client.Get(ctx, keyName(p.class.valueSize, k)).Result()
+		value, err := w.client.Get(ctx, keyName(w.class.valueSize, k)).Result()
 		elapsed := time.Since(start)
-		if err == nil && value != string(valueOf(p.class.valueSize, k)) {
+		if err == nil && value != string(valueOf(w.class.valueSize, k)) {
 			err = fmt.Errorf("wrong reply: %.40q", value)
 		}
-		p.record(elapsed, err)
+		w.record(elapsed, err)
 	}
 }
 
-func (p *goRedisWorkload) record(elapsed time.Duration, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (w *goRedisWorkload) record(elapsed time.Duration, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if err == nil {
-		p.latency.add(int64(elapsed))
-		p.answered++
+		w.latency.add(int64(elapsed))
+		w.answered++
 		return
 	}
-	p.errors++
-	if p.firstError == "" {
-		p.firstError = err.Error()
+	w.errors++
+	if w.firstError == "" {
+		w.firstError = err.Error()
 	}
 }
 
 // takeCounts returns and resets the latencies and the number of replies.
-func (p *goRedisWorkload) takeCounts() (histogram, int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	latency, answered := p.latency, p.answered
-	p.latency, p.answered = histogram{}, 0
+func (w *goRedisWorkload) takeCounts() (histogram, int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	latency, answered := w.latency, w.answered
+	w.latency, w.answered = histogram{}, 0
 	return latency, answered
 }
 
-func (p *goRedisWorkload) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (o loadResult, err error) {
-	p.takeCounts()
+func (w *goRedisWorkload) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (res loadResult, err error) {
+	w.takeCounts()
 	if err := launch.Sleep(ctx, settleTime); err != nil {
-		return o, err
+		return res, err
 	}
 	before, err := m.read()
 	if err != nil {
-		return o, err
+		return res, err
 	}
-	_, served := p.takeCounts()
+	_, settleReplies := w.takeCounts()
 	if err := launch.Sleep(ctx, window); err != nil {
-		return o, err
+		return res, err
 	}
-	latency, answered := p.takeCounts()
+	latency, answered := w.takeCounts()
 	after, err := m.read()
 	if err != nil {
-		return o, err
+		return res, err
 	}
-	p.stopWorkers()
-	_, late := p.takeCounts()
-	o.usage, o.commands, o.totalCommands = after.since(before), answered, served+answered+late
-	o.p50, o.p99 = latency.quantile(0.50), latency.quantile(0.99)
-	o.p999, o.max = latency.quantile(0.999), time.Duration(latency.max)
-	o.errors, o.firstError = p.errors, p.firstError
-	return o, nil
+	w.stopWorkers()
+	_, drainReplies := w.takeCounts()
+	res.usage, res.commands, res.totalCommands = after.since(before), answered, settleReplies+answered+drainReplies
+	res.p50, res.p99 = latency.quantile(0.50), latency.quantile(0.99)
+	res.p999, res.max = latency.quantile(0.999), time.Duration(latency.max)
+	res.errors, res.firstError = w.errors, w.firstError
+	return res, nil
 }
 
 // stopWorkers stops the workers and waits for their outstanding replies.
-func (p *goRedisWorkload) stopWorkers() {
+func (w *goRedisWorkload) stopWorkers() {
 	select {
-	case <-p.stop:
+	case <-w.stop:
 	default:
-		close(p.stop)
+		close(w.stop)
 	}
-	p.workers.Wait()
+	w.workers.Wait()
 }
 
-func (p *goRedisWorkload) close() {
-	p.stopWorkers()
-	p.client.Close()
+func (w *goRedisWorkload) close() {
+	w.stopWorkers()
+	w.client.Close()
 }

@@ -26,65 +26,65 @@ type idleCost struct {
 // served other classes has free memory that would hide that cost. The active clients run first, so
 // that the baseline includes the memory they need. If the endpoint refuses idle connections, that
 // is recorded as an error in the result.
-func (r *testbed) measureIdle(ctx context.Context, e endpoint, c class, window time.Duration) (idleCost, error) {
+func (bed *testbed) measureIdle(ctx context.Context, e endpoint, c class, window time.Duration) (idleCost, error) {
 	var cost idleCost
-	i, err := r.startEndpoint(ctx, e)
+	i, err := bed.startEndpoint(ctx, e)
 	if err != nil {
 		return cost, err
 	}
-	defer r.stopEndpoint(i)
-	if _, err := r.measureBusy(ctx, i, c, window); err != nil {
+	defer bed.stopEndpoint(i)
+	if _, err := bed.measureBusy(ctx, i, c, window); err != nil {
 		return cost, err
 	}
-	if cost.before, err = r.awaitStableFootprints(ctx, i); err != nil {
+	if cost.before, err = bed.awaitStableFootprints(ctx, i); err != nil {
 		return cost, err
 	}
 	fds, openErr := openIdle(ctx, i.port, c.idleConns)
 	defer closeAll(fds)
 	cost.opened = len(fds)
-	if cost.after, err = r.awaitStableFootprints(ctx, i); err != nil {
+	if cost.after, err = bed.awaitStableFootprints(ctx, i); err != nil {
 		return cost, err
 	}
-	if cost.idleUsage, err = r.measureIdleCPU(ctx, i); err != nil {
+	if cost.idleUsage, err = bed.measureIdleCPU(ctx, i); err != nil {
 		return cost, err
 	}
 	if openErr != nil {
 		cost.loaded, cost.busyResult = cost.after, loadResult{errors: 1, firstError: openErr.Error()}
 		return cost, nil
 	}
-	if cost.busyResult, err = r.measureBusy(ctx, i, c, window); err != nil {
+	if cost.busyResult, err = bed.measureBusy(ctx, i, c, window); err != nil {
 		return cost, err
 	}
-	cost.loaded, err = r.awaitStableFootprints(ctx, i)
+	cost.loaded, err = bed.awaitStableFootprints(ctx, i)
 	return cost, err
 }
 
 // measureBusy runs the class's active connections once. For holdfast it also counts allocations,
 // starting after the warm-up. The metrics are read outside the measurement window, because serving
 // them costs the proxy CPU time.
-func (r *testbed) measureBusy(ctx context.Context, i *instance, c class, window time.Duration) (loadResult, error) {
-	g, err := newWorkload(i.dialTarget(c), i.adaptClass(c))
+func (bed *testbed) measureBusy(ctx context.Context, i *instance, c class, window time.Duration) (loadResult, error) {
+	load, err := newWorkload(i.dialTarget(c), i.adaptClass(c))
 	if err != nil {
 		return loadResult{}, err
 	}
-	defer g.close()
-	if err := g.warmUp(ctx, window/8); err != nil {
+	defer load.close()
+	if err := load.warmUp(ctx, window/8); err != nil {
 		return loadResult{}, err
 	}
 	if !i.isHoldfast {
-		return g.measure(ctx, r.meterFor(i), window/8, window)
+		return load.measure(ctx, bed.meterFor(i), window/8, window)
 	}
 	before, err := i.mallocs()
 	if err != nil {
 		return loadResult{}, err
 	}
-	o, err := g.measure(ctx, r.meterFor(i), window/8, window)
+	res, err := load.measure(ctx, bed.meterFor(i), window/8, window)
 	if err != nil {
-		return o, err
+		return res, err
 	}
 	after, err := i.mallocs()
-	o.mallocs = max(after-before-mallocsTolerance, 0)
-	return o, err
+	res.mallocs = max(after-before-mallocsTolerance, 0)
+	return res, err
 }
 
 // openIdle opens n connections and sends one PING on each. It works in batches small enough for any
@@ -138,8 +138,8 @@ func closeAll(fds []int) {
 // awaitStableFootprints returns the footprints once the proxy's memory and both descriptor counts
 // have been stable for half a second, or after 5 s at most. Closing connections and garbage
 // collection happen asynchronously.
-func (r *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footprints, error) {
-	last, err := r.readFootprints(i)
+func (bed *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footprints, error) {
+	last, err := bed.readFootprints(i)
 	for stablePolls, polls := 0, 0; err == nil && stablePolls < 5 && polls < 50; polls++ {
 		select {
 		case <-ctx.Done():
@@ -147,7 +147,7 @@ func (r *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footp
 		case <-time.After(100 * time.Millisecond):
 		}
 		var now footprints
-		now, err = r.readFootprints(i)
+		now, err = bed.readFootprints(i)
 		if now.proxy.approxEqual(last.proxy) && now.redis.fds == last.redis.fds {
 			stablePolls++
 		} else {
@@ -159,8 +159,8 @@ func (r *testbed) awaitStableFootprints(ctx context.Context, i *instance) (footp
 }
 
 // measureIdleCPU returns the CPU usage during one second without requests.
-func (r *testbed) measureIdleCPU(ctx context.Context, i *instance) (cpuUsage, error) {
-	m := r.meterFor(i)
+func (bed *testbed) measureIdleCPU(ctx context.Context, i *instance) (cpuUsage, error) {
+	m := bed.meterFor(i)
 	before, err := m.read()
 	if err != nil {
 		return cpuUsage{}, err
@@ -174,7 +174,7 @@ func (r *testbed) measureIdleCPU(ctx context.Context, i *instance) (cpuUsage, er
 	return after.since(before), err
 }
 
-func (r *testbed) readFootprints(i *instance) (footprints, error) {
+func (bed *testbed) readFootprints(i *instance) (footprints, error) {
 	var f footprints
 	var err error
 	if i.proc != nil {
@@ -182,6 +182,6 @@ func (r *testbed) readFootprints(i *instance) (footprints, error) {
 			return f, err
 		}
 	}
-	f.redis, err = readFootprint(r.redis.Pid())
+	f.redis, err = readFootprint(bed.redis.Pid())
 	return f, err
 }

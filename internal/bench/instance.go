@@ -35,8 +35,8 @@ func (i *instance) dialTarget(c class) dialTarget {
 
 // startEndpoint starts a new instance of e and waits until it replies to PING. The caller must stop
 // it with stopEndpoint.
-func (r *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, error) {
-	i := &instance{endpoint: e, port: r.redisPort, tlsPort: r.redisTLSPort, clientTLS: r.certs.client}
+func (bed *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, error) {
+	i := &instance{endpoint: e, port: bed.redisPort, tlsPort: bed.redisTLSPort, clientTLS: bed.certs.client}
 	if e.binary == "" {
 		return i, nil
 	}
@@ -46,19 +46,19 @@ func (r *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, err
 			return nil, err
 		}
 	}
-	dir, err := os.MkdirTemp(r.dir, e.name+"-")
+	dir, err := os.MkdirTemp(bed.dir, e.name+"-")
 	if err != nil {
 		return nil, err
 	}
-	args, err := e.setup(r, i, dir)
+	args, err := e.setup(bed, i, dir)
 	if err != nil {
 		return nil, err
 	}
-	if i.proc, err = r.startProcess(append([]string{e.binary}, args...)); err != nil {
+	if i.proc, err = bed.startProcess(append([]string{e.binary}, args...)); err != nil {
 		return nil, err
 	}
 	if err := i.proc.Await(ctx, i.ping); err != nil {
-		r.stopEndpoint(i)
+		bed.stopEndpoint(i)
 		return nil, err
 	}
 	return i, nil

@@ -138,22 +138,22 @@ func runBench(ctx context.Context, o options) error {
 	if err := tuneProcess(); err != nil {
 		return err
 	}
-	r, err := newTestbed(ctx, o.server, o.classes)
+	bed, err := newTestbed(ctx, o.server, o.classes)
 	if err != nil {
 		return err
 	}
-	defer r.close()
+	defer bed.close()
 	if o.reload {
-		return measureReloads(ctx, r, o, os.Stdout)
+		return measureReloads(ctx, bed, o, os.Stdout)
 	}
-	instances, err := startEndpoints(ctx, r, o)
+	instances, err := startEndpoints(ctx, bed, o)
 	if err != nil {
 		return err
 	}
 	rep := newReport(o)
 	rep.writeHeader(os.Stdout, o)
 	for _, c := range o.classes {
-		if err := rep.measureClass(ctx, r, c, o.rounds, o.window, instances); err != nil {
+		if err := rep.measureClass(ctx, bed, c, o.rounds, o.window, instances); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 		if err := rep.classTable(c, o.endpoints).write(os.Stdout); err != nil {
@@ -199,13 +199,13 @@ func tuneProcess() error {
 }
 
 // startEndpoints starts every endpoint that supports a selected class, and verifies its replies.
-func startEndpoints(ctx context.Context, r *testbed, o options) ([]*instance, error) {
+func startEndpoints(ctx context.Context, bed *testbed, o options) ([]*instance, error) {
 	var all []*instance
 	for _, e := range o.endpoints {
 		if !slices.ContainsFunc(o.classes, e.supports) {
 			continue
 		}
-		i, err := r.startEndpoint(ctx, e)
+		i, err := bed.startEndpoint(ctx, e)
 		if err != nil {
 			return nil, err
 		}
@@ -229,11 +229,11 @@ func (r *report) measureClass(ctx context.Context, bed *testbed, c class, rounds
 			if !i.supports(c) {
 				continue
 			}
-			a, err := measureOnce(ctx, bed, c, i, round, window)
+			run, err := measureOnce(ctx, bed, c, i, round, window)
 			if err != nil {
 				return fmt.Errorf("%s: %w", i.name, err)
 			}
-			r.Runs = append(r.Runs, a)
+			r.Runs = append(r.Runs, run)
 		}
 	}
 	return nil
@@ -241,13 +241,13 @@ func (r *report) measureClass(ctx context.Context, bed *testbed, c class, rounds
 
 func measureOnce(ctx context.Context, bed *testbed, c class, i *instance, round int, window time.Duration) (runRecord, error) {
 	if c.idleConns == 0 {
-		o, err := bed.measureBusy(ctx, i, c, window)
-		return newRunRecord(c, i.endpoint, round, o), err
+		res, err := bed.measureBusy(ctx, i, c, window)
+		return newRunRecord(c, i.endpoint, round, res), err
 	}
 	cost, err := bed.measureIdle(ctx, i.endpoint, c, window)
-	a := newRunRecord(c, i.endpoint, round, cost.busyResult)
-	a.Idle = newIdleRecord(i.endpoint, cost)
-	return a, err
+	run := newRunRecord(c, i.endpoint, round, cost.busyResult)
+	run.Idle = newIdleRecord(i.endpoint, cost)
+	return run, err
 }
 
 func newReport(o options) *report {

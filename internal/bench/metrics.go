@@ -10,49 +10,49 @@ import (
 
 // The functions below extract one metric from a run. They return NaN if the metric does not apply.
 
-func throughput(a runRecord) float64 {
-	if a.Seconds == 0 {
+func throughput(run runRecord) float64 {
+	if run.Seconds == 0 {
 		return math.NaN()
 	}
-	return a.PerSecond
+	return run.PerSecond
 }
 
 // Latency and per-command cost are undefined if no command was answered.
 
-func p50(a runRecord) float64          { return a.ifAnswered(a.P50) }
-func p99(a runRecord) float64          { return a.ifAnswered(a.P99) }
-func p999(a runRecord) float64         { return a.ifAnswered(a.P999) }
-func redisCPU(a runRecord) float64     { return a.ifAnswered(a.RedisCPU) }
-func generatorCPU(a runRecord) float64 { return a.ifAnswered(a.GeneratorCPU) }
+func p50(run runRecord) float64          { return run.ifAnswered(run.P50) }
+func p99(run runRecord) float64          { return run.ifAnswered(run.P99) }
+func p999(run runRecord) float64         { return run.ifAnswered(run.P999) }
+func redisCPU(run runRecord) float64     { return run.ifAnswered(run.RedisCPU) }
+func generatorCPU(run runRecord) float64 { return run.ifAnswered(run.GeneratorCPU) }
 
-func proxyCPU(a runRecord) float64 {
-	if a.ProxyCPU == 0 {
+func proxyCPU(run runRecord) float64 {
+	if run.ProxyCPU == 0 {
 		return math.NaN()
 	}
-	return a.ifAnswered(a.ProxyCPU)
+	return run.ifAnswered(run.ProxyCPU)
 }
 
-func (a runRecord) ifAnswered(v float64) float64 {
-	if a.Commands == 0 {
+func (run runRecord) ifAnswered(v float64) float64 {
+	if run.Commands == 0 {
 		return math.NaN()
 	}
 	return v
 }
 
-func allocations(a runRecord) float64 {
-	if a.Allocs == nil {
+func allocations(run runRecord) float64 {
+	if run.Allocs == nil {
 		return math.NaN()
 	}
-	return *a.Allocs
+	return *run.Allocs
 }
 
 // idleMetric wraps a metric that only applies to a proxy with idle connections.
 func idleMetric(metric func(*idleRecord) float64) func(runRecord) float64 {
-	return func(a runRecord) float64 {
-		if a.Idle == nil || !a.Idle.Proxied {
+	return func(run runRecord) float64 {
+		if run.Idle == nil || !run.Idle.Proxied {
 			return math.NaN()
 		}
-		return metric(a.Idle)
+		return metric(run.Idle)
 	}
 }
 
@@ -62,9 +62,9 @@ var (
 )
 
 // sameRoundRun returns the run of another endpoint in the same class and round as a.
-func (r *report) sameRoundRun(a runRecord, endpoint string) (runRecord, bool) {
-	i := slices.IndexFunc(r.Runs, func(b runRecord) bool {
-		return b.Class == a.Class && b.Round == a.Round && b.Endpoint == endpoint
+func (r *report) sameRoundRun(run runRecord, endpoint string) (runRecord, bool) {
+	i := slices.IndexFunc(r.Runs, func(other runRecord) bool {
+		return other.Class == run.Class && other.Round == run.Round && other.Endpoint == endpoint
 	})
 	if i < 0 {
 		return runRecord{}, false
@@ -75,9 +75,9 @@ func (r *report) sameRoundRun(a runRecord, endpoint string) (runRecord, bool) {
 // ratioTo returns metric as a ratio to another endpoint in the same round, so that noise lasting
 // longer than a round affects both sides equally.
 func (r *report) ratioTo(endpoint string, metric func(runRecord) float64) func(runRecord) float64 {
-	return func(a runRecord) float64 {
-		if b, ok := r.sameRoundRun(a, endpoint); ok && metric(b) > 0 {
-			return metric(a) / metric(b)
+	return func(run runRecord) float64 {
+		if baseline, ok := r.sameRoundRun(run, endpoint); ok && metric(baseline) > 0 {
+			return metric(run) / metric(baseline)
 		}
 		return math.NaN()
 	}
@@ -117,20 +117,20 @@ func (r *report) metricRows(c class) []metricRow {
 		{"Redis CPU us/command", redisCPU},
 		ratio(epDirect, redisCPU),
 		{"generator CPU us/command", generatorCPU},
-		{"cores: proxy", func(a runRecord) float64 { return a.ProxyCores }},
-		{"cores: Redis", func(a runRecord) float64 { return a.RedisCores }},
-		{"cores: generator", func(a runRecord) float64 { return a.GeneratorCores }},
-		{"cores: foreign", func(a runRecord) float64 { return a.ForeignCores }},
+		{"cores: proxy", func(run runRecord) float64 { return run.ProxyCores }},
+		{"cores: Redis", func(run runRecord) float64 { return run.RedisCores }},
+		{"cores: generator", func(run runRecord) float64 { return run.GeneratorCores }},
+		{"cores: foreign", func(run runRecord) float64 { return run.ForeignCores }},
 	}...)
 }
 
 // idleMetricRows returns the extra rows at the top of the table of a class with idle connections.
 func idleMetricRows() []metricRow {
 	return []metricRow{
-		{"idle connections", func(a runRecord) float64 { return float64(a.Idle.Connections) }},
+		{"idle connections", func(run runRecord) float64 { return float64(run.Idle.Connections) }},
 		{"proxy KiB/idle", memoryPerIdle},
 		{"proxy descriptors/idle", fdsPerIdle},
-		{"Redis descriptors/idle", func(a runRecord) float64 { return a.Idle.RedisFds }},
+		{"Redis descriptors/idle", func(run runRecord) float64 { return run.Idle.RedisFds }},
 		{"proxy RSS MiB, idle", idleMetric(func(i *idleRecord) float64 { return float64(i.RSSAfter) / 1024 })},
 		{"proxy RSS MiB, loaded", idleMetric(func(i *idleRecord) float64 { return float64(i.RSSLoaded) / 1024 })},
 		{"cores: proxy, all idle", idleMetric(func(i *idleRecord) float64 { return i.IdleCores })},
@@ -146,8 +146,8 @@ const generatorSaturatedCores = 0.9
 func (r *report) classTable(c class, endpoints []endpoint) table {
 	t := table{title: c.name + ": " + c.title, header: []string{""}}
 	rows := r.metricRows(c)
-	for _, l := range rows {
-		t.rows = append(t.rows, []string{l.name})
+	for _, row := range rows {
+		t.rows = append(t.rows, []string{row.name})
 	}
 	t.rows = append(t.rows, []string{"errors"})
 	for _, e := range endpoints {
@@ -160,15 +160,15 @@ func (r *report) classTable(c class, endpoints []endpoint) table {
 			continue
 		}
 		t.header = append(t.header, e.name)
-		for i, l := range rows {
-			t.rows[i] = append(t.rows[i], formatNumber(median(metricValues(runs, l.metric))))
+		for i, row := range rows {
+			t.rows[i] = append(t.rows[i], formatNumber(median(metricValues(runs, row.metric))))
 		}
 		errCount, first := sumErrors(runs)
 		t.rows[len(rows)] = append(t.rows[len(rows)], fmt.Sprint(errCount))
 		if errCount > 0 {
 			t.notes = append(t.notes, fmt.Sprintf("%s, round %d: %s", e.name, first.Round, first.FirstError))
 		}
-		if load := median(metricValues(runs, func(a runRecord) float64 { return a.GeneratorCores })); load >= generatorSaturatedCores {
+		if load := median(metricValues(runs, func(run runRecord) float64 { return run.GeneratorCores })); load >= generatorSaturatedCores {
 			t.notes = append(t.notes, fmt.Sprintf("%s: the generator used %.2f cores and may be the bottleneck", e.name, load))
 		}
 	}
@@ -183,9 +183,9 @@ func isEmptyRow(row []string) bool {
 
 func (r *report) runsFor(class, endpoint string) []runRecord {
 	var runs []runRecord
-	for _, a := range r.Runs {
-		if a.Class == class && a.Endpoint == endpoint {
-			runs = append(runs, a)
+	for _, run := range r.Runs {
+		if run.Class == class && run.Endpoint == endpoint {
+			runs = append(runs, run)
 		}
 	}
 	return runs
@@ -193,19 +193,19 @@ func (r *report) runsFor(class, endpoint string) []runRecord {
 
 func metricValues(runs []runRecord, metric func(runRecord) float64) []float64 {
 	v := make([]float64, len(runs))
-	for i, a := range runs {
-		v[i] = metric(a)
+	for i, run := range runs {
+		v[i] = metric(run)
 	}
 	return v
 }
 
 // sumErrors returns the total number of errors and the first run that had one.
 func sumErrors(runs []runRecord) (n int64, first runRecord) {
-	for _, a := range runs {
-		if n == 0 && a.Errors > 0 {
-			first = a
+	for _, run := range runs {
+		if n == 0 && run.Errors > 0 {
+			first = run
 		}
-		n += a.Errors
+		n += run.Errors
 	}
 	return n, first
 }

@@ -51,7 +51,7 @@ const reloadRate = 2000
 const maxTLSClients = 1000
 
 // measureReloads prints a table with a row for each reload method and client count.
-func measureReloads(ctx context.Context, r *testbed, o options, out io.Writer) error {
+func measureReloads(ctx context.Context, bed *testbed, o options, out io.Writer) error {
 	t := table{title: fmt.Sprintf("Configuration change while clients send a total of %d commands per second", reloadRate),
 		header: []string{"clients", "method", "time ms", "longest wait ms", "p99.9 ms", "p99.9 before", "CPU ms", "disconnected"},
 		notes:  []string{"CPU: used by the old and the new process during the change, minus the normal cost of the commands.", "For a restart, the longest wait is the time until the last client gets a reply again."}}
@@ -63,56 +63,56 @@ func measureReloads(ctx context.Context, r *testbed, o options, out io.Writer) e
 			}
 			var all []reloadResult
 			for range o.rounds {
-				a, err := r.measureReload(ctx, o.endpoints[index], method, clients, o.window)
+				res, err := bed.measureReload(ctx, o.endpoints[index], method, clients, o.window)
 				if err != nil {
 					return fmt.Errorf("%s with %d clients: %w", method.name, clients, err)
 				}
-				all = append(all, a)
+				all = append(all, res)
 			}
 			ms := func(field func(reloadResult) time.Duration) string {
 				values := make([]float64, len(all))
-				for k, a := range all {
-					values[k] = field(a).Seconds() * 1000
+				for k, res := range all {
+					values[k] = field(res).Seconds() * 1000
 				}
 				return formatNumber(median(values))
 			}
-			disconnected := slices.MaxFunc(all, func(a, b reloadResult) int { return a.disconnected - b.disconnected }).disconnected
-			t.rows = append(t.rows, []string{strconv.Itoa(clients), method.name, ms(func(a reloadResult) time.Duration { return a.elapsed }),
-				ms(func(a reloadResult) time.Duration { return a.maxLatency }), ms(func(a reloadResult) time.Duration { return a.p999 }), ms(func(a reloadResult) time.Duration { return a.p999Before }),
-				ms(func(a reloadResult) time.Duration { return a.cpu }), strconv.Itoa(disconnected)})
+			disconnected := slices.MaxFunc(all, func(res, b reloadResult) int { return res.disconnected - b.disconnected }).disconnected
+			t.rows = append(t.rows, []string{strconv.Itoa(clients), method.name, ms(func(res reloadResult) time.Duration { return res.elapsed }),
+				ms(func(res reloadResult) time.Duration { return res.maxLatency }), ms(func(res reloadResult) time.Duration { return res.p999 }), ms(func(res reloadResult) time.Duration { return res.p999Before }),
+				ms(func(res reloadResult) time.Duration { return res.cpu }), strconv.Itoa(disconnected)})
 		}
 	}
 	return t.write(out)
 }
 
 // measureReload measures one reload of a new instance under continuous load.
-func (r *testbed) measureReload(ctx context.Context, e endpoint, method reloadMethod, clients int, window time.Duration) (a reloadResult, err error) {
-	i, err := r.startEndpoint(ctx, e)
+func (bed *testbed) measureReload(ctx context.Context, e endpoint, method reloadMethod, clients int, window time.Duration) (res reloadResult, err error) {
+	i, err := bed.startEndpoint(ctx, e)
 	if err != nil {
-		return a, err
+		return res, err
 	}
-	defer r.stopEndpoint(i)
+	defer bed.stopEndpoint(i)
 	c := getClass("", "", smallValueSize, clients, 1)
 	c.rate, c.tls = reloadRate, method.tls
 	g, err := newGenerator(i.dialTarget(c), c)
 	if err != nil {
-		return a, err
+		return res, err
 	}
 	defer g.close()
 	if err := g.warmUp(ctx, window/2); err != nil {
-		return a, err
+		return res, err
 	}
 	g.latency = histogram{}
 	cpuAtStart, err := cpuTime(i.proc.Pid())
 	if err == nil {
 		err = g.runFor(ctx, window)
 	}
-	a.p999Before = g.latency.quantile(0.999)
+	res.p999Before = g.latency.quantile(0.999)
 	before, err2 := cpuTime(i.proc.Pid())
 	if err = errors.Join(err, err2); err != nil {
-		return a, err
+		return res, err
 	}
-	rate := float64(before-cpuAtStart) / float64(window)
+	baselineCores := float64(before-cpuAtStart) / float64(window)
 
 	g.latency = histogram{}
 	var reloadDone atomic.Bool
@@ -125,30 +125,30 @@ func (r *testbed) measureReload(ctx context.Context, e endpoint, method reloadMe
 		loadErr <- err
 	}()
 	oldPID, start := i.proc.Pid(), time.Now()
-	newPID, err := method.reload(ctx, r, i, clients)
-	a.elapsed = time.Since(start)
+	newPID, err := method.reload(ctx, bed, i, clients)
+	res.elapsed = time.Since(start)
 	if newPID > 0 {
 		defer syscall.Kill(newPID, syscall.SIGKILL) // either not our child, or one that the testbed reaps later
 	}
 	if after, cpuErr := cpuTime(oldPID); cpuErr == nil {
-		a.cpu = after - before
+		res.cpu = after - before
 	}
 	if used, cpuErr := cpuTime(newPID); cpuErr == nil {
-		a.cpu += used
+		res.cpu += used
 	}
-	a.cpu = max(0, a.cpu-time.Duration(rate*float64(a.elapsed)))
+	res.cpu = max(0, res.cpu-time.Duration(baselineCores*float64(res.elapsed)))
 	reloadDone.Store(true)
 	if err = errors.Join(err, <-loadErr); err != nil {
-		return a, err
+		return res, err
 	}
 	if method.disconnects {
-		a.maxLatency, a.disconnected = a.elapsed, clients-g.liveConns
-		return a, nil
+		res.maxLatency, res.disconnected = res.elapsed, clients-g.liveConns
+		return res, nil
 	}
 	err = g.runFor(ctx, window/2)
 	g.drain(ctx)
-	a.maxLatency, a.p999, a.disconnected = time.Duration(g.latency.max), g.latency.quantile(0.999), clients-g.liveConns
-	return a, err
+	res.maxLatency, res.p999, res.disconnected = time.Duration(g.latency.max), g.latency.quantile(0.999), clients-g.liveConns
+	return res, err
 }
 
 var successorPIDPattern = regexp.MustCompile(`"pid":(\d+),[^\n]*a successor serves`)
@@ -166,8 +166,8 @@ func reloadHoldfast(ctx context.Context, _ *testbed, i *instance, _ int) (newPID
 }
 
 // reloadHAProxy starts a second HAProxy, which tells the old one to stop listening.
-func reloadHAProxy(ctx context.Context, r *testbed, i *instance, _ int) (newPID int, err error) {
-	next, err := r.startProcess(append(i.proc.Args, "-sf", strconv.Itoa(i.proc.Pid())))
+func reloadHAProxy(ctx context.Context, bed *testbed, i *instance, _ int) (newPID int, err error) {
+	next, err := bed.startProcess(append(i.proc.Args, "-sf", strconv.Itoa(i.proc.Pid())))
 	if err != nil {
 		return 0, err
 	}
@@ -176,12 +176,12 @@ func reloadHAProxy(ctx context.Context, r *testbed, i *instance, _ int) (newPID 
 
 // restart stops the old process as a supervisor would, starts a new one, and reconnects all
 // clients.
-func restart(ctx context.Context, r *testbed, i *instance, clients int) (newPID int, err error) {
+func restart(ctx context.Context, bed *testbed, i *instance, clients int) (newPID int, err error) {
 	if err := syscall.Kill(i.proc.Pid(), syscall.SIGTERM); err != nil {
 		return 0, err
 	}
 	<-i.proc.Done()
-	next, err := r.startProcess(i.proc.Args)
+	next, err := bed.startProcess(i.proc.Args)
 	if err != nil {
 		return 0, err
 	}

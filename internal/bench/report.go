@@ -49,24 +49,24 @@ type idleRecord struct {
 	IdleCores    float64 `json:"proxy_still_cores"`    // while all connections were idle
 }
 
-func newRunRecord(c class, e endpoint, round int, o loadResult) runRecord {
+func newRunRecord(c class, e endpoint, round int, res loadResult) runRecord {
 	us := func(d time.Duration) float64 { return float64(d) / 1e3 }
 	r := runRecord{
 		Class: c.name, Endpoint: e.name, Round: round,
-		Seconds: o.usage.wall.Seconds(), Commands: o.commands,
-		P50: us(o.p50), P99: us(o.p99), P999: us(o.p999), Max: us(o.max),
-		ForeignCores: o.usage.foreignCores, Errors: o.errors, FirstError: o.firstError,
+		Seconds: res.usage.wall.Seconds(), Commands: res.commands,
+		P50: us(res.p50), P99: us(res.p99), P999: us(res.p999), Max: us(res.max),
+		ForeignCores: res.usage.foreignCores, Errors: res.errors, FirstError: res.firstError,
 	}
-	if wall := float64(o.usage.wall); wall > 0 {
-		r.PerSecond = float64(o.commands) / r.Seconds
-		r.ProxyCores, r.RedisCores = float64(o.usage.proxy)/wall, float64(o.usage.redis)/wall
-		r.GeneratorCores = float64(o.usage.generator) / wall
+	if wall := float64(res.usage.wall); wall > 0 {
+		r.PerSecond = float64(res.commands) / r.Seconds
+		r.ProxyCores, r.RedisCores = float64(res.usage.proxy)/wall, float64(res.usage.redis)/wall
+		r.GeneratorCores = float64(res.usage.generator) / wall
 	}
-	if n := float64(o.commands); n > 0 {
-		r.ProxyCPU, r.RedisCPU, r.GeneratorCPU = us(o.usage.proxy)/n, us(o.usage.redis)/n, us(o.usage.generator)/n
+	if n := float64(res.commands); n > 0 {
+		r.ProxyCPU, r.RedisCPU, r.GeneratorCPU = us(res.usage.proxy)/n, us(res.usage.redis)/n, us(res.usage.generator)/n
 	}
-	if e.isHoldfast && o.totalCommands > 0 {
-		perCommand := o.mallocs / float64(o.totalCommands)
+	if e.isHoldfast && res.totalCommands > 0 {
+		perCommand := res.mallocs / float64(res.totalCommands)
 		r.Allocs = &perCommand
 	}
 	return r
@@ -112,8 +112,8 @@ func (r *report) save(path string) error {
 
 // errorCount returns the total number of errors in all runs.
 func (r *report) errorCount() (n int64) {
-	for _, a := range r.Runs {
-		n += a.Errors
+	for _, run := range r.Runs {
+		n += run.Errors
 	}
 	return n
 }

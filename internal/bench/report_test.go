@@ -78,9 +78,9 @@ func TestReportTakesRatiosWithinARound(t *testing.T) {
 }
 
 func TestReportNotesSaturatedGenerator(t *testing.T) {
-	o := oneSecondResult(1000, 0)
-	o.usage.generator = 950 * time.Millisecond
-	r := report{Runs: []runRecord{newRunRecord(classes[0], endpoint{name: epDirect}, 0, o)}}
+	res := oneSecondResult(1000, 0)
+	res.usage.generator = 950 * time.Millisecond
+	r := report{Runs: []runRecord{newRunRecord(classes[0], endpoint{name: epDirect}, 0, res)}}
 	if notes := r.classTable(classes[0], []endpoint{{name: epDirect}}).notes; len(notes) != 1 || !strings.Contains(notes[0], "the generator used 0.95 cores") {
 		t.Errorf("notes %q", notes)
 	}
@@ -136,9 +136,9 @@ func TestEvaluateTarget(t *testing.T) {
 	cost := target{class: "c", endpoint: "mine", baseline: "its", metric: proxyCPU, limit: 0.5}
 	for _, c := range []struct {
 		name              string
-		g                 target
+		tgt               target
 		subject, baseline [][2]float64
-		reached, met      string
+		result, met       string
 	}{
 		{"met", rate, [][2]float64{{90, 0}}, [][2]float64{{100, 0}}, "0.90", "yes"},
 		{"stretch goal", rate, [][2]float64{{110, 0}}, [][2]float64{{100, 0}}, "1.10", "yes, stretch goal too"},
@@ -153,8 +153,8 @@ func TestEvaluateTarget(t *testing.T) {
 		{"no baseline runs", cost, [][2]float64{{50, 1}}, nil, noValue, "not measured"},
 	} {
 		r := newTestReport("c", map[string][][2]float64{"mine": c.subject, "its": c.baseline})
-		if reached, met := r.evaluate(c.g); reached != c.reached || met != c.met {
-			t.Errorf("%s: %q, %q; want %q, %q", c.name, reached, met, c.reached, c.met)
+		if result, met := r.evaluate(c.tgt); result != c.result || met != c.met {
+			t.Errorf("%s: %q, %q; want %q, %q", c.name, result, met, c.result, c.met)
 		}
 	}
 	r := newTestReport("c", map[string][][2]float64{"mine": {{50, 0}}, "its": {{100, 0}}})
@@ -166,17 +166,17 @@ func TestEvaluateTarget(t *testing.T) {
 
 func TestTargetsNameClassesAndEndpointsThatExist(t *testing.T) {
 	endpoints := allEndpoints("", "", "")
-	for _, g := range targets {
-		if _, err := selectClasses(g.class); err != nil {
-			t.Errorf("%v: %v", g, err)
+	for _, tgt := range targets {
+		if _, err := selectClasses(tgt.class); err != nil {
+			t.Errorf("%v: %v", tgt, err)
 		}
-		for _, name := range []string{g.endpoint, g.baseline} {
+		for _, name := range []string{tgt.endpoint, tgt.baseline} {
 			if name != "" && !slices.ContainsFunc(endpoints, func(e endpoint) bool { return e.name == name }) {
-				t.Errorf("%v: no endpoint %q", g, name)
+				t.Errorf("%v: no endpoint %q", tgt, name)
 			}
 		}
-		if roundToHundredths(g.limit) != g.limit || roundToHundredths(g.stretchGoal) != g.stretchGoal {
-			t.Errorf("%v: limit or stretch goal has more than two decimals", g)
+		if roundToHundredths(tgt.limit) != tgt.limit || roundToHundredths(tgt.stretchGoal) != tgt.stretchGoal {
+			t.Errorf("%v: limit or stretch goal has more than two decimals", tgt)
 		}
 	}
 	tab := (&report{}).targetTable()

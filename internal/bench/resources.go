@@ -71,7 +71,7 @@ type cpuSample struct {
 }
 
 func (m *cpuMeter) read() (cpuSample, error) {
-	r := cpuSample{at: time.Now()}
+	s := cpuSample{at: time.Now()}
 	var err error
 	clock := func(pid int, dst *time.Duration) {
 		if pid == 0 || err != nil {
@@ -81,16 +81,16 @@ func (m *cpuMeter) read() (cpuSample, error) {
 		t, err = cpuTime(pid)
 		*dst += t
 	}
-	clock(m.proxyPID, &r.proxy)
-	clock(m.redisPID, &r.redis)
-	clock(os.Getpid(), &r.generator)
+	clock(m.proxyPID, &s.proxy)
+	clock(m.redisPID, &s.redis)
+	clock(os.Getpid(), &s.generator)
 	for _, pid := range m.otherPIDs {
-		clock(pid, &r.others)
+		clock(pid, &s.others)
 	}
 	if err == nil {
-		r.busy, err = busyTime()
+		s.busy, err = busyTime()
 	}
-	return r, err
+	return s, err
 }
 
 // cpuUsage is the difference between two samples.
@@ -100,16 +100,16 @@ type cpuUsage struct {
 	foreignCores            float64 // cores used by processes outside the benchmark
 }
 
-func (r cpuSample) since(start cpuSample) cpuUsage {
+func (s cpuSample) since(start cpuSample) cpuUsage {
 	u := cpuUsage{
-		wall:      r.at.Sub(start.at),
-		proxy:     r.proxy - start.proxy,
-		redis:     r.redis - start.redis,
-		generator: r.generator - start.generator,
+		wall:      s.at.Sub(start.at),
+		proxy:     s.proxy - start.proxy,
+		redis:     s.redis - start.redis,
+		generator: s.generator - start.generator,
 	}
-	benchmarkCPU := u.proxy + u.redis + u.generator + r.others - start.others
+	benchmarkCPU := u.proxy + u.redis + u.generator + s.others - start.others
 	if u.wall > 0 {
-		u.foreignCores = max(float64(r.busy-start.busy-benchmarkCPU)/float64(u.wall), 0)
+		u.foreignCores = max(float64(s.busy-start.busy-benchmarkCPU)/float64(u.wall), 0)
 	}
 	return u
 }

@@ -97,15 +97,15 @@ func TestForeignCoresExcludeBenchmarkProcesses(t *testing.T) {
 
 func TestCPUMeterReadsAllProcesses(t *testing.T) {
 	m := &cpuMeter{proxyPID: os.Getpid(), redisPID: os.Getpid(), otherPIDs: []int{os.Getpid(), os.Getpid()}}
-	r, err := m.read()
+	sample, err := m.read()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.proxy <= 0 || r.redis < r.proxy || r.generator < r.redis || r.others < 2*r.proxy {
-		t.Errorf("reading = %+v", r)
+	if sample.proxy <= 0 || sample.redis < sample.proxy || sample.generator < sample.redis || sample.others < 2*sample.proxy {
+		t.Errorf("reading = %+v", sample)
 	}
-	if r, err := (&cpuMeter{redisPID: os.Getpid()}).read(); err != nil || r.proxy != 0 {
-		t.Errorf("without a proxy: %+v, %v", r, err)
+	if sample, err := (&cpuMeter{redisPID: os.Getpid()}).read(); err != nil || sample.proxy != 0 {
+		t.Errorf("without a proxy: %+v, %v", sample, err)
 	}
 	if _, err := (&cpuMeter{redisPID: 1 << 22}).read(); err == nil {
 		t.Error("read succeeded for a nonexistent process")

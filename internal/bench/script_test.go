@@ -67,18 +67,18 @@ func TestMatchAcrossEverySplit(t *testing.T) {
 		class := newTestClass(c.command, c.size, 14)
 		s := class.newScript()
 		stream := replyStream(class, s.steps-2, 14)
-		for step := 1; step <= len(stream); step++ {
-			at := replyCursor{step: s.steps - 2}
+		for chunkSize := 1; chunkSize <= len(stream); chunkSize++ {
+			cursor := replyCursor{step: s.steps - 2}
 			total := 0
-			for part := range slices.Chunk(stream, step) {
-				done, ok := s.match(&at, part, 14-total)
+			for part := range slices.Chunk(stream, chunkSize) {
+				done, ok := s.match(&cursor, part, 14-total)
 				if !ok {
-					t.Fatalf("%s of %d bytes in chunks of %d: rejected after %d replies", c.command, c.size, step, total)
+					t.Fatalf("%s of %d bytes in chunks of %d: rejected after %d replies", c.command, c.size, chunkSize, total)
 				}
 				total += done
 			}
-			if total != 14 || at.off != 0 || at.step != 12 {
-				t.Fatalf("%s of %d bytes in chunks of %d: %d replies, cursor %+v", c.command, c.size, step, total, at)
+			if total != 14 || cursor.off != 0 || cursor.step != 12 {
+				t.Fatalf("%s of %d bytes in chunks of %d: %d replies, cursor %+v", c.command, c.size, chunkSize, total, cursor)
 			}
 		}
 	}
@@ -91,18 +91,18 @@ func TestMatchRejectsCorruptHeadAndTail(t *testing.T) {
 		correct := replyStream(c, 0, 1)
 		for i := range correct {
 			compared := i < headLen || i >= len(correct)-tailLen
-			for _, step := range []int{len(correct), 7} {
+			for _, chunkSize := range []int{len(correct), 7} {
 				corrupt := bytes.Clone(correct)
 				corrupt[i] ^= 1
-				at, rejected := replyCursor{}, false
-				for part := range slices.Chunk(corrupt, step) {
-					if _, ok := s.match(&at, part, 1); !ok {
+				cursor, rejected := replyCursor{}, false
+				for part := range slices.Chunk(corrupt, chunkSize) {
+					if _, ok := s.match(&cursor, part, 1); !ok {
 						rejected = true
 						break
 					}
 				}
 				if rejected != compared {
-					t.Fatalf("size %d, byte %d of %d corrupt, chunks of %d: rejected = %v, want %v", size, i, len(correct), step, rejected, compared)
+					t.Fatalf("size %d, byte %d of %d corrupt, chunks of %d: rejected = %v, want %v", size, i, len(correct), chunkSize, rejected, compared)
 				}
 			}
 		}
@@ -118,8 +118,8 @@ func TestScriptAppendsWaitToEachBatch(t *testing.T) {
 		t.Errorf("batch = %q, want exactly one WAIT, at the end", batch)
 	}
 	for _, replies := range []string{"+OK\r\n+OK\r\n:1\r\n", "+OK\r\n+OK\r\n:2\r\n"} {
-		at := replyCursor{}
-		if done, ok := s.match(&at, []byte(replies), 2); !ok || done != 2 {
+		cursor := replyCursor{}
+		if done, ok := s.match(&cursor, []byte(replies), 2); !ok || done != 2 {
 			t.Errorf("%q: %d, %v", replies, done, ok)
 		}
 	}
@@ -132,21 +132,21 @@ func TestMatchRejectsUnexpectedReplies(t *testing.T) {
 	c := newTestClass("GET", 64, 1)
 	s := c.newScript()
 	twoReplies := replyStream(c, 0, 2)
-	at := replyCursor{}
-	if done, ok := s.match(&at, twoReplies, 1); ok || done != 1 {
+	cursor := replyCursor{}
+	if done, ok := s.match(&cursor, twoReplies, 1); ok || done != 1 {
 		t.Errorf("a second reply to one request: %d, %v", done, ok)
 	}
-	at = replyCursor{}
-	if _, ok := s.match(&at, []byte("$"), 0); ok {
+	cursor = replyCursor{}
+	if _, ok := s.match(&cursor, []byte("$"), 0); ok {
 		t.Error("an unsolicited byte was accepted")
 	}
-	at = replyCursor{}
-	if _, ok := s.match(&at, replyStream(c, 1, 1), 1); ok {
+	cursor = replyCursor{}
+	if _, ok := s.match(&cursor, replyStream(c, 1, 1), 1); ok {
 		t.Error("the reply to another key was accepted")
 	}
 	for _, other := range []string{"-ERR no\r\n", "$-1\r\n", "$65\r\n", "+OK\r\n"} {
-		at = replyCursor{}
-		if _, ok := s.match(&at, []byte(other), 1); ok {
+		cursor = replyCursor{}
+		if _, ok := s.match(&cursor, []byte(other), 1); ok {
 			t.Errorf("%q was accepted", other)
 		}
 	}
@@ -158,8 +158,8 @@ func TestMatchAndAddDoNotAllocate(t *testing.T) {
 	stream := replyStream(c, 0, 16)
 	var h histogram
 	if n := testing.AllocsPerRun(100, func() {
-		at := replyCursor{}
-		done, _ := s.match(&at, stream, 16)
+		cursor := replyCursor{}
+		done, _ := s.match(&cursor, stream, 16)
 		for range done {
 			h.add(12345)
 		}
@@ -174,8 +174,8 @@ func BenchmarkMatch(b *testing.B) {
 	stream := replyStream(c, 0, 16)
 	b.ReportAllocs()
 	for b.Loop() {
-		at := replyCursor{}
-		if _, ok := s.match(&at, stream, 16); !ok {
+		cursor := replyCursor{}
+		if _, ok := s.match(&cursor, stream, 16); !ok {
 			b.Fatal("match rejected a correct reply")
 		}
 	}

@@ -80,9 +80,9 @@ var targets = []target{
 // targetTable compares the results with the targets.
 func (r *report) targetTable() table {
 	t := table{title: "Targets", header: []string{"target", "result", "met?"}}
-	for _, g := range targets {
-		reached, met := r.evaluate(g)
-		t.rows = append(t.rows, []string{g.String(), reached, met})
+	for _, tgt := range targets {
+		result, met := r.evaluate(tgt)
+		t.rows = append(t.rows, []string{tgt.String(), result, met})
 	}
 	t.notes = append(t.notes,
 		"A result is the median over all rounds, with the range in parentheses. It is rounded to two decimals before the comparison.",
@@ -91,25 +91,25 @@ func (r *report) targetTable() table {
 }
 
 // String describes the target's endpoint, class, metric and limit.
-func (g target) String() string {
-	text := fmt.Sprintf("%s, %s: %s", g.endpoint, g.class, g.name)
+func (tgt target) String() string {
+	text := fmt.Sprintf("%s, %s: %s", tgt.endpoint, tgt.class, tgt.name)
 	sign, unit := "<=", ""
-	if g.atLeast {
+	if tgt.atLeast {
 		sign = ">="
 	}
-	if g.baseline != "" {
-		unit = " x " + g.baseline
+	if tgt.baseline != "" {
+		unit = " x " + tgt.baseline
 	}
-	text += fmt.Sprintf(" %s %s%s", sign, formatNumber(g.limit), unit)
-	if g.stretchGoal != 0 {
-		text += fmt.Sprintf(" (stretch goal %s)", formatNumber(g.stretchGoal))
+	text += fmt.Sprintf(" %s %s%s", sign, formatNumber(tgt.limit), unit)
+	if tgt.stretchGoal != 0 {
+		text += fmt.Sprintf(" (stretch goal %s)", formatNumber(tgt.stretchGoal))
 	}
 	return text
 }
 
 // evaluate returns the formatted result for a target and whether the target was met.
-func (r *report) evaluate(g target) (reached, met string) {
-	samples, noisy := r.validSamples(g)
+func (r *report) evaluate(tgt target) (result, met string) {
+	samples, noisy := r.validSamples(tgt)
 	if len(samples) == 0 && noisy {
 		return noValue, "not comparable"
 	}
@@ -117,25 +117,25 @@ func (r *report) evaluate(g target) (reached, met string) {
 		return noValue, "not measured"
 	}
 	v := roundToHundredths(median(samples))
-	reached = formatNumber(v)
+	result = formatNumber(v)
 	if len(samples) > 1 {
 		low, high := math.Inf(1), math.Inf(-1)
-		for _, f := range samples {
-			low, high = min(low, f), max(high, f)
+		for _, sample := range samples {
+			low, high = min(low, sample), max(high, sample)
 		}
-		reached += fmt.Sprintf(" (%s to %s)", formatNumber(low), formatNumber(high))
+		result += fmt.Sprintf(" (%s to %s)", formatNumber(low), formatNumber(high))
 	}
 	switch {
-	case !g.meets(v, g.limit):
-		return reached, "no"
-	case g.stretchGoal != 0 && g.meets(v, g.stretchGoal):
-		return reached, "yes, stretch goal too"
+	case !tgt.meets(v, tgt.limit):
+		return result, "no"
+	case tgt.stretchGoal != 0 && tgt.meets(v, tgt.stretchGoal):
+		return result, "yes, stretch goal too"
 	}
-	return reached, "yes"
+	return result, "yes"
 }
 
-func (g target) meets(v, limit float64) bool {
-	if g.atLeast {
+func (tgt target) meets(v, limit float64) bool {
+	if tgt.atLeast {
 		return v >= limit
 	}
 	return v <= limit
@@ -148,24 +148,24 @@ func roundToHundredths(v float64) float64 { return math.Round(v*100) / 100 }
 // validSamples returns the target's metric for each round that had no errors and, if the target is
 // load-sensitive, little foreign load. noisy reports whether a round was excluded only because of
 // foreign load.
-func (r *report) validSamples(g target) (samples []float64, noisy bool) {
-	metric := g.metric
-	if g.baseline != "" {
-		metric = r.ratioTo(g.baseline, g.metric)
+func (r *report) validSamples(tgt target) (samples []float64, noisy bool) {
+	metric := tgt.metric
+	if tgt.baseline != "" {
+		metric = r.ratioTo(tgt.baseline, tgt.metric)
 	}
-	for _, a := range r.runsFor(g.class, g.endpoint) {
-		b, found := a, true
-		if g.baseline != "" {
-			b, found = r.sameRoundRun(a, g.baseline)
+	for _, run := range r.runsFor(tgt.class, tgt.endpoint) {
+		baseline, found := run, true
+		if tgt.baseline != "" {
+			baseline, found = r.sameRoundRun(run, tgt.baseline)
 		}
-		if !found || a.Errors+b.Errors > 0 || math.IsNaN(metric(a)) {
+		if !found || run.Errors+baseline.Errors > 0 || math.IsNaN(metric(run)) {
 			continue
 		}
-		if g.loadSensitive && max(a.ForeignCores, b.ForeignCores) >= maxForeignCores {
+		if tgt.loadSensitive && max(run.ForeignCores, baseline.ForeignCores) >= maxForeignCores {
 			noisy = true
 			continue
 		}
-		samples = append(samples, metric(a))
+		samples = append(samples, metric(run))
 	}
 	return samples, noisy
 }

@@ -39,102 +39,102 @@ func newTestbed(ctx context.Context, server string, selected []class) (*testbed,
 	if err != nil {
 		return nil, err
 	}
-	r := &testbed{dir: dir}
-	if r.certs, err = newCertFiles(dir); err == nil {
-		err = r.startRedis(ctx, server, selected)
+	bed := &testbed{dir: dir}
+	if bed.certs, err = newCertFiles(dir); err == nil {
+		err = bed.startRedis(ctx, server, selected)
 	}
 	if slices.ContainsFunc(selected, func(c class) bool { return c.withReplicas }) {
 		for i := 0; i < 2 && err == nil; i++ {
-			err = r.startReplica(ctx, server, i)
+			err = bed.startReplica(ctx, server, i)
 		}
 	}
 	if err == nil {
-		err = r.startSentinel(ctx, server)
+		err = bed.startSentinel(ctx, server)
 	}
 	if err == nil {
-		err = r.seedData(selected)
+		err = bed.seedData(selected)
 	}
 	if err != nil {
-		r.close()
+		bed.close()
 		return nil, err
 	}
-	return r, nil
+	return bed, nil
 }
 
 // startRedis enables TLS only if a class needs it, because not every Redis build supports it.
-func (r *testbed) startRedis(ctx context.Context, server string, selected []class) error {
+func (bed *testbed) startRedis(ctx context.Context, server string, selected []class) error {
 	var err error
-	if r.redisPort, err = redistest.FreePort(); err != nil {
+	if bed.redisPort, err = redistest.FreePort(); err != nil {
 		return err
 	}
-	argv := []string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(r.redisPort),
-		"--dir", r.dir, "--save", "", "--appendonly", "no", "--tcp-backlog", "4096", "--maxclients", "20000"}
+	argv := []string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(bed.redisPort),
+		"--dir", bed.dir, "--save", "", "--appendonly", "no", "--tcp-backlog", "4096", "--maxclients", "20000"}
 	if slices.ContainsFunc(selected, func(c class) bool { return c.tls }) {
-		if r.redisTLSPort, err = redistest.FreePort(); err != nil {
+		if bed.redisTLSPort, err = redistest.FreePort(); err != nil {
 			return err
 		}
-		argv = append(argv, "--tls-port", fmt.Sprint(r.redisTLSPort), "--tls-cert-file", r.certs.cert, "--tls-key-file", r.certs.key,
+		argv = append(argv, "--tls-port", fmt.Sprint(bed.redisTLSPort), "--tls-cert-file", bed.certs.cert, "--tls-key-file", bed.certs.key,
 			"--tls-auth-clients", "no", "--tls-protocols", "TLSv1.3", "--tls-ciphersuites", tls.CipherSuiteName(tlsCipher))
 	}
-	if r.redis, err = r.startProcess(argv); err != nil {
+	if bed.redis, err = bed.startProcess(argv); err != nil {
 		return err
 	}
-	return r.redis.Await(ctx, func() error {
-		return roundTrip(dialTarget{port: r.redisPort}, time.Second, encode("PING"), []byte("+PONG\r\n"))
+	return bed.redis.Await(ctx, func() error {
+		return roundTrip(dialTarget{port: bed.redisPort}, time.Second, encode("PING"), []byte("+PONG\r\n"))
 	})
 }
 
 // startReplica waits until the replica is in sync, so that the Sentinel, which starts afterwards,
 // discovers it immediately.
-func (r *testbed) startReplica(ctx context.Context, server string, i int) error {
+func (bed *testbed) startReplica(ctx context.Context, server string, i int) error {
 	port, err := redistest.FreePort()
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(r.dir, fmt.Sprint("replica-", i))
+	dir := filepath.Join(bed.dir, fmt.Sprint("replica-", i))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	p, err := r.startProcess([]string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
-		"--maxclients", "20000", "--replicaof", "127.0.0.1", fmt.Sprint(r.redisPort)})
+	p, err := bed.startProcess([]string{server, "--bind", "127.0.0.1", "--port", fmt.Sprint(port), "--dir", dir, "--save", "", "--tcp-backlog", "4096",
+		"--maxclients", "20000", "--replicaof", "127.0.0.1", fmt.Sprint(bed.redisPort)})
 	if err != nil {
 		return err
 	}
-	r.replicaPorts = append(r.replicaPorts, port)
+	bed.replicaPorts = append(bed.replicaPorts, port)
 	waitRequest := encode("WAIT", fmt.Sprint(i+1), "100")
 	return p.Await(ctx, func() error {
-		return roundTrip(dialTarget{port: r.redisPort}, time.Second, waitRequest, fmt.Appendf(nil, ":%d\r\n", i+1))
+		return roundTrip(dialTarget{port: bed.redisPort}, time.Second, waitRequest, fmt.Appendf(nil, ":%d\r\n", i+1))
 	})
 }
 
 // startSentinel uses a long down-after-milliseconds, so that a saturated Redis does not trigger a
 // failover.
-func (r *testbed) startSentinel(ctx context.Context, server string) error {
+func (bed *testbed) startSentinel(ctx context.Context, server string) error {
 	var err error
-	if r.sentinelPort, err = redistest.FreePort(); err != nil {
+	if bed.sentinelPort, err = redistest.FreePort(); err != nil {
 		return err
 	}
-	path, err := writeFile(r.dir, "sentinel.conf", `bind 127.0.0.1
+	path, err := writeFile(bed.dir, "sentinel.conf", `bind 127.0.0.1
 port %d
 dir %s
 sentinel monitor %s 127.0.0.1 %d 1
 sentinel down-after-milliseconds %s 60000
-`, r.sentinelPort, r.dir, masterName, r.redisPort, masterName)
+`, bed.sentinelPort, bed.dir, masterName, bed.redisPort, masterName)
 	if err != nil {
 		return err
 	}
-	p, err := r.startProcess([]string{server, path, "--sentinel"})
+	p, err := bed.startProcess([]string{server, path, "--sentinel"})
 	if err != nil {
 		return err
 	}
 	request := encode("SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
-	address := encode("127.0.0.1", fmt.Sprint(r.redisPort))
-	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: r.sentinelPort}, time.Second, request, address) })
+	address := encode("127.0.0.1", fmt.Sprint(bed.redisPort))
+	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: bed.sentinelPort}, time.Second, request, address) })
 }
 
 // seedData stores every value that the selected classes read.
-func (r *testbed) seedData(selected []class) error {
-	fd, err := dial(r.redisPort, connTimeout)
+func (bed *testbed) seedData(selected []class) error {
+	fd, err := dial(bed.redisPort, connTimeout)
 	if err != nil {
 		return err
 	}
@@ -157,39 +157,39 @@ func (r *testbed) seedData(selected []class) error {
 	return nil
 }
 
-func (r *testbed) startProcess(argv []string) (*process, error) {
+func (bed *testbed) startProcess(argv []string) (*process, error) {
 	p, err := launch.StartProcess(nil, exec.Command(argv[0], argv[1:]...))
 	if err == nil {
-		r.running = append(r.running, p)
+		bed.running = append(bed.running, p)
 	}
 	return p, err
 }
 
 // stopEndpoint kills the instance's process, if it has one.
-func (r *testbed) stopEndpoint(i *instance) {
+func (bed *testbed) stopEndpoint(i *instance) {
 	if i.proc == nil {
 		return
 	}
 	i.proc.Kill()
-	r.running = slices.DeleteFunc(r.running, func(p *process) bool { return p == i.proc })
+	bed.running = slices.DeleteFunc(bed.running, func(p *process) bool { return p == i.proc })
 }
 
 // close kills all processes and removes the temporary directory.
-func (r *testbed) close() {
-	for _, p := range slices.Backward(r.running) {
+func (bed *testbed) close() {
+	for _, p := range slices.Backward(bed.running) {
 		p.Kill()
 	}
-	os.RemoveAll(r.dir)
+	os.RemoveAll(bed.dir)
 }
 
 // meterFor returns a meter for a run against i. The testbed's other processes do not count as
 // foreign load.
-func (r *testbed) meterFor(i *instance) *cpuMeter {
-	m := &cpuMeter{redisPID: r.redis.Pid()}
+func (bed *testbed) meterFor(i *instance) *cpuMeter {
+	m := &cpuMeter{redisPID: bed.redis.Pid()}
 	if i.proc != nil {
 		m.proxyPID = i.proc.Pid()
 	}
-	for _, p := range r.running {
+	for _, p := range bed.running {
 		if pid := p.Pid(); pid != m.redisPID && pid != m.proxyPID {
 			m.otherPIDs = append(m.otherPIDs, pid)
 		}

@@ -37,17 +37,17 @@ func newCertFiles(dir string) (*certFiles, error) {
 	if err := ca.Issue("server"); err != nil {
 		return nil, err
 	}
-	id := &certFiles{cert: ca.File("server.pem"), key: ca.File("server.key"), combined: ca.File("both.pem")}
-	id.client = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tlsVersion}
-	cert, err := os.ReadFile(id.cert)
+	certs := &certFiles{cert: ca.File("server.pem"), key: ca.File("server.key"), combined: ca.File("both.pem")}
+	certs.client = &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1", MinVersion: tlsVersion}
+	cert, err := os.ReadFile(certs.cert)
 	if err != nil {
 		return nil, err
 	}
-	key, err := os.ReadFile(id.key)
+	key, err := os.ReadFile(certs.key)
 	if err != nil {
 		return nil, err
 	}
-	return id, os.WriteFile(id.combined, slices.Concat(cert, key), 0o600)
+	return certs, os.WriteFile(certs.combined, slices.Concat(cert, key), 0o600)
 }
 
 // tlsConn is a TLS client connection. Until detach, crypto/tls uses the blocking socket. After that
@@ -67,23 +67,23 @@ type tlsTransport struct {
 	out      []byte // records to send
 }
 
-func (w *tlsTransport) Read(p []byte) (int, error) {
-	if !w.detached {
-		return w.socket.Read(p)
+func (t *tlsTransport) Read(p []byte) (int, error) {
+	if !t.detached {
+		return t.socket.Read(p)
 	}
-	if len(w.in) == 0 {
+	if len(t.in) == 0 {
 		return 0, os.ErrDeadlineExceeded
 	}
-	n := copy(p, w.in)
-	w.in = w.in[n:]
+	n := copy(p, t.in)
+	t.in = t.in[n:]
 	return n, nil
 }
 
-func (w *tlsTransport) Write(p []byte) (int, error) {
-	if !w.detached {
-		return w.socket.Write(p)
+func (t *tlsTransport) Write(p []byte) (int, error) {
+	if !t.detached {
+		return t.socket.Write(p)
 	}
-	w.out = append(w.out, p...)
+	t.out = append(t.out, p...)
 	return len(p), nil
 }
 

@@ -18,26 +18,26 @@ import (
 // newTLSListener wraps l in TLS, up to maxVersion, and returns a matching client configuration.
 func newTLSListener(t *testing.T, l net.Listener, maxVersion uint16) (net.Listener, *tls.Config) {
 	t.Helper()
-	id, err := newCertFiles(t.TempDir())
+	certs, err := newCertFiles(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := tls.LoadX509KeyPair(id.combined, id.combined)
+	pair, err := tls.LoadX509KeyPair(certs.combined, certs.combined)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{pair}, MaxVersion: maxVersion}), id.client
+	return tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{pair}, MaxVersion: maxVersion}), certs.client
 }
 
 func TestRoundTripOverTLS(t *testing.T) {
 	c := withTLS(getClass("", "", 64<<10, 1, 1))
-	at := startFakeServer(t, c, correctReplies(c))
+	target := startFakeServer(t, c, correctReplies(c))
 	request, reply := c.exchange(3)
-	if err := roundTrip(at, connTimeout, request, reply); err != nil {
+	if err := roundTrip(target, connTimeout, request, reply); err != nil {
 		t.Error(err)
 	}
 	_, other := c.exchange(4)
-	if err := roundTrip(at, connTimeout, request, other); err == nil || !strings.Contains(err.Error(), "unexpected reply") {
+	if err := roundTrip(target, connTimeout, request, other); err == nil || !strings.Contains(err.Error(), "unexpected reply") {
 		t.Errorf("reply for another key: err = %v", err)
 	}
 }
@@ -63,8 +63,8 @@ func TestHandshakeRejectsOtherVersionOrCipher(t *testing.T) {
 	defer l.Close()
 	old, client := newTLSListener(t, l, tls.VersionTLS12)
 	go acceptLoop(old, 1, func(io.Writer, []byte) error { return nil })
-	at := dialTarget{l.Addr().(*net.TCPAddr).Port, client}
-	if err := roundTrip(at, connTimeout, []byte("x"), []byte("y")); err == nil || !strings.HasPrefix(err.Error(), "TLS: ") {
+	target := dialTarget{l.Addr().(*net.TCPAddr).Port, client}
+	if err := roundTrip(target, connTimeout, []byte("x"), []byte("y")); err == nil || !strings.HasPrefix(err.Error(), "TLS: ") {
 		t.Errorf("TLS 1.2: %v", err)
 	}
 	if err := checkNegotiated(tls.ConnectionState{Version: tls.VersionTLS13, CipherSuite: tls.TLS_AES_128_GCM_SHA256}); err != nil {
@@ -80,7 +80,7 @@ func TestHandshakeRejectsOtherVersionOrCipher(t *testing.T) {
 // with record boundaries.
 func TestDecryptAcrossEverySplit(t *testing.T) {
 	content := valueOf(40_000, 7)
-	for _, step := range []int{1, 7, 1000, 16_500, tlsReadBufferSize} {
+	for _, chunkSize := range []int{1, 7, 1000, 16_500, tlsReadBufferSize} {
 		c := class{command: "GET", valueSize: 64, tls: true}
 		oneShot := startFakeServer(t, c, func(w io.Writer, _ []byte) error {
 			w.Write(content)
@@ -90,27 +90,27 @@ func TestDecryptAcrossEverySplit(t *testing.T) {
 		var got []byte
 		var err error
 		buf := make([]byte, readBufferSize)
-		for at := 0; at < len(received) && err == nil; at += step {
+		for off := 0; off < len(received) && err == nil; off += chunkSize {
 			var n int
-			n, err = peer.decrypt(received[at:min(at+step, len(received))], buf)
+			n, err = peer.decrypt(received[off:min(off+chunkSize, len(received))], buf)
 			got = append(got, buf[:n]...)
 		}
 		if !bytes.Equal(got, content) || err != io.EOF {
-			t.Errorf("chunks of %d: got %d of %d bytes, err = %v", step, len(got), len(content), err)
+			t.Errorf("chunks of %d: got %d of %d bytes, err = %v", chunkSize, len(got), len(content), err)
 		}
 	}
 }
 
 // captureTLSReply sends one request and returns the connection and all encrypted bytes received
 // until the server closed it.
-func captureTLSReply(t *testing.T, at dialTarget, c class) (*tlsConn, []byte) {
+func captureTLSReply(t *testing.T, target dialTarget, c class) (*tlsConn, []byte) {
 	t.Helper()
-	fd, err := dial(at.port, connTimeout)
+	fd, err := dial(target.port, connTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(fd)
-	peer, err := tlsHandshake(blockingSocket(fd), at.tls)
+	peer, err := tlsHandshake(blockingSocket(fd), target.tls)
 	if err != nil {
 		t.Fatal(err)
 	}

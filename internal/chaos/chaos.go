@@ -127,24 +127,24 @@ func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
 }
 
 // execute runs the workload and the fault, then evaluates the clients' histories.
-func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, a *runState) (*Report, error) {
-	load := newWorkload(a, cfg.Clients)
-	observer := observeRoles(ctx, env.Nodes, a.elapsed)
+func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, state *runState) (*Report, error) {
+	load := newWorkload(state, cfg.Clients)
+	observer := observeRoles(ctx, env.Nodes, state.elapsed)
 	load.start()
 	t := new(timeline)
-	s := &injector{Env: env, endpoint: endpoint, elapsed: a.elapsed}
-	err := cfg.runFault(ctx, s, load, t)
-	t.end = a.elapsed()
+	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed}
+	err := cfg.runFault(ctx, inj, load, t)
+	t.end = state.elapsed()
 	load.stopAndWait()
-	t.promotions, t.events, t.healedAt, t.fencedAt = observer.finish(), s.events, s.healedAt, s.fenceDeadline
+	t.promotions, t.events, t.healedAt, t.fencedAt = observer.finish(), inj.events, inj.healedAt, inj.fenceDeadline
 	if err == nil && cfg.Fault.MinoritySide {
-		err = t.recordFence(ctx, endpoint, a.startedAt)
+		err = t.recordFence(ctx, endpoint, state.startedAt)
 	}
-	cfg.writeLog(env.Cluster, t, a.startedAt)
+	cfg.writeLog(env.Cluster, t, state.startedAt)
 	if err != nil {
 		return nil, err
 	}
-	final, err := s.awaitVerifiedMaster(ctx)
+	final, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -153,32 +153,32 @@ func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoi
 		return nil, err
 	}
 	defer d.close()
-	v, err := evaluate(cfg.Fault, load.clients(), t, d)
+	rep, err := evaluate(cfg.Fault, load.clients(), t, d)
 	if err == nil {
-		v.Misrouted, err = env.countForeignKeys(ctx)
+		rep.Misrouted, err = env.countForeignKeys(ctx)
 	}
-	return v, err
+	return rep, err
 }
 
 // runFault waits for the clients to warm up, injects the fault, and waits until it is over.
-func (cfg Config) runFault(ctx context.Context, s *injector, load *workload, t *timeline) error {
+func (cfg Config) runFault(ctx context.Context, inj *injector, load *workload, t *timeline) error {
 	if err := load.awaitWarmUp(ctx); err != nil {
 		return err
 	}
-	t.start = s.elapsed()
+	t.start = inj.elapsed()
 	if err := rig.Sleep(ctx, steadyPeriod+rand.N(sentinelPeriod)); err != nil {
 		return err
 	}
-	if err := cfg.Fault.inject(ctx, s); err != nil {
+	if err := cfg.Fault.inject(ctx, inj); err != nil {
 		return fmt.Errorf("%s: %w", cfg.Fault.Name, err)
 	}
 	if cfg.Duration != 0 {
 		return rig.Sleep(ctx, cfg.Duration)
 	}
-	if _, err := s.awaitRecovery(ctx); err != nil {
+	if _, err := inj.awaitRecovery(ctx); err != nil {
 		return fmt.Errorf("%s: cluster did not recover: %w", cfg.Fault.Name, err)
 	}
-	s.recordEvent("the cluster has recovered")
+	inj.recordEvent("the cluster has recovered")
 	return rig.Sleep(ctx, steadyPeriod)
 }
 

@@ -55,11 +55,11 @@ func TestCheckerDetectsEachViolation(t *testing.T) {
 			if slices.Contains(tt.want, "timeouts") {
 				cfg.ReplyTimeout = 2 * time.Second
 			}
-			v, err := RunOn(t.Context(), c, cfg)
+			rep, err := RunOn(t.Context(), c, cfg)
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkFailedColumns(t, v, faultByName(t, "f0"), tt.want, tt.allowed)
+			checkFailedColumns(t, rep, faultByName(t, "f0"), tt.want, tt.allowed)
 		})
 	}
 	t.Run("exceeds the write gap", func(t *testing.T) { testWriteGapExceeded(t, c) })
@@ -71,9 +71,9 @@ func TestCheckerDetectsEachViolation(t *testing.T) {
 
 // checkFailedColumns checks that all columns in want failed, and that any other failed column is in
 // allowed.
-func checkFailedColumns(t *testing.T, v *Report, f Fault, want, allowed []string) {
+func checkFailedColumns(t *testing.T, rep *Report, f Fault, want, allowed []string) {
 	t.Helper()
-	failed := v.FailedColumns(f, "confirmed")
+	failed := rep.FailedColumns(f, "confirmed")
 	for _, name := range want {
 		if !slices.Contains(failed, name) {
 			t.Errorf("column %s = 0, want nonzero", name)
@@ -85,53 +85,53 @@ func checkFailedColumns(t *testing.T, v *Report, f Fault, want, allowed []string
 		}
 	}
 	if t.Failed() {
-		t.Log("\n" + Result{Fault: f, Reports: []*Report{v}}.Details())
+		t.Log("\n" + Result{Fault: f, Reports: []*Report{rep}}.Details())
 	}
 }
 
 // testWriteGapExceeded sets a write gap limit that no endpoint can meet.
 func testWriteGapExceeded(t *testing.T, c *redistest.Cluster) {
 	f := Fault{Name: "impossible-gap", Strict: true, MaxWriteGap: time.Nanosecond, inject: injectNothing}
-	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(forwardAll), Duration: 500 * time.Millisecond})
+	rep, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(forwardAll), Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, f, []string{"gap exceeded"}, nil)
+	checkFailedColumns(t, rep, f, []string{"gap exceeded"}, nil)
 }
 
 // testMisroutedWrites sends some writes to another application's Redis.
 func testMisroutedWrites(t *testing.T, c *redistest.Cluster) {
 	f := Fault{Name: "misroute", Strict: true, setUp: setUpForeignCluster, inject: awaitNextBug()}
-	v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(everyTwentieth(isWriterSet, misrouteWrite)),
+	rep, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: faultyProxy(everyTwentieth(isWriterSet, misrouteWrite)),
 		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, f, []string{"misrouted", "lost (lag)"}, nil)
+	checkFailedColumns(t, rep, f, []string{"misrouted", "lost (lag)"}, nil)
 }
 
 // testLostSessionState checks that every kind of lost state is detected when an endpoint keeps
 // client connections open but drops their state.
 func testLostSessionState(t *testing.T, c *redistest.Cluster) {
-	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxy(dropSessionState),
+	rep, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxy(dropSessionState),
 		Duration: 4 * time.Second, ReplyTimeout: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, kind := range []string{"db", "name", "MULTI", "tracking"} {
-		if v.StateLost[kind] == 0 {
+		if rep.StateLost[kind] == 0 {
 			t.Errorf("lost session state was not detected: %s", kind)
 		}
 	}
-	if v.Disconnects != 0 {
-		t.Errorf("Disconnects = %d, want 0", v.Disconnects)
+	if rep.Disconnects != 0 {
+		t.Errorf("Disconnects = %d, want 0", rep.Disconnects)
 	}
 }
 
 // testRefusedConnections closes the endpoint's listener during the run.
 func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
-	closing := func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
-		inner, err := faultyProxy(forwardAll)(ctx, s, log)
+	closing := func(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
+		inner, err := faultyProxy(forwardAll)(ctx, env, log)
 		if err != nil {
 			return nil, err
 		}
@@ -146,12 +146,12 @@ func testRefusedConnections(t *testing.T, c *redistest.Cluster) {
 		}()
 		return &RunningEndpoint{Addr: l.Addr().String(), Stop: func() { l.Close(); <-done; inner.Stop() }}, nil
 	}
-	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: closing,
+	rep, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: closing,
 		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"refused"}, []string{"disconnects"})
+	checkFailedColumns(t, rep, faultByName(t, "f0"), []string{"refused"}, []string{"disconnects"})
 }
 
 // relayFirstN relays the first n connections to addr and then closes the listener.
@@ -195,14 +195,14 @@ func TestFailoverExposesNaiveEndpoints(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			f := faultByName(t, "f1")
 			c := redistest.New(t, f.ClusterOptions())
-			v, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: tt.endpoint,
+			rep, err := RunOn(t.Context(), c, Config{Fault: f, Endpoint: tt.endpoint,
 				Duration: 2 * time.Second})
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkFailedColumns(t, v, f, tt.want, []string{"lost (lag)", "stale reads", "missed msgs", "state lost"})
-			if v.WriteGap < 100*time.Millisecond {
-				t.Errorf("WriteGap = %s, want at least 100ms because writes were lost after the promotion", v.WriteGap)
+			checkFailedColumns(t, rep, f, tt.want, []string{"lost (lag)", "stale reads", "missed msgs", "state lost"})
+			if rep.WriteGap < 100*time.Millisecond {
+				t.Errorf("WriteGap = %s, want at least 100ms because writes were lost after the promotion", rep.WriteGap)
 			}
 		})
 	}
@@ -210,10 +210,10 @@ func TestFailoverExposesNaiveEndpoints(t *testing.T) {
 
 // testDroppedSubscriptions uses an endpoint that silently drops subscriptions.
 func testDroppedSubscriptions(t *testing.T, c *redistest.Cluster) {
-	v, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxyDroppingSubs(forwardAll, time.Second/2),
+	rep, err := RunOn(t.Context(), c, Config{Fault: faultByName(t, "f0"), Endpoint: faultyProxyDroppingSubs(forwardAll, time.Second/2),
 		Duration: 500 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFailedColumns(t, v, faultByName(t, "f0"), []string{"missed msgs"}, nil)
+	checkFailedColumns(t, rep, faultByName(t, "f0"), []string{"missed msgs"}, nil)
 }

@@ -27,7 +27,7 @@ type runState struct {
 	drain chan struct{} // closed once all producers have stopped; consumers read what is in flight and stop
 }
 
-func (a *runState) elapsed() time.Duration { return time.Since(a.startedAt) }
+func (state *runState) elapsed() time.Duration { return time.Since(state.startedAt) }
 
 // worker is one simulated application.
 type worker interface {
@@ -206,8 +206,8 @@ func (c *client) newSeries(key string) *series {
 }
 
 // hasErrorCode reports whether word is the first word of an error reply's text.
-func hasErrorCode(text, word string) bool {
-	return text == word || len(text) > len(word) && text[:len(word)+1] == word+" "
+func hasErrorCode(text, code string) bool {
+	return text == code || len(text) > len(code) && text[:len(code)+1] == code+" "
 }
 
 // Predicates for expected replies.

@@ -18,7 +18,7 @@ import (
 
 // Endpoint starts a proxy in front of the cluster, on the host s.Endpoint(). The proxy's output
 // goes to log. If log is nil, RunningEndpoint.Process captures it.
-type Endpoint func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error)
+type Endpoint func(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error)
 
 // RunningEndpoint is an endpoint that has been started.
 type RunningEndpoint struct {
@@ -36,8 +36,8 @@ func (e Endpoint) Start(ctx context.Context, c *redistest.Cluster, log io.Writer
 	return e.start(ctx, newEnv(c), log)
 }
 
-func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
-	endpoint, err := e(ctx, s, log)
+func (e Endpoint) start(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
+	endpoint, err := e(ctx, env, log)
 	if err != nil {
 		return nil, fmt.Errorf("start the endpoint: %w", err)
 	}
@@ -45,7 +45,7 @@ func (e Endpoint) start(ctx context.Context, s *Env, log io.Writer) (*RunningEnd
 	if endpoint.Process != nil {
 		await = endpoint.Process.Await
 	}
-	err = await(ctx, func() error { return ping(ctx, s.clientHost(), endpoint.Addr) })
+	err = await(ctx, func() error { return ping(ctx, env.clientHost(), endpoint.Addr) })
 	if err != nil {
 		endpoint.Stop()
 		return nil, fmt.Errorf("endpoint %s: %w", endpoint.Addr, err)
@@ -70,8 +70,8 @@ func ping(ctx context.Context, from *redistest.Host, addr string) error {
 
 // Direct is an Endpoint without a proxy: clients connect to the initial master, even after a
 // failover.
-func Direct(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
-	master, err := s.Master(ctx)
+func Direct(ctx context.Context, env *Env, _ io.Writer) (*RunningEndpoint, error) {
+	master, err := env.Master(ctx)
 	if err != nil {
 		return nil, err
 	}

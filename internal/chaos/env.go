@@ -25,17 +25,17 @@ func newEnv(c *redistest.Cluster) *Env { return &Env{Cluster: c, endpointSentine
 
 // clientHost returns the host that clients run on. It is next to the endpoint, so a partition never
 // separates the two.
-func (s *Env) clientHost() *redistest.Host {
-	hosts := s.Endpoints()
+func (env *Env) clientHost() *redistest.Host {
+	hosts := env.Endpoints()
 	return hosts[len(hosts)-1]
 }
 
 // tearDown removes everything that was set up in addition to the cluster.
-func (s *Env) tearDown() {
-	for _, cleanup := range slices.Backward(s.cleanups) {
+func (env *Env) tearDown() {
+	for _, cleanup := range slices.Backward(env.cleanups) {
 		cleanup()
 	}
-	s.cleanups = nil
+	env.cleanups = nil
 }
 
 // foreignEpoch is higher than any epoch that the cluster under test reaches.
@@ -44,17 +44,17 @@ const foreignEpoch = 700
 // setUpForeignCluster starts another application's Redis with one Sentinel, using the same master
 // name and a higher epoch. That Sentinel is initially down. Its address is in the endpoint's
 // configuration, like that of a retired Sentinel that was never removed.
-func setUpForeignCluster(ctx context.Context, s *Env) (err error) {
-	s.foreign, err = redistest.Start(ctx, redistest.Options{Sentinels: 1, MasterName: s.MasterName(), SentinelConf: []string{
-		fmt.Sprintf("sentinel config-epoch %s %d", s.MasterName(), foreignEpoch),
+func setUpForeignCluster(ctx context.Context, env *Env) (err error) {
+	env.foreign, err = redistest.Start(ctx, redistest.Options{Sentinels: 1, MasterName: env.MasterName(), SentinelConf: []string{
+		fmt.Sprintf("sentinel config-epoch %s %d", env.MasterName(), foreignEpoch),
 		fmt.Sprintf("sentinel current-epoch %d", foreignEpoch),
 	}})
 	if err != nil {
 		return fmt.Errorf("start another application's Redis: %w", err)
 	}
-	s.cleanups = append(s.cleanups, s.foreign.Stop)
-	s.foreign.Sentinels[0].Kill()
-	s.endpointSentinels = append(s.endpointSentinels, s.foreign.SentinelAddrs()...)
+	env.cleanups = append(env.cleanups, env.foreign.Stop)
+	env.foreign.Sentinels[0].Kill()
+	env.endpointSentinels = append(env.endpointSentinels, env.foreign.SentinelAddrs()...)
 	return nil
 }
 
@@ -64,38 +64,38 @@ var noEventsACL = []string{"user application on >secret resetchannels -@all +aut
 	"+sentinel|get-master-addr-by-name +sentinel|master +sentinel|myid +sentinel|replicas +sentinel|sentinels +sentinel|masters"}
 
 // setUpRestrictedUser makes the endpoint log in as the user of noEventsACL.
-func setUpRestrictedUser(_ context.Context, s *Env) error {
-	s.sentinelAuth = ", username: application, password: secret"
+func setUpRestrictedUser(_ context.Context, env *Env) error {
+	env.sentinelAuth = ", username: application, password: secret"
 	return nil
 }
 
 // setUpSentinelBalancer puts all Sentinels behind one round-robin address.
-func setUpSentinelBalancer(ctx context.Context, s *Env) error {
-	l, err := s.Endpoint().Listen("tcp", net.JoinHostPort(s.Endpoint().Addr(), "0"))
+func setUpSentinelBalancer(ctx context.Context, env *Env) error {
+	l, err := env.Endpoint().Listen("tcp", net.JoinHostPort(env.Endpoint().Addr(), "0"))
 	if err != nil {
 		return err
 	}
-	sentinels := s.endpointSentinels
-	s.endpointSentinels = []string{l.Addr().String()}
+	sentinels := env.endpointSentinels
+	env.endpointSentinels = []string{l.Addr().String()}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	s.cleanups = append(s.cleanups, func() { cancel(); l.Close(); wg.Wait() })
+	env.cleanups = append(env.cleanups, func() { cancel(); l.Close(); wg.Wait() })
 	wg.Go(func() {
 		for i := 0; ; i++ {
 			client, err := l.Accept()
 			if err != nil {
 				return
 			}
-			wg.Go(func() { s.relayTo(ctx, client, sentinels[i%len(sentinels)]) })
+			wg.Go(func() { env.relayTo(ctx, client, sentinels[i%len(sentinels)]) })
 		}
 	})
 	return nil
 }
 
 // relayTo relays client to the given address until either side closes or ctx is done.
-func (s *Env) relayTo(ctx context.Context, client net.Conn, to string) {
+func (env *Env) relayTo(ctx context.Context, client net.Conn, to string) {
 	defer client.Close()
-	server, err := s.Endpoint().DialContext(ctx, "tcp", to)
+	server, err := env.Endpoint().DialContext(ctx, "tcp", to)
 	if err != nil {
 		return
 	}
@@ -103,11 +103,11 @@ func (s *Env) relayTo(ctx context.Context, client net.Conn, to string) {
 }
 
 // countForeignKeys counts the keys in the other application's Redis.
-func (s *Env) countForeignKeys(ctx context.Context) (keys int, err error) {
-	if s.foreign == nil {
+func (env *Env) countForeignKeys(ctx context.Context) (keys int, err error) {
+	if env.foreign == nil {
 		return 0, nil
 	}
-	info, err := s.foreign.Nodes[0].Info(ctx, "keyspace")
+	info, err := env.foreign.Nodes[0].Info(ctx, "keyspace")
 	for _, db := range info {
 		n := 0
 		if _, scanErr := fmt.Sscanf(db, "keys=%d", &n); scanErr != nil {

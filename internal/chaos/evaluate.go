@@ -8,14 +8,14 @@ import (
 
 // evaluate compares the clients' histories with the final data.
 func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, error) {
-	v := &Report{Fault: f.Name, Clients: len(clients), Errors: make(map[string]int), StateLost: make(map[string]int),
+	rep := &Report{Fault: f.Name, Clients: len(clients), Errors: make(map[string]int), StateLost: make(map[string]int),
 		Events: t.allEvents(), Details: []string{}, detailCounts: make(map[string]int)}
 	pops := make(map[string][]popRecord)
 	present := make(map[suspectRead]bool)
 	for _, c := range clients {
-		v.addCounts(&c.history)
-		for _, k := range c.pops {
-			pops[k.key] = append(pops[k.key], k)
+		rep.addCounts(&c.history)
+		for _, pop := range c.pops {
+			pops[pop.key] = append(pops[pop.key], pop)
 		}
 	}
 	for _, c := range clients {
@@ -28,44 +28,44 @@ func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, e
 			if err != nil {
 				return nil, err
 			}
-			v.checkSeries(c.name, s, seriesData{stored, inWrongDB, pops[s.key]}, t)
+			rep.checkSeries(c.name, s, seriesData{stored, inWrongDB, pops[s.key]}, t)
 			for _, id := range stored {
 				present[suspectRead{s.key, id}] = true
 			}
 		}
-		if err := v.checkInvariants(c.invariants, d); err != nil {
+		if err := rep.checkInvariants(c.invariants, d); err != nil {
 			return nil, err
 		}
 	}
 	for _, c := range clients {
-		v.checkStaleReads(c.name, c.suspectReads, present)
+		rep.checkStaleReads(c.name, c.suspectReads, present)
 	}
-	v.checkSubscribers(clients, t)
-	v.WriteGap = longestGap(v.survivingAcks, t.start, t.end)
-	if f.MaxWriteGap != 0 && v.WriteGap > f.MaxWriteGap {
-		v.GapExceeded = 1
+	rep.checkSubscribers(clients, t)
+	rep.WriteGap = longestGap(rep.survivingAcks, t.start, t.end)
+	if f.MaxWriteGap != 0 && rep.WriteGap > f.MaxWriteGap {
+		rep.GapExceeded = 1
 	}
-	v.ResumeDelay, v.Outage = resumeDelay(v.survivingAcks, t), t.outage()
-	return v, nil
+	rep.ResumeDelay, rep.Outage = resumeDelay(rep.survivingAcks, t), t.outage()
+	return rep, nil
 }
 
 // addCounts adds the counters of a history that need no comparison with the data.
-func (v *Report) addCounts(e *history) {
-	v.Replies += e.replies
-	v.Disconnects += len(e.disconnects)
-	v.Refused += e.refused
-	v.Timeouts += e.timeouts
-	v.Uncertain += e.errors[codeUncertain]
-	v.MasterDown += e.errors[codeMasterDown]
-	v.StaleCache += e.staleCache
-	v.WrongReplies += len(e.wrongReplies)
-	v.MaxLatency = max(v.MaxLatency, e.maxLatency)
-	mergeCounts(v.StateLost, e.stateLost)
-	mergeCounts(v.Errors, e.errors)
-	delete(v.Errors, codeUncertain)
-	delete(v.Errors, codeMasterDown)
-	for _, w := range e.wrongReplies {
-		v.addDetail("wrong replies", "%s", w)
+func (rep *Report) addCounts(h *history) {
+	rep.Replies += h.replies
+	rep.Disconnects += len(h.disconnects)
+	rep.Refused += h.refused
+	rep.Timeouts += h.timeouts
+	rep.Uncertain += h.errors[codeUncertain]
+	rep.MasterDown += h.errors[codeMasterDown]
+	rep.StaleCache += h.staleCache
+	rep.WrongReplies += len(h.wrongReplies)
+	rep.MaxLatency = max(rep.MaxLatency, h.maxLatency)
+	mergeCounts(rep.StateLost, h.stateLost)
+	mergeCounts(rep.Errors, h.errors)
+	delete(rep.Errors, codeUncertain)
+	delete(rep.Errors, codeMasterDown)
+	for _, w := range h.wrongReplies {
+		rep.addDetail("wrong replies", "%s", w)
 	}
 }
 
@@ -77,79 +77,79 @@ type seriesData struct {
 }
 
 // checkSeries compares the outcomes of a client's writes with the stored data.
-func (v *Report) checkSeries(owner string, s *series, p seriesData, t *timeline) {
+func (rep *Report) checkSeries(clientName string, s *series, data seriesData, t *timeline) {
 	count := make(map[string]int)
-	for _, id := range p.stored {
+	for _, id := range data.stored {
 		count[id]++
 	}
-	for _, k := range p.popped {
-		count[k.id]++
+	for _, pop := range data.popped {
+		count[pop.id]++
 	}
 	order := make(map[string]int, len(s.writes))
 	for i, w := range s.writes {
 		order[w.id] = i + 1
 		switch {
-		case w.outcome == acked && slices.Contains(p.inWrongDB, w.id):
-			v.StateLost["db"]++
+		case w.outcome == acked && slices.Contains(data.inWrongDB, w.id):
+			rep.StateLost["db"]++
 		case w.outcome == acked && count[w.id] == 0:
-			v.recordLostWrite(fmt.Sprintf("%s in %s", w.id, s.key), w.sentAt, w.doneAt, t)
+			rep.recordLostWrite(fmt.Sprintf("%s in %s", w.id, s.key), w.sentAt, w.doneAt, t)
 		case w.outcome == rejected && count[w.id] > 0:
-			v.FalseRejects++
-			v.addDetail("false rejects", "%s is in %s", w.id, s.key)
+			rep.FalseRejects++
+			rep.addDetail("false rejects", "%s is in %s", w.id, s.key)
 		}
 		if w.outcome == acked {
-			v.Acked++
+			rep.Acked++
 			// A popped element does not prove that the write survived: it may come from an old
 			// master.
 			if count[w.id] > 0 && !s.isQueue {
-				v.survivingAcks = append(v.survivingAcks, w.doneAt)
+				rep.survivingAcks = append(rep.survivingAcks, w.doneAt)
 			}
 		}
 	}
 	for id := range count {
 		if order[id] == 0 {
-			v.WrongReplies++
-			v.addDetail("wrong replies", "key %s of %s contains %q, which that client never wrote", s.key, owner, id)
+			rep.WrongReplies++
+			rep.addDetail("wrong replies", "key %s of %s contains %q, which that client never wrote", s.key, clientName, id)
 		}
 	}
 	if s.isQueue {
-		v.checkQueue(s, p, order, t)
+		rep.checkQueue(s, data, order, t)
 		return
 	}
-	v.checkDuplicates(s, count)
+	rep.checkDuplicates(s, count)
 	if !s.keyPerID {
-		v.checkOrder(s.key, p.stored, order)
+		rep.checkOrder(s.key, data.stored, order)
 	}
 }
 
 // recordLostWrite counts an acknowledged write or pop that is missing from the data.
-func (v *Report) recordLostWrite(what string, sent, done time.Duration, t *timeline) {
+func (rep *Report) recordLostWrite(what string, sent, done time.Duration, t *timeline) {
 	kind := "lost (lag)"
 	switch {
 	case sent < t.fencedAt:
 		kind = "lost (pre-fence)"
-		v.LostPreFence++
+		rep.LostPreFence++
 	case t.fencedAt > 0 || t.sentToOldMaster(sent, done):
 		kind = "lost (old master)"
-		v.LostOldMaster++
+		rep.LostOldMaster++
 	default:
-		v.LostLag++
+		rep.LostLag++
 	}
-	v.addDetail(kind, "%s, sent %.3fs, acknowledged %.3fs", what, sent.Seconds(), done.Seconds())
+	rep.addDetail(kind, "%s, sent %.3fs, acknowledged %.3fs", what, sent.Seconds(), done.Seconds())
 }
 
 // checkDuplicates counts IDs that are stored more than once.
-func (v *Report) checkDuplicates(s *series, count map[string]int) {
+func (rep *Report) checkDuplicates(s *series, count map[string]int) {
 	for id, n := range count {
 		if n > 1 {
-			v.Duplicates += n - 1
-			v.addDetail("duplicates", "%s in %s", id, s.key)
+			rep.Duplicates += n - 1
+			rep.addDetail("duplicates", "%s in %s", id, s.key)
 		}
 	}
 }
 
 // checkOrder counts IDs that are stored after an ID that was sent later.
-func (v *Report) checkOrder(key string, ids []string, order map[string]int) {
+func (rep *Report) checkOrder(key string, ids []string, order map[string]int) {
 	last := 0
 	for _, id := range ids {
 		n := order[id]
@@ -157,8 +157,8 @@ func (v *Report) checkOrder(key string, ids []string, order map[string]int) {
 			continue
 		}
 		if n < last {
-			v.Reordered++
-			v.addDetail("reordered", "%s in %s", id, key)
+			rep.Reordered++
+			rep.addDetail("reordered", "%s in %s", id, key)
 		}
 		last = n
 	}
@@ -166,69 +166,69 @@ func (v *Report) checkOrder(key string, ids []string, order map[string]int) {
 
 // checkQueue checks a queue's pops. If an element appears again after a promotion, it was popped on
 // the old master and the pop was lost. Without a promotion in between, it was pushed twice.
-func (v *Report) checkQueue(s *series, p seriesData, order map[string]int, t *timeline) {
-	first := make(map[string]popRecord)
+func (rep *Report) checkQueue(s *series, data seriesData, order map[string]int, t *timeline) {
+	lastPop := make(map[string]popRecord)
 	var ids []string
 	checkRepeatedPop := func(id string, earlier popRecord, now time.Duration) {
 		if t.promotedBetween(earlier.sentAt, now) {
-			v.recordLostWrite(fmt.Sprintf("the pop of %s from %s", id, s.key), earlier.sentAt, earlier.doneAt, t)
+			rep.recordLostWrite(fmt.Sprintf("the pop of %s from %s", id, s.key), earlier.sentAt, earlier.doneAt, t)
 			return
 		}
-		v.Duplicates++
-		v.addDetail("duplicates", "%s in %s", id, s.key)
+		rep.Duplicates++
+		rep.addDetail("duplicates", "%s in %s", id, s.key)
 	}
-	for _, k := range p.popped {
-		if earlier, seen := first[k.id]; seen {
-			checkRepeatedPop(k.id, earlier, k.doneAt)
+	for _, pop := range data.popped {
+		if earlier, seen := lastPop[pop.id]; seen {
+			checkRepeatedPop(pop.id, earlier, pop.doneAt)
 		} else {
-			ids = append(ids, k.id)
+			ids = append(ids, pop.id)
 		}
-		first[k.id] = k
+		lastPop[pop.id] = pop
 	}
-	for _, id := range p.stored {
-		if earlier, seen := first[id]; seen {
+	for _, id := range data.stored {
+		if earlier, seen := lastPop[id]; seen {
 			checkRepeatedPop(id, earlier, t.end)
 		}
 	}
-	v.checkOrder(s.key, ids, order)
+	rep.checkOrder(s.key, ids, order)
 }
 
 // checkInvariants counts the violated invariants.
-func (v *Report) checkInvariants(invariants []invariantCheck, d *finalData) error {
+func (rep *Report) checkInvariants(invariants []invariantCheck, d *finalData) error {
 	for _, check := range invariants {
 		violations, err := check(d)
 		if err != nil {
 			return err
 		}
-		v.Inconsistent += len(violations)
-		for _, b := range violations {
-			v.addDetail("inconsistent", "%s", b)
+		rep.Inconsistent += len(violations)
+		for _, violation := range violations {
+			rep.addDetail("inconsistent", "%s", violation)
 		}
 	}
 	return nil
 }
 
 // checkStaleReads counts the reads that missed a write that is in the final data.
-func (v *Report) checkStaleReads(reader string, suspects []suspectRead, present map[suspectRead]bool) {
-	for _, b := range suspects {
-		if present[b] {
-			v.StaleReads++
-			v.addDetail("stale reads", "%s did not see %s", reader, b.id)
+func (rep *Report) checkStaleReads(reader string, suspects []suspectRead, present map[suspectRead]bool) {
+	for _, read := range suspects {
+		if present[read] {
+			rep.StaleReads++
+			rep.addDetail("stale reads", "%s did not see %s", reader, read.id)
 		}
 	}
 }
 
 // longestGap returns the longest interval between from and end that contains none of the given
 // times.
-func longestGap(at []time.Duration, from, end time.Duration) (gap time.Duration) {
-	slices.Sort(at)
+func longestGap(times []time.Duration, from, end time.Duration) (gap time.Duration) {
+	slices.Sort(times)
 	last := from
-	for _, k := range append(at, end) {
-		if k > end {
-			k = end
+	for _, t := range append(times, end) {
+		if t > end {
+			t = end
 		}
-		gap = max(gap, k-last)
-		last = max(last, k)
+		gap = max(gap, t-last)
+		last = max(last, t)
 	}
 	return gap
 }

@@ -30,26 +30,26 @@ type deliveryResult struct {
 // evaluate finds the messages that the subscriber should have received. After a disruption, the
 // subscription counts as restored from the first delivered message, or after resubscribeTimeout at
 // the latest.
-func (h deliveryLog) evaluate() (r deliveryResult) {
+func (l deliveryLog) evaluate() (r deliveryResult) {
 	delivered := make(map[int]bool)
-	for i, a := range h.received {
-		if delivered[a.seq] {
+	for i, d := range l.received {
+		if delivered[d.seq] {
 			r.duplicates++
-		} else if i > 0 && a.seq < h.received[i-1].seq {
+		} else if i > 0 && d.seq < l.received[i-1].seq {
 			r.reordered++
 		}
-		delivered[a.seq] = true
+		delivered[d.seq] = true
 	}
 	next := 0                     // index into h.disruptions
 	var disruptedAt time.Duration // time of the last disruption
 	resumed := false              // a message sent since then was delivered
-	for _, m := range h.published {
-		for next < len(h.disruptions) && h.disruptions[next] <= m.doneAt {
-			disruptedAt, resumed = h.disruptions[next], false
+	for _, m := range l.published {
+		for next < len(l.disruptions) && l.disruptions[next] <= m.doneAt {
+			disruptedAt, resumed = l.disruptions[next], false
 			next++
 		}
 		overdue := m.sentAt > disruptedAt+resubscribeTimeout
-		nearDisruption := next < len(h.disruptions) && h.disruptions[next]-m.doneAt < disruptionMargin
+		nearDisruption := next < len(l.disruptions) && l.disruptions[next]-m.doneAt < disruptionMargin
 		switch {
 		case delivered[m.seq]:
 			resumed = resumed || m.sentAt >= disruptedAt
@@ -65,29 +65,29 @@ func (h deliveryLog) evaluate() (r deliveryResult) {
 }
 
 // checkSubscribers evaluates every subscriber against its publisher.
-func (v *Report) checkSubscribers(clients []*client, t *timeline) {
-	for _, p := range clients {
-		if p.published == nil {
+func (rep *Report) checkSubscribers(clients []*client, t *timeline) {
+	for _, pub := range clients {
+		if pub.published == nil {
 			continue
 		}
-		for _, s := range clients {
-			if s.topic != p.topic || s == p {
+		for _, sub := range clients {
+			if sub.topic != pub.topic || sub == pub {
 				continue
 			}
-			v.addDeliveryResult(s.name, deliveryLog{p.published, s.received, t.disruptions(p.disconnects, s.disconnects)}.evaluate())
+			rep.addDeliveryResult(sub.name, deliveryLog{pub.published, sub.received, t.disruptions(pub.disconnects, sub.disconnects)}.evaluate())
 		}
 	}
 }
 
-func (v *Report) addDeliveryResult(subscriber string, r deliveryResult) {
-	v.MissedMessages += len(r.missed)
-	v.GapMessages += r.missedInGap
-	v.Duplicates += r.duplicates
-	v.Reordered += r.reordered
+func (rep *Report) addDeliveryResult(subscriber string, r deliveryResult) {
+	rep.MissedMessages += len(r.missed)
+	rep.GapMessages += r.missedInGap
+	rep.Duplicates += r.duplicates
+	rep.Reordered += r.reordered
 	if r.neverResumed {
-		v.StateLost["subscription"]++
+		rep.StateLost["subscription"]++
 	}
 	for _, seq := range r.missed {
-		v.addDetail("missed msgs", "%s never received message %d", subscriber, seq)
+		rep.addDetail("missed msgs", "%s never received message %d", subscriber, seq)
 	}
 }

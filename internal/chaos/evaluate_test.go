@@ -55,13 +55,13 @@ func TestCheckSeries(t *testing.T) {
 			seriesData{popped: []popRecord{{id: "b"}, {id: "a"}}}, Report{Acked: 2, Reordered: 1}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			v := newReport()
-			v.checkSeries("x", &tt.series, tt.data, promoted)
-			if v.Acked != tt.want.Acked {
-				t.Errorf("%d acknowledged writes, want %d", v.Acked, tt.want.Acked)
+			rep := newReport()
+			rep.checkSeries("x", &tt.series, tt.data, promoted)
+			if rep.Acked != tt.want.Acked {
+				t.Errorf("%d acknowledged writes, want %d", rep.Acked, tt.want.Acked)
 			}
 			for _, c := range Columns {
-				if got, want := c.count(v), c.count(&tt.want); got != want {
+				if got, want := c.count(rep), c.count(&tt.want); got != want {
 					t.Errorf("%s = %d, want %d", c.Name, got, want)
 				}
 			}
@@ -76,23 +76,23 @@ func TestLossesAreClassifiedByFenceTime(t *testing.T) {
 	minoritySide, majoritySide := faultByName(t, "f8"), faultByName(t, "f5n")
 	split := &timeline{promotions: []time.Duration{10 * second}, fencedAt: 12 * second, end: 30 * second}
 	s := series{writes: []write{writeAt("a", 9, acked), writeAt("b", 11, acked), writeAt("c", 13, acked), writeAt("d", 14, acked)}}
-	v := newReport()
-	v.checkSeries("x", &s, seriesData{stored: []string{"d"}}, split)
-	if v.LostPreFence != 2 || v.LostOldMaster != 1 || v.LostLag != 0 {
-		t.Errorf("LostPreFence, LostOldMaster, LostLag = %d, %d, %d, want 2, 1, 0", v.LostPreFence, v.LostOldMaster, v.LostLag)
+	rep := newReport()
+	rep.checkSeries("x", &s, seriesData{stored: []string{"d"}}, split)
+	if rep.LostPreFence != 2 || rep.LostOldMaster != 1 || rep.LostLag != 0 {
+		t.Errorf("LostPreFence, LostOldMaster, LostLag = %d, %d, %d, want 2, 1, 0", rep.LostPreFence, rep.LostOldMaster, rep.LostLag)
 	}
-	if got := v.FailedColumns(minoritySide, "confirmed"); !slices.Equal(got, []string{"lost (old master)"}) {
+	if got := rep.FailedColumns(minoritySide, "confirmed"); !slices.Equal(got, []string{"lost (old master)"}) {
 		t.Errorf("f8 with a loss after the fence: failed columns = %q", got)
 	}
-	v.LostOldMaster = 0
-	if got := v.FailedColumns(minoritySide, "confirmed"); len(got) != 0 {
+	rep.LostOldMaster = 0
+	if got := rep.FailedColumns(minoritySide, "confirmed"); len(got) != 0 {
 		t.Errorf("f8 with losses before the fence only: failed columns = %q, want none", got)
 	}
-	if got := v.FailedColumns(majoritySide, "confirmed"); !slices.Equal(got, []string{"lost (pre-fence)"}) {
+	if got := rep.FailedColumns(majoritySide, "confirmed"); !slices.Equal(got, []string{"lost (pre-fence)"}) {
 		t.Errorf("f5n: failed columns = %q", got)
 	}
 	for release, want := range map[string][]string{"promoted": nil, "confirmed": {"lost (pre-fence)"}} {
-		if got := v.FailedColumns(faultByName(t, "f10"), release); !slices.Equal(got, want) {
+		if got := rep.FailedColumns(faultByName(t, "f10"), release); !slices.Equal(got, want) {
 			t.Errorf("f10 with release %s: failed columns = %q", release, got)
 		}
 	}
@@ -161,18 +161,18 @@ func TestDeliveryLogEvaluate(t *testing.T) {
 		{"never resubscribed", "xxx---------", []time.Duration{2500 * time.Millisecond}, deliveryResult{missedInGap: 5, missed: []int{9, 10, 11, 12}, neverResumed: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			h := deliveryLog{disruptions: tt.disruptions}
+			l := deliveryLog{disruptions: tt.disruptions}
 			for i, letter := range tt.delivered {
 				m := message{seq: i + 1, sentAt: time.Duration(i) * second, doneAt: time.Duration(i) * second, outcome: acked}
 				if letter == 'u' {
 					m.outcome = unknown
 				}
-				h.published = append(h.published, m)
+				l.published = append(l.published, m)
 				if letter == 'x' {
-					h.received = append(h.received, delivery{m.seq, m.sentAt})
+					l.received = append(l.received, delivery{m.seq, m.sentAt})
 				}
 			}
-			r := h.evaluate()
+			r := l.evaluate()
 			if !slices.Equal(r.missed, tt.want.missed) || r.missedInGap != tt.want.missedInGap || r.neverResumed != tt.want.neverResumed {
 				t.Errorf("got %+v, want %+v", r, tt.want)
 			}
@@ -220,18 +220,18 @@ func TestCounterConflicts(t *testing.T) {
 }
 
 func TestRecordErrorGroupsByCode(t *testing.T) {
-	e := history{errors: map[string]int{}}
+	h := history{errors: map[string]int{}}
 	for _, text := range []string{"READONLY You can't", "READONLY", "ERR no such key", "UNCERTAIN it may"} {
-		e.recordError(text)
+		h.recordError(text)
 	}
 	for range 2 * maxErrorKinds {
-		e.recordError("ERR " + strings.Repeat("x", len(e.errors)))
+		h.recordError("ERR " + strings.Repeat("x", len(h.errors)))
 	}
-	if e.errors["READONLY"] != 2 || e.errors["ERR no such key"] != 1 || e.errors[codeUncertain] != 1 {
-		t.Errorf("got %v", e.errors)
+	if h.errors["READONLY"] != 2 || h.errors["ERR no such key"] != 1 || h.errors[codeUncertain] != 1 {
+		t.Errorf("got %v", h.errors)
 	}
-	if len(e.errors) > maxErrorKinds+1 {
-		t.Errorf("%d kinds of errors recorded, want at most maxErrorKinds+1", len(e.errors))
+	if len(h.errors) > maxErrorKinds+1 {
+		t.Errorf("%d kinds of errors recorded, want at most maxErrorKinds+1", len(h.errors))
 	}
 }
 

@@ -84,197 +84,197 @@ var Faults = []Fault{
 		setUp: setUpVIP, inject: injectQuorumLoss},
 }
 
-func injectNothing(_ context.Context, s *injector) error {
-	s.recordEvent("no fault injected")
+func injectNothing(_ context.Context, inj *injector) error {
+	inj.recordEvent("no fault injected")
 	return nil
 }
 
-func injectPlannedFailover(ctx context.Context, s *injector) error {
-	_, err := s.failover(ctx)
+func injectPlannedFailover(ctx context.Context, inj *injector) error {
+	_, err := inj.failover(ctx)
 	return err
 }
 
 // injectSwitchover makes the endpoint perform the failover.
-func injectSwitchover(ctx context.Context, s *injector) error {
-	old, err := s.awaitVerifiedMaster(ctx)
+func injectSwitchover(ctx context.Context, inj *injector) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if s.endpoint.Switchover == nil {
+	if inj.endpoint.Switchover == nil {
 		return errors.New("this endpoint does not support switchover")
 	}
-	s.recordEvent("requested a switchover from %s", old.Name)
-	if err := s.endpoint.Switchover(ctx); err != nil {
+	inj.recordEvent("requested a switchover from %s", old.Name)
+	if err := inj.endpoint.Switchover(ctx); err != nil {
 		return err
 	}
-	s.recordEvent("the endpoint reported that the switchover succeeded")
-	_, err = s.awaitNewMaster(ctx, old)
+	inj.recordEvent("the endpoint reported that the switchover succeeded")
+	_, err = inj.awaitNewMaster(ctx, old)
 	return err
 }
 
 // failover requests a planned failover and waits for the new master.
-func (s *injector) failover(ctx context.Context) (master *redistest.Node, err error) {
-	old, err := s.awaitVerifiedMaster(ctx)
+func (inj *injector) failover(ctx context.Context) (master *redistest.Node, err error) {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Failover(ctx); err != nil {
+	if err := inj.Failover(ctx); err != nil {
 		return nil, err
 	}
-	s.recordEvent("requested a failover from %s", old.Name)
-	return s.awaitNewMaster(ctx, old)
+	inj.recordEvent("requested a failover from %s", old.Name)
+	return inj.awaitNewMaster(ctx, old)
 }
 
 // killMaster kills the master and waits for the new one.
-func (s *injector) killMaster(ctx context.Context) (old *redistest.Node, err error) {
-	if old, err = s.awaitVerifiedMaster(ctx); err != nil {
+func (inj *injector) killMaster(ctx context.Context) (old *redistest.Node, err error) {
+	if old, err = inj.awaitVerifiedMaster(ctx); err != nil {
 		return nil, err
 	}
 	old.Kill()
-	s.recordEvent("killed %s", old.Name)
-	_, err = s.awaitNewMaster(ctx, old)
+	inj.recordEvent("killed %s", old.Name)
+	_, err = inj.awaitNewMaster(ctx, old)
 	return old, err
 }
 
-func injectMasterKill(ctx context.Context, s *injector) error {
-	_, err := s.killMaster(ctx)
+func injectMasterKill(ctx context.Context, inj *injector) error {
+	_, err := inj.killMaster(ctx)
 	return err
 }
 
-func injectMasterFreeze(ctx context.Context, s *injector) error {
-	old, err := s.awaitVerifiedMaster(ctx)
+func injectMasterFreeze(ctx context.Context, inj *injector) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
 	if err := old.Freeze(); err != nil {
 		return err
 	}
-	s.recordEvent("froze %s", old.Name)
-	_, err = s.awaitNewMaster(ctx, old)
+	inj.recordEvent("froze %s", old.Name)
+	_, err = inj.awaitNewMaster(ctx, old)
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.recordEvent("resumed %s", old.Name)
+	inj.recordEvent("resumed %s", old.Name)
 	return errors.Join(err, old.Thaw())
 }
 
-func injectEmptyRestart(ctx context.Context, s *injector) error {
-	old, err := s.killMaster(ctx)
+func injectEmptyRestart(ctx context.Context, inj *injector) error {
+	old, err := inj.killMaster(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, 200*time.Millisecond)
 	}
 	if err == nil {
-		s.recordEvent("restarted %s without data", old.Name)
+		inj.recordEvent("restarted %s without data", old.Name)
 		err = old.Restart(ctx, redistest.WipeData)
 	}
 	return err
 }
 
-func injectEndpointFreeze(ctx context.Context, s *injector) error {
-	return s.failoverWithFrozenEndpoint(ctx, rand.N(200*time.Millisecond), func() error { return nil })
+func injectEndpointFreeze(ctx context.Context, inj *injector) error {
+	return inj.failoverWithFrozenEndpoint(ctx, rand.N(200*time.Millisecond), func() error { return nil })
 }
 
 // failoverWithFrozenEndpoint requests a failover and freezes the endpoint after the given delay.
 // Once a replica is promoted, it calls beforeThaw and resumes the endpoint, which then starts
 // working with a stale view of the cluster.
-func (s *injector) failoverWithFrozenEndpoint(ctx context.Context, after time.Duration, beforeThaw func() error) error {
-	old, err := s.awaitVerifiedMaster(ctx)
+func (inj *injector) failoverWithFrozenEndpoint(ctx context.Context, delay time.Duration, beforeThaw func() error) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.Failover(ctx); err != nil {
+	if err := inj.Failover(ctx); err != nil {
 		return err
 	}
-	if err := rig.Sleep(ctx, after); err != nil {
+	if err := rig.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	if err := s.endpoint.Process.Freeze(); err != nil {
+	if err := inj.endpoint.Process.Freeze(); err != nil {
 		return err
 	}
-	s.recordEvent("froze the endpoint %v after requesting the failover", after)
-	if err = s.awaitPromotion(ctx, old); err == nil {
+	inj.recordEvent("froze the endpoint %v after requesting the failover", delay)
+	if err = inj.awaitPromotion(ctx, old); err == nil {
 		err = beforeThaw()
 	}
-	s.recordEvent("resumed the endpoint")
-	if err = errors.Join(err, s.endpoint.Process.Thaw()); err != nil {
+	inj.recordEvent("resumed the endpoint")
+	if err = errors.Join(err, inj.endpoint.Process.Thaw()); err != nil {
 		return err
 	}
-	_, err = s.awaitNewMaster(ctx, old)
+	_, err = inj.awaitNewMaster(ctx, old)
 	return err
 }
 
-func injectKillWithFrozenSentinel(ctx context.Context, s *injector) error {
-	first := s.Sentinels[0]
+func injectKillWithFrozenSentinel(ctx context.Context, inj *injector) error {
+	first := inj.Sentinels[0]
 	if err := first.Freeze(); err != nil {
 		return err
 	}
-	s.recordEvent("froze %s", first.Name)
-	_, err := s.killMaster(ctx)
+	inj.recordEvent("froze %s", first.Name)
+	_, err := inj.killMaster(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, time.Second)
 	}
-	s.recordEvent("resumed %s", first.Name)
+	inj.recordEvent("resumed %s", first.Name)
 	return errors.Join(err, first.Thaw())
 }
 
-func injectMasterPartition(ctx context.Context, s *injector) error {
-	return s.isolateMaster(ctx)
+func injectMasterPartition(ctx context.Context, inj *injector) error {
+	return inj.isolateMaster(ctx)
 }
 
-func injectMinorityPartition(ctx context.Context, s *injector) error {
-	return s.isolateMaster(ctx, s.Endpoint())
+func injectMinorityPartition(ctx context.Context, inj *injector) error {
+	return inj.isolateMaster(ctx, inj.Endpoint())
 }
 
 // healAfter is how long a partition lasts after the majority side has failed over.
 const healAfter = 5 * time.Second
 
 // isolateMaster partitions the master, the first Sentinel and extraHosts from the rest.
-func (s *injector) isolateMaster(ctx context.Context, extraHosts ...*redistest.Host) error {
-	old, err := s.awaitVerifiedMaster(ctx)
+func (inj *injector) isolateMaster(ctx context.Context, extraHosts ...*redistest.Host) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.Partition(append(extraHosts, redistest.Hosts(old, s.Sentinels[0])...), nil); err != nil {
+	if err := inj.Partition(append(extraHosts, redistest.Hosts(old, inj.Sentinels[0])...), nil); err != nil {
 		return err
 	}
-	s.recordEvent("partitioned %s from the majority", old.Name)
-	_, err = s.awaitNewMaster(ctx, old)
+	inj.recordEvent("partitioned %s from the majority", old.Name)
+	_, err = inj.awaitNewMaster(ctx, old)
 	if err == nil {
 		err = rig.Sleep(ctx, healAfter)
 	}
-	s.recordEvent("healed the partition")
-	return errors.Join(err, s.Heal())
+	inj.recordEvent("healed the partition")
+	return errors.Join(err, inj.Heal())
 }
 
-func injectSentinelOutage(ctx context.Context, s *injector) error {
-	return s.killAndRestartSentinels(ctx, s.Sentinels)
+func injectSentinelOutage(ctx context.Context, inj *injector) error {
+	return inj.killAndRestartSentinels(ctx, inj.Sentinels)
 }
 
 // killAndRestartSentinels kills the given Sentinels and restarts them after six seconds.
-func (s *injector) killAndRestartSentinels(ctx context.Context, sentinels []*redistest.Node) error {
+func (inj *injector) killAndRestartSentinels(ctx context.Context, sentinels []*redistest.Node) error {
 	for _, n := range sentinels {
 		n.Kill()
 	}
-	s.recordEvent("killed %d Sentinels", len(sentinels))
+	inj.recordEvent("killed %d Sentinels", len(sentinels))
 	err := rig.Sleep(ctx, 6*time.Second)
 	for _, n := range sentinels {
 		if err == nil {
 			err = n.Restart(ctx, redistest.KeepData)
 		}
 	}
-	s.recordEvent("restarted the Sentinels")
+	inj.recordEvent("restarted the Sentinels")
 	return err
 }
 
 // injectRepeatedFailovers starts each failover as soon as a replica is in sync, without waiting for
 // full recovery. Often the previous master has not been demoted yet.
-func injectRepeatedFailovers(ctx context.Context, s *injector) error {
+func injectRepeatedFailovers(ctx context.Context, inj *injector) error {
 	for range 10 {
-		master, err := s.failover(ctx)
+		master, err := inj.failover(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.awaitSyncedReplica(ctx, master); err != nil {
+		if err := inj.awaitSyncedReplica(ctx, master); err != nil {
 			return err
 		}
 	}
@@ -285,22 +285,22 @@ func injectRepeatedFailovers(ctx context.Context, s *injector) error {
 // again.
 const goalAfterHeal = 200 * time.Millisecond
 
-func injectUnreachableMaster(ctx context.Context, s *injector) error {
-	master, err := s.awaitVerifiedMaster(ctx)
+func injectUnreachableMaster(ctx context.Context, inj *injector) error {
+	master, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	endpoint := []*redistest.Host{s.Endpoint()}
-	if err := s.Partition(endpoint, redistest.Hosts(nodesExcept(s.Nodes, master)...)); err != nil {
+	endpoint := []*redistest.Host{inj.Endpoint()}
+	if err := inj.Partition(endpoint, redistest.Hosts(nodesExcept(inj.Nodes, master)...)); err != nil {
 		return err
 	}
-	s.recordEvent("partitioned the endpoint from all replicas")
-	_, err = s.failover(ctx)
+	inj.recordEvent("partitioned the endpoint from all replicas")
+	_, err = inj.failover(ctx)
 	if err == nil {
 		err = rig.Sleep(ctx, 3*time.Second)
 	}
-	err = errors.Join(err, s.Heal())
-	s.recordEvent("healed the partition")
-	s.healedAt = s.elapsed()
+	err = errors.Join(err, inj.Heal())
+	inj.recordEvent("healed the partition")
+	inj.healedAt = inj.elapsed()
 	return err
 }

@@ -20,21 +20,21 @@ const sentinelDeathSlack = 250 * time.Millisecond
 
 // injectLeaderCrash makes the failover leader crash as soon as it learns of the promotion. The
 // other Sentinels never learn of it and turn the promoted node back into a replica.
-func injectLeaderCrash(ctx context.Context, s *injector) error {
-	leader := s.Sentinels[0]
+func injectLeaderCrash(ctx context.Context, inj *injector) error {
+	leader := inj.Sentinels[0]
 	if _, err := leader.Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {
 		return err
 	}
-	if _, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.MasterName()); err != nil {
+	if _, err := leader.Do(ctx, "SENTINEL", "FAILOVER", inj.MasterName()); err != nil {
 		return err
 	}
-	s.recordEvent("requested a failover from %s, which will crash after the promotion", leader.Name)
+	inj.recordEvent("requested a failover from %s, which will crash after the promotion", leader.Name)
 	return retry(ctx, func() error {
 		if leader.Alive() {
 			return errors.New(leader.Name + " is still alive")
 		}
-		s.recordEvent("%s died", leader.Name)
-		s.fenceDeadline = s.elapsed() + sentinelDeathSlack
+		inj.recordEvent("%s died", leader.Name)
+		inj.fenceDeadline = inj.elapsed() + sentinelDeathSlack
 		return nil
 	})
 }
@@ -45,44 +45,44 @@ const sentinelPollWait = 5 * time.Second
 
 // injectForeignSentinel starts another application's Sentinel at an address that the endpoint
 // knows, then runs a planned failover.
-func injectForeignSentinel(ctx context.Context, s *injector) error {
-	foreignSentinel := s.foreign.Sentinels[0]
+func injectForeignSentinel(ctx context.Context, inj *injector) error {
+	foreignSentinel := inj.foreign.Sentinels[0]
 	if err := foreignSentinel.Restart(ctx, redistest.KeepData); err != nil {
 		return err
 	}
-	s.recordEvent("another application's Sentinel reports master %s with epoch %d", s.foreign.Nodes[0].Addr, foreignEpoch)
+	inj.recordEvent("another application's Sentinel reports master %s with epoch %d", inj.foreign.Nodes[0].Addr, foreignEpoch)
 	if err := rig.Sleep(ctx, sentinelPollWait); err != nil {
 		return err
 	}
-	_, err := s.failover(ctx)
+	_, err := inj.failover(ctx)
 	return err
 }
 
 // requestFailover asks leader for a planned failover, retrying until it accepts.
-func (s *injector) requestFailover(ctx context.Context, leader *redistest.Node) error {
+func (inj *injector) requestFailover(ctx context.Context, leader *redistest.Node) error {
 	err := retry(ctx, func() error {
-		_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", s.MasterName())
+		_, err := leader.Do(ctx, "SENTINEL", "FAILOVER", inj.MasterName())
 		return err
 	})
-	s.recordEvent("asked %s to lead a failover", leader.Name)
+	inj.recordEvent("asked %s to lead a failover", leader.Name)
 	return err
 }
 
 // injectFailoverPerSentinel makes each Sentinel lead one failover. This covers both the Sentinel
 // that the endpoint queries and the one whose events it receives.
-func injectFailoverPerSentinel(ctx context.Context, s *injector) error {
-	for _, leader := range s.Sentinels {
-		old, err := s.awaitVerifiedMaster(ctx)
+func injectFailoverPerSentinel(ctx context.Context, inj *injector) error {
+	for _, leader := range inj.Sentinels {
+		old, err := inj.awaitVerifiedMaster(ctx)
 		if err != nil {
 			return err
 		}
-		if err := s.awaitSyncedReplica(ctx, old); err != nil {
+		if err := inj.awaitSyncedReplica(ctx, old); err != nil {
 			return err
 		}
-		if err := s.requestFailover(ctx, leader); err != nil {
+		if err := inj.requestFailover(ctx, leader); err != nil {
 			return err
 		}
-		if _, err := s.awaitNewMaster(ctx, old); err != nil {
+		if _, err := inj.awaitNewMaster(ctx, old); err != nil {
 			return err
 		}
 	}
@@ -97,43 +97,43 @@ const staleRoleDelay = 9350 * time.Millisecond
 // injectRevertedFailover fails over, then fails back to the first master just before the Sentinel
 // that demoted it refreshes its role. To that Sentinel the node appears to have been a master for
 // ten seconds, so it demotes the node again before the leader announces the promotion.
-func injectRevertedFailover(ctx context.Context, s *injector) error {
-	old, err := s.awaitVerifiedMaster(ctx)
+func injectRevertedFailover(ctx context.Context, inj *injector) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	current, err := s.failover(ctx)
+	current, err := inj.failover(ctx)
 	if err != nil {
 		return err
 	}
-	for _, n := range nodesExcept(nodesExcept(s.Nodes, old), current) {
+	for _, n := range nodesExcept(nodesExcept(inj.Nodes, old), current) {
 		if _, err := n.Do(ctx, "CONFIG", "SET", "replica-priority", "0"); err != nil {
 			return err
 		}
 	}
-	demotedBy, err := s.awaitDemotion(ctx, old, 0)
+	demotedBy, err := inj.awaitDemotion(ctx, old, 0)
 	if err != nil {
 		return err
 	}
-	s.recordEvent("%s demoted %s", demotedBy.Name, old.Name)
+	inj.recordEvent("%s demoted %s", demotedBy.Name, old.Name)
 	if err := rig.Sleep(ctx, staleRoleDelay); err != nil {
 		return err
 	}
-	if err := s.requestFailover(ctx, nodesExcept(s.Sentinels, demotedBy)[0]); err != nil {
+	if err := inj.requestFailover(ctx, nodesExcept(inj.Sentinels, demotedBy)[0]); err != nil {
 		return err
 	}
-	if demotedBy, err = s.awaitDemotion(ctx, old, 1); err == nil {
-		s.recordEvent("%s demoted %s again", demotedBy.Name, old.Name)
+	if demotedBy, err = inj.awaitDemotion(ctx, old, 1); err == nil {
+		inj.recordEvent("%s demoted %s again", demotedBy.Name, old.Name)
 	}
 	return err
 }
 
 // awaitDemotion waits until the Sentinels have demoted n more than the given number of times. It
 // returns the last Sentinel in the list that did so.
-func (s *injector) awaitDemotion(ctx context.Context, n *redistest.Node, times int) (demotedBy *redistest.Node, err error) {
+func (inj *injector) awaitDemotion(ctx context.Context, n *redistest.Node, times int) (demotedBy *redistest.Node, err error) {
 	err = retry(ctx, func() error {
 		count := 0
-		for _, sentinel := range s.Sentinels {
+		for _, sentinel := range inj.Sentinels {
 			if c := strings.Count(sentinel.Log(), "+convert-to-slave slave "+n.Addr+" "); c > 0 {
 				count, demotedBy = count+c, sentinel
 			}

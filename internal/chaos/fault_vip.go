@@ -18,9 +18,9 @@ import (
 const vipNodes = 2
 
 // setUpVIP picks a virtual address in the endpoints' subnet.
-func setUpVIP(_ context.Context, s *Env) error {
-	endpointAddr := s.Endpoint().Addr()
-	s.virtualAddr = endpointAddr[:strings.LastIndexByte(endpointAddr, '.')] + ".100"
+func setUpVIP(_ context.Context, env *Env) error {
+	endpointAddr := env.Endpoint().Addr()
+	env.virtualAddr = endpointAddr[:strings.LastIndexByte(endpointAddr, '.')] + ".100"
 	return nil
 }
 
@@ -30,16 +30,16 @@ const vipConf = `vip: [{name: chaos, interface: eth0, addresses: [%s], router_id
 // startVIPGroup starts holdfast on every endpoint host except the clients'. It starts them in
 // sequence, so the first one owns the address. Status and Switchover of the result go to that
 // instance.
-func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
+func (h holdfastLauncher) startVIPGroup(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
 	var all []*RunningEndpoint
 	stop := func() {
-		for _, f := range all {
-			f.Stop()
+		for _, e := range all {
+			e.Stop()
 		}
 	}
 	state := vip.Master
-	for _, host := range s.Endpoints()[:vipNodes] {
-		endpoint, err := h.start(s, host, log)
+	for _, host := range env.Endpoints()[:vipNodes] {
+		endpoint, err := h.start(env, host, log)
 		if err == nil {
 			all = append(all, endpoint)
 			err = endpoint.awaitVIPState(ctx, state)
@@ -56,9 +56,9 @@ func (h holdfastLauncher) startVIPGroup(ctx context.Context, s *Env, log io.Writ
 }
 
 // awaitVIPState waits until holdfast is ready and its VRRP router is in the given state.
-func (f *RunningEndpoint) awaitVIPState(ctx context.Context, state vip.State) error {
+func (e *RunningEndpoint) awaitVIPState(ctx context.Context, state vip.State) error {
 	return retry(ctx, func() error {
-		st, err := f.Status(ctx)
+		st, err := e.Status(ctx)
 		if err == nil && (!st.Ready || len(st.Routers) != 1 || st.Routers[0].State != state) {
 			err = fmt.Errorf("not ready in state %s: %q, %+v", state, st.NotReady, st.Routers)
 		}
@@ -67,21 +67,21 @@ func (f *RunningEndpoint) awaitVIPState(ctx context.Context, state vip.State) er
 }
 
 // injectVIPOwnerPartition partitions the owner of the virtual address from the master only.
-func injectVIPOwnerPartition(ctx context.Context, s *injector) error {
-	master, err := s.awaitVerifiedMaster(ctx)
+func injectVIPOwnerPartition(ctx context.Context, inj *injector) error {
+	master, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.Partition([]*redistest.Host{s.Endpoint()}, redistest.Hosts(master)); err != nil {
+	if err := inj.Partition([]*redistest.Host{inj.Endpoint()}, redistest.Hosts(master)); err != nil {
 		return err
 	}
-	s.recordEvent("partitioned the owner of the virtual address from %s", master.Name)
+	inj.recordEvent("partitioned the owner of the virtual address from %s", master.Name)
 	err = rig.Sleep(ctx, healAfter)
-	s.recordEvent("healed the partition")
-	return errors.Join(err, s.Heal())
+	inj.recordEvent("healed the partition")
+	return errors.Join(err, inj.Heal())
 }
 
 // injectQuorumLoss temporarily kills all but one Sentinel, which leaves too few for a failover.
-func injectQuorumLoss(ctx context.Context, s *injector) error {
-	return s.killAndRestartSentinels(ctx, s.Sentinels[1:])
+func injectQuorumLoss(ctx context.Context, inj *injector) error {
+	return inj.killAndRestartSentinels(ctx, inj.Sentinels[1:])
 }

@@ -17,7 +17,7 @@ import (
 
 // proxyBehavior returns the replies to a batch of commands from one client. A correct one forwards
 // each command. A nil result closes the client.
-type proxyBehavior func(l *faultyConn, commands []redcon.Command) []string
+type proxyBehavior func(fc *faultyConn, commands []redcon.Command) []string
 
 // bugCount counts how often a faulty proxy has misbehaved.
 var bugCount atomic.Int64
@@ -52,12 +52,12 @@ type faultyConn struct {
 func faultyProxy(behavior proxyBehavior) Endpoint { return faultyProxyDroppingSubs(behavior, 0) }
 
 func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration) Endpoint {
-	return func(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
-		master, err := s.Master(ctx)
+	return func(ctx context.Context, env *Env, _ io.Writer) (*RunningEndpoint, error) {
+		master, err := env.Master(ctx)
 		if err != nil {
 			return nil, err
 		}
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return nil, err
 		}
@@ -65,69 +65,69 @@ func faultyProxyDroppingSubs(behavior proxyBehavior, dropSubsAfter time.Duration
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for {
-				client, err := l.Accept()
+				client, err := ln.Accept()
 				if err != nil {
 					return
 				}
 				conn := &faultyConn{target: master.Addr, client: client, lastReplies: map[string]string{}, dropSubsAfter: dropSubsAfter}
-				if s.foreign != nil {
-					conn.foreignAddr = s.foreign.Nodes[0].Addr
+				if env.foreign != nil {
+					conn.foreignAddr = env.foreign.Nodes[0].Addr
 				}
 				wg.Go(func() { serveFaulty(ctx, conn, behavior) })
 			}
 		})
-		return &RunningEndpoint{Addr: l.Addr().String(), Stop: func() { cancel(); l.Close(); wg.Wait() }}, nil
+		return &RunningEndpoint{Addr: ln.Addr().String(), Stop: func() { cancel(); ln.Close(); wg.Wait() }}, nil
 	}
 }
 
-func serveFaulty(ctx context.Context, l *faultyConn, behavior proxyBehavior) {
-	defer l.client.Close()
-	defer context.AfterFunc(ctx, func() { l.client.Close() })()
-	if l.redial() != nil {
+func serveFaulty(ctx context.Context, fc *faultyConn, behavior proxyBehavior) {
+	defer fc.client.Close()
+	defer context.AfterFunc(ctx, func() { fc.client.Close() })()
+	if fc.redial() != nil {
 		return
 	}
-	defer func() { l.upstream.Close() }()
-	in := redcon.NewReader(l.client)
+	defer func() { fc.upstream.Close() }()
+	in := redcon.NewReader(fc.client)
 	for {
 		commands, err := in.ReadCommands()
 		if err != nil {
 			return
 		}
 		if strings.Contains(commandName(commands[0]), "SUBSCRIBE") {
-			l.relay(ctx, commands[0].Raw)
+			fc.relay(ctx, commands[0].Raw)
 			return
 		}
-		replies := behavior(l, commands)
+		replies := behavior(fc, commands)
 		if replies == nil {
 			return
 		}
-		if _, err := io.WriteString(l.client, strings.Join(replies, "")); err != nil {
+		if _, err := io.WriteString(fc.client, strings.Join(replies, "")); err != nil {
 			return
 		}
 	}
 }
 
 // redial replaces the upstream, which discards its session state.
-func (l *faultyConn) redial() error {
-	if l.upstream != nil {
-		l.upstream.Close()
+func (fc *faultyConn) redial() error {
+	if fc.upstream != nil {
+		fc.upstream.Close()
 	}
-	upstream, err := respclient.Dial(l.target, time.Minute)
+	upstream, err := respclient.Dial(fc.target, time.Minute)
 	if err != nil {
 		return err
 	}
-	l.upstream, l.dialedAt = upstream, time.Now()
+	fc.upstream, fc.dialedAt = upstream, time.Now()
 	return nil
 }
 
 // forward sends raw bytes to the upstream and returns the next reply, preceded by any push
 // messages.
-func (l *faultyConn) forward(raw []byte) (replies []string) {
-	if _, err := l.upstream.Write(raw); err != nil {
+func (fc *faultyConn) forward(raw []byte) (replies []string) {
+	if _, err := fc.upstream.Write(raw); err != nil {
 		return nil
 	}
 	for {
-		r, err := l.upstream.Frame()
+		r, err := fc.upstream.Frame()
 		if err != nil {
 			return nil
 		}
@@ -139,34 +139,34 @@ func (l *faultyConn) forward(raw []byte) (replies []string) {
 
 // relay copies bytes in both directions for a subscriber. Copying to the server ends when the
 // client closes; copying to the client ends when the last upstream closes.
-func (l *faultyConn) relay(ctx context.Context, raw []byte) {
-	defer context.AfterFunc(ctx, func() { l.client.Close() })()
-	if _, err := l.upstream.Write(raw); err != nil {
+func (fc *faultyConn) relay(ctx context.Context, raw []byte) {
+	defer context.AfterFunc(ctx, func() { fc.client.Close() })()
+	if _, err := fc.upstream.Write(raw); err != nil {
 		return
 	}
 	var current atomic.Pointer[respclient.Conn]
-	current.Store(l.upstream)
+	current.Store(fc.upstream)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		buf := make([]byte, 1024)
 		for {
-			n, err := l.client.Read(buf)
+			n, err := fc.client.Read(buf)
 			if _, werr := current.Load().Write(buf[:n]); err != nil || werr != nil {
 				current.Load().Close()
 				return
 			}
 		}
 	}()
-	if l.dropSubsAfter != 0 {
-		_ = l.upstream.SetReadDeadline(time.Now().Add(l.dropSubsAfter))
-		_, _ = io.Copy(l.client, l.upstream)
-		if l.redial() == nil {
-			current.Store(l.upstream)
+	if fc.dropSubsAfter != 0 {
+		_ = fc.upstream.SetReadDeadline(time.Now().Add(fc.dropSubsAfter))
+		_, _ = io.Copy(fc.client, fc.upstream)
+		if fc.redial() == nil {
+			current.Store(fc.upstream)
 		}
 	}
-	_, _ = io.Copy(l.client, l.upstream)
-	l.client.Close()
+	_, _ = io.Copy(fc.client, fc.upstream)
+	fc.client.Close()
 	<-done
 }
 
@@ -178,9 +178,9 @@ func matchesCommand(c redcon.Command, command, keyPrefix string) bool {
 }
 
 // forwardAll forwards every command, as a correct proxy does.
-func forwardAll(l *faultyConn, commands []redcon.Command) (replies []string) {
+func forwardAll(fc *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
-		r := l.forward(c.Raw)
+		r := fc.forward(c.Raw)
 		if r == nil {
 			return nil
 		}
@@ -190,17 +190,17 @@ func forwardAll(l *faultyConn, commands []redcon.Command) (replies []string) {
 }
 
 // everyTwentieth applies behavior to every twentieth matching command and forwards the rest.
-func everyTwentieth(matches func(redcon.Command) bool, behavior func(l *faultyConn, c redcon.Command) []string) proxyBehavior {
-	return func(l *faultyConn, commands []redcon.Command) (replies []string) {
+func everyTwentieth(matches func(redcon.Command) bool, behavior func(fc *faultyConn, c redcon.Command) []string) proxyBehavior {
+	return func(fc *faultyConn, commands []redcon.Command) (replies []string) {
 		for _, c := range commands {
-			handle := func(l *faultyConn, c redcon.Command) []string { return l.forward(c.Raw) }
+			handle := func(fc *faultyConn, c redcon.Command) []string { return fc.forward(c.Raw) }
 			if matches(c) {
-				if l.count++; l.count%20 == 0 {
+				if fc.count++; fc.count%20 == 0 {
 					handle = behavior
 					bugCount.Add(1)
 				}
 			}
-			r := handle(l, c)
+			r := handle(fc, c)
 			if r == nil {
 				return nil
 			}
@@ -216,20 +216,20 @@ func isMulti(c redcon.Command) bool        { return commandName(c) == "MULTI" }
 func isReaderLindex(c redcon.Command) bool { return matchesCommand(c, "LINDEX", "list:reader") }
 
 // resendWrite sends a write, reconnects, and sends the write again.
-func resendWrite(l *faultyConn, c redcon.Command) []string {
-	if _, err := l.upstream.Write(c.Raw); err != nil || l.redial() != nil {
+func resendWrite(fc *faultyConn, c redcon.Command) []string {
+	if _, err := fc.upstream.Write(c.Raw); err != nil || fc.redial() != nil {
 		return nil
 	}
-	return l.forward(c.Raw)
+	return fc.forward(c.Raw)
 }
 
 // swapReplies swaps the first two replies of the third batch.
-func swapReplies(l *faultyConn, commands []redcon.Command) []string {
-	replies := forwardAll(l, commands)
+func swapReplies(fc *faultyConn, commands []redcon.Command) []string {
+	replies := forwardAll(fc, commands)
 	if len(replies) > 1 {
-		l.count++
+		fc.count++
 	}
-	if len(replies) > 1 && l.count == 3 {
+	if len(replies) > 1 && fc.count == 3 {
 		replies[0], replies[1] = replies[1], replies[0]
 		bugCount.Add(1)
 	}
@@ -237,19 +237,19 @@ func swapReplies(l *faultyConn, commands []redcon.Command) []string {
 }
 
 // dropSessionState reconnects to the master five times a second without restoring session state.
-func dropSessionState(l *faultyConn, commands []redcon.Command) []string {
-	if time.Since(l.dialedAt) > 200*time.Millisecond && l.redial() != nil {
+func dropSessionState(fc *faultyConn, commands []redcon.Command) []string {
+	if time.Since(fc.dialedAt) > 200*time.Millisecond && fc.redial() != nil {
 		return nil
 	}
-	return forwardAll(l, commands)
+	return forwardAll(fc, commands)
 }
 
 // ackWithoutWriting replies OK to a write without forwarding it.
 func ackWithoutWriting(*faultyConn, redcon.Command) []string { return []string{"+OK\r\n"} }
 
 // misrouteWrite sends a write to another application's Redis.
-func misrouteWrite(l *faultyConn, c redcon.Command) []string {
-	sideConn, err := respclient.Dial(l.foreignAddr, time.Minute)
+func misrouteWrite(fc *faultyConn, c redcon.Command) []string {
+	sideConn, err := respclient.Dial(fc.foreignAddr, time.Minute)
 	if err != nil {
 		return nil
 	}
@@ -258,20 +258,20 @@ func misrouteWrite(l *faultyConn, c redcon.Command) []string {
 }
 
 // applyAndReject applies a write and replies that it was not executed.
-func applyAndReject(l *faultyConn, c redcon.Command) []string {
-	l.forward(c.Raw)
+func applyAndReject(fc *faultyConn, c redcon.Command) []string {
+	fc.forward(c.Raw)
 	return []string{"-MASTERDOWN not executed\r\n"}
 }
 
 // applyAndReplyUncertain applies a write and replies that its outcome is unknown.
-func applyAndReplyUncertain(l *faultyConn, c redcon.Command) []string {
-	l.forward(c.Raw)
+func applyAndReplyUncertain(fc *faultyConn, c redcon.Command) []string {
+	fc.forward(c.Raw)
 	return []string{"-UNCERTAIN it may have been applied\r\n"}
 }
 
 // applyHalfTransaction applies one half of a transfer that no client sent.
-func applyHalfTransaction(l *faultyConn, c redcon.Command) []string {
-	sideConn, err := respclient.Dial(l.target, time.Minute)
+func applyHalfTransaction(fc *faultyConn, c redcon.Command) []string {
+	sideConn, err := respclient.Dial(fc.target, time.Minute)
 	if err != nil {
 		return nil
 	}
@@ -279,31 +279,31 @@ func applyHalfTransaction(l *faultyConn, c redcon.Command) []string {
 	if _, err := sideConn.Do("DECRBY", "from:transfer-1", "1"); err != nil {
 		return nil
 	}
-	return l.forward(c.Raw)
+	return fc.forward(c.Raw)
 }
 
 func closeClient(*faultyConn, redcon.Command) []string { return nil }
 
 // neverReply waits until the client gives up.
-func neverReply(l *faultyConn, _ redcon.Command) []string {
-	_, _ = l.client.Read(make([]byte, 1))
+func neverReply(fc *faultyConn, _ redcon.Command) []string {
+	_, _ = fc.client.Read(make([]byte, 1))
 	return nil
 }
 
 // serveStaleReads replies to a read with the result of the previous read of that key.
-func serveStaleReads(l *faultyConn, commands []redcon.Command) (replies []string) {
+func serveStaleReads(fc *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
-		r := l.forward(c.Raw)
+		r := fc.forward(c.Raw)
 		if r == nil {
 			return nil
 		}
 		if isReaderLindex(c) {
 			key := string(c.Args[1])
-			if old, ok := l.lastReplies[key]; ok {
-				l.lastReplies[key], r[0] = r[0], old
+			if old, ok := fc.lastReplies[key]; ok {
+				fc.lastReplies[key], r[0] = r[0], old
 				bugCount.Add(1)
 			} else {
-				l.lastReplies[key] = r[0]
+				fc.lastReplies[key] = r[0]
 			}
 		}
 		replies = append(replies, r...)
@@ -312,17 +312,17 @@ func serveStaleReads(l *faultyConn, commands []redcon.Command) (replies []string
 }
 
 // reorderWrites acknowledges a write immediately but forwards it after the next one.
-func reorderWrites(l *faultyConn, commands []redcon.Command) (replies []string) {
+func reorderWrites(fc *faultyConn, commands []redcon.Command) (replies []string) {
 	for _, c := range commands {
-		if isWriterPush(c) && l.delayedWrite == nil {
-			l.delayedWrite = append(l.delayedWrite, c.Raw...)
+		if isWriterPush(c) && fc.delayedWrite == nil {
+			fc.delayedWrite = append(fc.delayedWrite, c.Raw...)
 			replies = append(replies, respclient.Integer(1))
 			continue
 		}
-		r := l.forward(c.Raw)
-		if l.delayedWrite != nil && r != nil && isWriterPush(c) {
-			l.forward(l.delayedWrite)
-			l.delayedWrite = nil
+		r := fc.forward(c.Raw)
+		if fc.delayedWrite != nil && r != nil && isWriterPush(c) {
+			fc.forward(fc.delayedWrite)
+			fc.delayedWrite = nil
 			bugCount.Add(1)
 		}
 		if r == nil {

@@ -22,9 +22,9 @@ defaults
 
 // HAProxy runs haproxy in its simplest configuration for Redis. It checks every node
 // for role:master twice a second, and closes the sessions of a node that fails the check.
-func HAProxy(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
+func HAProxy(_ context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
 	var addr string
-	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
+	if err := rig.FreeAddrs(env.Endpoint(), &addr); err != nil {
 		return nil, err
 	}
 	conf := haproxyDefaults + fmt.Sprintf(`frontend clients
@@ -36,18 +36,18 @@ backend redis
   tcp-check send "info replication\r\n"
   tcp-check expect string role:master
 `, addr)
-	for _, n := range s.Nodes {
+	for _, n := range env.Nodes {
 		conf += fmt.Sprintf("  server %s %s check inter 500ms fall 1 rise 1 on-marked-down shutdown-sessions\n", n.Name, n.Addr)
 	}
-	return startProcess(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
+	return startProcess(env.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
 }
 
 // HAProxyMajority runs haproxy so that a node gets traffic only while it reports
 // role:master and a majority of the Sentinels names it. Otherwise its sessions are closed.
 // Both conditions are checked five times a second.
-func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
+func HAProxyMajority(_ context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
 	var addr, votesAddr string
-	if err := rig.FreeAddrs(s.Endpoint(), &addr, &votesAddr); err != nil {
+	if err := rig.FreeAddrs(env.Endpoint(), &addr, &votesAddr); err != nil {
 		return nil, err
 	}
 	votesHost, votesPort, err := net.SplitHostPort(votesAddr)
@@ -56,7 +56,7 @@ func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint
 	}
 	const check = "check inter 200ms fall 1 rise 1"
 	var backends, votes, routes strings.Builder
-	for i, n := range s.Nodes {
+	for i, n := range env.Nodes {
 		// The servers of this backend that are up are the Sentinels that name the node.
 		// Every node has a port of its own, so the port identifies it.
 		_, port, err := net.SplitHostPort(n.Addr)
@@ -67,13 +67,13 @@ func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint
   option tcp-check
   tcp-check send "SENTINEL get-master-addr-by-name %s\r\n"
   tcp-check expect string %s
-`, i, s.MasterName(), port)
-		for _, sentinel := range s.Sentinels {
+`, i, env.MasterName(), port)
+		for _, sentinel := range env.Sentinels {
 			fmt.Fprintf(&backends, "  server %s %s %s\n", sentinel.Name, sentinel.Addr, check)
 		}
 		// A health check cannot read nbsrv, so it asks an HTTP frontend that can. Only a
 		// failed check closes sessions.
-		fmt.Fprintf(&votes, "  http-request return status 200 if { path /%d } { nbsrv(votes%[1]d) gt %d }\n", i, len(s.Sentinels)/2)
+		fmt.Fprintf(&votes, "  http-request return status 200 if { path /%d } { nbsrv(votes%[1]d) gt %d }\n", i, len(env.Sentinels)/2)
 		fmt.Fprintf(&backends, `backend node%d
   option tcp-check
   tcp-check connect
@@ -93,5 +93,5 @@ func HAProxyMajority(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint
 frontend clients
   bind %s
 %s`, votesAddr, &votes, addr, &routes)
-	return startProcess(s.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
+	return startProcess(env.Endpoint(), addr, conf, log, "haproxy", "-db", "-f")
 }

@@ -91,15 +91,15 @@ const maxErrorKinds = 20
 
 // recordError counts an error reply by its code, or by its full text if the code is the generic
 // ERR.
-func (e *history) recordError(text string) {
+func (h *history) recordError(text string) {
 	kind, _, _ := strings.Cut(text, " ")
 	if kind == "ERR" {
 		kind = text
 	}
-	if len(e.errors) >= maxErrorKinds && e.errors[kind] == 0 {
+	if len(h.errors) >= maxErrorKinds && h.errors[kind] == 0 {
 		kind = "other"
 	}
-	e.errors[kind]++
+	h.errors[kind]++
 }
 
 // record adds a write's outcome to s.

@@ -20,11 +20,11 @@ func Holdfast(binary, release, mode string) Endpoint {
 		mode = ", mode: " + mode
 	}
 	h := holdfastLauncher{binary, release, mode}
-	return func(ctx context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
-		if s.virtualAddr != "" {
-			return h.startVIPGroup(ctx, s, log)
+	return func(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
+		if env.virtualAddr != "" {
+			return h.startVIPGroup(ctx, env, log)
 		}
-		return h.start(s, s.Endpoint(), log)
+		return h.start(env, env.Endpoint(), log)
 	}
 }
 
@@ -32,17 +32,17 @@ func Holdfast(binary, release, mode string) Endpoint {
 type holdfastLauncher struct{ binary, release, mode string }
 
 // start starts one instance on host.
-func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*RunningEndpoint, error) {
+func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (*RunningEndpoint, error) {
 	var addr string
 	if err := rig.FreeAddrs(host, &addr); err != nil {
 		return nil, err
 	}
-	listen, shared := addr, ""
-	if s.virtualAddr != "" {
-		addr, listen, shared = s.virtualAddr+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, s.virtualAddr)
+	listen, vipSection := addr, ""
+	if env.virtualAddr != "" {
+		addr, listen, vipSection = env.virtualAddr+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, env.virtualAddr)
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(s.endpointSentinels, `", "`), s.sentinelAuth, listen, s.MasterName(), h.mode, h.release)
-	p, err := rig.Start(rig.Options{Binary: h.binary, Config: conf + shared, Host: host, Log: log})
+	conf := fmt.Sprintf(holdfastConf, strings.Join(env.endpointSentinels, `", "`), env.sentinelAuth, listen, env.MasterName(), h.mode, h.release)
+	p, err := rig.Start(rig.Options{Binary: h.binary, Config: conf + vipSection, Host: host, Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (h holdfastLauncher) start(s *Env, host *redistest.Host, log io.Writer) (*R
 			return st, p.Status(ctx, st)
 		},
 		Switchover: func(ctx context.Context) error {
-			_, err := p.RunCommand(ctx, "switchover", s.MasterName())
+			_, err := p.RunCommand(ctx, "switchover", env.MasterName())
 			return err
 		},
 	}, nil

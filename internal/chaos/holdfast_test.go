@@ -39,20 +39,20 @@ func TestHoldfastSurvivesShortFaults(t *testing.T) {
 			t.Run(mode+"/"+tt.fault, func(t *testing.T) {
 				f := faultByName(t, tt.fault)
 				log := logFile(t)
-				v, err := RunOn(t.Context(), redistest.New(t, f.ClusterOptions()), Config{Fault: f,
+				rep, err := RunOn(t.Context(), redistest.New(t, f.ClusterOptions()), Config{Fault: f,
 					Endpoint: Holdfast(binary, tt.release, mode), Duration: tt.after, Log: log})
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, column := range v.FailedColumns(f, tt.release) {
+				for _, column := range rep.FailedColumns(f, tt.release) {
 					t.Errorf("column %s is nonzero, want 0", column)
 				}
-				if v.Acked == 0 {
+				if rep.Acked == 0 {
 					t.Error("no write was acknowledged")
 				}
-				t.Logf("write gap %v, including %v after the promotion", v.WriteGap.Round(time.Millisecond), v.ResumeDelay.Round(time.Millisecond))
+				t.Logf("write gap %v, including %v after the promotion", rep.WriteGap.Round(time.Millisecond), rep.ResumeDelay.Round(time.Millisecond))
 				if t.Failed() {
-					t.Log("\n" + Result{Fault: f, Reports: []*Report{v}}.Details())
+					t.Log("\n" + Result{Fault: f, Reports: []*Report{rep}}.Details())
 				}
 			})
 		}
@@ -82,8 +82,8 @@ func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 		}
 	}
 	start := time.Now()
-	s := &injector{Env: newEnv(c), endpoint: endpoint, elapsed: func() time.Duration { return time.Since(start) }}
-	err = s.failoverWithFrozenEndpoint(t.Context(), 0, func() (err error) {
+	inj := &injector{Env: newEnv(c), endpoint: endpoint, elapsed: func() time.Duration { return time.Since(start) }}
+	err = inj.failoverWithFrozenEndpoint(t.Context(), 0, func() (err error) {
 		for i, client := range clients {
 			err = errors.Join(err, client.Send("SET", testKey(i), "after"))
 		}
@@ -92,7 +92,7 @@ func TestFrozenEndpointLosesNoAckedWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	master, err := s.awaitVerifiedMaster(t.Context())
+	master, err := inj.awaitVerifiedMaster(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,8 +122,8 @@ func testKey(i int) string { return fmt.Sprint("key:", i) }
 
 func TestStartFailsWhenProcessExits(t *testing.T) {
 	var none redistest.Cluster
-	var e Endpoint = func(_ context.Context, s *Env, log io.Writer) (*RunningEndpoint, error) {
-		return startProcess(s.Endpoint(), "127.0.0.1:1", "", log, "false")
+	var e Endpoint = func(_ context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
+		return startProcess(env.Endpoint(), "127.0.0.1:1", "", log, "false")
 	}
 	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has ended") {
 		t.Error(err)

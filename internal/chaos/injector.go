@@ -22,8 +22,8 @@ type injector struct {
 }
 
 // recordEvent adds an event at the current time.
-func (s *injector) recordEvent(format string, args ...any) {
-	s.events = append(s.events, Event{s.elapsed(), fmt.Sprintf(format, args...)})
+func (inj *injector) recordEvent(format string, args ...any) {
+	inj.events = append(inj.events, Event{inj.elapsed(), fmt.Sprintf(format, args...)})
 }
 
 // queryTimeout limits one query to the Sentinels or a node. A frozen one never replies.
@@ -31,10 +31,10 @@ const queryTimeout = 500 * time.Millisecond
 
 // verifiedMaster returns the node that a majority of the Sentinels names, if it reports
 // role:master.
-func (s *injector) verifiedMaster(ctx context.Context) (*redistest.Node, error) {
+func (inj *injector) verifiedMaster(ctx context.Context) (*redistest.Node, error) {
 	queryCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	master, err := s.Master(queryCtx)
+	master, err := inj.Master(queryCtx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,29 +49,29 @@ func (s *injector) verifiedMaster(ctx context.Context) (*redistest.Node, error) 
 
 // awaitVerifiedMaster retries verifiedMaster, because a single query can time out on an overloaded
 // machine.
-func (s *injector) awaitVerifiedMaster(ctx context.Context) (master *redistest.Node, err error) {
-	err = retry(ctx, func() error { master, err = s.verifiedMaster(ctx); return err })
+func (inj *injector) awaitVerifiedMaster(ctx context.Context) (master *redistest.Node, err error) {
+	err = retry(ctx, func() error { master, err = inj.verifiedMaster(ctx); return err })
 	return master, err
 }
 
 // awaitNewMaster waits until a node other than old is the verified master.
-func (s *injector) awaitNewMaster(ctx context.Context, old *redistest.Node) (master *redistest.Node, err error) {
+func (inj *injector) awaitNewMaster(ctx context.Context, old *redistest.Node) (master *redistest.Node, err error) {
 	err = retry(ctx, func() error {
-		if master, err = s.verifiedMaster(ctx); err == nil && master == old {
+		if master, err = inj.verifiedMaster(ctx); err == nil && master == old {
 			err = fmt.Errorf("%s is still the master", old.Name)
 		}
 		return err
 	})
 	if err == nil {
-		s.recordEvent("the Sentinels agree on %s", master.Name)
+		inj.recordEvent("the Sentinels agree on %s", master.Name)
 	}
 	return master, err
 }
 
 // awaitPromotion waits until a node other than old reports role:master.
-func (s *injector) awaitPromotion(ctx context.Context, old *redistest.Node) error {
+func (inj *injector) awaitPromotion(ctx context.Context, old *redistest.Node) error {
 	return retry(ctx, func() error {
-		for _, n := range nodesExcept(s.Nodes, old) {
+		for _, n := range nodesExcept(inj.Nodes, old) {
 			if role, err := n.Role(ctx); err == nil && role == "master" {
 				return nil
 			}
@@ -91,12 +91,12 @@ func nodesExcept(nodes []*redistest.Node, except *redistest.Node) (others []*red
 
 // awaitRecovery waits until there is a verified master and all other live nodes are its replicas
 // and in sync.
-func (s *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, err error) {
+func (inj *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, err error) {
 	err = retry(ctx, func() error {
-		if master, err = s.verifiedMaster(ctx); err != nil {
+		if master, err = inj.verifiedMaster(ctx); err != nil {
 			return err
 		}
-		for _, n := range nodesExcept(s.Nodes, master) {
+		for _, n := range nodesExcept(inj.Nodes, master) {
 			if n.Alive() {
 				if err := checkReplicaOf(ctx, n, master); err != nil {
 					return err
@@ -111,9 +111,9 @@ func (s *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, e
 // awaitSyncedReplica waits until the master has a replica in sync for the next failover to choose.
 // An old master that still reports role:master is also a candidate, but it has replicated nothing,
 // so Sentinel picks it only as a last resort.
-func (s *injector) awaitSyncedReplica(ctx context.Context, master *redistest.Node) error {
+func (inj *injector) awaitSyncedReplica(ctx context.Context, master *redistest.Node) error {
 	return retry(ctx, func() (err error) {
-		for _, n := range nodesExcept(s.Nodes, master) {
+		for _, n := range nodesExcept(inj.Nodes, master) {
 			if err = checkReplicaOf(ctx, n, master); err == nil {
 				return nil
 			}

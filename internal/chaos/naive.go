@@ -13,17 +13,17 @@ import (
 
 // Naive is a typical simple TCP proxy. It polls the first Sentinel for the master, connects clients
 // to that node, and closes them when the master changes.
-func Naive(ctx context.Context, s *Env, _ io.Writer) (*RunningEndpoint, error) {
+func Naive(ctx context.Context, env *Env, _ io.Writer) (*RunningEndpoint, error) {
 	var addr string
-	if err := rig.FreeAddrs(s.Endpoint(), &addr); err != nil {
+	if err := rig.FreeAddrs(env.Endpoint(), &addr); err != nil {
 		return nil, err
 	}
-	l, err := s.Endpoint().Listen("tcp", addr)
+	l, err := env.Endpoint().Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	n := &naiveProxy{cluster: s.Cluster, conns: make(map[net.Conn]bool)}
+	n := &naiveProxy{cluster: env.Cluster, conns: make(map[net.Conn]bool)}
 	n.wg.Go(func() { n.pollMaster(ctx) })
 	n.wg.Go(func() { n.accept(ctx, l) })
 	return &RunningEndpoint{Addr: addr, Stop: func() {

@@ -17,16 +17,16 @@ type queueProducer struct {
 }
 
 func newQueueProducer(c *client, key string) worker {
-	f := &queueProducer{client: c, ids: idGenerator{owner: c.name}, queue: c.newSeries(key)}
-	f.queue.isQueue = true
-	return f
+	p := &queueProducer{client: c, ids: idGenerator{owner: c.name}, queue: c.newSeries(key)}
+	p.queue.isQueue = true
+	return p
 }
 
-func (f *queueProducer) run() { f.runEvery(queueProducerInterval, f.step) }
+func (p *queueProducer) run() { p.runEvery(queueProducerInterval, p.step) }
 
-func (f *queueProducer) step() {
-	id := f.ids.next()
-	f.trackedWrite(f.queue, id, isInteger, "RPUSH", f.queue.key, id)
+func (p *queueProducer) step() {
+	id := p.ids.next()
+	p.trackedWrite(p.queue, id, isInteger, "RPUSH", p.queue.key, id)
 }
 
 // queueConsumer blocks in BLPOP.
@@ -37,35 +37,35 @@ type queueConsumer struct {
 
 func newQueueConsumer(c *client, key string) worker { return &queueConsumer{client: c, key: key} }
 
-func (w *queueConsumer) isProducer() bool { return false }
+func (c *queueConsumer) isProducer() bool { return false }
 
-func (w *queueConsumer) run() {
+func (c *queueConsumer) run() {
 	for {
 		select {
-		case <-w.drain:
+		case <-c.drain:
 			return
 		default:
 		}
-		if w.ensureConn() {
-			w.pop()
+		if c.ensureConn() {
+			c.pop()
 		}
 	}
 }
 
-func (w *queueConsumer) pop() {
-	start := w.elapsed()
-	w.conn.Timeout = w.replyTimeout + popTimeout
-	r, err := w.conn.Do("BLPOP", w.key, popTimeoutArg)
-	w.conn.Timeout = w.replyTimeout
+func (c *queueConsumer) pop() {
+	start := c.elapsed()
+	c.conn.Timeout = c.replyTimeout + popTimeout
+	r, err := c.conn.Do("BLPOP", c.key, popTimeoutArg)
+	c.conn.Timeout = c.replyTimeout
 	if err != nil {
-		w.recordConnError(err)
+		c.recordConnError(err)
 		return
 	}
 	if r.IsError() {
-		w.recordError(r.Text)
+		c.recordError(r.Text)
 	}
-	popped := func(r reply) bool { return r.Null || r.HasPrefix(w.key) && len(r.Elems) == 2 }
-	if w.classifyReply(r, popped, "BLPOP") == acked && !r.Null {
-		w.pops = append(w.pops, popRecord{w.key, r.Elems[1].Text, start, w.elapsed()})
+	popped := func(r reply) bool { return r.Null || r.HasPrefix(c.key) && len(r.Elems) == 2 }
+	if c.classifyReply(r, popped, "BLPOP") == acked && !r.Null {
+		c.pops = append(c.pops, popRecord{c.key, r.Elems[1].Text, start, c.elapsed()})
 	}
 }

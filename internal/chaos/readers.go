@@ -70,7 +70,7 @@ func (r *reader) step() {
 // checkLastID reads the last ID in owner's list. It must be at least as new as the last one
 // acknowledged to owner.
 func (r *reader) checkLastID(owner *reader) {
-	floor := owner.lastAcked.Load()
+	minSeq := owner.lastAcked.Load()
 	last, ok := r.query(isBulk, "LINDEX", owner.list.key, "-1")
 	if !ok {
 		return
@@ -80,8 +80,8 @@ func (r *reader) checkLastID(owner *reader) {
 		r.recordWrongReply(last, "LINDEX "+owner.list.key)
 		return
 	}
-	if n < floor {
-		r.suspectReads = append(r.suspectReads, suspectRead{owner.list.key, owner.name + ":" + strconv.FormatInt(floor, 10)})
+	if n < minSeq {
+		r.suspectReads = append(r.suspectReads, suspectRead{owner.list.key, owner.name + ":" + strconv.FormatInt(minSeq, 10)})
 	}
 }
 

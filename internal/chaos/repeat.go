@@ -17,7 +17,7 @@ type RepeatedRun struct {
 	Interval func() time.Duration // time between faults; extended until the master has a replica in sync
 	// OnReport receives the cumulative report after each round and returns whether to continue.
 	// aborted means that the Sentinels aborted that round's failover.
-	OnReport func(v *Report, aborted bool) (on bool)
+	OnReport func(rep *Report, aborted bool) (proceed bool)
 }
 
 // failoverTimeout is how long a failover may take before it counts as aborted. Sentinel's own
@@ -44,57 +44,57 @@ func (r RepeatedRun) Run(ctx context.Context) error {
 		return err
 	}
 	defer env.tearDown()
-	a := r.newRunState(env.clientHost(), endpoint.Addr)
+	state := r.newRunState(env.clientHost(), endpoint.Addr)
 	t := new(timeline)
-	defer func() { r.writeLog(c, t, a.startedAt) }()
-	load := newPausableWorkload(a)
+	defer func() { r.writeLog(c, t, state.startedAt) }()
+	load := newPausableWorkload(state)
 	load.start()
 	defer load.stopAndWait()
 	if err := load.awaitWarmUp(ctx); err != nil {
 		return err
 	}
-	for s := (&injector{Env: env, endpoint: endpoint, elapsed: a.elapsed}); ; {
-		v, aborted, err := r.runRound(ctx, s, load, t)
-		if err != nil || !r.OnReport(v, aborted) {
+	for inj := (&injector{Env: env, endpoint: endpoint, elapsed: state.elapsed}); ; {
+		rep, aborted, err := r.runRound(ctx, inj, load, t)
+		if err != nil || !r.OnReport(rep, aborted) {
 			return err
 		}
 	}
 }
 
 // newPausableWorkload creates only clients that work in discrete steps and can therefore be paused.
-func newPausableWorkload(a *runState) *workload {
-	c := &workload{runState: a, counts: make(map[string]int)}
-	a.slowdown = repeatSlowdown
-	c.addWriters()
-	c.addReaders()
-	c.addTransferClients()
-	c.addIncrementers()
-	return c
+func newPausableWorkload(state *runState) *workload {
+	load := &workload{runState: state, counts: make(map[string]int)}
+	state.slowdown = repeatSlowdown
+	load.addWriters()
+	load.addReaders()
+	load.addTransferClients()
+	load.addIncrementers()
+	return load
 }
 
 // runRound injects the fault, waits until the next one is due, and evaluates the histories.
-func (r RepeatedRun) runRound(ctx context.Context, s *injector, load *workload, t *timeline) (v *Report, aborted bool, err error) {
+func (r RepeatedRun) runRound(ctx context.Context, inj *injector, load *workload, t *timeline) (rep *Report, aborted bool, err error) {
 	next := time.After(r.Interval())
-	observer := observeRoles(ctx, s.Nodes, s.elapsed)
+	observer := observeRoles(ctx, inj.Nodes, inj.elapsed)
 	injectCtx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
-	if err = r.Fault.inject(injectCtx, s); err != nil && injectCtx.Err() != nil {
-		s.recordEvent("the failover did not complete: %v", err)
+	if err = r.Fault.inject(injectCtx, inj); err != nil && injectCtx.Err() != nil {
+		inj.recordEvent("the failover did not complete: %v", err)
 		aborted, err = true, nil
 	}
 	if err == nil {
-		err = s.awaitNextRound(ctx, next)
+		err = inj.awaitNextRound(ctx, next)
 	}
 	load.pauseMu.Lock()
 	defer load.pauseMu.Unlock()
 	t.promotions = append(t.promotions, observer.finish()...)
-	t.end = s.elapsed()
-	s.recordReplicationState(ctx)
-	t.events = s.events
+	t.end = inj.elapsed()
+	inj.recordReplicationState(ctx)
+	t.events = inj.events
 	if err != nil {
 		return nil, aborted, fmt.Errorf("%s: %w", r.Fault.Name, err)
 	}
-	master, err := s.awaitVerifiedMaster(ctx)
+	master, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
 		return nil, aborted, err
 	}
@@ -103,54 +103,54 @@ func (r RepeatedRun) runRound(ctx context.Context, s *injector, load *workload, 
 		return nil, aborted, err
 	}
 	defer d.close()
-	v, err = evaluate(r.Fault, load.clients(), t, d)
-	return v, aborted, err
+	rep, err = evaluate(r.Fault, load.clients(), t, d)
+	return rep, aborted, err
 }
 
 // awaitNextRound waits until the next fault is due and a replica is in sync.
-func (s *injector) awaitNextRound(ctx context.Context, next <-chan time.Time) error {
+func (inj *injector) awaitNextRound(ctx context.Context, next <-chan time.Time) error {
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-next:
 	}
 	return retry(ctx, func() error {
-		master, err := s.verifiedMaster(ctx)
+		master, err := inj.verifiedMaster(ctx)
 		if err != nil {
 			return err
 		}
-		return s.awaitSyncedReplica(ctx, master)
+		return inj.awaitSyncedReplica(ctx, master)
 	})
 }
 
 // recordReplicationState adds each node's replication IDs and offsets, and the endpoint's last
 // failover, to the timeline. They help to explain a lost write.
-func (s *injector) recordReplicationState(ctx context.Context) {
+func (inj *injector) recordReplicationState(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var nodes []string
-	for _, n := range s.Nodes {
-		i, err := n.Info(ctx, "replication")
+	for _, n := range inj.Nodes {
+		info, err := n.Info(ctx, "replication")
 		if err != nil {
 			nodes = append(nodes, fmt.Sprintf("%s: %v", n.Name, err))
 			continue
 		}
 		nodes = append(nodes, fmt.Sprintf("%s is %s at offset %s of replication ID %.8s (previous ID %.8s until offset %s)", n,
-			i["role"], i["master_repl_offset"], i["master_replid"], i["master_replid2"], i["second_repl_offset"]))
+			info["role"], info["master_repl_offset"], info["master_replid"], info["master_replid2"], info["second_repl_offset"]))
 	}
-	s.recordEvent("%s", strings.Join(nodes, "; "))
-	if s.endpoint.Status == nil {
+	inj.recordEvent("%s", strings.Join(nodes, "; "))
+	if inj.endpoint.Status == nil {
 		return
 	}
-	st, err := s.endpoint.Status(ctx)
+	st, err := inj.endpoint.Status(ctx)
 	if err != nil {
-		s.recordEvent("cannot get the endpoint's status: %v", err)
+		inj.recordEvent("cannot get the endpoint's status: %v", err)
 		return
 	}
 	for _, m := range st.Masters {
 		if n := len(m.Failovers); n > 0 {
 			f := m.Failovers[n-1]
-			s.recordEvent("the endpoint switched from %s to %s, epoch %d, at %s: %s; steps in seconds %v; lost bytes %d",
+			inj.recordEvent("the endpoint switched from %s to %s, epoch %d, at %s: %s; steps in seconds %v; lost bytes %d",
 				f.From, f.To, f.Epoch, f.Began.Format("15:04:05.000"), f.Why, f.Steps, f.Lost)
 		}
 	}

@@ -57,9 +57,9 @@ type Report struct {
 const maxDetails = 5
 
 // addDetail describes one violation.
-func (v *Report) addDetail(kind, format string, args ...any) {
-	if v.detailCounts[kind]++; v.detailCounts[kind] <= maxDetails {
-		v.Details = append(v.Details, kind+": "+fmt.Sprintf(format, args...))
+func (rep *Report) addDetail(kind, format string, args ...any) {
+	if rep.detailCounts[kind]++; rep.detailCounts[kind] <= maxDetails {
+		rep.Details = append(rep.Details, kind+": "+fmt.Sprintf(format, args...))
 	}
 }
 
@@ -71,38 +71,40 @@ type Column struct {
 	tolerated func(f Fault, release string) bool
 }
 
-func never(Fault, string) bool              { return false }
-func ifRolledBack(f Fault, r string) bool   { return f.RollsBack && r == "promoted" }
-func ifMasterFails(f Fault, _ string) bool  { return !f.Strict && !f.MinoritySide }
-func ifMinoritySide(f Fault, _ string) bool { return f.MinoritySide }
-func ifVIPMoves(f Fault, _ string) bool     { return f.MovesVIP }
-func ifOutcomeUnknown(f Fault, r string) bool {
-	return !f.Strict || f.FreezesEndpoint || ifRolledBack(f, r)
+func never(Fault, string) bool                  { return false }
+func ifRolledBack(f Fault, release string) bool { return f.RollsBack && release == "promoted" }
+func ifMasterFails(f Fault, _ string) bool      { return !f.Strict && !f.MinoritySide }
+func ifMinoritySide(f Fault, _ string) bool     { return f.MinoritySide }
+func ifVIPMoves(f Fault, _ string) bool         { return f.MovesVIP }
+func ifOutcomeUnknown(f Fault, release string) bool {
+	return !f.Strict || f.FreezesEndpoint || ifRolledBack(f, release)
 }
-func ifMasterDiscarded(f Fault, r string) bool { return f.MinoritySide || ifRolledBack(f, r) }
+func ifMasterDiscarded(f Fault, release string) bool {
+	return f.MinoritySide || ifRolledBack(f, release)
+}
 
 // Columns lists all checked counters in table order.
 var Columns = []Column{
-	{"gap exceeded", func(v *Report) int { return v.GapExceeded }, never},
-	{"disconnects", func(v *Report) int { return v.Disconnects }, ifVIPMoves},
-	{"refused", func(v *Report) int { return v.Refused }, ifVIPMoves},
-	{"timeouts", func(v *Report) int { return v.Timeouts }, never},
-	{"errors", func(v *Report) int { return sumCounts(v.Errors) }, never},
-	{"uncertain", func(v *Report) int { return v.Uncertain }, ifOutcomeUnknown},
-	{"masterdown", func(v *Report) int { return v.MasterDown }, ifMinoritySide},
-	{"lost (old master)", func(v *Report) int { return v.LostOldMaster }, never},
-	{"lost (lag)", func(v *Report) int { return v.LostLag }, ifMasterFails},
-	{"lost (pre-fence)", func(v *Report) int { return v.LostPreFence }, ifMasterDiscarded},
-	{"misrouted", func(v *Report) int { return v.Misrouted }, never},
-	{"duplicates", func(v *Report) int { return v.Duplicates }, never},
-	{"false rejects", func(v *Report) int { return v.FalseRejects }, never},
-	{"reordered", func(v *Report) int { return v.Reordered }, never},
-	{"wrong replies", func(v *Report) int { return v.WrongReplies }, never},
-	{"state lost", func(v *Report) int { return sumCounts(v.StateLost) }, never},
-	{"stale reads", func(v *Report) int { return v.StaleReads }, ifRolledBack},
-	{"stale cache", func(v *Report) int { return v.StaleCache }, never},
-	{"missed msgs", func(v *Report) int { return v.MissedMessages }, never},
-	{"inconsistent", func(v *Report) int { return v.Inconsistent }, ifRolledBack},
+	{"gap exceeded", func(rep *Report) int { return rep.GapExceeded }, never},
+	{"disconnects", func(rep *Report) int { return rep.Disconnects }, ifVIPMoves},
+	{"refused", func(rep *Report) int { return rep.Refused }, ifVIPMoves},
+	{"timeouts", func(rep *Report) int { return rep.Timeouts }, never},
+	{"errors", func(rep *Report) int { return sumCounts(rep.Errors) }, never},
+	{"uncertain", func(rep *Report) int { return rep.Uncertain }, ifOutcomeUnknown},
+	{"masterdown", func(rep *Report) int { return rep.MasterDown }, ifMinoritySide},
+	{"lost (old master)", func(rep *Report) int { return rep.LostOldMaster }, never},
+	{"lost (lag)", func(rep *Report) int { return rep.LostLag }, ifMasterFails},
+	{"lost (pre-fence)", func(rep *Report) int { return rep.LostPreFence }, ifMasterDiscarded},
+	{"misrouted", func(rep *Report) int { return rep.Misrouted }, never},
+	{"duplicates", func(rep *Report) int { return rep.Duplicates }, never},
+	{"false rejects", func(rep *Report) int { return rep.FalseRejects }, never},
+	{"reordered", func(rep *Report) int { return rep.Reordered }, never},
+	{"wrong replies", func(rep *Report) int { return rep.WrongReplies }, never},
+	{"state lost", func(rep *Report) int { return sumCounts(rep.StateLost) }, never},
+	{"stale reads", func(rep *Report) int { return rep.StaleReads }, ifRolledBack},
+	{"stale cache", func(rep *Report) int { return rep.StaleCache }, never},
+	{"missed msgs", func(rep *Report) int { return rep.MissedMessages }, never},
+	{"inconsistent", func(rep *Report) int { return rep.Inconsistent }, ifRolledBack},
 }
 
 func sumCounts(counts map[string]int) (n int) {
@@ -113,9 +115,9 @@ func sumCounts(counts map[string]int) (n int) {
 }
 
 // FailedColumns returns the names of the columns that are nonzero and not tolerated.
-func (v *Report) FailedColumns(f Fault, release string) (names []string) {
+func (rep *Report) FailedColumns(f Fault, release string) (names []string) {
 	for _, c := range Columns {
-		if c.count(v) != 0 && !c.tolerated(f, release) {
+		if c.count(rep) != 0 && !c.tolerated(f, release) {
 			names = append(names, c.Name)
 		}
 	}

@@ -23,8 +23,8 @@ type Result struct {
 
 // OK reports whether every run produced a report without failed columns.
 func (r Result) OK() bool {
-	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Reports, func(v *Report) bool {
-		return len(v.FailedColumns(r.Fault, r.Release)) != 0
+	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Reports, func(rep *Report) bool {
+		return len(rep.FailedColumns(r.Fault, r.Release)) != 0
 	})
 }
 
@@ -56,12 +56,12 @@ func WriteTable(w io.Writer, results []Result) error {
 }
 
 func (r Result) formatRow() string {
-	acked, messages := 0, 0
-	slowest := time.Duration(0)
-	for _, v := range r.Reports {
-		acked += v.Acked
-		messages += v.GapMessages
-		slowest = max(slowest, v.MaxLatency)
+	acked, gapMessages := 0, 0
+	maxLatency := time.Duration(0)
+	for _, rep := range r.Reports {
+		acked += rep.Acked
+		gapMessages += rep.GapMessages
+		maxLatency = max(maxLatency, rep.MaxLatency)
 	}
 	mode := r.Mode
 	if mode == "" {
@@ -72,9 +72,9 @@ func (r Result) formatRow() string {
 	if len(r.Reports) == 0 {
 		b.WriteString("-\t-\t-\t-\t-\t")
 	} else {
-		gap, worst := r.medianAndMax(func(v *Report) time.Duration { return v.WriteGap })
-		resumed, _ := r.medianAndMax(func(v *Report) time.Duration { return v.ResumeDelay })
-		fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t", r.formatGoal(), gap.Milliseconds(), worst.Milliseconds(), resumed.Milliseconds(), slowest.Milliseconds())
+		gap, worst := r.medianAndMax(func(rep *Report) time.Duration { return rep.WriteGap })
+		resumeDelay, _ := r.medianAndMax(func(rep *Report) time.Duration { return rep.ResumeDelay })
+		fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t", r.formatGoal(), gap.Milliseconds(), worst.Milliseconds(), resumeDelay.Milliseconds(), maxLatency.Milliseconds())
 	}
 	for _, c := range Columns {
 		b.WriteString(r.formatCell(c) + "\t")
@@ -83,7 +83,7 @@ func (r Result) formatRow() string {
 	if !r.OK() {
 		status = "FAIL"
 	}
-	fmt.Fprintf(&b, "%d\t%s\t  %s", messages, status, r.Fault.Title)
+	fmt.Fprintf(&b, "%d\t%s\t  %s", gapMessages, status, r.Fault.Title)
 	if r.Server != "" {
 		fmt.Fprintf(&b, " (%s)", r.Server)
 	}
@@ -93,8 +93,8 @@ func (r Result) formatRow() string {
 // medianAndMax returns the median and maximum of a metric over all runs.
 func (r Result) medianAndMax(metric func(*Report) time.Duration) (median, worst time.Duration) {
 	all := make([]time.Duration, len(r.Reports))
-	for i, v := range r.Reports {
-		all[i] = metric(v)
+	for i, rep := range r.Reports {
+		all[i] = metric(rep)
 	}
 	slices.Sort(all)
 	n := len(all)
@@ -110,15 +110,15 @@ func (r Result) formatGoal() string {
 	if goal == 0 {
 		return "-"
 	}
-	outage, _ := r.medianAndMax(func(v *Report) time.Duration { return v.Outage })
+	outage, _ := r.medianAndMax(func(rep *Report) time.Duration { return rep.Outage })
 	return strconv.FormatInt((goal + outage).Milliseconds(), 10)
 }
 
 // formatCell returns the sum of one column over all runs.
 func (r Result) formatCell(c Column) string {
 	sum := 0
-	for _, v := range r.Reports {
-		sum += c.count(v)
+	for _, rep := range r.Reports {
+		sum += c.count(rep)
 	}
 	switch {
 	case sum == 0:
@@ -133,8 +133,8 @@ func (r Result) formatCell(c Column) string {
 // violations of each run, and the runs that produced no report.
 func (r Result) Details() string {
 	var b strings.Builder
-	for i, v := range r.Reports {
-		for _, line := range slices.Concat(formatCounts("error", v.Errors), formatCounts("state lost", v.StateLost), v.Details) {
+	for i, rep := range r.Reports {
+		for _, line := range slices.Concat(formatCounts("error", rep.Errors), formatCounts("state lost", rep.StateLost), rep.Details) {
 			fmt.Fprintf(&b, "%s run %d: %s\n", r.Fault.Name, i+1, line)
 		}
 	}

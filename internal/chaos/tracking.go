@@ -47,70 +47,70 @@ type cacheReader struct {
 }
 
 func newCacheReader(c *client, key string, lastAcked *atomic.Int64) worker {
-	k := &cacheReader{client: c, key: key, lastAcked: lastAcked}
-	k.onConnect = k.enableTracking
-	return k
+	cr := &cacheReader{client: c, key: key, lastAcked: lastAcked}
+	cr.onConnect = cr.enableTracking
+	return cr
 }
 
-func (k *cacheReader) enableTracking() bool {
-	k.cached, k.staleSince = 0, 0
-	k.conn.OnPush = k.invalidate
-	if _, ok := k.query(isMap, "HELLO", "3"); !ok {
+func (cr *cacheReader) enableTracking() bool {
+	cr.cached, cr.staleSince = 0, 0
+	cr.conn.OnPush = cr.invalidate
+	if _, ok := cr.query(isMap, "HELLO", "3"); !ok {
 		return false
 	}
-	_, ok := k.query(isOK, "CLIENT", "TRACKING", "ON")
+	_, ok := cr.query(isOK, "CLIENT", "TRACKING", "ON")
 	return ok
 }
 
 // invalidate handles a push message with the invalidated keys. Null means all keys.
-func (k *cacheReader) invalidate(r reply) {
+func (cr *cacheReader) invalidate(r reply) {
 	if !r.HasPrefix("invalidate") || len(r.Elems) != 2 {
 		return
 	}
-	if names := r.Elems[1]; names.Null || names.HasPrefix(k.key) {
-		k.cached, k.staleSince = 0, 0
+	if names := r.Elems[1]; names.Null || names.HasPrefix(cr.key) {
+		cr.cached, cr.staleSince = 0, 0
 	}
 }
 
-func (k *cacheReader) run() { k.runEvery(cacheReaderInterval, k.step) }
+func (cr *cacheReader) run() { cr.runEvery(cacheReaderInterval, cr.step) }
 
-func (k *cacheReader) step() {
-	if k.cached == 0 {
-		k.fetch()
+func (cr *cacheReader) step() {
+	if cr.cached == 0 {
+		cr.fetch()
 		return
 	}
 	// Any invalidation sent earlier arrives before this reply.
-	if _, ok := k.query(isText("PONG"), "PING"); !ok || k.cached == 0 {
+	if _, ok := cr.query(isText("PONG"), "PING"); !ok || cr.cached == 0 {
 		return
 	}
 	switch {
-	case k.lastAcked.Load() <= k.cached:
-		k.staleSince = 0
-	case k.staleSince == 0:
-		k.staleSince = k.elapsed()
-	case k.elapsed()-k.staleSince > invalidationTimeout:
-		k.checkStaleCache()
+	case cr.lastAcked.Load() <= cr.cached:
+		cr.staleSince = 0
+	case cr.staleSince == 0:
+		cr.staleSince = cr.elapsed()
+	case cr.elapsed()-cr.staleSince > invalidationTimeout:
+		cr.checkStaleCache()
 	}
 }
 
-func (k *cacheReader) fetch() {
-	r, ok := k.query(isBulk, "GET", k.key)
+func (cr *cacheReader) fetch() {
+	r, ok := cr.query(isBulk, "GET", cr.key)
 	switch {
 	case !ok:
 	case !r.Null && r.Int() < 1:
-		k.recordWrongReply(r, "GET "+k.key)
+		cr.recordWrongReply(r, "GET "+cr.key)
 	default:
-		k.cached, k.staleSince = max(r.Int(), 0), 0
+		cr.cached, cr.staleSince = max(r.Int(), 0), 0
 	}
 }
 
 // checkStaleCache reads the value again. If it equals the cached value, the newer write was lost
 // and the cache is correct.
-func (k *cacheReader) checkStaleCache() {
-	cached := k.cached
-	k.fetch()
-	if k.conn != nil && k.cached != cached {
-		k.staleCache++
-		k.stateLost["tracking"]++
+func (cr *cacheReader) checkStaleCache() {
+	cached := cr.cached
+	cr.fetch()
+	if cr.conn != nil && cr.cached != cached {
+		cr.staleCache++
+		cr.stateLost["tracking"]++
 	}
 }

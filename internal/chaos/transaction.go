@@ -155,8 +155,8 @@ func (c *sharedCounter) checkLogs(d *finalData) ([]string, error) {
 	}
 	count, _ := strconv.Atoi(values[0])
 	var logged []int
-	for _, p := range c.incrementers {
-		ids, err := d.list("", p.log.key)
+	for _, inc := range c.incrementers {
+		ids, err := d.list("", inc.log.key)
 		if err != nil {
 			return nil, err
 		}

@@ -23,90 +23,90 @@ type workload struct {
 
 // newWorkload creates at least n clients. It adds them in groups that work together, cycling
 // through all kinds.
-func newWorkload(a *runState, n int) *workload {
-	c := &workload{runState: a, counts: make(map[string]int)}
-	a.slowdown = max(1, (n+DefaultClients-1)/DefaultClients)
-	for len(c.workers) < n {
+func newWorkload(state *runState, n int) *workload {
+	load := &workload{runState: state, counts: make(map[string]int)}
+	state.slowdown = max(1, (n+DefaultClients-1)/DefaultClients)
+	for len(load.workers) < n {
 		for _, group := range []func(){
-			c.addWriters, c.addReaders, c.addPubSubClients, c.addQueueClients, c.addTransferClients, c.addIncrementers, c.addCacheClients, c.addStandaloneClients,
+			load.addWriters, load.addReaders, load.addPubSubClients, load.addQueueClients, load.addTransferClients, load.addIncrementers, load.addCacheClients, load.addStandaloneClients,
 		} {
-			if len(c.workers) < n {
+			if len(load.workers) < n {
 				group()
 			}
 		}
 	}
-	return c
+	return load
 }
 
 // newClient creates the next client of a kind.
-func (c *workload) newClient(kind string) *client {
-	c.counts[kind]++
+func (load *workload) newClient(kind string) *client {
+	load.counts[kind]++
 	return &client{
-		runState: c.runState,
-		name:     fmt.Sprintf("%s-%d", kind, c.counts[kind]),
+		runState: load.runState,
+		name:     fmt.Sprintf("%s-%d", kind, load.counts[kind]),
 		warm:     make(chan struct{}),
 		history:  history{errors: make(map[string]int), stateLost: make(map[string]int)},
 	}
 }
 
-func (c *workload) add(workers ...worker) { c.workers = append(c.workers, workers...) }
+func (load *workload) add(workers ...worker) { load.workers = append(load.workers, workers...) }
 
-func (c *workload) addWriters() {
+func (load *workload) addWriters() {
 	for range 8 {
-		c.add(newWriter(c.newClient("writer")))
+		load.add(newWriter(load.newClient("writer")))
 	}
 }
 
-func (c *workload) addReaders() {
-	a, b, d := newReader(c.newClient("reader")), newReader(c.newClient("reader")), newReader(c.newClient("reader"))
-	a.peer, b.peer, d.peer = b, d, a
-	c.add(a, b, d)
+func (load *workload) addReaders() {
+	a, b, c := newReader(load.newClient("reader")), newReader(load.newClient("reader")), newReader(load.newClient("reader"))
+	a.peer, b.peer, c.peer = b, c, a
+	load.add(a, b, c)
 }
 
-func (c *workload) addPubSubClients() {
-	p := c.newClient("publisher")
+func (load *workload) addPubSubClients() {
+	p := load.newClient("publisher")
 	topic := "news:" + p.name
-	c.add(newPublisher(p, topic),
-		newSubscriber(c.newClient("subscriber"), topic, false),
-		newSubscriber(c.newClient("psubscriber"), topic, true))
+	load.add(newPublisher(p, topic),
+		newSubscriber(load.newClient("subscriber"), topic, false),
+		newSubscriber(load.newClient("psubscriber"), topic, true))
 }
 
-func (c *workload) addQueueClients() {
-	f := c.newClient("producer")
-	key := "queue:" + f.name
-	c.add(newQueueProducer(f, key), newQueueConsumer(c.newClient("consumer"), key))
+func (load *workload) addQueueClients() {
+	producer := load.newClient("producer")
+	key := "queue:" + producer.name
+	load.add(newQueueProducer(producer, key), newQueueConsumer(load.newClient("consumer"), key))
 }
 
-func (c *workload) addTransferClients() {
-	c.add(newTransferClient(c.newClient("transfer")), newTransferClient(c.newClient("transfer")))
+func (load *workload) addTransferClients() {
+	load.add(newTransferClient(load.newClient("transfer")), newTransferClient(load.newClient("transfer")))
 }
 
-func (c *workload) addIncrementers() {
-	first := c.newClient("increment")
+func (load *workload) addIncrementers() {
+	first := load.newClient("increment")
 	shared := &sharedCounter{key: "contest:" + first.name}
-	c.add(newIncrementer(first, shared), newIncrementer(c.newClient("increment"), shared), newIncrementer(c.newClient("increment"), shared))
+	load.add(newIncrementer(first, shared), newIncrementer(load.newClient("increment"), shared), newIncrementer(load.newClient("increment"), shared))
 }
 
-func (c *workload) addCacheClients() {
-	w := c.newClient("cache-writer")
-	key, lastAcked := "cached:"+w.name, new(atomic.Int64)
-	c.add(newCacheWriter(w, key, lastAcked), newCacheReader(c.newClient("cache-reader"), key, lastAcked))
+func (load *workload) addCacheClients() {
+	writer := load.newClient("cache-writer")
+	key, lastAcked := "cached:"+writer.name, new(atomic.Int64)
+	load.add(newCacheWriter(writer, key, lastAcked), newCacheReader(load.newClient("cache-reader"), key, lastAcked))
 }
 
-func (c *workload) addStandaloneClients() {
-	c.add(newIdleClient(c.newClient("idle")), newIdleClient(c.newClient("idle")),
-		newPipeliner(c.newClient("pipeliner")), newPipeliner(c.newClient("pipeliner")),
-		newSelectClient(c.newClient("select")), newNamedClient(c.newClient("named")),
-		newOneShotClient(c.newClient("one-shot")), newScriptClient(c.newClient("script")))
+func (load *workload) addStandaloneClients() {
+	load.add(newIdleClient(load.newClient("idle")), newIdleClient(load.newClient("idle")),
+		newPipeliner(load.newClient("pipeliner")), newPipeliner(load.newClient("pipeliner")),
+		newSelectClient(load.newClient("select")), newNamedClient(load.newClient("named")),
+		newOneShotClient(load.newClient("one-shot")), newScriptClient(load.newClient("script")))
 }
 
 // start starts all clients. The caller must call stopAndWait.
-func (c *workload) start() {
-	for _, p := range c.workers {
-		if p.isProducer() {
-			c.producers.Go(p.run)
+func (load *workload) start() {
+	for _, w := range load.workers {
+		if w.isProducer() {
+			load.producers.Go(w.run)
 		} else {
-			c.consumers.Go(p.run)
+			load.consumers.Go(w.run)
 		}
 	}
 }
@@ -116,20 +116,20 @@ func (c *workload) start() {
 const warmUpTimeout = 20 * time.Second
 
 // awaitWarmUp waits until every client has received a correct reply.
-func (c *workload) awaitWarmUp(ctx context.Context) error {
+func (load *workload) awaitWarmUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, warmUpTimeout)
 	defer cancel()
 	var notReady []string
-	for _, p := range c.workers {
+	for _, w := range load.workers {
 		select {
-		case <-p.base().warm:
+		case <-w.base().warm:
 			continue
 		case <-ctx.Done():
 		}
 		select {
-		case <-p.base().warm:
+		case <-w.base().warm:
 		default:
-			notReady = append(notReady, p.base().name)
+			notReady = append(notReady, w.base().name)
 		}
 	}
 	if notReady != nil {
@@ -140,21 +140,21 @@ func (c *workload) awaitWarmUp(ctx context.Context) error {
 
 // stopAndWait stops the producers, then the consumers, and waits for them. It takes at most twice
 // the reply timeout.
-func (c *workload) stopAndWait() {
-	close(c.stop)
-	c.producers.Wait()
-	close(c.drain)
-	c.consumers.Wait()
-	for _, p := range c.workers {
-		p.base().disconnect()
+func (load *workload) stopAndWait() {
+	close(load.stop)
+	load.producers.Wait()
+	close(load.drain)
+	load.consumers.Wait()
+	for _, w := range load.workers {
+		w.base().disconnect()
 	}
 }
 
 // clients returns all clients with their histories.
-func (c *workload) clients() []*client {
-	all := make([]*client, len(c.workers))
-	for i, p := range c.workers {
-		all[i] = p.base()
+func (load *workload) clients() []*client {
+	all := make([]*client, len(load.workers))
+	for i, w := range load.workers {
+		all[i] = w.base()
 	}
 	return all
 }

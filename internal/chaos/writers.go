@@ -23,9 +23,9 @@ type idGenerator struct {
 	n     int
 }
 
-func (s *idGenerator) next() string {
-	s.n++
-	return s.owner + ":" + strconv.Itoa(s.n)
+func (g *idGenerator) next() string {
+	g.n++
+	return g.owner + ":" + strconv.Itoa(g.n)
 }
 
 // writer alternates between appending an ID to its own list and setting a key named after the ID.
@@ -89,15 +89,15 @@ func newNamedClient(c *client) worker {
 	return n
 }
 
-func (n *namedClient) run() { n.runEvery(namedClientInterval, n.step) }
+func (c *namedClient) run() { c.runEvery(namedClientInterval, c.step) }
 
-func (n *namedClient) step() {
-	r, ok := n.query(isBulk, "CLIENT", "GETNAME")
+func (c *namedClient) step() {
+	r, ok := c.query(isBulk, "CLIENT", "GETNAME")
 	if ok && r.Text == "" {
-		n.stateLost["name"]++
-		n.disconnect()
-	} else if ok && r.Text != n.name {
-		n.recordWrongReply(r, "CLIENT GETNAME")
+		c.stateLost["name"]++
+		c.disconnect()
+	} else if ok && r.Text != c.name {
+		c.recordWrongReply(r, "CLIENT GETNAME")
 	}
 }
 
@@ -112,12 +112,12 @@ func newOneShotClient(c *client) worker {
 	return &oneShotClient{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name)}
 }
 
-func (n *oneShotClient) run() { n.runEvery(oneShotClientInterval, n.step) }
+func (c *oneShotClient) run() { c.runEvery(oneShotClientInterval, c.step) }
 
-func (n *oneShotClient) step() {
-	id := n.ids.next()
-	n.trackedWrite(n.list, id, isInteger, "RPUSH", n.list.key, id)
-	n.disconnect()
+func (c *oneShotClient) step() {
+	id := c.ids.next()
+	c.trackedWrite(c.list, id, isInteger, "RPUSH", c.list.key, id)
+	c.disconnect()
 }
 
 // appendScript appends ARGV[1] to the list KEYS[1] and returns ARGV[1].

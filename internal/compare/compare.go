@@ -82,11 +82,11 @@ func (d Difference) String() string {
 // returned in the Report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	cfg = cfg.withDefaults()
-	w, err := newTestEnv(ctx, cfg)
+	env, err := newTestEnv(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	defer w.close()
+	defer env.close()
 	rep := &Report{}
 	lastProgressAt := time.Now()
 	for deadline, seed := time.Now().Add(cfg.Duration), cfg.Seed; time.Now().Before(deadline) && ctx.Err() == nil; seed++ {
@@ -98,16 +98,16 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 			scenario = scenario.withLogins()
 		}
 		rep.Scenarios++
-		for _, t := range scenario {
+		for _, step := range scenario {
 			rep.Steps++
-			rep.Commands += len(t.Commands)
+			rep.Commands += len(step.Commands)
 		}
-		diff, err := w.compare(scenario, searchTimeout)
+		diff, err := env.compare(scenario, searchTimeout)
 		if err != nil {
 			return rep, fmt.Errorf("seed %d: %w; scenario:\n%s", seed, err, scenario)
 		}
 		if diff != "" && !cfg.ignores(diff) {
-			d := w.minimize(ctx, scenario, diff)
+			d := env.minimize(ctx, scenario, diff)
 			if d.Seed = seed; cfg.ignores(d.String()) {
 				continue
 			}
@@ -130,16 +130,16 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 
 // RunScenario compares one scenario. It returns the minimized difference, or nil if there is none.
 func RunScenario(ctx context.Context, cfg Config, scenario Scenario) (*Difference, error) {
-	w, err := newTestEnv(ctx, cfg.withDefaults())
+	env, err := newTestEnv(ctx, cfg.withDefaults())
 	if err != nil {
 		return nil, err
 	}
-	defer w.close()
-	diff, err := w.compare(scenario, confirmTimeout)
+	defer env.close()
+	diff, err := env.compare(scenario, confirmTimeout)
 	if err != nil || diff == "" {
 		return nil, err
 	}
-	d := w.minimize(ctx, scenario, diff)
+	d := env.minimize(ctx, scenario, diff)
 	return &d, nil
 }
 
@@ -152,17 +152,17 @@ const (
 
 // compare runs a scenario on both sides and describes the first difference. It returns "" if there
 // is none, or only a known one.
-func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, error) {
+func (env *testEnv) compare(scenario Scenario, timeout time.Duration) (string, error) {
 	if !scenario.isComparable() {
 		return "", nil
 	}
-	for _, s := range []*side{w.direct, w.proxied} {
+	for _, s := range []*side{env.direct, env.proxied} {
 		if err := s.beginScenario(scenario); err != nil {
 			return "", err
 		}
 	}
-	for i, t := range scenario {
-		want, got, err := w.runStep(t, timeout)
+	for i, step := range scenario {
+		want, got, err := env.runStep(step, timeout)
 		if err != nil {
 			return "", err
 		}
@@ -170,19 +170,19 @@ func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, err
 			if isKnownDifference(scenario[:i+1], diff) {
 				return "", nil
 			}
-			return fmt.Sprintf("step %d (%s): %s", i+1, truncate(t.String()), diff), nil
+			return fmt.Sprintf("step %d (%s): %s", i+1, truncate(step.String()), diff), nil
 		}
 	}
-	w.direct.beginStep()
-	w.proxied.beginStep()
-	if err := errors.Join(w.direct.halfCloseClients(), w.proxied.halfCloseClients()); err != nil {
+	env.direct.beginStep()
+	env.proxied.beginStep()
+	if err := errors.Join(env.direct.halfCloseClients(), env.proxied.halfCloseClients()); err != nil {
 		return "", err
 	}
-	want, err := w.direct.awaitClosed()
+	want, err := env.direct.awaitClosed()
 	if err != nil {
 		return "", err
 	}
-	got, err := w.proxied.awaitOutcome(want, timeout)
+	got, err := env.proxied.awaitOutcome(want, timeout)
 	if err != nil {
 		return "", err
 	}
@@ -195,23 +195,23 @@ func (w *testEnv) compare(scenario Scenario, timeout time.Duration) (string, err
 }
 
 // runStep runs a step on both sides.
-func (w *testEnv) runStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
-	w.direct.beginStep()
-	w.proxied.beginStep()
+func (env *testEnv) runStep(step Step, timeout time.Duration) (want, got *outcome, err error) {
+	env.direct.beginStep()
+	env.proxied.beginStep()
 	switch {
-	case t.Event == eventFailover, t.Event == eventAbortedFailover:
-		return w.runFailoverStep(t, timeout)
-	case t.Client == admin:
-		if err := errors.Join(w.direct.applyAdminCommands(t.Commands), w.proxied.applyAdminCommands(t.Commands)); err != nil {
+	case step.Event == eventFailover, step.Event == eventAbortedFailover:
+		return env.runFailoverStep(step, timeout)
+	case step.Client == admin:
+		if err := errors.Join(env.direct.applyAdminCommands(step.Commands), env.proxied.applyAdminCommands(step.Commands)); err != nil {
 			return nil, nil, err
 		}
 	}
-	if want, err = w.direct.runDirect(t); err != nil {
+	if want, err = env.direct.runDirect(step); err != nil {
 		return nil, nil, fmt.Errorf("directly: %w", err)
 	}
-	if err := w.proxied.send(t); err != nil {
+	if err := env.proxied.send(step); err != nil {
 		return nil, nil, fmt.Errorf("through holdfast: %w", err)
 	}
-	got, err = w.proxied.awaitOutcome(want, timeout)
+	got, err = env.proxied.awaitOutcome(want, timeout)
 	return want, got, err
 }

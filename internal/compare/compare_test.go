@@ -16,11 +16,11 @@ var regressions string
 
 // TestRegressionScenarios replays scenarios that have exposed a difference.
 func TestRegressionScenarios(t *testing.T) {
-	w, err := newTestEnv(t.Context(), Config{}.withDefaults())
+	env, err := newTestEnv(t.Context(), Config{}.withDefaults())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer w.close()
+	defer env.close()
 	for _, text := range strings.Split(regressions, "\n\n")[1:] {
 		title, _, _ := strings.Cut(text, "\n")
 		t.Run(strings.TrimPrefix(title, "# "), func(t *testing.T) {
@@ -28,7 +28,7 @@ func TestRegressionScenarios(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			difference, err := w.compare(scenario, confirmTimeout)
+			difference, err := env.compare(scenario, confirmTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -24,61 +24,61 @@ type testEnv struct {
 	cleanups        []func() // run in reverse order
 }
 
-func (w *testEnv) close() {
-	for _, s := range []*side{w.direct, w.proxied} {
+func (env *testEnv) close() {
+	for _, s := range []*side{env.direct, env.proxied} {
 		if s != nil {
 			for _, c := range s.clients {
 				c.nc.Close()
 			}
 		}
 	}
-	for _, stop := range slices.Backward(w.cleanups) {
+	for _, stop := range slices.Backward(env.cleanups) {
 		stop()
 	}
 }
 
-func newTestEnv(ctx context.Context, cfg Config) (w *testEnv, err error) {
-	w = &testEnv{epoch: 1}
+func newTestEnv(ctx context.Context, cfg Config) (env *testEnv, err error) {
+	env = &testEnv{epoch: 1}
 	defer func() {
 		if err != nil {
-			w.close()
+			env.close()
 		}
 	}()
-	for _, s := range []**side{&w.direct, &w.proxied} {
+	for _, s := range []**side{&env.direct, &env.proxied} {
 		nodes, err := startServers(ctx, cfg)
 		if err != nil {
-			return w, err
+			return env, err
 		}
-		w.cleanups = append(w.cleanups, nodes.stop)
+		env.cleanups = append(env.cleanups, nodes.stop)
 		*s = &side{serverPair: nodes}
 	}
-	if w.sentinel, err = redistest.ListenSentinel(); err != nil {
-		return w, err
+	if env.sentinel, err = redistest.ListenSentinel(); err != nil {
+		return env, err
 	}
-	w.cleanups = append(w.cleanups, w.sentinel.Close)
-	w.sentinel.Update(func(st *redistest.SentinelState) {
-		st.Masters[masterName] = &redistest.MasterState{Addr: w.proxied.masterAddr(), Epoch: w.epoch, Quorum: 1, Fields: map[string]string{}}
+	env.cleanups = append(env.cleanups, env.sentinel.Close)
+	env.sentinel.Update(func(st *redistest.SentinelState) {
+		st.Masters[masterName] = &redistest.MasterState{Addr: env.proxied.masterAddr(), Epoch: env.epoch, Quorum: 1, Fields: map[string]string{}}
 	})
-	return w, w.startHoldfast(ctx, cfg)
+	return env, env.startHoldfast(ctx, cfg)
 }
 
 // startHoldfast runs holdfast in this process, where panics and data races are easiest to diagnose.
-func (w *testEnv) startHoldfast(ctx context.Context, cfg Config) error {
-	full, err := config.Parse(fmt.Appendf(nil, `
+func (env *testEnv) startHoldfast(ctx context.Context, cfg Config) error {
+	proxyConfig, err := config.Parse(fmt.Appendf(nil, `
 sentinel: {addresses: [%q]}
 listeners: [{address: "127.0.0.1:0", master: %s, mode: %s, password: %q}]
 redis: {password: %q}
 limits: {loops: %d}
 drain: {timeout: 1s}
-`, w.sentinel.Addr(), masterName, cfg.Mode, cfg.password(), cfg.password(), cfg.Loops), nil)
+`, env.sentinel.Addr(), masterName, cfg.Mode, cfg.password(), cfg.password(), cfg.Loops), nil)
 	if err != nil {
 		return err
 	}
-	h, err := rig.StartInProcess(ctx, full, zerolog.New(zerolog.SyncWriter(cfg.Log)), nil)
+	h, err := rig.StartInProcess(ctx, proxyConfig, zerolog.New(zerolog.SyncWriter(cfg.Log)), nil)
 	if err != nil {
 		return err
 	}
-	w.cleanups = append(w.cleanups, h.Stop)
-	w.tracker, w.proxied.proxyAddr = h.Group.Tracker(masterName), h.Addr(0)
+	env.cleanups = append(env.cleanups, h.Stop)
+	env.tracker, env.proxied.proxyAddr = h.Group.Tracker(masterName), h.Addr(0)
 	return nil
 }

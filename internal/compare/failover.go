@@ -21,56 +21,56 @@ func (s *side) applyAdminCommands(commands []Command) error {
 //
 // The direct side has no failover. For a completed one it imitates the visible effects: watched
 // keys count as modified, and client-side caches are invalidated.
-func (w *testEnv) runFailoverStep(t Step, timeout time.Duration) (want, got *outcome, err error) {
-	s, clientStep := w.proxied, Step{Client: t.Client, SplitSeed: t.SplitSeed, Commands: t.Commands}
-	if _, err := s.client(t.Client); err != nil {
+func (env *testEnv) runFailoverStep(step Step, timeout time.Duration) (want, got *outcome, err error) {
+	s, clientStep := env.proxied, Step{Client: step.Client, SplitSeed: step.SplitSeed, Commands: step.Commands}
+	if _, err := s.client(step.Client); err != nil {
 		return nil, nil, err
 	}
-	if err := w.beginFailover(); err != nil {
+	if err := env.beginFailover(); err != nil {
 		return nil, nil, err
 	}
 	if err := s.send(clientStep); err != nil {
 		return nil, nil, err
 	}
-	if t.Event == eventAbortedFailover {
-		w.setFailoverState("")
-		w.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+hostSpacePort(s.masterAddr()))
-	} else if err := w.promote(); err != nil {
+	if step.Event == eventAbortedFailover {
+		env.setFailoverState("")
+		env.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+hostSpacePort(s.masterAddr()))
+	} else if err := env.promote(); err != nil {
 		return nil, nil, err
 	}
-	if err := w.awaitView(timeout, func(v *sentinel.View) bool { return v.Serving() && v.Master == s.masterAddr() }); err != nil {
+	if err := env.awaitView(timeout, func(v *sentinel.View) bool { return v.Serving() && v.Master == s.masterAddr() }); err != nil {
 		return nil, nil, err
 	}
-	if t.Event == eventFailover {
-		if _, err := w.direct.doMaster(touchAllKeys...); err != nil {
+	if step.Event == eventFailover {
+		if _, err := env.direct.doMaster(touchAllKeys...); err != nil {
 			return nil, nil, err
 		}
 	}
-	if want, err = w.direct.runDirect(clientStep); err != nil {
+	if want, err = env.direct.runDirect(clientStep); err != nil {
 		return nil, nil, err
 	}
-	got, err = w.proxied.awaitOutcome(want, timeout)
+	got, err = env.proxied.awaitOutcome(want, timeout)
 	return want, got, err
 }
 
 // beginFailover makes the Sentinel announce that it leads a failover, and waits until holdfast has
 // fenced the master.
-func (w *testEnv) beginFailover() error {
-	if err := w.proxied.awaitSync(); err != nil {
+func (env *testEnv) beginFailover() error {
+	if err := env.proxied.awaitSync(); err != nil {
 		return err
 	}
-	w.setFailoverState("select_slave")
-	masterInfo := "master " + masterName + " " + hostSpacePort(w.proxied.masterAddr())
-	w.sentinel.Publish("+new-epoch", fmt.Sprint(w.epoch+1))
-	w.sentinel.Publish("+try-failover", masterInfo)
-	w.sentinel.Publish("+elected-leader", masterInfo)
-	w.sentinel.Publish("+failover-state-select-slave", masterInfo)
-	return w.awaitView(serverTimeout, func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
+	env.setFailoverState("select_slave")
+	masterInfo := "master " + masterName + " " + hostSpacePort(env.proxied.masterAddr())
+	env.sentinel.Publish("+new-epoch", fmt.Sprint(env.epoch+1))
+	env.sentinel.Publish("+try-failover", masterInfo)
+	env.sentinel.Publish("+elected-leader", masterInfo)
+	env.sentinel.Publish("+failover-state-select-slave", masterInfo)
+	return env.awaitView(serverTimeout, func(v *sentinel.View) bool { return v.State == sentinel.Fenced })
 }
 
 // promote makes the replica on the proxied side the master, as SENTINEL FAILOVER would.
-func (w *testEnv) promote() error {
-	s := w.proxied
+func (env *testEnv) promote() error {
+	s := env.proxied
 	old, next := s.cluster.Nodes[s.master], s.cluster.Nodes[1-s.master]
 	if err := s.awaitSync(); err != nil {
 		return err
@@ -83,27 +83,27 @@ func (w *testEnv) promote() error {
 		return err
 	}
 	s.master = 1 - s.master
-	w.epoch++
-	w.setFailoverState("")
-	w.sentinel.Update(func(st *redistest.SentinelState) {
+	env.epoch++
+	env.setFailoverState("")
+	env.sentinel.Update(func(st *redistest.SentinelState) {
 		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: old.Addr, ID: "0"}}
 	})
-	w.sentinel.SwitchMaster(masterName, next.Addr, w.epoch)
+	env.sentinel.SwitchMaster(masterName, next.Addr, env.epoch)
 	return nil
 }
 
 // awaitView waits until holdfast's View satisfies cond.
-func (w *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) bool) error {
-	for deadline := time.Now().Add(timeout * 4); !cond(w.tracker.View()); pollConns(nil, 0, time.Millisecond) {
+func (env *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) bool) error {
+	for deadline := time.Now().Add(timeout * 4); !cond(env.tracker.View()); pollConns(nil, 0, time.Millisecond) {
 		if time.Now().After(deadline) {
-			return fmt.Errorf("holdfast did not follow the failover: %s", w.tracker.View().Reason)
+			return fmt.Errorf("holdfast did not follow the failover: %s", env.tracker.View().Reason)
 		}
 	}
 	return nil
 }
 
-func (w *testEnv) setFailoverState(state string) {
-	w.sentinel.Update(func(st *redistest.SentinelState) {
+func (env *testEnv) setFailoverState(state string) {
+	env.sentinel.Update(func(st *redistest.SentinelState) {
 		m := st.Masters[masterName]
 		delete(m.Fields, "failover-state")
 		m.Flags = "master"

@@ -23,7 +23,7 @@ var volatileFields = []struct {
 var incomparable = regexp.MustCompile(`(?im)( |^)(command( list| info| docs)?|client (list|info)|randomkey)( \||$)|lolwut|((BL|BZ|BR)\S+ .* 0|BLOCK 0 .*)( \||$)(?s:.*)@\d{5,}`)
 
 // isComparable reports whether both sides should give the same result for the scenario.
-func (t Scenario) isComparable() bool { return !incomparable.MatchString(t.String()) }
+func (s Scenario) isComparable() bool { return !incomparable.MatchString(s.String()) }
 
 // clientIDReply matches an integer in a position where a reply can have a client ID.
 var clientIDReply = regexp.MustCompile(`(^|\r\n(?:redirect|id)\r\n):(\d+)\r\n`)
@@ -47,9 +47,9 @@ func normalize(frames []string, ids map[string]string) []string {
 				f = strings.ReplaceAll(f, "'"+id+"'", "'"+clientIDPrefix+name+"'")
 			}
 		}
-		for _, r := range volatileFields {
-			if strings.Contains(f, r.substring) {
-				f = r.pattern.ReplaceAllString(f, r.replacement)
+		for _, field := range volatileFields {
+			if strings.Contains(f, field.substring) {
+				f = field.pattern.ReplaceAllString(f, field.replacement)
 			}
 		}
 		normalized = append(normalized, f)

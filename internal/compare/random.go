@@ -55,9 +55,9 @@ func (g *generator) addCommand(c Command)      { g.step.Commands = append(g.step
 // addRandomTemplate adds the commands of a random template, occasionally mutated.
 func (g *generator) addRandomTemplate() {
 	at := g.r.IntN(totalWeight)
-	for _, p := range templateGroups {
-		if at -= p.weight; at < 0 {
-			line := g.pick(p.templates...)
+	for _, group := range templateGroups {
+		if at -= group.weight; at < 0 {
+			line := g.pick(group.templates...)
 			for c := range strings.SplitSeq(line, " ; ") {
 				g.addCommand(g.maybeMutate(g.expandCommand(c)))
 			}
@@ -126,9 +126,9 @@ func (g *generator) maybeMutate(c Command) Command {
 // withLogins adapts a scenario to a listener with a password: most clients log in first. It drops
 // admin steps that change access control, and steps that use client IDs, because the ID of an
 // unauthenticated client cannot be queried.
-func (t Scenario) withLogins() (all Scenario) {
+func (s Scenario) withLogins() (all Scenario) {
 	connected := map[string]bool{}
-	for i, step := range t {
+	for i, step := range s {
 		switch {
 		case step.Client == admin && accessControlCommand.MatchString(step.String()), usesClientIDs.MatchString(step.String()):
 			continue

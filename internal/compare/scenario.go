@@ -57,12 +57,12 @@ func (c Command) encode() string {
 }
 
 // withClientIDs replaces references such as #a with client IDs. An unknown client gets ID 0.
-func (t Step) withClientIDs(ids map[string]string) Step {
+func (step Step) withClientIDs(ids map[string]string) Step {
 	if ids == nil {
-		return t
+		return step
 	}
-	commands := make([]Command, len(t.Commands))
-	for i, c := range t.Commands {
+	commands := make([]Command, len(step.Commands))
+	for i, c := range step.Commands {
 		commands[i] = slices.Clone(c)
 		for j, w := range c {
 			if name, ok := strings.CutPrefix(w, clientIDPrefix); ok {
@@ -70,21 +70,21 @@ func (t Step) withClientIDs(ids map[string]string) Step {
 			}
 		}
 	}
-	t.Commands = commands
-	return t
+	step.Commands = commands
+	return step
 }
 
 // writes returns the step's bytes, split according to SplitSeed.
-func (t Step) writes() []string {
+func (step Step) writes() []string {
 	var all strings.Builder
-	for _, c := range t.Commands {
+	for _, c := range step.Commands {
 		all.WriteString(c.encode())
 	}
 	rest := all.String()
-	if t.SplitSeed == 0 {
+	if step.SplitSeed == 0 {
 		return []string{rest}
 	}
-	r := rand.New(rand.NewPCG(t.SplitSeed, 0))
+	r := rand.New(rand.NewPCG(step.SplitSeed, 0))
 	maxChunk := 1 + r.IntN(1+min(len(rest), 400))
 	if len(rest) > 10_000 {
 		maxChunk = 1 + r.IntN(100<<10)
@@ -97,30 +97,30 @@ func (t Step) writes() []string {
 	return pieces
 }
 
-func (t Scenario) String() string {
+func (s Scenario) String() string {
 	var b strings.Builder
-	for _, step := range t {
+	for _, step := range s {
 		fmt.Fprintln(&b, step)
 	}
 	return b.String()
 }
 
-func (t Step) String() string {
+func (step Step) String() string {
 	switch {
-	case t.Event == eventLeave:
-		return t.Client + " " + eventLeave
-	case t.Event != "" && t.Client == "":
-		return t.Event
+	case step.Event == eventLeave:
+		return step.Client + " " + eventLeave
+	case step.Event != "" && step.Client == "":
+		return step.Event
 	}
-	name := t.Client
-	if t.Event != "" {
-		name = t.Event + eventSeparator + name
+	name := step.Client
+	if step.Event != "" {
+		name = step.Event + eventSeparator + name
 	}
-	if t.SplitSeed != 0 {
-		name += "/" + strconv.FormatUint(t.SplitSeed, 10)
+	if step.SplitSeed != 0 {
+		name += "/" + strconv.FormatUint(step.SplitSeed, 10)
 	}
-	all := make([]string, len(t.Commands))
-	for i, c := range t.Commands {
+	all := make([]string, len(step.Commands))
+	for i, c := range step.Commands {
 		all[i] = c.String()
 	}
 	return name + ": " + strings.Join(all, " | ")
@@ -152,7 +152,7 @@ func quoteWord(w string) string {
 // ParseScenario parses the text form of a scenario. It skips empty lines and lines that start with
 // #.
 func ParseScenario(text string) (Scenario, error) {
-	var t Scenario
+	var s Scenario
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
@@ -162,12 +162,12 @@ func ParseScenario(text string) (Scenario, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", i+1, err)
 		}
-		t = append(t, step)
+		s = append(s, step)
 	}
-	return t, nil
+	return s, nil
 }
 
-func parseStep(line string) (t Step, err error) {
+func parseStep(line string) (step Step, err error) {
 	head, text, hasCommands := strings.Cut(line, ": ")
 	if !hasCommands {
 		name, event, hasClient := strings.Cut(line, " ")
@@ -175,38 +175,38 @@ func parseStep(line string) (t Step, err error) {
 			name, event = "", line
 		}
 		if event != eventFailover && event != eventAbortedFailover && event != eventLeave {
-			return t, fmt.Errorf("invalid step %q", line)
+			return step, fmt.Errorf("invalid step %q", line)
 		}
 		return Step{Client: name, Event: event}, nil
 	}
 	if event, name, hasEvent := strings.Cut(head, eventSeparator); hasEvent {
-		t.Event, head = event, name
+		step.Event, head = event, name
 	}
 	name, seed, hasSeed := strings.Cut(head, "/")
-	if t.Client = name; hasSeed {
-		if t.SplitSeed, err = strconv.ParseUint(seed, 10, 64); err != nil {
-			return t, err
+	if step.Client = name; hasSeed {
+		if step.SplitSeed, err = strconv.ParseUint(seed, 10, 64); err != nil {
+			return step, err
 		}
 	}
 	var c Command
 	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
 		var word string
 		if word, text, err = parseWord(text); err != nil {
-			return t, err
+			return step, err
 		}
 		if word == commandSeparator {
-			t.Commands, c = append(t.Commands, c), nil
+			step.Commands, c = append(step.Commands, c), nil
 			continue
 		}
 		c = append(c, word)
 	}
-	t.Commands = append(t.Commands, c)
-	for _, c := range t.Commands {
+	step.Commands = append(step.Commands, c)
+	for _, c := range step.Commands {
 		if len(c) == 0 {
-			return t, fmt.Errorf("empty command in %q", line)
+			return step, fmt.Errorf("empty command in %q", line)
 		}
 	}
-	return t, nil
+	return step, nil
 }
 
 const (

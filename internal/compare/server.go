@@ -101,8 +101,8 @@ func (s *serverPair) doAll(commands ...Command) error {
 
 // reset removes all data, scripts and functions. If changed is set, it also restores the users and
 // the configuration.
-func (s *serverPair) reset(changed bool) error {
-	if changed {
+func (s *serverPair) reset(reconfigured bool) error {
+	if reconfigured {
 		if err := s.doAll(append(slices.Clip(s.users), Command{"CONFIG", "SET", "proto-max-bulk-len", "512mb", "notify-keyspace-events", "", "maxmemory", "0"})...); err != nil {
 			return err
 		}
@@ -110,9 +110,9 @@ func (s *serverPair) reset(changed bool) error {
 	if err := s.doAll(Command{"SCRIPT", "FLUSH"}); err != nil {
 		return err
 	}
-	all, err := s.doMaster(Command{"FLUSHALL"}, Command{"FUNCTION", "FLUSH"})
-	if err == nil && strings.Join(all, "") != "+OK\r\n+OK\r\n" {
-		err = fmt.Errorf("resetting %s failed: %q", s.masterAddr(), all)
+	replies, err := s.doMaster(Command{"FLUSHALL"}, Command{"FUNCTION", "FLUSH"})
+	if err == nil && strings.Join(replies, "") != "+OK\r\n+OK\r\n" {
+		err = fmt.Errorf("resetting %s failed: %q", s.masterAddr(), replies)
 	}
 	return err
 }
@@ -124,14 +124,14 @@ const emptyState = "data +0000000000000000000000000000000000000000, blocked_clie
 
 // state summarizes the master's data digest, blocked clients and subscriptions.
 func (s *serverPair) state() (string, error) {
-	all, err := s.doMaster(Command{"DEBUG", "DIGEST"}, Command{"INFO", "clients"}, Command{"PUBSUB", "CHANNELS"}, Command{"PUBSUB", "NUMPAT"})
+	replies, err := s.doMaster(Command{"DEBUG", "DIGEST"}, Command{"INFO", "clients"}, Command{"PUBSUB", "CHANNELS"}, Command{"PUBSUB", "NUMPAT"})
 	if err != nil {
 		return "", err
 	}
-	channels := strings.Split(all[2], "\r\n")
+	channels := strings.Split(replies[2], "\r\n")
 	slices.Sort(channels)
-	return fmt.Sprintf("data %s, %s, channels %s, patterns %s", strings.TrimSpace(all[0]),
-		blockedClientsField.FindString(all[1]), strings.Join(channels, " "), strings.TrimSpace(all[3])), nil
+	return fmt.Sprintf("data %s, %s, channels %s, patterns %s", strings.TrimSpace(replies[0]),
+		blockedClientsField.FindString(replies[1]), strings.Join(channels, " "), strings.TrimSpace(replies[3])), nil
 }
 
 // awaitSync waits until the replica has caught up with the master.

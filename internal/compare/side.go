@@ -93,22 +93,22 @@ func (s *side) awaitEmptyState() error {
 }
 
 // send makes the step's client send its commands or disconnect.
-func (s *side) send(t Step) error {
-	if t.Client == "" || t.Client == admin {
+func (s *side) send(step Step) error {
+	if step.Client == "" || step.Client == admin {
 		return nil
 	}
-	if t.Event == eventLeave {
-		if c := s.clients[t.Client]; c != nil {
+	if step.Event == eventLeave {
+		if c := s.clients[step.Client]; c != nil {
 			c.nc.Close()
-			delete(s.clients, t.Client)
+			delete(s.clients, step.Client)
 		}
 		return nil
 	}
-	c, err := s.client(t.Client)
+	c, err := s.client(step.Client)
 	if err != nil {
 		return err
 	}
-	for _, piece := range t.withClientIDs(s.ids).writes() {
+	for _, piece := range step.withClientIDs(s.ids).writes() {
 		if err := c.write(piece, serverTimeout); err != nil {
 			return err
 		}
@@ -179,12 +179,12 @@ func (s *side) beginStep() {
 }
 
 // runDirect runs a step on the direct side and waits for it to complete.
-func (s *side) runDirect(t Step) (*outcome, error) {
-	if err := s.send(t); err != nil {
+func (s *side) runDirect(step Step) (*outcome, error) {
+	if err := s.send(step); err != nil {
 		return nil, err
 	}
 	sent := 0
-	for _, c := range t.Commands {
+	for _, c := range step.Commands {
 		sent += len(c.encode())
 	}
 	blockedBefore := s.blockedClients // these clients block indefinitely
@@ -285,22 +285,22 @@ func (s *side) awaitClosed() (*outcome, error) {
 // equal. The patterns in knownDifferences depend on this wording.
 func diffOutcomes(direct, proxied *outcome) string {
 	for _, name := range slices.Sorted(maps.Keys(direct.received)) {
-		d, h := direct.received[name], proxied.received[name]
-		if h == nil {
+		d, p := direct.received[name], proxied.received[name]
+		if p == nil {
 			return fmt.Sprintf("%s is not connected", name)
 		}
-		for i := range max(len(d.frames), len(h.frames)) {
-			if i >= len(d.frames) || i >= len(h.frames) || d.frames[i] != h.frames[i] {
-				d, h, from := formatFrames(d, i), formatFrames(h, i), 0
-				for from < min(len(d), len(h)) && d[from] == h[from] {
+		for i := range max(len(d.frames), len(p.frames)) {
+			if i >= len(d.frames) || i >= len(p.frames) || d.frames[i] != p.frames[i] {
+				d, p, from := formatFrames(d, i), formatFrames(p, i), 0
+				for from < min(len(d), len(p)) && d[from] == p[from] {
 					from++
 				}
 				from = max(0, from-100)
-				return fmt.Sprintf("%s received\n  directly %s\n  holdfast %s", name, truncate(d[from:]), truncate(h[from:]))
+				return fmt.Sprintf("%s received\n  directly %s\n  holdfast %s", name, truncate(d[from:]), truncate(p[from:]))
 			}
 		}
-		if d.closed != h.closed {
-			return fmt.Sprintf("%s's connection is closed: directly %v, through holdfast %v", name, d.closed, h.closed)
+		if d.closed != p.closed {
+			return fmt.Sprintf("%s's connection is closed: directly %v, through holdfast %v", name, d.closed, p.closed)
 		}
 	}
 	if direct.state != proxied.state {
@@ -311,23 +311,23 @@ func diffOutcomes(direct, proxied *outcome) string {
 
 // formatFrames formats the frames from the given index on, preceded by the number of frames
 // skipped.
-func formatFrames(h *clientOutput, from int) string {
+func formatFrames(out *clientOutput, from int) string {
 	var b strings.Builder
 	if from > 0 {
 		fmt.Fprintf(&b, "(%d identical frames) ", from)
 	}
-	for _, f := range h.frames[min(from, len(h.frames)):] {
+	for _, f := range out.frames[min(from, len(out.frames)):] {
 		fmt.Fprintf(&b, "%q ", f)
 	}
-	if h.closed {
+	if out.closed {
 		b.WriteString("<closed>")
 	}
 	return b.String()
 }
 
-func truncate(f string) string {
-	if len(f) > 500 {
-		return fmt.Sprintf("%s ... (%d bytes)", f[:400], len(f))
+func truncate(s string) string {
+	if len(s) > 500 {
+		return fmt.Sprintf("%s ... (%d bytes)", s[:400], len(s))
 	}
-	return f
+	return s
 }

@@ -154,8 +154,8 @@ var adminCommands = []string{
 }
 
 var totalWeight = func() (sum int) {
-	for _, p := range templateGroups {
-		sum += p.weight
+	for _, group := range templateGroups {
+		sum += group.weight
 	}
 	return sum
 }()

@@ -91,13 +91,13 @@ func run(ctx context.Context, server, binary, release string, out io.Writer) err
 		return fmt.Errorf("%w\nlast lines of holdfast's log:\n%s", err, endpoint.Process.Tail())
 	}
 	defer load.stop()
-	s := demo{cluster: cluster, endpoint: endpoint, workload: load, out: out}
-	for i, a := range scenarios {
-		if err := s.runScenario(ctx, i+1, a); err != nil {
+	d := demo{cluster: cluster, endpoint: endpoint, workload: load, out: out}
+	for i, sc := range scenarios {
+		if err := d.runScenario(ctx, i+1, sc); err != nil {
 			return fmt.Errorf("%w\nlast lines of holdfast's log:\n%s", err, endpoint.Process.Tail())
 		}
 	}
-	return s.finish(ctx)
+	return d.finish(ctx)
 }
 
 // demo is the state shared by all scenarios.
@@ -112,15 +112,15 @@ type demo struct {
 }
 
 // awaitRecovery waits until the previous scenario's old master has become a replica.
-func (s *demo) awaitRecovery(ctx context.Context) error {
-	if !s.scenarioStart.IsZero() {
-		fmt.Fprint(s.out, "\nWaiting for Sentinel to demote the old master, which still accepts direct writes ... ")
+func (d *demo) awaitRecovery(ctx context.Context) error {
+	if !d.scenarioStart.IsZero() {
+		fmt.Fprint(d.out, "\nWaiting for Sentinel to demote the old master, which still accepts direct writes ... ")
 	}
-	if err := s.cluster.AwaitReady(ctx); err != nil {
+	if err := d.cluster.AwaitReady(ctx); err != nil {
 		return err
 	}
-	if !s.scenarioStart.IsZero() {
-		fmt.Fprintf(s.out, "done, %.1f s after the failover started.\n", time.Since(s.scenarioStart).Seconds())
+	if !d.scenarioStart.IsZero() {
+		fmt.Fprintf(d.out, "done, %.1f s after the failover started.\n", time.Since(d.scenarioStart).Seconds())
 	}
 	return nil
 }
@@ -135,90 +135,90 @@ const (
 
 // runScenario triggers the failover, prints the Sentinels' events as they arrive, and then prints
 // the result.
-func (s *demo) runScenario(ctx context.Context, number int, a scenario) error {
-	if err := s.awaitRecovery(ctx); err != nil {
+func (d *demo) runScenario(ctx context.Context, number int, sc scenario) error {
+	if err := d.awaitRecovery(ctx); err != nil {
 		return err
 	}
-	old, err := s.cluster.AwaitMaster(ctx, nil)
+	old, err := d.cluster.AwaitMaster(ctx, nil)
 	if err != nil {
 		return err
 	}
 	if err := rig.Sleep(ctx, delayBeforeFault); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.out, "\n%d. %s\n", number, a.title)
-	events := watchSentinels(ctx, s.cluster, s.out)
-	s.scenarioStart = events.startedAt
+	fmt.Fprintf(d.out, "\n%d. %s\n", number, sc.title)
+	events := watchSentinels(ctx, d.cluster, d.out)
+	d.scenarioStart = events.startedAt
 	defer events.stop()
-	earlier := s.workload.stats()
-	s.workload.resetGap()
-	if err := a.trigger(ctx, s.cluster, old); err != nil {
+	earlier := d.workload.stats()
+	d.workload.resetGap()
+	if err := sc.trigger(ctx, d.cluster, old); err != nil {
 		return err
 	}
-	master, err := s.cluster.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old })
+	master, err := d.cluster.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old })
 	if err != nil {
 		return err
 	}
-	if err := s.workload.awaitProgress(ctx); err != nil {
+	if err := d.workload.awaitProgress(ctx); err != nil {
 		return err
 	}
 	if err := rig.Sleep(ctx, minScenarioDuration-time.Since(events.startedAt)); err != nil {
 		return err
 	}
 	events.stop()
-	return s.printResult(ctx, a, master, earlier)
+	return d.printResult(ctx, sc, master, earlier)
 }
 
 // printResult prints what holdfast and the clients saw, and records a failure if a planned failover
 // lost writes.
-func (s *demo) printResult(ctx context.Context, a scenario, master *redistest.Node, earlier clientStats) error {
-	found, err := s.workload.verifyWrites(ctx, master)
+func (d *demo) printResult(ctx context.Context, sc scenario, master *redistest.Node, earlier clientStats) error {
+	found, err := d.workload.verifyWrites(ctx, master)
 	if err != nil {
 		return err
 	}
-	now := s.workload.stats()
-	lost := found.missing - s.lost
-	s.lost = found.missing
-	if summary, err := s.lastFailoverSummary(ctx); err == nil && summary != "" {
-		fmt.Fprintf(s.out, "   holdfast: %s\n", summary)
+	current := d.workload.stats()
+	lost := found.missing - d.lost
+	d.lost = found.missing
+	if summary, err := d.lastFailoverSummary(ctx); err == nil && summary != "" {
+		fmt.Fprintf(d.out, "   holdfast: %s\n", summary)
 	}
-	fmt.Fprintf(s.out, "   clients:  %d commands succeeded, %d errors; longest wait %d ms\n",
-		now.replies-earlier.replies, now.errors-earlier.errors, now.maxGap.Milliseconds())
-	if now.errors > earlier.errors {
-		fmt.Fprintf(s.out, "             example error: %s\n", s.workload.lastError())
+	fmt.Fprintf(d.out, "   clients:  %d commands succeeded, %d errors; longest wait %d ms\n",
+		current.replies-earlier.replies, current.errors-earlier.errors, current.maxGap.Milliseconds())
+	if current.errors > earlier.errors {
+		fmt.Fprintf(d.out, "             example error: %s\n", d.workload.lastError())
 	}
-	fmt.Fprintf(s.out, "             %d of %d connections stayed open; the subscriber received %d messages\n",
-		now.connections-now.reconnects, now.connections, now.messages-earlier.messages)
-	fmt.Fprintf(s.out, "   writes:   %d acknowledged so far, checked directly on the new master: %d missing, %d duplicated\n",
+	fmt.Fprintf(d.out, "             %d of %d connections stayed open; the subscriber received %d messages\n",
+		current.connections-current.reconnects, current.connections, current.messages-earlier.messages)
+	fmt.Fprintf(d.out, "   writes:   %d acknowledged so far, checked directly on the new master: %d missing, %d duplicated\n",
 		found.acknowledged, lost, found.duplicates)
 	switch {
-	case lost > 0 && !a.lossy:
-		s.failure = errors.Join(s.failure, fmt.Errorf("a planned failover lost %d acknowledged writes", lost))
+	case lost > 0 && !sc.lossy:
+		d.failure = errors.Join(d.failure, fmt.Errorf("a planned failover lost %d acknowledged writes", lost))
 	case lost > 0:
-		fmt.Fprintln(s.out, "             (replication is asynchronous: the killed master had acknowledged these writes but not yet replicated them)")
+		fmt.Fprintln(d.out, "             (replication is asynchronous: the killed master had acknowledged these writes but not yet replicated them)")
 	}
 	return nil
 }
 
 // finish runs the final checks and prints the summary.
-func (s *demo) finish(ctx context.Context) error {
-	if err := s.workload.checkIdleClient(ctx); err != nil {
-		s.failure = errors.Join(s.failure, err)
+func (d *demo) finish(ctx context.Context) error {
+	if err := d.workload.checkIdleClient(ctx); err != nil {
+		d.failure = errors.Join(d.failure, err)
 	}
-	t := s.workload.stats()
-	if t.reconnects > 0 {
-		s.failure = errors.Join(s.failure, fmt.Errorf("%d of %d connections were dropped", t.reconnects, t.connections))
+	stats := d.workload.stats()
+	if stats.reconnects > 0 {
+		d.failure = errors.Join(d.failure, fmt.Errorf("%d of %d connections were dropped", stats.reconnects, stats.connections))
 	}
-	if s.failure != nil {
-		return s.failure
+	if d.failure != nil {
+		return d.failure
 	}
-	fmt.Fprintf(s.out, "\nAll %d connections stayed open through both failovers. The idle client's connection still has its CLIENT SETNAME name.\n", t.connections)
+	fmt.Fprintf(d.out, "\nAll %d connections stayed open through both failovers. The idle client's connection still has its CLIENT SETNAME name.\n", stats.connections)
 	return nil
 }
 
 // lastFailoverSummary returns holdfast's own description of the last failover.
-func (s *demo) lastFailoverSummary(ctx context.Context) (string, error) {
-	st, err := s.endpoint.Status(ctx)
+func (d *demo) lastFailoverSummary(ctx context.Context) (string, error) {
+	st, err := d.endpoint.Status(ctx)
 	if err != nil || len(st.Masters[0].Failovers) == 0 {
 		return "", err
 	}

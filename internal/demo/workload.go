@@ -44,55 +44,55 @@ type client struct {
 }
 
 func newClient(address string) *client {
-	m := &client{}
-	m.Client = redis.NewClient(&redis.Options{
+	c := &client{}
+	c.Client = redis.NewClient(&redis.Options{
 		Addr: address, PoolSize: 1, MaxRetries: -1, ReadTimeout: clientTimeout, WriteTimeout: clientTimeout,
 		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			m.dials.Add(1)
+			c.dials.Add(1)
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		},
 	})
-	return m
+	return c
 }
 
 // reconnects returns how often the client had to reconnect.
-func (m *client) reconnects() int { return max(int(m.dials.Load())-1, 0) }
+func (c *client) reconnects() int { return max(int(c.dials.Load())-1, 0) }
 
 // startWorkload starts all clients and waits until they are running.
 func startWorkload(ctx context.Context, address string) (*workload, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &workload{subscriber: newClient(address), idle: newClient(address), cancel: cancel}
-	if err := c.idle.Do(ctx, "CLIENT", "SETNAME", idleName).Err(); err != nil {
-		c.stop()
+	load := &workload{subscriber: newClient(address), idle: newClient(address), cancel: cancel}
+	if err := load.idle.Do(ctx, "CLIENT", "SETNAME", idleName).Err(); err != nil {
+		load.stop()
 		return nil, fmt.Errorf("idle client: %w", err)
 	}
-	sub := c.subscriber.Subscribe(ctx, channel)
+	sub := load.subscriber.Subscribe(ctx, channel)
 	if _, err := sub.Receive(ctx); err != nil {
-		c.stop()
+		load.stop()
 		return nil, fmt.Errorf("subscriber: %w", err)
 	}
-	c.running.Go(func() { c.countMessages(ctx, sub) })
+	load.running.Go(func() { load.countMessages(ctx, sub) })
 	for i := range numWriters {
 		w := &writer{client: newClient(address), key: "demo:" + strconv.Itoa(i)}
-		c.writers = append(c.writers, w)
-		c.running.Go(func() { w.run(ctx) })
+		load.writers = append(load.writers, w)
+		load.running.Go(func() { w.run(ctx) })
 	}
-	return c, c.awaitProgress(ctx)
+	return load, load.awaitProgress(ctx)
 }
 
 // stop stops all clients and waits for them. It may be called twice.
-func (c *workload) stop() {
-	c.cancel()
-	_ = c.subscriber.Close() // the subscriber blocks on its next message and ignores ctx
-	_ = c.idle.Close()
-	for _, w := range c.writers {
+func (load *workload) stop() {
+	load.cancel()
+	_ = load.subscriber.Close() // the subscriber blocks on its next message and ignores ctx
+	_ = load.idle.Close()
+	for _, w := range load.writers {
 		_ = w.Close()
 	}
-	c.running.Wait()
+	load.running.Wait()
 }
 
 // countMessages counts the subscriber's messages until ctx is done.
-func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
+func (load *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
 	defer sub.Close()
 	incoming := sub.Channel()
 	for {
@@ -101,7 +101,7 @@ func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
 			return
 		case m := <-incoming:
 			if m != nil {
-				c.messages.Add(1)
+				load.messages.Add(1)
 			}
 		}
 	}
@@ -109,8 +109,8 @@ func (c *workload) countMessages(ctx context.Context, sub *redis.PubSub) {
 
 // checkIdleClient checks that the connection that was idle during all failovers still has the name
 // set at the start.
-func (c *workload) checkIdleClient(ctx context.Context) error {
-	name, err := c.idle.ClientGetName(ctx).Result()
+func (load *workload) checkIdleClient(ctx context.Context) error {
+	name, err := load.idle.ClientGetName(ctx).Result()
 	switch {
 	case err != nil:
 		return fmt.Errorf("idle client: %w", err)
@@ -182,25 +182,25 @@ type clientStats struct {
 	messages                int64
 }
 
-func (c *workload) stats() clientStats {
-	t := clientStats{
-		connections: len(c.writers) + 2, reconnects: c.subscriber.reconnects() + c.idle.reconnects(),
-		messages: c.messages.Load(),
+func (load *workload) stats() clientStats {
+	stats := clientStats{
+		connections: len(load.writers) + 2, reconnects: load.subscriber.reconnects() + load.idle.reconnects(),
+		messages: load.messages.Load(),
 	}
-	for _, w := range c.writers {
+	for _, w := range load.writers {
 		w.mu.Lock()
-		t.replies += w.replies
-		t.errors += w.errors
-		t.maxGap = max(t.maxGap, w.maxGap)
+		stats.replies += w.replies
+		stats.errors += w.errors
+		stats.maxGap = max(stats.maxGap, w.maxGap)
 		w.mu.Unlock()
-		t.reconnects += w.reconnects()
+		stats.reconnects += w.reconnects()
 	}
-	return t
+	return stats
 }
 
 // resetGap resets every writer's maxGap.
-func (c *workload) resetGap() {
-	for _, w := range c.writers {
+func (load *workload) resetGap() {
+	for _, w := range load.writers {
 		w.mu.Lock()
 		w.maxGap = 0
 		w.mu.Unlock()
@@ -208,8 +208,8 @@ func (c *workload) resetGap() {
 }
 
 // lastError returns the last error of the first writer that had one.
-func (c *workload) lastError() (last string) {
-	for _, w := range c.writers {
+func (load *workload) lastError() (last string) {
+	for _, w := range load.writers {
 		w.mu.Lock()
 		last = cmp.Or(last, w.lastError)
 		w.mu.Unlock()
@@ -218,11 +218,11 @@ func (c *workload) lastError() (last string) {
 }
 
 // awaitProgress waits until every writer has received another successful reply.
-func (c *workload) awaitProgress(ctx context.Context) error {
+func (load *workload) awaitProgress(ctx context.Context) error {
 	tick := time.NewTicker(writeInterval)
 	defer tick.Stop()
 	since := time.Now()
-	for _, w := range c.writers {
+	for _, w := range load.writers {
 		for !w.repliedSince(since) {
 			select {
 			case <-tick.C:
@@ -245,14 +245,14 @@ type writeCheck struct{ acknowledged, missing, duplicates int }
 
 // verifyWrites looks up every write acknowledged so far. It queries the node directly, not through
 // holdfast.
-func (c *workload) verifyWrites(ctx context.Context, node *redistest.Node) (f writeCheck, err error) {
-	for _, w := range c.writers {
+func (load *workload) verifyWrites(ctx context.Context, node *redistest.Node) (check writeCheck, err error) {
+	for _, w := range load.writers {
 		w.mu.Lock()
 		acked := w.acked[:len(w.acked):len(w.acked)]
 		w.mu.Unlock()
 		reply, err := node.Do(ctx, "LRANGE", w.key, 0, -1)
 		if err != nil {
-			return f, err
+			return check, err
 		}
 		list, _ := reply.([]any)
 		counts := make(map[string]int, len(list))
@@ -261,15 +261,15 @@ func (c *workload) verifyWrites(ctx context.Context, node *redistest.Node) (f wr
 		}
 		for _, n := range counts {
 			if n > 1 {
-				f.duplicates++
+				check.duplicates++
 			}
 		}
 		for _, n := range acked {
 			if counts[strconv.Itoa(n)] == 0 {
-				f.missing++
+				check.missing++
 			}
 		}
-		f.acknowledged += len(acked)
+		check.acknowledged += len(acked)
 	}
-	return f, nil
+	return check, nil
 }

@@ -17,108 +17,108 @@ var protocolErrors = map[string]string{
 }
 
 // doDisconnect ends the connection in a randomly chosen way.
-func (k *conn) doDisconnect() error {
-	switch k.rng.IntN(9) {
+func (c *conn) doDisconnect() error {
+	switch c.rng.IntN(9) {
 	case 0: // QUIT
-		return k.finishWith(expect(okReply, "QUIT"))
+		return c.finishWith(expect(okReply, "QUIT"))
 	case 1: // QUIT followed by a command that gets no reply
-		t := expect(okReply, "QUIT")
-		t.request += request("SET", k.freshKey("k"), k.token())
-		return k.finishWith(t)
+		st := expect(okReply, "QUIT")
+		st.request += request("SET", c.freshKey("k"), c.token())
+		return c.finishWith(st)
 	case 2:
-		bad := k.pick("*x\r\n", "*1\r\n$-5\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "SET \"a\r\n")
-		return k.finishWith(step{request: bad, want: protocolErrors[bad]})
+		bad := c.pick("*x\r\n", "*1\r\n$-5\r\n", "*2\r\n$3\r\nGET\r\n:5\r\n", "SET \"a\r\n")
+		return c.finishWith(step{request: bad, want: protocolErrors[bad]})
 	case 3: // half-close: commands already sent get their replies
-		since := k.run.snapshotFaults()
-		steps := k.halfCloseSafeSteps()
-		k.sendSync(steps)
-		_ = k.closeWrite()
-		return k.readUntilClosed(steps, since)
+		since := c.run.snapshotFaults()
+		steps := c.halfCloseSafeSteps()
+		c.sendSync(steps)
+		_ = c.closeWrite()
+		return c.readUntilClosed(steps, since)
 	case 4: // in the middle of a command
-		steps := append(k.randomPipeline(k.rng.IntN(5)), k.setRandom(k.randomSize(200<<10)))
+		steps := append(c.randomPipeline(c.rng.IntN(5)), c.setRandom(c.randomSize(200<<10)))
 		all := ""
-		for _, t := range steps {
-			all += t.request
+		for _, st := range steps {
+			all += st.request
 		}
-		k.write(all[:len(all)-1-k.rng.IntN(min(len(all)-1, len(steps[len(steps)-1].request)))])
-		return k.abandon()
+		c.write(all[:len(all)-1-c.rng.IntN(min(len(all)-1, len(steps[len(steps)-1].request)))])
+		return c.abandon()
 	case 5: // in the middle of a large reply
-		if err := k.roundTrip(k.setRandom(k.randomSize(1 << 20))); err != nil {
+		if err := c.roundTrip(c.setRandom(c.randomSize(1 << 20))); err != nil {
 			return err
 		}
-		k.send([]step{k.get(), k.get(), k.get()})
-		_ = respclient.Fill(k, &k.in)
-		return k.abandon()
+		c.send([]step{c.get(), c.get(), c.get()})
+		_ = respclient.Fill(c, &c.in)
+		return c.abandon()
 	case 6: // during a blocking command
-		steps := append(k.randomPipeline(k.rng.IntN(3)), step{request: request("BLPOP", k.freshKey("q"), "30")})
-		k.send(append(steps, k.randomPipeline(k.rng.IntN(3))...))
-		return k.abandon()
+		steps := append(c.randomPipeline(c.rng.IntN(3)), step{request: request("BLPOP", c.freshKey("q"), "30")})
+		c.send(append(steps, c.randomPipeline(c.rng.IntN(3))...))
+		return c.abandon()
 	case 7: // possibly inside a transaction
-		k.send(append([]step{expect(okReply, k.pick("MULTI", "UNWATCH"))}, k.randomPipeline(k.rng.IntN(5))...))
-		return k.abandon()
+		c.send(append([]step{expect(okReply, c.pick("MULTI", "UNWATCH"))}, c.randomPipeline(c.rng.IntN(5))...))
+		return c.abandon()
 	}
-	since := k.run.snapshotFaults()
-	steps := k.randomPipeline(1 + k.rng.IntN(30))
-	k.send(steps)
-	for _, t := range steps[:k.rng.IntN(len(steps))] {
-		if err := k.checkReply(t, since); err != nil {
+	since := c.run.snapshotFaults()
+	steps := c.randomPipeline(1 + c.rng.IntN(30))
+	c.send(steps)
+	for _, st := range steps[:c.rng.IntN(len(steps))] {
+		if err := c.checkReply(st, since); err != nil {
 			return err
 		}
 	}
-	return k.abandon()
+	return c.abandon()
 }
 
 // halfCloseSafeSteps returns commands that Redis still replies to after a half-close. The replies
 // fit in its first write, and CLIENT PAUSE WRITE does not delay them. Redis drops any other reply
 // when it reads EOF.
-func (k *conn) halfCloseSafeSteps() (steps []step) {
-	for range 1 + k.rng.IntN(10) {
-		t := k.token()
-		steps = append(steps, expect(bulk(t), k.pick("ECHO", "PING"), t), expect(k.null(), "GET", k.freshKey("none")))
+func (c *conn) halfCloseSafeSteps() (steps []step) {
+	for range 1 + c.rng.IntN(10) {
+		token := c.token()
+		steps = append(steps, expect(bulk(token), c.pick("ECHO", "PING"), token), expect(c.null(), "GET", c.freshKey("none")))
 	}
 	return steps
 }
 
 // abandon closes the connection with replies outstanding, so those commands have an unknown
 // outcome.
-func (k *conn) abandon() error {
-	k.close(k.chance(50))
-	k.keysUnknown = true
+func (c *conn) abandon() error {
+	c.close(c.chance(50))
+	c.keysUnknown = true
 	return errClientClosed
 }
 
 // finishWith sends a pipeline whose last command makes the server close the connection.
-func (k *conn) finishWith(last step) error {
-	since := k.run.snapshotFaults()
-	steps := append(k.randomPipeline(k.rng.IntN(20)), last)
-	k.sendSync(steps)
-	return k.readUntilClosed(steps, since)
+func (c *conn) finishWith(last step) error {
+	since := c.run.snapshotFaults()
+	steps := append(c.randomPipeline(c.rng.IntN(20)), last)
+	c.sendSync(steps)
+	return c.readUntilClosed(steps, since)
 }
 
 // sendSync is like send but returns only when everything is written.
-func (k *conn) sendSync(steps []step) {
+func (c *conn) sendSync(steps []step) {
 	var b strings.Builder
-	for _, t := range steps {
-		b.WriteString(t.request)
-		k.addHistory("> %s", t.summary())
+	for _, st := range steps {
+		b.WriteString(st.request)
+		c.addHistory("> %s", st.summary())
 	}
-	k.write(b.String())
+	c.write(b.String())
 }
 
 // readUntilClosed checks the remaining replies and then expects the connection to close.
-func (k *conn) readUntilClosed(steps []step, since faultSnapshot) error {
-	for _, t := range steps {
-		if err := k.checkReply(t, since); err != nil {
+func (c *conn) readUntilClosed(steps []step, since faultSnapshot) error {
+	for _, st := range steps {
+		if err := c.checkReply(st, since); err != nil {
 			return err
 		}
 	}
-	f, err := k.readReply()
+	f, err := c.readReply()
 	switch {
 	case err == nil:
-		return k.reportMismatch("received %q after the last reply", truncate(f))
+		return c.reportMismatch("received %q after the last reply", truncate(f))
 	case !errors.Is(err, errProxyClosed):
 		return err
 	}
-	k.close(false)
+	c.close(false)
 	return errClientClosed
 }

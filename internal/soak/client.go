@@ -75,12 +75,12 @@ func (c *client) loop() {
 
 // connect opens the main connection. If that fails, it records a mismatch and returns false.
 func (c *client) connect() bool {
-	k, err := c.dial()
+	mainConn, err := c.dial()
 	if err != nil {
 		c.run.recordMismatch(fmt.Sprintf("client %d cannot connect: %v", c.id, err))
 		return false
 	}
-	c.main = k
+	c.main = mainConn
 	return true
 }
 
@@ -108,36 +108,36 @@ func (c *client) token() string {
 
 // payload returns a unique string of at least n bytes that repeats the client's marker throughout.
 func (c *client) payload(n int) string {
-	t := c.token()
-	if n <= len(t) {
-		return t
+	token := c.token()
+	if n <= len(token) {
+		return token
 	}
-	return strings.Repeat(t, n/len(t)) + strings.Repeat("x", n%len(t))
+	return strings.Repeat(token, n/len(token)) + strings.Repeat("x", n%len(token))
 }
 
 // key returns the name of one of the client's keys that the current user may access.
-func (k *conn) key(name string) string {
+func (c *conn) key(name string) string {
 	prefix := ""
-	if k.user > 0 {
-		prefix = fmt.Sprintf("u%d:", k.user)
+	if c.user > 0 {
+		prefix = fmt.Sprintf("u%d:", c.user)
 	}
-	return fmt.Sprintf("%s%s%d:%s", prefix, k.marker, k.generation, name)
+	return fmt.Sprintf("%s%s%d:%s", prefix, c.marker, c.generation, name)
 }
 
-func (k *conn) qualifiedKey(key string) string { return fmt.Sprint(k.db, "/", key) }
+func (c *conn) qualifiedKey(key string) string { return fmt.Sprint(c.db, "/", key) }
 
 // lookup returns the value that the client stored under key, and whether it can be relied on.
-func (k *conn) lookup(key string) (storedValue, bool) {
-	v, ok := k.values[k.qualifiedKey(key)]
+func (c *conn) lookup(key string) (storedValue, bool) {
+	v, ok := c.values[c.qualifiedKey(key)]
 	return v, ok && time.Since(v.storedAt) < maxKeyAge
 }
 
-func (k *conn) store(key string, v storedValue) { k.values[k.qualifiedKey(key)] = v }
+func (c *conn) store(key string, v storedValue) { c.values[c.qualifiedKey(key)] = v }
 
 // freshKey returns a key that has never been used.
-func (k *conn) freshKey(kind string) string {
-	k.seq++
-	return k.key(fmt.Sprint(kind, k.seq))
+func (c *conn) freshKey(kind string) string {
+	c.seq++
+	return c.key(fmt.Sprint(kind, c.seq))
 }
 
 func (c *client) pick(args ...string) string { return args[c.rng.IntN(len(args))] }

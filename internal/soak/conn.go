@@ -59,61 +59,61 @@ func (c *client) dial() (*conn, error) {
 }
 
 // close closes the connection, with a TCP reset if reset is true.
-func (k *conn) close(reset bool) {
+func (c *conn) close(reset bool) {
 	if reset {
-		k.nc.Reset()
+		c.nc.Reset()
 	}
-	k.nc.Close()
-	k.run.connsClosed.Add(1)
+	c.nc.Close()
+	c.run.connsClosed.Add(1)
 }
 
 // closeWrite half-closes the connection. The proxy then drops commands that it would have to hold.
-func (k *conn) closeWrite() error {
-	k.writeClosed = true
-	return k.nc.CloseWrite()
+func (c *conn) closeWrite() error {
+	c.writeClosed = true
+	return c.nc.CloseWrite()
 }
 
 // historyLines is how many lines of history are printed with a mismatch.
 const historyLines = 60
 
-func (k *conn) addHistory(format string, args ...any) {
-	if len(k.history) >= 2*historyLines {
-		k.history = append(k.history[:0], k.history[historyLines:]...)
+func (c *conn) addHistory(format string, args ...any) {
+	if len(c.history) >= 2*historyLines {
+		c.history = append(c.history[:0], c.history[historyLines:]...)
 	}
-	k.history = append(k.history, fmt.Sprintf(format, args...))
+	c.history = append(c.history, fmt.Sprintf(format, args...))
 }
 
 // reportMismatch records a mismatch with the connection's recent history and returns errMismatch.
-func (k *conn) reportMismatch(format string, args ...any) error {
-	recent := k.history[max(0, len(k.history)-historyLines):]
-	k.run.recordMismatch(fmt.Sprintf("client %d at %s (RESP%d, database %d, user %d, generation %d), %s: %s\n    %s",
-		k.id, k.nc.LocalAddr(), k.proto, k.db, k.user, k.generation, time.Now().Format("15:04:05.000"),
+func (c *conn) reportMismatch(format string, args ...any) error {
+	recent := c.history[max(0, len(c.history)-historyLines):]
+	c.run.recordMismatch(fmt.Sprintf("client %d at %s (RESP%d, database %d, user %d, generation %d), %s: %s\n    %s",
+		c.id, c.nc.LocalAddr(), c.proto, c.db, c.user, c.generation, time.Now().Format("15:04:05.000"),
 		fmt.Sprintf(format, args...), strings.Join(recent, "\n    ")))
 	return errMismatch
 }
 
 // readFrame returns the next frame. The error is errProxyClosed or errMismatch.
-func (k *conn) readFrame() (string, error) {
-	f, err := respclient.ReadFrame(k, &k.in)
+func (c *conn) readFrame() (string, error) {
+	f, err := respclient.ReadFrame(c, &c.in)
 	switch {
 	case err == nil:
-		k.run.bytes.Add(uint64(len(f)))
-		return f, k.checkMarkers(f)
+		c.run.bytes.Add(uint64(len(f)))
+		return f, c.checkMarkers(f)
 	case errors.Is(err, respclient.ErrMalformed):
-		return "", k.reportMismatch("invalid RESP: %v: %q", err, truncate(string(k.in)))
+		return "", c.reportMismatch("invalid RESP: %v: %q", err, truncate(string(c.in)))
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "", k.reportMismatch("no reply within %v (received %q)", k.run.ReplyTimeout, truncate(string(k.in)))
-	case len(k.in) > 0 && err == io.EOF:
-		k.addHistory("connection closed in the middle of %q", truncate(string(k.in)))
+		return "", c.reportMismatch("no reply within %v (received %q)", c.run.ReplyTimeout, truncate(string(c.in)))
+	case len(c.in) > 0 && err == io.EOF:
+		c.addHistory("connection closed in the middle of %q", truncate(string(c.in)))
 	}
 	return "", errProxyClosed
 }
 
 // Read sleeps for readDelay and then reads from the connection.
-func (k *conn) Read(p []byte) (int, error) {
-	time.Sleep(k.readDelay)
-	_ = k.nc.SetReadDeadline(time.Now().Add(k.run.ReplyTimeout))
-	return k.nc.Read(p)
+func (c *conn) Read(p []byte) (int, error) {
+	time.Sleep(c.readDelay)
+	_ = c.nc.SetReadDeadline(time.Now().Add(c.run.ReplyTimeout))
+	return c.nc.Read(p)
 }
 
 // markerPrefix starts every client's marker. All data of a client contains its marker.
@@ -122,36 +122,36 @@ const markerPrefix = "own-"
 func clientMarker(id int) string { return markerPrefix + strconv.Itoa(id) + "-" }
 
 // checkMarkers reports a mismatch if the frame contains another client's marker.
-func (k *conn) checkMarkers(f string) error {
-	if k.monitoring || strings.Count(f, markerPrefix) == strings.Count(f, k.marker) {
+func (c *conn) checkMarkers(f string) error {
+	if c.monitoring || strings.Count(f, markerPrefix) == strings.Count(f, c.marker) {
 		return nil
 	}
-	return k.reportMismatch("FOREIGN: received %q", truncate(f))
+	return c.reportMismatch("FOREIGN: received %q", truncate(f))
 }
 
 // readReply returns the next reply. It stores any messages and invalidations that precede it.
-func (k *conn) readReply() (string, error) {
+func (c *conn) readReply() (string, error) {
 	for {
-		f, err := k.readFrame()
-		if err != nil || !k.consumePush(f) {
+		f, err := c.readFrame()
+		if err != nil || !c.consumePush(f) {
 			return f, err
 		}
-		k.addHistory("  < (push) %q", truncate(f))
+		c.addHistory("  < (push) %q", truncate(f))
 	}
 }
 
-func (k *conn) consumePush(f string) bool {
-	if f[0] != '>' && !(f[0] == '*' && k.subscribed && k.proto == 2) {
+func (c *conn) consumePush(f string) bool {
+	if f[0] != '>' && !(f[0] == '*' && c.subscribed && c.proto == 2) {
 		return false
 	}
 	switch r := respclient.Decode(f); {
 	case len(r.Elems) == 3 && r.HasPrefix("message"):
-		k.messages = append(k.messages, r.Elems[1].Text+" "+r.Elems[2].Text)
+		c.messages = append(c.messages, r.Elems[1].Text+" "+r.Elems[2].Text)
 		return true
 	case len(r.Elems) == 2 && r.HasPrefix("invalidate"):
-		k.invalidatedAll = k.invalidatedAll || r.Elems[1].Kind == '_'
+		c.invalidatedAll = c.invalidatedAll || r.Elems[1].Kind == '_'
 		for _, key := range r.Elems[1].Elems {
-			k.invalidated[key.Text] = true
+			c.invalidated[key.Text] = true
 		}
 		return true
 	}
@@ -169,20 +169,20 @@ func truncate(s string) string {
 
 var request, bulk, integer, array = respclient.Request, respclient.Bulk, respclient.Integer, respclient.Array
 
-func status(text string) string { return "+" + text + "\r\n" }
+func simpleString(text string) string { return "+" + text + "\r\n" }
 
 const okReply = "+OK\r\n"
 
 // null returns the null reply in the connection's protocol version.
-func (k *conn) null() string {
-	if k.proto == 3 {
+func (c *conn) null() string {
+	if c.proto == 3 {
 		return "_\r\n"
 	}
 	return "$-1\r\n"
 }
 
-func (k *conn) nullArray() string {
-	if k.proto == 3 {
+func (c *conn) nullArray() string {
+	if c.proto == 3 {
 		return "_\r\n"
 	}
 	return "*-1\r\n"

@@ -44,12 +44,12 @@ func (c Crashes) Run(ctx context.Context) (ok bool) {
 		if n%2 == 1 {
 			crashNode = func(n *redistest.Node) error { n.Kill(); return nil }
 		}
-		all, err := c.runCrash(ctx, crashNode, time.Duration(20+r.IntN(30))*time.Millisecond, time.Duration(20+r.IntN(30))*time.Millisecond)
+		pushers, err := c.runCrash(ctx, crashNode, time.Duration(20+r.IntN(30))*time.Millisecond, time.Duration(20+r.IntN(30))*time.Millisecond)
 		if err != nil {
 			fmt.Fprintf(c.Out, "crash %d: %v\n", n, err)
 			return false
 		}
-		for i, p := range all {
+		for i, p := range pushers {
 			acked[i/pushersPerListener] += len(p.acked)
 			lost[i/pushersPerListener] += p.lost
 		}
@@ -64,7 +64,7 @@ func (c Crashes) Run(ctx context.Context) (ok bool) {
 
 // runCrash crashes a master whose replicas have the given lags, and returns the clients with their
 // results.
-func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) error, lags ...time.Duration) (all []*pusher, err error) {
+func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) error, lags ...time.Duration) (pushers []*pusher, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	cluster, err := redistest.Start(ctx, redistest.Options{Replicas: len(lags), Sentinels: 3, Server: c.Server})
@@ -98,11 +98,11 @@ func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) e
 				return nil, err
 			}
 			defer p.conn.Close()
-			all = append(all, p)
+			pushers = append(pushers, p)
 			writing.Go(p.push)
 		}
 	}
-	for _, p := range all {
+	for _, p := range pushers {
 		select {
 		case <-p.ready:
 		case <-ctx.Done():
@@ -115,20 +115,20 @@ func (c Crashes) runCrash(ctx context.Context, crashNode func(*redistest.Node) e
 	}
 	crashing.Go(func() { err = errors.Join(err, crashNode(old)) })
 	crashing.Wait()
-	master, failed := cluster.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old })
-	for _, p := range all {
+	master, awaitErr := cluster.AwaitMaster(ctx, func(n *redistest.Node) bool { return n != old })
+	for _, p := range pushers {
 		p.conn.Close()
 	}
 	writing.Wait()
-	if err = errors.Join(err, failed); err != nil {
+	if err = errors.Join(err, awaitErr); err != nil {
 		return nil, err
 	}
-	for _, p := range all {
+	for _, p := range pushers {
 		if err := p.countLost(ctx, master); err != nil {
 			return nil, err
 		}
 	}
-	return all, nil
+	return pushers, nil
 }
 
 // startProxy starts holdfast with one listener for each setting.

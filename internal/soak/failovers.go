@@ -36,16 +36,16 @@ func (f Failovers) Run(ctx context.Context) (ok bool) {
 	all := make([]releaseRun, len(f.Releases))
 	var wg sync.WaitGroup
 	for i, release := range f.Releases {
-		t := &all[i]
-		t.Failovers, t.release, t.rng = f, release, rand.New(rand.NewPCG(f.Seed, uint64(i)))
-		wg.Go(func() { t.run(ctx) })
+		r := &all[i]
+		r.Failovers, r.release, r.rng = f, release, rand.New(rand.NewPCG(f.Seed, uint64(i)))
+		wg.Go(func() { r.run(ctx) })
 	}
 	wg.Wait()
 	ok = true
-	for _, t := range all {
+	for _, r := range all {
 		fmt.Fprintf(f.Out, "%s: %d failovers, %d aborted by the Sentinels; %d acknowledged writes, %d uncertain; %d FAILURES\n",
-			t.release, t.done, t.aborted, t.acked, t.uncertain, t.failures)
-		ok = ok && t.failures == 0 && t.done == f.Count
+			r.release, r.done, r.aborted, r.acked, r.uncertain, r.failures)
+		ok = ok && r.failures == 0 && r.done == f.Count
 	}
 	return ok
 }
@@ -63,13 +63,13 @@ type releaseRun struct {
 }
 
 // run continues with a new cluster after a failure, to show how often it occurs.
-func (t *releaseRun) run(ctx context.Context) {
-	t.fault = chaos.Faults[slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == "f1" })]
-	for before := -1; before < t.done && t.done < t.Count && ctx.Err() == nil; {
-		before = t.done
-		if err := t.runCluster(ctx); err != nil {
-			t.failures++
-			fmt.Fprintf(t.Out, "%s: FAILED after failover %d: %v\n", t.release, t.done, err)
+func (r *releaseRun) run(ctx context.Context) {
+	r.fault = chaos.Faults[slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == "f1" })]
+	for before := -1; before < r.done && r.done < r.Count && ctx.Err() == nil; {
+		before = r.done
+		if err := r.runCluster(ctx); err != nil {
+			r.failures++
+			fmt.Fprintf(r.Out, "%s: FAILED after failover %d: %v\n", r.release, r.done, err)
 		}
 	}
 }
@@ -78,27 +78,27 @@ var errChecksFailed = errors.New("checks failed, see above")
 
 // runCluster fails over one cluster until Count is reached or a check fails. After a failure it
 // keeps the log of holdfast and the nodes.
-func (t *releaseRun) runCluster(ctx context.Context) error {
-	log, err := os.CreateTemp("", "failovers-"+t.release+"-*.log")
+func (r *releaseRun) runCluster(ctx context.Context) error {
+	log, err := os.CreateTemp("", "failovers-"+r.release+"-*.log")
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 	var last *chaos.Report
 	err = chaos.RepeatedRun{
-		Config: chaos.Config{Fault: t.fault, Server: t.Server, Endpoint: t.Endpoint(t.release), Log: log},
+		Config: chaos.Config{Fault: r.fault, Server: r.Server, Endpoint: r.Endpoint(r.release), Log: log},
 		Interval: func() time.Duration {
-			return t.MinInterval + time.Duration(t.rng.Int64N(int64(t.MaxInterval-t.MinInterval)+1))
+			return r.MinInterval + time.Duration(r.rng.Int64N(int64(r.MaxInterval-r.MinInterval)+1))
 		},
-		OnReport: func(v *chaos.Report, aborted bool) bool {
-			last = v
-			return t.onReport(v, aborted)
+		OnReport: func(rep *chaos.Report, aborted bool) bool {
+			last = rep
+			return r.onReport(rep, aborted)
 		},
 	}.Run(ctx)
 	if last != nil {
-		t.acked += last.Acked
-		t.uncertain += last.Uncertain
-		if err == nil && len(t.failedColumns(last)) > 0 {
+		r.acked += last.Acked
+		r.uncertain += last.Uncertain
+		if err == nil && len(r.failedColumns(last)) > 0 {
 			err = errChecksFailed
 		}
 	}
@@ -109,34 +109,34 @@ func (t *releaseRun) runCluster(ctx context.Context) error {
 }
 
 // failedColumns returns the failed columns other than "uncertain".
-func (t *releaseRun) failedColumns(v *chaos.Report) []string {
-	return slices.DeleteFunc(v.FailedColumns(t.fault, t.release), func(name string) bool { return name == "uncertain" })
+func (r *releaseRun) failedColumns(rep *chaos.Report) []string {
+	return slices.DeleteFunc(rep.FailedColumns(r.fault, r.release), func(name string) bool { return name == "uncertain" })
 }
 
 // maxEventsShown is how many recent events are printed with a failure. It covers several failovers.
 const maxEventsShown = 30
 
 // onReport prints the outcome of a round and returns whether to continue.
-func (t *releaseRun) onReport(v *chaos.Report, aborted bool) bool {
+func (r *releaseRun) onReport(rep *chaos.Report, aborted bool) bool {
 	what := "failover"
 	if aborted {
-		t.aborted++
+		r.aborted++
 		what = "aborted attempt after failover"
 	} else {
-		t.done++
+		r.done++
 	}
-	fmt.Fprintf(t.Out, "%s  %s: %s %d of %d, %d acknowledged writes checked, %d uncertain\n",
-		time.Now().Format(time.TimeOnly), t.release, what, t.done, t.Count, v.Acked, v.Uncertain)
-	failed := t.failedColumns(v)
+	fmt.Fprintf(r.Out, "%s  %s: %s %d of %d, %d acknowledged writes checked, %d uncertain\n",
+		time.Now().Format(time.TimeOnly), r.release, what, r.done, r.Count, rep.Acked, rep.Uncertain)
+	failed := r.failedColumns(rep)
 	if len(failed) == 0 {
-		return t.done < t.Count
+		return r.done < r.Count
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: failed checks: %s\n", t.release, strings.Join(failed, ", "))
-	b.WriteString(chaos.Result{Fault: t.fault, Reports: []*chaos.Report{v}}.Details())
-	for _, e := range v.Events[max(0, len(v.Events)-maxEventsShown):] {
+	fmt.Fprintf(&b, "%s: failed checks: %s\n", r.release, strings.Join(failed, ", "))
+	b.WriteString(chaos.Result{Fault: r.fault, Reports: []*chaos.Report{rep}}.Details())
+	for _, e := range rep.Events[max(0, len(rep.Events)-maxEventsShown):] {
 		fmt.Fprintf(&b, "%10.3f s  %s\n", e.At.Seconds(), e.Description)
 	}
-	_, _ = io.WriteString(t.Out, b.String())
+	_, _ = io.WriteString(r.Out, b.String())
 	return false
 }

@@ -42,29 +42,29 @@ func newFaultyRelay(t *testing.T, target string, corrupt func(*relayConn, []byte
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &faultyRelay{target: target, ln: ln, corrupt: corrupt, swaps: make(chan swapOffer)}
-	c.wg.Go(c.accept)
+	r := &faultyRelay{target: target, ln: ln, corrupt: corrupt, swaps: make(chan swapOffer)}
+	r.wg.Go(r.accept)
 	t.Cleanup(func() {
 		ln.Close()
-		c.wg.Wait()
+		r.wg.Wait()
 	})
-	return c
+	return r
 }
 
 // accept runs until the listener is closed.
-func (c *faultyRelay) accept() {
+func (r *faultyRelay) accept() {
 	for {
-		nc, err := c.ln.Accept()
+		nc, err := r.ln.Accept()
 		if err != nil {
 			return
 		}
-		up, err := net.Dial("tcp", c.target)
+		up, err := net.Dial("tcp", r.target)
 		if err != nil {
 			nc.Close()
 			continue
 		}
-		c.wg.Go(func() { forward(up, nc) })
-		c.wg.Go(func() { c.relayReplies(nc, up) })
+		r.wg.Go(func() { forward(up, nc) })
+		r.wg.Go(func() { r.relayReplies(nc, up) })
 	}
 }
 
@@ -75,16 +75,16 @@ func forward(up, client net.Conn) {
 }
 
 // relayReplies passes replies through corrupt until the upstream closes.
-func (c *faultyRelay) relayReplies(client, up net.Conn) {
+func (r *faultyRelay) relayReplies(client, up net.Conn) {
 	defer client.Close()
 	defer up.Close()
-	l := &relayConn{relay: c, startedAt: time.Now()}
+	rc := &relayConn{relay: r, startedAt: time.Now()}
 	for from := respclient.New(up, 0); ; {
 		frame, err := from.Frame()
 		if err != nil {
 			return
 		}
-		for _, f := range c.corrupt(l, []byte(frame)) {
+		for _, f := range r.corrupt(rc, []byte(frame)) {
 			if _, err := client.Write(f); err != nil {
 				return
 			}
@@ -93,78 +93,78 @@ func (c *faultyRelay) relayReplies(client, up net.Conn) {
 }
 
 // shouldCorrupt returns true on every 50th call.
-func (l *relayConn) shouldCorrupt() bool {
-	l.n++
-	return l.n%50 == 0
+func (rc *relayConn) shouldCorrupt() bool {
+	rc.n++
+	return rc.n%50 == 0
 }
 
 func passThrough(_ *relayConn, f []byte) [][]byte { return [][]byte{f} }
 
 // swapBetweenClients swaps the replies of two clients.
-func swapBetweenClients(l *relayConn, f []byte) [][]byte {
-	if !l.shouldCorrupt() {
-		return passThrough(l, f)
+func swapBetweenClients(rc *relayConn, f []byte) [][]byte {
+	if !rc.shouldCorrupt() {
+		return passThrough(rc, f)
 	}
 	mine := swapOffer{f, make(chan []byte, 1)}
 	select {
-	case other := <-l.relay.swaps:
+	case other := <-rc.relay.swaps:
 		other.reply <- f
 		return [][]byte{other.frame}
-	case l.relay.swaps <- mine:
+	case rc.relay.swaps <- mine:
 		return [][]byte{<-mine.reply}
 	case <-time.After(20 * time.Millisecond):
-		return passThrough(l, f)
+		return passThrough(rc, f)
 	}
 }
 
 // reorderReplies swaps two consecutive replies of one client.
-func reorderReplies(l *relayConn, f []byte) [][]byte {
-	if delayed := l.delayed; delayed != nil {
-		l.delayed = nil
+func reorderReplies(rc *relayConn, f []byte) [][]byte {
+	if delayed := rc.delayed; delayed != nil {
+		rc.delayed = nil
 		return [][]byte{f, delayed}
 	}
-	if l.shouldCorrupt() && f[0] == '$' {
-		l.delayed = f
+	if rc.shouldCorrupt() && f[0] == '$' {
+		rc.delayed = f
 		return nil
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
-func duplicateReply(l *relayConn, f []byte) [][]byte {
-	if l.shouldCorrupt() {
+func duplicateReply(rc *relayConn, f []byte) [][]byte {
+	if rc.shouldCorrupt() {
 		return [][]byte{f, f}
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
 // flipBit changes one bit of a large value.
-func flipBit(l *relayConn, f []byte) [][]byte {
+func flipBit(rc *relayConn, f []byte) [][]byte {
 	if f[0] == '$' && len(f) > 1000 {
 		f[len(f)/2] ^= 1
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
-func dropReply(l *relayConn, f []byte) [][]byte {
-	if l.shouldCorrupt() {
+func dropReply(rc *relayConn, f []byte) [][]byte {
+	if rc.shouldCorrupt() {
 		return nil
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
-func replaceErrorWithOK(l *relayConn, f []byte) [][]byte {
-	if f[0] == '-' && l.shouldCorrupt() {
+func replaceErrorWithOK(rc *relayConn, f []byte) [][]byte {
+	if f[0] == '-' && rc.shouldCorrupt() {
 		return [][]byte{[]byte(okReply)}
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
 // replyUncertain returns an error that is acceptable only during a fault.
-func replyUncertain(l *relayConn, f []byte) [][]byte {
-	if l.shouldCorrupt() {
+func replyUncertain(rc *relayConn, f []byte) [][]byte {
+	if rc.shouldCorrupt() {
 		return [][]byte{[]byte("-UNCERTAIN it may have been applied\r\n")}
 	}
-	return passThrough(l, f)
+	return passThrough(rc, f)
 }
 
 // soakThroughRelay runs the soak clients against one node through a faulty relay.

@@ -59,87 +59,87 @@ drain: {timeout: 1s}
 }
 
 func startInProcessProxy(ctx context.Context, c *redistest.Cluster, cfg Config, ca *pki.Authority) (*inProcessProxy, error) {
-	full, err := config.Parse(configYAML(c, cfg, ca, "127.0.0.1:0", "127.0.0.2:0"), nil)
+	proxyConfig, err := config.Parse(configYAML(c, cfg, ca, "127.0.0.1:0", "127.0.0.2:0"), nil)
 	if err != nil {
 		return nil, err
 	}
-	f := &inProcessProxy{cfg: full, log: zerolog.New(zerolog.SyncWriter(cfg.Out)).Level(zerolog.ErrorLevel),
+	p := &inProcessProxy{cfg: proxyConfig, log: zerolog.New(zerolog.SyncWriter(cfg.Out)).Level(zerolog.ErrorLevel),
 		tlsConfig: &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"}}
-	h, err := f.start(ctx, nil)
+	inst, err := p.start(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	close(h.handoverDone)
-	f.current.Store(h)
-	f.addr, f.tlsAddr = h.Addr(0), h.Addr(1)
-	return f, nil
+	close(inst.handoverDone)
+	p.current.Store(inst)
+	p.addr, p.tlsAddr = inst.Addr(0), inst.Addr(1)
+	return p, nil
 }
 
 // start starts an instance that takes over the given sockets, or binds its own if there are none.
-func (f *inProcessProxy) start(ctx context.Context, sockets map[string]*os.File) (*proxyInstance, error) {
-	p, err := rig.StartInProcess(ctx, f.cfg, f.log, sockets)
-	return &proxyInstance{p, make(chan struct{})}, err
+func (p *inProcessProxy) start(ctx context.Context, sockets map[string]*os.File) (*proxyInstance, error) {
+	started, err := rig.StartInProcess(ctx, p.cfg, p.log, sockets)
+	return &proxyInstance{started, make(chan struct{})}, err
 }
 
-func (f *inProcessProxy) stats() proxy.Stats { return f.current.Load().Stats() }
+func (p *inProcessProxy) stats() proxy.Stats { return p.current.Load().Stats() }
 
-func (f *inProcessProxy) stop() {
-	f.current.Load().Stop()
-	f.predecessors.Wait()
+func (p *inProcessProxy) stop() {
+	p.current.Load().Stop()
+	p.predecessors.Wait()
 }
 
 // reload hands all clients over to a new instance, as SIGHUP does. The old instance keeps relaying
 // TLS connections.
-func (f *inProcessProxy) reload(ctx context.Context) error {
-	old := f.current.Load()
-	next, err := f.start(ctx, old.ListenerFiles())
+func (p *inProcessProxy) reload(ctx context.Context) error {
+	old := p.current.Load()
+	next, err := p.start(ctx, old.ListenerFiles())
 	if err != nil {
 		return err
 	}
 	next.Ready(ctx)
-	f.current.Store(next)
+	p.current.Store(next)
 	old.StopAccepting()
-	f.predecessors.Go(func() {
-		f.handOverUntil(old, next, func() bool { return old.Stats().Clients == 0 })
+	p.predecessors.Go(func() {
+		p.handOverUntil(old, next, func() bool { return old.Stats().Clients == 0 })
 		<-old.handoverDone
-		f.handOverUntil(old, next, func() bool { return old.Stats().Clients == 0 })
+		p.handOverUntil(old, next, func() bool { return old.Stats().Clients == 0 })
 		close(next.handoverDone)
-		f.handOverUntil(old, next, func() bool { return old.Stats().Relays == 0 })
+		p.handOverUntil(old, next, func() bool { return old.Stats().Relays == 0 })
 		old.Stop()
-		f.addCounters(old.Stats().Masters[0].Counters)
+		p.addCounters(old.Stats().Masters[0].Counters)
 	})
 	return nil
 }
 
 // handOverUntil hands old's clients over to next, at least once and until done returns true.
-func (f *inProcessProxy) handOverUntil(old, next *proxyInstance, done func() bool) {
+func (p *inProcessProxy) handOverUntil(old, next *proxyInstance, done func() bool) {
 	for again := true; again; again = !done() {
 		passCtx, cancel := context.WithTimeout(context.Background(), time.Second)
 		result := old.HandOver(passCtx, next.adoptClients)
 		cancel()
-		f.mu.Lock()
-		f.maxHandoverPause = max(f.maxHandoverPause, result.Longest)
-		f.mu.Unlock()
+		p.mu.Lock()
+		p.maxHandoverPause = max(p.maxHandoverPause, result.Longest)
+		p.mu.Unlock()
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
 // addCounters adds the counters of a stopped instance to the totals.
-func (f *inProcessProxy) addCounters(c proxy.Counters) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.totals.Unexpected += c.Unexpected
-	if f.totals.Closed == nil {
-		f.totals.Closed = map[string]uint64{}
+func (p *inProcessProxy) addCounters(c proxy.Counters) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.totals.Unexpected += c.Unexpected
+	if p.totals.Closed == nil {
+		p.totals.Closed = map[string]uint64{}
 	}
 	for reason, n := range c.Closed {
-		f.totals.Closed[reason] += n
+		p.totals.Closed[reason] += n
 	}
 }
 
 // adoptClients adopts clients from the predecessor. It duplicates their descriptors, because the
 // predecessor closes the originals.
-func (h *proxyInstance) adoptClients(all []proxy.Client) (adopted []bool) {
+func (inst *proxyInstance) adoptClients(all []proxy.Client) (adopted []bool) {
 	for _, c := range all {
 		dup := proxy.Client{Form: c.Form}
 		for _, fd := range c.Files {
@@ -149,7 +149,7 @@ func (h *proxyInstance) adoptClients(all []proxy.Client) (adopted []bool) {
 			}
 			dup.Files = append(dup.Files, copied)
 		}
-		err := h.Adopt(dup)
+		err := inst.Adopt(dup)
 		for _, fd := range dup.Files {
 			if err != nil {
 				unix.Close(fd)

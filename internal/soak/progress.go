@@ -11,9 +11,9 @@ import (
 	"holdfast/proxy"
 )
 
-func (r *runState) printProgress(since time.Duration, st proxy.Stats) {
+func (r *runState) printProgress(elapsed time.Duration, st proxy.Stats) {
 	fmt.Fprintf(r.Out, "%5.0fs  %d commands, %.1f GB, %d connections opened, %d closed, %d faults, %d unknown outcomes, %d losses, %d disconnects, %d MISMATCHES; %s\n",
-		since.Seconds(), r.commands.Load(), float64(r.bytes.Load())/1e9, r.connsOpened.Load(), r.connsClosed.Load(),
+		elapsed.Seconds(), r.commands.Load(), float64(r.bytes.Load())/1e9, r.connsOpened.Load(), r.connsClosed.Load(),
 		(r.faultEdges.Load()+1)/2, r.unknown.Load(), r.lost.Load(), r.disconnects.Load(), r.mismatchCount(), formatProxyStats(st))
 }
 

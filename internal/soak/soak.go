@@ -162,23 +162,23 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	defer cleanup()
 	before := countResources()
-	f, err := startInProcessProxy(ctx, c, cfg, ca)
+	p, err := startInProcessProxy(ctx, c, cfg, ca)
 	if err != nil {
 		return nil, err
 	}
-	defer f.stop()
-	r := newRunState(cfg, f.addr)
-	r.proxy = f
+	defer p.stop()
+	r := newRunState(cfg, p.addr)
+	r.proxy = p
 	rep := &Report{}
-	r.runWithFaults(ctx, c, f.reload, rep, f.stats)
-	rep.Proxy = f.stats()
-	f.stop()
-	f.addCounters(f.stats().Masters[0].Counters)
-	rep.CloseReasons, rep.MaxHandoverPause = f.totals.Closed, f.maxHandoverPause
+	r.runWithFaults(ctx, c, p.reload, rep, p.stats)
+	rep.Proxy = p.stats()
+	p.stop()
+	p.addCounters(p.stats().Masters[0].Counters)
+	rep.CloseReasons, rep.MaxHandoverPause = p.totals.Closed, p.maxHandoverPause
 	if err := checkNoLeaks(before); err != nil {
 		r.recordMismatch(err.Error())
 	}
-	if n := f.totals.Unexpected; n > 0 {
+	if n := p.totals.Unexpected; n > 0 {
 		r.recordMismatch(fmt.Sprintf("the proxy counted %d unexpected replies", n))
 	}
 	r.fillReport(rep)

@@ -17,7 +17,7 @@ type step struct {
 }
 
 // summary returns the command as it is shown in the history.
-func (t step) summary() string { return truncate(strings.ReplaceAll(t.request, "\r\n", " ")) }
+func (st step) summary() string { return truncate(strings.ReplaceAll(st.request, "\r\n", " ")) }
 
 func expect(want string, args ...string) step { return step{request: request(args...), want: want} }
 
@@ -32,26 +32,26 @@ func expectPrefix(prefix string, args ...string) step {
 
 // roundTrip sends the steps as a pipeline and checks the replies. The error is errProxyClosed or
 // errMismatch. After errProxyClosed the client must not rely on anything that it stored.
-func (k *conn) roundTrip(steps ...step) error {
-	since := k.run.snapshotFaults()
-	if len(steps) > 1 && k.shouldPause() {
-		at := 1 + k.rng.IntN(len(steps)-1)
-		if err := k.sendAndCheck(steps[:at], since); err != nil {
+func (c *conn) roundTrip(steps ...step) error {
+	since := c.run.snapshotFaults()
+	if len(steps) > 1 && c.shouldPause() {
+		at := 1 + c.rng.IntN(len(steps)-1)
+		if err := c.sendAndCheck(steps[:at], since); err != nil {
 			return err
 		}
-		k.pause()
+		c.pause()
 		steps = steps[at:]
 	}
-	return k.sendAndCheck(steps, since)
+	return c.sendAndCheck(steps, since)
 }
 
 // sendAndCheck sends steps and checks the replies. since is the fault snapshot from the start of
 // the round trip, which may have included earlier steps.
-func (k *conn) sendAndCheck(steps []step, since faultSnapshot) error {
-	k.send(steps)
-	k.maybePause() // pause with the replies unread
-	for _, t := range steps {
-		if err := k.checkReply(t, since); err != nil {
+func (c *conn) sendAndCheck(steps []step, since faultSnapshot) error {
+	c.send(steps)
+	c.maybePause() // pause with the replies unread
+	for _, st := range steps {
+		if err := c.checkReply(st, since); err != nil {
 			return err
 		}
 	}
@@ -60,84 +60,84 @@ func (k *conn) sendAndCheck(steps []step, since faultSnapshot) error {
 
 // shouldPause randomly decides whether the client pauses in the middle of an action, so that a
 // reload can happen at that point.
-func (k *conn) shouldPause() bool { return k.run.ReloadInterval > 0 && k.chance(3) }
-func (k *conn) pause()            { time.Sleep(time.Duration(k.rng.Int64N(int64(2 * k.run.ReloadInterval)))) }
+func (c *conn) shouldPause() bool { return c.run.ReloadInterval > 0 && c.chance(3) }
+func (c *conn) pause()            { time.Sleep(time.Duration(c.rng.Int64N(int64(2 * c.run.ReloadInterval)))) }
 
-func (k *conn) maybePause() {
-	if k.shouldPause() {
-		k.pause()
+func (c *conn) maybePause() {
+	if c.shouldPause() {
+		c.pause()
 	}
 }
 
 // send writes the steps without waiting for replies. Data that may exceed the socket buffers is
 // written in a goroutine, so that the caller can read concurrently.
-func (k *conn) send(steps []step) {
+func (c *conn) send(steps []step) {
 	var b strings.Builder
-	for _, t := range steps {
-		b.WriteString(t.request)
-		k.addHistory("> %s", t.summary())
+	for _, st := range steps {
+		b.WriteString(st.request)
+		c.addHistory("> %s", st.summary())
 	}
 	if b.Len() <= 64<<10 {
 		all := b.String()
-		if k.shouldPause() {
-			at := k.rng.IntN(len(all))
-			k.write(all[:at])
-			k.pause()
+		if c.shouldPause() {
+			at := c.rng.IntN(len(all))
+			c.write(all[:at])
+			c.pause()
 			all = all[at:]
 		}
-		k.write(all)
+		c.write(all)
 		return
 	}
-	go k.write(b.String())
+	go c.write(b.String())
 }
 
 // write blocks until s is written or the connection closes. It ignores errors, because the next
 // read detects them.
-func (k *conn) write(s string) { _, _ = k.nc.Write([]byte(s)) }
+func (c *conn) write(s string) { _, _ = c.nc.Write([]byte(s)) }
 
 // checkReply reads one reply and checks it against the step.
-func (k *conn) checkReply(t step, since faultSnapshot) error {
-	f, err := k.readReply()
+func (c *conn) checkReply(st step, since faultSnapshot) error {
+	f, err := c.readReply()
 	switch {
-	case errors.Is(err, errProxyClosed) && k.run.noFaultSince(since):
-		return k.reportMismatch("connection closed before the reply to %s", t.summary())
-	case errors.Is(err, errProxyClosed) && k.run.noKillSince(since) && len(k.in) == 0 && !k.writeClosed:
-		return k.reportMismatch("connection closed by a failover before the reply to %s", t.summary())
+	case errors.Is(err, errProxyClosed) && c.run.noFaultSince(since):
+		return c.reportMismatch("connection closed before the reply to %s", st.summary())
+	case errors.Is(err, errProxyClosed) && c.run.noKillSince(since) && len(c.in) == 0 && !c.writeClosed:
+		return c.reportMismatch("connection closed by a failover before the reply to %s", st.summary())
 	case errors.Is(err, errProxyClosed):
-		k.run.disconnects.Add(1)
-		k.keysUnknown = true
+		c.run.disconnects.Add(1)
+		c.keysUnknown = true
 		return err
 	case err != nil:
 		return err
 	}
-	k.run.commands.Add(1)
-	k.addHistory("  < %q", truncate(f))
-	if t.matches(f) {
+	c.run.commands.Add(1)
+	c.addHistory("  < %q", truncate(f))
+	if st.matches(f) {
 		return nil
 	}
-	if k.run.noFaultSince(since) {
-		return k.reportMismatch("%s: got %q, want %q", t.summary(), truncate(f), truncate(t.want))
+	if c.run.noFaultSince(since) {
+		return c.reportMismatch("%s: got %q, want %q", st.summary(), truncate(f), truncate(st.want))
 	}
 	switch {
 	case strings.HasPrefix(f, "-UNCERTAIN "), strings.HasPrefix(f, "-MASTERDOWN "), strings.HasPrefix(f, "-EXECABORT "):
-		k.run.unknown.Add(1)
-		k.keysUnknown = true
+		c.run.unknown.Add(1)
+		c.keysUnknown = true
 		return nil
-	case t.mayBeNull && f == k.nullArray():
-		k.keysUnknown = true
+	case st.mayBeNull && f == c.nullArray():
+		c.keysUnknown = true
 		return nil
-	case t.dependsOnData && (f[0] == t.want[0] || f == "_\r\n" || f == "$-1\r\n" || f == "*-1\r\n"): // either protocol's null is accepted, because HELLO may follow
+	case st.dependsOnData && (f[0] == st.want[0] || f == "_\r\n" || f == "$-1\r\n" || f == "*-1\r\n"): // either protocol's null is accepted, because HELLO may follow
 		// A resent read can see the effect of a later command in the same pipeline. That command's
 		// outcome is then reported as unknown.
-		k.staleReplies = append(k.staleReplies, fmt.Sprintf("%s: got %q, want %q", t.summary(), truncate(f), truncate(t.want)))
+		c.staleReplies = append(c.staleReplies, fmt.Sprintf("%s: got %q, want %q", st.summary(), truncate(f), truncate(st.want)))
 		return nil
 	}
-	return k.reportMismatch("%s: got %q, want %q (during a fault)", t.summary(), truncate(f), truncate(t.want))
+	return c.reportMismatch("%s: got %q, want %q (during a fault)", st.summary(), truncate(f), truncate(st.want))
 }
 
-func (t step) matches(f string) bool {
-	if t.match != nil {
-		return t.match(f)
+func (st step) matches(f string) bool {
+	if st.match != nil {
+		return st.match(f)
 	}
-	return f == t.want
+	return f == st.want
 }

@@ -209,14 +209,14 @@ func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Settin
 	r := chaos.Record{Setting: s, Fault: f.Name, StartedAt: time.Now()}
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
-	v, err := o.runOnce(ctx, f, s, run)
+	rep, err := o.runOnce(ctx, f, s, run)
 	r.Seconds = time.Since(r.StartedAt).Seconds()
 	outcome := ""
-	if r.Report = v; err != nil {
+	if r.Report = rep; err != nil {
 		r.Failure = err.Error()
 		outcome = "no report: " + r.Failure
 	} else {
-		outcome = summary(v.FailedColumns(f, s.Release))
+		outcome = summary(rep.FailedColumns(f, s.Release))
 	}
 	fmt.Fprintf(os.Stderr, "%s %s%s run %d of %d, %.0f s: %s\n", f.Name, s.Release, modeSuffix(s.Mode), run, o.runs, r.Seconds, outcome)
 	return r
