@@ -125,7 +125,7 @@ func TestStartFailsWhenProcessExits(t *testing.T) {
 	var e Endpoint = func(_ context.Context, env *Env, log io.Writer) (*RunningEndpoint, error) {
 		return startProcess(env.Endpoint(), "127.0.0.1:1", "", log, "false")
 	}
-	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has ended") {
+	if _, err := e.Start(t.Context(), &none, io.Discard); err == nil || !strings.Contains(err.Error(), "has exited") {
 		t.Error(err)
 	}
 }
