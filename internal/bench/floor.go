@@ -33,7 +33,7 @@ type floorServer struct {
 	getReply  []byte
 }
 
-// floorClient holds the buffered data of one client.
+// floorClient is the buffered data of one client.
 type floorClient struct {
 	partial []byte // incomplete request
 	unsent  []byte // replies not yet written

@@ -60,7 +60,7 @@ func main() {
 	}
 }
 
-// options holds the parsed command line.
+// options is the parsed command line.
 type options struct {
 	server    string // redis-server binary
 	window    time.Duration

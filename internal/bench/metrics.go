@@ -61,7 +61,7 @@ var (
 	fdsPerIdle    = idleMetric(func(i *idleRecord) float64 { return i.FdsPerClient })
 )
 
-// sameRoundRun returns the run of another endpoint in the same class and round as a.
+// sameRoundRun returns the run of another endpoint in the same class and round as run.
 func (r *report) sameRoundRun(run runRecord, endpoint string) (runRecord, bool) {
 	i := slices.IndexFunc(r.Runs, func(other runRecord) bool {
 		return other.Class == run.Class && other.Round == run.Round && other.Endpoint == endpoint

@@ -91,7 +91,7 @@ func newIdleRecord(e endpoint, cost idleCost) *idleRecord {
 	return i
 }
 
-// report holds all results.
+// report collects all results.
 type report struct {
 	When     time.Time         `json:"when"`
 	Kernel   string            `json:"kernel"`

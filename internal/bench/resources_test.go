@@ -60,11 +60,11 @@ func TestCPUTimeOfAnotherProcess(t *testing.T) {
 func TestParseBusyTime(t *testing.T) {
 	got, err := parseBusyTime([]byte("cpu  10 2 30 4000 500 6 7 8 90 91\ncpu0 1 1 1 1 1 1 1 1 1 1\n"))
 	if want := (10 + 2 + 30 + 6 + 7 + 8) * 10 * time.Millisecond; err != nil || got != want {
-		t.Errorf("parseBusy = %v, %v; want %v", got, err, want)
+		t.Errorf("parseBusyTime = %v, %v; want %v", got, err, want)
 	}
 	for _, bad := range []string{"", "cpu 1 2 3\n", "intr 1 2 3 4 5 6 7 8 9\n", "cpu 1 2 x 4 5 6 7 8 9\n"} {
 		if got, err := parseBusyTime([]byte(bad)); err == nil {
-			t.Errorf("parseBusy(%q) = %v, want an error", bad, got)
+			t.Errorf("parseBusyTime(%q) = %v, want an error", bad, got)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestCPUMeterReadsAllProcesses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if sample.proxy <= 0 || sample.redis < sample.proxy || sample.generator < sample.redis || sample.others < 2*sample.proxy {
-		t.Errorf("reading = %+v", sample)
+		t.Errorf("sample = %+v", sample)
 	}
 	if sample, err := (&cpuMeter{redisPID: os.Getpid()}).read(); err != nil || sample.proxy != 0 {
 		t.Errorf("without a proxy: %+v, %v", sample, err)
@@ -115,7 +115,7 @@ func TestCPUMeterReadsAllProcesses(t *testing.T) {
 func TestParseSmapsRollup(t *testing.T) {
 	text := "5566-7788 ---p 00000000 00:00 0   [rollup]\nRss:    1234 kB\nPss:   12 kB\nAnonymous:     567 kB\nLocked: 0 kB\n"
 	if f, err := parseSmapsRollup([]byte(text)); err != nil || f != (footprint{rss: 1234, anon: 567}) {
-		t.Errorf("parseRollup = %+v, %v", f, err)
+		t.Errorf("parseSmapsRollup = %+v, %v", f, err)
 	}
 	if _, err := parseSmapsRollup([]byte("Rss: 1 kB\n")); err == nil {
 		t.Error("input without Anonymous was accepted")

@@ -31,12 +31,12 @@ type Config struct {
 	Clients      int           // minimum number of clients; 0 means DefaultClients
 	Duration     time.Duration // how long the clients keep running after the fault; 0 means until the cluster has recovered
 	ReplyTimeout time.Duration // wait for one reply; 0 means 40 s, longer than an endpoint may hold a command
-	Log          io.Writer     // receives the endpoint's output, then the timeline and the tail of each node's log; must be safe for two writers, like a file; nil discards
+	Log          io.Writer     // receives the endpoint's output, then the timeline and the tail of each node's log; must be safe for concurrent use; nil discards
 }
 
 const (
 	defaultReplyTimeout = 40 * time.Second
-	recoveryTimeout     = 90 * time.Second // Sentinel leaves an old master unchanged for 11 s, and a replica of the wrong master for failover-timeout
+	recoveryTimeout     = 90 * time.Second // Sentinel takes 11 s to demote an old master, and failover-timeout to reconfigure a replica of the wrong master
 	steadyPeriod        = time.Second      // minimum time that the clients run before the fault and after recovery
 	sentinelPeriod      = time.Second      // period of most Sentinel timers, which are in phase because the Sentinels start together
 )

@@ -205,7 +205,7 @@ func (c *client) newSeries(key string) *series {
 	return s
 }
 
-// hasErrorCode reports whether word is the first word of an error reply's text.
+// hasErrorCode reports whether code is the first word of an error reply's text.
 func hasErrorCode(text, code string) bool {
 	return text == code || len(text) > len(code) && text[:len(code)+1] == code+" "
 }

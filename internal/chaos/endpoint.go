@@ -16,7 +16,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-// Endpoint starts a proxy in front of the cluster, on the host s.Endpoint(). The proxy's output
+// Endpoint starts a proxy in front of the cluster, on the host env.Endpoint(). The proxy's output
 // goes to log. If log is nil, RunningEndpoint.Process captures it.
 type Endpoint func(ctx context.Context, env *Env, log io.Writer) (*RunningEndpoint, error)
 

@@ -40,7 +40,7 @@ func (l deliveryLog) evaluate() (r deliveryResult) {
 		}
 		delivered[d.seq] = true
 	}
-	next := 0                     // index into h.disruptions
+	next := 0                     // index into l.disruptions
 	var disruptedAt time.Duration // time of the last disruption
 	resumed := false              // a message sent since then was delivered
 	for _, m := range l.published {

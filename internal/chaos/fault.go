@@ -12,7 +12,7 @@ import (
 
 // Fault is a failure scenario that a run injects.
 type Fault struct {
-	Name  string // f1, f2, ...
+	Name  string // selects the fault in the -faults flag
 	Title string
 	// Strict means that no data node fails, so no acknowledged write may be missing and no error is
 	// tolerated. Otherwise, writes that the failing master had acknowledged but not replicated may

@@ -128,8 +128,8 @@ func injectRevertedFailover(ctx context.Context, inj *injector) error {
 	return err
 }
 
-// awaitDemotion waits until the Sentinels have demoted n more than the given number of times. It
-// returns the last Sentinel in the list that did so.
+// awaitDemotion waits until the Sentinels have demoted node n more than the given number of times.
+// It returns the last Sentinel in the list that did so.
 func (inj *injector) awaitDemotion(ctx context.Context, n *redistest.Node, times int) (demotedBy *redistest.Node, err error) {
 	err = retry(ctx, func() error {
 		count := 0

@@ -49,13 +49,14 @@ type popRecord struct {
 // write turns out to be lost.
 type suspectRead struct{ key, id string }
 
-// message is one PUBLISH. A delivery is one message that a subscriber received.
+// message is one PUBLISH.
 type message struct {
 	seq            int
 	sentAt, doneAt time.Duration
 	outcome        outcome
 }
 
+// delivery is one message that a subscriber received.
 type delivery struct {
 	seq int
 	at  time.Duration
@@ -80,7 +81,7 @@ type history struct {
 	series       []*series
 	pops         []popRecord
 	suspectReads []suspectRead
-	topic        string // channel of published or received
+	topic        string // Pub/Sub channel that the client publishes or subscribes to
 	published    []message
 	received     []delivery
 	invariants   []invariantCheck // additional checks of the final data

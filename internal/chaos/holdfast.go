@@ -13,8 +13,9 @@ import (
 )
 
 // Holdfast returns an Endpoint that runs a holdfast binary. release is its failover.release,
-// "confirmed" or "promoted". mode is the listener's mode, or "" for the default. If the environment
-// has a virtual address, two instances share it.
+// "confirmed" or "promoted". mode is the listener's mode, or "" for the default. It may be followed
+// by more listener settings in YAML, as in "shared, acknowledge: 1". If the environment has a
+// virtual address, two instances share it.
 func Holdfast(binary, release, mode string) Endpoint {
 	if mode != "" {
 		mode = ", mode: " + mode

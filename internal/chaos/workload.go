@@ -83,7 +83,7 @@ func (load *workload) addTransferClients() {
 
 func (load *workload) addIncrementers() {
 	first := load.newClient("increment")
-	shared := &sharedCounter{key: "contest:" + first.name}
+	shared := &sharedCounter{key: "counter:" + first.name}
 	load.add(newIncrementer(first, shared), newIncrementer(load.newClient("increment"), shared), newIncrementer(load.newClient("increment"), shared))
 }
 

@@ -207,10 +207,10 @@ func (env *testEnv) runStep(step Step, timeout time.Duration) (want, got *outcom
 		}
 	}
 	if want, err = env.direct.runDirect(step); err != nil {
-		return nil, nil, fmt.Errorf("directly: %w", err)
+		return nil, nil, fmt.Errorf("direct side: %w", err)
 	}
 	if err := env.proxied.send(step); err != nil {
-		return nil, nil, fmt.Errorf("through holdfast: %w", err)
+		return nil, nil, fmt.Errorf("proxied side: %w", err)
 	}
 	got, err = env.proxied.awaitOutcome(want, timeout)
 	return want, got, err

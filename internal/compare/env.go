@@ -15,7 +15,7 @@ import (
 
 const masterName = "mymaster"
 
-// testEnv holds the two sides of the comparison, and the scripted Sentinel for the proxied one.
+// testEnv is the two sides of the comparison and the scripted Sentinel for the proxied one.
 type testEnv struct {
 	direct, proxied *side
 	sentinel        *redistest.ScriptedSentinel

@@ -20,6 +20,8 @@ var knownDifferences = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)SELECT.*\nadmin: ACL SETUSER \w+ -select.*(\n  holdfast .*<closed>$|directly false, through holdfast true)`),
 	// A WAIT inside MULTI does not cover the writes before it.
 	regexp.MustCompile(`(?is)MULTI.*WAIT.*\n  directly .*"\*\d+\\r\\n.*:0\\r\\n.*\n  holdfast .*"\*\d+\\r\\n.*:1\\r\\n`),
+	// An open transaction cannot be restored on the new master if the user may no longer run MULTI,
+	// so the client is disconnected.
 	regexp.MustCompile(`(?is)MULTI.*\nadmin: ACL SETUSER [^\n]*-multi.*\nfailover.*directly false, through holdfast true`),
 	// If WAIT runs on a different upstream than the last write, and the user lacks a permission
 	// needed for that, it returns 0 once.

@@ -36,7 +36,7 @@ func (env *testEnv) minimize(ctx context.Context, scenario Scenario, diff string
 	return d
 }
 
-// smallerScenarios yields reductions of t, from dropping half of its steps down to dropping a
+// smallerScenarios yields reductions of s, from dropping half of its steps down to dropping a
 // single argument.
 func smallerScenarios(s Scenario) func(yield func(Scenario) bool) {
 	return func(yield func(Scenario) bool) {

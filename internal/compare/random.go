@@ -67,7 +67,8 @@ func (g *generator) addRandomTemplate() {
 }
 
 // expandCommand turns a template into a command. a|b|c picks one alternative, $name picks a value
-// from placeholders, and two single quotes stand for an empty argument.
+// from placeholders, ~ stands for a space inside an argument, and two single quotes for an empty
+// argument. A template that starts with "raw " is unescaped and sent without RESP encoding.
 func (g *generator) expandCommand(template string) Command {
 	if s, ok := strings.CutPrefix(template, "raw "); ok {
 		return rawCommand(unescaper.Replace(s))

@@ -99,8 +99,8 @@ func (s *serverPair) doAll(commands ...Command) error {
 	return nil
 }
 
-// reset removes all data, scripts and functions. If changed is set, it also restores the users and
-// the configuration.
+// reset removes all data, scripts and functions. If reconfigured is set, it also restores the users
+// and the configuration.
 func (s *serverPair) reset(reconfigured bool) error {
 	if reconfigured {
 		if err := s.doAll(append(slices.Clip(s.users), Command{"CONFIG", "SET", "proto-max-bulk-len", "512mb", "notify-keyspace-events", "", "maxmemory", "0"})...); err != nil {

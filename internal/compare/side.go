@@ -74,7 +74,7 @@ func (s *side) flushScripts() error {
 var usesClientIDs = regexp.MustCompile(`(?i) #|client id`)
 
 // awaitEmptyState waits until the clients of the previous scenario are gone, and kills any that
-// linger.
+// remain after searchTimeout.
 func (s *side) awaitEmptyState() error {
 	for start := time.Now(); ; pollConns(nil, 0, time.Millisecond) {
 		state, err := s.state()

@@ -28,8 +28,9 @@ type templateGroup struct {
 	templates []string
 }
 
-// templateGroups holds the commands that clients send. Commands in one template are sent in the
-// same step, though not necessarily in one write.
+// templateGroups lists the commands that clients send; see expandCommand for the syntax. " ; "
+// separates the commands of one template. They are sent in the same step, though not necessarily in
+// one write.
 var templateGroups = []templateGroup{
 	{30, []string{ // reads and writes of all types
 		"SET $str $value", "SET $str $value EX 100", "SET $str $value NX|XX GET", "GET $str", "GET $key", "GETDEL $str", "APPEND $str $value", "STRLEN $key",

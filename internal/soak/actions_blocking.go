@@ -188,7 +188,7 @@ func (c *conn) doTracking() error {
 	}
 	for invalidatedKey := range c.invalidated {
 		if !strings.Contains(invalidatedKey, c.marker) {
-			return c.reportMismatch("FOREIGN: received an invalidation for %s", invalidatedKey)
+			return c.reportMismatch("FOREIGN: received an invalidation for another client's key %s", invalidatedKey)
 		}
 	}
 	clear(c.invalidated)

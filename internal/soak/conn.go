@@ -126,7 +126,7 @@ func (c *conn) checkMarkers(f string) error {
 	if c.monitoring || strings.Count(f, markerPrefix) == strings.Count(f, c.marker) {
 		return nil
 	}
-	return c.reportMismatch("FOREIGN: received %q", truncate(f))
+	return c.reportMismatch("FOREIGN: received another client's data: %q", truncate(f))
 }
 
 // readReply returns the next reply. It stores any messages and invalidations that precede it.

@@ -35,7 +35,7 @@ var ackSettings = []string{"master", "1", "all"}
 
 const pushersPerListener = 4
 
-// Run reports whether writes were lost with acknowledge: master and with no other setting.
+// Run reports whether "acknowledge: master" lost some writes and the other settings lost none.
 func (c Crashes) Run(ctx context.Context) (ok bool) {
 	r := rand.New(rand.NewPCG(c.Seed, 0))
 	acked, lost := make([]int, len(ackSettings)), make([]int, len(ackSettings))

@@ -118,8 +118,8 @@ func (r *runState) killConnections(ctx context.Context, c *redistest.Cluster) er
 	return err
 }
 
-// failover runs a planned failover and waits until the cluster has recovered. Otherwise a busy
-// cluster would lose the next writes.
+// failover runs a planned failover and waits until the cluster has recovered, because a cluster
+// that is still reconfiguring could lose the next writes.
 func (r *runState) failover(ctx context.Context, c *redistest.Cluster) error {
 	old, err := c.Master(ctx)
 	if err != nil {
@@ -134,8 +134,9 @@ func (r *runState) failover(ctx context.Context, c *redistest.Cluster) error {
 	return c.AwaitReady(ctx)
 }
 
-// faultSnapshot holds the fault counters at the start of an operation. noFaultSince reports whether
-// no fault has been active since then. noKillSince does the same for faults that close connections.
+// faultSnapshot records the fault counters at the start of an operation. noFaultSince reports
+// whether no fault has been active since then. noKillSince does the same for faults that close
+// connections.
 type faultSnapshot struct{ faults, kills int64 }
 
 func (r *runState) snapshotFaults() faultSnapshot {

@@ -100,7 +100,7 @@ func (r *Report) OK() bool { return len(r.Mismatches) == 0 }
 type runState struct {
 	Config
 	addr     string
-	proxy    *inProcessProxy // nil if the clients do not connect to holdfast
+	proxy    *inProcessProxy // nil if the clients do not connect to holdfast; RunBinary sets only its TLS fields
 	stop     chan struct{}
 	stopOnce sync.Once
 

@@ -25,7 +25,7 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// options holds the command-line flags.
+// options is the parsed command line.
 type options struct {
 	faults   string
 	runs     int
