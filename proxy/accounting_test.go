@@ -15,54 +15,54 @@ type loopAccounting struct {
 	outputBytes                                      int // according to the clients' output buffers
 }
 
-func (b loopAccounting) checkBalance() error {
-	if b.accepted+b.takenOver != b.answered+b.refused+b.dropped+b.handedOver+uint64(b.inFlight) {
+func (acct loopAccounting) checkBalance() error {
+	if acct.accepted+acct.takenOver != acct.answered+acct.refused+acct.dropped+acct.handedOver+uint64(acct.inFlight) {
 		return fmt.Errorf("accepted %d + taken over %d != answered %d + refused %d + dropped %d + handed over %d + in flight %d",
-			b.accepted, b.takenOver, b.answered, b.refused, b.dropped, b.handedOver, b.inFlight)
+			acct.accepted, acct.takenOver, acct.answered, acct.refused, acct.dropped, acct.handedOver, acct.inFlight)
 	}
-	if b.inFlightByStats != b.inFlight {
-		return fmt.Errorf("%d commands are in flight, but the per-client statistics report %d", b.inFlight, b.inFlightByStats)
+	if acct.inFlightByStats != acct.inFlight {
+		return fmt.Errorf("%d commands are in flight, but the per-client statistics report %d", acct.inFlight, acct.inFlightByStats)
 	}
-	if b.unexpected != 0 {
-		return fmt.Errorf("%d unexpected replies", b.unexpected)
+	if acct.unexpected != 0 {
+		return fmt.Errorf("%d unexpected replies", acct.unexpected)
 	}
 	return nil
 }
 
 // accounting must be called on the loop's goroutine, between events. The result must balance at any
 // time, not only when the loop is idle.
-func (l *loop) accounting() (b loopAccounting) {
+func (l *loop) accounting() (acct loopAccounting) {
 	for _, backend := range l.backends {
 		c := &backend.counters
-		b.accepted += c.get(statAccepted)
-		b.answered += c.get(statAnswered)
-		b.dropped += c.get(statCommandsCut)
-		b.unexpected += c.get(statUnexpectedReplies)
-		b.takenOver += c.get(statTakenOver)
-		b.handedOver += c.get(statHandedOver)
+		acct.accepted += c.get(statAccepted)
+		acct.answered += c.get(statAnswered)
+		acct.dropped += c.get(statCommandsCut)
+		acct.unexpected += c.get(statUnexpectedReplies)
+		acct.takenOver += c.get(statTakenOver)
+		acct.handedOver += c.get(statHandedOver)
 		for r := refuseReason(0); r < numRefuseReasons; r++ {
-			b.refused += c.refused[r].Load()
+			acct.refused += c.refused[r].Load()
 		}
 	}
 	for _, slot := range l.slots {
 		if slot.upstream != nil {
-			b.upstreams++
+			acct.upstreams++
 		}
 		s := slot.session
 		if s == nil {
 			continue
 		}
-		b.sessions++
-		b.outputBytes += s.out.size()
+		acct.sessions++
+		acct.outputBytes += s.out.size()
 		if !s.wait.since.IsZero() {
-			b.waiting++
+			acct.waiting++
 		}
 		if s.pending != nil && !s.listener.tunnel {
-			b.inFlight += s.pending.numClientCommands()
+			acct.inFlight += s.pending.numClientCommands()
 		}
-		b.inFlightByStats += int(uint32(s.stats.commands) - s.stopwatch.answered)
+		acct.inFlightByStats += int(uint32(s.stats.commands) - s.stopwatch.answered)
 	}
-	return b
+	return acct
 }
 
 // checkAccounting fails the test if a command is unaccounted for: accepted = answered + refused +
@@ -72,18 +72,18 @@ func (env *testEnv) checkAccounting() {
 	sessions, waiting := 0, 0
 	for i, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
-			b := l.accounting()
-			if err := b.checkBalance(); err != nil {
+			acct := l.accounting()
+			if err := acct.checkBalance(); err != nil {
 				env.t.Errorf("loop %d: %v", i, err)
 			}
-			if b.sessions != l.numSessions {
-				env.t.Errorf("loop %d: numSessions = %d, want %d", i, l.numSessions, b.sessions)
+			if acct.sessions != l.numSessions {
+				env.t.Errorf("loop %d: numSessions = %d, want %d", i, l.numSessions, acct.sessions)
 			}
-			if b.outputBytes != l.outputBytes {
-				env.t.Errorf("loop %d: outputBytes = %d, want %d", i, l.outputBytes, b.outputBytes)
+			if acct.outputBytes != l.outputBytes {
+				env.t.Errorf("loop %d: outputBytes = %d, want %d", i, l.outputBytes, acct.outputBytes)
 			}
-			sessions += b.sessions
-			waiting += b.waiting
+			sessions += acct.sessions
+			waiting += acct.waiting
 		})
 	}
 }
@@ -125,7 +125,7 @@ func (env *testEnv) checkStateAfterShutdown() {
 
 // TestAccountingDetectsImbalance checks that checkBalance can fail.
 func TestAccountingDetectsImbalance(t *testing.T) {
-	for _, b := range []loopAccounting{
+	for _, acct := range []loopAccounting{
 		{accepted: 1},
 		{answered: 1},
 		{accepted: 3, answered: 1, refused: 1},
@@ -133,12 +133,12 @@ func TestAccountingDetectsImbalance(t *testing.T) {
 		{unexpected: 1},
 		{inFlightByStats: 1},
 	} {
-		if b.checkBalance() == nil {
-			t.Errorf("%+v balances, want an error", b)
+		if acct.checkBalance() == nil {
+			t.Errorf("%+v balances, want an error", acct)
 		}
 	}
-	b := loopAccounting{accepted: 10, answered: 5, refused: 2, dropped: 1, inFlight: 2, inFlightByStats: 2}
-	if err := b.checkBalance(); err != nil {
+	acct := loopAccounting{accepted: 10, answered: 5, refused: 2, dropped: 1, inFlight: 2, inFlightByStats: 2}
+	if err := acct.checkBalance(); err != nil {
 		t.Error(err)
 	}
 }

@@ -38,7 +38,7 @@ func TestWritesWithoutReplicas(t *testing.T) {
 				return
 			}
 			a.retryUntilPrefix("-NOREPLICAS not enough replicas are connected to the master: 0 connected, 1 required", "SET", "k", "1")
-			n := env.counters().Refused["unreplicated"]
+			refusedBefore := env.counters().Refused["unreplicated"]
 			before := env.doOnNode(c.Nodes[0], "GET", "k")
 			a.send(encodePipeline("SET k 7", "GET k", "MULTI", "SET k 8", "EXEC", "PING"))
 			a.expectPrefix("-NOREPLICAS")
@@ -50,12 +50,12 @@ func TestWritesWithoutReplicas(t *testing.T) {
 			a.sendCommand("SET", "k", large)
 			a.expectPrefix("-NOREPLICAS")
 			a.doExpect(bulk(before.(string)), "GET", "k")
-			if got := env.counters().Refused["unreplicated"] - n; got != 3 {
+			if got := env.counters().Refused["unreplicated"] - refusedBefore; got != 3 {
 				t.Errorf("refused commands = %d, want 3", got)
 			}
-			trackerState := func() (c ackTracker) {
-				env.runOnLoop(env.proxy.loops[0], func(l *loop) { c = *l.backends[0].ackTrackers[0] })
-				return c
+			trackerState := func() (tracker ackTracker) {
+				env.runOnLoop(env.proxy.loops[0], func(l *loop) { tracker = *l.backends[0].ackTrackers[0] })
+				return tracker
 			}
 			startSeq := trackerState().requestSeq
 			eventually(t, "polling for replicas to continue without writes", func() bool { return trackerState().requestSeq > startSeq+2 })

@@ -54,9 +54,9 @@ func newEnvWithFrozenReplica(t *testing.T) (env *testEnv, c *redistest.Cluster, 
 	return env, c, a, large
 }
 
-// TestUnreplicatedCommandsNeedNoAck checks that commands that replicate nothing are answered
+// TestNonReplicatingCommandsNeedNoAck checks that commands that replicate nothing are answered
 // immediately. This includes read-only and aborted transactions.
-func TestUnreplicatedCommandsNeedNoAck(t *testing.T) {
+func TestNonReplicatingCommandsNeedNoAck(t *testing.T) {
 	env, c, a, large := newEnvWithFrozenReplica(t)
 	a.doExpectPrefix("$", "INFO", "server")
 	a.doExpect(array(bulk("maxmemory"), bulk("0")), "CONFIG", "GET", "maxmemory")

@@ -97,14 +97,14 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 	if tlsEverywhere {
 		t.Skip("needs a node without TLS")
 	}
-	old, err := pki.New(t.TempDir(), "ca")
+	expiredCA, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
-		err = old.IssueUntil("server", time.Now().Add(-time.Minute))
+		err = expiredCA.IssueUntil("server", time.Now().Add(-time.Minute))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	expired, err := tls.LoadX509KeyPair(old.File("server.pem"), old.File("server.key"))
+	expired, err := tls.LoadX509KeyPair(expiredCA.File("server.pem"), expiredCA.File("server.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,19 +122,19 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		}
 	}()
 	for _, c := range []struct {
-		addr     string
-		nodes    config.ClientTLS
-		verified bool
-		want     string
+		addr      string
+		tlsConfig config.ClientTLS
+		verified  bool
+		want      string
 	}{
 		{plain.Addr(), config.ClientTLS{}, false, "does the server require TLS? redis.tls"},
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
-		{ln.Addr().String(), upstreamTLSForCA(t, old), false, "is valid from"},
+		{ln.Addr().String(), upstreamTLSForCA(t, expiredCA), false, "is valid from"},
 	} {
-		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.nodes, Key: "redis.tls"}}
+		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.tlsConfig, Key: "redis.tls"}}
 		attempt := func() string {
-			o := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
-			err := p.connect(o, &dialResult{fd: -1})
+			req := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
+			err := p.connect(req, &dialResult{fd: -1})
 			if err == nil {
 				t.Fatal("connect succeeded, want an error")
 			}
@@ -144,8 +144,8 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		if _, port, _ := net.SplitHostPort(c.addr); !strings.Contains(first, c.want) || strings.Contains(first, port) || strings.Contains(first, "current time") {
 			t.Errorf("error = %q, want %q without a port or the current time", first, c.want)
 		}
-		if again := attempt(); again != first {
-			t.Errorf("error changed from %q to %q", first, again)
+		if second := attempt(); second != first {
+			t.Errorf("error changed from %q to %q", first, second)
 		}
 	}
 }

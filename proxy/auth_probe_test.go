@@ -30,12 +30,12 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 		return admitted
 	})
 	admin := dialTo(t, node.Addr)
-	for _, lock := range []struct{ on, off string }{
+	for _, authCmds := range []struct{ on, off string }{
 		{"CONFIG SET requirepass pw", "CONFIG SET requirepass "},
 		{"ACL SETUSER default off", "ACL SETUSER default on"},
 		{"ACL SETUSER default resetpass >pw", "ACL SETUSER default nopass"},
 	} {
-		admin.doExpect(ok, strings.Split(lock.on, " ")...)
+		admin.doExpect(ok, strings.Split(authCmds.on, " ")...)
 		for _, cmd := range commands {
 			direct, c := dialTo(t, node.Addr), env.dial()
 			want := direct.do(strings.Fields(cmd)...)
@@ -51,7 +51,7 @@ func TestNewClientsSeeCurrentAuthSettings(t *testing.T) {
 		idle.doExpect(bulk("v"), "GET", "k")
 		unauthenticated := env.dial()
 		unauthenticated.doExpectPrefix("-NOAUTH ", "PING")
-		admin.doExpect(ok, strings.Split(lock.off, " ")...)
+		admin.doExpect(ok, strings.Split(authCmds.off, " ")...)
 		env.dial().doExpect(bulk("v"), "GET", "k")
 		unauthenticated.doExpect(bulk("v"), "GET", "k")
 		existing.doExpect(ok, "SET", "k", "v")

@@ -28,8 +28,8 @@ func (c *client) awaitReadable() {
 func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 	const clients = 30
 	for name, tc := range map[string]struct {
-		unread         string
-		last           string
+		unreadRequest  string
+		finalRequests  string
 		incrsPerClient int64
 	}{
 		"after an unread reply":                       {encodeCommand("PING"), strings.Repeat(encodeCommand("INCR n"), 20), 20},
@@ -42,13 +42,13 @@ func TestCommandsSentBeforeCloseAreExecuted(t *testing.T) {
 			node := startRedis(t)
 			env := newTestEnv(t, node.Addr)
 			for range clients {
-				if c := env.dial(); tc.unread != "" {
-					c.send(tc.unread)
+				if c := env.dial(); tc.unreadRequest != "" {
+					c.send(tc.unreadRequest)
 					c.awaitReadable()
 				}
 			}
 			for _, c := range env.clients {
-				c.send(tc.last)
+				c.send(tc.finalRequests)
 				c.close()
 			}
 			eventually(t, "all commands to be executed", func() bool { return env.doOnNode(node, "INCRBY", "n", "0") == clients*tc.incrsPerClient })

@@ -46,14 +46,14 @@ func TestListenerPasswordIsLikeRequirepass(t *testing.T) {
 		for _, n := range []*redistest.Node{direct, proxied} {
 			env.doOnNode(n, "FLUSHALL")
 		}
-		k := newCommandSeq(0)
-		k.requests = [][]byte{[]byte(input), command.Encode("QUIT")}
-		want, err := k.runAgainst(t, direct.Addr)
+		seq := newCommandSeq(0)
+		seq.requests = [][]byte{[]byte(input), command.Encode("QUIT")}
+		want, err := seq.runAgainst(t, direct.Addr)
 		want = strings.ReplaceAll(want, "the HELLO AUTH", "the HELLO <proto> AUTH") // the wording since Redis 7.2
 		if err != nil && !strings.Contains(want, "Protocol error") {                // After a protocol error, a TCP reset may discard the remaining replies.
 			t.Fatalf("%s: direct connection: %v", name, err)
 		}
-		got, err := k.runAgainst(t, env.addr)
+		got, err := seq.runAgainst(t, env.addr)
 		if got != want || err != nil && !strings.Contains(want, "Protocol error") {
 			t.Errorf("%s:\ndirect %q\n proxy %q %v", name, truncateForLog(want), truncateForLog(got), err)
 		}

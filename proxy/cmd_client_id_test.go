@@ -75,9 +75,9 @@ func TestClientIDDoesNotPin(t *testing.T) {
 
 // forEachLoopCount runs test with all clients on one loop, and with clients on different loops.
 func forEachLoopCount(t *testing.T, test func(t *testing.T, override func(*config.Config))) {
-	for _, withLoops := range []int{1, 3} {
-		t.Run(strconv.Itoa(withLoops)+" loops", func(t *testing.T) {
-			test(t, func(cfg *config.Config) { cfg.Limits.Loops = withLoops })
+	for _, numLoops := range []int{1, 3} {
+		t.Run(strconv.Itoa(numLoops)+" loops", func(t *testing.T) {
+			test(t, func(cfg *config.Config) { cfg.Limits.Loops = numLoops })
 		})
 	}
 }

@@ -223,7 +223,7 @@ func TestScanAcrossAChangeOfReplica(t *testing.T) {
 	cluster := redistest.New(t, redistest.Options{Replicas: 2})
 	fillForScans(t, cluster.Nodes[0], 0)
 	for _, n := range cluster.Nodes[1:] {
-		eventually(t, "the replica to have the elements", func() bool { n, _ := n.Do(t.Context(), "ZCARD", "z"); return n == int64(numScanElements) })
+		eventually(t, "the replica to have the elements", func() bool { size, _ := n.Do(t.Context(), "ZCARD", "z"); return size == int64(numScanElements) })
 	}
 	env := newReplicaRoleEnv(t, cluster, func(cfg *config.Config) { cfg.Listeners[0].Consistency = config.Eventual })
 	sc := newScanIterator(t, "key", 100).scanHalf(env.dial())

@@ -147,9 +147,9 @@ func TestHalfClosedClientIsAnswered(t *testing.T) {
 	eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
 }
 
-// TestWaitingCommandIsSentDespiteHalfClose covers a half-close that is detected in the same round
+// TestCommandBeforeHalfCloseIsSent covers a half-close that is detected in the same round
 // in which the client gets its upstream. The command arrived first, so it must be executed.
-func TestWaitingCommandIsSentDespiteHalfClose(t *testing.T) {
+func TestCommandBeforeHalfCloseIsSent(t *testing.T) {
 	skipUnlessShared(t)
 	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
@@ -257,7 +257,7 @@ func TestLargeCommandUnderReplyOff(t *testing.T) {
 	c.expectPrefix("%7\r\n")
 }
 
-func TestReplyOffExceptions(t *testing.T) {
+func TestRepliesDespiteClientReplyOff(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr)
 	for name, tc := range map[string]struct {
 		send string

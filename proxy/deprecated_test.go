@@ -13,9 +13,9 @@ import (
 func TestDeprecatedCounters(t *testing.T) {
 	p := &Proxy{}
 	for _, wait := range []time.Duration{time.Second, 500 * time.Millisecond} {
-		s := &backend{}
-		s.counters.holdDurations.Add(wait)
-		p.loops = append(p.loops, &loop{backends: []*backend{s}})
+		b := &backend{}
+		b.counters.holdDurations.Add(wait)
+		p.loops = append(p.loops, &loop{backends: []*backend{b}})
 	}
 	c := p.counters(&master{})
 	if c.Holds != 2 || c.HeldSeconds != 1.5 {

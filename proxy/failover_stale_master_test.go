@@ -50,7 +50,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			})
 			b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("LPUSH", redistest.Raw(queued))
-			release, exec, large := replyOnSignal(a, "INCR", integer(1)), replyOnSignal(a, "EXEC", array(ok)), replyOnSignal(a, "LPOP", bulk(strings.Repeat("x", 2*maxBufferedReply)))
+			incr, exec, large := replyOnSignal(a, "INCR", integer(1)), replyOnSignal(a, "EXEC", array(ok)), replyOnSignal(a, "LPOP", bulk(strings.Repeat("x", 2*maxBufferedReply)))
 			var clients []*client
 			for range 4 {
 				clients = append(clients, env.dial())
@@ -66,7 +66,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			env.awaitCommand(a, "EXEC")
 			eventually(t, "all commands to be sent", func() bool { return env.counters().Accepted == 12 && env.allSent() })
 			env.makeMasterStale(b.Addr())
-			close(release)
+			close(incr)
 			close(exec)
 			close(large)
 			c.expectPrefix("-UNCERTAIN the master answered")
@@ -93,7 +93,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 
 // A read-only transaction acknowledges no write, so its reply is delivered.
 func TestStaleMasterReadOnlyTransactionSucceeds(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
+	env, a, b := newTransactionalEnv(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	release := replyOnSignal(a, "EXEC", array(bulk("v")))
 	c := env.dial()
@@ -121,9 +121,9 @@ func TestStaleMasterBlockingTimeoutIsDelivered(t *testing.T) {
 	c.expect("*-1\r\n")
 }
 
-// newMasterReplicaEnv starts a proxy with a scripted master and replica. The master answers every
+// newScriptedReplicaEnv starts a proxy with a scripted master and replica. The master answers every
 // LPUSH with QUEUED.
-func newMasterReplicaEnv(t *testing.T) (env *testEnv, a, b *redistest.ScriptedNode) {
+func newScriptedReplicaEnv(t *testing.T) (env *testEnv, a, b *redistest.ScriptedNode) {
 	env, a, b = newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
 	b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("LPUSH", redistest.Raw(queued))
@@ -154,7 +154,7 @@ func replyInTwoParts(n *redistest.ScriptedNode, name, reply string) (firstPart, 
 // A client that has received the start of a large reply gets the rest of it. The command was
 // executed before the master became stale.
 func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
-	env, a, b := newMasterReplicaEnv(t)
+	env, a, b := newScriptedReplicaEnv(t)
 	value := bulk(strings.Repeat("x", 2*maxBufferedReply))
 	popFirstPart, popRest := replyInTwoParts(a, "LPOP", value)
 	execFirstPart, execRest := replyInTwoParts(a, "EXEC", array(value, value))
@@ -178,7 +178,7 @@ func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
 
 // With SUBSCRIBE in a transaction, the reply to EXEC has more elements than its header says.
 func TestStaleMasterTransactionWithSubscribe(t *testing.T) {
-	env, a, b := newMasterReplicaEnv(t)
+	env, a, b := newScriptedReplicaEnv(t)
 	a.Handle("SUBSCRIBE", redistest.Raw(queued))
 	subscribed := func(channel string, n int) string { return array(bulk("subscribe"), bulk(channel), integer(n)) }
 	exec := replyOnSignal(a, "EXEC", array(subscribed("a", 1))+subscribed("b", 2)+subscribed("c", 3))
@@ -196,7 +196,7 @@ func TestStaleMasterTransactionWithSubscribe(t *testing.T) {
 
 // The transaction counts as finished even if its large reply is discarded.
 func TestStaleMasterTransactionWithLargeReply(t *testing.T) {
-	env, a, b := newMasterReplicaEnv(t)
+	env, a, b := newScriptedReplicaEnv(t)
 	firstPart, rest := replyInTwoParts(a, "EXEC", array(bulk(strings.Repeat("x", 2*maxBufferedReply))))
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "LPUSH list x", "EXEC"))
@@ -251,8 +251,8 @@ func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
 		"repeat t = redis.call('time') until t[1] * 1000000 + t[2] > e return redis.call('set', 'script', 'after')"
 	busy.sendCommand("EVAL", script, "0")
 	eventually(t, "the script to be sent", env.allSent)
-	for i, k := range writers {
-		k.sendCommand("SET", fmt.Sprint("k", i), "after")
+	for i, writer := range writers {
+		writer.sendCommand("SET", fmt.Sprint("k", i), "after")
 	}
 	if err := c.Failover(env.ctx); err != nil {
 		t.Fatal(err)
@@ -261,12 +261,12 @@ func TestPlannedFailoverOfBusyMasterLosesNoWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, k := range append(writers, busy) {
+	for i, writer := range append(writers, busy) {
 		key := fmt.Sprint("k", i)
-		if k == busy {
+		if writer == busy {
 			key = "script"
 		}
-		if reply := k.read(); reply != ok && !strings.HasPrefix(reply, "-UNCERTAIN ") {
+		if reply := writer.read(); reply != ok && !strings.HasPrefix(reply, "-UNCERTAIN ") {
 			t.Errorf("SET %s = %q, want OK or UNCERTAIN", key, reply)
 		} else if stored := env.doOnNode(master, "GET", key); reply == ok && stored != "after" {
 			t.Errorf("the write to %s was acknowledged, but the new master has %v", key, stored)

@@ -11,7 +11,7 @@ import (
 )
 
 // newTwoNodeEnv starts two scripted nodes and a proxy. The first node is the master.
-func newTwoNodeEnv(t *testing.T, changes ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
+func newTwoNodeEnv(t *testing.T, overrides ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
 	t.Helper()
 	a, b = redistest.NewScriptedNode(t), redistest.NewScriptedNode(t)
 	for _, n := range []*redistest.ScriptedNode{a, b} {
@@ -21,7 +21,7 @@ func newTwoNodeEnv(t *testing.T, changes ...func(*config.Config)) (env *testEnv,
 		n.Handle("UNWATCH", redistest.OK)
 		n.Handle("DISCARD", redistest.OK)
 	}
-	env = newTestEnv(t, a.Addr(), changes...)
+	env = newTestEnv(t, a.Addr(), overrides...)
 	env.scriptedNodes = append(env.scriptedNodes, a, b)
 	return env, a, b
 }

@@ -15,12 +15,12 @@ import (
 	"holdfast/sentinel"
 )
 
-func TestFormatIsExplicit(t *testing.T) {
+func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
 	upgrade.CheckJSONTags(t, sessionSnapshot{})
 	upgrade.CheckConstValues(t, replyNone, flagLarge, txUnchanged, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
 }
 
-func TestFormatOfClients(t *testing.T) {
+func TestFormatOfClientSnapshots(t *testing.T) {
 	l := newFormatLoop(t)
 	upgrade.Golden(t, "clients.txt", clientSamples(l), func(t *testing.T, c clientSample, golden []byte) {
 		upgrade.CheckJSON(t, c.encode(t, l), golden)

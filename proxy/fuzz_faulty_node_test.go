@@ -185,8 +185,8 @@ func newFaultyNodeEnv(t testing.TB) *faultyNodeEnv {
 // runFuzzCase runs one fuzz input and checks that the bystander is unaffected.
 func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, truncate uint32, seed uint64) {
 	input := buildFuzzInput(commands)
-	local := *env.testEnv
-	local.t = t
+	caseEnv := *env.testEnv
+	caseEnv.t = t
 	env.bystander.t = t
 	env.setActions(actions)
 	defer env.setActions(nil)
@@ -196,15 +196,15 @@ func (env *faultyNodeEnv) runFuzzCase(t testing.TB, commands, actions []byte, tr
 		}
 	}
 	c := dialTo(t, env.addr)
-	local.sendInRandomChunks(c, input[:len(input)-int(truncate)%(len(input)+1)], rand.New(rand.NewPCG(seed, 5)))
-	env.epoch = local.epoch
+	caseEnv.sendInRandomChunks(c, input[:len(input)-int(truncate)%(len(input)+1)], rand.New(rand.NewPCG(seed, 5)))
+	env.epoch = caseEnv.epoch
 	checkBystander("middle")
 	c.closeWriteIfOpen()
 	c.nc.SetReadDeadline(time.Now().Add(time.Duration(seed%8) * time.Millisecond))
 	io.Copy(io.Discard, c.nc)
 	c.reset()
 	checkBystander("end")
-	local.checkAndResetCounters(1)
+	caseEnv.checkAndResetCounters(1)
 }
 
 // sendInRandomChunks sends input in chunks of random size. Between chunks it occasionally runs a
@@ -236,8 +236,8 @@ func (env *testEnv) checkAndResetCounters(remaining int) {
 	env.t.Helper()
 	eventually(env.t, "the sessions of closed clients to close", func() bool { return env.proxy.Stats().Clients == remaining })
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		b := l.accounting()
-		b.unexpected = 0 // the fuzzed server sends unsolicited replies
+		acct := l.accounting()
+		acct.unexpected = 0 // the fuzzed server sends unsolicited replies
 		used := 0
 		for _, slot := range l.slots {
 			switch u := slot.upstream; {
@@ -248,8 +248,8 @@ func (env *testEnv) checkAndResetCounters(remaining int) {
 				used++
 			}
 		}
-		if err := b.checkBalance(); err != nil || b.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
-			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, b.inFlight, used, l.outputBytes, l.hold.heldBytes)
+		if err := acct.checkBalance(); err != nil || acct.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
+			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, acct.inFlight, used, l.outputBytes, l.hold.heldBytes)
 		}
 		l.backends[0].counters.resetForTest() // check each input separately
 	})

@@ -81,8 +81,8 @@ func FuzzLoop(f *testing.F) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		c := dialTo(t, env.addr)
 		c.nc.SetDeadline(time.Now().Add(testTimeout))
-		local := *env
-		local.t = t
+		caseEnv := *env
+		caseEnv.t = t
 		for len(input) > 0 {
 			n := 1 + rng.IntN(len(input))
 			if _, err := c.nc.Write(input[:n]); err != nil {
@@ -91,18 +91,18 @@ func FuzzLoop(f *testing.F) {
 			input = input[n:]
 			switch rng.IntN(32) { // occasionally run or abort a failover
 			case 0:
-				local.switchMaster(nodes[rng.IntN(2)].Addr())
+				caseEnv.switchMaster(nodes[rng.IntN(2)].Addr())
 			case 1:
-				local.fenceMaster()
-				local.abortFailover()
+				caseEnv.fenceMaster()
+				caseEnv.abortFailover()
 			}
 		}
-		env.epoch = local.epoch
+		env.epoch = caseEnv.epoch
 		c.closeWriteIfOpen()
 		c.nc.SetReadDeadline(time.Now().Add(time.Duration(seed%20) * time.Millisecond))
 		io.Copy(io.Discard, c.nc)
 		c.reset()
-		local.checkAndResetCounters(0)
+		caseEnv.checkAndResetCounters(0)
 	})
 }
 

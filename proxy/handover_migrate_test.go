@@ -19,13 +19,13 @@ var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
 // startPeerProxy starts a second proxy on the same listening sockets. It acts as the new process,
 // or as holdfast on another machine.
-func (env *testEnv) startPeerProxy(changes ...func(*config.Config)) *testEnv {
+func (env *testEnv) startPeerProxy(overrides ...func(*config.Config)) *testEnv {
 	env.t.Helper()
 	next := &testEnv{t: env.t, ctx: env.ctx, sentinel: env.sentinel, epoch: env.epoch, inheritedSockets: env.proxy.ListenerFiles()}
 	cfg := *env.cfg
 	cfg.Listeners = slices.Clone(cfg.Listeners)
-	for _, change := range changes {
-		change(&cfg)
+	for _, override := range overrides {
+		override(&cfg)
 	}
 	next.start(&cfg)
 	next.waitUntilServing(env.tracker.View().Master)
@@ -72,7 +72,7 @@ func (env *testEnv) migrateWithShadows(next *testEnv, shadows *ShadowSubscribers
 // A migrated client keeps its state, although it gets a new connection to the master.
 func TestMigrationKeepsClientState(t *testing.T) {
 	skipIfTLS(t)
-	for name, c := range map[string]struct {
+	for name, tc := range map[string]struct {
 		before func(c *client)
 		after  func(c, other *client)
 	}{
@@ -122,13 +122,13 @@ func TestMigrationKeepsClientState(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := newTestEnv(t, startRedis(t).Addr)
-			one, other := env.dial(), env.dial()
+			c, other := env.dial(), env.dial()
 			other.doExpect(pong, "PING")
-			c.before(one)
+			tc.before(c)
 			if migrated := env.migrateClients(env.startPeerProxy()); migrated != 2 {
 				t.Errorf("migrated %d clients, want 2", migrated)
 			}
-			c.after(one, other)
+			tc.after(c, other)
 		})
 	}
 }

@@ -22,8 +22,8 @@ func (env *testEnv) reloadWithHook(hook func(next *testEnv, c Client)) {
 }
 
 // offerClient offers the only client to a new proxy, which may refuse it.
-func (env *testEnv) offerClient(change func(*config.Config)) {
-	next := env.startPeerProxy(change)
+func (env *testEnv) offerClient(override func(*config.Config)) {
+	next := env.startPeerProxy(override)
 	env.proxy.HandOver(env.ctx, func(all []Client) []bool {
 		if _, err := next.proxy.Accept(all[0]); err != nil {
 			return []bool{false}
@@ -109,12 +109,12 @@ func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
 	c := env.dial()
 	defer c.close()
 	c.doExpectPrefix("-NOAUTH", "PING")
-	eventually(t, "the client to get an upstream, as it would with many unread replies", func() (has bool) {
+	eventually(t, "the client to get an upstream, as it would with many unread replies", func() (attached bool) {
 		env.proxy.forEachSession(func(l *loop, s *session) {
 			l.hold.requestUpstream(s)
-			has = s.upstream != nil
+			attached = s.upstream != nil
 		})
-		return has
+		return attached
 	})
 	env.offerClient(func(cfg *config.Config) { cfg.Listeners[0].Password = "" })
 	c.doExpectPrefix("-NOAUTH", "SET", "k", "v")

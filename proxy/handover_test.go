@@ -13,9 +13,9 @@ import (
 )
 
 // reload starts a new proxy, hands the clients over to it as a reload would, and returns it.
-func (env *testEnv) reload(changes ...func(*config.Config)) *testEnv {
+func (env *testEnv) reload(overrides ...func(*config.Config)) *testEnv {
 	env.t.Helper()
-	next := env.startPeerProxy(changes...)
+	next := env.startPeerProxy(overrides...)
 	env.proxy.StopAccepting()
 	env.proxy.HandOver(env.ctx, next.adoptClients)
 	if !tlsEverywhere && env.proxy.Stats().Relays == 0 { // like the old process, exit when no client is left; this closes the spare upstreams
@@ -54,7 +54,7 @@ func (env *testEnv) adoptClients(all []Client) (adopted []bool) {
 func TestHandoverKeepsClientState(t *testing.T) {
 	large := strings.Repeat("x", 3<<20)
 	message := array(bulk("message"), bulk("ch"), bulk("hello"))
-	for name, c := range map[string]struct {
+	for name, tc := range map[string]struct {
 		before func(c *client)
 		after  func(c, other *client)
 	}{
@@ -125,11 +125,11 @@ func TestHandoverKeepsClientState(t *testing.T) {
 		for suffix, option := range map[string]func(*config.Config){"": func(*config.Config) {}, " over TLS": withListenerTLS} {
 			t.Run(name+suffix, func(t *testing.T) {
 				env := newTestEnv(t, startRedis(t).Addr, option)
-				one, other := env.dial(), env.dial()
+				c, other := env.dial(), env.dial()
 				other.doExpect(pong, "PING")
-				c.before(one)
+				tc.before(c)
 				if name == "half a large command" || name == "unread replies" {
-					env.reloadConcurrently(one, other, c.after)
+					env.reloadConcurrently(c, other, tc.after)
 					return
 				}
 				for range 3 {
@@ -139,7 +139,7 @@ func TestHandoverKeepsClientState(t *testing.T) {
 					}
 					env = next
 				}
-				c.after(one, other)
+				tc.after(c, other)
 				env.dial().doExpect(pong, "PING")
 			})
 		}
@@ -148,14 +148,14 @@ func TestHandoverKeepsClientState(t *testing.T) {
 
 // reloadConcurrently runs the handover concurrently with after. It is for clients that cannot be
 // handed over until they finish sending or reading.
-func (env *testEnv) reloadConcurrently(one, other *client, after func(c, other *client)) {
+func (env *testEnv) reloadConcurrently(c, other *client, after func(c, other *client)) {
 	next := env.startPeerProxy()
 	env.proxy.StopAccepting()
 	var wg sync.WaitGroup
 	wg.Go(func() { env.proxy.HandOver(env.ctx, next.adoptClients) })
-	after(one, other)
+	after(c, other)
 	wg.Wait()
-	one.doExpect(pong, "PING")
+	c.doExpect(pong, "PING")
 }
 
 // Busy clients are handed over several times. None of their commands may be lost, repeated or

@@ -51,7 +51,7 @@ func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 	skipUnlessShared(t)
 	for name, tt := range map[string]struct {
 		password, hello string
-		change          func(*config.Config)
+		override        func(*config.Config)
 	}{
 		"no password":               {"", "HELLO 3", func(*config.Config) {}},
 		"listener password":         {"", "HELLO 3 AUTH default secret", withListenerPassword},
@@ -63,7 +63,7 @@ func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 			if tt.password != "" {
 				node = startRedisWithPassword(t, tt.password)
 			}
-			env := newTestEnv(t, node.Addr, tt.change)
+			env := newTestEnv(t, node.Addr, tt.override)
 			for i := range 20 {
 				c := env.dial()
 				c.send(encodePipeline(tt.hello, "CLIENT SETINFO LIB-NAME x", fmt.Sprint("SET k ", i), "GET k"))

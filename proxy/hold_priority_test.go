@@ -144,14 +144,14 @@ func TestStreamReadersReconnectFirstAfterMasterLoss(t *testing.T) {
 func TestPriorityReconnectWaitIsBounded(t *testing.T) {
 	start := time.Now()
 	for clients, maxWait := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
-		v := priorityReconnect{startedAt: start}
+		reconnect := priorityReconnect{startedAt: start}
 		for range clients {
-			v.add()
+			reconnect.add()
 		}
-		if v.isOver(start.Add(maxWait - 1)) {
+		if reconnect.isOver(start.Add(maxWait - 1)) {
 			t.Errorf("the wait for %d priority clients is shorter than %v", clients, maxWait)
 		}
-		if !v.isOver(start.Add(maxWait)) {
+		if !reconnect.isOver(start.Add(maxWait)) {
 			t.Errorf("the wait for %d priority clients is longer than %v", clients, maxWait)
 		}
 	}

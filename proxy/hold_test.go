@@ -125,7 +125,7 @@ func TestUnfinishedLargeReplyClosesClient(t *testing.T) {
 
 // A large command is not retained, so it cannot be resent. Only part of it reached the old master,
 // so it was certainly not executed.
-func TestLargeCommandInterrupted(t *testing.T) {
+func TestInterruptedLargeCommandIsNotExecuted(t *testing.T) {
 	env, a, b := newTwoNodeEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "SET", "k", "1")
@@ -152,7 +152,7 @@ func TestLargeCommandInterrupted(t *testing.T) {
 }
 
 // The whole command reached the old master, so it may have been executed.
-func TestLargeCommandUnansweredIsUncertain(t *testing.T) {
+func TestUnansweredLargeCommandIsUncertain(t *testing.T) {
 	env, a, b := newTwoNodeEnv(t)
 	a.Handle("SET", redistest.Hang)
 	c := env.dial()
@@ -181,7 +181,7 @@ func TestLargeCommandIsHeldIntact(t *testing.T) {
 // log. They are not a command, even if they look like one.
 func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 	for _, inMulti := range []bool{false, true} {
-		env, a, b := twoTransactionalNodes(t)
+		env, a, b := newTransactionalEnv(t)
 		a.Handle("SET", redistest.Hang)
 		c := env.dial()
 		if inMulti {

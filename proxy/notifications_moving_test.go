@@ -106,8 +106,8 @@ func TestGracePeriodAfterMoving(t *testing.T) {
 		{movingGracePeriod / 2, movingGracePeriod / 2, true},
 		{movingGracePeriod, movingGracePeriod, false},
 	} {
-		e := closeState{movingSentAt: notifiedAt}
-		if got := e.mayBeReconnecting(notifiedAt.Add(c.lastCommand), notifiedAt.Add(c.elapsed)); got != c.want {
+		state := closeState{movingSentAt: notifiedAt}
+		if got := state.mayBeReconnecting(notifiedAt.Add(c.lastCommand), notifiedAt.Add(c.elapsed)); got != c.want {
 			t.Errorf("%v after MOVING, last command at %v: mayBeReconnecting = %v, want the opposite", c.elapsed, c.lastCommand, got)
 		}
 	}

@@ -13,9 +13,9 @@ import (
 	"holdfast/sentinel"
 )
 
-// dialNotifiedAs connects a client that enables maintenance notifications and reports the given
+// dialWithLibraryName connects a client that enables maintenance notifications and reports the given
 // library name.
-func (env *testEnv) dialNotifiedAs(library string) *client {
+func (env *testEnv) dialWithLibraryName(library string) *client {
 	env.t.Helper()
 	c := env.dialWithNotifications()
 	setinfo := []string{"CLIENT", "SETINFO", "LIB-NAME", library}
@@ -59,17 +59,17 @@ func (c *client) expectAfterNotifications(prefix string) {
 func TestLongHoldNotifiesOnlyTimeoutExtendingLibraries(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr)
-	replacing := []*client{env.dialWithNotifications(), env.dialNotifiedAs("go-redis(,go1.26)"), env.dialNotifiedAs("node-redis"), env.dialNotifiedAs("redis-py")}
-	extending := env.dialNotifiedAs("Lettuce")
+	replacingTimeout := []*client{env.dialWithNotifications(), env.dialWithLibraryName("go-redis(,go1.26)"), env.dialWithLibraryName("node-redis"), env.dialWithLibraryName("redis-py")}
+	extendingTimeout := env.dialWithLibraryName("Lettuce")
 	env.killMasterAndAwaitDoubt(one)
-	extending.expectNotification(failingOverPush)
-	for _, c := range replacing {
+	extendingTimeout.expectNotification(failingOverPush)
+	for _, c := range replacingTimeout {
 		c.send(encodeCommand("INCR n"))
 		c.expectNoReply(50 * time.Millisecond)
 	}
 	env.switchMaster(two.Addr)
-	extending.expectNotification(failedOverPush)
-	for _, c := range replacing {
+	extendingTimeout.expectNotification(failedOverPush)
+	for _, c := range replacingTimeout {
 		c.expectAfterNotifications(":")
 	}
 }
@@ -92,7 +92,7 @@ func TestNotificationIsWithdrawnOnLongHold(t *testing.T) {
 func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
-	c := env.dialNotifiedAs("go-redis(,go1.26)")
+	c := env.dialWithLibraryName("go-redis(,go1.26)")
 	env.killMasterAndAwaitDoubt(node)
 	env.syncLoops()
 	done := env.startDrain()

@@ -70,7 +70,7 @@ func connsThatReceived(n *redistest.ScriptedNode, name string) map[int]bool {
 
 // When an upstream is lost, the oldest unanswered command may have caused it. That command is
 // therefore resent on an exclusive upstream.
-func TestPinRetry(t *testing.T) {
+func TestSuspectCommandIsResentOnExclusiveUpstream(t *testing.T) {
 	skipUnlessShared(t)
 	env, a, _ := newTwoNodeEnv(t)
 	c := env.expectIsolatedRetry(a, redistest.Disconnect, "GET", "k")
@@ -82,7 +82,7 @@ func TestPinRetry(t *testing.T) {
 
 // A module command may do anything to its connection, so it uses an exclusive upstream. Later
 // commands use the shared one again.
-func TestPinModule(t *testing.T) {
+func TestModuleCommandUsesExclusiveUpstream(t *testing.T) {
 	skipUnlessShared(t)
 	a := redistest.NewScriptedNode(t)
 	a.Handle("COMMAND", redistest.Raw(array(

@@ -97,20 +97,20 @@ func (env *testEnv) addSpares(v *sentinel.View) {
 }
 
 func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
-	o := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
+	req := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
 		replayPlan: replayPlan{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, isClientLogin: k.isClientLogin}}
 	if k.db != 0 {
-		o.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
+		req.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
 	var res dialResult
-	if err := env.proxy.connect(&o, &res); err != nil || res.loginRequired {
+	if err := env.proxy.connect(&req, &res); err != nil || res.loginRequired {
 		if err == nil {
 			closeFD(res.fd)
 		}
 		return // the master is down or requires a login
 	}
 	env.runOnLoop(l, func(l *loop) {
-		if u := (&upstream{backend: o.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(o, u) {
+		if u := (&upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(req, u) {
 			l.placement.putSpare(u)
 		}
 	})

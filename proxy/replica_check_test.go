@@ -31,13 +31,13 @@ type replicaEnv struct {
 	cluster *redistest.Cluster
 }
 
-func newReplicaEnv(t *testing.T, kind string, o redistest.Options, changes ...func(*config.Config)) replicaEnv {
+func newReplicaEnv(t *testing.T, kind string, opts redistest.Options, overrides ...func(*config.Config)) replicaEnv {
 	t.Helper()
-	c := redistest.New(t, o)
+	c := redistest.New(t, opts)
 	env := replicaEnv{newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){func(cfg *config.Config) {
 		replicaListeners[kind](&cfg.Listeners[0])
 		cfg.Hold.MaxWait = config.Duration(200 * time.Millisecond)
-	}}, changes...)...), c}
+	}}, overrides...)...), c}
 	env.doOnNode(c.Nodes[0], "SET", "k", "v")
 	for _, n := range c.Nodes[1:] {
 		eventually(t, "the replica to have the key", func() bool { return env.doOnNode(n, "EXISTS", "k") == int64(1) })
@@ -49,17 +49,17 @@ func newReplicaEnv(t *testing.T, kind string, o redistest.Options, changes ...fu
 	return env
 }
 
-// connect returns a new client. A tunnel passes the nodes' TLS through.
-func (env replicaEnv) connect() *client {
+// dialOrSkip returns a new client. A tunnel passes the nodes' TLS through.
+func (env replicaEnv) dialOrSkip() *client {
 	if tlsEverywhere && env.cfg.Listeners[0].Mode == config.Tunnel {
 		env.t.Skip("the test's client does not speak TLS through a tunnel")
 	}
 	return env.dial()
 }
 
-// get returns the reply to GET k, or "" if the client is closed. Any reply but the value or
+// checkedGet returns the reply to GET k, or "" if the client is closed. Any reply but the value or
 // holdfast's -MASTERDOWN fails the test.
-func (env replicaEnv) get(a *client) string {
+func (env replicaEnv) checkedGet(a *client) string {
 	env.t.Helper()
 	a.nc.Write([]byte(encodeCommand("GET k"))) // a tunnel may be closed already
 	reply, err := a.tryRead()
@@ -75,12 +75,12 @@ func (env replicaEnv) get(a *client) string {
 // dialReplicaReader returns a client that has received a reply from a replica.
 func (env replicaEnv) dialReplicaReader() *client {
 	env.t.Helper()
-	a := env.connect()
+	a := env.dialOrSkip()
 	before, _ := env.replicaReadCounts()
 	eventually(env.t, "a replica to answer", func() bool {
-		reply := env.get(a)
+		reply := env.checkedGet(a)
 		if reply == "" {
-			a = env.connect()
+			a = env.dialOrSkip()
 		}
 		n, _ := env.replicaReadCounts()
 		return reply == bulk("v") && (n > before || !readsReplicas(env.cfg.Listeners[0]))
@@ -92,9 +92,9 @@ func (env replicaEnv) dialReplicaReader() *client {
 func (env replicaEnv) keepReading(a *client) {
 	env.t.Helper()
 	for deadline := time.Now().Add(2 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		env.get(a)
-		b := env.connect()
-		env.get(b)
+		env.checkedGet(a)
+		b := env.dialOrSkip()
+		env.checkedGet(b)
 		b.close()
 	}
 }
@@ -142,9 +142,9 @@ func testEmptyReplicaRestart(t *testing.T, kinds ...string) {
 func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 	for name, kind := range map[string]string{"client": "dedicated", "holdfast": "eventual"} {
 		t.Run(name, func(t *testing.T) {
-			o := redistest.Options{Replicas: 1, Password: "secret", Args: []string{"--user", "app", "on", ">pass", "~*", "+@all", "-info"}}
+			opts := redistest.Options{Replicas: 1, Password: "secret", Args: []string{"--user", "app", "on", ">pass", "~*", "+@all", "-info"}}
 			login := []string{"AUTH", "secret"}
-			env := newReplicaEnv(t, kind, o, func(cfg *config.Config) {
+			env := newReplicaEnv(t, kind, opts, func(cfg *config.Config) {
 				if name == "holdfast" {
 					cfg.Redis.Password, login = "secret", []string{"AUTH", "app", "pass"}
 				}
@@ -162,9 +162,9 @@ func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 			for deadline := time.Now().Add(3 * maxBackoff); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 				b := env.dial()
 				if b.do(login...) == ok {
-					env.get(b)
+					env.checkedGet(b)
 				}
-				env.get(a)
+				env.checkedGet(a)
 			}
 		})
 	}
@@ -240,7 +240,7 @@ func TestStaleReplicaKeepsServing(t *testing.T) {
 			a.doExpect(bulk("v"), "GET", "k")
 			must(t, env.cluster.Nodes[1].Restart(t.Context(), redistest.KeepData))
 			defer env.cluster.Nodes[1].Kill()
-			eventually(t, "the replica to answer", func() bool { return env.get(a) == bulk("v") })
+			eventually(t, "the replica to answer", func() bool { return env.checkedGet(a) == bulk("v") })
 		})
 	}
 }

@@ -130,11 +130,11 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 				env := newReplicaReadsEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
 				relays := delayReplication(t, c, time.Millisecond, 5*time.Millisecond)
 				reads, stale := env.runMonotonicClients(20, 2, func() {
-					for i, done := 0, uint64(0); i < 3 || done < minReplicaReads; i++ {
+					for i, replicaReads := 0, uint64(0); i < 3 || replicaReads < minReplicaReads; i++ {
 						time.Sleep(200 * time.Millisecond)
 						relays[0].SetDelay(time.Duration(rand.IntN(10)) * time.Millisecond)
 						resyncFromReplica(t, c.Nodes[1], c.Nodes[2], relays[0].Addr())
-						done, _ = env.replicaReadCounts()
+						replicaReads, _ = env.replicaReadCounts()
 					}
 				})
 				n, tooOld := env.replicaReadCounts()
@@ -159,22 +159,22 @@ func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
 		t.Skip("the relay cannot rewrite TLS traffic")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	forger, err := redistest.NewRelay(c.Nodes[1].Addr, 0)
+	rewriter, err := redistest.NewRelay(c.Nodes[1].Addr, 0)
 	must(t, err)
-	t.Cleanup(forger.Close)
+	t.Cleanup(rewriter.Close)
 	offset := regexp.MustCompile(`slave_repl_offset:\d+`)
-	forger.SetRewrite(func(data []byte) {
+	rewriter.SetRewrite(func(data []byte) {
 		for _, at := range offset.FindAllIndex(data, -1) {
 			number := data[at[0]+len("slave_repl_offset:") : at[1]]
 			copy(number, strings.Repeat("9", len(number)))
 		}
 	})
-	_, port, _ := strings.Cut(forger.Addr(), ":")
+	_, port, _ := strings.Cut(rewriter.Addr(), ":")
 	env := newTestEnv(t, c.Nodes[0].Addr, withReplicaReads)
 	env.doOnNode(c.Nodes[1], "CONFIG", "SET", "replica-announce-port", port)
 	delayReplication(t, c, 10*time.Millisecond)
 	env.sentinel.Update(func(st *redistest.SentinelState) {
-		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: forger.Addr(), ID: c.Nodes[1].Name}}
+		st.Masters[masterName].Replicas = []redistest.PeerState{{Addr: rewriter.Addr(), ID: c.Nodes[1].Name}}
 	})
 	eventually(t, "the replica to be known", func() bool { return countLinkedReplicas(env.tracker.View()) == 1 })
 	_, stale := env.runMonotonicClients(20, 20, func() {

@@ -21,9 +21,9 @@ func withReplicaReads(cfg *config.Config) {
 
 // newReplicaReadsEnv starts a proxy in front of the master and replicas of c, with a scripted
 // Sentinel, and waits until the replicas are usable.
-func newReplicaReadsEnv(t testing.TB, c *redistest.Cluster, changes ...func(*config.Config)) *testEnv {
+func newReplicaReadsEnv(t testing.TB, c *redistest.Cluster, overrides ...func(*config.Config)) *testEnv {
 	t.Helper()
-	env := newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){withReplicaReads}, changes...)...)
+	env := newTestEnv(t, c.Nodes[0].Addr, append([]func(*config.Config){withReplicaReads}, overrides...)...)
 	env.announceReplicas(c.Nodes[0], c.Nodes[1:]...)
 	return env
 }
@@ -44,16 +44,16 @@ func (env *testEnv) announceReplicas(master *redistest.Node, replicas ...*redist
 
 // replicaReadCounts returns how many commands replicas have answered, and how many of their replies
 // were too old to use.
-func (env *testEnv) replicaReadCounts() (n, tooOld uint64) {
+func (env *testEnv) replicaReadCounts() (answered, tooOld uint64) {
 	env.syncLoops()
 	m := env.proxy.masters[0]
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range m.replicaReads {
-		n += c.answered.Load()
+		answered += c.answered.Load()
 		tooOld += c.tooOld.Load()
 	}
-	return n, tooOld
+	return answered, tooOld
 }
 
 // writeAndAwaitReplicaRead returns a new client that has set key and then read it from a replica.
@@ -92,13 +92,13 @@ func TestReadsGoToReplicas(t *testing.T) {
 func TestReadAfterPubSubMessageIsNotStale(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReplicaReadsEnv(t, c)
-	link := delayReplication(t, c, 0)[0]
+	relay := delayReplication(t, c, 0)[0]
 	a, b := env.dial(), env.dial()
 	b.doExpect(ok, "SET", "k", "0")
 	eventually(t, "a replica to answer", func() bool { a.doExpect(bulk("0"), "GET", "k"); n, _ := env.replicaReadCounts(); return n > 0 })
 	a.sendCommand("SUBSCRIBE", "ch")
 	a.expect(array(bulk("subscribe"), bulk("ch"), integer(1)))
-	link.SetDelay(time.Second)
+	relay.SetDelay(time.Second)
 	b.doExpect(ok, "SET", "k", "1")
 	b.doExpect(integer(1), "PUBLISH", "ch", "k has changed")
 	a.expect(array(bulk("message"), bulk("ch"), bulk("k has changed")))
@@ -135,9 +135,9 @@ func TestReplicaReadsContinueWithoutMaster(t *testing.T) {
 	a.doExpect(bulk("1"), "GET", "a")
 	env.switchMaster(c.Nodes[1].Addr)
 	env.announceReplicas(c.Nodes[1], c.Nodes[2])
-	for _, k := range []*client{a, b} {
-		k.doExpect(ok, "SET", "c", "3")
-		k.doExpect(bulk("3"), "GET", "c")
+	for _, cl := range []*client{a, b} {
+		cl.doExpect(ok, "SET", "c", "3")
+		cl.doExpect(bulk("3"), "GET", "c")
 	}
 	env.writeAndAwaitReplicaRead("c", "4")
 }

@@ -13,9 +13,9 @@ const largeValueSize = 16 << 20
 
 // newLargeValueEnv starts a proxy whose only replica has a value of largeValueSize bytes under the
 // key "large".
-func newLargeValueEnv(t *testing.T, changes ...func(*config.Config)) *testEnv {
+func newLargeValueEnv(t *testing.T, overrides ...func(*config.Config)) *testEnv {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newReplicaReadsEnv(t, c, changes...)
+	env := newReplicaReadsEnv(t, c, overrides...)
 	env.doOnNode(c.Nodes[0], "SETRANGE", "large", largeValueSize-1, "\x00")
 	eventually(t, "the value to be replicated", func() bool { return env.doOnNode(c.Nodes[1], "STRLEN", "large") == int64(largeValueSize) })
 	return env

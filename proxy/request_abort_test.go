@@ -158,7 +158,7 @@ func TestLongPipelineExpiresOnce(t *testing.T) {
 // TestAbandonedMultiClosesClient checks that when holdfast gives up on a MULTI because upstreams
 // keep failing, the commands after it do not run.
 func TestAbandonedMultiClosesClient(t *testing.T) {
-	env, a, _ := twoTransactionalNodes(t)
+	env, a, _ := newTransactionalEnv(t)
 	a.Handle("MULTI", func(c *redistest.Conn, _ []string) {
 		c.WriteRaw([]byte("nonsense\r\n"))
 		_ = c.Flush()

@@ -162,50 +162,50 @@ type queueModelEntry struct {
 	flags entryFlags
 }
 
-func (n *queueModel) log() (all []byte) {
-	for _, e := range n.entries {
+func (m *queueModel) log() (all []byte) {
+	for _, e := range m.entries {
 		all = append(all, e.cmd...)
 	}
 	return all
 }
 
 // offsetOf returns the offset of entry i in the log.
-func (n *queueModel) offsetOf(i int) (offset int) {
-	for _, e := range n.entries[:i] {
+func (m *queueModel) offsetOf(i int) (offset int) {
+	for _, e := range m.entries[:i] {
 		offset += len(e.cmd)
 	}
 	return offset
 }
 
-func (n *queueModel) pop() {
-	n.sent = max(0, n.sent-len(n.entries[0].cmd))
-	n.entries = n.entries[1:]
-	n.current = 0
+func (m *queueModel) pop() {
+	m.sent = max(0, m.sent-len(m.entries[0].cmd))
+	m.entries = m.entries[1:]
+	m.current = 0
 }
 
-func (n *queueModel) dropStreamedBytes() {
-	last := len(n.entries) - 1
-	begin := n.offsetOf(last)
-	if n.sent <= begin {
+func (m *queueModel) dropStreamedBytes() {
+	last := len(m.entries) - 1
+	begin := m.offsetOf(last)
+	if m.sent <= begin {
 		return
 	}
-	n.entries[last].cmd = n.entries[last].cmd[n.sent-begin:]
-	n.sent = begin
+	m.entries[last].cmd = m.entries[last].cmd[m.sent-begin:]
+	m.sent = begin
 }
 
-func (n *queueModel) dropSentBytes() {
-	for i := range n.entries {
-		e := &n.entries[i]
-		begin := n.offsetOf(i)
-		if begin+len(e.cmd) <= n.sent && !e.kind.Stateful() && e.flags&flagRetry == 0 {
-			n.sent -= len(e.cmd)
+func (m *queueModel) dropSentBytes() {
+	for i := range m.entries {
+		e := &m.entries[i]
+		begin := m.offsetOf(i)
+		if begin+len(e.cmd) <= m.sent && !e.kind.Stateful() && e.flags&flagRetry == 0 {
+			m.sent -= len(e.cmd)
 			e.cmd = nil
 		}
 	}
 }
 
-func (n *queueModel) numClientCommands() (count int) {
-	for _, e := range n.entries {
+func (m *queueModel) numClientCommands() (count int) {
+	for _, e := range m.entries {
 		if e.kind != command.VerifyRole {
 			count++
 		}
@@ -217,11 +217,11 @@ func (n *queueModel) numClientCommands() (count int) {
 func TestPendingMatchesModel(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		p, n := &pendingQueue{}, &queueModel{}
+		p, m := &pendingQueue{}, &queueModel{}
 		var trace []string
 		for step := range 400 {
-			trace = append(trace, applyRandomQueueOp(r, p, n, step))
-			if diff := diffQueueAndModel(p, n); diff != "" {
+			trace = append(trace, applyRandomQueueOp(r, p, m, step))
+			if diff := diffQueueAndModel(p, m); diff != "" {
 				t.Fatalf("seed %d, step %d: %s\nafter %v", seed, step, diff, trace[max(0, len(trace)-30):])
 			}
 		}
@@ -231,9 +231,9 @@ func TestPendingMatchesModel(t *testing.T) {
 // expectsServerReply reports whether the server replies to a command of kind k.
 func expectsServerReply(k command.Kind) bool { return k != command.LocalReply }
 
-func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) string {
-	last := len(n.entries) - 1
-	large := last >= 0 && n.entries[last].flags&flagLarge != 0
+func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, m *queueModel, step int) string {
+	last := len(m.entries) - 1
+	large := last >= 0 && m.entries[last].flags&flagLarge != 0
 	switch op := r.IntN(12); {
 	case op < 4:
 		kinds := []command.Kind{command.Plain, command.Plain, command.Plain, command.Select, command.LocalReply, command.VerifyRole}
@@ -246,62 +246,62 @@ func applyRandomQueueOp(r *rand.Rand, p *pendingQueue, n *queueModel, step int) 
 			e.flags = flagLarge
 		}
 		p.push(e, cmd)
-		n.entries = append(n.entries, queueModelEntry{cmd: bytes.Clone(cmd), kind: e.kind, flags: e.flags})
+		m.entries = append(m.entries, queueModelEntry{cmd: bytes.Clone(cmd), kind: e.kind, flags: e.flags})
 		return fmt.Sprintf("push(%d,%d bytes)", e.kind, len(cmd))
 	case op == 4 && large:
 		more := bytes.Repeat([]byte{'A' + byte(step%26)}, r.IntN(60))
 		p.extendLast(more, true)
-		n.entries[last].cmd = append(n.entries[last].cmd, more...)
+		m.entries[last].cmd = append(m.entries[last].cmd, more...)
 		return fmt.Sprintf("extendLast(%d)", len(more))
 	case op == 5 && large:
 		p.dropStreamedBytes()
-		n.dropStreamedBytes()
+		m.dropStreamedBytes()
 		return "dropStreamedBytes"
-	case op == 6 && n.current < len(n.entries) && expectsServerReply(n.entries[n.current].kind):
+	case op == 6 && m.current < len(m.entries) && expectsServerReply(m.entries[m.current].kind):
 		p.markForRetry()
-		n.entries[n.current].flags |= flagRetry
-		for n.current++; n.current < len(n.entries) && !expectsServerReply(n.entries[n.current].kind); n.current++ {
+		m.entries[m.current].flags |= flagRetry
+		for m.current++; m.current < len(m.entries) && !expectsServerReply(m.entries[m.current].kind); m.current++ {
 		}
 		return "markForRetry"
 	case op == 7 && r.IntN(4) == 0:
 		p.dropSentBytes()
-		n.dropSentBytes()
+		m.dropSentBytes()
 		return "dropSentBytes"
 	case op == 8 && r.IntN(8) == 0:
 		p.rewind()
-		n.sent, n.current = 0, 0
+		m.sent, m.current = 0, 0
 		return "rewind"
-	case op > 8 && len(n.entries) > 0 && n.current == 0:
+	case op > 8 && len(m.entries) > 0 && m.current == 0:
 		p.pop()
-		n.pop()
+		m.pop()
 		return "pop"
 	}
-	k := r.IntN(len(n.log()) - n.sent + 1)
+	k := r.IntN(len(m.log()) - m.sent + 1)
 	p.markSent(k)
-	n.sent += k
+	m.sent += k
 	return fmt.Sprintf("markSent(%d)", k)
 }
 
-func diffQueueAndModel(p *pendingQueue, n *queueModel) string {
-	log := n.log()
+func diffQueueAndModel(p *pendingQueue, m *queueModel) string {
+	log := m.log()
 	switch {
-	case p.len() != len(n.entries) || p.empty() != (len(n.entries) == 0):
-		return fmt.Sprintf("len = %d, want %d", p.len(), len(n.entries))
+	case p.len() != len(m.entries) || p.empty() != (len(m.entries) == 0):
+		return fmt.Sprintf("len = %d, want %d", p.len(), len(m.entries))
 	case p.logSize() != len(log):
 		return fmt.Sprintf("logSize = %d, want %d", p.logSize(), len(log))
-	case !bytes.Equal(p.unsent(), log[n.sent:]):
-		return fmt.Sprintf("unsent = %q, want %q", p.unsent(), log[n.sent:])
-	case p.numClientCommands() != n.numClientCommands():
-		return fmt.Sprintf("numClientCommands = %d, want %d", p.numClientCommands(), n.numClientCommands())
-	case (p.currentEntry() == nil) != (n.current == len(n.entries)):
-		return fmt.Sprintf("currentEntry = %v with %d of %d entries marked for retry", p.currentEntry(), n.current, len(n.entries))
-	case p.headIsSynthetic() != (len(n.entries) > 0 && n.current == 0 && n.entries[0].kind == command.LocalReply):
+	case !bytes.Equal(p.unsent(), log[m.sent:]):
+		return fmt.Sprintf("unsent = %q, want %q", p.unsent(), log[m.sent:])
+	case p.numClientCommands() != m.numClientCommands():
+		return fmt.Sprintf("numClientCommands = %d, want %d", p.numClientCommands(), m.numClientCommands())
+	case (p.currentEntry() == nil) != (m.current == len(m.entries)):
+		return fmt.Sprintf("currentEntry = %v with %d of %d entries marked for retry", p.currentEntry(), m.current, len(m.entries))
+	case p.headIsSynthetic() != (len(m.entries) > 0 && m.current == 0 && m.entries[0].kind == command.LocalReply):
 		return fmt.Sprintf("headIsSynthetic = %v, want the opposite", p.headIsSynthetic())
 	case p.currentEntry() == nil:
 		return ""
 	}
-	e := n.entries[n.current]
-	fullySent := n.offsetOf(n.current)+len(e.cmd) <= n.sent
+	e := m.entries[m.current]
+	fullySent := m.offsetOf(m.current)+len(e.cmd) <= m.sent
 	if e.flags&flagLarge != 0 {
 		e.cmd = nil
 	}

@@ -7,10 +7,10 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// TestUnknownCommandKeepsItsConnection uses HIMPORT, whose PREPARE stores field names on the
+// TestUnknownCommandKeepsItsUpstream uses HIMPORT, whose PREPARE stores field names on the
 // connection. No server available to the tests supports it, so a scripted node emulates it with the
 // flags of Redis 8.10.
-func TestUnknownCommandKeepsItsConnection(t *testing.T) {
+func TestUnknownCommandKeepsItsUpstream(t *testing.T) {
 	simpleStrings := func(all ...string) (list []string) {
 		for _, word := range all {
 			list = append(list, "+"+word+"\r\n")

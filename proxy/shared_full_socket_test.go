@@ -52,8 +52,8 @@ func (g *commandGate) open() { g.once.Do(func() { close(g.opened) }) }
 func (env *testEnv) forEachSharedUpstream(visit func(u *upstream)) {
 	env.t.Helper()
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		for _, t := range l.backends[0].sharedPools {
-			for _, u := range t.upstreams {
+		for _, pool := range l.backends[0].sharedPools {
+			for _, u := range pool.upstreams {
 				visit(u)
 			}
 		}
@@ -152,13 +152,13 @@ func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t, withLongFence)
 	env.scriptedNodes = append(env.scriptedNodes, a)
 	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := env.dialStalledClient(a, "GET")
+	stalled := env.dialStalledClient(a, "GET")
 	clients, value := env.fillSharedUpstream()
 	env.fenceMaster()
 	env.abortFailover()
 	eventually(t, "all clients to be attached again", func() bool { return env.proxy.Stats().Masters[0].Waiting == 0 })
 	gate.open()
-	waiting.expect(bulk("slow"))
+	stalled.expect(bulk("slow"))
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
@@ -187,7 +187,7 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
 			gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
 			b.Handle("GET", redistest.Raw(bulk("slow")))
-			waiting := env.dialStalledClient(a, "GET")
+			stalled := env.dialStalledClient(a, "GET")
 			clients, _ := env.fillSharedUpstream()
 			env.fenceMaster()
 			n := env.numPartlySent()
@@ -207,7 +207,7 @@ func TestPartlySentCommandExpires(t *testing.T) {
 				env.switchMaster(b.Addr())
 			}
 			gate.open()
-			waiting.expect(bulk("slow"))
+			stalled.expect(bulk("slow"))
 			refused := map[string]bool{}
 			for i, c := range clients {
 				switch got := c.read(); {
@@ -241,10 +241,10 @@ func TestFullUpstreamResumesWhenNodeReads(t *testing.T) {
 	disableStallRerouting(t)
 	env, a, _ := newTwoNodeEnv(t)
 	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := env.dialStalledClient(a, "GET")
+	stalled := env.dialStalledClient(a, "GET")
 	clients, value := env.fillSharedUpstream()
 	gate.open()
-	waiting.expect(bulk("slow"))
+	stalled.expect(bulk("slow"))
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
@@ -255,7 +255,7 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 	disableStallRerouting(t)
 	env, a, _ := newTwoNodeEnv(t)
 	gate := env.gateCommand(a, "GET", redistest.Raw("$4\r\nslow\r\n"))
-	waiting := env.dialStalledClient(a, "GET")
+	stalled := env.dialStalledClient(a, "GET")
 	clients, value := env.fillSharedUpstream()
 	var remaining []*client
 	for i, c := range clients {
@@ -277,7 +277,7 @@ func TestFullUpstreamSendsCommandsOfDisconnectedClients(t *testing.T) {
 		return closed == len(clients)-len(remaining)
 	})
 	gate.open()
-	waiting.expect(bulk("slow"))
+	stalled.expect(bulk("slow"))
 	for i, c := range remaining {
 		if got := c.read(); got != ok {
 			t.Fatalf("client %d of %d: reply = %q, want OK", i, len(remaining), truncateForLog(got))

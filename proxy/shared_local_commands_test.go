@@ -71,12 +71,12 @@ func TestSyntheticRepliesMatchRedis(t *testing.T) {
 // password, serves no other command before the login.
 func TestSyntheticRepliesMatchRedisBeforeLogin(t *testing.T) {
 	direct, proxied := startRedisWithPassword(t, "secret"), startRedisWithPassword(t, "secret")
-	for name, change := range map[string]func(*config.Config){
+	for name, override := range map[string]func(*config.Config){
 		"without a holdfast login": func(*config.Config) {},
 		"with a holdfast login":    func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newTestEnv(t, proxied.Addr, change)
+			env := newTestEnv(t, proxied.Addr, override)
 			loggedIn := env.dial()
 			loggedIn.doExpect(ok, "AUTH", "secret")
 			loggedIn.doExpect(pong, "PING")
@@ -162,9 +162,9 @@ func TestACLAppliesToLocallyHandledCommands(t *testing.T) {
 	env.checkSharedPools()
 }
 
-// TestSharedConnectionsAreNamedHoldfast checks that shared upstreams are named "holdfast" and
+// TestSharedUpstreamsAreNamedHoldfast checks that shared upstreams are named "holdfast" and
 // exclusive upstreams have the client's name.
-func TestSharedConnectionsAreNamedHoldfast(t *testing.T) {
+func TestSharedUpstreamsAreNamedHoldfast(t *testing.T) {
 	skipUnlessShared(t)
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr)
@@ -189,11 +189,11 @@ func TestSharedConnectionsAreNamedHoldfast(t *testing.T) {
 func TestClientSetInfoIsAppliedWhenPinned(t *testing.T) {
 	skipUnlessShared(t)
 	env, a, _ := newTwoNodeEnv(t)
-	table := func(c *redistest.Conn, _ []string) {
+	replyWithTable := func(c *redistest.Conn, _ []string) {
 		c.WriteRaw([]byte("*3\r\n" + commandRow("get", "+readonly") + commandRow("set", "+write") +
 			"*10\r\n" + bulk("client") + ":-2\r\n*0\r\n:0\r\n:0\r\n:0\r\n*0\r\n*0\r\n*0\r\n*2\r\n" + commandRow("client|setinfo", "+noscript") + commandRow("client|setname", "+noscript")))
 	}
-	a.Handle("COMMAND", table)
+	a.Handle("COMMAND", replyWithTable)
 	c := env.dial()
 	c.send(encodePipeline("CLIENT SETNAME me", "CLIENT SETINFO lib-name lib", "CLIENT SETINFO LIB-VER 1.0"))
 	c.expect(ok, ok, ok)
@@ -216,9 +216,9 @@ func TestClientSetInfoIsAppliedWhenPinned(t *testing.T) {
 
 // commandRow returns one entry of a COMMAND reply.
 func commandRow(name string, flags ...string) string {
-	f := fmt.Sprintf("*%d\r\n", len(flags))
+	flagArray := fmt.Sprintf("*%d\r\n", len(flags))
 	for _, flag := range flags {
-		f += flag + "\r\n"
+		flagArray += flag + "\r\n"
 	}
-	return "*6\r\n" + bulk(name) + ":-2\r\n" + f + ":0\r\n:0\r\n:0\r\n"
+	return "*6\r\n" + bulk(name) + ":-2\r\n" + flagArray + ":0\r\n:0\r\n:0\r\n"
 }

@@ -27,11 +27,11 @@ func (env *testEnv) checkSharedPools() (numPools int) {
 					env.t.Errorf("a session with key %+v uses the pool with key %+v", k, s.upstream.shared.pool.key)
 				}
 			}
-			for k, t := range l.backends[0].sharedPools {
-				if t.key != k {
-					env.t.Errorf("the pool with key %+v is stored under %+v and has %d upstreams", t.key, k, len(t.upstreams))
+			for k, pool := range l.backends[0].sharedPools {
+				if pool.key != k {
+					env.t.Errorf("the pool with key %+v is stored under %+v and has %d upstreams", pool.key, k, len(pool.upstreams))
 				}
-				for _, u := range t.upstreams {
+				for _, u := range pool.upstreams {
 					if len(u.shared.members) != members[u] {
 						env.t.Errorf("an upstream lists %d members, but %d sessions use it", len(u.shared.members), members[u])
 					}
@@ -179,12 +179,12 @@ func TestUpstreamsAreSharedPerLogin(t *testing.T) {
 	if _, err := node.Do(t.Context(), "ACL", "SETUSER", "alice", "on", ">pw", "~*", "&*", "+@all"); err != nil {
 		t.Fatal(err)
 	}
-	for name, change := range map[string]func(*config.Config){
+	for name, override := range map[string]func(*config.Config){
 		"without a holdfast login": func(*config.Config) {},
 		"with a holdfast login":    func(cfg *config.Config) { cfg.Redis.Password = "secret" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			env := newTestEnv(t, node.Addr, change)
+			env := newTestEnv(t, node.Addr, override)
 			var unauthenticated, defaults, alices []*client
 			for range 5 {
 				unauthenticated, defaults, alices = append(unauthenticated, env.dial()), append(defaults, env.dial()), append(alices, env.dial())

@@ -145,11 +145,11 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 					r.doExpect(bulk("v"), "GET", "k")
 				}
 				eventually(t, "every upstream with outstanding replies to be stalled", func() bool {
-					overdue := true
+					stalled := true
 					env.forEachSharedUpstream(func(u *upstream) {
-						overdue = overdue && (u.shared.replyOrder.empty() || u.shared.isStalled(time.Now()))
+						stalled = stalled && (u.shared.replyOrder.empty() || u.shared.isStalled(time.Now()))
 					})
-					return overdue
+					return stalled
 				})
 			}
 			if n := env.proxy.Stats().Upstreams; defaultListenerMode == config.Shared && n > len(writers)/2 {

@@ -11,10 +11,10 @@ import (
 // far.
 const awaitRepliesMarker = "|"
 
-// TestTrackedConnectionIsNotReused checks that an upstream that had tracking enabled goes to no
+// TestUpstreamWithTrackingIsNotReused checks that an upstream that had tracking enabled goes to no
 // other client. Redis remembers the keys read on it even after tracking is turned off, so the next
 // tracking client would get their invalidations.
-func TestTrackedConnectionIsNotReused(t *testing.T) {
+func TestUpstreamWithTrackingIsNotReused(t *testing.T) {
 	big := string(command.Encode("SET", "big", strings.Repeat("b", 1<<20)))
 	for name, requests := range map[string]string{
 		"RESP commands":         encodePipeline("HELLO 3", "CLIENT TRACKING on", "GET secret", "CLIENT TRACKING off"),

@@ -9,8 +9,8 @@ import (
 	"holdfast/config"
 )
 
-// totalUnreadBytes returns the output that all loops buffer for clients that do not read.
-func (env *testEnv) totalUnreadBytes() (n int) {
+// totalOutputBytes returns the output that all loops buffer for clients that do not read.
+func (env *testEnv) totalOutputBytes() (n int) {
 	env.t.Helper()
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) { n += l.accounting().outputBytes })
@@ -18,9 +18,9 @@ func (env *testEnv) totalUnreadBytes() (n int) {
 	return n
 }
 
-// unreadBytesFor returns the output buffered for c. Unlike the total, it does not shrink when other
+// outputBytesFor returns the output buffered for c. Unlike the total, it does not shrink when other
 // clients' sockets accept more data.
-func (env *testEnv) unreadBytesFor(c *client) (n int) {
+func (env *testEnv) outputBytesFor(c *client) (n int) {
 	env.t.Helper()
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
@@ -73,11 +73,11 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 					if interleave {
 						quick.doExpect(pong, "PING")
 					}
-					return env.unreadBytesFor(c) > 0 || env.counters().Closed["slow"] > closed
+					return env.outputBytesFor(c) > 0 || env.counters().Closed["slow"] > closed
 				})
 			}
 			quick.doExpect(pong, "PING")
-			if n := env.totalUnreadBytes(); n > maxBytes {
+			if n := env.totalOutputBytes(); n > maxBytes {
 				t.Errorf("%d bytes are buffered, more than hold.max_bytes", n)
 			}
 			closed := 0

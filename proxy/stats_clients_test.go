@@ -104,8 +104,8 @@ func TestSlowLogRecordsScript(t *testing.T) {
 	}
 }
 
-// TestSlowlogIsBounded checks that only the newest entries are retained.
-func TestSlowlogIsBounded(t *testing.T) {
+// TestSlowLogIsBounded checks that only the newest entries are retained.
+func TestSlowLogIsBounded(t *testing.T) {
 	p := &Proxy{}
 	for i := range 3 * maxSlowLogEntries {
 		p.slowLog.add(SlowCommand{Client: uint64(i)})

@@ -129,16 +129,16 @@ func TestClientCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, a := range []*pki.Authority{otherCA, testCA()} {
-		pair, err := tls.LoadX509KeyPair(a.File("client.pem"), a.File("client.key"))
+	for _, ca := range []*pki.Authority{otherCA, testCA()} {
+		pair, err := tls.LoadX509KeyPair(ca.File("client.pem"), ca.File("client.key"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		cfg := clientTLS()
 		// Present the certificate regardless of the CAs that the server asks for.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
-		if err := env.pingOverTLS(cfg); (err == nil) != (a == testCA()) {
-			t.Errorf("issued by another CA: %v; handshake error: %v", a == otherCA, err)
+		if err := env.pingOverTLS(cfg); (err == nil) != (ca == testCA()) {
+			t.Errorf("issued by another CA: %v; handshake error: %v", ca == otherCA, err)
 		}
 	}
 }
@@ -147,17 +147,17 @@ func TestClientCertificates(t *testing.T) {
 // invalid one is ignored.
 func TestCertificateIsRenewed(t *testing.T) {
 	skipIfShort(t)
-	a, err := pki.New(t.TempDir(), "ca")
+	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
-		err = a.Issue("server")
+		err = ca.Issue("server")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
-		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
+		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
 	})
-	tlsCfg := &tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}
+	tlsCfg := &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}
 	servedSerial := func() string {
 		t.Helper()
 		s, err := tls.Dial("tcp", env.addr, tlsCfg)
@@ -168,12 +168,12 @@ func TestCertificateIsRenewed(t *testing.T) {
 		return s.ConnectionState().PeerCertificates[0].SerialNumber.String()
 	}
 	first := servedSerial()
-	if err := a.Issue("server"); err != nil {
+	if err := ca.Issue("server"); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the new certificate", func() bool { return servedSerial() != first })
 	second := servedSerial()
-	if err := os.WriteFile(a.File("server.key"), []byte("half a key"), 0o600); err != nil {
+	if err := os.WriteFile(ca.File("server.key"), []byte("half a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	certError := func() string { return env.proxy.Stats().Listeners[0].TLS.Fault }
@@ -182,7 +182,7 @@ func TestCertificateIsRenewed(t *testing.T) {
 		t.Error("the previous certificate is no longer served")
 	}
 	expires := time.Now().Add(time.Hour).Truncate(time.Second)
-	if err := a.IssueUntil("server", expires); err != nil {
+	if err := ca.IssueUntil("server", expires); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the status to show the new certificate and no error", func() bool {
@@ -193,17 +193,17 @@ func TestCertificateIsRenewed(t *testing.T) {
 // TestHangingCertificateFileBlocksNothing checks that a hanging read of the certificate file blocks
 // neither clients, nor Stats, nor shutdown.
 func TestHangingCertificateFileBlocksNothing(t *testing.T) {
-	a, err := pki.New(t.TempDir(), "ca")
+	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
-		err = a.Issue("server")
+		err = ca.Issue("server")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) {
-		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}
+		cfg.Listeners[0].TLS = config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
 	})
-	file := a.File("server.pem")
+	file := ca.File("server.pem")
 	if err = os.Remove(file); err == nil {
 		err = syscall.Mkfifo(file, 0o600) // simulates an unresponsive file server
 	}
@@ -211,13 +211,13 @@ func TestHangingCertificateFileBlocksNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A non-blocking open for writing succeeds once holdfast has opened the FIFO for reading.
-	var other *os.File
+	var fifoWriter *os.File
 	eventually(t, "the file to be opened", func() bool {
-		other, err = os.OpenFile(file, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+		fifoWriter, err = os.OpenFile(file, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 		return err == nil
 	})
-	defer other.Close()
-	if err := env.pingOverTLS(&tls.Config{RootCAs: a.Pool(), ServerName: "127.0.0.1"}); err != nil {
+	defer fifoWriter.Close()
+	if err := env.pingOverTLS(&tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}); err != nil {
 		t.Errorf("handshake: %v", err)
 	}
 	if n := env.proxy.Stats().Listeners[0].TLS.Failed; n != 0 {
@@ -431,11 +431,11 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	wg.Wait()
 	var tickets []*ticket
 	for range limiter.maxActive { // taking every slot proves that all were released; the next client then times out
-		c, err := limiter.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
+		tk, err := limiter.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		tickets = append(tickets, c)
+		tickets = append(tickets, tk)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
@@ -443,8 +443,8 @@ func TestConcurrentHandshakesAreLimited(t *testing.T) {
 	if err := tls.Client(c.tcp(), clientTLS()).HandshakeContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with no free slot: err = %v, want a timeout", err)
 	}
-	for _, c := range tickets {
-		c.release()
+	for _, tk := range tickets {
+		tk.release()
 	}
 	env.dial().doExpect(pong, "PING")
 }

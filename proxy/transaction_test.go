@@ -48,15 +48,15 @@ func emulateTransactions(n *redistest.ScriptedNode) {
 		replyWith("-ERR unknown command\r\n")(c, args)
 	}))
 	n.Handle("EXEC", locked(func(c *redistest.Conn, args []string) {
-		queued := txLen[c.ID()]
+		length := txLen[c.ID()]
 		delete(txLen, c.ID())
 		switch {
-		case queued == 0:
+		case length == 0:
 			replyWith("-ERR EXEC without MULTI\r\n")(c, args)
-		case queued < 0:
+		case length < 0:
 			replyWith("-EXECABORT Transaction discarded because of previous errors.\r\n")(c, args)
 		default:
-			replyWith(array(slices.Repeat([]string{ok}, queued-1)...))(c, args)
+			replyWith(array(slices.Repeat([]string{ok}, length-1)...))(c, args)
 		}
 	}))
 	n.Handle("DISCARD", locked(func(c *redistest.Conn, args []string) {
@@ -69,15 +69,15 @@ func emulateTransactions(n *redistest.ScriptedNode) {
 	}))
 }
 
-func twoTransactionalNodes(t *testing.T, changes ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
-	env, a, b = newTwoNodeEnv(t, changes...)
+func newTransactionalEnv(t *testing.T, overrides ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
+	env, a, b = newTwoNodeEnv(t, overrides...)
 	emulateTransactions(a)
 	emulateTransactions(b)
 	return env, a, b
 }
 
 func TestOpenTransactionIsReplayed(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
@@ -98,7 +98,7 @@ func TestOpenTransactionIsReplayed(t *testing.T) {
 func TestMultiInFlightIsResent(t *testing.T) {
 	for _, hangingCmd := range []string{"MULTI", "SET"} {
 		t.Run(hangingCmd, func(t *testing.T) {
-			env, a, b := twoTransactionalNodes(t)
+			env, a, b := newTransactionalEnv(t)
 			a.Handle(hangingCmd, redistest.Hang)
 			c := env.dial()
 			c.send(encodePipeline("MULTI", "SET k 1"))
@@ -120,7 +120,7 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 		"pipelined": "",
 	} {
 		t.Run(name, func(t *testing.T) {
-			env, a, b := twoTransactionalNodes(t)
+			env, a, b := newTransactionalEnv(t)
 			a.Handle("EXEC", redistest.Hang)
 			c := env.dial()
 			if first != "" {
@@ -146,7 +146,7 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 // TestReadOnlyTransactionIsResent checks that a read-only transaction is never uncertain, even when
 // it is pipelined with one that writes.
 func TestReadOnlyTransactionIsResent(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	a.Handle("EXEC", redistest.Hang)
 	c := env.dial()
 	c.doExpect(ok, "MULTI")
@@ -166,7 +166,7 @@ func TestReadOnlyTransactionIsResent(t *testing.T) {
 }
 
 func TestWholeTransactionInFlightIsUncertain(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	a.Handle("MULTI", redistest.Hang)
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1", "EXEC"))
@@ -184,7 +184,7 @@ func TestWholeTransactionInFlightIsUncertain(t *testing.T) {
 func TestLostWatchMakesExecNull(t *testing.T) {
 	for _, proto := range []string{"2", "3"} {
 		t.Run("RESP"+proto, func(t *testing.T) {
-			env, _, b := twoTransactionalNodes(t)
+			env, _, b := newTransactionalEnv(t)
 			null := map[string]string{"2": "*-1\r\n", "3": "_\r\n"}[proto]
 			c := env.dial()
 			c.do("HELLO", proto)
@@ -206,7 +206,7 @@ func TestLostWatchMakesExecNull(t *testing.T) {
 func TestUnwatchClearsLostWatch(t *testing.T) {
 	for _, end := range []string{"UNWATCH", "MULTI DISCARD"} {
 		t.Run(end, func(t *testing.T) {
-			env, _, b := twoTransactionalNodes(t)
+			env, _, b := newTransactionalEnv(t)
 			c := env.dial()
 			c.doExpect(ok, "WATCH", "k")
 			env.switchMaster(b.Addr())
@@ -222,7 +222,7 @@ func TestUnwatchClearsLostWatch(t *testing.T) {
 // TestRefusedExecWithWatchReturnsNull covers an EXEC that was already in flight when the
 // connection, and with it the WATCH, was lost.
 func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "WATCH", "k")
 	c.doExpect(ok, "MULTI")
@@ -243,7 +243,7 @@ func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 // TestRefusedTransactionIsResentInFull covers a replica that refuses a queued command and so aborts
 // the transaction. All of it must run on the new master.
 func TestRefusedTransactionIsResentInFull(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
@@ -260,7 +260,7 @@ func TestRefusedTransactionIsResentInFull(t *testing.T) {
 // TestTransactionAfterRefusalIsResent checks that a transaction already started on the demoted node
 // starts again from MULTI on the new master.
 func TestTransactionAfterRefusalIsResent(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.doExpect(pong, "PING")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
@@ -279,7 +279,7 @@ func TestTransactionAfterRefusalIsResent(t *testing.T) {
 // TestExecRefusedByReplicaIsResent covers a node that is demoted after it has queued the whole
 // transaction. The EXEC error then contains the reason.
 func TestExecRefusedByReplicaIsResent(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
@@ -294,7 +294,7 @@ func TestExecRefusedByReplicaIsResent(t *testing.T) {
 // TestExpiredCommandAbortsTransaction checks that the rest of a transaction does not run after one
 // of its commands has expired.
 func TestExpiredCommandAbortsTransaction(t *testing.T) {
-	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
+	env, _, b := newTransactionalEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50e6) })
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
@@ -310,7 +310,7 @@ func TestExpiredCommandAbortsTransaction(t *testing.T) {
 // TestRefusedCommandAbortsTransaction covers a command that holdfast refuses, and that the node
 // therefore never sees.
 func TestRefusedCommandAbortsTransaction(t *testing.T) {
-	env, _, _ := twoTransactionalNodes(t)
+	env, _, _ := newTransactionalEnv(t)
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1", "SYNC", "SET k 2", "EXEC", "GET k"))
 	c.expect(ok, queued)
@@ -321,7 +321,7 @@ func TestRefusedCommandAbortsTransaction(t *testing.T) {
 }
 
 func TestInterruptedCommandAbortsTransaction(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expect(ok, queued)
@@ -348,7 +348,7 @@ func TestInterruptedCommandAbortsTransaction(t *testing.T) {
 // TestOversizedTransactionAbortsAfterFailover covers a transaction over limits.replay_bytes. It
 // cannot be replayed in full, and must never run in part.
 func TestOversizedTransactionAbortsAfterFailover(t *testing.T) {
-	env, _, b := twoTransactionalNodes(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
+	env, _, b := newTransactionalEnv(t, func(cfg *config.Config) { cfg.Limits.ReplayBytes = 1 << 10 })
 	c := env.dial()
 	c.doExpect(ok, "MULTI")
 	for range 30 {
@@ -419,7 +419,7 @@ func TestTransactionStates(t *testing.T) {
 // TestWatchEndsWithAnUncertainExec checks that EXEC ends the WATCH whatever its outcome, so the
 // next transaction is unaffected.
 func TestWatchEndsWithAnUncertainExec(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "WATCH", "k")
 	a.Handle("MULTI", redistest.Hang)
@@ -436,7 +436,7 @@ func TestWatchEndsWithAnUncertainExec(t *testing.T) {
 // TestExecWithoutMultiKeepsTheLostWatch checks that a failed EXEC outside a transaction does not
 // clear a lost WATCH.
 func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
-	env, _, b := twoTransactionalNodes(t)
+	env, _, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "WATCH", "k")
 	env.switchMaster(b.Addr())
@@ -448,7 +448,7 @@ func TestExecWithoutMultiKeepsTheLostWatch(t *testing.T) {
 // TestErrorInARefusedTransactionAbortsIt covers a refused transaction that also contains an invalid
 // command. None of it may run on any node.
 func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
-	env, a, b := twoTransactionalNodes(t)
+	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "MULTI")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })

@@ -156,10 +156,10 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	c := env.dial()
 	c.doExpect(integer(1), "INCR", "n")
-	entered, dead := make(chan struct{}), make(chan struct{})
+	entered, killed := make(chan struct{}), make(chan struct{})
 	env.proxy.loops[0].post(func(l *loop) {
 		close(entered)
-		<-dead
+		<-killed
 		for _, slot := range l.slots {
 			if slot.session != nil {
 				l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
@@ -169,7 +169,7 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 	<-entered
 	one.Kill()
 	c.send(encodePipeline("INCR n", "APPEND k v"))
-	close(dead)
+	close(killed)
 	env.switchMaster(two.Addr)
 	if tlsEverywhere { // with TLS, how much of a record arrived is unknown unless the write fails
 		for range 2 {

@@ -17,9 +17,9 @@ import (
 // encrypted. It must be written once, in order and completely, or be known not to have been
 // written.
 
-// withExclusiveUpstream calls f on the loop with the only session and its upstream, if that
+// runOnExclusiveUpstream calls f on the loop with the only session and its upstream, if that
 // upstream is exclusive.
-func (env *testEnv) withExclusiveUpstream(f func(u *upstream, s *session)) {
+func (env *testEnv) runOnExclusiveUpstream(f func(u *upstream, s *session)) {
 	env.t.Helper()
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		if s := l.onlySession(); s != nil && s.upstream != nil && s.upstream.shared == nil {
@@ -36,18 +36,18 @@ func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 	c := env.dial()
 	c.sendCommand("BLPOP", "x", "0")
 	env.awaitCommand(a, "BLPOP")
-	env.withExclusiveUpstream(func(u *upstream, _ *session) {
+	env.runOnExclusiveUpstream(func(u *upstream, _ *session) {
 		syscall.SetsockoptInt(u.fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 4096)
 	})
 	set := string(command.Encode("SET", "k", strings.Repeat("v", 55000)))
 	c.send(set + set + encodeCommand("QUIT"))
 	eventually(t, "the socket to be full", func() (full bool) {
-		env.withExclusiveUpstream(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
+		env.runOnExclusiveUpstream(func(u *upstream, s *session) { full = u.writeBlocked && s.in.stalled })
 		return full
 	})
 	c.closeWrite()
 	eventually(t, "the half-close to be detected", func() (seen bool) {
-		env.withExclusiveUpstream(func(_ *upstream, s *session) { seen = s.in.peerClosed })
+		env.runOnExclusiveUpstream(func(_ *upstream, s *session) { seen = s.in.peerClosed })
 		return seen
 	})
 	gate.open()
