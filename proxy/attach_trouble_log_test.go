@@ -51,7 +51,7 @@ func TestAttachTroubleLogIsRateLimited(t *testing.T) {
 }
 
 // TestAttachTroubleAffectingAllClients checks that trouble counts as affecting all clients only
-// after it has lasted, and not if it affects only clients with special needs.
+// after it has lasted for some time, and never if only exclusive upstreams cannot be opened.
 func TestAttachTroubleAffectingAllClients(t *testing.T) {
 	m, v := &master{name: masterName}, &sentinel.View{Master: "a"}
 	allAffected := func() bool { _, allAffected := m.trouble.current(v); return allAffected }

@@ -144,7 +144,7 @@ func TestPlannedFailoverLosesNothing(t *testing.T) {
 			subscriber.expect(array(bulk("message"), bulk("ch"), bulk("hello")))
 			st := env.proxy.Stats()
 			if reports := st.Masters[0].Carried; len(reports) != 1 || reports[0].From != old || reports[0].To != master.Addr || reports[0].Cut != 0 {
-				t.Errorf("failover reports = %+v, want one from the old to the new master with nothing cut", reports)
+				t.Errorf("failover reports = %+v, want one from the old to the new master with no client closed", reports)
 			}
 		})
 	}

@@ -171,8 +171,8 @@ func TestWaitCoversLargeAndUnknownCommands(t *testing.T) {
 	}
 }
 
-// TestRepeatedWaitReturnsZeroAfterRefusedBarrier checks that repeating WAIT does not make an
-// unverified write count as replicated.
+// TestRepeatedWaitReturnsZeroAfterRefusedBarrier checks that, after the node has refused the
+// SPUBLISH barrier, a second WAIT does not report the write as replicated either.
 func TestRepeatedWaitReturnsZeroAfterRefusedBarrier(t *testing.T) {
 	skipUnlessShared(t)
 	env, node, _ := newEnvWithReplica(t, "")

@@ -122,7 +122,7 @@ func TestHalfClosedClientIsAnswered(t *testing.T) {
 			c.closeWrite()
 			for _, want := range []string{ok, bulk("v")} {
 				if got, err := c.tryRead(); got != want {
-					t.Fatalf("%s: %q, %v", name, got, err)
+					t.Fatalf("%s: unexpected reply %q, error %v", name, got, err)
 				}
 			}
 			c.expectClosed()

@@ -26,7 +26,7 @@ func TestDeprecatedCounters(t *testing.T) {
 		"allow_busy", "module", "unknown_command", "inline", "large", "retry", "refused",
 	} {
 		if n, ok := c.Pins[reason]; !ok || n != 0 {
-			t.Errorf("pin reason %s: %d, present: %v", reason, n, ok)
+			t.Errorf("Pins[%s] = %d, present = %v; want 0, true", reason, n, ok)
 		}
 	}
 }

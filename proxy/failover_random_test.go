@@ -48,7 +48,7 @@ func TestRandomFailovers(t *testing.T) {
 			env.switchMaster(old.Addr)
 		case 2: // the old master refuses writes before the new one is known
 			env.doOnNode(old, "REPLICAOF", "127.0.0.1", "1")
-			env.waitForView("doubt", func(v *sentinel.View) bool { return !v.Serving() })
+			env.waitForView("in doubt", func(v *sentinel.View) bool { return !v.Serving() })
 			env.switchMaster(next.Addr)
 			env.doOnNode(old, "REPLICAOF", "NO", "ONE")
 			master = 1 - master

@@ -105,7 +105,7 @@ func TestFormatClassifiesEachSessionField(t *testing.T) {
 	names := sessionFieldNames(s)
 	for field, name := range names {
 		if listed[field] != 1 {
-			t.Errorf("%s is listed %d times; it must be in one of sentFields, blockingFields and droppedFields", name, listed[field])
+			t.Errorf("%s is listed %d times; it must be in one of sentFields, handoverBlockingFields and droppedFields", name, listed[field])
 		}
 	}
 	for field := range listed {

@@ -150,8 +150,9 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 	return detached.Form
 }
 
-// clientSamples returns the samples by their names in the golden file. Each sets one field or
-// constant, so that swapping any two fails the test.
+// clientSamples returns the samples by name. Each sets one field or constant, so that swapping any
+// two fails the test. The names are the keys of the golden file that release 8f31a87 wrote, so they
+// differ from the identifiers that the samples set.
 func clientSamples(l *loop) map[string]clientSample {
 	get := []byte("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
 	push := func(s *session, e pendingEntry, cmd []byte) {

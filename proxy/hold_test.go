@@ -177,8 +177,8 @@ func TestLargeCommandIsHeldIntact(t *testing.T) {
 	c.expect(ok, bulk(value))
 }
 
-// If other commands follow it in the same write, a large command may leave its last bytes in the
-// log. They are not a command, even if they look like one.
+// If other commands follow a large command in the same write, its last bytes may stay in the
+// pending queue. They must not be resent as a command, even if they look like one.
 func TestTailOfLargeCommandIsNotResent(t *testing.T) {
 	for _, inMulti := range []bool{false, true} {
 		env, a, b := newTransactionalEnv(t)

@@ -205,7 +205,7 @@ func TestSlowSubscriberIsClosed(t *testing.T) {
 }
 
 // Clients that keep sending while there is no master must not grow their session buffers. The
-// excess stays in their sockets.
+// excess goes to their backlogs, which hold.max_bytes limits, or stays in their sockets.
 func TestMemoryOfHeldClientsIsBounded(t *testing.T) {
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr, func(cfg *config.Config) {

@@ -13,8 +13,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// dialWithLibraryName connects a client that enables maintenance notifications and reports the given
-// library name.
+// dialWithLibraryName connects a client that enables maintenance notifications and reports the
+// given library name.
 func (env *testEnv) dialWithLibraryName(library string) *client {
 	env.t.Helper()
 	c := env.dialWithNotifications()
@@ -40,7 +40,7 @@ func (env *testEnv) dialWithLibraryName(library string) *client {
 func (env *testEnv) killMasterAndAwaitDoubt(master *redistest.Node) {
 	env.t.Helper()
 	master.Kill()
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 }
 
 // expectAfterNotifications skips pushes and checks the prefix of the next reply. The short hold
@@ -56,6 +56,8 @@ func (c *client) expectAfterNotifications(prefix string) {
 	}
 }
 
+// During a hold that may be long, only libraries that extend their timeout on FAILING_OVER are
+// notified. The others replace their timeout with a fixed one, which may be shorter.
 func TestLongHoldNotifiesOnlyTimeoutExtendingLibraries(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr)
@@ -74,6 +76,8 @@ func TestLongHoldNotifiesOnlyTimeoutExtendingLibraries(t *testing.T) {
 	}
 }
 
+// When a planned failover turns into a long hold, a client that may replace its timeout gets
+// FAILED_OVER early, which restores its own timeout.
 func TestNotificationIsWithdrawnOnLongHold(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr)
@@ -100,6 +104,8 @@ func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
 	env.waitForDrain(done)
 }
 
+// A go-redis client with a long read timeout, or none, must survive a hold of more than 10 s. A
+// FAILING_OVER push would shorten its timeout to that.
 func TestGoRedisKeepsItsLongTimeout(t *testing.T) {
 	suite.FullOnly(t, "waits longer than go-redis's relaxed timeout of 10 s")
 	one, two := startRedis(t), startRedis(t)

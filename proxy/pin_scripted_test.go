@@ -26,8 +26,8 @@ func (env *testEnv) expectTemporaryPin(c *client, reason command.Pin) {
 	}
 }
 
-// expectIsolatedRetry sends a command that n handles with first, and answers with OK when it is
-// resent. It checks that the retry uses an upstream that no other client shares.
+// expectIsolatedRetry sends a command and checks that its retry uses an upstream that no other
+// client shares. The handler first serves the first attempt on n; the retry gets OK.
 func (env *testEnv) expectIsolatedRetry(n *redistest.ScriptedNode, first redistest.Handler, args ...string) (c *client) {
 	env.t.Helper()
 	retryConn, release := make(chan int, 1), make(chan struct{})

@@ -43,7 +43,7 @@ func TestGoRedis(t *testing.T) {
 			}
 			env.switchMaster(two.Addr)
 			runGoRedisWorkload(env, r)
-			eventually(t, "the subscription", func() bool { return r.Publish(env.ctx, "ch", "hello").Val() == 1 })
+			eventually(t, "the subscription to be restored", func() bool { return r.Publish(env.ctx, "ch", "hello").Val() == 1 })
 			if m, err := sub.ReceiveMessage(env.ctx); err != nil || m.Payload != "hello" {
 				t.Errorf("received %v, %v", m, err)
 			}

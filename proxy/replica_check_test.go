@@ -9,7 +9,9 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// replicaListeners configures each kind of listener that sends reads to replicas.
+// replicaListeners configures each kind of listener that sends reads to replicas. The first four
+// have role: replica. "session" and "eventual" send writes to the master, and reads to replicas
+// with that consistency.
 var replicaListeners = map[string]func(*config.Listener){
 	"shared":    func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Shared },
 	"dedicated": func(l *config.Listener) { l.Role, l.Mode = config.RoleReplica, config.Dedicated },
@@ -25,12 +27,13 @@ var replicaListeners = map[string]func(*config.Listener){
 	},
 }
 
-// replicaEnv is a proxy in front of a cluster in which every node has the key k.
+// replicaEnv is a proxy in front of a cluster in which every node has the key k with the value v.
 type replicaEnv struct {
 	*testEnv
 	cluster *redistest.Cluster
 }
 
+// newReplicaEnv starts a cluster and a proxy whose listener is replicaListeners[kind].
 func newReplicaEnv(t *testing.T, kind string, opts redistest.Options, overrides ...func(*config.Config)) replicaEnv {
 	t.Helper()
 	c := redistest.New(t, opts)
@@ -49,7 +52,7 @@ func newReplicaEnv(t *testing.T, kind string, opts redistest.Options, overrides 
 	return env
 }
 
-// dialOrSkip returns a new client. A tunnel passes the nodes' TLS through.
+// dialOrSkip returns a new client. It skips the test for a tunnel when the nodes use TLS.
 func (env replicaEnv) dialOrSkip() *client {
 	if tlsEverywhere && env.cfg.Listeners[0].Mode == config.Tunnel {
 		env.t.Skip("the test's client does not speak TLS through a tunnel")

@@ -29,7 +29,7 @@ func TestRefusedWriteIsResent(t *testing.T) {
 			a.Handle("SET", redistest.Error(refusal))
 			c.sendCommand("SET", "k", "2")
 			c.sendCommand("SET", "k", "3")
-			env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+			env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 			env.switchMaster(b.Addr())
 			c.expect(ok, ok)
 			if got := receivedCommands(b); !slices.Equal(got, []string{"SET k 2", "SET k 3"}) {
@@ -48,7 +48,7 @@ func TestRepliesAfterRefusalAreDiscarded(t *testing.T) {
 	c.doExpect(ok, "SET", "k", "1")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(encodePipeline("SET k 2", "INCR n", "GET k", "ECHO x", "SET k 3"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(ok)
 	c.expectPrefix("-UNCERTAIN ")
@@ -313,7 +313,7 @@ func TestSubscribeAfterRefusalIsConfirmedOnce(t *testing.T) {
 	host, port, _ := strings.Cut(two.Addr, ":")
 	env.doOnNode(one, "REPLICAOF", host, port)
 	c.send(encodePipeline("SET k 2", "SUBSCRIBE a b", "PING"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(two.Addr)
 	c.expect(ok, array(bulk("subscribe"), bulk("a"), integer(1)), array(bulk("subscribe"), bulk("b"), integer(2)), array(bulk("pong"), bulk("")))
 }

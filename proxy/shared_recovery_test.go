@@ -239,7 +239,7 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	gate.open()
 	first.expect(bulk("slow"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return !v.Serving() })
 	eventually(t, "no reply to be outstanding", func() bool {
 		answered := true
 		env.forEachSharedUpstream(func(u *upstream) { answered = answered && u.shared.replyOrder.empty() })

@@ -63,8 +63,8 @@ func TestNewCommandsAvoidStalledUpstreams(t *testing.T) {
 	})
 }
 
-// TestStalledReadsAreRerouted checks that commands stuck behind another client's command are resent
-// on another upstream. Writes are not, because they must not run twice.
+// TestStalledReadsAreRerouted checks that reads stuck behind another client's command are resent on
+// another upstream. Writes are not, because they must not run twice.
 func TestStalledReadsAreRerouted(t *testing.T) {
 	skipUnlessShared(t)
 	env, a, _ := newTwoNodeEnv(t)

@@ -93,8 +93,8 @@ func TestSlowLogRecordsSlowCommands(t *testing.T) {
 	}
 }
 
-// TestSlowLogRecordsScript covers the command with which holdfast names the connection just before
-// a script. Redis replies to both together, and the time must be attributed to the script.
+// TestSlowLogRecordsScript checks that a script's time is attributed to the script. holdfast sets
+// the connection's name just before it, and Redis replies to both commands together.
 func TestSlowLogRecordsScript(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Log.Slow = config.Duration(time.Millisecond) })
 	c := env.dial()

@@ -39,7 +39,7 @@ func TestSubscribeAfterRefusedWriteDropsOldMessages(t *testing.T) {
 	c.doExpect(ok, "SET", "k", "1")
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	c.send(encodePipeline("SET k 2", "SUBSCRIBE ch"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(ok, subscribed, message("new"))
 }

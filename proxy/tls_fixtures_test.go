@@ -69,7 +69,7 @@ func upstreamTLSForCA(t testing.TB, a *pki.Authority) config.ClientTLS {
 	return cfg
 }
 
-// tlsListenerAddrs holds the addresses of the proxy listeners that use TLS.
+// tlsListenerAddrs contains the addresses of the proxy listeners that use TLS.
 var tlsListenerAddrs sync.Map
 
 // conn is a TCP or TLS connection that supports half-close.

@@ -21,7 +21,7 @@ type limiterFixture struct {
 	admitted chan *limiterClient // in order of admission
 }
 
-// limiterClient holds its ticket until it is canceled or evicted.
+// limiterClient keeps its ticket until it is canceled or evicted.
 type limiterClient struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc

@@ -69,6 +69,7 @@ func emulateTransactions(n *redistest.ScriptedNode) {
 	}))
 }
 
+// newTransactionalEnv is like newTwoNodeEnv, but both nodes emulate transactions.
 func newTransactionalEnv(t *testing.T, overrides ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode) {
 	env, a, b = newTwoNodeEnv(t, overrides...)
 	emulateTransactions(a)
@@ -219,8 +220,8 @@ func TestUnwatchClearsLostWatch(t *testing.T) {
 	}
 }
 
-// TestRefusedExecWithWatchReturnsNull covers an EXEC that was already in flight when the
-// connection, and with it the WATCH, was lost.
+// TestRefusedExecWithWatchReturnsNull covers a transaction that a demoted master refuses. Its WATCH
+// is lost with that connection, so EXEC must return null instead of running on the new master.
 func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 	env, a, b := newTransactionalEnv(t)
 	c := env.dial()
@@ -230,7 +231,7 @@ func TestRefusedExecWithWatchReturnsNull(t *testing.T) {
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(encodePipeline("SET k 1", "EXEC", "INCR n"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(queued, "*-1\r\n", integer(1))
 	for _, line := range receivedCommands(b) {
@@ -249,7 +250,7 @@ func TestRefusedTransactionIsResentInFull(t *testing.T) {
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c := env.dial()
 	c.send(encodePipeline("MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(ok, queued, queued, queued, array(ok, ok, ok), "$-1\r\n")
 	if got := receivedCommands(b); !slices.Equal(got, []string{"MULTI", "GET k", "SET k 1", "INCR n", "EXEC", "GET k"}) {
@@ -267,7 +268,7 @@ func TestTransactionAfterRefusalIsResent(t *testing.T) {
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(encodePipeline("SET k 0", "MULTI", "GET k", "SET k 1", "EXEC", "SELECT 0", "MULTI", "GET k"))
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(ok, ok, queued, queued, array(ok, ok), ok, ok, queued)
 	c.doExpect(array(ok), "EXEC")
@@ -286,7 +287,7 @@ func TestExecRefusedByReplicaIsResent(t *testing.T) {
 	a.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of: READONLY You can't write against a read only replica."))
 	c.sendCommand("EXEC")
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(array(ok))
 }
@@ -455,7 +456,7 @@ func TestErrorInARefusedTransactionAbortsIt(t *testing.T) {
 	a.Handle("SET", redistest.Error("READONLY You can't write against a read only replica."))
 	a.Handle("EXEC", redistest.Error("EXECABORT Transaction discarded because of previous errors."))
 	c.send(encodePipeline("SET k 1", "HOLDFAST.QUEUE.NOT.KEPT", "EXEC", "GET k")) // neither node knows the second command
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(b.Addr())
 	c.expect(queued)
 	c.expectPrefix("-")

@@ -30,7 +30,7 @@ func TestTunnelForwardsRESP(t *testing.T) {
 }
 
 // TestTunnelForwardsArbitraryBytes sends non-RESP data in both directions at once, more than any
-// buffer can hold.
+// buffer can take.
 func TestTunnelForwardsArbitraryBytes(t *testing.T) {
 	node := redistest.NewScriptedNode(t)
 	size := 8 << 20
@@ -91,7 +91,7 @@ func TestTunnelClosesOnFailover(t *testing.T) {
 	}
 }
 
-// TestTunnelSurvivesAbortedFailover checks that a tunnel pauses during the fence and resumes when
+// TestTunnelSurvivesAbortedFailover checks that a tunnel is held during the fence and resumes when
 // the same master serves again.
 func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t, withTunnelMode, func(cfg *config.Config) { cfg.Failover.FenceTimeout = config.Duration(testTimeout) })
@@ -107,7 +107,7 @@ func TestTunnelSurvivesAbortedFailover(t *testing.T) {
 	c.doExpect(pong, "PING")
 	c.send(encodeCommand("SLOW"))
 	env.awaitCommand(a, "SLOW")
-	// More than the socket buffers can hold while the node is not reading.
+	// More than the socket buffers can take while the node is not reading.
 	big := strings.Repeat("v", 24<<20)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.nc.Write(command.Encode("SET", "k", big)) })

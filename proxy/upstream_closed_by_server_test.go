@@ -85,7 +85,7 @@ func TestClientSurvivesUpstreamLostWithMaster(t *testing.T) {
 	c.send(encodeCommand("BLPOP queue 0"))
 	env.waitForBlockedClients(one, 1)
 	one.Kill()
-	env.waitForView("doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
+	env.waitForView("in doubt", func(v *sentinel.View) bool { return v.State == sentinel.Doubt })
 	env.switchMaster(two.Addr)
 	env.waitForBlockedClients(two, 1)
 	env.doOnNode(two, "RPUSH", "queue", "x")
@@ -125,9 +125,9 @@ func TestClientIsKilledRightAfterAFailover(t *testing.T) {
 	c.expectClosed()
 }
 
-// TestServerOutputLimitClosesOnlyOffendingClient checks that a client whose reply exceeds Redis's
-// output buffer limit is closed by the second such reply in a row at the latest, and that no other
-// client is. A direct connection would be closed by the first.
+// TestServerOutputLimitClosesOnlyOffendingClient covers a reply that exceeds Redis's output buffer
+// limit, so that Redis closes the upstream. Only the client that requested it may be closed, at the
+// latest when its resent command exceeds the limit again.
 func TestServerOutputLimitClosesOnlyOffendingClient(t *testing.T) {
 	node := startRedis(t, "--client-output-buffer-limit", "normal 200kb 0 0")
 	env := newTestEnv(t, node.Addr)

@@ -106,8 +106,8 @@ func TestUnwrittenCommandsGoToNextMaster(t *testing.T) {
 	}
 }
 
-// A client that has sent nothing, with or without TLS, gets no upstream, is not held and does not
-// delay the drain.
+// A client that has completed the TLS handshake but sent no command gets no upstream, is not held
+// and does not delay the drain.
 func TestIdleClientNeedsNoUpstream(t *testing.T) {
 	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
 		env, _, _ := newTwoNodeEnv(t, withLongFence, withListenerTLS, withLongDrainTimeout, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
