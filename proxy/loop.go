@@ -200,7 +200,7 @@ func (l *loop) run() {
 			l.upstreams.enforceMemoryLimits()
 		}
 		l.replies.sendAckRequests()
-		l.upstreams.flushScheduled()
+		l.upstreams.flushQueued()
 		l.replicas.flush()
 		if l.proxy.afterRound != nil {
 			l.proxy.afterRound(l)

@@ -73,7 +73,7 @@ func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
 }
 
 // flushQueued calls flushOrRetire for the upstreams scheduled in this round.
-func (l *upstreamIO) flushScheduled() {
+func (l *upstreamIO) flushQueued() {
 	for len(l.flushQueue) > 0 {
 		u := l.flushQueue[len(l.flushQueue)-1]
 		l.flushQueue = l.flushQueue[:len(l.flushQueue)-1]
