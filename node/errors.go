@@ -34,20 +34,20 @@ func (s Servers) ExplainNoReply(err error) error {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case !s.TLS.Enabled && IsConnClosed(err):
-		e.text = "the connection was closed before any reply"
-		e.hint = fmt.Sprintf(" (does the server require TLS? %s)", s.Key)
+		e.text = "connection closed before any reply"
+		e.hint = fmt.Sprintf(" (does the server require TLS? see %s)", s.Key)
 	case !s.TLS.Enabled:
 		return err
 	case IsConnClosed(err):
 		// A TLS server cannot send an error reply before the handshake, so one with too many
 		// clients just closes the connection. An alert about a rejected certificate may also be
 		// lost if data was sent in the meantime.
-		e.text = "the connection was closed during the handshake"
-		e.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? %s)", s.Key)
+		e.text = "connection closed during the handshake"
+		e.hint = fmt.Sprintf(" (does the server have too many clients, or does it require another certificate? see %s)", s.Key)
 	case IsUnreachable(err), errors.As(err, &headerErr):
-		e.hint = fmt.Sprintf(" (does the server use TLS? %s)", s.Key)
+		e.hint = fmt.Sprintf(" (does the server use TLS? see %s)", s.Key)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && invalid.Cert != nil:
-		e.text = fmt.Sprintf("the server's certificate, or one of its authorities', is valid from %s to %s", // Go's own message includes the current time
+		e.text = fmt.Sprintf("the server's certificate or a CA certificate has expired or is not yet valid: it is valid from %s to %s", // Go's own message includes the current time
 			invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
 	}
 	if s.TLS.Enabled {

@@ -32,7 +32,7 @@ func LoginRefused(err error) bool {
 // line, which shows the type, because a reply to CONFIG GET may contain passwords.
 func unexpectedReplyError(r Reply) error {
 	line, _, _ := bytes.Cut(r, []byte("\r\n"))
-	return fmt.Errorf("the reply %.60q does not fit the command", line)
+	return fmt.Errorf("unexpected reply %.60q: wrong type or size for the command", line)
 }
 
 // Err returns the reply as a Refusal, or nil if it is not an error reply.

@@ -33,7 +33,7 @@ type eventConn struct {
 const maxEventBurst = 1 << 20
 
 // errEventFlood closes the subscription to a Sentinel that would keep writers waiting repeatedly.
-var errEventFlood = errors.New("the Sentinel does not stop sending events")
+var errEventFlood = errors.New("too many events: the Sentinel is flooding the connection")
 
 // wrapEventConn wraps c in an eventConn if it has a file descriptor, and otherwise returns c.
 func wrapEventConn(c net.Conn) net.Conn {
@@ -129,7 +129,7 @@ func (t *Tracker) CatchUp() {
 		if now.Sub(start) > catchUpTimeout {
 			t.skipCatchUpUntil.Store(now.Add(catchUpBackoff).UnixNano())
 			t.catchUpTimeouts.Add(1)
-			t.log.Warn().Msg("messages of the Sentinels are processed too late: this process lacks CPU, or they do not stop; the master is still served")
+			t.log.Warn().Msg("Sentinel events are being processed late (holdfast is short of CPU, or a Sentinel is flooding it); still forwarding commands to the master")
 			return
 		}
 		time.Sleep(catchUpPollInterval)

@@ -195,11 +195,11 @@ func (m *stateMachine) isEpochIgnored(w *sentinelState) bool {
 // ignoredEpochMessage explains to an operator why the epoch of w is ignored.
 func (m *stateMachine) ignoredEpochMessage(w *sentinelState) string {
 	if !m.isListedByPeer(w) {
-		return fmt.Sprintf("%s names %s under epoch %d, and no other Sentinel lists it yet: not believed until one does. "+
-			"If it is of another group, remove it from sentinel.addresses", w, w.report.addr, w.report.epoch)
+		return fmt.Sprintf("%s reports master %s in epoch %d, but is ignored until another Sentinel knows it. "+
+			"If it belongs to another group of Sentinels, remove it from sentinel.addresses", w, w.report.addr, w.report.epoch)
 	}
-	return fmt.Sprintf("%s names %s under epoch %d, which the other Sentinels do not adopt: not believed. "+
-		"If it is of another group, remove it from sentinel.addresses; else restart it", w, w.report.addr, w.report.epoch)
+	return fmt.Sprintf("%s reports master %s in epoch %d, but is ignored because the other Sentinels have not adopted that epoch. "+
+		"If it belongs to another group of Sentinels, remove it from sentinel.addresses; otherwise restart it", w, w.report.addr, w.report.epoch)
 }
 
 // onlyConfirmsMaster reports whether a newer epoch names the current master, no Sentinel disagrees,
@@ -241,7 +241,7 @@ func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 	disputed := len(votersByAddr) > 1 || m.conflict != "" && epoch <= m.conflictEpoch
 	for _, addr := range slices.Sorted(maps.Keys(votersByAddr)) {
 		if !disputed || len(votersByAddr[addr]) >= t.majority() {
-			m.adoptConfig(addr, epoch, "named by the newest configuration")
+			m.adoptConfig(addr, epoch, "master in the newest Sentinel configuration")
 			return
 		}
 	}
@@ -253,7 +253,7 @@ func (m *stateMachine) chooseConfig(t sentinelTally, epoch uint64) {
 		sides = append(sides, fmt.Sprintf("%s (%d of %d)", addr, len(votersByAddr[addr]), t.known))
 	}
 	m.conflictEpoch = epoch
-	m.conflict = fmt.Sprintf("the Sentinels name different masters under epoch %d: %s", epoch, strings.Join(sides, ", "))
+	m.conflict = fmt.Sprintf("the Sentinels report different masters in epoch %d: %s", epoch, strings.Join(sides, ", "))
 	m.queueLog(levelWarn, "conflict", "%s", m.conflict)
 }
 
@@ -324,10 +324,10 @@ func (m *stateMachine) adoptMajorityConfig(t sentinelTally) bool {
 			if vetoed && verified && addr != m.addr {
 				return false
 			}
-			m.queueLog(levelWarn, "older", "%d of %d Sentinels name %s under epoch %d, older than %d: believed, because they are the majority",
+			m.queueLog(levelWarn, "older", "accepting an older epoch from a majority of the Sentinels: %d of %d report master %s in epoch %d; the previous epoch was %d",
 				n, t.known, addr, epochs[addr], m.epoch)
 			m.outvotedConfig = masterConfig{m.addr, m.epoch}
-			m.adoptConfig(addr, epochs[addr], "named by a majority under an older epoch")
+			m.adoptConfig(addr, epochs[addr], "master according to a majority of the Sentinels, in an older epoch")
 			delete(m.oldMasters, addr)
 			return true
 		}
@@ -348,7 +348,7 @@ func (m *stateMachine) recordRejectedReport(r report) {
 	switch {
 	case r.epoch > m.epoch && m.isEpochIgnored(w):
 		m.counts.RejectedReports["newer epoch"]++
-		m.queueLog(levelWarn, "unheeded "+w.addr, "%s", m.ignoredEpochMessage(w))
+		m.queueLog(levelWarn, "ignored epoch "+w.addr, "%s", m.ignoredEpochMessage(w))
 		return
 	case r.epoch < m.epoch:
 		if r.startedAt.Sub(m.adoptedAt) < propagationTimeout {
@@ -357,5 +357,5 @@ func (m *stateMachine) recordRejectedReport(r report) {
 		kind = "older epoch"
 	}
 	m.counts.RejectedReports[kind]++
-	m.queueLog(levelInfo, kind, "not believed: %s names %s under epoch %d; %s under epoch %d is known", w, r.addr, r.epoch, m.addr, m.epoch)
+	m.queueLog(levelInfo, kind, "ignoring %s, which reports master %s in epoch %d; the current master is %s in epoch %d", w, r.addr, r.epoch, m.addr, m.epoch)
 }

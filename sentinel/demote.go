@@ -39,13 +39,13 @@ type demotion struct {
 func (d demotion) unsafeReason(oldProbe, newProbe probeResult) string {
 	switch {
 	case d.runID == "" || oldProbe.runID != d.runID:
-		return fmt.Sprintf("at %s is another process than the one that was master", d.oldMaster)
+		return fmt.Sprintf("the process at %s is not the one that was master", d.oldMaster)
 	case oldProbe.history.id == "" || newProbe.history.prevID != oldProbe.history.id && newProbe.history.id != oldProbe.history.id:
-		return fmt.Sprintf("the data of %s do not continue those of %s", d.newMaster, d.oldMaster)
+		return fmt.Sprintf("the data on %s was not replicated from %s", d.newMaster, d.oldMaster)
 	case newProbe.history.prevID == oldProbe.history.id && newProbe.history.prevOffset < d.ackedOffset:
-		return fmt.Sprintf("%s has %d bytes less than another replica of %s had", d.newMaster, d.ackedOffset-newProbe.history.prevOffset, d.oldMaster)
+		return fmt.Sprintf("%s is missing %s that another replica of %s had received", d.newMaster, plural(d.ackedOffset-newProbe.history.prevOffset, "byte"), d.oldMaster)
 	case oldProbe.keys > 0 && newProbe.keys == 0:
-		return fmt.Sprintf("%s is empty and %s has %d keys", d.newMaster, d.oldMaster, oldProbe.keys)
+		return fmt.Sprintf("%s is empty and %s has %s", d.newMaster, d.oldMaster, plural(oldProbe.keys, "key"))
 	}
 	return ""
 }
@@ -154,7 +154,7 @@ func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error
 			return err
 		}
 		if info["run_id"] != d.runID {
-			return errors.New("the node was restarted just now")
+			return errors.New("the node has just restarted")
 		}
 		replicaOf := []string{"REPLICAOF", host, port}
 		normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // spares this connection

@@ -145,7 +145,7 @@ func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 		writeKeys(ctx, f.T, old)
 		if demote {
 			eventually(f.T, "a trouble explains why the demotion was skipped", func() bool {
-				return strings.Contains(fmt.Sprint(f.group.Stats().Masters[0].Troubles), "is another process than the one that was master")
+				return strings.Contains(fmt.Sprint(f.group.Stats().Masters[0].Troubles), "is not the one that was master")
 			})
 		}
 		f.checkNotDemoted(ctx, old)

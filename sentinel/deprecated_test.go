@@ -21,7 +21,7 @@ func TestDeprecatedErrorFunctions(t *testing.T) {
 		t.Errorf("Bare: %v", got)
 	}
 	got := Unheard(config.ClientTLS{Enabled: true}, "sentinel.tls", context.DeadlineExceeded)
-	if !errors.Is(got, context.DeadlineExceeded) || !strings.HasSuffix(got.Error(), "TLS? sentinel.tls)") {
+	if !errors.Is(got, context.DeadlineExceeded) || !strings.HasSuffix(got.Error(), "TLS? see sentinel.tls)") {
 		t.Errorf("Unheard: %v", got)
 	}
 }

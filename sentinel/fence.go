@@ -88,7 +88,7 @@ func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
 			return false
 		}
 	}
-	m.queueLog(levelWarn, "wolf", "the Sentinel %.8s leads a failover, but no other Sentinel knows it, and the last failover promoted no replica: ignored", leaderID)
+	m.queueLog(levelWarn, "unknown leader", "ignoring a failover led by Sentinel %.8s: no other Sentinel knows that Sentinel, and the previous failover promoted no replica", leaderID)
 	return true
 }
 
@@ -142,7 +142,7 @@ func (m *stateMachine) revertRiskReason() string {
 	}
 	for _, addr := range m.staleSentinels {
 		if w := m.sentinels[addr]; w != nil && m.isRecent(w.report) && w.report.epoch < m.epoch {
-			return fmt.Sprintf("%s takes %s for an old master until it hears of the promotion, and may undo that", w, m.addr)
+			return fmt.Sprintf("%s has not yet learned that %s was promoted, and may demote it as an old master", w, m.addr)
 		}
 	}
 	return ""
@@ -184,7 +184,7 @@ func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
 	if e.node == "" || e.node == m.addr {
 		return
 	}
-	m.raiseFence(e.id, e.receivedAt, epoch, e.node, fmt.Sprintf("%s says %s, to %s", w, e.kind, e.node))
+	m.raiseFence(e.id, e.receivedAt, epoch, e.node, fmt.Sprintf("%s sent %s for the new master %s", w, e.kind, e.node))
 	if f := m.fences[e.id]; f != nil && f.candidate == e.node {
 		f.markPromoted(m.now, m.opts.fenceTimeout)
 	}
@@ -211,7 +211,7 @@ func (m *stateMachine) syncFence(r report) {
 	f, w := m.fences[r.id], m.sentinels[r.via]
 	switch {
 	case isPromotionImminent(r.failoverState) && (f == nil || f.isResumedBy(r.candidate())) && r.startedAt.After(m.masterChangedAt) && r.startedAt.After(w.abortedAt):
-		m.raiseFence(r.id, r.startedAt, 0, r.candidate(), fmt.Sprintf("%s leads a failover: failover-state %s", w, r.failoverState))
+		m.raiseFence(r.id, r.startedAt, 0, r.candidate(), fmt.Sprintf("%s is leading a failover (failover-state %s)", w, r.failoverState))
 		m.wantPoll = true
 	case isPromotionImminent(r.failoverState) && f != nil:
 		m.setCandidate(f, r.candidate())
@@ -246,8 +246,8 @@ func (m *stateMachine) expireFences() {
 			if f.promotedAt.IsZero() {
 				m.fenceFailedAt = m.now
 			}
-			m.queueLog(levelWarn, "fence", "the failover led by %.8s has promoted no replica within %v: the old master serves again if it proves its role",
-				f.leaderID, m.opts.fenceTimeout)
+			m.queueLog(levelWarn, "fence", "the failover led by Sentinel %.8s did not finish within failover.fence_timeout; returning to the old master if it still reports role:master",
+				f.leaderID).setDuration("timeout_ms", m.opts.fenceTimeout)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
 // reports that none is in progress.
 func (m *stateMachine) checkLeaderReset(r report) {
 	if r.id == m.leader.id && r.startedAt.After(m.adoptedAt) && !isPromotionImminent(r.failoverState) {
-		m.leader.failure = "has forgotten it"
+		m.leader.failure = "no longer reports the failover"
 	}
 }
 
@@ -37,12 +37,12 @@ func (m *stateMachine) leaderLostReason() string {
 	}
 	reason := m.leader.failure
 	if reason == "" {
-		reason = "does not answer"
+		reason = "is not replying"
 		for _, w := range m.sentinels {
 			if w.id == m.leader.id && w.overdueSince.IsZero() && m.isRecent(w.report) {
 				return ""
 			}
 		}
 	}
-	return fmt.Sprintf("%s was promoted, but the Sentinel %.8s that leads the failover %s and no other names it yet: the promotion may be undone", m.addr, m.leader.id, reason)
+	return fmt.Sprintf("the promotion of %s may be reverted: the failover leader, Sentinel %.8s, %s, and no other Sentinel reports the new master yet", m.addr, m.leader.id, reason)
 }

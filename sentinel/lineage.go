@@ -196,8 +196,8 @@ func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	last := m.lineage.Accepted
 	if _, related := p.history.commonOffset(last.history()); !related {
 		m.lineage.Breaks++
-		m.setBroken(fmt.Sprintf("the data of %s do not continue those of %s before it (no replication id in common): "+
-			"the node was restarted empty, or belongs to another group", p.addr, last.Address))
+		m.setBroken(fmt.Sprintf("the data on %s was not replicated from the previous master %s (no replication id in common): "+
+			"the node was restarted empty, or belongs to another replication group", p.addr, last.Address))
 		m.queueLog(levelWarn, "lineage", "%s", m.lineage.Broken)
 		return
 	}
@@ -205,7 +205,7 @@ func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	if lost := p.history.missingBytes(last.history(), last.Offset); lost > 0 {
 		m.lineage.LostBytes += uint64(lost)
 		m.outage.Lost = lost
-		m.queueLog(levelWarn, "lineage", "%s was promoted without the last %d bytes (or more) that %s had written: this data is lost", p.addr, lost, last.Address)
+		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.addr, plural(lost, "byte"), last.Address)
 	}
 }
 
@@ -214,5 +214,5 @@ func (m *stateMachine) lineageRefusal() string {
 	if !m.lineage.Refused {
 		return ""
 	}
-	return m.lineage.Broken + "; not served until holdfast is restarted (failover.lineage: require)"
+	return m.lineage.Broken + "; this master gets no commands until holdfast is restarted (failover.lineage: require)"
 }

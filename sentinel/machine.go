@@ -108,7 +108,7 @@ func newStateMachine(name string, r options, now time.Time) *stateMachine {
 		oldMasters: make(map[string]oldMaster),
 		probes:     make(map[string]probeResult),
 		counts:     counters{Events: make(map[string]uint64), RejectedReports: make(map[string]uint64)},
-		view:       View{Name: name, Seq: 1, Reason: "no Sentinel has answered yet", Since: now, stats: new(atomic.Pointer[MasterStats])},
+		view:       View{Name: name, Seq: 1, Reason: "no Sentinel has replied yet", Since: now, stats: new(atomic.Pointer[MasterStats])},
 	}
 }
 
@@ -124,7 +124,7 @@ func (m *stateMachine) advanceClock(now time.Time) {
 	if m.view.State == Serving && gap > m.opts.stallThreshold() {
 		m.stalledUntil = now
 		m.wantPoll = true
-		m.queueLog(levelWarn, "stall", "this process stood still for %v: the Sentinels and the master are asked before anything is served", gap.Round(time.Millisecond))
+		m.queueLog(levelWarn, "stall", "holdfast was stalled or suspended; checking the Sentinels and the master before forwarding more commands").setDuration("stalled_ms", gap)
 	}
 }
 
@@ -178,7 +178,7 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 	w.id, w.report, w.overdueSince = r.id, r, time.Time{}
 	m.updateGroup()
 	for _, clone := range m.clonesOf(w) {
-		m.queueLog(levelWarn, "twins", "%s", cloneMessage(w, clone))
+		m.queueLog(levelWarn, "duplicate id", "%s", cloneMessage(w, clone))
 	}
 	switch {
 	case m.foreign[r.via]:
@@ -239,12 +239,12 @@ func (m *stateMachine) handleEvent(now time.Time, e event) {
 		if e.instanceType == "slave" {
 			candidate = e.node
 		}
-		m.raiseFence(e.id, e.receivedAt, w.failoverEpoch, candidate, fmt.Sprintf("%s leads a failover: %s", w, e.kind))
+		m.raiseFence(e.id, e.receivedAt, w.failoverEpoch, candidate, fmt.Sprintf("%s is leading a failover (%s)", w, e.kind))
 		m.recordPromotionStart(e.id, e.failoverState())
 	case e.isSwitch():
 		m.fenceOnSwitch(w, e)
 	case e.isAbort() && e.id == m.leader.id:
-		m.leader.failure = "says " + e.kind
+		m.leader.failure = "sent " + e.kind
 	case e.isAbort():
 		m.removeFence(e.id)
 		m.manualFence = manualFence{} // the switchover has failed
@@ -279,7 +279,7 @@ func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
 	}
 	verifyFailed := m.view.State == Verifying && (p.status == statusTimeout || p.status == statusConnFailed)
 	if p.addr == m.addr && (p.status == statusRoleUnknown || verifyFailed) {
-		m.queueLog(levelWarn, "mute", "%s", p.reason)
+		m.queueLog(levelWarn, "unverified", "%s", p.reason)
 	}
 	m.updateState()
 }
@@ -321,18 +321,18 @@ func (m *stateMachine) handleDemotion(now time.Time, out demotionResult) {
 	case out.demoted:
 		retired.demoted = true
 		m.counts.Demotions++
-		m.queueLog(levelWarn, "demote", "the old master %s still said role:master; holdfast has made it a replica of %s and closed its clients", out.oldMaster, out.announcedMaster)
+		m.queueLog(levelWarn, "demote", "the old master %s still reported role:master; holdfast made it a replica of %s and disconnected its clients", out.oldMaster, out.announcedMaster)
 	case out.skipReason != "":
-		retired.skipReason = fmt.Sprintf("%s and %s both say role:master and hold different data: %s. holdfast changes neither; "+
-			"Sentinel will make %[1]s a replica of the other one, and data that only %[1]s has is then lost", out.oldMaster, out.newMaster, out.skipReason)
+		retired.skipReason = fmt.Sprintf("%s and %s both report role:master and have different data: %s. holdfast leaves both unchanged; "+
+			"Sentinel will make %[1]s a replica of %[2]s, and any data that exists only on %[1]s will be lost", out.oldMaster, out.newMaster, out.skipReason)
 		m.counts.FailedDemotions++
 		m.queueLog(levelWarn, "demote", "%s", retired.skipReason)
 	case out.err == nil:
 		retired.demoted = true
-		m.queueLog(levelInfo, "demote", "the old master %s is a replica already", out.oldMaster)
+		m.queueLog(levelInfo, "demote", "the old master %s is already a replica", out.oldMaster)
 	default:
 		m.counts.FailedDemotions++
-		m.queueLog(levelWarn, "demote", "the old master %s could not be made a replica of %s: %v", out.oldMaster, out.announcedMaster, out.err)
+		m.queueLog(levelWarn, "demote", "cannot make the old master %s a replica of %s: %v", out.oldMaster, out.announcedMaster, out.err)
 	}
 	m.oldMasters[out.oldMaster] = retired
 }

@@ -19,14 +19,14 @@ func (m *stateMachine) manualFenceReason() string {
 	if m.manualFence.alertOnly || m.manualFence.addr == "" || m.manualFence.addr != m.addr || !m.now.Before(m.manualFence.deadline) {
 		return ""
 	}
-	return "a switchover was asked for"
+	return "a switchover was requested"
 }
 
 // expireManualFence removes the manual fence if its deadline has passed.
 func (m *stateMachine) expireManualFence() {
 	if !m.manualFence.deadline.IsZero() && !m.now.Before(m.manualFence.deadline) {
 		m.manualFence = manualFence{}
-		m.queueLog(levelWarn, "order", "the switchover has not ended in time: the old master serves again if it proves its role")
+		m.queueLog(levelWarn, "switchover", "the switchover did not finish in time; returning to the old master if it still reports role:master")
 	}
 }
 
@@ -48,7 +48,7 @@ func (t *Tracker) raiseAlert(ctx context.Context, v *View, duration time.Duratio
 // returns the fenced View, or an error if v is not current or not serving.
 func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Duration) (*View, error) {
 	if t.View() != v || !v.Serving() {
-		return nil, fmt.Errorf("%s is no longer served: %s", v.Master, t.View().Reason)
+		return nil, fmt.Errorf("master %s is no longer available: %s", v.Master, t.View().Reason)
 	}
 	select {
 	case t.manualFences <- manualFence{addr: v.Master, deadline: time.Now().Add(duration)}:
@@ -60,7 +60,7 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 		case current.State == Fenced && current.Master == v.Master:
 			return current, nil
 		case !current.Serving():
-			return nil, fmt.Errorf("%s could not be fenced: %s", v.Master, current.Reason)
+			return nil, fmt.Errorf("cannot fence master %s: %s", v.Master, current.Reason)
 		}
 		select {
 		case <-current.Superseded():

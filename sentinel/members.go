@@ -86,7 +86,7 @@ func (m *stateMachine) updateGroup() {
 		for _, w := range other.members {
 			m.foreign[w.addr] = true
 			if !agree {
-				m.queueLog(levelWarn, "stranger "+w.addr, "%s", m.foreignMessage(w))
+				m.queueLog(levelWarn, "foreign "+w.addr, "%s", m.foreignMessage(w))
 			}
 		}
 	}
@@ -101,14 +101,14 @@ func (m *stateMachine) updateGroup() {
 }
 
 func (m *stateMachine) foreignMessage(w *sentinelState) string {
-	return fmt.Sprintf("%s does not belong to this group of Sentinels: none of the others knows it, nor does it know any of them; "+
+	return fmt.Sprintf("%s does not belong to this group of Sentinels: it and the others do not know each other, so "+
 		"holdfast ignores its reports about %q. Remove it from sentinel.addresses", w, m.name)
 }
 
 // reportGroupConflict handles two equally likely groups that report different masters. Only the
 // operator knows which is intended, so both are ignored.
 func (m *stateMachine) reportGroupConflict(a, b *peerGroup) {
-	m.conflict = fmt.Sprintf("Sentinels that know nothing of each other name different masters: %s says %s, %s says %s; remove those of another group from sentinel.addresses",
+	m.conflict = fmt.Sprintf("Sentinels that do not know each other report different masters: %s reports %s, %s reports %s; remove the Sentinels of the wrong group from sentinel.addresses",
 		a.members[0].addr, strings.Join(a.masters(), " "), b.members[0].addr, strings.Join(b.masters(), " "))
 	m.queueLog(levelWarn, "conflict", "%s", m.conflict)
 	for addr := range m.sentinels {
@@ -245,6 +245,6 @@ func (m *stateMachine) clonesOf(w *sentinelState) (others []*sentinelState) {
 }
 
 func cloneMessage(a, b *sentinelState) string {
-	return fmt.Sprintf("the Sentinels %s and %s are two processes with one id (a copied sentinel.conf or image?): the others take them for one. "+
+	return fmt.Sprintf("Sentinels %s and %s have the same id (a copied sentinel.conf or image?), so the other Sentinels count them as one. "+
 		`Remove the line "sentinel myid" from the file of one of them and restart it`, min(a.addr, b.addr), max(a.addr, b.addr))
 }

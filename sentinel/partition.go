@@ -92,7 +92,7 @@ func (m *stateMachine) partitionReason(t sentinelTally) string {
 		}
 		answering, qualifier = t.responsive, " in time"
 	}
-	reason := fmt.Sprintf("%d of %d Sentinels answer%s and %d are needed", answering, t.known, qualifier, t.quorum)
+	reason := noQuorumReason(answering, t.known, t.quorum, qualifier)
 	if m.opts.requireQuorum && qualifier == "" {
 		return reason
 	}
@@ -100,5 +100,13 @@ func (m *stateMachine) partitionReason(t sentinelTally) string {
 	if remaining*2 >= expected {
 		return ""
 	}
-	return fmt.Sprintf("%s, and %s has %d of its %d replicas left: this may be the smaller side of a partition", reason, m.addr, remaining, expected)
+	return fmt.Sprintf("%s, and %s has %d of %s left: holdfast may be on the minority side of a network partition", reason, m.addr, remaining, plural(expected, "replica"))
+}
+
+// noQuorumReason explains that too few Sentinels reply. qualifier is "" or " in time".
+func noQuorumReason(replying, known, quorum int, qualifier string) string {
+	if known == 0 {
+		return "no Sentinel of the group monitors this master"
+	}
+	return fmt.Sprintf("too few Sentinels reply%s (%d of %d, need %d)", qualifier, replying, known, quorum)
 }

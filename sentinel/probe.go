@@ -48,11 +48,11 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 	switch {
 	case out.status != statusUnprobed:
 	case node.Refused(err):
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s answers, but does not tell its role: %v", addr, err)
+		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s replied with an error instead of its role: %v", addr, err)
 		switch {
 		case !node.LoginRefused(err):
 		case p.login == (config.Login{}):
-			out.status, out.reason = statusAuthRequired, addr+" requires a login, and holdfast has none"
+			out.status, out.reason = statusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
 		default:
 			// Until the password file is updated, the clients' own logins verify the role, as if
 			// holdfast had no login.
@@ -60,13 +60,13 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 			out.status, out.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
 		}
 	case node.IsUnreachable(err) || ctx.Err() != nil:
-		out.status, out.reason = statusTimeout, fmt.Sprintf("%s does not answer within %v%s", addr, p.timeout, node.Hint(err))
+		out.status, out.reason = statusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))
 	case node.IsTLSFailure(err):
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but cannot be asked: %v", addr, err)
+		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
 	case node.IsConnClosed(err):
-		out.status, out.reason = statusConnFailed, fmt.Sprintf("%s does not answer: %v", addr, err)
+		out.status, out.reason = statusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
 	default:
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s cannot be asked: %v", addr, err)
+		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
 	}
 	out.finishedAt = time.Now()
 	return out
@@ -113,15 +113,15 @@ func (p *probeResult) parseInfo(role string, info map[string]string) {
 	}
 	switch {
 	case cmp.Or(role, "master") != "master" || cmp.Or(info["role"], "master") != "master":
-		p.status, p.reason = statusReplica, fmt.Sprintf("%s says role:%s", p.addr, cmp.Or(info["role"], role))
+		p.status, p.reason = statusReplica, fmt.Sprintf("%s reports role:%s", p.addr, cmp.Or(info["role"], role))
 		p.masterAddr = net.JoinHostPort(info["master_host"], info["master_port"])
 		if info["master_host"] != "" {
-			p.reason += " and follows " + p.masterAddr // the Sentinels may monitor a replica by mistake
+			p.reason += " and replicates from " + p.masterAddr // the Sentinels may monitor a replica by mistake
 		}
 	case info["loading"] == "1":
 		p.status, p.reason = statusLoading, p.addr+" is loading its data set"
 	default:
-		p.status, p.reason = statusMaster, p.addr+" says role:master"
+		p.status, p.reason = statusMaster, p.addr+" reports role:master"
 	}
 }
 

@@ -68,7 +68,7 @@ func TestProbeWithoutTLS(t *testing.T) {
 		}
 	}
 	reset := func(c *net.TCPConn) { c.SetLinger(0) }
-	const requiresTLSHint, usesTLSHint = "(does the server require TLS? redis.tls)", "(does the server use TLS? redis.tls)"
+	const requiresTLSHint, usesTLSHint = "(does the server require TLS? see redis.tls)", "(does the server use TLS? see redis.tls)"
 	for _, c := range []struct {
 		name   string
 		useTLS bool
@@ -123,11 +123,11 @@ func TestSentinelWithoutTLS(t *testing.T) {
 	s := testServers()
 	s.Key = "sentinel.tls"
 	addr := serveTCP(t, func(*net.TCPConn) {})
-	if _, err := s.Connect(t.Context(), addr, config.Login{}, time.Second); err == nil || !strings.Contains(describeError(err), "(does the server require TLS? sentinel.tls)") {
+	if _, err := s.Connect(t.Context(), addr, config.Login{}, time.Second); err == nil || !strings.Contains(describeError(err), "(does the server require TLS? see sentinel.tls)") {
 		t.Errorf("%v", err)
 	}
 	s.TLS.Enabled = true
-	if text := describeError(s.ExplainNoReply(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? sentinel.tls)" {
+	if text := describeError(s.ExplainNoReply(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? see sentinel.tls)" {
 		t.Error(text)
 	}
 }
@@ -138,8 +138,8 @@ func TestUnreachableMasterLogsWarning(t *testing.T) {
 		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
 		m.addr = "a"
 		m.updateState()
-		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: v, reason: "no word"})
-		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "no word" {
+		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: v, reason: "probe failed"})
+		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "probe failed" {
 			t.Errorf("%s: %+v", v, m.logQueue)
 		}
 	}

@@ -79,7 +79,7 @@ const (
 func (m *stateMachine) handlePromotion(f *fence) {
 	f.markPromoted(m.now, m.opts.fenceTimeout)
 	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && f.epoch > m.epoch && !m.isBarred(f.candidate, f.epoch) {
-		m.adoptConfig(f.candidate, f.epoch, "selected by the leader of a failover")
+		m.adoptConfig(f.candidate, f.epoch, "promoted by the Sentinel that leads the failover")
 		m.leader = failoverLeader{id: f.leaderID}
 	}
 }

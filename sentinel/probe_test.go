@@ -31,25 +31,25 @@ func TestProbe(t *testing.T) {
 		want   probeStatus
 		reason string
 	}{
-		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, statusMaster, "says role:master"},
+		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, statusMaster, "reports role:master"},
 		{"replica", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
-		}, statusReplica, "says role:slave and follows 10.0.0.1:6379"},
+		}, statusReplica, "reports role:slave and follows 10.0.0.1:6379"},
 		{"replica with INFO forbidden", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 			n.Handle("INFO", redistest.Error("NOPERM this user has no permissions to run the 'info' command"))
-		}, statusReplica, "says role:replica"},
+		}, statusReplica, "reports role:replica"},
 		{"role changes during the probe", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:slave\r\n"))
-		}, statusReplica, "says role:slave"},
+		}, statusReplica, "reports role:slave"},
 		{"version without HELLO", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
-		}, statusMaster, "says role:master"},
+		}, statusMaster, "reports role:master"},
 		{"version without HELLO, with a login", login, func(n *redistest.ScriptedNode) {
 			n.RequireAuth("holdfast", "secret")
 			n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
-		}, statusMaster, "says role:master"},
-		{"login", login, func(n *redistest.ScriptedNode) { n.RequireAuth("holdfast", "secret") }, statusMaster, "says role:master"},
+		}, statusMaster, "reports role:master"},
+		{"login", login, func(n *redistest.ScriptedNode) { n.RequireAuth("holdfast", "secret") }, statusMaster, "reports role:master"},
 		{"loading", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", info("role:master\r\nloading:1\r\n"))
 		}, statusLoading, "is loading"},
@@ -69,16 +69,16 @@ func TestProbe(t *testing.T) {
 		}, statusRoleUnknown, "DENIED"},
 		{"garbage", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", redistest.Raw("HTTP/1.1 400 Bad Request\r\n\r\n"))
-		}, statusRoleUnknown, "cannot be asked"},
-		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.SetSilent(true) }, statusTimeout, "does not answer"},
-		{"half an answer", config.Login{}, func(n *redistest.ScriptedNode) {
+		}, statusRoleUnknown, "cannot query the role"},
+		{"silent", config.Login{}, func(n *redistest.ScriptedNode) { n.SetSilent(true) }, statusTimeout, "did not reply"},
+		{"partial reply", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("INFO", redistest.PartialReply("$400\r\n# Server\r\nrole:mas"))
-		}, statusTimeout, "does not answer"},
+		}, statusTimeout, "did not reply"},
 		{"refused", config.Login{}, func(n *redistest.ScriptedNode) { n.RefuseConns() }, statusConnFailed, "connection refused"},
-		{"connection closed", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Disconnect) }, statusConnFailed, "does not answer"},
+		{"connection closed", config.Login{}, func(n *redistest.ScriptedNode) { n.Handle("HELLO", redistest.Disconnect) }, statusConnFailed, "is unreachable"},
 		{"reset", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Handle("HELLO", func(c *redistest.Conn, _ []string) { c.Reset() })
-		}, statusConnFailed, "does not answer"},
+		}, statusConnFailed, "is unreachable"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
@@ -96,7 +96,7 @@ func TestProbe(t *testing.T) {
 			if p.status == statusMaster && (p.runID != "abc" || p.offset != 42 || p.attached != 2) {
 				t.Errorf("probe = %+v, want run id abc, offset 42 and 2 replicas", p)
 			}
-			if c.name != "half an answer" { // that handler hangs without reading
+			if c.name != "partial reply" { // that handler hangs without reading
 				eventually(t, "the connection is closed", func() bool { return n.ConnCount() == 0 })
 			}
 		})

@@ -64,7 +64,7 @@ func (r *registry) add(s member, configured bool) {
 func (r *registry) drop(e *registryEntry, reason string) {
 	e.stop()
 	delete(r.entries, e.addr)
-	e.watcher.log.Info().Str("id", e.id).Msg("Sentinel no longer watched: " + reason)
+	e.watcher.log.Info().Str("id", e.id).Str("reason", reason).Msg("Sentinel no longer watched")
 }
 
 // publish publishes the list of watchers, and sends the members to the trackers if they have
@@ -140,7 +140,7 @@ func (r *registry) applyPeerUpdate(s peerUpdate) {
 	}
 	for _, e := range r.entries {
 		if !e.watcher.configured && now.Sub(e.listedAt) > forgetAfter {
-			r.drop(e, "no other Sentinel names it any more")
+			r.drop(e, "no other Sentinel lists it any more")
 		}
 	}
 }
@@ -183,7 +183,7 @@ func (r *registry) canAddDiscovered(now time.Time) bool {
 func (r *registry) dropAliases(answered *registryEntry) {
 	for _, e := range r.entries {
 		if e != answered && !e.watcher.configured && e.id == answered.id && (answered.watcher.configured || e.watcher.lastPollFailed()) {
-			r.drop(e, "it is "+answered.addr)
+			r.drop(e, "the same Sentinel is watched at "+answered.addr)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (r *registry) dropAliases(answered *registryEntry) {
 func (r *registry) dropMoved(peer member) {
 	for _, e := range r.entries {
 		if e.addr != peer.addr && !e.watcher.configured && e.announced == peer.announced && e.watcher.lastPollFailed() && r.entries[peer.addr] != nil {
-			r.drop(e, "it is "+peer.addr)
+			r.drop(e, "it has moved to "+peer.addr)
 		}
 	}
 }

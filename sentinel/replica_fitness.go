@@ -96,7 +96,7 @@ func (t *Tracker) checkDataset(d dataset) error {
 	case d.empty, d.known && d.neverReplicated && len(t.streams.all()) == 0:
 		return errors.New("has no copy of the master's data yet")
 	case d.known && !t.HadStream(streamID(d.id), streamID(d.prevID)):
-		return errors.New("has data that are not from this master (no replication id in common)")
+		return errors.New("has data that was not replicated from this master (no replication id in common)")
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (d *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
 	if foreign && (!data.known || len(d.tracker.streams.all()) == 0) {
-		return fmt.Errorf("%s follows another master, %s", r.Address, r.Master)
+		return fmt.Errorf("%s replicates from another master, %s", r.Address, r.Master)
 	}
 	return nil
 }

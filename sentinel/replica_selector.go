@@ -209,7 +209,7 @@ func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 			return reason
 		}
 	}
-	return "none of the replicas known to the Sentinels can be read from"
+	return "the Sentinels list no replica that can serve reads"
 }
 
 // isProbeDue reports whether the current replica should be probed again. A full resynchronization
@@ -292,8 +292,8 @@ func (s *ReplicaSelector) publish(v View, replicas []Replica) {
 	s.current.Store(&v)
 	close(old.superseded)
 	if v.Serving() {
-		s.log.Info().Str("before", old.Master).Str("address", v.Master).Str("reason", v.Reason).Msg("replica serves the clients of listeners with role: replica")
+		s.log.Info().Str("before", old.Master).Str("address", v.Master).Str("reason", v.Reason).Msg("selected a replica for listeners with role: replica")
 		return
 	}
-	s.log.Warn().Str("before", old.Master).Str("reason", v.Reason).Msg("no replica can serve the clients of listeners with role: replica")
+	s.log.Warn().Str("before", old.Master).Str("reason", v.Reason).Msg("no replica is available for listeners with role: replica")
 }

@@ -88,15 +88,15 @@ func (r *report) ineligibleReason(fields map[string]string, priority int) string
 	}
 	switch flags := fields["flags"]; {
 	case hasFlag(flags, "s_down"), hasFlag(flags, "o_down"), hasFlag(flags, "disconnected"):
-		return "does not answer the Sentinels"
+		return "is not replying to the Sentinels"
 	case priority == 0:
 		return "has replica-priority 0"
 	case age("last-ok-ping-reply") > maxPongAge:
-		return "has not answered the Sentinels for several seconds"
+		return "has not replied to the Sentinels for several seconds"
 	case age("info-refresh") > maxInfoAge:
-		return "was not asked for its state by the Sentinels recently"
+		return "has not replied to INFO from the Sentinels recently"
 	case !hasFlag(r.flags, "s_down") && r.downAfter > 0 && age("master-link-down-time") > 10*r.downAfter:
-		return "was cut off from the master for too long, as far as the Sentinels know"
+		return "has been disconnected from the master for too long, according to the Sentinels"
 	}
 	return ""
 }

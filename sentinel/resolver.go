@@ -117,7 +117,7 @@ func (r *addrResolver) resolve(ctx context.Context, host, port string, priority 
 }
 
 // errOwnListener keeps holdfast from dialling itself and waiting for its own reply.
-var errOwnListener = errors.New("one of holdfast's own listeners is announced as a node")
+var errOwnListener = errors.New("the Sentinel reports one of holdfast's own listeners as a server")
 
 // addListenAddr records an address that this process listens on.
 func (r *addrResolver) addListenAddr(address string) {
@@ -181,7 +181,7 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 	case n.err != nil:
 		return nil, fmt.Errorf("resolving %s: %s", host, lookupErrorText(n.err))
 	}
-	return nil, fmt.Errorf("resolving %s: no answer yet", host)
+	return nil, fmt.Errorf("resolving %s: no DNS reply yet", host)
 }
 
 // refresh starts new lookups of the names that resolve to addr. Call it when addr refuses
@@ -238,7 +238,7 @@ func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
 		if n.done, n.finishedAt, n.err = nil, time.Now(), err; len(addrs) > 0 {
 			n.addrs = addrs
 		} else if err == nil {
-			n.err = errors.New("no address")
+			n.err = errors.New("no address found")
 		}
 		close(done)
 	})
@@ -313,7 +313,7 @@ func (r *addrResolver) applyAddressMap(host, port string) (string, string, error
 		host = strings.Trim(to, "[]")
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {
-		return "", "", fmt.Errorf("%q is not an address", net.JoinHostPort(host, port))
+		return "", "", fmt.Errorf("%q is not a valid address", net.JoinHostPort(host, port))
 	}
 	return host, port, nil
 }

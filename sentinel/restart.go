@@ -129,8 +129,8 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	l := &m.lineage
 	l.Restarts++
 	old := p.restart.advanceSample(l.Accepted)
-	detail := fmt.Sprintf("run id %.8s with %d keys at offset %d became %.8s with %d keys at offset %d",
-		old.RunID, old.Keys, old.Offset, p.runID, p.keys, p.offset)
+	detail := fmt.Sprintf("it had run id %.8s and %s at offset %d, and now has run id %.8s and %s at offset %d",
+		old.RunID, describeKeys(old.Keys), old.Offset, p.runID, describeKeys(p.keys), p.offset)
 	until, related := p.history.commonOffset(old.history())
 	loaded := related && p.history.prevID != "" // it loaded a snapshot of the old data
 	discarded := !l.Refused && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
@@ -141,16 +141,16 @@ func (m *stateMachine) checkRestart(p probeResult) {
 		outcome = "EMPTY"
 	case related && until < old.Offset:
 	case !related && p.keys >= 0 && 2*p.keys < old.Keys:
-		outcome = "with OTHER data"
+		outcome = "with DIFFERENT data"
 	case !related && p.history.usesSnapshots && old.Backlog && (p.keys > 0 || old.Keys > 0):
-		detail += ", from a snapshot that the old process did not write at its end"
+		detail += ", from a snapshot that the old process did not write at shutdown"
 	case discarded:
-		detail += ", and a replica could not continue from there"
+		detail += "; a replica was denied a partial resynchronization"
 		if loaded {
 			old.Offset = until + 1
 		}
 	default:
-		m.queueLog(levelWarn, "reboot", "the master %s was restarted: %s", p.addr, detail)
+		m.queueLog(levelWarn, "reboot", "the master %s restarted: %s", p.addr, detail)
 		if l.Refused && complete {
 			m.setBroken("")
 		}
@@ -158,6 +158,14 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	}
 	l.Losses++
 	l.Accepted = old // keep it: the replicas will lose this offset, and the same snapshot may be loaded again
-	m.queueLog(levelWarn, "reboot", "the master %s came back %s: %s", p.addr, outcome, detail)
-	m.setBroken(fmt.Sprintf("the data of %s do not continue those that it had before its restart: %s", p.addr, detail))
+	m.queueLog(levelWarn, "reboot", "the master %s restarted %s: %s", p.addr, outcome, detail)
+	m.setBroken(fmt.Sprintf("%s restarted with data that does not match what it had before: %s", p.addr, detail))
+}
+
+// describeKeys formats a key count, which is negative if it is unknown.
+func describeKeys(n int64) string {
+	if n < 0 {
+		return "an unknown number of keys"
+	}
+	return plural(n, "key")
 }

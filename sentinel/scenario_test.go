@@ -357,9 +357,9 @@ func (s *scenario) applyOutputs() {
 		s.printf("%s %s epoch %d: %s", v.State, v.Master, v.Epoch, v.Reason)
 	}
 	for _, n := range s.m.logQueue {
-		if !s.logged[n.text] {
-			s.logged[n.text] = true
-			s.printf("(%s)", n.text)
+		if !s.logged[n.String()] {
+			s.logged[n.String()] = true
+			s.printf("(%s)", n)
 		}
 	}
 	s.m.logQueue = nil

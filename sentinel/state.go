@@ -27,7 +27,7 @@ func (m *stateMachine) updateState() {
 	case m.conflict != "":
 		m.becomeDoubt(m.conflict)
 	case m.isBarred(m.addr, m.epoch):
-		m.becomeDoubt(fmt.Sprintf("%s was left under epoch %d and no Sentinel has seen it as a replica since; waiting for a majority to name it",
+		m.becomeDoubt(fmt.Sprintf("%s was replaced as master in epoch %d and no Sentinel has seen it as a replica since; waiting for a majority of the Sentinels to report it as master",
 			m.addr, m.oldMasters[m.addr].epoch))
 
 	// A fence overrides the old master's role. Until it is demoted, the old master still reports
@@ -45,11 +45,11 @@ func (m *stateMachine) updateState() {
 	case m.lineageRefusal() != "":
 		m.becomeDoubt(m.lineageRefusal())
 	case m.isStaleAfterStall(t):
-		m.becomeDoubt("this process stood still, and what it knows is as old")
+		m.becomeDoubt("holdfast was stalled or suspended; waiting for fresh reports from the Sentinels")
 
 	// In the remaining cases, the master's own reply decides.
 	case p.status == statusUnprobed, p.status == statusMaster && stale, p.status == statusAuthRequired && stale:
-		m.becomeVerifying(fmt.Sprintf("%s is asked for its role", m.addr))
+		m.becomeVerifying(fmt.Sprintf("checking the role of %s", m.addr))
 	case p.status == statusMaster, p.status == statusAuthRequired:
 		m.becomeServing(p)
 
@@ -88,11 +88,11 @@ func (m *stateMachine) becomeUnknown(t sentinelTally) {
 	case t.unresolvedReason() != "":
 		m.setState(Unknown, probeResult{}, t.unresolvedReason())
 	case len(t.reachable) > 0:
-		m.setState(Unknown, probeResult{}, fmt.Sprintf("%d of %d Sentinels have answered; waiting for a majority", len(t.reachable), t.known))
+		m.setState(Unknown, probeResult{}, fmt.Sprintf("waiting for replies from more Sentinels (%d of %d so far)", len(t.reachable), t.known))
 	case t.known == 0 && len(m.sentinels) > 0:
-		m.setState(Unknown, probeResult{}, fmt.Sprintf("no Sentinel has a master named %q", m.name))
+		m.setState(Unknown, probeResult{}, fmt.Sprintf("no Sentinel monitors a master named %q", m.name))
 	default:
-		m.setState(Unknown, probeResult{}, "no Sentinel has answered yet")
+		m.setState(Unknown, probeResult{}, "no Sentinel has replied yet")
 	}
 }
 
@@ -109,9 +109,9 @@ func (m *stateMachine) becomeServing(p probeResult) {
 		// It is still the same process.
 		p.runID = cmp.Or(p.runID, m.view.RunID)
 	}
-	reason := m.adoptReason + ", says role:master"
+	reason := m.adoptReason + "; reports role:master"
 	if p.status == statusAuthRequired {
-		reason = m.adoptReason + "; its role is not proved: " + p.reason
+		reason = m.adoptReason + "; its role is not verified: " + p.reason
 	}
 	if m.served && p.runID != m.lastRunID && p.runID != "" && m.lastRunID != "" {
 		reason = "restarted; " + reason
@@ -124,7 +124,7 @@ func (m *stateMachine) becomeServing(p probeResult) {
 
 // keepServing records and logs a failed probe without changing the View.
 func (m *stateMachine) keepServing(p probeResult) {
-	m.reason = p.reason + "; the master has proved its role before and is still served"
+	m.reason = p.reason + "; still forwarding commands to it, because its role was verified earlier"
 	m.queueLog(levelWarn, "probe", "%s", m.reason)
 }
 

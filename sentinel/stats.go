@@ -56,13 +56,13 @@ func (s SentinelStats) Seen() string {
 	case s.Error != "":
 		return s.Error
 	case !s.Connected:
-		return "no answer yet"
+		return "no reply yet"
 	case s.Tilt:
-		return "TILT"
+		return "in TILT mode"
 	case !s.Subscribed && s.EventError != "":
-		return "polled, no events: " + s.EventError
+		return "replies, but its events are not received: " + s.EventError
 	case !s.Subscribed:
-		return "polled, no events"
+		return "replies, but its events are not received"
 	}
 	return "ok"
 }
@@ -75,7 +75,7 @@ func (s SentinelStats) Names() (list string) {
 			list += ", "
 		}
 		if !r.Known {
-			list += "no " + r.Name
+			list += r.Name + " not monitored"
 			continue
 		}
 		list += fmt.Sprintf("%s %s in epoch %d", r.Name, cmp.Or(r.Address, "-"), r.Epoch)

@@ -40,7 +40,8 @@ func (w *watcher) subscribeLoop(ctx context.Context) {
 		}
 		w.recordUnsubscribed(err)
 		if w.pollState.Load().connected { // otherwise pollLoop logs the problem
-			w.logProblem(&logLimit, "events", fmt.Errorf("the events of the Sentinel do not arrive: %s", describeError(err)))
+			text := describeError(err)
+			logLimit.Event(time.Now(), "events", text, w.log.Warn()).Str("error", text).Msg("cannot receive events from the Sentinel")
 		}
 		wait := retry.next(err)
 		if errors.Is(err, errEventFlood) {
@@ -116,7 +117,7 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 // Behind a load balancer, each new connection may reach a different one.
 func (w *watcher) checkSameSentinel(id string) error {
 	if polled := w.pollState.Load(); polled.connected && polled.id != id {
-		return fmt.Errorf("this address leads to several Sentinels: %.8s answers polls, and %.8s sends events", polled.id, id)
+		return fmt.Errorf("several Sentinels share this address (a load balancer?): %.8s replies to polls, but %.8s sends events", polled.id, id)
 	}
 	return nil
 }

@@ -63,10 +63,10 @@ type switchover struct {
 func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	t := g.trackers[o.Master]
 	if t == nil {
-		return fmt.Errorf("no listener is for a master named %q; there are: %s", o.Master, strings.Join(g.names, ", "))
+		return fmt.Errorf("no listener uses a master named %q; configured masters: %s", o.Master, strings.Join(g.names, ", "))
 	}
 	if !t.switchoverMu.TryLock() {
-		return errors.New("another switchover of this master, or a reload, is under way")
+		return errors.New("another switchover of this master, or a reload, is in progress")
 	}
 	defer t.switchoverMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
@@ -78,7 +78,7 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 		return err
 	}
 	if o.DryRun {
-		s.progressf("nothing was changed (dry run); a switchover can begin")
+		s.progressf("dry run: all checks passed; nothing was changed")
 		return nil
 	}
 	return s.run(ctx)
@@ -96,17 +96,17 @@ func (g *Group) BarSwitchovers() (allow func(), err error) {
 	for i, name := range g.names {
 		if !g.trackers[name].switchoverMu.TryLock() {
 			unlock(g.names[:i])
-			return nil, fmt.Errorf("a switchover of %q is under way; try again after it", name)
+			return nil, fmt.Errorf("a switchover of %q is in progress; try again when it has finished", name)
 		}
 	}
 	return func() { unlock(g.names) }, nil
 }
 
-// progressf reports a step, prefixed with the elapsed milliseconds.
+// progressf logs a step and reports it to the caller, with the elapsed milliseconds.
 func (s *switchover) progressf(format string, args ...any) {
-	line := fmt.Sprintf("%6d ms  %s", time.Since(s.startedAt).Milliseconds(), fmt.Sprintf(format, args...))
-	s.t.log.Info().Msg("switchover: " + strings.TrimSpace(line))
-	s.Say(line)
+	elapsed, step := time.Since(s.startedAt).Milliseconds(), fmt.Sprintf(format, args...)
+	s.t.log.Info().Int64("elapsed_ms", elapsed).Msg("switchover: " + step)
+	s.Say(fmt.Sprintf("%6d ms  %s", elapsed, step))
 }
 
 // restoreSettings undoes all changes, in reverse order.
@@ -132,7 +132,7 @@ func (s *switchover) run(ctx context.Context) error {
 		return err
 	}
 	s.fencedAt = v.Since
-	s.progressf("fenced: commands to %s wait here", s.oldView.Master)
+	s.progressf("fenced: holding commands for %s", s.oldView.Master)
 	if s.FenceWriters {
 		if err := s.fenceWriters(ctx); err != nil {
 			return err
@@ -145,9 +145,9 @@ func (s *switchover) run(ctx context.Context) error {
 		return err
 	}
 	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "FAILOVER", s.Master); err != nil {
-		return fmt.Errorf("the Sentinel %s refuses the failover: %w", s.via, err)
+		return fmt.Errorf("send SENTINEL FAILOVER to %s: %w", s.via, err)
 	}
-	s.progressf("Sentinel %s was told to fail over", s.via)
+	s.progressf("sent SENTINEL FAILOVER to %s", s.via)
 	if err := s.awaitNewMaster(ctx); err != nil {
 		return err
 	}
@@ -163,9 +163,9 @@ func (s *switchover) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	if err := s.Drain(ctx); err != nil {
-		return fmt.Errorf("what is under way does not end: %w", err)
+		return fmt.Errorf("commands in flight did not finish in time: %w", err)
 	}
-	s.progressf("drained: every command that was sent is answered")
+	s.progressf("drained: no commands are in flight")
 	return nil
 }
 
@@ -179,7 +179,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 		return err
 	}
 	if master.role != "master" || master.runID != s.master.runID {
-		return fmt.Errorf("%s is no longer the same master", s.master.addr)
+		return fmt.Errorf("%s has restarted or is no longer master", s.master.addr)
 	}
 	for _, candidate := range s.candidates {
 		for {
@@ -191,12 +191,12 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 				break
 			}
 			if !sleep(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("the replica %s has %d of %d bytes after %v", candidate.addr, replica.offset, master.offset, replicaSyncTimeout)
+				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.addr, replica.offset, master.offset, replicaSyncTimeout)
 			}
 		}
 	}
 	s.ackedOffset = master.offset
-	s.progressf("replicated: %d replicas have everything, offset %d", len(s.candidates), master.offset)
+	s.progressf("replicated: %s caught up to offset %d", plural(len(s.candidates), "replica"), master.offset)
 	return nil
 }
 
@@ -206,19 +206,19 @@ func (s *switchover) awaitNewMaster(ctx context.Context) error {
 	defer cancel()
 	for v := s.t.View(); ; v = s.t.View() {
 		if v.Serving() && v.Master != s.oldView.Master {
-			s.progressf("serving %s, epoch %d: commands waited for %d ms", v.Master, v.Epoch, v.Since.Sub(s.fencedAt).Milliseconds())
+			s.progressf("serving %s, epoch %d: commands were held for %d ms", v.Master, v.Epoch, v.Since.Sub(s.fencedAt).Milliseconds())
 			if s.target != "" && v.Master != s.target {
-				return fmt.Errorf("%s is master now: Sentinel preferred it to %s", v.Master, s.target)
+				return fmt.Errorf("%s was promoted instead of %s", v.Master, s.target)
 			}
 			return nil
 		}
 		if v.Serving() {
-			return fmt.Errorf("no replica was promoted: %s serves again", v.Master)
+			return fmt.Errorf("no replica was promoted; %s is still the master", v.Master)
 		}
 		select {
 		case <-v.Superseded():
 		case <-ctx.Done():
-			return fmt.Errorf("no other master was served in time (%s); the old one serves again, unless a failover is in progress", v.Reason)
+			return fmt.Errorf("timed out waiting for a new master (%s); commands go to the old master again, unless a failover is in progress", v.Reason)
 		}
 	}
 }

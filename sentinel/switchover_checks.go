@@ -30,7 +30,7 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 		return err
 	})
 	if err != nil {
-		return replicationState{}, fmt.Errorf("%s cannot be asked: %w", addr, err)
+		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	n := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
 	offset := info["master_repl_offset"]
@@ -65,14 +65,14 @@ func (s *switchover) check(ctx context.Context) error {
 	v := s.t.View()
 	switch {
 	case !v.Serving():
-		return fmt.Errorf("the master is not served (%s): %s", v.State, v.Reason)
+		return fmt.Errorf("the master is not available (state: %s): %s", v.State, v.Reason)
 	case !v.Proven:
-		return fmt.Errorf("%s has not proved its role to holdfast's own login (see redis.password): %s", v.Master, v.Reason)
+		return fmt.Errorf("cannot verify the role of %s with holdfast's own login (see redis.password): %s", v.Master, v.Reason)
 	}
 	s.oldView = v
 	st := s.t.snapshot.Load()
 	if st.Offset == 0 && st.LastProof.IsZero() {
-		return fmt.Errorf("%s has not told its role yet", v.Master)
+		return fmt.Errorf("%s has not reported its role yet", v.Master)
 	}
 	if err := s.checkSentinels(ctx, st); err != nil {
 		return err
@@ -84,30 +84,30 @@ func (s *switchover) check(ctx context.Context) error {
 // none is leading a failover, and that one can run the failover and passes CKQUORUM.
 func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error {
 	if st.SightedSentinels < st.NeededSentinels {
-		return fmt.Errorf("%d of %d Sentinels answer and %d are needed", st.SightedSentinels, st.KnownSentinels, st.NeededSentinels)
+		return errors.New(noQuorumReason(st.SightedSentinels, st.KnownSentinels, st.NeededSentinels, ""))
 	}
 	for _, stats := range s.sentinels() {
 		for _, r := range stats.Masters {
 			switch {
 			case r.Name != s.Master || !r.Known || !stats.Connected:
 			case r.Address != s.oldView.Master || r.Epoch != s.oldView.Epoch:
-				return fmt.Errorf("the Sentinel %s names %s under epoch %d; holdfast serves %s under epoch %d", stats.Address, r.Address, r.Epoch, s.oldView.Master, s.oldView.Epoch)
+				return fmt.Errorf("the Sentinel at %s reports master %s in epoch %d, but holdfast uses %s in epoch %d", stats.Address, r.Address, r.Epoch, s.oldView.Master, s.oldView.Epoch)
 			case r.Stage != "" || hasFlag(r.Flags, "failover_in_progress"):
-				return fmt.Errorf("the Sentinel %s leads a failover already: failover-state %s", stats.Address, r.Stage)
+				return fmt.Errorf("the Sentinel at %s is already leading a failover (failover-state %s)", stats.Address, r.Stage)
 			case strings.Contains(r.Flags, "_down"):
-				return fmt.Errorf("the Sentinel %s considers %s down", stats.Address, r.Address)
+				return fmt.Errorf("the Sentinel at %s considers %s down", stats.Address, r.Address)
 			case s.via == "" && stats.Subscribed && !stats.Tilt:
 				s.via = stats.Address
 			}
 		}
 	}
 	if s.via == "" {
-		return errors.New("no Sentinel can run the failover: none both answers and sends its events")
+		return errors.New("no Sentinel can run the failover: each is unreachable, in TILT mode, or not delivering events")
 	}
 	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "CKQUORUM", s.Master); err != nil {
-		return fmt.Errorf("the Sentinel %s: %w", s.via, err)
+		return fmt.Errorf("send SENTINEL CKQUORUM to %s: %w", s.via, err)
 	}
-	s.progressf("Sentinels: %d of %d answer and agree on %s, epoch %d; %s is the one to be told", st.SightedSentinels, st.KnownSentinels, s.oldView.Master, s.oldView.Epoch, s.via)
+	s.progressf("Sentinels: %d of %d reachable and in agreement on master %s, epoch %d; %s will run the failover", st.SightedSentinels, st.KnownSentinels, s.oldView.Master, s.oldView.Epoch, s.via)
 	return nil
 }
 
@@ -118,24 +118,26 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		return err
 	}
 	if s.master.role != "master" {
-		return fmt.Errorf("%s says role:%s", s.oldView.Master, s.master.role)
+		return fmt.Errorf("%s reports role:%s", s.oldView.Master, s.master.role)
 	}
 	for _, r := range s.oldView.Replicas() {
 		if r.Refused != "" {
-			s.progressf("replica %s is left out, Sentinel would not choose it: %s", r.Address, r.Refused)
+			s.progressf("skipping replica %s, which Sentinel would not promote: it %s", r.Address, r.Refused)
 			continue
 		}
 		candidate, err := s.p.queryReplication(ctx, r.Address)
 		switch {
 		case err != nil:
-			return fmt.Errorf("the replica %s may be chosen, but %w", r.Address, err)
-		case candidate.role != "slave" || !candidate.linkUp:
-			return fmt.Errorf("the replica %s may be chosen, but it says role:%s, link up %v", r.Address, candidate.role, candidate.linkUp)
+			return fmt.Errorf("replica %s could be promoted, but cannot be checked: %w", r.Address, err)
+		case candidate.role != "slave":
+			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.role)
+		case !candidate.linkUp:
+			return fmt.Errorf("replica %s could be promoted, but its link to the master is down", r.Address)
 		case s.master.offset-candidate.offset > maxSwitchoverLag:
-			return fmt.Errorf("the replica %s is %d bytes behind; at most %d are caught up with in time", r.Address, s.master.offset-candidate.offset, maxSwitchoverLag)
+			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.offset-candidate.offset, maxSwitchoverLag)
 		}
 		s.candidates = append(s.candidates, candidate)
-		s.progressf("replica %s is online, %d bytes behind", r.Address, max(s.master.offset-candidate.offset, 0))
+		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.offset-candidate.offset, 0), "byte"))
 	}
 	if len(s.candidates) == 0 {
 		return fmt.Errorf("no replica of %s can take over", s.oldView.Master)
@@ -147,7 +149,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		return err
 	}
 	if !s.FenceWriters {
-		s.progressf("only writes through this holdfast are stopped, not those through another one or directly to the master (--fence-writers)")
+		s.progressf("only writes through this holdfast will be stopped; use --fence-writers to also stop those through other instances or directly to the master")
 	}
 	return nil
 }
@@ -168,10 +170,10 @@ func (s *switchover) awaitRolesRefreshed(ctx context.Context) error {
 		}
 		if reported == "" {
 			reported = sentinelAddr
-			s.progressf("Sentinel %s still takes %s for a master, as it was before the last failover, and could undo its promotion; waiting for this Sentinel", sentinelAddr, replicaAddr)
+			s.progressf("waiting for Sentinel %s, which still considers %s a master (its role before the last failover) and could revert its promotion", sentinelAddr, replicaAddr)
 		}
 		if s.DryRun || !sleep(ctx, retryInterval, nil) {
-			return fmt.Errorf("the Sentinel %s still considers %s a master; try again in a few seconds", sentinelAddr, replicaAddr)
+			return fmt.Errorf("the Sentinel at %s still considers %s a master; try again in a few seconds", sentinelAddr, replicaAddr)
 		}
 	}
 }

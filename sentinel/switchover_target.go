@@ -35,16 +35,16 @@ func (s *switchover) checkTarget() error {
 		eligible = append(eligible, r.addr)
 		if matchesAddr(r.addr, s.To) || slices.ContainsFunc(s.g.resolver.aliases(r.addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
 			if s.target != "" {
-				return fmt.Errorf("%s is both %s and %s; say which port", s.To, s.target, r.addr)
+				return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, s.target, r.addr)
 			}
 			s.target = r.addr
 		}
 	}
 	if s.target == "" {
-		return fmt.Errorf("%s is not a replica that can take over; these can: %s", s.To, strings.Join(eligible, ", "))
+		return fmt.Errorf("%s is not a replica that can take over; eligible replicas: %s", s.To, strings.Join(eligible, ", "))
 	}
 	if lowest, replicaAddr := s.lowestOtherPriority(); lowest <= targetPriority {
-		return fmt.Errorf("%s cannot be preferred: %s has %s %d, and none is lower; set it to 2 or more", s.target, replicaAddr, prioritySetting, lowest)
+		return fmt.Errorf("cannot make Sentinel prefer %s: %s already has %s %d, the best possible; set that to 2 or more", s.target, replicaAddr, prioritySetting, lowest)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 		return err
 	}
 	if original != strconv.Itoa(targetPriority) {
-		s.progressf("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s", s.target, prioritySetting, original)
+		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, prioritySetting, original)
 		s.undo = append(s.undo, func() { s.restorePriority(original) })
 		if err := s.setTargetPriority(ctx, strconv.Itoa(targetPriority)); err != nil {
 			return err
@@ -78,7 +78,7 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 	defer cancel()
 	for s.priorityAtSentinel() != targetPriority {
 		if !sleep(ctx, retryInterval, nil) {
-			return fmt.Errorf("the Sentinel %s has not noticed that %s is preferred", s.via, s.target)
+			return fmt.Errorf("timed out waiting for Sentinel %s to see the new replica-priority of %s", s.via, s.target)
 		}
 	}
 	s.progressf("preferred: Sentinel %s will promote %s", s.via, s.target)
@@ -126,12 +126,12 @@ func (s *switchover) restorePriority(original string) {
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT put back, do it by hand on %s: CONFIG SET %s %s (%v)", s.target, prioritySetting, original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, prioritySetting, original, err)
 			return
 		}
 	}
 	if current, err := s.p.queryReplication(ctx, s.target); err == nil && current.role == "master" {
 		s.rewriteConfig(ctx, s.target)
 	}
-	s.progressf("put back: %s %s on %s", prioritySetting, original, s.target)
+	s.progressf("restored: %s %s on %s", prioritySetting, original, s.target)
 }

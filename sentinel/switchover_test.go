@@ -200,7 +200,7 @@ func TestSwitchoverKeepsAnOperatorsSettings(t *testing.T) {
 	}
 	mustDo(t, replica, "CONFIG", "SET", prioritySetting, 0)
 	s.Say = func(line string) {
-		if strings.Contains(line, "should holdfast be killed") {
+		if strings.Contains(line, "if holdfast is killed") {
 			mustDo(t, master, "CONFIG", "SET", minReplicasSetting, 1)
 		}
 	}
@@ -234,7 +234,7 @@ func TestSwitchoverDoesNotDemoteBelowItsOffset(t *testing.T) {
 	output := ""
 	s.Say = func(line string) { output += line }
 	s.demote(t.Context())
-	if role, err := master.Role(t.Context()); role != "master" || !strings.Contains(output, "bytes less") {
+	if role, err := master.Role(t.Context()); role != "master" || !strings.Contains(output, "bytes that another replica") {
 		t.Errorf("%s, %v: %s", role, err, output)
 	}
 }

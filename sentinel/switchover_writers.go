@@ -31,8 +31,12 @@ func isFenceValue(value string) bool {
 
 // fenceWriters makes the old master refuse writes from all clients until the setting is restored.
 func (s *switchover) fenceWriters(ctx context.Context) error {
-	if lag, err := s.configGet(ctx, s.oldView.Master, "min-replicas-max-lag"); err != nil || lag == "0" {
-		return fmt.Errorf("writers cannot be fenced: %s is off, min-replicas-max-lag is %q %v", minReplicasSetting, lag, err)
+	lag, err := s.configGet(ctx, s.oldView.Master, "min-replicas-max-lag")
+	if err != nil {
+		return fmt.Errorf("cannot fence writers: read min-replicas-max-lag: %w", err)
+	}
+	if lag == "0" {
+		return fmt.Errorf("cannot fence writers: min-replicas-max-lag is 0 on %s, which disables %s", s.oldView.Master, minReplicasSetting)
 	}
 	original, err := s.configGet(ctx, s.oldView.Master, minReplicasSetting)
 	if err != nil {
@@ -41,7 +45,7 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	if isFenceValue(original) {
 		return s.otherFenceError(original)
 	}
-	s.progressf("should holdfast be killed now, put back by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, minReplicasSetting, original)
+	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, minReplicasSetting, original)
 	fenceValue := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
 	owns := func(current string) bool { return current == fenceValue } // the only possible check if the reply is lost
 	s.undo = append(s.undo, func() { s.restoreMinReplicas(owns, original) })
@@ -56,13 +60,13 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 		return s.otherFenceError(replaced)
 	}
 	owns, original = isFenceValue, replaced
-	s.progressf("covered are all writers: %s answers them NOREPLICAS (%s %s)", s.oldView.Master, minReplicasSetting, fenceValue)
+	s.progressf("all writers are fenced: %s rejects writes with NOREPLICAS (%s %s)", s.oldView.Master, minReplicasSetting, fenceValue)
 	return nil
 }
 
 func (s *switchover) otherFenceError(value string) error {
-	return fmt.Errorf("%s has %s %s: the fence of another switchover, which is under way or was killed; "+
-		"if there is none, put back by hand what its output said, by CONFIG SET", s.oldView.Master, minReplicasSetting, value)
+	return fmt.Errorf("%s has %s %s, set by another switchover that is in progress or was killed; "+
+		"if none is in progress, restore the setting with the CONFIG SET command from that switchover's output", s.oldView.Master, minReplicasSetting, value)
 }
 
 // swapMinReplicas sets minReplicasSetting to value and returns the previous value, in one
@@ -88,7 +92,7 @@ func (s *switchover) configGet(ctx context.Context, addr, name string) (value st
 		}
 		got, err := reply.Fields()
 		if value = got[name]; err == nil && value == "" {
-			err = errors.New("the master does not tell " + name)
+			err = errors.New("CONFIG GET returned no value for " + name)
 		}
 		return err
 	})
@@ -127,18 +131,18 @@ func (s *switchover) restoreMinReplicas(owns func(current string) bool, original
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT put back, do it by hand on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, minReplicasSetting, original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, minReplicasSetting, original, err)
 			return
 		}
 	}
 	if current, err := s.p.queryReplication(ctx, s.oldView.Master); s.demotionSaved || err == nil && current.role != "master" {
 		s.rewriteConfig(ctx, s.oldView.Master)
 	}
-	s.progressf("put back: %s %s on %s", minReplicasSetting, original, s.oldView.Master)
+	s.progressf("restored: %s %s on %s", minReplicasSetting, original, s.oldView.Master)
 }
 
 func (s *switchover) reportNotRestored(addr, name, value string) {
-	s.progressf("%s is %s on %s, but was not set by this switchover, which does not change it", name, value, addr)
+	s.progressf("leaving %s at %s on %s: this switchover did not set that value", name, value, addr)
 }
 
 // rewriteConfig sends CONFIG REWRITE to a node. It is not an error if the node has no configuration
@@ -149,7 +153,7 @@ func (s *switchover) rewriteConfig(ctx context.Context, addr string) {
 		return err
 	})
 	if err != nil && !strings.Contains(err.Error(), "without a config file") {
-		s.progressf("the configuration file of %s may still have a setting of this switchover; send it CONFIG REWRITE (%v)", addr, err)
+		s.progressf("the configuration file of %s may still contain a temporary setting from this switchover; run CONFIG REWRITE on that node (%v)", addr, err)
 	}
 }
 
@@ -164,11 +168,11 @@ func (s *switchover) demote(ctx context.Context) {
 		if announced != "" {
 			out := s.p.demote(ctx, demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.oldView.RunID, ackedOffset: s.ackedOffset})
 			if out.skipReason != "" {
-				s.progressf("%s is left to Sentinel: %s", s.oldView.Master, out.skipReason)
+				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, out.skipReason)
 				return
 			}
 			if s.demotionSaved = out.demoted && out.saveErr == nil; out.err == nil {
-				s.progressf("%s is a replica of %s", s.oldView.Master, announced)
+				s.progressf("%s is now a replica of %s", s.oldView.Master, announced)
 				if out.saveErr != nil {
 					s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, out.saveErr)
 				}
@@ -176,7 +180,7 @@ func (s *switchover) demote(ctx context.Context) {
 			}
 		}
 		if !sleep(ctx, 20*time.Millisecond, nil) {
-			s.progressf("%s is left to Sentinel, which will make it a replica in about 10 s; what is written to it until then is lost", s.oldView.Master)
+			s.progressf("leaving the demotion of %s to Sentinel, which takes about 10 s; anything written to it until then will be lost", s.oldView.Master)
 			return
 		}
 	}

@@ -205,7 +205,7 @@ func (t *Tracker) run(ctx context.Context) {
 		case o := <-t.manualFences:
 			t.machine.setManualFence(time.Now(), o)
 		case d := <-t.doubts:
-			t.log.Debug().Uint64("view", d.seq).Msg("evidence against the master: " + d.reason)
+			t.log.Debug().Uint64("view", d.seq).Str("reason", d.reason).Msg("rechecking the master after a problem on a connection to it")
 			t.machine.handleDoubt(time.Now(), d.seq)
 		case <-t.probeRequests:
 			t.machine.requestProbe(time.Now())
@@ -339,7 +339,18 @@ func (t *Tracker) logViewChange(from, to *View) {
 			e = e.Dict("failover", failoverLogFields(f))
 		}
 	}
-	e.Msg("master " + to.State.String())
+	switch to.State {
+	case Unknown:
+		e.Msg("master is not known yet")
+	case Verifying:
+		e.Msg("verifying the master's role")
+	case Serving:
+		e.Msg("master is available; forwarding commands")
+	case Fenced:
+		e.Msg("master is fenced; holding commands")
+	case Doubt:
+		e.Msg("master is down or cannot be trusted; holding commands")
+	}
 }
 
 // failoverLogFields returns the log fields of a failover, including the milliseconds from its start
@@ -359,7 +370,10 @@ func (t *Tracker) flushLogs() {
 		if n.warn {
 			e = t.log.Warn()
 		}
-		t.logLimit.Event(t.machine.now, n.kind, n.text, e).Msg(n.text)
+		if n.durationKey != "" {
+			e = e.Int64(n.durationKey, n.duration.Milliseconds())
+		}
+		t.logLimit.Event(t.machine.now, n.kind, n.String(), e).Msg(n.text)
 	}
 	t.machine.logQueue = nil
 }

@@ -48,7 +48,7 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 		select {
 		case <-a.superseded:
 		case <-ctx.Done():
-			return fmt.Errorf("has not confirmed its run id (failover.lineage: require): %w", ctx.Err())
+			return fmt.Errorf("verify that the master has not restarted (failover.lineage: require): %w", ctx.Err())
 		}
 	}
 }

@@ -100,7 +100,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-var errAddressChanged = errors.New("its name now resolves to another address")
+var errAddressChanged = errors.New("the Sentinel's host name now resolves to another address")
 
 // redial closes both connections, or cancels their dials, and reconnects immediately.
 func (w *watcher) redial() {
@@ -300,7 +300,8 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 		}
 		if err != nil {
 			next.err = err.Error()
-			w.logProblem(logLimit, q.name, err)
+			logLimit.Event(time.Now(), q.name, next.err, w.log.Warn()).Str("master", q.name).Str("error", next.err).
+				Msg("cannot get a full report on the master from the Sentinel")
 		} else {
 			logLimit.Reset(q.name)
 		}
@@ -312,8 +313,11 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 		next.since = next.repliedAt
 		w.log.Info().Str("id", a.id).Msg("Sentinel connected")
 	}
-	if next.tilt != last.tilt {
-		w.log.Warn().Bool("tilt", next.tilt).Msg("Sentinel entered or left TILT mode, in which its opinion on down nodes does not count")
+	switch {
+	case next.tilt && !last.tilt:
+		w.log.Warn().Bool("tilt", true).Msg("Sentinel entered TILT mode; ignoring its reports that the master is down")
+	case !next.tilt && last.tilt:
+		w.log.Warn().Bool("tilt", false).Msg("Sentinel left TILT mode")
 	}
 	w.pollState.Store(next)
 	w.group.sendPeerUpdate(ctx, peerUpdate{via: w.addr, id: a.id, peers: peers})
@@ -338,7 +342,7 @@ func (w *watcher) buildReport(ctx context.Context, a *pollResult, q *masterRepli
 	r := report{via: w.addr, id: a.id, runID: a.info["run_id"], startedAt: a.startedAt}
 	if q.unknownMaster {
 		r.unknownMaster = true
-		return r, fmt.Errorf("the Sentinel has no master named %q", q.name)
+		return r, unknownMasterError(q.name, a.info)
 	}
 	addr := q.addrBefore
 	if len(addr) != 2 || !slices.Equal(addr, q.addrAfter) {
@@ -385,12 +389,34 @@ func (w *watcher) recordPollFailure(err error, logLimit *loglimit.Limit) {
 	last.certMismatch = errors.As(err, new(x509.HostnameError))
 	last.failures++
 	w.pollState.Store(&last)
-	w.logProblem(logLimit, "lost", errors.New("not answering: "+last.err))
+	logLimit.Event(time.Now(), "lost", last.err, w.log.Warn()).Str("error", last.err).Msg("cannot poll the Sentinel")
 }
 
-// logProblem logs a problem with the Sentinel. Repeats are rate-limited.
-func (w *watcher) logProblem(logLimit *loglimit.Limit, kind string, err error) {
-	logLimit.Event(time.Now(), kind, err.Error(), w.log.Warn()).Msg("Sentinel: " + err.Error())
+// maxListedMasters limits the master names in an error, because a Sentinel can monitor any number.
+const maxListedMasters = 10
+
+// unknownMasterError returns the error for a master that a Sentinel does not monitor. To help with
+// a misspelt name, it lists the masters in the Sentinel's INFO, whose lines look like
+// master0:name=mymaster,status=ok,...
+func unknownMasterError(name string, info map[string]string) error {
+	var names []string
+	for i := 0; ; i++ {
+		fields, ok := strings.CutPrefix(info[fmt.Sprint("master", i)], "name=")
+		if !ok {
+			break
+		}
+		other, _, _ := strings.Cut(fields, ",status=")
+		names = append(names, fmt.Sprintf("%.100q", other))
+	}
+	if len(names) == 0 { // there are none, or an ACL forbids INFO
+		return fmt.Errorf("unknown master %q (this Sentinel does not monitor it)", name)
+	}
+	slices.Sort(names)
+	list := strings.Join(names[:min(len(names), maxListedMasters)], ", ")
+	if len(names) > maxListedMasters {
+		list += fmt.Sprintf(" and %d more", len(names)-maxListedMasters)
+	}
+	return fmt.Errorf("unknown master %q (this Sentinel monitors %s)", name, list)
 }
 
 // describeError describes an error for an operator.
@@ -398,15 +424,15 @@ func describeError(err error) string {
 	text := err.Error()
 	switch {
 	case strings.Contains(text, "WRONGPASS"), strings.Contains(text, "invalid password"):
-		return "the Sentinel refuses the login, see sentinel.username and sentinel.password: " + text
+		return "the Sentinel refuses the login (check sentinel.username and sentinel.password): " + text
 	case strings.Contains(text, "NOAUTH"):
-		return "the Sentinel requires a login, see sentinel.password: " + text
+		return "the Sentinel requires a login (set sentinel.password): " + text
 	case strings.Contains(text, "NOPERM"):
-		return "its ACL forbids this: " + text
+		return "the Sentinel's ACL forbids a command that holdfast uses: " + text
 	case strings.HasPrefix(text, "ERR unknown command") && strings.Contains(text, "SENTINEL"):
-		return "this is a Redis node, not a Sentinel: compare the port"
+		return "this is a Redis node, not a Sentinel; check the port in sentinel.addresses"
 	case node.IsUnreachable(err):
-		return "no answer in time" + node.Hint(err)
+		return "no reply within sentinel.timeout" + node.Hint(err)
 	}
 	return text
 }

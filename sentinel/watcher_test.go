@@ -138,19 +138,19 @@ func TestSentinelErrorMessages(t *testing.T) {
 		polls  bool // polls still succeed
 	}{
 		{"refused", func(s *redistest.ScriptedSentinel) { s.RefuseConns() }, config.Login{}, "connection refused", false},
-		{"silent", func(s *redistest.ScriptedSentinel) { s.SetSilent(true) }, config.Login{}, "no answer in time", false},
-		{"hanging", func(s *redistest.ScriptedSentinel) { s.Handle("SENTINEL REPLICAS", redistest.Hang) }, config.Login{}, "no answer in time", false},
+		{"silent", func(s *redistest.ScriptedSentinel) { s.SetSilent(true) }, config.Login{}, "no reply within sentinel.timeout", false},
+		{"hanging", func(s *redistest.ScriptedSentinel) { s.Handle("SENTINEL REPLICAS", redistest.Hang) }, config.Login{}, "no reply within sentinel.timeout", false},
 		{"half a reply", func(s *redistest.ScriptedSentinel) {
 			s.Handle("SENTINEL MASTER", redistest.PartialReply("*40\r\n$4\r\nname\r\n$8\r\nmym"))
-		}, config.Login{}, "no answer in time", false},
+		}, config.Login{}, "no reply within sentinel.timeout", false},
 		{"wrong password", func(s *redistest.ScriptedSentinel) { s.RequireAuth("", "another") }, config.Login{Password: "secret"}, "the Sentinel refuses the login", false},
 		{"no password", func(s *redistest.ScriptedSentinel) { s.RequireAuth("", "another") }, config.Login{}, "the Sentinel requires a login", false},
 		{"no permission", func(s *redistest.ScriptedSentinel) {
 			s.Handle("SENTINEL MASTER", redistest.Error("NOPERM this user has no permissions to run the 'sentinel|master' command"))
-		}, config.Login{}, "its ACL forbids this", false},
+		}, config.Login{}, "the Sentinel's ACL forbids", false},
 		{"no permission to subscribe", func(s *redistest.ScriptedSentinel) {
 			s.Handle("PSUBSCRIBE", redistest.Error("NOPERM this user has no permissions to access one of the channels used as arguments"))
-		}, config.Login{}, "its ACL forbids this", true},
+		}, config.Login{}, "the Sentinel's ACL forbids", true},
 		{"a Redis node", func(s *redistest.ScriptedSentinel) {
 			for _, command := range []string{"MYID", "GET-MASTER-ADDR-BY-NAME", "MASTER", "REPLICAS", "SENTINELS"} {
 				s.Handle("SENTINEL "+command, redistest.Error("ERR unknown command 'SENTINEL', with args beginning with: '"+command+"'"))
@@ -158,14 +158,14 @@ func TestSentinelErrorMessages(t *testing.T) {
 		}, config.Login{}, "a Redis node, not a Sentinel", false},
 		{"unknown name", func(s *redistest.ScriptedSentinel) {
 			s.Update(func(st *redistest.SentinelState) { clear(st.Masters) })
-		}, config.Login{}, `the Sentinel has no master named "mymaster"`, true},
+		}, config.Login{}, `unknown master "mymaster"`, true},
 		{"unresolvable", func(s *redistest.ScriptedSentinel) {
 			s.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = "db.invalid:6379" })
 		}, config.Login{}, "resolving db.invalid", true},
 		{"garbage", func(s *redistest.ScriptedSentinel) { s.Handle("HELLO", redistest.Raw("HTTP/1.1 400\r\n\r\n")) }, config.Login{}, "HTTP/1.1", false},
 		{"malformed reply", func(s *redistest.ScriptedSentinel) {
 			s.Handle("SENTINEL SENTINELS", redistest.Raw("*1\r\n*3\r\n:1\r\n*-1\r\n$-1\r\n"))
-		}, config.Login{}, "does not fit the command", false},
+		}, config.Login{}, "wrong type or size for the command", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newMockCluster(t, 3)
@@ -241,7 +241,7 @@ func TestHangingDNSLookups(t *testing.T) {
 	defer cancel()
 	view := f.group.Tracker("mymaster").View
 	eventually(t, "the reason mentions the pending lookup", func() bool {
-		return strings.Contains(f.group.Tracker("mymaster").Reason(), "resolving master.example: no answer yet")
+		return strings.Contains(f.group.Tracker("mymaster").Reason(), "resolving master.example: no DNS reply yet")
 	})
 	polls := s.sentinels[0].CountCommands("SENTINEL MASTER")
 	eventually(t, "the Sentinel is polled again", func() bool { return s.sentinels[0].CountCommands("SENTINEL MASTER") > polls+1 })
@@ -452,7 +452,7 @@ func TestEventFloodEndsSubscription(t *testing.T) {
 		for range 1000 {
 			s.sentinels[1].Publish("+sdown", "slave x 10.0.0.9 6379 @ mymaster 10.0.0.1 6379")
 		}
-		return strings.Contains(sentinelErrors(f.sentinelStats(s.sentinels[1].Addr())), "does not stop sending events")
+		return strings.Contains(sentinelErrors(f.sentinelStats(s.sentinels[1].Addr())), "too many events")
 	})
 	if !f.sentinelStats(s.sentinels[0].Addr()).Subscribed {
 		t.Error("the other Sentinel's subscription was closed too")
