@@ -127,6 +127,16 @@ func TestSentinelAliasCountsOnce(t *testing.T) {
 	}
 }
 
+func TestUnknownMasterErrorLimitsTheList(t *testing.T) {
+	info := make(map[string]string)
+	for i := range maxListedMasters + 2 {
+		info[fmt.Sprint("master", i)] = fmt.Sprintf("name=m%02d,status=ok,address=10.0.0.1:6379", i)
+	}
+	if got, want := unknownMasterError("x", info).Error(), `"m08", "m09" and 2 more)`; !strings.HasSuffix(got, want) {
+		t.Errorf("error = %s, want the suffix %s", got, want)
+	}
+}
+
 // Each problem with a Sentinel is reported with a clear message, and the master is served through
 // the other Sentinels.
 func TestSentinelErrorMessages(t *testing.T) {
@@ -158,7 +168,13 @@ func TestSentinelErrorMessages(t *testing.T) {
 		}, config.Login{}, "a Redis node, not a Sentinel", false},
 		{"unknown name", func(s *redistest.ScriptedSentinel) {
 			s.Update(func(st *redistest.SentinelState) { clear(st.Masters) })
-		}, config.Login{}, `unknown master "mymaster"`, true},
+		}, config.Login{}, `unknown master "mymaster" (this Sentinel does not monitor it)`, true},
+		{"misspelt name", func(s *redistest.ScriptedSentinel) {
+			s.Update(func(st *redistest.SentinelState) {
+				st.Masters["my-master"], st.Masters["cache"] = st.Masters["mymaster"], st.Masters["mymaster"]
+				delete(st.Masters, "mymaster")
+			})
+		}, config.Login{}, `unknown master "mymaster" (this Sentinel monitors "cache", "my-master")`, true},
 		{"unresolvable", func(s *redistest.ScriptedSentinel) {
 			s.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = "db.invalid:6379" })
 		}, config.Login{}, "resolving db.invalid", true},
@@ -405,6 +421,12 @@ func TestRunStopsOnCancel(t *testing.T) {
 	eventually(t, "a poll and a probe hang", func() bool {
 		return s.sentinels[1].CountCommands("SENTINEL MASTER") > polls && s.master.CountCommands("HELLO") > probes
 	})
+	// Each frame must be found now, so that a rename cannot make the check below pass trivially.
+	// watcher.subscribe is the function that pings idle subscriptions.
+	frames := []string{"holdfast/node", "sentinel.(*watcher)", "sentinel.(*watcher).subscribe+", "sentinel.(*Tracker)"}
+	for _, frame := range frames {
+		eventually(t, "a goroutine is in "+frame, func() bool { return strings.Contains(goroutineStacks(), frame) })
+	}
 	cancel()
 	select {
 	case <-done:
@@ -412,11 +434,15 @@ func TestRunStopsOnCancel(t *testing.T) {
 		t.Fatal("Run did not return")
 	}
 	eventually(t, "no goroutine is left", func() bool {
-		var stacks strings.Builder
-		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
-		return !strings.Contains(stacks.String(), "holdfast/node") && !strings.Contains(stacks.String(), "sentinel.(*watcher)") &&
-			!strings.Contains(stacks.String(), "sentinel.(*Tracker)") && !strings.Contains(stacks.String(), "sentinel.ping")
+		stacks := goroutineStacks()
+		return !slices.ContainsFunc(frames, func(frame string) bool { return strings.Contains(stacks, frame) })
 	})
+}
+
+func goroutineStacks() string {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+	return stacks.String()
 }
 
 // The address map applies to both masters and Sentinels.
