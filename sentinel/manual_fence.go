@@ -22,6 +22,13 @@ func (m *stateMachine) manualFenceReason() string {
 	return "a switchover was requested"
 }
 
+// isFencedBySwitchover reports whether the master is fenced only as part of a requested switchover:
+// by its manual fence, or by the failover that it has started.
+func (m *stateMachine) isFencedBySwitchover() bool {
+	reason := m.manualFenceReason()
+	return reason != "" && (m.reason == reason || m.activeFence() != nil)
+}
+
 // expireManualFence removes the manual fence if its deadline has passed.
 func (m *stateMachine) expireManualFence() {
 	if !m.manualFence.deadline.IsZero() && !m.now.Before(m.manualFence.deadline) {

@@ -324,7 +324,7 @@ func (t *Tracker) publish() {
 
 func (t *Tracker) logViewChange(from, to *View) {
 	e := t.log.Info()
-	if to.State == Fenced || to.State == Doubt {
+	if to.State == Doubt || to.State == Fenced && !t.machine.isFencedBySwitchover() {
 		e = t.log.Warn()
 	}
 	e = e.Stringer("from", from.State).Stringer("to", to.State).

@@ -2,6 +2,7 @@ package sentinel
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -86,6 +87,29 @@ func TestViewSinceIsPublicationTime(t *testing.T) {
 	tr.publish()
 	if v := tr.View(); v.Seq != tr.machine.view.Seq || v.Since.Before(before) {
 		t.Errorf("View %d has Since = %v, want at least %v", v.Seq, v.Since, before)
+	}
+}
+
+// A fence is logged as a warning, unless it is part of a requested switchover.
+func TestFenceLogLevel(t *testing.T) {
+	for level, requested := range map[string]bool{"info": true, "warn": false} {
+		var log strings.Builder
+		s := newScenario(t)
+		s.play("0 watch s1 s2 s3\n0 A replies master\n0 s1 s2 s3 reports A epoch 1 replicas B C\n10 wait")
+		tr := &Tracker{machine: s.m, log: zerolog.New(&log)}
+		steps := []string{"200 s1 event +elected-leader", "300 s1 event +selected-slave B"}
+		if requested {
+			steps = append([]string{"100 manual-fence until 5000"}, steps...)
+		}
+		for _, step := range steps {
+			before := s.m.view
+			s.play(step)
+			log.Reset()
+			tr.logViewChange(&before, &s.m.view)
+			if got := log.String(); !strings.Contains(got, `"level":"`+level+`"`) || !strings.Contains(got, "master is fenced") {
+				t.Errorf("after %q: log = %s, want a fence at level %s", step, got, level)
+			}
+		}
 	}
 }
 
