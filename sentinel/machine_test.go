@@ -23,8 +23,8 @@ func FuzzMachine(f *testing.F) {
 // A poll that started before a Sentinel aborted its failover does not raise the fence again.
 func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	s := newScenario(t)
-	s.play("0 watch s1\n0 A says master replicas 1\n0 s1 names A epoch 1 replicas B\n" +
-		"5000 s1 event +try-failover\n5040 s1 event +elected-leader\n5040 s1 names A epoch 1 stage select_slave replicas B\n5100 rest\n")
+	s.play("0 watch s1\n0 A replies master replicas 1\n0 s1 reports A epoch 1 replicas B\n" +
+		"5000 s1 event +try-failover\n5040 s1 event +elected-leader\n5040 s1 reports A epoch 1 failover-state select_slave replicas B\n5100 wait\n")
 	if s.m.view.State != Fenced {
 		t.Fatalf("%+v", s.m.view)
 	}
@@ -44,8 +44,8 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 func TestEarliestPromotionTime(t *testing.T) {
 	for selectedMs, want := range map[int]time.Duration{5115: minPromotionDelay, 5042: 0} {
 		s := newScenario(t)
-		s.play(fmt.Sprintf("0 watch s1\n0 A says master replicas 1\n0 s1 names A epoch 1 replicas B\n"+
-			"5040 s1 names A epoch 1 stage select_slave replicas B\n5040 s1 event +elected-leader\n%d s1 event +selected-slave B\n", selectedMs))
+		s.play(fmt.Sprintf("0 watch s1\n0 A replies master replicas 1\n0 s1 reports A epoch 1 replicas B\n"+
+			"5040 s1 reports A epoch 1 failover-state select_slave replicas B\n5040 s1 event +elected-leader\n%d s1 event +selected-slave B\n", selectedMs))
 		if got := s.m.view.Overtaken.Sub(s.now); s.m.view.State != Fenced || got != want {
 			t.Errorf("selected %d ms after the election: earliest promotion in %v; View: %+v", selectedMs-5040, got, s.m.view)
 		}

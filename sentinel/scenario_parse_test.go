@@ -39,7 +39,7 @@ func (s *scenario) hostAndPort(addr string) string {
 	return host + " " + port
 }
 
-// parseReport parses the arguments of a "names" command.
+// parseReport parses the arguments of a "reports" command.
 func (s *scenario) parseReport(words []string) report {
 	host := words[0]
 	if len(host) == 1 {
@@ -59,7 +59,7 @@ func (s *scenario) parseReport(words []string) report {
 		case "quorum":
 			i++
 			r.quorum, _ = strconv.Atoi(words[i])
-		case "stage":
+		case "failover-state":
 			i++
 			r.failoverState = words[i]
 		case "down":
@@ -69,12 +69,12 @@ func (s *scenario) parseReport(words []string) report {
 		case "id": // as with a copied sentinel.conf
 			i++
 			r.id = words[i]
-		case "stranger":
+		case "no-peers":
 			r.peers = []member{}
 		case "peer":
 			i++
 			r.peers = append(r.peers, member{addr: words[i], id: words[i]})
-		case "replicas", "still", "selected":
+		case "replicas", "still-master", "selected":
 			list = w
 		default:
 			replica := Replica{Address: s.nodeAddr(w), Flags: "slave", Role: "slave", Master: addr, LinkUp: true}
@@ -84,7 +84,7 @@ func (s *scenario) parseReport(words []string) report {
 				r.replicas = slices.Delete(r.replicas, i, i+1)
 			}
 			switch list {
-			case "still":
+			case "still-master":
 				replica.Role, replica.Master = "master", ""
 			case "selected":
 				replica.Flags = "slave,promoted"
@@ -100,24 +100,24 @@ func (s *scenario) parseReport(words []string) report {
 // parseProbeResult parses a node command.
 func (s *scenario) parseProbeResult(words []string) probeResult {
 	statuses := map[string]probeStatus{
-		"master": statusMaster, "replica": statusReplica, "loading": statusLoading, "locked": statusAuthRequired, "mute": statusRoleUnknown,
+		"master": statusMaster, "replica": statusReplica, "loading": statusLoading, "noauth": statusAuthRequired, "no-role": statusRoleUnknown,
 	}
 	p := probeResult{runID: "r1", keys: 10, offset: 100, history: replHistory{id: "d"}}
 	switch words[0] {
-	case "refuses":
+	case "refuses-connections":
 		p.status, p.reason = statusConnFailed, "connection refused"
 	case "hangs":
-		p.status, p.reason = statusTimeout, "does not answer"
-	case "says":
-		p.status, p.reason = statuses[words[1]], "says "+words[1]
+		p.status, p.reason = statusTimeout, "did not reply"
+	case "replies":
+		p.status, p.reason = statuses[words[1]], "reports "+words[1]
 		for i := 2; i+1 < len(words); i += 2 {
 			n, _ := strconv.Atoi(words[i+1])
 			switch words[i] {
-			case "run":
+			case "runid":
 				p.runID = words[i+1]
-			case "data": // replication id; "data y of x until 90" continues stream x from offset 90
+			case "replid": // replication id; "replid y replid2 x until 90" continues stream x from offset 90
 				p.history.id = words[i+1]
-			case "of":
+			case "replid2":
 				p.history.prevID = words[i+1]
 			case "until":
 				p.history.prevOffset = int64(n)
@@ -131,7 +131,7 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 				p.offset = int64(n)
 			case "replicas":
 				p.attached, p.responsive = n, n
-			case "late":
+			case "lagging":
 				p.responsive = p.attached - n
 			}
 		}

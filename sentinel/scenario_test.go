@@ -27,22 +27,24 @@ import (
 //	set release promoted|confirmed | set fence_timeout 5s | set require_quorum
 //	set demote_old_master | set lineage require | set alerts (also print alerts)
 //	host db1 A                  a host name and the node it resolves to
-//	T watch s1 s2 found s3      the configured Sentinels, then the discovered ones
-//	T s1 s2 names A epoch 1 ... what these Sentinels report from now on; options:
-//	      down, tilt, quorum 2, stage S (failover-state), replicas B C (replicas of
-//	      A), still D (a replica that reports master), selected B (to be promoted),
-//	      peer s2 (a known Sentinel; the default is all), stranger (knows no peer
-//	      and is known to none), id s1 (uses the id of another Sentinel)
-//	T s1 unaware | T s1 gone    does not monitor the master | every poll fails
-//	T A says master|replica|loading|locked|mute [run r1] [keys 5] [offset 7]
-//	      [replicas 2 [late 1]] [data y [of x until 90]] [acked 90] [info refused]
-//	T A refuses | T A hangs
+//	T watch s1 s2 discovered s3 the configured Sentinels, then the discovered ones
+//	T s1 s2 reports A epoch 1   what these Sentinels report from now on; options:
+//	      down, tilt, quorum 2, failover-state S, replicas B C (replicas of A),
+//	      still-master D (a replica that reports role:master), selected B (to be
+//	      promoted), peer s2 (a known Sentinel; the default is all), no-peers (knows
+//	      no peer and is known to none), id s1 (uses the id of another Sentinel)
+//	T s1 unknown-master         does not monitor the master
+//	T s1 unreachable            every poll fails
+//	T A replies master|replica|loading|noauth|no-role [runid r1] [keys 5] [offset 7]
+//	      [replicas 2 [lagging 1]] [replid y [replid2 x until 90]] [acked 90]
+//	      [info refused]
+//	T A refuses-connections | T A hangs
 //	T s1 event +selected-slave B
 //	T doubt                     the data path reports evidence against the View
-//	T order until U | T order over   set or remove a manual fence
-//	T order alert until U            raise the alert that precedes it
-//	T rest                      let time pass
-//	T stopped until U           this process stalls
+//	T manual-fence until U | T manual-fence off
+//	T manual-fence alert until U   raise the alert that precedes a manual fence
+//	T wait                      let time pass
+//	T stall until U             this process stalls
 //	T history                   print the failovers so far
 func TestScenarios(t *testing.T) {
 	suite.BasicOnly(t)
@@ -156,7 +158,7 @@ func (s *scenario) runCommand(words []string) {
 		var members []member
 		configured := true
 		for _, id := range words[1:] {
-			if id == "found" {
+			if id == "discovered" {
 				configured = false
 				continue
 			}
@@ -168,17 +170,17 @@ func (s *scenario) runCommand(words []string) {
 		s.m.setMembers(s.now, members)
 	case words[0] == "doubt":
 		s.m.handleDoubt(s.now, s.m.view.Seq)
-	case words[0] == "order":
+	case words[0] == "manual-fence":
 		o := manualFence{}
-		if words[1] != "over" {
+		if words[1] != "off" {
 			ms, _ := strconv.Atoi(words[len(words)-1])
 			o = manualFence{addr: s.m.addr, deadline: s.start.Add(time.Duration(ms) * time.Millisecond), alertOnly: words[1] == "alert"}
 		}
 		s.m.setManualFence(s.now, o)
 	case words[0] == "history":
 		s.printHistory()
-	case words[0] == "rest":
-	case words[0] == "stopped": // stopped until U
+	case words[0] == "wait":
+	case words[0] == "stall": // stall until U
 		ms, _ := strconv.Atoi(words[2])
 		s.now, s.probing = s.start.Add(time.Duration(ms)*time.Millisecond), nil
 		for _, a := range s.sentinels {
@@ -229,14 +231,14 @@ func (s *scenario) runSentinelCommand(words []string) {
 	for _, id := range words[:verb] {
 		a := s.sentinel(id)
 		switch words[verb] {
-		case "gone":
+		case "unreachable":
 			a.down = true
-		case "unaware":
+		case "unknown-master":
 			a.down, a.report = false, report{unknownMaster: true}
 		case "event":
 			s.m.handleEvent(s.now, s.buildEvent(id, words[verb+1:]))
 			continue
-		case "names":
+		case "reports":
 			a.down, a.report = false, s.parseReport(words[verb+1:])
 		default:
 			s.t.Fatalf("unknown Sentinel command %q", words[verb])
@@ -315,7 +317,7 @@ func (s *scenario) runDueEvents() {
 }
 
 // defaultPeers returns the peers of a Sentinel that has none scripted: all other active Sentinels
-// except those marked "stranger".
+// except those marked "no-peers".
 func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
 	for _, a := range s.sentinels {
 		if a != with && !a.nextPollAt.IsZero() && (a.report.peers == nil || len(a.report.peers) > 0) {
@@ -350,7 +352,7 @@ func (s *scenario) applyOutputs() {
 	}
 	if short := !s.m.shortAlertDeadline().IsZero(); s.printAlerts && short != s.short {
 		s.short = short
-		s.printf("short %v", short)
+		s.printf("short alert %v", short)
 	}
 	if v := s.m.view; v.Seq != s.seq {
 		s.seq = v.Seq
@@ -374,14 +376,14 @@ func (s *scenario) startDemotion(d demotion) {
 			break
 		}
 		out.demoted = true
-		p.status, p.reason = statusReplica, "says replica"
+		p.status, p.reason = statusReplica, "reports replica"
 		s.nodes[d.oldMaster] = p
 	case statusReplica:
 	default:
 		out.err = errors.New(p.reason)
 	}
 	s.demoting, s.demotionDoneAt = &out, s.now.Add(latency)
-	s.printf("tells %s to be a replica of %s", d.oldMaster, d.announcedMaster)
+	s.printf("demote %s to a replica of %s", d.oldMaster, d.announcedMaster)
 }
 
 func (s *scenario) startProbe(addr string) {
@@ -397,7 +399,7 @@ func (s *scenario) startProbe(addr string) {
 	s.probing = &p
 	if s.lastProbed != addr {
 		s.lastProbed = addr
-		s.printf("asks %s for its role", addr)
+		s.printf("probe %s", addr)
 	}
 }
 
