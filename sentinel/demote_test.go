@@ -197,8 +197,8 @@ func TestDemotionSafetyChecks(t *testing.T) {
 		want   string
 	}{
 		{"safe", func(_, _ *probeResult) {}, ""},
-		{"unrelated", func(_, newProbe *probeResult) { newProbe.history.prevID = "x" }, "the data of B do not continue those of A"},
-		{"behind", func(_, newProbe *probeResult) { newProbe.history.prevOffset = 98 }, "B has 2 bytes less than another replica of A had"},
+		{"unrelated", func(_, newProbe *probeResult) { newProbe.history.prevID = "x" }, "the data on B was not replicated from A"},
+		{"behind", func(_, newProbe *probeResult) { newProbe.history.prevOffset = 98 }, "B is missing 2 bytes that another replica of A had received"},
 		{"empty", func(_, newProbe *probeResult) { newProbe.keys = 0 }, "B is empty and A has 5 keys"},
 		{"both empty", func(oldProbe, newProbe *probeResult) { oldProbe.keys, newProbe.keys = 0, 0 }, ""},
 	} {

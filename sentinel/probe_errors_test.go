@@ -127,7 +127,7 @@ func TestSentinelWithoutTLS(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	s.TLS.Enabled = true
-	if text := describeError(s.ExplainNoReply(context.DeadlineExceeded)); text != "no answer in time (does the server use TLS? see sentinel.tls)" {
+	if text := describeError(s.ExplainNoReply(context.DeadlineExceeded)); text != "no reply within sentinel.timeout (does the server use TLS? see sentinel.tls)" {
 		t.Error(text)
 	}
 }

@@ -34,7 +34,7 @@ func TestProbe(t *testing.T) {
 		{"master", config.Login{}, func(*redistest.ScriptedNode) {}, statusMaster, "reports role:master"},
 		{"replica", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
-		}, statusReplica, "reports role:slave and follows 10.0.0.1:6379"},
+		}, statusReplica, "reports role:slave and replicates from 10.0.0.1:6379"},
 		{"replica with INFO forbidden", config.Login{}, func(n *redistest.ScriptedNode) {
 			n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", "10.0.0.1:6379" })
 			n.Handle("INFO", redistest.Error("NOPERM this user has no permissions to run the 'info' command"))

@@ -50,12 +50,12 @@ func TestResolverResolves(t *testing.T) {
 		{"172.17.0.2", "6380", "172.17.0.2:6380", ""},
 		{"172.17.0.3", "6380", "203.0.113.6:6380", ""},
 		{"inner", "6379", "10.0.0.1:6379", ""},
-		{"none", "6379", "", "resolving none: no address"},
+		{"none", "6379", "", "resolving none: no address found"},
 		{"other", "6379", "", "resolving other: no such host"},
-		{"", "6379", "", `":6379" is not an address`},
-		{"10.0.0.1", "0", "", `"10.0.0.1:0" is not an address`},
-		{"10.0.0.1", "65536", "", `"10.0.0.1:65536" is not an address`},
-		{"10.0.0.1", "x", "", `"10.0.0.1:x" is not an address`},
+		{"", "6379", "", `":6379" is not a valid address`},
+		{"10.0.0.1", "0", "", `"10.0.0.1:0" is not a valid address`},
+		{"10.0.0.1", "65536", "", `"10.0.0.1:65536" is not a valid address`},
+		{"10.0.0.1", "x", "", `"10.0.0.1:x" is not a valid address`},
 	} {
 		got, err := b.resolveMaster(t.Context(), c.host, c.port)
 		wantErr := ""
@@ -132,11 +132,11 @@ func TestSlowResolver(t *testing.T) {
 		}
 		step("known", "10.0.0.1:1", "", 0)
 		delay = 5 * time.Second / 2
-		step("slow", "", "resolving slow: no answer yet", time.Second)
-		step("slow", "", "resolving slow: no answer yet", time.Second)
+		step("slow", "", "resolving slow: no DNS reply yet", time.Second)
+		step("slow", "", "resolving slow: no DNS reply yet", time.Second)
 		step("slow", "10.0.0.1:1", "", time.Second)
 		delay = time.Hour
-		step("mute", "", "resolving mute: no answer yet", time.Second)
+		step("mute", "", "resolving mute: no DNS reply yet", time.Second)
 		<-time.After(lookupTimeout) // synctest's fake clock
 		step("mute", "", "resolving mute: i/o timeout", 0)
 		step("known", "10.0.0.1:1", "", dnsRefreshWait)
