@@ -1,39 +1,52 @@
 package doctor
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // checkProcess reports troubles of the holdfast process itself.
 func (s Snapshot) checkProcess(l *troubleList) {
 	if s.Proxy.Draining {
-		l.add("draining", "", "", "draining").markUnready()
+		l.add("draining", "", "", "draining: this process is stopping; new clients should connect to another holdfast").markUnready()
 	}
 	if s.ReloadFault != "" {
-		l.add("reload-failed", "", "", "the last reload changed nothing, because the new process could not take over: %s", s.ReloadFault)
+		l.add("reload-failed", "", "", "the last reload failed, and the old process is still serving with its configuration: %s", s.ReloadFault)
 	}
 }
 
 // boundWarnPercent is the percentage of a limit above which its usage is reported.
 const boundWarnPercent = 80
 
+// boundResources says what each of the proxy's limits applies to, by proxy.Bound.Name.
+var boundResources = map[string]string{
+	"clients":       "clients",
+	"files":         "open files",
+	"waiting_bytes": "bytes of waiting commands",
+	"unread_bytes":  "bytes of unread replies",
+	"session_bytes": "bytes of client state",
+}
+
 // checkBounds reports limits that are reached or nearly reached.
 func (s Snapshot) checkBounds(l *troubleList) {
-	limitName := "limits.max_clients or the limit of open files"
+	limitName := "limits.max_clients or the open file limit"
 	for _, b := range s.Proxy.Bounds {
 		if b.Name == "clients" && b.Key == "LimitNOFILE" {
-			limitName = "the limit of open files (LimitNOFILE=, ulimit -Hn)"
-			l.add("files-few", "", "", "%s allows only %d clients, fewer than limits.max_clients; raise that limit, or lower max_clients", limitName, b.Limit)
+			limitName = "the open file limit (LimitNOFILE=, ulimit -Hn)"
+			l.add("files-few", "", "", "%s allows only %s, fewer than limits.max_clients; raise that limit, or lower max_clients", limitName, countOf(b.Limit, "client"))
 		}
 	}
 	if s.TurnedAway > 0 {
-		l.add("clients-turned-away", "", "", "%d clients were turned away recently, because %s is reached: raise it, or look for clients that leave connections open", s.TurnedAway, limitName).
+		l.add("clients-turned-away", "", "", "holdfast recently rejected %s because %s was reached; raise the limit, or look for applications that leak connections", countOf(s.TurnedAway, "client"), limitName).
 			withCommand("holdfast clients")
 	}
 	if s.LostLines > 0 {
-		l.add("log-dropped", "", "", "%d lines of the log were dropped recently, because stderr is not read fast enough: check the program that reads it, or raise log.level", s.LostLines)
+		l.add("log-dropped", "", "", "holdfast recently dropped %s because stderr was not read fast enough; check the program that reads it, or raise log.level", countOf(s.LostLines, "log line"))
 	}
 	for _, b := range s.Proxy.Bounds {
 		if b.Limit > 0 && 100*b.Used > boundWarnPercent*b.Limit {
-			l.add("bound-near", "", b.Name, "%s: more than %d %% of the %d that %s allows are in use: raise the limit before clients are refused or closed", b.Name, boundWarnPercent, b.Limit, b.Key)
+			l.add("bound-near", "", b.Name, "more than %d%% of the limit of %d %s (%s) is in use; raise the limit before clients are refused or disconnected",
+				boundWarnPercent, b.Limit, cmp.Or(boundResources[b.Name], b.Name), b.Key)
 		}
 	}
 }
@@ -55,11 +68,11 @@ func (s Snapshot) checkListeners(l *troubleList) {
 func (s Snapshot) checkCertificates(l *troubleList) {
 	for _, listener := range s.Proxy.Listeners {
 		if listener.TLS != nil {
-			s.checkCertificate(l, listener.Address, "listener "+listener.Address+": its", listener.TLS.Expires, listener.TLS.Fault)
+			s.checkCertificate(l, listener.Address, "listener "+listener.Address+": the", listener.TLS.Expires, listener.TLS.Fault)
 		}
 	}
 	for _, c := range s.Sentinel.Certificates {
-		s.checkCertificate(l, c.Key, c.Key+": holdfast's own", c.Expires, c.Fault)
+		s.checkCertificate(l, c.Key, c.Key+": holdfast's client", c.Expires, c.Fault)
 	}
 }
 
@@ -71,11 +84,11 @@ func (s Snapshot) checkCertificate(l *troubleList, about, subject string, expire
 	switch left := expires.Sub(s.Now); {
 	case expires.IsZero():
 	case left <= 0:
-		l.add("certificate-expired", "", about, "%s TLS certificate expired at %s; replace the file, which holdfast reads without a restart", subject, expiry)
+		l.add("certificate-expired", "", about, "%s TLS certificate expired at %s; replace the file (no reload is needed)", subject, expiry)
 	case left < expiryWarnPeriod:
-		l.add("certificate-expires", "", about, "%s TLS certificate expires at %s; replace the file, which holdfast reads without a restart", subject, expiry)
+		l.add("certificate-expires", "", about, "%s TLS certificate expires at %s; replace the file (no reload is needed)", subject, expiry)
 	}
 	if loadErr != "" {
-		l.add("certificate-unusable", "", about, "%s TLS certificate was replaced by one that cannot be used, so the previous one stays in use: %s", subject, loadErr)
+		l.add("certificate-unusable", "", about, "%s TLS certificate changed on disk but cannot be loaded, so the previous one stays in use: %s", subject, loadErr)
 	}
 }

@@ -114,7 +114,7 @@ func TestLatentMisconfiguration(t *testing.T) {
 		_, port, _ := net.SplitHostPort(s)
 		d.cfg.Sentinel.Addresses[i] = net.JoinHostPort(ip, port)
 	}
-	d.waitForTroubles("announces-loopback announces "+d.Nodes[0].Addr, "sentinels-together 3 of 3 Sentinels are at "+ip)
+	d.waitForTroubles("announces-loopback announces "+d.Nodes[0].Addr, "sentinels-together 3 of 3 Sentinels run on "+ip)
 }
 
 // externalIP returns a non-loopback IPv4 address of this machine.
@@ -236,7 +236,7 @@ func TestForbiddenPromotion(t *testing.T) {
 	d = deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	d.do(d.Nodes, "ACL", "SETUSER", "lean", "on", ">word", "&*", "+ping", "+info", "+role", "+publish", "+subscribe", "+client|setname")
 	d.do(d.Sentinels, "SENTINEL", "SET", "mymaster", "auth-user", "lean", "auth-pass", "word")
-	d.waitForTroubles("promotion-forbidden user lean may not execute SLAVEOF")
+	d.waitForTroubles("promotion-forbidden user lean may not run SLAVEOF")
 }
 
 // Another program uses the listener's port, one Sentinel belongs to another cluster, and one has a

@@ -134,7 +134,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 		}
 		ln, err := net.Listen("tcp", address)
 		if err != nil {
-			l.add("listener-unbound", master, address, "cannot listen on %s %s: %v; choose another address, or end the program that uses it", key, address, node.StripAddrs(err)).
+			l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; choose another address, or stop the program that uses it", address, key, node.StripAddrs(err)).
 				withCommand("ss -ltnp")
 			return
 		}
@@ -149,7 +149,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 	}
 	if err := vip.Check(cfg.VIP); err != nil {
 		for problem := range strings.SplitSeq(err.Error(), "\n") {
-			l.add("vip-fault", "", "", "this machine, or this user, cannot own virtual addresses: %s", problem)
+			l.add("vip-fault", "", "", "cannot manage virtual addresses on this machine as this user: %s", problem)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, s
 			return err
 		})
 		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
-			l.add("rights-missing", master, s.Address, "Sentinel %s: the user %s lacks a right that \"holdfast switchover\" needs (%v)", s.Address, cfg.Sentinel.Username, err).
+			l.add("rights-missing", master, s.Address, "Sentinel %s: user %s lacks an ACL permission that \"holdfast switchover\" needs (%v)", s.Address, cfg.Sentinel.Username, err).
 				withCommand("%s ACL SETUSER %s '+sentinel|ckquorum' '+sentinel|failover'", redisCLI(s.Address), cfg.Sentinel.Username)
 		}
 	}
@@ -193,7 +193,7 @@ func (p *NodePoller) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 					return err
 				}
 				if result, err := reply.Text(); err == nil && result != "OK" {
-					addPromotionForbidden(l, n.Master, n.Address, fmt.Sprintf("their user %s may not execute %s", user, strings.Join(command, " ")))
+					addPromotionForbidden(l, n.Master, n.Address, fmt.Sprintf("their ACL user %s may not run %s; grant it that command", user, strings.Join(command, " ")))
 					return nil
 				}
 			}

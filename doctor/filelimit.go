@@ -17,12 +17,12 @@ const fileOverhead = 1000
 func CheckFileLimit(l config.Limits) (warning string) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return fmt.Sprintf("the limit of open files cannot be read: %v", err)
+		return fmt.Sprintf("cannot read the open file limit: %v", err)
 	}
 	need := 2*uint64(l.MaxClients) + fileOverhead
 	if limit.Cur >= need {
 		return ""
 	}
-	return fmt.Sprintf("limits.max_clients %d needs %d open files, but the limit is %d; raise that limit (ulimit -Hn, LimitNOFILE=), or lower max_clients",
+	return fmt.Sprintf("limits.max_clients %d needs %d open files, but the limit is %d; raise that limit (LimitNOFILE=, ulimit -Hn), or lower max_clients",
 		l.MaxClients, need, limit.Cur)
 }

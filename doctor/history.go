@@ -111,7 +111,7 @@ func (h *History) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 		}
 		delete(h.troubles, k)
 		if !e.loggedAt.IsZero() {
-			log.Info().Str("trouble", string(k.id)).Time("since", e.since).Msg("over: " + e.loggedText)
+			log.Info().Str("trouble", string(k.id)).Time("since", e.since).Msg("resolved: " + e.loggedText)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestHistoryLogsTroubles(t *testing.T) {
 		wantLog string
 	}{
 		{0, true, ""}, {2, true, ""}, {4, true, "a:1 is down"}, {5, true, ""}, {6, false, ""}, {12, true, ""}, {600, true, ""},
-		{605, true, "a:1 is down"}, {610, false, ""}, {616, false, "over: a:1 is down"}, {617, false, ""}, {700, true, ""}, {704, true, "a:1 is down"},
+		{605, true, "a:1 is down"}, {610, false, ""}, {616, false, "resolved: a:1 is down"}, {617, false, ""}, {700, true, ""}, {704, true, "a:1 is down"},
 	} {
 		out.Reset()
 		troubles := observeAt(step.elapsed, step.present)

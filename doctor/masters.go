@@ -31,10 +31,11 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkReplicas(l, m)
 	s.checkNodes(l, m)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
-		l.add("writes-unreplicated", traffic.Name, "", "master %s: %d writes were refused recently, because its replicas were too far behind (max_unreplicated) or too few (acknowledge): check the replicas and the network to them", traffic.Name, n)
+		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",
+			traffic.Name, countOf(n, "write"))
 	}
 	if m.Losses > 0 {
-		l.add("data-lost", traffic.Name, m.View.Master, "master %s came back %d times with an older or empty data set since the start", traffic.Name, m.Losses)
+		l.add("data-lost", traffic.Name, m.View.Master, "master %s restarted with an older or empty data set (%s since holdfast started); restore a backup if you need the lost data", traffic.Name, countOf(m.Losses, "time"))
 	}
 	for _, trouble := range m.Troubles {
 		l.add(ID(trouble.Kind), traffic.Name, trouble.About, "master %s: %s", traffic.Name, trouble.Text)
@@ -45,7 +46,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 // checkReplicaSelector reports troubles of listeners that serve only replicas.
 func checkReplicaSelector(l *troubleList, v sentinel.View, traffic proxy.MasterStats) {
 	if !v.Serving() {
-		trouble := l.add("replicas-unserved", v.Name, "", "%s: no replica serves the clients of listeners with role: replica (%s)", v.Name, v.Reason)
+		trouble := l.add("replicas-unserved", v.Name, "", "%s: no replica is available for listeners with role: replica (%s)", v.Name, v.Reason)
 		trouble.Since, trouble.Unready = v.Since, true
 	}
 	checkClients(l, sentinel.MasterStats{View: v}, traffic)
@@ -64,16 +65,16 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	}
 	switch {
 	case !v.Serving():
-		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(fmt.Sprintf("master %s is not serving (%s): %s", v.Name, v.State, reason), ": "))
+		trouble := l.add("master-unserved", v.Name, "", "master %s is not serving: %s", v.Name, cmp.Or(reason, fmt.Sprintf("its state is %q", v.State)))
 		trouble.Since, trouble.Unready = m.Unserved, true
 	case m.LoginRefused:
-		l.add("login-refused", v.Name, v.Master, "master %s: %s, so only the Sentinels say that it is master; correct redis.password, or its file, which holdfast reads without a restart", v.Name, strings.TrimSuffix(m.LastProbe, "."))
+		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (the file needs no reload)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
 	case !v.Proven:
-		l.add("master-unproven", v.Name, v.Master, "master %s is served because the Sentinels say so; the node has not confirmed its role: %s", v.Name, m.LastProbe)
+		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels because it could not verify the node's role: %s", v.Name, m.LastProbe)
 	}
 	if !m.Unserved.IsZero() && s.Now.Sub(m.Unserved) > m.DownAfter+maxFailoverDuration {
-		l.add("master-stuck", v.Name, "", "master %s: there was no failover in the time that one takes, and there may never be one (%s): "+
-			"start %s again, or have a Sentinel fail over", v.Name, reason, cmp.Or(v.Master, "the nodes and the Sentinels")).
+		l.add("master-stuck", v.Name, "", "master %s has been unavailable for longer than a failover takes, and may not recover automatically (%s); "+
+			"start %s again, or force a failover", v.Name, reason, cmp.Or(v.Master, "the Redis nodes and the Sentinels")).
 			withCommand("%s SENTINEL FAILOVER %s", s.sentinelCLI(v.Name), v.Name)
 	}
 }
@@ -100,17 +101,17 @@ const maxPinnedClients = 10
 func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterStats) {
 	switch {
 	case traffic.Trouble != "" && traffic.Barred && m.View.Serving():
-		l.add("clients-barred", traffic.Name, m.View.Master, "master %s: clients cannot be attached: %s", traffic.Name, traffic.Trouble).markUnready()
+		l.add("clients-barred", traffic.Name, m.View.Master, "master %s: holdfast cannot connect clients to it: %s", traffic.Name, traffic.Trouble).markUnready()
 	case traffic.Trouble != "":
-		l.add("clients-unattached", traffic.Name, m.View.Master, "master %s: some clients cannot be attached: %s", traffic.Name, traffic.Trouble)
+		l.add("clients-unattached", traffic.Name, m.View.Master, "master %s: holdfast cannot connect some clients to it: %s", traffic.Name, traffic.Trouble)
 	}
 	if reason, n := traffic.PermanentPins(); n > maxPinnedClients && 10*n > traffic.Clients {
-		l.add("clients-pinned", traffic.Name, "", "master %s: %d of %d clients keep their own connection to the master for good, because of %q", traffic.Name, n, traffic.Clients, reason).
+		l.add("clients-pinned", traffic.Name, "", "master %s: %d of %d clients permanently use their own connection to the master instead of a shared one (pin reason %q)", traffic.Name, n, traffic.Clients, reason).
 			withCommand("holdfast clients")
 	}
 	if traffic.Unexpected > 0 {
-		l.add("reply-unexpected", traffic.Name, m.View.Master, "master %s sent %d replies that no client was waiting for: this is a bug in holdfast or in the server, please report it",
-			traffic.Name, traffic.Unexpected)
+		l.add("reply-unexpected", traffic.Name, m.View.Master, "master %s sent %s that no client was waiting for; this is a bug in holdfast or in the server, please report it",
+			traffic.Name, countOf(traffic.Unexpected, "reply"))
 	}
 }
 
@@ -125,9 +126,9 @@ func ReplicaProblem(r sentinel.Replica) string {
 	case r.Sync != "" && r.Sync != "online":
 		return "is copying the whole data set"
 	case !r.LinkUp && r.Sync == "online":
-		return "has acknowledged nothing for several seconds"
+		return "has not acknowledged replication for several seconds"
 	case r.Role == "master":
-		return "says role:master" // normal for an old master for about ten seconds after a failover
+		return "reports role:master" // normal for an old master for about ten seconds after a failover
 	case !r.LinkUp:
 		return "is not linked to the master"
 	}
@@ -168,18 +169,20 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	case len(replicas) == 0 && s.anySentinelReportsDown(name):
 		// Sentinels cannot discover replicas of a master that they cannot reach.
 	case len(replicas) == 0 && m.AttachedReplicas > 0:
-		l.add("promotion-impossible", name, "", "master %s: the Sentinels list none of its %d replicas, so a failover from %s may be impossible: they find a new one within ten seconds, and hide one with replica-announced no", name, m.AttachedReplicas, m.View.Master).
+		l.add("promotion-impossible", name, "", "master %s has %s, but the Sentinels list none, so a failover from %s may be impossible; Sentinels discover a new replica within 10 s, but do not list one with replica-announced no",
+			name, countOf(m.AttachedReplicas, "replica"), m.View.Master).
 			withCommand("redis-cli -h REPLICA CONFIG SET replica-announced yes")
 	case len(replicas) == 0:
-		trouble := l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible: add one", name, m.View.Master)
+		trouble := l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; add a replica", name, m.View.Master)
 		if m.View.Serving() { // otherwise the address may not be a master
 			trouble.withCommand("redis-cli -h REPLICA REPLICAOF %s", hostPortArgs(m.View.Master))
 		}
 	case promotable == 0:
-		l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible: give one of them another priority", name, m.View.Master).
+		l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; give at least one a priority above 0", name, m.View.Master).
 			withCommand("%s CONFIG SET replica-priority 100", redisCLI(replicas[0].Address))
 	case ready == 0:
-		l.add("promotion-impossible", name, "", "master %s: none of its %d replicas could take over from %s now (%s)", name, len(replicas), m.View.Master, cmp.Or(replicas[0].Refused, ReplicaProblem(replicas[0])))
+		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)",
+			name, countOf(len(replicas), "replica"), m.View.Master, replicas[0].Address, cmp.Or(replicas[0].Refused, ReplicaProblem(replicas[0]), "has replica-priority 0"))
 	}
 	if m.View.Serving() {
 		s.checkAcknowledge(l, m)
@@ -214,23 +217,23 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 		switch {
 		case listener.Master != name || listener.Acknowledge == config.AckMaster:
 		case linked < required:
-			consequence := "only the master has them"
+			consequence := "writes succeed without confirmation"
 			if refuses {
 				consequence = "writes are refused"
 			}
-			l.add("acknowledge-short", name, listener.Address, "listener %s: %d replicas must confirm each write (acknowledge), and %d follow master %s: %s; start the missing replicas, or lower acknowledge",
-				listener.Address, required, linked, name, consequence).
+			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; start the missing replicas, or lower acknowledge",
+				listener.Address, countOf(required, "replica"), name, countOf(linked, "linked replica"), consequence).
 				withCommand("%s INFO replication", redisCLI(m.View.Master))
 		case linked == required && refuses:
-			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %d replicas must confirm each (acknowledge), and there would be %d until the old master is back; add one, or set acknowledge_without to continue",
-				listener.Address, name, required, linked-1)
+			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
+				listener.Address, name, countOf(required, "replica"), linked-1)
 		case unequal && 0 < n && n < len(m.Replicas):
-			l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities, so after a crash one may be promoted that is not among the %d that confirm each write (acknowledge): "+
-				"give them the same replica-priority, or set acknowledge to all", listener.Address, name, n).
+			l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and only %d must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes; "+
+				"give all replicas the same replica-priority", listener.Address, name, n).
 				withCommand("redis-cli -h REPLICA CONFIG SET replica-priority 100")
 		case unlisted > 0 && 0 < n && n < linked:
-			l.add("acknowledge-unequal", name, listener.Address, "listener %s: the Sentinels do not list %d of the replicas of master %s (replica-announced no), so their priority is unknown: one of them may confirm a write (acknowledge), "+
-				"and after a crash another be promoted that lacks it; announce them, or set acknowledge to all", listener.Address, unlisted, name).
+			l.add("acknowledge-unequal", name, listener.Address, "listener %s: master %s has %s of unknown priority that the Sentinels do not list (replica-announced no), so a failover may promote a replica that lacks confirmed writes (acknowledge); "+
+				"announce all replicas and give them the same replica-priority", listener.Address, name, countOf(unlisted, "replica")).
 				withCommand("redis-cli -h REPLICA CONFIG SET replica-announced yes")
 		}
 	}
@@ -258,29 +261,29 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 	name, reason := m.View.Name, ReplicaProblem(r)
 	switch currentAddr := currentAddress(m, r); {
 	case currentAddr != "":
-		l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node now has the address %s: after a failover to it they would make it a replica of itself; have them forget the old address", r.Address, name, currentAddr).
+		l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node's address is now %s, so after promoting it they would make it a replica of itself; reset each Sentinel in turn to remove the old address", r.Address, name, currentAddr).
 			withCommand("%s SENTINEL RESET %s", s.sentinelCLI(name), name)
 	case isDown(r) && r.LinkUp:
-		l.add("replica-down", name, r.Address, "replica %s of %s follows the master, but does not answer the Sentinels, so they cannot promote it: check the address that it announces (replica-announce-ip, replica-announce-port), its password (sentinel auth-pass), and the firewall between them", r.Address, name)
+		l.add("replica-down", name, r.Address, "replica %s of %s is linked to the master but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
 	case isDown(r):
-		l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels: start it, or make the Sentinels forget it", r.Address, name).
+		l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it or, if it is gone permanently, reset each Sentinel in turn", r.Address, name).
 			withCommand("%s SENTINEL RESET %s", s.sentinelCLI(name), name)
 	case !m.View.Serving():
 		// Without a master no replica is linked, so this is not the replica's problem.
 	case r.Sync != "" && r.Sync != "online":
-		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot take over before that is finished", r.Address, name, reason)
+		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot be promoted until it has finished", r.Address, name, reason)
 	case !r.LinkUp && r.Sync == "online":
-		l.add("replica-lagging", name, r.Address, "replica %s of %s %s: the replica hangs, or the network between it and the master is down", r.Address, name, reason)
+		l.add("replica-lagging", name, r.Address, "replica %s of %s %s; check whether it hangs, and its network link to the master", r.Address, name, reason)
 	case !r.LinkUp && r.Role != "master":
 		if n := s.findNode(r.Address); n.Stranger == m.View.Master {
-			l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master, which refuses the replica's masterauth (%s): set it to the master's password", r.Address, name, n.Estrange).
+			l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master, which refuses its login (%s); set the replica's masterauth to the master's password", r.Address, name, n.Estrange).
 				withCommand("%s CONFIG SET masterauth PASSWORD", redisCLI(r.Address))
 			return
 		}
-		l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master: the replica's log says why", r.Address, name).
+		l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master; see the replica's log for the cause", r.Address, name).
 			withCommand("%s INFO replication", redisCLI(r.Address))
 	case r.Lag > maxLagBytes:
-		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind: a failover to it would lose that data", r.Address, name, maxLagBytes>>20)
+		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind, so a failover to it would lose that data", r.Address, name, maxLagBytes>>20)
 	}
 }
 
@@ -303,18 +306,18 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 		switch {
 		case n.Master != name:
 		case n.Refused && n.Address != m.View.Master:
-			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s): holdfast could not serve clients after a failover to it; correct redis.password, or its file, which holdfast reads without a restart",
+			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (the file needs no reload)",
 				n.Address, name, n.Fault)
 		case n.Fault != "" && n.Address != m.View.Master && !s.justFailedOver(m) && !slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isDown(r) }):
-			l.add("node-unreachable", name, n.Address, "holdfast cannot reach replica %s of %s (%s), but the Sentinels can: holdfast could not serve clients after a failover to it; check the firewall, or sentinel.address_map",
+			l.add("node-unreachable", name, n.Address, "the Sentinels reach replica %s of %s, but holdfast does not (%s), so clients would not be served after a failover to it; check the firewall and sentinel.address_map",
 				n.Address, name, n.Fault)
 		case n.Address == m.View.Master && noPersistence:
-			l.add("restart-empties", name, n.Address, "master %s: %s has no persistence: if it restarts before the Sentinels notice, it is empty, and then its replicas are, too: "+
-				"turn on appendonly, or delay the restart by more than down-after-milliseconds", name, n.Address).
+			l.add("restart-empties", name, n.Address, "master %s: %s has no persistence, so if it restarts before the Sentinels notice, it and its replicas lose all data; "+
+				"turn on appendonly, or delay restarts by more than down-after-milliseconds", name, n.Address).
 				withCommand("%s CONFIG SET appendonly yes", redisCLI(n.Address))
 		case n.Address == m.View.Master && n.Settings["appendonly"] == "no":
-			l.add("restart-loses", name, n.Address, "master %s: %s saves only snapshots: if it crashes and restarts before the Sentinels notice, all writes since the last snapshot are lost, "+
-				"on its replicas too, and in spite of acknowledge: turn on appendonly, or delay the restart by more than down-after-milliseconds", name, n.Address).
+			l.add("restart-loses", name, n.Address, "master %s: %s saves only snapshots, so if it crashes and restarts before the Sentinels notice, it and its replicas lose all writes since the last snapshot, "+
+				"even with acknowledge; turn on appendonly, or delay restarts by more than down-after-milliseconds", name, n.Address).
 				withCommand("%s CONFIG SET appendonly yes", redisCLI(n.Address))
 		}
 	}
@@ -334,26 +337,26 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 		l.add("writes-refused", name, n.Address, "master %s: %s refuses all writes: %s", name, n.Address, n.NoWrites)
 	}
 	if n.Unsaved {
-		l.add("save-failed", name, n.Address, "%s of %s could not write its data to disk: a restart would lose them; check its log, its directory and the space there", n.Address, name).
+		l.add("save-failed", name, n.Address, "node %s of %s failed to save its data to disk, so a restart would lose the unsaved writes; check its log, its data directory (dir) and the free disk space", n.Address, name).
 			withCommand("%s INFO persistence", redisCLI(n.Address))
 	}
 	if n.Estrange != "" {
-		l.add("masterauth-refused", name, n.Address, "%s of %s would get no link to %s, which refuses its masterauth (%s): after a failover or an interruption it would be lost as a replica; set masterauth to the nodes' password",
+		l.add("masterauth-refused", name, n.Address, "node %s of %s could not replicate from %s after a failover or a reconnect, because that node refuses its login (%s); set masterauth to the nodes' password",
 			n.Address, name, n.Stranger, n.Estrange).
 			withCommand("%s CONFIG SET masterauth PASSWORD", redisCLI(n.Address))
 	}
 	if len(n.Missing) > 0 {
-		addPromotionForbidden(l, name, n.Address, "it has no command "+strings.Join(n.Missing, ", ")+" (rename-command), unless \"sentinel rename-command\" tells them another name")
+		addPromotionForbidden(l, name, n.Address, "rename-command has renamed or disabled "+strings.Join(n.Missing, ", ")+"; undo that, unless the Sentinels have the new name (\"sentinel rename-command\")")
 	}
 	if !isMaster && n.Settings["replica-read-only"] == "no" {
-		l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, which the master does not get: its data may differ", n.Address, name).
+		l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, so its data may differ from the master's; set replica-read-only yes", n.Address, name).
 			withCommand("%s CONFIG SET replica-read-only yes", redisCLI(n.Address))
 	}
 	if isMaster || m.Replicas[i].Priority == 0 {
 		return // the remaining checks apply only to promotable replicas
 	}
 	if len(n.Unknown) > 0 {
-		l.add("users-differ", name, n.Address, "replica %s of %s lacks users of the master, or has other passwords for them (%s): after a failover to it they could not log in; replicas do not copy users, so create them there, too",
+		l.add("users-differ", name, n.Address, "replica %s of %s lacks some of the master's ACL users or has different passwords for them (%s), so their logins would fail after a failover to it; Redis does not replicate users, so create them on every node",
 			n.Address, name, strings.Join(n.Unknown, ", ")).
 			withCommand("%s ACL LIST", redisCLI(m.View.Master))
 	}
@@ -361,12 +364,12 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 		l.add("replica-smaller", name, n.Address, "replica %s of %s would refuse clients after a failover to it: %s", n.Address, name, reason)
 	}
 	if n.Overfull {
-		l.add("writes-stop", name, n.Address, "replica %s of %s has more data than its maxmemory allows: after a failover to it, it would delete some or refuse all writes; give it as much as the master", n.Address, name).
+		l.add("writes-stop", name, n.Address, "replica %s of %s has more data than its maxmemory allows, so after a failover to it, it would evict keys or refuse all writes; give it the same maxmemory as the master", n.Address, name).
 			withCommand("%s CONFIG GET maxmemory", redisCLI(m.View.Master))
 	}
 	if required, _ := strconv.Atoi(n.Settings["min-replicas-to-write"]); required >= linked {
-		l.add("writes-stop", name, n.Address, "replica %s of %s would refuse all writes after a crash of the master: it requires %d replicas (min-replicas-to-write), and would have %d until the old master is back; add one, or lower that setting",
-			n.Address, name, required, linked-1).
+		l.add("writes-stop", name, n.Address, "replica %s of %s would refuse all writes if promoted after a crash: it requires %s (min-replicas-to-write), but would have %d until the old master is back; add a replica, or lower that setting",
+			n.Address, name, countOf(required, "replica"), linked-1).
 			withCommand("%s CONFIG SET min-replicas-to-write %d", redisCLI(n.Address), linked-1)
 	}
 }
@@ -379,16 +382,16 @@ func capacityShortfall(n, master Node) string {
 	needed, _ := strconv.Atoi(master.Settings["databases"])
 	switch {
 	case 0 < maxClients && maxClients < master.Clients:
-		return fmt.Sprintf("its maxclients is %d, and the master has %d clients (a low limit for open files lowers maxclients, too)", maxClients, master.Clients)
+		return fmt.Sprintf("its maxclients is %d, but the master has %d clients; raise maxclients and the open file limit, which caps it", maxClients, master.Clients)
 	case 0 < databases && databases < needed:
-		return fmt.Sprintf("it has %d databases, and the master %d", databases, needed)
+		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", countOf(databases, "database"), needed)
 	}
 	return ""
 }
 
 // addPromotionForbidden reports a node that the Sentinels cannot promote or demote.
 func addPromotionForbidden(l *troubleList, master, addr, reason string) {
-	l.add("promotion-forbidden", master, addr, "the Sentinels cannot make %s of %s master or replica: %s", addr, master, reason)
+	l.add("promotion-forbidden", master, addr, "the Sentinels cannot promote or demote node %s of %s: %s", addr, master, reason)
 }
 
 // hostPortArgs converts host:port to two shell arguments.

@@ -134,8 +134,8 @@ func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 		Replicas: []sentinel.Replica{{Address: "b:1", Role: "master", Sync: "wait_bgsave"}, {Address: "c:1", Role: "master", Sync: "online"}},
 	}}}, Proxy: proxy.Stats{Masters: []proxy.MasterStats{{Name: "mymaster"}}}}
 	for id, want := range map[ID]string{
-		"replica-syncing": "replica b:1 of mymaster is copying the whole data set and cannot take over before that is finished",
-		"replica-lagging": "replica c:1 of mymaster has acknowledged nothing for several seconds: the replica hangs, or the network between it and the master is down",
+		"replica-syncing": "replica b:1 of mymaster is copying the whole data set and cannot be promoted until it has finished",
+		"replica-lagging": "replica c:1 of mymaster has not acknowledged replication for several seconds; check whether it hangs, and its network link to the master",
 	} {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.ID == id && t.Text == want }) {
 			t.Errorf("no %s trouble with text %q:\n%s", id, want, Format(troubles))
@@ -153,9 +153,9 @@ func TestUnannouncedReplicas(t *testing.T) {
 	}{
 		{config.AckAll, 1, 2, "no trouble"},
 		{2, 1, 2, "no trouble"},
-		{3, 1, 2, "and 2 follow"},
+		{3, 1, 2, "has 2 linked replicas"},
 		{1, 1, 2, "[acknowledge-unequal]"},
-		{1, 0, 1, "list none of its 1 replicas"},
+		{1, 0, 1, "has 1 replica, but the Sentinels list none"},
 	} {
 		m := sentinel.MasterStats{View: sentinel.View{Name: "m", State: sentinel.Serving, Master: "a:1"}, AttachedReplicas: c.attached,
 			Replicas: slices.Repeat([]sentinel.Replica{{Address: "b:1", LinkUp: true, Priority: 100}}, c.listed)}
@@ -167,5 +167,38 @@ func TestUnannouncedReplicas(t *testing.T) {
 		if got := Format(l.troubles); len(l.troubles) > 1 || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
+	}
+}
+
+// A master that no Sentinel monitors is reported once. If some Sentinel monitors it, each of the
+// others is reported.
+func TestUnmonitoredMaster(t *testing.T) {
+	for _, c := range []struct {
+		known []bool   // by Sentinel
+		want  []string // the start of each sentinel-no-master text
+	}{
+		{[]bool{false, false, false}, []string{"Sentinels a:1, b:1, c:1 do not monitor"}},
+		{[]bool{false, true, false}, []string{"Sentinel a:1 does not monitor", "Sentinel c:1 does not monitor"}},
+		{[]bool{false}, []string{"Sentinel a:1 does not monitor"}},
+		{[]bool{true, true, true}, nil},
+	} {
+		s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{View: sentinel.View{Name: "m"}}}}}
+		for i, known := range c.known {
+			s.Sentinel.Sentinels = append(s.Sentinel.Sentinels,
+				sentinel.SentinelStats{Address: []string{"a:1", "b:1", "c:1"}[i], Connected: true, Masters: []sentinel.Report{{Name: "m", Known: known}}})
+		}
+		troubles := s.Troubles()
+		if !slices.EqualFunc(troubles, c.want, func(t Trouble, want string) bool {
+			return t.ID == "sentinel-no-master" && t.Master == "m" && strings.HasPrefix(t.Text, want)
+		}) {
+			t.Errorf("monitored %v: want %q, got:\n%s", c.known, c.want, Format(troubles))
+		}
+	}
+}
+
+func TestCountOf(t *testing.T) {
+	got := []string{countOf(0, "replica"), countOf(1, "replica"), countOf(1, "reply"), countOf(2, "reply")}
+	if want := []string{"0 replicas", "1 replica", "1 reply", "2 replies"}; !slices.Equal(got, want) {
+		t.Errorf("countOf = %q, want %q", got, want)
 	}
 }

@@ -279,7 +279,7 @@ func (p *NodePoller) masterauthError(ctx context.Context, addr string, login con
 	case err == nil || !node.Refused(err):
 		return ""
 	case login.Password == "":
-		return "there is none"
+		return "masterauth is not set"
 	}
 	return err.Error()
 }

@@ -41,9 +41,9 @@ func (s Snapshot) checkOpenListeners(l *troubleList) {
 		}
 		where := ""
 		if addr.Addr() == netip.IPv6Unspecified() {
-			where = " on all addresses, IPv4 and IPv6"
+			where = " (all addresses, IPv4 and IPv6)"
 		}
-		l.add("listener-open", listener.Master, listener.Address, "listener %s is reachable from the network%s, and nobody has to log in, because %s%s: %s, require client certificates (tls.client_ca_file), or listen on 127.0.0.1",
+		l.add("listener-open", listener.Master, listener.Address, "listener %s is reachable from the network%s and requires no login, because %s%s; %s, require client certificates (tls.client_ca_file), or listen on 127.0.0.1",
 			listener.Address, where, reason, bypassedProtections(nodes), remedy)
 	}
 }
@@ -84,7 +84,7 @@ func bypassedProtections(nodes []Node) string {
 			}
 		}
 		if n.ViaLoopback && len(protections) > 0 {
-			return fmt.Sprintf("; holdfast reaches %s over loopback, so every client counts as local there, which defeats %s", n.Address, strings.Join(protections, ", "))
+			return fmt.Sprintf("; holdfast connects to %s over loopback, so Redis treats every client as local, which bypasses %s", n.Address, strings.Join(protections, ", "))
 		}
 	}
 	return ""

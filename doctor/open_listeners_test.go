@@ -76,7 +76,7 @@ func TestOpenListenerWithRealNodes(t *testing.T) {
 		t.Errorf("protected mode is reported although it is off: %s", got)
 	}
 	d.do(d.Nodes, "CONFIG", "SET", "protected-mode", "yes")
-	check("protected mode", "defeats Redis' protected mode,")
+	check("protected mode", "bypasses Redis' protected mode,")
 
 	d.do(d.Nodes, "ACL", "SETUSER", "few", "on", ">secret", "~*", "+@all", "-acl", "-config")
 	d.do(d.Nodes, "ACL", "SETUSER", "all", "on", ">secret", "~*", "+@all")

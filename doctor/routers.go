@@ -17,23 +17,23 @@ func (s Snapshot) checkRouters(l *troubleList) {
 	for _, r := range s.Routers {
 		for _, a := range r.Addresses {
 			if !slices.ContainsFunc(s.Proxy.Listeners, func(listener proxy.ListenerStats) bool { return listensOn(listener.Address, a) }) {
-				l.add("vip-unserved", "", r.Name, "vip %s: no listener accepts clients at %s: set listeners[].address to %s, or to all addresses (0.0.0.0)", r.Name, a, a)
+				l.add("vip-unserved", "", r.Name, "vip %s: no listener accepts clients on %s; set listeners[].address to that address, or to 0.0.0.0 for all addresses", r.Name, a)
 			}
 		}
 		if r.State == vip.Fault {
-			l.add("vip-fault", "", r.Name, "vip %s: this node cannot own %s: %s", r.Name, strings.Trim(fmt.Sprint(r.Addresses), "[]"), r.Why)
+			l.add("vip-fault", "", r.Name, "vip %s: this machine cannot own %s: %s", r.Name, strings.Trim(fmt.Sprint(r.Addresses), "[]"), r.Why)
 		}
 		if r.State != vip.Fault && r.Shortcoming != "" {
-			l.add("vip-unfit", "", r.Name, "vip %s: this node is %s and %s: %s", r.Name, r.State, r.Standing, r.Shortcoming)
+			l.add("vip-unfit", "", r.Name, "vip %s: this machine cannot fully serve clients (VRRP state: %s, standing: %s): %s", r.Name, r.State, r.Standing, r.Shortcoming)
 		}
 		if reason := legible.Counts(r.Rejected); reason != "" {
-			l.add("vip-rejected", "", r.Name, "vip %s: adverts were rejected since the start (%s): their sender may own the addresses at the same time as another node", r.Name, reason)
+			l.add("vip-rejected", "", r.Name, "vip %s: holdfast has rejected VRRP adverts since it started (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, reason)
 		}
 		if reason := legible.Counts(r.Alarms); reason != "" {
-			l.add("vip-alarm", "", r.Name, "vip %s: alarms since the start: %s", r.Name, reason)
+			l.add("vip-alarm", "", r.Name, "vip %s: VRRP conflicts were detected since holdfast started (count by kind: %s); see the log for details", r.Name, reason)
 		}
 		if reason := legible.Counts(r.Failures); reason != "" {
-			l.add("vip-failure", "", r.Name, "vip %s: operations that the system has refused since the start: %s", r.Name, reason)
+			l.add("vip-failure", "", r.Name, "vip %s: network operations have failed since holdfast started (count by operation: %s); see the log for the errors", r.Name, reason)
 		}
 	}
 }

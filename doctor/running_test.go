@@ -85,7 +85,7 @@ func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 	killed := time.Now()
 	r.Nodes[0].Kill()
 	first := r.waitForTrouble("master-unserved", r.Nodes[0].Addr)
-	r.waitForTrouble("failover-abandoned", "because no replica may be promoted")
+	r.waitForTrouble("failover-abandoned", "because no replica is eligible")
 	if now := r.waitForTrouble("master-unserved", ""); !now.Since.Equal(first.Since) || now.Since.Before(killed) {
 		t.Errorf("Since = %v, want the initial value %v, after the kill", now.Since, first.Since)
 	}
@@ -129,9 +129,9 @@ func TestServerFailuresWhileServing(t *testing.T) {
 	if err := r.Nodes[0].Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
-	r.waitForTrouble("data-lost", "came back")
+	r.waitForTrouble("data-lost", "restarted with an older or empty data set (1 time ")
 	r.do(r.Nodes[:1], "CONFIG", "SET", "requirepass", "newer")
-	r.waitForTrouble("login-refused", "only the Sentinels say that it is master")
+	r.waitForTrouble("login-refused", "cannot verify the node's role")
 }
 
 // Clients pin their connections and then exceed limits.max_clients.
@@ -165,11 +165,11 @@ func TestNoReplicaServes(t *testing.T) {
 	d.cfg.Listeners = append(d.cfg.Listeners, replicaListener)
 	d.do(d.Nodes[1:2], "CONFIG", "SET", "replica-priority", "1")
 	r := d.startHoldfast()
-	r.waitForTrouble("acknowledge-unequal", "the 1 that confirm")
+	r.waitForTrouble("acknowledge-unequal", "only 1 must confirm")
 	r.Nodes[1].Kill()
 	r.Nodes[2].Kill()
 	r.waitForTrouble("replicas-unserved", "role: replica")
-	r.waitForTrouble("acknowledge-short", "0 follow master")
+	r.waitForTrouble("acknowledge-short", "has 0 linked replicas")
 }
 
 // The master, or something on the way to it, sends a reply that belongs to no command.

@@ -16,28 +16,29 @@ import (
 
 // checkSentinels reports the troubles of each Sentinel.
 func (s Snapshot) checkSentinels(l *troubleList) {
+	unmonitored := s.checkUnmonitoredMasters(l)
 	for _, sn := range s.Sentinel.Sentinels {
 		reported := false
 		for _, r := range sn.Masters {
-			reported = checkAnnouncedMaster(l, sn, r) || reported
+			reported = unmonitored[r.Name] || checkAnnouncedMaster(l, sn, r) || reported
 		}
 		switch {
 		case !sn.Connected && sn.Error != "" && !sn.Configured:
-			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s, which others name, does not answer: %s; start it, or let holdfast reach it (sentinel.address_map): a planned failover that it leads could lose writes",
+			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map)",
 				sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "":
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, or remove it from sentinel.addresses", sn.Address, sn.Error)
 		case !sn.Connected:
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s has not answered yet", sn.Address)
 		case sn.Error != "" && !reported:
-			l.add("sentinel-partial", "", sn.Address, "Sentinel %s answers only some questions: %s", sn.Address, sn.Error)
+			l.add("sentinel-partial", "", sn.Address, "Sentinel %s is connected, but some queries fail: %s", sn.Address, sn.Error)
 		}
 		if sn.Connected && !sn.Subscribed && sn.EventError != "" {
-			l.add("sentinel-deaf", "", sn.Address, "Sentinel %s is polled, but its events do not arrive: %s", sn.Address, sn.EventError)
+			l.add("sentinel-deaf", "", sn.Address, "holdfast receives no events from Sentinel %s and relies on polling it: %s", sn.Address, sn.EventError)
 		}
 		if sn.Tilt {
-			l.add("sentinel-tilt", "", sn.Address, "Sentinel %s is in TILT and takes no part in a failover, because its clock jumped or its machine stood still; "+
-				"TILT ends 30 s after the last jump", sn.Address)
+			l.add("sentinel-tilt", "", sn.Address, "Sentinel %s is in TILT mode and takes no part in failovers, because its clock jumped or its process stalled; "+
+				"TILT ends after 30 s without another jump or stall", sn.Address)
 		}
 		for _, m := range s.Sentinel.Masters {
 			if !s.justFailedOver(m) {
@@ -47,23 +48,46 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 	}
 }
 
+// checkUnmonitoredMasters reports each master that none of several connected Sentinels monitors,
+// once instead of once per Sentinel. It returns the names of those masters.
+func (s Snapshot) checkUnmonitoredMasters(l *troubleList) map[string]bool {
+	unmonitored := make(map[string]bool)
+	for _, m := range s.Sentinel.Masters {
+		name := m.View.Name
+		var addrs []string
+		for _, sn := range s.Sentinel.Sentinels {
+			if sn.Connected && slices.ContainsFunc(sn.Masters, func(r sentinel.Report) bool { return r.Name == name }) {
+				addrs = append(addrs, sn.Address)
+			}
+		}
+		if len(addrs) > 1 && len(s.masterReports(name)) == 0 {
+			unmonitored[name] = true
+			l.add("sentinel-no-master", name, "", "Sentinels %s do not monitor a master named %q; "+unmonitoredRemedy, strings.Join(addrs, ", "), name).
+				withCommand("%s SENTINEL MASTERS", redisCLI(addrs[0]))
+		}
+	}
+	return unmonitored
+}
+
+const unmonitoredRemedy = `correct listeners[].master if it is misspelt (SENTINEL MASTERS lists the names), or add "sentinel monitor" to sentinel.conf`
+
 // checkAnnouncedMaster reports problems with the master address that a Sentinel announces. It
 // returns true if the problem leaves no address to dial.
 func checkAnnouncedMaster(l *troubleList, sn sentinel.SentinelStats, r sentinel.Report) bool {
 	switch {
 	case !sn.Connected:
 	case !r.Known:
-		l.add("sentinel-no-master", r.Name, sn.Address, "Sentinel %s has no master called %s: listeners[].master is misspelt, or \"sentinel monitor\" is missing in the configuration of that Sentinel", sn.Address, r.Name).
+		l.add("sentinel-no-master", r.Name, sn.Address, "Sentinel %s does not monitor a master named %q; "+unmonitoredRemedy, sn.Address, r.Name).
 			withCommand("%s SENTINEL MASTERS", redisCLI(sn.Address))
 		return true
 	case r.Own:
-		l.add("announces-holdfast", r.Name, sn.Address, "Sentinel %s announces %s as the master %s, but that is holdfast's own listener: "+
+		l.add("announces-holdfast", r.Name, sn.Address, "Sentinel %s announces %s as master %s, but that is holdfast's own listener; "+
 			"make the Sentinel monitor the address of the Redis node, or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
 			withCommand("%s SENTINEL REMOVE %s; %[1]s SENTINEL MONITOR %[2]s HOST PORT QUORUM", redisCLI(sn.Address), r.Name)
 		return true
 	case isLoopback(r.Announced) && isLoopback(r.Address) && !isLoopback(sn.Address):
-		l.add("announces-loopback", r.Name, sn.Address, "Sentinel %s announces %s as the master %s, which only programs on that machine can use: "+
-			"make the Sentinel monitor an address that other machines reach, or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
+		l.add("announces-loopback", r.Name, sn.Address, "Sentinel %s announces %s as master %s, but other machines cannot reach a loopback address; "+
+			"make the Sentinel monitor the node's network address, or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
 			withCommand("%s SENTINEL REMOVE %s; %[1]s SENTINEL MONITOR %[2]s HOST PORT QUORUM", redisCLI(sn.Address), r.Name)
 	}
 	return false
@@ -86,12 +110,12 @@ func checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m sentinel.Mast
 	v := m.View
 	for _, r := range sn.Masters {
 		if r.Name == v.Name && sn.Connected && r.Known && r.Address != "" && v.Serving() && (r.Address != v.Master || r.Epoch < v.Epoch) {
-			l.add("sentinel-disagrees", v.Name, sn.Address, "Sentinel %s names %s as %s in epoch %d, but holdfast serves %s in epoch %d; if that lasts, make the Sentinel ask the others again",
+			l.add("sentinel-disagrees", v.Name, sn.Address, "Sentinel %s reports %s as master %s (epoch %d), but holdfast uses %s (epoch %d); if this persists, reset that Sentinel",
 				sn.Address, r.Address, v.Name, r.Epoch, v.Master, v.Epoch).
 				withCommand("%s SENTINEL RESET %s", redisCLI(sn.Address), v.Name)
 		}
 		if r.Name == v.Name && sn.Connected && v.Serving() && v.Proven && r.Address == v.Master && strings.Contains(r.Flags, "_down") {
-			l.add("sentinel-blind", v.Name, sn.Address, "Sentinel %s considers the master %s down, though %s answers holdfast: compare its \"sentinel auth-pass\" and \"auth-user\" with the node's password, and check the firewall between them",
+			l.add("sentinel-blind", v.Name, sn.Address, "Sentinel %s considers master %s down, although %s answers holdfast; check the Sentinel's login for that node (\"sentinel auth-user\", \"sentinel auth-pass\") and the firewall between them",
 				sn.Address, v.Name, v.Master).
 				withCommand("%s SENTINEL SET %s auth-pass PASSWORD", redisCLI(sn.Address), v.Name)
 		}
@@ -139,30 +163,30 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	minQuorum := slices.MinFunc(reports, func(a, b masterReport) int { return cmp.Compare(a.Quorum, b.Quorum) }).Quorum
 	switch {
 	case minQuorum > known:
-		l.add("sentinels-missing", name, "", "master %s: the quorum is %d, but the number of Sentinels is %d, so no failover is possible: lower the quorum at each, or add Sentinels", name, minQuorum, known).
+		l.add("sentinels-missing", name, "", "master %s has a quorum of %d but only %s, so no failover is possible; lower the quorum on each Sentinel, or add Sentinels", name, minQuorum, countOf(known, "Sentinel")).
 			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
 	case m.SightedSentinels < needed:
-		l.add("sentinels-missing", name, "", "master %s: %d of %d Sentinels answer, but a failover needs %d: start the others, or let holdfast reach them",
-			name, m.SightedSentinels, known, needed).
+		l.add("sentinels-missing", name, "", "master %s: holdfast reaches %d of %s, but a failover needs %d; start the others, or make them reachable from holdfast",
+			name, m.SightedSentinels, countOf(known, "Sentinel"), needed).
 			withCommand("%s SENTINEL SENTINELS %s", redisCLI(reports[0].sentinelAddr), name)
 	}
 	checkSentinelLinks(l, name, needed, reports)
 	switch {
 	case known == 1:
-		l.add("sentinels-few", name, "", "master %s has 1 Sentinel: if it fails, no failover is possible; run three, on three machines", name)
+		l.add("sentinels-few", name, "", "master %s has only 1 Sentinel, so no failover is possible if it fails; run three, on three machines", name)
 	case known == 2:
-		l.add("sentinels-few", name, "", "master %s has 2 Sentinels: if one fails, no failover is possible; add one, on a third machine", name)
+		l.add("sentinels-few", name, "", "master %s has only 2 Sentinels, so no failover is possible if one fails; add one, on a third machine", name)
 	case needed >= known && minQuorum <= known:
-		l.add("quorum-all", name, "", "master %s: a failover needs all %d Sentinels, so one dead Sentinel prevents it: lower the quorum at each", name, known).
+		l.add("quorum-all", name, "", "master %s: the quorum requires all %d Sentinels, so no failover is possible if one fails; lower the quorum on each Sentinel", name, known).
 			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
 	case known%2 == 0:
-		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which tolerate no more failures than %d do: add one, or remove one", name, known, known-1)
+		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which tolerate no more failures than %d would; add or remove one", name, known, known-1)
 	}
 	if host, n := busiestHost(reports); n > 1 && known > 2 && known-n < needed {
-		l.add("sentinels-together", name, "", "master %s: %d of %d Sentinels are at %s: if that machine fails, the others cannot elect a leader, and no failover is possible; run them on three machines", name, n, known, host)
+		l.add("sentinels-together", name, "", "master %s: %d of %d Sentinels run on %s, so if that machine fails, the others cannot elect a leader for a failover; spread them over three machines", name, n, known, host)
 	}
 	if slices.ContainsFunc(reports, func(r masterReport) bool { return r.Quorum != reports[0].Quorum }) {
-		l.add("quorum-differs", name, "", "master %s: the Sentinels have different quorums (%s): set the same at each", name,
+		l.add("quorum-differs", name, "", "master %s: the Sentinels have different quorums (%s); set the same quorum on each", name,
 			formatPerSentinel(reports, func(r masterReport) string { return fmt.Sprint(r.Quorum) })).
 			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
 	}
@@ -196,26 +220,26 @@ func checkSentinelLinks(l *troubleList, name string, needed int, reports []maste
 		}
 		maxReachable = max(maxReachable, len(reports)-len(unreachable))
 		if len(unreachable) > 0 {
-			missingLinks = append(missingLinks, r.sentinelAddr+" not "+strings.Join(unreachable, " and "))
+			missingLinks = append(missingLinks, r.sentinelAddr+" cannot reach "+strings.Join(unreachable, " or "))
 		}
 	}
 	if len(missingLinks) == 0 {
 		return
 	}
-	consequence := "a failover may come late or not at all"
+	consequence := "a failover may be late or fail"
 	if maxReachable < needed {
 		consequence = "no failover is possible"
 	}
-	l.add("sentinels-apart", name, "", "master %s: Sentinels answer holdfast, but do not reach each other (%s), so %s: "+
-		"compare requirepass with \"sentinel sentinel-pass\", check the address that each announces (sentinel announce-ip), and the firewall between them", name, strings.Join(missingLinks, "; "), consequence).
+	l.add("sentinels-apart", name, "", "master %s: some Sentinels cannot reach each other, so %s; "+
+		"check that requirepass matches \"sentinel sentinel-pass\", the announced addresses (\"sentinel announce-ip\") and the firewall between them (%s)", name, consequence, strings.Join(missingLinks, "; ")).
 		withCommand("%s SENTINEL CKQUORUM %s", redisCLI(reports[0].sentinelAddr), name)
 }
 
-// formatPerSentinel lists a value for each Sentinel: "10.0.0.1:26379 2, 10.0.0.2:26379 3".
+// formatPerSentinel lists a value for each Sentinel: "2 at 10.0.0.1:26379, 3 at 10.0.0.2:26379".
 func formatPerSentinel(reports []masterReport, value func(masterReport) string) string {
 	parts := make([]string, len(reports))
 	for i, r := range reports {
-		parts[i] = r.sentinelAddr + " " + value(r)
+		parts[i] = value(r) + " at " + r.sentinelAddr
 	}
 	return strings.Join(parts, ", ")
 }
@@ -231,8 +255,8 @@ func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, t proxy.M
 	if wait == 0 || len(reports) == 0 || downAfter+crashFailoverDuration <= wait {
 		return // a wait of 0 means that holding is deliberately disabled
 	}
-	l.add("hold-short", t.Name, "", "master %s: the Sentinels notice a crash after %v (down-after-milliseconds) and commands wait for %v, so every client gets an error "+
-		"before there is a new master: lower down-after-milliseconds, or raise hold.max_wait to %v", t.Name, downAfter, wait, downAfter+15*time.Second).
+	l.add("hold-short", t.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
+		"before the failover ends; lower down-after-milliseconds, or raise hold.max_wait to %v", t.Name, downAfter, wait, downAfter+15*time.Second).
 		withCommand("%s SENTINEL SET %s down-after-milliseconds 5000", redisCLI(reports[0].sentinelAddr), t.Name)
 }
 
@@ -246,13 +270,13 @@ func (s Snapshot) checkAbandonedFailovers(l *troubleList, m sentinel.MasterStats
 		return
 	}
 	reason, known := map[string]string{
-		"no-good-slave": "no replica may be promoted: each is down, has replica-priority 0 or was cut off from the master for too long",
-		"not-elected":   "no majority of the Sentinels voted for the one that began it: check whether they reach each other",
-		"slave-timeout": "the chosen replica did not become master in time: check the replica's log",
+		"no-good-slave": "no replica is eligible: each is down, has replica-priority 0 or has been disconnected from the master for too long",
+		"not-elected":   "no Sentinel won the leader election; check that they can reach each other",
+		"slave-timeout": "the chosen replica did not become master in time; check its log",
 	}[a.Why]
 	if !known {
-		reason = legible.Line(a.Why)
+		reason = "of " + legible.Line(a.Why)
 	}
-	l.add("failover-abandoned", m.View.Name, "", "master %s: the Sentinels gave up %d failovers, because %s", m.View.Name, a.Times, reason).
+	l.add("failover-abandoned", m.View.Name, "", "master %s: the Sentinels aborted %s because %s", m.View.Name, countOf(a.Times, "failover"), reason).
 		withCommand("%s SENTINEL REPLICAS %s", s.sentinelCLI(m.View.Name), m.View.Name)
 }

@@ -109,10 +109,21 @@ type troubleList struct{ troubles []Trouble }
 func (l *troubleList) add(id ID, master, about, format string, args ...any) *Trouble {
 	severity, known := severities[id]
 	if !known {
-		panic("doctor: no kind of trouble is called " + string(id))
+		panic("doctor: unknown trouble ID " + string(id))
 	}
 	l.troubles = append(l.troubles, Trouble{ID: id, Severity: severity, Master: master, About: about, Text: legible.Line(fmt.Sprintf(format, args...))})
 	return &l.troubles[len(l.troubles)-1]
+}
+
+// countOf returns n followed by noun in the singular or plural: "1 reply", "2 replies".
+func countOf[N int | int64 | uint64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	if stem, ok := strings.CutSuffix(noun, "y"); ok {
+		noun = stem + "ie"
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // shellText is part of a command line that is already quoted.
