@@ -45,7 +45,7 @@ func (d *loader) resolveDialAddress(key string, address *string) (endpoint, bool
 	case e.host == "":
 		d.errorf(key, "%q has no host; write host:port", *address)
 	case e.port == 0:
-		d.errorf(key, "%q has no port to connect to; ports are 1 to 65535", *address)
+		d.errorf(key, "%q has an invalid port; use 1 to 65535", *address)
 	default:
 		return e, true
 	}
@@ -73,7 +73,7 @@ func (d *loader) resolveAddress(key string, address *string) (endpoint, bool) {
 func expandAddress(address string) (string, error) {
 	resolved, err := expandTemplate(address)
 	if err == nil && resolved != address && (strings.HasPrefix(resolved, ":") || strings.HasPrefix(resolved, "[]")) {
-		return "", fmt.Errorf("%q finds no address on this machine", address)
+		return "", fmt.Errorf("%q matches no address on this machine", address)
 	}
 	return resolved, err
 }
@@ -130,7 +130,7 @@ func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
 	}
 	if expanded == "" {
 		if text != "" {
-			d.errorf(key, "%q finds no address on this machine", text)
+			d.errorf(key, "%q matches no address on this machine", text)
 		}
 		return
 	}
@@ -153,18 +153,18 @@ func parseAddress(address string) (endpoint, error) {
 	// An invalid address may be a URL, an option or a list that contains a password, so the errors
 	// do not quote it. The caller adds the key and the line.
 	if strings.ContainsAny(address, "/@") {
-		return endpoint{}, errors.New("is not host:port; leave out scheme, user and path")
+		return endpoint{}, errors.New("must be host:port, without a scheme, user or path")
 	}
 	if strings.Contains(address, "=") {
-		return endpoint{}, errors.New("is not host:port; options have keys of their own")
+		return endpoint{}, errors.New("must be host:port; set options with their own keys")
 	}
 	host, digits, err := net.SplitHostPort(address)
 	if err != nil {
-		return endpoint{}, errors.New("is not host:port; an IPv6 address is written in brackets, like [::1]:6379")
+		return endpoint{}, errors.New("must be host:port; put an IPv6 address in brackets, like [::1]:6379")
 	}
 	port, err := strconv.ParseUint(digits, 10, 16)
 	if err != nil {
-		return endpoint{}, errors.New("has no valid port; ports are numbers up to 65535")
+		return endpoint{}, errors.New("has an invalid port; use a number up to 65535")
 	}
 	if host != "" {
 		if host, err = parseHost(host); err != nil {
@@ -182,7 +182,7 @@ func parseHost(host string) (string, error) {
 	name := strings.ToLower(strings.TrimSuffix(host, "."))
 	last := name[strings.LastIndexByte(name, '.')+1:]
 	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" || last == "" || len(name) > 253 || strings.Trim(last, "0123456789") == "" {
-		return "", errors.New("has neither an IP address nor a host name before its port")
+		return "", errors.New("has an invalid host; use an IP address or a host name")
 	}
 	return name, nil
 }

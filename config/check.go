@@ -41,7 +41,7 @@ func (d *loader) check() {
 func (d *loader) checkSentinel() {
 	s := &d.Sentinel
 	if len(s.Addresses) == 0 {
-		d.errorf("sentinel.addresses", "at least one is needed, here or as HOLDFAST_SENTINELS; the others are found through it")
+		d.errorf("sentinel.addresses", "at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
 	}
 	seen := make(map[endpoint]int)
 	for i := range s.Addresses {
@@ -51,7 +51,7 @@ func (d *loader) checkSentinel() {
 			continue
 		}
 		if first, duplicate := seen[e]; duplicate {
-			d.errorf(key, "%q is %s already", s.Addresses[i], elementPath("sentinel.addresses", first))
+			d.errorf(key, "%q is a duplicate of %s", s.Addresses[i], elementPath("sentinel.addresses", first))
 			continue
 		}
 		seen[e] = i
@@ -70,7 +70,7 @@ func (d *loader) checkSentinel() {
 func (d *loader) checkAddressMapEntry(announced, reachable string) {
 	key := entryPath("sentinel.address_map", announced)
 	if announced == "" || reachable == "" {
-		d.errorf(key, "write announced: reachable, neither of them empty")
+		d.errorf(key, "the announced address and the reachable address must not be empty")
 		return
 	}
 	_, announcedErr := parseHost(announced)
@@ -81,7 +81,7 @@ func (d *loader) checkAddressMapEntry(announced, reachable string) {
 	for _, address := range []string{announced, reachable} {
 		e, err := parseAddress(address)
 		if err != nil || e.host == "" || e.port == 0 {
-			d.errorf(key, "write host: host, or host:port: host:port")
+			d.errorf(key, "must map a host to a host, or a host:port to a host:port")
 			return
 		}
 	}
@@ -91,7 +91,7 @@ func (d *loader) checkAddressMapEntry(announced, reachable string) {
 // default user.
 func (d *loader) checkLogin(prefix string, l Login) {
 	if l.Username != "" && !hasPassword(l) {
-		d.errorf(prefix+"username", "given without a password")
+		d.errorf(prefix+"username", "is set without a password")
 	}
 }
 
@@ -101,7 +101,7 @@ func hasPassword(l Login) bool { return l.Password != "" || l.PasswordFile != ""
 // checkListeners validates all listeners and returns their addresses.
 func (d *loader) checkListeners() (bound []endpoint) {
 	if len(d.Listeners) == 0 {
-		d.errorf("listeners", "at least one is needed, here or as HOLDFAST_MASTER")
+		d.errorf("listeners", "at least one is required; add one here or set HOLDFAST_MASTER")
 	}
 	for i := range d.Listeners {
 		l := &d.Listeners[i]
@@ -120,28 +120,28 @@ func (d *loader) checkListeners() (bound []endpoint) {
 func (d *loader) checkReplicaSelection(i int, l *Listener) {
 	first := slices.IndexFunc(d.Listeners, func(o Listener) bool { return o.Role == RoleReplica && o.Master == l.Master })
 	if o := d.Listeners[max(first, 0)]; l.Role == RoleReplica && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
-		d.errorf(listenerKey(i, "role"), "one replica serves the clients of this listener and of listeners[%d]: both need the same max_lag, prefer and skip_priority_0", first)
+		d.errorf(listenerKey(i, "role"), "this listener and listeners[%d] use the same replica, so they need the same max_lag, prefer and skip_priority_0", first)
 	}
 }
 
 func (d *loader) checkListener(i int, l *Listener) {
 	master := listenerKey(i, "master")
 	if l.Master == "" {
-		d.errorf(master, "is missing; write the name of the master at the Sentinels, here or in HOLDFAST_MASTER")
+		d.errorf(master, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
 	}
 	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-		d.errorf(master, "%q cannot be a name at a Sentinel: there is a space in it", l.Master)
+		d.errorf(master, "%q is not a valid master name: it contains a space or a control character", l.Master)
 	}
 	checkOneOf(d, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
 	checkOneOf(d, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
 	checkOneOf(d, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
 	checkOneOf(d, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)
 	if l.Reads == FromReplicas && l.Mode != Shared {
-		d.errorf(listenerKey(i, "reads"), "replicas need mode shared, in which clients travel together")
+		d.errorf(listenerKey(i, "reads"), "reading from replicas requires mode: shared")
 	}
 	if l.Role == RoleReplica && (l.Acknowledge != AckMaster || l.MaxUnreplicated != 0) {
-		d.errorf(listenerKey(i, "role"), "replica takes no writes, which acknowledge and max_unreplicated are about")
+		d.errorf(listenerKey(i, "role"), "replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes")
 	}
 	d.checkLogin(listenerKey(i, "redis."), l.Redis)
 	d.checkServerTLS(listenerKey(i, "tls"), l.TLS)
@@ -160,7 +160,7 @@ func (d *loader) checkListener(i int, l *Listener) {
 	trust := listenerKey(i, "trust")
 	switch {
 	case l.Trust && (l.Password != "" || l.PasswordFile != ""):
-		d.errorf(trust, "given together with a password of the listener; either clients are trusted or they have a password")
+		d.errorf(trust, "cannot be combined with a listener password; either trust the clients or require a password")
 	case l.Trust && !hasPassword(d.LoginFor(*l)) && d.Redis.TLS.CertFile == "":
 		d.errorf(trust, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
 	}
@@ -170,7 +170,7 @@ func (d *loader) checkListener(i int, l *Listener) {
 func (d *loader) checkTunnel(i int, l *Listener) {
 	reject := func(name string, isSet bool) {
 		if isSet {
-			d.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without understanding them")
+			d.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without parsing them")
 		}
 	}
 	reject("redis", l.Redis != (Login{}))
@@ -194,7 +194,7 @@ func (d *loader) checkHealth(bound []endpoint) {
 func (d *loader) checkPortConflict(key, address string, e endpoint, bound []endpoint) {
 	for i := range bound {
 		if e.overlaps(bound[i]) {
-			d.errorf(key, "%q is taken by %s, %q", address, listenerKey(i, "address"), d.Listeners[i].Address)
+			d.errorf(key, "%q conflicts with %s, %q", address, listenerKey(i, "address"), d.Listeners[i].Address)
 		}
 	}
 }
@@ -207,12 +207,12 @@ func checkOneOf[T ~string](d *loader, key string, value T, known ...T) {
 	for i := range known {
 		names[i] = string(known[i])
 	}
-	d.errorf(key, "%q is not known; this version knows %s", value, strings.Join(names, ", "))
+	d.errorf(key, "%q is invalid; valid values: %s", value, strings.Join(names, ", "))
 }
 
 func checkRange[T int | Duration | Size](d *loader, key string, value, lowest, highest T) {
 	if value < lowest || value > highest {
-		d.errorf(key, "%v is out of range; it may be %v to %v", value, lowest, highest)
+		d.errorf(key, "%v is out of range; must be between %v and %v", value, lowest, highest)
 	}
 }
 

@@ -296,7 +296,7 @@ func TestLoad(t *testing.T) {
 	if _, err := Load(filepath.Join(t.TempDir(), "absent.yaml")); err == nil || !strings.Contains(err.Error(), "absent.yaml: no such file") {
 		t.Errorf("Load of a missing file: error = %v", err)
 	}
-	if _, err := Load("/dev/zero"); err == nil || err.Error() != "/dev/zero is longer than 1MiB" {
+	if _, err := Load("/dev/zero"); err == nil || err.Error() != "/dev/zero is larger than 1MiB" {
 		t.Errorf("Load of an endless file: error = %v", err)
 	}
 	t.Setenv("HOLDFAST_REDIS_PASSWORD", "p")

@@ -90,10 +90,10 @@ func (d *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 		case known:
 			d.decode(path, name.Line, value, field)
 		case fields["password"].IsValid() && !strings.Contains(name.Value, ":") && splitsPassword(n, name):
-			d.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of it, "+msgQuotePassword)
+			d.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
 		default:
 			d.origin[path] = lineLabel(name.Line)
-			d.errorf(path, "there is no such key; known here: %s", strings.Join(names, ", "))
+			d.errorf(path, "unknown key; valid keys here: %s", strings.Join(names, ", "))
 		}
 	})
 }
@@ -109,7 +109,7 @@ func (d *loader) decodeMap(key string, n *yaml.Node, v reflect.Value) {
 		}
 		path := entryPath(key, entry)
 		if v.MapIndex(reflect.ValueOf(entry)).IsValid() {
-			d.errorf(path, "given twice, again in line %d", name.Line)
+			d.errorf(path, "duplicate key, set again on line %d", name.Line)
 		}
 		d.decode(path, name.Line, value, element)
 		v.SetMapIndex(reflect.ValueOf(entry), element)
@@ -140,7 +140,7 @@ func (d *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 // errors.
 func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
 	if n.Kind != yaml.MappingNode {
-		d.errorf(key, "must be a mapping, lines of key: value")
+		d.errorf(key, "must be a mapping (key: value pairs)")
 		return
 	}
 	firstLine := make(map[string]int)
@@ -157,7 +157,7 @@ func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *ya
 			d.errorf(path, "a key must be plain text")
 		case line != 0:
 			d.origin[path] = lineLabel(name.Line)
-			d.errorf(path, "given twice, before in line %d", line)
+			d.errorf(path, "duplicate key, first set on line %d", line)
 		default:
 			firstLine[name.Value] = name.Line
 			visit(name, value)

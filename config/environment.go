@@ -54,7 +54,7 @@ func (e environment) lookup(name, key string) (string, bool) {
 		return "", false
 	}
 	if e.origin[key] != "" {
-		e.errorf(key, "given in the file and as %s; keep one", name)
+		e.errorf(key, "is set both in the file and by %s; remove one", name)
 		return "", false
 	}
 	e.origin[key] = name
@@ -84,7 +84,7 @@ func (e environment) applyListener() {
 	}
 	names := strings.Join(set, ", ")
 	if e.origin["listeners"] != "" {
-		e.errorf("listeners", "given in the file and as %s; keep one", names)
+		e.errorf("listeners", "is set both in the file and by %s; remove one", names)
 		return
 	}
 	e.origin["listeners"] = names

@@ -100,28 +100,28 @@ func TestEnvironmentErrors(t *testing.T) {
 		want       string
 	}{
 		{"empty configuration", "", nil,
-			`sentinel.addresses: at least one is needed, here or as HOLDFAST_SENTINELS; the others are found through it
-listeners: at least one is needed, here or as HOLDFAST_MASTER`},
+			`sentinel.addresses: at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
+listeners: at least one is required; add one here or set HOLDFAST_MASTER`},
 		{"set in both file and environment", sentinels + listeners + "log:\n  level: info\n",
 			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "info", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": ":1"},
-			`sentinel.addresses: given in the file and as HOLDFAST_SENTINELS; keep one (line 2)
-log.level: given in the file and as HOLDFAST_LOG_LEVEL; keep one (line 6)
+			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS; remove one (line 2)
+log.level: is set both in the file and by HOLDFAST_LOG_LEVEL; remove one (line 6)
 listeners: given in the file and as HOLDFAST_LISTEN, HOLDFAST_MASTER; keep one (line 3)`},
 		{"password in environment, password_file in file", sentinels + listeners + "redis:\n  password_file: testdata/secret\n",
 			env{"HOLDFAST_REDIS_PASSWORD": "hunter2"},
-			`redis.password_file: given together with redis.password (HOLDFAST_REDIS_PASSWORD); keep one (line 6)`},
+			`redis.password_file: cannot be combined with redis.password (HOLDFAST_REDIS_PASSWORD); remove one (line 6)`},
 		{"invalid values", "",
 			env{"HOLDFAST_SENTINELS": "s1:26379,s1", "HOLDFAST_LISTEN": "6379", "HOLDFAST_TRUST": "maybe", "HOLDFAST_RELEASE": "now", "HOLDFAST_REDIS_PASSWORD": "hunter2\n"},
 			`listeners[0].trust: must be true or false (HOLDFAST_TRUST)
-redis.password: contains a line break; a password is one line (HOLDFAST_REDIS_PASSWORD)
-sentinel.addresses[1]: is not host:port; an IPv6 address is written in brackets, like [::1]:6379 (HOLDFAST_SENTINELS)
-listeners[0].address: is not host:port; an IPv6 address is written in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
-listeners[0].master: is missing; write the name of the master at the Sentinels, here or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
-failover.release: "now" is not known; this version knows confirmed, promoted (HOLDFAST_RELEASE)`},
+redis.password: contains a line break; a password must be a single line (HOLDFAST_REDIS_PASSWORD)
+sentinel.addresses[1]: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_SENTINELS)
+listeners[0].address: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
+listeners[0].master: is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
+failover.release: "now" is invalid; valid values: confirmed, promoted (HOLDFAST_RELEASE)`},
 		{"missing password file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
 			`sentinel.password_file: open testdata/absent: no such file or directory (HOLDFAST_SENTINEL_PASSWORD_FILE)`},
 		{"listener password with listeners in file", sentinels + listeners, env{"HOLDFAST_LISTEN_PASSWORD": "hunter2"},
-			`listeners: given in the file and as HOLDFAST_LISTEN_PASSWORD; keep one (line 3)`},
+			`listeners: is set both in the file and by HOLDFAST_LISTEN_PASSWORD; remove one (line 3)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config, err := Parse([]byte(c.file), c.env.get)

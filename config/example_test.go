@@ -40,9 +40,9 @@ hold:
 `), nil)
 	fmt.Println(err)
 	// Output:
-	// sentinel.adresses: there is no such key; known here: addresses, username, password, password_file, tls, poll_interval, timeout, address_map (line 3)
+	// sentinel.adresses: unknown key; valid keys here: addresses, username, password, password_file, tls, poll_interval, timeout, address_map (line 3)
 	// hold.max_wait: "30" is not a duration; write a number with a unit, like 30s or 1500ms (line 7)
-	// sentinel.addresses: at least one is needed, here or as HOLDFAST_SENTINELS; the others are found through it (line 2)
+	// sentinel.addresses: at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically (line 2)
 }
 
 // Environment variables are enough for the common case.

@@ -24,7 +24,7 @@ func (h Handover) ClientTLSConfig(peer string) *tls.Config {
 	}
 }
 
-var errNotPeer = errors.New("the certificate is for no host in handover.peers")
+var errNotPeer = errors.New("the certificate does not match any host in handover.peers")
 
 // ServerTLSConfig returns the TLS configuration for accepting peers. A certificate from the right
 // CA is not enough: it must also be valid for a host in Peers.
@@ -51,23 +51,23 @@ func (d *loader) checkHandover(bound []endpoint) {
 	h := &d.Handover
 	if !h.On() {
 		if len(h.Peers) > 0 || h.CAFile != "" || h.CertFile != "" || h.KeyFile != "" {
-			d.errorf("handover.address", "is missing: where other nodes find this one; without it the other keys mean nothing")
+			d.errorf("handover.address", "is missing; set the address at which other nodes reach this one, or remove the other handover keys, which have no effect without it")
 		}
 		return
 	}
 	e := d.resolveListenAddress("handover.address", &h.Address)
 	d.checkPortConflict("handover.address", h.Address, e, bound)
 	if len(d.VIP) == 0 {
-		d.errorf("handover.address", "is for virtual addresses that move between nodes, and vip has none")
+		d.errorf("handover.address", "requires a vip section, because clients migrate only with a virtual address")
 	}
 	if len(h.Peers) == 0 {
-		d.errorf("handover.peers", "at least one is needed: the handover.address of each node")
+		d.errorf("handover.peers", "at least one is required; list the handover.address of each node")
 	}
 	for i := range h.Peers {
 		d.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i])
 	}
 	if h.CAFile == "" {
-		d.errorf("handover.ca_file", "is missing: nodes speak with each other over TLS only, and both show a certificate")
+		d.errorf("handover.ca_file", "is missing; connections between nodes require mutual TLS")
 		return
 	}
 	if !d.checkCAFile("handover.ca_file", h.CAFile) || !d.checkKeyPair("handover", h.CertFile, h.KeyFile, true) {

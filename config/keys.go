@@ -86,7 +86,7 @@ func (k *Keys) Follow(ctx context.Context, log zerolog.Logger) {
 				startedAt = now
 				go func() { results <- k.read() }()
 			} else if now.Sub(startedAt) > fileReadTimeout {
-				k.publish(k.Current().withError("the files do not answer"), log)
+				k.publish(k.Current().withError("reading the files timed out"), log)
 			}
 		}
 	}
@@ -97,9 +97,9 @@ func (k *Keys) publish(m *KeyMaterial, log zerolog.Logger) {
 	before := k.current.Swap(m)
 	switch {
 	case m.Fault != "" && m.Fault != before.Fault:
-		log.Error().Str("reason", m.Fault).Str("why", m.Fault).Msg("renewed TLS files cannot be used; the previous ones stay in use")
+		log.Error().Str("reason", m.Fault).Str("why", m.Fault).Msg("cannot reload the TLS files; the previous ones stay in use")
 	case m.Fault == "" && m.version != before.version:
-		log.Info().Time("expires", m.Expires()).Msg("renewed TLS files are in use")
+		log.Info().Time("expires", m.Expires()).Msg("reloaded the TLS files")
 	}
 }
 

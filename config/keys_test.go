@@ -148,7 +148,7 @@ func TestStalledTLSFileRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.eventually("the stalled read error", func() bool { return strings.Contains(f.keysError(), "do not answer") })
+	f.eventually("the stalled read error", func() bool { return strings.Contains(f.keysError(), "reading the files timed out") })
 	if f.presentedSerial() != first {
 		t.Error("the certificate changed during the stalled read")
 	}

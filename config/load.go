@@ -93,7 +93,7 @@ func parse(data []byte, getenv func(name string) string) (*loader, error) {
 		d.decodeStruct("", root, reflect.ValueOf(&d.Config).Elem())
 	}
 	if d.valueCount > maxValues {
-		return nil, fmt.Errorf("there are more than %d values, including those that aliases stand for", maxValues)
+		return nil, fmt.Errorf("the configuration has more than %d values after expanding YAML aliases", maxValues)
 	}
 	d.applyEnvironment()
 	d.readSecrets()
@@ -185,7 +185,7 @@ func parseDocument(data []byte) (*yaml.Node, error) {
 	}
 	// Decode stops after one document and would silently ignore the rest.
 	if err := decoder.Decode(&next); err == nil {
-		return nil, fmt.Errorf("a second document begins (line %d); a configuration is one document", next.Line)
+		return nil, fmt.Errorf("found a second YAML document (line %d); the configuration must be a single document", next.Line)
 	} else if err != io.EOF {
 		return nil, syntaxError(err)
 	}
@@ -196,7 +196,7 @@ func parseDocument(data []byte) (*yaml.Node, error) {
 	case content.Kind == yaml.ScalarNode && content.ShortTag() == "!!null":
 		return nil, nil
 	}
-	return nil, fmt.Errorf("not a configuration: that is a mapping, lines of key: value (line %d)", content.Line)
+	return nil, fmt.Errorf("the configuration must be a YAML mapping of key: value pairs (line %d)", content.Line)
 }
 
 // syntaxError rewords a YAML parser error for operators. YAML treats an unquoted password that
@@ -204,9 +204,9 @@ func parseDocument(data []byte) (*yaml.Node, error) {
 func syntaxError(err error) error {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	if strings.HasPrefix(text, "unknown anchor") {
-		text = "a value that begins with * stands for an anchor, and there is none of this name; if it is text, put quotes around it"
+		text = "a value that begins with * is an alias, but no anchor has that name; if it is text, put quotes around it"
 	}
-	return errors.New("not YAML: " + text)
+	return errors.New("invalid YAML: " + text)
 }
 
 // withHint adds a hint to a syntax error caused by an unquoted value inside [...] or {...}. A cause
@@ -234,7 +234,7 @@ func readConfiguredFile(path string, limit int64) ([]byte, error) {
 	if _, statErr := os.Stat(dir); filepath.IsAbs(path) || dir != "." && statErr == nil || !errors.As(err, &pathErr) {
 		return data, err
 	}
-	return nil, fmt.Errorf("%w; the name is not repeated here, because it may be a secret itself", pathErr.Err)
+	return nil, fmt.Errorf("%w; the file name is not shown, because it may be the secret itself", pathErr.Err)
 }
 
 // readFile returns the content of the file at path. It fails if the file is longer than limit
@@ -250,7 +250,7 @@ func readFile(path string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if int64(len(data)) > limit {
-		return nil, fmt.Errorf("%s is longer than %v", path, Size(limit))
+		return nil, fmt.Errorf("%s is larger than %v", path, Size(limit))
 	}
 	return data, nil
 }

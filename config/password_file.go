@@ -93,7 +93,7 @@ func FollowPassword(ctx context.Context, log zerolog.Logger, password Secret, fi
 			case <-ctx.Done():
 				return
 			case <-timeout:
-				log.Error().Msg("reading a password file takes too long; the previous password stays in use")
+				log.Error().Msg("reading the password file timed out; the previous password stays in use")
 			case <-done:
 				done = nil
 			}
@@ -112,9 +112,9 @@ func (f *passwordFile) logChange(log zerolog.Logger) {
 	switch before := f.logged.Swap(state); {
 	case *state == *before:
 	case state.problem != "":
-		log.Error().Str("reason", state.problem).Msg("a password file cannot be used; the previous password stays in use")
+		log.Error().Str("reason", state.problem).Msg("cannot reload the password file; the previous password stays in use")
 	default:
-		log.Info().Msg("a renewed password file is in use")
+		log.Info().Msg("reloaded the password file")
 	}
 }
 
@@ -154,7 +154,7 @@ func (f *passwordFile) read(p passwordState) passwordState {
 	case found == "":
 		p.problem = f.name + " is empty"
 	case strings.ContainsAny(string(found), "\r\n"):
-		p.problem = f.name + " contains a line break; a password is one line"
+		p.problem = f.name + " contains a line break; a password must be a single line"
 	case found == p.current:
 		p.problem = ""
 	default:

@@ -55,7 +55,7 @@ func (d *loader) decodePassword(key string, name, n *yaml.Node, password *Secret
 	case text != "" && variableRef.FindString(text) == text:
 		text, _ = d.expandedText(key, n)
 	case strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}"):
-		d.warn(key, name.Line, "is used as typed; only a password of the form ${NAME} is taken from the environment")
+		d.warn(key, name.Line, "is used literally; only a password of the form ${NAME} is read from the environment")
 	case text == redacted:
 		d.warn(key, name.Line, "is the placeholder that check --print writes; replace it with the password")
 	case original == n:

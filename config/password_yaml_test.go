@@ -64,7 +64,7 @@ func TestPasswordWarnings(t *testing.T) {
 		{"password: abc #def", "abc", "ends before the #"},
 		{"password: &abc def", "def", "begins with &"},
 		{"password: ! def", "def", "begins with !"},
-		{"password: ${PW:-abc}", "${PW:-abc}", "is used as typed"},
+		{"password: ${PW:-abc}", "${PW:-abc}", "is used literally"},
 		{"password: '***'", "***", "placeholder"},
 
 		{"", "", ""},

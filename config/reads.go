@@ -51,7 +51,7 @@ func (l *Lag) UnmarshalText(text []byte) error {
 				return fmt.Errorf("%s is too short: replicas acknowledge once a second, so the minimum is %s", span, Duration(minLagTime))
 			}
 		default:
-			return fmt.Errorf("%q is neither a size like 10MB, nor a duration like 5s, nor one of each with a comma between", text)
+			return fmt.Errorf("%q is invalid; write a size like 10MB, a duration like 5s, or both separated by a comma", text)
 		}
 	}
 	return nil
@@ -89,7 +89,7 @@ func (p *AddressPattern) UnmarshalText(text []byte) error {
 	}
 	net, err := netip.ParsePrefix(string(text))
 	if err != nil {
-		return fmt.Errorf("%q is neither an IP address, with a port or without, nor a network like 10.0.0.0/24", text)
+		return fmt.Errorf("%q is invalid; write an IP address with an optional port, or a network like 10.0.0.0/24", text)
 	}
 	*p = AddressPattern{net: net.Masked()}
 	return nil

@@ -52,7 +52,7 @@ func (d *loader) readSecret(prefix string, password *Secret, file string) {
 	if file != "" {
 		key = prefix + "password_file"
 		if *password != "" {
-			d.errorf(key, "given together with %spassword%s; keep one", prefix, d.originSuffix(prefix+"password"))
+			d.errorf(key, "cannot be combined with %spassword%s; remove one", prefix, d.originSuffix(prefix+"password"))
 			return
 		}
 		var err error
@@ -65,7 +65,7 @@ func (d *loader) readSecret(prefix string, password *Secret, file string) {
 		}
 	}
 	if strings.ContainsAny(string(*password), "\r\n") {
-		d.errorf(key, "contains a line break; a password is one line")
+		d.errorf(key, "contains a line break; a password must be a single line")
 	}
 }
 

@@ -97,7 +97,7 @@ func (t ClientTLS) hosts(addr string) (hosts []string) {
 // verifyAny verifies a server's chain as crypto/tls does, but for any of several hosts.
 func verifyAny(chain []*x509.Certificate, roots *x509.CertPool, hosts []string) error {
 	if len(chain) == 0 {
-		return errors.New("the server presents no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, cert := range chain[1:] {
@@ -124,7 +124,7 @@ func readKeyPair(cert, key string) (*tls.Certificate, error) {
 	}
 	pair, err := tls.X509KeyPair(chain, keyPEM)
 	if err != nil {
-		return nil, fmt.Errorf("%s and %s: %w", cert, key, err)
+		return nil, fmt.Errorf("load certificate %s and key %s: %w", cert, key, err)
 	}
 	return &pair, nil
 }
@@ -152,7 +152,7 @@ func (d *loader) checkServerTLS(key string, t ServerTLS) {
 func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 	if !t.Enabled {
 		if *t != (ClientTLS{}) {
-			d.errorf(key+".enabled", "must be true for the other keys of %s to mean anything", key)
+			d.errorf(key+".enabled", "must be true, or the other keys of %s have no effect", key)
 		}
 		return
 	}
@@ -199,7 +199,7 @@ func (d *loader) checkKeyPair(key, certFile, keyFile string, required bool) bool
 		d.errorf(key+".cert_file", "is missing")
 		return false
 	case keyFile == "":
-		d.errorf(key+".key_file", "is missing: the private key of %s", certFile)
+		d.errorf(key+".key_file", "is missing; set the file with the private key for %s", certFile)
 		return false
 	}
 	if _, err := readKeyPair(certFile, keyFile); err != nil {

@@ -84,7 +84,7 @@ func (r *Replicas) UnmarshalText(text []byte) error {
 	}
 	n, err := strconv.Atoi(string(text))
 	if err != nil || n < 1 || n > 100 {
-		return fmt.Errorf("%q is not master, all or a number of replicas from 1 to 100", text)
+		return fmt.Errorf("%q is invalid; write master, all, or a number of replicas from 1 to 100", text)
 	}
 	*r = Replicas(n)
 	return nil
@@ -135,5 +135,5 @@ func (s *Size) UnmarshalText(text []byte) error {
 		*s = Size(n) * u.bytes
 		return nil
 	}
-	return fmt.Errorf("%q is not a size; write a number of bytes, or one with KB, MB, GB (thousands) or KiB, MiB, GiB (1024s)", text)
+	return fmt.Errorf("%q is not a size; write a number of bytes, or use KB, MB, GB (powers of 1000) or KiB, MiB, GiB (powers of 1024)", text)
 }

@@ -80,11 +80,11 @@ func (d *loader) checkInterface(key string, name *string) {
 	case err != nil:
 		d.errorf(key, "%v", err)
 	case *name == "":
-		d.errorf(key, "is missing; write the network interface for the addresses")
+		d.errorf(key, "is missing; set the network interface for the virtual addresses")
 	case expanded == "":
-		d.errorf(key, "%q finds no interface on this machine", *name)
+		d.errorf(key, "%q matches no interface on this machine", *name)
 	case len(expanded) > 15 || strings.ContainsFunc(expanded, func(r rune) bool { return r == '/' || unicode.IsSpace(r) || unicode.IsControl(r) }):
-		d.errorf(key, "%q is not the name of one network interface", expanded) // the same rule as in Linux
+		d.errorf(key, "%q is not a valid name for a single network interface", expanded) // the same rule as in Linux
 	default:
 		*name = expanded
 	}
@@ -92,14 +92,14 @@ func (d *loader) checkInterface(key string, name *string) {
 
 func (d *loader) checkVIP(i int, v *VIP) {
 	if v.Name == "" {
-		d.errorf(vipKey(i, "name"), "is missing: what logs, metrics and the status are to call it")
+		d.errorf(vipKey(i, "name"), "is missing; set a name to identify this instance in logs, metrics and status")
 	}
 	checkRange(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
 	checkRange(d, vipKey(i, "priority"), v.Priority, 1, 255)
 	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, Pseudo, Plain)
 	notify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
-			d.errorf(vipKey(i, name), "names no program")
+			d.errorf(vipKey(i, name), "must begin with the program to run")
 		}
 	}
 	notify("notify_master", v.NotifyMaster)
@@ -115,24 +115,24 @@ func (d *loader) checkVRRPVersion(i int, v *VIP) {
 	case 2:
 		checkRange(d, interval, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
 		if v.AdvertInterval%Duration(time.Second) != 0 {
-			d.errorf(interval, "%v is not a whole number of seconds, which version 2 requires; version 3 does not", v.AdvertInterval)
+			d.errorf(interval, "%v is not a whole number of seconds, which VRRP version 2 requires; version 3 allows fractions", v.AdvertInterval)
 		}
 	case 3:
 		checkRange(d, interval, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
 		if v.AdvertInterval%Duration(10*time.Millisecond) != 0 {
-			d.errorf(interval, "%v is not a multiple of 10ms, the unit of version 3", v.AdvertInterval)
+			d.errorf(interval, "%v is not a multiple of 10ms, which VRRP version 3 requires", v.AdvertInterval)
 		}
 		if v.Password != "" || v.PasswordFile != "" {
-			d.errorf(password, "version 3 has no passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
+			d.errorf(password, "VRRP version 3 does not support passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
 		}
 	default:
-		d.errorf(vipKey(i, "version"), "%d is not known; this version knows 2, 3", v.Version)
+		d.errorf(vipKey(i, "version"), "unknown VRRP version %d; valid values: 2, 3", v.Version)
 	}
 	if len(v.Password) > 8 {
 		d.errorf(password, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
 	}
 	if v.Checksum == Plain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
-		d.errorf(vipKey(i, "checksum"), "only version 3 over IPv4 has two forms of it; leave it out")
+		d.errorf(vipKey(i, "checksum"), "applies only to VRRP version 3 over IPv4; remove it")
 	}
 }
 
@@ -140,10 +140,10 @@ func (d *loader) checkVRRPVersion(i int, v *VIP) {
 func (d *loader) checkVIPAddresses(i int, v *VIP) {
 	key := vipKey(i, "addresses")
 	if len(v.Addresses) == 0 {
-		d.errorf(key, "at least one address is needed, which applications connect to")
+		d.errorf(key, "at least one is required; list the virtual addresses that applications connect to")
 	}
 	if len(v.Addresses) > maxAddresses {
-		d.errorf(key, "are more than %d; use a second instance for the others", maxAddresses)
+		d.errorf(key, "has more than %d addresses; move the rest to a second instance", maxAddresses)
 	}
 	for n, a := range v.Addresses {
 		path := elementPath(key, n)
@@ -151,13 +151,13 @@ func (d *loader) checkVIPAddresses(i int, v *VIP) {
 		case !a.IsValid():
 			d.errorf(path, "is missing; write an IP address")
 		case !isUnicast(a):
-			d.errorf(path, "%v cannot be the address of a node", a)
+			d.errorf(path, "%v is not a usable unicast address", a)
 		case a.Is4() != v.Addresses[0].Is4():
-			d.errorf(path, "%v is not of the same family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
+			d.errorf(path, "%v is not in the same address family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
 		case a.Is6() && v.Version == 2:
 			d.errorf(path, "%v is IPv6, which needs version: 3", a)
 		case first < n:
-			d.errorf(path, "%v is %s already", a, elementPath(key, first))
+			d.errorf(path, "%v is a duplicate of %s", a, elementPath(key, first))
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (d *loader) checkVIPPeers(i int, v *VIP) {
 	for n, a := range v.Peers {
 		key := vipKey(i, "peers")
 		if first := slices.Index(v.Peers, a); first < n && a.IsValid() {
-			d.errorf(elementPath(key, n), "%v is %s already", a, elementPath(key, first))
+			d.errorf(elementPath(key, n), "%v is a duplicate of %s", a, elementPath(key, first))
 		} else {
 			d.checkAdvertSource(elementPath(key, n), v, a)
 		}
@@ -194,11 +194,11 @@ func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	case !a.IsValid():
 		d.errorf(key, "is missing; write an IP address")
 	case !isUnicast(a):
-		d.errorf(key, "%v cannot be the address of a node", a)
+		d.errorf(key, "%v is not a usable unicast address", a)
 	case slices.Contains(v.Addresses, a):
 		d.errorf(key, "%v is one of the virtual addresses; write the node's own address", a)
 	case len(v.Addresses) > 0 && a.Is4() != v.Addresses[0].Is4():
-		d.errorf(key, "%v is not of the same family as %v", a, v.Addresses[0])
+		d.errorf(key, "%v is not in the same address family as %v", a, v.Addresses[0])
 	}
 }
 
@@ -211,10 +211,10 @@ func (d *loader) checkElection(i int, v *VIP) {
 	checkRange(d, local, v.PreferLocalMaster, 0, 253)
 	if v.Priority == ownerPriority {
 		if !v.Preempt {
-			d.errorf(preempt, "cannot be false with priority 255, which takes the addresses at the start; use 254 at most")
+			d.errorf(preempt, "cannot be false with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreemptDelay > 0 {
-			d.errorf(delay, "cannot be set with priority 255, which takes the addresses at the start; use 254 at most")
+			d.errorf(delay, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreferLocalMaster > 0 {
 			d.errorf(local, "cannot be set with priority 255, which is the maximum")
@@ -222,7 +222,7 @@ func (d *loader) checkElection(i int, v *VIP) {
 		return
 	}
 	if v.Priority+v.PreferLocalMaster >= ownerPriority {
-		d.errorf(local, "%d and priority %d are more than 254 together", v.PreferLocalMaster, v.Priority)
+		d.errorf(local, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
 	}
 	if v.Preempt {
 		return
@@ -239,18 +239,18 @@ func (d *loader) checkElection(i int, v *VIP) {
 // the same interface and IP family.
 func (d *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
 	if v.Name == earlier.Name {
-		d.errorf(vipKey(i, "name"), "%q is the name of %s already", v.Name, elementPath("vip", j))
+		d.errorf(vipKey(i, "name"), "%q is already the name of %s", v.Name, elementPath("vip", j))
 	}
 	for n, a := range v.Addresses {
 		if slices.Contains(earlier.Addresses, a) {
-			d.errorf(elementPath(vipKey(i, "addresses"), n), "%v is in %s already", a, vipKey(j, "addresses"))
+			d.errorf(elementPath(vipKey(i, "addresses"), n), "%v is already in %s", a, vipKey(j, "addresses"))
 		}
 	}
 	if len(v.Addresses) == 0 || len(earlier.Addresses) == 0 || v.Addresses[0].Is4() != earlier.Addresses[0].Is4() {
 		return
 	}
 	if v.RouterID == earlier.RouterID && v.Interface == earlier.Interface {
-		d.errorf(vipKey(i, "router_id"), "%d is %s on %s already", v.RouterID, vipKey(j, "router_id"), v.Interface)
+		d.errorf(vipKey(i, "router_id"), "%d is already used by %s on %s", v.RouterID, vipKey(j, "router_id"), v.Interface)
 	}
 }
 
