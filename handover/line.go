@@ -68,7 +68,7 @@ func Open(f *os.File) (*Line, error) {
 	u, ok := c.(*net.UnixConn)
 	if !ok {
 		c.Close()
-		return nil, errors.New("is no Unix socket")
+		return nil, errors.New("the inherited descriptor is not a Unix socket")
 	}
 	return &Line{u}, nil
 }
@@ -88,7 +88,7 @@ func (l *Line) SetTimeout(d time.Duration) {
 // Send writes a frame. It does not wait for the other end to receive it.
 func (l *Line) Send(f Frame) error {
 	if len(f.Files) > maxFiles || len(f.Payload) > maxPayload {
-		return fmt.Errorf("%d descriptors and %d bytes are too much for one frame", len(f.Files), len(f.Payload))
+		return fmt.Errorf("handover frame too large (descriptors: %d, bytes: %d)", len(f.Files), len(f.Payload))
 	}
 	buf := make([]byte, headerSize, headerSize+len(f.Payload))
 	buf[0], buf[1] = f.Kind, byte(len(f.Files))
@@ -124,7 +124,7 @@ func (l *Line) Receive() (Frame, error) {
 	}
 	size := binary.BigEndian.Uint32(head[4:])
 	if flags&syscall.MSG_CTRUNC != 0 || len(f.Files) != int(head[1]) || size > maxPayload {
-		return f.dropWithError(fmt.Errorf("%d of %d descriptors came (is the limit of open files reached?), with %d bytes", len(f.Files), head[1], size))
+		return f.dropWithError(fmt.Errorf("invalid handover frame: received %d of %d descriptors, payload of %d bytes; the limit of open files may have been reached", len(f.Files), head[1], size))
 	}
 	f.Payload = make([]byte, size)
 	if _, err = io.ReadFull(l.conn, f.Payload); err != nil {

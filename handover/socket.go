@@ -61,13 +61,13 @@ const (
 	infoOptMicroseconds = 64 // TCPI_OPT_USEC_TS, since Linux 6.7
 )
 
-var errNotEstablished = errors.New("the connection is being ended")
+var errNotEstablished = errors.New("the TCP connection is closing")
 
 // parseTCPInfo reads the negotiated options from a struct tcp_info. It fails unless the connection
 // is established.
 func (s *Socket) parseTCPInfo(info []byte) error {
 	if len(info) < infoLength {
-		return fmt.Errorf("the kernel tells %d bytes of a connection", len(info))
+		return fmt.Errorf("TCP_INFO from the kernel is too short: %d bytes", len(info))
 	}
 	if info[infoStateOffset] != tcpEstablished {
 		return errNotEstablished
@@ -120,7 +120,7 @@ func (s *Socket) repairOptions() (all []byte) {
 // validate checks the addresses, which come from another node.
 func (s *Socket) validate() error {
 	if !s.Local.IsValid() || !s.Peer.IsValid() || s.Local.Addr().Is4() != s.Peer.Addr().Is4() || s.Local.Addr().Is4In6() {
-		return fmt.Errorf("there is no connection from %v to %v", s.Peer, s.Local)
+		return fmt.Errorf("invalid addresses for a TCP connection: from %v to %v", s.Peer, s.Local)
 	}
 	return nil
 }

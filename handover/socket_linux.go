@@ -79,7 +79,7 @@ func (s *Socket) Restore() (fd int, err error) {
 	}
 	if err := s.writeState(fd, family); err != nil {
 		unix.Close(fd)
-		return -1, fmt.Errorf("the connection of %v cannot be made: %w", s.Peer, err)
+		return -1, fmt.Errorf("restore the connection of client %v: %w", s.Peer, err)
 	}
 	return fd, nil
 }
@@ -141,7 +141,7 @@ func readQueue(fd, queueID int, size uint32) (end uint32, content []byte, err er
 	content = make([]byte, size)
 	n, _, err := unix.Recvfrom(fd, content, unix.MSG_PEEK|unix.MSG_DONTWAIT)
 	if err == nil && n != len(content) {
-		return end, nil, fmt.Errorf("%d of %d bytes can be read", n, size)
+		return end, nil, fmt.Errorf("read TCP queue: got %d of %d bytes", n, size)
 	}
 	return end, content, os.NewSyscallError("recvfrom", err)
 }
@@ -173,7 +173,7 @@ func (s *Socket) writeState(fd, family int) error {
 		{unix.SOL_TCP, unix.TCP_QUEUE_SEQ, startSeq(s.SendEnd, s.Sent, s.Unsent)},
 	} {
 		if err := unix.SetsockoptInt(fd, step.level, step.option, step.value); err != nil {
-			return fmt.Errorf("option %d of %d: %w", step.option, step.level, err)
+			return fmt.Errorf("set socket option %d at level %d: %w", step.option, step.level, err)
 		}
 	}
 	if err := unix.Bind(fd, sockaddr(s.Local)); err != nil {

@@ -4,7 +4,7 @@ package handover
 
 import "errors"
 
-var errUnsupported = errors.New("moving connections needs Linux")
+var errUnsupported = errors.New("migrating connections requires Linux")
 
 // Established reports false: only Linux can migrate connections.
 func Established(int) bool { return false }

@@ -42,7 +42,7 @@ type ReplyError struct{ reason string }
 func (e *ReplyError) Error() string { return "malformed reply: " + e.reason }
 
 var (
-	errBulkEnd     = &ReplyError{"no CR LF where a bulk ends"}
-	errLineEnd     = &ReplyError{"no LF after a length's CR"}
-	errLineTooLong = &ReplyError{"endless line"}
+	errBulkEnd     = &ReplyError{"bulk string does not end with CRLF"}
+	errLineEnd     = &ReplyError{"missing LF after CR in a length line"}
+	errLineTooLong = &ReplyError{"line too long"}
 )

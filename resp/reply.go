@@ -222,7 +222,7 @@ func (r *Reply) beginValue(kind byte) *ReplyError {
 		r.head = header{}
 		r.state = replyHead
 	default:
-		return &ReplyError{fmt.Sprintf("%q begins no reply", kind)}
+		return &ReplyError{fmt.Sprintf("unknown type byte %q", kind)}
 	}
 	return nil
 }
@@ -284,20 +284,20 @@ func (r *Reply) applyHeader(ended bool) *ReplyError {
 	case !ended && !r.head.invalid:
 		return nil
 	case !ok:
-		return &ReplyError{fmt.Sprintf("no number after %q", kind)}
+		return &ReplyError{fmt.Sprintf("invalid length after %q", kind)}
 	case !r.head.lf:
 		return errLineEnd
 	case v == -1 && (kind == '$' || kind == '*'):
 		r.endValue()
 		return nil
 	case v < 0:
-		return &ReplyError{fmt.Sprintf("%d after %q", v, kind)}
+		return &ReplyError{fmt.Sprintf("negative length %d after %q", v, kind)}
 	}
 	if c := typeClasses[kind]; c == classBulk && v <= maxReplyLen {
 		r.bodyLeft = v
 		r.state = replyBody
 	} else if c == classBulk || !r.addElements(v, c) {
-		return &ReplyError{fmt.Sprintf("absurd %d after %q", v, kind)}
+		return &ReplyError{fmt.Sprintf("length %d after %q makes the reply too large", v, kind)}
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // field in the enclosing JSON.
 const formatVersion = 1
 
-var errBadEncoding = errors.New("no state of a connection in the form of this version")
+var errBadEncoding = errors.New("decode client state: invalid data or unsupported format version")
 
 // AppendBinary appends the binary encoding of the state to b, for transfer to another process. It
 // never fails.
