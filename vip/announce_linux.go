@@ -29,14 +29,14 @@ func (l *link) announce() error {
 func (l *link) announce4() error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0) // protocol 0: receives nothing
 	if err != nil {
-		return fmt.Errorf("packet socket: %w", err)
+		return fmt.Errorf("open packet socket for ARP: %w", err)
 	}
 	defer unix.Close(fd)
 	to := arpBroadcastAddr(l.index)
 	for _, ip := range l.addresses {
 		for _, op := range []uint16{arpRequest, arpReply} {
 			if e := unix.Sendto(fd, encodeARP(op, l.mac, ip, ip), 0, to); e != nil {
-				err = errors.Join(err, fmt.Errorf("gratuitous ARP of %v: %w", ip, e))
+				err = errors.Join(err, fmt.Errorf("send gratuitous ARP for %v: %w", ip, e))
 			}
 		}
 	}
@@ -77,7 +77,7 @@ func (l *link) announce6() error {
 	// the interface may have been recreated.
 	conn, _, err := ndp.Listen(&net.Interface{Index: l.index, Name: strconv.Itoa(l.index)}, ndp.LinkLocal)
 	if err != nil {
-		return fmt.Errorf("socket for neighbour advertisements: %w", err)
+		return fmt.Errorf("open socket for neighbour advertisements: %w", err)
 	}
 	defer conn.Close()
 	for _, ip := range l.addresses {
@@ -86,7 +86,7 @@ func (l *link) announce6() error {
 			Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: l.mac}},
 		}, nil, netip.IPv6LinkLocalAllNodes())
 		if e != nil {
-			err = errors.Join(err, fmt.Errorf("neighbour advertisement of %v: %w", ip, e))
+			err = errors.Join(err, fmt.Errorf("send neighbour advertisement for %v: %w", ip, e))
 		}
 	}
 	return err

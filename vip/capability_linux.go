@@ -9,8 +9,8 @@ import (
 )
 
 // capabilityHint explains how to grant the capabilities to a process that does not run as root.
-const capabilityHint = "grant both CAP_NET_ADMIN and CAP_NET_RAW: systemd: holdfast.service.d/vip.conf, which has AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW; " +
-	"docker run --user 0 --cap-add NET_ADMIN --cap-add NET_RAW; or setcap cap_net_admin,cap_net_raw+ep %s, after chmod 0750: else every user of the machine may own addresses"
+const capabilityHint = "grant both CAP_NET_ADMIN and CAP_NET_RAW: with systemd, install holdfast.service.d/vip.conf, which sets AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW; " +
+	"with Docker, use docker run --user 0 --cap-add NET_ADMIN --cap-add NET_RAW; or run setcap cap_net_admin,cap_net_raw+ep %s (run chmod 0750 on it first, or any local user can take addresses)"
 
 // capabilityError turns the errors of probeNetRaw and probeNetAdmin into a message for operators.
 // Probing is the only reliable check: a process in a container may have a capability that does not
@@ -18,11 +18,11 @@ const capabilityHint = "grant both CAP_NET_ADMIN and CAP_NET_RAW: systemd: holdf
 func capabilityError(rawErr, adminErr error) error {
 	var missing []error
 	if errors.Is(rawErr, unix.EPERM) {
-		missing = append(missing, fmt.Errorf("CAP_NET_RAW is missing, adverts cannot be sent: %w", rawErr))
+		missing = append(missing, fmt.Errorf("CAP_NET_RAW is missing, so VRRP adverts cannot be sent: %w", rawErr))
 		rawErr = nil
 	}
 	if errors.Is(adminErr, unix.EPERM) {
-		missing = append(missing, fmt.Errorf("CAP_NET_ADMIN is missing, an address cannot be owned: %w", adminErr))
+		missing = append(missing, fmt.Errorf("CAP_NET_ADMIN is missing, so virtual addresses cannot be added: %w", adminErr))
 		adminErr = nil
 	}
 	if len(missing) > 0 {
@@ -40,7 +40,7 @@ func probeNetRaw() error {
 	for family, p := range map[int]int{unix.AF_INET: ipProtoVRRP, unix.AF_PACKET: 0} {
 		fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, p)
 		if err != nil {
-			return fmt.Errorf("raw socket: %w", err)
+			return fmt.Errorf("open raw socket: %w", err)
 		}
 		unix.Close(fd)
 	}

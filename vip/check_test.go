@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 		unwantedLog string
 	}{
 		"ok":            {func(*config.VIP) {}, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "checked: <nil>", "missing"},
-		"no interface":  {func(v *config.VIP) { v.Interface = "eth7" }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: interface eth7 does not exist; there are lo, eth0", "missing"},
+		"no interface":  {func(v *config.VIP) { v.Interface = "eth7" }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: interface eth7 does not exist; available interfaces: lo, eth0", "missing"},
 		"no source":     {func(v *config.VIP) { v.Source = netip.MustParseAddr("10.9.9.9") }, []uintptr{unix.CAP_NET_RAW, unix.CAP_NET_ADMIN}, "vip redis: source 10.9.9.9 is not an address of interface eth0", "missing"},
 		"no capability": {func(*config.VIP) {}, nil, "CAP_NET_ADMIN is missing", "vip redis"},
 		"raw only":      {func(*config.VIP) {}, []uintptr{unix.CAP_NET_RAW}, "CAP_NET_ADMIN is missing", "CAP_NET_RAW is missing"},

@@ -68,16 +68,16 @@ func newAdvertFilter(v config.VIP, source netip.Addr, peers, onLinkPeers []netip
 func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 	d.from, d.to = d.from.WithZone("").Unmap(), d.to.WithZone("").Unmap()
 	if d.from == f.source {
-		return advert{}, reject(ownAdvert, "is our own")
+		return advert{}, reject(ownAdvert, "sent by this node")
 	}
 	if len(d.data) > 1 && int(d.data[1]) != f.vip.RouterID {
-		return advert{}, reject(otherRouterID, "is of router_id %d", d.data[1])
+		return advert{}, reject(otherRouterID, "sent for router_id %d", d.data[1])
 	}
 	if r := f.checkIPHeader(d); r != nil {
 		return advert{}, r
 	}
 	if len(d.data) > 0 && int(d.data[0]>>4) != f.vip.Version {
-		return advert{}, reject(badVersion, "is of version %d, and this instance is of version %d", d.data[0]>>4, f.vip.Version)
+		return advert{}, reject(badVersion, "the sender uses VRRP version %d, but this node uses version %d", d.data[0]>>4, f.vip.Version)
 	}
 	a, r := decode(d)
 	if r == nil {
@@ -95,17 +95,17 @@ func (f *advertFilter) checkIPHeader(d datagram) *rejection {
 	multicast := len(f.vip.Peers) == 0
 	switch {
 	case d.from.IsUnspecified(), d.from.IsMulticast(), slices.Contains(f.vip.Addresses, d.from):
-		return reject(badSource, "comes from %v, which is no address of a node", d.from)
+		return reject(badSource, "source %v is unspecified, multicast or a virtual address", d.from)
 	case multicast && !d.to.IsMulticast():
-		return reject(badDestination, "was sent to %v, and this instance has no peers, which means multicast", d.to)
+		return reject(badDestination, "sent by unicast to %v, but this node expects multicast because peers is not set", d.to)
 	case !multicast && d.to.IsMulticast():
-		return reject(badDestination, "was sent by multicast, and this instance has peers, which means unicast")
+		return reject(badDestination, "sent by multicast, but this node expects unicast because peers is set")
 	case !multicast && !slices.Contains(f.peers, d.from):
-		return reject(badSource, "comes from %v, which is none of the peers", d.from)
+		return reject(badSource, "source %v is not listed in peers", d.from)
 	case multicast && d.from.Is6() && !d.from.IsLinkLocalUnicast():
-		return reject(badSource, "comes from %v, which is not a link-local address", d.from)
+		return reject(badSource, "source %v is not a link-local address", d.from)
 	case (multicast || slices.Contains(f.onLinkPeers, d.from)) && d.ttl != vrrpTTL:
-		return reject(badTTL, "has a TTL of %d instead of %d: it does not come from this link", d.ttl, vrrpTTL)
+		return reject(badTTL, "TTL is %d instead of %d, so the sender is not on this link", d.ttl, vrrpTTL)
 	}
 	return nil
 }
@@ -116,17 +116,17 @@ func (f *advertFilter) checkConfig(a advert) *rejection {
 	switch password := string(f.vip.Password); {
 	case a.password == password:
 	case a.password == "":
-		return reject(badPassword, "has no password, and this instance has one")
+		return reject(badPassword, "the sender has no password, but this node has one")
 	case password == "":
-		return reject(badPassword, "has a password, and this instance has none")
+		return reject(badPassword, "the sender has a password, but this node has none")
 	default:
-		return reject(badPassword, "has another password than this instance")
+		return reject(badPassword, "the sender's password differs from this node's")
 	}
 	if a.version == 2 && a.interval != interval {
-		return reject(badInterval, "says that the advert_interval is %v, and of this instance it is %v", a.interval, interval)
+		return reject(badInterval, "the sender's advert_interval is %v, but this node's is %v", a.interval, interval)
 	}
 	if a.interval == 0 {
-		return reject(badInterval, "says that the advert_interval is 0")
+		return reject(badInterval, "the sender's advert_interval is 0")
 	}
 	// In version 3 a different address list is only reported (RFC 5798 7.1), by the machine. An
 	// advert without addresses is invalid.
@@ -135,11 +135,11 @@ func (f *advertFilter) checkConfig(a advert) *rejection {
 	}
 	for _, addr := range f.vip.Addresses {
 		if !slices.Contains(a.addresses, addr) {
-			return reject(badAddresses, "does not have %v among its %d addresses", addr, len(a.addresses))
+			return reject(badAddresses, "%v is missing from the sender's address list (length %d)", addr, len(a.addresses))
 		}
 	}
 	if len(a.addresses) != len(f.vip.Addresses) {
-		return reject(badAddresses, "has %d addresses, and this instance has %d", len(a.addresses), len(f.vip.Addresses))
+		return reject(badAddresses, "the sender's address list has length %d, but this node's has length %d", len(a.addresses), len(f.vip.Addresses))
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (s Standing) MarshalText() ([]byte, error) { return []byte(s.String()), nil
 func (s *Standing) UnmarshalText(text []byte) error {
 	i := slices.Index(standingNames[:], string(text))
 	if i < 0 {
-		return fmt.Errorf("%q is no standing", text)
+		return fmt.Errorf("unknown standing %q", text)
 	}
 	*s = Standing(i)
 	return nil
@@ -126,5 +126,5 @@ func (m *machine) requestedTakeoverAt() time.Time {
 }
 
 func (m *machine) takeOverOnRequest() {
-	m.becomeMaster(fmt.Sprintf("%v owned the addresses and cannot serve", m.takeoverRequest.from))
+	m.becomeMaster(fmt.Sprintf("took over the virtual addresses: %v cannot serve clients", m.takeoverRequest.from))
 }

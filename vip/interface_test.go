@@ -66,13 +66,13 @@ func TestOneProcessPerInstance(t *testing.T) {
 	start := time.Now()
 	second := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, fastMulticast.vipConfig(s.LAN, 200))
 	second.awaitStats(t, "Fault state in the second process", func(st Stats) bool {
-		return st.State == Fault && strings.Contains(st.Why, "another holdfast on this machine runs router_id")
+		return st.State == Fault && strings.Contains(st.Why, "another holdfast process on this machine uses router_id")
 	})
 	other := fastMulticast.vipConfig(s.LAN, 200)
 	other.RouterID++ // for example from an outdated configuration
 	third := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, other)
 	third.awaitStats(t, "Fault state in a process with another router_id", func(st Stats) bool {
-		return st.State == Fault && strings.Contains(st.Why, "another holdfast on this machine has 10.78.0.100 among its addresses")
+		return st.State == Fault && strings.Contains(st.Why, "another holdfast process on this machine uses the address 10.78.0.100")
 	})
 	third.Stop(t)
 	if m := s.owners.Moves(start); m > 0 {
@@ -111,7 +111,7 @@ func TestForeignAddressCausesFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.nodes[1].awaitStats(t, "Fault state", func(st Stats) bool {
-		return st.State == Fault && strings.Contains(st.Why, "10.78.0.100 is on eth0 already, as 10.78.0.100/24, and not by holdfast")
+		return st.State == Fault && strings.Contains(st.Why, "10.78.0.100 is already on eth0 as 10.78.0.100/24, and holdfast did not add it")
 	})
 	if err := s.Nodes[1].RunIP("addr del 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
@@ -129,7 +129,7 @@ func TestLosingListedPeerAddressCausesFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool {
-		return st.State == Fault && strings.Contains(st.Why, nodeAddr+", which is this node's among the peers, is no longer on eth0")
+		return st.State == Fault && strings.Contains(st.Why, "this node's address in peers, "+nodeAddr+", is no longer on eth0")
 	})
 	s.awaitOwner(t, "n2")
 	if err := s.Nodes[0].RunIP("addr add " + nodeAddr + "/24 dev eth0"); err != nil {
@@ -159,12 +159,12 @@ func TestResyncAfterLostNetlinkEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].AwaitOutput(t, "the kernel reports again")
+	s.procs[0].AwaitOutput(t, "receiving netlink events about interfaces and addresses again")
 	s.awaitOwner(t, "n1")
 	if err := s.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].AwaitOutput(t, "is gone from eth0")
+	s.procs[0].AwaitOutput(t, "was removed from eth0, but not by holdfast")
 	s.awaitOwner(t, "n1")
 }
 
@@ -212,7 +212,7 @@ func TestAddressConflictRaisesAlarm(t *testing.T) {
 				t.Fatal(err)
 			}
 			n.awaitStats(t, "stray_address alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })
-			n.AwaitOutput(t, "and takes clients away")
+			n.AwaitOutput(t, "and diverts client traffic")
 		})
 	}
 }

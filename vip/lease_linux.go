@@ -58,7 +58,7 @@ func sinceBoot() time.Duration {
 type stallError struct{ gap time.Duration }
 
 func (e stallError) Error() string {
-	return "stood still for " + e.gap.Round(time.Millisecond).String() + ", longer than the lease lasts"
+	return "the process stalled for " + e.gap.Round(time.Millisecond).String() + ", longer than the address lease"
 }
 
 // acquire adds the addresses and starts the lease.
@@ -72,7 +72,7 @@ func (l *lease) acquire() error {
 // afterwards, because the process may have been frozen in between.
 func (l *lease) refresh() error {
 	if !l.active {
-		return errors.New("there is no lease to refresh")
+		return errors.New("renew address lease: no active lease")
 	}
 	now := sinceBoot()
 	gap := now - l.refreshedAt

@@ -30,7 +30,7 @@ type link struct {
 func newLink(name string, addresses []netip.Addr) (*link, error) {
 	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
-		return nil, fmt.Errorf("netlink socket: %w", err)
+		return nil, fmt.Errorf("open netlink socket: %w", err)
 	}
 	return &link{
 		name: name, addresses: addresses, handle: handle,
@@ -48,7 +48,7 @@ func (l *link) check() (problem string) {
 		if errors.As(err, &netlink.LinkNotFoundError{}) {
 			return "interface " + l.name + " does not exist"
 		}
-		return fmt.Sprintf("interface %s: %v", l.name, err)
+		return fmt.Sprintf("look up interface %s: %v", l.name, err)
 	}
 	attrs := found.Attrs()
 	l.index, l.mac = attrs.Index, attrs.HardwareAddr
@@ -70,7 +70,7 @@ const unusableAddrFlags = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA
 func (l *link) nodeAddrs(family int) ([]netip.Addr, error) {
 	list, err := l.handle.AddrList(l.netlinkLink(), family)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return nil, fmt.Errorf("addresses of %s: %w", l.name, err)
+		return nil, fmt.Errorf("list addresses of %s: %w", l.name, err)
 	}
 	var addrs []netip.Addr
 	for _, a := range list {
@@ -110,7 +110,7 @@ func (l *link) addAddrs(lifetime time.Duration) error {
 			a.Flags = unix.IFA_F_NODAD
 		}
 		if err := l.handle.AddrReplace(nil, a); err != nil {
-			return fmt.Errorf("put %v on %s: %w", ip, l.name, err)
+			return fmt.Errorf("add %v to %s: %w", ip, l.name, err)
 		}
 		l.present[ip] = true
 	}
@@ -176,7 +176,7 @@ func isLeased(a netlink.Addr) bool {
 func (l *link) foreignAddrProblem() string {
 	for _, ip := range l.addresses {
 		if _, foreign := l.findAddr(ip); len(foreign) > 0 {
-			return fmt.Sprintf("%v is on %s already, as %v, and not by holdfast: if it is this node's own address, remove it from vip.addresses, else from the interface",
+			return fmt.Sprintf("%v is already on %s as %v, and holdfast did not add it; if it is this node's own address, remove it from vip.addresses, otherwise remove it from the interface",
 				ip, l.name, foreign[0].IPNet)
 		}
 	}
@@ -275,11 +275,11 @@ func toAddr(ip net.IP) netip.Addr {
 func interfaceNames() string {
 	all, err := net.Interfaces()
 	if err != nil {
-		return "which there are is not known: " + err.Error()
+		return "cannot list the interfaces: " + err.Error()
 	}
 	names := make([]string, len(all))
 	for i, ifi := range all {
 		names[i] = ifi.Name
 	}
-	return "there are " + strings.Join(names, ", ")
+	return "available interfaces: " + strings.Join(names, ", ")
 }

@@ -25,10 +25,10 @@ func (l *instanceLock) acquire(ifIndex, routerID int, addresses []netip.Addr) (a
 	}
 	l.release()
 	err = l.lockName(fmt.Sprintf("@holdfast-vrrp-%d-%d-%d", ifIndex, familyOf(addresses[0]), routerID),
-		fmt.Sprintf("runs router_id %d on the same interface", routerID))
+		fmt.Sprintf("uses router_id %d on the same interface", routerID))
 	for _, ip := range addresses {
 		if err == nil {
-			err = l.lockName(fmt.Sprintf("@holdfast-vip-%d-%v", ifIndex, ip), fmt.Sprintf("has %v among its addresses, with another router_id", ip))
+			err = l.lockName(fmt.Sprintf("@holdfast-vip-%d-%v", ifIndex, ip), fmt.Sprintf("uses the address %v with a different router_id", ip))
 		}
 	}
 	if err != nil {
@@ -48,14 +48,14 @@ func (l *instanceLock) locked() bool { return len(l.sockets) > 0 }
 func (l *instanceLock) lockName(name, conflict string) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return fmt.Errorf("socket for the claim: %w", err)
+		return fmt.Errorf("open socket for the instance lock: %w", err)
 	}
 	l.sockets = append(l.sockets, fd)
 	switch err := unix.Bind(fd, &unix.SockaddrUnix{Name: name}); {
 	case errors.Is(err, unix.EADDRINUSE):
-		return errors.New("another holdfast on this machine " + conflict)
+		return errors.New("another holdfast process on this machine " + conflict)
 	case err != nil:
-		return fmt.Errorf("claim %s: %w", name, err)
+		return fmt.Errorf("acquire instance lock %s: %w", name, err)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ type peer struct {
 func newMachine(v config.VIP, source netip.Addr, now time.Time) *machine {
 	return &machine{
 		vip: v, source: source, now: now,
-		state: Initialize, stateSince: now, reason: "not known yet whether this node is fit",
+		state: Initialize, stateSince: now, reason: "waiting for the first check of whether this node can serve clients",
 		masterInterval: time.Duration(v.AdvertInterval),
 		transitions:    make(map[State]int),
 		alarms:         map[string]int{alarmTwoOwners: 0, alarmDuplicate255: 0, alarmStrayAddress: 0, alarmAddressList: 0},
@@ -159,7 +159,7 @@ func (m *machine) onAdvert(now time.Time, from netip.Addr, a advert) []action {
 	a.interval = m.capInterval(a.interval)
 	m.lastPeer = peer{from, a.priority, now}
 	if a.priority == priorityOwner && m.vip.Priority == priorityOwner {
-		m.raiseAlarm(alarmDuplicate255, fmt.Sprintf("%v has priority 255 too; only one router of an instance may", from))
+		m.raiseAlarm(alarmDuplicate255, fmt.Sprintf("%v also has VRRP priority 255; only one node of an instance may have it, so lower the others", from))
 	}
 	m.compareAddresses(from, a.addresses)
 	switch m.state {
@@ -180,8 +180,8 @@ func (m *machine) compareAddresses(from netip.Addr, remote []netip.Addr) {
 	}
 	onlyRemote, onlyLocal := without(remote, m.vip.Addresses), without(m.vip.Addresses, remote)
 	if len(remote) > 0 && len(onlyRemote)+len(onlyLocal) > 0 {
-		m.raiseAlarm(alarmAddressList, fmt.Sprintf("%v advertises other addresses (only there: %v, only here: %v), and only those of the owner are served: "+
-			"configure the same on all nodes, or another router_id if that node belongs to another group", from, onlyRemote, onlyLocal))
+		m.raiseAlarm(alarmAddressList, fmt.Sprintf("%v advertises different virtual addresses (only there: %v, only here: %v), and only the VRRP master's are served; "+
+			"configure the same addresses on all nodes, or a different router_id if that node belongs to another group", from, onlyRemote, onlyLocal))
 	}
 }
 
@@ -229,9 +229,9 @@ func (m *machine) onAdvertAsMaster(from netip.Addr, a advert) {
 	case a.priority == priorityResign:
 		m.reassertMaster()
 	case a.priority > m.priority():
-		m.stepDown(a, fmt.Sprintf("yields to %v, which has priority %d", from, a.priority))
+		m.stepDown(a, fmt.Sprintf("released the virtual addresses: %v has the higher priority %d", from, a.priority))
 	case a.priority == m.priority() && from.Compare(m.source) > 0:
-		m.stepDown(a, fmt.Sprintf("yields to %v, which has the same priority %d and the greater address", from, a.priority))
+		m.stepDown(a, fmt.Sprintf("released the virtual addresses: %v has the same priority %d and a higher IP address", from, a.priority))
 	default:
 		m.detectDualMaster(from, a)
 		m.reassertMaster()
@@ -256,7 +256,7 @@ func (m *machine) detectDualMaster(from netip.Addr, a advert) {
 	}
 	m.otherMaster = m.lastPeer
 	if m.now.Sub(m.otherMasterSince) >= max(a.interval, m.advertInterval()) {
-		m.raiseAlarm(alarmTwoOwners, fmt.Sprintf("%v, which has priority %d, also owns the addresses: that node does not receive the adverts of this one, or rejects them", from, a.priority))
+		m.raiseAlarm(alarmTwoOwners, fmt.Sprintf("two VRRP masters: %v (priority %d) also owns the virtual addresses; it does not receive this node's adverts, or rejects them", from, a.priority))
 	}
 }
 
@@ -296,7 +296,7 @@ func (m *machine) onInherit(now time.Time) []action {
 	if !m.fitnessKnown {
 		m.fitness, m.fitnessKnown = Fitness{Standing: Able, Proved: now}, true // until the real fitness is known
 	}
-	m.becomeMaster("goes on for the process before, which owned the addresses")
+	m.becomeMaster("inherited the virtual addresses from the old process")
 	return m.finishInput()
 }
 
@@ -314,7 +314,7 @@ func (m *machine) onYield(now time.Time, opts YieldOptions) []action {
 		}
 		m.emit(actionRemoveAddrs)
 		m.sendAdvert(lastPriority)
-		m.becomeBackup(m.advertInterval(), "has left the addresses to another node")
+		m.becomeBackup(m.advertInterval(), "yielded the virtual addresses to another node")
 		m.preemptSuspended = opts.Modest
 	}
 	return m.finishInput()
@@ -349,7 +349,7 @@ func (m *machine) onAddrAdded(now time.Time, addr netip.Addr) []action {
 	if m.state == Master {
 		m.announce()
 	} else {
-		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("%v was put on %s by another program, while this node is %s; holdfast removes it", addr, m.vip.Interface, m.state))
+		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("another program added %v to %s while this node is not VRRP master (state: %s); removing it", addr, m.vip.Interface, m.state))
 		m.emit(actionRemoveAddrs)
 	}
 	return m.finishInput()
@@ -359,8 +359,8 @@ func (m *machine) onAddrAdded(now time.Time, addr netip.Addr) []action {
 // intended (LVS), so the address is left there.
 func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
 	m.setTime(now)
-	m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("%s also has one of the addresses, so this machine answers for it while another node owns it: "+
-		"remove it there, or set net.ipv4.conf.%s.arp_ignore to 1", name, m.vip.Interface))
+	m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("interface %s also has one of the virtual addresses, so this machine answers for it even while another node owns it; "+
+		"remove it from that interface, or set net.ipv4.conf.%s.arp_ignore to 1", name, m.vip.Interface))
 	return m.finishInput()
 }
 
@@ -370,7 +370,7 @@ func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
 func (m *machine) onConflictProbe(now time.Time, mac string) []action {
 	m.setTime(now)
 	if mac != "" && mac == m.conflictMAC && m.state == Master {
-		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("the machine with the hardware address %s has one of the addresses, too, and takes clients away: remove it there", mac))
+		m.raiseAlarm(alarmStrayAddress, fmt.Sprintf("the machine with MAC address %s also has one of the virtual addresses and diverts client traffic; remove the address from that machine", mac))
 	}
 	m.conflictMAC = mac
 	return m.finishInput()
@@ -382,7 +382,7 @@ func (m *machine) onAddrRemoved(now time.Time, addr netip.Addr) []action {
 	m.setTime(now)
 	if m.state == Master {
 		m.resign()
-		m.becomeBackup(m.advertInterval(), fmt.Sprintf("%v is gone from %s, and not by this node", addr, m.vip.Interface))
+		m.becomeBackup(m.advertInterval(), fmt.Sprintf("released the virtual addresses: %v was removed from %s, but not by holdfast", addr, m.vip.Interface))
 	}
 	return m.finishInput()
 }
@@ -394,7 +394,7 @@ func (m *machine) onStall(now time.Time, gap time.Duration) []action {
 	switch m.state {
 	case Master:
 		m.resign()
-		m.becomeBackup(m.advertInterval(), fmt.Sprintf("stood still for %v, longer than the lease lasts", gap.Round(time.Millisecond)))
+		m.becomeBackup(m.advertInterval(), fmt.Sprintf("lost the virtual addresses: the process stalled for %v, longer than the address lease", gap.Round(time.Millisecond)))
 	case Backup:
 		m.resetDownTimer(m.masterInterval)
 	}
@@ -419,7 +419,7 @@ func (m *machine) shutdown(now time.Time) []action {
 			m.resign()
 		}
 		m.stopped = true
-		m.setState(Initialize, "shut down")
+		m.setState(Initialize, "VRRP instance stopped")
 	}
 	return m.finishInput()
 }
@@ -464,10 +464,10 @@ func (m *machine) updateFaultState() {
 // joinElection handles the Startup event of RFC 9568 6.4.1.
 func (m *machine) joinElection() {
 	if m.vip.Priority == priorityOwner {
-		m.becomeMaster("owns whenever it can, having priority 255")
+		m.becomeMaster("took the virtual addresses immediately: this node has priority 255")
 		return
 	}
-	m.becomeBackup(m.advertInterval(), "fit, and listens whether another owns the addresses")
+	m.becomeBackup(m.advertInterval(), "joined the VRRP election; listening for a VRRP master")
 }
 
 func (m *machine) becomeBackup(interval time.Duration, reason string) {
@@ -505,11 +505,11 @@ func (m *machine) takeoverReason() string {
 	silence := m.now.Sub(m.downTimerStartedAt).Round(time.Millisecond)
 	switch {
 	case !m.lastPeer.addr.IsValid():
-		return fmt.Sprintf("no other was heard for %v", silence)
+		return fmt.Sprintf("took the virtual addresses: no advert from another node for %v", silence)
 	case m.masterResigned:
-		return fmt.Sprintf("%v resigned", m.lastPeer.addr)
+		return fmt.Sprintf("took over the virtual addresses: %v resigned", m.lastPeer.addr)
 	case m.lastPeer.lastAdvertAt.After(m.downTimerStartedAt):
-		return fmt.Sprintf("has priority %d, and %v, which owned the addresses, has %d", m.priority(), m.lastPeer.addr, m.lastPeer.priority)
+		return fmt.Sprintf("took over the virtual addresses: this node has priority %d, and %v has only %d", m.priority(), m.lastPeer.addr, m.lastPeer.priority)
 	}
-	return fmt.Sprintf("%v, which owned the addresses, was not heard for %v", m.lastPeer.addr, silence)
+	return fmt.Sprintf("took over the virtual addresses: no advert from %v for %v", m.lastPeer.addr, silence)
 }

@@ -49,7 +49,7 @@ func newNotifier(v config.VIP, log zerolog.Logger) *notifier {
 func (n *notifier) notify(notification notification) {
 	select {
 	case old := <-n.pending:
-		n.log.Debug().Str("state", old.state).Msg("notify command skipped: the previous command still runs, and the state has changed again")
+		n.log.Debug().Str("state", old.state).Msg("notify command skipped: the state changed again while the previous command was still running")
 	default:
 	}
 	n.pending <- notification
@@ -102,14 +102,14 @@ func (n *notifier) runAndLog(command config.Command, notification notification) 
 	select {
 	case result = <-done:
 	case <-time.After(n.timeout + 2*outputTimeout):
-		result.err = errors.New("the command was killed, but does not end, and is abandoned")
+		result.err = errors.New("the command was killed but has not exited; no longer waiting for it")
 	}
 	event := n.log.Info()
 	if result.err != nil {
 		event = n.log.Error().Err(result.err)
 	}
 	event.Strs("command", command).Str("state", notification.state).Str("said", result.output).
-		Dur("took_ms", time.Since(start)).Msg("notify command")
+		Dur("took_ms", time.Since(start)).Msg("ran notify command")
 }
 
 type commandResult struct {

@@ -96,14 +96,14 @@ func (a advert) encode(mode config.Checksum, from, to netip.Addr) []byte {
 func decode(d datagram) (advert, *rejection) {
 	b := d.data
 	if len(b) < headerLength {
-		return advert{}, reject(badLength, "has %d bytes, and the shortest advert has %d", len(b), headerLength)
+		return advert{}, reject(badLength, "packet length is %d, but the minimum is %d bytes", len(b), headerLength)
 	}
 	a := advert{version: int(b[0] >> 4), routerID: int(b[1]), priority: int(b[2])}
 	if a.version != 2 && a.version != 3 || a.version == 2 && d.from.Is6() {
-		return advert{}, reject(badVersion, "is of version %d", a.version)
+		return advert{}, reject(badVersion, "unsupported VRRP version %d", a.version)
 	}
 	if kind := b[0] & 0x0f; kind != typeAdvertisement {
-		return advert{}, reject(badType, "is of type %d, and only type %d is known", kind, typeAdvertisement)
+		return advert{}, reject(badType, "unknown packet type %d, expected %d", kind, typeAdvertisement)
 	}
 	size := d.from.BitLen() / 8
 	end := headerLength + int(b[3])*size
@@ -112,10 +112,10 @@ func decode(d datagram) (advert, *rejection) {
 		wantLen += passwordLength
 	}
 	if len(b) != wantLen {
-		return advert{}, reject(badLength, "has %d bytes, and with %d addresses it should have %d", len(b), b[3], wantLen)
+		return advert{}, reject(badLength, "packet length is %d, but an address count of %d requires %d bytes", len(b), b[3], wantLen)
 	}
 	if a.checksumForm = detectChecksumForm(d, a.version); a.checksumForm == "" {
-		return advert{}, reject(badChecksum, "has a checksum of %#04x that fits no form of version %d", binary.BigEndian.Uint16(b[6:]), a.version)
+		return advert{}, reject(badChecksum, "checksum %#04x is invalid for VRRP version %d", binary.BigEndian.Uint16(b[6:]), a.version)
 	}
 	for offset := headerLength; offset < end; offset += size {
 		addr, _ := netip.AddrFromSlice(b[offset : offset+size])
@@ -127,11 +127,11 @@ func decode(d datagram) (advert, *rejection) {
 	}
 	a.interval = time.Duration(b[5]) * time.Second
 	if auth := b[4]; auth > authSimple {
-		return advert{}, reject(badPassword, "has authentication of type %d; known are none and a simple password", auth)
+		return advert{}, reject(badPassword, "unsupported authentication type %d; use no authentication or a simple password", auth)
 	} else if auth == authSimple {
 		a.password = string(bytes.TrimRight(b[end:], "\x00"))
 		if a.password == "" {
-			return advert{}, reject(badPassword, "has an empty password")
+			return advert{}, reject(badPassword, "the sender's password is empty")
 		}
 	}
 	return a, nil

@@ -9,7 +9,7 @@ func (r *router) reloadPassword() {
 		return
 	}
 	if r.filePassword = password; len(password) > passwordLength {
-		r.log.Error().Str("file", r.vip.PasswordFile).Msg("the renewed VRRP password is longer than 8 bytes; the previous one stays in use")
+		r.log.Error().Str("file", r.vip.PasswordFile).Msg("the new VRRP password is longer than 8 bytes; the previous one stays in use")
 		return
 	}
 	r.machine.vip.Password = password

@@ -262,7 +262,7 @@ func (r *router) ensureSocket(nodeAddrs []netip.Addr) (problem string) {
 		}
 	}
 	if r.listedAddr.IsValid() && !slices.Contains(nodeAddrs, r.listedAddr) {
-		return fmt.Sprintf("%v, which is this node's among the peers, is no longer on %s: the others would reject its adverts", r.listedAddr, r.vip.Interface)
+		return fmt.Sprintf("this node's address in peers, %v, is no longer on %s; the other nodes would reject adverts from any other address", r.listedAddr, r.vip.Interface)
 	}
 	if r.socket != nil && r.socket.isCurrent(r.vip, r.link.index, nodeAddrs) {
 		return ""
@@ -355,7 +355,7 @@ func (r *router) handlePacket(d datagram) {
 		r.received++
 		r.rejected[string(rejected.reason)]++
 		r.logLimit.Event(time.Now(), string(rejected.reason), "", r.log.Warn()).Str("reason", string(rejected.reason)).Stringer("from", d.from).
-			Msg("advert rejected: " + rejected.text)
+			Msg("VRRP advert rejected: " + rejected.text)
 	}
 }
 
@@ -430,7 +430,7 @@ func (r *router) runAction(a action) error {
 
 func (r *router) send(a advert) error {
 	if r.socket == nil {
-		return errors.New("the interface cannot be used")
+		return errors.New("send advert: the interface cannot be used")
 	}
 	if err := r.socket.send(a); err != nil {
 		return err
@@ -443,7 +443,7 @@ func (r *router) send(a advert) error {
 func (r *router) recordFailure(op string, err error) error {
 	if err != nil && !errors.As(err, new(stallError)) {
 		r.failures[op]++
-		r.logLimit.Event(time.Now(), op, "", r.log.Error()).Err(err).Msg(op + " failed")
+		r.logLimit.Event(time.Now(), op, "", r.log.Error()).Str("operation", op).Err(err).Msg("virtual address operation failed")
 	}
 	return err
 }
@@ -464,7 +464,7 @@ func (r *router) closeClientsAndWait() {
 	select {
 	case <-r.closeClientsDone:
 	case <-time.After(closeClientsTimeout):
-		_ = r.recordFailure("leave", fmt.Errorf("clients are still being ended after %v; not waiting for them", closeClientsTimeout))
+		_ = r.recordFailure("leave", fmt.Errorf("client connections are still closing after %v; removing the addresses anyway", closeClientsTimeout))
 	}
 }
 

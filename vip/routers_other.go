@@ -18,7 +18,7 @@ type Routers struct{}
 // New returns an error if any instance is configured.
 func New(instances []config.VIP, _ func([]netip.Addr), _ zerolog.Logger) (*Routers, error) {
 	if len(instances) > 0 {
-		return nil, errors.New("virtual addresses need Linux")
+		return nil, errors.New("virtual addresses require Linux")
 	}
 	return &Routers{}, nil
 }

@@ -22,19 +22,23 @@ import (
 //
 //	set priority 200 | set version 3 | set advert_interval 100ms | set preempt false
 //	set preempt_delay 5s | set prefer_local_master 50
-//	T fit [local]                     Able; the Redis master was reached at T
-//	T unfit REASON | T closed REASON  Barred; Closed
-//	T helpless REASON                 Helpless; clients are refused
-//	T waits REASON                    Helpless; clients are held
-//	T lesser REASON                   Lesser
-//	T hears C 200 [interval 2s]       an advert from C with priority 200
-//	T link eth0 is down | T link      the interface is unusable; it is usable
-//	T appeared | T lost               another process adds or removes 10.0.0.100
-//	T slept 2.5s | T failed no room   the lease detects a stall; an action fails
+//	T healthy [local-master]           Able; the Redis master was reached at T
+//	T degraded REASON                  Lesser
+//	T holding REASON                   Helpless; clients are held
+//	T refusing REASON                  Helpless; clients are refused
+//	T not-accepting REASON             Closed
+//	T ineligible REASON                Barred
+//	T receive C 200 [interval 2s]      an advert from C with priority 200
+//	T link-down REASON | T link-up     the interface is unusable; it is usable
+//	T addr-added | T addr-removed      another process adds or removes 10.0.0.100
+//	T stalled 2.5s                     the lease detects a stall
+//	T action-failed ERROR              an action fails
 //	T shutdown
-//	T rest                            time passes
-//	T stopped until U [hears C 200]   the process is frozen; its first input afterwards
-//	                                  is a tick, or the one given
+//	T idle                             time passes
+//	T frozen until U [receive C 200]   the process is frozen; its first input afterwards
+//	                                   is a tick, or the one given
+//
+// In the output, "send 100" is an advert with priority 100, and "backup (REASON)" a new state.
 func TestScenarios(t *testing.T) {
 	transcript.Run(t, func(t *testing.T, script string) string { return newScenario(t).run(script) })
 }
@@ -124,38 +128,38 @@ func (s *scenario) execLine(words []string) {
 	}
 	rest := strings.Join(words[2:], " ")
 	switch words[1] {
-	case "fit":
-		s.record(s.m.onFitness(s.now, Fitness{Standing: Able, Proved: s.now, LocalMaster: slices.Contains(words, "local")}))
-	case "unfit", "closed", "helpless", "waits", "lesser":
-		standing := map[string]Standing{"unfit": Barred, "closed": Closed, "helpless": Helpless, "waits": Helpless, "lesser": Lesser}
-		s.record(s.m.onFitness(s.now, Fitness{Standing: standing[words[1]], Waits: words[1] == "waits", Why: rest}))
-	case "hears":
+	case "healthy":
+		s.record(s.m.onFitness(s.now, Fitness{Standing: Able, Proved: s.now, LocalMaster: slices.Contains(words, "local-master")}))
+	case "ineligible", "not-accepting", "refusing", "holding", "degraded":
+		standing := map[string]Standing{"ineligible": Barred, "not-accepting": Closed, "refusing": Helpless, "holding": Helpless, "degraded": Lesser}
+		s.record(s.m.onFitness(s.now, Fitness{Standing: standing[words[1]], Waits: words[1] == "holding", Why: rest}))
+	case "receive":
 		a := advert{version: s.vip.Version, interval: s.m.advertInterval(), addresses: s.vip.Addresses}
 		a.priority = s.parseInt(words[3])
 		if len(words) > 5 {
 			a.interval = s.parseDuration(words[5])
 		}
 		s.record(s.m.onAdvert(s.now, letterAddr(words[2]), a))
-	case "link":
+	case "link-up", "link-down":
 		s.record(s.m.onLinkState(s.now, rest))
-	case "appeared":
+	case "addr-added":
 		s.record(s.m.onAddrAdded(s.now, s.vip.Addresses[0]))
-	case "lost":
+	case "addr-removed":
 		s.record(s.m.onAddrRemoved(s.now, s.vip.Addresses[0]))
-	case "slept":
+	case "stalled":
 		s.record(s.m.onStall(s.now, s.parseDuration(words[2])))
-	case "failed":
+	case "action-failed":
 		s.record(s.m.onActionFailed(s.now, errors.New(rest)))
 	case "shutdown":
 		s.record(s.m.shutdown(s.now))
-	case "stopped":
+	case "frozen":
 		s.now = s.start.Add(time.Duration(s.parseInt(words[3])) * time.Millisecond)
 		if len(words) > 4 {
 			s.execLine(words[3:])
 		} else {
 			s.record(s.m.tick(s.now))
 		}
-	case "rest":
+	case "idle":
 	default:
 		s.t.Fatalf("unknown input %q", words)
 	}
@@ -227,5 +231,8 @@ func (a action) String() string {
 	case actionAlarm:
 		return fmt.Sprintf("alarm (%s)", a.reason)
 	}
-	return [...]string{actionAddAddrs: "take", actionRefreshLease: "refresh", actionAnnounce: "announce", actionCloseClients: "leave", actionRemoveAddrs: "drop", actionCheckFitness: "inquire"}[a.kind]
+	return [...]string{
+		actionAddAddrs: "add-addrs", actionRefreshLease: "refresh-lease", actionAnnounce: "announce",
+		actionCloseClients: "close-clients", actionRemoveAddrs: "remove-addrs", actionCheckFitness: "check-fitness",
+	}[a.kind]
 }

@@ -64,7 +64,7 @@ func openSocket(v config.VIP, ifIndex int, nodeAddrs []netip.Addr) (*socket, err
 	}
 	lc := net.ListenConfig{Control: bindToDevice(v.Interface)}
 	if s.conn, err = lc.ListenPacket(context.Background(), network+strconv.Itoa(ipProtoVRRP), wildcard); err != nil {
-		return nil, fmt.Errorf("socket for protocol %d: %w", ipProtoVRRP, err)
+		return nil, fmt.Errorf("open VRRP socket (IP protocol %d): %w", ipProtoVRRP, err)
 	}
 	if source.Is4() {
 		err = s.configure4(len(v.Peers) == 0, v.RouterID)
@@ -73,7 +73,7 @@ func openSocket(v config.VIP, ifIndex int, nodeAddrs []netip.Addr) (*socket, err
 	}
 	if err != nil {
 		s.conn.Close()
-		return nil, fmt.Errorf("socket for protocol %d on %s: %w", ipProtoVRRP, v.Interface, err)
+		return nil, fmt.Errorf("set up VRRP socket (IP protocol %d) on %s: %w", ipProtoVRRP, v.Interface, err)
 	}
 	go s.readLoop()
 	return s, nil
@@ -117,7 +117,7 @@ func chooseSource(v config.VIP, nodeAddrs []netip.Addr) (netip.Addr, error) {
 	if i := slices.IndexFunc(nodeAddrs, suitable); i >= 0 {
 		return nodeAddrs[i], nil
 	}
-	return netip.Addr{}, fmt.Errorf("interface %s has no %s address of its own to send from", v.Interface, kind)
+	return netip.Addr{}, fmt.Errorf("interface %s has no %s address of its own to send adverts from", v.Interface, kind)
 }
 
 // routerIDFilter returns a BPF program that passes only adverts with the given router_id, the
@@ -179,7 +179,7 @@ func (s *socket) send(a advert) error {
 			_, err = s.conn6.WriteTo(data, &ipv6.ControlMessage{Src: s.source.AsSlice(), IfIndex: s.ifIndex}, ipAddr(to))
 		}
 		if err != nil {
-			errs = errors.Join(errs, fmt.Errorf("advert from %v to %v: %w", s.source, to, err))
+			errs = errors.Join(errs, fmt.Errorf("send advert from %v to %v: %w", s.source, to, err))
 			continue
 		}
 		sent++

@@ -144,7 +144,7 @@ func TestLinkReportsOnlyExternalChanges(t *testing.T) {
 		must(n.RunIP("addr add " + foreign + " dev eth0"))
 		removed, err := l.removeAddrs()
 		must(err)
-		if problem := l.check(); len(removed) != 0 || !strings.Contains(problem, "10.78.0.100 is on eth0 already, as "+foreign) {
+		if problem := l.check(); len(removed) != 0 || !strings.Contains(problem, "10.78.0.100 is already on eth0 as "+foreign) {
 			t.Errorf("removed %v, problem %q; want the foreign address reported and left alone", removed, problem)
 		}
 		must(n.RunIP("addr del " + foreign + " dev eth0"))

@@ -51,7 +51,7 @@ func (w *netlinkWatcher) run(ctx context.Context) {
 		err := w.subscribe(ctx, resubscribed)
 		resubscribed = true
 		if ctx.Err() == nil {
-			w.logLimit.Event(time.Now(), "lost", err.Error(), w.log.Warn()).Err(err).Msg("reports of the kernel about interfaces and addresses were lost")
+			w.logLimit.Event(time.Now(), "lost", err.Error(), w.log.Warn()).Err(err).Msg("lost netlink events about interfaces and addresses; subscribing again")
 		}
 		select {
 		case <-ctx.Done():
@@ -78,7 +78,7 @@ func (w *netlinkWatcher) subscribe(ctx context.Context, resubscribed bool) error
 	}
 	defer discardAsync(links)
 	if resubscribed {
-		w.log.Info().Msg("the kernel reports again about interfaces and addresses")
+		w.log.Info().Msg("receiving netlink events about interfaces and addresses again")
 	}
 	w.broadcast(ctx, netlinkEvent{kind: eventResync})
 	for {
