@@ -106,7 +106,7 @@ listeners: at least one is required; add one here or set HOLDFAST_MASTER`},
 			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "info", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": ":1"},
 			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS; remove one (line 2)
 log.level: is set both in the file and by HOLDFAST_LOG_LEVEL; remove one (line 6)
-listeners: given in the file and as HOLDFAST_LISTEN, HOLDFAST_MASTER; keep one (line 3)`},
+listeners: is set both in the file and by HOLDFAST_LISTEN, HOLDFAST_MASTER; remove one (line 3)`},
 		{"password in environment, password_file in file", sentinels + listeners + "redis:\n  password_file: testdata/secret\n",
 			env{"HOLDFAST_REDIS_PASSWORD": "hunter2"},
 			`redis.password_file: cannot be combined with redis.password (HOLDFAST_REDIS_PASSWORD); remove one (line 6)`},
