@@ -28,6 +28,7 @@ type action struct {
 	state  State  // for actionEnterState
 	alarm  string // for actionAlarm: the alarm's name
 	reason string // for actionEnterState and actionAlarm
+	warn   bool   // for actionEnterState: log at level warn instead of info
 }
 
 // Alarm names, as used in Stats.Alarms.

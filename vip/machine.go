@@ -395,6 +395,7 @@ func (m *machine) onStall(now time.Time, gap time.Duration) []action {
 	case Master:
 		m.resign()
 		m.becomeBackup(m.advertInterval(), fmt.Sprintf("lost the virtual addresses: the process stalled for %v, longer than the address lease", gap.Round(time.Millisecond)))
+		m.actions[len(m.actions)-1].warn = true // the actionEnterState from becomeBackup
 	case Backup:
 		m.resetDownTimer(m.masterInterval)
 	}
@@ -497,7 +498,7 @@ func (m *machine) becomeFault(reason string) {
 func (m *machine) setState(s State, reason string) {
 	m.state, m.stateSince, m.reason = s, m.now, reason
 	m.transitions[s]++
-	m.actions = append(m.actions, action{kind: actionEnterState, state: s, reason: reason})
+	m.actions = append(m.actions, action{kind: actionEnterState, state: s, reason: reason, warn: s == Fault})
 }
 
 // takeoverReason returns why a backup becomes master when its Master_Down timer expires.

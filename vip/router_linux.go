@@ -476,7 +476,7 @@ func (r *router) runCloseClients(done chan<- struct{}) {
 // reportState logs a new state and passes it to the notify commands.
 func (r *router) reportState(a action) {
 	event := r.log.Info()
-	if a.state == Fault {
+	if a.warn {
 		event = r.log.Warn()
 	}
 	event.Str("state", string(a.state)).Int("priority", r.machine.priority()).Strs("addresses", addrStrings(r.vip.Addresses)).Msg(a.reason)

@@ -321,6 +321,30 @@ func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 	}
 }
 
+// A fault and the loss of the addresses to a stall are warnings. Other state changes are not.
+func TestStateChangeLogLevel(t *testing.T) {
+	s := newScenario(t)
+	log := &bytes.Buffer{}
+	m := newMachine(s.vip, letterAddr("B"), s.now)
+	r := &router{log: zerolog.New(log), machine: m, notifier: newNotifier(s.vip, zerolog.Nop())}
+	check := func(actions []action, state State, level string) {
+		t.Helper()
+		log.Reset()
+		for _, a := range actions {
+			if a.kind == actionEnterState {
+				r.reportState(a)
+			}
+		}
+		if want := fmt.Sprintf(`"level":%q,"state":%q`, level, state); !strings.Contains(log.String(), want) {
+			t.Errorf("log = %s, want %s", log, want)
+		}
+	}
+	check(m.onFitness(s.now, Fitness{Standing: Able, Proved: s.now}), Backup, "info")
+	check(m.tick(m.nextDeadline()), Master, "info")
+	check(m.onStall(m.now.Add(3*time.Second), 3*time.Second), Backup, "warn")
+	check(m.onLinkState(m.now, "interface eth0 is down"), Fault, "warn")
+}
+
 // An alarm is logged once a minute even if its text changes, because another router controls part
 // of that text.
 func TestAlarmLogIsRateLimited(t *testing.T) {
