@@ -20,9 +20,9 @@ func (s *Server) handleKill(w http.ResponseWriter, r *http.Request) {
 	s.runAction(w, r, requestTimeout, func(report func(string)) error {
 		id, err := strconv.ParseUint(r.URL.Query().Get("client"), 10, 64)
 		if err != nil || !s.sources.Kill(id) {
-			return fmt.Errorf("there is no client %q", r.URL.Query().Get("client"))
+			return fmt.Errorf("no client has the ID %q", r.URL.Query().Get("client"))
 		}
-		report(fmt.Sprintf("client %d is ended", id))
+		report(fmt.Sprintf("disconnected client %d", id))
 		return nil
 	})
 }
@@ -40,13 +40,13 @@ func writeTable(w io.Writer, header string, rows func(printf func(format string,
 
 // WriteClients writes the client list as a table for a terminal.
 func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
-	return writeTable(w, "id\taddress\tname\tlibrary\tuser\tlistener\tstate\tcommand\tpinned by\tidle\tcommands\tbytes in\tbytes out\tsince", func(printf func(string, ...any)) {
+	return writeTable(w, "id\taddress\tname\tlibrary\tuser\tlistener\tstate\tcommand\tpin reason\tidle\tcommands\tbytes in\tbytes out\tconnected at", func(printf func(string, ...any)) {
 		for _, c := range clients {
 			state := c.State
 			if c.Waits > 0 {
 				state += " for " + formatSeconds(c.Waits)
 			}
-			printf("%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", c.ID, c.Address, c.Name, c.Library, c.User, c.Listener,
+			printf("%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", c.ID, c.Address, c.Name, c.Library, c.User, formatListener(c.Listener),
 				state, c.Command, c.Pin, formatSeconds(c.Idle), formatCount(c.Commands), formatBytes(c.BytesIn), formatBytes(c.BytesOut), c.Since.Format("2006-01-02 15:04:05"))
 		}
 	})
@@ -54,10 +54,10 @@ func WriteClients(w io.Writer, clients []proxy.ClientStats) error {
 
 // WriteSlow writes the slow log as a table for a terminal.
 func WriteSlow(w io.Writer, entries []proxy.SlowCommand) error {
-	return writeTable(w, "at\ttook\tcommand\tbytes\tnode\tclient\taddress\tname\tlibrary\tuser\tlistener", func(printf func(string, ...any)) {
+	return writeTable(w, "time\tduration\tcommand\tbytes\tnode\tclient id\taddress\tname\tlibrary\tuser\tlistener", func(printf func(string, ...any)) {
 		for _, s := range entries {
 			printf("%s\t%s\t%s\t%d\t%s\t%d\t%s\t%s\t%s\t%s\t%s", s.At.Format("2006-01-02 15:04:05.000"), formatSeconds(s.Took), s.Command, s.Bytes, s.Node,
-				s.Client, s.Address, s.Name, s.Library, s.User, s.Listener)
+				s.Client, s.Address, s.Name, s.Library, s.User, formatListener(s.Listener))
 		}
 	})
 }

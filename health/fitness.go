@@ -126,7 +126,7 @@ func (f *Fitness) watchLoops(ctx context.Context) {
 func (f *Fitness) probeMasters() {
 	for _, m := range f.group.Stats().Masters {
 		t := f.group.Tracker(m.View.Name)
-		t.Doubt(t.View(), "the owner of a virtual address does not reach it")
+		t.Doubt(t.View(), "the owner of a virtual address cannot reach the Redis master")
 	}
 }
 
@@ -233,28 +233,31 @@ func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterSta
 	}
 	for _, l := range listeners {
 		if !l.Bound {
-			degrade(vip.Closed, "listener %s is not bound: %s", l.Address, orDash(l.Error))
+			degrade(vip.Closed, "cannot listen on %s: %s", l.Address, orDash(l.Error))
 		}
 	}
 	for _, m := range masters {
 		name, tooFewSentinels := m.View.Name, m.SightedSentinels < m.NeededSentinels
-		sentinelSummary := fmt.Sprintf("%d of %d Sentinels answer and %d are needed", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels)
+		sentinelSummary := fmt.Sprintf("too few Sentinels are reachable (%d of %d, need %d)", m.SightedSentinels, m.KnownSentinels, m.NeededSentinels)
+		if m.KnownSentinels == 0 {
+			sentinelSummary = "no reachable Sentinel monitors it"
+		}
 		switch {
 		case m.CutOff != "":
-			degrade(vip.Barred, "master %s: %s", name, m.CutOff)
+			degrade(vip.Barred, "Redis master %s: %s", name, m.CutOff)
 		case !m.View.Serving() && tooFewSentinels:
-			degrade(vip.Barred, "master %s is not served (%s), and %s: another side of a partition may have a new one", name, m.View.State, sentinelSummary)
+			degrade(vip.Barred, "Redis master %s is unavailable (state %s) and %s; the other side of a network partition may have a new master", name, m.View.State, sentinelSummary)
 		case !m.View.Serving():
-			degrade(vip.Helpless, "master %s is not served (%s): %s", name, m.View.State, m.Reason)
+			degrade(vip.Helpless, "Redis master %s is unavailable (state %s): %s", name, m.View.State, m.Reason)
 		case now.Sub(m.Reached) > maxProbeAge, !m.Suspected.IsZero() && now.Sub(m.Suspected) > probeReplyTimeout:
-			degrade(vip.Helpless, "master %s is not reached from this node: %s", name, m.LastProbe)
+			degrade(vip.Helpless, "Redis master %s is unreachable from this node: %s", name, m.LastProbe)
 		case tooFewSentinels:
-			degrade(vip.Lesser, "master %s: %s", name, sentinelSummary)
+			degrade(vip.Lesser, "Redis master %s: %s", name, sentinelSummary)
 		case m.LoginRefused: // some clients may depend on holdfast's login
-			degrade(vip.Lesser, "master %s: %s", name, m.LastProbe)
+			degrade(vip.Lesser, "Redis master %s: %s", name, m.LastProbe)
 		}
 		if i := slices.IndexFunc(clients, func(c proxy.MasterStats) bool { return c.Name == name && c.Barred }); i >= 0 {
-			degrade(vip.Helpless, "master %s: clients cannot be attached: %s", name, clients[i].Trouble)
+			degrade(vip.Helpless, "cannot connect clients to Redis master %s: %s", name, clients[i].Trouble)
 		}
 	}
 	return s, reason

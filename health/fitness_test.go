@@ -76,7 +76,7 @@ func TestStandingDuringFailover(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.expectAfter(0, "")
 	fx.setState(sentinel.Doubt, "connection refused")
-	if v := fx.expectAfter(time.Second, "helpless: master mymaster is not served (doubt): connection refused"); !v.Waits {
+	if v := fx.expectAfter(time.Second, "helpless: Redis master mymaster is unavailable (state doubt): connection refused"); !v.Waits {
 		t.Errorf("at the start of the hold: %+v, want Waits", v)
 	}
 	fx.setState(sentinel.Fenced, "a leader was elected")
@@ -98,28 +98,28 @@ func TestStandings(t *testing.T) {
 		change func(*fitnessFixture)
 		want   string
 	}{
-		"few Sentinels": {func(fx *fitnessFixture) { fx.master().SightedSentinels = 1 }, "lesser: master mymaster: 1 of 3 Sentinels answer and 2 are needed"},
+		"few Sentinels": {func(fx *fitnessFixture) { fx.master().SightedSentinels = 1 }, "lesser: Redis master mymaster: too few Sentinels are reachable (1 of 3, need 2)"},
 		"few Sentinels and no master": {func(fx *fitnessFixture) {
 			fx.master().SightedSentinels = 1
 			fx.setState(sentinel.Doubt, "refused")
-		}, "barred: master mymaster is not served (doubt), and 1 of 3 Sentinels answer"},
-		"smaller side": {func(fx *fitnessFixture) { fx.master().CutOff = "0 of 1 replicas left" }, "barred: master mymaster: 0 of 1 replicas left"},
+		}, "barred: Redis master mymaster is unavailable (state doubt) and too few Sentinels are reachable (1 of 3"},
+		"smaller side": {func(fx *fitnessFixture) { fx.master().CutOff = "0 of 1 replicas left" }, "barred: Redis master mymaster: 0 of 1 replicas left"},
 		"unreached": {func(fx *fitnessFixture) {
 			fx.masterUnreachable = true
 			fx.master().Reached = fx.now.Add(-maxProbeAge)
 			fx.master().LastProbe = "no answer"
-		}, "helpless: master mymaster is not reached from this node: no answer"},
-		"suspected": {func(fx *fitnessFixture) { fx.master().Suspected = fx.now.Add(-probeReplyTimeout) }, "helpless: master mymaster is not reached from this node"},
+		}, "helpless: Redis master mymaster is unreachable from this node: no answer"},
+		"suspected": {func(fx *fitnessFixture) { fx.master().Suspected = fx.now.Add(-probeReplyTimeout) }, "helpless: Redis master mymaster is unreachable from this node"},
 		"refused login": {func(fx *fitnessFixture) {
 			fx.master().LoginRefused, fx.master().LastProbe = true, "holdfast's own login is refused"
 		},
-			"lesser: master mymaster: holdfast's own login is refused"},
+			"lesser: Redis master mymaster: holdfast's own login is refused"},
 		"barred clients": {func(fx *fitnessFixture) {
 			fx.proxy.Masters[0].Barred, fx.proxy.Masters[0].Trouble = true, "login refused"
 		},
-			"helpless: master mymaster: clients cannot be attached: login refused"},
+			"helpless: cannot connect clients to Redis master mymaster: login refused"},
 		"listener": {func(fx *fitnessFixture) { fx.proxy.Listeners[0].Bound, fx.proxy.Listeners[0].Error = false, "in use" },
-			"closed: listener 0.0.0.0:6379 is not bound: in use"},
+			"closed: cannot listen on 0.0.0.0:6379: in use"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx := newFitnessFixture(t)
@@ -145,9 +145,9 @@ func TestFitnessIgnoresListenersOnOtherAddresses(t *testing.T) {
 	fx.proxy.Listeners = append(fx.proxy.Listeners, proxy.ListenerStats{Address: "10.0.0.5:6380", Master: "other"})
 	fx.expectAfter(0, "")
 	fx.proxy.Listeners[1].Address = "10.0.0.100:6380"
-	fx.expectAfter(0, "closed: listener 10.0.0.100:6380 is not bound")
+	fx.expectAfter(0, "closed: cannot listen on 10.0.0.100:6380")
 	fx.proxy.Listeners[1].Bound = true
-	fx.expectAfter(0, "helpless: master other is not served")
+	fx.expectAfter(0, "helpless: Redis master other is unavailable")
 }
 
 // A starting node is not reported as unfit until it has had time to become fit.
@@ -156,14 +156,14 @@ func TestStartupGrace(t *testing.T) {
 	fx.sentinel.Masters[0].View.State = sentinel.Unknown
 	fx.expectAfter(0, "?")
 	fx.expectAfter(startupGrace-time.Millisecond, "?")
-	fx.expectAfter(time.Millisecond, "(unknown)")
+	fx.expectAfter(time.Millisecond, "(state unknown)")
 	fx = newFitnessFixture(t)
 	fx.proxy.Listeners[0].Bound = false
 	fx.expectAfter(0, "?")
 	fx.proxy.Listeners[0].Bound = true
 	fx.expectAfter(time.Millisecond, "")
 	fx.proxy.Listeners[0].Bound = false
-	fx.expectAfter(time.Millisecond, "is not bound")
+	fx.expectAfter(time.Millisecond, "cannot listen on")
 }
 
 // The master's machine stays preferred until another machine becomes master.
@@ -251,7 +251,7 @@ func TestUnfitNodeIsReportedOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); f.Run(ctx) }()
-	if v := <-notified; v.Standing != vip.Barred || !strings.Contains(v.Why, "0 of 0 Sentinels answer and 1 are needed") {
+	if v := <-notified; v.Standing != vip.Barred || !strings.Contains(v.Why, "no reachable Sentinel monitors it") {
 		t.Errorf("fitness = %+v, want barred for lack of Sentinels", v)
 	}
 	cancel()

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -53,6 +54,28 @@ func formatCount(n uint64) string {
 	return b.String()
 }
 
+// formatClients formats a number of clients: "1 client", "2 clients".
+func formatClients(n int) string { return plural(n, "client") }
+
+// plural formats n followed by a regular noun in the singular or plural.
+func plural[N int | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return formatCount(uint64(n)) + " " + noun
+}
+
+// formatListener formats the address of a listener. A wildcard address is reported as configured in
+// some places (0.0.0.0:6379, :6379) and as bound in others ([::]:6379), so all these forms are
+// shown as *:6379.
+func formatListener(address string) string {
+	host, port, err := net.SplitHostPort(address)
+	if err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		return "*:" + port
+	}
+	return address
+}
+
 // formatBytes formats an amount of data: 512 B, 1.5 KiB, 3.2 GiB.
 func formatBytes(n uint64) string {
 	if n < 1<<10 {
@@ -81,7 +104,7 @@ func (st *Status) Summary() string {
 	case !st.Ready:
 		return "not ready"
 	case len(st.NotReady) > 0:
-		return "serving in part"
+		return "partly serving"
 	case st.needsAttention():
 		return "serving, with troubles"
 	}

@@ -85,7 +85,7 @@ func TestReadyzPerMaster(t *testing.T) {
 		"/readyz":                 {200, "ready\nbut " + otherNotServing + "\n"},
 		"/readyz?master=mymaster": {200, "ready\n"},
 		"/readyz?master=other":    {503, otherNotServing + "\n"},
-		"/readyz?master=third":    {404, "no listener is for a master named \"third\"\n"},
+		"/readyz?master=third":    {404, "no listener serves a master named \"third\"\n"},
 	} {
 		if code, body := f.get(t, path); code != want.code || body != want.body {
 			t.Errorf("GET %s = %d %q, want %d %q", path, code, body, want.code, want.body)

@@ -175,11 +175,11 @@ func (s *Server) Run(ctx context.Context) {
 			return
 		}
 		logLimit.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).Str("why", err.Error()).
-			Msg("cannot listen for probes, metrics and status; choose another health.address or free this one (trying again)")
+			Msg("cannot listen for probes, metrics and status; free the address or change health.address (retrying)")
 		if first && s.sources.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
 			if pid := s.sources.Occupant(ctx); pid != 0 {
 				s.log.Error().Int("pid", pid).Str("address", s.address).
-					Msg("another holdfast runs here already; if it was started twice, end this one: holdfast reload applies a change")
+					Msg("another holdfast is already using health.address; if it was started twice, stop this one and use holdfast reload to apply changes")
 			}
 		}
 		select {

@@ -134,9 +134,9 @@ func (h *history) plots() []Plot {
 		return nil
 	}
 	return []Plot{
-		newPlot("commands a second", samples, func(s sample) uint64 { return s.answered }, formatCount),
-		newPlot("latency, p99", samples, func(s sample) uint64 { return uint64(s.p99) }, func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }),
-		newPlot("bytes a second", samples, func(s sample) uint64 { return s.bytes }, formatBytes),
+		newPlot("commands per second", samples, func(s sample) uint64 { return s.answered }, formatCount),
+		newPlot("p99 latency", samples, func(s sample) uint64 { return uint64(s.p99) }, func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }),
+		newPlot("traffic per second", samples, func(s sample) uint64 { return s.bytes }, formatBytes),
 		newPlot("clients waiting", samples, func(s sample) uint64 { return uint64(s.waiting) }, formatCount),
 	}
 }

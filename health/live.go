@@ -36,7 +36,7 @@ let staleTimer;
 const resetStaleTimer = () => {
   document.title = live.querySelector("h1").textContent;
   clearTimeout(staleTimer);
-  staleTimer = setTimeout(() => { live.className = "stale"; document.title = "holdfast does not answer"; }, 5000);
+  staleTimer = setTimeout(() => { live.className = "stale"; document.title = "holdfast is not responding"; }, 5000);
 };
 resetStaleTimer();
 `

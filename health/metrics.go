@@ -42,11 +42,11 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	out := metricSink(ch)
-	out.gauge("build_info", "Version, commit and Go release of this program; always 1.", 1,
+	out.gauge("build_info", "Version, commit and Go version of the holdfast binary, as labels. Always 1.", 1,
 		"version", c.build.Version, "commit", c.build.Commit, "go", c.build.Go)
 	snap := c.snapshot()
 	out.troubles(snap.Troubles())
-	out.counter("log_lines_dropped_total", "Log lines that were dropped, because stderr was not read in time.", c.sources.lostLines())
+	out.counter("log_lines_dropped_total", "Log lines dropped because stderr was not read fast enough.", c.sources.lostLines())
 	proxyStats := snap.Proxy
 	out.listeners(proxyStats)
 	for _, m := range proxyStats.Masters {
@@ -73,14 +73,14 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, n := range proxyStats.Via {
 		relayed += n
 	}
-	out.gauge("clients_relayed", "Connected clients whose TLS an older process has.", float64(relayed))
+	out.gauge("clients_relayed", "Connected TLS clients that an old process relays to this one after a reload.", float64(relayed))
 	reload := c.sources.reload()
 	if !reload.TookOver.IsZero() {
-		out.gauge("reload_timestamp_seconds", "Time when this process took over from the one before.", float64(reload.TookOver.UnixMilli())/1000)
-		out.gauge("reload_clients", "Clients that came along from the process before.", float64(reload.Clients))
-		out.gauge("reload_longest_wait_seconds", "Longest time that one of these clients was not served.", reload.Longest)
+		out.gauge("reload_timestamp_seconds", "Unix time when this process took over from the old one in a reload.", float64(reload.TookOver.UnixMilli())/1000)
+		out.gauge("reload_clients", "Clients handed over to this process in the reload that started it.", float64(reload.Clients))
+		out.gauge("reload_longest_wait_seconds", "Longest time that a client waited during the reload that started this process, in seconds.", reload.Longest)
 	}
-	out.gauge("reload_failed", "1 if the last reload failed and this process serves on.", boolToFloat(snap.ReloadFault != ""))
+	out.gauge("reload_failed", "1 if the last reload failed and this process is still serving.", boolToFloat(snap.ReloadFault != ""))
 	out.routers(snap.Routers)
 	out.moves(c.sources.moves())
 	out.deprecatedMetrics(snap)
@@ -93,16 +93,16 @@ func (out metricSink) troubles(troubles []doctor.Trouble) {
 		counts[t.ID]++
 	}
 	for id, severity := range doctor.Kinds() {
-		out.gauge("trouble", "Troubles of this kind now; /status has them in words.", float64(counts[id]), "id", string(id), "severity", string(severity))
+		out.gauge("trouble", "Current problems, by trouble id and severity. /status describes each one.", float64(counts[id]), "id", string(id), "severity", string(severity))
 	}
 }
 
 func (out metricSink) moves(m Moves) {
 	for fate, n := range map[string]uint64{"gone": m.Gone, "come": m.Come, "ended": m.Ended} {
-		out.counter("moved_clients_total", "Clients of virtual addresses that moved: gone to another node, come from one, or ended because they could not move.", n, "fate", fate)
+		out.counter("moved_clients_total", "Clients affected when a virtual address moved, by fate: gone (migrated to another node), come (migrated to this node) or ended (closed because they could not migrate).", n, "fate", fate)
 	}
-	out.counter("moves_failed_total", "Cancelled moves of virtual addresses to another node, whose clients continued here.", m.Failed)
-	out.gauge("move_longest_seconds", "The longest time that clients were between two nodes.", m.Longest)
+	out.counter("moves_failed_total", "Client migrations to another node that were cancelled; the clients normally stay on this node.", m.Failed)
+	out.gauge("move_longest_seconds", "Longest time that clients waited while they migrated to another node, in seconds.", m.Longest)
 }
 
 // metricSink receives metrics. Its methods take labels as alternating names and values.
@@ -170,22 +170,22 @@ func boolToFloat(b bool) float64 {
 }
 
 func (out metricSink) listeners(t proxy.Stats) {
-	out.gauge("draining", "1 while the process drains.", boolToFloat(t.Draining))
-	out.gauge("upstreams", "Connections to masters.", float64(t.Upstreams))
-	out.gauge("shared_upstreams", "Connections to masters that carry the commands of many clients.", float64(t.Shared))
+	out.gauge("draining", "1 if the process is draining.", boolToFloat(t.Draining))
+	out.gauge("upstreams", "Open connections to Redis nodes, masters and replicas.", float64(t.Upstreams))
+	out.gauge("shared_upstreams", "Open connections to Redis nodes that are shared by many clients.", float64(t.Shared))
 	out.counter("connections_total", "Client connections accepted.", t.Connections)
-	out.counter("connections_turned_away_total", "Client connections closed at once, because limits.max_clients or the limit of open files was reached.", t.TurnedAway)
+	out.counter("connections_turned_away_total", "Client connections rejected because limits.max_clients or the open file limit was reached.", t.TurnedAway)
 	for _, b := range t.Bounds {
-		out.gauge("bound_used", "How much there is of what is limited: clients, open files, and bytes kept for clients.", float64(b.Used), "bound", b.Name)
-		out.gauge("bound_limit", "How much of it there may be.", float64(b.Limit), "bound", b.Name)
+		out.gauge("bound_used", "Usage of the resource named by the bound label: clients, open files, or bytes buffered for clients.", float64(b.Used), "bound", b.Name)
+		out.gauge("bound_limit", "Limit of the resource named by the bound label.", float64(b.Limit), "bound", b.Name)
 	}
 	for _, l := range t.Listeners {
 		labels := []string{"listener", l.Address, "master", l.Master, "mode", l.Mode}
 		out.gauge("clients", "Connected clients.", float64(l.Clients), labels...)
-		out.gauge("listener_bound", "1 while the listener accepts clients.", boolToFloat(l.Bound), labels...)
+		out.gauge("listener_bound", "1 if the listener is accepting connections.", boolToFloat(l.Bound), labels...)
 		out.counter("listener_connections_total", "Client connections accepted by the listener.", l.Connections, labels...)
 		for kind, n := range map[string]uint64{"read": l.Reads, "write": l.Writes, "blocking": l.Blocking, "other": l.Commands - l.Reads - l.Writes - l.Blocking} {
-			out.counter("listener_commands_total", "Commands accepted from clients of the listener: those that only read, that may write, that may wait for data, and others.",
+			out.counter("listener_commands_total", "Commands accepted by the listener, by kind: read (read-only), write (may write), blocking (may wait for data) or other.",
 				n, append([]string{"kind", kind}, labels...)...)
 		}
 		out.counter("listener_received_bytes_total", "Bytes read from clients of the listener.", l.BytesIn, labels...)
@@ -199,118 +199,118 @@ func (out metricSink) listeners(t proxy.Stats) {
 
 func (out metricSink) certificate(expires time.Time, loadErr string, labels ...string) {
 	if !expires.IsZero() {
-		out.gauge("tls_certificate_expiry_timestamp_seconds", "Expiry of a certificate: of a listener, or that holdfast presents to nodes or Sentinels.", unixSeconds(expires), labels...)
+		out.gauge("tls_certificate_expiry_timestamp_seconds", "Unix time when a certificate expires: a listener's, or the client certificate for Redis or Sentinel named by the key label.", unixSeconds(expires), labels...)
 	}
-	out.gauge("tls_certificate_faulty", "1 while a renewed certificate cannot be used and the one before stays in force.", boolToFloat(loadErr != ""), labels...)
+	out.gauge("tls_certificate_faulty", "1 if a renewed certificate cannot be loaded and the previous one is still in use.", boolToFloat(loadErr != ""), labels...)
 }
 
 func (out metricSink) commands(m proxy.MasterStats) {
 	labels := []string{"master", m.Name}
-	out.counter("commands_total", "Commands accepted from clients; the sum of those answered, refused, cut and in flight.", m.Accepted, labels...)
-	out.counter("commands_answered_total", "Commands answered by the master.", m.Answered, labels...)
-	out.counterVec("commands_failed_total", "Commands that the master answered with an error, by the first word of it.", "code", m.Failed, labels...)
-	out.counterVec("commands_refused_total", "Commands that holdfast answered with an error of its own.", "reason", m.Refused, labels...)
-	out.counter("commands_cut_total", "Commands whose client was gone before the reply.", m.Cut, labels...)
-	out.gauge("commands_in_flight", "Commands accepted and not answered yet.", float64(m.InFlight), labels...)
-	out.counter("commands_resent_total", "Commands sent again, because they were not executed or only read.", m.Resent, labels...)
+	out.counter("commands_total", "Commands accepted from clients. Each is then in flight, answered, refused, cut, or handed over in a reload.", m.Accepted, labels...)
+	out.counter("commands_answered_total", "Commands answered by the master or a replica.", m.Answered, labels...)
+	out.counterVec("commands_failed_total", "Commands that Redis answered with an error. The code label is the first word of the error.", "code", m.Failed, labels...)
+	out.counterVec("commands_refused_total", "Commands that holdfast itself answered with an error, by reason.", "reason", m.Refused, labels...)
+	out.counter("commands_cut_total", "Commands whose client was disconnected before the reply.", m.Cut, labels...)
+	out.gauge("commands_in_flight", "Commands accepted but not yet answered.", float64(m.InFlight), labels...)
+	out.counter("commands_resent_total", "Commands sent again because they had not been executed or were read-only.", m.Resent, labels...)
 	out.counter("received_bytes_total", "Bytes read from clients.", m.BytesIn, labels...)
 	out.counter("sent_bytes_total", "Bytes written to clients.", m.BytesOut, labels...)
-	out.gauge("clients_waiting", "Clients that wait for a connection to the master.", float64(m.Waiting), labels...)
-	out.histogram("command_seconds", "Time from the arrival of a command until its reply was sent to the client; one command at a time is timed for each client.", m.Whole, labels...)
-	out.histogram("command_node_seconds", "The part of holdfast_command_seconds since the command was sent to the master or a replica.", m.Node, labels...)
-	out.histogram("hold_seconds", "Time that clients with something to send waited for the master.", m.Held, labels...)
-	out.counter("commands_unconfirmed_total", "Writes executed, but not confirmed by enough replicas in time (listeners[].acknowledge).", m.Unconfirmed, labels...)
+	out.gauge("clients_waiting", "Clients waiting for a connection to the master.", float64(m.Waiting), labels...)
+	out.histogram("command_seconds", "Seconds from receiving a command to sending its reply. Sampled: one command per client is timed at a time.", m.Whole, labels...)
+	out.histogram("command_node_seconds", "The part of holdfast_command_seconds after the command was sent to the master or a replica.", m.Node, labels...)
+	out.histogram("hold_seconds", "Seconds that clients with a pending command were held while waiting for the master.", m.Held, labels...)
+	out.counter("commands_unconfirmed_total", "Writes that were executed but not acknowledged by enough replicas in time (listeners[].acknowledge).", m.Unconfirmed, labels...)
 	for _, r := range m.Reads {
 		labels := []string{"master", m.Name, "replica", r.Address}
 		out.counter("replica_reads_total", "Commands answered by the replica (listeners[].reads).", r.Answered, labels...)
-		out.counter("replica_reads_too_old_total", "Commands asked of the master because the replica lacked what their client had seen.", r.TooOld, labels...)
+		out.counter("replica_reads_too_old_total", "Reads sent to the master because the replica was behind what the client had already seen.", r.TooOld, labels...)
 	}
-	out.counter("unexpected_replies_total", "Replies from the master that belong to no command; must stay 0.", m.Unexpected, labels...)
+	out.counter("unexpected_replies_total", "Replies from the master that match no command. Should always be 0.", m.Unexpected, labels...)
 }
 
 func (out metricSink) connections(m proxy.MasterStats) {
 	labels := []string{"master", m.Name}
-	out.counterVec("connections_closed_total", "Closed client connections, by reason.", "reason", m.Closed, labels...)
-	out.counterVec("session_pins_total", "Times that a client got a connection to the master of its own, by reason.", "reason", m.Pins, labels...)
+	out.counterVec("connections_closed_total", "Client connections closed, by reason.", "reason", m.Closed, labels...)
+	out.counterVec("session_pins_total", "Times that a client was pinned to its own connection to the master, by reason.", "reason", m.Pins, labels...)
 	for reason, n := range m.Pinned {
-		out.gauge("sessions_pinned", "Clients that have a connection to the master of their own, by reason.", float64(n), "reason", reason, "master", m.Name)
+		out.gauge("sessions_pinned", "Clients currently pinned to their own connection to the master, by reason.", float64(n), "reason", reason, "master", m.Name)
 	}
-	out.counter("upstreams_opened_total", "Connections to the master opened.", m.UpstreamsOpened, labels...)
-	out.counter("upstreams_lost_total", "Connections to the master closed by the master.", m.UpstreamsLost, labels...)
+	out.counter("upstreams_opened_total", "Connections opened to the master.", m.UpstreamsOpened, labels...)
+	out.counter("upstreams_lost_total", "Connections to the master that the master closed.", m.UpstreamsLost, labels...)
 	out.counter("attach_failures_total", "Failed attempts to open a connection to the master for clients.", m.AttachFailed, labels...)
-	out.counter("role_denied_total", "Connections on which the node denied being a master.", m.RoleDenied, labels...)
+	out.counter("role_denied_total", "Connections on which the node reported that it is not a master.", m.RoleDenied, labels...)
 }
 
 func (out metricSink) state(v sentinel.View) {
 	for state := sentinel.Unknown; state <= sentinel.Doubt; state++ {
-		out.gauge("master_state", "1 for the present state of the master.", boolToFloat(state == v.State),
+		out.gauge("master_state", "1 for the master's current state in holdfast, 0 for the other states.", boolToFloat(state == v.State),
 			"state", state.String(), "master", v.Name)
 	}
-	out.gauge("master_info", "Address of the master; always 1.", 1, "address", v.Master, "master", v.Name)
+	out.gauge("master_info", "Address of the master, as a label. Always 1.", 1, "address", v.Master, "master", v.Name)
 }
 
 func (out metricSink) view(m sentinel.MasterStats) {
 	labels, v := []string{"master", m.View.Name}, m.View
 	out.state(v)
-	out.gauge("master_epoch", "Epoch of the Sentinel configuration that named the master.", float64(v.Epoch), labels...)
-	out.gauge("master_proven", "1 if the master itself has said role:master to holdfast.", boolToFloat(v.Proven), labels...)
+	out.gauge("master_epoch", "Epoch of the Sentinel configuration that names the current master.", float64(v.Epoch), labels...)
+	out.gauge("master_proven", "1 if holdfast has verified the master's role: the node itself replied role:master.", boolToFloat(v.Proven), labels...)
 	if !v.Since.IsZero() {
-		out.gauge("master_state_since_timestamp_seconds", "Time of the last change of the state.", unixSeconds(v.Since), labels...)
+		out.gauge("master_state_since_timestamp_seconds", "Unix time when the master's state last changed.", unixSeconds(v.Since), labels...)
 	}
-	out.counter("master_views_total", "Changes of the state, the epoch or the address of the master.", m.Views, labels...)
-	out.gauge("master_replicas", "Replicas known to the Sentinels.", float64(len(m.Replicas)), labels...)
-	out.gauge("master_attached_replicas", "Replicas attached to the master, by its own count.", float64(m.AttachedReplicas), labels...)
-	out.gauge("master_sentinels_known", "Sentinels that watch the master, answering or not.", float64(m.KnownSentinels), labels...)
-	out.gauge("master_sentinels_answering", "Sentinels that watch the master and answer.", float64(m.SightedSentinels), labels...)
-	out.gauge("master_sentinels_needed", "Sentinels that have to answer for a failover to be possible.", float64(m.NeededSentinels), labels...)
+	out.counter("master_views_total", "Changes of the master's state, epoch or address.", m.Views, labels...)
+	out.gauge("master_replicas", "Replicas of the master that the Sentinels know.", float64(len(m.Replicas)), labels...)
+	out.gauge("master_attached_replicas", "Connected replicas, as reported by the master.", float64(m.AttachedReplicas), labels...)
+	out.gauge("master_sentinels_known", "Sentinels that monitor the master, including unreachable ones.", float64(m.KnownSentinels), labels...)
+	out.gauge("master_sentinels_answering", "Reachable Sentinels that monitor the master.", float64(m.SightedSentinels), labels...)
+	out.gauge("master_sentinels_needed", "Sentinels that must be reachable for a failover to be possible.", float64(m.NeededSentinels), labels...)
 }
 
 func (out metricSink) failovers(m sentinel.MasterStats) {
 	labels := []string{"master", m.View.Name}
-	out.counter("failovers_total", "Failovers: times that another node became the master.", m.Moves, labels...)
-	out.histogram("failover_seconds", "Time without a served master, of each failover.", m.Moving, labels...)
-	out.counter("master_interruptions_total", "Times that the master was not served for a while and then served again.", m.Interruptions, labels...)
+	out.counter("failovers_total", "Failovers in which another node became the master.", m.Moves, labels...)
+	out.histogram("failover_seconds", "Seconds without an available master, per failover.", m.Moving, labels...)
+	out.counter("master_interruptions_total", "Interruptions: periods without an available master that ended with the same node as master.", m.Interruptions, labels...)
 	out.counter("master_restarts_total", "Restarts of the master without a failover.", m.Reboots, labels...)
-	out.counter("demotions_total", "Old masters that holdfast made replicas (failover.demote_old_master).", m.Demotions, labels...)
-	out.counter("demotion_failures_total", "Failed attempts to make an old master a replica.", m.Undemoted, labels...)
-	out.counter("lineage_breaks_total", "New masters whose data do not continue those of the master before.", m.Severed, labels...)
-	out.counter("failover_lost_bytes_total", "Bytes of the replication stream that old masters had written and new masters did not have; a lower bound.", m.LostBytes, labels...)
+	out.counter("demotions_total", "Old masters that holdfast turned into replicas (failover.demote_old_master).", m.Demotions, labels...)
+	out.counter("demotion_failures_total", "Attempts to turn an old master into a replica that failed or were skipped as unsafe.", m.Undemoted, labels...)
+	out.counter("lineage_breaks_total", "New masters whose data set does not continue the previous master's replication history.", m.Severed, labels...)
+	out.counter("failover_lost_bytes_total", "Lower bound on the bytes of the replication stream lost in failovers: written by the old master but missing on the new one.", m.LostBytes, labels...)
 	out.counter("master_data_losses_total", "Restarts of the master with an older or empty data set.", m.Losses, labels...)
 	if len(m.Failovers) == 0 {
 		return
 	}
 	last := m.Failovers[len(m.Failovers)-1]
-	out.gauge("last_failover_timestamp_seconds", "Beginning of the last failover or interruption.", unixSeconds(last.Began), labels...)
+	out.gauge("last_failover_timestamp_seconds", "Unix time when the last failover or interruption started.", unixSeconds(last.Began), labels...)
 	for _, step := range failoverSteps(last) {
-		out.gauge("last_failover_step_seconds", "Time from the beginning of the last failover or interruption to each of its steps.", step.After,
+		out.gauge("last_failover_step_seconds", "Seconds from the start of the last failover or interruption to the step named by the step label.", step.After,
 			"step", step.What, "master", m.View.Name)
 	}
 }
 
 func (out metricSink) evidence(m sentinel.MasterStats) {
 	labels := []string{"master", m.View.Name}
-	out.counter("view_late_total", "Times that commands went on although what a Sentinel had said was not taken in within 250 ms, because holdfast had no CPU.", m.Unheard, labels...)
-	out.counter("evidence_probes_total", "Role probes made because a client connection gave evidence against the master.", m.Doubts, labels...)
-	out.counterVec("probes_total", "Role probes of the master, by outcome.", "outcome", m.Probes, labels...)
-	out.counterVec("master_events_total", "Events about the master received from all Sentinels, by name.", "event", m.Events, labels...)
-	out.counterVec("master_reports_disbelieved_total", "Reports of Sentinels about the master that were not believed, by reason.", "reason", m.Disbelieved, labels...)
+	out.counter("view_late_total", "Times that commands were forwarded while Sentinel events were still unprocessed after 250 ms, because holdfast was short of CPU.", m.Unheard, labels...)
+	out.counter("evidence_probes_total", "Role checks of the master triggered by errors or missing replies on connections that carry client commands.", m.Doubts, labels...)
+	out.counterVec("probes_total", "Role checks of the master, by outcome.", "outcome", m.Probes, labels...)
+	out.counterVec("master_events_total", "Events about the master received from all Sentinels, by event name.", "event", m.Events, labels...)
+	out.counterVec("master_reports_disbelieved_total", "Sentinel reports about the master that holdfast rejected, by reason.", "reason", m.Disbelieved, labels...)
 }
 
 func (out metricSink) sentinel(s sentinel.SentinelStats) {
 	labels := []string{"sentinel", s.Address}
-	out.gauge("sentinel_up", "1 if the Sentinel answered the last poll.", boolToFloat(s.Connected), labels...)
-	out.gauge("sentinel_subscribed", "1 while events of the Sentinel arrive.", boolToFloat(s.Subscribed), labels...)
-	out.gauge("sentinel_tilt", "1 while the Sentinel is in TILT mode and does not act.", boolToFloat(s.Tilt), labels...)
-	out.counter("sentinel_polls_total", "Polls answered by the Sentinel.", s.Polls, labels...)
+	out.gauge("sentinel_up", "1 if the Sentinel replied to the last poll.", boolToFloat(s.Connected), labels...)
+	out.gauge("sentinel_subscribed", "1 if holdfast is subscribed to the Sentinel's events.", boolToFloat(s.Subscribed), labels...)
+	out.gauge("sentinel_tilt", "1 if the Sentinel is in TILT mode, in which it takes no action.", boolToFloat(s.Tilt), labels...)
+	out.counter("sentinel_polls_total", "Successful polls of the Sentinel.", s.Polls, labels...)
 	out.counter("sentinel_errors_total", "Failed polls and subscriptions of the Sentinel.", s.ErrorCount, labels...)
 	out.counter("sentinel_events_total", "Events received from the Sentinel.", s.Events, labels...)
 	if !s.LastHeard.IsZero() {
-		out.gauge("sentinel_last_heard_timestamp_seconds", "Time of the last answer or event of the Sentinel.", unixSeconds(s.LastHeard), labels...)
+		out.gauge("sentinel_last_heard_timestamp_seconds", "Unix time of the last reply or event from the Sentinel.", unixSeconds(s.LastHeard), labels...)
 	}
 	for _, r := range s.Masters {
-		out.gauge("sentinel_knows_master", "1 if the Sentinel knows a master of this name.", boolToFloat(r.Known), "sentinel", s.Address, "master", r.Name)
+		out.gauge("sentinel_knows_master", "1 if the Sentinel monitors a master with this name.", boolToFloat(r.Known), "sentinel", s.Address, "master", r.Name)
 		if r.Known {
-			out.gauge("sentinel_master_epoch", "Epoch of the configuration that the Sentinel has, with the address that it names.", float64(r.Epoch),
+			out.gauge("sentinel_master_epoch", "Configuration epoch that the Sentinel reports for the master. The address label is the master address that it reports.", float64(r.Epoch),
 				"sentinel", s.Address, "master", r.Name, "address", r.Address)
 		}
 	}

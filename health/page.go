@@ -18,7 +18,8 @@ var pageSource string
 
 var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"formatAgo": formatAgo, "formatElapsed": formatElapsed, "formatSeconds": formatSeconds, "formatCount": formatCount, "formatBytes": formatBytes, "orDash": orDash, "countRefused": countRefused,
-	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatReads": Master.formatReads, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
+	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
+	"formatClients": formatClients, "formatListener": formatListener, "plural": plural[int], "formatReadCount": Master.formatReadCount,
 	"formatAmount": formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
@@ -84,11 +85,11 @@ func (m Master) ClientGroups() []ClientGroup {
 	var groups []ClientGroup
 	for reason, n := range m.Traffic.Pinned {
 		if pinned += n; n > 0 {
-			groups = append(groups, ClientGroup{"alone: " + reason, n})
+			groups = append(groups, ClientGroup{"pinned (" + reason + ")", n})
 		}
 	}
 	if shared := m.Traffic.Clients - pinned; shared > 0 {
-		groups = append(groups, ClientGroup{"with others", shared})
+		groups = append(groups, ClientGroup{"shared", shared})
 	}
 	slices.SortFunc(groups, func(a, b ClientGroup) int { return cmp.Or(b.Clients-a.Clients, cmp.Compare(a.Why, b.Why)) })
 	return groups

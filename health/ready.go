@@ -77,7 +77,7 @@ func (s *Server) readyzHandler() http.HandlerFunc {
 
 func (st *Status) readiness(master string) response {
 	if master != "" && !slices.ContainsFunc(st.Masters, func(m Master) bool { return m.Name == master }) {
-		return textResponse(http.StatusNotFound, fmt.Sprintf("no listener is for a master named %q", master))
+		return textResponse(http.StatusNotFound, fmt.Sprintf("no listener serves a master named %q", master))
 	}
 	reasons := st.notReadyReasons(master)
 	if master != "" && len(reasons) > 0 || !st.servesAnyMaster() {

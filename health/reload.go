@@ -29,5 +29,5 @@ func (s *Server) handleReload(w http.ResponseWriter, r *http.Request) {
 		textResponse(http.StatusInternalServerError, err.Error()).write(w)
 		return
 	}
-	textResponse(http.StatusAccepted, "a successor is started").write(w)
+	textResponse(http.StatusAccepted, "reload requested; see /status for the result").write(w)
 }

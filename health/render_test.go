@@ -15,6 +15,7 @@ import (
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
+	"holdfast/vip"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite the golden files in testdata")
@@ -258,6 +259,78 @@ func TestProcessAndLossAreShown(t *testing.T) {
 	f.master().Failovers[0].Lost, f.proxy.Via = 1536, map[int]int{42: 3, 41: 2}
 	st := statusAtNoon(f)
 	st.Reload.Stayed, st.Reload.Failed = 4, noon.Add(-time.Minute)
-	checkTextAndPage(t, st, "process 4711 took over 1h0m ago with 12 clients (4 stayed behind)", "the last reload failed 1m0s ago",
+	checkTextAndPage(t, st, "process 4711 took over 1h0m ago with 12 clients (4 stayed with the old process)", "the last reload failed 1m0s ago",
 		"process 41 relays 2 clients; process 42 relays 3 clients", "lost at least 1.5 KiB")
+}
+
+func TestCountsOfOneAreSingular(t *testing.T) {
+	f := healthyFixture()
+	f.proxy.Clients, f.proxy.Masters[0].Clients, f.proxy.Via = 1, 1, map[int]int{41: 1}
+	f.proxy.Listeners[0].TLS.Failed, f.proxy.Masters[0].Reads[0].Answered = 1, 1
+	st := statusAtNoon(f)
+	st.Reload.Clients = 1
+	checkTextAndPage(t, st, "with 1 client;", "relays 1 client", "1 handshake failed")
+	var b strings.Builder
+	if err := errors.Join(st.WriteText(&b), pageTemplate.Execute(&b, pageData{Status: st})); err != nil {
+		t.Fatal(err)
+	}
+	for _, wrong := range []string{"1 clients", "1 listeners", "1 reads", "1 handshakes"} {
+		if strings.Contains(b.String(), wrong) {
+			t.Errorf("the output contains %q", wrong)
+		}
+	}
+}
+
+// The status reports a listener's address as bound, and the client list as configured. Text shows
+// one form, and JSON keeps the reported one.
+func TestWildcardListenerHasOneForm(t *testing.T) {
+	for address, want := range map[string]string{
+		"[::]:6379": "*:6379", "0.0.0.0:6379": "*:6379", ":6379": "*:6379",
+		"[::1]:6379": "[::1]:6379", "10.0.0.9:6379": "10.0.0.9:6379", "localhost:6379": "localhost:6379",
+	} {
+		f := healthyFixture()
+		f.proxy.Listeners[0].Address = address
+		checkTextAndPage(t, statusAtNoon(f), want)
+		var b strings.Builder
+		err := errors.Join(WriteClients(&b, []proxy.ClientStats{{Listener: address}}), WriteSlow(&b, []proxy.SlowCommand{{Listener: address}}))
+		if err != nil || strings.Count(b.String(), " "+want) != 2 {
+			t.Errorf("%s: want %s in the client list and the slow log, error %v:\n%s", address, want, err, &b)
+		}
+		if _, body := f.get(t, "/status"); !strings.Contains(body, `"address": "`+address+`"`) {
+			t.Errorf("/status does not contain the address %s", address)
+		}
+	}
+}
+
+func TestFormatSentinels(t *testing.T) {
+	unaware := []sentinel.SentinelStats{{Connected: true, Masters: []sentinel.Report{{Name: "m"}}}}
+	for _, c := range []struct {
+		master    Master
+		sentinels []sentinel.SentinelStats
+		want      string
+	}{
+		{Master{Name: "m", Sentinels: SentinelCounts{Known: 3, Answer: 2}}, unaware, "2 of 3 reachable"},
+		{Master{Name: "m"}, unaware, "none monitors it"},
+		{Master{Name: "m"}, []sentinel.SentinelStats{{Masters: unaware[0].Masters}}, "no report yet"},
+		{Master{Name: "other"}, unaware, "no report yet"},
+		{Master{Name: "m/replicas", Role: "replica"}, unaware, "-"},
+	} {
+		if got := (&Status{Sentinels: c.sentinels}).formatSentinels(c.master); got != c.want {
+			t.Errorf("master %s, Sentinels %+v: got %q, want %q", c.master.Name, c.sentinels, got, c.want)
+		}
+	}
+}
+
+func TestRouterStateIsDescribed(t *testing.T) {
+	for state, want := range map[vip.State]string{
+		vip.Initialize: "is not in the VRRP election", vip.Backup: "is a backup", vip.Master: "owns the addresses", vip.Fault: "cannot own the addresses",
+	} {
+		f := healthyFixture()
+		f.router().State, f.router().Why = state, "the reason"
+		var b strings.Builder
+		want = "\n  vip redis: this node " + want + ": the reason\n"
+		if err := statusAtNoon(f).WriteText(&b); err != nil || !strings.Contains(b.String(), want) {
+			t.Errorf("state %s: want %q, error %v:\n%s", state, want, err, &b)
+		}
+	}
 }

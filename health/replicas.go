@@ -45,9 +45,20 @@ func (m Master) formatReads(r sentinel.Replica) string {
 	return "-"
 }
 
+// formatReadCount is like formatReads, but includes the noun. It returns "" if the replica is not
+// used for reads.
+func (m Master) formatReadCount(r sentinel.Replica) string {
+	for _, reads := range m.Traffic.Reads {
+		if reads.Address == r.Address {
+			return plural(reads.Answered, "read")
+		}
+	}
+	return ""
+}
+
 // writeReplicas lists the replicas of all masters.
 func (st *Status) writeReplicas(printf func(string, ...any)) {
-	printf("\nreplica\tof\tstate\tbehind\tpriority\treads")
+	printf("\nreplica\tmaster\tstate\tlag\tpriority\treads")
 	for _, m := range st.Masters {
 		for _, r := range m.Replicas {
 			lag, priority := formatLag(r), formatPriority(r)
@@ -62,12 +73,12 @@ func (st *Status) writeReplicas(printf func(string, ...any)) {
 func (out metricSink) replicas(m sentinel.MasterStats) {
 	for _, r := range truncateReplicas(m.Replicas) {
 		labels := []string{"master", m.View.Name, "replica", r.Address}
-		out.gauge("replica_linked", "1 while the replica is linked to its master.", boolToFloat(r.LinkUp), labels...)
-		out.gauge("replica_priority", "Priority of the replica; the lowest is promoted first, and 0 never.", float64(r.Priority), labels...)
-		out.gauge("replica_offset_bytes", "Replication offset that the replica has applied.", float64(r.Offset), labels...)
+		out.gauge("replica_linked", "1 if the replica's replication link to its master is up.", boolToFloat(r.LinkUp), labels...)
+		out.gauge("replica_priority", "The replica's replica-priority. The lowest value is promoted first; 0 is never promoted.", float64(r.Priority), labels...)
+		out.gauge("replica_offset_bytes", "Replication offset that the replica has applied, in bytes.", float64(r.Offset), labels...)
 		if r.Lag >= 0 {
-			out.gauge("replica_lag_bytes", "Bytes of the replication stream that the replica lacks.", float64(r.Lag), labels...)
-			out.gauge("replica_lag_seconds", "Time since the replica last had all of them, as it tells its master once a second.", r.Behind, labels...)
+			out.gauge("replica_lag_bytes", "Bytes of the replication stream by which the replica is behind its master.", float64(r.Lag), labels...)
+			out.gauge("replica_lag_seconds", "Seconds since the replica was last caught up with its master. Replicas report their offset once a second.", r.Behind, labels...)
 		}
 	}
 }

@@ -14,14 +14,27 @@ func (st *Status) writeRouters(printf func(string, ...any)) {
 	if len(st.Routers) == 0 {
 		return
 	}
-	printf("\nvip\tstate\taddresses\tsince\tpriority\tlease\tother router\tadverts rejected")
+	printf("\nvip\tVRRP state\taddresses\tsince\tpriority\tlease\tpeer\tadverts rejected")
 	for _, r := range st.Routers {
 		printf("%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s", r.Name, r.State, formatAddresses(r), formatAgo(st.Now, r.Since), r.Priority.Effective,
 			formatLease(st.Now, r), formatPeer(st.Now, r), orDash(legible.Counts(r.Rejected)))
 	}
 	for _, r := range st.Routers {
-		printf("  %s is %s: %s", r.Name, r.State, r.Why)
+		printf("  vip %s: this node %s: %s", r.Name, describeRouterState(r.State), r.Why)
 	}
+}
+
+// describeRouterState returns the meaning of a VRRP state, as words that can follow "this node".
+func describeRouterState(s vip.State) string {
+	switch s {
+	case vip.Master:
+		return "owns the addresses"
+	case vip.Backup:
+		return "is a backup"
+	case vip.Fault:
+		return "cannot own the addresses"
+	}
+	return "is not in the VRRP election"
 }
 
 func formatAddresses(r vip.Stats) string {
@@ -60,35 +73,35 @@ func routerClass(s vip.State) string {
 func (out metricSink) routers(routers []vip.Stats) {
 	for _, r := range routers {
 		labels := []string{"vip", r.Name}
-		out.gauge("vip_info", "Interface and router id of the VRRP instance; always 1.", 1, "interface", r.Interface, "router_id", fmt.Sprint(r.RouterID), "vip", r.Name)
+		out.gauge("vip_info", "Interface and router ID of the VRRP instance, as labels. Always 1.", 1, "interface", r.Interface, "router_id", fmt.Sprint(r.RouterID), "vip", r.Name)
 		for _, state := range []vip.State{vip.Initialize, vip.Backup, vip.Master, vip.Fault} {
-			out.gauge("vip_state", "1 for the present state of the router.", boolToFloat(state == r.State), "state", string(state), "vip", r.Name)
-			out.counter("vip_transitions_total", "Times that the router entered a state.", uint64(r.Transitions[state]), "state", string(state), "vip", r.Name)
+			out.gauge("vip_state", "1 for the current VRRP state of this node, 0 for the other states.", boolToFloat(state == r.State), "state", string(state), "vip", r.Name)
+			out.counter("vip_transitions_total", "VRRP state changes of this node, by the state entered.", uint64(r.Transitions[state]), "state", string(state), "vip", r.Name)
 		}
-		out.gauge("vip_state_since_timestamp_seconds", "Time of the last change of the state.", unixSeconds(r.Since), labels...)
-		out.gauge("vip_priority", "Priority in the election; prefer_local_master is counted in.", float64(r.Priority.Effective), labels...)
-		out.counter("vip_adverts_sent_total", "Adverts sent.", r.Sent, labels...)
-		out.counter("vip_adverts_received_total", "Adverts received from other routers of the instance, accepted or not.", r.Received, labels...)
-		out.counterVec("vip_adverts_rejected_total", "Rejected adverts, by reason; their sender may own the addresses at the same time.", "reason", r.Rejected, labels...)
-		out.counter("vip_announcements_total", "Addresses announced, by gratuitous ARP or neighbour advertisement.", r.Announced, labels...)
-		out.counterVec("vip_failures_total", "Operations that the system refused, by operation.", "tried", r.Failures, labels...)
+		out.gauge("vip_state_since_timestamp_seconds", "Unix time of the last VRRP state change.", unixSeconds(r.Since), labels...)
+		out.gauge("vip_priority", "Effective VRRP priority of this node, including prefer_local_master.", float64(r.Priority.Effective), labels...)
+		out.counter("vip_adverts_sent_total", "VRRP adverts sent.", r.Sent, labels...)
+		out.counter("vip_adverts_received_total", "VRRP adverts received from other routers of the instance, including rejected ones.", r.Received, labels...)
+		out.counterVec("vip_adverts_rejected_total", "VRRP adverts rejected, by reason. Their sender may own the addresses at the same time as another node.", "reason", r.Rejected, labels...)
+		out.counter("vip_announcements_total", "Gratuitous ARP or neighbour advertisement announcements sent, counted per address.", r.Announced, labels...)
+		out.counterVec("vip_failures_total", "Failed system operations for the virtual addresses. The tried label names the operation.", "tried", r.Failures, labels...)
 		for alarm, n := range r.Alarms {
-			out.counter("vip_alarms_total", "Alarms that need an operator, by kind.", uint64(n), "alarm", alarm, "vip", r.Name)
+			out.counter("vip_alarms_total", "VRRP alarms that need an operator's attention, by kind.", uint64(n), "alarm", alarm, "vip", r.Name)
 		}
 		out.lease(r.Lease, labels)
 		if r.Peer != nil {
-			out.gauge("vip_peer_priority", "Priority of the other router that was heard last.", float64(r.Peer.Priority), "peer", r.Peer.Address.String(), "vip", r.Name)
-			out.gauge("vip_peer_heard_timestamp_seconds", "Time of the last advert of the other router that was heard last.", unixSeconds(r.Peer.Heard), "peer", r.Peer.Address.String(), "vip", r.Name)
+			out.gauge("vip_peer_priority", "VRRP priority of the peer that sent the last accepted advert.", float64(r.Peer.Priority), "peer", r.Peer.Address.String(), "vip", r.Name)
+			out.gauge("vip_peer_heard_timestamp_seconds", "Unix time of the last accepted VRRP advert. The peer label is its sender.", unixSeconds(r.Peer.Heard), "peer", r.Peer.Address.String(), "vip", r.Name)
 		}
 	}
 }
 
 func (out metricSink) lease(l vip.Lease, labels []string) {
-	out.gauge("vip_lease_held", "1 while the addresses are on the interface by this router.", boolToFloat(l.Held), labels...)
-	out.gauge("vip_lease_lifetime_seconds", "Time after which the kernel removes addresses that are not renewed, give or take a second.", float64(l.Lifetime), labels...)
-	out.gauge("vip_lease_lateness_max_seconds", "Longest delay of a renewal of the lease.", float64(l.LatenessMax), labels...)
-	out.counter("vip_stalls_total", "Times that the process stood still for longer than the lifetime of the lease.", uint64(l.Slept), labels...)
+	out.gauge("vip_lease_held", "1 if holdfast has added the virtual addresses to the interface.", boolToFloat(l.Held), labels...)
+	out.gauge("vip_lease_lifetime_seconds", "Seconds after which the kernel removes the virtual addresses unless holdfast renews their lease, accurate to one second.", float64(l.Lifetime), labels...)
+	out.gauge("vip_lease_lateness_max_seconds", "Longest delay in renewing the lease of the virtual addresses, in seconds.", float64(l.LatenessMax), labels...)
+	out.counter("vip_stalls_total", "Process stalls that lasted longer than the lease of the virtual addresses.", uint64(l.Slept), labels...)
 	if !l.Refreshed.IsZero() {
-		out.gauge("vip_lease_renewed_timestamp_seconds", "Time of the last renewal of the lease.", unixSeconds(l.Refreshed), labels...)
+		out.gauge("vip_lease_renewed_timestamp_seconds", "Unix time when the lease of the virtual addresses was last renewed.", unixSeconds(l.Refreshed), labels...)
 	}
 }

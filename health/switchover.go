@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -50,15 +51,15 @@ func nonLocalReason(r *http.Request) (reason string) {
 	to, _ := netip.ParseAddr(strings.Trim(host, "[]"))
 	if from != netip.AddrFrom4([4]byte{127, 0, 0, 1}) && from != netip.IPv6Loopback() ||
 		!to.Unmap().IsLoopback() && !strings.EqualFold(host, "localhost") {
-		return "what changes something is asked for on the machine that holdfast runs on, through its loopback address"
+		return "this request is allowed only from the machine where holdfast runs, through its loopback address"
 	}
 	for name := range r.Header {
 		if !slices.Contains(allowedHeaders, name) {
-			return "what changes something is for programs on this machine, not for browsers, and not passed on for others: there is a header " + legible.Line(name)
+			return "this request is not allowed from a browser or through an HTTP proxy: unexpected header " + legible.Line(name)
 		}
 	}
 	if r.URL.Host != "" || !r.ProtoAtLeast(1, 1) {
-		return "what changes something is not passed on for others: the question is one of a proxy"
+		return "this request is not allowed through an HTTP proxy: it has an absolute URL or uses HTTP/1.0"
 	}
 	return ""
 }
@@ -85,7 +86,7 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 			s.reportTroubles(opts.Master, report)
 		}
 		if err := s.sources.Switchover(r.Context(), opts); err != nil {
-			return fmt.Errorf("not switched over: %w", err)
+			return fmt.Errorf("switchover failed: %w", err)
 		}
 		if !opts.DryRun {
 			report(s.awaitClientSummary(r.Context(), opts.Master))
@@ -172,19 +173,19 @@ func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, e
 	query := r.URL.Query()
 	opts.Master, opts.To = query.Get("master"), query.Get("to")
 	if opts.Master == "" {
-		return opts, false, fmt.Errorf("which master? /switchover?master=NAME")
+		return opts, false, errors.New("missing parameter master; use /switchover?master=NAME")
 	}
 	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "if_local": &ifLocal} {
 		if value := query.Get(name); value != "" {
 			if *dest, err = strconv.ParseBool(value); err != nil {
-				return opts, false, fmt.Errorf("%s is true or false, not %q", name, value)
+				return opts, false, fmt.Errorf("%s must be true or false, not %q", name, value)
 			}
 		}
 	}
 	opts.Timeout = defaultSwitchoverTimeout
 	if value := query.Get("timeout"); value != "" {
 		if opts.Timeout, err = time.ParseDuration(value); err != nil || opts.Timeout < time.Second || opts.Timeout > maxSwitchoverTimeout {
-			return opts, false, fmt.Errorf("timeout is 1s to %v, not %q", maxSwitchoverTimeout, value)
+			return opts, false, fmt.Errorf("timeout must be a duration from 1s to %v, not %q", maxSwitchoverTimeout, value)
 		}
 	}
 	return opts, ifLocal, nil
@@ -201,14 +202,14 @@ func (s *Server) awaitClientSummary(ctx context.Context, master string) string {
 		for _, m := range s.status().Masters {
 			if n := len(m.Failovers); m.Name == master && n > 0 && m.Failovers[n-1].Clients != nil {
 				c := m.Failovers[n-1].Clients
-				return fmt.Sprintf("clients: %d waited, %d cut, the last was carried over after %d ms; commands: %d sent again, %d uncertain, %d expired",
+				return fmt.Sprintf("clients: %d held, %d closed, the last resumed after %d ms; commands: %d resent, %d uncertain, %d expired",
 					c.Held, c.Cut, int64(c.Took*1000), c.Resent, c.Uncertain, c.Expired)
 			}
 		}
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return "clients: some still wait; see holdfast status"
+			return "clients: some are still waiting; see holdfast status"
 		}
 	}
 }

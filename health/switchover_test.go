@@ -87,7 +87,7 @@ func TestSwitchoverReportsProgressAndOutcome(t *testing.T) {
 		return b.String(), resp.Trailer.Get(OutcomeTrailer)
 	}
 	body, trailer := request("master=mymaster&fence_writers=true&timeout=2s")
-	if trailer != OutcomeDone || !strings.Contains(body, "a step\n") || !strings.Contains(body, "clients: 7 waited") {
+	if trailer != OutcomeDone || !strings.Contains(body, "a step\n") || !strings.Contains(body, "clients: 7 held") {
 		t.Errorf("outcome = %s, want done with the step and the client summary:\n%s", trailer, body)
 	}
 	if got.Master != "mymaster" || !got.FenceWriters || got.DryRun || got.Timeout != 2*time.Second {
@@ -95,7 +95,7 @@ func TestSwitchoverReportsProgressAndOutcome(t *testing.T) {
 	}
 	switchoverErr = errors.New("no replica")
 	body, trailer = request("master=mymaster&dry_run=true")
-	if trailer != OutcomeFailed || !strings.Contains(body, "not switched over: no replica") || !got.DryRun || got.Timeout != defaultSwitchoverTimeout {
+	if trailer != OutcomeFailed || !strings.Contains(body, "switchover failed: no replica") || !got.DryRun || got.Timeout != defaultSwitchoverTimeout {
 		t.Errorf("outcome = %s, want a failed dry run with the default timeout:\n%s\noptions: %+v", trailer, body, got)
 	}
 }

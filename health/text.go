@@ -10,6 +10,7 @@ import (
 
 	"holdfast/legible"
 	"holdfast/proxy"
+	"holdfast/sentinel"
 )
 
 // WriteText writes the status as plain text without colors, for a terminal or an email.
@@ -35,20 +36,20 @@ func (st *Status) WriteText(w io.Writer) error {
 	}
 	printf("\nmaster\tstate\tnode\tepoch\tsince\tSentinels\treplicas\tclients waiting")
 	for _, m := range st.Masters {
-		printf("%s\t%s\t%s\t%d\t%s\t%d of %d answer\t%d\t%d", m.Name, m.State, orDash(m.Address), m.Epoch,
-			formatAgo(st.Now, m.Since), m.Sentinels.Answer, m.Sentinels.Known, len(m.Replicas), m.Traffic.Waiting)
+		printf("%s\t%s\t%s\t%d\t%s\t%s\t%d\t%d", m.Name, m.State, orDash(m.Address), m.Epoch,
+			formatAgo(st.Now, m.Since), st.formatSentinels(m), len(m.Replicas), m.Traffic.Waiting)
 	}
 	st.writeReplicas(printf)
 	printf("\nlistener\tmaster\tmode\tclients\tstate")
 	for _, l := range st.Listeners {
-		printf("%s\t%s\t%s\t%d\t%s", l.Address, l.Master, l.Mode, l.Clients, listenerState(l))
+		printf("%s\t%s\t%s\t%d\t%s", formatListener(l.Address), l.Master, l.Mode, l.Clients, listenerState(l))
 	}
 	st.writeRouters(printf)
-	printf("\nSentinel\tstate\theard\tnames")
+	printf("\nSentinel\tstate\tlast heard\treports")
 	for _, s := range st.Sentinels {
 		printf("%s\t%s\t%s\t%s", s.Address, s.Seen(), formatAgo(st.Now, s.LastHeard), s.Names())
 	}
-	printf("\ncommands of\ttaken\tanswered\trefused\tuncertain\tunconfirmed\tcut\tin flight\tsent again\tbytes in\tbytes out")
+	printf("\ncommands\taccepted\tanswered\trefused\tuncertain\tunconfirmed\tclient gone\tin flight\tresent\tbytes in\tbytes out")
 	for _, m := range st.Masters {
 		c := m.Traffic.Counters
 		printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatCount(c.Accepted), formatCount(c.Answered), formatCount(countRefused(c.Refused)),
@@ -63,8 +64,24 @@ func (st *Status) WriteText(w io.Writer) error {
 	return out.Flush()
 }
 
+// formatSentinels describes how many of the Sentinels that monitor m are reachable.
+func (st *Status) formatSentinels(m Master) string {
+	if m.Role == "replica" { // the Sentinels are counted in the row of its master
+		return "-"
+	}
+	if m.Sentinels.Known > 0 {
+		return fmt.Sprintf("%d of %d reachable", m.Sentinels.Answer, m.Sentinels.Known)
+	}
+	for _, s := range st.Sentinels {
+		if slices.ContainsFunc(s.Masters, func(r sentinel.Report) bool { return r.Name == m.Name && !r.Known }) && s.Connected {
+			return "none monitors it"
+		}
+	}
+	return "no report yet"
+}
+
 func (st *Status) writeLatency(printf func(string, ...any)) {
-	printf("\nlatency of\tp50\tp99\tat the node: p50\tp99\tcommands timed in the last minute")
+	printf("\nlatency\tp50\tp99\tp50 at node\tp99 at node\tcommands timed in the last minute")
 	for _, m := range st.Masters {
 		l := m.Latency
 		printf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatSeconds(l.Half), formatSeconds(l.Most), formatSeconds(l.NodeHalf), formatSeconds(l.NodeMost), formatCount(l.Commands))
@@ -86,16 +103,16 @@ func (m Master) writeFailovers(printf func(string, ...any)) {
 	if len(m.Failovers) == 0 {
 		return
 	}
-	printf("\nlast failovers of %s", m.Name)
+	printf("\nrecent failovers of %s", m.Name)
 	for i := len(m.Failovers) - 1; i >= 0; i-- {
 		f := m.Failovers[i]
-		printf("  %s  %s, not served for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), formatSeconds(f.Held), f.Why)
+		printf("  %s  %s, unavailable for %s: %s", f.Began.Format("2006-01-02 15:04:05"), f.Route(), formatSeconds(f.Held), f.Why)
 		printf("    %s", f.Timeline())
 		if loss := f.Loss(); loss != "" {
 			printf("    %s", loss)
 		}
 		if c := f.Clients; c != nil {
-			printf("    clients: %d held, %d cut; commands: %d sent again, %d uncertain, %d expired",
+			printf("    clients: %d held, %d closed; commands: %d resent, %d uncertain, %d expired",
 				c.Held, c.Cut, c.Resent, c.Uncertain, c.Expired)
 		}
 	}
@@ -122,16 +139,16 @@ func (f Failover) Loss() string {
 func (st *Status) Process() string {
 	r, line := st.Reload, fmt.Sprintf("process %d", st.PID)
 	if !r.TookOver.IsZero() {
-		line += fmt.Sprintf(" took over %s with %d clients", formatAgo(st.Now, r.TookOver), r.Clients)
+		line += fmt.Sprintf(" took over %s with %s", formatAgo(st.Now, r.TookOver), formatClients(r.Clients))
 	}
 	if r.Stayed > 0 {
-		line += fmt.Sprintf(" (%d stayed behind)", r.Stayed)
+		line += fmt.Sprintf(" (%d stayed with the old process)", r.Stayed)
 	}
 	if !r.Failed.IsZero() { // the reason is in the reload-failed trouble
 		line += "; the last reload failed " + formatAgo(st.Now, r.Failed)
 	}
 	for _, pid := range slices.Sorted(maps.Keys(st.Proxy.Via)) {
-		line += fmt.Sprintf("; process %d relays %d clients", pid, st.Proxy.Via[pid])
+		line += fmt.Sprintf("; process %d relays %s", pid, formatClients(st.Proxy.Via[pid]))
 	}
 	return line
 }
@@ -139,13 +156,13 @@ func (st *Status) Process() string {
 func listenerState(l proxy.ListenerStats) string {
 	switch {
 	case l.Bound && l.TLS != nil && l.TLS.Failed > 0:
-		return fmt.Sprintf("accepts TLS; %d handshakes failed, the last: %s", l.TLS.Failed, l.TLS.Last)
+		return fmt.Sprintf("listening (TLS); %s failed, last error: %s", plural(l.TLS.Failed, "handshake"), l.TLS.Last)
 	case l.Bound && l.TLS != nil:
-		return "accepts TLS"
+		return "listening (TLS)"
 	case l.Bound:
-		return "accepts"
+		return "listening"
 	case l.Error != "":
 		return l.Error
 	}
-	return "not bound"
+	return "not listening"
 }

@@ -8,13 +8,18 @@ import (
 	"holdfast/health"
 )
 
-const aboutClients = `Lists the clients of a running holdfast: address, name, library, state, the command in
-flight, and why a client has its own connection to the master, if it does.`
+const aboutClients = `Lists the clients of a running holdfast with their address, name, library, state and
+command in flight. For a client that is pinned to its own connection to the master, it
+shows the reason.`
+
+const examplesClients = `holdfast clients
+# Disconnect the client with ID 42:
+holdfast clients --kill 42`
 
 // clientsCommand implements "holdfast clients".
 func clientsCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
-	kill := flags.Uint64("kill", 0, "end the client with this `id`, on the machine that holdfast runs on")
+	kill := flags.Uint64("kill", 0, "disconnect the client with this `id`; works only on the machine where holdfast runs")
 	list := displayAction(flags, resolveTarget, "/clients", health.WriteClients, nil)
 	return func(ctx context.Context, _ string, out streams) int {
 		if *kill == 0 {
@@ -28,9 +33,11 @@ func clientsCommand(flags *flag.FlagSet) action {
 	}
 }
 
-const aboutSlowlog = `Lists the last 128 commands that took longer than log.slow_commands, with their
-clients. If a command was slow on the node itself, the node's SLOWLOG has its
-arguments. While a node is busy with one command, others are slow, too.`
+const aboutSlowlog = `Lists the last 128 commands that took longer than log.slow_commands, with the clients
+that sent them. If a command was slow on the Redis node itself, that node's SLOWLOG has
+its arguments. One slow command also delays the others on the same node.`
+
+const examplesSlowlog = `holdfast slowlog --watch`
 
 // slowlogCommand implements "holdfast slowlog".
 func slowlogCommand(flags *flag.FlagSet) action {

@@ -16,6 +16,7 @@ type command struct {
 	Operand     string // positional argument: "MASTER", "[FILE]" if optional, "a|b" for a choice, "" for none
 	Brief       string
 	About       string
+	Examples    string // shell command lines; a line that starts with # describes the next one
 	defineFlags func(*flag.FlagSet) action
 }
 
@@ -52,12 +53,12 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 			break
 		}
 		if operand != "" || c.Operand == "" {
-			return "", fmt.Errorf("%q is not understood", flags.Arg(0))
+			return "", fmt.Errorf("unexpected argument %q", flags.Arg(0))
 		}
 		operand, args = flags.Arg(0), flags.Args()[1:]
 	}
 	if operand == "" && c.Operand != "" && c.Operand[0] != '[' {
-		return "", fmt.Errorf("%s is missing", c.Operand)
+		return "", fmt.Errorf("missing argument %s", c.Operand)
 	}
 	return operand, nil
 }
@@ -74,7 +75,7 @@ func (c command) Options() (list []option) {
 	c.defineFlags(flags)
 	flags.VisitAll(func(f *flag.Flag) {
 		value, about := flag.UnquoteUsage(f)
-		if f.DefValue != "" && f.DefValue != "false" {
+		if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "0" {
 			about += " (default " + f.DefValue + ")"
 		}
 		dashes := "--"
@@ -105,5 +106,14 @@ func (c command) help() string {
 	for _, o := range c.Options() {
 		text += fmt.Sprintf("\n  %s\n        %s", o, o.About)
 	}
-	return strings.TrimRight(text, "\n") + "\n"
+	return strings.TrimRight(text, "\n") + "\n\n" + c.ExampleSection() + "\n"
+}
+
+// ExampleSection returns the examples, indented below a heading, for the help text and the man page.
+func (c command) ExampleSection() string {
+	heading := "Example:"
+	if strings.Contains(c.Examples, "\n") {
+		heading = "Examples:"
+	}
+	return heading + "\n  " + strings.ReplaceAll(c.Examples, "\n", "\n  ")
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"flag"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/config"
 	"holdfast/internal/redistest"
 )
 
@@ -82,7 +85,7 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestManPage checks that the man page is valid and lists every flag.
+// TestManPage checks that the man page is valid and has every flag and example.
 func TestManPage(t *testing.T) {
 	redistest.RequirePrograms(t, "mandoc")
 	_, text, _ := runCLI(t, "man")
@@ -96,10 +99,76 @@ func TestManPage(t *testing.T) {
 	rendered := strings.Join(outputFields(t, "mandoc", "-T", "ascii", "-O", "width=200", page), " ")
 	rendered = regexp.MustCompile(".\b").ReplaceAllString(rendered, "") // remove the overstriking used for bold
 	for _, c := range commands() {
+		if want := strings.Join(strings.Fields(c.ExampleSection()), " "); !strings.Contains(rendered, want) {
+			t.Errorf("%s: the man page does not contain %q", c.Name, want)
+		}
 		for _, o := range c.Options() {
 			if want := strings.Join(strings.Fields(o.String()+" "+o.About), " "); !strings.Contains(rendered, want) {
 				t.Errorf("%s: the man page does not contain %q", c.Name, want)
 			}
+		}
+	}
+}
+
+// TestEveryCommandHasValidExamples checks that each command's help has an example, and that the
+// flags, arguments and environment variables of all examples are accepted.
+func TestEveryCommandHasValidExamples(t *testing.T) {
+	for _, c := range commands() {
+		_, help, _ := runCLI(t, c.Name, "-h")
+		found := 0
+		for line := range strings.SplitSeq(c.Examples, "\n") {
+			if strings.HasPrefix(line, "#") {
+				continue
+			}
+			found++
+			if !strings.Contains(help, "\n  "+line+"\n") {
+				t.Errorf("%s: the help does not contain %q", c.Name, line)
+			}
+			words, env := strings.Fields(line), map[string]string{}
+			if i := slices.IndexFunc(words, func(w string) bool { return w == "|" || w == ">" }); i >= 0 {
+				words = words[:i]
+			}
+			for ; len(words) > 0 && strings.Contains(words[0], "="); words = words[1:] {
+				name, value, _ := strings.Cut(words[0], "=")
+				env[name] = value
+			}
+			if len(env) > 0 {
+				if _, err := config.Parse(nil, func(name string) string { return env[name] }); err != nil {
+					t.Errorf("example %q: %v", line, err)
+				}
+			}
+			if len(words) < 2 || words[0] != "holdfast" || words[1] != c.Name {
+				t.Errorf("example %q does not run holdfast %s", line, c.Name)
+				continue
+			}
+			flags := flag.NewFlagSet(c.Name, flag.ContinueOnError)
+			flags.SetOutput(io.Discard)
+			c.defineFlags(flags)
+			operand, err := c.parse(flags, words[2:])
+			if err != nil {
+				t.Errorf("example %q: %v", line, err)
+			} else if choices := c.Choices(); choices != nil && !slices.Contains(choices, operand) {
+				t.Errorf("example %q: argument = %q, want one of %q", line, operand, choices)
+			}
+		}
+		if found == 0 {
+			t.Errorf("%s has no example", c.Name)
+		}
+	}
+}
+
+func TestHelpShowsOnlyMeaningfulDefaults(t *testing.T) {
+	for command, want := range map[string]bool{"clients": false, "switchover": true} {
+		if _, help, _ := runCLI(t, command, "-h"); strings.Contains(help, "(default ") != want {
+			t.Errorf("%s: default shown = %v, want %v:\n%s", command, !want, want, help)
+		}
+	}
+}
+
+func TestFormatClients(t *testing.T) {
+	for n, want := range []string{"0 clients", "1 client", "2 clients"} {
+		if got := formatClients(n); got != want {
+			t.Errorf("formatClients(%d) = %q, want %q", n, got, want)
 		}
 	}
 }

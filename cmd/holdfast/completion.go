@@ -8,18 +8,18 @@ import (
 	"text/template"
 )
 
-const aboutCompletion = `Prints a script that completes commands, flags and files:
+const aboutCompletion = `Prints a shell script that completes commands, flags and file names.`
 
-  bash    holdfast completion bash > /etc/bash_completion.d/holdfast
-  zsh     holdfast completion zsh > /usr/local/share/zsh/site-functions/_holdfast
-  fish    holdfast completion fish > /etc/fish/completions/holdfast.fish`
+const examplesCompletion = `holdfast completion bash > /etc/bash_completion.d/holdfast
+holdfast completion zsh > /usr/local/share/zsh/site-functions/_holdfast
+holdfast completion fish > /etc/fish/completions/holdfast.fish`
 
 // completionCommand implements "holdfast completion".
 func completionCommand(*flag.FlagSet) action {
 	return func(_ context.Context, shell string, out streams) int {
 		script := completionTemplates.Lookup(shell)
 		if script == nil {
-			fmt.Fprintf(out.err, "holdfast: there is nothing for %q; bash, zsh and fish are known\n", shell)
+			fmt.Fprintf(out.err, "holdfast: unknown shell %q; the supported shells are bash, zsh and fish\n", shell)
 			return exitUsage
 		}
 		if err := script.Execute(out.out, commands()); err != nil {

@@ -13,7 +13,7 @@ import (
 	"holdfast/vip"
 )
 
-const configFlagUsage = "configuration `file`; without it, the environment alone (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
+const configFlagUsage = "configuration `file`; without it, only environment variables are used (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
 
 // loadConfig reads a configuration and prints all its errors, one per line.
 func loadConfig(file string, out streams) (*config.Config, error) {
@@ -26,9 +26,9 @@ func loadConfig(file string, out streams) (*config.Config, error) {
 
 func printConfigErrors(file string, err error, out streams) {
 	if file == "" {
-		fmt.Fprintln(out.err, "holdfast: no file is named (-c), and the environment alone is no configuration:")
+		fmt.Fprintln(out.err, "holdfast: no configuration file (-c), and the environment variables are incomplete or invalid:")
 	} else {
-		fmt.Fprintf(out.err, "holdfast: %s cannot be used:\n", file)
+		fmt.Fprintf(out.err, "holdfast: cannot load the configuration from %s:\n", file)
 	}
 	for problem := range strings.SplitSeq(err.Error(), "\n") {
 		fmt.Fprintf(out.err, "  %s\n", problem)
@@ -38,16 +38,21 @@ func printConfigErrors(file string, err error, out streams) {
 // configSource describes where the configuration comes from, for use in messages.
 func configSource(file string) string { return cmp.Or(file, "the environment") }
 
-const aboutCheck = `Reads a configuration like run, and reports all its faults. It also reports what this
-machine lacks for it, such as capabilities or open files; that is no fault.`
+const aboutCheck = `Reads a configuration as "holdfast run" does, and reports all its errors. It also warns
+about anything that this machine lacks for it, such as capabilities or a high enough
+open file limit. Warnings do not change the exit code.`
+
+const examplesCheck = `holdfast check /etc/holdfast/holdfast.yaml
+# Show the configuration with all defaults:
+holdfast check /etc/holdfast/holdfast.yaml --print`
 
 // checkCommand implements "holdfast check".
 func checkCommand(flags *flag.FlagSet) action {
 	configFlag := flags.String("c", "", configFlagUsage)
-	printConfig := flags.Bool("print", false, "print the configuration in effect, defaults filled in and passwords as stars")
+	printConfig := flags.Bool("print", false, "print the effective configuration, with defaults filled in and passwords masked")
 	return func(_ context.Context, file string, out streams) int {
 		if file != "" && *configFlag != "" {
-			fmt.Fprintln(out.err, "holdfast: a file is named twice; give it with -c or without")
+			fmt.Fprintln(out.err, "holdfast: two configuration files given; use either FILE or -c FILE")
 			return exitUsage
 		}
 		file = cmp.Or(file, *configFlag)
@@ -58,7 +63,7 @@ func checkCommand(flags *flag.FlagSet) action {
 		if *printConfig {
 			fmt.Fprint(out.out, cfg)
 		} else {
-			fmt.Fprintf(out.out, "%s is fine\n", configSource(file))
+			fmt.Fprintf(out.out, "the configuration in %s is valid\n", configSource(file))
 		}
 		for _, warning := range cfg.Warnings() {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)

@@ -36,7 +36,7 @@ func TestFirstProcessOfAContainer(t *testing.T) {
 		p.reload(t)
 	}
 	c.expect(t, "EXEC", "*0")
-	p.log.awaitAfter(t, 2, "holdfast ends")
+	p.log.awaitAfter(t, 2, "the old process has finished")
 	p.awaitStatus(t, "the first process has one child", func(health.Status) bool { return countChildren(p.Pid()) == 1 })
 	p.signal(t, syscall.SIGTERM)
 	c.wantClosed(t)

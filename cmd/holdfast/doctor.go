@@ -12,18 +12,23 @@ import (
 	"holdfast/legible"
 )
 
-const aboutDoctor = `Asks the Sentinels and nodes of a configuration from this machine, and reports why
-holdfast would fail here, now or with the next fault. It changes nothing, and works
-without a running holdfast. Some troubles come with a command that solves them, or shows
-their cause.
+const aboutDoctor = `Queries the Sentinels and Redis nodes of a configuration from this machine, and reports
+problems that would stop holdfast from serving clients, now or after the next failure.
+It changes nothing and does not need a running holdfast. For some problems it prints a
+command that fixes them or shows their cause.
 
-Exit code 0: nothing needs to be done; 1: clients would not be served; 4: they would,
-but the next fault would cost clients or data, or anyone on the network could use Redis.`
+Exit codes:
+  0  no action needed
+  1  clients would not be served
+  4  clients would be served, but the next failure would cause an outage or data
+     loss, or anyone on the network could use Redis`
+
+const examplesDoctor = `holdfast doctor -c /etc/holdfast/holdfast.yaml`
 
 // doctorCommand implements "holdfast doctor".
 func doctorCommand(flags *flag.FlagSet) action {
 	file := flags.String("c", "", configFlagUsage)
-	asJSON := flags.Bool("json", false, "print the troubles as JSON")
+	asJSON := flags.Bool("json", false, "print the problems as JSON")
 	return func(ctx context.Context, _ string, out streams) int {
 		cfg, err := loadConfig(*file, out)
 		if err != nil {

@@ -71,7 +71,7 @@ func (p *process) setFault(t *testing.T, fault string) {
 // If a successor fails at any step before it serves, the old process and its clients are
 // unaffected.
 func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
-	for mode, reason := range map[string]string{"ends": "the successor has ended", "hangs": "the successor takes too long"} {
+	for mode, reason := range map[string]string{"ends": "the new process exited", "hangs": "timed out waiting for the new process"} {
 		t.Run(mode, func(t *testing.T) {
 			servers := startCluster(t, redistest.Options{})
 			p := newProcess(t, servers, "")
@@ -94,7 +94,7 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 			c.expect(t, "EXEC", "*5")
 			if mode == "ends" { // with the short timeouts of "hangs", the old process gives up before it gets the reason
 				servers.Sentinels[0].Kill()
-				wantReloadFailure("none", "does not find the master")
+				wantReloadFailure("none", "cannot serve master")
 			}
 			c.expect(t, "SET n 1", "+OK")
 			p.signal(t, syscall.SIGTERM)
@@ -134,7 +134,7 @@ func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
 				})
 			}
 			p.signal(t, syscall.SIGHUP)
-			p.log.await(t, "the reload failed")
+			p.log.await(t, "reload failed; this process")
 			p.dial(t).expect(t, "PING", "+PONG")
 			for i := range replies {
 				for before, deadline := replies[i].Load(), time.Now().Add(testTimeout); replies[i].Load() < before+2; time.Sleep(time.Millisecond) {

@@ -306,7 +306,7 @@ func TestFileLimitDuringReload(t *testing.T) {
 			clients = clients[10:]
 			out, err := h.RunCommand(t.Context(), "reload")
 			h.must(err)
-			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients have come along")) {
+			if kind == "dedicated" && !strings.Contains(out, fmt.Sprint(len(clients), " clients handed over")) {
 				t.Errorf("want all %d clients handed over, got: %s", len(clients), out)
 			}
 			clients = append(clients, h.connectUntilRefused(kind)...)

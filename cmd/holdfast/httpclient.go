@@ -20,11 +20,11 @@ const (
 // targetFlags defines the flags -a and -c, which select a running holdfast. The returned function
 // evaluates them and returns the health address of that instance.
 func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool) {
-	address := flags.String("a", "", "`address` of its health listener, host:port")
-	file := flags.String("c", "", "its configuration `file`; without it and -a, "+healthEnvVar+" or the default address")
+	address := flags.String("a", "", "health `address` of the running holdfast, as host:port")
+	file := flags.String("c", "", "read the health address from this configuration `file`; without -a and -c, "+healthEnvVar+" or the default address is used")
 	return func(out streams) (string, bool) {
 		if *address != "" && *file != "" {
-			fmt.Fprintln(out.err, "holdfast: -a and -c both tell the address; give one of them")
+			fmt.Fprintln(out.err, "holdfast: -a and -c both set the health address; use only one of them")
 			return "", false
 		}
 		if *address == "" {
@@ -51,10 +51,10 @@ func dialAddress(address string) (string, error) {
 	}
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return "", fmt.Errorf("%q is not host:port", address)
+		return "", fmt.Errorf("health address %q is not host:port", address)
 	}
 	if port == "0" {
-		return "", errors.New("health.address has port 0, so the system chose a port; give the address from the log with -a")
+		return "", errors.New("health.address has port 0, so the system chose a port; find the address in holdfast's log and pass it with -a")
 	}
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip == netip.IPv4Unspecified() {
 		host = "127.0.0.1"
@@ -93,9 +93,15 @@ func fetch(ctx context.Context, target, path string, out streams) (body []byte, 
 	if err == nil && status == http.StatusOK {
 		return body, exitOK, true
 	}
-	if err == nil {
-		err = fmt.Errorf("%s answered %d %s; is it the health address of a holdfast?", target, status, http.StatusText(status))
+	if err != nil {
+		printUnreachable(target, err, out)
+	} else {
+		fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s; is this the health.address of a holdfast?\n", target, status, http.StatusText(status))
 	}
-	fmt.Fprintln(out.err, "holdfast:", err)
 	return nil, exitUnreachable, false
+}
+
+// printUnreachable reports that a request to target got no valid HTTP response.
+func printUnreachable(target string, err error, out streams) {
+	fmt.Fprintf(out.err, "holdfast: no holdfast responds at %s: %v; check that it is running and that this is its health.address (see -a and -c)\n", target, err)
 }

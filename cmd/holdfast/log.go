@@ -117,7 +117,7 @@ func (q *logQueue) writeLine(w io.Writer, line []byte) {
 	_, _ = w.Write(line) // there is nowhere to report an error
 	if n := q.dropped.Swap(0); n > 0 {
 		log := zerolog.New(w).With().Timestamp().Logger()
-		log.Warn().Uint64("lines", n).Msg("log lines were dropped: stderr is not read fast enough")
+		log.Warn().Uint64("lines", n).Msg("dropped log lines because stderr is not read fast enough")
 	}
 }
 

@@ -40,7 +40,7 @@ func TestBlockedLogReaderDoesNotBlockLogging(t *testing.T) {
 	}
 	queue.close() // gives up after a second
 	close(reader.unblock)
-	reader.await(t, "log lines were dropped")
+	reader.await(t, "dropped log lines")
 	reader.await(t, `"number":`+strconv.Itoa(maxQueuedLines-1)+",")
 	if dropped := lines - len(reader.matching(`"message":"said"`)); dropped < 99 || dropped > 100 {
 		t.Errorf("%d of %d lines were dropped", dropped, lines)

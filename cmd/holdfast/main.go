@@ -22,9 +22,11 @@ const (
 	exitAtRisk      = 4 // working now, but the next failure would lose clients or data
 )
 
-const exitCodesHelp = `0 fine, 1 failed at run time or "no", 2 wrong usage or configuration,
-3 no running holdfast answers, 4 it would serve, and not bear the next fault
-(doctor).`
+const exitCodesHelp = `  0  success
+  1  runtime error, or a check did not pass (such as: not ready)
+  2  invalid usage or configuration
+  3  no running holdfast responds
+  4  doctor only: working now, but at risk from the next failure or open to the network`
 
 func main() {
 	vip.ExecIfNotifyHelper()
@@ -34,20 +36,20 @@ func main() {
 // commands returns all subcommands. Dispatch, help, completions and the man page use this table.
 func commands() []command {
 	return []command{
-		{"run", "", "serve until TERM or INT, then drain", aboutRun, runCommand},
-		{"check", "[FILE]", "check a configuration and report all its faults", aboutCheck, checkCommand},
-		{"doctor", "", "find out why a deployment fails, or will with the next fault", aboutDoctor, doctorCommand},
-		{"status", "", "show what a running holdfast sees", aboutStatus, statusCommand},
-		{"ready", "", "ask a running holdfast whether it can serve its clients", aboutReady, probeCommand("/readyz")},
-		{"health", "", "ask a running holdfast whether it is alive, for container health checks", aboutHealth, probeCommand("/healthz")},
-		{"clients", "", "list the clients of a running holdfast, or close one", aboutClients, clientsCommand},
-		{"slowlog", "", "list the commands that took long, and their clients", aboutSlowlog, slowlogCommand},
-		{"switchover", "MASTER", "make another node the master, without losing writes", aboutSwitchover, switchoverCommand},
-		{"reload", "", "replace this process by the program and configuration on disk, with all clients", aboutReload, reloadCommand},
-		{"yield", "[NAME]", "move virtual addresses to another node, with their clients", aboutYield, yieldCommand},
-		{"completion", "bash|zsh|fish", "print the completion script for a shell", aboutCompletion, completionCommand},
-		{"man", "", "print the manual page", aboutMan, manCommand},
-		{"version", "", "print version and commit", "Prints version and commit.", versionCommand},
+		{"run", "", "run the proxy", aboutRun, examplesRun, runCommand},
+		{"check", "[FILE]", "check a configuration and report all errors", aboutCheck, examplesCheck, checkCommand},
+		{"doctor", "", "find problems in the Sentinels, the Redis nodes and this machine", aboutDoctor, examplesDoctor, doctorCommand},
+		{"status", "", "show the state of a running holdfast", aboutStatus, examplesStatus, statusCommand},
+		{"ready", "", "check whether a running holdfast can serve clients", aboutReady, examplesReady, probeCommand("/readyz")},
+		{"health", "", "check whether a running holdfast is alive, for container health checks", aboutHealth, examplesHealth, probeCommand("/healthz")},
+		{"clients", "", "list the clients of a running holdfast, or disconnect one", aboutClients, examplesClients, clientsCommand},
+		{"slowlog", "", "list slow commands and the clients that sent them", aboutSlowlog, examplesSlowlog, slowlogCommand},
+		{"switchover", "MASTER", "make another node the Redis master without losing writes", aboutSwitchover, examplesSwitchover, switchoverCommand},
+		{"reload", "", "apply a new configuration or binary without disconnecting clients", aboutReload, examplesReload, reloadCommand},
+		{"yield", "[NAME]", "move virtual addresses and their clients to another node", aboutYield, examplesYield, yieldCommand},
+		{"completion", "bash|zsh|fish", "print the completion script for a shell", aboutCompletion, examplesCompletion, completionCommand},
+		{"man", "", "print the manual page", aboutMan, examplesMan, manCommand},
+		{"version", "", "print the version and commit", "Prints the version and commit of this binary.", "holdfast version", versionCommand},
 	}
 }
 
@@ -74,15 +76,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			return c.run(ctx, rest, out)
 		}
 	}
-	fmt.Fprintf(stderr, "holdfast: there is no command %q\n\n", name)
+	fmt.Fprintf(stderr, "holdfast: unknown command %q\n\n", name)
 	printUsage(stderr)
 	return exitUsage
 }
 
 func printUsage(w io.Writer) {
-	fmt.Fprint(w, "holdfast is one Redis address in front of a Sentinel cluster.\n\n")
+	fmt.Fprint(w, "holdfast is a Redis proxy that keeps clients connected during a Sentinel failover.\n\n")
 	for _, c := range commands() {
 		fmt.Fprintf(w, "  holdfast %-10s %s\n", c.Name, c.Brief)
 	}
-	fmt.Fprintf(w, "\nholdfast COMMAND -h tells the flags of a command.\nExit codes: %s\n", exitCodesHelp)
+	fmt.Fprintf(w, "\nRun \"holdfast COMMAND -h\" for the flags and examples of a command.\n\nExit codes:\n%s\n", exitCodesHelp)
 }

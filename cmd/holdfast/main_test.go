@@ -64,18 +64,18 @@ func TestUsage(t *testing.T) {
 		{nil, exitUsage, "", "holdfast run "},
 		{[]string{"help"}, exitOK, "holdfast run ", ""},
 		{[]string{"--help"}, exitOK, "holdfast run ", ""},
-		{[]string{"serve"}, exitUsage, "", `there is no command "serve"`},
-		{[]string{"run", "-h"}, exitOK, "HUP starts the program on disk", ""},
+		{[]string{"serve"}, exitUsage, "", `unknown command "serve"`},
+		{[]string{"run", "-h"}, exitOK, "SIGHUP reloads", ""},
 		{[]string{"run", "-x"}, exitUsage, "", "flag provided but not defined: -x"},
-		{[]string{"run", "holdfast.yaml"}, exitUsage, "", `"holdfast.yaml" is not understood`},
+		{[]string{"run", "holdfast.yaml"}, exitUsage, "", `unexpected argument "holdfast.yaml"`},
 		{[]string{"check", "-h"}, exitOK, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
 		{[]string{"help", "check"}, exitOK, "usage: holdfast check [FILE] [-c FILE] [--print]", ""},
-		{[]string{"check", "a", "-c", "b"}, exitUsage, "", "named twice"},
-		{[]string{"switchover", "--dry-run"}, exitUsage, "", "MASTER is missing"},
+		{[]string{"check", "a", "-c", "b"}, exitUsage, "", "two configuration files"},
+		{[]string{"switchover", "--dry-run"}, exitUsage, "", "missing argument MASTER"},
 		{[]string{"--version"}, exitOK, runtime.Version(), ""},
-		{[]string{"version", "now"}, exitUsage, "", `"now" is not understood`},
+		{[]string{"version", "now"}, exitUsage, "", `unexpected argument "now"`},
 		{[]string{"version"}, exitOK, runtime.Version(), ""},
-		{[]string{"status", "-a", "h:1", "-c", "f"}, exitUsage, "", "give one of them"},
+		{[]string{"status", "-a", "h:1", "-c", "f"}, exitUsage, "", "use only one of them"},
 		{[]string{"status", "-a", "nowhere"}, exitUsage, "", `"nowhere" is not host:port`},
 		{[]string{"health", "-a", "127.0.0.1:0"}, exitUsage, "", "port 0"},
 	} {
@@ -93,7 +93,7 @@ func outputMatches(text, part string) bool {
 func TestCheck(t *testing.T) {
 	file := writeTempFile(t, validConfig+"redis: {password: hush}\n")
 	for _, args := range [][]string{{"check", "-c", file}, {"check", file}} {
-		if code, out, errOut := runCLI(t, args...); code != exitOK || out != file+" is fine\n" || errOut != "" {
+		if code, out, errOut := runCLI(t, args...); code != exitOK || out != "the configuration in "+file+" is valid\n" || errOut != "" {
 			t.Errorf("exit code %d\nstdout: %s\nstderr: %s", code, out, errOut)
 		}
 	}
@@ -178,15 +178,15 @@ func TestStatusOfOtherServer(t *testing.T) {
 		code       int
 		body, want string
 	}{
-		{http.StatusNotFound, "", "answered 404 Not Found; is it the health address of a holdfast?"},
-		{http.StatusOK, "<html>", "does not answer like holdfast"},
+		{http.StatusNotFound, "", "returned HTTP 404 Not Found; is this the health.address of a holdfast?"},
+		{http.StatusOK, "<html>", "unexpected response from"},
 	} {
 		address, _ := fakeHealthServer(t, c.code, c.body)
 		if code, _, errOut := runCLI(t, "status", "-a", address); code == exitOK || !strings.Contains(errOut, c.want) {
 			t.Errorf("exit code %d, stderr: %s", code, errOut)
 		}
 	}
-	if code, _, errOut := runCLI(t, "status", "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
+	if code, _, errOut := runCLI(t, "status", "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") || !strings.Contains(errOut, "no holdfast responds at 127.0.0.1:1") {
 		t.Errorf("closed port: exit code %d, stderr: %s", code, errOut)
 	}
 }
@@ -237,7 +237,7 @@ func TestProbeCommandExitCodes(t *testing.T) {
 		if code, _, errOut := runCLI(t, command, "-a", address); code != exitFailure || errOut != "one reason\nanother\n" {
 			t.Errorf("%s, failing probe: exit code %d, stderr: %s", command, code, errOut)
 		}
-		if code, _, errOut := runCLI(t, command, "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") {
+		if code, _, errOut := runCLI(t, command, "-a", "127.0.0.1:1"); code != exitUnreachable || !strings.Contains(errOut, "refused") || !strings.Contains(errOut, "no holdfast responds at 127.0.0.1:1") {
 			t.Errorf("%s, closed port: exit code %d, stderr: %s", command, code, errOut)
 		}
 	}
@@ -286,5 +286,5 @@ func TestRunStopsWhenContextIsCancelled(t *testing.T) {
 	if code := <-exitCode; code != exitOK {
 		t.Errorf("exit code %d\n%s", code, log)
 	}
-	log.await(t, "holdfast ends")
+	log.await(t, "holdfast has stopped")
 }

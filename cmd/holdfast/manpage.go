@@ -8,7 +8,9 @@ import (
 	"text/template"
 )
 
-const aboutMan = `Prints the manual page: holdfast man | man -l -`
+const aboutMan = `Prints the manual page in roff format.`
+
+const examplesMan = `holdfast man | man -l -`
 
 // manCommand implements "holdfast man".
 func manCommand(*flag.FlagSet) action {
@@ -52,14 +54,15 @@ var roffEscaper = strings.NewReplacer(`\`, `\e`, "-", `\-`)
 
 var manPageTemplate = template.Must(template.New("").Funcs(template.FuncMap{"roff": toRoff}).Parse(`.TH HOLDFAST 1 "" "holdfast {{roff .Version}}" "User Commands"
 .SH NAME
-holdfast \- one Redis address in front of a Sentinel cluster
+holdfast \- Redis proxy that keeps clients connected during a Sentinel failover
 .SH SYNOPSIS
 .B holdfast
 .I COMMAND
 .RI [ OPTION ...]
 .SH DESCRIPTION
-Applications connect to holdfast as to a single Redis. It follows the Sentinels, proves who the master is, sends
-commands to it alone, and carries its clients through a failover.
+Applications connect to holdfast as if it were a single Redis server. It learns the current master from the Sentinels,
+verifies that node's role, and sends commands to it. During a failover, clients stay connected and their commands
+wait for the new master.
 .SH COMMANDS
 {{- range .Commands}}
 .SS holdfast {{.Name}}{{with .Operand}} {{roff .}}{{end}}
@@ -69,20 +72,22 @@ commands to it alone, and carries its clients through a failover.
 \fB{{roff .Name}}\fR{{with .Value}} \fI{{roff .}}\fR{{end}}
 {{roff .About}}
 {{- end}}
+.PP
+{{roff .ExampleSection}}
 {{- end}}
 .SH EXIT STATUS
 {{roff .ExitCodes}}
 .SH ENVIRONMENT
 .TP
 .B HOLDFAST_HEALTH
-where a running holdfast answers, for the commands that ask one
+The address of the health server (health.address). Commands that query a running holdfast connect to it.
 .TP
 .B HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...
-a configuration without a file, or what is not in it
+Settings that replace the configuration file, or add to it.
 .SH FILES
 .TP
 .I /etc/holdfast/holdfast.yaml
-the configuration of the system's service
+The configuration file of the systemd service.
 .SH SEE ALSO
 .BR redis\-server (1),
 .BR redis\-sentinel (1)

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
 	"holdfast/proxy"
@@ -28,7 +29,7 @@ func (m *migrator) migrateAll(ctx context.Context) {
 			continue
 		}
 		if _, err := m.migrate(ctx, r, vip.YieldOptions{}); err != nil {
-			m.log.Warn().Str("vip", r.Name).Str("reason", err.Error()).Msg("clients cannot move to another node")
+			m.log.Warn().Str("vip", r.Name).Str("reason", err.Error()).Msg("cannot migrate clients to another node")
 		}
 	}
 }
@@ -49,15 +50,33 @@ func (m *migrator) yield(ctx context.Context, name string, report func(string)) 
 		}
 		summary, err := move(ctx, r, vip.YieldOptions{Modest: true})
 		if err != nil {
-			errs = errors.Join(errs, fmt.Errorf("vip %s: %w", r.Name, err))
+			errs = errors.Join(errs, fmt.Errorf("cannot yield vip %s: %w", r.Name, err))
 			continue
 		}
 		report(fmt.Sprintf("vip %s: %s", r.Name, summary))
 	}
 	if owned == 0 {
-		return errors.New("this node owns no such addresses")
+		return nothingToYieldError(m.vips, name)
 	}
 	return errs
+}
+
+// nothingToYieldError explains why this node owns no addresses of the named VRRP instance, or of any
+// instance if name is empty.
+func nothingToYieldError(vips []config.VIP, name string) error {
+	var names []string
+	for _, v := range vips {
+		names = append(names, v.Name)
+	}
+	switch {
+	case len(names) == 0:
+		return errors.New("cannot yield: the configuration has no virtual addresses (vip)")
+	case name == "":
+		return errors.New("cannot yield: this node owns no virtual address; run the command on the owner")
+	case slices.Contains(names, name):
+		return fmt.Errorf("cannot yield: this node does not own the addresses of vip %s; run the command on the owner", name)
+	}
+	return fmt.Errorf("cannot yield: unknown vip %q (configured: %s)", name, strings.Join(names, ", "))
 }
 
 // releaseAddresses releases the addresses without migrating clients, as on shutdown, and waits to
@@ -73,9 +92,9 @@ func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Y
 			switch {
 			case current.Name != r.Name:
 			case current.Peer != nil && current.Peer.Heard.After(start) && current.Peer.Priority > 0:
-				return fmt.Sprintf("%v has the addresses; clients must reconnect, because handover.address is not set", current.Peer.Address), nil
+				return fmt.Sprintf("%v now owns the addresses; clients must reconnect because handover.address is not set", current.Peer.Address), nil
 			case current.State == vip.Master:
-				return "", errors.New("no other node has taken the addresses, so this node has them again; clients must reconnect")
+				return "", errors.New("no other node took the addresses, so this node owns them again; clients must reconnect")
 			}
 		}
 		select {
@@ -93,7 +112,7 @@ type migrationTarget struct {
 	peer string
 }
 
-var errClientsNotTaken = errors.New("the other node has not taken the clients")
+var errClientsNotTaken = errors.New("the other node did not take the clients")
 
 // migrate moves the addresses of a VRRP instance to another node, migrates their clients, and
 // returns a summary. After an error they normally stay on this node. The exceptions are a target
@@ -113,13 +132,13 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptio
 	closed := m.proxy.CloseClientsAt(r.Addresses) // close the clients that cannot migrate while the address can still send packets
 	if !m.routers.Yield(r.Name, opts) {
 		m.resumeLocally(quiesced)
-		return "", errors.New("the addresses have left already")
+		return "", errors.New("this node no longer owns the addresses")
 	}
 	releasedAt := time.Now()
 	target.SetTimeout(m.maxUnownedTime(r.Name))
 	frozen, clients := freezeClients(quiesced)
 	if err = target.transferClients(clients); errors.Is(err, errClientsNotTaken) {
-		if m.beforeElection(r.Name, releasedAt) && m.routers.TakeOver(r.Name, "takes the addresses back: "+err.Error()) {
+		if m.beforeElection(r.Name, releasedAt) && m.routers.TakeOver(r.Name, "took the addresses back after a failed migration: "+err.Error()) {
 			for _, c := range frozen {
 				handover.Thaw(c.Files[0])
 			}
@@ -139,12 +158,12 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptio
 		moves.Gone, moves.Ended, moves.Longest = moves.Gone+uint64(target.Clients), moves.Ended+uint64(closed), max(moves.Longest, elapsed.Seconds())
 	})
 	if err != nil {
-		return "", fmt.Errorf("%s was told to continue with %d clients, but no longer answers: %w", target.peer, len(clients), err)
+		return "", fmt.Errorf("%s stopped responding after it was told to resume %s: %w", target.peer, formatClients(len(clients)), err)
 	}
 	m.log.Info().Str("vip", r.Name).Str("to", target.peer).Int("clients", target.Clients).Int("ended", closed).
-		Str("within", elapsed.Round(time.Millisecond).String()).Msg("clients have gone to another node, with their address")
-	return fmt.Sprintf("%s has the addresses and %d clients, which waited for %v; %d could not move and must reconnect",
-		target.peer, target.Clients, elapsed.Round(time.Millisecond), closed), nil
+		Str("within", elapsed.Round(time.Millisecond).String()).Msg("migrated clients and their virtual address to another node")
+	return fmt.Sprintf("%s now owns the addresses; %s migrated in %v, %d could not migrate and must reconnect",
+		target.peer, formatClients(target.Clients), elapsed.Round(time.Millisecond), closed), nil
 }
 
 // chooseTarget returns the peer with the highest VRRP priority among those that can take clients.
@@ -159,7 +178,7 @@ func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTar
 	wg.Wait()
 	targets = slices.DeleteFunc(targets, func(t *migrationTarget) bool { return t == nil })
 	if len(targets) == 0 {
-		return nil, cmp.Or(errors.Join(errs...), errors.New("handover.peers has no other node"))
+		return nil, cmp.Or(errors.Join(errs...), errors.New("handover.peers lists no other node"))
 	}
 	slices.SortFunc(targets, func(a, b *migrationTarget) int { return b.Priority - a.Priority })
 	for _, t := range targets[1:] {

@@ -166,7 +166,7 @@ func (m *migrator) run(ctx context.Context) {
 			wg.Go(func() { m.handlePeer(ctx, conn) })
 		})
 		if ctx.Err() == nil { // a predecessor may be about to release the port
-			m.warnRateLimited(err, "cannot listen to other nodes (trying again)")
+			m.warnRateLimited(err, "cannot listen on handover.address; retrying")
 		}
 		select {
 		case <-ctx.Done():
@@ -211,7 +211,7 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 	var req peerRequest
 	err := c.Receive(&req)
 	if m.unauthenticated.remove(conn); err != nil {
-		m.warnRateLimited(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "a message that is not from another node, or cannot be understood (logged once a minute)")
+		m.warnRateLimited(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "rejected a connection to handover.address: not from a peer, or malformed (logged once a minute)")
 		return
 	}
 	if req.Preempt {
@@ -219,7 +219,7 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 		return
 	}
 	if !m.migrationMu.TryLock() {
-		c.Send(peerReply{Error: "is in the middle of another move"})
+		c.Send(peerReply{Error: "is busy with another migration"})
 		return
 	}
 	defer m.migrationMu.Unlock()
@@ -238,7 +238,7 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 		return
 	}
 	if err := m.receiveClients(c, name, conn.RemoteAddr().String(), shadows); err != nil {
-		m.log.Warn().Str("vip", name).Str("from", conn.RemoteAddr().String()).Str("reason", err.Error()).Msg("the clients of another node could not be taken over")
+		m.log.Warn().Str("vip", name).Str("from", conn.RemoteAddr().String()).Str("reason", err.Error()).Msg("cannot take over the clients of another node")
 	}
 }
 
@@ -253,7 +253,7 @@ func (m *migrator) handlePreemptRequest(ctx context.Context, c *handover.Channel
 	}
 	c.Send(peerReply{})
 	if _, err := m.migrate(ctx, routers[i], vip.YieldOptions{}); err != nil {
-		m.log.Warn().Str("vip", routers[i].Name).Str("from", from).Str("reason", err.Error()).Msg("clients cannot move to the node of higher priority")
+		m.log.Warn().Str("vip", routers[i].Name).Str("from", from).Str("reason", err.Error()).Msg("cannot migrate clients to the node with a higher priority")
 	}
 }
 
@@ -281,16 +281,16 @@ func (m *migrator) evaluateRequest(req peerRequest) (name string, reply peerRepl
 	i := slices.IndexFunc(m.routers.Stats(), func(r vip.Stats) bool { return slices.Equal(r.Addresses, req.Addresses) })
 	switch {
 	case req.ProtocolVersion != peerProtocolVersion || req.SnapshotVersion != proxy.SnapshotVersion:
-		return "", peerReply{Error: fmt.Sprintf("speaks version %d.%d, and not %d.%d", peerProtocolVersion, proxy.SnapshotVersion, req.ProtocolVersion, req.SnapshotVersion)}
+		return "", peerReply{Error: fmt.Sprintf("uses migration protocol version %d.%d instead of %d.%d", peerProtocolVersion, proxy.SnapshotVersion, req.ProtocolVersion, req.SnapshotVersion)}
 	case i < 0:
 		return "", peerReply{Error: fmt.Sprintf("has no vip with the addresses %v", req.Addresses)}
 	}
 	r := m.routers.Stats()[i]
 	if r.State != vip.Backup || r.Standing < vip.Lesser {
-		return "", peerReply{Error: fmt.Sprintf("could not own the addresses: it is %s, %s", r.State, r.Why)}
+		return "", peerReply{Error: fmt.Sprintf("cannot take the addresses (VRRP state %s): %s", r.State, cmp.Or(r.Shortcoming, r.Why))}
 	}
 	if masters := m.proxy.MastersByPort(r.Addresses[0]); !maps.Equal(masters, req.MastersByPort) {
-		return "", peerReply{Error: fmt.Sprintf("serves other masters on these addresses: %v, and not %v", masters, req.MastersByPort)}
+		return "", peerReply{Error: fmt.Sprintf("serves different Redis masters on these addresses (by port): %v instead of %v", masters, req.MastersByPort)}
 	}
 	return r.Name, peerReply{Priority: r.Priority.Effective, Capacity: m.proxy.FreeClientSlots()}
 }
@@ -320,9 +320,9 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 		return err
 	}
 	if err := c.Receive(&committed); err != nil || !committed {
-		return fmt.Errorf("the other node keeps them: %w", cmp.Or(err, errClientsNotTaken))
+		return fmt.Errorf("the migration was not committed, so the clients stay on the other node: %w", cmp.Or(err, errClientsNotTaken))
 	}
-	if !m.beforeElection(name, preparedAt) || !m.routers.TakeOver(name, from+" has left it the addresses, with their clients") {
+	if !m.beforeElection(name, preparedAt) || !m.routers.TakeOver(name, from+" moved the addresses and their clients to this node") {
 		c.Send(peerReply{Error: "cannot own the addresses"})
 		return errors.New("this node cannot own the addresses")
 	}
@@ -330,7 +330,7 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 	resumed := m.resumeClients(clients, fds, shadows)
 	fds = nil
 	m.updateStats(func(moves *health.Moves) { moves.Come += uint64(resumed) })
-	m.log.Info().Str("vip", name).Str("from", from).Int("clients", resumed).Msg("clients have come from another node, with their address")
+	m.log.Info().Str("vip", name).Str("from", from).Int("clients", resumed).Msg("took over clients and their virtual address from another node")
 	return c.Send(peerReply{Clients: resumed})
 }
 
@@ -360,7 +360,7 @@ func (m *migrator) resumeClients(clients []migratingClient, fds []int, shadows *
 			}
 		}
 		if err != nil {
-			m.log.Warn().Str("client", s.Peer.String()).Str("reason", err.Error()).Msg("cannot continue a client of another node")
+			m.log.Warn().Str("client", s.Peer.String()).Str("reason", err.Error()).Msg("cannot resume a client that migrated from another node")
 			syscall.SetsockoptLinger(fd, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1})
 			syscall.Close(fd)
 			continue

@@ -60,7 +60,7 @@ func TestPageInABrowser(t *testing.T) {
 	b.screenshot("broken")
 
 	c.Nodes[0].Kill() // the master
-	b.awaitText("50 wait")
+	b.awaitText("50 waiting")
 	b.awaitText("master-unserved")
 	wantTableUnchanged()
 	b.screenshot("during")
@@ -71,12 +71,12 @@ func TestPageInABrowser(t *testing.T) {
 		}
 	}
 	b.awaitText("50 held")
-	b.awaitText("nobody waits")
+	b.awaitText("none waiting")
 	wantTableUnchanged()
 	b.screenshot("after")
 
 	b.do("Log.disable", nil, nil) // connection errors are expected from here on
 	p.Kill()
-	b.await(`live.className === "stale" && document.title === "holdfast does not answer"`)
+	b.await(`live.className === "stale" && document.title === "holdfast is not responding"`)
 	b.screenshot("stale")
 }

@@ -141,14 +141,14 @@ func (r *reloader) startReload(vipCtx context.Context) {
 	case r.replaced:
 		r.monitor.forwardSignal(syscall.SIGHUP)
 	case vipCtx.Err() != nil:
-		r.lastReload.recordFailure(time.Now(), "this process drains")
-		r.log.Warn().Msg("no successor is started: this process drains")
+		r.lastReload.recordFailure(time.Now(), "this process is draining")
+		r.log.Warn().Msg("reload refused: this process is draining")
 	case r.cancelStart != nil:
 		r.reloadPending = true
 	default:
 		ctx, cancel := context.WithCancel(vipCtx)
 		r.cancelStart, r.startedAt = cancel, time.Now()
-		r.log.Info().Str("program", executable).Msg("a successor is started")
+		r.log.Info().Str("program", executable).Msg("reloading: starting a new process")
 		notifyReload()
 		go func() {
 			s, handedOver, err := r.startSuccessor(ctx)
@@ -163,13 +163,13 @@ func (r *reloader) recordStartResult(result startResult) bool {
 	r.cancelStart()
 	r.cancelStart = nil
 	if r.replaced = result.err == nil; r.replaced {
-		r.log.Info().Int("pid", result.successor.process.Pid).Msg("a successor serves and takes over the clients")
+		r.log.Info().Int("pid", result.successor.process.Pid).Msg("the new process is serving; handing over clients")
 		r.proxy.StopAccepting()
 	} else {
 		sdNotify("READY=1") // the successor would have sent this
 		reason := result.err.Error()
 		r.lastReload.recordFailure(r.startedAt, reason)
-		r.log.Error().Str("reason", reason).Msg("the reload failed; this process continues to serve")
+		r.log.Error().Str("reason", reason).Msg("reload failed; this process is still serving")
 	}
 	return r.replaced
 }
@@ -228,7 +228,7 @@ func (srv server) spawnSuccessor() (*successor, error) {
 func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.HandoverResult, err error) {
 	s, err = srv.spawnSuccessor()
 	if err != nil {
-		return nil, handedOver, fmt.Errorf("the successor cannot be started: %w", err)
+		return nil, handedOver, fmt.Errorf("cannot start the new process: %w", err)
 	}
 	stopCancelHook := context.AfterFunc(ctx, func() { s.conn.Close() })
 	s.conn.SetTimeout(startTimeout)
@@ -262,9 +262,9 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	}
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		err = errors.New("the successor takes too long")
+		err = errors.New("timed out waiting for the new process")
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE):
-		err = errors.New("the successor has ended; its log messages before this one say why")
+		err = errors.New("the new process exited; see the log for the reason")
 	}
 	s.kill()
 	if ceded {
@@ -375,12 +375,12 @@ func (s *successor) expect(kind byte, allowed map[string]string) error {
 		return errors.New(string(f.Payload))
 	case f.Kind != kind:
 		f.Drop()
-		return fmt.Errorf("the successor sent an unexpected message (%d instead of %d)", f.Kind, kind)
+		return fmt.Errorf("the new process sent an unexpected message (type %d instead of %d)", f.Kind, kind)
 	}
 	for line := range strings.Lines(string(f.Payload)) {
 		name, reason, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if _, ok := allowed[name]; !ok {
-			return fmt.Errorf("the successor does not find the master %q: %s", name, reason)
+			return fmt.Errorf("the new process cannot serve master %q: %s", name, reason)
 		}
 	}
 	return nil
@@ -398,7 +398,7 @@ func (s *successor) transferClients(clients []proxy.Client) []bool {
 	}
 	if err != nil {
 		if s.err = err; !errors.Is(err, net.ErrClosed) {
-			s.log.Error().Str("reason", err.Error()).Msg("the successor takes no more clients; the others stay with this process")
+			s.log.Error().Str("reason", err.Error()).Msg("the new process stopped taking over clients; the remaining clients stay with this process")
 		}
 		s.conn.Close()
 		return nil
@@ -482,7 +482,7 @@ func (srv server) adoptionFinished() bool {
 // reportSummary logs the handover statistics and sends them to the successor.
 func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
 	r.log.Info().Int("clients", handedOver.Clients).Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
-		Str("at_most", r.cfg.Handover.Linger.String()).Msg("clients have gone to the successor")
+		Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(replyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection
 }

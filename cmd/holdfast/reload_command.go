@@ -15,12 +15,16 @@ import (
 	"holdfast/legible"
 )
 
-const aboutReload = `Makes the running holdfast on this machine start the program on disk, with the present
-configuration. It takes over all clients, which notice nothing. HUP does the same; this
-command waits and reports the result.
+const aboutReload = `Tells the holdfast that runs on this machine to start the installed binary, which reads
+the configuration again and takes over all clients without disconnecting them. SIGHUP
+does the same, but this command waits and reports the result.
 
-Exit code 0: the new process serves; 1: it failed, and nothing has changed; 3: holdfast
-does not answer (any more).`
+Exit codes:
+  0  the new process is serving
+  1  the reload failed; the old process is still serving
+  3  holdfast does not respond, or stopped responding`
+
+const examplesReload = `holdfast reload -c /etc/holdfast/holdfast.yaml`
 
 // reloadCommand implements "holdfast reload".
 func reloadCommand(flags *flag.FlagSet) action {
@@ -36,23 +40,23 @@ func reloadCommand(flags *flag.FlagSet) action {
 		}
 		var before health.Status
 		if err := json.Unmarshal(body, &before); err != nil {
-			fmt.Fprintf(out.err, "holdfast: the answer of %s is not a status: %v\n", target, err)
+			fmt.Fprintf(out.err, "holdfast: unexpected response from %s; is this the health.address of a holdfast? (%v)\n", target, err)
 			return exitFailure
 		}
 		requestedAt := time.Now()
 		resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+"/reload")
 		if err != nil {
-			fmt.Fprintln(out.err, "holdfast:", err)
+			printUnreachable(target, err, out)
 			return exitUnreachable
 		}
 		resp.Body.Close()
 		if resp.StatusCode == http.StatusNotFound && before.Masters != nil {
-			fmt.Fprintf(out.err, "holdfast: the version that runs at %s (%s) cannot reload and needs a restart; nothing has changed\n",
+			fmt.Fprintf(out.err, "holdfast: the version running at %s (%s) cannot reload and needs a restart; it is still serving\n",
 				target, legible.Line(before.Version))
 			return exitFailure
 		}
 		if resp.StatusCode != http.StatusAccepted {
-			fmt.Fprintf(out.err, "holdfast: %s answered %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
+			fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
 			return exitFailure
 		}
 		return awaitReload(ctx, target, requestedAt, before.PID, out)
@@ -70,21 +74,21 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 		var current health.Status
 		code, body, err := httpGet(ctx, "http://"+target+"/status")
 		if errors.Is(err, syscall.ECONNREFUSED) {
-			fmt.Fprintf(out.err, "holdfast: %s does not answer any more: holdfast has ended, or has another health.address now\n", target)
+			fmt.Fprintf(out.err, "holdfast: %s stopped responding: holdfast has exited, or its health.address has changed\n", target)
 			return exitUnreachable
 		}
 		if err == nil && code == http.StatusOK && json.Unmarshal(body, &current) == nil {
 			r := current.Reload
 			switch {
 			case current.Since.After(requestedAt) && !r.TookOver.IsZero():
-				fmt.Fprintf(out.out, "process %d (%s) has taken over from %d: %d clients have come along, the longest waited %s\n", current.PID,
-					legible.Line(current.Version), oldPID, r.Clients, time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
+				fmt.Fprintf(out.out, "process %d (%s) has taken over from process %d: %s handed over, longest wait %s\n", current.PID,
+					legible.Line(current.Version), oldPID, formatClients(r.Clients), time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
 				if r.Stayed > 0 {
-					fmt.Fprintf(out.out, "%d clients stay with process %d for now; its log says why\n", r.Stayed, oldPID)
+					fmt.Fprintf(out.out, "process %d is still serving %s; see its log for the reason\n", oldPID, formatClients(r.Stayed))
 				}
 				return exitOK
 			case cmp.Or(r.Began, r.Failed).After(requestedAt): // older releases do not report Began
-				fmt.Fprintf(out.err, "holdfast: nothing has changed, process %d serves on: %s\n", current.PID, legible.Line(r.Fault))
+				fmt.Fprintf(out.err, "holdfast: reload failed; process %d is still serving: %s\n", current.PID, legible.Line(r.Fault))
 				return exitFailure
 			}
 		}
@@ -93,6 +97,14 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 		case <-time.After(pollInterval):
 		}
 	}
-	fmt.Fprintf(out.err, "holdfast: %s has not said within %s what came of it; its log does\n", target, timeout)
+	fmt.Fprintf(out.err, "holdfast: %s did not report the result of the reload within %s; see its log\n", target, timeout)
 	return exitFailure
+}
+
+// formatClients formats a number of clients: "1 client", "2 clients".
+func formatClients(n int) string {
+	if n == 1 {
+		return "1 client"
+	}
+	return fmt.Sprintf("%d clients", n)
 }

@@ -55,7 +55,7 @@ func TestListenerChangesWithConnectedClient(t *testing.T) {
 		a.expect(t, "INCR n", ":2")
 		p.wantNotListening(t)
 		a.Close()
-		p.log.await(t, "holdfast ends")
+		p.log.await(t, "the old process has finished")
 	})
 	t.Run("master", func(t *testing.T) {
 		p, a := startWithClient(t)
@@ -113,7 +113,7 @@ func TestLingerExpires(t *testing.T) {
 			a := dialAndPing()
 			p.reload(t)
 			a.wantClosed(t)
-			p.log.await(t, "holdfast ends")
+			p.log.await(t, "the old process has finished")
 			p.awaitStatus(t, "no clients or relays are left", func(st health.Status) bool { return st.Proxy.Clients == 0 && len(st.Proxy.Via) == 0 })
 			dialAndPing()
 		})

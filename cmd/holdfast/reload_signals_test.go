@@ -59,7 +59,7 @@ func TestSIGTERMCancelsReload(t *testing.T) {
 	p.signal(t, syscall.SIGHUP)
 	p.awaitChildPID(t)
 	p.signal(t, syscall.SIGTERM)
-	p.log.await(t, "holdfast drains")
+	p.log.await(t, "shutting down; a second signal")
 	inTx.expect(t, "EXEC", "*0")
 	inTx.wantClosed(t)
 	if code := p.awaitExit(t); code != exitOK {
@@ -75,7 +75,7 @@ func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
 	for _, stage := range []struct {
 		message string
 		n       int // number of earlier occurrences to skip
-	}{{"a successor is started", 0}, {"holdfast starts", 1}, {"master serving", 1}, {"a successor serves", 0}, {"clients have gone", 0}, {"took over from", 0}} {
+	}{{"starting a new process", 0}, {"holdfast is starting", 1}, {"master serving", 1}, {"the new process is serving", 0}, {"handed over clients", 0}, {"took over from", 0}} {
 		for _, again := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, again %v", stage.message, again), func(t *testing.T) {
 				p := startProcess(t, c, "")
@@ -129,7 +129,7 @@ func TestNoSuccessorDuringADrain(t *testing.T) {
 	p.signal(t, syscall.SIGTERM)
 	p.awaitReadyz(t, http.StatusServiceUnavailable, "draining")
 	p.signal(t, syscall.SIGHUP)
-	p.log.await(t, "no successor is started")
+	p.log.await(t, "reload refused")
 	inTx.expect(t, "EXEC", "*0")
 	inTx.wantClosed(t)
 	if code := p.awaitExit(t); code != exitOK {
@@ -189,7 +189,7 @@ func TestSecondSIGTERMKillsHungSuccessor(t *testing.T) {
 // awaitServingSuccessor waits until the nth successor is serving and returns its PID.
 func (p *process) awaitServingSuccessor(t *testing.T, n int) (pid int) {
 	t.Helper()
-	_, rest, _ := strings.Cut(p.log.awaitAfter(t, n-1, "a successor serves"), `"pid":`)
+	_, rest, _ := strings.Cut(p.log.awaitAfter(t, n-1, "the new process is serving"), `"pid":`)
 	pid, _ = strconv.Atoi(rest[:strings.IndexAny(rest, ",}")])
 	return pid
 }
@@ -224,13 +224,13 @@ func TestClientIsServedByOnlyOneProcess(t *testing.T) {
 	fmt.Fprintf(c, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%s", len(large), large[:2<<20])
 	p.signal(t, syscall.SIGHUP)
 	pid := p.awaitServingSuccessor(t, 1)
-	p.log.await(t, "clients have gone to the successor")
+	p.log.await(t, "handed over clients to the new process")
 	signalPID(t, pid, syscall.SIGSTOP)
 	c.expect(t, large[2<<20:], "+OK")
 	c.expect(t, "ECHO 1", "$1") // blocks until the handover times out
-	p.log.await(t, "the successor takes no more clients")
+	p.log.await(t, "the new process stopped taking over clients")
 	signalPID(t, pid, syscall.SIGCONT)
-	p.log.await(t, "took over from the previous process")
+	p.log.await(t, "took over from the old process")
 	for range 200 {
 		c.expect(t, "MULTI", "+OK")
 		c.expect(t, "INCR n", "+QUEUED")

@@ -33,10 +33,24 @@ func (p *process) editConfig(t *testing.T, change func(string) string) {
 // reload sends SIGHUP and waits until the successor has taken over.
 func (p *process) reload(t *testing.T) {
 	t.Helper()
-	const doneMessage = "took over from the previous process"
+	const doneMessage = "took over from the old process"
 	n := len(p.log.matching(doneMessage))
 	p.signal(t, syscall.SIGHUP)
 	p.log.awaitAfter(t, n, doneMessage)
+}
+
+// The last message of a reload must not look as if holdfast had stopped.
+func TestReloadLogsWhichProcessFinished(t *testing.T) {
+	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	p.reload(t)
+	p.log.await(t, "the old process has finished", fmt.Sprintf(`"pid":%d,`, p.Pid()))
+	if lines := p.log.matching("holdfast has stopped"); len(lines) > 0 {
+		t.Errorf("logged after a reload: %q", lines)
+	}
+	newPID := p.status(t).PID
+	p.signal(t, syscall.SIGTERM)
+	p.log.await(t, "holdfast has stopped", fmt.Sprintf(`"pid":%d,`, newPID))
 }
 
 // A SIGHUP at any stage of a reload applies the configuration that is on disk at that time.
@@ -44,7 +58,7 @@ func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	for _, stage := range []string{
-		"holdfast starts", "a successor serves and takes over the clients", "clients have gone to the successor", "took over from the previous process", "holdfast ends",
+		"holdfast is starting", "the new process is serving; handing over clients", "handed over clients to the new process", "took over from the old process", "the old process has finished",
 	} {
 		n := len(p.log.matching(stage))
 		p.signal(t, syscall.SIGHUP)
@@ -53,7 +67,7 @@ func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
 		p.editConfig(t, func(text string) string {
 			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+newAddr+`", master: mymaster}, `, 1)
 		})
-		if stage != "holdfast starts" {
+		if stage != "holdfast is starting" {
 			p.signal(t, syscall.SIGHUP)
 		} else if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK || p.status(t).Listeners[0].Address != newAddr {
 			t.Errorf("reload: exit code %d, stdout %q, stderr %q; want success with the new listener in place", code, out, errOut)
@@ -181,7 +195,7 @@ func TestReloadsWithTLS(t *testing.T) {
 	for n := range 5 {
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+1))
 		code, out, errOut := runCLI(t, "reload", "-a", p.health)
-		if code != exitOK || !strings.Contains(out, "2 clients have come along") {
+		if code != exitOK || !strings.Contains(out, "2 clients handed over") {
 			t.Fatalf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 		}
 		first.expect(t, "INCR n", fmt.Sprintf(":%d", 2*n+2))
@@ -254,15 +268,15 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	p.start(t, nil)
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
-	n := len(p.log.matching("holdfast starts"))
+	n := len(p.log.matching("holdfast is starting"))
 	p.signal(t, syscall.SIGHUP)
-	p.log.awaitAfter(t, n, "holdfast starts")
+	p.log.awaitAfter(t, n, "holdfast is starting")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: not", "master: ", 1) })
 	if code, out, errOut := runCLI(t, "reload", "-a", p.health); code != exitOK {
 		t.Errorf("reload: exit code %d, stdout %q, stderr %q", code, out, errOut)
 	}
 	p.editConfig(t, func(text string) string { return strings.Replace(text, p.health, freeAddr(t), 1) })
-	if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(errOut, "another health.address") {
+	if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitUnreachable || !strings.Contains(errOut, "health.address has changed") {
 		t.Errorf("reload with a new health.address: exit code %d, stderr %q", code, errOut)
 	}
 	p.signal(t, syscall.SIGTERM)
@@ -297,10 +311,10 @@ func TestReloadWithInvalidConfig(t *testing.T) {
 		},
 		"refuses holdfast's own login": func(text string) string { return strings.Replace(text, "password: secret", "password: outdated", 1) },
 		"there is no such key":         func(text string) string { return text + "magic: true\n" },
-		"does not find the master":     func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) },
+		"cannot serve master":          func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) },
 	} {
 		p.editConfig(t, func(string) string { return change(string(original)) })
-		if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(errOut, "nothing has changed") || !strings.Contains(errOut, wantError) {
+		if code, _, errOut := runCLI(t, "reload", "-a", p.health); code != exitFailure || !strings.Contains(errOut, "is still serving") || !strings.Contains(errOut, wantError) {
 			t.Errorf("%s: reload: exit code %d, stderr %q", wantError, code, errOut)
 		}
 		c.expect(t, "GET key", "$5\r\nvalue")

@@ -23,13 +23,17 @@ import (
 	"holdfast/vip"
 )
 
-const aboutRun = `Serves until TERM or INT. The first signal drains: virtual addresses move to another
-node, and clients in the middle of something have drain.timeout to finish it. Then the
-listeners close, and each client is closed as soon as nothing of it is in flight. A second
-signal stops at once.
+const aboutRun = `Runs the proxy until it receives SIGTERM or SIGINT. The first signal starts a drain:
+virtual addresses move to another node, and busy clients get drain.timeout to finish.
+Then the listeners close, and each client is closed as soon as it has no command in
+flight. A second signal stops holdfast immediately.
 
-HUP starts the program on disk with the present configuration. It takes over all
-clients, which notice nothing.`
+SIGHUP reloads: holdfast starts the installed binary, which reads the configuration
+again and takes over all clients without disconnecting them.`
+
+const examplesRun = `holdfast run -c /etc/holdfast/holdfast.yaml
+# Without a configuration file:
+HOLDFAST_SENTINELS=10.0.0.1:26379 HOLDFAST_MASTER=mymaster holdfast run`
 
 // runCommand implements "holdfast run".
 func runCommand(flags *flag.FlagSet) action {
@@ -41,12 +45,12 @@ func runCommand(flags *flag.FlagSet) action {
 func serve(ctx context.Context, file string, out streams) int {
 	prev, err := receiveInheritedState()
 	if err != nil {
-		fmt.Fprintln(out.err, "holdfast: cannot take over from the previous process:", err)
+		fmt.Fprintln(out.err, "holdfast: cannot take over from the old process:", err)
 		return exitFailure
 	}
 	cfg, err := loadConfig(file, out)
 	if err != nil {
-		prev.reportFailure(fmt.Errorf("%s cannot be used: %w", configSource(file), err))
+		prev.reportFailure(fmt.Errorf("cannot load the configuration from %s: %w", configSource(file), err))
 		return exitUsage
 	}
 	log, queue := newLog(cfg.Log, out.err)
@@ -59,14 +63,14 @@ func serve(ctx context.Context, file string, out streams) int {
 	signal.Ignore(syscall.SIGPIPE)
 
 	b := buildInfo()
-	log.Info().Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(file)).Msg("holdfast starts")
+	log.Info().Int("pid", os.Getpid()).Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(file)).Msg("holdfast is starting")
 	for _, warning := range cfg.Warnings() {
-		log.Warn().Str("reason", warning).Msg("the configuration may not mean what was intended")
+		log.Warn().Str("reason", warning).Msg("possible mistake in the configuration")
 	}
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
 	p, err := proxy.New(cfg, group, log)
 	if err != nil {
-		log.Error().Err(err).Msg("cannot serve")
+		log.Error().Err(err).Msg("cannot start the proxy")
 		prev.reportFailure(err)
 		return exitFailure
 	}
@@ -77,9 +81,9 @@ func serve(ctx context.Context, file string, out streams) int {
 	routers, err := vip.New(cfg.VIP, func(removed []netip.Addr) { p.CloseClientsAt(removed) }, log)
 	if err != nil {
 		for problem := range strings.SplitSeq(err.Error(), "\n") {
-			log.Error().Msg("cannot own virtual addresses: " + problem)
+			log.Error().Str("reason", problem).Msg("cannot manage virtual addresses")
 		}
-		prev.reportFailure(fmt.Errorf("cannot own virtual addresses: %w", err))
+		prev.reportFailure(fmt.Errorf("cannot manage virtual addresses: %w", err))
 		return exitFailure
 	}
 	mig := &migrator{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
@@ -99,7 +103,7 @@ func serve(ctx context.Context, file string, out streams) int {
 		applyActivatedSockets(p, healthServer, cfg, log)
 	}
 	if err := prev.applyState(ctx, group, p, healthServer, cfg.Health.Address); err != nil {
-		log.Error().Err(err).Msg("cannot listen; choose another listeners[].address or free this one")
+		log.Error().Err(err).Msg("cannot listen; free the address or change listeners[].address")
 		prev.reportFailure(fmt.Errorf("cannot listen: %w", err))
 		return exitFailure
 	}
@@ -120,7 +124,7 @@ func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
 			log.Info().Int64("max_clients", b.Limit).Str("max_clients_from", b.Key).
 				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", memory.source).Msg("limits in effect")
 			if b.Key == "LimitNOFILE" {
-				log.Warn().Int64("max_clients", b.Limit).Msg("the limit of open files allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
+				log.Warn().Int64("max_clients", b.Limit).Msg("the open file limit allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
 			}
 		}
 	}
@@ -190,7 +194,7 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 	lc.vipCtx, lc.releaseVIPs = context.WithCancel(ctx)
 	defer lc.releaseVIPs()
 	if err := lc.start(backgroundCtx); err != nil {
-		srv.log.Error().Err(err).Msg("the previous process continues to serve")
+		srv.log.Error().Err(err).Msg("takeover failed; the old process is still serving")
 		return exitFailure
 	}
 	for {
@@ -207,7 +211,7 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 			lc.releaseVIPs()
 		case <-lc.successorExited:
 			lc.successorExited = nil
-			srv.log.Error().Msg("the serving process has ended, so this process ends, too")
+			srv.log.Error().Int("pid", os.Getpid()).Msg("the new process has exited; stopping the old process too")
 			lc.releaseVIPs()
 		case result := <-lc.startResults:
 			lc.handleStartResult(result)
@@ -218,7 +222,11 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 		case <-lc.drained:
 			lc.stopAll()
 			lc.background.Wait()
-			srv.log.Info().Msg("holdfast ends")
+			if lc.replaced {
+				srv.log.Info().Int("pid", os.Getpid()).Msg("the old process has finished serving after a reload")
+			} else {
+				srv.log.Info().Int("pid", os.Getpid()).Msg("holdfast has stopped")
+			}
 			return lc.finish(signals, exitOK)
 		case s := <-signals:
 			if lc.handleSignal(s) {
@@ -314,13 +322,13 @@ func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 		lc.handleStartResult(<-lc.startResults)
 	}
 	if lc.monitor.forwardSignal(s) == sigExit {
-		lc.log.Warn().Stringer("signal", s).Msg("holdfast ends at once, at the second signal")
+		lc.log.Warn().Int("pid", os.Getpid()).Stringer("signal", s).Msg("second signal received; stopping immediately")
 		return true
 	}
 	if lc.vipCtx.Err() != nil {
 		return false
 	}
-	lc.log.Info().Stringer("signal", s).Msg("holdfast drains; a second signal ends it at once")
+	lc.log.Info().Int("pid", os.Getpid()).Stringer("signal", s).Msg("shutting down; a second signal stops holdfast immediately")
 	sdNotify("STOPPING=1")
 	lc.releaseDeadline = time.After(releaseTimeout)
 	if lc.cfg.Handover.On() && !lc.replaced {

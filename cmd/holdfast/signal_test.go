@@ -31,7 +31,7 @@ func TestSIGTERMDrains(t *testing.T) {
 	if code := p.awaitExit(t); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
-	p.log.await(t, "holdfast ends")
+	p.log.await(t, "holdfast has stopped")
 }
 
 func TestSecondSIGTERMExitsImmediately(t *testing.T) {
@@ -45,7 +45,7 @@ func TestSecondSIGTERMExitsImmediately(t *testing.T) {
 	if code := p.awaitExit(t); code != exitFailure {
 		t.Errorf("exit code %d", code)
 	}
-	p.log.await(t, "at once, at the second signal")
+	p.log.await(t, "second signal received")
 }
 
 // holdfast keeps serving after its log collector has exited.

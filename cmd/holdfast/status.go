@@ -13,9 +13,14 @@ import (
 	"holdfast/legible"
 )
 
-const aboutStatus = `Shows the state of a running holdfast: masters, listeners, Sentinels, clients, the last
-failovers, and what is wrong. Exit code 0 if it is ready, 1 if not, 3 if it does not
-answer.`
+const aboutStatus = `Shows the state of a running holdfast: current problems, masters, listeners, Sentinels,
+clients and recent failovers.
+
+Exits with 0 if holdfast is ready, 1 if it is not, and 3 if it does not respond.`
+
+const examplesStatus = `holdfast status
+# Watch holdfast on another machine:
+holdfast status -a 10.0.0.1:9121 --watch`
 
 // statusCommand implements "holdfast status".
 func statusCommand(flags *flag.FlagSet) action {
@@ -27,8 +32,8 @@ func statusCommand(flags *flag.FlagSet) action {
 // or JSON, once or every second. The exit code is exitFailure if healthy is not nil and returns
 // false.
 func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (string, bool), path string, writeText func(io.Writer, T) error, healthy func(T) bool) action {
-	asJSON := flags.Bool("json", false, "print the answer as it came")
-	watching := flags.Bool("watch", false, "show it anew each second, until interrupted")
+	asJSON := flags.Bool("json", false, "print JSON instead of text")
+	watching := flags.Bool("watch", false, "refresh every second until interrupted")
 	return func(ctx context.Context, _ string, out streams) int {
 		target, ok := resolveTarget(out)
 		if !ok {
@@ -43,7 +48,7 @@ func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (stri
 			err := json.Unmarshal(body, &content)
 			switch {
 			case err != nil:
-				err = fmt.Errorf("%s does not answer like holdfast: %w", target, err)
+				err = fmt.Errorf("unexpected response from %s; is this the health.address of a holdfast? (%w)", target, err)
 			case *asJSON:
 				_, err = out.out.Write(legible.JSON(body))
 			default:
@@ -64,11 +69,17 @@ func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (stri
 	}
 }
 
-const aboutReady = `Asks a running holdfast whether it can serve its clients, and prints why not.
-Exit code 0 if it can, 1 if not, 3 if it does not answer.`
+const aboutReady = `Checks whether a running holdfast can serve clients. If it cannot, prints the reasons.
 
-const aboutHealth = `Asks a running holdfast whether it is alive, regardless of Redis and the Sentinels.
-Exit code 0 if it is, 1 if not, 3 if it does not answer.`
+Exits with 0 if holdfast is ready, 1 if it is not, and 3 if it does not respond.`
+
+const examplesReady = `holdfast ready -c /etc/holdfast/holdfast.yaml`
+
+const aboutHealth = `Checks whether a running holdfast is alive, regardless of Redis and the Sentinels.
+
+Exits with 0 if holdfast is alive, 1 if it is stalled, and 3 if it does not respond.`
+
+const examplesHealth = `holdfast health -a 127.0.0.1:9121`
 
 // probeCommand returns a command that prints the result of the health probe at path.
 func probeCommand(path string) func(*flag.FlagSet) action {
@@ -81,7 +92,7 @@ func probeCommand(path string) func(*flag.FlagSet) action {
 			}
 			code, body, err := httpGet(ctx, "http://"+target+path)
 			if err != nil {
-				fmt.Fprintln(out.err, "holdfast:", err)
+				printUnreachable(target, err, out)
 				return exitUnreachable
 			}
 			w, exit := out.out, exitOK

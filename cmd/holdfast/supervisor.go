@@ -96,7 +96,7 @@ func applyActivatedSockets(p *proxy.Proxy, healthServer *health.Server, cfg *con
 	}
 	sockets, unmatched := activatedSockets(addresses)
 	for _, address := range unmatched {
-		log.Warn().Str("address", address).Msg("closed a socket from the supervisor that belongs to no listener")
+		log.Warn().Str("address", address).Msg("closed a socket passed by socket activation: no listener has its address")
 	}
 	healthServer.Inherit(sockets[healthAddr])
 	delete(sockets, healthAddr)

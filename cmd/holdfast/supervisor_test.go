@@ -55,7 +55,7 @@ func TestSupervisor(t *testing.T) {
 	}
 	defer socket.Close()
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), ln.Addr().String(), freeAddr(t), "")
-	early := p.dial(t) // before holdfast starts
+	early := p.dial(t) // before holdfast is starting
 	p.start(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
@@ -65,7 +65,7 @@ func TestSupervisor(t *testing.T) {
 	await("WATCHDOG=1")
 	early.expect(t, "PING", "+PONG")
 	p.awaitReadyz(t, http.StatusOK, "ready")
-	for _, c := range []struct{ extraConfig, wantLog string }{{"", "took over from the previous process"}, {"magic: true\n", "the reload failed"}} {
+	for _, c := range []struct{ extraConfig, wantLog string }{{"", "took over from the old process"}, {"magic: true\n", "reload failed; this process"}} {
 		p.editConfig(t, func(text string) string { return text + c.extraConfig })
 		before := now()
 		p.signal(t, syscall.SIGHUP)

@@ -27,28 +27,35 @@ func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Conte
 	}
 }
 
-const aboutSwitchover = `Makes another node the master, by way of a running holdfast on this machine. It checks
-that this can work, holds all commands, waits until those in flight are answered and
-the replicas have everything, and tells a Sentinel to fail over. No acknowledged write
-is lost, and clients notice only a pause. After a failure the old master serves on.
+const aboutSwitchover = `Performs a planned failover of MASTER through the holdfast that runs on this machine.
+holdfast checks that a failover can succeed, holds new commands, waits until commands in
+flight have finished and the replicas have caught up, and then asks a Sentinel to fail
+over. No acknowledged write is lost, and clients notice only a pause. If the switchover
+fails, the old master keeps serving.
 
-Only commands through this holdfast are held. With --fence-writers the old master
-refuses writes of all other clients meanwhile (NOREPLICAS). That setting is restored
-in any case.
+Only commands that pass through this holdfast are held. With --fence-writers, the old
+master also rejects writes from all other clients (NOREPLICAS) during the switchover.
+Its setting is restored afterwards, even if the switchover fails.
 
-With --to, the node gets the lowest replica-priority meanwhile. Sentinels notice that
-within ten seconds, and clients are served until then.
+With --to, the chosen node temporarily gets the lowest replica-priority. The Sentinels
+take up to ten seconds to notice; clients are served normally during that time.
 
-Exit code 0: another node is master or, with --dry-run, could be; otherwise 1.`
+Exits with 0 if another node is now the master (with --dry-run: if the checks pass), 1
+if not, and 3 if holdfast does not respond.`
+
+const examplesSwitchover = `# Run only the checks:
+holdfast switchover mymaster --dry-run
+# Promote a specific replica:
+holdfast switchover mymaster --to 10.0.0.2:6379`
 
 // switchoverCommand implements "holdfast switchover".
 func switchoverCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
-	to := flags.String("to", "", "the `node` that is to be master, host:port or host; without it Sentinel chooses")
-	ifLocal := flags.Bool("if-local", false, "do nothing, and succeed, unless the master runs on this machine: for stop hooks")
-	dryRun := flags.Bool("dry-run", false, "only check whether it can work")
-	fence := flags.Bool("fence-writers", false, "also hold off writers that do not come through this holdfast")
-	timeout := flags.Duration("timeout", 30*time.Second, "for the whole of it, a `time` from 1s to 5m")
+	to := flags.String("to", "", "the `node` to promote, as host:port or host; by default Sentinel chooses")
+	ifLocal := flags.Bool("if-local", false, "switch over only if the master runs on this machine, and otherwise exit with 0; for stop hooks")
+	dryRun := flags.Bool("dry-run", false, "run the checks without switching over")
+	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
+	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
 	return func(ctx context.Context, master string, out streams) int {
 		target, ok := resolveTarget(out)
 		if !ok {
@@ -69,7 +76,7 @@ func switchoverCommand(flags *flag.FlagSet) action {
 func postAndStream(ctx context.Context, target, path string, out streams) int {
 	resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+path)
 	if err != nil {
-		fmt.Fprintln(out.err, "holdfast:", err)
+		printUnreachable(target, err, out)
 		return exitUnreachable
 	}
 	defer resp.Body.Close()
@@ -79,11 +86,13 @@ func postAndStream(ctx context.Context, target, path string, out streams) int {
 	}
 	switch err := lines.Err(); {
 	case err != nil:
-		fmt.Fprintf(out.err, "holdfast: %s: the answer ended early; holdfast undoes what it has changed: %v\n", target, err)
+		fmt.Fprintf(out.err, "holdfast: the response from %s was interrupted: %v; the running holdfast undoes its temporary changes\n", target, err)
 	case resp.StatusCode != http.StatusOK:
-		fmt.Fprintf(out.err, "holdfast: %s answered %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
+		fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
+	case resp.Trailer.Get(health.OutcomeTrailer) == health.OutcomeFailed:
+		// The last line of the response was the error.
 	case resp.Trailer.Get(health.OutcomeTrailer) != health.OutcomeDone:
-		fmt.Fprintf(out.err, "holdfast: %s: the request was not completed\n", target)
+		fmt.Fprintf(out.err, "holdfast: %s did not report whether the request succeeded\n", target)
 	default:
 		return exitOK
 	}

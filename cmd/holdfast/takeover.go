@@ -185,16 +185,16 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 		}
 		replyKind := msgClientAccepted
 		if reason := incoming.accept(vipCtx, srv.proxy, f); reason != nil {
-			srv.log.Warn().Str("reason", reason.Error()).Msg("a client stays with the previous process")
+			srv.log.Warn().Str("reason", reason.Error()).Msg("cannot take over a client; it stays with the old process")
 			replyKind = msgClientRefused
 		}
 		err = conn.Send(handover.Frame{Kind: replyKind})
 	}
 	incoming.drop()
 	if !errors.Is(err, io.EOF) && ctx.Err() == nil {
-		srv.log.Error().Err(err).Msg("the other clients stay with the previous process")
+		srv.log.Error().Err(err).Msg("handover interrupted; the remaining clients stay with the old process")
 	}
-	srv.log.Info().Int("clients", incoming.adopted).Str("after", time.Since(start).Round(time.Millisecond).String()).Msg("took over from the previous process")
+	srv.log.Info().Int("clients", incoming.adopted).Str("after", time.Since(start).Round(time.Millisecond).String()).Msg("took over from the old process")
 }
 
 // incomingClients are clients that this process has accepted but not resumed yet. They belong to
@@ -210,13 +210,13 @@ type incomingClients struct {
 func (in *incomingClients) accept(vipCtx context.Context, p *proxy.Proxy, f handover.Frame) error {
 	resume, err := p.Accept(proxy.Client{Files: f.Files, Form: f.Payload})
 	if err == nil && !p.CanInherit(in.fileCount()+len(f.Files)) {
-		err = errors.New("the limit of open files is reached")
+		err = errors.New("the open file limit is reached")
 	}
 	if err == nil && len(in.frames) == 0 {
 		in.adoptionMu.Lock()
 		if err = vipCtx.Err(); err != nil {
 			in.adoptionMu.Unlock()
-			err = errors.New("this process drains")
+			err = errors.New("this process is draining")
 		}
 	}
 	if err != nil {

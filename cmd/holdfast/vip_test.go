@@ -18,7 +18,7 @@ const missingInterfaceError = "vip redis: interface nowhere7 does not exist; the
 // interface is only a warning.
 func TestCheckWarnsAboutMissingInterface(t *testing.T) {
 	code, out, errOut := runCLI(t, "check", "-c", writeTempFile(t, missingInterfaceConfig))
-	if code != exitOK || !strings.Contains(out, "is fine") || !strings.Contains(errOut, "holdfast: on this machine and for this user, "+missingInterfaceError) {
+	if code != exitOK || !strings.Contains(out, "is valid") || !strings.Contains(errOut, "holdfast: on this machine and for this user, "+missingInterfaceError) {
 		t.Errorf("exit code %d\nstdout: %s\nstderr: %s", code, out, errOut)
 	}
 }

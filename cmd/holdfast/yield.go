@@ -6,15 +6,21 @@ import (
 	"net/url"
 )
 
-const aboutYield = `Makes the running holdfast on this machine move its virtual addresses to another node:
-those of the vip NAME, or all. If handover.address is configured, clients move, too,
-and notice only a pause. Otherwise, and if a client cannot move, its connection is
-closed and it reconnects.
+const aboutYield = `Tells the holdfast that runs on this machine to move its virtual addresses to another
+node: those of the vip called NAME, or all of them. If handover.address is set, clients
+migrate with the addresses and notice only a pause. Otherwise they are disconnected and
+must reconnect, as must any client that cannot migrate.
 
-This node does not take the addresses back, whatever its priority, unless no other node
-owns them. To get them back, run the command on the node that has them.
+Whatever its priority, this node takes the addresses back only if no other node owns
+them. To move them back, run this command on the node that owns them.
 
-Exit code 0: another node has them; otherwise 1, and this node serves on.`
+Exits with 0 if another node now owns the addresses, 1 if not (this node keeps serving),
+and 3 if holdfast does not respond.`
+
+const examplesYield = `# Move all virtual addresses away before maintenance:
+holdfast yield
+# Move only those of the vip called redis:
+holdfast yield redis`
 
 // yieldCommand implements "holdfast yield".
 func yieldCommand(flags *flag.FlagSet) action {
